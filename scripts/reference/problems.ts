@@ -1,11 +1,12 @@
-import { PROBLEM_KINDS } from '../../src/daemon/messages/problem-codes.ts';
-import { type ProblemKind, TOPICS } from '../../src/daemon/messages/problem-kind.ts';
+import { PROBLEMS_BY_TOPIC } from '../../src/daemon/messages/problems/problem-codes.ts';
+import type { ProblemKind } from '../../src/daemon/messages/problems/problem-kind.ts';
 
 const INTRODUCTION = `# Problem codes
 
 \`lbctl status\` lists a host's problems, most urgent first. On a terminal, each problem ends with its code, such as \`[nic-down]\`, and is
 followed by a command to run. In JSON output these are the fields \`code\` and \`remedy\`. \`subjects\` names the host, NIC, VIP or other
 objects concerned, and \`omitted\` counts further problems of a truncated list. Codes are stable, and [alerts](metrics.md#alerts) link to them.
+Messages may change between versions, and so may \`args\`, the values in a message.
 To start from a symptom instead, see [Troubleshooting](../troubleshooting.md).
 
 Each section shows the messages, the cause and the fix. Words in capitals are placeholders. Run the commands as root on the host that
@@ -28,17 +29,43 @@ systemd keeps restarting lbd: immediately after the first failure, then after 1 
 [ADR 4](../adr/0004-unit-sandbox.md) explains the unit's sandbox.
 `;
 
+const FAILED_CHECK = 'health check {check} fails on this host: {reason}';
+
+/** Typical values of `{reason}`, by code and variant, where the message says little without one. Other components produce them. */
+const EXAMPLE_REASONS: Readonly<Record<string, readonly string[]>> = {
+  'address-certificate expiry': ['expires in {time}', 'has expired'],
+  'address-conflict': ['{machine} answers for it', '{machine} claims it too'],
+  'address-disputed': ['{machine} answers for it too, for {time}'],
+  'check-fails': [FAILED_CHECK, 'health check {check} does not pass on {hosts}'],
+  'check-fails-everywhere': [FAILED_CHECK],
+  'config-warning setting': ['{file}:{line}: {key}: {reason}'],
+  'connections-no-next-hop route': ['{nic} has no IPv6 link-local address', '{nic} has a default route'],
+  'dhcp keeps': ['no DHCP server responds on {nic}', 'the DHCP server refuses to lease {address}'],
+  'metrics-port': ['cannot listen on {address} port {port} for Prometheus: {reason}'],
+  'not-advertised': ["{address} is outside the hosts' subnets, and no BGP peer gets its route"],
+  'register rejected': ['refuses a record of {address}: {reason}'],
+  'source-routing gateway': [
+    'source routing: no gateway is known on {nic} for {subnet}, so replies {effect}',
+  ],
+  'state-unwritten drain': ['the drain would not survive a restart: {reason}'],
+  sysctl: ['{key} is effectively {value}, expected {expected}', 'cannot write {value} to {file}: {reason}'],
+  'unwritten-elsewhere': ['cannot create events: {reason}', 'cannot write {file}: {reason}'],
+};
+
 /** docs/reference/problems.md. Alerts link to the heading of each code. */
 export function problemsPage(): string {
-  const kinds = Object.entries<ProblemKind>(PROBLEM_KINDS);
-  const chapters = TOPICS.flatMap((topic) => [
+  const chapters = Object.entries(PROBLEMS_BY_TOPIC).flatMap(([topic, kinds]) => [
     `## ${topic}\n`,
-    ...kinds.filter(([, kind]) => kind.topic === topic).map(([code, kind]) => section(code, kind)),
+    ...Object.entries<ProblemKind>(kinds).map(([code, kind]) => section(code, kind)),
   ]);
   return [INTRODUCTION, ...chapters, NOT_STARTING].join('\n');
 }
 
-function section(code: string, { severity, lines, meaning, action, remedy }: ProblemKind): string {
+function section(code: string, { severity, text, meaning, action, remedy }: ProblemKind): string {
+  const lines =
+    typeof text === 'string'
+      ? samples(code, text)
+      : Object.entries(text).flatMap(([variant, template]) => samples(`${code} ${variant}`, template));
   return [
     `### ${code}`,
     ...lines.map((line) => `> ${withPlaceholders(line)}`),
@@ -46,6 +73,12 @@ function section(code: string, { severity, lines, meaning, action, remedy }: Pro
     action,
     `\`\`\`sh\n${withPlaceholders(remedy)}\n\`\`\`\n`,
   ].join('\n\n');
+}
+
+/** The message with all its optional parts, once for each example of its reason. */
+function samples(key: string, template: string): readonly string[] {
+  const whole = template.replaceAll(/[<>]/g, '');
+  return EXAMPLE_REASONS[key]?.map((reason) => whole.replace('{reason}', reason)) ?? [whole];
 }
 
 /** `{host}` becomes HOST. */

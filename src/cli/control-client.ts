@@ -26,7 +26,7 @@ const REQUEST_TIMEOUT_MS = 5_000;
 
 const MAX_ERROR_LENGTH = 1_000;
 
-const STATUS_HINT = 'see "systemctl status lbd"';
+export const STATUS_HINT = 'see "systemctl status lbd"';
 
 /** Fetches the status document without checking its version, so that `--json` can print it unchanged. */
 export async function fetchStatus(

@@ -709,14 +709,16 @@ export type Problem = {
   readonly code?: string;
   /** The command or step that fixes the problem. Absent from an entry that only says how many more problems there are. */
   readonly remedy?: string;
-  /** What the problem is about. Absent if it concerns the whole host, and in the status of an older lbd. */
+  /** What the problem is about. Absent if it concerns the whole host. */
   readonly subjects?: Subjects;
+  /** The values from which the text was built. Their names may change between versions. lbd 0.3 omits them. */
+  readonly args?: Readonly<Record<string, string>>;
   /** The number of further problems of this kind that are not listed. Set only on the last entry of a truncated list. */
   readonly omitted?: number;
 };
 
 /** The names of the objects that a problem is about, by kind. The main subject comes first. */
-export type Subjects = {
+type Subjects = {
   readonly [Kind in
     | 'host'
     | 'nic'

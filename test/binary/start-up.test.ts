@@ -54,11 +54,11 @@ const NOT_NEEDED = [
   /\/io\//,
   /^src\/(kube|ipam|iface|bgp|sys)\//,
   /^src\/config\/(?!defaults\.ts)/,
-  /^src\/daemon\/(?!types\.ts|messages\/(?:gossip-messages|root-causes|service-reason)\.ts|status\/blocked-count\.ts)/,
+  /^src\/daemon\/(?!types\.ts|messages\/(?:gossip-messages|problems\/.*|service-reason)\.ts|status\/blocked-count\.ts)/,
   /^node_modules\/(?!commander\/)/,
 ];
-/** The most modules that may run, of several hundred. Seven of them are commander. */
-const MOST_MODULES = 40;
+/** The most modules that may run, of several hundred. Seven of them are commander, and nine are the tables of problems. */
+const MOST_MODULES = 49;
 const PRINTING: readonly (readonly [args: string, own: string])[] = [
   ['lbctl --help', 'src/cli/lbctl.ts'],
   ['lbctl version', 'src/cli/commands/version.ts'],

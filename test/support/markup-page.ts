@@ -1,4 +1,4 @@
-import { problem } from '../../src/daemon/messages/problem.ts';
+import { problem } from '../../src/daemon/messages/problems/problem.ts';
 import { MetricsServer } from '../../src/daemon/run/metrics/metrics-server.ts';
 import { StatusPage } from '../../src/daemon/run/status-page/status-page.ts';
 import { MAX_POOL_ROWS } from '../../src/daemon/status/page-document.ts';
@@ -22,7 +22,7 @@ const routed = ip('203.0.113.1');
 const problems = [
   { severity: 'error' as const, text: `${markup}problem`, code: 'x', remedy: `${markup}remedy` },
   ...['192.0.2.10', '192.0.2.11'].map((each) =>
-    problem('address-unowned', `${each} has no owner: ${markup}cause`, { address: each }),
+    problem('address-unowned', { address: each, reason: `${markup}cause` }),
   ),
 ];
 const status = statusDocument({

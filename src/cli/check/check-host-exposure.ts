@@ -90,7 +90,7 @@ function describeFilter(config: Config, observed: NetworkInput): readonly Remark
         ),
       ),
   );
-  const learned = learnedAddresses(host, filters).map((text) =>
+  const learned = learnedAddresses(host, filters).map(({ text }) =>
     warning(`${text}. Turn off DHCP and router advertisements there, or configure a static address.`),
   );
   return [...nicNotes, ...learned, ...openVips];

@@ -1,5 +1,5 @@
 import type { Config } from '../../config/types.ts';
-import { ciliumHostPoolError } from '../../daemon/messages/cilium-host-pool.ts';
+import { ciliumHostPoolProblem } from '../../daemon/messages/cilium-host-pool.ts';
 import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
 import { type Section, warning } from './check-report.ts';
 import type { ObservedHost } from './observe-host.ts';
@@ -10,7 +10,7 @@ export function checkHostPool(
   observed: Pick<ObservedHost, 'links'> | string,
 ): Section {
   const reason =
-    typeof observed === 'string' ? undefined : ciliumHostPoolError(hostPoolOf(pools), observed.links);
+    typeof observed === 'string' ? undefined : ciliumHostPoolProblem(hostPoolOf(pools), observed.links)?.text;
   const remarks = reason === undefined ? [] : [warning(`The ${reason}. Existing Services keep the address.`)];
   return { title: "The host's own address", remarks };
 }

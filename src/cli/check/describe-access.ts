@@ -1,7 +1,7 @@
 import { poolContains } from '../../config/pool-rules.ts';
 import type { Config, KubernetesConfig } from '../../config/types.ts';
 import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
-import { missingNodeText } from '../../daemon/state/hosts/own-node.ts';
+import { missingNodeProblem } from '../../daemon/state/hosts/own-node.ts';
 import { matchedSelectors, unmatchedSelectors } from '../../daemon/status/selector-problems.ts';
 import type { TokenStatus } from '../../kube/account-token.ts';
 import { loopbackHint } from '../../kube/api-failure.ts';
@@ -43,7 +43,7 @@ export function describeAccess(
       // Warn if this host has no Node object. A cluster without any Nodes gets no warning, because it is still being set up.
       ...(otherNodes === undefined || otherNodes.length === 0
         ? []
-        : [warning(capitalised(`${missingNodeText(host.node, otherNodes, ownIps)}.`))]),
+        : [warning(capitalised(`${missingNodeProblem(host.node, otherNodes, ownIps).text}.`))]),
     ],
   };
 }
@@ -156,7 +156,7 @@ export function describeNodes(config: Config, { api }: AccessReport): Section {
     );
   }
   const labels = new Map(api.nodes.map(({ name, labels = {} }) => [name, labels]));
-  const unmatched = unmatchedSelectors(config, labels).map((text) => warning(capitalised(`${text}.`)));
+  const unmatched = unmatchedSelectors(config, labels).map(({ text }) => warning(capitalised(`${text}.`)));
   const matchedNotes = matchedSelectors(config, labels).map((text) => note(`${text}.`));
   return { title, remarks: [...remarks, ...matchedNotes, ...unmatched] };
 }

@@ -2,8 +2,8 @@ import type { Config, PoolConfig } from '../../config/types.ts';
 import { portRefusal, whyReserved } from '../../daemon/controllers/allocation/host-ports.ts';
 import { Provenance } from '../../daemon/controllers/allocation/provenance.ts';
 import { spreadRefusals } from '../../daemon/features/spread/spread-ports.ts';
-import { refusalTexts } from '../../daemon/features/spread/status.ts';
-import { ciliumHostPoolError } from '../../daemon/messages/cilium-host-pool.ts';
+import { refusalProblems } from '../../daemon/features/spread/status.ts';
+import { ciliumHostPoolProblem } from '../../daemon/messages/cilium-host-pool.ts';
 import {
   finalizerMessage,
   inOneLine,
@@ -121,7 +121,7 @@ function hostAddressLookup(pools: Config['pools'], links: readonly Link[]): Host
       const port = service.ports.find(whyReserved);
       const ciliumReason = hasHostAddress(service)
         ? undefined
-        : ciliumHostPoolError(hostPoolOf(pools), links);
+        : ciliumHostPoolProblem(hostPoolOf(pools), links)?.text;
       const reason = ciliumReason ?? (port && portRefusal(port, ip, whyReserved(port) ?? ''));
       return reason === undefined ? { kind: 'usable' } : { kind: 'blocked', reason };
     },
@@ -266,7 +266,7 @@ function describeSpread(
     services: users.map(({ key }) => key),
   }));
   const refused = spreadRefusals(addresses, new Map(services.map((each) => [each.key, each])), config);
-  return refusalTexts(refused, config).map((text) => warning(text));
+  return refusalProblems(refused, config).map(({ text }) => warning(text));
 }
 
 function describeFinalizers({ key, service, foreignFinalizers }: ListedService): readonly Remark[] {

@@ -3,7 +3,7 @@ import { hostname } from 'node:os';
 import { parseConfig } from '../../config/parse.ts';
 import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config, ConfigListing } from '../../config/types.ts';
-import type { Topic } from '../../daemon/messages/problem-kind.ts';
+import { type Topic, topicOf } from '../../daemon/messages/problems/problem-codes.ts';
 import { loadHostConfig } from '../../daemon/run/config-map/config-source.ts';
 import type { Problem, StatusDocument } from '../../daemon/types.ts';
 import { checkAccess } from '../../kube/io/credentials/access-check.ts';
@@ -36,7 +36,6 @@ import {
   renderDiagnoses,
   statusFindings,
   toFinding,
-  topicOf,
 } from './findings.ts';
 import { diagnoseHost, type FreeSpace } from './host.ts';
 import { diagnoseMembers } from './members.ts';

@@ -1,7 +1,6 @@
 /** The findings of `lbctl doctor`, and their text and JSON output. Pure. */
 
-import { PROBLEM_KINDS, type ProblemCode } from '../../daemon/messages/problem-codes.ts';
-import type { Topic } from '../../daemon/messages/problem-kind.ts';
+import { type Topic, topicOf } from '../../daemon/messages/problems/problem-codes.ts';
 import type { Problem, StatusDocument } from '../../daemon/types.ts';
 import type { Paint, Style } from '../../lib/text/table.ts';
 import type { Remark, Section } from '../check/check-report.ts';
@@ -33,9 +32,9 @@ export function statusFindings(problems: readonly Problem[], topic: Topic): read
   return problems.filter(({ code }) => topicOf(code) === topic).map(toFinding);
 }
 
-/** Omits the advice to run doctor. */
-export function toFinding({ severity, text, remedy }: Problem): Finding {
-  return finding(severity, text, remedy === 'lbctl doctor' ? undefined : remedy);
+/** Omits the remedy of `network-silent`, which is to run doctor. */
+export function toFinding({ severity, text, code, remedy }: Problem): Finding {
+  return finding(severity, text, code === 'network-silent' ? undefined : remedy);
 }
 
 /** The problems that say what this host does not reach on its VIP networks. */
@@ -44,13 +43,6 @@ export function ownNetworkProblems({ problems, election }: StatusDocument): read
     ({ code, subjects }) =>
       code === 'network-silent' || (code === 'network-unreachable' && subjects?.host === election?.name),
   );
-}
-
-/** Returns the topic, such as `Hosts`, of an `lbctl status` problem code; undefined for a code that this version does not know. */
-export function topicOf(code: string | undefined): Topic | undefined {
-  return code !== undefined && Object.hasOwn(PROBLEM_KINDS, code)
-    ? PROBLEM_KINDS[code as ProblemCode].topic
-    : undefined;
 }
 
 /** Converts the results of `lbd check` to doctor's findings, leaving out those that are only informational. */

@@ -1,8 +1,8 @@
 /** Doctor's section on this host: its NICs, routes and free disk space. Pure. */
 
 import type { Config } from '../../config/types.ts';
-import { missingAddressText, nicProblem } from '../../daemon/messages/nic-problems.ts';
-import type { ProblemCode } from '../../daemon/messages/problem-codes.ts';
+import { nicProblem } from '../../daemon/messages/nic-problems.ts';
+import type { ProblemCode } from '../../daemon/messages/problems/problem-codes.ts';
 import type { Problem, StatusDocument } from '../../daemon/types.ts';
 import type { Nic } from '../../iface/host/nic.ts';
 import { interfacesInUse, v4Subnets } from '../../iface/host/nic-selection.ts';
@@ -52,18 +52,14 @@ export function diagnoseHost(
   const lostRoutes = problemsWithCode('default-route-lost').map(toFinding);
   const hasRoute = defaultRoutes.v4 || defaultRoutes.v6 || lostRoutes.length > 0;
   const downProblems = problemsWithCode('nic-down', 'nic-without-carrier');
-  // An older lbd reports a down NIC without its name. Doctor must then guess which NICs are needed, as it does without a daemon.
-  const problemsWithoutNic = downProblems.filter(({ subjects }) => subjects === undefined);
+  // Without a daemon, doctor must guess which NICs are needed.
   const isRequired = (nic: Nic) =>
-    status === undefined || problemsWithoutNic.length > 0
+    status === undefined
       ? vipNetworksOn(nic, host).length > 0 || isNicNeeded(nic, config, links, hasRoute)
       : downProblems.some(({ subjects }) => subjects?.nic === nic.name);
   const downNics = host.nics.filter((nic) => !nic.up && isRequired(nic));
   const downFindings = downNics.map((nic) => downNicFinding(nic, links, status));
-  const otherDown = problemsWithoutNic.filter(
-    ({ remedy }) => !downFindings.some((each) => each.remedy === remedy),
-  );
-  const nicFindings = [...downFindings, ...[...otherDown, ...addressProblems].map(toFinding)];
+  const nicFindings = [...downFindings, ...addressProblems.map(toFinding)];
   const noIpv4 = nicFindings.length === 0 ? noIpv4Finding(config, host.nics) : undefined;
   const faults = noIpv4 === undefined ? nicFindings : [noIpv4];
   if (faults.length > 0) {
@@ -82,7 +78,8 @@ export function diagnoseHost(
 function shortCause(downNic: Nic | undefined, addressProblem: Problem | undefined): string | undefined {
   if (downNic !== undefined) return `${downNic.name} is down`;
   const { nic, address } = addressProblem?.subjects ?? {};
-  return nic === undefined ? undefined : missingAddressText(nic, address);
+  if (nic === undefined) return undefined;
+  return address === undefined ? `${nic} has no IP address` : `${nic} lost its IP address ${address}`;
 }
 
 /** True if VIPs or the route to other hosts depend on the NIC. False for idle container bridges and unplugged spare NICs. */

@@ -1,7 +1,6 @@
 /** Doctor's section on the other hosts: what `lbctl status` reports about them, and whether gossip can reach them. Pure. */
 
-import { problem } from '../../daemon/messages/problem.ts';
-import { withoutSymptoms } from '../../daemon/messages/root-causes.ts';
+import { withoutSymptoms } from '../../daemon/messages/problems/root-causes.ts';
 import type { ElectionStatus, MemberStatus, Problem } from '../../daemon/types.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding, mostUrgentFirst, statusFindings } from './findings.ts';
@@ -31,13 +30,10 @@ export function diagnoseMembers(
     const member = others.find(({ name }) => name === probe.name);
     return member === undefined ? [] : findingsOfProbe(member, probe);
   });
-  // Gossip declares a live host dead if a firewall blocks its port. Build the `member-dead` problems that are false for this reason.
-  const falseDeadReports = probes
-    .filter(isGossipPortBlocked)
-    .map(({ name }) => problem('member-dead', '', { host: name }));
-  // Drop the false `member-dead` problems. lbd 0.2.0 has no field for the host name, so compare the remedy text, which contains it.
+  // Gossip declares a live host dead if a firewall blocks its port. The probe's finding replaces that problem.
+  const blockedHosts = new Set(probes.filter(isGossipPortBlocked).map(({ name }) => name));
   const realProblems = problems.filter(
-    ({ code, remedy }) => !falseDeadReports.some((each) => each.code === code && each.remedy === remedy),
+    ({ code, subjects }) => code !== 'member-dead' || !blockedHosts.has(subjects?.host ?? ''),
   );
   const count = plural(others.length, 'other host');
   const scope = probes.length < others.length ? `${probes.length} of them probed and` : 'all';

@@ -44,10 +44,10 @@ export function diagnoseReturnPaths(
   hints: readonly string[] = [],
 ): Diagnosis {
   const { title } = checked;
-  const reported = problems.map(toFinding);
+  const reasons = problems.flatMap(({ code, args }) => (code === 'source-routing' && args?.['reason']) || []);
   const known = [
-    ...reported,
-    ...findingsOf([checked]).filter(({ text }) => !reported.some((each) => isSame(each.text, text))),
+    ...problems.map(toFinding),
+    ...findingsOf([checked]).filter(({ text }) => !reasons.some((reason) => text.includes(reason))),
   ];
   if (typeof tests === 'string')
     return {
@@ -110,10 +110,6 @@ function untestedFindings(
   );
   if (gateway === undefined || isGatewayResolved === true || isProbed) return [];
   return untested(`the gateway ${gateway} on ${nic}`);
-}
-
-function isSame(statusText: string, checkText: string): boolean {
-  return statusText.endsWith(checkText.replace(/^lbd /, ''));
 }
 
 function nameOf({ network, subnets, family }: ReturnPath): string {

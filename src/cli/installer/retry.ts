@@ -1,6 +1,7 @@
 /** Repeats a step of the installer's pod, and tells the operator why it is waiting. */
 
 import { setTimeout as sleep } from 'node:timers/promises';
+import { withoutDurations } from '../../daemon/status/cluster/public-text.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { exponentialBackoffMs } from '../../lib/time.ts';
 import type { CliIo } from '../cli-io.ts';
@@ -35,17 +36,13 @@ export async function retry<T>(
       const reason = error.cause === undefined ? error.message : errorText(error);
       // In a crash loop, the cause of the last crash stays while lbd starts again.
       const text = isStarting ? (lastText ?? 'waiting for lbd to become healthy') : reason;
-      if (withoutTimings(text) !== withoutTimings(lastText)) printLines(text, io);
+      // The report of `lbd check` has response times, which differ in each attempt.
+      if (withoutDurations(text) !== withoutDurations(lastText ?? '')) printLines(text, io);
       lastText = text;
       setState({ waitsFor: text.split('\n').at(-1) ?? text });
     }
     await sleep(exponentialBackoffMs(failures, FIRST_RETRY_MS, maxDelayMs));
   }
-}
-
-/** The report of `lbd check` has response times, which differ in each attempt. */
-function withoutTimings(text = ''): string {
-  return text.replaceAll(/\d+ ms\b/g, '');
 }
 
 export function printLines(text: string, io: CliIo): void {

@@ -4,6 +4,7 @@ import { execFile } from 'node:child_process';
 import { publicConfigText } from '../../daemon/status/cluster/public-text.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { sentenceOf } from '../../lib/log/log-sentence.ts';
+import { STATUS_HINT } from '../control-client.ts';
 import { parseJsonObject } from '../journal-events.ts';
 
 type Entry = Readonly<Record<string, unknown>>;
@@ -28,7 +29,7 @@ export async function explainNoResponse(error: unknown): Promise<never> {
 
 /** An error of the control socket, without its advice. */
 export function noResponseText(error: unknown): string {
-  return errorText(error).replace(/; see "systemctl .*/, '');
+  return errorText(error).split(`; ${STATUS_HINT}`, 1).join();
 }
 
 /** Resolves with undefined if lbd is running, or if the cause is unknown. Never rejects. */
@@ -88,7 +89,9 @@ function textOf({ MESSAGE: message }: Entry): string {
   return publicConfigText(fields === undefined ? message : sentenceOf(String(fields['event']), fields));
 }
 
-/** `daemon.crash-loop` only counts earlier attempts. A line on stderr has no event name, so this matches the sentence. */
+/** `daemon.crash-loop` only counts earlier attempts. A line on stderr has no event name, so this compares it with the event's sentence. */
 function isCause(text: string): boolean {
-  return text !== '' && !text.startsWith('lbd exited unexpectedly ');
+  const withoutNumbers = (line: string) => line.replaceAll(/\d+/g, '');
+  const crashLoop = sentenceOf('daemon.crash-loop', { crashes: 2, pause_ms: 0 });
+  return text !== '' && !withoutNumbers(text).startsWith(withoutNumbers(crashLoop));
 }

@@ -1,7 +1,8 @@
+import type { ProblemCode } from '../../daemon/messages/problems/problem-codes.ts';
 import { REASON_SEPARATOR } from '../../daemon/messages/service-reason.ts';
 import type { Problem } from '../../daemon/types.ts';
 
-/** The problems listed at the top of `lbctl status`. Used to avoid repeating their text in the rows below. */
+/** The problems listed at the top of `lbctl status`. Used to avoid repeating their reasons in the rows below. */
 export class ListedProblems {
   readonly #problems: readonly Problem[];
 
@@ -9,12 +10,12 @@ export class ListedProblems {
     this.#problems = problems;
   }
 
-  has(text: string): boolean {
-    return this.#problems.some((each) => each.text.includes(text));
+  has(...codes: readonly ProblemCode[]): boolean {
+    return this.#problems.some(({ code }) => codes.includes(code as ProblemCode));
   }
 
   /**
-   * Shortens a row's REASON text to "see error above" where the problem list already has that text. Only problems about the row's own
+   * Shortens a row's REASON text to "see error above" where a listed problem has the same reason. Only problems about the row's own
    * Service or VIP count, because `lbctl status` lists just the first few problems of each kind.
    */
   shorten(reason: string, rowSubjects: readonly string[]): string {
@@ -23,7 +24,7 @@ export class ListedProblems {
       Object.values(subjects).some((name) => rowSubjects.includes(name)),
     );
     const parts = reason.split(REASON_SEPARATOR).map((part) => {
-      const problem = rowProblems.find(({ text }) => text.includes(part));
+      const problem = rowProblems.find(({ args }) => args?.['reason']?.includes(part));
       return problem === undefined ? part : `see ${problem.severity} above`;
     });
     return rowProblems.length === 0 ? reason : [...new Set(parts)].join(REASON_SEPARATOR);

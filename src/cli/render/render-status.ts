@@ -1,4 +1,4 @@
-import { withoutSymptoms } from '../../daemon/messages/root-causes.ts';
+import { withoutSymptoms } from '../../daemon/messages/problems/root-causes.ts';
 import {
   isPending,
   joinReasons,
@@ -106,23 +106,14 @@ function headerRows(document: StatusDocument, context: RenderContext): readonly 
   ];
 }
 
-/** True if the problem list already explains this API error. While the API server is unreachable, the outage explains every error. */
-function isErrorListed(
-  error: string | undefined,
-  kubernetes: Kubernetes,
-  { listedProblems }: RenderContext,
-): boolean {
-  const cause = (kubernetes.reachable ? undefined : kubernetes.error) ?? error;
-  return cause !== undefined && listedProblems.has(cause);
-}
-
 /** True if the problem list already explains a failing Kubernetes watch. Objects missing from a relist are always in that list. */
 function isWatchErrorListed(
   { doubt, error }: ReflectorStatus,
   kubernetes: Kubernetes,
   context: RenderContext,
 ): boolean {
-  return doubt !== undefined || isErrorListed(error, kubernetes, context);
+  const hasFailed = error !== undefined || (!kubernetes.reachable && kubernetes.error !== undefined);
+  return doubt !== undefined || (hasFailed && context.listedProblems.has('api-unreachable', 'api-refuses'));
 }
 
 function configMapCell({ name, revision, refused }: ConfigMapStatus): Cell {
@@ -191,7 +182,7 @@ function apiServerCell(kubernetes: Kubernetes, { listedProblems, isVerbose }: Re
   const server = kubernetes.server ?? 'unknown';
   if (kubernetes.reachable) return `${server}, ${reachableText(kubernetes.reflectors)}`;
   const error =
-    kubernetes.error === undefined || listedProblems.has(kubernetes.error) ? '' : `: ${kubernetes.error}`;
+    kubernetes.error === undefined || listedProblems.has('api-unreachable') ? '' : `: ${kubernetes.error}`;
   const cache = kubernetes.fromCache && isVerbose ? '; using the Services cached in the state directory' : '';
   return { text: `${server}, unreachable${error}${cache}`, style: 'red' };
 }
@@ -233,11 +224,10 @@ function reflectorCell(reflector: ReflectorStatus): Cell {
   return { text: `${parts.join(', ')}${error}`, style: 'yellow' };
 }
 
-function allocatorCell(kubernetes: Kubernetes, context: RenderContext): Cell {
-  const { allocator } = kubernetes;
+function allocatorCell({ allocator }: Kubernetes, { listedProblems }: RenderContext): Cell {
   const { error } = allocator;
   if (error !== undefined)
-    return { text: isErrorListed(error, kubernetes, context) ? 'unknown' : error, style: 'red' };
+    return { text: listedProblems.has('lease-failed', 'api-unreachable') ? 'unknown' : error, style: 'red' };
   if (allocator.self) return 'this host';
   if (allocator.holder === undefined) return { text: 'none: new Services get no VIP', style: 'yellow' };
   return allocator.holder;

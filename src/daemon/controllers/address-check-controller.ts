@@ -11,7 +11,7 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import { problem } from '../messages/problem.ts';
+import { problem, problemIf } from '../messages/problems/problem.ts';
 import type { Problem } from '../types.ts';
 import type { Controller } from './controller.ts';
 
@@ -44,7 +44,6 @@ type RunningCheck = {
 
 /** Runs the health checks of `[[address]]` entries on this host. */
 export class AddressCheckController implements Controller {
-  readonly problemCode = 'address-certificate';
   readonly #options: AddressCheckOptions;
   #config: AddressCheckOptions['config'];
   readonly #checks = new Map<string, RunningCheck>();
@@ -111,31 +110,18 @@ export class AddressCheckController implements Controller {
     );
   }
 
-  /** Warns about expiring or mismatched server certificates. They affect the VIP's clients, not lbd. */
-  problems(): readonly string[] {
-    return [...this.#checks.values()].flatMap(({ address: { name, ips, check }, certificate }) => {
-      if (certificate === undefined) return [];
-      const subject = `${name}: the certificate at ${check.text} on this host`;
-      const expiry = expiryText(certificate, Date.now());
-      const missing = missingIps(certificate, ips);
+  /** Warns about server certificates that the VIP's clients reject, and about checks that pass without proving that the server is healthy. */
+  problems(): readonly Problem[] {
+    return [...this.#checks.values()].flatMap(({ address, certificate, state, weakCheckReason }) => {
+      const args = { name: address.name, check: address.check.text };
+      const expiry = certificate && expiryText(certificate, Date.now());
+      const addresses = certificate && missingIps(certificate, address.ips).join(' and ');
       return [
-        ...(expiry === undefined ? [] : [`${subject} ${expiry}`]),
-        ...(missing.length === 0 ? [] : [`${subject} is not valid for ${missing.join(' and ')}`]),
+        ...problemIf('address-certificate', expiry, { variant: 'expiry', ...args }),
+        ...(addresses ? [problem('address-certificate', { variant: 'mismatch', ...args, addresses })] : []),
+        ...(state.isPassing ? problemIf('check-weak', weakCheckReason, args) : []),
       ];
     });
-  }
-
-  /** Warns about health checks that pass without proving that the server is healthy. */
-  codedProblems(): readonly Problem[] {
-    return [...this.#checks.values()].flatMap(({ address: { name, check }, state, weakCheckReason }) =>
-      weakCheckReason === undefined || !state.isPassing
-        ? []
-        : problem(
-            'check-weak',
-            `${name}: the health check ${check.text} cannot detect an unhealthy server on this host: ${weakCheckReason}`,
-            { name },
-          ),
-    );
   }
 
   /** Counts VIP moves that were caused by slow health check responses, for flap damping. */

@@ -37,6 +37,7 @@ import { type Environment, runtimeFile } from '../../sys/files/runtime-file.ts';
 import { isAbsent, readStateFile } from '../../sys/files/state-file.ts';
 import { StateFileWriter } from '../../sys/files/state-file-writer.ts';
 import { inOwnLoopTurn, ownLoopTurn, runInSlices } from '../../sys/time-slices.ts';
+import { problem } from '../messages/problems/problem.ts';
 import {
   type CacheEntries,
   RouteInputCache,
@@ -53,6 +54,7 @@ import {
   type SettingLocator,
   withPeerProblems,
 } from '../status/bgp-status.ts';
+import type { Problem } from '../types.ts';
 import { type BgpDocument, type BgpPeerStatus, type BgpRouteStatus, STATUS_VERSION } from '../types.ts';
 import type { Controller } from './controller.ts';
 import type { DescriptorStore } from './descriptors.ts';
@@ -105,7 +107,6 @@ const MANY_VIPS = 1_000;
 
 /** Advertises this host's VIPs over BGP. A route goes out after its VIP is added, and is withdrawn before the VIP is removed. */
 export class BgpController implements Controller {
-  readonly problemCode = 'router-unknown';
   /** Whether the previous lbd process had no BGP session when it exited. */
   readonly hadNoSession: boolean;
   readonly #options: BgpControllerOptions;
@@ -398,8 +399,9 @@ export class BgpController implements Controller {
     this.#options.onRemovable();
   }
 
-  problems(): readonly string[] {
-    return this.#routerDiscovery?.problems.map(({ problem }) => `BGP: ${problem}`) ?? [];
+  problems(): readonly Problem[] {
+    const failures = this.#routerDiscovery?.problems ?? [];
+    return failures.map((failure) => problem('router-unknown', { reason: failure.problem }));
   }
 
   async close(): Promise<void> {

@@ -1,22 +1,8 @@
 import type { Config } from '../../config/types.ts';
 import type { KernelChanges } from '../../iface/host/observed.ts';
 import type { Steps } from '../../lib/steps.ts';
-import { problem } from '../messages/problem.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';
-
-/** The problem codes that `problemCode` may have: those whose remedy text takes no parameters. */
-type ControllerProblemCode =
-  | 'address-certificate'
-  | 'connections-not-kept'
-  | 'conntrack-strict'
-  | 'dead-nodes'
-  | 'host-pool-cilium'
-  | 'metrics-port'
-  | 'neighbours-full'
-  | 'not-spread'
-  | 'router-unknown'
-  | 'source-routing';
 
 /** A component that applies the `VipPlan` or monitors VIPs. The daemon calls all controllers in order. Every hook is optional. */
 export interface Controller {
@@ -31,21 +17,9 @@ export interface Controller {
   /** True while urgent netlink requests are pending. The reconciler then pauses, so that the kernel's replies are handled first. */
   readonly awaitsKernel?: boolean;
   /** Problems to show in `lbctl status`. */
-  problems?(): readonly string[];
-  /** The code (docs/reference/problems.md) of all texts from `problems()`. Default: `config-warning`. */
-  readonly problemCode?: ControllerProblemCode;
-  /** More problems for `lbctl status`, each with its own problem code. */
-  codedProblems?(): readonly Problem[];
+  problems?(): readonly Problem[];
   /** Removes everything that the controller added to the host. Resolves when the kernel has confirmed it. */
   removeAll?(): Promise<void>;
   /** Stops the controller, and leaves its VIPs on the host. */
   close?(): void | Promise<void>;
-}
-
-export function problemsOf(controller: Controller): readonly Problem[] {
-  const code = controller.problemCode ?? 'config-warning';
-  return [
-    ...(controller.problems?.() ?? []).map((text) => problem(code, text)),
-    ...(controller.codedProblems?.() ?? []),
-  ];
 }

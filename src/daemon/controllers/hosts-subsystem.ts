@@ -84,7 +84,7 @@ export function buildHosts(
     ciliumNodes,
     prefixPool,
     addresses,
-    controllers: [{ codedProblems: () => forwarding.codedProblems() }],
+    controllers: [{ problems: () => forwarding.problems() }],
     start: () => forwarding.start(),
     /** Stops testing whether this host can forward traffic. Called at shutdown; the last result stays readable. */
     quiesce: () => forwarding.close(),

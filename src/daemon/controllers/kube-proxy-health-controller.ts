@@ -9,7 +9,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import { problem, problemList } from '../messages/problem.ts';
+import { problem, problemList } from '../messages/problems/problem.ts';
 import type { ServiceEligibility } from '../plan/eligible-nodes.ts';
 import { limitUnready } from '../plan/unready-limit.ts';
 import type { Problem } from '../types.ts';
@@ -64,7 +64,9 @@ export class KubeProxyHealthController {
       (vipsByService.get(service) ?? []).map((ip) => ({ ip, service, reason })),
     );
     const declined = limitUnready(vips, this.#checks.ready());
-    const unready = new Map(declined.map(({ ip, service, reason }) => [ip, notReadyText(service, reason)]));
+    const unready = new Map(
+      declined.map(({ ip, service, reason }) => [ip, problem('kube-proxy', { service, reason }).text]),
+    );
     this.#unreadyVips = declined;
     return { ...wanted, unready };
   }
@@ -75,9 +77,9 @@ export class KubeProxyHealthController {
   }
 
   /** A problem for each Service for which this host's kube-proxy is not ready, quoting kube-proxy's response. */
-  codedProblems(): readonly Problem[] {
+  problems(): readonly Problem[] {
     return problemList([...this.#checks.failing()], ([service, reason]) =>
-      problem('kube-proxy', notReadyText(service, reason), { service }),
+      problem('kube-proxy', { service, reason }),
     );
   }
 
@@ -142,10 +144,6 @@ export function kubeProxyHealthOf(
   return kubernetes.healthCheckNodePorts
     ? new KubeProxyHealthController({ ...options, node: host.node })
     : undefined;
-}
-
-function notReadyText(service: ServiceKey, reason: string): string {
-  return `kube-proxy on this host is not ready for ${service}: its healthCheckNodePort ${reason}`;
 }
 
 function heldIpsOf(addresses: readonly AddressStatus[]): readonly Ip[] {

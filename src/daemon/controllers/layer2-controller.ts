@@ -23,7 +23,7 @@ import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import type { CoordinatorDriver } from '../../layer2-coordinator/io/coordinator-driver.ts';
 import type { Instant } from '../../lib/time.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
-import { problem, problemList } from '../messages/problem.ts';
+import { problem, problemList } from '../messages/problems/problem.ts';
 import { layer2PlanEventOf, type VipPlan } from '../plan/vip-plan.ts';
 import { OrdinarySubnetWatch } from '../state/ordinary-subnets.ts';
 import { type ClusterNetwork, clusterOverlap } from '../state/subnet-conflicts.ts';
@@ -124,7 +124,7 @@ export class Layer2Controller implements Controller {
     return [...this.#options.coordinator.layer2Driver.statuses(), ...this.#unservedVips];
   }
 
-  codedProblems(): readonly Problem[] {
+  problems(): readonly Problem[] {
     const { coordinator } = this.#options;
     if (this.#options.config().gossip === undefined)
       return missingNicProblems(coordinator.layer2Driver.host());
@@ -151,7 +151,7 @@ export class Layer2Controller implements Controller {
 function missingNicProblems({ vipNetworks = [] }: HostView): readonly Problem[] {
   const missing = vipNetworks.filter(({ nic, conflict }) => nic === undefined && conflict === undefined);
   return problemList(missing, ({ name, whyNoNic }) =>
-    problem('network-missing', `no host has an interface for ${name}: ${whyNoNic}`, { network: name }),
+    problem('network-missing', { network: name, reason: whyNoNic ?? '' }),
   );
 }
 

@@ -2,7 +2,7 @@ import type { Config } from '../../config/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
-import { problem, problemList } from '../messages/problem.ts';
+import { problem, problemList, truncateProblems } from '../messages/problems/problem.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 import { DelayedWithdrawals } from '../state/delayed-withdrawals.ts';
 import { overruledServices, unmatchedSelectors } from '../status/selector-problems.ts';
@@ -33,7 +33,7 @@ export class SelectorController implements Controller {
     this.#withdrawalTimer.set(this.delayedWithdrawals.finish());
   }
 
-  codedProblems(): readonly Problem[] {
+  problems(): readonly Problem[] {
     const { config, cluster } = this.#options;
     const shared = this.#plan?.addresses.filter(({ services }) => services.length > 1) ?? [];
     const overruled = shared.flatMap(({ ip, services }) =>
@@ -42,9 +42,10 @@ export class SelectorController implements Controller {
         services.flatMap((key) => cluster.services().get(key as ServiceKey) ?? []),
       ),
     );
-    return [unmatchedSelectors(config(), cluster.nodeLabels()), overruled].flatMap((texts) =>
-      problemList(texts, (text) => problem('node-selector', text)),
-    );
+    return [
+      ...truncateProblems(unmatchedSelectors(config(), cluster.nodeLabels())),
+      ...problemList(overruled, (args) => problem('node-selector', args)),
+    ];
   }
 
   close(): void {

@@ -1,6 +1,7 @@
+import { isDeepStrictEqual } from 'node:util';
 import type { Logger } from '../../lib/log/logger.ts';
 import type { StoreUsage } from '../../sys/systemd-store.ts';
-import { problem } from '../messages/problem.ts';
+import { type ProblemArguments, problem } from '../messages/problems/problem.ts';
 import type { Problem } from '../types.ts';
 import type { Controller } from './controller.ts';
 import type { DescriptorStore } from './descriptors.ts';
@@ -26,7 +27,7 @@ export class VerifiedStore implements DescriptorStore, Controller {
   readonly #expectedDescriptors: Map<string, number | undefined>;
   #verifyTimer: NodeJS.Timeout | undefined;
   #isClosed = false;
-  #problemText: string | undefined;
+  #loss: ProblemArguments<'sockets-not-stored'> | undefined;
 
   /** `queryUsage` asks systemd how many descriptors it stores. It is undefined if lbd does not run under systemd. */
   constructor(
@@ -55,11 +56,11 @@ export class VerifiedStore implements DescriptorStore, Controller {
 
   /** True if systemd lacks some sockets, so that their nftables tables will vanish when this process exits. */
   get hasMissingSockets(): boolean {
-    return this.#problemText !== undefined;
+    return this.#loss !== undefined;
   }
 
-  codedProblems(): readonly Problem[] {
-    return this.#problemText === undefined ? [] : [problem('sockets-not-stored', this.#problemText)];
+  problems(): readonly Problem[] {
+    return this.#loss === undefined ? [] : [problem('sockets-not-stored', this.#loss)];
   }
 
   /** Stops checking and resending. Call this before the stored sockets are closed, because their descriptor numbers may be reused. */
@@ -85,16 +86,14 @@ export class VerifiedStore implements DescriptorStore, Controller {
     this.#verifyTimer = undefined;
     if (usage === undefined) return this.#scheduleVerify(RETRY_MS, this.hasMissingSockets);
     if (usage.count >= this.#expectedDescriptors.size) {
-      this.#problemText = undefined;
+      this.#loss = undefined;
       return;
     }
     // Sockets are missing. Resend them once before warning: the first message may have found systemd's queue full.
     if (!shouldResend) return this.#scheduleVerify(0, true);
-    const [count, expected, cause] = [usage.count, this.#expectedDescriptors.size, causeOf(usage)];
-    const lossText = `systemd stored only ${count} of ${expected} sockets, so a restart of lbd interrupts its nftables rules: ${cause}`;
-    if (lossText !== this.#problemText)
-      this.#logger.warn({ count, expected, cause }, 'systemd.sockets-not-stored');
-    this.#problemText = lossText;
+    const loss = { count: usage.count, expected: this.#expectedDescriptors.size, cause: causeOf(usage) };
+    if (!isDeepStrictEqual(loss, this.#loss)) this.#logger.warn(loss, 'systemd.sockets-not-stored');
+    this.#loss = loss;
     this.#scheduleVerify(RETRY_MS, true);
   }
 }

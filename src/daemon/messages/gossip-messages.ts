@@ -13,7 +13,6 @@ export function downReasonText(reasonCode: string | undefined): string | undefin
   return reasonCode === undefined ? undefined : (TEXT_BY_CODE[reasonCode] ?? reasonCode);
 }
 
-export const COMPARE_KEYS = 'compare "lbctl keys list" on both hosts';
 const OTHER_VERSION = 'uses a different gossip protocol version';
 
 /** Messages for why this host rejects another host's gossip. Duplicates, attacks and corruption have none: they are only counted. */
@@ -22,6 +21,6 @@ export const REJECTION_TEXTS: Readonly<Record<string, string>> = {
   'malformed-version': OTHER_VERSION,
   sealing: 'has a different encryption setting: set the same [gossip] key_file on both hosts',
   label: 'has a different [gossip] label',
-  key: `uses a different gossip key: ${COMPARE_KEYS}`,
+  key: 'uses a different gossip key: compare "lbctl keys list" on both hosts',
   source: 'is not listed in [gossip] allow',
 };

@@ -3,7 +3,7 @@ import { type LoadedFiles, listConfig } from '../../config/io/load.ts';
 import { formatProblem } from '../../config/problem.ts';
 import type { ConfigListing, ConfigProblem } from '../../config/types.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import { problem } from '../messages/problem.ts';
+import { problem } from '../messages/problems/problem.ts';
 import type { Problem, StatusDocument } from '../types.ts';
 import type { ConfigMapController } from './config-map/config-map-controller.ts';
 
@@ -48,11 +48,9 @@ export class ConfigOrigin {
     this.#reloadProblems = [];
     this.#warnings = [
       ...warningsOf(info),
-      ...waiting.map((table) => {
-        const where = isFromConfigMap(table, info) ? 'in the ConfigMap' : 'on disk';
-        const text = `[${table}] changed ${where}: it takes effect when lbd is restarted`;
-        return problem('restart-needed', text);
-      }),
+      ...waiting.map((table) =>
+        problem('restart-needed', { variant: isFromConfigMap(table, info) ? 'config-map' : 'files', table }),
+      ),
     ];
   }
 
@@ -112,7 +110,6 @@ function isFromConfigMap(table: string, info: ConfigInfo): boolean {
 
 function warningsOf({ warnings }: ConfigInfo): readonly Problem[] {
   // Format each warning as an error, which omits the "warning" label. The problem code already says that it is a warning.
-  return warnings.map((warning) =>
-    problem('config-warning', formatProblem({ ...warning, severity: 'error' })),
-  );
+  const reasons = warnings.map((warning) => formatProblem({ ...warning, severity: 'error' }));
+  return reasons.map((reason) => problem('config-warning', { variant: 'setting', reason }));
 }

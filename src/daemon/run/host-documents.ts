@@ -7,7 +7,9 @@ import type { AddressAvailability } from '../../iface/layer2/layer2-types.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import { poolRefusalReason } from '../../ipam/former-addresses.ts';
 import { describeProtected } from '../../ipam/free-addresses.ts';
+import { requestedAddresses } from '../../ipam/requests.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
+import type { ServiceKey } from '../../kube/types.ts';
 import type { DamperStatus } from '../../lib/flap-damper.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { Steps } from '../../lib/steps.ts';
@@ -19,7 +21,7 @@ import type { ExternalIpamController } from '../controllers/allocation/external-
 import type { HostPool } from '../controllers/allocation/host-pool.ts';
 import type { PrefixPool } from '../controllers/allocation/prefix-pool.ts';
 import type { BgpController } from '../controllers/bgp-controller.ts';
-import { type Controller, problemsOf } from '../controllers/controller.ts';
+import type { Controller } from '../controllers/controller.ts';
 import type { Features } from '../controllers/feature.ts';
 import { type GossipController, MAX_LISTED_UNPLACED } from '../controllers/gossip/gossip-controller.ts';
 import type { HostDrain } from '../controllers/gossip/host-drain.ts';
@@ -81,6 +83,7 @@ import {
   type Explanation,
   type OwnerStatus,
   type PoolsDocument,
+  type Problem,
   STATUS_VERSION,
   type StatusDocument,
 } from '../types.ts';
@@ -200,7 +203,10 @@ export class StatusReporter {
     const { host, bgp: routing } = this.#daemon.config();
     const now = bootTimeMs();
     const uptimeMs = now - this.#startedAt;
-    const extraProblems = [...origin.warnings, ...this.#daemon.controllers().flatMap(problemsOf)];
+    const extraProblems = [
+      ...origin.warnings,
+      ...this.#daemon.controllers().flatMap((each) => each.problems?.() ?? []),
+    ];
     const config = origin.status(extraProblems);
     const kubernetes = cluster.status();
     const gossipStatus = this.#daemon.gossip()?.status();
@@ -225,6 +231,10 @@ export class StatusReporter {
       overwrittenServices: statusWrites.overwritten(),
       unservedServices,
       nodeProblem: this.#nodeProblem(),
+      requestOf: (name: string) => {
+        const service = services.get(name as ServiceKey);
+        return service && requestedAddresses(service, this.#daemon.config().kubernetes.compat);
+      },
       pools: withoutStaticVips(
         vipModes.withoutReserved(pools),
         staticAddresses(this.#daemon.config().addresses),
@@ -550,7 +560,7 @@ export class StatusReporter {
     };
   }
 
-  #nodeProblem(): string | undefined {
+  #nodeProblem(): Problem | undefined {
     const { cluster, nodeWatch, layer2Driver } = this.#daemon;
     const { hadNode, ownReason } = nodeWatch;
     return ownNodeProblem({

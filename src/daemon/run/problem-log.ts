@@ -1,6 +1,7 @@
+import { isDeepStrictEqual } from 'node:util';
 import type { Logger } from '../../lib/log/logger.ts';
 import { after, exponentialBackoffMs, type Instant, NEVER } from '../../lib/time.ts';
-import { PROBLEM_KINDS } from '../messages/problem-codes.ts';
+import { topicOf } from '../messages/problems/problem-codes.ts';
 import type { Problem } from '../types.ts';
 
 /** The shortest interval between checks for resolved problems. It grows while nothing changes, because a check is expensive. */
@@ -53,8 +54,8 @@ export class ProblemLog {
     const now = this.#options.now();
     const current = problems.filter(({ omitted }) => omitted === undefined);
     const unmatched = new Set(this.#openProblems);
-    // Several problems can have the same key, so first match those whose text is unchanged.
-    const unchanged = current.map((problem) => takeMatch(unmatched, keyOf(problem), problem.text));
+    // Several problems can have the same key, so first match those whose arguments are unchanged.
+    const unchanged = current.map((problem) => takeMatch(unmatched, keyOf(problem), problem.args));
     const newSubjects = new Set<string>();
     this.#openProblems = current.map((problem, index) => {
       const key = keyOf(problem);
@@ -100,22 +101,21 @@ export class ProblemLog {
   }
 }
 
-/** Removes and returns the first problem with this key and, if given, this text. */
-function takeMatch(problems: Set<OpenProblem>, key: string, text?: string): OpenProblem | undefined {
+/** Removes and returns the first problem with this key and, if given, these arguments. */
+function takeMatch(problems: Set<OpenProblem>, key: string, args?: Problem['args']): OpenProblem | undefined {
   const match = problems
     .values()
-    .find((open) => open.key === key && (text === undefined || open.problem.text === text));
+    .find((open) => open.key === key && (args === undefined || isDeepStrictEqual(open.problem.args, args)));
   if (match !== undefined) problems.delete(match);
   return match;
 }
 
-/** Identifies a problem from one status to the next. Omits the text, whose durations, counts and errors keep changing. */
-function keyOf(problem: Problem): string {
-  return `${problem.code} ${problem.remedy} ${subjectOf(problem)}`;
+/** Identifies a problem from one status to the next. Omits the other arguments, whose durations, counts and errors keep changing. */
+function keyOf({ code, subjects = {} }: Problem): string {
+  return `${code} ${Object.values(subjects).join(' ')}`;
 }
 
 /** A key for what the problem is about: its topic, and the first VIP, Service or host that it names. Falls back to its code. */
 function subjectOf({ code = '', subjects = {} }: Problem): string {
-  const kinds: Readonly<Record<string, { readonly topic: string }>> = PROBLEM_KINDS;
-  return `${kinds[code]?.topic} ${Object.values(subjects)[0] ?? code}`;
+  return `${topicOf(code)} ${Object.values(subjects)[0] ?? code}`;
 }

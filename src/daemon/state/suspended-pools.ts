@@ -9,7 +9,7 @@ import type { Prefix } from '../../lib/ip.ts';
 import { rangesOutside } from '../../lib/ranges-outside.ts';
 import { isBefore030 } from '../../lib/version.ts';
 import { summarizeNames } from '../messages/endpoint-messages.ts';
-import { problem, truncateProblems } from '../messages/problem.ts';
+import { problem, truncateProblems } from '../messages/problems/problem.ts';
 import type { Problem } from '../types.ts';
 import type { SubnetConflict } from './subnet-conflicts.ts';
 
@@ -33,10 +33,9 @@ export type SuspensionSources = {
 export function suspensionsOf(sources: SuspensionSources): Suspensions {
   const ofConflicts = sources.conflicts.map(({ network, text }) => {
     const reason = `its subnet ${text}`;
-    const line = `the subnet ${text}: lbd allocates no VIPs there`;
     return {
       ranges: network.ranges.map((range) => ({ range, reason })),
-      problems: [problem('subnet-overlaps', line, { network: network.name })],
+      problems: [problem('subnet-overlaps', { network: network.name, reason: text })],
     };
   });
   const all = [...ofConflicts, ...ofOlderMembers(sources)];
@@ -71,10 +70,9 @@ function ofOlderMembers({
   return pools.flatMap(({ name, ranges: poolRanges }) => {
     const ranges = onNetworks.has(name) ? rangesOutside(poolRanges, hostSubnets) : [];
     if (ranges.length === 0) return [];
-    const line = `pool "${name}" is suspended for new Services: ${reason}`;
     return {
       ranges: ranges.map((range) => ({ range, reason })),
-      problems: [problem('pool-suspended', line, { host: first.name, pool: name })],
+      problems: [problem('pool-suspended', { host: first.name, pool: name, reason })],
     };
   });
 }

@@ -9,7 +9,7 @@ import { formatCommunity } from '../../config/community.ts';
 import type { ConfigListing, ConfigValue } from '../../config/types.ts';
 import { formatPrefix } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
-import { problem, truncateProblems } from '../messages/problem.ts';
+import { problem, problemIf, truncateProblems } from '../messages/problems/problem.ts';
 import type { BgpExportStatus, BgpPeerStatus, BgpRouteStatus, Problem } from '../types.ts';
 
 const BANDWIDTH_PER_ENDPOINT = 1_000_000;
@@ -150,20 +150,13 @@ export const STARTUP_GRACE_MS = 2_000;
 export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): readonly Problem[] {
   const hasSession = peers.some(({ state }) => state === 'established');
   const sessionProblems = peers.flatMap(({ name: peer, address, state, reason }) => {
-    const label = address === undefined || address === peer ? peer : `${peer} (${address})`;
-    if (state === 'established')
-      return reason === undefined ? [] : [problem('bgp-routes', `BGP: ${label}: ${reason}`, { peer })];
-    const why = reason ?? 'no answer yet';
-    if (uptimeMs >= SESSION_TIMEOUT_MS)
-      return [problem('bgp-session', `BGP: ${label} is not connected: ${why}`, { peer })];
-    if (hasSession || uptimeMs < STARTUP_GRACE_MS) return [];
-    return [problem('bgp-starting', `BGP: no session is up yet: ${label}: ${why}`, { peer })];
+    const router = { peer, address: address === peer ? undefined : address };
+    if (state === 'established') return problemIf('bgp-routes', reason, router);
+    const args = { ...router, reason: reason ?? 'no answer yet' };
+    if (uptimeMs >= SESSION_TIMEOUT_MS) return problem('bgp-session', args);
+    return hasSession || uptimeMs < STARTUP_GRACE_MS ? [] : problem('bgp-starting', args);
   });
-  const bfdProblems = peers.flatMap(({ name: peer, bfd }) =>
-    bfd?.problem === undefined
-      ? []
-      : [problem('bfd-off', `BFD: ${peer} is not monitored: ${bfd.problem}`, { peer })],
-  );
+  const bfdProblems = peers.flatMap(({ name: peer, bfd }) => problemIf('bfd-off', bfd?.problem, { peer }));
   return [...truncateProblems(sessionProblems), ...truncateProblems(bfdProblems)];
 }
 

@@ -20,8 +20,6 @@ export function checkFailure({ text, failingOn, failure }: CheckStatus, host: st
   return `${localFailureText(text, failure)}${otherHosts === '' ? '' : `; it does not pass on ${otherHosts} either`}`;
 }
 
-export const FAILS_HERE = 'fails on this host';
-
 export function localFailureText(check: string, failure: string): string {
-  return `health check ${check} ${FAILS_HERE}: ${failure}`;
+  return `health check ${check} fails on this host: ${failure}`;
 }

@@ -3,7 +3,7 @@
 import { isUsableLink, linkOf } from '../../election/attachments.ts';
 import type { Election } from '../../election/election.ts';
 import type { NetworkReport } from '../../layer2-coordinator/network-check.ts';
-import { problem } from '../messages/problem.ts';
+import { problem } from '../messages/problems/problem.ts';
 import type { ElectionOverview, NetworkStatus, Problem } from '../types.ts';
 
 const TOO_MANY_TEXT =
@@ -46,44 +46,30 @@ export function networkProblems(
   network: NetworkStatus,
   { name: host }: Pick<ElectionOverview, 'name'>,
 ): readonly Problem[] {
-  const { name, members, isOnNoHost, reason } = network;
-  if (isOnNoHost)
-    return [problem('network-missing', `no host has an interface for ${name}: ${reason}`, { network: name })];
+  const { name, members, isOnNoHost, reason = '' } = network;
+  if (isOnNoHost) return [problem('network-missing', { network: name, reason })];
   const ofMembers = members.flatMap(({ name: member, state }) => {
     if (isUsableLink({ state })) return [];
-    const cause = state === 'down' ? 'its interface is down' : 'it cannot reach that network';
-    return problem('network-unreachable', `${member} serves no VIPs of ${name}: ${cause}`, {
-      host: member,
-      network: name,
-    });
+    const variant = state === 'down' ? 'member-down' : 'member-unreachable';
+    return problem('network-unreachable', { variant, host: member, network: name });
   });
   return [...ownProblems(network, host), ...ofMembers];
 }
 
 function ownProblems(network: NetworkStatus, host: string): readonly Problem[] {
-  const { name, state, interface: nic, gateway, silent, members, reason } = network;
+  const { name, state, interface: nic, gateway, silent, members, reason = '' } = network;
   const subjects = { host, network: name };
-  const unserved = (cause: string | undefined) => [
-    problem('network-unreachable', `this host serves no VIPs of ${name}: ${cause}`, subjects),
-  ];
   // A host without the interface, such as a control plane node, is not meant to serve the network.
   if (nic === undefined) return [];
-  if (state === 'absent') return unserved(reason);
-  if (state === 'down') return unserved(`${nic} is down`);
-  if (state === 'unreachable') {
-    const reachesGateway = gateway !== undefined && members.some((member) => member.state === 'gateway');
-    const target = reachesGateway
-      ? `the gateway ${gateway} answers other hosts, but not this one`
-      : 'the other hosts reach each other, but not this one';
-    return unserved(`${target} on ${nic}; check the cable, the switch port and its VLANs`);
-  }
-  if (silent.includes('gateway') && !members.some((member) => member.state === 'gateway'))
-    return [
-      problem('network-silent', `the gateway ${gateway} of ${name} answers no host's probes on ${nic}`, {
-        network: name,
-      }),
-    ];
+  if (state === 'absent') return [problem('network-unreachable', { variant: state, ...subjects, reason })];
+  if (state === 'down') return [problem('network-unreachable', { variant: state, ...subjects, nic })];
+  const othersReachGateway = members.some((member) => member.state === 'gateway');
+  if (state === 'unreachable')
+    return gateway !== undefined && othersReachGateway
+      ? [problem('network-unreachable', { variant: 'no-gateway', ...subjects, nic, gateway })]
+      : [problem('network-unreachable', { variant: 'no-hosts', ...subjects, nic })];
+  if (silent.includes('gateway') && !othersReachGateway)
+    return [problem('network-silent', { variant: 'gateway', network: name, nic, gateway: gateway ?? '' })];
   if (state !== 'silent' || !silent.includes('members') || gateway !== undefined) return [];
-  const text = `no other host answers on ${nic}, and without a gateway for ${name} lbd cannot tell whose link has failed`;
-  return [problem('network-silent', text, { network: name })];
+  return [problem('network-silent', { variant: 'hosts', network: name, nic })];
 }

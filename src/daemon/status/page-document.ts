@@ -1,10 +1,10 @@
 import { HOST_KEYWORD } from '../../config/defaults.ts';
 import type { AddressStatus } from '../../iface/types.ts';
-import { type Family, type Ip, parseIp } from '../../lib/ip.ts';
+import type { Family, Ip } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
 import { downReasonText } from '../messages/gossip-messages.ts';
-import { PROBLEM_KINDS, type ProblemCode } from '../messages/problem-codes.ts';
-import { withoutSymptoms } from '../messages/root-causes.ts';
+import { kindOf } from '../messages/problems/problem-codes.ts';
+import { withoutSymptoms } from '../messages/problems/root-causes.ts';
 import { joinReasons, poolNoteOf, reasonOf, stateOf } from '../messages/service-reason.ts';
 import type { EventMemory, LatestEvent } from '../state/event-memory.ts';
 import type {
@@ -72,8 +72,8 @@ const HISTORY_EVENTS: ReadonlySet<EventName> = new Set([
   'address.conflict',
 ]);
 
-export type PageProblem = Omit<Problem, 'subjects'> & {
-  /** The key by which the page groups problems: the problem's text without the VIP, Service or pool that it names. */
+export type PageProblem = Omit<Problem, 'subjects' | 'args'> & {
+  /** The key by which the page groups problems: equal for those that differ only in their VIP, Service or pool. */
   readonly cause: string;
   /** The VIP, Service or pool that distinguishes this problem from others with the same `cause`, if any. */
   readonly subject?: string;
@@ -298,32 +298,26 @@ function urgencyOf({ ip, services }: VipEntry): number {
   return services.some((each) => (each.reason ?? poolNoteOf(each, ip)) !== undefined) ? 1 : 0;
 }
 
-/** Gives each problem a `cause`: its text without the VIP, Service or pool that it is about, so that the page can group them. */
+/** Gives each problem a `cause`, so that the page can group them. */
 function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
+  const causes = new Map<string, string>();
   const rows: PageProblem[] = [];
-  for (const each of problems) {
-    const { text, code, omitted } = each;
+  // Publish neither subjects nor arguments: the page needs no login, and they may include the API server's whole URL.
+  for (const { subjects: _subjects, args = {}, ...fields } of problems) {
+    const { text, code, omitted } = fields;
     const last = rows.at(-1);
-    const names = groupedSubjects(each).filter((name) => text.includes(name));
-    const cause = `${code ?? ''} ${truncate(names.reduce((masked, name) => masked.replaceAll(name, '…'), text))}`;
+    const names = (kindOf(code)?.groupBy ?? []).flatMap((name) => args[name] ?? []);
+    // Mask the names in all arguments, because a reason may repeat them.
+    const key = `${code} ${names.reduce((all, name) => all.replaceAll(name, ''), Object.values(args).join(''))}`;
+    const cause = causes.get(key) ?? `${code} ${causes.size}`;
+    causes.set(key, cause);
     const grouping =
       omitted !== undefined && last !== undefined && last.code === code
         ? { cause: last.cause, subject: `${omitted} more` }
         : { cause, ...(names.length > 0 && { subject: names.join(' ') }) };
-    // Omit `subjects`: the page needs no login, and they may include the API server's whole URL.
-    const { subjects: _subjects, ...fields } = each;
     rows.push({ ...fields, text: truncate(text), ...grouping });
   }
   return rows;
-}
-
-function groupedSubjects({ code, text, subjects = {} }: Problem): readonly string[] {
-  const remedy = PROBLEM_KINDS[code as ProblemCode]?.remedy ?? '';
-  const remedySubject = Object.entries(subjects).find(([kind]) => remedy.endsWith(`{${kind}}`))?.[1];
-  // A refused Service's problem may name its IP only in the text, so extract the IP from there for grouping.
-  const refusedIp = code === 'service-refused' ? text.split(/:? /).find((word) => parseIp(word)) : undefined;
-  const address = code === 'pool-skips' ? subjects.address : refusedIp;
-  return [remedySubject, address].filter((name) => name !== undefined);
 }
 
 /** The text that the filter searches: everything in the row, plus the Services that do not fit in it. */

@@ -16,7 +16,7 @@ import type { Allocation, PoolUsage } from '../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { type Family, formatPrefix, type Ip } from '../../lib/ip.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
-import { problem, problemList } from '../messages/problem.ts';
+import { problem, problemList } from '../messages/problems/problem.ts';
 import type { OtherNetwork } from '../state/cluster-hosts.ts';
 import type {
   FamilyCounts,
@@ -61,10 +61,9 @@ export function countsByPool(sources: PoolSources): CountsByPool {
 
 /** Reports hosts that are in an IPv6 network that this host is not in. This host leaves the VIPs in those networks unchanged. */
 export function prefixProblems(otherNetworks: readonly OtherNetwork[]): readonly Problem[] {
-  return problemList(otherNetworks, ({ host, network }) => {
-    const text = `${host} is in the IPv6 network ${formatPrefix(network)}, and this host is not: it leaves the VIPs in that network as they are`;
-    return problem('networks-differ', text, { host });
-  });
+  return problemList(otherNetworks, ({ host, network }) =>
+    problem('networks-differ', { host, network: formatPrefix(network) }),
+  );
 }
 
 export function withFamilyCounts(usage: readonly PoolUsage[], counts: CountsByPool): readonly PoolStatus[] {

@@ -7,7 +7,7 @@ import { MAX_VM_FREEZE_MS } from '../../iface/probing/path-check.ts';
 import type { SilentPath } from '../../iface/probing/reachability.ts';
 import type { Layer2Coordinator } from '../../layer2-coordinator/layer2-coordinator.ts';
 import type { Ip } from '../../lib/ip.ts';
-import { problem, problemList, truncateTexts } from '../messages/problem.ts';
+import { MAX_LISTED, problem, problemList } from '../messages/problems/problem.ts';
 import type { Problem } from '../types.ts';
 
 /** The problems that this host's ARP and NDP probes have found. Pure. */
@@ -47,9 +47,8 @@ function hostProbeProblems({ swim }: Election, { silent, nics }: ReachabilitySta
     reportable.sort((one, other) => isDown(one.member) - isDown(other.member)),
     ({ ip, ifIndex, member, effect = 'this host forwards no connections to it' }) => {
       const nic = nics.find((each) => each.ifIndex === ifIndex)?.name;
-      const where = nic === undefined ? '' : ` on ${nic}`;
-      const text = `${member?.name ?? 'a node'} does not answer probes for ${ip}${where}: ${effect}`;
-      return problem('host-unreachable', text, { host: member?.name ?? '', address: ip, nic: nic ?? '' });
+      const variant = member === undefined ? 'node' : 'member';
+      return problem('host-unreachable', { variant, host: member?.name ?? '', address: ip, nic, effect });
     },
   );
 }
@@ -62,9 +61,7 @@ function unconfirmedVipProblems({ ownership }: Election, { reports }: Reachabili
       ? owned.filter((ip) => ownership.answeringSubnets(ip, owner).includes(segment))
       : ips.values();
     const ip = vips.find((each) => ownership.silentVips.get(each) === undefined);
-    if (ip === undefined) return [];
-    const text = `${owner} does not answer this host's probes for ${ip}, but no second witness confirms that: the VIP stays there`;
-    return problem('host-unreachable', text, { host: owner, address: ip });
+    return ip === undefined ? [] : problem('host-unreachable', { variant: 'vip', host: owner, address: ip });
   });
 }
 
@@ -73,6 +70,6 @@ function formerVipProblems({ ownership }: Election, { ownVips }: ReachabilitySta
     (ip) => ownership.silentVips.get(ip) === undefined && !ownership.grants().has(ip),
   );
   if (moved.length === 0) return [];
-  const text = `this host ranks last for an hour, because VIPs did not answer here: ${truncateTexts(moved).join(', ')}`;
-  return [problem('address-was-silent', text)];
+  const count = moved.length > MAX_LISTED ? moved.length - MAX_LISTED : undefined;
+  return [problem('address-was-silent', { addresses: moved.slice(0, MAX_LISTED).join(', '), count })];
 }

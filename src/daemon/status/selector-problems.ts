@@ -8,21 +8,23 @@ import type { Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
 import { summarizeNames } from '../messages/endpoint-messages.ts';
+import { type ProblemArguments, problem } from '../messages/problems/problem.ts';
 import { hasNodeSelectors, nodeChoice, nodeSelector } from '../plan/node-choices.ts';
+import type { Problem } from '../types.ts';
 
 type SelectorUse = { readonly selector: NodeSelector; readonly effect: string };
 
-/** A message for each configured selector that matches no node. `labels` is undefined while the Nodes are not known. */
+/** A problem for each configured selector that matches no node. `labels` is undefined while the Nodes are not known. */
 export function unmatchedSelectors(
   config: Pick<Config, 'pools' | 'bgp'>,
   labels: LabelsByName | undefined,
-): readonly string[] {
+): readonly Problem[] {
   const isUnmatched = ({ selector }: SelectorUse) =>
     labels?.values().some((each) => matches(selector, each)) !== true;
-  const prefix = labels === undefined ? 'the labels of Nodes are not known yet, so no node' : 'no node';
+  const variant = labels === undefined ? 'unknown' : 'unmatched';
   return selectorUsesOf(config)
     .filter(isUnmatched)
-    .map(({ selector, effect }) => `${prefix} matches ${selector.name}: ${effect}`);
+    .map(({ selector, effect }) => problem('node-selector', { variant, selector: selector.name, effect }));
 }
 
 /** A message for each configured selector that matches nodes, with their names. */
@@ -56,9 +58,9 @@ function selectorUsesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly
 }
 
 /** Warns about each Service whose node selectors are ignored because an older Service in another namespace shares its VIP. */
-export function overruledServices(ip: Ip, services: readonly Service[]): readonly string[] {
+export function overruledServices(ip: Ip, services: readonly Service[]): ProblemArguments<'node-selector'>[] {
   const [first] = decidingServices(services);
   return services
     .filter((service) => service.namespace !== first?.namespace && hasNodeSelectors(service))
-    .map(({ key }) => `${key} cannot choose nodes for ${ip}: ${first?.key} had the VIP first`);
+    .map(({ key }) => ({ variant: 'overruled', service: key, address: ip, other: first?.key ?? '' }));
 }

@@ -6,7 +6,7 @@ import type { PoolUsage } from '../../ipam/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
-import { problem, truncateProblems } from '../messages/problem.ts';
+import { problem, truncateProblems } from '../messages/problems/problem.ts';
 import { joinReasons, reasonsOf } from '../messages/service-reason.ts';
 import type { CheckStatus, Explanation, Problem, ServiceStatus } from '../types.ts';
 import { checkFailure, localFailureText } from './check-status.ts';
@@ -80,15 +80,15 @@ export function checkProblems(
   const problems = configured.flatMap((address) => {
     const { name, ips } = address;
     const check = checkStatus(address, sources.host, failureOf, election);
-    const text = check && checkFailure(check, sources.host);
-    if (check === undefined || text === undefined) return [];
+    const reason = check && checkFailure(check, sources.host);
+    if (check === undefined || reason === undefined) return [];
     const locations = ips.map((ip) => whereIs(ip, name as ServiceKey, sources));
     if (locations.every((location) => location.location === undefined && location.problem !== undefined))
       return [];
     // Report a failure on all hosts only if that is certain. Without gossip, the check may pass on a host that this one cannot see.
-    if (check.passingOn.length > 0 || areLeftToOthers(locations))
-      return [problem('check-fails', `${name}: ${text}`, { name })];
-    return [problem('check-fails-everywhere', `${name} has no healthy server: ${text}`, { name })];
+    const code =
+      check.passingOn.length > 0 || areLeftToOthers(locations) ? 'check-fails' : 'check-fails-everywhere';
+    return problem(code, { name, reason, scope: check.failure === undefined ? 'cluster' : 'host' });
   });
   return [...Map.groupBy(problems, ({ code }) => code).values()].flatMap(truncateProblems);
 }

@@ -2,23 +2,25 @@
 
 import type { RoutedLinkStatus } from '../../iface/routed/routed-types.ts';
 import type { AddressStatus, SysctlState } from '../../iface/types.ts';
+import type { AddressRequest } from '../../ipam/requests.ts';
 import type { Allocation, PoolUsage } from '../../ipam/types.ts';
 import type { TokenStatus } from '../../kube/account-token.ts';
 import type { CertificateStatus } from '../../kube/io/credentials/tls-material.ts';
 import { ALLOCATED, isRefused, type Service, type ServiceKey } from '../../kube/types.ts';
 import { familyOf, type Ip, parseIp } from '../../lib/ip.ts';
 import { finalizerMessage } from '../messages/left-alone.ts';
-import { problem, problemList } from '../messages/problem.ts';
+import { problem, problemIf, problemList } from '../messages/problems/problem.ts';
+import { withoutReplaced } from '../messages/problems/root-causes.ts';
 import { joinReasons, reasonsOf } from '../messages/service-reason.ts';
 import { OTHER_CONTROLLER_REMEDY, type UnwrittenStatus } from '../messages/unwritten-status.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
 import type { ElectionStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
-import { DRAINED, electionProblems, memberOfMac } from './election-problems.ts';
+import { electionProblems, memberOfMac } from './election-problems.ts';
 import {
   areLeftToOthers,
   type LocationSources,
-  type UnservedCode,
+  UNSERVED_CODES,
   type UnservedVip,
   whereIs,
   withoutEndpoints,
@@ -166,7 +168,9 @@ export type ProblemSources = {
   readonly overwrittenServices: readonly ServiceKey[];
   readonly unservedServices?: readonly UnservedService[];
   /** What is wrong with this host's Node; undefined if nothing is. */
-  readonly nodeProblem?: string | undefined;
+  readonly nodeProblem?: Problem | undefined;
+  /** Looks up which VIPs a Service requests. */
+  readonly requestOf?: (service: string) => AddressRequest | undefined;
   readonly pools: readonly PoolUsage[];
   readonly services: readonly ServiceStatus[];
   readonly unservedVips: readonly UnservedVip[];
@@ -189,19 +193,16 @@ export function findProblems(sources: ProblemSources): readonly Problem[] {
   const { kubernetes, config, election } = sources;
   const problems = [
     ...(sources.nicProblems ?? []),
-    ...problemList(config.reloadProblems, (text) =>
-      problem('reload-refused', `the last reload was refused: ${text}`),
-    ),
+    ...problemList(config.reloadProblems, (reason) => problem('reload-refused', { reason })),
     ...kubernetesProblems(sources),
-    ...routedLinkProblems(sources.virtual),
-    ...sources.sysctls.flatMap(({ key, error }) =>
-      error === undefined ? [] : [problem('sysctl', error, { key })],
-    ),
+    ...problemIf('virtual-link', sources.virtual?.obstacle, {}),
+    ...problemIf('virtual-name', sources.virtual?.warning, {}),
+    ...sources.sysctls.flatMap(({ key, error }) => problemIf('sysctl', error, { key })),
     ...addressProblems(sources),
     ...(sources.hostAddressProblems ?? []),
     ...(sources.bgpProblems ?? []),
     ...electionProblems({ ...sources, allocator: kubernetes.allocator }),
-    ...(sources.isDrained === true && election === undefined ? [DRAINED] : []),
+    ...(sources.isDrained === true && election === undefined ? [problem('drained', {})] : []),
     ...serviceProblems(sources),
     ...(sources.otherProblems ?? []),
   ];
@@ -215,46 +216,28 @@ function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
   const { kubernetes, nodeProblem } = sources;
   const { server = '', fromCache, reflectors, token, certificate, allocator } = kubernetes;
   const kind = kubernetes.reachable ? 'api-refuses' : 'api-unreachable';
-  // While the API server is unreachable, every request fails, so report only that cause.
-  const isUnreachable = !kubernetes.reachable && kubernetes.error !== undefined;
-  const leaseError = isUnreachable ? undefined : allocator.error;
   const errors = apiErrors(kubernetes);
   const isAwaitingList = sources.awaitsServiceList === true && errors.length === 0 && !fromCache;
-  return [
-    ...errors.map((error) => problem(kind, `Kubernetes API: ${error}`, { server })),
-    ...(fromCache ? [problem('services-cached', CACHED_TEXT)] : []),
-    ...(isAwaitingList ? [problem('services-unknown', NOT_LISTED_TEXT)] : []),
-    ...reflectors.flatMap(missingObjectProblems),
+  const problems = [
+    ...errors.map((reason) => problem(kind, { server, reason })),
+    ...(fromCache ? [problem('services-cached', {})] : []),
+    ...(isAwaitingList ? [problem('services-unknown', {})] : []),
+    ...reflectors.flatMap(({ doubt, resource: name }) =>
+      doubt ? problem('objects-missing', { name, count: doubt.missing, known: doubt.known }) : [],
+    ),
     ...(token === undefined ? [] : tokenProblems(token)),
     ...(certificate?.isLate === true ? [certificateProblem(certificate)] : []),
-    ...(leaseError === undefined ? [] : [problem('lease-failed', `allocator: ${leaseError}`)]),
-    ...problemList(isUnreachable ? [] : sources.unwritten, ({ service, error }) =>
-      problem('status-unwritten', `the status of ${service} is not written yet: ${error}`, { service }),
+    ...problemIf('lease-failed', allocator.error, {}),
+    ...problemList(sources.unwritten, ({ service, error }) =>
+      problem('status-unwritten', { service, reason: error }),
     ),
-    ...kubernetes.unwritten.map((text) => problem('unwritten-elsewhere', text)),
-    ...(nodeProblem === undefined ? [] : [problem('node-problem', nodeProblem)]),
-    ...problemList(sources.overwrittenServices, (service) => {
-      const text = `another controller writes the status of ${service}. ${OTHER_CONTROLLER_REMEDY}`;
-      return problem('status-overwritten', text, { service });
-    }),
+    ...kubernetes.unwritten.map((reason) => problem('unwritten-elsewhere', { reason })),
+    ...(nodeProblem === undefined ? [] : [nodeProblem]),
+    ...problemList(sources.overwrittenServices, (service) =>
+      problem('status-overwritten', { service, advice: OTHER_CONTROLLER_REMEDY }),
+    ),
   ];
-}
-
-function missingObjectProblems({ doubt, resource }: Kubernetes['reflectors'][number]): readonly Problem[] {
-  if (doubt === undefined) return [];
-  const text = `${doubt.missing} of ${doubt.known} ${resource} disappeared at once: lbd keeps them until a second list confirms it`;
-  return [problem('objects-missing', text, { name: resource })];
-}
-
-const NOT_LISTED_TEXT = 'lbd is waiting for the API server to list the Services and Nodes';
-const CACHED_TEXT = 'the API server has not responded since lbd started: serving the last known Services';
-
-function routedLinkProblems(virtual: RoutedLinkStatus | undefined): readonly Problem[] {
-  const { obstacle, warning } = virtual ?? {};
-  return [
-    ...(obstacle === undefined ? [] : [problem('virtual-link', `routed VIPs: ${obstacle}`)]),
-    ...(warning === undefined ? [] : [problem('virtual-name', `routed VIPs: ${warning}`)]),
-  ];
+  return kubernetes.error === undefined ? problems : withoutReplaced(kind, problems);
 }
 
 function addressProblems({ addresses, election }: ProblemSources): readonly Problem[] {
@@ -262,15 +245,14 @@ function addressProblems({ addresses, election }: ProblemSources): readonly Prob
   const defended = election?.owners.filter(({ isDefended }) => isDefended) ?? [];
   const disputed = addresses.filter((address) => address.disputed !== undefined);
   return [
-    ...problemList(failed, ({ ip, state, reason = '' }) => {
-      const text = `${ip}: ${state}: ${withMemberName(reason, election)}`;
-      return problem(state === 'conflict' ? 'address-conflict' : 'address-failed', text, { address: ip });
-    }),
-    ...problemList(defended, ({ ip, reason }) =>
-      problem('address-conflict', `${ip}: conflict: ${reason}`, { address: ip }),
+    ...problemList(failed, ({ ip: address, state, reason = '' }) =>
+      state === 'conflict'
+        ? problem('address-conflict', { address, reason, host: memberOfMac(reason, election) })
+        : problem('address-failed', { address, reason }),
     ),
-    ...problemList(disputed, ({ ip, disputed: text = '' }) =>
-      problem('address-disputed', `${ip}: ${withMemberName(text, election)}`, { address: ip }),
+    ...problemList(defended, ({ ip, reason = '' }) => problem('address-conflict', { address: ip, reason })),
+    ...problemList(disputed, ({ ip, disputed: reason = '' }) =>
+      problem('address-disputed', { address: ip, reason, host: memberOfMac(reason, election) }),
     ),
   ];
 }
@@ -281,38 +263,24 @@ function serviceProblems(sources: ProblemSources): readonly Problem[] {
   const isUnreported = ({ ip, reason }: UnservedService) =>
     !unservedVips.some((one) => one.ip === ip && one.reason === reason);
   return [
-    ...problemList(refusedServices, ({ name, reason = '' }) =>
-      problem('service-refused', `${name} has no VIP: ${reason}`, { service: name }),
-    ),
+    ...problemList(refusedServices, ({ name, reason = '' }) => {
+      const request = sources.requestOf?.(name);
+      const address = request?.kind === 'exact' ? request.addresses[0] : undefined;
+      return problem('service-refused', { service: name, address, reason });
+    }),
     ...problemList(unservedServices.filter(isUnreported), ({ ip, key, reason }) =>
-      problem('service-unserved', `${ip} does not serve ${key}: ${reason}`, { address: ip, service: key }),
+      problem('service-unserved', { address: ip, service: key, reason }),
     ),
-    ...UNSERVED_PREFIXES.flatMap(([code, prefixFor]) =>
+    ...UNSERVED_CODES.flatMap((code) =>
       problemList(
         unservedVips.filter((each) => each.problem === code),
-        ({ ip, reason }) => problem(code, `${prefixFor(ip)}: ${reason}`, { address: ip }),
+        ({ ip, reason }) => problem(code, { address: ip, reason }),
       ),
     ),
     ...pools.flatMap(({ name, blocked }) =>
-      problemList(blocked, ({ ip, reason }) =>
-        problem('pool-skips', `pool "${name}" skips ${ip}: ${reason}`, { pool: name, address: ip }),
-      ),
+      problemList(blocked, ({ ip, reason }) => problem('pool-skips', { pool: name, address: ip, reason })),
     ),
   ];
-}
-
-const UNSERVED_PREFIXES: readonly (readonly [UnservedCode, (ip: Ip) => string])[] = [
-  ['address-unowned', (ip) => `${ip} has no owner`],
-  ['address-moving', (ip) => `${ip} has no owner now`],
-  ['address-silent', (ip) => `${ip} does not answer`],
-  ['address-without-subnet', (ip) => `no host announces ${ip}`],
-  ['address-conflict', (ip) => `${ip}: conflict`],
-  ['address-not-here', (ip) => `${ip} is not announced here`],
-];
-
-function withMemberName(text: string, election: ElectionStatus | undefined): string {
-  const member = memberOfMac(text, election);
-  return member === undefined ? text : `${text} (a NIC of ${member})`;
 }
 
 /** The errors of the API server and of the watches, without duplicates. */
@@ -333,17 +301,13 @@ function remainingTimeText(expiresInMs: number): string {
 
 /** Reports an expiring client certificate. lbd cannot renew it; the operator must replace the kubeconfig. */
 function certificateProblem({ expiresInMs }: CertificateStatus): Problem {
-  const when = expiresInMs <= 0 ? 'has expired' : `expires in ${remainingTimeText(expiresInMs)}`;
-  return problem('certificate-expiring', `the client certificate of the kubeconfig ${when}`);
+  if (expiresInMs <= 0) return problem('certificate-expiring', { variant: 'expired' });
+  return problem('certificate-expiring', { variant: 'expires', time: remainingTimeText(expiresInMs) });
 }
 
 /** Reports a ServiceAccount token that has expired or cannot be renewed. A failed renewal is only a warning until expiry is near. */
 function tokenProblems({ account, expiresInMs, isLate, error }: TokenStatus): readonly Problem[] {
-  const tokenName = `the token of the ServiceAccount ${account}`;
-  const subjects = { name: account };
-  const expiredText = `${tokenName} has expired: create a new kubeconfig with "lbctl kubeconfig"`;
-  if (expiresInMs <= 0) return [problem('token-expired', expiredText, subjects)];
-  if (error === undefined) return [];
-  const text = `${tokenName} expires in ${remainingTimeText(expiresInMs)} and cannot be renewed: ${error}`;
-  return [problem(isLate ? 'token-expiring' : 'token-not-renewed', text, subjects)];
+  if (expiresInMs <= 0) return [problem('token-expired', { name: account })];
+  const time = remainingTimeText(expiresInMs);
+  return problemIf(isLate ? 'token-expiring' : 'token-not-renewed', error, { name: account, time });
 }

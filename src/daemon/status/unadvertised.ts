@@ -1,6 +1,6 @@
 import type { Ip } from '../../lib/ip.ts';
 import { summarizeNames } from '../messages/endpoint-messages.ts';
-import { problem } from '../messages/problem.ts';
+import { problem } from '../messages/problems/problem.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';
 
@@ -21,5 +21,5 @@ export function unadvertisedText(ips: readonly Ip[]): string {
 /** Reports all unadvertised routed VIPs as one problem, because they usually have one cause. */
 export function unadvertisedProblems(plan: VipPlan | undefined): readonly Problem[] {
   const ips = unadvertisedIn(plan).map(({ ip }) => ip);
-  return ips.length === 0 ? [] : [problem('not-advertised', `not advertised: ${unadvertisedText(ips)}`)];
+  return ips.length === 0 ? [] : [problem('not-advertised', { reason: unadvertisedText(ips) })];
 }

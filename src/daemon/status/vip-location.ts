@@ -2,7 +2,6 @@ import type { UnsentReason } from '../../bgp/types.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../../lib/ip.ts';
-import type { ProblemCode } from '../messages/problem-codes.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
 import type { PlannedVip, VipPlan } from '../plan/vip-plan.ts';
 import { type EndpointState, type EndpointsOf, hasEndpoints } from '../state/endpoint-counts.ts';
@@ -39,15 +38,15 @@ const NO_SLICE_TEXT = 'it has no EndpointSlice';
 const NO_OTHER_TEXT = 'no other host is known to serve it yet';
 
 /** The problem codes for VIPs that no host answers for. */
-export type UnservedCode = Extract<
-  ProblemCode,
-  | 'address-unowned'
-  | 'address-moving'
-  | 'address-silent'
-  | 'address-without-subnet'
-  | 'address-not-here'
-  | 'address-conflict'
->;
+export const UNSERVED_CODES = [
+  'address-unowned',
+  'address-moving',
+  'address-silent',
+  'address-without-subnet',
+  'address-conflict',
+  'address-not-here',
+] as const;
+type UnservedCode = (typeof UNSERVED_CODES)[number];
 
 type IpLookup<T> = { readonly get: (ip: Ip) => T | undefined };
 

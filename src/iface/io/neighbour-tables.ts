@@ -32,7 +32,6 @@ export type NeighbourTablesOptions = {
 };
 
 export class NeighbourTables {
-  readonly problemCode = 'neighbours-full';
   readonly #logger: Logger;
   readonly #now: () => Instant;
   readonly #procRoot: string;
@@ -54,16 +53,13 @@ export class NeighbourTables {
     }
   }
 
-  /** A message for the operator for each kernel neighbour table (ARP or NDP) that is full. */
-  problems(): readonly string[] {
+  /** The kernel's neighbour tables that are full, each with the number of rejected entries and the sysctl that limits it. */
+  fullTables() {
     const now = this.#now();
     return [...this.#overflowStates].flatMap(([{ family, limit }, { overflows, baseline, fullUntil }]) => {
       if (now >= fullUntil) return [];
-      const size = this.#read(`sys/${limit}`)?.trim() ?? 'unknown';
-      return [
-        `the kernel's ${family} neighbour table is full: this host cannot reach ${overflows - baseline} of its neighbours; ` +
-          `raise ${limit.replaceAll('/', '.')} (now ${size})`,
-      ];
+      const value = this.#read(`sys/${limit}`)?.trim() ?? 'unknown';
+      return { family, count: overflows - baseline, sysctl: limit.replaceAll('/', '.'), value };
     });
   }
 

@@ -71,7 +71,6 @@ const NO_BYPASS: Bypass = { rules: [], routes: [] };
 
 /** Reconciles lbd's policy routing: the return paths, and the rules that keep machines in an aggregate prefix reachable. */
 export class SourceRoutingDriver {
-  readonly problemCode = 'source-routing';
   readonly #options: SourceRoutingDriverOptions;
   readonly #kernel: NonNullable<SourceRoutingDriverOptions['kernel']>;
   readonly #routerMacs = new RouterMacs(() => this.#scheduleSync());
@@ -160,8 +159,8 @@ export class SourceRoutingDriver {
     }, DEBOUNCE_MS);
   }
 
-  /** Messages for `lbctl status` about routing rules that do not work as configured, such as a NIC without a gateway. */
-  problems(): readonly string[] {
+  /** Why routing does not work as configured: the paths without a gateway, and what the driver cannot do. */
+  faults(): Record<'gateways' | 'errors', readonly string[]> {
     const { paths, markMask } = this.#desired;
     const withoutGateway = paths.filter(
       ({ gateway, network }) => gateway === undefined && network === undefined,
@@ -180,11 +179,11 @@ export class SourceRoutingDriver {
       markError,
       tooFewBitsText(paths, markMask),
     ].filter((text) => text !== undefined);
-    return [
+    const gateways = [
       ...withoutGateway.map((state) => unknownGatewayText(state)),
       ...paths.flatMap((path) => missingGatewayText(path, hasStrictRpFilter) ?? []),
-      ...errors.map((text) => `source routing: cannot ${text}`),
     ];
+    return { gateways, errors };
   }
 
   /** Removes all of lbd's rules and routes from the host. */

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { PROBLEM_KINDS } from '../../../src/daemon/messages/problem-codes.ts';
+import { PROBLEM_KINDS } from '../../../src/daemon/messages/problems/problem-codes.ts';
 import { LOG_EVENTS } from '../../../src/lib/log/log-events.ts';
 import { MOVE_REASONS } from '../../../src/lib/text/move-reasons.ts';
 import { ROOT, textOf } from './pages.ts';

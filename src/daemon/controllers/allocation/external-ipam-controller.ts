@@ -10,7 +10,7 @@ import type { EventNote, ServiceKey } from '../../../kube/types.ts';
 import { compareIps, type Ip, type IpRange } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
-import { problem } from '../../messages/problem.ts';
+import { problem, problemIf } from '../../messages/problems/problem.ts';
 import type { VipPlan } from '../../plan/vip-plan.ts';
 import type { Problem } from '../../types.ts';
 import type { Controller } from '../controller.ts';
@@ -22,7 +22,7 @@ export type DhcpLeases = {
   renumberings(): Renumberings;
   /** Why the Service has no DHCP lease yet. */
   pendingReasonOf(service: ServiceKey): string | undefined;
-  codedProblems(): readonly unknown[];
+  problems(): readonly unknown[];
 };
 
 export type ExternalIpamOptions = {
@@ -148,25 +148,21 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     for (const loop of this.#syncLoops.values()) if (isWaiting || loop.view === undefined) loop.schedule();
   }
 
-  codedProblems(): readonly Problem[] {
-    return [...this.#syncLoops].flatMap(([name, loop]) =>
-      [
-        ...(loop.error === undefined
-          ? []
-          : [`New Services get no VIP from the pools with ipam = "${name}": ${loop.error}`]),
-        ...loop
-          .rejections()
-          .slice(0, MAX_LISTED_REJECTIONS)
-          .map((refusal) => `${name} ${refusal}`),
-      ].map((text) => problem('register', text, { name })),
-    );
+  problems(): readonly Problem[] {
+    return [...this.#syncLoops].flatMap(([name, loop]) => [
+      ...problemIf('register', loop.error, { variant: 'failed', name }),
+      ...loop
+        .rejections()
+        .slice(0, MAX_LISTED_REJECTIONS)
+        .map((reason) => problem('register', { variant: 'rejected', name, reason })),
+    ]);
   }
 
   /** Warning Events for Services that wait for a DHCP lease, or for an external IPAM that fails or rejects their record. */
   waitingEvents(): readonly EventNote[] {
-    const hasProblems = this.codedProblems().length > 0;
+    const hasProblems = this.problems().length > 0;
     // Return early in the usual case, because scanning thousands of allocations is slow.
-    if (!hasProblems && (this.#options.leases?.codedProblems().length ?? 0) === 0) return [];
+    if (!hasProblems && (this.#options.leases?.problems().length ?? 0) === 0) return [];
     const services = this.#options.cluster.services();
     return this.#options.allocations().flatMap((allocation): readonly EventNote[] => {
       if (allocation.kind !== 'probing' || (allocation.lease === undefined && !hasProblems)) return [];

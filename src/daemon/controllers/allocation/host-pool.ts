@@ -12,13 +12,13 @@ import { hasHostAddress, type Service, type ServiceKey, type ServicePort } from 
 import { isSameList } from '../../../lib/comparison.ts';
 import { familyOf, type Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import { ciliumHostPoolError } from '../../messages/cilium-host-pool.ts';
+import { ciliumHostPoolProblem } from '../../messages/cilium-host-pool.ts';
 import { NO_HOST_HAS_IT } from '../../messages/unserved-status.ts';
 import { hostPoolAddresses, hostPoolOf, withHostAddresses } from '../../plan/host-pool.ts';
 import { bgpHostViewOf } from '../../state/bgp-host-view.ts';
 import { statusAddresses } from '../../status/status.ts';
 import type { VipLocation } from '../../status/vip-location.ts';
-import type { AddressExplanation } from '../../types.ts';
+import type { AddressExplanation, Problem } from '../../types.ts';
 import { type HostPorts, isSshPort, PROBE_TTL_MS, portRefusal, whyReserved } from './host-ports.ts';
 
 export type HostPoolOptions = {
@@ -92,7 +92,7 @@ export class HostPool implements HostAddressLookup {
       };
     }
     this.#needsPortRecheck = false;
-    this.#ciliumError = pool && ciliumHostPoolError(pool, this.#options.kernelState().links);
+    this.#ciliumError = pool && ciliumHostPoolProblem(pool, this.#options.kernelState().links)?.text;
     if (pool === undefined) return pools;
     this.#otherHostNames = this.#options.otherHostNames();
     this.#options.ports.refresh();
@@ -132,10 +132,10 @@ export class HostPool implements HostAddressLookup {
     return this.#poolsCache.pools;
   }
 
-  problems(): readonly string[] {
+  problems(): readonly Problem[] {
     const pool = hostPoolOf(this.#poolsCache.input);
-    const reason = pool && ciliumHostPoolError(pool, this.#options.kernelState().links);
-    return reason === undefined ? [] : [reason];
+    const found = pool && ciliumHostPoolProblem(pool, this.#options.kernelState().links);
+    return found === undefined ? [] : [found];
   }
 
   /** How long the allocation stays valid. It expires when lbd stops waiting for a lost host IP, or must recheck a busy port. */

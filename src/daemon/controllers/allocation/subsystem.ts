@@ -48,7 +48,6 @@ export function buildAllocation(context: Context, sources: Sources) {
   const suspensions = trackSuspensions(context, sources);
   let stopPolling = (): void => {};
   const hostPoolController: Controller = {
-    problemCode: 'host-pool-cilium',
     problems: () => hostPool.problems(),
     close: () => apiBypass.close(),
   };
@@ -58,7 +57,7 @@ export function buildAllocation(context: Context, sources: Sources) {
     protectedAddresses,
     suspendedRanges: () => suspensions().ranges,
     reassignments: new Reassignments({ host: config.host.name, cluster, onChange, logger }),
-    controllers: [externalIpam, hostPoolController, { codedProblems: () => suspensions().problems }],
+    controllers: [externalIpam, hostPoolController, { problems: () => suspensions().problems }],
     start(): void {
       protectedAddresses.start();
       stopPolling = pollEvery(1, () => void apiBypass.poll());

@@ -2,6 +2,7 @@ import { NeighbourTables } from '../../../iface/io/neighbour-tables.ts';
 import { SysctlGuard } from '../../../iface/io/sysctl-guard.ts';
 import { sysctlNeeds } from '../../../iface/sysctl-plan.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
+import { problem } from '../../messages/problems/problem.ts';
 import type { Context } from '../context.ts';
 import type { Controller } from '../controller.ts';
 import type { RoutedSubsystem } from '../routed-subsystem.ts';
@@ -57,11 +58,21 @@ export function buildGuards(
       if (links.present.length > 0) sysctls.checkSoon();
     },
   };
+  const neighbours = new NeighbourTables({ logger, now });
+  const problems = () => {
+    const { gateways, errors } = sourceRouting.faults();
+    return [
+      ...gateways.map((reason) => problem('source-routing', { variant: 'gateway', reason })),
+      ...errors.map((reason) => problem('source-routing', { variant: 'failed', reason })),
+      ...neighbours.fullTables().map((table) => problem('neighbours-full', table)),
+    ];
+  };
   const controllers: readonly Controller[] = [
     nics,
     sourceRouting,
     sysctls,
-    new NeighbourTables({ logger, now }),
+    neighbours,
+    { problems },
     nicListener,
     network.ipvsRoutes,
     network.sourceRoutes,

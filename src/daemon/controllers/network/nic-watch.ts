@@ -8,7 +8,8 @@ import { servesPool } from '../../../iface/host/range-placement.ts';
 import type { IfIndex, KernelRoute, Link } from '../../../iface/types.ts';
 import { familyOf } from '../../../lib/ip.ts';
 import type { Instant } from '../../../lib/time.ts';
-import { lostRouteProblem, nicProblem } from '../../messages/nic-problems.ts';
+import { nicProblem } from '../../messages/nic-problems.ts';
+import { problem } from '../../messages/problems/problem.ts';
 import type { Problem } from '../../types.ts';
 import type { Controller } from '../controller.ts';
 
@@ -73,7 +74,9 @@ export class NicWatch implements Controller {
       );
     return [
       ...faultProblems.map((fault) => nicProblem(fault, links.get(fault.ifIndex))),
-      ...lostRoutes.map((route) => lostRouteProblem(route, links.get(route.ifIndex))),
+      ...lostRoutes.map(({ ifIndex, gateway }) =>
+        problem('default-route-lost', { nic: links.get(ifIndex)?.name ?? '', gateway }),
+      ),
     ];
   }
 

@@ -5,7 +5,7 @@ import type { HostView } from '../../../iface/host/nic-selection.ts';
 import type { EgressCondition, EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Compat } from '../../../lib/compat.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import { problem, problemList } from '../../messages/problem.ts';
+import { problem, problemList } from '../../messages/problems/problem.ts';
 import type { Problem, ServiceEgress } from '../../types.ts';
 import { hasHostAddress, requestedEgress } from './egress-pods.ts';
 import type { VipPortUsage } from './io/egress-conntrack.ts';
@@ -130,17 +130,13 @@ export function egressProblems(egress: {
   readonly cannotVerifyPods: boolean;
 }): readonly Problem[] {
   const { refused, portShortages, cannotVerifyPods } = egress;
-  const problems = problemList([...refused], ([service, refusal]) => {
-    const text = `do not use the egress IP: ${egressReason(refusal)}`;
-    return problem('egress', `pods of ${service} on this host ${text}`, { service });
-  });
   return [
-    ...(cannotVerifyPods
-      ? [problem('egress-unverified', 'lbd has no permission to list Pods, so egress trusts EndpointSlices')]
-      : []),
-    ...problems,
+    ...(cannotVerifyPods ? [problem('egress-unverified', {})] : []),
+    ...problemList([...refused], ([service, refusal]) =>
+      problem('egress', { variant: 'refused', service, reason: egressReason(refusal) }),
+    ),
     ...problemList(portShortages, ({ service, ...use }) =>
-      problem('egress', `pods of ${service} on this host ${shortageText(use)}`, { service }),
+      problem('egress', { variant: 'ports', service, reason: shortageText(use) }),
     ),
   ];
 }

@@ -14,6 +14,8 @@ import {
   rangeContains,
   unusableReason,
 } from '../../../lib/ip.ts';
+import { problem } from '../../messages/problems/problem.ts';
+import type { Problem } from '../../types.ts';
 
 /** A NIC that the host needs only for VIP networks (`guarded-nics.ts`). It accepts only traffic for the network's VIPs. */
 export type ClosedNic = { readonly ifIndex: IfIndex; readonly name: string; readonly isBridge: boolean };
@@ -95,13 +97,12 @@ function isOnlyOn(ifIndex: IfIndex, ip: Ip, { host, addresses }: NetworkInput): 
 export function learnedAddresses(
   { ownAddresses }: HostView,
   { closedNics, closesV6Addresses }: NetworkFilters,
-): readonly string[] {
+): readonly Problem[] {
   return [...ownAddresses]
     .filter(([ip, nic]) => closedNics.some(({ name }) => name === nic) && !prefixContains(LINK_LOCAL, ip))
     .map(([ip, nic]) => {
       const isClosed = familyOf(ip) === 'v6' && closesV6Addresses === true;
-      const effect = isClosed ? 'and lbd drops traffic to it' : 'which can reach this host there';
-      return `${nic} is closed, but got the address ${ip} from its network, ${effect}`;
+      return problem('closed-nic-address', { variant: isClosed ? 'dropped' : 'reachable', nic, address: ip });
     });
 }
 

@@ -36,7 +36,7 @@ export function explainSpread(
     members: membersOf(election, ip).map(({ name }) => name),
     ineligibilityOf: (name: MemberName) =>
       whyNotSpreadHost(state, address.placement, name, address.unhealthyNodes),
-    refusal: spreading.problems()[0],
+    refusal: spreading.problems()[0]?.text,
     nodes: spreading.nodesWithoutLbd,
     labels: state.eligibility.rules.labels,
     measured: spreading.measuredConnectionsOf(ip),

@@ -1,6 +1,5 @@
 import { tryConnect } from '../../../sys/sockets/port-probe.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
-import { problem } from '../../messages/problem.ts';
 import { runTestConnection } from '../common/io/test-connection.ts';
 import { isOnVipNetwork } from '../common/vip-network-vips.ts';
 import type { Peers } from '../connection-forwarding/feature.ts';
@@ -13,7 +12,7 @@ import { Spreading } from './io/spreading.ts';
 import { spreadMetrics } from './metrics.ts';
 import { nodesOutsideGossip } from './nodes-without-lbd.ts';
 import { isSpreadAddress } from './spread-ports.ts';
-import { refusalTexts, spreadProblems, withMeasuredShares, withSpreadHosts } from './status.ts';
+import { refusalProblems, spreadProblems, withMeasuredShares, withSpreadHosts } from './status.ts';
 import { spreadTags } from './tags.ts';
 
 /** Active-active (`spread`): several hosts serve the connections to one layer 2 VIP, with direct server return. */
@@ -55,7 +54,7 @@ export function spreadFeature(core: FeatureHost, peers: Peers): Feature {
     },
     problems: (ownerOf) => [
       ...spreadProblems(spreading.spreadAddresses, ownerOf, spreading.hostsWithoutTestTarget),
-      ...refusalTexts(spreading.refused, currentConfig()).map((text) => problem('config-warning', text)),
+      ...refusalProblems(spreading.refused, currentConfig()),
     ],
     metrics: () => spreadMetrics(spreading.traffic),
     explainAddress: (ip, owner, client) =>

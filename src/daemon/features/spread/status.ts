@@ -6,7 +6,7 @@ import { excludingSelector } from '../../../election/ownership/node-choice.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { LabelsByName } from '../../../lib/label-selector.ts';
-import { problem, problemList } from '../../messages/problem.ts';
+import { problem, problemList } from '../../messages/problems/problem.ts';
 import { type Client, SINGLE_OWNER_REASON } from '../../status/explain.ts';
 import type { ClientStatus, MeasuredShares, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
 import { hostByBucketOf } from './buckets.ts';
@@ -209,50 +209,42 @@ export function spreadProblems(
   const limited = [...spreadAddresses.values().filter(({ isLimitedToOneHost }) => isLimitedToOneHost)].map(
     ({ ip }) => ip,
   );
+  const warning = (variant: 'no-host' | 'one-host', ips: readonly Ip[], reason: string) =>
+    ips.length === 0 ? [] : [problem('config-warning', { variant, addresses: summarise(ips), reason })];
+  const blocked = (variant: 'dropped' | 'untested', vipsByHost: ReturnType<typeof addressesByHost>) =>
+    problemList(vipsByHost, ([host, ips]) =>
+      problem('spread-blocked', { variant, host, address: ips[0] ?? '', addresses: summarise(ips) }),
+    );
+  const untested = addressesByHost(spreadAddresses, 'untried').filter(([host]) => unanswered.has(host));
   return [
-    ...(unservedIps.length === 0
-      ? []
-      : [problem('config-warning', `no host serves ${summarise(unservedIps)}: ${NO_NODES_TEXT}`)]),
-    ...(limited.length === 0
-      ? []
-      : [problem('config-warning', `only one host serves ${summarise(limited)}: ${TOO_MANY_SETS_TEXT}`)]),
-    ...problemList(addressesByHost(spreadAddresses, 'other-settings'), ([host, addresses]) => {
-      const text = `${host} prevents active-active for ${summarise(addresses)}: it has different settings for spread or excluded Nodes, or runs an older lbd`;
-      return problem('spread-differs', text, { host });
-    }),
-    ...problemList(addressesByHost(spreadAddresses, 'blocked'), ([host, addresses]) => {
-      const text = `${host} gets no share of the traffic of ${summarise(addresses)}: the network drops its replies to clients`;
-      return problem('spread-blocked', text, { host, address: addresses[0] ?? '' });
-    }),
-    ...problemList(
-      addressesByHost(spreadAddresses, 'untried').filter(([host]) => unanswered.has(host)),
-      ([host, addresses]) => {
-        const text = `${host} gets no share of the traffic of ${summarise(addresses)}: no third machine in the subnet responds to its test connection`;
-        return problem('spread-blocked', text, { host, address: addresses[0] ?? '' });
-      },
+    ...warning('no-host', unservedIps, NO_NODES_TEXT),
+    ...warning('one-host', limited, TOO_MANY_SETS_TEXT),
+    ...problemList(addressesByHost(spreadAddresses, 'other-settings'), ([host, ips]) =>
+      problem('spread-differs', { host, addresses: summarise(ips) }),
     ),
+    ...blocked('dropped', addressesByHost(spreadAddresses, 'blocked')),
+    ...blocked('untested', untested),
     // Report one problem per CNI rather than per host, because all hosts usually run the same CNI.
     ...(['cilium', 'calico'] as const).flatMap((proxy) => {
       const vipsByHost = addressesByHost(spreadAddresses, proxy);
       if (vipsByHost.length === 0) return [];
       const hosts = summarise(vipsByHost.map(([host]) => host));
-      const text = `${hosts} cannot serve VIPs active-active: ${SPREAD_REFUSALS[proxy]}`;
-      return [problem('config-warning', text)];
+      return problem('config-warning', { variant: 'proxy', hosts, reason: SPREAD_REFUSALS[proxy] });
     }),
   ];
 }
 
-/** One message per reason, naming the VIPs whose Services request active-active but cannot have it. */
-export function refusalTexts(
+/** One problem per reason, naming the VIPs whose Services request active-active but cannot have it. */
+export function refusalProblems(
   refused: ReadonlyMap<Ip, SpreadRefusal>,
   config: Pick<Config, 'local' | 'pools'>,
-): readonly string[] {
+): readonly Problem[] {
   const groups = Map.groupBy(refused, ([, reason]) => reason);
   // Skip `no-gossip` if the file enables `spread`, because the configuration check already warns about that, with a line number.
   if (isSpreadConfigured(config)) groups.delete('no-gossip');
-  return [...groups].map(([reason, addresses]) => {
-    const ips = addresses.map(([ip]) => ip);
-    return `the owner of ${summarise(ips)} serves all connections: ${SPREAD_REFUSALS[reason]}`;
+  return [...groups].map(([refusal, entries]) => {
+    const addresses = summarise(entries.map(([ip]) => ip));
+    return problem('config-warning', { variant: 'only-owner', addresses, reason: SPREAD_REFUSALS[refusal] });
   });
 }
 

@@ -9,7 +9,7 @@ import type { ConfigMap } from '../../../kube/types.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { StateFileWriter } from '../../../sys/files/state-file-writer.ts';
 import type { Controller } from '../../controllers/controller.ts';
-import { problem, problemList } from '../../messages/problem.ts';
+import { problem, problemList } from '../../messages/problems/problem.ts';
 import type { ConfigMapStatus, Problem } from '../../types.ts';
 import type { Refusal } from './config-source.ts';
 import { ignoredEntryText } from './entries.ts';
@@ -134,56 +134,39 @@ export class ConfigMapController implements Controller {
     return this.#stateFile.close();
   }
 
-  get #sourceInUse(): string {
+  /** The arguments that the problems of the ConfigMap have in common. */
+  get #problemArguments() {
+    const [namespace = '', name = ''] = this.#options.name.split('/');
     const { revision } = this.#options.source;
-    return revision === undefined ? 'the files of this host' : `revision ${revision}`;
+    const source = revision === undefined ? 'the files of this host' : `revision ${revision}`;
+    return { namespace, name, source };
   }
 
   #lockoutProblems(): readonly Problem[] {
-    const { name, source } = this.#options;
-    const [namespace = '', shortName = ''] = name.split('/');
-    const { state, unconfirmedRisk } = this.#lockoutGuard;
-    const subjects = { namespace, name: shortName };
-    const retireHint = `To retire ${state.vip}, first point the kubeconfig of every host elsewhere`;
+    const { state, unconfirmedRisk: risk } = this.#lockoutGuard;
+    const revision = state.skipped ?? this.#options.source.revision ?? '';
+    const args = { ...this.#problemArguments, revision, time: `${ROLLBACK_AFTER_S} s` };
     if (state.skipped !== undefined)
-      return [problem('config-map-rolled-back', `${this.#rollbackText}. ${retireHint}`, subjects)];
-    if (unconfirmedRisk === undefined) return [];
-    const subject = `revision ${source.revision} of the ConfigMap`;
-    const vip = `${unconfirmedRisk.vip}, the VIP in this host's kubeconfig`;
-    const consequence = `lbd rolls it back if the API server is unreachable for ${ROLLBACK_AFTER_S} s`;
-    const text =
-      unconfirmedRisk.table === undefined
-        ? `${subject} removes ${vip}: ${consequence}. ${retireHint}`
-        : `${subject} changes ${vip}, and is not confirmed to work: ${consequence}`;
-    return [problem('config-map-unconfirmed', text, subjects)];
-  }
-
-  get #rollbackText(): string {
-    const { vip, skipped } = this.#lockoutGuard.state;
-    const cause = `it changed ${vip}, the VIP in this host's kubeconfig, and the API server was then unreachable for ${ROLLBACK_AFTER_S} s`;
-    return `revision ${skipped} of the ConfigMap was rolled back, and lbd uses ${this.#sourceInUse}: ${cause}`;
+      return [problem('config-map-rolled-back', { ...args, address: state.vip ?? '' })];
+    if (risk === undefined) return [];
+    const variant = risk.table === undefined ? 'removes' : 'changes';
+    return [problem('config-map-unconfirmed', { ...args, variant, address: risk.vip })];
   }
 
   #loadProblems(): readonly Problem[] {
-    const { name, source, cluster } = this.#options;
-    const [namespace = '', shortName = ''] = name.split('/');
+    const { source, cluster } = this.#options;
     const watched = cluster().configMap();
-    const sourceInUse = this.#sourceInUse;
-    if (watched?.kind === 'missing') {
-      const text = `ConfigMap ${name} does not exist: lbd continues with ${sourceInUse}`;
-      return [problem('config-map-missing', text, { namespace })];
-    }
+    const args = this.#problemArguments;
+    if (watched?.kind === 'missing') return [problem('config-map-missing', args)];
     // Report a read error only if the API server is reachable, because an unreachable one is reported separately.
     if (watched?.kind === 'unread' && watched.why !== undefined && cluster().reachable) {
-      const text = `cannot read ConfigMap ${name}, so lbd continues with ${sourceInUse}: ${watched.why}`;
       const user = /User "([^"]+)"/.exec(watched.why)?.[1] ?? '';
-      return [problem('config-map-unread', text, { namespace, name: shortName, user })];
+      return [problem('config-map-unread', { ...args, user, reason: watched.why })];
     }
     const errors = (source.refusal?.problems ?? []).filter(({ severity }) => severity === 'error');
-    return problemList(errors, (error) => {
-      const text = `the ConfigMap was refused, so lbd continues with ${sourceInUse}: ${formatProblem(error)}`;
-      return problem('config-map-refused', text, { namespace, name: shortName });
-    });
+    return problemList(errors, (error) =>
+      problem('config-map-refused', { ...args, reason: formatProblem(error) }),
+    );
   }
 
   /** Warns about entries other than `lbd.toml`. If `lbd.toml` is missing, the rejection already lists them. */
@@ -192,7 +175,11 @@ export class ConfigMapController implements Controller {
     const watched = cluster().configMap();
     if (watched?.kind !== 'there' || watched.configMap.text === undefined) return [];
     return (watched.configMap.ignored ?? []).map((entry) =>
-      problem('config-warning', `${configMapTitle(name)}: ${ignoredEntryText(entry)}`),
+      problem('config-warning', {
+        variant: 'entry',
+        source: configMapTitle(name),
+        reason: ignoredEntryText(entry),
+      }),
     );
   }
 
@@ -218,7 +205,7 @@ export class ConfigMapController implements Controller {
         type: 'Warning',
         reason: 'ConfigurationRolledBack',
         action: 'Configure',
-        note: `${hostName}: ${this.#rollbackText}`,
+        note: `${hostName}: ${this.#lockoutProblems()[0]?.text}`,
       };
     applyConfig(source.loaded);
   }

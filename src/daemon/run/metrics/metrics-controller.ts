@@ -3,6 +3,7 @@ import type { AddressStatus } from '../../../iface/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { ownLoopTurn } from '../../../sys/time-slices.ts';
+import { problemIf } from '../../messages/problems/problem.ts';
 import { RuntimeMonitor } from '../../state/runtime-monitor.ts';
 import { collectMetrics, type MetricSources } from '../../status/metrics.ts';
 import { formatMetrics, METRICS_CONTENT_TYPE } from '../../status/metrics-text.ts';
@@ -29,7 +30,6 @@ export type MetricsControllerOptions = {
 
 /** Serves `/metrics`, `/healthz` and `/readyz`. Also owns the event loop monitor and the counters that only metrics use. */
 export class MetricsController {
-  readonly problemCode = 'metrics-port';
   readonly #runtimeMonitor = new RuntimeMonitor();
   readonly #server: MetricsServer;
   readonly #vipEventCounts = new Map<string, number>();
@@ -66,8 +66,8 @@ export class MetricsController {
     this.#server.start();
   }
 
-  problems(): readonly string[] {
-    return this.#server.problem === undefined ? [] : [this.#server.problem];
+  problems(): readonly Problem[] {
+    return problemIf('metrics-port', this.#server.problem, {});
   }
 
   /** Counts a VIP event. `event` becomes a label, so it must come from a small fixed set. */

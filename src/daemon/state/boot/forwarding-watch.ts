@@ -3,7 +3,7 @@ import type { Node } from '../../../kube/types.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, earliest, type Instant, instant, NEVER } from '../../../lib/time.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
-import { problem } from '../../messages/problem.ts';
+import { problem } from '../../messages/problems/problem.ts';
 import type { Problem } from '../../types.ts';
 import { type BootWait, waitsOf } from './boot-waits.ts';
 import type { ProbeTarget } from './probe-targets.ts';
@@ -128,10 +128,9 @@ export class ForwardingWatch {
     return this.#proxyRules === 'absent' && !this.#hasProxy;
   }
 
-  codedProblems(): readonly Problem[] {
+  problems(): readonly Problem[] {
     if (!this.isBooting || !indicatesFault(this.#currentWait)) return [];
-    const text = `this host has booted and cannot forward traffic yet: waiting for ${this.waitsFor}`;
-    return [problem('host-booting', text)];
+    return [problem('host-booting', { connection: this.waitsFor ?? '' })];
   }
 
   start(): void {

@@ -15,7 +15,7 @@ import { bootTimeMs } from '../../../sys/clock.ts';
 import type { StateRecord } from '../../../sys/files/state-record.ts';
 import { StoredTimes } from '../../../sys/files/stored-times.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
-import { problem, problemList } from '../../messages/problem.ts';
+import { problem, problemList } from '../../messages/problems/problem.ts';
 import { unservedStatus } from '../../messages/unserved-status.ts';
 import type { Problem } from '../../types.ts';
 import { protectHostAddress } from '../protected-addresses/protected-addresses.ts';
@@ -48,11 +48,6 @@ export type HostAddressWatchOptions = {
   /** Called when a member's addresses have changed since the last `update()`. */
   readonly onChange: () => void;
 };
-
-const TOO_MANY_ADDRESSES = problem(
-  'address-of-host',
-  'hosts have more addresses than lbd can track: make sure that no pool contains any of them',
-);
 
 type BlockedAddress = PoolUsage['blocked'][number];
 
@@ -205,9 +200,9 @@ export class HostAddressWatch {
       const allocation = allocations.find(
         (each) => 'addresses' in each && each.addresses.includes(address.ip),
       );
-      const vipText = `the VIP of ${allocation?.service ?? 'a Service'}`;
-      const text = `Node ${address.node} lists ${address.ip} as its own address, but it is ${vipText}: ${this.#remedyText(address)}`;
-      return problem('node-lists-address', text, { address: address.ip, host: address.node });
+      const args = { address: address.ip, host: address.node, advice: this.#remedyText(address) };
+      const service = allocation?.service ?? 'a Service';
+      return problem('node-lists-address', { variant: 'kubelet', ...args, service });
     });
     const hostOwnedVips = allocations.flatMap((each) =>
       ('hostIpReasons' in each ? (each.hostIpReasons ?? []) : []).map((reason) => ({
@@ -216,13 +211,13 @@ export class HostAddressWatch {
       })),
     );
     const serviceProblems = problemList(hostOwnedVips, ({ service, reason }) =>
-      problem('address-of-host', `${service} cannot keep the VIP in its status: ${reason}`, { service }),
+      problem('address-of-host', { variant: 'service', service, reason }),
     );
     return [
       ...nodeConflicts,
       ...this.#calicoProblems(allocations),
       ...serviceProblems,
-      ...(this.#addresses.isFull ? [TOO_MANY_ADDRESSES] : []),
+      ...(this.#addresses.isFull ? [problem('address-of-host', { variant: 'limit' })] : []),
     ];
   }
 
@@ -240,8 +235,7 @@ export class HostAddressWatch {
       detected.filter(({ ip }) => vips.has(ip)),
       ({ name, ip }) => {
         const variable = familyOf(ip) === 'v4' ? 'IP_AUTODETECTION_METHOD' : 'IP6_AUTODETECTION_METHOD';
-        const text = `Calico uses ${ip} as the address of Node ${name}, but it is a VIP: set ${variable}=kubernetes-internal-ip in calico-node`;
-        return problem('node-lists-address', text, { address: ip, host: name });
+        return problem('node-lists-address', { variant: 'calico', address: ip, host: name, variable });
       },
     );
   }

@@ -1,6 +1,8 @@
 import type { Node, NodeName } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { closestMatch } from '../../../lib/text/suggest.ts';
+import { problem } from '../../messages/problems/problem.ts';
+import type { Problem } from '../../types.ts';
 
 export type OwnNodeState = {
   /** The name of this host's Node (`host.node` in the configuration). */
@@ -14,33 +16,29 @@ export type OwnNodeState = {
 };
 
 /** Describes what is wrong with this host's Node; undefined if nothing is. Pure. */
-export function ownNodeProblem(state: OwnNodeState): string | undefined {
+export function ownNodeProblem(state: OwnNodeState): Problem | undefined {
   const { name, nodes, hadNode, unhealthyReason, ownIps } = state;
   const isMissing = nodes !== undefined && !nodes.has(name as NodeName);
   // Do not report a missing Node in a cluster that has no Nodes yet: it is still being set up.
   const isReported = isMissing && (nodes.size > 0 || hadNode);
-  const wasDeleted = isReported && hadNode;
-  const problem = wasDeleted
-    ? `the Node ${name} was deleted: restart kubelet there, or remove lbd from this host`
-    : isReported
-      ? missingNodeText(name, nodes.values(), ownIps)
-      : unhealthyReason && `the Node ${name} ${unhealthyReason}`;
-  return unhealthyReason === undefined
-    ? problem
-    : `${problem}; meanwhile this host leaves its VIPs to hosts with a healthy Node`;
+  const consequence = unhealthyReason && 'this host leaves its VIPs to hosts with a healthy Node';
+  if (isReported && hadNode) return problem('node-problem', { variant: 'deleted', node: name, consequence });
+  if (isReported) return missingNodeProblem(name, nodes.values(), ownIps, consequence);
+  if (unhealthyReason === undefined) return undefined;
+  return problem('node-problem', { variant: 'unhealthy', node: name, reason: unhealthyReason, consequence });
 }
 
-/** The message for a `host.node` that matches no Node. Suggests the Node that was most likely meant. Pure. */
-export function missingNodeText(
+/** The problem for a `host.node` that matches no Node. Suggests the Node that was most likely meant. Pure. */
+export function missingNodeProblem(
   name: string,
   nodes: Iterable<Pick<Node, 'name' | 'internalIps'>>,
   ownIps: Pick<ReadonlySet<Ip>, 'has'>,
-): string {
-  const problem = `the cluster has no Node "${name}", so this host serves no Service with externalTrafficPolicy Local`;
+  consequence?: string,
+): Problem {
   const suggestion = nearestNode(name, [...nodes], ownIps);
   return suggestion === undefined
-    ? `${problem}: set host.node to the name of its Node`
-    : `${problem}; did you mean "${suggestion}"? Set host.node to the name of its Node`;
+    ? problem('node-problem', { variant: 'missing', node: name, consequence })
+    : problem('node-problem', { variant: 'misnamed', node: name, suggestion, consequence });
 }
 
 /** Guesses this host's Node: by a matching IP, else by the name up to the first dot, else by a similar spelling. */

@@ -3,10 +3,11 @@
 import { memoize } from '../../../lib/memoize.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../../lib/steps.ts';
 import { REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../../messages/gossip-messages.ts';
+import { kindOf } from '../../messages/problems/problem-codes.ts';
 import type { MemberStatus, StatusDocument } from '../../types.ts';
 import { problemsOfMember } from '../election-problems.ts';
 import { PageContent } from '../page-document.ts';
-import { downFirst, type HostReport, MEMBER_CODES, problemsByScope } from './host-report.ts';
+import { downFirst, type HostReport, problemsByScope } from './host-report.ts';
 import { publicProblem, publicText, withoutDurations } from './public-text.ts';
 import type { ClusterHost, ClusterState, ClusterVip, RejectedConfig } from './types.ts';
 
@@ -50,7 +51,7 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
     const seen =
       memberStatus === undefined
         ? []
-        : problemsOfMember(memberStatus).filter(({ code }) => MEMBER_CODES.has(code));
+        : problemsOfMember(memberStatus).filter(({ code }) => kindOf(code)?.scope === 'member');
     const problems = [...(report?.problems ?? []), ...seen.map(publicProblem)];
     const hasError = problems.some(({ severity }) => severity === 'error');
     return {

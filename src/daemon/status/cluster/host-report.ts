@@ -3,9 +3,8 @@
 import * as z from 'zod/mini';
 import { MAX_REPORT_BYTES } from '../../../election/wire/report-frame.ts';
 import { ipSchema } from '../../../lib/state-schemas.ts';
-import type { ProblemCode } from '../../messages/problem-codes.ts';
+import { kindOf, type ProblemCode } from '../../messages/problems/problem-codes.ts';
 import type { BgpPeerStatus, Problem, StatusDocument } from '../../types.ts';
-import { FAILS_HERE } from '../check-status.ts';
 import { MAX_TEXT_LENGTH, publicConfigText, publicProblem, publicText } from './public-text.ts';
 import type { ClusterBgpSession, ClusterProblem, RejectedConfig } from './types.ts';
 
@@ -20,27 +19,6 @@ export type HostReport = {
 export const MAX_REPORT_ITEMS = 64;
 export const MAX_CONFIG_ERRORS = 10;
 
-/** Problems of another member, which every host sees. The document lists the allocator's, under the member that they are about. */
-export const MEMBER_CODES: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
-  'member-dead',
-  'member-suspected',
-  'member-silent',
-  'config-differs',
-]);
-/** Problems of Services, VIPs and pools, which every host sees. The document lists the allocator's, once. */
-const CLUSTER_CODES: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
-  'address-unowned',
-  'address-silent',
-  'address-moving',
-  'address-without-subnet',
-  'not-advertised',
-  'service-refused',
-  'service-unserved',
-  'pool-skips',
-  'pool-full',
-  'status-unwritten',
-  'status-overwritten',
-]);
 const REJECTION_CODES: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
   'reload-refused',
   'config-map-refused',
@@ -55,12 +33,11 @@ export function problemsByScope({
   const ownConflicts = new Set<string | undefined>(
     addresses.filter(({ state }) => state === 'conflict').map(({ ip }) => ip),
   );
-  const isOwn = ({ code, text, subjects }: Problem): boolean => {
+  const isOwn = ({ code, args, subjects }: Problem): boolean => {
     if (code === 'address-conflict') return ownConflicts.has(subjects?.address);
-    if (code === 'check-fails' || code === 'check-fails-everywhere') return text.includes(FAILS_HERE);
-    return !CLUSTER_CODES.has(code);
+    return (args?.['scope'] ?? kindOf(code)?.scope) !== 'cluster';
   };
-  const listed = problems.filter(({ code }) => !MEMBER_CODES.has(code));
+  const listed = problems.filter(({ code }) => kindOf(code)?.scope !== 'member');
   // The entry that counts the rest of a long list stays with the entry before it.
   const { host = [], cluster = [] } = Object.groupBy(listed, (problem, index) =>
     isOwn(problem.omitted === undefined ? problem : (listed[index - 1] ?? problem)) ? 'host' : 'cluster',
@@ -101,21 +78,21 @@ function rejectedConfigsOf(
   { config, problems }: StatusDocument,
   maxErrors: number,
 ): HostReport['rejectedConfigs'] {
-  const listed = (errors: readonly string[], unlisted = 0): readonly string[] => {
+  const listed = <Item>(errors: readonly Item[], textOf: (error: Item) => string, unlisted = 0) => {
     const more = unlisted + Math.max(0, errors.length - maxErrors);
-    return [...errors.slice(0, maxErrors).map(publicConfigText), ...(more > 0 ? [`… and ${more} more`] : [])];
+    return [...errors.slice(0, maxErrors).map(textOf), ...(more > 0 ? [`… and ${more} more`] : [])];
   };
   const ofConfigMap = problems.filter(({ code }) => REJECTION_CODES.has(code) && code !== 'reload-refused');
-  const texts = ofConfigMap.flatMap(({ text, omitted }) => (omitted === undefined ? text : []));
+  const shown = ofConfigMap.filter(({ omitted }) => omitted === undefined);
   const unlisted = ofConfigMap.reduce((sum, { omitted = 0 }) => sum + omitted, 0);
   const revision = config.configMap?.refused ?? config.configMap?.rolledBack;
   const rejected: HostReport['rejectedConfigs'] = [
     {
       source: 'config-map',
       ...(revision !== undefined && { configMapRevision: revision }),
-      errors: listed(texts, unlisted),
+      errors: listed(shown, (each) => publicProblem(each).text, unlisted),
     },
-    { source: 'files', errors: listed(config.reloadProblems) },
+    { source: 'files', errors: listed(config.reloadProblems, publicConfigText) },
   ];
   return rejected.filter(({ errors }) => errors.length > 0);
 }
@@ -154,6 +131,7 @@ const reportSchema = z.object({
       text: textSchema,
       remedy: z.exactOptional(textSchema),
       subjects: z.exactOptional(z.object({ host: textSchema })),
+      omitted: z.exactOptional(countSchema),
     }),
   ),
   rejectedConfigs: listOf(

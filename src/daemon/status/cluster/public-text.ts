@@ -1,6 +1,8 @@
 /** Prepares text for the status ConfigMap, which more people can read than a host's files and control socket. */
 
 import { REDACTED, SecretFilter } from '../../../lib/text/secret-filter.ts';
+import { problemText } from '../../messages/problems/problem.ts';
+import { kindOf } from '../../messages/problems/problem-codes.ts';
 import type { Problem } from '../../types.ts';
 import type { ClusterProblem } from './types.ts';
 
@@ -12,7 +14,7 @@ const QUOTED = /"(?:[^"\\]|\\.)*"?/g;
 const URL_QUERY = /(:\/\/[^\s?]{0,2000}\?)\S*[^\s",:;)]/g;
 /** Matches the location of a message about the configuration's ConfigMap, as in `ConfigMap kube-system/lbd:3: `. */
 const IN_CONFIG_MAP = /^[^"]*?(?:^|: )ConfigMap [^\s"]+: /;
-/** The problems whose text is a message of the configuration parser. */
+/** The problems whose reason is a message of the configuration parser. */
 const CONFIG_CODES: ReadonlySet<Problem['code']> = new Set([
   'reload-refused',
   'config-map-refused',
@@ -57,14 +59,23 @@ function truncate(text: string): string {
   return (text.length > MAX_TEXT_LENGTH ? `${text.slice(0, MAX_TEXT_LENGTH - 1)}…` : text).toWellFormed();
 }
 
-export function publicProblem({ severity, code, text, remedy, subjects }: Problem): ClusterProblem {
+/** Redacts a message of the parser by itself, so that the words around it cannot affect what is removed. */
+function publicProblemText({ code, text, args }: Problem): string {
+  const kind = kindOf(code);
+  if (kind === undefined || args === undefined || !CONFIG_CODES.has(code)) return publicText(text);
+  return truncate(problemText(kind, { ...args, reason: publicConfigText(args['reason'] ?? '') }));
+}
+
+export function publicProblem(problem: Problem): ClusterProblem {
+  const { severity, code, remedy, subjects, omitted } = problem;
   return {
     severity,
     ...(code !== undefined && { code }),
-    text: CONFIG_CODES.has(code) ? publicConfigText(text) : publicText(text),
+    text: publicProblemText(problem),
     ...(remedy !== undefined && { remedy: publicText(remedy) }),
     // Only the host: other subjects may be private, such as the API server's URL.
     ...(subjects?.host !== undefined && { subjects: { host: publicText(subjects.host) } }),
+    ...(omitted !== undefined && { omitted }),
   };
 }
 

@@ -2,7 +2,7 @@
 
 import { printable } from '../../../lib/text/printable.ts';
 import { plainPaint, renderTable } from '../../../lib/text/table.ts';
-import { symptomFilter } from '../../messages/root-causes.ts';
+import { symptomFilter } from '../../messages/problems/root-causes.ts';
 import { type ClusterHost, type ClusterProblem, type ClusterStatus, JSON_ENTRY } from './types.ts';
 
 export const MAX_SECTION_ROWS = 20;

@@ -64,7 +64,7 @@ export type ClusterHost = {
   readonly problems: readonly ClusterProblem[];
 };
 
-export type ClusterProblem = Pick<Problem, 'severity' | 'code' | 'text' | 'remedy'> & {
+export type ClusterProblem = Pick<Problem, 'severity' | 'code' | 'text' | 'remedy' | 'omitted'> & {
   /** The host that the problem is about, if it names one. Absent from the problems that lbd 0.3.0 reports. */
   readonly subjects?: { readonly host: string };
 };

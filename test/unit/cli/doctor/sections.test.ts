@@ -13,7 +13,7 @@ import { diagnoseService } from '../../../../src/cli/doctor/service.ts';
 import { type RunProgram, unitState } from '../../../../src/cli/doctor/unit-state.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Config } from '../../../../src/config/types.ts';
-import { problem } from '../../../../src/daemon/messages/problem.ts';
+import { problem } from '../../../../src/daemon/messages/problems/problem.ts';
 import type { Problem } from '../../../../src/daemon/types.ts';
 import type { Nic } from '../../../../src/iface/host/nic.ts';
 import { EMPTY_HOST } from '../../../../src/iface/host/nic-selection.ts';
@@ -138,11 +138,9 @@ test('diagnoseConfiguration() compares the file with the running configuration, 
   // Only the ConfigMap differs, as for a user who cannot read its saved copy.
   const withConfigMap = { ...running, digest: 'other', filesDigest: 'abc' };
   assert.match(said(diagnoseConfiguration('f', loaded, withConfigMap, [], 1)), /^ok /);
-  const differs = problem('config-differs', 'edge-2 has a different configuration: pools differ', {
-    host: 'edge-2',
-  });
-  const waits = problem('restart-needed', 'restart lbd for what changed in [gossip]');
-  const dead = problem('member-dead', 'edge-3 is dead', { host: 'edge-3' });
+  const differs = problem('config-differs', { host: 'edge-2', difference: 'pools differ' });
+  const waits = problem('restart-needed', { variant: 'files', table: 'gossip' });
+  const dead = problem('member-dead', { host: 'edge-3' });
   assert.equal(
     said(diagnoseConfiguration('f', loaded, running, [dead], 2)),
     'ok Configuration valid, identical on 2 hosts',
@@ -153,7 +151,7 @@ test('diagnoseConfiguration() compares the file with the running configuration, 
   );
   assert.match(
     said(diagnoseConfiguration('f', loaded, running, [waits], 2)),
-    /^WARNING Configuration restart lbd/,
+    /^WARNING Configuration \[gossip\] changed on disk/,
   );
   for (const one of [running, old])
     assert.match(
@@ -197,9 +195,7 @@ test('diagnoseHost() names a NIC that is down or without an address, and nothing
   const other = diagnoseHost(config(POOL), observed(nic(['10.0.0.0/24'])), follows, undefined, undefined);
   assert.equal(said(other.diagnosis), 'WARNING Host The pool is in no subnet');
   const owners = [owner('10.0.0.10', { owner: 'edge-3' })];
-  const isDown = problem('nic-down', 'eth0 is down: this host cannot serve VIPs in 10.0.0.0/24', {
-    nic: 'eth0',
-  });
+  const isDown = problem('nic-down', { nic: 'eth0', where: 'in 10.0.0.0/24' });
   const status = statusDocument({ election: electionStatus({ owners }), problems: [isDown] });
   const withoutNic = observed(nic(['10.0.0.0/24'], false), false);
   const down = diagnoseHost(config(POOL), withoutNic, follows, undefined, status);
@@ -246,17 +242,19 @@ test('diagnoseHost() names a NIC that is down or without an address, and nothing
   assert.equal(said(told.diagnosis), 'ERROR Host eth0 has lost 10.0.0.1');
 });
 
-test('diagnoseHost() finds the NIC of a problem in its subjects, and loses no problem of an older daemon', () => {
+test('diagnoseHost() finds the NIC of a problem in its subjects', () => {
   const diagnose = (one: Nic, ...problems: Problem[]) =>
     diagnoseHost(config(POOL), observed(one, false), [], undefined, statusDocument({ problems }));
   const downNic = nic(['10.0.0.0/24'], false);
-  const isDown = problem('nic-down', 'in any words', { nic: 'eth0' });
+  const isDown = problem('nic-down', { nic: 'eth0', where: 'on it' });
   assert.equal(diagnose(downNic, isDown).isolationCause, 'eth0 is down');
-  const lost = problem('nic-without-address', 'in: any words', { nic: 'eth0', address: 'fd00::1/64' });
+  const lost = problem('nic-without-address', {
+    variant: 'lost',
+    where: 'on it',
+    nic: 'eth0',
+    address: 'fd00::1/64',
+  });
   assert.equal(diagnose(nic([]), lost).isolationCause, 'eth0 lost its IP address fd00::1/64');
-  const { subjects: _, ...ofOlderDaemon } = isDown;
-  assert.deepEqual(diagnose(downNic, ofOlderDaemon), diagnose(downNic, isDown));
-  assert.match(said(diagnose(nic([], false), ofOlderDaemon).diagnosis), /^ERROR Host in any words/);
 });
 
 test('diagnoseHost() reports a lost default route, which does not isolate the host from its neighbours', () => {
@@ -352,8 +350,8 @@ test('diagnoseMembers() includes the status problems, and reports what blocks tr
   assert.match(diagnosed([{ ...reach, largePing: 'local' }]), /the MTU towards edge-2 is too small/);
   assert.match(diagnosed([{ ...reach, largePing: 'unknown' }]), /^ok /);
   const dead = member('edge-2', { state: 'dead', silence: undefined });
-  const told = [problem('member-dead', 'lost edge-2', { host: 'edge-2' })];
-  const asTold = 'WARNING Members lost edge-2\n ssh edge-2 systemctl status lbd';
+  const told = [problem('member-dead', { host: 'edge-2' })];
+  const asTold = 'WARNING Members edge-2 is dead\n ssh edge-2 systemctl status lbd';
   assert.equal(diagnosed([reach], dead, told), asTold);
   assert.equal(
     diagnosed([{ ...reach, tcpError: 'connect ECONNREFUSED 192.0.2.2:7946' }], dead, told),
@@ -363,8 +361,6 @@ test('diagnoseMembers() includes the status problems, and reports what blocks tr
     diagnosed([{ ...reach, tcpError: 'no answer within 1.5 s' }], dead, told),
     `ERROR Members port 7946 of edge-2 is blocked: the host answers ping, but not on that port (no answer within 1.5 s)\n nft list ruleset`,
   );
-  const ofOlderDaemon = told.map(({ subjects: _, ...rest }) => rest);
-  assert.doesNotMatch(diagnosed([{ ...reach, tcpError: 'timeout' }], dead, ofOlderDaemon), /lost edge-2/);
   const apart = member('edge-2', { segments: ['198.51.100.0/24'] });
   assert.match(diagnosed([reach], apart), /no other host has a NIC in 192\.0\.2\.0\/24/);
   assert.match(said(diagnoseMembers(undefined, [], [])), /^ok Members none/);

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MAX_LINES, serviceFailure } from '../../../../src/cli/installer/service-failure.ts';
+import { LOG_EVENTS } from '../../../../src/lib/log/log-events.ts';
 
 function line(id: string, MESSAGE: string, PRIORITY = '3') {
   return { _SYSTEMD_INVOCATION_ID: id, _TRANSPORT: 'stdout', MESSAGE, PRIORITY };
@@ -29,6 +30,13 @@ test('serviceFailure() has the errors of the last attempt that is over, without 
   assert.equal(serviceFailure('running', journal), undefined);
   const stopped = { MESSAGE_ID: '7ad2d189f7e94e70a38c781354912448' };
   assert.equal(serviceFailure('start', [...journal, stopped]), undefined);
+});
+
+test('serviceFailure() omits the count of crashes, however it is worded', (t) => {
+  const event: { text: string } = LOG_EVENTS['daemon.crash-loop'];
+  t.mock.property(event, 'text', 'crash number {crashes}');
+  const journal = [line('a', 'crash number 14'), line('a', 'a bug'), ...failure('a')];
+  assert.equal(serviceFailure('start', journal), 'exited; failed\na bug');
 });
 
 test("serviceFailure() limits other output, and puts systemd's reason last if lbd was killed", () => {

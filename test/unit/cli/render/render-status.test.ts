@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderStatus } from '../../../../src/cli/render/render-status.ts';
-import { problem } from '../../../../src/daemon/messages/problem.ts';
-import { PROBLEM_KINDS } from '../../../../src/daemon/messages/problem-codes.ts';
+import { problem } from '../../../../src/daemon/messages/problems/problem.ts';
+import { PROBLEM_KINDS } from '../../../../src/daemon/messages/problems/problem-codes.ts';
 import type { Problem, ServiceStatus } from '../../../../src/daemon/types.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import type { ReflectorStatus } from '../../../../src/kube/types.ts';
@@ -329,7 +329,7 @@ test('renderStatus() prints the command of every problem code, for each subject,
     const placeholders = Array.from(kind.remedy.matchAll(/\{(\w+)\}/g), ([, name = '']) => name);
     const problems = ['one', 'two'].map((value) => {
       const subjects = Object.fromEntries(placeholders.map((name) => [name, value]));
-      return problem(code as 'drained', `a problem of ${value}`, subjects);
+      return { ...problem(code as 'drained', subjects), text: `a problem of ${value}` };
     });
     for (const options of [{}, { verbose: true }, { columns: 400 }]) {
       const text = renderStatus(statusDocument({ problems }), plainPaint, options);
@@ -488,14 +488,10 @@ test('renderStatus() prints no problem twice', () => {
       note: undefined,
     },
     problems: [
-      { severity: 'error', text: `Kubernetes API: ${refused}` },
-      { severity: 'error', text: `routed VIPs: ${link}` },
-      { severity: 'warning', text: `a/web has no VIP: ${full}`, subjects: { service: 'a/web' } },
-      {
-        severity: 'warning',
-        text: `pool "p" skips 192.0.2.1: ${printer}`,
-        subjects: { address: '192.0.2.1' },
-      },
+      problem('api-unreachable', { reason: refused }),
+      problem('virtual-link', { reason: link }),
+      problem('service-refused', { service: 'a/web', reason: full }),
+      problem('pool-skips', { pool: 'p', address: '192.0.2.1', reason: printer }),
     ],
   });
   const text = renderStatus(document, plainPaint);
@@ -509,13 +505,11 @@ test('renderStatus() keeps each part of the reason of a Service that no problem 
     ({ name, addresses: [], state: 'refused', reason }) as const;
   const document = statusDocument({
     services: [refused('a/web', 'full'), refused('a/web-2', 'full; and more')],
-    problems: [
-      { severity: 'warning', text: 'unlike a/web (a/web-2): full', subjects: { service: 'a/web-2' } },
-    ],
+    problems: [problem('service-refused', { service: 'a/web-2', reason: 'full' })],
   });
   const reasons = lines(document).flatMap((line) => /refused +- +(.*)/.exec(line)?.[1] ?? []);
   assert.deepEqual(reasons, ['full', 'see warning above; and more']);
-  const ofOlderDaemon = { ...document, problems: document.problems.map(({ subjects: _, ...rest }) => rest) };
+  const ofOlderDaemon = { ...document, problems: document.problems.map(({ args: _, ...rest }) => rest) };
   assert.match(lines(ofOlderDaemon).join('\n'), /^a\/web-2 .* full; and more$/m);
 });
 

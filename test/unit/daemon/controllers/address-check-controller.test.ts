@@ -68,9 +68,10 @@ test("status warns about a certificate that the VIP's clients would reject", asy
   t.after(() => service.close());
   service.start();
   await waitFor(async () => service.problems().length > 0, { describe: 'a warning' });
-  assert.deepEqual(service.problems(), [
-    `control-plane: the certificate at ${check.value.text} on this host is not valid for 10.0.0.2`,
-  ]);
+  assert.deepEqual(
+    service.problems().map(({ text }) => text),
+    [`control-plane: the certificate at ${check.value.text} on this host is not valid for 10.0.0.2`],
+  );
 });
 
 test('status and the log report a check that passes only on a 401, and its recovery', async (t) => {
@@ -96,15 +97,15 @@ test('status and the log report a check that passes only on a 401, and its recov
   });
   t.after(() => service.close());
   service.start();
-  await waitFor(async () => requests > 2 && service.codedProblems().length > 0, { describe: 'a warning' });
-  assert.deepEqual(service.codedProblems()[0]?.subjects, { name: 'web' });
+  await waitFor(async () => requests > 2 && service.problems().length > 0, { describe: 'a warning' });
+  assert.deepEqual(service.problems()[0]?.subjects, { name: 'web' });
   assert.match(
-    service.codedProblems()[0]?.text ?? '',
+    service.problems()[0]?.text ?? '',
     /^web: .* cannot detect an unhealthy server .* returned 401/,
   );
   status = 200;
   await waitFor(async () => events.includes('check.restored'), { describe: 'the end of the warning' });
-  assert.deepEqual(service.codedProblems(), []);
+  assert.deepEqual(service.problems(), []);
   assert.deepEqual(
     events.filter((event) => /weak|restored/.test(event)),
     ['check.weak', 'check.restored'],

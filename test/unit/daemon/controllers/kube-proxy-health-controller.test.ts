@@ -92,10 +92,10 @@ test('the reason names the HTTP status if it is not 200, and the error if the se
   bench.status = 503;
   bench.unready(['n1']);
   const answered = `healthCheckNodePort 127.0.0.1:${bench.port} returned 503`;
-  assert.deepEqual([bench.checks.codedProblems(), bench.checks.counts().unknown], [[], 1], 'not known yet');
+  assert.deepEqual([bench.checks.problems(), bench.checks.counts().unknown], [[], 1], 'not known yet');
   await waitFor(() => bench.unready(['n1'])?.includes(answered), { describe: answered });
   assert.deepEqual(
-    bench.checks.codedProblems().map(({ text }) => text),
+    bench.checks.problems().map(({ text }) => text),
     [`kube-proxy on this host is not ready for default/web: its ${answered}`],
   );
   assert.deepEqual(bench.checks.counts(), { unknown: 0, ready: 0, unready: 1 });

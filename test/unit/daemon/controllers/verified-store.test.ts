@@ -37,7 +37,7 @@ function start(t: TestContext, inherited: Readonly<Record<string, number>> = {})
       await setImmediate();
     }
     return store
-      .codedProblems()
+      .problems()
       .map(({ text }) => text)
       .join();
   };

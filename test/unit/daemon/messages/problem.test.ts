@@ -1,22 +1,34 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { problem, problemList } from '../../../../src/daemon/messages/problem.ts';
+import { problem, problemList } from '../../../../src/daemon/messages/problems/problem.ts';
 
 test('problem() gives a problem the severity and the remedy of its kind', () => {
-  assert.deepEqual(
-    problem('service-refused', 'default/web has no address: full', { service: 'default/web' }),
-    {
-      severity: 'warning',
-      text: 'default/web has no address: full',
-      code: 'service-refused',
-      remedy: 'lbctl explain default/web',
-      subjects: { service: 'default/web' },
-    },
-  );
+  assert.deepEqual(problem('service-refused', { service: 'default/web', reason: 'full' }), {
+    severity: 'warning',
+    text: 'default/web has no VIP: full',
+    code: 'service-refused',
+    remedy: 'lbctl explain default/web',
+    subjects: { service: 'default/web' },
+    args: { service: 'default/web', reason: 'full' },
+  });
+});
+
+test('problem() shows an optional part only with its argument, and does not interpret arguments', () => {
+  const textWith = (reason?: string) => problem('member-dead', { host: 'h2', reason }).text;
+  assert.deepEqual([undefined, '<{host}> $&'].map(textWith), ['h2 is dead', 'h2 is dead: <{host}> $&']);
+});
+
+test('problem() compiles only with the arguments of its code and variant', () => {
+  // @ts-expect-error: the text needs a port.
+  problem('udp-blocked', { host: 'h2' });
+  // @ts-expect-error: this variant needs a time.
+  problem('certificate-expiring', { variant: 'expires' });
+  // @ts-expect-error: the name is misspelt.
+  problem('member-dead', { host: 'h2', raeson: 'silent' });
 });
 
 test('problem() quotes a name from another machine as one harmless shell word', () => {
-  const remedyFor = (host: string) => problem('member-dead', '', { host }).remedy;
+  const remedyFor = (host: string) => problem('member-dead', { host }).remedy;
   assert.equal(remedyFor("a'; reboot"), "ssh 'a'\\''; reboot' systemctl status lbd");
   assert.equal(remedyFor('-oProxyCommand=reboot'), 'ssh HOST systemctl status lbd');
 });
@@ -25,7 +37,7 @@ test('problemList() makes ten problems and counts the others, however many there
   let made = 0;
   const problems = problemList(Array.from({ length: 50_000 }), () => {
     made += 1;
-    return problem('address-unowned', 'x', { address: '192.0.2.1' });
+    return problem('address-unowned', { reason: 'x', address: '192.0.2.1' });
   });
   assert.deepEqual([made, problems.length], [10, 11]);
   const last = {

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
-import { problem, truncateProblems } from '../../../../src/daemon/messages/problem.ts';
+import { problem, truncateProblems } from '../../../../src/daemon/messages/problems/problem.ts';
 import { MAX_CHECK_GAP_MS, MIN_CHECK_GAP_MS, ProblemLog } from '../../../../src/daemon/run/problem-log.ts';
 import type { Problem } from '../../../../src/daemon/types.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
-const dead = (host: string, why = '') => problem('member-dead', `${host} is dead${why}`, { host });
+const dead = (host: string, reason?: string) => problem('member-dead', { host, reason });
 
 function setUp(t: TestContext) {
   t.mock.timers.enable({ apis: ['setTimeout', 'Date'] });
@@ -29,7 +29,7 @@ test('the end of each problem is logged once, and a changed text is not an end',
   host.problems = [dead('h2'), dead('h3')];
   log.onWarning();
   pass(MIN_CHECK_GAP_MS);
-  host.problems = [dead('h3', ': nothing is heard from it')];
+  host.problems = [dead('h3', 'nothing is heard from it')];
   pass(MAX_CHECK_GAP_MS);
   assert.deepEqual(host.ended, ['h2 is dead']);
   host.problems = [];
@@ -65,7 +65,7 @@ test('a problem that a long list no longer shows has not ended', (t) => {
 test('no end is logged for a transient problem, nor for one that another problem of the same host replaces', (t) => {
   const { host, log, pass } = setUp(t);
   log.observe([dead('h3')]);
-  host.problems = [problem('member-suspected', 'h2 is suspected', { host: 'h2' })];
+  host.problems = [problem('member-suspected', { host: 'h2' })];
   pass(MIN_CHECK_GAP_MS);
   host.problems = [dead('h2')];
   pass(MAX_CHECK_GAP_MS);
@@ -76,16 +76,12 @@ test('no end is logged for a transient problem, nor for one that another problem
 
 test('the wording of problems does not decide which of them have ended', (t) => {
   const { host, log, pass } = setUp(t);
-  const warning = (text: string) => problem('config-warning', text);
+  const warning = (text: string) => problem('config-warning', { variant: 'setting', reason: text });
   const others = Array.from({ length: 11 }, (_, index) => dead(`h${index}`));
-  host.problems = [
-    problem('member-suspected', 'we suspect a', { host: 'a' }),
-    warning('x 1'),
-    warning('x 2'),
-  ];
+  host.problems = [problem('member-suspected', { host: 'a' }), warning('x 1'), warning('x 2')];
   log.onWarning();
   pass(MIN_CHECK_GAP_MS);
-  host.problems = [problem('member-dead', 'lost a', { host: 'a' }), warning('x 2')];
+  host.problems = [problem('member-dead', { host: 'a' }), warning('x 2')];
   pass(MAX_CHECK_GAP_MS);
   const reworded = truncateProblems(others).map((each) => ({ ...each, text: 'reworded' }));
   log.observe([...reworded, warning('y 3')]);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { problem, problemList } from '../../../../src/daemon/messages/problem.ts';
+import { problem, problemList } from '../../../../src/daemon/messages/problems/problem.ts';
 import { EventMemory } from '../../../../src/daemon/state/event-memory.ts';
 import {
   MAX_ADDRESS_ROWS,
@@ -126,9 +126,9 @@ test('unannounced VIPs come first, with the reason', () => {
 test('problems that differ only in their subject have one cause', () => {
   const addresses = Array.from({ length: 12 }, (_, index) => `192.0.2.${index + 1}`);
   const unowned = problemList(addresses, (address) =>
-    problem('address-unowned', `${address} has no owner: all hosts are drained`, { address }),
+    problem('address-unowned', { reason: 'all hosts are drained', address }),
   );
-  const problems = [...unowned, problem('drained', 'this host is drained')];
+  const problems = [...unowned, problem('drained', {})];
   const { rows } = page({ problems }).problems;
   assert.deepEqual(
     [...Map.groupBy(rows, ({ cause }) => cause).values()].map((alike) => alike.map(({ subject }) => subject)),
@@ -139,7 +139,7 @@ test('problems that differ only in their subject have one cause', () => {
 
 test('the page counts omitted problems whatever their text is', () => {
   const unowned = problemList(Array.from({ length: 12 }), () =>
-    problem('address-unowned', '', { address: '192.0.2.1' }),
+    problem('address-unowned', { reason: 'x', address: '192.0.2.1' }),
   );
   const { rows } = page({ problems: unowned.map((each) => ({ ...each, text: 'reworded' })) }).problems;
   assert.equal(rows.at(-1)?.subject, '2 more');
@@ -157,8 +157,8 @@ test('one machine that has several addresses is one cause for pools, and one for
   const problems = ['192.0.2.1', '192.0.2.2'].flatMap((address, index) => {
     const [why, name] = [`02:00:00:00:00:07 answers for ${address} on eth0`, `a/web-${index}`];
     return [
-      problem('pool-skips', `pool "lan" skips ${address}: ${why}`, { pool: 'lan', address }),
-      problem('service-refused', `${name} has no address: ${why}`, { service: name }),
+      problem('pool-skips', { reason: why, pool: 'lan', address }),
+      problem('service-refused', { reason: why, address, service: name }),
     ];
   });
   const causes = Map.groupBy(page({ problems }).problems.rows, ({ cause }) => cause);

@@ -132,7 +132,7 @@ function problems(toml: string, labels: LabelsByName | undefined, services: read
     addresses: [{ ip: LAYER2, services: services.map(({ key }) => key) }],
   } as unknown as VipPlan);
   part.close();
-  return part.codedProblems().map(({ severity, code, text }) => `${severity} ${code}: ${text}`);
+  return part.problems().map(({ severity, code, text }) => `${severity} ${code}: ${text}`);
 }
 
 test('status warns of each selector of the configuration that matches no node', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { nicProblem } from '../../../../src/daemon/messages/nic-problems.ts';
-import { problem } from '../../../../src/daemon/messages/problem.ts';
+import { problem } from '../../../../src/daemon/messages/problems/problem.ts';
 import { planAllocation } from '../../../../src/daemon/plan/allocation-plan.ts';
 import { findProblems, type ProblemSources, serviceStatuses } from '../../../../src/daemon/status/status.ts';
 import { unservedVips } from '../../../../src/daemon/status/vip-location.ts';
@@ -307,7 +307,7 @@ test('findProblems() reports the problems of the host, errors before warnings', 
         },
       ],
       config: { ...WELL.config, reloadProblems: ['lbd.toml:3: bad'] },
-      otherProblems: [problem('config-warning', 'lifetime = 0')],
+      otherProblems: [problem('config-warning', { variant: 'setting', reason: 'lifetime = 0' })],
     }),
     [
       'error: the last reload was refused: lbd.toml:3: bad',
@@ -493,4 +493,13 @@ test('findProblems() lists the state of a NIC before what follows from it', () =
   }
   const lost = { ...trouble, kind: 'no-address', lostAddress: '10.0.0.2/24' } as const;
   assert.equal(nicProblem(lost, undefined).remedy, 'ip address add 10.0.0.2/24 dev eth0');
+});
+
+test('findProblems() gives a refused Service the IP that it requests as an argument, not as a subject', () => {
+  const [refused] = findProblems({
+    ...WELL,
+    services: [{ name: 'a/web', addresses: [], state: 'refused', reason: 'it is in use' }],
+    requestOf: () => ({ kind: 'exact', source: 'lbd.io/addresses', addresses: ['192.0.2.7' as Ip] }),
+  });
+  assert.deepEqual([refused?.args?.['address'], refused?.subjects], ['192.0.2.7', { service: 'a/web' }]);
 });

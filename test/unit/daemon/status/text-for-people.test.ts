@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
 import { diagnoseMembers } from '../../../../src/cli/doctor/members.ts';
 import { renderStatus } from '../../../../src/cli/render/render-status.ts';
-import { problem, problemList } from '../../../../src/daemon/messages/problem.ts';
+import { problem, problemList } from '../../../../src/daemon/messages/problems/problem.ts';
 import { clusterStateOf } from '../../../../src/daemon/status/cluster/cluster-state.ts';
 import {
   decodeHostReport,
@@ -24,7 +24,7 @@ import { pool, run, service } from '../../ipam/fixtures.ts';
 /** What people read: `lbctl status`, doctor, the status page and the text of the status ConfigMap. */
 
 function unreachable(host: string, address: string): Problem {
-  return problem('host-unreachable', `${host} does not answer probes for ${address}`, { host, address });
+  return problem('host-unreachable', { variant: 'vip', host, address });
 }
 
 /** The status of edge-1, which sees edge-3 in this state. */

@@ -15,7 +15,7 @@ function write(root: string, file: string, refused: readonly [number, number]): 
   writeFileSync(join(root, 'net/stat', file), `${[NAMES, ...rows].join('\n')}\n`);
 }
 
-test('problems() reports a full neighbour table until a minute after the last refused entry', (t) => {
+test('fullTables() reports a full neighbour table until a minute after the last refused entry', (t) => {
   const root = mkdtempSync(join(tmpdir(), 'lbd-neighbours-'));
   t.after(() => rmSync(root, { recursive: true }));
   mkdirSync(join(root, 'sys/net/ipv4/neigh/default'), { recursive: true });
@@ -31,16 +31,15 @@ test('problems() reports a full neighbour table until a minute after the last re
   const look = (atMs: number) => {
     now = atMs;
     tables.poll();
-    return tables.problems();
+    return tables.fullTables();
   };
   assert.deepEqual(look(10), []);
   write(root, 'arp_cache', [17, 10]);
   assert.deepEqual(look(1_000), [
-    "the kernel's IPv4 neighbour table is full: this host cannot reach 11 of its neighbours; " +
-      'raise net.ipv4.neigh.default.gc_thresh3 (now 1024)',
+    { family: 'IPv4', count: 11, sysctl: 'net.ipv4.neigh.default.gc_thresh3', value: '1024' },
   ]);
   write(root, 'arp_cache', [18, 10]);
-  assert.match(look(30_000)[0] ?? '', /cannot reach 12 of its neighbours/);
+  assert.equal(look(30_000)[0]?.count, 12);
   assert.equal(look(89_000).length, 1);
   assert.deepEqual(look(90_000), []);
   assert.deepEqual(logged, [['neighbours.full', { family: 'IPv4', refused: 11 }]], 'once');
@@ -50,13 +49,18 @@ test('problems() reports a full neighbour table until a minute after the last re
   write(root, 'ndisc_cache', [1, 0]);
   write(root, 'arp_cache', [20, 10]);
   const both = look(92_000);
-  assert.match(both[0] ?? '', /IPv4 neighbour table is full: this host cannot reach 2 of/);
-  assert.match(both[1] ?? '', /IPv6 neighbour table .*ipv6.*gc_thresh3 \(now unknown\)/);
+  assert.equal(both[0]?.count, 2);
+  assert.deepEqual(both[1], {
+    family: 'IPv6',
+    count: 1,
+    sysctl: 'net.ipv6.neigh.default.gc_thresh3',
+    value: 'unknown',
+  });
 });
 
-test('problems() is empty when the kernel does not show the table, as in a network namespace', (t) => {
+test('fullTables() is empty when the kernel does not show the table, as in a network namespace', (t) => {
   const logger = { debug() {}, info() {}, warn() {}, error() {} };
   const tables = new NeighbourTables({ logger, now: () => instant(0), root: '/nonexistent' });
   t.after(() => tables.close());
-  assert.deepEqual(tables.problems(), []);
+  assert.deepEqual(tables.fullTables(), []);
 });

@@ -123,14 +123,14 @@ for (const kind of ADDING) {
         await sleep(FAULT_MS);
         const before = requests();
         await waitFor(() => requests() > before, { describe: 'another attempt' });
-        const problem = driver.problems().join();
-        assert.equal(problem, `source routing: cannot ${kind}: ${errno}: as told`);
+        const problem = driver.faults().errors.join();
+        assert.equal(problem, `${kind}: ${errno}: as told`);
         assert.equal(warnings.length, 1, JSON.stringify(warnings));
         // Each attempt has two requests at most.
         const attempts = 2 + Math.floor((performance.now() - startedAt) / 1_000);
         assert.ok(requests() <= 2 * attempts, `${requests()} requests for ${errno}`);
         kernel.refused = undefined;
-        await waitFor(() => driver.problems().length === 0, { describe: 'an end of it' });
+        await waitFor(() => driver.faults().errors.length === 0, { describe: 'an end of it' });
         assert.deepEqual([kernel.rules.length, kernel.routes.length, driver.repairs], [2, 1, 0]);
         driver.close();
         assert.ok(kernel.closed);
@@ -148,10 +148,10 @@ for (const kind of REMOVING) {
         await waitFor(() => kernel.rules.length === 2, { describe: 'the rules' });
         kernel.refused = { kind, errno };
         want(false);
-        await waitFor(() => driver.problems().length > 0, { describe: 'the problem' });
-        assert.match(driver.problems().join(), new RegExp(`^source routing: cannot ${kind}: ${errno}`));
+        await waitFor(() => driver.faults().errors.length > 0, { describe: 'the problem' });
+        assert.match(driver.faults().errors.join(), new RegExp(`^${kind}: ${errno}`));
         kernel.refused = undefined;
-        await waitFor(() => driver.problems().length === 0, { describe: 'an end of it' });
+        await waitFor(() => driver.faults().errors.length === 0, { describe: 'an end of it' });
         assert.deepEqual([kernel.rules, kernel.routes], [[], []]);
         driver.close();
       }),
@@ -189,13 +189,13 @@ test('status reports that packets for unallocated addresses loop back when the k
   const { driver } = start({ wanted: () => bypass, limitError: undefined }, freeAddresses);
   await driver.syncNow();
   assert.match(
-    driver.problems().join(),
-    /^source routing: cannot drop packets for free addresses of aggregates, so they go back to the router: EBADF/,
+    driver.faults().errors.join(),
+    /^drop packets for free addresses of aggregates, so they go back to the router: EBADF/,
   );
   assert.deepEqual(warnings, ['free-addresses.not-dropped']);
   bypass = wantedBypass({ ...options, aggregates: [], routerNics: [] });
   await driver.syncNow();
-  assert.deepEqual(driver.problems(), []);
+  assert.deepEqual(driver.faults().errors, []);
   driver.close();
 });
 
@@ -205,9 +205,6 @@ test('without nftables, the rules by source address are added, and status says w
   const { driver, kernel } = start(undefined, undefined, { mask: () => 0x7c, driver: marks });
   await driver.syncNow();
   assert.ok(kernel.rules.some(({ priority }) => priority === 10_801));
-  assert.match(
-    driver.problems().join(),
-    /^source routing: cannot mark connections, so replies from pods .*: EBADF/,
-  );
+  assert.match(driver.faults().errors.join(), /^mark connections, so replies from pods .*: EBADF/);
   driver.close();
 });

@@ -10,7 +10,7 @@ import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Instant } from '../../../../lib/time.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/controller.ts';
-import { problem } from '../../../messages/problem.ts';
+import { problem } from '../../../messages/problems/problem.ts';
 import { type StaticAddresses, staticAddresses } from '../../../plan/static-addresses.ts';
 import type { FlowCounts, Problem } from '../../../types.ts';
 import { EBPF_RESET_TEXT } from '../../common/ebpf-proxies.ts';
@@ -48,7 +48,6 @@ export type ConnectionForwardingOptions = NextHopsOptions & {
 
 /** Keeps connections alive when a layer 2 VIP moves: programs nftables to forward their packets to the VIP's previous owner. */
 export class ConnectionForwarding implements Controller {
-  readonly problemCode = 'connections-not-kept';
   readonly #options: ConnectionForwardingOptions;
   readonly #driver: ConnectionForwardingOptions['driver'];
   readonly #nextHops: NextHops;
@@ -61,7 +60,7 @@ export class ConnectionForwarding implements Controller {
     () => this.#syncUnlessFailed(),
     (reason) => this.#recordFailure(reason),
   );
-  #rulesError: string | undefined;
+  #rulesError: Problem | undefined;
   #countInProgress: Promise<FlowCounts | undefined> | undefined;
   #forwardedPackets = 0;
   /** Whether active-active is in use. It forwards packets too, so the firewall is tested even with `keep_connections = false`. */
@@ -144,17 +143,9 @@ export class ConnectionForwarding implements Controller {
     return this.#firewallPaths.nicOf(vip) !== undefined;
   }
 
-  problems(): readonly string[] {
-    return this.#rulesError === undefined ? [] : [this.#rulesError];
-  }
-
-  codedProblems(): readonly Problem[] {
-    const { blockedReason } = this.#firewallPaths;
-    const hopError = this.#isEnabled ? this.#nextHops.error : undefined;
-    return [
-      ...(blockedReason === undefined ? [] : [problem('connections-blocked', blockedReason)]),
-      ...(hopError === undefined ? [] : [problem('connections-no-next-hop', hopError)]),
-    ];
+  problems(): readonly Problem[] {
+    const hopProblem = this.#isEnabled ? this.#nextHops.problem : undefined;
+    return [this.#rulesError, this.#firewallPaths.problem, hopProblem].filter((each) => each !== undefined);
   }
 
   /** Why connections are reset when a layer 2 VIP moves. Undefined if they survive, or if no VIP can move to another host. */
@@ -162,11 +153,11 @@ export class ConnectionForwarding implements Controller {
     const election = this.#options.election();
     if (election === undefined || election.swim.members().size < 2) return undefined;
     if (election.ownership.claims().size === 0) return undefined;
-    if (this.#rulesError !== undefined) return this.#rulesError;
+    if (this.#rulesError !== undefined) return this.#rulesError.text;
     const proxy = this.#options.ebpfProxy();
     if (proxy !== undefined) return `${RESET_TEXT}: ${EBPF_RESET_TEXT[proxy]}`;
     return this.#isEnabled
-      ? (this.#firewallPaths.blockedReason ?? this.#nextHops.error)
+      ? (this.#firewallPaths.problem ?? this.#nextHops.problem)?.text
       : `${RESET_TEXT}: [local] keep_connections is false`;
   }
 
@@ -187,7 +178,7 @@ export class ConnectionForwarding implements Controller {
     const servedVips = this.#options.servedVips();
     if (this.#rulesError !== undefined || this.#options.ebpfProxy() !== undefined) return undefined;
     // Without working forwarding, conntrack still lists connections that were reset. Assume that other hosts have the same firewall.
-    if ((!this.#isEnabled || this.#firewallPaths.blockedReason !== undefined) && servedVips.size === 0)
+    if ((!this.#isEnabled || this.#firewallPaths.problem !== undefined) && servedVips.size === 0)
       return undefined;
     // Sync before counting, so that a VIP that has just moved away, as at the end of a drain, is included.
     await this.#queue.enqueue(() => this.#syncUnlessFailed());
@@ -266,7 +257,7 @@ export class ConnectionForwarding implements Controller {
   #recordFailure(reason: string): void {
     this.#formerHosts.forgetProgrammed();
     if (this.#rulesError === undefined) this.#options.logger.warn({ reason }, 'connections.not-kept');
-    this.#rulesError = `${RESET_TEXT}: the kernel rejected the rules that keep them (${reason})`;
+    this.#rulesError = problem('connections-not-kept', { reason });
   }
 
   async #readCounters(): Promise<void> {

@@ -1,6 +1,8 @@
 import { readFileSync } from 'node:fs';
 import type { Config } from '../../../../config/types.ts';
 import type { Controller } from '../../../controllers/controller.ts';
+import { problem } from '../../../messages/problems/problem.ts';
+import type { Problem } from '../../../types.ts';
 
 const TCP_LOOSE_SYSCTL = '/proc/sys/net/netfilter/nf_conntrack_tcp_loose';
 
@@ -9,7 +11,6 @@ const TCP_LOOSE_SYSCTL = '/proc/sys/net/netfilter/nf_conntrack_tcp_loose';
  * handles them. When a VIP moves, its connections hang instead of being forwarded or reset.
  */
 export class ConntrackWatch implements Controller {
-  readonly problemCode = 'conntrack-strict';
   readonly #sysctlPath: string;
   #canVipsMove: boolean;
 
@@ -23,12 +24,8 @@ export class ConntrackWatch implements Controller {
     this.#canVipsMove = canVipsMove(config);
   }
 
-  problems(): readonly string[] {
-    if (!this.#canVipsMove || !this.#isConntrackStrict()) return [];
-    return [
-      'connections hang when a layer 2 VIP moves: conntrack does not pick up connections that began on ' +
-        'another host (nf_conntrack_tcp_loose is 0)',
-    ];
+  problems(): readonly Problem[] {
+    return this.#canVipsMove && this.#isConntrackStrict() ? [problem('conntrack-strict', {})] : [];
   }
 
   #isConntrackStrict(): boolean {

@@ -6,6 +6,8 @@ import type { IfIndex } from '../../../../iface/types.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Instant } from '../../../../lib/time.ts';
+import { problem } from '../../../messages/problems/problem.ts';
+import type { Problem } from '../../../types.ts';
 import type { TestedOwner } from '../../common/connectivity-test-owners.ts';
 import type { TestConnection } from '../../common/connectivity-test-table.ts';
 import { ConnectivityTests } from '../../common/io/connectivity-tests.ts';
@@ -87,14 +89,10 @@ export class ForwardingPaths {
     this.#firewallTests.retry();
   }
 
-  /** The status message that names the NICs on which the firewall drops forwarded packets. Undefined if there are none. */
-  get blockedReason(): string | undefined {
+  /** The problem that names the NICs on which the firewall drops forwarded packets. Undefined if there are none. */
+  get problem(): Problem | undefined {
     const nics = this.#blockedNics();
-    if (nics === '') return undefined;
-    return (
-      'connections are reset when a VIP moves to this host: its firewall drops the packets that lbd forwards to other hosts ' +
-      `on ${nics}; accept "ct state untracked" in the output chain`
-    );
+    return nics === '' ? undefined : problem('connections-blocked', { nics });
   }
 
   close(): void {

@@ -5,6 +5,8 @@ import type { KernelChanges, KernelState } from '../../../../iface/host/observed
 import { type VipNetwork, vipNetworkOf } from '../../../../iface/host/vip-networks.ts';
 import type { setStaticNeighbours } from '../../../../iface/io/static-neighbours.ts';
 import type { Ip } from '../../../../lib/ip.ts';
+import { problem } from '../../../messages/problems/problem.ts';
+import type { Problem } from '../../../types.ts';
 import type { PeerHosts } from '../../common/peer-hosts.ts';
 import { type HopFinder, SUBNET_HOPS } from '../former-hosts.ts';
 import { NetworkHops } from '../network-hops.ts';
@@ -26,7 +28,7 @@ export class NextHops implements HopFinder {
   #isStarting = true;
   /** The static neighbours that are known to be in the kernel, as JSON. Undefined if they have to be read again. */
   #programmed: string | undefined;
-  #error: string | undefined;
+  #routeProblem: Problem | undefined;
   /** Why the kernel rejected a static neighbour. Others may be missing too, so none is used until a retry succeeds. */
   #rejection: string | undefined;
 
@@ -57,9 +59,9 @@ export class NextHops implements HopFinder {
   }
 
   /** Why this host cannot forward packets on a VIP network that has VIPs. Undefined if it can. */
-  get error(): string | undefined {
-    if (this.#rejection === undefined) return this.#error;
-    return `connections are reset when a VIP on a VIP network moves to this host: the kernel rejected a next hop (${this.#rejection})`;
+  get problem(): Problem | undefined {
+    if (this.#rejection === undefined) return this.#routeProblem;
+    return problem('connections-no-next-hop', { variant: 'rejected', reason: this.#rejection });
   }
 
   /** Finds the next hops on the VIP networks again. Returns true if they have changed. */
@@ -73,9 +75,9 @@ export class NextHops implements HopFinder {
         .claims()
         .list()
         .some(({ ip }) => this.networkOf(ip) === network);
-    const [network, cause] = this.#networkHops.errors.entries().find(([each]) => hasVips(each)) ?? [];
-    this.#error =
-      network && `connections are reset when a VIP of ${network.name} moves to this host: ${cause}`;
+    const [network, reason = ''] = this.#networkHops.errors.entries().find(([each]) => hasVips(each)) ?? [];
+    this.#routeProblem =
+      network && problem('connections-no-next-hop', { variant: 'route', network: network.name, reason });
     return this.#networkHops.signature !== before.signature || this.#isStarting !== wasStarting;
   }
 

@@ -6,8 +6,10 @@ import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
+import { problemIf } from '../../../messages/problems/problem.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { ServiceDetails } from '../../../status/explain.ts';
+import type { Problem } from '../../../types.ts';
 import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import { type FlowDeletionLevel, flowDeletionFilter } from '../flows.ts';
 import { NodeStates, probeTargets } from '../node-states.ts';
@@ -52,7 +54,6 @@ type AvoidedNode = { deletedLevel?: FlowDeletionLevel };
 
 /** Keeps connections away from the pods of dead nodes: probes the nodes, programs DNAT rules, then deletes conntrack entries. */
 export class DeadNodes implements Controller {
-  readonly problemCode = 'dead-nodes';
   readonly #options: DeadNodesOptions;
   readonly #nodeStates = new NodeStates();
   readonly #removedPods = new RemovedPods();
@@ -142,11 +143,8 @@ export class DeadNodes implements Controller {
     };
   }
 
-  problems(): readonly string[] {
-    if (this.#kernelError === undefined) return [];
-    return [
-      `new connections still go to the pods of a dead node: the kernel rejected the rules (${this.#kernelError})`,
-    ];
+  problems(): readonly Problem[] {
+    return problemIf('dead-nodes', this.#kernelError, {});
   }
 
   async close(): Promise<void> {

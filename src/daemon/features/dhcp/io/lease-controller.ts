@@ -15,7 +15,7 @@ import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Random } from '../../../../lib/prng.ts';
 import { bootTimeMs } from '../../../../sys/clock.ts';
 import type { Controller } from '../../../controllers/controller.ts';
-import { problem, truncateProblems } from '../../../messages/problem.ts';
+import { problem, truncateProblems } from '../../../messages/problems/problem.ts';
 import type { Problem, ServiceLease } from '../../../types.ts';
 import type { DhcpIdentity } from '../dhcp-codec.ts';
 import { isLeaseLost, type Lease } from '../lease.ts';
@@ -188,20 +188,17 @@ export class LeaseController implements Controller {
     };
   }
 
-  codedProblems(): readonly Problem[] {
-    const problemTexts = [...this.#activeLeases.values()].flatMap((active) => {
-      const problemText = this.#problemOf(active);
+  problems(): readonly Problem[] {
+    const failing = [...this.#activeLeases.values()].flatMap((active) => {
       const { service, request } = active;
-      const state = request.isInStatus ? `keeps ${request.ip}` : 'is waiting for a VIP';
-      return problemText === undefined
-        ? []
-        : [problem('dhcp', `${service} ${state}: ${problemText}`, { service })];
+      const reason = this.#problemOf(active);
+      const variant = request.isInStatus ? 'keeps' : 'waits';
+      return reason ? problem('dhcp', { variant, service, address: request.ip ?? '', reason }) : [];
     });
-    const overLimit = (this.#plan?.overLimit ?? []).map(({ service, pool, request }) => {
-      const text = `${service} has no lease for ${request.ip}: max_leases of pool "${pool}" is too low`;
-      return problem('dhcp', text, { service, pool });
-    });
-    return truncateProblems([...problemTexts, ...overLimit]);
+    const overLimit = (this.#plan?.overLimit ?? []).map(({ service, pool, request }) =>
+      problem('dhcp', { variant: 'limit', service, pool, address: request.ip ?? '' }),
+    );
+    return truncateProblems([...failing, ...overLimit]);
   }
 
   close(): void {

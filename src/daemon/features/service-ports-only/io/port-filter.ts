@@ -10,7 +10,7 @@ import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';
-import { problem, problemList } from '../../../messages/problem.ts';
+import { problem, truncateProblems } from '../../../messages/problems/problem.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
@@ -96,26 +96,20 @@ export class PortFilter implements Controller {
       this.#queue.schedule();
   }
 
-  codedProblems(): readonly Problem[] {
-    if (this.#kernelError === undefined)
+  problems(): readonly Problem[] {
+    const reason = this.#kernelError;
+    const isConfigured = this.#options.currentConfig().servicePortsOnly === true;
+    const variant = isConfigured ? 'ports' : 'networks';
+    if (reason === undefined)
       return [
-        ...(this.#isStale() ? [problem('port-filter-stale', this.#staleText)] : []),
-        ...problemList(learnedAddresses(this.#options.host(), this.#networks), (text) =>
-          problem('closed-nic-address', text),
-        ),
+        ...(this.#isStale() ? [problem('port-filter-stale', { variant })] : []),
+        ...truncateProblems(learnedAddresses(this.#options.host(), this.#networks)),
       ];
-    const texts = [
-      ...(this.#options.currentConfig().servicePortsOnly === true ? ['service_ports_only'] : []),
-      ...(isEmpty(this.#networks) && !this.#filtersNetworks
-        ? []
-        : ['the filter that hides the host on VIP networks']),
+    const hasNetworks = !isEmpty(this.#networks) || this.#filtersNetworks;
+    return [
+      ...(isConfigured ? [problem('ports-not-filtered', { variant: 'ports', reason })] : []),
+      ...(hasNetworks ? [problem('ports-not-filtered', { variant: 'networks', reason })] : []),
     ];
-    return texts.map((text) =>
-      problem(
-        'ports-not-filtered',
-        `${text} is not in effect: the kernel rejected its rules (${this.#kernelError})`,
-      ),
-    );
   }
 
   async close(): Promise<void> {
@@ -134,12 +128,6 @@ export class PortFilter implements Controller {
     return this.#options
       .watches()
       .some(({ resource, synced, error }) => resource === 'nodes' && !synced && error === undefined);
-  }
-
-  get #staleText(): string {
-    const isConfigured = this.#options.currentConfig().servicePortsOnly === true;
-    const filter = isConfigured ? 'the service_ports_only filter' : 'the port filter of VIP networks';
-    return `${filter} is stale: it drops ports that were added since lbd last read the Services`;
   }
 
   get #filtersPorts(): boolean {

@@ -17,9 +17,11 @@ import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/controller.ts';
+import { problemIf } from '../../../messages/problems/problem.ts';
 import { demotedSpreadNodes } from '../../../plan/eligible-nodes.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
+import type { Problem } from '../../../types.ts';
 import { type TestedOwner, targetsIn } from '../../common/connectivity-test-owners.ts';
 import { assignTestPorts } from '../../common/connectivity-test-ports.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
@@ -137,7 +139,6 @@ export type SpreadingOptions = {
 
 /** The active-active controller: programs the kernel so that several hosts serve the connections to one layer 2 VIP. */
 export class Spreading implements Controller {
-  readonly problemCode = 'not-spread';
   readonly #options: SpreadingOptions;
   #planner = new SpreadPlanner();
   readonly #servingHistory = new FormerSpreadHosts();
@@ -272,8 +273,8 @@ export class Spreading implements Controller {
     this.#queue.schedule();
   }
 
-  problems(): readonly string[] {
-    return this.#rulesError === undefined ? [] : [this.#rulesError];
+  problems(): readonly Problem[] {
+    return problemIf('not-spread', this.#rulesError, {});
   }
 
   get spreadAddresses(): ReadonlyMap<Ip, SpreadAddress> {
@@ -689,6 +690,6 @@ export class Spreading implements Controller {
   #recordFailure(reason: string): void {
     this.#syncTimer.set(after(this.#options.now(), RETRY_MS));
     if (this.#rulesError === undefined) this.#options.logger.warn({ reason }, 'spread.refused');
-    this.#rulesError = `active-active is not in effect, so each owner serves all connections: the kernel rejected the rules (${reason})`;
+    this.#rulesError = reason;
   }
 }

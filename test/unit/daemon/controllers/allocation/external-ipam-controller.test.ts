@@ -16,7 +16,7 @@ import { run, service, withWritten } from '../../../ipam/fixtures.ts';
 
 const MARK = 'lbd edge-1 3f2a91c0';
 
-const problemTexts = (ipam: ExternalIpamController) => ipam.codedProblems().map(({ text }) => text);
+const problemTexts = (ipam: ExternalIpamController) => ipam.problems().map(({ text }) => text);
 
 /** The allocator of a cluster with an external IPAM. Its status writes succeed at once. */
 class Cluster {
@@ -274,7 +274,7 @@ test('a required custom field blocks a Service after one attempt, and its Event 
     /: netbox refuses a record for it: Missing required custom field 'cost-centre'/,
   );
   await sleep(200);
-  assert.deepEqual(cluster.ipam.codedProblems()[0]?.subjects, { name: 'netbox' });
+  assert.deepEqual(cluster.ipam.problems()[0]?.subjects, { name: 'netbox' });
   assert.deepEqual(problemTexts(cluster.ipam), [
     "netbox refuses a record for default/new: Missing required custom field 'cost-centre'.",
   ]);

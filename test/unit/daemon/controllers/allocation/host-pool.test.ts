@@ -271,7 +271,10 @@ test("with Cilium, no new Service gets the host's IP until the operator confirms
   bench.secondLink = 'cilium_host';
   bench.ranges();
   assert.match(bench.judge(), /defaultLBServiceIPAM=none/);
-  assert.deepEqual(bench.pool.problems(), [bench.judge()]);
+  assert.deepEqual(
+    bench.pool.problems().map(({ text }) => text),
+    [bench.judge()],
+  );
   assert.equal(bench.judge({ status: [OLD] }), 'usable');
   assert.equal(bench.pool.lossReasonOf(of('web', { status: [OLD] }), OLD), undefined);
   bench.ranges([{ ...HOST_POOL, rules: { isOfHost: true, ciliumLbIpam: 'none' } }]);

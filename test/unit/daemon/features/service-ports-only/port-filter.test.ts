@@ -34,10 +34,10 @@ test('rules that the kernel rejects are reported, and retried without another pl
   t.after(() => filter.close());
   filter.start();
   filter.apply({ addresses: [] });
-  await waitFor(() => filter.codedProblems().length > 0, { describe: 'the problem' });
-  assert.match(filter.codedProblems()[0]?.text ?? '', /^service_ports_only is not in effect: .*ENOENT/);
+  await waitFor(() => filter.problems().length > 0, { describe: 'the problem' });
+  assert.match(filter.problems()[0]?.text ?? '', /^service_ports_only is not in effect: .*ENOENT/);
   refusal = undefined;
-  await waitFor(() => filter.codedProblems().length === 0, { describe: 'the end of the problem' });
+  await waitFor(() => filter.problems().length === 0, { describe: 'the end of the problem' });
 });
 
 test('the filter is stale while the watch of Services fails, or its first list is overdue', (t) => {
@@ -75,7 +75,7 @@ test('the filter is stale while the watch of Services fails, or its first list i
   ] as const) {
     state = { ...usual, ...change };
     assert.deepEqual(
-      filter.codedProblems().map(({ code }) => code),
+      filter.problems().map(({ code }) => code),
       codes,
       JSON.stringify(change),
     );
@@ -113,7 +113,7 @@ test('the log says when a NIC is closed or opened, and status names an address t
     ({ config, observed } = dmzHost(given));
     filter.hostChanged();
     await waitFor(() => updates > before, { describe: 'an update' });
-    return [...lines.splice(0), ...filter.codedProblems().map(({ text }) => text)];
+    return [...lines.splice(0), ...filter.problems().map(({ text }) => text)];
   };
   const closed = 'ports.nic-closed eth1';
   try {

@@ -4,7 +4,7 @@ import type { Config } from '../../../../../src/config/types.ts';
 import type { SpreadAddress, SpreadBlocker } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import {
   clientStatuses,
-  refusalTexts,
+  refusalProblems,
   type SpreadInputs,
   spreadProblems,
   spreadStatus,
@@ -246,7 +246,7 @@ test('spreadProblems() names each host that prevents active-active or gets no sh
   );
 });
 
-test('refusalTexts() names the VIPs for each reason, unless the configuration already has a warning', () => {
+test('refusalProblems() names the VIPs for each reason, unless the configuration already has a warning', () => {
   const refused = new Map([
     ['192.0.2.10' as Ip, 'no-gossip' as const],
     ['192.0.2.11' as Ip, 'proxy-mode' as const],
@@ -255,10 +255,13 @@ test('refusalTexts() names the VIPs for each reason, unless the configuration al
   const proxied =
     'the owner of 192.0.2.11 and 1 more serves all connections: with ipMode Proxy, kube-proxy on other hosts has no rule for the VIP';
   const config = (spread?: true) => ({ local: { spread }, pools: [] }) as unknown as Config;
-  const [alone = '', ...others] = refusalTexts(refused, config());
+  const [alone = '', ...others] = refusalProblems(refused, config()).map(({ text }) => text);
   assert.match(alone, /^the owner of 192\.0\.2\.10 .* no \[gossip\]/);
   assert.deepEqual(others, [proxied]);
-  assert.deepEqual(refusalTexts(refused, config(true)), [proxied]);
+  assert.deepEqual(
+    refusalProblems(refused, config(true)).map(({ text }) => text),
+    [proxied],
+  );
 });
 
 test('clientStatuses() names the same host on each host', () => {

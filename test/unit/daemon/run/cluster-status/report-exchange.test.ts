@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { problem } from '../../../../../src/daemon/messages/problem.ts';
+import { problem } from '../../../../../src/daemon/messages/problems/problem.ts';
 import {
   FIRST_RETRY_MS,
   isRequest,
@@ -66,7 +66,9 @@ class World {
     for (const end = this.nowMs + ms; this.nowMs < end; this.nowMs += 1_000) {
       this.collector.tick();
       if (this.sender.isWanted)
-        this.sender.offer(hostReportOf(statusDocument({ problems: [problem('node-problem', this.text)] })));
+        this.sender.offer(
+          hostReportOf(statusDocument({ problems: [problem('metrics-port', { reason: this.text })] })),
+        );
       await this.sender.tick();
     }
     return runAllSteps(this.collector.reports()).get(B)?.problems[0]?.text;

@@ -116,7 +116,7 @@ describe('connections', () => {
     assert.deepEqual([seen.connections, watch.hasPassed], [connections, false]);
     assert.equal(await after(1_000, { hasOtherPassed: true }), 'nothing');
     assert.match(await after(3_000), /connection to a pod/);
-    assert.deepEqual([watch.isBooting, watch.codedProblems()[0]?.code], [true, 'host-booting']);
+    assert.deepEqual([watch.isBooting, watch.problems()[0]?.code], [true, 'host-booting']);
     assert.equal(await after(60_000, { hasOtherPassed: false }), 'nothing');
     assert.equal(await after(1_000, { hasOtherPassed: true, accepting: [POD] }), 'nothing');
     assert.deepEqual([watch.isBooting, watch.hasPassed], [false, true]);
@@ -125,13 +125,13 @@ describe('connections', () => {
   test('must reach a pod of each family and a NodePort, whatever the Node says', async (t) => {
     const { after, watch, seen } = await start(t, REBOOTED, { targets: [POD, POD6, NODE_PORT] });
     assert.match(await after(20_000), /IPv4 connection to a pod/);
-    assert.equal(watch.codedProblems()[0]?.code, 'host-booting');
+    assert.equal(watch.problems()[0]?.code, 'host-booting');
     assert.match(await after(20_000, { accepting: [POD] }), /IPv6 connection to a pod/);
     assert.match(await after(20_000, { accepting: [POD6] }), /NodePort/);
     assert.match(await after(40_000), /NodePort/);
     assert.equal(await after(1_000, { accepting: [NODE_PORT], node: { ...READY, ready: false } }), 'nothing');
     assert.deepEqual(seen.logs, [{ event: 'host.forwards', uptimeMs: 111_000 }]);
-    assert.deepEqual([seen.changes, watch.codedProblems(), watch.hasFailed], [1, [], false]);
+    assert.deepEqual([seen.changes, watch.problems(), watch.hasFailed], [1, [], false]);
   });
 
   test('end the wait in the first round on a host that works, and then stop', async (t) => {
@@ -172,7 +172,7 @@ describe('connections', () => {
       const { after, watch, seen } = await start(t, REBOOTED, { targets: [POD, NODE_PORT] });
       assert.match(await after(50_000, host), what);
       assert.match(await after(graceMs - 1), what);
-      assert.deepEqual(watch.codedProblems(), []);
+      assert.deepEqual(watch.problems(), []);
       assert.equal(await after(1), 'nothing');
       assert.equal(seen.logs.length, 1);
     });

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { missingNodeText, ownNodeProblem } from '../../../../../src/daemon/state/hosts/own-node.ts';
+import { missingNodeProblem, ownNodeProblem } from '../../../../../src/daemon/state/hosts/own-node.ts';
 import type { Node, NodeName } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 
-test('missingNodeText() names the Node that is most likely meant', () => {
+test('missingNodeProblem() names the Node that is most likely meant', () => {
   const own = new Set(['192.0.2.1' as Ip]);
   const node = (name: string, ...ips: readonly string[]) => {
     return { name: name as NodeName, internalIps: ips as readonly Ip[] };
@@ -18,7 +18,7 @@ test('missingNodeText() names the Node that is most likely meant', () => {
     ['edge-1', [], undefined],
   ];
   for (const [name, nodes, near] of cases) {
-    const text = missingNodeText(name, nodes, own);
+    const { text } = missingNodeProblem(name, nodes, own);
     assert.match(text, new RegExp(`^the cluster has no Node "${name}", so this host serves no Service`));
     assert.match(text, /set host\.node to the name of its Node$/i);
     assert.equal(/did you mean "(.*)"/.exec(text)?.[1], near, name);
@@ -47,7 +47,7 @@ test('ownNodeProblem() reports a missing or failed Node once the Nodes are known
       unhealthyReason: undefined,
       ownIps: new Set(),
       ...facts,
-    });
+    })?.text;
   const leaves = 'meanwhile this host leaves its VIPs to hosts with a healthy Node';
   assert.match(problem({}) ?? '', /^the cluster has no Node "h3", .*host\.node to the name of its Node$/);
   assert.match(

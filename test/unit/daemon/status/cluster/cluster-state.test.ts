@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { problem } from '../../../../../src/daemon/messages/problem.ts';
-import { checkFailure } from '../../../../../src/daemon/status/check-status.ts';
+import { problem } from '../../../../../src/daemon/messages/problems/problem.ts';
 import {
   clusterStateOf,
   DISCOVERY_MS,
@@ -96,7 +95,7 @@ test('ages, counters and durations in messages are not a change, but a new owner
               reason: `lbd probes again in ${ms / 10} s`,
             },
           ],
-          problems: [problem('host-paused', `this host was paused for ${ms} ms`, { host: 'edge-1' })],
+          problems: [problem('host-paused', { variant: 'paused', time: `${ms} ms`, host: 'edge-1' })],
         }),
       ),
     );
@@ -144,21 +143,20 @@ test('a stray packet hides no Node without lbd, and the Node of a member that le
 });
 
 test("a conflict or failed check is the host's own problem only if it occurs on that host", () => {
-  const check = { text: 'tcp://:53', port: 53, passingOn: [], failingOn: ['edge-2'] };
   const { hosts, problems } = stateOf({
     addresses: [{ ip: ip('192.0.2.8'), state: 'conflict' } as AddressStatus],
     problems: [
-      problem('address-conflict', 'own', { address: '192.0.2.8' }),
-      problem('address-conflict', 'gossiped', { address: '192.0.2.9' }),
-      problem('check-fails', checkFailure(check, 'edge-1') ?? '', { name: 'dns' }),
-      problem('check-fails', checkFailure({ ...check, failure: 'refused' }, 'edge-2') ?? '', { name: 'dns' }),
+      problem('address-conflict', { reason: 'own', address: '192.0.2.8' }),
+      problem('address-conflict', { reason: 'gossiped', address: '192.0.2.9' }),
+      problem('check-fails', { scope: 'cluster', reason: 'elsewhere', name: 'dns' }),
+      problem('check-fails', { scope: 'host', reason: 'here', name: 'dns' }),
     ],
   });
   assert.deepEqual(
     [hosts[0]?.problems, problems].map((list) => list?.map(({ text }) => text)),
     [
-      ['own', 'health check tcp://:53 fails on this host: refused'],
-      ['gossiped', 'health check tcp://:53 does not pass on edge-2'],
+      ['192.0.2.8: conflict: own', 'dns: here'],
+      ['192.0.2.9: conflict: gossiped', 'dns: elsewhere'],
     ],
   );
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { problem, problemList } from '../../../../../src/daemon/messages/problem.ts';
+import { problem, problemList } from '../../../../../src/daemon/messages/problems/problem.ts';
 import {
   decodeHostReport,
   encodeHostReport,
@@ -30,9 +30,9 @@ function peer(fields: Partial<BgpPeerStatus> = {}): BgpPeerStatus {
 
 test("a report has the host's own problems, and not those that every host sees", () => {
   const problems = [
-    problem('member-dead', 'edge-2 is dead', { host: 'edge-2' }),
-    problem('service-refused', 'default/web has no VIP', { service: 'default/web' }),
-    problem('drained', 'this host is drained'),
+    problem('member-dead', { host: 'edge-2' }),
+    problem('service-refused', { reason: 'full', service: 'default/web' }),
+    problem('drained', {}),
   ];
   assert.deepEqual(
     hostReportOf(statusDocument({ problems })).problems.map(({ code }) => code),
@@ -59,15 +59,15 @@ test("a report has no secret, and no value from the host's files", () => {
     },
     bgp: { peers: [peer({ state: 'idle', reason: 'the router says: password=hunter2' })] },
     problems: [
-      problem('reload-refused', `the last reload was refused: ${error}`),
-      problem('config-warning', error),
-      problem('api-unreachable', 'cannot reach https://admin:hunter2@proxy', {
+      problem('reload-refused', { reason: error }),
+      problem('config-warning', { variant: 'setting', reason: error }),
+      problem('api-unreachable', {
+        reason: 'cannot reach https://admin:hunter2@proxy',
         server: 'https://admin:hunter2@api',
       }),
-      problem(
-        'node-problem',
-        'the response was: Authorization: Bearer hunter2, and https://ipam/?token=hunter2',
-      ),
+      problem('lease-failed', {
+        reason: 'the response was: Authorization: Bearer hunter2, and https://ipam/?token=hunter2',
+      }),
     ],
   });
   const report = hostReportOf(status);
@@ -81,15 +81,24 @@ test("a report has no secret, and no value from the host's files", () => {
 test('a rejected ConfigMap is reported with its revision and its errors, which keep their values', () => {
   const texts = Array.from(
     { length: 12 },
-    (_, line) => `the ConfigMap was refused: ConfigMap kube-system/lbd:${line}: expected an IP, got "10.0.0"`,
+    (_, line) => `ConfigMap kube-system/lbd:${line}: expected an IP, got "10.0.0"`,
   );
   const problems = problemList(texts, (text) =>
-    problem('config-map-refused', text, { namespace: 'kube-system', name: 'lbd' }),
+    problem('config-map-refused', {
+      reason: text,
+      source: 'revision 11111111',
+      namespace: 'kube-system',
+      name: 'lbd',
+    }),
   );
   const configMap = { name: 'kube-system/lbd', revision: '11111111', refused: '22222222' };
   const report = hostReportOf(statusDocument({ config: { ...config, configMap }, problems }));
   assert.deepEqual(report.rejectedConfigs, [
-    { source: 'config-map', configMapRevision: '22222222', errors: [...texts.slice(0, 10), '… and 2 more'] },
+    {
+      source: 'config-map',
+      configMapRevision: '22222222',
+      errors: [...problems.slice(0, 10).map(({ text }) => text), '… and 2 more'],
+    },
   ]);
   assert.equal(report.problems.length, 1);
 });
@@ -101,7 +110,7 @@ test('a report of any size fits its frame, counts what it omits, and keeps the s
     statusDocument({
       config: { ...config, reloadProblems: many(text) },
       bgp: { peers: [...many(peer()), peer({ state: 'idle', reason: text })] },
-      problems: many(problem('node-problem', text)),
+      problems: many(problem('lease-failed', { reason: text })),
     }),
   );
   const body = encodeHostReport(report);

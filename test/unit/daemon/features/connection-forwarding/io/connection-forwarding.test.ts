@@ -78,7 +78,7 @@ test('a table that the kernel rejected is retried only after a minute or a reloa
   await kept.start();
   await changeMembers();
   assert.equal(tries, 1);
-  assert.match(kept.problems().join(), /EOPNOTSUPP/);
+  assert.match(kept.problems()[0]?.text ?? '', /EOPNOTSUPP/);
   kept.reconfigure(CONFIG);
   await pass(0);
   assert.equal(tries, 2);
@@ -249,8 +249,8 @@ test('a rejected static neighbour stops forwarding only to static neighbours, un
       kept.kernelChanged({ links: { present: [{ index: 3 }] }, addresses: { gone: [] } } as never);
       await kept.connections();
       assert.deepEqual([...hops], isRejected ? ['10.0.0.2'] : ['10.0.0.2', '242.11.12.13']);
-      assert.equal(/ENOBUFS/.test(JSON.stringify(kept.codedProblems())), isRejected);
-      assert.deepEqual(kept.problems(), []);
+      assert.equal(/ENOBUFS/.test(JSON.stringify(kept.problems())), isRejected);
+      assert.ok(kept.problems().every(({ code }) => code !== 'connections-not-kept'));
     }
   } finally {
     await kept.close();
@@ -332,7 +332,7 @@ test('a firewall that drops forwarded packets removes the rules and is reported,
     await untilChanges(2);
     assert.deepEqual(changes, ['+ 10.0.0.2', '- 10.0.0.2']);
     assert.deepEqual(tried[0], { vip: IP, host: '10.0.0.2', port: 9, nic: 'eth0' });
-    const [problem] = kept.codedProblems();
+    const [problem] = kept.problems();
     assert.match(
       problem?.text ?? '',
       /^connections are reset .* firewall .* on eth0; accept "ct state untracked"/,
@@ -348,7 +348,7 @@ test('a firewall that drops forwarded packets removes the rules and is reported,
 
     outcome = 'passed';
     await untilChanges(3);
-    assert.deepEqual([changes[2], kept.codedProblems(), kept.resetReason], ['+ 10.0.0.2', [], undefined]);
+    assert.deepEqual([changes[2], kept.problems(), kept.resetReason], ['+ 10.0.0.2', [], undefined]);
   } finally {
     await kept.close();
   }

@@ -13,7 +13,7 @@ test('problems() reports nf_conntrack_tcp_loose while it is 0 and VIPs can move'
   assert.deepEqual(watch.problems(), [], 'without conntrack');
   writeFileSync(file, '0\n');
   assert.match(
-    watch.problems().join(),
+    watch.problems()[0]?.text ?? '',
     /^connections hang when a layer 2 VIP moves: .* \(nf_conntrack_tcp_loose is 0\)$/,
   );
   watch.reconfigure(alone);

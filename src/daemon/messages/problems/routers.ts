@@ -1,75 +1,68 @@
-import type { ProblemKind } from './problem-kind.ts';
+import type { ProblemKinds } from './problem-kind.ts';
 
-/** The problem codes of `lbctl status` that concern routers. */
-export const ROUTER_PROBLEM_KINDS = {
+export const ROUTER_PROBLEMS = {
   'bgp-starting': {
     severity: 'warning',
-    topic: 'Routers',
-    lines: ['BGP: no session is up yet: {router}: {reason}'],
+    text: 'BGP: no session is up yet: {peer}< ({address})>: {reason}',
+    remedy: 'lbctl bgp',
+    subjects: ['peer'],
     meaning:
       'lbd started less than 10 s ago and has no BGP session yet. Routers may not send this host traffic for routed VIPs.',
     action: 'Wait. If the session stays down, lbd reports [bgp-session](#bgp-session).',
-    remedy: 'lbctl bgp',
   },
   'bgp-session': {
     severity: 'error',
-    topic: 'Routers',
-    lines: ['BGP: {router} is not connected: {reason}'],
+    text: 'BGP: {peer}< ({address})> is not connected: {reason}',
+    remedy: 'lbctl bgp',
+    subjects: ['peer'],
     meaning: 'The BGP session is down, so this peer does not route traffic to this host.',
     action:
       'If the peer sent an error, the reason starts with it. Check that the ASN, address and password match on both sides. Some routers, such as Junos, reject a hold time below 20 s: increase `hold_time`.',
-    remedy: 'lbctl bgp',
   },
   'bgp-routes': {
     severity: 'error',
-    topic: 'Routers',
-    lines: ['BGP: {router}: {reason}'],
+    text: 'BGP: {peer}< ({address})>: {reason}',
+    remedy: 'lbctl bgp routes',
+    subjects: ['peer'],
     meaning:
       'The BGP session is established, but some routes are not advertised to the peer, or lbd cannot read its new password.',
     action:
       'The message names the address family, the limit or the file. Compare the settings on both sides.',
-    remedy: 'lbctl bgp routes',
   },
   'not-advertised': {
     severity: 'warning',
-    topic: 'Routers',
-    lines: ["not advertised: {address} is outside the hosts' subnets, and no BGP peer gets its route"],
+    text: 'not advertised: {reason}',
+    remedy: 'lbctl check',
+    scope: 'cluster',
     meaning:
       'The VIP is routed, but no host has a BGP peer for it, or the rules withhold it from all peers. Clients cannot reach it unless something else provides the route. Without `[gossip]`, a host judges by its own configuration.',
     action:
       'For a layer 2 VIP, set `layer2 = true` in the pool, or move the pool into a subnet of the hosts and run `lbctl reassign`. For a routed VIP, [set up BGP](../bgp.md). If BIRD, FRR or a static route provides the route, set `external_routing = true` in `[virtual]`.',
-    remedy: 'lbctl check',
   },
   'bfd-off': {
     severity: 'warning',
-    topic: 'Routers',
-    lines: ['BFD: {router} is not monitored: {reason}'],
+    text: 'BFD: {peer} is not monitored: {reason}',
+    remedy: 'lbctl bgp',
+    subjects: ['peer'],
     meaning:
       'There is no BFD session with this peer, so the router detects a host failure only when the BGP hold time expires.',
     action:
       'Enable BFD on the router and allow UDP port 3784 (4784 for multihop) through the firewall, or remove `bfd` from the peer.',
-    remedy: 'lbctl bgp',
   },
   'router-unknown': {
     severity: 'warning',
-    topic: 'Routers',
-    lines: ['BGP: {reason}'],
+    text: 'BGP: {reason}',
+    remedy: 'lbctl bgp',
     meaning: 'lbd tried to discover the peer on a NIC, and found no router or more than one.',
     action: 'Check that exactly one router sends IPv6 router advertisements on that link.',
-    remedy: 'lbctl bgp',
   },
   'source-routing': {
     severity: 'warning',
-    topic: 'Routers',
-    lines: [
-      "source routing: no gateway is known on {nic} for {subnet}, so replies use the host's default route: {advice}",
-      'source routing: no gateway is known on {nic} for {subnet}, so replies go directly to clients there: {advice}',
-      'source routing: cannot {reason}',
-    ],
+    text: { gateway: '{reason}', failed: 'source routing: cannot {reason}' },
+    remedy: 'ip rule',
     meaning:
       "Source routing is incomplete. Replies may leave through a different NIC than the request arrived on, this host may be unable to reach other machines in a pool's aggregate, or packets to unallocated addresses in the aggregate may loop until their TTL expires.",
     action:
       'Set the gateway in `gateways` of the `[[interface]]` or the pool. To mark connections and to drop looping packets, the kernel needs the modules `nf_tables`, `nft_ct`, `nft_fib_ipv4` and `nft_fib_ipv6`.',
-    remedy: 'ip rule',
   },
-} as const satisfies Readonly<Record<string, ProblemKind>>;
+} as const satisfies ProblemKinds;

@@ -1,0 +1,147 @@
+import type { ProblemKinds } from './problem-kind.ts';
+
+export const HOST_SYSTEM_PROBLEMS = {
+  // Only alerts use this code. The text is what `lbctl` shows elsewhere in that case.
+  'lbd-down': {
+    severity: 'error',
+    text: 'no socket {socket}: lbd is not running here, or listens elsewhere; see "systemctl status lbd"',
+    remedy: 'systemctl status lbd',
+    meaning:
+      'lbd is not running on this host. Its VIPs fail over to other hosts once the kernel expires them.',
+    action:
+      '`systemctl status lbd` shows why lbd exited, and `lbctl check` shows what prevents it from starting. See also [lbd does not start](#lbd-does-not-start).',
+  },
+  // Only alerts use this code. The text is what `lbctl` shows elsewhere in that case.
+  'settings-undone': {
+    severity: 'warning',
+    text: {
+      address: '{address} was {change} on {nic} by {program}; lbd restored it',
+      sysctl: 'another program set {sysctl} to {value}; lbd reset it to {former} ({count} times so far)',
+    },
+    remedy: 'lbctl check',
+    meaning:
+      'Another program keeps reverting addresses, routes or sysctls that lbd manages. lbd restores them each time, but clients may see brief interruptions.',
+    action:
+      '`lbctl events` names the program when the kernel reports it. If it is a network manager, `lbctl check` prints the commands to reconfigure it.',
+  },
+  sysctl: {
+    severity: 'error',
+    text: '{reason}',
+    remedy: 'sysctl {key}',
+    subjects: ['key'],
+    groupBy: ['key'],
+    meaning:
+      'A sysctl on the NIC does not have the value that lbd requires. The host may answer ARP requests for VIPs that another host owns or, without `src_valid_mark`, drop requests for pods.',
+    action: 'Set the sysctl manually, and find the program or sandbox that prevents lbd from setting it.',
+  },
+  'neighbours-full': {
+    severity: 'warning',
+    text: "the kernel's {family} neighbour table is full: this host cannot reach {count} of its neighbours; raise {sysctl} (now {value})",
+    remedy: 'sysctl net.ipv4.neigh.default.gc_thresh3 net.ipv6.neigh.default.gc_thresh3',
+    meaning:
+      "The kernel's neighbour (ARP or NDP) table is full. The VIPs are up, but the host cannot reply to new clients.",
+    action:
+      'Double the sysctl named in the message with `sysctl -w`, and persist the value in `/etc/sysctl.d`.',
+  },
+  'sockets-not-stored': {
+    severity: 'warning',
+    text: 'systemd stored only {count} of {expected} sockets, so a restart of lbd interrupts its nftables rules: {cause}',
+    remedy: 'systemctl show --property=NFileDescriptorStore,FileDescriptorStoreMax lbd',
+    meaning:
+      "lbd's nftables tables outlive a restart only if systemd holds their sockets. Without them, a restart or an upgrade can reset forwarded, active-active and egress connections, and briefly opens ports that `service_ports_only` closes. VIPs stay up.",
+    action:
+      'A custom unit needs `FileDescriptorStoreMax=128`. With SELinux, look for denials of `netlink_netfilter_socket` with `ausearch -m avc -c systemd`, and allow them with `audit2allow`. lbd retries every 5 minutes.',
+  },
+  'connections-not-kept': {
+    severity: 'warning',
+    text: 'connections are reset when a layer 2 VIP moves: the kernel rejected the rules that keep them ({reason})',
+    remedy: 'modprobe --all nf_tables nft_ct nft_reject_ipv4 nft_reject_ipv6 nft_dup_ipv4 nft_dup_ipv6',
+    meaning:
+      'VIPs still move, but their clients have to reconnect. Preserving connections requires Linux 5.12 or later and nf_tables with `dup`, `ct` and `reject`.',
+    action:
+      'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries every minute. To disable the feature, set `[local] keep_connections = false`.',
+  },
+  'dead-nodes': {
+    severity: 'warning',
+    text: 'new connections still go to the pods of a dead node: the kernel rejected the rules ({reason})',
+    remedy: 'modprobe --all nf_tables nft_ct nft_chain_nat nft_nat nft_masq nft_numgen',
+    meaning:
+      'Some connections fail until Kubernetes marks the dead node NotReady. Avoiding its pods requires Linux 5.12 or later and nf_tables with NAT and `numgen`.',
+    action:
+      'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries every 5 s. To disable the feature, set `[dead_nodes] enabled = false`.',
+  },
+  'connections-blocked': {
+    severity: 'warning',
+    text: 'connections are reset when a VIP moves to this host: its firewall drops the packets that lbd forwards to other hosts on {nics}; accept "ct state untracked" in the output chain',
+    remedy: 'nft insert rule inet filter output ct state untracked accept',
+    meaning:
+      "A VIP's new owner forwards packets of existing connections to the previous owner or, for an active-active VIP, to the host that has the connection. These packets pass through the output chain untracked. The firewall dropped a test packet, so lbd lets these connections be reset rather than hang.",
+    action:
+      'Add an accept rule to the chain that drops the packets, and to the saved firewall configuration. The command below is for the table `inet filter`. With iptables and ip6tables, use `-I OUTPUT -m conntrack --ctstate UNTRACKED -j ACCEPT`. For ufw, see the [firewall reference](firewall.md). lbd detects the change within 30 s. Without `spread`, setting `[local] keep_connections = false` also clears the warning.',
+  },
+  'connections-no-next-hop': {
+    severity: 'warning',
+    text: {
+      route: 'connections are reset when a VIP of {network} moves to this host: {reason}',
+      rejected:
+        'connections are reset when a VIP on a VIP network moves to this host: the kernel rejected a next hop ({reason})',
+    },
+    remedy: 'lbctl check',
+    meaning:
+      "A VIP's new owner forwards packets of existing connections to the previous owner, through the VIP's NIC. On this network the kernel has no direct route to that host, so lbd lets these connections be reset rather than hang.",
+    action:
+      'Enable IPv6 link-local addressing on the NIC. For IPv4, give all hosts an address in one subnet of that NIC. lbd retries a rejected next hop every 5 s. Setting `[local] keep_connections = false` also clears the warning.',
+  },
+  'ports-not-filtered': {
+    severity: 'warning',
+    text: {
+      ports: 'service_ports_only is not in effect: the kernel rejected its rules ({reason})',
+      networks:
+        'the filter that hides the host on VIP networks is not in effect: the kernel rejected its rules ({reason})',
+    },
+    remedy: 'modprobe --all nf_tables nft_ct nft_fib_ipv4 nft_fib_ipv6',
+    meaning:
+      "The host's own ports may be reachable through VIPs, all its addresses through a NIC that has none, and a port that was just added to a Service may be blocked. The filter requires Linux 5.12 or later and nf_tables with `ct` and `fib`, and for VIP networks its `arp` family.",
+    action: 'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries every 5 s.',
+  },
+  'conntrack-strict': {
+    severity: 'warning',
+    text: 'connections hang when a layer 2 VIP moves: conntrack does not pick up connections that began on another host (nf_conntrack_tcp_loose is 0)',
+    remedy: 'sysctl -w net.netfilter.nf_conntrack_tcp_loose=1',
+    meaning:
+      'When a VIP moves to this host, conntrack drops the packets of existing connections. Clients hang until they time out.',
+    action: "Set the sysctl to 1, the kernel's default, and remove the override from `/etc/sysctl.d`.",
+  },
+  'not-spread': {
+    severity: 'warning',
+    text: 'active-active is not in effect, so each owner serves all connections: the kernel rejected the rules ({reason})',
+    remedy:
+      'modprobe --all nf_tables nft_hash nft_fwd_netdev nft_ct nft_reject_ipv4 nft_dup_ipv4 nft_dup_ipv6',
+    meaning:
+      "Active-active mode is not in effect, so each VIP's owner serves all connections. It requires Linux 5.12 or later and nf_tables with `hash`, `fwd` and `dup`.",
+    action: 'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries every minute.',
+  },
+  'kube-proxy': {
+    severity: 'warning',
+    text: 'kube-proxy on this host is not ready for {service}: its healthCheckNodePort {reason}',
+    remedy: 'kubectl --namespace kube-system get pods --output wide',
+    subjects: ['service'],
+    meaning:
+      'kube-proxy on this host is not forwarding traffic to the Service, so other hosts serve its VIPs.',
+    action: 'Check kube-proxy on this node, or the CNI that replaces it.',
+  },
+  'metrics-port': {
+    severity: 'warning',
+    text: '{reason}',
+    remedy: 'ss -ltnp',
+    meaning: 'Prometheus cannot scrape this host. VIPs are not affected.',
+    action: 'Check that the port is free, and that the address in `[metrics] listen` belongs to this host.',
+  },
+  'state-unwritten': {
+    severity: 'warning',
+    text: { claims: 'claims and epochs would not survive a restart: {reason}', drain: '{reason}' },
+    remedy: 'df /var/lib/lbd',
+    meaning: 'lbd cannot write to its state directory. Traffic is not affected.',
+    action: 'Free up disk space, or make the directory writable.',
+  },
+} as const satisfies ProblemKinds;

@@ -1,0 +1,220 @@
+import type { ProblemKinds } from './problem-kind.ts';
+
+export const HOST_PROBLEMS = {
+  'member-dead': {
+    severity: 'warning',
+    text: '{host} is dead<: {reason}>',
+    remedy: 'ssh {host} systemctl status lbd',
+    subjects: ['host'],
+    scope: 'member',
+    symptoms: ['host-unreachable'],
+    meaning:
+      'The host no longer responds to gossip, or lbd has exited there. Its VIPs fail over to other hosts. If a failover is delayed, `lbctl status` shows the reason next to the VIP.',
+    action:
+      "Check the host's power, NIC and switch port, then the lbd service. By default, VIPs do not move back when the host returns. If it will not return, delete its Node and run `lbctl forget HOST`.",
+  },
+  'host-unreachable': {
+    severity: 'warning',
+    text: {
+      member: '{host} does not answer probes for {address}< on {nic}>: {effect}',
+      node: 'a node does not answer probes for {address}< on {nic}>: {effect}',
+      vip: "{host} does not answer this host's probes for {address}, but no second witness confirms that: the VIP stays there",
+    },
+    remedy: 'ping -c 3 {address}',
+    subjects: ['host', 'address', 'nic'],
+    groupBy: ['address'],
+    meaning:
+      'ARP or NDP probes from this host get no reply, although another machine on the same NIC replies. The other host is down, its port in that network has failed, or only the path between these two hosts has. If the host is also listed as dead, suspected or not serving its VIPs, only `--verbose`, JSON and metrics have this problem.',
+    action:
+      'Compare `lbctl status` on a third host. If only this host reports it, look for protected switch ports or a broken link between switches.',
+  },
+  'member-suspected': {
+    severity: 'warning',
+    text: '{host} is suspected<: {reason}>',
+    remedy: 'lbctl members',
+    subjects: ['host'],
+    scope: 'member',
+    symptoms: ['host-unreachable'],
+    meaning: 'The host is not responding. Within seconds it either recovers or is declared dead.',
+    action: 'Wait a few seconds. If the host keeps flapping, check for packet loss and CPU starvation.',
+  },
+  'member-silent': {
+    severity: 'warning',
+    text: '{host} is not serving its VIPs: {reason}',
+    remedy: 'ssh {host} lbctl status',
+    subjects: ['host'],
+    scope: 'member',
+    symptoms: ['host-unreachable'],
+    meaning: 'The host is still a member, but is not serving its VIPs. They fail over to other hosts.',
+    action: 'Run `lbctl status` on that host to see the cause.',
+  },
+  'udp-blocked': {
+    severity: 'warning',
+    text: '{host} is reachable over TCP only: UDP port {port} is blocked between it and this host',
+    remedy: 'nft list ruleset',
+    subjects: ['host'],
+    meaning: 'A firewall allows gossip over TCP but drops UDP. Failover is slower until the port is open.',
+    action: 'Open the gossip port for UDP and TCP on both hosts, on every subnet that has layer 2 VIPs.',
+  },
+  isolated: {
+    severity: 'error',
+    text: {
+      lost: 'isolated on {subnet}: this host cannot reach another host or a reference address there; it {action} its VIPs there',
+      'since-start':
+        'isolated on {subnet}: this host has not reached another host or a reference address there since lbd started; it {action} its VIPs there; check that the [gossip] port is open there for UDP and TCP, and that every host has the same VLAN',
+    },
+    remedy: 'lbctl members',
+    subjects: ['subnet'],
+    meaning:
+      'This host cannot reach any other host or a gateway on the subnet. Depending on `[gossip] isolation`, it releases its VIPs there so that they can fail over.',
+    action:
+      'Check the NIC, cable, switch port and VLAN. In a cluster of two hosts, also check the gateway. If the message includes "since lbd started", gossip has never worked on this subnet: the gossip port is blocked, often for only one IP family, or the host is on the wrong VLAN.',
+  },
+  'subnet-unheard': {
+    severity: 'warning',
+    text: 'this host has not reached another host on {subnet} yet: it announces no VIP there until another host or a reference address responds',
+    remedy: 'lbctl members',
+    subjects: ['host', 'subnet'],
+    meaning:
+      'This is normal for a few seconds after lbd starts. The host announces no VIPs on the subnet until it gets a response there.',
+    action:
+      'If it persists, check that the gossip port is open on the subnet and that the host is on the right VLAN.',
+  },
+  'host-paused': {
+    severity: 'warning',
+    text: {
+      unconfirmed:
+        'this host just started, or was paused or isolated: waiting until a neighbour on {subnet} confirms which VIPs it owns',
+      paused:
+        'this host was paused for {time} recently, and is missing replies from other hosts<; it releases its VIPs on {subnets}>',
+    },
+    remedy: 'lbctl members',
+    subjects: ['host', 'subnet'],
+    replaces: ['isolated', 'subnet-unheard', 'udp-blocked', 'key-refused', 'allocator-unknown'],
+    meaning:
+      'This host was briefly paused (by a VM snapshot, live migration or CPU starvation) or isolated. Its VIPs may have failed over, so it confirms ownership with a neighbour before it renews them. For 10 s after a long pause, this problem replaces network problems that the pause would explain.',
+    action:
+      "This usually clears by itself. If it recurs, exclude the host from live migration or give it more CPU. If it persists, check with `ip route get` that traffic to the other hosts uses the subnet's NIC and not a VPN.",
+  },
+  'host-booting': {
+    severity: 'warning',
+    text: 'this host has booted and cannot forward traffic yet: waiting for {connection}',
+    remedy: 'kubectl get pods --all-namespaces --output wide',
+    meaning:
+      'Test connections through the CNI or the Service proxy fail, which is normal while they start. For up to two minutes, this host gets only VIPs that no other host can serve. See [Boot](../internals/moves.md#boot).',
+    action: "If it persists, check the CNI's and kube-proxy's pods on this node.",
+  },
+  'host-slow': {
+    severity: 'warning',
+    text: 'this host responds too slowly: it waits longer before it declares another host dead',
+    remedy: 'top',
+    subjects: ['host'],
+    meaning: 'lbd is short of CPU time on this host, or packets to this host are being lost.',
+    action: 'Check the CPU load. The metric `lbd_event_loop_lag_max_seconds` shows when the delays began.',
+  },
+  'name-conflict': {
+    severity: 'error',
+    text: 'several hosts have the name {name}: {addresses}; give each its own host.name',
+    remedy: 'hostnamectl hostname',
+    subjects: ['name'],
+    meaning: 'Two machines use the same name in gossip, usually because one was cloned from the other.',
+    action:
+      'Give each machine a unique hostname, or set `[host] name` in `/etc/lbd.toml`. Then restart lbd on the renamed host.',
+  },
+  'sender-refused': {
+    severity: 'warning',
+    text: 'lbd ignores {host}: it {reason}',
+    remedy: 'lbctl keys list',
+    subjects: ['host'],
+    meaning: "This host rejects another host's gossip. Both hosts may announce the same VIPs.",
+    action:
+      'The message names the mismatch: the gossip key, `label`, `allow` or the lbd version. For a key, copy `/etc/lbd/gossip.keys` from a healthy host and run `lbctl reload`. After a change to `[gossip]`, restart lbd.',
+  },
+  'key-refused': {
+    severity: 'warning',
+    text: '{host} refuses this host\'s key: compare "lbctl keys list" on both hosts',
+    remedy: 'lbctl keys list',
+    subjects: ['host'],
+    meaning:
+      'This host encrypts gossip with a key that the other host does not have, so each considers the other dead. Usually, `lbctl keys use` was run here before the new key was installed on every host.',
+    action:
+      "Copy this host's key file to the other hosts and reload lbd on them. See [Rotate the gossip key](../maintenance.md#rotate-the-gossip-key).",
+  },
+  'gossip-missing': {
+    severity: 'error',
+    text: '{host} also runs lbd for this cluster, and this host has no [gossip]: both announce the same VIPs; configure [gossip] on every host',
+    remedy: 'lbctl config show',
+    subjects: ['host'],
+    meaning:
+      'Without gossip, every host announces every layer 2 VIP. Client traffic flaps between the duplicate owners.',
+    action:
+      'Configure `[gossip]` with the same keys on every host, then restart lbd. See [High availability](../high-availability.md).',
+  },
+  'allocator-unknown': {
+    severity: 'warning',
+    text: "the allocator {host} is not a gossip member: until it joins, it announces the same VIPs as these hosts; compare its [gossip] table with this host's",
+    remedy: 'ssh {host} lbctl config show',
+    subjects: ['host'],
+    meaning:
+      'The host that holds the allocator Lease is not a gossip member of this cluster, so VIPs can have duplicate owners.',
+    action:
+      'Compare `[gossip]` on both hosts. On the allocator the table is missing, or has different keys or a different label.',
+  },
+  'subnet-not-served': {
+    severity: 'warning',
+    text: {
+      bind: 'this host announces no VIPs in {subnet}: [gossip] bind does not include {address}, the address of this host there, so other hosts cannot monitor it',
+      limit:
+        'this host announces no VIPs in {subnet}: a host can announce VIPs in at most {limit} subnets, and this one exceeds the limit: list fewer NICs in [local] interfaces',
+    },
+    remedy: 'lbctl config show',
+    subjects: ['subnet'],
+    meaning:
+      'lbd does not gossip on this subnet, so other hosts could not detect a failure of this host there. Other hosts serve the VIPs on this subnet.',
+    action: 'To serve VIPs there, add the subnet to `[gossip] bind`. Otherwise, no action is needed.',
+  },
+  'spread-blocked': {
+    severity: 'warning',
+    text: {
+      dropped: '{host} gets no share of the traffic of {addresses}: the network drops its replies to clients',
+      untested:
+        '{host} gets no share of the traffic of {addresses}: no third machine in the subnet responds to its test connection',
+    },
+    remedy: 'lbctl explain {address}',
+    subjects: ['host', 'address'],
+    groupBy: ['address'],
+    meaning:
+      "With an active-active VIP, each host replies directly to clients, using a VIP that another host owns as the source IP. A switch or firewall drops this host's replies as spoofed. The other hosts serve all connections.",
+    action:
+      "Relax anti-spoofing on the host's switch port: see [Layer 2](../layer2.md). Host firewalls must also allow TCP port 7946 from the pool addresses. lbd retries every 30 s.",
+  },
+  egress: {
+    severity: 'warning',
+    text: {
+      refused: 'pods of {service} on this host do not use the egress IP: {reason}',
+      ports: 'pods of {service} on this host {reason}',
+    },
+    remedy: 'lbctl explain {service}',
+    subjects: ['service'],
+    groupBy: ['service'],
+    meaning:
+      'Pods on this host are not using their egress IP, or are running out of source ports for new connections.',
+    action: 'See [Egress IP](../egress.md) for the requirements and the connection limits.',
+  },
+  'egress-unverified': {
+    severity: 'warning',
+    text: 'lbd has no permission to list Pods, so egress trusts EndpointSlices',
+    remedy: 'kubectl apply -f /usr/share/lbd/kubernetes/rbac-egress.yaml',
+    meaning:
+      "Egress IPs work, but anyone who can write EndpointSlices can apply their egress IP to pods in other namespaces and reset those pods' connections.",
+    action:
+      'Grant lbd permission to list Pods: see [Egress IP](../egress.md). The change takes effect within a minute.',
+  },
+  drained: {
+    severity: 'warning',
+    text: 'this host is drained: until "lbctl undrain" it serves only VIPs that no other host can take',
+    remedy: 'lbctl undrain',
+    meaning: 'The host was drained with `lbctl drain`. It stays drained across restarts and reboots.',
+    action: 'Undrain the host when maintenance is complete.',
+  },
+} as const satisfies ProblemKinds;

@@ -1,0 +1,104 @@
+import type { ProblemKinds } from './problem-kind.ts';
+
+export const NIC_PROBLEMS = {
+  'nic-down': {
+    severity: 'error',
+    text: '{nic} is down: this host cannot serve VIPs {where}',
+    remedy: 'ip link set {nic} up',
+    subjects: ['nic'],
+    meaning:
+      'The NIC is administratively down. With `[gossip]`, its VIPs have failed over to other hosts. Fix this first: it usually causes the other problems on this host.',
+    action:
+      "Bring the NIC up, and check the network manager's journal for what disabled it. The kernel removed the NIC's IPv6 addresses and default route. If they do not return, run `networkctl reconfigure NIC`, or `ifdown NIC; ifup NIC` with ifupdown.",
+  },
+  'nic-without-carrier': {
+    severity: 'error',
+    text: '{nic} has no carrier: this host cannot serve VIPs {where}',
+    remedy: 'ip -statistics link show {nic}',
+    subjects: ['nic'],
+    groupBy: ['nic'],
+    meaning:
+      'The NIC is up but has no link. With `[gossip]`, its VIPs have failed over to other hosts. Fix this first: it usually causes the other problems on this host.',
+    action: 'Check the cable, the transceiver and the switch port.',
+  },
+  'nic-without-address': {
+    severity: 'error',
+    text: {
+      lost: '{nic} lost its IP address {address}: this host cannot serve VIPs {where}',
+      none: '{nic} has no IP address: this host cannot serve VIPs {where}',
+    },
+    remedy: 'ip address add {address} dev {nic}',
+    subjects: ['nic', 'address'],
+    groupBy: ['nic'],
+    meaning:
+      'lbd announces a layer 2 VIP only on a NIC where the host has its own IP in the same subnet. A network manager removed that IP, or its DHCP lease expired.',
+    action:
+      'Restore the address. If it comes from DHCP, renew the lease instead with `networkctl renew NIC`. If you removed it on purpose, run `lbctl reload`.',
+  },
+  'default-route-lost': {
+    severity: 'error',
+    text: '{nic} lost its default route via {gateway}: this host cannot reply to clients behind that router',
+    remedy: 'ip route add default via {gateway} dev {nic}',
+    subjects: ['nic', 'gateway'],
+    groupBy: ['nic'],
+    meaning:
+      'The kernel removes the default route when a NIC goes down, and does not restore it when the NIC comes back up. No network manager restored it within 10 s. Routed VIPs do not work on this host either.',
+    action:
+      'Add the route again, or reconfigure the NIC with `networkctl reconfigure NIC` (`ifdown NIC; ifup NIC` with ifupdown). If you removed the route on purpose, run `lbctl reload`.',
+  },
+  'closed-nic-address': {
+    severity: 'warning',
+    text: {
+      dropped: '{nic} is closed, but got the address {address} from its network, and lbd drops traffic to it',
+      reachable:
+        '{nic} is closed, but got the address {address} from its network, which can reach this host there',
+    },
+    remedy: 'lbctl check',
+    meaning:
+      'DHCP or a router advertisement has configured a [NIC that the host needs only for VIPs](../layer2.md#keep-the-nic-closed). lbd keeps filtering that NIC.',
+    action:
+      'Turn off DHCP and router advertisements on the NIC. If the host needs an address there, configure a static one, which removes the filter.',
+  },
+  'network-missing': {
+    severity: 'error',
+    text: 'no host has an interface for {network}: {reason}',
+    remedy: 'lbctl check',
+    subjects: ['network'],
+    meaning:
+      'No host can serve the VIPs of this [VIP network](../layer2.md#use-a-network-without-host-addresses). The reason is that of this host.',
+    action:
+      "Correct the pool's `interfaces` or `node_interfaces`, or create the VLAN. Name a bond or bridge, not its ports.",
+  },
+  'network-unreachable': {
+    severity: 'warning',
+    text: {
+      absent: 'this host serves no VIPs of {network}: {reason}',
+      down: 'this host serves no VIPs of {network}: {nic} is down',
+      'no-gateway':
+        'this host serves no VIPs of {network}: the gateway {gateway} answers other hosts, but not this one on {nic}; check the cable, the switch port and its VLANs',
+      'no-hosts':
+        'this host serves no VIPs of {network}: the other hosts reach each other, but not this one on {nic}; check the cable, the switch port and its VLANs',
+      'member-down': '{host} serves no VIPs of {network}: its interface is down',
+      'member-unreachable': '{host} serves no VIPs of {network}: it cannot reach that network',
+    },
+    remedy: 'lbctl members',
+    subjects: ['host', 'network'],
+    meaning:
+      "The host's interface for this VIP network is down, or its probes there go unanswered while those of other hosts do not. Other hosts serve the VIPs, and the host becomes eligible again when it gets an answer.",
+    action:
+      'Check the cable, the switch port, and that every trunk on the way to the gateway carries the VLAN.',
+  },
+  'network-silent': {
+    severity: 'warning',
+    text: {
+      gateway: "the gateway {gateway} of {network} answers no host's probes on {nic}",
+      hosts:
+        'no other host answers on {nic}, and without a gateway for {network} lbd cannot tell whose link has failed',
+    },
+    remedy: 'lbctl doctor',
+    subjects: ['network'],
+    meaning:
+      'No host gets an answer on this VIP network, so lbd moves no VIP. The network or its gateway may be down, or a switch filters ARP probes from 0.0.0.0 or isolates the hosts from each other. The VIPs then do not fail over when only this network fails on their owner.',
+    action: "Check the network, and the pool's `gateways`. Two hosts need a gateway that answers.",
+  },
+} as const satisfies ProblemKinds;
