@@ -130,7 +130,7 @@ function problems(toml: string, labels: LabelsByName | undefined, services: read
   });
   part.apply(buildVipPlan({ addresses: [{ ip: LAYER2, services: services.map(({ key }) => key) }] }));
   part.close();
-  return part.codedProblems().map(({ severity, code, text }) => `${severity} ${code}: ${text}`);
+  return part.problems().map(({ severity, code, text }) => `${severity} ${code}: ${text}`);
 }
 
 test('status warns of each selector of the configuration that matches no node', () => {

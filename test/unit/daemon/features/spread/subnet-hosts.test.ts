@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { SpreadState } from '../../../../../src/daemon/features/spread/facts.ts';
 import { type SpreadState, spreadFacts } from '../../../../../src/daemon/features/spread/facts.ts';
 import { SubnetHosts } from '../../../../../src/daemon/features/spread/subnet-hosts.ts';
 import type { Member, MemberName } from '../../../../../src/election/types.ts';
