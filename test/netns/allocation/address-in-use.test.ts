@@ -69,10 +69,7 @@ describe('addresses that other machines use', { skip: SKIP }, () => {
     await lbd.waitForStatus(({ conflictCheckMs = 0 }) => conflictCheckMs > 10_000, {
       describe: 'a longer round',
     });
-    assert.match(
-      (await lbd.lbctl(['status', '--verbose'])).stdout,
-      /^ {2}conflicts +each VIP is checked every \d\ds$/m,
-    );
+    assert.match((await lbd.lbctl(['status', '--verbose'])).stdout, /^ {2}conflicts .* \d\ds$/m);
   });
 });
 

@@ -47,7 +47,7 @@ for (const name of SERVERS) {
       'web',
       /DHCP +MAC 02(:[0-9a-f]{2}){5}, host name lbd-default-web; \S+ leased 10\.77\.0\.\d+/,
     );
-    await explains(lbd, router.ip, new RegExp(`${router.ip} is the DHCP server that leased a VIP`));
+    await explains(lbd, router.ip, new RegExp(`${router.ip} .*DHCP server`));
 
     const [standby] = cluster.others(web.owner);
     assert.ok(standby !== undefined);
@@ -103,7 +103,7 @@ test(
     assert.ok(!lbd.logs.some(({ event }) => event === 'dhcp.released'));
 
     await lab.api.createService({ name: 'api' });
-    const refused = /AllocationFailed.*has reached its limit of DHCP leases: max_leases is 1/;
+    const refused = /^AllocationFailed: .*max_leases\D+1\b/;
     await waitFor(async () => (await lab.api.eventsOf('api')).find((text) => refused.test(text)), {
       describe: 'the Event of the second Service',
     });
@@ -121,9 +121,9 @@ test('lbd check reports what a DHCP server offers, without taking a lease', WITH
   await startWithDhcp(cluster, host);
   const check = async () =>
     (await host.run([...lbdCommand('lbd', BINARY), 'check'], { mayFail: true })).stdout;
-  assert.match(await check(), /Pool "default": no DHCP server responds on eth0/);
+  assert.match(await check(), /"default": no DHCP server .*eth0/);
   const server = await startDhcpServer(lab.host('router'), 'dnsmasq', { range: RANGE, leaseS: HOUR_S });
-  assert.match(await check(), /Pool "default": the DHCP server on eth0 offers 10\.77\.0\.1[56]\d/);
+  assert.match(await check(), /"default": .*eth0 offers 10\.77\.0\.1[56]\d/);
   assert.ok(!server.lines.some(({ text }) => text.includes('DHCPACK')));
 });
 

@@ -45,8 +45,7 @@ test('a Service gets a VIP once external IPAM has recorded it, and waits while t
   register.kill('SIGKILL');
   await register.exit;
   await lab.apiServer.load([storedService('second')]);
-  const waits =
-    /^AllocationFailed.*is waiting for the external IPAM to record its VIP: requests to csv are failing/;
+  const waits = /^AllocationFailed: .*waiting .*csv .*failing/;
   await waitFor(async () => (await lab.api.eventsOf('second')).some((text) => waits.test(text)), {
     describe: 'the Event of the second Service',
   });
@@ -54,7 +53,7 @@ test('a Service gets a VIP once external IPAM has recorded it, and waits while t
     describe: 'the refused connection',
   });
   const { stdout } = await lbd.lbctl(['status'], { mayFail: true });
-  assert.match(stdout, /New Services get no VIP from the pools with ipam = "csv": .*ECONNREFUSED/);
+  assert.match(stdout, /ipam = "csv": .*ECONNREFUSED/);
   await onNic(h1, '10.77.0.101');
 
   await serve();

@@ -5,6 +5,7 @@ import { createLab, type Lab } from '../../support/lab/lab.ts';
 import { addressesOf } from '../../support/lab/lab-api.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { linkLocal } from '../../support/lab/lab-topology.ts';
+import { waitForRefusal } from '../../support/outcomes.ts';
 import { BINARY, held, onNic, Scenario, SKIP, shown, VIP } from '../../support/scenario.ts';
 import { onLink } from '../../support/virtual-lab.ts';
 import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
@@ -73,7 +74,8 @@ describe('families', { skip: SKIP }, () => {
     await api.createService({ name: 'grown', spec: { ipFamilies: ['IPv4'], ipFamilyPolicy: 'SingleStack' } });
     const { addresses: had } = await api.waitForAddresses('grown');
     await policy('grown', 'RequireDualStack');
-    await scenario.event('grown', /^AllocationFailed: .*pool "default".* has no IPv6 addresses/);
+    await scenario.event('grown', /^AllocationFailed: .*"default".* IPv6/);
+    await waitForRefusal(api, 'grown', 'FamilyUnavailable');
     assert.deepEqual(addressesOf(await api.getService('grown')), had, 'it keeps what it has');
     assert.deepEqual(addressesOf(await api.getService('require')), []);
     const states = async () => {
@@ -157,7 +159,8 @@ describe('families', { skip: SKIP }, () => {
     const asks = (ip: string) => ({ 'lbd.io/addresses': ip });
     await api.createService({ name: 'link', annotations: asks('fe80::77'), spec: SINGLE_V6 });
     const event = await scenario.event('link', /^AllocationFailed/);
-    assert.match(event, /requests fe80::77, which cannot be a VIP: it is a link-local address/);
+    assert.match(event, /fe80::77.*link-local/);
+    await waitForRefusal(api, 'link', 'AddressUnusable');
     assert.deepEqual(addressesOf(await api.getService('link')), []);
     await scenario.serve({ name: 'ula', annotations: asks(V6), spec: SINGLE_V6 });
     assert.equal((await held(lbd, V6)).kind, 'local');

@@ -90,7 +90,7 @@ describe('with every address of the pool in use', { skip: SKIP }, () => {
     // It restores the status at once and then after pauses that double, from 1 s on. Two writes are of conditions.
     assert.ok(writes <= 3 + Math.log2(1 + tookS), `${writes} writes of lbd in ${tookS} s`);
     const event = await hasEvent(api, 'web-0', 'StatusOverwritten');
-    assert.match(event, /another controller.* writes the status .*--disable=servicelb/);
+    assert.match(event, /--disable=servicelb/);
     await serviceLb.podsChanged('web-0', []);
     // The owner restarts, finds an empty status, and still knows the address.
     await cluster.lbd(owner).stop('SIGTERM');

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Cluster, macOf } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { waitForProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { storedService } from '../../support/stored-service.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -73,18 +74,11 @@ describe('addresses that belong to hosts', { skip: SKIP }, () => {
       async () => (await api.eventsOf('replaced')).some((text) => /AddressConflict.*the host h1/.test(text)),
       { describe: 'an Event on the Service' },
     );
-    const told = [
-      new RegExp(`pool "default" skips ${off.ip}: ${off.ip} is an address of the host h1`),
-      /default\/stuck cannot keep the VIP in its status: .* of the host h1/,
-    ];
+    const detail = /host h1/;
     // Each host learns this from its own watch.
     for (const host of running) {
-      await cluster
-        .lbd(host)
-        .waitForStatus(
-          ({ problems }) => told.every((pattern) => problems.some(({ text }) => pattern.test(text))),
-          { describe: `both problems in the status of ${host.name}` },
-        );
+      await waitForProblem(cluster.lbd(host), 'pool-skips', { pool: 'default', address: off.ip, detail });
+      await waitForProblem(cluster.lbd(host), 'address-of-host', { service: 'default/stuck', detail });
     }
   });
 
@@ -117,21 +111,16 @@ describe('addresses that belong to hosts', { skip: SKIP }, () => {
       { status },
       'application/merge-patch+json',
     );
+    const expected = {
+      host: host.name,
+      address: ip,
+      detail: new RegExp(`default/new.*--node-ip=${host.ip}$`),
+    };
     for (const each of running)
-      await cluster
-        .lbd(each)
-        .waitForStatus(
-          ({ problems }) =>
-            problems.some(
-              ({ severity, text }) =>
-                severity === 'error' &&
-                text.includes(
-                  `Node ${host.name} lists ${ip} as its own address, but it is the VIP of default/new`,
-                ) &&
-                text.endsWith(`--node-ip=${host.ip}`),
-            ),
-          { describe: 'an error that names the remedy' },
-        );
+      assert.equal(
+        (await waitForProblem(cluster.lbd(each), 'node-lists-address', expected)).severity,
+        'error',
+      );
     await waitFor(async () => (await api.eventsOf(host.name)).some((text) => text.includes('--node-ip')), {
       describe: 'an Event on the Node',
     });

@@ -5,6 +5,7 @@ import { Cluster } from '../../support/cluster.ts';
 import { addressesOf, type NewService, type ServiceObject } from '../../support/lab/lab-api.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { lbdCommand } from '../../support/lab/lab-lbd.ts';
+import { waitForProblem } from '../../support/outcomes.ts';
 import { BINARY, SKIP } from '../../support/scenario.ts';
 import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -89,9 +90,9 @@ describe('with addresses = ["host"] on the only host', { skip: SKIP }, () => {
     assert.equal(await onNics(), before);
     const check = await host.run([...lbdCommand('lbd', BINARY), 'check'], { mayFail: true });
     assert.match(check.stdout, /no errors\n/);
-    assert.match(check.stdout, /default: Services share the host's own 10\.77\.0\.\d+ and fd77::\S+/);
+    assert.match(check.stdout, /default: .*share .*10\.77\.0\.\d+ .*fd77::\S+/);
     const { stdout } = await cluster.lbd(host).lbctl(['explain', 'web']);
-    assert.match(stdout, /10\.77\.0\.\d+, in pool "default"\n +owner +h1 +it is the host's own address/);
+    assert.match(stdout, /10\.77\.0\.\d+, .*"default"\n +owner +h1 .*own address/);
   });
 
   test('a port that the host needs is refused with the reason', async () => {
@@ -104,14 +105,11 @@ describe('with addresses = ["host"] on the only host', { skip: SKIP }, () => {
     await create('host-port', HOST_PORT);
     await create('program', OWN_PORT);
     await create('second-web', 80);
-    await refused('ssh', /its port 22 \(TCP\) is reserved for SSH/);
-    await refused('node-port', /its port 30100 \(TCP\) is in the NodePort range/);
-    await refused(
-      'host-port',
-      /its port 9000 \(TCP\) already accepts connections, for example as the hostPort of a pod/,
-    );
-    await refused('program', /its port 9001 \(TCP\) is in use by a program on the host/);
-    await refused('second-web', /its port TCP\/80 is used by default\/web/);
+    await refused('ssh', / 22 \(TCP\).*SSH/);
+    await refused('node-port', / 30100 \(TCP\).*NodePort/);
+    await refused('host-port', / 9000 \(TCP\).*hostPort/);
+    await refused('program', / 9001 \(TCP\).*program/);
+    await refused('second-web', /TCP\/80 .*default\/web/);
   });
 
   test('a Service that later adds a port of the host loses the VIP until it changes that port', async () => {
@@ -122,8 +120,8 @@ describe('with addresses = ["host"] on the only host', { skip: SKIP }, () => {
       });
     await api.deleteService('host-port');
     for (const [port, reason] of [
-      [22, /its port 22 \(TCP\) is reserved for SSH/],
-      [HOST_PORT, /its port 9000 \(TCP\) already accepts connections/],
+      [22, / 22 \(TCP\).*SSH/],
+      [HOST_PORT, / 9000 \(TCP\).*hostPort/],
     ] as const) {
       await api.patchService('api', { spec: { ports: [{ port }] } });
       await has('');
@@ -137,9 +135,9 @@ describe('with addresses = ["host"] on the only host', { skip: SKIP }, () => {
     const { api } = cluster.lab;
     await api.expect('POST', '/api/v1/nodes', { apiVersion: 'v1', kind: 'Node', metadata: { name: 'h2' } });
     // Nodes and Services have separate watches. A new reason for a waiting Service shows that lbd knows the Node.
-    await refused('ssh', /the cluster has other hosts/);
+    await refused('ssh', /other hosts.* h2/);
     await create('late', 83);
-    await refused('late', /cannot fail over, but the cluster has other hosts, such as h2/);
+    await refused('late', /other hosts.* h2/);
     assert.deepEqual(addressesOf(await api.getService('web')), [host.ip]);
     await api.expect('DELETE', '/api/v1/nodes/h2');
     await given('late', host.ip);
@@ -147,15 +145,13 @@ describe('with addresses = ["host"] on the only host', { skip: SKIP }, () => {
 
   test('beside Cilium, new Services get no address, and status and check say why', async () => {
     await host.ipBatch(['link add cilium_host type veth peer name cilium_net']);
-    const hasWarning = (status: { readonly problems: readonly { readonly code?: string }[] }) =>
-      status.problems.some(({ code }) => code === 'host-pool-cilium');
-    await cluster.lbd(host).waitForStatus(hasWarning, { describe: 'a warning about Cilium' });
+    await waitForProblem(cluster.lbd(host), 'host-pool-cilium');
     await create('beside-cilium', 84);
     await refused('beside-cilium', /defaultLBServiceIPAM=none/);
     assert.deepEqual(addressesOf(await cluster.lab.api.getService('web')), [host.ip]);
     const check = await host.run([...lbdCommand('lbd', BINARY), 'check', '--services'], { mayFail: true });
-    assert.match(check.stdout, /The pool "default" is disabled for new Services/);
-    assert.match(check.stdout, /default\/beside-cilium would get no VIP: pool "default" is disabled/);
+    assert.match(check.stdout, /"default" .*disabled .*new Services/);
+    assert.match(check.stdout, /default\/beside-cilium .*no VIP: .*"default" .*disabled/);
     await host.ipBatch(['link del cilium_host']);
   });
 

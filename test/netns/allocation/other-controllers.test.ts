@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict';
 import { after, before, beforeEach, describe, test } from 'node:test';
-import { hasProblem, reloaded } from '../../support/cluster-waits.ts';
+import { reloaded } from '../../support/cluster-waits.ts';
 import { addressesOf, type NewService, type ServiceObject } from '../../support/lab/lab-api.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
+import { explanationOf, waitForProblem } from '../../support/outcomes.ts';
 import { held, onNic, Scenario, SKIP, shown } from '../../support/scenario.ts';
 import { writeStatus } from '../../support/stand-ins/cloud-controller.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -125,7 +126,7 @@ describe('Services of other controllers', { skip: SKIP }, () => {
     await lbd.waitForStatus(({ problems }) => problems.length === 0, { describe: 'no problem' });
     await writeStatus(api, 'web', host.ip);
     await scenario.event('web', /^StatusOverwritten: .*--disable=servicelb/);
-    await hasProblem(lbd, 'another controller writes the status of default/web');
+    await waitForProblem(lbd, 'status-overwritten', { service: 'default/web' });
     assert.deepEqual(addressesOf(await api.getService('web')), [vip]);
   });
 
@@ -199,10 +200,8 @@ describe('Services of other controllers', { skip: SKIP }, () => {
     await api.deleteService('pending');
     const { lbd } = await scenario.startWithService();
     await hasVip(lbd, 'served');
-    assert.match(
-      (await lbd.lbctl(['explain', 'served'])).stdout,
-      /finalizer will block its deletion.*\n +kubectl patch /,
-    );
+    const { services } = await explanationOf(lbd, 'served');
+    assert.match(services[0]?.finalizer?.command ?? '', /^kubectl patch /);
     await api.deleteService('served');
     const event = await scenario.event('served', /^DeletionBlocked: /);
     assert.match((await lbd.lbctl(['status'])).stdout, /^default\/served .* finalizer blocks its deletion/m);

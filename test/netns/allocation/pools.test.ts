@@ -5,6 +5,7 @@ import { createLab, type Lab } from '../../support/lab/lab.ts';
 import { addressesOf } from '../../support/lab/lab-api.ts';
 import { NO_FAULTS } from '../../support/lab/lab-api-server.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
+import { explanationOf } from '../../support/outcomes.ts';
 import { BINARY, SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
@@ -125,9 +126,13 @@ describe('rules of pools', { skip: SKIP }, () => {
       ({ services }) => services.find(({ name, state }) => name === 'default/next' && state === 'refused'),
       { describe: 'a refusal' },
     );
-    assert.match(JSON.stringify(refused.services), /keeps it for default\/first, which had it before/);
-    const { stdout } = await lbd.lbctl(['explain', ip]);
-    assert.match(stdout, /last user +default\/first +released it \w+ ago; it stays reserved for another \w+/);
+    assert.match(
+      refused.services.find(({ name }) => name === 'default/next')?.reason ?? '',
+      /keeps .*default\/first/,
+    );
+    const { released } = (await explanationOf(lbd, ip)).addresses[0] ?? {};
+    assert.deepEqual(released?.by, ['default/first']);
+    assert.ok((released?.keptForMs ?? 0) > 0);
     await lbd.reload(keeping('2s'));
     const { atMs } = await lab.api.waitForAddresses('next');
     assert.ok(atMs - sentAtMs >= 2_000, `${atMs - sentAtMs} ms`);
@@ -155,11 +160,10 @@ describe('rules of pools', { skip: SKIP }, () => {
     const { stdout } = await lbd.lbctl(['pools']);
     assert.match(stdout, /^dual +v4 +1 +0 \(full\) +1 +- +everyone\n +v6 +0 +2\^64 +- +-$/m);
     const one = await lbd.lbctl(['pools', 'dual']);
-    assert.deepEqual(one.stdout.split('\n').slice(1), [
-      '198.18.4.1  reserved  erp/web       does not exist yet as a LoadBalancer',
-      '198.18.4.0  used      default/last',
-      '',
-    ]);
+    assert.match(
+      one.stdout,
+      /^.*\n198\.18\.4\.1 +reserved +erp\/web .*LoadBalancer\n198\.18\.4\.0 +used +default\/last\n$/,
+    );
   });
 
   test('lbctl reassign gives a Service an address of the new pool, first beside the old one', async () => {
@@ -196,7 +200,7 @@ describe('rules of pools', { skip: SKIP }, () => {
     const lonely = await lab.startLbd('h2', { binary: BINARY, toml: TOML });
     const { code, stdout, stderr } = await lonely.lbctl(['pools'], { mayFail: true });
     assert.deepEqual([code, stdout], [1, '']);
-    assert.match(stderr, /lbd is waiting for the API server to list the Services and Nodes/);
+    assert.match(stderr, /waiting .*API server/);
   });
 
   async function statuses(): Promise<readonly string[]> {

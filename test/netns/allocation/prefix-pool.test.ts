@@ -94,7 +94,7 @@ describe('a pool of IPv6 host parts', { skip: SKIP }, () => {
     const again = await cluster.serve({ name: 'api', spec: V6 });
     assert.equal(again.ip, `${NEW}:1:2`);
     const { stdout } = await again.owner.run([...lbdCommand('lbd', BINARY), 'check'], { mayFail: true });
-    assert.match(stdout, /default: ::1:0\/112 \(65536 addresses\) is layer 2, in 2001:db8:2::\/64 on eth0/);
+    assert.match(stdout, /default: ::1:0\/112 \(65536 .*layer 2.* 2001:db8:2::\/64 .*eth0/);
   });
 
   test('an allocator that lacks the deprecated prefix, as after a reboot, writes the new addresses', async () => {

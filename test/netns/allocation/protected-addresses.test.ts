@@ -3,23 +3,26 @@ import { after, before, describe, test } from 'node:test';
 import { createLab, type Lab } from '../../support/lab/lab.ts';
 import { addressesOf } from '../../support/lab/lab-api.ts';
 import { type Lbd, lbdCommand } from '../../support/lab/lab-lbd.ts';
+import { waitForRefusal } from '../../support/outcomes.ts';
 import { BINARY, held, SKIP } from '../../support/scenario.ts';
 import { storedService } from '../../support/stored-service.ts';
 
 /**
  * A pool full of addresses that the cluster and its hosts depend on. They are in no host's subnet, so no ARP reply protects them.
- * Only .0 and .7 are free for Services.
+ * Only .0 and .7 are free for Services. Each value is the source that lbd must name.
  */
 const NEEDED = {
-  '192.0.2.40': 'an API server, according to the endpoints of default/kubernetes',
-  '198.51.100.1': "the API server of this host's kubeconfig",
-  '198.51.100.2': 'a router in [[bgp.peer]]',
-  '198.51.100.3': 'a DNS server in /etc/resolv.conf',
-  '198.51.100.4': 'the external IPAM netbox ([[ipam]])',
-  '198.51.100.5': 'one of the externalIPs of default/inside',
+  '192.0.2.40': 'default/kubernetes',
+  '198.51.100.1': 'kubeconfig',
+  '198.51.100.2': '[[bgp.peer]]',
+  '198.51.100.3': '/etc/resolv.conf',
+  '198.51.100.4': 'netbox ([[ipam]])',
+  '198.51.100.5': 'externalIPs of default/inside',
 } as const;
 /** Also a DNS server, but a Service already has this address. */
 const KEPT = '198.51.100.6';
+
+const naming = (ip: string, source: string) => new RegExp(`${RegExp.escape(ip)} .*${RegExp.escape(source)}`);
 
 const TOML = `
 [[pool]]
@@ -101,16 +104,15 @@ describe('a pool that contains protected addresses', { skip: SKIP }, () => {
       (status) => status.services.some(({ name, state }) => name === 'default/third' && state === 'refused'),
       { describe: 'a Service without an address' },
     );
-    assert.match(JSON.stringify(services), /careless.*has no free address: 3 in use, /);
+    await waitForRefusal(lab.api, 'third', 'PoolExhausted');
+    assert.match(services.find(({ name }) => name === 'default/third')?.reason ?? '', /careless.*: 3 /);
     assert.deepEqual(addressesOf(await lab.api.getService('dns')), [KEPT]);
-    const blocked = new Map(pools[0]?.blocked.map(({ ip, reason }) => [ip, reason]));
-    const reasons = Object.entries(NEEDED).map(([ip, why]) => [ip, `${ip} is ${why}`] as const);
-    const range = ['10.96.0.0', '10.96.0.0 is in 10.96.0.0/12, the clusterIP range'] as const;
-    const pods = [
-      '10.244.7.0',
-      '10.244.7.0 is in 10.244.7.0/24, a pod network (spec.podCIDRs of Nodes)',
-    ] as const;
-    assert.deepEqual(blocked, new Map([range, pods, ...reasons]));
+    const blocked = new Map<string, string>(pools[0]?.blocked.map(({ ip, reason }) => [ip, reason]));
+    assert.deepEqual(new Set(blocked.keys()), new Set(['10.96.0.0', '10.244.7.0', ...Object.keys(NEEDED)]));
+    for (const [ip, source] of Object.entries(NEEDED))
+      assert.match(blocked.get(ip) ?? '', naming(ip, source));
+    assert.match(blocked.get('10.96.0.0') ?? '', /10\.96\.0\.0\/12.*clusterIP/);
+    assert.match(blocked.get('10.244.7.0') ?? '', /10\.244\.7\.0\/24.*spec\.podCIDRs/);
     assert.deepEqual(
       pools[0]?.families?.map(({ used, taken, free }) => ({ used, taken, free })),
       [{ used: 3, taken: 26, free: '0' }],
@@ -119,12 +121,15 @@ describe('a pool that contains protected addresses', { skip: SKIP }, () => {
 
   test('a Service that requests a protected address is refused with the reason', async () => {
     await lab.api.createService({ name: 'asks', annotations: { 'lbd.io/addresses': '198.51.100.3' } });
-    const event = 'lbd.io/addresses requests 198.51.100.3: 198.51.100.3 is a DNS server in /etc/resolv.conf';
+    await waitForRefusal(lab.api, 'asks', 'AddressTaken');
     const { services } = await lbd.waitForStatus(
       (status) => status.services.some(({ name, state }) => name === 'default/asks' && state === 'refused'),
       { describe: 'a refusal' },
     );
-    assert.equal(services.find(({ name }) => name === 'default/asks')?.reason, event);
+    assert.match(
+      services.find(({ name }) => name === 'default/asks')?.reason ?? '',
+      /^lbd\.io\/addresses .*198\.51\.100\.3 .*\/etc\/resolv\.conf/,
+    );
   });
 
   test('a Service that had a protected address gets it back when it is recreated, and no other one does', async () => {
@@ -148,10 +153,8 @@ describe('a pool that contains protected addresses', { skip: SKIP }, () => {
       { describe: 'the address of the router' },
     );
     const { state, reason } = addresses.find(({ ip }) => ip === '198.51.100.2') ?? {};
-    assert.deepEqual(
-      [state, reason],
-      ['elsewhere', 'this host needs it: 198.51.100.2 is a router in [[bgp.peer]]'],
-    );
+    assert.equal(state, 'elsewhere');
+    assert.match(reason ?? '', naming('198.51.100.2', '[[bgp.peer]]'));
     await held(lbd, KEPT);
     const { stdout } = await lab.host('h1').run(['ip', '-o', 'address', 'show', 'dev', 'kube-lb0']);
     assert.match(stdout, /198\.51\.100\.6/, 'a name server may be a Service');
@@ -163,15 +166,15 @@ describe('a pool that contains protected addresses', { skip: SKIP }, () => {
     const status = (await lbd.lbctl(['status'], { mayFail: true })).stdout;
     const { stdout: pools } = await lbd.lbctl(['pools', 'careless']);
     const check = await lab.host('h1').run([...lbdCommand('lbd', BINARY), 'check'], { mayFail: true });
-    for (const [ip, why] of Object.entries(NEEDED)) {
-      const text = `${ip} is ${why}`;
-      assert.ok(pools.includes(text), `${text} in ${pools}`);
-      assert.ok((await lbd.lbctl(['explain', ip])).stdout.includes(text), text);
+    for (const [ip, source] of Object.entries(NEEDED)) {
+      const expected = naming(ip, source);
+      assert.match(pools, expected);
+      assert.match((await lbd.lbctl(['explain', ip])).stdout, expected);
       // Without --services, the check does not read externalIPs.
-      if (!why.includes('externalIPs')) assert.ok(check.stdout.includes(text), `${text} in ${check.stdout}`);
+      if (!source.includes('externalIPs')) assert.match(check.stdout, expected);
     }
-    assert.match(status, /skips 10\.96\.0\.0: 10\.96\.0\.0 is in 10\.96\.0\.0\/12, the clusterIP range/);
-    assert.match(check.stdout, /careless: 10\.96\.0\.0 is in 10\.96\.0\.0\/12, the clusterIP range/);
-    assert.match(check.stdout, /careless: 10\.244\.7\.0 is in 10\.244\.7\.0\/24, a pod network/);
+    assert.match(status, /10\.96\.0\.0: .*10\.96\.0\.0\/12.*clusterIP/);
+    assert.match(check.stdout, /careless: 10\.96\.0\.0 .*10\.96\.0\.0\/12.*clusterIP/);
+    assert.match(check.stdout, /careless: 10\.244\.7\.0 .*10\.244\.7\.0\/24.*pod/);
   });
 });

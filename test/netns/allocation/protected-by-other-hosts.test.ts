@@ -36,7 +36,7 @@ describe('a host that depends on addresses in a pool', { skip: SKIP }, () => {
 
   test('protects them: the allocator gives Services the others, and names the host', async () => {
     const lbd = cluster.lbd(allocator);
-    const why = `an address that the host ${other.name} needs`;
+    const why = `${other.name} needs`;
     await lbd.waitForStatus(
       ({ pools }) => pools[0]?.blocked.filter(({ reason }) => reason.includes(why)).length === 2,
       { describe: 'the needs of the other host' },
@@ -51,8 +51,8 @@ describe('a host that depends on addresses in a pool', { skip: SKIP }, () => {
     }
     const { pools } = await lbd.status();
     assert.deepEqual(
-      pools[0]?.blocked.map(({ reason }) => reason),
-      [ROUTER, NAME_SERVER].map((ip) => `${ip} is ${why}`),
+      pools[0]?.blocked.map(({ ip, reason }) => [ip, reason.includes(why)]),
+      [ROUTER, NAME_SERVER].map((ip) => [ip, true]),
     );
   });
 

@@ -26,10 +26,12 @@ describe('a Service', { skip: SKIP }, () => {
       ingress: [{ ip: VIP, ipMode: 'VIP' }],
     });
     await announced('web');
-    assert.deepEqual(conditionsOf(await api.getService('web')), [
-      'lbd.io/Allocated True Allocated: The Service has 10.77.0.200; source: pool default 10.77.0.200-10.77.0.220.',
-      'lbd.io/Announced True Announced: 10.77.0.200 on h1',
-    ]);
+    const [allocated = '', ...others] = conditionsOf(await api.getService('web'));
+    assert.match(
+      allocated,
+      /^lbd\.io\/Allocated True Allocated: .* 10\.77\.0\.200; source: pool default 10\.77\.0\.200-10\.77\.0\.220\.$/,
+    );
+    assert.deepEqual(others, ['lbd.io/Announced True Announced: 10.77.0.200 on h1']);
     await held(lbd, VIP);
     for (const reason of [/^Allocated/, /^Announced/]) await scenario.event('web', reason);
     const described = await lab.kubectl(['describe', 'service', 'web']);
@@ -278,7 +280,7 @@ const REFUSED_WISHES = [
   {
     name: 'outside',
     spec: { loadBalancerIP: '10.77.0.99' },
-    expected: /spec\.loadBalancerIP requests 10\.77\.0\.99, which is not in any pool/,
+    expected: /spec\.loadBalancerIP .*10\.77\.0\.99.* any pool/,
   },
   {
     name: 'torn',

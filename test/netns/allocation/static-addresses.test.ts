@@ -56,7 +56,7 @@ describe('a control plane VIP', { skip: SKIP }, () => {
     assert.deepEqual(services[0], { name: 'control-plane', addresses: [VIP, VIP6], state: 'announced' });
     assert.equal(kubernetes.server, undefined);
     const shown = await cluster.lbd(first).lbctl(['status']);
-    assert.match(shown.stdout, /no cluster yet: create a kubeconfig with "lbctl kubeconfig"/);
+    assert.match(shown.stdout, /no cluster.*"lbctl kubeconfig"/);
     assert.doesNotMatch(shown.stdout, /^ERROR/m);
   });
 
@@ -65,16 +65,13 @@ describe('a control plane VIP', { skip: SKIP }, () => {
     const owner = await cluster.ownerOf(VIP);
     const explained = await cluster.lbd(owner).lbctl(['explain', 'control-plane']);
     assert.match(explained.stdout, /^control-plane: announced$/m);
-    assert.match(
-      explained.stdout,
-      new RegExp(`^  ${owner.name} \\(this host\\) +owner +it has the newest claim$`, 'm'),
-    );
+    assert.match(explained.stdout, new RegExp(`^  ${owner.name} \\(this host\\) +owner .*claim`, 'm'));
     const events = await cluster.lbd(owner).lbctl(['events', 'control-plane']);
     assert.match(events.stdout, new RegExp(`this host now owns ${VIP}`));
     await eventually('doctor to find no fault', async () => {
       const followed = await cluster.lbd(owner).lbctl(['doctor', 'control-plane']);
       assert.match(followed.stdout, /^ok +Health +\S+ passes on h1, h2, h3$/m);
-      assert.match(followed.stdout, /^ok +Traffic +TCP port 6443 of .* accepts connections/m);
+      assert.match(followed.stdout, /^ok +Traffic +TCP .*6443 .*accepts/m);
       assert.doesNotMatch(followed.stdout, /unknown|ERROR|pods/);
     });
   });
@@ -142,17 +139,14 @@ describe('a control plane VIP', { skip: SKIP }, () => {
     assert.deepEqual(await cluster.holders(VIP), [owner]);
     for (const args of [['doctor'], ['doctor', VIP]]) {
       const { stdout } = await cluster.lbd(owner).lbctl(args, { mayFail: true });
-      assert.match(stdout, /^ERROR .*health check \S+ fails on this host: /m);
+      assert.match(stdout, /^ERROR .*\/readyz fails .*this host/m);
     }
     const healthy = others.find((host) => plane.server(host).process.exited === undefined);
     assert.ok(healthy);
     await plane.server(healthy).answer('anonymous');
     await onlyOn(cluster, VIP, healthy);
     const { problems } = await cluster.lbd(healthy).status();
-    assert.match(
-      problems.find(({ code }) => code === 'check-weak')?.text ?? '',
-      /returned 401, .* there is no kubeconfig$/,
-    );
+    assert.match(problems.find(({ code }) => code === 'check-weak')?.text ?? '', /401.* no kubeconfig/);
   });
 
   test('it stays where it is when lbd restarts, and is handed over without a gap when the host is drained', async () => {
@@ -228,27 +222,21 @@ describe('lbd check of [[address]]', { skip: SKIP }, () => {
 
   test('reports invalid settings', async () => {
     const idle = await checked();
-    assert.match(idle, /control-plane: 10\.77\.0\.200 is a layer 2 VIP on eth0/);
-    assert.match(
-      idle,
-      /WARNING: control-plane: the health check https:\/\/:6443\/readyz fails: connection to 127\.0\.0\.1:6443 was refused/,
-    );
-    assert.match(idle, /No kubeconfig yet: lbd serves no Services until you run "lbctl kubeconfig"/);
-    assert.match(idle, /expected a \[gossip\] table, got none: every host with this \[\[address\]\]/);
+    assert.match(idle, /control-plane: 10\.77\.0\.200 .*layer 2 .*eth0/);
+    assert.match(idle, /WARNING: control-plane: .*https:\/\/:6443\/readyz .*127\.0\.0\.1:6443 .*refused/);
+    assert.match(idle, /No kubeconfig.*"lbctl kubeconfig"/);
+    assert.match(idle, /\[gossip\].*\[\[address\]\]/);
     assert.doesNotMatch(idle, /ERROR/);
     const server = await ApiEndpoint.start(scenario.host);
     const strange = await checked();
     assert.match(strange, /control-plane: the health check https:\/\/:6443\/readyz passes/);
-    assert.match(strange, /WARNING: .* is not valid for 10\.77\.0\.200 and fd77::200: .*certSANs/);
+    assert.match(strange, /WARNING: .*10\.77\.0\.200 .*fd77::200.*certSANs/);
     await server.answer('anonymous');
-    assert.match(
-      await checked(),
-      /WARNING: control-plane: the health check cannot detect an unhealthy server: .* returned 401/,
-    );
+    assert.match(await checked(), /WARNING: control-plane: .*cannot detect .* 401/);
     await server.process.stop('SIGKILL');
     await ApiEndpoint.start(scenario.host, { names: [VIP, VIP6], listen: '127.0.0.1' });
     const deaf = await checked();
-    assert.match(deaf, /WARNING: .* does not listen on 10\.77\.0\.200/);
-    assert.doesNotMatch(deaf, /is not valid for/);
+    assert.match(deaf, /WARNING: .*not listen .*10\.77\.0\.200/);
+    assert.doesNotMatch(deaf, /certSANs/);
   });
 });

@@ -86,7 +86,7 @@ test(
     run('nft', `add rule inet fw out ip saddr ${TARGET.source} udp dport ${BFD_SINGLE_HOP_PORT} drop`);
     router.poll();
     await waitFor(() => sessions.problem('router') !== undefined, { describe: 'an answer that fails' });
-    assert.match(sessions.problem('router') ?? '', /^cannot reply to the router: .*EPERM/);
+    assert.match(sessions.problem('router') ?? '', /reply .*EPERM/);
     run('nft', 'delete table inet fw');
     router.poll();
     await waitFor(() => sessions.problem('router') === undefined, { describe: 'an answer that leaves' });

@@ -154,11 +154,10 @@ protocol bgp uplink { connect delay time 1; local ${host.ip} as 64512; neighbor 
       await first.routes.until('198.51.100.7', [host]);
       lbd = await lab.startLbd(host, toml(`address = "${first.host.ip}"`, 'bfd = "300ms"'));
       await net.serve(host);
-      const expected = `user root already has a session from ${host.ip} to this peer: set a different source`;
-      await waitFor(
-        async () => (await lbd.lbctl(['bgp', '--json'], { mayFail: true })).stdout.includes(expected),
-        { describe: expected },
-      );
+      const expected = new RegExp(`user root .*${host.ip} .*source`);
+      await lbd.waitForStatus(({ bgp }) => bgp?.peers.some(({ reason }) => expected.test(reason ?? '')), {
+        describe: "BIRD's session as the reason",
+      });
     });
 
     test('lbctl names the port, and BGP continues, when BIRD has the port of BFD', async () => {
@@ -167,7 +166,7 @@ protocol bgp uplink { connect delay time 1; local ${host.ip} as 64512; neighbor 
         'core',
         (each) => isUp(each) && each.bfd?.problem !== undefined,
       );
-      assert.equal(bfd?.problem, 'user root is using UDP port 3784');
+      assert.match(bfd?.problem ?? '', /user root .*UDP .*3784/);
       await net.learn(host, [core]);
     });
 

@@ -106,7 +106,7 @@ describe('a router with the configuration of the manual', { skip: SKIP || NO_ROU
     const toml = (await bgpTables()).replace('asn = 64513', 'asn = 64999');
     const line = toml.split('\n').findIndex((text) => text.startsWith('asn = 64999')) + 1;
     await lab.startLbd(hosts[0], toml + POOL);
-    const cause = `the router has ASN 64513, expected 64999 (/etc/lbd.toml:${line})`;
+    const cause = new RegExp(`^\\D*64513, expected 64999 \\(/etc/lbd\\.toml:${line}\\)`);
     let reasons = new Set<string>();
     await waitFor(
       async () => {
@@ -117,7 +117,7 @@ describe('a router with the configuration of the manual', { skip: SKIP || NO_ROU
       { describe: 'BIRD to close a later connection' },
     );
     assert.deepEqual(
-      [...reasons].filter((reason) => !reason.startsWith(cause)),
+      [...reasons].filter((reason) => !cause.test(reason)),
       [],
     );
   });

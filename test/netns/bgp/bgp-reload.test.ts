@@ -4,6 +4,7 @@ import { PATIENT_HOLD, ROUTER_SYSCTLS, SECOND_KIND, Witness } from '../../suppor
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { waitForProblem } from '../../support/outcomes.ts';
 import { NO_ROUTING } from '../../support/routing.ts';
 import { onNic, SKIP } from '../../support/scenario.ts';
 import { VirtualLab } from '../../support/virtual-lab.ts';
@@ -118,11 +119,7 @@ ${POOL}`;
   test('withholds the newest Service when max_prefixes is exceeded, and lbctl status says so', async () => {
     await lbd.reload(toml({ inside: `${PATIENT_HOLD}\nmax_prefixes = 2` }));
     await Promise.all([learn(bird, WEB), learn(inside, WEB.slice(0, 2))]);
-    const { stdout } = await lbd.lbctl(['status'], { mayFail: true });
-    assert.match(
-      stdout,
-      /BGP: inside .*: it accepts at most 2 routes per address family \(max_prefixes\): 1 of the newest/,
-    );
+    await waitForProblem(lbd, 'bgp-routes', { detail: /inside .* 2 .*max_prefixes\D+1 / });
     await lbd.reload(toml({}));
     await learn(inside, WEB);
     assert.deepEqual(await sessions(), [1, 1]);
@@ -184,13 +181,10 @@ ${POOL}`;
   test('lbctl lists what stays during a drain without [gossip]: layer 2 VIPs, and routes to the only endpoint', async () => {
     await lab.serve('local', [LOCAL]);
     await onNic(host, LOCAL);
-    const { stdout, stderr } = await lbd.lbctl(['drain', '--wait']);
-    assert.equal(stdout, 'this host is drained: all VIPs that can move are on other hosts\n');
-    assert.equal(
-      stderr,
-      `lbctl: no other host is eligible for ${WEB.join(', ')}; see "lbctl explain"\n` +
-        'lbctl: 1 layer 2 VIP stays on this host: failover needs [gossip]\n',
-    );
+    const { stdout, stderr } = await lbd.lbctl(['drain', '--wait', '--json']);
+    const { drained, done, connections, homeless, staying } = JSON.parse(stdout);
+    assert.deepEqual([drained, done, connections, homeless, staying], [true, true, undefined, WEB, 1]);
+    assert.match(stderr, new RegExp(`^lbctl: .*${WEB.join(', ')}.*\nlbctl: 1 .*\\[gossip\\]\n$`));
     await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
     await onNic(host, LOCAL);
     await lbd.lbctl(['undrain']);

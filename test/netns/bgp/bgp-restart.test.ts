@@ -182,10 +182,11 @@ describe('routers of a host whose lbd', { skip: SKIP || NO_ROUTING, concurrency:
     const lbctl = (...args: readonly string[]) => host.run([...lbdCommand('lbctl', BINARY), ...args]);
     const fromMs = labTimeMs();
     const [{ stdout }, withdrawnAtMs] = await Promise.all([
-      lbctl('drain', '--wait'),
+      lbctl('drain', '--wait', '--json'),
       learn(host, lbd, false).then(labTimeMs),
     ]);
-    assert.equal(stdout, 'this host is drained: all VIPs that can move are on other hosts\n');
+    const { drained, done, connections } = JSON.parse(stdout);
+    assert.deepEqual([drained, done, connections], [true, true, undefined]);
     assert.deepEqual(await textsOnLink(host), []);
     assert.ok(withdrawnAtMs - fromMs >= LEAVING_MS, `withdrawn after ${withdrawnAtMs - fromMs} ms`);
     // A router receives the preference only from a host in its own AS.

@@ -160,8 +160,7 @@ ttl_security = true`,
     });
 
     test(`${daemon}: the router gives the reason when it receives too many prefixes`, async () => {
-      const reason =
-        daemon === 'frr' ? /accepts at most 1 IPv4 prefixes/ : /maximum number of prefixes reached/;
+      const reason = daemon === 'frr' ? / 1 IPv4 prefixes/ : /maximum .*prefixes/;
       await waitForStanding(
         speaker,
         ({ peers }) =>

@@ -40,10 +40,7 @@ test("lbd finds other programs' BGP sessions with its routers, with one query af
   const [peer] = (await accepted) as [Socket];
   t.after(() => [session, peer].map((socket) => socket.destroy()));
   assert.equal(since(first, ends), undefined);
-  assert.equal(
-    since(failure(), ends),
-    `user root already has a session from ${source} to this peer: set a different source`,
-  );
+  assert.match(since(failure(), ends) ?? '', new RegExp(`^user root .*${source} .*source`));
   assert.equal(since(failure(), { ...ends, source: '127.0.0.3' as Ip }), undefined);
   // The kernel goes through its sockets once for all of them.
   const others = ['127.0.0.4', '127.0.0.5', 'fd77::1'].map((other) => ({ ...ends, router: other as Ip }));
@@ -55,6 +52,6 @@ test('lbd names the user of a UDP port', { skip: SKIP }, (t) => {
   const socket = new RawSocket(AF_INET, SOCK_DGRAM);
   t.after(() => socket.close());
   socket.bind(sockaddrInet(new Uint8Array(4), 3784));
-  assert.equal(udpPortHolder(3784), 'user root is using UDP port 3784');
-  assert.equal(udpPortHolder(4784), 'another program is using UDP port 4784');
+  assert.match(udpPortHolder(3784), /^user root .* 3784$/);
+  assert.match(udpPortHolder(4784), /^another program .* 4784$/);
 });

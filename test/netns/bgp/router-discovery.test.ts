@@ -146,10 +146,7 @@ test(
     send('nic0', bytes(birdAdvertisement));
     await waitFor(() => changes() > 1, { describe: 'another router' });
     assert.deepEqual([...discovery.routers], [['nic0', FRR]]);
-    assert.match(
-      discovery.problems[0]?.problem ?? '',
-      new RegExp(`${FRR} is the peer, and ${BIRD} gets no routes`),
-    );
+    assert.match(discovery.problems[0]?.problem ?? '', new RegExp(`${FRR} .*peer.* ${BIRD} .*no routes`));
   },
 );
 

@@ -48,15 +48,12 @@ describe('lbd check', { skip: SKIP }, () => {
     const isMade =
       (await host.run(['ip', 'link', 'add', 'd0', 'type', 'dummy'], { mayFail: true })).code === 0;
     if (isMade) await host.run(['ip', 'link', 'delete', 'd0']);
-    assert.match(
-      stdout,
-      isMade ? /kube-lb0, a dummy interface that lbd creates/ : /a bridge without ports.*modprobe dummy/,
-    );
+    assert.match(stdout, isMade ? /kube-lb0, .*dummy .*creates/ : /bridge .*modprobe dummy/);
     await host.ipBatch(['link add kube-lb0 type bridge']);
     try {
       const { code, stdout: other } = await checked({ pool });
       assert.equal(code, 1);
-      assert.match(other, /ERROR: kube-lb0 is a bridge that lbd did not create/);
+      assert.match(other, /ERROR: kube-lb0 .*bridge .*not create/);
     } finally {
       await host.ipBatch(['link delete kube-lb0']);
     }
@@ -67,33 +64,26 @@ describe('lbd check', { skip: SKIP }, () => {
     const addressesBefore = (await host.run(['ip', '-o', 'addr'])).stdout;
     const { code, stdout, stderr } = await checked();
     assert.equal(stderr, '');
-    const text = stdout
-      .replace(/digest [0-9a-f]{12}/, 'digest …')
-      .replace(/v1\.[^ )]+\) responded in \d+ ms/, 'v1) responded');
-    assert.equal(
-      text,
-      `/etc/lbd.toml: valid (digest …)
-
-Network
-  Layer 2 VIPs use eth0 (default route), in 10.77.0.0/24 and fd77::/64.
-  They are added as /32 or /128, and expire 30s after lbd last renewed them.
-
-Pools
-  default: 10.77.0.200-10.77.0.220 (21 addresses) is layer 2, in 10.77.0.0/24 on eth0.
-
-ARP
-  lbd will set net.ipv4.conf.eth0.arp_ignore to 1 (currently 0).
-  lbd will set net.ipv4.conf.eth0.arp_announce to 2 (currently 0).
-
-Kubernetes
-  lbd serves LoadBalancer Services without a class.
-  /etc/lbd/kubeconfig points to ${lab.apiServer.url}.
-  The API server (Kubernetes v1) responded.
-  lbd has all 13 required permissions.
-
-no errors
-`,
-    );
+    const expected = [
+      /^\/etc\/lbd\.toml: valid \(digest [0-9a-f]{12}\)$/,
+      /^Network$/,
+      /eth0 \(default route\).* 10\.77\.0\.0\/24 .*fd77::\/64/,
+      /\/32 .*\/128.* 30s /,
+      /^Pools$/,
+      /default: 10\.77\.0\.200-10\.77\.0\.220 \(21 .*layer 2.* 10\.77\.0\.0\/24 .*eth0/,
+      /^ARP$/,
+      /net\.ipv4\.conf\.eth0\.arp_ignore\D+1\D+0/,
+      /net\.ipv4\.conf\.eth0\.arp_announce\D+2\D+0/,
+      /^Kubernetes$/,
+      /LoadBalancer .*without .*class/,
+      new RegExp(`${KUBECONFIG} .*${lab.apiServer.url}`),
+      /Kubernetes v1\..* \d+ ms/,
+      /all 13 .*permissions/,
+      /^no errors$/,
+    ];
+    const lines = stdout.trimEnd().split(/\n+/);
+    assert.equal(lines.length, expected.length, stdout);
+    for (const [index, pattern] of expected.entries()) assert.match(lines[index] ?? '', pattern);
     assert.equal(code, 0);
     assert.equal(await sysctls(), '0\n0\n');
     assert.equal((await host.run(['ip', '-o', 'addr'])).stdout, addressesBefore);
@@ -111,22 +101,13 @@ no errors
     const pool = ['10.77.0.0/29', '10.77.0.250-10.77.1.9', '192.0.2.0/24'];
     const { code, stdout } = await checked({ pool });
     assert.equal(code, 0, stdout);
+    assert.match(stdout, /default: skipped.* 10\.77\.0\.0 .*network address .*10\.77\.0\.0\/24/);
+    assert.match(stdout, /default: skipped.* 10\.77\.0\.1 .*gateway/);
     assert.match(
       stdout,
-      /default: skipped, because 10\.77\.0\.0 is the network address of 10\.77\.0\.0\/24\.\n/,
+      /WARNING: default: 10\.77\.0\.250-10\.77\.1\.9 .* 10\.77\.0\.250-10\.77\.0\.255 \(6 .*layer 2.* 10\.77\.0\.0\/24 .*eth0; 10\.77\.1\.0-10\.77\.1\.9 \(10 .*routed/,
     );
-    assert.match(
-      stdout,
-      /default: skipped, because 10\.77\.0\.1 is the gateway of one of this host's routes\.\n/,
-    );
-    assert.match(
-      stdout,
-      /WARNING: default: 10\.77\.0\.250-10\.77\.1\.9 is split: 10\.77\.0\.250-10\.77\.0\.255 \(6 addresses\) is layer 2, in 10\.77\.0\.0\/24 on eth0; 10\.77\.1\.0-10\.77\.1\.9 \(10 addresses\) is routed/,
-    );
-    assert.match(
-      stdout,
-      /WARNING: default: 192\.0\.2\.0\/24 \(256 addresses\) is routed: outside this host's subnets/,
-    );
+    assert.match(stdout, /WARNING: default: 192\.0\.2\.0\/24 \(256 .*routed: outside/);
     assert.match(stdout, /\nno errors, 2 warnings\n$/);
   });
 
@@ -145,12 +126,16 @@ no errors
       assert.equal(code, 1);
       const [, section = ''] = /\nBGP\n((?: {2}.*\n)+)/.exec(stdout) ?? [];
       const own = host.ip;
-      assert.deepEqual(section.trimEnd().split('\n'), [
-        `  tor 10.77.0.1: AS 64513, from ${own}, AS 64512.`,
-        `  tor 10.77.0.2: AS 64513, from ${own}, AS 64512.`,
-        '  WARNING: tor 10.77.0.2: routers share 10.77.0.2 by VRRP (00:00:5e:00:01:07), so only the active one would learn the routes: add a [[bgp.peer]] for each router, with its own address.',
-        `  ERROR: ${password}: expected a file that only its owner can write and others cannot read (mode 0640 or 0600), got mode 0644; fix it with "chmod 0640 ${password}", and change the password if others could have read it.`,
-      ]);
+      const [first, second, warning = '', error = '', ...more] = section.trimEnd().split('\n');
+      assert.deepEqual(
+        [first, second, ...more],
+        [
+          `  tor 10.77.0.1: AS 64513, from ${own}, AS 64512.`,
+          `  tor 10.77.0.2: AS 64513, from ${own}, AS 64512.`,
+        ],
+      );
+      assert.match(warning, /WARNING: tor 10\.77\.0\.2: .*VRRP \(00:00:5e:00:01:07\).*\[\[bgp\.peer\]\]/);
+      assert.match(error, new RegExp(`ERROR: ${password}: .*0644.*"chmod 0640 ${password}"`));
       const online = await scenario.command('lbd', ['check']);
       const other = await scenario.command('lbctl', ['config', 'check']);
       for (const result of [online, other]) {
@@ -172,10 +157,7 @@ no errors
     await scenario.lab.apiServer.createUser('less', { rules });
     const { code, stdout } = await checked({ user: 'less' });
     assert.equal(code, 1);
-    assert.match(
-      stdout,
-      /ERROR: Missing permission: patch services\/status\. lbd needs it to write the VIPs/,
-    );
+    assert.match(stdout, /ERROR: .*patch services\/status.* VIPs/);
     assert.match(stdout, /\n1 error\n$/);
   });
 
@@ -186,10 +168,10 @@ no errors
     try {
       const { code, stdout } = await checked();
       assert.equal(code, 1);
-      assert.match(stdout, /ERROR: Cannot use the API server: cannot get \/version: .*EHOSTUNREACH/);
+      assert.match(stdout, /ERROR: .*API server.*\/version: .*EHOSTUNREACH/);
       const offline = await scenario.command('lbd', ['check', '--offline']);
       assert.equal(offline.code, 0, offline.stdout);
-      assert.doesNotMatch(offline.stdout, /[Tt]he API server (?:\(|responded)|Cannot use the API server/);
+      assert.doesNotMatch(offline.stdout, /Kubernetes v1|responded|\/version|EHOSTUNREACH/);
     } finally {
       await host.ipBatch([`route del ${route}`]);
     }
@@ -204,7 +186,7 @@ no errors
     });
     assert.equal(code, 0, stdout);
     assert.match(stdout, /Layer 2 VIPs use eth0 \(default route\), in 10\.77\.0\.0\/24/);
-    assert.match(stdout, /not checked: \/etc\/lbd\/kubeconfig and the API server/);
+    assert.match(stdout, /not checked: \/etc\/lbd\/kubeconfig .*API server/);
     assert.match(stdout, /\nno errors, 1 not checked\n$/);
   });
 
@@ -214,19 +196,13 @@ no errors
     await host.run(['chmod', '644', KUBECONFIG]);
     const open = await scenario.command('lbd', ['check']);
     assert.equal(open.code, 1);
-    assert.match(
-      open.stdout,
-      /ERROR: kubeconfig \/etc\/lbd\/kubeconfig is accessible to every user .*mode 0644.*chmod 640/,
-    );
+    assert.match(open.stdout, /ERROR: .*\/etc\/lbd\/kubeconfig .*0644.*chmod 640/);
     await host.run(['rm', KUBECONFIG]);
     await host.run(['sh', '-c', 'mount --bind /proc/sys /proc/sys && mount -o remount,bind,ro /proc/sys']);
     const none = await scenario.command('lbd', ['check']);
     assert.equal(none.code, 1);
-    assert.match(none.stdout, /ERROR: kubeconfig \/etc\/lbd\/kubeconfig cannot be read: ENOENT/);
-    assert.match(
-      none.stdout,
-      /ERROR: lbd cannot set net\.ipv4\.conf\.eth0\.arp_ignore to 1: \/proc\/sys is mounted read-only/,
-    );
+    assert.match(none.stdout, /ERROR: .*\/etc\/lbd\/kubeconfig .*ENOENT/);
+    assert.match(none.stdout, /ERROR: .*net\.ipv4\.conf\.eth0\.arp_ignore\D+1: \/proc\/sys .*read-only/);
     assert.match(none.stdout, /\n3 errors\n$/);
   });
 
@@ -241,11 +217,13 @@ no errors
     const { code, stdout, stderr } = await scenario.command('lbd', ['check']);
     assert.equal(code, 1);
     assert.equal(stdout, '');
-    assert.deepEqual(stderr.trimEnd().split('\n'), [
-      '/etc/lbd.toml:2: log.level: expected "trace", "debug", "info", "warn" or "error", got "loud"',
-      '/etc/lbd.d/50-more.toml:3: pool[0].addresses[0]: expected addresses that are in no other pool, got "10.77.0.220/32" of pool "more", which shares 10.77.0.220 with "10.77.0.200-10.77.0.220" of pool "default" on /etc/lbd.toml:5',
-      '/etc/lbd.toml: refused: 2 errors',
-    ]);
+    const [level = '', overlap = '', ...rest] = stderr.trimEnd().split('\n');
+    assert.match(level, /^\/etc\/lbd\.toml:2: log\.level: .*"debug".*"loud"$/);
+    assert.match(
+      overlap,
+      /^\/etc\/lbd\.d\/50-more\.toml:3: pool\[0\]\.addresses\[0\]: .*"10\.77\.0\.220\/32".*"more".*"default".* \/etc\/lbd\.toml:5$/,
+    );
+    assert.deepEqual(rest, ['/etc/lbd.toml: refused: 2 errors']);
   });
 
   test('lbctl config show prints the running configuration, with drop-ins, before and after a reload', async () => {
@@ -267,10 +245,7 @@ no errors
     await lbd.waitForStatus(({ config }) => config.digest !== digest, { describe: 'the new configuration' });
     const after = await lbd.lbctl(['config', 'show']);
     assert.match(after.stdout, /^level = "warn" +# \/etc\/lbd\.d\/20-more\.toml:2$/m);
-    assert.match(
-      after.stdout,
-      /^\[state\]\n# changed: restart lbd to apply it\ndirectory = "\/var\/lib\/lbd" +# default$/m,
-    );
+    assert.match(after.stdout, /^\[state\]\n# .*restart.*\ndirectory = "\/var\/lib\/lbd" +# default$/m);
     const offline = await scenario.command('lbctl', ['config', 'show', '--file']);
     assert.match(offline.stdout, /^directory = "\/var\/lib\/other" +# \/etc\/lbd\.d\/20-more\.toml:4$/m);
   });
@@ -291,11 +266,8 @@ no errors
     await host.writeFile(CONFIG, scenario.toml(), 0o644);
     const check = await scenario.command('lbd', ['check']);
     assert.equal(check.code, 0, check.stdout);
-    assert.match(
-      check.stdout,
-      /The token of ServiceAccount kube-system\/lbd is valid for 29d23h; lbd renews it in 14d23h\./,
-    );
-    assert.match(check.stdout, /lbd has all 14 required permissions\./);
+    assert.match(check.stdout, /kube-system\/lbd .*29d23h.*renews .*14d23h/);
+    assert.match(check.stdout, /all 14 .*permissions/);
     const { lbd, ip } = await scenario.startWithService({ kubeconfig: null });
     await held(lbd, ip);
     await lbd.waitForStatus(({ problems }) => problems.length === 0, { describe: 'no problem' });

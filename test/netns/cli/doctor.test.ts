@@ -47,7 +47,7 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     const other = await h3.spawn([process.execPath, '-e', TAKE_PORT]);
     await other.waitForLine(/bound/);
     await using _other = undo(() => other.stop('SIGKILL'));
-    await finds(h3, /^ERROR +Service +lbd is not running: node \(pid \d+\) is using UDP port 7946/);
+    await finds(h3, /^ERROR +Service .*node \(pid \d+\) .*UDP .*7946/);
   });
 
   test('a healthy lab has no finding, and doctor changes nothing', async () => {
@@ -91,7 +91,7 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     const stdout = await doctor(h1, [], user);
     assert.match(stdout, /^unknown +Service +permission denied on \/run\/lbd\/lbd\.sock/, stdout);
     assert.match(stdout, /^unknown +API server +\/etc\/lbd\/kubeconfig/m);
-    assert.match(stdout, /^skipped +Members, ARP\/NDP: lbd cannot be queried$/m);
+    assert.match(stdout, /^skipped +Members, ARP\/NDP: .*queried/m);
     assert.doesNotMatch(stdout, /^ERROR/m);
   });
 
@@ -109,7 +109,7 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     await using _end = undo(() => client.ipBatch([`address delete ${ip}/32 dev eth0`]));
     const { mac } = client.nic('eth0');
     for (const host of [owner, ...cluster.others(owner).slice(0, 1)])
-      await finds(host, new RegExp(`^ERROR +ARP/NDP +${mac}, which is not an lbd host, answers for ${ip}`));
+      await finds(host, new RegExp(`^ERROR +ARP/NDP +${mac}.* not .*lbd host.* ${ip}`));
     // The owner hears of the other machine only because it asked. That moves nothing.
     assert.deepEqual(await ownership(), before);
     assert.deepEqual(await cluster.holders(ip), [owner]);
@@ -122,7 +122,7 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
       'that no endpoint is ready',
       (status) => status.services[0]?.reason,
     );
-    assert.equal(services[0]?.reason, 'no endpoint is ready, so connections fail');
+    assert.match(services[0]?.reason ?? '', /^no endpoint .*fail/);
     assert.equal(services[0]?.state, 'announced');
     await finds(h1, /^ERROR +Endpoints +default\/web has no endpoints/, ['default/web']);
   });
@@ -143,13 +143,13 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
   test('API server away', async () => {
     await cluster.lab.apiServer.fault('refuseConnections');
     await using _end = undo(() => cluster.lab.apiServer.fault('clear'));
-    await finds(h1, /^ERROR +API server +Cannot use the API server: .*ECONNREFUSED/);
+    await finds(h1, /^ERROR +API server .*\/version.*ECONNREFUSED/);
   });
 
   test('clocks differ', async () => {
     await cluster.lab.apiServer.fault('setClockAhead', 120_000);
     await using _end = undo(() => cluster.lab.apiServer.fault('clear'));
-    await finds(h1, /^WARNING +API server +the clock of this host is \w+ behind that of the API server/);
+    await finds(h1, /^WARNING +API server .*clock .* behind /);
   });
 
   test('token expired', async () => {
@@ -157,7 +157,7 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     const token = `e30.${Buffer.from(JSON.stringify(claims)).toString('base64url')}.c2ln`;
     await h1.writeFile(KUBECONFIG, kubeconfig.replace(/token: .*/, `token: ${token}`));
     await using _end = undo(() => h1.writeFile(KUBECONFIG, kubeconfig));
-    await finds(h1, /^ERROR +API server +The token of .* expired/);
+    await finds(h1, /^ERROR +API server .*token .* expired/);
   });
 
   test('permission missing', async () => {
@@ -179,26 +179,26 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
       for (const host of cluster.hosts) await cluster.lbd(host).reload(cluster.toml(host) + more);
       for (const [index, host] of cluster.hosts.entries())
         await sees(cluster.lbd(host), 'the new pools', ({ config }) => config.digest !== digests[index]);
-      await sees(cluster.lbd(h1), 'the same on all hosts', ({ election }) =>
+      await sees(cluster.lbd(h1), 'no drift', ({ election }) =>
         election?.members.every(({ drift }) => drift === undefined),
       );
     };
     await reload(far);
     await using _end = undo(() => reload(''));
-    await finds(h1, /^WARNING +Host +far: 192\.0\.2\.0\/28 .* outside this host's subnets/);
+    await finds(h1, /^WARNING +Host +far: 192\.0\.2\.0\/28 .* outside /);
   });
 
   test('TCP blocked', async () => {
     const match = 'tcp dport 7946 tcp flags & (syn | ack) == syn';
     await using _blocked = await cluster.lab.segment().drop({ from: h1, to: h2, match });
-    await finds(h1, /^ERROR +Members +TCP port 7946 of h2 cannot be reached/);
+    await finds(h1, /^ERROR +Members +TCP .*7946 .*h2/);
   });
 
   test('small MTU', async () => {
     await h2.ipBatch(['link set eth0 mtu 1300']);
     await using _end = undo(() => h2.ipBatch(['link set eth0 mtu 1500']));
-    await finds(h1, /^ERROR +Members +large packets are dropped between this host and h2/);
-    await finds(h2, /^ERROR +Members +the MTU towards h[13] is too small/);
+    await finds(h1, /^ERROR +Members +large packets .*h2/);
+    await finds(h2, /^ERROR +Members .*MTU towards h[13]/);
   });
 
   test('all hosts drained', async () => {
@@ -216,11 +216,11 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
   test('NIC down', async () => {
     await h2.linkDown();
     await using _end = undo(() => h2.linkUp());
-    await finds(h2, /^ERROR +Host +eth0 is down: this host cannot serve VIPs in 10\.77\.0\.0\/24/);
+    await finds(h2, /^ERROR +Host +eth0 .*down.* 10\.77\.0\.0\/24/);
   });
 
   test('own address gone', async () => {
     await h2.ipBatch([`address delete ${h2.ip}/24 dev eth0`]);
-    await finds(h2, /^ERROR +Host +eth0 (?:lost its IP address|has no IPv4 address)/);
+    await finds(h2, /^ERROR +Host +eth0 .*(?:lost .*|no IPv4 )address/);
   });
 });

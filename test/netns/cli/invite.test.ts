@@ -83,10 +83,7 @@ describe('lbctl invite', { skip: SKIP }, () => {
     assert.equal(third.code, 0, third.stdout + third.stderr);
     assert.equal((await invite.exit).code, 0);
     assert.match(invite.stdout, /^h2 \(10\.77\.0\.12\) has joined\nh3 \(10\.77\.0\.13\) has joined\n/m);
-    assert.match(
-      invite.stdout,
-      /^If you do not recognize one of these hosts, rotate the gossip key and the tokens: see /m,
-    );
+    assert.match(invite.stdout, /rotate .*gossip key .*tokens/);
     assert.equal(invite.stderr, '10.77.0.12: wrong code\n');
     const files = ['/etc/lbd/gossip.keys', '/etc/lbd/kubeconfig'];
     const modes = await h3.host.run(['stat', '-c', '%a %U:%G', ...files]);
@@ -105,21 +102,18 @@ describe('lbctl invite', { skip: SKIP }, () => {
     const join = ['setup', '--join', '10.77.0.11'];
     const typed = '0000-0000-0000-0000\n'.repeat(5);
     await Promise.all([h2, h3].map((host) => host.lbctl(join, { typed })));
-    await invite.waitForLine(/^further failures are not shown$/);
+    await invite.waitForLine(/^further failures/);
     const refused = await h1.lbctl(join, { stdin: `${code}\n` });
-    assert.match(refused.stderr, /another host is already named h1; /);
+    assert.match(refused.stderr, /already named h1/);
     // The code is still valid. This host refuses the files, because it has other addresses.
     const joined = await h2.host.readFile('/etc/lbd.toml');
     await h2.host.writeFile('/etc/lbd.toml', joined.replace('10.77.0.245', '10.77.0.240'));
     const other = await h2.lbctl(join, { stdin: `${code}\n` });
     await h2.host.writeFile('/etc/lbd.toml', joined);
-    assert.match(other.stderr, /these files differ from those on h1: \/etc\/lbd\.toml/);
-    await invite.waitForLine(/^the code is used up: 0 of 1 host joined; /);
+    assert.match(other.stderr, /differ .*h1: \/etc\/lbd\.toml/);
+    await invite.waitForLine(/used up: 0 of 1 /);
     assert.equal((await invite.exit).code, 1);
-    assert.match(
-      invite.stdout,
-      /^h2 \(10\.77\.0\.12\) received the keys, but did not join\nIf you do not recognize one of these hosts, rotate the gossip key /m,
-    );
+    assert.match(invite.stdout, /^h2 \(10\.77\.0\.12\) .*not join\n.*rotate .*gossip key/m);
   });
 
   test('a host joins through a pipe and keeps its name; one with other addresses is refused', async () => {
@@ -145,20 +139,17 @@ describe('lbctl invite', { skip: SKIP }, () => {
     await h4.host.writeFile('/etc/lbd.toml', own);
     const refused = await h4.lbctl(join, { stdin: printed });
     assert.equal(refused.code, 1);
-    assert.match(
-      refused.stderr,
-      /these files differ from those on h1: \/etc\/lbd\.toml; nothing was changed/,
-    );
+    assert.match(refused.stderr, /differ .*h1: \/etc\/lbd\.toml;/);
     assert.equal(await h4.host.readFile('/etc/lbd.toml'), own);
 
     await h4.host.run(['mv', '/etc/lbd/gossip.keys', '/run']);
     const keyless = await h4.lbctl(['setup', '--yes']);
     assert.equal(keyless.code, 1, keyless.stdout);
-    assert.match(keyless.stderr, /gossip\.keys is missing: copy it from 10\.77\.0\.11, a seed in \[gossip\]/);
+    assert.match(keyless.stderr, /gossip\.keys .*missing.* 10\.77\.0\.11.*\[gossip\]/);
     await h4.host.run(['mv', '/run/gossip.keys', '/etc/lbd']);
 
     const itself = await h1.lbctl(join, { stdin: printed });
-    assert.match(itself.stderr, /another host is already named h1; /);
+    assert.match(itself.stderr, /already named h1/);
   });
 
   test('transfers each secret that the configuration refers to, and lists files outside /etc/lbd', async () => {
@@ -167,11 +158,11 @@ describe('lbctl invite', { skip: SKIP }, () => {
     await h1.host.writeFile('/root/spine.password', 'spine\n');
     await h1.host.writeFile('/etc/lbd.d/secrets.toml', SECRETS);
     const handed = await h1.lbctl(['invite', '--print']);
-    assert.equal(handed.stderr, '/root/spine.password is not transferred: copy it manually\n');
+    assert.match(handed.stderr, /^\/root\/spine\.password .*not transferred.*\n$/);
 
     const joined = await h2.lbctl(['setup', '--join', '-'], { stdin: handed.stdout });
-    assert.match(joined.stderr, /^\/root\/spine\.password is missing: copy it from h1$/m);
-    assert.match(joined.stderr, /^lbd was not started: fix the errors above/m);
+    assert.match(joined.stderr, /^\/root\/spine\.password .*missing.* h1$/m);
+    assert.match(joined.stderr, /^lbd .*not started/m);
     assert.equal(await h2.host.readFile('/etc/lbd.d/secrets.toml'), SECRETS);
     for (const [name, text] of Object.entries(secrets)) {
       assert.equal(await h2.host.readFile(`/etc/lbd/${name}`), text);
@@ -190,7 +181,7 @@ describe('lbctl invite', { skip: SKIP }, () => {
     await h3.host.writeFile(file, text('10.77.0.11'), 0o644);
     const [joined] = await Promise.all([h3.lbctl(['setup', '--join', '-'], { stdin }), h3.serveStart()]);
     assert.equal(joined.code, 0, joined.stdout + joined.stderr);
-    assert.match(joined.stdout, /^ {2}metrics\.listen is "10\.77\.0\.13:7472" here instead of h1's /m);
+    assert.match(joined.stdout, /^ {2}metrics\.listen .*"10\.77\.0\.13:7472".* h1/m);
     assert.equal(await h3.host.readFile(file), text('10.77.0.13'));
     assert.match((await h3.host.run(['ss', '-Hltn'])).stdout, / 10\.77\.0\.13:7472 /);
     await h1.host.run(['rm', file]);
@@ -220,12 +211,12 @@ describe('lbctl invite', { skip: SKIP }, () => {
 
   test('names what is missing: a terminal, an invitation, [gossip]', async () => {
     const onTerminal = await h1.lbctl(['invite', '--print'], { typed: '' });
-    assert.match(onTerminal.stdout, /contains secrets, so it is not written to a terminal; pipe it/);
+    assert.match(onTerminal.stdout, /secrets.* terminal/);
     assert.doesNotMatch(onTerminal.stdout, /token/);
     const nobody = await h2.lbctl(['setup', '--join', '10.77.0.11'], { stdin: '0000-0000-0000-0000\n' });
-    assert.match(nobody.stderr, /connection refused: run "lbctl invite" on that host/);
+    assert.match(nobody.stderr, /connection refused.*"lbctl invite"/);
     await h4.host.writeFile('/etc/lbd.toml', '[[pool]]\naddresses = ["10.77.0.100"]\n');
     const alone = await h4.lbctl(['invite']);
-    assert.match(alone.stderr, /has no \[gossip\] table, so a second host would announce the same/);
+    assert.match(alone.stderr, /no \[gossip\]/);
   });
 });

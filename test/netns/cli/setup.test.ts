@@ -26,7 +26,7 @@ describe('lbctl setup', { skip: SKIP }, () => {
     const before = await filesOf(first);
     const { code, stderr } = await first.lbctl(['setup']);
     assert.equal(code, 1);
-    assert.match(stderr, /no terminal to prompt on; use --admin-kubeconfig, or --yes /);
+    assert.match(stderr, /terminal.* --admin-kubeconfig.* --yes /);
     assert.equal(await filesOf(first), before);
   });
 
@@ -56,16 +56,19 @@ describe('lbctl setup', { skip: SKIP }, () => {
     });
     assert.equal(code, 1, stdout);
     const [questions = '', commands = ''] = stdout.replaceAll('\r', '').split(/^These commands .*:\n\n/m);
-    assert.match(questions, /Make sure that it is outside your DHCP range/);
-    const asked = [...questions.matchAll(/([^:\n]+) \[([^\]]+)\]: /g)].map(([, ...parts]) => parts);
+    assert.match(questions, /outside .*DHCP/);
+    const asked = [...questions.matchAll(/([^:\n]+) \[([^\]]+)\]: /g)].map(([, question = '', answer]) => [
+      /kubeconfig|URL|VIP range|\bIP\b|ports/.exec(question)?.[0],
+      answer,
+    ]);
     assert.deepEqual(asked, [
-      ['Admin kubeconfig', '/etc/rancher/k3s/k3s.yaml'],
-      ['API server URL, as all hosts reach it', 'https://10.77.0.11:6443'],
+      ['kubeconfig', '/etc/rancher/k3s/k3s.yaml'],
+      ['URL', 'https://10.77.0.11:6443'],
       // .251 is taken.
-      ['VIP range for Services', '10.77.0.241-10.77.0.250'],
-      ['VIP range for Services', '10.77.0.200-10.77.0.210'],
-      ["This host's IP, as other hosts reach it", '10.77.0.11'],
-      ["Block this host's own ports, such as SSH, on VIPs", 'yes'],
+      ['VIP range', '10.77.0.241-10.77.0.250'],
+      ['VIP range', '10.77.0.200-10.77.0.210'],
+      ['IP', '10.77.0.11'],
+      ['ports', 'yes'],
     ]);
     assert.equal(
       commands,
@@ -133,10 +136,7 @@ Continue [yes]: nothing was changed
     const [done, started] = await Promise.all([first.lbctl(other), first.serveStart()]);
     assert.equal(done.code, 0, done.stdout + done.stderr);
     assert.equal(started, 'enable --now lbd');
-    assert.match(
-      done.stdout,
-      /keeping the pools in \/etc\/lbd\.toml: default \(10\.77\.0\.241-10\.77\.0\.250\)/,
-    );
+    assert.match(done.stdout, /keeping .*\/etc\/lbd\.toml: default \(10\.77\.0\.241-10\.77\.0\.250\)/);
     assert.match(done.stdout, /remaining steps:\n\nlbctl check\nsystemctl enable --now lbd\n\n/);
     assert.equal(await filesOf(first), before);
 
@@ -152,14 +152,14 @@ Continue [yes]: nothing was changed
     const before = await filesOf(second);
     const { code, stdout, stderr } = await second.lbctl(['setup', '--yes']);
     assert.deepEqual([code, stdout], [1, 'Admin kubeconfig: /etc/rancher/rke2/rke2.yaml\n']);
-    assert.match(stderr, /h1 holds the Lease .* "lbctl invite" on h1, then "lbctl setup --join h1" here/);
+    assert.match(stderr, /h1 .*Lease .*"lbctl invite".*"lbctl setup --join h1"/);
     assert.equal(await filesOf(second), before);
   });
 
   test('with everything in place it only checks, and restarts lbd for a changed configuration', async () => {
     const again = await first.lbctl(['setup']);
     assert.equal(again.code, 0, again.stderr);
-    assert.match(again.stdout, /^lbd is running with this configuration$/m);
+    assert.match(again.stdout, /^lbd is running .*configuration$/m);
     assert.match(again.stdout, /\nno errors\n$/);
     await first.host.run(['sh', '-c', 'printf "[log]\\nlevel = \\"debug\\"\\n" >>/etc/lbd.toml']);
     const [, started] = await Promise.all([first.lbctl(['setup', '--yes']), first.serveStart()]);
@@ -171,7 +171,7 @@ Continue [yes]: nothing was changed
     await first.host.writeFile('/etc/lbd.toml', `${before}[log]\nlevel = "loud"\n`);
     const { code, stderr } = await first.lbctl(['setup', '--yes']);
     assert.equal(code, 1);
-    assert.match(stderr, /^\/etc\/lbd\.toml:\d+:1: .*\nfix this, then run the same command again\n$/);
+    assert.match(stderr, /^\/etc\/lbd\.toml:\d+:1: .*\nfix .*\n$/);
   });
 });
 

@@ -68,7 +68,7 @@ describe('lbd cleanup without daemon, configuration and state', { skip: SKIP }, 
     ]);
     assert.equal(await everything(), before);
     assert.equal(await onLink(h1), undefined);
-    assert.equal((await lab.command(h1, 'lbd', ['cleanup'])).stdout, 'nothing to clean up on this host\n');
+    assert.match((await lab.command(h1, 'lbd', ['cleanup'])).stdout, /^nothing .*\n$/);
     await lab.reset();
   });
 
@@ -81,15 +81,20 @@ describe('lbd cleanup without daemon, configuration and state', { skip: SKIP }, 
     ]);
     const { code, stdout } = await lab.command(h1, 'lbd', ['cleanup']);
     assert.equal(code, 0);
-    assert.deepEqual(stdout.trim().split('\n').sort(), [
-      `kept ${LINK}: 198.51.100.1/32 is on it and was not added by lbd`,
-      'removed 10.77.0.200/32 from eth0',
-      `removed 203.0.113.1/32 from ${LINK}`,
-      `removed fd55::1/128 from ${LINK}`,
-      'removed fd77::200/128 from eth0',
-      `removed the route 203.0.113.0/24 via ${LINK} from table 1000`,
-      `removed the route fd55::/64 via ${LINK} from table 1000`,
-    ]);
+    const [kept = '', ...removed] = stdout.trim().split('\n').sort();
+    assert.match(kept, new RegExp(`^kept ${LINK}: 198\\.51\\.100\\.1/32 `));
+    // Of each line, compare the verb and the words that have a digit.
+    assert.deepEqual(
+      removed.map((line) => line.match(/^\w+|\S*\d\S*/g)),
+      [
+        ['removed', '10.77.0.200/32', 'eth0'],
+        ['removed', '203.0.113.1/32', LINK],
+        ['removed', 'fd55::1/128', LINK],
+        ['removed', 'fd77::200/128', 'eth0'],
+        ['removed', '203.0.113.0/24', LINK, '1000'],
+        ['removed', 'fd55::/64', LINK, '1000'],
+      ],
+    );
     await expectOnLink(h1, ['198.51.100.1/32']);
     const left = (await h1.run(['ip', '-4', 'route', 'show', 'table', 'all', 'dev', LINK])).stdout;
     assert.match(left, /198\.18\.2\.0\/24/);

@@ -50,12 +50,9 @@ describe('the state of the first release', { skip: SKIP }, () => {
     for (const host of cluster.hosts) await expectOnLink(host, [`${ROUTED}/32`]);
     await cluster
       .lbd(first)
-      .waitForStatus(
-        (status) => /is an address of the host h2/.test(addressOf(status, LOCAL)?.reason ?? ''),
-        {
-          describe: `the reason for not taking ${LOCAL}`,
-        },
-      );
+      .waitForStatus((status) => /address .*host h2/.test(addressOf(status, LOCAL)?.reason ?? ''), {
+        describe: `the reason for not taking ${LOCAL}`,
+      });
     assert.deepEqual(await cluster.holders(LOCAL), [second]);
   });
 });

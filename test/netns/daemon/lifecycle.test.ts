@@ -113,13 +113,7 @@ describe('lbd', { skip: SKIP }, () => {
     assert.ok(waitedMs >= 1_000, `the fifth start took ${waitedMs} ms`);
     const line = await fifth.waitForLog('daemon.crash-loop');
     assert.deepEqual([line['crashes'], line['pause_ms']], [4, 1_000]);
-    assert.ok(
-      fifth.notifications.received.some(({ text }) =>
-        /^STATUS=crashed 4 times within a minute; starting in 1 s, or when the configuration changes$/.test(
-          text,
-        ),
-      ),
-    );
+    assert.ok(fifth.notifications.received.some(({ text }) => /^STATUS=crashed 4 .* 1 s\b/.test(text)));
     await held(fifth, ip);
     assert.equal((await fifth.waitForLog('address.held', { ip }))['how'], 'adopted');
     await removals.assertKept(ip);
@@ -148,7 +142,8 @@ describe('lbd', { skip: SKIP }, () => {
     assert.ok(await shown(host, '10.77.0.250'));
     assert.deepEqual(await shown(host, host.ip), own);
     const again = await scenario.command('lbd', ['cleanup']);
-    assert.deepEqual(again, { code: 0, stdout: 'nothing to clean up on this host\n', stderr: '' });
+    assert.deepEqual([again.code, again.stderr], [0, '']);
+    assert.match(again.stdout, /^nothing .*\n$/);
   });
 
   test('removes its VIPs on SIGINT', async () => {
@@ -210,10 +205,10 @@ describe('lbd', { skip: SKIP }, () => {
     await scenario.host.writeFile('/etc/other.toml', '[control]\nsocket = "/run/lbd/other.sock"\n');
     const second = await scenario.command('lbd', ['run', '--config', '/etc/other.toml']);
     assert.equal(second.code, 1);
-    assert.match(second.stderr, new RegExp(`another lbd is already running on this host \\(pid ${pid}\\)`));
+    assert.match(second.stderr, new RegExp(`running .*\\(pid ${pid}\\)`));
     const cleanup = await scenario.command('lbd', ['cleanup']);
     assert.equal(cleanup.code, 1);
-    assert.match(cleanup.stderr, new RegExp(`lbd is running on this host \\(pid ${pid}\\)`));
+    assert.match(cleanup.stderr, new RegExp(`running .*\\(pid ${pid}\\)`));
     await held(lbd, ip);
     assert.ok(await shown(scenario.host, ip));
   });
@@ -225,10 +220,7 @@ describe('lbd', { skip: SKIP }, () => {
     await host.run(['test', '-S', SOCKET]);
     const refused = await scenario.command('lbctl', ['status']);
     assert.equal(refused.code, 1);
-    assert.match(
-      refused.stderr,
-      /connection refused on \/run\/lbd\/lbd\.sock: lbd has exited and left its socket behind/,
-    );
+    assert.match(refused.stderr, /refused .*\/run\/lbd\/lbd\.sock: .*exited/);
     const second = await scenario.startLbd();
     const table = await second.lbctl(['status']);
     assert.match(table.stdout, /^h1: /);

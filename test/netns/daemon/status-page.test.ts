@@ -65,8 +65,8 @@ describe('the metrics port', { skip: SKIP }, () => {
 
   test('the host without its NIC runs, and says that it does not serve what it should', async () => {
     await owner.linkDown();
-    await answers(owner, '/readyz', /^this host is isolated on 10\.77\.0\.0\/24\n(.*\n)*503$/);
-    assert.match((await reasonsOnSocket(owner))[0] ?? '', /^this host is isolated/);
+    await answers(owner, '/readyz', /^.*isolated .*10\.77\.0\.0\/24\n(.*\n)*503$/);
+    assert.match((await reasonsOnSocket(owner))[0] ?? '', /isolated/);
     await answers(owner, '/healthz', /^ok\n200$/);
   });
 

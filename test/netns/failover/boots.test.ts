@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { explanationOf } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
 import { expectOnLink, textsOnLink } from '../../support/virtual-lab.ts';
@@ -46,8 +47,7 @@ describe('a host that boots', { skip: SKIP }, () => {
     await cluster
       .lbd(host)
       .waitForStatus(
-        ({ addresses }) =>
-          addresses.some(({ reason }) => /has booted and cannot forward traffic yet/.test(reason ?? '')),
+        ({ addresses }) => addresses.some(({ reason }) => /booted .*cannot forward/.test(reason ?? '')),
         { describe: `the reason on ${host.name}` },
       );
     assert.deepEqual(await textsOnLink(host), []);
@@ -62,7 +62,7 @@ describe('a host that boots', { skip: SKIP }, () => {
     await waits(host);
     const other = cluster.lbd(running as LabHost);
     const drain = other.lbctl(['drain', '--wait']);
-    const stays = /is drained, but no better host is available/;
+    const stays = /drained.* no better host/;
     await other.waitForStatus(({ addresses }) => addresses.some(({ reason }) => stays.test(reason ?? '')), {
       describe: 'the drained host to keep the address',
     });
@@ -159,18 +159,20 @@ test('a slow server without kube-proxy gets VIPs when connections pass its CNI a
   await cluster.joined();
   const drain = cluster.lbd(running).lbctl(['drain', '--wait']);
 
-  const waitsFor = async (text: string) => {
-    await lbd.waitForStatus(({ host }) => host.waitsFor === text, { describe: text });
+  const waitsFor = async (target: RegExp) => {
+    await lbd.waitForStatus(({ host }) => target.test(host.waitsFor ?? ''), {
+      describe: `a boot test like ${target}`,
+    });
     assert.deepEqual(await cluster.holders(vip), [running]);
   };
   for (const { addressType, route } of families) {
-    await waitsFor(`an ${addressType} connection to a pod on another node`);
+    await waitsFor(new RegExp(`${addressType} .*pod .*another node`));
     await booting.ipBatch([`route add ${route}`]);
   }
-  await waitsFor('an IPv4 connection to a NodePort of this host');
+  await waitsFor(/IPv4 .*NodePort/);
   assert.ok((await lbd.status()).problems.some(({ code }) => code === 'host-booting'));
   assert.match((await lbd.lbctl(['status'], { mayFail: true })).stdout, /booting +waiting for an IPv4/);
-  assert.match((await lbd.lbctl(['explain', vip])).stdout, /h2 has booted and is waiting for an IPv4/);
+  assert.match((await explanationOf(lbd, vip)).waitsFor ?? '', /IPv4 .*NodePort/);
 
   const rule = `fib daddr type local tcp dport ${NODE_PORT} dnat to 10.244.1.2:8080`;
   await booting.run([

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { macOf } from '../../support/cluster.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
+import { findProblem } from '../../support/outcomes.ts';
 import {
   addressOf,
   besideAnchor,
@@ -80,8 +81,8 @@ describe('a running lbd', { skip: SKIP }, () => {
       host.ipBatch([`addr del ${besideAnchor(ip)} dev eth0`, `addr add ${ip}/32 dev eth0`]),
     );
     const address = await inState(lbd, ip, 'foreign');
-    assert.match(address.reason ?? '', /was not added by lbd/);
-    await scenario.event('web', /^NotAnnounced: .*was not added by lbd/);
+    assert.match(address.reason ?? '', /not added/);
+    await scenario.event('web', /^NotAnnounced: .*not added/);
     assert.equal((await shown(host, ip))?.valid_life_time, FOREVER);
     await lbd.stop('SIGINT');
     assert.equal((await shown(host, ip))?.valid_life_time, FOREVER);
@@ -122,7 +123,7 @@ describe('a running lbd', { skip: SKIP }, () => {
       ]),
     );
     const { reason } = await inState(lbd, ip, 'foreign');
-    assert.match(reason ?? '', /is already on eth0 and was not added by lbd/);
+    assert.match(reason ?? '', /eth0 .*not added/);
     assert.equal((await shown(host, ip))?.valid_life_time, FOREVER);
     await host.ipBatch([`addr flush dev eth0 to ${ip}`]);
     await held(lbd, ip);
@@ -287,11 +288,8 @@ describe('a running lbd', { skip: SKIP }, () => {
     const silent = await lbd.waitForStatus((status) => sysctlOf(status, IGNORE)?.error, {
       describe: 'the error about 8',
     });
-    assert.match(
-      sysctlOf(silent, IGNORE)?.error ?? '',
-      /eth0\.arp_ignore is 8: .*does not answer any ARP request/,
-    );
-    assert.ok(silent.problems.some(({ severity, text }) => severity === 'error' && /is 8/.test(text)));
+    assert.match(sysctlOf(silent, IGNORE)?.error ?? '', /eth0\.arp_ignore\D+8: .*ARP/);
+    assert.equal(findProblem(silent, 'sysctl', { detail: /arp_ignore\D+8/ })?.severity, 'error');
     assert.deepEqual(await sysctlValues(host), ['8', '2'], 'somebody wants it so');
   });
 

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
-import { hasProblem, movedFrom } from '../../support/cluster-waits.ts';
+import { movedFrom } from '../../support/cluster-waits.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { waitForProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
@@ -30,7 +31,9 @@ test('a host whose Node was deleted hands over without a gap, and reports why', 
   await cluster.deleteNodes([owner]);
   const nodes = { ...stored.nodes, [owner.name]: 'deleted' };
   await owner.writeFile(NODES, JSON.stringify({ ...stored, nodes }));
-  await hasProblem(await cluster.startLbd(owner), `the Node ${owner.name} was deleted`);
+  await waitForProblem(await cluster.startLbd(owner), 'node-problem', {
+    detail: new RegExp(`${owner.name} .*deleted`),
+  });
   await movedFrom(cluster, ip, owner);
   await clients.prober.firstAnswer(ip, { sinceMs: labTimeMs() + 100 });
   assert.deepEqual((await clients.stop(fromMs)).losses, []);

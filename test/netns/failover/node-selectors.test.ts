@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
-import { eventually, hasEvent, hasProblem } from '../../support/cluster-waits.ts';
+import { eventually, hasEvent } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { lbdCommand } from '../../support/lab/lab-lbd.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { explanationOf, waitForProblem } from '../../support/outcomes.ts';
 import { BINARY, SKIP } from '../../support/scenario.ts';
 import {
   assertHas,
@@ -48,15 +49,20 @@ describe('pools that choose nodes by label', { skip: SKIP }, () => {
   const lbctl = async (...args: readonly string[]) =>
     (await cluster.lbd(h3).lbctl(args, { mayFail: true })).stdout;
 
+  const reasonsOn = async (host: LabHost, service: string) =>
+    (await explanationOf(cluster.lbd(host), service)).addresses[0]?.members
+      .map(({ reason }) => reason)
+      .join('\n') ?? '';
+
   test('the preferred node serves the VIPs, and lbctl explain names the selector for each host', async () => {
     await servedBy(cluster, [layer2, routed], [h1]);
     for (const [service, pool] of Object.entries({ web: 'dmz', far: 'routed' }))
       await eventually(`the selectors of ${service}`, async () =>
         assertHas(
-          await lbctl('explain', service),
-          `it is preferred by "${FAST}" (prefer_nodes of pool ${pool})`,
-          `it does not match "${FAST}" (prefer_nodes of pool ${pool})`,
-          `h3 does not match "${ZONE}" (node_selector of pool ${pool})`,
+          await reasonsOn(h3, service),
+          `preferred by "${FAST}" (prefer_nodes of pool ${pool})`,
+          `not match "${FAST}" (prefer_nodes of pool ${pool})`,
+          `not match "${ZONE}" (node_selector of pool ${pool})`,
         ),
       );
   });
@@ -65,8 +71,9 @@ describe('pools that choose nodes by label', { skip: SKIP }, () => {
     await labelOnly(cluster, FAST, [h2]);
     const showsDelay = (service: string) =>
       eventually(`the failback delay of ${service}`, async () => {
-        const { stdout } = await cluster.lbd(h1).lbctl(['explain', service], { mayFail: true });
-        assert.match(stdout, /damping +[1-5]s left +the VIP then returns to a preferred host/);
+        const { addresses } = await explanationOf(cluster.lbd(h1), service);
+        const { remainingMs = 0 } = addresses[0]?.dampers?.find(({ kind }) => kind === 'failback') ?? {};
+        assert.ok(remainingMs > 0 && remainingMs <= 5_000, `${remainingMs} ms`);
       });
     await Promise.all(['web', 'far'].map(showsDelay));
     await labelOnly(cluster, FAST, [h1]);
@@ -86,9 +93,9 @@ describe('pools that choose nodes by label', { skip: SKIP }, () => {
     await servedBy(cluster, [invalid], [h1]);
     await servedBy(cluster, outside, []);
     assertHas(await lbctl('explain', 'outside-dmz'), 'h1 does not match "rack=3" (lbd.io/node-selector)');
-    const ignored = 'lbd.io/node-selector: expected a label selector such as "rack=2", got "rack: 2"';
-    assertHas(await lbctl('status'), ignored);
-    await hasEvent(cluster.lab.api, 'invalid', `AnnotationIgnored: ${ignored}`);
+    const ignored = /lbd\.io\/node-selector: .*"rack: 2"/;
+    assert.match(await lbctl('status'), ignored);
+    assert.match(await hasEvent(cluster.lab.api, 'invalid', 'AnnotationIgnored'), ignored);
     for (const name of ['outside', 'narrowed', 'preferring'])
       for (const pool of ['dmz', 'routed']) await cluster.lab.api.deleteService(`${name}-${pool}`);
     await cluster.lab.api.deleteService('invalid');
@@ -105,11 +112,10 @@ describe('pools that choose nodes by label', { skip: SKIP }, () => {
 
   test('a selector that matches no node withdraws the VIPs, with a warning in lbctl status and lbd check', async () => {
     await labelOnly(cluster, ZONE, []);
-    const warning = `node matches "${ZONE}" (node_selector of pool dmz): the VIPs of the pool are withdrawn`;
-    await hasProblem(cluster.lbd(h3), warning);
-    assertHas(await lbctl('status'), `no ${warning}`);
+    const warning = `"${ZONE}" \\(node_selector .*dmz\\).* withdrawn`;
+    await waitForProblem(cluster.lbd(h3), 'node-selector', { detail: new RegExp(`^no node .*${warning}`) });
     const check = await h3.run([...lbdCommand('lbd', BINARY), 'check'], { mayFail: true });
-    assertHas(check.stdout, `WARNING: No ${warning}.`);
+    assert.match(check.stdout, new RegExp(`WARNING: No node .*${warning}`));
     await servedBy(cluster, [layer2, routed], []);
 
     await labelOnly(cluster, ZONE, [h1]);
@@ -129,9 +135,9 @@ describe('pools that choose nodes by label', { skip: SKIP }, () => {
     await cluster.settled();
     for (const host of [h2, h3])
       await eventually(`${host.name} to have all labels and Services`, async () => {
-        const { stdout } = await cluster.lbd(host).lbctl(['explain', 'd']);
-        assertHas(stdout, 'h2 does not match "third"');
-        assert.doesNotMatch(stdout, /h3 does not match/);
+        const reasons = await reasonsOn(host, 'd');
+        assertHas(reasons, 'h2 does not match "third"');
+        assert.doesNotMatch(reasons, /h3 does not match/);
       });
 
     await cluster.lab.apiServer.fault('refuseConnections');

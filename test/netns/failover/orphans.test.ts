@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
-import { hasProblem } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { waitForProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 
 /** Drops ARP requests for the VIP before the host's kernel sees them. */
@@ -26,8 +26,9 @@ describe('a live owner whose VIP does not answer', { skip: SKIP }, () => {
     for (const host of cluster.hosts) await filterArp(host, ip);
     await cluster.lbd(owner).waitForLog('gossip.no-answer', { name: owner.name });
     const next = await cluster.ownerOf(ip, { but: [owner] });
-    const text = `${ip} does not answer: ${next.name} claims it, but ARP or NDP probes get no answer; a move did not help`;
-    for (const host of cluster.hosts) await hasProblem(cluster.lbd(host), text);
+    const detail = new RegExp(`${next.name} claims .*move .*not help`);
+    for (const host of cluster.hosts)
+      await waitForProblem(cluster.lbd(host), 'address-silent', { address: ip, detail });
     const { services } = await cluster.lbd(owner).status();
     assert.notEqual(services[0]?.state, 'announced');
 

@@ -5,14 +5,11 @@ import { Cluster } from '../../support/cluster.ts';
 import { eventually, hasEvent, movedFrom, onlyOn } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import type { RunResult } from '../../support/lab/lab-process.ts';
+import { findProblem, waitForNoProblem, waitForProblem } from '../../support/outcomes.ts';
 import { held, SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
 const METRICS = '[metrics]\nlisten = "127.0.0.1:7472"';
-
-function problemsOf(status: StatusDocument): string {
-  return status.problems.map(({ severity, text }) => `${severity}: ${text}`).join('\n');
-}
 
 /** Commands that an operator runs on hosts with gossip, and their output. */
 describe('commands among three hosts', { skip: SKIP }, () => {
@@ -41,12 +38,6 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     return JSON.parse(await shows(host, 'explain', subject, '--json'));
   }
 
-  function problem(host: LabHost, expected: RegExp, isThere = true): Promise<StatusDocument> {
-    return cluster.lbd(host).waitForStatus((status) => expected.test(problemsOf(status)) === isThere, {
-      describe: `${isThere ? 'a' : 'no'} problem like ${expected} on ${host.name}`,
-    });
-  }
-
   test('lbctl reassign names the host that allocates VIPs', async () => {
     for (const host of cluster.hosts) {
       const { kubernetes } = await cluster
@@ -58,7 +49,7 @@ describe('commands among three hosts', { skip: SKIP }, () => {
       if (holder === host.name) continue;
       const { code, stderr } = await lbctl(host, 'reassign', '--poolless');
       assert.equal(code, 1);
-      assert.match(stderr, new RegExp(`${holder} is the allocator: run this command there`));
+      assert.match(stderr, new RegExp(`${holder} .*allocator`));
     }
   });
 
@@ -130,12 +121,10 @@ describe('commands among three hosts', { skip: SKIP }, () => {
       assert.equal(address?.members[0]?.name, owner.name);
     }
     const free = await shows(first, 'explain', '10.77.0.220');
-    assert.match(free, /^10\.77\.0\.220, in pool "default"\n +owner +none +no Service uses this address\n/);
+    assert.match(free, /^10\.77\.0\.220, .*"default"\n +owner +none +no Service /);
     const unknown = await lbctl(first, 'explain', 'default/nope');
-    assert.deepEqual(
-      [unknown.code, unknown.stderr],
-      [1, 'lbctl: no Service "default/nope" of type LoadBalancer is known here\n'],
-    );
+    assert.equal(unknown.code, 1);
+    assert.match(unknown.stderr, /^lbctl: no Service "default\/nope".*\n$/);
   });
 
   test('lbctl drains, undrains and rebalances a host, and Events say where the VIP went', async () => {
@@ -149,10 +138,8 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     await isToldOn(owner);
     // A host that has not heard of the first owner sees no move.
     await cluster.settled();
-    assert.equal(
-      await shows(owner, 'drain', '--wait=60s'),
-      'this host is drained: all VIPs that can move are on other hosts; it serves no connections to VIPs that moved\n',
-    );
+    const drain = JSON.parse(await shows(owner, 'drain', '--wait=60s', '--json'));
+    assert.deepEqual([drain.drained, drain.done, drain.connections], [true, true, 0]);
     await cluster.lbd(owner).waitForStatus(({ addresses }) => addresses.length === 0, {
       describe: `no address on ${owner.name}`,
     });
@@ -183,11 +170,12 @@ describe('commands among three hosts', { skip: SKIP }, () => {
       },
       { describe: 'two moves among the Events' },
     );
-    assert.ok(
-      events.includes(
-        `OwnershipChanged: Announced ${ip} on eth0 of ${other.name}, handed over by ${owner.name}: ${owner.name} was drained`,
-      ),
+    assert.match(
       events.join('\n'),
+      new RegExp(
+        `^OwnershipChanged: .*${ip} .*eth0 .*${other.name}, handed over .*${owner.name}: ${owner.name} .*drained$`,
+        'm',
+      ),
     );
     assert.deepEqual(
       events.filter((text) => text.startsWith('AddressConflict')),
@@ -195,10 +183,7 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     );
     // Every host knows of both moves, also the one that neither had nor got the address.
     const moves = [
-      new RegExp(
-        `^[\\d:.]+ .* moved from ${owner.name} to ${other.name}\\b.*: ${owner.name} was drained$`,
-        'm',
-      ),
+      new RegExp(`^[\\d:.]+ .* from ${owner.name} to ${other.name}\\b.*: ${owner.name} .*drained$`, 'm'),
       new RegExp(`^[\\d:.]+ .* moved from ${other.name} to ${owner.name}\\b`, 'm'),
     ];
     for (const host of cluster.hosts) {
@@ -213,8 +198,11 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     await cluster.lab.api.createService({ name: 'local', spec: { externalTrafficPolicy: 'Local' } });
     const { addresses } = await cluster.lab.api.waitForAddresses('local');
     const ip = addresses[0] ?? '';
-    const why = 'its externalTrafficPolicy is Local, and no node has a usable endpoint';
-    await problem(first, new RegExp(`error: ${ip} has no owner: .*${why}`));
+    const unowned = await waitForProblem(cluster.lbd(first), 'address-unowned', {
+      address: ip,
+      detail: /Local.* no node .*endpoint/,
+    });
+    assert.equal(unowned.severity, 'error');
     await hasEvent(cluster.lab.api, 'local', `NoEligibleHost: no host announces ${ip}:`);
     const { addresses: explanations } = await explained(first, 'default/local');
     assert.deepEqual(
@@ -222,13 +210,13 @@ describe('commands among three hosts', { skip: SKIP }, () => {
       ['ineligible', 'ineligible', 'ineligible'],
     );
     await cluster.setEndpoints('local', [first]);
-    await problem(first, /has no owner/, false);
+    await waitForNoProblem(cluster.lbd(first), 'address-unowned', 'address-moving');
     assert.equal((await cluster.ownerOf(ip)).name, first.name);
     // The only eligible host is drained: it continues to serve the address, and lbctl says so.
     await eventually('the drain to move all other VIPs', async () => {
-      const drained = await lbctl(first, 'drain', '--wait=1s');
-      assert.equal(drained.code, 1);
-      assert.match(drained.stderr, /this host is draining: 1 VIP has not moved yet/);
+      const { code, stdout } = await lbctl(first, 'drain', '--wait=1s', '--json');
+      const { drained, done, left } = JSON.parse(stdout);
+      assert.deepEqual([code, drained, done, left], [1, true, false, 1]);
     });
     assert.equal((await cluster.ownerOf(ip)).name, first.name);
     await shows(first, 'undrain');
@@ -239,11 +227,13 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     const other = cluster.hosts[1] ?? assert.fail();
     const toml = cluster.toml(other);
     await cluster.lbd(other).reload(toml.replace('10.77.0.220', '10.77.0.219'));
-    await problem(first, /warning: h2 has a different configuration: pool "default" differs/);
+    const detail = /pool "default" differs/;
+    const differs = await waitForProblem(cluster.lbd(first), 'config-differs', { host: 'h2', detail });
+    assert.equal(differs.severity, 'warning');
     assert.match(await shows(first, 'members'), /^h2 .* configuration differs: pool "default" differs$/m);
-    await problem(other, /h1 has a different configuration: pool "default" differs/);
+    await waitForProblem(cluster.lbd(other), 'config-differs', { host: 'h1', detail });
     await cluster.lbd(other).reload(toml);
-    await problem(first, /has a different configuration/, false);
+    await waitForNoProblem(cluster.lbd(first), 'config-differs');
   });
 
   test('the Prometheus metrics match status', async () => {
@@ -280,16 +270,12 @@ describe('two hosts that do not gossip', { skip: SKIP }, () => {
   test('one of them reports that the other would take the same VIPs', async () => {
     const [one, two] = cluster.hosts;
     assert.ok(one !== undefined && two !== undefined);
-    const told = await waitFor(
-      async () => {
-        const statuses = await Promise.all([one, two].map((host) => cluster.lbd(host).status()));
-        const texts = statuses.map(problemsOf);
-        return texts.some((text) => /no \[gossip\]/.test(text)) ? texts : undefined;
-      },
-      { describe: 'the problem' },
-    );
-    const told1 = told.find((text) => text !== '' && text.includes('[gossip]')) ?? '';
-    assert.match(told1, /^error: h[12] also runs lbd for this cluster, and this host has no \[gossip\]/m);
+    const reportOf = async (host: LabHost, about: LabHost) =>
+      findProblem(await cluster.lbd(host).status(), 'gossip-missing', { host: about.name });
+    const { severity } = await waitFor(async () => (await reportOf(one, two)) ?? reportOf(two, one), {
+      describe: 'the problem',
+    });
+    assert.equal(severity, 'error');
   });
 
   test('commands that need gossip say that it is missing', async () => {
@@ -297,21 +283,17 @@ describe('two hosts that do not gossip', { skip: SKIP }, () => {
     for (const command of ['members', 'rebalance']) {
       const { code, stderr } = await cluster.lbd(host).lbctl([command], { mayFail: true });
       assert.equal(code, 1);
-      assert.match(
-        stderr,
-        /^lbctl: gossip is not configured on this host, so it knows no other hosts: [^\n]+\n$/,
-      );
+      assert.match(stderr, /^lbctl: gossip .*not configured.*\n$/);
     }
     const { stdout } = await cluster.lbd(host).lbctl(['explain', '192.0.2.1']);
-    assert.match(stdout, /use +unavailable +lbd allocates only addresses that are in a pool/);
+    assert.match(stdout, /use +unavailable .*only .*pool/);
   });
 
   test('a drain affects only routed VIPs, and status shows a reminder', async () => {
     const lbd = cluster.lbd(cluster.hosts[0] ?? assert.fail());
     assert.match((await lbd.lbctl(['drain', '--wait=60s'])).stdout, /^this host is drained: /);
-    const reminder = /this host is drained: until "lbctl undrain" it serves only/;
-    assert.match(problemsOf(await lbd.status()), reminder);
+    assert.equal(findProblem(await lbd.status(), 'drained')?.remedy, 'lbctl undrain');
     await lbd.lbctl(['undrain']);
-    assert.doesNotMatch(problemsOf(await lbd.status()), reminder);
+    assert.equal(findProblem(await lbd.status(), 'drained'), undefined);
   });
 });

@@ -3,9 +3,10 @@ import { after, before, describe, test } from 'node:test';
 import { inspect } from 'node:util';
 import type { StatusDocument } from '../../../src/daemon/types.ts';
 import { aliveMembers, Cluster } from '../../support/cluster.ts';
-import { hasProblem, reloaded } from '../../support/cluster-waits.ts';
+import { reloaded } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { findProblem, waitForProblem } from '../../support/outcomes.ts';
 import { POOL, SKIP } from '../../support/scenario.ts';
 import { sleep, waitFor } from '../../support/wait.ts';
 
@@ -95,7 +96,9 @@ describe('hosts with keys', { skip: SKIP }, () => {
         inspect(absent),
       );
       for (const { subnet } of absent)
-        assert.ok(problems.some(({ text }) => text.startsWith(`this host announces no VIPs in ${subnet}: `)));
+        assert.ok(
+          problems.some(({ code, subjects }) => code === 'subnet-not-served' && subjects?.subnet === subnet),
+        );
     }
   });
 
@@ -133,15 +136,11 @@ describe('hosts with keys', { skip: SKIP }, () => {
     await first.run(['chmod', '0644', KEYS]);
     await lbd.reload();
     const { problem } = await lbd.waitForLog('gossip.keys-refused');
-    assert.match(
-      String(problem),
-      /gossip\.keys: expected a file that only its owner can write .* got mode 0644/,
-    );
+    assert.match(String(problem), /gossip\.keys: .* mode 0644/);
     const status = await lbd.status();
-    const told = `the last reload kept the old gossip keys: ${problem}`;
     assert.deepEqual(
-      refused(status).map(({ severity, text, code }) => [severity, text, code]),
-      [['error', told, 'keys-refused']],
+      refused(status).map(({ severity, code, text }) => [severity, code, text.includes(String(problem))]),
+      [['error', 'keys-refused', true]],
     );
     assert.deepEqual(status.config.reloadProblems, []);
     await first.run(['rm', KEYS]);
@@ -172,8 +171,10 @@ describe('hosts with keys', { skip: SKIP }, () => {
         election?.members.map(({ name }) => name),
         members.map(({ name }) => name),
       );
-      const told = `lbd ignores ${stranger.ip}: it is not listed in [gossip] allow`;
-      await hasProblem(cluster.lbd(host), told);
+      await waitForProblem(cluster.lbd(host), 'sender-refused', {
+        host: stranger.ip,
+        detail: /\[gossip\] allow/,
+      });
     }
     assert.deepEqual(aliveMembers(await lbd.status()), [stranger.name]);
   });
@@ -183,8 +184,8 @@ describe('hosts with keys', { skip: SKIP }, () => {
     const clients = await cluster.watch(ip, { probeMs: 20 });
     const fromMs = labTimeMs();
     const lbd = await cluster.startLbd(outsider);
-    const isTold = ({ problems }: StatusDocument, host: LabHost) =>
-      problems.some(({ text }) => text.includes(`lbd ignores ${host.ip}: it uses a different gossip key`));
+    const isTold = (status: StatusDocument, host: LabHost) =>
+      findProblem(status, 'sender-refused', { host: host.ip, detail: /different .*key/ });
     await lbd.waitForStatus((status) => members.some((host) => isTold(status, host)), {
       describe: `${outsider.name} to be told`,
     });

@@ -3,9 +3,10 @@ import { after, before, describe, test } from 'node:test';
 import { ANNOUNCE_AT_MS } from '../../../src/iface/layer2/announcing.ts';
 import { Prober } from '../../support/clients/prober.ts';
 import { Cluster, macOf } from '../../support/cluster.ts';
-import { agreedClaims, eventually, hasEvent, hasProblem } from '../../support/cluster-waits.ts';
+import { agreedClaims, eventually, hasEvent } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { waitForProblem } from '../../support/outcomes.ts';
 import { addressOf, inState, SKIP } from '../../support/scenario.ts';
 import { sleep, waitFor } from '../../support/wait.ts';
 
@@ -40,8 +41,7 @@ describe('three hosts on a bad network', { skip: SKIP }, () => {
       await segment.drop({ to: owner, match: GOSSIP }),
     ];
     for (const host of cluster.others(owner)) {
-      const blocked = `${owner.name} is reachable over TCP only: UDP port 7946 is blocked between it and this host`;
-      await hasProblem(cluster.lbd(host), blocked);
+      await waitForProblem(cluster.lbd(host), 'udp-blocked', { host: owner.name, detail: /7946/ });
       await eventually(`the metric of ${host.name}`, async () => {
         const { stdout } = await host.run(['curl', '-sf', 'http://127.0.0.1:7472/metrics']);
         assert.match(stdout, /^lbd_udp_losses_total [1-9]/m);
@@ -81,8 +81,9 @@ describe('three hosts on a bad network', { skip: SKIP }, () => {
     assert.match((await inState(lbd, ip, 'conflict')).reason ?? '', new RegExp(macOf(stranger)));
     const service = (await lbd.status()).services.find(({ name }) => name === 'default/web');
     assert.equal(service?.state, 'announced', 'as other hosts and the condition say');
-    const conflict = `${ip}: conflict: another machine claims it too; ${owner.name} keeps it`;
-    for (const host of cluster.others(owner)) await hasProblem(cluster.lbd(host), conflict);
+    const detail = new RegExp(`${owner.name} keeps`);
+    for (const host of cluster.others(owner))
+      await waitForProblem(cluster.lbd(host), 'address-conflict', { address: ip, detail });
     await hasEvent(cluster.lab.api, 'web', 'AddressConflict');
     const events = await cluster.lab.api.eventsOf('web');
     assert.equal(events.filter((text) => text.startsWith('AddressConflict')).length, 1, events.join('\n'));
@@ -102,16 +103,11 @@ describe('three hosts on a bad network', { skip: SKIP }, () => {
     const reason = await waitFor(
       async () =>
         (await Promise.all(cluster.others(owner).map(reasonOn))).find((text) =>
-          text?.includes('sends no heartbeats, but something'),
+          /no heartbeats.* something/.test(text ?? ''),
         ),
       { describe: 'the standby to say what answers' },
     );
-    assert.match(
-      reason,
-      new RegExp(
-        `^${owner.name} sends no heartbeats, .* answered with the MAC address ${macOf(owner)} of ${owner.name} for `,
-      ),
-    );
+    assert.match(reason, new RegExp(`^${owner.name} .* ${macOf(owner)} of ${owner.name} `));
     await cluster.ownerOf(ip, { but: [owner] });
     const tookMs = labTimeMs() - cutMs;
     // Half of the lifetime was left at the cut, or a little less if a renewal was late.

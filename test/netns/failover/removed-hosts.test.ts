@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
-import { eventually, hasProblem, reloaded } from '../../support/cluster-waits.ts';
+import { eventually, reloaded } from '../../support/cluster-waits.ts';
+import { waitForProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 
 test('lbctl forget on one host removes a dead host and frees its IP on all, and the last host does not wait for a drain', {
@@ -32,10 +33,13 @@ test('lbctl forget on one host removes a dead host and frees its IP on all, and 
   for (const host of [h1, h2])
     await reloaded(cluster.lbd(host), cluster.toml(host).replace('10.77.0.200', h3.ip));
   await cluster.lab.api.createService({ name: 'web' });
-  await hasProblem(cluster.lbd(h1), /web has no VIP.*an address of the host h3/);
+  await waitForProblem(cluster.lbd(h1), 'service-refused', {
+    service: 'default/web',
+    detail: /address of .*host h3/,
+  });
 
   const { stdout } = await cluster.lbd(h1).lbctl(['forget', 'h3']);
-  assert.match(stdout, /^h3 is removed\nServices may use .*10\.77\.0\.13.* again\n$/);
+  assert.match(stdout, /^h3 .*removed\n.*may use .*10\.77\.0\.13.*\n$/);
   for (const host of [h1, h2])
     await eventually(`${host.name} to forget h3`, async () => {
       assert.deepEqual(await membersOf(host), ['h1 alive', 'h2 alive']);

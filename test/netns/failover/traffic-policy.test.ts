@@ -6,11 +6,12 @@ import { setEndpoints } from '../../support/endpoints.ts';
 import { addressesOf } from '../../support/lab/lab-api.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { explainedMember, explanationOf, findProblem, waitForProblem } from '../../support/outcomes.ts';
 import { addressOf, held, inState, onNic, Scenario, SKIP, shown, VIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
 const LOCAL = { externalTrafficPolicy: 'Local' } as const;
-const NO_ENDPOINT = 'its externalTrafficPolicy is Local, and no node has a usable endpoint';
+const NO_ENDPOINT = /Local.* no node .*endpoint/;
 
 /** Which host has the address of a Service with externalTrafficPolicy Local, and how status and Events report it. */
 describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
@@ -91,26 +92,21 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
     await onNic(h1, ip, false);
     assert.deepEqual(await cluster.holders(ip), []);
     for (const host of cluster.hosts) {
-      const status = await cluster
-        .lbd(host)
-        .waitForStatus(
-          ({ problems }) =>
-            problems.some(({ text }) => text.includes(`${ip} has no owner`) && text.includes(NO_ENDPOINT)),
-          {
-            describe: `${host.name} to say that ${ip} has no owner`,
-          },
-        );
+      const lbd = cluster.lbd(host);
+      await waitForProblem(lbd, 'address-unowned', { address: ip, detail: NO_ENDPOINT });
+      const status = await lbd.status();
       const service = status.services.find(({ name }) => name === 'default/bare');
       assert.equal(service?.state, 'allocated');
-      assert.ok(service?.reason?.includes(NO_ENDPOINT), String(service?.reason));
-      const { stdout } = await cluster.lbd(host).lbctl(['explain', 'default/bare']);
-      assert.ok(stdout.includes(NO_ENDPOINT), stdout);
-      assert.match(stdout, /not eligible +its node h2 has no ready endpoint/);
+      assert.match(service?.reason ?? '', NO_ENDPOINT);
+      assert.match((await explanationOf(lbd, 'bare')).services[0]?.reason ?? '', NO_ENDPOINT);
+      const { role, reason } = await explainedMember(lbd, 'bare', 'h2');
+      assert.equal(role, 'ineligible');
+      assert.match(reason, /h2 .*no ready endpoint/);
     }
-    assert.ok((await hasEvent(api, 'bare', 'NoEligibleHost')).includes(NO_ENDPOINT));
+    assert.match(await hasEvent(api, 'bare', 'NoEligibleHost'), NO_ENDPOINT);
     // An endpoint on a node without lbd does not help, and an Event names that node.
     await setEndpoints(api, 'bare', [cluster.client]);
-    const elsewhere = /its endpoints are on client, where no host is eligible/;
+    const elsewhere = /^NoEligibleHost: .*endpoints .* client\b/;
     await waitFor(async () => (await api.eventsOf('bare')).some((text) => elsewhere.test(text)), {
       describe: 'an Event that names the node',
     });
@@ -131,15 +127,18 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
     assert.deepEqual((await api.waitForAddresses('younger')).addresses, [ip]);
 
     await setEndpoints(api, 'younger', []);
-    const bare = `NoEligibleHost: ${ip} does not serve this Service: ${NO_ENDPOINT}`;
-    assert.equal(await hasEvent(api, 'younger', bare), bare);
+    const unserved = (cause: RegExp) =>
+      waitFor(
+        async () =>
+          (await api.eventsOf('younger')).some(
+            (text) => text.startsWith(`NoEligibleHost: ${ip} `) && cause.test(text),
+          ),
+        { describe: `an Event like ${cause}` },
+      );
+    await unserved(NO_ENDPOINT);
     assert.deepEqual(await cluster.holders(ip), [h1]);
     await setEndpoints(api, 'younger', [h2]);
-    await hasEvent(
-      api,
-      'younger',
-      `NoEligibleHost: ${ip} does not serve this Service: its externalTrafficPolicy is Local, and its endpoints are on h2, but`,
-    );
+    await unserved(/Local.* endpoints .* h2, but/);
     assert.deepEqual(await cluster.holders(ip), [h1]);
     await eventually('h3 to know the states of both', async () => {
       const { services } = await cluster.lbd(h3).status();
@@ -180,9 +179,7 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
     assert.deepEqual(addressesEver('change'), [ip]);
 
     async function explained(asked: LabHost, about: LabHost): Promise<string | undefined> {
-      const { stdout } = await cluster.lbd(asked).lbctl(['explain', 'default/change', '--json']);
-      const { addresses } = JSON.parse(stdout);
-      return addresses[0]?.members.find(({ name }: { name: string }) => name === about.name)?.role;
+      return (await explainedMember(cluster.lbd(asked), 'change', about.name)).role;
     }
   });
 });
@@ -203,18 +200,19 @@ describe('externalTrafficPolicy on a host without gossip', { skip: SKIP }, () =>
     assert.equal(ip, VIP);
     const cases = [
       [[], NO_ENDPOINT],
-      [[client], 'its externalTrafficPolicy is Local, and it has endpoints only on other nodes: client'],
+      [[client], /Local.* other nodes: client$/],
     ] as const;
-    for (const [endpoints, expected] of cases) {
+    for (const [endpoints, cause] of cases) {
       await setEndpoints(api, 'web', endpoints);
       await onNic(host, ip, false);
-      assert.equal((await inState(lbd, ip, 'unserved')).reason, expected);
-      await scenario.event('web', new RegExp(`^NoEligibleHost: no host announces ${ip}: ${expected}`));
+      const { reason: expected = '' } = await inState(lbd, ip, 'unserved');
+      assert.match(expected, cause);
+      await scenario.event('web', new RegExp(`^NoEligibleHost: .*${ip}: ${RegExp.escape(expected)}`));
       const { stdout } = await lbd.lbctl(['explain', ip]);
       assert.ok(stdout.includes(expected), stdout);
-      const { services, problems } = await lbd.status();
-      assert.equal(services[0]?.reason, expected);
-      assert.ok(problems.some(({ text }) => text.includes(`${ip} is not announced here: ${expected}`)));
+      const status = await lbd.status();
+      assert.equal(status.services[0]?.reason, expected);
+      assert.ok(findProblem(status, 'address-not-here', { address: ip })?.text.includes(expected));
       await setEndpoints(api, 'web', [host]);
       await held(lbd, ip);
     }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { hasProblem, movedFrom } from '../../support/cluster-waits.ts';
+import { movedFrom } from '../../support/cluster-waits.ts';
+import { waitForProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { DMZ, VipNetworkLab } from '../../support/vip-network-lab.ts';
 
@@ -44,15 +45,17 @@ describe('hosts without an address on the network of their VIPs', { skip: SKIP }
     await segment.carrierDown(owner);
     for (const vip of vips) await movedFrom(cluster, vip, owner);
     await assertOwnersAnswer();
-    await hasProblem(
-      cluster.lbd(owner),
-      `this host serves no VIPs of ${DMZ.v6.subnet}: ${lab.nicOf(owner)} is down`,
-    );
+    await waitForProblem(cluster.lbd(owner), 'network-unreachable', {
+      host: owner.name,
+      network: DMZ.v6.subnet,
+      detail: new RegExp(`${lab.nicOf(owner)} .*down`),
+    });
     for (const other of cluster.others(owner))
-      await hasProblem(
-        cluster.lbd(other),
-        `${owner.name} serves no VIPs of ${DMZ.v4.subnet}: its interface is down`,
-      );
+      await waitForProblem(cluster.lbd(other), 'network-unreachable', {
+        host: owner.name,
+        network: DMZ.v4.subnet,
+        detail: /down/,
+      });
     await segment.carrierUp(owner);
     await cluster
       .lbd(owner)

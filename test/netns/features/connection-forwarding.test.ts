@@ -6,6 +6,7 @@ import { Cluster, macOf } from '../../support/cluster.ts';
 import { moveByDrain, untilOthersPrepared } from '../../support/former-owners.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { listed } from '../../support/nft-listing.ts';
+import { explanationOf } from '../../support/outcomes.ts';
 import { POOL, SKIP } from '../../support/scenario.ts';
 import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
@@ -134,10 +135,12 @@ describe('connections to a layer 2 VIP that moves', { skip: SKIP }, () => {
     assert.deepEqual(await lbctl(wait), [0, COUNT]);
     assert.deepEqual(await lbctl('--wait=1s', '--connections'), [1, COUNT]);
     const now = await followOwner(cluster, ip, owner);
-    const older = new RegExp(`previous +${owner.name} `);
-    await waitFor(async () => older.test((await cluster.lbd(now).lbctl(['explain', ip])).stdout), {
-      describe: 'lbctl explain to name the host with the older connections',
-    });
+    await waitFor(
+      async () => (await explanationOf(cluster.lbd(now), ip)).addresses[0]?.formerHost === owner.name,
+      {
+        describe: 'lbctl explain to name the host with the older connections',
+      },
+    );
     const waiting = lbctl(wait, '--connections');
     await connections.closeAndAssert();
     assert.deepEqual(await waiting, [0, 0]);

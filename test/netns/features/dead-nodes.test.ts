@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { LongConnections } from '../../support/clients/long-connections.ts';
 import { Cluster } from '../../support/cluster.ts';
-import { hasProblem } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { listed } from '../../support/nft-listing.ts';
+import { explanationOf, waitForProblem } from '../../support/outcomes.ts';
 import { POOL, SKIP } from '../../support/scenario.ts';
 import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
 import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
@@ -90,8 +90,7 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
 
   const answering = async (vip: string, from = cluster.client) =>
     (await from.run(['python3', '-c', CLIENT, vip])).stdout;
-  const explain = async (name: string) =>
-    (await cluster.lbd(h1).lbctl(['explain', name])).stdout.replaceAll(/\s+/g, ' ');
+  const explain = async (name: string) => (await explanationOf(cluster.lbd(h1), name)).services[0]?.deadNodes;
   const untilRules = (hosts: readonly LabHost[], are: boolean) =>
     Promise.all(
       hosts.map((each) =>
@@ -131,8 +130,8 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
   test('get no new connections during an outage, which their connections survive and status reports', async () => {
     const long = await LongConnections.open(cluster.client, vips.v4, LONG);
     await cluster.lab.segment().disconnect(h3);
-    const text = `h3 does not answer probes for ${h3.ip} on eth0: new connections avoid its pods`;
-    for (const host of living()) await hasProblem(cluster.lbd(host), text);
+    const expected = { host: 'h3', address: h3.ip, nic: 'eth0', detail: /avoid/ };
+    for (const host of living()) await waitForProblem(cluster.lbd(host), 'host-unreachable', expected);
     const doctor = await cluster.lbd(h1).lbctl(['doctor'], { mayFail: true });
     // Text for people has one warning for a dead host: that of gossip, or else that of the probes.
     assert.equal(
@@ -167,9 +166,11 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
   });
 
   test('lbctl explain says which Services avoid them, and why others do not', async () => {
-    assert.match(await explain('v4'), /dead nodes new connections avoid the pods on h3/);
-    assert.match(await explain('sticky'), /until Kubernetes removes them: the Service has sessionAffinity/);
-    assert.match(await explain('lonely'), /pods on h3 get new connections .* no ready pod on another node/);
+    assert.deepEqual(await explain('v4'), { nodes: ['h3'] });
+    assert.match((await explain('sticky'))?.reason ?? '', /sessionAffinity/);
+    const lonely = await explain('lonely');
+    assert.deepEqual(lonely?.nodes, ['h3']);
+    assert.match(lonely?.reason ?? '', /no ready pod/);
     const stdout = await listed(h1, 'set ip lbd-dead-nodes vips');
     const expected = [vips.v4, vips.spread, vips.routed, vips.guarded];
     assert.deepEqual(stdout.match(/\d+(\.\d+){3}/g)?.sort(), expected.sort());
@@ -198,7 +199,7 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
     const lbd = cluster.lbd(h1);
     await lbd.reload(`${cluster.toml(h1)}\n[dead_nodes]\nenabled = false\n`);
     await untilRules([h1], false);
-    assert.match(await explain('v4'), /\[dead_nodes\] enabled is false/);
+    assert.match((await explain('v4'))?.reason ?? '', /\[dead_nodes\] enabled/);
     await lbd.reload(cluster.toml(h1));
     await untilRules([h1], true);
     await lbd.stop('SIGKILL');

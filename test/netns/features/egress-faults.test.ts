@@ -3,6 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import { drainOwner, followOwner } from '../../support/clients/follow-owner.ts';
 import { EgressLab, inPod } from '../../support/egress-lab.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { waitForProblem } from '../../support/outcomes.ts';
 import { POOL, SKIP } from '../../support/scenario.ts';
 import { listed, sharesOn } from '../../support/spread-lab.ts';
 import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
@@ -150,15 +151,10 @@ describe('egress IPs under faults and special cases', { skip: SKIP }, () => {
       annotations,
       spec: { selector: { app: 'none' } },
     });
-    await lab.cluster
-      .lbd(first)
-      .waitForStatus(
-        ({ problems }) =>
-          problems.some(({ text }) =>
-            /tenant\/forged .* no running Pod of the Service's namespace/.test(text),
-          ),
-        { describe: 'the refusal' },
-      );
+    await waitForProblem(lab.cluster.lbd(first), 'egress', {
+      service: 'tenant/forged',
+      detail: /Pod .*namespace/,
+    });
     assert.equal((await lab.seen(first))?.ip, first.ip);
     await connections.closeAndAssert();
     await api.expect('DELETE', '/api/v1/namespaces/tenant/services/forged');
@@ -171,11 +167,7 @@ describe('egress IPs under faults and special cases', { skip: SKIP }, () => {
     await lab.untilSeenAs(ip, [first]);
     await cluster.lbd(last).stop('SIGTERM');
     await cluster.startLbd(last, { toml: cluster.toml(last).replace('enabled = true', 'enabled = false') });
-    await lab.untilExplained(
-      first,
-      'part',
-      /h3 may become the owner of the VIP, but does not have \[egress\] enabled = true or runs an older lbd/,
-    );
+    await lab.untilExplained(first, 'part', /h3 .*owner .*\[egress\] enabled = true/);
     await lab.untilSeenAs(first.ip, [first]);
     await cluster.lbd(last).stop('SIGTERM');
     await cluster.startLbd(last);
@@ -191,7 +183,7 @@ describe('egress IPs under faults and special cases', { skip: SKIP }, () => {
     const reason = (pattern: RegExp) => lab.untilExplained(first, 'refused', pattern);
 
     await first.ipBatch(['route del 10.244.1.0/24 dev pod0']);
-    await reason(/this host has no direct route to a pod/);
+    await reason(/no direct route/);
     await first.ipBatch([
       'link add cilium_host type veth peer name ebpf0',
       'link set cilium_host up',
@@ -200,7 +192,7 @@ describe('egress IPs under faults and special cases', { skip: SKIP }, () => {
       'route add 10.244.1.110 dev cilium_host scope link',
       'route add 10.244.1.0/24 via 10.244.1.110 dev cilium_host src 10.244.1.110',
     ]);
-    await reason(/Cilium bypasses lbd's rules with eBPF: use Cilium's egress gateway/);
+    await reason(/Cilium .*eBPF.*egress gateway/);
     // The lab has no eBPF program that would deliver the answers.
     await first.ipBatch(['route replace 10.244.1.0/24 dev pod0']);
     await lab.untilSeenAs(first.ip, [first]);

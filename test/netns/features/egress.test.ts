@@ -6,9 +6,11 @@ import { EgressLab, inPod } from '../../support/egress-lab.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
 import { listed } from '../../support/nft-listing.ts';
+import { explanationOf } from '../../support/outcomes.ts';
 import { POOL, SKIP } from '../../support/scenario.ts';
 import type { FlannelMode } from '../../support/stand-ins/flannel.ts';
 import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
+import { waitForEqual } from '../../support/wait-equal.ts';
 
 const TOML = '[egress]\nenabled = true\n';
 const COUNT = 15;
@@ -210,9 +212,16 @@ function testsWith(mode: FlannelMode): void {
     await waitFor(async () => (await condition())?.status === 'True', {
       describe: 'True',
     });
-    await lab.untilExplained(host, 'told', /egress +pods on h1, h2, h3 use the VIP as egress IP/);
+    await waitForEqual(
+      async () =>
+        (await explanationOf(cluster.lbd(host), 'told')).services[0]?.egress?.nodes
+          .filter(({ reason, isUnknown }) => reason === undefined && !isUnknown)
+          .map(({ node }) => node),
+      ['h1', 'h2', 'h3'],
+      'egress on all nodes',
+    );
     await cluster.lbd(host).stop('SIGTERM');
-    await waitFor(async () => /h1 \(lbd is not running there\)/.test((await condition())?.message ?? ''), {
+    await waitFor(async () => /h1 \(lbd .*not running/.test((await condition())?.message ?? ''), {
       describe: 'the node without lbd',
     });
     assert.equal(

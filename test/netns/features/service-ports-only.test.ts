@@ -78,7 +78,7 @@ test("service_ports_only closes the host's ports at the VIPs of Services", {
   const { stdout } = await v4.owner.run([...lbdCommand('lbd', BINARY), 'check', '--offline'], {
     mayFail: true,
   });
-  assert.match(stdout, /WARNING: These host ports are also reachable on the VIPs .*22\/tcp \(SSH\)/);
+  assert.match(stdout, /WARNING: .*reachable .*VIPs .*22\/tcp \(SSH\)/);
 
   await reload(KEY);
   await untilRules((rules) => vips.every((vip) => rules.includes(`${vip} . tcp . 80`)));

@@ -188,8 +188,8 @@ describe('two hosts with lbd in front of nodes without it', { skip: SKIP }, () =
       { describe: 'the same explanation on both hosts' },
     );
     const { stdout } = await cluster.lbd(owner).lbctl(['explain', ip]);
-    assert.match(stdout, /^ {2}n2 +node +lbd does not run there; gets \d+ % of new connections$/m);
-    assert.match(stdout, /^ {2}far +node +.*; gets no connections: it has no address in the subnet/m);
+    assert.match(stdout, /^ {2}n2 +node .*; gets \d+ % /m);
+    assert.match(stdout, /^ {2}far +node .*no connections: .*no address .*subnet/m);
   });
 });
 

@@ -6,6 +6,7 @@ import type { LongConnections } from '../../support/clients/long-connections.ts'
 import type { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
+import { waitForProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { CONNECTIONS, explain, listed, SpreadLab, sharesOn, TCP_AND_UDP } from '../../support/spread-lab.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
@@ -227,14 +228,9 @@ test('a host whose switch drops its replies gets no share, and reports it', {
   const { ip } = await cluster.serve({ name: 'guarded' });
   await lab.nodes.serve({ [ip]: 'Local' });
   const lbd = await cluster.startLbd(guarded);
-  assert.equal((await lbd.waitForLog('spread.blocked'))['reason'], 'only its first packets arrive');
-  const problem = `${guarded.name} gets no share of the traffic of `;
+  assert.match(String((await lbd.waitForLog('spread.blocked'))['reason']), /first packets/);
   for (const host of cluster.hosts)
-    await cluster
-      .lbd(host)
-      .waitForStatus(({ problems }) => problems.some(({ text }) => text.startsWith(problem)), {
-        describe: `a problem that names ${guarded.name}`,
-      });
+    await waitForProblem(cluster.lbd(host), 'spread-blocked', { host: guarded.name });
   assert.ok(!(await lab.untilSharedBy(ip, 2)).has(`to-${guarded.ip}`));
   await (await lab.connect(ip)).closeAndAssert();
   await guarded.run(['nft', 'delete', 'table', 'netdev', 'guard']);

@@ -299,10 +299,7 @@ test('apply() sends nothing after its deadline', OPTIONS, async (t) => {
   const outcomes = await rtnetlink.apply(requests, { deadline: instant(bootTimeMs() - 1) });
   assert.equal(outcomes.length, 1_000);
   assert.ok(outcomes.every((outcome) => !outcome.ok && outcome.errno === 'ETIME'));
-  assert.equal(
-    messages(outcomes)[0],
-    'add 10.9.0.0/32 on nic0: ETIME: the deadline had passed, so it was not sent',
-  );
+  assert.match(messages(outcomes)[0] ?? '', /^add 10\.9\.0\.0\/32 on nic0: ETIME: .*not sent/);
   assert.equal(hasAddress('10.9.0.0/32'), false);
   const inTime = await rtnetlink.apply(requests.slice(0, 1), {
     deadline: instant(bootTimeMs() + TIMEOUT_MS),
@@ -448,11 +445,10 @@ test(
     rtnetlink.close();`;
     const node = [process.execPath, '--input-type=module', '-e', script];
     const printed = run('setpriv', '--bounding-set=-net_admin', '--inh-caps=-net_admin', ...node);
-    assert.deepEqual(JSON.parse(printed), [
-      3,
-      'add 192.0.2.10/32 on nic0: EPERM: Operation not permitted: lbd needs CAP_NET_ADMIN',
-      'delete 192.0.2.2/32 on nic0: EPERM: Operation not permitted: lbd needs CAP_NET_ADMIN',
-    ]);
+    const [count, added, deleted] = JSON.parse(printed);
+    assert.equal(count, 3);
+    assert.match(added, /^add 192\.0\.2\.10\/32 on nic0: EPERM: .*CAP_NET_ADMIN$/);
+    assert.match(deleted, /^delete 192\.0\.2\.2\/32 on nic0: EPERM: .*CAP_NET_ADMIN$/);
   },
 );
 

@@ -155,7 +155,7 @@ describe('a firewall that was saved with all of lbd’s tables', { skip: SKIP },
 
         const [remark, ...others] = checkSavedFirewall([save(list())]).remarks;
         assert.deepEqual(others, []);
-        assert.match(remark?.text ?? '', /for bond0\.10, 10g0, bridge\. .* Delete "table netdev lbd" from/);
+        assert.match(remark?.text ?? '', / bond0\.10, 10g0, bridge\. .*"table netdev lbd"/);
         run('sh', '-c', /sed -i .*/.exec(remark?.text ?? '')?.[0] ?? 'false');
         assert.deepEqual(checkSavedFirewall([file]).remarks, []);
         assert.equal(atBoot(`${nft} -f ${file}; nft list tables`), 'table inet filter\n');

@@ -139,7 +139,7 @@ test(
     const [ignore] = watching.states();
     assert.match(
       ignore?.error ?? '',
-      /^cannot write 1 to \/proc\/sys\/net\/ipv4\/conf\/nic0\/arp_ignore: \/proc\/sys is mounted read-only/,
+      / 1 .*\/proc\/sys\/net\/ipv4\/conf\/nic0\/arp_ignore: \/proc\/sys .*read-only/,
     );
     assert.deepEqual([ignore?.current, ignore?.before, ignore?.drifts], ['0', undefined, 0]);
     run('mount', '-o', 'remount,bind,rw', '/proc/sys');

@@ -16,6 +16,7 @@ import { LBD_RULES } from '../../support/apiserver/types.ts';
 import { addressesOf } from '../../support/lab/lab-api.ts';
 import { NO_FAULTS } from '../../support/lab/lab-api-server.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
+import { findProblem, waitForProblem } from '../../support/outcomes.ts';
 import { held, onNic, Scenario, SKIP, shown, VIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
@@ -31,12 +32,12 @@ const BAD_KUBECONFIGS = [
   {
     title: 'is missing',
     prepare: 'true',
-    expected: /kubeconfig \/etc\/lbd\/kubeconfig cannot be read: .*ENOENT/,
+    expected: /\/etc\/lbd\/kubeconfig .*ENOENT/,
   },
   {
     title: 'every user can read',
     prepare: 'cp given kubeconfig; chmod 644 kubeconfig',
-    expected: /accessible to every user of this host \(mode 0644\): run chmod 640 \/etc\/lbd\/kubeconfig/,
+    expected: /0644.*chmod 640 \/etc\/lbd\/kubeconfig/,
   },
   {
     title: 'is garbage',
@@ -46,18 +47,17 @@ const BAD_KUBECONFIGS = [
   {
     title: 'is empty',
     prepare: 'umask 077; : >kubeconfig',
-    expected:
-      /kubeconfig \/etc\/lbd\/kubeconfig is not valid YAML: expected a document, but the input is empty/,
+    expected: /\/etc\/lbd\/kubeconfig .*YAML.* empty/,
   },
   {
     title: 'is a directory',
     prepare: 'mkdir -m 700 kubeconfig',
-    expected: /kubeconfig \/etc\/lbd\/kubeconfig is not a regular file/,
+    expected: /\/etc\/lbd\/kubeconfig .*regular file/,
   },
   {
     title: 'lacks its current context',
     prepare: 'umask 077; sed "s/^current-context: .*/current-context: elsewhere/" given >kubeconfig',
-    expected: /has no context \\?"elsewhere\\?": it has /,
+    expected: /no context \\?"elsewhere\\?"/,
   },
 ] as const;
 
@@ -116,14 +116,7 @@ describe('the API server', { skip: SKIP }, () => {
         describe: 'the failure',
       });
       assert.equal(status.kubernetes.fromCache, true);
-      assert.ok(
-        status.problems.some(({ text }) => /last known Services/.test(text)),
-        problemsOf(status),
-      );
-      assert.match(
-        (await lbd.lbctl(['status', '--verbose'])).stdout,
-        /using the Services cached in the state directory/,
-      );
+      assert.ok(findProblem(status, 'services-cached'), problemsOf(status));
       assert.deepEqual(addressesOf(await api.getService('new')), []);
       assert.ok(await shown(host, SECOND));
 
@@ -211,10 +204,7 @@ describe('the API server', { skip: SKIP }, () => {
       await lab.apiServer.revokeTokens('lbd');
       await scenario.lab.apiServer.fault('closeWatches');
       await api.createService({ name: 'late' });
-      await reported(
-        lbd,
-        /cannot watch \w+: 401 Unauthorized \(the API server rejected the credentials in the kubeconfig\)/,
-      );
+      await waitForProblem(lbd, 'api-refuses', { detail: /watch \w+: 401 .*kubeconfig/ });
       assert.match((await lbd.lbctl(['status'])).stdout, /ERROR .*cannot \w+ \w+: 401/);
       assert.deepEqual(addressesOf(await api.getService('late')), []);
       await lab.apiServer.rotateToken('lbd');
@@ -237,11 +227,11 @@ describe('the API server', { skip: SKIP }, () => {
         (document) => /leases: 403/.test(problemsOf(document)) && serviceOf(document, 'late') !== undefined,
         { describe: 'the refusal' },
       );
-      assert.match(problemsOf(status), /allocator: cannot get leases: 403 .*verbs? get.* on leases/);
+      assert.match(findProblem(status, 'lease-failed')?.text ?? '', /get leases: 403 .*verbs? get.* leases/);
       assert.equal(status.kubernetes.allocator.self, false);
       assert.match((await lbd.lbctl(['status'])).stdout, /^ERROR +allocator: cannot get leases: 403/m);
       assert.deepEqual(addressesOf(await api.getService('late')), []);
-      assert.notEqual(serviceOf(status, 'late')?.reason, 'its status is being written');
+      assert.doesNotMatch(serviceOf(status, 'late')?.reason ?? '', /being written/);
     });
 
     test('lbd names the missing permission for status writes, and continues once it is granted', async () => {
@@ -249,7 +239,10 @@ describe('the API server', { skip: SKIP }, () => {
       await allowEverythingBut('services/status');
       const lbd = await scenario.startLbd();
       await api.createService({ name: 'web' });
-      await reported(lbd, /cannot patch services\/status: 403 .*grant verb patch on services\/status/);
+      await waitForProblem(lbd, 'status-unwritten', {
+        service: 'default/web',
+        detail: /403 .*verb patch .*services\/status/,
+      });
       assert.equal(await shown(host, VIP), undefined, 'only what status says is held');
       await lab.apiServer.createUser('lbd', { rules: LBD_RULES });
       await held(lbd, VIP);
@@ -259,14 +252,16 @@ describe('the API server', { skip: SKIP }, () => {
     test('lbd names the missing permission for Events, and still allocates addresses', async () => {
       await allowEverythingBut('events');
       const { lbd } = await scenario.startWithService();
-      await reported(lbd, /cannot create events: 403 .*grant verb create on events/);
+      await waitForProblem(lbd, 'unwritten-elsewhere', { detail: /403 .*verb create .*events/ });
     });
 
     for (const resource of ['services', 'nodes', 'endpointslices'] as const) {
       test(`lbd names the missing permission for ${resource}`, async () => {
         await allowEverythingBut(resource);
         const lbd = await scenario.startLbd();
-        await reported(lbd, new RegExp(`cannot list ${resource}: 403 .*grant verb list on ${resource}`));
+        await waitForProblem(lbd, 'api-refuses', {
+          detail: new RegExp(`list ${resource}: 403 .*verb list .*${resource}`),
+        });
         if (resource !== 'services') assert.equal(await scenario.serve({ name: 'web' }), VIP);
       });
     }

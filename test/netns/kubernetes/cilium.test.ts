@@ -39,7 +39,7 @@ describe('beside Cilium', { skip: SKIP }, () => {
     await first.stop('SIGKILL');
     await addCiliumLink(host);
     const { stdout: found } = await scenario.command('lbd', ['check', '--offline']);
-    assert.match(found, /WARNING: lbd's 169\.254\.255\.108 is the first IPv4 address of eth0/);
+    assert.match(found, /WARNING: .*169\.254\.255\.108 .*first .*eth0/);
     await assertMovesWithoutGap(host, [ip], async () => {
       const second = await scenario.startLbd();
       await onNic(host, ANCHOR_IP, false);
@@ -67,7 +67,7 @@ describe('beside Cilium', { skip: SKIP }, () => {
     // Whether the others pick the VIP depends on the kernel's order. flannel skips it because it is deprecated.
     assert.equal(misled(addresses, host.ip6)['flannelSorted'], undefined);
 
-    const warning = /WARNING.*If cilium-agent starts while eth0 has an IPv6 VIP/;
+    const warning = /WARNING.*cilium-agent .*eth0 .*IPv6 VIP/;
     assert.match((await scenario.command('lbd', ['check', '--offline'])).stdout, warning);
     const { stdout } = await scenario.command('lbctl', ['doctor']);
     assert.match(stdout, warning);

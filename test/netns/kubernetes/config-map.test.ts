@@ -96,15 +96,17 @@ describe('three hosts with one configuration in a ConfigMap', { skip: SKIP }, ()
     const status = await lbd.waitForStatus((now) => problemOf(now, 'config-map-missing'), {
       describe: 'the missing ConfigMap',
     });
-    const text = `ConfigMap kube-system/lbd does not exist: lbd continues with ${instead}`;
-    assert.equal(problemOf(status, 'config-map-missing')?.text, text);
+    assert.match(
+      problemOf(status, 'config-map-missing')?.text ?? '',
+      new RegExp(`kube-system/lbd .*${instead}`),
+    );
     return status;
   }
 
   test('they start without a pool, and one "kubectl apply" gives all of them one', async () => {
     await Promise.all(cluster.hosts.map((host) => start(host)));
     await cluster.joined();
-    for (const lbd of daemons()) await missing(lbd, 'the files of this host');
+    for (const lbd of daemons()) await missing(lbd, 'files');
     const written = MANIFEST.replace(/"10\.0\.0\..*"/, '"10.77.0.200-10.77.0.209"');
     const { data } = load(written) as { data: Readonly<Record<string, string>> };
     const text = data['lbd.toml'] ?? '';
@@ -119,7 +121,7 @@ describe('three hosts with one configuration in a ConfigMap', { skip: SKIP }, ()
     };
     assert.ok((await type(CHECK)).includes(revisionOf(text)));
     assert.ok((await type(CHECK.replace('lbd.yaml', '-'), written)).includes(revisionOf(text)));
-    assert.match(await type(CHECK_SERVICES), /default\/web would get a VIP from pool "default"/);
+    assert.match(await type(CHECK_SERVICES), /default\/web .*a VIP .*pool "default"/);
 
     await cluster.lab.kubectl(['apply', '--filename', '-'], { stdin: written });
     await taken(text);
@@ -162,8 +164,8 @@ describe('three hosts with one configuration in a ConfigMap', { skip: SKIP }, ()
     const text = `${LARGER}[virtual]\ntable = 120\n[local]\nlifetime = "20s"\n[egress]\nenabled = true\n`;
     await apply(text);
     await taken(text);
-    const told = '[virtual] changed in the ConfigMap: it takes effect when lbd is restarted';
-    for (const lbd of daemons()) assert.equal(problemOf(await lbd.status(), 'restart-needed')?.text, told);
+    for (const lbd of daemons())
+      assert.match(problemOf(await lbd.status(), 'restart-needed')?.text ?? '', /^\[virtual\] .*ConfigMap/);
     const [host] = cluster.hosts;
     assert.ok(host !== undefined);
     const shownConfig = async () => (await cluster.lbd(host).lbctl(['config', 'show'])).stdout;

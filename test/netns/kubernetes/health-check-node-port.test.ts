@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
-import { agreedClaims, eventually, hasEvent, hasProblem, onlyOn } from '../../support/cluster-waits.ts';
+import { agreedClaims, eventually, hasEvent, onlyOn } from '../../support/cluster-waits.ts';
 import { setEndpoints } from '../../support/endpoints.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { explainedMember, explanationOf, waitForProblem } from '../../support/outcomes.ts';
 import { onNic, POOL, SKIP, shown } from '../../support/scenario.ts';
 import { HealthServer } from '../../support/stand-ins/health-server.ts';
 import { sleep } from '../../support/wait.ts';
@@ -29,17 +30,20 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
     const [ip = ''] = addresses;
     const service = await api.getService('web');
     await setEndpoints(api, 'web', [h1, h2]);
-    const notReady = /kube-proxy of its node h1 is not ready for the Service \(healthCheckNodePort\)/;
-    const explained = async (host: LabHost) => (await cluster.lbd(host).lbctl(['explain', ip])).stdout;
     await eventually('h2 to know that kube-proxy on h1 does not answer', async () =>
-      assert.match(await explained(h2), notReady),
+      assert.match(
+        (await explainedMember(cluster.lbd(h2), ip, 'h1')).reason,
+        /kube-proxy .*healthCheckNodePort/,
+      ),
     );
     assert.deepEqual(await cluster.holders(ip), [], 'nobody answers on either host');
 
     const first = await HealthServer.start(h1, service);
     assert.equal(await cluster.ownerOf(ip), h1);
     const second = await HealthServer.start(h2, service);
-    await eventually('h2 to be ready', async () => assert.doesNotMatch(await explained(h1), /not ready/));
+    await eventually('h2 to be ready', async () =>
+      assert.equal((await explainedMember(cluster.lbd(h1), ip, 'h2')).role, 'heir'),
+    );
     assert.deepEqual(await cluster.holders(ip), [h1]);
 
     const clients = await cluster.watch(ip, { probeMs: 20 });
@@ -47,9 +51,12 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
     await first.answer(503);
     await onlyOn(cluster, ip, h2);
     const port = service.spec['healthCheckNodePort'];
-    const problem = `kube-proxy on this host is not ready for default/web: its healthCheckNodePort 127.0.0.1:${port} returned 503`;
-    await hasProblem(cluster.lbd(h1), problem);
-    assert.match(await explained(h1), /damping .* kube-proxy on this host was not ready/);
+    await waitForProblem(cluster.lbd(h1), 'kube-proxy', {
+      service: 'default/web',
+      detail: new RegExp(`127\\.0\\.0\\.1:${port} .*503`),
+    });
+    const { dampers } = (await explanationOf(cluster.lbd(h1), ip)).addresses[0] ?? {};
+    assert.ok(dampers?.some(({ kind }) => kind === 'kube-proxy'));
     assert.match((await cluster.lbd(h1).lbctl(['status'])).stdout, /healthCheckNodePort .* returned 503/);
     assert.deepEqual((await clients.stop(fromMs)).losses, []);
     await first.answer(200);
@@ -66,7 +73,7 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
 
     await first.stop();
     await onNic(h1, ip, false);
-    const unserved = /its endpoints are on h1, h2, where no host is eligible/;
+    const unserved = /endpoints .* h1, h2, .*no host/;
     await cluster
       .lbd(h1)
       .waitForStatus(({ services }) => unserved.test(services[0]?.reason ?? ''), { describe: 'the reason' });
@@ -100,10 +107,7 @@ for (const isChecked of [false, true])
       await setEndpoints(api, name, [old]);
       await onNic(old, ip, true, undefined, nic);
       await eventually(`${next.name} to know the endpoint`, async () =>
-        assert.match(
-          (await cluster.lbd(next).lbctl(['explain', ip])).stdout,
-          new RegExp(`${old.name} +owner`),
-        ),
+        assert.equal((await explainedMember(cluster.lbd(next), ip, old.name)).role, 'owner'),
       );
       const clients = name === 'layer2' ? await cluster.watch(ip, { probeMs: 20 }) : undefined;
       const fromMs = labTimeMs();

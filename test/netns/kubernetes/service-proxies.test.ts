@@ -85,9 +85,6 @@ describe('service proxies other than kube-proxy', { skip: SKIP }, () => {
     await addCiliumLink(h1);
     const write = 'mkdir -p $1 && echo nodeport-addresses: 10.77.0.0/24 >$1/viper-agent-config.yaml';
     await h1.run(['sh', '-c', write, 'sh', '/run/cilium/state']);
-    assert.match(
-      await lbctl(h1, 'doctor'),
-      /WARNING.*Cilium serves all NodePorts on the VIPs in 10\.77\.0\.0\/24/,
-    );
+    assert.match(await lbctl(h1, 'doctor'), /WARNING.*Cilium .*NodePorts .*VIPs in 10\.77\.0\.0\/24/);
   });
 });

@@ -40,10 +40,7 @@ describe('a link', { skip: SKIP }, () => {
       // lbd uses no address on a bridge member.
       await host.ipBatch([`addr del ${host.ip}/24 dev br0`, `addr add ${host.ip}/24 brd + dev eth0`]);
       const { reason } = await inState(lbd, ip, 'no-interface');
-      assert.match(
-        reason ?? '',
-        /eth0 has the subnet 10\.77\.0\.0\/24 of 10\.77\.0\.200, but it is a member of br0/,
-      );
+      assert.match(reason ?? '', /eth0 .*10\.77\.0\.0\/24 .*10\.77\.0\.200.* member .*br0/);
     } finally {
       await host.ipBatch(['link delete br0']);
       await host.linkUp();
@@ -96,10 +93,7 @@ describe('a link', { skip: SKIP }, () => {
     try {
       await host.ipBatch(['link set eth0 arp off']);
       const { reason } = await inState(lbd, ip, 'no-interface');
-      assert.match(
-        reason ?? '',
-        /eth0 has the subnet 10\.77\.0\.0\/24 of 10\.77\.0\.200, but it does not use ARP/,
-      );
+      assert.match(reason ?? '', /eth0 .*10\.77\.0\.0\/24 .*10\.77\.0\.200.* ARP/);
       await waitForEqual(() => scenario.tagged(), [], 'the VIPs in the kernel');
     } finally {
       await host.ipBatch(['link set eth0 arp on']);

@@ -43,7 +43,7 @@ describe("the host's own address", { skip: SKIP }, () => {
   }
 
   function isAsBefore(before: Record<string, string | undefined>): Promise<void> {
-    return waitForEqual(routing, before, "the host's own address, routes and sources to be as before");
+    return waitForEqual(routing, before, 'the routing to be as before');
   }
 
   for (const prefix of ['host', 'subnet'] as const) {

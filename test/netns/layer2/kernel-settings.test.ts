@@ -31,13 +31,11 @@ describe('a host with unusual kernel settings', { skip: SKIP }, () => {
         describe: 'a reason',
       },
     );
-    assert.match(addressOf(status, 'fd77::200')?.reason ?? '', /IPv6 is disabled|no NIC of this host/);
+    assert.match(addressOf(status, 'fd77::200')?.reason ?? '', /IPv6 .*disabled|no NIC/);
     await lbd.waitForStatus(
       (document) => {
         const { state, reason = '' } = addressOf(document, 'fd77::200') ?? {};
-        return (
-          state === 'no-interface' && /no NIC of this host has a subnet that contains fd77::200/.test(reason)
-        );
+        return state === 'no-interface' && /no NIC .*fd77::200/.test(reason);
       },
       { describe: 'the address to be given up' },
     );

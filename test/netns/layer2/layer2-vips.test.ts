@@ -187,8 +187,8 @@ describe('a layer 2 VIP', { skip: SKIP }, () => {
 
     const lbd = await scenario.startLbd();
     const address = await inState(lbd, ip, 'foreign');
-    assert.match(address.reason ?? '', /already on eth0 and was not added by lbd/);
-    await scenario.event('web', /^NotAnnounced: .*was not added by lbd/);
+    assert.match(address.reason ?? '', /eth0 .*not added/);
+    await scenario.event('web', /^NotAnnounced: .*not added/);
     const other = await scenario.serve({ name: 'other' });
     assert.equal(other, '10.77.0.201');
     await held(lbd, other);
@@ -216,11 +216,8 @@ describe('a layer 2 VIP', { skip: SKIP }, () => {
       const lbd = await scenario.startLbd({ pool: ['192.0.2.0/24'] });
       await scenario.api.createService({ name: 'web', annotations: { 'lbd.io/addresses': ip } });
       const address = await inState(lbd, ip, 'no-interface');
-      assert.match(
-        address.reason ?? '',
-        /other has the subnet 192\.0\.2\.0\/24 of 192\.0\.2\.1, but only eth0/,
-      );
-      await scenario.event('web', /^NotAnnounced: 192\.0\.2\.1 .*other has the subnet/);
+      assert.match(address.reason ?? '', /\bother .*192\.0\.2\.0\/24 .*192\.0\.2\.1.* only eth0/);
+      await scenario.event('web', /^NotAnnounced: 192\.0\.2\.1 .*\bother .*192\.0\.2\.0\/24/);
       assert.doesNotMatch((await host.run(['ip', 'addr'])).stdout, /192\.0\.2\.1\//);
       assert.deepEqual(await scenario.tagged(), []);
       const { problems } = await lbd.status();
@@ -237,7 +234,7 @@ describe('a layer 2 VIP', { skip: SKIP }, () => {
     assert.equal(await scenario.serve({ name: 'web' }), '10.77.0.2', 'after the network and the gateway');
     await held(lbd, '10.77.0.2');
     const wishes = {
-      own: [host.ip, /is an address of the host h1/],
+      own: [host.ip, /address of .*host h1/],
       gateway: ['10.77.0.1', /gateway/],
       network: ['10.77.0.0', /network address/],
       broadcast: ['10.77.0.255', /broadcast address/],

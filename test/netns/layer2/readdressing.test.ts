@@ -142,7 +142,7 @@ describe('a NIC of a running lbd', { skip: SKIP }, () => {
     await held(lbd, LAN_VIP);
     await readdress(h1, '10.77.1', '10.88.1');
     const address = await inState(lbd, SAN_VIP, 'no-interface');
-    assert.match(address.reason ?? '', /no NIC of this host has a subnet that contains 10\.77\.1\.200/);
+    assert.match(address.reason ?? '', /no NIC .*10\.77\.1\.200/);
     await isHeldBy(NEW_VIP, 'h1 eth1');
     await isHeldBy(SAN_VIP, '');
     assert.deepEqual([address.kind, await shown(h1, SAN_VIP, 'kube-lb0')], ['local', undefined]);

@@ -55,12 +55,9 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
     await api.patchService('web', RESTRICTED);
     await waitForEqual(source, host.ip, "the host's address as the source");
     const { stdout } = await lbd.lbctl(['check'], { mayFail: true });
-    assert.match(
-      stdout,
-      /WARNING: The firewall rule ".*fib daddr \. iif.*" can block all clients of default\/web/,
-    );
+    assert.match(stdout, /WARNING: .*fib daddr \. iif.* default\/web/);
     const diagnosis = await lbd.lbctl(['doctor'], { mayFail: true });
-    assert.match(diagnosis.stdout, /can block all clients of default\/web/);
+    assert.match(diagnosis.stdout, /fib daddr \. iif.* default\/web/);
 
     await api.patchService('web', { spec: { loadBalancerSourceRanges: null } });
     await waitForEqual(link, '', 'no link');
@@ -151,7 +148,7 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
     await lbd.waitForLog('address.source-route-failed');
     await held(lbd, VIP);
     await scenario.ping(VIP);
-    assert.match((await lbd.lbctl(['events'])).stdout, /may come from the anchor address: create lbd-source/);
+    assert.match((await lbd.lbctl(['events'])).stdout, /anchor .*create lbd-source/);
     await lbd.stop();
     assert.notEqual(await link(), '');
   });

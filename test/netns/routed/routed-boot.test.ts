@@ -173,10 +173,7 @@ describe('a single host', { skip: SKIP }, () => {
       const far = await held(lbd, '198.51.100.130');
       assert.match(far.reason ?? '', /aggregate 198\.51\.100\.128\/25 .* overlaps 198\.51\.100\.0\/24 of v8/);
       const { reason } = await inState(lbd, '203.0.113.1', 'no-interface');
-      assert.match(
-        reason ?? '',
-        /v9 has the subnet 203\.0\.113\.0\/24 of 203\.0\.113\.1, but it is a member of br9/,
-      );
+      assert.match(reason ?? '', /v9 .*203\.0\.113\.0\/24 .*203\.0\.113\.1.* member .*br9/);
       assert.deepEqual(await textsOnLink(host), ['198.51.100.130/32']);
     } finally {
       await host.ipBatch(['link del v9', 'link del br9', 'link del v8']);

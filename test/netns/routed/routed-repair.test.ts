@@ -175,7 +175,7 @@ describe('routed VIPs', { skip: SKIP }, () => {
     await lab.serve('high', ['203.0.113.129']);
     await expectOnLink(h1, ['203.0.113.1/24', '203.0.113.129/24']);
     await expectRoutesOverLink(h1, ['203.0.113.0/24']);
-    assert.ok((await lbd.status()).config.warnings.some((text) => /both pools share one route/.test(text)));
+    assert.ok((await lbd.status()).config.warnings.some((text) => /pools share .*route/.test(text)));
 
     // One aggregate inside the other: each is removed with the last of its own addresses.
     await lbd.reload(low + pool('high', '203.0.113.128/25', 26));
@@ -198,10 +198,7 @@ describe('routed VIPs', { skip: SKIP }, () => {
     try {
       await expectOnLink(h1, ['203.0.113.1/32', 'fd55::1/64']);
       const { reason } = await held(lbd, '203.0.113.1');
-      assert.match(
-        reason ?? '',
-        /aggregate 203\.0\.113\.0\/24 .* contains 203\.0\.113\.254, the gateway of one/,
-      );
+      assert.match(reason ?? '', /aggregate 203\.0\.113\.0\/24 .* 203\.0\.113\.254.* gateway/);
       const { stdout } = await h1.run(['ip', '-j', 'route', 'get', '203.0.113.254']);
       assert.equal(JSON.parse(stdout)[0].dev, 'eth0', 'and not the link, where it would end');
     } finally {

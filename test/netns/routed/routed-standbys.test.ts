@@ -19,8 +19,8 @@ test('the only node that may advertise keeps the route when Nodes are deleted, a
   const lab = await routedLab(context, { hosts: 2, via: ['h1'], peer: () => `${PATIENT_HOLD}\n${rule}` });
   await lab.staysDuring(() => lab.cluster.deleteNodes(lab.cluster.hosts), REACTION_MS);
   await lab.staysDuring(async () => {
-    const { code, stderr } = await lab.lbctl('h1', 'drain', '--wait');
-    assert.deepEqual([code, stderr.includes(`no other host is eligible for ${VIP}`)], [0, true]);
+    const { code, stdout } = await lab.lbctl('h1', 'drain', '--wait', '--json');
+    assert.deepEqual([code, JSON.parse(stdout).homeless], [0, [VIP]]);
   }, REACTION_MS);
 });
 

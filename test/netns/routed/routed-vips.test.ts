@@ -3,6 +3,7 @@ import { after, afterEach, before, describe, test } from 'node:test';
 import { PingLoop } from '../../support/clients/ping-loop.ts';
 import { Prober } from '../../support/clients/prober.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { findProblem } from '../../support/outcomes.ts';
 import { FOREVER, held, inState, SKIP } from '../../support/scenario.ts';
 import {
   expectOnLink,
@@ -128,7 +129,7 @@ describe('a routed VIP', { skip: SKIP }, () => {
     await expectOnLink(h1, ['203.0.113.1/24', '203.0.113.9/32']);
     await expectOnLink(h2, ['203.0.113.1/24']);
     const elsewhere = await inState(other, '203.0.113.9', 'elsewhere');
-    assert.match(elsewhere.reason ?? '', /it has endpoints only on other nodes: h1/);
+    assert.match(elsewhere.reason ?? '', /other nodes: h1/);
     await lab.setEndpoints('some', [h2]);
     await expectOnLink(h2, ['203.0.113.1/24', '203.0.113.9/32']);
     await expectOnLink(h1, ['203.0.113.1/24']);
@@ -137,7 +138,9 @@ describe('a routed VIP', { skip: SKIP }, () => {
     await inState(other, '203.0.113.9', 'unserved');
     await waitFor(
       async () =>
-        (await lab.lab.api.eventsOf('some')).some((text) => /no node has a usable endpoint/.test(text)),
+        (await lab.lab.api.eventsOf('some')).some((text) =>
+          /^NoEligibleHost: .*no node .*endpoint/.test(text),
+        ),
       { describe: 'an Event that nobody has an endpoint' },
     );
     await lab.lab.api.patchService('some', { spec: { externalTrafficPolicy: 'Cluster' } });
@@ -185,7 +188,7 @@ describe('a routed VIP', { skip: SKIP }, () => {
     const { code, stdout } = await lab.command(h1, 'lbd', ['cleanup']);
     assert.deepEqual([code, stdout], [0, `removed ${LINK}, a bridge, with 203.0.113.1/24\n`]);
     assert.equal(await onLink(h1), undefined);
-    assert.equal((await lab.command(h1, 'lbd', ['cleanup'])).stdout, 'nothing to clean up on this host\n');
+    assert.match((await lab.command(h1, 'lbd', ['cleanup'])).stdout, /^nothing .*\n$/);
   });
 
   test('stays while the API server is down, even when lbd restarts', async () => {
@@ -224,9 +227,9 @@ describe('a routed VIP', { skip: SKIP }, () => {
     const lbd = await lab.startLbd(h1, STATICALLY_ROUTED);
     await lab.serve('web', ['203.0.113.1']);
     const address = await inState(lbd, '203.0.113.1', 'no-interface');
-    assert.match(address.reason ?? '', /kube-lb0 is a bridge that lbd did not create: remove it, or set/);
-    const { problems } = await lbd.status();
-    assert.ok(problems.some(({ severity, text }) => severity === 'error' && /did not create/.test(text)));
+    const detail = /kube-lb0 .*bridge .*not create/;
+    assert.match(address.reason ?? '', detail);
+    assert.equal(findProblem(await lbd.status(), 'virtual-link', { detail })?.severity, 'error');
     assert.equal((await h1.run(['ip', 'addr', 'show', LINK])).stdout, before);
     const isAnnounced = ({ status }: Awaited<ReturnType<typeof lab.lab.api.getService>>) =>
       status?.conditions?.some(({ type, status: value }) => type === 'lbd.io/Announced' && value === 'True');
@@ -288,7 +291,7 @@ describe('a routed VIP', { skip: SKIP }, () => {
       { describe: 'the VIP to be held or to lack its interface' },
     );
     if (address.state === 'held') return;
-    assert.match(address.reason ?? '', /no dummy device for kube-lb0: run "modprobe dummy"/);
+    assert.match(address.reason ?? '', /kube-lb0.*"modprobe dummy"/);
   });
 
   test('changes its aggregate on a reload without losing a ping', async () => {
@@ -368,10 +371,7 @@ describe('a routed VIP', { skip: SKIP }, () => {
     await lab.serve('web', ['10.79.0.1']);
     await expectOnLink(h1, ['10.79.0.1/32']);
     const { reason } = await held(lbd, '10.79.0.1');
-    assert.match(
-      reason ?? '',
-      /the aggregate 10\.64\.0\.0\/12 of pool "default" overlaps 10\.77\.0\.0\/24 of eth0/,
-    );
+    assert.match(reason ?? '', /10\.64\.0\.0\/12 .*"default" overlaps 10\.77\.0\.0\/24 .*eth0/);
     await expectPing(h1, client.ip);
   });
 

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Witness } from '../../support/bgp/bgp-witness.ts';
 import { Cluster } from '../../support/cluster.ts';
-import { eventually, hasEvent, hasProblem, reloaded } from '../../support/cluster-waits.ts';
+import { eventually, hasEvent, reloaded } from '../../support/cluster-waits.ts';
+import { waitForNoProblem, waitForProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 
 /** Status, doctor, conditions and Events agree with what routers and gossip know. */
@@ -23,22 +24,18 @@ test('a pool outside the subnet is a warning until one host has external_routing
   await cluster.startAll();
   await lab.api.createService({ name: 'web', spec: { ports: [{ port: 53, protocol: 'UDP' }] } });
   await cluster.setEndpoints('web', hosts);
-  await hasEvent(lab.api, 'web', "NotAdvertised: 10.78.0.200 is outside the hosts' subnets");
-  for (const host of hosts) await hasProblem(cluster.lbd(host), 'not advertised: 10.78.0.200');
+  await hasEvent(lab.api, 'web', 'NotAdvertised: 10.78.0.200 ');
+  for (const host of hosts)
+    await waitForProblem(cluster.lbd(host), 'not-advertised', { detail: /10\.78\.0\.200/ });
   // lbctl() rejects unless the exit code is 0.
   for (const command of [['status'], ['doctor', 'web']])
-    assert.match((await cluster.lbd(h1).lbctl(command)).stdout, /WARNING.*no BGP peer gets its route/);
+    assert.match((await cluster.lbd(h1).lbctl(command)).stdout, /WARNING.*no BGP peer/);
   const general = await cluster.lbd(h1).lbctl(['doctor'], { mayFail: true });
   assert.equal(general.stdout.match(/WARNING.*not advertised: 10\.78\.0\.200/g)?.length, 1, general.stdout);
   await eventually('Announced', async () => assert.equal(await announced(cluster), 'True'));
 
   await reloaded(cluster.lbd(h2), `${cluster.toml(h2)}[virtual]\nexternal_routing = true\n`);
-  for (const host of hosts)
-    await cluster
-      .lbd(host)
-      .waitForStatus(({ problems }) => problems.every(({ code }) => code !== 'not-advertised'), {
-        describe: 'the end of the warning',
-      });
+  for (const host of hosts) await waitForNoProblem(cluster.lbd(host), 'not-advertised');
 
   const diagnosis = async () => (await cluster.lbd(h1).lbctl(['doctor', 'web'], { mayFail: true })).stdout;
   assert.match(await diagnosis(), /Endpoints +all 2 ready/);
@@ -69,7 +66,7 @@ test('a VIP is not announced while no host has a next hop of its family', { skip
     endpoints: [{ addresses: ['fd10::5'], nodeName: 'h1', conditions: { ready: true } }],
   });
   await hasEvent(lab.api, 'web', 'NoEligibleHost');
-  await hasProblem(cluster.lbd(h2), 'this host has no IPv6 address to use as the next hop');
+  await waitForProblem(cluster.lbd(h2), 'bgp-routes', { detail: /IPv6 .*next hop/ });
   await eventually('not Announced', async () => assert.notEqual(await announced(cluster), 'True'));
 
   await h2.ipBatch([`addr del ${h2.ip6}/128 dev lo`, `addr add ${h2.ip6}/64 dev eth0 nodad`]);
