@@ -724,7 +724,7 @@ export type Problem = {
 };
 
 /** The names of the objects that a problem is about, by kind. The main subject comes first. */
-type Subjects = {
+export type Subjects = {
   readonly [Kind in
     | 'host'
     | 'nic'

@@ -224,6 +224,8 @@ export type AddressStatus = {
   readonly repairs: number;
   /** A message for the operator, set if this host holds the VIP and another cluster member also answers for it. */
   readonly disputed?: string | undefined;
+  /** The other machine that answers for a VIP that is in conflict or disputed. */
+  readonly otherMac?: string | undefined;
   /** For the operator: why the VIP is not held, or what is wrong with a held VIP. */
   readonly reason: string | undefined;
 };

@@ -105,7 +105,7 @@ export type RefusalCode =
   /** No pool is configured, or the Service requests none and every pool has `auto_assign = false`. */
   | 'no-pool'
   | 'unknown-pool'
-  /** The pool's addresses must not be allocated for now, for example because a host runs an older lbd. */
+  /** The pool's addresses must not be allocated for now, because its subnet overlaps another network. */
   | 'pool-suspended'
   /** Another Service or another machine on the network uses the address. */
   | 'address-taken'

@@ -1,7 +1,7 @@
 /** Reads what lbd reports in a lab by codes and JSON fields, which stay the same when a message is reworded. */
 
 import assert from 'node:assert/strict';
-import type { ProblemCode } from '../../src/daemon/messages/problem-codes.ts';
+import type { ProblemCode } from '../../src/daemon/messages/problems/problem-codes.ts';
 import type { Explanation, Problem, StatusDocument, Subjects } from '../../src/daemon/types.ts';
 import type { LabApi } from './lab/lab-api.ts';
 import type { Lbd } from './lab/lab-lbd.ts';

@@ -1,5 +1,6 @@
 /** Finds the problems with gossip and its members that `lbctl status` lists. Pure. */
 
+import { MIN_CAPABILITY, MIN_VERSION } from '../../election/wire/capability.ts';
 import { MAX_SEGMENTS } from '../../election/wire/message.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import { downReasonText, REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../messages/gossip-messages.ts';
@@ -47,7 +48,7 @@ function withPauseAsCause(
 }
 
 function gossipProblems(sources: ElectionProblemSources, election: ElectionStatus): readonly Problem[] {
-  const { name: host, segments, conflictingName } = election;
+  const { name: host, segments, conflictingName, overflows = [] } = election;
   // Skip a member whose name two hosts use: its gossip record alternates between them and is unreliable.
   const members = election.members.filter(({ name }) => name !== conflictingName);
   const isolated = segments.filter((each) => each.isolated);
@@ -69,7 +70,8 @@ function gossipProblems(sources: ElectionProblemSources, election: ElectionStatu
     ...problemList(election.absent ?? [], unservedSubnetProblem),
     ...truncateProblems((election.networks ?? []).flatMap((network) => networkProblems(network, election))),
     ...truncateProblems(members.flatMap(memberProblem)),
-    ...truncateProblems(members.flatMap(driftProblem)),
+    ...truncateProblems(members.flatMap(mismatchProblem)),
+    ...(overflows.length > 0 ? [problem('gossip-overflow', { lists: overflows.join(', ') })] : []),
     ...unknownAllocatorProblems(sources, election),
     ...slowHostProblems(election),
     ...(election.drained ? [problem('drained', {})] : []),
@@ -78,9 +80,11 @@ function gossipProblems(sources: ElectionProblemSources, election: ElectionStatu
   ];
 }
 
-/** The name of the other member whose MAC address occurs in `text`. */
-export function memberOfMac(text: string, election: ElectionStatus | undefined): string | undefined {
-  const mac = /\b(?:[0-9a-f]{2}:){5}[0-9a-f]{2}\b/.exec(text)?.[0];
+/** The name of the other member that has this MAC address. */
+export function memberOfMac(
+  mac: string | undefined,
+  election: ElectionStatus | undefined,
+): string | undefined {
   if (mac === undefined) return undefined;
   return election?.members.find(({ isSelf, macs }) => !isSelf && macs.includes(mac))?.name;
 }
@@ -124,12 +128,15 @@ function unservedSubnetProblem({ subnet, ip, why }: UnusedSubnet): Problem {
 
 /** What this host sees to be wrong with another member. */
 export function problemsOfMember(member: MemberStatus): readonly Problem[] {
-  return [...memberProblem(member), ...driftProblem(member)];
+  return [...memberProblem(member), ...mismatchProblem(member)];
 }
 
-function driftProblem({ name, state, drift }: MemberStatus): readonly Problem[] {
-  if (drift === undefined || state !== 'alive') return [];
-  return [problem('config-differs', { host: name, difference: drift })];
+function mismatchProblem(member: MemberStatus): readonly Problem[] {
+  const { name: host, state, drift, version, capability = MIN_CAPABILITY } = member;
+  if (state !== 'alive') return [];
+  if (capability < MIN_CAPABILITY)
+    return [problem('member-unsupported', { host, version, minVersion: MIN_VERSION })];
+  return drift === undefined ? [] : [problem('config-differs', { host, difference: drift })];
 }
 
 function memberProblem(member: MemberStatus): readonly Problem[] {

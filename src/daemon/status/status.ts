@@ -245,14 +245,14 @@ function addressProblems({ addresses, election }: ProblemSources): readonly Prob
   const defended = election?.owners.filter(({ isDefended }) => isDefended) ?? [];
   const disputed = addresses.filter((address) => address.disputed !== undefined);
   return [
-    ...problemList(failed, ({ ip: address, state, reason = '' }) =>
+    ...problemList(failed, ({ ip: address, state, otherMac, reason = '' }) =>
       state === 'conflict'
-        ? problem('address-conflict', { address, reason, host: memberOfMac(reason, election) })
+        ? problem('address-conflict', { address, reason, host: memberOfMac(otherMac, election) })
         : problem('address-failed', { address, reason }),
     ),
     ...problemList(defended, ({ ip, reason = '' }) => problem('address-conflict', { address: ip, reason })),
-    ...problemList(disputed, ({ ip, disputed: reason = '' }) =>
-      problem('address-disputed', { address: ip, reason, host: memberOfMac(reason, election) }),
+    ...problemList(disputed, ({ ip, otherMac, disputed: reason = '' }) =>
+      problem('address-disputed', { address: ip, reason, host: memberOfMac(otherMac, election) }),
     ),
   ];
 }

@@ -78,6 +78,7 @@ function addressStatus(
         lifetimeLeftMs: vip.validUntil === NEVER ? 'permanent' : Math.max(0, vip.validUntil - now),
         heldSinceMs: now - vip.since,
         disputed: disputed(vip, now),
+        otherMac: hasConflict(vip) ? vip.conflict?.mac : disputed(vip, now) && vip.conflictingMember?.mac,
         reason: conflictReason(vip, nameOf) ?? disputed(vip, now) ?? vip.suspendReason ?? vip.renewError,
       };
     case 'waiting':
@@ -86,6 +87,7 @@ function addressStatus(
       return {
         ...common,
         state: 'conflict',
+        otherMac: vip.mac,
         reason: `${nameOf(vip.mac)} answers for it; lbd probes again in ${formatSeconds(vip.retryAt - now)}`,
       };
     case 'failed':

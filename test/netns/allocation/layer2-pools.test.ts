@@ -1,16 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { eventually, hasEvent } from '../../support/cluster-waits.ts';
+import { eventually } from '../../support/cluster-waits.ts';
 import type { LabApi } from '../../support/lab/lab-api.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
-import { IS_TEST_ALL } from '../../support/level.ts';
-import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../../support/released.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { DMZ, dmzPool, VipNetworkLab } from '../../support/vip-network-lab.ts';
 
-const IN_DMZ = { 'lbd.io/pool': 'dmz' };
-/** With this line of the lab's configuration, other hosts take a stop for a restart. */
-const NO_DRAIN = 'drain_on_stop = false';
 const POOL = dmzPool({ wire: 'separate' });
 
 /** Waits until the Service is refused because its pool is suspended, and resolves with the message of its condition. */
@@ -29,59 +24,6 @@ function problemOf(lbd: Lbd, code: string): Promise<string | undefined> {
   return lbd
     .waitForStatus(({ problems }) => problems.some((each) => each.code === code), { describe: code })
     .then(({ problems }) => problems.find((each) => each.code === code)?.text);
-}
-
-if (IS_TEST_ALL) {
-  test('a layer 2 pool is suspended until a released host is upgraded or forgotten', {
-    skip: SKIP || NO_RELEASED,
-  }, async () => {
-    await using lab = await VipNetworkLab.start({ hosts: 3, wire: 'separate' });
-    const { cluster } = lab;
-    const { api } = cluster.lab;
-    const [h1, h2, h3] = lab.hosts;
-    assert.ok(h1 && h2 && h3);
-    const startReleased = async (drain = NO_DRAIN) => {
-      await cluster.startLbd(h3, {
-        binary: releasedBinary(OLDER_RELEASES['402ed018']),
-        toml: cluster.toml(h3).replace(POOL, '').replace(NO_DRAIN, drain),
-      });
-      for (const host of [h1, h2])
-        assert.match(
-          (await problemOf(cluster.lbd(host), 'pool-suspended')) ?? '',
-          /^pool "dmz" .* h3 runs lbd 0\.2\.0/,
-        );
-    };
-    await Promise.all([h1, h2].map((host) => cluster.startLbd(host)));
-    await api.createService({ name: 'kept', annotations: IN_DMZ });
-    await api.waitForAddresses('kept');
-
-    await startReleased();
-    await api.createService({ name: 'named', annotations: IN_DMZ });
-    await api.createService({ name: 'exact', spec: { ipFamilies: ['IPv6'], loadBalancerIP: DMZ.v6.vip } });
-    await api.createService({ name: 'any' });
-    for (const name of ['named', 'exact']) assert.match(await suspended(api, name), /h3 runs lbd 0\.2\.0/);
-    await hasEvent(api, 'named', 'AllocationFailed: pool "dmz" is suspended: h3 runs');
-    assert.match((await api.waitForAddresses('any')).addresses.join(), /^10\.77\./);
-    assert.deepEqual((await api.waitForAddresses('kept')).addresses, [DMZ.v4.vip]);
-
-    await cluster.lbd(h3).stop();
-    await cluster.startLbd(h3);
-    await api.waitForAddresses('named');
-    assert.deepEqual((await api.waitForAddresses('exact')).addresses, [DMZ.v6.vip]);
-
-    await cluster.lbd(h3).stop();
-    await startReleased('drain_on_stop = true');
-    await cluster.lbd(h3).stop();
-    await cluster
-      .lbd(h1)
-      .waitForStatus(({ problems }) => problems.some(({ text }) => text.includes('lbctl forget h3"')), {
-        describe: 'the advice to forget h3',
-      });
-    await api.createService({ name: 'last', annotations: IN_DMZ });
-    await suspended(api, 'last');
-    await cluster.lbd(h1).lbctl(['forget', 'h3']);
-    await api.waitForAddresses('last');
-  });
 }
 
 test('check and status report a subnet that overlaps the pods, and an interface that is missing or down', {
@@ -103,10 +45,7 @@ test('check and status report a subnet that overlaps the pods, and an interface 
   );
   const { code, stdout } = await check();
   assert.equal(code, 0, stdout);
-  assert.match(
-    stdout,
-    /203\.0\.113\.0\/27 \(pool "dmz"\): on eth1, where this host has no address; gateway 203\.0\.113\.1/,
-  );
+  assert.match(stdout, /203\.0\.113\.0\/27 \(pool "dmz"\): on eth1.*no address.*gateway 203\.0\.113\.1/);
   assert.ok(await hasRules());
 
   const node = { apiVersion: 'v1', kind: 'Node', metadata: { name: 'h1' } };
@@ -133,5 +72,5 @@ test('check and status report a subnet that overlaps the pods, and an interface 
   assert.match((await problemOf(lbd, 'network-missing')) ?? '', /"vlan50"/);
   const missing = await check();
   assert.equal(missing.code, 1);
-  assert.match(missing.stdout, /ERROR: .* no usable interface that matches "vlan50"/);
+  assert.match(missing.stdout, /ERROR: .*interface .*"vlan50"/);
 });

@@ -2,12 +2,16 @@ import { servingPools } from '../../../config/serving-pools.ts';
 import { segmentsOf } from '../../../election/member-segments.ts';
 import { isLive } from '../../../election/membership/member-table.ts';
 import type { Member } from '../../../election/types.ts';
-import { layer2Subnets } from '../../../iface/host/nic-selection.ts';
+import type { SuspendedRange } from '../../../ipam/types.ts';
+import { problem, problemList } from '../../messages/problems/problem.ts';
 import { subnetConflicts } from '../../state/subnet-conflicts.ts';
-import { NO_SUSPENSIONS, type Suspensions, suspensionsOf } from '../../state/suspended-pools.ts';
+import type { Problem } from '../../types.ts';
 import type { ClusterSubsystem } from '../cluster-subsystem.ts';
 import type { Context } from '../context.ts';
 import type { NetworkSubsystem } from '../network/subsystem.ts';
+
+/** The addresses of layer 2 pools that lbd must not allocate for now, and why. Services keep the VIPs that they have. */
+type Suspensions = { readonly ranges: readonly SuspendedRange[]; readonly problems: readonly Problem[] };
 
 /** Returns a function that finds the suspended addresses of layer 2 pools in the current state of the host, gossip and the cluster. */
 export function trackSuspensions(
@@ -16,7 +20,7 @@ export function trackSuspensions(
 ): () => Suspensions {
   return () => {
     const host = network.host();
-    if (host.vipNetworks === undefined) return NO_SUSPENSIONS;
+    if (host.vipNetworks === undefined) return { ranges: [], problems: [] };
     const config = currentConfig();
     const members = [...(election()?.swim.members().values() ?? [])].filter(
       ({ name }) => name !== config.host.name,
@@ -39,13 +43,13 @@ export function trackSuspensions(
       ],
       poolRanges: servingPools(config).flatMap(({ ranges }) => ranges),
     });
-    const hostSubnets = [...layer2Subnets(host), ...members.flatMap(subnetsOf)];
-    return suspensionsOf({
-      pools: config.pools,
-      networks: host.vipNetworks,
-      conflicts,
-      members,
-      hostSubnets,
-    });
+    return {
+      ranges: conflicts.flatMap(({ network: { ranges }, text }) =>
+        ranges.map((range) => ({ range, reason: `its subnet ${text}` })),
+      ),
+      problems: problemList(conflicts, ({ network: { name }, text }) =>
+        problem('subnet-overlaps', { network: name, reason: text }),
+      ),
+    };
   };
 }

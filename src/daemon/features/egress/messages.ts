@@ -21,8 +21,7 @@ const REASONS = {
   'no-common-subnet': 'this host shares no subnet with {hosts}, where replies may arrive',
   'other-uplink':
     'replies may arrive on a NIC with a default route, and this host shares no subnet with {hosts} there',
-  'not-enabled':
-    '{hosts} may become the owner of the VIP, but does not have [egress] enabled = true or runs an older lbd',
+  'not-enabled': '{hosts} may become the owner of the VIP, but does not have [egress] enabled = true',
   'no-block':
     'other hosts hold all egress source ports. They release unused ones, and at most 60 hosts can run pods with an egress IP',
   'not-agreed': "{hosts} does not know this host's source ports yet",

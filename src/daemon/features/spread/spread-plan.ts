@@ -27,7 +27,7 @@ export type PlainNode = BucketHost & {
 };
 
 /**
- * Why a host gets none of a VIP's traffic. `other-settings`: it has a different `[local] spread` or an older lbd, so the owner serves
+ * Why a host gets none of a VIP's traffic. `other-settings`: it has a different `[local] spread`, so the owner serves
  * alone. `untried` and `blocked`: its connectivity test is pending or failed. `cilium` and `calico`: eBPF bypasses lbd's rules.
  */
 export type SpreadBlocker = Exclude<SpreadAbility, 'able'>;

@@ -35,7 +35,7 @@ export type SpreadInputs = {
 
 const BLOCKER_TEXTS: Readonly<Record<SpreadBlocker, string>> = {
   'no-node': 'it is not a node',
-  'other-settings': 'it has different settings for spread or excluded Nodes, or runs an older lbd',
+  'other-settings': 'it has different settings for spread or excluded Nodes',
   untried: 'it has not yet verified that its replies reach clients',
   blocked: 'the network drops its replies to clients (docs/active-active.md)',
   cilium: SPREAD_REFUSALS.cilium,

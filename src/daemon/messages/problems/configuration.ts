@@ -101,7 +101,7 @@ export const CONFIGURATION_PROBLEMS = {
   },
   'spread-differs': {
     severity: 'warning',
-    text: '{host} prevents active-active for {addresses}: it has different settings for spread or excluded Nodes, or runs an older lbd',
+    text: '{host} prevents active-active for {addresses}: it has different settings for spread or excluded Nodes',
     remedy: 'ssh {host} cat /etc/lbd.toml | diff /etc/lbd.toml -',
     subjects: ['host'],
     meaning:

@@ -1,6 +1,26 @@
 import type { ProblemKinds } from './problem-kind.ts';
 
 export const HOST_PROBLEMS = {
+  'member-unsupported': {
+    severity: 'error',
+    text: '{host} runs lbd {version}, which is too old for this cluster: upgrade it to {minVersion} or later, or stop its lbd',
+    remedy: 'lbctl members',
+    subjects: ['host'],
+    scope: 'member',
+    meaning:
+      'A member is more than one minor version behind. Each layer 2 VIP still has one owner, but failovers can be slow, and features can fail.',
+    action:
+      'Upgrade that host, or stop lbd there. See the [supported upgrades](upgrades.md#supported-upgrades).',
+  },
+  'gossip-overflow': {
+    severity: 'warning',
+    text: "other hosts get only a part of this host's state, because these lists are too long for gossip: {lists}",
+    remedy: 'lbctl members --json',
+    meaning:
+      'Each list has [a limit](../internals/gossip-format.md#limits), which is lower while lbd 0.3 is a member. With too many `unreadyVips`, this host counts as unready for all `Local` Services. Other overflows can delay a move, or hide a fault from other hosts.',
+    action:
+      'Most lists grow with a fault, so fix the other problems of this host first, and finish any upgrade. If a list of selectors is named, use at most 12 different node selectors for routed pools, and 12 for their Services.',
+  },
   'member-dead': {
     severity: 'warning',
     text: '{host} is dead<: {reason}>',

@@ -45,15 +45,6 @@ export const SERVICE_PROBLEMS = {
       'An address in the pool is used by another device or needed by the cluster, so lbd does not allocate it.',
     action: "Free the address, or add it to the pool's `exclude` list.",
   },
-  'pool-suspended': {
-    severity: 'warning',
-    text: 'pool "{pool}" is suspended for new Services: {reason}',
-    remedy: 'lbctl members',
-    subjects: ['host', 'pool'],
-    meaning:
-      "A member runs lbd 0.2 or older, which takes every VIP outside the hosts' subnets for a routed one. So lbd allocates no such VIP from a layer 2 pool. Services keep their VIPs, and other pools work.",
-    action: 'Upgrade that host, or run `lbctl forget HOST` if it is gone. Allocation then resumes.',
-  },
   'subnet-overlaps': {
     severity: 'error',
     text: 'the subnet {reason}: lbd allocates no VIPs there',

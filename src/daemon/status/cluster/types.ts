@@ -59,7 +59,7 @@ export type ClusterHost = {
   readonly configDigest?: string;
   /** The revision of the configuration's ConfigMap that the host uses, if any. */
   readonly configMapRevision?: string;
-  /** The worst severity of `problems`. `unknown`: the host sends no report, because it is down or runs an older lbd. */
+  /** The worst severity of `problems`. `unknown`: the host sends no report, as when it is down. */
   readonly health: 'ok' | Problem['severity'] | 'unknown';
   readonly problems: readonly ClusterProblem[];
 };

@@ -33,7 +33,7 @@ test('the unready VIPs of one namespace change nothing for another', () => {
 });
 
 test('a host whose kube-proxy stops refuses all VIPs before it has checked each Service', () => {
-  assert.equal(isRefused(READY_VIP, vips('shop', 1, 33), ['shop/web']), true);
+  assert.equal(isRefused(READY_VIP, vips('shop', 1, 65), ['shop/web']), true);
   assert.equal(isRefused(READY_VIP, [...vips('a', 1, 33), ...vips('b', 2, 33)], ['shop/web']), true);
 });
 

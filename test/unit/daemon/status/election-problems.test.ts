@@ -197,16 +197,16 @@ test('electionProblems() does not require gossip when all VIPs are routed', () =
   assert.equal(found({ election: undefined, addresses: [address('virtual'), address('local')] }).length, 1);
 });
 
-test('memberOfMac() finds the member that has the MAC address in a conflict message', () => {
+test('memberOfMac() finds the member that has a MAC address', () => {
   const members = [
     member('edge-1', { isSelf: true, macs: ['02:00:00:00:00:01'] }),
     member('edge-2', { macs: ['02:00:00:00:00:02', '02:00:00:00:00:03'] }),
   ];
   const election = electionStatus({ members });
-  assert.equal(memberOfMac('02:00:00:00:00:03 claims it too', election), 'edge-2');
-  assert.equal(memberOfMac('02:00:00:00:00:01 claims it too', election), undefined);
-  assert.equal(memberOfMac('the kernel rejected it', election), undefined);
-  assert.equal(memberOfMac('02:00:00:00:00:03 claims it too', undefined), undefined);
+  assert.equal(memberOfMac('02:00:00:00:00:03', election), 'edge-2');
+  assert.equal(memberOfMac('02:00:00:00:00:01', election), undefined);
+  assert.equal(memberOfMac(undefined, election), undefined);
+  assert.equal(memberOfMac('02:00:00:00:00:03', undefined), undefined);
 });
 
 test('a host whose key others refuse is not called slow', () => {

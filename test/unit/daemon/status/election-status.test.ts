@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { GossipStatistics } from '../../../../src/daemon/state/gossip-statistics.ts';
+import { electionProblems } from '../../../../src/daemon/status/election-problems.ts';
 import {
   type ElectionInputs,
   electionOverview,
@@ -9,18 +10,23 @@ import {
   unplacedLayer2Vips,
   unusableSubnets,
 } from '../../../../src/daemon/status/election-status.ts';
+import { withFacts } from '../../../../src/daemon/status/member-facts.ts';
 import { NO_SUBNET } from '../../../../src/daemon/status/vip-location.ts';
 import type { Report } from '../../../../src/election/effects.ts';
 import type { Election } from '../../../../src/election/election.ts';
 import type { ElectionOptions } from '../../../../src/election/election-types.ts';
-import { NO_FACTS } from '../../../../src/election/facts/facts.ts';
+import { factsOf, NO_FACTS } from '../../../../src/election/facts/facts.ts';
 import type { MemberMeta, MemberName, SegmentKey, WantedVip } from '../../../../src/election/types.ts';
 import { CAPABILITY } from '../../../../src/election/wire/capability.ts';
+import { encodeMeta } from '../../../../src/election/wire/codec-meta.ts';
 import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
+import { hashText } from '../../../../src/election/wire/rank.ts';
 import { type Ip, parsePrefix } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import { decodeMeta, gossiped } from '../../../support/gossip-meta.ts';
 import { oneElection } from '../../../support/one-election.ts';
+import { buildElection, learn } from '../../builders/election.ts';
 
 const NOW = instant(1_000);
 const LATER = instant(10_000);
@@ -292,4 +298,62 @@ test('unplacedLayer2Vips() gives the reason for each host when all are excluded 
       `no host is eligible now: its externalTrafficPolicy is Local, and its endpoints are on n1, where no host is eligible: ${excluded(1)}`,
     ],
   );
+});
+
+function problemsOf(one: Election) {
+  const status = { ...electionOverview(one, FACTS), owners: [] };
+  return electionProblems({
+    election: status,
+    hostName: 'h0',
+    allocator: { holder: 'h0', self: true },
+    addresses: [],
+  });
+}
+
+test('a running member outside the support window is an error that names it, its version and the remedy', () => {
+  const members = [
+    { name: 'h1', meta: { capability: 0, version: '0.2.0', configDigest: 'ffffffff' } },
+    { name: 'h2', meta: { capability: 0 }, state: 'left' as const },
+    { name: 'h3', meta: { capability: 1, version: '0.3.0' } },
+  ];
+  const [found, ...others] = problemsOf(buildElection({ name: 'h0', members }));
+  assert.deepEqual(
+    [found?.code, found?.severity, found?.subjects, others],
+    ['member-unsupported', 'error', { host: 'h1' }, []],
+  );
+  assert.match(found?.text ?? '', /0\.2\.0.*upgrade it to 0\.3/);
+});
+
+test("an overflow in this host's gossip is a problem that names the list", () => {
+  const found = [16, 17].map((length) => {
+    const facts = gossiped({ conflictVips: Array.from({ length }, (_, index) => `10.0.0.${index}`) });
+    const one = buildElection({ name: 'h0', members: [{ name: 'h0', meta: { facts } }] });
+    return problemsOf(one).map(({ code, args }) => [code, args?.['lists']]);
+  });
+  assert.deepEqual(found, [[], [['gossip-overflow', 'conflictVips']]]);
+});
+
+test("withFacts() lists each member's facts, with the names that this host knows", () => {
+  const one = election();
+  const own = { outage: 'no-link', unreadyVips: [FREE], forgetRequests: ['h2', 'unknown'] } as const;
+  const old = decodeMeta(encodeMeta(meta(2, { facts: factsOf(own), oldestReader: 0 })));
+  learn(one, {
+    members: [
+      { name: 'h1', meta: { facts: gossiped(own) } },
+      { name: 'h2', meta: old },
+    ],
+  });
+  const { members } = withFacts(electionOverview(one, FACTS), one);
+  assert.deepEqual(JSON.parse(JSON.stringify(members.map(({ facts }) => facts))), [
+    {},
+    {
+      outage: 'no-link',
+      unreadyVips: { entries: [FREE], isPartial: false },
+      forgetRequests: {
+        entries: [`#${hashText('unknown').toString(16).padStart(8, '0')}`, 'h2'],
+        isPartial: false,
+      },
+    },
+    { outage: 'no-link' },
+  ]);
 });

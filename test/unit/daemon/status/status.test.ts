@@ -370,7 +370,10 @@ test('a Service that its shared address does not serve gets the reason, also on 
 });
 
 test('findProblems() names the member that a conflict is with', () => {
-  const conflicting = address(X, 'conflict', '02:00:00:00:00:02 claims it too');
+  const conflicting = {
+    ...address(X, 'conflict', '02:00:00:00:00:02 claims it too'),
+    otherMac: '02:00:00:00:00:02',
+  };
   const members = [member('host', { isSelf: true }), member('edge-2', { macs: ['02:00:00:00:00:02'] })];
   const election = electionStatus({ members, owners: [owner(X, { state: 'mine', owner: 'host' })] });
   assert.deepEqual(problems({ addresses: [conflicting], election }), [
@@ -382,7 +385,7 @@ test('findProblems() warns of an address that another member answers for too, wh
   const text = '02:00:00:00:00:02 answers for it too, for 3.0 s';
   const members = [member('host', { isSelf: true }), member('edge-2', { macs: ['02:00:00:00:00:02'] })];
   const election = electionStatus({ members, owners: [owner(X, { state: 'mine', owner: 'host' })] });
-  const addresses = [{ ...address(X, 'held'), disputed: text }];
+  const addresses = [{ ...address(X, 'held'), disputed: text, otherMac: '02:00:00:00:00:02' }];
   assert.deepEqual(problems({ ...NOWHERE, addresses, election }), [
     `warning: 192.0.2.10: ${text} (a NIC of edge-2)`,
   ]);

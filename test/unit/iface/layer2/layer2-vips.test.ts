@@ -388,6 +388,7 @@ test('an address stays held when a member claims it; status shows the claim only
     hear();
   }
   assert.equal(shown()?.state, 'held');
+  assert.equal(shown()?.otherMac, NEIGHBOUR);
   assert.match(shown()?.disputed ?? '', new RegExp(`^${NEIGHBOUR} answers for it too, for 3\\.0 s: `));
   host.advance(MEMBER_CONFLICT_VALID_MS + 1);
   assert.deepEqual([shown()?.state, shown()?.disputed, shown()?.reason], ['held', undefined, undefined]);

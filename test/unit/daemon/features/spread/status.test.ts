@@ -97,7 +97,7 @@ test('spreadStatus() names the host that prevents active-active', () => {
     {
       name: 'h2',
       share: 0,
-      reason: 'it has different settings for spread or excluded Nodes, or runs an older lbd',
+      reason: 'it has different settings for spread or excluded Nodes',
     },
     { name: 'h3', share: 0, reason: 'it is drained' },
   ]);
@@ -206,7 +206,7 @@ test('spreadProblems() names each host that prevents active-active or gets no sh
     [
       [
         'warning',
-        'h2 prevents active-active for 192.0.2.10 and 2 more: it has different settings for spread or excluded Nodes, or runs an older lbd',
+        'h2 prevents active-active for 192.0.2.10 and 2 more: it has different settings for spread or excluded Nodes',
         'ssh h2 cat /etc/lbd.toml | diff /etc/lbd.toml -',
       ],
       [

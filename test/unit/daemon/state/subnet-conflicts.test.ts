@@ -1,57 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type OtherHost, subnetConflicts } from '../../../../src/daemon/state/subnet-conflicts.ts';
-import { suspensionsOf } from '../../../../src/daemon/state/suspended-pools.ts';
-import type { Member } from '../../../../src/election/types.ts';
-import { formatRange, type Ip } from '../../../../src/lib/ip.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
 import { defaultRoute, ETH0 } from '../../../support/fake-host.ts';
-import {
-  configOf,
-  DMZ_POOL,
-  hostViewOf,
-  OUTSIDE_POOL,
-  prefix,
-  TWO_NICS,
-} from '../../../support/network-host.ts';
-
-function member(name: string, version: string, state = 'alive'): Member {
-  return { name, state, meta: { version } } as Member;
-}
-
-function suspended(toml: string, members: readonly Member[], hostSubnets: readonly string[] = []) {
-  const config = configOf(toml);
-  const { ranges, problems } = suspensionsOf({
-    pools: config.pools,
-    networks: hostViewOf(config).vipNetworks ?? [],
-    conflicts: [],
-    members,
-    hostSubnets: hostSubnets.map(prefix),
-  });
-  return [...ranges.map(({ range }) => formatRange(range)), ...problems.map(({ text }) => text)];
-}
-
-test('suspensionsOf() suspends layer 2 pools while a member runs a released version, and names it', () => {
-  const routed = '[[pool]]\naddresses = ["10.0.0.0/24"]\n';
-  assert.deepEqual(suspended(DMZ_POOL + routed, [member('h2', '0.3.0'), member('h4', '0.10.0')]), []);
-  assert.deepEqual(suspended(DMZ_POOL + routed, [member('h2', '0.3.0'), member('h3', '0.2.0')]), [
-    '203.0.113.0-203.0.113.7',
-    'pool "dmz" is suspended for new Services: h3 runs lbd 0.2.0, which would take its VIPs for routed ones; upgrade it',
-  ]);
-  assert.match(
-    suspended(DMZ_POOL, [member('h3', '0.2.0', 'left'), member('h2', '0.1.0')]).join(),
-    /: h2, h3 run versions of lbd before 0\.3\.0, .* or run "lbctl forget h3" if that host is gone$/,
-  );
-});
-
-test("suspensionsOf() leaves out the addresses in any host's subnet", () => {
-  const older = [member('h3', '0.2.0')];
-  assert.deepEqual(suspended(OUTSIDE_POOL, older, ['198.51.100.0/24', '198.51.100.8/31']), []);
-  const wide = OUTSIDE_POOL.replace('.8/30', '.0/24');
-  assert.deepEqual(suspended(wide, older, ['198.51.100.64/26', 'fd00::/64']).slice(0, -1), [
-    '198.51.100.0-198.51.100.63',
-    '198.51.100.128-198.51.100.255',
-  ]);
-});
+import { configOf, DMZ_POOL, hostViewOf, prefix, TWO_NICS } from '../../../support/network-host.ts';
 
 function conflicts(
   other: Partial<OtherHost>,
