@@ -1,11 +1,13 @@
 # Every target sets up what it needs (scripts/setup.sh) and is quick when there is nothing to set up.
 #
 #   make demo [ARGS=--keep]    the whole of lbd in a lab of network namespaces (root)
+#   make test-unit [ONLY=pattern]  the unit tests: no root, and only the packages of the build
 #   make test [ONLY=pattern]   unit tests, simulation, contract tests, the binary and labs (root); ONLY filters by path, else by test name
-#   make test-all [ONLY=pattern]   the same, plus slow labs, emulated machines and a real cluster
+#   make test-all [ONLY=pattern]   the same, plus slow labs, emulated machines and a real cluster. It runs only the files that
+#                              have not passed on this source tree; delete build/test-results.jsonl to start afresh
 #   make vm-test [ONLY=file]   only the emulated machines
 #   make sim-full [ONLY=file]  the simulation with as many seeds as its figures ask for: an hour or two
-#   make check                 types, lint and format, import layers and style, dead code
+#   make check                 types, lint and format, import layers and style, dead code, word budget and vocabulary
 #   make soak [SECONDS=60] [SEED=n]   the simulation and edits of pools with random seeds, or with one again
 #   make fuzz [PACKETS=10000000]      mutated packets of BGP, BFD and gossip through the decoders and into what is behind them: minutes
 #   make bench [ONLY=name]     every benchmark, or one
@@ -29,13 +31,16 @@ NODE := node_modules/.bin/node
 BIN := node_modules/.bin
 BUILD_BINARY := flock .cache/binary.lock $(NODE) scripts/build-sea.mjs
 
-.PHONY: help setup setup-tests setup-all setup-kubernetes demo test test-all vm-test sim-full check check-types check-lint check-layers check-dead bench soak fuzz binary deb chart apt-repo release docs format clean
+.PHONY: help setup setup-build setup-tests setup-all setup-kubernetes demo test-unit test test-all vm-test sim-full check check-types check-lint check-layers check-dead check-prose bench soak fuzz binary deb chart apt-repo release docs format clean
 
 help:
 	@sed -n 's/^#   //p' Makefile
 
 setup:
 	@scripts/setup.sh
+
+setup-build:
+	@scripts/setup.sh build
 
 binary: setup
 	@$(BUILD_BINARY)
@@ -74,11 +79,14 @@ setup-all: setup-kubernetes
 setup-kubernetes: setup
 	@scripts/setup.sh kubernetes
 
+test-unit: setup-build
+	@$(NODE) scripts/run-tests.ts --suite test/unit -- $(if $(ONLY),'$(ONLY)')
+
 test: setup-tests binary
-	@$(NODE) scripts/run-tests.ts $(if $(ONLY),'$(ONLY)')
+	@$(NODE) scripts/run-tests.ts -- $(if $(ONLY),'$(ONLY)')
 
 test-all: setup-all binary
-	@LBD_TESTS=all $(NODE) scripts/run-tests.ts $(if $(ONLY),'$(ONLY)')
+	@LBD_TESTS=all $(NODE) scripts/run-tests.ts --resume -- $(if $(ONLY),'$(ONLY)')
 
 vm-test: setup-all binary
 	@LBD_TESTS=all $(NODE) scripts/run-tests.ts 'test/vm/.*$(ONLY)'
@@ -95,9 +103,9 @@ fuzz: setup
 bench: setup-all binary
 	@ONLY='$(ONLY)' $(NODE) bench/run.ts $(if $(ONLY),'$(ONLY)')
 
-check: setup
-	@$(MAKE) --no-print-directory -j2 --output-sync=target --keep-going check-types check-lint check-layers check-dead
-	@echo 'check: types, lint, format, import layers and dead code are in order'
+check: setup-build
+	@$(MAKE) --no-print-directory -j2 --output-sync=target --keep-going check-types check-lint check-layers check-dead check-prose
+	@echo 'check: types, lint, format, import layers, dead code and prose are in order'
 
 check-types:
 	@$(BIN)/tsc -p .
@@ -111,10 +119,13 @@ check-layers:
 check-dead:
 	@$(BIN)/knip --no-progress
 
-docs: setup
+check-prose:
+	@$(NODE) scripts/check-prose.ts
+
+docs: setup-build
 	@$(NODE) scripts/write-reference.ts
 
-format: setup
+format: setup-build
 	@$(BIN)/biome check --write .
 
 clean:

@@ -22,6 +22,7 @@ import {
   rmSync,
   statSync,
   symlinkSync,
+  utimesSync,
   writeFileSync,
 } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -94,7 +95,9 @@ const stamp = inputsHash([
   readFileSync(import.meta.filename),
   nodeIdentity(),
 ]);
-if (!isBuilt(stamp)) buildExecutable(stamp);
+// Labs use the executable only if the stamp is newer than all sources, also after an edit that changes no byte of the bundle.
+if (isBuilt(stamp)) utimesSync(STAMP, new Date(), new Date());
+else buildExecutable(stamp);
 
 /**
  * Bundles everything into one CommonJS file. In that format, a dynamic import() stays lazy: esbuild turns it into a

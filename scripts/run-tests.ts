@@ -1,44 +1,64 @@
 /**
- * Runs the tests: `node scripts/run-tests.ts [PATTERN]`, with `LBD_TESTS=all` also the heavy ones. The last line is always
+ * Runs the tests: `node scripts/run-tests.ts [OPTIONS] [PATTERN]`, with `LBD_TESTS=all` also the heavy ones. The last line is always
  * `N passed, N failed, N skipped`; the exit status is 1 when a test failed or none ran.
  *
  * PATTERN is a regular expression. It selects the test files whose path it matches or, if there are none, the tests whose name
  * it matches.
+ *
+ *   --suite test/unit   selects only from this suite
+ *   --resume            records the results, and leaves out the files that have passed on this source tree
  */
 
 import { spawnSync } from 'node:child_process';
 import { existsSync, globSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
+import { parseArgs } from 'node:util';
 import { IS_TEST_ALL } from '../test/support/level.ts';
 import { emptyOutcome, type Outcome } from './tests/outcome.ts';
+import { precompile } from './tests/precompile.ts';
+import { RECORD_FILE, TestRecord } from './tests/record.ts';
 import { printSummary, type Usage } from './tests/report.ts';
 import { runFiles } from './tests/run-files.ts';
 import { runAll } from './tests/schedule.ts';
+import { hashSourceTree } from './tests/source-tree.ts';
 import { type Job, jobsOf, ROOT, SUITES, type Suite, suiteOf } from './tests/suites.ts';
 
 /** The unit of times in /proc, on every architecture that lbd is built for. */
 const CLOCK_TICK_MS = 10;
+/** For fewer processes, filling the compile cache takes longer than it saves. */
+const MIN_PRECOMPILED_JOBS = 10;
 
 // Most of the start of a test process is the compilation of the same modules.
 process.env['NODE_COMPILE_CACHE'] ??= join(ROOT, '.cache/compile');
 // See test/support/lab/lab-logs.ts.
 process.env['LBD_LAB_LOGS'] = '1';
 
-const pattern = process.argv[2];
+const { values: options, positionals } = parseArgs({
+  options: { suite: { type: 'string', default: 'test' }, resume: { type: 'boolean', default: false } },
+  allowPositionals: true,
+});
+const [pattern] = positionals;
 const status = await main(pattern === undefined ? undefined : new RegExp(pattern));
 // A process that a test left behind may hold a pipe to this one, which would wait for it.
 process.exit(status);
 
 async function main(only: RegExp | undefined): Promise<number> {
-  const { files, names } = select(only);
+  const { files: selected, names } = select(only);
+  const record = options.resume ? openRecord() : undefined;
+  const files = selected.filter((file) => names !== undefined || !record?.hasPassed(file));
+  const passedEarlier = selected.length - files.length;
+  if (passedEarlier > 0)
+    console.log(
+      `${passedEarlier} of ${selected.length} files have passed on this source tree; to run them again, delete ${RECORD_FILE}`,
+    );
   const filesOf = Map.groupBy(files, suiteOf);
   const outcomes: Outcome[] = [];
   const usages: Usage[] = [];
   let countedMs = childrenCpuMs();
 
   const runJob = async (job: Job): Promise<void> => {
-    outcomes.push(...(await runFiles(job, names)));
+    outcomes.push(...(await runAndRecord(job, names, record)));
     const cpuMs = childrenCpuMs();
     usages.push(usageOf(job, cpuMs - countedMs));
     countedMs = cpuMs;
@@ -47,7 +67,7 @@ async function main(only: RegExp | undefined): Promise<number> {
     const own = filesOf.get(suite) ?? [];
     const reason = suite.obstacle?.();
     if (reason !== undefined) {
-      outcomes.push({ ...emptyOutcome(), skips: own.map((title) => ({ title, reason })) });
+      outcomes.push({ ...emptyOutcome(suite.directory), skips: own.map((title) => ({ title, reason })) });
       return [];
     }
     // If the preparation fails, the tests run all the same and report what is missing.
@@ -57,16 +77,48 @@ async function main(only: RegExp | undefined): Promise<number> {
   };
 
   const chosen = SUITES.filter((suite) => filesOf.has(suite));
-  await runAll(chosen.flatMap(prepare), availableParallelism(), runJob);
+  const jobs = chosen.flatMap(prepare);
+  if (jobs.length >= MIN_PRECOMPILED_JOBS) await precompile(modulesOf(jobs));
+  await runAll(jobs, availableParallelism(), runJob);
 
-  printSummary(outcomes, usages);
+  const flaky = selected.flatMap((file) => record?.earlierFailures(file) ?? []);
+  printSummary(outcomes, usages, flaky);
   const hasFailed = outcomes.some(({ failures }) => failures.length > 0);
-  return hasFailed || outcomes.every(({ passed }) => passed === 0) ? 1 : 0;
+  const hasPassed = passedEarlier > 0 || outcomes.some(({ passed }) => passed > 0);
+  return hasPassed && !hasFailed ? 0 : 1;
+}
+
+function openRecord(): TestRecord | undefined {
+  const tree = hashSourceTree();
+  if (tree === undefined) console.log('this is not a git clone, so all files run and no result is recorded');
+  return tree && new TestRecord(tree);
+}
+
+/** Records failures at once, and passes when the process has exited. If it fails after its last file, any of them may be the cause. */
+async function runAndRecord(
+  job: Job,
+  names: RegExp | undefined,
+  record: TestRecord | undefined,
+): Promise<readonly Outcome[]> {
+  const isOfFile = ({ file }: Outcome): boolean => job.files.includes(file);
+  const outcomes = await runFiles(job, names, (failed) =>
+    record?.add(isOfFile(failed) ? [failed] : job.files.map((file) => ({ ...failed, file }))),
+  );
+  if (names === undefined && outcomes.every(isOfFile))
+    record?.add(outcomes.filter(({ failures }) => failures.length === 0));
+  return outcomes;
+}
+
+/** The test files that have a process of their own, and the programs that tests start. */
+function modulesOf(jobs: readonly Job[]): readonly string[] {
+  const hasLabs = jobs.some(({ suite }) => suite.needs === 'one lab');
+  const programs = hasLabs ? globSync('test/support/**/*.ts', { cwd: ROOT }) : [];
+  return [...jobs.flatMap(({ files }) => (files.length === 1 ? files : [])), ...programs];
 }
 
 /** The files to run, and the pattern for the names of their tests if `only` matches no path. */
 function select(only: RegExp | undefined): { readonly files: readonly string[]; readonly names?: RegExp } {
-  const all = globSync('test/**/*.test.ts', { cwd: ROOT }).sort();
+  const all = globSync(`${options.suite}/**/*.test.ts`, { cwd: ROOT }).sort();
   // A file outside of all suites would never run, and nobody would notice.
   const strays = all.filter((file) => suiteOf(file) === undefined);
   if (strays.length > 0) throw new Error(`no suite in scripts/tests/suites.ts has ${strays.join(', ')}`);

@@ -3,6 +3,7 @@
 # checks whether it is needed, so a run with nothing to do takes a fraction of a second.
 #
 #   setup.sh          installs what the build and the labs need; fails when something cannot be installed
+#   setup.sh build    installs only what the build needs, which is enough for `make check` and `make test-unit`
 #   setup.sh chart    installs only what `make chart` needs
 #   setup.sh demo     also installs BIRD for `make demo`, if it can
 #   setup.sh tests    also installs what `make test` needs
@@ -292,6 +293,7 @@ mkdir -p .cache
 (
   flock 8
   case ${1-} in
+    build) install_packages missing_build_packages 8>&- ;;
     chart) install_packages missing_chart_packages 8>&- ;;
     *) install_packages missing_packages 8>&- ;;
   esac

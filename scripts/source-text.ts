@@ -1,4 +1,4 @@
-/** Just enough of TypeScript's lexical grammar to find imports, comments, and words outside of comments and strings. */
+/** Just enough of TypeScript's lexical grammar to find imports, and words outside of comments and strings. */
 
 export type Import = {
   readonly specifier: string;
@@ -6,8 +6,6 @@ export type Import = {
   readonly typeOnly: boolean;
   readonly offset: number;
 };
-
-export type Comment = { readonly text: string; readonly offset: number };
 
 /** After one of these, a slash begins a regular expression; after anything else it is a division. */
 const BEFORE_REGEXP =
@@ -20,17 +18,7 @@ const QUOTES = ['"', "'"];
  * offsets and lines stay the same. Code inside a template's `${}` stays.
  */
 export function blank(source: string): string {
-  return scan(source).blanked;
-}
-
-/** The comments of a TypeScript or C file, with their delimiters. */
-export function commentsOf(source: string): readonly Comment[] {
-  return scan(source).comments;
-}
-
-function scan(source: string): { readonly blanked: string; readonly comments: readonly Comment[] } {
   const out = source.split('');
-  const comments: Comment[] = [];
   // For each open `${`, how many braces are open inside it.
   const templates: number[] = [];
   let at = 0;
@@ -41,10 +29,6 @@ function scan(source: string): { readonly blanked: string; readonly comments: re
   const eraseTo = (end: number): void => {
     erase(at, end);
     at = end;
-  };
-  const commentTo = (end: number): void => {
-    comments.push({ text: source.slice(at, end), offset: at });
-    eraseTo(end);
   };
   /** Skips template text: from after the opening backtick or a closing brace, to after the closing backtick or the next `${`. */
   const template = (): void => {
@@ -60,9 +44,9 @@ function scan(source: string): { readonly blanked: string; readonly comments: re
 
   while (at < source.length) {
     const char = source[at] ?? '';
-    if (source.startsWith('//', at)) commentTo(indexOrEnd(source, '\n', at));
+    if (source.startsWith('//', at)) eraseTo(indexOrEnd(source, '\n', at));
     else if (source.startsWith('/*', at))
-      commentTo(Math.min(indexOrEnd(source, '*/', at + 2) + 2, source.length));
+      eraseTo(Math.min(indexOrEnd(source, '*/', at + 2) + 2, source.length));
     else if (QUOTES.includes(char)) {
       const end = matchEnd(source, at, /(["'])(?:\\[\s\S]|(?!\1)[^\\\n])*/y);
       erase(at + 1, end);
@@ -85,7 +69,7 @@ function scan(source: string): { readonly blanked: string; readonly comments: re
       }
     }
   }
-  return { blanked: out.join(''), comments };
+  return out.join('');
 }
 
 /** Every module that the source names: static imports, re-exports and import() of a literal. */

@@ -4,6 +4,8 @@ export type Timing = { readonly title: string; readonly file: string; readonly d
 
 /** The result of one test file. */
 export type Outcome = {
+  readonly file: string;
+  tookMs: number;
   passed: number;
   /** Values that tests reported with `t.diagnostic()`. */
   figures: string[];
@@ -14,6 +16,6 @@ export type Outcome = {
   timings: Timing[];
 };
 
-export function emptyOutcome(): Outcome {
-  return { passed: 0, figures: [], lateErrors: [], failures: [], skips: [], timings: [] };
+export function emptyOutcome(file: string): Outcome {
+  return { file, tookMs: 0, passed: 0, figures: [], lateErrors: [], failures: [], skips: [], timings: [] };
 }

@@ -1,5 +1,6 @@
 import { inspect } from 'node:util';
 import type { Failure, Outcome } from './outcome.ts';
+import type { Entry } from './record.ts';
 
 /** The CPU time of one test process and its children. `files` is a path, or the number of files that shared the process. */
 export type Usage = { readonly suite: string; readonly files: string; readonly cpuMs: number };
@@ -11,7 +12,8 @@ const SLOW_MS = 1_000;
 const SLOW_SHOWN = 10;
 
 /** Prints a result line. If a test failed, also prints the failures and the output of the file. */
-export function printFile(file: string, outcome: Outcome, tookMs: number, output: string): void {
+export function printFile(outcome: Outcome, output: string): void {
+  const { file, tookMs } = outcome;
   const failed = outcome.failures.length;
   const skipped = outcome.skips.length > 0 ? `, ${outcome.skips.length} skipped` : '';
   const failures = failed > 0 ? `, ${failed} FAILED` : '';
@@ -34,7 +36,11 @@ function failureText({ place, error }: Failure): string {
 }
 
 /** Prints the summary of a run. Its last line is always `N passed, N failed, N skipped`. */
-export function printSummary(outcomes: readonly Outcome[], usages: readonly Usage[]): void {
+export function printSummary(
+  outcomes: readonly Outcome[],
+  usages: readonly Usage[],
+  flaky: readonly Entry[],
+): void {
   const passed = outcomes.reduce((sum, outcome) => sum + outcome.passed, 0);
   const failures = outcomes.flatMap((outcome) => outcome.failures);
   const skips = outcomes.flatMap((outcome) => outcome.skips);
@@ -50,6 +56,10 @@ export function printSummary(outcomes: readonly Outcome[], usages: readonly Usag
   for (const [reason, titles] of Map.groupBy(skips, (skip) => skip.reason)) {
     console.log(`\nskipped, ${reason}:`);
     for (const { title } of titles) console.log(`  ${title}`);
+  }
+  if (flaky.length > 0) {
+    console.log('\nfailed before it passed on the same source tree, so each is a bug in lbd or in the test:');
+    for (const { file, at, failures: titles } of flaky) console.log(`  ${file}, ${at}: ${titles.join('; ')}`);
   }
   if (failures.length > 0) {
     console.log('\nfailed (each in full above):');

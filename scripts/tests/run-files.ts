@@ -38,11 +38,12 @@ const SHARED_PROCESS = join(import.meta.dirname, 'shared-process.ts');
 
 /**
  * Runs the files and prints a result line for each. If a test failed, also prints the failures and the file's output. When the
- * process ends during a file, the next ones run in another process.
+ * process ends during a file, the next ones run in another process. `onFailure` is called as soon as a file has failed.
  */
 export async function runFiles(
   { suite, files }: Job,
   names: RegExp | undefined,
+  onFailure: (outcome: Outcome) => void,
 ): Promise<readonly Outcome[]> {
   const { fileLimitMs: limitMs, printsFigures, flags = [] } = suite;
   const isShared = files.length > 1;
@@ -56,13 +57,14 @@ export async function runFiles(
     const file = waiting.shift();
     timer.refresh();
     if (file === undefined) return undefined;
-    return { file, outcome: emptyOutcome(), output: [], startedAt: performance.now() };
+    return { file, outcome: emptyOutcome(file), output: [], startedAt: performance.now() };
   };
   let current = begin();
   const end = (tookMs?: number): void => {
     if (current === undefined) return;
     finish(current, names, printsFigures === true, tookMs);
     finished.push(current.outcome);
+    if (current.outcome.failures.length > 0) onFailure(current.outcome);
     current = begin();
   };
   const stream = run({
@@ -98,7 +100,8 @@ export async function runFiles(
     const { error } = data.details;
     const overMs = limit.signal.aborted ? limitMs : undefined;
     // The process failed after its last file: one of them left something open, or behind.
-    current ??= { file: files.join(', '), outcome: emptyOutcome(), output: [], startedAt: performance.now() };
+    const all = files.join(', ');
+    current ??= { file: all, outcome: emptyOutcome(all), output: [], startedAt: performance.now() };
     const title =
       isProcess(data) || isFile(data)
         ? endedHow(current.file, overMs, [...running.values()], error)
@@ -117,7 +120,9 @@ export async function runFiles(
 
   const left = [...waiting];
   end();
-  return left.length === 0 ? finished : [...finished, ...(await runFiles({ suite, files: left }, names))];
+  return left.length === 0
+    ? finished
+    : [...finished, ...(await runFiles({ suite, files: left }, names, onFailure))];
 }
 
 /** Prints the result of a file. */
@@ -132,7 +137,8 @@ function finish(
   }
   const isSilent = names !== undefined && outcome.passed + outcome.failures.length === 0;
   if (!printsFigures) outcome.figures = [];
-  if (!isSilent) printFile(file, outcome, tookMs, output.join('').slice(-MAX_OUTPUT_CHARS));
+  outcome.tookMs = tookMs;
+  if (!isSilent) printFile(outcome, output.join('').slice(-MAX_OUTPUT_CHARS));
 }
 
 /** @param overMs the time limit, if the file was killed because of it. */

@@ -9,13 +9,13 @@ export type Suite = {
   readonly directory: string;
   /** Only `make test-all` runs it. */
   readonly isHeavy?: boolean;
-  /** How many lab slots each of its processes uses. There is one slot per CPU. */
-  readonly needs?: 'one lab' | 'all labs';
+  /** What each of its processes takes of the machine (schedule.ts). One that needs only idle time must have `LOW_PRIORITY`. */
+  readonly needs?: 'one lab' | 'all labs' | 'idle time';
   /** How many of its processes run at the same time. */
   readonly concurrency: number;
   /** A process that finishes no file within this time is killed. */
   readonly fileLimitMs: number;
-  /** How many files share a process. Default: 1. A short file spends most of its CPU time on starting Node. */
+  /** How many files share a process. Default: 1. A short file spends most of its CPU time on starting Node and loading modules. */
   readonly filesPerProcess?: number;
   /** Node flags for the test processes. */
   readonly flags?: readonly string[];
@@ -37,13 +37,22 @@ const MINUTE_MS = 60_000;
 
 /** For tests that run lbd's commands outside of a lab. */
 const OWN_NETWORK = `--import=${join(import.meta.dirname, 'own-network.mjs')}`;
+const LOW_PRIORITY = `--import=${join(import.meta.dirname, 'low-priority.mjs')}`;
 
 /** Matches test files that change or measure something for their whole process, and so cannot share it. */
 const CHANGES_PROCESS =
   /process\.(?:chdir|exit|on|memoryUsage|cpuUsage)\(|process\.env\b[^;\n=]* = |setFlagsFromString/;
 
-/** In start order. The real cluster and labs mostly wait, so they come first and the other suites use the remaining CPU time. */
+/** In start order. The unit tests come first, so that a plain mistake shows at once. */
 export const SUITES: readonly Suite[] = [
+  {
+    directory: 'test/unit',
+    concurrency: CPUS + 1,
+    fileLimitMs: 20 * MINUTE_MS,
+    filesPerProcess: 100,
+    flags: [OWN_NETWORK],
+  },
+  { directory: 'test/system', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS, flags: [OWN_NETWORK] },
   {
     directory: 'test/cluster',
     isHeavy: true,
@@ -56,27 +65,21 @@ export const SUITES: readonly Suite[] = [
   {
     directory: 'test/netns',
     needs: 'one lab',
-    concurrency: CPUS,
+    concurrency: CPUS + 1,
     fileLimitMs: 20 * MINUTE_MS,
     obstacle: namespacesObstacle,
   },
   {
     directory: 'test/sim',
+    needs: 'idle time',
     concurrency: CPUS,
     // `make sim-full` takes an hour or two.
-    fileLimitMs: (process.env['LBD_SIM'] === 'full' ? 720 : 20) * MINUTE_MS,
-    flags: SIMULATION_FLAGS,
+    fileLimitMs: (process.env['LBD_SIM'] === 'full' ? 720 : 60) * MINUTE_MS,
+    flags: [...SIMULATION_FLAGS, LOW_PRIORITY],
   },
   { directory: 'test/contract', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS },
   { directory: 'test/binary', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS, flags: [OWN_NETWORK] },
   { directory: 'test/package', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS },
-  {
-    directory: 'test/unit',
-    concurrency: CPUS,
-    fileLimitMs: 20 * MINUTE_MS,
-    filesPerProcess: 24,
-    flags: [OWN_NETWORK],
-  },
   { directory: 'test/artifacts', isHeavy: true, concurrency: CPUS, fileLimitMs: 40 * MINUTE_MS },
   {
     directory: 'test/slow',

@@ -29,7 +29,7 @@ describe('the addon under AddressSanitizer and UndefinedBehaviorSanitizer', { sk
       // Run the file without the test runner, whose child processes would be instrumented as well.
       const environment = { ...process.env };
       delete environment['NODE_TEST_CONTEXT'];
-      const run = spawnSync(process.execPath, [ownNetwork, join(root, 'test/unit/sys', file)], {
+      const run = spawnSync(process.execPath, [ownNetwork, join(root, file)], {
         encoding: 'utf8',
         timeout: 900_000,
         env: {

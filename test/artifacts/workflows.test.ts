@@ -24,5 +24,5 @@ test('actionlint accepts the workflows', { skip: skipWithout(ACTIONLINT) }, () =
 });
 
 test('shellcheck accepts the scripts that only the workflows run', { skip: skipWithout(SHELLCHECK) }, () => {
-  assertClean(SHELLCHECK, ['.ci/run', 'scripts/publish.sh']);
+  assertClean(SHELLCHECK, ['.ci/run', '.ci/nightly', 'scripts/publish.sh']);
 });

@@ -1,4 +1,4 @@
-import { existsSync, globSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { StatusDocument } from '../../src/daemon/types.ts';
@@ -32,10 +32,14 @@ const OBSERVER = fileURLToPath(new URL('observe-addresses.ts', import.meta.url))
 export const BINARY: string = process.env['LBD_BINARY'] ?? (isFresh(BUILT) ? BUILT : 'source');
 
 function isFresh(binary: string): boolean {
-  if (!existsSync(binary)) return false;
-  const builtAt = statSync(binary).mtimeMs;
-  const sources = globSync(['src/**/*.ts', 'native/*.{c,h}'], { cwd: ROOT });
-  return sources.every((file) => statSync(join(ROOT, file)).mtimeMs < builtAt);
+  const stamp = `${binary}.stamp`;
+  if (!existsSync(binary) || !existsSync(stamp)) return false;
+  const builtAt = statSync(stamp).mtimeMs;
+  // Each lab file runs this, and globSync() takes several times as long.
+  return ['src', 'native']
+    .flatMap((folder) => readdirSync(join(ROOT, folder), { recursive: true, withFileTypes: true }))
+    .filter(({ name }) => /^[^.].*\.(?:ts|c|h)$/.test(name))
+    .every(({ parentPath, name }) => statSync(`${parentPath}/${name}`).mtimeMs < builtAt);
 }
 
 export type ScenarioLbdOptions = Omit<LbdOptions, 'toml'> & {

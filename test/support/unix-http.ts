@@ -1,5 +1,5 @@
-import { request } from 'node:http';
 import { LbdError } from '../../src/lib/errors.ts';
+import { request } from './node-http.ts';
 import { TIMEOUT_MS } from './wait.ts';
 
 export type UnixAnswer = { readonly code: number; readonly text: string };

@@ -3,7 +3,10 @@ import { errorText, LbdError } from '../../src/lib/errors.ts';
 export type WaitOptions = {
   /** Default: `TIMEOUT_MS`. Name one only if it has to be longer. */
   readonly timeoutMs?: number;
-  /** Default: a tenth of the time that it has waited, from 10 to 100 ms. Polling a lab takes CPU time from all tests. */
+  /**
+   * Default: a tenth of the time that it has waited, or three times what the probe took if that is more,
+   * from 10 to 100 ms. Polling a lab takes CPU time from all tests.
+   */
   readonly everyMs?: number;
   /** What the caller waits for. The error message reads "waited 60000 ms for <describe>". */
   readonly describe: string;
@@ -29,6 +32,7 @@ export async function waitFor<T>(
   const deadline = startedAt + timeoutMs;
   let last = 'nothing';
   for (;;) {
+    const probedAt = performance.now();
     try {
       const value = await probe();
       if (value !== undefined && value !== null && value !== false) return value;
@@ -41,8 +45,8 @@ export async function waitFor<T>(
       const seen = last.length > LONGEST_TEXT ? `${last.slice(0, LONGEST_TEXT)}…` : last;
       throw new LbdError('wait.timeout', `waited ${timeoutMs} ms for ${options.describe}; last: ${seen}`);
     }
-    const tenthMs = (now - startedAt) / 10;
-    await sleep(options.everyMs ?? Math.min(Math.max(tenthMs, SHORTEST_INTERVAL_MS), LONGEST_INTERVAL_MS));
+    const pauseMs = Math.max((now - startedAt) / 10, 3 * (now - probedAt), SHORTEST_INTERVAL_MS);
+    await sleep(options.everyMs ?? Math.min(pauseMs, LONGEST_INTERVAL_MS));
   }
 }
 

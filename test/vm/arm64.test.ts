@@ -20,12 +20,12 @@ import { configure, holds, serve, startWebServer, VIP } from './support/story.ts
 const ROOT = join(import.meta.dirname, '../..');
 const VERSION = '0.1.0';
 /** It measures milliseconds, for which an emulated machine is too slow. */
-const MEASURES_TIME = 'sockets/pulse.test.ts';
+const MEASURES_TIME = 'test/unit/sys/sockets/pulse.test.ts';
 /** Fewer random arguments. */
 const QUICKER = 'LBD_TEST_RUNS=20';
 const TIMEOUT_MS = 600_000;
 /** The tests of the addon, and what they import. */
-const SOURCES = ['{src/lib,src/sys,test/unit/sys}/**/*.ts', 'test/support/{wait,level}.ts'];
+const SOURCES = ['{src/lib,src/sys,test/unit/sys,test/system/sys}/**/*.ts', 'test/support/{wait,level}.ts'];
 
 describe('lbd for arm64 on a machine with pages of 16 KiB', {
   skip: SKIP_ARM64 || (await imageObstacle('trixie-arm64')),
@@ -72,7 +72,7 @@ describe('lbd for arm64 on a machine with pages of 16 KiB', {
       `mkdir /srv/lbd && curl -fsS ${REPOSITORY_URL}/${VERSION}/tests.tar | tar -x -C /srv/lbd`,
     );
     for (const file of ADDON_TESTS.filter((name) => name !== MEASURES_TIME)) {
-      const { stdout } = await machine.run(`cd /srv/lbd && ${QUICKER} ./node test/unit/sys/${asJs(file)}`, {
+      const { stdout } = await machine.run(`cd /srv/lbd && ${QUICKER} ./node ${asJs(file)}`, {
         timeoutMs: TIMEOUT_MS,
       });
       const passed = Number(/^\S+ pass (\d+)$/m.exec(stdout)?.[1]);

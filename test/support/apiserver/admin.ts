@@ -5,7 +5,8 @@
  */
 
 import { rmSync } from 'node:fs';
-import { createServer, type IncomingMessage, type Server } from 'node:http';
+import type { IncomingMessage, Server } from 'node:http';
+import { createServer } from '../node-http.ts';
 import { Client } from './client.ts';
 import type { KubeObject } from './json.ts';
 import type { ApiServer } from './server.ts';

@@ -1,7 +1,7 @@
-import { request } from 'node:http';
 import { request as requestHttps } from 'node:https';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { labTimeMs } from '../lab/lab-time.ts';
+import { request } from '../node-http.ts';
 
 /**
  * A program for a host of the lab: `node http-load.ts <ip or URL> <requests per second> <timeout in ms>`. Sends each request on a new connection

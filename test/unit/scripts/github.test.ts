@@ -8,6 +8,7 @@ import { test } from 'node:test';
 import { load } from 'js-yaml';
 import manifest from '../../../package.json' with { type: 'json' };
 import { releaseDirectory } from '../../../scripts/packages/release-obstacle.ts';
+import { SUITES } from '../../../scripts/tests/suites.ts';
 import { temporaryDirectory } from '../cli/support/fake-daemon.ts';
 
 type Strings = Readonly<Record<string, string>>;
@@ -21,6 +22,10 @@ type Job = {
   readonly needs?: string | readonly string[];
   readonly permissions?: Strings;
   readonly environment?: unknown;
+  readonly strategy?: {
+    readonly 'fail-fast': boolean;
+    readonly matrix: { readonly suites: readonly string[] };
+  };
   readonly steps?: readonly Step[];
 };
 type Workflow = { readonly permissions: Strings; readonly jobs: Readonly<Record<string, Job>> };
@@ -64,6 +69,18 @@ test('CI has what the tests need in order not to be skipped, and neither secrets
   assert.match(stepWith('/.ci/run', steps).run ?? '', / --privileged .* debian:\d+ /);
   assert.deepEqual(CI.permissions, { contents: 'read' });
   assert.doesNotMatch(read('.github/workflows/ci.yml'), /secrets|write|pull_request_target/);
+});
+
+test('the nightly workflow runs every suite once, and each heavy one in a job that no other can cancel', () => {
+  const { strategy } = workflow('.github/workflows/nightly.yml').jobs['test'] ?? {};
+  assert.equal(strategy?.['fail-fast'], false);
+  const jobs = strategy.matrix.suites.map((names) => names.split('|').map((name) => `test/${name}`));
+  assert.deepEqual(jobs.flat().sort(), SUITES.map(({ directory }) => directory).sort());
+  for (const { directory } of SUITES.filter(({ isHeavy }) => isHeavy))
+    assert.deepEqual(
+      jobs.find((job) => job.includes(directory)),
+      [directory],
+    );
 });
 
 test('only jobs that come after the tests and the build can write, and they build nothing', () => {

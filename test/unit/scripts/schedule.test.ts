@@ -7,7 +7,10 @@ import { SUITES } from '../../../scripts/tests/suites.ts';
 /** Runs three jobs of each suite on two CPUs, all equally long. Returns the suites that run together in each round. */
 async function rounds(names: readonly string[]): Promise<readonly string[]> {
   const jobs = SUITES.filter(({ directory }) => names.includes(directory.replace('test/', '')))
-    .map((suite) => ({ ...suite, concurrency: 2 }))
+    .map((suite) => ({
+      ...suite,
+      concurrency: ['test/unit', 'test/netns'].includes(suite.directory) ? 3 : 2,
+    }))
     .flatMap((suite) => [1, 2, 3].map(() => ({ suite, files: [] })));
   const running: { readonly name: string; readonly finish: () => void }[] = [];
   const done = runAll(
@@ -27,21 +30,23 @@ async function rounds(names: readonly string[]): Promise<readonly string[]> {
   return found;
 }
 
-test('no lab and only one other process runs beside a real cluster', async () => {
-  assert.deepEqual(await rounds(['cluster', 'netns', 'unit']), [
-    'cluster unit',
-    'cluster unit',
-    'cluster unit',
-    'netns netns',
-    'netns',
+test('the unit tests run before the labs, and the simulation takes no slot from either', async () => {
+  assert.deepEqual(await rounds(['netns', 'sim', 'unit']), [
+    'unit unit unit sim sim',
+    'netns netns netns sim',
   ]);
 });
 
-test('labs of all suites share the CPUs, with one other process beside them', async () => {
-  assert.deepEqual(await rounds(['netns', 'unit', 'slow']), [
-    'netns netns unit',
-    'netns unit unit',
-    'slow slow',
-    'slow',
+test('no lab and only one other process runs beside a real cluster, which starts after the unit tests', async () => {
+  assert.deepEqual(await rounds(['cluster', 'netns', 'unit', 'contract']), [
+    'unit unit unit',
+    'cluster contract',
+    'cluster contract',
+    'cluster contract',
+    'netns netns netns',
   ]);
+});
+
+test('heavy labs have a CPU each', async () => {
+  assert.deepEqual(await rounds(['slow', 'vm']), ['slow slow', 'slow vm', 'vm vm']);
 });

@@ -1,16 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import {
-  chmodSync,
-  chownSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { Agent, type RequestOptions, request } from 'node:http';
 import { createConnection, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -24,7 +15,6 @@ import {
 } from '../../../../../src/daemon/run/control/control-server.ts';
 import { LbdError } from '../../../../../src/lib/errors.ts';
 import { type Logger, SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
-import { shareWithGroup } from '../../../../../src/sys/files/group.ts';
 import { waitFor } from '../../../../support/wait.ts';
 
 const QUICK: ControlLimits = { maxConnections: 64, requestTimeoutMs: 200, idleTimeoutMs: 300 };
@@ -133,25 +123,6 @@ test('HEAD is answered without a body', async (t) => {
 test('only the owner and group can use the socket, and the server creates its directory', async (t) => {
   const path = await listening(t, STATUS, { path: join(temporaryDirectory(t), 'a', 'b', 'lbd.sock') });
   assert.equal(statSync(path).mode & 0o777, 0o660);
-});
-
-const needsRoot = process.geteuid?.() !== 0 && 'needs root, to be somebody else';
-
-test('shareWithGroup() gives exactly one more group access to the socket', {
-  skip: needsRoot,
-}, async (t) => {
-  const path = await listening(t, STATUS, { path: join(temporaryDirectory(t), 'open', 'lbd.sock') });
-  chmodSync(join(path, '..', '..'), 0o711);
-  const [own, second, other] = [4_001, 4_002, 4_003];
-  chownSync(path, 0, own);
-  const mayConnect = (gid: number): boolean => {
-    const script = `require('node:net').connect(${JSON.stringify(path)}).on('connect', () => process.exit(0))`;
-    const options = { uid: 65_534, gid, cwd: '/', env: {} };
-    return spawnSync(process.execPath, ['--eval', script], options).status === 0;
-  };
-  assert.deepEqual([own, second, other].map(mayConnect), [true, false, false]);
-  shareWithGroup(path, second);
-  assert.deepEqual([own, second, other].map(mayConnect), [true, true, false]);
 });
 
 test('the server answers 404 for an unknown path and lists the known ones', async (t) => {

@@ -4,7 +4,6 @@ import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { connect, createServer, type Socket } from 'node:net';
 import { afterEach, test } from 'node:test';
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { PulseUpdate } from '../../../../../src/election/failure-detector/detector-types.ts';
 import { Envelope } from '../../../../../src/election/io/crypto/envelope.ts';
 import { type GossipKey, newKey } from '../../../../../src/election/io/crypto/key-ring.ts';
@@ -16,7 +15,6 @@ import {
   Transport,
   type TransportOptions,
 } from '../../../../../src/election/io/transport/transport.ts';
-import { UdpSockets } from '../../../../../src/election/io/transport/udp-sockets.ts';
 import type {
   Endpoint,
   MemberName,
@@ -32,13 +30,10 @@ import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
 import { after, type Instant } from '../../../../../src/lib/time.ts';
 import { bootTimeMs } from '../../../../../src/sys/clock.ts';
-import { AF_INET, SOCK_RAW } from '../../../../../src/sys/constants.ts';
 import { sockaddrInet } from '../../../../../src/sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../../../src/sys/sockets/socket.ts';
 import { sleep, waitFor } from '../../../../support/wait.ts';
 
-const IPPROTO_UDP = 17;
-const SKIP_RAW = process.getuid?.() === 0 ? false : 'needs root: it makes datagrams itself';
 const PORT = 20_000 + (process.pid % 20_000);
 const KEYS = [newKey()];
 const ALICE_IP = '127.0.0.11' as Ip;
@@ -617,33 +612,6 @@ test('a datagram that is not from lbd is refused', async () => {
   closers.push(() => socket.close());
   socket.send('GET / HTTP/1.1', PORT, BOB_IP);
   assert.equal(await bob.refusals('size'), 1);
-});
-
-test('datagrams with a wrong checksum do not wake lbd, and close no socket', { skip: SKIP_RAW }, async () => {
-  const opened: Ip[] = [];
-  const sockets = new UdpSockets({
-    port: PORT,
-    pulseByte: 1,
-    bind: [BOB_IP],
-    logger: SILENT_LOGGER,
-    onPacket: () => {},
-    onSocketsChanged: () => opened.push(BOB_IP),
-  });
-  closers.push(() => sockets.close());
-  await sockets.start();
-  const sender = new RawSocket(AF_INET, SOCK_RAW, IPPROTO_UDP);
-  closers.push(() => sender.close());
-  // The kernel verifies up to 76 bytes at once.
-  const datagram = Buffer.alloc(100);
-  for (const [index, field] of [PORT, PORT, datagram.length, 0xbad].entries())
-    datagram.writeUInt16BE(field, 2 * index);
-  // More than the addon accepts from a broken descriptor, each with its own wake-up.
-  for (let count = 0; count < 1_500; count++) {
-    sender.send(datagram, sockaddrInet(Uint8Array.of(127, 0, 0, 12), 0));
-    await nextTurn();
-  }
-  await sleep(250);
-  assert.equal(opened.length, 1, 'the socket was closed and opened anew');
 });
 
 test('a correctly sealed message with invalid content is refused with a reason', async () => {

@@ -201,17 +201,17 @@ describe('checkAccess()', () => {
     assert.match(report.kubeconfig.problem, /is accessible to every user of this host \(mode 0644\)/);
   });
 
-  it('distinguishes a file that this user may not read from a missing one', {
-    skip: process.geteuid?.() !== 0,
-  }, async () => {
+  it('distinguishes a file that this user may not read from a missing one', async () => {
     const path = harness.kubeconfig();
     chmodSync(harness.directory, 0o755);
-    process.seteuid?.(65_534);
+    chmodSync(path, 0);
+    const isRoot = process.geteuid?.() === 0;
+    if (isRoot) process.seteuid?.(65_534);
     try {
       assert.deepEqual(await checked(path), { kubeconfig: { kind: 'unseen' }, api: undefined });
       assert.equal((await checked(`${path}-none`)).kubeconfig.kind, 'missing');
     } finally {
-      process.seteuid?.(0);
+      if (isRoot) process.seteuid?.(0);
     }
   });
 

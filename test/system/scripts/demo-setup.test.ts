@@ -103,3 +103,10 @@ test('make chart installs no tools for other architectures, other packages or la
   const { log } = make(t, 'chart', { lacks: ['npm', 'gcc', 'mksquashfs', ...others] });
   assert.deepEqual(log.join('\n').match(/(?<=--no-install-recommends ).*/g), ['npm gcc squashfs-tools']);
 });
+
+test('make test-unit needs neither root, the tools of the labs nor the executable', (t) => {
+  const lacks = ['ip', 'nft', 'tcpdump', 'kubectl', 'bird', 'python3'];
+  assert.deepEqual(make(t, 'test-unit', { lacks, uid: 1000 }).log, [
+    'node scripts/run-tests.ts --suite test/unit --',
+  ]);
+});

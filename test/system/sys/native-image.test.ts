@@ -19,7 +19,7 @@ import { join } from 'node:path';
 import { after, describe, it } from 'node:test';
 import { LbdError } from '../../../src/lib/errors.ts';
 import { extractionDirectories, loadFromImage } from '../../../src/sys/native-image.ts';
-import { asUnprivileged, openDescriptors } from './support.ts';
+import { asUnprivileged, openDescriptors } from '../../unit/sys/support.ts';
 
 const workspace = mkdtempSync(join(tmpdir(), 'lbd-image-'));
 after(() => rmSync(workspace, { recursive: true }));

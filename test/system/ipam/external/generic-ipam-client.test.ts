@@ -13,7 +13,7 @@ import type { WantedRecord } from '../../../../src/ipam/external/types.ts';
 import { GenericIpamClient } from '../../../../src/ipam/io/generic-ipam-client.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import { compareIps } from '../../../../src/lib/ip.ts';
-import { ip, range } from '../fixtures.ts';
+import { ip, range } from '../../../unit/ipam/fixtures.ts';
 
 const PAGE = readFileSync(new URL('../../../../docs/reference/ipam-api.md', import.meta.url), 'utf8');
 const POOLS = [{ name: 'web', ranges: [range('192.0.2.0/24')] }];

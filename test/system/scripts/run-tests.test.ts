@@ -8,6 +8,7 @@ import { after, before, describe, test } from 'node:test';
 const RUNNER = [
   'scripts/run-tests.ts',
   'scripts/tests',
+  'scripts/git.ts',
   'scripts/simulation-flags.ts',
   'test/support/level.ts',
 ];

@@ -15,7 +15,7 @@ import { type TestContext, test } from 'node:test';
 import { keyText, newKey } from '../../../../../src/election/io/crypto/key-ring.ts';
 import { lbdCommand } from '../../../../support/lab/lab-lbd.ts';
 import { BINARY } from '../../../../support/scenario.ts';
-import { Child } from '../../child.ts';
+import { Child } from '../../../../unit/daemon/child.ts';
 
 const [LBD = '', ...LBD_ARGUMENTS] = lbdCommand('lbd', BINARY);
 const LBD_RUN = [LBD, ...LBD_ARGUMENTS, 'run'].map((word) => `'${word}'`).join(' ');

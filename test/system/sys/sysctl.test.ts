@@ -12,7 +12,7 @@ import {
   sysctlPath,
   writeSysctl,
 } from '../../../src/sys/sysctl.ts';
-import { asUnprivileged } from './support.ts';
+import { asUnprivileged } from '../../unit/sys/support.ts';
 
 const root = mkdtempSync(join(tmpdir(), 'lbd-sysctl-'));
 after(() => rmSync(root, { recursive: true }));

@@ -6,7 +6,7 @@ import { checkKeys } from '../../../../src/cli/check/check-keys.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { GossipConfig } from '../../../../src/config/types.ts';
 import { keyText, newKey } from '../../../../src/election/io/crypto/key-ring.ts';
-import { temporaryDirectory } from '../support/fake-daemon.ts';
+import { temporaryDirectory } from '../../../unit/cli/support/fake-daemon.ts';
 
 const GROUP = 4_711;
 const isRoot = process.getuid?.() === 0;

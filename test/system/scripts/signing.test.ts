@@ -7,7 +7,7 @@ import { fingerprintOf, withKey } from '../../../scripts/packages/signing.ts';
 import { skipWithout } from '../../package/support/built.ts';
 import { MANUAL_VERSION, manualCommands } from '../../package/support/manual.ts';
 import { makeKey } from '../../package/support/signing-key.ts';
-import { temporaryDirectory } from '../cli/support/fake-daemon.ts';
+import { temporaryDirectory } from '../../unit/cli/support/fake-daemon.ts';
 
 const skip = skipWithout('gpg', 'gpgconf');
 

@@ -43,7 +43,7 @@ import type { Instant } from '../../../src/lib/time.ts';
 import { readRuntimeFile, writeRuntimeFile } from '../../../src/sys/files/runtime-file.ts';
 import { replaceStateFile } from '../../../src/sys/files/state-file.ts';
 import { waitFor } from '../../support/wait.ts';
-import { pool, service } from '../ipam/fixtures.ts';
+import { pool, service } from '../../unit/ipam/fixtures.ts';
 
 type Kept = {
   readonly name: string;

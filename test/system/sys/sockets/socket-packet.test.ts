@@ -10,7 +10,7 @@ const source = (path: string): string => new URL(`../../../../src/sys/${path}`, 
 const PREAMBLE = `
   import assert from 'node:assert/strict';
   import { execFileSync } from 'node:child_process';
-  import { native, receive } from '${new URL('../support.ts', import.meta.url).href}';
+  import { native, receive } from '${new URL('../../../unit/sys/support.ts', import.meta.url).href}';
   import * as c from '${source('constants.ts')}';
   import { parseSockaddrInet6, parseSockaddrPacket, sockaddrInet6, sockaddrPacket } from '${source('sockets/sockaddr.ts')}';
   import { ethernetProtocol, RawSocket } from '${source('sockets/socket.ts')}';

@@ -7,7 +7,7 @@ import { releaseDirectory, releaseObstacle } from '../../../scripts/packages/rel
 import { fingerprintOf, withKey } from '../../../scripts/packages/signing.ts';
 import { skipWithout } from '../../package/support/built.ts';
 import { makeKey } from '../../package/support/signing-key.ts';
-import { temporaryDirectory } from '../cli/support/fake-daemon.ts';
+import { temporaryDirectory } from '../../unit/cli/support/fake-daemon.ts';
 
 const ROOT = join(import.meta.dirname, '../../..');
 

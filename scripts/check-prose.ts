@@ -1,0 +1,24 @@
+/** The editorial rules of `make check`: the length of the pages, and the vocabulary of the pages and the code. */
+
+import { globSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { PAGES, type Page, ROOT, USER_PAGES } from '../test/unit/docs/pages.ts';
+import { checkPage, checkUserPages } from './prose/check-pages.ts';
+import { avoidedInPage, avoidedInSource, avoidedInTestNames } from './prose/check-vocabulary.ts';
+
+function filesOf(pattern: string): readonly Page[] {
+  return globSync(pattern, { cwd: ROOT }).map((path) => ({
+    path,
+    text: readFileSync(join(ROOT, path), 'utf8'),
+  }));
+}
+
+const findings = [
+  ...PAGES.flatMap(checkPage),
+  ...checkUserPages(USER_PAGES),
+  ...PAGES.flatMap(avoidedInPage),
+  ...filesOf('{src,native}/**/*.{ts,c,h}').flatMap(avoidedInSource),
+  ...filesOf('test/**/*.ts').flatMap(avoidedInTestNames),
+];
+for (const finding of findings) console.error(finding);
+if (findings.length > 0) process.exitCode = 1;
