@@ -75,6 +75,8 @@ export const SUITES: readonly Suite[] = [
     concurrency: CPUS,
     // `make sim-full` takes an hour or two.
     fileLimitMs: (process.env['LBD_SIM'] === 'full' ? 720 : 60) * MINUTE_MS,
+    // All files run the same code, and V8 spends more than a third of a single file's time on optimising it.
+    filesPerProcess: 100,
     flags: [...SIMULATION_FLAGS, LOW_PRIORITY],
   },
   { directory: 'test/contract', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS },

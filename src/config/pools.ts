@@ -10,7 +10,7 @@ import {
 } from '../lib/ip.ts';
 import { DEFAULT_POOL, DHCP } from './defaults.ts';
 import { DHCP_HINT, type KeyPath, quote } from './problem.ts';
-import { poolKeys } from './schema/pool-schema.ts';
+import { poolKeySchema } from './schema/pool-schema.ts';
 
 /** An IPv4 pool with more than 2^20 addresses probably has a mistyped prefix length. */
 const MAX_LIKELY_V4_POOL_SIZE = 1n << 20n;
@@ -42,9 +42,8 @@ type RangeEntry = {
 export function poolProblems(pools: unknown, locations: KeyLocator): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   const entries = pools.flatMap((pool, index) => entriesOf(pool, index));
-  const keys = new Set(Object.keys(poolKeys()));
   return [
-    ...pools.flatMap((pool, index) => missingAddresses(pool, index, keys)),
+    ...pools.flatMap((pool, index) => missingAddresses(pool, index)),
     ...duplicateNames(pools, locations),
     ...overlapErrors(entries, pools, locations),
     ...entries.flatMap(unusableAddresses),
@@ -67,9 +66,10 @@ export function parsedRanges(list: unknown): readonly { text: string; range: IpR
 }
 
 /** Reports a pool without `addresses`. Skips the packaged file's empty pool, and pools with an unknown key, which may be the typo. */
-function missingAddresses(pool: unknown, index: number, keys: ReadonlySet<string>): readonly PoolProblem[] {
+function missingAddresses(pool: unknown, index: number): readonly PoolProblem[] {
   if (typeof pool !== 'object' || pool === null || isEmptyPool(pool)) return [];
-  if (Object.hasOwn(pool, 'addresses') || !Object.keys(pool).every((key) => keys.has(key))) return [];
+  if (Object.hasOwn(pool, 'addresses') || !Object.keys(pool).every((key) => poolKeySchema(key) !== undefined))
+    return [];
   const hint = Object.hasOwn(pool, 'subnets')
     ? '; "subnets" only describes the network of a layer 2 pool: did you mean "addresses"?'
     : '';

@@ -167,10 +167,11 @@ export class FakeHost {
   advance(ms: number): this {
     const until = instant(this.now + ms);
     for (let steps = 0; steps < 100_000; steps++) {
-      const expiry = Math.min(...[...this.kernel.values()].map((address) => address.expiresAt));
+      let expiry = Number.POSITIVE_INFINITY;
+      for (const { expiresAt } of this.kernel.values()) expiry = Math.min(expiry, expiresAt);
       const next = Math.max(this.now, Math.min(this.machine.deadline(), expiry, until));
       this.now = instant(next);
-      this.#expire();
+      if (expiry <= this.now) this.#expire();
       if (this.machine.deadline() <= this.now) this.deliver({ kind: 'time-passed' });
       if (this.now >= until && this.machine.deadline() > this.now) return this;
     }

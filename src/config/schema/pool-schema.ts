@@ -184,12 +184,18 @@ export function subnetProblem(value: string): string | undefined {
     : 'expected a subnet of routable unicast addresses';
 }
 
-let listKeys: readonly string[] | undefined;
+let keySchemas: ReadonlyMap<string, z.core.$ZodType> | undefined;
+
+/** Undefined if a pool has no such key. The schemas are kept, because building them takes longer than validating a file. */
+export function poolKeySchema(key: string): z.core.$ZodType | undefined {
+  keySchemas ??= new Map(Object.entries(poolKeys()));
+  return keySchemas.get(key);
+}
 
 /** Whether a pool's key takes a list. Below `[pool.node_interfaces]`, it would silently become the name of a Node. */
 function isListKey(key: string): boolean {
-  listKeys ??= Object.entries(poolKeys()).flatMap(([name, schema]) => (takesList(schema) ? name : []));
-  return listKeys.includes(key);
+  const schema = poolKeySchema(key);
+  return schema !== undefined && takesList(schema);
 }
 
 function takesList(schema: z.core.$ZodType): boolean {

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { parseConfig } from '../../../src/config/parse.ts';
 import { formatProblem } from '../../../src/config/problem.ts';
-import { fc, runs } from '../fast-check.ts';
+import { anyCharacter, fc, runs } from '../fast-check.ts';
 
 const EXAMPLE = readFileSync(new URL('../../../etc/lbd.toml.example', import.meta.url), 'utf8').replaceAll(
   /^#(?=\S)/gm,
@@ -31,7 +31,9 @@ function checkAnswer(text: string): void {
 }
 
 test('parseConfig() never throws on random text', () => {
-  fc.assert(fc.property(fc.string({ unit: 'binary', maxLength: 200 }), checkAnswer), { numRuns: runs(500) });
+  fc.assert(fc.property(fc.string({ unit: anyCharacter, maxLength: 200 }), checkAnswer), {
+    numRuns: runs(500),
+  });
 });
 
 test('parseConfig() never throws on random TOML', () => {

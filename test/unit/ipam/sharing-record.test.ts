@@ -8,7 +8,7 @@ import {
   sharingRecordIn,
 } from '../../../src/ipam/sharing-record.ts';
 import type { ServicePort } from '../../../src/kube/types.ts';
-import { fc } from '../fast-check.ts';
+import { anyCharacter, fc } from '../fast-check.ts';
 import { ip } from './fixtures.ts';
 import { tcp } from './tenant-cluster.ts';
 
@@ -30,7 +30,7 @@ test("a grant can be parsed back from its message, with exactly the Service's po
     port: fc.integer({ min: 1, max: 12 }),
   });
   fc.assert(
-    fc.property(fc.array(port), fc.string({ unit: 'binary' }), port, (ports, key, asked) => {
+    fc.property(fc.array(port), fc.string({ unit: anyCharacter }), port, (ports, key, asked) => {
       const written = grant(ports, key);
       const message = `${allocatedMessage([VIP], written)}; a reason [ports TCP/1-65535]`;
       assert.equal(sharingRecordIn({ status: 'True', reason: 'Allocated', message }), written);

@@ -7,7 +7,7 @@ import { renderTables } from '../../../../../src/cli/import/toml.ts';
 import { ImportWarnings } from '../../../../../src/cli/import/warnings.ts';
 import { parseConfig } from '../../../../../src/config/parse.ts';
 import { parseToml } from '../../../../../src/config/toml/syntax.ts';
-import { fc } from '../../../fast-check.ts';
+import { anyCharacter, fc } from '../../../fast-check.ts';
 
 export type ImportCase = {
   readonly title: string;
@@ -68,7 +68,7 @@ const ODD_VALUE = fc.oneof(
     '-1',
     'yes',
   ),
-  fc.string({ unit: 'binary', maxLength: 20 }),
+  fc.string({ unit: anyCharacter, maxLength: 20 }),
   fc.jsonValue({ maxDepth: 2 }),
 );
 
