@@ -35,6 +35,7 @@ const LATE = /generated asynchronous activity after the test ended/;
 
 /** Runs the files that its arguments name. */
 const SHARED_PROCESS = join(import.meta.dirname, 'shared-process.ts');
+const LOW_PRIORITY = `--import=${join(import.meta.dirname, 'low-priority.mjs')}`;
 
 /**
  * Runs the files and prints a result line for each. If a test failed, also prints the failures and the file's output. When the
@@ -71,7 +72,7 @@ export async function runFiles(
     files: isShared ? [SHARED_PROCESS] : files.map((file) => join(ROOT, file)),
     cwd: ROOT,
     signal: limit.signal,
-    execArgv: [...flags],
+    execArgv: suite.needs === 'idle time' ? [...flags, LOW_PRIORITY] : [...flags],
     ...(isShared ? { argv: files } : {}),
     ...(names === undefined ? {} : { testNamePatterns: [names] }),
   });

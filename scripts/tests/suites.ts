@@ -2,6 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
+import { IS_TEST_ALL } from '../../test/support/level.ts';
 import { SIMULATION_FLAGS } from '../simulation-flags.ts';
 
 /** The test files of one directory. CONTRIBUTING.md says which test belongs where. */
@@ -9,7 +10,7 @@ export type Suite = {
   readonly directory: string;
   /** Only `make test-all` runs it. */
   readonly isHeavy?: boolean;
-  /** What each of its processes takes of the machine (schedule.ts). One that needs only idle time must have `LOW_PRIORITY`. */
+  /** What each of its processes takes of the machine (schedule.ts). One that needs only idle time runs at a low priority. */
   readonly needs?: 'one lab' | 'all labs' | 'idle time';
   /** How many of its processes run at the same time. */
   readonly concurrency: number;
@@ -37,7 +38,6 @@ const MINUTE_MS = 60_000;
 
 /** For tests that run lbd's commands outside of a lab. */
 const OWN_NETWORK = `--import=${join(import.meta.dirname, 'own-network.mjs')}`;
-const LOW_PRIORITY = `--import=${join(import.meta.dirname, 'low-priority.mjs')}`;
 
 /** Matches test files that change or measure something for their whole process, and so cannot share it. */
 const CHANGES_PROCESS =
@@ -71,13 +71,14 @@ export const SUITES: readonly Suite[] = [
   },
   {
     directory: 'test/sim',
-    needs: 'idle time',
+    // The heavy suites leave no idle time, so a long simulation could reach its time limit.
+    ...(IS_TEST_ALL ? {} : { needs: 'idle time' }),
     concurrency: CPUS,
     // `make sim-full` takes an hour or two.
     fileLimitMs: (process.env['LBD_SIM'] === 'full' ? 720 : 60) * MINUTE_MS,
     // All files run the same code, and V8 spends more than a third of a single file's time on optimising it.
     filesPerProcess: 100,
-    flags: [...SIMULATION_FLAGS, LOW_PRIORITY],
+    flags: SIMULATION_FLAGS,
   },
   { directory: 'test/contract', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS },
   { directory: 'test/binary', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS, flags: [OWN_NETWORK] },

@@ -11,6 +11,8 @@ async function rounds(names: readonly string[]): Promise<readonly string[]> {
       ...suite,
       concurrency: ['test/unit', 'test/netns'].includes(suite.directory) ? 3 : 2,
     }))
+    // As in `make test`, even if `make test-all` runs this file.
+    .map((suite) => (suite.directory === 'test/sim' ? { ...suite, needs: 'idle time' as const } : suite))
     .flatMap((suite) => [1, 2, 3].map(() => ({ suite, files: [] })));
   const running: { readonly name: string; readonly finish: () => void }[] = [];
   const done = runAll(

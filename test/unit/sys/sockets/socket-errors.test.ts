@@ -81,11 +81,11 @@ describe('errors of system calls', () => {
     });
     withSocket(AF_INET6, SOCK_DGRAM, 0, (socket) => {
       const documentation = Uint8Array.of(0x20, 1, 0xd, 0xb8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 9);
-      assertSystemError(() => socket.bind(sockaddrInet6(documentation, 53)), {
+      assertSystemError(() => socket.bind(sockaddrInet6(documentation, 5353)), {
         code: 'EADDRNOTAVAIL',
         errno: -99,
         syscall: 'bind',
-        args: 'AF_INET6, [2001:db8::9]:53',
+        args: 'AF_INET6, [2001:db8::9]:5353',
       });
     });
     withSocket(AF_UNIX, SOCK_DGRAM, 0, (socket) => {

@@ -29,8 +29,8 @@ function ownPlace(t: TestContext): HostLockPaths {
 }
 
 function holderScript(place: HostLockPaths): string {
-  return `import { acquireHostLock } from '../../../../unit/daemon/run/lifecycle/src/daemon/run/lifecycle/host-lock.ts';
-     import { SILENT_LOGGER } from '../../../../unit/daemon/run/lifecycle/src/lib/log/logger.ts';
+  return `import { acquireHostLock } from './src/daemon/run/lifecycle/host-lock.ts';
+     import { SILENT_LOGGER } from './src/lib/log/logger.ts';
      const lock = await acquireHostLock(SILENT_LOGGER, ${JSON.stringify(place)});
      process.stdin.on('data', () => lock.release().then(() => process.exit(0)));
      process.stdout.write('holding\\n');`;

@@ -25,7 +25,7 @@ import {
 } from '../../../../src/sys/sockets/sockaddr.ts';
 import { type Datagram, RawSocket } from '../../../../src/sys/sockets/socket.ts';
 import { isSystemError, type SystemError } from '../../../../src/sys/system-error.ts';
-import { listener, native, nextLoopRound, receive, unixPair } from '../support.ts';
+import { listener, native, nextLoopRound, receive, unixPair } from '../../../unit/sys/support.ts';
 
 const LOOPBACK = Uint8Array.of(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1);
 /** linux/netlink.h: a family in which unprivileged processes may send to groups. */
