@@ -2,6 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
+import { IS_TEST_ALL } from '../../test/support/level.ts';
 import { SIMULATION_FLAGS } from '../simulation-flags.ts';
 
 /** The test files of one directory. CONTRIBUTING.md says which test belongs where. */
@@ -9,13 +10,13 @@ export type Suite = {
   readonly directory: string;
   /** Only `make test-all` runs it. */
   readonly isHeavy?: boolean;
-  /** How many lab slots each of its processes uses. There is one slot per CPU. */
-  readonly needs?: 'one lab' | 'all labs';
+  /** What each of its processes takes of the machine (schedule.ts). One that needs only idle time runs at a low priority. */
+  readonly needs?: 'one lab' | 'all labs' | 'idle time';
   /** How many of its processes run at the same time. */
   readonly concurrency: number;
   /** A process that finishes no file within this time is killed. */
   readonly fileLimitMs: number;
-  /** How many files share a process. Default: 1. A short file spends most of its CPU time on starting Node. */
+  /** How many files share a process. Default: 1. A short file spends most of its CPU time on starting Node and loading modules. */
   readonly filesPerProcess?: number;
   /** Node flags for the test processes. */
   readonly flags?: readonly string[];
@@ -42,8 +43,16 @@ const OWN_NETWORK = `--import=${join(import.meta.dirname, 'own-network.mjs')}`;
 const CHANGES_PROCESS =
   /process\.(?:chdir|exit|on|memoryUsage|cpuUsage)\(|process\.env\b[^;\n=]* = |setFlagsFromString/;
 
-/** In start order. The real cluster and labs mostly wait, so they come first and the other suites use the remaining CPU time. */
+/** In start order. The unit tests come first, so that a plain mistake shows at once. */
 export const SUITES: readonly Suite[] = [
+  {
+    directory: 'test/unit',
+    concurrency: CPUS + 1,
+    fileLimitMs: 20 * MINUTE_MS,
+    filesPerProcess: 100,
+    flags: [OWN_NETWORK],
+  },
+  { directory: 'test/system', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS, flags: [OWN_NETWORK] },
   {
     directory: 'test/cluster',
     isHeavy: true,
@@ -56,27 +65,24 @@ export const SUITES: readonly Suite[] = [
   {
     directory: 'test/netns',
     needs: 'one lab',
-    concurrency: CPUS,
+    concurrency: CPUS + 1,
     fileLimitMs: 20 * MINUTE_MS,
     obstacle: namespacesObstacle,
   },
   {
     directory: 'test/sim',
+    // The heavy suites leave no idle time, so a long simulation could reach its time limit.
+    ...(IS_TEST_ALL ? {} : { needs: 'idle time' }),
     concurrency: CPUS,
     // `make sim-full` takes an hour or two.
-    fileLimitMs: (process.env['LBD_SIM'] === 'full' ? 720 : 20) * MINUTE_MS,
+    fileLimitMs: (process.env['LBD_SIM'] === 'full' ? 720 : 60) * MINUTE_MS,
+    // All files run the same code, and V8 spends more than a third of a single file's time on optimising it.
+    filesPerProcess: 100,
     flags: SIMULATION_FLAGS,
   },
   { directory: 'test/contract', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS },
   { directory: 'test/binary', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS, flags: [OWN_NETWORK] },
   { directory: 'test/package', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS },
-  {
-    directory: 'test/unit',
-    concurrency: CPUS,
-    fileLimitMs: 20 * MINUTE_MS,
-    filesPerProcess: 24,
-    flags: [OWN_NETWORK],
-  },
   { directory: 'test/artifacts', isHeavy: true, concurrency: CPUS, fileLimitMs: 40 * MINUTE_MS },
   {
     directory: 'test/slow',

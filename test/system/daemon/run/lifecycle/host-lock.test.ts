@@ -13,7 +13,7 @@ import {
 } from '../../../../../src/daemon/run/lifecycle/host-lock.ts';
 import { LbdError } from '../../../../../src/lib/errors.ts';
 import { type Logger, SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
-import { Child } from '../../child.ts';
+import { Child } from '../../../../unit/daemon/child.ts';
 
 const NOBODY = 65_534;
 const needsRoot = process.geteuid?.() !== 0 && 'needs root, to be somebody else or in another namespace';
