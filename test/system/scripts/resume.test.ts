@@ -82,11 +82,11 @@ test('untracked files, uncommitted edits and settings count, but the state of gi
 });
 
 test('a change of the documentation runs only the files that read it, also through a helper', (t) => {
-  const { run, write } = cloneWith(t, { a: '\n// See docs/page.md.\n', b: "await import('./helper.ts');" });
-  write('test/unit/helper.ts', "import fs from 'node:fs'; fs.readFileSync('docs/page.md');");
-  write('docs/page.md', 'old');
+  const { run, write } = cloneWith(t, { a: '\n// See docs/bgp.md.\n', b: "await import('./helper.ts');" });
+  write('test/unit/helper.ts', "import fs from 'node:fs'; fs.readFileSync('docs/bgp.md');");
+  write('docs/bgp.md', 'old');
   assert.equal(run().status, 0);
-  write('docs/page.md', 'new');
+  write('docs/bgp.md', 'new');
   assert.equal(run().ran, 'b');
 });
 

@@ -34,8 +34,8 @@ test('the word budget covers all user pages together', () => {
 
 test('only reference pages may be long', () => {
   const text = 'line\n'.repeat(201);
-  assert.deepEqual(checkPage({ path: 'docs/a.md', text }), [
-    'docs/a.md: expected at most 200 lines, got 201',
+  assert.deepEqual(checkPage({ path: 'docs/bgp.md', text }), [
+    'docs/bgp.md: expected at most 200 lines, got 201',
   ]);
-  assert.deepEqual(checkPage({ path: 'docs/reference/a.md', text }), []);
+  assert.deepEqual(checkPage({ path: 'docs/reference/limits.md', text }), []);
 });
