@@ -39,9 +39,18 @@ const { values: options, positionals } = parseArgs({
   allowPositionals: true,
 });
 const [pattern] = positionals;
-const status = await main(pattern === undefined ? undefined : new RegExp(pattern));
+const status = await main(pattern === undefined ? undefined : toRegExp(pattern));
 // A process that a test left behind may hold a pipe to this one, which would wait for it.
 process.exit(status);
+
+function toRegExp(text: string): RegExp {
+  try {
+    return new RegExp(text);
+  } catch {
+    process.stderr.write(`ONLY: expected a regular expression, such as test/unit/bgp, got "${text}"\n`);
+    process.exit(2);
+  }
+}
 
 async function main(only: RegExp | undefined): Promise<number> {
   const { files: selected, names } = select(only);

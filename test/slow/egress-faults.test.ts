@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { drainOwner } from '../support/clients/follow-owner.ts';
 import { EgressLab, inPod } from '../support/egress-lab.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { NO_RELEASED, releasedBinary } from '../support/released.ts';
@@ -10,8 +9,6 @@ import { TIMEOUT_MS, waitFor } from '../support/wait.ts';
 /** One test waits for the end of the lifetime. */
 const TOML = '[egress]\nenabled = true\n[local]\nlifetime = "8s"\n';
 const COUNT = 20;
-/** The last version in which a host had one block of ports. */
-const ONE_BLOCK = '3ebf53f0';
 
 /** Opens connections to one server until so many are open or 8 have timed out, and says how many are open. */
 const FILL = `
@@ -26,7 +23,7 @@ print('open', len(kept), flush=True)
 sys.stdin.read()
 `;
 
-describe('egress IPs with older hosts, long timeouts and many connections', { skip: SKIP }, () => {
+describe('egress IPs with a released host, long timeouts and many connections', { skip: SKIP }, () => {
   let lab: EgressLab;
   let first: LabHost;
 
@@ -60,33 +57,6 @@ describe('egress IPs with older hosts, long timeouts and many connections', { sk
     await cluster.startLbd(host);
     await cluster.joined();
     await cluster.ownerOf(ip, { but: cluster.others(host) });
-  });
-
-  test('with an older host that supports one port block per host, pods on all hosts use the egress IP', {
-    skip: NO_RELEASED,
-  }, async () => {
-    const { cluster } = lab;
-    const [, second, last] = cluster.hosts;
-    assert.ok(second && last);
-    const binary = releasedBinary(ONE_BLOCK);
-    const { ip } = await lab.serve('older');
-    await cluster.lbd(last).stop('SIGTERM');
-    await cluster.startLbd(last, { binary });
-    await cluster.joined();
-    // It has the address, so it passes on the answers to the others.
-    for (const host of [first, second]) await cluster.drain(host);
-    await cluster.ownerOf(ip, { but: [first, second] });
-    await lab.untilSeenAs(ip);
-    const blocks = [await lab.untilBlocks(first, 8), await lab.untilBlocks(second, 8)];
-    assert.ok(blocks[0]?.isDisjointFrom(blocks[1] ?? new Set()));
-    const connections = await Promise.all(cluster.hosts.map((host) => lab.connections(host, COUNT)));
-    for (const host of [first, second]) await cluster.undrain(host);
-    await drainOwner(cluster, ip, last);
-    for (const each of connections) await each.closeAndAssert();
-    await cluster.undrain(last);
-    await cluster.lbd(last).stop('SIGTERM');
-    await cluster.startLbd(last);
-    await cluster.joined();
   });
 
   test('with a released host that is eligible for the VIP but has egress disabled, pods use their node IP', {

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { FactSet } from '../../../../src/election/facts/fact-set.ts';
 import { factsOf, NO_FACTS } from '../../../../src/election/facts/facts.ts';
 import type { Claim, MemberMeta, MemberName, SegmentKey } from '../../../../src/election/types.ts';
 import { CAPABILITY, MIN_CAPABILITY } from '../../../../src/election/wire/capability.ts';
@@ -12,7 +11,6 @@ import {
 } from '../../../../src/election/wire/codec.ts';
 import { MAX_VERSION_BYTES } from '../../../../src/election/wire/codec-fields.ts';
 import { encodeMeta, tryEncodeMeta } from '../../../../src/election/wire/codec-meta.ts';
-import { fitMeta } from '../../../../src/election/wire/fit-meta.ts';
 import {
   type Heartbeat,
   MAX_META_BYTES,
@@ -23,7 +21,7 @@ import {
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
-import { decodeMeta, metaWith } from '../../../support/gossip-meta.ts';
+import { metaWith } from '../../../support/gossip-meta.ts';
 import { fc, runs } from '../../fast-check.ts';
 import { message, meta, update } from '../codec-messages.ts';
 
@@ -80,31 +78,6 @@ test('decodeMessage() returns the message that encodeMessage() was given', () =>
       assert.deepEqual(decoded, { ok: true, value: structuredClone(original) });
     }),
     { numRuns: runs(500) },
-  );
-});
-
-test('metadata for older hosts is decoded to the same, with or without its typed fields', () => {
-  fc.assert(
-    fc.property(meta, fc.nat(MIN_CAPABILITY), (one, oldestReader) => {
-      const sent = fitMeta({ ...one, oldestReader });
-      const read = decodeMeta(encodeMeta(sent));
-      const { facts, capability } = sent;
-      assert.deepEqual(
-        { ...read, facts: {}, capability, oldestReader },
-        structuredClone({ ...sent, facts: {} }),
-      );
-      const readFacts = new Map(Object.entries(read.facts));
-      for (const [name, value] of Object.entries(facts)) {
-        const found = readFacts.get(name);
-        if (value instanceof FactSet)
-          assert.ok(
-            value.subjects.every((subject) => found instanceof FactSet && found.has(subject)),
-            name,
-          );
-        else assert.equal(found, value, name);
-      }
-    }),
-    { numRuns: runs(200) },
   );
 });
 

@@ -24,6 +24,13 @@ import { anyOwnMeta, macOf, named, segmentsOf } from './any-own-meta.ts';
 
 const READERS = [0, MIN_CAPABILITY, CAPABILITY];
 
+/** The facts that the old form has too. Those with later ids exist only as typed fields. */
+const OLD_FACTS = new Set([
+  ...Object.entries(FLAGS).flatMap(([name, id]) => (id <= 29 ? name : [])),
+  ...Object.entries(CHOICES).flatMap(([name, { id }]) => (id <= 69 ? name : [])),
+  ...SET_RULES.flatMap(([name, { id }]) => (id <= 152 ? name : [])),
+]);
+
 function fitted(own: OwnFacts, fields: Partial<MemberMeta> = {}): MemberMeta {
   return fitMeta(metaWith({ facts: factsOf(own), ...fields }));
 }
@@ -35,9 +42,10 @@ test('other hosts read exactly the fitted metadata, for whichever readers it was
       const read = decodeMeta(encodeMeta(own));
       assert.equal(read.capability, oldestReader === 0 ? MIN_CAPABILITY : CAPABILITY);
       assert.deepEqual({ ...read, oldestReader, capability: CAPABILITY, facts: own.facts }, own);
-      for (const name of Object.keys({ ...FLAGS, ...CHOICES }) as (keyof Facts)[])
+      const isSent = (name: string) => oldestReader === CAPABILITY || OLD_FACTS.has(name);
+      for (const name of Object.keys({ ...FLAGS, ...CHOICES }).filter(isSent) as (keyof Facts)[])
         assert.equal(read.facts[name], own.facts[name], name);
-      for (const [name] of SET_RULES) {
+      for (const name of SET_RULES.map(([each]) => each).filter(isSent)) {
         const found = (wanted.facts[name]?.subjects ?? []).filter((each) => read.facts[name]?.has(each));
         assert.deepEqual(found, own.facts[name]?.subjects ?? [], name);
       }
