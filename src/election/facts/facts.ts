@@ -80,8 +80,8 @@ export const SETS = {
   egressConflicts: { id: 133, max: 4, reserved: 4, overflow: 'blank' },
   /** The `[[address]]` names whose health check passes. If partial, all pass except `failingChecks`, which is sent only then. */
   passingChecks: { id: 134, max: 32, reserved: 16, overflow: 'summary' },
-  /** A failure that does not fit looks like a pass, so the member has to decline those VIPs. */
-  failingChecks: { id: 135, max: 32, reserved: 32 },
+  /** A failure that does not fit looks like a pass, so the member keeps that VIP, and has to decline it if it is offered. */
+  failingChecks: { id: 135, max: 128, reserved: 32 },
   /** The scopes whose routes reach no BGP peer for now, no peer at all, or only some peers. */
   routesDown: { id: 136, max: 12, reserved: 12 },
   routesToNoPeer: { id: 137, max: 12, reserved: 12 },

@@ -18,7 +18,8 @@ test('checkFacts() encodes which VIPs a host can acquire, with a few [[address]]
   for (const [able, unable] of [
     [1, 1],
     [20, 900],
-    [970, 30],
+    [40, 40],
+    [872, 128],
   ] as const) {
     const told = gossiped(checkFacts(states(able, unable)));
     const found = states(able, unable).filter(([name]) => checkStateOf(told, name) === 'able');

@@ -23,7 +23,7 @@ import type { Mac } from '../../../../src/lib/mac.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 import { metaWith } from '../../../support/gossip-meta.ts';
 import { fc, runs } from '../../fast-check.ts';
-import { message, meta, update } from '../codec-messages.ts';
+import { message, update } from '../codec-messages.ts';
 
 const ALICE = 'alice' as MemberName;
 const BOB = 'bob' as MemberName;
