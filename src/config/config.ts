@@ -6,12 +6,12 @@
  */
 
 import { assert } from '../lib/assert.ts';
-import type { Prefix } from '../lib/ip.ts';
 import {
   compareIps,
   hostPrefixOf,
   type Ip,
   type IpRange,
+  type Prefix,
   parseIp,
   parsePrefix,
   parseRange,

@@ -28,8 +28,7 @@
 import { macsOf, networkKey } from '../election/attachments.ts';
 import { Election } from '../election/election.ts';
 import type { ElectionEvent } from '../election/election-types.ts';
-import type { OwnFacts } from '../election/facts/facts.ts';
-import { factsOf, SETS, sameFacts } from '../election/facts/facts.ts';
+import { factsOf, type OwnFacts, SETS, sameFacts } from '../election/facts/facts.ts';
 import type { SilenceReport } from '../election/facts/silence.ts';
 import { livenessOf } from '../election/member-segments.ts';
 import { verifyIntervalMs } from '../election/ownership/silent-vips.ts';

@@ -8,8 +8,7 @@
 import { attachmentOf } from '../election/attachments.ts';
 import type { Election } from '../election/election.ts';
 import type { OwnFacts } from '../election/facts/facts.ts';
-import type { SilenceReport } from '../election/facts/silence.ts';
-import { silenceFacts } from '../election/facts/silence.ts';
+import { type SilenceReport, silenceFacts } from '../election/facts/silence.ts';
 import type { MemberName, SegmentKey } from '../election/types.ts';
 import type { Reachability, Target } from '../iface/probing/reachability.ts';
 import type { IfIndex } from '../iface/types.ts';

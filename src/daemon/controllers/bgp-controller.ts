@@ -54,8 +54,13 @@ import {
   type SettingLocator,
   withPeerProblems,
 } from '../status/bgp-status.ts';
-import type { Problem } from '../types.ts';
-import { type BgpDocument, type BgpPeerStatus, type BgpRouteStatus, STATUS_VERSION } from '../types.ts';
+import {
+  type BgpDocument,
+  type BgpPeerStatus,
+  type BgpRouteStatus,
+  type Problem,
+  STATUS_VERSION,
+} from '../types.ts';
 import type { Controller } from './controller.ts';
 import type { DescriptorStore } from './descriptors.ts';
 

@@ -1,8 +1,13 @@
 /** Computes what this host gossips about its routed VIPs: which it serves, and to which BGP peers. Pure. */
 
 import type { OwnFacts } from '../../election/facts/facts.ts';
-import type { Reach, ScopedReach } from '../../election/facts/routes.ts';
-import { reachFacts, servingFacts, vipScope } from '../../election/facts/routes.ts';
+import {
+  type Reach,
+  reachFacts,
+  type ScopedReach,
+  servingFacts,
+  vipScope,
+} from '../../election/facts/routes.ts';
 import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice, Wanted } from '../../election/types.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';

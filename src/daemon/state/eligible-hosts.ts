@@ -2,13 +2,14 @@ import type { PeerReach } from '../../bgp/types.ts';
 import { FactSet } from '../../election/facts/fact-set.ts';
 import type { Facts } from '../../election/facts/facts.ts';
 import { UNKNOWN_HOST_FACTS } from '../../election/facts/health.ts';
-import type { Reach, Scopes } from '../../election/facts/routes.ts';
 import {
   confirmsServing,
   outageOf,
   REACHES,
+  type Reach,
   reachOf,
   reachSets,
+  type Scopes,
   vipScope,
 } from '../../election/facts/routes.ts';
 import {

@@ -13,17 +13,17 @@ import { type Ip, isInRanges, parseIp, unusableReason } from '../../lib/ip.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
 import { finalizerMessage, requestsOtherLb, unmanagedMessage } from '../messages/left-alone.ts';
-import type {
-  AddressExplanation,
-  BgpRouteStatus,
-  ClientStatus,
-  Explanation,
-  OwnerStatus,
-  ServiceLease,
-  ServiceStatus,
-  ServiceTraffic,
+import {
+  type AddressExplanation,
+  type BgpRouteStatus,
+  type ClientStatus,
+  type Explanation,
+  type OwnerStatus,
+  type ServiceLease,
+  type ServiceStatus,
+  type ServiceTraffic,
+  STATUS_VERSION,
 } from '../types.ts';
-import { STATUS_VERSION } from '../types.ts';
 import { affinityWarning } from './affinity.ts';
 
 type ExplainedPool = Pick<PoolConfig, 'name' | 'ranges' | 'rules'> & Partial<Pick<PoolConfig, 'autoAssign'>>;

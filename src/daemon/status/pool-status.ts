@@ -18,15 +18,15 @@ import { type Family, formatPrefix, type Ip } from '../../lib/ip.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
 import { problem, problemList } from '../messages/problems/problem.ts';
 import type { OtherNetwork } from '../state/cluster-hosts.ts';
-import type {
-  FamilyCounts,
-  PoolAddressStatus,
-  PoolMode,
-  PoolStatus,
-  PoolsDocument,
-  Problem,
+import {
+  type FamilyCounts,
+  type PoolAddressStatus,
+  type PoolMode,
+  type PoolStatus,
+  type PoolsDocument,
+  type Problem,
+  STATUS_VERSION,
 } from '../types.ts';
-import { STATUS_VERSION } from '../types.ts';
 
 export type PoolSources = {
   readonly ledger: ReadonlyLedger;

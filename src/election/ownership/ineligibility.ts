@@ -4,8 +4,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Labels, LabelsByName } from '../../lib/label-selector.ts';
 import type { Facts } from '../facts/facts.ts';
 import { checkStateOf, isUnready } from '../facts/health.ts';
-import type { SilenceSubject } from '../facts/silence.ts';
-import { wasSilent } from '../facts/silence.ts';
+import { type SilenceSubject, wasSilent } from '../facts/silence.ts';
 import type { HostRule, NodeChoice } from '../types.ts';
 import { excludingSelector } from './node-choice.ts';
 

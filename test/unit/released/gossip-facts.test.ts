@@ -4,10 +4,8 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import fc from 'fast-check';
 import { egressFacts, egressStateOf } from '../../../src/daemon/features/egress/facts.ts';
-import type { SpreadState } from '../../../src/daemon/features/spread/facts.ts';
-import { spreadFacts } from '../../../src/daemon/features/spread/facts.ts';
-import type { OwnFacts } from '../../../src/election/facts/facts.ts';
-import { CHOICES, factsOf } from '../../../src/election/facts/facts.ts';
+import { type SpreadState, spreadFacts } from '../../../src/daemon/features/spread/facts.ts';
+import { CHOICES, factsOf, type OwnFacts } from '../../../src/election/facts/facts.ts';
 import { checkFacts } from '../../../src/election/facts/health.ts';
 import {
   familyScope,

@@ -1,7 +1,6 @@
 /** What hosts gossip about active-active, and what follows from it. */
 
-import type { Facts, OwnFacts } from '../../../election/facts/facts.ts';
-import { CHOICES } from '../../../election/facts/facts.ts';
+import { CHOICES, type Facts, type OwnFacts } from '../../../election/facts/facts.ts';
 import type { EbpfProxy, MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 

@@ -4,8 +4,7 @@ import { segmentKey } from '../../../election/segment-key.ts';
 import type { Member, MemberName, SegmentKey } from '../../../election/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
-import type { SpreadAbility, SpreadRequirements } from './facts.ts';
-import { isEbpfProxy, spreadAbilityOf } from './facts.ts';
+import { isEbpfProxy, type SpreadAbility, type SpreadRequirements, spreadAbilityOf } from './facts.ts';
 import type { SpreadBlocker, SubnetHost } from './spread-plan.ts';
 
 /** A host whose lbd is restarting keeps getting new connections for the lifetime of its VIPs, but at most this long. */

@@ -6,22 +6,22 @@ import type { Steps } from '../../../lib/steps.ts';
 import type { GossipController } from '../../controllers/gossip/gossip-controller.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
 import type { Client } from '../../status/explain.ts';
-import type {
-  BgpDocument,
-  DrainStatus,
-  EventsDocument,
-  Explanation,
-  FlowCounts,
-  ForgetStatus,
-  MembersDocument,
-  PoolsDocument,
-  ReadinessDocument,
-  ReassignDocument,
-  ReloadDocument,
-  StatusDocument,
-  WireDocument,
+import {
+  type BgpDocument,
+  type DrainStatus,
+  type EventsDocument,
+  type Explanation,
+  type FlowCounts,
+  type ForgetStatus,
+  type MembersDocument,
+  type PoolsDocument,
+  type ReadinessDocument,
+  type ReassignDocument,
+  type ReloadDocument,
+  STATUS_VERSION,
+  type StatusDocument,
+  type WireDocument,
 } from '../../types.ts';
-import { STATUS_VERSION } from '../../types.ts';
 import type { ControlApi } from './control-server.ts';
 
 /** The daemon functions behind the control socket's routes. */

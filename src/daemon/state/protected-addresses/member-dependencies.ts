@@ -1,7 +1,6 @@
 import type { Election } from '../../../election/election.ts';
 import type { ProtectedAddress } from '../../../ipam/types.ts';
-import type { Ip } from '../../../lib/ip.ts';
-import { hostPrefixOf } from '../../../lib/ip.ts';
+import { hostPrefixOf, type Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 
 /** How long another host's router or server stays blocked for VIPs after gossip drops it. That host's lbd may just be restarting. */

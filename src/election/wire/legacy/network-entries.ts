@@ -8,8 +8,7 @@
  */
 
 import { type Ip, ipFromBytes, ipToBytes } from '../../../lib/ip.ts';
-import type { NetworkId, NetworkLink, Segment } from '../../types.ts';
-import { NETWORK_STATES } from '../../types.ts';
+import { NETWORK_STATES, type NetworkId, type NetworkLink, type Segment } from '../../types.ts';
 
 const PREFIX = 0xfebc;
 const SEGMENT_OFFSET = 2;

@@ -1,8 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { egressFacts, egressStateOf } from '../../../../src/daemon/features/egress/facts.ts';
-import type { SpreadState } from '../../../../src/daemon/features/spread/facts.ts';
-import { spreadAbilityOf, spreadFacts } from '../../../../src/daemon/features/spread/facts.ts';
+import {
+  type SpreadState,
+  spreadAbilityOf,
+  spreadFacts,
+} from '../../../../src/daemon/features/spread/facts.ts';
 import { FactSet } from '../../../../src/election/facts/fact-set.ts';
 import { factsOf, sameFacts } from '../../../../src/election/facts/facts.ts';
 import { checkFacts, checkStateOf, isUnready } from '../../../../src/election/facts/health.ts';

@@ -5,8 +5,7 @@ import { decodeMessage, encodeMessage } from '../../../../src/election/wire/code
 import { FieldReader } from '../../../../src/election/wire/codec-fields.ts';
 import { encodeMeta, withoutExtensions } from '../../../../src/election/wire/codec-meta.ts';
 import { MAX_META_BYTES, type Message } from '../../../../src/election/wire/message.ts';
-import type { Fields } from '../../../../src/election/wire/meta-frame.ts';
-import { encodeFrame, readFrame } from '../../../../src/election/wire/meta-frame.ts';
+import { encodeFrame, type Fields, readFrame } from '../../../../src/election/wire/meta-frame.ts';
 import { decodeMeta } from '../../../support/gossip-meta.ts';
 import { type Host, SwimNetwork } from '../swim-network.ts';
 

@@ -2,11 +2,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { networkIdOf } from '../../../../src/election/attachments.ts';
-import type { Facts, OwnFacts } from '../../../../src/election/facts/facts.ts';
 import {
   CHOICES,
+  type Facts,
   FLAGS,
   factsOf,
+  type OwnFacts,
   overflowsOf,
   SET_RULES,
   SETS,

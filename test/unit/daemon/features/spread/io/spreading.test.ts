@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { SpreadState } from '../../../../../../src/daemon/features/spread/facts.ts';
-import { spreadFacts } from '../../../../../../src/daemon/features/spread/facts.ts';
+import { type SpreadState, spreadFacts } from '../../../../../../src/daemon/features/spread/facts.ts';
 import type {
   KnownSpreadHosts,
   NodesByVip,
