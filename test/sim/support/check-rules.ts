@@ -25,6 +25,8 @@ export type CheckedMove = {
 const LONGEST_WAIT_MS = 300_000;
 /** Clocks run at slightly different rates. */
 const DRIFT = 0.999;
+/** An offer that is under way completes, even if the owner's check recovers meanwhile. */
+const HAND_OVER_MS = 20;
 const LOOK_EVERY_MS = 20;
 
 export class CheckRules {
@@ -63,7 +65,8 @@ export class CheckRules {
       isLate: from.process?.check?.state.advertised === 'late',
     };
     if (!isAble(to)) this.#breach(move, 'where the check fails');
-    if (passes(from)) this.#breach(move, 'though the check passes');
+    const passingMs = move.at - (from.process?.check?.recoveredAt ?? 0);
+    if (passes(from) && passingMs > HAND_OVER_MS) this.#breach(move, 'though the check passes');
     if (move.isLate) this.#tookLong(move);
     this.moves.push(move);
   }

@@ -33,6 +33,8 @@ export class SimCheck {
   badAt: number;
   /** How long it got no good answer before it last failed because of that. */
   silentMs = 0;
+  /** When the check last went from failing to passing. */
+  recoveredAt = Number.NEGATIVE_INFINITY;
   #told = '';
   #request = 0;
   #timerAt: Instant = NEVER;
@@ -80,7 +82,9 @@ export class SimCheck {
       if (answer.outcome === 'good') this.#lastGoodAt = this.#host.world.now;
       else this.badAt = this.#host.world.now;
       this.state.setHeldCount(this.#held, this.#host.clock());
+      const wasPassing = this.state.isPassing;
       this.state.recordResult(answer, this.#host.clock());
+      if (!wasPassing && this.state.isPassing) this.recoveredAt = this.#host.world.now;
       this.#settle();
       this.#later(Math.max(0, askedAt + this.#everyMs - this.#host.world.now), () => {
         if (this.#request === request) this.#ask();
