@@ -233,6 +233,13 @@ test("a test address on the hosts' wire moves no VIP, which also fails over from
   await cluster.lbd(owner).stop('SIGKILL');
   await cluster.startLbd(owner);
   await gossiped(lab, owner, true);
+  // A starting host recognises its address as an extra one only when it has met the others (docs/reference/limits.md).
+  for (const host of lab.hosts)
+    await cluster
+      .lbd(host)
+      .waitForStatus(({ election }) => election?.networks?.some(({ family }) => family === 'v4'), {
+        describe: `the IPv4 network on ${host.name}`,
+      });
   await cluster.settled();
   await lab.segment.disconnect(owner);
   assert.equal((await movedFrom(cluster, vip, owner)).name, await lab.answer(vip));
