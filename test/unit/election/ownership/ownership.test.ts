@@ -153,6 +153,23 @@ test('a claim with a higher epoch ends the grant in the same step', () => {
   assert.ok(owner.out.some((effect) => effect.kind === 'report' && effect.report.kind === 'superseded'));
 });
 
+test('a host that hears from a third one that it has lost a held VIP shows the new owner its claim', () => {
+  const cluster = settled(3);
+  const owner = cluster.hosts.find((host) => host.held.size > 0) ?? assert.fail();
+  const [ip = assert.fail()] = owner.held;
+  const own = owner.ownership.claims().get(ip) ?? assert.fail();
+  const [winner, third] = [cluster.host((owner.index + 1) % 3), cluster.host((owner.index + 2) % 3)];
+  owner.ownership.claimsReceived([{ ip, owner: winner.name, epoch: own.epoch + 1 }], third.name, cluster.now);
+  owner.ownership.advance(after(cluster.now, 10));
+  assert.deepEqual(
+    owner.out.flatMap((effect) => (effect.kind === 'send' ? [effect.to, effect.message] : [])),
+    [
+      owner.members.get(winner.name)?.meta.endpoint,
+      { kind: 'gossip', from: owner.name, updates: [{ kind: 'claim', ...own }] },
+    ],
+  );
+});
+
 test('one owner remains after concurrent claims, in whatever order hosts receive them', () => {
   for (let seed = 1; seed <= 30; seed++) {
     const cluster = new Cluster({ hosts: 4, seed, gossipMs: 400 });
