@@ -1,6 +1,6 @@
 /** Finds the problems with gossip and its members that `lbctl status` lists. Pure. */
 
-import { MIN_CAPABILITY, MIN_VERSION } from '../../election/wire/capability.ts';
+import { isSupported, MIN_CAPABILITY, MIN_VERSION } from '../../election/wire/capability.ts';
 import { MAX_SEGMENTS } from '../../election/wire/message.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import { downReasonText, REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../messages/gossip-messages.ts';
@@ -134,7 +134,7 @@ export function problemsOfMember(member: MemberStatus): readonly Problem[] {
 function mismatchProblem(member: MemberStatus): readonly Problem[] {
   const { name: host, state, drift, version, capability = MIN_CAPABILITY } = member;
   if (state !== 'alive') return [];
-  if (capability < MIN_CAPABILITY)
+  if (!isSupported({ capability }))
     return [problem('member-unsupported', { host, version, minVersion: MIN_VERSION })];
   return drift === undefined ? [] : [problem('config-differs', { host, difference: drift })];
 }

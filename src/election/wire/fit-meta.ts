@@ -23,8 +23,9 @@ const PRIORITIES: readonly (readonly [Part, number])[] = [
 const MAX_SIZES: Sizes = Object.fromEntries(PRIORITIES);
 
 export function fitMeta(meta: MemberMeta): MemberMeta {
+  const longest = shorten(meta, MAX_SIZES);
+  if (tryEncodeMeta(longest) !== undefined) return longest;
   const fits = (sizes: Sizes): boolean => tryEncodeMeta(shorten(meta, sizes)) !== undefined;
-  if (fits(MAX_SIZES)) return shorten(meta, MAX_SIZES);
   if (!fits({}) && !meta.facts.isFull) return fitMeta({ ...meta, facts: FACTS_WHEN_FULL });
   const parts = { ...meta, ...meta.facts };
   const sizes: Partial<Record<Part, number>> = {};
