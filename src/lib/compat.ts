@@ -123,3 +123,20 @@ export function ignoringAnnotation(
     .flatMap((project) => DIALECTS[project].ignore ?? [])
     .find((name) => annotations[name] === 'true');
 }
+
+/** The name of each load balancer in text for people. */
+export const PROJECT_NAMES: Readonly<Record<Compat[number], string>> = {
+  metallb: 'MetalLB',
+  purelb: 'PureLB',
+  openelb: 'OpenELB',
+  'kube-vip': 'kube-vip',
+  cilium: 'Cilium',
+};
+
+/** The name of the load balancer that lbd replaces; undefined without `compat`. Neither a frame nor a socket shows which one it is. */
+export function predecessorOf(compat: Compat = []): string | undefined {
+  return compat.length === 0 ? undefined : compat.map((project) => PROJECT_NAMES[project]).join(' or ');
+}
+
+/** How long lbd waits for the load balancer that it replaces before it warns. The cause may be a real conflict instead. */
+export const PREDECESSOR_WARNING_MS = 3_600_000;
