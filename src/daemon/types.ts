@@ -77,7 +77,42 @@ export type StatusDocument = {
   readonly bgp?: { readonly peers: readonly BgpPeerStatus[] };
   /** The gossip members and the owners of layer 2 VIPs; absent if this host does not gossip. */
   readonly election?: ElectionStatus;
+  /** Set while lbd runs beside the load balancer that it replaces. */
+  readonly migration?: MigrationStatus;
   readonly problems: readonly Problem[];
+};
+
+export type MigrationStatus = {
+  /** The name of the old load balancer, according to `kubernetes.compat`. */
+  readonly from: string;
+  /** The hosts on which it answers for VIPs or has a BGP session. */
+  readonly hosts: readonly string[];
+  /** Whether it can be silenced now. If not, `missing` says why. */
+  readonly isReady: boolean;
+  readonly missing: readonly string[];
+};
+
+/** How the load balancer that lbd replaces serves a layer 2 VIP. */
+export type PredecessorStatus = {
+  readonly name: string;
+  readonly state: /** It answers on the VIP's owner, or on another host as well. In all other states, the VIP has no owner. */
+    | 'adopted'
+    | 'duplicate'
+    /** lbd does not know yet whether it answers. */
+    | 'probing'
+    /** It answers on a host that is about to become the owner, may not own the VIP, or no longer runs lbd. */
+    | 'adopting'
+    | 'ineligible'
+    | 'lbd-stopped'
+    /** It has added the VIP to a host's NIC. */
+    | 'on-interface'
+    | 'unknown-machine'
+    /** It serves so many VIPs that gossip does not list this one. */
+    | 'unlisted';
+  readonly host?: string;
+  /** The MAC of an unknown machine. Only a host that probes the VIP knows it. */
+  readonly mac?: string | undefined;
+  readonly waitedMs?: number | undefined;
 };
 
 /** The ConfigMap that configures all hosts. A revision is a prefix of the SHA-256 of its text. */
@@ -423,6 +458,7 @@ export type OwnerStatus = {
   readonly isSilent?: true;
   /** A machine outside the cluster also uses the IP. The VIP's owner, another host, defends it by announcing it again. */
   readonly isDefended?: true;
+  readonly predecessor?: PredecessorStatus;
   /** For an active-active VIP (`[local] spread`): how many hosts besides the owner serve its connections. */
   readonly otherSharers?: number;
   /** How an active-active VIP's recent connections were distributed over the hosts. Only its owner reports this. */

@@ -5,6 +5,7 @@ import type { Instant } from '../lib/time.ts';
 import type { CloseReason, PulseUpdate } from './failure-detector/detector-types.ts';
 import type { ElectionSettings } from './settings.ts';
 import type {
+  AdoptionView,
   Endpoint,
   KeyMismatch,
   Member,
@@ -38,6 +39,8 @@ export type ElectionOptions = {
   readonly isForwardedTo?: ((name: MemberName) => boolean) | undefined;
   /** Whether the VIP's nftables rules are still missing. This host then declines hand-overs, because it would reset connections. */
   readonly lacksNftRules?: ((ip: Ip) => boolean) | undefined;
+  /** Set with `kubernetes.compat`. */
+  readonly adoption?: AdoptionView | undefined;
   readonly now: Instant;
 };
 
@@ -75,6 +78,8 @@ export type ElectionEvent =
   | { readonly kind: 'layer2-changed'; readonly changes: readonly (readonly [Ip, VipStateOnHost])[] }
   /** Another machine answers ARP or NDP for a VIP that this host holds. */
   | { readonly kind: 'rival-heard'; readonly ip: Ip; readonly mac: Mac }
+  /** `AdoptionView.verdictOn()` has a new result for these VIPs. */
+  | { readonly kind: 'verdicts-changed'; readonly ips: readonly Ip[] }
   | { readonly kind: 'seeds'; readonly endpoints: readonly Endpoint[] }
   | { readonly kind: 'command'; readonly command: 'drain' | 'undrain' | 'rebalance' }
   /** Claim or release a block of egress source ports (`ownership/port-blocks.ts`). */

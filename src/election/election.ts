@@ -89,6 +89,7 @@ export class Election {
       failureOf: (member) => this.#swim.failure(member),
       keyMismatchOf: options.keyMismatchOf,
       lacksRules: options.lacksNftRules,
+      adoption: options.adoption,
       wasSeenDirectly: (member) => lastSeenAt(member) !== undefined,
       broadcast: (update) => this.#swim.broadcast(update, this.#stepTime),
       restoredClaims: restored?.claims ?? [],
@@ -286,6 +287,8 @@ export class Election {
         return;
       case 'rival-heard':
         return this.#duplicateOwners.conflictSeen(event.ip, event.mac, now);
+      case 'verdicts-changed':
+        return this.#ownership.decideAgain(event.ips, now);
       case 'seeds':
         return this.#swim.setSeeds([...event.endpoints, ...this.#restoredPeers], now);
       case 'command':

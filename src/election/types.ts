@@ -149,6 +149,38 @@ export type WantedVip = {
   readonly rule?: HostRule | undefined;
   /** The node selectors of the VIP's pool and Services; absent if they have none. */
   readonly choice?: NodeChoice | undefined;
+  /** Another controller assigned the VIP, so its load balancer may still serve it. */
+  readonly isInherited?: boolean;
+};
+
+/** The member `by` has observed that the predecessor serves a VIP. If `by` is the `host`, the VIP is on one of its NICs. */
+export type Sighting = {
+  readonly by: MemberName;
+  /** The member that answers; undefined for another machine. */
+  readonly host: MemberName | undefined;
+  /** Known only to the host that probes. */
+  readonly mac?: Mac;
+};
+
+/** What this host knows about the predecessor, the load balancer that lbd replaces (`layer2-coordinator/adoption`). */
+export type AdoptionView = {
+  /** Its name, for people. */
+  readonly predecessor: string;
+  /** The members on which its speaker answers for VIPs. */
+  readonly speakerHosts: ReadonlySet<MemberName>;
+  /** The member that has a VIP's connections in place of an owner. The same object until it changes. */
+  readonly servingHosts: ReadonlyMap<Ip, MemberName>;
+  /** It serves more VIPs than gossip can list. */
+  readonly hasUnlistedSightings: boolean;
+  /** Whether this host must leave the VIP unclaimed, or claim it whatever its rank. Undefined if the usual rules apply. */
+  verdictOn(ip: Ip, now: Instant): 'wait' | 'adopt' | undefined;
+  sightingOf(ip: Ip): Sighting | undefined;
+  /** Set while the VIP has no owner and may be the predecessor's. */
+  waitOf(
+    ip: Ip,
+  ):
+    | { readonly since: Instant; readonly reportedAt: Instant; readonly verdict: string | undefined }
+    | undefined;
 };
 
 /** The label selectors that say which nodes may serve a VIP, and which are preferred. */

@@ -20,6 +20,7 @@
  *   host, kernel, ARP/NDP ────► layer 2 VIPs ──updates──► election ──► other hosts, state file
  *   ARP/NDP ──► reachability ─► verifier ──silent VIPs of neighbours──► election
  *   ARP/NDP ──► network check ──state of VIP networks──► election
+ *   ARP/NDP ──► adoption ──where the old load balancer serves VIPs──► election
  *
  * A step handles one event to completion. The election's effects apply at once: forbid renewals, withdraw lost VIPs, add granted
  * ones, allow renewals. The resulting updates wait in `#electionInbox`, so neither machine is re-entered.
@@ -54,6 +55,7 @@ import { isSameList } from '../lib/comparison.ts';
 import { type Ip, isInRanges, type Prefix, prefixContains } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../lib/time.ts';
+import { Adoption } from './adoption/adoption.ts';
 import { GrantedVips } from './granted-vips.ts';
 import { NetworkCheck, type NetworkReport } from './network-check.ts';
 import { renewalScopes, verifiedLinks } from './own-links.ts';
@@ -78,6 +80,7 @@ type ElectionState = {
   readonly election: Election;
   readonly verifier: VipVerifier;
   readonly networkCheck: NetworkCheck;
+  readonly adoption: Adoption | undefined;
   readonly history: SilenceHistory;
   readonly references: JoinOptions['references'];
   readonly name: MemberName;
@@ -153,11 +156,17 @@ export class Layer2Coordinator {
   }
 
   /** Joins the election, from the next step on. This host then holds only the VIPs that it wins. */
-  join({ own, references, ...options }: JoinOptions, now: Instant): Election {
+  join({ own, references, predecessor, ...options }: JoinOptions, now: Instant): Election {
     const { lifetimeMs } = this.layer2Vips.lifetimes;
     const { vipNetworks = [] } = own;
-    const election = new Election({
+    const lookups = { election: () => election, memberWith: (mac: Mac) => this.memberWith(mac) };
+    const adoption =
+      predecessor === undefined
+        ? undefined
+        : new Adoption({ predecessor, layer2: this.layer2Vips, ...lookups }, now);
+    const election: Election = new Election({
       ...options,
+      adoption,
       meta: memberMeta(
         {
           ...own,
@@ -194,6 +203,7 @@ export class Layer2Coordinator {
       election,
       verifier,
       networkCheck,
+      adoption,
       history: new SilenceHistory(name, election.ownership, 2 * intervalMs),
       references,
       silenceFacts: {},
@@ -242,6 +252,7 @@ export class Layer2Coordinator {
       this.#electionDeadline(),
       electionState.verifier.deadline(),
       electionState.networkCheck.deadline(),
+      electionState.adoption?.deadline() ?? NEVER,
       this.reachability.deadline(),
       this.#layer2DueAt,
     );
@@ -249,6 +260,7 @@ export class Layer2Coordinator {
 
   /** Records an ARP or NDP packet. Returns true if `step()` must see it, because it concerns one of our VIPs or an IP being probed. */
   recordFrame(sender: ArpNdpSender, ifIndex: IfIndex, now: Instant): boolean {
+    if (this.#electionState?.adoption?.recordFrame(sender, ifIndex, now)) return false;
     const concernsNetwork = this.#electionState?.networkCheck.recordFrame(sender, ifIndex, now) === true;
     const hasChanged = this.reachability.onArpNdpSender(sender, ifIndex, now) || concernsNetwork;
     if (this.layer2Vips.isInterestedIn(sender.ip, ifIndex)) return true;
@@ -354,6 +366,21 @@ export class Layer2Coordinator {
     const { frames, hasChanged } = electionState.networkCheck.advance(readSince, this.#now);
     this.#frames.push(...frames, ...this.reachability.advance(readSince, this.#now));
     if (hasChanged) this.#advertiseMeta(electionState);
+    this.#advanceAdoption(electionState, readSince);
+  }
+
+  #advanceAdoption(electionState: ElectionState, readSince: Instant): void {
+    const { adoption } = electionState;
+    if (adoption === undefined || adoption.deadline() > readSince) return;
+    const { facts, servingHosts } = adoption;
+    const { frames, changed, toAnnounce } = adoption.advance(readSince);
+    this.#frames.push(...frames);
+    if (!sameFacts(factsOf(facts), factsOf(adoption.facts))) this.#advertiseMeta(electionState);
+    if (changed.length > 0) this.#stepElection({ kind: 'verdicts-changed', ips: changed }, this.#now);
+    if (toAnnounce.length > 0) this.#stepLayer2({ kind: 'announce', ips: toAnnounce });
+    // Connection forwarding, Events and conditions depend on these as on the members' facts.
+    if (changed.length > 0 || servingHosts !== adoption.servingHosts)
+      this.#effects.push({ kind: 'members-changed' });
   }
 
   #onLayer2Event(event: DriverEvent | SenderEvent): void {
@@ -364,6 +391,7 @@ export class Layer2Coordinator {
       this.#frames.push(...(this.#electionState?.networkCheck.replyTo(sender, ifIndex, this.#now) ?? []));
       return this.#stepLayer2({ ...event, member: this.#daemonStateOf(sender.mac) });
     }
+    if (event.kind === 'host-changed') this.#electionState?.adoption?.updateBy(this.#now);
     if (event.kind !== 'programmed') return this.#stepLayer2(event);
     this.#isNetlinkBusy = false;
     this.#stepLayer2({ ...event, outcomes: [...event.outcomes, ...this.#staleOutcomes.splice(0)] });
@@ -381,6 +409,7 @@ export class Layer2Coordinator {
     electionState.unready = unready;
     // First gossip the VIPs for which this host's kube-proxy is not ready, so that the election gives this host none of them.
     if (hasChanged) this.#advertiseMeta(electionState);
+    electionState.adoption?.planChanged(electionInput, this.#now);
     this.#grantedVips.setPlan(plannedVips, ipsToProbe);
     this.#stepElection({ kind: 'plan-changed', wanted: electionInput }, this.#now);
     if (!this.#isStopped)
@@ -409,7 +438,14 @@ export class Layer2Coordinator {
   #metaChangedEvent(electionState: ElectionState): ElectionEvent {
     const { own, networkCheck, lifetimeMs, unready, silenceFacts, oldestReader } = electionState;
     const { ips: conflictVips, defended: defendedVips } = this.#advertisedConflicts;
-    const facts = { ...own.facts, ...silenceFacts, unreadyVips: [...unready], conflictVips, defendedVips };
+    const facts = {
+      ...own.facts,
+      ...silenceFacts,
+      ...electionState.adoption?.facts,
+      unreadyVips: [...unready],
+      conflictVips,
+      defendedVips,
+    };
     const meta = memberMeta({ ...own, networks: networkCheck.links(), facts, oldestReader }, lifetimeMs);
     return { kind: 'meta-changed', meta, networks: own.vipNetworks };
   }
@@ -428,8 +464,10 @@ export class Layer2Coordinator {
       this.#electionInbox.push(this.#metaChangedEvent(electionState));
     }
     const renewals = effects.filter((effect) => effect.kind === 'renewals-changed');
-    if (renewals.length > 0 || effects.some(({ kind }) => kind === 'members-changed'))
+    if (renewals.length > 0 || effects.some(({ kind }) => kind === 'members-changed')) {
       electionState.networkCheck.evaluateSoon(this.#now);
+      electionState.adoption?.updateSoon(this.#now);
+    }
     if (renewals.length > 0)
       this.#forbidRenewals(electionState, new Set(renewals.flatMap(({ staleSegments }) => staleSegments)));
     if (effects.some(({ kind }) => kind === 'grants-changed')) {
@@ -637,6 +675,7 @@ export class Layer2Coordinator {
       return effects;
     }
     const frames = this.#frames.splice(0);
+    this.#electionState?.adoption?.recordSent(frames);
     return [
       ...(program === undefined ? [] : [program]),
       ...(frames.length === 0 ? [] : [{ kind: 'frames', frames } as const]),

@@ -101,7 +101,12 @@ export type MemberEffect = Extract<
   }
 >;
 
-export type JoinOptions = Omit<ElectionOptions, 'meta' | 'networks' | 'lifetimeLeftMs' | 'now'> & {
+export type JoinOptions = Omit<
+  ElectionOptions,
+  'meta' | 'networks' | 'lifetimeLeftMs' | 'adoption' | 'now'
+> & {
+  /** The name of the load balancer whose VIPs lbd adopts in place, if `kubernetes.compat` has one. */
+  readonly predecessor?: string | undefined;
   readonly own: OwnMeta;
   /** The IPs to probe to test this host's link to a subnet: those in `gossip.reference`, or else the NIC's gateways. */
   readonly references: (ifIndex: IfIndex, subnet: Prefix) => readonly Ip[];

@@ -7,6 +7,7 @@ import {
   stateOf,
 } from '../../daemon/messages/service-reason.ts';
 import { blockedCount } from '../../daemon/status/blocked-count.ts';
+import { migrationText } from '../../daemon/status/migration-status.ts';
 import type {
   ConfigMapStatus,
   OwnerStatus,
@@ -101,6 +102,7 @@ function headerRows(document: StatusDocument, context: RenderContext): readonly 
     ...networkRows(document.election?.networks),
     ...ifVerbose([...conflictCheckRows(document.conflictCheckMs), ...routedLinkRows(document.virtual)]),
     ...(document.bgp === undefined ? [] : [['  BGP', bgpCell(document.bgp.peers)]]),
+    ...(document.migration === undefined ? [] : [['  migration', migrationText(document.migration)]]),
     ['  config', `${config.file} (${config.digest}), loaded ${formatAge(config.loadedMsAgo)} ago`],
     ...(config.configMap === undefined ? [] : [['  ConfigMap', configMapCell(config.configMap)]]),
   ];

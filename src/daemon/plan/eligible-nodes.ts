@@ -100,7 +100,9 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     const add = (placement: Placement | undefined): void => {
       const nodes = placement?.nodes;
       const hasNodes = (nodes ?? choice) !== undefined && allowsAnyNode(choice, labels, nodes);
-      addresses.set(ip, wantedAddress(ip, placement, choice, hasNodes && isSpread()));
+      const wanted = wantedAddress(ip, placement, choice, hasNodes && isSpread());
+      const isInherited = vipServices.some(({ ingressManager }) => ingressManager !== undefined);
+      addresses.set(ip, isInherited ? { ...wanted, isInherited } : wanted);
     };
     const [only, ...others] = keys;
     const isEgressIp = keys.some((key) => egressServices.has(key));

@@ -49,6 +49,7 @@ const WANTED_COMPARISON: Comparison<WantedVip> = {
   ip: isSame,
   isLastResort: isSame,
   isSpread: isSame,
+  isInherited: isSame,
   rule: isSame,
   choice: (left, right) => left?.key === right?.key,
   nodes: (left, right) =>

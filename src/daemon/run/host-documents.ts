@@ -10,6 +10,7 @@ import { describeProtected } from '../../ipam/free-addresses.ts';
 import { requestedAddresses } from '../../ipam/requests.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { ServiceKey } from '../../kube/types.ts';
+import { predecessorOf } from '../../lib/compat.ts';
 import type { DamperStatus } from '../../lib/flap-damper.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { Steps } from '../../lib/steps.ts';
@@ -50,7 +51,14 @@ import {
   type SettingLocator,
   STARTUP_GRACE_MS,
 } from '../status/bgp-status.ts';
-import { lastMoveOf, membersOf, ownerStatus, unusableSubnets } from '../status/election-status.ts';
+import {
+  lastMoveOf,
+  liveMembers,
+  membersOf,
+  ownerStatus,
+  predecessorLookup,
+  unusableSubnets,
+} from '../status/election-status.ts';
 import {
   type AddressDetails,
   type Client,
@@ -59,6 +67,8 @@ import {
   trafficOf,
 } from '../status/explain.ts';
 import { unmanagedStatus } from '../status/left-alone-status.ts';
+import type { MigrationSources } from '../status/migration-status.ts';
+import { migrationStatus } from '../status/migration-status.ts';
 import {
   countsByPool,
   type PoolSources,
@@ -77,6 +87,7 @@ import {
 import { unadvertisedProblems } from '../status/unadvertised.ts';
 import { unreachableEndpoints } from '../status/unreachable-endpoints.ts';
 import { type UnservedVip, unplacedVips, unservedVips, whyIdle } from '../status/vip-location.ts';
+import type { MigrationStatus } from '../types.ts';
 import {
   type BgpDocument,
   type DrainStatus,
@@ -274,6 +285,22 @@ export class StatusReporter {
       vipsNotServed.push(...unservedVips(ips.slice(offset, offset + BATCH_SIZE), vipLocationInputs));
       yield;
     }
+    const predecessorVips = ips.flatMap((ip) => {
+      const isRouted = vipLocationInputs.planned?.get(ip)?.kind === 'virtual';
+      const status = isRouted ? undefined : vipLocationInputs.predecessorAt?.(ip);
+      return status === undefined ? [] : { ...status, ip };
+    });
+    const problems = findProblems({
+      ...sources,
+      unservedVips: vipsNotServed,
+      services: statuses,
+      predecessorVips,
+    });
+    const migration = this.#migration({
+      vips: predecessorVips,
+      isUnplaced: (ip) => owners?.get(ip)?.state === 'nobody',
+      problems,
+    });
     return {
       version: STATUS_VERSION,
       lbd: BUILD_INFO,
@@ -294,8 +321,33 @@ export class StatusReporter {
       sysctls,
       ...(bgp === undefined ? {} : { bgp }),
       ...(election === undefined ? {} : { election }),
-      problems: findProblems({ ...sources, unservedVips: vipsNotServed, services: statuses }),
+      ...(migration && { migration }),
+      problems,
     };
+  }
+
+  #migration(
+    sources: Pick<MigrationSources, 'vips' | 'isUnplaced' | 'problems'>,
+  ): MigrationStatus | undefined {
+    const { config, gossip, cluster, reconciler, bgp } = this.#daemon;
+    const predecessor = predecessorOf(config().kubernetes.compat);
+    if (predecessor === undefined) return undefined;
+    const election = gossip()?.election;
+    const members = election === undefined ? [] : liveMembers(election).toArray();
+    const nodesWithLbd = new Set(members.map(({ meta }) => meta.node));
+    const nodes = election === undefined ? [] : [...cluster.nodes().keys()];
+    return migrationStatus({
+      ...sources,
+      predecessor,
+      bgpHosts: [
+        ...members.flatMap(({ name, meta }) => (meta.facts.awaitsBgpSession ? name : [])),
+        ...bgp.peers().flatMap(({ heldBy }) => (heldBy === undefined ? [] : config().host.name)),
+      ],
+      nodesWithoutLbd: nodes.filter((node) => !nodesWithLbd.has(node)).sort(),
+      outsidePools: reconciler.leftAlone.flatMap(({ service, cause }) =>
+        cause === 'foreign-address' ? service.key : [],
+      ),
+    });
   }
 
   /** The progress of a drain. Without gossip, no other host can take over layer 2 VIPs, so only routed VIPs move. */
@@ -346,6 +398,7 @@ export class StatusReporter {
       planned: reconciler.vipPlan && byIp(reconciler.vipPlan.addresses),
       addresses,
       owners,
+      predecessorAt: this.#predecessorLookup(),
       unserved: reconciler.unservedServices,
       locateHostVip: this.#daemon.hostPool?.whereIs,
       unwritten: reconciler.statusWrites.errors(),
@@ -353,6 +406,10 @@ export class StatusReporter {
       bgp: this.#bgpInputs(),
       whyUnsent: hasExternalRouting ? undefined : (ip) => bgp.whyUnsent?.(ip),
     };
+  }
+
+  #predecessorLookup(): ServiceStatusSources['predecessorAt'] {
+    return predecessorLookup(this.#daemon.gossip()?.election, bootTimeMs());
   }
 
   #bgpInputs(): ServiceStatusSources['bgp'] {
@@ -531,7 +588,9 @@ export class StatusReporter {
       lifetimeMs: layer2Driver.lifetimeMs(),
       renewalAgeMs: renewedAt === undefined ? undefined : bootTimeMs() - renewedAt,
       bgpPeers: this.#daemon.config().bgp && bgp.peers(),
-      gossip: gossip?.metricValues(unplacedVips(vipPlan, routedVips, this.#bgpInputs()).length),
+      gossip: gossip?.metricValues(
+        unplacedVips(vipPlan, routedVips, this.#bgpInputs(), this.#predecessorLookup()).length,
+      ),
       features: this.#daemon.features.metrics(),
     };
   }

@@ -21,6 +21,7 @@ import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import { noEligibleHostText } from '../messages/endpoint-messages.ts';
 import { REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../messages/gossip-messages.ts';
+import { joinReasons } from '../messages/service-reason.ts';
 import type {
   AddressExplanation,
   ElectionOverview,
@@ -29,6 +30,7 @@ import type {
   RejectedSender,
 } from '../types.ts';
 import { networkStatuses } from './network-status.ts';
+import { awaitsPredecessor, predecessorStatusOf, predecessorText } from './predecessor-status.ts';
 import { NO_SUBNET } from './vip-location.ts';
 
 export type ElectionInputs = {
@@ -130,7 +132,7 @@ export function ownerStatuses(
   const whyUnplaced = unplacedReasons(state);
   return [...state.vipStates].flatMap(([ip, { vip: placement }], index): readonly OwnerStatus[] => {
     if (placement.groups.length === 0) return [];
-    if (index >= maxWithStandby) return [withoutStandby(state, placement, now)];
+    if (index >= maxWithStandby) return [withPredecessor(state, withoutStandby(state, placement, now), now)];
     const view = viewAddress(state, ip);
     return view === undefined ? [] : [toOwnerStatus(state, view, now, whyUnplaced)];
   });
@@ -185,6 +187,7 @@ export function unplacedLayer2Vips(election: Election, now: Instant): readonly O
   });
   const whyUnplaced = unplacedReasons(state);
   return unowned.flatMap((ip) => {
+    if (awaitsPredecessor(predecessorStatusOf(state, ip, now))) return [];
     const view = viewAddress(state, ip);
     if (view === undefined) return [{ ...UNOWNED, ip, reason: NO_SUBNET }];
     const isUnplaced = view.state === 'nobody' && !isRestarting(state, view.owner);
@@ -247,7 +250,24 @@ function toOwnerStatus(
   }
   const detail = state === 'nobody' ? whyUnplaced(ip) : undefined;
   const reason = detail === undefined ? view.reason : `${view.reason}: ${detail}`;
-  return withObservedFaults(ownership, { ip, state, owner, epoch, sinceMs, heir: standby, reason });
+  const status = withPredecessor(ownership, { ip, state, owner, epoch, sinceMs, heir: standby, reason }, now);
+  return withObservedFaults(ownership, status);
+}
+
+function withPredecessor(state: OwnershipState, status: OwnerStatus, now: Instant): OwnerStatus {
+  const predecessor = predecessorStatusOf(state, status.ip, now);
+  if (predecessor === undefined) return status;
+  const reason = joinReasons([
+    predecessorText(predecessor),
+    status.state === 'nobody' ? status.reason : undefined,
+  ]);
+  return { ...status, predecessor, reason };
+}
+
+/** Returns a lookup of how the old load balancer serves each layer 2 VIP. It includes the VIPs that are withheld from the election. */
+export function predecessorLookup(election: Election | undefined, now: Instant) {
+  const state = election?.ownership.inspect();
+  return (ip: Ip) => state && predecessorStatusOf(state, ip, now);
 }
 
 /** Whether the member's lbd is restarting. Its kernel keeps the VIPs meanwhile; if lbd does not return, the member is declared dead. */

@@ -17,6 +17,8 @@ import type { UnservedService } from '../plan/eligible-nodes.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
 import type { ElectionStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
 import { electionProblems, memberOfMac } from './election-problems.ts';
+import type { PredecessorVip } from './migration-status.ts';
+import { predecessorProblems } from './migration-status.ts';
 import {
   areLeftToOthers,
   type LocationSources,
@@ -174,6 +176,7 @@ export type ProblemSources = {
   readonly pools: readonly PoolUsage[];
   readonly services: readonly ServiceStatus[];
   readonly unservedVips: readonly UnservedVip[];
+  readonly predecessorVips?: readonly PredecessorVip[];
   readonly addresses: readonly AddressStatus[];
   readonly virtual?: RoutedLinkStatus;
   readonly sysctls: readonly SysctlState[];
@@ -199,6 +202,7 @@ export function findProblems(sources: ProblemSources): readonly Problem[] {
     ...problemIf('virtual-name', sources.virtual?.warning, {}),
     ...sources.sysctls.flatMap(({ key, error }) => problemIf('sysctl', error, { key })),
     ...addressProblems(sources),
+    ...predecessorProblems(sources.predecessorVips ?? []),
     ...(sources.hostAddressProblems ?? []),
     ...(sources.bgpProblems ?? []),
     ...electionProblems({ ...sources, allocator: kubernetes.allocator }),
@@ -259,6 +263,7 @@ function addressProblems({ addresses, election }: ProblemSources): readonly Prob
 
 function serviceProblems(sources: ProblemSources): readonly Problem[] {
   const { services, unservedServices = [], unservedVips, pools } = sources;
+  const predecessorIps = new Set(sources.predecessorVips?.map(({ ip }) => ip));
   const refusedServices = services.filter(({ state }) => state === 'refused');
   const isUnreported = ({ ip, reason }: UnservedService) =>
     !unservedVips.some((one) => one.ip === ip && one.reason === reason);
@@ -278,7 +283,10 @@ function serviceProblems(sources: ProblemSources): readonly Problem[] {
       ),
     ),
     ...pools.flatMap(({ name, blocked }) =>
-      problemList(blocked, ({ ip, reason }) => problem('pool-skips', { pool: name, address: ip, reason })),
+      problemList(
+        blocked.filter(({ ip }) => !predecessorIps.has(ip)),
+        ({ ip, reason }) => problem('pool-skips', { pool: name, address: ip, reason }),
+      ),
     ),
   ];
 }

@@ -5,14 +5,15 @@ import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
 import type { PlannedVip, VipPlan } from '../plan/vip-plan.ts';
 import { type EndpointState, type EndpointsOf, hasEndpoints } from '../state/endpoint-counts.ts';
-import type { OwnerStatus } from '../types.ts';
+import type { OwnerStatus, PredecessorStatus } from '../types.ts';
+import { awaitsPredecessor, predecessorPlace, predecessorText } from './predecessor-status.ts';
 
 /**
  * Where a Service's VIP is served (`on edge-1`, `by routing`), or why no host serves it. The status, conditions, `explain` and
  * `doctor` all use this. Kubernetes Events and metrics must agree with it on which VIPs are unserved (`unplacedVips()`).
  */
 export type VipLocation =
-  | { readonly location: string }
+  | { readonly location: string; readonly note?: string }
   | {
       readonly location?: undefined;
       readonly reason: string;
@@ -49,6 +50,7 @@ export const UNSERVED_CODES = [
 type UnservedCode = (typeof UNSERVED_CODES)[number];
 
 type IpLookup<T> = { readonly get: (ip: Ip) => T | undefined };
+type PredecessorLookup = (ip: Ip) => PredecessorStatus | undefined;
 
 export type LocationSources = {
   readonly host: string;
@@ -69,6 +71,7 @@ export type LocationSources = {
   readonly bgp?: EndpointState | undefined;
   /** Returns why no BGP peer gets the VIP's route from this host. Not set if another routing daemon may advertise the route. */
   readonly whyUnsent?: ((ip: Ip) => UnsentReason | undefined) | undefined;
+  readonly predecessorAt?: PredecessorLookup | undefined;
   /** Whether a host that gossip considers down may still answer for the VIP. */
   readonly mayHaveHiddenOwner?: ((ip: Ip) => boolean) | undefined;
 };
@@ -116,12 +119,19 @@ function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
   const owner = sources.owners?.get(ip);
   const problem = problemOf(planned, localStatus, owner);
   if (planned?.kind === 'virtual') return whereIsRouted(planned, problem, sources);
+  const predecessor = sources.predecessorAt?.(ip);
+  if (awaitsPredecessor(predecessor)) {
+    const note = predecessorText(predecessor);
+    if (predecessor.state === 'probing') return { reason: note, isUnknown: true };
+    return { location: `by ${predecessor.name} ${predecessorPlace(predecessor)}`, note };
+  }
+  const remark = predecessor && { note: predecessorText(predecessor) };
   if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };
   if (owner?.isSilent) return { reason: owner.reason ?? '', problem: 'address-silent' };
-  if (owner?.state === 'theirs') return { location: `on ${owner.owner}` };
+  if (owner?.state === 'theirs') return { location: `on ${owner.owner}`, ...remark };
   // The VIP is on this host. That includes a VIP that another machine also claims, because this host keeps answering for it.
   if (localStatus?.state === 'held' || localStatus?.heldSinceMs !== undefined)
-    return { location: `on ${sources.host}` };
+    return { location: `on ${sources.host}`, ...remark };
   if (localStatus !== undefined)
     return { reason: localStatus.reason ?? owner?.reason ?? `${ip} is ${localStatus.state}`, problem };
   if (sources.planned === undefined)
@@ -193,6 +203,7 @@ export function unplacedVips(
   plan: VipPlan | undefined,
   virtual: { readonly presentVips: () => ReadonlySet<Ip> },
   bgp: LocationSources['bgp'],
+  predecessorAt?: PredecessorLookup,
 ): readonly Pick<AddressStatus, 'ip' | 'reason'>[] {
   if (plan === undefined) return [];
   // No host may newly add a `kept` VIP, but this host still serves it if it already has it.
@@ -202,7 +213,7 @@ export function unplacedVips(
   const unplaced = plan.addresses
     .filter((address) => (isUnplaced(address) && !isServed(address)) || isInOutage(address))
     .map(({ ip, reason, outage }) => ({ ip, reason: outage ?? reason }));
-  return [...plan.unserved, ...unplaced];
+  return [...plan.unserved.filter(({ ip }) => !awaitsPredecessor(predecessorAt?.(ip))), ...unplaced];
 }
 
 const HAS_ENDPOINTS = { families: new Set<Family>(), text: undefined };

@@ -58,9 +58,9 @@ export type SetRule = {
   readonly reserved?: number;
   /**
    * What is sent if the subjects do not fit. By default, the first ones. `blank`: none, because readers have a rule for a partial set.
-   * `summary`: the same, and that is so normal that status does not report it.
+   * `summary`: the same, and that is so normal that status does not report it. `sample`: the first ones, which is normal too.
    */
-  readonly overflow?: 'blank' | 'summary';
+  readonly overflow?: 'blank' | 'summary' | 'sample';
   /** An empty set is sent too, because an absent one means that the member does not know. */
   readonly sendsEmpty?: true;
 };
@@ -110,6 +110,9 @@ export const SETS = {
   blockedRoutes: { id: 151, max: 16 },
   /** The member names, Node names and IPs of the `lbctl forget` requests that the member relays. */
   forgetRequests: { id: 152, max: 32 },
+  /** The members on which this one hears the old load balancer's speaker, and the VIPs that it serves in place of their owner. */
+  predecessorHosts: { id: 153, max: 16, overflow: 'sample' },
+  predecessorVips: { id: 154, max: 48, overflow: 'sample' },
 } as const satisfies Record<string, SetRule>;
 
 export type FlagName = keyof typeof FLAGS;
@@ -156,6 +159,6 @@ export function sameFacts(one: Facts, other: Facts): boolean {
 export function overflowsOf(facts: Facts): readonly string[] {
   if (facts.isFull) return ['facts'];
   return SET_RULES.flatMap(([name, { overflow }]) =>
-    facts[name]?.isPartial && overflow !== 'summary' ? name : [],
+    facts[name]?.isPartial && overflow !== 'summary' && overflow !== 'sample' ? name : [],
   );
 }

@@ -30,6 +30,8 @@ export type OutgoingCallbacks = {
   readonly standbyOf: (ip: Ip, triedMembers: ReadonlySet<MemberName>) => MemberName | undefined;
   /** Whether this host has become ineligible for the VIP. If so, it tries one standby after another. */
   readonly mustMoveAway: (ip: Ip) => boolean;
+  /** Whether the VIP must not be handed over for now. */
+  readonly isPinned: (ip: Ip) => boolean;
   readonly endpointOf: (name: MemberName) => Endpoint | undefined;
   /** The current claim, if this host still owns the VIP. */
   readonly ownClaim: (ip: Ip) => Claim | undefined;
@@ -118,6 +120,7 @@ export class OutgoingHandOvers {
 
   /** Queues a hand-over of `ip`. An urgent one (`leave`) replaces a queued one of another kind. */
   request(ip: Ip, reason: HandOverKind, to: MemberName, why: MoveReason): void {
+    if (this.#callbacks.isPinned(ip)) return;
     const existing = this.#moves.get(ip);
     if (
       existing !== undefined &&

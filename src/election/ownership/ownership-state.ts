@@ -1,5 +1,5 @@
 import type { Ip } from '../../lib/ip.ts';
-import type { KeyMismatch, Member, MemberMeta, MemberName, SegmentKey } from '../types.ts';
+import type { AdoptionView, KeyMismatch, Member, MemberMeta, MemberName, SegmentKey } from '../types.ts';
 import type { VipElectionState } from './address-rules.ts';
 import type { Eligibility, VipPlacement } from './eligibility.ts';
 import type { OutgoingHandOvers } from './hand-over-out.ts';
@@ -19,6 +19,7 @@ export type OwnershipState = {
   readonly holdDown: HoldDown;
   readonly outgoing: OutgoingHandOvers;
   readonly silentVips: SilentVips;
+  readonly adoption: AdoptionView | undefined;
   readonly members: () => ReadonlyMap<MemberName, Member>;
   /** Detects a gossip key mismatch with a member that seems to be gone. */
   readonly keyMismatchOf: (member: Member) => KeyMismatch | undefined;

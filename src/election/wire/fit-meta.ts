@@ -55,7 +55,8 @@ function shortenSets(facts: Facts, sizes: Sizes): Facts {
   const shortened = { ...facts };
   for (const [name, { overflow }] of SET_RULES) {
     const [subjects = [], size = 0] = [facts[name]?.subjects, sizes[name]];
-    if (subjects.length > size) shortened[name] = FactSet.of(overflow ? [] : subjects.slice(0, size), true);
+    const isBlank = overflow === 'blank' || overflow === 'summary';
+    if (subjects.length > size) shortened[name] = FactSet.of(isBlank ? [] : subjects.slice(0, size), true);
   }
   if (!shortened.passingChecks?.isPartial) delete shortened.failingChecks;
   return shortened;

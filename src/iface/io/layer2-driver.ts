@@ -233,7 +233,7 @@ export class Layer2Driver {
   }
 
   statuses(): readonly AddressStatus[] {
-    return addressStatuses(this.#vips, bootTimeMs(), (mac) => this.#machineNames.nameOf(mac));
+    return addressStatuses(this.#vips, bootTimeMs(), (mac, vip) => this.#machineNames.nameOf(mac, vip));
   }
 
   /** The number of layer 2 VIPs that this host should hold, and how many of them it holds without a conflict. */
@@ -364,7 +364,7 @@ export class Layer2Driver {
       services,
       entry,
       ...(by === undefined ? {} : { by }),
-      ...(hasOtherMachine ? { other: this.#machineNames.nameOf(report.mac) } : {}),
+      ...(hasOtherMachine ? { other: this.#machineNames.nameOf(report.mac, report.ip) } : {}),
     };
   }
 

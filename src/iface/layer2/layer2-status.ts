@@ -45,7 +45,9 @@ export function heldCount(vips: Layer2Vips): number {
   return count;
 }
 
-type NameOf = (mac: Mac) => string;
+type NameOf = (mac: Mac, vip: Ip) => string;
+
+const MEMBER_ADVICE = 'another load balancer may run there, and lbd takes over when it stops answering';
 
 /** Two members must answer for one VIP this long before status reports it. A brief overlap is normal, as in a hand-over. */
 const MIN_MEMBER_CONFLICT_MS = 500;
@@ -74,12 +76,12 @@ function addressStatus(
     case 'held':
       return {
         ...common,
-        state: conflictReason(vip, nameOf) === undefined ? 'held' : 'conflict',
+        state: conflictReason(ip, vip, nameOf) === undefined ? 'held' : 'conflict',
         lifetimeLeftMs: vip.validUntil === NEVER ? 'permanent' : Math.max(0, vip.validUntil - now),
         heldSinceMs: now - vip.since,
         disputed: disputed(vip, now),
         otherMac: hasConflict(vip) ? vip.conflict?.mac : disputed(vip, now) && vip.conflictingMember?.mac,
-        reason: conflictReason(vip, nameOf) ?? disputed(vip, now) ?? vip.suspendReason ?? vip.renewError,
+        reason: conflictReason(ip, vip, nameOf) ?? disputed(vip, now) ?? vip.suspendReason ?? vip.renewError,
       };
     case 'waiting':
       return { ...common, state: vip.why, reason: vip.reason };
@@ -88,7 +90,7 @@ function addressStatus(
         ...common,
         state: 'conflict',
         otherMac: vip.mac,
-        reason: `${nameOf(vip.mac)} answers for it; lbd probes again in ${formatSeconds(vip.retryAt - now)}`,
+        reason: `${nameOf(vip.mac, ip)} answers for it; ${vips.isPolled(ip) ? MEMBER_ADVICE : `lbd probes again in ${formatSeconds(vip.retryAt - now)}`}`,
       };
     case 'failed':
       return { ...common, state: 'failed', reason: vip.reason };
@@ -101,9 +103,9 @@ function addressStatus(
   }
 }
 
-function conflictReason(vip: HeldVip, nameOf: NameOf): string | undefined {
+function conflictReason(ip: Ip, vip: HeldVip, nameOf: NameOf): string | undefined {
   if (vip.conflict === undefined || !hasConflict(vip)) return undefined;
-  return `${nameOf(vip.conflict.mac)} claims it too; this host keeps it and defends it: ${CONFLICT_ADVICE}`;
+  return `${nameOf(vip.conflict.mac, ip)} claims it too; this host keeps it and defends it: ${CONFLICT_ADVICE}`;
 }
 
 /** A message for the operator if another member has answered for the VIP for longer than a hand-over takes. */
@@ -111,7 +113,7 @@ function disputed({ conflictingMember }: HeldVip, now: Instant): string | undefi
   if (conflictingMember === undefined || now - conflictingMember.lastSeenAt > MEMBER_CONFLICT_VALID_MS)
     return undefined;
   if (conflictingMember.lastSeenAt - conflictingMember.since < MIN_MEMBER_CONFLICT_MS) return undefined;
-  return `${conflictingMember.mac} answers for it too, for ${formatSeconds(now - conflictingMember.since)}: both hosts are members, and gossip decides which one keeps the VIP`;
+  return `${conflictingMember.mac} answers for it too, for ${formatSeconds(now - conflictingMember.since)}: gossip settles that if it is lbd, but not if it is another load balancer on that host`;
 }
 
 /** Explains why a failed owner's VIP has not failed over to this host yet. */

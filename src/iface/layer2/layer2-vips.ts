@@ -206,6 +206,12 @@ export class Layer2Vips {
     return this.#probes.failoverState(ip);
   }
 
+  /** Whether a member's NIC answers for the VIP, and lbd polls it to notice when that stops. */
+  isPolled(ip: Ip): boolean {
+    const vip = this.#addressStates.get(ip);
+    return vip?.status === 'conflict' && this.#probes.isMember(vip.mac);
+  }
+
   selectNic(ip: Ip): NicSelection {
     return this.#nicAssignment.select(ip);
   }

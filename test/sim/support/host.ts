@@ -40,6 +40,8 @@ export class SimHost {
   readonly kernel: SimKernel;
   readonly world: World;
   process: SimProcess | undefined;
+  /** Another program on this host that receives each frame. */
+  listener: ((frame: Frame) => void) | undefined;
   /** The plan as this host last learnt it. A restarted process gets it as well. */
   plan: Plan;
   /** Its copy of the Nodes' labels, which is saved like the plan. */
@@ -319,6 +321,7 @@ export class SimHost {
       };
       this.world.queue.in(ARP_ANSWER_MS, () => this.world.transmit(this, answer));
     }
+    this.listener?.(frame);
     const { process } = this;
     if (process === undefined || frame.isRoutine) return;
     if (this.isRunning) process.claimHeard(NIC_INDEX, claim);

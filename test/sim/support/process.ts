@@ -55,6 +55,8 @@ export type SimProcessOptions = {
   /** Whether the host knows neither labels nor selectors, as versions up to 4329bb10. */
   readonly ignoresSelectors?: (index: number) => boolean;
   readonly lifetimeMs?: number;
+  /** The load balancer that `compat` names. */
+  readonly predecessor?: string;
   /** `verify_vips = false`. */
   readonly skipsVerification?: (index: number) => boolean;
   /** Whether the host probes its gateway before it considers itself isolated. */
@@ -158,6 +160,7 @@ export class SimProcess {
         isolation: this.#options.isolation ?? 'auto',
         random: this.#random,
         restored: this.#restored,
+        predecessor: this.#options.predecessor,
         pulseKey: this.#pulse?.key,
         references: (ifIndex) =>
           ifIndex === NIC_INDEX && host.world.gateway !== undefined ? [GATEWAY_IP] : [],
@@ -177,6 +180,11 @@ export class SimProcess {
 
   farewell(why: 'restarting' | 'leaving'): void {
     this.#step({ kind: 'farewell', why });
+  }
+
+  /** Removes the VIPs from the kernel, as a stop does. */
+  removeVips(): void {
+    this.#step({ kind: 'stopped' });
   }
 
   command(command: 'drain' | 'undrain' | 'rebalance'): void {

@@ -10,6 +10,7 @@ import { isSupported, MIN_VERSION } from '../../../election/wire/capability.ts';
 import type { Node } from '../../../kube/types.ts';
 import type { CoordinatorDriver } from '../../../layer2-coordinator/io/coordinator-driver.ts';
 import type { Event } from '../../../layer2-coordinator/types.ts';
+import { predecessorOf } from '../../../lib/compat.ts';
 import { errorText } from '../../../lib/errors.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { EventName } from '../../../lib/log/log-events.ts';
@@ -126,6 +127,7 @@ export class GossipController {
       facts: options.facts,
       needsDeadMember: options.needsDeadMember,
       lacksRules: options.lacksRules,
+      predecessor: predecessorOf(options.daemonConfig.kubernetes.compat),
       random: Math.random,
       restored: this.#stateFile.load(),
       addresses: [
@@ -145,7 +147,11 @@ export class GossipController {
         this.#scheduleUnplacedCheck();
         options.changes.emit('claims');
       },
-      onMembers: options.changes.emitter('members'),
+      onMembers: () => {
+        // The old load balancer may have stopped serving a VIP for which no host is eligible.
+        if (this.election.ownership.inspect().adoption !== undefined) this.#scheduleUnplacedCheck();
+        options.changes.emit('members');
+      },
     });
     this.#seedResolver = new SeedResolver({
       seeds: config.seeds,

@@ -27,7 +27,7 @@ import {
   type OmittedSegment,
   type OwnSegment,
 } from '../../../layer2-coordinator/own-segments.ts';
-import type { MemberEffect } from '../../../layer2-coordinator/types.ts';
+import type { JoinOptions, MemberEffect } from '../../../layer2-coordinator/types.ts';
 import { LbdError } from '../../../lib/errors.ts';
 import { familyOf, formatPrefix, type Ip, LINK_LOCAL, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
@@ -53,6 +53,7 @@ export type GossipOptions = {
   readonly facts: () => OwnFacts;
   readonly needsDeadMember?: ElectionOptions['isForwardedTo'];
   readonly lacksRules?: ElectionOptions['lacksNftRules'];
+  readonly predecessor?: JoinOptions['predecessor'];
   readonly settings: ElectionOptions['settings'];
   readonly isolation: ElectionOptions['isolation'];
   readonly random: ElectionOptions['random'];
@@ -155,6 +156,7 @@ export class Gossip {
         keyMismatchOf: (member) => refusalOf(member, this.keyRejecters(), this.rejectedSenders()),
         isForwardedTo: options.needsDeadMember,
         lacksNftRules: options.lacksRules,
+        predecessor: options.predecessor,
       },
       electionIo,
     );

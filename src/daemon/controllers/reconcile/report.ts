@@ -1,4 +1,5 @@
 /** Stage 6: the allocator reports, in conditions and Events on the Services, where each VIP is served or why it is not. */
+
 import { allowsAnyNode } from '../../../election/ownership/node-choice.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { Service } from '../../../kube/types.ts';
@@ -8,7 +9,7 @@ import { possiblyServingNodes } from '../../state/cluster-hosts.ts';
 import type { EndpointState, EndpointsOf } from '../../state/endpoint-counts.ts';
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import { WantedConditions } from '../../status/conditions.ts';
-import { ownerLookup, unplacedLayer2Vips } from '../../status/election-status.ts';
+import { ownerLookup, predecessorLookup, unplacedLayer2Vips } from '../../status/election-status.ts';
 import { unadvertisedIn } from '../../status/unadvertised.ts';
 import { unplacedVips, whereIs } from '../../status/vip-location.ts';
 import type { HostPool } from '../allocation/host-pool.ts';
@@ -74,7 +75,7 @@ export class ReportStage {
     const mayHaveUnseenOwner = this.#unseenOwnerCheck();
     const unplaced = [
       ...(election ? unplacedLayer2Vips(election, now()) : []),
-      ...unplacedVips(vipPlan, routed, this.#serviceEndpointsForBgp()),
+      ...unplacedVips(vipPlan, routed, this.#serviceEndpointsForBgp(), predecessorLookup(election, now())),
     ].filter(({ ip }) => !mayHaveUnseenOwner(ip));
     yield;
     yield* this.#events.emitUnserved([
@@ -108,6 +109,7 @@ export class ReportStage {
         get: (ip: Ip) => (routedIps.has(ip) || layer2Driver.state(ip) === 'held' ? HELD : undefined),
       },
       owners: election && ownerLookup(election, now()),
+      predecessorAt: predecessorLookup(election, now()),
       unserved: placement.unservedServices,
       locateHostVip: hostPool.whereIs,
       mayHaveHiddenOwner: this.#unseenOwnerCheck(),

@@ -292,6 +292,16 @@ export class FormerHosts {
   }
 }
 
+/** Lists a host on which the old load balancer serves a VIP as its owner, so that it becomes a previous owner at the switch. */
+export function withServingHosts(
+  claims: readonly Claim[],
+  hosts: ReadonlyMap<Ip, MemberName> | undefined,
+): readonly Claim[] {
+  if (hosts === undefined || hosts.size === 0) return claims;
+  const served = Array.from(hosts, ([ip, owner]) => ({ ip, owner, epoch: 0 }));
+  return [...claims.filter(({ ip }) => !hosts.has(ip)), ...served];
+}
+
 function elementsOf(ip: Ip, programmed: VipElements | undefined): readonly MapElement[] {
   if (programmed === undefined) return [];
   const { ifIndex, lastHost, hostBefore, newOwner } = programmed;

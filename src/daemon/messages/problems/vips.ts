@@ -76,7 +76,31 @@ export const VIP_PROBLEMS = {
     meaning:
       'The VIP has duplicate owners: two lbd hosts have answered for it for longer than a planned hand-over takes.',
     action:
-      'Run `lbctl status` on the other host to find out why it does not receive gossip from the new owner.',
+      'Run `lbctl status` on the other host to find out why it does not receive gossip from the new owner. If lbd there does not hold the VIP, another program answers, such as an [old load balancer](../migrating.md).',
+  },
+  'address-served-twice': {
+    severity: 'warning',
+    text: '{address}: another program {place} answers for it too, probably {name}',
+    remedy: 'lbctl explain {address}',
+    subjects: ['address'],
+    groupBy: ['address'],
+    scope: 'cluster',
+    meaning:
+      'Two MAC addresses answer for the VIP. lbd or the old load balancer has moved it to another node since lbd adopted it, and neither follows the other.',
+    action:
+      'Finish the [switch](../migrating.md), or finish going back. If the old load balancer is gone, look for proxy ARP on that host.',
+  },
+  'address-not-adopted': {
+    severity: 'warning',
+    text: '{address}: lbd has waited for over an hour, because {name} or another program {place} answers for it',
+    remedy: 'lbctl explain {address}',
+    subjects: ['address'],
+    groupBy: ['address'],
+    scope: 'cluster',
+    meaning:
+      'With `compat`, lbd assumes that the old load balancer serves the VIP. It may be a duplicate IP address instead.',
+    action:
+      'Finish the [switch](../migrating.md). If the old load balancer is gone, see [address-conflict](#address-conflict).',
   },
   'address-failed': {
     severity: 'error',

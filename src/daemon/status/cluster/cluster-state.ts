@@ -72,6 +72,7 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
   yield;
   return {
     allocator: status.host.name,
+    ...(status.migration && { migration: status.migration }),
     problems: problemsByScope(status).cluster.map(publicProblem),
     hosts: [
       ...hosts,

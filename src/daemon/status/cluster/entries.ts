@@ -25,7 +25,8 @@ export function* entriesOf(
 ): Steps<Readonly<Record<string, string>>> {
   const status: ClusterStatus = { version: CLUSTER_STATUS_VERSION, ...times, ...state };
   const text = renderClusterStatus(status);
-  const budget = new Budget(MAX_DATA_BYTES - FRAME_BYTES - Buffer.byteLength(text), state.omitted);
+  const fixedBytes = FRAME_BYTES + Buffer.byteLength(text + jsonOf(state.migration ?? ''));
+  const budget = new Budget(MAX_DATA_BYTES - fixedBytes, state.omitted);
   // The order is the priority. A list in the middle gets at most half of what is left, so that it cannot displace all later ones.
   const hosts = yield* budget.fit(
     'hosts',
@@ -44,6 +45,7 @@ export function* entriesOf(
     version: CLUSTER_STATUS_VERSION,
     ...times,
     allocator: state.allocator,
+    ...(state.migration && { migration: state.migration }),
     ...(omitted && { omitted }),
     problems,
     hosts: hosts.map((host, index) => ({ ...host, problems: hostProblems[index] ?? [] })),

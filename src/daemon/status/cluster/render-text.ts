@@ -3,6 +3,7 @@
 import { printable } from '../../../lib/text/printable.ts';
 import { plainPaint, renderTable } from '../../../lib/text/table.ts';
 import { symptomFilter } from '../../messages/problems/root-causes.ts';
+import { migrationText } from '../migration-status.ts';
 import { type ClusterHost, type ClusterProblem, type ClusterStatus, JSON_ENTRY } from './types.ts';
 
 export const MAX_SECTION_ROWS = 20;
@@ -14,6 +15,7 @@ export function renderClusterStatus(status: ClusterStatus): string {
   const hosts = reported.toSorted((one, other) => urgencyOf(other) - urgencyOf(one));
   const sections = [
     [printable(`Updated at ${updatedAt} by ${allocator}, the allocator. Stale after ${staleAt}.`)],
+    status.migration === undefined ? [] : [printable(`Migration: ${migrationText(status.migration)}`)],
     section(problemsOf(status.problems, reported), (shown) => shown.map(printable)),
     rejectionLines(status),
     table(['HOST', 'STATE', 'HEALTH', 'VERSION', 'CONFIG', 'CONFIGMAP'], hosts, (host) => [

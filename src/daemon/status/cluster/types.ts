@@ -1,7 +1,7 @@
 /** The entry `status.json` of the status ConfigMap. Its fields and values are a public API: never rename them. */
 
 import type { Family, Ip } from '../../../lib/ip.ts';
-import type { BgpPeerStatus, MemberStatus, Problem } from '../../types.ts';
+import type { BgpPeerStatus, MemberStatus, MigrationStatus, Problem } from '../../types.ts';
 
 /** Increases when a field changes its meaning or is removed, not when one is added. */
 export const CLUSTER_STATUS_VERSION = 1;
@@ -21,6 +21,8 @@ export type ClusterStatus = ClusterState & {
 export type ClusterState = {
   /** The host that holds the Lease and wrote this document. */
   readonly allocator: string;
+  /** Set while lbd runs beside the load balancer that it replaces. */
+  readonly migration?: MigrationStatus;
   /** The problems of Services, VIPs and pools. Those of a host are in its entry of `hosts`. */
   readonly problems: readonly ClusterProblem[];
   readonly hosts: readonly ClusterHost[];

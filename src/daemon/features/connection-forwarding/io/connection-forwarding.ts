@@ -16,7 +16,7 @@ import type { FlowCounts, Problem } from '../../../types.ts';
 import { EBPF_RESET_TEXT } from '../../common/ebpf-proxies.ts';
 import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import type { MapElement } from '../former-host-table.ts';
-import { FormerHosts } from '../former-hosts.ts';
+import { FormerHosts, withServingHosts } from '../former-hosts.ts';
 import type { countConnections } from './count-connections.ts';
 import type { FormerHostDriver } from './former-host-driver.ts';
 import { ForwardingPaths, type ForwardingPathsOptions } from './forwarding-paths.ts';
@@ -223,7 +223,7 @@ export class ConnectionForwarding implements Controller {
     if (this.#nextHops.update(election)) this.#formerHosts.invalidateAll();
     if (await this.#nextHops.syncNeighbours(this.#isEnabled)) this.#formerHosts.invalidateAll();
     const { swim, ownership } = election;
-    const claims = ownership.claims().list();
+    const claims = withServingHosts(ownership.claims().list(), ownership.inspect().adoption?.servingHosts);
     this.#formerHosts.update({ members: swim.members(), claims });
     if (this.#isEnabled) await this.#applyChanges();
     this.#nextHops.watch(this.#isEnabled ? this.#formerHosts.hostsToProbe : new Set());

@@ -1,0 +1,79 @@
+/** Describes the layer 2 VIPs that the predecessor serves, the load balancer that lbd replaces. Pure. */
+
+import type { OwnershipState } from '../../election/ownership/ownership-state.ts';
+import type { MemberName } from '../../election/types.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { Instant } from '../../lib/time.ts';
+import type { PredecessorStatus } from '../types.ts';
+
+/** If no host has probed a VIP within this time, none can, and status shows why the VIP has no owner. */
+const PROBING_TIMEOUT_MS = 15_000;
+
+/** What the predecessor does with the VIP; undefined if there is no sign of it. */
+export function predecessorStatusOf(
+  state: OwnershipState,
+  ip: Ip,
+  now: Instant,
+): PredecessorStatus | undefined {
+  const { adoption, ownClaims, vipStates } = state;
+  if (adoption === undefined) return undefined;
+  const name = adoption.predecessor;
+  const [sighting, wait] = [adoption.sightingOf(ip), adoption.waitOf(ip)];
+  const owner = wait === undefined ? ownClaims.claims.get(ip)?.owner : undefined;
+  if (owner !== undefined) {
+    if (sighting?.by === owner && sighting.host !== undefined && isDuplicate(state, ip, now))
+      return { name, state: 'duplicate', host: sighting.host };
+    const isBeside = adoption.speakerHosts.has(owner) && vipStates.get(ip)?.vip.rule === undefined;
+    return isBeside ? { name, state: 'adopted', host: owner } : undefined;
+  }
+  const waitedMs = wait && Math.round(now - wait.since);
+  if (sighting !== undefined) {
+    const { by, host, mac } = sighting;
+    if (host === undefined) return { name, state: 'unknown-machine', mac, waitedMs };
+    return { name, state: by === host ? 'on-interface' : stateOnMember(state, ip, host), host, waitedMs };
+  }
+  if (adoption.hasUnlistedSightings && (wait !== undefined || !vipStates.has(ip)))
+    return { name, state: 'unlisted', waitedMs };
+  const isProbing = wait?.verdict !== undefined && now - wait.reportedAt < PROBING_TIMEOUT_MS;
+  return isProbing ? { name, state: 'probing' } : undefined;
+}
+
+/** A new owner's report from before its claim takes a moment to disappear. */
+function isDuplicate({ ownClaims }: OwnershipState, ip: Ip, now: Instant): boolean {
+  return now - (ownClaims.claims.since(ip) ?? now) > 2_000;
+}
+
+function stateOnMember(
+  { vipStates, eligibility, ownerHealth, name }: OwnershipState,
+  ip: Ip,
+  host: MemberName,
+): PredecessorStatus['state'] {
+  const vip = vipStates.get(ip)?.vip;
+  if (host !== name && ownerHealth.of(host).isGone) return 'lbd-stopped';
+  return vip !== undefined && eligibility.isCandidate(host, vip) ? 'adopting' : 'ineligible';
+}
+
+/** Returns `on node1`, or what is known about the machine on which the predecessor answers. */
+export function predecessorPlace({ state, host, mac }: PredecessorStatus): string {
+  if (host !== undefined) return `on ${host}`;
+  return state === 'unlisted' ? 'on one of the nodes' : `on a machine without lbd${mac ? ` (${mac})` : ''}`;
+}
+
+const REMARKS: Readonly<Partial<Record<PredecessorStatus['state'], string>>> = {
+  adopted: ', and by lbd there',
+  adopting: '; lbd there is adopting it',
+  'on-interface': '; lbd adds it when it is removed',
+  ineligible: ', which is not eligible; it moves at the switch',
+  'lbd-stopped': ', where lbd is not running',
+  duplicate: ', which is not its owner',
+};
+
+export function predecessorText(status: PredecessorStatus): string {
+  if (status.state === 'probing') return `probing whether ${status.name} serves it`;
+  return `served by ${status.name} ${predecessorPlace(status)}${REMARKS[status.state] ?? ''}`;
+}
+
+/** Whether the VIP has no owner only because of the predecessor. That is not a fault. */
+export function awaitsPredecessor(status: PredecessorStatus | undefined): status is PredecessorStatus {
+  return status !== undefined && status.state !== 'adopted' && status.state !== 'duplicate';
+}
