@@ -9,6 +9,7 @@ type Bench = {
 /** Every benchmark. `make test-all` runs each once with the smallest numbers. */
 export const BENCHES: Readonly<Record<string, () => Promise<Bench>>> = {
   bgp: () => import('./bgp.ts'),
+  'bgp-switch': () => import('./bgp-switch.ts'),
   busy: () => import('./busy.ts'),
   'control-plane': () => import('./control-plane.ts'),
   cost: () => import('./cost.ts'),

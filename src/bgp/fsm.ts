@@ -43,6 +43,8 @@ import { updateProblem } from './update.ts';
 const CONNECT_TIMEOUT_MS = 5_000;
 /** How long to wait for the peer's OPEN. RFC 4271 suggests minutes, for routers that start slowly. */
 const OPEN_TIMEOUT_MS = 60_000;
+/** The retry delay while lbd takes a session over from another program. The router has no routes through this host meanwhile. */
+const TAKE_OVER_RETRY_MS = 100;
 const MIN_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 10_000;
 /** Added to the graceful restart time when estimating how long a router retains routes, because its timer may start after ours. */
@@ -64,6 +66,8 @@ export type SessionSettings = {
   /** The ASN that the peer must have; undefined accepts any. */
   readonly peerAsn: Asn | undefined;
   readonly hasPassword?: boolean;
+  /** Another program's session with the peer has just ended. */
+  readonly isTakingOver?: boolean;
 };
 
 /** Why the last session or connection attempt ended. */
@@ -115,6 +119,8 @@ export type SessionEvent =
   | { readonly kind: 'started' }
   /** lbd is ending the session. `error` is sent as a NOTIFICATION first; without it, the connection is just dropped. */
   | { readonly kind: 'stopped'; readonly error: BgpError | undefined }
+  /** The `connect` effect was not executed, because another program has the session. The next `started` begins without a backoff. */
+  | { readonly kind: 'deferred' }
   | { readonly kind: 'connected' }
   /** The connection failed or was closed, by the peer or the system. */
   | { readonly kind: 'disconnected'; readonly reason: string }
@@ -188,6 +194,8 @@ export function stepSession(state: SessionState, event: SessionEvent, context: S
       return state.status === 'idle' ? connect(state, context) : { state, effects: [] };
     case 'stopped':
       return onStopped(state, event.error, context);
+    case 'deferred':
+      return { state: state.status === 'connect' ? initialSession(context.now) : state, effects: [] };
     case 'connected':
       return onConnected(state, context);
     case 'disconnected':
@@ -473,7 +481,8 @@ function endSession(
   const retainedUntil = routesKeptUntil(state, context);
   // While the router may still retain our routes (graceful restart), retry every second. Back off only after that.
   const failures = now < retainedUntil ? 0 : state.failures + 1;
-  const retryMs = Math.min(MAX_RETRY_MS, MIN_RETRY_MS * 2 ** Math.min(failures, 10));
+  const backoffMs = Math.min(MAX_RETRY_MS, MIN_RETRY_MS * 2 ** Math.min(failures, 10));
+  const retryMs = context.settings.isTakingOver && newCause === undefined ? TAKE_OVER_RETRY_MS : backoffMs;
   const prefixBackoffMs = newPrefixBackoffMs ?? (wasUp ? 0 : (state.lastEnd?.prefixBackoffMs ?? 0));
   const retryAt = after(now, (newPrefixBackoffMs ?? retryMs) * (1 - RETRY_JITTER * random()));
   const close: SessionEffect = { kind: 'close' };

@@ -679,6 +679,8 @@ export type BgpPeerStatus = {
         readonly problem: string | undefined;
       }
     | undefined;
+  /** The load balancer that lbd replaces, while lbd waits for its session with this peer. `sinceMs` is then the time waited. */
+  readonly heldBy?: string;
   /** Why the session is not established, or why the peer does not get all its routes. */
   readonly reason: string | undefined;
 };

@@ -2,17 +2,22 @@
 
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
-import { socketsOf } from '../../sys/sockets/socket-queries.ts';
+import { isOwnSocket, isStillEstablished, socketsOf } from '../../sys/sockets/socket-queries.ts';
 import type { SocketRow } from '../../sys/sockets/socket-table.ts';
 import type { SessionEnd } from '../fsm.ts';
 
 const BGP_PORT = 179;
+export const CONFLICT_ADVICE =
+  'remove the peer from that program, or set a different source if both must run';
 
-export type SessionEndpoints = {
+type SessionAddresses = {
   readonly source: Ip;
   readonly router: Ip;
   /** The index of the NIC, for link-local addresses; 0 otherwise. */
   readonly scopeId: number;
+};
+
+export type SessionEndpoints = SessionAddresses & {
   /** The inode of lbd's own socket, which is not a conflict. */
   readonly ownInode: number | undefined;
 };
@@ -37,21 +42,37 @@ export class OtherSpeakers {
 }
 
 /** Returns advice if another program has a BGP session between the same two IPs. A router accepts only one per pair. */
-function conflictAdviceOf(
-  { source, router, scopeId, ownInode }: SessionEndpoints,
-  sockets: readonly SocketRow[],
-): string | undefined {
-  const socketRow = sockets.find(
-    ({ local, remote, ifIndex, inode }) =>
-      inode !== ownInode &&
-      (scopeId === 0 || ifIndex === scopeId) &&
-      remote.ip === router &&
-      local.ip === source &&
-      (local.port === BGP_PORT || remote.port === BGP_PORT),
-  );
+function conflictAdviceOf(endpoints: SessionEndpoints, sockets: readonly SocketRow[]): string | undefined {
+  const socketRow = sockets.find((each) => each.inode !== endpoints.ownInode && isSession(each, endpoints));
   return (
     socketRow &&
-    `${userOf(socketRow)} already has a session from ${source} to this peer: set a different source`
+    `${userOf(socketRow)} already has a session from ${endpoints.source} to this peer: ${CONFLICT_ADVICE}`
+  );
+}
+
+/** Finds another program's session with a router that listens on `port`. lbd's own sockets, also inherited ones, do not count. */
+export function findOtherSession(
+  addresses: SessionAddresses,
+  port: number,
+): { isOpen(): boolean } | undefined {
+  const { router } = addresses;
+  const socketRow = socketsOf({ protocol: 'tcp', remote: [router], family: familyOf(router) }).find(
+    (each) => isSession(each, addresses, port) && !isOwnSocket(each),
+  );
+  return socketRow && { isOpen: () => isStillEstablished(socketRow) };
+}
+
+/** Whether the socket is a BGP connection between these addresses, whichever side opened it. */
+function isSession(
+  { local, remote, ifIndex }: SocketRow,
+  { source, router, scopeId }: SessionAddresses,
+  routerPort = BGP_PORT,
+): boolean {
+  return (
+    (scopeId === 0 || ifIndex === scopeId) &&
+    remote.ip === router &&
+    local.ip === source &&
+    (local.port === BGP_PORT || remote.port === routerPort)
   );
 }
 

@@ -66,7 +66,8 @@ export class PeerBfd {
     return this.#table.list().flatMap((peer) => {
       const { target, session } = peer;
       const { key, address: ip, nic, config } = target;
-      if (config.bfdMs === undefined) return [];
+      // The router would take lbd's BFD packets for those of the program that has the BGP session, and close that session.
+      if (config.bfdMs === undefined || session.wait?.isBlocked) return [];
       const source = session.localIp ?? this.#table.sourceOf(target);
       // Update the BFD addresses only while the source IP exists. Without it no new session can start, but the old one still detects
       // failures.

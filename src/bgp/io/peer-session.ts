@@ -22,6 +22,7 @@ import { KEEPALIVE_MESSAGE, MessageStream } from '../messages.ts';
 import type { PeerRestartState } from '../restart-state.ts';
 import type { BgpError, NextHops, RouteAttributes, Session } from '../types.ts';
 import { Connection, type ConnectionListener, type ConnectionTarget } from './connection.ts';
+import type { SessionWait } from './session-wait.ts';
 
 /** How long to generate UPDATEs before yielding to the event loop. */
 const SEND_SLICE_MS = 10;
@@ -42,6 +43,8 @@ export type PeerSessionOptions = {
   readonly onChange: () => void;
   /** Called when all pending UPDATEs have been sent to the peer. */
   readonly onAdvertised: () => void;
+  /** Defers connection attempts while another program has the session; undefined without `compat`. */
+  readonly wait?: SessionWait | undefined;
   /** The session's state and connection from before a restart of lbd. */
   readonly inherited?: { readonly fd: number; readonly restartState: PeerRestartState } | undefined;
 };
@@ -86,6 +89,7 @@ export class PeerSession {
     const { peer, upMs, unfinished, told } = restartState;
     const state = resumedSession(peer, this.#settings.own, instant(now - upMs), now);
     this.#state = state;
+    this.#options.wait?.established();
     this.#connection = Connection.adopt(fd, this.#newListener());
     const { session } = state;
     this.#adjRibOut.resume({ session, nextHops: nextHops(session, this.localIp) }, told);
@@ -97,6 +101,10 @@ export class PeerSession {
 
   get establishedCount(): number {
     return this.#establishedCount;
+  }
+
+  get wait(): Pick<SessionWait, 'isBlocked' | 'awaitedSince'> | undefined {
+    return this.#options.wait;
   }
 
   get inode(): number | undefined {
@@ -147,6 +155,7 @@ export class PeerSession {
 
   /** Sends `error` as a NOTIFICATION and closes. Without `error`, drops the connection as if lbd had crashed. */
   stop(error: BgpError | undefined): void {
+    this.#options.wait?.close();
     this.#applyEvent({ kind: 'stopped', error });
     this.#fsmTimer.close();
     this.#nextHopGraceTimer.close();
@@ -179,6 +188,7 @@ export class PeerSession {
     const restartState = this.restartState(key);
     if (fd !== undefined && restartState !== undefined) keep(fd, restartState);
     this.#connection?.closeSilently();
+    this.#options.wait?.close();
     this.#fsmTimer.close();
     this.#nextHopGraceTimer.close();
   }
@@ -237,7 +247,11 @@ export class PeerSession {
   }
 
   #applyEvent(event: SessionEvent): void {
-    const settings = { ...this.#settings, hasPassword: this.#connectionTarget.password.length > 0 };
+    const settings = {
+      ...this.#settings,
+      hasPassword: this.#connectionTarget.password.length > 0,
+      isTakingOver: this.#options.wait?.isTakingOver === true,
+    };
     const context = { now: bootTimeMs(), random: this.#options.random, settings };
     const { state, effects } = stepSession(this.#state, event, context);
     this.#state = state;
@@ -248,9 +262,7 @@ export class PeerSession {
   #applyEffect(effect: SessionEffect): void {
     switch (effect.kind) {
       case 'connect':
-        this.#messageStream = new MessageStream();
-        this.#connection = Connection.open(this.#connectionTarget, this.#newListener());
-        return;
+        return this.#connect();
       case 'send':
         if (this.#connection?.send(effect.bytes) === false) this.#applyEvent({ kind: 'blocked' });
         return;
@@ -260,6 +272,7 @@ export class PeerSession {
         return;
       case 'up': {
         this.#establishedCount += 1;
+        this.#options.wait?.established();
         const nextHops = this.#options.nextHops(effect.session, this.localIp);
         this.#adjRibOut.begin({ session: effect.session, nextHops });
         // Clear the Restart State flag for later OPEN messages: it applies only to the first session after lbd restarts.
@@ -282,6 +295,17 @@ export class PeerSession {
       default:
         effect satisfies never;
     }
+  }
+
+  #connect(): void {
+    if (this.#options.wait?.defers(() => this.start())) {
+      // This host forwards for the other program's routes. A router that retains them (RFC 4724) must not drop them at lbd's OPEN.
+      this.#settings = { ...this.#settings, own: { ...this.#settings.own, keptForwarding: true } };
+      this.#log('info', 'bgp.session.waiting', {});
+      return this.#applyEvent({ kind: 'deferred' });
+    }
+    this.#messageStream = new MessageStream();
+    this.#connection = Connection.open(this.#connectionTarget, this.#newListener());
   }
 
   /** Creates the callbacks for a connection. They ignore its events once a newer connection has replaced it. */

@@ -77,6 +77,11 @@ export function isEstablished(peer: Pick<Peer, 'session'> | undefined): boolean 
   return peer?.session.state.status === 'established';
 }
 
+/** Whether the load balancer that lbd replaces still has the session, and so advertises for this host. */
+export function isAwaited({ session }: Pick<Peer, 'session'>): boolean {
+  return session.wait?.awaitedSince !== undefined;
+}
+
 /** Returns when the BGP session was last seen established; undefined if never. `previous` is the result of the last call. */
 export function lastEstablishedAt(session: PeerSession, previous: Instant | undefined): Instant | undefined {
   if (isEstablished({ session })) return bootTimeMs();

@@ -11,8 +11,8 @@ import { type ExportDecision, type RuleInput, type SelectorResult, UNKNOWN_DECIS
 import type { PeerReach, UnsentReason } from '../types.ts';
 import type { Advertiser } from './advertiser.ts';
 import type { BfdSessions } from './bfd-thread.ts';
-import { OtherSpeakers, type SessionEndpoints } from './other-programs.ts';
-import { isEstablished, type Peer, type PeerTable } from './peer-table.ts';
+import { CONFLICT_ADVICE, OtherSpeakers, type SessionEndpoints } from './other-programs.ts';
+import { isAwaited, isEstablished, type Peer, type PeerTable } from './peer-table.ts';
 
 /** A snapshot of one BGP peer, for status output. */
 export type PeerView = {
@@ -38,6 +38,8 @@ export type PeerView = {
   readonly missingRouteReasons: readonly string[];
   /** Describes another program on this host whose BGP session with the peer prevents lbd's. */
   readonly conflict: string | undefined;
+  /** Set while lbd waits for the session of the load balancer that it replaces. */
+  readonly wait?: { readonly heldBy: string; readonly since: Instant } | undefined;
 };
 
 /** Whether a route is advertised to one peer, and why or why not. */
@@ -61,8 +63,10 @@ export class SpeakerStatus {
   readonly #advertiser: ExportState;
   readonly #bfdSessions: BfdStates;
   readonly #otherSpeakers = new OtherSpeakers();
+  readonly #predecessor: string | undefined;
 
-  constructor(table: PeerTable, advertiser: ExportState, bfd: BfdStates) {
+  constructor(table: PeerTable, advertiser: ExportState, bfd: BfdStates, predecessor: string | undefined) {
+    this.#predecessor = predecessor;
     this.#table = table;
     this.#advertiser = advertiser;
     this.#bfdSessions = bfd;
@@ -73,10 +77,14 @@ export class SpeakerStatus {
     return this.#table.peers.values().some(({ session }) => session.mayHaveRoute(prefix));
   }
 
-  /** Whether peers are configured but no session is established. */
+  /** Whether peers are configured but neither lbd nor the load balancer that it replaces has a session. */
   get areAllSessionsDown(): boolean {
     if (this.#table.peers.size === 0) return this.#table.problems.length > 0;
-    return this.#table.peers.values().every(({ session }) => session.state.status !== 'established');
+    return this.#table.peers.values().every((peer) => !isEstablished(peer) && !isAwaited(peer));
+  }
+
+  get awaitsSession(): boolean {
+    return this.#table.peers.values().some(isAwaited);
   }
 
   /**
@@ -90,8 +98,10 @@ export class SpeakerStatus {
         this.#table.matchesNodeSelector(target) === true ? rules.decide(route) : UNKNOWN_DECISION;
       if (closesAt !== undefined || kind === 'withhold') return [];
       const lacksFamily = isEstablished({ session }) && !session.carriesFamily(family);
+      // An awaited session counts as up, so that every VIP is on its final hosts before the switch.
       const isUp =
-        session.carriesFamily(family) && (kind === 'advertise' || session.adjRibOut.counts[family] > 0);
+        isAwaited({ session }) ||
+        (session.carriesFamily(family) && (kind === 'advertise' || session.adjRibOut.counts[family] > 0));
       return { config: target.config, isUp, lacksFamily };
     });
     const acceptingPeers = allowedPeers.filter(({ lacksFamily }) => !lacksFamily);
@@ -145,6 +155,7 @@ export class SpeakerStatus {
       key,
       closesAt,
       isEstablished({ session }),
+      isAwaited({ session }),
       session.carriesFamily('v4'),
       session.carriesFamily('v6'),
       this.#bfdSessions.state(target.key)?.status === 'up',
@@ -175,6 +186,8 @@ export class SpeakerStatus {
       const bfd = this.#bfdSessions.state(target.key);
       const configIndex = this.#table.config?.peers.indexOf(config) ?? -1;
       const bfdState = bfd?.peer?.status === 'admin-down' ? 'off' : (bfd?.status ?? 'down');
+      const isBlocked = session.wait?.isBlocked === true;
+      const wait = this.#waitOf(peer);
       return {
         name,
         configIndex: configIndex < 0 ? undefined : configIndex,
@@ -184,13 +197,26 @@ export class SpeakerStatus {
         establishedCount: session.establishedCount,
         advertised: { ...session.adjRibOut.counts },
         missingRouteReasons: this.#missingRouteReasonsOf(peer),
-        conflict: session.state.lastEnd && conflicts.get(session.state.lastEnd),
+        conflict:
+          isBlocked && wait === undefined
+            ? `${this.#predecessor} or another program on this host has taken the session from lbd: ${CONFLICT_ADVICE}`
+            : session.state.lastEnd && conflicts.get(session.state.lastEnd),
+        wait,
         bfd:
           intervalMs === undefined
             ? undefined
-            : { state: bfdState, intervalMs, problem: this.#bfdSessions.problem(target.key) },
+            : {
+                state: bfdState,
+                intervalMs,
+                problem: isBlocked ? undefined : this.#bfdSessions.problem(target.key),
+              },
       };
     });
+  }
+
+  #waitOf({ session }: Peer): PeerView['wait'] {
+    const [heldBy, since] = [this.#predecessor, session.wait?.awaitedSince];
+    return heldBy === undefined || since === undefined ? undefined : { heldBy, since };
   }
 
   hasSession(nic: string, router: Ip): boolean {
@@ -209,7 +235,10 @@ export class SpeakerStatus {
       const decision = this.#advertiser.decisionOf(peer, route, key);
       const isAdvertised = session.adjRibOut.has(key);
       const isMissing = !isAdvertised && decision.kind === 'advertise' && route.withholdReason === undefined;
-      const blocker = isMissing ? session.whyNotAdvertised(familyOf(route.prefix.network)) : undefined;
+      const waitText = isAwaited(peer) ? `${this.#predecessor} has the session` : undefined;
+      const blocker = isMissing
+        ? (waitText ?? session.whyNotAdvertised(familyOf(route.prefix.network)))
+        : undefined;
       return { peer: target.name, isAdvertised, decision, selector: rules.selectorOf(route), blocker };
     });
   }

@@ -32,9 +32,12 @@ import { Advertiser, GRACEFUL_SHUTDOWN_MS } from './advertiser.ts';
 import type { ConnectionTarget } from './connection.ts';
 import { GatewayPeers } from './gateway-peers.ts';
 import { connectionName, InheritedSessions } from './inherited-sessions.ts';
+import type { KnownRouters } from './known-routers.ts';
+import { findOtherSession } from './other-programs.ts';
 import { PeerBfd } from './peer-bfd.ts';
 import { PeerSession } from './peer-session.ts';
 import { lastEstablishedAt, PeerTable } from './peer-table.ts';
+import { SessionWait } from './session-wait.ts';
 import { SpeakerStatus } from './speaker-status.ts';
 
 export type SpeakerOptions = {
@@ -54,6 +57,8 @@ export type SpeakerOptions = {
   /** The state from before a restart of lbd. `descriptors` has the inherited connections, by `connectionName()`. */
   readonly restartState: RestartState;
   readonly descriptors: ReadonlyMap<string, number>;
+  /** The load balancer that lbd replaces, and the routers whose sessions lbd has taken over; undefined without `compat`. */
+  readonly predecessor?: { readonly name: string; readonly knownRouters: KnownRouters } | undefined;
 };
 
 /**
@@ -88,7 +93,12 @@ export class Speaker {
     });
     this.#advertiser = new Advertiser(this.#table, options.vipsInKernel);
     this.#peerBfd = new PeerBfd(this.#table, restartState.bfd, options);
-    this.status = new SpeakerStatus(this.#table, this.#advertiser, this.#peerBfd.sessions);
+    this.status = new SpeakerStatus(
+      this.#table,
+      this.#advertiser,
+      this.#peerBfd.sessions,
+      options.predecessor?.name,
+    );
   }
 
   /** Reconciles the sessions. Call it whenever the configuration or the host's state changes. */
@@ -361,10 +371,35 @@ export class Speaker {
         onChange();
       },
       onAdvertised,
+      wait: this.#newWait(key, target),
       inherited: inherited === undefined || fd === undefined ? undefined : { fd, restartState: inherited },
     });
     session.start();
     return session;
+  }
+
+  #newWait(key: string, target: PeerTarget): SessionWait | undefined {
+    const { predecessor, onChange } = this.#options;
+    if (predecessor === undefined) return undefined;
+    const { address: router, nic, config } = target;
+    return new SessionWait({
+      findOtherSession: () => {
+        const source = this.#table.sourceOf(target);
+        return (
+          source && findOtherSession({ source, router, scopeId: this.#table.scopeIdOf(nic) }, config.port)
+        );
+      },
+      hadOwnSession: predecessor.knownRouters.has(target),
+      onOwnSession: () => predecessor.knownRouters.add(target),
+      // A new session begins to wait before it is in the table.
+      onChange: () =>
+        queueMicrotask(() => {
+          if (!this.#table.peers.has(key)) return;
+          this.#peerBfd.update();
+          onChange();
+        }),
+      now: bootTimeMs,
+    });
   }
 
   /** Builds a session's key from every value whose change requires a new session, such as the fields of the OPEN message. */

@@ -1,6 +1,6 @@
 /** Decides whether a host is healthy enough after an installation or upgrade for the rollout to go on to the next one. */
 
-import type { StatusDocument } from '../../daemon/types.ts';
+import type { BgpPeerStatus, StatusDocument } from '../../daemon/types.ts';
 
 /** What worked on the host before the installer changed it. */
 export type Baseline = { readonly hasPeers: boolean; readonly bgpPeers: readonly string[] };
@@ -10,7 +10,7 @@ export function baselineOf(status: StatusDocument | undefined): Baseline {
   const peers = status?.bgp?.peers ?? [];
   return {
     hasPeers: status !== undefined && livePeersOf(status).length > 0,
-    bgpPeers: peers.filter(({ state }) => state === 'established').map(({ name }) => name),
+    bgpPeers: peers.filter(isWorking).map(({ name }) => name),
   };
 }
 
@@ -27,7 +27,7 @@ export function rolloutBlockers(status: StatusDocument, before: Baseline): reado
         !peers.includes(holder ?? '') &&
         `lbd has no gossip with the allocator, ${holder || 'which is unknown'}`;
   const sessions = status.bgp?.peers ?? [];
-  const down = sessions.filter(({ state }) => state !== 'established');
+  const down = sessions.filter((peer) => !isWorking(peer));
   // A bad peer in the ConfigMap ends the sessions before the baseline is taken, so a host without any session never passes.
   const missing = down.filter(
     ({ name }) => down.length === sessions.length || before.bgpPeers.includes(name),
@@ -39,6 +39,11 @@ export function rolloutBlockers(status: StatusDocument, before: Baseline): reado
       ({ name, reason = 'no answer yet' }) => `the BGP session with ${name} is not established: ${reason}`,
     ),
   ];
+}
+
+/** A session that the old load balancer still has counts too, because the switch comes after the rollout. */
+function isWorking({ state, heldBy }: BgpPeerStatus): boolean {
+  return state === 'established' || heldBy !== undefined;
 }
 
 function configMapBlockers({ config, problems }: StatusDocument): readonly string[] {

@@ -33,8 +33,10 @@ export function bgpCell(peers: readonly BgpPeerStatus[]): Cell {
   if (peers.length === 0) return 'no [[bgp.peer]] applies to this host';
   const established = peers.filter(({ state }) => state === 'established');
   const advertised = Math.max(0, ...established.map((peer) => peer.told.v4 + peer.told.v6));
-  const text = `${established.length} of ${plural(peers.length, 'peer')} established, ${plural(advertised, 'route')} advertised`;
-  return established.length === peers.length ? text : { text, style: 'red' };
+  const holders = peers.flatMap(({ heldBy }) => heldBy ?? []);
+  const heldText = holders.length === 0 ? '' : `; ${holders[0]} has ${plural(holders.length, 'session')}`;
+  const text = `${established.length} of ${plural(peers.length, 'peer')} established, ${plural(advertised, 'route')} advertised${heldText}`;
+  return established.length + holders.length === peers.length ? text : { text, style: 'red' };
 }
 
 /** Which peers have a route and which do not, for `lbctl explain`. */
@@ -52,15 +54,16 @@ const STATE_STYLES: Readonly<Record<BgpPeerStatus['state'], Style>> = {
   idle: 'red',
 };
 
-function peerRow({ name, address, asn, state, sinceMs, told, bfd, reason }: BgpPeerStatus): readonly Cell[] {
+function peerRow(peer: BgpPeerStatus): readonly Cell[] {
+  const { name, address, asn, state, sinceMs, told, bfd, heldBy, reason } = peer;
   return [
     name,
     address ?? '–',
     asn === undefined ? '–' : String(asn),
-    { text: state, style: STATE_STYLES[state] },
+    heldBy !== undefined ? 'waiting' : { text: state, style: STATE_STYLES[state] },
     sinceMs === undefined ? '–' : formatAge(sinceMs),
     state === 'established' ? `${told.v4} v4, ${told.v6} v6` : '–',
-    bfdCell(bfd),
+    bfdCell(heldBy === undefined ? bfd : undefined),
     reason ?? bfd?.problem ?? '',
   ];
 }

@@ -1,7 +1,8 @@
 import { closeSync } from 'node:fs';
 import { ADMINISTRATIVE_SHUTDOWN } from '../../bgp/constants.ts';
 import { GRACEFUL_SHUTDOWN_MS } from '../../bgp/io/advertiser.ts';
-import { Speaker } from '../../bgp/io/speaker.ts';
+import { KnownRouters } from '../../bgp/io/known-routers.ts';
+import { Speaker, type SpeakerOptions } from '../../bgp/io/speaker.ts';
 import { cease } from '../../bgp/notification.ts';
 import { type BgpHostView, unnumberedNics } from '../../bgp/peers.ts';
 import {
@@ -26,6 +27,7 @@ import type { KernelChanges } from '../../iface/host/observed.ts';
 import { RouterDiscovery } from '../../iface/io/router-discovery.ts';
 import type { KernelAddress, Link } from '../../iface/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
+import { predecessorOf } from '../../lib/compat.ts';
 import { errorText } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
@@ -121,6 +123,7 @@ export class BgpController implements Controller {
   /** True while routers still have the previous process's routes, and this process has not replaced them. */
   #isResuming = false;
   readonly #stateFile: StateFileWriter | undefined;
+  readonly #predecessor: SpeakerOptions['predecessor'];
   readonly #withdrawalTimer = new DeadlineTimer(() => this.#updateWithBackoff());
   /** Limits the wait for Services and endpoints after a restart. */
   readonly #resumeTimer = new DeadlineTimer(() => this.#updateRoutes());
@@ -177,6 +180,11 @@ export class BgpController implements Controller {
     this.#config = config.bgp;
     this.#policy = policyOf(config);
     this.#inheritedSockets = store.descriptors;
+    const name = predecessorOf(config.kubernetes.compat);
+    this.#predecessor =
+      name === undefined
+        ? undefined
+        : { name, knownRouters: new KnownRouters(config.state.directory, logger) };
     const path = runtimeFile(environment, 'bgp.json');
     const restartState = path === undefined ? NO_RESTART_STATE : readRestartState(path, logger);
     this.#restartState = restartState ?? NO_RESTART_STATE;
@@ -366,6 +374,11 @@ export class BgpController implements Controller {
     return this.#speaker?.status.areAllSessionsDown === true;
   }
 
+  /** Whether the load balancer that lbd replaces still has one of this host's sessions. */
+  get awaitsSession(): boolean {
+    return this.#speaker?.status.awaitsSession === true;
+  }
+
   /** Passes the open BGP sessions to the next lbd process, so that routers do not notice the restart. Resolves once they are saved. */
   async handOver(): Promise<void> {
     this.#stopUpdates();
@@ -412,6 +425,7 @@ export class BgpController implements Controller {
   async close(): Promise<void> {
     this.#stopUpdates();
     await this.#stateFile?.close();
+    await this.#predecessor?.knownRouters.close();
   }
 
   #updateSpeaker(): void {
@@ -488,6 +502,7 @@ export class BgpController implements Controller {
       vipsInKernel: this.#options.heldVips,
       restartState,
       descriptors,
+      predecessor: this.#predecessor,
     });
   }
 

@@ -64,6 +64,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
     mayRemove: (ip) => bgp.mayRemove(ip),
     onProgrammed: changes.emitter('routed-vips'),
   });
+  let awaitedSession = false;
   const bgp: BgpController = makeBgpController({
     config,
     store: descriptors.bgpStore,
@@ -75,7 +76,11 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
     cluster: cluster.client,
     endpointsOf: cluster.endpointsOf,
     logger,
-    onPeers: context.onChange,
+    onPeers: () => {
+      if (bgp.awaitsSession === awaitedSession) return context.onChange();
+      awaitedSession = bgp.awaitsSession;
+      context.onOwnMetaChange();
+    },
   });
   const outages = new OutageWatch({
     lacksLink: () => routedVips.lacksLink,

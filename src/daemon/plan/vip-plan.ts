@@ -28,6 +28,8 @@ export type PlannedVip = DesiredRoutedVip & {
   readonly kind: 'local' | 'virtual';
   /** Hosts serve this routed VIP, but as far as lbd knows, no router gets its route. Used only for a warning. */
   readonly isUnadvertised?: true;
+  /** The old load balancer, and the hosts of this routed VIP on which it still has a BGP session: `MetalLB on node1`. */
+  readonly servedBy?: string;
 };
 
 /** How to compare a VIP with the one in the previous plan. An unchanged VIP keeps its object, so that controllers can skip it. */
@@ -41,6 +43,7 @@ const PLANNED_COMPARISON: Comparison<PlannedVip> = {
   others: isSame,
   outage: isSame,
   isUnadvertised: isSame,
+  servedBy: isSame,
   route: isSamePrefix,
   services: isSameList,
 };
@@ -120,6 +123,9 @@ export type VipPlanInput = Pick<
     /** Why no traffic to routed VIPs reaches this host; undefined if it does. */
     readonly outage?: Outage | undefined;
     readonly fault?: RoutingFault | undefined;
+    /** The name of the load balancer that lbd replaces, and whether it still has a BGP session of this host. */
+    readonly predecessor?: string | undefined;
+    readonly awaitsBgpSession?: boolean;
     /** The Nodes that serve routed VIPs only as a last resort, each with the reason. Default: `wanted.unhealthyNodes`. */
     readonly unhealthyNodes?: ReadonlyMap<string, string> | undefined;
     /** The other hosts; undefined until lbd knows them. */
@@ -152,13 +158,16 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
     unhealthyNodesOf(input).get(input.node) === DELETED &&
     !routed.some(([{ ip }]) => wanted.addresses.get(ip)?.rule === undefined && input.isHeld?.(ip) !== false);
   const hosts = hostsOf(input, classes, isRetired);
+  const predecessor = hosts.isAnyAwaitingSession ? input.predecessor : undefined;
   const inputs = { ...input, hosts, wanted: wanted.addresses, unready: wanted.unready };
   const routedVips = yield* mapInSteps(routed, ([address, routeInfo]): PlannedVip => {
     const placedVip = placeRoutedVip(address, routeInfo, inputs);
+    const waitingHosts = predecessor && hosts.waitingHostsText(constraintsOf(address.ip, wanted.addresses));
     return {
       ...placedVip,
       kind: 'virtual',
       ...(isUnadvertised(placedVip, hosts, input) && { isUnadvertised: true }),
+      ...(waitingHosts && { servedBy: `${predecessor} on ${waitingHosts}` }),
     };
   });
   const layer2 = hasGossip
@@ -248,9 +257,16 @@ function hostsOf(
 ): EligibleHosts {
   const { host, node, isDrained, isStopping = false, isBooting, others, wanted, checkStates = [] } = input;
   const { excludedNodes, labels, unready = new Map<Ip, string>() } = wanted;
-  const { outage, hasExternalRouting } = input;
+  const { outage, hasExternalRouting, awaitsBgpSession } = input;
   const unreadyVips = [...unready.keys()];
-  const facts = factsOf({ ...checkFacts(checkStates), unreadyVips, outage, isRetired, hasExternalRouting });
+  const facts = factsOf({
+    ...checkFacts(checkStates),
+    unreadyVips,
+    outage,
+    isRetired,
+    hasExternalRouting,
+    awaitsBgpSession,
+  });
   const self = { name: host, node, isUsable: true, isDrained, isStopping, isBooting, facts };
   const rules = { excludedNodes, unhealthyNodes: unhealthyNodesOf(input), labels };
   return new EligibleHosts({ self, others, rules, stoppedHostFacts: input.stopped, routeClasses });

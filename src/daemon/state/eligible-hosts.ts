@@ -29,6 +29,7 @@ import {
 import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice } from '../../election/types.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
+import { summarizeNames } from '../messages/endpoint-messages.ts';
 
 /** A group of routed VIPs that are advertised to the same BGP peers, and whether that is all, some or none of this host's peers. */
 export type RouteClass = PeerReach & { readonly key: string; readonly scopes: Scopes };
@@ -72,6 +73,21 @@ export class EligibleHosts {
   get isAnotherBooting(): boolean {
     const { others = [] } = this.snapshot;
     return others.some(({ isUsable, isBooting, isDrained }) => isUsable && isBooting && !isDrained);
+  }
+
+  /** Whether the load balancer that lbd replaces still has a BGP session on some live host. */
+  get isAnyAwaitingSession(): boolean {
+    return this.#hosts.some(awaitsSession);
+  }
+
+  /** Names the VIP's hosts on which the load balancer that lbd replaces still has a BGP session; empty if there are none. */
+  waitingHostsText(address: VipConstraints): string {
+    return this.#memoize(address, 'waiting', () => {
+      const hosts = this.#eligibleHosts(address).filter(
+        (host) => awaitsSession(host) && this.reachOf(host, address) !== 'none',
+      );
+      return summarizeNames(new Set(hosts.map(({ name }) => name)));
+    });
   }
 
   /** The same hosts, but those whose lbd has just disappeared count as unusable. No VIP may be handed to such a host. */
@@ -367,4 +383,8 @@ export class EligibleHosts {
     if (nodes === undefined) return this.#hosts.some(predicate);
     return nodes.values().some((node) => this.#byNode.get(node)?.some(predicate));
   }
+}
+
+function awaitsSession({ isUsable, facts }: HostState): boolean {
+  return isUsable && facts.awaitsBgpSession === true;
 }

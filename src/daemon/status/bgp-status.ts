@@ -7,9 +7,11 @@ import type { ExportDecision } from '../../bgp/rules.ts';
 import type { PeerSetting, RouteAttributes } from '../../bgp/types.ts';
 import { formatCommunity } from '../../config/community.ts';
 import type { ConfigListing, ConfigValue } from '../../config/types.ts';
+import { PREDECESSOR_WARNING_MS } from '../../lib/compat.ts';
 import { formatPrefix } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import { problem, problemIf, truncateProblems } from '../messages/problems/problem.ts';
+import type { PlannedVip } from '../plan/vip-plan.ts';
 import type { BgpExportStatus, BgpPeerStatus, BgpRouteStatus, Problem } from '../types.ts';
 
 const BANDWIDTH_PER_ENDPOINT = 1_000_000;
@@ -18,7 +20,7 @@ const BANDWIDTH_PER_ENDPOINT = 1_000_000;
 export type SettingLocator = (peer: number, setting: PeerSetting) => string | undefined;
 
 export function peerStatus(view: PeerView, now: Instant, locationOf?: SettingLocator): BgpPeerStatus {
-  const { name, address, state, advertised, bfd } = view;
+  const { name, address, state, advertised, bfd, wait } = view;
   const isUp = state.status === 'established';
   return {
     name,
@@ -32,7 +34,17 @@ export function peerStatus(view: PeerView, now: Instant, locationOf?: SettingLoc
     reason: isUp
       ? view.missingRouteReasons.join('; ') || undefined
       : (view.conflict ?? sessionEndText(view, locationOf)),
+    ...(wait && {
+      heldBy: wait.heldBy,
+      sinceMs: Math.round(now - wait.since),
+      reason: `${wait.heldBy} has the session; lbd connects as soon as it is free`,
+    }),
   };
+}
+
+/** The note in a Service's status while the load balancer that lbd replaces advertises the routed VIP. */
+export function predecessorNoteOf(vip: PlannedVip | undefined): string | undefined {
+  return vip?.servedBy && `served by ${vip.servedBy}`;
 }
 
 /** Why the peer's last BGP session ended. If a configuration setting caused that, the text names its file and line. */
@@ -148,10 +160,12 @@ const SESSION_TIMEOUT_MS = 10_000;
 export const STARTUP_GRACE_MS = 2_000;
 
 export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): readonly Problem[] {
-  const hasSession = peers.some(({ state }) => state === 'established');
-  const sessionProblems = peers.flatMap(({ name: peer, address, state, reason }) => {
+  const hasSession = peers.some(({ state, heldBy }) => state === 'established' || heldBy !== undefined);
+  const sessionProblems = peers.flatMap(({ name: peer, address, state, reason, heldBy, sinceMs = 0 }) => {
     const router = { peer, address: address === peer ? undefined : address };
     if (state === 'established') return problemIf('bgp-routes', reason, router);
+    if (heldBy !== undefined)
+      return sinceMs < PREDECESSOR_WARNING_MS ? [] : problem('bgp-session-held', { ...router, heldBy });
     const args = { ...router, reason: reason ?? 'no answer yet' };
     if (uptimeMs >= SESSION_TIMEOUT_MS) return problem('bgp-session', args);
     return hasSession || uptimeMs < STARTUP_GRACE_MS ? [] : problem('bgp-starting', args);

@@ -356,6 +356,14 @@ function bgpMetrics(peers: readonly BgpPeerStatus[]): readonly Metric[] {
       'peer',
       peers.map(({ name, state }) => [name, state === 'established']),
     ),
+    gaugeBy(
+      'lbd_bgp_session_wait_seconds',
+      'How long lbd has waited for the BGP session of the load balancer that it replaces, by peer. Other peers have no series.',
+      'peer',
+      peers.flatMap(({ name, heldBy, sinceMs = 0 }) =>
+        heldBy === undefined ? [] : [[name, sinceMs / 1_000] as const],
+      ),
+    ),
     counterBy(
       'lbd_bgp_sessions_total',
       'BGP sessions established since lbd started, by peer. Sessions that survived a restart of lbd are not counted.',

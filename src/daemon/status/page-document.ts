@@ -127,6 +127,8 @@ export type PagePool = Pick<FamilyCounts, 'mode' | 'used' | 'free' | 'taken'> & 
 export type PagePeer = {
   readonly name: string;
   readonly state: 'idle' | 'connecting' | 'established';
+  /** The load balancer that lbd replaces, while it has the session. */
+  readonly heldBy?: string;
   readonly sinceMs?: number;
   /** The number of routes advertised to the peer. */
   readonly routes: number;
@@ -354,12 +356,13 @@ function toPool({ pool, counts }: PoolEntry): PagePool {
   };
 }
 
-function toPeer({ name, state, sinceMs, told, reason }: BgpPeerStatus): PagePeer {
+function toPeer({ name, state, sinceMs, told, heldBy, reason }: BgpPeerStatus): PagePeer {
   return {
     name: truncate(name),
     state,
     ...(sinceMs !== undefined && { sinceMs: Math.round(sinceMs) }),
     routes: told.v4 + told.v6,
+    ...(heldBy !== undefined && { heldBy }),
     ...(reason !== undefined && { reason: truncate(reason) }),
   };
 }

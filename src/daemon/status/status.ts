@@ -16,6 +16,7 @@ import { OTHER_CONTROLLER_REMEDY, type UnwrittenStatus } from '../messages/unwri
 import type { UnservedService } from '../plan/eligible-nodes.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
 import type { ElectionStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
+import { predecessorNoteOf } from './bgp-status.ts';
 import { electionProblems, memberOfMac } from './election-problems.ts';
 import {
   areLeftToOthers,
@@ -112,13 +113,15 @@ function serviceStatus(
     const note = allocation.unmet?.reason ?? (isRestored ? allocation.explain : undefined);
     const remark = joinReasons([note, finalizer?.reason]);
     const unserved = withoutEndpoints(service.key, vips, sources.endpoints);
+    const predecessorNotes = vips.map((ip) => predecessorNoteOf(sources.planned?.get(ip)));
     const remarks = vips.map((ip, index) =>
       joinReasons([
+        predecessorNotes[index],
         index === 0 ? remark : undefined,
         unserved.families.has(familyOf(ip)) ? unserved.text : undefined,
       ]),
     );
-    const reason = joinReasons([remark, unserved.text]);
+    const reason = joinReasons([...predecessorNotes, remark, unserved.text]);
     return { name, addresses: vips, state: 'announced', reason, ...reasonsOf(vips, remarks) };
   }
   // Check the Service's actual status: the allocation assumes that a write in flight succeeds, but the API server may reject it.

@@ -33,6 +33,8 @@ export const FLAGS = {
   ownsForNodes: 28,
   /** The member's name and subnets fill its metadata, so it has left out its other facts. */
   isFull: 29,
+  /** The load balancer that lbd replaces still has a BGP session of the member, and lbd waits for it. */
+  awaitsBgpSession: 30,
 } as const;
 
 /** How long others may wait for a host's lbd to return. The longest covers a watchdog restart. */

@@ -819,6 +819,10 @@ export const LOG_EVENTS = {
 
   // --- BGP ----------------------------------------------------------------------------------------------------------
   'bgp.session.up': { level: 'info', ends: ['bgp.session.down'], text: 'the BGP session with {peer} is up' },
+  'bgp.session.waiting': {
+    level: 'info',
+    text: 'another program on this host has the BGP session with {peer}; lbd connects as soon as it is free',
+  },
   'bgp.session.down': {
     level: 'warn',
     mayFollowPause: true,
@@ -832,6 +836,9 @@ export const LOG_EVENTS = {
     text: 'the BFD session with {peer} is down: {reason}',
     remedy: 'check the router and the network path to it',
   },
+  'state.bgp-peers-ignored': { level: 'warn', text: 'cannot use {file}: {error}', remedy: STATE_IGNORED },
+  'state.bgp-peers.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
+  'state.bgp-peers.recovered': { level: 'info', text: '{file} is writable again' },
   'bgp.state.unreadable': { level: 'warn', text: 'cannot use {file}: {error}', remedy: STATE_IGNORED },
   'bgp.state.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'bgp.state.recovered': { level: 'info', text: '{file} is writable again' },

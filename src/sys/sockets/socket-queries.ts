@@ -1,3 +1,4 @@
+import { readdirSync, statSync } from 'node:fs';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { AF_NETLINK, NETLINK_SOCK_DIAG, SOCK_RAW } from '../constants.ts';
 import { isSystemError } from '../system-error.ts';
@@ -6,6 +7,7 @@ import { RawSocket } from './socket.ts';
 import {
   decodeSockets,
   encodeSocketDestroy,
+  encodeSocketLookup,
   encodeSocketQuery,
   type SocketQuery,
   type SocketRow,
@@ -14,6 +16,23 @@ import {
 /** Lists this host's sockets that match the query. Empty if the kernel rejects the query. */
 export function socketsOf(query: SocketQuery): readonly SocketRow[] {
   return sendRequests([encodeSocketQuery(query)]);
+}
+
+/** Whether a TCP connection that `socketsOf()` has listed is still established. The kernel does not scan its sockets for this. */
+export function isStillEstablished(socket: SocketRow): boolean {
+  return sendRequests([encodeSocketLookup(socket)]).some(({ isEstablished }) => isEstablished);
+}
+
+/** Whether this process has a descriptor for the socket. False if its descriptors cannot be listed. */
+export function isOwnSocket({ inode }: SocketRow): boolean {
+  try {
+    return readdirSync('/proc/self/fd').some((fd) => {
+      const stats = statSync(`/proc/self/fd/${fd}`, { throwIfNoEntry: false });
+      return stats?.isSocket() === true && stats.ino === inode;
+    });
+  } catch {
+    return false;
+  }
 }
 
 /**

@@ -19,6 +19,8 @@ export type SocketRow = {
   readonly ifIndex: number;
   readonly uid: number;
   readonly inode: number;
+  /** False for a TCP connection that either side has begun to close. */
+  readonly isEstablished: boolean;
   /** Identifies the socket to the kernel: its family and struct inet_diag_sockid. */
   readonly key: { readonly family: number; readonly id: Uint8Array };
 };
@@ -79,6 +81,12 @@ export function encodeSocketDestroy({ key: { family, id } }: Pick<SocketRow, 'ke
     id,
     filter,
   });
+}
+
+/** Encodes a request for one TCP socket, in any state. The kernel finds it by hash, and replies with an errno if it is gone. */
+export function encodeSocketLookup({ key }: Pick<SocketRow, 'key'>): Uint8Array {
+  const request = { ...key, protocol: IPPROTO_TCP, states: ALL_STATES, filter: new Uint8Array(0) };
+  return encodeRequest(SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, request);
 }
 
 /** The fields of a sock_diag request: struct inet_diag_req_v2, followed by an optional bytecode filter. */
@@ -163,7 +171,8 @@ function decodeRow(bytes: Uint8Array): readonly SocketRow[] {
   const reader = new ByteReader(bytes);
   const family = reader.u8();
   const size = family === AF_INET ? 4 : ADDRESS_BYTES;
-  reader.skip(3);
+  const isEstablished = reader.u8() === TCP_ESTABLISHED;
+  reader.skip(2);
   const [localPort, remotePort] = [reader.u16(), reader.u16()];
   const [local, remote] = [reader.bytes(ADDRESS_BYTES), reader.bytes(ADDRESS_BYTES)].map((address) =>
     ipFromBytes(address.subarray(0, size)),
@@ -174,5 +183,6 @@ function decodeRow(bytes: Uint8Array): readonly SocketRow[] {
   const [uid, inode] = [reader.u32Host(), reader.u32Host()];
   if (reader.overrun || local === undefined || remote === undefined) return [];
   const endpoints = { local: { ip: local, port: localPort }, remote: { ip: remote, port: remotePort } };
-  return [{ ...endpoints, ifIndex, uid, inode, key: { family, id: bytes.slice(4, 4 + SOCKET_ID_BYTES) } }];
+  const key = { family, id: bytes.slice(4, 4 + SOCKET_ID_BYTES) };
+  return [{ ...endpoints, ifIndex, uid, inode, isEstablished, key }];
 }

@@ -288,6 +288,16 @@ export class KernelRoutes {
     );
   }
 
+  /** For how long the route has lacked this next hop, counted from its first change after `fromMs`. */
+  absenceMs(prefix: string, hop: string, fromMs: number): number {
+    const changes = this.#changes.filter((change) => change.prefix === prefix && change.atMs >= fromMs);
+    return changes
+      .map(({ via, atMs }, index) =>
+        via.split(' ').includes(hop) ? 0 : (changes[index + 1]?.atMs ?? labTimeMs()) - atMs,
+      )
+      .reduce((sum, ms) => sum + ms, 0);
+  }
+
   /** Resolves when the route goes over exactly these hosts, or is gone if `hosts` is empty. */
   async until(prefix: string, hosts: readonly LabHost[]): Promise<void> {
     const wanted = hosts

@@ -103,6 +103,7 @@ function join(
       ...checkFacts(checks.addressChecks.advertised()),
       ...features.facts(),
       outage: routed.outages.outage,
+      awaitsBgpSession: routed.bgp.awaitsSession,
       ...routed.standby.facts,
       forgetRequests: removal.requests,
       isStopping: hostWatches.drain.isForStop,

@@ -2,9 +2,11 @@
  * Stage 4: builds the `VipPlan`, which says for each VIP whether it is layer 2 or routed, and which hosts may serve it. This file
  * collects the inputs. The rules are pure functions in `plan/eligible-nodes.ts` and `plan/vip-plan.ts`.
  */
+
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { DesiredAddress } from '../../../iface/types.ts';
 import { locateWithCurrentPrefix, type Pools } from '../../../ipam/pools.ts';
+import { predecessorOf } from '../../../lib/compat.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import { vipSourceOf } from '../../plan/allocation-plan.ts';
@@ -30,6 +32,7 @@ import type { VipModes } from '../../state/vip-modes.ts';
 import { liveMembers } from '../../status/election-status.ts';
 import type { AddressCheckController } from '../address-check-controller.ts';
 import type { PoolHistory } from '../allocation/pool-history.ts';
+import type { BgpController } from '../bgp-controller.ts';
 import type { Features } from '../feature.ts';
 import { nodeExclusions } from '../gossip/gossip-options.ts';
 import type { KubeProxyHealthController } from '../kube-proxy-health-controller.ts';
@@ -52,6 +55,7 @@ type HealthDeps = {
   /** Polls kube-proxy's readiness. Undefined if `health_check_node_ports` is off. */
   readonly kubeProxyHealth: Pick<KubeProxyHealthController, 'withReadiness'> | undefined;
   readonly addressChecks: Pick<AddressCheckController, 'advertised' | 'neverPassedVips'>;
+  readonly bgp: Pick<BgpController, 'awaitsSession'>;
   readonly outages: Pick<OutageWatch, 'outage' | 'fault'>;
 };
 
@@ -241,6 +245,8 @@ function hostInputs(
     checkStates: addressChecks.advertised(),
     outage: outages.outage,
     fault: outages.fault,
+    predecessor: predecessorOf(config.kubernetes.compat),
+    awaitsBgpSession: deps.bgp.awaitsSession,
     isHeld: (ip) => {
       routedIps ??= deps.routed.presentVips();
       return routedIps.has(ip) || deps.layer2Driver.state(ip) === 'held';

@@ -19,6 +19,16 @@ export const ROUTER_PROBLEMS = {
     action:
       'If the peer sent an error, the reason starts with it. Check that the ASN, address and password match on both sides. Some routers, such as Junos, reject a hold time below 20 s: increase `hold_time`.',
   },
+  'bgp-session-held': {
+    severity: 'warning',
+    text: 'BGP: another program on this host has had the session with {peer}< ({address})> for over an hour: if it is {heldBy}, finish the migration; otherwise set a different source',
+    remedy: 'lbctl bgp',
+    subjects: ['peer'],
+    meaning:
+      'With `compat`, lbd waits for the session of the old load balancer, and assumes that it advertises the VIPs. lbd cannot tell which program has the session. If it is a CNI such as Calico, the VIPs may not be advertised.',
+    action:
+      'Run `ss -tnp dst PEER` as root to see the program. If it is the old load balancer, [finish the migration](../migrating.md). Otherwise give the peer a different `source`, because a router accepts only one session from each address.',
+  },
   'bgp-routes': {
     severity: 'error',
     text: 'BGP: {peer}< ({address})>: {reason}',

@@ -104,6 +104,7 @@ function sessionOf({
   state,
   told,
   bfd,
+  heldBy,
   reason,
 }: BgpPeerStatus): HostReport['bgpSessions'][number] {
   return {
@@ -114,6 +115,7 @@ function sessionOf({
     state: state === 'established' ? state : 'down',
     routes: told.v4 + told.v6,
     ...(bfd !== undefined && { bfd: bfd.state }),
+    ...(heldBy !== undefined && { heldBy }),
     ...(reason !== undefined && { reason: publicText(reason) }),
   };
 }
@@ -149,6 +151,7 @@ const reportSchema = z.object({
       state: z.enum(['established', 'down']),
       routes: countSchema,
       bfd: z.exactOptional(z.enum(['down', 'init', 'up', 'off'])),
+      heldBy: z.exactOptional(textSchema),
       reason: z.exactOptional(textSchema),
     }),
   ),

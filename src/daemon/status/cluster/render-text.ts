@@ -33,7 +33,7 @@ export function renderClusterStatus(status: ClusterStatus): string {
     table(['BGP PEER', 'HOST', 'STATE', 'ROUTES', 'REASON'], status.bgpSessions, (session) => [
       session.peer,
       session.host,
-      session.state,
+      session.heldBy === undefined ? session.state : 'waiting',
       String(session.routes),
       session.reason ?? '',
     ]),

@@ -100,6 +100,8 @@ export type ClusterBgpSession = {
   /** The number of routes advertised to the peer. */
   readonly routes: number;
   readonly bfd?: NonNullable<BgpPeerStatus['bfd']>['state'];
+  /** The load balancer that lbd replaces, while it has the session. `down` is then not a fault. */
+  readonly heldBy?: string;
   readonly reason?: string;
 };
 
