@@ -189,7 +189,7 @@ describe('beside an old load balancer', () => {
 
 describe('with compat, after the old load balancer has gone', () => {
   function atRest(seed: number, host = COMPAT) {
-    const cluster = clusterAtRest({ seed, hosts: 3, addresses: 6, host });
+    const cluster = clusterAtRest({ seed, hosts: 4, addresses: 6, host });
     cluster.world.run(20_000);
     return cluster;
   }

@@ -11,7 +11,6 @@ import { PREDECESSOR_WARNING_MS } from '../../lib/compat.ts';
 import { formatPrefix } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import { problem, problemIf, truncateProblems } from '../messages/problems/problem.ts';
-import type { PlannedVip } from '../plan/vip-plan.ts';
 import type { BgpExportStatus, BgpPeerStatus, BgpRouteStatus, Problem } from '../types.ts';
 
 const BANDWIDTH_PER_ENDPOINT = 1_000_000;
@@ -40,11 +39,6 @@ export function peerStatus(view: PeerView, now: Instant, locationOf?: SettingLoc
       reason: `${wait.heldBy} has the session; lbd connects as soon as it is free`,
     }),
   };
-}
-
-/** The note in a Service's status while the load balancer that lbd replaces advertises the routed VIP. */
-export function predecessorNoteOf(vip: PlannedVip | undefined): string | undefined {
-  return vip?.servedBy && `served by ${vip.servedBy}`;
 }
 
 /** Why the peer's last BGP session ended. If a configuration setting caused that, the text names its file and line. */

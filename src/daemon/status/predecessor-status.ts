@@ -74,6 +74,6 @@ export function predecessorText(status: PredecessorStatus): string {
 }
 
 /** Whether the VIP has no owner only because of the predecessor. That is not a fault. */
-export function awaitsPredecessor(status: PredecessorStatus | undefined): status is PredecessorStatus {
+export function awaitsPredecessor(status: PredecessorStatus | undefined): boolean {
   return status !== undefined && status.state !== 'adopted' && status.state !== 'duplicate';
 }

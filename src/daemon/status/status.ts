@@ -16,7 +16,6 @@ import { OTHER_CONTROLLER_REMEDY, type UnwrittenStatus } from '../messages/unwri
 import type { UnservedService } from '../plan/eligible-nodes.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
 import type { ElectionStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
-import { predecessorNoteOf } from './bgp-status.ts';
 import { electionProblems, memberOfMac } from './election-problems.ts';
 import type { PredecessorVip } from './migration-status.ts';
 import { predecessorProblems } from './migration-status.ts';
@@ -115,7 +114,7 @@ function serviceStatus(
     const note = allocation.unmet?.reason ?? (isRestored ? allocation.explain : undefined);
     const remark = joinReasons([note, finalizer?.reason]);
     const unserved = withoutEndpoints(service.key, vips, sources.endpoints);
-    const predecessorNotes = vips.map((ip) => predecessorNoteOf(sources.planned?.get(ip)));
+    const predecessorNotes = locations.map((location) => ('note' in location ? location.note : undefined));
     const remarks = vips.map((ip, index) =>
       joinReasons([
         predecessorNotes[index],

@@ -13,6 +13,7 @@ import { awaitsPredecessor, predecessorPlace, predecessorText } from './predeces
  * `doctor` all use this. Kubernetes Events and metrics must agree with it on which VIPs are unserved (`unplacedVips()`).
  */
 export type VipLocation =
+  /** `note` says that the load balancer which lbd replaces serves the VIP. */
   | { readonly location: string; readonly note?: string }
   | {
       readonly location?: undefined;
@@ -120,7 +121,7 @@ function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
   const problem = problemOf(planned, localStatus, owner);
   if (planned?.kind === 'virtual') return whereIsRouted(planned, problem, sources);
   const predecessor = sources.predecessorAt?.(ip);
-  if (awaitsPredecessor(predecessor)) {
+  if (predecessor !== undefined && awaitsPredecessor(predecessor)) {
     const note = predecessorText(predecessor);
     if (predecessor.state === 'probing') return { reason: note, isUnknown: true };
     return { location: `by ${predecessor.name} ${predecessorPlace(predecessor)}`, note };
@@ -163,7 +164,8 @@ function whereIsRouted(
   // No BGP peer gets the route from this host. With gossip, `outage` has already covered every cause but a prefix limit.
   if (unsent !== undefined && (unsent.isOverLimit || sources.owners === undefined))
     return { reason: unsent.reason, isUnsent: true, ...(others !== 'none' && { isUnknown: true }) };
-  if (isHere || others === 'serve') return { location: BY_ROUTING };
+  if (isHere || others === 'serve')
+    return { location: BY_ROUTING, ...(planned.servedBy && { note: `served by ${planned.servedBy}` }) };
   // With gossip, no other host is known to serve the VIP yet. That is temporary, until this host has seen the other members.
   if (sources.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_TEXT}`, isUnknown: true };
   return { reason: `${reason}; ${UNVERIFIED_TEXT}`, isUnknown: true, isLeftToOthers: true };

@@ -70,24 +70,25 @@ test('when two clusters allocate the same VIP, each host reports the other and t
 test('a machine is identified by its IP after it has sent a request from that IP', () => {
   const stations = new MachineNames();
   stations.record({ ip: VIP, mac: MACS[0], kind: 'has' }, instant(0));
-  assert.equal(stations.nameOf(MACS[0]), MACS[0]);
+  assert.equal(stations.nameOf(MACS[0], VIP), MACS[0]);
   stations.record(
     { ip: '192.0.2.3' as Ip, mac: MACS[0], kind: 'has', asksFor: '192.0.2.1' as Ip },
     instant(0),
   );
-  assert.equal(stations.nameOf(MACS[0]), `${MACS[0]} (192.0.2.3)`);
+  assert.equal(stations.nameOf(MACS[0], VIP), `${MACS[0]} (192.0.2.3)`);
+  assert.equal(stations.nameOf(MACS[0], '2001:db8::1' as Ip), MACS[0], 'not for a VIP of the other family');
   for (let index = 0; index < 4_096; index++) {
     const mac = `02:01:00:00:${(index >> 8).toString(16).padStart(2, '0')}:${(index & 255).toString(16).padStart(2, '0')}`;
     stations.record({ ip: VIP, mac: mac as Mac, kind: 'has', asksFor: '192.0.2.1' as Ip }, instant(0));
   }
-  assert.equal(stations.nameOf(MACS[0]), MACS[0], 'forgotten for others');
+  assert.equal(stations.nameOf(MACS[0], VIP), MACS[0], 'forgotten for others');
 });
 
 test('a machine is identified by another IP once it has stopped using the first', () => {
   const names = new MachineNames();
   const nameAfter = (ip: string, atMs: number) => {
     names.record({ ip: ip as Ip, mac: MACS[0], kind: 'has', asksFor: '192.0.2.1' as Ip }, instant(atMs));
-    return names.nameOf(MACS[0]);
+    return names.nameOf(MACS[0], VIP);
   };
   nameAfter('192.0.2.3', 0);
   nameAfter('192.0.2.3', 1);
