@@ -1,21 +1,23 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { basename } from 'node:path';
+import { basename, join } from 'node:path';
 import { load } from 'js-yaml';
 import { parse } from 'toml';
 import type { ClusterStatus } from '../../../src/daemon/status/cluster/types.ts';
 import { INSTALLED } from '../../support/kubernetes-programs.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
-import type { RunOptions, RunResult } from '../../support/lab/lab-process.ts';
+import type { LabProcess, RunOptions, RunResult } from '../../support/lab/lab-process.ts';
 import { manualCommands } from '../../support/quick-start.ts';
 import { PATIENT_TIMERS } from '../../support/timers.ts';
 import { CLUSTER_TIMEOUT_MS, type Node } from './node.ts';
 import { REGISTRY_ADDRESS, type RealCluster, until } from './real-cluster.ts';
 import type { Release } from './releases.ts';
 
-/** The administrator's workstation: the lab's client, with kubectl, Helm and skopeo, and no access to the nodes. */
+/** The administrator's workstation: the lab's client, with kubectl, Helm, skopeo and lbctl, and no access to the nodes. */
 
 const HOME = '/run/lab/administrator';
+const BUILD = join(import.meta.dirname, '../../../build');
+const ENVIRONMENT = { HOME, KUBECONFIG: `${HOME}/.kube/config`, PATH: `${INSTALLED}:${BUILD}:/usr/bin` };
 const INSTALLERS = 'app.kubernetes.io/name=lbd,app.kubernetes.io/component=installer';
 
 const MANUAL = readFileSync(new URL('../../../docs/helm.md', import.meta.url), 'utf8');
@@ -53,9 +55,12 @@ export class Administrator {
 
   /** Runs a line in a shell. Throws if it fails, unless `mayFail`. */
   run(line: string, options?: RunOptions): Promise<RunResult> {
-    const env = { HOME, KUBECONFIG: `${HOME}/.kube/config`, PATH: `${INSTALLED}:/usr/bin` };
-    const defaults = { cwd: HOME, env, timeoutMs: CLUSTER_TIMEOUT_MS };
+    const defaults = { cwd: HOME, env: ENVIRONMENT, timeoutMs: CLUSTER_TIMEOUT_MS };
     return this.#host.run(['bash', '-eo', 'pipefail', '-c', line], { ...defaults, ...options });
+  }
+
+  spawn(argv: readonly string[]): Promise<LabProcess> {
+    return this.#host.spawn(argv, { cwd: HOME, env: ENVIRONMENT });
   }
 
   /** Types `kubectl ARGUMENTS` for the namespace of the release, and resolves with the output. */
@@ -65,8 +70,14 @@ export class Administrator {
 
   /** Types the commands under a heading of the Helm pages that begin with `start`. Resolves with all that they print. */
   async follow(heading: string, release: Release, start = ''): Promise<string> {
-    const commands = commandsFor(release, heading, start).map((command) =>
+    return this.type(commandsFor(release, heading, start));
+  }
+
+  /** Types commands of the manual, with the lab's registry. Resolves with all that they print. */
+  async type(manual: readonly string[]): Promise<string> {
+    const commands = manual.map((command) =>
       command
+        .replaceAll('registry.example', REGISTRY_ADDRESS)
         // The lab's registry has no TLS, and Helm overlooks a chart between two releases.
         .replace(/^helm .*oci:.*/, '$& --plain-http')
         .replace(/^helm (install|upgrade) .*/, '$& --devel'),
@@ -115,12 +126,15 @@ export class Administrator {
     await this.kubectl('rollout status daemonset/lbd-installer');
   }
 
+  /** The document in the status ConfigMap. */
+  async status(): Promise<ClusterStatus> {
+    const line = "kubectl -n kube-system get configmap lbd-status -o jsonpath='{.data.status\\.json}'";
+    return JSON.parse((await this.run(line)).stdout);
+  }
+
   /** Waits until the status ConfigMap meets the condition. */
   async awaitStatus(describe: string, isMet: (status: ClusterStatus) => boolean): Promise<void> {
-    const line = "kubectl -n kube-system get configmap lbd-status -o jsonpath='{.data.status\\.json}'";
-    await until(`the status ConfigMap to show ${describe}`, async () =>
-      isMet(JSON.parse((await this.run(line)).stdout)),
-    );
+    await until(`the status ConfigMap to show ${describe}`, async () => isMet(await this.status()));
   }
 }
 
@@ -133,7 +147,7 @@ export async function importImage(node: Node, release: Release): Promise<void> {
   );
 }
 
-/** The manual's commands, with the lab's registry and the files of this release. */
+/** The manual's commands, with the files of this release. */
 function commandsFor({ image, chart, tag }: Release, heading: string, start: string): readonly string[] {
   const page = MANUAL.includes(`# ${heading}\n`) ? 'helm.md' : 'helm-secrets.md';
   const commands = manualCommands(page, heading)
@@ -142,7 +156,6 @@ function commandsFor({ image, chart, tag }: Release, heading: string, start: str
   assert.ok(commands.length > 0, `docs/${page} has no "${start}" under "${heading}"`);
   return commands.map((command) =>
     command
-      .replace('registry.example', REGISTRY_ADDRESS)
       .replace(/lbd-[\d.]+-image\.tar/, image)
       .replace(/lbd-[\d.]+\.tgz/, chart)
       .replace(/lbd:[\d.]+$/, `lbd:${tag}`),

@@ -83,7 +83,7 @@ export async function forwards(nodes: readonly Node[], vip: string): Promise<voi
     });
 }
 
-function deployment({ name, nodes }: AppOptions): object {
+export function deployment({ name, nodes }: AppOptions): object {
   const labels = { app: name };
   const onNodes = {
     matchExpressions: [

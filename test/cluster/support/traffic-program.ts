@@ -6,8 +6,8 @@ import { sleep, TIMEOUT_MS } from '../../support/wait.ts';
 import type { Connection, Report } from './traffic.ts';
 
 /**
- * The client of traffic.ts: `node traffic-program.ts VIP HELD`. It opens new connections at a steady rate, and holds HELD others
- * open. A line with a time on its input ends it, with a report that leaves out new connections from before that time.
+ * The client of traffic.ts: `node traffic-program.ts HELD VIP...`. It opens new connections at a steady rate, to the VIPs in turn, and
+ * holds HELD others open to each. A line with a time on its input ends it, with a report that leaves out earlier new connections.
  */
 
 const NEW_EVERY_MS = 50;
@@ -15,7 +15,7 @@ const HELD_REQUEST_EVERY_MS = 250;
 /** After the action under test, so that its last effects are seen, too. */
 const LAST_CONNECTIONS = 40;
 
-const [vip = '', heldCount] = process.argv.slice(2);
+const [heldCount, ...vips] = process.argv.slice(2);
 let isEnding = false;
 
 /** Sends a request. Resolves with the line in which the pod names its node and the client. */
@@ -35,7 +35,8 @@ function ask(socket: Socket): Promise<string> {
 }
 
 /** Opens a connection and asks once. If `more` is given, the connection is closed only when that resolves. */
-async function open(more?: (socket: Socket) => Promise<void>): Promise<Connection> {
+async function open(turn: number, more?: (socket: Socket) => Promise<void>): Promise<Connection> {
+  const vip = vips[turn % vips.length] ?? '';
   const startedMs = labTimeMs();
   const socket = connect({ host: vip, port: 80, timeout: TIMEOUT_MS });
   socket.on('timeout', () => socket.destroy(new Error('timed out'))).on('error', () => {});
@@ -44,9 +45,9 @@ async function open(more?: (socket: Socket) => Promise<void>): Promise<Connectio
     const [, node, client] = /^node=(\S+) client=(\S+)$/.exec(await ask(socket)) ?? [];
     answered = { node, client, answeredAfterMs: labTimeMs() - startedMs };
     await more?.(socket);
-    return { startedMs, ...answered };
+    return { vip, startedMs, ...answered };
   } catch (error) {
-    return { startedMs, ...answered, error: String(error) };
+    return { vip, startedMs, ...answered, error: String(error) };
   } finally {
     socket.destroy();
   }
@@ -61,9 +62,12 @@ async function hold(socket: Socket): Promise<void> {
   await ask(socket);
 }
 
-const held = Array.from({ length: Number(heldCount) }, () => open(hold));
+const held = Array.from({ length: Number(heldCount) * vips.length }, (_, turn) => open(turn, hold));
 const opened: { readonly atMs: number; readonly result: Promise<Connection> }[] = [];
-const timer = setInterval(() => opened.push({ atMs: labTimeMs(), result: open() }), NEW_EVERY_MS);
+const timer = setInterval(
+  () => opened.push({ atMs: labTimeMs(), result: open(opened.length) }),
+  NEW_EVERY_MS,
+);
 console.log('started');
 
 const [sinceMs] = await once(createInterface(process.stdin), 'line');

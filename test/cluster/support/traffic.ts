@@ -11,6 +11,7 @@ import { CLUSTER_TIMEOUT_MS } from './node.ts';
 const PROGRAM = join(import.meta.dirname, 'traffic-program.ts');
 
 export type Connection = {
+  readonly vip: string;
   /** `labTimeMs()`. */
   readonly startedMs: number;
   /** The node of the pod that answered, and the client's address as the pod saw it. */
@@ -31,13 +32,17 @@ export class Traffic {
     this.#program = program;
   }
 
-  /** Resolves when `held` long connections have had their first answer. */
-  static async start(client: LabHost, vip: string, held = 0): Promise<Traffic> {
-    const program = await client.spawn([process.execPath, PROGRAM, vip, String(held)]);
+  /** Resolves when `held` long connections to each VIP have had their first answer. */
+  static async start(client: LabHost, to: string | readonly string[], held = 0): Promise<Traffic> {
+    const vips = [to].flat();
+    const program = await client.spawn([process.execPath, PROGRAM, String(held), ...vips]);
     await program.waitForLine(/^started$/);
-    await waitFor(() => program.lines.filter(({ text }) => text === 'holding').length === held, {
-      describe: `${held} connections to ${vip}`,
-    });
+    await waitFor(
+      () => program.lines.filter(({ text }) => text === 'holding').length === held * vips.length,
+      {
+        describe: `${held} connections to ${vips.join(', ')}`,
+      },
+    );
     return new Traffic(program);
   }
 

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import type { ClusterProblem } from '../../../src/daemon/status/cluster/types.ts';
 import type { StatusDocument } from '../../../src/daemon/types.ts';
 import { waitForEqual } from '../../support/wait-equal.ts';
 import type { Node } from './node.ts';
@@ -64,13 +65,21 @@ export async function assertNoPastWarnings(cluster: RealCluster, since = new Dat
       ({ PRIORITY, LBD_EVENT = '' }) => Number(PRIORITY) <= WARNING_PRIORITY && !excused.includes(LBD_EVENT),
     )
     .map((entry) => `${entry._HOSTNAME}: ${entry.MESSAGE}`);
-  const { items } = JSON.parse(await cluster.kubectl('get events -A -o json')) as { items: Event[] };
-  const own = items.filter(({ reportingComponent }) => reportingComponent === 'lbd.io/lbd');
+  const own = await eventsOfLbd(cluster);
   assert.ok(own.length > 0, 'the cluster has Events of lbd');
   const events = own
     .filter(({ type, eventTime }) => type === 'Warning' && new Date(eventTime) >= since)
     .map(({ reason, message }) => `${reason}: ${message}`);
   assert.deepEqual({ journal, events }, { journal: [], events: [] });
+}
+
+export async function eventsOfLbd(cluster: RealCluster): Promise<readonly Event[]> {
+  const { items } = JSON.parse(await cluster.kubectl('get events -A -o json')) as { items: Event[] };
+  return items.filter(({ reportingComponent }) => reportingComponent === 'lbd.io/lbd');
+}
+
+export function problemTexts(problems: readonly Pick<ClusterProblem, 'code' | 'text'>[]): readonly string[] {
+  return problems.filter(({ code = '' }) => !SLOW_MACHINE_PROBLEMS.includes(code)).map(({ text }) => text);
 }
 
 async function currentWarnings(node: Node): Promise<Record<string, readonly string[]>> {
@@ -80,7 +89,7 @@ async function currentWarnings(node: Node): Promise<Record<string, readonly stri
   const check = await printed('lbd', 'check');
   assert.match(check, /^(no errors|\d+ error)/m);
   return {
-    status: problems.filter(({ code = '' }) => !SLOW_MACHINE_PROBLEMS.includes(code)).map(({ text }) => text),
+    status: problemTexts(problems),
     doctor: sections
       .flatMap(({ findings = [] }) => findings)
       .filter(
