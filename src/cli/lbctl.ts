@@ -14,6 +14,7 @@ import type { NameKind } from './commands/names.ts';
 import type { ReassignOptions } from './commands/reassign.ts';
 import type { StatusOptions } from './commands/show.ts';
 import type { UninstallOptions } from './commands/uninstall.ts';
+import type { ProjectName } from './import/projects.ts';
 import type { InviteOptions } from './invite/invite.ts';
 import {
   addCheckCommand,
@@ -156,7 +157,7 @@ function addImportCommand(program: CliCommand, io: CliIo): void {
     .addArgument(new Argument('<project>', 'the load balancer to import from').choices(projects))
     .argument('<file...>', 'its resources in YAML or JSON, as kubectl prints them; - for standard input')
     .option('--config-map', 'print a ConfigMap for kubectl apply, which configures all hosts', false)
-    .action(async (project: string, files: readonly string[], { configMap }: { configMap: boolean }) =>
+    .action(async (project: ProjectName, files: readonly string[], { configMap }: { configMap: boolean }) =>
       (await import('./import/import.ts')).importFiles(project, files, configMap, io),
     );
 }

@@ -21,6 +21,9 @@ export const CILIUM: Project = {
     'cilium.io/CiliumBGPAdvertisement',
     'cilium.io/CiliumBGPPeeringPolicy',
   ],
+  // Cilium stays as the CNI, so the settings of its pods are not dropped.
+  isOwn: () => false,
+  ports: [],
   convert,
 };
 

@@ -1,4 +1,3 @@
-import { assert } from '../../lib/assert.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
 import type { CliIo } from '../cli-io.ts';
@@ -6,37 +5,24 @@ import { inputName, readInput } from '../read-input.ts';
 import { plural, printable } from '../render/text.ts';
 import { validateTables } from './accepted.ts';
 import { removePoolOverlaps } from './addresses.ts';
-import { CILIUM } from './cilium.ts';
-import { KUBE_VIP } from './kube-vip.ts';
 import { likelySubnets } from './layer2.ts';
-import { METALLB } from './metallb.ts';
-import { OPENELB } from './openelb.ts';
 import type { Project } from './project.ts';
-import { PURELB } from './purelb.ts';
+import { PROJECTS, type ProjectName } from './projects.ts';
 import { lastOfEach, MAX_INPUT_BYTES, MAX_OBJECTS, parseDocuments, resourcesIn } from './read.ts';
 import { renderConfigMap, renderTables } from './toml.ts';
 import type { Resource, Tables } from './types.ts';
 import { type ImportWarning, ImportWarnings, titleOf } from './warnings.ts';
 
-const PROJECTS: Readonly<Record<string, Project>> = {
-  metallb: METALLB,
-  purelb: PURELB,
-  openelb: OPENELB,
-  'kube-vip': KUBE_VIP,
-  cilium: CILIUM,
-};
-
 const MAX_WARNINGS = 1_000;
 
 /** `lbctl import`: prints TOML, or a ConfigMap, to standard output, and a warning for each unsupported field to standard error. */
 export async function importFiles(
-  name: string,
+  name: ProjectName,
   files: readonly string[],
   asConfigMap: boolean,
   io: CliIo,
 ): Promise<void> {
   const project = PROJECTS[name];
-  assert(project !== undefined, `${name} is a project that lbctl names`);
   const warnings = new ImportWarnings();
   const resources: Resource[] = [];
   let bytesLeft = MAX_INPUT_BYTES;

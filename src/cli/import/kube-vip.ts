@@ -17,7 +17,14 @@ import {
 } from './warnings.ts';
 
 /** Imports the ConfigMap of kube-vip-cloud-provider, kube-vip's allocator, and the mode and interface of kube-vip itself. */
-export const KUBE_VIP: Project = { title: 'kube-vip', types: ['ConfigMap', 'apps/DaemonSet'], convert };
+export const KUBE_VIP: Project = {
+  title: 'kube-vip',
+  types: ['ConfigMap', 'apps/DaemonSet'],
+  isOwn: ({ settings }) => settings.has('svc_enable'),
+  configMaps: () => [{ namespace: 'kube-system', name: 'kubevip' }],
+  ports: [],
+  convert,
+};
 
 /** A key of kube-vip's ConfigMap ends with a namespace, as in `cidr-shop`, or with this word for all other namespaces. */
 const GLOBAL = 'global';

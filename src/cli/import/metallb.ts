@@ -39,6 +39,9 @@ export const METALLB: Project = {
     'metallb.io/Community',
     'ConfigMap',
   ],
+  isOwn: ({ image }) => /metallb/.test(image),
+  configMaps: () => [{ namespace: DEFAULT_NAMESPACE, name: 'config' }],
+  ports: [7_472, 7_473, 7_946],
   convert,
 };
 

@@ -23,6 +23,9 @@ import { type FieldReader, type ImportWarnings, titleOf } from './warnings.ts';
 export const OPENELB: Project = {
   title: 'OpenELB',
   types: ['network.kubesphere.io/Eip', 'network.kubesphere.io/BgpConf', 'network.kubesphere.io/BgpPeer'],
+  isOwn: ({ image }) =>
+    /(?:^|\/)(?:openelb(?:-speaker|-controller)?|kubesphere\/porter)(?:[:@]|$)/.test(image),
+  ports: [7_946],
   convert,
 };
 

@@ -1,11 +1,22 @@
 import type { Resource, Tables } from './types.ts';
 import type { ImportWarnings } from './warnings.ts';
+import type { Container } from './workloads.ts';
+
+export type ObjectName = { readonly namespace: string; readonly name: string };
 
 /** A load balancer whose configuration `lbctl import` can convert. */
 export type Project = {
   readonly title: string;
   /** The resource types that define its pools, BGP peers and interfaces. */
   readonly types: readonly string[];
+  /** Custom resources that change its behaviour but are not converted. They are read from a cluster only to be reported. */
+  readonly reportedTypes?: readonly string[];
+  /** Recognises its own programs among the containers of a cluster. */
+  readonly isOwn: (container: Container) => boolean;
+  /** The ConfigMaps that it reads, given its workloads and custom resources. */
+  readonly configMaps?: (resources: readonly Resource[]) => readonly ObjectName[];
+  /** The ports that it binds on the nodes by default. */
+  readonly ports: readonly number[];
   /** Converts this load balancer's resources to the TOML tables of an lbd configuration. Records unsupported settings in `warnings`. */
   readonly convert: (resources: readonly Resource[], warnings: ImportWarnings) => Tables;
 };

@@ -32,6 +32,8 @@ import { type FieldReader, type ImportWarnings, isMapping, UNSUPPORTED_FIELD_REA
 export const PURELB: Project = {
   title: 'PureLB',
   types: ['purelb.io/ServiceGroup', 'purelb.io/LBNodeAgent', 'bgp.purelb.io/BGPConfiguration'],
+  isOwn: ({ image }) => /purelb.*(?:allocator|lbnodeagent)/.test(image),
+  ports: [7_472, 7_473, 7_474, 7_934],
   convert,
 };
 

@@ -84,7 +84,7 @@ function objectsIn(value: unknown, inherited: InheritedFields): readonly unknown
   return items.flatMap((item) => objectsIn(item, itemFields));
 }
 
-function toResource(object: unknown): Resource | undefined {
+export function toResource(object: unknown): Resource | undefined {
   const { kind, apiVersion, metadata } = isMapping(object) ? object : {};
   const { name, namespace, labels, annotations } = isMapping(metadata) ? metadata : {};
   if (typeof kind !== 'string' || typeof name !== 'string') return undefined;
