@@ -37,6 +37,7 @@ import { checkHostPool } from './check-host-pool.ts';
 import { checkHostPorts, hostPortSources } from './check-host-ports.ts';
 import { checkIpvs } from './check-ipvs.ts';
 import { checkKeys } from './check-keys.ts';
+import { checkPorts } from './check-ports.ts';
 import { countRemarks, renderReport, type Section, unseen } from './check-report.ts';
 import { checkUnitAccess } from './check-service.ts';
 import { checkSourceRoutes } from './check-source-routes.ts';
@@ -122,6 +123,7 @@ export async function check(
     describeProtectedIps(config, protectedIps),
     checkHostPool(config, observed),
     ...(typeof observed === 'string' ? [] : [describeAggregates(config, observed.host, protectedNonVips)]),
+    checkPorts(config),
     checkKeys(config.gossip),
     checkBgp(loaded, observed, nodes),
     ...clusterSections,

@@ -1,10 +1,10 @@
 /** Doctor's section on other load balancers on this host, and on programs that use lbd's ports. Pure. */
 
-import { basename } from 'node:path';
 import type { Config } from '../../config/types.ts';
 import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
 import { ebpfProxyOf, hasCilium } from '../../iface/host/ebpf-proxy.ts';
 import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';
+import { portConflicts } from '../check/check-ports.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 import type { Listener, Program } from './processes.ts';
 
@@ -77,33 +77,10 @@ function kubeProxyText(programs: readonly Program[], links: Links, mode?: string
 
 /** Reports a port of lbd that another program listens on while lbd is down; undefined if all are free. */
 export function portConflictFinding(
-  { gossip, metrics }: Pick<Config, 'gossip' | 'metrics'>,
+  config: Pick<Config, 'gossip' | 'metrics'>,
   listeners: readonly Listener[],
   ownerOf: (listener: Listener) => Program | undefined,
 ): Finding | undefined {
-  const requiredPorts = [
-    ...(gossip === undefined
-      ? []
-      : [
-          { protocol: 'UDP', port: gossip.port, key: '[gossip] port' },
-          { protocol: 'TCP', port: gossip.port, key: '[gossip] port' },
-        ]),
-    ...(metrics.listen === undefined
-      ? []
-      : [{ protocol: 'TCP', port: metrics.listen.port, key: '[metrics] listen' }]),
-  ];
-  for (const { protocol, port, key } of requiredPorts) {
-    const listener = listeners.find((each) => each.protocol === protocol && each.port === port);
-    if (listener === undefined) continue;
-    const owner = ownerOf(listener);
-    const programName = owner === undefined ? 'another program' : `${fileName(owner)} (pid ${owner.pid})`;
-    const remedy = `stop it, or change ${key}`;
-    return finding('error', `${programName} is using ${protocol} port ${port}`, remedy);
-  }
-  return undefined;
-}
-
-/** The name of the program's executable. Some programs, such as Node, give their threads other names. */
-function fileName({ name, command }: Program): string {
-  return basename(command.split(' ')[0] ?? '') || name;
+  const [conflict] = portConflicts(config, listeners, ownerOf);
+  return conflict && finding('error', conflict.text, conflict.remedy);
 }

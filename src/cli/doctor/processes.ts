@@ -2,6 +2,7 @@
 
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { join } from 'node:path';
+import { type Ip, ipFromBytes } from '../../lib/ip.ts';
 
 export type Program = { readonly pid: number; readonly name: string; readonly command: string };
 
@@ -21,7 +22,9 @@ export function runningPrograms(root = '/proc'): readonly Program[] {
 
 export type Listener = {
   readonly protocol: 'UDP' | 'TCP';
+  readonly ip: Ip;
   readonly port: number;
+  readonly uid: number;
   /** The socket's inode, which identifies it in /proc/PID/fd. */
   readonly inode: string;
 };
@@ -34,10 +37,13 @@ export function listeners(root = '/proc'): readonly Listener[] {
     const protocol = procFile.startsWith('udp') ? 'UDP' : 'TCP';
     const [, ...lines] = readText(join(root, 'self/net', procFile)).split('\n');
     return lines.flatMap((line): readonly Listener[] => {
-      const [, local = '', , state, , , , , , inode = ''] = line.trim().split(/\s+/);
-      const port = Number.parseInt(local.split(':')[1] ?? '', 16);
+      const [, local = '', , state, , , , uid, , inode = ''] = line.trim().split(/\s+/);
+      const [, ipHex = '', portHex = ''] = /^([\dA-F]{8}|[\dA-F]{32}):(\w+)$/.exec(local) ?? [];
+      const port = Number.parseInt(portHex, 16);
       if (Number.isNaN(port) || (protocol === 'TCP' && state !== TCP_LISTEN)) return [];
-      return [{ protocol, port, inode }];
+      // The kernel prints each 32-bit word in host byte order, which is little-endian on amd64 and arm64.
+      const ip = ipFromBytes(Buffer.from(ipHex, 'hex').swap32());
+      return ip === undefined ? [] : [{ protocol, ip, port, uid: Number(uid), inode }];
     });
   });
 }

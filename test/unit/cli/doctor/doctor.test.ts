@@ -57,8 +57,8 @@ test('listeners() and ownerOf() find the program that has a port', (context) => 
   writeFileSync(join(proc, 'self/net/udp'), header + row('1F0A', '07', 4242));
   writeFileSync(join(proc, 'self/net/tcp'), header + row('1F0A', '0A', 4243) + row('0016', '01', 7));
   assert.deepEqual(listeners(proc), [
-    { protocol: 'UDP', port: 7946, inode: '4242' },
-    { protocol: 'TCP', port: 7946, inode: '4243' },
+    { protocol: 'UDP', ip: '0.0.0.0', port: 7946, uid: 0, inode: '4242' },
+    { protocol: 'TCP', ip: '0.0.0.0', port: 7946, uid: 0, inode: '4243' },
   ]);
   const programs = runningPrograms(proc);
   assert.deepEqual(programs, [{ pid: 12, name: 'speaker', command: '/speaker --port=7472' }]);

@@ -19,7 +19,7 @@ import type { Nic } from '../../../../src/iface/host/nic.ts';
 import { EMPTY_HOST } from '../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import type { AccessReport } from '../../../../src/kube/io/credentials/access-check.ts';
-import { parsePrefix } from '../../../../src/lib/ip.ts';
+import { type Ip, parsePrefix } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { fail, ok } from '../../../../src/lib/result.ts';
 import { plainPaint } from '../../../../src/lib/text/table.ts';
@@ -383,7 +383,7 @@ test('diagnoseOthers() and portConflictFinding() name the programs that conflict
   assert.match(said(diagnoseOthers([], cilium, 'iptables')), /mode iptables, alongside Cilium$/);
   assert.equal(hasRoutingDaemon([{ pid: 1, name: 'bird', command: 'bird' }]), true);
   const own = config(`${POOL}[gossip]\nseeds = ["10.0.0.2"]\ninsecure = true\n`);
-  const taken = { protocol: 'UDP', port: 7946, inode: '1' } as const;
+  const taken = { protocol: 'UDP', ip: '10.0.0.1' as Ip, port: 7946, uid: 0, inode: '1' } as const;
   assert.equal(
     portConflictFinding(own, [taken], () => speaker)?.text,
     'speaker (pid 12) is using UDP port 7946',
