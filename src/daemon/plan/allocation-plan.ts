@@ -1,5 +1,6 @@
 import type { DesiredAddress } from '../../iface/types.ts';
 import type { Allocation, HostIpReasons, Refusal, SharingRecord } from '../../ipam/types.ts';
+import { hasProxyMode } from '../../kube/proxy-labels.ts';
 import type { EventNote, Service, ServiceKey } from '../../kube/types.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
@@ -51,6 +52,8 @@ export type StatusWrite = {
   readonly pool: string | undefined;
   /** This write restores a status that another controller overwrote. */
   readonly isRestored?: true;
+  /** This write keeps the VIPs, and replaces another controller's `ipMode: Proxy`. */
+  readonly isModeReset?: true;
   /** The part of the Service's request that was refused, although the Service gets `addresses`. */
   readonly unmet?: Refusal;
   readonly sharingRecord?: SharingRecord;
@@ -67,6 +70,8 @@ export type AllocationPlanInput = {
   readonly isHostIp?: (service: Service, ip: Ip) => boolean;
   /** Returns the Service as the allocation saw it: with its VIPs moved to the current IPv6 prefix. */
   readonly withCurrentPrefix?: (service: Service) => Service;
+  /** `kubernetes.compat` is set, so lbd replaces the load balancer that wrote the statuses. */
+  readonly hasCompat?: boolean;
   /** This host holds the allocator's Lease, and its view of the Services is complete and live. */
   readonly mayAllocate: boolean;
 };
@@ -92,6 +97,21 @@ export function* planAllocation(input: AllocationPlanInput): Steps<AllocationPla
       writes.push({ service, addresses, kind: 'assign', pool, ...optionalFields, ...sharing });
     } else if (allocation.kind === 'settled' && (input.withCurrentPrefix?.(service) ?? service) !== service) {
       writes.push({ service, addresses: allocation.addresses, kind: 'assign', pool: undefined, ...sharing });
+    } else if (
+      allocation.kind === 'settled' &&
+      input.hasCompat &&
+      needsModeReset(service, allocation.addresses)
+    ) {
+      const { addresses, unmet } = allocation;
+      const optionalFields = { ...(unmet && { unmet }), ...sharing };
+      writes.push({
+        service,
+        addresses,
+        kind: 'assign',
+        pool: undefined,
+        isModeReset: true,
+        ...optionalFields,
+      });
     } else if (
       allocation.kind === 'release' ||
       (allocation.kind === 'refused' && allocation.stale.length > 0)
@@ -122,6 +142,14 @@ function vipsToServe(allocation: Allocation, service: Service, input: Allocation
   const { ingress } = input.withCurrentPrefix?.(service) ?? service;
   const inStatus = ingress.flatMap(({ ip }) => (ip === undefined ? [] : (parseIp(ip) ?? [])));
   return allocatedIps.filter((ip) => inStatus.includes(ip) || input.belongsTo(service, ip));
+}
+
+/**
+ * Whether an adopted status keeps kube-proxy from serving one of the VIPs. Nothing else in a status does, so nothing else is worth a
+ * write. If lbd itself wrote the status, an admission webhook set the mode, and would set it again.
+ */
+function needsModeReset(service: Service, vips: readonly Ip[]): boolean {
+  return !service.isIngressOwn && vips.some((vip) => hasProxyMode(service, vip));
 }
 
 function refusalOf(allocation: Allocation): Refusal | undefined {

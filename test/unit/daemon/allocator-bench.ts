@@ -33,6 +33,7 @@ export class AllocatorBench {
   ofHosts: readonly string[] = [];
   pools = [pool('p', ['192.0.2.10-192.0.2.12'])];
   mayAllocate = true;
+  hasCompat = false;
   allocations: readonly Allocation[] = [];
   latest: AllocationPlan = { desired: [], writes: [], refusals: [] };
   changes = 0;
@@ -95,6 +96,7 @@ export class AllocatorBench {
         allocations,
         hasPendingWrite,
         belongsTo: (service, ip) => former.isOwn(service, ip),
+        hasCompat: this.hasCompat,
         mayAllocate: this.mayAllocate,
       }),
     );

@@ -346,7 +346,7 @@ export class StatusWrites {
     const fields = { service: service.key, addresses, before, pool };
     if (write.isRestored) {
       this.#options.logger.warn({ ...fields, manager: service.ingressManager }, 'service.restored');
-      this.#options.event(overwrittenEvent(service, addresses, before));
+      this.#options.event(overwrittenEvent(write, before));
       return;
     }
     this.#options.logger.info(fields, kind === 'assign' ? 'service.allocated' : 'service.released');
@@ -361,21 +361,28 @@ export class StatusWrites {
   }
 }
 
-/** Whether the write replaces all VIPs that another controller wrote. */
-function isReplacement({ service, addresses, kind }: StatusWrite): boolean {
+/** Whether the write replaces all VIPs that another controller wrote, or their `ipMode`. */
+function isReplacement({ service, addresses, kind, isModeReset }: StatusWrite): boolean {
+  if (isModeReset) return true;
   const isKept = service.ingress.some(({ ip }) => addresses.includes(ip as Ip));
   return kind === 'assign' && service.ingressManager !== undefined && !isKept;
 }
 
-function overwrittenEvent(service: Service, addresses: readonly Ip[], before: readonly string[]): EventNote {
+function overwrittenEvent(
+  { service, addresses, isModeReset }: StatusWrite,
+  before: readonly string[],
+): EventNote {
   const { namespace, name, uid, ingressManager } = service;
   const manager = ingressManager === undefined ? '' : `, ${ingressManager},`;
   const oldStatus = before.length === 0 ? 'was cleared' : `listed ${before.join(', ')}`;
+  const change = isModeReset
+    ? `set ipMode Proxy, with which kube-proxy does not serve ${addresses.join(', ')}`
+    : `${oldStatus}, but lbd allocated ${addresses.join(', ')}`;
   return {
     service: { namespace, name, uid },
     type: 'Warning',
     reason: 'StatusOverwritten',
     action: 'Allocate',
-    note: `another controller${manager} writes the status of this Service: it ${oldStatus}, but lbd allocated ${addresses.join(', ')}. ${OTHER_CONTROLLER_REMEDY}`,
+    note: `another controller${manager} writes the status of this Service: it ${change}. ${OTHER_CONTROLLER_REMEDY}`,
   };
 }

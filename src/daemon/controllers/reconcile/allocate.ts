@@ -122,6 +122,7 @@ export class AllocateStage {
       isHostIp: hostPool.isHostVip,
       withCurrentPrefix: prefixPool.withCurrentPrefix,
       belongsTo: (service, ip) => inputs.isListed && formerAddresses.addresses.isOwn(service, ip),
+      hasCompat: this.#deps.config().kubernetes.compat.length > 0,
       mayAllocate: inputs.mayAllocate,
     });
     return { ...inputs, ...allocated, plan, blockedIps };
