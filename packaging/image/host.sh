@@ -34,6 +34,7 @@ stage=$(cd "$(dirname "$0")" && pwd)
 state=${stage%/*}
 release=$stage/release
 drop_in=/etc/lbd.d/00-installer.toml
+no_drain=/etc/lbd.d/zz-installer-no-drain.toml
 secrets=/etc/lbd/from-secrets
 library=/usr/lib/lbd/libatomic.so.1
 library_conf=/etc/ld.so.conf.d/zz-lbd.conf
@@ -157,7 +158,8 @@ copy_staged() {
     [ ! -e "$stage/$1" ] || install -D -o 0 -g "$3" -m "$4" "$stage/$1" "$2"
 }
 
-# Runs the new version's check with the new files, which only a private mount namespace sees.
+# Runs the new version's check with the new files, which only a private mount namespace sees. The last line of a failure repeats the
+# first error, because the readiness probe shows only that line.
 check_configuration() {
     program=/usr/bin/lbd
     [ ! -d "$release" ] || program=$release/root/usr/bin/lbd
@@ -168,7 +170,7 @@ check_configuration() {
     script='for each in /etc/lbd /etc/lbd.d; do mount --bind "$1$each" $each || exit; done; exec "$2" check'
     report=$(LD_LIBRARY_PATH=$release/lib unshare --mount sh -c "$script" sh "$stage" "$program" 2>&1) ||
         die "$report
-\"lbd check\" found errors, so lbd was not started or upgraded"
+\"lbd check\" found errors, so lbd was not started or upgraded$(printf '%s\n' "$report" | sed -n 's/^  ERROR:/:/p' | head -n 1)"
 }
 
 install_lbd() {
@@ -201,6 +203,15 @@ install_lbd() {
 
 # --- removal ---------------------------------------------------------------------------------------------------------
 
+# With compat, the previous load balancer may answer for this host's VIPs again. All hosts stop at once, so a drain would point clients
+# to a host that stops next, and that load balancer would not announce the VIPs again.
+disable_drain() {
+    grep -qs '^compat = \["' $drop_in && systemctl --quiet is-active lbd || return 0
+    { printf '[gossip]\ndrain_on_stop = false\n' >$no_drain && lbctl reload >/dev/null 2>&1; } ||
+        echo 'lbd did not reload its configuration, so it may hand its VIPs over before it stops'
+    rm -f $no_drain
+}
+
 remove_tarball() {
     [ ! -e /usr/share/lbd/installer/files.sha256 ] || "$release/install.sh" --uninstall >/dev/null
     [ -e $library_conf ] || return 0
@@ -232,6 +243,7 @@ delete() {
 
 remove_lbd() {
     [ -s "$state/method" ] || return 0
+    disable_drain
     "remove_$(cat "$state/method")"
     each_file delete
     rm -rf $secrets /var/lib/lbd /run/lbd /etc/lbd.toml.new
@@ -252,6 +264,8 @@ if [ "${1-}" = --locked ]; then
     # "set -e" passes on the status of a failed command, and systemctl has its own meanings for 3 to 5.
     trap 'exit 1' EXIT
     for other in "$state"/stage.*; do [ "$other" = "$stage" ] || rm -rf "$other"; done
+    # A power cut during a removal may have left it.
+    [ ! -e $no_drain ] || rm $no_drain
     refuse_other_lbd
     case "${1-}" in
         check) ;;

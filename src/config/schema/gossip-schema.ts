@@ -88,7 +88,7 @@ export function gossipKeys() {
     drain_on_stop: withDefault(
       z.boolean(),
       true,
-      'Hand the VIPs over to other hosts before lbd stops. A restart does not move them.',
+      'Hand the VIPs over to other hosts before lbd stops. A restart does not move them. A reload applies this key.',
     ),
     preempt: withDefault(
       z.boolean(),

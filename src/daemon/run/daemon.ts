@@ -85,11 +85,11 @@ export class Daemon {
     // Without gossip and BGP, no other machine needs to know whether lbd restarts or stops.
     const hasPeers = gossip !== undefined || config.bgp !== undefined;
     const isRestarting = vipAction === 'leave' && hasPeers && isRestart(process.env, this.#logger);
-    const stopReason = vipAction === 'leave' ? await gossip?.beforeStop(isRestarting) : 'leaving';
+    const drainOnStop = config.gossip?.drainOnStop === true;
+    const stopReason =
+      vipAction === 'leave' ? await gossip?.beforeStop(isRestarting, drainOnStop) : 'leaving';
     if (!isRestarting && gossip !== undefined)
-      await all.routed.standby.beforeStop(
-        config.gossip?.drainOnStop ? () => gossip.drainForStop() : undefined,
-      );
+      await all.routed.standby.beforeStop(drainOnStop ? () => gossip.drainForStop() : undefined);
     // Withdraw routes first, so that routers stop sending traffic before the VIPs are removed.
     if (!isRestarting) bgp.end(`lbd is stopping on ${config.host.name}`);
     for (const each of [all.reconcilerSubsystem, all.allocation, all.hostWatches, all.routed, all.gossip])

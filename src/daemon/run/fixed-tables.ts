@@ -1,6 +1,6 @@
 import type { Config } from '../../config/types.ts';
 
-/** Configuration tables whose changes require a restart. */
+/** Configuration tables whose changes require a restart. `gossip.drain_on_stop` is exempt, because only a stop reads it. */
 export const RESTART_ONLY_TABLES = [
   'host',
   'kubernetes',
@@ -16,9 +16,14 @@ export function mergeReloaded(
   running: Config,
   reloaded: Config,
 ): { readonly config: Config; readonly waiting: readonly string[] } {
+  const { host, kubernetes, virtual, control, metrics, state } = running;
+  const gossip = running.gossip && {
+    ...running.gossip,
+    drainOnStop: (reloaded.gossip ?? running.gossip).drainOnStop,
+  };
+  const config = { ...reloaded, host, kubernetes, virtual, gossip, control, metrics, state };
   const waiting = RESTART_ONLY_TABLES.filter(
-    (table) => JSON.stringify(reloaded[table]) !== JSON.stringify(running[table]),
+    (table) => JSON.stringify(reloaded[table]) !== JSON.stringify(config[table]),
   );
-  const { host, kubernetes, virtual, gossip, control, metrics, state } = running;
-  return { config: { ...reloaded, host, kubernetes, virtual, gossip, control, metrics, state }, waiting };
+  return { config, waiting };
 }

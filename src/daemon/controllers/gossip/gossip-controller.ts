@@ -241,8 +241,7 @@ export class GossipController {
    * Prepares a shutdown. With `drain_on_stop`, hands all VIPs over to other hosts, except for a restart. Resolves with the status to
    * gossip on exit: `leaving` if this host is fully drained and will not restart.
    */
-  async beforeStop(isRestart: boolean): Promise<'restarting' | 'leaving'> {
-    const { drainOnStop } = this.#options.config;
+  async beforeStop(isRestart: boolean, drainOnStop: boolean): Promise<'restarting' | 'leaving'> {
     if (isRestart || (!drainOnStop && !this.#options.drain.isDraining)) return 'restarting';
     if (drainOnStop && !(await this.#drainAndWait(DRAIN_ON_STOP_MS)) && this.#hasStandbys())
       this.#options.logger.warn({ limitMs: DRAIN_ON_STOP_MS }, 'gossip.drain-unfinished');

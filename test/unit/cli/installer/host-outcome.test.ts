@@ -6,6 +6,7 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { outcomeOf, removalRecord } from '../../../../src/cli/installer/host-outcome.ts';
+import { dropInText } from '../../../../src/cli/installer/settings.ts';
 import { temporaryDirectory } from '../support/fake-daemon.ts';
 
 const SCRIPT = readFileSync(join(import.meta.dirname, '../../../../packaging/image/host.sh'), 'utf8');
@@ -67,4 +68,28 @@ test('a command that fails with a status of the contract fails the removal, whic
     });
     assert.deepEqual([outcome.kind, hasState], ['failed', true], String(status));
   }
+});
+
+/** A host whose lbd runs with this `compat`. Its uninstall prints the further drop-ins that existed at the last reload. */
+function runningWith(compat: readonly string[]) {
+  const env = { NODE_NAME: 'a', LBD_HOST_CONFIG: JSON.stringify({ kubernetes: { compat } }) };
+  return {
+    'etc/lbd.d/00-installer.toml': dropInText(env),
+    'bin/systemctl': 'exit 0',
+    'bin/lbctl': '[ $1 = reload ] && cd "$(dirname "$0")" && cat ../etc/lbd.d/[!0]*.toml >reloaded',
+    'bin/reloaded': '',
+    [`${STATE}/stage.1/release/install.sh`]: '[ $1 = --purge ] || cat "$(command -v reloaded)" >&2',
+  };
+}
+
+test('a removal turns off the drain before lbd stops, but only with compat', (context) => {
+  const output = '[gossip]\ndrain_on_stop = false';
+  assert.deepEqual(remove(context, runningWith(['metallb'])).outcome, { kind: 'done', output });
+  assert.deepEqual(remove(context, runningWith([])).outcome, { kind: 'done', output: '' });
+});
+
+test('a removal continues if lbd refuses to reload', (context) => {
+  const { outcome } = remove(context, { ...runningWith(['metallb']), 'bin/lbctl': 'exit 1' });
+  assert.equal(outcome.kind, 'done');
+  assert.match(outcome.output, /may hand its VIPs over/);
 });
