@@ -74,6 +74,7 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
     .about(
       'configure this host and start lbd',
       'Run it as root on the first host. It prompts for each setting, and keeps what is already configured.',
+      'It offers to import another load balancer, and exits with 1 before it starts lbd while that one still allocates VIPs.',
       'On a new host of a cluster that already runs lbd, it stops: use --join there.',
     )
     .example(
@@ -84,6 +85,7 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
     .option(...ADMIN_KUBECONFIG_OPTION)
     .option('--server <url>', 'the API server URL, as all hosts reach it')
     .option('--addresses <ranges>', 'the VIP range for Services, such as 192.0.2.240-192.0.2.250')
+    .addOption(new Option('--import <project>', 'the load balancer in this cluster to import and replace').choices([...COMPAT_PROJECTS, 'no']))
     .option('--host-address <address>', "this host's IP, as other hosts reach it")
     .option(
       '--service-ports-only <yes|no>',
@@ -95,7 +97,7 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
       new Option(
         '--join <host>',
         'join the host that runs "lbctl invite"; - reads the output of "lbctl invite --print" from standard input',
-      ).conflicts(['adminKubeconfig', 'server', 'addresses', 'hostAddress', 'servicePortsOnly', 'dryRun']),
+      ).conflicts(['adminKubeconfig', 'server', 'addresses', 'import', 'hostAddress', 'servicePortsOnly', 'dryRun']),
     )
     .action(async ({ join: host, ...options }: SetupOptions & { join?: string }) => {
       if (host === undefined) exitWith(await (await import('./setup/setup.ts')).setUp(options, io));

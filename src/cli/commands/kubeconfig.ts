@@ -80,7 +80,9 @@ export async function makeKubeconfig(options: KubeconfigOptions, io: CliIo): Pro
       `warning: ${hostname} is a loopback address: other hosts need a kubeconfig made with --server https://ADDRESS:PORT\n`,
     );
   }
-  if (options.output !== STDOUT_PATH) print('next: "lbctl check", then "systemctl enable --now lbd"');
+  if (options.output === STDOUT_PATH) return;
+  print('to replace another load balancer, continue with "lbctl setup", which imports it before lbd starts');
+  print('otherwise, next: "lbctl check", then "systemctl enable --now lbd"');
 }
 
 function configMapOf({ configMap = DEFAULT_CONFIG_MAP }: KubeconfigOptions): string {

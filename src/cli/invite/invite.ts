@@ -9,6 +9,7 @@ import { checkInvitePort } from '../check/check-firewall.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { plural, printable } from '../render/text.ts';
 import { primarySubnet } from '../setup/free-addresses.ts';
+import { isImportPending } from '../setup/old-allocator.ts';
 import { requireRoot } from '../setup/service.ts';
 import { readHostView } from '../setup/setup.ts';
 import { formatCode, newCode } from './code.ts';
@@ -25,6 +26,10 @@ export type InviteOptions = { readonly hosts: number; readonly port: number; rea
 export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): Promise<number> {
   requireRoot();
   const loaded = loadShareableConfig();
+  if (await isImportPending(loaded.config, loaded.files)) {
+    const reason = 'the imported load balancer may still allocate VIPs, and a host that joins starts lbd at once';
+    throw new LbdError('invite.configuration', `finish "lbctl setup" on this host first: ${reason}`);
+  }
   let firstBundle: JoinBundle | undefined = await collectJoinBundle(loaded);
   for (const path of firstBundle.left) io.err(`${printable(path)} is not transferred: copy it manually\n`);
   if (print) {

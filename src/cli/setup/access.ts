@@ -2,6 +2,10 @@
 
 import { existsSync } from 'node:fs';
 import type { Config } from '../../config/types.ts';
+import { ApiClient } from '../../kube/io/api-client.ts';
+import { Credentials } from '../../kube/io/credentials/credentials.ts';
+import { now } from '../../kube/io/get-once.ts';
+import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { loadKubeconfig } from '../../kube/io/credentials/kubeconfig.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
@@ -18,14 +22,28 @@ const TOKEN_LIFETIME = '720h';
 
 export type AccessOptions = { readonly adminKubeconfig?: string; readonly server?: string };
 
-/** Prompts for an admin kubeconfig. Returns undefined if lbd's own kubeconfig already works. */
-export async function promptAdminKubeconfig(
-  config: Config,
+export type AdminApi = { readonly client: Pick<ApiClient, 'request'>; readonly server: string };
+
+export async function withAdminApi<T>(path: string, use: (api: AdminApi) => Promise<T>): Promise<T> {
+  const credentials = new Credentials({ path, context: undefined, mayBeExposed: true, logger: SILENT_LOGGER, now });
+  try {
+    return await use({ client: new ApiClient(credentials, now), server: credentials.server });
+  } finally {
+    credentials.close();
+  }
+}
+
+/** Returns the path of an admin kubeconfig if there is a usable one, without prompting. */
+export function availableAdminKubeconfig(options: AccessOptions, io: CliIo): string | undefined {
+  const path = options.adminKubeconfig ?? findAdminKubeconfig(io);
+  return path !== undefined && readAdminKubeconfig(path).ok ? path : undefined;
+}
+
+export function promptAdminKubeconfig(
   options: AccessOptions,
   questions: Questions,
   io: CliIo,
-): Promise<AdminKubeconfig | undefined> {
-  if (await hasWorkingKubeconfig(config)) return undefined;
+): Promise<AdminKubeconfig> {
   return questions.ask({
     text: 'Admin kubeconfig',
     flag: '--admin-kubeconfig',
@@ -76,7 +94,7 @@ export async function planAccess(
   };
 }
 
-async function hasWorkingKubeconfig({ kubernetes, state, host }: Config): Promise<boolean> {
+export async function hasWorkingKubeconfig({ kubernetes, state, host }: Config): Promise<boolean> {
   if (!existsSync(kubernetes.kubeconfig)) return false;
   const { api } = await checkAccess({
     config: kubernetes,

@@ -70,6 +70,19 @@ export function appendStep({ file, dropIns }: ExistingConfig, tables: string, io
   };
 }
 
+/** The step that creates a drop-in. `lbctl check` follows it, and reports any clash with the other files. */
+export function dropInStep(file: string, text: string): Step {
+  if (existsSync(file))
+    throw new LbdError('cli.write-failed', `${file} already exists: move it away, then ${RETRY_HINT}`);
+  return {
+    command: `mkdir -p ${dirname(file)}\ncat >${file} <<'END'\n${text}END`,
+    run: async () => {
+      await writeConfig(file, text);
+      return `wrote ${file}`;
+    },
+  };
+}
+
 /** Replaces a configuration file, following symlinks and keeping its mode and owner. Throws `LbdError`. */
 export async function writeConfig(file: string, text: string): Promise<void> {
   try {

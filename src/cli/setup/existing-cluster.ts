@@ -53,10 +53,10 @@ async function otherAllocator(
   io: CliIo,
   polling: typeof LEASE_POLLING,
 ): Promise<Result<string | undefined, string>> {
-  const { kubeconfig, context, leaseNamespace } = config.kubernetes;
+  const { leaseNamespace } = config.kubernetes;
   const kubeconfigAccess =
     adminKubeconfig === undefined
-      ? { path: kubeconfig, context, renewedToken: readRenewedToken(config.state.directory) }
+      ? ownAccess(config)
       : { path: adminKubeconfig, context: undefined, mayBeExposed: true };
   const leaseResult = await fetchLease(kubeconfigAccess, leaseNamespace);
   if (!leaseResult.ok) return leaseResult;
@@ -74,7 +74,11 @@ function isRecent({ renewTime = '', durationMs }: LeaseRecord): boolean {
   return Math.abs(Date.now() - Date.parse(renewTime)) <= durationMs;
 }
 
-async function isRunningLocally({ control }: Config): Promise<boolean> {
+export function ownAccess({ kubernetes: { kubeconfig, context }, state }: Config) {
+  return { path: kubeconfig, context, renewedToken: readRenewedToken(state.directory) };
+}
+
+export async function isRunningLocally({ control }: Config): Promise<boolean> {
   try {
     await fetchStatus(control.socket);
     return true;

@@ -2,6 +2,9 @@
 
 import { existsSync } from 'node:fs';
 import { DEFAULT_KEY_FILE } from '../../config/defaults.ts';
+import { DEFAULT_GOSSIP_PORT } from '../../config/schema/gossip-schema.ts';
+import { listeners } from '../doctor/processes.ts';
+import { freeGossipPort } from '../import/cluster.ts';
 import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { LbdError } from '../../lib/errors.ts';
@@ -28,6 +31,14 @@ export async function promptGossip(
     parse: (answer) => readOwnAddress(answer, host),
   });
   return `[gossip]\nseeds = ${toToml([ip])}\ndiscover = "kubernetes"\n`;
+}
+
+/** Returns the line of `[gossip]` that avoids the ports in use on this host and in `clusterPorts`. Empty if the default is free. */
+export function chooseGossipPort(clusterPorts: Iterable<number>, io: CliIo): string {
+  const port = freeGossipPort(new Set([...clusterPorts, ...listeners().map((each) => each.port)]));
+  if (port === DEFAULT_GOSSIP_PORT) return '';
+  io.out(`Another program uses port ${DEFAULT_GOSSIP_PORT}, so lbd will gossip on port ${port}. Firewalls must allow it between the hosts, for UDP and TCP.\n`);
+  return `port = ${port}\n`;
 }
 
 function readOwnAddress(answer: string, { ownAddresses }: HostView): Result<Ip, InvalidAnswer> {

@@ -19,11 +19,11 @@ export function requireRoot(): void {
 }
 
 /** Returns the step that runs `lbctl check`. `nextStep` is the advice to print if it finds errors. */
-export function checkStep(io: CliIo, nextStep: string): Step {
+export function checkStep(io: CliIo, nextStep: string, services = false): Step {
   return {
-    command: 'lbctl check',
+    command: services ? 'lbctl check --services' : 'lbctl check',
     run: async () => {
-      const status = await check(DEFAULT_CONFIG_FILE, { offline: false, services: false }, io);
+      const status = await check(DEFAULT_CONFIG_FILE, { offline: false, services }, io);
       if (status === EXIT_OK) return '';
       io.err(`lbd was not started: fix the errors above, then ${nextStep}\n`);
       return undefined;

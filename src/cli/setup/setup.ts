@@ -4,25 +4,46 @@ import type { HostView } from '../../iface/host/nic-selection.ts';
 import { sourceAddressFor } from '../../iface/host/own-address.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { observeHost } from '../check/observe-host.ts';
-import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
+import { type CliIo, EXIT_FAILURE, EXIT_OK, UsageError } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
-import { type AccessOptions, planAccess, promptAdminKubeconfig } from './access.ts';
+import { type AccessOptions, availableAdminKubeconfig, hasWorkingKubeconfig, withAdminApi, planAccess, promptAdminKubeconfig } from './access.ts';
 import { promptPool } from './addresses.ts';
-import { appendStep, type ExistingConfig, RETRY_HINT, readConfig } from './configuration.ts';
+import { appendStep, dropInStep, type ExistingConfig, RETRY_HINT, readConfig } from './configuration.ts';
 import { refuseSecondCluster } from './existing-cluster.ts';
 import { promptFirewall } from './firewall.ts';
 import { primarySubnet } from './free-addresses.ts';
-import { planKeys, promptGossip } from './gossip.ts';
+import { chooseGossipPort, planKeys, promptGossip } from './gossip.ts';
+import { type Compat, predecessorOf } from '../../lib/compat.ts';
+import type { Ip } from '../../lib/ip.ts';
+import { PROJECTS } from '../import/projects.ts';
+import { type Imported, MIGRATION_GUIDE, type OfferOptions, offerImport } from './import-offer.ts';
+import { IMPORT_FILE, isImportPending, planAllocatorCheck } from './old-allocator.ts';
 import { Questions } from './questions.ts';
 import { checkStep, planService, requireRoot } from './service.ts';
 import { type PlannedSteps, runSteps } from './steps.ts';
 
-export type SetupOptions = AccessOptions & {
-  readonly addresses?: string;
+export type SetupOptions = AccessOptions & OfferOptions & {
   readonly hostAddress?: string;
   readonly servicePortsOnly?: string;
   readonly yes: boolean;
   readonly dryRun: boolean;
+};
+
+type SetupRun = {
+  readonly existing: ExistingConfig;
+  readonly host: HostView;
+  readonly options: SetupOptions;
+  readonly questions: Questions;
+  readonly io: CliIo;
+};
+
+/** lbd replaces the load balancers in `compat`. */
+type Migration = {
+  readonly compat: Compat;
+  readonly adminKubeconfig: string;
+  /** Setup imports the load balancer, or resumes after that. Otherwise the migration may have ended long ago. */
+  readonly isStarting: boolean;
+  readonly imported?: Imported;
 };
 
 /**
@@ -30,17 +51,20 @@ export type SetupOptions = AccessOptions & {
  * changes before the last answer. Existing state is kept, so running it again resumes after a failure.
  */
 export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
+  if (options.addresses !== undefined && (options.import ?? 'no') !== 'no')
+    throw new UsageError('--addresses cannot be used with --import, which provides the pools');
   requireRoot();
   const existing = readConfig(DEFAULT_CONFIG_FILE, io);
   if (existing === undefined) return EXIT_FAILURE;
   const host = await readHostView(existing.config);
   const questions = new Questions(io, options.yes);
-  const plans = await planSetup(existing, host, options, questions, io);
+  const { plans, migration } = await planSetup({ existing, host, options, questions, io });
   const changes = plans.flatMap(({ steps }) => steps);
   const service = await planService(existing, changes.length > 0);
   for (const note of [...plans, service].flatMap((each) => each.existingNotes))
     io.out(`${printable(note)}\n`);
-  const steps = [...changes, checkStep(io, RETRY_HINT), ...service.steps];
+  const allocatorCheck = migration && service.steps.length > 0 ? await planAllocatorCheck(migration.adminKubeconfig, migration.compat, migration.isStarting, io) : [];
+  const steps = [...changes, checkStep(io, RETRY_HINT, migration?.isStarting), ...allocatorCheck, ...service.steps];
   if (steps.length > 1 || options.dryRun) {
     io.out('\nThese commands are equivalent to the remaining steps:\n\n');
     for (const { command } of steps) io.out(`${command}\n`);
@@ -52,8 +76,15 @@ export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
     }
   }
   if (!(await runSteps(steps, io))) return EXIT_FAILURE;
-  if (service.steps.length > 0) io.out('to add another host, run "lbctl invite" on this host\n');
+  if (service.steps.length > 0) io.out(nextStepText(migration));
   return EXIT_OK;
+}
+
+function nextStepText(migration: Migration | undefined): string {
+  if (!migration?.isStarting) return 'to add another host, run "lbctl invite" on this host\n';
+  return `next: run "lbctl invite" on this host, and add every node on which ${predecessorOf(migration.compat)} announces VIPs
+when "lbctl status" says "ready for the switch", switch over: see ${MIGRATION_GUIDE}
+`;
 }
 
 export async function readHostView(config: Config): Promise<HostView> {
@@ -62,14 +93,9 @@ export async function readHostView(config: Config): Promise<HostView> {
   throw new LbdError('setup.no-host', `cannot list the NICs of this host: ${observed}`);
 }
 
-async function planSetup(
-  existing: ExistingConfig,
-  host: HostView,
-  options: SetupOptions,
-  questions: Questions,
-  io: CliIo,
-): Promise<readonly PlannedSteps[]> {
-  const { config, file } = existing;
+async function planSetup(run: SetupRun) {
+  const { existing, host, options, questions, io } = run;
+  const { config } = existing;
   const primary = primarySubnet(host);
   const ownIp = primary && sourceAddressFor(host, primary.nic, primary.subnet.network);
   if (ownIp === undefined) {
@@ -77,26 +103,57 @@ async function planSetup(
     throw new LbdError('setup.no-subnet', message);
   }
   const keys = planKeys(config, host, io);
-  const admin = await promptAdminKubeconfig(config, options, questions, io);
-  await refuseSecondCluster({ config, adminKubeconfig: admin?.path, createsKey: keys.steps.length > 0 }, io);
+  const createsKey = keys.steps.length > 0;
+  const admin = (await hasWorkingKubeconfig(config)) ? undefined : await promptAdminKubeconfig(options, questions, io);
+  await refuseSecondCluster({ config, adminKubeconfig: admin?.path, createsKey }, io);
   const access = await planAccess(config, admin, ownIp, options, questions, io);
+  const migration = await findMigration(run, admin?.path);
+  return { plans: [access, keys, await planConfig(run, ownIp, createsKey, migration?.imported)], migration };
+}
+
+/** `knownPath` is the admin kubeconfig, if setup has already prompted for it. lbd's own kubeconfig cannot read other load balancers. */
+async function findMigration({ existing: { config, dropIns }, options, questions, io }: SetupRun, knownPath: string | undefined): Promise<Migration | undefined> {
+  const { compat, loadBalancerClass } = config.kubernetes;
+  const isStarting = compat.length > 0 && (await isImportPending(config, dropIns));
+  const mayImport = isNew(config) && options.import !== 'no';
+  const needsAdmin = isStarting || (mayImport && options.import !== undefined);
+  // With its own class, lbd runs beside other load balancers.
+  if (loadBalancerClass !== undefined && !needsAdmin) return undefined;
+  const adminKubeconfig = knownPath ?? (needsAdmin ? (await promptAdminKubeconfig(options, questions, io)).path : availableAdminKubeconfig(options, io));
+  if (adminKubeconfig === undefined) return undefined;
+  const imported = mayImport && (await withAdminApi(adminKubeconfig, (api) => offerImport(api, config, options, questions, io)));
+  if (imported) return { compat: [imported.name], adminKubeconfig, isStarting: true, imported };
+  return compat.length === 0 ? undefined : { compat, adminKubeconfig, isStarting };
+}
+
+function isNew({ pools, kubernetes }: Config): boolean {
+  return pools.length === 0 && kubernetes.configMap === undefined;
+}
+
+async function planConfig({ existing, host, options, questions, io }: SetupRun, ownIp: Ip, createsKey: boolean, imported: Imported | undefined): Promise<PlannedSteps> {
+  const { config, file, dropIns } = existing;
   const keptNotes: string[] = [];
   const tables: string[] = [];
-  const isNew = config.pools.length === 0 && config.kubernetes.configMap === undefined;
   if (config.pools.length > 0) {
     const pools = config.pools.map(({ name, addresses }) => `${name} (${addresses.join(', ')})`);
-    keptNotes.push(`keeping the pools in ${file}: ${pools.join(', ')}`);
+    keptNotes.push(`keeping the pools in ${dropIns.includes(IMPORT_FILE) ? IMPORT_FILE : file}: ${pools.join(', ')}`);
   } else if (config.kubernetes.configMap !== undefined)
     keptNotes.push(`${file} gets its pools from the ConfigMap ${config.kubernetes.configMap}`);
-  else tables.push(await promptPool(config, host, options.addresses, questions, io));
+  else if (imported === undefined) tables.push(await promptPool(config, host, options.addresses, questions, io));
   if (config.gossip !== undefined) keptNotes.push(`keeping [gossip] in ${file}`);
-  else tables.unshift(await promptGossip(host, ownIp, options.hostAddress, questions));
+  else {
+    const table = await promptGossip(host, ownIp, options.hostAddress, questions);
+    // An existing key may be a copy from other hosts, which would not find this one on another port.
+    tables.unshift(createsKey || imported ? table + chooseGossipPort(imported?.usedPorts ?? [], io) : table);
+  }
   // Ask about blocking host ports on VIPs only for a new configuration or if the flag was passed, so that existing VIPs keep working.
   if (config.servicePortsOnly !== undefined) keptNotes.push(`keeping service_ports_only in ${file}`);
-  else if (isNew || options.servicePortsOnly !== undefined) {
-    const firewall = await promptFirewall(options.servicePortsOnly, questions);
+  else if (isNew(config) || options.servicePortsOnly !== undefined) {
+    const hasOpenPorts = imported && PROJECTS[imported.name].addsVipsToNics;
+    const firewall = await promptFirewall(options.servicePortsOnly, hasOpenPorts ? 'no' : 'yes', questions);
     if (firewall !== undefined) tables.push(firewall);
   }
   const steps = tables.length === 0 ? [] : [appendStep(existing, tables.join('\n'), io)];
-  return [access, keys, { existingNotes: keptNotes, steps }];
+  if (imported) steps.push(dropInStep(IMPORT_FILE, imported.text));
+  return { existingNotes: keptNotes, steps };
 }
