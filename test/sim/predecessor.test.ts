@@ -204,10 +204,11 @@ describe('with compat, after the old load balancer has gone', () => {
       world.run(20_000);
       assert.equal(ownerOf(world, first), owner);
       for (const host of world.hosts) assert.equal(stateOn(host, first), 'duplicate');
-      speakers.hostOf.clear();
-      world.run(2_500);
       world.client.heard(first, other.index);
-      world.run(5_000);
+      world.run(20_000);
+      assert.equal(world.client.servingHost(first), undefined, 'the owner keeps announcing');
+      speakers.hostOf.clear();
+      world.run(7_000);
       assert.equal(world.client.servingHost(first), owner.index);
       for (const host of world.hosts) assert.equal(stateOn(host, first), undefined);
     });

@@ -159,7 +159,7 @@ export class Adoption implements AdoptionView {
       if (frame === 'probe' || frame === 'request') this.#speakers.replies.recordRequest(ip);
   }
 
-  /** Returns true if the frame only answers a probe of this class. It must then not count as a new conflict. */
+  /** Returns true if the frame is a reply that this class expects. It must then not count as a new conflict. */
   recordFrame(sender: ArpNdpSender, ifIndex: IfIndex, now: Instant): boolean {
     const { ip, mac, kind, isReply, isUnsolicited, asksFor } = sender;
     const { layer2, memberWith } = this.#options;
@@ -176,7 +176,9 @@ export class Adoption implements AdoptionView {
       if (claimAgeMs > HAND_OVER_MS) this.#answers.watch(ip, ifIndex, now);
       this.updateSoon(now);
     }
-    return this.#answers.record(sender, ifIndex, now);
+    // A speaker replies even to announcements, and each such reply would cause another announcement.
+    const isKnown = isReply === true && !isUnsolicited && this.#servingHosts.has(ip);
+    return this.#answers.record(sender, ifIndex, now) || isKnown;
   }
 
   deadline(): Instant {

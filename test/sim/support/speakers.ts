@@ -13,8 +13,10 @@ export class Speakers {
   constructor(world: World) {
     this.#world = world;
     for (const host of world.hosts)
-      host.listener = ({ kind, ip, senderMac }) => {
-        if (kind !== 'ask' || this.hostOf.get(ip) !== host) return;
+      host.listener = ({ kind, ip, senderMac, to }) => {
+        // An announcement begins with a gratuitous request.
+        const isRequest = kind === 'ask' || to === undefined;
+        if (!isRequest || this.hostOf.get(ip) !== host) return;
         world.queue.in(Math.max(1, this.stalledUntil - world.now), () => this.#tell(host, ip, senderMac));
       };
   }

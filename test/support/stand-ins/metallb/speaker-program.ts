@@ -1,4 +1,3 @@
-import { spawnSync } from 'node:child_process';
 import { createSocket } from 'node:dgram';
 import { createServer } from 'node:net';
 import { createInterface } from 'node:readline';
@@ -15,8 +14,6 @@ createSocket('udp4').bind(MEMBERLIST_PORT, ip);
 createServer((socket) => socket.destroy()).listen(MEMBERLIST_PORT, ip);
 const responder = new Responder();
 const session = new BgpSession(ip);
-// Real-time priority, if allowed: lbd takes a VIP whose probes are answered too late.
-spawnSync('chrt', ['--fifo', '--pid', '1', String(process.pid)]);
 console.log('started');
 
 for await (const line of createInterface(process.stdin)) {

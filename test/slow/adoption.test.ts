@@ -1,0 +1,120 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+import { AdoptionLab } from '../support/adoption-lab.ts';
+import { Cluster, macOf } from '../support/cluster.ts';
+import { findProblem } from '../support/outcomes.ts';
+import { SKIP } from '../support/scenario.ts';
+import { storedService } from '../support/stored-service.ts';
+import { waitFor } from '../support/wait.ts';
+
+const ARP_PROXY = fileURLToPath(new URL('../support/stand-ins/arp-proxy.ts', import.meta.url));
+const VIPS = ['10.77.0.201', '10.77.0.202', '10.77.0.203', 'fd77::201'];
+
+test("a host adds kube-vip's VIPs when kube-vip removes them from its NIC", { skip: SKIP }, async () => {
+  await using lab = await AdoptionLab.start('kube-vip', VIPS);
+  const h2 = lab.cluster.lab.host('h2');
+  const prefixes = VIPS.map((ip) => (ip.includes(':') ? `${ip}/128 nodad` : `${ip}/32`));
+  await h2.ipBatch(prefixes.map((prefix) => `address add ${prefix} dev eth0`));
+  const assertConnected = await lab.connect();
+  await lab.cluster.startAll();
+  await lab.expectOnAllHosts(
+    ({ problems, migration, services }) => [
+      problems,
+      migration,
+      services.every(({ reason }) => reason?.includes('kube-vip on h2')),
+    ],
+    [[], { from: 'kube-vip', hosts: ['h2'], isReady: true, missing: [] }, true],
+  );
+
+  await h2.ipBatch(prefixes.map((prefix) => `address del ${prefix} dev eth0`));
+  await lab.expectHealthy();
+  assert.deepEqual(new Set(await lab.owners()), new Set(['h2']));
+  await assertConnected();
+  await lab.assertNoWarningEvents();
+});
+
+test('status says that lbd is missing on the node that serves a VIP', { skip: SKIP }, async () => {
+  await using lab = await AdoptionLab.start('metallb', VIPS);
+  const { cluster } = lab;
+  const h3 = cluster.lab.host('h3');
+  await cluster.setEndpoints('web0', [h3]);
+  await lab.speak('h3', VIPS);
+  for (const lbd of await Promise.all(cluster.others(h3).map((host) => cluster.startLbd(host)))) {
+    const { problems, migration } = await lbd.waitForStatus(
+      ({ election }) =>
+        election?.owners.filter(({ predecessor }) => predecessor?.state === 'unknown-machine').length ===
+        VIPS.length,
+      { describe: 'VIPs on a machine without lbd' },
+    );
+    assert.deepEqual(
+      [problems, migration?.isReady, migration?.missing[0]],
+      [[], false, 'lbd is not running on h3'],
+    );
+  }
+  await cluster.startLbd(h3);
+  await lab.expectHealthy(VIPS.map(() => 'adopted'));
+  await lab.assertNoWarningEvents();
+});
+
+test('a VIP that MetalLB moves after its adoption is reported, and its connections survive the switch', {
+  skip: SKIP,
+}, async () => {
+  await using lab = await AdoptionLab.start('metallb', VIPS);
+  await lab.speak('h1', VIPS);
+  await lab.cluster.startAll();
+  await lab.expectHealthy(VIPS.map(() => 'adopted'));
+  await lab.speak('h1', []);
+  await lab.speak('h2', VIPS);
+  await lab.expectOnAllHosts(
+    ({ problems }) => [...new Set(problems.map(({ code }) => code))],
+    ['address-served-twice'],
+  );
+  const { mac } = lab.cluster.lab.host('h2').nic('eth0');
+  await lab.cluster.client.ipBatch(
+    VIPS.map((ip) => `neighbour replace ${ip} lladdr ${mac} dev eth0 nud reachable`),
+  );
+  const assertConnected = await lab.connect();
+
+  await lab.speak('h2', []);
+  await lab.expectHealthy();
+  assert.deepEqual(new Set(await lab.owners()), new Set(['h1']));
+  await assertConnected();
+});
+
+test('a machine that is not a node is a conflict, also with compat', { skip: SKIP }, async () => {
+  await using lab = await AdoptionLab.start('metallb', VIPS.slice(0, 1));
+  await lab.cluster.client.ipBatch([`address add ${VIPS[0]}/24 dev eth0`]);
+  await lab.cluster.startAll();
+  await lab.expectOnAllHosts(
+    ({ problems, migration }) => [problems.some(({ code }) => code === 'address-conflict'), migration],
+    [true, undefined],
+  );
+});
+
+test('without compat, the owner reports a conflict, and takes over when the speaker exits', {
+  skip: SKIP,
+}, async (context) => {
+  const cluster = await Cluster.start({ hosts: 2, pool: ['10.77.0.200-10.77.0.220'] });
+  context.after(() => cluster.close());
+  const [ip = ''] = VIPS;
+  await cluster.lab.apiServer.load([storedService('web', [ip])], { checked: false });
+  // The owner cannot hear its own host, so both answer.
+  const speakers = await Promise.all(
+    cluster.hosts.map((host) => host.spawn([process.execPath, ARP_PROXY, ip, macOf(host)])),
+  );
+  for (const speaker of speakers) await speaker.waitForLine(/answering/);
+  await cluster.startAll();
+  await waitFor(
+    async () => {
+      const statuses = await Promise.all(cluster.hosts.map((host) => cluster.lbd(host).status()));
+      return statuses.some((status) =>
+        findProblem(status, 'address-conflict', { detail: /another load balancer/ }),
+      );
+    },
+    { describe: 'the conflict' },
+  );
+  assert.deepEqual(await cluster.holders(ip), []);
+  for (const speaker of speakers) speaker.kill('SIGKILL');
+  await cluster.ownerOf(ip);
+});
