@@ -6,6 +6,7 @@ import {
   DEFAULT_KUBECONFIG,
   DEFAULT_SOCKET,
 } from '../config/defaults.ts';
+import { COMPAT_PROJECTS } from '../lib/compat.ts';
 import type { CliCommand } from './cli-command.ts';
 import { type CliIo, UsageError } from './cli-io.ts';
 import type { EventsOptions } from './commands/events.ts';
@@ -85,7 +86,12 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
     .option(...ADMIN_KUBECONFIG_OPTION)
     .option('--server <url>', 'the API server URL, as all hosts reach it')
     .option('--addresses <ranges>', 'the VIP range for Services, such as 192.0.2.240-192.0.2.250')
-    .addOption(new Option('--import <project>', 'the load balancer in this cluster to import and replace').choices([...COMPAT_PROJECTS, 'no']))
+    .addOption(
+      new Option('--import <project>', 'the load balancer in this cluster to import and replace').choices([
+        ...COMPAT_PROJECTS,
+        'no',
+      ]),
+    )
     .option('--host-address <address>', "this host's IP, as other hosts reach it")
     .option(
       '--service-ports-only <yes|no>',
@@ -97,7 +103,15 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
       new Option(
         '--join <host>',
         'join the host that runs "lbctl invite"; - reads the output of "lbctl invite --print" from standard input',
-      ).conflicts(['adminKubeconfig', 'server', 'addresses', 'import', 'hostAddress', 'servicePortsOnly', 'dryRun']),
+      ).conflicts([
+        'adminKubeconfig',
+        'server',
+        'addresses',
+        'import',
+        'hostAddress',
+        'servicePortsOnly',
+        'dryRun',
+      ]),
     )
     .action(async ({ join: host, ...options }: SetupOptions & { join?: string }) => {
       if (host === undefined) exitWith(await (await import('./setup/setup.ts')).setUp(options, io));

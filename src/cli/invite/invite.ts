@@ -27,7 +27,8 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
   requireRoot();
   const loaded = loadShareableConfig();
   if (await isImportPending(loaded.config, loaded.files)) {
-    const reason = 'the imported load balancer may still allocate VIPs, and a host that joins starts lbd at once';
+    const reason =
+      'the imported load balancer may still allocate VIPs, and a host that joins starts lbd at once';
     throw new LbdError('invite.configuration', `finish "lbctl setup" on this host first: ${reason}`);
   }
   let firstBundle: JoinBundle | undefined = await collectJoinBundle(loaded);

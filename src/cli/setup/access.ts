@@ -3,13 +3,13 @@
 import { existsSync } from 'node:fs';
 import type { Config } from '../../config/types.ts';
 import { ApiClient } from '../../kube/io/api-client.ts';
-import { Credentials } from '../../kube/io/credentials/credentials.ts';
-import { now } from '../../kube/io/get-once.ts';
-import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { checkAccess } from '../../kube/io/credentials/access-check.ts';
+import { Credentials } from '../../kube/io/credentials/credentials.ts';
 import { loadKubeconfig } from '../../kube/io/credentials/kubeconfig.ts';
+import { now } from '../../kube/io/get-once.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { formatEndpoint, type Ip, isLoopback, parseIp } from '../../lib/ip.ts';
+import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import type { CliIo } from '../cli-io.ts';
 import { findAdminKubeconfig, makeKubeconfig } from '../commands/kubeconfig.ts';
@@ -25,7 +25,13 @@ export type AccessOptions = { readonly adminKubeconfig?: string; readonly server
 export type AdminApi = { readonly client: Pick<ApiClient, 'request'>; readonly server: string };
 
 export async function withAdminApi<T>(path: string, use: (api: AdminApi) => Promise<T>): Promise<T> {
-  const credentials = new Credentials({ path, context: undefined, mayBeExposed: true, logger: SILENT_LOGGER, now });
+  const credentials = new Credentials({
+    path,
+    context: undefined,
+    mayBeExposed: true,
+    logger: SILENT_LOGGER,
+    now,
+  });
   try {
     return await use({ client: new ApiClient(credentials, now), server: credentials.server });
   } finally {

@@ -3,8 +3,6 @@
 import { existsSync } from 'node:fs';
 import { DEFAULT_KEY_FILE } from '../../config/defaults.ts';
 import { DEFAULT_GOSSIP_PORT } from '../../config/schema/gossip-schema.ts';
-import { listeners } from '../doctor/processes.ts';
-import { freeGossipPort } from '../import/cluster.ts';
 import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { LbdError } from '../../lib/errors.ts';
@@ -12,6 +10,8 @@ import { type Ip, parseIp } from '../../lib/ip.ts';
 import { ok, type Result } from '../../lib/result.ts';
 import type { CliIo } from '../cli-io.ts';
 import { generateKey } from '../commands/keys.ts';
+import { listeners } from '../doctor/processes.ts';
+import { freeGossipPort } from '../import/cluster.ts';
 import { toToml } from '../render/render-config.ts';
 import { type InvalidAnswer, invalidAnswer, type Questions } from './questions.ts';
 import { type PlannedSteps, shellQuote } from './steps.ts';
@@ -37,7 +37,9 @@ export async function promptGossip(
 export function chooseGossipPort(clusterPorts: Iterable<number>, io: CliIo): string {
   const port = freeGossipPort(new Set([...clusterPorts, ...listeners().map((each) => each.port)]));
   if (port === DEFAULT_GOSSIP_PORT) return '';
-  io.out(`Another program uses port ${DEFAULT_GOSSIP_PORT}, so lbd will gossip on port ${port}. Firewalls must allow it between the hosts, for UDP and TCP.\n`);
+  io.out(
+    `Another program uses port ${DEFAULT_GOSSIP_PORT}, so lbd will gossip on port ${port}. Firewalls must allow it between the hosts, for UDP and TCP.\n`,
+  );
   return `port = ${port}\n`;
 }
 

@@ -30,11 +30,19 @@ export type Imported = {
 type Candidate = Awaited<ReturnType<typeof readCandidate>>;
 
 /** Resolves with undefined if there is nothing to import, or the user declines. */
-export async function offerImport(api: AdminApi, config: Config, options: OfferOptions, questions: Questions, io: CliIo): Promise<Imported | undefined> {
+export async function offerImport(
+  api: AdminApi,
+  config: Config,
+  options: OfferOptions,
+  questions: Questions,
+  io: CliIo,
+): Promise<Imported | undefined> {
   const warn = (text: string) => io.err(`warning: ${printable(text)}\n`);
   let candidates: readonly Candidate[] = [];
   try {
-    candidates = await Promise.all((await projectsWithPools(api.client)).map((name) => readCandidate(api, name)));
+    candidates = await Promise.all(
+      (await projectsWithPools(api.client)).map((name) => readCandidate(api, name)),
+    );
   } catch (thrown) {
     if (!(thrown instanceof LbdError) || options.import !== undefined) throw thrown;
     warn(`cannot look for another load balancer: ${errorText(thrown)}`);
@@ -42,9 +50,12 @@ export async function offerImport(api: AdminApi, config: Config, options: OfferO
   if (candidates.length === 0 && options.import === undefined) return undefined;
   for (const { name } of candidates) io.out(`${PROJECT_NAMES[name]} has address pools in this cluster.\n`);
   // With --addresses, ask nothing: scripts pass a flag for each question that they know.
-  const chosen = options.addresses === undefined ? await choose(candidates, options.import, questions) : undefined;
+  const chosen =
+    options.addresses === undefined ? await choose(candidates, options.import, questions) : undefined;
   for (const { name } of candidates.filter((each) => each !== chosen && each.isCompeting))
-    warn(`${PROJECT_NAMES[name]} is not imported, and may compete with lbd for Services unless one of them has a class; see ${MIGRATION_GUIDE}`);
+    warn(
+      `${PROJECT_NAMES[name]} is not imported, and may compete with lbd for Services unless one of them has a class; see ${MIGRATION_GUIDE}`,
+    );
   return chosen && showImport(chosen, api, config, io);
 }
 
@@ -59,7 +70,11 @@ async function readCandidate({ client }: AdminApi, name: ProjectName) {
 }
 
 /** The default is a load balancer that serves the Services which lbd would serve. If several do, there is no default. */
-function choose(candidates: readonly Candidate[], flagValue: string | undefined, questions: Questions): Promise<Candidate | undefined> {
+function choose(
+  candidates: readonly Candidate[],
+  flagValue: string | undefined,
+  questions: Questions,
+): Promise<Candidate | undefined> {
   const choices = [...candidates.map(({ name }) => name), 'no'].join(' or ');
   const likely = candidates.filter(({ isCompeting, isAnnouncing }) => isCompeting && isAnnouncing);
   return questions.ask({
@@ -70,22 +85,34 @@ function choose(candidates: readonly Candidate[], flagValue: string | undefined,
     parse: (answer) => {
       const yes = parseYesOrNo(answer);
       if (yes.ok && !yes.value) return ok(undefined);
-      const found = candidates.find(({ name }) => name === answer.toLowerCase() || (yes.ok && candidates.length === 1));
+      const found = candidates.find(
+        ({ name }) => name === answer.toLowerCase() || (yes.ok && candidates.length === 1),
+      );
       return found ? ok(found) : invalidAnswer('a load balancer with pools in this cluster, or no', answer);
     },
   });
 }
 
 /** Prints the preview and the notes of the import. */
-async function showImport({ name, resources, usedPorts, tables, warnings }: Candidate, api: AdminApi, config: Config, io: CliIo): Promise<Imported> {
+async function showImport(
+  { name, resources, usedPorts, tables, warnings }: Candidate,
+  api: AdminApi,
+  config: Config,
+  io: CliIo,
+): Promise<Imported> {
   const compat = [...new Set([...config.kubernetes.compat, name])];
   const host = { ...tables.host, kubernetes: { ...tables.host?.kubernetes, compat } };
   const hostBlocks = Object.entries(host).flatMap(([table, keys]) => renderTable(`[${table}]`, keys));
   // Leave out the advice that setup follows by itself: it writes these tables, and checks this host.
   const notes = warnings.all().filter(({ resource }) => hostBlocks.every(([header]) => header !== resource));
-  const preview = (await previewOf({ ...tables, host }, resources, api)).filter(({ title }) => title !== 'Hosts');
+  const preview = (await previewOf({ ...tables, host }, resources, api)).filter(
+    ({ title }) => title !== 'Hosts',
+  );
   io.out(`\n${renderReport(preview)}\n`);
   if (notes.length > 0) io.out(`${renderWarnings(notes)}\n`);
-  const blocks = [renderTables(PROJECT_NAMES[name], tables), ...hostBlocks.map((lines) => `${lines.join('\n')}\n`)];
+  const blocks = [
+    renderTables(PROJECT_NAMES[name], tables),
+    ...hostBlocks.map((lines) => `${lines.join('\n')}\n`),
+  ];
   return { name, text: blocks.join('\n'), usedPorts };
 }

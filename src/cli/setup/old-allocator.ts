@@ -22,7 +22,8 @@ export const IMPORT_FILE = `${dropInDirectory(DEFAULT_CONFIG_FILE)}/setup-import
 /** Recognises the container that allocates VIPs, among those of Deployments. */
 const IS_ALLOCATOR: Readonly<Record<Compat[number], (container: Container) => boolean>> = {
   metallb: ({ image, settings }) =>
-    (settings.has('METALLB_DEPLOYMENT') || /metallb[-/]controller/.test(image)) && settings.get('--webhook-mode') !== 'onlywebhook',
+    (settings.has('METALLB_DEPLOYMENT') || /metallb[-/]controller/.test(image)) &&
+    settings.get('--webhook-mode') !== 'onlywebhook',
   purelb: ({ image }) => /purelb.*allocator/.test(image),
   openelb: ({ image }) => /(?:openelb(?:-controller)?|kubesphere\/porter)(?:[:@]|$)/.test(image),
   'kube-vip': ({ image }) => image.includes('kube-vip-cloud-provider'),
@@ -37,39 +38,59 @@ export async function isImportPending(config: Config, files: readonly string[]):
 }
 
 /** Plans the step that fails while an old allocator runs. Unless `isRequired`, a cluster that cannot be read is only a warning. */
-export async function planAllocatorCheck(adminKubeconfig: string, compat: Compat, isRequired: boolean, io: CliIo): Promise<readonly Step[]> {
+export async function planAllocatorCheck(
+  adminKubeconfig: string,
+  compat: Compat,
+  isRequired: boolean,
+  io: CliIo,
+): Promise<readonly Step[]> {
   const title = predecessorOf(compat);
   const findRemedies = () =>
-    withAdminApi(adminKubeconfig, ({ client }) => allocatorRemedies(client, compat)).catch((thrown: unknown) => {
-      if (!(thrown instanceof LbdError)) throw thrown;
-      const message = `cannot check whether ${title} still allocates VIPs: ${errorText(thrown)}`;
-      if (isRequired) throw new LbdError('setup.old-allocator', message);
-      io.err(`warning: ${printable(message)}\n`);
-      return [];
-    });
+    withAdminApi(adminKubeconfig, ({ client }) => allocatorRemedies(client, compat)).catch(
+      (thrown: unknown) => {
+        if (!(thrown instanceof LbdError)) throw thrown;
+        const message = `cannot check whether ${title} still allocates VIPs: ${errorText(thrown)}`;
+        if (isRequired) throw new LbdError('setup.old-allocator', message);
+        io.err(`warning: ${printable(message)}\n`);
+        return [];
+      },
+    );
   const planned = await findRemedies();
   if (planned.length === 0) return [];
   const run = async () => {
     // The user may have stopped it during the last prompt.
     const lines = (await findRemedies()).map((remedy) => `  ${remedy}\n`);
     if (lines.length === 0) return '';
-    io.err(`\nlbd was not started, because ${title} still allocates VIPs. Stop that, then ${RETRY_HINT}:\n\n${lines.join('')}`);
+    io.err(
+      `\nlbd was not started, because ${title} still allocates VIPs. Stop that, then ${RETRY_HINT}:\n\n${lines.join('')}`,
+    );
     return undefined;
   };
-  return [{ command: planned.map((remedy) => `# setup stops here until you have done this: ${remedy}`).join('\n'), run }];
+  return [
+    {
+      command: planned.map((remedy) => `# setup stops here until you have done this: ${remedy}`).join('\n'),
+      run,
+    },
+  ];
 }
 
 /** Returns one printable line for each running allocator, which says how to stop it. */
 export async function allocatorRemedies(client: Client, compat: Compat): Promise<readonly string[]> {
   const reader = new ApiReader(client);
-  const running = await reader.list('apps/Deployment', ({ body }) => valueAt(body, ['spec', 'replicas']) !== 0);
+  const running = await reader.list(
+    'apps/Deployment',
+    ({ body }) => valueAt(body, ['spec', 'replicas']) !== 0,
+  );
   const remedies: string[] = [];
   for (const project of compat)
     for (const deployment of running.filter((each) => containersOf(each).some(IS_ALLOCATOR[project]))) {
-      const kubectl = (verb: string) => `kubectl -n ${shellQuote(deployment.namespace)} ${verb} deployment ${shellQuote(deployment.name)}`;
+      const kubectl = (verb: string) =>
+        `kubectl -n ${shellQuote(deployment.namespace)} ${verb} deployment ${shellQuote(deployment.name)}`;
       if (project !== 'cilium') remedies.push(`${kubectl('scale')} --replicas=0`);
       else if (await isCiliumAllocating(reader, deployment))
-        remedies.push(`set Cilium's Helm value defaultLBServiceIPAM to none, and run: ${kubectl('rollout restart')}`);
+        remedies.push(
+          `set Cilium's Helm value defaultLBServiceIPAM to none, and run: ${kubectl('rollout restart')}`,
+        );
     }
   return remedies.map((remedy) => printable(remedy));
 }

@@ -2,32 +2,40 @@ import { DEFAULT_CONFIG_FILE } from '../../config/defaults.ts';
 import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { sourceAddressFor } from '../../iface/host/own-address.ts';
+import { type Compat, predecessorOf } from '../../lib/compat.ts';
 import { LbdError } from '../../lib/errors.ts';
+import type { Ip } from '../../lib/ip.ts';
 import { observeHost } from '../check/observe-host.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK, UsageError } from '../cli-io.ts';
+import { PROJECTS } from '../import/projects.ts';
 import { printable } from '../render/text.ts';
-import { type AccessOptions, availableAdminKubeconfig, hasWorkingKubeconfig, withAdminApi, planAccess, promptAdminKubeconfig } from './access.ts';
+import {
+  type AccessOptions,
+  availableAdminKubeconfig,
+  hasWorkingKubeconfig,
+  planAccess,
+  promptAdminKubeconfig,
+  withAdminApi,
+} from './access.ts';
 import { promptPool } from './addresses.ts';
 import { appendStep, dropInStep, type ExistingConfig, RETRY_HINT, readConfig } from './configuration.ts';
 import { refuseSecondCluster } from './existing-cluster.ts';
 import { promptFirewall } from './firewall.ts';
 import { primarySubnet } from './free-addresses.ts';
 import { chooseGossipPort, planKeys, promptGossip } from './gossip.ts';
-import { type Compat, predecessorOf } from '../../lib/compat.ts';
-import type { Ip } from '../../lib/ip.ts';
-import { PROJECTS } from '../import/projects.ts';
 import { type Imported, MIGRATION_GUIDE, type OfferOptions, offerImport } from './import-offer.ts';
 import { IMPORT_FILE, isImportPending, planAllocatorCheck } from './old-allocator.ts';
 import { Questions } from './questions.ts';
 import { checkStep, planService, requireRoot } from './service.ts';
 import { type PlannedSteps, runSteps } from './steps.ts';
 
-export type SetupOptions = AccessOptions & OfferOptions & {
-  readonly hostAddress?: string;
-  readonly servicePortsOnly?: string;
-  readonly yes: boolean;
-  readonly dryRun: boolean;
-};
+export type SetupOptions = AccessOptions &
+  OfferOptions & {
+    readonly hostAddress?: string;
+    readonly servicePortsOnly?: string;
+    readonly yes: boolean;
+    readonly dryRun: boolean;
+  };
 
 type SetupRun = {
   readonly existing: ExistingConfig;
@@ -63,8 +71,16 @@ export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
   const service = await planService(existing, changes.length > 0);
   for (const note of [...plans, service].flatMap((each) => each.existingNotes))
     io.out(`${printable(note)}\n`);
-  const allocatorCheck = migration && service.steps.length > 0 ? await planAllocatorCheck(migration.adminKubeconfig, migration.compat, migration.isStarting, io) : [];
-  const steps = [...changes, checkStep(io, RETRY_HINT, migration?.isStarting), ...allocatorCheck, ...service.steps];
+  const allocatorCheck =
+    migration && service.steps.length > 0
+      ? await planAllocatorCheck(migration.adminKubeconfig, migration.compat, migration.isStarting, io)
+      : [];
+  const steps = [
+    ...changes,
+    checkStep(io, RETRY_HINT, migration?.isStarting),
+    ...allocatorCheck,
+    ...service.steps,
+  ];
   if (steps.length > 1 || options.dryRun) {
     io.out('\nThese commands are equivalent to the remaining steps:\n\n');
     for (const { command } of steps) io.out(`${command}\n`);
@@ -104,7 +120,9 @@ async function planSetup(run: SetupRun) {
   }
   const keys = planKeys(config, host, io);
   const createsKey = keys.steps.length > 0;
-  const admin = (await hasWorkingKubeconfig(config)) ? undefined : await promptAdminKubeconfig(options, questions, io);
+  const admin = (await hasWorkingKubeconfig(config))
+    ? undefined
+    : await promptAdminKubeconfig(options, questions, io);
   await refuseSecondCluster({ config, adminKubeconfig: admin?.path, createsKey }, io);
   const access = await planAccess(config, admin, ownIp, options, questions, io);
   const migration = await findMigration(run, admin?.path);
@@ -112,16 +130,25 @@ async function planSetup(run: SetupRun) {
 }
 
 /** `knownPath` is the admin kubeconfig, if setup has already prompted for it. lbd's own kubeconfig cannot read other load balancers. */
-async function findMigration({ existing: { config, dropIns }, options, questions, io }: SetupRun, knownPath: string | undefined): Promise<Migration | undefined> {
+async function findMigration(
+  { existing: { config, dropIns }, options, questions, io }: SetupRun,
+  knownPath: string | undefined,
+): Promise<Migration | undefined> {
   const { compat, loadBalancerClass } = config.kubernetes;
   const isStarting = compat.length > 0 && (await isImportPending(config, dropIns));
   const mayImport = isNew(config) && options.import !== 'no';
   const needsAdmin = isStarting || (mayImport && options.import !== undefined);
   // With its own class, lbd runs beside other load balancers.
   if (loadBalancerClass !== undefined && !needsAdmin) return undefined;
-  const adminKubeconfig = knownPath ?? (needsAdmin ? (await promptAdminKubeconfig(options, questions, io)).path : availableAdminKubeconfig(options, io));
+  const adminKubeconfig =
+    knownPath ??
+    (needsAdmin
+      ? (await promptAdminKubeconfig(options, questions, io)).path
+      : availableAdminKubeconfig(options, io));
   if (adminKubeconfig === undefined) return undefined;
-  const imported = mayImport && (await withAdminApi(adminKubeconfig, (api) => offerImport(api, config, options, questions, io)));
+  const imported =
+    mayImport &&
+    (await withAdminApi(adminKubeconfig, (api) => offerImport(api, config, options, questions, io)));
   if (imported) return { compat: [imported.name], adminKubeconfig, isStarting: true, imported };
   return compat.length === 0 ? undefined : { compat, adminKubeconfig, isStarting };
 }
@@ -130,16 +157,24 @@ function isNew({ pools, kubernetes }: Config): boolean {
   return pools.length === 0 && kubernetes.configMap === undefined;
 }
 
-async function planConfig({ existing, host, options, questions, io }: SetupRun, ownIp: Ip, createsKey: boolean, imported: Imported | undefined): Promise<PlannedSteps> {
+async function planConfig(
+  { existing, host, options, questions, io }: SetupRun,
+  ownIp: Ip,
+  createsKey: boolean,
+  imported: Imported | undefined,
+): Promise<PlannedSteps> {
   const { config, file, dropIns } = existing;
   const keptNotes: string[] = [];
   const tables: string[] = [];
   if (config.pools.length > 0) {
     const pools = config.pools.map(({ name, addresses }) => `${name} (${addresses.join(', ')})`);
-    keptNotes.push(`keeping the pools in ${dropIns.includes(IMPORT_FILE) ? IMPORT_FILE : file}: ${pools.join(', ')}`);
+    keptNotes.push(
+      `keeping the pools in ${dropIns.includes(IMPORT_FILE) ? IMPORT_FILE : file}: ${pools.join(', ')}`,
+    );
   } else if (config.kubernetes.configMap !== undefined)
     keptNotes.push(`${file} gets its pools from the ConfigMap ${config.kubernetes.configMap}`);
-  else if (imported === undefined) tables.push(await promptPool(config, host, options.addresses, questions, io));
+  else if (imported === undefined)
+    tables.push(await promptPool(config, host, options.addresses, questions, io));
   if (config.gossip !== undefined) keptNotes.push(`keeping [gossip] in ${file}`);
   else {
     const table = await promptGossip(host, ownIp, options.hostAddress, questions);

@@ -193,6 +193,11 @@ export const POD = kind('Pod', {
   }),
 });
 
+/** Only stored: no controller creates its pods. */
+export const DEPLOYMENT = kind('Deployment', {
+  spec: s.struct('DeploymentSpec', { replicas: s.pointer(s.int32), selector: s.any, template: s.any }),
+});
+
 export const NAMESPACE = kind('Namespace', {
   spec: s.struct('NamespaceSpec', { finalizers: s.list(s.string) }),
   status: s.struct('NamespaceStatus', {
