@@ -332,7 +332,7 @@ async function readServiceCidrs(client: ApiClient, clusterIps: ClusterIps, timeo
   }
 }
 
-function listedService(raw: unknown): ListedService | undefined {
+export function listedService(raw: unknown): ListedService | undefined {
   const item = serviceItem(raw);
   if (item === undefined) return undefined;
   return {

@@ -38,6 +38,8 @@ export type Connection = {
 
 export type CredentialsOptions = {
   readonly path: string;
+  /** More files to merge, as from KUBECONFIG. */
+  readonly laterPaths?: readonly string[];
   readonly context: string | undefined;
   readonly logger: Logger;
   readonly now: () => Instant;
@@ -92,8 +94,12 @@ export class Credentials {
   }
 
   #load(): LoadedKubeconfig {
-    const { path, context, mayBeExposed } = this.#options;
-    return loadKubeconfig(path, context, mayBeExposed);
+    const { path, context, mayBeExposed, laterPaths } = this.#options;
+    return loadKubeconfig(path, context, mayBeExposed, laterPaths);
+  }
+
+  get context(): string {
+    return this.#kubeconfig.kubeConfig.getCurrentContext();
   }
 
   get server(): string {

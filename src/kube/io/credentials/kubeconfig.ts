@@ -45,31 +45,42 @@ export function checkKubeconfig(path: string, context: string | undefined): void
   loadKubeconfig(path, context);
 }
 
-/** Loads a kubeconfig, or throws an LbdError if it is unusable. `mayBeExposed` accepts a world-readable file, such as a person's own. */
+/**
+ * Loads a kubeconfig, or throws an LbdError if it is unusable. `mayBeExposed` accepts a world-readable file, such as a person's own.
+ * `laterPaths` are merged as by kubectl: the first entry with a name wins, and a relative path belongs to the file of its entry.
+ */
 export function loadKubeconfig(
-  path: string,
+  firstPath: string,
   context: string | undefined,
   mayBeExposed = false,
+  laterPaths: readonly string[] = [],
 ): LoadedKubeconfig {
-  const { text, modifiedMs } = readKubeconfigFile(path, mayBeExposed);
-  const directory = dirname(resolve(path));
-  const document = parseDocument(path, text);
-  const clusters = listOf(document['clusters'], MAX_ENTRIES);
-  const users = listOf(document['users'], MAX_ENTRIES);
+  const read = (file: string) => {
+    const { text, modifiedMs } = readKubeconfigFile(file, mayBeExposed);
+    return { document: parseDocument(file, text), directory: dirname(resolve(file)), modifiedMs };
+  };
+  const first = read(firstPath);
+  const files = [first, ...laterPaths.map(read)];
+  const path = [firstPath, ...laterPaths].join(':');
+  const entriesOf = (key: string) => files.flatMap(({ document }) => listOf(document[key], MAX_ENTRIES));
+  const directoryOf = (key: string, entry: RawRecord) =>
+    (files.find(({ document }) => listOf(document[key], MAX_ENTRIES).includes(entry)) ?? first).directory;
+  const [clusters, users] = [entriesOf('clusters'), entriesOf('users')];
   const kubeConfig = new KubeConfig();
   try {
     kubeConfig.loadFromOptions({
       clusters: newClusters(clusters.map(preparedCluster)),
-      contexts: newContexts(listOf(document['contexts'], MAX_ENTRIES)),
+      contexts: newContexts(entriesOf('contexts')),
       users: newUsers(users.map(preparedUser)),
-      currentContext: document['current-context'],
+      currentContext: files.map(({ document }) => document['current-context']).find(Boolean),
     });
   } catch (error) {
     throw kubeconfigError('invalid', path, `is not a usable kubeconfig: ${shapeProblem(error)}`);
   }
   selectContext(kubeConfig, path, context);
   const server = serverOf(kubeConfig, path);
-  const cluster = recordOf(entryNamed(clusters, kubeConfig.getCurrentCluster()?.name)['cluster']);
+  const clusterEntry = entryNamed(clusters, kubeConfig.getCurrentCluster()?.name);
+  const cluster = recordOf(clusterEntry['cluster']);
   const userName = kubeConfig.getCurrentUser()?.name;
   const user = recordOf(entryNamed(users, userName)['user']);
   const tokenFile = tokenFileOf(user);
@@ -80,11 +91,15 @@ export function loadKubeconfig(
       path,
       `gives user ${JSON.stringify(userName)} the auth-provider ${providerProblem}`,
     );
-  const source = (record: RawRecord, key: TlsKey) => sourceOf(record, key, directory);
+  const directory = directoryOf('users', entryNamed(users, userName));
   const tls = {
-    'certificate-authority': source(cluster, 'certificate-authority'),
-    'client-certificate': source(user, 'client-certificate'),
-    'client-key': source(user, 'client-key'),
+    'certificate-authority': sourceOf(
+      cluster,
+      'certificate-authority',
+      directoryOf('clusters', clusterEntry),
+    ),
+    'client-certificate': sourceOf(user, 'client-certificate', directory),
+    'client-key': sourceOf(user, 'client-key', directory),
   };
   return {
     kubeConfig,
@@ -94,7 +109,7 @@ export function loadKubeconfig(
     tokenFile: tokenFile === undefined ? undefined : namedFile(tokenFile, directory),
     exec: execPluginOf({ user, directory, cluster, server, authority: tls['certificate-authority'] }),
     anonymousReason: anonymousReasonOf(entryNamed(users, userName)['user'], userName),
-    modifiedMs,
+    modifiedMs: first.modifiedMs,
   };
 }
 
