@@ -38,6 +38,8 @@ export type ClusterView = ClusterReport & {
   /** Lookups in the state file in which lbd remembers the VIP that each Service had. */
   readonly formerVipLookups?: Pick<AllocationInput, 'former' | 'releaseOf' | 'wantsOtherPool'>;
   readonly protectedIps?: ProtectedAddresses;
+  /** Describes the VIPs if there is no `host`, in groups of similar remarks. */
+  readonly placeWithoutHost?: (allocations: readonly Allocation[]) => readonly (readonly Remark[])[];
 };
 
 /** Reports what the configuration would do to the cluster's Services, by a dry run of the allocator. */
@@ -89,8 +91,11 @@ export function describeServices(config: Config, view: ClusterView): Section {
   const allRemarks = outcomes.filter((remark) => remark !== undefined && remark !== 'kept');
   const { host, nodes } = view;
   const placements =
-    host === undefined ? [] : describeVips(config, allocations, servicesByKey, { host, nodes });
+    host === undefined
+      ? (view.placeWithoutHost?.(allocations) ?? [])
+      : describeVips(config, allocations, servicesByKey, { host, nodes });
   const remarks = [
+    ...(allocations.length === 0 ? [] : describeForeignMachine(config, view)),
     ...(keptCount === 0 ? [] : [note(keptCount === 1 ? '1 keeps its VIP' : `${keptCount} keep their VIPs`)]),
     ...truncateRemarks(allRemarks.filter(({ severity }) => severity === 'note')),
     ...truncateRemarks(allRemarks.filter(({ severity }) => severity === 'warning')),
@@ -100,6 +105,17 @@ export function describeServices(config: Config, view: ClusterView): Section {
     ...truncateRemarks(view.services.flatMap(describeFinalizers)),
   ];
   return { title: 'Services', remarks: remarks.length > 0 ? remarks : [note('none of type LoadBalancer')] };
+}
+
+/** Warns if no Node has this machine's name or one of its IPs, as on a workstation. */
+function describeForeignMachine(config: Config, { host, nodes }: ClusterView): readonly Remark[] {
+  if (host === undefined || nodes.length === 0) return [];
+  const isNode = nodes.some(
+    ({ name, internalIps, externalIps }) =>
+      name === config.host.node || [...internalIps, ...externalIps].some((ip) => host.ownAddresses.has(ip)),
+  );
+  const text = `This machine is not a Node of the cluster. The NICs below are its own, and so is the choice between layer 2 and routed: run this check on a host that will serve the VIPs.`;
+  return isNode ? [] : [warning(text)];
 }
 
 /** Builds a lookup that says which Node has an IP, as the reason not to allocate the IP. Ignores the Node IPs that are in `vips`. */
@@ -275,7 +291,7 @@ function describeFinalizers({ key, service, foreignFinalizers }: ListedService):
   return text === undefined ? [] : [warning(`${key}: ${inOneLine(text)}`)];
 }
 
-function truncateRemarks(remarks: readonly Remark[]): readonly Remark[] {
+export function truncateRemarks(remarks: readonly Remark[]): readonly Remark[] {
   const [first] = remarks;
   const omittedCount = remarks.length - MAX_REMARKS_SHOWN;
   if (first === undefined || omittedCount <= 0) return remarks;

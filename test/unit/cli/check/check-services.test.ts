@@ -112,14 +112,14 @@ test('describeServices() warns about each Service that would lose its VIP or get
 
 test("describeServices() allocates no Node IP, and warns when a Service's status has one", () => {
   const node = nodeItem({
-    metadata: { name: 'n1' },
+    metadata: { name: 'edge' },
     status: { addresses: [{ type: 'InternalIP', address: '192.0.2.0' }] },
   })?.value;
   assert.ok(node !== undefined);
   const [line] = lines([service('a', { status: ['192.0.2.0'] })], { nodes: [node] });
   assert.match(
     line ?? '',
-    /^warning: default\/a would lose 192\.0\.2\.0 \(192\.0\.2\.1: .*192\.0\.2\.0 is an address of the Node n1/,
+    /^warning: default\/a would lose 192\.0\.2\.0 \(192\.0\.2\.1: .*192\.0\.2\.0 is an address of the Node edge/,
   );
   const { key, uid } = service('a');
   const former = { of: () => ({ service: key, uid, addresses: ['192.0.2.0' as Ip] }) };

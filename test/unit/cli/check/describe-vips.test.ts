@@ -86,3 +86,18 @@ test('many similar VIPs do not hide a different one in the preview', () => {
   assert.deepEqual([lines.length, lines[50]], [52, 'note: and 10 more like these']);
   assert.match(lines[51] ?? '', /203\.0\.113\.2 will be routed/);
 });
+
+test('the preview says so if the NICs are those of a machine that is not a Node', () => {
+  const firstRemark = (hostName: string, ip: string) => {
+    const parsed = parseConfig(POOL, 'f', { hostName });
+    assert.ok(parsed.ok);
+    const web = service('web', { status: ['10.0.0.200'] });
+    const services = [{ key: web.key, service: web, foreignFinalizers: [] }];
+    const host = { ...EMPTY_HOST, ownAddresses: new Set([ip as Ip]) };
+    return describeServices(parsed.value.config, { services, namespaces: undefined, nodes: NODES, host })
+      .remarks[0]?.text;
+  };
+  assert.match(firstRemark('laptop', '10.0.0.99') ?? '', /^This machine is not a Node/);
+  assert.equal(firstRemark('edge', '10.0.0.99'), '1 keeps its VIP');
+  assert.equal(firstRemark('renamed', '10.0.0.5'), '1 keeps its VIP');
+});
