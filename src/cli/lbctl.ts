@@ -14,6 +14,7 @@ import type { NameKind } from './commands/names.ts';
 import type { ReassignOptions } from './commands/reassign.ts';
 import type { StatusOptions } from './commands/show.ts';
 import type { UninstallOptions } from './commands/uninstall.ts';
+import type { ImportOptions } from './import/command.ts';
 import type { ProjectName } from './import/projects.ts';
 import type { InviteOptions } from './invite/invite.ts';
 import {
@@ -152,13 +153,23 @@ function addImportCommand(program: CliCommand, io: CliIo): void {
     .about(
       "convert another load balancer's configuration",
       'Prints a configuration for lbd, and lists the settings that have no equivalent.',
+      'Without files, it reads the cluster with your kubeconfig, and previews what happens to each Service. It changes nothing.',
     )
-    .example('lbctl import metallb metallb.yaml', 'lbctl import cilium --config-map cilium.yaml')
+    .example(
+      'lbctl import metallb --helm-values',
+      'lbctl import metallb metallb.yaml',
+      'lbctl import cilium --config-map cilium.yaml',
+    )
     .addArgument(new Argument('<project>', 'the load balancer to import from').choices(projects))
-    .argument('<file...>', 'its resources in YAML or JSON, as kubectl prints them; - for standard input')
+    .argument('[file...]', 'its resources in YAML or JSON, as kubectl prints them; - for standard input')
     .option('--config-map', 'print a ConfigMap for kubectl apply, which configures all hosts', false)
-    .action(async (project: ProjectName, files: readonly string[], { configMap }: { configMap: boolean }) =>
-      (await import('./import/import.ts')).importFiles(project, files, configMap, io),
+    .addOption(
+      new Option('--helm-values', "print values for lbd's Helm chart").default(false).conflicts('configMap'),
+    )
+    .option('--kubeconfig <file>', 'the kubeconfig of the cluster; default: $KUBECONFIG, or ~/.kube/config')
+    .option('--context <name>', 'the context of the kubeconfig; default: the current one')
+    .action(async (project: ProjectName, files: readonly string[], options: ImportOptions) =>
+      (await import('./import/command.ts')).runImport(project, files, options, io),
     );
 }
 

@@ -38,14 +38,6 @@ export function toPeerName(text: string, usedNames: Set<string>): string {
   return unique;
 }
 
-/** Returns the file in which the user must put a peer's BGP password, since the import never prints one. Undefined if it has none. */
-export function passwordFile(fields: FieldReader, key: string, peer: string): string | undefined {
-  if (!fields.has(key)) return undefined;
-  const file = `/etc/lbd/${peer.replaceAll(':', '-')}.password`;
-  fields.warn(key, `write the password to ${file}, for root and the group lbd (mode 0640)`);
-  return file;
-}
-
 /** Reads `hold_time` from a number of seconds or a Go duration. */
 export function holdTime(fields: FieldReader, key: string): string | undefined {
   const text = fields.text(key);

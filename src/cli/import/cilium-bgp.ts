@@ -12,12 +12,12 @@ import {
   MAX_PORT,
   MAX_U32,
   NO_LISTEN_WARNING,
-  passwordFile,
   routerAddress,
   toPeerName,
 } from './bgp.ts';
 import { exclusiveNodes, labelsOnly, simplifyFor } from './cilium-selectors.ts';
 import { interfaceName } from './interfaces.ts';
+import { secretPassword } from './passwords.ts';
 import { type Advertisement, BOTH_FAMILIES, type ImportedPeer, type Routing, routingOf } from './routing.ts';
 import { selectorIn } from './selector-fields.ts';
 import { covers, EVERYTHING, matches, NOTHING, type Selection } from './selectors.ts';
@@ -44,6 +44,7 @@ const VIPS_ONLY_WARNING =
 export function ciliumRouters(
   resources: readonly Resource[],
   pools: readonly SourcePool[],
+  secretNamespace: string,
   warnings: ImportWarnings,
 ): Routing {
   const ofKind = (kind: string): readonly Resource[] =>
@@ -66,10 +67,10 @@ export function ciliumRouters(
   };
   const routers = [
     ...routersOf('CiliumBGPClusterConfig', (spec, nodes) =>
-      clusterRouters(spec, nodes, peerNames, peerConfigs, objects),
+      clusterRouters(spec, nodes, peerNames, peerConfigs, objects, secretNamespace),
     ),
     ...routersOf('CiliumBGPPeeringPolicy', (spec, nodes) =>
-      policyRouters(spec, nodes, peerNames, ofKind('CiliumLoadBalancerIPPool')),
+      policyRouters(spec, nodes, peerNames, ofKind('CiliumLoadBalancerIPPool'), secretNamespace),
     ),
   ];
   const offers = Map.groupBy(
@@ -151,14 +152,15 @@ function clusterRouters(
   peerNames: Set<string>,
   peerConfigs: ReadonlyMap<string, FieldReader>,
   objects: readonly AdvertObject[],
+  secretNamespace: string,
 ): readonly PeerWithAdverts[] {
   return spec.tables('bgpInstances').flatMap((instance) => {
-    instance.ignore('name');
+    instance.markRead('name');
     if (instance.has('localPort')) instance.warn('localPort', NO_LISTEN_WARNING);
     const ownAsn = instance.number('localASN', 1, MAX_ASN);
     return instance.tables('peers').flatMap((peer): readonly PeerWithAdverts[] => {
       const configRef = peer.table('peerConfigRef');
-      configRef.ignore('group', 'kind');
+      configRef.markRead('group', 'kind');
       const config = peerConfigs.get(configRef.text('name') ?? '');
       if (config === undefined && configRef.has('name'))
         configRef.warn('name', 'the CiliumBGPPeerConfig is not imported, so this peer gets no routes');
@@ -184,7 +186,7 @@ function clusterRouters(
         port: config?.table('transport').number('peerPort', 1, MAX_PORT),
         asn: peer.number('peerASN', 1, MAX_ASN),
         ownAsn,
-        password_file: config && passwordFile(config, 'authSecretRef', name),
+        ...(config && secretPassword(config, 'authSecretRef', name, secretNamespace)),
         hold_time: config && holdTime(config.table('timers'), 'holdTimeSeconds'),
         nodes,
         sources: config === undefined ? [peer] : [peer, config],
@@ -253,6 +255,7 @@ function policyRouters(
   nodes: Selection,
   peerNames: Set<string>,
   pools: readonly Resource[],
+  secretNamespace: string,
 ): readonly PeerWithAdverts[] {
   return spec.tables('virtualRouters').flatMap((router) => {
     for (const key of ['exportPodCIDR', 'podIPPoolSelector'])
@@ -280,7 +283,7 @@ function policyRouters(
         port: fields.number('peerPort', 1, MAX_PORT),
         asn: fields.number('peerASN', 1, MAX_ASN),
         ownAsn,
-        password_file: passwordFile(fields, 'authSecretRef', name),
+        ...secretPassword(fields, 'authSecretRef', name, secretNamespace),
         hold_time: holdTime(fields, 'holdTimeSeconds'),
         nodes,
         sources: [fields],

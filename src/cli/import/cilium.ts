@@ -7,8 +7,9 @@ import type { Project } from './project.ts';
 import { selectorIn } from './selector-fields.ts';
 import { MATCHES_NOTHING, matches, type Selection, type Selector } from './selectors.ts';
 import { type Announcement, completePool, type SourcePool } from './serving.ts';
-import type { PoolTable, Resource, Tables } from './types.ts';
-import { type FieldReader, type ImportWarnings, isMapping, titleOf } from './warnings.ts';
+import type { Labels, PoolTable, Resource, Tables } from './types.ts';
+import { type FieldReader, type ImportWarnings, isMapping, labelsOf, titleOf, valueAt } from './warnings.ts';
+import { type Container, containersOf } from './workloads.ts';
 
 /** Imports Cilium's LB IPAM pools, L2 announcement policies and BGP control plane. */
 export const CILIUM: Project = {
@@ -21,11 +22,56 @@ export const CILIUM: Project = {
     'cilium.io/CiliumBGPAdvertisement',
     'cilium.io/CiliumBGPPeeringPolicy',
   ],
+  reportedTypes: ['cilium.io/CiliumBGPNodeConfigOverride'],
+  isOwn: isAgent,
   // Cilium stays as the CNI, so the settings of its pods are not dropped.
-  isOwn: () => false,
+  handles: () => true,
+  configMaps: (resources) => {
+    const namespace = resources.flatMap(containersOf).find(isAgent)?.resource.namespace;
+    return [{ namespace: namespace ?? DEFAULT_NAMESPACE, name: CONFIG_MAP }];
+  },
+  announces: (resources) =>
+    resources.some(({ type }) =>
+      /\/Cilium(?:L2AnnouncementPolicy|BGPClusterConfig|BGPPeeringPolicy)$/.test(type),
+    ),
   ports: [],
   convert,
 };
+
+const DEFAULT_NAMESPACE = 'kube-system';
+const CONFIG_MAP = 'cilium-config';
+/** The entries of that ConfigMap, as `key=value`, that tune or restrict the load balancer. */
+const DROPPED_SETTING =
+  /^l2-announcements-|^bgp-router-id-.*=(?!default$).|^default-lb-service-ipam=(?!lbipam$)|^enable-(?:lb-ipam|l2-announcements)=false$/;
+
+function isAgent({ resource, settings }: Container): boolean {
+  return (
+    resource.type === 'apps/DaemonSet' && settings.has('CILIUM_K8S_NAMESPACE') && settings.has('--config-dir')
+  );
+}
+
+/** Reports the load balancer's settings outside its custom resources. Returns the entries of Cilium's ConfigMap. */
+function readAgentSettings(resources: readonly Resource[], warnings: ImportWarnings): Labels {
+  const report = (resource: Resource, field: string, keys: readonly string[]): void => {
+    if (keys.length > 0) warnings.add(titleOf(resource), field, `not imported: ${keys.join(', ')}`);
+  };
+  for (const node of resources.filter(({ type }) => type === 'Node')) {
+    const keys = Object.keys(node.annotations).filter((key) =>
+      key.startsWith('cilium.io/bgp-virtual-router'),
+    );
+    report(node, 'metadata.annotations', keys);
+  }
+  const configMap = resources.find(({ type, name }) => type === 'ConfigMap' && name === CONFIG_MAP);
+  if (configMap === undefined) return {};
+  warnings.markRead(configMap);
+  const data = labelsOf(valueAt(configMap.body, ['data']));
+  report(
+    configMap,
+    'data',
+    Object.keys(data).filter((key) => DROPPED_SETTING.test(`${key}=${data[key]}`)),
+  );
+  return data;
+}
 
 function convert(resources: readonly Resource[], warnings: ImportWarnings): Tables {
   const specsOf = (kind: string) =>
@@ -36,7 +82,9 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
   const pools = specsOf('CiliumLoadBalancerIPPool').flatMap(({ resource, spec }) =>
     sourcePool(resource, spec, policies, warnings),
   );
-  const routing = ciliumRouters(resources, pools, warnings);
+  const secretNamespace =
+    readAgentSettings(resources, warnings)['bgp-secrets-namespace'] || DEFAULT_NAMESPACE;
+  const routing = ciliumRouters(resources, pools, secretNamespace, warnings);
   return { pool: pools.map((pool) => completePool(pool, routing, resources, warnings)), bgp: routing.bgp };
 }
 

@@ -5,6 +5,7 @@ import { COMPAT_PROJECTS } from '../../lib/compat.ts';
 import { ApiReader, type Client } from './api-reader.ts';
 import type { Project } from './project.ts';
 import { PROJECTS, type ProjectName } from './projects.ts';
+import { lastOfEach } from './read.ts';
 import type { Resource } from './types.ts';
 import { ImportWarnings } from './warnings.ts';
 import { containersOf } from './workloads.ts';
@@ -56,11 +57,11 @@ export async function readCluster(
   };
 }
 
-export function usedPortsOf(project: Project, resources: readonly Resource[]): ReadonlySet<number> {
-  return new Set([
-    ...project.ports,
-    ...resources.flatMap(containersOf).flatMap(({ hostPorts }) => hostPorts),
-  ]);
+/** The project's defaults apply if its pods declare no ports. Its gossip port always does, because old manifests omit that one. */
+export function usedPortsOf({ ports, isOwn }: Project, resources: readonly Resource[]): ReadonlySet<number> {
+  const containers = resources.flatMap(containersOf).filter(({ hostPorts }) => hostPorts.length > 0);
+  const defaults = containers.some(isOwn) ? ports.filter((port) => port === DEFAULT_GOSSIP_PORT) : ports;
+  return new Set([...defaults, ...containers.flatMap(({ hostPorts }) => hostPorts)]);
 }
 
 /** Returns lbd's default gossip port if it is free, and otherwise the first free one from 7948. */
@@ -92,5 +93,5 @@ async function ownResources(
     ...workloads.filter((workload) => containersOf(workload).some(isOwn)),
   ];
   const maps = await Promise.all(configMaps?.(resources).map((name) => reader.configMap(name)) ?? []);
-  return [...resources, ...maps.flat()];
+  return [...resources, ...lastOfEach(maps.flat())];
 }

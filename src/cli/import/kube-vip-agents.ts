@@ -1,10 +1,12 @@
 /** Reads the mode and the interface from the DaemonSets and static pods of kube-vip. Its allocator's ConfigMap has neither. */
 
 import { interfaceName } from './interfaces.ts';
+import { servesServices, variablesOf } from './kube-vip-programs.ts';
 import type { NicGroup } from './node-interfaces.ts';
 import { HOST_NAME_LABEL, labelsIn } from './selector-fields.ts';
 import type { Resource } from './types.ts';
-import { type FieldReader, type ImportWarnings, isMapping, titleOf, valueAt } from './warnings.ts';
+import { type FieldReader, type ImportWarnings, titleOf, valueAt } from './warnings.ts';
+import { containersOf, isTrue } from './workloads.ts';
 
 /** A kube-vip container that serves Services. */
 export type KubeVipAgent = NicGroup & {
@@ -18,44 +20,35 @@ const AUTO = 'auto';
 /** Holds the VIPs in the routed modes. No ARP request arrives there. */
 const LOOPBACK = 'lo';
 const ROUTED_MODES = ['bgp_enable', 'vip_routingtable', 'vip_wireguard'];
-/** What Go's strconv.ParseBool() reads as true. */
-const TRUE = /^(?:1|t|true)$/i;
-
-const POD_SPEC_PATHS = new Map([
-  ['apps/DaemonSet', ['spec', 'template', 'spec']],
-  ['Pod', ['spec']],
-]);
 
 export function kubeVipAgents(
   resources: readonly Resource[],
   warnings: ImportWarnings,
 ): readonly KubeVipAgent[] {
-  return resources.flatMap((resource) => {
-    const path = POD_SPEC_PATHS.get(resource.type);
-    const pod = path && valueAt(resource.body, path);
-    const variables = listAt(pod, 'containers')
-      .map(variablesOf)
-      .find((each) => TRUE.test(String(each['svc_enable'])));
-    if (variables === undefined) return [];
-    warnings.markRead(resource);
-    const origin = titleOf(resource);
-    const env = warnings.fieldsOf(variables, origin, 'env');
-    env.ignore(...Object.keys(variables));
-    const { usesArp, note } = modeOf(env);
-    if (note !== undefined) warnings.add(origin, '', note);
-    // In the other modes, the interface only holds the VIPs, and is usually lo.
-    const nic =
-      usesArp === false
-        ? undefined
-        : (kubeVipNic(env, 'vip_servicesinterface') ?? kubeVipNic(env, 'vip_interface'));
-    const placement = warnings.fieldsOf({ nodeSelector: nodeLabelsOf(pod, resources) }, origin, '');
-    const nodes = [labelsIn(placement, 'nodeSelector')];
-    return [{ origin, usesArp, nodes, interfaces: nic === undefined ? undefined : [nic] }];
-  });
+  return resources
+    .flatMap(containersOf)
+    .filter(servesServices)
+    .flatMap((container) => {
+      const { resource, pod } = container;
+      const variables = variablesOf(container);
+      const origin = titleOf(resource);
+      const env = warnings.fieldsOf(variables, origin, 'env');
+      env.markRead(...Object.keys(variables));
+      const { usesArp, note } = modeOf(env);
+      if (note !== undefined) warnings.add(origin, '', note);
+      // In the other modes, the interface only holds the VIPs, and is usually lo.
+      const nic =
+        usesArp === false
+          ? undefined
+          : (kubeVipNic(env, 'vip_servicesinterface') ?? kubeVipNic(env, 'vip_interface'));
+      const placement = warnings.fieldsOf({ nodeSelector: nodeLabelsOf(pod, resources) }, origin, '');
+      const nodes = [labelsIn(placement, 'nodeSelector')];
+      return [{ origin, usesArp, nodes, interfaces: nic === undefined ? undefined : [nic] }];
+    });
 }
 
 function modeOf(env: FieldReader): { readonly usesArp: boolean | undefined; readonly note?: string } {
-  const isOn = (name: string) => TRUE.test(env.text(name) ?? '');
+  const isOn = (name: string) => isTrue(env.text(name));
   const routedMode = ROUTED_MODES.find(isOn);
   const isOnLoopback = (env.text('vip_servicesinterface') || env.text('vip_interface')) === LOOPBACK;
   const notImported = 'its routing is not imported: add [bgp] or a routing daemon';
@@ -91,19 +84,4 @@ function nodeLabelsOf(pod: unknown, resources: readonly Resource[]): unknown {
   if (typeof nodeName !== 'string') return valueAt(pod, ['nodeSelector']);
   const node = resources.find(({ type, name }) => type === 'Node' && name === nodeName);
   return { [HOST_NAME_LABEL]: node?.labels[HOST_NAME_LABEL] ?? nodeName };
-}
-
-function variablesOf(container: unknown): Readonly<Record<string, unknown>> {
-  const variables = listAt(container, 'env').filter(isMapping);
-  return Object.fromEntries(
-    variables.map(({ name, value }) => [
-      typeof name === 'string' ? name : '',
-      typeof value === 'object' ? undefined : value,
-    ]),
-  );
-}
-
-function listAt(value: unknown, key: string): readonly unknown[] {
-  const list = valueAt(value, [key]);
-  return Array.isArray(list) ? list : [];
 }

@@ -2,6 +2,14 @@ import { unsupportedAnnotations } from '../../lib/compat.ts';
 import { parseRange } from '../../lib/ip.ts';
 import { disjointRanges, networkAndBroadcastOf, validRangesOf } from './addresses.ts';
 import { type KubeVipAgent, kubeVipAgents, kubeVipNic } from './kube-vip-agents.ts';
+import {
+  alertControlPlane,
+  configMapsOf,
+  hostTablesOf,
+  isHandled,
+  isKubeVip,
+  servesServices,
+} from './kube-vip-programs.ts';
 import { layer2Key, nodeInSubnetOf } from './layer2.ts';
 import { nodeInterfaces } from './node-interfaces.ts';
 import type { Project } from './project.ts';
@@ -19,9 +27,12 @@ import {
 /** Imports the ConfigMap of kube-vip-cloud-provider, kube-vip's allocator, and the mode and interface of kube-vip itself. */
 export const KUBE_VIP: Project = {
   title: 'kube-vip',
-  types: ['ConfigMap', 'apps/DaemonSet'],
-  isOwn: ({ settings }) => settings.has('svc_enable'),
-  configMaps: () => [{ namespace: 'kube-system', name: 'kubevip' }],
+  types: ['ConfigMap', 'apps/DaemonSet', 'Pod'],
+  isOwn: isKubeVip,
+  isSpeaker: servesServices,
+  handles: isHandled,
+  configMaps: configMapsOf,
+  addsVipsToNics: true,
   ports: [],
   convert,
 };
@@ -53,7 +64,8 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
     const name = service.namespace === '' ? service.name : `${service.namespace}/${service.name}`;
     if (warning !== undefined) warnings.add(`Service ${name}`, 'metadata.annotations', warning);
   }
-  return { pool: pools };
+  alertControlPlane(resources, warnings);
+  return { pool: pools, host: hostTablesOf(resources) };
 }
 
 /** Makes a pool layer 2 unless kube-vip routes. If the input does not show the mode, assumes ARP: a routed pool needs an edit anyway. */
@@ -105,10 +117,10 @@ function poolTables(data: FieldReader, keys: readonly string[]): readonly PoolTa
   const names = new Set(keys.flatMap((key) => POOL_KEY.exec(key)?.[2] ?? []));
   const tables = [...names].flatMap((name) => poolTable(data, name));
   data.warnIfSet('search-order');
-  data.ignore('skip-end-ips-in-cidr');
+  data.markRead('skip-end-ips-in-cidr');
   for (const key of keys) {
     const [, setting, name = ''] = /^(interface|allow-share)-(.+)$/.exec(key) ?? [];
-    if (setting === 'interface') data.ignore(key);
+    if (setting === 'interface') data.markRead(key);
     if (
       setting === 'interface' &&
       name !== GLOBAL &&

@@ -7,13 +7,24 @@ import {
   MAX_ASN,
   MAX_PORT,
   MAX_U32,
-  passwordFile,
   ROUTER_ID_WARNING,
   routerAddress,
   toPeerName,
 } from './bgp.ts';
 import { MAX_RULES } from './bgp-rules.ts';
 import { interfaceName, interfaceNames } from './interfaces.ts';
+import {
+  configMapsOf,
+  DEFAULT_NAMESPACE,
+  FRR_CONFIGURATION,
+  hostTablesOf,
+  isHandled,
+  isMetalLb,
+  namespaceOf,
+  programsIn,
+  reportSideObjects,
+} from './metallb-programs.ts';
+import { inlinePassword, secretPassword } from './passwords.ts';
 import type { Project } from './project.ts';
 import { parseDocuments } from './read.ts';
 import { type Advertisement, BOTH_FAMILIES, type ImportedPeer, routingOf } from './routing.ts';
@@ -39,8 +50,13 @@ export const METALLB: Project = {
     'metallb.io/Community',
     'ConfigMap',
   ],
-  isOwn: ({ image }) => /metallb/.test(image),
-  configMaps: () => [{ namespace: DEFAULT_NAMESPACE, name: 'config' }],
+  reportedTypes: [FRR_CONFIGURATION],
+  isOwn: isMetalLb,
+  handles: isHandled,
+  configMaps: configMapsOf,
+  announces: (resources) =>
+    !resources.some(({ type }) => type === 'metallb.io/IPAddressPool') ||
+    resources.some(({ type }) => /^metallb\.io\/(?:L2Advertisement|BGPPeer|AddressPool)$/.test(type)),
   ports: [7_472, 7_473, 7_946],
   convert,
 };
@@ -60,11 +76,15 @@ type L2Advert = Announcement & { readonly pools: readonly string[]; readonly has
 
 const LOWEST_PRIORITY = Number.MAX_SAFE_INTEGER;
 const DEFAULT_BFD_MS = 300;
-const DEFAULT_NAMESPACE = 'metallb-system';
 const SHARING_ANNOTATIONS = ['metallb.io/allow-shared-ip', 'metallb.universe.tf/allow-shared-ip'];
 
 function convert(input: readonly Resource[], warnings: ImportWarnings): Tables {
-  const resources = inOwnNamespace(input, warnings);
+  const ownNamespace = ownNamespaceOf(input);
+  const resources = inNamespace(ownNamespace, input, warnings);
+  const programs = programsIn(input).filter(
+    (each) => !ownNamespace || ['', ownNamespace].includes(namespaceOf(each)),
+  );
+  reportSideObjects(resources, warnings);
   const objectsOf = (kind: string): readonly SourceObject[] =>
     resources
       .filter(({ type }) => type === `metallb.io/${kind}`)
@@ -96,7 +116,7 @@ function convert(input: readonly Resource[], warnings: ImportWarnings): Tables {
   const peers = [
     ...objectsOf('BGPPeer'),
     ...legacyConfigs.flatMap((config) => legacyObjects(config, 'peers')),
-  ].flatMap((item) => peerOf(item, profiles, peerNames));
+  ].flatMap((item) => peerOf(item, profiles, peerNames, ownNamespace));
   const aliases = new Map([
     ...objectsOf('Community').flatMap(({ fields }) =>
       fields.tables('communities').map((one) => [one.text('name') ?? '', one.text('value') ?? ''] as const),
@@ -118,20 +138,34 @@ function convert(input: readonly Resource[], warnings: ImportWarnings): Tables {
     resources.filter(({ type }) => type === 'Node'),
     warnings,
   );
-  return { pool: pools.map((pool) => completePool(pool, routing, resources, warnings)), bgp: routing.bgp };
+  return {
+    pool: pools.map((pool) => completePool(pool, routing, resources, warnings)),
+    bgp: routing.bgp,
+    host: hostTablesOf(programs),
+  };
 }
 
-/** Drops resources outside MetalLB's namespace, which it would not read. That namespace is inferred from the pools. */
-function inOwnNamespace(resources: readonly Resource[], warnings: ImportWarnings): readonly Resource[] {
-  const namespaced = new Set(
-    resources.filter(({ type, namespace }) => type.startsWith('metallb.io/') && namespace !== ''),
-  );
-  const poolNamespaces = [...namespaced]
-    .filter(({ type }) => type.endsWith('AddressPool'))
+/** Infers MetalLB's namespace from the pools. One that its pods read comes first. */
+function ownNamespaceOf(resources: readonly Resource[]): string | undefined {
+  const withPools = resources
+    .filter(({ type, namespace }) => /^metallb\.io\/.*AddressPool$/.test(type) && namespace !== '')
     .map(({ namespace }) => namespace);
-  const ownNamespace = poolNamespaces.includes(DEFAULT_NAMESPACE) ? DEFAULT_NAMESPACE : poolNamespaces[0];
+  const withPods = programsIn(resources)
+    .map(namespaceOf)
+    .filter((each) => withPools.includes(each));
+  const candidates = withPods.length > 0 ? withPods : withPools;
+  return candidates.includes(DEFAULT_NAMESPACE) ? DEFAULT_NAMESPACE : candidates[0];
+}
+
+/** Drops resources outside MetalLB's namespace, which it would not read. */
+function inNamespace(
+  ownNamespace: string | undefined,
+  resources: readonly Resource[],
+  warnings: ImportWarnings,
+): readonly Resource[] {
   return resources.filter((resource) => {
-    if (ownNamespace === undefined || !namespaced.has(resource) || resource.namespace === ownNamespace)
+    const { type, namespace } = resource;
+    if (!ownNamespace || !type.startsWith('metallb.io/') || ['', ownNamespace].includes(namespace))
       return true;
     warnings.markRead(resource);
     const text = `left out, because it is in namespace "${resource.namespace}", and MetalLB reads only "${ownNamespace}"`;
@@ -336,6 +370,7 @@ function peerOf(
   { origin, name, fields }: SourceObject,
   profiles: ReadonlyMap<string, string>,
   peerNames: Set<string>,
+  ownNamespace: string | undefined,
 ): readonly Peer[] {
   fields.ignore('ebgpMultiHop', 'enableGracefulRestart', 'disableMP');
   fields.warnIfSet('connectTime');
@@ -346,6 +381,9 @@ function peerOf(
   const nic = interfaceName(fields, 'interface');
   const peer = toPeerName(name, peerNames);
   const isInternal = fields.text('dynamicASN') === 'internal';
+  // MetalLB looks for the Secret in its own namespace, whatever the reference says.
+  const secretNamespace =
+    ownNamespace || fields.reference('passwordSecret')['namespace'] || DEFAULT_NAMESPACE;
   const neighbour = {
     origin,
     name: peer,
@@ -356,15 +394,15 @@ function peerOf(
     ownAsn,
     local_asn: localAsn,
     source: fields.address('sourceAddress'),
-    password_file: passwordFile(fields, 'password', peer) ?? passwordFile(fields, 'passwordSecret', peer),
+    ...(inlinePassword(fields, 'password', peer) ??
+      secretPassword(fields, 'passwordSecret', peer, secretNamespace)),
     hold_time: holdTime(fields, 'holdTime'),
     bfd: bfdOf(fields, profiles),
     nodes: selectorsIn(fields, 'nodeSelectors'),
     sources: [fields],
   };
   if (fields.has('routerID')) fields.warn('routerID', ROUTER_ID_WARNING);
-  if (fields.has('keepaliveTime') && !fields.has('holdTime'))
-    fields.warn('keepaliveTime', 'lbd sends three keepalives per "hold_time"');
+  if (fields.has('keepaliveTime')) fields.warn('keepaliveTime', 'lbd sends three keepalives per "hold_time"');
   const isDualStack = fields.flag('dualStackAddressFamily') || address === undefined;
   const families = isDualStack ? BOTH_FAMILIES : familiesOf([address]);
   if (address !== undefined || nic !== undefined) return [{ name, families, neighbour }];
@@ -390,6 +428,8 @@ function bfdProfiles(objects: readonly SourceObject[]): ReadonlyMap<string, stri
       fields.warnIfSet('echoInterval', 'echoMode', 'passiveMode', 'minimumTtl');
       if (fields.has('detectMultiplier') && fields.text('detectMultiplier') !== '3')
         fields.warn('detectMultiplier', 'in lbd a BFD session goes down after three missed packets');
+      if (receive !== transmit)
+        fields.warn('receiveInterval', 'lbd has one interval for both directions, and uses the longer one');
       return [name, bfdInterval(fields, 'transmitInterval', Math.max(receive, transmit))];
     }),
   );

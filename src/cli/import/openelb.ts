@@ -5,12 +5,12 @@ import {
   MAX_ASN,
   MAX_PORT,
   NO_LISTEN_WARNING,
-  passwordFile,
   ROUTER_ID_WARNING,
   routerAddress,
   toPeerName,
 } from './bgp.ts';
 import { interfaceName } from './interfaces.ts';
+import { inlinePassword } from './passwords.ts';
 import type { Project } from './project.ts';
 import { type ImportedPeer, routingOf } from './routing.ts';
 import { labelsIn, selectorIn } from './selector-fields.ts';
@@ -25,6 +25,8 @@ export const OPENELB: Project = {
   types: ['network.kubesphere.io/Eip', 'network.kubesphere.io/BgpConf', 'network.kubesphere.io/BgpPeer'],
   isOwn: ({ image }) =>
     /(?:^|\/)(?:openelb(?:-speaker|-controller)?|kubesphere\/porter)(?:[:@]|$)/.test(image),
+  handles: (setting) =>
+    /^(?:OPENELB_.*|MEMBER_LIST_SECRET|--(?:api-hosts|enable-layer2|leader-elect))$/.test(setting),
   ports: [7_946],
   convert,
 };
@@ -97,7 +99,7 @@ function sourcePool({ resource, spec }: SourceObject): readonly SourcePool[] {
   const isLayer2 = protocol === 'layer2' || protocol === 'vip';
   if (!isLayer2 && protocol !== 'bgp') spec.reject('protocol', 'expected bgp, layer2 or vip');
   const addresses = validRangesOf(spec, 'address', [spec.text('address') ?? '']);
-  spec.ignore('interface');
+  if (!isLayer2) spec.ignore('interface');
   const interfaces = isLayer2 ? interfacesOf(spec, addresses) : undefined;
   if (addresses.length === 0) return [];
   const origin = titleOf(resource);
@@ -166,7 +168,7 @@ function peerOf(
   spec.ignore('gracefulRestart');
   spec.table('ebgpMultihop').ignore('enabled', 'multihopTtl');
   const conf = spec.table('conf');
-  conf.ignore('description');
+  conf.markRead('description');
   conf.warnIfSet(
     'peerType',
     'removePrivateAs',
@@ -192,7 +194,7 @@ function peerOf(
     port: transport.number('remotePort', 1, MAX_PORT),
     asn: conf.number('peerAs', 1, MAX_ASN),
     ownAsn,
-    password_file: passwordFile(conf, 'authPassword', name),
+    ...inlinePassword(conf, 'authPassword', name),
     hold_time: holdTime(timers, 'holdTime'),
     nodes: selectorIn(spec, 'nodeSelector'),
     sources: configuration === undefined ? [spec] : [spec, configuration.spec],

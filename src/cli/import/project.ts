@@ -13,6 +13,14 @@ export type Project = {
   readonly reportedTypes?: readonly string[];
   /** Recognises its own programs among the containers of a cluster. */
   readonly isOwn: (container: Container) => boolean;
+  /** Recognises those that announce the VIPs of Services. Default: all its DaemonSets. */
+  readonly isSpeaker?: (container: Container) => boolean;
+  /** Whether a flag or variable of its programs is converted, or has no effect on VIPs. All others are reported. */
+  readonly handles?: (setting: string, container: Container) => boolean;
+  /** False if none of the objects is left that make it announce or advertise VIPs. */
+  readonly announces?: (resources: readonly Resource[]) => boolean;
+  /** Its VIPs are addresses of the hosts, so their own ports answer there. */
+  readonly addsVipsToNics?: true;
   /** The ConfigMaps that it reads, given its workloads and custom resources. */
   readonly configMaps?: (resources: readonly Resource[]) => readonly ObjectName[];
   /** The ports that it binds on the nodes by default. */

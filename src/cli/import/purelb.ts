@@ -1,17 +1,10 @@
 import type { Family } from '../../lib/ip.ts';
 import { nameMatcher } from '../../lib/text/glob.ts';
 import { aggregateOf, familiesOf, validRangesOf } from './addresses.ts';
-import {
-  holdTime,
-  MAX_ASN,
-  NO_LISTEN_WARNING,
-  passwordFile,
-  ROUTER_ID_WARNING,
-  routerAddress,
-  toPeerName,
-} from './bgp.ts';
+import { holdTime, MAX_ASN, NO_LISTEN_WARNING, ROUTER_ID_WARNING, routerAddress, toPeerName } from './bgp.ts';
 import { interfaceName, interfaceNames, interfacePatterns } from './interfaces.ts';
 import { nodeInterfaces } from './node-interfaces.ts';
+import { inlinePassword, secretPassword } from './passwords.ts';
 import type { Project } from './project.ts';
 import { type ImportedPeer, routingOf } from './routing.ts';
 import { selectorIn } from './selector-fields.ts';
@@ -33,6 +26,11 @@ export const PURELB: Project = {
   title: 'PureLB',
   types: ['purelb.io/ServiceGroup', 'purelb.io/LBNodeAgent', 'bgp.purelb.io/BGPConfiguration'],
   isOwn: ({ image }) => /purelb.*(?:allocator|lbnodeagent)/.test(image),
+  handles: (setting, { settings }) =>
+    /^(?:PURELB_(?:HOST|NAMESPACE|ML_.*)|ML_.*|--(?:port|host|namespace))$/.test(setting) ||
+    (setting === 'DEFAULT_ANNOUNCER' && settings.get(setting) === 'PureLB'),
+  announces: (resources) => resources.some(({ type }) => type === 'purelb.io/LBNodeAgent'),
+  addsVipsToNics: true,
   ports: [7_472, 7_473, 7_474, 7_934],
   convert,
 };
@@ -41,6 +39,7 @@ export const PURELB: Project = {
 const DEFAULT_GROUP = 'default';
 /** The most ranges that an lbd pool may have with `multi`, which gives a Service one VIP from each range. */
 const MAX_MULTI_RANGES = 16;
+const DEFAULT_NAMESPACE = 'purelb-system';
 const DEFAULT_DUMMY = 'kube-lb0';
 
 type ServiceGroup = {
@@ -65,7 +64,7 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
   const agents = agentsOf(ofType('purelb.io/LBNodeAgent'), ofType('Node'), warnings);
   const peerNames = new Set<string>();
   const peers = ofType('bgp.purelb.io/BGPConfiguration').flatMap((resource) =>
-    peersOf(warnings.specOf(resource), agents.dummy, peerNames),
+    peersOf(warnings.specOf(resource), agents.dummy, peerNames, resource.namespace || DEFAULT_NAMESPACE),
   );
   // k8gobgp advertises every address on the dummy interface to every peer.
   const advertisement = {
@@ -305,7 +304,12 @@ function agentOf(spec: FieldReader): readonly Agent[] {
 
 type Peer = { readonly neighbour: ImportedPeer; readonly families: readonly Family[] };
 
-function peersOf(spec: FieldReader, dummy: string, peerNames: Set<string>): readonly Peer[] {
+function peersOf(
+  spec: FieldReader,
+  dummy: string,
+  peerNames: Set<string>,
+  namespace: string,
+): readonly Peer[] {
   const global = spec.table('global');
   global.ignore('families', 'gracefulRestart', 'useMultiplePaths', 'nodeStatus', 'routerIDPool');
   global.warnIfSet('listenAddresses', 'routeSelectionOptions', 'defaultRouteDistance', 'confederation');
@@ -339,7 +343,7 @@ function peersOf(spec: FieldReader, dummy: string, peerNames: Set<string>): read
     fields.ignore('ebgpMultihop', 'gracefulRestart');
     fields.warnIfSet('routeReflector');
     fields.rejectIfSet('applyPolicy');
-    config.ignore('description');
+    config.markRead('description', 'authPassword');
     config.rejectIfSet('peerGroup', 'vrf');
     transport.rejectIfSet('bindInterface');
     if (transport.has('passiveMode')) transport.warn('passiveMode', NO_LISTEN_WARNING);
@@ -352,8 +356,8 @@ function peersOf(spec: FieldReader, dummy: string, peerNames: Set<string>): read
       asn: config.number('peerAsn', 1, MAX_ASN),
       ownAsn: config.number('localAsn', 1, MAX_ASN) ?? asn,
       source: transport.address('localAddress'),
-      password_file:
-        passwordFile(config, 'authPassword', name) ?? passwordFile(config, 'authPasswordSecretRef', name),
+      ...(secretPassword(config, 'authPasswordSecretRef', name, namespace) ??
+        inlinePassword(config, 'authPassword', name)),
       hold_time: holdTime(timers, 'holdTime'),
       nodes: selectorIn(fields, 'nodeSelector'),
       sources: [fields, global, netlinkImport],

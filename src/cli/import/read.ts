@@ -14,6 +14,9 @@ const MAX_ALIASES = 1_000;
 const MAX_DEPTH = 100;
 export const MAX_OBJECTS = 10_000;
 
+export const HELM_ADVICE =
+  'for Helm values, import the output of "helm template", or name no files to read the cluster';
+
 const YAML_SCHEMA = CORE_SCHEMA.withTags(mergeTag);
 
 /** Parses all non-empty YAML documents. An error gives the problem and its line, but quotes no input, which may be secret. */
@@ -66,7 +69,8 @@ export function resourcesIn(
     const resources = objects.flatMap((object) => toResource(object) ?? []);
     if (resources.length < objects.length) {
       const text = 'expected Kubernetes objects, each with "kind" and "metadata.name"';
-      warnings.add(file, `document ${index + 1}`, text);
+      const mayBeValues = isMapping(document) && document['apiVersion'] === undefined;
+      warnings.add(file, `document ${index + 1}`, mayBeValues ? `${text}; ${HELM_ADVICE}` : text);
     }
     return resources;
   });

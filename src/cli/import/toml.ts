@@ -14,7 +14,7 @@ export function renderTables(title: string, { local, virtual, pool, bgp }: Table
     ...renderTable('[virtual]', virtual),
     ...pool.flatMap((table) => renderTable('[[pool]]', table)),
     ...renderTable('[bgp]', bgp && bgpKeys),
-    ...peer.flatMap((table) => renderTable('[[bgp.peer]]', table)),
+    ...peer.flatMap(({ password_secret: _onlyForHelm, ...table }) => renderTable('[[bgp.peer]]', table)),
     ...advertise.flatMap((table) => renderTable('[[bgp.advertise]]', table)),
   ];
   return blocks.map((lines) => `${lines.join('\n')}\n`).join('\n');

@@ -18,6 +18,28 @@ export type Tables = {
   readonly virtual?: { readonly interface: string } | undefined;
   readonly pool: readonly PoolTable[];
   readonly bgp?: BgpTable | undefined;
+  readonly host?: HostTables | undefined;
+  readonly placement?: Placement | undefined;
+};
+
+/** Tables that a ConfigMap cannot have, and that each host's own file has already. Only Helm values contain them. */
+export type HostTables = {
+  readonly kubernetes?: {
+    readonly compat?: readonly string[];
+    readonly load_balancer_class?: string | undefined;
+  };
+  readonly gossip?: {
+    readonly port?: number | undefined;
+    readonly exclude_labelled_nodes?: false | undefined;
+  };
+  readonly metrics?: { readonly listen: string } | undefined;
+};
+
+/** The chart's values that select nodes. They have the format of a pod spec. */
+export type Placement = {
+  readonly nodeSelector?: Labels;
+  readonly affinity?: unknown;
+  readonly tolerations?: readonly unknown[];
 };
 
 export type PoolTable = {
@@ -71,6 +93,12 @@ export type PeerTable = NodeKeys & {
   readonly local_asn?: number | undefined;
   readonly source?: string | undefined;
   readonly password_file?: string | undefined;
+  /** Replaces `password_file` in Helm values. */
+  readonly password_secret?: {
+    readonly namespace: string;
+    readonly name: string;
+    readonly key?: string | undefined;
+  };
   readonly hold_time?: string | undefined;
   readonly bfd?: string | undefined;
 };

@@ -8,6 +8,8 @@ export type ImportWarning = {
   /** The field's path in the resource; empty if the warning is about the whole resource. */
   readonly field: string;
   readonly text: string;
+  /** Overlooking it causes an outage. */
+  readonly isAlert?: true;
 };
 
 const NO_EQUIVALENT = 'lbd has no equivalent';
@@ -20,10 +22,28 @@ export class ImportWarnings {
   readonly #warnings = new Map<string, ImportWarning>();
   readonly #fieldReaders: FieldReader[] = [];
   readonly #readResources = new Set<Resource>();
+  /** The paths of the fields for which lbd needs no setting, by resource. */
+  readonly #needless = new Map<string, Set<string>>();
+  /** The result becomes Helm values, which can express more than TOML and need other advice. */
+  readonly isForHelm: boolean;
+
+  constructor(isForHelm = false) {
+    this.isForHelm = isForHelm;
+  }
 
   /** Records a warning. Duplicates are reported once. */
   add(resource: string, field: string, text: string): void {
     this.#warnings.set(JSON.stringify([resource, field, text]), { resource, field, text });
+  }
+
+  /** Records a warning that the user must act on to avoid an outage. */
+  alert(resource: string, field: string, text: string): void {
+    this.#warnings.set(JSON.stringify([resource, field, text]), { resource, field, text, isAlert: true });
+  }
+
+  /** Records a field for which lbd needs no setting. Those of a resource are reported in one line. */
+  addNeedless(resource: string, field: string): void {
+    this.#needless.set(resource, (this.#needless.get(resource) ?? new Set<string>()).add(field));
   }
 
   markRead(resource: Resource): void {
@@ -37,7 +57,7 @@ export class ImportWarnings {
   specOf(resource: Resource): FieldReader {
     this.markRead(resource);
     const object = this.fieldsOf(resource.body, titleOf(resource), '');
-    object.ignore('apiVersion', 'kind', 'metadata', 'status');
+    object.markRead('apiVersion', 'kind', 'metadata', 'status');
     return object.table('spec');
   }
 
@@ -58,6 +78,8 @@ export class ImportWarnings {
   all(): readonly ImportWarning[] {
     for (const fields of this.#fieldReaders)
       for (const field of fields.unreadPaths()) this.add(fields.resource, field, UNKNOWN_FIELD);
+    for (const [resource, fields] of this.#needless)
+      this.add(resource, '', `not imported, because lbd needs no such setting: ${[...fields].join(', ')}`);
     const byResource = Map.groupBy(this.#warnings.values(), ({ resource }) => resource);
     const resources = new Set([...this.#fieldReaders.map(({ resource }) => resource), ...byResource.keys()]);
     return [...resources].flatMap((resource) => byResource.get(resource) ?? []);
@@ -105,6 +127,10 @@ export class FieldReader {
 
   get resource(): string {
     return this.#location.resource;
+  }
+
+  get isForHelm(): boolean {
+    return this.#location.warnings.isForHelm;
   }
 
   has(key: string): boolean {
@@ -165,6 +191,12 @@ export class FieldReader {
     return labels;
   }
 
+  /** Reads a reference to another object: its name, or a mapping with `name`. */
+  reference(key: string): Labels {
+    const value = this.#readField(key);
+    return labelsOf(isMapping(value) ? value : { name: value ?? '' });
+  }
+
   table(key: string): FieldReader {
     return this.#fieldsAt(this.#spelledKey(key), this.#readField(key) ?? undefined);
   }
@@ -173,8 +205,14 @@ export class FieldReader {
     return this.#list(key).map((value, index) => this.#fieldsAt(`${this.#spelledKey(key)}[${index}]`, value));
   }
 
-  /** Marks fields as read without a warning, because lbd needs no setting for them. */
+  /** Drops fields for which lbd needs no setting, and reports those that are set. */
   ignore(...keys: readonly string[]): void {
+    for (const key of keys.filter((each) => this.has(each)))
+      this.#location.warnings.addNeedless(this.resource, this.#pathOf(this.#spelledKey(key)));
+  }
+
+  /** Marks fields as read without a report. Use it only for fields that are not settings, or that other code converts. */
+  markRead(...keys: readonly string[]): void {
     for (const key of keys) this.#readField(key);
   }
 
@@ -213,6 +251,11 @@ export class FieldReader {
   warn(key: string, text: string): void {
     this.#readField(key);
     this.#location.warnings.add(this.resource, this.#pathOf(this.#spelledKey(key)), text);
+  }
+
+  /** Warns about a field that the user must act on to avoid an outage. */
+  alert(key: string, text: string): void {
+    this.#location.warnings.alert(this.resource, this.#pathOf(this.#spelledKey(key)), text);
   }
 
   /** Warns that the whole mapping is skipped, and suppresses warnings about its unread fields. */

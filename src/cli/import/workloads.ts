@@ -45,6 +45,11 @@ export function containersOf(resource: Resource): readonly Container[] {
   }));
 }
 
+/** What Go's strconv.ParseBool() reads as true. */
+export function isTrue(value: string | undefined): boolean {
+  return /^(?:1|t|true)$/i.test(value ?? '');
+}
+
 /** Go programs accept one or two dashes, and the value after "=" or as the next word. */
 function flagsIn(args: readonly unknown[]): readonly (readonly [string, string])[] {
   const words = args.map((word) => scalarText(word) ?? '');

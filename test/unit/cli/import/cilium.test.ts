@@ -200,6 +200,7 @@ CiliumBGPAdvertisement advertisements: its aggregate is larger than pool "by-nam
 CiliumBGPAdvertisement advertisements: lbd warns: service_selector: expected pools without an aggregate, got "tenant": the peers of this rule get a host route for each VIP in place of its aggregate. To keep it, limit the rule with pools or peers
 CiliumBGPPeerConfig cilium-peer: spec.authSecretRef: write the password to /etc/lbd/tor.password, for root and the group lbd (mode 0640)
 CiliumBGPPeerConfig cilium-peer: spec.timers.connectRetryTimeSeconds: lbd has no equivalent
+CiliumBGPPeerConfig cilium-peer: not imported, because lbd needs no such setting: spec.ebgpMultihop, spec.gracefulRestart.enabled, spec.gracefulRestart.restartTimeSeconds, spec.timers.keepAliveTimeSeconds
 CiliumBGPClusterConfig rack0: spec.bgpInstances[0].localPort: lbd connects and never listens: the router must accept the connection
 `,
   },
@@ -272,6 +273,7 @@ communities = ["64512:100"]
     leftovers: `
 CiliumBGPPeeringPolicy rack0: spec.virtualRouters[0].exportPodCIDR: lbd advertises only VIPs of LoadBalancer Services; Cilium can keep advertising the rest
 CiliumBGPPeeringPolicy rack0: spec.virtualRouters[0].neighbors[0].advertisedPathAttributes[1].selectorType: lbd advertises only VIPs of LoadBalancer Services; Cilium can keep advertising the rest
+CiliumBGPPeeringPolicy rack0: not imported, because lbd needs no such setting: spec.virtualRouters[0].neighbors[0].eBGPMultihopTTL
 `,
   },
   {

@@ -164,17 +164,19 @@ test('lbctl import knows each project that its help names, and says which resour
     assert.equal(io.stdout(), '');
   }
   assert.equal(await lbctl(['import', 'metalb', file], testIo()), 2);
-  assert.equal(await lbctl(['import', 'metallb'], testIo()), 2);
+  assert.equal(await lbctl(['import', 'metallb', file, '--context', 'a'], testIo()), 2);
+  assert.equal(await lbctl(['import', 'metallb', file, '--config-map', '--helm-values'], testIo()), 2);
 });
 
 /** Resources whose name for kubectl is not the plural of their kind. */
 const ODD_NAMES: Readonly<Record<string, string>> = {
   'bgp.purelb.io/BGPConfiguration': 'configs.bgp.purelb.io',
   ConfigMap: 'configmap',
+  Pod: 'pods',
 };
 
-test('docs/migrating.md names every resource that lbctl import reads', () => {
-  const manual = readFileSync(new URL('../../../../docs/migrating.md', import.meta.url), 'utf8');
+test('docs/reference/import.md names every resource that lbctl import reads', () => {
+  const manual = readFileSync(new URL('../../../../docs/reference/import.md', import.meta.url), 'utf8');
   const projects = {
     metallb: METALLB,
     purelb: PURELB,

@@ -202,10 +202,13 @@ withhold = true
 IPAddressPool last: spec.addresses: 198.51.100.10/24 has host bits set, and is imported as all of 198.51.100.0/24; for fewer addresses, write a range such as 198.51.100.10-198.51.100.255
 BFDProfile fast: spec.echoMode: lbd has no equivalent
 BFDProfile fast: spec.detectMultiplier: in lbd a BFD session goes down after three missed packets
+BFDProfile fast: spec.receiveInterval: lbd has one interval for both directions, and uses the longer one
 BFDProfile fast: spec.transmitInterval: lbd takes 50ms to 10s, so 50ms apply
 BGPPeer tor: spec.connectTime: lbd has no equivalent
 BGPPeer tor: spec.password: write the password to /etc/lbd/tor.password, for root and the group lbd (mode 0640)
 BGPPeer tor: spec.routerID: lbd chooses one for each host; to set it, write "router_id" in the file of that host
+BGPPeer tor: spec.keepaliveTime: lbd sends three keepalives per "hold_time"
+BGPPeer tor: not imported, because lbd needs no such setting: spec.enableGracefulRestart
 BGPPeer unnumbered: spec.passwordSecret: write the password to /etc/lbd/unnumbered.password, for root and the group lbd (mode 0640)
 BGPPeer unnumbered: spec.bfdProfile: the BFDProfile is not imported, so 300ms apply
 apps/Deployment: 1 object of this kind is not imported
@@ -295,7 +298,9 @@ withhold = true
 `,
     leftovers: `
 ConfigMap config: address-pools[1].name: "my-l2-space" in lbd; update the Service annotations that refer to it
+ConfigMap config: bfd-profiles[0].receive-interval: lbd has one interval for both directions, and uses the longer one
 ConfigMap config: peers[0].password: write the password to /etc/lbd/peer1.password, for root and the group lbd (mode 0640)
+ConfigMap config: not imported, because lbd needs no such setting: peers[0].ebgp-multihop
 `,
   },
   {

@@ -151,6 +151,7 @@ BgpConf default: spec.routerId: lbd chooses one for each host; to set it, write 
 BgpConf default: spec.listenPort: lbd connects and never listens: the router must accept the connection
 BgpPeer leaf1: spec.transport.mtuDiscovery: lbd has no equivalent
 BgpPeer leaf1: spec.conf.authPassword: write the password to /etc/lbd/leaf1.password, for root and the group lbd (mode 0640)
+BgpPeer leaf1: not imported, because lbd needs no such setting: spec.timers.config.keepaliveInterval, spec.afiSafis[0].addPaths
 `,
   },
   {

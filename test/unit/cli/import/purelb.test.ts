@@ -208,6 +208,7 @@ BGPConfiguration default: spec.global.listenPort: lbd connects and never listens
 BGPConfiguration default: spec.neighbors[0].timers.config.connectRetry: lbd has no equivalent
 BGPConfiguration default: spec.neighbors[0].config.authPasswordSecretRef: write the password to /etc/lbd/10.0.0.1.password, for root and the group lbd (mode 0640)
 BGPConfiguration default: spec.neighbors[1].transport.passiveMode: lbd connects and never listens: the router must accept the connection
+BGPConfiguration default: not imported, because lbd needs no such setting: spec.global.families, spec.neighbors[0].timers.config.keepaliveInterval
 Each remote ServiceGroup: IPv4 routes are withheld from 2001:db8:1::1, which had only the other address family
 `,
   },
@@ -252,7 +253,7 @@ auto_assign = false
 v4 = 24
 `,
     leftovers: `
-
+LBNodeAgent default: not imported, because lbd needs no such setting: spec.local.sendgarp
 `,
   },
   {

@@ -1,0 +1,54 @@
+/** Reads the input files of `lbctl import`. */
+
+import { errorText, LbdError } from '../../lib/errors.ts';
+import { decodeText } from '../../lib/text/decode-text.ts';
+import { inputName, readInput } from '../read-input.ts';
+import { lastOfEach, MAX_INPUT_BYTES, MAX_OBJECTS, parseDocuments, resourcesIn } from './read.ts';
+import type { Resource } from './types.ts';
+import { type ImportWarnings, titleOf } from './warnings.ts';
+
+/** Returns each object once. Rejects with an LbdError if a file cannot be read or parsed. */
+export async function readFiles(
+  files: readonly string[],
+  warnings: ImportWarnings,
+): Promise<readonly Resource[]> {
+  const resources: Resource[] = [];
+  let bytesLeft = MAX_INPUT_BYTES;
+  for (const file of files) {
+    const bytes = await readResources(file, bytesLeft);
+    bytesLeft -= bytes.length;
+    resources.push(...resourcesIn(documentsOf(bytes, inputName(file)), inputName(file), warnings));
+  }
+  if (resources.length > MAX_OBJECTS)
+    throw importError(`expected at most ${MAX_OBJECTS} objects, got ${resources.length}`);
+  const uniqueResources = new Set(lastOfEach(resources));
+  for (const resource of resources.filter((each) => !uniqueResources.has(each)))
+    warnings.add(titleOf(resource), '', 'appears more than once in the input; only the last one is imported');
+  return [...uniqueResources];
+}
+
+async function readResources(file: string, maxBytes: number): Promise<Buffer> {
+  let bytes: Buffer;
+  try {
+    bytes = await readInput(file, maxBytes);
+  } catch (error) {
+    throw importError(`${inputName(file)}: expected a file of resources, got ${errorText(error)}`);
+  }
+  if (bytes.length <= maxBytes) return bytes;
+  throw importError(
+    `${inputName(file)}: expected at most ${MAX_INPUT_BYTES >> 20} MiB in all files, got more`,
+  );
+}
+
+function documentsOf(bytes: Buffer, name: string): readonly unknown[] {
+  const text = decodeText(bytes);
+  if (text === undefined)
+    throw importError(`${name}: expected text in UTF-8 or UTF-16, got another encoding`);
+  const documents = parseDocuments(text);
+  if (documents.ok) return documents.value;
+  throw importError(`${name}: ${documents.error}`);
+}
+
+export function importError(message: string): LbdError {
+  return new LbdError('cli.import-failed', message);
+}
