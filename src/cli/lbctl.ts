@@ -6,6 +6,7 @@ import {
   DEFAULT_KUBECONFIG,
   DEFAULT_SOCKET,
 } from '../config/defaults.ts';
+import { COMPAT_PROJECTS } from '../lib/compat.ts';
 import type { CliCommand } from './cli-command.ts';
 import { type CliIo, UsageError } from './cli-io.ts';
 import type { EventsOptions } from './commands/events.ts';
@@ -14,6 +15,7 @@ import type { NameKind } from './commands/names.ts';
 import type { ReassignOptions } from './commands/reassign.ts';
 import type { StatusOptions } from './commands/show.ts';
 import type { UninstallOptions } from './commands/uninstall.ts';
+import type { ImportOptions } from './import/command.ts';
 import type { ProjectName } from './import/projects.ts';
 import type { InviteOptions } from './invite/invite.ts';
 import {
@@ -85,7 +87,12 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
     .option(...ADMIN_KUBECONFIG_OPTION)
     .option('--server <url>', 'the API server URL, as all hosts reach it')
     .option('--addresses <ranges>', 'the VIP range for Services, such as 192.0.2.240-192.0.2.250')
-    .addOption(new Option('--import <project>', 'the load balancer in this cluster to import and replace').choices([...COMPAT_PROJECTS, 'no']))
+    .addOption(
+      new Option('--import <project>', 'the load balancer in this cluster to import and replace').choices([
+        ...COMPAT_PROJECTS,
+        'no',
+      ]),
+    )
     .option('--host-address <address>', "this host's IP, as other hosts reach it")
     .option(
       '--service-ports-only <yes|no>',
@@ -97,7 +104,15 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
       new Option(
         '--join <host>',
         'join the host that runs "lbctl invite"; - reads the output of "lbctl invite --print" from standard input',
-      ).conflicts(['adminKubeconfig', 'server', 'addresses', 'import', 'hostAddress', 'servicePortsOnly', 'dryRun']),
+      ).conflicts([
+        'adminKubeconfig',
+        'server',
+        'addresses',
+        'import',
+        'hostAddress',
+        'servicePortsOnly',
+        'dryRun',
+      ]),
     )
     .action(async ({ join: host, ...options }: SetupOptions & { join?: string }) => {
       if (host === undefined) exitWith(await (await import('./setup/setup.ts')).setUp(options, io));
@@ -154,13 +169,23 @@ function addImportCommand(program: CliCommand, io: CliIo): void {
     .about(
       "convert another load balancer's configuration",
       'Prints a configuration for lbd, and lists the settings that have no equivalent.',
+      'Without files, it reads the cluster with your kubeconfig, and previews what happens to each Service. It changes nothing.',
     )
-    .example('lbctl import metallb metallb.yaml', 'lbctl import cilium --config-map cilium.yaml')
+    .example(
+      'lbctl import metallb --helm-values',
+      'lbctl import metallb metallb.yaml',
+      'lbctl import cilium --config-map cilium.yaml',
+    )
     .addArgument(new Argument('<project>', 'the load balancer to import from').choices(projects))
-    .argument('<file...>', 'its resources in YAML or JSON, as kubectl prints them; - for standard input')
+    .argument('[file...]', 'its resources in YAML or JSON, as kubectl prints them; - for standard input')
     .option('--config-map', 'print a ConfigMap for kubectl apply, which configures all hosts', false)
-    .action(async (project: ProjectName, files: readonly string[], { configMap }: { configMap: boolean }) =>
-      (await import('./import/import.ts')).importFiles(project, files, configMap, io),
+    .addOption(
+      new Option('--helm-values', "print values for lbd's Helm chart").default(false).conflicts('configMap'),
+    )
+    .option('--kubeconfig <file>', 'the kubeconfig of the cluster; default: $KUBECONFIG, or ~/.kube/config')
+    .option('--context <name>', 'the context of the kubeconfig; default: the current one')
+    .action(async (project: ProjectName, files: readonly string[], options: ImportOptions) =>
+      (await import('./import/command.ts')).runImport(project, files, options, io),
     );
 }
 
