@@ -206,7 +206,7 @@ async function diagnoseWithConfig(
     diagnosis,
     diagnoseApiServer(config, access, observedHost?.host.ownAddresses, isolationCause),
     fromDaemon('Members', ({ election }) => diagnoseMembers(election, problems, memberProbes)),
-    diagnoseOthers(programs, observedHost?.links ?? [], kubeProxy),
+    diagnoseOthers(programs, observedHost?.links ?? [], kubeProxy, status?.migration),
     fromDaemon('Wire', () => diagnoseWire(vipProbes, observedHost?.host.hasIpvs === true)),
     ...(returnPath === undefined ? [] : [fromDaemon(RETURN_PATH_TITLE, () => returnPath)]),
     ...(routers === undefined ? [] : [routers]),

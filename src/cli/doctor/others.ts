@@ -2,6 +2,8 @@
 
 import type { Config } from '../../config/types.ts';
 import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
+import { migrationText } from '../../daemon/status/migration-status.ts';
+import type { MigrationStatus } from '../../daemon/types.ts';
 import { ebpfProxyOf, hasCilium } from '../../iface/host/ebpf-proxy.ts';
 import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';
 import { portConflicts } from '../check/check-ports.ts';
@@ -40,14 +42,19 @@ export function hasRoutingDaemon(programs: readonly Program[]): boolean {
   return programs.some(({ name }) => ROUTING_DAEMONS.has(name));
 }
 
-/** Lists the other load balancers and the Service proxy. `kubeProxy` is kube-proxy's mode, if it reports one. */
-export function diagnoseOthers(programs: readonly Program[], links: Links, kubeProxy?: string): Diagnosis {
+/** Lists the other load balancers and the Service proxy. `kubeProxy` is kube-proxy's mode, if it reports one. During a migration, another one is expected. */
+export function diagnoseOthers(
+  programs: readonly Program[],
+  links: Links,
+  kubeProxy?: string,
+  migration?: MigrationStatus,
+): Diagnosis {
   const runningKnown = KNOWN_PROGRAMS.flatMap((kind) => {
     const program = programs.find(kind.matches);
     return program === undefined ? [] : [{ ...kind, pid: program.pid }];
   });
   const findings = runningKnown
-    .filter(({ servesServices }) => servesServices)
+    .filter(({ servesServices }) => servesServices && migration === undefined)
     .map(({ title, pid }) =>
       finding(
         'warning',
@@ -57,7 +64,11 @@ export function diagnoseOthers(programs: readonly Program[], links: Links, kubeP
   const otherVipManagers = runningKnown
     .filter(({ servesServices }) => !servesServices)
     .map(({ title }) => `${title} is also running`);
-  const summary = ['no other load balancer', ...otherVipManagers, proxyText(programs, links, kubeProxy)];
+  const summary = [
+    migration === undefined ? 'no other load balancer' : migrationText(migration),
+    ...otherVipManagers,
+    proxyText(programs, links, kubeProxy),
+  ];
   return { title: 'Others', summary: summary.join('; '), findings };
 }
 

@@ -373,6 +373,8 @@ test('diagnoseOthers() and portConflictFinding() name the programs that conflict
     said(diagnoseOthers([speaker], [], 'iptables')),
     /^WARNING Other LBs MetalLB's speaker is also running on this host \(pid 12\)/,
   );
+  const migration = { from: 'MetalLB', hosts: [], isReady: true, missing: [] };
+  assert.match(said(diagnoseOthers([speaker], [], 'iptables', migration)), /^ok .* ready for the switch/);
   assert.equal(
     said(diagnoseOthers([keepalived], [], 'nftables')),
     'ok Other LBs no other load balancer; keepalived is also running; kube-proxy in mode nftables',
