@@ -73,7 +73,7 @@ function definitionOf(kind: string): object {
 }
 
 test('lbctl import reads a real API server while the conversion webhook is down', {
-  skip: NO_HELM || missingPrograms('etcd', 'kube-apiserver', 'kubectl'),
+  skip: NO_HELM || missingPrograms('etcd', 'kube-apiserver'),
 }, async (t) => {
   const server = await startRealApiServer();
   t.after(() => server.close());

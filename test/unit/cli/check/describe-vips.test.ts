@@ -93,7 +93,7 @@ test('the preview says so if the NICs are those of a machine that is not a Node'
     assert.ok(parsed.ok);
     const web = service('web', { status: ['10.0.0.200'] });
     const services = [{ key: web.key, service: web, foreignFinalizers: [] }];
-    const host = { ...EMPTY_HOST, ownAddresses: new Set([ip as Ip]) };
+    const host = { ...EMPTY_HOST, ownAddresses: new Map([[ip as Ip, 'eth0']]) };
     return describeServices(parsed.value.config, { services, namespaces: undefined, nodes: NODES, host })
       .remarks[0]?.text;
   };
