@@ -25,7 +25,7 @@ export class AdoptionLab {
   }
 
   static async start(project: Compat[number], vips: readonly string[]): Promise<AdoptionLab> {
-    const gossip = 'insecure = true\ndiscover = "kubernetes"\nport = 7948';
+    const gossip = 'discover = "kubernetes"\nport = 7948';
     const toml = `[kubernetes]\ncompat = ["${project}"]`;
     const lab = new AdoptionLab(await Cluster.start({ hosts: 3, pool: POOL, toml, gossip }), vips);
     await using onError = new AsyncDisposableStack();
