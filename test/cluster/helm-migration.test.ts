@@ -29,7 +29,8 @@ const TIMERS = `--values <(echo '${JSON.stringify({ config: { gossip: parse(PATI
 
 const FORWARD = manualCommands('migrating.md', 'With Helm').flat();
 const BACK = manualCommands('migrating.md', 'Go back')[0] ?? [];
-const STATUS_AT = FORWARD.findIndex((command) => command.endsWith('lbctl status'));
+const STATUS = FORWARD.find((command) => command.endsWith('lbctl status')) ?? '';
+const STATUS_AT = FORWARD.indexOf(STATUS);
 
 type Site = {
   readonly cluster: RealCluster;
@@ -91,11 +92,7 @@ async function install(site: Site): Promise<void> {
   await admin.type(
     FORWARD.slice(0, STATUS_AT).map((command) => command.replace(/^helm install .*/, `$& ${TIMERS}`)),
   );
-  const status = await until('lbd to be ready for the switch', async () => {
-    const printed = await admin.type(FORWARD.slice(STATUS_AT, STATUS_AT + 1));
-    assert.match(printed, /(?<!not )ready for the switch/);
-    return printed;
-  });
+  const status = await awaitOutput(admin, STATUS, /ready for the switch/);
   for (const [vip, { name }] of owners)
     assert.match(status, new RegExp(`${vip}\\b.*served by MetalLB on ${name}`));
   await assertNoProblems(site);
@@ -104,6 +101,7 @@ async function install(site: Site): Promise<void> {
 async function switchOver(site: Site): Promise<void> {
   const { cluster, admin, owners } = site;
   await admin.type(FORWARD.slice(STATUS_AT + 1, -1));
+  await awaitOutput(admin, STATUS, /^(?!.*running beside MetalLB)/s);
   for (const [vip, { name }] of owners) assert.equal((await cluster.ownerOf(vip)).name, name, vip);
   for (const node of cluster.others(cluster.first))
     await until(`the BGP session of lbd on ${node.name}`, async () =>
@@ -113,7 +111,8 @@ async function switchOver(site: Site): Promise<void> {
 }
 
 async function goBack({ cluster, admin }: Site): Promise<void> {
-  await admin.type(BACK);
+  for (const command of BACK)
+    await (command === STATUS ? awaitOutput(admin, STATUS, /running beside MetalLB/) : admin.type([command]));
   await waitForEqual(() => pidsOf(cluster.nodes), [0, 0, 0], 'lbd to stop on all nodes');
   for (const node of cluster.nodes)
     for (const vip of VIPS) assert.equal(await node.has(vip), false, `${vip} is left on ${node.name}`);
@@ -123,6 +122,15 @@ async function uninstallMetalLb(site: Site): Promise<void> {
   await site.admin.type(FORWARD.slice(-1));
   await waitForEqual(() => site.metalLb.runningSpeakers, 0, 'the speakers to exit');
   await assertNoProblems(site);
+}
+
+/** Repeats a command until its output matches, as the page tells its reader to. */
+function awaitOutput(admin: Administrator, command: string, pattern: RegExp): Promise<string> {
+  return until(`"${command}" to print ${pattern}`, async () => {
+    const printed = await admin.type([command]);
+    assert.match(printed, pattern);
+    return printed;
+  });
 }
 
 /** Routed connections only give a figure, because the gap between two BGP sessions depends on the machine's speed. */
