@@ -29,11 +29,11 @@ describe('the previous load balancer is still installed', { skip: SKIP }, () => 
     }
   }
 
-  async function untilServable(): Promise<void> {
+  async function untilServable(vips: readonly string[]): Promise<void> {
     for (const { name } of SHARERS)
       await waitForEqual(
         async () => (await cluster.lab.api.getService(name)).status?.loadBalancer?.ingress,
-        VIPS.map((ip) => ({ ip, ipMode: 'VIP' })),
+        vips.map((ip) => ({ ip, ipMode: 'VIP' })),
         `the VIPs in the status of ${name}`,
       );
   }
@@ -57,12 +57,13 @@ describe('the previous load balancer is still installed', { skip: SKIP }, () => 
   });
   after(() => cluster?.close());
 
-  test('adopted VIPs get the mode that kube-proxy serves, and keep their order', untilServable);
+  test('adopted VIPs get the mode that kube-proxy serves, and keep their order', () => untilServable(VIPS));
 
   test('Services keep their shared VIPs when its controller clears all statuses', async () => {
     const owner = await cluster.ownerOf(VIP);
     await writeStatuses(null);
-    await untilServable();
+    // A restored status has the order of spec.ipFamilies.
+    await untilServable(VIPS.toReversed());
     assert.deepEqual(
       cluster.lbd(owner).logs.filter(({ event, ip }) => event === 'address.dropped' && ip === VIP),
       [],
@@ -86,8 +87,6 @@ describe('the previous load balancer is still installed', { skip: SKIP }, () => 
       await cluster.lbd(host).stop();
       await host.run([...lbdCommand('lbd', BINARY), 'cleanup']);
       if (host !== others.at(-1)) await sleep(WATCH_MS);
-      if (process.env['X'])
-        for (const o of others) console.log(o.name, JSON.stringify(cluster.lbd(o).logs.slice(-5)));
       assert.deepEqual(acquisitions(), earlier);
       assert.deepEqual(await cluster.holders(VIP), []);
     }

@@ -9,7 +9,6 @@ const DEPLOYMENTS = '/apis/apps/v1/namespaces/metallb-system/deployments';
 const DROP_IN = '/etc/lbd.d/setup-import.toml';
 const SETUP = ['setup', '--yes', '--admin-kubeconfig', '/root/admin.conf'];
 const STOP = 'kubectl -n metallb-system scale deployment controller --replicas=0';
-const MEMBERLIST = `require('node:dgram').createSocket('udp4').bind(7946, process.argv[1], () => console.log('listening'));`;
 const CONFIG = `
 peers: [{ peer-address: 10.77.0.1, peer-asn: 64501, my-asn: 64500, password: s3cret }]
 address-pools:
@@ -57,7 +56,6 @@ describe('lbctl setup beside MetalLB', { skip: SKIP }, () => {
 
   test('--dry-run shows the preview, the notes and the commands, and writes nothing', async () => {
     const { code, stdout, stderr } = await h1.lbctl([...SETUP, '--dry-run']);
-    if (process.env['X']) console.log(stdout, stderr);
     assert.deepEqual([code, stderr], [0, '']);
     for (const text of [
       'default/web: 10.77.0.105',
@@ -87,7 +85,6 @@ describe('lbctl setup beside MetalLB', { skip: SKIP }, () => {
     await h1.host.writeFile(passwordFile, 's3cret\n', 0o640);
     await h1.host.run(['chgrp', 'lbd', passwordFile]);
     const second = await h1.lbctl(SETUP);
-    if (process.env['X']) console.log(second.stdout, second.stderr);
     assert.equal(second.code, 1);
     assert.ok(second.stderr.endsWith(`  ${STOP}\n`), second.stdout + second.stderr);
     assert.match((await h1.lbctl(['setup', '--yes'])).stderr, /use --admin-kubeconfig/);
