@@ -9,6 +9,7 @@ const DEPLOYMENTS = '/apis/apps/v1/namespaces/metallb-system/deployments';
 const DROP_IN = '/etc/lbd.d/setup-import.toml';
 const SETUP = ['setup', '--yes', '--admin-kubeconfig', '/root/admin.conf'];
 const STOP = 'kubectl -n metallb-system scale deployment controller --replicas=0';
+const MEMBERLIST = `require('node:dgram').createSocket('udp4').bind(7946, process.argv[1], () => console.log('listening'));`;
 const CONFIG = `
 peers: [{ peer-address: 10.77.0.1, peer-asn: 64501, my-asn: 64500, password: s3cret }]
 address-pools:
