@@ -57,7 +57,6 @@ describe('lbctl setup beside MetalLB', { skip: SKIP }, () => {
 
   test('--dry-run shows the preview, the notes and the commands, and writes nothing', async () => {
     const { code, stdout, stderr } = await h1.lbctl([...SETUP, '--dry-run']);
-    if (process.env['X']) console.log(stdout, stderr);
     assert.deepEqual([code, stderr], [0, '']);
     for (const text of [
       'default/web: 10.77.0.105',
@@ -87,7 +86,6 @@ describe('lbctl setup beside MetalLB', { skip: SKIP }, () => {
     await h1.host.writeFile(passwordFile, 's3cret\n', 0o640);
     await h1.host.run(['chgrp', 'lbd', passwordFile]);
     const second = await h1.lbctl(SETUP);
-    if (process.env['X']) console.log(second.stdout, second.stderr);
     assert.equal(second.code, 1);
     assert.ok(second.stderr.endsWith(`  ${STOP}\n`), second.stdout + second.stderr);
     assert.match((await h1.lbctl(['setup', '--yes'])).stderr, /use --admin-kubeconfig/);
