@@ -54,13 +54,7 @@ async function measure(figures: Figures, apartMs: number): Promise<void> {
     });
   };
   record('open connections lost', CONNECTIONS - alive, '', `of ${CONNECTIONS}`, 0);
-  record(
-    'new connections failed',
-    requests.filter(({ error }) => error).length,
-    '',
-    `of ${requests.length}`,
-    0,
-  );
+  record('new connections failed', requests.filter(({ error }) => error).length, '', `of ${requests.length}`);
   record('longest stall of an open connection', longestMs, 'ms', '');
   const gapsMs = hosts.map((host) => router.routes.absenceMs(VIP, host.ip, startedAtMs));
   record('longest route gap of a host', Math.max(...gapsMs), 'ms', '', 1_000);

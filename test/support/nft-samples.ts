@@ -8,6 +8,7 @@ import { packetTestTable as packetTrialTable } from '../../src/daemon/features/c
 import { replaceTables } from '../../src/daemon/features/dead-nodes/redirect-table.ts';
 import { replaceEgressTable } from '../../src/daemon/features/egress/egress-table.ts';
 import { RelayTable } from '../../src/daemon/features/mtu-relay/relay-table.ts';
+import { createDelayTables, setDelayedVips } from '../../src/daemon/features/reset-delay/delay-table.ts';
 import { replaceArpTable } from '../../src/daemon/features/service-ports-only/arp-table.ts';
 import {
   changeFilter,
@@ -123,6 +124,8 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
       mappingIndex: 0,
     })),
   );
+  yield* createDelayTables();
+  yield* setDelayedVips(all.map(({ vip }) => vip));
   yield* replaceFreeAddressTables({
     aggregates: all.flatMap(({ ranges }) => ranges),
     routerNics: nics.map(({ name }) => name),
@@ -186,10 +189,15 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
   );
 
   // The sets that only packets fill.
-  yield* new NftTable(NFPROTO_INET, 'lbd-api').add('own-ports', [{ key: Uint8Array.of(200, 0) }]);
+  yield* new NftTable(NFPROTO_INET, 'lbd-api').add('own-ports', [
+    { key: Uint8Array.of(200, 0), timeoutMs: TIMEOUT_MS },
+  ]);
   for (const { family, vip, other } of all) {
     const elements = [{ key: ipToBytes(vip) }];
     yield* new NftTable(FAMILIES[family].family, 'lbd-served').add('connections', elements);
     yield* new NftTable(NFPROTO_NETDEV, 'lbd').add(chainTo(other), elements);
+    const client = { key: Uint8Array.of(...ipToBytes(other), 200, 0, 0, 0), timeoutMs: TIMEOUT_MS };
+    for (const set of ['delayed', 'seen'])
+      yield* new NftTable(FAMILIES[family].family, 'lbd-migration').add(set, [client]);
   }
 }

@@ -5,6 +5,7 @@ import { connectionForwardingFeature } from '../features/connection-forwarding/f
 import { deadNodesFeature } from '../features/dead-nodes/feature.ts';
 import { egressFeature } from '../features/egress/feature.ts';
 import { mtuRelayFeature } from '../features/mtu-relay/feature.ts';
+import { resetDelayFeature } from '../features/reset-delay/feature.ts';
 import { servicePortsOnlyFeature } from '../features/service-ports-only/feature.ts';
 import { spreadFeature } from '../features/spread/feature.ts';
 
@@ -19,5 +20,6 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
     egressFeature(core, forwarding.peers),
     deadNodesFeature(core),
     mtuRelayFeature(core),
+    resetDelayFeature(core),
   ]);
 }

@@ -347,6 +347,11 @@ export const LOG_EVENTS = {
     remedy:
       'if large responses hang, use a kernel with the modules `nf_tables`, `nft_limit`, `nft_dup_ipv4` and `nft_dup_ipv6`, or clamp the MSS on the router',
   },
+  'reset-delay.unavailable': {
+    level: 'warn',
+    text: 'connections to routed VIPs may be reset when lbd takes the BGP sessions over, because the kernel rejected the nftables rules: {error}',
+    remedy: 'load the kernel modules `nf_tables` and `nft_ct`, and restart lbd before the switch',
+  },
   'source-routing.failed': { level: 'warn', text: 'cannot set routing rules: {error}', remedy: RUN_STATUS },
   'neighbours.full': {
     level: 'warn',

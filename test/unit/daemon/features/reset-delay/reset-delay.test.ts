@@ -1,0 +1,51 @@
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { LINGER_MS, ResetDelay } from '../../../../../src/daemon/features/reset-delay/io/reset-delay.ts';
+import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import { buildVipPlan } from '../../../builders/vip-plan.ts';
+
+function setUp(t: TestContext, kernelError?: string) {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const socket = {
+    isOpen: false,
+    async change() {
+      this.isOpen = true;
+      return kernelError;
+    },
+    async close() {
+      this.isOpen = false;
+    },
+  };
+  const warn = t.mock.fn();
+  const delay = new ResetDelay(socket, { ...SILENT_LOGGER, warn });
+  const hasRulesAfter = async (ms: number, other: 'waits' | 'switched' | 'died waiting') => {
+    const { snapshot } = buildVipPlan().hosts;
+    const facts = { awaitsBgpSession: other !== 'switched' };
+    const others = [{ ...snapshot.self, name: 'h2', isUsable: other !== 'died waiting', facts }];
+    const hosts = new EligibleHosts({ ...snapshot, others });
+    delay.apply(buildVipPlan({ hosts, addresses: [{ ip: '203.0.113.1' as Ip, kind: 'virtual' }] }));
+    t.mock.timers.tick(ms);
+    await nextTurn();
+    return socket.isOpen;
+  };
+  return { hasRulesAfter, warn };
+}
+
+test('the rules exist while any live host waits for a BGP session, and a little longer', async (t) => {
+  const { hasRulesAfter } = setUp(t);
+  assert.equal(await hasRulesAfter(0, 'died waiting'), false);
+  for (let round = 0; round < 2; round++) {
+    assert.equal(await hasRulesAfter(2 * LINGER_MS, 'waits'), true);
+    assert.equal(await hasRulesAfter(LINGER_MS - 1, 'switched'), true);
+  }
+  assert.equal(await hasRulesAfter(1, 'switched'), false);
+});
+
+test('rules that the kernel rejects cause one warning', async (t) => {
+  const { hasRulesAfter, warn } = setUp(t, 'not supported');
+  for (let round = 0; round < 2; round++) assert.equal(await hasRulesAfter(0, 'waits'), false);
+  assert.equal(warn.mock.callCount(), 1);
+});
