@@ -26,8 +26,9 @@ function recorded(): RuleTest['input_series'] {
 test('on three healthy hosts no alert finds anything, and every selector and panel does', {
   skip: SKIP,
 }, () => {
-  // These have series only during an incident.
-  const incidents = /^(?:ALERTS|lbd_member_dead|lbd_member_removed|lbd_services)$/;
+  // These have series only during an incident or a migration.
+  const incidents =
+    /^(?:ALERTS|lbd_member_dead|lbd_member_removed|lbd_bgp_session_wait_seconds|lbd_services)$/;
   const selectors = new Set(
     QUERIES.flatMap(({ text }) => selectorsOf(text))
       .filter(({ metric }) => !incidents.test(metric))

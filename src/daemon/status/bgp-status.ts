@@ -165,7 +165,9 @@ export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): 
     const router = { peer, address: address === peer ? undefined : address };
     if (state === 'established') return problemIf('bgp-routes', reason, router);
     if (heldBy !== undefined)
-      return sinceMs < PREDECESSOR_WARNING_MS ? [] : problem('bgp-session-held', { ...router, heldBy });
+      return sinceMs < PREDECESSOR_WARNING_MS
+        ? []
+        : problem('bgp-session-held', { ...router, predecessor: heldBy });
     const args = { ...router, reason: reason ?? 'no answer yet' };
     if (uptimeMs >= SESSION_TIMEOUT_MS) return problem('bgp-session', args);
     return hasSession || uptimeMs < STARTUP_GRACE_MS ? [] : problem('bgp-starting', args);

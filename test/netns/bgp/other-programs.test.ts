@@ -1,13 +1,20 @@
 import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 import { test } from 'node:test';
-import { OtherSpeakers, type SessionEndpoints, udpPortHolder } from '../../../src/bgp/io/other-programs.ts';
+import {
+  findOtherSession,
+  OtherSpeakers,
+  type SessionEndpoints,
+  udpPortHolder,
+} from '../../../src/bgp/io/other-programs.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { instant } from '../../../src/lib/time.ts';
 import { AF_INET, SOCK_DGRAM } from '../../../src/sys/constants.ts';
 import { sockaddrInet } from '../../../src/sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../src/sys/sockets/socket.ts';
+import { waitFor } from '../../support/wait.ts';
 import { enterOwnNamespace, ip, SKIP } from '../own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);
@@ -55,3 +62,40 @@ test('lbd names the user of a UDP port', { skip: SKIP }, (t) => {
   assert.match(udpPortHolder(3784), /^user root .* 3784$/);
   assert.match(udpPortHolder(4784), /^another program .* 4784$/);
 });
+
+for (const [source, router, zone] of [
+  ['127.0.0.11', '127.0.0.12', ''],
+  ['fd77::11', 'fd77::12', ''],
+  ['fe80::11', 'fe80::12', '%lo'],
+] as [Ip, Ip, string][])
+  for (const opener of ['host', 'router'])
+    test(`lbd follows another program's session with ${router} that the ${opener} opened`, {
+      skip: SKIP,
+    }, async (t) => {
+      ip('link set lo up');
+      for (const address of [source, router]) ip(`addr replace ${address} dev lo`);
+      const [from, to, port] = opener === 'host' ? [source, router, 1_179] : [router, source, 179];
+      const server = createServer().listen(port, to + zone);
+      t.after(() => server.close());
+      const accepted = once(server, 'connection');
+      await once(server, 'listening');
+      const outgoing = connect({ host: to + zone, port, localAddress: from + zone });
+      const [[incoming]] = await Promise.all([accepted, once(outgoing, 'connect')]);
+      const [ofHost, ofRouter] = opener === 'host' ? [outgoing, incoming] : [incoming, outgoing];
+      t.after(() => [ofHost, ofRouter].map((socket) => socket.destroy()));
+      const addresses = { source, router, scopeId: zone === '' ? 0 : 1 };
+      const find = (changes = {}) => findOtherSession({ ...addresses, ...changes }, 1_179);
+      assert.equal(find(), undefined, 'the socket belongs to this process');
+
+      const program = spawn('sleep', ['infinity'], { stdio: [ofHost, 'ignore', 'ignore'] });
+      t.after(() => program.kill());
+      await once(ofHost.destroy(), 'close');
+      const session = find();
+      assert.equal(session?.isOpen(), true);
+      assert.equal(find({ source: '127.0.0.13' }), undefined);
+      assert.equal(find({ scopeId: 7 }), undefined);
+
+      ofRouter.end();
+      await waitFor(() => !session.isOpen(), { describe: 'a half-closed session to count as free' });
+      assert.equal(find(), undefined);
+    });

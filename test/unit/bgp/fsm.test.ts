@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import {
+  initialSession,
   type SessionEffect,
   type SessionEvent,
   type SessionState,
   sessionDeadline,
+  stepSession,
 } from '../../../src/bgp/fsm.ts';
 import { cease } from '../../../src/bgp/notification.ts';
 import { encodeOpen } from '../../../src/bgp/open.ts';
@@ -496,4 +498,18 @@ describe('the session machine', () => {
       assert.equal(session.state.lastEnd?.reason, `the peer closed the session: ${text}`);
     }
   });
+});
+
+test('a deferred session has no timer, and retries quickly while it takes over from another program', () => {
+  const now = instant(0);
+  const stateAfter = (isTakingOver: boolean, event: SessionEvent) => {
+    const context = { now, random: () => 0, settings: { own: OWN, peerAsn: undefined, isTakingOver } };
+    const { state } = stepSession({ ...initialSession(now), failures: 9 }, { kind: 'started' }, context);
+    return stepSession(state, event, context).state;
+  };
+  assert.deepEqual(stateAfter(false, { kind: 'deferred' }), initialSession(now));
+  const refused = { kind: 'disconnected', reason: 'connection refused' } as const;
+  assert.equal(sessionDeadline(stateAfter(true, refused)), 100);
+  assert.equal(sessionDeadline(stateAfter(false, refused)), 1_000);
+  assert.equal(sessionDeadline(stateAfter(true, { kind: 'malformed', error: MALFORMED })), 1_000);
 });

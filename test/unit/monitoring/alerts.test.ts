@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { programs } from '../../../scripts/debian/commands.ts';
 import { problemsPage } from '../../../scripts/reference/problems.ts';
+import { PREDECESSOR_WARNING_MS } from '../../../src/lib/compat.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
 import { type RuleTest, SKIP, testRules } from './promtool.ts';
 import { PANEL_QUERIES } from './queries.ts';
@@ -48,6 +49,14 @@ function alone(host: string, held: readonly string[], missing: number, session?:
     [`lbd_addresses@${host}{state="unserved"}`]: `${missing}x9`,
     [`lbd_addresses_unlisted@${host}`]: '0x9',
     ...(session !== undefined && { [`lbd_bgp_session_up@${host}{peer="tor"}`]: session }),
+  };
+}
+
+/** A host whose only BGP session the old load balancer has had for so long. */
+function waiting(forMs: number): Series {
+  return {
+    ...alone('h1', [ROUTED], 0, '0x9'),
+    'lbd_bgp_session_wait_seconds@h1{peer="tor"}': `${forMs / 1_000}x9`,
   };
 }
 
@@ -158,6 +167,7 @@ const HARMLESS: readonly Case[] = [
     series: { ...alone('h1', [ROUTED], 0, '0x9'), 'lbd_bgp_session_up@h1{peer="spine"}': '1x9' },
     atMinute: 6,
   },
+  { title: 'the old load balancer has the session', series: waiting(PREDECESSOR_WARNING_MS), atMinute: 6 },
   { title: 'the only host restarts', series: alone('h1', [ROUTED], 0, '1 1 0 1x6'), atMinute: 6 },
   { title: 'a layer 2 VIP needs no session', series: alone('h1', [LAYER_2], 0, '0x9'), atMinute: 6 },
 ];
@@ -380,7 +390,17 @@ const CASES = {
       labels: { peer: 'tor' },
       says: { summary: 'BGP sessions with peer "tor" that are down: 2.', hosts: 'h1, h3' },
     },
+    alsoFiring: [
+      {
+        title: 'the wait for the old load balancer lasts',
+        series: waiting(PREDECESSOR_WARNING_MS),
+        atMinute: 2,
+        labels: { peer: 'tor' },
+        says: { summary: 'BGP sessions with peer "tor" that are down: 1.', hosts: 'h1' },
+      },
+    ],
     quiet: [
+      { title: 'a migration is under way', series: waiting(PREDECESSOR_WARNING_MS - 1_000), atMinute: 6 },
       {
         title: 'lbd restarts on one host after the other',
         series: {

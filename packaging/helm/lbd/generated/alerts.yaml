@@ -42,7 +42,8 @@ groups:
               max without (instance, host, hostname, node, kind, interface) (
                 lbd_address_info{kind="local"}
                 or
-                lbd_address_info unless ignoring (ip, kind, interface) max without (peer) (lbd_bgp_session_up) == 0
+                lbd_address_info unless ignoring (ip, kind, interface)
+                max without (peer) (lbd_bgp_session_wait_seconds + 1 or lbd_bgp_session_up) == 0
               )
             ) > 0
           )
@@ -156,10 +157,12 @@ groups:
           help: /usr/share/doc/lbd/reference/problems.md#isolated
 
       # One alert per peer. The offset requires the same session to be down, so a rolling restart does not fire it.
+      # During a migration, the old load balancer may have the session for an hour.
       - alert: LbdBgpSessionDown
         expr: |
           count without (instance, host, hostname, node) (
             lbd_bgp_session_up == 0 and lbd_bgp_session_up offset 1m == 0
+            unless lbd_bgp_session_wait_seconds < 3600
             unless ignoring (peer) lbd_drained == 1
           )
         for: 1m
@@ -169,7 +172,7 @@ groups:
           description: A BGP session has been down for two minutes on a host that is not drained.
           hosts: >-
             {{ $of := "" }}{{ range $name, $value := $labels }}{{ $of = printf "%s%s=%q," $of $name $value }}{{ end -}}
-            {{ range $index, $host := query (printf "lbd_bgp_session_up{%[1]s} == 0 and lbd_bgp_session_up{%[1]s} offset 1m == 0 unless ignoring (peer) lbd_drained == 1" $of) | sortByLabel "instance" -}}
+            {{ range $index, $host := query (printf "lbd_bgp_session_up{%[1]s} == 0 and lbd_bgp_session_up{%[1]s} offset 1m == 0 unless lbd_bgp_session_wait_seconds < 3600 unless ignoring (peer) lbd_drained == 1" $of) | sortByLabel "instance" -}}
             {{ if $index }}, {{ end }}{{ $host.Labels.instance }}{{ end }}
           command: lbctl bgp
           help: /usr/share/doc/lbd/reference/problems.md#bgp-session

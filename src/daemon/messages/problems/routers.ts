@@ -21,7 +21,7 @@ export const ROUTER_PROBLEMS = {
   },
   'bgp-session-held': {
     severity: 'warning',
-    text: 'BGP: another program on this host has had the session with {peer}< ({address})> for over an hour: if it is {heldBy}, finish the migration; otherwise set a different source',
+    text: 'BGP: another program on this host has had the session with {peer}< ({address})> for over an hour: if it is {predecessor}, finish the migration; otherwise set a different source',
     remedy: 'lbctl bgp',
     subjects: ['peer'],
     meaning:

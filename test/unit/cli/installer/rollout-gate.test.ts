@@ -11,6 +11,7 @@ type Host = {
   readonly reachable?: boolean;
   readonly configMap?: { readonly revision?: string; readonly refused?: string };
   readonly sessions?: Readonly<Record<string, BgpPeerStatus['state']>>;
+  readonly heldBy?: string;
   readonly problems?: StatusDocument['problems'];
 };
 
@@ -18,7 +19,7 @@ function statusOf(host: Host = {}): StatusDocument {
   const { peer = 'alive', allocator = 'self', reachable = true, configMap = { revision: 'a' } } = host;
   const { config, kubernetes } = statusDocument();
   const peers = Object.entries(host.sessions ?? {}).map(
-    ([name, state]) => ({ name, state }) as BgpPeerStatus,
+    ([name, state]) => ({ name, state, heldBy: host.heldBy }) as BgpPeerStatus,
   );
   return statusDocument({
     config: { ...config, configMap: { name: 'kube-system/lbd', ...configMap } },
@@ -69,4 +70,11 @@ test('a rejected or missing ConfigMap stops the rollout, with its cause', () => 
   const problems = [{ severity: 'error', code: 'config-map-refused', text: 'pools overlap' }] as const;
   assert.equal(blockers({}, { configMap: { revision: 'a', refused: 'b' }, problems }), 'pools overlap');
   assert.match(blockers(undefined, { configMap: {} }), /has not applied its ConfigMap/);
+});
+
+test('a session that the old load balancer has counts as working, at an installation and an upgrade', () => {
+  const waiting: Host = { sessions: { tor: 'idle' }, heldBy: 'MetalLB' };
+  assert.equal(blockers(undefined, waiting), '');
+  assert.equal(blockers(waiting, waiting), '');
+  assert.match(blockers(waiting, { sessions: { tor: 'idle', spine: 'established' } }), /session with tor/);
 });

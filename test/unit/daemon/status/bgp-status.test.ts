@@ -3,7 +3,8 @@ import { test } from 'node:test';
 import type { PeerView } from '../../../../src/bgp/io/speaker-status.ts';
 import { listConfig } from '../../../../src/config/io/load.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
-import { locationOfSetting, peerStatus } from '../../../../src/daemon/status/bgp-status.ts';
+import { bgpProblems, locationOfSetting, peerStatus } from '../../../../src/daemon/status/bgp-status.ts';
+import { PREDECESSOR_WARNING_MS } from '../../../../src/lib/compat.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
 
@@ -46,4 +47,17 @@ test('the status of a peer gives the line of the setting that prevents its sessi
   const held = 'the peer ended the session: unacceptable hold time';
   assert.equal(reasonOf(held, { text: held, setting: 'hold_time' }), held, 'the default is in no line');
   assert.equal(reasonOf('connection refused', undefined), 'connection refused');
+});
+
+test('waiting for the old load balancer is no problem until it has lasted, and then a warning', () => {
+  const view = { ...peerWithout('refused', undefined), wait: { heldBy: 'MetalLB', since: instant(0) } };
+  const problemsAt = (ms: number) => bgpProblems([peerStatus(view, instant(ms))], ms);
+  assert.equal(peerStatus(view, NOW).heldBy, 'MetalLB');
+  for (const ms of [5_000, PREDECESSOR_WARNING_MS - 1]) assert.deepEqual(problemsAt(ms), []);
+  const [warning] = problemsAt(PREDECESSOR_WARNING_MS);
+  assert.deepEqual([warning?.code, warning?.severity], ['bgp-session-held', 'warning']);
+  assert.match(
+    warning?.text ?? '',
+    /if it is MetalLB, finish the migration; otherwise set a different source/,
+  );
 });

@@ -22,6 +22,7 @@ test('decodeSockets() reads addresses, ports and users, up to the end', () => {
       ifIndex: 0,
       uid: 112,
       inode: 2,
+      isEstablished: true,
     },
     {
       local: { ip: 'fd77::1', port: 179 },
@@ -29,6 +30,7 @@ test('decodeSockets() reads addresses, ports and users, up to the end', () => {
       ifIndex: 5,
       uid: 0,
       inode: 3,
+      isEstablished: true,
     },
   ];
   const sockets = `${header('1400', 88)} ${V4} ${header('1400', 88)} ${V6}`;

@@ -1,0 +1,76 @@
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import { POLL_EVERY_MS, SessionWait, TAKE_OVER_MS } from '../../../../src/bgp/io/session-wait.ts';
+import { instant } from '../../../../src/lib/time.ts';
+
+function besideOldSpeaker(t: TestContext, hadOwnSession = false) {
+  t.mock.timers.enable({ apis: ['setInterval', 'Date'] });
+  const host = { isOpen: true, scans: 0, connects: 0 };
+  const wait = new SessionWait({
+    findOtherSession: () => {
+      host.scans += 1;
+      return host.isOpen ? { isOpen: () => host.isOpen } : undefined;
+    },
+    hadOwnSession,
+    onOwnSession: () => {},
+    onChange: () => {},
+    now: () => instant(Date.now()),
+  });
+  const attempt = () => {
+    if (!wait.defers(attempt)) host.connects += 1;
+  };
+  const endOldSession = () => {
+    host.isOpen = false;
+    t.mock.timers.tick(POLL_EVERY_MS);
+  };
+  return { host, wait, attempt, endOldSession };
+}
+
+test('lbd scans the sockets once while it waits, and connects at the first poll after the old session', (t) => {
+  const { host, wait, attempt, endOldSession } = besideOldSpeaker(t);
+  attempt();
+  t.mock.timers.tick(60_000);
+  attempt();
+  assert.deepEqual([host.scans, host.connects, wait.awaitedSince], [1, 0, 0]);
+  endOldSession();
+  assert.deepEqual([host.connects, wait.isTakingOver, wait.awaitedSince], [1, true, 0]);
+  wait.established();
+  assert.deepEqual([wait.isTakingOver, wait.awaitedSince], [false, undefined]);
+});
+
+test('the session counts as down if the router keeps refusing lbd', (t) => {
+  const { wait, attempt, endOldSession } = besideOldSpeaker(t);
+  attempt();
+  endOldSession();
+  t.mock.timers.tick(TAKE_OVER_MS);
+  assert.deepEqual([wait.isTakingOver, wait.awaitedSince], [false, undefined]);
+});
+
+test('the same wait goes on if the old speaker reconnects first', (t) => {
+  const { host, wait, attempt, endOldSession } = besideOldSpeaker(t);
+  attempt();
+  endOldSession();
+  host.isOpen = true;
+  attempt();
+  t.mock.timers.tick(TAKE_OVER_MS);
+  assert.deepEqual([host.connects, wait.isBlocked, wait.awaitedSince], [1, true, 0]);
+});
+
+test('after its own session lbd yields only to a program that displaced it, and that is not healthy', (t) => {
+  const { host, wait, attempt, endOldSession } = besideOldSpeaker(t, true);
+  attempt();
+  assert.deepEqual([host.scans, host.connects], [0, 1]);
+  wait.established();
+  attempt();
+  assert.deepEqual([host.connects, wait.isBlocked, wait.awaitedSince], [1, true, undefined]);
+  endOldSession();
+  assert.equal(host.connects, 2);
+});
+
+test('a removed peer does not connect when the old session ends', (t) => {
+  const { host, wait, attempt, endOldSession } = besideOldSpeaker(t);
+  attempt();
+  wait.close();
+  endOldSession();
+  assert.equal(host.connects, 0);
+});
