@@ -15,6 +15,8 @@ type Dialect = {
   readonly ignore?: string;
   /** The finalizer that this load balancer adds to Services. It blocks their deletion once its controller is uninstalled. */
   readonly finalizer?: string;
+  /** Its layer 2 VIPs are addresses on a NIC. The others only answer ARP and NDP for them. */
+  readonly addsVipsToNics?: true;
 };
 
 /** The current and the old host name annotation of external-dns. lbd stores the first valid name with the VIP in an external IPAM. */
@@ -25,13 +27,14 @@ export const HOST_NAME_ANNOTATIONS = [
 
 export const DIALECTS: Readonly<Record<Compat[number], Dialect>> = {
   metallb: {},
-  purelb: { classes: ['purelb.io/purelb', 'purelb.io/purelbv2'] },
+  purelb: { classes: ['purelb.io/purelb', 'purelb.io/purelbv2'], addsVipsToNics: true },
   openelb: { sharesRequestedVips: true, finalizer: 'finalizer.lb.kubesphere.io/v1alpha1' },
   'kube-vip': {
     sharesRequestedVips: true,
     classes: ['kube-vip.io/kube-vip-class'],
     ignore: 'kube-vip.io/ignore',
     finalizer: 'service.kubernetes.io/load-balancer-cleanup',
+    addsVipsToNics: true,
   },
   cilium: { classes: ['io.cilium/l2-announcer', 'io.cilium/bgp-control-plane'] },
 };

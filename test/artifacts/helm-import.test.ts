@@ -112,7 +112,11 @@ test('lbctl import reads a real API server while the conversion webhook is down'
   const { stdout, stderr } = await lbctlImport(['metallb', '--helm-values'], { KUBECONFIG });
 
   assert.match(stderr, /default\/api: 192\.0\.2\.1 of pool "routed" will probably be routed$/m);
-  const rendered = await render(stdout, ['--set', 'prometheus.podMonitor.enabled=true']);
+  const listen = /listen: "(.*)"/.exec(stderr)?.[1];
+  const rendered = await render(stdout, [
+    '--set',
+    `prometheus.podMonitor.enabled=true,config.metrics.listen=${listen}`,
+  ]);
   assert.match(JSON.stringify(find(rendered, 'PodMonitor')), /:7475"/);
   const pod = at(find(rendered, 'DaemonSet'), 'spec.template.spec');
   assert.deepEqual([at(pod, 'nodeSelector'), at(pod, 'tolerations')], [{ on: 'yes' }, undefined]);

@@ -25,7 +25,7 @@ export class AdoptionLab {
   }
 
   static async start(project: Compat[number], vips: readonly string[]): Promise<AdoptionLab> {
-    const gossip = 'discover = "kubernetes"\nport = 7948';
+    const gossip = () => 'discover = "kubernetes"\nport = 7948\nkey_file = "/etc/lbd/gossip.keys"';
     const toml = `[kubernetes]\ncompat = ["${project}"]`;
     const lab = new AdoptionLab(await Cluster.start({ hosts: 3, pool: POOL, toml, gossip }), vips);
     await using onError = new AsyncDisposableStack();
@@ -37,6 +37,8 @@ export class AdoptionLab {
 
   async #createServices(): Promise<void> {
     const { hosts, lab } = this.cluster;
+    const keys = await this.cluster.writeKeys(lab.host('h1'), '/etc/lbd/gossip.keys');
+    for (const host of hosts.slice(1)) await host.writeFile('/etc/lbd/gossip.keys', keys);
     await this.cluster.createNodes();
     const nodes = await Nodes.start(hosts);
     await nodes.serve(Object.fromEntries(this.#vips.map((ip) => [ip, 'Local'])));

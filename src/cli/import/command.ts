@@ -4,12 +4,13 @@ import { ApiClient, ApiError } from '../../kube/io/api-client.ts';
 import { now } from '../../kube/io/get-once.ts';
 import { serviceItem } from '../../kube/objects.ts';
 import { ALLOCATED } from '../../kube/types.ts';
+import { DIALECTS } from '../../lib/compat.ts';
 import { renderReport } from '../check/check-report.ts';
 import { type CliIo, UsageError } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
 import { type ClusterResources, freeGossipPort, readCluster, usedPortsOf } from './cluster.ts';
 import { importError, readFiles } from './files.ts';
-import { metricsTable, renderHelmValues } from './helm-values.ts';
+import { noteMetricsPort, renderHelmValues } from './helm-values.ts';
 import { convert, renderWarnings } from './import.ts';
 import { previewOf } from './preview.ts';
 import { reportHostTables } from './programs.ts';
@@ -88,14 +89,14 @@ function tablesOf(
       `expected a pool or a BGP peer in resources of ${project.title} (${kindsOf(project.types)}), got none`,
     );
   }
-  if (warnings.isForHelm && project.addsVipsToNics) {
+  if (warnings.isForHelm && DIALECTS[name].addsVipsToNics) {
     const text = `with ${project.title}, the hosts' own ports and hostPorts also answer on VIPs. The chart closes them there, unless you set service_ports_only to false`;
     warnings.add('config.firewall', '', text);
   }
+  if (warnings.isForHelm) noteMetricsPort(usedPorts, resources, warnings);
   const host = {
     kubernetes: { compat: [name], ...tables.host?.kubernetes },
     gossip: { port: freeGossipPort(usedPorts), ...tables.host?.gossip },
-    metrics: warnings.isForHelm ? metricsTable(usedPorts, resources, warnings) : undefined,
   };
   return { ...tables, host };
 }

@@ -4,7 +4,7 @@ import { toToml } from '../render/render-config.ts';
 import { printable } from '../render/text.ts';
 import { firstFreePort } from './cluster.ts';
 import { ipsAt } from './layer2.ts';
-import type { HostTables, Resource, Tables } from './types.ts';
+import type { Resource, Tables } from './types.ts';
 import { type ImportWarnings, isMapping } from './warnings.ts';
 
 const CHART_METRICS_PORT = 7_472;
@@ -28,19 +28,19 @@ export function renderHelmValues(
   ].join('\n');
 }
 
-/** Moves the metrics to a free port if the chart's is in use, so that enabling the PodMonitor cannot cause a clash. */
-export function metricsTable(
+/** Names a free port for the metrics if the chart's is in use. Setting it would turn the metrics on. */
+export function noteMetricsPort(
   usedPorts: ReadonlySet<number>,
   resources: readonly Resource[],
   warnings: ImportWarnings,
-): HostTables['metrics'] {
-  if (!usedPorts.has(CHART_METRICS_PORT)) return undefined;
+): void {
+  if (!usedPorts.has(CHART_METRICS_PORT)) return;
   const port = firstFreePort(ALTERNATIVE_METRICS_PORT, usedPorts);
   // The PodMonitor scrapes a Node's first IP.
   const [ip] = ipsAt(resources.find(({ type }) => type === 'Node')?.body, ['status', 'addresses'], 'address');
-  const text = `port ${CHART_METRICS_PORT} is taken, so lbd serves metrics on port ${port}, on all addresses and without authentication. If you need no metrics, delete "metrics"`;
+  const listen = `${ip?.includes(':') ? '[::]' : '0.0.0.0'}:${port}`;
+  const text = `port ${CHART_METRICS_PORT} is taken on the nodes. To enable metrics or the PodMonitor before it is free, set listen: "${listen}"`;
   warnings.add('config.metrics', '', text);
-  return { listen: `${ip?.includes(':') ? '[::]' : '0.0.0.0'}:${port}` };
 }
 
 /** Every string is quoted. TOML's scalars and arrays of strings are also valid YAML. */

@@ -32,7 +32,6 @@ export const KUBE_VIP: Project = {
   isSpeaker: servesServices,
   handles: isHandled,
   configMaps: configMapsOf,
-  addsVipsToNics: true,
   ports: [],
   convert,
 };

@@ -19,8 +19,6 @@ export type Project = {
   readonly handles?: (setting: string, container: Container) => boolean;
   /** False if none of the objects is left that make it announce or advertise VIPs. */
   readonly announces?: (resources: readonly Resource[]) => boolean;
-  /** Its VIPs are addresses of the hosts, so their own ports answer there. */
-  readonly addsVipsToNics?: true;
   /** The ConfigMaps that it reads, given its workloads and custom resources. */
   readonly configMaps?: (resources: readonly Resource[]) => readonly ObjectName[];
   /** The ports that it binds on the nodes by default. */

@@ -30,7 +30,6 @@ export const PURELB: Project = {
     /^(?:PURELB_(?:HOST|NAMESPACE|ML_.*)|ML_.*|--(?:port|host|namespace))$/.test(setting) ||
     (setting === 'DEFAULT_ANNOUNCER' && settings.get(setting) === 'PureLB'),
   announces: (resources) => resources.some(({ type }) => type === 'purelb.io/LBNodeAgent'),
-  addsVipsToNics: true,
   ports: [7_472, 7_473, 7_474, 7_934],
   convert,
 };

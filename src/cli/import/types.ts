@@ -32,7 +32,6 @@ export type HostTables = {
     readonly port?: number | undefined;
     readonly exclude_labelled_nodes?: false | undefined;
   };
-  readonly metrics?: { readonly listen: string } | undefined;
 };
 
 /** The chart's values that select nodes. They have the format of a pod spec. */

@@ -2,12 +2,11 @@ import { DEFAULT_CONFIG_FILE } from '../../config/defaults.ts';
 import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { sourceAddressFor } from '../../iface/host/own-address.ts';
-import { type Compat, predecessorOf } from '../../lib/compat.ts';
+import { type Compat, DIALECTS, predecessorOf } from '../../lib/compat.ts';
 import { LbdError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { observeHost } from '../check/observe-host.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK, UsageError } from '../cli-io.ts';
-import { PROJECTS } from '../import/projects.ts';
 import { printable } from '../render/text.ts';
 import {
   type AccessOptions,
@@ -184,7 +183,7 @@ async function planConfig(
   // Ask about blocking host ports on VIPs only for a new configuration or if the flag was passed, so that existing VIPs keep working.
   if (config.servicePortsOnly !== undefined) keptNotes.push(`keeping service_ports_only in ${file}`);
   else if (isNew(config) || options.servicePortsOnly !== undefined) {
-    const hasOpenPorts = imported && PROJECTS[imported.name].addsVipsToNics;
+    const hasOpenPorts = imported && DIALECTS[imported.name].addsVipsToNics;
     const firewall = await promptFirewall(options.servicePortsOnly, hasOpenPorts ? 'no' : 'yes', questions);
     if (firewall !== undefined) tables.push(firewall);
   }

@@ -18,6 +18,7 @@ export function predecessorStatusOf(
   const { adoption, ownClaims, vipStates } = state;
   if (adoption === undefined) return undefined;
   const name = adoption.predecessor;
+  if (!vipStates.has(ip)) return withheldStatus(state, ip, name, now);
   const [sighting, wait] = [adoption.sightingOf(ip), adoption.waitOf(ip)];
   const owner = wait === undefined ? ownClaims.claims.get(ip)?.owner : undefined;
   if (owner !== undefined) {
@@ -32,10 +33,25 @@ export function predecessorStatusOf(
     if (host === undefined) return { name, state: 'unknown-machine', mac, waitedMs };
     return { name, state: by === host ? 'on-interface' : stateOnMember(state, ip, host), host, waitedMs };
   }
-  if (adoption.hasUnlistedSightings && (wait !== undefined || !vipStates.has(ip)))
-    return { name, state: 'unlisted', waitedMs };
+  if (adoption.hasUnlistedSightings && wait !== undefined) return { name, state: 'unlisted', waitedMs };
   const isProbing = wait?.verdict !== undefined && now - wait.reportedAt < PROBING_TIMEOUT_MS;
   return isProbing ? { name, state: 'probing' } : undefined;
+}
+
+/** A VIP on another member's NIC counts as that host's address, so it is not in this host's election. */
+function withheldStatus(
+  state: OwnershipState,
+  ip: Ip,
+  name: string,
+  now: Instant,
+): PredecessorStatus | undefined {
+  if (state.ownClaims.claims.get(ip) !== undefined) return undefined;
+  const member = state
+    .members()
+    .values()
+    .find(({ meta }) => meta.others?.some((other) => other.ip === ip));
+  if (member === undefined || state.ownerHealth.of(member.name).isGone) return undefined;
+  return { name, state: 'on-interface', host: member.name, waitedMs: Math.round(now - member.since) };
 }
 
 /** A new owner's report from before its claim takes a moment to disappear. */
@@ -62,7 +78,7 @@ export function predecessorPlace({ state, host, mac }: PredecessorStatus): strin
 const REMARKS: Readonly<Partial<Record<PredecessorStatus['state'], string>>> = {
   adopted: ', and by lbd there',
   adopting: '; lbd there is adopting it',
-  'on-interface': '; lbd adds it when it is removed',
+  'on-interface': '; lbd adds it once it is removed from the NIC',
   ineligible: ', which is not eligible; it moves at the switch',
   'lbd-stopped': ', where lbd is not running',
   duplicate: ', which is not its owner',

@@ -1,6 +1,7 @@
 /** Selects the NIC whose subnet contains a layer 2 VIP. The `HostView` is rebuilt when the host changes, not when lbd changes VIPs. */
 
 import {
+  FAMILY_BITS,
   type Family,
   familyOf,
   formatPrefix,
@@ -16,7 +17,13 @@ import {
   specialRoleIn,
 } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
-import { IFF_LOOPBACK, IFF_NOARP, IFF_POINTOPOINT, IFF_UP } from '../netlink/netlink-constants.ts';
+import {
+  IFA_F_DEPRECATED,
+  IFF_LOOPBACK,
+  IFF_NOARP,
+  IFF_POINTOPOINT,
+  IFF_UP,
+} from '../netlink/netlink-constants.ts';
 import { isRoutedLink } from '../routed/routed-link.ts';
 import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type Link } from '../types.ts';
 import { hasCilium } from './ebpf-proxy.ts';
@@ -113,7 +120,7 @@ export function buildHostView(
   const ownAddresses = new Map<Ip, string>();
   const addresses: KernelAddress[] = [];
   const subnets = new HostSubnets();
-  for (const address of kernel.addresses) {
+  for (const address of withForeignVipsLast(kernel.addresses, rules)) {
     const link = links.get(address.ifIndex);
     if (isOurs(address) || link === undefined || isRoutedLink(link)) continue;
     if (isProxyAddress(address, link)) continue;
@@ -207,6 +214,23 @@ export function buildHostView(
     hasIpvs,
     signature,
   };
+}
+
+/** A subnet's first address counts as the host's main one, but the kernel lists the newest IPv6 address first. */
+function withForeignVipsLast(
+  addresses: Iterable<KernelAddress>,
+  { hasForeignVips, pools = [] }: NicRules,
+): Iterable<KernelAddress> {
+  if (!hasForeignVips) return addresses;
+  const groups = Object.groupBy(addresses, ({ ip, prefixLength, flags }) => {
+    if (familyOf(ip) === 'v4') return 'own';
+    if (pools.some(({ ranges }) => isInRanges(ip, ranges))) return 'pooled';
+    // The pools may arrive later, from the ConfigMap.
+    return prefixLength === FAMILY_BITS.v6 || (flags & IFA_F_DEPRECATED) !== 0 ? 'doubtful' : 'own';
+  });
+  const { own = [], doubtful = [], pooled = [] } = groups;
+  // A host's own address from DHCPv6 is a /128 too, but older than the VIPs.
+  return [...own, ...doubtful.reverse(), ...pooled.reverse()];
 }
 
 /** Whether an on-link route leads to a VIP network, in which the host has no address. It then does not show a subnet of the host. */

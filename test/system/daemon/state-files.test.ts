@@ -1,3 +1,4 @@
+import { KnownRouters } from '../../../src/bgp/io/known-routers.ts';
 import type { PoolConfig } from '../../../src/config/types.ts';
 import { PoolHistory } from '../../../src/daemon/controllers/allocation/pool-history.ts';
 /** Every file in the state and runtime directories, which belong to user lbd, when root reads and writes it. */
@@ -120,6 +121,15 @@ const FILES: readonly Kept[] = [
       return history.close();
     },
     read: (directory) => poolHistory(directory, []).formerRanges,
+  },
+  {
+    name: 'bgp-peers.json',
+    write: (directory) => {
+      const routers = new KnownRouters(directory, logger);
+      routers.add({ address: ADDRESS.ip, nic: undefined });
+      return routers.close();
+    },
+    read: (directory) => new KnownRouters(directory, logger).has({ address: ADDRESS.ip, nic: undefined }),
   },
   {
     name: 'trials.json',

@@ -2,6 +2,7 @@ import { poolInterfaces } from '../../../config/pool-interfaces.ts';
 import { servingPools } from '../../../config/serving-pools.ts';
 import type { Config, PoolConfig } from '../../../config/types.ts';
 import type { NicRules, VipNetworkRule } from '../../../iface/host/nic-rules.ts';
+import { DIALECTS } from '../../../lib/compat.ts';
 import { isHostPart } from '../../../lib/host-part.ts';
 import { familyOf, formatPrefix, prefixContains, prefixRange } from '../../../lib/ip.ts';
 import { gatewayOf } from '../../../lib/subnet-addresses.ts';
@@ -13,6 +14,9 @@ export function nicRules(config: Config, clusterNetworks: readonly ClusterNetwor
   return {
     interfaces: config.local.interfaces,
     gossipBind: config.gossip?.bind ?? [],
+    ...(config.kubernetes.compat?.some((project) => DIALECTS[project].addsVipsToNics) && {
+      hasForeignVips: true,
+    }),
     pools: pools.map((pool) => ({
       name: pool.name,
       ranges: pool.ranges,

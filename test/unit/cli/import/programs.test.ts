@@ -101,13 +101,14 @@ test('Helm values avoid the ports that are in use on the nodes', async (context)
     ],
     [[node('node1', '2001:db8::1')], [7_948, '[::]:7475']],
   ] as const) {
-    const { stdout } = await importFile(
+    const { stdout, stderr } = await importFile(
       context,
       [...METALLB_OBJECTS, ...objects],
       'metallb',
       '--helm-values',
     );
-    assert.deepEqual([at(stdout, 'config.gossip.port'), at(stdout, 'config.metrics.listen')], expected);
+    assert.deepEqual([at(stdout, 'config.gossip.port'), /listen: "(.*)"/.exec(stderr)?.[1]], expected);
+    assert.equal(at(stdout, 'config.metrics'), undefined);
   }
 });
 
