@@ -79,8 +79,7 @@ function stateOn(host: SimHost, ip: Ip): string | undefined {
 function stopWithoutDrain(host: SimHost): void {
   host.process?.removeVips();
   host.world.run(20);
-  host.process?.farewell('leaving');
-  host.kill();
+  host.stopForRestart();
 }
 
 describe('beside an old load balancer', () => {
@@ -224,7 +223,7 @@ describe('with compat, after the old load balancer has gone', () => {
         () => world.host(1).powerOff(),
       ]) {
         change();
-        world.run(500);
+        world.run(1_000);
         for (const ip of all) assert.ok(ownerOf(world, ip).isRunning);
         world.run(5_000);
       }

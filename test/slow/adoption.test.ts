@@ -3,8 +3,9 @@ import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { AdoptionLab } from '../support/adoption-lab.ts';
 import { Cluster, macOf } from '../support/cluster.ts';
+import { lbdCommand } from '../support/lab/lab-lbd.ts';
 import { findProblem } from '../support/outcomes.ts';
-import { SKIP } from '../support/scenario.ts';
+import { BINARY, SKIP } from '../support/scenario.ts';
 import { storedService } from '../support/stored-service.ts';
 import { waitFor } from '../support/wait.ts';
 
@@ -80,6 +81,27 @@ test('a VIP that MetalLB moves after its adoption is reported, and its connectio
   await lab.expectHealthy();
   assert.deepEqual(new Set(await lab.owners()), new Set(['h1']));
   await assertConnected();
+});
+
+test('going back, no host takes a VIP from a speaker whose lbd has stopped', { skip: SKIP }, async () => {
+  await using lab = await AdoptionLab.start('metallb', VIPS);
+  const { cluster } = lab;
+  const h1 = cluster.lab.host('h1');
+  await lab.speak('h1', VIPS);
+  await cluster.startAll();
+  await lab.expectHealthy(VIPS.map(() => 'adopted'));
+  await cluster.lbd(h1).stop();
+  await h1.run([...lbdCommand('lbd', BINARY), 'cleanup']);
+  for (const host of cluster.others(h1))
+    await cluster
+      .lbd(host)
+      .waitForStatus(
+        ({ election }) =>
+          election?.members.some(({ state }) => state === 'dead') === true &&
+          election.owners.every(({ predecessor }) => predecessor?.state === 'lbd-stopped'),
+        { describe: 'VIPs that wait for the speaker' },
+      );
+  for (const ip of VIPS) assert.deepEqual(await cluster.holders(ip), []);
 });
 
 test('a machine that is not a node is a conflict, also with compat', { skip: SKIP }, async () => {

@@ -58,10 +58,12 @@ test('lbd leaves the session to an old speaker that has taken it back', { skip: 
   const host = lab.cluster.lab.host('h1');
   const lbd = await lab.startLbd(host);
   await lab.untilEstablished(host);
+  assert.equal(await hasDelay(host), false);
   const old = await lab.startOld(host, 'graceful');
   await lbd.waitForStatus(({ bgp }) => /has taken the session/.test(bgp?.peers[0]?.reason ?? ''), {
     describe: 'lbd to yield',
   });
+  await waitFor(() => hasDelay(host), { describe: 'the rules for stray packets' });
   await sleep(3_000);
   assert.equal((await lab.router.heard(host)).sessions, 2);
   await old.stop('SIGKILL');

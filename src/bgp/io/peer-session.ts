@@ -285,6 +285,7 @@ export class PeerSession {
         return this.#options.onChange();
       }
       case 'down':
+        this.#options.wait?.lost();
         this.#pendingRefreshes.clear();
         this.#adjRibOut.end();
         this.#log('warn', 'bgp.session.down', { reason: effect.reason });

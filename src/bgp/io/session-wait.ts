@@ -21,6 +21,8 @@ export type SessionWaitOptions = {
   /** Whether lbd has ever had its own session with the peer. */
   readonly hadOwnSession: boolean;
   readonly onOwnSession: () => void;
+  /** Called when the router has just given lbd's session to another program. */
+  readonly onTaken?: (() => void) | undefined;
   /** Called when `isBlocked` or `awaitedSince` has changed. */
   readonly onChange: () => void;
   readonly now: () => Instant;
@@ -86,6 +88,11 @@ export class SessionWait {
     this.close();
     this.#wasEstablished = true;
     this.#options.onOwnSession();
+  }
+
+  /** Call when lbd's own session has ended. */
+  lost(): void {
+    if (this.#options.findOtherSession() !== undefined) this.#options.onTaken?.();
   }
 
   close(): void {

@@ -199,7 +199,7 @@ export class SpeakerStatus {
         missingRouteReasons: this.#missingRouteReasonsOf(peer),
         conflict:
           isBlocked && wait === undefined
-            ? `${this.#predecessor} or another program on this host has taken the session from lbd: ${CONFLICT_ADVICE}`
+            ? `${this.#predecessor} or another program on this host has taken the session from lbd: remove lbd if you are going back; otherwise ${CONFLICT_ADVICE}`
             : session.state.lastEnd && conflicts.get(session.state.lastEnd),
         wait,
         bfd:

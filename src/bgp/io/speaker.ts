@@ -58,7 +58,13 @@ export type SpeakerOptions = {
   readonly restartState: RestartState;
   readonly descriptors: ReadonlyMap<string, number>;
   /** The load balancer that lbd replaces, and the routers whose sessions lbd has taken over; undefined without `compat`. */
-  readonly predecessor?: { readonly name: string; readonly knownRouters: KnownRouters } | undefined;
+  readonly predecessor?:
+    | {
+        readonly name: string;
+        readonly knownRouters: KnownRouters;
+        readonly onSessionTaken?: (() => void) | undefined;
+      }
+    | undefined;
 };
 
 /**
@@ -391,6 +397,7 @@ export class Speaker {
       },
       hadOwnSession: predecessor.knownRouters.has(target),
       onOwnSession: () => predecessor.knownRouters.add(target),
+      onTaken: predecessor.onSessionTaken,
       // A new session begins to wait before it is in the table.
       onChange: () =>
         queueMicrotask(() => {

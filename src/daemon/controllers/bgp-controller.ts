@@ -104,6 +104,7 @@ export type BgpControllerOptions = {
   readonly onRemovable: () => void;
   /** Called when BGP peers, sessions or rules changed, to trigger a reconciliation. */
   readonly onPeersChange?: () => void;
+  readonly onSessionTaken?: () => void;
 };
 
 /** A route update that takes longer than this counts as slow, and makes the next update back off. */
@@ -184,7 +185,11 @@ export class BgpController implements Controller {
     this.#predecessor =
       name === undefined
         ? undefined
-        : { name, knownRouters: new KnownRouters(config.state.directory, logger) };
+        : {
+            name,
+            knownRouters: new KnownRouters(config.state.directory, logger),
+            onSessionTaken: options.onSessionTaken,
+          };
     const path = runtimeFile(environment, 'bgp.json');
     const restartState = path === undefined ? NO_RESTART_STATE : readRestartState(path, logger);
     this.#restartState = restartState ?? NO_RESTART_STATE;

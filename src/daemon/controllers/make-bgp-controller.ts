@@ -27,6 +27,7 @@ export type BgpSources = {
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly logger: Logger;
   readonly onPeers: () => void;
+  readonly onSessionTaken: () => void;
 };
 
 export function makeBgpController(sources: BgpSources): BgpController {
@@ -72,5 +73,6 @@ export function makeBgpController(sources: BgpSources): BgpController {
     logger,
     onRemovable: () => routed.removalAllowed(),
     onPeersChange: sources.onPeers,
+    onSessionTaken: sources.onSessionTaken,
   });
 }

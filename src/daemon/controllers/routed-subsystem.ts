@@ -76,6 +76,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
     cluster: cluster.client,
     endpointsOf: cluster.endpointsOf,
     logger,
+    onSessionTaken: changes.emitter('session-taken'),
     onPeers: () => {
       if (bgp.awaitsSession === awaitedSession) return context.onChange();
       awaitedSession = bgp.awaitsSession;

@@ -206,10 +206,10 @@ export class Adoption implements AdoptionView {
 
   /** Begins or ends a VIP's wait, according to its claim. */
   #syncWait(ip: Ip, now: Instant): WaitingVip | undefined {
-    const { vipStates, ownClaims, ownerHealth } = this.#state;
+    const { vipStates, ownClaims } = this.#state;
     const vip = vipStates.get(ip)?.vip;
     const claim = ownClaims.claims.get(ip);
-    const hasOwner = claim?.owner !== undefined && ownerHealth.of(claim.owner).member?.state !== 'left';
+    const hasOwner = claim?.owner !== undefined && !this.#hasStopped(claim.owner, ip);
     if (vip === undefined || vip.rule !== undefined || hasOwner) {
       if (!this.#waiting.delete(ip)) return undefined;
       this.#answers.unwatch(ip);
@@ -224,6 +224,12 @@ export class Adoption implements AdoptionView {
       this.#waiting.set(ip, { since: now, reportedAt: now, ...unknown });
     }
     return this.#waiting.get(ip);
+  }
+
+  /** Whether only the owner's lbd is down, so that its speaker may go on. A stop without a drain looks like a restart. */
+  #hasStopped(owner: MemberName, ip: Ip): boolean {
+    const { ownerHealth } = this.#state;
+    return ownerHealth.of(owner).isGone && (ownerHealth.hasConfirmedExit(owner) || this.#waiting.has(ip));
   }
 
   /** Reads the other members' reports, selects the VIPs to probe, and updates this host's report. Returns the VIPs with a new verdict. */

@@ -10,5 +10,7 @@ import { ResetDelay } from './io/reset-delay.ts';
 export function resetDelayFeature(core: FeatureHost): Feature {
   if (predecessorOf(core.config.kubernetes.compat) === undefined) return { controllers: [] };
   // systemd does not keep the socket, so the rules vanish with this process.
-  return { controllers: [new ResetDelay(new TableSocket(NO_STORE), core.logger)] };
+  const delay = new ResetDelay(new TableSocket(NO_STORE), core.logger);
+  core.changes.on('session-taken', () => delay.sessionTaken());
+  return { controllers: [delay] };
 }

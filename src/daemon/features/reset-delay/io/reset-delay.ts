@@ -16,6 +16,7 @@ type Socket = Pick<TableSocket, 'change' | 'close' | 'isOpen'>;
 export class ResetDelay implements Controller {
   readonly #socket: Socket;
   readonly #queue: KernelQueue;
+  #plan: VipPlan | undefined;
   #vips: readonly Ip[] = [];
   #lingerTimer: NodeJS.Timeout | undefined;
 
@@ -29,11 +30,22 @@ export class ResetDelay implements Controller {
   }
 
   apply(plan: VipPlan): void {
-    if (plan.hosts.isAnyAwaitingSession) {
-      clearTimeout(this.#lingerTimer);
-      this.#lingerTimer = undefined;
-      this.#setVips(routedVipsOf(plan).map(({ ip }) => ip));
-    } else if (this.#vips.length > 0) this.#lingerTimer ??= setTimeout(() => this.#setVips([]), LINGER_MS);
+    this.#plan = plan;
+    if (plan.hosts.isAnyAwaitingSession) this.#enable(plan);
+    else if (this.#vips.length > 0) this.#lingerTimer ??= setTimeout(() => this.#setVips([]), LINGER_MS);
+  }
+
+  /** The old load balancer is taking the sessions back. The other hosts' routes are about to be replaced, too. */
+  sessionTaken(): void {
+    if (this.#plan === undefined) return;
+    this.#enable(this.#plan);
+    this.apply(this.#plan);
+  }
+
+  #enable(plan: VipPlan): void {
+    clearTimeout(this.#lingerTimer);
+    this.#lingerTimer = undefined;
+    this.#setVips(routedVipsOf(plan).map(({ ip }) => ip));
   }
 
   async close(): Promise<void> {
