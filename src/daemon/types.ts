@@ -287,6 +287,8 @@ export type DrainStatus = {
   readonly udpFlows?: number | undefined;
   /** Why connections to a layer 2 VIP are reset when it moves; absent if they survive. */
   readonly connectionLoss?: string | undefined;
+  /** The load balancer that lbd replaces, if it still serves VIPs on this host. A drain does not move those. */
+  readonly stillServedBy?: string | undefined;
   /** Why the drain would not survive a restart of lbd; absent if it would. */
   readonly problem?: string | undefined;
 };

@@ -166,14 +166,15 @@ export type Sighting = {
 export type AdoptionView = {
   /** Its name, for people. */
   readonly predecessor: string;
+  readonly addsVipsToNics: boolean;
   /** The members on which its speaker answers for VIPs. */
   readonly speakerHosts: ReadonlySet<MemberName>;
   /** The member that has a VIP's connections in place of an owner. The same object until it changes. */
   readonly servingHosts: ReadonlyMap<Ip, MemberName>;
   /** It serves more VIPs than gossip can list. */
   readonly hasUnlistedSightings: boolean;
-  /** Whether this host must leave the VIP unclaimed, or claim it whatever its rank. Undefined if the usual rules apply. */
-  verdictOn(ip: Ip, now: Instant): 'wait' | 'adopt' | undefined;
+  /** Whether this host must leave the VIP unclaimed, claim it whatever its rank, or give up its claim. Undefined if the usual rules apply. */
+  verdictOn(ip: Ip, now: Instant): 'wait' | 'adopt' | 'release' | undefined;
   sightingOf(ip: Ip): Sighting | undefined;
   /** Set while the VIP has no owner and may be the predecessor's. */
   waitOf(

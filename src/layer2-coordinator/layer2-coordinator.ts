@@ -156,14 +156,12 @@ export class Layer2Coordinator {
   }
 
   /** Joins the election, from the next step on. This host then holds only the VIPs that it wins. */
-  join({ own, references, predecessor, ...options }: JoinOptions, now: Instant): Election {
+  join({ own, references, compat = [], ...options }: JoinOptions, now: Instant): Election {
     const { lifetimeMs } = this.layer2Vips.lifetimes;
     const { vipNetworks = [] } = own;
     const lookups = { election: () => election, memberWith: (mac: Mac) => this.memberWith(mac) };
     const adoption =
-      predecessor === undefined
-        ? undefined
-        : new Adoption({ predecessor, layer2: this.layer2Vips, ...lookups }, now);
+      compat.length === 0 ? undefined : new Adoption({ compat, layer2: this.layer2Vips, ...lookups }, now);
     const election: Election = new Election({
       ...options,
       adoption,
@@ -674,8 +672,8 @@ export class Layer2Coordinator {
       this.#effects = [];
       return effects;
     }
-    const frames = this.#frames.splice(0);
-    this.#electionState?.adoption?.recordSent(frames);
+    const queued = this.#frames.splice(0);
+    const frames = this.#electionState?.adoption?.onSending(queued) ?? queued;
     return [
       ...(program === undefined ? [] : [program]),
       ...(frames.length === 0 ? [] : [{ kind: 'frames', frames } as const]),

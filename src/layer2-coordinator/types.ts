@@ -12,6 +12,7 @@ import type {
 } from '../iface/layer2/layer2-types.ts';
 import type { Target } from '../iface/probing/reachability.ts';
 import type { DesiredAddress, IfIndex, ProbeCandidate } from '../iface/types.ts';
+import type { Compat } from '../lib/compat.ts';
 import type { Ip, Prefix } from '../lib/ip.ts';
 import type { Instant } from '../lib/time.ts';
 import type { OwnMeta } from './own-meta.ts';
@@ -105,8 +106,8 @@ export type JoinOptions = Omit<
   ElectionOptions,
   'meta' | 'networks' | 'lifetimeLeftMs' | 'adoption' | 'now'
 > & {
-  /** The name of the load balancer whose VIPs lbd adopts in place, if `kubernetes.compat` has one. */
-  readonly predecessor?: string | undefined;
+  /** `kubernetes.compat`: the load balancers whose VIPs lbd adopts in place. */
+  readonly compat?: Compat | undefined;
   readonly own: OwnMeta;
   /** The IPs to probe to test this host's link to a subnet: those in `gossip.reference`, or else the NIC's gateways. */
   readonly references: (ifIndex: IfIndex, subnet: Prefix) => readonly Ip[];

@@ -7,7 +7,7 @@ import { clusterAtRest, forSeeds, ownerOf, seeds, seedsOf, vips } from './suppor
 import { Speakers } from './support/speakers.ts';
 import { World, type WorldOptions } from './support/world.ts';
 
-const COMPAT: SimHostOptions = { predecessor: 'MetalLB', usesCodec: true };
+const COMPAT: SimHostOptions = { compat: ['metallb'], usesCodec: true };
 const SEEDS = seeds(50, 6, 2);
 
 /** A cluster in which the speakers serve the VIPs in turn, before lbd has started. */
@@ -158,6 +158,21 @@ describe('beside an old load balancer', () => {
       world.run(8_000);
       assert.deepEqual(migration.faults, []);
       assert.deepEqual(new Set(migration.holders(moved)), new Set(['h2']));
+    });
+  });
+
+  test('VIPs whose pods were all gone for a while go to the hosts that the speakers choose', () => {
+    forSeeds(SEEDS, (seed) => {
+      const migration = new Migration(seed).start();
+      const { world, ips, speakers } = migration;
+      world.want(ips, () => new Set());
+      speakers.hostOf.clear();
+      world.run(seed % 2 === 0 ? 3_300 : 30_000);
+      world.want(ips);
+      world.run(300);
+      migration.serveAll();
+      world.run(10_000);
+      migration.assertInPlace();
     });
   });
 

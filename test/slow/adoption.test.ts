@@ -35,6 +35,38 @@ test("a host adds kube-vip's VIPs when kube-vip removes them from its NIC", { sk
   await lab.assertNoWarningEvents();
 });
 
+test('a VIP follows kube-vip to the NIC of its next leader', { skip: SKIP }, async () => {
+  const vips = VIPS.slice(0, 3);
+  await using lab = await AdoptionLab.start('kube-vip', vips);
+  for (const host of lab.cluster.hosts.slice(1)) {
+    await host.ipBatch(vips.map((ip) => `address add ${ip}/32 dev eth0`));
+    if (host.name === 'h2') await lab.cluster.startAll();
+    await lab.expectOnAllHosts(({ problems, migration }) => [problems, migration?.hosts], [[], [host.name]]);
+    await host.ipBatch(vips.map((ip) => `address del ${ip}/32 dev eth0`));
+    await lab.expectHealthy();
+    assert.deepEqual(new Set(await lab.owners()), new Set([host.name]));
+  }
+});
+
+test('connections survive a second attempt, after MetalLB has moved the VIPs', { skip: SKIP }, async () => {
+  await using lab = await AdoptionLab.start('metallb', VIPS);
+  const { cluster } = lab;
+  await lab.speak('h1', VIPS);
+  await cluster.startAll();
+  await lab.expectHealthy(VIPS.map(() => 'adopted'));
+  await Promise.all(cluster.hosts.map((host) => cluster.lbd(host).stop()));
+  for (const host of cluster.hosts) await host.run([...lbdCommand('lbd', BINARY), 'cleanup']);
+  await lab.speak('h1', []);
+  await lab.speak('h2', VIPS);
+  const assertConnected = await lab.connect();
+
+  await cluster.startAll();
+  await lab.expectHealthy(VIPS.map(() => 'adopted'));
+  assert.deepEqual(new Set(await lab.owners()), new Set(['h2']));
+  await lab.speak('h2', []);
+  await assertConnected();
+});
+
 test('status says that lbd is missing on the node that serves a VIP', { skip: SKIP }, async () => {
   await using lab = await AdoptionLab.start('metallb', VIPS);
   const { cluster } = lab;
@@ -50,12 +82,14 @@ test('status says that lbd is missing on the node that serves a VIP', { skip: SK
     );
     assert.deepEqual(
       [problems, migration?.isReady, migration?.missing[0]],
-      [[], false, 'lbd is not running on h3'],
+      [[], false, 'no gossip from h3: if MetalLB runs there, start lbd or open port 7948'],
     );
   }
   await cluster.startLbd(h3);
   await lab.expectHealthy(VIPS.map(() => 'adopted'));
   await lab.assertNoWarningEvents();
+  await cluster.setEndpoints('web0', cluster.hosts);
+  assert.match((await cluster.lbd(h3).lbctl(['drain', '--wait'])).stdout, /MetalLB still serves/);
 });
 
 test('a VIP that MetalLB moves after its adoption is reported, and its connections survive the switch', {

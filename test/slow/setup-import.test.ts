@@ -87,6 +87,7 @@ describe('lbctl setup beside MetalLB', { skip: SKIP }, () => {
     await h1.host.run(['chgrp', 'lbd', passwordFile]);
     const second = await h1.lbctl(SETUP);
     assert.equal(second.code, 1);
+    assert.match(second.stdout, /not import again/);
     assert.ok(second.stderr.endsWith(`  ${STOP}\n`), second.stdout + second.stderr);
     assert.match((await h1.lbctl(['setup', '--yes'])).stderr, /use --admin-kubeconfig/);
     assert.match((await h1.lbctl(['invite', '--print'])).stderr, /finish "lbctl setup"/);
@@ -111,5 +112,7 @@ describe('lbctl setup beside MetalLB', { skip: SKIP }, () => {
     // This host has no admin kubeconfig, and its own lbd now has the gossip port.
     const again = await h2.lbctl(['setup', '--yes']);
     assert.equal(again.code, 0, again.stdout + again.stderr);
+    await h2.lbd.stop();
+    assert.match((await h2.lbctl(['setup', '--yes', '--dry-run'])).stderr, /whether MetalLB still allocates/);
   });
 });

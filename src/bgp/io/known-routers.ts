@@ -41,6 +41,11 @@ export class KnownRouters {
     this.#file.changed();
   }
 
+  delete(router: Router): void {
+    this.#keys = this.#keys.filter((key) => key !== keyOf(router));
+    this.#file.changed();
+  }
+
   close(): Promise<void> {
     return this.#file.close();
   }

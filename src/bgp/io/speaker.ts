@@ -396,7 +396,7 @@ export class Speaker {
         );
       },
       hadOwnSession: predecessor.knownRouters.has(target),
-      onOwnSession: () => predecessor.knownRouters.add(target),
+      onOwnSession: (isTakenOver) => predecessor.knownRouters[isTakenOver ? 'add' : 'delete'](target),
       onTaken: predecessor.onSessionTaken,
       // A new session begins to wait before it is in the table.
       onChange: () =>

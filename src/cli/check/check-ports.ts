@@ -5,7 +5,7 @@ import { basename } from 'node:path';
 import type { Config } from '../../config/types.ts';
 import { familyOf, type Ip, prefixContains } from '../../lib/ip.ts';
 import { type Listener, listeners, ownerOf, type Program, runningPrograms } from '../doctor/processes.ts';
-import { error, type Section } from './check-report.ts';
+import { error, type Section, warning } from './check-report.ts';
 
 type PortConflict = {
   readonly listener: Listener;
@@ -19,8 +19,14 @@ export function checkPorts(config: Config, proc = '/proc'): Section {
   const conflicts = portConflicts(config, listeners(proc), ({ inode }) => ownerOf(inode, programs, proc))
     // Only root sees which process has a socket. Other users recognise the daemon by its UID.
     .filter(({ owner, listener }) => owner !== undefined || !mayBeDaemonUid(listener.uid, config));
-  const texts = new Set(conflicts.map(({ text, remedy }) => `${text}: ${remedy}.`));
-  return { title: 'Ports', remarks: Array.from(texts, error) };
+  const portByText = new Map(
+    conflicts.map(({ text, remedy, listener }) => [`${text}: ${remedy}.`, listener.port]),
+  );
+  // lbd runs without its metrics, and keeps trying their port.
+  const remarks = Array.from(portByText, ([text, port]) =>
+    port === config.gossip?.port ? error(text) : warning(text),
+  );
+  return { title: 'Ports', remarks };
 }
 
 /** Lists the sockets that keep lbd from listening, except those that are known to be lbd's. */

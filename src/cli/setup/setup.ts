@@ -74,6 +74,9 @@ export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
     migration && service.steps.length > 0
       ? await planAllocatorCheck(migration.adminKubeconfig, migration.compat, migration.isStarting, io)
       : [];
+  const predecessor = predecessorOf(existing.config.kubernetes.compat);
+  if (migration === undefined && predecessor !== undefined && service.steps.length > 0)
+    io.err(`warning: setup has not checked whether ${predecessor} still allocates VIPs\n`);
   const steps = [
     ...changes,
     checkStep(io, RETRY_HINT, migration?.isStarting),
@@ -170,6 +173,8 @@ async function planConfig(
     keptNotes.push(
       `keeping the pools in ${dropIns.includes(IMPORT_FILE) ? IMPORT_FILE : file}: ${pools.join(', ')}`,
     );
+    if (dropIns.includes(IMPORT_FILE))
+      keptNotes.push('setup does not import again unless you delete that file');
   } else if (config.kubernetes.configMap !== undefined)
     keptNotes.push(`${file} gets its pools from the ConfigMap ${config.kubernetes.configMap}`);
   else if (imported === undefined)

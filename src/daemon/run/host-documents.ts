@@ -1,4 +1,5 @@
 import type { Config } from '../../config/types.ts';
+import { ADOPTION_CAPABILITY } from '../../election/wire/capability.ts';
 import type { Layer2Driver } from '../../iface/io/layer2-driver.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
 import type { SysctlGuard } from '../../iface/io/sysctl-guard.ts';
@@ -335,7 +336,7 @@ export class StatusReporter {
     const election = gossip()?.election;
     const members = election === undefined ? [] : liveMembers(election).toArray();
     const nodesWithLbd = new Set(members.map(({ meta }) => meta.node));
-    const nodes = election === undefined ? [] : [...cluster.nodes().keys()];
+    const nodes = election === undefined ? [] : [...cluster.nodes().values()];
     return migrationStatus({
       ...sources,
       predecessor,
@@ -343,7 +344,10 @@ export class StatusReporter {
         ...members.flatMap(({ name, meta }) => (meta.facts.awaitsBgpSession ? name : [])),
         ...bgp.peers().flatMap(({ heldBy }) => (heldBy === undefined ? [] : config().host.name)),
       ],
-      nodesWithoutLbd: nodes.filter((node) => !nodesWithLbd.has(node)).sort(),
+      otherNodes: nodes.filter(({ name }) => !nodesWithLbd.has(name)),
+      gossipPort: config().gossip?.port,
+      olderHosts: members.flatMap(({ name, meta }) => (meta.capability < ADOPTION_CAPABILITY ? name : [])),
+      host: this.#daemon.layer2Driver.host(),
       outsidePools: reconciler.leftAlone.flatMap(({ service, cause }) =>
         cause === 'foreign-address' ? service.key : [],
       ),
@@ -381,8 +385,16 @@ export class StatusReporter {
       goneHosts: gossip?.goneHosts,
       staying: (gossip === undefined || gossip.isLastHost) && held > 0 ? held : undefined,
       connectionLoss: features.connectionLoss(),
+      stillServedBy: this.#predecessorHere(),
       problem: drain.problem,
     };
+  }
+
+  /** The name of the old load balancer, if it attracts traffic to this host. */
+  #predecessorHere(): string | undefined {
+    const state = this.#daemon.gossip()?.election.ownership.inspect();
+    if (state?.adoption?.speakerHosts.has(state.name)) return state.adoption.predecessor;
+    return this.#daemon.bgp.peers().find(({ heldBy }) => heldBy !== undefined)?.heldBy;
   }
 
   /** Collects the inputs that determine which host serves each VIP. */

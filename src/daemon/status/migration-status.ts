@@ -1,12 +1,20 @@
 /** Says whether lbd runs beside the load balancer that it replaces, and what is missing before that one can be silenced. Pure. */
 
+import type { HostView } from '../../iface/host/nic-selection.ts';
+import type { Node } from '../../kube/types.ts';
 import { PREDECESSOR_WARNING_MS } from '../../lib/compat.ts';
 import type { Ip } from '../../lib/ip.ts';
+import { isInRanges } from '../../lib/ip.ts';
 import { problem, problemList } from '../messages/problems/problem.ts';
+import type { ProblemCode } from '../messages/problems/problem-codes.ts';
 import type { MigrationStatus, PredecessorStatus, Problem } from '../types.ts';
 import { awaitsPredecessor, predecessorPlace } from './predecessor-status.ts';
 
 const MAX_NAMES = 5;
+const BLOCKING_WARNINGS: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
+  'not-advertised',
+  'config-differs',
+]);
 
 export type PredecessorVip = PredecessorStatus & { readonly ip: Ip };
 
@@ -17,7 +25,12 @@ export type MigrationSources = {
   readonly isUnplaced: (ip: Ip) => boolean;
   /** The hosts on which the predecessor has a BGP session. */
   readonly bgpHosts: readonly string[];
-  readonly nodesWithoutLbd: readonly string[];
+  /** The Nodes that have no live member. */
+  readonly otherNodes: readonly Pick<Node, 'name' | 'isExcluded'>[];
+  readonly gossipPort: number | undefined;
+  /** The members whose version cannot adopt a VIP. */
+  readonly olderHosts: readonly string[];
+  readonly host: Pick<HostView, 'nics' | 'vipNetworks'>;
   /** The Services that lbd leaves alone because their VIPs are in no pool. */
   readonly outsidePools: readonly string[];
   readonly problems: readonly Problem[];
@@ -25,16 +38,24 @@ export type MigrationSources = {
 
 /** Undefined if there is no sign of the predecessor. */
 export function migrationStatus(sources: MigrationSources): MigrationStatus | undefined {
-  const { predecessor, vips, isUnplaced, bgpHosts, nodesWithoutLbd, outsidePools, problems } = sources;
+  const { predecessor, vips, isUnplaced, bgpHosts, otherNodes, outsidePools, problems } = sources;
   if (vips.length + bgpHosts.length === 0) return undefined;
   const ipsIn = (...states: readonly PredecessorStatus['state'][]) =>
     vips.flatMap(({ ip, state }) => (states.includes(state) ? ip : []));
   const withoutLbd = ipsIn('unknown-machine', 'lbd-stopped');
-  const blocking = problems.filter(({ severity, code }) => severity === 'error' || code === 'not-advertised');
+  const blocking = problems.filter(
+    ({ severity, code }) => severity === 'error' || BLOCKING_WARNINGS.has(code),
+  );
+  // A node without lbd may have a BGP session too, and its connections would be lost.
+  const absent = otherNodes.filter(
+    ({ isExcluded }) => withoutLbd.length > 0 || (bgpHosts.length > 0 && !isExcluded),
+  );
+  const advice = `: if ${predecessor} runs there, start lbd or open port ${sources.gossipPort}`;
   const missing = [
-    // A node without lbd may have a BGP session too, and its connections would be lost.
-    ...listed('lbd is not running on', withoutLbd.length + bgpHosts.length > 0 ? nodesWithoutLbd : []),
-    ...listed('a machine without lbd serves', withoutLbd),
+    ...listed('no gossip from', absent.map(({ name }) => name).sort()).map((text) => text + advice),
+    ...listed('upgrade lbd on', sources.olderHosts),
+    ...listed('set "interfaces" to the NIC on which clients reach the pool', poolsWithGuessedNic(sources)),
+    ...listed('no lbd is known on the machine that serves', withoutLbd),
     ...listed('lbd has not adopted', ipsIn('probing', 'adopting')),
     ...listed('no host is eligible for', ipsIn('ineligible', 'on-interface', 'unlisted').filter(isUnplaced)),
     ...listed('no pool has the VIP of', outsidePools),
@@ -42,6 +63,25 @@ export function migrationStatus(sources: MigrationSources): MigrationStatus | un
   ];
   const hosts = [...new Set([...vips.flatMap(({ host }) => host ?? []), ...bgpHosts])].sort();
   return { from: predecessor, hosts, isReady: missing.length === 0, missing };
+}
+
+/** A speaker answers on all NICs, so its reply does not show that the default NIC is the right one for a network without host addresses. */
+function poolsWithGuessedNic({
+  host: { nics, vipNetworks = [] },
+  vips,
+}: MigrationSources): readonly string[] {
+  if (!nics.some(({ up, subnets }) => up && subnets.length === 0)) return [];
+  const guessed = vipNetworks.filter(
+    ({ interfaces, gateway, ranges }) =>
+      interfaces.length === 0 && gateway === undefined && vips.some(({ ip }) => isInRanges(ip, ranges)),
+  );
+  return [...new Set(guessed.flatMap(({ pools }) => pools))];
+}
+
+/** Adds what only the allocator knows: the other hosts that report an error. */
+export function withFailingHosts(migration: MigrationStatus, hosts: readonly string[]): MigrationStatus {
+  const missing = [...migration.missing, ...listed('status has an error on', hosts)];
+  return { ...migration, isReady: missing.length === 0, missing };
 }
 
 /** The line for `lbctl status` and the status ConfigMap. */

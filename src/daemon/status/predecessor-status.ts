@@ -24,7 +24,10 @@ export function predecessorStatusOf(
   if (owner !== undefined) {
     if (sighting?.by === owner && sighting.host !== undefined && isDuplicate(state, ip, now))
       return { name, state: 'duplicate', host: sighting.host };
-    const isBeside = adoption.speakerHosts.has(owner) && vipStates.get(ip)?.vip.rule === undefined;
+    const isBeside =
+      adoption.speakerHosts.has(owner) &&
+      !state.ownerHealth.isGoneOrUnknown(owner) &&
+      vipStates.get(ip)?.vip.rule === undefined;
     return isBeside ? { name, state: 'adopted', host: owner } : undefined;
   }
   const waitedMs = wait && Math.round(now - wait.since);
@@ -45,7 +48,7 @@ function withheldStatus(
   name: string,
   now: Instant,
 ): PredecessorStatus | undefined {
-  if (state.ownClaims.claims.get(ip) !== undefined) return undefined;
+  if (!state.adoption?.addsVipsToNics) return undefined;
   const member = state
     .members()
     .values()

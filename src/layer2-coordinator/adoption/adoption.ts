@@ -7,7 +7,7 @@
  *   the VIP is on a member's NIC that member claims the VIP when the predecessor removes it
  *   any other node               the VIP waits until that node stops answering, or becomes an eligible member
  *
- * A VIP with a live owner never moves because of a frame. Its owner only reports that another member answers too. The new owner still
+ * A VIP that lbd holds never moves because of a frame. Its owner only reports that another member answers too. The new owner still
  * probes before it adds a VIP, so safety rule 3 applies to the outcome.
  */
 
@@ -20,7 +20,10 @@ import type { Frame } from '../../iface/layer2/layer2-types.ts';
 import type { Layer2Vips } from '../../iface/layer2/layer2-vips.ts';
 import type { IfIndex } from '../../iface/types.ts';
 import type { ArpNdpSender } from '../../iface/wire/arp-ndp-sender.ts';
+import type { Compat } from '../../lib/compat.ts';
+import { DIALECTS, predecessorOf } from '../../lib/compat.ts';
 import type { Ip } from '../../lib/ip.ts';
+import { familyOf } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { AnswerWatch, SILENCE_MS } from './answer-watch.ts';
@@ -30,8 +33,6 @@ import { SpeakerHosts } from './speaker-hosts.ts';
 const UPDATE_INTERVAL_MS = 500;
 /** Other hosts probe a VIP too if its standby has neither reported nor claimed it for this long. */
 const STANDBY_TIMEOUT_MS = SILENCE_MS + 1_000;
-/** How long silence counts while speakers run. They begin to answer when a Service gets an endpoint. */
-const SILENCE_VALID_MS = 10_000;
 /** Within this time of a claim, frames for the VIP are explained by lbd's own hand-over, and by its announcements. */
 const HAND_OVER_MS = 1_000;
 const ANNOUNCEMENTS_MS = 10_000;
@@ -39,7 +40,7 @@ const ANNOUNCEMENTS_MS = 10_000;
 const GOSSIP_DELAY_MS = 2_000;
 
 export type AdoptionOptions = {
-  readonly predecessor: string;
+  readonly compat: Compat;
   readonly election: () => Election;
   readonly layer2: Pick<Layer2Vips, 'host' | 'selectNic' | 'state' | 'rateLimiter'>;
   readonly memberWith: (mac: Mac) => MemberName | undefined;
@@ -57,8 +58,10 @@ type WaitingVip = {
   readonly since: Instant;
   /** When a host last reported the predecessor, or else when probing could begin. */
   reportedAt: Instant;
-  /** When this host's probes showed that no other node's speaker answers. */
-  silentAt: Instant | undefined;
+  /** This host's probes have shown that no other node's speaker answers. */
+  isSilent: boolean;
+  /** No host was eligible at the last verdict. */
+  isUnplaced: boolean;
   /** The last member on which the predecessor served the VIP. */
   host: MemberName | undefined;
   verdict: ReturnType<AdoptionView['verdictOn']>;
@@ -66,7 +69,9 @@ type WaitingVip = {
 
 export class Adoption implements AdoptionView {
   readonly predecessor: string;
+  readonly addsVipsToNics: boolean;
   readonly #options: AdoptionOptions;
+  readonly #startedAt: Instant;
   readonly #answers: AnswerWatch;
   readonly #speakers: SpeakerHosts;
   /** Bounded by the VIPs in the election. */
@@ -82,8 +87,10 @@ export class Adoption implements AdoptionView {
   #ownership: OwnershipState | undefined;
 
   constructor(options: AdoptionOptions, now: Instant) {
-    const { predecessor, election, layer2, memberWith } = options;
-    this.predecessor = predecessor;
+    const { compat, election, layer2, memberWith } = options;
+    this.predecessor = predecessorOf(compat) ?? '';
+    this.addsVipsToNics = compat.some((project) => DIALECTS[project].addsVipsToNics);
+    this.#startedAt = now;
     this.#options = options;
     this.#answers = new AnswerWatch(layer2.rateLimiter, (mac) => memberWith(mac) !== undefined);
     this.#speakers = new SpeakerHosts(election, layer2);
@@ -122,16 +129,21 @@ export class Adoption implements AdoptionView {
 
   verdictOn(ip: Ip, now: Instant): WaitingVip['verdict'] {
     const wait = this.#syncWait(ip, now);
-    if (wait === undefined) return undefined;
+    if (wait === undefined) return this.#isBlocked(ip) && this.#servingHosts.has(ip) ? 'release' : undefined;
     const { name, vipStates, eligibility } = this.#state;
     const vip = vipStates.get(ip)?.vip;
     const isEligible = vip !== undefined && eligibility.isCandidate(name, vip);
-    const isOutdated = this.#speakerHosts.size > 0 && now - (wait.silentAt ?? now) > SILENCE_VALID_MS;
-    if (isEligible && isOutdated) wait.silentAt = undefined;
     const sighting = this.sightingOf(ip);
+    const wasUnplaced = wait.isUnplaced;
+    wait.isUnplaced = !isEligible && (vip && eligibility.standby(vip)) === undefined;
+    // Speakers begin to answer when a Service gets an endpoint, so the silence until then proves nothing.
+    if (wasUnplaced && !wait.isUnplaced && sighting === undefined) {
+      Object.assign(wait, { isSilent: false, host: undefined, reportedAt: now });
+      this.#answers.unwatch(ip);
+    }
     if (sighting !== undefined) [wait.host, wait.reportedAt] = [sighting.host, now];
     if (wait.host === name && isEligible && !this.#isOnOwnNic(ip)) wait.verdict = 'adopt';
-    else wait.verdict = sighting === undefined && wait.silentAt !== undefined ? undefined : 'wait';
+    else wait.verdict = sighting === undefined && wait.isSilent ? undefined : 'wait';
     if (wait.verdict !== undefined) this.updateSoon(now);
     return wait.verdict;
   }
@@ -153,13 +165,18 @@ export class Adoption implements AdoptionView {
     this.#updateAt = earliest(this.#updateAt, at);
   }
 
-  /** Call with all frames that this host sends. */
-  recordSent(frames: readonly Frame[]): void {
-    for (const { frame, ip } of frames)
+  /** Call with all frames that this host sends. Adds an ordinary solicitation to each IPv6 DAD probe, because MetalLB ignores those. */
+  onSending(frames: readonly Frame[]): readonly Frame[] {
+    const probes = frames.filter(
+      ({ frame, ip, to }) => frame === 'probe' && to === undefined && familyOf(ip) === 'v6',
+    );
+    const all = [...frames, ...probes.map((probe): Frame => ({ ...probe, frame: 'request' }))];
+    for (const { frame, ip } of all)
       if (frame === 'probe' || frame === 'request') this.#speakers.replies.recordRequest(ip);
+    return all;
   }
 
-  /** Returns true if the frame is a reply that this class expects. It must then not count as a new conflict. */
+  /** Returns true if the frame is an expected reply for a held VIP. It must then not count as a new conflict. */
   recordFrame(sender: ArpNdpSender, ifIndex: IfIndex, now: Instant): boolean {
     const { ip, mac, kind, isReply, isUnsolicited, asksFor } = sender;
     const { layer2, memberWith } = this.#options;
@@ -171,14 +188,15 @@ export class Adoption implements AdoptionView {
     const claimAgeMs = now - (ownClaims.claims.since(ip) ?? now);
     // A speaker that serves a VIP again announces it.
     if ((!isReply || isUnsolicited) && claimAgeMs > ANNOUNCEMENTS_MS) this.#hint(now);
-    if (layer2.state(ip) === 'held') {
+    const isHeld = layer2.state(ip) === 'held';
+    if (isHeld || this.#isBlocked(ip)) {
       if (memberWith(mac) === undefined || nicOf(layer2.selectNic(ip)) !== ifIndex) return false;
       if (claimAgeMs > HAND_OVER_MS) this.#answers.watch(ip, ifIndex, now);
       this.updateSoon(now);
     }
     // A speaker replies even to announcements, and each such reply would cause another announcement.
     const isKnown = isReply === true && !isUnsolicited && this.#servingHosts.has(ip);
-    return this.#answers.record(sender, ifIndex, now) || isKnown;
+    return (this.#answers.record(sender, ifIndex, now) || isKnown) && isHeld;
   }
 
   deadline(): Instant {
@@ -187,12 +205,11 @@ export class Adoption implements AdoptionView {
 
   advance(now: Instant): AdoptionOutput {
     const { frames, silent } = this.#answers.advance(now);
-    for (const wait of silent.flatMap((ip) => this.#waiting.get(ip) ?? [])) wait.silentAt = now;
+    for (const wait of silent.flatMap((ip) => this.#waiting.get(ip) ?? [])) wait.isSilent = true;
     const toAnnounce = silent.filter((ip) => this.#servingHosts.has(ip) && !this.#waiting.has(ip));
     const isDue = now >= this.#updateAt;
     const probes = isDue ? [...frames, ...this.#speakers.advance(now)] : frames;
     return {
-      // MetalLB ignores neighbour solicitations without a source address, so these are ordinary requests.
       frames: probes.map(({ ifIndex, ip, to }) => ({ frame: 'request', ifIndex, ip, to, isRoutine: true })),
       changed: isDue ? [...silent, ...this.#update(now)] : silent,
       toAnnounce,
@@ -218,9 +235,10 @@ export class Adoption implements AdoptionView {
     }
     const isInherited = !this.#hasListed || this.#wanted?.addresses.get(ip)?.isInherited === true;
     // Running speakers also serve new VIPs, and those that lbd has given up.
-    const mayBeServed = (claim === undefined && isInherited) || this.#speakerHosts.size > 0;
+    const mayBeServed =
+      (isInherited && (claim === undefined || this.#isOnOwnNic(ip))) || this.#speakerHosts.size > 0;
     if (mayBeServed && !this.#waiting.has(ip)) {
-      const unknown = { silentAt: undefined, host: undefined, verdict: undefined };
+      const unknown = { isSilent: false, isUnplaced: false, host: undefined, verdict: undefined };
       this.#waiting.set(ip, { since: now, reportedAt: now, ...unknown });
     }
     return this.#waiting.get(ip);
@@ -247,12 +265,23 @@ export class Adoption implements AdoptionView {
       if (this.verdictOn(ip, now) !== before) changed.push(ip);
     }
     for (const ip of this.#answers.ips())
-      if (!this.#waiting.has(ip) && this.#options.layer2.state(ip) !== 'held') this.#answers.unwatch(ip);
+      if (this.#isBlocked(ip)) changed.push(ip);
+      else if (!this.#waiting.has(ip) && this.#options.layer2.state(ip) !== 'held') this.#answers.unwatch(ip);
     this.#report(now);
     if (this.#speakerHosts.size > 0) this.#speakers.hint(now);
     const isBusy = this.#speakers.isChecking(now) || this.#servingHosts.size > 0;
     if (isBusy) this.updateSoon(now);
     return changed;
+  }
+
+  /**
+   * Whether this host cannot add its VIP, and may have claimed it without asking who answers: in an abandoned migration, as lbd 0.3, or
+   * just before it learnt of a speaker.
+   */
+  #isBlocked(ip: Ip): boolean {
+    const { ownClaims } = this.#state;
+    if (this.#options.layer2.state(ip) !== 'conflict' || ownClaims.ownClaim(ip) === undefined) return false;
+    return ownClaims.claims.since(ip) === this.#startedAt || this.#speakerHosts.size > 0;
   }
 
   #selectProbes(ip: Ip, wait: WaitingVip, now: Instant): void {
@@ -264,8 +293,8 @@ export class Adoption implements AdoptionView {
     const selection = this.#options.layer2.selectNic(ip);
     // Let the election proceed with a gateway's IP or a duplicate address, so that the owner reports the conflict.
     if ((selection.kind === 'blocked' && !this.#isOnOwnNic(ip)) || this.#isUsedOutsideCluster(ip))
-      wait.silentAt ??= now;
-    if (selection.kind === 'nic' && wait.silentAt === undefined && this.#isProber(ip, wait, now))
+      wait.isSilent = true;
+    if (selection.kind === 'nic' && !wait.isSilent && this.#isProber(ip, wait, now))
       this.#answers.watch(ip, selection.nic.ifIndex, now);
     else this.#answers.unwatch(ip);
   }
@@ -293,7 +322,7 @@ export class Adoption implements AdoptionView {
   }
 
   #isOnOwnNic(ip: Ip): boolean {
-    return this.#options.layer2.host().ownAddresses.has(ip);
+    return this.addsVipsToNics && this.#options.layer2.host().ownAddresses.has(ip);
   }
 
   #ownSightingOf(ip: Ip): Sighting | undefined {
@@ -320,7 +349,7 @@ export class Adoption implements AdoptionView {
       if (host !== undefined) serving.set(ip, host);
       const vip = vipStates.get(ip)?.vip;
       if (sighting === undefined || vip === undefined) continue;
-      const isSpeaker = host !== undefined && host !== name && this.#waiting.has(ip);
+      const isSpeaker = host !== undefined && host !== name && (this.#waiting.has(ip) || this.#isBlocked(ip));
       if (isSpeaker) this.#speakers.heard(host, now);
       (isSpeaker && eligibility.isCandidate(host, vip) ? adoptable : others).push([ip, sighting]);
     }

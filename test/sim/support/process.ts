@@ -32,6 +32,7 @@ import type { OwnMeta } from '../../../src/layer2-coordinator/own-meta.ts';
 import { ownNetworks } from '../../../src/layer2-coordinator/own-networks.ts';
 import type { OwnSegment } from '../../../src/layer2-coordinator/own-segments.ts';
 import type { Effect, Event } from '../../../src/layer2-coordinator/types.ts';
+import type { Compat } from '../../../src/lib/compat.ts';
 import { type Ip, prefixRange } from '../../../src/lib/ip.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { earliest, type Instant, NEVER } from '../../../src/lib/time.ts';
@@ -55,8 +56,7 @@ export type SimProcessOptions = {
   /** Whether the host knows neither labels nor selectors, as versions up to 4329bb10. */
   readonly ignoresSelectors?: (index: number) => boolean;
   readonly lifetimeMs?: number;
-  /** The load balancer that `compat` names. */
-  readonly predecessor?: string;
+  readonly compat?: Compat;
   /** `verify_vips = false`. */
   readonly skipsVerification?: (index: number) => boolean;
   /** Whether the host probes its gateway before it considers itself isolated. */
@@ -160,7 +160,7 @@ export class SimProcess {
         isolation: this.#options.isolation ?? 'auto',
         random: this.#random,
         restored: this.#restored,
-        predecessor: this.#options.predecessor,
+        compat: this.#options.compat,
         pulseKey: this.#pulse?.key,
         references: (ifIndex) =>
           ifIndex === NIC_INDEX && host.world.gateway !== undefined ? [GATEWAY_IP] : [],

@@ -10,7 +10,6 @@ import { isSupported, MIN_VERSION } from '../../../election/wire/capability.ts';
 import type { Node } from '../../../kube/types.ts';
 import type { CoordinatorDriver } from '../../../layer2-coordinator/io/coordinator-driver.ts';
 import type { Event } from '../../../layer2-coordinator/types.ts';
-import { predecessorOf } from '../../../lib/compat.ts';
 import { errorText } from '../../../lib/errors.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { EventName } from '../../../lib/log/log-events.ts';
@@ -127,7 +126,7 @@ export class GossipController {
       facts: options.facts,
       needsDeadMember: options.needsDeadMember,
       lacksRules: options.lacksRules,
-      predecessor: predecessorOf(options.daemonConfig.kubernetes.compat),
+      compat: options.daemonConfig.kubernetes.compat,
       random: Math.random,
       restored: this.#stateFile.load(),
       addresses: [

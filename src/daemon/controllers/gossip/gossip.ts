@@ -53,7 +53,7 @@ export type GossipOptions = {
   readonly facts: () => OwnFacts;
   readonly needsDeadMember?: ElectionOptions['isForwardedTo'];
   readonly lacksRules?: ElectionOptions['lacksNftRules'];
-  readonly predecessor?: JoinOptions['predecessor'];
+  readonly compat?: JoinOptions['compat'];
   readonly settings: ElectionOptions['settings'];
   readonly isolation: ElectionOptions['isolation'];
   readonly random: ElectionOptions['random'];
@@ -156,7 +156,7 @@ export class Gossip {
         keyMismatchOf: (member) => refusalOf(member, this.keyRejecters(), this.rejectedSenders()),
         isForwardedTo: options.needsDeadMember,
         lacksNftRules: options.lacksRules,
-        predecessor: options.predecessor,
+        compat: options.compat,
       },
       electionIo,
     );

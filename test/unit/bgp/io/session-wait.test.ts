@@ -1,18 +1,23 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
-import { POLL_EVERY_MS, SessionWait, TAKE_OVER_MS } from '../../../../src/bgp/io/session-wait.ts';
+import {
+  COMEBACK_MS,
+  POLL_EVERY_MS,
+  SessionWait,
+  TAKE_OVER_MS,
+} from '../../../../src/bgp/io/session-wait.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
 function besideOldSpeaker(t: TestContext, hadOwnSession = false) {
   t.mock.timers.enable({ apis: ['setInterval', 'Date'] });
-  const host = { isOpen: true, scans: 0, connects: 0 };
+  const host = { isOpen: true, scans: 0, connects: 0, isTakenOver: false };
   const wait = new SessionWait({
     findOtherSession: () => {
       host.scans += 1;
       return host.isOpen ? { isOpen: () => host.isOpen } : undefined;
     },
     hadOwnSession,
-    onOwnSession: () => {},
+    onOwnSession: (isTakenOver) => Object.assign(host, { isTakenOver }),
     onChange: () => {},
     now: () => instant(Date.now()),
   });
@@ -65,6 +70,22 @@ test('after its own session lbd yields only to a program that displaced it, and 
   assert.deepEqual([host.connects, wait.isBlocked, wait.awaitedSince], [1, true, undefined]);
   endOldSession();
   assert.equal(host.connects, 2);
+});
+
+test('an old speaker that soon has its session back is awaited again, as after a restart of the router', (t) => {
+  const { host, wait, attempt, endOldSession } = besideOldSpeaker(t);
+  attempt();
+  for (const [afterMs, isAwaited] of [
+    [2_000, true],
+    [COMEBACK_MS, false],
+  ] as const) {
+    endOldSession();
+    wait.established();
+    t.mock.timers.tick(afterMs);
+    host.isOpen = true;
+    attempt();
+    assert.deepEqual([wait.awaitedSince !== undefined, host.isTakenOver], [isAwaited, !isAwaited]);
+  }
 });
 
 test('a removed peer does not connect when the old session ends', (t) => {

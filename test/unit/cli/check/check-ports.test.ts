@@ -38,6 +38,20 @@ test('a socket conflicts only with the protocol, port and address that lbd would
   }
 });
 
+test('a taken metrics port is only a warning, because lbd starts without it', (context) => {
+  const proc = temporaryDirectory(context);
+  mkdirSync(join(proc, 'self/net'), { recursive: true });
+  writeFileSync(join(proc, 'self/net/tcp'), 'header\n 0: 0100000A:1D30 00000000:0000 0A 0:0 0:0 0 0 0 42\n');
+  const config = buildConfig({
+    metrics: { listen: { ip: OWN_IP, port: 7472 } },
+    control: { socket: join(proc, 'lbd.sock') },
+  });
+  assert.deepEqual(
+    checkPorts(config, proc).remarks.map(({ severity }) => severity),
+    ['warning'],
+  );
+});
+
 test("a user who cannot see a socket's process recognises lbd by the owner of its control socket", (context) => {
   const proc = temporaryDirectory(context);
   const socket = join(proc, 'lbd.sock');

@@ -7,12 +7,27 @@ import {
   migrationText,
   type PredecessorVip,
   predecessorProblems,
+  withFailingHosts,
 } from '../../../../src/daemon/status/migration-status.ts';
+import type { IfIndex } from '../../../../src/iface/types.ts';
+import type { NodeName } from '../../../../src/kube/types.ts';
 import { PREDECESSOR_WARNING_MS } from '../../../../src/lib/compat.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import type { Mac } from '../../../../src/lib/mac.ts';
 
 function vip(state: PredecessorVip['state'], waitedMs = 0): PredecessorVip {
   return { ip: '192.0.2.9' as Ip, name: 'MetalLB', state, host: 'node1', waitedMs };
+}
+
+function nodes(letters: string, isExcluded = false): MigrationSources['otherNodes'] {
+  return Array.from(letters, (name) => ({ name: name as NodeName, isExcluded }));
+}
+
+function hostWithSpareNic(interfaces: readonly string[]): MigrationSources['host'] {
+  const { ip } = vip('adopted');
+  const nic = { ifIndex: 3 as IfIndex, name: 'eth1', mac: '02:00:00:00:00:01' as Mac, up: true, subnets: [] };
+  const network = { name: 'dmz', pools: ['dmz'], ranges: [{ first: ip, last: ip }], interfaces, nic };
+  return { nics: [nic], vipNetworks: [{ ...network, family: 'v4', isAddressless: false, otherNics: [] }] };
 }
 
 function textOf(sources: Partial<MigrationSources>): string | undefined {
@@ -21,7 +36,10 @@ function textOf(sources: Partial<MigrationSources>): string | undefined {
     vips: [vip('adopted')],
     isUnplaced: () => false,
     bgpHosts: [],
-    nodesWithoutLbd: [],
+    otherNodes: [],
+    gossipPort: 7_948,
+    olderHosts: [],
+    host: { nics: [] },
     outsidePools: [],
     problems: [],
     ...sources,
@@ -30,12 +48,14 @@ function textOf(sources: Partial<MigrationSources>): string | undefined {
 }
 
 test('there is no migration without a sign of the old load balancer', () => {
-  assert.equal(textOf({ vips: [], nodesWithoutLbd: ['node3'] }), undefined);
+  assert.equal(textOf({ vips: [], otherNodes: nodes('a') }), undefined);
 });
 
 test('the switch is ready if lbd has each VIP and session, or can get it', () => {
   const cases: readonly Partial<MigrationSources>[] = [
-    { nodesWithoutLbd: ['node3'] },
+    { otherNodes: nodes('a') },
+    { bgpHosts: ['node1'], otherNodes: nodes('a', true) },
+    { host: hostWithSpareNic(['eth1']) },
     { vips: [vip('ineligible'), vip('on-interface')] },
     { vips: [], bgpHosts: ['node1'] },
     { problems: [problem('drained', {})] },
@@ -47,17 +67,27 @@ test('the switch is ready if lbd has each VIP and session, or can get it', () =>
 test('status says what is missing before the switch', () => {
   const cases: readonly (readonly [Partial<MigrationSources>, string])[] = [
     [{ vips: [vip('adopting')] }, 'lbd has not adopted 192.0.2.9'],
-    [{ vips: [vip('lbd-stopped')] }, 'a machine without lbd serves 192.0.2.9'],
+    [{ vips: [vip('lbd-stopped')] }, 'no lbd is known on the machine that serves 192.0.2.9'],
     [{ vips: [vip('ineligible')], isUnplaced: () => true }, 'no host is eligible for 192.0.2.9'],
     [
-      { bgpHosts: ['node1'], nodesWithoutLbd: [...'abcdefg'] },
-      'lbd is not running on a, b, c, d, e and 2 more',
+      { bgpHosts: ['node1'], otherNodes: nodes('abcdefg') },
+      'no gossip from a, b, c, d, e and 2 more: if MetalLB runs there, start lbd or open port 7948',
     ],
+    [{ olderHosts: ['node2'] }, 'upgrade lbd on node2'],
+    [{ host: hostWithSpareNic([]) }, 'set "interfaces" to the NIC on which clients reach the pool dmz'],
     [{ outsidePools: ['shop/web'] }, 'no pool has the VIP of shop/web'],
     [{ problems: [problem('not-advertised', { reason: '' })] }, 'status reports not-advertised'],
   ];
   for (const [sources, missing] of cases)
     assert.equal(textOf(sources), `running beside MetalLB on node1: do not switch yet: ${missing}`);
+});
+
+test("in the status ConfigMap, another host's error delays the switch", () => {
+  const ready = { from: 'MetalLB', hosts: [], isReady: true, missing: [] };
+  assert.deepEqual(
+    [[], ['node2']].map((hosts) => withFailingHosts(ready, hosts).isReady),
+    [true, false],
+  );
 });
 
 test('a wait that lasts becomes a warning', () => {

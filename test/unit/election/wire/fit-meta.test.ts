@@ -71,8 +71,12 @@ test('each set has its own limit, and only its own overflow is reported', () => 
     const atLimit = gossiped({ ...beside, [name]: named('x', max) });
     assert.deepEqual([atLimit[name]?.hashes.size, overflowsOf(atLimit)], [max, []], name);
     const beyond = gossiped({ ...beside, [name]: named('x', max + 1) });
-    assert.deepEqual([beyond[name]?.isPartial, beyond[name]?.hashes.size], [true, overflow ? 0 : max], name);
-    assert.deepEqual(overflowsOf(beyond), overflow === 'summary' ? [] : [name]);
+    assert.deepEqual(
+      [beyond[name]?.isPartial, beyond[name]?.hashes.size],
+      [true, overflow === undefined || overflow === 'sample' ? max : 0],
+      name,
+    );
+    assert.deepEqual(overflowsOf(beyond), overflow === 'summary' || overflow === 'sample' ? [] : [name]);
   }
 });
 
