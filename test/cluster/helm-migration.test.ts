@@ -93,8 +93,11 @@ async function install(site: Site): Promise<void> {
     FORWARD.slice(0, STATUS_AT).map((command) => command.replace(/^helm install .*/, `$& ${TIMERS}`)),
   );
   const status = await awaitOutput(admin, STATUS, /ready for the switch/);
-  for (const [vip, { name }] of owners)
-    assert.match(status, new RegExp(`${vip}\\b.*served by MetalLB on ${name}`));
+  for (const [vip, { name }] of owners) {
+    // A reason that several VIPs share is printed once, as a footnote.
+    assert.match(status, new RegExp(`${vip}\\b.* ${name} `));
+    assert.match(status, new RegExp(`served by MetalLB on ${name}`));
+  }
   await assertNoProblems(site);
 }
 
