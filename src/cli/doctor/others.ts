@@ -2,7 +2,7 @@
 
 import type { Config } from '../../config/types.ts';
 import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
-import { migrationText } from '../../daemon/status/migration-status.ts';
+import { migrationText } from '../../daemon/messages/migration-text.ts';
 import type { MigrationStatus } from '../../daemon/types.ts';
 import { ebpfProxyOf, hasCilium } from '../../iface/host/ebpf-proxy.ts';
 import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';

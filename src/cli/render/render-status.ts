@@ -1,3 +1,4 @@
+import { migrationText } from '../../daemon/messages/migration-text.ts';
 import { withoutSymptoms } from '../../daemon/messages/problems/root-causes.ts';
 import {
   isPending,
@@ -7,7 +8,6 @@ import {
   stateOf,
 } from '../../daemon/messages/service-reason.ts';
 import { blockedCount } from '../../daemon/status/blocked-count.ts';
-import { migrationText } from '../../daemon/status/migration-status.ts';
 import type {
   ConfigMapStatus,
   OwnerStatus,

@@ -5,12 +5,12 @@ import type { Node } from '../../kube/types.ts';
 import { PREDECESSOR_WARNING_MS } from '../../lib/compat.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { isInRanges } from '../../lib/ip.ts';
+import { listed } from '../messages/migration-text.ts';
 import { problem, problemList } from '../messages/problems/problem.ts';
 import type { ProblemCode } from '../messages/problems/problem-codes.ts';
 import type { MigrationStatus, PredecessorStatus, Problem } from '../types.ts';
 import { awaitsPredecessor, predecessorPlace } from './predecessor-status.ts';
 
-const MAX_NAMES = 5;
 const BLOCKING_WARNINGS: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
   'not-advertised',
   'config-differs',
@@ -84,12 +84,6 @@ export function withFailingHosts(migration: MigrationStatus, hosts: readonly str
   return { ...migration, isReady: missing.length === 0, missing };
 }
 
-/** The line for `lbctl status` and the status ConfigMap. */
-export function migrationText({ from, hosts, isReady, missing }: MigrationStatus): string {
-  const [beside = `running beside ${from}`] = listed(`running beside ${from} on`, hosts);
-  return `${beside}: ${isReady ? 'ready for the switch' : `do not switch yet: ${missing.join('; ')}`}`;
-}
-
 export function predecessorProblems(vips: readonly PredecessorVip[]): readonly Problem[] {
   const duplicates = vips.filter(({ state }) => state === 'duplicate');
   const overdue = vips.filter(
@@ -100,9 +94,4 @@ export function predecessorProblems(vips: readonly PredecessorVip[]): readonly P
     ...problemList(duplicates, (vip) => problem('address-served-twice', argsOf(vip))),
     ...problemList(overdue, (vip) => problem('address-not-adopted', argsOf(vip))),
   ];
-}
-
-function listed(text: string, names: readonly string[]): readonly string[] {
-  const more = names.length > MAX_NAMES ? ` and ${names.length - MAX_NAMES} more` : '';
-  return names.length === 0 ? [] : [`${text} ${names.slice(0, MAX_NAMES).join(', ')}${more}`];
 }

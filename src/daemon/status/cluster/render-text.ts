@@ -2,8 +2,8 @@
 
 import { printable } from '../../../lib/text/printable.ts';
 import { plainPaint, renderTable } from '../../../lib/text/table.ts';
+import { migrationText } from '../../messages/migration-text.ts';
 import { symptomFilter } from '../../messages/problems/root-causes.ts';
-import { migrationText } from '../migration-status.ts';
 import { type ClusterHost, type ClusterProblem, type ClusterStatus, JSON_ENTRY } from './types.ts';
 
 export const MAX_SECTION_ROWS = 20;

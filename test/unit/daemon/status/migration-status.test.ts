@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { migrationText } from '../../../../src/daemon/messages/migration-text.ts';
 import { problem } from '../../../../src/daemon/messages/problems/problem.ts';
 import {
   type MigrationSources,
   migrationStatus,
-  migrationText,
   type PredecessorVip,
   predecessorProblems,
   withFailingHosts,

@@ -1,0 +1,15 @@
+import type { MigrationStatus } from '../types.ts';
+
+const MAX_NAMES = 5;
+
+/** The line for `lbctl status` and the status ConfigMap. */
+export function migrationText({ from, hosts, isReady, missing }: MigrationStatus): string {
+  const [beside = `running beside ${from}`] = listed(`running beside ${from} on`, hosts);
+  return `${beside}: ${isReady ? 'ready for the switch' : `do not switch yet: ${missing.join('; ')}`}`;
+}
+
+/** Returns the text followed by the first few names, or nothing if there are no names. */
+export function listed(text: string, names: readonly string[]): readonly string[] {
+  const more = names.length > MAX_NAMES ? ` and ${names.length - MAX_NAMES} more` : '';
+  return names.length === 0 ? [] : [`${text} ${names.slice(0, MAX_NAMES).join(', ')}${more}`];
+}
