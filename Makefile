@@ -19,6 +19,7 @@
 #                              RELEASES=https://… is the place of the releases, for the documentation in the packages
 #                              REGISTRY_PREFIX=host/path makes host/path/lbd the chart's default image
 #   make docs                  write the reference pages that are generated from the source
+#   make ebpf                  compile the eBPF programs after a change to a *.bpf.c
 #   make format                write what `make check` would ask for
 #   make clean                 remove what was built (node_modules stays)
 
@@ -31,7 +32,7 @@ NODE := node_modules/.bin/node
 BIN := node_modules/.bin
 BUILD_BINARY := flock .cache/binary.lock $(NODE) scripts/build-sea.mjs
 
-.PHONY: help setup setup-build setup-tests setup-all setup-kubernetes demo test-unit test test-all vm-test sim-full check check-types check-lint check-layers check-dead check-prose bench soak fuzz binary deb chart apt-repo release docs format clean
+.PHONY: help setup setup-build setup-tests setup-all setup-kubernetes demo test-unit test test-all vm-test sim-full check check-types check-lint check-layers check-dead check-prose bench soak fuzz binary deb chart apt-repo release docs ebpf format clean
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -124,6 +125,10 @@ check-prose:
 
 docs: setup-build
 	@$(NODE) scripts/write-reference.ts
+
+ebpf: setup-build
+	@scripts/setup.sh ebpf
+	@$(NODE) scripts/compile-ebpf.ts
 
 format: setup-build
 	@$(BIN)/biome check --write .

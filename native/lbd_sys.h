@@ -2,16 +2,18 @@
  * lbd_sys: a Node-API addon for what Node lacks: netlink, packet, raw ICMPv6 and unix datagram sockets, file locks and ACLs. Except
  * for heartbeats and BFD, it only passes bytes to and from system calls, and src/sys gives them types. One build serves every Node.
  *
- *   text.c     formats the arguments of a failed system call for error messages
- *   call.c     reads arguments, throws errors, and calls back into JavaScript
- *   socket.c   opens, binds, connects, configures and closes sockets
- *   send.c     sends datagrams and descriptors
- *   receive.c  polls sockets with uv_poll and receives datagrams
- *   pulse.c    exchanges heartbeats with peers, without waking JavaScript
- *   bfd.c      sends and monitors periodic BFD packets in a separate thread
- *   file.c     file locks and ACLs
- *   instance.c the clock, and the teardown of a Node environment
- *   module.c   the exported functions and module initialisation
+ *   text.c         formats the arguments of a failed system call for error messages
+ *   call.c         reads arguments, throws errors, and calls back into JavaScript
+ *   socket.c       opens, binds, connects, configures and closes sockets
+ *   send.c         sends datagrams
+ *   descriptors.c  passes descriptors between processes
+ *   ebpf.c         the bpf() system call
+ *   receive.c      polls sockets with uv_poll and receives datagrams
+ *   pulse.c        exchanges heartbeats with peers, without waking JavaScript
+ *   bfd.c          sends and monitors periodic BFD packets in a separate thread
+ *   file.c         file locks and ACLs
+ *   instance.c     the clock, and the teardown of a Node environment
+ *   module.c       the exported functions and module initialisation
  *
  * Rules for all files:
  *  - every call is synchronous, and every descriptor is non-blocking and close-on-exec;
@@ -165,7 +167,16 @@ napi_value attach_reuseport_filter(napi_env env, napi_callback_info info);
 napi_value send_handle(napi_env env, napi_callback_info info);
 napi_value send_before(napi_env env, napi_callback_info info);
 napi_value send_many(napi_env env, napi_callback_info info);
+
+/* ---- ebpf.c */
+
+napi_value call_bpf(napi_env env, napi_callback_info info);
+
+/* ---- descriptors.c */
+
 napi_value send_descriptor(napi_env env, napi_callback_info info);
+napi_value send_descriptors_fd(napi_env env, napi_callback_info info);
+napi_value receive_descriptors_fd(napi_env env, napi_callback_info info);
 napi_value close_on_exec(napi_env env, napi_callback_info info);
 
 /* ---- receive.c */

@@ -1,7 +1,6 @@
 #include "lbd_sys.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <math.h>
 #include <stdlib.h>
 #include <string.h>
@@ -58,56 +57,6 @@ napi_value send_before(napi_env env, napi_callback_info info) {
   if (type == napi_number) napi_get_value_double(env, call.arguments[3], &deadline_ms);
   if (isnan(deadline_ms)) return throw_type(env, "deadlineMs: expected a number of milliseconds of CLOCK_BOOTTIME");
   return send_datagram(&call, 0, deadline_ms);
-}
-
-/* sendDescriptor(handle, bytes, fd): sends a datagram with a descriptor on a connected unix socket; bytes sent or -EAGAIN */
-napi_value send_descriptor(napi_env env, napi_callback_info info) {
-  struct call call;
-  uint8_t *bytes = NULL;
-  size_t length = 0;
-  double number = 0;
-  if (!read_call(env, info, &call)) return NULL;
-  const struct lbd_socket *socket = read_open_handle(&call, 0, "sendmsg");
-  if (socket == NULL || !read_bytes(&call, 1, "bytes", &bytes, &length) ||
-      !read_integer(&call, 2, "fd", 0, INT32_MAX, &number)) {
-    return NULL;
-  }
-  const int fd = (int)number;
-  _Alignas(struct cmsghdr) char control[CMSG_SPACE(sizeof fd)] = {0};
-  struct iovec vector = {.iov_base = bytes, .iov_len = length};
-  struct msghdr message = {
-      .msg_iov = &vector,
-      .msg_iovlen = 1,
-      .msg_control = control,
-      .msg_controllen = sizeof control,
-  };
-  struct cmsghdr *header = CMSG_FIRSTHDR(&message);
-  header->cmsg_level = SOL_SOCKET;
-  header->cmsg_type = SCM_RIGHTS;
-  header->cmsg_len = CMSG_LEN(sizeof fd);
-  memcpy(CMSG_DATA(header), &fd, sizeof fd);
-  ssize_t sent;
-  do sent = sendmsg(socket->fd, &message, MSG_NOSIGNAL | MSG_DONTWAIT);
-  while (sent < 0 && errno == EINTR);
-  if (sent >= 0) return number_value(env, (double)sent);
-  const int error = errno;
-  if (error == EAGAIN) return number_value(env, -EAGAIN);
-  struct text arguments = {.length = 0};
-  append_domain(&arguments, socket->domain);
-  append(&arguments, ", %zu bytes, SCM_RIGHTS fd=%d", length, fd);
-  return throw_system(env, "sendmsg", &arguments, error);
-}
-
-/* closeOnExec(fd): sets FD_CLOEXEC on a descriptor that this process inherited */
-napi_value close_on_exec(napi_env env, napi_callback_info info) {
-  struct call call;
-  double fd = 0;
-  if (!read_call(env, info, &call) || !read_integer(&call, 0, "fd", 0, INT32_MAX, &fd)) return NULL;
-  if (fcntl((int)fd, F_SETFD, FD_CLOEXEC) == 0) return NULL;
-  const int number = errno;
-  struct text arguments = {.length = 0};
-  append(&arguments, "%d, F_SETFD", (int)fd);
-  return throw_system(env, "fcntl", &arguments, number);
 }
 
 /* Copies of sendMany's datagrams. Pointers would be unsafe: a JavaScript getter on one datagram could free an earlier one. */

@@ -12,6 +12,7 @@ const HOST_TABLES = [
   'metrics',
   'firewall',
   'dead_nodes',
+  'ebpf',
   'arp',
   'log',
   'interface',

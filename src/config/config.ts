@@ -89,6 +89,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
     }),
     ...omitUndefined({ ignoresDeadNodes: !document.dead_nodes.enabled || undefined }),
     ...omitUndefined({ resetsEarly: document.dead_nodes.reset_early || undefined }),
+    ...omitUndefined({ usesEbpf: (document.ebpf.enabled && gossip !== undefined) || undefined }),
     ...omitUndefined({ servicePortsOnly: document.firewall.service_ports_only }),
     arp: { enforceSysctls: document.arp.enforce_sysctls },
     /** Undefined without `[gossip]`: this host runs standalone and acquires every VIP that it can serve. */

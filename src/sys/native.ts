@@ -45,6 +45,9 @@ export type NativeAddon = {
     datagrams: readonly { readonly bytes: Uint8Array; readonly address?: Uint8Array | undefined }[],
   ): { readonly sent: number; readonly errno: number };
   sendDescriptor(handle: SocketHandle, bytes: Uint8Array, fd: number): number;
+  sendDescriptorsOnFd(socket: number, bytes: Uint8Array, fds: Uint8Array): number;
+  /** Waits for a message if `socket` is a blocking one. */
+  receiveDescriptorsOnFd(socket: number, buffer: Uint8Array, flags: number): Uint8Array | undefined;
   closeOnExec(fd: number): void;
   startPolling(
     handle: SocketHandle,
@@ -94,6 +97,7 @@ export type NativeAddon = {
   /** Returns the pid of the process that holds the lock; 0 if it is in another PID namespace, and -1 if no other process holds it. */
   lockHolder(fd: number, offset: number): number;
   setAcl(path: string, acl: Uint8Array): void;
+  bpf(command: number, attributes: Uint8Array, buffers: readonly (Uint8Array | undefined)[]): number;
   bootTimeMs(): number;
   realTimeMs(): number;
   trimMemory(): void;
@@ -116,6 +120,8 @@ const FUNCTION_NAMES: readonly (keyof NativeAddon)[] = [
   'sendBefore',
   'sendMany',
   'sendDescriptor',
+  'sendDescriptorsOnFd',
+  'receiveDescriptorsOnFd',
   'closeOnExec',
   'startPolling',
   'stopPolling',
@@ -132,6 +138,7 @@ const FUNCTION_NAMES: readonly (keyof NativeAddon)[] = [
   'lockByte',
   'lockHolder',
   'setAcl',
+  'bpf',
   'bootTimeMs',
   'realTimeMs',
   'trimMemory',

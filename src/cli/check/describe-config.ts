@@ -100,6 +100,10 @@ const TABLE_SUMMARIES: Readonly<Record<string, TableSummary>> = {
           : `${onOff(!ignoresDeadNodes)}${resetsEarly && !ignoresDeadNodes ? ', resets connections early' : ''}`,
       ),
   },
+  ebpf: {
+    coveredKeys: ['enabled'],
+    rows: ({ usesEbpf = false }, table) => rowIf(hasExplicitValue(table), 'eBPF program', onOff(usesEbpf)),
+  },
   firewall: {
     coveredKeys: ['service_ports_only'],
     rows: ({ servicePortsOnly }) =>

@@ -99,6 +99,7 @@ function createConfigSchema() {
       'Handling of failed nodes while Kubernetes still reports their pods as ready.',
       deadNodesKeys(),
     ),
+    ebpf: section("Support for Cilium's kube-proxy replacement.", ebpfKeys()),
     firewall: section('Filtering of traffic to VIPs.', firewallKeys()),
     arp: section('The ARP settings of this host.', arpKeys()),
     gossip: optional(
@@ -273,6 +274,16 @@ function deadNodesKeys() {
       z.boolean(),
       false,
       'Reset those connections about a second after the node stops answering. Clients reconnect sooner, but a short network outage also resets connections that would have survived it.',
+    ),
+  };
+}
+
+function ebpfKeys() {
+  return {
+    enabled: withDefault(
+      z.boolean(),
+      false,
+      "Attach an eBPF program in front of Cilium's, so that TCP connections survive a drain and avoid dead nodes. Requires [gossip] and Linux 6.6. Set it on every host.",
     ),
   };
 }

@@ -61,7 +61,7 @@ function withoutPrerequisite({
 }
 
 function withoutGossip(
-  { gossip, local, pool, address, egress, dead_nodes }: ConfigDocument,
+  { gossip, local, pool, address, egress, dead_nodes, ebpf }: ConfigDocument,
   { hasHostFile }: WarningContext,
 ): readonly Warning[] {
   if (gossip !== undefined || !hasHostFile) return [];
@@ -103,6 +103,7 @@ function withoutGossip(
       ['dead_nodes', 'reset_early'],
       'a [gossip] table',
     ),
+    ...warnIfMissing(ebpf.enabled, ['ebpf', 'enabled'], 'a [gossip] table'),
   ];
 }
 

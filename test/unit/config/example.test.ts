@@ -27,7 +27,7 @@ const KEYS: readonly Key[] = TABLES.flatMap((table) =>
 );
 
 /** Some release does not know them, and would refuse the file after a downgrade. */
-const NEWER_TABLES: ReadonlySet<string> = new Set(['[egress]', '[dead_nodes]', '[firewall]']);
+const NEWER_TABLES: ReadonlySet<string> = new Set(['[egress]', '[dead_nodes]', '[ebpf]', '[firewall]']);
 
 /** The header as the example has it: commented out if the table is newer, or has an effect. */
 function headerOf({ header, isOptional }: SchemaTable): string {

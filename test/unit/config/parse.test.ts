@@ -204,13 +204,13 @@ test('parseConfig() refuses unknown keys and names the nearest known one, or the
     ['addresses = []\n', '1: addresses: expected a known key, got "addresses", which belongs in [[pool]]'],
     [
       '[peering]\nasn = 1\n',
-      '1: peering: expected a known table (host, kubernetes, pool, address, ipam, local, interface, virtual, egress, dead_nodes, firewall, arp, gossip, bgp, control, metrics, state, log), got "peering"',
+      '1: peering: expected a known table (host, kubernetes, pool, address, ipam, local, interface, virtual, egress, dead_nodes, ebpf, firewall, arp, gossip, bgp, control, metrics, state, log), got "peering"',
     ],
     ['[host]\n"\\u001b" = 1\n', '2: host."\\u001b": expected a known key (name, node), got "\\u001b"'],
     ['[host.name]\nx = 1\n', '1: host.name: expected text in quotes, got a table'],
     [
       '["__proto__"]\n',
-      '1: __proto__: expected a known table (host, kubernetes, pool, address, ipam, local, interface, virtual, egress, dead_nodes, firewall, arp, gossip, bgp, control, metrics, state, log), got "__proto__"',
+      '1: __proto__: expected a known table (host, kubernetes, pool, address, ipam, local, interface, virtual, egress, dead_nodes, ebpf, firewall, arp, gossip, bgp, control, metrics, state, log), got "__proto__"',
     ],
   ];
   for (const [text, message] of cases) assert.deepEqual(refusal(text), [message], text);

@@ -147,6 +147,7 @@ test('parseConfigFiles() returns the file and line of each value', () => {
     'egress.namespaces = [] default',
     'dead_nodes.enabled = true default',
     'dead_nodes.reset_early = false default',
+    'ebpf.enabled = false default',
     'firewall.service_ports_only = undefined default',
     'arp.enforce_sysctls = true default',
     'control.socket = "/run/lbd/lbd.sock" default',

@@ -290,6 +290,7 @@ describe('settings that need gossip', () => {
       ['local.keep_connections', `${POOL}[local]\nkeep_connections = false\n`],
       ['local.verify_vips', `${POOL}[local]\nverify_vips = false\n`],
       ['dead_nodes.enabled', `${POOL}[dead_nodes]\nenabled = false\n`],
+      ['ebpf.enabled', `${POOL}[ebpf]\nenabled = true\n`],
       ['dead_nodes.reset_early', `${POOL}[dead_nodes]\nreset_early = true\n`],
     ].map(([key, text = '']) => [text, `${key}: has no effect without a [gossip] table…`, GOSSIP + text]),
   );
