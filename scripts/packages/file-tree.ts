@@ -43,7 +43,7 @@ export function putFiles(stage: string, product: Product, distribution: Distribu
   };
   copy(product.executable, 'usr/bin/lbd', 0o755);
   symlinkSync('lbd', join(stage, 'usr/bin/lbctl'));
-  for (const unit of globSync('packaging/systemd/*.{service,slice}').sort())
+  for (const unit of globSync('packaging/systemd/*.{service,slice,socket}').sort())
     copy(unit, unit.replace('packaging/systemd', 'usr/lib/systemd/system'));
   copy('packaging/systemd/modules-load.conf', 'usr/lib/modules-load.d/lbd.conf');
   copy('packaging/firewall/firewalld.xml', 'usr/lib/firewalld/services/lbd.xml');
