@@ -79,7 +79,18 @@ export type StatusDocument = {
   readonly election?: ElectionStatus;
   /** Set while lbd runs beside the load balancer that it replaces. */
   readonly migration?: MigrationStatus;
+  /** lbd's eBPF program in front of Cilium. Absent without `ebpf.enabled`, and until the helper's first answer. */
+  readonly ebpf?: EbpfStatus;
   readonly problems: readonly Problem[];
+};
+
+export type EbpfStatus = {
+  /** `detaching`: the key is off, and the program stays until the connections that depend on it have ended. */
+  readonly state: 'attached' | 'detaching' | 'unavailable';
+  /** The NICs that have the program. */
+  readonly nics: readonly string[];
+  /** Why the program is unavailable. */
+  readonly reason?: string;
 };
 
 export type MigrationStatus = {

@@ -1,7 +1,7 @@
 import { request as requestHttp } from 'node:http';
 import { type RequestOptions, request as requestHttps } from 'node:https';
 
-export type HttpRequest = Pick<RequestOptions, 'method' | 'headers' | 'agent' | 'ca'> & {
+export type HttpRequest = Pick<RequestOptions, 'method' | 'headers' | 'agent' | 'ca' | 'socketPath'> & {
   readonly body?: string | undefined;
   /** The time limit for the whole exchange, from the start of the request to the end of the response body. */
   readonly timeoutMs: number;
