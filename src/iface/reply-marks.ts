@@ -14,10 +14,16 @@
  */
 
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../lib/ip.ts';
+import { type HostView, v4Subnets } from './host/nic-selection.ts';
 import { RT_TABLE_MAIN } from './netlink/netlink-constants.ts';
 import { hasRoutes, ON_LINK_PRIORITY, type ReturnPath, type SourceRule } from './source-routing.ts';
 import { type KernelRoute, type KernelRule, LBD_PROTOCOL } from './types.ts';
 
+/** The mark of a packet for Cilium's Envoy or DNS proxy. Cilium's routing rule for it has priority 9. */
+export const CILIUM_PROXY_MARK = { value: 0x200, mask: 0xf00 };
+
+const BEFORE_PROXY_PRIORITY = 8;
+const AFTER_PROXY_PRIORITY = 10;
 const REQUEST_PRIORITY = 10_786;
 const FORCED_PRIORITY = 10_787;
 const SPECIFIC_PRIORITY = 10_796;
@@ -25,6 +31,8 @@ const FALLBACK_PRIORITY = 10_797;
 const CLIENT_PRIORITY = 10_799;
 const END_PRIORITY = 10_802;
 const PRIORITIES = [
+  BEFORE_PROXY_PRIORITY,
+  AFTER_PROXY_PRIORITY,
   ON_LINK_PRIORITY,
   REQUEST_PRIORITY,
   FORCED_PRIORITY,
@@ -82,22 +90,47 @@ export function markPaths(
   });
 }
 
+/** Whether a NIC's `rp_filter` is 1, and whether it is not 0. */
+export type RpFilters = Readonly<Record<'isStrict' | 'isOn', (nic: string) => boolean>>;
+
 /**
- * The names of the NICs on which reverse path filtering must see the marks (`src_valid_mark`). That breaks transparent proxies, whose
- * mark selects a local route. So `source_routing` does without it if the filter is not strict, and a default route satisfies it.
+ * The names of the NICs on which reverse path filtering must see the marks (`src_valid_mark`). It then sees the marks of transparent
+ * proxies too, so the list is as short as possible. Any default route satisfies a loose filter, but the kernel treats that filter as
+ * strict while the NIC has no IPv4 address (__fib_validate_source()), as on a VIP network whose last VIP has moved away.
  */
 export function markedNics(
   paths: readonly ReturnPath[],
   mask: number,
-  routes: readonly KernelRoute[],
-  isStrict: (nic: string) => boolean,
+  { host, routes }: { readonly host: Pick<HostView, 'nics'>; readonly routes: readonly KernelRoute[] },
+  { isStrict, isOn }: RpFilters,
 ): readonly string[] {
-  const hasDefaultRoute = () =>
+  const passesLooseFilter = (name: string) =>
+    host.nics.some((nic) => nic.name === name && v4Subnets(nic).length > 0) &&
     routes.some(({ family, destination }) => family === 'v4' && destination.length === 0);
   return paths
-    .filter((path) => mask !== 0 && path.family === 'v4' && hasRoutes(path) && path.hairpin === undefined)
-    .filter((path) => path.network !== undefined || isStrict(path.interface) || !hasDefaultRoute())
-    .map((path) => path.interface);
+    .filter((path) => mask !== 0 && marksV4Requests(path))
+    .map((path) => path.interface)
+    .filter((name) => isStrict(name) || (isOn(name) && !passesLooseFilter(name)));
+}
+
+/** Whether the path's NIC may need `src_valid_mark`, depending on its `rp_filter`. */
+export function marksV4Requests(path: ReturnPath): boolean {
+  return path.family === 'v4' && hasRoutes(path) && path.hairpin === undefined;
+}
+
+/**
+ * Makes the reverse path check skip the rule with which Cilium delivers packets to its proxies. With `src_valid_mark`, the check would
+ * find that rule's local route, and drop the packet for having a local source. `accept_local` does not help under a strict filter.
+ * The check of a packet for this host has `iif lo`. So have the host's own packets, but Cilium never gives them this mark.
+ */
+export function ciliumProxyRules(paths: readonly MarkedPath[]): readonly SourceRule[] {
+  if (!paths.some(marksV4Requests)) return [];
+  const noLookup = { from: ANY.v4, table: 0, suppressPrefixLength: undefined };
+  const skip = { mark: CILIUM_PROXY_MARK, incoming: 'lo', goto: AFTER_PROXY_PRIORITY };
+  return [
+    { ...noLookup, priority: AFTER_PROXY_PRIORITY, isNop: true },
+    { ...noLookup, ...skip, priority: BEFORE_PROXY_PRIORITY },
+  ];
 }
 
 /** The marks that these routing rules use. */

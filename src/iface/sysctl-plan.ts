@@ -17,7 +17,7 @@
  *
  * If `conf.all` is so high that no per-NIC value can give the right result, lbd corrects `conf.all`.
  *
- * The NIC of a return path needs src_valid_mark = 1, so that rp_filter sees lbd's marks (`reply-marks.ts`).
+ * The NIC of a return path may need src_valid_mark = 1, so that rp_filter sees lbd's marks (`reply-marks.ts`).
  */
 
 import type { HostView } from './host/nic-selection.ts';

@@ -1,4 +1,4 @@
-/** Describes how replies will leave this host: by its return paths, or through the wrong NIC for lack of one. Pure. */
+/** Describes how replies will leave this host: by its return paths, or through the wrong NIC for lack of one. */
 
 import type { Config } from '../../config/types.ts';
 import {
@@ -7,6 +7,7 @@ import {
   sourceRoutingSettings,
 } from '../../daemon/controllers/network/source-routing-settings.ts';
 import { hairpinPaths } from '../../iface/hairpin-paths.ts';
+import { hasRpFilter } from '../../iface/io/rp-filter.ts';
 import { formatMark, markedNics, tooFewBitsText } from '../../iface/reply-marks.ts';
 import {
   hasRoutes,
@@ -29,16 +30,17 @@ export function returnPathsOf(config: Config, { host, routes }: HostRouting): re
   ];
 }
 
-/** `isStrict` reports whether a NIC has `rp_filter` = 1. */
+/** `isStrict` reports whether a NIC has `rp_filter` = 1, and `isOn` whether it is not 0. */
 export function describeReturnPaths(
   config: Config,
   routing: HostRouting,
   isStrict: (nic: string) => boolean,
+  isOn = hasRpFilter,
 ): Section {
   const paths = returnPathsOf(config, routing);
   const remarks = paths.map((path) => describePath(path, isStrict));
   const mask = replyMarkMask(config);
-  const marks = describeMarks(paths, mask, markedNics(paths, mask, routing.routes, isStrict));
+  const marks = describeMarks(paths, mask, markedNics(paths, mask, routing, { isStrict, isOn }));
   const advice = adviseSourceRouting(config, routing, isStrict);
   return { title: RETURN_PATH_TITLE, remarks: [...remarks, ...marks, ...advice] };
 }

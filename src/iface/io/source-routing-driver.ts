@@ -11,9 +11,11 @@ import { RepairBackoff } from '../layer2/repair-backoff.ts';
 import { NO_DROPS } from '../netfilter/free-address-table.ts';
 import { ANCHOR_IP } from '../programming/anchor.ts';
 import {
+  ciliumProxyRules,
   markedNics,
   markPaths,
   markRules,
+  marksV4Requests,
   type PathMarks,
   tooFewBitsText,
   usedMarks,
@@ -34,7 +36,7 @@ import type { KernelAddress, KernelRoute } from '../types.ts';
 import type { FreeAddressDriver } from './netfilter/free-address-driver.ts';
 import type { ReplyMarkDriver } from './netfilter/reply-mark-driver.ts';
 import { RouterMacs } from './router-macs.ts';
-import { hasStrictRpFilter } from './rp-filter.ts';
+import { hasRpFilter, hasStrictRpFilter } from './rp-filter.ts';
 import { describeSourceRequest, describeTarget, SourceRoutingKernel } from './source-routing-kernel.ts';
 
 export type SourceRoutingDriverOptions = {
@@ -63,6 +65,7 @@ const DEBOUNCE_MS = 10;
 type DesiredState = {
   readonly paths: readonly ReturnPath[];
   readonly markMask: number;
+  readonly hasCilium?: boolean;
   /** The routing rules that keep other machines inside an advertised VIP prefix reachable. Undefined leaves the existing rules alone. */
   readonly bypass: Bypass | undefined;
 };
@@ -123,12 +126,13 @@ export class SourceRoutingDriver {
 
   markedNics(): readonly string[] {
     const { paths, markMask } = this.#desiredPaths();
-    return markedNics(paths, markMask, this.#options.routes(), hasStrictRpFilter);
+    const routing = { host: this.#options.host(), routes: this.#options.routes() };
+    return markedNics(paths, markMask, routing, { isStrict: hasStrictRpFilter, isOn: hasRpFilter });
   }
 
   /** Whether `markedNics()` may change with `rp_filter`. */
   get followsRpFilter(): boolean {
-    return this.#desired.paths.some(({ network, hairpin }) => (network ?? hairpin) === undefined);
+    return this.#desired.paths.some(marksV4Requests);
   }
 
   /** Updates the kernel's rules and routes if the desired state has changed, and resolves when done. Undefined if nothing is to do. */
@@ -215,7 +219,8 @@ export class SourceRoutingDriver {
     if (this.#isRemovingAll) return { paths: [], markMask };
     // Hairpin paths come first, because the other paths of their NIC would match their requests, too.
     const hairpins = hairpinPaths(hairpinSettings?.() ?? [], host(), routes());
-    return { paths: [...hairpins, ...sourceRouting(settings(), host(), routes())], markMask };
+    const paths = [...hairpins, ...sourceRouting(settings(), host(), routes())];
+    return { paths, markMask, hasCilium: host().isCiliumNode === true };
   }
 
   get #needsRules(): boolean {
@@ -299,12 +304,12 @@ export class SourceRoutingDriver {
 
   /** Updates the nftables rules that set marks, and returns the routing rules for those marks. A mark without its rules has no effect. */
   async #updateMarks(present: readonly SourceRule[]): Promise<readonly SourceRule[]> {
-    const { paths, markMask } = this.#desired;
+    const { paths, markMask, hasCilium } = this.#desired;
     const used = new Map([...usedMarks(present), ...this.#usedMarks]);
     const marked = markPaths(await this.#routerMacs.follow(paths), markMask, used);
     this.#usedMarks = new Map([...used, ...usedMarks(markRules(marked))]);
     await this.#options.marks?.driver.update(marked);
-    return markRules(marked);
+    return [...(hasCilium === true ? ciliumProxyRules(marked) : []), ...markRules(marked)];
   }
 
   #report(applied: readonly SourceRequest[], isRepair: boolean): void {

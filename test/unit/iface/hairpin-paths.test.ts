@@ -37,7 +37,12 @@ test('a hairpin path routes only marked packets to its subnet, and needs no src_
     routes: [{ table: 113_000_002, ifIndex: ETH0, gateway: '192.0.2.1' }],
   });
   assert.deepEqual(
-    markedNics(paths, 0x7c, [V4_ROUTE], () => true),
+    markedNics(
+      paths,
+      0x7c,
+      { host: { nics: [] }, routes: [V4_ROUTE] },
+      { isStrict: () => true, isOn: () => true },
+    ),
     [],
   );
 });

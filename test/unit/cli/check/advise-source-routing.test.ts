@@ -28,7 +28,12 @@ function sectionOf(
   ];
   const links = [link(ETH0, 'eth0'), link(ETH1, 'eth1')];
   const host = buildHostView({ links, addresses, routes }, nicRules(config), hasLbdTag);
-  return describeReturnPaths(config, { host, routes, policyRules }, () => isStrict);
+  return describeReturnPaths(
+    config,
+    { host, routes, policyRules },
+    () => isStrict,
+    () => true,
+  );
 }
 
 const adviceOf = (...args: Parameters<typeof sectionOf>) =>

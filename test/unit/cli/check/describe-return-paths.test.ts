@@ -17,7 +17,12 @@ const VIA_ETH1 = { ...defaultRoute(ETH1, '10.1.0.1' as Ip), metric: 200 };
 
 function lines(
   toml: string,
-  { isStrict = true, more = [] as readonly KernelRoute[], formerRanges = [] as readonly NamedRange[] } = {},
+  {
+    isStrict = true,
+    isOn = true,
+    more = [] as readonly KernelRoute[],
+    formerRanges = [] as readonly NamedRange[],
+  } = {},
 ): string {
   const parsed = parseConfig(toml, 'lbd.toml', { hostName: 'edge' });
   assert.ok(parsed.ok, JSON.stringify(parsed));
@@ -29,7 +34,12 @@ function lines(
     nicRules(config),
     hasLbdTag,
   );
-  const { remarks } = describeReturnPaths(config, { host, routes }, () => isStrict);
+  const { remarks } = describeReturnPaths(
+    config,
+    { host, routes },
+    () => isStrict,
+    () => isOn,
+  );
   return remarks.map(({ severity, text }) => `${severity}: ${text}`).join('\n');
 }
 
@@ -38,6 +48,14 @@ test('a VIP network with a gateway shows its route and the marks', () => {
     lines(`${ON_ETH1}${SUBNET}gateways = ["203.0.113.1"]`),
     /^note: Replies from 203\.0\.113\.0\/29 are routed via 203\.0\.113\.1 on eth1 .*\nnote: .* bits 0x7c .* src_valid_mark = 1 on eth1\.$/,
   );
+});
+
+test('a VIP network needs src_valid_mark under a strict rp_filter, or a loose one on a NIC without an address', () => {
+  const modes = [{ isStrict: true }, { isStrict: false }, { isStrict: false, isOn: false }];
+  const needs = (pool: string) =>
+    modes.map((mode) => lines(`${pool}${SUBNET}`, mode).includes('src_valid_mark'));
+  assert.deepEqual(needs(ON_ETH1), [true, true, false]);
+  assert.deepEqual(needs(POOL), [true, false, false]);
 });
 
 test("a network on the default route's NIC needs no gateway, and without subnets no rules", () => {
