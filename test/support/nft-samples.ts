@@ -11,6 +11,7 @@ import { RelayTable } from '../../src/daemon/features/mtu-relay/relay-table.ts';
 import { createDelayTables, setDelayedVips } from '../../src/daemon/features/reset-delay/delay-table.ts';
 import { replaceArpTable } from '../../src/daemon/features/service-ports-only/arp-table.ts';
 import {
+  changeBackends,
   changeFilter,
   replaceFilterTable,
 } from '../../src/daemon/features/service-ports-only/filter-table.ts';
@@ -60,6 +61,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
   const all = BOTH.map((family) => ({ family, ...addressesOf(family) }));
   const networks = {
     closedNics: nics.map((each, at) => ({ ...each, isBridge: at > 0 })),
+    hasCilium: true as const,
     closedRanges: all.flatMap(({ ranges }) => ranges.map(prefixRange)),
     foreignSubnets: [{ ifIndex, subnet: prefix('10.1.0.0/16') }],
     sourceRanges: [{ range: prefixRange(prefix('fd01::/120')), subnet: prefix('fd01::/64') }],
@@ -71,6 +73,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
     yield* testSnatTable({ vip: ip, port: 61_000, target: host, targetPort: 7_946 });
     yield* packetTrialTable({ vip: ip, host, nic, port: 9 });
     yield* replaceFilterTable(family, true, networks);
+    yield* changeBackends(family, 'add', [{ nic: nics[0], ip: pod, protocol: IPPROTO_TCP, port: 8080 }]);
     yield* changeFilter(
       family,
       [],

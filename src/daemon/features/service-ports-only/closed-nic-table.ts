@@ -5,6 +5,7 @@
  *   closed-input, closed-forward   instead, for a bridge: with br_netfilter, prerouting cannot tell the host's packets from those
  *                                  that the bridge passes on to its VMs
  *   └─ closed                      accepts the NIC's VIPs, NDP, DHCP and established traffic
+ *      └─ to-backend               only with Cilium: counts the drops of packets that it may have rewritten (`local-backends.ts`)
  *
  * The rules must not lock the operator out while lbd is not there to change them. So an address that the NIC gets later is reachable
  * at once. But any machine can make the kernel add an IPv6 address, so that stays closed on a host that has another uplink.
@@ -24,6 +25,7 @@ import {
   NFT_CT_STATUS,
   NFT_GOTO,
   NFT_META_IIF,
+  NFT_META_L4PROTO,
   NFT_META_OIF,
   NFT_PAYLOAD_TRANSPORT_HEADER,
   NFT_REG_1,
@@ -38,12 +40,13 @@ import {
   type Field,
   hasBits,
   lookup,
+  meta,
   originalConntrack,
   payload,
   u32Host,
   verdict,
 } from '../../../iface/netfilter/nft-expressions.ts';
-import type { NftTable } from '../../../iface/netfilter/nft-table.ts';
+import { NFT_TYPE, type NftTable } from '../../../iface/netfilter/nft-table.ts';
 import {
   addressOnNicKeyType,
   byLoopback,
@@ -51,6 +54,7 @@ import {
   destinationAndNic,
   FAMILIES,
   inState,
+  keyRegister,
   loadNic,
   nicBytes,
   ofProtocol,
@@ -74,6 +78,9 @@ import type { NetworkFilters } from './network-filters.ts';
 
 /** The VIPs that each closed NIC accepts. */
 export const NETWORK_VIP_SET = 'network-vips';
+/** The NIC, IP, protocol and port of each `Backend`. */
+export const BACKEND_SET = 'backends';
+export const BACKEND_CHAIN = 'to-backend';
 /** `ct state`: NF_CT_STATE_BIT of IP_CT_ESTABLISHED and IP_CT_RELATED. */
 export const ESTABLISHED_OR_RELATED = 2 | 4;
 export const DESTINATION_PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
@@ -115,6 +122,7 @@ export function* networkRules(
   if (family === 'v6') yield* sourceChain(table, filters);
   if (filters.closedNics.length === 0) return;
   yield table.set(NETWORK_VIP_SET, { id: 4, ...addressOnNicKeyType(family) });
+  if (filters.hasCilium) yield* backendChain(table, family);
   yield table.chain(CLOSED_CHAIN);
   for (const [comment, expressions] of closedRules(family, filters, toListedPorts))
     yield table.rule(CLOSED_CHAIN, comment, expressions);
@@ -133,11 +141,30 @@ export function* networkRules(
     yield table.rule(`closed-${hook}`, undefined, [...match, verdict(NFT_GOTO, CLOSED_CHAIN)]);
 }
 
+function* backendChain(table: NftTable, family: Family): Iterable<NetfilterRequest> {
+  const { type, bytes } = FAMILIES[family];
+  const keyType = { key: [NFT_TYPE.nic, type, NFT_TYPE.protocol, NFT_TYPE.port], keyBytes: bytes + 12 };
+  yield table.set(BACKEND_SET, { id: 5, ...keyType });
+  yield table.chain(BACKEND_CHAIN);
+  yield table.rule(BACKEND_CHAIN, undefined, [counter(), verdict(NF_DROP)]);
+}
+
+function backendRules(family: Family): readonly Rule[] {
+  // The NIC takes one more register in front of the IP.
+  const isIn = (set: string) => [
+    ...destinationAndNic(family),
+    meta(NFT_META_L4PROTO, keyRegister(family, 0) + 1),
+    payload(DESTINATION_PORT, keyRegister(family, 1) + 1),
+    lookup(set, NFT_REG_1, undefined),
+  ];
+  return [['an endpoint of a Service', [...isIn(BACKEND_SET), verdict(NFT_GOTO, BACKEND_CHAIN)]]];
+}
+
 type Rule = readonly [comment: string, expressions: readonly Attribute[]];
 
 function closedRules(
   family: Family,
-  { closedRanges, closesV6Addresses }: NetworkFilters,
+  { closedRanges, closesV6Addresses, hasCilium }: NetworkFilters,
   toListedPorts: readonly Attribute[],
 ): readonly Rule[] {
   const { dhcpPort, dhcpClient, helper } = SPECIAL[family];
@@ -174,6 +201,7 @@ function closedRules(
     ['link-local', [...to(helper), ...drop]],
     ...ranges.map((range): Rule => ['a VIP whose ports are not known yet', [...to(range), ...drop]]),
     ...ownTargets.map((target): Rule => ['the NIC has an address now', [...target, ...accept]]),
+    ...(hasCilium ? backendRules(family) : []),
     ['the host has no address on this network', drop],
   ];
 }

@@ -1,6 +1,7 @@
 import type { NodeName } from '../../../kube/types.ts';
 import { familyOf, type Ip } from '../../../lib/ip.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
+import { CiliumBackends } from './io/cilium-backends.ts';
 import { FilterDriver } from './io/filter-driver.ts';
 import { PortFilter } from './io/port-filter.ts';
 
@@ -10,10 +11,11 @@ import { PortFilter } from './io/port-filter.ts';
  */
 export function servicePortsOnlyFeature(core: FeatureHost): Feature {
   const driver = new FilterDriver(core.socket('service-ports'));
-  const filter = new PortFilter({ ...core, nodeIps: () => nodeIpsOf(core), driver });
+  const backends = new CiliumBackends(core, driver);
+  const filter = new PortFilter({ ...core, nodeIps: () => nodeIpsOf(core), driver, backends });
   core.changes.on('kube-proxy', () => filter.reconfigure());
   core.changes.on('vips-changed', () => filter.hostChanged());
-  return { controllers: [filter], start: () => filter.start() };
+  return { controllers: [backends, filter], start: () => filter.start() };
 }
 
 /** Until the Nodes are listed, any IPv4 address of a node may be its Node's. Closing that NIC would make its pods unreachable (safety rule 7). */

@@ -16,15 +16,26 @@
 import {
   NF_ACCEPT,
   NF_DROP,
+  NFT_CMP_EQ,
   NFT_GOTO,
   NFT_META_IIF,
   NFT_META_L4PROTO,
+  NFT_META_MARK,
   NFT_MSG_DELSETELEM,
   NFT_MSG_NEWSETELEM,
   NFT_REG_1,
 } from '../../../iface/netfilter/netfilter-constants.ts';
 import type { Attribute, NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
-import { counter, lookup, meta, payload, verdict } from '../../../iface/netfilter/nft-expressions.ts';
+import {
+  bitwise,
+  compare,
+  counter,
+  lookup,
+  meta,
+  payload,
+  u32Host,
+  verdict,
+} from '../../../iface/netfilter/nft-expressions.ts';
 import { NFT_TYPE, NftTable, type SetElement } from '../../../iface/netfilter/nft-table.ts';
 import {
   addressOnNic,
@@ -35,17 +46,21 @@ import {
   isNotSyn,
   isToThisHost,
   keyRegister,
+  nicBytes,
   ofProtocol,
   portKey,
   STATE_NEW,
 } from '../../../iface/netfilter/passing-rules.ts';
+import { CILIUM_PROXY_MARK } from '../../../iface/reply-marks.ts';
 import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import {
+  BACKEND_SET,
   DESTINATION_PORT,
   ESTABLISHED_OR_RELATED,
   NETWORK_VIP_SET,
   networkRules,
 } from './closed-nic-table.ts';
+import type { Backend } from './local-backends.ts';
 import { type NetworkFilters, NO_NETWORK_FILTERS } from './network-filters.ts';
 import type { VipFilter } from './vip-ports.ts';
 
@@ -94,6 +109,7 @@ export function replaceFilterTable(
     table.chain('prerouting', BEFORE_DNAT),
     table.chain('input', AFTER_IPVS),
     table.rule('prerouting', undefined, filter(VIP_SET)),
+    ...(networks.hasCilium ? [table.rule('input', 'for the proxy of Cilium', acceptProxied())] : []),
     table.rule('input', undefined, filter(MANY_PORTS_SET)),
     accept('established traffic', inState(ESTABLISHED_OR_RELATED)),
     accept('a port of a Service', toListedPort(family)),
@@ -106,6 +122,16 @@ export function replaceFilterTable(
       lookup(VIP_SET, NFT_REG_1, undefined),
       verdict(NFT_GOTO, FILTER_CHAIN),
     ]),
+  ];
+}
+
+/** Cilium passes a Service's packets to Envoy without DNAT, so only their mark tells them from packets for a host process. */
+function acceptProxied(): readonly Attribute[] {
+  return [
+    meta(NFT_META_MARK, NFT_REG_1),
+    bitwise(NFT_REG_1, u32Host(CILIUM_PROXY_MARK.mask), u32Host(0)),
+    compare(NFT_REG_1, NFT_CMP_EQ, u32Host(CILIUM_PROXY_MARK.value)),
+    verdict(NF_ACCEPT),
   ];
 }
 
@@ -162,6 +188,23 @@ export function* changeFilter(
     yield* table.add(PORT_SET, entries.values().flatMap(portElements), type);
     yield* table.add(NETWORK_VIP_SET, entries.values().flatMap(networkElements), type);
   }
+}
+
+export function* changeBackends(
+  family: Family,
+  change: 'add' | 'remove',
+  backends: readonly Backend[],
+): Iterable<NetfilterRequest> {
+  const type = change === 'add' ? NFT_MSG_NEWSETELEM : NFT_MSG_DELSETELEM;
+  yield* TABLES[family].add(BACKEND_SET, backends.values().map(backendElement), type);
+}
+
+function backendElement({ nic, ip, protocol, port }: Backend): SetElement {
+  return { key: Uint8Array.of(...nicBytes(nic.ifIndex), ...portKey(ip, protocol, port)) };
+}
+
+export function dumpFilterRules(family: Family): NetfilterRequest {
+  return TABLES[family].dumpRules();
 }
 
 /** The number of set elements that a VIP needs. */

@@ -24,6 +24,8 @@ export type NetworkFilters = {
   readonly closedNics: readonly ClosedNic[];
   /** IPv6 addresses that `closedNics` get are closed too. Otherwise they are reachable at once, as IPv4 addresses always are. */
   readonly closesV6Addresses?: boolean;
+  /** Cilium may redirect a packet before the filter sees it: to its proxy, or to a pod (`local-backends.ts`). */
+  readonly hasCilium?: true;
   /** The pools' ranges on `closedNics`. Unlike the rest of a subnet, they never contain an address of the host. */
   readonly closedRanges: readonly IpRange[];
   /** The IPv4 subnets of VIP networks on the other NICs, in which the host has no address for its ARP requests either. */
@@ -75,6 +77,7 @@ export function networkFilters(input: NetworkInput, pools: readonly PoolConfig[]
   const hasGlobalV6 = ownIps.some((ip) => familyOf(ip) === 'v6' && unusableReason(ip) === undefined);
   return {
     closedNics,
+    ...(host.isCiliumNode === true && { hasCilium: true }),
     closesV6Addresses: host.guarded?.hasOtherUplink === true,
     closedRanges: ranges.filter(({ network }) => isClosed(network)).map(({ range }) => range),
     foreignSubnets: networks.flatMap((network) => {

@@ -39,7 +39,7 @@ export type FilterInput = {
 };
 
 type NumberByName = Readonly<Record<string, number>>;
-const PROTOCOLS: NumberByName = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP, SCTP: IPPROTO_SCTP };
+export const PROTOCOLS: NumberByName = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP, SCTP: IPPROTO_SCTP };
 
 /** The allowed ports of every Service VIP. Includes VIPs on other hosts, so that the filter is in place before a failover. */
 export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, FilteredVip>> {

@@ -59,6 +59,20 @@ export const NIC_PROBLEMS = {
     action:
       'Turn off DHCP and router advertisements on the NIC. If the host needs an address there, configure a static one, which removes the filter.',
   },
+  'cilium-local-pods': {
+    severity: 'warning',
+    text: {
+      closed:
+        "connections from {nic} to pods on this node are dropped: Cilium replaces their VIP before lbd's filter sees it",
+      strict:
+        'rp_filter = 1 on {nic} drops connections to pods on this node, unless Cilium uses BPF host routing; set it to 2',
+    },
+    remedy: 'lbctl check',
+    meaning:
+      "[Cilium rewrites requests from a VIP network](firewall.md#with-cilium), so that they look like packets that were sent to a pod's IP. The warning about lbd's filter ends 10 minutes after the last drop.",
+    action:
+      "For lbd's filter, use Cilium's BPF host routing, or give the host a static address on the NIC. Both open pods to that network. For `rp_filter`, set it to 2 on the NIC.",
+  },
   'network-missing': {
     severity: 'error',
     text: 'no host has an interface for {network}: {reason}',

@@ -1,15 +1,19 @@
 import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
 import { concatRequests } from '../../../../iface/netfilter/netfilter-message.ts';
+import { counterOfRule } from '../../../../iface/netfilter/rule-counter.ts';
 import { type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
 import { hasArpRules, removeArpTable, replaceArpTable } from '../arp-table.ts';
-import { hasNetworkRules } from '../closed-nic-table.ts';
+import { BACKEND_CHAIN, hasNetworkRules } from '../closed-nic-table.ts';
 import {
+  changeBackends,
   changeFilter,
+  dumpFilterRules,
   elementCount,
   type FilterEntry,
   removeFilterTable,
   replaceFilterTable,
 } from '../filter-table.ts';
+import type { Backend } from '../local-backends.ts';
 import { isEmpty, NO_NETWORK_FILTERS } from '../network-filters.ts';
 import type { VipFilter } from '../vip-ports.ts';
 
@@ -25,6 +29,7 @@ export class FilterDriver {
   readonly #socket: TableSocket;
   /** The VIPs and ports in the kernel, by IP family. A family is absent while that is unknown: at startup and after a rejection. */
   readonly #programmedFilters = new Map<Family, Filters>();
+  readonly #programmedBackends = new Map<Family, ReadonlyMap<string, Backend>>();
   #hasKubeProxy = false;
   #networks = NO_NETWORK_FILTERS;
   /** Whether the kernel has the ARP table: `current` if it matches `#networks`, and `unknown` after a change or a rejection. */
@@ -46,6 +51,7 @@ export class FilterDriver {
     wanted: Filters,
     hasKubeProxy = false,
     networks = NO_NETWORK_FILTERS,
+    backends: readonly Backend[] = [],
   ): Promise<string | undefined> {
     this.#hasEarlierRules = false;
     const hasOtherNetworks = JSON.stringify(networks) !== JSON.stringify(this.#networks);
@@ -60,13 +66,27 @@ export class FilterDriver {
     let failure: string | undefined;
     for (const family of FAMILIES) {
       const ofFamily = new Map(wanted.entries().filter(([ip]) => familyOf(ip) === family));
-      const error = await this.#updateFamily(family, ofFamily);
+      const error =
+        (await this.#updateFamily(family, ofFamily)) ?? (await this.#updateBackends(family, backends));
       if (error === undefined) this.#programmedFilters.set(family, ofFamily);
       else this.#programmedFilters.delete(family);
       failure ??= error;
     }
     const arpFailure = await this.#updateArpTable();
     return failure ?? arpFailure;
+  }
+
+  /** The number of packets to backends that closed NICs have dropped since the tables were last replaced. Undefined if unreadable. */
+  async backendDrops(): Promise<number | undefined> {
+    let packets = 0;
+    for (const family of FAMILIES) {
+      const failure = await this.#socket.query(dumpFilterRules(family), (message) => {
+        const counter = counterOfRule(message);
+        if (counter?.chain === BACKEND_CHAIN) packets += counter.packets;
+      });
+      if (failure !== undefined) return undefined;
+    }
+    return packets;
   }
 
   async remove(): Promise<void> {
@@ -87,6 +107,7 @@ export class FilterDriver {
     const programmed = this.#programmedFilters.get(family);
     const needsTable = ({ size }: Filters) => size > 0 || hasNetworkRules(family, this.#networks);
     const hasTable = programmed === undefined ? undefined : needsTable(programmed);
+    if (hasTable !== true) this.#programmedBackends.delete(family);
     if (!needsTable(wanted))
       return hasTable === false ? undefined : this.#socket.change(removeFilterTable(family));
     let setup = hasTable === true ? [] : replaceFilterTable(family, this.#hasKubeProxy, this.#networks);
@@ -96,6 +117,27 @@ export class FilterDriver {
       setup = [];
     }
     return setup.length === 0 ? undefined : this.#socket.change(setup);
+  }
+
+  async #updateBackends(family: Family, backends: readonly Backend[]): Promise<string | undefined> {
+    const programmed = this.#programmedBackends.get(family) ?? new Map<string, Backend>();
+    const wanted = new Map(
+      backends.filter(({ ip }) => familyOf(ip) === family).map((each) => [backendKey(each), each]),
+    );
+    for (const [change, from, except] of [
+      ['add', wanted, programmed],
+      ['remove', programmed, wanted],
+    ] as const) {
+      const changed = [...from].flatMap(([key, backend]) => (except.has(key) ? [] : backend));
+      while (changed.length > 0) {
+        const failure = await this.#socket.change(
+          changeBackends(family, change, changed.splice(0, MAX_BATCH_ELEMENTS)),
+        );
+        if (failure !== undefined) return failure;
+      }
+    }
+    this.#programmedBackends.set(family, wanted);
+    return undefined;
   }
 
   async #updateArpTable(): Promise<string | undefined> {
@@ -114,6 +156,10 @@ export class FilterDriver {
     await this.#socket.change(removeArpTable());
     this.#arpTable = 'absent';
   }
+}
+
+function backendKey({ nic, ip, protocol, port }: Backend): string {
+  return `${nic.ifIndex} ${ip} ${protocol} ${port}`;
 }
 
 /** Splits the changes from `programmed` to `wanted` into netlink batches. All changes of one VIP stay in the same batch. */

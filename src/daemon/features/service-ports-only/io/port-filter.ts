@@ -27,6 +27,7 @@ import {
   whyOpen,
 } from '../network-filters.ts';
 import { type FilteredVip, filteredVips } from '../vip-ports.ts';
+import type { CiliumBackends } from './cilium-backends.ts';
 import type { FilterDriver } from './filter-driver.ts';
 
 /** Delay before retrying rules that the kernel rejected. */
@@ -44,6 +45,7 @@ export type PortFilterOptions = {
   readonly watches: () => readonly Pick<ReflectorStatus, 'resource' | 'synced' | 'error'>[];
   readonly lacksKubeProxy: () => boolean;
   readonly driver: Pick<FilterDriver, 'hasEarlierRules' | 'update' | 'remove' | 'close'>;
+  readonly backends?: Pick<CiliumBackends, 'update'>;
   readonly logger: Logger;
   readonly now: () => Instant;
 };
@@ -84,7 +86,8 @@ export class PortFilter implements Controller {
 
   apply({ addresses }: Pick<VipPlan, 'addresses'>): void {
     this.#vips = addresses;
-    if (this.#filtersPorts || this.#options.host().guarded !== undefined) this.#queue.schedule();
+    const { guarded, vipNetworks } = this.#options.host();
+    if (this.#filtersPorts || (guarded ?? vipNetworks) !== undefined) this.#queue.schedule();
   }
 
   /** Follows NICs that come, go, or get or lose their address. Call it after the `HostView` may have changed. */
@@ -167,6 +170,7 @@ export class PortFilter implements Controller {
     this.#networks = networks;
     // The previous process knew which NIC has the Node's IP.
     if (driver.hasEarlierRules && network.host.guarded !== undefined && this.#awaitsNodes) return;
+    const backends = await this.#options.backends?.update(this.#vips ?? [], networks.closedNics);
     const filtersAll = config.servicePortsOnly === true;
     const filtersNetworks = this.#filtersNetworks;
     if (!filtersAll && !filtersNetworks && isEmpty(networks)) {
@@ -189,7 +193,7 @@ export class PortFilter implements Controller {
         previous: this.#filteredVips,
       }),
     );
-    const error = await driver.update(this.#filteredVips, !lacksKubeProxy(), networks);
+    const error = await driver.update(this.#filteredVips, !lacksKubeProxy(), networks, backends);
     if (error !== undefined) return this.#recordFailure(error);
     this.#kernelError = undefined;
     this.#logClosedNics(network);
