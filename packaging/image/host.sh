@@ -121,6 +121,8 @@ put_sysext() {
     systemd-tmpfiles --create lbd.conf
     if [ ! -e /etc/lbd.toml ] || has_default_config; then install -m 644 /usr/share/lbd/lbd.toml /etc/lbd.toml; fi
     systemctl daemon-reload
+    # A socket that stayed active through a downgrade does not listen until it is restarted.
+    systemctl --quiet try-restart lbd-ebpf.socket || true
 }
 
 put_release() {

@@ -43,6 +43,8 @@ describe('the image for systemd-sysext', { skip: skipWithout('mksquashfs', 'unsq
       'tmpfiles.d/lbd.conf',
       'systemd/system/lbd.service',
       'systemd/system/lbd.slice',
+      'systemd/system/lbd-ebpf.socket',
+      'systemd/system/lbd-ebpf@.service',
     ])
       assert.ok(existsSync(join(tree, 'usr/lib', file)), file);
   });

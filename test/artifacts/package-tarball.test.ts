@@ -116,7 +116,7 @@ describe('install.sh of the tarball', { skip: minimalDebianObstacle() }, () => {
     );
     asked();
     assert.match(run('/lbd/lbd-0.1.1-*/install.sh'), /\/etc\/lbd\.toml was edited and is kept/);
-    assert.equal(asked(), 'daemon-reload\ntry-restart lbd.service\n');
+    assert.equal(asked(), 'daemon-reload\ntry-restart lbd.service lbd-ebpf.socket\n');
     assert.match(readFileSync(inRoot('etc/lbd.toml'), 'utf8'), /# edited\n$/);
     assert.match(readFileSync(inRoot('etc/lbd.toml.new'), 'utf8'), /^# of this version\n/);
     assert.equal(existsSync(inRoot('usr/share/lbd/grafana/lbd.json')), false);
@@ -126,7 +126,7 @@ describe('install.sh of the tarball', { skip: minimalDebianObstacle() }, () => {
     const said = run(`mv /etc/lbd.toml /tmp; ln -s /srv/lbd.toml /etc/lbd.toml
       /lbd/lbd-0.1.1-*/install.sh; readlink /etc/lbd.toml; mv /tmp/lbd.toml /etc`);
     assert.match(said, /^\/srv\/lbd\.toml$/m);
-    assert.equal(asked(), 'daemon-reload\ntry-restart lbd.service\n');
+    assert.equal(asked(), 'daemon-reload\ntry-restart lbd.service lbd-ebpf.socket\n');
   });
 
   test('keeps the I/O weight of 0.2.0 through an upgrade with cgroup v1', () => {
@@ -145,7 +145,7 @@ describe('install.sh of the tarball', { skip: minimalDebianObstacle() }, () => {
     assert.match(said, /^arp_ignore: 0$/m);
     assert.match(
       asked(),
-      /^stop lbd\.service lbd-cleanup\.service lbd\.slice\n.* disable lbd\.service\ndaemon-reload\nreset-failed /,
+      /^stop lbd\.service lbd-cleanup\.service lbd-ebpf\.socket lbd\.slice\n.* disable lbd\.service\ndaemon-reload\nreset-failed /,
     );
     assert.deepEqual(globSync('usr/**/*lbd*', { cwd: root }), []);
     assert.ok(existsSync(inRoot('etc/lbd.toml')) && existsSync(inRoot('etc/lbd/kubeconfig')));

@@ -61,8 +61,9 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
   });
 
   test('contains the units with their slice, and stops them all at a removal', () => {
-    const units = ['lbd.service', 'lbd-cleanup.service', 'lbd.slice'];
-    for (const unit of units)
+    const units = ['lbd.service', 'lbd-cleanup.service', 'lbd-ebpf.socket', 'lbd.slice'];
+    // The helpers stop with their socket.
+    for (const unit of [...units, 'lbd-ebpf@.service'])
       assert.equal(
         inTree(`usr/lib/systemd/system/${unit}`),
         readFileSync(join(ROOT, 'packaging/systemd', unit), 'utf8'),

@@ -9,7 +9,7 @@ import { IS_TEST_ALL } from '../support/level.ts';
 import { scratchDirectory, skipWithout } from './support/built.ts';
 
 const UNITS = join(import.meta.dirname, '../../packaging/systemd');
-const NAMES = ['lbd.service', 'lbd-cleanup.service'];
+const NAMES = ['lbd.service', 'lbd-cleanup.service', 'lbd-ebpf@.service'];
 const LARGEST_EXPOSURE = 3.0;
 
 const skip = skipWithout('systemd-analyze');
@@ -32,13 +32,15 @@ for (const name of IS_TEST_ALL ? NAMES : []) {
     assert.deepEqual(complaints, []);
   });
 
-  test(`${name} leaves no sandbox option open unless lbd.service gives the reason`, { skip }, () => {
+  test(`${name} leaves no sandbox option open unless it or lbd.service gives the reason`, { skip }, () => {
     const { stdout } = analyze('security', '--offline=true', '--no-pager', '--json=short', join(UNITS, name));
     const points = JSON.parse(stdout) as readonly { name: string; exposure: string | null }[];
     const open = points.filter(({ exposure }) => Number(exposure) > 0);
     assert.ok(open.length > 5, `${open.length} open points`);
-    const [, explained = ''] = /^# What stays open,.*\n((?:#.*\n)+)/m.exec(unit('lbd.service')) ?? [];
-    const words = new Set(explained.match(/@?\w+/g));
+    const explained = ['lbd.service', name].map(
+      (each) => /^# What stays open,.*\n((?:#.*\n)+)/m.exec(unit(each))?.[1],
+    );
+    const words = new Set(explained.join().match(/@?\w+/g));
     const unexplained = open.flatMap((point) => wordsOf(point.name)).filter((word) => !words.has(word));
     assert.deepEqual(unexplained, []);
   });
@@ -84,14 +86,15 @@ test('the CPU weight is on lbd.slice', () => {
 
 // With cgroup v1, systemd deletes all blkio cgroups, also those of pods, when the last unit with such a setting stops.
 test('no unit has an I/O setting', () => {
-  for (const name of ['lbd.slice', 'lbd.service', 'lbd-cleanup.service'])
+  for (const name of ['lbd.slice', 'lbd-ebpf.socket', ...NAMES])
     assert.doesNotMatch(unit(name), /^(Startup)?(Block)?IO\w+=/m, name);
 });
 
 // A process before lbd would delay every restart. lbd checks its configuration itself.
-test('lbd.service starts nothing before lbd, and waits for no network that is "online"', () => {
-  for (const directive of ['ExecStartPre', 'ExecCondition', 'Wants', 'Requires', 'BindsTo'])
+test('lbd.service starts no program before lbd, and waits for no network that is "online"', () => {
+  for (const directive of ['ExecStartPre', 'ExecCondition', 'Requires', 'BindsTo'])
     assert.deepEqual(valuesOf('lbd.service', directive), [], directive);
+  assert.deepEqual(valuesOf('lbd.service', 'Wants'), ['lbd-ebpf.socket']);
   assert.deepEqual(valuesOf('lbd.service', 'ExecStart'), ['/usr/bin/lbd run']);
   assert.doesNotMatch(unit('lbd.service'), /^After=.*network-online/m);
 });
@@ -116,6 +119,41 @@ test('lbd-cleanup.service has at least the sandbox of lbd.service, and a stricte
     'ExecPaths=/run/lbd',
     'RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK AF_PACKET',
   ]);
+});
+
+test('lbd-ebpf@.service has the sandbox of lbd.service, and gains only bpf(2)', () => {
+  const [daemon, helper] = [directives('lbd.service'), directives('lbd-ebpf@.service')];
+  assert.deepEqual(
+    [...helper.difference(daemon)],
+    [
+      'CapabilityBoundingSet=CAP_BPF CAP_NET_ADMIN',
+      'ProtectProc=invisible',
+      'RestrictAddressFamilies=AF_UNIX',
+      'SystemCallFilter=bpf',
+    ],
+  );
+  // RemoveIPC= has no effect for root.
+  assert.deepEqual(
+    [...daemon.difference(helper)].map((line) => line.split('=')[0]),
+    [
+      'AmbientCapabilities',
+      'CapabilityBoundingSet',
+      'ReadWritePaths',
+      'ExecPaths',
+      'RestrictAddressFamilies',
+      'RemoveIPC',
+    ],
+  );
+});
+
+test('lbd-ebpf@.service has the CPU priority and the memory protection of lbd.service', () => {
+  for (const directive of ['Slice', 'OOMScoreAdjust', 'MemorySwapMax'])
+    assert.deepEqual(valuesOf('lbd-ebpf@.service', directive), [KEPT[directive]]);
+});
+
+test('lbd-ebpf.socket has no rate limit that a crash loop could reach', () => {
+  for (const directive of ['TriggerLimitIntervalSec', 'StartLimitIntervalSec'])
+    assert.deepEqual(valuesOf('lbd-ebpf.socket', directive), ['0']);
 });
 
 for (const [result, state, cleansUp] of [

@@ -103,7 +103,7 @@ describe('the RPM package', { skip: obstacle }, () => {
     publish(...packages);
     succeeds('--refresh', 'upgrade', 'lbd');
     // The old version's scripts ran last, and neither stopped lbd nor took its addresses off.
-    assert.equal(asked(), 'daemon-reload\ntry-restart lbd.service\n');
+    assert.equal(asked(), 'daemon-reload\ntry-restart lbd.service lbd-ebpf.socket\n');
     assert.match(readFileSync(inRoot('etc/lbd.toml'), 'utf8'), /# edited\n$/);
     assert.equal(run('stat -c "%a %U:%G" /etc/lbd'), '2750 root:lbd\n');
     assert.match(succeeds('list', '--installed', 'lbd'), /^lbd\.\w+ +0\.1\.1-1/m);
@@ -114,7 +114,7 @@ describe('the RPM package', { skip: obstacle }, () => {
     assert.match(succeeds('remove', 'lbd'), /set net\.ipv4\.conf\.lo\.arp_ignore back to 0/);
     assert.match(
       asked(),
-      /^stop lbd\.service lbd-cleanup\.service lbd\.slice\n.*disable lbd\.service\ndaemon-reload\nreset-failed /,
+      /^stop lbd\.service lbd-cleanup\.service lbd-ebpf\.socket lbd\.slice\n.*disable lbd\.service\ndaemon-reload\nreset-failed /,
     );
     assert.deepEqual(globSync('usr/{bin,lib,share}/**/lbd*', { cwd: root }), []);
     assert.ok(existsSync(inRoot('etc/lbd/kubeconfig')));

@@ -6,7 +6,7 @@
 #         addresses: [10.0.0.100-10.0.0.120]
 #
 # pool, address, local, virtual, egress and bgp go to the ConfigMap kube-system/lbd. The installer writes gossip, metrics, firewall,
-# dead_nodes, arp, log, interface, kubernetes and ipam to each host. "metrics: {}" listens on port 7472 of the node's IP.
+# dead_nodes, ebpf, arp, log, interface, kubernetes and ipam to each host. "metrics: {}" listens on port 7472 of the node's IP.
 #
 # Credentials come from Secrets: password_secret in bgp.peer, and token_secret and ca_secret in ipam. Each has a "name", a "key"
 # (default: password, token and ca.crt) and a "namespace" (default: the release's).

@@ -90,6 +90,8 @@ export const HOST_SOURCES: readonly BundleSource[] = [
     'show',
     'lbd.service',
     'lbd-cleanup.service',
+    'lbd-ebpf.socket',
+    'lbd-ebpf@*.service',
     'lbd.slice',
     // List the properties explicitly, because the full set includes the unit's environment.
     `--property=${[
@@ -177,7 +179,12 @@ async function outputOf(context: SourceContext, args: readonly string[]): Promis
 /** Reads the journal newest first, so that truncation loses the oldest entries, then restores the order. */
 async function readJournal({ env, sinceMs, now }: SourceContext, limits: Limits): Promise<Output> {
   const since = `--since=@${Math.floor((now - sinceMs) / 1_000)}`;
-  const units = ['--unit=lbd.service', '--unit=lbd-cleanup.service'];
+  const units = [
+    '--unit=lbd.service',
+    '--unit=lbd-cleanup.service',
+    '--unit=lbd-ebpf.socket',
+    '--unit=lbd-ebpf@*.service',
+  ];
   const formatArgs = ['--reverse', '--utc', '--output=short-iso-precise', '--no-pager', '--quiet'];
   const { text, truncation } = await runBounded('journalctl', [...units, since, ...formatArgs], limits, env);
   if (text.trim() === '') {

@@ -92,19 +92,19 @@ export class Node {
   }
 
   async writeFile(path: string, text: string): Promise<void> {
-    await mkdir(dirname(this.#outside(path)), { recursive: true });
-    await writeFile(this.#outside(path), text);
+    await mkdir(dirname(this.outside(path)), { recursive: true });
+    await writeFile(this.outside(path), text);
   }
 
   /** Copies a file of this machine into a directory of the node. */
   async upload(file: string, directory: string): Promise<void> {
-    await mkdir(this.#outside(directory), { recursive: true });
-    await copyFile(file, this.#outside(join(directory, basename(file))));
+    await mkdir(this.outside(directory), { recursive: true });
+    await copyFile(file, this.outside(join(directory, basename(file))));
   }
 
   /** The status document of its lbd. */
   async status(): Promise<StatusDocument> {
-    return JSON.parse((await unixRequest(this.#outside('/run/lbd/lbd.sock'), 'GET', '/v1/status')).text);
+    return JSON.parse((await unixRequest(this.outside('/run/lbd/lbd.sock'), 'GET', '/v1/status')).text);
   }
 
   /** Whether the address is on one of its links. False while it is off. */
@@ -171,7 +171,8 @@ export class Node {
     return { name: this.name, kind: 'host', pid: this.#up.pid, env: ENVIRONMENT };
   }
 
-  #outside(path: string): string {
+  /** The path at which this machine reaches a file of the node. */
+  outside(path: string): string {
     return join(`/proc/${this.#up.pid}/root`, path);
   }
 }
