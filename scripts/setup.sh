@@ -9,6 +9,7 @@
 #   setup.sh tests    also installs what `make test` needs
 #   setup.sh all      the same for `make test-all` and `make bench`
 #   setup.sh kubernetes  also installs Kubernetes, Helm, Traefik and actionlint for tests, with micromamba
+#   setup.sh ebpf     also installs the compiler of the eBPF programs
 #   setup.sh release  also installs what builds packages for other distributions and processors
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -78,6 +79,13 @@ qemu-user-static qemu-aarch64-static
 LIST
 }
 
+missing_ebpf_packages() {
+  missing_of <<'LIST'
+clang-19 clang-19
+llvm-19 llvm-objcopy-19
+LIST
+}
+
 missing_demo_packages() {
   missing_of <<<'bird2 bird'
 }
@@ -98,6 +106,7 @@ LIST
 missing_heavy_packages() {
   missing_test_packages
   missing_release_packages
+  missing_ebpf_packages
   missing_of <<'LIST'
 qemu-system-x86 qemu-system-x86_64
 qemu-system-arm qemu-system-aarch64
@@ -301,6 +310,7 @@ mkdir -p .cache
 case ${1-} in
   demo) install_test_packages missing_demo_packages || say 'BIRD could not be installed (above): the demo skips its BGP step' ;;
   tests) install_test_packages missing_test_packages ;;
+  ebpf) install_test_packages missing_ebpf_packages ;;
   all)
     install_test_packages missing_heavy_packages
     (

@@ -85,6 +85,13 @@ export function lbdProgram(io: CliIo): CliCommand {
       const { ownVersion, formatVersion } = await import('./commands/version.ts');
       io.out(`lbd ${formatVersion(ownVersion())}\n`);
     });
+  // Hidden, because only lbd-ebpf.socket can start it.
+  program
+    .command('ebpf-helper', { hidden: true })
+    .option('-c, --config <file>', 'the configuration file', DEFAULT_CONFIG_FILE)
+    .action(async ({ config }: { config: string }) =>
+      (await import('../daemon/features/ebpf/io/run-helper.ts')).runHelper(config),
+    );
   addInstallerCommands(program, io);
   return program;
 }

@@ -305,7 +305,7 @@ export type DrainStatus = {
 };
 
 /** The fields of `DrainStatus` that come from conntrack. */
-export type FlowCounts = { readonly connections: number; readonly udpFlows: number };
+export type FlowCounts = { readonly connections: number; readonly udpFlows?: number };
 
 /** The response to `POST /v1/forget?address=…` or `?host=…`. Versions before 0.3.0 send only `version` and `ip`. */
 export type ForgetStatus = {
@@ -669,6 +669,8 @@ export type AddressExplanation = {
    * previous owner is still up.
    */
   readonly formerHost?: string;
+  /** What a move does to TCP connections. Only where an eBPF proxy replaces kube-proxy. */
+  readonly onMove?: MoveOutcome;
   /** The hosts that share the connections of an active-active VIP. Absent if `spread` is off for it. */
   readonly sharing?: SpreadStatus;
   /** Which host serves the client that `?from=` names. Absent if the request names no client IP of the VIP's family. */
@@ -788,3 +790,5 @@ export type Subjects = {
     | 'server'
     | 'name']?: string;
 };
+
+export type MoveOutcome = { readonly keepsConnections: boolean; readonly reason: string };

@@ -140,6 +140,7 @@ function serviceFrom(object: RawRecord, identity: Identity): Service {
     ports: portsOf(spec['ports']),
     ...(labels === undefined ? {} : { labels }),
     annotations: annotationsOf(metadata['annotations']),
+    ...ciliumAnnotationsOf(metadata['annotations']),
     ingress: listOf(status['ingress'], MAX_INGRESS).map(ingressOf),
     ...ingressManagerOf(metadata['managedFields']),
     ...(conditions === undefined ? {} : { conditions }),
@@ -224,6 +225,18 @@ function ingressOf(raw: unknown): Ingress {
     hostname: textOf(record['hostname'], MAX_NAME_LENGTH),
     ipMode: enumOf(record['ipMode'], ['VIP', 'Proxy'] as const) ?? textOf(record['ipMode'], 32),
   };
+}
+
+const CILIUM_ANNOTATION =
+  /^(?:service\.cilium\.io\/[-.\w]{1,63}|io\.cilium\/global-service|io\.cilium\.service\/lb-l7)$/;
+const MAX_CILIUM_ANNOTATIONS = 16;
+
+function ciliumAnnotationsOf(raw: unknown): Pick<Service, 'ciliumAnnotations'> {
+  const kept = Object.entries(recordOf(raw))
+    .filter(([name]) => CILIUM_ANNOTATION.test(name))
+    .slice(0, MAX_CILIUM_ANNOTATIONS)
+    .map(([name, value]) => [name, textOf(value, 16) ?? '']);
+  return kept.length === 0 ? {} : { ciliumAnnotations: Object.fromEntries(kept) };
 }
 
 const NO_ANNOTATIONS: Readonly<Record<string, string>> = Object.freeze({});

@@ -44,6 +44,8 @@ export type Service = {
   readonly labels?: Labels;
   /** Only `lbd.io/` annotations and those in `lib/annotations.ts`. Values are truncated to 1,024 characters. */
   readonly annotations: Readonly<Record<string, string>>;
+  /** The annotations that change how Cilium serves the Service, if any. */
+  readonly ciliumAnnotations?: Readonly<Record<string, string>>;
   /** status.loadBalancer.ingress, unvalidated: it may contain host names, invalid entries or other controllers' IPs. */
   readonly ingress: readonly Ingress[];
   /** The field manager that wrote `ingress`, from metadata.managedFields. Absent if it was lbd or is unknown. */

@@ -10,6 +10,7 @@ import {
 import { blockedCount } from '../../daemon/status/blocked-count.ts';
 import type {
   ConfigMapStatus,
+  EbpfStatus,
   OwnerStatus,
   PoolStatus,
   Problem,
@@ -102,6 +103,7 @@ function headerRows(document: StatusDocument, context: RenderContext): readonly 
     ...networkRows(document.election?.networks),
     ...ifVerbose([...conflictCheckRows(document.conflictCheckMs), ...routedLinkRows(document.virtual)]),
     ...(document.bgp === undefined ? [] : [['  BGP', bgpCell(document.bgp.peers)]]),
+    ...(document.ebpf === undefined ? [] : [['  eBPF', ebpfCell(document.ebpf)]]),
     ...(document.migration === undefined ? [] : [['  migration', migrationText(document.migration)]]),
     ['  config', `${config.file} (${config.digest}), loaded ${formatAge(config.loadedMsAgo)} ago`],
     ...(config.configMap === undefined ? [] : [['  ConfigMap', configMapCell(config.configMap)]]),
@@ -428,4 +430,12 @@ function sysctlValueCell({ current, expected, error }: SysctlState): Cell {
 
 function compareText(left: string, right: string): number {
   return left < right ? -1 : left > right ? 1 : 0;
+}
+
+function ebpfCell({ state, nics, reason }: EbpfStatus): Cell {
+  if (state === 'unavailable') return { text: `unavailable: ${reason}`, style: 'yellow' };
+  const attached = `attached to ${nics.join(', ')}`;
+  return state === 'attached'
+    ? attached
+    : `off, but ${attached} until the connections that need it have closed`;
 }

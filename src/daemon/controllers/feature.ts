@@ -10,7 +10,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
 import type { AddressDetails, Client, ServiceDetails } from '../status/explain.ts';
 import type { Metric } from '../status/metrics-text.ts';
-import type { FlowCounts, OwnerStatus, Problem } from '../types.ts';
+import type { FlowCounts, OwnerStatus, Problem, StatusDocument } from '../types.ts';
 import type { Context } from './context.ts';
 import type { Controller } from './controller.ts';
 
@@ -71,6 +71,8 @@ export type Features = {
   lacksRules(ip: Ip): boolean;
 
   // Hooks for status, metrics and conditions.
+  /** The feature's own fields in status. */
+  status(): Pick<StatusDocument, 'ebpf'>;
   /** Adds the feature's details to the VIP owners in status. */
   owners(owners: readonly OwnerStatus[]): readonly OwnerStatus[];
   problems(ownerOf: (ip: Ip) => string | undefined): readonly Problem[];
@@ -109,6 +111,7 @@ export function combineFeatures(features: readonly Feature[]): Features {
     isForEgress: (service) => features.some((feature) => feature.isForEgress?.(service)),
     needsDeadMember: (member) => features.some((feature) => feature.needsDeadMember?.(member)),
     lacksRules: (ip) => features.some((feature) => feature.lacksRules?.(ip)),
+    status: () => mergeResults((feature) => feature.status?.()),
     owners: (owners) => features.reduce((known, feature) => feature.owners?.(known) ?? known, owners),
     problems: (ownerOf) => features.flatMap((feature) => feature.problems?.(ownerOf) ?? []),
     metrics: () => features.flatMap((feature) => feature.metrics?.() ?? []),

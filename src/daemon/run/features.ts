@@ -3,6 +3,7 @@ import { combineFeatures, type Features } from '../controllers/feature.ts';
 import { buildFeatureHost, type CoreSources } from '../controllers/feature-core.ts';
 import { connectionForwardingFeature } from '../features/connection-forwarding/feature.ts';
 import { deadNodesFeature } from '../features/dead-nodes/feature.ts';
+import { ebpfFeature } from '../features/ebpf/feature.ts';
 import { egressFeature } from '../features/egress/feature.ts';
 import { mtuRelayFeature } from '../features/mtu-relay/feature.ts';
 import { resetDelayFeature } from '../features/reset-delay/feature.ts';
@@ -12,13 +13,15 @@ import { spreadFeature } from '../features/spread/feature.ts';
 /** Builds the optional features. They start, and receive the desired state and notifications, in this order. */
 export function buildFeatures(context: Context, sources: CoreSources): Features {
   const core = buildFeatureHost(context, sources);
-  const forwarding = connectionForwardingFeature(core);
+  const ebpf = ebpfFeature(core);
+  const forwarding = connectionForwardingFeature(core, ebpf.gate);
   return combineFeatures([
     servicePortsOnlyFeature(core),
+    ebpf,
     forwarding,
     spreadFeature(core, forwarding.peers),
     egressFeature(core, forwarding.peers),
-    deadNodesFeature(core),
+    deadNodesFeature(core, ebpf.gate),
     mtuRelayFeature(core),
     resetDelayFeature(core),
   ]);

@@ -323,6 +323,7 @@ export class StatusReporter {
       ...(bgp === undefined ? {} : { bgp }),
       ...(election === undefined ? {} : { election }),
       ...(migration && { migration }),
+      ...features.status(),
       problems,
     };
   }

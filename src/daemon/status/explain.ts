@@ -68,7 +68,7 @@ export type ExplainSources = {
 export type ServiceDetails = Pick<Explanation['services'][number], 'deadNodes' | 'egress'>;
 export type AddressDetails = Pick<
   AddressExplanation,
-  'lastMove' | 'dampers' | 'formerHost' | 'sharing' | 'client'
+  'lastMove' | 'dampers' | 'formerHost' | 'onMove' | 'sharing' | 'client'
 >;
 
 /** The client IP and port given to `lbctl explain --from`, which asks which host serves that client. */
@@ -202,7 +202,6 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
   const users = servicesUsing(ip, sources);
   const isWaiting = users.some(({ key }) => sources.isUnwritten(key));
   const ofHost = users[0] && sources.hostOf?.(ip, users[0].key);
-  const { formerHost, ...details } = sources.addressDetails?.(ip) ?? {};
   return {
     ip,
     pool: pool?.name,
@@ -214,9 +213,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
     ...(users.length > 0 ? { obstacle: sources.whyUnavailable(ip) } : availabilityOf(ip, pool, sources)),
     ...(release === undefined ? {} : { released: toReleased(release, pool?.rules?.keepReleasedMs) }),
     ...(isWaiting ? { isUnwritten: true } : {}),
-    // lbd forwards existing connections to a VIP's previous owner. An eBPF proxy bypasses that, so omit the previous owner then.
-    ...(formerHost === undefined || sources.proxy !== undefined ? {} : { formerHost }),
-    ...details,
+    ...sources.addressDetails?.(ip),
   };
 }
 

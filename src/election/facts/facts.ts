@@ -35,6 +35,8 @@ export const FLAGS = {
   isFull: 29,
   /** The load balancer that lbd replaces still has a BGP session of the member, and lbd waits for it. */
   awaitsBgpSession: 30,
+  /** The member's eBPF program is in effect, so connections survive a move to it although Cilium replaces kube-proxy. */
+  hasEbpfGate: 31,
 } as const;
 
 /** How long others may wait for a host's lbd to return. The longest covers a watchdog restart. */

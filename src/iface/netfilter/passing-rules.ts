@@ -54,6 +54,8 @@ export const AFTER_DNAT = { number: 0, priority: -99 };
 export const MAX_FORWARDED_TTL = 15;
 /** The lowest TTL with which one host forwards a packet to another. It leaves enough hops for the last host to reach a pod. */
 export const MIN_FORWARDED_TTL = 8;
+/** The TTL with which a packet that no host knows returns to the owner's Cilium. It is lower than that of any other forwarded packet. */
+export const RETURNED_TTL = MIN_FORWARDED_TTL - 2;
 
 /** The `ct state` bits for `invalid` and `new` (net/netfilter/nf_conntrack.h). */
 export const STATE_INVALID = 1;

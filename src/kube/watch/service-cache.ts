@@ -118,7 +118,7 @@ function apiShape(service: Service): unknown {
       resourceVersion: service.resourceVersion,
       ...(service.deleting ? { deletionTimestamp: 'set' } : {}),
       labels: service.labels,
-      annotations: service.annotations,
+      annotations: { ...service.annotations, ...service.ciliumAnnotations },
     },
     spec: {
       type: service.type,

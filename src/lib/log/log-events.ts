@@ -519,7 +519,7 @@ export const LOG_EVENTS = {
   },
   'dead-nodes.ended': {
     level: 'info',
-    text: 'this host no longer avoids the pods on node {node}: kube-proxy chooses pods again',
+    text: 'this host no longer avoids the pods on node {node}: the Service proxy chooses pods again',
   },
   'dead-nodes.reset': {
     level: 'info',
@@ -533,6 +533,21 @@ export const LOG_EVENTS = {
   'dead-nodes.refused': {
     level: 'warn',
     text: 'new connections still go to the pods of a dead node: the kernel rejected the nftables rules: {reason}',
+    remedy: RUN_STATUS,
+  },
+  'ebpf.attached': {
+    level: 'info',
+    text: "the eBPF program runs in front of Cilium's on {nics}",
+    ends: ['ebpf.unavailable'],
+  },
+  'ebpf.detaching': {
+    level: 'info',
+    text: 'the eBPF program is turned off, but stays attached until the connections that need it have closed',
+  },
+  'ebpf.detached': { level: 'info', text: 'the eBPF program is off', ends: ['ebpf.unavailable'] },
+  'ebpf.unavailable': {
+    level: 'warn',
+    text: '[ebpf] is enabled, but the program is unavailable: {reason}',
     remedy: RUN_STATUS,
   },
   'egress.refused': {

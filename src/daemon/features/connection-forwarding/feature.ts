@@ -1,6 +1,7 @@
 import { setStaticNeighbours } from '../../../iface/io/static-neighbours.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
+import type { Gate } from '../common/gate.ts';
 import { PeerHosts } from '../common/peer-hosts.ts';
 import { ConnectionForwarding } from './io/connection-forwarding.ts';
 import { ConntrackWatch } from './io/conntrack-watch.ts';
@@ -19,12 +20,16 @@ export type Peers = Pick<ConnectionForwarding, 'mayForward'> &
   };
 
 /** Connection forwarding (`[local] keep_connections`): when a VIP moves, each TCP connection stays on the host where it began. */
-export function connectionForwardingFeature(core: FeatureHost): Feature & { readonly peers: Peers } {
+export function connectionForwardingFeature(
+  core: FeatureHost,
+  gate: Gate,
+): Feature & { readonly peers: Peers } {
   const { changes } = core;
   const vipSources: (() => ReadonlySet<Ip>)[] = [];
   const peerHosts = new PeerHosts(core);
   const forwarding = new ConnectionForwarding({
     ...core,
+    gate,
     hosts: peerHosts,
     driver: new FormerHostDriver(core.socket('netfilter')),
     countConnections,
@@ -34,6 +39,7 @@ export function connectionForwardingFeature(core: FeatureHost): Feature & { read
     onPathChange: changes.emitter('host-answers'),
   });
   changes.onAny(['claims', 'members', 'member-missed'], () => forwarding.schedule());
+  gate.onChange(() => forwarding.schedule());
   changes.on('moves', (moves) => forwarding.recordMoves(moves));
   changes.on('host-answers', () => forwarding.onReachabilityChange());
   return {
@@ -49,10 +55,7 @@ export function connectionForwardingFeature(core: FeatureHost): Feature & { read
     controllers: [forwarding, new ConntrackWatch(core.config)],
     start: () => forwarding.start(),
     metrics: () => forwardingMetrics(forwarding.forwardedPackets),
-    explainAddress: (ip) => {
-      const formerHost = forwarding.formerHostOf(ip);
-      return formerHost === undefined ? {} : { formerHost };
-    },
+    explainAddress: (ip, owner) => forwarding.explain(ip, owner),
     countConnections: () => forwarding.connections(),
     connectionLoss: () => forwarding.resetReason,
   };

@@ -62,6 +62,7 @@ import {
   MIN_FORWARDED_TTL,
   nicKey,
   ofProtocol,
+  RETURNED_TTL,
   relayReset,
   STATE_UNTRACKED,
   setTtl,
@@ -105,7 +106,8 @@ const FORWARD_CHAIN = 'unknown-connection';
 
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 
-export function replaceTable(family: Family): readonly NetfilterRequest[] {
+/** `returnsUnknown`: the last host returns a packet to the owner instead of resetting it, because the owner's Cilium may know it. */
+export function replaceTable(family: Family, returnsUnknown = false): readonly NetfilterRequest[] {
   const table = TABLES[family];
   const { type, bytes } = FAMILIES[family];
   return [
@@ -155,6 +157,7 @@ export function replaceTable(family: Family): readonly NetfilterRequest[] {
       ...lookupHost(family, 'host-before'),
       ...forwardToHost(),
     ]),
+    ...(returnsUnknown ? [returnToOwner(table, family)] : []),
     table.rule(FORWARD_CHAIN, 'no host knows it, if its destination is in last-host', [
       ...ttlIs(family, NFT_CMP_LTE, MAX_FORWARDED_TTL),
       ...lookupHost(family, 'last-host'),
@@ -164,6 +167,16 @@ export function replaceTable(family: Family): readonly NetfilterRequest[] {
     ]),
     ...(family === 'v4' ? dropUnrouted(table) : []),
   ];
+}
+
+/** On a previous owner, `last-host` is the present owner. */
+function returnToOwner(table: NftTable, family: Family): NetfilterRequest {
+  return table.rule(FORWARD_CHAIN, "no host knows it, so back to the owner's Cilium", [
+    ...ttlIs(family, NFT_CMP_GT, RETURNED_TTL),
+    ...lookupHost(family, 'last-host'),
+    ...setTtl(family, RETURNED_TTL + 1),
+    ...forwardToHost(),
+  ]);
 }
 
 /**

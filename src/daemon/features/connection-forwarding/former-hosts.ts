@@ -169,6 +169,11 @@ export class FormerHosts {
     return sum;
   }
 
+  /** The keys of `last-host`. */
+  get programmedVips(): readonly Pick<MapElement, 'ip' | 'ifIndex'>[] {
+    return Array.from(this.#programmedByVip, ([ip, { ifIndex }]) => ({ ip, ifIndex }));
+  }
+
   get isForwarding(): boolean {
     return this.#vipCountByHost.size > 0;
   }

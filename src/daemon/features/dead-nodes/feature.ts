@@ -1,18 +1,21 @@
 import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../../kube/io/kube-proxy-metrics.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
+import type { Gate } from '../common/gate.ts';
 import { DeadNodes } from './io/dead-nodes.ts';
 import { RedirectDriver } from './io/redirect-driver.ts';
 import { deadNodeMetrics } from './status.ts';
 
 /** `[dead_nodes]`: steers connections to a VIP away from the pods of a dead node, before Kubernetes marks the Node NotReady. */
-export function deadNodesFeature(core: FeatureHost): Feature {
+export function deadNodesFeature(core: FeatureHost, gate: Gate): Feature {
   const { changes, election } = core;
   const kubeProxy = new KubeProxyMetrics(KUBE_PROXY_METRICS);
   const nodes = new DeadNodes({
     ...core,
+    gate,
     driver: new RedirectDriver(),
     readProxyChangeTime: () => kubeProxy.lastSyncQueuedAtMs(),
   });
+  gate.onChange(() => nodes.schedule());
   changes.on('member-missed', () => nodes.scheduleNow());
   changes.on('host-answers', () => nodes.onReachabilityChange());
   changes.onAny(['members', 'cluster', 'api-recovered'], () => nodes.schedule());

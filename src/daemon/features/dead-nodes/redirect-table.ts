@@ -5,6 +5,7 @@
 
 import { asMark } from '../../../iface/netfilter/mark-keys.ts';
 import {
+  NF_ACCEPT,
   NFT_CMP_EQ,
   NFT_CT_DST_IP,
   NFT_CT_DST_IP6,
@@ -32,9 +33,11 @@ import {
   randomBelow,
   setMeta,
   u32Host,
+  verdict,
 } from '../../../iface/netfilter/nft-expressions.ts';
 import { NFT_TYPE, NftTable, type SetElement } from '../../../iface/netfilter/nft-table.ts';
 import { destination, FAMILIES, keyRegister, source } from '../../../iface/netfilter/passing-rules.ts';
+import type { Ip } from '../../../lib/ip.ts';
 import { type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.ts';
 import { chainKey, type Redirect, targetCount } from './redirects.ts';
 
@@ -92,6 +95,7 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
       ...loadPortKey(family),
       jumpByMap('ports', NFT_REG_1),
     ]);
+  yield* exemptLocalPods(family, new Set(redirects.flatMap(({ localPods = [] }) => localPods)));
   yield table.rule('postrouting', 'if kube-proxy uses another mark', [
     originalConntrack(family === 'v4' ? NFT_CT_DST_IP : NFT_CT_DST_IP6, NFT_REG_1),
     lookup('vips', NFT_REG_1, undefined),
@@ -115,6 +119,21 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
     .map((each, at) => ({ key: keyOf(each), value: chainByRedirect[at] ?? '' }));
   yield* table.add('ports', ports);
   yield* table.add('pods', redirects.values().flatMap(podElements));
+}
+
+function* exemptLocalPods(family: Family, pods: ReadonlySet<Ip>): Iterable<NetfilterRequest> {
+  if (pods.size === 0) return;
+  const table = TABLES[family];
+  yield table.set('local-pods', { id: 5, key: [FAMILIES[family].type], keyBytes: FAMILIES[family].bytes });
+  yield* table.add(
+    'local-pods',
+    pods.values().map((ip) => ({ key: ipToBytes(ip) })),
+  );
+  yield table.rule('postrouting', "these pods see the client's IP", [
+    payload(destination(family), NFT_REG_1),
+    lookup('local-pods', NFT_REG_1, undefined),
+    verdict(NF_ACCEPT),
+  ]);
 }
 
 function* podElements(redirect: Redirect): Generator<SetElement, undefined> {

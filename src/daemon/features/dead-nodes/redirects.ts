@@ -32,6 +32,8 @@ export type Redirect = {
   /** The live pods, grouped by EndpointSlice, because a named port can have a different number in each. */
   readonly targets: readonly { readonly ips: readonly Ip[]; readonly port: number }[];
   readonly deadPods: readonly (readonly Pod[])[];
+  /** The targets that see the client's IP. Only beside Cilium, which does not masquerade connections to the node's own pods. */
+  readonly localPods?: readonly Ip[];
 };
 
 /** The result for one Service: the dead `nodes` that have its ready pods, and whether new connections avoid those pods. */

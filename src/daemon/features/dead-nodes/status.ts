@@ -3,6 +3,7 @@ import type { Service } from '../../../kube/types.ts';
 import type { ServiceDetails } from '../../status/explain.ts';
 import { type Metric, metric } from '../../status/metrics-text.ts';
 import { EBPF_BYPASS_TEXT } from '../common/ebpf-proxies.ts';
+import type { Gate } from '../common/gate.ts';
 import { exemptionOf, type ServiceOutcome } from './redirects.ts';
 
 /** Why this host cannot avoid dead pods at all, and leaves every Service to kube-proxy. */
@@ -10,6 +11,7 @@ export type HostBlocker = 'disabled' | 'ipvs' | EbpfProxy | 'outdated' | 'refuse
 
 const REASONS = {
   ...EBPF_BYPASS_TEXT,
+  cilium: `${EBPF_BYPASS_TEXT.cilium}, and [ebpf] enabled is false`,
   disabled: '[dead_nodes] enabled is false',
   ipvs: 'kube-proxy runs in IPVS mode, or kube-router replaces it',
   outdated: "this host's copy of the endpoints may be outdated, because it cannot watch the API server",
@@ -24,14 +26,34 @@ export function explainDeadNodes(
   service: Service,
   hostBlocker: HostBlocker | undefined,
   outcome: ServiceOutcome | undefined,
+  gate: Gate,
 ): ServiceDetails {
   const exemption = exemptionOf(service);
   // With `externalTrafficPolicy: Local`, no node sends connections to another node's pods.
   if (exemption === 'local') return {};
   const blocker = hostBlocker ?? exemption ?? outcome?.blocker;
   const nodes = outcome?.nodes ?? [];
-  if (blocker !== undefined) return { deadNodes: { nodes, reason: REASONS[blocker] } };
+  const reason = gateReason(service, blocker, gate) ?? (blocker && REASONS[blocker]);
+  if (reason !== undefined) return { deadNodes: { nodes, reason } };
   return nodes.length === 0 ? {} : { deadNodes: { nodes } };
+}
+
+/** The reason that the eBPF program adds to `blocker`, or states more precisely. */
+function gateReason(
+  service: Service,
+  blocker: keyof typeof REASONS | undefined,
+  gate: Gate,
+): string | undefined {
+  if (blocker === 'cilium')
+    return gate.whyUnavailable && `lbd's eBPF program is unavailable: ${gate.whyUnavailable}`;
+  if (!gate.isActive || (blocker !== undefined && blocker !== 'no-other-pods')) return undefined;
+  if (service.ports.every(({ protocol }) => protocol !== 'TCP'))
+    return 'beside Cilium, lbd chooses pods only for TCP';
+  if (blocker !== undefined && !gate.mayRedirectToLocalPods)
+    return "the Service has no ready pod on a third node, and Cilium's BPF host routing or host firewall rules out this node's own pods";
+  if (gate.isUnanswered(service))
+    return 'the connections that lbd sent to other pods got no answer, so Cilium chooses again; check the forward chain of the firewall';
+  return gate.whyNotRedirected(service);
 }
 
 export type DeadNodeCounts = {

@@ -70,6 +70,24 @@ export const HOST_SYSTEM_PROBLEMS = {
     action:
       'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries every 5 s. To disable the feature, set `[dead_nodes] enabled = false`.',
   },
+  'ebpf-unavailable': {
+    severity: 'warning',
+    text: '[ebpf] is enabled, but the program is unavailable: {reason}',
+    remedy: 'lbctl doctor',
+    meaning:
+      'VIPs work as they do without `[ebpf]`. Where Cilium replaces kube-proxy, a move resets their connections, and the pods of a dead node get new connections until Kubernetes removes them.',
+    action:
+      'Meet the [requirements](../cilium.md#keep-connections-and-avoid-dead-nodes), or set `[ebpf] enabled = false`. lbd retries every 10 s.',
+  },
+  'ebpf-limited': {
+    severity: 'warning',
+    text: 'the eBPF program leaves some connections to Cilium: {reason}',
+    remedy: 'lbctl explain SERVICE',
+    meaning:
+      'These connections are reset when their VIP moves to this host, and do not avoid dead nodes. Connections that this host already serves or forwards are not affected.',
+    action:
+      'Stay within the [limits](../internals/ebpf.md#limits), for example by spreading VIPs over more hosts. After too many connections, the warning lasts three hours, or until lbd is stopped and started.',
+  },
   'connections-blocked': {
     severity: 'warning',
     text: 'connections are reset when a VIP moves to this host: its firewall drops the packets that lbd forwards to other hosts on {nics}; accept "ct state untracked" in the output chain',

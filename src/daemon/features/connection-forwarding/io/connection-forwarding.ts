@@ -12,11 +12,13 @@ import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import { problem } from '../../../messages/problems/problem.ts';
 import { type StaticAddresses, staticAddresses } from '../../../plan/static-addresses.ts';
-import type { FlowCounts, Problem } from '../../../types.ts';
-import { EBPF_RESET_TEXT } from '../../common/ebpf-proxies.ts';
+import type { AddressDetails } from '../../../status/explain.ts';
+import type { FlowCounts, MoveOutcome, Problem } from '../../../types.ts';
+import type { Gate } from '../../common/gate.ts';
 import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import type { MapElement } from '../former-host-table.ts';
 import { FormerHosts, withServingHosts } from '../former-hosts.ts';
+import { whyProxyResets } from '../proxy-resets.ts';
 import type { countConnections } from './count-connections.ts';
 import type { FormerHostDriver } from './former-host-driver.ts';
 import { ForwardingPaths, type ForwardingPathsOptions } from './forwarding-paths.ts';
@@ -31,11 +33,12 @@ const RESET_TEXT = 'connections are reset when a layer 2 VIP moves';
 export type ConnectionForwardingOptions = NextHopsOptions & {
   readonly config: Config;
   readonly isHeld: (ip: Ip) => boolean;
-  readonly driver: Pick<FormerHostDriver, 'elements' | 'change' | 'remove' | 'close'>;
+  readonly driver: Pick<FormerHostDriver, 'elements' | 'change' | 'setReturnsUnknown' | 'remove' | 'close'>;
   readonly countConnections: typeof countConnections;
   readonly testForwarding: ForwardingPathsOptions['testForwarding'];
-  /** The eBPF replacement for kube-proxy on this host, if any. With one, lbd's rules have no effect and conntrack has no entries. */
+  /** The eBPF replacement for kube-proxy on this host, if any. With one, lbd's rules see only what `gate` gives them. */
   readonly ebpfProxy: () => EbpfProxy | undefined;
+  readonly gate: Gate;
   /** Active-active VIPs of other hosts whose connections this host also serves. */
   readonly servedVips: () => ReadonlySet<Ip>;
   /** Whether an earlier lbd process could forward traffic on this host since it booted. */
@@ -63,6 +66,7 @@ export class ConnectionForwarding implements Controller {
   #rulesError: Problem | undefined;
   #countInProgress: Promise<FlowCounts | undefined> | undefined;
   #forwardedPackets = 0;
+  #isBehindGate = false;
   /** Whether active-active is in use. It forwards packets too, so the firewall is tested even with `keep_connections = false`. */
   isSpreading = false;
   #stopPolls: readonly (() => void)[] = [];
@@ -150,12 +154,51 @@ export class ConnectionForwarding implements Controller {
 
   /** Why connections are reset when a layer 2 VIP moves. Undefined if they survive, or if no VIP can move to another host. */
   get resetReason(): string | undefined {
+    return this.#resetReasonFor(this.#options.config.host.name);
+  }
+
+  /** This feature's part of `lbctl explain` for a VIP. */
+  explain(ip: Ip, owner: string | undefined): AddressDetails {
+    const { gate } = this.#options;
+    const formerHost =
+      this.#seesPackets && gate.exemptionOf(ip) === undefined ? this.formerHostOf(ip) : undefined;
+    return {
+      ...(formerHost && { formerHost }),
+      ...(this.#proxy && { onMove: this.#outcomeOfMove(ip, owner) }),
+    };
+  }
+
+  #outcomeOfMove(ip: Ip, owner: string | undefined): MoveOutcome {
+    const exemption = this.#options.gate.exemptionOf(ip);
+    if (exemption === 'maglev') return { keepsConnections: true, reason: 'Cilium uses DSR with Maglev' };
+    const reason =
+      exemption === 'too-large'
+        ? "its ports exceed the limit of lbd's eBPF program"
+        : this.#resetReasonFor(owner)?.replace(`${RESET_TEXT}: `, '');
+    return {
+      keepsConnections: reason === undefined,
+      reason: reason ?? "lbd's eBPF program forwards them to the previous owner while it is up",
+    };
+  }
+
+  /** The agent's own word counts even if kube-proxy runs too. */
+  get #proxy(): EbpfProxy | undefined {
+    return this.#options.gate.isActive ? 'cilium' : this.#options.ebpfProxy();
+  }
+
+  get #seesPackets(): boolean {
+    return this.#proxy === undefined || this.#options.gate.isInUse;
+  }
+
+  #resetReasonFor(owner: string | undefined): string | undefined {
     const election = this.#options.election();
     if (election === undefined || election.swim.members().size < 2) return undefined;
     if (election.ownership.claims().size === 0) return undefined;
     if (this.#rulesError !== undefined) return this.#rulesError.text;
-    const proxy = this.#options.ebpfProxy();
-    if (proxy !== undefined) return `${RESET_TEXT}: ${EBPF_RESET_TEXT[proxy]}`;
+    const { whyUnavailable } = this.#options.gate;
+    const byProxy =
+      this.#proxy && whyProxyResets(this.#proxy, election.swim.members().values(), owner, whyUnavailable);
+    if (byProxy !== undefined) return `${RESET_TEXT}: ${byProxy}`;
     return this.#isEnabled
       ? (this.#firewallPaths.problem ?? this.#nextHops.problem)?.text
       : `${RESET_TEXT}: [local] keep_connections is false`;
@@ -176,16 +219,19 @@ export class ConnectionForwarding implements Controller {
 
   async #countConnections(): Promise<FlowCounts | undefined> {
     const servedVips = this.#options.servedVips();
-    if (this.#rulesError !== undefined || this.#options.ebpfProxy() !== undefined) return undefined;
+    if (this.#rulesError !== undefined || !this.#seesPackets) return undefined;
+    // The gate would count connections that a new owner without the gate has reset.
+    if (this.#proxy !== undefined && this.resetReason !== undefined) return undefined;
     // Without working forwarding, conntrack still lists connections that were reset. Assume that other hosts have the same firewall.
     if ((!this.#isEnabled || this.#firewallPaths.problem !== undefined) && servedVips.size === 0)
       return undefined;
     // Sync before counting, so that a VIP that has just moved away, as at the end of a drain, is included.
     await this.#queue.enqueue(() => this.#syncUnlessFailed());
     const addresses = this.#formerHosts.movedAwayVips(this.#options.now()).union(servedVips);
-    return addresses.size === 0
-      ? { connections: 0, udpFlows: 0 }
-      : this.#options.countConnections(addresses).catch(() => undefined);
+    if (addresses.size === 0) return { connections: 0, udpFlows: 0 };
+    if (this.#proxy === undefined) return this.#options.countConnections(addresses).catch(() => undefined);
+    const connections = await this.#options.gate.countConnections(addresses);
+    return connections === undefined ? undefined : { connections };
   }
 
   get forwardedPackets(): number {
@@ -206,7 +252,7 @@ export class ConnectionForwarding implements Controller {
   }
 
   async #sync(): Promise<void> {
-    const { election: electionOf, host } = this.#options;
+    const { election: electionOf, host, gate } = this.#options;
     const election = electionOf();
     if (!this.#isEnabled) {
       this.#formerHosts.forgetProgrammed();
@@ -215,6 +261,11 @@ export class ConnectionForwarding implements Controller {
     }
     // Keep the rules of the previous lbd process until gossip has started.
     if (election === undefined) return;
+    if (gate.isInUse !== this.#isBehindGate) {
+      this.#isBehindGate = gate.isInUse;
+      this.#driver.setReturnsUnknown(gate.isInUse);
+      this.#formerHosts.forgetProgrammed();
+    }
     if (host() !== this.#lastHostView) {
       this.#lastHostView = host();
       this.#firewallPaths.refreshNics();
@@ -226,9 +277,9 @@ export class ConnectionForwarding implements Controller {
     const claims = withServingHosts(ownership.claims().list(), ownership.inspect().adoption?.servingHosts);
     this.#formerHosts.update({ members: swim.members(), claims });
     if (this.#isEnabled) await this.#applyChanges();
+    if (this.#isBehindGate) gate.setMovedVips(this.#formerHosts.programmedVips);
     this.#nextHops.watch(this.#isEnabled ? this.#formerHosts.hostsToProbe : new Set());
-    const isForwarding =
-      (this.#isEnabled || this.isSpreading) && claims.length > 0 && this.#options.ebpfProxy() === undefined;
+    const isForwarding = (this.#isEnabled || this.isSpreading) && claims.length > 0 && this.#seesPackets;
     const others = [...swim.members().values()].filter(({ name }) => name !== this.#options.config.host.name);
     this.#firewallPaths.update(isForwarding ? others : []);
   }

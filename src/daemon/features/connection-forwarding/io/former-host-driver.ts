@@ -21,6 +21,7 @@ export class FormerHostDriver {
   readonly #createdFamilies = new Set<Family>();
   /** The IP families whose nftables table must be replaced: an earlier lbd process left it, or the kernel rejected a change. */
   readonly #staleFamilies = new Set<Family>();
+  #returnsUnknown = false;
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
@@ -48,9 +49,17 @@ export class FormerHostDriver {
     for (const family of FAMILIES) {
       const hasFamily = ({ ip }: MapElement) => familyOf(ip) === family;
       const failure = await this.#changeFamily(family, removed.filter(hasFamily), added.filter(hasFamily));
-      if (failure !== undefined) return this.#markStale(failure);
+      if (failure === undefined) continue;
+      this.#markStale();
+      return failure;
     }
     return undefined;
+  }
+
+  /** Chooses the variant of the rules (`replaceTable()`). The next `change()` recreates the tables. */
+  setReturnsUnknown(returnsUnknown: boolean): void {
+    this.#returnsUnknown = returnsUnknown;
+    this.#markStale();
   }
 
   async remove(): Promise<void> {
@@ -78,7 +87,7 @@ export class FormerHostDriver {
     if (added.length === 0 && !this.#staleFamilies.has(family) && !(isCreated && removed.length > 0))
       return undefined;
     const changes = concatRequests(
-      isCreated ? deleteElements(removed) : replaceTable(family),
+      isCreated ? deleteElements(removed) : replaceTable(family, this.#returnsUnknown),
       addElements(added),
     );
     const failure = await this.#socket.change(changes);
@@ -88,9 +97,8 @@ export class FormerHostDriver {
     return undefined;
   }
 
-  #markStale(failure: string): string {
+  #markStale(): void {
     for (const family of this.#createdFamilies) this.#staleFamilies.add(family);
     this.#createdFamilies.clear();
-    return failure;
   }
 }

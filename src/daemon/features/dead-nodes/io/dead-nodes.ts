@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isProxyLink } from '../../../../iface/host/proxy-links.ts';
 import type { EndpointSlice, NodeName, Service } from '../../../../kube/types.ts';
+import type { Steps } from '../../../../lib/steps.ts';
 import { mapInSteps } from '../../../../lib/steps.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
@@ -10,9 +11,12 @@ import { problemIf } from '../../../messages/problems/problem.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { ServiceDetails } from '../../../status/explain.ts';
 import type { Problem } from '../../../types.ts';
+import type { Gate } from '../../common/gate.ts';
 import { KernelQueue } from '../../common/io/kernel-queue.ts';
+import { gatePortsOf, planRedirectsBehindGate } from '../behind-gate.ts';
 import { type FlowDeletionLevel, flowDeletionFilter } from '../flows.ts';
 import { NodeStates, probeTargets } from '../node-states.ts';
+import type { RedirectPlan } from '../redirects.ts';
 import {
   type AffectedService,
   findAffectedServices,
@@ -44,6 +48,7 @@ export type DeadNodesOptions = Pick<
   | 'services'
   | 'watches'
 > & {
+  readonly gate: Gate;
   readonly driver: Pick<RedirectDriver, 'replace' | 'deleteFlows'>;
   /** Resolves with the wall-clock time at which kube-proxy last saw a change, or undefined if its metrics are unavailable. */
   readonly readProxyChangeTime: () => Promise<number | undefined>;
@@ -131,6 +136,7 @@ export class DeadNodes implements Controller {
       service,
       this.#hostBlocker ?? failure,
       this.#redirectPlan.outcomes.get(service.key),
+      this.#options.gate,
     );
   }
 
@@ -152,7 +158,7 @@ export class DeadNodes implements Controller {
     await this.#ruleQueue.close();
     this.#avoidedNodes.clear();
     await this.#flowDeletionQueue.close();
-    await this.#options.driver.replace([]);
+    await this.#replaceRules([]);
   }
 
   /** Whether this host is a Kubernetes node and runs gossip. It needs a node's routes to pods, and gossip to notice dead nodes. */
@@ -167,8 +173,9 @@ export class DeadNodes implements Controller {
   }
 
   get #hostBlocker(): HostBlocker | undefined {
-    const { currentConfig, observed, ebpfProxy } = this.#options;
+    const { currentConfig, observed, ebpfProxy, gate } = this.#options;
     if (currentConfig().ignoresDeadNodes) return 'disabled';
+    if (gate.isActive) return undefined;
     const links = observed().links.values();
     return ebpfProxy() ?? (links.some(isProxyLink) ? 'ipvs' : undefined);
   }
@@ -179,16 +186,34 @@ export class DeadNodes implements Controller {
     const deadNodes = this.#nodeStates.dead;
     this.#isCacheOutdated = deadNodes.size > 0 && !areWatchesOk && (await this.#isCacheBehindProxy());
     const isIdle = deadNodes.size === 0 || this.#isCacheOutdated;
-    const plan = isIdle
-      ? NO_REDIRECTS
-      : await runInSlices(planRedirects(candidates, deadNodes, this.#nodeIps));
+    const plan = isIdle ? NO_REDIRECTS : await runInSlices(this.#planRedirects(candidates, deadNodes));
     if (plan.redirects.length > 0 && this.#kernelError !== undefined && !this.#mayRetryRules) return;
     const isProgrammed = await areRedirectsEqual(plan.redirects, this.#redirectPlan.redirects);
-    const failure = isProgrammed ? undefined : await this.#options.driver.replace(plan.redirects);
+    const failure = isProgrammed ? undefined : await this.#replaceRules(plan.redirects);
     if (failure === undefined) this.#kernelError = undefined;
     else this.#recordFailure(failure);
     this.#redirectPlan = failure === undefined ? plan : NO_REDIRECTS;
     this.#updateAvoidedNodes(deadNodes);
+  }
+
+  #planRedirects(
+    candidates: readonly AffectedService[],
+    deadNodes: ReadonlySet<NodeName>,
+  ): Steps<RedirectPlan> {
+    const { gate, currentConfig } = this.#options;
+    return gate.isActive
+      ? planRedirectsBehindGate(candidates, deadNodes, currentConfig().host.node, gate)
+      : planRedirects(candidates, deadNodes, this.#nodeIps);
+  }
+
+  /** The gate may send only such ports to the table as have rules. So it drops ports before the table does, and adds them after. */
+  async #replaceRules(redirects: readonly Redirect[]): Promise<string | undefined> {
+    const { gate, driver } = this.#options;
+    const [before, after] = [gatePortsOf(this.#redirectPlan.redirects), gatePortsOf(redirects)];
+    await gate.setRedirects([...before].flatMap(([key, port]) => (after.has(key) ? port : [])));
+    const failure = await driver.replace(redirects);
+    await gate.setRedirects(failure === undefined ? [...after.values()] : []);
+    return failure;
   }
 
   /** Returns whether the API watches of Services and EndpointSlices are healthy, and records the time if so. */

@@ -1,0 +1,29 @@
+import type { IfIndex } from '../../../iface/types.ts';
+import type { Service } from '../../../kube/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
+
+/** The eBPF program that takes TCP packets past Cilium to lbd's nftables tables (`features/ebpf`), as those tables' features use it. */
+export type Gate = {
+  /** Packets may be coming through the gate. Unlike `isActive`, this is also true just after a restart, and while it is detaching. */
+  readonly isInUse: boolean;
+  /** The gate is enabled and attached. */
+  readonly isActive: boolean;
+  /** Why the gate is not active although it is enabled. */
+  readonly whyUnavailable: string | undefined;
+  /** Calls `listener` whenever a member of this type may have changed. */
+  onChange(listener: () => void): void;
+
+  /** Sets the VIPs for which the table `lbd` has a previous owner. */
+  setMovedVips(vips: readonly { readonly ip: Ip; readonly ifIndex: IfIndex }[]): void;
+  /** Why the gate does not track the VIP's connections: Cilium keeps them by itself, or its ports exceed the limit. */
+  exemptionOf(vip: Ip): 'maglev' | 'too-large' | undefined;
+  /** Counts the connections to `vips` that this host serves. Undefined if unknown. */
+  countConnections(vips: ReadonlySet<Ip>): Promise<number | undefined>;
+
+  /** Sets the ports for which the table `lbd-dead-nodes` has rules. Resolves when that has taken effect or has failed. */
+  setRedirects(ports: readonly { readonly vip: Ip; readonly port: number }[]): Promise<void>;
+  whyNotRedirected(service: Service): string | undefined;
+  /** Whether the gate has stopped redirecting connections to one of the Service's VIPs, because they got no answer. */
+  isUnanswered(service: Service): boolean;
+  readonly mayRedirectToLocalPods: boolean;
+};

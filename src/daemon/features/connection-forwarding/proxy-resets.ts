@@ -1,0 +1,25 @@
+import type { EbpfProxy, Member } from '../../../election/types.ts';
+import { listNames } from '../../../lib/text/list-names.ts';
+import { EBPF_RESET_TEXT } from '../common/ebpf-proxies.ts';
+
+/**
+ * Why an eBPF proxy resets connections when a VIP leaves the host `from`, if it does. Beside Cilium, that depends on the new owner alone:
+ * its gate forwards packets even to a previous owner that has none. `whyUnavailable` is this host's own reason, if any.
+ */
+export function whyProxyResets(
+  proxy: EbpfProxy,
+  members: Iterable<Pick<Member, 'name' | 'state' | 'meta'>>,
+  from: string | undefined,
+  whyUnavailable: string | undefined,
+): string | undefined {
+  const running = [...members].filter(({ state }) => state === 'alive' || state === 'suspect');
+  if (proxy !== 'cilium' || !running.some(({ meta }) => meta.facts.hasEbpfGate))
+    return whyUnavailable === undefined
+      ? EBPF_RESET_TEXT[proxy]
+      : `lbd's eBPF program is unavailable: ${whyUnavailable}`;
+  const lacking = running.filter(
+    ({ name, meta }) => name !== from && meta.facts.hasCiliumProxy && !meta.facts.hasEbpfGate,
+  );
+  if (lacking.length === 0) return undefined;
+  return `the new owner needs lbd's eBPF program, which is not in effect on ${listNames(lacking.map(({ name }) => name))}`;
+}

@@ -1,0 +1,23 @@
+import { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
+import type { Feature, FeatureHost } from '../../controllers/feature.ts';
+import type { Gate } from '../common/gate.ts';
+import { GateController } from './io/gate-controller.ts';
+import { HelperClient } from './io/helper-client.ts';
+
+/** `[ebpf]`: lets connection forwarding and dead node avoidance work where Cilium replaces kube-proxy. Start with `gate.bpf.c`. */
+export function ebpfFeature(core: FeatureHost): Feature & { readonly gate: Gate } {
+  const gate = new GateController({
+    ...core,
+    helper: new HelperClient(core.socket('ebpf')),
+    guardTables: new TableSocket(core.socket('ebpf-guard')),
+  });
+  core.changes.on('claims', () => gate.onOwnersChange());
+  gate.onChange(core.gossipMeta);
+  return {
+    gate,
+    controllers: [gate],
+    start: () => gate.start(),
+    facts: () => ({ hasEbpfGate: gate.isForwarding }),
+    status: () => (gate.status === undefined ? {} : { ebpf: gate.status }),
+  };
+}

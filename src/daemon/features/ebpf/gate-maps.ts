@@ -1,0 +1,108 @@
+/** The maps of `gate.bpf.c` and their keys. A map outlives an upgrade, so one whose entries change their meaning needs a new name. */
+
+import { ByteReader, ByteWriter } from '../../../lib/bytes.ts';
+import { familyOf, type Ip, ipFromBytes, ipToBytes, type Prefix } from '../../../lib/ip.ts';
+
+/** The most combinations of VIP, TCP port and source range. */
+export const MAX_PORTS = 65_536;
+export const MAX_ESTABLISHED = 262_144;
+export const MAX_HANDSHAKES = 65_536;
+const MAX_TRANSIENT = 65_536;
+export const MAX_NICS = 64;
+/** How long the gate remembers an idle connection. Cilium's default is 8,000 s (`bpf-ct-timeout-service-tcp`). */
+export const MAX_IDLE_S = 3 * 60 * 60;
+/** How many SYNs to a port are redirected before the first handshake has shown that this path works. */
+export const FIRST_CREDIT = 8;
+
+const PORT_KEY_BYTES = 20;
+/** Twice the limit, because new entries are added before old ones are deleted. */
+const SETTINGS = { maxEntries: 2 * MAX_PORTS, valueBytes: 4 };
+const CONNECTIONS = { keyBytes: 40, valueBytes: 12 };
+
+/** In the order of `enum map`. */
+export const MAP_SPECS = {
+  clocks: { name: 'lbd_clocks', type: 'array', keyBytes: 4, valueBytes: 4, maxEntries: 2 },
+  ports: { name: 'lbd_ports', type: 'hash', keyBytes: PORT_KEY_BYTES, ...SETTINGS, valueBytes: 8 },
+  sources: { name: 'lbd_sources', type: 'trie', keyBytes: 4 + PORT_KEY_BYTES + 16, ...SETTINGS },
+  movedVips: { name: 'lbd_moved_vips', type: 'hash', keyBytes: PORT_KEY_BYTES + 4, ...SETTINGS },
+  redirects: { name: 'lbd_redirects', type: 'hash', keyBytes: PORT_KEY_BYTES, ...SETTINGS },
+  handshakes: { name: 'lbd_handshakes', type: 'lru', ...CONNECTIONS, maxEntries: MAX_HANDSHAKES },
+  established: { name: 'lbd_established', type: 'hash', ...CONNECTIONS, maxEntries: MAX_ESTABLISHED },
+  transient: { name: 'lbd_transient', type: 'lru', ...CONNECTIONS, maxEntries: MAX_TRANSIENT },
+} as const;
+
+export const CLOCKS = { now: words(0), overflowedAt: words(1) };
+const PATHS = ['cilium', 'forwarded', 'redirected'] as const;
+const FORWARDS_FROM_CLIENTS = 1;
+const FORWARDS_FROM_HOSTS = 2;
+
+/** Encodes 32-bit numbers in host order. */
+export function words(...values: readonly number[]): Uint8Array {
+  return new Uint8Array(Uint32Array.from(values).buffer);
+}
+
+export function firstWord(value: Uint8Array | undefined): number {
+  return value === undefined ? 0 : new ByteReader(value).i32Host();
+}
+
+export function portKey(vip: Ip, port: number): Uint8Array {
+  const version = familyOf(vip) === 'v4' ? 4 : 6;
+  return new ByteWriter(PORT_KEY_BYTES).bytes(addressOf(vip)).u16(port).u16Host(version).finish();
+}
+
+/** Without a `range`, the key matches every client. */
+export function sourceKey(vip: Ip, port: number, range: Prefix | undefined): Uint8Array {
+  return new ByteWriter(MAP_SPECS.sources.keyBytes)
+    .u32Host(8 * PORT_KEY_BYTES + (range?.length ?? 0))
+    .bytes(portKey(vip, port))
+    .bytes(addressOf(range?.network))
+    .finish();
+}
+
+export function movedVipKey(vip: Ip, ifIndex: number): Uint8Array {
+  return new ByteWriter(MAP_SPECS.movedVips.keyBytes).bytes(portKey(vip, 0)).u32Host(ifIndex).finish();
+}
+
+/** The VIP in the key of a port or of a connection. */
+export function vipOfKey(key: Uint8Array): Ip | undefined {
+  return ipFromBytes(key.subarray(0, key[PORT_KEY_BYTES - 2] === 4 ? 4 : 16));
+}
+
+export function decodeConnection(value: Uint8Array) {
+  const reader = new ByteReader(value.subarray(4));
+  return { seenAtS: reader.u32Host(), path: PATHS[reader.u16Host()], isClosing: reader.u16Host() !== 0 };
+}
+
+export type VipPlace = {
+  /** The VIP is on a NIC of this host. */
+  readonly isHeld: boolean;
+  readonly owner?: 'self' | 'other' | undefined;
+};
+
+/**
+ * The next value of a port. Cilium may have connections that are older than the port's entry, and forwarding those could reset them.
+ * So the gate forwards unknown packets only from senders that cannot be sending such a connection:
+ *
+ *   since the entry was added, this host has     packets from clients   packets from other hosts
+ *   held the VIP without a break                 to Cilium              to Cilium
+ *   been without the VIP                         forwarded              to Cilium
+ *   acquired the VIP, or waited `MAX_IDLE_S`     forwarded              forwarded
+ */
+export function nextPortValue(
+  old: Uint8Array | undefined,
+  { isHeld, owner }: VipPlace,
+  nowS: number,
+): Uint8Array {
+  const addedAtS = old === undefined ? nowS : firstWord(old.subarray(4));
+  let flags = firstWord(old);
+  if (owner === 'other' || (old === undefined && !isHeld)) flags |= FORWARDS_FROM_CLIENTS;
+  if ((flags !== 0 && owner === 'self') || nowS - addedAtS > MAX_IDLE_S)
+    flags = FORWARDS_FROM_CLIENTS | FORWARDS_FROM_HOSTS;
+  return words(flags, addedAtS);
+}
+
+function addressOf(ip: Ip | undefined): Uint8Array {
+  const bytes = new Uint8Array(16);
+  if (ip !== undefined) bytes.set(ipToBytes(ip));
+  return bytes;
+}

@@ -1,0 +1,86 @@
+/**
+ * Decides where the gate should be attached, and describes where it is.
+ *
+ *   state         when
+ *   attached      the key is on, Cilium replaces kube-proxy without XDP, and the gate is on at least one of Cilium's devices
+ *   detaching     the gate is no longer wanted, but forwarded or redirected connections still depend on it
+ *   unavailable   the key is on, and something prevents the gate
+ */
+
+import { hasCilium } from '../../../iface/host/ebpf-proxy.ts';
+import type { Link } from '../../../iface/types.ts';
+import { listNames } from '../../../lib/text/list-names.ts';
+import { problemIf } from '../../messages/problems/problem.ts';
+import type { EbpfStatus, Problem } from '../../types.ts';
+import { MAX_ESTABLISHED, MAX_NICS } from './gate-maps.ts';
+import { NO_CILIUM, whyUseless } from './messages.ts';
+import type { HelperReport } from './protocol.ts';
+
+const ARPHRD_ETHER = 1;
+
+export type GateView = {
+  readonly isEnabled: boolean;
+  readonly links: readonly Pick<Link, 'index' | 'name' | 'type' | 'master'>[];
+  /** The helper's last report. */
+  readonly report: HelperReport | undefined;
+  /** Why there is no newer report. */
+  readonly failure: string | undefined;
+};
+
+export function isWanted(view: GateView): boolean {
+  return view.isEnabled && obstacleOf(view) === undefined;
+}
+
+/** The NICs that should have the gate. Undefined leaves it where it is. */
+export function wantedNics(view: GateView): readonly number[] | undefined {
+  const { agent, counts, nics } = view.report ?? {};
+  if (!isWanted(view)) return counts?.dependent === 0 || nics?.length === 0 ? [] : undefined;
+  if (agent === undefined) return undefined;
+  // A packet from a port of a bridge or bond would pass the gate twice.
+  const devices = view.links.filter(
+    ({ name, type, master }) => agent.devices.includes(name) && type === ARPHRD_ETHER && master === undefined,
+  );
+  return devices.slice(0, MAX_NICS).map(({ index }) => index);
+}
+
+/** Undefined if the gate is off, or the agent's first answer is pending. */
+export function gateStatus(view: GateView): EbpfStatus | undefined {
+  const { isEnabled, links, report, failure } = view;
+  const nics = links.flatMap(({ index, name }) => (report?.nics.includes(index) ? name : []));
+  if (!isEnabled) return nics.length === 0 ? undefined : { state: 'detaching', nics };
+  const obstacle = failure ?? obstacleOf(view);
+  if (obstacle === undefined && nics.length > 0) return { state: 'attached', nics };
+  const reason =
+    obstacle ??
+    report?.error ??
+    (report?.agent && "none of Cilium's devices is an Ethernet NIC of this host");
+  return reason === undefined ? undefined : { state: 'unavailable', nics, reason };
+}
+
+/** Why an attached gate leaves connections of any Service to Cilium. */
+export function whyLimited(view: GateView): string | undefined {
+  const { hasOverflowed, error, nics = [] } = view.report ?? {};
+  if (hasOverflowed) return `this host has had more than ${MAX_ESTABLISHED} connections at a time`;
+  const lacksNic = wantedNics(view)?.some((nic) => !nics.includes(nic));
+  return lacksNic && error !== undefined ? `it is missing from a NIC: ${error}` : undefined;
+}
+
+/** `omitted`: the Services whose ports do not fit into the maps. A host that is no node may share the nodes' configuration. */
+export function gateProblems(
+  view: GateView,
+  isNode: boolean,
+  omitted: ReadonlySet<string>,
+): readonly Problem[] {
+  const { state, reason } = gateStatus(view) ?? {};
+  if (state !== 'attached')
+    return isNode || hasCilium(view.links) ? problemIf('ebpf-unavailable', reason, {}) : [];
+  const excess =
+    omitted.size === 0
+      ? undefined
+      : `the ports and source ranges of ${listNames([...omitted])} exceed its limit`;
+  return problemIf('ebpf-limited', whyLimited(view) ?? excess, {});
+}
+
+function obstacleOf({ links, report }: GateView): string | undefined {
+  return hasCilium(links) ? report?.agent && whyUseless(report.agent) : NO_CILIUM;
+}

@@ -1,0 +1,319 @@
+/*
+ * The gate runs on a NIC in front of Cilium's program, and chooses a path for each TCP connection to a Service port (ADR 27):
+ *
+ *   CILIUM      Cilium serves it. This is the default, also for every packet that the gate cannot parse.
+ *   FORWARDED   It began on a previous owner. The kernel's stack gets it, and the table `lbd` forwards it.
+ *   REDIRECTED  It began while a node was dead. The stack gets it, and the table `lbd-dead-nodes` chooses a pod.
+ *
+ * A connection moves through three maps, so that a flood can evict only entries of its own kind:
+ *
+ *   SYN -> HANDSHAKES --next packet--> ESTABLISHED --FIN or RST--> TRANSIENT
+ *   unknown packet -> TRANSIENT --next packet, unless FORWARDED--> ESTABLISHED
+ *
+ * gate-maps.ts has the same maps, layouts and constants. Run "make ebpf" after a change. The program is loaded without CAP_PERFMON, so
+ * the verifier accepts neither direct packet access nor uninitialised stack memory.
+ */
+#include <linux/bpf.h>
+#include <linux/if_ether.h>
+#include <linux/if_packet.h>
+#include <linux/in.h>
+#include <linux/ip.h>
+#include <linux/ipv6.h>
+#include <stdbool.h>
+
+enum map { CLOCKS, PORTS, SOURCES, MOVED_VIPS, REDIRECTS, HANDSHAKES, ESTABLISHED, TRANSIENT };
+enum path { CILIUM, FORWARDED, REDIRECTED };
+/* The entries of CLOCKS, in seconds. The helper advances NOW, and resets OVERFLOWED_AT to 0. */
+enum clock { NOW, OVERFLOWED_AT };
+/* The flags of PORTS: whose unknown packets cannot belong to a connection that is older than the gate. */
+enum { FORWARDS_FROM_CLIENTS = 1, FORWARDS_FROM_HOSTS = 2 };
+enum { TCP_FIN = 0x01, TCP_SYN = 0x02, TCP_RST = 0x04, TCP_ACK = 0x10 };
+/* TCX_NEXT and TCX_PASS, which the headers of Linux 6.1 lack. */
+enum { TO_CILIUM = -1, TO_STACK = 0 };
+
+/* As in passing-rules.ts. */
+#define MAX_FORWARDED_TTL 15
+#define RETURNED_TTL 6
+/* As in guard-table.ts. */
+#define REDIRECT_MARK 0x4000
+/* How many SYNs in a row may be redirected without an answer, once a redirected handshake has succeeded. */
+#define MAX_CREDIT 256
+/* Linux gives up retransmitting a SYN after about two minutes. */
+#define MAX_HANDSHAKE_S 130
+/* How far sequence numbers may stray. They tell a connection from an earlier one with the same ports, which may have had another path. */
+#define HANDSHAKE_WINDOW (1u << 17)
+#define CLOSING_WINDOW (1u << 23)
+#define ESTABLISHED_WINDOW (1u << 27)
+
+#define IP_MORE_FRAGMENTS 0x2000
+#define IP_FRAGMENT_OFFSET 0x1fff
+#define ICMP_HEADER_BYTES 8
+
+#define inlined static inline __attribute__((always_inline))
+#define map_at(index)                                                                 \
+  ({                                                                                  \
+    void *address;                                                                    \
+    asm("ld_pseudo %0, %1, %2" : "=r"(address) : "i"(BPF_PSEUDO_MAP_IDX), "i"(index)); \
+    address;                                                                          \
+  })
+#define map_get(map, key) ((void *(*)(void *, const void *))BPF_FUNC_map_lookup_elem)(map_at(map), key)
+#define map_delete(map, key) ((long (*)(void *, const void *))BPF_FUNC_map_delete_elem)(map_at(map), key)
+#define map_set(map, key, value) \
+  (((long (*)(void *, const void *, const void *, __u64))BPF_FUNC_map_update_elem)(map_at(map), key, value, BPF_ANY) == 0)
+#define read_bytes(skb, offset, to, length) \
+  (((long (*)(void *, __u32, void *, __u32))BPF_FUNC_skb_load_bytes)(skb, offset, to, length) == 0)
+
+/* An IPv4 address fills the first word. */
+struct address {
+  __u32 words[4];
+};
+
+struct service_port {
+  struct address vip;
+  __be16 port;
+  __u16 ip_version;
+};
+
+/* The key of a connection. With a `fragment_id` and no ports, the key of a fragmented IPv4 packet. */
+struct flow {
+  struct service_port service;
+  struct address client;
+  __be16 client_port, fragment_id;
+};
+
+struct connection {
+  __u32 sequence, seen_at;
+  __u16 path, is_closing;
+};
+
+struct ip_header {
+  struct address source, destination;
+  __u32 end;
+  __u16 version, fragment;
+  __be16 id;
+  __u8 protocol, ttl;
+};
+
+struct tcp_header {
+  __be16 source, destination;
+  __be32 sequence, acknowledgement;
+  __u8 length, flags;
+};
+
+struct packet {
+  struct flow flow;
+  __u32 sequence, nic, now, port_flags;
+  __u8 tcp_flags, ttl;
+};
+
+/* ---- connections */
+
+inlined __u32 read_clock(__u32 clock) {
+  const __u32 *seconds = map_get(CLOCKS, &clock);
+  return seconds ? *seconds : 0;
+}
+
+inlined bool belongs_to(const struct packet *packet, const struct connection *connection) {
+  if (!connection) return false;
+  const __u32 window = connection->is_closing ? CLOSING_WINDOW : ESTABLISHED_WINDOW;
+  return packet->sequence - connection->sequence + window < 2 * window;
+}
+
+inlined struct connection entry_for(const struct packet *packet, enum path path) {
+  return (struct connection){packet->sequence, packet->now, path, packet->tcp_flags & (TCP_FIN | TCP_RST)};
+}
+
+inlined enum path record_transient(const struct packet *packet, enum path path) {
+  const struct connection entry = entry_for(packet, path);
+  (void)map_set(TRANSIENT, &packet->flow, &entry);
+  return path;
+}
+
+/* Records a connection that this host serves. It enters one map before it leaves the other. */
+inlined enum path record_served(const struct packet *packet, enum path path) {
+  const struct connection entry = entry_for(packet, path);
+  if (!entry.is_closing) {
+    if (map_set(ESTABLISHED, &packet->flow, &entry)) {
+      map_delete(TRANSIENT, &packet->flow);
+      return path;
+    }
+    const __u32 clock = OVERFLOWED_AT;
+    (void)map_set(CLOCKS, &clock, &packet->now);
+  }
+  record_transient(packet, path);
+  map_delete(ESTABLISHED, &packet->flow);
+  return path;
+}
+
+inlined enum path refresh(struct connection *connection, const struct packet *packet) {
+  connection->sequence = packet->sequence;
+  connection->seen_at = packet->now;
+  connection->is_closing |= packet->tcp_flags & (TCP_FIN | TCP_RST);
+  return connection->path;
+}
+
+/* ---- decisions */
+
+inlined bool is_in_source_ranges(const struct flow *flow) {
+  const struct {
+    __u32 bits;
+    struct service_port service;
+    struct address client;
+  } key = {8 * (sizeof flow->service + sizeof flow->client), flow->service, flow->client};
+  return map_get(SOURCES, &key);
+}
+
+/* Whether the table `lbd` has a host to try. A returned packet has visited them all. */
+inlined bool can_forward(const struct packet *packet) {
+  const struct service_port *service = &packet->flow.service;
+  const struct {
+    struct service_port vip;
+    __u32 nic;
+  } key = {{service->vip, 0, service->ip_version}, packet->nic};
+  return packet->ttl > RETURNED_TTL && map_get(MOVED_VIPS, &key);
+}
+
+/* A connection without an entry is another host's only if this host has an entry for each of its own. */
+inlined enum path path_of_unknown(const struct packet *packet) {
+  const __u32 needed = packet->ttl > MAX_FORWARDED_TTL ? FORWARDS_FROM_CLIENTS : FORWARDS_FROM_HOSTS;
+  const bool knows_all = (packet->port_flags & needed) && !read_clock(OVERFLOWED_AT);
+  return knows_all && can_forward(packet) ? FORWARDED : CILIUM;
+}
+
+/* Each redirected SYN costs one credit, and a completed handshake restores them. So a path that does not work is soon left alone. */
+inlined bool take_credit(const struct packet *packet) {
+  __s32 *credit = map_get(REDIRECTS, &packet->flow.service);
+  if (!credit || *credit <= 0 || read_clock(OVERFLOWED_AT) || !is_in_source_ranges(&packet->flow)) return false;
+  *credit -= 1;
+  return true;
+}
+
+/* A SYN leaves the entry of an earlier connection in place, because anybody can forge it. */
+inlined enum path path_of_syn(const struct packet *packet) {
+  const struct connection *open = map_get(ESTABLISHED, &packet->flow);
+  const bool is_late_copy = open && open->sequence - packet->sequence < HANDSHAKE_WINDOW;
+  if (is_late_copy) return open->path;
+  const struct connection *earlier = map_get(HANDSHAKES, &packet->flow);
+  const bool has_redirect_failed = earlier && earlier->sequence == packet->sequence && earlier->path == REDIRECTED;
+  const bool may_redirect = !has_redirect_failed && !(packet->tcp_flags & (TCP_ACK | TCP_FIN | TCP_RST));
+  const struct connection entry = entry_for(packet, may_redirect && take_credit(packet) ? REDIRECTED : CILIUM);
+  return map_set(HANDSHAKES, &packet->flow, &entry) ? entry.path : CILIUM;
+}
+
+inlined bool ends_handshake(const struct packet *packet, const struct connection *handshake) {
+  if (!handshake || packet->now - handshake->seen_at > MAX_HANDSHAKE_S) return false;
+  /* A pod that still has an earlier connection sends a challenge ACK, so the client's RST can have any number (RFC 9293 3.5.1). */
+  return (packet->tcp_flags & TCP_RST) || packet->sequence - handshake->sequence < HANDSHAKE_WINDOW;
+}
+
+inlined enum path finish_handshake(const struct packet *packet, enum path path) {
+  if (!(packet->tcp_flags & TCP_RST)) {
+    __s32 *credit = path == REDIRECTED ? map_get(REDIRECTS, &packet->flow.service) : 0;
+    if (credit) *credit = MAX_CREDIT;
+    record_served(packet, path);
+  }
+  map_delete(HANDSHAKES, &packet->flow);
+  return path;
+}
+
+inlined enum path path_of_segment(const struct packet *packet) {
+  const struct connection *handshake = map_get(HANDSHAKES, &packet->flow);
+  if (ends_handshake(packet, handshake)) return finish_handshake(packet, handshake->path);
+
+  struct connection *known = map_get(ESTABLISHED, &packet->flow);
+  if (belongs_to(packet, known))
+    return packet->tcp_flags & (TCP_FIN | TCP_RST) ? record_served(packet, known->path) : refresh(known, packet);
+
+  known = map_get(TRANSIENT, &packet->flow);
+  if (!belongs_to(packet, known)) return record_transient(packet, path_of_unknown(packet));
+  if (known->path == FORWARDED) return can_forward(packet) ? refresh(known, packet) : record_transient(packet, CILIUM);
+  return known->is_closing ? refresh(known, packet) : record_served(packet, known->path);
+}
+
+/* An ICMP error follows its connection, and changes no entry. */
+inlined enum path path_of_error(const struct packet *packet) {
+  const struct connection *known = map_get(ESTABLISHED, &packet->flow);
+  if (!known) known = map_get(TRANSIENT, &packet->flow);
+  if (!known) return path_of_unknown(packet);
+  return known->path == FORWARDED && !can_forward(packet) ? CILIUM : known->path;
+}
+
+/* ---- headers */
+
+inlined bool read_ip_header(struct __sk_buff *skb, __u32 at, struct ip_header *ip) {
+  if (skb->protocol == __builtin_bswap16(ETH_P_IP)) {
+    struct iphdr v4 = {};
+    if (!read_bytes(skb, at, &v4, sizeof v4) || v4.ihl < 5) return false;
+    *ip = (struct ip_header){
+        {{v4.saddr}}, {{v4.daddr}}, at + 4 * v4.ihl, 4, __builtin_bswap16(v4.frag_off), v4.id, v4.protocol, v4.ttl};
+    return true;
+  }
+  struct ipv6hdr v6 = {};
+  if (skb->protocol != __builtin_bswap16(ETH_P_IPV6) || !read_bytes(skb, at, &v6, sizeof v6)) return false;
+  *ip = (struct ip_header){.end = at + sizeof v6, .version = 6, .protocol = v6.nexthdr, .ttl = v6.hop_limit};
+  __builtin_memcpy(&ip->source, &v6.saddr, sizeof ip->source);
+  __builtin_memcpy(&ip->destination, &v6.daddr, sizeof ip->destination);
+  return true;
+}
+
+inlined bool read_segment(struct __sk_buff *skb, const struct ip_header *ip, struct packet *packet) {
+  struct tcp_header tcp = {};
+  if (!read_bytes(skb, ip->end, &tcp, __builtin_offsetof(struct tcp_header, flags) + 1)) return false;
+  packet->flow = (struct flow){{ip->destination, tcp.destination, ip->version}, ip->source, tcp.source, 0};
+  packet->sequence = __builtin_bswap32(tcp.sequence);
+  packet->tcp_flags = tcp.flags;
+  return true;
+}
+
+/* Reads "fragmentation needed" (RFC 1191) or "packet too big" (RFC 8201), which quote a reply from the VIP. */
+inlined bool read_mtu_error(struct __sk_buff *skb, const struct ip_header *ip, struct packet *packet) {
+  struct {
+    __u8 type, code;
+  } icmp = {};
+  struct ip_header quoted = {};
+  __be16 ports[2] = {};
+  if (ip->protocol != (ip->version == 4 ? IPPROTO_ICMP : IPPROTO_ICMPV6)) return false;
+  if ((ip->fragment & (IP_MORE_FRAGMENTS | IP_FRAGMENT_OFFSET)) || !read_bytes(skb, ip->end, &icmp, sizeof icmp)) return false;
+  if (ip->version == 4 ? icmp.type != 3 || icmp.code != 4 : icmp.type != 2) return false;
+  if (!read_ip_header(skb, ip->end + ICMP_HEADER_BYTES, &quoted) || quoted.protocol != IPPROTO_TCP) return false;
+  if (!read_bytes(skb, quoted.end, ports, sizeof ports)) return false;
+  for (int word = 0; word < 4; word++)
+    if (quoted.source.words[word] != ip->destination.words[word]) return false;
+  packet->flow = (struct flow){{quoted.source, ports[0], ip->version}, quoted.destination, ports[1], 0};
+  return true;
+}
+
+inlined struct flow fragment_key(const struct ip_header *ip) {
+  return (struct flow){{ip->destination, 0, ip->version}, ip->source, 0, ip->id};
+}
+
+int gate(struct __sk_buff *skb) {
+  struct ip_header ip = {};
+  /* A tagged frame comes again, on its VLAN's link. */
+  if (skb->pkt_type != PACKET_HOST || skb->vlan_present || !read_ip_header(skb, ETH_HLEN, &ip)) return TO_CILIUM;
+  const bool is_tcp = ip.protocol == IPPROTO_TCP;
+  if (is_tcp && (ip.fragment & IP_FRAGMENT_OFFSET)) {
+    const struct flow key = fragment_key(&ip);
+    const struct connection *first = map_get(TRANSIENT, &key);
+    return first && first->path != CILIUM ? TO_STACK : TO_CILIUM;
+  }
+
+  struct packet packet = {.nic = skb->ifindex, .ttl = ip.ttl};
+  if (!(is_tcp ? read_segment(skb, &ip, &packet) : read_mtu_error(skb, &ip, &packet))) return TO_CILIUM;
+  const __u32 *port_flags = map_get(PORTS, &packet.flow.service);
+  if (!port_flags) return TO_CILIUM;
+  packet.port_flags = *port_flags;
+  packet.now = read_clock(NOW);
+
+  const bool is_syn = packet.tcp_flags & TCP_SYN;
+  enum path path = !is_tcp ? path_of_error(&packet) : is_syn ? path_of_syn(&packet) : path_of_segment(&packet);
+  /* Cilium applies source ranges to every packet, whereas a NAT rule sees only the first. */
+  if (path == REDIRECTED && !is_in_source_ranges(&packet.flow)) path = CILIUM;
+  if (path == REDIRECTED && is_syn) skb->mark |= REDIRECT_MARK;
+  if (ip.fragment & IP_MORE_FRAGMENTS) {
+    const struct flow key = fragment_key(&ip);
+    const struct connection first = {.path = path, .is_closing = true};
+    (void)map_set(TRANSIENT, &key, &first);
+  }
+  return path == CILIUM ? TO_CILIUM : TO_STACK;
+}

@@ -1,0 +1,285 @@
+import { isDeepStrictEqual } from 'node:util';
+import { hasCilium } from '../../../../iface/host/ebpf-proxy.ts';
+import type { TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
+import type { Service, ServiceKey } from '../../../../kube/types.ts';
+import { type Ip, parseIp } from '../../../../lib/ip.ts';
+import { pollEvery } from '../../../../sys/poll-every.ts';
+import { runInSlices } from '../../../../sys/time-slices.ts';
+import type { Controller } from '../../../controllers/controller.ts';
+import type { FeatureHost } from '../../../controllers/feature.ts';
+import type { VipPlan } from '../../../plan/vip-plan.ts';
+import type { EbpfStatus, Problem } from '../../../types.ts';
+import type { Gate } from '../../common/gate.ts';
+import { KernelQueue } from '../../common/io/kernel-queue.ts';
+import type { VipPlace } from '../gate-maps.ts';
+import { type GateView, gateProblems, gateStatus, isWanted, wantedNics, whyLimited } from '../gate-view.ts';
+import { removeGuardTables, replaceGuardTables } from '../guard-table.ts';
+import type { HelperReport, HelperRequest } from '../protocol.ts';
+import { isKeptByCilium, mayRedirectToLocalPods, planTracking, whyNotRedirected } from '../service-rules.ts';
+import type { HelperClient } from './helper-client.ts';
+
+/** Interval of the requests that advance the gate's clock and fetch the agent's settings. */
+const POLL_S = 2;
+/** A helper that has crashed is replaced at once. After this many failures in a row, status reports it and attempts slow down. */
+export const MAX_FAILURES = 3;
+export const RETRY_AFTER_MS = 10_000;
+
+export type GateControllerOptions = Pick<
+  FeatureHost,
+  | 'currentConfig'
+  | 'election'
+  | 'isHeld'
+  | 'isNode'
+  | 'lacksKubeProxy'
+  | 'logger'
+  | 'now'
+  | 'observed'
+  | 'services'
+> & {
+  readonly helper: Pick<HelperClient, 'hasShelf' | 'request' | 'disconnect' | 'release'>;
+  readonly guardTables: Pick<TableSocket, 'change' | 'remove' | 'close'>;
+};
+
+/** Sends the helper the desired state of the gate, and answers the other features from the helper's last report. */
+export class GateController implements Controller, Gate {
+  readonly #options: GateControllerOptions;
+  readonly #queue = new KernelQueue(
+    () => this.#sync(),
+    (reason) => this.#recordFailure(reason),
+  );
+  readonly #listeners: (() => void)[] = [];
+  #stopPolling = () => {};
+  #plan: Pick<VipPlan, 'addresses' | 'areServicesListed'> | undefined;
+  #wanted: HelperRequest = { redirects: [] };
+  #redirectsSent = Promise.resolve();
+  #isTrackingOutdated = true;
+  #omitted: ReadonlySet<ServiceKey> = new Set();
+  #hasGuardTables = false;
+  #report: HelperReport | undefined;
+  #failures = { count: 0, reason: '', atMs: 0 };
+  #status: EbpfStatus | undefined;
+  #published: unknown;
+
+  constructor(options: GateControllerOptions) {
+    this.#options = options;
+  }
+
+  start(): void {
+    this.#queue.open();
+    this.#stopPolling = pollEvery(POLL_S, () => this.#schedule());
+    this.#schedule();
+  }
+
+  reconfigure(): void {
+    this.#failures.atMs = -RETRY_AFTER_MS;
+    // An earlier count must not let the gate detach.
+    this.#report &&= { ...this.#report, counts: undefined };
+    this.#schedule();
+  }
+
+  apply(plan: Pick<VipPlan, 'addresses' | 'areServicesListed'>): void {
+    this.#plan = plan;
+    this.onOwnersChange();
+  }
+
+  onOwnersChange(): void {
+    this.#isTrackingOutdated = true;
+    this.#schedule();
+  }
+
+  get status(): EbpfStatus | undefined {
+    return this.#status;
+  }
+
+  problems(): readonly Problem[] {
+    return this.#status === undefined ? [] : gateProblems(this.#view, this.#options.isNode(), this.#omitted);
+  }
+
+  /** Whether connections survive when a VIP moves to this host. */
+  get isForwarding(): boolean {
+    // After a restart, the previous process's gate works before the helper has confirmed it.
+    if (this.#status === undefined) return this.isInUse && this.#isEnabled;
+    return this.isActive && whyLimited(this.#view) === undefined;
+  }
+
+  async close(): Promise<void> {
+    this.#stopPolling();
+    await this.setRedirects([]);
+    const closed = this.#queue.close();
+    this.#options.helper.disconnect();
+    await closed;
+    this.#options.helper.disconnect();
+    await this.#options.guardTables.close();
+  }
+
+  get isInUse(): boolean {
+    return this.#report === undefined ? this.#options.helper.hasShelf : this.#report.nics.length > 0;
+  }
+
+  get isActive(): boolean {
+    return this.#status?.state === 'attached';
+  }
+
+  get whyUnavailable(): string | undefined {
+    return this.isActive ? undefined : this.#status?.reason;
+  }
+
+  get mayRedirectToLocalPods(): boolean {
+    const agent = this.#report?.agent;
+    // A kube-proxy beside Cilium would masquerade these connections.
+    return agent !== undefined && mayRedirectToLocalPods(agent) && this.#options.lacksKubeProxy();
+  }
+
+  onChange(listener: () => void): void {
+    this.#listeners.push(listener);
+  }
+
+  setMovedVips(movedVips: Parameters<Gate['setMovedVips']>[0]): void {
+    if (isDeepStrictEqual(movedVips, this.#wanted.movedVips)) return;
+    this.#wanted = { ...this.#wanted, movedVips };
+    this.#queue.scheduleNow();
+  }
+
+  exemptionOf(vip: Ip): ReturnType<Gate['exemptionOf']> {
+    const keys = (this.#plan?.addresses.find(({ ip }) => ip === vip)?.services ??
+      []) as readonly ServiceKey[];
+    if (keys.some((key) => this.#omitted.has(key))) return 'too-large';
+    const agent = this.#report?.agent;
+    const services = keys.flatMap((key) => this.#options.services().get(key) ?? []);
+    const isKept =
+      agent !== undefined && services.length > 0 && services.every((each) => isKeptByCilium(each, agent));
+    return isKept ? 'maglev' : undefined;
+  }
+
+  async countConnections(vips: ReadonlySet<Ip>): Promise<number | undefined> {
+    let served: number | undefined;
+    await this.#queue.enqueue(async () => {
+      await this.#sync([...vips]);
+      served = this.#report?.counts?.served;
+    });
+    return served;
+  }
+
+  setRedirects(redirects: Parameters<Gate['setRedirects']>[0]): Promise<void> {
+    if (!isDeepStrictEqual(redirects, this.#wanted.redirects)) {
+      this.#wanted = { ...this.#wanted, redirects };
+      this.#redirectsSent = this.#queue.enqueue(() => this.#sync());
+    }
+    return this.#redirectsSent;
+  }
+
+  whyNotRedirected(service: Service): string | undefined {
+    const { agent, hasOverflowed } = this.#report ?? {};
+    if (hasOverflowed || this.#omitted.has(service.key)) return "a map of lbd's eBPF program is full";
+    return agent && whyNotRedirected(service, agent);
+  }
+
+  isUnanswered({ ingress }: Service): boolean {
+    return ingress.some(({ ip = '' }) => this.#report?.unansweredVips?.some((vip) => vip === parseIp(ip)));
+  }
+
+  get #isEnabled(): boolean {
+    return this.#options.currentConfig().usesEbpf === true;
+  }
+
+  get #view(): GateView {
+    const { count, reason } = this.#failures;
+    return {
+      isEnabled: this.#isEnabled,
+      links: [...this.#options.observed().links.values()],
+      report: this.#report,
+      failure: count < MAX_FAILURES ? undefined : reason,
+    };
+  }
+
+  /** A host without the key does no work here. */
+  #schedule(): void {
+    if (this.#isEnabled || this.#options.helper.hasShelf || this.#status !== undefined)
+      this.#queue.schedule();
+  }
+
+  async #sync(countedVips?: readonly Ip[]): Promise<void> {
+    const { helper, now } = this.#options;
+    const view = this.#view;
+    const needsHelper = view.isEnabled && hasCilium(view.links);
+    if (!needsHelper && (!this.isInUse || view.failure !== undefined)) return this.#release();
+    if (view.failure !== undefined && now() - this.#failures.atMs < RETRY_AFTER_MS) return;
+    const nics = wantedNics(view);
+    await this.#updateTracking();
+    if (nics?.length) await this.#addGuardTables();
+    const count = countedVips ?? (isWanted(view) ? undefined : []);
+    // While the gate is detaching, no further connection may come to depend on it.
+    const redirects = isWanted(view) ? this.#wanted.redirects : [];
+    const report = await helper.request({ ...this.#wanted, nics, count, redirects });
+    const hasAgentChanged = !isDeepStrictEqual(report.agent, this.#report?.agent);
+    this.#report = report;
+    this.#failures.count = 0;
+    this.#isTrackingOutdated ||= hasAgentChanged;
+    if (hasAgentChanged || !isDeepStrictEqual(nics, wantedNics(this.#view))) return this.#sync(countedVips);
+    this.#publish();
+  }
+
+  async #updateTracking(): Promise<void> {
+    const agent = this.#report?.agent;
+    if (!this.#isTrackingOutdated || this.#plan === undefined || agent === undefined) return;
+    this.#isTrackingOutdated = false;
+    const { addresses, areServicesListed: isComplete } = this.#plan;
+    const input = {
+      addresses,
+      agent,
+      services: this.#options.services(),
+      placeOf: (vip: Ip) => this.#placeOf(vip),
+    };
+    const { services, omitted } = await runInSlices(planTracking(input));
+    this.#omitted = omitted;
+    if (JSON.stringify({ services, isComplete }) !== JSON.stringify(this.#wanted.tracked))
+      this.#wanted = { ...this.#wanted, tracked: { services, isComplete } };
+  }
+
+  #placeOf(vip: Ip): VipPlace {
+    const { election, isHeld, currentConfig } = this.#options;
+    const owner = election()?.ownership.claims().get(vip)?.owner;
+    if (owner === undefined) return { isHeld: isHeld(vip) };
+    return { isHeld: isHeld(vip), owner: owner === currentConfig().host.name ? 'self' : 'other' };
+  }
+
+  async #addGuardTables(): Promise<void> {
+    const failure = this.#hasGuardTables
+      ? undefined
+      : await this.#options.guardTables.change(replaceGuardTables());
+    if (failure !== undefined) throw new Error(`the kernel rejected its nftables rules (${failure})`);
+    this.#hasGuardTables = true;
+  }
+
+  async #release(): Promise<void> {
+    this.#options.helper.release();
+    this.#report = undefined;
+    this.#wanted = { redirects: [] };
+    this.#failures.count = 0;
+    this.#hasGuardTables = false;
+    await this.#options.guardTables.remove(removeGuardTables());
+    this.#publish();
+  }
+
+  #recordFailure(reason: string): void {
+    this.#failures = { count: this.#failures.count + 1, reason, atMs: this.#options.now() };
+    if (this.#failures.count < MAX_FAILURES) this.#queue.schedule();
+    else this.#publish();
+  }
+
+  #publish(): void {
+    const { logger } = this.#options;
+    const [before, status] = [this.#status, gateStatus(this.#view)];
+    this.#status = status;
+    if (!isDeepStrictEqual(status, before)) {
+      if (status?.state === 'attached') logger.info({ nics: status.nics.join(', ') }, 'ebpf.attached');
+      else if (status?.state === 'detaching') logger.info({}, 'ebpf.detaching');
+      else if (status?.reason !== undefined) logger.warn({ reason: status.reason }, 'ebpf.unavailable');
+      else logger.info({}, 'ebpf.detached');
+    }
+    const published = [status, this.isInUse, this.isForwarding, this.#report?.agent, this.#omitted];
+    if (isDeepStrictEqual(published, this.#published)) return;
+    this.#published = published;
+    for (const listener of this.#listeners) listener();
+  }
+}

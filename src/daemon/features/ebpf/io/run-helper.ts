@@ -1,0 +1,63 @@
+import { closeSync, fstatSync } from 'node:fs';
+import { Socket } from 'node:net';
+import { release } from 'node:os';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { loadConfig } from '../../../../config/io/load.ts';
+import { errorText, LbdError } from '../../../../lib/errors.ts';
+import { bootTimeMs } from '../../../../sys/clock.ts';
+import { receiveDescriptors } from '../../../../sys/sockets/descriptor-shelf.ts';
+import { runInSlices } from '../../../../sys/time-slices.ts';
+import { tuneV8 } from '../../../../sys/tune-v8.ts';
+import { requestSchema } from '../protocol.ts';
+import { queryAgent } from './cilium-agent.ts';
+import { Helper } from './helper.ts';
+import { readJsonLines } from './json-lines.ts';
+
+const STDIN = 0;
+const AGENT_POLL_MS = 3_000;
+/** How long the first report waits for the agent. */
+const FIRST_POLL_MS = 1_000;
+/** How a connection ends if the daemon exits during a request. */
+const DISCONNECTED: ReadonlySet<unknown> = new Set(['ECONNRESET', 'EPIPE']);
+
+/** `lbd ebpf-helper`: serves the daemon on standard input until it disconnects. Throws `LbdError` if a request is invalid or fails. */
+export async function runHelper(configFile: string): Promise<void> {
+  process.title = 'lbd-ebpf';
+  tuneV8();
+  const shelf = fstatSync(STDIN).isSocket() ? receiveDescriptors(STDIN, 1)?.fds[0] : undefined;
+  if (shelf === undefined)
+    throw new LbdError(
+      'ebpf.no-daemon',
+      'expected a connection from lbd on standard input; lbd-ebpf.socket starts this command',
+    );
+  const helper = new Helper({
+    shelf,
+    whyForbidden: () => whyForbidden(configFile),
+    queryAgent,
+    kernelRelease: release(),
+    nowS: () => Math.ceil(bootTimeMs() / 1000),
+  });
+  const poll = async () => {
+    await helper.pollAgent();
+    setTimeout(poll, AGENT_POLL_MS).unref();
+  };
+  await Promise.race([poll(), sleep(FIRST_POLL_MS, undefined, { ref: false })]);
+  const daemon = new Socket({ fd: STDIN, allowHalfOpen: true });
+  const schema = requestSchema();
+  try {
+    for await (const line of readJsonLines(daemon))
+      daemon.write(`${JSON.stringify(await runInSlices(helper.handle(schema.parse(line))))}\n`);
+  } catch (cause) {
+    if (!DISCONNECTED.has((cause as NodeJS.ErrnoException).code))
+      throw new LbdError('ebpf.request-failed', `cannot serve lbd's request: ${errorText(cause)}`);
+  } finally {
+    helper.close();
+    closeSync(shelf);
+  }
+}
+
+function whyForbidden(configFile: string): string | undefined {
+  const loaded = loadConfig(configFile);
+  if (!loaded.ok) return `the helper cannot load ${configFile}; run "lbctl config check"`;
+  return loaded.value.config.usesEbpf ? undefined : `[ebpf] enabled is not true in ${configFile}`;
+}

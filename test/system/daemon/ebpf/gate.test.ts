@@ -1,0 +1,299 @@
+/** The gate in the kernel, with crafted packets. */
+
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import {
+  FIRST_CREDIT,
+  MAX_ESTABLISHED,
+  MAX_HANDSHAKES,
+  MAX_IDLE_S,
+} from '../../../../src/daemon/features/ebpf/gate-maps.ts';
+import { REDIRECT_MARK } from '../../../../src/daemon/features/ebpf/guard-table.ts';
+import { MAX_SILENCE_S } from '../../../../src/daemon/features/ebpf/io/gate-state.ts';
+import type { TrackedPorts } from '../../../../src/daemon/features/ebpf/protocol.ts';
+import { MAX_FORWARDED_TTL, RETURNED_TTL } from '../../../../src/iface/netfilter/passing-rules.ts';
+import { type Family, hostPrefixOf, type Ip, prefixOf } from '../../../../src/lib/ip.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
+import {
+  ACK,
+  FIN,
+  frameOf,
+  type IpFields,
+  ipPacket,
+  loadGate,
+  NIC,
+  RST,
+  START_S,
+  SYN,
+  tcpHeader,
+} from './packets.ts';
+
+const ADDRESSES = {
+  v4: { vip: '192.0.2.200' as Ip, client: '198.51.100.7' as Ip, stranger: '198.51.100.135' as Ip },
+  v6: { vip: '2001:db8::200' as Ip, client: '2001:db8:1::7' as Ip, stranger: '2001:db8:1::87' as Ip },
+};
+/** The first sequence number of each connection. The following ones wrap around. */
+const ISN = 0xffff_fff0;
+const FAR = 2 ** 30;
+
+type Tracked = Partial<TrackedPorts['services'][number]>;
+type Segment = Partial<IpFields> & { readonly offset?: number; readonly port?: number };
+
+/** A host that has acquired a VIP from another host. A connection is named by the client's port. */
+function host(t: TestContext, family: Family, first: Tracked = { owner: 'self' }) {
+  const gate = loadGate(t);
+  const { vip, client } = ADDRESSES[family];
+  const track = (fields: Tracked) =>
+    gate.state.apply({
+      tracked: { services: [{ vip, ports: [80, 443], isHeld: false, ...fields }], isComplete: true },
+    });
+  track(first);
+  gate.state.apply({ movedVips: [{ ip: vip, ifIndex: NIC }] });
+  const frame = (
+    clientPort: number,
+    flags: number,
+    { offset = flags & SYN ? 0 : 1, port = 80, ...ip }: Segment = {},
+  ) => frameOf(ipPacket({ from: client, to: vip, ...ip }, tcpHeader(clientPort, port, ISN + offset, flags)));
+  const send = (...segment: Parameters<typeof frame>) => gate.run(frame(...segment));
+  return {
+    ...gate,
+    track,
+    frame,
+    send,
+    open: (clientPort: number, fields?: Segment) =>
+      `${send(clientPort, SYN, fields)} ${send(clientPort, ACK, fields)}`,
+    redirect: (...ports: number[]) => gate.state.apply({ redirects: ports.map((port) => ({ vip, port })) }),
+    counts: () => runAllSteps(gate.state.count(new Set([vip]))),
+    tooBig(clientPort: number, to = vip, header = family === 'v4' ? [3, 4] : [2, 0]) {
+      const quoted = ipPacket({ from: vip, to: client }, tcpHeader(80, clientPort, 0, ACK).subarray(0, 8));
+      const ip = { from: ADDRESSES[family].stranger, to, protocol: family === 'v4' ? 1 : 58 };
+      return gate.run(frameOf(ipPacket(ip, Uint8Array.of(...header, 0, 0, 0, 0, 5, 0, ...quoted))));
+    },
+  };
+}
+
+/** Sends packets with these flags from each of `count` IPv4 clients. */
+function flood(gate: ReturnType<typeof host>, count: number, ...flags: number[]): void {
+  const frames = flags.map((each) => gate.frame(9, each));
+  for (let client = 0; client < count; client++)
+    for (const frame of frames) {
+      frame.writeUInt32BE(0x0a00_0000 + client, 26);
+      gate.run(frame);
+    }
+}
+
+for (const family of ['v4', 'v6'] as const) {
+  const { vip, client, stranger } = ADDRESSES[family];
+
+  test(`${family}: a connection that began here goes to Cilium until its end, and any other to the stack`, (t) => {
+    const { open, send, lastMark } = host(t, family);
+    assert.equal(open(1), 'cilium cilium');
+    for (const flags of [ACK, FIN | ACK, ACK, RST]) {
+      assert.equal(send(1, flags, { offset: 70_000_000 }), 'cilium');
+      assert.equal(send(2, flags), 'stack');
+      assert.equal(lastMark(), 0);
+    }
+  });
+
+  test(`${family}: Cilium gets whatever is not a TCP packet for a Service's port on this host`, (t) => {
+    const { send, frame, run } = host(t, family);
+    assert.equal(send(1, ACK, { port: 22 }), 'cilium');
+    assert.equal(send(1, ACK, { to: stranger }), 'cilium');
+    for (const protocol of [0, 17, 44, 132]) assert.equal(send(1, ACK, { protocol }), 'cilium');
+    assert.equal(run(frame(1, ACK).fill(2, 0, 6)), 'cilium', "another host's MAC");
+    for (let cut = 7; cut <= 20; cut++) assert.equal(run(frame(1, ACK).subarray(0, -cut)), 'cilium');
+    assert.equal(send(1, ACK), 'stack');
+  });
+
+  test(`${family}: without a previous owner on this NIC, the gate learns an unknown connection`, (t) => {
+    const { state, send } = host(t, family);
+    state.apply({ movedVips: [{ ip: vip, ifIndex: NIC + 1 }] });
+    assert.equal(send(1, ACK), 'cilium');
+    state.apply({ movedVips: [{ ip: vip, ifIndex: NIC }] });
+    assert.deepEqual([send(1, ACK), send(2, ACK)], ['cilium', 'stack']);
+    state.apply({ movedVips: [] });
+    assert.equal(send(2, ACK), 'cilium', 'the previous owner has died');
+  });
+
+  test(`${family}: a packet that no host knows returns to Cilium, and so does the rest of its connection`, (t) => {
+    const { send } = host(t, family);
+    assert.deepEqual(
+      [64, RETURNED_TTL + 1, RETURNED_TTL, 64].map((ttl) => send(1, ACK, { ttl })),
+      ['stack', 'stack', 'cilium', 'cilium'],
+    );
+  });
+
+  test(`${family}: nothing is forwarded that could be older than the gate`, (t) => {
+    const { send, track } = host(t, family, { isHeld: true, owner: 'self' });
+    const fromClientAndHost = (port: number) => [
+      send(port, ACK, { ttl: MAX_FORWARDED_TTL + 1 }),
+      send(port + 1, ACK, { ttl: MAX_FORWARDED_TTL }),
+    ];
+    track({ isHeld: true, owner: 'self' });
+    assert.deepEqual(fromClientAndHost(10), ['cilium', 'cilium']);
+    track({ owner: 'other' });
+    assert.deepEqual(fromClientAndHost(20), ['stack', 'cilium']);
+    track({ isHeld: true, owner: 'self' });
+    track({ owner: 'other' });
+    assert.deepEqual(fromClientAndHost(30), ['stack', 'stack']);
+  });
+
+  test(`${family}: a connection keeps its path when a node dies and when it returns`, (t) => {
+    const { open, send, redirect, lastMark, state } = host(t, family);
+    state.apply({ movedVips: [] });
+    open(1);
+    redirect(80);
+    assert.equal(open(2), 'stack stack');
+    assert.equal(open(3, { port: 443 }), 'cilium cilium', 'the table has no rule for this port');
+    assert.deepEqual([send(1, SYN), send(1, ACK)], ['cilium', 'cilium'], 'a late copy of the SYN');
+    assert.deepEqual([send(4, SYN), lastMark()], ['stack', REDIRECT_MARK]);
+    assert.equal(send(5, SYN | ACK), 'cilium');
+    redirect();
+    assert.deepEqual([send(2, ACK), send(2, FIN | ACK), send(2, ACK), send(4, ACK)], Array(4).fill('stack'));
+    assert.equal(open(2, { offset: 200_000 }), 'cilium cilium', 'the next connection from that port');
+  });
+
+  test(`${family}: only clients in the source ranges bypass Cilium, also after the ranges have changed`, (t) => {
+    const { open, send, redirect, track } = host(t, family);
+    track({ sources: [prefixOf(client, family === 'v4' ? 25 : 121)] });
+    redirect(80);
+    assert.deepEqual([open(1), open(1, { from: stranger })], ['stack stack', 'cilium cilium']);
+    track({ sources: [hostPrefixOf(stranger)] });
+    assert.equal(send(1, ACK), 'cilium');
+    track({ sources: [] });
+    assert.equal(open(2, { from: stranger }), 'cilium cilium');
+  });
+
+  test(`${family}: an ICMP error about the path MTU follows its connection`, (t) => {
+    const { open, redirect, tooBig, state } = host(t, family);
+    open(1);
+    redirect(80);
+    open(2);
+    assert.deepEqual([tooBig(1), tooBig(2), tooBig(3)], ['cilium', 'stack', 'stack']);
+    assert.equal(tooBig(2, client), 'cilium', 'it is not addressed to the VIP');
+    assert.equal(tooBig(2, vip, [3, 1]), 'cilium', 'it is another error');
+    state.apply({ movedVips: [] });
+    assert.deepEqual([tooBig(2), tooBig(3)], ['stack', 'cilium']);
+  });
+}
+
+test('an IPv6 address with the bytes of an IPv4 VIP is not that VIP', (t) => {
+  const { send } = host(t, 'v4');
+  for (const to of ['c000:2c8::', '::ffff:c000:2c8'] as Ip[])
+    assert.equal(send(1, ACK, { from: ADDRESSES.v6.client, to }), 'cilium');
+});
+
+test('IPv4 packets with options, and fragments, follow their connection', (t) => {
+  const { open, send } = host(t, 'v4');
+  open(1);
+  assert.deepEqual([send(1, ACK, { optionWords: 2 }), send(2, ACK, { optionWords: 2 })], ['cilium', 'stack']);
+  const fragments = (port: number) => [
+    send(port, ACK, { fragment: 0x2000, id: 7 }),
+    send(99, SYN, { fragment: 100, id: 7 }),
+  ];
+  assert.deepEqual([...fragments(2), ...fragments(1)], ['stack', 'stack', 'cilium', 'cilium']);
+  assert.equal(send(2, ACK, { fragment: 100, id: 8 }), 'cilium');
+});
+
+test("another host's connection is forwarded although this host has had one with the same ports", (t) => {
+  const { open, send } = host(t, 'v4');
+  open(1);
+  send(1, FIN | ACK);
+  open(2);
+  send(3, SYN);
+  for (const port of [1, 2, 3]) assert.equal(send(port, ACK, { offset: FAR }), 'stack');
+  assert.equal(send(2, ACK), 'cilium', 'a stray packet does not replace an open connection');
+});
+
+test("the RST that answers a pod's challenge ACK takes the path of the SYN", (t) => {
+  const { send, open, redirect } = host(t, 'v4');
+  send(1, FIN | ACK, { offset: FAR });
+  assert.deepEqual([send(1, SYN), send(1, RST, { offset: FAR })], ['cilium', 'cilium']);
+  redirect(80);
+  assert.deepEqual([send(2, SYN), send(2, RST, { offset: FAR }), open(2)], ['stack', 'stack', 'stack stack']);
+});
+
+test('a retransmitted SYN tries the other path while a node is dead', (t) => {
+  const { send, redirect } = host(t, 'v4');
+  send(1, SYN);
+  redirect(80);
+  assert.deepEqual([send(1, SYN), send(1, SYN), send(1, ACK)], ['stack', 'cilium', 'cilium']);
+});
+
+test('the gate stops redirecting to a port whose SYNs get no answer', (t) => {
+  const { send, redirect, state } = host(t, 'v4');
+  const redirected = (firstPort: number) =>
+    Array.from({ length: 500 }, (_, at) => send(firstPort + at, SYN)).filter((to) => to === 'stack').length;
+  redirect(80);
+  assert.equal(redirected(1_000), FIRST_CREDIT);
+  redirect(80, 443);
+  assert.deepEqual([redirected(2_000), state.unansweredVips], [0, [ADDRESSES.v4.vip]]);
+  send(1_000, ACK);
+  assert.deepEqual([state.unansweredVips, redirected(3_000)], [[], 256]);
+});
+
+test('floods of SYNs and of ACKs change the path of no established connection', (t) => {
+  const gate = host(t, 'v4');
+  gate.open(1);
+  gate.redirect(80);
+  gate.open(2);
+  for (const port of [1, 2, 3]) gate.send(port, SYN, { offset: FAR });
+  const paths = () => [1, 2, 3].map((port) => gate.send(port, ACK));
+  assert.deepEqual(paths(), ['cilium', 'stack', 'stack']);
+  flood(gate, 2 * MAX_HANDSHAKES, SYN);
+  flood(gate, MAX_HANDSHAKES / 4, ACK);
+  assert.deepEqual(paths(), ['cilium', 'stack', 'stack']);
+  gate.state.apply({ movedVips: [] });
+  assert.equal(gate.send(2, ACK), 'stack');
+});
+
+test('after a connection has not fitted into the map, unknown packets go to Cilium until it would have expired', (t) => {
+  const gate = host(t, 'v4');
+  gate.send(1, ACK);
+  flood(gate, MAX_ESTABLISHED, SYN, ACK);
+  assert.deepEqual([gate.state.hasOverflowed, gate.counts().served], [false, MAX_ESTABLISHED]);
+  assert.equal(gate.open(2), 'cilium cilium');
+  gate.redirect(80);
+  runAllSteps(gate.state.expire());
+  assert.deepEqual(
+    [gate.state.hasOverflowed, gate.send(1, ACK), gate.send(3, ACK), gate.open(4)],
+    [true, 'stack', 'cilium', 'cilium cilium'],
+  );
+  gate.state.setTime(START_S + MAX_IDLE_S + 1);
+  runAllSteps(gate.state.expire());
+  assert.deepEqual(
+    [gate.send(5, ACK), gate.open(6), gate.state.hasOverflowed],
+    ['stack', 'stack stack', false],
+  );
+});
+
+test('a port counts as fully known once all older connections would have expired', (t) => {
+  const held = { isHeld: true, owner: 'self' } as const;
+  const { state, track, send } = host(t, 'v4', held);
+  state.setTime(START_S + MAX_IDLE_S + 1);
+  track(held);
+  assert.equal(send(1, ACK, { ttl: MAX_FORWARDED_TTL }), 'stack');
+});
+
+test('a list of ports removes the others only if it is complete', (t) => {
+  const { state, send } = host(t, 'v4');
+  state.apply({ tracked: { services: [], isComplete: false } });
+  assert.equal(send(1, ACK), 'stack');
+  state.apply({ tracked: { services: [], isComplete: true } });
+  assert.equal(send(1, ACK), 'cilium');
+});
+
+test('count() finds the connections that a drain waits for, and those that depend on the gate', (t) => {
+  const { state, open, send, redirect, counts } = host(t, 'v6');
+  open(1);
+  send(2, ACK);
+  redirect(80);
+  open(3);
+  assert.deepEqual(counts(), { served: 2, dependent: 2 });
+  assert.equal(runAllSteps(state.count(new Set([ADDRESSES.v4.vip]))).served, 0);
+  send(2, FIN | ACK);
+  assert.equal(counts().dependent, 2, 'it may be half closed');
+  state.setTime(START_S + MAX_SILENCE_S + 1);
+  send(1, ACK);
+  assert.deepEqual(counts(), { served: 1, dependent: 1 });
+});
