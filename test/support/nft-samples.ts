@@ -6,6 +6,7 @@ import {
 } from '../../src/daemon/features/connection-forwarding/former-host-table.ts';
 import { packetTestTable as packetTrialTable } from '../../src/daemon/features/connection-forwarding/test-packet.ts';
 import { replaceTables } from '../../src/daemon/features/dead-nodes/redirect-table.ts';
+import { replaceGuardTables } from '../../src/daemon/features/ebpf/guard-table.ts';
 import { replaceEgressTable } from '../../src/daemon/features/egress/egress-table.ts';
 import { RelayTable } from '../../src/daemon/features/mtu-relay/relay-table.ts';
 import { createDelayTables, setDelayedVips } from '../../src/daemon/features/reset-delay/delay-table.ts';
@@ -68,7 +69,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
   };
   yield* replaceArpTable(networks);
   for (const { family, vip: ip, here, other: host, pod, ranges } of all) {
-    yield* replaceTable(family);
+    yield* replaceTable(family, true);
     yield* addElements(MAPS.map((map) => ({ map, ip, ifIndex, host })));
     yield* testSnatTable({ vip: ip, port: 61_000, target: host, targetPort: 7_946 });
     yield* packetTrialTable({ vip: ip, host, nic, port: 9 });
@@ -139,7 +140,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
       const common = { vip, targets: [{ ips: [pod], port: 8_080 }], deadPods: [] };
       const everybody = prefix(family === 'v4' ? '0.0.0.0/0' : '::/0');
       return [
-        { ...common, protocol: IPPROTO_TCP, port: 80, sources: undefined },
+        { ...common, protocol: IPPROTO_TCP, port: 80, sources: undefined, localPods: [pod] },
         {
           ...common,
           protocol: IPPROTO_UDP,
@@ -150,6 +151,8 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
       ];
     }),
   );
+
+  yield* replaceGuardTables();
 
   const seed = 0xfedc_ba98;
   const everyOther = (host: Ip) =>

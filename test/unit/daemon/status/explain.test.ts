@@ -163,18 +163,18 @@ test('explain() shows which Service released an address, when, and how long it s
   assert.deepEqual(released(1_000), { by: services, agoMs: 600, keptForMs: 400 });
 });
 
-test('with Cilium, explain says that a move resets connections, and not that the former owner serves them', () => {
+test('with Cilium, explain says what a move does to connections', () => {
   const members = ['edge-1', 'edge-2'].map((name) => ({ name, role: 'candidate', rank: 0, reason: '' }));
   const moved = { addressDetails: () => ({ formerHost: 'edge-2' }), membersOf: () => members as never };
   const withKubeProxy = renderExplanation(explain(X, sources(moved)), plainPaint);
   assert.match(withKubeProxy, /edge-2 +this host forwards/);
   assert.doesNotMatch(withKubeProxy, /reset/);
-  const explanation = explain(X, sources({ ...moved, proxy: 'cilium' }));
-  assert.equal(explanation.addresses[0]?.formerHost, undefined);
-  assert.match(
-    renderExplanation(explanation, plainPaint),
-    /failover +resets connections +Cilium .* DSR .* reloads all endpoints of both nodes/,
-  );
+  const withCilium = (keepsConnections: boolean) => {
+    const addressDetails = () => ({ onMove: { keepsConnections, reason: 'why' } });
+    return renderExplanation(explain(X, sources({ ...moved, addressDetails, proxy: 'cilium' })), plainPaint);
+  };
+  assert.match(withCilium(false), /failover +resets connections +why/);
+  assert.match(withCilium(true), /move +keeps TCP connections +why/);
 });
 
 test('explain() does not call the address of a host unavailable when a pool consists of it', () => {

@@ -16,12 +16,14 @@ import { instant } from '../../../../../../src/lib/time.ts';
 import { waitFor } from '../../../../../support/wait.ts';
 import { buildConfig } from '../../../../builders/config.ts';
 import { buildElection, claimOf, learn, segmentAt } from '../../../../builders/election.ts';
+import { buildGate } from '../../../../builders/gate.ts';
 
 const CONFIG = buildConfig({ gossip: {} });
 const ELECTION = buildElection();
 const DRIVER: ConnectionForwardingOptions['driver'] = {
   elements: async () => [],
   change: async () => undefined,
+  setReturnsUnknown: () => {},
   remove: async () => {},
   close: async () => {},
 };
@@ -40,6 +42,7 @@ function keptWith(options: Partial<ConnectionForwardingOptions>): ConnectionForw
     testForwarding: async () => 'passed',
     forwardedSinceBoot: () => false,
     ebpfProxy: () => undefined,
+    gate: buildGate(),
     servedVips: () => new Set(),
     onPathChange: () => {},
     logger: SILENT_LOGGER,
@@ -261,6 +264,42 @@ test('with Cilium or Calico instead of kube-proxy, the count is unknown, and a m
   kept.reconfigure({ ...CONFIG, local: { ...CONFIG.local, keepConnections: false } });
   assert.match(kept.resetReason ?? '', /keep_connections is false$/);
   await kept.close();
+});
+
+test('beside Cilium, drain and explain follow the gates of the hosts that a VIP can move to', async () => {
+  const beside = (gates: Record<string, boolean>, gate = buildGate()) => {
+    const members = Object.entries(gates).map(([name, hasEbpfGate]) => ({
+      name,
+      meta: { facts: { hasCiliumProxy: true, hasEbpfGate } },
+    }));
+    const election = buildElection({ members, claims: [claimOf(IP, 'h1')] });
+    return keptWith({ election: () => election, ebpfProxy: () => 'cilium', gate });
+  };
+  assert.equal(beside({ h2: true, h3: true }).resetReason, undefined, 'the previous owner needs no gate');
+  const mixed = beside({ h2: true, h3: false }, buildGate({ isInUse: true, isActive: true }));
+  assert.match(mixed.resetReason ?? '', /not in effect on h3$/);
+  assert.equal(await mixed.connections(), undefined);
+  assert.deepEqual(
+    ['h2', 'h3'].map((owner) => mixed.explain(IP, owner).onMove?.keepsConnections),
+    [false, true],
+  );
+  assert.match(
+    beside({ h2: false }, buildGate({ whyUnavailable: 'XDP' })).resetReason ?? '',
+    /unavailable: XDP$/,
+  );
+  for (const exemption of ['maglev', 'too-large'] as const) {
+    const { onMove } = beside({ h2: true }, buildGate({ exemptionOf: () => exemption })).explain(IP, 'h1');
+    assert.equal(onMove?.keepsConnections, exemption === 'maglev');
+  }
+});
+
+test('beside Cilium, explain names the previous owner only if the gate forwards to it', (t) => {
+  const gate = buildGate();
+  const kept = keptWith({ ebpfProxy: () => 'cilium', gate });
+  t.mock.method(kept, 'formerHostOf', () => 'h2');
+  assert.equal(kept.explain(IP, 'h1').formerHost, undefined);
+  gate.isInUse = true;
+  assert.equal(kept.explain(IP, 'h1').formerHost, 'h2');
 });
 
 test('keep_connections = false stays in effect while spread forwards to other hosts', async (t) => {

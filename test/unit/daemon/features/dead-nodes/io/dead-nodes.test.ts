@@ -18,6 +18,7 @@ import { bootTimeMs } from '../../../../../../src/sys/clock.ts';
 import { waitFor } from '../../../../../support/wait.ts';
 import { buildConfig } from '../../../../builders/config.ts';
 import { buildElection, segmentAt } from '../../../../builders/election.ts';
+import { buildGate } from '../../../../builders/gate.ts';
 import { buildVipPlan } from '../../../../builders/vip-plan.ts';
 import { PODS, service, slice, VIP } from '../cluster-view.ts';
 
@@ -41,7 +42,7 @@ const FLOWS = {
 };
 
 /** A host on which gossip misses the node `dead`, which answers no probe. A test changes `world`. */
-function running(context: TestContext) {
+function running(context: TestContext, gate = buildGate()) {
   const world = {
     links: [] as { readonly name: string }[],
     path: silentFor(60),
@@ -74,7 +75,8 @@ function running(context: TestContext) {
     watches: () => [{ resource: 'services', synced: true, error: world.watchError }],
     host: () => HOST,
     observed: () => ({ links: world.links }),
-    ebpfProxy: () => undefined,
+    ebpfProxy: () => (gate.isInUse ? 'cilium' : undefined),
+    gate,
     logger: SILENT_LOGGER,
     now: bootTimeMs,
     reachability: { watch: () => {}, of: () => world.path },
@@ -212,4 +214,37 @@ test('rules that the kernel rejects are a problem until a retry succeeds, and re
   world.refusal = undefined;
   await until('no problem', () => nodes.problems().length === 0);
   assert.equal(world.rules.length, 2);
+});
+
+test('beside Cilium, the gate has a TCP port only while the table has its rule', async (context) => {
+  const calls: string[] = [];
+  const gate = buildGate({ isInUse: true, isActive: true });
+  const { world, nodes, reason } = running(context, gate);
+  gate.setRedirects = async (ports) => void calls.push(`${ports.length} of ${world.rules.length}`);
+  await until('rules', () => calls.length === 2);
+  assert.deepEqual(
+    world.rules.map(({ protocol, localPods }) => [protocol, localPods]),
+    [[6, ['10.1.0.1']]],
+  );
+  gate.isUnanswered = () => true;
+  assert.match(reason(), /got no answer/);
+  Object.assign(gate, { isActive: false, whyUnavailable: 'XDP' });
+  nodes.schedule();
+  await until('no rules', () => calls.length === 4);
+  assert.deepEqual(calls, ['0 of 0', '1 of 1', '0 of 1', '0 of 0']);
+  assert.match(reason(), /unavailable: XDP$/);
+});
+
+test("beside Cilium, lbd chooses no local pod that it would have to masquerade, and leaves Cilium's special Services alone", async (context) => {
+  const gate = buildGate({ isInUse: true, isActive: true, mayRedirectToLocalPods: false });
+  const { world, nodes, reason } = running(context, gate);
+  await until('a reason', () => reason().includes("this node's own pods"));
+  world.pods = { ...PODS, '10.1.0.9': 'third' };
+  nodes.schedule();
+  await until('rules', () => world.rules.length > 0);
+  assert.deepEqual(world.rules[0]?.targets, [{ ips: ['10.1.0.9'], port: 8080 }]);
+  gate.whyNotRedirected = () => 'Envoy';
+  nodes.schedule();
+  await until('no rules', () => world.rules.length === 0);
+  assert.equal(reason(), 'Envoy');
 });

@@ -1,0 +1,19 @@
+import type { Gate } from '../../../src/daemon/features/common/gate.ts';
+
+/** The gate of a host without `[ebpf]`, with `changes`. A test may change it later, too. */
+export function buildGate(changes: Partial<Gate> = {}): { -readonly [Key in keyof Gate]: Gate[Key] } {
+  return {
+    isInUse: false,
+    isActive: false,
+    whyUnavailable: undefined,
+    mayRedirectToLocalPods: true,
+    onChange: () => {},
+    setMovedVips: () => {},
+    exemptionOf: () => undefined,
+    countConnections: async () => undefined,
+    setRedirects: async () => {},
+    whyNotRedirected: () => undefined,
+    isUnanswered: () => false,
+    ...changes,
+  };
+}
