@@ -7,7 +7,8 @@ import { ROOT, textOf, USER_PAGES } from './pages.ts';
 const TOPICS: readonly (readonly [RegExp, string])[] = [
   [/\b794[67]\b/, 'docs/high-availability.md'],
   [/dummy-lb0/, 'docs/cni.md'],
-  [/^#+ .*\b(?:Calico|Cilium|Antrea)\b/m, 'docs/cni.md'],
+  [/^#+ .*\b(?:Calico|Antrea)\b/m, 'docs/cni.md'],
+  [/^#+ .*\bCilium\b/m, 'docs/cilium.md'],
   [/^#+ .*\bgossip profile/m, 'docs/high-availability.md'],
 ];
 

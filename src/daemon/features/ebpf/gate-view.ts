@@ -65,7 +65,7 @@ export function whyLimited(view: GateView): string | undefined {
   return lacksNic && error !== undefined ? `it is missing from a NIC: ${error}` : undefined;
 }
 
-/** `omitted`: the Services whose ports do not fit into the maps. A host that is no node may share the nodes' configuration. */
+/** `omitted`: the Services whose ports do not fit into the maps. A host that is not a node may share the nodes' configuration. */
 export function gateProblems(
   view: GateView,
   isNode: boolean,
