@@ -1,3 +1,5 @@
+import { listNames } from '../../lib/text/list-names.ts';
+
 /** Messages that explain why a host does not serve a VIP with externalTrafficPolicy Local. */
 
 const LOCAL_POLICY_PREFIX = 'its externalTrafficPolicy is Local, and';
@@ -29,6 +31,5 @@ export function sharedVipMismatchText(
 
 /** Lists the first few names in sorted order, and counts the rest: `a, b, c and 2 more`. */
 export function summarizeNames(names: ReadonlySet<string>): string {
-  const firstNames = [...names].sort().slice(0, MAX_NAMED).join(', ');
-  return names.size > MAX_NAMED ? `${firstNames} and ${names.size - MAX_NAMED} more` : firstNames;
+  return listNames([...names].sort(), MAX_NAMED);
 }

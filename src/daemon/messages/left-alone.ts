@@ -2,6 +2,7 @@ import type { IgnoredService } from '../../ipam/types.ts';
 import type { Service } from '../../kube/types.ts';
 import { ignoringAnnotation, type ServedClasses, servedClasses } from '../../lib/compat.ts';
 import { formatPrefix } from '../../lib/ip.ts';
+import { listNames } from '../../lib/text/list-names.ts';
 import type { Advice } from '../types.ts';
 
 /** Messages on why lbd does not manage a Service, with the command that moves it to lbd. For status, `explain`, Events and `lbd check`. */
@@ -135,7 +136,8 @@ function kubectlTargetOf({ namespace, name }: ServiceName): string {
 }
 
 function ingressText({ ingress }: Service): string {
-  const firstEntries = ingress.slice(0, MAX_ENTRIES_NAMED).map(({ ip, hostname }) => ip ?? hostname);
-  const more = ingress.length - firstEntries.length;
-  return `${firstEntries.join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
+  return listNames(
+    ingress.map(({ ip, hostname = '' }) => ip ?? hostname),
+    MAX_ENTRIES_NAMED,
+  );
 }

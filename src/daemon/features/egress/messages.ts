@@ -1,3 +1,4 @@
+import { listNames } from '../../../lib/text/list-names.ts';
 import { VIP_NETWORK_TEXT } from '../common/vip-network-vips.ts';
 
 /** Why a Service's pods do not use its egress IP. `{hosts}` is replaced by the hosts that cause it. */
@@ -45,7 +46,5 @@ export type EgressRefusal = { readonly why: EgressRefusalCode; readonly hosts?: 
 const MAX_NAMED_HOSTS = 5;
 
 export function egressReason({ why, hosts = [] }: EgressRefusal): string {
-  const names = hosts.slice(0, MAX_NAMED_HOSTS).join(', ');
-  const more = hosts.length - MAX_NAMED_HOSTS;
-  return REASONS[why].replace('{hosts}', more > 0 ? `${names} and ${more} more` : names || 'another host');
+  return REASONS[why].replace('{hosts}', listNames(hosts, MAX_NAMED_HOSTS) || 'another host');
 }

@@ -16,6 +16,7 @@ import type { IfIndex, KernelAddress, Link } from '../../../iface/types.ts';
 import { errorText, LbdError } from '../../../lib/errors.ts';
 import { familyOf, formatPrefix } from '../../../lib/ip.ts';
 import { SILENT_LOGGER } from '../../../lib/log/logger.ts';
+import { listNames } from '../../../lib/text/list-names.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import { readSysctlNumber, writeSysctl } from '../../../sys/sysctl.ts';
 import { addressFilePath } from '../../controllers/network/address-record.ts';
@@ -192,9 +193,7 @@ async function removeRoutes(link: Link): Promise<number> {
 const MAX_LISTED = 20;
 
 function formatList(addresses: readonly string[]): string {
-  if (addresses.length === 0) return 'no address';
-  const rest = addresses.length - MAX_LISTED;
-  return `${addresses.slice(0, MAX_LISTED).join(', ')}${rest > 0 ? ` and ${rest} more` : ''}`;
+  return listNames(addresses, MAX_LISTED) || 'no address';
 }
 
 async function removeAddresses(

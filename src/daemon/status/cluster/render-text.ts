@@ -1,5 +1,6 @@
 /** Renders the entry `status`: a summary for people. Each section is short, and begins with what needs attention. */
 
+import { listNames } from '../../../lib/text/list-names.ts';
 import { printable } from '../../../lib/text/printable.ts';
 import { plainPaint, renderTable } from '../../../lib/text/table.ts';
 import { migrationText } from '../../messages/migration-text.ts';
@@ -95,8 +96,7 @@ function rejectionLines({ rejectedConfigs }: ClusterStatus): readonly string[] {
 }
 
 function namesOf(names: readonly string[]): string {
-  const more = names.length - MAX_NAMES;
-  return `${names.slice(0, MAX_NAMES).join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
+  return listNames(names, MAX_NAMES);
 }
 
 function table<Item>(
