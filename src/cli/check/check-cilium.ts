@@ -1,4 +1,4 @@
-/** Warns where Cilium may mistake a VIP for the node's own IP. ADR 11 describes how Cilium chooses that IP. */
+/** Warns where Cilium does not serve a VIP, exposes too much on it, or may mistake it for the node's own IP (see ADR 11). */
 
 import type { Config } from '../../config/types.ts';
 import { networkFilters } from '../../daemon/features/service-ports-only/network-filters.ts';
@@ -21,8 +21,10 @@ import {
   prefixRange,
   rangesOverlap,
 } from '../../lib/ip.ts';
-import { note, type Remark, type Section, warning } from './check-report.ts';
-import { CILIUM_SETTINGS_FILE, type CiliumSettings, readCiliumSettings } from './cilium-settings.ts';
+import type { Result } from '../../lib/result.ts';
+import { checkCiliumDevices } from './check-cilium-devices.ts';
+import { note, type Remark, type Section, unseen, warning } from './check-report.ts';
+import type { CiliumSettings } from './cilium-settings.ts';
 import type { ObservedHost } from './observe-host.ts';
 
 const TITLE = 'Cilium';
@@ -34,10 +36,10 @@ export function checkCilium(
   config: Config,
   observed: ObservedNetwork | string,
   nodes: readonly Pick<Node, 'internalIps'>[] | undefined,
-  readSettings: () => CiliumSettings | undefined = readCiliumSettings,
+  cilium: Result<CiliumSettings, string> | undefined,
+  kubeProxyMode?: string,
 ): Section {
-  if (typeof observed === 'string' || observed.host.isCiliumNode !== true)
-    return { title: TITLE, remarks: [] };
+  if (typeof observed === 'string' || cilium === undefined) return { title: TITLE, remarks: [] };
   const { host } = observed;
   const nodeIps = (nodes ?? []).flatMap(({ internalIps }) => internalIps);
   const ownIps = nodeIps.filter((ip) => host.ownAddresses.has(ip));
@@ -59,17 +61,33 @@ export function checkCilium(
     ),
     note('Each move of a VIP makes Cilium reload all endpoints of both nodes.'),
   ];
-  const settings = readSettings();
+  const settings = cilium.ok ? cilium.value : undefined;
+  // A kube-proxy that still runs serves the NICs that Cilium leaves out.
+  const isOnlyProxy = settings?.replacesKubeProxy === true && kubeProxyMode === undefined;
   return {
     title: TITLE,
     remarks: [
       ...generalNotes,
+      ...(isOnlyProxy ? checkCiliumDevices(config, observed, settings.devices) : []),
       ...nicRemarks,
       ...checkNodePorts(config, observed, nodeIps, settings),
       ...checkClosedNics(config, observed, settings),
       ...checkMasquerading(config, observed, settings),
+      ...describeUnread(cilium),
     ],
   };
+}
+
+function describeUnread(cilium: Result<CiliumSettings, string>): readonly Remark[] {
+  const nodePorts = 'nodePort.addresses opens all NodePorts on VIPs';
+  if (!cilium.ok)
+    return [
+      unseen(
+        `whether Cilium's devices include the VIPs' NICs, and whether its ${nodePorts}: ${cilium.error}.`,
+      ),
+    ];
+  const { nodePortAddresses } = cilium.value;
+  return nodePortAddresses.ok ? [] : [unseen(`whether Cilium's ${nodePorts}: ${nodePortAddresses.error}.`)];
 }
 
 /** Cilium's kube-proxy replacement handles a device's packets before any netfilter hook, so lbd's filter cannot hide them. */
@@ -78,7 +96,7 @@ function checkClosedNics(
   observed: ObservedNetwork,
   settings: CiliumSettings | undefined,
 ): readonly Remark[] {
-  if (settings?.servesNodePorts === false) return [];
+  if (settings?.replacesKubeProxy === false) return [];
   return networkFilters(observed, config.pools).closedNics.map(({ name }) =>
     warning(
       `Cilium's kube-proxy replacement serves the VIPs on ${name} only if its devices include ${name}. It then also accepts packets ` +
@@ -130,11 +148,11 @@ function checkNodePorts(
   nodeIps: readonly Ip[],
   settings: CiliumSettings | undefined,
 ): readonly Remark[] {
-  if (settings?.servesNodePorts === false) return [];
+  if (settings?.replacesKubeProxy === false) return [];
   const isFiltered = config.servicePortsOnly === true;
   const filterCaveat = isFiltered ? ', despite service_ports_only' : '';
   const dummy = observed.links.find((link) => isRoutedLink(link) && link.kind === 'dummy');
-  const nodePortCidrs = settings?.nodePortAddresses ?? [];
+  const nodePortCidrs = settings?.nodePortAddresses.ok ? settings.nodePortAddresses.value : [];
   const vips = vipRanges(config, observed, dummy !== undefined);
   const exposedCidrs = nodePortCidrs.filter((prefix) => {
     const range = prefixRange(prefix);
@@ -146,18 +164,9 @@ function checkNodePorts(
     const text = `Cilium serves all NodePorts on the VIPs in ${exposedCidrs.map(formatPrefix).join(', ')}${filterCaveat}, because its nodePort.addresses includes them. Change that to ${NODE_IPS_ONLY_HINT}.`;
     return [config.servicePortsOnly === false ? note(text) : warning(text)];
   }
-  const remarks: Remark[] = [];
-  if (dummy !== undefined && nodePortCidrs.length === 0) {
-    const text = `Cilium may serve NodePorts at a routed VIP on ${dummy.name}${filterCaveat}. Set type = "bridge" in [virtual], or set its nodePort.addresses to ${NODE_IPS_ONLY_HINT}.`;
-    remarks.push(isFiltered && settings !== undefined ? warning(text) : note(text));
-  }
-  if (settings === undefined)
-    remarks.push(
-      note(
-        `Cannot read ${CILIUM_SETTINGS_FILE}, which needs root. Make sure that Cilium's nodePort.addresses includes no VIP, or all NodePorts are open there${filterCaveat}.`,
-      ),
-    );
-  return remarks;
+  if (dummy === undefined || nodePortCidrs.length > 0) return [];
+  const text = `Cilium may serve NodePorts at a routed VIP on ${dummy.name}${filterCaveat}. Set type = "bridge" in [virtual], or set its nodePort.addresses to ${NODE_IPS_ONLY_HINT}.`;
+  return [isFiltered && settings?.nodePortAddresses.ok ? warning(text) : note(text)];
 }
 
 /** Returns the VIP ranges that Cilium may see on this host. Cilium sees routed VIPs only if they are on a dummy interface. */

@@ -1,3 +1,4 @@
+import { release } from 'node:os';
 import { configMapTitle } from '../../config/config-map.ts';
 import { type ConfigMapText, revisionOf } from '../../config/io/load.ts';
 import { selectsNamespaces } from '../../config/pool-rules.ts';
@@ -14,6 +15,7 @@ import {
   type ProtectedAddresses,
   protectHostAddress,
 } from '../../daemon/state/protected-addresses/protected-addresses.ts';
+import type { EbpfStatus } from '../../daemon/types.ts';
 import { withNetwork } from '../../ipam/host-parts.ts';
 import { type AccessReport, checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { fetchConfigMap } from '../../kube/io/fetch-config-map.ts';
@@ -23,11 +25,12 @@ import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { fail } from '../../lib/result.ts';
 import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
-import { fetchMembers } from '../control-client.ts';
+import { asStatusDocument, fetchMembers, fetchStatus } from '../control-client.ts';
 import { checkAddresses } from './check-addresses.ts';
 import { checkBgp } from './check-bgp.ts';
 import { checkCilium } from './check-cilium.ts';
 import { checkDhcp } from './check-dhcp.ts';
+import { checkEbpf } from './check-ebpf.ts';
 import { checkExposedPorts } from './check-exposed-ports.ts';
 import { checkExternalIpams } from './check-external-ipam.ts';
 import { loadAndReport } from './check-file.ts';
@@ -42,6 +45,7 @@ import { countRemarks, renderReport, type Section, unseen } from './check-report
 import { checkUnitAccess } from './check-service.ts';
 import { checkSourceRoutes } from './check-source-routes.ts';
 import { checkSpread } from './check-spread.ts';
+import { readCiliumSettings } from './cilium-settings.ts';
 import { describeAccess, describeNodes } from './describe-access.ts';
 import { describeProtectedIps } from './describe-host.ts';
 import { describeAggregates } from './describe-routed.ts';
@@ -105,18 +109,18 @@ export async function check(
     describeAccess(config, access, ownIps, CERTIFICATE_WARNING_MS),
     describeNodes(config, access),
   ];
+  const kubeProxyMode = await fetchProxyMode(KUBE_PROXY_METRICS);
+  const cilium = await readCiliumSettings(observed);
+  const ebpfStatus = cilium && (await fetchEbpfStatus(config));
   const sections = [
     ...checkHost(config, observed, isCalicoNode),
     ...(await checkVipNetworks(config, observed, { networks, nodes: nodes ?? [] })),
     checkHostExposure(config, observed, nodes),
-    checkCilium(config, observed, nodes),
+    checkCilium(config, observed, nodes, cilium, kubeProxyMode),
+    checkEbpf(config, { cilium, kernelRelease: release(), status: ebpfStatus }),
     checkIpvs(config, observed),
     checkExposedPorts(withoutClosedPools(config, observed)),
-    await checkHostPorts(
-      config,
-      await fetchProxyMode(KUBE_PROXY_METRICS),
-      hostPortSources(config, options.offline),
-    ),
+    await checkHostPorts(config, kubeProxyMode, hostPortSources(config, options.offline)),
     await checkSourceRoutes(config, observed, hostPortSources(config, options.offline)),
     await checkSpread(config, observed),
     await checkAddresses(config, typeof observed === 'string' ? undefined : observed.host, options.offline),
@@ -134,6 +138,12 @@ export async function check(
   ];
   io.out(`\n${renderReport(sections, io.colour ? colourPaint : plainPaint)}`);
   return countRemarks(sections, 'error') > 0 ? EXIT_FAILURE : EXIT_OK;
+}
+
+function fetchEbpfStatus({ control }: Config): Promise<EbpfStatus | undefined> {
+  return fetchStatus(control.socket)
+    .then((status) => asStatusDocument(status).ebpf)
+    .catch(() => undefined);
 }
 
 /** Asks the running lbd about the other hosts, because only gossip shows their subnets and interfaces. */

@@ -1,44 +1,46 @@
-import { readFileSync } from 'node:fs';
-import { CORE_SCHEMA, load } from 'js-yaml';
-import { recordOf } from '../../kube/raw.ts';
+import type { AgentSettings } from '../../daemon/features/ebpf/agent-settings.ts';
+import { AGENT_SOCKET, getFromAgent, queryAgent } from '../../daemon/features/ebpf/io/cilium-agent.ts';
+import type { HostView } from '../../iface/host/nic-selection.ts';
+import { fullListOf, recordOf } from '../../kube/raw.ts';
 import { FAMILY_BITS, familyOf, type Prefix, parseIp, prefixOf } from '../../lib/ip.ts';
+import { fail, ok, type Result } from '../../lib/result.ts';
 
-/**
- * cilium-agent writes its effective settings here at each start (`StoreViperInFile()` in pkg/option/config.go). Unlike the ConfigMap,
- * the file includes overrides for this node, and needs no permission in the cluster. Only root can read it.
- */
-export const CILIUM_SETTINGS_FILE = '/var/run/cilium/state/viper-agent-config.yaml';
+const NODE_PORT_ENTRY = 'nodeport-addresses:';
 
-export type CiliumSettings = {
-  readonly servesNodePorts: boolean;
-  readonly hasBpfMasquerading: boolean;
+export type CiliumSettings = AgentSettings & {
   /** Cilium's Helm value `nodePort.addresses`: the CIDRs on which it serves NodePorts. If empty, it uses one address of each device. */
-  readonly nodePortAddresses: readonly Prefix[];
+  readonly nodePortAddresses: Result<readonly Prefix[], string>;
 };
 
-/** Reads cilium-agent's settings. Returns undefined if the file is missing, unreadable or not a YAML mapping. */
-export function readCiliumSettings(file = CILIUM_SETTINGS_FILE): CiliumSettings | undefined {
-  try {
-    return parseCiliumSettings(load(readFileSync(file, 'utf8'), { schema: CORE_SCHEMA }));
-  } catch {
-    // The caller reports that it could not check Cilium's settings.
-    return undefined;
-  }
+/** Queries this node's cilium-agent, which unlike the ConfigMap knows the node's overrides. Undefined on a host without Cilium. */
+export async function readCiliumSettings(
+  observed: { readonly host: Pick<HostView, 'isCiliumNode'> } | string,
+  socketPath = AGENT_SOCKET,
+): Promise<Result<CiliumSettings, string> | undefined> {
+  if (typeof observed === 'string' || observed.host.isCiliumNode !== true) return undefined;
+  const agent = await queryAgent(socketPath);
+  if (!agent.ok) return agent;
+  const nodePortAddresses = agent.value.replacesKubeProxy ? await readNodePortAddresses(socketPath) : ok([]);
+  return ok({ ...agent.value, nodePortAddresses });
 }
 
-/** Extracts Cilium's NodePort settings. A value may be a string (from its ConfigMap) or typed (from a flag or a default). */
-function parseCiliumSettings(raw: unknown): CiliumSettings | undefined {
-  const settings = recordOf(raw);
-  if (Object.keys(settings).length === 0) return undefined;
-  const text = (key: string) => String(settings[key] ?? '').trim();
-  const isReplacementOff = ['false', 'disabled'].includes(text('kube-proxy-replacement'));
-  return {
-    servesNodePorts: !isReplacementOff || text('enable-node-port') === 'true',
-    hasBpfMasquerading: text('enable-bpf-masquerade') === 'true',
-    nodePortAddresses: text('nodeport-addresses')
+/**
+ * Only `/v1/debuginfo` has this setting. That response lists all endpoints and Services, so it is too large for `queryAgent()`. The
+ * agent prints a list from its ConfigMap, but leaves one from its command line empty (`daemonSettings()` in pkg/debug/api/cell.go).
+ */
+async function readNodePortAddresses(socketPath: string): Promise<CiliumSettings['nodePortAddresses']> {
+  const info = await getFromAgent('/v1/debuginfo', socketPath);
+  if (!info.ok) return info;
+  const entry = fullListOf(recordOf(info.value)['environment-variables'])
+    .filter((each) => typeof each === 'string')
+    .find((each) => each.startsWith(NODE_PORT_ENTRY));
+  if (entry === undefined) return fail('cilium-agent does not report it');
+  return ok(
+    entry
+      .slice(NODE_PORT_ENTRY.length)
       .split(/[\s,]+/)
       .flatMap(cidrOf),
-  };
+  );
 }
 
 /** Parses a CIDR and ignores its host bits, as Cilium does. */

@@ -18,6 +18,7 @@ import { checkHostExposure } from '../check/check-host-exposure.ts';
 import { checkHostPorts, hostPortSources } from '../check/check-host-ports.ts';
 import { checkSourceRoutes } from '../check/check-source-routes.ts';
 import { checkLro } from '../check/check-spread.ts';
+import { readCiliumSettings } from '../check/cilium-settings.ts';
 import { RETURN_PATH_TITLE } from '../check/describe-return-paths.ts';
 import { observeHost } from '../check/observe-host.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
@@ -156,6 +157,7 @@ async function diagnoseWithConfig(
   const problems = status?.problems ?? [];
   // Checks with a timeout must not overlap work that blocks the event loop, such as parsing a large routing table or running a program.
   const observed = await observeHost(config);
+  const cilium = await readCiliumSettings(observed);
   const [access, memberProbes, vipProbes, ipamSection, kubeProxy] = await Promise.all([
     checkAccess({
       config: config.kubernetes,
@@ -185,7 +187,7 @@ async function diagnoseWithConfig(
     await checkHostPorts(config, kubeProxy, firewallSources),
     await checkSourceRoutes(config, observed, firewallSources),
     checkHostExposure(config, observed, nodes),
-    checkCilium(config, observed, nodes),
+    checkCilium(config, observed, nodes, cilium, kubeProxy),
   ];
   const { diagnosis, isolationCause } = diagnoseHost(config, observed, sections, freeSpaceOf(config), status);
   const observedHost = typeof observed === 'string' ? undefined : observed;
@@ -206,7 +208,13 @@ async function diagnoseWithConfig(
     diagnosis,
     diagnoseApiServer(config, access, observedHost?.host.ownAddresses, isolationCause),
     fromDaemon('Members', ({ election }) => diagnoseMembers(election, problems, memberProbes)),
-    diagnoseOthers(programs, observedHost?.links ?? [], kubeProxy, status?.migration),
+    diagnoseOthers(
+      programs,
+      observedHost?.links ?? [],
+      kubeProxy,
+      status,
+      cilium?.ok ? cilium.value : undefined,
+    ),
     fromDaemon('Wire', () => diagnoseWire(vipProbes, observedHost?.host.hasIpvs === true)),
     ...(returnPath === undefined ? [] : [fromDaemon(RETURN_PATH_TITLE, () => returnPath)]),
     ...(routers === undefined ? [] : [routers]),

@@ -2,10 +2,12 @@
 
 import type { Config } from '../../config/types.ts';
 import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
+import type { AgentSettings } from '../../daemon/features/ebpf/agent-settings.ts';
 import { migrationText } from '../../daemon/messages/migration-text.ts';
-import type { MigrationStatus } from '../../daemon/types.ts';
+import type { StatusDocument } from '../../daemon/types.ts';
 import { ebpfProxyOf, hasCilium } from '../../iface/host/ebpf-proxy.ts';
 import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';
+import { ebpfStatusText } from '../check/check-ebpf.ts';
 import { portConflicts } from '../check/check-ports.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 import type { Listener, Program } from './processes.ts';
@@ -47,7 +49,8 @@ export function diagnoseOthers(
   programs: readonly Program[],
   links: Links,
   kubeProxy?: string,
-  migration?: MigrationStatus,
+  { migration, ebpf }: Pick<StatusDocument, 'migration' | 'ebpf'> = {},
+  cilium?: Pick<AgentSettings, 'replacesKubeProxy'>,
 ): Diagnosis {
   const runningKnown = KNOWN_PROGRAMS.flatMap((kind) => {
     const program = programs.find(kind.matches);
@@ -67,14 +70,21 @@ export function diagnoseOthers(
   const summary = [
     migration === undefined ? 'no other load balancer' : migrationText(migration),
     ...otherVipManagers,
-    proxyText(programs, links, kubeProxy),
+    proxyText(programs, links, kubeProxy, cilium?.replacesKubeProxy),
+    // An unavailable program is among the problems of the status, which doctor shows as findings.
+    ...(ebpf === undefined || ebpf.state === 'unavailable' ? [] : [ebpfStatusText(ebpf)]),
   ];
   return { title: 'Others', summary: summary.join('; '), findings };
 }
 
-function proxyText(programs: readonly Program[], links: Links, mode: string | undefined): string {
+function proxyText(
+  programs: readonly Program[],
+  links: Links,
+  mode: string | undefined,
+  isReplacedByCilium: boolean | undefined,
+): string {
   const kubeProxy = kubeProxyText(programs, links, mode);
-  const proxy = ebpfProxyOf(links, kubeProxy === undefined);
+  const proxy = ebpfProxyOf(links, isReplacedByCilium ?? kubeProxy === undefined);
   if (proxy !== undefined) return `${proxyName(proxy)} in place of kube-proxy`;
   if (kubeProxy === undefined) return 'no kube-proxy detected';
   return hasCilium(links) ? `${kubeProxy}, alongside Cilium` : kubeProxy;

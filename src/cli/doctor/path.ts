@@ -10,6 +10,7 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { asStatusDocument, fetchExplanation, fetchStatus } from '../control-client.ts';
 import { formatAge, plural } from '../render/text.ts';
+import { ciliumDeviceFindings } from './cilium-device.ts';
 import {
   type Diagnosis,
   type Finding,
@@ -55,7 +56,10 @@ export async function tracePath(socket: string, subject: string): Promise<readon
   const firstSections = [service, owner, await probe(socket, address), endpoints];
   if (endpoints.findings.some(isError)) return withRemainingSkipped(firstSections, 'no pod would answer');
   const tests = await testPorts(address.ip, explanation.services);
-  return [...firstSections, diagnoseTraffic(address.ip, tests, explanation.proxy)];
+  const traffic = diagnoseTraffic(address.ip, tests, explanation.proxy);
+  const nic = explanation.proxy === 'cilium' && !isRouted(address) ? address.local?.interface : undefined;
+  const deviceFindings = nic === undefined ? [] : await ciliumDeviceFindings(nic);
+  return [...firstSections, { ...traffic, findings: [...traffic.findings, ...deviceFindings] }];
 }
 
 /** Picks the VIP to trace, preferring a broken one, so that a healthy IPv4 VIP does not hide a broken IPv6 VIP. */
@@ -282,7 +286,7 @@ function testPorts(ip: Ip, services: Explanation['services']): Promise<readonly 
 }
 
 /** Reports whether the VIP's ports accept connections. On a node, these connections go through the local proxy, not the network. */
-export function diagnoseTraffic(ip: Ip, tests: readonly PortTest[], proxy?: Explanation['proxy']): Diagnosis {
+export function diagnoseTraffic(ip: Ip, tests: readonly PortTest[], proxy?: Explanation['proxy']) {
   const title = 'Traffic';
   const name = proxyName(proxy);
   if (tests.length === 0) return { title, summary: 'no TCP port to test', findings: [] };

@@ -1,6 +1,7 @@
 import { release } from 'node:os';
 import * as z from 'zod/mini';
 import { errorText } from '../../lib/errors.ts';
+import { isKernelAtLeast } from '../../lib/kernel-release.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { bootId } from '../../sys/boot-id.ts';
 import { readStateFile, replaceStateFileSync } from '../../sys/files/state-file.ts';
@@ -56,7 +57,7 @@ export class ManagedAddresses {
 
   constructor(options: ManagedAddressesOptions) {
     this.#options = options;
-    this.hasProtocolTags = options.hasProtocolTags ?? supportsTags(release());
+    this.hasProtocolTags = options.hasProtocolTags ?? isKernelAtLeast(release(), MIN_KERNEL);
     this.#bootId = bootId();
     this.#recordedKeys = this.hasProtocolTags ? new Set() : this.#load();
   }
@@ -169,9 +170,4 @@ export class ManagedAddresses {
 /** An address's key in the state file. It omits a VIP's peer, which lbd 0.1.0 did not set. Covers differ only in their peer. */
 function keyOf({ ifIndex, ip, prefixLength, peer }: AddressId): AddressKey {
   return addressKey({ ifIndex, ip, prefixLength, peer: isAnchor({ ip }) ? peer : undefined });
-}
-
-function supportsTags(kernelRelease: string): boolean {
-  const [major = 0, minor = 0] = kernelRelease.split('.').map((part) => Number.parseInt(part, 10));
-  return major > MIN_KERNEL.major || (major === MIN_KERNEL.major && minor >= MIN_KERNEL.minor);
 }

@@ -1,8 +1,12 @@
 import assert from 'node:assert/strict';
+import { release } from 'node:os';
 import { after, before, describe, test } from 'node:test';
+import { isKernelAtLeast } from '../../../src/lib/kernel-release.ts';
+import { addCiliumLink } from '../../support/cilium-lab.ts';
 import { FreshHost, untilAnswered } from '../../support/fresh-host.ts';
 import { createLab, type Lab } from '../../support/lab/lab.ts';
 import { held, SKIP } from '../../support/scenario.ts';
+import { CiliumAgent } from '../../support/stand-ins/cilium-agent.ts';
 
 /** `lbctl setup` on hosts that have nothing but the package, with an API server as k3s runs it. */
 
@@ -164,6 +168,17 @@ Continue [yes]: nothing was changed
     await first.host.run(['sh', '-c', 'printf "[log]\\nlevel = \\"debug\\"\\n" >>/etc/lbd.toml']);
     const [, started] = await Promise.all([first.lbctl(['setup', '--yes']), first.serveStart()]);
     assert.equal(started, 'restart lbd');
+  });
+
+  test('suggests the eBPF program where Cilium replaces kube-proxy, and leaves it off', async () => {
+    const before = await filesOf(first);
+    await addCiliumLink(first.host);
+    await CiliumAgent.start(first.host);
+    const { code, stdout } = await first.lbctl(['setup', '--yes']);
+    assert.equal(code, 0, stdout);
+    const hasTcx = isKernelAtLeast(release(), { major: 6, minor: 6 });
+    assert.match(stdout, hasTcx ? /^ +\[ebpf\]\n +enabled = true$/m : /needs Linux 6\.6/);
+    assert.equal(await filesOf(first), before);
   });
 
   test('refuses a configuration with an error, and names its line', async () => {

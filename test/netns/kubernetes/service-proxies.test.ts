@@ -2,8 +2,11 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { addCiliumLink } from '../../support/cilium-lab.ts';
 import { Cluster, macOf } from '../../support/cluster.ts';
+import { setEndpoints } from '../../support/endpoints.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
-import { SKIP } from '../../support/scenario.ts';
+import { lbdCommand } from '../../support/lab/lab-lbd.ts';
+import { BINARY, SKIP } from '../../support/scenario.ts';
+import { CiliumAgent } from '../../support/stand-ins/cilium-agent.ts';
 import { waitFor } from '../../support/wait.ts';
 
 const SLICES = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
@@ -80,11 +83,30 @@ describe('service proxies other than kube-proxy', { skip: SKIP }, () => {
     await h1.ipBatch(['link del cilium_host']);
   });
 
-  test("doctor finds VIPs in Cilium's nodePort.addresses", async () => {
-    const [h1] = cluster.hosts as [LabHost];
-    await addCiliumLink(h1);
-    const write = 'mkdir -p $1 && echo nodeport-addresses: 10.77.0.0/24 >$1/viper-agent-config.yaml';
-    await h1.run(['sh', '-c', write, 'sh', '/run/cilium/state']);
-    assert.match(await lbctl(h1, 'doctor'), /WARNING.*Cilium .*NodePorts .*VIPs in 10\.77\.0\.0\/24/);
+  test("check and doctor read Cilium's settings from its agent", async () => {
+    const { owner } = await cluster.serve({ name: 'shop' });
+    await setEndpoints(cluster.lab.api, 'shop', [owner]);
+    await addCiliumLink(owner);
+    assert.match(await lbctl(owner, 'check'), /not checked: .*cilium\.sock does not exist/);
+
+    const agent = await CiliumAgent.start(owner, { devices: ['eth9'], nodePortAddresses: '10.77.0.0/24' });
+    const missing = /WARNING.*eth0 is not among Cilium's devices \(eth9\)/;
+    for (const command of ['check', 'doctor']) {
+      const report = await lbctl(owner, command);
+      assert.match(report, /WARNING.*Cilium .*NodePorts .*VIPs in 10\.77\.0\.0\/24/);
+      assert.match(report, missing);
+    }
+    await waitFor(async () => missing.test(await lbctl(owner, 'doctor', 'default/shop')), {
+      describe: 'the NIC in the trace',
+    });
+
+    await agent.restart({ devices: ['eth0'], nodePortAddresses: '' });
+    assert.doesNotMatch(await lbctl(owner, 'check'), /(WARNING|not checked).*Cilium/);
+    const asNobody = ['setpriv', '--reuid=65534', '--regid=65534', '--clear-groups'];
+    await owner.run(['chmod', '644', '/etc/lbd.toml']);
+    const { stdout } = await owner.run([...asNobody, ...lbdCommand('lbd', BINARY), 'check', '--offline'], {
+      mayFail: true,
+    });
+    assert.match(stdout, /not checked: .*cilium\.sock needs root/);
   });
 });

@@ -1,10 +1,7 @@
 import assert from 'node:assert/strict';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { test } from 'node:test';
 import { checkCilium } from '../../../../src/cli/check/check-cilium.ts';
-import { readCiliumSettings } from '../../../../src/cli/check/cilium-settings.ts';
+import type { CiliumSettings } from '../../../../src/cli/check/cilium-settings.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { nicRules } from '../../../../src/daemon/controllers/network/nic-rules.ts';
 import { buildHostView, hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
@@ -12,8 +9,10 @@ import { ANCHOR_IP } from '../../../../src/iface/programming/anchor.ts';
 import type { IfIndex, KernelAddress, Link } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
+import { fail, ok } from '../../../../src/lib/result.ts';
 import { ADDRESSLESS, dmzHost } from '../../../support/dmz-host.ts';
 import { ETH0, ETH1, kernelAddress, link, ownAddress } from '../../../support/fake-host.ts';
+import { DEFAULT_AGENT_SETTINGS } from '../../../support/stand-ins/cilium-agent.ts';
 
 const CILIUM = link(9 as IfIndex, 'cilium_host');
 const OWN = [
@@ -25,25 +24,29 @@ const OWN = [
 type Case = {
   readonly nodeIps?: readonly string[];
   readonly links?: readonly Link[];
-  /** The file that cilium-agent writes. */
-  readonly settings?: string;
+  /** Without them, the agent does not answer. */
+  readonly settings?: Partial<CiliumSettings>;
+  readonly kubeProxy?: string;
   readonly toml?: string;
   /** lbd's addresses, which the kernel lists first. */
   readonly ours?: readonly KernelAddress[];
 };
 
-function settingsIn(text: string | undefined) {
-  const directory = mkdtempSync(join(tmpdir(), 'lbd-cilium-'));
-  const file = join(directory, 'viper-agent-config.yaml');
-  if (text !== undefined) writeFileSync(file, text);
-  const settings = readCiliumSettings(file);
-  rmSync(directory, { recursive: true });
-  return settings;
+function agentWith(settings: Case['settings']) {
+  if (settings === undefined) return fail('cilium-agent is still starting');
+  return ok({ ...DEFAULT_AGENT_SETTINGS, devices: ['eth0', 'eth1'], nodePortAddresses: ok([]), ...settings });
+}
+
+function nodePortsOn(...cidrs: readonly string[]): Partial<CiliumSettings> {
+  const parts = cidrs.map((cidr) => cidr.split('/'));
+  return {
+    nodePortAddresses: ok(parts.map(([ip, length]) => ({ network: ip as Ip, length: Number(length) }))),
+  };
 }
 
 function remarks(
   range: string,
-  { nodeIps, links: more = [CILIUM], ours = [], settings, toml: tables = '' }: Case = {},
+  { nodeIps, links: more = [CILIUM], ours = [], settings, kubeProxy, toml: tables = '' }: Case = {},
 ): readonly string[] {
   const toml = `${tables}[[pool]]\nname = "p"\naddresses = ["${range}"]\n`;
   const parsed = parseConfig(toml, 'f', { hostName: 'edge-1' });
@@ -56,7 +59,8 @@ function remarks(
   };
   const host = buildHostView(facts, nicRules(config), hasLbdTag);
   const nodes = nodeIps && [{ internalIps: nodeIps as Ip[] }];
-  return checkCilium(config, { ...facts, host }, nodes, () => settingsIn(settings)).remarks.map(
+  const cilium = host.isCiliumNode === true ? agentWith(settings) : undefined;
+  return checkCilium(config, { ...facts, host }, nodes, cilium, kubeProxy).remarks.map(
     ({ severity, text }) => `${severity}: ${text}`,
   );
 }
@@ -109,13 +113,13 @@ test('checkCilium() advises only settings that keep NodePorts off routed VIPs', 
     toml: FILTER,
   });
   const pool = '203.0.113.0/24';
-  const found = warnings(pool, { ...routed('dummy'), settings: 'nodeport-addresses: []' });
+  const found = warnings(pool, { ...routed('dummy'), settings: {} });
   assert.match(
     found,
     /kube-lb0.*type = "bridge".*nodePort\.addresses to CIDRs that contain the node IPs and no VIP/,
   );
-  assert.equal(warnings(pool, { ...routed('dummy'), settings: 'nodeport-addresses: 192.0.2.0/24' }), '');
-  const settings = 'nodeport-addresses: 0.0.0.0/0';
+  assert.equal(warnings(pool, { ...routed('dummy'), settings: nodePortsOn('192.0.2.0/24') }), '');
+  const settings = nodePortsOn('0.0.0.0/0');
   assert.match(
     warnings(pool, { ...routed('dummy'), settings }),
     /all NodePorts on the VIPs in 0\.0\.0\.0\/0/,
@@ -124,45 +128,68 @@ test('checkCilium() advises only settings that keep NodePorts off routed VIPs', 
 });
 
 test('checkCilium() warns when nodePort.addresses includes VIPs', () => {
-  const warned = (settings: string) => warnings('192.0.2.2-192.0.2.99', { settings, toml: FILTER });
-  for (const settings of [
-    'nodeport-addresses: 10.0.0.0/8,192.0.2.0/24\nkube-proxy-replacement: "true"\n',
-    '\uFEFFnodeport-addresses:\r\n    - 192.0.2.7/24',
-    'nodeport-addresses: "junk 10.0.0.0/99 192.0.2.0/24"',
-    'nodeport-addresses: [192.0.2.0/24]\nkube-proxy-replacement: false\nenable-node-port: "true"',
-  ])
-    assert.match(warned(settings), /on the VIPs in 192\.0\.2\.0\/24, despite service_ports_only/, settings);
-  for (const settings of [
-    'nodeport-addresses: 192.0.2.2/32,192.0.2.128/25',
-    'nodeport-addresses: []',
-    'nodeport-addresses: 192.0.2.0/24\nkube-proxy-replacement: "false"',
-  ])
-    assert.equal(warned(settings), '', settings);
+  const warned = (settings: Partial<CiliumSettings>) =>
+    warnings('192.0.2.2-192.0.2.99', { settings, toml: FILTER });
+  assert.match(
+    warned(nodePortsOn('10.0.0.0/8', '192.0.2.0/24')),
+    /on the VIPs in 192\.0\.2\.0\/24, despite service_ports_only/,
+  );
+  assert.equal(warned(nodePortsOn('192.0.2.2/32', '192.0.2.128/25')), '');
+  assert.equal(warned(nodePortsOn()), '');
+  assert.equal(warned({ ...nodePortsOn('192.0.2.0/24'), replacesKubeProxy: false }), '');
 });
 
-test("checkCilium() says when it cannot read Cilium's settings", () => {
-  for (const given of [{}, { settings: '' }, { settings: '{' }])
-    assert.match(remarks(V4, given).join('\n'), /note: Cannot read .*nodePort\.addresses includes no VIP/);
+test("checkCilium() says why it cannot read Cilium's settings", () => {
+  assert.match(
+    remarks(V4).join('\n'),
+    /unseen: .*devices.*nodePort\.addresses.*: cilium-agent is still starting\.$/,
+  );
+  const settings = { nodePortAddresses: fail('too large') };
+  assert.match(remarks(V4, { settings }).join('\n'), /unseen: whether Cilium's nodePort.*: too large\.$/);
+  assert.doesNotMatch(remarks(V4, { settings: {} }).join('\n'), /unseen/);
+});
+
+test("checkCilium() warns of a NIC with Services' VIPs that is not among Cilium's devices", () => {
+  const settings = { devices: ['eth1'] };
+  const missing = /^warning: eth0 is not among Cilium's devices \(eth1\)/;
+  assert.match(warnings(V4, { settings }), missing);
+  assert.match(warnings('fd00::100-fd00::110', { settings }), missing);
+  assert.match(warnings('host', { settings }), missing);
+  assert.match(
+    warnings('203.0.113.0/24', { settings, ours: [ownAddress(ETH0, '192.0.2.9' as Ip, 24, 60)] }),
+    missing,
+  );
+  const { config, observed } = dmzHost({ links: [CILIUM] });
+  const section = checkCilium(config, observed, undefined, agentWith({ devices: ['eth0'] }));
+  assert.equal(section.remarks.filter(({ text }) => text.startsWith('eth1 is not among')).length, 1);
+});
+
+test('checkCilium() accepts a missing device where no Service depends on it', () => {
+  const settings = { devices: ['eth2'] };
+  assert.equal(warnings(V4, { settings: { devices: ['eth0'] } }), '');
+  assert.equal(warnings(V4, { settings: { ...settings, replacesKubeProxy: false } }), '');
+  assert.equal(warnings(V4, { settings, kubeProxy: 'iptables' }), '');
+  assert.equal(warnings(V4, { settings, links: [CILIUM, link(7 as IfIndex, 'eth2', { master: ETH0 })] }), '');
+  const toml = '[[address]]\nname = "api"\nv4 = "192.0.2.9"\n';
+  const ours = [ownAddress(ETH0, ANCHOR_IP, 32, 60), ownAddress(ETH0, '192.0.2.9' as Ip, 24, 60)];
+  assert.doesNotMatch(warnings('203.0.113.0/24', { settings, toml, ours }), /devices/);
 });
 
 test('checkCilium() warns that Cilium bypasses the filter of a closed NIC, and may masquerade to a public VIP', () => {
-  const warningsWith = (pool: string, settings: string) => {
+  const warningsWith = (pool: string, settings: Partial<CiliumSettings>) => {
     const { config, observed } = dmzHost({
       pool,
       links: [CILIUM],
       ours: [ownAddress(ETH1, ANCHOR_IP, 32, 10)],
     });
-    return checkCilium(config, observed, undefined, () => settingsIn(settings))
+    return checkCilium(config, observed, undefined, agentWith(settings))
       .remarks.flatMap(({ severity, text }) => (severity === 'warning' ? text : []))
       .join('\n');
   };
-  assert.match(
-    warningsWith(ADDRESSLESS, 'kube-proxy-replacement: true'),
-    /^Cilium's kube-proxy replacement .* eth1[^\n]*$/,
-  );
-  assert.equal(warningsWith(ADDRESSLESS, 'kube-proxy-replacement: false'), '');
+  assert.match(warningsWith(ADDRESSLESS, {}), /^Cilium's kube-proxy replacement .* eth1[^\n]*$/);
+  assert.equal(warningsWith(ADDRESSLESS, { replacesKubeProxy: false }), '');
   const shared = 'layer2 = true\ninterfaces = ["eth0"]\n';
-  assert.match(warningsWith(shared, 'enable-bpf-masquerade: true'), /prefers a public VIP on eth0/);
-  assert.doesNotMatch(warningsWith(shared, 'enable-bpf-masquerade: false'), /public VIP/);
-  assert.match(warningsWith(shared, 'enable-bpf-masquerade: false'), /while eth0 has an IPv6 VIP/);
+  assert.match(warningsWith(shared, { hasBpfMasquerading: true }), /prefers a public VIP on eth0/);
+  assert.doesNotMatch(warningsWith(shared, {}), /public VIP/);
+  assert.match(warningsWith(shared, {}), /while eth0 has an IPv6 VIP/);
 });

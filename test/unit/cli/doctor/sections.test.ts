@@ -374,7 +374,7 @@ test('diagnoseOthers() and portConflictFinding() name the programs that conflict
     /^WARNING Other LBs MetalLB's speaker is also running on this host \(pid 12\)/,
   );
   const migration = { from: 'MetalLB', hosts: [], isReady: true, missing: [] };
-  assert.match(said(diagnoseOthers([speaker], [], 'iptables', migration)), /^ok .* ready for the switch/);
+  assert.match(said(diagnoseOthers([speaker], [], 'iptables', { migration })), /^ok .* ready for the switch/);
   assert.equal(
     said(diagnoseOthers([keepalived], [], 'nftables')),
     'ok Other LBs no other load balancer; keepalived is also running; kube-proxy in mode nftables',
@@ -383,6 +383,15 @@ test('diagnoseOthers() and portConflictFinding() name the programs that conflict
   const cilium = [{ name: 'cilium_host' }];
   assert.match(said(diagnoseOthers([], cilium, undefined)), /; Cilium in place of kube-proxy$/);
   assert.match(said(diagnoseOthers([], cilium, 'iptables')), /mode iptables, alongside Cilium$/);
+  assert.match(
+    said(diagnoseOthers([], cilium, undefined, {}, { replacesKubeProxy: false })),
+    /no kube-proxy detected$/,
+  );
+  const withProgram = (state: 'attached' | 'detaching' | 'unavailable') =>
+    said(diagnoseOthers([], cilium, undefined, { ebpf: { state, nics: ['eth0'] } }));
+  assert.match(withProgram('attached'), /kube-proxy; lbd's eBPF program is attached to eth0$/);
+  assert.match(withProgram('detaching'), /stays on eth0 until its connections have ended$/);
+  assert.doesNotMatch(withProgram('unavailable'), /eBPF/);
   assert.equal(hasRoutingDaemon([{ pid: 1, name: 'bird', command: 'bird' }]), true);
   const own = config(`${POOL}[gossip]\nseeds = ["10.0.0.2"]\ninsecure = true\n`);
   const taken = { protocol: 'UDP', ip: '10.0.0.1' as Ip, port: 7946, uid: 0, inode: '1' } as const;

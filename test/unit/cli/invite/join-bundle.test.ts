@@ -24,6 +24,12 @@ test('a configuration is transferred without its [host] table', () => {
   assert.equal(withoutHost(`["host"]\nname = "edge-1"\n${POOL}`), undefined);
 });
 
+test('a drop-in that only turns on the eBPF program is transferred', () => {
+  const text = '[ebpf]\nenabled = true\n';
+  assert.equal(withoutHost(text), text);
+  assert.ok(!isDefaultConfig(text));
+});
+
 test('a joining host keeps its own [host] table in the configuration that it receives', () => {
   assert.equal(hostTable(`${POOL}[host]\nname = "edge-1"\n`), '\n[host]\nname = "edge-1"\n');
   assert.equal(hostTable(SHIPPED), '');
