@@ -6,11 +6,13 @@ import {
 } from '../../src/daemon/features/connection-forwarding/former-host-table.ts';
 import { packetTestTable as packetTrialTable } from '../../src/daemon/features/connection-forwarding/test-packet.ts';
 import { replaceTables } from '../../src/daemon/features/dead-nodes/redirect-table.ts';
+import { replaceGuardTables } from '../../src/daemon/features/ebpf/guard-table.ts';
 import { replaceEgressTable } from '../../src/daemon/features/egress/egress-table.ts';
 import { RelayTable } from '../../src/daemon/features/mtu-relay/relay-table.ts';
 import { createDelayTables, setDelayedVips } from '../../src/daemon/features/reset-delay/delay-table.ts';
 import { replaceArpTable } from '../../src/daemon/features/service-ports-only/arp-table.ts';
 import {
+  changeBackends,
   changeFilter,
   replaceFilterTable,
 } from '../../src/daemon/features/service-ports-only/filter-table.ts';
@@ -60,17 +62,19 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
   const all = BOTH.map((family) => ({ family, ...addressesOf(family) }));
   const networks = {
     closedNics: nics.map((each, at) => ({ ...each, isBridge: at > 0 })),
+    hasCilium: true as const,
     closedRanges: all.flatMap(({ ranges }) => ranges.map(prefixRange)),
     foreignSubnets: [{ ifIndex, subnet: prefix('10.1.0.0/16') }],
     sourceRanges: [{ range: prefixRange(prefix('fd01::/120')), subnet: prefix('fd01::/64') }],
   };
   yield* replaceArpTable(networks);
   for (const { family, vip: ip, here, other: host, pod, ranges } of all) {
-    yield* replaceTable(family);
+    yield* replaceTable(family, true);
     yield* addElements(MAPS.map((map) => ({ map, ip, ifIndex, host })));
     yield* testSnatTable({ vip: ip, port: 61_000, target: host, targetPort: 7_946 });
     yield* packetTrialTable({ vip: ip, host, nic, port: 9 });
     yield* replaceFilterTable(family, true, networks);
+    yield* changeBackends(family, 'add', [{ nic: nics[0], ip: pod, protocol: IPPROTO_TCP, port: 8080 }]);
     yield* changeFilter(
       family,
       [],
@@ -136,7 +140,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
       const common = { vip, targets: [{ ips: [pod], port: 8_080 }], deadPods: [] };
       const everybody = prefix(family === 'v4' ? '0.0.0.0/0' : '::/0');
       return [
-        { ...common, protocol: IPPROTO_TCP, port: 80, sources: undefined },
+        { ...common, protocol: IPPROTO_TCP, port: 80, sources: undefined, localPods: [pod] },
         {
           ...common,
           protocol: IPPROTO_UDP,
@@ -147,6 +151,8 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
       ];
     }),
   );
+
+  yield* replaceGuardTables();
 
   const seed = 0xfedc_ba98;
   const everyOther = (host: Ip) =>
