@@ -23,6 +23,7 @@ import {
 } from '../../lib/ip.ts';
 import type { Result } from '../../lib/result.ts';
 import { checkCiliumDevices } from './check-cilium-devices.ts';
+import { checkCiliumLocalPods } from './check-cilium-local-pods.ts';
 import { note, type Remark, type Section, unseen, warning } from './check-report.ts';
 import type { CiliumSettings } from './cilium-settings.ts';
 import type { ObservedHost } from './observe-host.ts';
@@ -62,6 +63,7 @@ export function checkCilium(
     note('Each move of a VIP makes Cilium reload all endpoints of both nodes.'),
   ];
   const settings = cilium.ok ? cilium.value : undefined;
+  const replacesKubeProxy = settings?.replacesKubeProxy ?? kubeProxyMode === undefined;
   // A kube-proxy that still runs serves the NICs that Cilium leaves out.
   const isOnlyProxy = settings?.replacesKubeProxy === true && kubeProxyMode === undefined;
   return {
@@ -72,6 +74,7 @@ export function checkCilium(
       ...nicRemarks,
       ...checkNodePorts(config, observed, nodeIps, settings),
       ...checkClosedNics(config, observed, settings),
+      ...(replacesKubeProxy ? checkCiliumLocalPods(config, observed, settings?.usesBpfHostRouting) : []),
       ...checkMasquerading(config, observed, settings),
       ...describeUnread(cilium),
     ],
@@ -97,10 +100,12 @@ function checkClosedNics(
   settings: CiliumSettings | undefined,
 ): readonly Remark[] {
   if (settings?.replacesKubeProxy === false) return [];
+  const exposed =
+    settings?.usesBpfHostRouting === false ? 'NodePorts and other VIPs' : 'NodePorts, other VIPs and pods';
   return networkFilters(observed, config.pools).closedNics.map(({ name }) =>
     warning(
       `Cilium's kube-proxy replacement serves the VIPs on ${name} only if its devices include ${name}. It then also accepts packets ` +
-        "there for NodePorts, other VIPs and pods, before lbd's filter sees them. Let the router forward only the VIPs' Service ports.",
+        `there for ${exposed}, before lbd's filter sees them. Let the router forward only the VIPs' Service ports.`,
     ),
   );
 }

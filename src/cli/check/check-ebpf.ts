@@ -2,6 +2,7 @@
 
 import type { Config } from '../../config/types.ts';
 import type { AgentSettings } from '../../daemon/features/ebpf/agent-settings.ts';
+import { whyUseless } from '../../daemon/features/ebpf/messages.ts';
 import type { EbpfStatus } from '../../daemon/types.ts';
 import { isKernelAtLeast } from '../../lib/kernel-release.ts';
 import type { Result } from '../../lib/result.ts';
@@ -74,8 +75,8 @@ function describeDisabled(config: Config, { cilium, kernelRelease, status }: Ebp
   return [note(intro), { ...note(advice), lines: ['[ebpf]', 'enabled = true'] }];
 }
 
-function obstacleOf({ usesXdp }: AgentSettings, kernelRelease: string): string | undefined {
+function obstacleOf(agent: AgentSettings, kernelRelease: string): string | undefined {
   if (!isKernelAtLeast(kernelRelease, MIN_KERNEL))
     return `it needs Linux ${MIN_KERNEL.major}.${MIN_KERNEL.minor}, and this host runs ${kernelRelease}`;
-  return usesXdp ? 'with loadBalancer.acceleration, Cilium handles packets first, in XDP' : undefined;
+  return whyUseless(agent);
 }

@@ -32,9 +32,13 @@ export function statusFindings(problems: readonly Problem[], topic: Topic): read
   return problems.filter(({ code }) => topicOf(code) === topic).map(toFinding);
 }
 
-/** Omits the remedy of `network-silent`, which is to run doctor. */
+/** Omits a remedy that only says to run doctor. */
 export function toFinding({ severity, text, code, remedy }: Problem): Finding {
-  return finding(severity, text, code === 'network-silent' ? undefined : remedy);
+  return finding(
+    severity,
+    text,
+    code === 'network-silent' || code === 'ebpf-unavailable' ? undefined : remedy,
+  );
 }
 
 /** The problems that say what this host does not reach on its VIP networks. */

@@ -186,8 +186,15 @@ test('checkCilium() warns that Cilium bypasses the filter of a closed NIC, and m
       .remarks.flatMap(({ severity, text }) => (severity === 'warning' ? text : []))
       .join('\n');
   };
-  assert.match(warningsWith(ADDRESSLESS, {}), /^Cilium's kube-proxy replacement .* eth1[^\n]*$/);
+  assert.match(
+    warningsWith(ADDRESSLESS, { usesBpfHostRouting: true }),
+    /^Cilium's kube-proxy replacement .* eth1[^\n]*$/,
+  );
   assert.equal(warningsWith(ADDRESSLESS, { replacesKubeProxy: false }), '');
+  assert.match(
+    warningsWith(ADDRESSLESS, {}),
+    /NodePorts and other VIPs.*\nBecause Cilium uses legacy host routing/,
+  );
   const shared = 'layer2 = true\ninterfaces = ["eth0"]\n';
   assert.match(warningsWith(shared, { hasBpfMasquerading: true }), /prefers a public VIP on eth0/);
   assert.doesNotMatch(warningsWith(shared, {}), /public VIP/);

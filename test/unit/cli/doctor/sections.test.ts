@@ -4,6 +4,7 @@ import { error, note, warning } from '../../../../src/cli/check/check-report.ts'
 import type { ObservedHost } from '../../../../src/cli/check/observe-host.ts';
 import { diagnoseApiServer } from '../../../../src/cli/doctor/api-server.ts';
 import { diagnoseConfiguration } from '../../../../src/cli/doctor/configuration.ts';
+import { otherProblems } from '../../../../src/cli/doctor/doctor.ts';
 import { type Diagnosis, finding, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
 import { diagnoseHost } from '../../../../src/cli/doctor/host.ts';
 import { diagnoseMembers } from '../../../../src/cli/doctor/members.ts';
@@ -420,4 +421,10 @@ test('diagnoseRouters() includes the BGP problems of the status, and reports an 
   );
   const silent = { title: 'Registers', remarks: [error('netbox does not answer.')] };
   assert.match(said(diagnoseRouters(undefined, [], silent)), /netbox does not answer$/);
+});
+
+test('doctor says why the eBPF program is unavailable, without advising to run doctor', () => {
+  const [section] = otherProblems([problem('ebpf-unavailable', { reason: 'no helper' })]);
+  assert.ok(section);
+  assert.match(said(section), /^WARNING .*unavailable: no helper$/);
 });
