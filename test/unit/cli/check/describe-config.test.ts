@@ -72,6 +72,8 @@ enabled = true
 namespaces = ["shop"]
 [dead_nodes]
 enabled = false
+[ebpf]
+enabled = true
 [firewall]
 service_ports_only = true
 [arp]
