@@ -19,20 +19,13 @@ import { RT_TABLE_MAIN } from './netlink/netlink-constants.ts';
 import { hasRoutes, ON_LINK_PRIORITY, type ReturnPath, type SourceRule } from './source-routing.ts';
 import { type KernelRoute, type KernelRule, LBD_PROTOCOL } from './types.ts';
 
-/** The mark of a packet for Cilium's Envoy or DNS proxy. Cilium's routing rule for it has priority 9. */
-export const CILIUM_PROXY_MARK = { value: 0x200, mask: 0xf00 };
-
-const BEFORE_PROXY_PRIORITY = 8;
-const AFTER_PROXY_PRIORITY = 10;
 const REQUEST_PRIORITY = 10_786;
 const FORCED_PRIORITY = 10_787;
-const SPECIFIC_PRIORITY = 10_796;
+export const SPECIFIC_PRIORITY = 10_796;
 const FALLBACK_PRIORITY = 10_797;
 const CLIENT_PRIORITY = 10_799;
 const END_PRIORITY = 10_802;
 const PRIORITIES = [
-  BEFORE_PROXY_PRIORITY,
-  AFTER_PROXY_PRIORITY,
   ON_LINK_PRIORITY,
   REQUEST_PRIORITY,
   FORCED_PRIORITY,
@@ -45,7 +38,7 @@ const PRIORITIES = [
 /** The most marked paths per address family, because the kernel checks every packet against every rule. */
 export const MAX_MARKED_PATHS = 63;
 
-const ANY = { v4: { network: '0.0.0.0' as Ip, length: 0 }, v6: { network: '::' as Ip, length: 0 } };
+export const ANY = { v4: { network: '0.0.0.0' as Ip, length: 0 }, v6: { network: '::' as Ip, length: 0 } };
 
 export type MarkedPath = ReturnPath & {
   readonly mask: number;
@@ -116,21 +109,6 @@ export function markedNics(
 /** Whether the path's NIC may need `src_valid_mark`, depending on its `rp_filter`. */
 export function marksV4Requests(path: ReturnPath): boolean {
   return path.family === 'v4' && hasRoutes(path) && path.hairpin === undefined;
-}
-
-/**
- * Makes the reverse path check skip the rule with which Cilium delivers packets to its proxies. With `src_valid_mark`, the check would
- * find that rule's local route, and drop the packet for having a local source. `accept_local` does not help under a strict filter.
- * The check of a packet for this host has `iif lo`. So have the host's own packets, but Cilium never gives them this mark.
- */
-export function ciliumProxyRules(paths: readonly MarkedPath[]): readonly SourceRule[] {
-  if (!paths.some(marksV4Requests)) return [];
-  const noLookup = { from: ANY.v4, table: 0, suppressPrefixLength: undefined };
-  const skip = { mark: CILIUM_PROXY_MARK, incoming: 'lo', goto: AFTER_PROXY_PRIORITY };
-  return [
-    { ...noLookup, priority: AFTER_PROXY_PRIORITY, isNop: true },
-    { ...noLookup, ...skip, priority: BEFORE_PROXY_PRIORITY },
-  ];
 }
 
 /** The marks that these routing rules use. */

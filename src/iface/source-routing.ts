@@ -93,6 +93,8 @@ export type ReturnPath = {
   readonly sharesDefaultRoute: boolean;
   /** Only for a VIP network. */
   readonly network?: Pick<VipNetwork, 'name' | 'pools' | 'subnet'>;
+  /** Only on a Cilium node, for a VIP network with a subnet or of IPv6: the addresses of its pools (`cilium-rules.ts`). */
+  readonly vipRanges?: readonly IpRange[];
   /** Set for the removed ranges of a pool that still contain VIPs, if the pool's `subnets` no longer cover them. */
   readonly formerRanges?: readonly IpRange[];
   /** Absent for a VIP network: the host's own addresses, whose connections get no mark. */
@@ -141,6 +143,8 @@ export function sourceRouting(
       {
         ...path,
         network: { name, pools, ...(subnet && { subnet }) },
+        ...(host.isCiliumNode &&
+          (subnet !== undefined || family === 'v6') && { vipRanges: network.poolRanges ?? network.ranges }),
         ...(isFormer && { formerRanges: network.ranges }),
       },
     ];

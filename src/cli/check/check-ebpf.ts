@@ -2,14 +2,11 @@
 
 import type { Config } from '../../config/types.ts';
 import type { AgentSettings } from '../../daemon/features/ebpf/agent-settings.ts';
-import { whyUseless } from '../../daemon/features/ebpf/messages.ts';
+import { MIN_KERNEL, whyUseless } from '../../daemon/features/ebpf/messages.ts';
 import type { EbpfStatus } from '../../daemon/types.ts';
 import { isKernelAtLeast } from '../../lib/kernel-release.ts';
 import type { Result } from '../../lib/result.ts';
 import { note, type Remark, type Section, unseen, warning } from './check-report.ts';
-
-/** The first kernel with tcx, which can run one program before another. */
-const MIN_KERNEL = { major: 6, minor: 6 };
 
 export type EbpfFacts = {
   /** Undefined on a host without Cilium. */

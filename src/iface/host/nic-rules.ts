@@ -59,6 +59,8 @@ export type VipNetworkRule = {
   /** The addresses on the network: all of `subnet`, or else the pool's ranges outside the hosts' subnets. */
   readonly ranges: readonly IpRange[];
   readonly subnet?: Prefix;
+  /** The ranges of all pools within `subnet`. */
+  readonly poolRanges?: readonly IpRange[];
   readonly gateway?: Ip;
   /** Why no host may use the network: its subnet overlaps the pods' or the Services'. */
   readonly conflict?: string;

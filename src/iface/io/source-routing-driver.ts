@@ -4,6 +4,7 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { netlinkProcess } from '../../sys/sockets/netlink-process.ts';
+import { ciliumRules } from '../cilium-rules.ts';
 import { type HairpinSettings, hairpinPaths } from '../hairpin-paths.ts';
 import { type HostView, hasLbdTag } from '../host/nic-selection.ts';
 import type { KernelChanges } from '../host/observed.ts';
@@ -11,7 +12,6 @@ import { RepairBackoff } from '../layer2/repair-backoff.ts';
 import { NO_DROPS } from '../netfilter/free-address-table.ts';
 import { ANCHOR_IP } from '../programming/anchor.ts';
 import {
-  ciliumProxyRules,
   markedNics,
   markPaths,
   markRules,
@@ -309,7 +309,7 @@ export class SourceRoutingDriver {
     const marked = markPaths(await this.#routerMacs.follow(paths), markMask, used);
     this.#usedMarks = new Map([...used, ...usedMarks(markRules(marked))]);
     await this.#options.marks?.driver.update(marked);
-    return [...(hasCilium === true ? ciliumProxyRules(marked) : []), ...markRules(marked)];
+    return [...markRules(marked), ...(hasCilium === true ? ciliumRules(marked) : [])];
   }
 
   #report(applied: readonly SourceRequest[], isRepair: boolean): void {

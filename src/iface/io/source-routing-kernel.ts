@@ -2,6 +2,7 @@ import { errorText } from '../../lib/errors.ts';
 import { formatPrefix } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Datagram, RawSocket } from '../../sys/sockets/socket.ts';
+import { isCiliumRule } from '../cilium-rules.ts';
 import { decodeDatagram, type NetlinkMessage } from '../netlink/netlink-codec.ts';
 import { errnoName, RT_TABLE_UNSPEC } from '../netlink/netlink-constants.ts';
 import { encodeDumpRoutes } from '../netlink/netlink-requests.ts';
@@ -145,7 +146,7 @@ function removerOf(
 }
 
 function isOurs(rule: KernelRule): boolean {
-  return isOwnRule(rule) || isMarkRule(rule) || isBypassRule(rule);
+  return isOwnRule(rule) || isMarkRule(rule) || isCiliumRule(rule) || isBypassRule(rule);
 }
 
 function toOwnRoutes(route: KernelRoute): readonly SourceRoute[] {

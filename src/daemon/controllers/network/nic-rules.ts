@@ -24,9 +24,14 @@ export function nicRules(config: Config, clusterNetworks: readonly ClusterNetwor
       ...(pool.layer2 !== undefined && { isLayer2: true }),
     })),
     vipNetworks: merged(pools.flatMap((pool) => vipNetworksOf(pool, config))).map((rule) => {
+      const { subnet } = rule;
+      if (subnet === undefined) return rule;
+      const poolRanges = pools
+        .flatMap(({ ranges }) => ranges)
+        .filter(({ first }) => prefixContains(subnet, first));
       // The routing rules for replies from such a subnet would capture the traffic of pods.
-      const conflict = rule.subnet && clusterOverlap(rule.subnet, clusterNetworks);
-      return conflict === undefined ? rule : { ...rule, conflict };
+      const conflict = clusterOverlap(subnet, clusterNetworks);
+      return { ...rule, poolRanges, ...(conflict !== undefined && { conflict }) };
     }),
   };
 }

@@ -1,4 +1,8 @@
+import { isKernelAtLeast } from '../../../lib/kernel-release.ts';
 import type { AgentSettings } from './agent-settings.ts';
+
+/** The first version of Linux with tcx. */
+export const MIN_KERNEL = { major: 6, minor: 6 };
 
 export const NO_CILIUM = 'Cilium does not run on this host';
 
@@ -15,8 +19,7 @@ export function loadFailureText(
   error: { readonly code: string; readonly message: string },
   kernelRelease: string,
 ): string {
-  const [major = 0, minor = 0] = kernelRelease.split('.').map((part) => Number.parseInt(part, 10));
-  if (major < 6 || (major === 6 && minor < 6))
+  if (!isKernelAtLeast(kernelRelease, MIN_KERNEL))
     return `it needs Linux 6.6 or later, and this host runs ${kernelRelease}`;
   return error.code === 'EPERM'
     ? 'the helper lacks the privilege to load it: lbd-ebpf@.service needs CAP_BPF, CAP_NET_ADMIN and the bpf system call'

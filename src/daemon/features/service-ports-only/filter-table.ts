@@ -13,6 +13,7 @@
  * `closed-nic-table.ts` adds the chains for NICs on which the host has no address.
  */
 
+import { CILIUM_PROXY_MARK } from '../../../iface/cilium-rules.ts';
 import {
   NF_ACCEPT,
   NF_DROP,
@@ -51,7 +52,6 @@ import {
   portKey,
   STATE_NEW,
 } from '../../../iface/netfilter/passing-rules.ts';
-import { CILIUM_PROXY_MARK } from '../../../iface/reply-marks.ts';
 import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import {
   BACKEND_SET,

@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { addCiliumLink } from '../../support/cilium-lab.ts';
 import { ReturnPathLab } from '../../support/return-path-lab.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { DMZ, dmzPool } from '../../support/vip-network-lab.ts';
 import { waitFor } from '../../support/wait.ts';
+import { waitForEqual } from '../../support/wait-equal.ts';
 
 const POOL = dmzPool({ wire: 'separate' });
 const CONF = '/proc/sys/net/ipv4/conf';
@@ -58,7 +60,7 @@ test("Cilium's transparent proxy serves a closed NIC under every rp_filter", { s
   assert.doesNotMatch(await lab.sh('ip rule; nft list ruleset'), /^(8|10):|Cilium|backend/m);
   assert.equal(await lab.network.get(DMZ.v4.vip), '', "src_valid_mark breaks the proxy without lbd's rule");
 
-  await lab.h1.ipBatch(['link add cilium_host type veth peer name cilium_net']);
+  await addCiliumLink(lab.h1);
   for (const mode of [2, 0, 1]) {
     await setRpFilter(mode);
     await prints(`cat ${CONF}/eth1/src_valid_mark`, mode === 0 ? '0' : '1');
@@ -82,4 +84,23 @@ test("Cilium's transparent proxy serves a closed NIC under every rp_filter", { s
   await prints(`cat ${CONF}/eth1/src_valid_mark`, '0');
   await lab.lbd.stop('SIGINT');
   assert.deepEqual((await lab.sh('ip rule')).match(/^\d+/gm), ['0', '9', '32766', '32767']);
+});
+
+test("Cilium's route lookups for replies find the NIC of a VIP network", { skip: SKIP }, async () => {
+  await using lab = await ReturnPathLab.start();
+  // Unlike bpf_fib_lookup(), `ip route get` checks the source. So the filter is off, and the VIPs are those of another host.
+  await lab.sh(`echo 0 | tee ${CONF}/*/rp_filter`);
+  const nicsFor = (...lookups: readonly string[]) =>
+    Promise.all(lookups.map(async (lookup) => /dev (\w+)/.exec(await lab.sh(`ip route get ${lookup}`))?.[1]));
+  const replies = () =>
+    nicsFor('198.51.100.77 from 203.0.113.29 iif eth1', '2001:db8:77::1 from 2001:db8:5::2f iif eth1');
+  await lab.startLbd(POOL);
+  assert.deepEqual(await replies(), ['eth0', 'eth0']);
+  await addCiliumLink(lab.h1);
+  await waitForEqual(replies, ['eth1', 'eth1'], 'the routes of replies');
+  assert.deepEqual(
+    await nicsFor(`${lab.h2.ip} from ${DMZ.v4.onLink} iif eth1`, `${lab.h2.ip} from ${DMZ.v4.vip}`),
+    ['eth0', 'eth0'],
+    "a client's packet and the host's own packet still take specific routes",
+  );
 });
