@@ -69,8 +69,12 @@ describe('the eBPF helper under the real systemd', { skip: SKIP }, () => {
   const setKey = () => node.writeFile(DROP_IN, '[ebpf]\nenabled = true\n');
   const show = async (unit: string, property: string) =>
     (await node.type(`systemctl show --value -p ${property} ${unit}`)).trim();
-  const untilState = (state: string) =>
-    waitForEqual(async () => (await node.status()).ebpf?.state, state, `the program to be ${state}`);
+  const untilUnavailable = () =>
+    waitForEqual(
+      async () => (await node.status()).ebpf?.state,
+      'unavailable',
+      'the program to be unavailable',
+    );
 
   async function configure(): Promise<void> {
     await node.writeFile('/etc/lbd.toml', TOML);
@@ -123,7 +127,7 @@ describe('the eBPF helper under the real systemd', { skip: SKIP }, () => {
   test("the key attaches the program, from a private drop-in and once the agent's socket appears", async () => {
     await setKey();
     await node.type('chown -R lbd:lbd /etc/lbd.d; chmod -R o= /etc/lbd.d; systemctl reload lbd');
-    await untilState('unavailable');
+    await untilUnavailable();
     await startAgent();
     await attached();
   });
@@ -176,7 +180,7 @@ describe('the eBPF helper under the real systemd', { skip: SKIP }, () => {
   ] as const) {
     test(`lbd starts and is ready for a rollout if the socket ${what}`, async () => {
       await node.type(`systemctl stop lbd lbd-ebpf.socket; ${cause}; systemctl start lbd`);
-      await untilState('unavailable');
+      await untilUnavailable();
       const blockers = async () => {
         const ready = await node.type('curl -sf --unix-socket /run/lbd/lbd.sock http://localhost/v1/ready');
         return JSON.parse(ready).reasons;
