@@ -22,7 +22,7 @@ const CONNECTIONS = { keyBytes: 40, valueBytes: 12 };
 /** In the order of `enum map`. */
 export const MAP_SPECS = {
   clocks: { name: 'lbd_clocks', type: 'array', keyBytes: 4, valueBytes: 4, maxEntries: 2 },
-  ports: { name: 'lbd_ports', type: 'hash', keyBytes: PORT_KEY_BYTES, ...SETTINGS, valueBytes: 8 },
+  ports: { name: 'lbd_ports', type: 'hash', keyBytes: PORT_KEY_BYTES, ...SETTINGS, valueBytes: 12 },
   sources: { name: 'lbd_sources', type: 'trie', keyBytes: 4 + PORT_KEY_BYTES + 16, ...SETTINGS },
   movedVips: { name: 'lbd_moved_vips', type: 'hash', keyBytes: PORT_KEY_BYTES + 4, ...SETTINGS },
   redirects: { name: 'lbd_redirects', type: 'hash', keyBytes: PORT_KEY_BYTES, ...SETTINGS },
@@ -35,6 +35,8 @@ export const CLOCKS = { now: words(0), overflowedAt: words(1) };
 const PATHS = ['cilium', 'forwarded', 'redirected'] as const;
 const FORWARDS_FROM_CLIENTS = 1;
 const FORWARDS_FROM_HOSTS = 2;
+/** Another host is the VIP's owner. Only the helper reads this flag. */
+const IS_ELSEWHERE = 4;
 
 /** Encodes 32-bit numbers in host order. */
 export function words(...values: readonly number[]): Uint8Array {
@@ -79,6 +81,12 @@ export type VipPlace = {
   readonly owner?: 'self' | 'other' | undefined;
 };
 
+/** `arrivedAtS`: when the VIP last moved here from another host, or 0. */
+export function decodePort(value: Uint8Array) {
+  const reader = new ByteReader(value);
+  return { flags: reader.u32Host(), addedAtS: reader.u32Host(), arrivedAtS: reader.u32Host() };
+}
+
 /**
  * The next value of a port. Cilium may have connections that are older than the port's entry, and forwarding those could reset them.
  * So the gate forwards unknown packets only from senders that cannot be sending such a connection:
@@ -93,12 +101,12 @@ export function nextPortValue(
   { isHeld, owner }: VipPlace,
   nowS: number,
 ): Uint8Array {
-  const addedAtS = old === undefined ? nowS : firstWord(old.subarray(4));
-  let flags = firstWord(old);
-  if (owner === 'other' || (old === undefined && !isHeld)) flags |= FORWARDS_FROM_CLIENTS;
-  if ((flags !== 0 && owner === 'self') || nowS - addedAtS > MAX_IDLE_S)
-    flags = FORWARDS_FROM_CLIENTS | FORWARDS_FROM_HOSTS;
-  return words(flags, addedAtS);
+  let { flags, addedAtS, arrivedAtS } = decodePort(old ?? words(isHeld ? 0 : FORWARDS_FROM_CLIENTS, nowS, 0));
+  if (owner === 'other') flags |= FORWARDS_FROM_CLIENTS | IS_ELSEWHERE;
+  if (owner === 'self' && flags & IS_ELSEWHERE) [flags, arrivedAtS] = [flags & ~IS_ELSEWHERE, nowS];
+  if ((owner === 'self' && flags !== 0) || nowS - addedAtS > MAX_IDLE_S)
+    flags |= FORWARDS_FROM_CLIENTS | FORWARDS_FROM_HOSTS;
+  return words(flags, addedAtS, arrivedAtS);
 }
 
 function addressOf(ip: Ip | undefined): Uint8Array {

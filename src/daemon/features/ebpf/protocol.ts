@@ -47,7 +47,7 @@ export type TrackedPorts = NonNullable<HelperRequest['tracked']>;
 export type ConnectionCounts = {
   /** The connections that this host serves and that have sent a packet recently. */
   readonly served: number;
-  /** The forwarded and redirected connections, which Cilium would reset without the gate. */
+  /** The forwarded and redirected connections, which Cilium would reset without the gate. A port whose VIP has just arrived counts as one. */
   readonly dependent: number;
 };
 

@@ -297,3 +297,14 @@ test('count() finds the connections that a drain waits for, and those that depen
   send(1, ACK);
   assert.deepEqual(counts(), { served: 1, dependent: 1 });
 });
+
+test('for a while after a VIP has arrived, connections that have not sent a packet may depend on the gate', (t) => {
+  const { state, track, counts } = host(t, 'v4', { owner: 'other' });
+  assert.equal(counts().dependent, 0);
+  track({ owner: 'self' });
+  state.setTime(START_S + MAX_SILENCE_S);
+  track({ owner: 'self' });
+  assert.ok(counts().dependent > 0);
+  state.setTime(START_S + MAX_SILENCE_S + 1);
+  assert.equal(counts().dependent, 0);
+});

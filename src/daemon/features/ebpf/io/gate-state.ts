@@ -5,6 +5,7 @@ import { EbpfMap } from '../../../../sys/ebpf.ts';
 import {
   CLOCKS,
   decodeConnection,
+  decodePort,
   FIRST_CREDIT,
   firstWord,
   MAP_SPECS,
@@ -100,6 +101,11 @@ export class GateState {
         if (map === this.#byName.established && idleS <= MAX_SILENCE_S && servedVips.has(vipOfKey(key)))
           counts.served += 1;
       });
+    // A connection that has been idle since its VIP arrived has no entry yet.
+    yield* eachInSteps(this.#byName.ports.entries(), ([, value]) => {
+      const { arrivedAtS } = decodePort(value);
+      if (arrivedAtS !== 0 && this.#nowS - arrivedAtS <= MAX_SILENCE_S) counts.dependent += 1;
+    });
     return counts;
   }
 

@@ -72,6 +72,8 @@ export class Helper {
     if (state !== undefined && nowS - this.#expiredAtS >= EXPIRE_EVERY_S && !request.redirects?.length) {
       this.#expiredAtS = nowS;
       yield* state.expire();
+      // The flags of ports depend on the time, too.
+      state.apply({ tracked: this.#wanted.tracked });
     }
     return {
       agent: this.#agent,

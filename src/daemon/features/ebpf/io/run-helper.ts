@@ -58,6 +58,10 @@ export async function runHelper(configFile: string): Promise<void> {
 
 function whyForbidden(configFile: string): string | undefined {
   const loaded = loadConfig(configFile);
-  if (!loaded.ok) return `the helper cannot load ${configFile}; run "lbctl config check"`;
+  if (!loaded.ok) {
+    // Name only the file: a problem's text may quote what the daemon must not read.
+    const file = loaded.error.find(({ severity }) => severity === 'error')?.file ?? configFile;
+    return `the helper cannot load ${file}, which must be valid and readable by the group lbd`;
+  }
   return loaded.value.config.usesEbpf ? undefined : `[ebpf] enabled is not true in ${configFile}`;
 }
