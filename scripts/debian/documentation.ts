@@ -29,7 +29,7 @@ export function packagedPages(root: string): readonly PackagedPage[] {
     const path = placeOf(source);
     if (!source.endsWith('.md')) return { path, content: readFileSync(join(root, source)) };
     const content = readFileSync(join(root, source), 'utf8').replaceAll(
-      /\[([^\]]*)\]\((?!\w+:|#)([^)\s#]+)(#[^)\s]*)?\)/g,
+      /\[((?:[^[\]]|\[[^[\]]*\])*)\]\((?!\w+:|#)([^)\s#]+)(#[^)\s]*)?\)/g,
       (_link, label: string, target: string, anchor = '') => {
         const file = normalize(join(dirname(source), target));
         const isPackaged = sources.includes(file) || file.endsWith('/');
