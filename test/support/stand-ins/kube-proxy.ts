@@ -2,6 +2,7 @@ import { KubeProxies, type ProxyMode } from '../kube-proxy.ts';
 import type { Minor } from '../kubernetes-programs.ts';
 import type { LabHost } from '../lab/lab-host.ts';
 import { favoured } from '../lab/lab-process.ts';
+import { CiliumNode } from './cilium/cilium-node.ts';
 import { iptablesJumps, iptablesRules } from './kube-proxy-iptables.ts';
 
 /**
@@ -42,6 +43,7 @@ type Family = 'v4' | 'v6';
 export class Nodes {
   readonly #hosts: readonly LabHost[];
   #proxies: KubeProxies | undefined;
+  #cilium: readonly CiliumNode[] | undefined;
   #hasIptables = false;
 
   private constructor(hosts: readonly LabHost[]) {
@@ -60,6 +62,20 @@ export class Nodes {
     return nodes;
   }
 
+  /** The same with a stand-in for Cilium in place of kube-proxy. It has no NodePorts. */
+  static async startWithCilium(hosts: readonly LabHost[]): Promise<Nodes> {
+    const nodes = new Nodes(hosts);
+    nodes.#cilium = await Promise.all(hosts.map((host) => CiliumNode.start(host)));
+    await Promise.all(hosts.map((host, index) => nodes.#startPod(host, index + 1)));
+    return nodes;
+  }
+
+  cilium(host: LabHost): CiliumNode {
+    const node = this.#cilium?.find((each) => each.host === host);
+    if (node === undefined) throw new Error(`${host.name} has no stand-in for Cilium`);
+    return node;
+  }
+
   /** Throws without real ones. */
   get proxies(): KubeProxies {
     if (this.#proxies === undefined) throw new Error('these nodes have no real kube-proxy');
@@ -71,6 +87,18 @@ export class Nodes {
    */
   async serve(addresses: Readonly<Record<string, Policy>>, more: ServiceRules = {}): Promise<void> {
     const all = Object.entries(addresses);
+    if (this.#cilium !== undefined) {
+      for (const [index, node] of this.#cilium.entries())
+        await node.serve(
+          all.map(([ip, policy]) => ({
+            ip,
+            pods: this.#podsOf(ip, policy, index + 1),
+            localPod: podOf(ip, index + 1),
+            sourceRange: more.sourceRanges?.[ip],
+          })),
+        );
+      return;
+    }
     if (this.#proxies !== undefined) {
       for (const [ip, policy] of all) {
         const pods = new Map(this.#hosts.map((host, index) => [host, podOf(ip, index + 1)]));
@@ -248,6 +276,6 @@ export class Nodes {
 }
 
 /** The pod of a host, in the family of `ip`. */
-function podOf(ip: string, number: number): string {
+export function podOf(ip: string, number: number): string {
   return ip.includes(':') ? `fd24:${number}::2` : `10.244.${number}.2`;
 }

@@ -1,0 +1,79 @@
+import { fileURLToPath } from 'node:url';
+import { addCiliumLink } from '../../cilium-lab.ts';
+import type { LabHost } from '../../lab/lab-host.ts';
+import type { LabProcess } from '../../lab/lab-process.ts';
+import { type AgentOptions, CiliumAgent } from '../cilium-agent.ts';
+import type { Backend, Command, Frontend } from './datapath-program.ts';
+import { HelperSocket } from './helper-socket.ts';
+
+const PROGRAM = fileURLToPath(new URL('datapath-program.ts', import.meta.url));
+
+/** The hosts of a lab share /run, but each needs its own sockets there. */
+const OWN_RUN = `own=$(mktemp -d /etc/run.XXXXXX)
+  mount -t tmpfs -o mode=755 run $own
+  for folder in lab lbd; do mkdir $own/$folder; mount --rbind /run/$folder $own/$folder; done
+  mount --no-mtab --move $own /run`;
+
+export type CiliumService = Omit<Frontend, 'backends'> & {
+  readonly pods: readonly string[];
+  /** This node's pod, in the family of the VIP. */
+  readonly localPod: string;
+};
+
+/** A host on which Cilium replaces kube-proxy: the datapath on all NICs, the agent's API, and lbd-ebpf.socket. */
+export class CiliumNode {
+  readonly host: LabHost;
+  readonly agent: CiliumAgent;
+  readonly helperSocket: HelperSocket;
+  readonly #datapath: LabProcess;
+  #commands = 0;
+
+  private constructor(host: LabHost, agent: CiliumAgent, datapath: LabProcess) {
+    this.host = host;
+    this.agent = agent;
+    this.helperSocket = new HelperSocket(host);
+    this.#datapath = datapath;
+  }
+
+  /** Call it after each boot, before the host gets its pods. */
+  static async start(host: LabHost): Promise<CiliumNode> {
+    await host.run(['sh', '-ec', OWN_RUN]);
+    const devices = nicsOf(host);
+    const datapath = await host.spawn([process.execPath, PROGRAM]);
+    const node = new CiliumNode(host, await CiliumAgent.start(host, { devices }), datapath);
+    await Promise.all([node.#send({ devices }), node.helperSocket.start()]);
+    await addCiliumLink(host);
+    return node;
+  }
+
+  /** Replaces all Services. Connections keep their pods. */
+  serve(services: readonly CiliumService[]): Promise<void> {
+    const nic = this.host.plan.nics.find(({ segment }) => segment === 'lan')?.name ?? 'eth0';
+    const frontends = services.map(({ pods, localPod, ...frontend }) => {
+      // As with a tunnel, SNAT uses the pods' gateway address. So its ports never collide with those that netfilter chooses.
+      const snat = { source: localPod.replace(/\d+$/, '1'), nic };
+      return {
+        ...frontend,
+        backends: pods.map((pod): Backend => (pod === localPod ? { pod } : { pod, snat })),
+      };
+    });
+    return this.#send({ frontends });
+  }
+
+  /** Attaches new programs at the tail, and keeps the connections. Of the options, only `devices` changes the datapath. */
+  async restartAgent({ devices = nicsOf(this.host), ...options }: AgentOptions = {}): Promise<void> {
+    await this.agent.stop();
+    await this.#send({ devices });
+    await this.agent.restart({ devices, ...options });
+  }
+
+  async #send(command: Omit<Command, 'id'>): Promise<void> {
+    const id = ++this.#commands;
+    this.#datapath.write(`${JSON.stringify({ id, ...command })}\n`);
+    await this.#datapath.waitForLine((line) => line === `done ${id}`);
+  }
+}
+
+function nicsOf(host: LabHost): readonly string[] {
+  return host.plan.nics.map(({ name }) => name);
+}
