@@ -83,11 +83,12 @@ function rankingOf(ip: string): readonly string[] {
 export type Setup = { readonly topology: Topology; readonly arm: Arm; readonly timing: Timing };
 
 export function tomlOf({ topology, arm, timing }: Setup, seeds: readonly string[], routerIp: string): string {
-  const { nics, vips: networks, isRouted, wire } = topology;
+  const { nics, vips: networks, isRouted, wire, hasCilium } = topology;
   const interfaces = nics.flatMap((network, index) => (networks.includes(network) ? `eth${index}` : []));
   const local = networks.length > 1 ? [`interfaces = ${JSON.stringify(interfaces)}`] : [];
   const tables = {
     ...arm.tables,
+    ...(hasCilium && { ebpf: [`enabled = ${arm.usesEbpf}`] }),
     local: [...(arm.tables['local'] ?? []), ...local],
     gossip: [`seeds = ${JSON.stringify(seeds)}`, 'insecure = true', timing.timers],
   };

@@ -4,6 +4,7 @@ import { ROUTER_SYSCTLS, Witness } from '../bgp/bgp-witness.ts';
 import { aliveMembers, Cluster } from '../cluster.ts';
 import type { LabHost } from '../lab/lab-host.ts';
 import type { DropOptions } from '../lab/lab-segment.ts';
+import { confinedBinary } from '../stand-ins/cilium/helper-socket.ts';
 import { ServiceManager } from '../stand-ins/service-manager.ts';
 import { unixRequest } from '../unix-http.ts';
 import { VipNetworkLab } from '../vip-network-lab.ts';
@@ -147,6 +148,8 @@ export class HarmLab {
   async recovered(): Promise<void> {
     await this.#controlPlane.settled();
     await this.#untilAllHosts('all members to be alive', (status) => aliveMembers(status).length === 3);
+    if (this.topology.hasCilium && this.#setup.arm.usesEbpf)
+      await this.#untilAllHosts('the eBPF program', ({ ebpf }) => ebpf?.state === 'attached');
     if (this.#router !== undefined) await this.#untilRoutesAreBack(this.#router);
     else for (const { ip } of this.vips) await this.#cluster.ownerOf(ip);
   }
@@ -177,14 +180,15 @@ export class HarmLab {
 
   #startNode(node: WorkerNode): Promise<void> {
     const others = this.#nodes.filter((other) => other !== node);
-    return node.start(others, this.#cluster.lab.apiServer.host.ip);
+    return node.start(others, this.#cluster.lab.apiServer.host.ip, this.topology.hasCilium);
   }
 
   async #startLbd(host: LabHost, uptimeS?: number): Promise<void> {
     const { lab } = this.#cluster;
     const seeds = this.#cluster.others(host).map(({ ip }) => ip);
     const toml = tomlOf(this.#setup, seeds, lab.host('router').ip);
-    this.#daemons.set(host, await ServiceManager.start(lab, host, toml, undefined, uptimeS));
+    const binary = this.topology.hasCilium && (await confinedBinary(host));
+    this.#daemons.set(host, await ServiceManager.start(lab, host, toml, binary, uptimeS));
   }
 
   async #untilRoutesAreBack(router: Witness): Promise<void> {

@@ -14,6 +14,8 @@ export type Topology = {
   readonly isRouted?: true;
   /** The VIPs are on a VIP network, and the client is behind a router: see `VipNetworkLab`. */
   readonly wire?: 'shared' | 'separate';
+  /** A stand-in for Cilium replaces kube-proxy. */
+  readonly hasCilium?: true;
 };
 
 export const TOPOLOGIES = {
@@ -23,6 +25,7 @@ export const TOPOLOGIES = {
   routed: { nics: ['lan'], vips: ['lan'], isRouted: true },
   'second-subnet': { nics: ['lan'], vips: ['lan'], wire: 'shared' },
   'no-address': { nics: ['lan', 'dmz'], vips: ['dmz'], wire: 'separate' },
+  cilium: { nics: ['lan'], vips: ['lan'], hasCilium: true },
 } as const satisfies Record<string, Topology>;
 
 /**
@@ -75,11 +78,13 @@ export type Arm = {
   readonly tables: Readonly<Record<string, readonly string[]>>;
   /** Whether the pools of routed VIPs have `prefer_nodes`. Without it, all nodes advertise. */
   readonly prefersNodes: boolean;
+  /** `[ebpf] enabled`, where Cilium replaces kube-proxy. */
+  readonly usesEbpf: boolean;
 };
 
-/** The two configurations that are compared. `defaults` has the port filter, because `lbctl setup` proposes it. */
+/** The two configurations that are compared. `defaults` has the port filter and the eBPF program, because `lbctl setup` proposes them. */
 export const ARMS = {
-  defaults: { tables: { firewall: ['service_ports_only = true'] }, prefersNodes: true },
+  defaults: { tables: { firewall: ['service_ports_only = true'] }, prefersNodes: true, usesEbpf: true },
   off: {
     tables: {
       dead_nodes: ['enabled = false'],
@@ -87,6 +92,7 @@ export const ARMS = {
       virtual: ['relay_mtu_errors = false'],
     },
     prefersNodes: false,
+    usesEbpf: false,
   },
 } as const satisfies Record<string, Arm>;
 

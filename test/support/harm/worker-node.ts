@@ -3,14 +3,18 @@ import type { LabHost } from '../lab/lab-host.ts';
 import { favoured } from '../lab/lab-process.ts';
 import { labTimeMs } from '../lab/lab-time.ts';
 import { addressOf } from '../lab/lab-topology.ts';
+import { CiliumNode } from '../stand-ins/cilium/cilium-node.ts';
 import { POD_SLOTS, type Vip } from './traffic.ts';
 
-/** What Kubernetes runs on one host of the fault matrix: stand-ins for kubelet, the CNI and kube-proxy, and one pod. */
+/** What Kubernetes runs on one host of the fault matrix: stand-ins for kubelet, the CNI and kube-proxy or Cilium, and one pod. */
 
 const METRICS_FILE = '/etc/kube-proxy-metrics';
 const METRICS = `require('node:http')
   .createServer((_, response) => response.end(require('node:fs').readFileSync('${METRICS_FILE}')))
   .listen(10249, '127.0.0.1', () => console.log('listening'))`;
+
+/** After a boot, lbd waits for cilium-health's port. */
+const CILIUM_HEALTH = `require('node:http').createServer().listen(4240, () => console.log('listening'))`;
 
 /** Answers by TCP and UDP with its node, and the client's address and port as it sees them. */
 const POD = `const node = require('node:os').hostname();
@@ -40,6 +44,7 @@ export class WorkerNode {
   isRunning = false;
   readonly #podNet: string;
   #boots = 0;
+  #cilium: CiliumNode | undefined;
   /** The endpoints in kube-proxy's rules. */
   #proxied: readonly Endpoint[] | undefined;
 
@@ -65,9 +70,13 @@ export class WorkerNode {
   }
 
   /** Pings stand in for kubelet's requests, so that a fault of the network reaches Kubernetes as it would in a real cluster. */
-  async start(others: readonly WorkerNode[], apiServerIp: string): Promise<void> {
+  async start(others: readonly WorkerNode[], apiServerIp: string, hasCilium = false): Promise<void> {
+    if (hasCilium) this.#cilium = await CiliumNode.start(this.host);
     await this.host.writeFile(METRICS_FILE, metrics(0, 0));
-    await Promise.all([this.#startPod(others), this.#serve([process.execPath, '-e', METRICS])]);
+    await Promise.all([
+      this.#startPod(others),
+      this.#serve([process.execPath, '-e', hasCilium ? CILIUM_HEALTH : METRICS]),
+    ]);
     const kubelet = await this.host.spawn(['ping', '-n', '-i', '0.25', apiServerIp]);
     kubelet.onLine((line) => {
       if (line.includes('bytes from')) this.heardAtMs = labTimeMs();
@@ -79,8 +88,38 @@ export class WorkerNode {
     return JSON.stringify(endpoints) === JSON.stringify(this.#proxied);
   }
 
-  /** Writes kube-proxy's rules. Like kube-proxy, it deletes the UDP flows to former endpoints, and leaves TCP connections alone. */
   async sync(vips: readonly Vip[], endpoints: readonly Endpoint[], changedAtMs: number): Promise<void> {
+    if (this.#cilium === undefined) await this.#syncKubeProxy(vips, endpoints, changedAtMs);
+    else await this.#syncCilium(this.#cilium, vips, endpoints);
+    this.#proxied = endpoints;
+  }
+
+  async #syncCilium(cilium: CiliumNode, vips: readonly Vip[], endpoints: readonly Endpoint[]): Promise<void> {
+    await cilium.serve(
+      vips.map((vip) => ({
+        ip: vip.ip,
+        pods: slotsOf(vip.policy, endpoints, this.host.name),
+        localPod: this.podIp,
+        selectsByPort: true,
+      })),
+    );
+    // For lbd's test after a boot. Cilium translates the host's own connections in connect().
+    const nodePorts = vips.map((_, index) => nodePortOf(index));
+    await this.host.run(['nft', '-f', '-'], {
+      stdin: `table ip socket-lb
+        delete table ip socket-lb
+        table ip socket-lb {
+          chain output { type nat hook output priority -100; tcp dport { ${nodePorts} } dnat to ${this.podIp}:8080; }
+        }`,
+    });
+  }
+
+  /** Writes kube-proxy's rules. Like kube-proxy, it deletes the UDP flows to former endpoints, and leaves TCP connections alone. */
+  async #syncKubeProxy(
+    vips: readonly Vip[],
+    endpoints: readonly Endpoint[],
+    changedAtMs: number,
+  ): Promise<void> {
     await this.host.run(['nft', '-f', '-'], { stdin: proxyRules(vips, endpoints, this.host.name) });
     for (const { ip } of this.#proxied ?? [])
       if (!endpoints.some((endpoint) => endpoint.ip === ip))
@@ -88,7 +127,6 @@ export class WorkerNode {
         await this.host.run(['sh', '-c', `conntrack -D -p udp --reply-src ${ip} || [ $? = 1 ]`]);
     await this.host.writeFile(`${METRICS_FILE}.new`, metrics(changedAtMs, Date.now()));
     await this.host.run(['mv', `${METRICS_FILE}.new`, METRICS_FILE]);
-    this.#proxied = endpoints;
   }
 
   async #startPod(others: readonly WorkerNode[]): Promise<void> {
@@ -127,6 +165,12 @@ function metrics(queuedAtMs: number, syncedAtMs: number): string {
 kubeproxy_sync_proxy_rules_last_timestamp_seconds ${syncedAtMs / 1_000}\n`;
 }
 
+/** The pod for each source port modulo `POD_SLOTS`. Empty if this node has none to choose. */
+function slotsOf(policy: Vip['policy'], endpoints: readonly Endpoint[], node: string): readonly string[] {
+  const pods = endpoints.filter((endpoint) => policy === 'Cluster' || endpoint.node === node);
+  return Array.from({ length: POD_SLOTS }, (_, at) => pods[at % pods.length]?.ip ?? []).flat();
+}
+
 /** As in kube-proxy's nftables mode, except that the source port selects the pod instead of a random number. */
 function proxyRules(vips: readonly Vip[], endpoints: readonly Endpoint[], node: string): string {
   const [translated, dropped]: [string[], string[]] = [[], []];
@@ -135,14 +179,10 @@ function proxyRules(vips: readonly Vip[], endpoints: readonly Endpoint[], node: 
       `ip daddr ${ip} meta l4proto { tcp, udp } th dport 80`,
       `fib daddr type local tcp dport ${nodePortOf(index)}`,
     ];
-    const pods = endpoints.filter((endpoint) => policy === 'Cluster' || endpoint.node === node);
-    const slots = Array.from(
-      { length: POD_SLOTS },
-      (_, at) => `${at} : ${pods[at % pods.length]?.ip} . 8080`,
-    );
+    const slots = slotsOf(policy, endpoints, node).map((pod, at) => `${at} : ${pod} . 8080`);
     const mark = policy === 'Cluster' ? 'meta mark set meta mark | 0x4000' : '';
     for (const match of matches)
-      if (pods.length === 0) dropped.push(`ct state new ${match} drop`);
+      if (slots.length === 0) dropped.push(`ct state new ${match} drop`);
       else
         translated.push(
           `${match} ${mark} dnat ip to th sport & ${POD_SLOTS - 1} map { ${slots.join(', ')} }`,
