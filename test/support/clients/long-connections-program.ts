@@ -3,9 +3,9 @@ import { createInterface } from 'node:readline';
 import { labTimeMs } from '../lab/lab-time.ts';
 
 /**
- * A program for a host of the lab: `node long-connections-program.ts <ip> <connections>`. Each connection sends a byte, waits for its
- * echo, and sends the next one. It prints `connected` when all have had an echo. Each line of its input is a `Question`, which it answers
- * with a line `<id> <Report[]>`.
+ * A program for a host of the lab: `node long-connections-program.ts <ip>,... <connections> [idle]`. Each connection sends a byte, waits
+ * for its echo, and sends the next one: with `idle`, only for a question. It prints `connected` when all have had an echo. Each line of its
+ * input is a `Question`, which it answers with a line `<id> <Report[]>`.
  */
 
 /** Answered when at least `ended` connections have ended and at most `hanging` have no fresh echo, or after `withinMs`. */
@@ -26,11 +26,14 @@ export type Report = {
 
 type State = { endedBy?: string; sent: number; echoed: number; heardAt: number; longestMs: number };
 
-const [ip = '', count = '1'] = process.argv.slice(2);
+const [ips = '', count = '1', pace] = process.argv.slice(2);
 const PAUSE_MS = 40;
 const POLL_MS = 10;
 
-function open(): Promise<State> {
+/** The next send of each idle connection. */
+const postponed: (() => void)[] = [];
+
+function open(ip: string): Promise<State> {
   return new Promise((resolve, reject) => {
     const socket = connect({ host: ip, port: 80, noDelay: true });
     const state: State = { sent: 0, echoed: 0, heardAt: labTimeMs(), longestMs: 0 };
@@ -52,7 +55,8 @@ function open(): Promise<State> {
       state.longestMs = Math.max(state.longestMs, now - state.heardAt);
       state.heardAt = now;
       resolve(state);
-      setTimeout(send, PAUSE_MS);
+      if (pace === 'idle') postponed.push(send);
+      else setTimeout(send, PAUSE_MS);
     });
   });
 }
@@ -60,6 +64,7 @@ function open(): Promise<State> {
 function answer(states: readonly State[], { id, ended, hanging, withinMs }: Question): void {
   const deadline = labTimeMs() + withinMs;
   const sentBefore = states.map(({ sent }) => sent);
+  for (const send of postponed.splice(0)) send();
   const poll = (): void => {
     const now = labTimeMs();
     const reports = states.map(
@@ -79,6 +84,8 @@ function answer(states: readonly State[], { id, ended, hanging, withinMs }: Ques
   poll();
 }
 
-const states = await Promise.all(Array.from({ length: Number(count) }, open));
+const states = await Promise.all(
+  ips.split(',').flatMap((ip) => Array.from({ length: Number(count) }, () => open(ip))),
+);
 process.stdout.write('connected\n');
 for await (const line of createInterface({ input: process.stdin })) answer(states, JSON.parse(line));

@@ -23,7 +23,7 @@ export type Outcome = {
 /** How many connections do not survive. Default: none. */
 export type Losses = Partial<Pick<Outcome, 'ended' | 'hanging'>>;
 
-/** Connections from a host of the lab that stay open and are never idle for long. */
+/** Connections from a host of the lab that stay open. */
 export class LongConnections {
   readonly #program: LabProcess;
   #asked = 0;
@@ -32,9 +32,16 @@ export class LongConnections {
     this.#program = program;
   }
 
-  /** Resolves when all have had an echo. */
-  static async open(client: Pick<LabHost, 'spawn'>, ip: string, count: number): Promise<LongConnections> {
-    const program = await client.spawn(favoured([process.execPath, PROGRAM, ip, String(count)]));
+  /** Opens `count` to each IP, and resolves when all have had an echo. Idle ones send nothing until the next `roundTrip()`. */
+  static async open(
+    client: Pick<LabHost, 'spawn'>,
+    ips: string | readonly string[],
+    count: number,
+    pace: 'busy' | 'idle' = 'busy',
+  ): Promise<LongConnections> {
+    const program = await client.spawn(
+      favoured([process.execPath, PROGRAM, String(ips), String(count), pace]),
+    );
     await program.waitForLine(/connected/);
     return new LongConnections(program);
   }

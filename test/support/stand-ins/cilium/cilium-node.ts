@@ -47,7 +47,7 @@ export class CiliumNode {
   }
 
   /** Replaces all Services. Connections keep their pods. */
-  serve(services: readonly CiliumService[]): Promise<void> {
+  async serve(services: readonly CiliumService[]): Promise<void> {
     const nic = this.host.plan.nics.find(({ segment }) => segment === 'lan')?.name ?? 'eth0';
     const frontends = services.map(({ pods, localPod, ...frontend }) => {
       // As with a tunnel, SNAT uses the pods' gateway address. So its ports never collide with those that netfilter chooses.
@@ -57,7 +57,7 @@ export class CiliumNode {
         backends: pods.map((pod): Backend => (pod === localPod ? { pod } : { pod, snat })),
       };
     });
-    return this.#send({ frontends });
+    await this.#send({ frontends });
   }
 
   /** Attaches new programs at the tail, and keeps the connections. Of the options, only `devices` changes the datapath. */
@@ -67,10 +67,16 @@ export class CiliumNode {
     await this.agent.restart({ devices, ...options });
   }
 
-  async #send(command: Omit<Command, 'id'>): Promise<void> {
+  /** How many programs besides the stand-in's the kernel has on the ingress of the NICs. */
+  otherPrograms(): Promise<number> {
+    return this.#send({});
+  }
+
+  async #send(command: Omit<Command, 'id'>): Promise<number> {
     const id = ++this.#commands;
     this.#datapath.write(`${JSON.stringify({ id, ...command })}\n`);
-    await this.#datapath.waitForLine((line) => line === `done ${id}`);
+    const answer = await this.#datapath.waitForLine((line) => line.startsWith(`${id} `));
+    return Number(answer.split(' ')[1]);
   }
 }
 

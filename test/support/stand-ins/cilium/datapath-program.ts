@@ -1,11 +1,14 @@
 import assert from 'node:assert/strict';
-import { closeSync, readFileSync } from 'node:fs';
+import { closeSync, readdirSync, readFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { type Ip, parsePrefix, writeIp } from '../../../../src/lib/ip.ts';
-import { attachProgram, EbpfMap, loadProgram } from '../../../../src/sys/ebpf.ts';
+import { attachProgram, bpf, EbpfMap, loadProgram } from '../../../../src/sys/ebpf.ts';
 import { INSTRUCTIONS } from './datapath.bpf.ts';
 
-/** A program for a host of the lab, which holds the maps and links of datapath.bpf.c. It prints `done ID` for each `Command` in its input. */
+/**
+ * A program for a host of the lab, which holds the maps and links of datapath.bpf.c. It answers each `Command` in its input
+ * with its ID and the number of other programs on the ingress of the NICs.
+ */
 
 export type Backend = {
   readonly pod: string;
@@ -29,6 +32,8 @@ export type Command = {
   readonly frontends?: readonly Frontend[];
 };
 
+const BPF_PROG_QUERY = 16;
+const BPF_TCX_INGRESS = 46;
 const SERVICE_BYTES = 328;
 const SERVICES = { type: 'hash', keyBytes: 16, valueBytes: SERVICE_BYTES, maxEntries: 256 } as const;
 /** Entries never expire. The limit is above the size of any flood in a lab. */
@@ -85,9 +90,17 @@ function attach(devices: readonly string[]): void {
   for (const link of old) closeSync(link);
 }
 
+function countPrograms(nic: string): number {
+  const outputs = Buffer.alloc(128);
+  bpf(BPF_PROG_QUERY, { 0: indexOf(nic), 4: BPF_TCX_INGRESS }, outputs);
+  return outputs.readUInt32LE(24);
+}
+
 for await (const line of createInterface({ input: process.stdin })) {
   const { id, devices, frontends }: Command = JSON.parse(line);
   if (frontends !== undefined) serve(frontends);
   if (devices !== undefined) attach(devices);
-  process.stdout.write(`done ${id}\n`);
+  const nics = readdirSync('/sys/class/net').filter((name) => name.startsWith('eth'));
+  const all = nics.reduce((sum, nic) => sum + countPrograms(nic), 0);
+  process.stdout.write(`${id} ${all - links.length / 2}\n`);
 }
