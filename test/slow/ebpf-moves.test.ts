@@ -99,14 +99,14 @@ describe('connections to VIPs that move under Cilium', { skip: SKIP }, () => {
     for (const host of lab.cluster.hosts) {
       const { helperSocket } = lab.nodes.cilium(host);
       await lab.untilStatus(host, 'a problem', ({ problems }) =>
-        problems.some(({ code }) => code.startsWith('ebpf-')),
+        problems.some(({ code }) => code?.startsWith('ebpf-')),
       );
       await assertAlive(groups, `${host.name} has missed its helper`);
       await helperSocket.start();
       await lab.untilStatus(
         host,
         'no problem',
-        ({ problems }) => !problems.some(({ code }) => code.startsWith('ebpf-')),
+        ({ problems }) => !problems.some(({ code }) => code?.startsWith('ebpf-')),
       );
       await lab.untilPrograms(host, 1);
     }

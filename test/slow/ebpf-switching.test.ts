@@ -1,4 +1,5 @@
 import { after, before, describe, test } from 'node:test';
+import { LongConnections } from '../support/clients/long-connections.ts';
 import { assertAlive, closeAll, EbpfLab, PER_VIP } from '../support/ebpf-lab.ts';
 import { SKIP } from '../support/scenario.ts';
 
@@ -53,7 +54,16 @@ describe('turning the eBPF program on and off, with busy and idle connections', 
     await closeAll(groups);
   });
 
+  test('connections that have been idle since a move survive when it is turned off', async () => {
+    await lab.moveTo(lab.h3);
+    const idle = await LongConnections.open(lab.cluster.client, lab.vips, PER_VIP, 'idle');
+    await lab.moveTo(lab.h1);
+    await lab.setEnabled(false, [lab.h1]);
+    await idle.closeAndAssert();
+  });
+
   test('forwarded connections survive when it is turned off and on again', async () => {
+    await lab.setEnabled(true);
     await lab.moveTo(lab.h3);
     const [early, late] = [await lab.connect(), await lab.connect()];
     await lab.moveTo(lab.h2);

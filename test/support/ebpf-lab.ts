@@ -100,12 +100,16 @@ export class EbpfLab {
     return host.run([...lbdCommand('lbctl', BINARY), ...args], options);
   }
 
+  async reload(host: LabHost, isEnabled: boolean): Promise<void> {
+    await host.writeFile('/etc/lbd.toml', this.#toml(host, isEnabled));
+    await this.lbctl(host, ['reload']);
+  }
+
   /** Sets or removes the key with a reload, and waits until status follows. */
   async setEnabled(isEnabled: boolean, hosts = this.cluster.hosts): Promise<void> {
     await Promise.all(
       hosts.map(async (host) => {
-        await host.writeFile('/etc/lbd.toml', this.#toml(host, isEnabled));
-        await this.lbctl(host, ['reload']);
+        await this.reload(host, isEnabled);
         await this.untilStatus(
           host,
           `enabled = ${isEnabled}`,

@@ -1,11 +1,10 @@
 import { readFile } from 'node:fs/promises';
+import { HELPER_SOCKET } from '../../../../src/daemon/features/ebpf/protocol.ts';
 import type { LabHost } from '../../lab/lab-host.ts';
 import { lbdCommand } from '../../lab/lab-lbd.ts';
 import { keepLog } from '../../lab/lab-logs.ts';
 import { favoured, type LabProcess } from '../../lab/lab-process.ts';
 import { BINARY } from '../../scenario.ts';
-
-export const HELPER_SOCKET = '/run/lbd-ebpf.sock';
 
 /** Runs its arguments for each connection, as a socket unit with Accept=yes and StandardInput=socket does. */
 const ACCEPTOR = `
