@@ -101,5 +101,6 @@ describe('a dead node under Cilium', { skip: SKIP }, () => {
     await lab.untilAnswering(open, 'h1 h2 timeout');
     await lab.untilState(lab.h1, 'detaching');
     await closeAll(groups);
+    await lab.untilPrograms(lab.h1, 0);
   });
 });

@@ -94,20 +94,13 @@ describe('connections to VIPs that move under Cilium', { skip: SKIP }, () => {
 
   test('they survive while the helpers are dead, and the next move after their return', async () => {
     const groups = await connectAroundMove();
-    for (const host of lab.cluster.hosts) await lab.nodes.cilium(host).helperSocket.stop();
+    const { hosts } = lab.cluster;
+    for (const host of hosts) await lab.nodes.cilium(host).helperSocket.stop();
+    for (const host of hosts) await lab.untilState(host, 'unavailable');
     await assertAlive(groups, 'the kill');
-    for (const host of lab.cluster.hosts) {
-      const { helperSocket } = lab.nodes.cilium(host);
-      await lab.untilStatus(host, 'a problem', ({ problems }) =>
-        problems.some(({ code }) => code?.startsWith('ebpf-')),
-      );
-      await assertAlive(groups, `${host.name} has missed its helper`);
-      await helperSocket.start();
-      await lab.untilStatus(
-        host,
-        'no problem',
-        ({ problems }) => !problems.some(({ code }) => code?.startsWith('ebpf-')),
-      );
+    for (const host of hosts) await lab.nodes.cilium(host).helperSocket.start();
+    for (const host of hosts) {
+      await lab.untilState(host, 'attached');
       await lab.untilPrograms(host, 1);
     }
     await lab.moveTo(lab.h3);

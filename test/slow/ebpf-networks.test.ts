@@ -61,6 +61,9 @@ for (const wire of ['separate', 'shared'] as const)
       const { cluster, router, remote } = network;
       await router.ipBatch([remote.ip, remote.ip6].map((ip) => `route add ${ip} dev eth1 mtu lock 1280`));
       lab = await EbpfLab.start({ cluster, neighbour: router });
+      // With legacy host routing, a NIC without an address is closed to local pods (docs/reference/firewall.md#with-cilium).
+      if (wire === 'separate')
+        for (const host of cluster.hosts) await lab.nodes.cilium(host).useBpfHostRouting();
       vips = await lab.serve('cluster', 'Cluster', { pool: 'dmz' });
       await lab.serve('local', 'Local', { pool: 'dmz' });
     });
@@ -93,7 +96,7 @@ for (const wire of ['separate', 'shared'] as const)
       await lab.nodes.resetConnections();
       for (const segment of new Set([lab.cluster.lab.segment(), network.segment]))
         await segment.disconnect(lab.h3);
-      await lab.untilAnswering(vips, 'h1 h2');
+      await lab.untilAnswering(vips, wire === 'separate' ? 'h2' : 'h1 h2');
       for (const vip of vips) {
         const errors = await countPackets(lab.h1, tooBig(vip));
         const client = await prepareEcho(vip);

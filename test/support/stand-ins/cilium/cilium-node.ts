@@ -26,6 +26,7 @@ export class CiliumNode {
   readonly agent: CiliumAgent;
   readonly helperSocket: HelperSocket;
   readonly #datapath: LabProcess;
+  #podLink: string | undefined;
   #commands = 0;
 
   private constructor(host: LabHost, agent: CiliumAgent, datapath: LabProcess) {
@@ -51,20 +52,28 @@ export class CiliumNode {
     const nic = this.host.plan.nics.find(({ segment }) => segment === 'lan')?.name ?? 'eth0';
     const frontends = services.map(({ pods, localPod, ...frontend }) => {
       // As with a tunnel, SNAT uses the pods' gateway address. So its ports never collide with those that netfilter chooses.
-      const snat = { source: localPod.replace(/\d+$/, '1'), nic };
+      const snat = { snatSource: localPod.replace(/\d+$/, '1'), nic };
       return {
         ...frontend,
-        backends: pods.map((pod): Backend => (pod === localPod ? { pod } : { pod, snat })),
+        backends: pods.map(
+          (pod): Backend => (pod === localPod ? { pod, nic: this.#podLink } : { pod, ...snat }),
+        ),
       };
     });
     await this.#send({ frontends });
   }
 
-  /** Attaches new programs at the tail, and keeps the connections. Of the options, only `devices` changes the datapath. */
-  async restartAgent({ devices = nicsOf(this.host), ...options }: AgentOptions = {}): Promise<void> {
+  /** Attaches new programs at the tail, and keeps the connections. The options change only what the API says. */
+  async restartAgent(options: AgentOptions = {}): Promise<void> {
     await this.agent.stop();
-    await this.#send({ devices });
-    await this.agent.restart({ devices, ...options });
+    await this.#send({ devices: nicsOf(this.host), podLink: this.#podLink });
+    await this.agent.restart(options);
+  }
+
+  /** Makes the Services of the next `serve()` bypass netfilter for the local pod too. */
+  useBpfHostRouting(): Promise<void> {
+    this.#podLink = 'pod0';
+    return this.restartAgent({ usesBpfHostRouting: true });
   }
 
   /** How many programs besides the stand-in's the kernel has on the ingress of the NICs. */

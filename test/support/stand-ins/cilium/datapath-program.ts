@@ -13,7 +13,9 @@ import { INSTRUCTIONS } from './datapath.bpf.ts';
 export type Backend = {
   readonly pod: string;
   /** For a pod on another node. */
-  readonly snat?: { readonly source: string; readonly nic: string };
+  readonly snatSource?: string;
+  /** Default: the kernel routes the packets. */
+  readonly nic?: string | undefined;
 };
 
 /** Port 80 of TCP and UDP, which goes to port 8080 of the pods. */
@@ -29,6 +31,8 @@ export type Frontend = {
 export type Command = {
   readonly id: number;
   readonly devices?: readonly string[];
+  /** With `devices`, for BPF host routing. */
+  readonly podLink?: string | undefined;
   readonly frontends?: readonly Frontend[];
 };
 
@@ -40,9 +44,9 @@ const SERVICES = { type: 'hash', keyBytes: 16, valueBytes: SERVICE_BYTES, maxEnt
 const CONNECTIONS = { type: 'hash', keyBytes: 40, valueBytes: 44, maxEntries: 2 ** 19 } as const;
 
 const services = EbpfMap.create({ ...SERVICES, name: 'lab_services' });
-const servicesByHook = { ingress: services, egress: EbpfMap.create({ ...SERVICES, name: 'lab_none' }) };
+const noServices = EbpfMap.create({ ...SERVICES, name: 'lab_none' });
 const connections = ['lab_requests', 'lab_replies'].map((name) => EbpfMap.create({ ...CONNECTIONS, name }));
-let links: readonly number[] = [];
+let links: number[] = [];
 
 const indexOf = (nic: string) => Number(readFileSync(`/sys/class/net/${nic}/ifindex`, 'utf8'));
 const u32 = (value: number) => Buffer.from(Uint32Array.of(value).buffer);
@@ -63,10 +67,10 @@ function serviceOf({ backends, sourceRange = '::/0', selectsByPort = false }: Fr
     Uint8Array.from({ length: 16 }, (_, at) => 0xff00 >> Math.min(8, Math.max(0, length - 8 * at))),
     u32(Number(selectsByPort)),
     u32(backends.length),
-    ...backends.flatMap(({ pod, snat }) => [
+    ...backends.flatMap(({ pod, snatSource = '::', nic }) => [
       addressOf(pod),
-      addressOf(snat?.source ?? '::'),
-      u32(snat === undefined ? 0 : indexOf(snat.nic)),
+      addressOf(snatSource),
+      u32(nic === undefined ? 0 : indexOf(nic)),
     ]),
   ];
   return Buffer.concat(fields, SERVICE_BYTES);
@@ -79,15 +83,15 @@ function serve(frontends: readonly Frontend[]): void {
 }
 
 /** The old programs run until the new ones are attached. */
-function attach(devices: readonly string[]): void {
-  const old = links;
-  links = (['ingress', 'egress'] as const).flatMap((hook) => {
-    const program = loadProgram('lab_cilium', INSTRUCTIONS, [servicesByHook[hook], ...connections]);
-    const attached = devices.map((nic) => attachProgram(program, indexOf(nic), hook, 'last'));
-    closeSync(program);
-    return attached;
-  });
-  for (const link of old) closeSync(link);
+function attach(devices: readonly string[], podLink: string | undefined): void {
+  const load = (map: EbpfMap) => loadProgram('lab_cilium', INSTRUCTIONS, [map, ...connections]);
+  const [forAll, forReplies, old] = [load(services), load(noServices), links];
+  links = devices.flatMap((nic) => [
+    attachProgram(forAll, indexOf(nic), 'ingress', 'last'),
+    attachProgram(forReplies, indexOf(nic), 'egress', 'last'),
+  ]);
+  if (podLink !== undefined) links.push(attachProgram(forReplies, indexOf(podLink), 'ingress', 'last'));
+  for (const fd of [forAll, forReplies, ...old]) closeSync(fd);
 }
 
 function countPrograms(nic: string): number {
@@ -97,10 +101,10 @@ function countPrograms(nic: string): number {
 }
 
 for await (const line of createInterface({ input: process.stdin })) {
-  const { id, devices, frontends }: Command = JSON.parse(line);
+  const { id, devices, podLink, frontends }: Command = JSON.parse(line);
   if (frontends !== undefined) serve(frontends);
-  if (devices !== undefined) attach(devices);
+  if (devices !== undefined) attach(devices, podLink);
   const nics = readdirSync('/sys/class/net').filter((name) => name.startsWith('eth'));
   const all = nics.reduce((sum, nic) => sum + countPrograms(nic), 0);
-  process.stdout.write(`${id} ${all - links.length / 2}\n`);
+  process.stdout.write(`${id} ${all - nics.length}\n`);
 }

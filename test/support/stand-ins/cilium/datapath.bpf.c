@@ -1,11 +1,13 @@
 /*
- * Translates Services in tc, as Cilium's kube-proxy replacement does in its mode `snat` with legacy host routing:
+ * Translates Services in tc, as Cilium's kube-proxy replacement does in its mode `snat`:
  *
  *   request for a local pod    DNAT, then the kernel routes it. The reply is translated when it leaves a NIC
+ *     with BPF host routing    DNAT, then straight to the pod. The reply is translated on the pod's link
  *   request for a remote pod   DNAT and SNAT, then straight out of a NIC. Neither it nor the reply passes netfilter
  *
  * Any unknown packet chooses a pod, also in the middle of a connection. ICMP errors are not translated. No later tc program sees a
- * packet. The same code runs on egress, with an empty map of Services. datapath-program.ts fills the maps.
+ * packet. The same code runs on egress and on the pod's link, with an empty map of Services.
+ * datapath-program.ts fills the maps.
  */
 #include <linux/bpf.h>
 #include <linux/if_ether.h>
@@ -53,8 +55,8 @@ struct translation {
 };
 
 struct backend {
+  /* `snat_source` is zero for a local pod. */
   struct address pod, snat_source;
-  /* 0 for a local pod. */
   __u32 nic;
 };
 
@@ -97,7 +99,7 @@ INLINE struct translation *connect(const struct service *service, const struct t
   const struct translation reply = {reversed(packet), nic};
   request.to.destination = backend->pod;
   request.to.destination_port = NETWORK_16(POD_PORT);
-  if (backend->nic != 0) request.to.source = backend->snat_source;
+  if (backend->snat_source.words[0] != 0) request.to.source = backend->snat_source;
   for (int attempt = 0; attempt < MAX_PORT_ATTEMPTS; attempt++) {
     const struct tuple expected = reversed(&request.to);
     if (update(REPLIES, &expected, &reply, BPF_NOEXIST) == 0) {
