@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { loadConfig } from '../../../../config/io/load.ts';
 import { errorText, LbdError } from '../../../../lib/errors.ts';
 import { bootTimeMs } from '../../../../sys/clock.ts';
+import { collectGarbage, returnFreeMemory } from '../../../../sys/collect-garbage.ts';
 import { receiveDescriptors } from '../../../../sys/sockets/descriptor-shelf.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import { tuneV8 } from '../../../../sys/tune-v8.ts';
@@ -17,6 +18,8 @@ const STDIN = 0;
 const AGENT_POLL_MS = 3_000;
 /** How long the first report waits for the agent. */
 const FIRST_POLL_MS = 1_000;
+/** By then, the memory that the start needed is garbage. */
+const STARTED_AFTER_MS = 4_000;
 /** How a connection ends if the daemon exits during a request. */
 const DISCONNECTED: ReadonlySet<unknown> = new Set(['ECONNRESET', 'EPIPE']);
 
@@ -42,6 +45,8 @@ export async function runHelper(configFile: string): Promise<void> {
     setTimeout(poll, AGENT_POLL_MS).unref();
   };
   await Promise.race([poll(), sleep(FIRST_POLL_MS, undefined, { ref: false })]);
+  setTimeout(collectGarbage, STARTED_AFTER_MS).unref();
+  setTimeout(returnFreeMemory, 2 * STARTED_AFTER_MS).unref();
   const daemon = new Socket({ fd: STDIN, allowHalfOpen: true });
   const schema = requestSchema();
   try {
