@@ -547,7 +547,7 @@ export const LOG_EVENTS = {
   'ebpf.detached': { level: 'info', text: 'the eBPF program is off', ends: ['ebpf.unavailable'] },
   'ebpf.unavailable': {
     level: 'warn',
-    text: '[ebpf] is enabled, but the program is unavailable: {reason}',
+    text: 'the eBPF program is enabled, but unavailable: {reason}',
     remedy: RUN_STATUS,
   },
   'egress.refused': {

@@ -287,6 +287,16 @@ inlined struct flow fragment_key(const struct ip_header *ip) {
   return (struct flow){{ip->destination, 0, ip->version}, ip->source, 0, ip->id};
 }
 
+/*
+ * With TCX_PASS, the kernel copies tc_classid to tc_index, although it holds whatever an earlier layer left in skb->cb. Cilium reads
+ * tc_index as flags, one of which says that its proxy has sent the packet. Such a packet is exempt from the pod's network policies.
+ */
+inlined int verdict_for(struct __sk_buff *skb, enum path path) {
+  if (path == CILIUM) return TO_CILIUM;
+  skb->tc_classid = 0;
+  return TO_STACK;
+}
+
 int gate(struct __sk_buff *skb) {
   struct ip_header ip = {};
   /* A tagged frame comes again, on its VLAN's link. */
@@ -295,7 +305,7 @@ int gate(struct __sk_buff *skb) {
   if (is_tcp && (ip.fragment & IP_FRAGMENT_OFFSET)) {
     const struct flow key = fragment_key(&ip);
     const struct connection *first = map_get(TRANSIENT, &key);
-    return first && first->path != CILIUM ? TO_STACK : TO_CILIUM;
+    return verdict_for(skb, first ? first->path : CILIUM);
   }
 
   struct packet packet = {.nic = skb->ifindex, .ttl = ip.ttl};
@@ -315,5 +325,5 @@ int gate(struct __sk_buff *skb) {
     const struct connection first = {.path = path, .is_closing = true};
     (void)map_set(TRANSIENT, &key, &first);
   }
-  return path == CILIUM ? TO_CILIUM : TO_STACK;
+  return verdict_for(skb, path);
 }

@@ -72,7 +72,7 @@ export const HOST_SYSTEM_PROBLEMS = {
   },
   'ebpf-unavailable': {
     severity: 'warning',
-    text: '[ebpf] is enabled, but the program is unavailable: {reason}',
+    text: 'the eBPF program is enabled, but unavailable: {reason}',
     remedy: 'lbctl doctor',
     meaning:
       'VIPs work as they do without `[ebpf]`. Where Cilium replaces kube-proxy, a move resets their connections, and the pods of a dead node get new connections until Kubernetes removes them.',
