@@ -25,14 +25,30 @@ describe('a dead node under Cilium', { skip: SKIP }, () => {
 
   before(async () => {
     lab = await EbpfLab.start();
+    await lab.moveTo(lab.h1);
     const { ip, ip6 } = lab.cluster.client;
     open = await lab.serve('open', 'Cluster');
     guarded = await lab.serve('guarded', 'Cluster', { sourceRanges: [`${ip}/32`, `${ip6}/128`] });
     local = await lab.serve('local', 'Local');
     await (await lab.h1.spawn([process.execPath, '-e', HOST_SERVER])).waitForLine(/listening/);
-    await lab.moveTo(lab.h1);
+    await lab.untilOwner(lab.h1);
   });
   after(() => lab?.close());
+
+  // First, because the program also stays for some minutes after a VIP has arrived.
+  test('without the key, new connections fail again, and the program stays until the redirected ones have ended', async () => {
+    await killWorker();
+    const groups = await lab.connect(open);
+    await lab.setEnabled(false, [lab.h1]);
+    await lab.untilAnswering(open, 'h1 h2 timeout');
+    await lab.untilState(lab.h1, 'detaching');
+    await closeAll(groups);
+    await lab.untilPrograms(lab.h1, 0);
+    await segment().connect(lab.h3);
+    await lab.setEnabled(true, [lab.h1]);
+    await lab.moveTo(lab.h1);
+    await lab.untilAnswering([...open, ...guarded], 'h1 h2 h3');
+  });
 
   test('connections from before and during an outage survive it, and a later drain', async () => {
     const earlier = await lab.connect();
@@ -93,14 +109,5 @@ describe('a dead node under Cilium', { skip: SKIP }, () => {
     await lab.untilState(lab.h1, 'attached');
     await lab.untilAnswering(open, 'h1 h2');
     await closeAll(groups);
-  });
-
-  test('without the key, new connections fail again, and the program stays until the redirected ones have ended', async () => {
-    const groups = await lab.connect(open);
-    await lab.setEnabled(false, [lab.h1]);
-    await lab.untilAnswering(open, 'h1 h2 timeout');
-    await lab.untilState(lab.h1, 'detaching');
-    await closeAll(groups);
-    await lab.untilPrograms(lab.h1, 0);
   });
 });

@@ -13,8 +13,8 @@ describe('turning the eBPF program on and off, with busy and idle connections', 
   });
   after(() => lab?.close());
 
-  async function untilDetached(hosts = lab.cluster.hosts): Promise<void> {
-    for (const host of hosts) {
+  async function untilDetached(): Promise<void> {
+    for (const host of lab.cluster.hosts) {
       await lab.untilPrograms(host, 0);
       await lab.untilState(host, undefined);
     }
