@@ -126,6 +126,9 @@ INLINE int translate(struct __sk_buff *skb, struct layout at, const struct tuple
 }
 
 int datapath(struct __sk_buff *skb) {
+  /* Cilium lets a packet with flags in tc_index skip network policies. Dropping it makes any lab fail in which lbd leaves one there. */
+  if (skb->tc_index != 0) return TC_ACT_SHOT;
+  skb->tc_classid = 0;
   const int is_v4 = skb->protocol == NETWORK_16(ETH_P_IP);
   if (!is_v4 && skb->protocol != NETWORK_16(ETH_P_IPV6)) return TC_ACT_OK;
   const struct layout at = is_v4 ? (struct layout){ETH_HLEN + 12, 4, ETH_HLEN + 9, ETH_HLEN + 20}
