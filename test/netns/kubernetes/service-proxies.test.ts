@@ -90,7 +90,7 @@ describe('service proxies other than kube-proxy', { skip: SKIP }, () => {
     assert.match(await lbctl(owner, 'check'), /not checked: .*cilium\.sock does not exist/);
 
     const agent = await CiliumAgent.start(owner, { devices: ['eth9'], nodePortAddresses: '10.77.0.0/24' });
-    const missing = /WARNING.*eth0 is not among Cilium's devices \(eth9\)/;
+    const missing = /WARNING.*eth0 .*devices \(eth9\)/;
     for (const command of ['check', 'doctor']) {
       const report = await lbctl(owner, command);
       assert.match(report, /WARNING.*Cilium .*NodePorts .*VIPs in 10\.77\.0\.0\/24/);

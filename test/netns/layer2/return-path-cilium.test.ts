@@ -101,6 +101,6 @@ test("Cilium's route lookups for replies find the NIC of a VIP network", { skip:
   assert.deepEqual(
     await nicsFor(`${lab.h2.ip} from ${DMZ.v4.onLink} iif eth1`, `${lab.h2.ip} from ${DMZ.v4.vip}`),
     ['eth0', 'eth0'],
-    "a client's packet and the host's own packet still take specific routes",
+    'other packets still take specific routes',
   );
 });

@@ -16,7 +16,7 @@ function complete(snippet: string, file = ''): string {
   const bgp = /^\[\[bgp\./m.test(snippet) && !/^\[bgp\]/m.test(snippet) ? '[bgp]\nasn = 64512\n' : '';
   const peer = bgp === '' || /^\[\[bgp\.peer\]\]/m.test(snippet) ? '' : '[[bgp.peer]]\nname = "core"\n';
   const isShared =
-    /^(spread = true|prefer_nodes|keep_connections|\[egress\])/m.test(snippet) &&
+    /^(spread = true|prefer_nodes|keep_connections|\[egress\]|\[ebpf\])/m.test(snippet) &&
     !/^\[gossip\]/m.test(file + snippet);
   const gossip = isShared ? '[gossip]\ndiscover = "kubernetes"\n' : '';
   return `${file}${snippet}\n${pool}${bgp}${peer}${gossip}`;

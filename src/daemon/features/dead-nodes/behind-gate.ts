@@ -44,10 +44,18 @@ export function* planRedirectsBehindGate(
   };
 }
 
-/** The ports of the redirects that `planRedirectsBehindGate()` planned, each under a unique key. */
+/**
+ * The ports of the redirects that `planRedirectsBehindGate()` planned. A port's key changes when another node dies. The gate then gets
+ * it anew, and forgets the SYNs that the pods on that node did not answer.
+ */
 export function gatePortsOf(
   redirects: readonly Redirect[],
 ): ReadonlyMap<string, Pick<Redirect, 'vip' | 'port'>> {
   const planned = redirects.filter(({ localPods }) => localPods !== undefined);
-  return new Map(planned.map(({ vip, port }) => [`${vip} ${port}`, { vip, port }]));
+  return new Map(
+    planned.map(({ vip, port, deadPods }) => [
+      `${vip} ${port} ${new Set(deadPods.flat().map(({ node }) => node)).size}`,
+      { vip, port },
+    ]),
+  );
 }

@@ -12,6 +12,7 @@ export function ebpfFeature(core: FeatureHost): Feature & { readonly gate: Gate 
     guardTables: new TableSocket(core.socket('ebpf-guard')),
   });
   core.changes.on('claims', () => gate.onOwnersChange());
+  core.changes.on('moves', (moves) => gate.recordMoves(moves));
   gate.onChange(core.gossipMeta);
   return {
     gate,

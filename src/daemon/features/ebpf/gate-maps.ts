@@ -11,8 +11,8 @@ const MAX_TRANSIENT = 65_536;
 export const MAX_NICS = 64;
 /** How long the gate remembers an idle connection. Cilium's default is 8,000 s (`bpf-ct-timeout-service-tcp`). */
 export const MAX_IDLE_S = 3 * 60 * 60;
-/** How many SYNs to a port are redirected before the first handshake has shown that this path works. */
-export const FIRST_CREDIT = 8;
+/** A port's credit when its redirects begin: eight times `SYN_COST`. */
+export const FIRST_CREDIT = 32;
 
 const PORT_KEY_BYTES = 20;
 /** Twice the limit, because new entries are added before old ones are deleted. */
@@ -35,8 +35,6 @@ export const CLOCKS = { now: words(0), overflowedAt: words(1) };
 const PATHS = ['cilium', 'forwarded', 'redirected'] as const;
 const FORWARDS_FROM_CLIENTS = 1;
 const FORWARDS_FROM_HOSTS = 2;
-/** Another host is the VIP's owner. Only the helper reads this flag. */
-const IS_ELSEWHERE = 4;
 
 /** Encodes 32-bit numbers in host order. */
 export function words(...values: readonly number[]): Uint8Array {
@@ -79,6 +77,8 @@ export type VipPlace = {
   /** The VIP is on a NIC of this host. */
   readonly isHeld: boolean;
   readonly owner?: 'self' | 'other' | undefined;
+  /** The VIP has moved here since the last update, which `owner` does not show if it has moved twice. */
+  readonly hasArrived?: boolean | undefined;
 };
 
 /** `arrivedAtS`: when the VIP last moved here from another host, or 0. */
@@ -98,12 +98,13 @@ export function decodePort(value: Uint8Array) {
  */
 export function nextPortValue(
   old: Uint8Array | undefined,
-  { isHeld, owner }: VipPlace,
+  { isHeld, owner, hasArrived }: VipPlace,
   nowS: number,
 ): Uint8Array {
   let { flags, addedAtS, arrivedAtS } = decodePort(old ?? words(isHeld ? 0 : FORWARDS_FROM_CLIENTS, nowS, 0));
-  if (owner === 'other') flags |= FORWARDS_FROM_CLIENTS | IS_ELSEWHERE;
-  if (owner === 'self' && flags & IS_ELSEWHERE) [flags, arrivedAtS] = [flags & ~IS_ELSEWHERE, nowS];
+  if (owner === 'other') flags |= FORWARDS_FROM_CLIENTS;
+  if (hasArrived && old !== undefined)
+    [flags, arrivedAtS] = [FORWARDS_FROM_CLIENTS | FORWARDS_FROM_HOSTS, nowS];
   if ((owner === 'self' && flags !== 0) || nowS - addedAtS > MAX_IDLE_S)
     flags |= FORWARDS_FROM_CLIENTS | FORWARDS_FROM_HOSTS;
   return words(flags, addedAtS, arrivedAtS);

@@ -36,8 +36,10 @@ enum { TO_CILIUM = -1, TO_STACK = 0 };
 #define RETURNED_TTL 6
 /* As in guard-table.ts. */
 #define REDIRECT_MARK 0x4000
-/* How many SYNs in a row may be redirected without an answer, once a redirected handshake has succeeded. */
-#define MAX_CREDIT 256
+/* A port's credit runs out if fewer than four in five redirected SYNs get an answer, or if 256 are waiting for one. */
+#define SYN_COST 4
+#define ANSWER_REFUND 5
+#define MAX_CREDIT (256 * SYN_COST)
 /* Linux gives up retransmitting a SYN after about two minutes. */
 #define MAX_HANDSHAKE_S 130
 /* How far sequence numbers may stray. They tell a connection from an earlier one with the same ports, which may have had another path. */
@@ -180,11 +182,11 @@ inlined enum path path_of_unknown(const struct packet *packet) {
   return knows_all && can_forward(packet) ? FORWARDED : CILIUM;
 }
 
-/* Each redirected SYN costs one credit, and a completed handshake restores them. So a path that does not work is soon left alone. */
+/* Cilium's path may work where lbd's does not, as behind a forward chain that drops packets. The credit limits that harm. */
 inlined bool take_credit(const struct packet *packet) {
   __s32 *credit = map_get(REDIRECTS, &packet->flow.service);
   if (!credit || *credit <= 0 || read_clock(OVERFLOWED_AT) || !is_in_source_ranges(&packet->flow)) return false;
-  *credit -= 1;
+  __sync_fetch_and_add(credit, -SYN_COST);
   return true;
 }
 
@@ -207,11 +209,9 @@ inlined bool ends_handshake(const struct packet *packet, const struct connection
 }
 
 inlined enum path finish_handshake(const struct packet *packet, enum path path) {
-  if (!(packet->tcp_flags & TCP_RST)) {
-    __s32 *credit = path == REDIRECTED ? map_get(REDIRECTS, &packet->flow.service) : 0;
-    if (credit) *credit = MAX_CREDIT;
-    record_served(packet, path);
-  }
+  __s32 *credit = path == REDIRECTED ? map_get(REDIRECTS, &packet->flow.service) : 0;
+  if (credit && *credit < MAX_CREDIT) __sync_fetch_and_add(credit, ANSWER_REFUND);
+  if (!(packet->tcp_flags & TCP_RST)) record_served(packet, path);
   map_delete(HANDSHAKES, &packet->flow);
   return path;
 }

@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import {
-  FIRST_CREDIT,
   MAX_ESTABLISHED,
   MAX_HANDSHAKES,
   MAX_IDLE_S,
@@ -221,15 +220,25 @@ test('a retransmitted SYN tries the other path while a node is dead', (t) => {
 });
 
 test('the gate stops redirecting to a port whose SYNs get no answer', (t) => {
-  const { send, redirect, state } = host(t, 'v4');
+  const { open, send, redirect, state } = host(t, 'v4');
   const redirected = (firstPort: number) =>
     Array.from({ length: 500 }, (_, at) => send(firstPort + at, SYN)).filter((to) => to === 'stack').length;
   redirect(80);
-  assert.equal(redirected(1_000), FIRST_CREDIT);
+  assert.equal(redirected(1_000), 8);
   redirect(80, 443);
   assert.deepEqual([redirected(2_000), state.unansweredVips], [0, [ADDRESSES.v4.vip]]);
   send(1_000, ACK);
-  assert.deepEqual([state.unansweredVips, redirected(3_000)], [[], 256]);
+  for (let port = 10_000; port < 12_000; port++) assert.equal(open(port), 'stack stack');
+  assert.deepEqual([state.unansweredVips, redirected(3_000)], [[], 257]);
+});
+
+test('the gate stops redirecting if only the local half of the pods answers', (t) => {
+  const { open, send, redirect } = host(t, 'v4');
+  redirect(80);
+  const lost = Array.from({ length: 100 }, (_, at) => [open(1_000 + at), send(2_000 + at, SYN)]).filter(
+    ([, path]) => path === 'stack',
+  );
+  assert.equal(lost.length, 11);
 });
 
 test('floods of SYNs and of ACKs change the path of no established connection', (t) => {
@@ -301,7 +310,7 @@ test('count() finds the connections that a drain waits for, and those that depen
 test('for a while after a VIP has arrived, connections that have not sent a packet may depend on the gate', (t) => {
   const { state, track, counts } = host(t, 'v4', { owner: 'other' });
   assert.equal(counts().dependent, 0);
-  track({ owner: 'self' });
+  track({ owner: 'self', hasArrived: true });
   state.setTime(START_S + MAX_SILENCE_S);
   track({ owner: 'self' });
   assert.ok(counts().dependent > 0);

@@ -123,6 +123,9 @@ namespaces = []  # default
 enabled = true       # default
 reset_early = false  # default
 
+[ebpf]
+enabled = false  # default
+
 [firewall]
 # service_ports_only is not set
 

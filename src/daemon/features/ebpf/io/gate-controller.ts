@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { Move } from '../../../../election/effects.ts';
 import { hasCilium } from '../../../../iface/host/ebpf-proxy.ts';
 import type { TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
@@ -53,6 +54,7 @@ export class GateController implements Controller, Gate {
   #wanted: HelperRequest = { redirects: [] };
   #redirectsSent = Promise.resolve();
   #isTrackingOutdated = true;
+  #arrivedVips = new Set<Ip>();
   #omitted: ReadonlySet<ServiceKey> = new Set();
   #hasGuardTables = false;
   #report: HelperReport | undefined;
@@ -85,6 +87,15 @@ export class GateController implements Controller, Gate {
   onOwnersChange(): void {
     this.#isTrackingOutdated = true;
     this.#schedule();
+  }
+
+  /** A VIP that has left may return at once, so its ports are updated without the rate limit. */
+  recordMoves(moves: readonly Pick<Move, 'ip' | 'from' | 'to'>[]): void {
+    const self = this.#options.currentConfig().host.name;
+    if (!this.isInUse || !moves.some(({ from, to }) => from === self || to === self)) return;
+    for (const { ip, to } of moves) if (to === self) this.#arrivedVips.add(ip);
+    this.#isTrackingOutdated = true;
+    this.#queue.scheduleNow();
   }
 
   get status(): EbpfStatus | undefined {
@@ -222,13 +233,16 @@ export class GateController implements Controller, Gate {
   async #updateTracking(): Promise<void> {
     const agent = this.#report?.agent;
     if (!this.#isTrackingOutdated || this.#plan === undefined || agent === undefined) return;
-    this.#isTrackingOutdated = false;
+    const arrived = this.#arrivedVips;
+    this.#arrivedVips = new Set();
+    // An arrival is reported once, so the next update differs.
+    this.#isTrackingOutdated = arrived.size > 0;
     const { addresses, areServicesListed: isComplete } = this.#plan;
     const input = {
       addresses,
       agent,
       services: this.#options.services(),
-      placeOf: (vip: Ip) => this.#placeOf(vip),
+      placeOf: (vip: Ip) => ({ ...this.#placeOf(vip), ...(arrived.has(vip) && { hasArrived: true }) }),
     };
     const { services, omitted } = await runInSlices(planTracking(input));
     this.#omitted = omitted;

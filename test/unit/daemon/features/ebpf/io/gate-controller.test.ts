@@ -8,6 +8,7 @@ import {
   RETRY_AFTER_MS,
 } from '../../../../../../src/daemon/features/ebpf/io/gate-controller.ts';
 import type { HelperReport, HelperRequest } from '../../../../../../src/daemon/features/ebpf/protocol.ts';
+import type { MemberName } from '../../../../../../src/election/types.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../../src/lib/time.ts';
 import { DEFAULT_AGENT_SETTINGS } from '../../../../../support/stand-ins/cilium-agent.ts';
@@ -176,4 +177,15 @@ test('close() ends the redirects, and leaves the gate for the next process', asy
   assert.equal(requests.at(-1)?.redirects?.length, 1);
   await gate.close();
   assert.deepEqual([requests.at(-1)?.redirects, world.nics], [[], [2]]);
+});
+
+test('a VIP that has left and returned between two updates is reported as arrived, once', async (t) => {
+  const { gate, requests, change } = await running(t);
+  const [h1, h2] = ['h1' as MemberName, 'h2' as MemberName];
+  gate.recordMoves([
+    { ip: VIP, from: h1, to: h2 },
+    { ip: VIP, from: h2, to: h1 },
+  ]);
+  await change();
+  assert.equal(requests.filter(({ tracked }) => tracked?.services[0]?.hasArrived).length, 1);
 });
