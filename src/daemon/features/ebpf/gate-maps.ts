@@ -77,8 +77,8 @@ export type VipPlace = {
   /** The VIP is on a NIC of this host. */
   readonly isHeld: boolean;
   readonly owner?: 'self' | 'other' | undefined;
-  /** The VIP has moved here since the last update, which `owner` does not show if it has moved twice. */
-  readonly hasArrived?: boolean | undefined;
+  /** When the VIP last moved here, in seconds since the boot. `owner` misses that if it moves twice between two updates. */
+  readonly arrivedAtS?: number | undefined;
 };
 
 /** `arrivedAtS`: when the VIP last moved here from another host, or 0. */
@@ -98,16 +98,15 @@ export function decodePort(value: Uint8Array) {
  */
 export function nextPortValue(
   old: Uint8Array | undefined,
-  { isHeld, owner, hasArrived }: VipPlace,
+  { isHeld, owner, arrivedAtS = 0 }: VipPlace,
   nowS: number,
 ): Uint8Array {
-  let { flags, addedAtS, arrivedAtS } = decodePort(old ?? words(isHeld ? 0 : FORWARDS_FROM_CLIENTS, nowS, 0));
+  const port = decodePort(old ?? words(isHeld ? 0 : FORWARDS_FROM_CLIENTS, nowS, 0));
+  const hasAcquired = (owner === 'self' && port.flags !== 0) || arrivedAtS > port.addedAtS;
+  let { flags } = port;
   if (owner === 'other') flags |= FORWARDS_FROM_CLIENTS;
-  if (hasArrived && old !== undefined)
-    [flags, arrivedAtS] = [FORWARDS_FROM_CLIENTS | FORWARDS_FROM_HOSTS, nowS];
-  if ((owner === 'self' && flags !== 0) || nowS - addedAtS > MAX_IDLE_S)
-    flags |= FORWARDS_FROM_CLIENTS | FORWARDS_FROM_HOSTS;
-  return words(flags, addedAtS, arrivedAtS);
+  if (hasAcquired || nowS - port.addedAtS > MAX_IDLE_S) flags = FORWARDS_FROM_CLIENTS | FORWARDS_FROM_HOSTS;
+  return words(flags, port.addedAtS, Math.max(port.arrivedAtS, arrivedAtS));
 }
 
 function addressOf(ip: Ip | undefined): Uint8Array {

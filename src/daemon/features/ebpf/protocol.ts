@@ -23,7 +23,7 @@ export function requestSchema() {
     /** The clients whose connections may be redirected. Absent if all may. */
     sources: z.optional(list(z.object({ network: ip, length: integer(0, 128) }))),
     isHeld: z.boolean(),
-    hasArrived: z.optional(z.boolean()),
+    arrivedAtS: z.optional(integer(0, 0x7fff_ffff)),
     owner: z.optional(z.enum(['self', 'other'])),
   });
   return z.partial(

@@ -310,7 +310,7 @@ test('count() finds the connections that a drain waits for, and those that depen
 test('for a while after a VIP has arrived, connections that have not sent a packet may depend on the gate', (t) => {
   const { state, track, counts } = host(t, 'v4', { owner: 'other' });
   assert.equal(counts().dependent, 0);
-  track({ owner: 'self', hasArrived: true });
+  track({ owner: 'self', arrivedAtS: START_S });
   state.setTime(START_S + MAX_SILENCE_S);
   track({ owner: 'self' });
   assert.ok(counts().dependent > 0);

@@ -44,8 +44,13 @@ export type GateControllerOptions = Pick<
 /** Sends the helper the desired state of the gate, and answers the other features from the helper's last report. */
 export class GateController implements Controller, Gate {
   readonly #options: GateControllerOptions;
+  /** Requests to the helper have no rate limit, which would grow with the time that the helper needs to start. */
   readonly #queue = new KernelQueue(
     () => this.#sync(),
+    (reason) => this.#recordFailure(reason),
+  );
+  readonly #trackingQueue = new KernelQueue(
+    () => this.#updateTracking(),
     (reason) => this.#recordFailure(reason),
   );
   readonly #listeners: (() => void)[] = [];
@@ -53,8 +58,8 @@ export class GateController implements Controller, Gate {
   #plan: Pick<VipPlan, 'addresses' | 'areServicesListed'> | undefined;
   #wanted: HelperRequest = { redirects: [] };
   #redirectsSent = Promise.resolve();
-  #isTrackingOutdated = true;
-  #arrivedVips = new Set<Ip>();
+  /** When each VIP of the plan last moved here, in seconds since the boot. */
+  #arrivals = new Map<Ip, number>();
   #omitted: ReadonlySet<ServiceKey> = new Set();
   #hasGuardTables = false;
   #report: HelperReport | undefined;
@@ -68,6 +73,7 @@ export class GateController implements Controller, Gate {
 
   start(): void {
     this.#queue.open();
+    this.#trackingQueue.open();
     this.#stopPolling = pollEvery(POLL_S, () => this.#schedule());
     this.#schedule();
   }
@@ -85,17 +91,16 @@ export class GateController implements Controller, Gate {
   }
 
   onOwnersChange(): void {
-    this.#isTrackingOutdated = true;
-    this.#schedule();
+    if (this.#report !== undefined) this.#trackingQueue.schedule();
   }
 
   /** A VIP that has left may return at once, so its ports are updated without the rate limit. */
   recordMoves(moves: readonly Pick<Move, 'ip' | 'from' | 'to'>[]): void {
     const self = this.#options.currentConfig().host.name;
     if (!this.isInUse || !moves.some(({ from, to }) => from === self || to === self)) return;
-    for (const { ip, to } of moves) if (to === self) this.#arrivedVips.add(ip);
-    this.#isTrackingOutdated = true;
-    this.#queue.scheduleNow();
+    for (const { ip, to } of moves)
+      if (to === self) this.#arrivals.set(ip, Math.ceil(this.#options.now() / 1000));
+    this.#trackingQueue.scheduleNow();
   }
 
   get status(): EbpfStatus | undefined {
@@ -115,6 +120,7 @@ export class GateController implements Controller, Gate {
 
   async close(): Promise<void> {
     this.#stopPolling();
+    await this.#trackingQueue.close();
     await this.setRedirects([]);
     const closed = this.#queue.close();
     this.#options.helper.disconnect();
@@ -206,7 +212,7 @@ export class GateController implements Controller, Gate {
   /** A host without the key does no work here. */
   #schedule(): void {
     if (this.#isEnabled || this.#options.helper.hasShelf || this.#status !== undefined)
-      this.#queue.schedule();
+      this.#queue.scheduleNow();
   }
 
   async #sync(countedVips?: readonly Ip[]): Promise<void> {
@@ -216,7 +222,6 @@ export class GateController implements Controller, Gate {
     if (!needsHelper && (!this.isInUse || view.failure !== undefined)) return this.#release();
     if (view.failure !== undefined && now() - this.#failures.atMs < RETRY_AFTER_MS) return;
     const nics = wantedNics(view);
-    await this.#updateTracking();
     if (nics?.length) await this.#addGuardTables();
     const count = countedVips ?? (isWanted(view) ? undefined : []);
     // While the gate is detaching, no further connection may come to depend on it.
@@ -225,29 +230,28 @@ export class GateController implements Controller, Gate {
     const hasAgentChanged = !isDeepStrictEqual(report.agent, this.#report?.agent);
     this.#report = report;
     this.#failures.count = 0;
-    this.#isTrackingOutdated ||= hasAgentChanged;
+    if (hasAgentChanged) await this.#trackingQueue.enqueue(() => this.#updateTracking());
     if (hasAgentChanged || !isDeepStrictEqual(nics, wantedNics(this.#view))) return this.#sync(countedVips);
     this.#publish();
   }
 
   async #updateTracking(): Promise<void> {
     const agent = this.#report?.agent;
-    if (!this.#isTrackingOutdated || this.#plan === undefined || agent === undefined) return;
-    const arrived = this.#arrivedVips;
-    this.#arrivedVips = new Set();
-    // An arrival is reported once, so the next update differs.
-    this.#isTrackingOutdated = arrived.size > 0;
+    if (this.#plan === undefined || agent === undefined) return;
     const { addresses, areServicesListed: isComplete } = this.#plan;
     const input = {
       addresses,
       agent,
       services: this.#options.services(),
-      placeOf: (vip: Ip) => ({ ...this.#placeOf(vip), ...(arrived.has(vip) && { hasArrived: true }) }),
+      placeOf: (vip: Ip) => ({ ...this.#placeOf(vip), arrivedAtS: this.#arrivals.get(vip) }),
     };
     const { services, omitted } = await runInSlices(planTracking(input));
     this.#omitted = omitted;
-    if (JSON.stringify({ services, isComplete }) !== JSON.stringify(this.#wanted.tracked))
-      this.#wanted = { ...this.#wanted, tracked: { services, isComplete } };
+    const vips = new Set(addresses.map(({ ip }) => ip));
+    this.#arrivals = new Map(this.#arrivals.entries().filter(([vip]) => vips.has(vip)));
+    if (JSON.stringify({ services, isComplete }) === JSON.stringify(this.#wanted.tracked)) return;
+    this.#wanted = { ...this.#wanted, tracked: { services, isComplete } };
+    this.#queue.scheduleNow();
   }
 
   #placeOf(vip: Ip): VipPlace {
@@ -269,6 +273,7 @@ export class GateController implements Controller, Gate {
     this.#options.helper.release();
     this.#report = undefined;
     this.#wanted = { redirects: [] };
+    this.#arrivals.clear();
     this.#failures.count = 0;
     this.#hasGuardTables = false;
     await this.#options.guardTables.remove(removeGuardTables());
@@ -277,7 +282,7 @@ export class GateController implements Controller, Gate {
 
   #recordFailure(reason: string): void {
     this.#failures = { count: this.#failures.count + 1, reason, atMs: this.#options.now() };
-    if (this.#failures.count < MAX_FAILURES) this.#queue.schedule();
+    if (this.#failures.count < MAX_FAILURES) this.#queue.scheduleNow();
     else this.#publish();
   }
 

@@ -37,12 +37,14 @@ const START = {
   failures: 0,
   guardError: undefined as string | undefined,
   nowMs: 0,
+  requestMs: 0,
 };
 
 /** A controller whose helper answers from `world`. `change()` edits that, and lets a poll pass. */
 async function running(t: TestContext, start: Partial<typeof START> = {}) {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const world = { ...START, ...start };
+  t.mock.method(performance, 'now', () => world.nowMs);
   const requests: HelperRequest[] = [];
   const election = buildElection({ claims: [claimOf(VIP, 'h1')] });
   const [on, off] = [buildConfig({ usesEbpf: true }), buildConfig()];
@@ -63,6 +65,7 @@ async function running(t: TestContext, start: Partial<typeof START> = {}) {
       },
       async request(request) {
         requests.push(request);
+        world.nowMs += world.requestMs;
         if (world.failures-- > 0) throw new Error('no helper');
         Object.assign(world, { hasShelf: true, nics: request.nics ?? world.nics });
         return {
@@ -101,7 +104,7 @@ test("the gate follows Cilium's Ethernet devices, and has the ports when it is f
   const { gate, requests, change } = await running(t);
   assert.deepEqual(gate.status, { state: 'attached', nics: ['eth0'] });
   assert.deepEqual(requests.find(({ nics }) => nics !== undefined)?.tracked?.services, [
-    { vip: VIP, ports: [80], sources: undefined, isHeld: true, owner: 'self' },
+    { vip: VIP, ports: [80], sources: undefined, isHeld: true, owner: 'self', arrivedAtS: undefined },
   ]);
   await change({
     report: { agent: { ...DEFAULT_AGENT_SETTINGS, devices: ['eth1', 'bond-port', 'wg0', 'gone'] } },
@@ -179,13 +182,20 @@ test('close() ends the redirects, and leaves the gate for the next process', asy
   assert.deepEqual([requests.at(-1)?.redirects, world.nics], [[], [2]]);
 });
 
-test('a VIP that has left and returned between two updates is reported as arrived, once', async (t) => {
-  const { gate, requests, change } = await running(t);
+test('a VIP that has left and returned between two updates is reported as arrived', async (t) => {
+  const { gate, requests, change } = await running(t, { nowMs: 7_000 });
   const [h1, h2] = ['h1' as MemberName, 'h2' as MemberName];
   gate.recordMoves([
     { ip: VIP, from: h1, to: h2 },
     { ip: VIP, from: h2, to: h1 },
   ]);
   await change();
-  assert.equal(requests.filter(({ tracked }) => tracked?.services[0]?.hasArrived).length, 1);
+  assert.equal(requests.at(-1)?.tracked?.services[0]?.arrivedAtS, 7);
+});
+
+test('a slow start of the helper does not delay later changes of the ports', async (t) => {
+  const { gate, requests, change } = await running(t, { requestMs: 9_000 });
+  gate.apply(buildVipPlan());
+  await change();
+  assert.deepEqual(requests.at(-1)?.tracked?.services, []);
 });
