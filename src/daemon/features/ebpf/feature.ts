@@ -11,7 +11,7 @@ export function ebpfFeature(core: FeatureHost): Feature & { readonly gate: Gate 
     helper: new HelperClient(core.socket('ebpf')),
     guardTables: new TableSocket(core.socket('ebpf-guard')),
   });
-  core.changes.on('claims', () => gate.onOwnersChange());
+  core.changes.onAny(['claims', 'vips-changed'], () => gate.onOwnersChange());
   core.changes.on('moves', (moves) => gate.recordMoves(moves));
   gate.onChange(core.gossipMeta);
   return {
