@@ -70,7 +70,12 @@ export function vipOfKey(key: Uint8Array): Ip | undefined {
 
 export function decodeConnection(value: Uint8Array) {
   const reader = new ByteReader(value.subarray(4));
-  return { seenAtS: reader.u32Host(), path: PATHS[reader.u16Host()], isClosing: reader.u16Host() !== 0 };
+  return {
+    seenAtS: reader.u32Host(),
+    path: PATHS[reader.u16Host()],
+    isClosing: reader.u8() !== 0,
+    isHalfClosed: reader.u8() !== 0,
+  };
 }
 
 export type VipPlace = {

@@ -85,7 +85,9 @@ struct flow {
 
 struct connection {
   __u32 sequence, seen_at;
-  __u16 path, is_closing;
+  __u16 path;
+  /* The client has sent a FIN or RST, and has gone on sending afterwards, as during a download. */
+  bool is_closing, is_half_closed;
 };
 
 struct ip_header {
@@ -122,7 +124,7 @@ inlined bool belongs_to(const struct packet *packet, const struct connection *co
 }
 
 inlined struct connection entry_for(const struct packet *packet, enum path path) {
-  return (struct connection){packet->sequence, packet->now, path, packet->tcp_flags & (TCP_FIN | TCP_RST)};
+  return (struct connection){packet->sequence, packet->now, path, packet->tcp_flags & (TCP_FIN | TCP_RST), false};
 }
 
 inlined enum path record_transient(const struct packet *packet, enum path path) {
@@ -148,9 +150,10 @@ inlined enum path record_served(const struct packet *packet, enum path path) {
 }
 
 inlined enum path refresh(struct connection *connection, const struct packet *packet) {
+  if (connection->is_closing && connection->seen_at != packet->now) connection->is_half_closed = true;
   connection->sequence = packet->sequence;
   connection->seen_at = packet->now;
-  connection->is_closing |= packet->tcp_flags & (TCP_FIN | TCP_RST);
+  if (packet->tcp_flags & (TCP_FIN | TCP_RST)) connection->is_closing = true;
   return connection->path;
 }
 

@@ -317,3 +317,17 @@ test('for a while after a VIP has arrived, connections that have not sent a pack
   state.setTime(START_S + MAX_SILENCE_S + 1);
   assert.equal(counts().dependent, 0);
 });
+
+test('a drain waits for a half-closed connection while it sends packets, but not for a closed one', (t) => {
+  const { state, open, send, counts } = host(t, 'v4');
+  for (const port of [1, 2]) {
+    open(port);
+    send(port, FIN | ACK);
+    send(port, ACK);
+  }
+  state.setTime(START_S + 2);
+  send(1, ACK);
+  assert.equal(counts().served, 1);
+  state.setTime(START_S + 10);
+  assert.equal(counts().served, 0);
+});

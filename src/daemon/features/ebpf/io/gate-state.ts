@@ -93,12 +93,13 @@ export class GateState {
     const counts = { served: 0, dependent: 0 };
     for (const map of [this.#byName.handshakes, this.#byName.established, this.#byName.transient])
       yield* eachInSteps(map.entries(), ([key, value]) => {
-        const { seenAtS, path, isClosing } = decodeConnection(value);
+        const { seenAtS, path, isClosing, isHalfClosed } = decodeConnection(value);
         const idleS = this.#nowS - seenAtS;
         // A connection that is being opened or is half closed counts only while it sends packets.
         const maxIdleS = isClosing || map === this.#byName.handshakes ? MAX_PAUSE_S : MAX_IDLE_S;
         if (path !== 'cilium' && idleS <= maxIdleS) counts.dependent += 1;
-        if (map === this.#byName.established && idleS <= MAX_SILENCE_S && servedVips.has(vipOfKey(key)))
+        const isServed = map === this.#byName.established || (isHalfClosed && path !== 'forwarded');
+        if (isServed && idleS <= Math.min(maxIdleS, MAX_SILENCE_S) && servedVips.has(vipOfKey(key)))
           counts.served += 1;
       });
     // A connection that has been idle since its VIP arrived has no entry yet.
