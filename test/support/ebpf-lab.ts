@@ -40,7 +40,11 @@ export type EbpfLabOptions = {
   readonly isEnabled?: boolean;
 };
 
-type ServiceOptions = { readonly pool?: string; readonly sourceRanges?: readonly [v4: string, v6: string] };
+type ServiceOptions = {
+  readonly pool?: string;
+  readonly servicePort?: number;
+  readonly sourceRanges?: readonly [v4: string, v6: string];
+};
 
 export class EbpfLab {
   readonly cluster: Cluster;
@@ -123,11 +127,11 @@ export class EbpfLab {
   async serve(
     name: string,
     policy: Policy,
-    { pool = 'default', sourceRanges }: ServiceOptions = {},
+    { pool = 'default', servicePort = 80, sourceRanges }: ServiceOptions = {},
   ): Promise<readonly string[]> {
     const { api } = this.cluster.lab;
     const ipFamilies = ['IPv4', 'IPv6'];
-    const port = { name: 'web', protocol: 'TCP', port: 80 };
+    const port = { name: 'web', protocol: 'TCP', port: servicePort };
     await api.createService({
       name,
       annotations: { 'lbd.io/pool': pool },

@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import { addCiliumLink } from '../../support/cilium-lab.ts';
 import { ReturnPathLab } from '../../support/return-path-lab.ts';
 import { SKIP } from '../../support/scenario.ts';
+import { ENVOY_MARK, startEnvoy } from '../../support/stand-ins/cilium/envoy.ts';
 import { DMZ, dmzPool } from '../../support/vip-network-lab.ts';
 import { waitFor } from '../../support/wait.ts';
 import { waitForEqual } from '../../support/wait-equal.ts';
@@ -10,36 +11,10 @@ import { waitForEqual } from '../../support/wait-equal.ts';
 const POOL = dmzPool({ wire: 'separate' });
 const CONF = '/proc/sys/net/ipv4/conf';
 
-/** A web server on transparent sockets, which Node.js cannot open. */
-const PROXY = `
-import socket, socketserver, threading
-class Handler(socketserver.BaseRequestHandler):
-    def handle(self):
-        self.request.recv(4096)
-        self.request.sendall(b'HTTP/1.0 200 OK\\r\\n\\r\\nproxy')
-for family, ip in (socket.AF_INET, '127.0.0.1'), (socket.AF_INET6, '::1'):
-    socketserver.ThreadingTCPServer.address_family = family
-    server = socketserver.ThreadingTCPServer((ip, 15000), Handler)
-    server.socket.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
-    threading.Thread(target=server.serve_forever).start()
-print('listening', flush=True)
-threading.Event().wait()`;
-
-/** As with Cilium, a packet gets a mark with the proxy's port before netfilter, and is not tracked. */
-const REDIRECT = `table inet proxy {
+const MARKING = `table inet marking {
   chain ingress {
     type filter hook ingress device eth1 priority 0
-    tcp dport 80 meta mark set 0x983a0200
-  }
-  chain untrack {
-    type filter hook prerouting priority raw
-    meta mark & 0xf00 == 0x200 notrack
-  }
-  chain divert {
-    type filter hook prerouting priority mangle
-    socket transparent 1 meta mark set 0x200
-    meta l4proto tcp meta mark 0x983a0200 tproxy ip to 127.0.0.1:15000 meta mark set 0x200
-    meta l4proto tcp meta mark 0x983a0200 tproxy ip6 to [::1]:15000 meta mark set 0x200
+    tcp dport 80 meta mark set ${ENVOY_MARK}
   }
 }`;
 
@@ -50,12 +25,8 @@ test("Cilium's transparent proxy serves a closed NIC under every rp_filter", { s
     lab.sh(`echo ${mode} | tee ${CONF}/all/rp_filter ${CONF}/eth1/rp_filter`);
   const prints = (command: string, text: string) =>
     waitFor(async () => (await lab.sh(command)).includes(text), { describe: `${text} from ${command}` });
-  await (await lab.h1.spawn(['python3', '-c', PROXY])).waitForLine(/listening/);
-  await lab.nft(`delete table inet firewalld\n${REDIRECT}`);
-  for (const ip of ['ip -4', 'ip -6'])
-    await lab.sh(
-      `${ip} rule add pref 9 fwmark 0x200/0xf00 lookup 2004 && ${ip} route add local default dev lo table 2004`,
-    );
+  await startEnvoy(lab.h1);
+  await lab.nft(`delete table inet firewalld\n${MARKING}`);
   await lab.startLbd(POOL);
   assert.doesNotMatch(await lab.sh('ip rule; nft list ruleset'), /^(8|10):|Cilium|backend/m);
   assert.equal(await lab.network.get(DMZ.v4.vip), '', "src_valid_mark breaks the proxy without lbd's rule");

@@ -11,7 +11,7 @@
  *   unknown packet -> TRANSIENT --next packet, unless FORWARDED--> ESTABLISHED
  *
  * gate-maps.ts has the same maps, layouts and constants. Run "make ebpf" after a change. The program is loaded without CAP_PERFMON, so
- * the verifier accepts neither direct packet access nor uninitialised stack memory.
+ * the verifier accepts no uninitialised stack memory.
  */
 #include <linux/bpf.h>
 #include <linux/if_ether.h>

@@ -4,6 +4,7 @@
  *   request for a local pod    DNAT, then the kernel routes it. The reply is translated when it leaves a NIC
  *     with BPF host routing    DNAT, then straight to the pod. The reply is translated on the pod's link
  *   request for a remote pod   DNAT and SNAT, then straight out of a NIC. Neither it nor the reply passes netfilter
+ *   request for port 443       only a mark, which the rules of envoy.ts follow
  *
  * Any unknown packet chooses a pod, also in the middle of a connection. ICMP errors are not translated. No later tc program sees a
  * packet. The same code runs on egress and on the pod's link, with an empty map of Services.
@@ -22,6 +23,8 @@
 
 #define NETWORK_16 __builtin_bswap16
 #define SERVICE_PORT 80
+#define ENVOY_SERVICE_PORT 443
+#define ENVOY_MARK 0x983a0200
 #define POD_PORT 8080
 #define MAX_BACKENDS 8
 #define MAX_PORT_ATTEMPTS 8
@@ -144,6 +147,7 @@ int datapath(struct __sk_buff *skb) {
 
   const struct service *service = lookup(SERVICES, &packet.destination);
   const struct translation *known;
+  if (service != 0 && packet.destination_port == NETWORK_16(ENVOY_SERVICE_PORT)) skb->mark = ENVOY_MARK;
   if (service == 0 || packet.destination_port != NETWORK_16(SERVICE_PORT)) {
     known = lookup(REPLIES, &packet);
     if (known == 0) return TC_ACT_OK;
