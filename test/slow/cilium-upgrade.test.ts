@@ -30,7 +30,7 @@ test('beside Cilium, an upgrade from 4329bb10 moves VIPs behind the own address 
   assert.deepEqual(await agreedClaims(cluster), claims);
 
   const { stderr } = await cluster.lbd(owner).lbctl(['drain', '--wait']);
-  assert.match(stderr, /when a layer 2 VIP moves: Cilium .* reloads all endpoints of both nodes/);
+  assert.match(stderr, /when a layer 2 VIP moves: Cilium .* \[ebpf\]/);
   const { stdout } = await cluster.lbd(other).lbctl(['explain', ip]);
   assert.match(stdout, /failover +resets connections +Cilium /);
   assert.doesNotMatch(stdout, /still serves/);
