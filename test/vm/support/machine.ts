@@ -1,3 +1,4 @@
+import { realpathSync } from 'node:fs';
 import { LbdError } from '../../../src/lib/errors.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { LabCommandError, type LabProcess, type RunResult } from '../../support/lab/lab-process.ts';
@@ -116,9 +117,11 @@ export class Machine {
   static async boot(host: LabHost, options: MachineOptions): Promise<Machine> {
     const machine = new Machine(host, options);
     await machine.#plug();
+    // A saved machine records this path, and may outlive a worktree that links to the cache.
+    const disk = realpathSync(options.image.disk);
     await host.run(
       // biome-ignore format: one command line
-      ['qemu-img', 'create', '-q', '-f', 'qcow2', '-F', 'raw', '-b', options.image.disk, machine.#path('disk.qcow2')],
+      ['qemu-img', 'create', '-q', '-f', 'qcow2', '-F', 'raw', '-b', disk, machine.#path('disk.qcow2')],
     );
     await machine.powerOn();
     return machine;
@@ -130,7 +133,8 @@ export class Machine {
     await machine.#plug();
     await host.run(['cp', '--sparse=always', saved, machine.#path('disk.qcow2')]);
     await machine.#start([], ['-loadvm', SNAPSHOT]);
-    await machine.#becomeItself();
+    // A woken machine does not boot, so `#booted` settles only if QEMU exits.
+    await Promise.race([machine.#becomeItself(), machine.#booted.promise]);
     return machine;
   }
 
