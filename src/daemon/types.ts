@@ -669,7 +669,7 @@ export type AddressExplanation = {
    * previous owner is still up.
    */
   readonly formerHost?: string;
-  /** What a move does to TCP connections. Only where an eBPF proxy replaces kube-proxy. */
+  /** What a move does to TCP connections. Only for a layer 2 VIP that can move, where an eBPF proxy replaces kube-proxy. */
   readonly onMove?: MoveOutcome;
   /** The hosts that share the connections of an active-active VIP. Absent if `spread` is off for it. */
   readonly sharing?: SpreadStatus;

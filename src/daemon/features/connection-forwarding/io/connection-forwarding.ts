@@ -162,9 +162,11 @@ export class ConnectionForwarding implements Controller {
     const { gate } = this.#options;
     const formerHost =
       this.#seesPackets && gate.exemptionOf(ip) === undefined ? this.formerHostOf(ip) : undefined;
+    const election = this.#options.election();
+    const canMove = election?.ownership.claims().get(ip) !== undefined && election.swim.members().size > 1;
     return {
       ...(formerHost && { formerHost }),
-      ...(this.#proxy && { onMove: this.#outcomeOfMove(ip, owner) }),
+      ...(canMove && this.#proxy && { onMove: this.#outcomeOfMove(ip, owner) }),
     };
   }
 

@@ -276,6 +276,12 @@ test('beside Cilium, drain and explain follow the gates of the hosts that a VIP 
     return keptWith({ election: () => election, ebpfProxy: () => 'cilium', gate });
   };
   assert.equal(beside({ h2: true, h3: true }).resetReason, undefined, 'the previous owner needs no gate');
+  assert.equal(beside({}).explain(IP, 'h1').onMove, undefined, 'no other host');
+  assert.equal(
+    beside({ h2: true }).explain('198.51.100.1' as Ip, undefined).onMove,
+    undefined,
+    'a routed VIP',
+  );
   const mixed = beside({ h2: true, h3: false }, buildGate({ isInUse: true, isActive: true }));
   assert.match(mixed.resetReason ?? '', /not in effect on h3$/);
   assert.equal(await mixed.connections(), undefined);
