@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { answeringPods } from '../../support/clients/answering-pods.ts';
-import { assertAlive, closeAll, EbpfLab, PER_VIP } from '../../support/ebpf-lab.ts';
+import { assertAlive, closeAll, countPackets, EbpfLab, PER_VIP } from '../../support/ebpf-lab.ts';
 import { SKIP } from '../../support/scenario.ts';
 
 /** The wiring of `[ebpf] enabled`. test/slow/ebpf-*.test.ts have restarts, faults and other networks. */
@@ -41,7 +41,15 @@ describe('where Cilium replaces kube-proxy', { skip: SKIP }, () => {
   test('new connections avoid a dead node', async () => {
     await lab.cluster.lab.segment().disconnect(lab.h3);
     await lab.untilAnswering(clusterVips, 'h1 h2');
-    for (const vip of clusterVips) assert.equal(await answeringPods(lab.cluster.client, vip), 'h1 h2');
+    const { client } = lab.cluster;
+    const { stdout: rules } = await lab.h1.run(['nft', 'list', 'ruleset']);
+    for (const vip of clusterVips) {
+      const toClient = vip.includes(':') ? `ip6 daddr ${client.ip6}` : `ip daddr ${client.ip}`;
+      const unmasqueraded = await countPackets(lab.h1, `${toClient} tcp sport 8080 tcp flags == syn|ack`);
+      assert.equal(await answeringPods(client, vip), 'h1 h2');
+      assert.ok((await unmasqueraded()) > 0, 'local pods are not masqueraded');
+      assert.match(rules, new RegExp(`set local-pods [^}]*${vip} `), 'only for their own VIP');
+    }
   });
 
   test('a stop leaves nothing attached', async () => {

@@ -37,7 +37,6 @@ import {
 } from '../../../iface/netfilter/nft-expressions.ts';
 import { NFT_TYPE, NftTable, type SetElement } from '../../../iface/netfilter/nft-table.ts';
 import { destination, FAMILIES, keyRegister, source } from '../../../iface/netfilter/passing-rules.ts';
-import type { Ip } from '../../../lib/ip.ts';
 import { type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.ts';
 import { chainKey, type Redirect, targetCount } from './redirects.ts';
 
@@ -95,7 +94,7 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
       ...loadPortKey(family),
       jumpByMap('ports', NFT_REG_1),
     ]);
-  yield* exemptLocalPods(family, new Set(redirects.flatMap(({ localPods = [] }) => localPods)));
+  yield* exemptLocalPods(family, redirects);
   yield table.rule('postrouting', 'if kube-proxy uses another mark', [
     originalConntrack(family === 'v4' ? NFT_CT_DST_IP : NFT_CT_DST_IP6, NFT_REG_1),
     lookup('vips', NFT_REG_1, undefined),
@@ -121,16 +120,24 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
   yield* table.add('pods', redirects.values().flatMap(podElements));
 }
 
-function* exemptLocalPods(family: Family, pods: ReadonlySet<Ip>): Iterable<NetfilterRequest> {
-  if (pods.size === 0) return;
+/** The key includes the VIP, because any tenant's EndpointSlice can claim that a pod is local (safety rule 14). */
+function* exemptLocalPods(family: Family, redirects: readonly Redirect[]): Iterable<NetfilterRequest> {
+  const pairs = new Map(
+    redirects.flatMap(({ vip, localPods = [] }) =>
+      localPods.map((pod) => [`${vip} ${pod}`, { vip, pod }] as const),
+    ),
+  );
+  if (pairs.size === 0) return;
   const table = TABLES[family];
-  yield table.set('local-pods', { id: 5, key: [FAMILIES[family].type], keyBytes: FAMILIES[family].bytes });
+  const { type, bytes } = FAMILIES[family];
+  yield table.set('local-pods', { id: 5, key: [type, type], keyBytes: 2 * bytes });
   yield* table.add(
     'local-pods',
-    pods.values().map((ip) => ({ key: ipToBytes(ip) })),
+    pairs.values().map(({ vip, pod }) => ({ key: Uint8Array.of(...ipToBytes(vip), ...ipToBytes(pod)) })),
   );
   yield table.rule('postrouting', "these pods see the client's IP", [
-    payload(destination(family), NFT_REG_1),
+    originalConntrack(family === 'v4' ? NFT_CT_DST_IP : NFT_CT_DST_IP6, NFT_REG_1),
+    payload(destination(family), keyRegister(family, 0)),
     lookup('local-pods', NFT_REG_1, undefined),
     verdict(NF_ACCEPT),
   ]);

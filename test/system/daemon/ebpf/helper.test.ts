@@ -131,3 +131,16 @@ test('a failure is reported, and the next attempt waits', async (t) => {
   const { nics, error } = await serve(helper);
   assert.deepEqual([nics, error], [[NIC], undefined]);
 });
+
+test("while the agent is down, the next helper knows Envoy's Services, unless there are too many", async (t) => {
+  const shelf = newShelf(t);
+  const inherited = async (envoyServices: readonly string[]) => {
+    await serve(
+      helperOn(shelf, { queryAgent: async () => ok({ ...DEFAULT_AGENT_SETTINGS, envoyServices }) }),
+      {},
+    );
+    return (await serve(helperOn(shelf, { queryAgent: async () => fail('down') }), {})).agent?.envoyServices;
+  };
+  assert.deepEqual(await inherited(['shop/web']), ['shop/web']);
+  assert.equal(await inherited(Array(10_000).fill('shop/web')), 'unknown');
+});

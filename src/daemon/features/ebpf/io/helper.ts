@@ -14,6 +14,8 @@ const PROGRAM_NAME = 'lbd_gate';
 /** The delay after a failure to load or attach the program. Each attempt allocates the maps. */
 export const RETRY_AFTER_S = 10;
 const EXPIRE_EVERY_S = 300;
+/** The most characters in the names of Envoy's Services that the shelf keeps, whose text has a limit. */
+const MAX_ENVOY_LIST_LENGTH = 16_000;
 
 export type HelperOptions = {
   readonly shelf: number;
@@ -138,9 +140,8 @@ export class Helper {
 
   #shelve(): void {
     const fds = [...this.#links, ...(this.#state?.maps.map(({ fd }) => fd) ?? [])];
-    const hasEnvoy = this.#agent?.envoyServices.length !== 0;
-    // The list of Envoy's Services could exceed the size of a message.
-    const agent = this.#agent && { ...this.#agent, ...(hasEnvoy && { envoyServices: 'unknown' as const }) };
+    const isTooLong = String(this.#agent?.envoyServices).length > MAX_ENVOY_LIST_LENGTH;
+    const agent = this.#agent && { ...this.#agent, ...(isTooLong && { envoyServices: 'unknown' as const }) };
     const text = JSON.stringify({ linkCount: this.#links.length, agent } satisfies ShelfLabel);
     if (`${fds} ${text}` === this.#shelved) return;
     writeShelf(this.#options.shelf, { text, fds });
