@@ -116,14 +116,16 @@ describe("the installer's pod on a node", { skip: SKIP_HELM }, () => {
   });
 
   test("a start that fails is explained with lbd's error, in the same words each time", async () => {
-    await node.type('systemd-run --unit other --socket-property ListenDatagram=7946 sleep infinity');
+    // `lbd check` runs outside of the unit, so it cannot find this fault before the start.
+    const dropIn = '/run/systemd/system/lbd.service.d/hardening.conf';
+    await node.writeFile(dropIn, '[Service]\nInaccessiblePaths=/etc/lbd/gossip.keys\n');
     const first = await step({ args: ['install'], release: '.', files });
-    assert.match(first, /\nlbd cannot start: .*7946.*$/);
+    assert.match(first, /\nlbd cannot start: .*gossip\.keys.*$/);
     assert.doesNotMatch(first, /systemctl|journalctl/);
     const second = await step({ args: ['install'], files });
     assert.ok(first.endsWith(`\n${second}`), second);
     assert.equal(await step(), second);
-    await node.type('systemctl stop "other.*"');
+    await node.type(`rm ${dropIn}; systemctl daemon-reload`);
   });
 
   test('deleting the pod stops its commands, but host.sh finishes', async () => {
