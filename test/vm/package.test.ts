@@ -22,6 +22,7 @@ import {
   mainPid,
   ROUTED,
   readyAgain,
+  registerNode,
   seconds,
   serveRouted,
   survey,
@@ -122,6 +123,7 @@ describe('the package', { skip: SKIP }, () => {
   });
 
   test('keeps configuration and state when removed with a layer 2 VIP and a routed VIP in use, and serves both after a new install', async (t) => {
+    await registerNode(session.lab, machine);
     await serveRouted(session.lab, machine);
     const startedAt = labTimeMs();
     await machine.run('apt-get remove -y lbd', { timeoutMs: APT_TIMEOUT_MS });
