@@ -21,7 +21,8 @@ const WITHOUT_IFUPDOWN = `ifdown eth0; printf 'auto lo\\niface lo inet loopback\
 
 /** Hands eth0 over to systemd-networkd, and creates the VLAN as the manual says. */
 export async function createVlanWithNetworkd(machine: Machine): Promise<void> {
-  const network = `[Match]\nName=eth0\n[Network]\nAddress=${machine.ip}/24\nGateway=10.77.0.1\nIPv6AcceptRA=no\n`;
+  // Without KeepConfiguration, a restart removes the gossip address for 240 ms. That can be seconds on the clock of an idle peer.
+  const network = `[Match]\nName=eth0\n[Network]\nAddress=${machine.ip}/24\nGateway=10.77.0.1\nIPv6AcceptRA=no\nKeepConfiguration=static\n`;
   await machine.writeFile('/etc/systemd/network/10-eth0.network', network);
   await machine.run(`${WITHOUT_IFUPDOWN}; systemctl start systemd-networkd`);
   await networkdIsDone(machine);
@@ -43,6 +44,7 @@ export async function createVlanWithNetworkManager(machine: Machine): Promise<vo
  * other machines, so their replies arrive only through the VLAN. It offers addresses there by DHCP and SLAAC.
  */
 export async function startRouter(router: Machine): Promise<void> {
+  // Without KeepConfiguration, a restart removes the gossip address for 240 ms. That can be seconds on the clock of an idle peer.
   const network = `[Match]\nName=vlan50
 [Network]\nAddress=${DMZ.v4.gateway}/27\nAddress=${DMZ.v6.gateway}/64\nDHCPServer=yes\nIPv6SendRA=yes
 [DHCPServer]\nPoolOffset=20\nPoolSize=5\n[IPv6Prefix]\nPrefix=${DMZ.v6.subnet}\n`;
