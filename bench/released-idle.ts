@@ -14,48 +14,43 @@ const WINDOW_MS = sized(10_000, 10);
 /** As in `ownership`, the first two minutes do not count: V8 still compiles. */
 const WINDOWS = { skipped: sized(12, 0), rounds: Number(process.env['ROUNDS'] ?? sized(15, 1)) };
 
-/** The processor time of single hosts varies, so each lab has several. */
-const SINGLE_HOSTS = sized(3, 1);
+export const LONGEST_MIN = 20;
 
-/** `samples`: the processes whose figures are added, for each sample. */
-type Hosts = { readonly name: string; readonly samples: readonly (readonly number[])[] };
+/** A lab, and the processes whose figures are added. */
+type Hosts = { readonly pids: readonly number[]; close(): Promise<void> };
+
+/** They are measured one after the other, so that `LABS=1` and a trial run only two labs at a time. */
+const SUBJECTS: Readonly<Record<string, (binary: string) => Promise<Hosts>>> = {
+  [`three idle hosts, ${SERVICES} Services`]: (binary) => startServingCluster(3, SERVICES, binary),
+  [`one idle host, ${SERVICES} Services`]: startSingleHost,
+  'an idle host with BGP and BFD': startRoutedHost,
+};
 
 export async function run(figures: Figures): Promise<void> {
   if (!isAsked('idle')) return;
-  await atRestBesideReleased(figures, start, {
-    ...WINDOWS,
-    measure: async ({ all }) => Object.assign({}, ...(await Promise.all(all.map(measure)))),
-  });
+  for (const [name, start] of Object.entries(SUBJECTS))
+    await atRestBesideReleased(figures, start, { ...WINDOWS, measure: (hosts) => measure(name, hosts) });
 }
 
-async function start(binary: string) {
-  await using labs = new AsyncDisposableStack();
-  const close = (lab: { close(): Promise<void> }) => lab.close();
-  const cluster = labs.adopt(await startServingCluster(3, SERVICES, binary), close);
+async function startSingleHost(binary: string): Promise<Hosts> {
+  await using starting = new AsyncDisposableStack();
   const names = Array.from({ length: SERVICES }, (_, index) => `web-${index}`);
-  const singles: number[][] = [];
-  while (singles.length < SINGLE_HOSTS) {
-    const { lbd } = await startWithServices(labs.use(await createWideLab()), names, binary);
-    singles.push([lbd.pid]);
-  }
-  const routed = labs.adopt(await RoutedCluster.start(binary), close);
-  const all: readonly Hosts[] = [
-    { name: `three idle hosts, ${SERVICES} Services`, samples: [cluster.pids] },
-    { name: `one idle host, ${SERVICES} Services`, samples: singles },
-    { name: 'an idle host with BGP and BFD', samples: [[routed.lbd.pid]] },
-  ];
-  const started = labs.move();
-  return { all, close: () => started.disposeAsync() };
+  const { lbd } = await startWithServices(starting.use(await createWideLab()), names, binary);
+  const started = starting.move();
+  return { pids: [lbd.pid], close: () => started.disposeAsync() };
 }
 
-async function measure({ name, samples }: Hosts): Promise<Times> {
-  const totals = (of: (pid: number) => number) =>
-    samples.map((pids) => pids.reduce((sum, pid) => sum + of(pid), 0));
-  const before = totals(cpuSeconds);
+async function startRoutedHost(binary: string): Promise<Hosts> {
+  const routed = await RoutedCluster.start(binary);
+  return { pids: [routed.lbd.pid], close: () => routed.close() };
+}
+
+async function measure(name: string, { pids }: Hosts): Promise<Times> {
+  const total = (of: (pid: number) => number) => pids.reduce((sum, pid) => sum + of(pid), 0);
+  const before = total(cpuSeconds);
   await sleep(WINDOW_MS);
-  const usedMs = totals(cpuSeconds).map((seconds, index) => 1_000 * (seconds - (before[index] ?? 0)));
   return {
-    [`${name}: processor time in ${WINDOW_MS / 1_000} s`]: usedMs,
-    [`${name}: anonymous memory in MB`]: totals((pid) => memoryOf(pid).anonymousMb),
+    [`${name}: processor time in ${WINDOW_MS / 1_000} s`]: 1_000 * (total(cpuSeconds) - before),
+    [`${name}: anonymous memory in MB`]: total((pid) => memoryOf(pid).anonymousMb),
   };
 }
