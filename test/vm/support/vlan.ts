@@ -44,7 +44,6 @@ export async function createVlanWithNetworkManager(machine: Machine): Promise<vo
  * other machines, so their replies arrive only through the VLAN. It offers addresses there by DHCP and SLAAC.
  */
 export async function startRouter(router: Machine): Promise<void> {
-  // Without KeepConfiguration, a restart removes the gossip address for 240 ms. That can be seconds on the clock of an idle peer.
   const network = `[Match]\nName=vlan50
 [Network]\nAddress=${DMZ.v4.gateway}/27\nAddress=${DMZ.v6.gateway}/64\nDHCPServer=yes\nIPv6SendRA=yes
 [DHCPServer]\nPoolOffset=20\nPoolSize=5\n[IPv6Prefix]\nPrefix=${DMZ.v6.subnet}\n`;
