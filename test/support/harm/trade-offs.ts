@@ -20,6 +20,18 @@ export const TRADE_OFFS: readonly TradeOff[] = [
       isSilent(tested) && traffic === 'udp' && harm === 'reset' && pod === 'h1',
   },
   {
+    // Without forwarding, the pod resets these connections if they send anything between the hand-over and the shutdown.
+    name: 'Cilium sends a forwarded connection to a dead pod',
+    manual: 'docs/high-availability.md#trade-offs',
+    covers: ({ harm, role, traffic, pod }, { topology, fault }) =>
+      topology === 'cilium' &&
+      fault === 'reboot' &&
+      role === 'owner' &&
+      traffic === 'tcp' &&
+      harm === 'hanging' &&
+      pod === 'h1',
+  },
+  {
     name: 'the preferred node has all connections',
     manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, role }, tested) =>

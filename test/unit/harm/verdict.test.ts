@@ -63,6 +63,18 @@ describe('judge()', () => {
     assert.ok(!isAccepted({ traffic: 'udp', hanging: 4 }, OUTAGE));
   });
 
+  test('accepts hanging connections with Cilium only to the pod of an owner that handed over and shut down', () => {
+    const hanging = { role: 'owner', hanging: 4 } as const;
+    const reboot: Case = { topology: 'cilium', fault: 'reboot' };
+    assert.ok(isAccepted(hanging, reboot));
+    assert.ok(!isAccepted(hanging, { ...reboot, topology: 'one-nic' }));
+    assert.ok(!isAccepted(hanging, { ...reboot, fault: 'power-loss' }));
+    assert.ok(!isAccepted({ ...hanging, role: 'standby' }, reboot));
+    assert.ok(!isAccepted({ ...hanging, pod: 'h2' }, reboot));
+    assert.ok(!isAccepted({ ...hanging, traffic: 'udp' }, reboot));
+    assert.ok(!isAccepted({ role: 'owner', reset: 4 }, reboot));
+  });
+
   test('accepts resets at a preferred node only if that node failed or left', () => {
     const reset = { role: 'owner', reset: 4 } as const;
     const powerLoss: Case = { topology: 'routed', fault: 'power-loss' };
