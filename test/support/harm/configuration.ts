@@ -9,7 +9,10 @@ import type { Vip } from './traffic.ts';
 export type Timing = {
   /** Lines of `[gossip]`. */
   readonly timers: string;
+  /** Three intervals must be longer than a start of lbd beside the lab's traffic, which takes up to a second. */
   readonly bfd: string;
+  /** Traffic flows for this long before the fault. New processes use all CPU time at first, which fast timers take for a second fault. */
+  readonly warmUpMs: number;
   /** A silent Node is not ready after this time. As in a real cluster, it is longer than every outage. */
   readonly graceMs: number;
   /** A lasting fault goes on for this long after Kubernetes has reacted. */
@@ -23,7 +26,8 @@ export type Timing = {
 export const TIMINGS = {
   default: {
     timers: DEFAULT_TIMERS,
-    bfd: '300ms',
+    bfd: '500ms',
+    warmUpMs: 5_000,
     graceMs: 12_000,
     marginMs: 4_000,
     hangMs: 3_000,
@@ -32,6 +36,7 @@ export const TIMINGS = {
   patient: {
     timers: PATIENT_TIMERS,
     bfd: '1s',
+    warmUpMs: 0,
     graceMs: 15_000,
     marginMs: 8_000,
     hangMs: 5_000,

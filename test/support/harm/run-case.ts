@@ -26,6 +26,7 @@ async function runArm(tested: Case, arm: Arm, timing: Timing): Promise<readonly 
   const { start, durationMs, reactionMs = timing.graceMs + SYNC_DELAY_MS }: Fault = FAULTS[tested.fault];
   await using lab = await HarmLab.start({ topology: TOPOLOGIES[tested.topology], arm, timing });
   const traffic = await Traffic.start(lab.client, lab.vips, timing.hangMs);
+  await sleep(timing.warmUpMs);
   const repair = await start(lab);
   // A fixed time, so that both runs see the same fault.
   await sleep(durationMs ?? reactionMs + timing.marginMs);
