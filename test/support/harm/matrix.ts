@@ -69,7 +69,8 @@ export const FAULTS = {
   'lbd-restarts': { start: (lab) => lab.restartLbd('restart'), durationMs: 0 },
   'api-lost': { start: (lab) => lab.blockApiServer() },
   'node-deleted': { start: (lab) => lab.deleteNode(), reactionMs: 30_000 },
-  reboot: { start: (lab) => lab.stopLbd().then(() => lab.powerOff()), durationMs: 3_000 },
+  // With the default timers, as in a real reboot, gossip declares the host dead but Kubernetes does not notice.
+  reboot: { start: (lab) => lab.stopLbd().then(() => lab.powerOff()), durationMs: 7_000 },
   'power-loss': { start: (lab) => lab.powerOff() },
 } as const satisfies Record<string, Fault>;
 
