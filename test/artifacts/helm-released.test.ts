@@ -7,7 +7,7 @@ import { describe, test } from 'node:test';
 import { CHART_DIRECTORY } from '../../scripts/helm/generated-files.ts';
 import type { Schema } from '../../scripts/helm/json-schema.ts';
 import { CHART, HOME, NO_HELM, ONE_POOL, render, sharedTextOf } from '../support/helm.ts';
-import { NO_RELEASED, releasedTree } from '../support/released.ts';
+import { NO_RELEASED, OLDER_RELEASES, releasedTree } from '../support/released.ts';
 
 const EVERY_VALUE = {
   config: {
@@ -19,6 +19,10 @@ const EVERY_VALUE = {
   },
   image: { repository: 'localhost/lbd', tag: `1@sha256:${'a'.repeat(64)}`, pullPolicy: 'Always' },
   imagePullSecrets: [{ name: 'registry' }],
+  commonLabels: { team: 'network' },
+  commonAnnotations: { owner: 'network' },
+  podLabels: { tier: 'edge' },
+  podAnnotations: { note: 'installer' },
   nodeSelector: { edge: 'true' },
   affinity: { nodeAffinity: {} },
   tolerations: [{ key: 'edge', operator: 'Exists' }],
@@ -28,10 +32,12 @@ const EVERY_VALUE = {
   apiServer: 'https://[2001:db8::1]:6443',
   existingSecret: 'other/keys',
   uninstall: false,
+  clearVipsOnUninstall: true,
   prometheus: {
     podMonitor: { enabled: true, labels: { 'app.kubernetes.io/name': 'other' } },
     rules: { enabled: true, labels: { release: 'a' } },
   },
+  grafana: { dashboard: { enabled: true, namespace: 'monitoring' } },
   global: { imageRegistry: 'registry.example', other: [1] },
   enabled: true,
 };
@@ -75,16 +81,18 @@ describe('the values of the released chart', { skip: NO_HELM || NO_RELEASED }, (
     );
   });
 
-  test('render the same with the released defaults, which "helm upgrade --reuse-values" keeps', async () => {
+  test('render the same with the defaults of each release, which "helm upgrade --reuse-values" keeps', async () => {
     const reused = join(HOME, 'reused');
     cpSync(CHART, reused, { recursive: true });
-    cpSync(join(released(), 'values.yaml'), join(reused, 'values.yaml'));
-    for (const values of [
-      { config: ONE_POOL },
-      { config: ONE_POOL, grafana: { dashboard: { enabled: true } } },
-      EVERY_VALUE,
-      { ...EVERY_VALUE, uninstall: true },
-    ])
-      assert.deepEqual(await render(values, [], reused), await render(values));
+    for (const tree of [releasedTree(), releasedTree(OLDER_RELEASES.f5d1820a)]) {
+      cpSync(join(tree, CHART_DIRECTORY, 'values.yaml'), join(reused, 'values.yaml'));
+      for (const values of [
+        { config: ONE_POOL },
+        { config: ONE_POOL, grafana: { dashboard: { enabled: true } } },
+        EVERY_VALUE,
+        { ...EVERY_VALUE, uninstall: true },
+      ])
+        assert.deepEqual(await render(values, [], reused), await render(values));
+    }
   });
 });

@@ -53,7 +53,7 @@ describe('the eBPF helper under the real systemd', { skip: SKIP }, () => {
     const options = { lab, cgroups, root: filledCache().root };
     node = await Node.install(host, nodeFiles(host, 'http://127.0.0.1'), options);
     await addCiliumLink();
-    await uploadPackage([node], 'released');
+    await uploadPackage([node], 'f5d1820a');
     await installPackage(node);
     await configure();
     await node.type('systemctl start dbus lbd');
@@ -116,7 +116,7 @@ describe('the eBPF helper under the real systemd', { skip: SKIP }, () => {
     return node.type(`tar -xOf bundle.tar.gz --wildcards '*${name}'`);
   }
 
-  test('an upgrade from the released version starts the socket, and no helper runs without the key', async () => {
+  test('an upgrade from 0.3.0 starts the socket, and no helper runs without the key', async () => {
     await uploadPackage([node], 'current');
     await node.type(INSTALL);
     assert.equal(await node.type('stat -c "%U %a" /run/lbd-ebpf.sock'), 'lbd 600\n');
@@ -213,10 +213,10 @@ describe('the eBPF helper under the real systemd', { skip: SKIP }, () => {
     await attached();
   });
 
-  test('a downgrade leaves nothing', async () => {
+  test('a downgrade to 0.3.0 leaves nothing', async () => {
     const { link } = await attached();
     await node.type('mv build current');
-    await uploadPackage([node], 'released');
+    await uploadPackage([node], 'f5d1820a');
     await node.type(`rm ${DROP_IN}; ${INSTALL}; systemctl is-active lbd`);
     await untilNothingIsLeft(link);
   });

@@ -44,7 +44,7 @@ test('a cluster with the released chart is upgraded under load', { skip: SKIP_HE
     assertRollout(step, 'helm upgrade', current),
   );
 
-  await context.test('the installers have lost the permission to create a Secret', async () => {
+  await context.test('the installers have no permission to create a Secret', async () => {
     const account = 'system:serviceaccount:kube-system:lbd-installer';
     for (const name of ['lbd-gossip', 'lbd-generated-key'])
       assert.equal(

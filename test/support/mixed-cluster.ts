@@ -175,7 +175,7 @@ export function testMixedCluster(options: MixedClusterOptions): void {
   test('no address moves on a downgrade, and the released version reads all stored state', async () => {
     await movesNothing(async () => {
       await restart(upgraded, { binary });
-      // The second half of the digest shows that the others send the old form again.
+      // The second half of the digest shows that the others send a form that the release can read.
       await cluster
         .lbd(upgraded)
         .waitForStatus(

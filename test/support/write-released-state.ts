@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { MemberName } from '../../src/election/types.ts';
 import type { KernelAddress } from '../../src/iface/types.ts';
+import type { Ip } from '../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../src/lib/log/logger.ts';
 import { instant } from '../../src/lib/time.ts';
 import type { MadeUpRouter } from './bgp/bgp-router.ts';
@@ -25,6 +26,7 @@ const WRITTEN_MS = 5_000;
 /** f07af1c8 has no ConfigMap, DHCP or `spread`. */
 const isRecent = !commit.startsWith('f07af1c8');
 const hasCiliumRecord = isRecent && !commit.startsWith('4329bb10');
+const hasKnownRouters = hasCiliumRecord && !/^(402ed018|f5d1820a)/.test(commit);
 
 const cluster = await Cluster.start({
   hosts: 2,
@@ -99,7 +101,7 @@ await sleep(WRITTEN_MS);
 for (const name of readdirSync(host.outside('/var/lib/lbd')).filter((each) => each !== 'host-lock'))
   cpSync(host.outside(`/var/lib/lbd/${name}`), join(target, name));
 
-// lbd writes these only on a kernel before 5.18, after a failed start, with kube-proxy, and with Cilium.
+// lbd writes these only on a kernel before 5.18, after a failed start, with kube-proxy, with Cilium, and with `compat`.
 const { ManagedAddresses } =
   await load<typeof import('../../src/iface/io/managed-addresses.ts')>('managed-addresses.ts');
 const address = { ifIndex: 2, ip: '10.77.0.200', prefixLength: 24 } as KernelAddress;
@@ -124,6 +126,13 @@ if (hasCiliumRecord) {
     await load<typeof import('../../src/daemon/controllers/network/cilium-record.ts')>('cilium-record.ts');
   const links = () => [{ name: 'cilium_host' }];
   new CiliumRecord({ directory: target, links, now: () => instant(0), logger: SILENT_LOGGER }).start();
+}
+if (hasKnownRouters) {
+  const { KnownRouters } = await load<typeof import('../../src/bgp/io/known-routers.ts')>('known-routers.ts');
+  const routers = new KnownRouters(target, SILENT_LOGGER);
+  routers.add({ address: router.ip as Ip, nic: undefined });
+  routers.add({ address: 'fe80::1' as Ip, nic: 'eth0' });
+  await routers.close();
 }
 
 /** The release's module with this file name, in whichever directory. */

@@ -42,7 +42,10 @@ const MODULES = [
 ];
 const exported: Record<string, unknown> = NO_RELEASED
   ? {}
-  : Object.assign({}, ...(await Promise.all(MODULES.map((path) => loadReleased(`src/${path}`)))));
+  : Object.assign(
+      {},
+      ...(await Promise.all(MODULES.map((path) => loadReleased(`src/${path}`, OLDER_RELEASES.f5d1820a)))),
+    );
 
 /** A constant of the release, or the result of one of its functions. */
 function old<Result = number | readonly number[]>(name: string, ...args: readonly unknown[]): Result {
@@ -186,7 +189,7 @@ test("both versions draw the same conclusions from each other's egress tags", { 
 });
 
 test('lbd 0.3.0 reads the old form, and forwards both forms unchanged', { skip: NO_RELEASED }, async () => {
-  const released = await loadReleased<typeof codec>('src/election/wire/codec.ts');
+  const released = await loadReleased<typeof codec>('src/election/wire/codec.ts', OLDER_RELEASES.f5d1820a);
   fc.assert(
     fc.property(anyOwnMeta, fc.constantFrom(MIN_CAPABILITY, CAPABILITY), (wanted, reader) => {
       const meta = fitMeta({ ...wanted, oldestReader: reader });

@@ -1,12 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MemberMeta, MemberName } from '../../../src/election/types.ts';
-import { MIN_CAPABILITY } from '../../../src/election/wire/capability.ts';
 import { encodeMessage } from '../../../src/election/wire/codec.ts';
 import { fitMeta } from '../../../src/election/wire/fit-meta.ts';
 import type { Update } from '../../../src/election/wire/message.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
-import { NO_RELEASED } from '../../support/released.ts';
+import { NO_RELEASED, OLDER_RELEASES } from '../../support/released.ts';
 import { update } from '../election/codec-messages.ts';
 import { fc } from '../fast-check.ts';
 import { loadReleased, RELEASES } from './releases.ts';
@@ -19,7 +18,8 @@ for (const [release, commit] of RELEASES)
       'src/election/wire/codec.ts',
       commit,
     );
-    const readable = update.map((each) => readableBy(commit === undefined ? MIN_CAPABILITY : 0, each));
+    const capability = await capabilityOf(commit);
+    const readable = update.map((each) => readableBy(capability, each));
     fc.assert(
       fc.property(fc.array(readable, { maxLength: 5 }), (updates) => {
         const bytes = encodeMessage({ kind: 'gossip', from: 'h1' as MemberName, updates });
@@ -35,6 +35,11 @@ for (const [release, commit] of RELEASES)
       }),
     );
   });
+
+async function capabilityOf(commit: string | undefined): Promise<number> {
+  if (commit !== undefined) return commit === OLDER_RELEASES.f5d1820a ? 1 : 0;
+  return (await loadReleased<{ readonly CAPABILITY: number }>('src/election/wire/capability.ts')).CAPABILITY;
+}
 
 function readableBy(oldestReader: number, update: Update): Update {
   if (update.kind !== 'member' || update.meta === undefined) return update;

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { cpSync, globSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
+import { KnownRouters } from '../../../src/bgp/io/known-routers.ts';
 import { formatRestartState, parseRestartState } from '../../../src/bgp/restart-state.ts';
 import type { NamedRange } from '../../../src/config/types.ts';
 import { PoolHistory } from '../../../src/daemon/controllers/allocation/pool-history.ts';
@@ -24,7 +25,7 @@ import { savedConfigMap } from '../../../src/kube/io/config-map-file.ts';
 import { NodeLabels } from '../../../src/kube/io/node-labels.ts';
 import { serviceCacheFile } from '../../../src/kube/io/service-cache-file.ts';
 import { cacheText } from '../../../src/kube/watch/service-cache.ts';
-import { formatPrefix } from '../../../src/lib/ip.ts';
+import { formatPrefix, type Ip } from '../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
 import { runAllSteps } from '../../../src/lib/steps.ts';
 import { instant } from '../../../src/lib/time.ts';
@@ -59,6 +60,14 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
     const managed = new ManagedAddresses({ file, logger, hasProtocolTags: false });
     const isOurs = managed.isOurs({ ifIndex: 2, ip: '10.77.0.200', prefixLength: 24 } as KernelAddress);
     return { bootId: stored['bootId'], addresses: isOurs ? ['2 10.77.0.200/24'] : [] };
+  },
+  'bgp-peers.json': ({ directory, stored }) => {
+    const known = new KnownRouters(directory, logger);
+    const routers = (stored['routers'] as readonly string[]).filter((router) => {
+      const [address, nic] = router.split('%');
+      return known.has({ address: address as Ip, nic });
+    });
+    return { routers };
   },
   'config-map.json': ({ directory, stored: { server, authorities, cluster } }) => {
     const saved = savedConfigMap(directory, 'kube-system/lbd', { path: '/nonexistent', context: undefined });
@@ -147,7 +156,7 @@ function documentOf(directory: string, name: string): Stored {
   return JSON.parse(readFileSync(join(directory, name), 'utf8'));
 }
 
-for (const release of ['04aa40e', 'f07af1c8', '4329bb10', '402ed018', 'f5d1820a']) {
+for (const release of ['04aa40e', 'f07af1c8', '4329bb10', '402ed018', 'f5d1820a', 'db2e50f3']) {
   describe(`the state of the release ${release}`, () => {
     const fixture = join(FIXTURES, `state-${release}`);
     const names = globSync('**/*.json', { cwd: fixture }).sort();
@@ -166,7 +175,7 @@ for (const release of ['04aa40e', 'f07af1c8', '4329bb10', '402ed018', 'f5d1820a'
 
     if (release !== '04aa40e')
       test('a drained host stays drained', () => assert.ok(new DrainFile(fixture, logger).isSet));
-    if (release === '402ed018' || release === 'f5d1820a')
+    if (!['04aa40e', 'f07af1c8', '4329bb10'].includes(release))
       test('lbd remembers Cilium', () => assert.ok(isCiliumRecorded(fixture)));
   });
 }
