@@ -162,7 +162,7 @@ function kubernetesKeys() {
     health_check_node_ports: withDefault(
       z.boolean(),
       false,
-      'For Services with externalTrafficPolicy Local: serve the VIP from this host only while its healthCheckNodePort returns 200 here, which shows that kube-proxy is ready.',
+      'For Services with externalTrafficPolicy Local: prefer hosts on which the healthCheckNodePort returns 200, which shows that kube-proxy is ready.',
     ),
     config_map: optional(
       checkedText(configMapProblem),

@@ -88,7 +88,7 @@ export function preferenceText(
 /** Why a host serves a VIP only as a last resort; undefined if it is in the normal priority tier. */
 export function lastResortText(
   host: Omit<HostState, 'isUsable'>,
-  address: Pick<VipConstraints, 'rule'>,
+  address: Partial<VipConstraints>,
   rules: NodeRules,
 ): string | undefined {
   const suffix = 'but no better host is available';
@@ -99,7 +99,12 @@ export function lastResortText(
       return `its node ${host.node} ${rules.unhealthyNodes.get(host.node)}, ${suffix}`;
     case TIER.unproven:
       return `${host.isBooting ? 'it has booted and cannot forward traffic yet' : WAS_SILENT_TEXT}, ${suffix}`;
+    case TIER.proxyUnready:
+      return `kube-proxy of its node ${host.node} is not ready for the Service (healthCheckNodePort), ${suffix}`;
+    case TIER.unreachable:
+      return `other hosts reach more of the VIP's network, ${suffix}`;
     case TIER.drained:
+    case TIER.proxyUnreadyAndDrained:
     case TIER.unprovenAndDrained:
       return `${drainText(host)}, ${suffix}`;
     case TIER.checkFailing:

@@ -5,7 +5,7 @@ import type { Labels, LabelsByName } from '../../lib/label-selector.ts';
 import type { Facts } from '../facts/facts.ts';
 import { checkStateOf, isUnready } from '../facts/health.ts';
 import { type SilenceSubject, wasSilent } from '../facts/silence.ts';
-import type { HostRule, NodeChoice } from '../types.ts';
+import type { HostRule, NetworkId, NetworkScope, NodeChoice } from '../types.ts';
 import { excludingSelector } from './node-choice.ts';
 
 /** Why a host may not serve a VIP. If several reasons apply, the first one is reported. */
@@ -22,7 +22,7 @@ export type Ineligibility =
   | 'not-selected'
   /** The Service has `externalTrafficPolicy: Local`, and the host's Node has no usable endpoint. */
   | 'no-endpoint'
-  /** The host's kube-proxy is not ready for the Service. */
+  /** The host's kube-proxy is not ready for the Service, and that of another eligible host is. */
   | 'not-ready'
   /** The host is drained, and an undrained host is eligible. */
   | 'drained'
@@ -44,14 +44,29 @@ export const TIER = {
   /** The host is booting, or recently did not answer ARP for the VIP. Even a drained host ranks higher. */
   unproven: 3,
   unprovenAndDrained: 4,
+  /** kube-proxy's health check fails for the `Local` Service. Its rules may still work. */
+  proxyUnready: 5,
+  proxyUnreadyAndDrained: 6,
+  /** Another member reaches more on the VIP's network. Clients on the host's own switch may still reach it. */
+  unreachable: 7,
   /** The VIP's health check fails on the host. It cannot acquire the VIP, but keeps it until the check passes on another host. */
-  checkFailing: 5,
+  checkFailing: 8,
 } as const;
 
 export type PriorityTier = (typeof TIER)[keyof typeof TIER];
 
 /** The `Ineligibility` of a host in each priority tier, when a host in a better tier is eligible. */
-const TIER_REASONS = [undefined, 'yields', 'drained', 'booting', 'drained', 'check-fails'] as const;
+const TIER_REASONS = [
+  undefined,
+  'yields',
+  'drained',
+  'booting',
+  'drained',
+  'not-ready',
+  'drained',
+  'no-subnet',
+  'check-fails',
+] as const;
 
 export type HostState = {
   readonly name: string;
@@ -66,6 +81,8 @@ export type HostState = {
   readonly isStopping?: boolean;
   readonly isBooting: boolean;
   readonly facts: Facts;
+  /** The VIP networks on which another member reaches more than this host. */
+  readonly unreachableOn?: readonly NetworkId[] | undefined;
 };
 
 export type VipConstraints = {
@@ -77,10 +94,11 @@ export type VipConstraints = {
   /** Which hosts may serve the VIP of an [[address]]. If set, Nodes and endpoints are ignored. */
   readonly rule?: HostRule | undefined;
   readonly choice?: NodeChoice | undefined;
+  readonly network?: NetworkScope | undefined;
 };
 
 /** A live host, with the fields that rank it for a VIP. `tier` is its priority tier for the VIPs of Services. */
-export type RankedHost = Pick<HostState, 'name' | 'node' | 'isDrained' | 'facts'> & {
+export type RankedHost = Pick<HostState, 'name' | 'node' | 'isDrained' | 'facts' | 'unreachableOn'> & {
   readonly isExcluded: boolean;
   /** The labels of the host's Node; undefined if it has no Node, or the Nodes are not known yet. */
   readonly labels: Labels | undefined;
@@ -136,10 +154,10 @@ export function holdReasonOf(inputs: {
 }
 
 export function rankedHostOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules): RankedHost {
-  const { name, node, isDrained, facts } = host;
+  const { name, node, isDrained, facts, unreachableOn } = host;
   const isExcluded = rules.excludedNodes.has(node);
   const labels = rules.labels?.get(node);
-  return { name, node, isDrained, facts, isExcluded, labels, tier: hostTierOf(host, rules) };
+  return { name, node, isDrained, facts, unreachableOn, isExcluded, labels, tier: hostTierOf(host, rules) };
 }
 
 /** A host's priority tier for VIPs of Services. */
@@ -153,11 +171,24 @@ export function hostTierOf(
 }
 
 /** A host's priority tier for one VIP. An [[address]] needs neither a Node nor kube-proxy. */
-export function tierFor(vip: Pick<VipConstraints, 'rule'> & SilenceSubject, host: RankedHost): PriorityTier {
+export function tierFor(vip: Partial<VipConstraints> & SilenceSubject, host: RankedHost): PriorityTier {
   if (failsCheck(vip, host)) return TIER.checkFailing;
+  if (isUnreachable(vip, host)) return TIER.unreachable;
+  if (isProxyUnready(vip, host)) return host.isDrained ? TIER.proxyUnreadyAndDrained : TIER.proxyUnready;
   if (wasSilent(host.facts, vip)) return host.isDrained ? TIER.unprovenAndDrained : TIER.unproven;
   if (vip.rule === undefined) return host.tier;
   return host.isDrained ? TIER.drained : TIER.normal;
+}
+
+export function isUnreachable(
+  { network }: Pick<VipConstraints, 'network'>,
+  host: Pick<HostState, 'unreachableOn'>,
+): boolean {
+  return network !== undefined && host.unreachableOn?.includes(network.id) === true;
+}
+
+function isProxyUnready({ ip, nodes }: Partial<VipConstraints>, { node, facts }: RankedHost): boolean {
+  return ip !== undefined && nodes?.has(node) === true && isUnready(facts, ip);
 }
 
 /** Whether the VIP belongs to an [[address]] whose health check fails on the host. */
@@ -179,14 +210,12 @@ export function mayAcquire(
 
 /** Why a live host may not serve the VIP, whatever the state of the other hosts. The election calls this for each host. */
 export function ownIneligibilityOf(
-  { ip, nodes, rule, isSpread, choice }: VipConstraints,
+  { nodes, rule, isSpread, choice }: VipConstraints,
   { name, node, facts, isExcluded, labels }: RankedHost,
-): 'not-listed' | 'excluded' | 'not-selected' | 'no-endpoint' | 'not-ready' | undefined {
+): 'not-listed' | 'excluded' | 'not-selected' | 'no-endpoint' | undefined {
   if (rule !== undefined) return rule.allows(name) ? undefined : 'not-listed';
   if (isExcluded) return 'excluded';
   if (isSpread && nodes?.size !== 0 && facts.ownsForNodes) return undefined;
   if (excludingSelector(choice, labels) !== undefined) return 'not-selected';
-  if (nodes === undefined) return undefined;
-  if (!nodes.has(node)) return 'no-endpoint';
-  return isUnready(facts, ip) ? 'not-ready' : undefined;
+  return nodes === undefined || nodes.has(node) ? undefined : 'no-endpoint';
 }

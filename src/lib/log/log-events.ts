@@ -736,7 +736,7 @@ export const LOG_EVENTS = {
   'kube-proxy.not-ready': {
     level: 'warn',
     mayFollowPause: true,
-    text: 'this host does not serve {service}: healthCheckNodePort {port} {reason}',
+    text: 'this host serves {service} only as a last resort: healthCheckNodePort {port} {reason}',
     remedy: 'check that this node has a ready pod for the Service and that kube-proxy is running',
   },
   'check.passes': {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
-import { agreedClaims, eventually, hasEvent, onlyOn } from '../../support/cluster-waits.ts';
+import { agreedClaims, eventually, onlyOn } from '../../support/cluster-waits.ts';
 import { setEndpoints } from '../../support/endpoints.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
@@ -22,7 +22,7 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
   });
   after(() => cluster?.close());
 
-  test('a host is not eligible when its kube-proxy fails the check or does not respond, and a restart of lbd moves nothing', async () => {
+  test('a host ranks last when its kube-proxy fails the check or does not respond, and a restart of lbd moves nothing', async () => {
     const { api } = cluster.lab;
     const [h1, h2] = cluster.hosts as [LabHost, LabHost];
     await api.createService({ name: 'web', spec: LOCAL });
@@ -36,13 +36,13 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
         /kube-proxy .*healthCheckNodePort/,
       ),
     );
-    assert.deepEqual(await cluster.holders(ip), [], 'nobody answers on either host');
+    await cluster.ownerOf(ip);
 
     const first = await HealthServer.start(h1, service);
-    assert.equal(await cluster.ownerOf(ip), h1);
+    await onlyOn(cluster, ip, h1);
     const second = await HealthServer.start(h2, service);
     await eventually('h2 to be ready', async () =>
-      assert.equal((await explainedMember(cluster.lbd(h1), ip, 'h2')).role, 'heir'),
+      assert.doesNotMatch((await explainedMember(cluster.lbd(h1), ip, 'h2')).reason, /kube-proxy/),
     );
     assert.deepEqual(await cluster.holders(ip), [h1]);
 
@@ -72,12 +72,10 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
     assert.deepEqual(await cluster.holders(ip), [h1]);
 
     await first.stop();
-    await onNic(h1, ip, false);
-    const unserved = /endpoints .* h1, h2, .*no host/;
-    await cluster
-      .lbd(h1)
-      .waitForStatus(({ services }) => unserved.test(services[0]?.reason ?? ''), { describe: 'the reason' });
-    await hasEvent(api, 'web', 'NoEligibleHost');
+    await eventually('h1 to be the last resort', async () =>
+      assert.match((await explainedMember(cluster.lbd(h2), ip, 'h1')).reason, /kube-proxy .*no better host/),
+    );
+    assert.deepEqual(await cluster.holders(ip), [h1]);
   });
 });
 

@@ -236,10 +236,10 @@ test('an owner that reports that it is not ready hands over a VIP that is bound 
   for (const other of IPS) {
     if (other !== ip) assert.equal(cluster.owners(IPS).get(other), before.get(other), 'bound to nothing');
   }
-  cluster.setMeta(owner, { facts: ALL_UNREADY });
+  const lastReady = cluster.serving(ip);
   for (const host of cluster.hosts) cluster.setMeta(host, { facts: gossiped({ unreadyVips: [ip] }) });
   cluster.run(300);
-  assert.deepEqual(cluster.serving(ip), [], 'no host is ready for it');
+  assert.deepEqual(cluster.serving(ip), lastReady, 'it stays while no host is ready for it');
   cluster.setMeta(owner, { facts: NO_FACTS });
   cluster.run(1_000);
   assert.deepEqual(cluster.serving(ip), [owner.name]);

@@ -145,7 +145,7 @@ export const HOST_SYSTEM_PROBLEMS = {
     remedy: 'kubectl --namespace kube-system get pods --output wide',
     subjects: ['service'],
     meaning:
-      'kube-proxy on this host is not forwarding traffic to the Service, so other hosts serve its VIPs.',
+      'kube-proxy on this host may not be forwarding traffic to the Service, so this host serves its VIPs only if no other host can.',
     action: 'Check kube-proxy on this node, or the CNI that replaces it.',
   },
   'metrics-port': {

@@ -113,10 +113,11 @@ test('planVips() gives an address with externalTrafficPolicy Local a host route,
   assert.equal(shown(nowhere), `nowhere 203.0.113.5/32: ${policy} no node has a usable endpoint`);
 });
 
-test('planVips() keeps an address off this host when kube-proxy is not ready for it', () => {
+test('planVips() keeps an address off this host when kube-proxy is not ready for it, unless no other host can serve it', () => {
   const unready = new Map([[IP, 'kube-proxy is not ready here']]);
   const split = input({ on: on('n1', 'n2'), unready }, 'Local');
   assert.equal(shown(split), 'elsewhere 203.0.113.5/32: kube-proxy is not ready here');
+  assert.match(shown(input({ on: on('n1'), unready }, 'Local')), /^here .*kube-proxy.*no better host/);
   assert.match(shown(input({ on: on('n2'), unready }, 'Local')), /it has endpoints only on other nodes: n2/);
 });
 

@@ -52,9 +52,9 @@ test('splitWithoutGossip() keeps a VIP whose nodes are unknown', () => {
   assert.deepEqual(splitOn('h1', []), { local: DESIRED, unserved: [] });
 });
 
-test('splitWithoutGossip() drops a VIP when kube-proxy on this host is not ready for it', () => {
+test('splitWithoutGossip() keeps a VIP although kube-proxy on this host is not ready for it', () => {
   const unready = new Map([[IP, 'kube-proxy is not ready']]);
-  assert.equal(split(['n1'], unready), 'unserved local: kube-proxy is not ready');
+  assert.equal(split(['n1'], unready), 'here');
   assert.match(split(['n2'], unready), /it has endpoints only on other nodes: n2/);
 });
 

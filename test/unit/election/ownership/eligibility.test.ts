@@ -41,12 +41,14 @@ test('spreadHosts() returns the eligible hosts of the best priority tier', () =>
   assert.deepEqual(sharersOf([], { excluded: ['node-0', 'node-1'] }), ['host-2']);
 });
 
-test('spreadHosts() has no host without an endpoint or with a kube-proxy that is not ready, for the policy Local', () => {
+test('spreadHosts() has no host without an endpoint, and one with an unready kube-proxy only as a last resort, for the policy Local', () => {
   const unready = { facts: gossiped({ unreadyVips: [IP] }) };
   const nodes = new Set(['node-0', 'node-1']);
   assert.deepEqual(sharersOf([], { nodes }), ['host-0', 'host-1']);
   assert.deepEqual(sharersOf([unready], { nodes }), ['host-1']);
-  assert.deepEqual(sharersOf([unready, unready], { nodes }), []);
+  assert.deepEqual(sharersOf([unready, unready], { nodes }), ['host-0', 'host-1']);
+  assert.deepEqual(sharersOf([unready, DRAINED], { nodes }), ['host-1']);
+  assert.deepEqual(sharersOf([unready, { ...unready, ...DRAINED }], { nodes }), ['host-0']);
 });
 
 test('spreadHosts() leaves out hosts that cannot serve connections themselves', () => {
