@@ -26,6 +26,7 @@ import {
 } from '../netlink/netlink-constants.ts';
 import { isRoutedLink } from '../routed/routed-link.ts';
 import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type Link } from '../types.ts';
+import { compareOwnAddresses, isBaseAddress } from './address-order.ts';
 import { hasCilium } from './ebpf-proxy.ts';
 import { type GuardedNics, guardedNics, ignoresV6, withoutV6 } from './guarded-nics.ts';
 import { isHelperLink } from './helper-links.ts';
@@ -120,9 +121,10 @@ export function buildHostView(
   const ownAddresses = new Map<Ip, string>();
   const addresses: KernelAddress[] = [];
   const subnets = new HostSubnets();
-  for (const address of withForeignVipsLast(kernel.addresses, rules)) {
+  const ordered = [...kernel.addresses].filter((address) => !isOurs(address)).sort(compareOwnAddresses);
+  for (const address of withForeignVipsLast(ordered, rules)) {
     const link = links.get(address.ifIndex);
-    if (isOurs(address) || link === undefined || isRoutedLink(link)) continue;
+    if (link === undefined || isRoutedLink(link)) continue;
     if (isProxyAddress(address, link)) continue;
     const otherLinkName = ownAddresses.get(address.ip);
     if (otherLinkName === undefined || link.name < otherLinkName) ownAddresses.set(address.ip, link.name);
@@ -194,6 +196,7 @@ export function buildHostView(
     guarded,
     unusable,
     [...ownAddresses].sort(),
+    addresses.flatMap((address) => (isBaseAddress(address) ? address.ip : [])).sort(),
     [...gateways].sort(),
     [...macs].sort(),
     isCiliumNode,

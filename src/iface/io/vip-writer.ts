@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { after, type Instant, instant } from '../../lib/time.ts';
@@ -8,7 +9,7 @@ import { isProxyAddress, KUBE_ROUTER_LINK } from '../host/proxy-links.ts';
 import { isRouteRequest } from '../netlink/netlink-requests.ts';
 import { ANCHOR_IP, toRemoval } from '../programming/anchor.ts';
 import {
-  isPrimary,
+  canBeSource,
   keepaliveRequest,
   SOURCE_ROUTES,
   type SourceRouteNeed,
@@ -53,8 +54,8 @@ export class VipWriter {
   #needs: ReadonlyMap<Ip, SourceRouteNeed> | undefined;
   /** True if lbd must read its local routes to VIPs from the kernel again, because its cached copy may be wrong. */
   #areRoutesStale = true;
-  /** The host's own primary IPv4 addresses, from which lbd picks each route's source IP. Cached until one of them changes. */
-  #primaryAddresses: readonly KernelAddress[] | undefined;
+  /** The host's own IPv4 addresses, from which lbd picks each route's source IP. Cached until one of them changes. */
+  #ownAddresses: readonly KernelAddress[] | undefined;
   /** Resolves when the last queued netlink write or route repair is done. They run one at a time, as each needs the previous result. */
   #lastJob: Promise<unknown> | undefined;
   #repairTimer: NodeJS.Timeout | undefined;
@@ -76,8 +77,7 @@ export class VipWriter {
   plan(needs: ReadonlyMap<Ip, SourceRouteNeed>): void {
     const previous = this.#needs;
     this.#needs = needs;
-    if (previous?.size !== needs.size || needs.entries().some(([ip, need]) => previous.get(ip) !== need))
-      this.#repairSoon();
+    if (!isDeepStrictEqual(previous, needs)) this.#repairSoon();
   }
 
   kernelChanged({ addresses, hasLostLocalRoute }: KernelChanges): void {
@@ -89,7 +89,7 @@ export class VipWriter {
       addresses.present.some(
         ({ ip, peer }) => peer === ANCHOR_IP && this.#wantsRoute(ip) && !this.#sourcesByVip.has(ip),
       ) || addresses.gone.some(({ ip }) => this.#sourcesByVip.has(ip));
-    if (hasHostChanged) this.#primaryAddresses = undefined;
+    if (hasHostChanged) this.#ownAddresses = undefined;
     if (mayHaveLostRoutes) this.#areRoutesStale = true;
     if (mayHaveLostRoutes || hasHostChanged || isOutOfSync) this.#repairSoon();
   }
@@ -146,7 +146,7 @@ export class VipWriter {
 
   #wantsRoute(vip: Ip): boolean {
     const need = this.#needs === undefined ? 'unknown' : this.#needs.get(vip);
-    return need === 'needed' || (need === 'unknown' && this.#sourcesByVip.has(vip));
+    return need === 'unknown' ? this.#sourcesByVip.has(vip) : need !== undefined;
   }
 
   get #sourceLinkIndex(): IfIndex | undefined {
@@ -167,13 +167,17 @@ export class VipWriter {
 
   #sourceOf(vip: Pick<KernelAddress, 'ip' | 'ifIndex'>): Ip | undefined {
     const { addresses, links } = this.#options.rtnetlink.observed();
-    this.#primaryAddresses ??= [...addresses.values()].filter((address) => {
+    this.#ownAddresses ??= [...addresses.values()].filter((address) => {
       const link = links.get(address.ifIndex);
-      if (!isPrimary(address) || link === undefined || this.#options.managedAddresses.isOurs(address))
+      if (!canBeSource(address) || link === undefined || this.#options.managedAddresses.isOurs(address))
         return false;
       return !isRoutedLink(link) && !isProxyAddress(address, link);
     });
-    return sourceOf(vip, this.#primaryAddresses);
+    const need = this.#needs?.get(vip.ip) ?? 'unknown';
+    const admittedIps = need === 'unknown' ? (this.#sourcesByVip.get(vip.ip) ?? []) : need;
+    const admitted = this.#ownAddresses.filter(({ ip }) => admittedIps.includes(ip));
+    // After a change of the host's address, the plan names only the old one until the next reconciliation.
+    return sourceOf(vip, admitted.length > 0 ? admitted : this.#ownAddresses);
   }
 
   /** Returns a predicate for VIPs that kube-router routes itself. lbd adds no route for them, as kube-router would log an error. */

@@ -15,8 +15,9 @@
  */
 
 import { FAMILY_BITS, familyOf, type Ip, type Prefix, prefixContains, prefixOf } from '../../lib/ip.ts';
+import { compareOwnAddresses } from '../host/address-order.ts';
 import { type HostView, selectNic } from '../host/nic-selection.ts';
-import { IFA_F_SECONDARY, RT_SCOPE_UNIVERSE, RT_TABLE_LOCAL } from '../netlink/netlink-constants.ts';
+import { RT_SCOPE_UNIVERSE, RT_TABLE_LOCAL } from '../netlink/netlink-constants.ts';
 import {
   type AddressRequest,
   type IfIndex,
@@ -28,13 +29,25 @@ import { ANCHOR_IP, anchorRequest } from './anchor.ts';
 
 export const SOURCE_ROUTES = { table: RT_TABLE_LOCAL, protocol: LBD_PROTOCOL };
 
-/** `unknown`: lbd does not know the VIP's Services yet. It keeps a route that the previous process left, and adds none. */
-export type SourceRouteNeed = 'needed' | 'unknown';
+/**
+ * The host's addresses that the VIP's source ranges admit. `unknown`: lbd does not know the VIP's Services yet. It keeps a route that the
+ * previous process left, and adds none.
+ */
+export type SourceRouteNeed = readonly Ip[] | 'unknown';
 
-/** Whether a Service's source ranges admit this host, but not the anchor. An empty list stands for ranges that lbd could not read. */
+/** Whether a Service's source ranges admit this host, but not the anchor. */
 export function needsSourceRoute(sourceRanges: readonly Prefix[], ownIps: readonly Ip[]): boolean {
-  const admits = (ip: Ip) => familyOf(ip) === 'v4' && sourceRanges.some((range) => prefixContains(range, ip));
-  return sourceRanges.length === 0 || (!admits(ANCHOR_IP) && ownIps.some(admits));
+  return sourcesInsteadOfAnchor(sourceRanges, ownIps).length > 0;
+}
+
+/** Those of `ownIps` that the ranges admit, or none if they admit the anchor. An empty list stands for ranges that lbd could not read. */
+export function sourcesInsteadOfAnchor(
+  sourceRanges: readonly Prefix[],
+  ownIps: readonly Ip[],
+): readonly Ip[] {
+  if (sourceRanges.length === 0) return ownIps;
+  const admits = (ip: Ip) => sourceRanges.some((range) => prefixContains(range, ip));
+  return admits(ANCHOR_IP) ? [] : ownIps.filter(admits);
 }
 
 /** The addresses among which `sourceOf()` chooses for a VIP: those on its NIC, or else all. */
@@ -60,19 +73,20 @@ export function sourceRoute(kind: RouteRequest['kind'], link: IfIndex, vip: Ip, 
   return { kind, ifIndex: link, destination, source, isLocal: true, ...SOURCE_ROUTES };
 }
 
-/** Whether this is a primary global IPv4 address, which the kernel may pick as a source address. */
-export function isPrimary({ ip, scope, flags }: KernelAddress): boolean {
-  return familyOf(ip) === 'v4' && scope === RT_SCOPE_UNIVERSE && (flags & IFA_F_SECONDARY) === 0;
+/** Whether this is a global IPv4 address. */
+export function canBeSource({ ip, scope }: KernelAddress): boolean {
+  return familyOf(ip) === 'v4' && scope === RT_SCOPE_UNIVERSE;
 }
 
 /** The source address for the host's connections to a VIP: one in the VIP's subnet, or else one on its NIC, or else any. */
 export function sourceOf(
   { ip, ifIndex }: Pick<KernelAddress, 'ip' | 'ifIndex'>,
-  primaries: readonly KernelAddress[],
+  candidates: readonly KernelAddress[],
 ): Ip | undefined {
-  const onSameNic = primaries.filter((own) => own.ifIndex === ifIndex);
+  const ordered = candidates.toSorted(compareOwnAddresses);
+  const onSameNic = ordered.filter((own) => own.ifIndex === ifIndex);
   const inSameSubnet = onSameNic
     .filter((own) => prefixContains(prefixOf(own.ip, own.prefixLength), ip))
     .sort((left, right) => right.prefixLength - left.prefixLength);
-  return (inSameSubnet[0] ?? onSameNic[0] ?? primaries[0])?.ip;
+  return (inSameSubnet[0] ?? onSameNic[0] ?? ordered[0])?.ip;
 }

@@ -83,6 +83,21 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
     await waitFor(async () => !(await output('ip', 'addr')).includes(ANCHOR_IP), { describe: 'no anchor' });
   });
 
+  test('come from the address that the ranges admit, also when it returns as a secondary one', async () => {
+    const { host, api } = scenario;
+    const admitting = (ip: string) => ({ spec: { loadBalancerSourceRanges: [`${ip}/32`] } });
+    await scenario.startWithService({}, admitting(host.ip));
+    await waitForEqual(source, host.ip, "the host's address as the source");
+    await scenario.sysctl('net/ipv4/conf/eth0/promote_secondaries', 1);
+    await host.ipBatch(['addr add 10.77.0.99/24 dev eth0', `addr del ${host.ip}/24 dev eth0`]);
+    await waitForEqual(routes, '', 'no route');
+    await host.ipBatch([`addr add ${host.ip}/24 dev eth0`]);
+    await waitForEqual(source, host.ip, 'the returned address as the source');
+    await api.patchService('web', admitting('10.77.0.99'));
+    await waitForEqual(source, '10.77.0.99', 'the source that the new ranges admit');
+    await host.ipBatch(['addr del 10.77.0.99/24 dev eth0']);
+  });
+
   test('lbd restores what other programs remove, and leaves the VIP alone meanwhile', async () => {
     const { lbd } = await scenario.startWithService({}, RESTRICTED);
     await waitForEqual(source, scenario.host.ip, "the host's address as the source");

@@ -1,9 +1,9 @@
 import type { HostView } from '../../../iface/host/nic-selection.ts';
 import type { VipWriter } from '../../../iface/io/vip-writer.ts';
 import {
-  needsSourceRoute,
   possibleSources,
   type SourceRouteNeed,
+  sourcesInsteadOfAnchor,
 } from '../../../iface/programming/source-routes.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { familyOf, type Ip, type Prefix } from '../../../lib/ip.ts';
@@ -26,8 +26,8 @@ export class SourceRouteController implements Controller {
   readonly #options: SourceRouteControllerOptions;
   #needs = new Map<Ip, SourceRouteNeed>();
   #host: HostView | undefined;
-  /** The last result of `needsSourceRoute()` for each Service's ranges, until the host changes. */
-  #results = new WeakMap<readonly Prefix[], { readonly ip: Ip; readonly isNeeded: boolean }>();
+  /** The last result of `sourcesInsteadOfAnchor()` for each Service's ranges, until the host changes. */
+  #results = new WeakMap<readonly Prefix[], { readonly ip: Ip; readonly sources: readonly Ip[] }>();
 
   constructor(options: SourceRouteControllerOptions) {
     this.#options = options;
@@ -49,10 +49,11 @@ export class SourceRouteController implements Controller {
     });
     for (const [ip, ranges] of restricted) {
       if (this.#results.get(ranges)?.ip !== ip) {
-        this.#results.set(ranges, { ip, isNeeded: needsSourceRoute(ranges, possibleSources(ip, host)) });
+        this.#results.set(ranges, { ip, sources: sourcesInsteadOfAnchor(ranges, possibleSources(ip, host)) });
         yield;
       }
-      if (this.#results.get(ranges)?.isNeeded === true) needs.set(ip, 'needed');
+      const sources = this.#results.get(ranges)?.sources ?? [];
+      if (sources.length > 0) needs.set(ip, narrowed(needs.get(ip), sources));
     }
     this.#needs = needs;
   }
@@ -60,4 +61,11 @@ export class SourceRouteController implements Controller {
   apply(): void {
     this.#options.driver.plan(this.#needs);
   }
+}
+
+/** The sources that one more Service of a shared VIP admits too. If there are none, the earlier Services keep theirs. */
+function narrowed(earlier: SourceRouteNeed | undefined, sources: readonly Ip[]): readonly Ip[] {
+  if (earlier === undefined || earlier === 'unknown') return sources;
+  const common = earlier.filter((ip) => sources.includes(ip));
+  return common.length > 0 ? common : earlier;
 }

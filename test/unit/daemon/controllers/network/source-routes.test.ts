@@ -32,7 +32,7 @@ function start() {
   const controller = new SourceRouteController({
     driver: {
       plan: (needs) => {
-        [need] = needs.values();
+        [need] = needs.values().map(String);
       },
     },
     services: () => SERVICES,
@@ -54,15 +54,23 @@ function start() {
 test('a VIP needs a source route only if ranges may admit this host but not the anchor', () => {
   const { needOf } = start();
   assert.deepEqual(
-    Object.keys(RANGES).filter((key) => needOf([key]) === 'needed'),
+    Object.keys(RANGES).filter((key) => needOf([key]) !== undefined),
     ['nodes', 'unreadable'],
   );
 });
 
 test('a shared VIP needs a source route while one of its Services does', () => {
   const { needOf } = start();
-  assert.equal(needOf(['open', 'nodes', 'office']), 'needed');
+  assert.equal(needOf(['open', 'nodes', 'office']), '10.0.0.1');
   assert.equal(needOf(['open', 'office']), undefined);
+});
+
+test("a shared VIP's source is one that all its Services admit", () => {
+  const { needOf, renumber } = start();
+  renumber('192.0.2.1');
+  assert.equal(needOf(['nodes']), '10.0.0.1,192.0.2.1');
+  assert.equal(needOf(['nodes', 'office']), '192.0.2.1');
+  assert.equal(needOf(['office', 'nodes']), '192.0.2.1');
 });
 
 test('IPv6 and routed VIPs need no source route', () => {
@@ -75,7 +83,7 @@ test("the need for a source route follows the host's address", () => {
   const { needOf, renumber } = start();
   assert.equal(needOf(['office']), undefined);
   renumber('192.0.2.1');
-  assert.equal(needOf(['office']), 'needed');
+  assert.equal(needOf(['office']), '192.0.2.1');
 });
 
 test('without the API server, cached Services decide, and the need of an adopted VIP is unknown', () => {
@@ -83,5 +91,5 @@ test('without the API server, cached Services decide, and the need of an adopted
   const needs = [['nodes'], ['open'], ['an [[address]]'], []].map((services) =>
     needOf(services, { areServicesListed: false }),
   );
-  assert.deepEqual(needs, ['needed', undefined, undefined, 'unknown']);
+  assert.deepEqual(needs, ['10.0.0.1', undefined, undefined, 'unknown']);
 });
