@@ -52,6 +52,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
     local: {
       interfaces: local.interfaces,
       prefix: local.prefix,
+      ...omitUndefined({ prefixByVip: toPrefixByVip(document.address) }),
       /** The kernel removes a layer 2 VIP that lbd has not renewed for this long (whole seconds). 0 means never. */
       lifetimeMs: durationMs(local.lifetime),
       /** How often to repeat the gratuitous ARP or NDP announcement of each VIP; 0 for never. */
@@ -195,6 +196,12 @@ function toStaticAddress(table: ConfigDocument['address'][number]) {
     timeoutMs: durationMs(table.timeout),
     ...omitUndefined({ spread: table.spread || undefined }),
   };
+}
+
+/** The exceptions to `local.prefix`. Like that key, they may differ between hosts, so they are not part of `addresses` and its digest. */
+function toPrefixByVip(tables: ConfigDocument['address']) {
+  const entries = tables.flatMap(({ v4, prefix }) => (v4 && prefix ? [[toIp(v4), prefix] as const] : []));
+  return entries.length === 0 ? undefined : Object.fromEntries(entries);
 }
 
 function toExternalIpam(table: ConfigDocument['ipam'][number]) {

@@ -49,6 +49,10 @@ export function addressKeys() {
       false,
       'Make the VIP active-active for TCP connections to the port of the health check: all healthy hosts serve them and reply directly to the clients. An unhealthy host gets no connections and hands the VIP over, because the owner serves all other ports. Set it on every host.',
     ),
+    prefix: optional(
+      z.enum(['host', 'subnet']),
+      'Overrides local.prefix for the IPv4 address. With "subnet", the owner connects to a VIP in its subnet from its own IP instead of 169.254.255.108, but loses the VIP while that IP is missing. Default: local.prefix.',
+    ),
     hosts: patterns(
       'Restrict the VIP to these hosts: values of host.name, or patterns with * and ?. If empty, all hosts.',
     ),

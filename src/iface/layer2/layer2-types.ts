@@ -13,6 +13,8 @@ import type { LastRepair } from './repair-backoff.ts';
 
 export type Layer2Settings = {
   readonly prefix: 'host' | 'subnet';
+  /** The exceptions to `prefix`. */
+  readonly prefixByVip?: Readonly<Record<Ip, 'host' | 'subnet'>>;
   /** The minimum kernel lifetime of a VIP; 0 is permanent. The actual lifetime grows with the number of VIPs (`lifetime.ts`). */
   readonly lifetimeMs: number;
   /** The interval for periodic announcements of held VIPs; 0 or absent disables them. */

@@ -459,7 +459,8 @@ export class Layer2Vips {
     if (this.#desired === undefined ? !this.#kernel.has(ip) : !this.#desired.has(ip))
       return this.#release(ip, now);
     const heldOn = vip?.status === 'held' ? vip.target.ifIndex : undefined;
-    const placement = this.#nicAssignment.placementOf(ip, this.#settings.prefix, heldOn);
+    const prefix = this.#settings.prefixByVip?.[ip] ?? this.#settings.prefix;
+    const placement = this.#nicAssignment.placementOf(ip, prefix, heldOn);
     if (placement.kind === 'blocked') return this.#removeAndWait(ip, 'foreign', placement.reason);
     if (placement.kind === 'none') return this.#onNicMissing(ip, vip, placement.reason, now);
     const { target } = placement;

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { after, afterEach, before, describe, test } from 'node:test';
+import { after, afterEach, before, describe, type TestContext, test } from 'node:test';
 import { ANCHOR_IP } from '../../../src/iface/programming/anchor.ts';
 import { held, onNic, Scenario, SKIP, VIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -25,6 +25,17 @@ client.send(b'alive')
 accepted.send(accepted.recv(5))
 print(client.recv(5).decode())`;
 
+/** Prints the source address and the incoming link that a UDP server on the VIP sees of a client on the same host. */
+const QUERY = `
+import socket, struct, sys
+IP_PKTINFO = 8
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.setsockopt(socket.IPPROTO_IP, IP_PKTINFO, 1)
+server.bind((sys.argv[1], 0))
+socket.socket(type=socket.SOCK_DGRAM).sendto(b'?', server.getsockname())
+_, [(_, _, info)], _, (source, _) = server.recvmsg(1, 64)
+print(source, socket.if_indextoname(struct.unpack_from('i', info)[0]))`;
+
 const RESTRICTED = { spec: { loadBalancerSourceRanges: ['10.77.0.0/24'] } };
 const STRONG_HOST_RULE = 'iifname "eth0" fib daddr . iif type != { local, broadcast, multicast } drop';
 
@@ -43,11 +54,30 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
   const routes = () => output('ip', 'route', 'show', 'table', 'local', 'proto', '108');
   const link = () => output('ip', 'link', 'show', 'lbd-source');
 
-  test('get a route only while source ranges need it, and lbctl check then reports a strong-host rule', async (context) => {
-    const { host, api } = scenario;
+  async function addStrongHostRule(context: TestContext): Promise<void> {
+    const { host } = scenario;
     const table = `table ip host { chain prerouting { type filter hook prerouting priority raw; ${STRONG_HOST_RULE}; }; }\n`;
     await host.run(['nft', '-f', '-'], { stdin: table });
     context.after(() => host.run(['nft', 'delete', 'table', 'ip', 'host']));
+  }
+
+  test('come from its address for an [[address]] with prefix = "subnet", which stays local on the NIC', async (context) => {
+    const dns = '10.77.0.53';
+    const toml = `[[address]]\nname = "dns"\nv4 = "${dns}"\n`;
+    const query = () => output('python3', '-c', QUERY, dns);
+    await addStrongHostRule(context);
+    const { lbd } = await scenario.startWithService({ toml });
+    await waitForEqual(query, `${ANCHOR_IP} eth0`, 'the anchor as the source');
+
+    await lbd.reload(scenario.toml({ toml: `${toml}prefix = "subnet"\n` }));
+    await waitForEqual(query, `${scenario.host.ip} eth0`, "the host's address as the source");
+    await scenario.ping(dns);
+    assert.deepEqual([await link(), await routes(), await source()], ['', '', ANCHOR_IP]);
+  });
+
+  test('get a route only while source ranges need it, and lbctl check then reports a strong-host rule', async (context) => {
+    const { host, api } = scenario;
+    await addStrongHostRule(context);
     const { lbd } = await scenario.startWithService();
     await scenario.ping(VIP);
     assert.deepEqual([await link(), await routes()], ['', '']);

@@ -51,7 +51,7 @@ function settingsOf(config: Config, vip: Ip, isRouted: boolean): readonly unknow
   const network = nicRules(config).vipNetworks?.find(({ ranges }) => isInRanges(vip, ranges));
   return [
     table && [table.name, table.hosts, table.check, table.spread],
-    [local.interfaces, local.prefix],
+    [local.interfaces, local.prefixByVip?.[vip] ?? local.prefix],
     network && [network.subnet, network.gateway, network.interfaces],
     isRouted && [virtual, bgp],
   ];

@@ -23,6 +23,12 @@ test('riskOf() finds a change to the VIP network of the control plane VIP', () =
   }
 });
 
+test('riskOf() finds a new prefix of the control plane VIP, and ignores that of another VIP', () => {
+  const table = `[[address]]\nname = "api"\nv4 = "${VIP}"\n`;
+  assert.ok(riskOf(configOf(table), configOf(`${table}prefix = "subnet"`), [VIP], () => false));
+  assert.ok(!isRisky('', '[[address]]\nname = "dns"\nv4 = "203.0.113.6"\nprefix = "subnet"'));
+});
+
 test('riskOf() ignores changes to other networks, other Nodes and the ranges of the pool', () => {
   for (const next of [
     DMZ_POOL + OUTSIDE_POOL,
