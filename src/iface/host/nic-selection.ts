@@ -121,8 +121,8 @@ export function buildHostView(
   const ownAddresses = new Map<Ip, string>();
   const addresses: KernelAddress[] = [];
   const subnets = new HostSubnets();
-  const ordered = [...kernel.addresses].filter((address) => !isOurs(address)).sort(compareOwnAddresses);
-  for (const address of withForeignVipsLast(ordered, rules)) {
+  const unmanaged = [...kernel.addresses].filter((address) => !isOurs(address));
+  for (const address of withForeignVipsLast(unmanaged, rules)) {
     const link = links.get(address.ifIndex);
     if (link === undefined || isRoutedLink(link)) continue;
     if (isProxyAddress(address, link)) continue;
@@ -221,10 +221,10 @@ export function buildHostView(
 
 /** A subnet's first address counts as the host's main one, but the kernel lists the newest IPv6 address first. */
 function withForeignVipsLast(
-  addresses: Iterable<KernelAddress>,
+  addresses: readonly KernelAddress[],
   { hasForeignVips, pools = [] }: NicRules,
 ): Iterable<KernelAddress> {
-  if (!hasForeignVips) return addresses;
+  if (!hasForeignVips) return addresses.toSorted(compareOwnAddresses);
   const groups = Object.groupBy(addresses, ({ ip, prefixLength, flags }) => {
     if (familyOf(ip) === 'v4') return 'own';
     if (pools.some(({ ranges }) => isInRanges(ip, ranges))) return 'pooled';
@@ -233,7 +233,7 @@ function withForeignVipsLast(
   });
   const { own = [], doubtful = [], pooled = [] } = groups;
   // A host's own address from DHCPv6 is a /128 too, but older than the VIPs.
-  return [...own, ...doubtful.reverse(), ...pooled.reverse()];
+  return [...own.sort(compareOwnAddresses), ...doubtful.reverse(), ...pooled.reverse()];
 }
 
 /** Whether an on-link route leads to a VIP network, in which the host has no address. It then does not show a subnet of the host. */

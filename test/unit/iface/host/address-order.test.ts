@@ -47,6 +47,14 @@ test("an address that returns keeps its place before other NICs' addresses, also
   assert.equal(sourceOf({ ip: '203.0.113.2' as Ip, ifIndex: 9 as IfIndex }, [ofPods, V4]), V4.ip);
 });
 
+test("the host's address in a pool's range stays ahead of another load balancer's newer VIP", () => {
+  const vip = address('2001:db8::5', 128);
+  const pools = [{ name: 'lan', ranges: [{ first: vip.ip, last: V6.ip }], interfaces: [] }];
+  const kernel = { links: [link(ETH0, 'eth0')], addresses: [vip, V6], routes: [] };
+  const host = buildHostView(kernel, { interfaces: [], pools, hasForeignVips: true }, hasLbdTag);
+  assert.deepEqual([...host.ownAddresses.keys()], [V6.ip, vip.ip]);
+});
+
 test('the host has changed when the same addresses return with another primary one', () => {
   const alias = address('192.0.2.5', 24);
   assert.notEqual(
