@@ -82,6 +82,7 @@ export class ApiClient {
   readonly #onReachability: () => void;
   #reachability: Reachability = { reachable: false, lastResponseAt: undefined, error: undefined };
   #peerIp: Ip | undefined;
+  #isClosed = false;
 
   constructor(credentials: Access, now: () => Instant, onReachability: () => void = () => {}) {
     this.#onReachability = onReachability;
@@ -130,6 +131,11 @@ export class ApiClient {
     });
   }
 
+  /** Fails all further requests. Call before closing the connections, or the requests on them would be retried on new ones. */
+  close(): void {
+    this.#isClosed = true;
+  }
+
   #httpError(request: ApiRequest, response: IncomingMessage, body: unknown): ApiError {
     const status = response.statusCode ?? 0;
     const failure = httpFailure(status, body, response.headers['retry-after'], this.filter);
@@ -160,6 +166,7 @@ export class ApiClient {
   /** Sends the request. Retries if the server had closed the idle connection. Watches are not retried: the server may have restarted. */
   async #sendWithRetry(request: ApiRequest, connection: Connection): Promise<IncomingMessage> {
     for (let attempt = 0; ; attempt++) {
+      if (this.#isClosed) throw this.#transportError(request, otherFailure('withdrawn', 'lbd is stopping'));
       const outcome = await sendOnce(request, connection);
       if (outcome.kind === 'answered') {
         this.#setReachability({ reachable: true, lastResponseAt: this.#now(), error: undefined });

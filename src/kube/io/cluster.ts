@@ -1,5 +1,6 @@
 /** The daemon's view of the cluster: cached objects, the allocator Lease, and writes. Failed watches are retried forever. */
 
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { KubernetesConfig } from '../../config/types.ts';
 import { isServed } from '../../lib/compat.ts';
 import type { Ip, Prefix } from '../../lib/ip.ts';
@@ -53,6 +54,8 @@ const WATCH_CHECK_TIMEOUT_MS = 8_000;
 const KUBECONFIG_POLL_S = 1;
 /** The timeout of a ping to the API server. It is short, so that lbd soon drops a dead connection after the control plane VIP moves. */
 const PING_TIMEOUT_MS = 3_000;
+/** How long a stop waits for the release of the allocator Lease. A Lease that is not released expires. */
+const MAX_RELEASE_WAIT_MS = 1_000;
 
 /** A small page size for listing Nodes, because one Node can have 20 KB, mostly its list of images. */
 const NODES_PER_PAGE = 40;
@@ -317,7 +320,7 @@ export class KubeCluster {
     this.#watchCheckTimer = setInterval(() => void this.#checkNextWatch(), intervalMs);
   }
 
-  /** Releases the allocator Lease, writes the Service cache and closes all connections. Never rejects. Takes at most 7 s. */
+  /** Releases the allocator Lease, writes the Service cache and closes all connections. Never rejects. */
   async stop(): Promise<void> {
     if (this.#isStopped) return;
     this.#isStopped = true;
@@ -332,6 +335,7 @@ export class KubeCluster {
       this.#nodeLabels.close(),
       this.#tokenRenewal.stop(),
     ]);
+    this.#client.close();
     this.#credentials.close();
   }
 
@@ -528,8 +532,8 @@ export class KubeCluster {
 
   /** Releases the allocator Lease once all status writes have finished, so that none arrives after another host has acquired it. */
   async #releaseLease(): Promise<void> {
-    await this.#statusWriter.drained();
-    await this.#lease.stop();
+    const released = this.#statusWriter.drained().then(() => this.#lease.stop());
+    await Promise.race([released, sleep(MAX_RELEASE_WAIT_MS, undefined, { ref: false })]);
   }
 
   #reflectors(): readonly Pick<

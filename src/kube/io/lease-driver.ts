@@ -22,7 +22,6 @@ import { ABSENT_VERSION, type ApiClient, ApiError } from './api-client.ts';
 
 /** The timeout of a Lease request. The holder renews 6 s before its deadline, so this leaves time to read the Lease and retry. */
 const REQUEST_TIMEOUT_MS = 2_500;
-const RELEASE_TIMEOUT_MS = 1_500;
 const MAX_TIMER_MS = 60_000;
 
 export type LeaseDriverOptions = {
@@ -82,14 +81,14 @@ export class LeaseDriver {
     this.#dispatch({ kind: 'server-recovered' });
   }
 
-  /** Releases the Lease, within twice RELEASE_TIMEOUT_MS. Waits for a pending renewal first, to get the Lease's new resourceVersion. */
+  /** Releases the Lease if this host holds it. Waits for a pending write first, to get the Lease's new resourceVersion. */
   async stop(): Promise<void> {
     clearTimeout(this.#timer);
-    const timeout = new Promise<void>((resolve) => setTimeout(resolve, RELEASE_TIMEOUT_MS).unref());
-    await Promise.race([this.#pendingRequest, timeout]);
+    if (this.#state.phase.kind !== 'reading' || this.heldSince() !== undefined) await this.#pendingRequest;
+    const isHolder = this.heldSince() !== undefined;
     this.#dispatch({ kind: 'stopped' });
     clearTimeout(this.#timer);
-    await this.#pendingRequest;
+    if (isHolder) await this.#pendingRequest;
   }
 
   #dispatch(event: LeaseEvent): void {
@@ -167,7 +166,6 @@ export class LeaseDriver {
       renewTime,
       leaseTransitions: effect.lease.transitions,
     };
-    const timeoutMs = this.#state.phase.kind === 'stopped' ? RELEASE_TIMEOUT_MS : REQUEST_TIMEOUT_MS;
     const { client, namespace } = this.#options;
     if (effect.resourceVersion === undefined) {
       // Server-side apply, because RBAC cannot limit a POST to one name.
@@ -180,7 +178,7 @@ export class LeaseDriver {
         path: `${this.#path()}?fieldManager=lbd`,
         contentType: 'application/apply-patch+yaml',
         body,
-        timeoutMs,
+        timeoutMs: REQUEST_TIMEOUT_MS,
       });
     }
     return client.request({
@@ -190,7 +188,7 @@ export class LeaseDriver {
       path: this.#path(),
       contentType: 'application/merge-patch+json',
       body: { metadata: { resourceVersion: effect.resourceVersion }, spec },
-      timeoutMs,
+      timeoutMs: REQUEST_TIMEOUT_MS,
     });
   }
 

@@ -14,6 +14,7 @@ import { type ConfigSource, openConfig } from '../config-map/config-source.ts';
 import { configInfoOf } from '../config-origin.ts';
 import { Daemon } from '../daemon.ts';
 import { backOffAfterCrashes, recordCleanExit } from './crash-loop.ts';
+import { exitDespitePendingRequests } from './exit.ts';
 import { backOffAfterFailure, forgetFailedStarts } from './failed-start.ts';
 import { stderrLine } from './journal-writer.ts';
 import { createLogger, type DaemonLogger } from './logger.ts';
@@ -57,7 +58,10 @@ export async function run(options: RunOptions): Promise<number> {
         .map(formatProblem)
         .join('\n');
   recordCleanExit(process.env);
-  if (failure === undefined) return 0;
+  if (failure === undefined) {
+    exitDespitePendingRequests();
+    return 0;
+  }
   const outcome = await backOffAfterFailure(failure, files, process.env);
   return outcome === 'stopped' ? 0 : 1;
 }

@@ -7,6 +7,7 @@ import { ALLOCATED, ANNOUNCED, type NodeName, type Service } from '../../../../s
 import { type Ip, parseIp } from '../../../../src/lib/ip.ts';
 import { earliest, instant, NEVER } from '../../../../src/lib/time.ts';
 import { LBD_RULES } from '../../../support/apiserver/types.ts';
+import { waitFor } from '../../../support/wait.ts';
 import { Harness, now, serviceObject, type TestCluster } from '../harness.ts';
 
 function ip(text: string): Ip {
@@ -416,6 +417,28 @@ describe('the allocator', () => {
     stopsAt = NEVER;
     await second.until(() => second.view.mayAllocate(), 'host-b may allocate');
     assert.deepEqual([first.view.allocatorUid(), second.view.allocatorUid()], [undefined, uid]);
+  });
+
+  it('stops without waiting for requests to a silent server', async (t) => {
+    harness.loadService('web');
+    const cluster = harness.cluster();
+    await cluster.ready();
+    const service = await cluster.appears('web');
+    harness.api.faults.hang();
+    const { mock } = t.mock.method(harness.api.faults, 'verdict');
+    let hasWriteEnded = false;
+    const write = cluster.view
+      .writeStatus(service, { ips: [ip('192.0.2.1')], conditions: {} })
+      .finally(() => {
+        hasWriteEnded = true;
+      });
+    const writeCount = () =>
+      mock.calls.filter((call) => call.arguments[0].resource === 'services/status').length;
+    await waitFor(async () => writeCount() === 1, { describe: 'the write in flight' });
+    await cluster.view.stop();
+    assert.equal(hasWriteEnded, false);
+    await write;
+    assert.equal(writeCount(), 1);
   });
 
   it('hands over to a host with the configuration of most hosts', async () => {
