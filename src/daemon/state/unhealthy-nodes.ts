@@ -29,7 +29,12 @@ export type NodeView = {
   readonly excludeNotReady: boolean;
 };
 
-export type SavedNode = { readonly name: string; readonly isDeleted: boolean };
+export type SavedNode = {
+  readonly name: string;
+  readonly isDeleted: boolean;
+  /** Set if the Node is confirmed as not ready. */
+  readonly whyUnready?: string;
+};
 
 type NodeFault = { readonly reason: string; readonly since: Instant; readonly isConfirmed: boolean };
 
@@ -41,8 +46,13 @@ export class UnhealthyNodes {
   #revision = 0;
 
   constructor(restored: readonly SavedNode[], now: Instant) {
-    for (const { name, isDeleted } of restored.slice(0, MAX_REMEMBERED_NODES))
-      this.#faultByNode.set(name, isDeleted ? { reason: DELETED, since: now, isConfirmed: true } : undefined);
+    for (const { name, isDeleted, whyUnready } of restored.slice(0, MAX_REMEMBERED_NODES)) {
+      const reason = isDeleted ? DELETED : whyUnready;
+      this.#faultByNode.set(
+        name,
+        reason === undefined ? undefined : { reason, since: now, isConfirmed: true },
+      );
+    }
   }
 
   update(view: NodeView, now: Instant): void {
@@ -51,6 +61,8 @@ export class UnhealthyNodes {
       // The API server is unreachable, so restart each pending 30 s timer. The timer also rechecks in case no event signals recovery.
       for (const [name, fault] of this.#faultByNode)
         if (fault?.isConfirmed === false) this.#faultByNode.set(name, { ...fault, since: now });
+        // The previous process may have had `exclude_not_ready`.
+        else if (!view.excludeNotReady && !isDeleted(fault)) this.#setFault(name, undefined);
       return;
     }
     for (const name of hostNodeNames) if (nodes.has(name as NodeName)) this.#trackNode(name, hostNodeNames);
@@ -66,8 +78,7 @@ export class UnhealthyNodes {
       const previous = restartsTimer ? undefined : oldFault;
       const reason = node === undefined ? DELETED : mayBeUnready ? whyUnready(node) : undefined;
       const fault = reason === undefined ? undefined : nextFault(reason, previous, syncedSince, now);
-      if (isDeleted(fault) !== isDeleted(oldFault)) this.#revision += 1;
-      this.#faultByNode.set(name, fault);
+      this.#setFault(name, fault);
     }
   }
 
@@ -83,7 +94,11 @@ export class UnhealthyNodes {
   }
 
   remembered(): readonly SavedNode[] {
-    return [...this.#faultByNode].map(([name, fault]) => ({ name, isDeleted: isDeleted(fault) }));
+    return [...this.#faultByNode].map(([name, fault]) => ({
+      name,
+      isDeleted: isDeleted(fault),
+      ...(fault?.isConfirmed && !isDeleted(fault) && { whyUnready: fault.reason }),
+    }));
   }
 
   /** A version number that increases whenever the list of Nodes to save changes. */
@@ -97,6 +112,11 @@ export class UnhealthyNodes {
     for (const fault of this.#faultByNode.values())
       if (fault?.isConfirmed === false) deadline = earliest(deadline, after(fault.since, UNHEALTHY_AFTER_MS));
     return deadline;
+  }
+
+  #setFault(name: string, fault: NodeFault | undefined): void {
+    if (confirmedReasonOf(fault) !== confirmedReasonOf(this.#faultByNode.get(name))) this.#revision += 1;
+    this.#faultByNode.set(name, fault);
   }
 
   #trackNode(name: string, hostNodeNames: ReadonlySet<string>): void {
@@ -114,7 +134,11 @@ export class UnhealthyNodes {
 }
 
 function isDeleted(fault: NodeFault | undefined): boolean {
-  return fault?.isConfirmed === true && fault.reason === DELETED;
+  return confirmedReasonOf(fault) === DELETED;
+}
+
+function confirmedReasonOf(fault: NodeFault | undefined): string | undefined {
+  return fault?.isConfirmed === true ? fault.reason : undefined;
 }
 
 /** Updates a Node's fault, confirming it after `UNHEALTHY_AFTER_MS`. A confirmed fault stays confirmed if only its reason changes. */

@@ -5,11 +5,11 @@ import {
   NO_CLUSTER,
   parseIdentity,
 } from '../../../kube/cluster-identity.ts';
-import { recordOf } from '../../../kube/raw.ts';
+import { recordOf, shortTextOf } from '../../../kube/raw.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import { DeadlineTimer } from '../../../sys/deadline-timer.ts';
-import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
+import { recordText, type StateDocument, StateRecord } from '../../../sys/files/state-record.ts';
 import {
   DELETED,
   MAX_REMEMBERED_NODES,
@@ -18,7 +18,7 @@ import {
   UnhealthyNodes,
 } from '../unhealthy-nodes.ts';
 
-const MAX_FILE_BYTES = 1 << 21;
+const MAX_FILE_BYTES = 1 << 22;
 const MAX_NAME_LENGTH = 253;
 
 export type NodeWatchOptions = {
@@ -135,18 +135,26 @@ export function nodeRecord(options: NodeRecordOptions): StateRecord<SavedNodes> 
     directory,
     name: 'nodes',
     maxBytes: MAX_FILE_BYTES,
-    read: (document) => ({ nodes: toNodes(document['nodes']), cluster: parseIdentity(document) }),
+    read: (document) => ({ nodes: toNodes(document), cluster: parseIdentity(document) }),
     text: () => {
       const entries = nodes().map(({ name, isDeleted }) => [name, isDeleted ? 'deleted' : 'there']);
-      return recordText({ ...identityFields(cluster()), nodes: Object.fromEntries(entries) });
+      const unready = nodes().flatMap(({ name, whyUnready }) => (whyUnready ? [[name, whyUnready]] : []));
+      return recordText({
+        ...identityFields(cluster()),
+        nodes: Object.fromEntries(entries),
+        ...(unready.length > 0 && { unready: Object.fromEntries(unready) }),
+      });
     },
     logger,
   });
 }
 
-function toNodes(nodes: unknown): readonly SavedNode[] {
+function toNodes({ nodes, unready }: StateDocument): readonly SavedNode[] {
   return Object.entries(recordOf(nodes))
     .filter(([name, state]) => name.length <= MAX_NAME_LENGTH && (state === 'there' || state === 'deleted'))
     .slice(0, MAX_REMEMBERED_NODES)
-    .map(([name, state]) => ({ name, isDeleted: state === 'deleted' }));
+    .map(([name, state]) => {
+      const whyUnready = shortTextOf(recordOf(unready)[name], MAX_NAME_LENGTH);
+      return { name, isDeleted: state === 'deleted', ...(whyUnready && { whyUnready }) };
+    });
 }

@@ -200,3 +200,19 @@ test('Nodes that are deleted one after another are confirmed together, so that t
   }
   assert.deepEqual(Object.keys(bench.look(UNHEALTHY_AFTER_MS)), HOSTS);
 });
+
+test('a Node that is not ready stays unhealthy across a restart, until it is ready or `exclude_not_ready` is off', () => {
+  const bench = new Bench();
+  bench.set('h1', { ready: false });
+  bench.look();
+  const { revision } = bench.yielding;
+  const before = bench.look(UNHEALTHY_AFTER_MS);
+  assert.deepEqual(Object.keys(before), ['h1']);
+  assert.notEqual(bench.yielding.revision, revision);
+  const afterRestart = (view: Partial<NodeView>) =>
+    Object.assign(new Bench(bench.yielding.remembered()), { view }).look();
+  assert.deepEqual(afterRestart({ nodes: bench.nodes }), before);
+  assert.deepEqual(afterRestart({ syncedSince: undefined }), before);
+  assert.deepEqual(afterRestart({ syncedSince: undefined, excludeNotReady: false }), {});
+  assert.deepEqual(afterRestart({}), {});
+});

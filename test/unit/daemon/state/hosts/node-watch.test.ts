@@ -3,8 +3,8 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
-import { NodeWatch } from '../../../../../src/daemon/state/hosts/node-watch.ts';
-import type { ClusterIdentity } from '../../../../../src/kube/cluster-identity.ts';
+import { NodeWatch, nodeRecord } from '../../../../../src/daemon/state/hosts/node-watch.ts';
+import { type ClusterIdentity, NO_CLUSTER } from '../../../../../src/kube/cluster-identity.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 
 const VIEW = {
@@ -59,4 +59,22 @@ test('the saved Nodes count as soon as the API server shows their ID, whatever t
   assert.equal(yields('one'), true);
   await close();
   assert.equal(read().server, 'https://b', 'for the next start');
+});
+
+test('nodes.json keeps why a Node is not ready', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'lbd-nodes-'));
+  t.after(() => rmSync(directory, { recursive: true, force: true }));
+  const nodes = [
+    { name: 'n1', isDeleted: false, whyUnready: 'is not ready' },
+    { name: 'n2', isDeleted: false },
+  ];
+  const record = nodeRecord({
+    directory,
+    cluster: () => NO_CLUSTER,
+    nodes: () => nodes,
+    logger: SILENT_LOGGER,
+  });
+  record.changed();
+  await record.close();
+  assert.deepEqual(record.load()?.nodes, nodes);
 });
