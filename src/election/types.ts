@@ -286,6 +286,8 @@ export type PersistentState = {
   readonly memberCount: number;
   /** Members' gossip endpoints, so that lbd can rejoin after a restart when no seed is reachable. */
   readonly peers: readonly Endpoint[];
+  /** The other members, including dead ones. Absent in the files of lbd 0.4 and older. */
+  readonly members?: readonly Member[];
   /** The last known owner of each VIP. A restored claim of a dead member does not block a failover. */
   readonly claims: readonly Claim[];
 };

@@ -1,11 +1,15 @@
 import { join } from 'node:path';
 import * as z from 'zod/mini';
 import type { Logger } from '../../lib/log/logger.ts';
-import { ipSchema, validItems } from '../../lib/state-schemas.ts';
+import { ipSchema, validItems, withConversion } from '../../lib/state-schemas.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
 import { PersistedFile } from '../../sys/files/persisted-file.ts';
 import { readRecord, recordText } from '../../sys/files/state-record.ts';
-import type { MemberName, PersistentState } from '../types.ts';
-import { MAX_NAME_BYTES } from '../wire/codec-fields.ts';
+import { StoredTimes } from '../../sys/files/stored-times.ts';
+import { MAX_MEMBERS } from '../membership/member-table.ts';
+import type { Member, MemberName, PersistentState } from '../types.ts';
+import { FieldReader, MAX_NAME_BYTES } from '../wire/codec-fields.ts';
+import { encodeMeta, readMeta } from '../wire/codec-meta.ts';
 
 /** The size limit of `gossip.json`. Enough for the maximum number of VIP claims and members. */
 const MAX_FILE_BYTES = 16 * 1024 * 1024;
@@ -39,23 +43,25 @@ export function gossipStateFile({
 }
 
 /** Serialises the state as one line of JSON. Peers and claims are tuples, because there can be tens of thousands. */
-export function stateText({ incarnation, memberCount, peers, claims }: PersistentState): string {
+export function stateText({ incarnation, memberCount, peers, members, claims }: PersistentState): string {
   return recordText({
     incarnation,
     memberCount,
     peers: peers.slice(0, MAX_PEERS).map(({ ip, port }) => [ip, port]),
+    ...(members && memberFields(members)),
     claims: claims.slice(0, MAX_CLAIMS).map(({ ip, owner, epoch }) => [ip, owner ?? null, epoch]),
   });
 }
 
-/** Throws if the text is not a gossip state file. Skips invalid peers and claims. */
+/** Throws if the text is not a gossip state file. Skips invalid peers, members and claims. */
 export function parseState(text: string): PersistentState {
-  const { incarnation, memberCount, peers, claims } = readRecord(text);
+  const { incarnation, memberCount, peers, members, clock, claims } = readRecord(text);
   if (!z.validate(COUNT, incarnation)) throw new Error(`expected an incarnation, got ${String(incarnation)}`);
   return {
     incarnation,
     memberCount: z.validate(COUNT, memberCount) ? memberCount : 0,
     peers: validItems(PEER, MAX_PEERS, peers).map(([ip, port]) => ({ ip, port })),
+    ...(members !== undefined && { members: parseMembers(members, clock) }),
     claims: validItems(CLAIM, MAX_CLAIMS, claims).map(([ip, owner, epoch]) => ({
       ip,
       owner: (owner ?? undefined) as MemberName | undefined,
@@ -64,8 +70,33 @@ export function parseState(text: string): PersistentState {
   };
 }
 
+/** Metadata is saved in its gossip encoding, which keeps the fields of other lbd versions. */
+function memberFields(members: readonly Member[]) {
+  const { clock, toWallClockMs } = new StoredTimes().writer(bootTimeMs());
+  const rows = members.slice(0, MAX_MEMBERS).map(({ name, incarnation, state, since, meta }) => {
+    return [name, incarnation, state, toWallClockMs(since), Buffer.from(encodeMeta(meta)).toString('base64')];
+  });
+  return { clock, members: rows };
+}
+
+function parseMembers(rows: unknown, clock: unknown): readonly Member[] {
+  const toInstant = new StoredTimes().reader(clock, bootTimeMs());
+  return validItems(MEMBER, MAX_MEMBERS, rows).map(([name, incarnation, state, since, meta]) => {
+    return { name: name as MemberName, incarnation, state, since: toInstant(since), meta };
+  });
+}
+
 const COUNT = z.int().check(z.gte(0));
 const NAME = z.string().check(z.regex(new RegExp(`^[!-~]{1,${MAX_NAME_BYTES}}$`)));
 // A saved member's IP and port. This tuple and `CLAIM` accept extra elements, which a later version may add.
 const PEER = z.tuple([ipSchema, z.int().check(z.gte(1), z.lte(65_535))], z.unknown());
 const CLAIM = z.tuple([ipSchema, z.nullable(NAME), z.int().check(z.gte(1))], z.unknown());
+const META = withConversion(z.string(), (text) => {
+  const reader = new FieldReader(Buffer.from(text, 'base64'));
+  const meta = readMeta(reader);
+  return reader.malformed === undefined ? meta : undefined;
+});
+const MEMBER = z.tuple(
+  [NAME, COUNT, z.enum(['alive', 'suspect', 'dead', 'left']), z.number(), META],
+  z.unknown(),
+);

@@ -7,7 +7,7 @@ import { ProbeSchedule } from './probe-schedule.ts';
 /** The size of the member table. When it is full, a long-dead member is evicted; if there is none, a new member is rejected. */
 export const MAX_MEMBERS = 4_096;
 /** How long a dead member is remembered and pinged. It stays longer while this host still forwards connections to it. */
-const DEAD_RETENTION_MS = 24 * 3_600_000;
+export const DEAD_RETENTION_MS = 24 * 3_600_000;
 /** How many dead members are sampled to choose one to evict. */
 const EVICTION_SAMPLE = 16;
 

@@ -14,6 +14,7 @@ import { KeyedRateLimit } from './keyed-rate-limit.ts';
 import type { LocalHealth } from './local-health.ts';
 import { isLive, MemberTable, STATE_RANK } from './member-table.ts';
 import { CONFLICT_WINDOW_MS, NameConflicts, sameEndpoint } from './name-conflicts.ts';
+import type { RestoredMember } from './saved-members.ts';
 import { Suspicion } from './suspicion.ts';
 import { SuspicionTimers } from './suspicion-timers.ts';
 
@@ -36,6 +37,7 @@ export type SwimOptions = {
   readonly meta: MemberMeta;
   /** The SWIM incarnation that the previous lbd process saved. If it is too low, gossip corrects it. */
   readonly incarnation: number;
+  readonly savedMembers?: readonly Member[] | undefined;
   readonly settings: ElectionSettings;
   readonly random: Random;
   readonly out: Effect[];
@@ -199,6 +201,13 @@ export class Membership {
     const current = this.table.get(name);
     if (current?.state === 'dead')
       this.#applyDeadOrLeft(current, { ...this.toUpdate(current, now), state: 'left' }, true, now);
+  }
+
+  /** Adds a member from the state file, unless gossip has already reported it. */
+  restore({ name, incarnation, state, meta, since, failure }: RestoredMember): void {
+    if (this.table.get(name) !== undefined) return;
+    const member = this.#storeMember(name, incarnation, state, meta, since);
+    if (member !== undefined && failure !== undefined) this.table.setFailure(name, failure);
   }
 
   /** Removes all state about a member. Used when its recorded incarnation is implausibly far from its real one. */

@@ -26,6 +26,7 @@ import { MAX_INCARNATION_JUMP, Membership, type SwimOptions } from './membership
 import { PiggybackSender } from './piggyback-sender.ts';
 import { Prober, type ProbeStep } from './prober.ts';
 import { PushPull } from './push-pull.ts';
+import { SavedMembers } from './saved-members.ts';
 import type { Suspicion } from './suspicion.ts';
 
 /** The most updates from one full state exchange that are gossiped on. Other hosts get the rest from their own exchanges. */
@@ -50,6 +51,7 @@ export class Swim {
   readonly #piggybackSender: PiggybackSender;
   readonly #indirectProbes = new IndirectProbes();
   readonly #pushPull: PushPull;
+  readonly #savedMembers: SavedMembers;
   #lastSeq: number;
   #nextDeadPingAt: Instant = NEVER;
 
@@ -68,6 +70,7 @@ export class Swim {
       lastSeenAt: options.lastSeenAt ?? (() => undefined),
     });
     this.#pushPull = new PushPull(settings, this.#membership.table, random, out);
+    this.#savedMembers = new SavedMembers(options.savedMembers ?? [], settings.settleMs, now);
     this.#lastSeq = Math.floor(random() * 0x4000_0000);
   }
 
@@ -134,6 +137,21 @@ export class Swim {
   /** All members as gossip updates, for a full state exchange (push/pull). */
   state(now: Instant): MemberUpdate[] {
     return this.#membership.table.updates((member) => this.#membership.toUpdate(member, now));
+  }
+
+  /** The other members, for the next lbd process. */
+  membersToSave(): readonly Member[] {
+    const members = this.members();
+    const pending = this.#savedMembers.pending.filter(({ name }) => !members.has(name));
+    return [...members.values().filter(({ name }) => name !== this.#name), ...pending];
+  }
+
+  /** Restores the saved members that are due. Call before each event, so that the startup hold-down cannot end without them. */
+  restoreMembers(now: Instant): void {
+    for (const member of this.#savedMembers.takeDue(now)) {
+      this.#membership.restore(member);
+      this.#startTimers(now);
+    }
   }
 
   /** Handles one SWIM packet. Returns the VIP claims piggybacked on it, which SWIM transports but does not interpret. */

@@ -3,6 +3,7 @@ import { type SpreadState, spreadFacts } from '../../../src/daemon/features/spre
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
 import type { Election } from '../../../src/election/election.ts';
 import { checkFacts } from '../../../src/election/facts/health.ts';
+import { restartingPeersIn } from '../../../src/election/restarting-peers.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import type {
   Endpoint,
@@ -94,6 +95,8 @@ export class SimProcess {
   readonly #watches = new Map<string, number>();
   readonly #seeds: readonly Endpoint[];
   readonly #pulse: PulseModel | undefined;
+  readonly #startedAtClock: Instant;
+  #probedPeers: readonly Ip[] = [];
   check: SimCheck | undefined;
   #timerAt = Number.POSITIVE_INFINITY;
   /** The instant that the timer was set for. The timer fires slightly later. */
@@ -109,6 +112,7 @@ export class SimProcess {
     this.#options = options;
     this.#restored = restored;
     this.startedAt = host.world.now;
+    this.#startedAtClock = host.clock();
     this.#seeds = seeds.filter((seed) => seed !== host).map((seed) => endpointOf(seed));
     this.#random = seededRandom(Math.floor(host.world.random() * 2 ** 32));
     this.#lateness = seededRandom(Math.floor(host.world.random() * 2 ** 32));
@@ -269,7 +273,9 @@ export class SimProcess {
   }
 
   claimHeard(ifIndex: IfIndex, sender: ArpNdpSender): void {
-    if (sender.ip === GATEWAY_IP && !this.#host.world.isVipNetwork) {
+    const isOfProbedPeer = sender.isReply === true && this.#probedPeers.includes(sender.ip);
+    if (isOfProbedPeer) this.#probedPeers = [];
+    if (isOfProbedPeer || (sender.ip === GATEWAY_IP && !this.#host.world.isVipNetwork)) {
       this.#host.world.invariants.heardReference(this.#host);
       this.#step({ kind: 'reference-heard', segment: SEGMENTS.data, isReply: sender.isReply === true });
     }
@@ -331,14 +337,7 @@ export class SimProcess {
             if (host.world.mainLink === 'management') invariants.heardReference(host);
             this.#step({ kind: 'reference-heard', segment: effect.segment, isReply: true });
           });
-        if (this.#options.reference === true && effect.segment === SEGMENTS.data)
-          host.world.transmit(host, {
-            kind: 'ask',
-            ip: GATEWAY_IP,
-            senderIp: host.ip,
-            senderMac: host.mac,
-            to: undefined,
-          });
+        if (effect.segment === SEGMENTS.data) this.#probeReferences();
         return;
       case 'persist':
         this.news += 1;
@@ -358,6 +357,15 @@ export class SimProcess {
       default:
         effect satisfies never;
     }
+  }
+
+  #probeReferences(): void {
+    const host = this.#host;
+    const { reference } = this.#options;
+    if (reference !== true)
+      this.#probedPeers = restartingPeersIn(SEGMENTS.data, this.election, this.#startedAtClock, host.clock());
+    for (const ip of reference === true ? [GATEWAY_IP] : this.#probedPeers)
+      host.world.transmit(host, { kind: 'ask', ip, senderIp: host.ip, senderMac: host.mac, to: undefined });
   }
 
   #program(requests: readonly VipRequest[], deadline: Instant | undefined): void {

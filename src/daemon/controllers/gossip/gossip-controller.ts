@@ -420,8 +420,11 @@ export class GossipController {
       return this.#moveLog.add(report.moves);
     }
     const { kind } = report;
-    // A change to a member can change which hosts are eligible for a VIP.
-    if ('member' in report) this.#options.onChange();
+    if ('member' in report) {
+      this.#stateFile.changed();
+      // A change to a member can change which hosts are eligible for a VIP.
+      this.#options.onChange();
+    }
     if ('member' in report && report.member.state === 'alive' && !isSupported(report.member.meta)) {
       const { name: member, meta } = report.member;
       this.#options.logger.error(

@@ -6,6 +6,7 @@ import { pulseTiming } from '../../../election/failure-detector/detector-timing.
 import { newPulseKey } from '../../../election/io/transport/pulses.ts';
 import { Transport, type TransportOptions } from '../../../election/io/transport/transport.ts';
 import { addressesOf } from '../../../election/member-addresses.ts';
+import { restartingPeersIn } from '../../../election/restarting-peers.ts';
 import { segmentKey } from '../../../election/segment-key.ts';
 import type {
   Endpoint,
@@ -101,6 +102,9 @@ export class Gossip {
   #unusedSubnets: readonly OmittedSegment[] = [];
   readonly #warnedSubnets = new Set<SegmentKey>();
   #sharedConfig: SharedConfig;
+  readonly #startedAt = bootTimeMs();
+  /** The members that were probed in place of a subnet's gateway, until one replies. */
+  readonly #probedPeers = new Map<SegmentKey, readonly Ip[]>();
 
   constructor(options: GossipOptions) {
     this.#options = options;
@@ -187,6 +191,12 @@ export class Gossip {
    */
   #onArpOrNdp(ifIndex: IfIndex, sender: ArpNdpSender): void {
     if (sender.kind !== 'has') return;
+    for (const [key, ips] of this.#probedPeers) {
+      if (!sender.isReply || !ips.includes(sender.ip) || this.#segments.get(key)?.ifIndex !== ifIndex)
+        continue;
+      this.#probedPeers.delete(key);
+      return this.#options.coordinator.dispatch({ kind: 'reference-heard', segment: key, isReply: true });
+    }
     // Return early: most ARP and NDP packets are not from a gateway or a `gossip.reference` IP.
     if (!(this.#options.reference ?? this.#layer2Driver.gateways(ifIndex)).includes(sender.ip)) return;
     for (const [key, own] of this.#segments) {
@@ -279,7 +289,13 @@ export class Gossip {
 
   #probeReferences(key: SegmentKey): void {
     const own = this.#segments.get(key);
-    if (own !== undefined) this.#layer2Driver.sendRequests(own.ifIndex, this.#referenceIps(own));
+    if (own === undefined) return;
+    const references = this.#referenceIps(own);
+    const lacksGateway = references.length === 0 && this.#options.reference === undefined;
+    const peers = lacksGateway ? restartingPeersIn(key, this.election, this.#startedAt, bootTimeMs()) : [];
+    if (peers.length > 0) this.#probedPeers.set(key, peers);
+    else this.#probedPeers.delete(key);
+    this.#layer2Driver.sendRequests(own.ifIndex, [...references, ...peers]);
   }
 
   #referenceIps({ segment, ifIndex }: { segment: Pick<Segment, 'subnet'>; ifIndex: IfIndex }): readonly Ip[] {

@@ -33,7 +33,7 @@ export class MemberDependencies {
     if (election === undefined) return this.#addresses;
     const { swim, ownership } = election;
     const members = swim.members();
-    if (members.size < 2 && !ownership.inspect().holdDown.isStartupOver) return undefined;
+    if (swim.otherLiveCount === 0 && !ownership.inspect().holdDown.isStartupOver) return undefined;
     if (swim.version === this.#membersVersion && now < this.#cacheExpiry) return this.#addresses;
     this.#membersVersion = swim.version;
     const gossiped = new Map<Ip, GossipedAddress>();

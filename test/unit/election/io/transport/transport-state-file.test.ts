@@ -7,6 +7,9 @@ import { gossipStateFile, parseState, stateText } from '../../../../../src/elect
 import type { MemberName, PersistentState } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import { instant } from '../../../../../src/lib/time.ts';
+import { bootTimeMs } from '../../../../../src/sys/clock.ts';
+import { metaWith } from '../../../../support/gossip-meta.ts';
 
 const root = mkdtempSync(join(tmpdir(), 'lbd-gossip-state-'));
 after(() => rmSync(root, { recursive: true }));
@@ -103,4 +106,19 @@ test('parseState() leaves out invalid entries', () => {
     {},
   );
   assert.deepEqual(parseState(JSON.stringify(document)), STATE);
+});
+
+test('members keep their metadata and age, and a damaged one loses nothing else', () => {
+  const since = instant(Math.round(bootTimeMs()) - 60_000);
+  const member = {
+    name: 'bob' as MemberName,
+    incarnation: 7,
+    state: 'dead',
+    since,
+    meta: metaWith(),
+  } as const;
+  const state = { ...STATE, members: [member] };
+  const document = JSON.parse(stateText(state)) as { members: unknown[] };
+  document.members.push(['eve', 1, 'dead', 0, 'AAAA'], ['eve', 1, 'dead', 0, ''], ['eve'], null);
+  assert.deepEqual(parseState(JSON.stringify(document)), state);
 });
