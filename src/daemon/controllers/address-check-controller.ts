@@ -5,12 +5,14 @@ import { expiryText, missingIps, type ServerCertificate } from '../../health-che
 import { CheckState, checkIntervalMs } from '../../health-checks/check-state.ts';
 import type { GetCredentials } from '../../health-checks/io/attempt.ts';
 import { Prober } from '../../health-checks/io/prober.ts';
+import { isSameList } from '../../lib/comparison.ts';
 import type { DamperStatus } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
+import { readRuntimeFile, writeRuntimeFile } from '../../sys/files/runtime-file.ts';
 import { problem, problemIf } from '../messages/problems/problem.ts';
 import type { Problem } from '../types.ts';
 import type { Controller } from './controller.ts';
@@ -23,6 +25,8 @@ export type AddressCheckOptions = {
   readonly getCredentials: GetCredentials;
   /** Called when a health check's state may have changed, so that the new `advertised()` reaches the other hosts. */
   readonly onChange: () => void;
+  /** The runtime file in which the next lbd process finds the checks that fail although this host holds their VIP. */
+  readonly failingFile?: string | undefined;
   readonly logger: Logger;
 };
 
@@ -48,6 +52,7 @@ export class AddressCheckController implements Controller {
   #config: AddressCheckOptions['config'];
   readonly #checks = new Map<string, RunningCheck>();
   #gossipedStates: ReadonlyMap<string, AddressCheckState> = new Map();
+  #savedAsFailing: readonly unknown[] = [];
 
   constructor(options: AddressCheckOptions) {
     this.#options = options;
@@ -56,6 +61,9 @@ export class AddressCheckController implements Controller {
 
   /** Starts the health checks. Call this once lbd knows which VIPs its previous run left on the host. */
   start(): void {
+    const { failingFile } = this.#options;
+    const saved = failingFile && readRuntimeFile(failingFile);
+    if (Array.isArray(saved)) this.#savedAsFailing = saved;
     this.reconfigure(this.#config);
   }
 
@@ -151,7 +159,8 @@ export class AddressCheckController implements Controller {
   #startCheck(address: RunningCheck['address'], previous: RunningCheck | undefined, stagger: number): void {
     const { name, check, timeoutMs } = address;
     if (previous !== undefined) this.#stopCheck(name, previous);
-    const isPassing = previous?.state.isPassing ?? this.#heldCount(address) > 0;
+    const isHeld = this.#heldCount(address) > 0;
+    const isPassing = previous?.state.isPassing ?? (isHeld && !this.#savedAsFailing.includes(name));
     const state = new CheckState(timeoutMs, isPassing, bootTimeMs());
     state.setHeldCount(this.#heldCount(address), bootTimeMs());
     const prober = new Prober({
@@ -178,7 +187,7 @@ export class AddressCheckController implements Controller {
       timerAt: NEVER,
       certificate: undefined,
       weakCheckReason: undefined,
-      hasPassed: isPassing || previous?.hasPassed === true,
+      hasPassed: previous?.hasPassed ?? isHeld,
       hasLoggedFailure: !isPassing,
       gossipedState: isPassing ? 'able' : 'unable',
     };
@@ -256,5 +265,17 @@ export class AddressCheckController implements Controller {
     if (isSame) return;
     this.#gossipedStates = states;
     this.#options.onChange();
+    this.#saveFailing();
+  }
+
+  /** If a restarted host assumed that a failing check passes, other hosts on which it fails too would give their VIPs up. */
+  #saveFailing(): void {
+    const { failingFile } = this.#options;
+    const names = [...this.#checks].flatMap(([name, { state, address }]) =>
+      !state.isPassing && this.#heldCount(address) > 0 ? name : [],
+    );
+    if (failingFile === undefined || isSameList(names, this.#savedAsFailing)) return;
+    this.#savedAsFailing = names;
+    writeRuntimeFile(failingFile, names);
   }
 }

@@ -1,6 +1,8 @@
+import { runtimeFile } from '../../sys/files/runtime-file.ts';
 import { AddressCheckController } from './address-check-controller.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
+import type { HostsSubsystem } from './hosts-subsystem.ts';
 import { kubeProxyHealthOf } from './kube-proxy-health-controller.ts';
 import type { Layer2Controller } from './layer2-controller.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
@@ -12,17 +14,19 @@ export type ChecksSubsystem = ReturnType<typeof buildChecks>;
 type Sources = {
   readonly cluster: ClusterSubsystem;
   readonly network: NetworkSubsystem;
+  readonly hostWatches: HostsSubsystem;
   readonly routed: RoutedSubsystem;
   readonly layer2: Layer2Controller;
 };
 
 /** Builds the health checks: those of `[[address]]`, and kube-proxy's readiness for `externalTrafficPolicy: Local`. */
-export function buildChecks(context: Context, { cluster, network, routed, layer2 }: Sources) {
+export function buildChecks(context: Context, { cluster, network, hostWatches, routed, layer2 }: Sources) {
   const { config, logger, changes, onChange } = context;
   const addressChecks = new AddressCheckController({
     config,
     isHeld: (ip) => network.isHeld(ip) || routed.routedVips.hasHostPrefix(ip),
     isRouted: (ip) => routed.vipModes.isRouted(ip),
+    failingFile: runtimeFile(process.env, 'failing-checks.json'),
     getCredentials: () => cluster.client.localServerConnection(),
     onChange: () => {
       context.onOwnMetaChange();
@@ -33,6 +37,8 @@ export function buildChecks(context: Context, { cluster, network, routed, layer2
   changes.on('moves', (moves) => addressChecks.moved(moves));
   const kubeProxy = kubeProxyHealthOf(config, {
     addresses: () => [...layer2.addresses(), ...routed.routedVips.addresses()],
+    savedNodeIp: () =>
+      Iterator.from(hostWatches.addresses.nodeAddresses()).find(({ name }) => name === config.host.node)?.ip,
     logger,
     onChange,
   });

@@ -1,10 +1,13 @@
 import { KubeCluster } from '../../kube/io/cluster.ts';
 import type { NodeName } from '../../kube/types.ts';
+import { bootId } from '../../sys/boot-id.ts';
 import { EndpointCounts } from '../state/endpoint-counts.ts';
+import { EndpointRecord } from '../state/endpoint-record.ts';
 import { FormerAddressFile } from '../state/hosts/former-address-file.ts';
 import { NodeWatch } from '../state/hosts/node-watch.ts';
 import { clusterNetworksOf } from '../state/protected-addresses/cluster-addresses.ts';
 import { PodNetworks } from '../state/protected-addresses/pod-networks.ts';
+import { SavedEndpoints } from '../state/saved-endpoints.ts';
 import type { Context } from './context.ts';
 
 export type ClusterSubsystem = ReturnType<typeof buildCluster>;
@@ -42,12 +45,24 @@ export function buildCluster(context: Context) {
     onChange,
   });
   const endpoints = new EndpointCounts(node, (key) => context.isForEgress(client.services().get(key)));
+  const endpointRecord = new EndpointRecord(stateDirectory, logger);
+  const savedEndpoints = new SavedEndpoints({
+    host: config.host,
+    boot: bootId(),
+    record: endpointRecord,
+    services: () => client.services(),
+    aliveMembers: () => context.election()?.swim.alive() ?? [],
+    onChange: context.onOwnMetaChange,
+  });
+  changes.on('members', () => savedEndpoints.membersChanged());
   const podNetworks = new PodNetworks();
   return {
     client,
     formerAddresses,
     nodeWatch,
-    controllers: [nodeWatch],
+    endpointRecord,
+    savedEndpoints,
+    controllers: [nodeWatch, savedEndpoints],
     /** Returns a lookup of each Service's endpoint counts, or undefined until the EndpointSlices are listed. */
     endpointsOf: () =>
       client.endpointsSynced() ? endpoints.count(client.endpointSlices().values()) : undefined,

@@ -33,6 +33,7 @@ export function buildFeatureHost(
     services: () => client.services(),
     endpointSlices: () => client.endpointSlices(),
     endpointsSynced: () => client.endpointsSynced(),
+    knownEndpoints: () => cluster.endpointRecord.lastKnown,
     pods: (isNeeded) => client.pods(isNeeded),
     event: (note) => client.event(note),
     watches: () => client.status().reflectors,

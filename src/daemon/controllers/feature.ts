@@ -7,6 +7,7 @@ import type { EgressCondition, Node, NodeName, ReflectorStatus, Service } from '
 import type { HostProbes } from '../../layer2-coordinator/io/coordinator-driver.ts';
 import type { Event } from '../../layer2-coordinator/types.ts';
 import type { Ip } from '../../lib/ip.ts';
+import type { KnownEndpoints } from '../state/endpoint-record.ts';
 import type { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
 import type { AddressDetails, Client, ServiceDetails } from '../status/explain.ts';
 import type { Metric } from '../status/metrics-text.ts';
@@ -34,6 +35,8 @@ export type FeatureHost = Pick<
     readonly checkStates: () => ReadonlyMap<string, AddressCheckState>;
     /** The cluster's Nodes; undefined until the API server has listed them. */
     readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
+    /** The last known endpoints and unhealthy Nodes, from this lbd process or an earlier one. */
+    readonly knownEndpoints: () => KnownEndpoints | undefined;
     /** The status of the API server watches. */
     readonly watches: () => readonly ReflectorStatus[];
     readonly nodeAddresses: HostAddressWatch['nodeAddresses'];

@@ -23,6 +23,8 @@ export type KubeProxyHealthOptions = {
   readonly node: string;
   /** The VIPs on this host, with their states. */
   readonly addresses: () => readonly AddressStatus[];
+  /** An IP that this host's Node had before the restart. kube-proxy may not listen on the loopback. */
+  readonly savedNodeIp?: () => Ip | undefined;
   readonly logger: Logger;
   /** Called when kube-proxy's readiness for a Service has changed, to trigger a reconciliation. */
   readonly onChange: () => void;
@@ -34,7 +36,7 @@ export class KubeProxyHealthController {
   readonly #checks = new HealthChecks(bootTimeMs());
   #polledServices: ReadonlySet<ServiceKey> = new Set();
   #unreadyVips: readonly { readonly ip: Ip; readonly service: ServiceKey }[] = [];
-  #kubeProxyIp: Ip = LOOPBACK;
+  #kubeProxyIp: Ip | undefined;
   #pollTimer: NodeJS.Timeout | undefined;
   #lastOnChangeAt = bootTimeMs();
   #onChangeTimer: NodeJS.Timeout | undefined;
@@ -56,6 +58,7 @@ export class KubeProxyHealthController {
     const ownNode = nodes.get(node as NodeName);
     // If this host's Node was deleted, keep polling the Node's last IP. kube-proxy may listen only on that IP.
     if (ownNode !== undefined) this.#kubeProxyIp = ownNode.internalIps[0] ?? LOOPBACK;
+    this.#kubeProxyIp ??= this.#options.savedNodeIp?.();
     const isNew = [...vipsByService.keys()].some((service) => !this.#polledServices.has(service));
     const held = new Set(isNew ? heldIpsOf(this.#options.addresses()) : []);
     this.#checks.setTargets(targetsOf(vipsByService, services, held), bootTimeMs());
@@ -112,7 +115,7 @@ export class KubeProxyHealthController {
   }
 
   async #pollService(service: ServiceKey, port: number): Promise<void> {
-    const response = await probeHealthPort(this.#kubeProxyIp, port);
+    const response = await probeHealthPort(this.#kubeProxyIp ?? LOOPBACK, port);
     if (this.#checks.recordResult(service, port, response, bootTimeMs())) {
       const { reason } = response;
       const isReady = reason === undefined;

@@ -50,6 +50,7 @@ export function buildReconciler(
     cluster: cluster.client,
     endpointsOf: cluster.endpointsOf,
     formerAddresses: cluster.formerAddresses,
+    savedEndpoints: cluster.savedEndpoints,
     nodeWatch: cluster.nodeWatch,
     layer2Driver: network.layer2Driver,
     hostAddresses: hostWatches.addresses,

@@ -8,6 +8,7 @@ import type { LabelsByName } from '../../lib/label-selector.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { NODE_FAULTS } from '../../lib/text/node-faults.ts';
 import { noEligibleHostText, WITHOUT_NODE_NAME } from '../messages/endpoint-messages.ts';
+import type { NodesByVip } from '../state/endpoint-record.ts';
 import type { EndpointNodes, UsableNodes } from '../state/pod-moves.ts';
 import { nodeChoice, type SelectorPool } from './node-choices.ts';
 import { placeSharedVip, type SharedPlacement, type Sharer } from './shared-endpoints.ts';
@@ -27,6 +28,8 @@ export type EligibilityInput = {
   readonly poolOf?: ((ip: Ip) => SelectorPool | undefined) | undefined;
   /** Whether all EndpointSlices and Nodes are listed, so that a missing one really does not exist. */
   readonly endpointsSynced: boolean;
+  /** The nodes of `Local` VIPs until the endpoints are listed. Any node may serve a VIP without an entry. */
+  readonly savedNodes?: NodesByVip | undefined;
   /** Whether the VIP of these Services is active-active. */
   readonly isSpread?: (ip: Ip, services: readonly Service[]) => boolean;
   /** Picks the nodes for an `externalTrafficPolicy: Local` VIP while its pods may be moving. Default: the nodes with endpoints. */
@@ -47,7 +50,7 @@ export type EligibilityInput = {
 export type ServiceEligibility = Wanted & {
   /** Services that get no traffic on their VIP, because the VIP's host has none of their endpoints. */
   readonly unserved: readonly UnservedService[];
-  /** The Nodes that serve routed VIPs only as a last resort. Includes Nodes with the exclusion label even before endpoints are listed. */
+  /** The Nodes that serve routed VIPs only as a last resort. Includes Nodes with the exclusion label even while endpoints are unknown. */
   readonly unhealthyForRouted?: ReadonlyMap<string, string>;
 };
 
@@ -81,7 +84,8 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
   const unhealthy = unhealthyNodes(input);
   const addresses = new Map<Ip, WantedVip>();
   const unserved: UnservedService[] = [];
-  const { labels, poolOf } = input;
+  const { labels, poolOf, savedNodes } = input;
+  let areEndpointsKnown = input.endpointsSynced || savedNodes !== undefined;
   const endpointsOf = (key: ServiceKey, ip: Ip): UsableNodes | undefined => {
     if (!localPolicyKeys.has(key)) return undefined;
     const endpoints = endpointNodes.get(key)?.[familyOf(ip)] ?? NO_NODES;
@@ -104,6 +108,10 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
       const isInherited = vipServices.some(({ ingressManager }) => ingressManager !== undefined);
       addresses.set(ip, isInherited ? { ...wanted, isInherited } : wanted);
     };
+    if (!input.endpointsSynced && vipServices.some((service) => service.externalTrafficPolicy === 'Local')) {
+      areEndpointsKnown &&= savedNodes?.has(ip) === true;
+      return add({ nodes: savedNodes?.get(ip), isLastResort: false });
+    }
     const [only, ...others] = keys;
     const isEgressIp = keys.some((key) => egressServices.has(key));
     const nodeless = keys.filter((key) => endpointNodes.get(key)?.[familyOf(ip)].lacksNodeName === true);
@@ -129,8 +137,8 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
   return {
     addresses,
     excludedNodes: excluded,
-    // Treat Nodes with the exclusion label as a last resort only once endpoints are listed: one of them may have the only endpoint.
-    unhealthyNodes: input.endpointsSynced ? unhealthy : input.unhealthyNodes,
+    // Treat Nodes with the exclusion label as a last resort only once endpoints are known: one of them may have the only endpoint.
+    unhealthyNodes: areEndpointsKnown ? unhealthy : input.unhealthyNodes,
     unhealthyForRouted: unhealthy,
     ...(labels && { labels }),
     ...(poolOf && { poolChoiceOf: (ip: Ip) => nodeChoice(poolOf(ip)) }),
@@ -172,15 +180,6 @@ function knownNodes({ nodes, rememberedNodes = [] }: EligibilityInput): readonly
  */
 function wasNetworkDown({ state, networkUnavailable }: KnownNode): boolean {
   return networkUnavailable && state === 'unlisted';
-}
-
-/** The Nodes that serve an active-active VIP only as a last resort, each with the reason. */
-export function demotedSpreadNodes({
-  excludedNodes: excluded,
-  unhealthyNodes,
-}: Wanted): ReadonlyMap<string, string> {
-  const reasons = [...excluded].map((node) => [node, 'is excluded from load balancing'] as const);
-  return new Map([...reasons, ...(unhealthyNodes ?? [])]);
 }
 
 type Placement = Pick<SharedPlacement, 'nodes' | 'isLastResort'>;

@@ -38,6 +38,8 @@ export type RoutedInputs = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
   /** Whether the EndpointSlices and Nodes are listed. */
   readonly endpointsSynced: boolean;
+  /** Whether this host may act on a VIP's saved endpoints until then. */
+  readonly hasSavedEndpoints?: ((ip: Ip) => boolean) | undefined;
   /** Per IP family, why lbd does not know yet which VIPs are routed: a VIP may be in another host's subnet. Undefined once it knows. */
   readonly whyModeUnknown: Readonly<Record<Family, string | undefined>>;
   /** Names the machine, such as a router, that uses the IP and that this host depends on. Adding the IP would make it unreachable. */
@@ -66,7 +68,8 @@ export function placeRoutedVip(
   const needsHostRoute =
     needsLocalEndpoint || target.rule !== undefined || target.choice?.isOfService === true;
   const route: Prefix = needsHostRoute ? hostPrefixOf(ip) : routeInfo.route;
-  const areEndpointsKnown = inputs.endpointsSynced || !needsLocalEndpoint;
+  const areEndpointsKnown =
+    inputs.endpointsSynced || !needsLocalEndpoint || inputs.hasSavedEndpoints?.(ip) === true;
   const outage = areEndpointsKnown &&
     inputs.hosts.isInOutage(target) && { outage: whyUnreachable(target, inputs.hosts) };
   const common = { ip, services, route, ...outage };

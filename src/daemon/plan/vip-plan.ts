@@ -67,7 +67,7 @@ export type VipPlan = {
   readonly electionInput: Wanted;
   /** Whether the API server has listed all Services, so that lbd must remove any VIP that is not in `addresses`. */
   readonly areServicesListed: boolean;
-  /** Whether the endpoints are listed. Until they are, any host may serve any VIP. */
+  /** Whether the endpoints are listed. Until they are, `wanted` has the saved ones. */
   readonly endpointsSynced: boolean;
   /** The free IPs that the next Services would get, to probe in advance. Computed lazily, so that BGP updates do not wait for it. */
   readonly ipsToProbe: () => readonly ProbeCandidate[];
@@ -102,6 +102,7 @@ export type VipPlanInput = Pick<
   RoutedInputs,
   | 'services'
   | 'endpointsSynced'
+  | 'hasSavedEndpoints'
   | 'whyModeUnknown'
   | 'protectedPeerAt'
   | 'hasGossip'

@@ -179,7 +179,7 @@ function buildSubsystems({ configFile, source, fdStore, logger, reload }: Daemon
   const dhcp = buildDhcp(context, { cluster, network, routed });
   const layer2 = buildLayer2(context, { network, dhcp });
   const allocation = buildAllocation(context, { cluster, network, hostWatches, routed, dhcp });
-  const checks = buildChecks(context, { cluster, network, routed, layer2 });
+  const checks = buildChecks(context, { cluster, network, hostWatches, routed, layer2 });
   const guards = buildGuards(context, { network, routed });
   const features = buildFeatures(context, { cluster, network, hostWatches, checks });
   const subsystems = {

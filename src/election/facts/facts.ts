@@ -37,6 +37,8 @@ export const FLAGS = {
   awaitsBgpSession: 30,
   /** The member's eBPF program is in effect, so connections survive a move to it although Cilium replaces kube-proxy. */
   hasEbpfGate: 31,
+  /** The member has `Local` Services, and has not listed their endpoints since lbd started. Others reply with `peerEndpoints`. */
+  lacksEndpoints: 48,
 } as const;
 
 /** How long others may wait for a host's lbd to return. The longest covers a watchdog restart. */
@@ -117,6 +119,8 @@ export const SETS = {
   /** The members on which this one hears the old load balancer's speaker, and the VIPs that it serves in place of their owner. */
   predecessorHosts: { id: 153, max: 16, overflow: 'sample' },
   predecessorVips: { id: 154, max: 48, overflow: 'sample' },
+  /** The nodes of the members with `lacksEndpoints`, and the `Local` VIPs that each may serve. If partial, an absent VIP is unknown. */
+  peerEndpoints: { id: 160, max: 128, overflow: 'sample' },
 } as const satisfies Record<string, SetRule>;
 
 export type FlagName = keyof typeof FLAGS;

@@ -26,7 +26,7 @@ import {
   saveOriginalSysctls,
 } from '../../../src/daemon/controllers/network/sysctl-record.ts';
 import { TestRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
-import { EndpointRecord } from '../../../src/daemon/features/spread/io/endpoint-record.ts';
+import { EndpointRecord } from '../../../src/daemon/state/endpoint-record.ts';
 import { nodeRecord } from '../../../src/daemon/state/hosts/node-watch.ts';
 import { SubnetRecord } from '../../../src/daemon/state/subnet-record.ts';
 import { gossipStateFile } from '../../../src/election/io/state-file.ts';

@@ -194,7 +194,7 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
     lifetimeMs: () => 10_000,
     services: () => services,
     isNode: () => true,
-    endpoints: { lastKnown: undefined, update: () => {}, close: done },
+    knownEndpoints: () => undefined,
     testRecord: { owners: [], save: () => {}, close: done },
     ebpfProxy: () => undefined,
     clusterSeed: () => 0,

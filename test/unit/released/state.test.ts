@@ -10,9 +10,9 @@ import { DrainFile } from '../../../src/daemon/controllers/gossip/drain-file.ts'
 import { isCiliumRecorded } from '../../../src/daemon/controllers/network/cilium-record.ts';
 import { loadOriginalSysctls } from '../../../src/daemon/controllers/network/sysctl-record.ts';
 import { TestRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
-import { EndpointRecord } from '../../../src/daemon/features/spread/io/endpoint-record.ts';
 import { backOffAfterCrashes } from '../../../src/daemon/run/lifecycle/crash-loop.ts';
 import { backOffAfterFailure } from '../../../src/daemon/run/lifecycle/failed-start.ts';
+import { EndpointRecord } from '../../../src/daemon/state/endpoint-record.ts';
 import { FormerAddressFile, serializeFormer } from '../../../src/daemon/state/hosts/former-address-file.ts';
 import { hostAddressRecord } from '../../../src/daemon/state/hosts/host-address-record.ts';
 import { nodeRecord } from '../../../src/daemon/state/hosts/node-watch.ts';

@@ -101,6 +101,7 @@ function join(
     protectedIps: () => allocation.protectedAddresses.toGossip(hostWatches.prefixPool.currentPools),
     facts: () => ({
       ...checkFacts(checks.addressChecks.advertised()),
+      ...cluster.savedEndpoints.facts,
       ...features.facts(),
       outage: routed.outages.outage,
       awaitsBgpSession: routed.bgp.awaitsSession,

@@ -28,6 +28,7 @@ import type { OutageWatch } from '../../state/hosts/outage-watch.ts';
 import type { PodMoves } from '../../state/pod-moves.ts';
 import type { ProtectedAddressWatch } from '../../state/protected-addresses/protected-address-watch.ts';
 import { machineAt, outsideAggregates } from '../../state/protected-addresses/protected-addresses.ts';
+import type { SavedEndpoints } from '../../state/saved-endpoints.ts';
 import type { VipModes } from '../../state/vip-modes.ts';
 import { liveMembers } from '../../status/election-status.ts';
 import type { AddressCheckController } from '../address-check-controller.ts';
@@ -44,6 +45,7 @@ import type { CommonDeps } from './types.ts';
 /** The inputs that decide which Nodes are eligible for a VIP. */
 type EligibilityDeps = {
   readonly nodeWatch: Pick<NodeWatch, 'update'>;
+  readonly savedEndpoints: Pick<SavedEndpoints, 'recall'>;
   readonly podMoves: Pick<PodMoves, 'usableNodes'>;
   readonly poolHistory: Pick<PoolHistory, 'spanOf'>;
   readonly features: Pick<Features, 'isSpread' | 'isForEgress'>;
@@ -106,7 +108,7 @@ export class PlacementStage {
     const { free: desired, withheld } = hostAddresses.withhold(withStaticVips(serviceVips, statics), (ip) =>
       statics.has(ip),
     );
-    const snapshot = takeSnapshot(this.#deps);
+    const snapshot = takeSnapshot(this.#deps, desired);
     const eligibility = yield* findEligibleNodes(this.#deps, snapshot, desired, statics, this.#pools);
     yield;
     this.vipPlan = yield* planVips({
@@ -144,21 +146,32 @@ export class PlacementStage {
 type Snapshot = ReturnType<typeof takeSnapshot>;
 
 /** Captures the configuration and cluster state, so that they stay the same across this stage's time slices. */
-function takeSnapshot({ config, election, cluster }: CommonDeps) {
+function takeSnapshot(deps: PlacementDeps, desired: readonly DesiredAddress[]) {
+  const { config, election, cluster, savedEndpoints } = deps;
   return {
     config: config(),
     election: election(),
     services: cluster.services(),
     nodes: cluster.nodes(),
     endpointsSynced: cluster.endpointsSynced(),
+    saved: cluster.endpointsSynced() ? undefined : savedEndpoints.recall(desired, heldVipTest(deps)),
     isComplete: cluster.synced(),
+  };
+}
+
+/** Returns a test for whether a VIP is in this host's kernel. It lists the routed VIPs once, at its first use. */
+function heldVipTest({ routed, layer2Driver }: PlacementDeps): (ip: Ip) => boolean {
+  let routedIps: ReadonlySet<Ip> | undefined;
+  return (ip) => {
+    routedIps ??= routed.presentVips();
+    return routedIps.has(ip) || layer2Driver.state(ip) === 'held';
   };
 }
 
 /** Finds the Nodes that may serve each VIP, from endpoints, node selectors and Node health. */
 function findEligibleNodes(
   deps: PlacementDeps,
-  { config: { gossip, host }, election, services, nodes, endpointsSynced, isComplete }: Snapshot,
+  { config: { gossip, host }, election, services, nodes, endpointsSynced, saved, isComplete }: Snapshot,
   desired: readonly DesiredAddress[],
   statics: StaticAddresses,
   pools: () => Pools,
@@ -200,6 +213,7 @@ function findEligibleNodes(
     labels: cluster.nodeLabels(),
     poolOf: pools().list.some(poolSelectsNodes) ? poolOf : undefined,
     endpointsSynced,
+    savedNodes: saved?.nodes,
     isSpread: (ip, users) => !vipModes.isRouted(ip) && features.isSpread(ip, users),
     ciliumNodes: deps.ciliumNodes(),
     usableNodes,
@@ -219,7 +233,7 @@ function findEligibleNodes(
 /** The inputs of `planVips()` that describe the health and routing of this host and the other hosts. */
 function hostInputs(
   deps: PlacementDeps,
-  { config, election, services, nodes, endpointsSynced, isComplete }: Snapshot,
+  { config, election, services, nodes, endpointsSynced, saved, isComplete }: Snapshot,
   desired: readonly DesiredAddress[],
   eligibility: ServiceEligibility,
 ): Omit<VipPlanInput, 'previous' | 'desired' | 'withheld' | 'ipsToProbe'> {
@@ -233,10 +247,12 @@ function hostInputs(
         usedVips.has(ip),
       );
   const hasCalico = endpointsSynced ? nodes.values().some((each) => each.hasCalico === true) : undefined;
+  const isHeld = heldVipTest(deps);
+  // Saved endpoints may be terminating ones, which fail kube-proxy's check although they serve. So the check removes no VIP then.
+  const checkedVips = endpointsSynced ? desired : desired.filter(({ ip }) => !isHeld(ip));
   const withProxyState =
-    deps.kubeProxyHealth?.withReadiness(eligibility, desired, services, nodes) ?? eligibility;
+    deps.kubeProxyHealth?.withReadiness(eligibility, checkedVips, services, nodes) ?? eligibility;
   const neverPassed = election === undefined ? addressChecks.neverPassedVips() : undefined;
-  let routedIps: ReadonlySet<Ip> | undefined;
   return {
     wanted: neverPassed
       ? { ...withProxyState, unready: new Map([...(withProxyState.unready ?? []), ...neverPassed]) }
@@ -247,10 +263,8 @@ function hostInputs(
     fault: outages.fault,
     predecessor: predecessorOf(config.kubernetes.compat),
     awaitsBgpSession: deps.bgp.awaitsSession,
-    isHeld: (ip) => {
-      routedIps ??= deps.routed.presentVips();
-      return routedIps.has(ip) || deps.layer2Driver.state(ip) === 'held';
-    },
+    isHeld,
+    hasSavedEndpoints: saved?.isReliable,
     delaysWithdrawal: (ip, departure) => deps.delayedWithdrawals.keepsServing(ip, departure, now()),
     host: name,
     node,

@@ -6,7 +6,6 @@ import type { Peers } from '../connection-forwarding/feature.ts';
 import { explainSpread } from './explain.ts';
 import { spreadFacts } from './facts.ts';
 import { TestRecord } from './io/connectivity-test-record.ts';
-import { EndpointRecord } from './io/endpoint-record.ts';
 import { PlainNodes } from './io/plain-nodes.ts';
 import { SpreadDriver } from './io/spread-driver.ts';
 import { Spreading } from './io/spreading.ts';
@@ -28,7 +27,6 @@ export function spreadFeature(core: FeatureHost, peers: Peers): Feature {
     ...core,
     nodes,
     peers,
-    endpoints: new EndpointRecord(config.state.directory, logger),
     testRecord: new TestRecord(config.state.directory, logger),
     driver: new SpreadDriver(core.socket('spread')),
     runTestConnection,

@@ -1,8 +1,11 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { createServer as createSecureServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { test } from 'node:test';
 import { parseCheckUrl } from '../../../../src/config/check-url.ts';
 import { AddressCheckController } from '../../../../src/daemon/controllers/address-check-controller.ts';
@@ -133,4 +136,38 @@ test('damperStatus() counts the passes that the check of a VIP still needs', asy
   const status = await waitFor(() => controller.damperStatus(ip, bootTimeMs()), { describe: 'one pass' });
   assert.deepEqual(status, { kind: 'health-check', flaps: 0, remainingMs: 2_000, remainingPasses: 2 });
   assert.equal(controller.damperStatus('10.0.0.2' as Ip, bootTimeMs()), undefined);
+});
+
+test('a restarted host that holds the VIP starts with the last result of its check', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'lbd-checks-'));
+  t.after(() => rmSync(directory, { recursive: true }));
+  let status = 500;
+  const server = createServer((_, response) => response.writeHead(status).end()).listen(0, '127.0.0.1');
+  t.after(() => server.close().closeAllConnections());
+  await once(server, 'listening');
+  const check = parseCheckUrl(`http://:${(server.address() as AddressInfo).port}/`);
+  assert.ok(check.ok);
+  const address = { name: 'dns', ips: ['10.0.0.1' as Ip], hosts: [], check: check.value, timeoutMs: 1_000 };
+  const runUntil = async (isPassing: boolean) => {
+    const checks = new AddressCheckController({
+      config: { addresses: [address], host: { name: 'one', node: 'one' } },
+      failingFile: join(directory, 'failing-checks.json'),
+      isHeld: () => true,
+      isRouted: () => true,
+      getCredentials: async () => fail('there is no kubeconfig'),
+      onChange: () => {},
+      logger: SILENT_LOGGER,
+    });
+    t.after(() => checks.close());
+    checks.start();
+    const initialState = checks.advertised().get('dns');
+    assert.equal(checks.neverPassedVips().size, 0, 'a host without gossip keeps the VIP');
+    await waitFor(async () => checks.states().get('dns') === isPassing, { describe: 'the result' });
+    checks.close();
+    return initialState;
+  };
+  assert.equal(await runUntil(false), 'able');
+  status = 200;
+  assert.equal(await runUntil(true), 'unable');
+  assert.equal(await runUntil(true), 'able');
 });

@@ -21,6 +21,7 @@ class Bench {
   requests: string[] = [];
   changes = 0;
   held: readonly Ip[] = [];
+  savedNodeIp: Ip | undefined;
   readonly #server: Server;
 
   private constructor() {
@@ -32,6 +33,7 @@ class Bench {
     this.checks = new KubeProxyHealthController({
       node: 'n1',
       addresses: () => this.held.map((ip) => ({ ip, state: 'held' }) as AddressStatus),
+      savedNodeIp: () => this.savedNodeIp,
       logger: SILENT_LOGGER,
       onChange: () => {
         this.changes += 1;
@@ -152,4 +154,12 @@ test('while kube-proxy is ready for one namespace, the unready VIPs of another f
     new Map(),
   );
   assert.equal(unready?.size, 32);
+});
+
+test("until the Nodes are listed, the check goes to the Node's saved IP", async (t) => {
+  const bench = await Bench.start(t);
+  bench.savedNodeIp = '127.0.0.2' as Ip;
+  bench.unready(['n1']);
+  await waitFor(async () => bench.changes > 0, { describe: 'a result' });
+  assert.match(bench.unready(['n1']) ?? '', /127\.0\.0\.2/);
 });

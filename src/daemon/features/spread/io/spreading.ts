@@ -10,7 +10,6 @@ import { type HostView, selectNic } from '../../../../iface/host/nic-selection.t
 import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
 import { sourceAddressFor } from '../../../../iface/host/own-address.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
-import { fairOrder } from '../../../../lib/fair-share.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
@@ -18,9 +17,9 @@ import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import { problemIf } from '../../../messages/problems/problem.ts';
-import { demotedSpreadNodes } from '../../../plan/eligible-nodes.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
+import type { KnownEndpoints } from '../../../state/endpoint-record.ts';
 import type { Problem } from '../../../types.ts';
 import { type TestedOwner, targetsIn } from '../../common/connectivity-test-owners.ts';
 import { assignTestPorts } from '../../common/connectivity-test-ports.ts';
@@ -63,7 +62,6 @@ import {
 import { serversOf } from '../static-servers.ts';
 import { SubnetHosts, type SubnetMember } from '../subnet-hosts.ts';
 import type { TestRecord } from './connectivity-test-record.ts';
-import type { EndpointRecord } from './endpoint-record.ts';
 import type { PlainNodes } from './plain-nodes.ts';
 import type { SpreadDriver } from './spread-driver.ts';
 import { COUNT_EVERY_S, TrafficByHost } from './traffic-by-host.ts';
@@ -107,7 +105,7 @@ export type SpreadingOptions = {
   /** Whether this host is a Kubernetes node, so that kube-proxy serves Services here. Known even without the API server. */
   readonly isNode: () => boolean;
   /** The state file with each VIP's endpoint nodes and the unhealthy Nodes, for a restart without the API server. */
-  readonly endpoints: Pick<EndpointRecord, 'lastKnown' | 'update' | 'close'>;
+  readonly knownEndpoints: () => KnownEndpoints | undefined;
   readonly testRecord: Pick<TestRecord, 'owners' | 'save' | 'close'>;
   readonly ebpfProxy: () => EbpfProxy | undefined;
   /** The seed for hashing clients to hosts. It is derived from the gossip key, and so is the same on all hosts. */
@@ -332,7 +330,6 @@ export class Spreading implements Controller {
     this.#stopCounting();
     await this.#queue.close();
     this.#options.nodes.close();
-    await this.#options.endpoints.close();
     await this.#options.testRecord.close();
     await this.#options.driver.close();
   }
@@ -387,9 +384,9 @@ export class Spreading implements Controller {
     peers.watchHosts('spread', this.#neighbourIps(election));
     const subnetHosts = new SubnetHosts(election, this.#self, (ip) => peers.isReachable(ip), now());
     nodes.update(!isNode());
-    const { endpoints } = this.#options;
+    const known = this.#options.knownEndpoints();
     const { endpointsSynced } = this.#plan;
-    const knowsNodes = endpointsSynced || endpoints.lastKnown !== undefined;
+    const knowsNodes = endpointsSynced || known !== undefined;
     // This host is not a node and has just restarted. Keep the old rules until it knows which nodes it can forward connections to.
     if (this.#hasEarlierRules && !isNode() && !(knowsNodes && nodes.isProbingComplete)) {
       await driver.renew(entries);
@@ -397,30 +394,17 @@ export class Spreading implements Controller {
     }
     this.#hasEarlierRules = false;
     this.#canOwnAsNonNode = knowsNodes && !isNode() && this.#proxy === undefined;
-    // Until the API server has listed them, take the endpoints of `Local` Services and the health of Nodes from the state file.
-    const localPolicy = addressesOfLocalPolicy(this.#plan.addresses, services());
-    const unlisted = endpointsSynced ? new Set<Ip>() : localPolicy;
-    const unhealthyNodes =
-      (endpointsSynced ? undefined : endpoints.lastKnown?.yielding) ?? new Map<string, string>();
+    const unlisted = endpointsSynced
+      ? new Set<Ip>()
+      : addressesOfLocalPolicy(this.#plan.addresses, services());
+    // Until the API server has listed the Nodes, take their health from the state file.
+    const unhealthyNodes = (endpointsSynced ? undefined : known?.yielding) ?? new Map<string, string>();
     const planned: SpreadAddress[] = [];
     for (const [index, [ip, recent]] of [...this.#recentVips].entries()) {
-      const isUnlisted = unlisted.has(ip);
-      const address = this.#planVip(ip, recent, election, subnetHosts, { isUnlisted, unhealthyNodes });
+      const lacksEndpoints = unlisted.has(ip) && known?.endpoints.has(ip) !== true;
+      const address = this.#planVip(ip, recent, election, subnetHosts, { lacksEndpoints, unhealthyNodes });
       if (address !== undefined) planned.push(address);
       if (index % VIPS_PER_BATCH === 0) await nextTurn();
-    }
-    if (endpointsSynced) {
-      const { wanted } = this.#plan;
-      // Interleave the namespaces, because the state file drops the last entries when it is full.
-      const localVips = fairOrder(
-        this.#portsByVip.keys().filter((ip) => localPolicy.has(ip)),
-        (ip) => vips.get(ip)?.tenant ?? '',
-        (ip) => (wanted.addresses.get(ip)?.nodes?.size ?? 0) + 1,
-      );
-      endpoints.update({
-        endpoints: new Map(localVips.map((ip) => [ip, wanted.addresses.get(ip)?.nodes])),
-        yielding: demotedSpreadNodes(wanted),
-      });
     }
     const spreadAddresses = new Map<Ip, SpreadAddress>();
     const planner = new SpreadPlanner(this.#planner);
@@ -572,15 +556,13 @@ export class Spreading implements Controller {
     { ports, tenant }: RecentVip,
     election: Election,
     subnetHosts: SubnetHosts,
-    { isUnlisted, unhealthyNodes }: Pick<SpreadAddress, 'unhealthyNodes'> & { readonly isUnlisted: boolean },
+    { lacksEndpoints, unhealthyNodes }: Required<Pick<SpreadAddress, 'lacksEndpoints' | 'unhealthyNodes'>>,
   ): SpreadAddress | undefined {
     const selection = selectNic(ip, this.#options.host());
     const { vipStates, eligibility } = election.ownership.inspect();
     const electedPlacement = vipStates.get(ip)?.vip;
     if (selection.kind !== 'nic' || electedPlacement === undefined) return undefined;
-    const savedNodes = this.#options.endpoints.lastKnown?.endpoints;
-    const placement = isUnlisted ? { ...electedPlacement, nodes: savedNodes?.get(ip) } : electedPlacement;
-    const lacksEndpoints = isUnlisted && savedNodes?.has(ip) !== true;
+    const placement = lacksEndpoints ? { ...electedPlacement, nodes: undefined } : electedPlacement;
     const hosts = subnetHosts.inSubnet(selection.subnet);
     const owner = this.#ownerOf(ip, election, hosts);
     const blockers = subnetHosts.blockers(selection.subnet, owner, this.#requirementsOf(ip));

@@ -1,10 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type SpreadState, spreadFacts } from '../../../../../../src/daemon/features/spread/facts.ts';
-import type {
-  KnownSpreadHosts,
-  NodesByVip,
-} from '../../../../../../src/daemon/features/spread/io/endpoint-record.ts';
 import {
   Spreading,
   type SpreadingOptions,
@@ -14,6 +10,7 @@ import type {
   SpreadRules,
 } from '../../../../../../src/daemon/features/spread/nft/spread-table.ts';
 import { spreadRequirements } from '../../../../../../src/daemon/features/spread/spread-ports.ts';
+import type { KnownEndpoints, NodesByVip } from '../../../../../../src/daemon/state/endpoint-record.ts';
 import type { Member, MemberFailure, MemberName } from '../../../../../../src/election/types.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
@@ -160,13 +157,16 @@ async function workOfStandby(
     [other, { ...member, name: other, meta: metaOf(1, isNode ? ofNode : meta), ...owner }],
     [node, { ...member, name: node, meta: metaOf(2, ofNode) }],
   ]);
+  const savedNodes = endpointsSynced ? undefined : more.knownEndpoints?.()?.endpoints.get(IP);
   const election = buildElection({
     name: self,
     members: members
       .values()
       .map((each) => ({ ...each, failure: each.name === other ? silence : undefined })),
     claims: [claimOf(IP, other)],
-    wanted: wantedOf([], { addresses: new Map([[IP, { ip: IP, nodes: new Set([NODE.name]) }]]) }),
+    wanted: wantedOf([], {
+      addresses: new Map([[IP, { ip: IP, nodes: savedNodes ?? new Set([NODE.name]) }]]),
+    }),
   });
   const updated = Promise.withResolvers<Pick<Work, 'rules' | 'held'>>();
   const done = async () => undefined;
@@ -179,7 +179,7 @@ async function workOfStandby(
     lifetimeMs: () => 10_000,
     services: () => new Map([[KEY, service('web', { status: [IP] })]]),
     isNode: () => false,
-    endpoints: { lastKnown: undefined, update: () => {}, close: done },
+    knownEndpoints: () => undefined,
     testRecord: tried(),
     ebpfProxy: () => undefined,
     clusterSeed: () => 0,
@@ -250,7 +250,7 @@ test('a host gossips that it is not a node before it knows its peers, and lacks 
     isNode: () => false,
     checkStates: () => new Map(),
     gossipMeta: told.resolve,
-    endpoints: { lastKnown: undefined, update: () => {}, close: done },
+    knownEndpoints: () => undefined,
     testRecord: tried(),
     nodes: { unreachableIps: [], close: () => {} } as unknown as SpreadingOptions['nodes'],
     driver: { ...driver(false), updateServers: done, close: done },
@@ -270,8 +270,12 @@ test('after a start without the API server, a host uses the last known endpoints
   const spreadHosts = async (endpointsSynced: boolean, before?: NodesByVip) => {
     const services = () => new Map([[KEY, localService]]);
     const lastKnown = before && { endpoints: before, yielding: new Map() };
-    const endpoints = { lastKnown, update: () => {}, close: async () => {} };
-    const { spreading } = await workOfStandby({}, undefined, { services, endpoints }, endpointsSynced);
+    const { spreading } = await workOfStandby(
+      {},
+      undefined,
+      { services, knownEndpoints: () => lastKnown },
+      endpointsSynced,
+    );
     const { spreadHosts: all, lacksEndpoints } = spreading.spreadAddresses.get(IP) ?? assert.fail();
     return [...all, lacksEndpoints];
   };
@@ -281,25 +285,11 @@ test('after a start without the API server, a host uses the last known endpoints
   assert.deepEqual(await spreadHosts(true, known), ['n1', false], 'the election knows better');
 });
 
-test('a host saves the endpoints of each active-active VIP, including one whose NIC is down', async () => {
-  let learned: KnownSpreadHosts | undefined;
-  const endpoints: SpreadingOptions['endpoints'] = {
-    lastKnown: undefined,
-    update: (now) => {
-      learned = now;
-    },
-    close: async () => {},
-  };
-  const localService = service('web', { status: [IP], externalTrafficPolicy: 'Local' });
-  await workOfStandby({}, undefined, { services: () => new Map([[KEY, localService]]), endpoints });
-  assert.deepEqual([...(learned?.endpoints.keys() ?? [])], [IP, OTHER_IP]);
-});
-
 test('after a start without the API server, a host with an unhealthy Node gets a share only if no other host can', async () => {
   const localService = service('web', { status: [IP], externalTrafficPolicy: 'Local' });
   const [other, node] = [nameOf(1), nameOf(2)];
   const spreadHosts = async (...yielding: readonly MemberName[]) => {
-    const lastKnown: KnownSpreadHosts = {
+    const lastKnown: KnownEndpoints = {
       endpoints: new Map([[IP, new Set([metaOf(1).node, metaOf(2).node])]]),
       yielding: new Map(yielding.map((name) => [metaOf(name === other ? 1 : 2).node, 'is not ready'])),
     };
@@ -308,7 +298,7 @@ test('after a start without the API server, a host with an unhealthy Node gets a
       undefined,
       {
         services: () => new Map([[KEY, localService]]),
-        endpoints: { lastKnown, update: () => {}, close: async () => {} },
+        knownEndpoints: () => lastKnown,
       },
       false,
     );

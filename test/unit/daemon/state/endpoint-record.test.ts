@@ -3,12 +3,9 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
-import {
-  EndpointRecord,
-  type NodesByVip,
-} from '../../../../../../src/daemon/features/spread/io/endpoint-record.ts';
-import type { Ip } from '../../../../../../src/lib/ip.ts';
-import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
+import { EndpointRecord, type NodesByVip } from '../../../../src/daemon/state/endpoint-record.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 
 const YIELDING = new Map([['n9', 'is not ready']]);
 

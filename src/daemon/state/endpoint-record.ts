@@ -1,17 +1,19 @@
 import { isDeepStrictEqual } from 'node:util';
 import * as z from 'zod/mini';
-import type { Ip } from '../../../../lib/ip.ts';
-import type { Logger } from '../../../../lib/log/logger.ts';
-import { ipSchema, validItems } from '../../../../lib/state-schemas.ts';
-import { recordText, StateRecord } from '../../../../sys/files/state-record.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { Logger } from '../../lib/log/logger.ts';
+import { ipSchema, validItems } from '../../lib/state-schemas.ts';
+import { recordText, StateRecord } from '../../sys/files/state-record.ts';
 
 /** For each VIP, the nodes with a usable endpoint. Undefined if another Service on the same VIP lets any node serve it. */
 export type NodesByVip = ReadonlyMap<Ip, ReadonlySet<string> | undefined>;
 
-export type KnownSpreadHosts = {
+export type KnownEndpoints = {
   readonly endpoints: NodesByVip;
   /** The unhealthy or excluded Nodes, which should get no active-active traffic, each with the reason. */
   readonly yielding: ReadonlyMap<string, string>;
+  /** The ID of the boot in which this was known. Absent in the files of lbd 0.4 and older. */
+  readonly boot?: string;
 };
 
 /** Maximum number of names in each list of `endpoints.json`. Further entries are not saved, and so are unknown after a restart. */
@@ -23,19 +25,20 @@ const ENDPOINTS_ENTRY = z.object({ ip: ipSchema, nodes: z.optional(z.array(z.str
 const UNHEALTHY_ENTRY = z.object({ node: z.string(), reason: z.string() });
 
 /**
- * Saves `endpoints.json`, so that lbd can distribute connections like the other hosts after a restart without the API server. The
- * file lists the unhealthy or excluded Nodes, and the endpoint nodes of active-active VIPs with `externalTrafficPolicy: Local`.
+ * Saves `endpoints.json`, for a restart without the API server. The file lists the unhealthy or excluded Nodes, and the endpoint nodes
+ * of the VIPs with `externalTrafficPolicy: Local`.
  */
 export class EndpointRecord {
-  readonly #record: StateRecord<KnownSpreadHosts>;
-  #lastKnown: KnownSpreadHosts | undefined;
+  readonly #record: StateRecord<KnownEndpoints>;
+  #lastKnown: KnownEndpoints | undefined;
 
   constructor(directory: string, logger: Logger) {
     this.#record = new StateRecord({
       directory,
       name: 'endpoints',
       maxBytes: MAX_FILE_BYTES,
-      read: ({ addresses, yielding }) => ({
+      read: ({ addresses, yielding, boot }) => ({
+        ...(typeof boot === 'string' && { boot }),
         endpoints: new Map(
           validItems(ENDPOINTS_ENTRY, MAX_NAMES, addresses).map(({ ip, nodes }) => [
             ip,
@@ -53,12 +56,12 @@ export class EndpointRecord {
   }
 
   /** The last known endpoint nodes and unhealthy Nodes, from this lbd process or an earlier one. Undefined if never known. */
-  get lastKnown(): KnownSpreadHosts | undefined {
+  get lastKnown(): KnownEndpoints | undefined {
     return this.#lastKnown;
   }
 
   /** Sets the endpoint nodes and unhealthy Nodes. If they changed, the file is written within about a second. */
-  update(current: KnownSpreadHosts): void {
+  update(current: KnownEndpoints): void {
     const previous = this.#lastKnown;
     this.#lastKnown = current;
     if (previous === undefined || !isDeepStrictEqual(previous, current)) this.#record.changed();
@@ -71,7 +74,7 @@ export class EndpointRecord {
 }
 
 function documentOf(
-  { endpoints, yielding }: KnownSpreadHosts = { endpoints: new Map(), yielding: new Map() },
+  { endpoints, yielding, boot }: KnownEndpoints = { endpoints: new Map(), yielding: new Map() },
 ) {
   let count = 0;
   const addresses = [...endpoints].flatMap(([ip, nodes]) => {
@@ -79,5 +82,5 @@ function documentOf(
     return count > MAX_NAMES ? [] : [{ ip, nodes: nodes && [...nodes].sort() }];
   });
   const nodes = [...yielding].slice(0, MAX_NAMES).map(([node, reason]) => ({ node, reason }));
-  return { addresses, yielding: nodes };
+  return { addresses, yielding: nodes, boot };
 }

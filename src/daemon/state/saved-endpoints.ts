@@ -1,0 +1,185 @@
+/**
+ * Says which nodes may serve the VIPs of `Local` Services until the API server has listed the endpoints. The source is the state
+ * file. It may be old, so the host gossips `lacksEndpoints`, and a few members reply with the VIPs that its node may serve. For this
+ * host's own node, the first of these sources that knows decides:
+ *
+ *   1. a member that reaches the API server
+ *   2. the kernel: the previous lbd process served the VIP
+ *   3. a member that has lost the API server
+ *   4. the state file
+ */
+
+import { isDeepStrictEqual } from 'node:util';
+import { type OwnFacts, SETS } from '../../election/facts/facts.ts';
+import type { Member, Wanted } from '../../election/types.ts';
+import { CAPABILITY } from '../../election/wire/capability.ts';
+import type { DesiredAddress } from '../../iface/types.ts';
+import type { Service, ServiceKey } from '../../kube/types.ts';
+import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
+import type { Ip } from '../../lib/ip.ts';
+import type { EndpointRecord, NodesByVip } from './endpoint-record.ts';
+
+/** How many members reply, so that a restart changes the metadata of only a few. */
+export const MAX_REPLYING_MEMBERS = 3;
+/** The entry of `peerEndpoints` that says that its sender reaches the API server. No Node can have this name. */
+const CURRENT = '#current';
+
+export type SavedEndpointsOptions = {
+  readonly host: { readonly name: string; readonly node: string };
+  readonly boot: string;
+  readonly record: Pick<EndpointRecord, 'lastKnown' | 'update' | 'close'>;
+  readonly services: () => ReadonlyMap<ServiceKey, Pick<Service, 'externalTrafficPolicy'>>;
+  readonly aliveMembers: () => Iterable<Pick<Member, 'name' | 'meta'>>;
+  /** Called when `facts` or the result of `recall()` may have changed. */
+  readonly onChange: () => void;
+};
+
+export type RecalledEndpoints = {
+  /** Has no entry for a VIP about which nothing is known. */
+  readonly nodes: NodesByVip;
+  /** Whether this host may act on the entry of a routed VIP. Its pods from before a reboot may never have started again. */
+  readonly isReliable: (ip: Ip) => boolean;
+};
+
+type AppliedPlan = {
+  readonly addresses: readonly DesiredAddress[];
+  readonly wanted: Wanted;
+  readonly endpointsSynced: boolean;
+};
+
+export class SavedEndpoints {
+  readonly #options: SavedEndpointsOptions;
+  #plan: AppliedPlan | undefined;
+  #localVips: readonly DesiredAddress[] = [];
+  #facts: OwnFacts = {};
+  #repliesText = '[]';
+  /** Whether this node may serve each VIP, and the number of the source that says so. Outlasts the member that replied. */
+  readonly #verdicts = new Map<
+    Ip,
+    { readonly mayServe: boolean | undefined; readonly source: 1 | 2 | 3 | 4 }
+  >();
+
+  constructor(options: SavedEndpointsOptions) {
+    this.#options = options;
+  }
+
+  get facts(): OwnFacts {
+    return this.#facts;
+  }
+
+  /** Call in each reconciliation until the endpoints are listed. */
+  recall(desired: readonly DesiredAddress[], isHeld: (ip: Ip) => boolean): RecalledEndpoints {
+    const { host, record, boot } = this.#options;
+    const saved = record.lastKnown;
+    const own = new Set([host.node]);
+    const replies = this.#replies();
+    const nodes = new Map<Ip, ReadonlySet<string> | undefined>();
+    for (const { ip } of this.#withLocalPolicy(desired)) {
+      let verdict = this.#verdicts.get(ip);
+      verdict ??= isHeld(ip) ? { mayServe: true, source: 2 } : { mayServe: undefined, source: 4 };
+      for (const reply of replies) {
+        const mayServe = reply.has(subjectOf(host.node, ip));
+        const source = reply.has(CURRENT) ? 1 : 3;
+        if (source <= verdict.source && (mayServe || !reply.isPartial)) verdict = { mayServe, source };
+      }
+      this.#verdicts.set(ip, verdict);
+      const isSaved = saved?.endpoints.has(ip) === true;
+      const before = saved?.endpoints.get(ip);
+      if (verdict.mayServe === false) nodes.set(ip, before?.difference(own) ?? new Set());
+      else if (verdict.mayServe) nodes.set(ip, isSaved ? before?.union(own) : own);
+      else if (isSaved) nodes.set(ip, before);
+    }
+    const isReliable = (ip: Ip) => {
+      const source = this.#verdicts.get(ip)?.source;
+      return source === 1 || (saved?.boot === boot && saved.endpoints.has(ip));
+    };
+    return { nodes, isReliable };
+  }
+
+  /** Saves the plan's endpoints if they come from the API server. */
+  apply(plan: AppliedPlan): void {
+    const { record, boot } = this.#options;
+    const { addresses, wanted, endpointsSynced } = plan;
+    this.#plan = plan;
+    this.#localVips = this.#withLocalPolicy(addresses);
+    if (endpointsSynced) {
+      this.#verdicts.clear();
+      const excluded = [...wanted.excludedNodes].map(
+        (node) => [node, 'is excluded from load balancing'] as const,
+      );
+      const yielding = new Map([...excluded, ...(wanted.unhealthyNodes ?? [])]);
+      record.update({ endpoints: this.#endpointsOf(wanted), yielding, boot });
+    }
+    this.membersChanged();
+  }
+
+  membersChanged(): void {
+    if (this.#plan === undefined) return;
+    const { endpointsSynced, wanted } = this.#plan;
+    const lacksEndpoints = !endpointsSynced && this.#localVips.length > 0;
+    const peerEndpoints = endpointsSynced ? this.#ownReply(wanted.isFresh) : undefined;
+    const facts = { ...(lacksEndpoints && { lacksEndpoints }), ...(peerEndpoints && { peerEndpoints }) };
+    const repliesText = JSON.stringify(lacksEndpoints ? this.#replies() : []);
+    if (repliesText === this.#repliesText && isDeepStrictEqual(facts, this.#facts)) return;
+    [this.#facts, this.#repliesText] = [facts, repliesText];
+    this.#options.onChange();
+  }
+
+  close(): Promise<void> {
+    return this.#options.record.close();
+  }
+
+  #withLocalPolicy(addresses: readonly DesiredAddress[]): readonly DesiredAddress[] {
+    const services = this.#options.services();
+    const isLocal = (key: string) => services.get(key as ServiceKey)?.externalTrafficPolicy === 'Local';
+    return addresses.filter((address) => address.services.some(isLocal));
+  }
+
+  /** The nodes of each `Local` VIP. Namespaces are interleaved, because the file and a reply drop their last entries when full. */
+  #endpointsOf({ addresses }: Wanted): NodesByVip {
+    const nodesOf = ({ ip }: DesiredAddress) => addresses.get(ip)?.nodes;
+    const saved = this.#options.record.lastKnown?.endpoints;
+    const isSaved = (vip: DesiredAddress) => saved?.has(vip.ip) && sameNodes(saved.get(vip.ip), nodesOf(vip));
+    if (saved?.size === this.#localVips.length && this.#localVips.every(isSaved)) return saved;
+    const tenantOf = ({ services }: DesiredAddress) => namespaceOf(services[0] ?? '');
+    const vips = fairOrder(this.#localVips, tenantOf, (vip) => (nodesOf(vip)?.size ?? 0) + 1);
+    return new Map(vips.map((vip) => [vip.ip, nodesOf(vip)]));
+  }
+
+  #replies() {
+    const { aliveMembers, host } = this.#options;
+    return [...aliveMembers()].flatMap(({ meta: { facts } }) =>
+      facts.peerEndpoints?.has(host.node) ? facts.peerEndpoints : [],
+    );
+  }
+
+  #ownReply(isFresh: boolean): readonly string[] | undefined {
+    const { aliveMembers, host, record } = this.#options;
+    const askers: string[] = [];
+    let rank = 0;
+    for (const { name, meta } of aliveMembers()) {
+      if (name !== host.name && meta.facts.lacksEndpoints) askers.push(meta.node);
+      else if (name < host.name && meta.capability >= CAPABILITY) rank += 1;
+      if (rank === MAX_REPLYING_MEMBERS) return undefined;
+    }
+    if (askers.length === 0) return undefined;
+    const subjects = isFresh ? [CURRENT] : [];
+    for (const node of askers.sort()) {
+      subjects.push(node);
+      for (const [ip, nodes] of record.lastKnown?.endpoints ?? []) {
+        // One entry beyond the limit marks the set as partial.
+        if (subjects.length > SETS.peerEndpoints.max) return subjects;
+        if (nodes?.has(node) !== false) subjects.push(subjectOf(node, ip));
+      }
+    }
+    return subjects;
+  }
+}
+
+function subjectOf(node: string, ip: Ip): string {
+  return `${node} ${ip}`;
+}
+
+function sameNodes(one: ReadonlySet<string> | undefined, other: ReadonlySet<string> | undefined): boolean {
+  return one === other || (other !== undefined && one?.size === other.size && one.isSubsetOf(other));
+}
