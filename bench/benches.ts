@@ -27,6 +27,7 @@ export const BENCHES: Readonly<Record<string, () => Promise<Bench>>> = {
   operations: () => import('./operations.ts'),
   ownership: () => import('./ownership.ts'),
   'ownership-connections': () => import('./ownership-connections.ts'),
+  'ownership-forwarding': () => import('./ownership-forwarding.ts'),
   'ownership-silent': async () => ({ run: (await import('./ownership.ts')).runSilent }),
   'ownership-vip-networks': () => import('./ownership-vip-networks.ts'),
   package: () => import('./package.ts'),

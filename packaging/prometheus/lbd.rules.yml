@@ -164,6 +164,22 @@ groups:
           command: lbctl status
           help: /usr/share/doc/lbd/reference/problems.md#isolated
 
+      - alert: LbdHostNotForwarding
+        expr: max without (instance, host, hostname, node, family) (lbd_forwarding_failing) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'A host cannot forward traffic to pods.'
+          description: >-
+            A host has lost its routes to the pods or its Service proxy. Connections fail to those of its VIPs that no other host
+            can take.
+          hosts: >-
+            {{ $of := "" }}{{ range $name, $value := $labels }}{{ $of = printf "%s%s=%q," $of $name $value }}{{ end -}}
+            {{ range $index, $host := query (printf "max by (instance) (lbd_forwarding_failing{%s}) > 0" $of) | sortByLabel "instance" -}}
+            {{ if $index }}, {{ end }}{{ $host.Labels.instance }}{{ end }}
+          command: lbctl status
+          help: /usr/share/doc/lbd/reference/problems.md#host-not-forwarding
+
       # One alert per peer. The offset requires the same session to be down, so a rolling restart does not fire it.
       # During a migration, the old load balancer may have the session for an hour.
       - alert: LbdBgpSessionDown

@@ -42,7 +42,10 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       compat: kubernetes.compat,
       leaseNamespace: kubernetes.lease_namespace,
       healthCheckNodePorts: kubernetes.health_check_node_ports,
-      ...omitUndefined({ configMap: kubernetes.config_map }),
+      ...omitUndefined({
+        configMap: kubernetes.config_map,
+        skipsForwardingTest: !kubernetes.verify_forwarding || undefined,
+      }),
     },
     pools: document.pool.flatMap((pool) => toPool(pool, usesDhcp(pool.ipam, ipamNames)) ?? []),
     ...omitUndefined({

@@ -30,6 +30,7 @@ export type StatusDocument = {
     readonly uptimeMs: number;
     /** After a boot: what the host is waiting for before it can forward traffic. */
     readonly waitsFor?: string;
+    readonly forwarding?: ForwardingStatus;
   };
   readonly config: {
     readonly file: string;
@@ -792,3 +793,6 @@ export type Subjects = {
 };
 
 export type MoveOutcome = { readonly keepsConnections: boolean; readonly reason: string };
+
+/** Whether this host can forward the traffic of Services, in each IP family. */
+export type ForwardingStatus = Readonly<Record<'v4' | 'v6', 'proven' | 'unknown' | 'failing'>>;

@@ -225,6 +225,8 @@ export type Wanted = {
   readonly excludedNodes: ReadonlySet<string>;
   /** Unhealthy Nodes, each with a reason such as `was deleted`. Their hosts hand over every VIP that another host can serve. */
   readonly unhealthyNodes?: ReadonlyMap<string, string>;
+  /** The Nodes that are `NetworkUnavailable`, but not excluded for it. Absent if there are none. */
+  readonly nodesWithoutNetwork?: ReadonlySet<string>;
   /** The labels of each Node; undefined until they are known. The same object until they change. */
   readonly labels?: LabelsByName | undefined;
   /** Returns the node selectors of the pool that contains this free address. */

@@ -41,6 +41,8 @@ export const CONDITION_REASONS = {
     True: { Announced: 'All VIPs are served. The message names each owner, or says `by routing`.' },
     False: {
       NoHost: 'No host serves a VIP for this Service. `lbctl explain` gives the reason for each host.',
+      HostFailing:
+        'A VIP is on a host that cannot forward its traffic to the pods. The message names the host and the fault.',
       NoEndpoint: 'A routed VIP has no route, because the Service has no ready endpoint.',
       NoNodeName:
         'The endpoints have no `nodeName`, so `externalTrafficPolicy: Local` drops the traffic. Use `Cluster`.',

@@ -112,7 +112,7 @@ describe('after a power cut', () => {
     const [booting, failed] = [new Set<number>(), new Set<number>()];
     const host = {
       isBooting: (index: number) => booting.has(index),
-      hasFailedBootTest: (index: number) => failed.has(index),
+      forwardingFacts: (index: number) => ({ hasFailedBootTest: failed.has(index) }),
       usesCodec: true,
     };
     const cluster = clusterAtRest({ seed, hosts: 3, addresses: 40, host });

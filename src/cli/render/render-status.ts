@@ -91,6 +91,9 @@ function headerRows(document: StatusDocument, context: RenderContext): readonly 
   return [
     ['  lbd', `${lbd.version} (${lbd.commit}), pid ${lbd.pid}, up ${formatAge(host.uptimeMs)}${node}`],
     ...(host.waitsFor === undefined ? [] : [['  booting', `waiting for ${host.waitsFor}`]]),
+    ...ifVerbose(
+      host.forwarding ? [['  forwarding', `IPv4 ${host.forwarding.v4}, IPv6 ${host.forwarding.v6}`]] : [],
+    ),
     ['  API server', apiServerCell(kubernetes, context)],
     ...ifVerbose(tokenRows(kubernetes.token)),
     ...(hasCluster(document) ? kubernetes.reflectors : [])

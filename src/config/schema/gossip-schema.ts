@@ -101,9 +101,9 @@ export function gossipKeys() {
       'How to treat a Node with the label node.kubernetes.io/exclude-from-external-load-balancers, unless the value of the label is "false". With "last", it owns only VIPs for which no other host is eligible. With true, it owns none. With false, the label is ignored.',
     ),
     exclude_network_unavailable: withDefault(
-      z.boolean(),
-      true,
-      'Keep VIPs off Nodes with the condition NetworkUnavailable.',
+      z.union([z.boolean(), z.literal('last')], 'expected true, false or "last"'),
+      'last',
+      'How to treat a Node with the condition NetworkUnavailable. With "last", it ranks last unless its test connections reach pods. With true, it owns no VIPs. With false, the condition only starts a test.',
     ),
     exclude_not_ready: withDefault(
       z.boolean(),

@@ -164,6 +164,11 @@ function kubernetesKeys() {
       false,
       'For Services with externalTrafficPolicy Local: prefer hosts on which the healthCheckNodePort returns 200, which shows that kube-proxy is ready.',
     ),
+    verify_forwarding: withDefault(
+      z.boolean(),
+      true,
+      'After signs of trouble, test whether this host still has a Service proxy and reaches pods. If it keeps failing, its VIPs move to a host that passes. With false, lbd tests only after a boot.',
+    ),
     config_map: optional(
       checkedText(configMapProblem),
       'A ConfigMap with shared configuration, as "namespace/name". lbd reads its entry lbd.toml first, and merges the files of this host over it. Default: none.',

@@ -196,5 +196,8 @@ function isStandby(plan: VipPlan): boolean {
   const { self, rules } = plan.hosts.snapshot;
   const routed = routedVipsOf(plan);
   const prefersNodes = ({ ip }: PlannedVip) => hasPreferences(plan.wanted.addresses.get(ip)?.choice);
-  return routed.length > 0 && (hostTierOf(self, rules) !== TIER.normal || routed.some(prefersNodes));
+  return (
+    routed.length > 0 &&
+    (hostTierOf(self, rules) !== TIER.normal || plan.hosts.hasDoubtsHere || routed.some(prefersNodes))
+  );
 }

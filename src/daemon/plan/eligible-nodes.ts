@@ -40,7 +40,8 @@ export type EligibilityInput = {
   readonly isForEgress?: (service: Service) => boolean;
   /** Whether to exclude Nodes labelled `exclude-from-external-load-balancers`. `last`: use them only as a last resort. */
   readonly excludeLabelled: boolean | 'last';
-  readonly excludeNetworkUnavailable: boolean;
+  /** The same for Nodes that are `NetworkUnavailable`. `last` spares hosts whose forwarding is proven. */
+  readonly excludeNetworkUnavailable: boolean | 'last';
   /** Unhealthy Nodes, each with the reason. They serve a VIP only if no other Node can. */
   readonly unhealthyNodes: ReadonlyMap<string, string>;
   /** The nodes on which a live lbd host could serve the VIP. Undefined means any node, or that the hosts are unknown. */
@@ -103,7 +104,7 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     const isSpread = () => input.isSpread?.(ip, vipServices) === true;
     const add = (placement: Placement | undefined): void => {
       const nodes = placement?.nodes;
-      const hasNodes = (nodes ?? choice) !== undefined && allowsAnyNode(choice, labels, nodes);
+      const hasNodes = (nodes ?? choice) === undefined || allowsAnyNode(choice, labels, nodes);
       const wanted = wantedAddress(ip, placement, choice, hasNodes && isSpread());
       const isInherited = vipServices.some(({ ingressManager }) => ingressManager !== undefined);
       addresses.set(ip, isInherited ? { ...wanted, isInherited } : wanted);
@@ -134,9 +135,16 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     for (const { key, reason } of placement.unserved)
       if (!nodeless.includes(key as ServiceKey)) unserved.push({ ip, key: key as ServiceKey, reason });
   });
+  const withoutNetwork =
+    input.excludeNetworkUnavailable === 'last'
+      ? knownNodes(input).filter((node) => node.networkUnavailable)
+      : [];
   return {
     addresses,
     excludedNodes: excluded,
+    ...(withoutNetwork.length > 0 && {
+      nodesWithoutNetwork: new Set(withoutNetwork.map(({ name }) => name)),
+    }),
     // Treat Nodes with the exclusion label as a last resort only once endpoints are known: one of them may have the only endpoint.
     unhealthyNodes: areEndpointsKnown ? unhealthy : input.unhealthyNodes,
     unhealthyForRouted: unhealthy,
@@ -158,9 +166,8 @@ function placeAnywhere(sharers: readonly Sharer[]): SharedPlacement {
 function unhealthyNodes(input: EligibilityInput): ReadonlyMap<string, string> {
   const labelled =
     input.excludeLabelled === 'last' ? knownNodes(input).filter((node) => node.isExcluded) : [];
-  const staleUnavailable = input.excludeNetworkUnavailable
-    ? input.rememberedNodes?.filter(wasNetworkDown)
-    : undefined;
+  const staleUnavailable =
+    input.excludeNetworkUnavailable === true ? input.rememberedNodes?.filter(wasNetworkDown) : undefined;
   return new Map([
     ...labelled.map(({ name }) => [name, NODE_FAULTS.labelled] as const),
     ...(staleUnavailable ?? []).map(({ name }) => [name, NODE_FAULTS['no-network']] as const),
@@ -273,7 +280,8 @@ function excludedNodes(input: EligibilityInput): ReadonlySet<string> {
   const excluded = new Set<string>();
   for (const node of knownNodes(input)) {
     const isLabelled = input.excludeLabelled === true && node.isExcluded;
-    const lacksNetwork = input.excludeNetworkUnavailable && node.networkUnavailable && !wasNetworkDown(node);
+    const lacksNetwork =
+      input.excludeNetworkUnavailable === true && node.networkUnavailable && !wasNetworkDown(node);
     if (isLabelled || lacksNetwork) excluded.add(node.name);
   }
   return excluded;

@@ -317,5 +317,6 @@ function ineligibilityTextOf(
     address,
     rules: hosts.snapshot.rules,
     whyGone: host.whyGone,
+    doubt: hosts.doubtOf(host, address),
   });
 }

@@ -1,7 +1,7 @@
 /** The desired state of all VIPs: whether this host serves each one, and why. Every controller applies this plan. Pure. */
 
 import type { Election } from '../../election/election.ts';
-import { factsOf } from '../../election/facts/facts.ts';
+import { factsOf, type OwnFacts } from '../../election/facts/facts.ts';
 import { checkFacts } from '../../election/facts/health.ts';
 import type { HostState } from '../../election/ownership/ineligibility.ts';
 import type { AddressCheckState, Outage, Wanted, WantedVip } from '../../election/types.ts';
@@ -120,6 +120,8 @@ export type VipPlanInput = Pick<
     readonly node: string;
     /** This host has just booted and cannot forward traffic yet. */
     readonly isBooting: boolean;
+    /** What this host gossips about its ability to forward traffic. */
+    readonly forwardingFacts?: OwnFacts;
     /** This host's health check state for each `[[address]]` that it may serve. */
     readonly checkStates?: ReadonlyMap<string, AddressCheckState> | undefined;
     /** Why no traffic to routed VIPs reaches this host; undefined if it does. */
@@ -258,10 +260,11 @@ function hostsOf(
   isRetired: boolean,
 ): EligibleHosts {
   const { host, node, isDrained, isStopping = false, isBooting, others, wanted, checkStates = [] } = input;
-  const { excludedNodes, labels, unready = new Map<Ip, string>() } = wanted;
+  const { excludedNodes, nodesWithoutNetwork, labels, unready = new Map<Ip, string>() } = wanted;
   const { outage, hasExternalRouting, awaitsBgpSession } = input;
   const unreadyVips = [...unready.keys()];
   const facts = factsOf({
+    ...input.forwardingFacts,
     ...checkFacts(checkStates),
     unreadyVips,
     outage,
@@ -270,7 +273,7 @@ function hostsOf(
     awaitsBgpSession,
   });
   const self = { name: host, node, isUsable: true, isDrained, isStopping, isBooting, facts };
-  const rules = { excludedNodes, unhealthyNodes: unhealthyNodesOf(input), labels };
+  const rules = { excludedNodes, unhealthyNodes: unhealthyNodesOf(input), nodesWithoutNetwork, labels };
   return new EligibleHosts({ self, others, rules, stoppedHostFacts: input.stopped, routeClasses });
 }
 

@@ -67,6 +67,7 @@ import {
   singleOwnerClientStatus,
   trafficOf,
 } from '../status/explain.ts';
+import { failingHostsLookup } from '../status/failing-hosts.ts';
 import { unmanagedStatus } from '../status/left-alone-status.ts';
 import type { MigrationSources } from '../status/migration-status.ts';
 import { migrationStatus } from '../status/migration-status.ts';
@@ -88,7 +89,7 @@ import {
 import { unadvertisedProblems } from '../status/unadvertised.ts';
 import { unreachableEndpoints } from '../status/unreachable-endpoints.ts';
 import { type UnservedVip, unplacedVips, unservedVips, whyIdle } from '../status/vip-location.ts';
-import type { MigrationStatus } from '../types.ts';
+import type { ForwardingStatus, MigrationStatus } from '../types.ts';
 import {
   type BgpDocument,
   type DrainStatus,
@@ -153,6 +154,7 @@ export type StatusSources = {
     Partial<Pick<BgpController, 'whyUnsent'>>;
   readonly features: Features;
   readonly ebpfProxy?: () => Explanation['proxy'];
+  readonly forwarding?: () => ForwardingStatus;
   readonly bootWait?: () => Pick<Explanation, 'waitsFor'>;
   /** The backoffs that currently keep a flapping VIP from moving back. */
   readonly dampersOf?: (ip: Ip, now: Instant) => readonly DamperStatus[];
@@ -310,6 +312,7 @@ export class StatusReporter {
         nodeName: host.node,
         uptimeMs: Math.round(uptimeMs),
         ...this.#daemon.bootWait?.(),
+        ...(this.#daemon.forwarding && { forwarding: this.#daemon.forwarding() }),
       },
       config,
       kubernetes,
@@ -417,6 +420,7 @@ export class StatusReporter {
       unwritten: reconciler.statusWrites.errors(),
       endpoints,
       bgp: this.#bgpInputs(),
+      failingHostsOf: failingHostsLookup(reconciler.vipPlan),
       whyUnsent: hasExternalRouting ? undefined : (ip) => bgp.whyUnsent?.(ip),
     };
   }
@@ -585,6 +589,7 @@ export class StatusReporter {
       hostName: this.#daemon.config().host.name,
       kubernetes,
       droppedEventCount: this.#daemon.reconciler.events.droppedEventCount,
+      forwarding: this.#daemon.forwarding?.(),
       isReloaded: origin.isReloaded && gossip?.keyProblem === undefined,
       isDrained: this.#daemon.drain.isDraining,
       allocations: withAllocatorRefusals(allocations, cluster.services(), kubernetes.allocator.self),

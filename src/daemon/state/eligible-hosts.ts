@@ -12,18 +12,19 @@ import {
   type Scopes,
   vipScope,
 } from '../../election/facts/routes.ts';
+import { type Doubt, doubtOf, hasDoubts } from '../../election/ownership/doubts.ts';
 import {
+  displaces,
   type HostState,
   type Ineligibility,
   ineligibilityOf,
-  mayAcquire,
   type NodeRules,
   ownIneligibilityOf,
-  type PriorityTier,
   type RankedHost,
   rankedHostOf,
+  type Standing,
+  standingOf,
   TIER,
-  tierFor,
   type VipConstraints,
 } from '../../election/ownership/ineligibility.ts';
 import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
@@ -106,11 +107,11 @@ export class EligibleHosts {
 
   /** Whether this host serves the VIP only temporarily, until a higher-priority host has its BGP sessions or its lbd back. */
   awaitsBetterHost(address: VipConstraints): boolean {
-    const tier = tierFor(address, this.#rankedHostOf(this.snapshot.self));
-    if (tier === TIER.normal || tier === TIER.checkFailing) return false;
+    const standing = standingOf(address, this.#rankedHostOf(this.snapshot.self));
+    if (standing.tier === TIER.normal || standing.tier === TIER.checkFailing) return false;
     const willTakeOver = (host: HostState) =>
       host.isUsable &&
-      mayAcquire(address, this.#rankedHostOf(host), tier) &&
+      displaces(address, this.#rankedHostOf(host), standing) &&
       (this.reachOf(host, address) === 'down' || this.#canReplace(host, this.snapshot.self, address));
     return this.#memoize(address, 'route awaited', () => this.#someCandidate(address, willTakeOver));
   }
@@ -133,6 +134,21 @@ export class EligibleHosts {
     if (routeClass === undefined) return 'all';
     if (host === this.snapshot.self) return routeClass.isUp ? routeClass.peers : 'down';
     return reachOf(host.facts, [...routeClass.scopes, vipScope(ip)]);
+  }
+
+  /** Whether this host may rank last for some VIPs because of doubts about its forwarding. */
+  get hasDoubtsHere(): boolean {
+    return hasDoubts(this.#rankedHostOf(this.snapshot.self));
+  }
+
+  doubtOf(host: HostState, address: VipConstraints): Doubt | undefined {
+    return doubtOf(address, this.#rankedHostOf(host));
+  }
+
+  /** The hosts that serve a routed VIP. VIPs without constraints of their own share one array. */
+  servingHosts(address: VipConstraints): readonly HostState[] {
+    const serves = (host: HostState) => this.#ineligibilityOf(host, address) === undefined;
+    return this.#memoize(address, 'serving', () => this.#candidates(address).filter(serves));
   }
 
   /** Why this host does not serve the VIP; undefined if it does. */
@@ -274,13 +290,16 @@ export class EligibleHosts {
   }
 
   #baseIneligibilityOf(host: HostState, address: VipConstraints): Ineligibility | undefined {
-    const hasBetter = (tier: PriorityTier) => {
+    const hasBetter = (standing: Standing) => {
+      const { tier, doubt, beatenBy } = standing;
       // A host with a failing health check drops the VIP's traffic, so its replacement needs no minimum of BGP peers.
       const minReach = tier === TIER.checkFailing ? 0 : this.#reachNeededBy(host, address);
       // A host that released its VIPs because its Node was deleted keeps them released, even if all other Nodes are deleted too.
       const isRetired = tier === TIER.unhealthyNode && host.facts.isRetired === true;
-      const cacheKey = `${tier} ${minReach} ${isRetired}`;
-      return this.#memoize(address, cacheKey, () => this.#hasBetterHost(address, tier, minReach, isRetired));
+      const cacheKey = `${tier} ${doubt} ${beatenBy} ${minReach} ${isRetired}`;
+      return this.#memoize(address, cacheKey, () =>
+        this.#hasBetterHost(address, standing, minReach, isRetired),
+      );
     };
     return ineligibilityOf(host, address, this.snapshot.rules, true, hasBetter);
   }
@@ -342,27 +361,27 @@ export class EligibleHosts {
     if (address.nodes !== undefined || address.rule !== undefined) return compute();
     const routeClass = this.snapshot.routeClasses?.get(address.ip);
     if (routeClass !== undefined && this.#isLimitedOnOthers(vipScope(address.ip))) return compute();
-    const cacheKey = `${queryName} ${routeClass?.key ?? familyOf(address.ip)}`;
+    const cacheKey = `${queryName} ${familyOf(address.ip)} ${routeClass?.key}`;
     const results = this.#resultCache.get(address.choice) ?? new Map<string, unknown>();
     this.#resultCache.set(address.choice, results);
     if (!results.has(cacheKey)) results.set(cacheKey, compute());
     return results.get(cacheKey) as Result;
   }
 
-  /** Whether a host with a higher priority than `tier` can take the VIP. That host must advertise to enough BGP peers (`minReach`). */
-  #hasBetterHost(address: VipConstraints, tier: PriorityTier, minReach: number, isRetired: boolean): boolean {
+  /** Whether a host that displaces one of this standing can take the VIP. That host must advertise to enough BGP peers (`minReach`). */
+  #hasBetterHost(address: VipConstraints, standing: Standing, minReach: number, isRetired: boolean): boolean {
     const { self, others } = this.snapshot;
     // The other hosts are not known yet. A booting or drained host then assumes that another host can take the VIP.
-    if (others === undefined && tier >= TIER.drained)
+    if (others === undefined && standing.tier >= TIER.drained)
       return address.nodes?.values().some((node) => node !== self.node) ?? true;
     return this.#someCandidate(
       address,
       (host) =>
         host.isUsable &&
-        mayAcquire(
+        displaces(
           address,
           this.#rankedHostOf(host),
-          isRetired && !host.facts.isRetired ? TIER.drained : tier,
+          isRetired && !host.facts.isRetired ? { ...standing, tier: TIER.drained } : standing,
         ) &&
         REACHES.indexOf(this.reachOf(host, address)) >= minReach,
     );

@@ -12,7 +12,7 @@ import { validItems, withConversion } from '../../lib/state-schemas.ts';
 import type { Instant } from '../../lib/time.ts';
 import { recordText, type StateDocument, StateRecord } from '../../sys/files/state-record.ts';
 import { StoredTimes } from '../../sys/files/stored-times.ts';
-import type { SavedForwarding } from './boot/forwarding-watch.ts';
+import { SAVED_FORWARDING, type SavedForwarding } from './forwarding/saved-forwarding.ts';
 
 export type SavedNetwork = {
   readonly subnets: readonly RememberedSubnet[];
@@ -20,7 +20,7 @@ export type SavedNetwork = {
   readonly nics: readonly string[];
   /** The NICs that were selected for VIPs because they have the default route; absent in the file of an older lbd. */
   readonly chosen?: NicChoice;
-  /** The result of the packet forwarding test after the last boot, and whether this host has kube-proxy. */
+  /** The results of the forwarding tests, and whether this host has kube-proxy. */
   readonly forwarding?: SavedForwarding;
   /** The name of lbd's link (kube-lb0), which routing daemons may refer to; undefined until the link has existed. */
   readonly link?: string | undefined;
@@ -91,6 +91,7 @@ function parse(
   { subnets, nics, chosen, forwarding, link }: StateDocument,
   instantOf: InstantOf,
 ): SavedNetwork {
+  const savedForwarding = SAVED_FORWARDING.safeParse(forwarding).data;
   return {
     subnets: validItems(SUBNET_SCHEMA, MAX_SUBNETS, subnets).map(([subnet, wallClockMs]) => ({
       subnet,
@@ -98,7 +99,7 @@ function parse(
     })),
     nics: nicsOf(nics),
     ...(isObject(chosen) ? { chosen: { v4: nicsOf(chosen['v4']), v6: nicsOf(chosen['v6']) } } : {}),
-    ...(isObject(forwarding) ? { forwarding: forwardingOf(forwarding) } : {}),
+    ...(savedForwarding && { forwarding: savedForwarding }),
     ...(typeof link === 'string' && NIC_NAME.test(link) ? { link } : {}),
   };
 }
@@ -112,14 +113,6 @@ const NIC_SCHEMA = z.string().check(z.regex(NIC_NAME));
 
 function nicsOf(stored: unknown): readonly string[] {
   return validItems(NIC_SCHEMA, MAX_NICS, stored);
-}
-
-const WAITING_SCHEMA = z.object({ boot: z.string(), sinceMs: z.number() });
-
-function forwardingOf({ boot, hasProxy, waiting }: StateDocument): SavedForwarding {
-  const { data } = WAITING_SCHEMA.safeParse(waiting);
-  const common = { boot: typeof boot === 'string' ? boot : undefined, hasProxy: hasProxy === true };
-  return data === undefined ? common : { ...common, waiting: data };
 }
 
 function isObject(value: unknown): value is StateDocument {

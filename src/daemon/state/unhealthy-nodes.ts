@@ -10,7 +10,7 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
  *
  * - A Node counts as deleted only if lbd saw it before, in this run or an earlier one: a host also works without a Node.
  * - Nodes that are deleted one after another are confirmed together, 30 s after the last. So deleting all of them moves nothing.
- * - While the API server is unreachable, nothing changes. When it is back, the 30 s of unconfirmed Nodes start again.
+ * - While the API server is unreachable, only the allocator's gossip counts. When it is back, the 30 s of unconfirmed Nodes start again.
  * - While more than half of the Nodes are not ready, the control plane is the likely cause, and `not ready` is ignored.
  */
 
@@ -26,6 +26,8 @@ export type NodeView = {
   readonly nodesAwaitingLabels?: ReadonlySet<string>;
   /** Since when `nodes` has been continuously up to date; undefined while it may be stale. */
   readonly syncedSince: Instant | undefined;
+  /** This host's Node, and the fault that the allocator gossips for it. Such a Node cannot recover without the API server. */
+  readonly own?: { readonly node: string; readonly reportedFault: () => string | undefined };
   readonly excludeNotReady: boolean;
 };
 
@@ -58,6 +60,7 @@ export class UnhealthyNodes {
   update(view: NodeView, now: Instant): void {
     const { nodes, hostNodeNames, syncedSince } = view;
     if (syncedSince === undefined) {
+      this.#adoptReportedFault(view, now);
       // The API server is unreachable, so restart each pending 30 s timer. The timer also rechecks in case no event signals recovery.
       for (const [name, fault] of this.#faultByNode)
         if (fault?.isConfirmed === false) this.#faultByNode.set(name, { ...fault, since: now });
@@ -112,6 +115,12 @@ export class UnhealthyNodes {
     for (const fault of this.#faultByNode.values())
       if (fault?.isConfirmed === false) deadline = earliest(deadline, after(fault.since, UNHEALTHY_AFTER_MS));
     return deadline;
+  }
+
+  #adoptReportedFault({ own, excludeNotReady }: NodeView, now: Instant): void {
+    const reason = own?.reportedFault();
+    if (own && reason && (excludeNotReady || reason === DELETED))
+      this.#setFault(own.node, { reason, since: now, isConfirmed: true });
   }
 
   #setFault(name: string, fault: NodeFault | undefined): void {

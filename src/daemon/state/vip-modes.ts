@@ -1,7 +1,7 @@
 import { type PoolsConfig, servingPools } from '../../config/serving-pools.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
-import { factsDigest } from '../../election/facts/facts.ts';
+import { factsDigest, type OwnFacts } from '../../election/facts/facts.ts';
 import type { ChosenNics } from '../../iface/host/chosen-nics.ts';
 import { type HostView, strictArpNics, v4Subnets } from '../../iface/host/nic-selection.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
@@ -25,9 +25,9 @@ import { bootTimeMs } from '../../sys/clock.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
 import type { PoolMode } from '../types.ts';
 import { AddressClassifier, type VipRoute } from './address-classifier.ts';
-import type { ForwardingWatch } from './boot/forwarding-watch.ts';
 import { ClassifierReadiness } from './classifier-readiness.ts';
 import { otherMembers } from './cluster-hosts.ts';
+import type { ForwardingWatch } from './forwarding/forwarding-watch.ts';
 import { SubnetRecord } from './subnet-record.ts';
 
 /** How often lbd checks whether the members' subnets have changed. VIPs in a changed subnet are unserved until the next check. */
@@ -42,7 +42,7 @@ export type VipModesOptions = {
   readonly host: () => HostView;
   /** The NICs selected for VIPs. Restored from the previous run and saved for the next. */
   readonly chosenNics: ChosenNics;
-  readonly forwarding: Pick<ForwardingWatch, 'restore' | 'savedState' | 'isBooting'>;
+  readonly forwarding: Pick<ForwardingWatch, 'restore' | 'savedState' | 'isBooting' | 'facts'>;
   /** The gossip membership and VIP election; undefined on a host without gossip. */
   readonly election: () => Election | undefined;
   readonly isDrained: () => boolean;
@@ -60,6 +60,7 @@ export type VipClassification = {
   readonly isDrained: boolean;
   readonly isStopping?: boolean;
   readonly isBooting: boolean;
+  readonly forwardingFacts?: OwnFacts;
   /** For each IP family, why lbd cannot yet classify VIPs as routed or layer 2; undefined once it can. */
   readonly whyModeUnknown: Readonly<Record<Family, string | undefined>>;
   /** The route of a routed VIP; undefined for a layer 2 VIP. */
@@ -168,6 +169,7 @@ export class VipModes {
     return {
       // A booting host leaves its VIPs to other hosts. Without gossip and API server it knows no others, so it keeps them.
       isBooting: this.#options.forwarding.isBooting && (election !== undefined || !this.#wasApiUnreachable),
+      forwardingFacts: this.#options.forwarding.facts,
       isDrained: this.#options.isDrained(),
       ...(this.#options.isStopping?.() === true && { isStopping: true }),
       whyModeUnknown,

@@ -83,6 +83,10 @@ function announcedCondition(locations: VipLocations, current: Condition | undefi
   const { ip, where } = unlocated.find((each) => 'lacksNodeName' in each.where) ?? {};
   if (where !== undefined && where.location === undefined)
     return { [ANNOUNCED]: condition('False', 'NoNodeName', `${ip} is not served: ${where.reason}`) };
+  const failing = unlocated.flatMap((each) =>
+    'isOnFailingHost' in each.where ? `${each.ip} is ${each.where.reason}` : [],
+  );
+  if (failing.length > 0) return { [ANNOUNCED]: condition('False', 'HostFailing', failing.join('; ')) };
   const unserved = unlocated.filter(({ where }) => !('isUnknown' in where));
   const unadvertised = unlocated.filter(({ where }) => 'isUnsent' in where);
   // This host does not know whether other hosts serve these VIPs, so leave the Announced condition unchanged.
@@ -121,7 +125,7 @@ export class WantedConditions {
     const addresses = allocation?.kind === 'settled' ? allocation.addresses : [];
     const locations = addresses.map((ip) => {
       const where = whereOf(ip, service);
-      return where.location ?? Object.keys(where).join();
+      return where.location ?? (where.isOnFailingHost ? where.reason : Object.keys(where).join());
     });
     if (egress !== null) locations.push(egress.message);
     const cached = this.#cache.get(service);

@@ -32,6 +32,7 @@ export type MetricSources = {
   readonly droppedEventCount: number;
   readonly isReloaded: boolean;
   readonly isDrained: boolean;
+  readonly forwarding?: StatusDocument['host']['forwarding'];
   readonly allocations: readonly Pick<Allocation, 'kind'>[];
   readonly pendingServiceCount: number;
   readonly pools: readonly PoolStatus[];
@@ -129,6 +130,15 @@ function processMetrics(sources: MetricSources): readonly Metric[] {
       isReloaded,
     ),
     gauge('lbd_drained', 'Whether this host is drained.', isDrained),
+    gaugeBy(
+      'lbd_forwarding_failing',
+      'Whether this host keeps failing the forwarding test, by IP family.',
+      'family',
+      (['v4', 'v6'] as const).map((family) => [
+        `ip${family}`,
+        Number(sources.forwarding?.[family] === 'failing'),
+      ]),
+    ),
     gaugeBy(
       'lbd_problems',
       'Problems that `lbctl status` lists on this host, by severity.',

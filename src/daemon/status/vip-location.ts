@@ -6,6 +6,7 @@ import type { UnservedService } from '../plan/eligible-nodes.ts';
 import type { PlannedVip, VipPlan } from '../plan/vip-plan.ts';
 import { type EndpointState, type EndpointsOf, hasEndpoints } from '../state/endpoint-counts.ts';
 import type { OwnerStatus, PredecessorStatus } from '../types.ts';
+import type { FailingHostsOf } from './failing-hosts.ts';
 import { awaitsPredecessor, predecessorPlace, predecessorText } from './predecessor-status.ts';
 
 /**
@@ -30,6 +31,8 @@ export type VipLocation =
       readonly lacksNodeName?: true;
       /** Hosts have the VIP, but do not advertise it because no endpoint is ready. This is normal for a Service scaled to zero. */
       readonly isIdle?: true;
+      /** The VIP is announced, but by a host that fails the forwarding test. */
+      readonly isOnFailingHost?: true;
       /** The problem code for `lbctl status`; undefined if the state is normal or is already reported as another problem. */
       readonly problem?: UnservedCode | undefined;
     };
@@ -44,6 +47,7 @@ export const UNSERVED_CODES = [
   'address-unowned',
   'address-moving',
   'address-silent',
+  'address-not-forwarded',
   'address-without-subnet',
   'address-conflict',
   'address-not-here',
@@ -72,6 +76,7 @@ export type LocationSources = {
   readonly bgp?: EndpointState | undefined;
   /** Returns why no BGP peer gets the VIP's route from this host. Not set if another routing daemon may advertise the route. */
   readonly whyUnsent?: ((ip: Ip) => UnsentReason | undefined) | undefined;
+  readonly failingHostsOf?: FailingHostsOf | undefined;
   readonly predecessorAt?: PredecessorLookup | undefined;
   /** Whether a host that gossip considers down may still answer for the VIP. */
   readonly mayHaveHiddenOwner?: ((ip: Ip) => boolean) | undefined;
@@ -129,10 +134,11 @@ function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
   const remark = predecessor && { note: predecessorText(predecessor) };
   if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };
   if (owner?.isSilent) return { reason: owner.reason ?? '', problem: 'address-silent' };
-  if (owner?.state === 'theirs') return { location: `on ${owner.owner}`, ...remark };
+  if (owner?.state === 'theirs')
+    return onFailingHost(ip, owner.owner, sources) ?? { location: `on ${owner.owner}`, ...remark };
   // The VIP is on this host. That includes a VIP that another machine also claims, because this host keeps answering for it.
   if (localStatus?.state === 'held' || localStatus?.heldSinceMs !== undefined)
-    return { location: `on ${sources.host}`, ...remark };
+    return onFailingHost(ip, sources.host, sources) ?? { location: `on ${sources.host}`, ...remark };
   if (localStatus !== undefined)
     return { reason: localStatus.reason ?? owner?.reason ?? `${ip} is ${localStatus.state}`, problem };
   if (sources.planned === undefined)
@@ -140,6 +146,12 @@ function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
   if (sources.owners === undefined) return { reason: planned?.reason ?? '' };
   if (owner === undefined) return { reason: planned?.reason ?? NO_SUBNET, problem: 'address-without-subnet' };
   return { reason: owner.reason ?? owner.state, problem };
+}
+
+function onFailingHost(ip: Ip, owner: string | undefined, sources: LocationSources): VipLocation | undefined {
+  const hosts = sources.failingHostsOf?.(ip, owner);
+  if (hosts === undefined) return undefined;
+  return { reason: `on a failing host: ${hosts}`, isOnFailingHost: true, problem: 'address-not-forwarded' };
 }
 
 function whereIsRouted(
@@ -165,7 +177,12 @@ function whereIsRouted(
   if (unsent !== undefined && (unsent.isOverLimit || sources.owners === undefined))
     return { reason: unsent.reason, isUnsent: true, ...(others !== 'none' && { isUnknown: true }) };
   if (isHere || others === 'serve')
-    return { location: BY_ROUTING, ...(planned.servedBy && { note: `served by ${planned.servedBy}` }) };
+    return (
+      onFailingHost(ip, undefined, sources) ?? {
+        location: BY_ROUTING,
+        ...(planned.servedBy && { note: `served by ${planned.servedBy}` }),
+      }
+    );
   // With gossip, no other host is known to serve the VIP yet. That is temporary, until this host has seen the other members.
   if (sources.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_TEXT}`, isUnknown: true };
   return { reason: `${reason}; ${UNVERIFIED_TEXT}`, isUnknown: true, isLeftToOthers: true };

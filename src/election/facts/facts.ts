@@ -12,10 +12,14 @@ export const FLAGS = {
   isStopping: 16,
   /** The member no longer counts as booting only because the time limit of its boot test has passed. */
   hasFailedBootTest: 17,
-  /** The member's boot test has reached a pod on another node. */
+  /** The member's forwarding is proven in some IP family. Only lbd 0.4 reads this. */
   hasPassedBootTest: 18,
   /** Cilium replaces kube-proxy, so endpoints without a `nodeName` count as local. */
   hasCiliumProxy: 19,
+  /** The member has the rules of kube-proxy or of a replacement. */
+  hasServiceProxy: 40,
+  /** The member has neither a Node nor a Service proxy. */
+  isNonNode: 41,
   /** The member has `verify_vips = false`, so it does not probe other hosts' VIPs. */
   isVerificationOff: 20,
   hasBgpPeers: 21,
@@ -44,6 +48,9 @@ export const FLAGS = {
 /** How long others may wait for a host's lbd to return. The longest covers a watchdog restart. */
 export const EXIT_WAITS_MS = [12_000, 7_000, 4_000, 2_000, 1_000, 700, 400, 200, 100, 0] as const;
 
+/** Whether a member can forward the traffic of Services in an IP family (`forwarding.ts`). */
+export const FORWARDING_STATES = ['proven', 'no-pods', 'no-proxy', 'had-no-pods', 'had-no-proxy'] as const;
+
 /** Facts that have one of several values, or are absent. */
 export const CHOICES = {
   /** Why no traffic for routed VIPs reaches the member: `kube-lb0` cannot be created, no BGP session is up, or IPv6 is disabled. */
@@ -55,6 +62,8 @@ export const CHOICES = {
   spreadRole: { id: 68, values: ['passes-on', 'leaving', 'ended'] },
   /** The eBPF replacement for kube-proxy that rules out active-active on the member. */
   spreadProxy: { id: 69, values: ['cilium', 'calico'] },
+  forwardingV4: { id: 70, values: FORWARDING_STATES },
+  forwardingV6: { id: 71, values: FORWARDING_STATES },
 } as const;
 
 export type SetRule = {
@@ -92,6 +101,13 @@ export const SETS = {
   routesDown: { id: 136, max: 12, reserved: 12 },
   routesToNoPeer: { id: 137, max: 12, reserved: 12 },
   routesToSomePeers: { id: 138, max: 12, reserved: 12 },
+  /** The pods that the member cannot reach, while it does not know who is at fault; and such pods of others that it does reach. */
+  unreachedPods: { id: 170, max: 16, reserved: 4, overflow: 'sample' },
+  reachedPods: { id: 171, max: 16, reserved: 4, overflow: 'sample' },
+  /** The layer 2 VIPs that work on the member although it reaches no pod on other nodes. */
+  selfContainedVips: { id: 172, max: 48, overflow: 'sample' },
+  /** From the allocator: the Nodes whose hosts should yield, each with its fault (`node-faults.ts`). */
+  nodeFaults: { id: 173, max: 16, overflow: 'sample' },
   /** The health checks whose response is overdue. */
   lateChecks: { id: 139, max: 32 },
   /** The IPs of nodes without lbd that the member cannot reach. */

@@ -6,7 +6,7 @@ import { after, type Instant } from '../../lib/time.ts';
 
 /** How long a VIP waits to move after a Node label change or a drain, so that all hosts see the new labels first. */
 export const LABEL_CHANGE_DELAY_MS = 5_000;
-/** How long a booting owner keeps a VIP after another host has passed the boot test. Hosts that pass in this time keep their share. */
+/** How long an owner that is booting or in doubt keeps a VIP once another host does better. Hosts that catch up keep their share. */
 export const BOOT_HAND_OVER_DELAY_MS = 5_000;
 /** The failback delay after the first failure of a preferred host. */
 export const FAILBACK_WAIT_MS = 10_000;
@@ -51,7 +51,7 @@ export class Failback {
     return after(this.#waitingSince(ip, undefined, now), LABEL_CHANGE_DELAY_MS);
   }
 
-  /** When a booting owner hands the VIP over. The VIP is probably dead here, so no damper or change of the standby adds to the wait. */
+  /** When an unproven owner hands the VIP over. It is probably dead here, so no damper or change of the standby adds to the wait. */
   bootHandOverAt(ip: Ip, now: Instant): Instant {
     return after(this.#waitingSince(ip, undefined, now), BOOT_HAND_OVER_DELAY_MS);
   }

@@ -1,6 +1,9 @@
 /** The texts that say why a host may not serve a VIP, for status, `explain`, Events and problems. In them, "it" is the host. */
 
+import { familyOf } from '../../lib/ip.ts';
+import { faultText } from '../facts/forwarding.ts';
 import type { NetworkState, Outage } from '../types.ts';
+import { type Doubt, doubtOf } from './doubts.ts';
 import {
   type HostState,
   type Ineligibility,
@@ -19,6 +22,7 @@ export type IneligibilityContext = {
   readonly rules: Pick<NodeRules, 'unhealthyNodes' | 'labels'>;
   /** What happened to a host that is `gone`, such as "its lbd was stopped". */
   readonly whyGone: string | undefined;
+  readonly doubt?: Doubt | undefined;
 };
 
 export function ineligibilityText(ineligibility: Ineligibility, context: IneligibilityContext): string {
@@ -50,12 +54,28 @@ export function ineligibilityText(ineligibility: Ineligibility, context: Ineligi
       return drainText(host);
     case 'booting':
       return 'it has booted and cannot forward traffic yet, and another host is eligible';
+    case 'not-forwarding':
+      return `${doubtText(context.doubt ?? 'no-pods', address)}, and another host is eligible`;
     case 'yields':
       return `${node} ${rules.unhealthyNodes.get(host.node)}, and another host is eligible`;
     case 'check-fails':
       return 'its health check fails, or its lbd does not have this [[address]]';
     default:
       return ineligibility satisfies never;
+  }
+}
+
+export function doubtText(doubt: Doubt, { ip }: Pick<VipConstraints, 'ip'>): string {
+  switch (doubt) {
+    case 'non-node':
+      return 'it is not a Kubernetes node and has no kube-proxy';
+    case 'no-network':
+      return 'its Node is NetworkUnavailable, and no test connection has reached a pod';
+    case 'had-no-pods':
+    case 'had-no-proxy':
+      return 'it has failed the forwarding test repeatedly, and must keep passing for a while';
+    default:
+      return faultText(doubt, familyOf(ip));
   }
 }
 
@@ -88,11 +108,14 @@ export function preferenceText(
 /** Why a host serves a VIP only as a last resort; undefined if it is in the normal priority tier. */
 export function lastResortText(
   host: Omit<HostState, 'isUsable'>,
-  address: Partial<VipConstraints>,
+  address: VipConstraints,
   rules: NodeRules,
 ): string | undefined {
   const suffix = 'but no better host is available';
-  switch (tierFor(address, rankedHostOf(host, rules))) {
+  const rankedHost = rankedHostOf(host, rules);
+  const [doubt, tier] = [doubtOf(address, rankedHost), tierFor(address, rankedHost)];
+  if (doubt !== undefined && tier === TIER.normal) return `${doubtText(doubt, address)}, ${suffix}`;
+  switch (tier) {
     case TIER.normal:
       return undefined;
     case TIER.unhealthyNode:

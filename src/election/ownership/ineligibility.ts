@@ -6,6 +6,7 @@ import type { Facts } from '../facts/facts.ts';
 import { checkStateOf, isUnready } from '../facts/health.ts';
 import { type SilenceSubject, wasSilent } from '../facts/silence.ts';
 import type { HostRule, NetworkId, NetworkScope, NodeChoice } from '../types.ts';
+import { type Doubt, doubtOf, isFreeOf } from './doubts.ts';
 import { excludingSelector } from './node-choice.ts';
 
 /** Why a host may not serve a VIP. If several reasons apply, the first one is reported. */
@@ -16,7 +17,7 @@ export type Ineligibility =
   | 'no-subnet'
   /** The `hosts` list of the VIP's [[address]] omits the host. */
   | 'not-listed'
-  /** The host's Node has no network, or has `exclude-from-external-load-balancers` while `exclude_labelled_nodes` is true. */
+  /** `exclude_labelled_nodes` or `exclude_network_unavailable` is true, and applies to the host's Node. */
   | 'excluded'
   /** The host has no Node, or its Node does not match a selector of the pool or Service. */
   | 'not-selected'
@@ -28,6 +29,8 @@ export type Ineligibility =
   | 'drained'
   /** The host has just booted and cannot forward traffic yet. Another eligible host can, possibly a drained one. */
   | 'booting'
+  /** The host may be unable to forward the VIP's traffic (`doubts.ts`), and another eligible host is known to do better. */
+  | 'not-forwarding'
   /** The host's Node is unhealthy (deleted, NotReady or excluded by label), while another eligible host has a healthy Node. */
   | 'yields'
   /** The VIP's health check fails on this host, and passes on another eligible host. */
@@ -100,6 +103,7 @@ export type VipConstraints = {
 /** A live host, with the fields that rank it for a VIP. `tier` is its priority tier for the VIPs of Services. */
 export type RankedHost = Pick<HostState, 'name' | 'node' | 'isDrained' | 'facts' | 'unreachableOn'> & {
   readonly isExcluded: boolean;
+  readonly lacksNetwork: boolean;
   /** The labels of the host's Node; undefined if it has no Node, or the Nodes are not known yet. */
   readonly labels: Labels | undefined;
   readonly tier: PriorityTier;
@@ -109,29 +113,75 @@ export type NodeRules = {
   readonly excludedNodes: ReadonlySet<string>;
   /** Unhealthy Nodes, whose hosts own VIPs only as a last resort, each with the reason. */
   readonly unhealthyNodes: ReadonlyMap<string, string>;
+  /** The Nodes that are `NetworkUnavailable`, but not excluded for it. */
+  readonly nodesWithoutNetwork?: ReadonlySet<string> | undefined;
   /** The labels of each Node; undefined until they are known. */
   readonly labels?: LabelsByName | undefined;
 };
 
+/** A host's rank for one VIP, and in which of its two parts another host must be better to displace it. */
+export type Standing = {
+  readonly doubt: Doubt | undefined;
+  readonly tier: PriorityTier;
+  readonly beatenBy: 'tier' | 'forwarding';
+};
+
 /**
- * Why the host may not serve the VIP; undefined if it may. `isInSubnet` is always true for a routed VIP. `hasBetter`: whether a host
- * in a better priority tier is eligible.
+ * Why the host may not serve the VIP; undefined if it may. `isInSubnet` is always true for a routed VIP. `hasBetter`: whether any
+ * host `displaces()` one of that standing.
  */
 export function ineligibilityOf(
   host: HostState,
   vip: VipConstraints,
   rules: NodeRules,
   isInSubnet: boolean,
-  hasBetter: (tierToBeat: PriorityTier) => boolean,
+  hasBetter: (standing: Standing) => boolean,
 ): Ineligibility | undefined {
   if (!host.isUsable) return 'gone';
   if (!isInSubnet) return 'no-subnet';
   const rankedHost = rankedHostOf(host, rules);
-  const ineligibility = ownIneligibilityOf(vip, rankedHost);
-  if (ineligibility !== undefined) return ineligibility;
-  const tier = tierFor(vip, rankedHost);
-  if (tier === TIER.normal || !hasBetter(tier)) return undefined;
-  return TIER_REASONS[tier];
+  return ownIneligibilityOf(vip, rankedHost) ?? whyDisplaced(vip, rankedHost, hasBetter);
+}
+
+/** Why the host must leave the VIP to better hosts; undefined if there are none. */
+export function whyDisplaced(
+  vip: VipConstraints,
+  host: RankedHost,
+  hasBetter: (standing: Standing) => boolean,
+): Ineligibility | undefined {
+  const standing = standingOf(vip, host);
+  if (standing.tier !== TIER.normal && hasBetter(standing)) return TIER_REASONS[standing.tier];
+  return standing.doubt && hasBetter({ ...standing, beatenBy: 'forwarding' }) ? 'not-forwarding' : undefined;
+}
+
+export function standingOf(vip: VipConstraints, host: RankedHost): Standing {
+  return { doubt: doubtOf(vip, host), tier: tierFor(vip, host), beatenBy: 'tier' };
+}
+
+/** Whether a host of this standing must leave the VIP to the live host `other`. */
+export function displaces(
+  vip: VipConstraints,
+  other: RankedHost,
+  { doubt, tier, beatenBy }: Standing,
+): boolean {
+  if (!mayAcquire(vip, other, beatenBy === 'tier' ? tier : TIER.unproven)) return false;
+  const advantage = severityOf(doubt, tier) - severityOf(doubtOf(vip, other), tierFor(vip, other));
+  if (beatenBy === 'tier') return advantage >= 0;
+  return doubt !== undefined && advantage > 0 && !other.facts.isStopping && isFreeOf(doubt, vip, other);
+}
+
+const SEVERITY: Readonly<Record<Doubt, number>> = {
+  'had-no-pods': 1,
+  'had-no-proxy': 1,
+  'no-network': 2,
+  'no-pods': 3,
+  'no-proxy': 3,
+  'non-node': 4,
+};
+
+/** What ranks hosts before their tier does; lower is better. A damped host works, so it ranks above drained hosts. */
+export function severityOf(doubt: Doubt | undefined, tier: PriorityTier): number {
+  return doubt === undefined ? Number(tier >= TIER.drained) : SEVERITY[doubt];
 }
 
 /** Why an eligible host neither adds nor removes a routed VIP. Only that host knows the reason. Layer 2 VIPs use ARP probes instead. */
@@ -157,7 +207,18 @@ export function rankedHostOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules
   const { name, node, isDrained, facts, unreachableOn } = host;
   const isExcluded = rules.excludedNodes.has(node);
   const labels = rules.labels?.get(node);
-  return { name, node, isDrained, facts, unreachableOn, isExcluded, labels, tier: hostTierOf(host, rules) };
+  const lacksNetwork = rules.nodesWithoutNetwork?.has(node) === true;
+  return {
+    name,
+    node,
+    isDrained,
+    facts,
+    unreachableOn,
+    isExcluded,
+    lacksNetwork,
+    labels,
+    tier: hostTierOf(host, rules),
+  };
 }
 
 /** A host's priority tier for VIPs of Services. */

@@ -73,9 +73,10 @@ export class MoveReasons {
     const checkFailure = vip && eligibility.checkFailure(name, vip);
     // A drain explains the move although the host may seem eligible as a last resort. We may not know the better host yet.
     const drainReason = this.isDrained(name) ? this.#drainReasonOf(name) : undefined;
-    const bootReason = vip && eligibility.provenStandby(name, vip) !== undefined ? 'booting' : undefined;
+    const unprovenReason =
+      vip && eligibility.provenStandby(name, vip) !== undefined ? this.unprovenReasonOf(name) : undefined;
     if (ineligibility === undefined)
-      return checkFailure ?? this.goneReasonOf(name) ?? drainReason ?? bootReason;
+      return checkFailure ?? this.goneReasonOf(name) ?? drainReason ?? unprovenReason;
     return this.goneReasonOf(name) ?? this.reasonFor(ineligibility, name, vip);
   }
 
@@ -93,6 +94,11 @@ export class MoveReasons {
       default:
         return ineligibility;
     }
+  }
+
+  /** Why a member hands VIPs over to its `provenStandby()`. */
+  unprovenReasonOf(name: MemberName): MoveReason {
+    return this.#metaOf(name)?.isBooting === true ? 'booting' : 'not-forwarding';
   }
 
   /** Why a member counts as gone; undefined if it is live. */

@@ -5,8 +5,11 @@
  *   0  lbd 0.1, 0.2  Claims, hand-overs and failure reports.
  *   1  lbd 0.3       VIP networks, reports of silent VIPs, `lbctl forget`, and host reports.
  *   2  lbd 0.4       This number, typed fields in the metadata, and adoption in place.
+ *   3  lbd 0.5       Ranks hosts by their forwarding state.
  */
-export const CAPABILITY = 2;
+export const CAPABILITY = 3;
+export const FORWARDING_CAPABILITY = 3;
+export const TYPED_FIELDS_CAPABILITY = 2;
 export const ADOPTION_CAPABILITY = 2;
 
 /** The lowest capability in the support window (ADR 25), and the version that has it. */

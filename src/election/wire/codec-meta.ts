@@ -5,7 +5,7 @@
 
 import { assert } from '../../lib/assert.ts';
 import type { MemberMeta } from '../types.ts';
-import { CAPABILITY, MIN_CAPABILITY } from './capability.ts';
+import { CAPABILITY, MIN_CAPABILITY, TYPED_FIELDS_CAPABILITY } from './capability.ts';
 import { FieldReader } from './codec-fields.ts';
 import { capabilityOf, freeEntries, fromOldForm, toOldForm } from './legacy/old-form.ts';
 import { MAX_META_BYTES } from './message.ts';
@@ -31,7 +31,7 @@ export function tryEncodeMeta(meta: MemberMeta): Uint8Array | undefined {
   const { oldestReader = CAPABILITY } = meta;
   // This limit applies in both forms, so that a host does not leave a VIP network when an older host joins.
   if (freeEntries(meta) < 0) return undefined;
-  const hasOldForm = oldestReader < CAPABILITY;
+  const hasOldForm = oldestReader < TYPED_FIELDS_CAPABILITY;
   const frame = hasOldForm ? toOldForm(meta) : { fixed: meta, legacy: [] };
   // Hosts outside the support window may drop messages with extensions. They would then consider this host dead, and take its VIPs.
   if (oldestReader < MIN_CAPABILITY) return encodeFrame({ ...frame, extensions: new Map() });

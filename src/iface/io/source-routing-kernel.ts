@@ -6,12 +6,7 @@ import { isCiliumRule } from '../cilium-rules.ts';
 import { decodeDatagram, type NetlinkMessage } from '../netlink/netlink-codec.ts';
 import { errnoName, RT_TABLE_UNSPEC } from '../netlink/netlink-constants.ts';
 import { encodeDumpRoutes } from '../netlink/netlink-requests.ts';
-import {
-  encodeDumpRules,
-  encodeRouteQuery,
-  encodeSourceRequest,
-  type RouteQuery,
-} from '../netlink/netlink-rule-requests.ts';
+import { encodeDumpRules, encodeSourceRequest, type RouteQuery } from '../netlink/netlink-rule-requests.ts';
 import { formatMark, isMarkRule } from '../reply-marks.ts';
 import { isBypassRoute, isBypassRule } from '../routed/bypass.ts';
 import {
@@ -23,6 +18,7 @@ import {
   type SourceRule,
 } from '../source-routing.ts';
 import { type KernelRoute, type KernelRule, LBD_PROTOCOL } from '../types.ts';
+import { lookUpRoute } from './netlink/look-up-route.ts';
 import { readDump } from './netlink/netlink-responses.ts';
 import { isFromKernel, openRuleSocket } from './netlink/netlink-socket.ts';
 import { RequestSocket } from './netlink/request-socket.ts';
@@ -93,19 +89,8 @@ export class SourceRoutingKernel {
     return isDone ? undefined : `${describeSourceRequest(request)}: ${errno}: ${response.status.text ?? ''}`;
   }
 
-  /** The route that the kernel would choose for a packet, or the reason why it has none. Sends no packet. */
-  async lookUp(query: RouteQuery): Promise<Result<KernelRoute, string>> {
-    const sequence = this.#requestSocket.takeSequences(1);
-    const exchange = await this.#requestSocket.exchange(
-      encodeRouteQuery(sequence, query),
-      sequence,
-      sequence,
-    );
-    if (exchange.kind !== 'answered') return fail(`${exchange.errno}: ${exchange.text}`);
-    const [response] = exchange.messages;
-    const route = response?.kind === 'route' ? response.routes[0] : undefined;
-    if (route !== undefined) return ok(route);
-    return fail(response?.kind === 'ack' ? errnoName(response.status.errno) : 'EPROTO');
+  lookUp(query: RouteQuery): Promise<Result<KernelRoute, string>> {
+    return lookUpRoute(this.#requestSocket, query);
   }
 
   close(): void {

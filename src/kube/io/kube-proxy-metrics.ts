@@ -52,6 +52,8 @@ export class KubeProxyMetrics {
   #lines = '';
   #pendingScrape: Promise<string> | undefined;
   #nextScrapeAtMs = 0;
+  /** The mode that kube-proxy last reported to `rules()`. */
+  lastMode: string | undefined;
 
   constructor(endpoints: readonly ProxyEndpoint[], nowMs = () => performance.now()) {
     this.#endpoints = endpoints;
@@ -60,7 +62,9 @@ export class KubeProxyMetrics {
 
   /** Returns whether kube-proxy has programmed its rules. With `onlyPresence`, checks only whether it runs, which needs no scrape. */
   async rules(onlyPresence = false): Promise<ProxyRules> {
-    const hasMode = (await fetchProxyMode(this.#endpoints)) !== undefined;
+    const mode = await fetchProxyMode(this.#endpoints);
+    const hasMode = mode !== undefined;
+    if (hasMode) this.lastMode = mode;
     if (hasMode && onlyPresence) return 'unknown';
     const rules = proxyRules(await this.#scrapeIfDue());
     return hasMode && rules === 'absent' ? 'unknown' : rules;

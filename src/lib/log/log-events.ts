@@ -665,8 +665,18 @@ export const LOG_EVENTS = {
   },
   'host.forwarding-unproven': {
     level: 'warn',
-    text: 'this host accepts VIPs but may not forward their traffic: it waited two minutes for {waitedFor}',
+    text: 'this host may be unable to forward traffic: it waited two minutes for {waitedFor}',
     remedy: "check the CNI's and kube-proxy's pods on this node",
+  },
+  'host.forwarding-fails': {
+    level: 'warn',
+    text: 'this host cannot forward the traffic of Services: {reason}',
+    remedy: 'see [host-not-forwarding](problems.md#host-not-forwarding)',
+  },
+  'host.forwarding-recovered': {
+    level: 'info',
+    ends: ['host.forwarding-fails'],
+    text: 'this host no longer fails the {family} forwarding test; its state is {state}',
   },
   'node.well': { level: 'info', ends: ['node.yielding'], text: '{node} is eligible for VIPs again' },
 

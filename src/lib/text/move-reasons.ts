@@ -25,6 +25,7 @@ export const MOVE_REASONS = {
   'check-fails': 'failed the health check',
   'check-late': 'did not pass the health check in time',
   booting: 'had booted and could not forward traffic yet',
+  'not-forwarding': 'failed the forwarding test, had no pod network, or was not a node',
   'not-preferred': 'was less preferred',
   rebalance: 'ranked lower in a rebalance',
   // The next four reasons are reported only by the VIP's previous owner, because other hosts cannot know them.

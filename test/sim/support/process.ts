@@ -50,8 +50,8 @@ export type SimProcessOptions = {
   readonly weight?: (index: number) => number;
   /** Whether the host cannot forward traffic yet since its boot. Call `hostChanged()` when that changes. */
   readonly isBooting?: (index: number) => boolean;
-  /** Whether the host's boot test has ended at its time limit. */
-  readonly hasFailedBootTest?: (index: number) => boolean;
+  /** The results of the host's forwarding test. Call `hostChanged()` when they change. */
+  readonly forwardingFacts?: (index: number) => OwnMeta['facts'];
   /** Whether metadata is encoded and decoded on its way, which is slower. */
   readonly usesCodec?: boolean;
   /** Whether the host knows neither labels nor selectors, as versions up to 4329bb10. */
@@ -519,7 +519,7 @@ function metaOf(host: SimHost, options: SimProcessOptions): OwnMeta {
     ...(options.isBooting?.(host.index) === true ? { isBooting: true } : {}),
     configDigest: '0000000000000000',
     facts: {
-      hasFailedBootTest: options.hasFailedBootTest?.(host.index) === true,
+      ...options.forwardingFacts?.(host.index),
       ...spreadFacts(options.spread),
       ...egressFacts(options.egress?.(host)),
     },

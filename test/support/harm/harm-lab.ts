@@ -113,6 +113,14 @@ export class HarmLab {
     return (await lab.segment('lan').drop({ from: this.victim, match })).remove;
   }
 
+  async deletePodRoutes(): Promise<Repair> {
+    const others = this.#nodes.filter((node) => node !== this.#victimNode);
+    const change = (verb: string) =>
+      this.victim.ipBatch(others.map(({ podCidr, ip }) => `route ${verb} ${podCidr} via ${ip}`));
+    await change('del');
+    return () => change('add');
+  }
+
   async deleteNode(): Promise<Repair> {
     await this.#controlPlane.deleteNode(this.#victimNode);
     return () => this.#controlPlane.register(this.#victimNode);

@@ -68,6 +68,7 @@ export const FAULTS = {
   'lbd-crashes': { start: (lab) => lab.restartLbd('kill'), durationMs: 0 },
   'lbd-restarts': { start: (lab) => lab.restartLbd('restart'), durationMs: 0 },
   'api-lost': { start: (lab) => lab.blockApiServer() },
+  'pod-routes-lost': { start: (lab) => lab.deletePodRoutes(), reactionMs: 15_000 },
   'node-deleted': { start: (lab) => lab.deleteNode(), reactionMs: 30_000 },
   // With the default timers, as in a real reboot, gossip declares the host dead but Kubernetes does not notice.
   reboot: { start: (lab) => lab.stopLbd().then(() => lab.powerOff()), durationMs: 7_000 },
@@ -88,6 +89,7 @@ export const ARMS = {
   defaults: { tables: { firewall: ['service_ports_only = true'] }, prefersNodes: true, usesEbpf: true },
   off: {
     tables: {
+      kubernetes: ['verify_forwarding = false'],
       dead_nodes: ['enabled = false'],
       local: ['keep_connections = false', 'verify_vips = false'],
       virtual: ['relay_mtu_errors = false'],

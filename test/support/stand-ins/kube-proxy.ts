@@ -1,5 +1,6 @@
 import { KubeProxies, type ProxyMode } from '../kube-proxy.ts';
 import type { Minor } from '../kubernetes-programs.ts';
+import type { Lab } from '../lab/lab.ts';
 import type { LabHost } from '../lab/lab-host.ts';
 import { favoured } from '../lab/lab-process.ts';
 import { CiliumNode } from './cilium/cilium-node.ts';
@@ -278,4 +279,21 @@ export class Nodes {
 /** The pod of a host, in the family of `ip`. */
 export function podOf(ip: string, number: number): string {
   return ip.includes(':') ? `fd24:${number}::2` : `10.244.${number}.2`;
+}
+
+/** Creates an EndpointSlice with the pods that `Nodes.start(hosts)` has made, in the family of `ip`. */
+export async function listPods(
+  { api }: Lab,
+  service: string,
+  ip: string,
+  hosts: readonly LabHost[],
+): Promise<void> {
+  await api.expect('POST', '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices', {
+    apiVersion: 'discovery.k8s.io/v1',
+    kind: 'EndpointSlice',
+    metadata: { name: service, labels: { 'kubernetes.io/service-name': service } },
+    addressType: ip.includes(':') ? 'IPv6' : 'IPv4',
+    endpoints: hosts.map(({ name }, index) => ({ addresses: [podOf(ip, index + 1)], nodeName: name })),
+    ports: [{ port: 8080 }],
+  });
 }

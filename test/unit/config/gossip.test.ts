@@ -48,7 +48,7 @@ test('parseConfig() turns gossip on only with its table, and then fills in the d
     drainOnStop: true,
     preempt: false,
     excludeLabelledNodes: 'last',
-    excludeNetworkUnavailable: true,
+    excludeNetworkUnavailable: 'last',
     excludeNotReady: false,
   });
 });

@@ -376,6 +376,25 @@ const CASES = {
       },
     ],
   },
+  LbdHostNotForwarding: {
+    firing: {
+      title: 'one host has lost its routes to the pods',
+      series: {
+        'lbd_forwarding_failing@h1{family="ipv4"}': '0x5',
+        'lbd_forwarding_failing@h2{family="ipv4"}': '1x5',
+        'lbd_forwarding_failing@h2{family="ipv6"}': '1x5',
+      },
+      atMinute: 2,
+      says: { summary: 'A host cannot forward traffic to pods.', hosts: 'h2' },
+    },
+    quiet: [
+      {
+        title: 'kube-proxy restores its rules within a minute',
+        series: { 'lbd_forwarding_failing@h1{family="ipv4"}': '0 1 0x3' },
+        atMinute: 2,
+      },
+    ],
+  },
   LbdBgpSessionDown: {
     firing: {
       title: 'three hosts lose one of their two peers, and one host is drained',

@@ -149,7 +149,7 @@ function sharedItems(config: Config): readonly DigestItem[] {
   if (gossip === undefined) return items;
   const { excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady } = gossip;
   // The default of `exclude_labelled_nodes` is "last" now and `true` in older versions. Hash both alike, so that digests match.
-  const exclusions = [excludeLabelledNodes !== false, excludeNetworkUnavailable];
+  const exclusions = [excludeLabelledNodes !== false, excludeNetworkUnavailable !== false];
   return [
     ...items,
     item('gossip.timing', JSON.stringify({ ...PROFILES[gossip.profile], ...gossip.timing })),

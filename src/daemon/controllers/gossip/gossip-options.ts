@@ -33,6 +33,6 @@ export function nodeExclusions(
 ): Pick<EligibilityInput, 'excludeLabelled' | 'excludeNetworkUnavailable'> {
   return {
     excludeLabelled: gossip?.excludeLabelledNodes ?? 'last',
-    excludeNetworkUnavailable: gossip?.excludeNetworkUnavailable ?? true,
+    excludeNetworkUnavailable: gossip?.excludeNetworkUnavailable ?? 'last',
   };
 }

@@ -1,5 +1,7 @@
 import type { Config, GossipConfig } from '../../../config/types.ts';
 import { checkFacts } from '../../../election/facts/health.ts';
+import { nodeFaultSubjects } from '../../../election/facts/node-faults.ts';
+import { isSameList } from '../../../lib/comparison.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { servicesUsing } from '../../plan/vip-plan.ts';
 import type { AllocationSubsystem } from '../allocation/subsystem.ts';
@@ -54,16 +56,27 @@ export function buildGossip(context: Context, sources: Sources): GossipSubsystem
     logger: context.logger,
     onChange: context.onOwnMetaChange,
   });
+  let nodeFaults: readonly string[] = [];
   let stopPolling = (): void => undefined;
   return {
     removal,
     quiesce: () => stopPolling(),
     gossip: () => gossip,
-    controller: { apply: (plan) => gossip?.apply(plan) },
+    controller: {
+      apply(plan) {
+        gossip?.apply(plan);
+        const previous = nodeFaults;
+        const isCurrent = plan.isAllocator && cluster.client.nodesSteadySince() !== undefined;
+        nodeFaults = isCurrent
+          ? nodeFaultSubjects(cluster.nodeWatch.reasons, plan.hosts.snapshot.others)
+          : [];
+        if (!isSameList(previous, nodeFaults)) gossip?.announce();
+      },
+    },
     async start() {
       stopPolling = pollEvery(1, () => removal.update());
       if (context.config.gossip === undefined) return;
-      gossip = join(context, context.config.gossip, sources, removal);
+      gossip = join(context, context.config.gossip, sources, removal, () => nodeFaults);
       await gossip.start();
     },
   };
@@ -74,6 +87,7 @@ function join(
   gossipConfig: GossipConfig,
   sources: Sources,
   removal: HostRemoval,
+  nodeFaults: () => readonly string[],
 ): GossipController {
   const { currentConfig, logger, changes, onChange } = context;
   const {
@@ -106,10 +120,10 @@ function join(
       outage: routed.outages.outage,
       awaitsBgpSession: routed.bgp.awaitsSession,
       ...routed.standby.facts,
+      nodeFaults: nodeFaults(),
       forgetRequests: removal.requests,
       isStopping: hostWatches.drain.isForStop,
-      hasFailedBootTest: hostWatches.forwarding.hasFailed,
-      hasPassedBootTest: hostWatches.forwarding.hasPassed,
+      ...hostWatches.forwarding.facts,
       hasCiliumProxy: hostWatches.ciliumNodes().has(currentConfig().host.node),
     }),
     removedMembers: () => removal.removed,

@@ -3,6 +3,7 @@
  * collects the inputs. The rules are pure functions in `plan/eligible-nodes.ts` and `plan/vip-plan.ts`.
  */
 
+import { reportedNodeFault } from '../../../election/facts/node-faults.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { DesiredAddress } from '../../../iface/types.ts';
 import { locateWithCurrentPrefix, type Pools } from '../../../ipam/pools.ts';
@@ -188,6 +189,10 @@ function findEligibleNodes(
       rememberedNodes.flatMap(({ name, state }) => (state === 'recreated' ? name : [])),
     ),
     syncedSince: cluster.nodesSteadySince(),
+    own: {
+      node: host.node,
+      reportedFault: () => election && reportedNodeFault(host.node, liveMembers(election)),
+    },
     excludeNotReady: gossip?.excludeNotReady === true,
   });
   const poolOf = (ip: Ip) =>

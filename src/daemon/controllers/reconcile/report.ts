@@ -10,6 +10,7 @@ import type { EndpointState, EndpointsOf } from '../../state/endpoint-counts.ts'
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import { WantedConditions } from '../../status/conditions.ts';
 import { ownerLookup, predecessorLookup, unplacedLayer2Vips } from '../../status/election-status.ts';
+import { failingHostsLookup } from '../../status/failing-hosts.ts';
 import { unadvertisedIn } from '../../status/unadvertised.ts';
 import { unplacedVips, whereIs } from '../../status/vip-location.ts';
 import type { HostPool } from '../allocation/host-pool.ts';
@@ -112,6 +113,7 @@ export class ReportStage {
       predecessorAt: predecessorLookup(election, now()),
       unserved: placement.unservedServices,
       locateHostVip: hostPool.whereIs,
+      failingHostsOf: failingHostsLookup(vipPlan),
       mayHaveHiddenOwner: this.#unseenOwnerCheck(),
     };
     const locationOf = (ip: Ip, { key }: Service) => whereIs(ip, key, locations);

@@ -158,7 +158,9 @@ export function spreadRequirements(config: SpreadConfig & Pick<Config, 'gossip'>
     rules?.spread === undefined ? [] : [`${name} ${rules.spread} ${ranges.map(formatRange).join()}`],
   );
   const { excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady } = config.gossip ?? {};
-  const excluded = [excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady].join();
+  // The default of lbd 0.4 is true.
+  const network = excludeNetworkUnavailable === 'last' || excludeNetworkUnavailable;
+  const excluded = [excludeLabelledNodes, network, excludeNotReady].join();
   // Add no text by default, so that the settings string has the same hash as in released versions.
   const forbidden = config.local.forbidsSpreadAnnotation ? ' forbidden' : '';
   const staticTexts = spreadStatics(config).map(({ name, port }) => `${name} ${port}`);

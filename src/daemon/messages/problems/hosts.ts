@@ -124,6 +124,15 @@ export const HOST_PROBLEMS = {
       'Test connections through the CNI or the Service proxy fail, which is normal while they start. For up to two minutes, this host gets only VIPs that no other host can serve. See [Boot](../internals/moves.md#boot).',
     action: "If it persists, check the CNI's and kube-proxy's pods on this node.",
   },
+  'host-not-forwarding': {
+    severity: 'error',
+    text: 'this host cannot forward the traffic of Services: {reason}',
+    remedy: 'kubectl get pods --all-namespaces --output wide',
+    meaning:
+      'The host keeps failing the [forwarding test](../high-availability.md#a-node-that-cannot-forward). It leaves the affected VIPs to eligible hosts that pass, and keeps them if there are none.',
+    action:
+      "Check the CNI's and kube-proxy's pods on this node, and the routes to the pods in `ip route`. If the host is no longer meant to be a node, delete its Node. lbd notices a repair within 30 s. Run `lbctl rebalance` to bring layer 2 VIPs back.",
+  },
   'host-slow': {
     severity: 'warning',
     text: 'this host responds too slowly: it waits longer before it declares another host dead',

@@ -25,6 +25,17 @@ export const VIP_PROBLEMS = {
     action:
       "If the failover fixed it, read the previous owner's log and check that host for ARP filters, VPN routes and programs that remove addresses. Otherwise, check ARP inspection and anti-spoofing rules on the switch or hypervisor.",
   },
+  'address-not-forwarded': {
+    severity: 'error',
+    text: '{address} is {reason}',
+    remedy: 'lbctl explain {address}',
+    subjects: ['address'],
+    groupBy: ['address'],
+    scope: 'cluster',
+    meaning:
+      'A host that receives traffic for the VIP fails the forwarding test, so connections fail. The VIP moves within seconds if another eligible host passes the test.',
+    action: 'Run `lbctl status` on that host, and see [host-not-forwarding](#host-not-forwarding).',
+  },
   'address-was-silent': {
     severity: 'warning',
     text: 'this host ranks last for an hour, because VIPs did not answer here: {addresses}< and {count} more>',

@@ -134,6 +134,7 @@ function buildStatusReporter(
     sysctls: guards.sysctls,
     features: sources.features,
     ebpfProxy: () => ebpfProxyOf(network.observed().links.values(), hostWatches.forwarding.lacksProxy),
+    forwarding: () => hostWatches.forwarding.status(),
     bootWait: () => {
       const { waitsFor } = hostWatches.forwarding;
       return waitsFor === undefined ? {} : { waitsFor };

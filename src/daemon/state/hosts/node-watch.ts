@@ -84,6 +84,11 @@ export class NodeWatch {
     if (previous !== now) this.#savedRevision = undefined;
   }
 
+  /** The result of the last `update()`. */
+  get reasons(): ReadonlyMap<string, string> {
+    return this.#unhealthyReasons;
+  }
+
   /** Why this host's Node counts as unhealthy; undefined if it does not. */
   get ownReason(): string | undefined {
     return this.#unhealthyReasons.get(this.#options.node);

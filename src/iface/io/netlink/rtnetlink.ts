@@ -34,7 +34,9 @@ import {
   type RouteFilter,
   writeRequests,
 } from '../../netlink/netlink-requests.ts';
+import type { RouteQuery } from '../../netlink/netlink-rule-requests.ts';
 import type { AddressRequest, KernelRequest, KernelRoute } from '../../types.ts';
+import { lookUpRoute } from './look-up-route.ts';
 import { describeRequest, groupDump, readDump } from './netlink-responses.ts';
 import { isFromKernel, openNotificationSocket } from './netlink-socket.ts';
 import { type Exchange, RequestSocket } from './request-socket.ts';
@@ -201,6 +203,10 @@ export class Rtnetlink {
     const encode = (sequence: number) => encodeDumpRoutes(sequence, family, filter);
     const dump = await this.#enqueue(() => this.#dump('routes', encode));
     return dump.ok ? ok(dump.value.flatMap((each) => (each.kind === 'route' ? each.routes : []))) : dump;
+  }
+
+  lookUp(query: RouteQuery): Promise<Result<KernelRoute, string>> {
+    return this.#enqueue(() => lookUpRoute(this.#requestSocket, query));
   }
 
   /** Closes both sockets. Pending and later requests fail with `ECANCELED`. */

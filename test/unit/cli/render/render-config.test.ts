@@ -41,6 +41,7 @@ kubeconfig = "/etc/lbd/kubeconfig"  # default
 compat = []                         # default
 lease_namespace = "kube-system"     # default
 health_check_node_ports = false     # default
+verify_forwarding = true            # default
 # config_map is not set
 
 [[pool]]

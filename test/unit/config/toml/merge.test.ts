@@ -121,6 +121,7 @@ test('parseConfigFiles() returns the file and line of each value', () => {
     'kubernetes.compat = [] default',
     'kubernetes.lease_namespace = "kube-system" default',
     'kubernetes.health_check_node_ports = false default',
+    'kubernetes.verify_forwarding = true default',
     'kubernetes.config_map = undefined default',
     'pool.0.name = "a" main:2',
     'pool.0.addresses = ["192.0.2.0/28"] main:3',

@@ -89,6 +89,7 @@ function setUp(
     chosenNics: new ChosenNics(),
     forwarding: {
       restore() {},
+      facts: {},
       savedState: () => ({ hasProxy: false }),
       get isBooting() {
         return shown.isBooting;

@@ -74,7 +74,7 @@ test('load() returns what save() wrote, and counts the time since each subnet di
 
 test('load() returns since when the host has waited to forward traffic', async (t) => {
   const { record, text } = setUp(t);
-  const forwarding = { boot: undefined, hasProxy: true, waiting: { boot: 'this', sinceMs: 300_000 } };
+  const forwarding = { hasProxy: true, waiting: { boot: 'this', sinceMs: 300_000 } };
   record().save({ ...REMEMBERED, forwarding }, at(50_000));
   await waitFor(() => text() !== '', { describe: 'the file' });
   assert.deepEqual(record().load(at(5_000)).forwarding, forwarding);

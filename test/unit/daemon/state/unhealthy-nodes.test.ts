@@ -7,8 +7,11 @@ import {
   UNHEALTHY_AFTER_MS,
   UnhealthyNodes,
 } from '../../../../src/daemon/state/unhealthy-nodes.ts';
+import { nodeFaultSubjects, reportedNodeFault } from '../../../../src/election/facts/node-faults.ts';
 import type { Node, NodeName } from '../../../../src/kube/types.ts';
 import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';
+import { gossiped } from '../../../support/gossip-meta.ts';
+import { metaOf } from '../../election/ownership-cluster.ts';
 
 const HOSTS = ['h1', 'h2', 'h3', 'h4'];
 
@@ -215,4 +218,23 @@ test('a Node that is not ready stays unhealthy across a restart, until it is rea
   assert.deepEqual(afterRestart({ syncedSince: undefined }), before);
   assert.deepEqual(afterRestart({ syncedSince: undefined, excludeNotReady: false }), {});
   assert.deepEqual(afterRestart({}), {});
+});
+
+test('a host without the API server adopts the fault that the allocator gossips for its Node, until it sees the Nodes again', () => {
+  const [allocator, stale] = [new Bench(), new Bench()];
+  for (const bench of [allocator, stale]) bench.look();
+  allocator.set('h2', { ready: false });
+  allocator.look();
+  const expected = allocator.look(UNHEALTHY_AFTER_MS);
+  assert.deepEqual(Object.keys(expected), ['h2']);
+  const facts = gossiped({
+    nodeFaults: nodeFaultSubjects(allocator.yielding.confirmed(), [{ node: 'h2', isUsable: true }]),
+  });
+  const own = { node: 'h2', reportedFault: () => reportedNodeFault('h2', [{ meta: metaOf(0, { facts }) }]) };
+  stale.view = { syncedSince: undefined, own };
+  assert.deepEqual(stale.look(), expected);
+  stale.view = { syncedSince: undefined };
+  assert.deepEqual(stale.look(), expected, 'while the allocator restarts');
+  stale.view = { own };
+  assert.deepEqual(stale.look(), {});
 });

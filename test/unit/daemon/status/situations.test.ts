@@ -27,6 +27,7 @@ const FAR6 = '2001:db8:1::1' as Ip;
 /** The message of a condition that lbd leaves as it was. */
 const BEFORE = 'as before';
 const WORKED: Conditions = { [ANNOUNCED]: { status: 'True', reason: 'Announced', message: BEFORE } };
+const NO_NETWORK = 'this host: its Node is NetworkUnavailable, and no test connection has reached a pod';
 const SERVICES = [
   service('near', { status: [NEAR], conditions: WORKED }),
   service('far', { status: [FAR], conditions: WORKED }),
@@ -100,10 +101,10 @@ const TABLE: Readonly<Record<string, Row>> = {
     near: { hosts: ['h2'] },
     far: { hosts: ['h2', 'h3'], remark: EXCLUDED_HERE },
   },
-  'this host is excluded, and there is no gossip': {
+  'this Node is NetworkUnavailable, and there is no gossip': {
     situation: { ...WELL, excluded: ['h1'], isAlone: true },
     near: { hosts: [], owner: 'h1' },
-    far: { left: `${EXCLUDED_HERE}; ${TO_NODES}` },
+    far: { left: `${NO_NETWORK}, and another host is eligible; ${TO_NODES}` },
   },
   'all hosts are drained': {
     situation: { ...WELL, drained: ALL },
@@ -137,10 +138,10 @@ const TABLE: Readonly<Record<string, Row>> = {
     near: { hosts: [], owner: 'h1' },
     far: { hosts: [], remark: `this host: its node h1 ${LABELLED}` },
   },
-  'all Nodes are excluded, and there is no gossip': {
+  'all Nodes are NetworkUnavailable, and there is no gossip': {
     situation: { ...WELL, excluded: ALL, isAlone: true },
     near: { hosts: [], owner: 'h1' },
-    far: { nobody: EXCLUDED },
+    far: { hosts: [], remark: `${NO_NETWORK}, but no better host is available` },
   },
   'there is no gossip': {
     situation: { ...WELL, isAlone: true },
@@ -208,7 +209,7 @@ const TABLE: Readonly<Record<string, Row>> = {
     far: { left: `${NEEDED}; ${TO_NODES}` },
   },
   'this host needs the routed address, and is the only one': {
-    situation: { ...WELL, router: FAR, isAlone: true, excluded: ['h2', 'h3'] },
+    situation: { ...WELL, router: FAR, isAlone: true, isOnlyNode: true },
     near: { hosts: [], owner: 'h1' },
     far: { nobody: NEEDED },
   },
@@ -280,7 +281,7 @@ const TABLE: Readonly<Record<string, Row>> = {
     far: { hosts: [] },
   },
   'the only host has no BGP session': {
-    situation: { ...WELL, outages: { h1: 'no-router' }, toml: BGP, isAlone: true, excluded: ['h2', 'h3'] },
+    situation: { ...WELL, outages: { h1: 'no-router' }, toml: BGP, isAlone: true, isOnlyNode: true },
     near: { hosts: [], owner: 'h1' },
     far: { nobody: `no eligible host can serve it: h1: ${NO_SESSION}` },
   },
@@ -547,7 +548,7 @@ test('a host that started a moment ago does not warn that it waits for the Servi
 test('no text says that a host serves an address that its kernel does not have', async (t) => {
   const nobody = `No host announces ${FAR}`;
   const cases: readonly (readonly [Partial<Situation>, string, readonly string[]])[] = [
-    [{ excluded: ['h2', 'h3'], isAlone: true }, nobody, []],
+    [{ isOnlyNode: true, isAlone: true }, nobody, []],
     // They leave it to h1.
     [{ drained: ['h2', 'h3'] }, nobody, []],
     [{}, BEFORE, ['h2', 'h3']],
@@ -748,4 +749,22 @@ namespaces = ["shop"]
   }
   const early = await tell(t, { services: [], endpoints: {}, isUnanswered: true });
   assert.match(early.explain('192.0.2.2').addresses[0]?.obstacle ?? '', /has not listed the Services yet/);
+});
+
+test('no text calls a VIP announced while a failing host has it', async (t) => {
+  const told = await tell(t, { ...WELL, notForwarding: ['h2'] });
+  const why = 'on a failing host: h2: it cannot reach pods on other nodes over IPv4';
+  for (const [name, ip] of [
+    ['near', NEAR],
+    ['far', FAR],
+  ] as const) {
+    const answer = {
+      states: ['allocated'],
+      condition: `${ip} is ${why}`,
+      isInDoctor: true,
+      isInProblem: true,
+    };
+    assert.partialDeepStrictEqual(answerOf(told, name, ip), answer);
+    assert.equal(told.conditions[name]?.[ANNOUNCED]?.reason, 'HostFailing');
+  }
 });

@@ -131,6 +131,10 @@ export type Situation = {
   readonly failing?: readonly string[];
   /** Other tables of the configuration. */
   readonly toml?: string;
+  /** The cluster has no Node but that of h1. */
+  readonly isOnlyNode?: boolean;
+  /** The other hosts that reach no pods. */
+  readonly notForwarding?: readonly string[];
 };
 
 export type EndpointOn = string | { readonly node: string; readonly ready: false };
@@ -164,7 +168,7 @@ addresses = ["10.0.0.10-10.0.0.19", "2001:db8:1::/124"]
 name = "far"
 addresses = ["192.0.2.0/28", "2001:db8::/124"]
 `;
-const GOSSIP = '[gossip]\nseeds = []\n';
+const GOSSIP = '[gossip]\nseeds = []\nexclude_network_unavailable = true\n';
 
 /** What lbd on `h1` says. */
 export async function tell(t: TestContext, situation: Situation, allocator = 'h1'): Promise<Told> {
@@ -244,7 +248,8 @@ class ToldHost {
       this.conditions[name] = { ...conditions } as ConditionChanges;
     const slices = slicesOf(situation);
     const { drained = [], ofHosts = {} } = situation;
-    const nodes = new Map(HOSTS.map((name) => [name as string as NodeName, nodeOf(name, situation)]));
+    const nodeNames = situation.isOnlyNode ? HOSTS.slice(0, 1) : HOSTS;
+    const nodes = new Map(nodeNames.map((name) => [name as string as NodeName, nodeOf(name, situation)]));
     const labels = situation.labels && new Map(Object.entries(situation.labels));
     const isDraining = drained.includes('h1');
     const former = new FormerAddresses();
@@ -553,6 +558,7 @@ function saidBy(name: string, situation: Situation): Pick<MemberMeta, 'facts'> {
   );
   const facts = gossiped({
     ...checkFacts(statesOf(name, situation)),
+    forwardingV4: situation.notForwarding?.includes(name) ? 'no-pods' : undefined,
     outage: situation.outages?.[name],
     defendedVips: situation.isDefended ? owned : [],
   });

@@ -57,3 +57,45 @@ test('spreadHosts() leaves out hosts that cannot serve connections themselves', 
   const place = eligibility.addVip({ ip: IP, nodes: undefined });
   assert.deepEqual([...eligibility.spreadHosts(place, (name) => name !== nameOf(0))], [nameOf(1)]);
 });
+
+const FAILING = { facts: gossiped({ forwardingV4: 'no-pods' }) };
+const PROVEN = { facts: gossiped({ forwardingV4: 'proven', hasServiceProxy: true }) };
+
+test('spreadHosts() omits a failing host only beside a proven one, and keeps it for the policy Local', () => {
+  assert.deepEqual(sharersOf([FAILING, PROVEN]), ['host-1', 'host-2']);
+  assert.equal(sharersOf([FAILING]).length, 3);
+  assert.deepEqual(sharersOf([FAILING, PROVEN], { nodes: new Set(['node-0', 'node-1']) }), [
+    'host-0',
+    'host-1',
+  ]);
+});
+
+function eligibilityOf(changes: readonly Partial<MemberMeta>[]): Eligibility {
+  const eligibility = new Eligibility();
+  for (const [index, change] of changes.entries())
+    eligibility.memberChanged(nameOf(index), metaOf(index, change), true);
+  return eligibility;
+}
+
+test('a host that is not a node ranks below a drained one, except for an active-active VIP or an [[address]]', () => {
+  const passingChecks = ['dns'];
+  const eligibility = eligibilityOf([
+    { facts: gossiped({ isNonNode: true, passingChecks }) },
+    { ...DRAINED, facts: gossiped({ passingChecks }) },
+  ]);
+  const kinds = [{}, { isSpread: true }, { rule: { name: 'dns', allows: () => true } }];
+  const standbys = kinds.map((kind) =>
+    eligibility.standby(eligibility.addVip({ ip: IP, nodes: undefined, ...kind })),
+  );
+  assert.deepEqual(standbys, ['host-1', 'host-0', 'host-0']);
+});
+
+test('the order of a failover ignores doubts while a member of 0.4 does', () => {
+  const ranksOf = (changes: readonly Partial<MemberMeta>[]) => {
+    const eligibility = eligibilityOf(changes);
+    const ips = Array.from({ length: 20 }, (_, index) => address(index));
+    return ips.map((ip) => eligibility.rankOf(nameOf(0), eligibility.addVip({ ip, nodes: undefined })));
+  };
+  assert.deepEqual(new Set(ranksOf([FAILING, {}])), new Set([1]));
+  assert.deepEqual(ranksOf([FAILING, { capability: 2 }]), ranksOf([{}, {}]));
+});

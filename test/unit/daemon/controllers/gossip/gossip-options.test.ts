@@ -56,7 +56,7 @@ test('gossipOptions() passes on every value of [gossip] that the election and it
 });
 
 test('nodeExclusions() follows each of its two settings, and has the same defaults without [gossip]', () => {
-  const both = { excludeLabelled: 'last', excludeNetworkUnavailable: true };
+  const both = { excludeLabelled: 'last', excludeNetworkUnavailable: 'last' };
   assert.deepEqual(nodeExclusions(undefined), both);
   const switched = (key: string) => nodeExclusions(parse(`[gossip]\n${key} = false\n`).gossip);
   assert.deepEqual(switched('exclude_labelled_nodes'), { ...both, excludeLabelled: false });

@@ -1,13 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
-import {
-  FORGET_PROXY_MS,
-  ForwardingWatch,
-  MAX_BOOT_WAIT_MS,
-  type SavedForwarding,
-} from '../../../../../src/daemon/state/boot/forwarding-watch.ts';
-import type { ProbeTarget } from '../../../../../src/daemon/state/boot/probe-targets.ts';
-import { MAX_PROBES } from '../../../../../src/daemon/state/boot/probes.ts';
+import { MAX_BOOT_WAIT_MS } from '../../../../../src/daemon/state/forwarding/boot-phase.ts';
+import { ForwardingWatch } from '../../../../../src/daemon/state/forwarding/forwarding-watch.ts';
+import type { ProbeTarget } from '../../../../../src/daemon/state/forwarding/probe-targets.ts';
+import { MAX_PROBES } from '../../../../../src/daemon/state/forwarding/probes.ts';
+import { FORGET_PROXY_MS } from '../../../../../src/daemon/state/forwarding/proxy-watch.ts';
+import type { SavedForwarding } from '../../../../../src/daemon/state/forwarding/saved-forwarding.ts';
 import type { ProxyRules } from '../../../../../src/kube/io/kube-proxy-metrics.ts';
 import type { Node, NodeName } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
@@ -34,31 +32,50 @@ const DEFAULTS = {
   accepting: [] as readonly ProbeTarget[],
   /** It accepts every connection, also with a TTL of 1. */
   hasProxyingGateway: false,
-  hasOtherPassed: false,
 };
 type Host = typeof DEFAULTS;
+
+function listedAs(targets: readonly ProbeTarget[]) {
+  const none = { remotePods: [], sparePods: [], nodePorts: [] };
+  return {
+    v4: { ...none, remotePods: targets },
+    v6: none,
+    cilium: [],
+    requested: [],
+    selfContainedVips: () => [],
+  };
+}
 
 async function start(t: TestContext, known: SavedForwarding | undefined, given: Partial<Host> = {}) {
   t.mock.timers.reset();
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const host = { ...DEFAULTS, ...given };
-  const seen = { asked: 0, changes: 0, connections: 0, lacksProxy: [] as boolean[], logs: [] as unknown[] };
+  const seen = { changes: 0, connections: 0, lacksProxy: [] as boolean[], logs: [] as unknown[] };
   const log = (fields: object, event: string) => void seen.logs.push({ event, ...fields });
   const watch = new ForwardingWatch({
     boot: 'this',
     now: () => instant(host.upMs),
-    queryRules: async () => {
-      seen.asked += 1;
-      return host.rules;
-    },
+    queryRules: async () => host.rules,
     node: () => host.node as Node | undefined,
     isNode: () => host.node !== undefined,
-    findTargets: async () => host.targets,
+    findTargets: async () => ({
+      families: new Set(),
+      ...(host.targets && { listed: listedAs(host.targets) }),
+    }),
     connect: async (ip, _port, ttl) => {
       seen.connections += 1;
-      return host.hasProxyingGateway || (ttl === undefined && host.accepting.some((each) => each.ip === ip));
+      const isAccepted = ttl === undefined && host.accepting.some((each) => each.ip === ip);
+      return host.hasProxyingGateway || isAccepted ? 'accepted' : 'failed';
     },
-    hasOtherPassed: () => host.hasOtherPassed,
+    name: 'own',
+    isEnabled: false,
+    lacksNode: () => false,
+    isApiServerLost: () => assert.fail(),
+    members: () => assert.fail(),
+    seesProxyRules: () => assert.fail(),
+    proxyMode: () => assert.fail(),
+    routeTo: () => assert.fail(),
+    isHeld: () => assert.fail(),
     logger: { ...SILENT_LOGGER, info: log, warn: log },
     onChange: () => {
       seen.changes += 1;
@@ -72,9 +89,7 @@ async function start(t: TestContext, known: SavedForwarding | undefined, given: 
   /** Runs the next round `ms` later. Resolves with what the host waits for then. */
   const after = async (ms: number, change: Partial<Host> = {}) => {
     Object.assign(host, change, { upMs: host.upMs + ms });
-    const { asked } = seen;
-    for (let second = 0; second < 61 && seen.asked === asked; second++) t.mock.timers.tick(1_010);
-    assert.equal(seen.asked, asked + 1);
+    t.mock.timers.tick(1_010);
     await new Promise(setImmediate);
     assert.equal(watch.isBooting, watch.waitsFor !== undefined);
     return watch.waitsFor ?? 'nothing';
@@ -101,25 +116,11 @@ describe('with nothing to connect to, a host waits for', () => {
 describe('connections', () => {
   test('that fail until the limit count as a failed test, while other hosts may still be booting', async (t) => {
     const { after, watch, seen } = await start(t, REBOOTED, { targets: [POD] });
-    const stateAfter = async (ms: number) => [await after(ms), watch.hasFailed, seen.changes];
-    assert.equal(watch.hasFailed, false);
+    const stateAfter = async (ms: number) => [await after(ms), watch.facts.hasFailedBootTest, seen.changes];
+    assert.equal(watch.facts.hasFailedBootTest, false);
     assert.deepEqual(await stateAfter(MAX_BOOT_WAIT_MS), ['nothing', true, 1]);
     assert.deepEqual(await stateAfter(MAX_BOOT_WAIT_MS - 1), ['nothing', true, 1]);
     assert.deepEqual(await stateAfter(1), ['nothing', false, 2]);
-  });
-
-  test('count again after the limit, but only while another host has passed', async (t) => {
-    const { after, watch, seen } = await start(t, REBOOTED, { rules: 'written', targets: [POD] });
-    assert.equal(await after(MAX_BOOT_WAIT_MS), 'nothing');
-    const { connections } = seen;
-    assert.equal(await after(60_000), 'nothing');
-    assert.deepEqual([seen.connections, watch.hasPassed], [connections, false]);
-    assert.equal(await after(1_000, { hasOtherPassed: true }), 'nothing');
-    assert.match(await after(3_000), /connection to a pod/);
-    assert.deepEqual([watch.isBooting, watch.problems()[0]?.code], [true, 'host-booting']);
-    assert.equal(await after(60_000, { hasOtherPassed: false }), 'nothing');
-    assert.equal(await after(1_000, { hasOtherPassed: true, accepting: [POD] }), 'nothing');
-    assert.deepEqual([watch.isBooting, watch.hasPassed], [false, true]);
   });
 
   test('must reach a pod of each family and a NodePort, whatever the Node says', async (t) => {
@@ -131,7 +132,7 @@ describe('connections', () => {
     assert.match(await after(40_000), /NodePort/);
     assert.equal(await after(1_000, { accepting: [NODE_PORT], node: { ...READY, ready: false } }), 'nothing');
     assert.deepEqual(seen.logs, [{ event: 'host.forwards', uptimeMs: 111_000 }]);
-    assert.deepEqual([seen.changes, watch.problems(), watch.hasFailed], [1, [], false]);
+    assert.deepEqual([seen.changes, watch.problems(), watch.facts.hasFailedBootTest], [1, [], false]);
   });
 
   test('end the wait in the first round on a host that works, and then stop', async (t) => {
@@ -236,8 +237,8 @@ test('the watch keeps polling, and forgets kube-proxy only when it has been abse
   assert.equal(await hasProxyAfter(60_000, 'absent'), false);
   assert.equal(await hasProxyAfter(60_000, 'written'), true, 'it started late');
   assert.equal(await hasProxyAfter(60_000, 'absent'), true, 'it may be restarting');
-  assert.equal(await hasProxyAfter(FORGET_PROXY_MS - 60_001, 'absent'), true);
-  assert.equal(await hasProxyAfter(1, 'absent'), false);
+  assert.equal(await hasProxyAfter(FORGET_PROXY_MS - 120_000, 'absent'), true);
+  assert.equal(await hasProxyAfter(60_000, 'absent'), false);
   assert.equal(seen.changes, 0);
   assert.deepEqual(seen.lacksProxy, [true, false, true], 'a restart of kube-proxy is no change');
 });

@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import {
+  bootTargetsOf,
   type ClusterView,
   findTargets,
   MAX_TARGETS,
   MAX_TARGETS_PER_NAMESPACE,
-} from '../../../../../src/daemon/state/boot/probe-targets.ts';
+} from '../../../../../src/daemon/state/forwarding/probe-targets.ts';
 import { endpointSliceItem, nodeItem, serviceItem } from '../../../../../src/kube/objects.ts';
 import { formatEndpoint, type Ip, prefixOf } from '../../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
@@ -51,7 +52,8 @@ function targets(apps: readonly App[], more: Partial<ClusterView> = {}): readonl
     hasCilium: false,
     ...more,
   };
-  return runAllSteps(findTargets(view)).map(({ kind, ip, port }) => `${kind} ${formatEndpoint(ip, port)}`);
+  const found = bootTargetsOf(runAllSteps(findTargets(view))) ?? assert.fail();
+  return found.map(({ kind, ip, port }) => `${kind} ${formatEndpoint(ip, port)}`);
 }
 
 describe('findTargets()', () => {

@@ -1,0 +1,85 @@
+import type { Election } from '../../election/election.ts';
+import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
+import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';
+import { KubeProxyRules } from '../../iface/io/netfilter/kube-proxy-rules.ts';
+import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../kube/io/kube-proxy-metrics.ts';
+import type { NodeName } from '../../kube/types.ts';
+import { bootId } from '../../sys/boot-id.ts';
+import { tryConnect } from '../../sys/sockets/try-connect.ts';
+import { runInSlices } from '../../sys/time-slices.ts';
+import { ForwardingWatch, type Members } from '../state/forwarding/forwarding-watch.ts';
+import { findTargets } from '../state/forwarding/probe-targets.ts';
+import { liveMembers } from '../status/election-status.ts';
+import type { ClusterSubsystem } from './cluster-subsystem.ts';
+import type { Context } from './context.ts';
+import type { NetworkSubsystem } from './network/subsystem.ts';
+
+/** Connects a `ForwardingWatch` to the kernel, kube-proxy, the API server and gossip. */
+export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem, network: NetworkSubsystem) {
+  const { config, logger, now, changes, election } = context;
+  const { client, nodeWatch } = cluster;
+  const ownNode = () => client.nodes().get(config.host.node as NodeName);
+  const links = () => network.observed().links.values();
+  const [kubeProxy, rules] = [new KubeProxyMetrics(KUBE_PROXY_METRICS), new KubeProxyRules()];
+  const forwarding = new ForwardingWatch({
+    name: config.host.name,
+    isEnabled: config.kubernetes.skipsForwardingTest !== true,
+    boot: bootId(),
+    now,
+    queryRules: (onlyPresence) => kubeProxy.rules(onlyPresence),
+    proxyMode: () => kubeProxy.lastMode,
+    seesProxyRules: async (family, isKubeProxyAbsent) =>
+      (ebpfProxyOf(links(), isKubeProxyAbsent) ?? ipvsProxyOf(links())) !== undefined || rules.exist(family),
+    routeTo: async (to) => {
+      const route = await network.rtnetlink.lookUp({ to });
+      return route.ok && route.value.destination.length > 0
+        ? `${route.value.gateway} ${route.value.ifIndex}`
+        : undefined;
+    },
+    node: ownNode,
+    isNode: cluster.isNode,
+    lacksNode: () => {
+      // Without gossip, nothing shows that a node could take the VIPs.
+      if (config.gossip === undefined) return false;
+      if (!client.nodesSynced()) return undefined;
+      return !cluster.isNode() && (!nodeWatch.hadNode || nodeWatch.isDeleted(config.host.node));
+    },
+    isApiServerLost: () => client.hasRequestFailed,
+    members: () =>
+      config.gossip === undefined ? { peers: [], deadNodes: new Set() } : membersOf(election()),
+    findTargets: (isRequested) =>
+      runInSlices(
+        findTargets({
+          ownNode: ownNode(),
+          nodes: client.nodes(),
+          services: client.services(),
+          slices: client.synced() && client.endpointsSynced() ? client.endpointSlices().values() : undefined,
+          subnets: network.host().nics.flatMap(({ subnets }) => subnets),
+          hasCilium: network.host().isCiliumNode === true,
+          isRequested,
+        }),
+      ),
+    connect: tryConnect,
+    isHeld: network.isHeld,
+    logger,
+    onChange: context.onOwnMetaChange,
+    onProxyChange: changes.emitter('kube-proxy'),
+  });
+  changes.on('cluster', () => forwarding.clusterChanged());
+  return { forwarding, close: () => rules.close() };
+}
+
+function membersOf(election: Election | undefined): Members | undefined {
+  if (election?.ownership.inspect().holdDown.isStartupOver !== true) return undefined;
+  const { swim } = election;
+  const others = liveMembers(election).filter(({ name }) => name !== swim.self.name);
+  // The pods of a host go on running if only its lbd has exited.
+  const dead = swim
+    .members()
+    .values()
+    .filter(({ name, state }) => (swim.failure(name)?.why ?? (state === 'dead' && 'silent')) === 'silent');
+  return {
+    peers: others.map(({ name, meta }) => ({ name, node: meta.node, facts: meta.facts })).toArray(),
+    deadNodes: new Set(dead.map(({ meta }) => meta.node)),
+  };
+}

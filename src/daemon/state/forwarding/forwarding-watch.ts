@@ -1,0 +1,256 @@
+import { isDeepStrictEqual } from 'node:util';
+import { FactSet } from '../../../election/facts/fact-set.ts';
+import { type OwnFacts, SETS } from '../../../election/facts/facts.ts';
+import {
+  faultOf,
+  faultText,
+  forwardingOf,
+  isAboutPods,
+  summaryOf,
+} from '../../../election/facts/forwarding.ts';
+import { FAMILY_NAMES, type Family, type Ip } from '../../../lib/ip.ts';
+import { after, type Instant, instant } from '../../../lib/time.ts';
+import { pollEvery } from '../../../sys/poll-every.ts';
+import { problem } from '../../messages/problems/problem.ts';
+import type { ForwardingStatus, Problem } from '../../types.ts';
+import { BootPhase, type BootPhaseOptions } from './boot-phase.ts';
+import { FamilyTest, type FamilyTestOptions } from './family-test.ts';
+import { bootTargetsOf, subjectOf, type Targets } from './probe-targets.ts';
+import { ProxyWatch, type ProxyWatchOptions } from './proxy-watch.ts';
+import type { SavedForwarding } from './saved-forwarding.ts';
+import { type Peer, Witness, witnessedPeers } from './witness.ts';
+
+/** How often a host at rest looks for signs. That takes a few netlink requests, and sends no packet. */
+const LOOK_EVERY_MS = 1_900;
+/** How often lbd queries kube-proxy at rest. The result tells the next boot whether to wait for kube-proxy. */
+const IDLE_QUERY_EVERY_MS = 60_000;
+/** Changes to the pods of kube-system cause no `clusterChanged()`. */
+const MAX_TARGETS_AGE_MS = 60_000;
+/** The tests begin this long before the limit of the boot phase, so that a broken host never ranks normally in between. */
+const BOOT_OVERLAP_MS = 20_000;
+const NOTHING_SAVED: SavedForwarding = { hasProxy: false };
+
+export type ForwardingWatchOptions = BootPhaseOptions &
+  FamilyTestOptions &
+  ProxyWatchOptions & {
+    readonly name: string;
+    /** `verify_forwarding`. If false, the state is unknown after the boot phase. */
+    readonly isEnabled: boolean;
+    /** Whether the cluster has Nodes, but none for this host. Undefined while that is not known. */
+    readonly lacksNode: () => boolean | undefined;
+    readonly isApiServerLost: () => boolean;
+    /** The other live members, and the Nodes of dead ones. Undefined while lbd has just started and may not know them all. */
+    readonly members: () => Members | undefined;
+    /** Finds targets for test connections, and the pods that other hosts ask about. */
+    readonly findTargets: (isRequested?: (subject: string) => boolean) => Promise<Targets>;
+    /** Whether this host holds a layer 2 VIP. */
+    readonly isHeld: (ip: Ip) => boolean;
+    /** Called when `isBooting` or `facts` change. */
+    readonly onChange: () => void;
+    /** Called when `lacksProxy` changes. */
+    readonly onProxyChange: () => void;
+  };
+
+export type Members = { readonly peers: readonly Peer[]; readonly deadNodes: ReadonlySet<string> };
+
+/** Finds out whether this host can forward the traffic of Services, and gossips the result. See docs/internals/forwarding.md. */
+export class ForwardingWatch {
+  readonly #options: ForwardingWatchOptions;
+  readonly #kubeProxy: ProxyWatch;
+  readonly #witness = new Witness();
+  #boot: BootPhase;
+  #tests: readonly FamilyTest[] = [];
+  #isNonNode = false;
+  #selfContainedVips: readonly string[] = [];
+  /** The last result of `findTargets()`, and the requests that it is for. */
+  #found:
+    | { readonly targets: Promise<Targets>; readonly requests: string; readonly until: Instant }
+    | undefined;
+  #lookAt = instant(0);
+  /** What the rest of the daemon sees. It changes only together with a notification. */
+  #published = { isBooting: true, lacksProxy: false, facts: {} as OwnFacts };
+  #isPolling = false;
+  #stopPolling: (() => void) | undefined;
+
+  constructor(options: ForwardingWatchOptions) {
+    this.#options = options;
+    this.#kubeProxy = new ProxyWatch(options);
+    this.#boot = new BootPhase(options, this.#kubeProxy, NOTHING_SAVED);
+    this.restore(NOTHING_SAVED);
+  }
+
+  /** Restores what the previous run of lbd knew. Call before `start()`. */
+  restore(saved: SavedForwarding): void {
+    this.#kubeProxy.hasProxy = saved.hasProxy;
+    this.#boot = new BootPhase(this.#options, this.#kubeProxy, saved);
+    const keepsState = this.#boot.wasOver && this.#options.isEnabled;
+    this.#tests = (['v4', 'v6'] as const).map(
+      (family) => new FamilyTest(family, this.#options, this.#kubeProxy, saved[family] ?? {}, keepsState),
+    );
+    this.#isNonNode = saved.isNonNode === true;
+    this.#selfContainedVips = (keepsState && saved.selfContainedVips) || [];
+    this.#published = this.#current();
+  }
+
+  savedState(): SavedForwarding {
+    return {
+      ...this.#boot.saved,
+      hasProxy: this.#kubeProxy.hasProxy,
+      ...(this.#isNonNode && { isNonNode: true }),
+      ...Object.fromEntries(this.#tests.flatMap(({ family, saved }) => (saved ? [[family, saved]] : []))),
+      ...(this.#selfContainedVips.length > 0 && { selfContainedVips: [...this.#selfContainedVips] }),
+    };
+  }
+
+  /** Whether the boot phase had ended before this process started. */
+  get couldForward(): boolean {
+    return this.#boot.wasOver;
+  }
+
+  get isBooting(): boolean {
+    return this.#published.isBooting;
+  }
+
+  /** What the booting host is waiting for, for the status. */
+  get waitsFor(): string | undefined {
+    return this.isBooting ? this.#boot.wait?.text : undefined;
+  }
+
+  /** Whether the host has a replacement for kube-proxy, such as Cilium. False until that is known. */
+  get lacksProxy(): boolean {
+    return this.#published.lacksProxy;
+  }
+
+  get facts(): OwnFacts {
+    return this.#published.facts;
+  }
+
+  status(): ForwardingStatus {
+    return { v4: summaryOf(this.facts.forwardingV4), v6: summaryOf(this.facts.forwardingV6) };
+  }
+
+  problems(): readonly Problem[] {
+    if (this.isBooting)
+      return this.#boot.indicatesFault ? [problem('host-booting', { connection: this.waitsFor ?? '' })] : [];
+    return this.#tests.flatMap(({ family }) => {
+      const fault = faultOf(forwardingOf(this.facts, family));
+      return fault === undefined ? [] : problem('host-not-forwarding', { reason: faultText(fault, family) });
+    });
+  }
+
+  /** Call when Services, endpoints or Nodes have changed. */
+  clusterChanged(): void {
+    this.#found = undefined;
+  }
+
+  start(): void {
+    this.#stopPolling = pollEvery(1, () => void this.#poll());
+    void this.#poll();
+  }
+
+  close(): void {
+    this.#stopPolling?.();
+    this.#stopPolling = undefined;
+  }
+
+  async #poll(): Promise<void> {
+    if (this.#isPolling) return;
+    this.#isPolling = true;
+    const boot = this.#boot;
+    await this.#kubeProxy.refresh(boot.isOver ? IDLE_QUERY_EVERY_MS : 0, boot.isOver);
+    await this.#checkNode();
+    this.#publish();
+    if (!boot.isOver) await boot.advance(bootTargetsOf(await this.#options.findTargets()));
+    const { now, isEnabled } = this.#options;
+    if (isEnabled && (boot.isOver || after(now(), BOOT_OVERLAP_MS) >= boot.limitAt)) await this.#test();
+    this.#publish();
+    this.#isPolling = false;
+  }
+
+  async #checkNode(): Promise<void> {
+    const { lacksNode, seesProxyRules } = this.#options;
+    this.#isNonNode =
+      (lacksNode() ?? this.#isNonNode) &&
+      this.#kubeProxy.lacksProxy &&
+      !(await seesProxyRules('v4', true)) &&
+      !(await seesProxyRules('v6', true));
+  }
+
+  async #test(): Promise<void> {
+    const { now, name, node, isApiServerLost, connect } = this.#options;
+    const isDue = this.#tests.some(({ verdict }) => now() >= verdict.dueAt);
+    const members = isDue || now() >= this.#lookAt ? this.#options.members() : undefined;
+    if (members === undefined) return;
+    this.#lookAt = after(now(), LOOK_EVERY_MS);
+    const { peers, deadNodes } = members;
+    const witnessed = this.#tests.map(({ family, verdict }) =>
+      verdict.state === 'proven' ? witnessedPeers(name, peers, family) : [],
+    );
+    if (isDue) this.#found = undefined;
+    const found = await this.#findTargets(witnessed.flat());
+    const signs = [isApiServerLost(), node()?.ready, node()?.networkUnavailable];
+    const rounds = this.#tests.map((test, index) => {
+      if (this.#isNonNode || !found.families.has(test.family)) return test.suspend();
+      const all = found.listed?.[test.family];
+      const targets = all && { ...all, remotePods: all.remotePods.filter((pod) => !deadNodes.has(pod.node)) };
+      return test.advance({ targets, peers, signs: [...signs, witnessed[index]?.map((peer) => peer.name)] });
+    });
+    await Promise.all([...rounds, this.#witness.answer(found.listed?.requested ?? [], connect, now())]);
+    this.#updateSelfContained(found);
+  }
+
+  #findTargets(witnessed: readonly Peer[]): Promise<Targets> {
+    const sets = witnessed.flatMap(({ facts }) => facts.unreachedPods ?? []);
+    const requests = JSON.stringify(sets);
+    const { now, findTargets } = this.#options;
+    if (this.#found?.requests !== requests || now() >= this.#found.until) {
+      const targets = findTargets(sets.length > 0 ? FactSet.union(sets) : undefined);
+      this.#found = { requests, targets, until: after(now(), MAX_TARGETS_AGE_MS) };
+    }
+    return this.#found.targets;
+  }
+
+  #updateSelfContained({ listed }: Targets): void {
+    const lacksPods = this.#tests.some(({ verdict }) => isAboutPods(verdict.state));
+    const held = lacksPods ? listed?.selfContainedVips().filter(this.#options.isHeld) : [];
+    if (held !== undefined) this.#selfContainedVips = held.slice(0, SETS.selfContainedVips.max);
+  }
+
+  #current() {
+    const [forwardingV4, forwardingV6] = this.#tests.map(({ verdict }) => verdict.state);
+    const proxies = this.#tests.map(({ proxy }) => proxy);
+    const isProven = forwardingV4 === 'proven' || forwardingV6 === 'proven';
+    const facts: OwnFacts = {
+      forwardingV4,
+      forwardingV6,
+      hasServiceProxy: proxies.includes('present') && !proxies.includes('missing'),
+      isNonNode: this.#isNonNode,
+      unreachedPods: this.#tests.flatMap(({ unreachedPods }) => unreachedPods.map(subjectOf)),
+      reachedPods: this.#witness.reachedPods,
+      selfContainedVips: this.#selfContainedVips,
+      hasPassedBootTest: isProven,
+      hasFailedBootTest: this.#boot.hasJustTimedOut && !isProven,
+    };
+    return { isBooting: !this.#boot.isOver, lacksProxy: this.#kubeProxy.lacksProxy, facts };
+  }
+
+  #publish(): void {
+    if (this.#stopPolling === undefined) return;
+    const [before, current] = [this.#published, this.#current()];
+    this.#published = current;
+    for (const { family } of this.#tests) this.#logChange(family, before.facts);
+    if (before.lacksProxy !== current.lacksProxy) this.#options.onProxyChange();
+    if (before.isBooting !== current.isBooting || !isDeepStrictEqual(before.facts, current.facts))
+      this.#options.onChange();
+  }
+
+  #logChange(family: Family, before: OwnFacts): void {
+    const { logger } = this.#options;
+    const state = forwardingOf(this.facts, family);
+    const fault = faultOf(state);
+    if (fault === faultOf(forwardingOf(before, family))) return;
+    const fields = { family: FAMILY_NAMES[family] };
+    if (fault === undefined) logger.info({ ...fields, state: summaryOf(state) }, 'host.forwarding-recovered');
+    else logger.warn({ ...fields, reason: faultText(fault, family) }, 'host.forwarding-fails');
+  }
+}

@@ -1,0 +1,30 @@
+/** The key `forwarding` of `subnets.json`. With it, a restart of lbd does not change the host's rank. */
+
+import * as z from 'zod/mini';
+import { FORWARDING_STATES, SETS } from '../../../election/facts/facts.ts';
+
+/** An invalid field counts as absent, so that it does not cost the others. */
+function lenient<Schema extends z.ZodMiniType>(schema: Schema) {
+  return z.optional(z.catch(z.optional(schema), undefined));
+}
+
+const FAMILY = z.object({
+  state: lenient(z.enum(FORWARDING_STATES)),
+  /** What last showed that the host has a Service proxy. Unlike the state, this outlasts a reboot. */
+  proxyEvidence: lenient(z.enum(['rules', 'node-port'])),
+});
+
+export const SAVED_FORWARDING = z.object({
+  /** The kernel's boot ID, once the boot phase is over. */
+  boot: lenient(z.string()),
+  /** Set during the boot phase: the boot ID, and the uptime at which lbd first started in that boot. */
+  waiting: lenient(z.object({ boot: z.string(), sinceMs: z.number() })),
+  hasProxy: z.catch(z.boolean(), false),
+  isNonNode: lenient(z.boolean()),
+  v4: lenient(FAMILY),
+  v6: lenient(FAMILY),
+  selfContainedVips: lenient(z.array(z.string()).check(z.maxLength(SETS.selfContainedVips.max))),
+});
+
+export type SavedForwarding = Readonly<z.infer<typeof SAVED_FORWARDING>>;
+export type SavedFamily = Readonly<z.infer<typeof FAMILY>>;

@@ -1,0 +1,30 @@
+import { faultOf, faultText } from '../../election/facts/forwarding.ts';
+import { noHostText } from '../../election/ownership/ineligibility-messages.ts';
+import { familyOf, type Ip } from '../../lib/ip.ts';
+import { constraintsOf } from '../plan/routed-vips.ts';
+import type { VipPlan } from '../plan/vip-plan.ts';
+
+/** Names the failing hosts of a VIP, with their faults. `owner` is undefined for a routed VIP. */
+export type FailingHostsOf = (ip: Ip, owner: string | undefined) => string | undefined;
+
+/** Returns a lookup of the hosts that receive a VIP's traffic but fail the forwarding test; undefined if no host fails it. Pure. */
+export function failingHostsLookup(plan: VipPlan | undefined): FailingHostsOf | undefined {
+  if (plan === undefined) return undefined;
+  const { hosts, wanted } = plan;
+  const { self, others = [] } = hosts.snapshot;
+  const failing = [self, ...others].filter(
+    ({ facts }) => faultOf(facts.forwardingV4) ?? faultOf(facts.forwardingV6),
+  );
+  if (failing.length === 0) return undefined;
+  return (ip, owner) => {
+    const vip = constraintsOf(ip, wanted.addresses);
+    const receivers =
+      owner === undefined ? hosts.servingHosts(vip) : failing.filter(({ name }) => name === owner);
+    return noHostText(
+      receivers.flatMap((host) => {
+        const fault = faultOf(hosts.doubtOf(host, vip));
+        return fault === undefined ? [] : [[host.name, faultText(fault, familyOf(ip))] as const];
+      }),
+    );
+  };
+}

@@ -1,0 +1,223 @@
+/** Real `ForwardingWatch`es and the real ranking, on a model of nodes, pods and gossip. */
+
+import assert from 'node:assert/strict';
+import type { TestContext } from 'node:test';
+import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
+import { ForwardingWatch } from '../../../../../src/daemon/state/forwarding/forwarding-watch.ts';
+import { findTargets } from '../../../../../src/daemon/state/forwarding/probe-targets.ts';
+import { SAVED_FORWARDING } from '../../../../../src/daemon/state/forwarding/saved-forwarding.ts';
+import { type Facts, factsOf } from '../../../../../src/election/facts/facts.ts';
+import { endpointSliceItem, nodeItem, serviceItem } from '../../../../../src/kube/objects.ts';
+import type { NodeName } from '../../../../../src/kube/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import { runAllSteps } from '../../../../../src/lib/steps.ts';
+import { instant } from '../../../../../src/lib/time.ts';
+import type { ConnectResult } from '../../../../../src/sys/sockets/try-connect.ts';
+
+export const VIP = '192.0.2.200' as Ip;
+const NODE_PORT = 30_000;
+
+/** The Service of the namespace `default` has `VIP`. That of `kube-system` is no LoadBalancer. */
+export type Pod = {
+  readonly on: number;
+  readonly namespace: string;
+  readonly ip: string;
+  /** `isolated`: a NetworkPolicy admits only its own node. */
+  health: 'healthy' | 'crashed' | 'isolated';
+};
+
+const HEALTHY = {
+  boot: 'first',
+  isEnabled: true,
+  isAlive: true,
+  runsLbd: true,
+  hasRoutes: true,
+  /** Traffic to other nodes' pods is lost although the routes exist. */
+  isTunnelBroken: false,
+  runsKubeProxy: true,
+  hasRules: true,
+  /** iptables-legacy. */
+  hidesRules: false,
+  isReady: true,
+  networkUnavailable: false,
+  hasNode: true,
+  /** What all its connections return. */
+  forcedResult: undefined as ConnectResult | undefined,
+  /** Set while it has no API server: the pods that it last saw. */
+  stalePods: undefined as readonly Pod[] | 'unlisted' | undefined,
+};
+export type HostModel = typeof HEALTHY;
+
+export class ForwardingCluster {
+  readonly hosts: HostModel[];
+  readonly watches: ForwardingWatch[] = [];
+  pods: Pod[] = [];
+  /** The namespace of each connection that a pod has accepted. */
+  readonly accepted: string[] = [];
+  readonly counts = { attempts: 0, gossipUpdates: 0 };
+  readonly #facts: Facts[] = [];
+  readonly #t: TestContext;
+  #nowMs = 1_000_000;
+  #podCount = 0;
+
+  constructor(t: TestContext, hostCount: number, all: Partial<HostModel> = {}) {
+    this.#t = t;
+    t.mock.timers.enable({ apis: ['setTimeout'] });
+    this.hosts = Array.from({ length: hostCount }, () => ({ ...HEALTHY, ...all }));
+    for (const index of this.hosts.keys()) this.restart(index);
+  }
+
+  watch(index: number): ForwardingWatch {
+    return this.watches[index] ?? assert.fail();
+  }
+
+  set(index: number, change: Partial<HostModel>): void {
+    Object.assign(this.hosts[index] ?? assert.fail(), change);
+    if (change.isAlive === false || change.runsLbd === false) this.watch(index).close();
+  }
+
+  addPods(hosts: readonly number[], namespace = 'default'): readonly Pod[] {
+    const pods = hosts.map(
+      (on): Pod => ({ on, namespace, ip: `10.244.${on}.${++this.#podCount}`, health: 'healthy' }),
+    );
+    this.pods = [...this.pods, ...pods];
+    for (const watch of this.watches) watch.clusterChanged();
+    return pods;
+  }
+
+  /** Lets time pass. Returns the hosts that left `VIP` to others at any moment. */
+  async run(seconds: number): Promise<readonly number[]> {
+    const seen = new Set<number>();
+    for (let second = 0; second < seconds; second++) {
+      this.#nowMs += 1_010;
+      this.#t.mock.timers.tick(1_010);
+      await new Promise(setImmediate);
+      for (const index of this.yielding()) seen.add(index);
+    }
+    return [...seen];
+  }
+
+  get states(): readonly string[] {
+    return this.watches.map((watch) => watch.status().v4);
+  }
+
+  /** The live hosts that leave `VIP` to others now. */
+  yielding(policy: 'Cluster' | 'Local' = 'Cluster'): readonly number[] {
+    const [self = assert.fail(), ...others] = this.#members();
+    const namesWhere = (has: (host: HostModel) => boolean) =>
+      this.hosts.flatMap((host, index) => (has(host) ? `h${index}` : []));
+    const rules = {
+      excludedNodes: new Set<string>(),
+      unhealthyNodes: new Map(),
+      nodesWithoutNetwork: new Set(namesWhere((host) => host.networkUnavailable)),
+      labels: new Map(namesWhere((host) => host.hasNode).map((name) => [name, {}])),
+    };
+    const nodes = policy === 'Local' ? new Set(namesWhere(() => true)) : undefined;
+    const reasons = new EligibleHosts({ self, others, rules }).ineligibilities({ ip: VIP, nodes });
+    return reasons.flatMap(([{ name }, reason]) => (reason === undefined ? [] : Number(name.slice(1))));
+  }
+
+  /** Starts lbd on the host, with the state that its previous process saved. */
+  restart(index: number, isHeld = false): void {
+    const [host, name, previous] = [this.hosts[index] ?? assert.fail(), `h${index}`, this.watches[index]];
+    const watch = new ForwardingWatch({
+      name,
+      boot: host.boot,
+      isEnabled: host.isEnabled,
+      now: () => instant(this.#nowMs),
+      queryRules: async () => (host.runsKubeProxy ? 'written' : 'absent'),
+      proxyMode: () => 'iptables',
+      seesProxyRules: async () => host.hasRules && !host.hidesRules,
+      // Calico withdraws the routes to a dead node.
+      routeTo: async (ip) =>
+        host.hasRoutes && this.hosts[Number(ip.split('.')[2])]?.isAlive ? 'tunnel' : undefined,
+      node: () => this.#node(index),
+      isNode: () => host.hasNode,
+      lacksNode: () => (host.stalePods === 'unlisted' ? undefined : !host.hasNode),
+      isApiServerLost: () => host.stalePods !== undefined,
+      members: () => ({
+        peers: this.#members().filter((peer) => peer.name !== name),
+        deadNodes: new Set(this.hosts.flatMap((each, at) => (each.runsLbd && !each.isAlive ? `h${at}` : []))),
+      }),
+      findTargets: async (isRequested) =>
+        runAllSteps(findTargets({ ...this.#view(host, name), isRequested })),
+      connect: async (ip, port, ttl) => (ttl === undefined ? this.#connect(host, ip, port) : 'failed'),
+      isHeld: () => isHeld,
+      logger: SILENT_LOGGER,
+      onChange: () => {
+        this.counts.gossipUpdates += 1;
+        this.#facts[index] = factsOf(watch.facts);
+      },
+      onProxyChange: () => {},
+    });
+    previous?.close();
+    if (previous) watch.restore(SAVED_FORWARDING.parse(JSON.parse(JSON.stringify(previous.savedState()))));
+    [this.watches[index], this.#facts[index]] = [watch, factsOf(watch.facts)];
+    this.#t.after(() => watch.close());
+    watch.start();
+  }
+
+  #members() {
+    return this.hosts.flatMap(({ isAlive, runsLbd }, index) => {
+      const [name, facts, { isBooting }] = [`h${index}`, this.#facts[index] ?? {}, this.watch(index)];
+      return isAlive && runsLbd
+        ? { name, node: name, facts, isBooting, isUsable: true, isDrained: false }
+        : [];
+    });
+  }
+
+  #connect(host: HostModel, ip: string, port: number): ConnectResult {
+    this.counts.attempts += 1;
+    if (host.forcedResult !== undefined) return host.forcedResult;
+    const isReachable = ({ on, health }: Pod) =>
+      this.hosts[on] === host
+        ? health !== 'crashed'
+        : health === 'healthy' && this.hosts[on]?.isAlive && host.hasRoutes && !host.isTunnelBroken;
+    const pod = this.pods.find(
+      (each) => (port === NODE_PORT ? host.hasRules : each.ip === ip) && isReachable(each),
+    );
+    if (pod === undefined) return 'failed';
+    this.accepted.push(pod.namespace);
+    return 'accepted';
+  }
+
+  #node(index: number) {
+    const { hasNode, isReady, networkUnavailable } = this.hosts[index] ?? assert.fail();
+    const addresses = [{ type: 'InternalIP', address: `192.0.2.${index + 1}` }];
+    const node = nodeItem({ metadata: { name: `h${index}` }, status: { addresses } })?.value ?? assert.fail();
+    return hasNode ? { ...node, ready: isReady, networkUnavailable } : undefined;
+  }
+
+  #view({ stalePods = this.pods }: HostModel, name: string) {
+    const pods = stalePods === 'unlisted' ? [] : stalePods;
+    const namespaces = [...new Set(['default', ...pods.map(({ namespace }) => namespace)])];
+    const services = namespaces.flatMap((namespace, index) => {
+      const spec = {
+        type: namespace === 'kube-system' ? 'ClusterIP' : 'LoadBalancer',
+        ports: [{ port: 80, nodePort: NODE_PORT }],
+      };
+      const status = { loadBalancer: { ingress: [{ ip: `192.0.2.${200 + index}` }] } };
+      return serviceItem({ metadata: { namespace, name: 'app' }, spec, status })?.value ?? [];
+    });
+    const slices = namespaces.flatMap((namespace) => {
+      const metadata = { namespace, name: 'app', labels: { 'kubernetes.io/service-name': 'app' } };
+      const own = pods.filter((pod) => pod.namespace === namespace);
+      const endpoints = own.map(({ ip, on }) => ({ addresses: [ip], nodeName: `h${on}` }));
+      return (
+        endpointSliceItem({ metadata, addressType: 'IPv4', ports: [{ port: 8080 }], endpoints })?.value ?? []
+      );
+    });
+    const nodes = new Map(
+      this.hosts.flatMap((_, index) => this.#node(index) ?? []).map((node) => [node.name, node]),
+    );
+    return {
+      ownNode: nodes.get(name as NodeName),
+      nodes,
+      services: new Map(services.map((service) => [service.key, service])),
+      slices: stalePods === 'unlisted' ? undefined : slices,
+      subnets: [],
+      hasCilium: false,
+    };
+  }
+}

@@ -1,0 +1,262 @@
+import assert from 'node:assert/strict';
+import { describe, type TestContext, test } from 'node:test';
+import { MAX_BOOT_WAIT_MS } from '../../../../../src/daemon/state/forwarding/boot-phase.ts';
+import { SAVED_FORWARDING } from '../../../../../src/daemon/state/forwarding/saved-forwarding.ts';
+import { MAX_PAUSE_MS, RECOVERY_DAMPING } from '../../../../../src/daemon/state/forwarding/verdict.ts';
+import { MAX_WITNESSES } from '../../../../../src/daemon/state/forwarding/witness.ts';
+import { ForwardingCluster, type HostModel } from './forwarding-cluster.ts';
+
+/** In virtual time. A layer 2 VIP moves 5 s later. */
+const DETECTION_S = 10;
+const KILLED = { runsKubeProxy: false, hasRules: false };
+
+async function atRest(t: TestContext, hosts: number, pods: readonly number[], all?: Partial<HostModel>) {
+  const cluster = new ForwardingCluster(t, hosts, all);
+  cluster.addPods(pods);
+  await cluster.run(5);
+  return cluster;
+}
+
+describe('a host leaves its VIPs to the others', () => {
+  const cases: readonly (readonly [
+    string,
+    number,
+    readonly number[],
+    Partial<HostModel>,
+    Partial<HostModel>?,
+  ])[] = [
+    ['when it loses its routes', 3, [1, 2], { hasRoutes: false }],
+    ['when it loses its routes, and the only other host has all pods', 2, [1], { hasRoutes: false }],
+    [
+      'when its tunnel fails and its Node becomes NotReady',
+      3,
+      [1, 2],
+      { isTunnelBroken: true, isReady: false },
+    ],
+    ['when kube-proxy and its rules disappear', 3, [0, 1, 2], KILLED],
+    ['when they disappear, and there are no pods', 2, [], KILLED],
+    ['when they disappear under iptables-legacy', 2, [0, 1], KILLED, { hidesRules: true }],
+    ['when a running kube-proxy does not restore its rules', 2, [0, 1], { hasRules: false }],
+  ];
+  for (const [when, hosts, pods, fault, all] of cases)
+    test(`${when}, also after restarts of lbd, until it is repaired`, async (t) => {
+      const cluster = await atRest(t, hosts, pods, all);
+      const healthy = { ...cluster.hosts[0] };
+      cluster.set(0, fault);
+      assert.deepEqual(await cluster.run(DETECTION_S), [0]);
+      assert.equal(cluster.watch(0).problems()[0]?.code, 'host-not-forwarding');
+      assert.deepEqual(cluster.yielding('Local'), fault.hasRules === false ? [0] : []);
+      for (const index of cluster.hosts.keys()) cluster.restart(index);
+      for (let second = 0; second < 20; second++, await cluster.run(1))
+        assert.deepEqual(cluster.yielding(), [0]);
+      cluster.set(0, healthy);
+      await cluster.run(DETECTION_S);
+      assert.deepEqual([cluster.yielding(), cluster.watch(0).problems()], [[], []]);
+    });
+
+  test('when the first pods appear, and its CNI is down', async (t) => {
+    const cluster = await atRest(t, 3, []);
+    cluster.set(0, { hasRoutes: false });
+    assert.deepEqual([await cluster.run(60), cluster.states], [[], ['unknown', 'unknown', 'unknown']]);
+    cluster.addPods([1, 2]);
+    assert.deepEqual(await cluster.run(DETECTION_S), [0]);
+  });
+
+  test('when it loses the API server together with its tunnel, and after a restart without it', async (t) => {
+    const cluster = await atRest(t, 3, [1, 2]);
+    cluster.set(0, { isTunnelBroken: true, stalePods: cluster.pods });
+    assert.deepEqual(await cluster.run(DETECTION_S), [0]);
+    cluster.set(0, { stalePods: 'unlisted' });
+    cluster.restart(0);
+    await cluster.run(60);
+    assert.deepEqual(cluster.yielding(), [0]);
+  });
+
+  test('without a break when its boot phase ends at the limit', async (t) => {
+    const cluster = await atRest(t, 3, [1, 2]);
+    cluster.set(0, { boot: 'second', hasRoutes: false });
+    cluster.restart(0);
+    for (let ms = 0; ms < MAX_BOOT_WAIT_MS + 20_000; ms += 1_000) assert.deepEqual(await cluster.run(1), [0]);
+    assert.deepEqual([cluster.watch(0).isBooting, cluster.states[0]], [false, 'failing']);
+  });
+
+  test('when it is not a node, also after a restart without the API server, but not if it has a proxy', async (t) => {
+    const cluster = await atRest(t, 3, [], { runsKubeProxy: false });
+    cluster.set(0, { hasNode: false, hasRules: false });
+    cluster.set(1, { hasNode: false });
+    assert.deepEqual(await cluster.run(2), [0]);
+    cluster.set(0, { stalePods: 'unlisted' });
+    cluster.restart(0);
+    await cluster.run(30);
+    assert.deepEqual([cluster.yielding(), cluster.watch(0).problems()], [[0], []]);
+  });
+
+  test('when its Node is NetworkUnavailable, and nothing proves it', async (t) => {
+    const cluster = await atRest(t, 2, []);
+    cluster.set(0, { networkUnavailable: true });
+    assert.deepEqual(await cluster.run(1), [0]);
+    cluster.set(1, { networkUnavailable: true });
+    assert.deepEqual(await cluster.run(1), []);
+  });
+});
+
+describe('no VIP moves, and no problem is raised,', () => {
+  const breakPods = (health: 'crashed' | 'isolated') => (cluster: ForwardingCluster) => {
+    for (const pod of cluster.pods) if (pod.namespace === 'default') pod.health = health;
+  };
+  const cases: readonly (readonly [string, (cluster: ForwardingCluster) => void, Partial<HostModel>?])[] = [
+    ['when kube-proxy exits and leaves its rules', (cluster) => cluster.set(0, { runsKubeProxy: false })],
+    [
+      'when it does so under iptables-legacy',
+      (cluster) => cluster.set(0, { runsKubeProxy: false }),
+      { hidesRules: true },
+    ],
+    ["when the CNI's agent restarts", (cluster) => cluster.set(0, { networkUnavailable: true })],
+    ["by one tenant's NetworkPolicy", breakPods('isolated')],
+    ["by one tenant's crashed pods", breakPods('crashed')],
+    ['when the node with the targets dies', (cluster) => cluster.set(1, { isAlive: false })],
+    ['by a firewall that blocks only the test', (cluster) => cluster.set(0, { forcedResult: 'blocked' })],
+    ['on a host that is short of CPU time', (cluster) => cluster.set(0, { forcedResult: 'inconclusive' })],
+    [
+      'with verify_forwarding = false',
+      (cluster) => cluster.set(0, { hasRoutes: false, ...KILLED }),
+      { isEnabled: false },
+    ],
+    [
+      'when a host loses only the API server, and its targets are replaced',
+      (cluster) => {
+        cluster.set(0, { stalePods: cluster.pods });
+        cluster.pods = cluster.pods.filter(({ on }) => on !== 1);
+        cluster.addPods([1]);
+      },
+    ],
+  ];
+  // Host 0 has only the targets on host 1, while all others pass with the pod on host 0.
+  for (const hosts of [2, 3])
+    for (const [when, act, all] of cases)
+      test(`${when}, with ${hosts} hosts`, async (t) => {
+        const cluster = await atRest(t, hosts, [1], all);
+        cluster.addPods([0], 'kube-system');
+        await cluster.run(5);
+        act(cluster);
+        cluster.set(0, { isReady: false });
+        assert.deepEqual(await cluster.run(120), []);
+        assert.deepEqual(
+          cluster.watches.flatMap((watch) => watch.problems()),
+          [],
+        );
+      });
+
+  test('when the node with the targets dies, and has no lbd', async (t) => {
+    const cluster = await atRest(t, 3, [0, 1]);
+    cluster.set(1, { runsLbd: false, isAlive: false });
+    assert.deepEqual([await cluster.run(120), cluster.watch(0).problems()], [[], []]);
+  });
+
+  test("when the CNI's agent restarts on the node that has all pods", async (t) => {
+    const cluster = await atRest(t, 2, [0]);
+    cluster.set(0, { networkUnavailable: true });
+    assert.deepEqual(await cluster.run(30), []);
+  });
+
+  test('when routes are missing for three seconds', async (t) => {
+    const cluster = await atRest(t, 3, [1, 2]);
+    cluster.set(0, { hasRoutes: false });
+    assert.deepEqual(await cluster.run(3), []);
+    cluster.set(0, { hasRoutes: true });
+    assert.deepEqual(await cluster.run(30), []);
+  });
+
+  test('by a shared fault of which only one host has a sign', async (t) => {
+    const cluster = await atRest(t, 5, [0, 1, 2]);
+    for (const index of cluster.hosts.keys())
+      cluster.set(index, { isTunnelBroken: true, isReady: index > 0 });
+    assert.deepEqual([await cluster.run(60), new Set(cluster.states)], [[], new Set(['unknown'])]);
+  });
+});
+
+describe('a failing host reports it, but keeps', () => {
+  for (const fault of [{ hasRoutes: false }, KILLED]) {
+    test(`its VIPs if all hosts have ${JSON.stringify(fault)}`, async (t) => {
+      const cluster = await atRest(t, 3, [0, 1, 2]);
+      for (const index of cluster.hosts.keys()) cluster.set(index, fault);
+      assert.deepEqual([await cluster.run(60), cluster.states], [[], ['failing', 'failing', 'failing']]);
+    });
+
+    test(`its VIPs with ${JSON.stringify(fault)} if the other host is unknown`, async (t) => {
+      const cluster = await atRest(t, 2, [0, 1]);
+      cluster.set(1, { isEnabled: false });
+      cluster.restart(1);
+      cluster.set(0, fault);
+      assert.deepEqual([await cluster.run(60), cluster.states], [[], ['failing', 'unknown']]);
+    });
+  }
+
+  test('a layer 2 VIP whose pods are all on that host', async (t) => {
+    const cluster = await atRest(t, 3, [0]);
+    cluster.addPods([1, 2], 'other');
+    cluster.restart(0, true);
+    cluster.set(0, { hasRoutes: false });
+    assert.deepEqual([await cluster.run(30), cluster.states[0]], [[], 'failing']);
+    cluster.addPods([1]);
+    assert.deepEqual(await cluster.run(3), [0]);
+  });
+});
+
+test('healthy hosts at rest open no connections, and after a sign one to kube-system', async (t) => {
+  const cluster = await atRest(t, 3, [0, 1, 2]);
+  const before = { ...cluster.counts };
+  cluster.addPods([0, 1, 2]);
+  cluster.addPods([1], 'kube-system');
+  await cluster.run(700);
+  assert.deepEqual(cluster.counts, before);
+  cluster.accepted.length = 0;
+  cluster.set(0, { isReady: false });
+  await cluster.run(30);
+  assert.deepEqual([cluster.accepted, cluster.counts.gossipUpdates], [['kube-system'], before.gossipUpdates]);
+});
+
+test('a failing host backs off, and notices a repair without a sign', async (t) => {
+  const cluster = await atRest(t, 3, [1]);
+  cluster.set(0, { isTunnelBroken: true, isReady: false });
+  await cluster.run(100);
+  const { attempts } = cluster.counts;
+  assert.deepEqual(await cluster.run((10 * MAX_PAUSE_MS) / 1_000), [0]);
+  assert.equal(cluster.counts.attempts - attempts, 10);
+  cluster.set(0, { isTunnelBroken: false });
+  await cluster.run(MAX_PAUSE_MS / 1_000);
+  assert.deepEqual(cluster.yielding(), []);
+});
+
+test('a host that fails repeatedly waits longer each time before it gets VIPs again', async (t) => {
+  const cluster = await atRest(t, 3, [1, 2]);
+  for (const delayS of [0, 1, 2, 4].map((factor) => (factor * RECOVERY_DAMPING.firstDelay) / 1_000)) {
+    cluster.set(0, { hasRoutes: false });
+    await cluster.run(DETECTION_S);
+    cluster.set(0, { hasRoutes: true });
+    await cluster.run(0.9 * delayS);
+    assert.deepEqual([cluster.yielding(), cluster.states[0]], [[0], delayS === 0 ? 'failing' : 'unknown']);
+    await cluster.run(0.1 * delayS + 3);
+    assert.deepEqual(cluster.yielding(), []);
+  }
+});
+
+test('among 100 hosts, a failure is found as quickly, and involves only a few', async (t) => {
+  const cluster = await atRest(t, 100, [1, 2]);
+  const { gossipUpdates } = cluster.counts;
+  cluster.accepted.length = 0;
+  cluster.set(0, { hasRoutes: false });
+  assert.deepEqual(await cluster.run(DETECTION_S), [0]);
+  await cluster.run(20);
+  assert.equal(cluster.accepted.length, MAX_WITNESSES * (cluster.pods.length + 1));
+  assert.equal(cluster.counts.gossipUpdates - gossipUpdates, 2 * (MAX_WITNESSES + 1));
+});
+
+test('an invalid field of the saved state does not cost the others', () => {
+  const saved = SAVED_FORWARDING.parse({ boot: 'this', v4: { state: 'new', proxyEvidence: 'rules' }, v6: 7 });
+  assert.deepEqual(JSON.parse(JSON.stringify(saved)), {
+    boot: 'this',
+    hasProxy: false,
+    v4: { proxyEvidence: 'rules' },
+  });
+});
