@@ -360,6 +360,8 @@ export class Election {
 
   #onHeartbeat(heartbeat: Heartbeat, event: Extract<ElectionEvent, { kind: 'message' }>, now: Instant): void {
     this.#detector.receiveHeartbeat(heartbeat, event.from, event.segment, event.connectionId, now);
+    if (event.segment !== undefined && this.#ownership.heartbeatReceived(heartbeat.from, event.segment, now))
+      this.#nonDetectorDeadline = now;
     const member = this.#swim.member(heartbeat.from);
     const to = (member && addressOn(member, heartbeat.segment)) ?? event.from;
     if (member?.state !== 'alive' || member.incarnation !== heartbeat.incarnation)

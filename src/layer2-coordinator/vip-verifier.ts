@@ -125,7 +125,12 @@ export class VipVerifier {
     const isPending =
       answer === 'no' ? silentMs < intervalMs : answer !== 'yes' && unansweredMs < 2 * intervalMs;
     if (answer === 'no' && !progress.isAll) current.others ??= this.#sampleOthers(progress, current.ip, now);
-    if (shouldAnswer && isPending) return;
+    // A slow link test delays the sample too. Without its results, the owner's VIPs would be reported one by one.
+    const awaitsOthers =
+      answer === 'no' &&
+      silentMs < 2 * intervalMs &&
+      current.others?.some((ip) => reachability.of(ip).answer === 'unknown');
+    if (shouldAnswer && (isPending || awaitsOthers)) return;
     progress.current = undefined;
     if (!shouldAnswer) return;
     progress.cannotVerify = answer === 'unknown';

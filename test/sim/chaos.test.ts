@@ -17,6 +17,13 @@ test('the same holds with label selectors, labels that lag, and hosts without th
   });
 });
 
+for (const hosts of [1, 2])
+  test(`the same holds in a cluster of ${hosts}`, () => {
+    forSeeds(seeds(1_000, 40, 6), (seed) => {
+      chaos(seed, { hosts, hasSelectors: seed % 2 === 0 });
+    });
+  });
+
 test('the same seed gives the same trace of all events', () => {
   const [first, again, other] = [chaos(12), chaos(12), chaos(13)];
   assert.equal(again.trace, first.trace);

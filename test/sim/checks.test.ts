@@ -164,7 +164,7 @@ describe('a VIP with a health check', () => {
   });
 
   test('has one owner, whose check passes, after random faults of hosts, networks and API servers', () => {
-    forSeeds(seeds(1_000, 12, 2), (seed) => {
+    forSeeds(seeds(1_000, 16, 4), (seed) => {
       const random = seededRandom(seed ^ 0x12_34_567);
       const servers: ApiServer[] = [];
       const server = (index: number): ApiServer => {
@@ -178,7 +178,7 @@ describe('a VIP with a health check', () => {
         const well = anyOf(servers, random);
         for (const each of servers) each.set(each === well || random() < 0.5 ? 'good' : 'failing');
       };
-      const hosts = seed % 20 === 0 ? 30 : undefined;
+      const hosts = { 0: 30, 3: 1, 4: 2, 13: 1, 14: 2 }[seed % 20];
       chaos(seed, { check: { timeoutMs: TIMEOUT_MS, server }, disturb, calm, ...(hosts && { hosts }) });
     });
   });

@@ -20,6 +20,7 @@ import {
 /** Planned moves (make before break): drain, endpoints that move under externalTrafficPolicy Local, rebalance. */
 describe('a planned move', () => {
   for (const { hosts, addresses, loss, runs } of [
+    { hosts: 2, addresses: 6, loss: 0.05, runs: seeds(200, 10) },
     { hosts: 3, addresses: 1_010, loss: 0, runs: seeds(50, 2, 1) },
     { hosts: 10, addresses: 30, loss: 0, runs: seeds(200, 10) },
     { hosts: 10, addresses: 30, loss: 0.05, runs: seeds(200, 10) },

@@ -56,6 +56,8 @@ const FAULTS: Readonly<Record<string, Fault>> = {
   'loss of all frames to the host': port({ hears: false }, 4_000),
   'loss of all frames from the host': port({ speaks: false }, 4_000),
   'a cut between two hosts': ({ world, host, peer }) => {
+    // Without a third host this is a partition, with an owner on each side.
+    if (world.hosts.length === 2) world.invariants.doubleLimit = () => 12_000;
     for (const isCut of [true, false]) {
       world.lan.setCut(host.port, peer.port, isCut);
       world.lan.setCut(peer.port, host.port, isCut);
@@ -89,17 +91,31 @@ const FAULTS: Readonly<Record<string, Fault>> = {
   },
 };
 
-type Case = { readonly topology: string; readonly fault: string; readonly role: (typeof ROLES)[number] };
+type Case = {
+  readonly hosts?: number;
+  readonly topology: string;
+  readonly fault: string;
+  readonly role: (typeof ROLES)[number];
+};
 
-function run({ topology, fault, role }: Case, seed: number, hasReactions: boolean) {
+function run({ hosts = 3, topology, fault, role }: Case, seed: number, hasReactions: boolean) {
   const { pods, ...network } = TOPOLOGIES[topology] ?? assert.fail();
-  const options = { seed, hosts: 3, addresses: 1, gateway: true };
-  const host = { reference: true, skipsVerification: () => !hasReactions };
+  const options = { seed, hosts, addresses: 1, gateway: true };
+  // Of two hosts, an owner with a bad port keeps its VIPs and may stay alive in gossip. Verification is then the only failover, and resets
+  // connections as any failover does (docs/internals/failures.md, "Two hosts"). So only the other reactions are compared.
+  const staysAlive =
+    fault === 'loss of all frames to the host' ||
+    (topology === 'two VIP networks' && ['an outage of 10 s', 'a failed switch port'].includes(fault));
+  // To the standby, a cut looks the same.
+  const isCut = topology === 'two VIP networks' && fault === 'a cut between two hosts';
+  const needsVerification = hosts === 2 && (isCut || (role === 'owner' && staysAlive));
+  const host = { reference: true, skipsVerification: () => !hasReactions && !needsVerification };
   const { world, ips, first } = clusterAtRest({ ...options, ...network, host });
   const owner = ownerOf(world, first);
   const { heir } = (owner.process && ownerStatus(owner.process.election, first, owner.clock())) ?? {};
-  const standby = world.hosts.find(({ name }) => name === heir) ?? assert.fail();
-  const other = world.hosts.find((each) => each !== owner && each !== standby) ?? assert.fail();
+  const standby = world.hosts.find(({ name }) => name === heir) ?? owner;
+  const other = world.hosts.find((each) => each !== owner && each !== standby) ?? owner;
+  assert.equal(new Set([owner, standby, other]).size, hosts);
   const traffic = new Traffic(world, ips, pods, hasReactions);
   world.run(2_500);
   const target = { owner, standby, other }[role];
@@ -128,15 +144,21 @@ function assertNoHarm(on: Losses & { readonly podOfTarget: string }, off: Losses
 
 for (const [index, fault] of Object.keys(FAULTS).entries())
   test(`${fault} costs clients no more with the optional reactions than without them`, () => {
-    const all = Object.keys(TOPOLOGIES).flatMap((topology) =>
-      ROLES.map((role) => ({ topology, fault, role })),
-    );
-    for (const each of byLevel(all, all, all.slice((index * 4) % all.length).slice(0, 1)))
+    const cases = [1, 2, 3].flatMap((hosts) => {
+      const all = Object.keys(TOPOLOGIES).flatMap((topology) =>
+        ROLES.slice(0, hosts).map((role) => ({ hosts, topology, fault, role })),
+      );
+      return byLevel(all, all, all.slice((index * 13) % all.length).slice(0, 1));
+    });
+    for (const each of cases)
       forSeeds(seeds(30, 1), (seed) => {
         try {
           assertNoHarm(run(each, seed, true), run(each, seed, false));
         } catch (cause) {
-          throw new Error(`${each.topology}, ${each.role}: ${(cause as Error).message}`, { cause });
+          throw new Error(
+            `${each.hosts} hosts, ${each.topology}, ${each.role}: ${(cause as Error).message}`,
+            { cause },
+          );
         }
       });
   });

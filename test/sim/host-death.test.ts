@@ -22,13 +22,21 @@ const MANY_HOSTS = byLevel(100, 100, 30);
 /** Scenarios 2 and 3: an owner dies, and another host soon replaces it. */
 describe('an owner dies', () => {
   for (const { hosts, runs } of [
+    { hosts: 2, runs: seeds(1_000, 100, 20) },
     { hosts: 3, runs: seeds(1_000, 100, 20) },
     { hosts: 10, runs: seeds(1_000, 50, 5) },
   ]) {
     test(`with its host, of ${hosts}: its addresses are answered again in time`, (t) => {
       const gaps: number[] = [];
       forSeeds(runs, (seed) => {
-        const cluster = clusterAtRest({ seed, hosts, addresses: hosts });
+        const gateway = hosts === 2;
+        const cluster = clusterAtRest({
+          seed,
+          hosts,
+          addresses: hosts,
+          gateway,
+          host: { reference: gateway },
+        });
         const { world, ips } = cluster;
         const owner = ownerOf(world, cluster.first);
         const owned = ownedBy(cluster, owner);

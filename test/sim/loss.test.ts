@@ -5,6 +5,7 @@ import { byLevel, clusterAtRest, longest, mostMoves, ownerOf } from './support/s
 /** Scenario 4: packet loss causes no change. */
 describe('5 % loss', () => {
   for (const { hosts, minutes } of [
+    { hosts: 2, minutes: byLevel(60, 60, 5) },
     { hosts: 10, minutes: byLevel(60, 60, 5) },
     { hosts: byLevel(100, 100, 30), minutes: byLevel(60, 6, 1) },
     ...byLevel([{ hosts: 1_000, minutes: 5 }], [], []),

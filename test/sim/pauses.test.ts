@@ -34,7 +34,8 @@ describe('a pause of an owner', () => {
       const settled: number[] = [];
       let checks = 0;
       forSeeds(seeds(500, 20), (seed) => {
-        const cluster = clusterAtRest({ seed, hosts: 10, addresses: 10 });
+        const size = seed % 2 === 0 ? { hosts: 2, gateway: true, host: { reference: true } } : { hosts: 10 };
+        const cluster = clusterAtRest({ seed, ...size, addresses: 10 });
         const { world, ips } = cluster;
         world.invariants.limits = { ...world.invariants.limits, doubleMs: LET_GO_MS };
         const owner = ownerOf(world, cluster.first);

@@ -103,9 +103,9 @@ function compare(each: Case): void {
     faults.every(({ link }) => link === 'data') ||
     faults.some(({ link, kind }) => link === 'data' && kind.startsWith('switch'));
   const isWorse = (index: number, ...runs: readonly (typeof ordinary)[]): boolean => {
-    // After a short outage, and with two hosts, a subnet waits less for the owner's port. Its move then resets connections.
+    // After a short outage, a subnet with three hosts waits less for the owner's port. Its move then resets connections.
     const hasSparedMove =
-      sharesOutage && runs.some((other) => (other.moves[index] ?? 0) > (moves[index] ?? 0));
+      each.hosts > 2 && sharesOutage && runs.some((other) => (other.moves[index] ?? 0) > (moves[index] ?? 0));
     const allowed = [
       hasSparedMove ? MAX_RETURN_STAGGER_MS : 0,
       ...faults.map(allowanceMs),
@@ -128,7 +128,7 @@ function compare(each: Case): void {
     );
 }
 
-for (const hosts of [2, 3])
+for (const hosts of [1, 2, 3])
   for (const policy of ['Cluster', 'Local'] as const)
     test(`a VIP network loses no more than a subnet, with ${hosts} hosts and the policy ${policy}`, () => {
       forSeeds(seeds(1_000, 150, 6), (seed) => {

@@ -331,7 +331,9 @@ export class FailureDetector {
   /** When this host last proved that its packets reach other machines in the subnet; undefined if it is alone there. */
   replyEvidence(segment: SegmentKey): ReplyEvidence | undefined {
     const until = this.#detectors.get(segment)?.repliedUntil;
-    return until === undefined ? undefined : { until, isExpected: this.#releasesVips };
+    // A host that receives packets but no replies may be unable to send, however small its cluster is.
+    const isExpected = this.#releasesVips || !this.isIsolated(segment);
+    return until === undefined ? undefined : { until, isExpected };
   }
 
   /** Whether this host receives packets in the subnet, and is not waiting for a peer to confirm which VIPs it owns. */

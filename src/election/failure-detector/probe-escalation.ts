@@ -143,13 +143,17 @@ export class ProbeEscalation {
 
   /** Probes the gateways, a random member, and a member that seems dead. Runs at each heartbeat interval while this host is isolated. */
   probeWhileIsolated(sessions: readonly NeighbourSession[], now: Instant): void {
-    if (now >= this.#nextGatewayProbeAt) {
-      this.#nextGatewayProbeAt = after(now, ISOLATED_GATEWAY_PROBE_MS);
-      this.#probeGateways();
-    }
+    this.probeGatewaysIfDue(now);
     this.probeRandomMembers(1, sessions, now);
     const lostMember = this.#lostMembers[Math.floor(this.#random() * this.#lostMembers.length)];
     if (lostMember !== undefined) this.#requestHeartbeat(lostMember, now);
+  }
+
+  /** Probes the gateways at a rate that is safe for a fault of any length. */
+  probeGatewaysIfDue(now: Instant): void {
+    if (now < this.#nextGatewayProbeAt) return;
+    this.#nextGatewayProbeAt = after(now, ISOLATED_GATEWAY_PROBE_MS);
+    this.#probeGateways();
   }
 
   /** Requests an immediate heartbeat from each member that seems to have died or become isolated. */

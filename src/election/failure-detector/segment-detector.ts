@@ -156,13 +156,8 @@ export class SegmentDetector {
   receiveHeartbeat(beat: Heartbeat, from: Endpoint, connectionId: number | undefined, now: Instant): void {
     const session = this.#sessionOf(beat.from);
     const isLate = connectionId !== undefined && session?.isHeartbeatDelayed(beat.ackSeq, now) === true;
+    this.#segmentHealth.recordHeartbeat(beat, session?.sentSeq, connectionId !== undefined, now);
     if (!isLate) this.#onPacket(true, now);
-    this.#segmentHealth.twoWayCheck.acknowledged(
-      beat.ackSeq,
-      this.#heartbeatSender.seq,
-      session?.sentSeq,
-      now,
-    );
     if (session === undefined) return this.#onNonNeighbourHeartbeat(beat, from, connectionId, now);
     if (!isLate) session.recordPacket(now);
     const gapMs = session.takeLongestGap();
@@ -423,6 +418,11 @@ export class SegmentDetector {
     if (unansweredMs < maxUnackedMs / 2) return;
     // Our heartbeats get no acks. The neighbours may be gone, or may have declared this host failed, so probe another member too.
     this.#probeEscalation.probeRandomMembers(1, this.#sessions, now);
+    if (this.#segmentHealth.isPeerIsolated) {
+      // That explains the missing acks. As when the peer is down, only a host that releases its VIPs needs a reply from a gateway.
+      if (!this.#context.releasesVips()) return;
+      this.#probeEscalation.probeGatewaysIfDue(now);
+    }
     if (unansweredMs >= maxUnackedMs && this.isConfirmed) this.#segmentHealth.startConfirmation(0, now);
   }
 

@@ -29,11 +29,13 @@ export class SegmentHealth {
   readonly #confirmation: ClaimConfirmation;
   readonly #options: SegmentHealthOptions;
   readonly #timing: DetectorTiming;
-  /** When a peer last sent a packet, moved forward by this host's own stalls. Used to conclude that no peer is left. */
+  /** When a peer that can receive last sent a packet, moved forward by this host's own stalls. Used to conclude that none is left. */
   #peersSilentSince: Instant;
   /** Whether a gateway has sent a packet since the last packet from a peer. */
   #hasSeenGateway = false;
   #wasOnlyStalled = false;
+  /** Whether the last heartbeat came from a peer that receives nothing. Such a peer can neither confirm our claims nor take over. */
+  #isPeerIsolated = false;
 
   constructor(options: SegmentHealthOptions, now: Instant) {
     this.#options = options;
@@ -64,16 +66,29 @@ export class SegmentHealth {
     return this.#wasOnlyStalled;
   }
 
+  get isPeerIsolated(): boolean {
+    return this.#isPeerIsolated;
+  }
+
   /** Until when this host's packets are known to have reached other machines; undefined if the subnet never had peers. */
   get repliedUntil(): Instant | undefined {
     return this.isolation.hadPeers ? this.twoWayCheck.repliedUntil : undefined;
   }
 
+  /** Call first for each heartbeat. `sentToPeerSeq` is our last heartbeat to its sender, if that is a neighbour. */
+  recordHeartbeat(beat: Heartbeat, sentToPeerSeq: number | undefined, isTcp: boolean, now: Instant): void {
+    const { heartbeatSender, releasesVips } = this.#options;
+    this.twoWayCheck.acknowledged(beat.ackSeq, heartbeatSender.seq, sentToPeerSeq, now);
+    if (isTcp) return;
+    // Hosts that keep their VIPs never set `isolated`. But while isolated, they request a reply with every UDP heartbeat.
+    this.#isPeerIsolated = this.twoWayCheck.isAwaitingAck && (releasesVips() ? beat.isolated : beat.urgent);
+  }
+
   /** Records a packet from a peer or gateway. If the packet ends an isolation, returns the isolation's length in ms. */
   recordPacket(isPeer: boolean, now: Instant): number | undefined {
     // Time the peers' silence from their last packet, so that this host stops waiting for a peer that dies before confirming our VIPs.
-    if (isPeer) this.#resetPeerSilence(now);
-    else this.#hasSeenGateway = true;
+    if (!isPeer) this.#hasSeenGateway = true;
+    else if (!this.#isPeerIsolated) this.#resetPeerSilence(now);
     const isFirstPacket = this.state === 'unheard';
     const silentMs = this.isolation.recordPacket(isPeer, now);
     if (isFirstPacket) {

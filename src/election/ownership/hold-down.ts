@@ -5,7 +5,7 @@
  * - After a stall, until a peer has confirmed this host's claims.
  */
 
-import { after, earliest, type Instant, NEVER, skipStall } from '../../lib/time.ts';
+import { after, earliest, type Instant, latest, NEVER, skipStall } from '../../lib/time.ts';
 import { detectionMs } from '../failure-detector/detector-timing.ts';
 import type { StaleReason } from '../failure-detector/detector-types.ts';
 import type { ElectionSettings } from '../settings.ts';
@@ -13,6 +13,8 @@ import type { MemberName, SegmentKey } from '../types.ts';
 
 /** After an isolation, the longest that this host waits for the other members to return before it acquires their VIPs. */
 const MAX_RECONNECT_HOLD_DOWN_MS = 10_000;
+/** One of two hosts does not wait after a shorter isolation. Its gateway may just have been slow to answer when the peer died. */
+const MIN_SHARED_OUTAGE_MS = 800;
 const MAX_SEGMENT_STATES = 64;
 
 /** A subnet in which this host may not acquire VIPs yet: it waits for other hosts, or for a peer to confirm its claims. */
@@ -28,6 +30,10 @@ type SegmentHoldDown = {
   staleSince: Instant;
   /** Members that were alive when this host became isolated, and have not returned yet. */
   readonly awaitedMembers: Set<MemberName>;
+  /** The members to await once the present isolation ends, if this host keeps its VIPs during it. */
+  readonly missedMembers: Set<MemberName>;
+  /** This host kept its VIPs while isolated and awaits a single member, whose first heartbeat ends the wait. */
+  awaitsOnlyPeer: boolean;
 };
 
 export class HoldDown {
@@ -158,6 +164,13 @@ export class HoldDown {
     if (now >= segment.endsAt) this.#forgetIfIdle(key, segment);
   }
 
+  /** Like `isolated()`, for a host that keeps its VIPs. It can still acquire some, so a running hold-down goes on. */
+  isolatedKeepingVips(key: SegmentKey, liveMembers: Iterable<MemberName>): void {
+    if (this.#holdDowns.size >= MAX_SEGMENT_STATES && !this.#holdDowns.has(key)) return;
+    const segment = this.#holdDownOf(key);
+    for (const name of [...segment.awaitedMembers, ...liveMembers]) segment.missedMembers.add(name);
+  }
+
   /** Starts the wait before acquiring VIPs, when an isolation of `afterMs` ends in the subnet. Never shortens a running wait. */
   reconnected(
     key: SegmentKey,
@@ -167,6 +180,7 @@ export class HoldDown {
   ): void {
     const segment = this.#holdDownOf(key);
     const { returnSettleMs } = this.#settings;
+    segment.awaitsOnlyPeer = false;
     for (const name of segment.awaitedMembers) if (!isUnreachable(name)) segment.awaitedMembers.delete(name);
     // After a brief outage, wait only as long as it lasted. It was too short for a host to be declared failed or a switch to restart.
     const isBrief = afterMs < Math.min(detectionMs(this.#settings), returnSettleMs);
@@ -178,10 +192,45 @@ export class HoldDown {
     segment.isNew = false;
   }
 
+  /**
+   * Like `reconnected()`, for a host that kept its VIPs. With a single peer, it waits only until that peer is back. Without a gateway,
+   * each stall or restart of the peer isolates this host, and must not delay its VIPs.
+   */
+  reconnectedKeepingVips(
+    key: SegmentKey,
+    isUnreachable: (name: MemberName) => boolean,
+    afterMs: number,
+    now: Instant,
+  ): void {
+    const segment = this.#holdDownOf(key);
+    for (const name of segment.missedMembers) segment.awaitedMembers.add(name);
+    segment.missedMembers.clear();
+    const { size } = segment.awaitedMembers;
+    if (size > 1) return this.reconnected(key, isUnreachable, afterMs, now);
+    if (size === 1 && afterMs >= Math.max(MIN_SHARED_OUTAGE_MS, 2 * detectionMs(this.#settings)))
+      segment.latestEndsAt = after(now, Math.max(MAX_RECONNECT_HOLD_DOWN_MS, this.#settings.returnSettleMs));
+    if (now >= segment.latestEndsAt) segment.awaitedMembers.clear();
+    segment.awaitsOnlyPeer = true;
+    segment.isOver = false;
+  }
+
+  /** Whether a heartbeat of this member would end the wait in the subnet. */
+  awaitsHeartbeat(name: MemberName, key: SegmentKey): boolean {
+    const segment = this.#holdDowns.get(key);
+    return segment?.awaitsOnlyPeer === true && segment.awaitedMembers.has(name);
+  }
+
+  /** Call when the heartbeat of `awaitsHeartbeat()` has arrived. The hold-down ends `waitMs` later. */
+  onlyPeerReturned(key: SegmentKey, waitMs: number, now: Instant): void {
+    const segment = this.#holdDownOf(key);
+    segment.awaitedMembers.clear();
+    segment.endsAt = segment.latestEndsAt = latest(segment.endsAt, after(now, waitMs));
+  }
+
   /** Extends the wait before acquiring VIPs in a returning member's subnets, so that the member can restore its own VIPs first. */
   memberReturned(name: MemberName, isMemberIn: (key: SegmentKey) => boolean, now: Instant): void {
     for (const [key, segment] of this.#holdDowns) {
-      if (!isMemberIn(key)) continue;
+      if (segment.awaitsOnlyPeer || !isMemberIn(key)) continue;
       segment.awaitedMembers.delete(name);
       if (segment.isOver || !this.#isStartupOver) continue;
       const postponedAt = earliest(segment.latestEndsAt, after(now, this.#settings.returnSettleMs));
@@ -230,13 +279,16 @@ export class HoldDown {
       staleReason: undefined,
       staleSince: at,
       awaitedMembers,
+      missedMembers: new Set<MemberName>(),
+      awaitsOnlyPeer: false,
     };
     this.#holdDowns.set(key, segment);
     return segment;
   }
 
-  #forgetIfIdle(key: SegmentKey, { isOver, staleReason, awaitedMembers }: SegmentHoldDown): void {
-    if (isOver && staleReason === undefined && awaitedMembers.size === 0) this.#holdDowns.delete(key);
+  #forgetIfIdle(key: SegmentKey, segment: SegmentHoldDown): void {
+    if (isUnrestricted(segment) && segment.awaitedMembers.size + segment.missedMembers.size === 0)
+      this.#holdDowns.delete(key);
   }
 }
 

@@ -89,6 +89,11 @@ export class OwnerHealth {
     return member !== undefined && !isGone && connectedKeysOf(member.meta).includes(key);
   }
 
+  /** Records a return that gossip does not show, because the member stayed alive on another network. */
+  recordReturn(name: MemberName, now: Instant): void {
+    this.#healthByMember.set(name, { ...this.of(name), returnedAt: now });
+  }
+
   update(name: MemberName, now: Instant): HealthChange {
     const previous = this.of(name);
     const member = this.#members().get(name);

@@ -11,7 +11,8 @@ const RAN_WITHIN_MS = 1_000;
 /**
  * Safety rule 12: if some host could serve a VIP, some host does. From now on, throws when a client gets no answer for `limitMs`
  * although the same host could serve it all that time. A host could if it is eligible and knows that, runs, reaches the client, and exchanges gossip with
- * another such host. The last condition leaves out the exceptions of docs/internals/failures.md.
+ * another such host. The last condition leaves out the exceptions of docs/internals/failures.md. It does not apply to a single
+ * host, nor to the owner among two.
  */
 export function forbidOrphans(world: World, limitMs: number): void {
   const { lan } = world;
@@ -27,6 +28,9 @@ export function forbidOrphans(world: World, limitMs: number): void {
     lan.passes(client.port, host.port);
   const areTalking = (one: SimHost, other: SimHost): boolean =>
     one !== other && lan.carriesGossip(one.port, other.port) && lan.carriesGossip(other.port, one.port);
+  const needsNoPeer = ({ process, name }: SimHost, ip: Ip): boolean =>
+    world.hosts.length === 1 ||
+    (world.hosts.length === 2 && process?.election.ownership.claims().get(ip)?.owner === name);
   const isEligible = (host: SimHost, ip: Ip): boolean =>
     [world.plan(), host.plan].every(
       ({ electionInput }) => electionInput.addresses.get(ip)?.nodes?.has(host.name) ?? true,
@@ -47,7 +51,8 @@ export function forbidOrphans(world: World, limitMs: number): void {
         if (client.judge.record(ip).answering.size > 0) continue;
         const usable = world.hosts.filter((host) => isUsable(host, client));
         const able = usable.filter(
-          (host) => isEligible(host, ip) && usable.some((one) => areTalking(host, one)),
+          (host) =>
+            isEligible(host, ip) && (needsNoPeer(host, ip) || usable.some((one) => areTalking(host, one))),
         );
         const since = new Map(able.map((host) => [host, before?.get(host) ?? world.now]));
         orphans.set(key, since);

@@ -129,6 +129,7 @@ export class Traffic {
     if (owner === undefined) return 1;
     const ready = this.#world.hosts.filter((host) => this.#isReady(host));
     const pods = ready.filter((pod) => this.#reactions.get(owner)?.sweepOf(pod) === undefined);
+    if (pods.length === 0) return 1;
     return pods.filter((pod) => !this.#reaches(owner, pod, this.#podLink)).length / pods.length;
   }
 
