@@ -11,7 +11,7 @@ const ADDRESSES = 30;
 /** A cluster whose hosts all own VIPs, and then gossip these facts. */
 function clusterWith(seed: number, facts: readonly OwnFacts[]) {
   let current: readonly OwnFacts[] = [];
-  const host = { forwardingFacts: (index: number) => current[index] ?? {}, usesCodec: true };
+  const host = { forwardingFacts: (index: number) => current[index] ?? {}, usesCodec: true, reference: true };
   const cluster = clusterAtRest({ seed, hosts: facts.length, addresses: ADDRESSES, gateway: true, host });
   const { world } = cluster;
   const gossip = (next: readonly OwnFacts[]) => {
