@@ -77,7 +77,18 @@ export class Election {
     const incarnation = restored?.incarnation ?? 1;
     const lastSeenAt = (member: MemberName) => this.#detector.lastSeen(member)?.lastSeenAt;
     const { isForwardedTo } = options;
-    this.#swim = new Swim({ name, meta, incarnation, settings, random, out, now, lastSeenAt, isForwardedTo });
+    this.#swim = new Swim({
+      name,
+      meta,
+      incarnation,
+      savedMembers: restored?.members,
+      settings,
+      random,
+      out,
+      now,
+      lastSeenAt,
+      isForwardedTo,
+    });
     this.#ownership = new Ownership({
       name,
       settings,
@@ -129,6 +140,7 @@ export class Election {
     // Check for a stall of this process before handling the event, because our VIPs may have failed over during the stall.
     const stallMs = this.#detector.detectStall(now);
     if (stallMs > 0) this.#onStall(stallMs, now);
+    this.#swim.restoreMembers(now);
     this.#handleEvent(event, now);
     // Fast path: heartbeats and pulse packets are 1,000 times more frequent than other events, and most only update a timestamp.
     const isLiveness =
@@ -228,9 +240,10 @@ export class Election {
     return this.#olderMembers.lowestCapability;
   }
 
-  /** The state to save in the state directory. `claims` is evaluated lazily. */
+  /** The state to save in the state directory. `members` and `claims` are evaluated lazily. */
   persistentState(): PersistentState {
     const claims = this.#ownership.claims();
+    const swim = this.#swim;
     const peers: Endpoint[] = [];
     for (const member of this.#swim.members().values()) {
       if (member.name === this.#name || member.state === 'left') continue;
@@ -241,6 +254,9 @@ export class Election {
       incarnation: this.#swim.incarnation,
       memberCount: this.memberCount,
       peers,
+      get members() {
+        return swim.membersToSave();
+      },
       get claims() {
         return claims.list();
       },
