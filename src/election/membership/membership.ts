@@ -4,6 +4,7 @@ import type { Random } from '../../lib/prng.ts';
 import { after, type Instant } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
 import type { ElectionOptions } from '../election-types.ts';
+import { livenessOf } from '../member-segments.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Endpoint, Member, MemberFailure, MemberMeta, MemberName } from '../types.ts';
 import { hasSameEncoding } from '../wire/codec-meta.ts';
@@ -186,10 +187,23 @@ export class Membership {
     this.#applyDeadOrLeft(current, update, true, now);
   }
 
-  /** Withdraws a suspicion that only this host raised: marks the member alive again, without gossip. */
+  /** Compares what a suspect says about itself with this host's record of it. */
+  checkSuspect(name: MemberName, incarnation: number, meta?: MemberMeta): void {
+    const [current, suspicion] = [this.table.get(name), this.suspicions.get(name)];
+    if (current === undefined || suspicion === undefined) return;
+    suspicion.isRecordOutdated ||=
+      incarnation !== current.incarnation || !hasSameEncoding(meta ?? current.meta, current.meta);
+  }
+
+  /**
+   * Withdraws a suspicion that only this host raised: marks the member alive again, without gossip. A new process must refute the
+   * suspicion instead, because only the refutation carries its metadata, such as that its host has booted.
+   */
   retractSuspicion(name: MemberName, now: Instant): void {
     const current = this.table.get(name);
-    if (current?.state !== 'suspect') return;
+    const suspicion = this.suspicions.get(name);
+    if (current?.state !== 'suspect' || suspicion?.isOnlyAccuser(this.#name) !== true) return;
+    if (suspicion.isRecordOutdated || livenessOf(current, this.table.failure(name)) === 'ended') return;
     this.suspicions.delete(name);
     this.table.clearFailure(name);
     this.queue.dropMember(name);

@@ -22,6 +22,8 @@ export class Suspicion {
   /** How many pings the suspect got shortly before the timeout. They all use the sequence number `pingSeq`. */
   pingCount = 0;
   pingSeq: number | undefined;
+  /** The suspect has shown another incarnation or other metadata than this host has recorded, as after a reboot. */
+  isRecordOutdated = false;
 
   /** `possibleConfirmers`: how many members, besides the suspect and this host, could confirm the suspicion. */
   constructor(options: {

@@ -187,6 +187,8 @@ export class Swim {
   merge(members: readonly MemberUpdate[], now: Instant, from?: MemberName): void {
     this.#piggybackSender.recordPacket(now);
     if (from !== undefined) {
+      const sender = members.find(({ name }) => name === from);
+      if (sender !== undefined) this.#membership.checkSuspect(from, sender.incarnation, sender.meta);
       this.#prober.reached(from);
       this.recordProofOfLife(from, now);
     }
@@ -225,9 +227,7 @@ export class Swim {
     if (member === undefined || member.state === 'alive' || name === this.#name) return;
     // Always notify the member of the suspicion. It may have spread to other hosts, and only the member can refute it there.
     this.#piggybackSender.notifyNow(name, now);
-    if (this.#membership.suspicions.get(name)?.isOnlyAccuser(this.#name) === true) {
-      this.#membership.retractSuspicion(name, now);
-    }
+    this.#membership.retractSuspicion(name, now);
     this.#startTimers(now);
   }
 
@@ -236,6 +236,7 @@ export class Swim {
     this.#piggybackSender.recordPacket(now);
     const member = this.#membership.table.get(name);
     if (name === this.#name || (member?.incarnation === incarnation && member.state === 'alive')) return;
+    this.#membership.checkSuspect(name, incarnation);
     if (member === undefined) {
       if (from !== undefined) this.#pushPull.request(from, now);
     } else if (incarnation > member.incarnation) {

@@ -70,8 +70,7 @@ export const FAULTS = {
   'api-lost': { start: (lab) => lab.blockApiServer() },
   'pod-routes-lost': { start: (lab) => lab.deletePodRoutes(), reactionMs: 15_000 },
   'node-deleted': { start: (lab) => lab.deleteNode(), reactionMs: 30_000 },
-  // With the default timers, as in a real reboot, gossip declares the host dead but Kubernetes does not notice.
-  reboot: { start: (lab) => lab.stopLbd().then(() => lab.powerOff()), durationMs: 7_000 },
+  reboot: { start: (lab) => lab.stopLbd().then(() => lab.powerOff()), durationMs: 3_000 },
   'power-loss': { start: (lab) => lab.powerOff() },
 } as const satisfies Record<string, Fault>;
 

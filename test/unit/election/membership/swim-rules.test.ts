@@ -510,6 +510,24 @@ test('vouch() retracts a suspicion that only this host raised, and notifies the 
   );
 });
 
+const BOOTED = { ...alive(1), meta: metaAt(endpoint(1), { isBooting: true }) };
+
+for (const [sign, why, show] of [
+  ['its lbd announced a restart', 'restarting', () => undefined],
+  ['its lbd crashed', 'process-gone', () => undefined],
+  ['its state has other metadata', 'silent', (swim: Swim) => swim.merge([BOOTED], T0, name(1))],
+  ['its heartbeat has another incarnation', 'silent', (swim: Swim) => swim.checkIncarnation(name(1), 2, T0)],
+] as const)
+  test(`a suspect is alive again only with its new metadata if ${sign}`, () => {
+    const bench = new Bench(2);
+    bench.swim.applyFailureReport(name(1), 1, { why, lastSeenAt: T0, lifetimeEndsAt: NEVER }, SELF, T0);
+    show(bench.swim);
+    bench.swim.recordProofOfLife(name(1), T0);
+    assert.equal(bench.swim.failure(name(1))?.why, why);
+    bench.hear(1, { ...BOOTED, incarnation: 2 });
+    assert.deepEqual([bench.stateOf(1), bench.swim.member(name(1))?.meta.isBooting], ['alive', true]);
+  });
+
 test('vouch() notifies a suspect at once, even shortly after the last notification, which it may have missed', () => {
   const bench = new Bench(3);
   const silence = { why: 'silent', lastSeenAt: T0, lifetimeEndsAt: NEVER } as const;
