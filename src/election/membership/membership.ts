@@ -257,7 +257,7 @@ export class Membership {
     const { name, incarnation } = update;
     const meta = update.meta ?? current.meta;
     if (isLive(current.state) && !sameEndpoint(meta.endpoint, current.meta.endpoint)) {
-      const endpoints = this.#conflicts.recordEndpointChange(name, current.meta.endpoint, meta.endpoint, now);
+      const endpoints = this.#conflicts.recordEndpointChange(name, current.meta, meta, now);
       if (endpoints !== undefined) this.#reportConflict(name, endpoints);
     }
     this.suspicions.delete(name);

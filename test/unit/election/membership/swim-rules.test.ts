@@ -8,6 +8,7 @@ import { PROFILES } from '../../../../src/election/settings.ts';
 import type { Endpoint, MemberName } from '../../../../src/election/types.ts';
 import type { Gossip, MemberUpdate, Message, Update } from '../../../../src/election/wire/message.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import type { Mac } from '../../../../src/lib/mac.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';
 import { metaAt } from '../swim-network.ts';
@@ -673,3 +674,26 @@ test('takeChanged() names each changed member once', () => {
   assert.deepEqual(bench.swim.takeChanged(), [name(1)]);
   assert.deepEqual(bench.swim.takeChanged(), []);
 });
+
+for (const [change, macs, conflictCount] of [
+  ['another IP of the same NIC', ['02:00:00:00:00:01'], 0],
+  ['an IP of its second NIC', ['02:00:00:00:00:02'], 0],
+  ['an IP outside its subnets, which are all lost', [], 0],
+  ['another machine', ['02:00:00:00:00:03'], 1],
+] as const)
+  test(`an endpoint that changes to ${change} and back is ${conflictCount === 0 ? 'not ' : ''}a name conflict`, () => {
+    const subnet = { network: '10.1.0.0' as Ip, length: 16 };
+    const nic = (number: number, mac: string) => ({ subnet, ip: endpoint(number).ip, mac: mac as Mac });
+    const usual = metaAt(endpoint(1), {
+      segments: [nic(1, '02:00:00:00:00:01')],
+      others: [nic(8, '02:00:00:00:00:02')],
+    });
+    const changed = metaAt(endpoint(9), { segments: macs.map((mac) => nic(9, mac)) });
+    const bench = new Bench(2);
+    for (const [index, meta] of [usual, changed, usual].entries())
+      bench.hear(2, { ...alive(1, 2 + index), meta });
+    const conflicts = bench.out.filter(
+      (each) => each.kind === 'report' && each.report.kind === 'name-conflict',
+    );
+    assert.equal(conflicts.length, conflictCount);
+  });
