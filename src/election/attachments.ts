@@ -58,6 +58,11 @@ export function isUsableLink({ state }: Pick<NetworkLink, 'state'>): boolean {
   return state !== 'down' && state !== 'unreachable';
 }
 
+/** The VIP networks on which the member serves only those VIPs that no other host can take. */
+export function unreachableNetworksOf({ networks = [] }: Meta): readonly NetworkId[] {
+  return networks.flatMap(({ id, state }) => (state === 'unreachable' ? id : []));
+}
+
 /** The MACs of the member's NICs for VIPs. */
 export function macsOf({ segments, networks = [] }: Meta): readonly Mac[] {
   return [...segments, ...networks].map(({ mac }) => mac);

@@ -23,7 +23,7 @@ export type NetworkId = number & { readonly __brand: 'NetworkId' };
 
 /**
  * What a member reaches on a VIP network (`layer2-coordinator/network-check.ts`): the `gateway`, only other `members`, or nothing (`silent`). It
- * serves no VIP there if its NIC is `down`, or if the network is `unreachable`: another member reaches more.
+ * serves no VIP there if its NIC is `down`, and ranks last if the network is `unreachable`: another member reaches more.
  */
 export type NetworkState = (typeof NETWORK_STATES)[number];
 /** A state's index is its code on the wire, so only append. */

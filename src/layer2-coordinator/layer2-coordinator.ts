@@ -364,6 +364,9 @@ export class Layer2Coordinator {
     const { frames, hasChanged } = electionState.networkCheck.advance(readSince, this.#now);
     this.#frames.push(...frames, ...this.reachability.advance(readSince, this.#now));
     if (hasChanged) this.#advertiseMeta(electionState);
+    // The router has missed the announcements of VIPs that this host got as a last resort.
+    for (const ifIndex of electionState.networkCheck.takeRecoveredNics())
+      this.#stepLayer2({ kind: 'link-bounced', ifIndex });
     this.#advanceAdoption(electionState, readSince);
   }
 

@@ -3,7 +3,7 @@
  * members, and gossips the best that answers: `gateway`, then `members`, then `silent`.
  *
  * Silence alone proves nothing: the gateway may be down, or a switch may filter the probes (safety rule 15). So a host is
- * `unreachable`, and leaves the network's VIPs to others, only while another live member reports a better state. A host with VIPs
+ * `unreachable`, and ranks last for the network's VIPs, only while another live member reports a better state. A host with VIPs
  * there waits first. If the whole network has failed, the other members notice that meanwhile, and no VIP moves.
  */
 
@@ -75,6 +75,7 @@ export class NetworkCheck {
   /** One prober for each NIC, because VLANs share link-local addresses. */
   readonly #probers = new Map<IfIndex, Reachability>();
   readonly #replyBudget = new TokenBucket(MAX_REPLIES_PER_S, MAX_REPLIES_PER_S);
+  readonly #recoveredNics: IfIndex[] = [];
   #evaluatedAt = instant(0);
   #evaluateAt: Instant = NEVER;
   /** The version of the member list from which the entries' `peers` were taken. */
@@ -128,6 +129,11 @@ export class NetworkCheck {
       const areMembersSilent = witnesses.length > 0 && witnesses.every(({ ip }) => this.#isSilent(entry, ip));
       return { network, state, peers, isGatewaySilent, areMembersSilent };
     });
+  }
+
+  /** The NICs on which this host has stopped being `unreachable` since the last call. */
+  takeRecoveredNics(): readonly IfIndex[] {
+    return this.#recoveredNics.splice(0);
   }
 
   /** The members whose VIPs on the network this host verifies. */
@@ -286,6 +292,8 @@ export class NetworkCheck {
     entry.behindMs = hasProof ? entry.behindMs + elapsedMs : 0;
     const givesUp = hasProof && (entry.behindMs > this.#graceMs || !holdsVipOn(network));
     entry.state = isBehind && (previous === 'unreachable' || givesUp) ? 'unreachable' : entry.reach;
+    if (previous === 'unreachable' && entry.state !== previous && network.nic !== undefined)
+      this.#recoveredNics.push(network.nic.ifIndex);
     const members = peers.length === 0 ? undefined : entry.members;
     const inputs = { policy, gateway: entry.gateway, members, hasCarrier: election.segments().length > 0 };
     return isolation.update(inputs, elapsedMs) || entry.state !== previous;

@@ -44,21 +44,21 @@ for (const [hosts, namesGateways, healthy] of [
       assert.equal((await movedFrom(cluster, vip, owner)).name, await lab.answer(vip, onLink));
     await hasProblem(
       cluster.lbd(owner),
-      /this host serves no VIPs of 203\.0\.113\.0\/27: .* on eth1; check the cable/,
+      /this host ranks last for VIPs of 203\.0\.113\.0\/27: .* on eth1; check the cable/,
     );
     for (const args of [[], ['default/web']]) {
       const text = await doctor(owner, args);
       assert.equal(
-        text.match(/^WARNING +(Return path|ARP\/NDP) +this host serves no VIPs of 203/gm)?.length,
+        text.match(/^WARNING +(Return path|ARP\/NDP) +this host ranks last for VIPs of 203/gm)?.length,
         1,
         text,
       );
-      assert.doesNotMatch(text, /although|^ok +Return path|Status +this host serves/m);
+      assert.doesNotMatch(text, /although|^ok +Return path|Status +this host ranks/m);
     }
     const successor = await cluster.ownerOf(DMZ.v4.vip);
     await hasProblem(
       cluster.lbd(successor),
-      `${owner.name} serves no VIPs of ${DMZ.v4.subnet}: it cannot reach that network`,
+      `${owner.name} ranks last for VIPs of ${DMZ.v4.subnet}: it cannot reach that network`,
     );
     const { stdout } = await cluster.lbd(successor).lbctl(['explain', 'web']);
     assert.ok(stdout.includes(`it cannot reach the network of ${DMZ.v4.subnet}`), stdout);

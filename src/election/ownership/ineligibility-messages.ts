@@ -125,7 +125,7 @@ export function lastResortText(
     case TIER.proxyUnready:
       return `kube-proxy of its node ${host.node} is not ready for the Service (healthCheckNodePort), ${suffix}`;
     case TIER.unreachable:
-      return `other hosts reach more of the VIP's network, ${suffix}`;
+      return `${networkText('unreachable', address.network?.name ?? 'the VIP')}, ${suffix}`;
     case TIER.drained:
     case TIER.proxyUnreadyAndDrained:
     case TIER.unprovenAndDrained:

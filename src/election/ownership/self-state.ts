@@ -1,5 +1,5 @@
 import type { Ip } from '../../lib/ip.ts';
-import { isUsableLink, linkOf, livenessSegmentsOf, networkKey } from '../attachments.ts';
+import { linkOf, livenessSegmentsOf, networkKey } from '../attachments.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { IsolatedService, MemberMeta, MemberName, NetworkId, SegmentKey } from '../types.ts';
 import type { VipPlacement } from './eligibility.ts';
@@ -81,7 +81,7 @@ export class SelfState {
 
   #segmentsOfNetwork(id: NetworkId, ip?: Ip): readonly SegmentKey[] {
     const link = linkOf(this.#meta, id);
-    if (link === undefined || !isUsableLink(link)) return [];
+    if (link === undefined || link.state === 'down') return [];
     const vips = this.#servedWhileIsolated(id);
     if (vips === 'none' || (vips !== undefined && ip !== undefined && link.isolated?.except.has(ip)))
       return [];

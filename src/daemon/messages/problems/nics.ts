@@ -89,16 +89,16 @@ export const NIC_PROBLEMS = {
       absent: 'this host serves no VIPs of {network}: {reason}',
       down: 'this host serves no VIPs of {network}: {nic} is down',
       'no-gateway':
-        'this host serves no VIPs of {network}: the gateway {gateway} answers other hosts, but not this one on {nic}; check the cable, the switch port and its VLANs',
+        'this host ranks last for VIPs of {network}: the gateway {gateway} answers other hosts, but not this one on {nic}; check the cable, the switch port and its VLANs',
       'no-hosts':
-        'this host serves no VIPs of {network}: the other hosts reach each other, but not this one on {nic}; check the cable, the switch port and its VLANs',
+        'this host ranks last for VIPs of {network}: the other hosts reach each other, but not this one on {nic}; check the cable, the switch port and its VLANs',
       'member-down': '{host} serves no VIPs of {network}: its interface is down',
-      'member-unreachable': '{host} serves no VIPs of {network}: it cannot reach that network',
+      'member-unreachable': '{host} ranks last for VIPs of {network}: it cannot reach that network',
     },
     remedy: 'lbctl members',
     subjects: ['host', 'network'],
     meaning:
-      "The host's interface for this VIP network is down, or its probes there go unanswered while those of other hosts do not. Other hosts serve the VIPs, and the host becomes eligible again when it gets an answer.",
+      "The host's interface for this VIP network is down, or its probes there go unanswered while those of other hosts do not. Other hosts serve the VIPs until it gets an answer. If its interface is up, it keeps those that no other host can take.",
     action:
       'Check the cable, the switch port, and that every trunk on the way to the gateway carries the VLAN.',
   },

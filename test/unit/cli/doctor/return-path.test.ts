@@ -59,7 +59,7 @@ test('diagnoseReturnPaths() says "ok" only if the routes and the gateway were te
 test('diagnoseReturnPaths() shows what this host does not reach, without the advice to run doctor', () => {
   assert.match(
     said({ state: 'unreachable' }),
-    /^WARNING .* this host serves no VIPs of .*\n lbctl members\n$/,
+    /^WARNING .* this host ranks last for VIPs of .*\n lbctl members\n$/,
   );
   assert.match(
     said({ state: 'silent', silent: ['gateway'] }),

@@ -41,7 +41,7 @@ for (const [situation, changes, code, text] of [
     'network-unreachable',
     /reach each other/,
   ],
-  ['another host that is unreachable', otherIs('unreachable'), 'network-unreachable', /^h2 serves no VIPs/],
+  ['another host that is unreachable', otherIs('unreachable'), 'network-unreachable', /^h2 ranks last/],
   [
     'a gateway that answers no host',
     { state: 'members', silent: ['gateway'], ...otherIs('members') },
