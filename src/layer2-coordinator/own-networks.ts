@@ -7,6 +7,7 @@ import type {
   NetworkState,
   SegmentKey,
 } from '../election/types.ts';
+import { canHoldVips } from '../iface/host/nic.ts';
 import type { HostView } from '../iface/host/nic-selection.ts';
 import { containsNetwork, type VipNetwork } from '../iface/host/vip-networks.ts';
 import type { ArpNdpSender } from '../iface/wire/arp-ndp-sender.ts';
@@ -50,7 +51,7 @@ export function isOnNetwork({ ip, asksFor }: ArpNdpSender, network: OwnNetwork):
 
 /** The state of a network before this host has sent any probe there. */
 export function initialState({ nic }: OwnNetwork): NetworkState {
-  return nic?.up === true ? 'silent' : 'down';
+  return nic !== undefined && canHoldVips(nic) ? 'silent' : 'down';
 }
 
 type CheckedNetwork = {

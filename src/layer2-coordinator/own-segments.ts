@@ -1,7 +1,7 @@
 import { segmentKey } from '../election/segment-key.ts';
 import type { Segment, SegmentKey } from '../election/types.ts';
 import { MAX_SEGMENTS } from '../election/wire/message.ts';
-import type { Nic } from '../iface/host/nic.ts';
+import { canHoldVips, type Nic } from '../iface/host/nic.ts';
 import type { HostView } from '../iface/host/nic-selection.ts';
 import { sourceAddressFor } from '../iface/host/own-address.ts';
 import type { IfIndex } from '../iface/types.ts';
@@ -55,8 +55,7 @@ export function chooseSegments(
 
 function allSegments(host: HostView, nics: readonly Nic[]): ReadonlyMap<SegmentKey, OwnSegment> {
   const segments = new Map<SegmentKey, OwnSegment>();
-  for (const nic of nics) {
-    if (!nic.up) continue;
+  for (const nic of nics.filter(canHoldVips).sort((left, right) => Number(right.up) - Number(left.up))) {
     for (const subnet of nic.subnets) {
       const ip = sourceAddressFor(host, nic, subnet.network);
       const key = segmentKey(subnet);

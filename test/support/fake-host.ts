@@ -73,6 +73,7 @@ export class FakeHost {
   links: readonly Link[] = [link(ETH0, 'eth0')];
   routes: readonly KernelRoute[] = [defaultRoute(ETH0, '192.0.2.1' as Ip)];
   patterns: readonly string[] = [];
+  isAlone = false;
 
   constructor(settings: Layer2Settings = { prefix: 'host', lifetimeMs: 30_000 }) {
     this.machine = new Layer2Vips(settings, { memberOf: (mac) => this.members.get(mac) });
@@ -113,7 +114,7 @@ export class FakeHost {
   view(): HostView {
     return buildHostView(
       { links: this.links, addresses: this.kernel.values(), routes: this.routes },
-      { interfaces: this.patterns },
+      { interfaces: this.patterns, isAlone: this.isAlone },
       hasLbdTag,
     );
   }

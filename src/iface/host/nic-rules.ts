@@ -19,6 +19,8 @@ export type NicRules = {
   readonly chosen?: NicChoice;
   /** True if Cilium's link was seen on this host earlier. After a boot, the link is missing until Cilium's agent starts. */
   readonly hadCilium?: boolean;
+  /** True if this host knows no other member, alive or not. */
+  readonly isAlone?: boolean;
   /** The load balancer that lbd replaces adds VIPs to NICs. */
   readonly hasForeignVips?: boolean;
   /** Per-pool rules, which override `interfaces` for the pool's VIPs. */

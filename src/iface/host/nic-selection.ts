@@ -32,7 +32,7 @@ import { type GuardedNics, guardedNics, ignoresV6, withoutV6 } from './guarded-n
 import { isHelperLink } from './helper-links.ts';
 import { HostSubnets } from './host-subnets.ts';
 import { isLinkUp } from './link-damping.ts';
-import { type Nic, toMatchable } from './nic.ts';
+import { canHoldVips, type Nic, toMatchable } from './nic.ts';
 import { EVERY_NIC, type NicChoice, type NicRule, type NicRules, nicMatcher } from './nic-rules.ts';
 import { isProxyAddress, isProxyLink } from './proxy-links.ts';
 import { placeVipNetworks, type VipNetwork, vipNetworkOf, vipNetworksOn } from './vip-networks.ts';
@@ -121,7 +121,10 @@ export function buildHostView(
   const ownAddresses = new Map<Ip, string>();
   const addresses: KernelAddress[] = [];
   const subnets = new HostSubnets();
-  const unmanaged = [...kernel.addresses].filter((address) => !isOurs(address));
+  const { ours = [], unmanaged = [] } = Object.groupBy(kernel.addresses, (each) =>
+    isOurs(each) ? 'ours' : 'unmanaged',
+  );
+  const linksWithVips = new Set(ours.map(({ ifIndex }) => ifIndex));
   for (const address of withForeignVipsLast(unmanaged, rules)) {
     const link = links.get(address.ifIndex);
     if (link === undefined || isRoutedLink(link)) continue;
@@ -147,6 +150,8 @@ export function buildHostView(
       continue;
     }
     const up = isLinkUp(link);
+    const isDisabled = (link.flags & IFF_UP) === 0;
+    const keepsVips = !up && !isDisabled && rules.isAlone === true && linksWithVips.has(link.index);
     const displacedSubnets = subnets.withOwnSecondary(link.index);
     const formerName = formerNames.get(link.index);
     allNics.push({
@@ -154,7 +159,8 @@ export function buildHostView(
       name: link.name,
       mac: link.mac,
       up,
-      ...((link.flags & IFF_UP) === 0 && { isDisabled: true }),
+      ...(isDisabled && { isDisabled }),
+      ...(keepsVips && { keepsVips }),
       subnets: subnets.of(link.index),
       ...(displacedSubnets.length === 0 ? {} : { displacedSubnets }),
       ...(formerName === undefined || formerName === link.name ? {} : { formerName }),
@@ -380,7 +386,7 @@ export function selectNic(ip: Ip, host: HostView): NicSelection {
   const reservedRole = specialRoleIn(match.subnet, ip);
   if (reservedRole !== undefined)
     return { kind: 'blocked', reason: `${ip} is the ${reservedRole} of ${formatPrefix(match.subnet)}` };
-  if (!match.nic.up)
+  if (!canHoldVips(match.nic))
     return { kind: 'none', reason: `${match.nic.name}, whose subnet contains ${ip}, is down` };
   return { kind: 'nic', ...match };
 }
@@ -391,7 +397,7 @@ function selectOnNetwork(ip: Ip, network: VipNetwork): NicSelection {
   if (reservedRole !== undefined)
     return { kind: 'blocked', reason: `${ip} is the ${reservedRole} of ${name}` };
   if (nic === undefined) return { kind: 'none', reason: `no NIC for ${name}: ${whyNoNic}` };
-  if (!nic.up) return { kind: 'none', reason: `${nic.name}, the NIC for ${name}, is down` };
+  if (!canHoldVips(nic)) return { kind: 'none', reason: `${nic.name}, the NIC for ${name}, is down` };
   return { kind: 'nic', nic, subnet, network };
 }
 
@@ -447,7 +453,7 @@ export function longestMatch(
 
 function isBetterMatch(match: SubnetMatch, best: SubnetMatch): boolean {
   if (match.subnet.length !== best.subnet.length) return match.subnet.length > best.subnet.length;
-  return match.nic.up && !best.nic.up;
+  return canHoldVips(match.nic) && !best.nic.up;
 }
 
 function missingReason(ip: Ip, host: HostView): string {

@@ -14,10 +14,16 @@ export type Nic = {
   readonly up: boolean;
   /** Set if the NIC is administratively down. */
   readonly isDisabled?: true;
+  /** Set if the NIC has no carrier, but keeps the VIPs that it has, because no other host could take them. The host itself may use them. */
+  readonly keepsVips?: true;
   readonly subnets: readonly Prefix[];
   /** The IPv4 subnets in which another address was added before the host's own. The host's address is then secondary, and has no route. */
   readonly displacedSubnets?: readonly Prefix[];
 };
+
+export function canHoldVips({ up, keepsVips }: Nic): boolean {
+  return up || keepsVips === true;
+}
 
 export function toMatchable({ name, formerName, subnets }: Nic): MatchableNic {
   return { names: formerName === undefined ? [name] : [name, formerName], subnets };

@@ -99,6 +99,8 @@ export class Layer2Driver {
     | undefined;
   /** Whether Cilium was ever seen here. It stays true, so that VIPs do not change their prefix length while Cilium is reinstalled. */
   #hadCilium = false;
+  /** True until gossip has read its saved members, so that a restart does not remove the VIPs of a single host without a carrier. */
+  #isAlone = true;
   #isClosed = false;
 
   constructor(options: Layer2DriverOptions) {
@@ -207,6 +209,13 @@ export class Layer2Driver {
     this.#dispatch({ kind: 'settings-changed', settings });
   }
 
+  /** Sets whether this host knows no other member. Only then do its NICs keep their VIPs without a carrier (safety rule 10). */
+  setAlone(isAlone: boolean): void {
+    if (isAlone === this.#isAlone) return;
+    this.#isAlone = isAlone;
+    this.#updateHostView();
+  }
+
   /** Probes newly allocated IPs once more while their Service status is written, in case a machine has started to use one. */
   confirmAllocated(ips: readonly Ip[]): void {
     this.#dispatch({ kind: 'allocated', ips });
@@ -283,7 +292,12 @@ export class Layer2Driver {
     const { links, addresses, routes } = this.#options.rtnetlink.observed();
     const kernel = { links: this.#dampedLinks.dampedLinks(links), addresses: addresses.values(), routes };
     const now = bootTimeMs();
-    const rules = { ...this.#nicRules, chosen: this.chosenNics.choiceAt(now), hadCilium: this.#hadCilium };
+    const rules = {
+      ...this.#nicRules,
+      chosen: this.chosenNics.choiceAt(now),
+      hadCilium: this.#hadCilium,
+      isAlone: this.#isAlone,
+    };
     const host = buildHostView(kernel, rules, (address) => this.#isOurs(address), this.#nicNames.all);
     this.#nicNames.update(host);
     this.#hadCilium = host.isCiliumNode === true;

@@ -81,7 +81,12 @@ function addressStatus(
         heldSinceMs: now - vip.since,
         disputed: disputed(vip, now),
         otherMac: hasConflict(vip) ? vip.conflict?.mac : disputed(vip, now) && vip.conflictingMember?.mac,
-        reason: conflictReason(ip, vip, nameOf) ?? disputed(vip, now) ?? vip.suspendReason ?? vip.renewError,
+        reason:
+          conflictReason(ip, vip, nameOf) ??
+          disputed(vip, now) ??
+          vip.suspendReason ??
+          vip.renewError ??
+          carrierReason(vips, vip),
       };
     case 'waiting':
       return { ...common, state: vip.why, reason: vip.reason };
@@ -101,6 +106,11 @@ function addressStatus(
     default:
       return vip satisfies never;
   }
+}
+
+function carrierReason(vips: Layer2Vips, { target }: HeldVip): string | undefined {
+  const nic = vips.host().nics.find(({ ifIndex }) => ifIndex === target.ifIndex);
+  return nic?.keepsVips && `${nic.name} has no carrier, so only this host reaches it`;
 }
 
 function conflictReason(ip: Ip, vip: HeldVip, nameOf: NameOf): string | undefined {

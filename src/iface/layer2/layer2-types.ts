@@ -204,6 +204,8 @@ export type HeldVip = {
   renewedAt: Instant;
   /** Set while the NIC has no host address in the VIP's subnet. lbd releases the VIP at this time if the address is still missing. */
   graceUntil: Instant | undefined;
+  /** Until when lbd releases the VIP to a machine outside the cluster, and does not defend it. */
+  yieldsUntil?: Instant;
   /** Why lbd has temporarily removed the VIP. Without the host's own address, the VIP would become the subnet's primary address. */
   suspendReason: string | undefined;
   /** A machine outside the cluster that also answers ARP or NDP for this VIP. */

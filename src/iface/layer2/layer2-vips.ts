@@ -16,7 +16,7 @@ import type { VipStateOnHost } from '../../election/types.ts';
 import { Alarms } from '../../lib/alarms.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
-import type { HostView, NicSelection } from '../host/nic-selection.ts';
+import { type HostView, type NicSelection, nicOf } from '../host/nic-selection.ts';
 import { AddressProbes, NEW_VIP_ACQUISITION } from '../probing/address-probes.ts';
 import type { FailoverState, SubnetKnowledge } from '../probing/failover-probes.ts';
 import { ProbeAhead } from '../probing/probe-ahead.ts';
@@ -53,6 +53,9 @@ import { canHaveBothPrefixes, isSecondary, NicAssignment } from './nic-assignmen
 
 /** How long lbd keeps a VIP while its NIC is up but has no host address in the subnet, for example while a DHCP client restarts. */
 export const SUBNET_GRACE_MS = 5_000;
+
+/** For this long after the carrier returns, a VIP that was kept without it yields to a machine that has taken the address meanwhile. */
+const YIELD_AFTER_CARRIER_MS = 5_000;
 
 export class Layer2Vips {
   #settings: Layer2Settings;
@@ -212,8 +215,11 @@ export class Layer2Vips {
     return vip?.status === 'conflict' && this.#probes.isMember(vip.mac);
   }
 
+  /** The NIC on which to probe `ip`. Without a carrier there is none, because silence would prove nothing (safety rule 3). */
   selectNic(ip: Ip): NicSelection {
-    return this.#nicAssignment.select(ip);
+    const selection = this.#nicAssignment.select(ip);
+    if (selection.kind !== 'nic' || selection.nic.up) return selection;
+    return { kind: 'none', reason: `${selection.nic.name} has no carrier` };
   }
 
   #handle(event: Event, now: Instant): void {
@@ -311,10 +317,14 @@ export class Layer2Vips {
   }
 
   #onHostChanged(host: HostView, now: Instant): void {
+    const keptOn = this.host().nics.flatMap(({ ifIndex, keepsVips }) => (keepsVips ? ifIndex : []));
+    for (const vip of this.entries().values())
+      if (vip.status === 'held' && keptOn.includes(vip.target.ifIndex))
+        vip.yieldsUntil = after(now, YIELD_AFTER_CARRIER_MS);
     const nicsToReannounce = this.#nicAssignment.replace(host);
     if (nicsToReannounce === undefined) return;
     for (const ifIndex of nicsToReannounce) this.#heldVips.announceAll(ifIndex, now);
-    this.#probes.keepOnly((ip) => this.#nicAssignment.nicOf(ip));
+    this.#probes.keepOnly((ip) => nicOf(this.selectNic(ip)));
     for (const ip of this.#desired?.keys() ?? []) this.#converge(ip, now);
     for (const ip of [...this.entries().keys()]) if (this.#desired?.has(ip) !== true) this.#converge(ip, now);
     for (const { ip } of this.#kernel.all())
@@ -348,7 +358,7 @@ export class Layer2Vips {
       const acquisition = this.desired(ip)?.acquisition;
       if (member === undefined && sender.isReply && this.#probes.onLateReply(ip, ifIndex, mac, now))
         return this.#yieldToOtherMachine(ip, vip, now);
-      if (member === undefined && this.desired(ip)?.isLeaseLost === true)
+      if (member === undefined && (this.desired(ip)?.isLeaseLost === true || now < (vip.yieldsUntil ?? now)))
         return this.#yieldToOtherMachine(ip, vip, now);
       const isPreviousOwner = acquisition?.kind === 'hand-over' && now <= acquisition.until;
       return this.#heldVips.onWireConflict(
@@ -498,6 +508,8 @@ export class Layer2Vips {
 
   /** Takes the next step towards holding `ip`: probe, wait or add, depending on the probe result. */
   #acquire(ip: Ip, target: NicAndPrefix, now: Instant): void {
+    const selection = this.selectNic(ip);
+    if (selection.kind === 'none') return this.#removeAndWait(ip, 'no-interface', selection.reason);
     const vip = this.#addressStates.get(ip);
     if (vip?.status === 'failed' && now < vip.retryAt) {
       this.#convergeAt.set(ip, vip.retryAt);
@@ -570,7 +582,7 @@ export class Layer2Vips {
     this.#restartProbing(ip, vip.target, 0, now);
   }
 
-  /** Releases a VIP to another machine, and probes it again. The machine either replied late to a probe, or now has the DHCP lease. */
+  /** Releases a VIP to another machine, and probes it again. It replied late, has the DHCP lease, or came while the carrier was lost. */
   #yieldToOtherMachine(ip: Ip, { target }: Pick<HeldVip, 'target'>, now: Instant): void {
     this.#announcer.stop(ip);
     this.#kernel.remove(ip, target);

@@ -145,7 +145,7 @@ describe('a running lbd', { skip: SKIP }, () => {
   });
 
   test('reports that the NIC is down, and restores the VIP when it is up again', async () => {
-    const { host, client } = scenario;
+    const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService();
     await host.linkDown();
     const address = await inState(lbd, ip, 'no-interface');
@@ -156,13 +156,6 @@ describe('a running lbd', { skip: SKIP }, () => {
     await scenario.ping(ip);
     // Not the Event: it is lost if the API server is out of reach, as it is without this NIC.
     await lbd.waitForLog('address.waiting', { ip, why: 'no-interface' });
-    // Pull the cable: the carrier goes, the addresses of the host stay.
-    await scenario.lab.segment().carrierDown(host);
-    await inState(lbd, ip, 'no-interface');
-    await scenario.lab.segment().carrierUp(host);
-    await held(lbd, ip);
-    await client.run(['ip', 'neigh', 'flush', 'all']);
-    await scenario.ping(ip);
   });
 
   test('has its VIPs again after 100 link flaps', async () => {

@@ -110,6 +110,7 @@ export class Gossip {
     this.#options = options;
     const { name, coordinator, logger, settings, isolation, random, restored } = options;
     this.#layer2Driver = coordinator.layer2Driver;
+    this.#layer2Driver.setAlone((restored?.memberCount ?? 1) <= 1);
     const pulse = pulseTiming(settings);
     const pulseKey = pulse && newPulseKey();
     this.#sharedConfig = sharedOf(options.meta);
@@ -282,9 +283,18 @@ export class Gossip {
 
   #perform(effect: MemberEffect): void {
     if (effect.kind === 'persist') this.#options.onPersist();
-    else if (effect.kind === 'members-changed') this.#options.onMembers();
+    else if (effect.kind === 'members-changed') this.#onMembersChanged();
     else if (effect.kind === 'ask-reference') this.#probeReferences(effect.segment);
     else this.#transport.perform(effect);
+  }
+
+  #onMembersChanged(): void {
+    const { memberCount, swim } = this.election;
+    const hadKeptVips = this.#layer2Driver.host().nics.some(({ keepsVips }) => keepsVips);
+    this.#layer2Driver.setAlone(memberCount <= 1 && swim.members().size === 1);
+    // The new view of the NICs is queued behind the current step.
+    if (hadKeptVips) queueMicrotask(() => this.hostChanged());
+    this.#options.onMembers();
   }
 
   #probeReferences(key: SegmentKey): void {

@@ -18,7 +18,7 @@ export const NIC_PROBLEMS = {
     subjects: ['nic'],
     groupBy: ['nic'],
     meaning:
-      'The NIC is up but has no link. With `[gossip]`, its VIPs have failed over to other hosts. Fix this first: it usually causes the other problems on this host.',
+      'The NIC is up but has no link. Its VIPs have failed over to other hosts. A host that knows no other member keeps them, but only it can reach them. Fix this first: it usually causes the other problems on this host.',
     action: 'Check the cable, the transceiver and the switch port.',
   },
   'nic-without-address': {
