@@ -270,7 +270,7 @@ export type PreviousOwner = {
 export type ReplyEvidence = {
   /** When this host sent the last packet that is known to have got a reply. */
   readonly until: Instant;
-  /** Whether a missing reply means that this host is isolated. By default false with only two hosts, as the peer may just be down. */
+  /** Whether a missing reply means that this host is isolated. False only while a host that keeps its VIPs is isolated. */
   readonly isExpected: boolean;
 };
 
