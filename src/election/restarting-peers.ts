@@ -23,11 +23,17 @@ export function restartingPeersIn(
   // Such a reply only lets an owner go on. It never ends an isolation, and one of two hosts keeps its VIPs anyway.
   if (election.memberCount < 3 || election.grants().size === 0 || detector.isIsolated(key)) return [];
   const isRecent = (at: Instant) => now < after(at, MAX_RESTART_MS);
-  const excused = detector.peers().filter(({ isExcused, lastSeenAt }) => isExcused && isRecent(lastSeenAt));
+  // The failure detector knows of a neighbour's exit even while gossip lists it as alive.
+  const exited = detector
+    .peers()
+    .filter(
+      ({ isExcused, failure, lastSeenAt }) =>
+        (isExcused || failure?.why === 'process-gone') && isRecent(lastSeenAt),
+    );
   // A new process has missed the announcements of the hosts that stopped with it.
   const isNew = isRecent(startedAt);
   const mayBeRestarting = (member: Member): boolean => {
-    if (excused.some(({ name }) => name === member.name)) return true;
+    if (exited.some(({ name }) => name === member.name)) return true;
     const failure = swim.failure(member.name);
     if (failure === undefined) return isNew && isLive(member.state);
     return isRecent(failure.lastSeenAt) && (isNew || livenessOf(member, failure) === 'ended');
