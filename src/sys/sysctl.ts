@@ -42,6 +42,15 @@ export function readSysctlNumber(sysctl: InterfaceSysctl, root?: string): number
   throw new LbdError('sysctl.not-a-number', `${sysctlPath(sysctl, root)}: expected a number, got "${text}"`);
 }
 
+/** Whether the host forwards packets of this IP family. Never throws: if the sysctl cannot be read, it counts as on. */
+export function isIpForwardingOn(family: 'v4' | 'v6'): boolean {
+  try {
+    return readFileSync(`${PROC_SYS}/net/ip${family}/conf/all/forwarding`, 'utf8').trim() !== '0';
+  } catch {
+    return true;
+  }
+}
+
 /** Whether IPv6 is disabled on the interface, or will be once the interface exists. Never throws. */
 export function isIpv6Disabled(name: string, root: string = PROC_SYS): boolean {
   for (const each of [name, 'default']) {

@@ -90,5 +90,7 @@ export type Lookups = {
   readonly allocations: () => readonly Allocation[];
   /** Whether a VIP that is not in the `VipPlan` may be removed even before the API server has listed the Services. */
   readonly mayRemoveUnplanned: (ip: Ip) => boolean;
+  /** Whether the VIP is routed, and in no aggregate. */
+  readonly hasHostRoute: (ip: Ip) => boolean;
   readonly isForEgress: (service: Service | undefined) => boolean;
 };

@@ -1,4 +1,5 @@
 import type { Election } from '../../election/election.ts';
+import { livenessOf } from '../../election/member-segments.ts';
 import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
 import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';
 import { KubeProxyRules } from '../../iface/io/netfilter/kube-proxy-rules.ts';
@@ -6,9 +7,11 @@ import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../kube/io/kube-proxy-m
 import type { NodeName } from '../../kube/types.ts';
 import { bootId } from '../../sys/boot-id.ts';
 import { tryConnect } from '../../sys/sockets/try-connect.ts';
+import { isIpForwardingOn } from '../../sys/sysctl.ts';
 import { runInSlices } from '../../sys/time-slices.ts';
-import { ForwardingWatch, type Members } from '../state/forwarding/forwarding-watch.ts';
+import { ForwardingWatch } from '../state/forwarding/forwarding-watch.ts';
 import { findTargets } from '../state/forwarding/probe-targets.ts';
+import type { Members } from '../state/forwarding/witness.ts';
 import { liveMembers } from '../status/election-status.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
@@ -46,7 +49,7 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
     },
     isApiServerLost: () => client.hasRequestFailed,
     members: () =>
-      config.gossip === undefined ? { peers: [], deadNodes: new Set() } : membersOf(election()),
+      config.gossip === undefined ? { peers: [], goneNodes: new Map() } : membersOf(election()),
     findTargets: (isRequested) =>
       runInSlices(
         findTargets({
@@ -60,7 +63,8 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
         }),
       ),
     connect: tryConnect,
-    isHeld: network.isHeld,
+    isIpForwardingOn,
+    canKeep: (ip) => network.isHeld(ip) || context.hasHostRoute(ip),
     logger,
     onChange: context.onOwnMetaChange,
     onProxyChange: changes.emitter('kube-proxy'),
@@ -73,13 +77,13 @@ function membersOf(election: Election | undefined): Members | undefined {
   if (election?.ownership.inspect().holdDown.isStartupOver !== true) return undefined;
   const { swim } = election;
   const others = liveMembers(election).filter(({ name }) => name !== swim.self.name);
-  // The pods of a host go on running if only its lbd has exited.
-  const dead = swim
-    .members()
-    .values()
-    .filter(({ name, state }) => (swim.failure(name)?.why ?? (state === 'dead' && 'silent')) === 'silent');
+  const goneNodes = new Map<string, 'silent' | 'stopped'>();
+  for (const member of swim.members().values()) {
+    const liveness = livenessOf(member, swim.failure(member.name));
+    if (liveness !== 'runs') goneNodes.set(member.meta.node, liveness === 'silent' ? liveness : 'stopped');
+  }
   return {
     peers: others.map(({ name, meta }) => ({ name, node: meta.node, facts: meta.facts })).toArray(),
-    deadNodes: new Set(dead.map(({ meta }) => meta.node)),
+    goneNodes,
   };
 }

@@ -169,6 +169,7 @@ function buildSubsystems({ configFile, source, fdStore, logger, reload }: Daemon
     isOutvoted: () => gossip.gossip()?.isOutvoted() === true,
     allocations: () => reconcilerSubsystem.reconciler.allocations,
     mayRemoveUnplanned: (ip) => reconcilerSubsystem.reconciler.mayRemoveUnplanned(ip),
+    hasHostRoute: (ip) => routed.vipModes.isRouted(ip) && routed.vipModes.aggregateOf(ip) === undefined,
     isForEgress: (service) => features.isForEgress(service),
   };
 

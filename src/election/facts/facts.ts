@@ -49,7 +49,14 @@ export const FLAGS = {
 export const EXIT_WAITS_MS = [12_000, 7_000, 4_000, 2_000, 1_000, 700, 400, 200, 100, 0] as const;
 
 /** Whether a member can forward the traffic of Services in an IP family (`forwarding.ts`). */
-export const FORWARDING_STATES = ['proven', 'no-pods', 'no-proxy', 'had-no-pods', 'had-no-proxy'] as const;
+export const FORWARDING_STATES = [
+  'proven',
+  'no-pods',
+  'no-proxy',
+  'had-no-pods',
+  'had-no-proxy',
+  'no-ip-forwarding',
+] as const;
 
 /** Facts that have one of several values, or are absent. */
 export const CHOICES = {
@@ -104,7 +111,7 @@ export const SETS = {
   /** The pods that the member cannot reach, while it does not know who is at fault; and such pods of others that it does reach. */
   unreachedPods: { id: 170, max: 16, reserved: 4, overflow: 'sample' },
   reachedPods: { id: 171, max: 16, reserved: 4, overflow: 'sample' },
-  /** The layer 2 VIPs that work on the member although it reaches no pod on other nodes. */
+  /** The VIPs that work on the member although it reaches no pod on other nodes. */
   selfContainedVips: { id: 172, max: 48, overflow: 'sample' },
   /** From the allocator: the Nodes whose hosts should yield, each with its fault (`node-faults.ts`). */
   nodeFaults: { id: 173, max: 16, overflow: 'sample' },

@@ -6,11 +6,15 @@ import type { Facts, FORWARDING_STATES } from './facts.ts';
 /** A member's state in one IP family. A member without one is unknown. */
 export type ForwardingState = (typeof FORWARDING_STATES)[number];
 
-/** Why a member is failing: it reaches no pod on other nodes, or it has lost its Service proxy. */
-export type Fault = 'no-pods' | 'no-proxy';
+/** Why a member is failing: it reaches no pod on other nodes, it has lost its Service proxy, or a sysctl was turned off. */
+export type Fault = 'no-pods' | 'no-proxy' | 'no-ip-forwarding';
 
 /** The states of a member that passes again after repeated faults. It ranks as if it were still failing. */
-export const DAMPED_STATES = { 'no-pods': 'had-no-pods', 'no-proxy': 'had-no-proxy' } as const;
+export const DAMPED_STATES = {
+  'no-pods': 'had-no-pods',
+  'no-proxy': 'had-no-proxy',
+  'no-ip-forwarding': 'had-no-proxy',
+} as const;
 
 export function forwardingOf(
   facts: Pick<Facts, 'forwardingV4' | 'forwardingV6'>,
@@ -20,7 +24,7 @@ export function forwardingOf(
 }
 
 export function faultOf(state: string | undefined): Fault | undefined {
-  return state === 'no-pods' || state === 'no-proxy' ? state : undefined;
+  return state === 'no-pods' || state === 'no-proxy' || state === 'no-ip-forwarding' ? state : undefined;
 }
 
 export function isDamped(state: ForwardingState | undefined): boolean {
@@ -40,6 +44,7 @@ export function summaryOf(state: ForwardingState | undefined): 'proven' | 'unkno
 
 /** Describes a fault for people. "It" is the host. */
 export function faultText(fault: Fault, family: Family): string {
+  if (fault === 'no-ip-forwarding') return `its sysctl net.ip${family}.conf.all.forwarding was turned off`;
   return fault === 'no-pods'
     ? `it cannot reach pods on other nodes over ${FAMILY_NAMES[family]}`
     : `it lacks the ${FAMILY_NAMES[family]} rules of kube-proxy or its replacement`;

@@ -176,6 +176,7 @@ const SEVERITY: Readonly<Record<Doubt, number>> = {
   'no-network': 2,
   'no-pods': 3,
   'no-proxy': 3,
+  'no-ip-forwarding': 3,
   'non-node': 4,
 };
 

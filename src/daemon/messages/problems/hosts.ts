@@ -131,7 +131,7 @@ export const HOST_PROBLEMS = {
     meaning:
       'The host keeps failing the [forwarding test](../high-availability.md#a-node-that-cannot-forward). It leaves the affected VIPs to eligible hosts that pass, and keeps them if there are none.',
     action:
-      "Check the CNI's and kube-proxy's pods on this node, and the routes to the pods in `ip route`. If the host is no longer meant to be a node, delete its Node. lbd notices a repair within 30 s. Run `lbctl rebalance` to bring layer 2 VIPs back.",
+      "Check the CNI's and kube-proxy's pods on this node, the routes to the pods in `ip route`, and `net.ipv4.ip_forward`. If the host is no longer meant to be a node, delete its Node. lbd notices a repair within 30 s. Run `lbctl rebalance` to bring layer 2 VIPs back.",
   },
   'host-slow': {
     severity: 'warning',

@@ -18,7 +18,7 @@ import { FamilyTest, type FamilyTestOptions } from './family-test.ts';
 import { bootTargetsOf, subjectOf, type Targets } from './probe-targets.ts';
 import { ProxyWatch, type ProxyWatchOptions } from './proxy-watch.ts';
 import type { SavedForwarding } from './saved-forwarding.ts';
-import { type Peer, Witness, witnessedPeers } from './witness.ts';
+import { type Members, type Peer, Witness, witnessedPeers } from './witness.ts';
 
 /** How often a host at rest looks for signs. That takes a few netlink requests, and sends no packet. */
 const LOOK_EVERY_MS = 1_900;
@@ -39,19 +39,17 @@ export type ForwardingWatchOptions = BootPhaseOptions &
     /** Whether the cluster has Nodes, but none for this host. Undefined while that is not known. */
     readonly lacksNode: () => boolean | undefined;
     readonly isApiServerLost: () => boolean;
-    /** The other live members, and the Nodes of dead ones. Undefined while lbd has just started and may not know them all. */
+    /** The other members. Undefined while lbd has just started and may not know them all. */
     readonly members: () => Members | undefined;
     /** Finds targets for test connections, and the pods that other hosts ask about. */
     readonly findTargets: (isRequested?: (subject: string) => boolean) => Promise<Targets>;
-    /** Whether this host holds a layer 2 VIP. */
-    readonly isHeld: (ip: Ip) => boolean;
+    /** Whether this host can keep the VIP and give up others: it holds it on layer 2, or the VIP has a route of its own. */
+    readonly canKeep: (ip: Ip) => boolean;
     /** Called when `isBooting` or `facts` change. */
     readonly onChange: () => void;
     /** Called when `lacksProxy` changes. */
     readonly onProxyChange: () => void;
   };
-
-export type Members = { readonly peers: readonly Peer[]; readonly deadNodes: ReadonlySet<string> };
 
 /** Finds out whether this host can forward the traffic of Services, and gossips the result. See docs/internals/forwarding.md. */
 export class ForwardingWatch {
@@ -182,18 +180,18 @@ export class ForwardingWatch {
     const members = isDue || now() >= this.#lookAt ? this.#options.members() : undefined;
     if (members === undefined) return;
     this.#lookAt = after(now(), LOOK_EVERY_MS);
-    const { peers, deadNodes } = members;
     const witnessed = this.#tests.map(({ family, verdict }) =>
-      verdict.state === 'proven' ? witnessedPeers(name, peers, family) : [],
+      verdict.failedRounds === 0 ? witnessedPeers(name, members.peers, family) : [],
     );
     if (isDue) this.#found = undefined;
-    const found = await this.#findTargets(witnessed.flat());
+    // A host in the state unknown only repeats its own test, which may prove it.
+    const asking = witnessed.filter((_, index) => this.#tests[index]?.verdict.state === 'proven');
+    const found = await this.#findTargets(asking.flat());
     const signs = [isApiServerLost(), node()?.ready, node()?.networkUnavailable];
     const rounds = this.#tests.map((test, index) => {
       if (this.#isNonNode || !found.families.has(test.family)) return test.suspend();
-      const all = found.listed?.[test.family];
-      const targets = all && { ...all, remotePods: all.remotePods.filter((pod) => !deadNodes.has(pod.node)) };
-      return test.advance({ targets, peers, signs: [...signs, witnessed[index]?.map((peer) => peer.name)] });
+      const witnessedNames = witnessed[index]?.map((peer) => peer.name);
+      return test.advance(found.listed?.[test.family], members, [...signs, witnessedNames]);
     });
     await Promise.all([...rounds, this.#witness.answer(found.listed?.requested ?? [], connect, now())]);
     this.#updateSelfContained(found);
@@ -212,20 +210,20 @@ export class ForwardingWatch {
 
   #updateSelfContained({ listed }: Targets): void {
     const lacksPods = this.#tests.some(({ verdict }) => isAboutPods(verdict.state));
-    const held = lacksPods ? listed?.selfContainedVips().filter(this.#options.isHeld) : [];
-    if (held !== undefined) this.#selfContainedVips = held.slice(0, SETS.selfContainedVips.max);
+    const kept = lacksPods ? listed?.selfContainedVips().filter(this.#options.canKeep) : [];
+    if (kept !== undefined) this.#selfContainedVips = kept.slice(0, SETS.selfContainedVips.max);
   }
 
   #current() {
     const [forwardingV4, forwardingV6] = this.#tests.map(({ verdict }) => verdict.state);
-    const proxies = this.#tests.map(({ proxy }) => proxy);
+    const proxies = this.#tests.map(({ proxy }) => proxy.result);
     const isProven = forwardingV4 === 'proven' || forwardingV6 === 'proven';
     const facts: OwnFacts = {
       forwardingV4,
       forwardingV6,
       hasServiceProxy: proxies.includes('present') && !proxies.includes('missing'),
       isNonNode: this.#isNonNode,
-      unreachedPods: this.#tests.flatMap(({ unreachedPods }) => unreachedPods.map(subjectOf)),
+      unreachedPods: this.#tests.flatMap(({ pods }) => pods.unreachedPods.map(subjectOf)),
       reachedPods: this.#witness.reachedPods,
       selfContainedVips: this.#selfContainedVips,
       hasPassedBootTest: isProven,

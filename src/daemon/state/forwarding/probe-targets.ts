@@ -39,7 +39,7 @@ export type ClusterView = {
 export type FamilyTargets = {
   /** Pods on other nodes, of which the host must reach one. Empty unless a Service with the policy Cluster has such a pod. */
   readonly remotePods: readonly ProbeTarget[];
-  /** Pods that can prove a host that needs no routes to other nodes. It is no fault if they do not answer. */
+  /** Other pods, which can prove a host that has no usable `remotePods`. It is no fault if they do not answer. */
   readonly sparePods: readonly ProbeTarget[];
   readonly nodePorts: readonly ProbeTarget[];
 };
@@ -143,10 +143,10 @@ function familyTargets(
   const ofKind = (wanted: ProbeTarget['kind']) =>
     all.filter(({ kind, ip }) => kind === wanted && familyOf(ip) === family);
   const needsRoutes = hasRemotePods.values().some((isRemote) => isRemote);
-  const canUseSpares = hasRemotePods.size > 0 && !needsRoutes;
+  const spares = [...(needsRoutes ? [] : ofKind('pod')), ...ofKind('own-pod')];
   return {
     remotePods: needsRoutes ? withoutNonPods(ofKind('pod'), nodes) : [],
-    sparePods: canUseSpares ? withoutNonPods([...ofKind('pod'), ...ofKind('own-pod')], nodes) : [],
+    sparePods: hasRemotePods.size > 0 ? withoutNonPods(spares, nodes) : [],
     nodePorts: ofKind('node-port'),
   };
 }

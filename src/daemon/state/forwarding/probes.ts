@@ -1,7 +1,7 @@
 import { fairOrder } from '../../../lib/fair-share.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { ConnectResult } from '../../../sys/sockets/try-connect.ts';
-import { isSystemPod, type ProbeTarget } from './probe-targets.ts';
+import { isSystemPod, type ProbeTarget, subjectOf } from './probe-targets.ts';
 
 /** The most test connections in one round. Applications see few: the first success ends the test. */
 export const MAX_PROBES = 8;
@@ -17,7 +17,7 @@ export function sampleOf(targets: readonly ProbeTarget[], size = MAX_PROBES): re
   return fairOrder(shuffled, ({ namespace }) => namespace).slice(0, size);
 }
 
-export type ProbeResult = {
+type ProbeResult = {
   readonly reached: readonly ProbeTarget[];
   /** `failed` only if every connection had a fair chance. `none`: there were no targets. */
   readonly outcome: ConnectResult | 'none';
@@ -30,6 +30,24 @@ export async function probe(targets: readonly ProbeTarget[], connect: Connect): 
     results.includes(each),
   );
   return { reached: targets.filter((_, index) => results[index] === 'accepted'), outcome: outcome ?? 'none' };
+}
+
+/** Connects to a sample of the targets that includes `required`. */
+export type Prober = (
+  targets: readonly ProbeTarget[],
+  required?: readonly ProbeTarget[],
+) => Promise<ProbeResult>;
+
+/** With `expectsSuccess`, the prober tries a single target first, which is usually enough. */
+export function proberOf(connect: Connect, expectsSuccess: boolean): Prober {
+  return async (targets, required = []) => {
+    const subjects = new Set(required.map(subjectOf));
+    const others = sampleOf(targets.filter((target) => !subjects.has(subjectOf(target))));
+    const sample = [...required, ...others].slice(0, MAX_PROBES);
+    if (!expectsSuccess || sample.length <= 1) return probe(sample, connect);
+    const first = await probe(sample.slice(0, 1), connect);
+    return first.outcome === 'accepted' ? first : probe(sample.slice(1), connect);
+  };
 }
 
 async function probeOne({ kind, ip, port }: ProbeTarget, connect: Connect): Promise<ConnectResult> {

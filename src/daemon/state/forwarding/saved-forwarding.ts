@@ -2,13 +2,28 @@
 
 import * as z from 'zod/mini';
 import { FORWARDING_STATES, SETS } from '../../../election/facts/facts.ts';
+import type { NodeName } from '../../../kube/types.ts';
+import { parseIp } from '../../../lib/ip.ts';
+import { withConversion } from '../../../lib/state-schemas.ts';
+import type { ProbeTarget } from './probe-targets.ts';
 
 /** An invalid field counts as absent, so that it does not cost the others. */
 function lenient<Schema extends z.ZodMiniType>(schema: Schema) {
   return z.optional(z.catch(z.optional(schema), undefined));
 }
 
+const POD = withConversion(
+  z.object({
+    ip: withConversion(z.string(), parseIp),
+    port: z.int().check(z.gte(1), z.lte(65_535)),
+    namespace: z.string(),
+    node: z.string(),
+  }),
+  (pod): ProbeTarget => ({ kind: 'pod', ...pod, node: pod.node as NodeName }),
+);
+
 const FAMILY = z.object({
+  pod: lenient(POD),
   state: lenient(z.enum(FORWARDING_STATES)),
   /** What last showed that the host has a Service proxy. Unlike the state, this outlasts a reboot. */
   proxyEvidence: lenient(z.enum(['rules', 'node-port'])),

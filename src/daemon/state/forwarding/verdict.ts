@@ -30,7 +30,7 @@ export const RECOVERY_DAMPING = { firstDelay: 60_000, factor: 2, maxDelay: 960_0
 
 export type Round =
   | { readonly kind: 'passed' | 'untested' }
-  /** lbd was short of CPU time or sockets. */
+  /** The round says nothing, for example because lbd was short of CPU time. */
   | { readonly kind: 'inconclusive' }
   | {
       readonly kind: 'failed';

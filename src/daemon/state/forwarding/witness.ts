@@ -17,6 +17,12 @@ export const MAX_WITNESSES = 3;
 /** A live member. */
 export type Peer = { readonly name: string; readonly node: string; readonly facts: Facts };
 
+export type Members = {
+  readonly peers: readonly Peer[];
+  /** The Nodes of the members that are not live. If only its lbd is known to be `stopped`, a node's pods may still run. */
+  readonly goneNodes: ReadonlyMap<string, 'silent' | 'stopped'>;
+};
+
 export function provenPeers(peers: readonly Peer[], family: Family): readonly Peer[] {
   return peers.filter(({ facts }) => forwardingOf(facts, family) === 'proven');
 }

@@ -75,7 +75,8 @@ async function start(t: TestContext, known: SavedForwarding | undefined, given: 
     seesProxyRules: () => assert.fail(),
     proxyMode: () => assert.fail(),
     routeTo: () => assert.fail(),
-    isHeld: () => assert.fail(),
+    isIpForwardingOn: () => assert.fail(),
+    canKeep: () => assert.fail(),
     logger: { ...SILENT_LOGGER, info: log, warn: log },
     onChange: () => {
       seen.changes += 1;

@@ -31,9 +31,11 @@ const HEALTHY = {
   boot: 'first',
   isEnabled: true,
   isAlive: true,
+  diesAs: 'silent' as 'silent' | 'stopped',
+  hasIpForwarding: true,
   runsLbd: true,
   hasRoutes: true,
-  /** Traffic to other nodes' pods is lost although the routes exist. */
+  /** Traffic to other nodes' pods and to its own is lost, even if the routes exist. */
   isTunnelBroken: false,
   runsKubeProxy: true,
   hasRules: true,
@@ -138,12 +140,15 @@ export class ForwardingCluster {
       isApiServerLost: () => host.stalePods !== undefined,
       members: () => ({
         peers: this.#members().filter((peer) => peer.name !== name),
-        deadNodes: new Set(this.hosts.flatMap((each, at) => (each.runsLbd && !each.isAlive ? `h${at}` : []))),
+        goneNodes: new Map(
+          this.hosts.flatMap((each, at) => (each.runsLbd && !each.isAlive ? [[`h${at}`, each.diesAs]] : [])),
+        ),
       }),
       findTargets: async (isRequested) =>
         runAllSteps(findTargets({ ...this.#view(host, name), isRequested })),
       connect: async (ip, port, ttl) => (ttl === undefined ? this.#connect(host, ip, port) : 'failed'),
-      isHeld: () => isHeld,
+      canKeep: () => isHeld,
+      isIpForwardingOn: () => host.hasIpForwarding,
       logger: SILENT_LOGGER,
       onChange: () => {
         this.counts.gossipUpdates += 1;
@@ -173,7 +178,11 @@ export class ForwardingCluster {
     const isReachable = ({ on, health }: Pod) =>
       this.hosts[on] === host
         ? health !== 'crashed'
-        : health === 'healthy' && this.hosts[on]?.isAlive && host.hasRoutes && !host.isTunnelBroken;
+        : health === 'healthy' &&
+          this.hosts[on]?.isAlive &&
+          host.hasRoutes &&
+          !host.isTunnelBroken &&
+          !this.hosts[on].isTunnelBroken;
     const pod = this.pods.find(
       (each) => (port === NODE_PORT ? host.hasRules : each.ip === ip) && isReachable(each),
     );

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
 import { MAX_BOOT_WAIT_MS } from '../../../../../src/daemon/state/forwarding/boot-phase.ts';
+import { KEEP_FAILURE_MS } from '../../../../../src/daemon/state/forwarding/pod-test.ts';
 import { SAVED_FORWARDING } from '../../../../../src/daemon/state/forwarding/saved-forwarding.ts';
 import { MAX_PAUSE_MS, RECOVERY_DAMPING } from '../../../../../src/daemon/state/forwarding/verdict.ts';
 import { MAX_WITNESSES } from '../../../../../src/daemon/state/forwarding/witness.ts';
@@ -33,6 +34,7 @@ describe('a host leaves its VIPs to the others', () => {
       [1, 2],
       { isTunnelBroken: true, isReady: false },
     ],
+    ['when IP forwarding is turned off', 2, [0, 1], { hasIpForwarding: false }],
     ['when kube-proxy and its rules disappear', 3, [0, 1, 2], KILLED],
     ['when they disappear, and there are no pods', 2, [], KILLED],
     ['when they disappear under iptables-legacy', 2, [0, 1], KILLED, { hidesRules: true }],
@@ -45,7 +47,10 @@ describe('a host leaves its VIPs to the others', () => {
       cluster.set(0, fault);
       assert.deepEqual(await cluster.run(DETECTION_S), [0]);
       assert.equal(cluster.watch(0).problems()[0]?.code, 'host-not-forwarding');
-      assert.deepEqual(cluster.yielding('Local'), fault.hasRules === false ? [0] : []);
+      assert.deepEqual(
+        cluster.yielding('Local'),
+        (fault.hasRules ?? fault.hasIpForwarding) === false ? [0] : [],
+      );
       for (const index of cluster.hosts.keys()) cluster.restart(index);
       for (let second = 0; second < 20; second++, await cluster.run(1))
         assert.deepEqual(cluster.yielding(), [0]);
@@ -70,6 +75,47 @@ describe('a host leaves its VIPs to the others', () => {
     cluster.restart(0);
     await cluster.run(60);
     assert.deepEqual(cluster.yielding(), [0]);
+  });
+
+  test('when it loses the tunnel to the only other host, which then cannot reach its pods either', async (t) => {
+    const cluster = await atRest(t, 2, [0, 1]);
+    cluster.set(0, { hasRoutes: false, isTunnelBroken: true });
+    assert.deepEqual([await cluster.run(DETECTION_S), cluster.states], [[0], ['failing', 'proven']]);
+  });
+
+  test('when it loses its routes after a restart without the API server, until they return', async (t) => {
+    const cluster = await atRest(t, 3, [1, 2]);
+    for (const hasRoutes of [false, true]) {
+      cluster.set(0, { stalePods: 'unlisted' });
+      cluster.restart(0);
+      await cluster.run(5);
+      cluster.set(0, { hasRoutes });
+      await cluster.run(DETECTION_S);
+      assert.deepEqual(cluster.yielding(), hasRoutes ? [] : [0]);
+    }
+  });
+
+  test('also as soon as the only pod is back from a restart', async (t) => {
+    const cluster = await atRest(t, 3, [1]);
+    cluster.set(0, { hasRoutes: false });
+    for (const [gapS, state] of [
+      [20, 'failing'],
+      [KEEP_FAILURE_MS / 1_000 + 60, 'unknown'],
+    ] as const) {
+      await cluster.run(DETECTION_S);
+      cluster.pods = [];
+      cluster.addPods([]);
+      await cluster.run(gapS);
+      assert.equal(cluster.states[0], state);
+      cluster.addPods([1]);
+    }
+  });
+
+  test('when the other host is unknown, but passes a new test', async (t) => {
+    const cluster = await atRest(t, 2, [0, 1], { forcedResult: 'blocked' });
+    cluster.set(1, { forcedResult: undefined });
+    cluster.set(0, { forcedResult: undefined, hasRoutes: false });
+    assert.deepEqual(await cluster.run(DETECTION_S), [0]);
   });
 
   test('without a break when its boot phase ends at the limit', async (t) => {
@@ -115,6 +161,7 @@ describe('no VIP moves, and no problem is raised,', () => {
     ["by one tenant's NetworkPolicy", breakPods('isolated')],
     ["by one tenant's crashed pods", breakPods('crashed')],
     ['when the node with the targets dies', (cluster) => cluster.set(1, { isAlive: false })],
+    ['when that node shuts down', (cluster) => cluster.set(1, { isAlive: false, diesAs: 'stopped' })],
     ['by a firewall that blocks only the test', (cluster) => cluster.set(0, { forcedResult: 'blocked' })],
     ['on a host that is short of CPU time', (cluster) => cluster.set(0, { forcedResult: 'inconclusive' })],
     [
@@ -192,7 +239,7 @@ describe('a failing host reports it, but keeps', () => {
     });
   }
 
-  test('a layer 2 VIP whose pods are all on that host', async (t) => {
+  test('a VIP whose pods are all on that host', async (t) => {
     const cluster = await atRest(t, 3, [0]);
     cluster.addPods([1, 2], 'other');
     cluster.restart(0, true);
