@@ -106,6 +106,7 @@ export class Election {
       restoredClaims: restored?.claims ?? [],
       startedAt: now,
     });
+    this.#ownership.failback.restore(restored?.failbacks ?? []);
     this.#duplicateOwners = new DuplicateOwners(name, this.#swim, this.#ownership, out);
     const claims = this.#ownership.claims();
     this.#detector = new FailureDetector({
@@ -240,10 +241,11 @@ export class Election {
     return this.#olderMembers.lowestCapability;
   }
 
-  /** The state to save in the state directory. `members` and `claims` are evaluated lazily. */
+  /** The state to save in the state directory. Its long lists are evaluated lazily. */
   persistentState(): PersistentState {
     const claims = this.#ownership.claims();
     const swim = this.#swim;
+    const failbacks = () => this.#ownership.failback.saved(this.#stepTime);
     const peers: Endpoint[] = [];
     for (const member of this.#swim.members().values()) {
       if (member.name === this.#name || member.state === 'left') continue;
@@ -256,6 +258,9 @@ export class Election {
       peers,
       get members() {
         return swim.membersToSave();
+      },
+      get failbacks() {
+        return failbacks();
       },
       get claims() {
         return claims.list();

@@ -280,6 +280,15 @@ export type Grant = { readonly ip: Ip; readonly epoch: number; readonly acquisit
 /** The state of a layer 2 VIP on this host, reduced to what the election needs. */
 export type VipStateOnHost = 'absent' | 'taking' | 'held' | 'conflict' | 'failed';
 
+/** The failures of a preferred host that delay a VIP's return to it. */
+export type SavedFailback = {
+  readonly ip: Ip;
+  readonly host: string;
+  readonly flaps: number;
+  readonly isAtMaxDelay: boolean;
+  readonly failedAt: Instant;
+};
+
 /** What lbd saves in the state directory. */
 export type PersistentState = {
   /** The SWIM incarnation for the next start. If peers have seen a higher one, this host raises its own above theirs. */
@@ -290,6 +299,7 @@ export type PersistentState = {
   readonly peers: readonly Endpoint[];
   /** The other members, including dead ones. Absent in the files of lbd 0.4 and older. */
   readonly members?: readonly Member[];
+  readonly failbacks?: readonly SavedFailback[];
   /** The last known owner of each VIP. A restored claim of a dead member does not block a failover. */
   readonly claims: readonly Claim[];
 };

@@ -147,6 +147,19 @@ describe('a restarted host', () => {
     });
   });
 
+  test('does not return a VIP to a preferred host on which it was silent', () => {
+    forSeeds(seeds(100, 10), (seed) => {
+      const cluster = mixedCluster(seed, 3);
+      const { world, first } = cluster;
+      world.host(0).filter((ip) => ip === first);
+      world.runUntil(() => world.client.isServed(first), 60_000, 100);
+      world.run(REST_MS);
+      world.measure();
+      restart(cluster, world.hosts);
+      assert.equal(longest(cluster, [first], 'longestGapMs'), 0);
+    });
+  });
+
   test('takes over a silent VIP without the API server', () => {
     forSeeds(seeds(100, 10), (seed) => {
       const cluster = clusterAtRest({ seed, hosts: 3, addresses: 6, gateway: true });

@@ -2,6 +2,7 @@ import { join } from 'node:path';
 import * as z from 'zod/mini';
 import type { Logger } from '../../lib/log/logger.ts';
 import { ipSchema, validItems, withConversion } from '../../lib/state-schemas.ts';
+import type { Instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { PersistedFile } from '../../sys/files/persisted-file.ts';
 import { readRecord, recordText } from '../../sys/files/state-record.ts';
@@ -15,6 +16,7 @@ import { encodeMeta, readMeta } from '../wire/codec-meta.ts';
 const MAX_FILE_BYTES = 16 * 1024 * 1024;
 const MAX_PEERS = 4_096;
 const MAX_CLAIMS = 65_536;
+const MAX_FAILBACKS = 10_000;
 const WRITE_DELAY_MS = 500;
 
 export type StateFileOptions = {
@@ -43,25 +45,53 @@ export function gossipStateFile({
 }
 
 /** Serialises the state as one line of JSON. Peers and claims are tuples, because there can be tens of thousands. */
-export function stateText({ incarnation, memberCount, peers, members, claims }: PersistentState): string {
+export function stateText({
+  incarnation,
+  memberCount,
+  peers,
+  members,
+  failbacks,
+  claims,
+}: PersistentState): string {
+  const { clock, toWallClockMs } = new StoredTimes().writer(bootTimeMs());
   return recordText({
     incarnation,
     memberCount,
     peers: peers.slice(0, MAX_PEERS).map(({ ip, port }) => [ip, port]),
-    ...(members && memberFields(members)),
+    clock: (members ?? failbacks) && clock,
+    // Metadata is saved in its gossip encoding, which keeps the fields of other lbd versions.
+    members: members?.slice(0, MAX_MEMBERS).map(({ name, incarnation, state, since, meta }) => {
+      return [
+        name,
+        incarnation,
+        state,
+        toWallClockMs(since),
+        Buffer.from(encodeMeta(meta)).toString('base64'),
+      ];
+    }),
+    failbacks: failbacks
+      ?.slice(0, MAX_FAILBACKS)
+      .map((each) => ({ ...each, failedAt: toWallClockMs(each.failedAt) })),
     claims: claims.slice(0, MAX_CLAIMS).map(({ ip, owner, epoch }) => [ip, owner ?? null, epoch]),
   });
 }
 
-/** Throws if the text is not a gossip state file. Skips invalid peers, members and claims. */
+/** Throws if the text is not a gossip state file. Skips invalid entries. */
 export function parseState(text: string): PersistentState {
-  const { incarnation, memberCount, peers, members, clock, claims } = readRecord(text);
+  const { incarnation, memberCount, peers, members, failbacks, clock, claims } = readRecord(text);
   if (!z.validate(COUNT, incarnation)) throw new Error(`expected an incarnation, got ${String(incarnation)}`);
+  const toInstant = new StoredTimes().reader(clock, bootTimeMs());
   return {
     incarnation,
     memberCount: z.validate(COUNT, memberCount) ? memberCount : 0,
     peers: validItems(PEER, MAX_PEERS, peers).map(([ip, port]) => ({ ip, port })),
-    ...(members !== undefined && { members: parseMembers(members, clock) }),
+    ...(members !== undefined && { members: parseMembers(members, toInstant) }),
+    ...(failbacks !== undefined && {
+      failbacks: validItems(FAILBACK, MAX_FAILBACKS, failbacks).map((each) => ({
+        ...each,
+        failedAt: toInstant(each.failedAt),
+      })),
+    }),
     claims: validItems(CLAIM, MAX_CLAIMS, claims).map(([ip, owner, epoch]) => ({
       ip,
       owner: (owner ?? undefined) as MemberName | undefined,
@@ -70,17 +100,7 @@ export function parseState(text: string): PersistentState {
   };
 }
 
-/** Metadata is saved in its gossip encoding, which keeps the fields of other lbd versions. */
-function memberFields(members: readonly Member[]) {
-  const { clock, toWallClockMs } = new StoredTimes().writer(bootTimeMs());
-  const rows = members.slice(0, MAX_MEMBERS).map(({ name, incarnation, state, since, meta }) => {
-    return [name, incarnation, state, toWallClockMs(since), Buffer.from(encodeMeta(meta)).toString('base64')];
-  });
-  return { clock, members: rows };
-}
-
-function parseMembers(rows: unknown, clock: unknown): readonly Member[] {
-  const toInstant = new StoredTimes().reader(clock, bootTimeMs());
+function parseMembers(rows: unknown, toInstant: (wallMs: number) => Instant): readonly Member[] {
   return validItems(MEMBER, MAX_MEMBERS, rows).map(([name, incarnation, state, since, meta]) => {
     return { name: name as MemberName, incarnation, state, since: toInstant(since), meta };
   });
@@ -100,3 +120,10 @@ const MEMBER = z.tuple(
   [NAME, COUNT, z.enum(['alive', 'suspect', 'dead', 'left']), z.number(), META],
   z.unknown(),
 );
+const FAILBACK = z.object({
+  ip: ipSchema,
+  host: NAME,
+  flaps: z.int().check(z.gte(1)),
+  isAtMaxDelay: z.boolean(),
+  failedAt: z.number(),
+});

@@ -3,6 +3,7 @@
 import { type DamperStatus, FlapDamper } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
+import type { SavedFailback } from '../types.ts';
 
 /** How long a VIP waits to move after a Node label change or a drain, so that all hosts see the new labels first. */
 export const LABEL_CHANGE_DELAY_MS = 5_000;
@@ -36,6 +37,32 @@ export class Failback {
     damper.stableSince = after(now, damper.delay);
     const current = [...(this.#dampers.get(ip) ?? [])].filter(([, other]) => !other.hasExpired(now));
     this.#dampers.set(ip, new Map(current).set(host, damper));
+  }
+
+  /** The failures that still count, for the next lbd process. */
+  saved(now: Instant): readonly SavedFailback[] {
+    return [...this.#dampers].flatMap(([ip, byHost]) =>
+      [...byHost]
+        .filter(([, damper]) => !damper.hasExpired(now))
+        .map(([host, { flaps, delay, stableSince }]) => {
+          return {
+            ip,
+            host,
+            flaps,
+            isAtMaxDelay: delay === MAX_FAILBACK_WAIT_MS,
+            failedAt: after(stableSince, -delay),
+          };
+        }),
+    );
+  }
+
+  restore(saved: readonly SavedFailback[]): void {
+    for (const { ip, host, flaps, isAtMaxDelay, failedAt } of saved) {
+      const damper = new FlapDamper(FAILBACK_DAMPING);
+      damper.flaps = flaps - 1;
+      this.#dampers.set(ip, new Map(this.#dampers.get(ip)).set(host, damper));
+      this.recordFailure(ip, failedAt, isAtMaxDelay, host);
+    }
   }
 
   /** When to hand the VIP back to the preferred `host`. The wait restarts for another host, and after `reset()`. */

@@ -108,7 +108,7 @@ test('parseState() leaves out invalid entries', () => {
   assert.deepEqual(parseState(JSON.stringify(document)), STATE);
 });
 
-test('members keep their metadata and age, and a damaged one loses nothing else', () => {
+test('members and failbacks keep their age, and a damaged member loses nothing else', () => {
   const since = instant(Math.round(bootTimeMs()) - 60_000);
   const member = {
     name: 'bob' as MemberName,
@@ -117,7 +117,8 @@ test('members keep their metadata and age, and a damaged one loses nothing else'
     since,
     meta: metaWith(),
   } as const;
-  const state = { ...STATE, members: [member] };
+  const failback = { ip: '192.0.2.100' as Ip, host: 'bob', flaps: 2, isAtMaxDelay: true, failedAt: since };
+  const state = { ...STATE, members: [member], failbacks: [failback] };
   const document = JSON.parse(stateText(state)) as { members: unknown[] };
   document.members.push(['eve', 1, 'dead', 0, 'AAAA'], ['eve', 1, 'dead', 0, ''], ['eve'], null);
   assert.deepEqual(parseState(JSON.stringify(document)), state);
