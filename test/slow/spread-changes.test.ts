@@ -24,7 +24,10 @@ test('hosts whose lbd restarts without the API server go on with the same shares
   skip: SKIP,
 }, async (context) => {
   const toml = '[kubernetes]\nhealth_check_node_ports = true\n[local]\nspread = true\n';
-  const lab = await SpreadLab.start({ toml, gossip: 'exclude_not_ready = true' });
+  const lab = await SpreadLab.start({
+    toml,
+    gossip: 'exclude_not_ready = true\nexclude_network_unavailable = true',
+  });
   context.after(() => lab.close());
   const { cluster, nodes } = lab;
   await cluster.createNodes();
