@@ -54,7 +54,7 @@ function gossipOn(nics: () => readonly Nic[]): {
     signature: '',
   });
   const coordinator = {
-    layer2Driver: { host, nics, gateways: () => [GATEWAY] },
+    layer2Driver: { host, nics, gateways: () => [GATEWAY], setAlone: () => {} },
     dispatch: (event: Event) => void told.push(event),
     join: (_: unknown, given: ElectionIo) => {
       shell = given;
