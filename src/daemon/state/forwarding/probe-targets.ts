@@ -146,7 +146,7 @@ function familyTargets(
   const spares = [...(needsRoutes ? [] : ofKind('pod')), ...ofKind('own-pod')];
   return {
     remotePods: needsRoutes ? withoutNonPods(ofKind('pod'), nodes) : [],
-    sparePods: hasRemotePods.size > 0 ? withoutNonPods(spares, nodes) : [],
+    sparePods: hasRemotePods.size > 0 ? withoutNonPods(spares, nodes) : spares.filter(isSystemPod),
     nodePorts: ofKind('node-port'),
   };
 }

@@ -118,6 +118,16 @@ describe('a host leaves its VIPs to the others', () => {
     assert.deepEqual(await cluster.run(DETECTION_S), [0]);
   });
 
+  test('throughout such a restart, because pods of kube-system keep the others proven', async (t) => {
+    const cluster = await atRest(t, 3, [1]);
+    const system = cluster.addPods([2], 'kube-system');
+    cluster.set(0, { hasRoutes: false });
+    await cluster.run(DETECTION_S);
+    cluster.pods = [...system];
+    cluster.addPods([]);
+    for (let second = 0; second < 20; second++) assert.deepEqual(await cluster.run(1), [0]);
+  });
+
   test('without a break when its boot phase ends at the limit', async (t) => {
     const cluster = await atRest(t, 3, [1, 2]);
     cluster.set(0, { boot: 'second', hasRoutes: false });
