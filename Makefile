@@ -7,7 +7,7 @@
 #                              have not passed on this source tree; delete build/test-results.jsonl to start afresh
 #   make vm-test [ONLY=file]   only the emulated machines
 #   make sim-full [ONLY=file]  the simulation with as many seeds as its figures ask for: an hour or two
-#   make check                 types, lint and format, import layers and style, dead code, word budget and vocabulary
+#   make check                 types, lint and format, import layers and style, dead code and vocabulary
 #   make soak [SECONDS=60] [SEED=n]   the simulation and edits of pools with random seeds, or with one again
 #   make fuzz [PACKETS=10000000]      mutated packets of BGP, BFD and gossip through the decoders and into what is behind them: minutes
 #   make bench [ONLY=name]     every benchmark, or one

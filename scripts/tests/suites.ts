@@ -81,7 +81,13 @@ export const SUITES: readonly Suite[] = [
     flags: SIMULATION_FLAGS,
   },
   { directory: 'test/contract', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS },
-  { directory: 'test/binary', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS, flags: [OWN_NETWORK] },
+  {
+    directory: 'test/binary',
+    printsFigures: true,
+    concurrency: CPUS,
+    fileLimitMs: 20 * MINUTE_MS,
+    flags: [OWN_NETWORK],
+  },
   { directory: 'test/package', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS },
   { directory: 'test/artifacts', isHeavy: true, concurrency: CPUS, fileLimitMs: 40 * MINUTE_MS },
   {

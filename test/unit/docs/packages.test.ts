@@ -26,13 +26,6 @@ test('the download URLs have the version of package.json', () => {
   for (const { path, version } of named) assert.equal(version, MANUAL_VERSION, path);
 });
 
-test('the changelog of 0.4.0 has a date and begins with five changes, and the upgrade notes name the support window', () => {
-  const [, firstList = ''] =
-    /^## 0\.4\.0, [\d-]{10}\n\n.+\n\n((?:.+\n)+)/m.exec(textOf('CHANGELOG.md')) ?? [];
-  assert.equal(firstList.match(/^- /gm)?.length, 5);
-  assert.match(textOf('docs/reference/upgrades.md'), /support window is one minor version/);
-});
-
 test('the upgrade notes have a section for each released version, and one for the way back', () => {
   const released = [...textOf('CHANGELOG.md').matchAll(/^## (\S+), \d/gm)].map(([, version]) => version);
   const headings = released

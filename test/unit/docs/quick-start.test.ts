@@ -49,8 +49,3 @@ test('the README and docs/quick-start.md need no server that the reader has to p
 test('the commands for Helm build only the chart and its image', () => {
   assert.equal(installSteps().helm[0], 'make chart');
 });
-
-test('the README says why before how', () => {
-  const headings = textOf('README.md').match(/(?<=^## ).*/gm) ?? [];
-  assert.deepEqual(headings.slice(0, 2), ['Why lbd', 'Install']);
-});

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { checkPage, checkUserPages } from '../../../scripts/prose/check-pages.ts';
+import { checkPage, totalsOf } from '../../../scripts/prose/check-pages.ts';
 import {
   avoidedInPage,
   avoidedInSource,
@@ -26,16 +26,14 @@ test('the vocabulary finds a private term in pages, comments, messages, identifi
   ]);
 });
 
-test('the word budget covers all user pages together', () => {
-  const half = { path: 'a', text: 'word '.repeat(12_500) };
-  assert.deepEqual(checkUserPages([half, half]), []);
-  assert.match(checkUserPages([half, half, { path: 'b', text: 'more' }]).join(), /25001 words/);
+test('a long page is counted, and is no violation', () => {
+  const page = { path: 'docs/bgp.md', text: 'two words\n'.repeat(20_000) };
+  assert.deepEqual(checkPage(page), []);
+  assert.equal(totalsOf([page, page]), '2 pages, 40000 lines, 80000 words');
 });
 
-test('only reference pages may be long', () => {
-  const text = 'line\n'.repeat(201);
-  assert.deepEqual(checkPage({ path: 'docs/bgp.md', text }), [
-    'docs/bgp.md: expected at most 200 lines, got 201',
-  ]);
-  assert.deepEqual(checkPage({ path: 'docs/reference/limits.md', text }), []);
+test('only an ADR may have a date', () => {
+  const text = 'Measured in May 2026.';
+  assert.equal(checkPage({ path: 'docs/bgp.md', text }).length, 1);
+  assert.deepEqual(checkPage({ path: 'docs/adr/0001.md', text }), []);
 });
