@@ -2,8 +2,9 @@
 #
 #   make demo [ARGS=--keep]    the whole of lbd in a lab of network namespaces (root)
 #   make test-unit [ONLY=pattern]  the unit tests: no root, and only the packages of the build
-#   make test [ONLY=pattern]   unit tests, simulation, contract tests, the binary and labs (root); ONLY filters by path, else by test name
-#   make test-all [ONLY=pattern]   the same, plus slow labs, emulated machines and a real cluster. It runs only the files that
+#   make test [ONLY=pattern]   unit tests, simulation, contract tests, the binary and the main labs (root)
+#   make test-labs [ONLY=pattern]  the other labs (root). ONLY selects from the tests of both, by path or else by test name
+#   make test-all [ONLY=pattern]   both, plus slow labs, emulated machines and a real cluster. It runs only the files that
 #                              have not passed on this source tree; delete build/test-results.jsonl to start afresh
 #   make vm-test [ONLY=file]   only the emulated machines
 #   make sim-full [ONLY=file]  the simulation with as many seeds as its figures ask for: an hour or two
@@ -32,7 +33,7 @@ NODE := node_modules/.bin/node
 BIN := node_modules/.bin
 BUILD_BINARY := flock .cache/binary.lock $(NODE) scripts/build-sea.mjs
 
-.PHONY: help setup setup-build setup-tests setup-all setup-kubernetes demo test-unit test test-all vm-test sim-full check check-types check-lint check-layers check-dead check-prose bench soak fuzz binary deb chart apt-repo release docs ebpf format clean
+.PHONY: help setup setup-build setup-tests setup-all setup-kubernetes demo test-unit test test-labs test-all vm-test sim-full check check-types check-lint check-layers check-dead check-prose bench soak fuzz binary deb chart apt-repo release docs ebpf format clean
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -84,7 +85,10 @@ test-unit: setup-build
 	@$(NODE) scripts/run-tests.ts --suite test/unit -- $(if $(ONLY),'$(ONLY)')
 
 test: setup-tests binary
-	@$(NODE) scripts/run-tests.ts -- $(if $(ONLY),'$(ONLY)')
+	@$(NODE) scripts/run-tests.ts --part main -- $(if $(ONLY),'$(ONLY)')
+
+test-labs: setup-tests binary
+	@$(NODE) scripts/run-tests.ts --part labs -- $(if $(ONLY),'$(ONLY)')
 
 test-all: setup-all binary
 	@LBD_TESTS=all $(NODE) scripts/run-tests.ts --resume -- $(if $(ONLY),'$(ONLY)')

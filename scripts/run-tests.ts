@@ -6,6 +6,7 @@
  * it matches.
  *
  *   --suite test/unit   selects only from this suite
+ *   --part main|labs    without a PATTERN, selects only this part (tests/parts.ts)
  *   --resume            records the results, and leaves out the files that have passed on this source tree
  */
 
@@ -16,6 +17,7 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { IS_TEST_ALL } from '../test/support/level.ts';
 import { emptyOutcome, type Outcome } from './tests/outcome.ts';
+import { partOf } from './tests/parts.ts';
 import { precompile } from './tests/precompile.ts';
 import { RECORD_FILE, TestRecord } from './tests/record.ts';
 import { printSummary, type Usage } from './tests/report.ts';
@@ -35,7 +37,11 @@ process.env['NODE_COMPILE_CACHE'] ??= join(ROOT, '.cache/compile');
 process.env['LBD_LAB_LOGS'] = '1';
 
 const { values: options, positionals } = parseArgs({
-  options: { suite: { type: 'string', default: 'test' }, resume: { type: 'boolean', default: false } },
+  options: {
+    suite: { type: 'string', default: 'test' },
+    part: { type: 'string' },
+    resume: { type: 'boolean', default: false },
+  },
   allowPositionals: true,
 });
 const [pattern] = positionals;
@@ -132,7 +138,9 @@ function select(only: RegExp | undefined): { readonly files: readonly string[]; 
   const strays = all.filter((file) => suiteOf(file) === undefined);
   if (strays.length > 0) throw new Error(`no suite in scripts/tests/suites.ts has ${strays.join(', ')}`);
   const files = all.filter((file) => IS_TEST_ALL || !suiteOf(file)?.isHeavy);
-  if (only === undefined) return { files };
+  const { part } = options;
+  if (only === undefined)
+    return { files: files.filter((file) => part === undefined || partOf(file) === part) };
   if (all.some((file) => only.test(file))) {
     const matching = files.filter((file) => only.test(file));
     if (matching.length === 0) console.log(`only make test-all runs the files that match ${only.source}`);

@@ -1,9 +1,12 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
+import { existsSync, readFileSync } from 'node:fs';
 import { cp, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { availableParallelism, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
+import { MAIN_LABS } from '../../../scripts/tests/parts.ts';
+import { ROOT, suiteOf } from '../../../scripts/tests/suites.ts';
 
 const RUNNER = [
   'scripts/run-tests.ts',
@@ -28,6 +31,7 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
     name: string,
     files: Readonly<Record<string, string>>,
     environment: Readonly<Record<string, string>> = {},
+    args: readonly string[] = [],
   ): Promise<Printed> {
     const root = join(directory, name);
     for (const path of RUNNER)
@@ -39,7 +43,7 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
     const { NODE_TEST_CONTEXT: _, LBD_TESTS: __, ...inherited } = process.env;
     const env = { ...inherited, ...environment };
     return new Promise((resolve) => {
-      execFile(process.execPath, ['scripts/run-tests.ts'], { cwd: root, env }, (error, stdout) => {
+      execFile(process.execPath, ['scripts/run-tests.ts', ...args], { cwd: root, env }, (error, stdout) => {
         resolve({ code: Number(error?.code ?? 0), stdout });
       });
     });
@@ -50,6 +54,29 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
     assert.equal(code, 1, stdout);
     return stdout;
   }
+
+  test('runs each file in exactly one part, and finds any by a pattern', {
+    skip: suiteOf('test/netns/')?.obstacle?.() ?? false,
+  }, async () => {
+    const paths = ['test/unit/a.test.ts', MAIN_LABS[0] ?? '', 'test/netns/b/other.test.ts'];
+    // The files have 1, 2 and 4 tests, so the total shows which of them ran.
+    const files = Object.fromEntries(
+      paths.map((path, index) => [path, "test('passes', () => {});".repeat(2 ** index)]),
+    );
+    const totals = [['main'], ['labs'], ['main', 'other']].map(async (args) => {
+      const { stdout } = await runOfTree(args.join('-'), files, {}, ['--part', ...args]);
+      return Number(/^(\d+) passed, 0 failed, 0 skipped$/m.exec(stdout)?.[1]);
+    });
+    assert.deepEqual(await Promise.all(totals), [3, 4, 4]);
+  });
+
+  test('has main labs that exist, and CI runs both parts', () => {
+    assert.deepEqual(
+      MAIN_LABS.filter((file) => !existsSync(join(ROOT, file))),
+      [],
+    );
+    assert.match(readFileSync(join(ROOT, '.ci/run'), 'utf8'), /^make .*\btest test-labs$/m);
+  });
 
   test('names the signal that ended the process of a file', async () => {
     const printed = await runOf(
