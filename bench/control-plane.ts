@@ -12,6 +12,7 @@ import { ApiEndpoint } from '../test/support/stand-ins/api-endpoint.ts';
 import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import * as migration from '../test/support/vip-migration.ts';
 import { sleep, waitFor } from '../test/support/wait.ts';
+import type { Plane } from './contenders.ts';
 import { type Figures, IS_TRIAL, median, sized } from './harness.ts';
 import { KeepalivedPlane } from './keepalived-plane.ts';
 import { cpuShare } from './process-figures.ts';
@@ -44,20 +45,6 @@ const SETTLED_MS = sized(3_000, 0);
 const CHECKS = sized(1_000, 10);
 const WARM_UP_MS = sized(20_000, 100);
 const CPU_MS = sized(20_000, 500);
-
-/** Hosts that share the address. */
-export type Plane = {
-  readonly hosts: readonly LabHost[];
-  readonly client: LabHost;
-  readonly setConnected: (host: LabHost, isConnected: boolean) => Promise<void>;
-  readonly drain: (host: LabHost) => Promise<void>;
-  readonly undrain: (host: LabHost) => Promise<void>;
-  readonly powerOff: (host: LabHost) => Promise<void>;
-  readonly powerOn: (host: LabHost) => Promise<void>;
-  /** Resolves when each host can take the address. */
-  readonly settled: () => Promise<void>;
-  readonly close: () => Promise<void>;
-};
 
 type Servers = Map<LabHost, ApiEndpoint>;
 

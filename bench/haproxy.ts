@@ -6,8 +6,8 @@ import type { LabProcess } from '../test/support/lab/lab-process.ts';
 import { pidFiles, startKeepalived, vrrpConfig } from '../test/support/stand-ins/keepalived.ts';
 import { startPodServer } from '../test/support/stand-ins/kube-proxy.ts';
 import { waitFor } from '../test/support/wait.ts';
+import type { Restart, SharingHosts } from './contenders.ts';
 import { sized } from './harness.ts';
-import type { Restart, SharingHosts } from './spread-faults.ts';
 
 /** Why the comparison is left out; false when HAProxy is installed. */
 export const NO_HAPROXY = existsSync('/usr/sbin/haproxy') ? false : 'there is no HAProxy';

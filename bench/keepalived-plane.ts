@@ -3,7 +3,7 @@ import type { LabHost } from '../test/support/lab/lab-host.ts';
 import type { LabProcess } from '../test/support/lab/lab-process.ts';
 import { startKeepalived } from '../test/support/stand-ins/keepalived.ts';
 import { waitFor } from '../test/support/wait.ts';
-import type { Plane } from './control-plane.ts';
+import type { Plane } from './contenders.ts';
 import { sized } from './harness.ts';
 
 const SCRIPT = '/etc/check_apiserver.sh';

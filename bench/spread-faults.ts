@@ -13,6 +13,7 @@ import { storedService } from '../test/support/stored-service.ts';
 import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { unixRequest } from '../test/support/unix-http.ts';
 import { waitFor } from '../test/support/wait.ts';
+import { RESTARTS, type SharingHosts } from './contenders.ts';
 import { HaproxyHosts, NO_HAPROXY } from './haproxy.ts';
 import { type Figures, IS_TRIAL, sized } from './harness.ts';
 
@@ -48,26 +49,6 @@ const BEGIN_MS = 300_000;
 const LOOK_EVERY_MS = sized(3_000, 100);
 /** Within a network, an answer takes a few ms. */
 const LATE_MS = 200;
-
-/** How a service manager replaces a program. */
-const RESTARTS = ['upgrade', 'restart', 'kill'] as const;
-export type Restart = (typeof RESTARTS)[number];
-
-/** Hosts that answer at one address. */
-export type SharingHosts = {
-  readonly ip: string;
-  readonly hosts: readonly LabHost[];
-  readonly client: LabHost;
-  readonly owner: () => Promise<LabHost>;
-  readonly drain: (host: LabHost) => Promise<void>;
-  readonly undrain: (host: LabHost) => Promise<void>;
-  readonly setConnected: (host: LabHost, isConnected: boolean) => Promise<void>;
-  /** For the only host. */
-  readonly restart: (host: LabHost, how: Restart) => Promise<void>;
-  /** Resolves when each host does its part. */
-  readonly settled: () => Promise<void>;
-  readonly close: () => Promise<void>;
-};
 
 type Fault = {
   readonly name: string;

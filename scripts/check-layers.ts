@@ -4,7 +4,7 @@
  *
  *   main > cli > daemon > layer2-coordinator > config kube ipam iface election bgp health-checks > sys > lib     imports only go down
  *   a feature imports of another feature only its types.ts
- *   no cycle of files in src, not even of types
+ *   no cycle of files in src, bench or scripts, not even of types
  *   a feature and the layer2-coordinator outside their io/ are pure cores: no node:* module, no sys, no clock, no randomness, no timer
  *   in the daemon: run > features > controllers > status > plan > state > messages > types.ts; plan and status are pure cores, too
  *   an optional feature (daemon/features) is pure outside its io/ and feature.ts, and only run/features.ts imports it
@@ -206,9 +206,9 @@ if (import.meta.main) {
   const root = join(import.meta.dirname, '..');
   const files = globSync('{src,test,bench,scripts}/**/*.ts', { cwd: root }).sort();
   const sources = new Map(files.map((path) => [path, readFileSync(join(root, path), 'utf8')]));
-  const inSrc = new Map([...sources].filter(([path]) => path.startsWith('src/')));
+  const outsideTests = new Map([...sources].filter(([path]) => !path.startsWith('test/')));
   const findings = [...sources].flatMap(([path, source]) => checkFile(path, source));
-  findings.push(...checkCycles(inSrc));
+  findings.push(...checkCycles(outsideTests));
   for (const { path, line, problem } of findings) console.error(`${path}:${line}: ${problem}`);
   if (findings.length > 0) process.exitCode = 1;
 }
