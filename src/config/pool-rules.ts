@@ -1,4 +1,4 @@
-import { type Ip, type IpRange, overlapFinder, rangeContains } from '../lib/ip.ts';
+import { type Ip, type IpRange, isInRanges, overlapFinder } from '../lib/ip.ts';
 import { field, type PoolProblem, parsedRanges } from './pools.ts';
 import { quote } from './problem.ts';
 import { MAX_VIPS_PER_SERVICE } from './schema/pool-schema.ts';
@@ -10,8 +10,7 @@ export function selectsNamespaces(pools: readonly PoolConfig[]): boolean {
 
 /** True if `ip` is in the pool's ranges and not excluded. */
 export function poolContains({ ranges, rules }: PoolConfig, ip: Ip): boolean {
-  const containsIp = (range: IpRange) => rangeContains(range, ip);
-  return ranges.some(containsIp) && rules?.exclude?.some(containsIp) !== true;
+  return isInRanges(ip, ranges) && !isInRanges(ip, rules?.exclude ?? []);
 }
 
 /** Checks `confine`, `multi`, `exclude` and `reserve` against the rest of their pool. Skips values of the wrong type. */

@@ -22,6 +22,7 @@ import {
   rangeContains,
 } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
+import { listNames } from '../../lib/text/list-names.ts';
 import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import {
   type Backend,
@@ -158,13 +159,10 @@ function portsOf(
 
 function describeCaptures({ backend, family }: Portmap, captures: readonly CapturedPort[]): Remark {
   const { iptables, nft, conditions } = NAMES_BY_FAMILY[family];
-  const shown = captures
-    .slice(0, MAX_CAPTURES_SHOWN)
-    .map(
-      ({ service, ip, protocol, port, pod }) =>
-        `${formatEndpoint(ip, port)}/${protocol} of ${service} (to pod ${pod})`,
-    );
-  const moreSuffix = captures.length > shown.length ? ` and ${captures.length - shown.length} more` : '';
+  const ports = captures.map(
+    ({ service, ip, protocol, port, pod }) =>
+      `${formatEndpoint(ip, port)}/${protocol} of ${service} (to pod ${pod})`,
+  );
   const ranges = [...new Set(captures.map(({ range }) => formatRange(range)))];
   const [exceptions, commands] =
     backend === 'iptables'
@@ -179,7 +177,7 @@ function describeCaptures({ backend, family }: Portmap, captures: readonly Captu
           ranges.map((range) => `nft insert rule ${nft} cni_hostport hostports ${nft} daddr ${range} return`),
         ];
   return warning(
-    `A hostPort on this host can capture ${shown.join(', ')}${moreSuffix}, depending on whether it or kube-proxy started last. ` +
+    `A hostPort on this host can capture ${listNames(ports, MAX_CAPTURES_SHOWN)}, depending on whether it or kube-proxy started last. ` +
       `Remove the hostPort, or add "${conditions}": ${JSON.stringify(exceptions)} to portmap in the CNI configuration and recreate the pod. ` +
       `As a fix until the next boot, run: ${commands.join(' && ')}`,
   );

@@ -6,6 +6,7 @@ import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
 import { needsSourceRoute, possibleSources } from '../../iface/programming/source-routes.ts';
 import type { Service } from '../../kube/types.ts';
 import { familyOf, type Ip, parseIp } from '../../lib/ip.ts';
+import { listNames } from '../../lib/text/list-names.ts';
 import type { HostPortSources } from './check-host-ports.ts';
 import { note, type Remark, type Section, unseen, warning } from './check-report.ts';
 import type { RunSystemProgram } from './system-program.ts';
@@ -57,8 +58,7 @@ export async function checkSourceRoutes(
         `${subject} would block a Service whose loadBalancerSourceRanges include this host. There is none now.`,
       ),
     );
-  const omitted = keys.length - MAX_SERVICES_SHOWN;
-  const names = `${keys.slice(0, MAX_SERVICES_SHOWN).join(', ')}${omitted > 0 ? ` and ${omitted} more` : ''}`;
+  const names = listNames(keys, MAX_SERVICES_SHOWN);
   return section(
     warning(
       `${subject} can block all clients of ${names} while this host owns the VIP. The loadBalancerSourceRanges include this host, so lbd ` +

@@ -16,6 +16,7 @@ import type {
 } from '../../config/types.ts';
 import { servedClasses } from '../../lib/compat.ts';
 import { rangeSize } from '../../lib/ip.ts';
+import { listNames } from '../../lib/text/list-names.ts';
 import { plainPaint, renderColumns } from '../../lib/text/table.ts';
 import { toToml } from '../render/render-config.ts';
 import { formatCount, plural } from '../render/text.ts';
@@ -171,11 +172,10 @@ function describeTable(config: Config, table: Table): readonly Row[] {
     return [(value === true && FEATURE_NAMES[key]) || `${key} = ${toToml(value)}`];
   });
   if (settings.length === 0) return rows;
-  const excess = settings.length - MAX_KEYS_SHOWN;
-  const shown = [...settings.slice(0, MAX_KEYS_SHOWN), ...(excess > 0 ? [`and ${excess} more`] : [])];
+  const shown = listNames(settings, MAX_KEYS_SHOWN, { separator: ', ' });
   // If the TOML table has no summary row, label the row with the table's name. Show a nested table's last name part, indented.
   const [label, text] = rows[0] ?? [table.name.replace(/^.*\./, '  '), ''];
-  return [[label, `${text}${text && '; '}${shown.join(', ')}`], ...rows.slice(1)];
+  return [[label, `${text}${text && '; '}${shown}`], ...rows.slice(1)];
 }
 
 function hasExplicitValue({ values }: Table): boolean {

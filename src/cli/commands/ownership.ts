@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseDuration } from '../../config/duration.ts';
 import type { DrainStatus } from '../../daemon/types.ts';
 import { LbdError } from '../../lib/errors.ts';
+import { listNames } from '../../lib/text/list-names.ts';
 import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { fetchDrain, fetchExplanation, fetchMembers, startCommand } from '../control-client.ts';
@@ -145,8 +146,7 @@ function stayingText(count: number): string {
 }
 
 function unplacedText({ homeless, homelessCount }: DrainStatus): string {
-  const moreSuffix = homelessCount > homeless.length ? ` and ${homelessCount - homeless.length} more` : '';
-  return `no other host is eligible for ${homeless.join(', ')}${moreSuffix}; see "lbctl explain"`;
+  return `no other host is eligible for ${listNames(homeless, homeless.length, { count: homelessCount })}; see "lbctl explain"`;
 }
 
 function paintOf(io: CliIo): typeof plainPaint {

@@ -1,3 +1,4 @@
+import { listNames } from '../../lib/text/list-names.ts';
 import type { MigrationStatus } from '../types.ts';
 
 const MAX_NAMES = 5;
@@ -10,6 +11,5 @@ export function migrationText({ from, hosts, isReady, missing }: MigrationStatus
 
 /** Returns the text followed by the first few names, or nothing if there are no names. */
 export function listed(text: string, names: readonly string[]): readonly string[] {
-  const more = names.length > MAX_NAMES ? ` and ${names.length - MAX_NAMES} more` : '';
-  return names.length === 0 ? [] : [`${text} ${names.slice(0, MAX_NAMES).join(', ')}${more}`];
+  return names.length === 0 ? [] : [`${text} ${listNames(names, MAX_NAMES)}`];
 }

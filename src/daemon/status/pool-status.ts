@@ -15,6 +15,7 @@ import {
 import type { Allocation, PoolUsage } from '../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { type Family, formatPrefix, type Ip } from '../../lib/ip.ts';
+import { listNames } from '../../lib/text/list-names.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
 import { problem, problemList } from '../messages/problems/problem.ts';
 import type { OtherNetwork } from '../state/cluster-hosts.ts';
@@ -276,7 +277,6 @@ const MAX_POOLS_NAMED = 8;
 
 function noSuchPoolText(name: string, pools: readonly Pool[]): string {
   if (pools.length === 0) return `pool "${name}" not found: no pools are configured`;
-  const names = pools.slice(0, MAX_POOLS_NAMED).map((pool) => `"${pool.name}"`);
-  const more = pools.length > names.length ? `, and ${pools.length - names.length} more` : '';
-  return `pool "${name}" not found; configured pools: ${names.join(', ')}${more}`;
+  const names = pools.map((pool) => `"${pool.name}"`);
+  return `pool "${name}" not found; configured pools: ${listNames(names, MAX_POOLS_NAMED, { separator: ', ' })}`;
 }

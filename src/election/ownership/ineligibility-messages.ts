@@ -1,6 +1,7 @@
 /** The texts that say why a host may not serve a VIP, for status, `explain`, Events and problems. In them, "it" is the host. */
 
 import { familyOf } from '../../lib/ip.ts';
+import { listNames } from '../../lib/text/list-names.ts';
 import { faultText } from '../facts/forwarding.ts';
 import type { NetworkState, Outage } from '../types.ts';
 import { type Doubt, doubtOf } from './doubts.ts';
@@ -158,7 +159,5 @@ const MAX_NAMED_HOSTS = 3;
 /** Why no host may serve a VIP, naming the first few hosts; undefined if `hosts` is empty. */
 export function noHostText(hosts: Iterable<readonly [name: string, text: string]>): string | undefined {
   const lines = Array.from(hosts, ([name, text]) => `${name}: ${text}`).sort();
-  if (lines.length === 0) return undefined;
-  const omitted = lines.length - MAX_NAMED_HOSTS;
-  return `${lines.slice(0, MAX_NAMED_HOSTS).join('; ')}${omitted > 0 ? `; and ${omitted} more` : ''}`;
+  return lines.length === 0 ? undefined : listNames(lines, MAX_NAMED_HOSTS, { separator: '; ' });
 }

@@ -52,6 +52,8 @@ export const AFTER_CONNTRACK = { number: 0, priority: -150 };
 export const AFTER_DNAT = { number: 0, priority: -99 };
 
 export const MAX_FORWARDED_TTL = 15;
+/** The TTL of a packet that goes to the likeliest host first. That host treats it like a client's, but does not take this shortcut again. */
+export const FIRST_HOP_TTL = MAX_FORWARDED_TTL + 1;
 /** The lowest TTL with which one host forwards a packet to another. It leaves enough hops for the last host to reach a pod. */
 export const MIN_FORWARDED_TTL = 8;
 /** The TTL with which a packet that no host knows returns to the owner's Cilium. It is lower than that of any other forwarded packet. */

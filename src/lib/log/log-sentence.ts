@@ -1,3 +1,4 @@
+import { listNames } from '../text/list-names.ts';
 import { PRINTABLE_ASCII, UNPRINTABLE } from '../text/printable.ts';
 import { type EventName, LOG_EVENTS, type LogEvent } from './log-events.ts';
 
@@ -105,8 +106,7 @@ function valueText(value: unknown): string {
 }
 
 function listText(values: readonly unknown[]): string {
-  const listed = values.slice(0, MAX_LIST_ITEMS).map(valueText).join(', ');
-  return values.length > MAX_LIST_ITEMS ? `${listed} and ${values.length - MAX_LIST_ITEMS} more` : listed;
+  return listNames(values.slice(0, MAX_LIST_ITEMS).map(valueText), MAX_LIST_ITEMS, { count: values.length });
 }
 
 /** Formats `{ ip: '192.0.2.1', port: 7946 }` as `ip 192.0.2.1, port 7946`. */

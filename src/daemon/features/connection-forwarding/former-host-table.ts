@@ -54,6 +54,7 @@ import {
   addressOnNicOf,
   destinationAndNic,
   FAMILIES,
+  FIRST_HOP_TTL,
   foreignConnectionMatches,
   forwardToHost,
   inState,
@@ -90,9 +91,6 @@ export type CountedElement = MapElement & { readonly packets: number };
 
 /** Size of each map. The election tracks at most this many VIPs. */
 const MAX_ELEMENTS = 65_536;
-
-/** The TTL with which a packet reaches `new-owner`. It counts as a client's there, but is too low to be sent to another `new-owner`. */
-const NEW_OWNER_TTL = MAX_FORWARDED_TTL + 1;
 
 /** NF_INET_LOCAL_OUT, which the copies of `dup` pass. */
 const OUTPUT = { number: 3, priority: 0 };
@@ -141,9 +139,9 @@ export function replaceTable(family: Family, returnsUnknown = false): readonly N
       relayReset(family, lookup('last-host', NFT_REG_1, NFT_REG_3)),
     ),
     table.rule(FORWARD_CHAIN, 'from a client that missed the last move', [
-      ...ttlIs(family, NFT_CMP_GT, NEW_OWNER_TTL),
+      ...ttlIs(family, NFT_CMP_GT, FIRST_HOP_TTL),
       ...lookupHost(family, 'new-owner'),
-      ...setTtl(family, NEW_OWNER_TTL + 1),
+      ...setTtl(family, FIRST_HOP_TTL + 1),
       ...forwardToHost(),
     ]),
     table.rule(FORWARD_CHAIN, 'from a client', [

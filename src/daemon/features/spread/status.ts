@@ -6,6 +6,7 @@ import { excludingSelector } from '../../../election/ownership/node-choice.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { LabelsByName } from '../../../lib/label-selector.ts';
+import { listNames } from '../../../lib/text/list-names.ts';
 import { problem, problemList } from '../../messages/problems/problem.ts';
 import { type Client, SINGLE_OWNER_REASON } from '../../status/explain.ts';
 import type { ClientStatus, MeasuredShares, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
@@ -210,17 +211,17 @@ export function spreadProblems(
     ({ ip }) => ip,
   );
   const warning = (variant: 'no-host' | 'one-host', ips: readonly Ip[], reason: string) =>
-    ips.length === 0 ? [] : [problem('config-warning', { variant, addresses: summarise(ips), reason })];
+    ips.length === 0 ? [] : [problem('config-warning', { variant, addresses: listNames(ips, 1), reason })];
   const blocked = (variant: 'dropped' | 'untested', vipsByHost: ReturnType<typeof addressesByHost>) =>
     problemList(vipsByHost, ([host, ips]) =>
-      problem('spread-blocked', { variant, host, address: ips[0] ?? '', addresses: summarise(ips) }),
+      problem('spread-blocked', { variant, host, address: ips[0] ?? '', addresses: listNames(ips, 1) }),
     );
   const untested = addressesByHost(spreadAddresses, 'untried').filter(([host]) => unanswered.has(host));
   return [
     ...warning('no-host', unservedIps, NO_NODES_TEXT),
     ...warning('one-host', limited, TOO_MANY_SETS_TEXT),
     ...problemList(addressesByHost(spreadAddresses, 'other-settings'), ([host, ips]) =>
-      problem('spread-differs', { host, addresses: summarise(ips) }),
+      problem('spread-differs', { host, addresses: listNames(ips, 1) }),
     ),
     ...blocked('dropped', addressesByHost(spreadAddresses, 'blocked')),
     ...blocked('untested', untested),
@@ -228,7 +229,10 @@ export function spreadProblems(
     ...(['cilium', 'calico'] as const).flatMap((proxy) => {
       const vipsByHost = addressesByHost(spreadAddresses, proxy);
       if (vipsByHost.length === 0) return [];
-      const hosts = summarise(vipsByHost.map(([host]) => host));
+      const hosts = listNames(
+        vipsByHost.map(([host]) => host),
+        1,
+      );
       return problem('config-warning', { variant: 'proxy', hosts, reason: SPREAD_REFUSALS[proxy] });
     }),
   ];
@@ -243,7 +247,10 @@ export function refusalProblems(
   // Skip `no-gossip` if the file enables `spread`, because the configuration check already warns about that, with a line number.
   if (isSpreadConfigured(config)) groups.delete('no-gossip');
   return [...groups].map(([refusal, entries]) => {
-    const addresses = summarise(entries.map(([ip]) => ip));
+    const addresses = listNames(
+      entries.map(([ip]) => ip),
+      1,
+    );
     return problem('config-warning', { variant: 'only-owner', addresses, reason: SPREAD_REFUSALS[refusal] });
   });
 }
@@ -266,10 +273,6 @@ function addressesByHost(
       else vips.push(ip);
     }
   return [...vipsByHost];
-}
-
-function summarise([first = '', ...more]: readonly string[]): string {
-  return more.length === 0 ? first : `${first} and ${more.length} more`;
 }
 
 /** The hosts that get a client's new connections, by Service port. `seed` is the hash seed of the rules in the kernel. */

@@ -7,6 +7,7 @@ import { configMapWriter } from '../../../kube/io/config-map-file.ts';
 import type { ConfigMapState } from '../../../kube/io/config-map-watch.ts';
 import type { ConfigMap } from '../../../kube/types.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
+import { listNames } from '../../../lib/text/list-names.ts';
 import type { StateFileWriter } from '../../../sys/files/state-file-writer.ts';
 import type { Controller } from '../../controllers/controller.ts';
 import { problem, problemList } from '../../messages/problems/problem.ts';
@@ -253,9 +254,7 @@ export class ConfigMapController implements Controller {
   /** Writes a Kubernetes Event for a rejected ConfigMap. If the error affects all hosts, only the allocating host writes it. */
   #reportRefused(configMap: ConfigMap, problems: readonly string[], isClusterWide: boolean): void {
     const { hostName, cluster } = this.#options;
-    const shown = problems.slice(0, MAX_EVENT_PROBLEMS);
-    const rest = problems.length - shown.length;
-    const text = [...shown, ...(rest > 0 ? [`and ${rest} more`] : [])].join('; ');
+    const text = listNames(problems, MAX_EVENT_PROBLEMS, { separator: '; ' });
     const where = isClusterWide ? 'refused by all hosts' : `refused by ${hostName}`;
     const note: AnyEventNote = {
       configMap: subjectOf(configMap),

@@ -26,6 +26,7 @@ import {
   addressOnNicKeyType,
   destinationAndNic,
   FAMILIES,
+  FIRST_HOP_TTL,
   foreignConnectionMatches,
   forwardToHost,
   MAX_FORWARDED_TTL,
@@ -67,8 +68,6 @@ export type SearchRules = {
 
 const TABLE = 'lbd-spread';
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
-/** The TTL of a packet that was forwarded to the VIP's last sole server. It tells that host to continue with the normal host order. */
-const SOLE_HOST_TTL = MAX_FORWARDED_TTL + 1;
 const HOOK_CHAIN = 'prerouting';
 /** Runs just before the table `lbd`, which forwards the connections of VIPs that are not active-active to their previous owner. */
 const HOOK = { ...AFTER_CONNTRACK, priority: AFTER_CONNTRACK.priority - 1 };
@@ -149,10 +148,10 @@ function searchRules(
 ): readonly NetfilterRequest[] {
   return [
     table.rule(chain, 'first to the host that served the address alone', [
-      ...ttlIs(family, NFT_CMP_GT, SOLE_HOST_TTL),
+      ...ttlIs(family, NFT_CMP_GT, FIRST_HOP_TTL),
       ...destinationAndNic(family),
       lookup('lone-hosts', NFT_REG_1, NFT_REG_3),
-      ...setTtl(family, SOLE_HOST_TTL + 1),
+      ...setTtl(family, FIRST_HOP_TTL + 1),
       ...forwardToHost(),
     ]),
     table.rule(chain, 'from a client, or from the owner', [
