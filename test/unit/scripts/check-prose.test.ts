@@ -35,5 +35,5 @@ test('a long page is counted, and is no violation', () => {
 test('only an ADR may have a date', () => {
   const text = 'Measured in May 2026.';
   assert.equal(checkPage({ path: 'docs/bgp.md', text }).length, 1);
-  assert.deepEqual(checkPage({ path: 'docs/adr/0001.md', text }), []);
+  assert.deepEqual(checkPage({ path: 'docs/adr/README.md', text }), []);
 });
