@@ -64,6 +64,7 @@ test("the README's quick start yields a reachable VIP on a kubeadm control plane
   }
   assert.equal(said, SECOND);
 
+  for (const name of NODES.slice(1)) await lab.api.expect('POST', '/api/v1/nodes', { metadata: { name } });
   const invite = await first.spawnLbctl(['invite', '--hosts', '2']);
   const code = await invite.waitForLine(/^ {2}[0-9A-Z]{4}(?:-[0-9A-Z]{4}){3}$/);
   const [, join = '', ...more] = furtherHost();
