@@ -20,7 +20,9 @@ import { claimIpOf, PORT_BLOCKS } from '../../../election/ownership/port-blocks.
 import type { Claim, MemberName } from '../../../election/types.ts';
 import { hashText, rendezvousHash } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
 import { after, type Instant } from '../../../lib/time.ts';
+import { isTestPort } from '../common/connectivity-test-ports.ts';
 import type { PortUsage } from './io/egress-conntrack.ts';
 
 /** A released SNAT port range stays unused for this long, because servers may still send packets for its old connections. */
@@ -216,8 +218,11 @@ export class PortBlocks {
       const owner = claims.get(claimIpOf(block))?.owner;
       return owner !== undefined && this.#isDownFor(owner, isFirst ? QUARANTINE_MS : RECLAIM_AFTER_MS, now);
     };
+    const hasTestPorts = (block: number) => isTestPort(block) || isTestPort(block + PORTS_PER_BLOCK - 1);
     const order = PORT_BLOCKS.toSorted(
       (left, right) =>
+        // Replies to a test port take a detour through that port's host, and 0.4 fails its tests in another host's block.
+        Number(hasTestPorts(left)) - Number(hasTestPorts(right)) ||
         // Prefer high ports, because Services mostly use low ones.
         Number(right >= FIRST_EPHEMERAL_PORT) - Number(left >= FIRST_EPHEMERAL_PORT) ||
         rendezvousHash(hashText(String(right)), self) - rendezvousHash(hashText(String(left)), self),

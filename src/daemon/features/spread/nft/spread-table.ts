@@ -16,6 +16,7 @@ import {
   NF_ACCEPT,
   NFPROTO_NETDEV,
   NFT_CMP_EQ,
+  NFT_CMP_GT,
   NFT_CMP_NEQ,
   NFT_GOTO,
   NFT_META_IIFTYPE,
@@ -52,9 +53,11 @@ import {
   FAMILIES,
   hasMtuErrorType,
   keyRegister,
+  MAX_FORWARDED_TTL,
   nicIndex,
   ofProtocol,
   portKey,
+  ttlIs,
 } from '../../../../iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
@@ -277,6 +280,8 @@ function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
     ...BOTH_FAMILIES.map((family) =>
       TABLE.rule(name, 'a host tries whether its answers to clients arrive', [
         ...matchFamily(family),
+        // A host returns a packet that is no reply to its test, but belongs to an egress block of this host.
+        ...ttlIs(family, NFT_CMP_GT, MAX_FORWARDED_TTL),
         ...ofProtocol(IPPROTO_TCP),
         payload(destination(family), NFT_REG_1),
         payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 0)),

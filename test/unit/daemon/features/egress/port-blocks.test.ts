@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { assignTestPorts } from '../../../../../src/daemon/features/common/connectivity-test-ports.ts';
 import {
   ackTexts,
   blocksPerHost,
@@ -258,6 +259,19 @@ test('a host claims a block with a Service port only when no other is free', () 
   const last = new Bench();
   last.leftOut = PORT_BLOCKS;
   assert.equal(last.share().length, MAX_OWN_BLOCKS, 'pods of other Services can use it');
+});
+
+test('a host claims the blocks with ports of connectivity tests last', () => {
+  const names = Array.from({ length: 1_000 }, (_, index) => `h${index}` as MemberName);
+  const ports = [...assignTestPorts(names).values()].flat();
+  const testBlocks = new Set(ports.map((port) => port - (port % 1_024)));
+  const bench = new Bench();
+  const order = PORT_BLOCKS.map(() => {
+    const block = bench.first();
+    bench.claim(block, OTHER);
+    return block;
+  });
+  assert.deepEqual(new Set(order.slice(-testBlocks.size)), testBlocks);
 });
 
 test('a host replaces its only block when a Service has a port in it', () => {
