@@ -12,6 +12,7 @@ import type { TomlTable } from './toml/syntax.ts';
  */
 export const CONFIG_MAP_TABLES = ['pool', 'address', 'local', 'virtual', 'egress', 'bgp'] as const;
 const ALLOWED_TABLES: ReadonlySet<string> = new Set(CONFIG_MAP_TABLES);
+export const CONFIG_MAP_PREFIX = 'ConfigMap ';
 const ALLOWED_TABLES_MESSAGE =
   'expected only [[pool]], [[address]], [local], [virtual], [egress] and [bgp] in a ConfigMap';
 
@@ -22,7 +23,7 @@ const PASSWORD_COPY = new RegExp(`^${SECRET_COPIES_DIRECTORY}/${PASSWORD_COPY_PR
 
 /** The label that messages use instead of a file name for the ConfigMap `namespace/name`. */
 export function configMapTitle(name: string): string {
-  return `ConfigMap ${name}`;
+  return `${CONFIG_MAP_PREFIX}${name}`;
 }
 
 export type KeyProblem = { readonly path: KeyPath; readonly message: string };

@@ -16,9 +16,9 @@ import { hostPartProblems, hostPoolProblems } from './host-pools.ts';
 import { ruleProblems } from './pool-rules.ts';
 import { subnetProblems } from './pool-subnets.ts';
 import { field, isEmptyPool, poolProblems } from './pools.ts';
-import { formatKey, type KeyPath, quote, sortProblems } from './problem.ts';
+import { formatKey, type KeyPath, quote, quotesOf, sortProblems } from './problem.ts';
 import { type ConfigDocument, configSchema, HOST_NAME, HOST_NAME_EXPECTED } from './schema/schema.ts';
-import { shapeProblems } from './schema/shape.ts';
+import { shapeProblems, valueAt } from './schema/shape.ts';
 import { configTables } from './schema/tables.ts';
 import { staticAddressProblems } from './static-addresses.ts';
 import { withoutEmptyTables } from './toml/empty-tables.ts';
@@ -123,16 +123,22 @@ type Report = {
   readonly key: (path: KeyPath) => string;
   readonly locationOf: (path: KeyPath) => string;
   readonly commentedAbove: KeyContext['commentedHeadersOf'];
-  error(path: KeyPath, message: string): void;
+  error(path: KeyPath, message: string, expected?: string): void;
   warn(path: KeyPath, message: string): void;
 };
 
-function createReport({ originOf }: MergedDocument, texts: readonly ConfigText[]): Report {
+function createReport({ document, originOf }: MergedDocument, texts: readonly ConfigText[]): Report {
   const problems: ConfigProblem[] = [];
   const lines = new Map<number, readonly string[]>();
-  const add = (severity: ConfigProblem['severity'], keyPath: KeyPath, message: string): void => {
+  const add = (
+    severity: ConfigProblem['severity'],
+    keyPath: KeyPath,
+    message: string,
+    expected?: string,
+  ): void => {
     const { file, line, path } = originOf(keyPath);
-    problems.push({ severity, file, line, key: formatKey(path), message });
+    const rejected = quotesOf(valueAt(document, keyPath), message, expected);
+    problems.push({ severity, file, line, key: formatKey(path), message, rejected });
   };
   return {
     problems,
@@ -148,7 +154,7 @@ function createReport({ originOf }: MergedDocument, texts: readonly ConfigText[]
       lines.set(layer, fileLines);
       return commentedHeadersAbove(fileLines, line);
     },
-    error: (path, message) => add('error', path, message),
+    error: (path, message, expected) => add('error', path, message, expected),
     warn: (path, message) => add('warning', path, message),
   };
 }
@@ -168,7 +174,7 @@ function checkDocument(
         knownTables: knownTables(),
         commentedHeadersOf: commentedAbove,
       });
-  for (const { path, message } of schemaErrors) report.error(path, message);
+  for (const { path, message, expected } of schemaErrors) report.error(path, message, expected);
   reportConflicts(document, withoutDuplicates(report, schemaErrors));
   if (!parsed.success) return undefined;
   const { address, kubernetes, host } = parsed.data;

@@ -51,6 +51,24 @@ export function quote(text: string): string {
   );
 }
 
+/** Matches a result of `quote()`, even if its end was cut off. */
+export const QUOTED = /"(?:[^"\\]|\\.)*"?/g;
+
+/** Lists where `message` quotes a string in `value`, a part of one or a correction. `expected` is text that does not come from the value. */
+export function quotesOf(value: unknown, message: string, expected = ''): readonly string[] {
+  if (typeof value === 'object' && value !== null)
+    return [...new Set(Object.values(value).flatMap((each) => quotesOf(each, message, expected)))];
+  if (typeof value !== 'string' || value === '') return [];
+  const lettersOf = (text: string) => text.toLowerCase().replaceAll(/\\u.{4}|\\.|[^\p{L}\p{N}]/gu, '');
+  const letters = lettersOf(JSON.stringify(value));
+  const similar = (message.match(QUOTED) ?? []).filter(
+    (quoted) =>
+      !expected.includes(quoted) &&
+      (letters.includes(lettersOf(quoted)) || lettersOf(quoted).includes(letters)),
+  );
+  return message.includes(quote(value)) ? [quote(value), ...similar] : similar;
+}
+
 /** Sorts problems by file and line. Keeps the first `MAX_PROBLEMS`, and appends an entry that counts the rest. */
 export function sortProblems(
   problems: readonly ConfigProblem[],

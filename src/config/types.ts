@@ -47,6 +47,8 @@ export type ConfigProblem = {
   /** The key with the problem, such as `pool[0].addresses[1]`; empty for a syntax error. */
   readonly key: string;
   readonly message: string;
+  /** The parts of `message` that show the rejected value. If absent, any quoted text may. */
+  readonly rejected?: readonly string[];
 };
 
 export type LoadedConfig = {

@@ -38,6 +38,8 @@ export type StatusDocument = {
     readonly loadedMsAgo: number;
     /** The errors of the last rejected reload, kept until a reload succeeds. */
     readonly reloadProblems: readonly string[];
+    /** The same errors without the rejected values, for the status ConfigMap. */
+    readonly publicReloadProblems?: readonly string[];
     readonly warnings: readonly string[];
     /** The ConfigMap from which lbd reads its configuration; absent if it uses none. */
     readonly configMap?: ConfigMapStatus;

@@ -1,7 +1,7 @@
 /** Finds out from systemd and the journal why the host's lbd is not running, for an operator who cannot log in to the host. */
 
 import { execFile } from 'node:child_process';
-import { publicConfigText } from '../../daemon/status/cluster/public-text.ts';
+import { publicText } from '../../daemon/status/cluster/public-text.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { sentenceOf } from '../../lib/log/log-sentence.ts';
 import { STATUS_HINT } from '../control-client.ts';
@@ -86,7 +86,7 @@ export function serviceFailure(state: string, journal: readonly Entry[]): string
 function textOf({ MESSAGE: message }: Entry): string {
   if (typeof message !== 'string') return '';
   const fields = parseJsonObject(message);
-  return publicConfigText(fields === undefined ? message : sentenceOf(String(fields['event']), fields));
+  return publicText(fields === undefined ? message : sentenceOf(String(fields['event']), fields));
 }
 
 /** `daemon.crash-loop` only counts earlier attempts. A line on stderr has no event name, so this compares it with the event's sentence. */

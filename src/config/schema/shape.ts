@@ -20,7 +20,8 @@ import {
   unknownKeys,
 } from '../toml/unknown-keys.ts';
 
-export type ShapeProblem = { readonly path: KeyPath; readonly message: string };
+/** `expected` is the part of the message that does not come from the value. */
+export type ShapeProblem = { readonly path: KeyPath; readonly message: string; readonly expected?: string };
 
 /** Converts zod's issues into lbd's messages: one problem for each wrong value and each unknown key. */
 export function shapeProblems(
@@ -31,7 +32,7 @@ export function shapeProblems(
   const isTable = (path: KeyPath) => holdsTables(valueAt(document, path));
   const keyContext = { ...context, isTable };
   const reportedKeys = new Set<string>();
-  return issues.flatMap((issue, index) => {
+  return issues.flatMap<ShapeProblem>((issue, index) => {
     // Report only the first of zod's issues for each value: -1.5 would be both "not an integer" and "too small".
     if (issue.code !== 'unrecognized_keys') {
       const key = issue.path.join('\0');
@@ -39,12 +40,14 @@ export function shapeProblems(
       reportedKeys.add(key);
     }
     const path = issue.path.filter((part) => typeof part !== 'symbol');
-    if (issue.code === 'unrecognized_keys') return unknownKeys(path, issue.keys, keyContext);
+    if (issue.code === 'unrecognized_keys')
+      return unknownKeys(path, issue.keys, keyContext).map((each) => ({ ...each, expected: each.message }));
     if (issue.code === 'invalid_key')
       return { path, message: `${issue.issues[0]?.message}, got ${quote(String(path.at(-1)))}` };
     const value = valueAt(document, path);
     const valueText = shownValue(issue, path, value);
-    const baseMessage = `${expectedMessage(issue, path, value)}, got ${valueText}`;
+    const expected = expectedMessage(issue, path, value);
+    const baseMessage = `${expected}, got ${valueText}`;
     const message = withTableHint(path, value, baseMessage, context.knownTables);
     // The "did you mean" search is slow. Skip it if the problem is already explained, involves a secret, or will not be shown.
     const skipsCorrection =
@@ -52,7 +55,7 @@ export function shapeProblems(
     const hint =
       hintFor(path, value, keyContext) ||
       (skipsCorrection ? '' : correctionHint(issue, path, value, baseMessage));
-    return [{ path, message: `${message}${hint}` }];
+    return [{ path, message: `${message}${hint}`, expected }];
   });
 }
 
@@ -169,7 +172,7 @@ function withTableHint(path: KeyPath, value: unknown, message: string, knownTabl
   return header === undefined || isTable ? message : `${message}; write ${header} on a line of its own`;
 }
 
-function valueAt(document: TomlTable, path: KeyPath): unknown {
+export function valueAt(document: TomlTable, path: KeyPath): unknown {
   let value: unknown = document;
   for (const part of path) {
     if (typeof value !== 'object' || value === null || !Object.hasOwn(value, part)) return undefined;

@@ -4,6 +4,7 @@ import { formatProblem } from '../../config/problem.ts';
 import type { ConfigListing, ConfigProblem } from '../../config/types.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { problem } from '../messages/problems/problem.ts';
+import { publicConfigText } from '../status/cluster/public-text.ts';
 import type { Problem, StatusDocument } from '../types.ts';
 import type { ConfigMapController } from './config-map/config-map-controller.ts';
 
@@ -26,7 +27,7 @@ export class ConfigOrigin {
   #configInfo: ConfigInfo;
   #loadedAt = bootTimeMs();
   #warnings: readonly Problem[];
-  #reloadProblems: readonly string[] = [];
+  #reloadProblems: readonly ConfigProblem[] = [];
 
   constructor(
     file: string,
@@ -56,8 +57,8 @@ export class ConfigOrigin {
 
   /** Records a rejected reload. Returns its errors, formatted and without the warnings. */
   recordRejection(problems: readonly ConfigProblem[]): readonly string[] {
-    this.#reloadProblems = problems.filter(({ severity }) => severity === 'error').map(formatProblem);
-    return this.#reloadProblems;
+    this.#reloadProblems = problems.filter(({ severity }) => severity === 'error');
+    return this.#reloadProblems.map(formatProblem);
   }
 
   get isReloaded(): boolean {
@@ -79,7 +80,10 @@ export class ConfigOrigin {
       file: this.#configPath,
       digest: this.#configInfo.digest,
       loadedMsAgo: Math.round(bootTimeMs() - this.#loadedAt),
-      reloadProblems: this.#reloadProblems,
+      reloadProblems: this.#reloadProblems.map(formatProblem),
+      ...(this.#reloadProblems.length > 0 && {
+        publicReloadProblems: this.#reloadProblems.map(publicConfigText),
+      }),
       warnings: warnings.map(({ text }) => text),
       ...(configMap && { configMap }),
     };
@@ -110,6 +114,8 @@ function isFromConfigMap(table: string, info: ConfigInfo): boolean {
 
 function warningsOf({ warnings }: ConfigInfo): readonly Problem[] {
   // Format each warning as an error, which omits the "warning" label. The problem code already says that it is a warning.
-  const reasons = warnings.map((warning) => formatProblem({ ...warning, severity: 'error' }));
-  return reasons.map((reason) => problem('config-warning', { variant: 'setting', reason }));
+  return warnings.map((warning) => {
+    const reason = formatProblem({ ...warning, severity: 'error' });
+    return problem('config-warning', { variant: 'setting', reason, publicReason: publicConfigText(warning) });
+  });
 }

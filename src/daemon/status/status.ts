@@ -198,7 +198,9 @@ export function findProblems(sources: ProblemSources): readonly Problem[] {
   const { kubernetes, config, election } = sources;
   const problems = [
     ...(sources.nicProblems ?? []),
-    ...problemList(config.reloadProblems, (reason) => problem('reload-refused', { reason })),
+    ...problemList([...config.reloadProblems.entries()], ([index, reason]) =>
+      problem('reload-refused', { reason, publicReason: config.publicReloadProblems?.[index] }),
+    ),
     ...kubernetesProblems(sources),
     ...problemIf('virtual-link', sources.virtual?.obstacle, {}),
     ...problemIf('virtual-name', sources.virtual?.warning, {}),

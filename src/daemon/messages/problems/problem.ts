@@ -3,7 +3,7 @@ import { PROBLEM_KINDS, type ProblemCode } from './problem-codes.ts';
 import type { ArgumentsOf, ProblemKind } from './problem-kind.ts';
 
 export type ProblemArguments<Code> = Code extends ProblemCode
-  ? ArgumentsOf<(typeof PROBLEM_KINDS)[Code]>
+  ? ArgumentsOf<(typeof PROBLEM_KINDS)[Code]> & { readonly publicReason?: string | undefined }
   : never;
 type WithoutReason<Arguments> = Arguments extends { reason: unknown } ? Omit<Arguments, 'reason'> : never;
 

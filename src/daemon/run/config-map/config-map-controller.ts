@@ -11,6 +11,7 @@ import { listNames } from '../../../lib/text/list-names.ts';
 import type { StateFileWriter } from '../../../sys/files/state-file-writer.ts';
 import type { Controller } from '../../controllers/controller.ts';
 import { problem, problemList } from '../../messages/problems/problem.ts';
+import { publicConfigText } from '../../status/cluster/public-text.ts';
 import type { ConfigMapStatus, Problem } from '../../types.ts';
 import type { Refusal } from './config-source.ts';
 import { ignoredEntryText } from './entries.ts';
@@ -166,7 +167,11 @@ export class ConfigMapController implements Controller {
     }
     const errors = (source.refusal?.problems ?? []).filter(({ severity }) => severity === 'error');
     return problemList(errors, (error) =>
-      problem('config-map-refused', { ...args, reason: formatProblem(error) }),
+      problem('config-map-refused', {
+        ...args,
+        reason: formatProblem(error),
+        publicReason: publicConfigText(error),
+      }),
     );
   }
 

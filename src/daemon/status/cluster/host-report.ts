@@ -5,7 +5,7 @@ import { MAX_REPORT_BYTES } from '../../../election/wire/report-frame.ts';
 import { ipSchema } from '../../../lib/state-schemas.ts';
 import { kindOf, type ProblemCode } from '../../messages/problems/problem-codes.ts';
 import type { BgpPeerStatus, Problem, StatusDocument } from '../../types.ts';
-import { MAX_TEXT_LENGTH, publicConfigText, publicProblem, publicText } from './public-text.ts';
+import { MAX_TEXT_LENGTH, publicProblem, publicText } from './public-text.ts';
 import type { ClusterBgpSession, ClusterProblem, RejectedConfig } from './types.ts';
 
 export type HostReport = {
@@ -92,7 +92,10 @@ function rejectedConfigsOf(
       ...(revision !== undefined && { configMapRevision: revision }),
       errors: listed(shown, (each) => publicProblem(each).text, unlisted),
     },
-    { source: 'files', errors: listed(config.reloadProblems, publicConfigText) },
+    {
+      source: 'files',
+      errors: listed(config.publicReloadProblems ?? config.reloadProblems.map(publicText), String),
+    },
   ];
   return rejected.filter(({ errors }) => errors.length > 0);
 }

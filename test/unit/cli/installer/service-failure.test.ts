@@ -51,7 +51,8 @@ test('serviceFailure() redacts credentials and rejected values', () => {
   for (const text of [
     'https://me:hunter2@ipam.example',
     'token=hunter2',
-    'asn: expected a number, got "hunter2"',
+    '/etc/lbd.toml:2: bgp.asn: expected a number, got "hunter2"',
+    '/etc/lbd.d/a.toml:2:7: "hunter2" is no number',
   ]) {
     const shown = serviceFailure('start', [line('a', text), ...failure('a')]) ?? '';
     assert.match(shown, /\(removed\)/);
