@@ -1,6 +1,5 @@
 import type { Config, PoolConfig } from '../../config/types.ts';
 import { AddressClassifier } from '../../daemon/state/address-classifier.ts';
-import { IN_NO_POOL } from '../../daemon/state/aggregate-parts.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import { calicoWarning, chooseRoutedLinkName, isCalicoLink } from '../../iface/routed/link-name.ts';
@@ -116,7 +115,7 @@ export function describeAggregates(
       if (placement === undefined) continue;
       const { route, aggregateError, aggregate } = placement;
       if (aggregateError !== undefined)
-        (aggregateError.endsWith(IN_NO_POOL) ? splitByPoolGap : splitByIpInUse).add(aggregateError);
+        (placement.hasConflict ? splitByIpInUse : splitByPoolGap).add(aggregateError);
       else if (aggregate !== undefined && hasExcludedIps(route, config.pools))
         withExclusions.add(`${formatPrefix(route)} of pool "${pool.name}"`);
     }

@@ -36,6 +36,8 @@ export type VipRoute = {
   readonly aggregate?: Prefix;
   /** Why the pool's aggregate must not be advertised whole; undefined if it may be, or if there is no aggregate. */
   readonly aggregateError?: string | undefined;
+  /** True if the aggregate is split because it covers an address in use, and not only addresses outside all pools. */
+  readonly hasConflict?: boolean;
   /** A note for the status: why the VIP has a longer prefix than its pool's aggregate route, or is a reserved address of that route. */
   readonly reason: string | undefined;
   /** Why the address must not be allocated, for example because it is the aggregate's network address. */
@@ -209,18 +211,20 @@ export class AddressClassifier {
     const conflict = hostConflictOf(aggregate, host);
     const part = conflict === undefined ? this.#aggregateParts.safePrefixOf(ip, aggregate) : undefined;
     const isWhole = part?.length === aggregate.length;
+    const inUse = isWhole ? undefined : (conflict ?? this.#aggregateParts.conflictOf(aggregate));
     const aggregateError = isWhole
       ? undefined
-      : `${name} ${conflict ?? this.#aggregateParts.whyUnsafe(aggregate)}`;
+      : `${name} ${inUse ?? 'contains addresses that are not in any pool'}`;
+    const split = { ...common, aggregateError, hasConflict: inUse !== undefined };
     if (part === undefined) {
       const reason = `advertised as a host route: ${aggregateError}`;
-      return { ...common, route: hostRoute, aggregateError, reason, reservedReason: undefined };
+      return { ...split, route: hostRoute, reason, reservedReason: undefined };
     }
     const meaning = specialRoleIn(part, ip);
     const reservedReason =
       meaning && `${ip} is the ${meaning} of ${formatPrefix(part)}, an aggregate of pool "${range.pool}"`;
     const reason = reservedReason ?? (aggregateError && `advertised with a longer prefix: ${aggregateError}`);
-    return { ...common, route: part, aggregate: part, aggregateError, reason, reservedReason };
+    return { ...split, route: part, aggregate: part, reason, reservedReason };
   }
 
   #rangeOf(ip: Ip): PoolRange | undefined {

@@ -26,14 +26,11 @@ import { findRange, mergeRanges, type NumberRange, toNumbers } from '../../lib/n
 /** Advertise no sub-prefix of fewer than 64 addresses, because each loses its first and last address. Use host routes instead. */
 const MIN_SUBPREFIX_HOST_BITS = 6;
 
-/** Why an aggregate cannot be advertised whole, when the cause is not an address that the cluster depends on. */
-export const IN_NO_POOL = 'contains addresses that are not in any pool';
-
 export class AggregateParts {
   readonly #protectedAddresses: readonly ProtectedAddress[];
   /** The pool ranges minus the addresses that the cluster depends on, sorted and merged. No other machine uses these addresses. */
   readonly #safeRanges: Readonly<Record<Family, readonly NumberRange[]>>;
-  readonly #unsafeReasonCache = new Map<string, string>();
+  readonly #unsafeReasonCache = new Map<string, string | undefined>();
   /** Whether the first or last address of each examined sub-prefix was in use as a VIP. A change invalidates cached routes. */
   readonly #wasBoundaryInUse = new Map<Ip, boolean>();
   #usedVips: ReadonlySet<Ip> = new Set();
@@ -81,15 +78,14 @@ export class AggregateParts {
     return undefined;
   }
 
-  /** Why an aggregate must not be advertised whole. Call only if `safePrefixOf()` did not return the aggregate. */
-  whyUnsafe(aggregate: Prefix): string {
+  /** Describes an address in the aggregate that the cluster depends on; undefined if there is none. */
+  conflictOf(aggregate: Prefix): string | undefined {
     const key = formatPrefix(aggregate);
-    const cached = this.#unsafeReasonCache.get(key);
-    if (cached !== undefined) return cached;
+    if (this.#unsafeReasonCache.has(key)) return this.#unsafeReasonCache.get(key);
     const protectedAddress = this.#protectedAddresses.find(({ prefix }) =>
       prefixesOverlap(prefix, aggregate),
     );
-    const reason = protectedAddress === undefined ? IN_NO_POOL : overlapText(protectedAddress);
+    const reason = protectedAddress && overlapText(protectedAddress);
     this.#unsafeReasonCache.set(key, reason);
     return reason;
   }
