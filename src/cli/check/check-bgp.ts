@@ -5,28 +5,33 @@ import type { LoadedFiles } from '../../config/io/load.ts';
 import type { BgpConfig } from '../../config/types.ts';
 import type { Node } from '../../kube/types.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
-import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
 import { sourceTowards } from '../../sys/sockets/source-address.ts';
-import { type Section, unseen } from './check-report.ts';
+import { judgedByDaemon, type Section, unseen } from './check-report.ts';
 import { checkSecret, describeSecret } from './check-secret.ts';
 import { describeBgp } from './describe-bgp.ts';
 import type { ObservedHost } from './observe-host.ts';
 
+export const BGP_TITLE = 'BGP';
+
 /** Checks the `[bgp]` configuration against this host's network state (`observed`) and the labels of the Kubernetes Nodes. */
 export function checkBgp(
-  loaded: LoadedFiles,
+  loaded: Pick<LoadedFiles, 'config' | 'values'>,
   observed: ObservedHost | string,
-  nodes?: readonly Node[],
+  nodes: readonly Node[] | undefined,
+  daemonGid: number | undefined,
+  isSessionDown = false,
 ): Section {
-  const title = 'BGP';
+  const title = BGP_TITLE;
   const { bgp, host } = loaded.config;
   if (bgp === undefined) return { title, remarks: [] };
   const labels = ownLabels(nodes && new Map(nodes.map((node) => [node.name, node.labels ?? {}])), host.node);
-  const passwordRemarks = passwordFiles(bgp, host.name, labels).map((file) =>
-    checkSecret(file, groupId(SERVICE_GROUP), () =>
+  const passwordRemarks = passwordFiles(bgp, host.name, labels).map((file) => {
+    const remark = checkSecret(file, daemonGid, () =>
       describeSecret(file, 'a password', Buffer.from(readPassword(file)).toString()),
-    ),
-  );
+    );
+    // lbd reads the file when it connects, so only a session that is down reports an unusable one.
+    return isSessionDown && remark.severity === 'error' ? judgedByDaemon(remark) : remark;
+  });
   if (typeof observed === 'string')
     return { title, remarks: [unseen(`the peers of this host: ${observed}.`), ...passwordRemarks] };
   const { links, neighbours, bgpView } = observed;
@@ -58,7 +63,7 @@ function passwordFiles({ peers }: BgpConfig, hostName: string, labels: OwnLabels
 }
 
 /** Returns where a `[[bgp.peer]]` is written, as `file:line`. Uses its first key, because the parser records no line for a table. */
-function locationOf(loaded: LoadedFiles, peerIndex: number): string {
+function locationOf(loaded: Pick<LoadedFiles, 'values'>, peerIndex: number): string {
   const value = loaded.values().find(({ path: [table, list, index], origin }) => {
     return table === 'bgp' && list === 'peer' && index === peerIndex && origin !== undefined;
   });

@@ -8,6 +8,8 @@ import { plural } from '../render/text.ts';
 import { error, note, type Remark, type Section, unseen, warning } from './check-report.ts';
 import { checkSecret, describeSecret } from './check-secret.ts';
 
+export const IPAM_TITLE = 'External IPAM';
+
 /** Tests that this host can use each external IPAM, because any host may have to allocate VIPs. Writes nothing to the IPAM. */
 export async function checkExternalIpams(
   { externalIpams = [], pools }: Pick<Config, 'externalIpams' | 'pools'>,
@@ -33,7 +35,7 @@ export async function checkExternalIpams(
       return [...tokenRemarks, await testConnection(ipam, ipamPools)];
     }),
   );
-  return { title: 'External IPAM', remarks: remarks.flat() };
+  return { title: IPAM_TITLE, remarks: remarks.flat() };
 }
 
 async function testConnection(ipam: ExternalIpamConfig, pools: Config['pools']): Promise<Remark> {

@@ -13,6 +13,7 @@ import { formatProblem } from '../../config/problem.ts';
 import type { Config, ConfigProblem } from '../../config/types.ts';
 import { fail, type Result } from '../../lib/result.ts';
 import { colourPaint, plainPaint } from '../../lib/text/table.ts';
+import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { inputName } from '../read-input.ts';
 import { plural } from '../render/text.ts';
@@ -42,7 +43,7 @@ export async function checkFile(file: string, proposed: string | undefined, io: 
     import('./check-bgp.ts'),
     import('./observe-host.ts'),
   ]);
-  const section = checkBgp(loaded, await observeHost(loaded.config));
+  const section = checkBgp(loaded, await observeHost(loaded.config), undefined, groupId(SERVICE_GROUP));
   io.out(`\n${renderReport([section], io.colour ? colourPaint : plainPaint)}`);
   return countRemarks([section], 'error') > 0 ? EXIT_FAILURE : EXIT_OK;
 }

@@ -9,6 +9,8 @@ export type Remark = {
   readonly text: string;
   /** Lines to paste into the configuration, which are printed below the text. */
   readonly lines?: readonly string[];
+  /** Set if a running lbd judges the same thing, and knows more. Doctor then shows only lbd's view. */
+  readonly isJudgedByDaemon?: true;
 };
 
 export type Section = { readonly title: string; readonly remarks: readonly Remark[] };
@@ -27,6 +29,14 @@ export function warning(text: string): Remark {
 
 export function error(text: string): Remark {
   return { severity: 'error', text };
+}
+
+export function judgedByDaemon(remark: Remark): Remark {
+  return { ...remark, isJudgedByDaemon: true };
+}
+
+export function withoutDaemonRemarks({ title, remarks }: Section): Section {
+  return { title, remarks: remarks.filter(({ isJudgedByDaemon }) => !isJudgedByDaemon) };
 }
 
 const STYLES: Readonly<Record<Remark['severity'], Style | undefined>> = {

@@ -9,7 +9,7 @@ import { type HostView, interfacesInUse } from '../../iface/host/nic-selection.t
 import { vipNetworkOf } from '../../iface/host/vip-networks.ts';
 import { fetchProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
 import { readSysctlNumber } from '../../sys/sysctl.ts';
-import { note, type Remark, type Section, unseen, warning } from './check-report.ts';
+import { judgedByDaemon, note, type Remark, type Section, unseen, warning } from './check-report.ts';
 import type { ObservedHost } from './observe-host.ts';
 
 export type SpreadSources = {
@@ -51,7 +51,7 @@ export async function checkSpread(
   const remarks =
     proxy === undefined
       ? []
-      : [warning(`Active-active is unavailable on this host: ${SPREAD_REFUSALS[proxy]}.`)];
+      : [judgedByDaemon(warning(`Active-active is unavailable on this host: ${SPREAD_REFUSALS[proxy]}.`))];
   return {
     title: TITLE,
     remarks: [
@@ -76,7 +76,9 @@ function vipNetworkRemarks(config: Config, host: HostView): readonly Remark[] {
   const cause = "requires an address of each host in the VIP's subnet";
   return [
     ...refused.map((what) =>
-      warning(`Active-active ${cause}, so it is unavailable for ${what}. Set spread = false there.`),
+      judgedByDaemon(
+        warning(`Active-active ${cause}, so it is unavailable for ${what}. Set spread = false there.`),
+      ),
     ),
     ...(egress === undefined ? [] : networkPools).map(({ name }) =>
       note(`An egress IP ${cause}, so the VIPs of pool "${name}" cannot be egress IPs.`),

@@ -8,7 +8,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { appliesTo, matchesAny } from '../../lib/text/glob.ts';
 import { plural } from '../render/text.ts';
-import { error, note, type Remark, unseen, warning } from './check-report.ts';
+import { error, judgedByDaemon, note, type Remark, unseen, warning } from './check-report.ts';
 
 export type BgpHostContext = {
   readonly hostView: BgpHostView;
@@ -29,11 +29,11 @@ export function describeBgp(bgp: BgpConfig, context: BgpHostContext): readonly R
     ...new Map(targets.map((target) => [`${bgp.peers.indexOf(target.config)} ${target.key}`, target])),
   ].map(([, target]) => ({ target, source: sourceOf(target) }));
   return [
-    ...sessions.map(describeSession),
-    ...problems.map(({ name, problem }) => warning(`${name}: ${problem}.`)),
+    ...sessions.map(describeSession).map(judgedByDaemon),
+    ...problems.map(({ name, problem }) => judgedByDaemon(warning(`${name}: ${problem}.`))),
     ...shadowed.map(({ name, reason }) => warning(`${name} is not used on this node: ${reason}.`)),
-    ...describeOtherHostsPeers(bgp, hostView.name),
-    ...describeSelectors(bgp, hostView),
+    ...describeOtherHostsPeers(bgp, hostView.name).map(judgedByDaemon),
+    ...describeSelectors(bgp, hostView).map(judgedByDaemon),
     ...sessions.flatMap((session, index) => findDuplicate(session, sessions.slice(0, index), bgp, context)),
     ...sessions.flatMap(({ target }) => sharedGatewayWarnings(target, macOf(target))),
   ];

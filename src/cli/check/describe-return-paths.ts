@@ -18,7 +18,7 @@ import {
 } from '../../iface/source-routing.ts';
 import { FAMILY_NAMES, formatPrefix } from '../../lib/ip.ts';
 import { adviseSourceRouting, type HostRouting } from './advise-source-routing.ts';
-import { error, note, type Remark, type Section, warning } from './check-report.ts';
+import { error, judgedByDaemon, note, type Remark, type Section, warning } from './check-report.ts';
 
 export const RETURN_PATH_TITLE = 'Return path';
 
@@ -57,9 +57,9 @@ function describePath(path: ReturnPath, isStrict: (nic: string) => boolean): Rem
     );
   if (gateway !== undefined)
     return note(`Replies from ${sources} are routed via ${gateway} on ${nic} (table ${table}).`);
-  if (network === undefined) return warning(`${unknownGatewayText(path)}.`);
+  if (network === undefined) return judgedByDaemon(warning(`${unknownGatewayText(path)}.`));
   const dropText = missingGatewayText(path, isStrict);
-  if (dropText !== undefined) return warning(`${dropText}.`);
+  if (dropText !== undefined) return judgedByDaemon(warning(`${dropText}.`));
   return note(
     isOfPool
       ? `Replies from ${sources} follow the host's routes. To send them through ${nic}, set subnets and gateways in the pool.`
@@ -76,7 +76,7 @@ function describeMarks(
   if (mask === 0)
     return [note("Replies from pods follow the host's routes, because [local] reply_mark_mask = 0.")];
   const tooFewBits = tooFewBitsText(paths, mask);
-  if (tooFewBits !== undefined) return [error(`lbd cannot ${tooFewBits}.`)];
+  if (tooFewBits !== undefined) return [judgedByDaemon(error(`lbd cannot ${tooFewBits}.`))];
   const nics = [...new Set(nicNames)].join(', ');
   const sysctlText = nics === '' ? '' : `, and needs src_valid_mark = 1 on ${nics}`;
   return [

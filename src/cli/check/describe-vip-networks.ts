@@ -10,7 +10,7 @@ import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { VipNetwork } from '../../iface/host/vip-networks.ts';
 import type { Node } from '../../kube/types.ts';
 import { FAMILY_NAMES, isSamePrefix, overlapFinder, parsePrefix } from '../../lib/ip.ts';
-import { error, note, type Remark, type Section, warning } from './check-report.ts';
+import { error, judgedByDaemon, note, type Remark, type Section, warning } from './check-report.ts';
 import type { ObservedHost } from './observe-host.ts';
 
 export type ClusterInputs = {
@@ -37,10 +37,14 @@ export function describeVipNetworks(
     const conflict = conflicts.find((each) => each.network === network);
     if (conflict !== undefined)
       return [
-        error(`${conflict.text}. lbd allocates no VIPs there: correct the subnets of ${poolsText(network)}.`),
+        judgedByDaemon(
+          error(
+            `${conflict.text}. lbd allocates no VIPs there: correct the subnets of ${poolsText(network)}.`,
+          ),
+        ),
       ];
     return network.nic === undefined
-      ? [describeMissingNic(network, config, host, cluster)]
+      ? [judgedByDaemon(describeMissingNic(network, config, host, cluster))]
       : [...describeNic(network, network.nic), ...describeUnused(network, config)];
   });
   const usedCount = vipNetworks.filter(({ nic }) => nic !== undefined).length;
@@ -89,7 +93,9 @@ function describeNic(network: VipNetwork, nic: Nic): readonly Remark[] {
   const unused = `${otherNics.join(', ')} also ${otherNics.length === 1 ? 'matches' : 'match'} the interfaces, but lbd uses only ${nic.name}`;
   return [
     note(`${title}: on ${place}.`),
-    ...(nic.up ? [] : [warning(`${title}: ${nic.name} is down, so this host serves no VIPs there.`)]),
+    ...(nic.up
+      ? []
+      : [judgedByDaemon(warning(`${title}: ${nic.name} is down, so this host serves no VIPs there.`))]),
     ...(otherNics.length === 0 ? [] : [warning(`${title}: ${unused}.`)]),
   ];
 }

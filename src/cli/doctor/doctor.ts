@@ -1,4 +1,4 @@
-import { statfsSync } from 'node:fs';
+import { statfsSync, statSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { parseConfig } from '../../config/parse.ts';
 import { selectsNamespaces } from '../../config/pool-rules.ts';
@@ -11,13 +11,10 @@ import { fetchProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-met
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { COMMIT, VERSION } from '../../lib/version.ts';
-import { checkCilium } from '../check/check-cilium.ts';
-import { checkExternalIpams } from '../check/check-external-ipam.ts';
-import { checkHost } from '../check/check-host.ts';
-import { checkHostExposure } from '../check/check-host-exposure.ts';
-import { checkHostPorts, hostPortSources } from '../check/check-host-ports.ts';
-import { checkSourceRoutes } from '../check/check-source-routes.ts';
-import { checkLro } from '../check/check-spread.ts';
+import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
+import { BGP_TITLE } from '../check/check-bgp.ts';
+import { IPAM_TITLE } from '../check/check-external-ipam.ts';
+import { type CheckInputs, runChecks } from '../check/checks.ts';
 import { readCiliumSettings } from '../check/cilium-settings.ts';
 import { RETURN_PATH_TITLE } from '../check/describe-return-paths.ts';
 import { observeHost } from '../check/observe-host.ts';
@@ -32,6 +29,7 @@ import {
   diagnosesDocument,
   type Finding,
   finding,
+  findingsOf,
   hasErrors,
   ownNetworkProblems,
   renderDiagnoses,
@@ -132,9 +130,10 @@ async function diagnose(socket: string, file: string, sources: DoctorSources): P
         cause: startupError === undefined ? 'no configuration is available' : `${source} is not valid`,
       })),
     ];
+  const checked = loaded.ok ? loaded.value : { config, files: [], values: () => [] };
   const diagnoses = [
     ...firstSections,
-    ...(await diagnoseWithConfig(socket, config, daemon, programs, sources)),
+    ...(await diagnoseWithConfig(socket, checked, daemon, programs, sources)),
   ];
   const hasReturnPath = diagnoses.some((each) => each.title === RETURN_PATH_TITLE && 'findings' in each);
   const shown = status !== undefined && hasReturnPath ? ownNetworkProblems(status) : [];
@@ -148,17 +147,18 @@ function liveHostCount(status: StatusDocument | undefined): number {
 
 async function diagnoseWithConfig(
   socket: string,
-  config: Config,
+  loaded: CheckInputs['loaded'],
   daemon: DaemonState,
   programs: readonly Program[],
   sources: DoctorSources,
 ): Promise<readonly Diagnosis[]> {
   const status = daemon.kind === 'runs' ? daemon.status : undefined;
+  const { config } = loaded;
   const problems = status?.problems ?? [];
   // Checks with a timeout must not overlap work that blocks the event loop, such as parsing a large routing table or running a program.
   const observed = await observeHost(config);
   const cilium = await readCiliumSettings(observed);
-  const [access, memberProbes, vipProbes, ipamSection, kubeProxy] = await Promise.all([
+  const [access, memberProbes, vipProbes, kubeProxy] = await Promise.all([
     checkAccess({
       config: config.kubernetes,
       node: config.host.node,
@@ -170,25 +170,25 @@ async function diagnoseWithConfig(
     }),
     probeMembers(status?.election?.members ?? []),
     status === undefined ? [] : probeVips(socket, vipsToProbe(status)),
-    checkExternalIpams(config, false),
     sources.kubeProxyMode(),
   ]);
-  const nodes = access.api?.kind === 'answers' ? access.api.nodes : undefined;
-  const hasCalico = nodes?.some((node) => node.hasCalico === true) === true;
   // Suppress the warning that routed VIPs are not advertised. The daemon reports that itself, and knows the other hosts' routes.
   const hasRoutedVips = status?.addresses.some(({ kind }) => kind === 'virtual') === true;
-  const mayBeAdvertised = config.bgp !== undefined || hasRoutingDaemon(programs) || hasRoutedVips;
-  const firewallSources = hostPortSources(config, false);
-  const sections = [
-    ...checkHost(config, observed, hasCalico, mayBeAdvertised).filter(
-      ({ title }) => title !== RETURN_PATH_TITLE,
-    ),
-    checkLro(config, observed),
-    await checkHostPorts(config, kubeProxy, firewallSources),
-    await checkSourceRoutes(config, observed, firewallSources),
-    checkHostExposure(config, observed, nodes),
-    checkCilium(config, observed, nodes, cilium, kubeProxy),
-  ];
+  const checked = await runChecks(daemon.kind === 'dead' ? 'doctor' : 'doctor-beside-daemon', {
+    loaded,
+    observed,
+    access,
+    cilium,
+    problems,
+    kubeProxyMode: kubeProxy,
+    daemonGid: daemon.kind !== 'dead' && mayRunAsRoot(socket) ? undefined : groupId(SERVICE_GROUP),
+    isOffline: false,
+    // Without lbd's credentials, a health check of the API server has another result.
+    skipsHealthChecks: access.kubeconfig.kind === 'unseen',
+    mayAdvertise: config.bgp !== undefined || hasRoutingDaemon(programs) || hasRoutedVips,
+  });
+  const sectionOf = (title: string) => checked.find((each) => each.title === title) ?? { title, remarks: [] };
+  const sections = checked.filter(({ title }) => ![RETURN_PATH_TITLE, BGP_TITLE, IPAM_TITLE].includes(title));
   const { diagnosis, isolationCause } = diagnoseHost(config, observed, sections, freeSpaceOf(config), status);
   const observedHost = typeof observed === 'string' ? undefined : observed;
   /** Builds a section that needs the daemon's status, or marks it as skipped. */
@@ -203,7 +203,11 @@ async function diagnoseWithConfig(
     problems.filter((each) => !isShown(each)),
     'Routers',
   );
-  const routers = diagnoseRouters(status?.bgp?.peers.length, bgpFindings, ipamSection);
+  const routers = diagnoseRouters(
+    status?.bgp?.peers.length,
+    [...bgpFindings, ...findingsOf([sectionOf(BGP_TITLE)])],
+    sectionOf(IPAM_TITLE),
+  );
   return [
     diagnosis,
     diagnoseApiServer(config, access, observedHost?.host.ownAddresses, isolationCause),
@@ -236,6 +240,15 @@ export function otherProblems(problems: readonly Problem[], isAfterError = false
   const worstSeverity = rest.some(({ severity }) => severity === 'error') ? 'error' : 'warning';
   const more = rest.length > 0 ? [finding(worstSeverity, `and ${rest.length} more`, 'lbctl status')] : [];
   return [{ title: 'Status', summary: '', findings: [...shown.map(toFinding), ...more] }];
+}
+
+/** The daemon owns its control socket. As root, it can read its files whatever their group is. */
+function mayRunAsRoot(socket: string): boolean {
+  try {
+    return statSync(socket).uid === 0;
+  } catch {
+    return true;
+  }
 }
 
 function portConflict(config: Config, programs: readonly Program[], proc: string): Finding | undefined {

@@ -10,7 +10,7 @@ import { printable } from '../render/text.ts';
 const JSON_FORMAT_VERSION = 1;
 
 /** A problem that `lbctl doctor` found: its severity, its text without a full stop, and optionally a command to run as the `remedy`. */
-export type Finding = Remark & { readonly remedy?: string };
+export type Finding = Remark & Pick<Problem, 'remedy' | 'code' | 'subjects'>;
 
 export type Diagnosis =
   | {
@@ -33,12 +33,9 @@ export function statusFindings(problems: readonly Problem[], topic: Topic): read
 }
 
 /** Omits a remedy that only says to run doctor. */
-export function toFinding({ severity, text, code, remedy }: Problem): Finding {
-  return finding(
-    severity,
-    text,
-    code === 'network-silent' || code === 'ebpf-unavailable' ? undefined : remedy,
-  );
+export function toFinding({ severity, text, code, subjects, remedy }: Problem): Finding {
+  const shownRemedy = code === 'network-silent' || code === 'ebpf-unavailable' ? undefined : remedy;
+  return { ...finding(severity, text, shownRemedy), ...(code && { code }), ...(subjects && { subjects }) };
 }
 
 /** The problems that say what this host does not reach on its VIP networks. */
@@ -54,7 +51,7 @@ export function findingsOf(sections: readonly Section[]): readonly Finding[] {
   return sections
     .flatMap(({ remarks }) => remarks)
     .filter(({ severity }) => severity !== 'note')
-    .map((remark) => ({ ...remark, text: remark.text.replace(/\.$/, '') }));
+    .map(({ isJudgedByDaemon: _, ...remark }) => ({ ...remark, text: remark.text.replace(/\.$/, '') }));
 }
 
 export function hasErrors(diagnoses: readonly Diagnosis[]): boolean {
@@ -109,10 +106,11 @@ export function renderDiagnoses(diagnoses: readonly Diagnosis[], paint: Paint): 
       return [`${paint('dim', SKIPPED)}${COLUMN_GAP}${printable(`${names}: ${each.cause}`)}`];
     }
     const shown = each.findings.length > 0 ? each.findings : [finding('note', each.summary)];
-    return shown.flatMap(({ severity, text, lines: toPaste = [], remedy }) => {
+    return shown.flatMap(({ severity, text, code, lines: toPaste = [], remedy }) => {
       const [label, style] = LABELS[severity];
       const below = remedy === undefined ? toPaste : [...toPaste, remedy];
-      return [line(label, style, headingOf(each), text), ...below.map((row) => `${indent}${printable(row)}`)];
+      const first = line(label, style, headingOf(each), code === undefined ? text : `${text} [${code}]`);
+      return [first, ...below.map((row) => `${indent}${printable(row)}`)];
     });
   });
   return `${lines.join('\n')}\n`;

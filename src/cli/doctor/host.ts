@@ -11,7 +11,7 @@ import { vipNetworksOn } from '../../iface/host/vip-networks.ts';
 import { familyOf, formatPrefix, type Ip, prefixContains } from '../../lib/ip.ts';
 import type { Section } from '../check/check-report.ts';
 import type { ObservedHost } from '../check/observe-host.ts';
-import { type Diagnosis, type Finding, finding, findingsOf, toFinding } from './findings.ts';
+import { type Diagnosis, type Finding, finding, findingsOf, mostUrgentFirst, toFinding } from './findings.ts';
 
 /** Report the state directory as full below this much free space, because lbd may be unable to write its state files. */
 const MIN_FREE_BYTES = 1 << 20;
@@ -71,7 +71,10 @@ export function diagnoseHost(
   const nicTexts = interfacesInUse(host).map(({ name, subnets }) =>
     subnets.length === 0 ? `${name} has only VIPs` : `${name} has ${subnets.map(formatPrefix).join(' and ')}`,
   );
-  return build([...lostRoutes, ...diskFindings, ...findingsOf(sections)], nicTexts.join('; '));
+  return build(
+    [...lostRoutes, ...diskFindings, ...mostUrgentFirst(findingsOf(sections))],
+    nicTexts.join('; '),
+  );
 }
 
 /** Returns a short text such as "eth0 is down" for the first unusable NIC, which doctor gives as its reason for skipping checks. */
@@ -109,8 +112,8 @@ function downNicFinding(
   const verb = ownerNames.length === 1 ? 'owns' : 'own';
   const ownerNote = ownerNames.length === 0 ? '' : `; ${ownerNames.join(', ')} ${verb} its VIPs`;
   const link = links.find((each) => each.name === name);
-  const { severity, text, remedy } = nicProblem({ kind: 'down', ifIndex, name, subnets }, link);
-  return finding(severity, `${text}${ownerNote}`, remedy);
+  const problem = nicProblem({ kind: 'down', ifIndex, name, subnets }, link);
+  return toFinding({ ...problem, text: `${problem.text}${ownerNote}` });
 }
 
 /** Reports a host that has IPv4 pools but no NIC with an IPv4 address. It has probably lost the address. */

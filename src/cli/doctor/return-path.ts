@@ -4,7 +4,7 @@ import type { NetworkStatus, Problem, StatusDocument } from '../../daemon/types.
 import { hasRoutes, type ReturnPath } from '../../iface/source-routing.ts';
 import { FAMILY_BITS, FAMILY_NAMES, familyOf, formatPrefix, type Ip, prefixContains } from '../../lib/ip.ts';
 import type { HostRouting } from '../check/advise-source-routing.ts';
-import type { Section } from '../check/check-report.ts';
+import { type Section, withoutDaemonRemarks } from '../check/check-report.ts';
 import { type Diagnosis, type Finding, finding, findingsOf, mostUrgentFirst, toFinding } from './findings.ts';
 
 /** The kernel's route for one kind of reply. */
@@ -44,10 +44,10 @@ export function diagnoseReturnPaths(
   hints: readonly string[] = [],
 ): Diagnosis {
   const { title } = checked;
-  const reasons = problems.flatMap(({ code, args }) => (code === 'source-routing' && args?.['reason']) || []);
+  const isReported = problems.some(({ code }) => code === 'source-routing');
   const known = [
     ...problems.map(toFinding),
-    ...findingsOf([checked]).filter(({ text }) => !reasons.some((reason) => text.includes(reason))),
+    ...findingsOf([isReported ? withoutDaemonRemarks(checked) : checked]),
   ];
   if (typeof tests === 'string')
     return {

@@ -8,8 +8,6 @@ import type { RealCluster } from './real-cluster.ts';
 /** Looks for all warnings and errors that an operator could see. Those about a slow machine do not count. */
 
 const SLOW_MACHINE_PROBLEMS = ['host-paused', 'host-slow'];
-/** The same in `lbctl doctor`, whose findings have no code. */
-const SLOW_MACHINE_TEXT = /this host was paused|responds too slowly/;
 const WARNING_PRIORITY = 4;
 /** What hosts log while one of them stalls. */
 const AFTER_A_STALL = [
@@ -23,7 +21,7 @@ const AFTER_A_STALL = [
   'address.still-served',
 ];
 
-type Finding = { readonly severity: string; readonly text: string };
+type Finding = { readonly severity: string; readonly text: string; readonly code?: string };
 type Doctor = { readonly sections: readonly { readonly findings?: readonly Finding[] }[] };
 type JournalEntry = {
   readonly _HOSTNAME: string;
@@ -93,7 +91,8 @@ async function currentWarnings(node: Node): Promise<Record<string, readonly stri
     doctor: sections
       .flatMap(({ findings = [] }) => findings)
       .filter(
-        ({ severity, text }) => ['warning', 'error'].includes(severity) && !SLOW_MACHINE_TEXT.test(text),
+        ({ severity, code = '' }) =>
+          ['warning', 'error'].includes(severity) && !SLOW_MACHINE_PROBLEMS.includes(code),
       )
       .map(({ text }) => text),
     // A configuration of a released version has no service_ports_only.

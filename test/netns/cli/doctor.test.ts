@@ -3,7 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import type { StatusDocument } from '../../../src/daemon/types.ts';
 import { accessRules, DEFAULT_ACCESS } from '../../../src/kube/permissions.ts';
 import type { Cluster } from '../../support/cluster.ts';
-import { doctor, doctorLab, finds, sees, undo } from '../../support/doctor-lab.ts';
+import { doctor, doctorLab, finds, KEYS, sees, undo } from '../../support/doctor-lab.ts';
 import { NO_FAULTS } from '../../support/lab/lab-api-server.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { SKIP } from '../../support/scenario.ts';
@@ -19,6 +19,25 @@ const STATE = '/var/lib/lbd';
 const SERVICE_GROUP = 4_001;
 /** Binds a UDP port until it is killed. */
 const TAKE_PORT = "require('dgram').createSocket('udp4').bind(7946, () => console.log('bound'))";
+
+const FAULTY_TABLES = `
+[[pool]]
+name = "leased"
+addresses = ["10.77.0.160-10.77.0.163"]
+ipam = "dhcp"
+[[address]]
+name = "dns"
+v4 = "10.77.0.170"
+check = "tcp://:5353"
+[bgp]
+asn = 65000
+[[bgp.peer]]
+address = "10.77.0.171"
+asn = 65001
+password_file = "/etc/lbd/bgp.password"
+`;
+const LEFT_TO_LBD = [/^WARNING +Host .*"leased".*DHCP/m, /^WARNING +Host +dns: .*5353/m];
+const MISSING_PASSWORD = /^ERROR +BGP and IPAM .*bgp\.password/m;
 
 describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
   let cluster: Cluster;
@@ -41,6 +60,13 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     await h3.writeFile('/etc/lbd.toml', cluster.toml(h3));
     await h3.writeFile(KUBECONFIG, kubeconfig);
     await finds(h3, /^ERROR +Service +lbd is not running$/);
+  });
+
+  test('while lbd is down, doctor runs the checks that it otherwise leaves to lbd', async () => {
+    await h3.writeFile('/etc/lbd.d/more.toml', FAULTY_TABLES);
+    await using _end = undo(() => h3.run(['rm', '-r', '/etc/lbd.d']));
+    const text = await doctor(h3);
+    for (const fault of [...LEFT_TO_LBD, MISSING_PASSWORD]) assert.match(text, fault);
   });
 
   test('port taken', async () => {
@@ -76,7 +102,11 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
   });
 
   test('members of the group lbd see as much as root, except files that they may not read', async () => {
-    await h1.run(['sh', '-c', `chgrp ${SERVICE_GROUP} ${KUBECONFIG} && chmod 640 ${KUBECONFIG}`]);
+    await h1.run([
+      'sh',
+      '-c',
+      `chgrp ${SERVICE_GROUP} ${KUBECONFIG} ${KEYS} && chmod 640 ${KUBECONFIG} ${KEYS}`,
+    ]);
     const user = ['--reuid=65534', '--regid=65534', `--groups=${SERVICE_GROUP}`];
     const stdout = await doctor(h1, [], user);
     // The lab's configuration is for root only.
@@ -131,6 +161,17 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     await h1.writeFile('/etc/lbd.d/typo.toml', '[local]\nlifetime = "soon"\n', 0o644);
     await using _end = undo(() => h1.run(['rm', '-r', '/etc/lbd.d']));
     await finds(h1, /^ERROR +Configuration +\/etc\/lbd\.d\/typo\.toml:2: local\.lifetime/);
+  });
+
+  test('beside a running lbd, doctor finds unusable secrets, and runs no health check or DHCP test', async () => {
+    await h1.writeFile('/etc/lbd.d/more.toml', FAULTY_TABLES);
+    await using _end = undo(() => h1.run(['rm', '-r', '/etc/lbd.d']));
+    await h1.run(['mv', KEYS, `${KEYS}.old`]);
+    await using _keys = undo(() => h1.run(['mv', `${KEYS}.old`, KEYS]));
+    const text = await doctor(h1);
+    assert.match(text, /^ERROR +Host .*gossip\.key/m);
+    assert.match(text, MISSING_PASSWORD);
+    for (const fault of LEFT_TO_LBD) assert.doesNotMatch(text, fault);
   });
 
   test('state directory full', async () => {
@@ -216,7 +257,7 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
   test('NIC down', async () => {
     await h2.linkDown();
     await using _end = undo(() => h2.linkUp());
-    await finds(h2, /^ERROR +Host +eth0 .*down.* 10\.77\.0\.0\/24/);
+    await finds(h2, /^ERROR +Host +eth0 .*down.* 10\.77\.0\.0\/24.* \[nic-down]$/);
   });
 
   test('own address gone', async () => {

@@ -3,8 +3,10 @@ import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { type DoctorSources, doctor, otherProblems } from '../../../../src/cli/doctor/doctor.ts';
+import { diagnosesDocument, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
 import { listeners, ownerOf, runningPrograms } from '../../../../src/cli/doctor/processes.ts';
 import { fail } from '../../../../src/lib/result.ts';
+import { plainPaint } from '../../../../src/lib/text/table.ts';
 import { temporaryDirectory } from '../support/fake-daemon.ts';
 import { testIo } from '../support/test-io.ts';
 
@@ -64,6 +66,13 @@ test('listeners() and ownerOf() find the program that has a port', (context) => 
   assert.deepEqual(programs, [{ pid: 12, name: 'speaker', command: '/speaker --port=7472' }]);
   assert.equal(ownerOf('4242', programs, proc)?.name, 'speaker');
   assert.equal(ownerOf('4243', programs, proc), undefined);
+});
+
+test("doctor shows a problem's code in text and JSON", () => {
+  const problem = { severity: 'error', text: 'down', code: 'nic-down', subjects: { nic: 'eth0' } } as const;
+  const diagnoses = otherProblems([problem]);
+  assert.match(renderDiagnoses(diagnoses, plainPaint), / down \[nic-down]\n/);
+  assert.deepEqual(diagnosesDocument(diagnoses).sections[0]?.findings, [problem]);
 });
 
 test('otherProblems() has the first problems of status that no section has, with their severity', () => {

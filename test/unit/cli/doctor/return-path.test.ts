@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { judgedByDaemon, warning } from '../../../../src/cli/check/check-report.ts';
 import { ownNetworkProblems, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
 import { diagnoseReturnPaths, firewallHints, type PathTest } from '../../../../src/cli/doctor/return-path.ts';
+import { problem } from '../../../../src/daemon/messages/problems/problem.ts';
 import { networkProblems } from '../../../../src/daemon/status/network-status.ts';
 import type { NetworkStatus } from '../../../../src/daemon/types.ts';
 import { hairpinPaths } from '../../../../src/iface/hairpin-paths.ts';
@@ -63,7 +65,7 @@ test('diagnoseReturnPaths() shows what this host does not reach, without the adv
   );
   assert.match(
     said({ state: 'silent', silent: ['gateway'] }),
-    /^WARNING .* answers no host's probes on eth1\n$/,
+    /^WARNING .* answers no host's probes on eth1 \[network-silent]\n$/,
   );
 });
 
@@ -75,6 +77,19 @@ test('diagnoseReturnPaths() reports a wrong route, missing rules and a silent ga
     /^ERROR .* routing rules for replies from pods are missing/,
   );
   assert.match(said({}, { isGatewayResolved: false }), /^ERROR .* does not answer ARP on eth1/);
+});
+
+test('diagnoseReturnPaths() shows a fault once, even if lbd words it differently', () => {
+  const checked = { title: '', remarks: [judgedByDaemon(warning('no gateway')), warning('advice')] };
+  const reported = problem('source-routing', { variant: 'gateway', reason: 'the router is unknown' });
+  const texts = [[], [reported]].map((problems) => {
+    const diagnosis = diagnoseReturnPaths([], checked, problems, []);
+    return 'findings' in diagnosis && diagnosis.findings.map(({ text }) => text);
+  });
+  assert.deepEqual(texts, [
+    ['no gateway', 'advice'],
+    [reported.text, 'advice'],
+  ]);
 });
 
 test('firewallHints() names the key only if routed VIPs may have clients in the subnet, and it is not set', () => {

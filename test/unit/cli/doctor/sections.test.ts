@@ -202,7 +202,7 @@ test('diagnoseHost() names a NIC that is down or without an address, and nothing
   const down = diagnoseHost(config(POOL), withoutNic, follows, undefined, status);
   assert.equal(
     said(down.diagnosis),
-    'ERROR Host eth0 is down: this host cannot serve VIPs in 10.0.0.0/24; edge-3 owns its VIPs\n ip link set eth0 up',
+    'ERROR Host eth0 is down: this host cannot serve VIPs in 10.0.0.0/24; edge-3 owns its VIPs [nic-down]\n ip link set eth0 up',
   );
   assert.equal(down.isolationCause, 'eth0 is down');
   const used = observed(nic(['10.9.0.0/24']));
@@ -225,7 +225,7 @@ test('diagnoseHost() names a NIC that is down or without an address, and nothing
   const { diagnosis } = diagnoseHost(config(POOL), unplugged, follows, undefined, undefined);
   assert.match(
     said(diagnosis),
-    /^ERROR Host eth0 has no carrier: this host cannot serve VIPs in 10\.0\.0\.0\/24\n/,
+    /^ERROR Host eth0 has no carrier: this host cannot serve VIPs in 10\.0\.0\.0\/24 \[nic-without-carrier]\n/,
   );
   const docker = { ...nic(['172.17.0.0/16'], false), name: 'docker0' };
   const idle = observed(nic(['10.0.0.0/24']));
@@ -240,7 +240,7 @@ test('diagnoseHost() names a NIC that is down or without an address, and nothing
   const lost = { severity: 'error', code: 'nic-without-address', text: 'eth0 has lost 10.0.0.1' } as const;
   const known = statusDocument({ problems: [lost] });
   const told = diagnoseHost(config(POOL), observed(nic(['fd00::/64'])), follows, undefined, known);
-  assert.equal(said(told.diagnosis), 'ERROR Host eth0 has lost 10.0.0.1');
+  assert.equal(said(told.diagnosis), 'ERROR Host eth0 has lost 10.0.0.1 [nic-without-address]');
 });
 
 test('diagnoseHost() finds the NIC of a problem in its subjects', () => {
@@ -265,7 +265,7 @@ test('diagnoseHost() reports a lost default route, which does not isolate the ho
   const unused = { ...nic(['10.9.0.0/24'], false), name: 'eth1' };
   const beside = { ...host, host: { ...host.host, nics: [...host.host.nics, unused] } };
   const { diagnosis, isolationCause } = diagnoseHost(config(POOL), beside, [], undefined, status);
-  assert.deepEqual([said(diagnosis), isolationCause], [`ERROR Host ${text}`, undefined]);
+  assert.deepEqual([said(diagnosis), isolationCause], [`ERROR Host ${text} [default-route-lost]`, undefined]);
 });
 
 test('diagnoseHost() reports a full state directory', () => {
@@ -352,7 +352,7 @@ test('diagnoseMembers() includes the status problems, and reports what blocks tr
   assert.match(diagnosed([{ ...reach, largePing: 'unknown' }]), /^ok /);
   const dead = member('edge-2', { state: 'dead', silence: undefined });
   const told = [problem('member-dead', { host: 'edge-2' })];
-  const asTold = 'WARNING Members edge-2 is dead\n ssh edge-2 systemctl status lbd';
+  const asTold = 'WARNING Members edge-2 is dead [member-dead]\n ssh edge-2 systemctl status lbd';
   assert.equal(diagnosed([reach], dead, told), asTold);
   assert.equal(
     diagnosed([{ ...reach, tcpError: 'connect ECONNREFUSED 192.0.2.2:7946' }], dead, told),
@@ -426,5 +426,5 @@ test('diagnoseRouters() includes the BGP problems of the status, and reports an 
 test('doctor says why the eBPF program is unavailable, without advising to run doctor', () => {
   const [section] = otherProblems([problem('ebpf-unavailable', { reason: 'no helper' })]);
   assert.ok(section);
-  assert.match(said(section), /^WARNING .*unavailable: no helper$/);
+  assert.match(said(section), /^WARNING .*unavailable: no helper \[ebpf-unavailable]$/);
 });

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
-import { warning } from '../../../../src/cli/check/check-report.ts';
+import { judgedByDaemon, warning } from '../../../../src/cli/check/check-report.ts';
 import { otherProblems } from '../../../../src/cli/doctor/doctor.ts';
 import { diagnoseMembers } from '../../../../src/cli/doctor/members.ts';
 import { diagnoseReturnPaths } from '../../../../src/cli/doctor/return-path.ts';
@@ -32,7 +32,7 @@ const ARGUMENTS = [
 function problemLists(): readonly (readonly Problem[])[] {
   const lists = KINDS.flatMap(([code, { text }]) =>
     (typeof text === 'string' ? [''] : Object.keys(text)).map((variant) =>
-      ARGUMENTS.map((args) => problem(code as 'drained', { ...args, variant })),
+      ARGUMENTS.map((args) => problem(code as 'drained', { ...args, variant } as object)),
     ),
   );
   return [...lists, lists.flat()];
@@ -80,7 +80,12 @@ function outputsOf(problems: readonly Problem[]) {
     members: diagnoseMembers(status.election, problems, [
       { name: 'edge-2', tcpError: 'timeout', largePing: 'whole' },
     ]),
-    returnPath: diagnoseReturnPaths([], { title: '', remarks: [warning(REASON)] }, problems, []),
+    returnPath: diagnoseReturnPaths(
+      [],
+      { title: '', remarks: [judgedByDaemon(warning(REASON))] },
+      problems,
+      [],
+    ),
     others: otherProblems(problems),
     page: new PageContent(status, { latest: () => [] }).document([]),
     scopes: problemsByScope(status),
