@@ -21,18 +21,11 @@ export function divideDescriptorStore(store: DescriptorStore): Descriptors {
   const bgpDescriptors = new Map(store.descriptors);
   return {
     socket: (name) => {
-      // The suffix hides the socket from older versions, which use other nftables table names (ADR 21). After a downgrade, the older
-      // version closes the unknown socket, and the kernel removes its tables.
+      // The suffix is part of the released names.
       const storedName = `${name}-2`;
-      const legacyFd = store.descriptors.get(name);
-      for (const each of [name, storedName]) bgpDescriptors.delete(each);
-      if (legacyFd !== undefined) {
-        // Rename an older version's socket. Drop it first, because systemd ignores a descriptor that it already has.
-        store.drop(name);
-        store.keep(storedName, legacyFd);
-      }
+      bgpDescriptors.delete(storedName);
       return {
-        descriptor: legacyFd ?? store.descriptors.get(storedName),
+        descriptor: store.descriptors.get(storedName),
         keep: (fd) => store.keep(storedName, fd),
         drop: () => store.drop(storedName),
       };

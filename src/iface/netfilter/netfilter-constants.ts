@@ -13,7 +13,6 @@ export const NFNL_MSG_BATCH_END = 0x11;
 
 // nf_tables message types and attributes.
 export const NFT_MSG_NEWTABLE = 0;
-export const NFT_MSG_GETTABLE = 1;
 export const NFT_MSG_DELTABLE = 2;
 export const NFT_MSG_NEWCHAIN = 3;
 export const NFT_MSG_DELCHAIN = 5;
@@ -27,7 +26,6 @@ export const NFT_MSG_DELSETELEM = 14;
 export const NFTA_TABLE_NAME = 1;
 export const NFTA_TABLE_FLAGS = 2;
 export const NFTA_TABLE_USERDATA = 6;
-export const NFTA_TABLE_OWNER = 7;
 /** The kernel removes the table when the socket that created it is closed (Linux 5.12). */
 export const NFT_TABLE_F_OWNER = 0x2;
 
@@ -38,7 +36,6 @@ export const NFTA_CHAIN_TYPE = 7;
 export const NFTA_HOOK_HOOKNUM = 1;
 export const NFTA_HOOK_PRIORITY = 2;
 export const NFTA_HOOK_DEV = 3;
-export const NFPROTO_UNSPEC = 0;
 export const NFPROTO_INET = 1;
 export const NFPROTO_ARP = 3;
 /** The table family whose chains see a NIC's frames before any other netfilter hook. */

@@ -39,8 +39,6 @@ export type NetfilterMessage = { readonly sequence: number } & (
       readonly kind: 'object';
       readonly type: number;
       readonly attributes: Uint8Array;
-      /** `portId` is the netlink port of the socket that sent the request, and `family` is the object's protocol family. */
-      readonly header?: { readonly portId: number; readonly family: number };
     }
 );
 
@@ -107,16 +105,15 @@ export function decodeMessages(datagram: Uint8Array): readonly NetfilterMessage[
     const type = reader.u16Host();
     reader.skip(2);
     const sequence = reader.u32Host();
-    const portId = reader.u32Host();
+    reader.skip(4);
     const body = new ByteReader(reader.bytes(length - NLMSG_HDRLEN));
     if (reader.overrun) return undefined;
     if (type === NLMSG_ERROR || type === NLMSG_DONE) {
       const errno = Math.max(0, -body.i32Host());
       messages.push({ kind: 'answer', sequence, errno });
     } else {
-      const header = { portId, family: body.u8() };
-      body.skip(NFGENMSG_BYTES - 1);
-      messages.push({ kind: 'object', sequence, type, header, attributes: body.bytes(body.remaining) });
+      body.skip(NFGENMSG_BYTES);
+      messages.push({ kind: 'object', sequence, type, attributes: body.bytes(body.remaining) });
     }
     if (body.overrun) return undefined;
     reader.skip(Math.min(padding(length), reader.remaining));

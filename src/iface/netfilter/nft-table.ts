@@ -68,7 +68,6 @@ import {
   attributeAt,
   type NetfilterMessage,
   type NetfilterRequest,
-  textAt,
 } from './netfilter-message.ts';
 import { u64 } from './nft-expressions.ts';
 import { commentData, type DataType, NFT_TYPE, setUserData, typeId } from './nft-types.ts';
@@ -77,7 +76,7 @@ import { commentData, type DataType, NFT_TYPE, setUserData, typeId } from './nft
  * A trailing space in table names, which nft prints but ignores when parsing. So a saved copy loads as a different table, instead of
  * failing with EPERM on the live one. The copy also has `flags owner`, so the kernel removes it when nft exits.
  */
-export const NAME_SUFFIX = ' ';
+const NAME_SUFFIX = ' ';
 /** The table comment by which `lbd check` recognises a saved copy of lbd's tables. */
 export const MANAGED_BY_LBD = 'managed by lbd';
 /** The comment on lbd's tables. nft prints it unescaped, which adds `flags dormant` to a saved ruleset and so disables the saved copy. */
@@ -252,14 +251,11 @@ export type DumpedElement = {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly element: Uint8Array;
-  /** True if the element is from an older version's table (`legacy-tables.ts`), whose keys may have a different layout. */
-  readonly isLegacy: boolean;
 };
 
 /** Decodes the set elements in one message of the response to `dumpElements()`. */
 export function elementsOfDump(message: NetfilterMessage): readonly DumpedElement[] {
   if (message.kind !== 'object') return [];
-  const isLegacy = !textAt(message.attributes, NFTA_SET_ELEM_LIST_TABLE).endsWith(NAME_SUFFIX);
   const list = attributeAt(message.attributes, NFTA_SET_ELEM_LIST_ELEMENTS);
   const attributes = new NetlinkAttributes(new ByteReader(list ?? NO_BYTES));
   const elements = [];
@@ -267,7 +263,7 @@ export function elementsOfDump(message: NetfilterMessage): readonly DumpedElemen
     const element = attributes.value();
     const key = attributeAt(element, NFTA_SET_ELEM_KEY, NFTA_DATA_VALUE) ?? NO_BYTES;
     const value = attributeAt(element, NFTA_SET_ELEM_DATA, NFTA_DATA_VALUE) ?? NO_BYTES;
-    elements.push({ key, value, element, isLegacy });
+    elements.push({ key, value, element });
   }
   return elements;
 }

@@ -167,11 +167,10 @@ export function addressOnNicKeyType(family: Family): Pick<SetOptions, 'key' | 'k
   return { key: [NFT_TYPE.nic, type], keyBytes: 4 + bytes };
 }
 
-/** Decodes a set key of an interface index and an IP; undefined if malformed. Older lbd versions put the IP first, without XOR. */
-export function addressOnNicOf({ key, isLegacy }: DumpedElement): AddressOnNic | undefined {
-  const ip = ipFromBytes(isLegacy ? key.subarray(0, -4) : key.subarray(4));
-  const ifIndex = isLegacy ? (new ByteReader(key.subarray(-4)).u32Host() as IfIndex) : nicFromBytes(key);
-  return ip === undefined ? undefined : { ip, ifIndex };
+/** Decodes a set key of an interface index and an IP; undefined if malformed. */
+export function addressOnNicOf({ key }: DumpedElement): AddressOnNic | undefined {
+  const ip = ipFromBytes(key.subarray(4));
+  return ip === undefined ? undefined : { ip, ifIndex: nicFromBytes(key) };
 }
 
 /** The nftables match expressions for each kind of packet that can belong to a connection that began on another host. */

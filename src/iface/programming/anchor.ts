@@ -140,40 +140,6 @@ export function unusedAnchorRemovals(
   return [...covers.filter((cover) => unusedCovers.has(addressKey(cover))), ...anchors].map(toRemoval);
 }
 
-/** The time limit between reading lbd 0.1.0's VIPs and adding them in the new form. A longer delay would extend their lifetimes. */
-export const MIGRATE_WITHIN_S = 1;
-
-/**
- * Migrates the VIPs of lbd 0.1.0 (/32 without a peer) by adding each again with the anchor as its peer. No lifetime is extended, and
- * a VIP that is about to expire is skipped. Remove the old addresses only afterwards, so that the host keeps answering.
- */
-export function migrateToAnchor(addresses: readonly KernelAddress[]): readonly AddressRequest[] {
-  const anchors = new Map<IfIndex, AddressRequest>();
-  const additions = addresses.flatMap((address): AddressRequest[] => {
-    if (!isV4HostPrefix(address) || isAnchor(address) || hasExpectedPeer(address)) return [];
-    const { ifIndex, ip, prefixLength, validSeconds } = address;
-    // Never extend the VIP's lifetime. Subtract one second for the kernel's rounding, and the time that the migration may take.
-    const remainingS = validSeconds - 1 - MIGRATE_WITHIN_S;
-    if (remainingS < 1) return [];
-    anchors.set(ifIndex, anchorRequest(ifIndex, ANCHOR_LIFETIME_FACTOR * validSeconds));
-    return [
-      {
-        kind: 'add',
-        ifIndex,
-        ip,
-        prefixLength,
-        peer: ANCHOR_IP,
-        scope: RT_SCOPE_HOST,
-        flags: IFA_F_NOPREFIXROUTE,
-        protocol: LBD_PROTOCOL,
-        preferredSeconds: remainingS,
-        validSeconds: remainingS,
-      },
-    ];
-  });
-  return [...anchors.values(), ...additions];
-}
-
 /** The request that removes an address in the form that the kernel has it, whichever version of lbd added it. */
 export function toRemoval({ ifIndex, ip, prefixLength, peer }: AddressId): AddressRequest {
   return { kind: 'delete', ifIndex, ip, prefixLength, ...(peer === undefined ? {} : { peer }) };

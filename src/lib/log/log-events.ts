@@ -253,7 +253,6 @@ export const LOG_EVENTS = {
     text: 'too many VIP events; suppressed log lines: {counts}',
     remedy: 'check for a flapping NIC',
   },
-  'address.moved': { level: 'info', text: 'migrated {addresses:VIP} from lbd 0.1.0 to the anchor address' },
   'address.program-failed': {
     level: 'error',
     text: 'cannot program layer 2 VIPs: {error}',
@@ -350,7 +349,7 @@ export const LOG_EVENTS = {
   'reset-delay.unavailable': {
     level: 'warn',
     text: 'connections to routed VIPs may be reset when lbd takes the BGP sessions over, because the kernel rejected the nftables rules: {error}',
-    remedy: 'load the kernel modules `nf_tables` and `nft_ct`, and restart lbd before the switch',
+    remedy: 'load the kernel modules `nf_tables` and `nft_ct` before the switch',
   },
   'source-routing.failed': { level: 'warn', text: 'cannot set routing rules: {error}', remedy: RUN_STATUS },
   'neighbours.full': {

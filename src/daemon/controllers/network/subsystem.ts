@@ -1,5 +1,4 @@
 import { ManagedAddresses } from '../../../iface/io/managed-addresses.ts';
-import { moveToAnchor } from '../../../iface/io/move-to-anchor.ts';
 import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
 import { VipWriter } from '../../../iface/io/vip-writer.ts';
 import { Wire } from '../../../iface/io/wire.ts';
@@ -86,7 +85,6 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     isHeld: (ip: Ip) => layer2Driver.state(ip) === 'held',
     /** Reads the kernel's state, and adopts the VIPs that the previous lbd process left. */
     async start(): Promise<void> {
-      await moveToAnchor({ managedAddresses, logger });
       await rtnetlink.start();
       layer2Driver.start(cilium.start());
     },

@@ -73,7 +73,6 @@ import {
   ttlIs,
 } from '../../../iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../iface/types.ts';
-import { ByteReader } from '../../../lib/bytes.ts';
 import {
   compareIps,
   type Family,
@@ -202,10 +201,10 @@ export function dumpHosts(family: Family): NetfilterRequest {
 
 /** Decodes, from one message of an nftables dump, which host gets the replies for each SNAT port range. */
 export function decodeHosts(message: NetfilterMessage): EgressRules['replyHops'] {
-  return elementsOfDump(message).flatMap(({ key, value, isLegacy }) => {
-    // The key is the NIC followed by the port's high byte. Older lbd versions wrote the port first, then the plain interface index.
-    const block = (key[isLegacy ? 0 : 4] ?? 0) << 8;
-    const ifIndex = isLegacy ? (new ByteReader(key.subarray(4)).u32Host() as IfIndex) : nicFromBytes(key);
+  return elementsOfDump(message).flatMap(({ key, value }) => {
+    // The key is the NIC followed by the port's high byte.
+    const block = (key[4] ?? 0) << 8;
+    const ifIndex = nicFromBytes(key);
     const host = ipFromBytes(value);
     return host === undefined || block % PORTS_PER_BLOCK !== 0 ? [] : [{ block, ifIndex, host }];
   });

@@ -1,11 +1,4 @@
 import { errorText } from '../../../lib/errors.ts';
-import {
-  DUMP_TABLES,
-  type LegacyTables,
-  legacyTableIn,
-  replacingLegacyTables,
-  toLegacyTable,
-} from '../../netfilter/legacy-tables.ts';
 import type { NetfilterMessage, NetfilterRequest } from '../../netfilter/netfilter-message.ts';
 import { NetfilterSocket } from './netfilter-socket.ts';
 
@@ -27,20 +20,10 @@ export const NO_STORE: SocketStore = { descriptor: undefined, keep: () => {}, dr
 export class TableSocket {
   readonly #fdStore: SocketStore;
   #socket: NetfilterSocket | undefined;
-  #legacyTables: LegacyTables = new Set();
-  /** Resolves once lbd has listed the nftables tables that an older version left. Requests and `close()` wait for it, to stay in order. */
-  readonly #legacyTablesListed: Promise<unknown> | undefined;
 
   constructor(store: SocketStore) {
     this.#fdStore = store;
-    if (store.descriptor === undefined) return;
-    this.#socket = new NetfilterSocket(store.descriptor);
-    const onMessage = (message: NetfilterMessage): void => {
-      const table = legacyTableIn(message);
-      if (table !== undefined) this.#legacyTables.add(table);
-    };
-    // Ignore errors from listing the tables: the first nftables change will fail too, and report them.
-    this.#legacyTablesListed = this.#socket.query(DUMP_TABLES, onMessage).catch(() => {});
+    if (store.descriptor !== undefined) this.#socket = new NetfilterSocket(store.descriptor);
   }
 
   /** Whether the kernel still has nftables tables from the previous lbd process. */
@@ -58,9 +41,7 @@ export class TableSocket {
     request: NetfilterRequest,
     onMessage: (message: NetfilterMessage) => void,
   ): Promise<string | undefined> {
-    const socket = this.#socket;
-    await this.#legacyTablesListed;
-    return socket?.query(toLegacyTable(request, this.#legacyTables), onMessage);
+    return this.#socket?.query(request, onMessage);
   }
 
   /** Applies the changes atomically. Resolves with the error if the kernel rejects them. */
@@ -70,14 +51,7 @@ export class TableSocket {
         this.#socket = NetfilterSocket.open();
         this.#fdStore.keep(this.#socket.fd);
       }
-      const socket = this.#socket;
-      await this.#legacyTablesListed;
-      const remainingLegacy = new Set(this.#legacyTables);
-      const failure = await socket.change(
-        remainingLegacy.size === 0 ? requests : replacingLegacyTables(requests, remainingLegacy),
-      );
-      if (failure === undefined) this.#legacyTables = this.#legacyTables.intersection(remainingLegacy);
-      return failure;
+      return await this.#socket.change(requests);
     } catch (error) {
       return errorText(error);
     }
@@ -95,8 +69,6 @@ export class TableSocket {
   async close(): Promise<void> {
     const socket = this.#socket;
     this.#socket = undefined;
-    await this.#legacyTablesListed;
-    this.#legacyTables = new Set();
     await socket?.close();
   }
 }

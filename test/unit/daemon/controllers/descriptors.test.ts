@@ -19,14 +19,3 @@ test('BGP does not get a socket that a feature reserves, even if BGP was built f
   egress.drop();
   assert.deepEqual(calls, ['keep spread-2 5', 'drop egress-2']);
 });
-
-test('the socket of an older version moves to a name that the older version would close after a downgrade', () => {
-  const calls: string[] = [];
-  const { socket, bgpStore } = divideDescriptorStore({
-    descriptors: new Map([['egress', 3]]),
-    keep: (name, fd) => calls.push(`keep ${name} ${fd}`) > 0,
-    drop: (name) => calls.push(`drop ${name}`),
-  });
-  assert.deepEqual([socket('egress').descriptor, bgpStore.descriptors.size], [3, 0]);
-  assert.deepEqual(calls, ['drop egress', 'keep egress-2 3']);
-});

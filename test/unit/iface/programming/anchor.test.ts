@@ -5,7 +5,6 @@ import {
   ANCHOR_IP,
   anchorsFor,
   hasExpectedPeer,
-  migrateToAnchor,
   unusedAnchorRemovals,
 } from '../../../../src/iface/programming/anchor.ts';
 import { type AddressRequest, type IfIndex, LBD_PROTOCOL } from '../../../../src/iface/types.ts';
@@ -57,25 +56,6 @@ test('unusedAnchorRemovals() removes the anchor with its last VIP', () => {
     ['delete', ETH0, ANCHOR_IP, undefined],
   ]);
   assert.deepEqual(unusedAnchorRemovals([program({ op: 'renew' })], []), []);
-});
-
-test("migrateToAnchor() re-adds an older lbd's VIPs with the anchor as their peer, without extending their lifetime", () => {
-  const old = kernelAddress(ETH0, X, 32, LBD_PROTOCOL, 20);
-  assert.deepEqual(migrateToAnchor([old]).map(summary), [
-    ['replace', ETH0, ANCHOR_IP, undefined, 40],
-    ['add', ETH0, X, ANCHOR_IP, 18],
-  ]);
-  assert.deepEqual(migrateToAnchor([{ ...old, validSeconds: 2 }]), [], 'it is about to expire');
-});
-
-test("migrateToAnchor() skips anchors, migrated VIPs, v6 addresses and those with the subnet's prefix length", () => {
-  const right = [
-    kernelAddress(ETH0, ANCHOR_IP, 32, LBD_PROTOCOL, 60),
-    { ...kernelAddress(ETH0, X, 32, LBD_PROTOCOL, 30), peer: ANCHOR_IP },
-    kernelAddress(ETH0, Y, 24, LBD_PROTOCOL, 30),
-    kernelAddress(ETH0, '2001:db8::1' as Ip, 128, LBD_PROTOCOL, 30),
-  ];
-  assert.deepEqual(migrateToAnchor(right), []);
 });
 
 test('hasExpectedPeer() is true only for addresses in the form that lbd gives to layer 2 VIPs', () => {

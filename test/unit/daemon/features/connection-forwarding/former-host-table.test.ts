@@ -15,12 +15,12 @@ import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { fc } from '../../../fast-check.ts';
 
-/** What Linux 6.18 answered to a dump of a map with one element in a legacy table, and then the end of the dump. */
+/** What Linux 6.18 answered to a dump of a map with one element, and then the end of the dump. The key is edited to today's layout. */
 const DUMPED = Uint8Array.fromHex(
   [
     '940000000c0a020002000000b16c00000a000002080001006c6264000e000200',
-    '6c6173742d686f737400000068000300640001001c00010018000100fd000000',
-    '000000000000000000000001030000001800020014000100fd00000000000000',
+    '6c6173742d686f737400000068000300640001001c0001001800010003ca9a3b',
+    'fd0000000000000000000000000000011800020014000100fd00000000000000',
     '00000000000000022c0007000c000100636f756e746572001c0002000c000100',
     '00000000000001a40c0002000000000000000007',
   ].join(''),
