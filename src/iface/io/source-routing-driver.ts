@@ -33,8 +33,7 @@ import {
   wantedSourceRoutes,
 } from '../source-routing.ts';
 import type { KernelAddress, KernelRoute } from '../types.ts';
-import type { FreeAddressDriver } from './netfilter/free-address-driver.ts';
-import type { ReplyMarkDriver } from './netfilter/reply-mark-driver.ts';
+import type { freeAddressTable, replyMarkTable } from './netfilter/routing-tables.ts';
 import { RouterMacs } from './router-macs.ts';
 import { hasRpFilter, hasStrictRpFilter } from './rp-filter.ts';
 import { describeSourceRequest, describeTarget, SourceRoutingKernel } from './source-routing-kernel.ts';
@@ -48,9 +47,9 @@ export type SourceRoutingDriverOptions = {
   /** Supplies the routing rules that keep other machines inside an advertised VIP prefix reachable. `limitError`: too many prefixes. */
   readonly bypass?: { wanted(): Bypass | undefined; readonly limitError: string | undefined };
   /** Drops packets to unallocated IPs in an advertised prefix, which would otherwise loop between this host and the router. */
-  readonly freeAddresses?: Pick<FreeAddressDriver, 'update' | 'failure' | 'close'>;
+  readonly freeAddresses?: ReturnType<typeof freeAddressTable>;
   /** Marks the packets of connections that arrive on a return path, within the bits of `mask()`. */
-  readonly marks?: { mask(): number; readonly driver: Pick<ReplyMarkDriver, 'update' | 'failure' | 'close'> };
+  readonly marks?: { mask(): number; readonly table: ReturnType<typeof replyMarkTable> };
   readonly logger: Logger;
   /** Replaces the kernel, for tests. */
   readonly kernel?: Pick<SourceRoutingKernel, 'subscribe' | 'read' | 'apply' | 'close'>;
@@ -170,17 +169,11 @@ export class SourceRoutingDriver {
       ({ gateway, network }) => gateway === undefined && network === undefined,
     );
     const { bypass, freeAddresses, marks } = this.#options;
-    const markError =
-      marks?.driver.failure &&
-      `mark connections, so replies from pods use the host's routes: ${marks.driver.failure}`;
-    const dropError =
-      freeAddresses?.failure &&
-      `drop packets for free addresses of aggregates, so they go back to the router: ${freeAddresses.failure}`;
     const errors = [
       this.#syncError,
       bypass?.limitError,
-      dropError,
-      markError,
+      ...(freeAddresses?.problems() ?? []),
+      ...(marks?.table.problems() ?? []),
       tooFewBitsText(paths, markMask),
     ].filter((text) => text !== undefined);
     const gateways = [
@@ -205,7 +198,7 @@ export class SourceRoutingDriver {
     this.#kernel.close();
     this.#routerMacs.close();
     void this.#options.freeAddresses?.close();
-    void this.#options.marks?.driver.close();
+    void this.#options.marks?.table.close();
   }
 
   #computeDesired(): DesiredState {
@@ -265,8 +258,10 @@ export class SourceRoutingDriver {
     const present = await this.#kernel.read();
     if (!present.ok) return `read rules and routes: ${present.error}`;
     const { paths, bypass } = this.#desired;
+    const drops = bypass?.drops ?? NO_DROPS;
+    const hasDrops = drops.aggregates.length > 0 && drops.routerNics.length > 0;
     // Install the nftables drop rules first. Otherwise the routing rules would send packets for unallocated IPs back to the router.
-    if (bypass !== undefined) await this.#options.freeAddresses?.update(bypass.drops ?? NO_DROPS);
+    if (bypass !== undefined) await this.#options.freeAddresses?.set(hasDrops ? drops : undefined);
     const byMark = await this.#updateMarks(present.value.rules);
     const bySource = wantedSourceRoutes(paths);
     const forAggregates = bypass ?? {
@@ -308,7 +303,7 @@ export class SourceRoutingDriver {
     const used = new Map([...usedMarks(present), ...this.#usedMarks]);
     const marked = markPaths(await this.#routerMacs.follow(paths), markMask, used);
     this.#usedMarks = new Map([...used, ...usedMarks(markRules(marked))]);
-    await this.#options.marks?.driver.update(marked);
+    await this.#options.marks?.table.set(marked.length === 0 ? undefined : marked);
     return [...markRules(marked), ...(hasCilium === true ? ciliumRules(marked) : [])];
   }
 

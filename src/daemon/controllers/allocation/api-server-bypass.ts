@@ -8,11 +8,13 @@
  * The bypass is temporary, because a firewall may drop untracked packets.
  */
 
-import type { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
+import { SimpleTable, type TableWriter } from '../../../iface/io/netfilter/table-lifecycle.ts';
 import { removeApiPathTable, replaceApiPathTable } from '../../../iface/netfilter/api-path-table.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant } from '../../../lib/time.ts';
+import { problem } from '../../messages/problems/problem.ts';
+import type { Problem } from '../../types.ts';
 
 /** How long API connections bypass conntrack at a time. Long enough for lbd to revoke the VIP and for kube-proxy to react. */
 export const BYPASS_MS = 60_000;
@@ -27,7 +29,7 @@ export type ApiServerBypassOptions = {
   readonly isUnreachable: () => boolean;
   readonly listensOn: (port: number) => boolean;
   readonly accepts: (host: string, port: number) => Promise<boolean>;
-  readonly socket: Pick<TableSocket, 'change' | 'remove' | 'close'>;
+  readonly socket: TableWriter;
   readonly logger: Pick<Logger, 'info' | 'warn'>;
   readonly now: () => Instant;
 };
@@ -36,14 +38,26 @@ type Server = { readonly host: string; readonly port: number };
 
 export class ApiServerBypass {
   readonly #options: ApiServerBypassOptions;
+  readonly #table: SimpleTable<number, Problem>;
   /** The API server port that currently bypasses conntrack, and until when; undefined while connections are tracked normally. */
   #activeBypass: { readonly port: number; readonly until: Instant } | undefined;
   #retryAt: Instant | undefined;
-  #lastLoggedError: string | undefined;
+  #hasLoggedBlock = false;
   #pendingPoll: Promise<void> | undefined;
 
   constructor(options: ApiServerBypassOptions) {
     this.#options = options;
+    this.#table = new SimpleTable({
+      socket: options.socket,
+      change: replaceApiPathTable,
+      remove: removeApiPathTable,
+      log: (error) => options.logger.warn({ port: this.#table.wanted ?? 0, error }, 'api-path.blocked'),
+      problems: (reason) => [problem('api-bypass-rejected', { reason })],
+    });
+  }
+
+  problems(): readonly Problem[] {
+    return this.#table.problems();
   }
 
   /** Starts or ends the conntrack bypass as needed. Call this every second. Never rejects. */
@@ -57,29 +71,30 @@ export class ApiServerBypass {
   /** Closes the netlink socket, which makes the kernel remove the nftables table of the conntrack bypass. */
   async close(): Promise<void> {
     await this.#pendingPoll;
-    await this.#options.socket.close();
+    await this.#table.close();
   }
 
   async #updateBypass(): Promise<void> {
-    const { socket, accepts, logger, now } = this.#options;
+    const { accepts, logger, now } = this.#options;
     const server = this.#blockedServer();
     if (server === undefined) {
-      this.#lastLoggedError = undefined;
-      if (this.#activeBypass !== undefined && now() >= this.#activeBypass.until) await this.#removeBypass();
+      this.#hasLoggedBlock = false;
+      if (this.#table.wanted !== undefined && now() >= (this.#activeBypass?.until ?? 0))
+        await this.#removeBypass();
       return;
     }
     if (this.#retryAt !== undefined && now() < this.#retryAt) return;
     const { host, port } = server;
-    const isNew = this.#activeBypass?.port !== port;
-    const tableError = isNew ? await socket.change(replaceApiPathTable(port)) : undefined;
-    const error = tableError ?? ((await accepts(host, port)) ? undefined : 'untracked connections fail, too');
-    if (error === undefined) {
-      if (isNew) logger.info({ port }, 'api-path.bypassing');
+    await this.#table.set(port);
+    if (this.#table.error !== undefined) return;
+    if (await accepts(host, port)) {
+      if (this.#activeBypass?.port !== port) logger.info({ port }, 'api-path.bypassing');
       this.#activeBypass = { port, until: after(now(), BYPASS_MS) };
       return;
     }
-    if (error !== this.#lastLoggedError) logger.warn({ port, error }, 'api-path.blocked');
-    this.#lastLoggedError = error;
+    if (!this.#hasLoggedBlock)
+      logger.warn({ port, error: 'untracked connections fail, too' }, 'api-path.blocked');
+    this.#hasLoggedBlock = true;
     this.#retryAt = after(now(), BYPASS_RETRY_MS);
     await this.#removeBypass();
   }
@@ -98,6 +113,6 @@ export class ApiServerBypass {
 
   async #removeBypass(): Promise<void> {
     this.#activeBypass = undefined;
-    await this.#options.socket.remove(removeApiPathTable());
+    await this.#table.set(undefined);
   }
 }

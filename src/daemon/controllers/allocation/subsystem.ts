@@ -48,7 +48,7 @@ export function buildAllocation(context: Context, sources: Sources) {
   const suspensions = trackSuspensions(context, sources);
   let stopPolling = (): void => {};
   const hostPoolController: Controller = {
-    problems: () => hostPool.problems(),
+    problems: () => [...hostPool.problems(), ...apiBypass.problems()],
     close: () => apiBypass.close(),
   };
   return {

@@ -1,7 +1,6 @@
 import type { Config } from '../../../config/types.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
-import { FreeAddressDriver } from '../../../iface/io/netfilter/free-address-driver.ts';
-import { ReplyMarkDriver } from '../../../iface/io/netfilter/reply-mark-driver.ts';
+import { freeAddressTable, replyMarkTable } from '../../../iface/io/netfilter/routing-tables.ts';
 import type { SocketStore } from '../../../iface/io/netfilter/table-socket.ts';
 import type { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
 import {
@@ -29,10 +28,10 @@ export function sourceRoutingOf(
     host,
     routes: () => rtnetlink.observed().routes,
     bypass,
-    freeAddresses: new FreeAddressDriver(socket('free-addresses'), logger),
+    freeAddresses: freeAddressTable(socket('free-addresses'), logger),
     marks: {
       mask: () => replyMarkMask(config()),
-      driver: new ReplyMarkDriver(socket('reply-marks'), logger),
+      table: replyMarkTable(socket('reply-marks'), logger),
     },
     logger,
   });

@@ -89,6 +89,10 @@ export function* setDelayedVips(vips: readonly Ip[]): Iterable<NetfilterRequest>
   }
 }
 
+export function removeDelayTables(): readonly NetfilterRequest[] {
+  return [...tableOf('v4').remove(), ...tableOf('v6').remove()];
+}
+
 function tableOf(family: Family): NftTable {
   return new NftTable(FAMILIES[family].family, 'lbd-migration');
 }

@@ -1,5 +1,8 @@
 import type { ProblemKinds } from './problem-kind.ts';
 
+const LOAD_MODULES =
+  'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries within 30 s.';
+
 export const HOST_SYSTEM_PROBLEMS = {
   // Only alerts use this code. The text is what `lbctl` shows elsewhere in that case.
   'lbd-down': {
@@ -58,8 +61,7 @@ export const HOST_SYSTEM_PROBLEMS = {
     remedy: 'modprobe --all nf_tables nft_ct nft_reject_ipv4 nft_reject_ipv6 nft_dup_ipv4 nft_dup_ipv6',
     meaning:
       'VIPs still move, but their clients have to reconnect. Preserving connections requires Linux 5.12 or later and nf_tables with `dup`, `ct` and `reject`.',
-    action:
-      'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries every minute. To disable the feature, set `[local] keep_connections = false`.',
+    action: `${LOAD_MODULES} To disable the feature, set \`[local] keep_connections = false\`.`,
   },
   'dead-nodes': {
     severity: 'warning',
@@ -67,8 +69,35 @@ export const HOST_SYSTEM_PROBLEMS = {
     remedy: 'modprobe --all nf_tables nft_ct nft_chain_nat nft_nat nft_masq nft_numgen',
     meaning:
       'Some connections fail until Kubernetes marks the dead node NotReady. Avoiding its pods requires Linux 5.12 or later and nf_tables with NAT and `numgen`.',
-    action:
-      'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries every 5 s. To disable the feature, set `[dead_nodes] enabled = false`.',
+    action: `${LOAD_MODULES} To disable the feature, set \`[dead_nodes] enabled = false\`.`,
+  },
+  'egress-rules-rejected': {
+    severity: 'warning',
+    text: 'egress IPs do not work on this host: the kernel rejected the rules ({reason})',
+    remedy: 'modprobe --all nf_tables nft_ct nft_chain_nat nft_nat nft_dup_ipv4 nft_dup_ipv6',
+    meaning: "Pods here use the node's IP, and replies to pods on other nodes may be lost.",
+    action: LOAD_MODULES,
+  },
+  'mtu-not-relayed': {
+    severity: 'warning',
+    text: '{family} path MTU errors for routed VIPs are not relayed to other hosts: the kernel rejected the rules ({reason})',
+    remedy: 'modprobe --all nf_tables nft_limit nft_dup_ipv4 nft_dup_ipv6',
+    meaning: 'Large responses may hang for clients behind a link with a smaller MTU.',
+    action: `${LOAD_MODULES} To disable the feature, set \`[virtual] relay_mtu_errors = false\`.`,
+  },
+  'resets-not-delayed': {
+    severity: 'warning',
+    text: 'connections to routed VIPs may be reset when lbd takes the BGP sessions over: the kernel rejected the rules ({reason})',
+    remedy: 'modprobe --all nf_tables nft_ct',
+    meaning: 'During the switch, routers briefly send packets to hosts that lack their connection.',
+    action: LOAD_MODULES,
+  },
+  'api-bypass-rejected': {
+    severity: 'warning',
+    text: 'cannot bypass kube-proxy to reach the API server on this host: the kernel rejected the rules ({reason})',
+    remedy: 'modprobe --all nf_tables nft_ct',
+    meaning: "If a Service has captured the API server's port, lbd cannot revoke its VIP.",
+    action: LOAD_MODULES,
   },
   'ebpf-unavailable': {
     severity: 'warning',
@@ -120,7 +149,7 @@ export const HOST_SYSTEM_PROBLEMS = {
     remedy: 'modprobe --all nf_tables nft_ct nft_fib_ipv4 nft_fib_ipv6',
     meaning:
       "The host's own ports may be reachable through VIPs, all its addresses through a NIC that has none, and a port that was just added to a Service may be blocked. The filter requires Linux 5.12 or later and nf_tables with `ct` and `fib`, and for VIP networks its `arp` family.",
-    action: 'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries every 5 s.',
+    action: LOAD_MODULES,
   },
   'conntrack-strict': {
     severity: 'warning',
@@ -137,7 +166,7 @@ export const HOST_SYSTEM_PROBLEMS = {
       'modprobe --all nf_tables nft_hash nft_fwd_netdev nft_ct nft_reject_ipv4 nft_dup_ipv4 nft_dup_ipv6',
     meaning:
       "Active-active mode is not in effect, so each VIP's owner serves all connections. It requires Linux 5.12 or later and nf_tables with `hash`, `fwd` and `dup`.",
-    action: 'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries every minute.',
+    action: LOAD_MODULES,
   },
   'kube-proxy': {
     severity: 'warning',

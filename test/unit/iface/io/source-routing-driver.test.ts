@@ -3,8 +3,7 @@ import { openSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { buildHostView, hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
-import { FreeAddressDriver } from '../../../../src/iface/io/netfilter/free-address-driver.ts';
-import { ReplyMarkDriver } from '../../../../src/iface/io/netfilter/reply-mark-driver.ts';
+import { freeAddressTable, replyMarkTable } from '../../../../src/iface/io/netfilter/routing-tables.ts';
 import {
   SourceRoutingDriver,
   type SourceRoutingDriverOptions,
@@ -185,7 +184,7 @@ test('status reports that packets for unallocated addresses loop back when the k
   // No answer can be read from it.
   const descriptor = openSync(join(temporaryDirectory(t), 'socket'), 'w');
   const store = { descriptor, keep: () => {}, drop: () => {} };
-  const freeAddresses = new FreeAddressDriver(store, { ...SILENT_LOGGER, warn });
+  const freeAddresses = freeAddressTable(store, { ...SILENT_LOGGER, warn });
   const { driver } = start({ wanted: () => bypass, limitError: undefined }, freeAddresses);
   await driver.syncNow();
   assert.match(
@@ -201,8 +200,8 @@ test('status reports that packets for unallocated addresses loop back when the k
 
 test('without nftables, the rules by source address are added, and status says what is missing', async (t) => {
   const descriptor = openSync(join(temporaryDirectory(t), 'socket'), 'w');
-  const marks = new ReplyMarkDriver({ descriptor, keep: () => {}, drop: () => {} }, SILENT_LOGGER);
-  const { driver, kernel } = start(undefined, undefined, { mask: () => 0x7c, driver: marks });
+  const marks = replyMarkTable({ descriptor, keep: () => {}, drop: () => {} }, SILENT_LOGGER);
+  const { driver, kernel } = start(undefined, undefined, { mask: () => 0x7c, table: marks });
   await driver.syncNow();
   assert.ok(kernel.rules.some(({ priority }) => priority === 10_801));
   assert.match(driver.faults().errors.join(), /^mark connections, so replies from pods .*: EBADF/);

@@ -4,6 +4,7 @@ import type { Move } from '../../../../election/effects.ts';
 import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import type { KernelChanges } from '../../../../iface/host/observed.ts';
+import { TableLifecycle } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
@@ -15,7 +16,6 @@ import { type StaticAddresses, staticAddresses } from '../../../plan/static-addr
 import type { AddressDetails } from '../../../status/explain.ts';
 import type { FlowCounts, MoveOutcome, Problem } from '../../../types.ts';
 import type { Gate } from '../../common/gate.ts';
-import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import type { MapElement } from '../former-host-table.ts';
 import { FormerHosts, withServingHosts } from '../former-hosts.ts';
 import { whyProxyResets } from '../proxy-resets.ts';
@@ -24,7 +24,7 @@ import type { FormerHostDriver } from './former-host-driver.ts';
 import { ForwardingPaths, type ForwardingPathsOptions } from './forwarding-paths.ts';
 import { NextHops, type NextHopsOptions } from './next-hops.ts';
 
-/** Interval for reading the packet counters, and for retrying rules that the kernel rejected. */
+/** Interval for reading the packet counters. */
 const COUNTER_POLL_S = 60;
 /** Interval for restoring static neighbours that another program, such as a network manager, has removed. */
 const NEIGHBOUR_POLL_S = 5;
@@ -59,11 +59,12 @@ export class ConnectionForwarding implements Controller {
   #lastHostView: HostView | undefined;
   #isEnabled: boolean;
   #staticVips: StaticAddresses;
-  readonly #queue = new KernelQueue(
-    () => this.#syncUnlessFailed(),
-    (reason) => this.#recordFailure(reason),
-  );
-  #rulesError: Problem | undefined;
+  readonly #tables = new TableLifecycle({
+    sync: () => this.#sync(),
+    forget: () => this.#formerHosts.forgetProgrammed(),
+    log: (reason) => this.#options.logger.warn({ reason }, 'connections.not-kept'),
+    problems: (reason) => [problem('connections-not-kept', { reason })],
+  });
   #countInProgress: Promise<FlowCounts | undefined> | undefined;
   #forwardedPackets = 0;
   #isBehindGate = false;
@@ -85,7 +86,7 @@ export class ConnectionForwarding implements Controller {
       hops: this.#nextHops,
       onChange: () => {
         this.#formerHosts.invalidateAll();
-        this.#queue.scheduleNow();
+        this.#tables.scheduleNow();
         options.onPathChange();
       },
     });
@@ -97,9 +98,9 @@ export class ConnectionForwarding implements Controller {
     const elements = await this.#driver.elements().catch((): readonly MapElement[] => []);
     this.#formerHosts.restore(elements, isHeld, now());
     if (elements.length === 0 && this.#options.forwardedSinceBoot()) this.#formerHosts.assumeUnknownHistory();
-    this.#queue.open();
+    this.#tables.open();
     this.#stopPolls = [
-      pollEvery(COUNTER_POLL_S, () => void this.#queue.enqueue(() => this.#readCounters())),
+      pollEvery(COUNTER_POLL_S, () => void this.#tables.enqueue(() => this.#readCounters())),
       pollEvery(NEIGHBOUR_POLL_S, () => {
         if (this.#nextHops.recheckNeighbours()) this.schedule();
       }),
@@ -110,7 +111,7 @@ export class ConnectionForwarding implements Controller {
     this.#isEnabled = isEnabled(config);
     this.#staticVips = staticAddresses(config.addresses);
     this.#lastHostView = undefined;
-    void this.#queue.enqueue(() => this.#sync());
+    this.#tables.retryNow();
   }
 
   apply(): void {
@@ -118,7 +119,7 @@ export class ConnectionForwarding implements Controller {
   }
 
   kernelChanged(changes: KernelChanges): void {
-    if (this.#nextHops.recheckNeighbours(changes)) this.#queue.scheduleNow();
+    if (this.#nextHops.recheckNeighbours(changes)) this.#tables.scheduleNow();
     else if (changes.routesChanged && this.#options.host().vipNetworks !== undefined) this.schedule();
   }
 
@@ -132,12 +133,12 @@ export class ConnectionForwarding implements Controller {
 
   /** Requests an update of the forwarding rules. Call it when members, VIP owners or this host's NICs may have changed. */
   schedule(): void {
-    this.#queue.schedule();
+    this.#tables.schedule();
   }
 
   /** Updates the forwarding rules at once, because a previous owner may have failed or returned. Outdated rules cause connection resets. */
   onReachabilityChange(): void {
-    if (this.#formerHosts.hostsToProbe.size > 0) this.#queue.scheduleNow();
+    if (this.#formerHosts.hostsToProbe.size > 0) this.#tables.scheduleNow();
   }
 
   /** False if this host's firewall drops the VIP's packets when lbd forwards them to another host, which makes connections hang. */
@@ -149,7 +150,9 @@ export class ConnectionForwarding implements Controller {
 
   problems(): readonly Problem[] {
     const hopProblem = this.#isEnabled ? this.#nextHops.problem : undefined;
-    return [this.#rulesError, this.#firewallPaths.problem, hopProblem].filter((each) => each !== undefined);
+    return [...this.#tables.problems(), this.#firewallPaths.problem, hopProblem].filter(
+      (each) => each !== undefined,
+    );
   }
 
   /** Why connections are reset when a layer 2 VIP moves. Undefined if they survive, or if no VIP can move to another host. */
@@ -196,7 +199,8 @@ export class ConnectionForwarding implements Controller {
     const election = this.#options.election();
     if (election === undefined || election.swim.members().size < 2) return undefined;
     if (election.ownership.claims().size === 0) return undefined;
-    if (this.#rulesError !== undefined) return this.#rulesError.text;
+    const [rejection] = this.#tables.problems();
+    if (rejection !== undefined) return rejection.text;
     const { whyUnavailable } = this.#options.gate;
     const byProxy =
       this.#proxy && whyProxyResets(this.#proxy, election.swim.members().values(), owner, whyUnavailable);
@@ -221,14 +225,14 @@ export class ConnectionForwarding implements Controller {
 
   async #countConnections(): Promise<FlowCounts | undefined> {
     const servedVips = this.#options.servedVips();
-    if (this.#rulesError !== undefined || !this.#seesPackets) return undefined;
+    if (this.#tables.error !== undefined || !this.#seesPackets) return undefined;
     // The gate would count connections that a new owner without the gate has reset.
     if (this.#proxy !== undefined && this.resetReason !== undefined) return undefined;
     // Without working forwarding, conntrack still lists connections that were reset. Assume that other hosts have the same firewall.
     if ((!this.#isEnabled || this.#firewallPaths.problem !== undefined) && servedVips.size === 0)
       return undefined;
     // Sync before counting, so that a VIP that has just moved away, as at the end of a drain, is included.
-    await this.#queue.enqueue(() => this.#syncUnlessFailed());
+    await this.#tables.enqueue(() => this.#sync());
     const addresses = this.#formerHosts.movedAwayVips(this.#options.now()).union(servedVips);
     if (addresses.size === 0) return { connections: 0, udpFlows: 0 };
     if (this.#proxy === undefined) return this.#options.countConnections(addresses).catch(() => undefined);
@@ -243,22 +247,19 @@ export class ConnectionForwarding implements Controller {
   /** Stops the controller. The kernel then removes the forwarding rules, unless systemd keeps the netlink socket that owns them. */
   async close(): Promise<void> {
     for (const stop of this.#stopPolls) stop();
-    await this.#queue.close();
+    await this.#tables.close();
     this.#firewallPaths.close();
     await this.#driver.close();
   }
 
-  /** Updates the rules, but not after the kernel rejected them. A retry resends the whole table, so it waits for a timer or reload. */
-  async #syncUnlessFailed(): Promise<void> {
-    if (this.#rulesError === undefined) await this.#sync();
-  }
-
   async #sync(): Promise<void> {
+    // After a rejection, each change would resend the whole table.
+    if (this.#isEnabled && this.#tables.isBackingOff) return;
     const { election: electionOf, host, gate } = this.#options;
     const election = electionOf();
     if (!this.#isEnabled) {
       this.#formerHosts.forgetProgrammed();
-      this.#rulesError = undefined;
+      this.#tables.record(undefined);
       await this.#driver.remove();
     }
     // Keep the rules of the previous lbd process until gossip has started.
@@ -301,21 +302,11 @@ export class ConnectionForwarding implements Controller {
       for (const element of changes.added) added.set(keyOf(element), element);
       await nextTurn();
     }
-    const failure = await this.#driver.change(removed, [...added.values()]);
-    if (failure === undefined) this.#rulesError = undefined;
-    else this.#recordFailure(failure);
-  }
-
-  /** Reports that the kernel rejected the forwarding rules. They are sent again within a minute. */
-  #recordFailure(reason: string): void {
-    this.#formerHosts.forgetProgrammed();
-    if (this.#rulesError === undefined) this.#options.logger.warn({ reason }, 'connections.not-kept');
-    this.#rulesError = problem('connections-not-kept', { reason });
+    this.#tables.record(await this.#driver.change(removed, [...added.values()]));
   }
 
   async #readCounters(): Promise<void> {
-    if (this.#rulesError !== undefined) return this.#sync();
-    if (!this.#isEnabled || !this.#formerHosts.isForwarding) return;
+    if (!this.#isEnabled || this.#tables.error !== undefined || !this.#formerHosts.isForwarding) return;
     const elements = await this.#driver.elements();
     this.#forwardedPackets += this.#formerHosts.recordCounters(elements, this.#options.now());
     this.#formerHosts.invalidateAll();

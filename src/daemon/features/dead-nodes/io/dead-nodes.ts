@@ -1,5 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isProxyLink } from '../../../../iface/host/proxy-links.ts';
+import { KernelQueue } from '../../../../iface/io/netfilter/kernel-queue.ts';
+import { TableLifecycle } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import type { EndpointSlice, NodeName, Service } from '../../../../kube/types.ts';
 import type { Steps } from '../../../../lib/steps.ts';
 import { mapInSteps } from '../../../../lib/steps.ts';
@@ -7,12 +9,11 @@ import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
-import { problemIf } from '../../../messages/problems/problem.ts';
+import { problem } from '../../../messages/problems/problem.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { ServiceDetails } from '../../../status/explain.ts';
 import type { Problem } from '../../../types.ts';
 import type { Gate } from '../../common/gate.ts';
-import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import { gatePortsOf, planRedirectsBehindGate } from '../behind-gate.ts';
 import { type FlowDeletionLevel, flowDeletionFilter } from '../flows.ts';
 import { NodeStates, probeTargets } from '../node-states.ts';
@@ -30,7 +31,7 @@ import { findSuspectNodes, type SuspectNode } from '../suspect-nodes.ts';
 import { hasProxyApplied, isCacheStale } from '../view-age.ts';
 import type { RedirectDriver } from './redirect-driver.ts';
 
-/** Interval for checking the API watches, and for retrying rules that the kernel rejected. */
+/** Interval for checking the API watches. */
 const WATCH_CHECK_EVERY_S = 5;
 
 export type DeadNodesOptions = Pick<
@@ -62,10 +63,11 @@ export class DeadNodes implements Controller {
   readonly #options: DeadNodesOptions;
   readonly #nodeStates = new NodeStates();
   readonly #removedPods = new RemovedPods();
-  readonly #ruleQueue = new KernelQueue(
-    () => this.#sync(),
-    (reason) => this.#recordFailure(reason),
-  );
+  readonly #tables = new TableLifecycle({
+    sync: () => this.#sync(),
+    log: (reason) => this.#options.logger.warn({ reason }, 'dead-nodes.refused'),
+    problems: (reason) => [problem('dead-nodes', { reason })],
+  });
   /** Deletes conntrack entries in its own queue, because dumping a large table takes seconds and must not delay rule updates. */
   readonly #flowDeletionQueue = new KernelQueue(
     () => this.#deleteDeadFlows(),
@@ -77,8 +79,6 @@ export class DeadNodes implements Controller {
   #suspectNodes: ReadonlyMap<NodeName, SuspectNode> = new Map();
   #redirectPlan = NO_REDIRECTS;
   readonly #avoidedNodes = new Map<NodeName, AvoidedNode>();
-  #kernelError: string | undefined;
-  #mayRetryRules = false;
   /** The wall-clock time at which the Service and EndpointSlice watches were last healthy. Undefined before their first lists. */
   #watchesOkAtMs: number | undefined;
   #isCacheOutdated = false;
@@ -89,10 +89,9 @@ export class DeadNodes implements Controller {
   }
 
   start(): void {
-    this.#ruleQueue.open();
+    this.#tables.open();
     this.#flowDeletionQueue.open();
     this.#stopChecking = pollEvery(WATCH_CHECK_EVERY_S, () => {
-      this.#mayRetryRules = true;
       this.#checkWatches();
       if (this.#suspectNodes.size > 0) this.schedule();
     });
@@ -109,12 +108,12 @@ export class DeadNodes implements Controller {
 
   /** Requests an update of the redirect rules. Call it when members, Services or endpoints may have changed. */
   schedule(): void {
-    this.#ruleQueue.schedule();
+    this.#tables.schedule();
   }
 
   /** Updates the redirect rules without the rate limit, because connections to a dead node's pods fail until the rules exist. */
   scheduleNow(): void {
-    this.#ruleQueue.scheduleNow();
+    this.#tables.scheduleNow();
   }
 
   onReachabilityChange(): void {
@@ -129,7 +128,7 @@ export class DeadNodes implements Controller {
     if (!this.#isInCluster) return {};
     const failure = this.#isCacheOutdated
       ? 'outdated'
-      : this.#kernelError === undefined
+      : this.#tables.error === undefined
         ? undefined
         : 'refused';
     return explainDeadNodes(
@@ -150,12 +149,12 @@ export class DeadNodes implements Controller {
   }
 
   problems(): readonly Problem[] {
-    return problemIf('dead-nodes', this.#kernelError, {});
+    return this.#tables.problems();
   }
 
   async close(): Promise<void> {
     this.#stopChecking();
-    await this.#ruleQueue.close();
+    await this.#tables.close();
     this.#avoidedNodes.clear();
     await this.#flowDeletionQueue.close();
     await this.#replaceRules([]);
@@ -187,11 +186,10 @@ export class DeadNodes implements Controller {
     this.#isCacheOutdated = deadNodes.size > 0 && !areWatchesOk && (await this.#isCacheBehindProxy());
     const isIdle = deadNodes.size === 0 || this.#isCacheOutdated;
     const plan = isIdle ? NO_REDIRECTS : await runInSlices(this.#planRedirects(candidates, deadNodes));
-    if (plan.redirects.length > 0 && this.#kernelError !== undefined && !this.#mayRetryRules) return;
+    if (plan.redirects.length > 0 && this.#tables.isBackingOff) return;
     const isProgrammed = await areRedirectsEqual(plan.redirects, this.#redirectPlan.redirects);
     const failure = isProgrammed ? undefined : await this.#replaceRules(plan.redirects);
-    if (failure === undefined) this.#kernelError = undefined;
-    else this.#recordFailure(failure);
+    this.#tables.record(failure);
     this.#redirectPlan = failure === undefined ? plan : NO_REDIRECTS;
     this.#updateAvoidedNodes(deadNodes);
   }
@@ -294,12 +292,6 @@ export class DeadNodes implements Controller {
     for (const { state, level } of deletions.values()) state.deletedLevel = level;
     this.#deletedFlowCount += flows;
     if (flows > 0) logger.info({ nodes: [...deletions.keys()].join(', '), flows }, 'dead-nodes.reset');
-  }
-
-  #recordFailure(reason: string): void {
-    if (this.#kernelError === undefined) this.#options.logger.warn({ reason }, 'dead-nodes.refused');
-    this.#kernelError = reason;
-    this.#mayRetryRules = false;
   }
 }
 

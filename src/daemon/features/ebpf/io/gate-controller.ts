@@ -1,7 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Move } from '../../../../election/effects.ts';
 import { hasCilium } from '../../../../iface/host/ebpf-proxy.ts';
-import type { TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
+import { KernelQueue } from '../../../../iface/io/netfilter/kernel-queue.ts';
+import { SimpleTable, type TableWriter } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import { type Ip, parseIp } from '../../../../lib/ip.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
@@ -11,7 +12,6 @@ import type { FeatureHost } from '../../../controllers/feature.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { EbpfStatus, Problem } from '../../../types.ts';
 import type { Gate } from '../../common/gate.ts';
-import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import type { VipPlace } from '../gate-maps.ts';
 import { type GateView, gateProblems, gateStatus, isWanted, wantedNics, whyLimited } from '../gate-view.ts';
 import { removeGuardTables, replaceGuardTables } from '../guard-table.ts';
@@ -38,7 +38,7 @@ export type GateControllerOptions = Pick<
   | 'services'
 > & {
   readonly helper: Pick<HelperClient, 'hasShelf' | 'request' | 'disconnect' | 'release'>;
-  readonly guardTables: Pick<TableSocket, 'change' | 'remove' | 'close'>;
+  readonly guardTables: TableWriter;
 };
 
 /** Sends the helper the desired state of the gate, and answers the other features from the helper's last report. */
@@ -53,6 +53,7 @@ export class GateController implements Controller, Gate {
     () => this.#updateTracking(),
     (reason) => this.#recordFailure(reason),
   );
+  readonly #guardTables: SimpleTable<true, string>;
   readonly #listeners: (() => void)[] = [];
   #stopPolling = () => {};
   #plan: Pick<VipPlan, 'addresses' | 'areServicesListed'> | undefined;
@@ -61,7 +62,6 @@ export class GateController implements Controller, Gate {
   /** When each VIP of the plan last moved here, in seconds since the boot. */
   #arrivals = new Map<Ip, number>();
   #omitted: ReadonlySet<ServiceKey> = new Set();
-  #hasGuardTables = false;
   #report: HelperReport | undefined;
   #failures = { count: 0, reason: '', atMs: 0 };
   #status: EbpfStatus | undefined;
@@ -69,6 +69,13 @@ export class GateController implements Controller, Gate {
 
   constructor(options: GateControllerOptions) {
     this.#options = options;
+    this.#guardTables = new SimpleTable({
+      socket: options.guardTables,
+      change: replaceGuardTables,
+      remove: removeGuardTables,
+      log: () => this.#publish(),
+      problems: (reason) => [`the kernel rejected its nftables rules (${reason})`],
+    });
   }
 
   start(): void {
@@ -126,7 +133,7 @@ export class GateController implements Controller, Gate {
     this.#options.helper.disconnect();
     await closed;
     this.#options.helper.disconnect();
-    await this.#options.guardTables.close();
+    await this.#guardTables.close();
   }
 
   get isInUse(): boolean {
@@ -205,7 +212,7 @@ export class GateController implements Controller, Gate {
       isEnabled: this.#isEnabled,
       links: [...this.#options.observed().links.values()],
       report: this.#report,
-      failure: count < MAX_FAILURES ? undefined : reason,
+      failure: count < MAX_FAILURES ? this.#guardTables.problems()[0] : reason,
     };
   }
 
@@ -220,9 +227,10 @@ export class GateController implements Controller, Gate {
     const view = this.#view;
     const needsHelper = view.isEnabled && hasCilium(view.links);
     if (!needsHelper && (!this.isInUse || view.failure !== undefined)) return this.#release();
-    if (view.failure !== undefined && now() - this.#failures.atMs < RETRY_AFTER_MS) return;
+    if (this.#failures.count >= MAX_FAILURES && now() - this.#failures.atMs < RETRY_AFTER_MS) return;
     const nics = wantedNics(view);
-    if (nics?.length) await this.#addGuardTables();
+    if (nics?.length) await this.#guardTables.set(true);
+    if (nics?.length && this.#guardTables.error !== undefined) return;
     const count = countedVips ?? (isWanted(view) ? undefined : []);
     // While the gate is detaching, no further connection may come to depend on it.
     const redirects = isWanted(view) ? this.#wanted.redirects : [];
@@ -261,22 +269,13 @@ export class GateController implements Controller, Gate {
     return { isHeld: isHeld(vip), owner: owner === currentConfig().host.name ? 'self' : 'other' };
   }
 
-  async #addGuardTables(): Promise<void> {
-    const failure = this.#hasGuardTables
-      ? undefined
-      : await this.#options.guardTables.change(replaceGuardTables());
-    if (failure !== undefined) throw new Error(`the kernel rejected its nftables rules (${failure})`);
-    this.#hasGuardTables = true;
-  }
-
   async #release(): Promise<void> {
     this.#options.helper.release();
     this.#report = undefined;
     this.#wanted = { redirects: [] };
     this.#arrivals.clear();
     this.#failures.count = 0;
-    this.#hasGuardTables = false;
-    await this.#options.guardTables.remove(removeGuardTables());
+    await this.#guardTables.set(undefined);
     this.#publish();
   }
 

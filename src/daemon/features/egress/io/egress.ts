@@ -5,6 +5,7 @@ import { segmentsOf } from '../../../../election/member-segments.ts';
 import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
 import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
+import { TableLifecycle } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import type {
   EndpointSlice,
   EventNote,
@@ -21,11 +22,12 @@ import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/controller.ts';
+import { problem } from '../../../messages/problems/problem.ts';
 import type { PlannedVip, VipPlan } from '../../../plan/vip-plan.ts';
 import { liveMembers } from '../../../status/election-status.ts';
+import type { Problem } from '../../../types.ts';
 import { type ConnectivityState, pathKey } from '../../common/connectivity-test-owners.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
-import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import { isOnVipNetwork } from '../../common/vip-network-vips.ts';
 import type { Peers } from '../../connection-forwarding/feature.ts';
 import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
@@ -83,7 +85,7 @@ import type { EgressDriver, InheritedEgress } from './egress-driver.ts';
 
 /** Kernel timeout of a pod's entry: how long pods keep their egress IP if lbd hangs. */
 const POD_TIMEOUT_MS = 30_000;
-/** lbd renews the pods' nftables entries, or retries after a failure, this many times per `POD_TIMEOUT_MS`. */
+/** lbd renews the pods' nftables entries this many times per `POD_TIMEOUT_MS`. */
 const RENEWALS_PER_TIMEOUT = 3;
 /** Interval for checking whether the startup wait has ended. During that wait, this host acquires no VIP. */
 const STARTUP_POLL_MS = 200;
@@ -130,10 +132,11 @@ export class Egress implements Controller {
   readonly #options: EgressOptions;
   readonly #portBlocks: PortBlocks;
   readonly #connectivityTests: ConnectivityTests;
-  readonly #queue = new KernelQueue(
-    () => this.#sync(),
-    (reason) => this.#recordFailure(reason),
-  );
+  readonly #tables = new TableLifecycle({
+    sync: () => this.#sync(),
+    log: (reason) => this.#options.logger.warn({ reason }, 'egress.refused'),
+    problems: (reason) => [problem('egress-rules-rejected', { reason })],
+  });
   readonly #syncTimer = new DeadlineTimer(() => this.schedule());
   #stopCounting: () => void = () => {};
   #config: Config;
@@ -166,7 +169,6 @@ export class Egress implements Controller {
   /** The SNAT port ranges that this host's pods currently use, overall and per egress IP. */
   #blocksInUse: Pick<EgressDecision, 'activeBlocks' | 'blocksByVip'> = NO_BLOCKS;
   #portShortages: readonly PortShortage[] = [];
-  #kernelError: string | undefined;
 
   constructor(options: EgressOptions) {
     this.#options = options;
@@ -209,7 +211,7 @@ export class Egress implements Controller {
 
   /** The number of local pods that use an egress IP. */
   get podCount(): number {
-    return this.#kernelError === undefined ? this.#podVips.size : 0;
+    return this.#tables.error === undefined ? this.#podVips.size : 0;
   }
 
   get portUse(): PortUsage {
@@ -232,7 +234,7 @@ export class Egress implements Controller {
       this.#config.egress === undefined ||
       this.#hasProgrammedRules ||
       driver.hasEarlierRules ||
-      this.#kernelError !== undefined
+      this.#tables.error !== undefined
     )
       return false;
     const users = this.#plan?.addresses.find((address) => address.ip === ip)?.services;
@@ -276,11 +278,11 @@ export class Egress implements Controller {
     this.#servicesByVip = new Map(this.#podVips.values().map((ip) => [ip, []]));
     this.#restartGraceEndsAt = after(now(), RESTART_GRACE_MS);
     this.#addresses.allowUntil(this.#podVips.values(), this.#restartGraceEndsAt);
-    this.#queue.open();
+    this.#tables.open();
     this.schedule();
     this.#stopCounting = pollEvery(
       COUNT_EVERY_S,
-      () => void this.#queue.enqueue(() => this.#countPortUsage()),
+      () => void this.#tables.enqueue(() => this.#countPortUsage()),
     );
   }
 
@@ -302,14 +304,18 @@ export class Egress implements Controller {
 
   /** Requests an update of the egress rules. Call it when members, VIP owners, endpoints or this host's NICs may have changed. */
   schedule(): void {
-    if (this.#config.egress !== undefined || this.#needsCleanup) this.#queue.schedule();
+    if (this.#config.egress !== undefined || this.#needsCleanup) this.#tables.schedule();
+  }
+
+  problems(): readonly Problem[] {
+    return this.#tables.problems();
   }
 
   async close(): Promise<void> {
     this.#connectivityTests.close();
     this.#syncTimer.close();
     this.#stopCounting();
-    await this.#queue.close();
+    await this.#tables.close();
     await this.#options.driver.close();
   }
 
@@ -366,7 +372,7 @@ export class Egress implements Controller {
       POD_TIMEOUT_MS,
     );
     if (failure === undefined) this.#hasProgrammedRules = true;
-    else this.#recordFailure(failure);
+    this.#tables.record(failure);
   }
 
   #neighbours({ swim, ownership }: Election): readonly EgressNeighbour[] {
@@ -458,11 +464,8 @@ export class Egress implements Controller {
       this.#addresses.size === 0
         ? await driver.remove()
         : await driver.update(rules, snatPods, POD_TIMEOUT_MS);
-    if (failure !== undefined) {
-      this.#recordFailure(failure);
-      return this.#refusePods(candidates.pods, { why: 'kernel' });
-    }
-    this.#kernelError = undefined;
+    this.#tables.record(failure);
+    if (failure !== undefined) return this.#refusePods(candidates.pods, { why: 'kernel' });
     this.#hasProgrammedRules = true;
     this.#egressIps = egressIps;
     this.#ackTexts = ackedTexts;
@@ -585,7 +588,7 @@ export class Egress implements Controller {
     const { own } = this.#portBlocks;
     const { services, countEgressFlows, now } = this.#options;
     // Do not count while the kernel rejects updates. A port range could look idle and be released while the old rules still use it.
-    if (own.length === 0 || this.#kernelError !== undefined) return;
+    if (own.length === 0 || this.#tables.error !== undefined) return;
     const countedAt = now();
     const usage = await countEgressFlows(this.#addresses.ips, new Set(own));
     if (usage === undefined) return;
@@ -622,7 +625,7 @@ export class Egress implements Controller {
     this.#portUsage = NO_PORT_USAGE;
     this.#blocksInUse = NO_BLOCKS;
     this.#portShortages = [];
-    await this.#options.driver.remove();
+    this.#tables.record(await this.#options.driver.remove());
     this.#needsCleanup = await this.#releaseIdleBlocks();
   }
 
@@ -641,12 +644,6 @@ export class Egress implements Controller {
     for (const block of own)
       if (usage?.blocks.has(block) === false) submitBlockOrder({ command: 'release', block });
     return true;
-  }
-
-  #recordFailure(reason: string): void {
-    this.#syncTimer.set(after(this.#options.now(), POD_TIMEOUT_MS / RENEWALS_PER_TIMEOUT));
-    if (this.#kernelError === undefined) this.#options.logger.warn({ reason }, 'egress.refused');
-    this.#kernelError = reason;
   }
 }
 

@@ -1,38 +1,37 @@
-import { isDeepStrictEqual } from 'node:util';
-import type { TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
+import { SimpleTable, type TableWriter } from '../../../../iface/io/netfilter/table-lifecycle.ts';
+import { concatRequests } from '../../../../iface/netfilter/netfilter-message.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Controller } from '../../../controllers/controller.ts';
+import { problem } from '../../../messages/problems/problem.ts';
 import { routedVipsOf, type VipPlan } from '../../../plan/vip-plan.ts';
-import { KernelQueue } from '../../common/io/kernel-queue.ts';
-import { createDelayTables, setDelayedVips } from '../delay-table.ts';
+import type { Problem } from '../../../types.ts';
+import { createDelayTables, removeDelayTables, setDelayedVips } from '../delay-table.ts';
 
 /** How long the rules outlast the last wait. Routers need time to converge, and without gossip other hosts may still be switching. */
 export const LINGER_MS = 30_000;
 
-type Socket = Pick<TableSocket, 'change' | 'close' | 'isOpen'>;
-
-/** Keeps the rules in the kernel while any host waits for a BGP session. Closing the socket removes them. */
+/** Keeps the rules in the kernel while any host waits for a BGP session. */
 export class ResetDelay implements Controller {
-  readonly #socket: Socket;
-  readonly #queue: KernelQueue;
+  readonly #tables: SimpleTable<readonly Ip[], Problem>;
   #plan: VipPlan | undefined;
-  #vips: readonly Ip[] = [];
   #lingerTimer: NodeJS.Timeout | undefined;
 
-  constructor(socket: Socket, logger: Logger) {
-    this.#socket = socket;
-    this.#queue = new KernelQueue(
-      () => this.#sync(),
-      (error) => logger.warn({ error }, 'reset-delay.unavailable'),
-    );
-    this.#queue.open();
+  constructor(socket: TableWriter, logger: Logger) {
+    this.#tables = new SimpleTable({
+      socket,
+      change: (vips, installed) => concatRequests(installed ? [] : createDelayTables(), setDelayedVips(vips)),
+      remove: removeDelayTables,
+      log: (error) => logger.warn({ error }, 'reset-delay.unavailable'),
+      problems: (reason) => [problem('resets-not-delayed', { reason })],
+    });
   }
 
   apply(plan: VipPlan): void {
     this.#plan = plan;
     if (plan.hosts.isAnyAwaitingSession) this.#enable(plan);
-    else if (this.#vips.length > 0) this.#lingerTimer ??= setTimeout(() => this.#setVips([]), LINGER_MS);
+    else if (this.#tables.wanted !== undefined)
+      this.#lingerTimer ??= setTimeout(() => this.#setVips([]), LINGER_MS);
   }
 
   /** The old load balancer is taking the sessions back. The other hosts' routes are about to be replaced, too. */
@@ -48,25 +47,16 @@ export class ResetDelay implements Controller {
     this.#setVips(routedVipsOf(plan).map(({ ip }) => ip));
   }
 
+  problems(): readonly Problem[] {
+    return this.#tables.problems();
+  }
+
   async close(): Promise<void> {
     clearTimeout(this.#lingerTimer);
-    await this.#queue.close();
-    await this.#socket.close();
+    await this.#tables.close();
   }
 
   #setVips(vips: readonly Ip[]): void {
-    if (isDeepStrictEqual(vips, this.#vips)) return;
-    this.#vips = vips;
-    this.#queue.scheduleNow();
-  }
-
-  async #sync(): Promise<void> {
-    const socket = this.#socket;
-    if (this.#vips.length === 0) return socket.close();
-    const creationError = socket.isOpen ? undefined : await socket.change(createDelayTables());
-    const error = creationError ?? (await socket.change(setDelayedVips(this.#vips)));
-    if (error === undefined) return;
-    await socket.close();
-    throw new Error(error);
+    void this.#tables.set(vips.length === 0 ? undefined : vips);
   }
 }

@@ -2,11 +2,11 @@ import { type PoolsConfig, servingPools } from '../../../../config/serving-pools
 import type { Config } from '../../../../config/types.ts';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import type { KernelState } from '../../../../iface/host/observed.ts';
+import { TableLifecycle } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import type { ReflectorStatus, Service, ServiceKey } from '../../../../kube/types.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import { after, type Instant, NEVER } from '../../../../lib/time.ts';
-import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';
@@ -14,7 +14,6 @@ import { problem, truncateProblems } from '../../../messages/problems/problem.ts
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
-import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import {
   closedNicOf,
   isEmpty,
@@ -30,8 +29,6 @@ import { type FilteredVip, filteredVips } from '../vip-ports.ts';
 import type { CiliumBackends } from './cilium-backends.ts';
 import type { FilterDriver } from './filter-driver.ts';
 
-/** Delay before retrying rules that the kernel rejected. */
-const RETRY_MS = 5_000;
 /** At startup, wait this long for the API server to list the Services before reporting the port filter as stale. */
 export const FIRST_LIST_GRACE_MS = 5_000;
 const STALE_CHECK_EVERY_S = 1;
@@ -53,18 +50,17 @@ export type PortFilterOptions = {
 /** Keeps the kernel's port filter in sync with the Services' VIPs and ports and with the configuration, and reports failures. */
 export class PortFilter implements Controller {
   readonly #options: PortFilterOptions;
-  readonly #queue = new KernelQueue(
-    () => this.#sync(),
-    (reason) => this.#recordFailure(reason),
-  );
-  readonly #retryTimer = new DeadlineTimer(() => this.#queue.schedule());
+  readonly #tables = new TableLifecycle({
+    sync: () => this.#sync(),
+    log: (reason) => this.#options.logger.warn({ reason }, 'ports.not-filtered'),
+    problems: (reason) => this.#rejectionProblems(reason),
+  });
   #vips: VipPlan['addresses'] | undefined;
   #filteredVips: ReadonlyMap<Ip, FilteredVip> = new Map();
   #networks = NO_NETWORK_FILTERS;
   #hostSignature = '';
   /** The names of the NICs that the log has last called closed. */
   #loggedClosed: ReadonlySet<string> = new Set();
-  #kernelError: string | undefined;
   #firstListDueAt: Instant = NEVER;
   #isLoggedAsStale = false;
   #stopChecking: () => void = () => {};
@@ -76,18 +72,18 @@ export class PortFilter implements Controller {
   start(): void {
     this.#firstListDueAt = after(this.#options.now(), FIRST_LIST_GRACE_MS);
     this.#stopChecking = pollEvery(STALE_CHECK_EVERY_S, () => this.#logStaleness());
-    this.#queue.open();
-    this.#queue.schedule();
+    this.#tables.open();
+    this.#tables.schedule();
   }
 
   reconfigure(): void {
-    this.#queue.schedule();
+    this.#tables.schedule();
   }
 
   apply({ addresses }: Pick<VipPlan, 'addresses'>): void {
     this.#vips = addresses;
     const { guarded, vipNetworks } = this.#options.host();
-    if (this.#filtersPorts || (guarded ?? vipNetworks) !== undefined) this.#queue.schedule();
+    if (this.#filtersPorts || (guarded ?? vipNetworks) !== undefined) this.#tables.schedule();
   }
 
   /** Follows NICs that come, go, or get or lose their address. Call it after the `HostView` may have changed. */
@@ -96,18 +92,20 @@ export class PortFilter implements Controller {
     if (signature === this.#hostSignature) return;
     this.#hostSignature = signature;
     if ((vipNetworks ?? guarded) !== undefined || !isEmpty(this.#networks) || this.#filteredVips.size > 0)
-      this.#queue.schedule();
+      this.#tables.schedule();
   }
 
   problems(): readonly Problem[] {
-    const reason = this.#kernelError;
+    if (this.#tables.error !== undefined) return this.#tables.problems();
+    const variant = this.#options.currentConfig().servicePortsOnly === true ? 'ports' : 'networks';
+    return [
+      ...(this.#isStale() ? [problem('port-filter-stale', { variant })] : []),
+      ...truncateProblems(learnedAddresses(this.#options.host(), this.#networks)),
+    ];
+  }
+
+  #rejectionProblems(reason: string): readonly Problem[] {
     const isConfigured = this.#options.currentConfig().servicePortsOnly === true;
-    const variant = isConfigured ? 'ports' : 'networks';
-    if (reason === undefined)
-      return [
-        ...(this.#isStale() ? [problem('port-filter-stale', { variant })] : []),
-        ...truncateProblems(learnedAddresses(this.#options.host(), this.#networks)),
-      ];
     const hasNetworks = !isEmpty(this.#networks) || this.#filtersNetworks;
     return [
       ...(isConfigured ? [problem('ports-not-filtered', { variant: 'ports', reason })] : []),
@@ -117,8 +115,7 @@ export class PortFilter implements Controller {
 
   async close(): Promise<void> {
     this.#stopChecking();
-    await this.#queue.close();
-    this.#retryTimer.close();
+    await this.#tables.close();
     await this.#options.driver.close();
     for (const name of this.#loggedClosed) this.#options.logger.info({ interface: name }, 'ports.nic-left');
   }
@@ -175,7 +172,7 @@ export class PortFilter implements Controller {
     const filtersNetworks = this.#filtersNetworks;
     if (!filtersAll && !filtersNetworks && isEmpty(networks)) {
       this.#filteredVips = new Map();
-      this.#kernelError = undefined;
+      this.#tables.record(undefined);
       await driver.remove();
       return this.#logClosedNics(network);
     }
@@ -194,9 +191,8 @@ export class PortFilter implements Controller {
       }),
     );
     const error = await driver.update(this.#filteredVips, !lacksKubeProxy(), networks, backends);
-    if (error !== undefined) return this.#recordFailure(error);
-    this.#kernelError = undefined;
-    this.#logClosedNics(network);
+    this.#tables.record(error);
+    if (error === undefined) this.#logClosedNics(network);
   }
 
   #logClosedNics({ host }: NetworkInput): void {
@@ -219,11 +215,5 @@ export class PortFilter implements Controller {
       addresses: [...addresses.values()],
       nodeIps: this.#options.nodeIps(),
     };
-  }
-
-  #recordFailure(reason: string): void {
-    if (this.#kernelError === undefined) this.#options.logger.warn({ reason }, 'ports.not-filtered');
-    this.#kernelError = reason;
-    this.#retryTimer.set(after(this.#options.now(), RETRY_MS));
   }
 }

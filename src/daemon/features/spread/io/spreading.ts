@@ -9,6 +9,7 @@ import type { AddressCheckState, EbpfProxy, MemberName } from '../../../../elect
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
 import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
 import { sourceAddressFor } from '../../../../iface/host/own-address.ts';
+import { TableLifecycle } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
@@ -16,7 +17,7 @@ import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/controller.ts';
-import { problemIf } from '../../../messages/problems/problem.ts';
+import { problem } from '../../../messages/problems/problem.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { KnownEndpoints } from '../../../state/endpoint-record.ts';
@@ -24,7 +25,6 @@ import type { Problem } from '../../../types.ts';
 import { type TestedOwner, targetsIn } from '../../common/connectivity-test-owners.ts';
 import { assignTestPorts } from '../../common/connectivity-test-ports.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
-import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import { isOnVipNetwork } from '../../common/vip-network-vips.ts';
 import type { Peers } from '../../connection-forwarding/feature.ts';
 import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
@@ -78,8 +78,6 @@ const DEFAULT_TIMEOUT_MS = 60_000;
 const RENEWALS_PER_TIMEOUT = 3;
 /** At startup, how often to check whether this host knows enough to program its rules. */
 const STARTUP_POLL_MS = 200;
-/** Delay before retrying rules that the kernel rejected. */
-const RETRY_MS = 60_000;
 const VIPS_PER_BATCH = 250;
 /** Maximum number of formerly active-active VIPs to remember. Above it, VIPs that no longer have a Service are forgotten. */
 const MAX_FORMER_VIPS = 10_000;
@@ -140,10 +138,11 @@ export class Spreading implements Controller {
   readonly #options: SpreadingOptions;
   #planner = new SpreadPlanner();
   readonly #servingHistory = new FormerSpreadHosts();
-  readonly #queue = new KernelQueue(
-    () => this.#sync(),
-    (reason) => this.#recordFailure(reason),
-  );
+  readonly #tables = new TableLifecycle({
+    sync: () => this.#sync(),
+    log: (reason) => this.#options.logger.warn({ reason }, 'spread.refused'),
+    problems: (reason) => [problem('not-spread', { reason })],
+  });
   readonly #syncTimer = new DeadlineTimer(() => this.schedule());
   readonly #traffic: TrafficByHost;
   #stopCounting: () => void = () => {};
@@ -171,7 +170,6 @@ export class Spreading implements Controller {
   /** Whether this host is not a node but can own active-active VIPs, by forwarding their traffic to nodes. Undefined until known. */
   #canOwnAsNonNode: boolean | undefined;
   #hasEarlierRules: boolean;
-  #rulesError: string | undefined;
 
   constructor(options: SpreadingOptions) {
     this.#options = options;
@@ -217,7 +215,7 @@ export class Spreading implements Controller {
 
   /** Whether this host has neither kube-proxy nor active-active rules for the VIP. If it owned the VIP, it would reset all connections. */
   lacksRules(ip: Ip): boolean {
-    if (this.#forwardingRole !== 'never' || this.#rulesError !== undefined || this.#options.isNode())
+    if (this.#forwardingRole !== 'never' || this.#tables.error !== undefined || this.#options.isNode())
       return false;
     return this.#requirementsOf(ip).needsNode && (this.#plan === undefined || this.#pendingVips.has(ip));
   }
@@ -227,9 +225,12 @@ export class Spreading implements Controller {
   }
 
   start(): void {
-    this.#queue.open();
+    this.#tables.open();
     this.schedule();
-    this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#queue.enqueue(() => this.#readCounters()));
+    this.#stopCounting = pollEvery(
+      COUNT_EVERY_S,
+      () => void this.#tables.enqueue(() => this.#readCounters()),
+    );
   }
 
   reconfigure(config: Config): void {
@@ -268,11 +269,11 @@ export class Spreading implements Controller {
 
   /** Requests an update of the active-active rules. Call it when members, VIP owners or this host's NICs may have changed. */
   schedule(): void {
-    this.#queue.schedule();
+    this.#tables.schedule();
   }
 
   problems(): readonly Problem[] {
-    return problemIf('not-spread', this.#rulesError, {});
+    return this.#tables.problems();
   }
 
   get spreadAddresses(): ReadonlyMap<Ip, SpreadAddress> {
@@ -328,7 +329,7 @@ export class Spreading implements Controller {
     this.#tests.close();
     this.#syncTimer.close();
     this.#stopCounting();
-    await this.#queue.close();
+    await this.#tables.close();
     this.#options.nodes.close();
     await this.#options.testRecord.close();
     await this.#options.driver.close();
@@ -371,7 +372,7 @@ export class Spreading implements Controller {
       nodes.close();
       // Keep the rules until the Services have been listed, because some of their VIPs may turn out to be active-active.
       if (!this.#plan.areServicesListed) return;
-      this.#rulesError = undefined;
+      this.#tables.record(undefined);
       this.#spreadAddresses = new Map();
       this.#forwardingRole = 'never';
       this.#hasEarlierRules = false;
@@ -431,8 +432,8 @@ export class Spreading implements Controller {
     const rules = withBridgePorts(spread, this.#options.observed().links);
     const failure =
       (await driver.update(rules, search, entries)) ?? (await driver.updateNodePorts(ports)) ?? refusal;
-    if (failure !== undefined) return this.#recordFailure(failure);
-    this.#rulesError = undefined;
+    this.#tables.record(failure);
+    if (failure !== undefined) return;
     if (this.#forwardingRole === 'never') this.#forwardingRole = 'passes-on';
     this.#gossipIfChanged();
     this.#syncTimer.set(
@@ -658,11 +659,5 @@ export class Spreading implements Controller {
       else if (until > last && !isSpread(ip)) this.#distributeUntil.set(ip, last);
     }
     return [...this.#distributeUntil].map(([ip, until]) => ({ ip, timeoutMs: Math.round(until - now) }));
-  }
-
-  #recordFailure(reason: string): void {
-    this.#syncTimer.set(after(this.#options.now(), RETRY_MS));
-    if (this.#rulesError === undefined) this.#options.logger.warn({ reason }, 'spread.refused');
-    this.#rulesError = reason;
   }
 }

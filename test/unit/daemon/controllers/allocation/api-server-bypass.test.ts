@@ -5,6 +5,7 @@ import {
   BYPASS_MS,
   BYPASS_RETRY_MS,
 } from '../../../../../src/daemon/controllers/allocation/api-server-bypass.ts';
+import { FIRST_RETRY_MS } from '../../../../../src/iface/io/netfilter/table-lifecycle.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 
 class Bench {
@@ -19,7 +20,7 @@ class Bench {
   readonly logged: string[] = [];
   #nowMs = 0;
   readonly #log = (_: unknown, event: string) => void this.logged.push(event);
-  readonly #path = new ApiServerBypass({
+  readonly bypass = new ApiServerBypass({
     hasHostPool: () => this.hasHostPool,
     contact: () => this,
     isUnreachable: () => this.isAway,
@@ -42,7 +43,7 @@ class Bench {
   /** Whether the table is there after a poll that comes `ms` later. */
   async poll(ms = 0): Promise<boolean> {
     this.#nowMs += ms;
-    await this.#path.poll();
+    await this.bypass.poll();
     return this.hasTable;
   }
 }
@@ -77,7 +78,23 @@ test('ApiServerBypass removes its rules when a firewall drops untracked packets,
   assert.deepEqual(bench.logged, ['api-path.bypassing', 'api-path.blocked', 'api-path.bypassing']);
 });
 
-test('ApiServerBypass logs when the kernel rejects its rules', async () => {
-  const bench = Object.assign(new Bench(), { refusal: 'ENOENT' });
-  assert.deepEqual([await bench.poll(), bench.logged], [false, ['api-path.blocked']]);
-});
+for (const isAway of [true, false])
+  test(`ApiServerBypass reports rejected rules until ${isAway ? 'a retry succeeds' : 'the API server answers'}`, async (t) => {
+    t.mock.timers.enable({ apis: ['setTimeout'] });
+    const bench = new Bench();
+    bench.refusal = 'ENOENT';
+    assert.deepEqual(
+      [await bench.poll(), await bench.poll(), bench.logged],
+      [false, false, ['api-path.blocked']],
+    );
+    assert.match(
+      bench.bypass
+        .problems()
+        .map(({ code, text }) => `${code}: ${text}`)
+        .join(),
+      /^api-bypass-rejected: .*ENOENT/,
+    );
+    Object.assign(bench, isAway ? { refusal: undefined } : { isAway });
+    t.mock.timers.tick(FIRST_RETRY_MS);
+    assert.deepEqual([await bench.poll(), bench.bypass.problems()], [isAway, []]);
+  });

@@ -3,6 +3,7 @@ import { type TestContext, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { LINGER_MS, ResetDelay } from '../../../../../src/daemon/features/reset-delay/io/reset-delay.ts';
 import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
+import { FIRST_RETRY_MS } from '../../../../../src/iface/io/netfilter/table-lifecycle.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { buildVipPlan } from '../../../builders/vip-plan.ts';
@@ -10,13 +11,15 @@ import { buildVipPlan } from '../../../builders/vip-plan.ts';
 function setUp(t: TestContext, kernelError?: string) {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const socket = {
-    isOpen: false,
+    hasRules: false,
+    kernelError,
     async change() {
-      this.isOpen = true;
-      return kernelError;
+      this.hasRules = this.kernelError === undefined;
+      return this.kernelError;
     },
-    async close() {
-      this.isOpen = false;
+    async close() {},
+    async remove() {
+      this.hasRules = false;
     },
   };
   const warn = t.mock.fn();
@@ -29,9 +32,9 @@ function setUp(t: TestContext, kernelError?: string) {
     delay.apply(buildVipPlan({ hosts, addresses: [{ ip: '203.0.113.1' as Ip, kind: 'virtual' }] }));
     t.mock.timers.tick(ms);
     await nextTurn();
-    return socket.isOpen;
+    return socket.hasRules;
   };
-  return { hasRulesAfter, warn };
+  return { hasRulesAfter, warn, delay, socket };
 }
 
 test('the rules exist while any live host waits for a BGP session, and a little longer', async (t) => {
@@ -44,8 +47,19 @@ test('the rules exist while any live host waits for a BGP session, and a little 
   assert.equal(await hasRulesAfter(1, 'switched'), false);
 });
 
-test('rules that the kernel rejects cause one warning', async (t) => {
-  const { hasRulesAfter, warn } = setUp(t, 'not supported');
+test('rules that the kernel rejects cause one warning, and are a problem until a retry succeeds', async (t) => {
+  const { hasRulesAfter, warn, delay, socket } = setUp(t, 'not supported');
   for (let round = 0; round < 2; round++) assert.equal(await hasRulesAfter(0, 'waits'), false);
   assert.equal(warn.mock.callCount(), 1);
+  assert.match(
+    delay
+      .problems()
+      .map(({ code, text }) => `${code}: ${text}`)
+      .join(),
+    /^resets-not-delayed: .*not supported/,
+  );
+  socket.kernelError = undefined;
+  t.mock.timers.tick(FIRST_RETRY_MS);
+  await nextTurn();
+  assert.deepEqual([socket.hasRules, delay.problems()], [true, []]);
 });

@@ -9,6 +9,7 @@ import { networkIdOf } from '../../../../../../src/election/attachments.ts';
 import type { Move } from '../../../../../../src/election/effects.ts';
 import type { EbpfProxy, MemberFailure, MemberName } from '../../../../../../src/election/types.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
+import { FIRST_RETRY_MS } from '../../../../../../src/iface/io/netfilter/table-lifecycle.ts';
 import { type Ip, prefixRange } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../../../src/lib/mac.ts';
@@ -51,7 +52,8 @@ function keptWith(options: Partial<ConnectionForwardingOptions>): ConnectionForw
   });
 }
 
-test('a table that the kernel rejected is retried only after a minute or a reload', async (t) => {
+test('a table that the kernel rejected is retried only after the backoff or a reload', async (t) => {
+  t.mock.method(performance, 'now', () => 0);
   t.mock.timers.enable({ apis: ['setTimeout'] });
   let refusal: string | undefined = 'EOPNOTSUPP';
   let tries = 0;
@@ -82,7 +84,7 @@ test('a table that the kernel rejected is retried only after a minute or a reloa
   kept.reconfigure(CONFIG);
   await pass(0);
   assert.equal(tries, 2);
-  for (let second = 0; second < 60; second++) await pass(1_010);
+  await pass(FIRST_RETRY_MS);
   assert.equal(tries, 3);
   refusal = undefined;
   kept.reconfigure(CONFIG);

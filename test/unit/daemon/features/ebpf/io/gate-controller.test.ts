@@ -199,3 +199,9 @@ test('a slow start of the helper does not delay later changes of the ports', asy
   await change();
   assert.deepEqual(requests.at(-1)?.tracked?.services, []);
 });
+
+test('the gate is attached once the kernel accepts the guard tables', async (t) => {
+  const { gate, codes, change } = await running(t, { guardError: 'ENOMEM' });
+  await change({ guardError: undefined });
+  assert.deepEqual([gate.status?.state, codes()], ['attached', []]);
+});

@@ -265,6 +265,28 @@ test('after a failure, lbd renews the pod entries before they expire', async (t)
   assert.equal(host.egress.advertised?.hasEgressPods, true);
 });
 
+test("the kernel's error is a problem until egress is disabled", async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  t.mock.method(performance, 'now', () => 0);
+  const host = new Host(t);
+  await host.egress.start();
+  host.failure = 'ENOENT';
+  host.plan();
+  await host.called();
+  assert.match(
+    host.egress
+      .problems()
+      .map(({ code, text }) => `${code}: ${text}`)
+      .join(),
+    /^egress-rules-rejected: .*ENOENT/,
+  );
+  host.forget();
+  host.egress.reconfigure(config(false));
+  t.mock.timers.tick(50);
+  await host.called();
+  assert.deepEqual(host.egress.problems(), []);
+});
+
 test('a host does not gossip refusals for Services without a selector', async (t) => {
   const host = new Host(t);
   const { hasSelector, ...without } = WEB;

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { MtuRelay } from '../../../../../../src/daemon/features/mtu-relay/io/mtu-relay.ts';
 import type { HostView } from '../../../../../../src/iface/host/nic-selection.ts';
+import { FIRST_RETRY_MS } from '../../../../../../src/iface/io/netfilter/table-lifecycle.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
-import { sleep, waitFor } from '../../../../../support/wait.ts';
 import { buildConfig } from '../../../../builders/config.ts';
 import { buildElection, learn, segmentAt } from '../../../../builders/election.ts';
 import { prefix } from '../../../../iface/routed-kernel.ts';
@@ -13,7 +14,9 @@ import { DMZ, labelled, settled } from '../../../plan/routed-cluster.ts';
 const QUIET_MS = 150;
 
 /** The relay of the host `a`, which serves a VIP together with `b`. `calls` has what it did to its socket and its log. */
-function start(t: TestContext, error?: string) {
+function start(t: TestContext, kernel: { error?: string } = {}) {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  t.mock.method(performance, 'now', () => 0);
   const calls: string[] = [];
   const host = { nics: [{ ifIndex: 2, subnets: [prefix('10.0.0.0/24')] }], ownAddresses: new Map() };
   const election = buildElection({ name: 'a' });
@@ -30,7 +33,7 @@ function start(t: TestContext, error?: string) {
       change: async (requests) => {
         Array.from(requests);
         calls.push('change');
-        return error;
+        return kernel.error;
       },
       remove: async () => void calls.push('remove'),
       close: async () => {},
@@ -40,8 +43,10 @@ function start(t: TestContext, error?: string) {
   const cluster = settled(DMZ, labelled('dmz', 'a', 'b'), 'ab');
   const apply = () => relay.apply(cluster.a.plan ?? assert.fail());
   const hasCalled = async (...expected: readonly string[]) => {
-    await waitFor(() => calls.length >= expected.length, { describe: `${expected}` });
-    await sleep(QUIET_MS);
+    for (let ms = 0; ms < QUIET_MS; ms++) {
+      t.mock.timers.tick(1);
+      await nextTurn();
+    }
     assert.deepEqual(calls.splice(0), expected);
   };
   return { relay, cluster, setPeerIp, apply, hasCalled };
@@ -66,11 +71,39 @@ test('the rules change with the address of a member, and go with the last routed
 });
 
 test('rules that the kernel rejects are logged once, and are not sent again with each plan', async (t) => {
-  const { relay, apply, hasCalled } = start(t, 'ENOENT');
+  const { relay, apply, hasCalled } = start(t, { error: 'ENOENT' });
   apply();
   await hasCalled('change', 'remove', 'mtu-relay.unavailable');
   apply();
   await hasCalled();
   relay.reconfigure();
   await hasCalled('change', 'remove');
+});
+
+test('rejected rules are a problem until a retry succeeds, or the last routed VIP goes', async (t) => {
+  const kernel: { error?: string } = { error: 'ENOENT' };
+  const { relay, cluster, setPeerIp, apply, hasCalled } = start(t, kernel);
+  apply();
+  await hasCalled('change', 'remove', 'mtu-relay.unavailable');
+  assert.match(
+    relay
+      .problems()
+      .map(({ code, text }) => `${code}: ${text}`)
+      .join(),
+    /^mtu-not-relayed: IPv4 .*ENOENT/,
+  );
+  delete kernel.error;
+  t.mock.timers.tick(FIRST_RETRY_MS);
+  await hasCalled('change');
+  assert.deepEqual(relay.problems(), []);
+
+  kernel.error = 'ENOMEM';
+  setPeerIp('10.0.0.3');
+  relay.refreshPeers();
+  await hasCalled('change', 'remove', 'mtu-relay.unavailable');
+  cluster.isRouted = false;
+  cluster.settle();
+  apply();
+  await hasCalled();
+  assert.deepEqual(relay.problems(), []);
 });

@@ -1,0 +1,33 @@
+import type { Logger } from '../../../lib/log/logger.ts';
+import { NO_DROPS, replaceFreeAddressTables } from '../../netfilter/free-address-table.ts';
+import { replaceReplyMarkTables } from '../../netfilter/reply-mark-table.ts';
+import { SimpleTable } from './table-lifecycle.ts';
+import { type SocketStore, TableSocket } from './table-socket.ts';
+
+/**
+ * Drops packets to unallocated IPs in an advertised prefix. If the kernel rejects the rules, the packets loop between host and router,
+ * which does less harm than dropping them along with replies to clients.
+ */
+export function freeAddressTable(store: SocketStore, logger: Logger) {
+  return new SimpleTable({
+    socket: new TableSocket(store),
+    change: replaceFreeAddressTables,
+    remove: () => replaceFreeAddressTables(NO_DROPS),
+    log: (error) => logger.warn({ error }, 'free-addresses.not-dropped'),
+    problems: (error) => [
+      `drop packets for free addresses of aggregates, so they go back to the router: ${error}`,
+    ],
+  });
+}
+
+/** Marks the connections of return paths. If the kernel rejects the rules, the routing rules by source address still work. */
+export function replyMarkTable(store: SocketStore, logger: Logger) {
+  return new SimpleTable({
+    socket: new TableSocket(store),
+    change: replaceReplyMarkTables,
+    remove: () => replaceReplyMarkTables([]),
+    log: (error) =>
+      logger.warn({ error: `mark connections with nftables: ${error}` }, 'source-routing.failed'),
+    problems: (error) => [`mark connections, so replies from pods use the host's routes: ${error}`],
+  });
+}

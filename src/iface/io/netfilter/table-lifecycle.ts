@@ -1,0 +1,134 @@
+/**
+ * The life cycle that all of lbd's nftables tables share. Tables need no repair, because only their socket can change them.
+ *
+ *   in sync ──the kernel rejects a change──► rejected: logged once, reported as a problem, and retried with backoff
+ *      ▲──a change succeeds, or the table is no longer wanted──┘
+ */
+
+import { isDeepStrictEqual } from 'node:util';
+import type { NetfilterRequest } from '../../netfilter/netfilter-message.ts';
+import { KernelQueue } from './kernel-queue.ts';
+import type { TableSocket } from './table-socket.ts';
+
+/** The delay before the first retry. It doubles with each further one. */
+export const FIRST_RETRY_MS = 1_000;
+const MAX_RETRY_MS = 30_000;
+
+type Reporting<Problem> = {
+  /** Called for the first rejection in a row. */
+  readonly log: (reason: string) => void;
+  readonly problems: (reason: string) => readonly Problem[];
+};
+
+type LifecycleOptions<Problem> = Reporting<Problem> & {
+  /** Sends the changes, and passes the outcome to `record()`. An exception in any queued work counts as a rejection. */
+  readonly sync: () => Promise<void>;
+  /** Called for each rejection, to discard the state that incremental updates build on. */
+  readonly forget?: () => void;
+};
+
+export class TableLifecycle<Problem> extends KernelQueue {
+  readonly #options: LifecycleOptions<Problem>;
+  #error: string | undefined;
+  #isBackingOff = false;
+  #retryTimer: NodeJS.Timeout | undefined;
+
+  constructor(options: LifecycleOptions<Problem>) {
+    super(options.sync, (reason) => this.record(reason));
+    this.#options = options;
+  }
+
+  get error(): string | undefined {
+    return this.#error;
+  }
+
+  /** True from a rejection until the next retry. Syncs still run meanwhile, and may use this to skip a costly change. */
+  get isBackingOff(): boolean {
+    return this.#isBackingOff;
+  }
+
+  problems(): readonly Problem[] {
+    return this.#error === undefined ? [] : this.#options.problems(this.#error);
+  }
+
+  /** Records the kernel's error, or undefined if the tables are now as wanted, which includes absent. */
+  record(error: string | undefined): void {
+    const wasInSync = this.#error === undefined;
+    this.#error = error;
+    this.#isBackingOff = error !== undefined;
+    if (error === undefined) return clearTimeout(this.#retryTimer);
+    this.#options.forget?.();
+    if (!wasInSync) return;
+    this.#retryAfter(FIRST_RETRY_MS);
+    this.#options.log(error);
+  }
+
+  /** Syncs without waiting for the backoff. */
+  retryNow(): void {
+    this.#isBackingOff = false;
+    this.scheduleNow();
+  }
+
+  override async close(): Promise<void> {
+    await super.close();
+    clearTimeout(this.#retryTimer);
+  }
+
+  /** The timer restarts itself, so the retries continue after a sync that had to wait and recorded nothing. */
+  #retryAfter(delayMs: number): void {
+    this.#retryTimer = setTimeout(() => {
+      this.#retryAfter(Math.min(2 * delayMs, MAX_RETRY_MS));
+      this.retryNow();
+    }, delayMs).unref();
+  }
+}
+
+export type TableWriter = Pick<TableSocket, 'change' | 'remove' | 'close'>;
+
+type SimpleTableOptions<State, Problem> = Reporting<Problem> & {
+  readonly socket: TableWriter;
+  /** `installed` is undefined at first and after a rejection. The batch must then replace the table. */
+  readonly change: (wanted: State, installed: State | undefined) => Iterable<NetfilterRequest>;
+  readonly remove: () => Iterable<NetfilterRequest>;
+};
+
+/** The life cycle of a table that one value describes and one batch changes. It also tracks what is installed. */
+export class SimpleTable<State, Problem> extends TableLifecycle<Problem> {
+  readonly #options: SimpleTableOptions<State, Problem>;
+  #wanted: State | undefined;
+  /** The state that was last sent. The kernel has it, unless there is an `error`. */
+  #sent: State | undefined;
+
+  constructor(options: SimpleTableOptions<State, Problem>) {
+    super({ ...options, sync: () => this.#sync() });
+    this.#options = options;
+    this.open();
+  }
+
+  get wanted(): State | undefined {
+    return this.#wanted;
+  }
+
+  /** Undefined removes the table. Resolves when the kernel has answered. A state that it has just rejected is left to the next retry. */
+  set(wanted: State | undefined): Promise<void> {
+    this.#wanted = wanted;
+    return this.enqueue(() => this.#sync());
+  }
+
+  override async close(): Promise<void> {
+    await super.close();
+    await this.#options.socket.close();
+  }
+
+  async #sync(): Promise<void> {
+    const { socket, change, remove } = this.#options;
+    const [wanted, sent] = [this.#wanted, this.#sent];
+    const installed = this.error === undefined ? sent : undefined;
+    this.#sent = wanted;
+    if (wanted === undefined) {
+      await socket.remove(remove());
+      this.record(undefined);
+    } else if (!isDeepStrictEqual(wanted, this.isBackingOff ? sent : installed))
+      this.record(await socket.change(change(wanted, installed)));
+  }
+}
