@@ -10,6 +10,7 @@
 #   make sim-full [ONLY=file]  the simulation with as many seeds as its figures ask for: an hour or two
 #   make check                 types, lint and format, import layers and style, dead code and vocabulary
 #   make soak [SECONDS=60] [SEED=n]   the simulation and edits of pools with random seeds, or with one again
+#   make chaos [SEED=n] [MINUTES=10] [PLAN=file]   random events against real daemons, or a saved plan again (root)
 #   make fuzz [PACKETS=10000000]      mutated packets of BGP, BFD and gossip through the decoders and into what is behind them: minutes
 #   make bench [ONLY=name]     every benchmark, or one
 #   make binary                build/lbd and build/lbctl, the single executable
@@ -33,7 +34,7 @@ NODE := node_modules/.bin/node
 BIN := node_modules/.bin
 BUILD_BINARY := flock .cache/binary.lock $(NODE) scripts/build-sea.mjs
 
-.PHONY: help setup setup-build setup-tests setup-all setup-kubernetes demo test-unit test test-labs test-all vm-test sim-full check check-types check-lint check-layers check-dead check-prose bench soak fuzz binary deb chart apt-repo release docs ebpf format clean
+.PHONY: help setup setup-build setup-tests setup-all setup-kubernetes demo test-unit test test-labs test-all vm-test sim-full check check-types check-lint check-layers check-dead check-prose bench soak chaos fuzz binary deb chart apt-repo release docs ebpf format clean
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -101,6 +102,10 @@ sim-full: setup
 
 soak: setup
 	@SECONDS='$(or $(SECONDS),60)' SEED='$(SEED)' $(NODE) test/sim/soak.ts
+
+# make passes the variables of its command line on in the environment.
+chaos: setup-tests binary
+	@$(NODE) test/chaos/main.ts
 
 fuzz: setup
 	@FUZZ_PACKETS='$(or $(PACKETS),10000000)' $(NODE) bench/run.ts decoders gossip-wire

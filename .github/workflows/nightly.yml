@@ -1,4 +1,4 @@
-# `make test-all`, divided into jobs, so that a failure in one suite hides nothing in another. ci.yml explains the container.
+# `make test-all` and `make chaos`, divided into jobs, so that a failure in one suite hides nothing in another. ci.yml explains the container.
 name: Nightly
 
 on:
@@ -24,6 +24,7 @@ jobs:
           - slow
           - vm
           - cluster
+          - chaos
           # These have more seeds and variants than in `make test`.
           - unit|system|netns|sim|contract|binary|package
     steps:

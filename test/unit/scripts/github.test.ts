@@ -75,12 +75,22 @@ test('the nightly workflow runs every suite once, and each heavy one in a job th
   const { strategy } = workflow('.github/workflows/nightly.yml').jobs['test'] ?? {};
   assert.equal(strategy?.['fail-fast'], false);
   const jobs = strategy.matrix.suites.map((names) => names.split('|').map((name) => `test/${name}`));
-  assert.deepEqual(jobs.flat().sort(), SUITES.map(({ directory }) => directory).sort());
+  assert.deepEqual(jobs.flat().sort(), [...SUITES.map(({ directory }) => directory), 'test/chaos'].sort());
   for (const { directory } of SUITES.filter(({ isHeavy }) => isHeavy))
     assert.deepEqual(
       jobs.find((job) => job.includes(directory)),
       [directory],
     );
+});
+
+test('a nightly job runs its suites or the chaos test, and fails with them', (context) => {
+  const directory = temporaryDirectory(context);
+  writeFileSync(join(directory, 'make'), 'echo "$1"; exit 3', { mode: 0o755 });
+  for (const [suites, target] of Object.entries({ chaos: 'chaos', 'unit|sim': 'test-all' })) {
+    const env = { PATH: `${directory}:${process.env['PATH']}`, SUITES: suites };
+    const { status, stdout } = spawnSync(join(ROOT, '.ci/nightly'), { encoding: 'utf8', env });
+    assert.deepEqual([status, stdout], [3, `${target}\n`]);
+  }
 });
 
 test('only jobs that come after the tests and the build can write, and they build nothing', () => {

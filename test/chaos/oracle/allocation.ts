@@ -1,0 +1,63 @@
+/** Each Service has the VIPs that it asks for, unless lbd has a reason to refuse, and its condition `Allocated` says which. */
+
+import { addressesOf, type ServiceObject } from '../../support/lab/lab-api.ts';
+import { contains, familyOf, poolOf, rangesOf } from '../plan/addresses.ts';
+import type { Model } from '../plan/model.ts';
+import type { Complaint, View } from './types.ts';
+import { conditionOf } from './view.ts';
+
+/** The IPv4 addresses of `lanRange=low`, the only range that the Services can exhaust. */
+const LOW_RANGE = ['10.77.0.200', '10.77.0.201', '10.77.0.202'];
+
+export function* judgeAllocation(view: View): Generator<Complaint> {
+  const { model } = view;
+  for (const { ip, services } of view.vips)
+    if (services.some((one) => services.some((other) => one !== other && !mayShare(model, one, other))))
+      yield { kind: 'allocation', text: `${services} must not share ${ip}` };
+  for (const service of view.services) {
+    const { name } = service.metadata;
+    if (!model.service(name).type) yield* judgeRequest(view, service);
+    else if (service.status?.conditions?.length)
+      yield { kind: 'condition', text: `${name} is not a LoadBalancer, but has conditions` };
+  }
+}
+
+function* judgeRequest(view: View, service: ServiceObject): Generator<Complaint> {
+  const { name } = service.metadata;
+  const { ip, dual, pool } = view.model.service(name);
+  const [ips, condition] = [addressesOf(service), conditionOf(service, 'Allocated')];
+  const wantedPool = ip ? poolOf(ip) : pool;
+  const isGranted =
+    ips.length === (dual ? 2 : 1) &&
+    (!ip || ips.includes(ip)) &&
+    ips.every((each) => !wantedPool || poolOf(each) === wantedPool);
+  const text = `${name} has [${ips}], and Allocated is ${condition?.status} (${condition?.message})`;
+  const isRefusable = mayRefuse(view, name);
+  if ((!isGranted && !isRefusable) || (!dual && ips.map(familyOf).includes('v6')))
+    yield { kind: 'allocation', text };
+  else if (
+    condition?.status !== (ips.length > 0 ? 'True' : 'False') ||
+    !(condition.reason === 'Allocated' ? isGranted : isRefusable)
+  )
+    yield { kind: 'condition', text };
+}
+
+function mayRefuse({ model, vips }: View, name: string): boolean {
+  const { ip, pool = 'lan' } = model.service(name);
+  const othersAt = (at: string) =>
+    vips.flatMap((vip) => (vip.ip === at ? vip.services : [])).filter((other) => other !== name);
+  if (ip === undefined)
+    return (
+      pool === 'lan' &&
+      model.config.lanRange === 'low' &&
+      LOW_RANGE.every((each) => othersAt(each).length > 0)
+    );
+  const isInPool = rangesOf(poolOf(ip) ?? 'lan', model.config).some((range) => contains(range, ip));
+  return !isInPool || othersAt(ip).some((other) => !mayShare(model, name, other));
+}
+
+function mayShare(model: Model, one: string, other: string): boolean {
+  const portsOf = (name: string) => new Set(model.ports(name).map(({ protocol, port }) => protocol + port));
+  const { key } = model.service(one);
+  return key !== undefined && key === model.service(other).key && portsOf(one).isDisjointFrom(portsOf(other));
+}

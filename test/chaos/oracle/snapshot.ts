@@ -1,0 +1,81 @@
+/** A host's state as lines that are equal whenever the state is, for the checks that compare two points in time. */
+
+import type { StatusDocument } from '../../../src/daemon/types.ts';
+import type { Complaint } from './types.ts';
+
+/** The lines of each host. */
+export type Snapshot = ReadonlyMap<string, readonly string[]>;
+type Link = { readonly ifindex: number; readonly ifname: string };
+
+/** lbd's marks and routing tables are numbered from here by interface index, which a reboot changes. */
+const FIRST_NIC_NUMBER = 1_000_000_000;
+
+/** State that outlasts its cause on purpose. */
+const LINGERING = [
+  /^(link|multicast .*) kube-lb0/,
+  /^problem (settings-undone|address-was-silent)/,
+  /^nft \w+ lbd-(dead-nodes|.*trial)/,
+  // Rules and next hops for old connections. The sets and maps that steer new connections are compared.
+  /^nft ip6? lbd(-spread\S*|-served\S*)?( |$)/,
+  /^nft netdev lbd(?! set addresses-v\d has)/,
+  /^nft \w+ lbd-egress(?! map pods has)/,
+  /^nft \w+ lbd-node-ports(?! map)/,
+  /^(24\d\.|fe80::6c62:)/,
+];
+
+export function* differences(kind: string, before: Snapshot, after: Snapshot): Generator<Complaint> {
+  const compared = (lines: readonly string[] = []) =>
+    new Set(lines.filter((line) => !LINGERING.some((pattern) => pattern.test(line))));
+  for (const [host, lines] of before) {
+    const [old, current] = [compared(lines), compared(after.get(host))];
+    for (const line of old.difference(current)) yield { kind, text: `${host} has lost: ${line}` };
+    for (const line of current.difference(old)) yield { kind, text: `${host} has gained: ${line}` };
+  }
+}
+
+/** Takes the output of `ip` and of `nft`. */
+export function kernelLines(links: readonly Link[], network: string, ruleset: string): readonly string[] {
+  const nicOf = (number: string) =>
+    links.find(({ ifindex }) => FIRST_NIC_NUMBER + ifindex === Number(number))?.ifname ?? number;
+  return [...links.map(({ ifname }) => `link ${ifname}`), ...network.split('\n'), ...nftLines(ruleset)]
+    .filter((line) => line !== '' && !line.includes('pod0'))
+    .map((line) =>
+      line
+        .replace(/\\.*| (expires|timeout) -?\w+/g, '')
+        .replace(/\b\d{10}\b/g, nicOf)
+        .replace(/\s+/g, ' '),
+    );
+}
+
+/** A line for each table, rule and element of lbd. */
+function* nftLines(ruleset: string): Generator<string> {
+  for (const [, table, body = ''] of ruleset.matchAll(/^table (\w+ lbd\S*) \{(.*?)^\}/gms)) {
+    yield `nft ${table}`;
+    for (const [, part = '', content = ''] of body.matchAll(/^\t(\w+ \S+) \{\n(.*?)^\t\}/gms)) {
+      const entries = part.startsWith('chain')
+        ? content.trim().split('\n')
+        : /elements = \{(.*)\}/s.exec(content)?.[1]?.split(',');
+      for (const entry of entries ?? []) yield `nft ${table} ${part} has ${entry.trim()}`;
+    }
+  }
+}
+
+export function statusLines({
+  services,
+  pools,
+  addresses,
+  problems,
+  election,
+  bgp,
+}: StatusDocument): readonly string[] {
+  const lines = (name: string, entries: readonly object[] = [], keys?: string[]) =>
+    entries.map((entry) => `${name} ${JSON.stringify(entry, keys)}`);
+  return [
+    ...lines('service', services),
+    ...lines('pool', pools),
+    ...lines('address', addresses, ['ip', 'kind', 'state', 'prefixLength', 'reason']),
+    ...lines('owner', election?.owners, ['ip', 'state', 'owner', 'heir', 'reason']),
+    ...lines('peer', bgp?.peers, ['state', 'told', 'v4', 'v6', 'bfd']),
+    ...problems.map(({ code, text }) => `problem ${code} ${text}`),
+  ];
+}

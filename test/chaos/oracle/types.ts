@@ -1,0 +1,70 @@
+import type { ClusterVip } from '../../../src/daemon/status/cluster/types.ts';
+import type { MemberStatus, OwnerStatus, StatusDocument } from '../../../src/daemon/types.ts';
+import type { ServiceObject } from '../../support/lab/lab-api.ts';
+import type { Agent } from '../lab/agent.ts';
+import type { Pool } from '../plan/addresses.ts';
+import type { Model } from '../plan/model.ts';
+
+export type Complaint = {
+  /** A shortened plan must cause a complaint of the same kind. */
+  readonly kind: string;
+  /** It must stay the same while the fault lasts, so it has no times or counts. */
+  readonly text: string;
+  /** Set if only this host can be at fault. */
+  readonly host?: string;
+};
+
+export type Route = {
+  readonly prefix: string;
+  readonly host: string;
+  readonly communities: readonly string[];
+};
+
+/** The parts of `lbctl status` that are judged. */
+export type Status = Pick<StatusDocument, 'services' | 'problems'> & {
+  readonly host: Pick<StatusDocument['host'], 'name' | 'forwarding'>;
+  readonly kubernetes: { readonly allocator: { readonly self: boolean } };
+  readonly election?: {
+    readonly owners: readonly Pick<OwnerStatus, 'ip' | 'state' | 'owner'>[];
+    readonly members: readonly Pick<MemberStatus, 'name' | 'state' | 'drained' | 'facts'>[];
+  };
+};
+
+export type Observation = {
+  readonly services: readonly ServiceObject[];
+  readonly statuses: readonly Status[];
+  /** The VIPs in the hosts' kernels. */
+  readonly addresses: readonly { readonly ip: string; readonly host: string }[];
+  /** The router's BGP paths. */
+  readonly routes: readonly Route[];
+  /** From the status ConfigMap. */
+  readonly published: readonly ClusterVip[];
+};
+
+export type Probes = {
+  readonly client: Agent;
+  /** The hosts that answer ARP or NDP for the address. */
+  answering(ip: string, network: 'lan' | 'dmz'): Promise<readonly string[]>;
+  /** The source IP that a server outside the cluster sees. */
+  sourceOfPod(host: string, podIp: string): Promise<string | undefined>;
+  sourceOfHost(host: string, to: string): Promise<string | undefined>;
+};
+
+/** Where a VIP is, and where it should be. */
+export type Vip = {
+  readonly ip: string;
+  readonly pool: Pool;
+  /** Empty for the `[[address]]`. */
+  readonly services: readonly string[];
+  readonly holders: readonly string[];
+  /** The hosts that may hold it. If there are any, one must. */
+  readonly allowed: readonly string[];
+  /** The hosts that must all serve it if it is routed or active-active. */
+  readonly required: readonly string[];
+  /** The manual leaves open whether and where it is served. */
+  readonly isUnspecified: boolean;
+  readonly isSpread: boolean;
+  readonly needsRoute: boolean;
+};
+
+export type View = Observation & { readonly model: Model; readonly vips: readonly Vip[] };

@@ -1,0 +1,125 @@
+/** Works out where each VIP belongs, by the rules of docs/internals/ownership.md and forwarding.md. It uses none of lbd's code. */
+
+import { addressesOf, type ServiceObject } from '../../support/lab/lab-api.ts';
+import { familyOf, poolOf, STATIC_VIPS } from '../plan/addresses.ts';
+import { DISRUPTIONS, type Host, type Model } from '../plan/model.ts';
+import { listOf } from '../plan/settings.ts';
+import type { Observation, View, Vip } from './types.ts';
+
+type Subject = Pick<Vip, 'ip' | 'pool' | 'services' | 'holders'>;
+
+export function viewOf(model: Model, seen: Observation): View {
+  const ips = new Set([
+    ...seen.services.flatMap(addressesOf),
+    ...(model.config.address ? Object.values(STATIC_VIPS) : []),
+  ]);
+  const vips = [...ips].map((ip) =>
+    expectationOf(model, seen, {
+      ip,
+      pool: poolOf(ip) ?? 'routed',
+      services: seen.services
+        .filter((each) => addressesOf(each).includes(ip))
+        .map(({ metadata }) => metadata.name),
+      holders: seen.addresses.filter((each) => each.ip === ip).map(({ host }) => host),
+    }),
+  );
+  return { ...seen, model, vips };
+}
+
+export function vipsOf({ vips }: View, service: string): readonly Vip[] {
+  return vips.filter(({ services }) => services.includes(service));
+}
+
+export function conditionOf({ status }: ServiceObject, name: string) {
+  return status?.conditions?.find(({ type }) => type === `lbd.io/${name}`);
+}
+
+/** A set of hosts as text, for messages and comparisons. */
+export function named(hosts: readonly string[]): string {
+  return [...new Set(hosts)].sort().join('+') || 'no host';
+}
+
+function expectationOf(model: Model, seen: Observation, vip: Subject): Vip {
+  const { config } = model;
+  const { pool, services } = vip;
+  const selected = model.running.filter((host) => isSelected(model, vip, host));
+  const withPods = selected.filter(({ name }) => hasEndpoints(model, vip, name));
+  const eligible = withPods.filter(({ name }) => !(pool === 'dmz' && model.hasFault('eth1', name)));
+  const isEgress =
+    !config.noEgress && services.some((name) => model.service(name).egress && model.pods(name).length > 0);
+  const hasBackends = services.some((name) => model.backends(name).length > 0);
+  // Such a VIP may stay on a host that cannot serve all of its Services.
+  const hasLastResort =
+    withPods.length > 0 || (selected.length > 0 && (isEgress || (services.length > 1 && hasBackends)));
+  return {
+    ...vip,
+    ...ranked(model, seen, vip, eligible),
+    isUnspecified: eligible.length === 0 && hasLastResort,
+    isSpread:
+      pool === 'lan' && services.every((name) => (model.service(name).spread ?? config.spread) === 'true'),
+    needsRoute:
+      !config.noBgp &&
+      (pool === 'routed' || (pool === 'lan' && Boolean(config.advertiseLan))) &&
+      (isEgress || hasBackends),
+  };
+}
+
+function hasSelector(model: Model, { pool, services }: Subject, key: 'select' | 'prefer'): boolean {
+  return services.some((name) => model.config[key] === pool || model.service(name)[key]);
+}
+
+function isSelected(model: Model, vip: Subject, { name, node }: Host): boolean {
+  if (vip.services.length === 0)
+    return listOf(model.config.address).some((each) => each === 'all' || each === name);
+  return Boolean(node.edge) || !hasSelector(model, vip, 'select');
+}
+
+/** A `Local` Service without any endpoints does not restrict a VIP that it shares. */
+function hasEndpoints(model: Model, { services }: Subject, host: string): boolean {
+  const local = services.filter((name) => model.service(name).policy).map((name) => model.backends(name));
+  const isIdle = services.length > 0 && local.length === services.length && local.flat().length === 0;
+  return !isIdle && local.every((hosts) => hosts.length === 0 || hosts.includes(host));
+}
+
+function ranked(
+  model: Model,
+  seen: Observation,
+  vip: Subject,
+  eligible: readonly Host[],
+): Pick<Vip, 'allowed' | 'required'> {
+  const names = (hosts: readonly Host[]) => hosts.map(({ name }) => name);
+  if (eligible.some((host) => mayRankLower(model, seen, vip, host)))
+    return { allowed: names(eligible), required: [] };
+  const bestTier = lowest(eligible, (host) => tierOf(model, vip, host));
+  const preferred = lowest(bestTier, ({ node }) => (node.fast && hasSelector(model, vip, 'prefer') ? 0 : 1));
+  // After a failure, the failback delay can be an hour.
+  const mayDelayFailback = model.count([...DISRUPTIONS, 'kill']) > 0;
+  return { allowed: names(mayDelayFailback ? bestTier : preferred), required: names(preferred) };
+}
+
+function lowest(hosts: readonly Host[], rankOf: (host: Host) => number): readonly Host[] {
+  return hosts.filter((host) => hosts.every((other) => rankOf(host) <= rankOf(other)));
+}
+
+function tierOf({ config, hosts }: Model, vip: Subject, { isDrained, node }: Host): number {
+  if (isDrained) return 3;
+  const countsNotReady =
+    config.excludeNotReady && hosts.filter((host) => host.node.notReady).length <= hosts.length / 2;
+  return vip.services.length > 0 && (node.excluded || (node.notReady && countsNotReady)) ? 2 : 1;
+}
+
+/** Doubts and penalties depend on timing, so this takes them from lbd's status, provided that the plan has given a cause. */
+function mayRankLower(model: Model, { statuses }: Observation, vip: Subject, { name, node }: Host): boolean {
+  const status = statuses.find(({ host }) => host.name === name);
+  if (vip.pool !== 'routed' && status?.problems.some(({ code }) => code === 'address-was-silent'))
+    return true;
+  if (vip.services.length === 0) return false;
+  const family = familyOf(vip.ip);
+  const facts = status?.election?.members.find((member) => member.name === name)?.facts;
+  const isDamped = String(facts?.[`forwarding${family.toUpperCase()}`]).startsWith('had-');
+  return (
+    model.hasFault('no-forward', name) ||
+    (isDamped && model.count(DISRUPTIONS, name) > 1) ||
+    (Boolean(node.noNetwork) && status?.host.forwarding?.[family] !== 'proven')
+  );
+}

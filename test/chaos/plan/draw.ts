@@ -1,0 +1,178 @@
+/** Draws the steps of a seed. Pure. */
+
+import { type Random, seededRandom } from '../../../src/lib/prng.ts';
+import { Model, merged, NEEDS_API } from './model.ts';
+import {
+  CLUSTER_SETTINGS,
+  CONFIG_SETTINGS,
+  NODE_SETTINGS,
+  SERVICE_SETTINGS,
+  type Settings,
+  type SettingTable,
+} from './settings.ts';
+import {
+  FLUSH_TARGETS,
+  FORWARDING_FAULTS,
+  MAX_HOSTS,
+  NICS,
+  SERVICE_NAMES,
+  type Step,
+  stepOf,
+  type Verb,
+} from './steps.ts';
+
+const ROUNDS_PER_RESTART = 8;
+
+type Focus = { readonly host: string; readonly service: string };
+type Event = readonly [weight: number, draw: () => Step | readonly Step[]];
+
+/** The plan of a seed. It asks `hasTime` before each round, so a longer run begins with the rounds of a shorter one. */
+export function* drawPlan(seed: number, hasTime: (round: number) => boolean): Generator<Step> {
+  const dice = new Dice(seededRandom(seed));
+  const hosts = 1 + (seed % MAX_HOSTS);
+  const settings = merged(dice.settings(CLUSTER_SETTINGS), hosts === 1 ? { released: '' } : {});
+  const first = stepOf('hosts', String(hosts), '', settings);
+  const model = new Model(first);
+  yield first;
+  for (const step of new Rounds(dice, model).all(hasTime)) if (model.apply(step)) yield step;
+}
+
+class Dice {
+  readonly #random: Random;
+
+  constructor(random: Random) {
+    this.#random = random;
+  }
+
+  chance(probability: number): boolean {
+    return this.#random() < probability;
+  }
+
+  pick<T>(choices: readonly T[]): T {
+    const choice = choices[Math.floor(this.#random() * choices.length)];
+    if (choice === undefined) throw new Error('there is nothing to pick from');
+    return choice;
+  }
+
+  settings(table: SettingTable): Settings {
+    return merged(
+      {},
+      Object.fromEntries(Object.entries(table).map(([key, { values }]) => [key, this.pick(values)])),
+    );
+  }
+
+  /** One setting with a new value. */
+  change(table: SettingTable, current: Settings): Settings {
+    for (;;) {
+      const [key, { values }] = this.pick(Object.entries(table));
+      const value = this.pick(values);
+      if (value !== (current[key] ?? '')) return { [key]: value };
+    }
+  }
+}
+
+/** The caller applies each step to the model before it asks for the next. */
+class Rounds {
+  readonly #dice: Dice;
+  readonly #model: Model;
+
+  constructor(dice: Dice, model: Model) {
+    this.#dice = dice;
+    this.#model = model;
+  }
+
+  *all(hasTime: (round: number) => boolean): Generator<Step> {
+    yield stepOf('config', '', '', this.#dice.settings(this.#usable(CONFIG_SETTINGS)));
+    for (const name of SERVICE_NAMES) yield this.#editService(name);
+    yield stepOf('check');
+    for (let round = 1; hasTime(round); round++) {
+      yield* this.#round();
+      if (round % ROUNDS_PER_RESTART === 0) yield stepOf('check-restart');
+    }
+    yield stepOf('check-baseline');
+  }
+
+  *#round(): Generator<Step> {
+    const dice = this.#dice;
+    const focus = this.#focus();
+    const isOffline = dice.chance(0.1);
+    if (isOffline) yield stepOf('api-cut', dice.pick(['', focus.host]));
+    yield* this.#burst(focus, isOffline);
+    if (!this.#model.isHealthy) {
+      yield stepOf('wait', dice.pick(['0', '1', '4', '8']));
+      if (dice.chance(0.5)) yield* this.#burst(focus, isOffline);
+      if (isOffline) yield stepOf('heal', 'hosts');
+      if (isOffline || dice.chance(0.7)) yield stepOf('check');
+      yield stepOf('heal');
+    }
+    yield stepOf('check');
+  }
+
+  #usable(table: SettingTable): SettingTable {
+    const isMixed = this.#model.hosts.some(({ isReleased }) => isReleased);
+    return Object.fromEntries(Object.entries(table).filter(([, { isNew }]) => !(isNew && isMixed)));
+  }
+
+  #focus(): Focus {
+    return { host: this.#dice.pick(this.#model.hosts).name, service: this.#dice.pick(SERVICE_NAMES) };
+  }
+
+  /** Most events of a round have the same focus, because unrelated events rarely reveal anything. */
+  *#burst(focus: Focus, isOffline: boolean): Generator<Step> {
+    const dice = this.#dice;
+    for (let left = dice.pick([1, 2, 3, 4, 5]); left > 0; ) {
+      const events = this.#events(dice.chance(0.6) ? focus : this.#focus());
+      const draw = dice.pick(events.flatMap(([weight, each]) => Array.from({ length: weight }, () => each)));
+      const steps = [draw()].flat();
+      if (isOffline && steps.some(({ verb }) => NEEDS_API.includes(verb))) continue;
+      yield* steps;
+      left -= 1;
+    }
+  }
+
+  #events({ host, service }: Focus): readonly Event[] {
+    const [dice, model] = [this.#dice, this.#model];
+    const onHost =
+      (verbs: readonly Verb[], details = ['']) =>
+      () =>
+        stepOf(dice.pick(verbs), host, dice.pick(details));
+    const nic = dice.pick(NICS);
+    return [
+      [14, () => this.#editService(service)],
+      [7, () => SERVICE_NAMES.filter(() => dice.chance(0.3)).map((name) => this.#editService(name))],
+      [4, () => stepOf(dice.pick(['delete', 'recreate']), service)],
+      [9, () => stepOf('node', host, '', dice.change(this.#usable(NODE_SETTINGS), model.host(host).node))],
+      [9, () => stepOf('config', '', '', dice.change(this.#usable(CONFIG_SETTINGS), model.config))],
+      [3, onHost(['drain'])],
+      [6, onHost(['undrain', 'undrain', 'rebalance'])],
+      [6, onHost(['restart', 'kill'])],
+      [2, onHost(['upgrade'])],
+      [5, onHost(['stop', 'shut-down', 'power-off'])],
+      [6, onHost(['cable', 'silence', 'link-down', 'replug'], NICS)],
+      [4, onHost(['flush'], FLUSH_TARGETS)],
+      [4, onHost(['no-forward'], FORWARDING_FAULTS)],
+      [3, onHost(['delete-node', 'api-cut'])],
+      [3, () => stepOf(dice.pick(['api-cut', 'api-restart', 'router-restart']))],
+      // A switch reboots.
+      [1, () => model.hosts.map(({ name }) => stepOf('cable', name, nic))],
+    ];
+  }
+
+  /** Creates the Service if it does not exist. */
+  #editService(name: string): Step {
+    const dice = this.#dice;
+    const pods = this.#model.hosts
+      .filter(() => dice.chance(0.7))
+      .map((host) => host.name + (dice.chance(0.2) ? dice.pick([':unready', ':terminating']) : ''))
+      .join();
+    const current = this.#model.services.get(name);
+    if (current === undefined)
+      return stepOf('service', name, '', { pods, ...dice.settings(this.#usable(SERVICE_SETTINGS)) });
+    return stepOf(
+      'service',
+      name,
+      '',
+      dice.chance(0.3) ? { pods } : dice.change(this.#usable(SERVICE_SETTINGS), current),
+    );
+  }
+}

@@ -1,0 +1,136 @@
+/** Plays single steps, including the checks. */
+
+import { lbdCommand } from '../support/lab/lab-lbd.ts';
+import { BINARY } from '../support/scenario.ts';
+import { sleep } from '../support/wait.ts';
+import type { Machine } from './lab/machine.ts';
+import { kernelAndStatusOf, kernelOf, observe, probesOf, usageOf } from './lab/observe.ts';
+import type { World } from './lab/world.ts';
+import { Continuity } from './oracle/continuity.ts';
+import { judge } from './oracle/judge.ts';
+import { withoutKnownFaults } from './oracle/released.ts';
+import { settle } from './oracle/settle.ts';
+import { differences, type Snapshot } from './oracle/snapshot.ts';
+import type { Complaint } from './oracle/types.ts';
+import { viewOf } from './oracle/view.ts';
+import { type Step, stepOf } from './plan/steps.ts';
+
+const PATIENCE_S = 60;
+/** Longer than the first failback delays, for which a check does not wait. */
+const QUIET_MS = 6_000;
+/** BGP's default hold time. Routers drop the routes of a host whose restart takes longer. */
+const MAX_RESTART_MS = 9_000;
+
+type Verdict = Promise<readonly Complaint[]>;
+type Reader = (machine: Machine) => Promise<readonly string[]>;
+
+export class Player {
+  readonly #world: World;
+  readonly #print: (text: string) => void;
+  readonly #continuity: Continuity;
+  #baseline: Snapshot = new Map();
+
+  constructor(world: World, print: (text: string) => void) {
+    this.#world = world;
+    this.#print = print;
+    this.#continuity = new Continuity(world.agents.client, (name) =>
+      world.lab.api.serviceEvents(name).map(({ object }) => object),
+    );
+  }
+
+  async play(step: Step): Verdict {
+    const { model } = this.#world;
+    if (model.apply(step)) return withoutKnownFaults(model, await this.#execute(step));
+    this.#print('skipped: the step does not apply in this state');
+    return [];
+  }
+
+  async #execute(step: Step): Verdict {
+    const world = this.#world;
+    const { verb, target, detail } = step;
+    switch (verb) {
+      case 'hosts': {
+        await world.play(verb, step);
+        const complaints = await this.play(stepOf('check'));
+        this.#baseline = await this.#snapshot(kernelOf);
+        return complaints;
+      }
+      case 'check':
+        return this.#check(step);
+      case 'check-restart':
+        return this.#checkRestart(step);
+      case 'check-baseline':
+        return this.#checkBaseline(step);
+      case 'usage':
+        for (const machine of world.running) this.#print(await usageOf(machine));
+        return [];
+      case 'show': {
+        const lbctl = `lbctl() { '${lbdCommand('lbctl', BINARY).join("' '")}' "$@"; }`;
+        const { stdout, stderr } = await world.lab
+          .host(target)
+          .run(['sh', '-c', `${lbctl}; ${detail}`], { mayFail: true });
+        this.#print(`\n${stdout}${stderr}`);
+        return [];
+      }
+      default: {
+        const startMs = performance.now();
+        await world.play(verb, step);
+        const isSlow =
+          verb === 'restart' &&
+          world.model.hasFault('api-cut') &&
+          performance.now() - startMs > MAX_RESTART_MS;
+        return isSlow
+          ? [{ kind: 'slow-restart', host: target, text: `${target} waited for the API server` }]
+          : [];
+      }
+    }
+  }
+
+  async #check(step: Step): Verdict {
+    const world = this.#world;
+    const view = async () => viewOf(world.model, await observe(world));
+    const complaints = await settle(async () => judge(await view(), probesOf(world)), patienceMsOf(step));
+    return complaints.length > 0 ? complaints : this.#continuity.judge(await view());
+  }
+
+  /** If a restart changes anything, either the old process had stale state or the new one has lost some. */
+  async #checkRestart(step: Step): Verdict {
+    const complaints = await this.#check(step);
+    if (complaints.length > 0) return complaints;
+    await sleep(QUIET_MS);
+    const restarts = this.#world.running.map(({ name }) => stepOf('restart', name));
+    return this.#compareAfter(restarts, step, await this.#snapshot(kernelAndStatusOf), kernelAndStatusOf);
+  }
+
+  #checkBaseline(step: Step): Verdict {
+    const { services, config } = this.#world.model;
+    const removals = [
+      ...[...services.keys()].map((name) => stepOf('delete', name)),
+      stepOf('config', '', '', Object.fromEntries(Object.keys(config).map((key) => [key, '']))),
+    ];
+    return this.#compareAfter(removals, step, this.#baseline, kernelOf);
+  }
+
+  async #compareAfter(steps: readonly Step[], check: Step, expected: Snapshot, read: Reader): Verdict {
+    for (const step of [...steps, stepOf('check', check.target)]) {
+      const complaints = await this.play(step);
+      if (complaints.length > 0) return complaints;
+    }
+    return settle(
+      async () => [...differences(check.verb, expected, await this.#snapshot(read))],
+      patienceMsOf(check),
+    );
+  }
+
+  async #snapshot(read: Reader): Promise<Snapshot> {
+    const { running, model } = this.#world;
+    const machines = running.filter(({ name }) => !model.host(name).isReleased);
+    return new Map(
+      await Promise.all(machines.map(async (machine) => [machine.name, await read(machine)] as const)),
+    );
+  }
+}
+
+function patienceMsOf({ target }: Step): number {
+  return 1_000 * Number(target || PATIENCE_S);
+}

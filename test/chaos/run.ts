@@ -1,0 +1,73 @@
+/** Plays a plan in a new lab until the first complaint, and saves the evidence. */
+
+import { appendFileSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { errorText } from '../../src/lib/errors.ts';
+import { releasedBinary } from '../support/released.ts';
+import { kernelOf, observe } from './lab/observe.ts';
+import { World } from './lab/world.ts';
+import type { Complaint } from './oracle/types.ts';
+import { viewOf } from './oracle/view.ts';
+import { Model } from './plan/model.ts';
+import { formatPlan, formatStep, type Step } from './plan/steps.ts';
+import { Player } from './player.ts';
+
+/** The kind of complaint for a step that threw, as after a crash of lbd. */
+export const ABORTED = 'aborted';
+
+/** If there are complaints, the last played step caused them. */
+export type Outcome = { readonly played: readonly Step[]; readonly complaints: readonly Complaint[] };
+
+export async function runPlan(
+  plan: Iterable<Step>,
+  directory: string,
+  print: (text: string) => void = () => {},
+): Promise<Outcome> {
+  const steps = Iterator.from(plan);
+  let step = steps.next().value;
+  if (step === undefined) throw new Error('the plan has no steps');
+  // Its first build blocks the process, so it must not happen in a running lab.
+  if (step.settings['released']) releasedBinary();
+  mkdirSync(directory, { recursive: true });
+  for (const file of ['plan', 'state.json']) rmSync(join(directory, file), { force: true });
+  await using world = await World.create(new Model(step));
+  const player = new Player(world, print);
+  const play = (each: Step) => {
+    print(formatStep(each));
+    return player.play(each).catch((error) => [{ kind: ABORTED, text: errorText(error) }]);
+  };
+  const played: Step[] = [];
+  let complaints: readonly Complaint[] = [];
+  for (; step !== undefined && complaints.length === 0; step = steps.next().value) {
+    played.push(step);
+    appendFileSync(join(directory, 'plan'), formatPlan([step]));
+    complaints = await play(step);
+  }
+  // A written plan may go on to show why its check has failed.
+  for (; step?.verb === 'show'; step = steps.next().value) await play(step);
+  for (const { name, log } of world.machines) writeFileSync(join(directory, `${name}.log`), log);
+  if (complaints.length > 0) {
+    const state = await stateOf(world).catch((error) => ({ error: errorText(error) }));
+    writeFileSync(join(directory, 'state.json'), JSON.stringify({ complaints, ...state }, undefined, 1));
+  }
+  return { played, complaints };
+}
+
+async function stateOf(world: World): Promise<object> {
+  const { model } = world;
+  const view = viewOf(model, await observe(world));
+  const hosts = await Promise.all(
+    world.running.map(async (machine) => ({
+      name: machine.name,
+      kernel: await kernelOf(machine),
+      explanations: await Promise.all(
+        view.vips.map(({ ip }) => machine.ask('GET', `explain?subject=${ip}`).catch(errorText)),
+      ),
+    })),
+  );
+  return {
+    ...view,
+    model: { ...model, services: Object.fromEntries(model.services), history: undefined },
+    hosts,
+  };
+}

@@ -1,0 +1,70 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { parseConfig } from '../../../src/config/parse.ts';
+import { hostToml } from '../../chaos/lab/configuration.ts';
+import { drawPlan } from '../../chaos/plan/draw.ts';
+import {
+  CLUSTER_SETTINGS,
+  CONFIG_SETTINGS,
+  NODE_SETTINGS,
+  SERVICE_SETTINGS,
+} from '../../chaos/plan/settings.ts';
+import { formatPlan, parsePlan } from '../../chaos/plan/steps.ts';
+import { modelAfter, planOf } from './plans.ts';
+
+const drawn = (seed: number, rounds = 20) => [...drawPlan(seed, (round) => round <= rounds)];
+const PLANS = Array.from({ length: 24 }, (_, seed) => drawn(seed));
+
+test('a seed always has the same rounds, however long it runs', () => {
+  const rounds = drawn(1, 5).slice(0, -1);
+  assert.deepEqual(drawn(1).slice(0, rounds.length), rounds);
+  assert.notDeepEqual(drawn(1), drawn(5));
+});
+
+test('a drawn plan can be saved and replayed without skipping a step, and has a valid configuration', () => {
+  for (const plan of PLANS) {
+    const model = modelAfter(parsePlan(formatPlan(plan), 'plan'));
+    assert.deepEqual(model.history, plan);
+    assert.equal(plan.at(-1)?.verb, 'check-baseline');
+    const config = parseConfig(hostToml(model, 'h1'), 'lbd.toml', { hostName: 'h1' });
+    assert.deepEqual(config.ok ? [] : config.error, []);
+  }
+});
+
+test('the seeds cover one to four hosts, and every value of every setting', () => {
+  assert.deepEqual(new Set(PLANS.map(([first]) => first?.target)), new Set('1234'));
+  const tables = {
+    hosts: CLUSTER_SETTINGS,
+    config: CONFIG_SETTINGS,
+    node: NODE_SETTINGS,
+    service: SERVICE_SETTINGS,
+  };
+  const steps = PLANS.flat();
+  for (const [verb, table] of Object.entries(tables))
+    for (const [key, { values }] of Object.entries(table))
+      for (const value of values.filter(Boolean))
+        assert.ok(
+          steps.some((step) => step.verb === verb && step.settings[key] === value),
+          `${verb} ${key}=${value}`,
+        );
+});
+
+test('a new setting is not drawn while a host runs the last release', () => {
+  for (const plan of PLANS.filter(([first]) => first?.settings['released']))
+    assert.notEqual(
+      plan.find(({ verb, settings }) => verb === 'upgrade' || 'noNetwork' in settings)?.verb,
+      'node',
+    );
+});
+
+for (const [steps, scope] of Object.entries({
+  'power-off h1': 'everything',
+  'cable h1 eth0': 'nothing',
+  'cable h1 eth0;power-off h1': 'everything',
+  'stop h1;cable h2 eth1': 'nothing',
+  'no-forward h1 routes': 'clients',
+  'service s1;api-cut': 'nothing',
+  'service s1;check;api-cut;stop h1;heal hosts': 'clients',
+}))
+  test(`after "${steps}", a check judges ${scope}`, () =>
+    assert.equal(modelAfter(planOf(`hosts 3;${steps}`)).scope, scope));

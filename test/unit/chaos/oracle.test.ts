@@ -1,0 +1,169 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Ip } from '../../../src/lib/ip.ts';
+import { Continuity } from '../../chaos/oracle/continuity.ts';
+import { judge } from '../../chaos/oracle/judge.ts';
+import { settle } from '../../chaos/oracle/settle.ts';
+import { differences, kernelLines } from '../../chaos/oracle/snapshot.ts';
+import type { Complaint, Observation, Probes, Status } from '../../chaos/oracle/types.ts';
+import { viewOf } from '../../chaos/oracle/view.ts';
+import type { ServiceObject } from '../../support/lab/lab-api.ts';
+import { modelAfter, planOf } from './plans.ts';
+
+/** In all cases, h1 serves the only Service correctly, unless the case changes the plan or what is seen. */
+
+const ip = '10.77.0.200' as Ip;
+const SERVICE: ServiceObject = {
+  metadata: { name: 's1', namespace: 'default' },
+  spec: {},
+  status: {
+    loadBalancer: { ingress: [{ ip }] },
+    conditions: ['Allocated', 'Announced'].map((reason) => ({
+      type: `lbd.io/${reason}`,
+      status: 'True',
+      reason,
+      message: 'h1',
+    })),
+  },
+};
+const STATUS: Status = {
+  host: { name: 'h1' },
+  kubernetes: { allocator: { self: true } },
+  services: [{ name: 'default/s1', addresses: [ip], state: 'announced', reason: undefined }],
+  problems: [],
+};
+const SEEN: Observation & Probes = {
+  services: [SERVICE],
+  statuses: [STATUS],
+  addresses: [{ ip, host: 'h1' }],
+  routes: [],
+  published: [{ ip, services: [], mode: 'layer2', state: 'announced', owner: 'h1' }],
+  client: async () => ({ server: '10.244.2.11', peer: '10.77.0.11' }),
+  answering: async () => ['h1'],
+  sourceOfPod: async () => undefined,
+  sourceOfHost: async () => ip,
+};
+const TIMES_OUT = { client: async () => ({ error: 'timeout' }) };
+const ADVERTISED = { routes: [{ prefix: `${ip}/32`, host: 'h1', communities: [] }] };
+const DRAIN_REPORTED = {
+  statuses: [{ ...STATUS, problems: [{ severity: 'warning', code: 'drained', text: '' }] }],
+} as const;
+const H2_DAMPED: Partial<Observation> = {
+  statuses: [
+    {
+      ...STATUS,
+      host: { name: 'h2' },
+      election: {
+        owners: [{ ip, state: 'theirs', owner: 'h1' }],
+        members: [
+          { name: 'h1', state: 'alive', drained: false },
+          { name: 'h2', state: 'alive', drained: false, facts: { forwardingV4: 'had-no-pods' } },
+        ],
+      },
+    },
+  ],
+};
+const FLAP = 'no-forward h2 routes;heal;';
+
+const modelOf = (steps: string, cluster = '') =>
+  modelAfter(planOf(`hosts 2 ${cluster};service s1 pods=h2;check;${steps}`));
+const kindsOf = (complaints: readonly Complaint[]) => [...new Set(complaints.map(({ kind }) => kind))].join();
+
+const CASES: readonly (readonly [
+  title: string,
+  kinds: string,
+  steps: string,
+  seen?: Partial<typeof SEEN>,
+])[] = [
+  ['a healthy cluster', '', ''],
+  ['a drained owner', 'placement', 'drain h1'],
+  ['a drained last resort', '', 'drain h1;stop h2', DRAIN_REPORTED],
+  ['an owner without a local pod', 'placement', 'service s1 policy=Local'],
+  ['an owner that is not selected', 'placement', 'config select=lan;node h1 edge='],
+  ['a missing failback', 'placement', 'config prefer=lan;node h2 fast=true'],
+  ['a NotReady owner', '', 'node h1 notReady=true'],
+  ['an excluded NotReady owner', 'placement', 'node h1 notReady=true;config excludeNotReady=true'],
+  ['damping after one failure', 'placement', `node h1 excluded=true;${FLAP}`, H2_DAMPED],
+  ['damping after two failures', '', `node h1 excluded=true;${FLAP}${FLAP}`, H2_DAMPED],
+  ['a missing [[address]]', 'placement,status-map', 'config address=all'],
+  ['a VIP of a deleted Service', 'stray-address,status-map', 'delete s1', { services: [] }],
+  ['a VIP from the wrong pool', 'allocation', 'service s1 pool=dmz'],
+  ['a missing route', 'route', 'config advertiseLan=true'],
+  ['a needed route', '', 'config advertiseLan=true', ADVERTISED],
+  ['a stale route', 'route', '', ADVERTISED],
+  ['a missing community', 'route', 'config advertiseLan=true community=100', ADVERTISED],
+  ['an orphan that is reported as announced', 'placement,condition,status,status-map', '', { addresses: [] }],
+  ['a problem without a cause', 'problem drained', '', DRAIN_REPORTED],
+  ['two ARP replies', 'duplicate-owners', '', { answering: async () => ['h1', 'h2'] }],
+  ['an outage without the API server', 'traffic', 'api-cut', TIMES_OUT],
+  ['an outage on a node that cannot forward', 'traffic', 'no-forward h1 routes', TIMES_OUT],
+  ['an outage without a live pod', '', 'power-off h2', TIMES_OUT],
+  [
+    'an ignored source range',
+    'source,source-ranges',
+    'service s1 ranges=hosts',
+    { sourceOfHost: async () => '203.0.113.2' },
+  ],
+  ['active-active on one of two hosts', 'spread', 'config spread=true'],
+  ['a pod without its egress IP', 'egress', 'service s1 egress=true'],
+];
+
+for (const [title, kinds, steps, changes] of CASES)
+  test(`the oracle ${kinds === '' ? 'accepts' : 'reports'} ${title}`, async () => {
+    const seen = { ...SEEN, ...changes };
+    assert.equal(kindsOf(await judge(viewOf(modelOf(steps), seen), seen)), kinds);
+  });
+
+test('only known faults of the last release are excused, and only until its upgrade', async () => {
+  const kinds = async (steps: string) =>
+    kindsOf(await judge(viewOf(modelOf(steps, 'released=h1'), SEEN), { ...SEEN, ...TIMES_OUT }));
+  assert.equal(await kinds(''), 'traffic');
+  assert.equal(await kinds('no-forward h1 proxy'), '');
+  assert.equal(await kinds('no-forward h1 proxy;upgrade h1'), 'traffic');
+});
+
+for (const [steps, kinds] of Object.entries({
+  'restart h1': 'renumbered,connection',
+  'power-off h1;heal': 'renumbered',
+  'recreate s1': '',
+}))
+  test(`after "${steps}", a briefly lost VIP and a reset cause the complaints [${kinds}]`, async () => {
+    const versions = [SERVICE];
+    const continuity = new Continuity(
+      async (call) => (call.kind === 'reuse' ? { error: 'ECONNRESET' } : SEEN.client(call)),
+      () => versions,
+    );
+    await continuity.judge(viewOf(modelOf(''), SEEN));
+    versions.push({ ...SERVICE, status: {} }, SERVICE);
+    assert.equal(kindsOf(await continuity.judge(viewOf(modelOf(steps), SEEN))), kinds);
+  });
+
+test('a check waits for a transient complaint, and reports a lasting or flapping one', async () => {
+  const settled = async (isWrong: (look: number) => boolean) => {
+    let [nowMs, looks] = [0, 0];
+    const clock = {
+      nowMs: () => nowMs,
+      sleep: async (ms: number) => {
+        nowMs += ms;
+      },
+    };
+    return kindsOf(
+      await settle(async () => (isWrong(looks++) ? [{ kind: 'wrong', text: '' }] : []), 60_000, clock),
+    );
+  };
+  assert.equal(await settled((look) => look < 10), '');
+  assert.equal(await settled((look) => look > 0), 'wrong');
+  assert.equal(await settled((look) => look % 2 === 0), 'wrong');
+});
+
+test('snapshots differ by a lost element, but not by order, lifetimes or interface indexes', () => {
+  const snapshot = (ifindex: number, elements: string) => {
+    const network = `eth0 inet ${ip}/32\\ valid_lft ${ifindex}sec\ndefault table 100000000${ifindex}`;
+    const ruleset = `table inet lbd-filter {\n\tset ports {\n\t\telements = { ${elements} }\n\t}\n}\n`;
+    return new Map([['h1', kernelLines([{ ifindex, ifname: 'eth0' }], network, ruleset)]]);
+  };
+  assert.deepEqual(
+    [...differences('restart', snapshot(2, '53, 80,\n\t\t443'), snapshot(7, '443, 53'))],
+    [{ kind: 'restart', text: 'h1 has lost: nft inet lbd-filter set ports has 80' }],
+  );
+});
