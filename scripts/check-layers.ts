@@ -37,9 +37,6 @@ const FEATURE_LIST = 'src/daemon/run/features.ts';
 /** The folders of daemon/features that the others build on. */
 const SHARED_BY_FEATURES = ['common', 'connection-forwarding'];
 
-const ADAPTER = 'src/election/wire/legacy/';
-const ADAPTER_USER = 'src/election/wire/codec-meta.ts';
-
 /** Pure outside of their `io/` folders. */
 const CORES: ReadonlySet<string> = new Set([...FEATURES, 'layer2-coordinator']);
 
@@ -129,8 +126,6 @@ function importProblem(path: string, imported: Import): string | undefined {
 }
 
 function relativeProblem(path: string, target: string, typeOnly: boolean): string | undefined {
-  if (target.startsWith(ADAPTER) && !path.startsWith(ADAPTER) && path !== ADAPTER_USER)
-    return `imports ${target}: only ${ADAPTER_USER} may know the gossip format of lbd 0.3`;
   const from = partOf(path);
   const to = partOf(target);
   if (from === 'daemon' && to === 'daemon') {

@@ -11,7 +11,6 @@ import { FailureReports } from './failure-reports.ts';
 import { IsolationPolicy } from './isolation-policy.ts';
 import { addressOn } from './member-addresses.ts';
 import { Swim } from './membership/swim.ts';
-import { OlderMembers, readableByAll } from './older-members.ts';
 import { Ownership } from './ownership/ownership.ts';
 import { segmentKey } from './segment-key.ts';
 import type {
@@ -54,7 +53,6 @@ export class Election {
   readonly #restoredPeers: readonly Endpoint[];
   #meta: MemberMeta;
   readonly #isolationPolicy: IsolationPolicy;
-  readonly #olderMembers: OlderMembers;
   #nonDetectorDeadline: Instant;
   /** The time of the current step, for callbacks within it. */
   #stepTime: Instant;
@@ -71,7 +69,6 @@ export class Election {
     this.#meta = meta;
     this.#lifetimeLeftMs = options.lifetimeLeftMs;
     this.#isolationPolicy = new IsolationPolicy(options.isolation, restored?.memberCount ?? 1);
-    this.#olderMembers = new OlderMembers(this.memberCount);
     this.#nonDetectorDeadline = now;
     const out = this.#out;
     const incarnation = restored?.incarnation ?? 1;
@@ -212,7 +209,7 @@ export class Election {
       kind: 'state',
       from: this.#name,
       wantsReply,
-      members: readableByAll(this.#swim.state(now)),
+      members: this.#swim.state(now),
       claims: this.#ownership.claims().list(),
     };
   }
@@ -234,11 +231,6 @@ export class Election {
   /** The peak number of live members, minus those that left permanently. */
   get memberCount(): number {
     return this.#isolationPolicy.hostCount;
-  }
-
-  /** The lowest capability that must be able to read this host's metadata. Read it again after each `members-changed`. */
-  get oldestReader(): number {
-    return this.#olderMembers.lowestCapability;
   }
 
   /** The state to save in the state directory. Its long lists are evaluated lazily. */
@@ -500,7 +492,6 @@ export class Election {
 
   #onMembersChanged(changed: readonly MemberName[], now: Instant): void {
     const members = this.#swim.members();
-    this.#olderMembers.membersChanged(members, changed);
     this.#detector.membersChanged(changed, members, now);
     this.#failureReports.correctReportsAbout(changed, now);
     this.#ownership.membersChanged(changed, now);

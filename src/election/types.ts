@@ -90,8 +90,6 @@ export type MemberMeta = {
   readonly pools?: readonly string[];
   /** The address lifetime (`valid_lft`) with which the member adds its VIPs; 0 is permanent. */
   readonly lifetimeMs: number;
-  /** Not gossiped. In this host's own metadata, the lowest capability that must be able to read it. */
-  readonly oldestReader?: number;
 };
 
 /**

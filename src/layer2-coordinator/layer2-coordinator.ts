@@ -34,7 +34,6 @@ import type { SilenceReport } from '../election/facts/silence.ts';
 import { livenessOf } from '../election/member-segments.ts';
 import { verifyIntervalMs } from '../election/ownership/silent-vips.ts';
 import type { MemberName, ReplyEvidence, SegmentKey } from '../election/types.ts';
-import { MIN_CAPABILITY } from '../election/wire/capability.ts';
 import type {
   DriverEvent,
   Frame,
@@ -90,7 +89,6 @@ type ElectionState = {
   lifetimeMs: number;
   unready: ReadonlySet<Ip>;
   silenceFacts: OwnFacts;
-  oldestReader: number;
   /** The revision of the election's list of unanswered VIPs at the last update of `silenceFacts`. Undefined forces an update. */
   silenceRevision: number | undefined;
   /** The time that was last passed to the election. It never decreases. */
@@ -166,11 +164,7 @@ export class Layer2Coordinator {
       ...options,
       adoption,
       meta: memberMeta(
-        {
-          ...own,
-          oldestReader: MIN_CAPABILITY,
-          networks: linksOf(vipNetworks.map((network) => ({ network }))),
-        },
+        { ...own, networks: linksOf(vipNetworks.map((network) => ({ network }))) },
         lifetimeMs,
       ),
       networks: vipNetworks,
@@ -205,7 +199,6 @@ export class Layer2Coordinator {
       history: new SilenceHistory(name, election.ownership, 2 * intervalMs),
       references,
       silenceFacts: {},
-      oldestReader: election.oldestReader,
       silenceRevision: undefined,
       name,
       overrunMs,
@@ -437,7 +430,7 @@ export class Layer2Coordinator {
   }
 
   #metaChangedEvent(electionState: ElectionState): ElectionEvent {
-    const { own, networkCheck, lifetimeMs, unready, silenceFacts, oldestReader } = electionState;
+    const { own, networkCheck, lifetimeMs, unready, silenceFacts } = electionState;
     const { ips: conflictVips, defended: defendedVips } = this.#advertisedConflicts;
     const facts = {
       ...own.facts,
@@ -447,7 +440,7 @@ export class Layer2Coordinator {
       conflictVips,
       defendedVips,
     };
-    const meta = memberMeta({ ...own, networks: networkCheck.links(), facts, oldestReader }, lifetimeMs);
+    const meta = memberMeta({ ...own, networks: networkCheck.links(), facts }, lifetimeMs);
     return { kind: 'meta-changed', meta, networks: own.vipNetworks };
   }
 
@@ -460,10 +453,6 @@ export class Layer2Coordinator {
     const { election } = electionState;
     const effects = election.step(event, electionState.lastStepAt);
     if (effects.length === 0) return;
-    if (electionState.oldestReader !== election.oldestReader) {
-      electionState.oldestReader = election.oldestReader;
-      this.#electionInbox.push(this.#metaChangedEvent(electionState));
-    }
     const renewals = effects.filter((effect) => effect.kind === 'renewals-changed');
     if (renewals.length > 0 || effects.some(({ kind }) => kind === 'members-changed')) {
       electionState.networkCheck.evaluateSoon(this.#now);

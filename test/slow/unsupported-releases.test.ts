@@ -1,22 +1,23 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Prober } from '../support/clients/prober.ts';
 import { Cluster } from '../support/cluster.ts';
 import { eventually, movedFrom } from '../support/cluster-waits.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
-import { FIRST_RELEASE, NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
+import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';
+import { VipNetworkLab } from '../support/vip-network-lab.ts';
 
 /** The VIPs of the first four Services. */
 const VIPS = [200, 201, 202, 203].map((last) => `10.77.0.${last}`);
+/** Longer than a new member waits before it acquires VIPs. */
+const QUIET_MS = 10_000;
+const SERVER = "require('node:net').createServer((socket) => socket.destroy()).listen(5353)";
 
-/** Releases outside the support window. Only 0.2.0 accepts extension fields. */
-const RELEASES = {
-  '0.1.0': FIRST_RELEASE,
-  '0.2.0': OLDER_RELEASES['402ed018'],
-  '4329bb10': OLDER_RELEASES['4329bb10'],
-};
+/** Releases outside the support window that can still read this version's gossip. */
+const RELEASES = { '0.2.0': OLDER_RELEASES['402ed018'], '0.3.0': OLDER_RELEASES.f5d1820a };
 
 for (const [name, commit] of Object.entries(RELEASES)) {
   const options = { skip: SKIP || NO_RELEASED };
@@ -74,11 +75,80 @@ for (const [name, commit] of Object.entries(RELEASES)) {
   );
 }
 
-async function assertOneOwner(cluster: Cluster, act: () => Promise<void>): Promise<void> {
-  await using prober = await Prober.start(cluster.lab.host('judge'), { addresses: VIPS, intervalMs: 50 });
+for (const first of ['h1', 'h2']) {
+  const options = { skip: SKIP || NO_RELEASED };
+  const firstVersion = first === 'h1' ? '0.3.0' : 'this version';
+  const second = first === 'h1' ? 'h2' : 'h1';
+  const start = (cluster: Cluster, name: string) =>
+    cluster.startLbd(
+      cluster.lab.host(name),
+      name === 'h1' ? { binary: releasedBinary(RELEASES['0.3.0']) } : {},
+    );
+
+  test(
+    `beside lbd 0.3.0, VIPs on a VIP network stay with ${firstVersion} until it fails`,
+    options,
+    async () => {
+      await using lab = await VipNetworkLab.start({
+        hosts: 2,
+        wire: 'separate',
+      });
+      const { cluster } = lab;
+      const owner = cluster.lab.host(first);
+      await start(cluster, first);
+      const vips = await lab.serve({ name: 'web' });
+      const claims = await claimsOf(cluster, first);
+      await assertOneOwner(
+        cluster,
+        async () => {
+          await start(cluster, second);
+          await reportsOlder(cluster, cluster.lab.host('h2'), ['h1']);
+          await sleep(QUIET_MS);
+          assert.deepEqual(await claimsOf(cluster, second), claims);
+          for (const wire of [lab.segment, cluster.lab.segment('lan')]) await wire.disconnect(owner);
+          for (const ip of vips) await cluster.ownerOf(ip, { but: [owner] });
+        },
+        vips,
+      );
+    },
+  );
+
+  test(
+    `beside lbd 0.3.0, a VIP with a health check that ${firstVersion} owns does not bounce`,
+    options,
+    async (context) => {
+      const ip = '10.77.0.100';
+      const toml = `[[address]]\nname = "dns"\nv4 = "${ip}"\ncheck = "tcp://:5353"\ntimeout = "10s"`;
+      const cluster = await Cluster.start({ hosts: 2, toml });
+      context.after(() => cluster.close());
+      for (const host of cluster.hosts) await host.spawn([process.execPath, '-e', SERVER]);
+      await start(cluster, first);
+      await cluster.ownerOf(ip);
+      const claims = await claimsOf(cluster, first);
+      await assertOneOwner(cluster, async () => {
+        await start(cluster, second);
+        await cluster.joined();
+        await sleep(QUIET_MS);
+        assert.deepEqual(await claimsOf(cluster, second), claims);
+      }, [ip]);
+    },
+  );
+}
+
+async function claimsOf(cluster: Cluster, name: string): Promise<readonly string[] | undefined> {
+  const { election } = await cluster.lbd(cluster.lab.host(name)).status();
+  return election?.owners.map(({ ip, owner, epoch }) => `${ip} ${owner} ${epoch}`).sort();
+}
+
+async function assertOneOwner(
+  cluster: Cluster,
+  act: () => Promise<void>,
+  vips: readonly string[] = VIPS,
+): Promise<void> {
+  await using prober = await Prober.start(cluster.lab.host('judge'), { addresses: vips, intervalMs: 50 });
   await act();
   const sinceMs = labTimeMs();
-  for (const ip of VIPS) {
+  for (const ip of vips) {
     await prober.firstAnswer(ip, { sinceMs });
     assert.equal(prober.duplicates(ip).overlapMs, 0, ip);
   }

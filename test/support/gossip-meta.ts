@@ -4,6 +4,7 @@ import { CAPABILITY } from '../../src/election/wire/capability.ts';
 import { FieldReader } from '../../src/election/wire/codec-fields.ts';
 import { encodeMeta, readMeta } from '../../src/election/wire/codec-meta.ts';
 import { fitMeta } from '../../src/election/wire/fit-meta.ts';
+import { encodeFrame } from '../../src/election/wire/meta-frame.ts';
 import type { Ip } from '../../src/lib/ip.ts';
 
 /** A member's metadata with plain defaults. */
@@ -29,6 +30,11 @@ export function decodeMeta(bytes: Uint8Array): MemberMeta {
   const meta = readMeta(reader);
   if (reader.malformed !== undefined) throw new Error(`${reader.malformed.code}: ${reader.malformed.detail}`);
   return meta;
+}
+
+/** The metadata as a member without extension fields sends it. */
+export function withoutExtensions(fixed: MemberMeta): MemberMeta {
+  return decodeMeta(encodeFrame({ fixed, extensions: new Map() }) ?? new Uint8Array());
 }
 
 /** What other hosts learn when a host gossips these facts, with the limits of the wire applied. */

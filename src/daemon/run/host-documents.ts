@@ -1,5 +1,4 @@
 import type { Config } from '../../config/types.ts';
-import { ADOPTION_CAPABILITY } from '../../election/wire/capability.ts';
 import type { Layer2Driver } from '../../iface/io/layer2-driver.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
 import type { SysctlGuard } from '../../iface/io/sysctl-guard.ts';
@@ -350,7 +349,6 @@ export class StatusReporter {
       ],
       otherNodes: nodes.filter(({ name }) => !nodesWithLbd.has(name)),
       gossipPort: config().gossip?.port,
-      olderHosts: members.flatMap(({ name, meta }) => (meta.capability < ADOPTION_CAPABILITY ? name : [])),
       host: this.#daemon.layer2Driver.host(),
       outsidePools: reconciler.leftAlone.flatMap(({ service, cause }) =>
         cause === 'foreign-address' ? service.key : [],

@@ -16,11 +16,8 @@ export function withFacts(overview: ElectionOverview, { swim, ownership }: Elect
     ...SET_RULES.flatMap(([name]) => swim.self.meta.facts[name]?.subjects ?? []),
   ];
   const names = new Map(known.map((subject) => [hashText(subject), subject]));
-  const printable = (value: unknown) => {
-    if (!(value instanceof FactSet)) return value;
-    const entries = value.list(names);
-    return entries && { entries, isPartial: value.isPartial };
-  };
+  const printable = (value: unknown) =>
+    value instanceof FactSet ? { entries: value.list(names), isPartial: value.isPartial } : value;
   const members = overview.members.map((member) => {
     const facts = Object.entries(swim.member(member.name as MemberName)?.meta.facts ?? {});
     return { ...member, facts: Object.fromEntries(facts.map(([name, value]) => [name, printable(value)])) };

@@ -28,8 +28,6 @@ export type MigrationSources = {
   /** The Nodes that have no live member. */
   readonly otherNodes: readonly Pick<Node, 'name' | 'isExcluded'>[];
   readonly gossipPort: number | undefined;
-  /** The members whose version cannot adopt a VIP. */
-  readonly olderHosts: readonly string[];
   readonly host: Pick<HostView, 'nics' | 'vipNetworks'>;
   /** The Services that lbd leaves alone because their VIPs are in no pool. */
   readonly outsidePools: readonly string[];
@@ -53,7 +51,6 @@ export function migrationStatus(sources: MigrationSources): MigrationStatus | un
   const advice = `: if ${predecessor} runs there, start lbd or open port ${sources.gossipPort}`;
   const missing = [
     ...listed('no gossip from', absent.map(({ name }) => name).sort()).map((text) => text + advice),
-    ...listed('upgrade lbd on', sources.olderHosts),
     ...listed('set "interfaces" to the NIC on which clients reach the pool', poolsWithGuessedNic(sources)),
     ...listed('no lbd is known on the machine that serves', withoutLbd),
     ...listed('lbd has not adopted', ipsIn('probing', 'adopting')),

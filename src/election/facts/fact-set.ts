@@ -5,13 +5,11 @@ export class FactSet {
   readonly hashes: ReadonlySet<number>;
   /** The set has overflowed: the member has more subjects than these. */
   readonly isPartial: boolean;
-  readonly #hashOf: (subject: string) => number;
   #subjects: readonly string[] = [];
 
-  constructor(hashes: ReadonlySet<number>, isPartial: boolean, hashOf = hashText) {
+  constructor(hashes: ReadonlySet<number>, isPartial: boolean) {
     this.hashes = hashes;
     this.isPartial = isPartial;
-    this.#hashOf = hashOf;
   }
 
   static of(subjects: readonly string[], isPartial = false): FactSet {
@@ -22,11 +20,8 @@ export class FactSet {
 
   /** Returns a test for whether any of the sets has a subject. Its cost does not grow with the number of sets. */
   static union(sets: readonly FactSet[]): (subject: string) => boolean {
-    const unions = Array.from(
-      Map.groupBy(sets, (set) => set.#hashOf),
-      ([hashOf, group]) => new FactSet(new Set(group.flatMap(({ hashes }) => [...hashes])), false, hashOf),
-    );
-    return (subject) => unions.some((union) => union.has(subject));
+    const hashes = new Set(sets.flatMap((set) => [...set.hashes]));
+    return (subject) => hashes.size > 0 && hashes.has(hashText(subject));
   }
 
   /** The subjects of one of this host's own sets, most important first. Empty for a set from gossip. */
@@ -35,12 +30,11 @@ export class FactSet {
   }
 
   has(subject: string): boolean {
-    return this.hashes.has(this.#hashOf(subject));
+    return this.hashes.has(hashText(subject));
   }
 
-  /** The entries for people: by their name in `names`, or else as a hash. Undefined if the sender's format cannot be listed. */
-  list(names: ReadonlyMap<number, string>): readonly string[] | undefined {
-    if (this.#hashOf !== hashText) return undefined;
+  /** The entries for people: by their name in `names`, or else as a hash. */
+  list(names: ReadonlyMap<number, string>): readonly string[] {
     return Array.from(
       this.hashes,
       (hash) => names.get(hash) ?? `#${hash.toString(16).padStart(8, '0')}`,

@@ -146,8 +146,8 @@ export const SETS = {
   peerEndpoints: { id: 160, max: 128, overflow: 'sample' },
 } as const satisfies Record<string, SetRule>;
 
-export type FlagName = keyof typeof FLAGS;
-export type ChoiceName = keyof typeof CHOICES;
+type FlagName = keyof typeof FLAGS;
+type ChoiceName = keyof typeof CHOICES;
 export type SetName = keyof typeof SETS;
 
 type FactsWith<Set> = { readonly [Name in FlagName]?: boolean | undefined } & {

@@ -9,12 +9,16 @@
  */
 export const CAPABILITY = 3;
 export const FORWARDING_CAPABILITY = 3;
-export const TYPED_FIELDS_CAPABILITY = 2;
-export const ADOPTION_CAPABILITY = 2;
 
 /** The lowest capability in the support window (ADR 25), and the version that has it. */
-export const MIN_CAPABILITY = 1;
-export const MIN_VERSION = '0.3';
+export const MIN_CAPABILITY = 2;
+export const MIN_VERSION = '0.4';
+
+/** The capability of a member that gossips none. lbd 0.4 omits it while 0.1 or 0.2 is a member. */
+export function capabilityOf(version: string): number {
+  if (/^0\.[12]\./.test(version)) return 0;
+  return version.startsWith('0.3.') ? 1 : 2;
+}
 
 export function isSupported({ capability }: { readonly capability: number }): boolean {
   return capability >= MIN_CAPABILITY;

@@ -4,16 +4,20 @@
  */
 
 import { assert } from '../../lib/assert.ts';
-import type { MemberMeta } from '../types.ts';
-import { CAPABILITY, MIN_CAPABILITY, TYPED_FIELDS_CAPABILITY } from './capability.ts';
-import { FieldReader } from './codec-fields.ts';
-import { capabilityOf, freeEntries, fromOldForm, toOldForm } from './legacy/old-form.ts';
-import { MAX_META_BYTES } from './message.ts';
-import { encodeFrame, type MetaFrame, readFrame } from './meta-frame.ts';
+import { hostPrefixOf } from '../../lib/ip.ts';
+import { FACTS_WHEN_FULL } from '../facts/facts.ts';
+import type { MemberMeta, Segment } from '../types.ts';
+import { capabilityOf } from './capability.ts';
+import type { FieldReader } from './codec-fields.ts';
+import { MAX_META_BYTES, MAX_SEGMENTS } from './message.ts';
+import { encodeFrame, type FixedMeta, type MetaFrame, readFrame } from './meta-frame.ts';
+import { isNetworkEntry, networkEntries, networkLinks } from './network-entries.ts';
 import { encodeTypedFields, readTypedFields } from './typed-fields.ts';
 
 const CAPABILITY_FIELD = 0;
 const TYPED_FIELDS = 1;
+/** The version, the ConfigMap revision, the pool names and the rest of the digest: `0.4.0@1a2b3c4d=default,public#89abcdef`. */
+const UNTYPED_VERSION = /^(.*?)(?:@([0-9a-f]{8}))?(?:=([a-z0-9.,-]+))?#([0-9a-f]{8})$/;
 
 /** The bytes of each metadata object that this host has received or encoded. The objects are immutable. */
 const encodings = new WeakMap<MemberMeta, Uint8Array>();
@@ -26,19 +30,23 @@ export function encodeMeta(meta: MemberMeta): Uint8Array {
   return bytes;
 }
 
-/** Encodes metadata so that its `oldestReader` and all later versions understand it. Undefined if it exceeds a limit. */
+/** Undefined if the metadata exceeds a limit. */
 export function tryEncodeMeta(meta: MemberMeta): Uint8Array | undefined {
-  const { oldestReader = CAPABILITY } = meta;
-  // This limit applies in both forms, so that a host does not leave a VIP network when an older host joins.
-  if (freeEntries(meta) < 0) return undefined;
-  const hasOldForm = oldestReader < TYPED_FIELDS_CAPABILITY;
-  const frame = hasOldForm ? toOldForm(meta) : { fixed: meta, legacy: [] };
-  // Hosts outside the support window may drop messages with extensions. They would then consider this host dead, and take its VIPs.
-  if (oldestReader < MIN_CAPABILITY) return encodeFrame({ ...frame, extensions: new Map() });
-  const extensions = new Map<number, Uint8Array>([[CAPABILITY_FIELD, Uint8Array.of(meta.capability)]]);
-  const withTyped = new Map(extensions).set(TYPED_FIELDS, encodeTypedFields(meta, frame.fixed));
-  const bytes = encodeFrame({ ...frame, extensions: withTyped });
-  return bytes ?? (hasOldForm ? encodeFrame({ ...frame, extensions }) : undefined);
+  const { segments, isolatedSegments = [], networks = [], others = [], needed = [] } = meta;
+  const entries = networkEntries(networks, segments);
+  if ([segments, isolatedSegments, entries, others, needed].flat().length > MAX_SEGMENTS) return undefined;
+  if (entries.length === 0) return encodeWith(meta, meta);
+  // Repeat the VIP networks in the frame if there is room. lbd 0.3 claims the VIPs of an owner that it does not see on their network.
+  const fixed = { ...meta, isolatedSegments: [...isolatedSegments, ...entries] };
+  return encodeWith(meta, fixed) ?? encodeWith(meta, meta);
+}
+
+function encodeWith(meta: MemberMeta, fixed: FixedMeta): Uint8Array | undefined {
+  const extensions = new Map([
+    [CAPABILITY_FIELD, Uint8Array.of(meta.capability)],
+    [TYPED_FIELDS, encodeTypedFields(meta, fixed)],
+  ]);
+  return encodeFrame({ fixed, extensions });
 }
 
 export function readMeta(reader: FieldReader): MemberMeta {
@@ -56,7 +64,7 @@ function interpret(frame: MetaFrame, reader: FieldReader): MemberMeta {
   const typed = frame.extensions.get(TYPED_FIELDS);
   const meta =
     typed === undefined
-      ? fromOldForm(frame)
+      ? readUntyped(frame.fixed)
       : reader.within(typed, (inner) => readTypedFields(inner, frame.fixed));
   const capability = frame.extensions.get(CAPABILITY_FIELD)?.[0] ?? capabilityOf(meta.version);
   if (meta.isolatedSegments?.length === 0) Reflect.deleteProperty(meta, 'isolatedSegments');
@@ -64,11 +72,29 @@ function interpret(frame: MetaFrame, reader: FieldReader): MemberMeta {
   return Object.assign(meta, { capability });
 }
 
-/** Any member's metadata, reduced to what a host outside the support window accepts. */
-export function withoutExtensions(meta: MemberMeta): MemberMeta {
-  const frame = readFrame(new FieldReader(encodeMeta(meta)));
-  const bytes = encodeFrame({ ...frame, extensions: new Map() });
-  return bytes === undefined ? meta : readMeta(new FieldReader(bytes));
+/** Reads metadata without typed fields: from a member outside the support window, or from a starting lbd 0.4 that is short of room. */
+function readUntyped(fixed: FixedMeta): Omit<MemberMeta, 'capability'> {
+  const [, version = fixed.version, configMap, pools, digestRest = ''] =
+    UNTYPED_VERSION.exec(fixed.version) ?? [];
+  const { isolated = [], needed, others, networks } = Object.groupBy(fixed.isolatedSegments ?? [], meaningOf);
+  return {
+    ...fixed,
+    version,
+    configDigest: fixed.configDigest + digestRest,
+    isolatedSegments: isolated,
+    facts: FACTS_WHEN_FULL,
+    ...(configMap && { configMap }),
+    ...(pools && { pools: pools.split(',') }),
+    ...(needed && { needed: needed.map(({ subnet }) => subnet.network) }),
+    ...(others && { others: others.map(({ ip, mac }) => ({ ip, mac })) }),
+    ...(networks && { networks: networkLinks(networks, fixed.segments) }),
+  };
+}
+
+function meaningOf(entry: Segment): 'isolated' | 'needed' | 'others' | 'networks' {
+  if (entry.subnet.length < hostPrefixOf(entry.ip).length) return 'isolated';
+  if (entry.subnet.network !== entry.ip) return 'needed';
+  return isNetworkEntry(entry) ? 'networks' : 'others';
 }
 
 /** Whether two versions of a member's metadata have the same encoding, and so look the same to other members. */

@@ -38,13 +38,11 @@ export type FixedMeta = Pick<
 export type MetaFrame = {
   /** Only the first `DIGEST_BYTES` of `configDigest` are in the frame. */
   readonly fixed: FixedMeta;
-  /** Ascending 32-bit words, which only `legacy/` interprets. */
-  readonly legacy: readonly number[] | 'all';
   readonly extensions: Fields;
 };
 
 export const DIGEST_BYTES = 4;
-export const MAX_WEIGHT = 1000;
+const MAX_WEIGHT = 1000;
 const DRAINED = 0x01;
 const LEGACY_ALL = 0x02;
 const LEGACY_WORDS = 0x04;
@@ -52,9 +50,7 @@ const EXTENSIONS = 0x08;
 const ALL_FLAGS = 0x0f;
 
 /** Encodes the frame; undefined if it exceeds a limit. */
-export function encodeFrame({ fixed, legacy, extensions }: MetaFrame): Uint8Array | undefined {
-  const words = legacy === 'all' ? [] : legacy;
-  if (words.length > MAX_LEGACY_WORDS) return undefined;
+export function encodeFrame({ fixed, extensions }: MetaFrame): Uint8Array | undefined {
   assert(fixed.weight >= 1 && fixed.weight <= MAX_WEIGHT, `weight ${fixed.weight}`);
   const out = new ByteWriter();
   writeEndpoint(out, fixed.endpoint);
@@ -62,13 +58,10 @@ export function encodeFrame({ fixed, legacy, extensions }: MetaFrame): Uint8Arra
   writeText(out, fixed.version, 0, MAX_VERSION_BYTES);
   writeSegments(out, fixed.segments);
   writeSegments(out, fixed.isolatedSegments ?? []);
-  const legacyFlag = legacy === 'all' ? LEGACY_ALL : words.length > 0 ? LEGACY_WORDS : 0;
-  out.u8((fixed.drained ? DRAINED : 0) | legacyFlag | (extensions.size > 0 ? EXTENSIONS : 0));
+  out.u8((fixed.drained ? DRAINED : 0) | (extensions.size > 0 ? EXTENSIONS : 0));
   out.u16(fixed.weight);
   writeHex(out, fixed.configDigest.slice(0, 2 * DIGEST_BYTES), DIGEST_BYTES);
   writeMs(out, fixed.lifetimeMs, 'up');
-  if (words.length > 0) out.u8(words.length);
-  for (const word of words) out.u32(word);
   if (extensions.size > 0) out.u8(extensions.size).bytes(encodeFields(extensions));
   return out.length > MAX_META_BYTES ? undefined : out.finish();
 }
@@ -86,6 +79,7 @@ export function readFrame(reader: FieldReader): MetaFrame {
   const weight = readWeight(reader);
   const configDigest = reader.hex(DIGEST_BYTES, '');
   const lifetimeMs = reader.ms('lifetime');
+  // A starting lbd 0.4 repeats its facts in these words, for 0.3. They are only checked.
   const words = has(LEGACY_WORDS) ? reader.list(1, MAX_LEGACY_WORDS, 'words', () => reader.u32()) : [];
   checkAscending(reader, words);
   const fields = has(EXTENSIONS) ? reader.list(1, MAX_EXTENSIONS, 'extensions', () => readField(reader)) : [];
@@ -93,7 +87,6 @@ export function readFrame(reader: FieldReader): MetaFrame {
   const fixed = { endpoint, node, version, segments, drained, weight, configDigest, lifetimeMs };
   return {
     fixed: isolatedSegments.length === 0 ? fixed : Object.assign(fixed, { isolatedSegments }),
-    legacy: has(LEGACY_ALL) ? 'all' : words,
     extensions: toFields(reader, fields),
   };
 }

@@ -99,7 +99,7 @@ const META_FIELDS = {
   networks: [4, listOf(networkLink)],
   others: [5, listOf(otherAddress)],
   needed: [6, listOf({ write: writeAnyIp, read: (reader) => reader.anyIp() })],
-  // The frame has these three as well. They are sent only if its value is not the true one.
+  // The frame has these three as well. They are sent only if its value is not the true one, the first two only by lbd 0.4.
   version: [7, version],
   weight: [8, { write: (out, weight) => out.u16(weight), read: readWeight }],
   isolatedSegments: [9, { write: writeSegments, read: readSegments }],
@@ -118,8 +118,8 @@ export function encodeTypedFields(meta: MemberMeta, fixed: FixedMeta): Uint8Arra
   const values = {
     ...meta,
     ...meta.facts,
-    version: fixed.version !== meta.version && meta.version,
-    weight: fixed.weight !== meta.weight && meta.weight,
+    version: undefined,
+    weight: undefined,
     isolatedSegments: fixed.isolatedSegments !== meta.isolatedSegments && (meta.isolatedSegments ?? []),
   };
   const fields = new Map<number, Uint8Array>();

@@ -251,7 +251,7 @@ export class GossipFuzz {
     const share = this.#random() ** 4 / 2;
     const facts = Object.fromEntries(all.filter(() => this.#random() < share));
     const isBooting = this.#random() < 0.1;
-    return fitMeta({ ...metaOf(index), facts, isBooting, oldestReader: this.#below(CAPABILITY + 1) });
+    return fitMeta({ ...metaOf(index), facts, isBooting });
   }
 
   #claim(): Claim {

@@ -15,7 +15,6 @@ import type { Ip, Prefix } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { after, type Instant, instant } from '../../../src/lib/time.ts';
 import { defaultRoute, ETH0, kernelAddress, link, ownAddress } from '../../support/fake-host.ts';
-import { metaWith } from '../../support/gossip-meta.ts';
 
 const X = '192.0.2.10' as Ip;
 const Y = '192.0.2.11' as Ip;
@@ -425,26 +424,5 @@ test('the other hosts learn that this one defends a VIP, until the other machine
     assert.deepEqual(told(), [true, false, false]);
     host.run(30_000);
     assert.deepEqual(told(), [false, false, false]);
-  }
-});
-
-test('a host encodes its metadata for the oldest member, as members are upgraded and downgraded', () => {
-  const host = new Host();
-  const { swim } = host.join();
-  assert.equal(swim.self.meta.oldestReader, 1);
-  const from = 'h1' as MemberName;
-  for (const [incarnation, capability] of [2, 1, 0, 1, 2].entries()) {
-    const meta = metaWith({ capability });
-    const updates = [
-      { kind: 'member', name: from, incarnation, state: 'alive', meta, by: undefined, failure: undefined },
-    ] as const;
-    host.tell({
-      kind: 'message',
-      message: { kind: 'gossip', from, updates },
-      from: meta.endpoint,
-      segment: undefined,
-      connectionId: undefined,
-    });
-    assert.equal(swim.self.meta.oldestReader, capability);
   }
 });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import type { MemberMeta } from '../../../src/election/types.ts';
-import { CAPABILITY, MIN_CAPABILITY } from '../../../src/election/wire/capability.ts';
+import { CAPABILITY } from '../../../src/election/wire/capability.ts';
 import { tryEncodeMeta } from '../../../src/election/wire/codec-meta.ts';
 import { MAX_SEGMENTS } from '../../../src/election/wire/message.ts';
 import type { Nic } from '../../../src/iface/host/nic.ts';
@@ -117,8 +117,7 @@ test('the metadata of a host fits into a message when every field has its maximu
     capability: CAPABILITY,
     facts: NO_FACTS,
   };
-  for (const oldestReader of [MIN_CAPABILITY, CAPABILITY])
-    assert.ok(tryEncodeMeta({ ...meta, oldestReader }), `for capability ${oldestReader}`);
+  assert.ok(tryEncodeMeta(meta));
 });
 
 test('chooseSegments() leaves out the IPv6 subnets while no Service uses IPv6, unless a NIC has no others', () => {

@@ -1,58 +1,43 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { MemberMeta, MemberName } from '../../../src/election/types.ts';
+import { networkIdOf } from '../../../src/election/attachments.ts';
+import type { MemberName } from '../../../src/election/types.ts';
 import { encodeMessage } from '../../../src/election/wire/codec.ts';
-import { fitMeta } from '../../../src/election/wire/fit-meta.ts';
-import type { Update } from '../../../src/election/wire/message.ts';
-import type { Ip } from '../../../src/lib/ip.ts';
-import { NO_RELEASED, OLDER_RELEASES } from '../../support/released.ts';
+import { metaWith } from '../../support/gossip-meta.ts';
+import { NO_RELEASED, OLDER_RELEASES, RELEASED } from '../../support/released.ts';
 import { update } from '../election/codec-messages.ts';
+import { macOf } from '../election/wire/any-own-meta.ts';
 import { fc } from '../fast-check.ts';
-import { loadReleased, RELEASES } from './releases.ts';
+import { loadReleased } from './releases.ts';
 
-for (const [release, commit] of RELEASES)
-  test(`${release} decodes the metadata of members, and passes it on unchanged`, {
+type Codec = typeof import('../../../src/election/wire/codec.ts');
+
+/** Builds before 0.2.0 drop messages with extension fields. */
+const READERS = { '0.4.0': RELEASED, '0.3.0': OLDER_RELEASES.f5d1820a, '0.2.0': OLDER_RELEASES['402ed018'] };
+
+for (const [release, commit] of Object.entries(READERS))
+  test(`lbd ${release} decodes the metadata of members, and passes it on unchanged`, {
     skip: NO_RELEASED,
   }, async () => {
-    const released = await loadReleased<typeof import('../../../src/election/wire/codec.ts')>(
-      'src/election/wire/codec.ts',
-      commit,
-    );
-    const capability = await capabilityOf(commit);
-    const readable = update.map((each) => readableBy(capability, each));
+    const released = await loadReleased<Codec>('src/election/wire/codec.ts', commit);
     fc.assert(
-      fc.property(fc.array(readable, { maxLength: 5 }), (updates) => {
+      fc.property(fc.array(update, { maxLength: 5 }), (updates) => {
         const bytes = encodeMessage({ kind: 'gossip', from: 'h1' as MemberName, updates });
         const decoded = released.decodeMessage(bytes);
         assert.ok(decoded.ok, JSON.stringify(decoded));
         assert.deepEqual(released.encodeMessage(decoded.value), bytes);
-        // It takes an address that a member needs for none of the member's own.
-        const { value } = decoded;
-        assert.deepEqual(
-          value.kind === 'gossip' && value.updates.flatMap(ownAddresses),
-          updates.flatMap(ownAddresses),
-        );
       }),
     );
   });
 
-async function capabilityOf(commit: string | undefined): Promise<number> {
-  if (commit !== undefined) return commit === OLDER_RELEASES.f5d1820a ? 1 : 0;
-  return (await loadReleased<{ readonly CAPABILITY: number }>('src/election/wire/capability.ts')).CAPABILITY;
-}
-
-function readableBy(oldestReader: number, update: Update): Update {
-  if (update.kind !== 'member' || update.meta === undefined) return update;
-  // Releases before 0.3 read VIP networks as further IPs.
-  const meta = oldestReader === 0 ? { ...update.meta, networks: [] } : update.meta;
-  return { ...update, meta: fitMeta({ ...meta, oldestReader }) };
-}
-
-function ownAddresses(update: Update): readonly Ip[] {
-  if (update.kind !== 'member' || update.meta === undefined) return [];
-  // The releases call `isolatedSegments` `cutOff`.
-  const meta: MemberMeta & { readonly cutOff?: MemberMeta['segments'] } = update.meta;
-  const { endpoint, segments, isolatedSegments = meta.cutOff ?? [], others = [] } = meta;
-  const known = [endpoint, ...segments, ...isolatedSegments, ...others];
-  return [...new Set(known.map(({ ip }) => ip))].sort();
-}
+test('lbd 0.3.0 sees the VIP networks of this version', { skip: NO_RELEASED }, async () => {
+  const released = await loadReleased<Codec>('src/election/wire/codec.ts', READERS['0.3.0']);
+  const networks = [{ id: networkIdOf('dmz'), mac: macOf(1), state: 'gateway' }] as const;
+  const [from, meta] = ['h1' as MemberName, metaWith({ networks })];
+  const updates = [
+    { kind: 'member', name: from, incarnation: 1, state: 'alive', meta, by: undefined, failure: undefined },
+  ] as const;
+  assert.partialDeepStrictEqual(released.decodeMessage(encodeMessage({ kind: 'gossip', from, updates })), {
+    value: { updates: [{ meta: { networks } }] },
+  });
+});

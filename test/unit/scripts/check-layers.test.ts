@@ -8,12 +8,6 @@ function problems(path: string, source: string): string[] {
 }
 
 describe('import layers', () => {
-  it('lets only the codec import the adapter for lbd 0.3', () => {
-    const source = "import { toTags } from './legacy/tags.ts';";
-    assert.deepEqual(problems('src/election/wire/codec-meta.ts', source), []);
-    assert.equal(problems('src/election/wire/fit-meta.ts', source).length, 1);
-  });
-
   const allowed: readonly (readonly [path: string, source: string])[] = [
     ['src/main.ts', "import { lbd } from './cli/lbd.ts';"],
     ['src/cli/lbd.ts', "const { run } = await import('../daemon/run.ts');"],

@@ -8,7 +8,7 @@ export const HOST_PROBLEMS = {
     subjects: ['host'],
     scope: 'member',
     meaning:
-      'A member is more than one minor version behind. Each layer 2 VIP still has one owner, but failovers can be slow, and features can fail.',
+      'A member is more than one minor version behind. With 0.2 or 0.3, each layer 2 VIP still has one owner, but failovers can be slow, and features can fail. A host with 0.1 competes for the VIPs.',
     action:
       'Upgrade that host, or stop lbd there. See the [supported upgrades](upgrades.md#supported-upgrades).',
   },
@@ -17,9 +17,9 @@ export const HOST_PROBLEMS = {
     text: "other hosts get only a part of this host's state, because these lists are too long for gossip: {lists}",
     remedy: 'lbctl members --json',
     meaning:
-      'Each list has [a limit](../internals/gossip-format.md#limits), which is lower while lbd 0.3 is a member. With too many `unreadyVips`, this host counts as unready for all `Local` Services. With too many `failingChecks`, it keeps some VIPs whose check fails, until you drain it. Other overflows can delay a move, or hide a fault from other hosts.',
+      'Each list has [a limit](../internals/gossip-format.md#limits). With too many `unreadyVips`, this host counts as unready for all `Local` Services. With too many `failingChecks`, it keeps some VIPs whose check fails, until you drain it. Other overflows can delay a move, or hide a fault from other hosts.',
     action:
-      'Most lists grow with a fault, so fix the other problems of this host first, and finish any upgrade. If a list of selectors is named, use at most 12 different node selectors for routed pools, and 12 for their Services.',
+      'Most lists grow with a fault, so fix the other problems of this host first. If a list of selectors is named, use at most 12 different node selectors for routed pools, and 12 for their Services.',
   },
   'member-dead': {
     severity: 'warning',

@@ -67,7 +67,7 @@ export type ClusterHost = {
 };
 
 export type ClusterProblem = Pick<Problem, 'severity' | 'code' | 'text' | 'remedy' | 'omitted'> & {
-  /** The host that the problem is about, if it names one. Absent from the problems that lbd 0.3.0 reports. */
+  /** The host that the problem is about, if it names one. */
   readonly subjects?: { readonly host: string };
 };
 

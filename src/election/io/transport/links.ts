@@ -102,18 +102,14 @@ export class GossipConnections {
     this.#listeners.set(new Set(addresses));
   }
 
-  /**
-   * Starts a push/pull: sends this host's state to a member, which replies with its own. At most one runs per member. A member that
-   * hangs up may be too old to read the state. This host then only pulls, which reveals the member's version.
-   */
-  exchange(to: Endpoint, isPullOnly = false): void {
+  /** Starts a push/pull: sends this host's state to a member, which replies with its own. At most one runs per member. */
+  exchange(to: Endpoint): void {
     const key = `${to.ip} ${to.port}`;
     if (this.#exchanges.has(key)) return;
     if (this.#exchanges.size >= MAX_EXCHANGES) {
       this.#counters.undelivered++;
       return;
     }
-    let hasPushed = false;
     const link = this.#connect(to, undefined, {
       onMessage: (message) => {
         this.#options.onMessage(message, link);
@@ -121,15 +117,9 @@ export class GossipConnections {
       },
       onOpen: () => {
         link.setTimeoutFor(EXCHANGE_TIMEOUT_MS, 'state');
-        hasPushed = !isPullOnly;
-        link.send(
-          encodeMessage({ ...this.#options.state(), ...(isPullOnly && { members: [], claims: [] }) }),
-        );
+        link.send(encodeMessage(this.#options.state()));
       },
-      onEnd: (how) => {
-        this.#exchanges.delete(key);
-        if (hasPushed && how !== 'timeout' && link.sharesKey) this.exchange(to, true);
-      },
+      onEnd: () => this.#exchanges.delete(key),
     });
     this.#exchanges.set(key, link);
     this.#counters.exchanges++;

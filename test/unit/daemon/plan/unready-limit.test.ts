@@ -3,10 +3,10 @@ import { test } from 'node:test';
 import { limitUnready } from '../../../../src/daemon/plan/unready-limit.ts';
 import { factsOf } from '../../../../src/election/facts/facts.ts';
 import { isUnready } from '../../../../src/election/facts/health.ts';
-import { MIN_CAPABILITY } from '../../../../src/election/wire/capability.ts';
 import { fitMeta } from '../../../../src/election/wire/fit-meta.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { metaOf } from '../../election/ownership-cluster.ts';
+import { segmentsOf } from '../../election/wire/any-own-meta.ts';
 
 const READY_VIP = '10.0.9.1' as Ip;
 
@@ -17,11 +17,15 @@ function vips(namespace: string, subnet: number, length: number) {
   }));
 }
 
-/** What other hosts conclude from gossip, when health checks compete for the little room that lbd 0.3 has. */
+/** What other hosts conclude from gossip, when health checks compete for little room. */
 function isRefused(ip: Ip, ...facts: Parameters<typeof limitUnready>): boolean {
   const passingChecks = Array.from({ length: 32 }, (_, index) => `check-${index}`);
   const unreadyVips = limitUnready(...facts).map((vip) => vip.ip);
-  const meta = metaOf(0, { facts: factsOf({ passingChecks, unreadyVips }), oldestReader: MIN_CAPABILITY });
+  const meta = metaOf(0, {
+    facts: factsOf({ passingChecks, unreadyVips }),
+    segments: segmentsOf(16),
+    node: 'n'.repeat(120),
+  });
   return isUnready(fitMeta(meta).facts, ip);
 }
 

@@ -15,16 +15,15 @@ import { NO_SUBNET } from '../../../../src/daemon/status/vip-location.ts';
 import type { Report } from '../../../../src/election/effects.ts';
 import type { Election } from '../../../../src/election/election.ts';
 import type { ElectionOptions } from '../../../../src/election/election-types.ts';
-import { factsOf, NO_FACTS } from '../../../../src/election/facts/facts.ts';
+import { NO_FACTS } from '../../../../src/election/facts/facts.ts';
 import type { MemberMeta, MemberName, SegmentKey, WantedVip } from '../../../../src/election/types.ts';
 import { CAPABILITY } from '../../../../src/election/wire/capability.ts';
-import { encodeMeta } from '../../../../src/election/wire/codec-meta.ts';
 import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
 import { hashText } from '../../../../src/election/wire/rank.ts';
 import { type Ip, parsePrefix } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { instant } from '../../../../src/lib/time.ts';
-import { decodeMeta, gossiped } from '../../../support/gossip-meta.ts';
+import { gossiped } from '../../../support/gossip-meta.ts';
 import { oneElection } from '../../../support/one-election.ts';
 import { buildElection, learn } from '../../builders/election.ts';
 
@@ -312,16 +311,16 @@ function problemsOf(one: Election) {
 
 test('a running member outside the support window is an error that names it, its version and the remedy', () => {
   const members = [
-    { name: 'h1', meta: { capability: 0, version: '0.2.0', configDigest: 'ffffffff' } },
+    { name: 'h1', meta: { capability: 1, version: '0.3.0', configDigest: 'ffffffff' } },
     { name: 'h2', meta: { capability: 0 }, state: 'left' as const },
-    { name: 'h3', meta: { capability: 1, version: '0.3.0' } },
+    { name: 'h3', meta: { capability: 2, version: '0.4.0' } },
   ];
   const [found, ...others] = problemsOf(buildElection({ name: 'h0', members }));
   assert.deepEqual(
     [found?.code, found?.severity, found?.subjects, others],
     ['member-unsupported', 'error', { host: 'h1' }, []],
   );
-  assert.match(found?.text ?? '', /0\.2\.0.*upgrade it to 0\.3/);
+  assert.match(found?.text ?? '', /0\.3\.0.*upgrade it to 0\.4/);
 });
 
 test("an overflow in this host's gossip is a problem that names the list", () => {
@@ -336,12 +335,8 @@ test("an overflow in this host's gossip is a problem that names the list", () =>
 test("withFacts() lists each member's facts, with the names that this host knows", () => {
   const one = election();
   const own = { outage: 'no-link', unreadyVips: [FREE], forgetRequests: ['h2', 'unknown'] } as const;
-  const old = decodeMeta(encodeMeta(meta(2, { facts: factsOf(own), oldestReader: 0 })));
   learn(one, {
-    members: [
-      { name: 'h1', meta: { facts: gossiped(own) } },
-      { name: 'h2', meta: old },
-    ],
+    members: [{ name: 'h1', meta: { facts: gossiped(own) } }, { name: 'h2' }],
   });
   const { members } = withFacts(electionOverview(one, FACTS), one);
   assert.deepEqual(JSON.parse(JSON.stringify(members.map(({ facts }) => facts))), [
@@ -354,6 +349,6 @@ test("withFacts() lists each member's facts, with the names that this host knows
         isPartial: false,
       },
     },
-    { outage: 'no-link' },
+    {},
   ]);
 });

@@ -3,10 +3,10 @@ import { test } from 'node:test';
 import type { MemberMeta } from '../../../../src/election/types.ts';
 import { decodeMessage, encodeMessage } from '../../../../src/election/wire/codec.ts';
 import { FieldReader } from '../../../../src/election/wire/codec-fields.ts';
-import { encodeMeta, withoutExtensions } from '../../../../src/election/wire/codec-meta.ts';
+import { encodeMeta } from '../../../../src/election/wire/codec-meta.ts';
 import { MAX_META_BYTES, type Message } from '../../../../src/election/wire/message.ts';
 import { encodeFrame, type Fields, readFrame } from '../../../../src/election/wire/meta-frame.ts';
-import { decodeMeta } from '../../../support/gossip-meta.ts';
+import { decodeMeta, withoutExtensions } from '../../../support/gossip-meta.ts';
 import { type Host, SwimNetwork } from '../swim-network.ts';
 
 /** A host of a later version has extension fields in its metadata. Every message passes through the codec. */
@@ -36,7 +36,7 @@ function cluster() {
   assert.ok(later !== undefined && second !== undefined && third !== undefined);
   network.run(2_000);
   const publish = (extensions: Fields) => {
-    const bytes = encodeFrame({ fixed: later.swim.self.meta, legacy: [], extensions }) ?? assert.fail();
+    const bytes = encodeFrame({ fixed: later.swim.self.meta, extensions }) ?? assert.fail();
     network.act(later, () => later.swim.setMeta(decodeMeta(bytes), network.now));
   };
   const fieldsAt = (host: Host) => unknownFieldsOf(host.swim.member(later.name)?.meta);

@@ -4,7 +4,7 @@ import { PACKET_OVERHEAD_BYTES } from '../../../../src/election/io/crypto/sealer
 import type { MemberMeta, MemberName } from '../../../../src/election/types.ts';
 import { decodeMessage, encodeMessage, updateBytes } from '../../../../src/election/wire/codec.ts';
 import { MAX_COUNTER, MAX_NAME_BYTES } from '../../../../src/election/wire/codec-fields.ts';
-import { encodeMeta, withoutExtensions } from '../../../../src/election/wire/codec-meta.ts';
+import { encodeMeta } from '../../../../src/election/wire/codec-meta.ts';
 import {
   type Gossip,
   MAX_EXTENSIONS,
@@ -14,7 +14,7 @@ import {
   type MemberUpdate,
 } from '../../../../src/election/wire/message.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
-import { decodeMeta, metaWith } from '../../../support/gossip-meta.ts';
+import { decodeMeta, metaWith, withoutExtensions } from '../../../support/gossip-meta.ts';
 
 const NAME = 'a'.repeat(MAX_NAME_BYTES) as MemberName;
 const PLAIN = withoutExtensions(metaWith({ endpoint: { ip: '2001:db8::1' as Ip, port: 7946 } }));

@@ -2,14 +2,13 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { factsOf, NO_FACTS } from '../../../../src/election/facts/facts.ts';
 import type { Claim, MemberMeta, MemberName, SegmentKey } from '../../../../src/election/types.ts';
-import { CAPABILITY, MIN_CAPABILITY } from '../../../../src/election/wire/capability.ts';
+import { CAPABILITY } from '../../../../src/election/wire/capability.ts';
 import {
   decodeMessage,
   encodeMessage,
   MAX_STATE_CLAIMS,
   updateBytes,
 } from '../../../../src/election/wire/codec.ts';
-import { MAX_VERSION_BYTES } from '../../../../src/election/wire/codec-fields.ts';
 import { encodeMeta, tryEncodeMeta } from '../../../../src/election/wire/codec-meta.ts';
 import {
   type Heartbeat,
@@ -272,13 +271,4 @@ test('a meta can hold every MAC and weight that a NIC and a configuration can ha
   );
   const gossip: Message = { kind: 'gossip', from: ALICE, updates: [memberUpdate(one)] };
   assert.deepEqual(decodeMessage(encodeMessage(gossip)), { ok: true, value: gossip });
-});
-
-test('lbd 0.3 gets the ConfigMap revision, the pool names and the rest of the digest as part of the version', () => {
-  const encoded = (fields: Partial<MemberMeta>) =>
-    Buffer.from(encodeMeta(metaWith({ ...fields, oldestReader: MIN_CAPABILITY })));
-  assert.ok(encoded({ configMap: '1a2b3c4d' }).includes('0.4.0@1a2b3c4d#89abcdef'));
-  // What does not fit is left out.
-  const pools = ['default', 'a'.repeat(MAX_VERSION_BYTES - 1), 'public'];
-  assert.ok(encoded({ pools }).includes('0.4.0=default,public#89abcdef'));
 });

@@ -14,39 +14,33 @@ import {
 } from '../../../../src/election/facts/facts.ts';
 import { checkStateOf, isUnready } from '../../../../src/election/facts/health.ts';
 import type { MemberMeta } from '../../../../src/election/types.ts';
-import { CAPABILITY, MIN_CAPABILITY } from '../../../../src/election/wire/capability.ts';
-import { FieldReader } from '../../../../src/election/wire/codec-fields.ts';
 import { encodeMeta } from '../../../../src/election/wire/codec-meta.ts';
 import { fitMeta } from '../../../../src/election/wire/fit-meta.ts';
-import { readFrame } from '../../../../src/election/wire/meta-frame.ts';
+import { MAX_META_BYTES } from '../../../../src/election/wire/message.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { decodeMeta, gossiped, metaWith } from '../../../support/gossip-meta.ts';
 import { anyOwnMeta, macOf, named, segmentsOf } from './any-own-meta.ts';
 
-const READERS = [0, MIN_CAPABILITY, CAPABILITY];
-
-/** The facts that the old form has too. Those with later ids exist only as typed fields. */
-const OLD_FACTS = new Set([
-  ...Object.entries(FLAGS).flatMap(([name, id]) => (id <= 29 ? name : [])),
-  ...Object.entries(CHOICES).flatMap(([name, { id }]) => (id <= 69 ? name : [])),
-  ...SET_RULES.flatMap(([name, { id }]) => (id <= 152 ? name : [])),
-]);
+/** Leaves this many bytes for facts. */
+function withRoom(bytes: number): Partial<MemberMeta> {
+  const segments = segmentsOf(16);
+  const used = encodeMeta(metaWith({ segments, node: '' })).length;
+  return { segments, node: 'n'.repeat(MAX_META_BYTES - used - bytes) };
+}
 
 function fitted(own: OwnFacts, fields: Partial<MemberMeta> = {}): MemberMeta {
   return fitMeta(metaWith({ facts: factsOf(own), ...fields }));
 }
 
-test('other hosts read exactly the fitted metadata, for whichever readers it was encoded', () => {
+test('other hosts read exactly the fitted metadata', () => {
   fc.assert(
-    fc.property(anyOwnMeta, fc.constantFrom(...READERS), (wanted, oldestReader) => {
-      const own = fitMeta({ ...wanted, oldestReader });
+    fc.property(anyOwnMeta, (wanted) => {
+      const own = fitMeta(wanted);
       const read = decodeMeta(encodeMeta(own));
-      assert.equal(read.capability, oldestReader === 0 ? MIN_CAPABILITY : CAPABILITY);
-      assert.deepEqual({ ...read, oldestReader, capability: CAPABILITY, facts: own.facts }, own);
-      const isSent = (name: string) => oldestReader === CAPABILITY || OLD_FACTS.has(name);
-      for (const name of Object.keys({ ...FLAGS, ...CHOICES }).filter(isSent) as (keyof Facts)[])
+      assert.deepEqual({ ...read, facts: own.facts }, own);
+      for (const name of Object.keys({ ...FLAGS, ...CHOICES }) as (keyof Facts)[])
         assert.equal(read.facts[name], own.facts[name], name);
-      for (const name of SET_RULES.map(([each]) => each).filter(isSent)) {
+      for (const [name] of SET_RULES) {
         const found = (wanted.facts[name]?.subjects ?? []).filter((each) => read.facts[name]?.has(each));
         assert.deepEqual(found, own.facts[name]?.subjects ?? [], name);
       }
@@ -56,8 +50,8 @@ test('other hosts read exactly the fitted metadata, for whichever readers it was
 
 test('fitted metadata still fits when the host is isolated in some of its subnets', () => {
   fc.assert(
-    fc.property(anyOwnMeta, fc.constantFrom(...READERS), fc.nat(15), (wanted, oldestReader, count) => {
-      const own = fitMeta({ ...wanted, oldestReader });
+    fc.property(anyOwnMeta, fc.nat(15), (wanted, count) => {
+      const own = fitMeta(wanted);
       const [isolatedSegments, segments] = [own.segments.slice(0, count + 1), own.segments.slice(count + 1)];
       const read = decodeMeta(encodeMeta({ ...own, segments, isolatedSegments }));
       assert.deepEqual([read.isolatedSegments, read.needed], [isolatedSegments, own.needed]);
@@ -80,10 +74,10 @@ test('each set has its own limit, and only its own overflow is reported', () => 
   }
 });
 
-test('beside lbd 0.3, the least important set is shortened to fit the old form, and that is reported', () => {
+test('when room runs out, the least important set is shortened, and that is reported', () => {
   const own = { unreadyVips: named('10.0.0.', 50), forgetRequests: named('h', 20), isStopping: true };
   assert.deepEqual(overflowsOf(fitted(own).facts), []);
-  const { facts } = fitted(own, { oldestReader: MIN_CAPABILITY });
+  const { facts } = fitted(own, withRoom(260));
   assert.deepEqual(overflowsOf(facts), ['forgetRequests']);
   assert.deepEqual([facts.forgetRequests?.subjects, facts.isStopping], [named('h', 12), true]);
 });
@@ -95,7 +89,7 @@ test("one tenant's unready VIPs displace neither routes nor health checks, and m
     routesDown: named('scope', 12),
     egressAcks: named('ack', 10),
   };
-  const { facts } = fitted(own, { oldestReader: MIN_CAPABILITY });
+  const { facts } = fitted(own, withRoom(260));
   assert.deepEqual([overflowsOf(facts), checkStateOf(facts, 'check30')], [[], 'able']);
 });
 
@@ -109,22 +103,9 @@ test('a host that is short of room does not look healthier than it is', () => {
     spreadBlockedBy: ['h2'],
     spreadVerifiedBy: ['h3'],
   };
-  const { facts } = fitted(own, { oldestReader: MIN_CAPABILITY });
+  const { facts } = fitted(own, withRoom(260));
   assert.deepEqual(overflowsOf(facts), ['routesDown']);
   assert.deepEqual([checkStateOf(facts, 'failing20'), facts.spreadVerifiedBy?.isPartial], ['unable', false]);
-});
-
-test('a host sends the old form only for older readers, and prefers it if both forms do not fit', () => {
-  const formsOf = (fields: Partial<MemberMeta>) => {
-    const meta = fitted({ unreadyVips: named('10.0.0.', 60) }, { isBooting: true, ...fields });
-    const { fixed, legacy, extensions } = readFrame(new FieldReader(encodeMeta(meta)));
-    return [fixed.version, fixed.weight, legacy.length, [...extensions.keys()]];
-  };
-  const segments = segmentsOf(16);
-  assert.deepEqual(formsOf({ segments }), ['0.4.0', 100, 0, [0, 1]]);
-  assert.deepEqual(formsOf({ oldestReader: MIN_CAPABILITY }), ['0.4.0#89abcdef', 1, 61, [0, 1]]);
-  assert.deepEqual(formsOf({ oldestReader: MIN_CAPABILITY, segments }), ['0.4.0#89abcdef', 1, 61, [0]]);
-  assert.deepEqual(formsOf({ oldestReader: 0 }), ['0.4.0#89abcdef', 1, 61, []]);
 });
 
 test('a host without room for its facts reports that, and counts as unready', () => {

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { CHOICES, FLAGS, factsOf, SETS } from '../../../../src/election/facts/facts.ts';
-import { waitFacts } from '../../../../src/election/facts/routes.ts';
 import { encodeMeta } from '../../../../src/election/wire/codec-meta.ts';
 import { encodeFrame } from '../../../../src/election/wire/meta-frame.ts';
 import { hashText } from '../../../../src/election/wire/rank.ts';
@@ -13,7 +12,7 @@ function withTyped(hex: string): Uint8Array {
     [0, Uint8Array.of(3)],
     [1, Buffer.from(hex, 'hex')],
   ]);
-  return encodeFrame({ fixed: metaWith(), legacy: [], extensions }) ?? assert.fail();
+  return encodeFrame({ fixed: metaWith(), extensions }) ?? assert.fail();
 }
 
 test('typed fields have the documented layout', () => {
@@ -42,10 +41,4 @@ test('a malformed typed field is refused with a reason', () => {
   assert.throws(() => decodeMeta(withTyped('8009')), /truncated/);
   assert.throws(() => decodeMeta(withTyped('10001000')), /out of order/);
   assert.throws(() => decodeMeta(withTyped('08020000')), /weight 0/);
-});
-
-test('typed metadata of an ordinary host is no larger than the form of lbd 0.3', () => {
-  const facts = factsOf({ hasBgpPeers: true, ...waitFacts({ restart: 7000, crash: 0, silence: 700 }) });
-  const meta = metaWith({ pools: ['default'], facts });
-  assert.ok(encodeMeta(meta).length <= encodeMeta({ ...meta, oldestReader: 0 }).length);
 });

@@ -364,25 +364,6 @@ test('exchange sends the state, and delivers the reply as a message', async () =
   assert.equal(bob.transport.counters().connections.accepted, 1);
 });
 
-test('exchange only pulls from a host that cannot read the state, and does that once', async () => {
-  const claims = [{ ip: BOB_IP, owner: undefined, epoch: Number.MAX_SAFE_INTEGER }];
-  const alice = await start('alice', ALICE_IP, {
-    state: () => ({ ...stateOf('alice' as MemberName, true), claims }),
-  });
-  const bob = await start('bob', BOB_IP);
-  alice.transport.perform({ kind: 'exchange', with: bob.endpoint });
-  const { message, arrival } = await bob.message('state');
-  assert.deepEqual(message, { ...stateOf(alice.name, true), members: [], claims: [] });
-  assert.ok(arrival.connectionId !== undefined);
-  bob.transport.perform({
-    kind: 'reply',
-    connectionId: arrival.connectionId,
-    message: { ...stateOf(bob.name, false), claims },
-  });
-  await waitFor(() => alice.transport.counters().connections.open === 0, { describe: 'the end of the pull' });
-  assert.equal(bob.transport.counters().connections.accepted, 2);
-});
-
 test('exchange with an absent host sends no state and is abandoned, and the next one works', async () => {
   let states = 0;
   const state = () => {

@@ -1,23 +1,21 @@
 /**
- * lbd 0.3 sends VIP networks as further IPs of the member. These are link-local, which a member's real IPs never are. Each stands
- * for up to three networks on one NIC, and comes with that NIC's MAC:
+ * VIP networks in the frame of a member's metadata, for senders and readers without typed fields. An entry is a host prefix among the
+ * isolated subnets. It stands for up to three networks on one NIC, and has that NIC's MAC and a link-local IP, which no member gossips:
  *
  *   fe bc     2 bytes
  *   segment   2 bytes    the position of the member's subnet on the same NIC, from 1; 0 for none
  *   networks  3 × 4      29 bits of id, then 3 bits of state, from 1; 0 for none
  */
 
-import { type Ip, ipFromBytes, ipToBytes } from '../../../lib/ip.ts';
-import { NETWORK_STATES, type NetworkId, type NetworkLink, type Segment } from '../../types.ts';
+import { hostPrefixOf, type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
+import { NETWORK_STATES, type NetworkId, type NetworkLink, type Segment } from '../types.ts';
 
 const PREFIX = 0xfebc;
 const SEGMENT_OFFSET = 2;
 const NETWORK_OFFSETS = [4, 8, 12];
 const STATE_BITS = 3;
 
-type Entry = Pick<Segment, 'ip' | 'mac'>;
-
-export function isNetworkEntry({ ip }: Entry): boolean {
+export function isNetworkEntry({ ip }: Segment): boolean {
   return ip.startsWith(`${PREFIX.toString(16)}:`);
 }
 
@@ -25,7 +23,7 @@ export function isNetworkEntry({ ip }: Entry): boolean {
 export function networkEntries(
   links: readonly NetworkLink[],
   segments: readonly Segment[],
-): readonly Entry[] {
+): readonly Segment[] {
   const groups: [NetworkLink, ...NetworkLink[]][] = [];
   for (const link of links) {
     const last = groups.at(-1);
@@ -40,13 +38,14 @@ export function networkEntries(
     view.setUint16(SEGMENT_OFFSET, segments.findIndex((segment) => segment.ip === ip) + 1);
     for (const [index, { id, state }] of group.entries())
       view.setUint32(NETWORK_OFFSETS[index] ?? 0, (id << STATE_BITS) | (NETWORK_STATES.indexOf(state) + 1));
-    return { ip: ipFromBytes(new Uint8Array(view.buffer)) as Ip, mac };
+    const entry = ipFromBytes(new Uint8Array(view.buffer)) as Ip;
+    return { subnet: hostPrefixOf(entry), ip: entry, mac };
   });
 }
 
 /** Decodes entries. Skips what is invalid. */
 export function networkLinks(
-  entries: readonly Entry[],
+  entries: readonly Segment[],
   segments: readonly Segment[],
 ): readonly NetworkLink[] {
   return entries.flatMap(({ ip: entry, mac }) => {
