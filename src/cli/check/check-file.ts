@@ -13,7 +13,6 @@ import { formatProblem } from '../../config/problem.ts';
 import type { Config, ConfigProblem } from '../../config/types.ts';
 import { fail, type Result } from '../../lib/result.ts';
 import { colourPaint, plainPaint } from '../../lib/text/table.ts';
-import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { inputName } from '../read-input.ts';
 import { plural } from '../render/text.ts';
@@ -39,9 +38,10 @@ export async function checkFile(file: string, proposed: string | undefined, io: 
   io.out(describeConfig(loaded));
   io.out('Run "lbctl check" to also check this host, its secrets and the API server.\n');
   if (loaded.config.bgp === undefined) return EXIT_OK;
-  const [{ checkBgp }, { observeHost }] = await Promise.all([
+  const [{ checkBgp }, { observeHost }, { groupId, SERVICE_GROUP }] = await Promise.all([
     import('./check-bgp.ts'),
     import('./observe-host.ts'),
+    import('../../sys/files/group.ts'),
   ]);
   const section = checkBgp(loaded, await observeHost(loaded.config), undefined, groupId(SERVICE_GROUP));
   io.out(`\n${renderReport([section], io.colour ? colourPaint : plainPaint)}`);
