@@ -1,4 +1,4 @@
-type Poll = { readonly intervalS: number; readonly callback: () => void };
+type Poll = { readonly intervalS: number; readonly callback: () => unknown; isRunning?: boolean };
 
 const PERIOD_MS = 1_000;
 /** Periodic callbacks may run this much early if the process is awake anyway, which saves a wake-up. */
@@ -16,9 +16,10 @@ let polledAtMs = 0;
 
 /**
  * Calls `callback` about every `intervalS` seconds, until the returned function is called. On an idle host a wake-up costs more than
- * most callbacks, so all polls share one imprecise timer, which does not keep the process alive.
+ * most callbacks, so all polls share one imprecise timer, which does not keep the process alive. If `callback` returns a promise, calls
+ * are skipped until it settles, so that slow work cannot pile up.
  */
-export function pollEvery(intervalS: number, callback: () => void): () => void {
+export function pollEvery(intervalS: number, callback: () => unknown): () => void {
   const entry = { intervalS, callback };
   polls.add(entry);
   if (pollTimer === undefined) schedulePoll(PERIOD_SLACK_MS);
@@ -45,5 +46,11 @@ function schedulePoll(slackMs: number): void {
 function runDuePolls(slackMs: number): void {
   schedulePoll(slackMs);
   tickCount += 1;
-  for (const entry of [...polls]) if (polls.has(entry) && tickCount % entry.intervalS === 0) entry.callback();
+  for (const entry of [...polls]) {
+    if (!polls.has(entry) || entry.isRunning || tickCount % entry.intervalS !== 0) continue;
+    const result = entry.callback();
+    if (!(result instanceof Promise)) continue;
+    entry.isRunning = true;
+    void result.finally(() => (entry.isRunning = false));
+  }
 }

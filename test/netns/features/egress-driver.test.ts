@@ -3,8 +3,14 @@ import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { test } from 'node:test';
 import type { EgressRules } from '../../../src/daemon/features/egress/egress-table.ts';
-import { countEgressFlows, resetVipFlows } from '../../../src/daemon/features/egress/io/egress-conntrack.ts';
+import {
+  countEgressFlows,
+  MAX_FILTERED_DUMPS,
+  resetVipFlows,
+  resetWrongSourceFlows,
+} from '../../../src/daemon/features/egress/io/egress-conntrack.ts';
 import { EgressDriver } from '../../../src/daemon/features/egress/io/egress-driver.ts';
+import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
 import type { SocketStore } from '../../../src/iface/io/netfilter/table-socket.ts';
 import { MAX_FORWARDED_TTL } from '../../../src/iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
@@ -198,4 +204,43 @@ test('a pod with a detour skips that block, and other pods still use it', { skip
   assert.deepEqual([await blocksOf(first), await blocksOf(second)], [[high], [low]]);
   assert.equal(await driver.update({ ...RULES, detours: detours.slice(0, 1) }, pods, 30_000), undefined);
   assert.deepEqual([await blocksOf(first), await blocksOf(second)], [[high], [low, high]]);
+});
+
+test('connections of many IPs are counted and reset with one dump, and others are left alone', {
+  skip: SKIP,
+}, async (t) => {
+  ip('link add eth4 up type bridge');
+  const pods = [1, 2, 3].map((host) => ({
+    pod: `10.4.0.${host}` as Ip,
+    address: `10.4.0.20${host}` as Ip,
+    ifIndex: indexOf('eth4'),
+  }));
+  for (const { pod } of pods) ip(`address add ${pod}/24 dev eth4`);
+  const driver = new EgressDriver(NO_STORE);
+  t.after(() => driver.close());
+  assert.equal(await driver.update(RULES, pods, 600_000), undefined);
+  const blocks = new Set(RULES.ownBlocks);
+  const queries = t.mock.method(NetfilterSocket.prototype, 'query').mock;
+  for (const [ipCount, dumps] of [
+    [MAX_FILTERED_DUMPS, MAX_FILTERED_DUMPS],
+    [MAX_FILTERED_DUMPS + 1, 1],
+  ] as const) {
+    for (const { pod } of pods) {
+      await using socket = createSocket('udp4').bind(20_000, pod);
+      await new Promise((resolve) => socket.send('x', 9, '10.4.0.9', resolve));
+    }
+    const among = (used: string) =>
+      Array.from({ length: ipCount }, (_, index) => (index === 0 ? used : `fd04::${index}`) as Ip);
+    queries.resetCalls();
+    assert.equal((await countEgressFlows(among('10.4.0.201'), blocks))?.total, 1);
+    assert.equal(await resetVipFlows(among('10.4.0.201'), blocks), 1);
+    const moved = new Map(among('10.4.0.2').map((pod) => [pod, ADDRESS]));
+    assert.equal(await resetWrongSourceFlows(moved, () => false), 1);
+    assert.equal(queries.callCount(), 3 * dumps + 2);
+    const left = await countEgressFlows(
+      pods.map(({ address }) => address),
+      blocks,
+    );
+    assert.deepEqual([...(left?.addresses.keys() ?? [])], ['10.4.0.203']);
+  }
 });

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
+import { setImmediate as turn } from 'node:timers/promises';
 import { pollEvery, pollWhileAwake } from '../../../src/sys/poll-every.ts';
 
 /** Lets time pass in steps of a timer's resolution, so that callbacks see the time at which they are due. */
@@ -53,4 +54,17 @@ test('pollWhileAwake() does the polls that are due soon, and the next ones a who
   pass(2_000);
   pollWhileAwake();
   assert.equal(polls, 2);
+});
+
+test('pollEvery() skips a poll while its previous call is still running', async (t) => {
+  const pass = clockOf(t);
+  const work = Promise.withResolvers<void>();
+  const slow = t.mock.fn(() => work.promise);
+  t.after(pollEvery(1, slow));
+  pass(10_100);
+  assert.equal(slow.mock.callCount(), 1);
+  work.resolve();
+  await turn();
+  pass(1_010);
+  assert.equal(slow.mock.callCount(), 2);
 });

@@ -39,6 +39,8 @@ export function lostVips(
 
 /** After a VIP's owner fails, pods keep using the VIP for this long. That covers the failover and the new owner's connectivity test. */
 export const FAILOVER_GRACE_MS = 3_000;
+/** How many former egress IPs without a Service are tracked. Their connections were reset, so only late replies still arrive. */
+export const MAX_UNUSED_VIPS = 256;
 
 export class EgressAddresses {
   readonly #retentionMs: number;
@@ -79,13 +81,14 @@ export class EgressAddresses {
     const egressVips = new Set(planned.filter(({ services }) => services.some((key) => keys.has(key))));
     for (const address of egressVips)
       this.#trackedVips.set(address.ip, { address, until: after(now, this.#retentionMs) });
+    const inUse = new Map(planned.filter(({ ip }) => this.#trackedVips.has(ip)).map((vip) => [vip.ip, vip]));
     for (const [ip, { address, until }] of this.#trackedVips) {
-      if (until <= now) {
+      if (until <= now || (!inUse.has(ip) && this.size > inUse.size + MAX_UNUSED_VIPS)) {
         this.#trackedVips.delete(ip);
         this.#usableUntil.delete(ip);
       } else if (!egressVips.has(address)) {
         // The VIP is no longer an egress IP but may still have connections. Look up which Services, if any, have it now.
-        const other = planned.find((each) => each.ip === ip) ?? { ...address, services: [] };
+        const other = inUse.get(ip) ?? { ...address, services: [] };
         this.#trackedVips.set(ip, { address: other, until });
       }
     }

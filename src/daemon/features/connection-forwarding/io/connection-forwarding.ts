@@ -100,7 +100,7 @@ export class ConnectionForwarding implements Controller {
     if (elements.length === 0 && this.#options.forwardedSinceBoot()) this.#formerHosts.assumeUnknownHistory();
     this.#tables.open();
     this.#stopPolls = [
-      pollEvery(COUNTER_POLL_S, () => void this.#tables.enqueue(() => this.#readCounters())),
+      pollEvery(COUNTER_POLL_S, () => this.#tables.enqueue(() => this.#readCounters())),
       pollEvery(NEIGHBOUR_POLL_S, () => {
         if (this.#nextHops.recheckNeighbours()) this.schedule();
       }),

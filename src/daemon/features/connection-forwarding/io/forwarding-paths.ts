@@ -1,3 +1,4 @@
+import { MAX_CLAIMS } from '../../../../election/ownership/claims.ts';
 import { segmentKey } from '../../../../election/segment-key.ts';
 import type { Member } from '../../../../election/types.ts';
 import type { Nic } from '../../../../iface/host/nic.ts';
@@ -35,7 +36,7 @@ type NicSubnet = { readonly key: string; readonly nic: Nic; readonly vip: Ip };
 export class ForwardingPaths {
   readonly #options: ForwardingPathsOptions;
   readonly #firewallTests: ConnectivityTests;
-  /** The NIC and subnet of each VIP, or undefined if this host has none for it. Cached until the host's NICs change. */
+  /** The NIC and subnet of each VIP, or undefined if this host has none for it. Cached until the host's NICs change or it is full. */
   readonly #subnetByVip = new Map<Ip, NicSubnet | undefined>();
   /** The distinct subnets with layer 2 VIPs, keyed by subnet and NIC name. */
   readonly #subnets = new Map<string, NicSubnet>();
@@ -112,6 +113,7 @@ export class ForwardingPaths {
         : undefined;
     if (nicSubnet !== undefined && !this.#subnets.has(nicSubnet.key))
       this.#subnets.set(nicSubnet.key, nicSubnet);
+    if (this.#subnetByVip.size >= MAX_CLAIMS) this.#subnetByVip.clear();
     this.#subnetByVip.set(vip, nicSubnet && this.#subnets.get(nicSubnet.key));
   }
 

@@ -1,12 +1,13 @@
 import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
-import { deleteEntry, dumpEntriesBy } from '../../../../iface/netfilter/conntrack-codec.ts';
-import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+import { DUMP_ALL_ENTRIES, deleteEntry, dumpEntriesBy } from '../../../../iface/netfilter/conntrack-codec.ts';
 import { familyOf, type Ip } from '../../../../lib/ip.ts';
 import { PORTS_PER_BLOCK } from '../../../../lib/port-ranges.ts';
 import { decodeEgressFlow, type EgressFlow } from '../egress-flow.ts';
 
 /** Maximum number of conntrack entries deleted at once per pod or VIP. Further connections keep their old source IP. */
 const MAX_RESETS = 65_536;
+/** The kernel walks its whole conntrack table for each filtered dump, and rule updates wait meanwhile. More IPs share one full dump. */
+export const MAX_FILTERED_DUMPS = 32;
 
 /**
  * Deletes the pods' conntrack entries that have the wrong source IP, because they began before the SNAT rule existed. TCP is reset,
@@ -16,44 +17,35 @@ export async function resetWrongSourceFlows(
   pods: ReadonlyMap<Ip, Ip>,
   isExempt: (connection: EgressFlow) => boolean,
 ): Promise<number> {
-  return withSocket(async (send) => {
-    let count = 0;
-    for (const [pod, address] of pods)
-      count += await deleteMatching(
-        send,
-        dumpEntriesBy('original-source', pod),
-        (each) => each.pod === pod && each.address !== address && !isExempt(each),
-      );
-    return count;
-  });
+  return deleteMatching('pod', pods.keys(), (each) => each.address !== pods.get(each.pod) && !isExempt(each));
 }
 
 /** Deletes the conntrack entries with SNAT to one of these VIPs and a source port in `blocks`. Resolves with their number. */
 export async function resetVipFlows(addresses: Iterable<Ip>, blocks: ReadonlySet<number>): Promise<number> {
-  return withSocket(async (send) => {
-    let count = 0;
-    // Skip entries whose original source is the VIP. They had no SNAT, so they are connections of the host itself.
-    for (const address of addresses)
-      count += await deleteMatching(
-        send,
-        dumpEntriesBy('reply-destination', address),
-        (each) => each.address === address && each.pod !== address && blocks.has(blockOf(each)),
-      );
-    return count;
-  });
+  // Skip entries whose original source is the VIP. They had no SNAT, so they are connections of the host itself.
+  return deleteMatching(
+    'address',
+    addresses,
+    (each) => each.pod !== each.address && blocks.has(blockOf(each)),
+  );
 }
 
-async function deleteMatching(
-  send: SendRequest,
-  dump: NetfilterRequest,
+function deleteMatching(
+  field: FlowField,
+  ips: Iterable<Ip>,
   shouldDelete: (connection: EgressFlow) => boolean,
 ): Promise<number> {
-  const matches: EgressFlow[] = [];
-  await send(dump, (connection) => {
-    if (matches.length < MAX_RESETS && shouldDelete(connection)) matches.push(connection);
+  return withSocket(async (socket) => {
+    const matchesByIp = new Map<Ip, EgressFlow[]>();
+    await readFlows(socket, field, new Set(ips), (connection) => {
+      const ofIp = matchesByIp.get(connection[field]) ?? [];
+      matchesByIp.set(connection[field], ofIp);
+      if (ofIp.length < MAX_RESETS && shouldDelete(connection)) ofIp.push(connection);
+    });
+    const matches = [...matchesByIp.values()].flat();
+    for (const { pod, key } of matches) await socket.query(deleteEntry(familyOf(pod), key), () => {});
+    return matches.length;
   });
-  for (const { pod, key } of matches) await send(deleteEntry(familyOf(pod), key), () => {});
-  return matches.length;
 }
 
 function blockOf({ port }: EgressFlow): number {
@@ -86,22 +78,18 @@ export async function countEgressFlows(
   addresses: Iterable<Ip>,
   blocks: ReadonlySet<number>,
 ): Promise<PortUsage | undefined> {
-  return withSocket(async (send) => {
-    const all = new Map<Ip, CountsByServer>();
-    for (const address of addresses) {
-      const servers = new Map<string, Map<number, number>>();
-      all.set(address, servers);
-      const failure = await send(dumpEntriesBy('reply-destination', address), (connection) => {
-        const { address: sourceIp, protocol, server, serverPort } = connection;
-        const block = blockOf(connection);
-        if (sourceIp !== address || !blocks.has(block)) return;
-        const key = `${server} ${serverPort} ${protocol}`;
-        const counts = servers.get(key) ?? new Map<number, number>();
-        servers.set(key, counts.set(block, (counts.get(block) ?? 0) + 1));
-      });
-      if (failure !== undefined) return undefined;
-    }
-    return portUsageOf(all);
+  return withSocket(async (socket) => {
+    const all = new Map<Ip, Map<string, Map<number, number>>>();
+    const isComplete = await readFlows(socket, 'address', new Set(addresses), (connection) => {
+      const { address, protocol, server, serverPort } = connection;
+      const block = blockOf(connection);
+      if (!blocks.has(block)) return;
+      const key = `${server} ${serverPort} ${protocol}`;
+      const servers = all.get(address) ?? new Map<string, Map<number, number>>();
+      const counts = servers.get(key) ?? new Map<number, number>();
+      all.set(address, servers.set(key, counts.set(block, (counts.get(block) ?? 0) + 1)));
+    });
+    return isComplete ? portUsageOf(all) : undefined;
   });
 }
 
@@ -127,21 +115,28 @@ export function portUsageOf(servers: ReadonlyMap<Ip, CountsByServer>): PortUsage
   return { total, peak, blocks, addresses };
 }
 
-type SendRequest = (
-  request: NetfilterRequest,
-  onConnection: (connection: EgressFlow) => void,
-) => ReturnType<NetfilterSocket['query']>;
+type FlowField = 'pod' | 'address';
 
-async function withSocket<Result>(work: (send: SendRequest) => Promise<Result>): Promise<Result> {
-  const socket = NetfilterSocket.open();
-  try {
-    return await work((request, onConnection) =>
-      socket.query(request, (message) => {
-        const connection = decodeEgressFlow(message);
-        if (connection !== undefined) onConnection(connection);
-      }),
-    );
-  } finally {
-    await socket.close();
+/** Lists the connections that have one of `ips` in `field`. Resolves with false if a dump fails. */
+async function readFlows(
+  socket: NetfilterSocket,
+  field: FlowField,
+  ips: ReadonlySet<Ip>,
+  onConnection: (connection: EgressFlow) => void,
+): Promise<boolean> {
+  const filter = field === 'pod' ? 'original-source' : 'reply-destination';
+  let isComplete = true;
+  for (const ip of ips.size > MAX_FILTERED_DUMPS ? [undefined] : ips) {
+    const failure = await socket.query(ip ? dumpEntriesBy(filter, ip) : DUMP_ALL_ENTRIES, (message) => {
+      const flow = decodeEgressFlow(message);
+      if (flow !== undefined && (ip ? flow[field] === ip : ips.has(flow[field]))) onConnection(flow);
+    });
+    isComplete &&= failure === undefined;
   }
+  return isComplete;
+}
+
+async function withSocket<Result>(work: (socket: NetfilterSocket) => Promise<Result>): Promise<Result> {
+  const socket = NetfilterSocket.open();
+  return work(socket).finally(() => socket.close());
 }

@@ -280,10 +280,7 @@ export class Egress implements Controller {
     this.#addresses.allowUntil(this.#podVips.values(), this.#restartGraceEndsAt);
     this.#tables.open();
     this.schedule();
-    this.#stopCounting = pollEvery(
-      COUNT_EVERY_S,
-      () => void this.#tables.enqueue(() => this.#countPortUsage()),
-    );
+    this.#stopCounting = pollEvery(COUNT_EVERY_S, () => this.#tables.enqueue(() => this.#countPortUsage()));
   }
 
   reconfigure(config: Config): void {
@@ -590,7 +587,8 @@ export class Egress implements Controller {
     // Do not count while the kernel rejects updates. A port range could look idle and be released while the old rules still use it.
     if (own.length === 0 || this.#tables.error !== undefined) return;
     const countedAt = now();
-    const usage = await countEgressFlows(this.#addresses.ips, new Set(own));
+    // A VIP without a Service has no connections: they were reset.
+    const usage = await countEgressFlows(this.#addresses.servicesByVip.keys(), new Set(own));
     if (usage === undefined) return;
     this.#portUsage = { ...usage, countedAt };
     const warned = new Set(this.#portShortages.map(({ service }) => service));

@@ -227,10 +227,7 @@ export class Spreading implements Controller {
   start(): void {
     this.#tables.open();
     this.schedule();
-    this.#stopCounting = pollEvery(
-      COUNT_EVERY_S,
-      () => void this.#tables.enqueue(() => this.#readCounters()),
-    );
+    this.#stopCounting = pollEvery(COUNT_EVERY_S, () => this.#tables.enqueue(() => this.#readCounters()));
   }
 
   reconfigure(config: Config): void {

@@ -5,6 +5,7 @@ import {
   EgressAddresses,
   FAILOVER_GRACE_MS,
   lostVips,
+  MAX_UNUSED_VIPS,
 } from '../../../../../src/daemon/features/egress/egress-addresses.ts';
 import type { EgressService } from '../../../../../src/daemon/features/egress/egress-pods.ts';
 import { egressFacts, egressStateOf } from '../../../../../src/daemon/features/egress/facts.ts';
@@ -38,6 +39,18 @@ test('an egress IP is tracked as long as connections may continue, even when ano
   assert.deepEqual(known.get('10.0.0.200' as Ip)?.services, [], 'no Service has it');
   known.track([other], asking(), after(START, KEPT_MS));
   assert.equal(known.size, 0);
+});
+
+test('the egress IPs of deleted Services are limited, and evict none that a Service still has', () => {
+  const known = new EgressAddresses(KEPT_MS);
+  const vips = Array.from({ length: 2 * MAX_UNUSED_VIPS }, (_, index) => planned(`fd00::${index + 1}`, 'a'));
+  const kept = planned('fd00::1', 'b');
+  for (const vip of vips) known.track([kept, vip], asking(vip), START);
+  known.track([kept], asking(), START);
+  assert.deepEqual(
+    [...known.ips],
+    [kept, ...vips.slice(-MAX_UNUSED_VIPS)].map(({ ip }) => ip),
+  );
 });
 
 test("a Service's additional VIP is tracked as long as the Service has it", () => {

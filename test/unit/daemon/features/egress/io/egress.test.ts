@@ -73,6 +73,7 @@ class Host {
   taken: Promise<void> = Promise.resolve();
   /** Which connections went on when lbd last ended some. */
   isRight: ((connection: Record<'pod' | 'address' | 'server', Ip>) => boolean) | undefined;
+  onCount = async (_ips: readonly Ip[]): Promise<void> => {};
   now: Instant = bootTimeMs();
   readonly egress: Egress;
   #called = Promise.withResolvers<void>();
@@ -138,7 +139,8 @@ class Host {
         this.#note(`end connections as ${[...addresses].join()} from ${[...blocks].join()}`);
         return 0;
       },
-      countEgressFlows: async () => {
+      countEgressFlows: async (ips: Iterable<Ip>) => {
+        await this.onCount([...ips]);
         if (this.connections === undefined) return undefined;
         const counts = { total: this.connections, peak: this.connections };
         return {
@@ -618,4 +620,33 @@ test('when other hosts need blocks, some are closed to new connections, and the 
     host.calls.filter((call) => call.startsWith('release') && !given.includes(Number(call.split(' ')[1]))),
     [],
   );
+});
+
+test('slow counts of connections do not pile up, and skip the VIPs of deleted Services', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const host = new Host(t);
+  const counts: (readonly Ip[])[] = [];
+  const slowCount = Promise.withResolvers<void>();
+  host.onCount = (ips) => {
+    counts.push(ips);
+    return slowCount.promise;
+  };
+  const pass = async (seconds: number) => {
+    for (let second = 0; second < seconds; second++) {
+      t.mock.timers.tick(1_010);
+      await setImmediate();
+    }
+  };
+  host.claim(1_024);
+  await host.egress.start();
+  host.plan();
+  await host.called();
+  await pass(60);
+  slowCount.resolve();
+  await setImmediate();
+  assert.deepEqual(counts, [[ADDRESS]]);
+  host.services = [];
+  host.plan({ isComplete: true });
+  await pass(60);
+  assert.deepEqual(counts.at(-1), []);
 });

@@ -1,0 +1,36 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { SUBNET_HOPS } from '../../../../../../src/daemon/features/connection-forwarding/former-hosts.ts';
+import { ForwardingPaths } from '../../../../../../src/daemon/features/connection-forwarding/io/forwarding-paths.ts';
+import { MAX_CLAIMS } from '../../../../../../src/election/ownership/claims.ts';
+import type { HostView } from '../../../../../../src/iface/host/nic-selection.ts';
+import { ipFromNumber } from '../../../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
+import { instant } from '../../../../../../src/lib/time.ts';
+
+test('the NICs of as many VIPs are cached as the election can have, and no more', () => {
+  const host: HostView = {
+    nics: [],
+    selected: { v4: new Set(), v6: new Set() },
+    ownAddresses: new Map(),
+    gateways: new Set(),
+    macs: new Set(),
+    signature: '',
+  };
+  let lookups = 0;
+  const paths = new ForwardingPaths({
+    host: () => host,
+    hops: { ...SUBNET_HOPS, networkOf: () => void lookups++ },
+    testForwarding: async () => 'passed',
+    onChange: () => {},
+    logger: SILENT_LOGGER,
+    now: () => instant(0),
+  });
+  const isCached = (index: number): boolean => {
+    const before = lookups;
+    paths.nicOf(ipFromNumber('v4', BigInt(0x0a00_0000 + index)));
+    return lookups === before;
+  };
+  for (let index = 0; index < MAX_CLAIMS; index++) isCached(index);
+  assert.deepEqual([0, MAX_CLAIMS, 0].map(isCached), [true, false, false]);
+});
