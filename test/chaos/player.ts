@@ -16,6 +16,7 @@ import { viewOf } from './oracle/view.ts';
 import { type Step, stepOf } from './plan/steps.ts';
 
 const PATIENCE_S = 60;
+const PROGRESS_MS = 15_000;
 /** Longer than the first failback delays, for which a check does not wait. */
 const QUIET_MS = 6_000;
 /** BGP's default hold time. Routers drop the routes of a host whose restart takes longer. */
@@ -89,7 +90,15 @@ export class Player {
   async #check(step: Step): Verdict {
     const world = this.#world;
     const view = async () => viewOf(world.model, await observe(world));
-    const complaints = await settle(async () => judge(await view(), probesOf(world)), patienceMsOf(step));
+    let printAtMs = performance.now() + PROGRESS_MS;
+    const complaints = await settle(async () => {
+      const found = await judge(await view(), probesOf(world));
+      if (found[0] !== undefined && performance.now() > printAtMs) {
+        this.#print(`waiting: ${found[0].kind}: ${found[0].text}`);
+        printAtMs += PROGRESS_MS;
+      }
+      return found;
+    }, patienceMsOf(step));
     return complaints.length > 0 ? complaints : this.#continuity.judge(await view());
   }
 
