@@ -114,8 +114,12 @@ async function judgeService(model: Model, vip: Vip, service: string, probes: Pro
     );
   }
   if (!mustAnswer(model, vip, service)) return false;
-  const length = Math.ceil((isSpread ? SPREAD_CONNECTIONS : CONNECTIONS) / calls.length);
-  const all = calls.flatMap((call) => Array.from({ length }, () => call));
+  // Active-active sends all UDP flows of one client to the same host.
+  const spread = calls.filter(({ protocol }) => isSpread && protocol === 'TCP');
+  const all = calls.flatMap((call) => {
+    const share = spread.includes(call) ? SPREAD_CONNECTIONS / spread.length : CONNECTIONS / calls.length;
+    return Array.from({ length: Math.ceil(share) }, () => call);
+  });
   const replies = await Promise.all(all.map((call) => probes.client(call)));
   const failed = all.find((_, index) => replies[index]?.error !== undefined);
   if (failed !== undefined)
@@ -124,13 +128,14 @@ async function judgeService(model: Model, vip: Vip, service: string, probes: Pro
   if (replies.some(({ server = '' }) => !pods.includes(server)))
     return { kind: 'traffic', text: `${subject} reaches a wrong pod` };
   const entries = new Set(replies.map(entryOf));
-  const [least, most] = isSpread ? [vip.required, [...vip.allowed, ...holders]] : [[], holders];
+  const least = spread.length > 0 ? vip.required : [];
+  const most = isSpread ? vip.allowed : holders;
   const isRight =
     model.scope === 'clients' || (entries.isSupersetOf(new Set(least)) && entries.isSubsetOf(new Set(most)));
   return (
     !isRight && {
       kind: 'spread',
-      text: `${subject} is served by ${named([...entries])}, not ${named(isSpread ? least : most)}`,
+      text: `${subject} is served by ${named([...entries])}, not ${named(least.length > 0 ? least : most)}`,
     }
   );
 }

@@ -105,6 +105,7 @@ const CASES: readonly (readonly [
     { sourceOfHost: async () => '203.0.113.2' },
   ],
   ['active-active on one of two hosts', 'spread', 'config spread=true'],
+  ['active-active UDP on one of two hosts', '', 'service s1 spread=true protocols=UDP'],
   ['a pod without its egress IP', 'egress', 'service s1 egress=true'],
 ];
 
