@@ -17,7 +17,7 @@ import { type Step, stepOf } from './plan/steps.ts';
 
 const PATIENCE_S = 60;
 const PROGRESS_MS = 15_000;
-/** Longer than the first failback delays, for which a check does not wait. */
+/** lbd finishes a move up to 5 s after clients see it. */
 const QUIET_MS = 6_000;
 /** BGP's default hold time. Routers drop the routes of a host whose restart takes longer. */
 const MAX_RESTART_MS = 9_000;
@@ -106,9 +106,14 @@ export class Player {
   async #checkRestart(step: Step): Verdict {
     const complaints = await this.#check(step);
     if (complaints.length > 0) return complaints;
-    await sleep(QUIET_MS);
+    const isAtRest = !viewOf(this.#world.model, await observe(this.#world)).vips.some(
+      (vip) => vip.mayStillMove,
+    );
+    if (isAtRest) await sleep(QUIET_MS);
+    else this.#print('a VIP may still move, so the state before the restarts is not compared');
+    const before = isAtRest ? await this.#snapshot(kernelAndStatusOf) : new Map();
     const restarts = this.#world.running.map(({ name }) => stepOf('restart', name));
-    return this.#compareAfter(restarts, step, await this.#snapshot(kernelAndStatusOf), kernelAndStatusOf);
+    return this.#compareAfter(restarts, step, before, kernelAndStatusOf);
   }
 
   #checkBaseline(step: Step): Verdict {

@@ -1,6 +1,7 @@
 /** Reads from the lab what the oracle judges. */
 
 import { readdir } from 'node:fs/promises';
+import type { MembersDocument, StatusDocument } from '../../../src/daemon/types.ts';
 import { readPublished } from '../../support/cluster-status.ts';
 import { birdc } from '../../support/routing.ts';
 import { kernelLines, statusLines } from '../oracle/snapshot.ts';
@@ -12,12 +13,19 @@ import type { World } from './world.ts';
 export async function observe(world: World): Promise<Observation> {
   const services = await world.syncProxies();
   const [statuses, addresses, routes, published] = await Promise.all([
-    Promise.all(world.running.map((machine) => machine.status())),
+    Promise.all(world.running.map(statusWithFacts)),
     Promise.all(world.machines.filter(({ pods }) => pods !== undefined).map(vipsOn)),
     birdc(world.lab.host('router'), 'show', 'route', 'all').then(parseRoutes),
     readPublished(world.lab),
   ]);
   return { services, statuses, addresses: addresses.flat(), routes, published: published?.vips ?? [] };
+}
+
+async function statusWithFacts(machine: Machine): Promise<StatusDocument> {
+  const status = await machine.status();
+  if (status.election === undefined) return status;
+  const { election } = await machine.ask<MembersDocument>('GET', 'members');
+  return { ...status, election: { ...status.election, members: election.members } };
 }
 
 async function vipsOn({ name, host }: Machine): Promise<Observation['addresses']> {

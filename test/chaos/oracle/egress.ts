@@ -49,8 +49,7 @@ function expectedSources(view: View, service: string) {
     const vip = vipsOf(view, service).find(({ ip }) => familyOf(ip) === family);
     // lbd then expects another program to advertise the VIP, and the lab has none.
     if (vip?.pool === 'routed' && model.config.noBgp) return [];
-    const isPossible =
-      vip !== undefined && !model.config.noEgress && vip.pool !== 'dmz' && vip.holders.length > 0;
+    const isPossible = vip !== undefined && model.hasEgress && vip.pool !== 'dmz' && vip.holders.length > 0;
     return model.running.map(({ name: host }) => {
       const wanted =
         model.service(service).egress && model.pods(service).some((pod) => pod.host === host)

@@ -43,7 +43,7 @@ function hasCause(view: View, { name, node, isDrained }: Host, { code = '', text
     drained: isDrained,
     egress:
       model.service(service).egress &&
-      (config.noEgress ||
+      (!model.hasEgress ||
         vips.length === 0 ||
         vips.some(({ pool, holders }) => pool === 'dmz' || holders.length === 0)),
     'node-problem': node.noNetwork || node.excluded || node.notReady,

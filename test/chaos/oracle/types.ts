@@ -61,6 +61,8 @@ export type Vip = {
   readonly allowed: readonly string[];
   /** The hosts that must all serve it if it is routed or active-active. */
   readonly required: readonly string[];
+  /** A damping delay or a doubt may end at any time. */
+  readonly mayStillMove: boolean;
   /** The manual leaves open whether and where it is served. */
   readonly isUnspecified: boolean;
   readonly isSpread: boolean;

@@ -46,7 +46,7 @@ function expectationOf(model: Model, seen: Observation, vip: Subject): Vip {
   const withPods = selected.filter(({ name }) => hasEndpoints(model, vip, name));
   const eligible = withPods.filter(({ name }) => !(pool === 'dmz' && model.hasFault('eth1', name)));
   const isEgress =
-    !config.noEgress && services.some((name) => model.service(name).egress && model.pods(name).length > 0);
+    model.hasEgress && services.some((name) => model.service(name).egress && model.pods(name).length > 0);
   const hasBackends = services.some((name) => model.backends(name).length > 0);
   // Such a VIP may stay on a host that cannot serve all of its Services.
   const hasLastResort =
@@ -86,15 +86,17 @@ function ranked(
   seen: Observation,
   vip: Subject,
   eligible: readonly Host[],
-): Pick<Vip, 'allowed' | 'required'> {
+): Pick<Vip, 'allowed' | 'required' | 'mayStillMove'> {
   const names = (hosts: readonly Host[]) => hosts.map(({ name }) => name);
   if (eligible.some((host) => mayRankLower(model, seen, vip, host)))
-    return { allowed: names(eligible), required: [] };
+    return { allowed: names(eligible), required: [], mayStillMove: true };
   const bestTier = lowest(eligible, (host) => tierOf(model, vip, host));
   const preferred = lowest(bestTier, ({ node }) => (node.fast && hasSelector(model, vip, 'prefer') ? 0 : 1));
   // After a failure, the failback delay can be an hour.
-  const mayDelayFailback = model.count([...DISRUPTIONS, 'kill']) > 0;
-  return { allowed: names(mayDelayFailback ? bestTier : preferred), required: names(preferred) };
+  const awaitsFailback =
+    model.count([...DISRUPTIONS, 'kill']) > 0 && vip.holders.some((host) => !names(preferred).includes(host));
+  if (awaitsFailback) return { allowed: names(bestTier), required: [], mayStillMove: true };
+  return { allowed: names(preferred), required: names(preferred), mayStillMove: false };
 }
 
 function lowest(hosts: readonly Host[], rankOf: (host: Host) => number): readonly Host[] {

@@ -83,6 +83,11 @@ export class Model {
     return this.hosts.filter(({ state }) => state === 'running');
   }
 
+  /** Egress IPs need `[gossip]`, which a single host lacks. */
+  get hasEgress(): boolean {
+    return this.hosts.length > 1 && !this.config.noEgress;
+  }
+
   get isHealthy(): boolean {
     return this.faults.length === 0 && this.running.length === this.hosts.length;
   }

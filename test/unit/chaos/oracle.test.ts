@@ -81,6 +81,7 @@ const CASES: readonly (readonly [
   ['an owner without a local pod', 'placement', 'service s1 policy=Local'],
   ['an owner that is not selected', 'placement', 'config select=lan;node h1 edge='],
   ['a missing failback', 'placement', 'config prefer=lan;node h2 fast=true'],
+  ['a delayed failback', '', 'config prefer=lan spread=true;node h2 fast=true;power-off h2;heal'],
   ['a NotReady owner', '', 'node h1 notReady=true'],
   ['an excluded NotReady owner', 'placement', 'node h1 notReady=true;config excludeNotReady=true'],
   ['damping after one failure', 'placement', `node h1 excluded=true;${FLAP}`, H2_DAMPED],
