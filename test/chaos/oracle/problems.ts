@@ -37,6 +37,7 @@ function hasCause(view: View, { name, node, isDrained }: Host, { code = '', text
   const isUnusedLabel = (label: 'edge' | 'fast') =>
     text.includes(label) && !model.running.some((host) => host.node[label]);
   const causes: Readonly<Record<string, unknown>> = {
+    'address-not-here': model.hosts.length === 1 && isAboutUnservedVip,
     'address-unowned': isAboutUnservedVip,
     'address-was-silent': model.count(['silence'], name),
     'config-warning': true,
