@@ -22,7 +22,7 @@ import { Ledger, type ReadonlyLedger } from './ledger.ts';
 import { ignoredServiceOf, withoutForeignIps } from './left-alone.ts';
 import { compilePools, familyOfPool, type Pools } from './pools.ts';
 import { Quotas, type ServiceVips } from './quotas.ts';
-import { type Renumberings, withRenumbering } from './renumber.ts';
+import { leavingFormerPools, type Renumberings, withRenumbering } from './renumber.ts';
 import type {
   AddressAvailability,
   Allocation,
@@ -146,13 +146,16 @@ function* enterStatusVips(
   return { managed, unmanaged, ignored };
 }
 
-/** Applies two exceptions. A Service keeps a VIP that a reload moved to another pool. It replaces a VIP after `lbctl reassign`. */
+/** A Service keeps a VIP that a reload moved to another pool. It replaces a VIP after `lbctl reassign`, or to leave a removed range. */
 function withPoolChanges(requester: VipRequester, input: AllocationInput): VipRequester {
   const { service, settledResult, poolRequest } = requester;
   const keepsVips =
     settledResult === undefined && poolRequest !== undefined && input.wantsOtherPool?.(service) === false;
   const adjusted = keepsVips ? keepingCurrentPools(requester) : requester;
-  const renumbering = input.renumberings?.get(service.key);
+  const mayLeave = requester.isOutsidePools && input.wantsOtherPool?.(service) === true;
+  const renumbering =
+    input.renumberings?.get(service.key) ??
+    (mayLeave ? leavingFormerPools(requester, input.formerPoolOf) : undefined);
   return renumbering === undefined ? adjusted : withRenumbering(adjusted, renumbering);
 }
 

@@ -1,7 +1,7 @@
 import type { ServiceKey } from '../kube/types.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import { isInPool, type LocatedVip } from './pools.ts';
-import { demandOf, isMulti, type VipDemand } from './service-request.ts';
+import { demandOf, effectiveRequests, isMulti, type VipDemand } from './service-request.ts';
 import type { Renumbering, VipRequester } from './vip-requester.ts';
 
 /** The Services whose VIPs are being replaced, as at an operator's request (`lbctl reassign`). */
@@ -38,6 +38,20 @@ export function replaceableVips(
   });
   const old = chosen.map(({ ip }) => ip).filter((ip) => !kept.some((each) => each.ip === ip));
   return { old, kept };
+}
+
+/** For a Service whose pool annotation has changed: replaces its VIPs in ranges that were removed from pools that it does not name. */
+export function leavingFormerPools(
+  requester: VipRequester,
+  formerPoolOf?: (ip: Ip) => string | undefined,
+): Renumbering | undefined {
+  const { poolRequest } = effectiveRequests(requester.current, requester);
+  const old = replaceableVips(requester, { kind: 'poolless' }, false).old.filter((ip) => {
+    const pool = formerPoolOf?.(ip);
+    return pool !== undefined && poolRequest?.names.includes(pool) === false;
+  });
+  if (old.length === 0) return undefined;
+  return { old: new Set(old), keepsOld: false, isRequested: true, why: 'the Service requests another pool' };
 }
 
 function matchesFilter({ range }: LocatedVip, filter: VipFilter): boolean {

@@ -65,8 +65,8 @@ export function effectiveRequests(
 
 /**
  * Computes which VIPs a Service keeps and which it lacks. A Service loses a VIP only by requesting another address, pool or family
- * (safety rule 6). A configuration change never takes a VIP away. So a VIP outside all pools always stays, and `keepsAnyPool` keeps a
- * VIP whose range moved to another pool.
+ * (safety rule 6). A configuration change never takes a VIP away. So a VIP outside all pools stays until it is renumbered, and
+ * `keepsAnyPool` keeps a VIP whose range moved to another pool.
  */
 export function demandOf(
   requester: RequestingService,

@@ -74,6 +74,8 @@ export type Renumbering = {
   readonly keepsOld: boolean;
   /** The new VIP, if known, which must come first in the status. It may already be there, after the old ones. */
   readonly first?: Ip;
+  /** The Service asks for it with its pool annotation. */
+  readonly isRequested?: true;
   /** Why the VIPs are replaced, for messages. Default: an operator ran `lbctl reassign`. */
   readonly why?: string;
 };
@@ -290,7 +292,11 @@ export function withOnlyVips(requester: VipRequester, current: readonly LocatedV
 }
 
 /** Whether the Service has a VIP from a pool that it does not request. A VIP that it requests by address does not count. */
-function isInOtherPool(requests: ServiceRequests, current: readonly LocatedVip[]): boolean {
+function isInOtherPool(
+  requests: ServiceRequests & Pick<VipRequester, 'renumbering'>,
+  current: readonly LocatedVip[],
+): boolean {
+  if (requests.renumbering?.isRequested) return true;
   const { poolRequest, addressRequest } = effectiveRequests(current, requests);
   if (poolRequest === undefined) return false;
   const requestedVips = addressRequest.kind === 'exact' ? addressRequest.addresses : [];
@@ -355,7 +361,7 @@ function releaseAllocation(requester: Pick<VipRequester, 'service' | 'current'>)
 
 /** Builds the allocation for a Service whose status needs no change. */
 export function settledAllocation(
-  requester: Pick<VipRequester, 'service' | 'hostnames' | 'sharingKey' | 'sharedWithoutKey'> &
+  requester: Pick<VipRequester, 'service' | 'hostnames' | 'sharingKey' | 'sharedWithoutKey' | 'renumbering'> &
     ServiceRequests,
   current: readonly LocatedVip[],
   unmet: Refusal | undefined,

@@ -13,6 +13,8 @@ const KNOWN_FAULTS: readonly KnownFault[] = [
     ['traffic', 'filter'].includes(kind) &&
     (model.hasFault('no-forward') ||
       (!model.isHealthy && model.count(['restart', 'kill', 'stop'], released) > 0)),
+  // It ignores a new pool annotation if the VIP is outside all pools.
+  ({ kind, text }) => kind === 'allocation' && text.includes('removed from the pool'),
   // Its test of active-active uses ports of an egress block.
   ({ kind }, model) =>
     ['spread', 'problem spread-blocked'].includes(kind) &&

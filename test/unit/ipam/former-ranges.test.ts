@@ -6,6 +6,7 @@ import { servingPools } from '../../../src/config/serving-pools.ts';
 import type { PoolConfig, PoolRules } from '../../../src/config/types.ts';
 import { SourceRecords } from '../../../src/daemon/controllers/allocation/source-records.ts';
 import { isSpreadAddress } from '../../../src/daemon/features/spread/spread-ports.ts';
+import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
 import {
   type FormerRangeInputs,
   FormerRanges,
@@ -167,6 +168,38 @@ test('a VIP in a removed range counts for the quota, and no Service gets a free 
     api: 'refused quota-reached',
     named: 'refused address-not-in-pool',
   });
+});
+
+/** Allocates for a Service that got `VIP` from the pool `dmz` without an annotation. Each call knows the earlier ones. */
+function editsOfWeb() {
+  const former = new FormerAddresses();
+  const edit = (annotations: Record<string, string>, pools = [...MOVED, pool('lan', ['10.0.0.1/32'])]) => {
+    const edited = service('web', { uid: 'web', status: [VIP], annotations });
+    const result = run(pools, [edited], {
+      formerPoolOf: () => 'dmz',
+      wantsOtherPool: (each) => former.wantsOtherPool(each),
+    });
+    former.learn(result.allocations, new Map([[edited.key, edited]]));
+    return summary(result)['web'] ?? '';
+  };
+  edit({}, BEFORE);
+  return edit;
+}
+
+test('a Service leaves a removed range when it requests another pool, as soon as that is possible', () => {
+  const request = { 'lbd.io/pool': 'lan' };
+  assert.equal(editsOfWeb()(request), 'assign 10.0.0.1');
+  const edit = editsOfWeb();
+  assert.ok(edit(request, [...MOVED, pool('lan', ['2001:db8::/120'])]).startsWith(`settled ${VIP}`));
+  assert.equal(edit(request), 'assign 10.0.0.1');
+});
+
+test('a Service stays in a removed range if it requests that pool or VIP, or has not changed its request', () => {
+  assert.equal(editsOfWeb()({ 'lbd.io/pool': 'lan,dmz' }), `settled ${VIP}`);
+  assert.equal(editsOfWeb()({ 'lbd.io/pool': 'lan', 'lbd.io/addresses': VIP }), `settled ${VIP}`);
+  const edit = editsOfWeb();
+  edit({ 'lbd.io/pool': 'lan' }, [pool('lan', [OLD])]);
+  assert.equal(edit({ 'lbd.io/pool': 'lan' }), `settled ${VIP}`);
 });
 
 test('a new Service shares a VIP in a removed range, if its pool allows that', () => {
