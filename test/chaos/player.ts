@@ -19,6 +19,8 @@ const PATIENCE_S = 60;
 const PROGRESS_MS = 15_000;
 /** lbd finishes a move up to 5 s after clients see it. */
 const QUIET_MS = 6_000;
+/** How long `exclude_not_ready` takes to apply. */
+const NOT_READY_MS = 30_000;
 /** BGP's default hold time. Routers drop the routes of a host whose restart takes longer. */
 const MAX_RESTART_MS = 9_000;
 
@@ -104,6 +106,8 @@ export class Player {
 
   /** If a restart changes anything, either the old process had stale state or the new one has lost some. */
   async #checkRestart(step: Step): Verdict {
+    const { config, hosts } = this.#world.model;
+    if (config.excludeNotReady && hosts.some(({ node }) => node.notReady)) await sleep(NOT_READY_MS);
     const complaints = await this.#check(step);
     if (complaints.length > 0) return complaints;
     const isAtRest = !viewOf(this.#world.model, await observe(this.#world)).vips.some(
