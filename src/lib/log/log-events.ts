@@ -253,6 +253,8 @@ export const LOG_EVENTS = {
     text: 'too many VIP events; suppressed log lines: {counts}',
     remedy: 'check for a flapping NIC',
   },
+  // Only earlier versions log this. `lbctl events` can still meet it in the journal.
+  'address.moved': { level: 'info', text: 'migrated {addresses:VIP} from lbd 0.1.0 to the anchor address' },
   'address.program-failed': {
     level: 'error',
     text: 'cannot program layer 2 VIPs: {error}',

@@ -20,6 +20,16 @@ export const TRADE_OFFS: readonly TradeOff[] = [
       isSilent(tested) && traffic === 'udp' && harm === 'reset' && pod === 'h1',
   },
   {
+    name: "UDP flows to a failing node's own pod move with the VIP",
+    manual: 'docs/high-availability.md#trade-offs',
+    covers: ({ harm, role, traffic, pod }, { fault }) =>
+      fault === 'pod-routes-lost' &&
+      role === 'owner' &&
+      traffic === 'udp' &&
+      harm === 'reset' &&
+      pod === 'h1',
+  },
+  {
     // Without forwarding, the pod resets these connections if they send anything between the hand-over and the shutdown.
     name: 'Cilium sends a forwarded connection to a dead pod',
     manual: 'docs/high-availability.md#trade-offs',
@@ -36,7 +46,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
     manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, role }, tested) =>
       tested.topology === 'routed' &&
-      (isSilent(tested) || ['lbd-stops', 'node-deleted'].includes(tested.fault)) &&
+      (isSilent(tested) || ['lbd-stops', 'node-deleted', 'pod-routes-lost'].includes(tested.fault)) &&
       role === 'owner' &&
       harm === 'reset',
   },
