@@ -310,7 +310,8 @@ for (const [name, row] of Object.entries(TABLE))
     const problems = told.status.problems.map(({ severity, text }) => `${severity.toUpperCase()} ${text}`);
     const ofHosts = problems.filter((text) => !text.includes(NEAR) && !text.includes(FAR));
     assert.deepEqual(ofHosts, row.also ?? []);
-    assert.deepEqual(doctorsLines(told).toSorted(), problems.toSorted());
+    const withCodes = told.status.problems.map(({ code }, index) => `${problems[index]} [${code}]`);
+    assert.deepEqual(doctorsLines(told).toSorted(), withCodes.toSorted());
     const other = await tell(t, row.situation, 'h2');
     assert.deepEqual(other.status.services, told.status.services, 'also when another host is the allocator');
     // Without gossip, the other allocator is a problem of its own.
