@@ -1,4 +1,4 @@
-import { type Family, familyOf, formatPrefix, type Ip, type Prefix } from '../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, formatPrefix, type Ip, type Prefix } from '../lib/ip.ts';
 import type { NextHops, Route, RouteAttributes, Session } from './types.ts';
 import {
   type Announcement,
@@ -183,7 +183,7 @@ export class AdjRibOut {
 
   /** Yields the UPDATEs that withdraw routes that are no longer desired. Returns whether there were any. */
   *#withdraw(desiredCounts: Readonly<Record<Family, number>>): Generator<Uint8Array, boolean> {
-    const staleFamilies = FAMILIES.filter((family) => this.#counts[family] > desiredCounts[family]);
+    const staleFamilies = BOTH_FAMILIES.filter((family) => this.#counts[family] > desiredCounts[family]);
     for (const family of staleFamilies) {
       const nlri = new NlriBuffer(family, MAX_WITHDRAWAL_BYTES);
       const withdrawn: string[] = [];
@@ -258,8 +258,6 @@ type DesiredRoutes = {
 
 /** The family, next hop and attributes that all routes in one UPDATE share. `fingerprint` serialises them for comparison. */
 type RouteGroup = Announcement & { readonly fingerprint: string };
-
-const FAMILIES = ['v4', 'v6'] as const;
 
 /** Parses a map key such as `192.0.2.0/24` back into a prefix, without validation. */
 function prefixOfKey(key: string): Prefix {

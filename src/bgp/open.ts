@@ -1,7 +1,7 @@
 /** The codec for the BGP OPEN message (RFC 4271 4.2, 6.2) and its capabilities (RFC 5492). */
 
 import { ByteReader, ByteWriter } from '../lib/bytes.ts';
-import { type Family, type Ip, ipFromNumber, ipToBytes } from '../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, type Ip, ipFromNumber, ipToBytes } from '../lib/ip.ts';
 import { fail, ok, type Result } from '../lib/result.ts';
 import {
   AFI_IPV4,
@@ -235,7 +235,7 @@ function interpretCapabilities(capabilities: readonly Capability[]): PeerCapabil
   // RFC 4760 8: a peer without the multiprotocol capability supports IPv4 unicast.
   if (!isMultiprotocol) families.add('v4');
   return {
-    families: (['v4', 'v6'] as const).filter((family) => families.has(family)),
+    families: BOTH_FAMILIES.filter((family) => families.has(family)),
     isFourByteAsn: asn !== undefined,
     asn,
     hasExtendedNextHop,

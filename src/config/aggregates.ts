@@ -1,4 +1,5 @@
 import {
+  BOTH_FAMILIES,
   compareIps,
   FAMILY_BITS,
   type Family,
@@ -35,7 +36,7 @@ function unusedAggregateWarnings(pools: readonly unknown[]): readonly PoolProble
   return pools.flatMap((pool, index) => {
     const ranges = rangesOf(pool);
     if (ranges.length === 0) return [];
-    return (['v4', 'v6'] as const).flatMap((family): readonly PoolProblem[] => {
+    return BOTH_FAMILIES.flatMap((family): readonly PoolProblem[] => {
       if (aggregateLengthOf(pool, family) === undefined) return [];
       if (ranges.some(({ first }) => familyOf(first) === family)) return [];
       const message = `has no effect in a pool without ${family === 'v4' ? 'IPv4' : 'IPv6'} addresses`;

@@ -4,7 +4,7 @@
  * gateway, for the connections whose latest request came from a router's MAC. Requests that come directly get direct replies.
  */
 
-import { familyOf, type Ip, prefixContains } from '../lib/ip.ts';
+import { BOTH_FAMILIES, familyOf, type Ip, prefixContains } from '../lib/ip.ts';
 import { toMatchable } from './host/nic.ts';
 import { nicMatcher } from './host/nic-rules.ts';
 import type { HostView } from './host/nic-selection.ts';
@@ -30,7 +30,7 @@ export function hairpinPaths(
     const { gateways, peers } = matchers.find(({ matches }) => matches(toMatchable(nic)))?.each ?? {};
     if (gateways === undefined || peers === undefined || !nic.up) return [];
     const { name, ifIndex } = nic;
-    const paths = (['v4', 'v6'] as const).flatMap((family) => {
+    const paths = BOTH_FAMILIES.flatMap((family) => {
       const subnets = nic.subnets.filter(({ network }) => familyOf(network) === family);
       const gateway = gateways.find((ip) => familyOf(ip) === family) ?? defaultGateway(nic, family, routes);
       return subnets.length === 0 ? [] : [{ family, subnets, gateway, ownIps: ownIpsVia(nic, family, host) }];

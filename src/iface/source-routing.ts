@@ -12,6 +12,7 @@
  */
 
 import {
+  BOTH_FAMILIES,
   type Family,
   familyOf,
   formatPrefix,
@@ -151,7 +152,7 @@ export function sourceRouting(
   });
   const ofNics = host.nics.flatMap((nic) => {
     if (settingsOf(nic) === undefined || !nic.up) return [];
-    return (['v4', 'v6'] as const).flatMap((family) => {
+    return BOTH_FAMILIES.flatMap((family) => {
       const subnets = nic.subnets.filter(({ network }) => familyOf(network) === family);
       if (subnets.length === 0) return [];
       const path = pathVia(nic, family, gatewayOf(nic, family));

@@ -2,6 +2,7 @@ import type { PoolConfig, PoolRules } from '../config/types.ts';
 import { assert } from '../lib/assert.ts';
 import { withPrefix } from '../lib/host-part.ts';
 import {
+  BOTH_FAMILIES,
   compareIps,
   type Family,
   familyOf,
@@ -118,7 +119,7 @@ export function compilePools(config: readonly PoolConfig[]): Pools {
     pool.withheld[range.family] += range.isExcluded ? size : countBuggyIps(range);
   }
   for (const pool of list)
-    for (const family of ['v4', 'v6'] as const) {
+    for (const family of BOTH_FAMILIES) {
       const entries = Map.groupBy(pool.ranges[family], ({ entry }) => entry);
       const inOrder = [...entries].sort(([left], [right]) => left - right);
       pool.entries[family].push(...inOrder.map(([, ranges]) => ranges));

@@ -8,6 +8,8 @@ export type Ip = string & { readonly __brand: 'Ip' };
 
 export type Family = 'v4' | 'v6';
 
+export const BOTH_FAMILIES: readonly Family[] = ['v4', 'v6'];
+
 /** A subnet: `network` has no host bits set. */
 export type Prefix = { readonly network: Ip; readonly length: number };
 

@@ -1,4 +1,4 @@
-import { FAMILY_BITS, familyOf, formatPrefix, type Ip, prefixContains } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, FAMILY_BITS, familyOf, formatPrefix, type Ip, prefixContains } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
@@ -166,7 +166,7 @@ export class Advertiser {
       );
     });
     const overLimit = new Set<string>();
-    for (const family of ['v4', 'v6'] as const) {
+    for (const family of BOTH_FAMILIES) {
       const routes = advertised.filter(([, { prefix }]) => familyOf(prefix.network) === family);
       if (routes.length <= maxPrefixes) continue;
       const sorted = routes.toSorted(([, left], [, right]) => left.createdAt - right.createdAt);

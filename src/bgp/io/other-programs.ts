@@ -1,6 +1,6 @@
 /** Finds other programs on this host, such as BIRD or FRR, whose BGP session or BFD port conflicts with lbd's. */
 
-import { familyOf, type Ip } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, familyOf, type Ip } from '../../lib/ip.ts';
 import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
 import { isOwnSocket, isStillEstablished, socketsOf } from '../../sys/sockets/socket-queries.ts';
 import type { SocketRow } from '../../sys/sockets/socket-table.ts';
@@ -30,7 +30,7 @@ export class OtherSpeakers {
   conflictsFor(failures: ReadonlyMap<SessionEnd, SessionEndpoints>): ReadonlyMap<SessionEnd, string> {
     const isNew = ([failure]: readonly [SessionEnd, SessionEndpoints]) => !this.#adviceCache.has(failure);
     const unchecked = [...failures].filter(isNew);
-    const sockets = (['v4', 'v6'] as const).flatMap((family) => {
+    const sockets = BOTH_FAMILIES.flatMap((family) => {
       const remote = unchecked.map(([, { router }]) => router).filter((ip) => familyOf(ip) === family);
       return remote.length === 0 ? [] : socketsOf({ protocol: 'tcp', remote, family });
     });
@@ -78,9 +78,7 @@ function isSession(
 
 /** Describes which user holds a UDP port that lbd cannot bind. */
 export function udpPortHolder(port: number): string {
-  const [socketRow] = (['v4', 'v6'] as const).flatMap((family) =>
-    socketsOf({ protocol: 'udp', family, port }),
-  );
+  const [socketRow] = BOTH_FAMILIES.flatMap((family) => socketsOf({ protocol: 'udp', family, port }));
   return `${socketRow === undefined ? 'another program' : userOf(socketRow)} is using UDP port ${port}`;
 }
 

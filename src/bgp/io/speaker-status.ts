@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { BgpPeerConfig } from '../../config/types.ts';
-import { FAMILY_NAMES, type Family, familyOf, formatPrefix, type Ip } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, FAMILY_NAMES, type Family, familyOf, formatPrefix, type Ip } from '../../lib/ip.ts';
 import { type Instant, instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import type { SessionEnd, SessionState } from '../fsm.ts';
@@ -282,7 +282,7 @@ export class SpeakerStatus {
       missingRouteReasons.push(
         `it accepts at most ${target.config.maxPrefixes} routes per address family (max_prefixes): ${overLimitRoutes.size} of the newest Services ${overLimitRoutes.size === 1 ? 'is' : 'are'} not advertised`,
       );
-    for (const family of ['v4', 'v6'] as const) {
+    for (const family of BOTH_FAMILIES) {
       if (this.#routerHasFamily(state.peer, family)) continue;
       const shouldAdvertise = ([key, route]: readonly [string, AdvertisableRoute]) =>
         familyOf(route.prefix.network) === family &&

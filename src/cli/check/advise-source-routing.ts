@@ -9,6 +9,7 @@ import type { PolicyRule } from '../../iface/io/policy-routes.ts';
 import { activeDefaultRoutes, defaultGateway } from '../../iface/source-routing.ts';
 import type { KernelRoute } from '../../iface/types.ts';
 import {
+  BOTH_FAMILIES,
   familyOf,
   formatPrefix,
   type Ip,
@@ -79,7 +80,7 @@ function leavesElsewhere({ nic, subnet, vip }: Placement, { host, routes, policy
 
 /** `gateways` is needed for each family in which the NIC has a subnet but no default route. Routers usually have the subnet's first address. */
 function linesFor(nic: Nic, subnets: readonly Prefix[], routes: readonly KernelRoute[]): readonly string[] {
-  const guesses = (['v4', 'v6'] as const).flatMap((family) => {
+  const guesses = BOTH_FAMILIES.flatMap((family) => {
     const subnet = [...subnets, ...nic.subnets].find(({ network }) => familyOf(network) === family);
     if (subnet === undefined || defaultGateway(nic, family, routes) !== undefined) return [];
     return [`"${ipFromNumber(family, ipToNumber(subnet.network) + 1n)}"`];

@@ -6,7 +6,7 @@ import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
 import { vipNetworkOf } from '../../iface/host/vip-networks.ts';
 import { Credentials } from '../../kube/io/credentials/credentials.ts';
 import { readRenewedToken } from '../../kube/io/credentials/token-renewal.ts';
-import { familyOf, type Ip } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, familyOf, type Ip } from '../../lib/ip.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
@@ -94,7 +94,7 @@ async function runHealthCheck(
 
 /** True if this host's TCP server on `port` accepts connections to `ip`. Assumes true if no server listens on that port. */
 function isListeningOn(ip: Ip, port: number): boolean {
-  const listenIps = (['v4', 'v6'] as const).flatMap((family) =>
+  const listenIps = BOTH_FAMILIES.flatMap((family) =>
     socketsOf({ protocol: 'tcp', family, port }).map(({ local }) => local.ip),
   );
   const wildcards = familyOf(ip) === 'v4' ? ['0.0.0.0', '::'] : ['::'];

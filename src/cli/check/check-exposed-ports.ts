@@ -1,7 +1,7 @@
 /** Finds host ports that are also reachable on Service VIPs, because their programs listen on the wildcard address. */
 
 import type { Config } from '../../config/types.ts';
-import { familyOf } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, familyOf } from '../../lib/ip.ts';
 import { socketsOf } from '../../sys/sockets/socket-queries.ts';
 import { note, type Section, warning } from './check-report.ts';
 
@@ -36,7 +36,7 @@ export function checkExposedPorts(
 /** Lists the ports that listen on the wildcard address, as in `22/tcp`. A socket on `::` counts for both IP families. */
 function openPorts(sockets: typeof socketsOf, hasV4: boolean): readonly string[] {
   return (['tcp', 'udp'] as const).flatMap((protocol) => {
-    const allSockets = (hasV4 ? (['v4', 'v6'] as const) : (['v6'] as const)).flatMap((family) =>
+    const allSockets = (hasV4 ? BOTH_FAMILIES : (['v6'] as const)).flatMap((family) =>
       sockets({ protocol, family, port: 'any' }),
     );
     // Keep only wildcard listeners. A UDP socket with a remote port is a client, not a listener.

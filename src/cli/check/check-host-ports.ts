@@ -13,6 +13,7 @@ import { checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { isIgnoredByKubeProxy } from '../../kube/proxy-labels.ts';
 import type { Service } from '../../kube/types.ts';
 import {
+  BOTH_FAMILIES,
   type Family,
   familyOf,
   formatEndpoint,
@@ -112,7 +113,7 @@ function competingPortmaps(
   if (mode === 'nftables' && tableListing?.ok === false)
     return fail(`only root can read the rules (${tableListing.error})`);
   const portmaps: Portmap[] = [];
-  for (const family of ['v4', 'v6'] as const) {
+  for (const family of BOTH_FAMILIES) {
     const { iptables, nft } = NAMES_BY_FAMILY[family];
     const ruleDumps = {
       // Omit "-t nat", which would make iptables-legacy create the table.

@@ -18,6 +18,7 @@ import { describeRestriction } from '../../ipam/pool-access.ts';
 import { compilePools } from '../../ipam/pools.ts';
 import type { PoolUsage } from '../../ipam/types.ts';
 import {
+  BOTH_FAMILIES,
   FAMILY_NAMES,
   type Family,
   familyOf,
@@ -30,7 +31,6 @@ import {
 import { formatCount } from '../render/text.ts';
 import { error, note, type Remark, type Section, warning } from './check-report.ts';
 
-const FAMILIES: readonly Family[] = ['v4', 'v6'];
 /** The most unusable addresses that `lbd check` lists per pool. It only counts the rest. */
 const MAX_BLOCKED_SHOWN = 5;
 /** The most infrastructure IPs, such as the API server's, listed per pool. The limit is high because the operator must fix each one. */
@@ -105,7 +105,7 @@ function describeSelectedNics(
     return [error('No NIC can carry layer 2 VIPs: this host has no Ethernet NIC with ARP.')];
   const hasNicRules = config.local.interfaces.length > 0;
   return host.nics.flatMap((nic) => {
-    const families = FAMILIES.filter((family) => host.selected[family].has(nic.ifIndex));
+    const families = BOTH_FAMILIES.filter((family) => host.selected[family].has(nic.ifIndex));
     const subnets = nic.subnets.filter((subnet) => families.includes(familyOf(subnet.network)));
     const [family] = families;
     if (family === undefined || (subnets.length === 0 && vipNetworksOn(nic, host).length > 0)) return [];

@@ -1,6 +1,7 @@
 /** Converts the address ranges of imported pools to a form that lbd accepts. */
 
 import {
+  BOTH_FAMILIES,
   FAMILY_BITS,
   type Family,
   familyOf,
@@ -97,7 +98,7 @@ export const AGGREGATE_LENGTH_LIMITS: Readonly<Record<Family, readonly [number, 
 /** Builds a pool's `aggregate` table from the prefix lengths that are valid and apply to the pool's IP families. */
 export function aggregateOf(addresses: readonly string[], lengths: Aggregate): Aggregate | undefined {
   const families = familiesOf(addresses);
-  const [v4, v6] = (['v4', 'v6'] as const).map((family) => {
+  const [v4, v6] = BOTH_FAMILIES.map((family) => {
     const [min, max] = AGGREGATE_LENGTH_LIMITS[family];
     const length = lengths[family];
     return families.includes(family) && length !== undefined && length >= min && length <= max

@@ -3,7 +3,7 @@
  * label, and those select Services. Before Cilium 1.16, one CiliumBGPPeeringPolicy held everything.
  */
 
-import { type Family, parseRange, rangeSize } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, parseRange, rangeSize } from '../../lib/ip.ts';
 import { aggregateOf } from './addresses.ts';
 import {
   communitiesOf,
@@ -18,7 +18,7 @@ import {
 import { exclusiveNodes, labelsOnly, simplifyFor } from './cilium-selectors.ts';
 import { interfaceName } from './interfaces.ts';
 import { secretPassword } from './passwords.ts';
-import { type Advertisement, BOTH_FAMILIES, type ImportedPeer, type Routing, routingOf } from './routing.ts';
+import { type Advertisement, type ImportedPeer, type Routing, routingOf } from './routing.ts';
 import { selectorIn } from './selector-fields.ts';
 import { covers, EVERYTHING, matches, NOTHING, type Selection } from './selectors.ts';
 import type { SourcePool } from './serving.ts';

@@ -1,4 +1,4 @@
-import type { Family } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family } from '../../lib/ip.ts';
 import { familiesOf, validRangesOf } from './addresses.ts';
 import {
   bfdInterval,
@@ -27,7 +27,7 @@ import {
 import { inlinePassword, secretPassword } from './passwords.ts';
 import type { Project } from './project.ts';
 import { parseDocuments } from './read.ts';
-import { type Advertisement, BOTH_FAMILIES, type ImportedPeer, routingOf } from './routing.ts';
+import { type Advertisement, type ImportedPeer, routingOf } from './routing.ts';
 import { selectorIn, selectorsIn } from './selector-fields.ts';
 import { EVERYTHING, intersection, matches, NOTHING, type Selection, selectionText } from './selectors.ts';
 import { type Announcement, completePool, type SourcePool } from './serving.ts';

@@ -40,8 +40,6 @@ export type Routing = {
   readonly aggregateByPool: ReadonlyMap<string, Aggregate | undefined>;
 };
 
-export const BOTH_FAMILIES: readonly Family[] = ['v4', 'v6'];
-
 /** Builds `[bgp]` and the pools' aggregates. Call it after reading all input fields, since any unread field is treated as unknown. */
 export function routingOf(
   importedPeers: readonly ImportedPeer[],

@@ -3,7 +3,7 @@
 import type { Nic } from '../../iface/host/nic.ts';
 import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
 import {
-  type Family,
+  BOTH_FAMILIES,
   familyOf,
   type Ip,
   type IpRange,
@@ -22,7 +22,7 @@ const MAX_V6_HOST_NUMBER = 0x1ffn;
 
 /** Returns the default NIC and subnet for layer 2 VIPs; undefined if no selected NIC is up. */
 export function primarySubnet(host: HostView): { readonly nic: Nic; readonly subnet: Prefix } | undefined {
-  for (const family of ['v4', 'v6'] satisfies readonly Family[]) {
+  for (const family of BOTH_FAMILIES) {
     for (const nic of host.nics) {
       if (!nic.up || !host.selected[family].has(nic.ifIndex)) continue;
       const subnet = nic.subnets.find(({ network }) => familyOf(network) === family);

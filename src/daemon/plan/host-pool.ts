@@ -1,7 +1,7 @@
 import type { BgpHostView } from '../../bgp/peers.ts';
 import type { PoolConfig } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
-import { familyOf, type Ip } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, familyOf, type Ip } from '../../lib/ip.ts';
 
 /** Returns the pool with `addresses = ["host"]`, which gives Services the host's own IPs as VIPs, if there is one. */
 
@@ -17,7 +17,7 @@ export function hostPoolAddresses(
   inUse: ReadonlySet<Ip> = new Set(),
 ): readonly Ip[] {
   const selected = view.pools?.find(({ name }) => name === pool.name)?.selected ?? view.selected;
-  return (['v4', 'v6'] as const).flatMap((family) => {
+  return BOTH_FAMILIES.flatMap((family) => {
     const nics = view.nics.flatMap((nic) => (selected[family].has(nic.ifIndex) ? [nic.name] : []));
     const hostIps = addresses.filter(({ ip, nic }) => familyOf(ip) === family && nics.includes(nic));
     return (hostIps.find(({ ip }) => inUse.has(ip)) ?? hostIps[0])?.ip ?? [];

@@ -5,6 +5,7 @@ import type { FrameCounters } from '../../iface/io/frame-sockets.ts';
 import type { RtnetlinkCounters } from '../../iface/io/netlink/rtnetlink.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import type { Allocation, PoolUsage } from '../../ipam/types.ts';
+import { BOTH_FAMILIES } from '../../lib/ip.ts';
 import type { GossipStatistics } from '../state/gossip-statistics.ts';
 import type { RuntimeFigures } from '../state/runtime-monitor.ts';
 import type {
@@ -134,10 +135,7 @@ function processMetrics(sources: MetricSources): readonly Metric[] {
       'lbd_forwarding_failing',
       'Whether this host keeps failing the forwarding test, by IP family.',
       'family',
-      (['v4', 'v6'] as const).map((family) => [
-        `ip${family}`,
-        Number(sources.forwarding?.[family] === 'failing'),
-      ]),
+      BOTH_FAMILIES.map((family) => [`ip${family}`, Number(sources.forwarding?.[family] === 'failing')]),
     ),
     gaugeBy(
       'lbd_problems',

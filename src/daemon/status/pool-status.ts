@@ -14,7 +14,7 @@ import {
 } from '../../ipam/pools.ts';
 import type { Allocation, PoolUsage } from '../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
-import { type Family, formatPrefix, type Ip } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, formatPrefix, type Ip } from '../../lib/ip.ts';
 import { listNames } from '../../lib/text/list-names.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
 import { problem, problemList } from '../messages/problems/problem.ts';
@@ -184,7 +184,7 @@ function countAllPools(unavailable: readonly UnavailableAddress[], sources: Pool
   const byPool = Map.groupBy(unavailable, ({ position }) => position.range.pool);
   return new Map(
     sources.ledger.pools.list.map((pool) => {
-      const families = (['v4', 'v6'] as const).filter((family) => pool.sizes[family] > 0n);
+      const families = BOTH_FAMILIES.filter((family) => pool.sizes[family] > 0n);
       return [
         pool.name,
         families.map((family) => familyCountsOf(pool, family, byPool.get(pool) ?? [], sources)),

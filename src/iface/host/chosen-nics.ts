@@ -1,4 +1,4 @@
-import type { Family } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
 import type { IfIndex, KernelRoute } from '../types.ts';
 import { EVERY_NIC, type NicChoice } from './nic-rules.ts';
@@ -9,7 +9,6 @@ const DEFAULT_ROUTE_WAIT_MS = 30_000;
 /** How long after the first default route a better one can still select its NIC. At boot, each NIC waits for its own DHCP server. */
 const BETTER_ROUTE_WINDOW_MS = 60_000;
 const MAX_CHOSEN_NICS = 64;
-const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
 /**
  * Remembers the NICs that first had the default route. They keep their layer 2 VIPs if the route moves later, because clients still
@@ -24,7 +23,7 @@ export class ChosenNics {
 
   /** Restores the NICs that an earlier lbd process chose for layer 2 VIPs. Call before the first `update()`. */
   restore(choice: NicChoice): void {
-    for (const family of FAMILIES) {
+    for (const family of BOTH_FAMILIES) {
       const names = choice[family] ?? [];
       if (names.length > 0) this.#nicNames.set(family, names);
     }
@@ -40,7 +39,7 @@ export class ChosenNics {
   /** Chooses NICs from the current default routes. Returns true if it added a NIC, so that the `HostView` must be rebuilt. */
   update({ nics, selected }: HostView, routes: readonly KernelRoute[], now: Instant): boolean {
     let hasAddedNics = false;
-    for (const family of FAMILIES) {
+    for (const family of BOTH_FAMILIES) {
       const nicsWithRoute = nicsWithDefaultRoute(family, nics, routes);
       const hasRoute = nicsWithRoute.size > 0;
       const hasAddress = nics.some((nic) => familiesOf(nic).has(family));

@@ -1,4 +1,4 @@
-import type { Family, Ip } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, type Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
 import type { IfIndex, KernelRoute, Link } from '../types.ts';
 import { isLinkUp } from './link-damping.ts';
@@ -32,7 +32,7 @@ export class DefaultRouteMemory {
     now: Instant,
   ): void {
     const defaults = allRoutes.filter(({ destination }) => destination.length === 0);
-    for (const family of ['v4', 'v6'] as const) {
+    for (const family of BOTH_FAMILIES) {
       const currentRoutes = defaults.filter((route) => route.family === family);
       if (currentRoutes.length > 0) {
         const routes = currentRoutes.flatMap(({ ifIndex, gateway }) =>

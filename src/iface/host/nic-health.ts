@@ -1,4 +1,5 @@
 import {
+  BOTH_FAMILIES,
   type Family,
   familyOf,
   formatPrefix,
@@ -32,8 +33,6 @@ type NicHistory = {
 };
 
 type NicAddresses = { readonly subnets: readonly Prefix[]; readonly ownAddress: string | undefined };
-
-const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
 /** Detects faults of the NICs that carry VIPs. It remembers those NICs, because a failed NIC loses its addresses and then looks unused. */
 export class NicHealth {
@@ -74,7 +73,7 @@ export class NicHealth {
   #nextHistory(nic: Nic, isNeeded: boolean | undefined, { ownAddresses }: HostView): NicHistory {
     const history = this.#histories.get(nic.ifIndex);
     const lastAddresses = { ...history?.lastAddresses };
-    for (const family of FAMILIES) {
+    for (const family of BOTH_FAMILIES) {
       const subnets = subnetsOf(nic, family);
       if (subnets.length === 0) continue;
       // Fall back to the last known address, because the kernel reports an IPv6 address as removed before its subnet route.
@@ -82,7 +81,7 @@ export class NicHealth {
       lastAddresses[family] = { subnets, ownAddress };
     }
     // A NIC that has lost its IPv4 or IPv6 address may wrongly look unused. So update its usage only while it has all its addresses.
-    const hasAllFamilies = FAMILIES.every(
+    const hasAllFamilies = BOTH_FAMILIES.every(
       (family) => lastAddresses[family] === undefined || subnetsOf(nic, family).length > 0,
     );
     if (isHealthy(nic) && hasAllFamilies && isNeeded !== undefined)
@@ -94,7 +93,7 @@ export class NicHealth {
   #faultsOf(nic: Nic, host: HostView): readonly NicFault[] {
     const { ifIndex, name, up } = nic;
     const { lastAddresses = {} } = this.#histories.get(ifIndex) ?? {};
-    const lostAddresses = FAMILIES.flatMap((family) => {
+    const lostAddresses = BOTH_FAMILIES.flatMap((family) => {
       const previous = lastAddresses[family];
       if (previous === undefined || subnetsOf(nic, family).length > 0) return [];
       // Not a fault if the address was moved to another NIC, which now serves the subnet.

@@ -1,3 +1,4 @@
+import { BOTH_FAMILIES } from '../../lib/ip.ts';
 import { ok, type Result } from '../../lib/result.ts';
 import { encodeDumpNeighbours } from '../netlink/netlink-requests.ts';
 import type { Neighbour } from '../types.ts';
@@ -9,7 +10,7 @@ export async function readNeighbours(): Promise<Result<readonly Neighbour[], str
   const requests = new RequestSocket();
   try {
     const neighbours: Neighbour[] = [];
-    for (const family of ['v4', 'v6'] as const) {
+    for (const family of BOTH_FAMILIES) {
       const sequence = requests.takeSequences(1);
       const bytes = encodeDumpNeighbours(sequence, family);
       const dump = readDump('neighbours', await requests.exchange(bytes, sequence, sequence));

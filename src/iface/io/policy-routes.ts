@@ -1,4 +1,4 @@
-import type { Family } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family } from '../../lib/ip.ts';
 import type { NetlinkMessage } from '../netlink/netlink-codec.ts';
 import { RT_TABLE_LOCAL, RT_TABLE_MAIN, RT_TABLE_UNSPEC } from '../netlink/netlink-constants.ts';
 import { encodeDumpRoutes } from '../netlink/netlink-requests.ts';
@@ -29,7 +29,7 @@ export async function readPolicyRules(): Promise<readonly PolicyRule[]> {
       .filter(({ protocol, table }) => protocol !== LBD_PROTOCOL && !BUILT_IN_TABLES.includes(table));
   try {
     const found: PolicyRule[] = [];
-    for (const family of ['v4', 'v6'] as const) {
+    for (const family of BOTH_FAMILIES) {
       const byTable = Map.groupBy(await rulesOf(family), ({ table }) => table);
       for (const [table, rules] of [...byTable].slice(0, MAX_TABLES)) {
         const filter = { table, protocol: ANY_PROTOCOL };

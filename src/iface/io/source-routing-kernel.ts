@@ -1,5 +1,5 @@
 import { errorText } from '../../lib/errors.ts';
-import { formatPrefix } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, formatPrefix } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Datagram, RawSocket } from '../../sys/sockets/socket.ts';
 import { isCiliumRule } from '../cilium-rules.ts';
@@ -23,7 +23,6 @@ import { readDump } from './netlink/netlink-responses.ts';
 import { isFromKernel, openRuleSocket } from './netlink/netlink-socket.ts';
 import { RequestSocket } from './netlink/request-socket.ts';
 
-const FAMILIES = ['v4', 'v6'] as const;
 /** The receive buffer for rule notifications. It can be small: one notification makes lbd reread all rules, so losses do no harm. */
 const NOTIFICATION_BUFFER_BYTES = 64 * 1024;
 
@@ -57,7 +56,7 @@ export class SourceRoutingKernel {
     const rules: SourceRule[] = [];
     const routes: SourceRoute[] = [];
     const filter = { table: RT_TABLE_UNSPEC, protocol: LBD_PROTOCOL };
-    for (const family of FAMILIES) {
+    for (const family of BOTH_FAMILIES) {
       for (const [what, encode] of [
         ['rules', (sequence: number) => encodeDumpRules(sequence, family)],
         ['routes', (sequence: number) => encodeDumpRoutes(sequence, family, filter)],

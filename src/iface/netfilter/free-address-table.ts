@@ -10,7 +10,7 @@
  * through here.
  */
 
-import { type Family, familyOf, ipToBytes, type Prefix } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, ipToBytes, type Prefix } from '../../lib/ip.ts';
 import {
   NF_DROP,
   NFT_CMP_EQ,
@@ -56,7 +56,7 @@ const NAME_BYTES = 16;
 
 /** The requests that replace the nftables tables which drop packets to unallocated IPs. A family without aggregates gets no table. */
 export function replaceFreeAddressTables(drops: FreeAddressDrops): readonly NetfilterRequest[] {
-  return (['v4', 'v6'] as const).flatMap((family) => {
+  return BOTH_FAMILIES.flatMap((family) => {
     const table = new NftTable(FAMILIES[family].family, TABLE);
     const aggregates = drops.aggregates.filter(({ network }) => familyOf(network) === family);
     if (aggregates.length === 0) return table.remove();

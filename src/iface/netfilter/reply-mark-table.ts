@@ -17,7 +17,7 @@
  * set one of the mask's bits is left alone.
  */
 
-import { type Family, familyOf, ipToBytes, type Prefix } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, ipToBytes, type Prefix } from '../../lib/ip.ts';
 import { MAC_LENGTH, macToBytes } from '../mac.ts';
 import type { MarkedPath } from '../reply-marks.ts';
 import {
@@ -83,7 +83,7 @@ const HOOKS = {
 
 /** The requests that replace the tables. A family without paths gets none. A request takes the first path that matches it. */
 export function replaceReplyMarkTables(paths: readonly MarkedPath[]): readonly NetfilterRequest[] {
-  return (['v4', 'v6'] as const).flatMap((family) => {
+  return BOTH_FAMILIES.flatMap((family) => {
     const table = new NftTable(FAMILIES[family].family, TABLE);
     const ofFamily = paths.filter((path) => path.family === family);
     if (ofFamily.length === 0) return table.remove();

@@ -10,7 +10,7 @@ import { recordedPorts, sharingRecordOf } from '../../../ipam/sharing-record.ts'
 import type { AddressAvailability, HostAddressLookup } from '../../../ipam/types.ts';
 import { hasHostAddress, type Service, type ServiceKey, type ServicePort } from '../../../kube/types.ts';
 import { isSameList } from '../../../lib/comparison.ts';
-import { familyOf, type Ip } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, familyOf, type Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import { ciliumHostPoolProblem } from '../../messages/cilium-host-pool.ts';
 import { NO_HOST_HAS_IT } from '../../messages/unserved-status.ts';
@@ -116,7 +116,7 @@ export class HostPool implements HostAddressLookup {
     const lostIps = [...this.#lostIps.keys()];
     const inUse = new Set(this.#options.services().values().filter(hasHostAddress).flatMap(statusAddresses));
     const poolIps = hostPoolAddresses(pool, this.#options.view(), stableView, inUse);
-    this.#poolIps = (['v4', 'v6'] as const).flatMap(
+    this.#poolIps = BOTH_FAMILIES.flatMap(
       (family) => [...lostIps, ...poolIps].find((ip) => familyOf(ip) === family) ?? [],
     );
     this.#hostIps = [...present, ...lostIps];

@@ -5,7 +5,7 @@
 
 import type { AddressAvailability } from '../../../ipam/types.ts';
 import type { ServicePort } from '../../../kube/types.ts';
-import { familyOf, type Ip } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, familyOf, type Ip } from '../../../lib/ip.ts';
 import { NODE_PORTS } from '../../../lib/port-ranges.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
 import type { isLocalPortOpen } from '../../../sys/sockets/port-probe.ts';
@@ -123,7 +123,7 @@ export class HostPorts {
     if (this.#listenersCache !== undefined) return this.#listenersCache;
     const listeners = new Map<string, Set<Ip>>();
     for (const protocol of ['tcp', 'udp'] as const)
-      for (const family of ['v4', 'v6'] as const)
+      for (const family of BOTH_FAMILIES)
         for (const { local, remote } of this.#options.sockets({ protocol, family, port: 'any' })) {
           // A connected UDP socket is a client, not a listener.
           if (remote.port !== 0) continue;

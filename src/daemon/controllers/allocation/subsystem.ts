@@ -1,6 +1,6 @@
 import { selectsNamespaces } from '../../../config/pool-rules.ts';
 import { NO_STORE, TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
-import type { Ip } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Ip } from '../../../lib/ip.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { isLocalPortOpen, tryConnect } from '../../../sys/sockets/port-probe.ts';
 import { socketsOf } from '../../../sys/sockets/socket-queries.ts';
@@ -79,7 +79,7 @@ function buildApiBypass(
     contact: () => client.contact,
     isUnreachable: () => client.hasRequestFailed,
     listensOn: (port) =>
-      (['v4', 'v6'] as const).some((family) => socketsOf({ protocol: 'tcp', family, port }).length > 0),
+      BOTH_FAMILIES.some((family) => socketsOf({ protocol: 'tcp', family, port }).length > 0),
     accepts: async (host, port) => (await tryConnect(host, port)) === 'accepted',
     // The nftables table that bypasses conntrack must not outlive this process, so its socket is not stored with systemd.
     socket: new TableSocket(NO_STORE),

@@ -37,7 +37,7 @@ import {
 } from '../../../iface/netfilter/nft-expressions.ts';
 import { NFT_TYPE, NftTable, type SetElement } from '../../../iface/netfilter/nft-table.ts';
 import { destination, FAMILIES, keyRegister, source } from '../../../iface/netfilter/passing-rules.ts';
-import { type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.ts';
 import { chainKey, type Redirect, targetCount } from './redirects.ts';
 
 const TABLE = 'lbd-dead-nodes';
@@ -55,7 +55,7 @@ const MASQUERADE_MARK = 0x4000;
 
 /** Replaces both tables. The table of a family without redirects is removed. */
 export function* replaceTables(redirects: readonly Redirect[]): Iterable<NetfilterRequest> {
-  for (const family of ['v4', 'v6'] as const) {
+  for (const family of BOTH_FAMILIES) {
     const ofFamily = redirects.filter(({ vip }) => familyOf(vip) === family);
     yield* ofFamily.length === 0 ? TABLES[family].remove() : replaceTable(family, ofFamily);
   }

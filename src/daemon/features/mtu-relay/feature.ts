@@ -1,4 +1,5 @@
 import { NO_STORE, TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
+import { BOTH_FAMILIES } from '../../../lib/ip.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { MtuRelay } from './io/mtu-relay.ts';
 
@@ -8,7 +9,7 @@ import { MtuRelay } from './io/mtu-relay.ts';
  */
 export function mtuRelayFeature(core: FeatureHost): Feature {
   // systemd need not keep the rules during a restart: each retransmission of the large packet causes a new error.
-  const relays = (['v4', 'v6'] as const).map(
+  const relays = BOTH_FAMILIES.map(
     (family) => new MtuRelay({ ...core, family, socket: new TableSocket(NO_STORE) }),
   );
   for (const relay of relays) core.changes.on('members', () => relay.refreshPeers());

@@ -34,7 +34,7 @@ import {
   keyRegister,
   source,
 } from '../../../iface/netfilter/passing-rules.ts';
-import { type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
 
 const DROP_MS = 5_000;
 /** Longer than TCP's longest retransmission interval, so that a slow sender's second packet does not count as a first one. */
@@ -43,7 +43,7 @@ const SOURCE_PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 2
 
 /** The requests that create both tables, without VIPs. */
 export function createDelayTables(): readonly NetfilterRequest[] {
-  return (['v4', 'v6'] as const).flatMap((family) => {
+  return BOTH_FAMILIES.flatMap((family) => {
     const table = tableOf(family);
     const { type, bytes } = FAMILIES[family];
     const clientSet = (name: string, id: number, timeoutMs: number) =>
@@ -79,7 +79,7 @@ export function createDelayTables(): readonly NetfilterRequest[] {
 
 /** The requests that replace the VIPs. The delays of connections keep running. */
 export function* setDelayedVips(vips: readonly Ip[]): Iterable<NetfilterRequest> {
-  for (const family of ['v4', 'v6'] as const) {
+  for (const family of BOTH_FAMILIES) {
     const ips = vips.values().filter((ip) => familyOf(ip) === family);
     yield tableOf(family).empty('vips');
     yield* tableOf(family).add(

@@ -1,5 +1,5 @@
 import type { ProxyRules } from '../../../kube/io/kube-proxy-metrics.ts';
-import { FAMILY_NAMES, familyOf } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, FAMILY_NAMES, familyOf } from '../../../lib/ip.ts';
 import type { ProbeTarget } from './probe-targets.ts';
 
 /**
@@ -96,7 +96,7 @@ function oneOfEachFamily(
   description: string,
   graceMs?: number,
 ): readonly BootWait[] {
-  return (['v4', 'v6'] as const).flatMap((family) => {
+  return BOTH_FAMILIES.flatMap((family) => {
     const matches = (target: ProbeTarget) => target.kind === kind && familyOf(target.ip) === family;
     const targets = allTargets.filter(matches);
     if (targets.length === 0 || reachedTargets.some(matches)) return [];

@@ -8,7 +8,7 @@ import {
   isAboutPods,
   summaryOf,
 } from '../../../election/facts/forwarding.ts';
-import { FAMILY_NAMES, type Family, type Ip } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, FAMILY_NAMES, type Family, type Ip } from '../../../lib/ip.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { problem } from '../../messages/problems/problem.ts';
@@ -82,7 +82,7 @@ export class ForwardingWatch {
     this.#kubeProxy.hasProxy = saved.hasProxy;
     this.#boot = new BootPhase(this.#options, this.#kubeProxy, saved);
     const keepsState = this.#boot.wasOver && this.#options.isEnabled;
-    this.#tests = (['v4', 'v6'] as const).map(
+    this.#tests = BOTH_FAMILIES.map(
       (family) => new FamilyTest(family, this.#options, this.#kubeProxy, saved[family] ?? {}, keepsState),
     );
     this.#isNonNode = saved.isNonNode === true;

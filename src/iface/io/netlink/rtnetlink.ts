@@ -9,7 +9,7 @@
 
 import { ByteWriter } from '../../../lib/bytes.ts';
 import { errorText, LbdError } from '../../../lib/errors.ts';
-import type { Family, Prefix } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, type Prefix } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import type { Instant } from '../../../lib/time.ts';
@@ -501,7 +501,7 @@ export class Rtnetlink {
         ? [MAIN_ROUTES]
         : [MAIN_ROUTES, ownRoutes];
     for (const filter of filters) {
-      for (const family of ['v4', 'v6'] as const) {
+      for (const family of BOTH_FAMILIES) {
         const encode = (sequence: number) => encodeDumpRoutes(sequence, family, filter);
         const dump = await this.#dump('routes', encode, createFilter);
         if (!dump.ok) return dump;

@@ -1,6 +1,6 @@
 import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
 import { concatRequests, type NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
-import type { Family, Prefix } from '../../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Prefix } from '../../../../lib/ip.ts';
 import {
   changeEgressRules,
   decodeBounds,
@@ -17,8 +17,6 @@ import {
   replaceEgressTable,
   type SnatPod,
 } from '../egress-table.ts';
-
-const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
 export type InheritedEgress = Pick<EgressRules, 'inside' | 'replyHops'> & {
   readonly pods: readonly SnatPod[];
@@ -41,7 +39,7 @@ export class EgressDriver {
   /** Reads the pods, cluster networks and next hops from the egress tables that an earlier lbd process left in the kernel. */
   async readInherited(): Promise<InheritedEgress> {
     const [pods, inside, replyHops]: [SnatPod[], Prefix[], EgressRules['replyHops'][number][]] = [[], [], []];
-    for (const family of FAMILIES) {
+    for (const family of BOTH_FAMILIES) {
       const bounds: IntervalBound[] = [];
       await this.#socket.query(dumpPods(family), (part) => pods.push(...decodePods(part)));
       await this.#socket.query(dumpHosts(family), (part) => replyHops.push(...decodeHosts(part)));
@@ -56,7 +54,7 @@ export class EgressDriver {
     const wanted = { own: rules.ownBlocks.join(), rules: JSON.stringify(rules) };
     const programmed = this.#rulesFingerprint;
     this.#rulesFingerprint = undefined;
-    const changes = FAMILIES.flatMap((family): readonly Iterable<NetfilterRequest>[] => {
+    const changes = BOTH_FAMILIES.flatMap((family): readonly Iterable<NetfilterRequest>[] => {
       if (programmed?.own !== wanted.own) return [replaceEgressTable(family, rules, pods, timeoutMs)];
       const renewal = renewPods(family, pods, timeoutMs);
       return programmed.rules === wanted.rules ? [renewal] : [changeEgressRules(family, rules), renewal];

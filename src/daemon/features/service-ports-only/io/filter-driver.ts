@@ -1,7 +1,7 @@
 import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
 import { concatRequests } from '../../../../iface/netfilter/netfilter-message.ts';
 import { counterOfRule } from '../../../../iface/netfilter/rule-counter.ts';
-import { type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
 import { hasArpRules, removeArpTable, replaceArpTable } from '../arp-table.ts';
 import { BACKEND_CHAIN, hasNetworkRules } from '../closed-nic-table.ts';
 import {
@@ -17,7 +17,6 @@ import type { Backend } from '../local-backends.ts';
 import { isEmpty, NO_NETWORK_FILTERS } from '../network-filters.ts';
 import type { VipFilter } from '../vip-ports.ts';
 
-const FAMILIES: readonly Family[] = ['v4', 'v6'];
 /** Start a new netlink batch after this many set elements, so that each batch fits the socket's send buffer. */
 export const MAX_BATCH_ELEMENTS = 50_000;
 
@@ -64,7 +63,7 @@ export class FilterDriver {
       return undefined;
     }
     let failure: string | undefined;
-    for (const family of FAMILIES) {
+    for (const family of BOTH_FAMILIES) {
       const ofFamily = new Map(wanted.entries().filter(([ip]) => familyOf(ip) === family));
       const error =
         (await this.#updateFamily(family, ofFamily)) ?? (await this.#updateBackends(family, backends));
@@ -79,7 +78,7 @@ export class FilterDriver {
   /** The number of packets to backends that closed NICs have dropped since the tables were last replaced. Undefined if unreadable. */
   async backendDrops(): Promise<number | undefined> {
     let packets = 0;
-    for (const family of FAMILIES) {
+    for (const family of BOTH_FAMILIES) {
       const failure = await this.#socket.query(dumpFilterRules(family), (message) => {
         const counter = counterOfRule(message);
         if (counter?.chain === BACKEND_CHAIN) packets += counter.packets;
@@ -93,7 +92,7 @@ export class FilterDriver {
     this.#hasEarlierRules = false;
     this.#programmedFilters.clear();
     if (this.#socket.isOpen && this.#arpTable !== 'absent') await this.#removeArpTable();
-    await this.#socket.remove(FAMILIES.flatMap(removeFilterTable));
+    await this.#socket.remove(BOTH_FAMILIES.flatMap(removeFilterTable));
   }
 
   /** Closes the netlink socket. The nftables tables that it owns stay in the kernel as long as systemd keeps a copy of it. */

@@ -4,7 +4,7 @@ import {
   type NetfilterMessage,
   type NetfilterRequest,
 } from '../../../../iface/netfilter/netfilter-message.ts';
-import { type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
 import type { ConnectionCount } from '../measured-shares.ts';
 import { decodeCounts } from '../nft/connection-counts.ts';
 import { changeNodePorts, type NodePort, removeNodePorts, replaceNodePorts } from '../nft/node-port-table.ts';
@@ -27,8 +27,6 @@ import {
   type SpreadRules,
 } from '../nft/spread-table.ts';
 import { decodeTraffic, type Traffic, TrafficSum } from '../nft/traffic-counters.ts';
-
-const BOTH_FAMILIES = ['v4', 'v6'] as const;
 
 /** Programs the active-active nftables tables. Each VIP's entry has a timeout, so that it expires if lbd hangs. */
 export class SpreadDriver {

@@ -37,7 +37,7 @@ import {
   ttlIs,
 } from '../../../../iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
-import { type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { bucketChainName, bucketChains } from './spread-table.ts';
 
@@ -78,7 +78,7 @@ export function removeSearchTables(): readonly NetfilterRequest[] {
 
 /** Replaces the tables of both families. The table of a family without VIPs is removed. */
 export function* replaceSearchTables(rules: SearchRules): Iterable<NetfilterRequest> {
-  for (const family of ['v4', 'v6'] as const) {
+  for (const family of BOTH_FAMILIES) {
     const addresses = rules.addresses.filter(({ ip }) => familyOf(ip) === family);
     if (addresses.length === 0) yield* TABLES[family].remove();
     else yield* replaceTable(family, { ...rules, addresses });

@@ -60,7 +60,7 @@ import {
   ttlIs,
 } from '../../../../iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
-import { type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import type { Mac } from '../../../../lib/mac.ts';
 import { ETH_P_IP, ETH_P_IPV6, IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { countByVip, countingSet, matchSyn } from './connection-counts.ts';
@@ -126,7 +126,6 @@ const PACKET_HOST = 0;
 /** ARPHRD_ETHER, 16 bits in host order. */
 const ARPHRD_ETHER_BYTES = new Uint8Array(Uint16Array.of(1).buffer);
 const ICMP_BYTES = 8;
-const BOTH_FAMILIES = ['v4', 'v6'] as const;
 
 /** IP header sizes and offsets, per family. `fragmentedAt` is the offset at which a fragment carries its packet's protocol. */
 const HEADERS = {
