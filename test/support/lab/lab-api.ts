@@ -58,6 +58,13 @@ export type ApiAnswer = {
   readonly answeredAtMs: number;
 };
 
+type NewNode = {
+  readonly name: string;
+  readonly ips: readonly string[];
+  readonly podCidrs?: readonly string[];
+  readonly bootId?: string;
+};
+
 export type NewService = {
   readonly name: string;
   /** Default `default`. */
@@ -128,6 +135,18 @@ export class LabApi {
 
   deleteService(name: string, namespace = 'default'): Promise<ApiAnswer> {
     return this.expect('DELETE', `/api/v1/namespaces/${namespace}/services/${name}`);
+  }
+
+  async createReadyNode({ name, ips, podCidrs, bootId }: NewNode): Promise<void> {
+    await this.expect('POST', '/api/v1/nodes', {
+      metadata: { name },
+      spec: { podCIDRs: podCidrs },
+      status: {
+        addresses: ips.map((address) => ({ type: 'InternalIP', address })),
+        conditions: [{ type: 'Ready', status: 'True' }],
+        nodeInfo: { bootID: bootId },
+      },
+    });
   }
 
   async getService(name: string, namespace = 'default'): Promise<ServiceObject> {

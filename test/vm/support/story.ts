@@ -59,14 +59,8 @@ export async function serve(lab: MachineLab, name = 'web', timeoutMs = TIMEOUT_M
 
 /** Creates the machine's Node, ready in this boot. Without it, lbd withholds routed VIPs for two minutes of the machine's slow clock. */
 export async function registerNode(lab: MachineLab, machine: Machine): Promise<void> {
-  await lab.lab.api.expect('POST', '/api/v1/nodes', {
-    metadata: { name: machine.name },
-    status: {
-      addresses: [{ type: 'InternalIP', address: machine.ip }],
-      conditions: [{ type: 'Ready', status: 'True' }],
-      nodeInfo: { bootID: await machine.output('cat /proc/sys/kernel/random/boot_id') },
-    },
-  });
+  const bootId = await machine.output('cat /proc/sys/kernel/random/boot_id');
+  await lab.lab.api.createReadyNode({ name: machine.name, ips: [machine.ip], bootId });
 }
 
 /** Gives the machine a routed VIP in addition to its layer 2 VIP: a pool in a drop-in, and a Service that requests it. */

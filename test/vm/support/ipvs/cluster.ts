@@ -139,14 +139,7 @@ export class IpvsCluster {
   /** What kubelet writes of a node and its pod. */
   async #register({ name, ip, ip6, podIps, podCidrs }: IpvsNode): Promise<void> {
     const { api } = this.lab.lab;
-    await api.expect('POST', '/api/v1/nodes', {
-      metadata: { name },
-      spec: { podCIDRs: podCidrs },
-      status: {
-        addresses: [ip, ip6].map((address) => ({ type: 'InternalIP', address })),
-        conditions: [{ type: 'Ready', status: 'True' }],
-      },
-    });
+    await api.createReadyNode({ name, ips: [ip, ip6], podCidrs });
     const pods = '/api/v1/namespaces/default/pods';
     const spec = { nodeName: name, containers: [{ name: 'main', image: 'none' }] };
     await api.expect('POST', pods, { metadata: { name }, spec });
