@@ -6,13 +6,14 @@ import { errorText } from '../../src/lib/errors.ts';
 import { releasedBinary } from '../support/released.ts';
 import { kernelOf, observe } from './lab/observe.ts';
 import { World } from './lab/world.ts';
+import { judgeCrashes } from './oracle/crashes.ts';
 import type { Complaint } from './oracle/types.ts';
 import { viewOf } from './oracle/view.ts';
 import { Model } from './plan/model.ts';
 import { formatPlan, formatStep, type Step } from './plan/steps.ts';
 import { Player } from './player.ts';
 
-/** The kind of complaint for a step that threw, as after a crash of lbd. */
+/** The kind of complaint for a step that threw, as when lbd does not answer. */
 export const ABORTED = 'aborted';
 
 /** If there are complaints, the last played step caused them. */
@@ -41,7 +42,8 @@ export async function runPlan(
   for (; step !== undefined && complaints.length === 0; step = steps.next().value) {
     played.push(step);
     appendFileSync(join(directory, 'plan'), formatPlan([step]));
-    complaints = await play(step);
+    const found = await play(step);
+    complaints = [...world.machines.flatMap(({ name, logLines }) => judgeCrashes(name, logLines)), ...found];
   }
   // A written plan may go on to show why its check has failed.
   for (; step?.verb === 'show'; step = steps.next().value) await play(step);

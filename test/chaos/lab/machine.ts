@@ -5,6 +5,7 @@ import type { ReloadDocument, StatusDocument } from '../../../src/daemon/types.t
 import type { Lab } from '../../support/lab/lab.ts';
 import type { ServiceObject } from '../../support/lab/lab-api.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import type { LogLine } from '../../support/lab/lab-lbd.ts';
 import { nicCommands, routeCommands } from '../../support/lab/lab-topology.ts';
 import { releasedBinary } from '../../support/released.ts';
 import { BINARY } from '../../support/scenario.ts';
@@ -43,6 +44,10 @@ export class Machine {
 
   get log(): string {
     return this.#allDaemons.map(({ output }) => output).join('');
+  }
+
+  get logLines(): readonly LogLine[] {
+    return this.#allDaemons.flatMap(({ logs }) => logs);
   }
 
   /** A request to lbd's control socket. */

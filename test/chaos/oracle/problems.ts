@@ -33,7 +33,7 @@ function hasCause(view: View, { name, node, isDrained }: Host, { code = '', text
   const service = /default\/(s\d+)/.exec(text)?.[1] ?? '';
   const vips = vipsOf(view, service);
   const hasNoHost = ({ allowed }: Vip) => allowed.length === 0;
-  const isAboutUnservedVip = view.vips.some((vip) => hasNoHost(vip) && text.includes(vip.ip));
+  const isAboutUnservedVip = view.vips.some((vip) => hasNoHost(vip) && text.startsWith(`${vip.ip} `));
   const isUnusedLabel = (label: 'edge' | 'fast') =>
     text.includes(label) && !model.running.some((host) => host.node[label]);
   const causes: Readonly<Record<string, unknown>> = {
@@ -52,7 +52,7 @@ function hasCause(view: View, { name, node, isDrained }: Host, { code = '', text
     'not-advertised': config.noBgp,
     'pool-full': config.lanRange === 'low',
     'service-refused': model.services.has(service) && vips.length === 0,
-    'service-unserved': vips.some(hasNoHost) || model.backends(service).length === 0,
+    'service-unserved': vips.some((vip) => hasNoHost(vip) || model.backends(service).length === 0),
     'settings-undone': model.count(['flush', 'replug', 'link-down'], name),
   };
   return Boolean(causes[code]) || (!model.isHealthy && DURING_FAULTS.includes(code));

@@ -2,7 +2,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { Continuity } from '../../chaos/oracle/continuity.ts';
+import { judgeCrashes } from '../../chaos/oracle/crashes.ts';
 import { judge } from '../../chaos/oracle/judge.ts';
+import { judgeProblems } from '../../chaos/oracle/problems.ts';
 import { settle } from '../../chaos/oracle/settle.ts';
 import { differences, kernelLines } from '../../chaos/oracle/snapshot.ts';
 import type { Complaint, Observation, Probes, Status } from '../../chaos/oracle/types.ts';
@@ -115,6 +117,28 @@ for (const [title, kinds, steps, changes] of CASES)
     const seen = { ...SEEN, ...changes };
     assert.equal(kindsOf(await judge(viewOf(modelOf(steps), seen), seen)), kinds);
   });
+
+for (const [code, text, isExcused] of [
+  ['address-unowned', '203.0.113.2 has no owner', true],
+  ['address-unowned', '203.0.113.20 has no owner', false],
+  ['service-unserved', '203.0.113.2 does not serve default/s1', true],
+  ['service-unserved', '203.0.113.2 does not serve default/s2', false],
+] as const)
+  test(`s1 without pods at 203.0.113.2 ${isExcused ? 'excuses' : 'does not excuse'} "${text}"`, () => {
+    const view = viewOf(modelOf('service s1 policy=Local pods=;service s2;delete s2'), {
+      ...SEEN,
+      services: [{ ...SERVICE, status: { loadBalancer: { ingress: [{ ip: '203.0.113.2' }] } } }],
+      statuses: [{ ...STATUS, problems: [{ severity: 'warning', code, text }] }],
+    });
+    assert.equal(kindsOf([...judgeProblems(view)]), isExcused ? '' : `problem ${code}`);
+  });
+
+test('a logged crash is a complaint, even if lbd has started again', () => {
+  assert.deepEqual(
+    judgeCrashes('h1', [{ event: 'daemon.crashed', error: 'bug' }, { event: 'daemon.ready' }]),
+    [{ kind: 'crash', text: 'lbd on h1 crashed: bug' }],
+  );
+});
 
 test('only known faults of the last release are excused, and only until its upgrade', async () => {
   const kinds = async (steps: string) =>
