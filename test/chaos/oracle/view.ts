@@ -6,6 +6,9 @@ import { DISRUPTIONS, type Host, type Model } from '../plan/model.ts';
 import { listOf } from '../plan/settings.ts';
 import type { Observation, View, Vip } from './types.ts';
 
+/** The longest boot phase (docs/internals/moves.md). */
+const MAX_BOOT_MS = 120_000;
+
 type Subject = Pick<Vip, 'ip' | 'pool' | 'services' | 'holders'>;
 
 export function viewOf(model: Model, seen: Observation): View {
@@ -119,7 +122,10 @@ function mayRankLower(model: Model, { statuses }: Observation, vip: Subject, { n
   const family = familyOf(vip.ip);
   const facts = status?.election?.members.find((member) => member.name === name)?.facts;
   const isDamped = String(facts?.[`forwarding${family.toUpperCase()}`]).startsWith('had-');
+  const awaitsNode =
+    status?.host.waitsFor === 'its Node to become ready' && status.host.uptimeMs < MAX_BOOT_MS;
   return (
+    (awaitsNode && Boolean(node.notReady) && model.count(['shut-down', 'power-off'], name) > 0) ||
     model.hasFault('no-forward', name) ||
     (isDamped && model.count(DISRUPTIONS, name) > 1) ||
     (Boolean(node.noNetwork) && status?.host.forwarding?.[family] !== 'proven')

@@ -29,7 +29,7 @@ const SERVICE: ServiceObject = {
   },
 };
 const STATUS: Status = {
-  host: { name: 'h1' },
+  host: { name: 'h1', uptimeMs: 0 },
   kubernetes: { allocator: { self: true } },
   services: [{ name: 'default/s1', addresses: [ip], state: 'announced', reason: undefined }],
   problems: [],
@@ -54,7 +54,7 @@ const H2_DAMPED: Partial<Observation> = {
   statuses: [
     {
       ...STATUS,
-      host: { name: 'h2' },
+      host: { name: 'h2', uptimeMs: 0 },
       election: {
         owners: [{ ip, state: 'theirs', owner: 'h1' }],
         members: [
@@ -65,6 +65,10 @@ const H2_DAMPED: Partial<Observation> = {
     },
   ],
 };
+const h2Booting = (uptimeMs: number) => ({
+  statuses: [{ ...STATUS, host: { name: 'h2', uptimeMs, waitsFor: 'its Node to become ready' } }],
+});
+const REBOOT = 'node h1 excluded=true;power-off h2;heal;';
 const FLAP = 'no-forward h2 routes;heal;';
 
 const modelOf = (steps: string, cluster = '') =>
@@ -88,6 +92,9 @@ const CASES: readonly (readonly [
   ['an excluded NotReady owner', 'placement', 'node h1 notReady=true;config excludeNotReady=true'],
   ['damping after one failure', 'placement', `node h1 excluded=true;${FLAP}`, H2_DAMPED],
   ['damping after two failures', '', `node h1 excluded=true;${FLAP}${FLAP}`, H2_DAMPED],
+  ['a boot that waits for a NotReady Node', '', `node h2 notReady=true;${REBOOT}`, h2Booting(60_000)],
+  ['a boot that waits for a Ready Node', 'placement', REBOOT, h2Booting(60_000)],
+  ['a boot that exceeds its limit', 'placement', `node h2 notReady=true;${REBOOT}`, h2Booting(130_000)],
   ['a missing [[address]]', 'placement,status-map', 'config address=all'],
   ['a VIP of a deleted Service', 'stray-address,status-map', 'delete s1', { services: [] }],
   ['a VIP from the wrong pool', 'allocation', 'service s1 pool=dmz'],
