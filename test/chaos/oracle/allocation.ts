@@ -22,15 +22,22 @@ export function* judgeAllocation(view: View): Generator<Complaint> {
   }
 }
 
-function* judgeRequest(view: View, service: ServiceObject): Generator<Complaint> {
-  const { name } = service.metadata;
-  const { ip, dual, pool } = view.model.service(name);
-  const [ips, condition] = [addressesOf(service), conditionOf(service, 'Allocated')];
+export function hasRequestedVips(model: Model, service: ServiceObject): boolean {
+  const { ip, dual, pool } = model.service(service.metadata.name);
+  const ips = addressesOf(service);
   const wantedPool = ip ? poolOf(ip) : pool;
-  const isGranted =
+  return (
     ips.length === (dual ? 2 : 1) &&
     (!ip || ips.includes(ip)) &&
-    ips.every((each) => !wantedPool || poolOf(each) === wantedPool);
+    ips.every((each) => !wantedPool || poolOf(each) === wantedPool)
+  );
+}
+
+function* judgeRequest(view: View, service: ServiceObject): Generator<Complaint> {
+  const { name } = service.metadata;
+  const { dual } = view.model.service(name);
+  const [ips, condition] = [addressesOf(service), conditionOf(service, 'Allocated')];
+  const isGranted = hasRequestedVips(view.model, service);
   const text = `${name} has [${ips}], and Allocated is ${condition?.status} (${condition?.message})`;
   const isRefusable = mayRefuse(view, name);
   if ((!isGranted && !isRefusable) || (!dual && ips.map(familyOf).includes('v6')))

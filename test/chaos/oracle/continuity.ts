@@ -5,6 +5,7 @@ import type { Agent } from '../lab/agent.ts';
 import { familyOf, hostAt } from '../plan/addresses.ts';
 import { DISRUPTIONS } from '../plan/model.ts';
 import type { Step } from '../plan/steps.ts';
+import { hasRequestedVips } from './allocation.ts';
 import { entryOf, mustAnswer } from './traffic.ts';
 import type { Complaint, View } from './types.ts';
 import { conditionOf } from './view.ts';
@@ -49,6 +50,7 @@ export class Continuity {
     // lbd may grant a refused request at any time, and so change the VIP.
     this.#granted = view.services
       .filter((service) => conditionOf(service, 'Allocated')?.reason === 'Allocated')
+      .filter((service) => hasRequestedVips(view.model, service))
       .map((service) => {
         const { name } = service.metadata;
         return {

@@ -15,6 +15,9 @@ const KNOWN_FAULTS: readonly KnownFault[] = [
       (!model.isHealthy && model.count(['restart', 'kill', 'stop'], released) > 0)),
   // It ignores a new pool annotation if the VIP is outside all pools.
   ({ kind, text }) => kind === 'allocation' && text.includes('removed from the pool'),
+  // The other hosts then report that they wait for it.
+  ({ kind, text }, _, released) =>
+    kind === 'request-status' && new RegExp(`waiting for the allocator.* on ${released}`).test(text),
   // Its test of active-active uses ports of an egress block.
   ({ kind }, model) =>
     ['spread', 'problem spread-blocked'].includes(kind) &&

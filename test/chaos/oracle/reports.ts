@@ -1,5 +1,6 @@
 /** Status, the condition `Announced` and the status ConfigMap agree with the kernels (safety rule 13). */
 
+import { hasRequestedVips } from './allocation.ts';
 import type { Complaint, View } from './types.ts';
 import { conditionOf, named, vipsOf } from './view.ts';
 
@@ -45,10 +46,11 @@ export function* judgeAnnounced(view: View): Generator<Complaint> {
     );
     if (status === 'True' ? !isHeld || !namesOwners : isHeld)
       yield { kind: 'condition', text: `${where}, but Announced is ${status} (${message})` };
+    const kind = hasRequestedVips(view.model, service) ? 'status' : 'request-status';
     for (const { host, services } of view.statuses) {
-      const state = services.find((each) => each.name === `default/${name}`)?.state;
+      const { state, reason = 'no reason' } = services.find((each) => each.name === `default/${name}`) ?? {};
       if ((state === 'announced') !== isHeld)
-        yield { kind: 'status', host: host.name, text: `${where}, but is ${state} for ${host.name}` };
+        yield { kind, host: host.name, text: `${where}, but is ${state} for ${host.name} (${reason})` };
     }
   }
 }

@@ -155,6 +155,33 @@ test('only known faults of the last release are excused, and only until its upgr
   assert.equal(await kinds('no-forward h1 proxy;upgrade h1'), 'traffic');
 });
 
+test('a host may wait only for a request that the last release ignores as the allocator', async () => {
+  const kinds = async (steps: string, allocator: string) => {
+    const message = 'h1, removed from the pool';
+    const conditions = (SERVICE.status?.conditions ?? []).map((each) => ({ ...each, message }));
+    const reason = `waiting for the allocator; if this lasts, run "lbctl status" on ${allocator}`;
+    const services = [{ name: 'default/s1', addresses: [ip], state: 'allocated', reason }] as const;
+    const view = viewOf(modelOf(steps, 'released=h1'), {
+      ...SEEN,
+      services: [{ ...SERVICE, status: { ...SERVICE.status, conditions } }],
+      statuses: [{ ...STATUS, host: { name: 'h2', uptimeMs: 0 }, services }],
+    });
+    return kindsOf(await judge(view, SEEN));
+  };
+  assert.equal(await kinds('service s1 pool=dmz', 'h1'), '');
+  assert.equal(await kinds('service s1 pool=dmz', 'h2'), 'request-status');
+  assert.equal(await kinds('', 'h1'), 'status');
+});
+
+test('a VIP from the wrong pool may change at any time', async () => {
+  const versions = [SERVICE];
+  const continuity = new Continuity(SEEN.client, () => versions);
+  const view = viewOf(modelOf('service s1 pool=dmz'), SEEN);
+  await continuity.judge(view);
+  versions.push({ ...SERVICE, status: {} });
+  assert.deepEqual(await continuity.judge(view), []);
+});
+
 for (const [steps, kinds] of Object.entries({
   'restart h1': 'renumbered,connection',
   'power-off h1;heal': 'renumbered',
