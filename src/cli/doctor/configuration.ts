@@ -9,6 +9,8 @@ import { type Diagnosis, type Finding, finding, statusFindings } from './finding
 
 /** `lbctl doctor` prints at most this many configuration errors, and the number of the others. `lbd check` prints all. */
 const MAX_ERRORS_SHOWN = 3;
+/** The daemon's problems that describe the files. After an edit, doctor's own findings replace them. */
+const FILE_CODES = new Set<Problem['code']>(['reload-refused', 'config-warning', 'restart-needed']);
 
 /** Builds doctor's Configuration section: compares the file on disk with the running configuration, and adds the daemon's problems. */
 export function diagnoseConfiguration(
@@ -20,16 +22,16 @@ export function diagnoseConfiguration(
 ): Diagnosis {
   const isFileUnchanged =
     loaded.ok && runningConfig !== undefined && filesDigestOf(loaded.value) === filesDigestOf(runningConfig);
+  const refusal = problems.find(({ code }) => code === 'reload-refused');
   const findings = isFileUnchanged
     ? []
     : loaded.ok
       ? changeFindings(loaded.value, runningConfig)
       : isUnreadable(loaded.error)
         ? [finding('unseen', `cannot validate ${file}: no permission to read it`)]
-        : errorFindings(file, loaded.error, runningConfig);
-  // Add the daemon's configuration problems. After an edit of the file they are outdated, so keep only differences between hosts.
+        : errorFindings(file, loaded.error, runningConfig, refusal);
   const statusProblems = statusFindings(
-    isFileUnchanged ? problems : problems.filter(({ code }) => code === 'config-differs'),
+    isFileUnchanged ? problems : problems.filter(({ code }) => !FILE_CODES.has(code)),
     'Configuration',
   );
   const summary = liveHostCount > 1 ? `valid, identical on ${plural(liveHostCount, 'host')}` : 'valid';
@@ -64,11 +66,13 @@ function errorFindings(
   file: string,
   problems: readonly ConfigProblem[],
   runningConfig: ConfigListing | undefined,
+  refusal: Problem | undefined,
 ): readonly Finding[] {
   const errors = problems.filter(({ severity }) => severity === 'error');
   const shown = errors.slice(0, MAX_ERRORS_SHOWN).map((problem, index, { length }) => {
     const remedy = index === length - 1 ? 'lbctl check' : undefined;
-    return finding('error', formatProblem({ ...problem, severity: 'error' }), remedy);
+    const text = formatProblem({ ...problem, severity: 'error' });
+    return { ...finding('error', text, remedy), ...(refusal?.code && { code: refusal.code }) };
   });
   const rest = errors.length - shown.length;
   const more = rest > 0 ? [finding('error', `${file} has ${plural(rest, 'more error')}`)] : [];

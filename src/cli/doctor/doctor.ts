@@ -271,8 +271,12 @@ function ignoreFailure(error: unknown): undefined {
 }
 
 /** Rebuilds the running configuration from the values that the daemon reports, for when the file on disk is invalid. */
-function configOf(listing: ConfigListing): Config | undefined {
-  const parsed = parseConfig(renderConfig(listing, plainPaint), 'lbd', { hostName: hostname() });
+export function configOf(listing: ConfigListing): Config | undefined {
+  // Omit the defaults, because some are invalid when written, such as `key_file` beside `insecure`.
+  const values = listing.values.map((each) => (each.origin ? each : { ...each, value: undefined }));
+  const parsed = parseConfig(renderConfig({ ...listing, values }, plainPaint), 'lbd', {
+    hostName: hostname(),
+  });
   return parsed.ok ? parsed.value.config : undefined;
 }
 

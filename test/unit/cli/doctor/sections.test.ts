@@ -4,7 +4,7 @@ import { error, note, warning } from '../../../../src/cli/check/check-report.ts'
 import type { ObservedHost } from '../../../../src/cli/check/observe-host.ts';
 import { diagnoseApiServer } from '../../../../src/cli/doctor/api-server.ts';
 import { diagnoseConfiguration } from '../../../../src/cli/doctor/configuration.ts';
-import { otherProblems } from '../../../../src/cli/doctor/doctor.ts';
+import { configOf, otherProblems } from '../../../../src/cli/doctor/doctor.ts';
 import { type Diagnosis, finding, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
 import { diagnoseHost } from '../../../../src/cli/doctor/host.ts';
 import { diagnoseMembers } from '../../../../src/cli/doctor/members.ts';
@@ -164,6 +164,27 @@ test('diagnoseConfiguration() compares the file with the running configuration, 
   const broken = said(diagnoseConfiguration('f', bad, running, [], 1));
   assert.match(broken, /^ERROR Configuration f:1: pool/);
   assert.match(broken, /lbd is still using its last valid configuration/);
+  assert.doesNotMatch(broken, /reload-refused/);
+  const refused = problem('reload-refused', { reason: 'invalid' });
+  assert.match(said(diagnoseConfiguration('f', bad, running, [refused], 1)), /f:1: .* \[reload-refused]/);
+  const keys = problem('keys-refused', { reason: 'no key' });
+  assert.match(said(diagnoseConfiguration('f', loaded, old, [keys], 1)), /\[keys-refused]/);
+});
+
+test('configOf() rebuilds a configuration whose defaults may not be written', () => {
+  for (const text of [
+    '[[pool]]\naddresses = ["host"]\n',
+    `${POOL}[gossip]\ninsecure = true\n`,
+    `${POOL}[gossip]\n`,
+  ]) {
+    const parsed = parseConfig(`${text}[host]\nname = "edge-1"\n`, 'f', { hostName: 'edge-1' });
+    assert.ok(parsed.ok);
+    const values = parsed.value.values();
+    assert.deepEqual(
+      configOf({ version: 1, files: ['f'], digest: 'abc', values, waiting: [] }),
+      parsed.value.config,
+    );
+  }
 });
 
 const POOL = '[[pool]]\naddresses = ["10.0.0.10"]\n';
