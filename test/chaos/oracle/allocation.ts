@@ -27,7 +27,7 @@ export function hasRequestedVips(model: Model, service: ServiceObject): boolean 
   const ips = addressesOf(service);
   const wantedPool = ip ? poolOf(ip) : pool;
   return (
-    ips.length === (dual ? 2 : 1) &&
+    ips.map(familyOf).sort().join() === (dual ? 'v4,v6' : 'v4') &&
     (!ip || ips.includes(ip)) &&
     ips.every((each) => !wantedPool || poolOf(each) === wantedPool)
   );
@@ -35,13 +35,11 @@ export function hasRequestedVips(model: Model, service: ServiceObject): boolean 
 
 function* judgeRequest(view: View, service: ServiceObject): Generator<Complaint> {
   const { name } = service.metadata;
-  const { dual } = view.model.service(name);
   const [ips, condition] = [addressesOf(service), conditionOf(service, 'Allocated')];
   const isGranted = hasRequestedVips(view.model, service);
   const text = `${name} has [${ips}], and Allocated is ${condition?.status} (${condition?.message})`;
   const isRefusable = mayRefuse(view, name);
-  if ((!isGranted && !isRefusable) || (!dual && ips.map(familyOf).includes('v6')))
-    yield { kind: 'allocation', text };
+  if (!isGranted && !isRefusable) yield { kind: 'allocation', text };
   else if (
     condition?.status !== (ips.length > 0 ? 'True' : 'False') ||
     !(condition.reason === 'Allocated' ? isGranted : isRefusable)

@@ -5,7 +5,7 @@ import { contains, familyOf, hostAt, podIp, SOURCE_RANGES } from '../plan/addres
 import type { Model } from '../plan/model.ts';
 import { listOf } from '../plan/settings.ts';
 import type { Complaint, Probes, Vip } from './types.ts';
-import { named } from './view.ts';
+import { isLeftOver, named } from './view.ts';
 
 const CONNECTIONS = 3;
 /** So many miss one of four hosts in 0.4 % of all looks. */
@@ -27,6 +27,7 @@ export async function judgeTraffic(model: Model, vip: Vip, probes: Probes): Prom
 
 /** Whether every connection from the client must succeed. */
 export function mustAnswer(model: Model, vip: Vip, service: string): boolean {
+  if (isLeftOver(model, vip.ip, service)) return false;
   const isOn = (host: string) => model.host(host).state !== 'off';
   const backends = model.backends(service);
   // Dead node avoidance redirects only to ready pods.

@@ -37,6 +37,11 @@ export function conditionOf({ status }: ServiceObject, name: string) {
   return status?.conditions?.find(({ type }) => type === `lbd.io/${name}`);
 }
 
+/** A refused Service keeps all its VIPs, even one of an IP family in which it no longer has endpoints. */
+export function isLeftOver(model: Model, ip: string, service: string): boolean {
+  return familyOf(ip) === 'v6' && !model.service(service).dual;
+}
+
 /** A set of hosts as text, for messages and comparisons. */
 export function named(hosts: readonly string[]): string {
   return [...new Set(hosts)].sort().join('+') || 'no host';
@@ -57,7 +62,8 @@ function expectationOf(model: Model, seen: Observation, vip: Subject): Vip {
   return {
     ...vip,
     ...ranked(model, seen, vip, eligible),
-    isUnspecified: eligible.length === 0 && hasLastResort,
+    isUnspecified:
+      (eligible.length === 0 && hasLastResort) || services.some((name) => isLeftOver(model, vip.ip, name)),
     isSpread:
       pool === 'lan' && services.every((name) => (model.service(name).spread ?? config.spread) === 'true'),
     needsRoute:

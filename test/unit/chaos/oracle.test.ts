@@ -1,12 +1,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Ip } from '../../../src/lib/ip.ts';
+import { judgeAllocation } from '../../chaos/oracle/allocation.ts';
 import { Continuity } from '../../chaos/oracle/continuity.ts';
 import { judgeCrashes } from '../../chaos/oracle/crashes.ts';
 import { judge } from '../../chaos/oracle/judge.ts';
 import { judgeProblems } from '../../chaos/oracle/problems.ts';
 import { settle } from '../../chaos/oracle/settle.ts';
 import { differences, kernelLines } from '../../chaos/oracle/snapshot.ts';
+import { mustAnswer } from '../../chaos/oracle/traffic.ts';
 import type { Complaint, Observation, Probes, Status } from '../../chaos/oracle/types.ts';
 import { viewOf } from '../../chaos/oracle/view.ts';
 import type { ServiceObject } from '../../support/lab/lab-api.ts';
@@ -171,6 +173,22 @@ test('a host may wait only for a request that the last release ignores as the al
   assert.equal(await kinds('service s1 pool=dmz', 'h1'), '');
   assert.equal(await kinds('service s1 pool=dmz', 'h2'), 'request-status');
   assert.equal(await kinds('', 'h1'), 'status');
+});
+
+test('only a refused Service keeps the VIP of a removed IP family, which need not answer', () => {
+  const status = {
+    loadBalancer: { ingress: [{ ip }, { ip: 'fd77::200' }] },
+    conditions: [{ type: 'lbd.io/Allocated', status: 'True', reason: 'Refused', message: '' }],
+  };
+  const viewAfter = (steps: string) =>
+    viewOf(modelOf(steps), { ...SEEN, services: [{ ...SERVICE, status }] });
+  const refused = viewAfter('config dmzRange=high;service s1 ip=203.0.113.3');
+  assert.equal(kindsOf([...judgeAllocation(refused)]), '');
+  assert.deepEqual(
+    refused.vips.map((vip) => mustAnswer(refused.model, vip, 's1')),
+    [true, false],
+  );
+  assert.equal(kindsOf([...judgeAllocation(viewAfter(''))]), 'allocation');
 });
 
 test('a VIP from the wrong pool may change at any time', async () => {
