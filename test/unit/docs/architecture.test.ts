@@ -31,7 +31,7 @@ test('the functions that the architecture page names for each rule are there', (
   assert.ok(rows.length >= 10);
   for (const [, path = '', name = ''] of rows) {
     const source = readFileSync(join(ROOT, path), 'utf8');
-    const isDefined = new RegExp(`^(export function\\*? |  |  get )${name}\\(`, 'm').test(source);
+    const isDefined = new RegExp(`^(export (async )?function\\*? |  |  get )${name}\\(`, 'm').test(source);
     assert.ok(isDefined, `${path}: ${name}()`);
   }
 });
