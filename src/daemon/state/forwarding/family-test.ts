@@ -33,7 +33,7 @@ export class FamilyTest {
     this.pods = new PodTest(family, options, this.verdict);
     this.proxy.evidence = saved.proxyEvidence;
     if (!isSameBoot) return;
-    this.proxy.resume(saved.state);
+    this.proxy.resume(saved);
     this.pods.watchedPod = saved.pod;
   }
 
@@ -41,6 +41,7 @@ export class FamilyTest {
     const saved = {
       state: this.verdict.state,
       proxyEvidence: this.proxy.evidence,
+      hadIpForwarding: this.proxy.hadIpForwarding,
       pod: this.pods.watchedPod,
     };
     return Object.values(saved).some((value) => value !== undefined) ? saved : undefined;

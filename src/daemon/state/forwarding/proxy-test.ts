@@ -1,4 +1,3 @@
-import type { ForwardingState } from '../../../election/facts/forwarding.ts';
 import type { Family } from '../../../lib/ip.ts';
 import type { ProbeTarget } from './probe-targets.ts';
 import type { Prober } from './probes.ts';
@@ -30,7 +29,8 @@ export class ProxyTest {
   #seesRules = false;
   #isPresentElsewhere = false;
   /** Only a change counts, because a host may have forwarding on just for single NICs. */
-  #ipForwarding: 'never' | 'on' | 'turned-off' = 'never';
+  hadIpForwarding: true | undefined;
+  #hasIpForwarding = false;
 
   constructor(family: Family, options: ProxyTestOptions, kubeProxy: ProxyWatch) {
     this.#family = family;
@@ -39,8 +39,8 @@ export class ProxyTest {
   }
 
   /** Continues from the state that the previous process had in this boot. */
-  resume(state: ForwardingState | undefined): void {
-    if (state === 'no-ip-forwarding') this.#ipForwarding = 'turned-off';
+  resume({ state, hadIpForwarding }: SavedFamily): void {
+    this.hadIpForwarding = hadIpForwarding;
     if (state === 'no-proxy' || state === 'no-ip-forwarding') this.result = 'missing';
     else if (this.evidence !== undefined) this.result = 'present';
   }
@@ -50,16 +50,16 @@ export class ProxyTest {
     const { seesProxyRules, isIpForwardingOn } = this.#options;
     this.#seesRules = await seesProxyRules(this.#family, this.#kubeProxy.isAbsent);
     if (!this.#seesRules && this.#kubeProxy.hasProxy) await this.#kubeProxy.refresh(BLIND_QUERY_EVERY_MS);
-    if (isIpForwardingOn(this.#family)) this.#ipForwarding = 'on';
-    else if (this.#ipForwarding === 'on') this.#ipForwarding = 'turned-off';
+    this.#hasIpForwarding = isIpForwardingOn(this.#family);
+    if (this.#hasIpForwarding) this.hadIpForwarding = true;
     this.#isPresentElsewhere = peers.some(({ facts }) => facts.hasServiceProxy);
     const isBehind = !this.#seesRules && this.result !== 'present' && this.#isPresentElsewhere;
-    return [this.#seesRules, this.#kubeProxy.isAbsent, this.#ipForwarding, isBehind];
+    return [this.#seesRules, this.#kubeProxy.isAbsent, this.#hasIpForwarding, isBehind];
   }
 
   /** Resolves with the result of the round, or with undefined if the pods decide it. */
   async run(nodePorts: readonly ProbeTarget[], prober: Prober): Promise<Round | undefined> {
-    if (this.#ipForwarding === 'turned-off' && this.evidence !== undefined)
+    if (this.hadIpForwarding && !this.#hasIpForwarding && this.evidence !== undefined)
       return this.#fail('no-ip-forwarding');
     const outcome = this.#seesRules ? 'accepted' : (await prober(nodePorts)).outcome;
     if (outcome === 'inconclusive') return { kind: outcome };

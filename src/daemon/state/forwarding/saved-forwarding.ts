@@ -25,6 +25,7 @@ const POD = withConversion(
 const FAMILY = z.object({
   pod: lenient(POD),
   state: lenient(z.enum(FORWARDING_STATES)),
+  hadIpForwarding: lenient(z.literal(true)),
   /** What last showed that the host has a Service proxy. Unlike the state, this outlasts a reboot. */
   proxyEvidence: lenient(z.enum(['rules', 'node-port'])),
 });

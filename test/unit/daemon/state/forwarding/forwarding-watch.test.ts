@@ -59,6 +59,14 @@ describe('a host leaves its VIPs to the others', () => {
       assert.deepEqual([cluster.yielding(), cluster.watch(0).problems()], [[], []]);
     });
 
+  for (const [when, hosts, pods, fault, all] of cases)
+    test(`${when}, while lbd restarts`, async (t) => {
+      const cluster = await atRest(t, hosts, pods, all);
+      cluster.set(0, fault);
+      cluster.restart(0);
+      assert.deepEqual(await cluster.run(DETECTION_S), [0]);
+    });
+
   test('when the first pods appear, and its CNI is down', async (t) => {
     const cluster = await atRest(t, 3, []);
     cluster.set(0, { hasRoutes: false });
