@@ -1,5 +1,6 @@
 import { statfsSync, statSync } from 'node:fs';
 import { hostname } from 'node:os';
+import { isDeepStrictEqual } from 'node:util';
 import { parseConfig } from '../../config/parse.ts';
 import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config, ConfigListing } from '../../config/types.ts';
@@ -31,7 +32,6 @@ import {
   finding,
   findingsOf,
   hasErrors,
-  ownNetworkProblems,
   renderDiagnoses,
   statusFindings,
   toFinding,
@@ -135,10 +135,21 @@ async function diagnose(socket: string, file: string, sources: DoctorSources): P
     ...firstSections,
     ...(await diagnoseWithConfig(socket, checked, daemon, programs, sources)),
   ];
-  const hasReturnPath = diagnoses.some((each) => each.title === RETURN_PATH_TITLE && 'findings' in each);
-  const shown = status !== undefined && hasReturnPath ? ownNetworkProblems(status) : [];
-  const remaining = (status?.problems ?? []).filter((each) => !shown.includes(each));
-  return [...diagnoses, ...otherProblems(remaining, hasErrors(diagnoses))];
+  return [
+    ...diagnoses,
+    ...otherProblems(notShownIn(diagnoses, status?.problems ?? []), hasErrors(diagnoses)),
+  ];
+}
+
+export function notShownIn(
+  diagnoses: readonly Diagnosis[],
+  problems: readonly Problem[],
+): readonly Problem[] {
+  const shown = diagnoses.flatMap((each) => ('findings' in each ? each.findings : []));
+  return problems.filter(
+    ({ code, subjects }) =>
+      !code || !shown.some((each) => each.code === code && isDeepStrictEqual(each.subjects, subjects)),
+  );
 }
 
 function liveHostCount(status: StatusDocument | undefined): number {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { type DoctorSources, doctor, otherProblems } from '../../../../src/cli/doctor/doctor.ts';
+import { type DoctorSources, doctor, notShownIn, otherProblems } from '../../../../src/cli/doctor/doctor.ts';
 import { diagnosesDocument, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
 import { listeners, ownerOf, runningPrograms } from '../../../../src/cli/doctor/processes.ts';
 import { fail } from '../../../../src/lib/result.ts';
@@ -93,4 +93,15 @@ test('otherProblems() has the first problems of status that no section has, with
     ['address-unowned'],
     'an error above may be the cause of warnings',
   );
+});
+
+test('notShownIn() omits a problem that a section has, whatever its text', () => {
+  const down = (nic: string) =>
+    ({ severity: 'error', text: 'down', code: 'nic-down', subjects: { nic } }) as const;
+  const host = {
+    title: 'Host',
+    summary: '',
+    findings: [{ ...down('eth0'), text: 'down; h2 owns its VIPs' }],
+  };
+  assert.deepEqual(notShownIn([host], [down('eth0'), down('eth1')]), [down('eth1')]);
 });
