@@ -608,6 +608,15 @@ export type ServiceTraffic = {
   readonly ready: number;
   /** Nodes that gossip cannot reach, each with its number of ready endpoints. Kubernetes notices a dead node much later. */
   readonly unreachable?: readonly { readonly node: string; readonly ready: number }[];
+  /** A sample of the ready endpoints of the TCP ports. Absent if this host cannot connect to them directly. */
+  readonly pods?: readonly PodTarget[];
+};
+
+export type PodTarget = {
+  readonly servicePort: number;
+  readonly ip: Ip;
+  readonly port: number;
+  readonly node: string | undefined;
 };
 
 /** `GET /v1/wire?address=…`: which machines reply when this host sends an ARP or NDP probe for a layer 2 VIP. */

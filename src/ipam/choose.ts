@@ -3,7 +3,7 @@
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { FAMILY_NAMES, type Family, type Ip } from '../lib/ip.ts';
 import type { FormerLookup, RestrictedAddresses } from './former-addresses.ts';
-import { describeProtected, type FreeAddresses, MAX_BLOCKED_SKIPS } from './free-addresses.ts';
+import { type FreeAddresses, MAX_BLOCKED_SKIPS } from './free-addresses.ts';
 import type { Ledger } from './ledger.ts';
 import {
   describePool,
@@ -20,6 +20,7 @@ import {
   type RangeGroup,
   withheldReason,
 } from './pools.ts';
+import { protectionReason } from './protection.ts';
 import type { Quotas } from './quotas.ts';
 import { type ExactAddress, isMulti, type VipDemand } from './service-request.ts';
 import { sharingRuleRefusal } from './sharing.ts';
@@ -27,6 +28,7 @@ import type {
   AddressAvailability,
   DhcpLeaseRequest,
   HostAddressLookup,
+  ProtectedAddress,
   ProtectionLookup,
   Refusal,
 } from './types.ts';
@@ -151,11 +153,14 @@ function protectionRefusal(
   const { key } = requester.service;
   const isOwnVip = () =>
     former.of(key)?.addresses.includes(ip) === true || range.pool.reservedFor.get(ip)?.includes(key) === true;
-  const protection = protectionOf(
+  const isLifted = ({ mayBeService, askedBy }: ProtectedAddress) =>
+    askedBy?.includes(key) === true || (mayBeService === true && isOwnVip());
+  const reason = protectionReason(
     ip,
-    ({ mayBeService, askedBy }) => askedBy?.includes(key) === true || (mayBeService === true && isOwnVip()),
+    (_, isExempt) => protectionOf(ip, (each) => isLifted(each) || isExempt?.(each) === true),
+    key,
   );
-  return protection && { code: 'address-taken', reason: describeProtected(ip, protection) };
+  return reason === undefined ? undefined : { code: 'address-taken', reason };
 }
 
 /** Refuses a DHCP-leased address if the pool has reached `max_leases`, which can happen while the DHCP request is pending. */
@@ -420,7 +425,8 @@ function describeExhausted(pool: Pool, context: ChoiceContext): Refusal {
     const blockedText = freeAddresses.hasSearchGivenUp(pool)
       ? `the ${MAX_BLOCKED_SKIPS} lowest others`
       : 'the others';
-    usageTexts.push(`${blockedText} are blocked, such as ${example.ip}: ${example.reason}`);
+    const why = protectionReason(example.ip, context.protectionOf, context.requester.service.key);
+    usageTexts.push(`${blockedText} are blocked, such as ${example.ip}: ${why ?? example.reason}`);
   }
   const reason = `${describePool(pool)} has no free ${familyText}address: ${usageTexts.join(', ')}`;
   return { code: 'pool-exhausted', reason };

@@ -1,12 +1,4 @@
-import {
-  FAMILY_BITS,
-  familyOf,
-  formatPrefix,
-  type Ip,
-  ipToNumber,
-  prefixRange,
-  rangeContains,
-} from '../lib/ip.ts';
+import { familyOf, type Ip, ipToNumber, prefixRange, rangeContains } from '../lib/ip.ts';
 import type { RestrictedAddresses } from './former-addresses.ts';
 import type { Ledger } from './ledger.ts';
 import {
@@ -19,13 +11,8 @@ import {
   type PoolVip,
   type RangeGroup,
 } from './pools.ts';
-import type {
-  AddressAvailability,
-  ProtectedAddress,
-  ProtectionLookup,
-  Refusal,
-  SuspendedRange,
-} from './types.ts';
+import { describeProtected } from './protection.ts';
+import type { AddressAvailability, ProtectionLookup, Refusal, SuspendedRange } from './types.ts';
 
 /** An address that a Service could get now, after a probe on the network if `isUnprobed`. */
 export type FreeAddress = { readonly vip: PoolVip; readonly isUnprobed: boolean };
@@ -216,12 +203,6 @@ export class FreeAddresses {
 
 function toRefusal({ name }: Pool, suspended: SuspendedRange | undefined): Refusal | undefined {
   return suspended && { code: 'pool-suspended', reason: `pool "${name}" is suspended: ${suspended.reason}` };
-}
-
-/** Describes a protected address, for example `10.96.0.7 is in 10.96.0.0/12, the range of clusterIPs`. */
-export function describeProtected(ip: Ip, { prefix, why }: ProtectedAddress): string {
-  const isSingleIp = prefix.length === FAMILY_BITS[familyOf(prefix.network)];
-  return isSingleIp ? `${ip} is ${why}` : `${ip} is in ${formatPrefix(prefix)}, ${why}`;
 }
 
 /** Whether these ranges are a whole pool with `order = "balanced"`, which takes each VIP from its least used entry. */

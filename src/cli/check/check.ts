@@ -45,7 +45,9 @@ export async function check(
     timeoutMs: API_TIMEOUT_MS,
     listTimeoutMs: options.services ? SERVICES_TIMEOUT_MS : undefined,
   });
-  const observed = await observeHost(configured, networksOf(access));
+  const nodes = access.api?.kind === 'answers' ? access.api.nodes : undefined;
+  const ownNode = nodes?.find(({ name }) => name === configured.host.node);
+  const observed = await observeHost(configured, networksOf(access), ownNode?.internalIps);
   const sections = await runChecks('check', {
     loaded,
     observed,

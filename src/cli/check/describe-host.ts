@@ -174,7 +174,9 @@ export function describeProtectedIps(
     if (omittedCount === 0) return shown;
     return [...shown, warning(`${name}: ${moreAddresses(omittedCount)} used by the infrastructure.`)];
   });
-  const effect = note('lbd does not allocate these addresses. To remove them from the pool, use `exclude`.');
+  const effect = note(
+    'lbd does not allocate these addresses. To remove them from the pool, use `exclude`. If a Service is in front of such a server, reserve the address for it in `[pool.reserve]`.',
+  );
   return { title: 'Infrastructure addresses', remarks: remarks.length === 0 ? [] : [...remarks, effect] };
 }
 

@@ -40,6 +40,7 @@ export type ObservedHost = {
 export async function observeHost(
   config: Config,
   clusterNetworks: readonly ClusterNetwork[] = [],
+  nodeIps?: readonly Ip[],
 ): Promise<ObservedHost | string> {
   const rtnetlink = new Rtnetlink({ logger: SILENT_LOGGER, onChange: () => {} });
   try {
@@ -53,7 +54,7 @@ export async function observeHost(
     const hadCilium = isCiliumRecorded(config.state.directory);
     const host = buildHostView(
       kernelState,
-      { ...nicRules(config, clusterNetworks), chosen, hadCilium },
+      { ...nicRules(config, clusterNetworks), chosen: { ...chosen, ...(nodeIps && { nodeIps }) }, hadCilium },
       isVip,
     );
     const hasDefault = (family: Family) =>

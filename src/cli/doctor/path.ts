@@ -1,6 +1,5 @@
 /** `lbctl doctor SERVICE|ADDRESS`: traces one VIP from its Service to its pods. */
 
-import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
 import { summarizeNames } from '../../daemon/messages/endpoint-messages.ts';
 import { whyUnserved } from '../../daemon/messages/service-reason.ts';
 import { checkFailure, checkSummary } from '../../daemon/status/check-status.ts';
@@ -20,15 +19,14 @@ import {
   toFinding,
 } from './findings.ts';
 import { connectOnce } from './reach.ts';
+import { diagnoseTraffic, testPorts } from './traffic.ts';
 import { probeVips, replyFindings, type VipProbe } from './wire.ts';
 
 const SERVICE_TITLES = ['Service', 'Owner', 'Wire', 'Endpoints', 'Traffic'] as const;
 /** The section titles when doctor traces a static VIP (`[[address]]`), which has neither a Service nor endpoints. */
 const STATIC_TITLES = ['Configuration', 'Owner', 'Wire', 'Health', 'Traffic'] as const;
 const NO_VIP = 'there is no VIP to check';
-const MAX_PORTS_TESTED = 8;
 
-type PortTest = { readonly port: number; readonly problem: string | undefined };
 type ExplainedService = Explanation['services'][number];
 
 export async function tracePath(socket: string, subject: string): Promise<readonly Diagnosis[]> {
@@ -275,31 +273,4 @@ function staleEndpoints(
     findings.push(finding('warning', text, 'lbctl members'));
   }
   return findings;
-}
-
-function testPorts(ip: Ip, services: Explanation['services']): Promise<readonly PortTest[]> {
-  const ports = services.flatMap(({ traffic }) =>
-    (traffic?.ports ?? []).flatMap(({ protocol, port }) => (protocol === 'TCP' ? [port] : [])),
-  );
-  const tests = [...new Set(ports)].slice(0, MAX_PORTS_TESTED);
-  return Promise.all(tests.map(async (port) => ({ port, problem: await connectOnce(ip, port) })));
-}
-
-/** Reports whether the VIP's ports accept connections. On a node, these connections go through the local proxy, not the network. */
-export function diagnoseTraffic(ip: Ip, tests: readonly PortTest[], proxy?: Explanation['proxy']) {
-  const title = 'Traffic';
-  const name = proxyName(proxy);
-  if (tests.length === 0) return { title, summary: 'no TCP port to test', findings: [] };
-  const findings = tests.flatMap(({ port, problem }) =>
-    problem === undefined
-      ? []
-      : [finding('error', `${ip} port ${port}: ${problem}: check ${name} and firewalls`, 'lbctl doctor')],
-  );
-  const ports = `${plural(tests.length, 'TCP port')} of ${ip} ${tests.length === 1 ? 'accepts' : 'accept'} connections`;
-  // Say which components the connection test covered. An eBPF proxy translates in connect(2), so its NIC programs and SNAT are untested.
-  const testedScope =
-    proxy === undefined
-      ? 'kube-proxy and pods, not the network'
-      : `the pods, not the network or how ${name} forwards traffic from outside`;
-  return { title, summary: `${ports}; from a node, this tests ${testedScope}`, findings };
 }

@@ -27,18 +27,30 @@ export function probeMembers(members: readonly MemberStatus[]): Promise<readonly
 }
 
 /** Opens a TCP connection and closes it. Resolves with the error message, or undefined on success. */
-export function connectOnce(ip: Ip, port: number, timeoutMs = TCP_TIMEOUT_MS): Promise<string | undefined> {
+export async function connectOnce(ip: Ip, port: number, timeoutMs?: number): Promise<string | undefined> {
+  return (await tryConnect(ip, port, timeoutMs))?.text;
+}
+
+export type ConnectFailure = { readonly text: string; readonly isRefused: boolean };
+
+export function tryConnect(
+  ip: Ip,
+  port: number,
+  timeoutMs = TCP_TIMEOUT_MS,
+): Promise<ConnectFailure | undefined> {
   return new Promise((resolve) => {
     const socket = connect({ host: ip, port });
-    const finish = (problem: string | undefined): void => {
+    const finish = (failure: ConnectFailure | undefined): void => {
       clearTimeout(timer);
       socket.destroy();
-      resolve(problem);
+      resolve(failure);
     };
-    const onTimeout = () => finish(`no answer within ${timeoutMs / 1_000} s`);
+    const onTimeout = () => finish({ text: `no answer within ${timeoutMs / 1_000} s`, isRefused: false });
     // Wait one more event loop turn: on a busy host, the reply may have arrived without being read yet.
     const timer = setTimeout(() => setImmediate(onTimeout), timeoutMs);
     socket.on('connect', () => finish(undefined));
-    socket.on('error', (error) => finish(errorText(error)));
+    socket.on('error', (error: NodeJS.ErrnoException) =>
+      finish({ text: errorText(error), isRefused: error.code === 'ECONNREFUSED' }),
+    );
   });
 }

@@ -187,7 +187,7 @@ function localKeys() {
     interfaces: withDefault(
       interfaceRules(),
       [],
-      'The network interfaces for layer 2 VIPs: names, patterns with * and ?, or CIDR prefixes that contain their subnet. If empty, the interface that had the default route when lbd first started.',
+      'The network interfaces for layer 2 VIPs: names, patterns with * and ?, or CIDR prefixes that contain their subnet. If empty, the interface that had the default route when lbd first started, and that of the InternalIP for pools in its subnets.',
     ),
     prefix: withDefault(
       z.enum(['host', 'subnet']),

@@ -21,6 +21,7 @@ import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { KernelChanges } from '../../iface/host/observed.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import type { CoordinatorDriver } from '../../layer2-coordinator/io/coordinator-driver.ts';
+import type { Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { problem, problemList } from '../messages/problems/problem.ts';
@@ -41,10 +42,12 @@ export type Layer2ControllerOptions = {
   readonly config: () => Config;
   /** The networks of Services and pods, which no VIP network may overlap. */
   readonly clusterNetworks: () => readonly ClusterNetwork[];
+  /** The InternalIPs of this host's Node; empty while they are not known. */
+  readonly nodeIps: () => readonly Ip[];
   /** Returns the VIPs, with `isLeaseLost` set on those whose DHCP lease has expired. */
   readonly markExpiredLeases: (addresses: readonly DesiredAddress[]) => readonly DesiredAddress[];
   readonly now: () => Instant;
-  /** Called when the VIP networks may have changed without a change of the configuration or the kernel. */
+  /** Called when the VIP networks or the selected NICs may have changed without a change of the configuration or the kernel. */
   readonly onNetworksChanged: () => void;
 };
 
@@ -78,7 +81,9 @@ export class Layer2Controller implements Controller {
   apply(plan: VipPlan): void {
     this.#unservedVips = plan.unserved;
     this.#refreshNetworks();
-    const { coordinator, election, markExpiredLeases } = this.#options;
+    const { coordinator, election, markExpiredLeases, onNetworksChanged } = this.#options;
+    const nodeIps = this.#options.nodeIps();
+    if (nodeIps.length > 0 && coordinator.layer2Driver.setNodeIps(nodeIps)) onNetworksChanged();
     const event = layer2PlanEventOf(plan, election());
     coordinator.dispatch({ ...event, plannedVips: markExpiredLeases(event.plannedVips) });
   }
@@ -172,6 +177,7 @@ export function buildLayer2(
     now,
     onNetworksChanged: changes.emitter('vip-networks'),
     clusterNetworks: network.clusterNetworks,
+    nodeIps: network.nodeIps,
     markExpiredLeases: (addresses) => dhcp.markExpiredLeases(addresses),
   });
   changes.on('members', () => {

@@ -1,4 +1,5 @@
 import type { Config } from '../../config/types.ts';
+import { whyUnselected } from '../../iface/host/nic-selection.ts';
 import type { Layer2Driver } from '../../iface/io/layer2-driver.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
 import type { SysctlGuard } from '../../iface/io/sysctl-guard.ts';
@@ -6,10 +7,10 @@ import type { Wire } from '../../iface/io/wire.ts';
 import type { AddressAvailability } from '../../iface/layer2/layer2-types.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import { poolRefusalReason } from '../../ipam/former-addresses.ts';
-import { describeProtected } from '../../ipam/free-addresses.ts';
+import { protectionReason } from '../../ipam/protection.ts';
 import { requestedAddresses } from '../../ipam/requests.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
-import type { ServiceKey } from '../../kube/types.ts';
+import type { NodeName, ServiceKey } from '../../kube/types.ts';
 import { predecessorOf } from '../../lib/compat.ts';
 import type { DamperStatus } from '../../lib/flap-damper.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
@@ -59,13 +60,7 @@ import {
   predecessorLookup,
   unusableSubnets,
 } from '../status/election-status.ts';
-import {
-  type AddressDetails,
-  type Client,
-  explain,
-  singleOwnerClientStatus,
-  trafficOf,
-} from '../status/explain.ts';
+import { type AddressDetails, type Client, explain, singleOwnerClientStatus } from '../status/explain.ts';
 import { failingHostsLookup } from '../status/failing-hosts.ts';
 import { unmanagedStatus } from '../status/left-alone-status.ts';
 import type { MigrationSources } from '../status/migration-status.ts';
@@ -77,6 +72,7 @@ import {
   prefixProblems,
   withFamilyCounts,
 } from '../status/pool-status.ts';
+import { trafficOf } from '../status/service-traffic.ts';
 import { checkProblems, explainStatics, staticStatuses, withoutStaticVips } from '../status/static-status.ts';
 import {
   countPending,
@@ -419,6 +415,7 @@ export class StatusReporter {
       endpoints,
       bgp: this.#bgpInputs(),
       failingHostsOf: failingHostsLookup(reconciler.vipPlan),
+      whyUnselected: (ip) => whyUnselected(ip, this.#daemon.layer2Driver.host()),
       whyUnsent: hasExternalRouting ? undefined : (ip) => bgp.whyUnsent?.(ip),
     };
   }
@@ -493,7 +490,7 @@ export class StatusReporter {
         if (!cluster.endpointsSynced()) return undefined;
         const slices = cluster.endpointSlices();
         return {
-          ...trafficOf(service, slices),
+          ...trafficOf(service, slices, cluster.nodes().get(config.host.node as NodeName)?.name),
           ...unreachableEndpoints(service.key, slices.values(), election?.swim),
         };
       },
@@ -506,16 +503,16 @@ export class StatusReporter {
       whyUnavailable: (ip) => {
         const availability = availabilityOf(ip);
         if (availability.kind === 'blocked') return availability.reason;
-        const protection = protectedAddresses.of(ip);
-        return protection === undefined
-          ? poolRefusalReason(
-              config.pools,
-              ip,
-              (one) => formerVips.releaseOf(one),
-              externalIpam,
-              formerVips.addresses,
-            )
-          : describeProtected(ip, protection);
+        return (
+          protectionReason(ip, (one, isExempt) => protectedAddresses.of(one, isExempt)) ??
+          poolRefusalReason(
+            config.pools,
+            ip,
+            (one) => formerVips.releaseOf(one),
+            externalIpam,
+            formerVips.addresses,
+          )
+        );
       },
       ownerOf: election && ownerOf,
       membersOf: rolesOf,

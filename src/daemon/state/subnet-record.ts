@@ -8,7 +8,7 @@ import type { NicChoice } from '../../iface/host/nic-rules.ts';
 import type { RememberedSubnet } from '../../iface/routed/known-subnets.ts';
 import { formatPrefix, parsePrefix } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import { validItems, withConversion } from '../../lib/state-schemas.ts';
+import { ipSchema, validItems, withConversion } from '../../lib/state-schemas.ts';
 import type { Instant } from '../../lib/time.ts';
 import { recordText, type StateDocument, StateRecord } from '../../sys/files/state-record.ts';
 import { StoredTimes } from '../../sys/files/stored-times.ts';
@@ -98,7 +98,7 @@ function parse(
       goneAt: typeof wallClockMs === 'number' ? instantOf(wallClockMs) : undefined,
     })),
     nics: nicsOf(nics),
-    ...(isObject(chosen) ? { chosen: { v4: nicsOf(chosen['v4']), v6: nicsOf(chosen['v6']) } } : {}),
+    ...(isObject(chosen) ? { chosen: choiceOf(chosen) } : {}),
     ...(savedForwarding && { forwarding: savedForwarding }),
     ...(typeof link === 'string' && NIC_NAME.test(link) ? { link } : {}),
   };
@@ -110,6 +110,11 @@ const PREFIX_SCHEMA = withConversion(z.string(), (text) => {
 });
 const SUBNET_SCHEMA = z.tuple([PREFIX_SCHEMA], z.unknown());
 const NIC_SCHEMA = z.string().check(z.regex(NIC_NAME));
+
+function choiceOf(stored: StateDocument): NicChoice {
+  const nodeIps = validItems(ipSchema, MAX_NICS, stored['nodeIps']);
+  return { v4: nicsOf(stored['v4']), v6: nicsOf(stored['v6']), ...(nodeIps.length > 0 && { nodeIps }) };
+}
 
 function nicsOf(stored: unknown): readonly string[] {
   return validItems(NIC_SCHEMA, MAX_NICS, stored);

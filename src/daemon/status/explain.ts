@@ -7,7 +7,7 @@ import type { AddressStatus } from '../../iface/types.ts';
 import type { VipRelease } from '../../ipam/former-addresses.ts';
 import { describeRestriction } from '../../ipam/pool-access.ts';
 import type { Allocation, IgnoredService } from '../../ipam/types.ts';
-import { type EndpointSlice, isReleased, type Service, type ServiceKey } from '../../kube/types.ts';
+import { isReleased, type Service, type ServiceKey } from '../../kube/types.ts';
 import type { ServedClasses } from '../../lib/compat.ts';
 import { type Ip, isInRanges, parseIp, unusableReason } from '../../lib/ip.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
@@ -252,19 +252,4 @@ function toReleased(
   keepMs = 0,
 ): NonNullable<AddressExplanation['released']> {
   return { by: services, agoMs, ...(keepMs > agoMs ? { keptForMs: keepMs - agoMs } : {}) };
-}
-
-export function trafficOf(
-  { key, ports }: Service,
-  slices: ReadonlyMap<string, EndpointSlice>,
-): ServiceTraffic {
-  let [endpoints, ready] = [0, 0];
-  for (const slice of slices.values()) {
-    if (slice.service !== key) continue;
-    for (const { count = 1, ready: isReady } of slice.endpoints) {
-      endpoints += count;
-      if (isReady) ready += count;
-    }
-  }
-  return { ports, endpoints, ready };
 }

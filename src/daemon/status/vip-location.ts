@@ -76,6 +76,8 @@ export type LocationSources = {
   readonly bgp?: EndpointState | undefined;
   /** Returns why no BGP peer gets the VIP's route from this host. Not set if another routing daemon may advertise the route. */
   readonly whyUnsent?: ((ip: Ip) => UnsentReason | undefined) | undefined;
+  /** Explains that this host has a NIC in the VIP's subnet, which is not selected. */
+  readonly whyUnselected?: (ip: Ip) => string | undefined;
   readonly failingHostsOf?: FailingHostsOf | undefined;
   readonly predecessorAt?: PredecessorLookup | undefined;
   /** Whether a host that gossip considers down may still answer for the VIP. */
@@ -144,7 +146,11 @@ function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
   if (sources.planned === undefined)
     return { reason: 'waiting for the API server to list the Services and Nodes' };
   if (sources.owners === undefined) return { reason: planned?.reason ?? '' };
-  if (owner === undefined) return { reason: planned?.reason ?? NO_SUBNET, problem: 'address-without-subnet' };
+  if (owner === undefined)
+    return {
+      reason: planned?.reason ?? sources.whyUnselected?.(ip) ?? NO_SUBNET,
+      problem: 'address-without-subnet',
+    };
   return { reason: owner.reason ?? owner.state, problem };
 }
 
@@ -194,7 +200,7 @@ export function areLeftToOthers(locations: readonly VipLocation[]): boolean {
   return unserved.length > 0 && unserved.every((result) => result.isLeftToOthers === true);
 }
 
-export const NO_SUBNET = 'no host has a NIC that is up in its subnet';
+export const NO_SUBNET = 'no host has a NIC that is up in its subnet and selected for VIPs';
 
 /** The problem code for a VIP that no host serves. Undefined for conflicts and kernel errors, which `addressProblems()` reports. */
 function problemOf(

@@ -1,4 +1,4 @@
-import { BOTH_FAMILIES, type Family } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, type Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
 import type { IfIndex, KernelRoute } from '../types.ts';
 import { EVERY_NIC, type NicChoice } from './nic-rules.ts';
@@ -15,6 +15,7 @@ const MAX_CHOSEN_NICS = 64;
  * use them there. A better default route adds its NIC only during the first minute.
  */
 export class ChosenNics {
+  nodeIps: readonly Ip[] = [];
   readonly #nicNames = new Map<Family, readonly string[]>();
   /** When the host was first seen with addresses but no default route, by address family. */
   readonly #noRouteSince = new Map<Family, Instant>();
@@ -23,6 +24,7 @@ export class ChosenNics {
 
   /** Restores the NICs that an earlier lbd process chose for layer 2 VIPs. Call before the first `update()`. */
   restore(choice: NicChoice): void {
+    this.nodeIps = choice.nodeIps ?? [];
     for (const family of BOTH_FAMILIES) {
       const names = choice[family] ?? [];
       if (names.length > 0) this.#nicNames.set(family, names);
@@ -33,7 +35,8 @@ export class ChosenNics {
     for (const [family, since] of this.#noRouteSince)
       if (!this.#nicNames.has(family) && now >= after(since, DEFAULT_ROUTE_WAIT_MS))
         this.#nicNames.set(family, [EVERY_NIC]);
-    return Object.fromEntries(this.#nicNames);
+    const { nodeIps } = this;
+    return { ...Object.fromEntries(this.#nicNames), ...(nodeIps.length > 0 && { nodeIps }) };
   }
 
   /** Chooses NICs from the current default routes. Returns true if it added a NIC, so that the `HostView` must be rebuilt. */

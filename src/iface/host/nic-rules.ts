@@ -39,7 +39,10 @@ export type OrdinarySubnets = {
 };
 
 /** For each family, the names of the NICs that had the default route when lbd first saw one. */
-export type NicChoice = Readonly<Partial<Record<Family, readonly string[]>>>;
+export type NicChoice = Readonly<Partial<Record<Family, readonly string[]>>> & {
+  /** The last known InternalIPs of this host's Node. Their NIC also carries the pools in its subnets. */
+  readonly nodeIps?: readonly Ip[];
+};
 
 /** The NIC name pattern that lbd chooses if the host has no default route: all NICs may then carry VIPs. */
 export const EVERY_NIC = '*';

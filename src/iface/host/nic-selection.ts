@@ -178,11 +178,12 @@ export function buildHostView(
   // The host is not reachable in the IPv6 subnets that these NICs learn, so it must not gossip there.
   const nics = allNics.map((nic) => (ignoresV6(nic, guarded) ? withoutV6(nic) : nic));
   const vipNetworks = placeVipNetworks(rules.vipNetworks ?? [], { ...hostNics, nics }, rules.ordinarySubnets);
-  const pools = (rules.pools ?? []).flatMap(({ name, ranges, interfaces, isLayer2 }) => {
+  const pools: PoolSelection[] = (rules.pools ?? []).flatMap(({ name, ranges, interfaces, isLayer2 }) => {
     if (interfaces.length > 0) return { name, ranges, selected: selectBy(interfaces) };
     const withSubnet = isLayer2 && rules.interfaces.length === 0 && withNicsInRanges(selected, nics, ranges);
     return withSubnet ? { name, ranges, selected: withSubnet } : [];
   });
+  pools.push(...nodeNicSelections(rules, nics, selected));
   // Hosts watch each other only on selected NICs with an address. If VIP networks leave none, select the default NICs, for no VIPs.
   const hasSelectedSubnet = nics.some(
     ({ ifIndex, subnets }) => subnets.length > 0 && selected.v4.has(ifIndex),
@@ -275,6 +276,29 @@ function withNicsInRanges(
   const [v4, v6] = [added('v4'), added('v6')];
   if (v4.length + v6.length === 0) return undefined;
   return { v4: new Set([...selected.v4, ...v4]), v6: new Set([...selected.v6, ...v6]) };
+}
+
+/** Selects the NIC of the Node's InternalIP for each of its subnets with a pool that no other NIC would carry, and that names no NICs. */
+function nodeNicSelections(
+  { interfaces, chosen, pools = [] }: NicRules,
+  nics: readonly Nic[],
+  selected: SelectedNics,
+): readonly PoolSelection[] {
+  if (interfaces.length > 0) return [];
+  const ranges = pools.flatMap((pool) => (pool.interfaces.length === 0 ? pool.ranges : []));
+  const nodeNics = new Set(chosen?.nodeIps?.flatMap((ip) => longestMatch(ip, nics)?.nic ?? []));
+  return [...nodeNics].flatMap(({ ifIndex, subnets }) =>
+    subnets.flatMap((subnet) => {
+      const [family, range] = [familyOf(subnet.network), prefixRange(subnet)];
+      const isCarried = longestMatch(subnet.network, nics, selected[family]) !== undefined;
+      if (isCarried || !ranges.some((each) => rangesOverlap(each, range))) return [];
+      return {
+        name: '',
+        ranges: [range],
+        selected: { ...selected, [family]: new Set(selected[family]).add(ifIndex) },
+      };
+    }),
+  );
 }
 
 function byIndex(left: IfIndex, right: IfIndex): number {
@@ -454,6 +478,12 @@ export function longestMatch(
 function isBetterMatch(match: SubnetMatch, best: SubnetMatch): boolean {
   if (match.subnet.length !== best.subnet.length) return match.subnet.length > best.subnet.length;
   return canHoldVips(match.nic) && !best.nic.up;
+}
+
+/** Explains that a NIC has the subnet of `ip` but is not selected, if that is so. */
+export function whyUnselected(ip: Ip, host: HostView): string | undefined {
+  const isSelected = longestMatch(ip, host.nics, allowedNicsFor(ip, host)[familyOf(ip)]) !== undefined;
+  return isSelected || longestMatch(ip, host.nics) === undefined ? undefined : missingReason(ip, host);
 }
 
 function missingReason(ip: Ip, host: HostView): string {

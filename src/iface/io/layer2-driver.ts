@@ -209,6 +209,14 @@ export class Layer2Driver {
     this.#dispatch({ kind: 'settings-changed', settings });
   }
 
+  /** Sets the InternalIPs of this host's Node, and returns whether they have changed. */
+  setNodeIps(nodeIps: readonly Ip[]): boolean {
+    if (nodeIps.join() === this.chosenNics.nodeIps.join()) return false;
+    this.chosenNics.nodeIps = nodeIps;
+    this.#updateHostView();
+    return true;
+  }
+
   /** Sets whether this host knows no other member. Only then do its NICs keep their VIPs without a carrier (safety rule 10). */
   setAlone(isAlone: boolean): void {
     if (isAlone === this.#isAlone) return;

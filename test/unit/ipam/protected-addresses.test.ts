@@ -61,15 +61,31 @@ test('a Service that requests a protected address is refused with the reason', (
     service('a', { annotations: { [ANNOTATIONS.addresses.name]: '192.0.2.0' } }),
     service('b', { loadBalancerIp: '192.0.2.0' }),
   ];
-  const result = run([POOL], asking, SERVER);
+  const result = run([POOL], asking, ROUTER);
   const reasons = ['a', 'b'].map((name) => {
     const allocation = allocationOf(result, name);
     return allocation.kind === 'refused' ? [allocation.code, allocation.reason] : [];
   });
   assert.deepEqual(reasons, [
-    ['address-taken', 'lbd.io/addresses requests 192.0.2.0: 192.0.2.0 is the API server'],
-    ['address-taken', 'spec.loadBalancerIP requests 192.0.2.0: 192.0.2.0 is the API server'],
+    ['address-taken', 'lbd.io/addresses requests 192.0.2.0: 192.0.2.0 is a router'],
+    ['address-taken', 'spec.loadBalancerIP requests 192.0.2.0: 192.0.2.0 is a router'],
   ]);
+});
+
+test('a refusal advises a reservation, but only if that would lift every protection', () => {
+  const both = needs({
+    '192.0.2.0/32': { why: 'a DNS server', mayBeService: true },
+    '192.0.2.0/31': { why: 'the range of clusterIPs' },
+  });
+  for (const request of [{ loadBalancerIp: '192.0.2.0' }, {}]) {
+    const reasonWith = (protections: typeof both) => {
+      const result = run([pool('default', ['192.0.2.0/32'])], [service('dns', request)], protections);
+      const allocation = allocationOf(result, 'dns');
+      return allocation.kind === 'refused' ? allocation.reason : '';
+    };
+    assert.match(reasonWith(SERVER), /"default\/dns" = \["192\.0\.2\.0"\] .*\[pool\.reserve\]/);
+    assert.match(reasonWith(both), /the range of clusterIPs$/);
+  }
 });
 
 test('a Service in front of the API server gets its VIP back after it is recreated', () => {

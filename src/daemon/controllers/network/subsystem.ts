@@ -3,6 +3,7 @@ import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
 import { VipWriter } from '../../../iface/io/vip-writer.ts';
 import { Wire } from '../../../iface/io/wire.ts';
 import { arpNdpSenderOf } from '../../../iface/wire/arp-ndp-sender.ts';
+import type { NodeName } from '../../../kube/types.ts';
 import { CoordinatorDriver } from '../../../layer2-coordinator/io/coordinator-driver.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { staticAddresses } from '../../plan/static-addresses.ts';
@@ -79,6 +80,7 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     }),
     reachability: coordinator.reachability,
     clusterNetworks: cluster.networks,
+    nodeIps: () => cluster.nodes()?.get(config.host.node as NodeName)?.internalIps ?? [],
     host: () => layer2Driver.host(),
     observed: () => rtnetlink.observed(),
     /** Whether this host holds the layer 2 VIP. */

@@ -43,7 +43,8 @@ export const SERVICE_PROBLEMS = {
     scope: 'cluster',
     meaning:
       'An address in the pool is used by another device or needed by the cluster, so lbd does not allocate it.',
-    action: "Free the address, or add it to the pool's `exclude` list.",
+    action:
+      "Free the address, or add it to the pool's `exclude` list. If a Service is in front of that server, reserve the address for it in `[pool.reserve]`.",
   },
   'subnet-overlaps': {
     severity: 'error',

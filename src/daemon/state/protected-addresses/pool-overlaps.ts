@@ -1,6 +1,6 @@
-import { describeProtected } from '../../../ipam/free-addresses.ts';
 import type { ReadonlyLedger } from '../../../ipam/ledger.ts';
 import { isHostPool, isInPool, locate, type Pools, type PoolVip } from '../../../ipam/pools.ts';
+import { describeProtected } from '../../../ipam/protection.ts';
 import type { PoolUsage, ProtectedAddress } from '../../../ipam/types.ts';
 import {
   FAMILY_BITS,

@@ -1,4 +1,4 @@
-import { describeProtected } from '../../../ipam/free-addresses.ts';
+import { describeProtected } from '../../../ipam/protection.ts';
 import type { ProtectedAddress } from '../../../ipam/types.ts';
 import {
   FAMILY_BITS,

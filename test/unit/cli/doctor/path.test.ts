@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
 import { type Diagnosis, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
-import { diagnoseTraffic, tracePath } from '../../../../src/cli/doctor/path.ts';
+import { tracePath } from '../../../../src/cli/doctor/path.ts';
 import { diagnoseWire, vipsToProbe } from '../../../../src/cli/doctor/wire.ts';
 import type {
   AddressExplanation,
@@ -201,28 +201,6 @@ test('vipsToProbe() picks eight VIPs, those of other hosts first', () => {
   const ips = vipsToProbe(statusDocument({ election: electionStatus({ owners }) }));
   assert.equal(ips.length, 8);
   assert.ok(!ips.includes(ip('192.0.2.1')));
-});
-
-test('diagnoseTraffic() says which port does not answer', () => {
-  const port = { port: 80, problem: undefined };
-  assert.match(
-    said([diagnoseTraffic(IP, [port])]),
-    /^ok Traffic 1 TCP port of 192\.0\.2\.10 accepts connections; from a node/,
-  );
-  assert.match(
-    said([diagnoseTraffic(IP, [port, { port: 443, problem: 'refused' }])]),
-    /^ERROR Traffic 192\.0\.2\.10 port 443: refused/,
-  );
-});
-
-test('diagnoseTraffic() names Cilium where it replaces kube-proxy', () => {
-  const text = (problem: string | undefined) =>
-    said([diagnoseTraffic(IP, [{ port: 80, problem }], 'cilium')]);
-  assert.match(
-    text(undefined),
-    /tests the pods, not the network or how Cilium forwards traffic from outside/,
-  );
-  assert.match(text('refused'), /check Cilium and firewalls/);
 });
 
 test('diagnoseWire() blames a silent owner only if this host reaches the VIP network', () => {

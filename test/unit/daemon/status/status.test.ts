@@ -354,7 +354,7 @@ test('serviceStatuses() counts an address that another host owns as announced', 
   const [nowhere] = serviceStatuses(services, [settled([X])], { ...NOWHERE, owners: new Map() });
   assert.deepEqual(
     [nowhere?.state, nowhere?.reason],
-    ['allocated', 'no host has a NIC that is up in its subnet'],
+    ['allocated', 'no host has a NIC that is up in its subnet and selected for VIPs'],
   );
 });
 
@@ -426,7 +426,7 @@ test('findProblems() asks for a NIC only for an address that the status of its S
   for (const [allocation, change, expected] of cases)
     assert.deepEqual(found(allocation, [], change), expected);
   assert.deepEqual(found(settled([X]), [X], {}), [
-    'warning: no host announces 192.0.2.10: no host has a NIC that is up in its subnet',
+    'warning: no host announces 192.0.2.10: no host has a NIC that is up in its subnet and selected for VIPs',
   ]);
 });
 

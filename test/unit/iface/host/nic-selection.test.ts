@@ -11,6 +11,7 @@ import {
   nicOf,
   selectNic,
   strictArpNics,
+  whyUnselected,
 } from '../../../../src/iface/host/nic-selection.ts';
 import {
   type IfIndex,
@@ -36,6 +37,7 @@ type Facts = {
   readonly routes?: readonly KernelRoute[];
   readonly patterns?: readonly string[];
   readonly pools?: readonly PoolNicRules[];
+  readonly nodeIps?: readonly Ip[];
   readonly formerNames?: ReadonlyMap<IfIndex, string>;
 };
 
@@ -52,9 +54,15 @@ function view(facts: Facts = {}): HostView {
     routes = [defaultRoute(ETH0, '192.0.2.1' as Ip), defaultRoute(ETH0, 'fe80::1' as Ip)],
     patterns = [],
     pools = [],
+    nodeIps = [],
     formerNames = new Map(),
   } = facts;
-  return buildHostView({ links, addresses, routes }, { interfaces: patterns, pools }, hasLbdTag, formerNames);
+  return buildHostView(
+    { links, addresses, routes },
+    { interfaces: patterns, pools, chosen: { nodeIps } },
+    hasLbdTag,
+    formerNames,
+  );
 }
 
 /** Where `ip` is placed, in one line: `eth0 192.0.2.0/24`, or the kind and the reason. */
@@ -529,4 +537,28 @@ test('property: the signature and all decisions are independent of the order in 
       for (const ip of asked) assert.equal(placed(ip, host), placed(ip, expected));
     }),
   );
+});
+
+test("the NIC of the Node's InternalIP carries a pool in its subnet, unless the user has chosen NICs", () => {
+  const vip = '198.51.100.200' as Ip;
+  const pool = { name: 'lan', ranges: [{ first: vip, last: vip }], interfaces: [] };
+  const vagrant = {
+    links: [link(ETH0, 'eth0'), link(ETH1, 'eth1')],
+    addresses: [address(ETH0, '192.0.2.2/24'), address(ETH1, '198.51.100.2/24')],
+    nodeIps: ['198.51.100.2' as Ip],
+    pools: [pool],
+  };
+  assert.equal(nicOf(selectNic(vip, view(vagrant))), ETH1);
+  assert.equal(whyUnselected(vip, view(vagrant)), undefined);
+  const otherwise: readonly Facts[] = [
+    { patterns: ['eth0'] },
+    { pools: [{ ...pool, interfaces: ['eth0'] }] },
+    { nodeIps: ['192.0.2.2' as Ip] },
+    { pools: [] },
+  ];
+  for (const change of otherwise) {
+    const host = view({ ...vagrant, ...change });
+    assert.equal(interfacesInUse(host).length, 1);
+    assert.match(whyUnselected(vip, host) ?? '', /^eth1 has the subnet .* only eth0 is selected/);
+  }
 });
