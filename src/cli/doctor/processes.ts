@@ -2,7 +2,8 @@
 
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Ip, ipFromBytes } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, type Ip } from '../../lib/ip.ts';
+import { readProcSockets } from '../../sys/sockets/proc-sockets.ts';
 
 export type Program = { readonly pid: number; readonly name: string; readonly command: string };
 
@@ -29,23 +30,13 @@ export type Listener = {
   readonly inode: string;
 };
 
-const TCP_LISTEN = '0A';
-
 /** This host's listening sockets. Any user may list them, but not see which process owns them. */
 export function listeners(root = '/proc'): readonly Listener[] {
-  return (['udp', 'udp6', 'tcp', 'tcp6'] as const).flatMap((procFile) => {
-    const protocol = procFile.startsWith('udp') ? 'UDP' : 'TCP';
-    const [, ...lines] = readText(join(root, 'self/net', procFile)).split('\n');
-    return lines.flatMap((line): readonly Listener[] => {
-      const [, local = '', , state, , , , uid, , inode = ''] = line.trim().split(/\s+/);
-      const [, ipHex = '', portHex = ''] = /^([\dA-F]{8}|[\dA-F]{32}):(\w+)$/.exec(local) ?? [];
-      const port = Number.parseInt(portHex, 16);
-      if (Number.isNaN(port) || (protocol === 'TCP' && state !== TCP_LISTEN)) return [];
-      // The kernel prints each 32-bit word in host byte order, which is little-endian on amd64 and arm64.
-      const ip = ipFromBytes(Buffer.from(ipHex, 'hex').swap32());
-      return ip === undefined ? [] : [{ protocol, ip, port, uid: Number(uid), inode }];
-    });
-  });
+  return (['UDP', 'TCP'] as const).flatMap((protocol) =>
+    BOTH_FAMILIES.flatMap((family) => readProcSockets(protocol === 'UDP' ? 'udp' : 'tcp', family, root)).map(
+      ({ local, uid, inode }) => ({ protocol, ...local, uid, inode: String(inode) }),
+    ),
+  );
 }
 
 /** The process that owns a socket; undefined if this user may not inspect it. */

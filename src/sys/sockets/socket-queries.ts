@@ -1,7 +1,8 @@
 import { readdirSync, statSync } from 'node:fs';
 import { familyOf, type Ip } from '../../lib/ip.ts';
-import { AF_NETLINK, NETLINK_SOCK_DIAG, SOCK_RAW } from '../constants.ts';
+import { AF_INET, AF_INET6, AF_NETLINK, NETLINK_SOCK_DIAG, SOCK_RAW } from '../constants.ts';
 import { isSystemError } from '../system-error.ts';
+import { readProcSockets } from './proc-sockets.ts';
 import { sockaddrNetlink } from './sockaddr.ts';
 import { RawSocket } from './socket.ts';
 import {
@@ -13,9 +14,15 @@ import {
   type SocketRow,
 } from './socket-table.ts';
 
-/** Lists this host's sockets that match the query. Empty if the kernel rejects the query. */
+/** Lists this host's sockets that match the query. Empty if the kernel rejects a query for TCP. */
 export function socketsOf(query: SocketQuery): readonly SocketRow[] {
-  return sendRequests([encodeSocketQuery(query)]);
+  const rows = sendRequests([encodeSocketQuery(query)]);
+  if (rows.length > 0 || query.protocol !== 'udp') return rows;
+  // The kernel may lack CONFIG_INET_UDP_DIAG, as on the Raspberry Pi 5. /proc shows neither a socket's NIC nor its ID.
+  const key = { family: query.family === 'v4' ? AF_INET : AF_INET6, id: new Uint8Array(0) };
+  return readProcSockets('udp', query.family)
+    .filter(({ local }) => query.port === 'any' || local.port === query.port)
+    .map((socket) => ({ ...socket, ifIndex: 0, isEstablished: socket.remote.port !== 0, key }));
 }
 
 /** Whether a TCP connection that `socketsOf()` has listed is still established. The kernel does not scan its sockets for this. */
