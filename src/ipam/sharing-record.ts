@@ -59,6 +59,11 @@ export function allocatedMessage(addresses: readonly Ip[], sharingRecord: Sharin
   return `The Service has ${addresses.join(', ')}${sharingRecord === undefined ? '' : ` [${sharingRecord}]`}`;
 }
 
+/** Whether the message of `lbd.io/Allocated` lists `ip` as a VIP. Only its start counts, because tenant input can appear later. */
+export function isRecordedVip({ message }: Condition, ip: Ip): boolean {
+  return /^The Service has ([^;[]+)/.exec(message)?.[1]?.trimEnd().split(', ').includes(ip) === true;
+}
+
 export function sharingRecordIn(allocated: Condition | undefined): SharingRecord | undefined {
   if (allocated?.status !== 'True') return undefined;
   return /^The Service has [^;[]+ \[(ports [^\]]*)\]/.exec(allocated.message)?.[1] as

@@ -7,6 +7,9 @@ import { join } from 'node:path';
 import { after, it } from 'node:test';
 import { type UninstallOptions, uninstall } from '../../src/cli/commands/uninstall.ts';
 import { lbctl } from '../../src/cli/lbctl.ts';
+import { Provenance } from '../../src/daemon/controllers/allocation/provenance.ts';
+import { FormerAddresses } from '../../src/ipam/former-addresses.ts';
+import { serviceItem } from '../../src/kube/objects.ts';
 import { arrayOf, at, type JsonObject } from '../support/apiserver/json.ts';
 import { testIo } from '../unit/cli/support/test-io.ts';
 import { contract, created, names, ok, service, servicesPath } from './target.ts';
@@ -167,6 +170,37 @@ contract('uninstall', (context) => {
     await run({ keepVips: true });
     assert.deepEqual(await statusOf(ns, 'web'), ['192.0.2.10', 'example.com/Other']);
   });
+
+  for (const reason of ['TakenOver', 'Allocated'])
+    it(`--keep-vips lets a new install recognise an adopted VIP with the reason ${reason}, and no other`, async () => {
+      const { admin } = context();
+      const { ns } = await install();
+      const write = async (manager: string, status: JsonObject) =>
+        ok(await admin.patch(servicesPath(ns, 'old', `/status?fieldManager=${manager}`), { status }));
+      const isForeign = async () => {
+        const old = serviceItem(ok(await admin.get(servicesPath(ns, 'old'))))?.value;
+        assert.ok(old);
+        return new Provenance(
+          () => new FormerAddresses([]),
+          () => false,
+        ).isForeign(old, old.ingress[0]?.ip);
+      };
+      await serve(ns, 'old', 'controller', '192.0.2.12', []);
+      // A tenant chooses the sharing key.
+      const message = 'The Service has 192.0.2.12 [ports TCP/80; sharing key 192.0.2.1]';
+      await write('lbd', {
+        conditions: [{ ...condition('lbd.io/Allocated'), reason, message }, condition('lbd.io/Announced')],
+      });
+      await run({ keepVips: true });
+      assert.equal((await run({ keepVips: true })).at(-1), 'nothing else of lbd is left in this cluster');
+      assert.deepEqual(await statusOf(ns, 'old'), ['192.0.2.12', 'lbd.io/Allocated']);
+      assert.equal(await isForeign(), false);
+
+      await write('controller', { loadBalancer: { ingress: [{ ip: '192.0.2.1' }] } });
+      assert.equal(await isForeign(), true);
+      await run();
+      assert.deepEqual(await statusOf(ns, 'old'), ['192.0.2.1']);
+    });
 
   it('changes nothing while a host renews the Lease, and continues when its holder has died', async () => {
     const { admin } = context();

@@ -2,6 +2,7 @@ import { ApiClient } from '../../kube/io/api-client.ts';
 import {
   type CreatedObjects,
   clearStatus,
+  conditionsAfterUninstall,
   deleteObject,
   findCreated,
   hasOwnVips,
@@ -11,6 +12,7 @@ import { awaitRenewal } from '../../kube/io/fetch-lease.ts';
 import type { KubeconfigAccess } from '../../kube/io/get-once.ts';
 import type { LeaseRecord } from '../../kube/lease.ts';
 import { objectText } from '../../kube/resource-paths.ts';
+import { ALLOCATED } from '../../kube/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { instant } from '../../lib/time.ts';
@@ -54,7 +56,15 @@ export async function uninstall(
     const client = new ApiClient(credentials, now);
     const created = await findCreated(client);
     const removals = removalsOf(created, client, options.keepVips);
-    if (removals.length === 0) return print('nothing of lbd is left in this cluster');
+    const adopted = created.services.filter(
+      (each) => conditionsAfterUninstall(each, options.keepVips)[ALLOCATED] !== null,
+    );
+    if (adopted.length > 0)
+      print(
+        `keeping the condition ${ALLOCATED} of ${plural(adopted.length, 'Service')}, so that a new install recognises the VIPs that lbd adopted`,
+      );
+    if (removals.length === 0)
+      return print(`nothing ${adopted.length > 0 ? 'else ' : ''}of lbd is left in this cluster`);
     for (const { key, ingress, ingressManager } of created.services)
       if (ingressManager !== undefined && ingress.length > 0)
         print(
@@ -90,7 +100,9 @@ function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boole
   }));
   const statuses = services.flatMap((service) => {
     const vips = hasOwnVips(service) && !keepsVips ? service.ingress.flatMap(({ ip }) => ip ?? []) : [];
-    const parts = [...vips, ...Object.keys(service.conditions ?? {})];
+    const types = Object.keys(service.conditions ?? {});
+    const keepsAllocated = conditionsAfterUninstall(service, keepsVips)[ALLOCATED] !== null;
+    const parts = [...vips, ...types.filter((type) => type !== ALLOCATED || !keepsAllocated)];
     const description = `from the status of Service ${service.key}: ${parts.join(', ')}`;
     return parts.length === 0 ? [] : { description, run: () => clearStatus(client, service, keepsVips) };
   });

@@ -153,8 +153,10 @@ function isTakenOver(
   { isIngressOwn, ingressManager, conditions }: Service,
   { foreign }: Extract<Allocation, { kind: 'settled' }>,
 ): boolean {
-  if (isIngressOwn || ingressManager === undefined) return false;
-  return foreign.length === 0 || conditions?.[ALLOCATED]?.reason === TAKEN_OVER;
+  if (isIngressOwn) return false;
+  return (
+    (ingressManager !== undefined && foreign.length === 0) || conditions?.[ALLOCATED]?.reason === TAKEN_OVER
+  );
 }
 
 type RecordedAllocation = Pick<StatusWrite, 'addresses' | 'sharingRecord'> & {

@@ -6,7 +6,16 @@ import { ACCOUNT_NAME, DEFAULT_ACCESS, EGRESS_ROLE, STATUS_CONFIG_MAP } from '..
 import { fullListOf, type RawRecord, recordOf } from '../raw.ts';
 import { type Kind, resourcePath } from '../resource-paths.ts';
 import { classifyPatchFailure, type StatusChange, statusPatch } from '../status-patch.ts';
-import { ALLOCATED, ANNOUNCED, EGRESS, type Service } from '../types.ts';
+import {
+  ALLOCATED,
+  ANNOUNCED,
+  type ConditionChanges,
+  EGRESS,
+  hasHostAddress,
+  hasHostPart,
+  type Service,
+  TAKEN_OVER,
+} from '../types.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
 import { REPORTING_CONTROLLER } from './event-writer.ts';
 
@@ -63,12 +72,27 @@ export async function deleteObject(client: ApiClient, { kind, ...object }: Objec
   await ignoreNotFound(client.request({ verb: 'delete', method: 'DELETE', ...resourcePath(kind, object) }));
 }
 
-/** Removes lbd's conditions from a Service's status, and its VIPs unless `keepsVips` is set. */
+/**
+ * The conditions that a Service has after an uninstall. With `keepsVips`, a VIP that lbd served but did not write keeps `Allocated`.
+ * The hosts' state is gone by then, so nothing else shows a new installation that such a VIP is lbd's if no pool contains it.
+ * An annotation would not do, because a tenant could forge it (safety rule 14).
+ */
+export function conditionsAfterUninstall(service: Service, keepsVips: boolean): ConditionChanges {
+  const none = { [ALLOCATED]: null, [ANNOUNCED]: null, [EGRESS]: null };
+  const { [ALLOCATED]: allocated, [ANNOUNCED]: announced } = service.conditions ?? {};
+  if (!keepsVips || service.isIngressOwn || allocated?.status !== 'True') return none;
+  // These VIPs follow the hosts' addresses, which a new installation finds by itself.
+  if (hasHostAddress(service) || hasHostPart(service)) return none;
+  if (allocated.reason !== TAKEN_OVER && announced === undefined) return none;
+  return { ...none, [ALLOCATED]: { status: 'True', reason: TAKEN_OVER, message: allocated.message } };
+}
+
+/** Removes lbd's conditions and VIPs from a Service's status. `keepsVips` leaves the VIPs, and the evidence that they are lbd's. */
 export async function clearStatus(client: ApiClient, listed: Service, keepsVips: boolean): Promise<void> {
   const { resource, path } = resourcePath('Service', listed);
-  const conditions = { [ALLOCATED]: null, [ANNOUNCED]: null, [EGRESS]: null };
   let service: Service | undefined = listed;
   for (let conflicts = 0; service !== undefined; conflicts++) {
+    const conditions = conditionsAfterUninstall(service, keepsVips);
     const change: StatusChange = { conditions, ...(hasOwnVips(service) && !keepsVips && { ips: [] }) };
     try {
       await client.request({

@@ -1,4 +1,5 @@
 import type { FormerAddresses } from '../../../ipam/former-addresses.ts';
+import { isRecordedVip } from '../../../ipam/sharing-record.ts';
 import { ALLOCATED, hasHostAddress, hasHostPart, type Service, TAKEN_OVER } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
@@ -22,7 +23,7 @@ export class Provenance {
 
   /** Whether another controller assigned `ip` to the Service. For a status that has only hostnames, call this without `ip`. */
   isForeign(service: Service, ip?: Ip): boolean {
-    if (isAssignedByLbd(service)) return false;
+    if (isAssignedByLbd(service, ip)) return false;
     if (ip === undefined) return service.ingressManager !== undefined;
     const former = this.#formerAddresses();
     if (former.of(service.key)?.addresses.includes(ip) !== true) return true;
@@ -32,12 +33,13 @@ export class Provenance {
   }
 }
 
-/** Whether the Service's status or conditions show that lbd assigned its VIPs. */
-function isAssignedByLbd(service: Service): boolean {
-  const { isIngressOwn, conditions } = service;
+/** Whether the Service's status or conditions show that lbd assigned the VIP. */
+function isAssignedByLbd(service: Service, ip: Ip | undefined): boolean {
+  const allocated = service.conditions?.[ALLOCATED];
   return (
-    isIngressOwn === true ||
-    conditions?.[ALLOCATED]?.reason === TAKEN_OVER ||
+    service.isIngressOwn === true ||
+    // This condition outlasts an uninstall, after which another controller may assign a different VIP.
+    (allocated?.reason === TAKEN_OVER && ip !== undefined && isRecordedVip(allocated, ip)) ||
     hasHostAddress(service) ||
     hasHostPart(service)
   );

@@ -99,6 +99,8 @@ test("a Service's condition records that lbd adopted its VIP, even after the VIP
   assert.equal(reason({ ...migrated, isIngressOwn: true }), 'Allocated');
   const marked = { ...migrated, conditions: { [ALLOCATED]: { ...ALLOCATED_BY_LBD, reason: TAKEN_OVER } } };
   assert.equal(reason(marked, []), TAKEN_OVER);
+  const restored = { ...service('web', { status: ['192.0.2.3'] }), conditions: marked.conditions };
+  assert.equal(reason(restored, []), TAKEN_OVER, 'a backup has no field managers');
   assert.equal(reason(migrated, []), 'Allocated', 'only a record says that it is of lbd');
   const misspelt = { ...migrated, annotations: { 'lbd.io/adresses': '192.0.2.3' } };
   assert.equal(reason(misspelt), TAKEN_OVER, 'with a remark in its message');
