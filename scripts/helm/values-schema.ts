@@ -134,6 +134,7 @@ export function valuesSchema(alertNames: readonly string[]): Schema {
     ),
     existingSecret: text('expected the name of a Secret, or namespace/name', `(?:(?:${NAME}/)?${NAME})?`),
     uninstall: BOOLEAN,
+    omitHooks: BOOLEAN,
     clearVipsOnUninstall: BOOLEAN,
     prometheus: strict({ podMonitor: POD_MONITOR, rules }),
     grafana: strict({ dashboard: DASHBOARD }),

@@ -222,6 +222,14 @@ describe('the chart', { skip: NO_HELM }, () => {
     );
   });
 
+  test('omitHooks omits all hooks and nothing else, and keeps the explicit uninstall', async () => {
+    assert.deepEqual(
+      await render({ ...SMALLEST, omitHooks: true }),
+      (await render(SMALLEST)).filter(({ metadata }) => metadata.annotations?.['helm.sh/hook'] === undefined),
+    );
+    assert.deepEqual(await render({ uninstall: true, omitHooks: true }), await render({ uninstall: true }));
+  });
+
   test('uninstalls by a guarded hook, or by ordinary objects with uninstall: true', async () => {
     const hooks = ofComponent(await render(SMALLEST), 'uninstall');
     for (const { metadata } of hooks) {

@@ -57,6 +57,8 @@ existingSecret: ""
 
 # Removes lbd from all hosts and from the cluster. For kubectl and Argo CD; "helm uninstall" does not need it.
 uninstall: false
+# Omits the uninstall hooks, for Argo CD. Deleting the release then leaves lbd running, and only "uninstall: true" removes it.
+omitHooks: false
 # Whether an uninstall also removes the VIPs from the status of the Services. If they stay, a new install gives each Service its old VIP.
 clearVipsOnUninstall: false
 

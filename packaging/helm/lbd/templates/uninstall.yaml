@@ -2,6 +2,7 @@
 The Job that removes lbd from the hosts and the cluster: a pre-delete hook, or an ordinary object with "uninstall: true".
 "helm template" prints hooks too. So the hook does nothing unless Helm created it and the guard at the end of this file is absent.
 */ -}}
+{{- if or .Values.uninstall (not .Values.omitHooks) }}
 {{- $isHook := not .Values.uninstall }}
 {{- $object := dict "root" . "name" "lbd-uninstall" "namespace" .Release.Namespace "component" "uninstall" }}
 {{- $hook := dict "helm.sh/hook" "pre-delete" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" "argocd.argoproj.io/hook" "Skip" }}
@@ -38,6 +39,7 @@ kind: ConfigMap
 {{ include "lbd.metadata" $guard }}
 data:
   purpose: While this ConfigMap exists, the chart's pre-delete hook does not uninstall lbd.
+{{- end }}
 
 {{- define "lbd.uninstallPod" -}}
 metadata:
