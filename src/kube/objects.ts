@@ -16,6 +16,7 @@ import {
 } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 import { CLUSTER_SERVICE } from './cluster-identity.ts';
+import { k3sNodeIpNicOf } from './k3s-args.ts';
 import { isIgnoredByKubeProxy } from './proxy-labels.ts';
 import {
   enumOf,
@@ -421,6 +422,7 @@ export function nodeItem(raw: unknown): Item<Node> | undefined {
   const calicoIps = CALICO_ANNOTATIONS.flatMap(
     (name) => parseIp(shortTextOf(annotations[name], 64)?.split('/')[0] ?? '') ?? [],
   );
+  const k3sNodeIpNic = k3sNodeIpNicOf(annotations);
   const podNetworks = podNetworksOf(recordOf(object['spec']));
   const labels = labelsOf(recordOf(object['metadata'])['labels']);
   const conditions = fullListOf(status['conditions']).map(recordOf);
@@ -435,6 +437,7 @@ export function nodeItem(raw: unknown): Item<Node> | undefined {
       isExcluded: isExcludedBy(recordOf(recordOf(object['metadata'])['labels'])),
       ...(hasCalico ? { hasCalico } : {}),
       ...(calicoIps.length === 0 ? {} : { calicoIps }),
+      ...(k3sNodeIpNic === undefined ? {} : { k3sNodeIpNic }),
       internalIps: addressesOf(status['addresses'], 'InternalIP'),
       externalIps: addressesOf(status['addresses'], 'ExternalIP'),
       ...(podNetworks.length === 0 ? {} : { podNetworks }),

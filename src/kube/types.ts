@@ -194,6 +194,8 @@ export type Node = {
   readonly hasCalico?: true;
   /** The addresses in those annotations, which Calico uses as the node's own. */
   readonly calicoIps?: readonly Ip[];
+  /** The NIC on which a second IPv4 address keeps k3s from starting (`k3s-args.ts`). */
+  readonly k3sNodeIpNic?: string;
   readonly internalIps: readonly Ip[];
   readonly externalIps: readonly Ip[];
   /** spec.podCIDRs, if the cluster assigns them. */

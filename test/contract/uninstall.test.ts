@@ -10,6 +10,7 @@ import { lbctl } from '../../src/cli/lbctl.ts';
 import { Provenance } from '../../src/daemon/controllers/allocation/provenance.ts';
 import { FormerAddresses } from '../../src/ipam/former-addresses.ts';
 import { serviceItem } from '../../src/kube/objects.ts';
+import { parseIp } from '../../src/lib/ip.ts';
 import { arrayOf, at, type JsonObject } from '../support/apiserver/json.ts';
 import { testIo } from '../unit/cli/support/test-io.ts';
 import { contract, created, names, ok, service, servicesPath } from './target.ts';
@@ -183,7 +184,7 @@ contract('uninstall', (context) => {
         return new Provenance(
           () => new FormerAddresses([]),
           () => false,
-        ).isForeign(old, old.ingress[0]?.ip);
+        ).isForeign(old, parseIp(old.ingress[0]?.ip ?? ''));
       };
       await serve(ns, 'old', 'controller', '192.0.2.12', []);
       // A tenant chooses the sharing key.

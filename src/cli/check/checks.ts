@@ -37,6 +37,7 @@ import { checkHostExposure, withoutClosedPools } from './check-host-exposure.ts'
 import { checkHostPool } from './check-host-pool.ts';
 import { checkHostPorts, hostPortSources } from './check-host-ports.ts';
 import { checkIpvs } from './check-ipvs.ts';
+import { checkK3s } from './check-k3s.ts';
 import { checkKeys } from './check-keys.ts';
 import { checkPorts } from './check-ports.ts';
 import { type Section, unseen, withoutDaemonRemarks } from './check-report.ts';
@@ -87,6 +88,10 @@ const CHECKS: readonly Check[] = [
       checkHost(config, observed, hasCalico, mayAdvertise),
   },
   { run: checkVipNetworks },
+  {
+    run: ({ config, host, nodes }) => checkK3s(config, host, nodes),
+    notBesideDaemon: 'lbd reports k3s-node-ip',
+  },
   { run: ({ config, observed, nodes }) => checkHostExposure(config, observed, nodes) },
   {
     run: (facts) => checkCilium(facts.config, facts.observed, facts.nodes, facts.cilium, facts.kubeProxyMode),

@@ -97,6 +97,27 @@ describe('addresses that belong to hosts', { skip: SKIP }, () => {
     assert.deepEqual(await holders(off.ip), []);
   });
 
+  test('status and check warn until a k3s with --flannel-iface has a node IP', async () => {
+    const [host] = running;
+    const lbd = cluster.lbd(host);
+    const restartK3s = (...args: readonly string[]) => {
+      const metadata = { annotations: { 'k3s.io/node-args': JSON.stringify(['agent', ...args]) } };
+      return cluster.lab.api.expect(
+        'PATCH',
+        `/api/v1/nodes/${host.name}`,
+        { metadata },
+        'application/merge-patch+json',
+      );
+    };
+    await restartK3s('--flannel-iface', 'eth0');
+    const { text } = await waitForProblem(lbd, 'k3s-node-ip', { host: host.name });
+    assert.ok((await lbd.lbctl(['check'], { mayFail: true })).stdout.includes(text));
+    await restartK3s('--flannel-iface', 'eth0', '--node-ip', host.ip);
+    await waitFor(async () => (await lbd.status()).problems.every(({ code }) => code !== 'k3s-node-ip'), {
+      describe: 'the end of the warning',
+    });
+  });
+
   test('nothing moves when a Node lists the address of a Service', async () => {
     const { api } = cluster.lab;
     const [ip = ''] = await addressOf('new');

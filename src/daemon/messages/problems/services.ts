@@ -99,6 +99,16 @@ export const SERVICE_PROBLEMS = {
     action:
       "Restart kubelet on that node with the `--node-ip` shown in the message, or set Calico's autodetection method.",
   },
+  'k3s-node-ip': {
+    severity: 'warning',
+    text: 'k3s on {host} cannot restart while {nic} has an IPv4 VIP, because it runs with --flannel-iface and without --node-ip: add "node-ip: {ips}" to /etc/rancher/k3s/config.yaml there, and restart k3s',
+    remedy: 'kubectl get nodes --output wide',
+    subjects: ['host'],
+    meaning:
+      "At each start, k3s takes the node's IP from the NIC in `--flannel-iface`, and exits if that NIC has a second IPv4 address.",
+    action:
+      '[Set the node IP](../distributions.md#set-the-node-ip). The warning stays until k3s has restarted.',
+  },
   'address-of-host': {
     severity: 'warning',
     text: {

@@ -15,6 +15,7 @@ import { bootTimeMs } from '../../../sys/clock.ts';
 import type { StateRecord } from '../../../sys/files/state-record.ts';
 import { StoredTimes } from '../../../sys/files/stored-times.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
+import { k3sNodeIpProblem, mayHoldV4Vip } from '../../messages/k3s-node-ip.ts';
 import { problem, problemList } from '../../messages/problems/problem.ts';
 import { unservedStatus } from '../../messages/unserved-status.ts';
 import type { Problem } from '../../types.ts';
@@ -216,9 +217,19 @@ export class HostAddressWatch {
     return [
       ...nodeConflicts,
       ...this.#calicoProblems(allocations),
+      ...this.#k3sProblems(allocations),
       ...serviceProblems,
       ...(this.#addresses.isFull ? [problem('address-of-host', { variant: 'limit' })] : []),
     ];
+  }
+
+  #k3sProblems(allocations: readonly Allocation[]): readonly Problem[] {
+    const config = this.#options.config();
+    const found = k3sNodeIpProblem(this.#options.nodes()?.get(config.host.node as NodeName), (nic) => {
+      const vips = allocations.flatMap((each) => (each.kind === 'settled' ? each.addresses : []));
+      return mayHoldV4Vip(nic, this.#options.host(), config, vips);
+    });
+    return found === undefined ? [] : [found];
   }
 
   /** Reports Nodes on which Calico's autodetection took a VIP. It publishes its choice in an annotation. */
