@@ -68,7 +68,11 @@ describe('the values of the released chart', { skip: NO_HELM || NO_RELEASED }, (
     const present = new Map(constraintsOf(schemaOf(CHART)));
     for (const [path, { required: before, ...limits }] of constraintsOf(schemaOf(released()))) {
       const { required, ...presentLimits } = present.get(path) ?? assert.fail(path);
-      assert.deepEqual(presentLimits, limits, path);
+      const choices = presentLimits['enum'];
+      // A switch may gain a further value.
+      if (limits['type'] === 'boolean' && Array.isArray(choices))
+        assert.ok(choices.includes(true) && choices.includes(false), path);
+      else assert.deepEqual(presentLimits, limits, path);
       assert.ok(new Set(required as string[]).isSubsetOf(new Set(before as string[])), path);
     }
   });
