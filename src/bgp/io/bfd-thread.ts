@@ -194,7 +194,11 @@ export class BfdSessions {
       } catch (error) {
         const isInUse = isSystemError(error, 'EADDRINUSE');
         const why = isInUse ? udpPortHolder(portOf(target)) : errorText(error);
-        for (const other of targets) if (receiverKey(other) === key) this.#problemsByKey.set(other.key, why);
+        for (const other of targets.filter((each) => receiverKey(each) === key)) {
+          this.#problemsByKey.set(other.key, why);
+          // A session that was up before a restart would otherwise never time out.
+          this.#applyEvent(other.key, { kind: 'silence' });
+        }
         this.#retryLater();
       }
     }
@@ -224,7 +228,11 @@ export class BfdSessions {
     const native = loadNative();
     if (this.#sessionsByKey.size === 0 && this.#threadHandle === undefined) return;
     this.#threadHandle ??= native.startBfd(() => this.#handleThreadEvents(), this.#options.onThrow);
-    const sessions = [...this.#sessionsByKey.values()].map(({ target, socket, state }) => {
+    // A session that cannot receive stays silent. The router would take its Down packets for those of the program that has the port.
+    const running = [...this.#sessionsByKey.values()].filter(({ target }) =>
+      this.#receiveSockets.has(receiverKey(target)),
+    );
+    const sessions = running.map(({ target, socket, state }) => {
       const { bytes, everyMs, detectMs } = bfdSchedule(state);
       return {
         packet: bytes,
@@ -238,7 +246,7 @@ export class BfdSessions {
     });
     const receivers = [...this.#receiveSockets.values()].map(({ handle }) => handle);
     native.setBfdSessions(this.#threadHandle, receivers, sessions);
-    this.#threadSessionKeys = [...this.#sessionsByKey.keys()];
+    this.#threadSessionKeys = running.map(({ target }) => target.key);
   }
 
   #handleThreadEvents(): void {

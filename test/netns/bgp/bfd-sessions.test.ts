@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict';
+import { createSocket } from 'node:dgram';
+import { once } from 'node:events';
 import { closeSync } from 'node:fs';
 import { type TestContext, test } from 'node:test';
 import { BFD_SINGLE_HOP_PORT, type BfdPacket, encodeBfd } from '../../../src/bgp/bfd-codec.ts';
@@ -15,7 +17,7 @@ import {
 } from '../../../src/sys/constants.ts';
 import { sockaddrInet, sockaddrInet6 } from '../../../src/sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../src/sys/sockets/socket.ts';
-import { waitFor } from '../../support/wait.ts';
+import { sleep, waitFor } from '../../support/wait.ts';
 import {
   enterOwnNamespace,
   indexOf,
@@ -92,6 +94,25 @@ test(
     await waitFor(() => sessions.problem('router') === undefined, { describe: 'an answer that leaves' });
   },
 );
+
+test('a BFD session sends nothing until another program releases the port', OPTIONS, async (t) => {
+  ip('link set lo up');
+  // On loopback, this socket also receives what lbd sends to the router.
+  const other = createSocket('udp4').bind(BFD_SINGLE_HOP_PORT).unref();
+  await once(other, 'listening');
+  let packets = 0;
+  other.on('message', () => packets++);
+  const sessions = openSessions(t);
+  sessions.set([TARGET]);
+  await sleep(1_200);
+  await once(other.close(), 'close');
+  assert.equal(packets, 0);
+  assert.match(sessions.problem('router') ?? '', /3784/);
+  sessions.set([TARGET]);
+  openRouter(t).poll();
+  await waitFor(() => sessions.state('router')?.peer, { describe: 'the poll of the router' });
+  assert.equal(sessions.problem('router'), undefined);
+});
 
 test('two routers with the same link-local address on two NICs have a session each', OPTIONS, async (t) => {
   const router = 'fe80::1' as Ip;
