@@ -250,6 +250,8 @@ function addConfigCommands(program: CliCommand, io: CliIo, socket: () => string)
     });
 }
 
+type StatusFlags = StatusOptions & { readonly watch?: number | true; readonly waitForSwitch?: string | true };
+
 function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string): void {
   program
     .command('status')
@@ -260,11 +262,17 @@ function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string)
       `refresh continuously and mark changes; default: every ${WATCH_INTERVAL_S} s`,
       parseWatchSeconds,
     )
+    .option(
+      '--wait-for-switch [duration]',
+      'in a migration, first wait until all hosts are ready; default: 5m',
+    )
     .option('-a, --all', 'on a terminal, also show healthy rows that do not fit the screen', false)
     .option('-v, --verbose', 'also show details such as sysctls', false)
     .withNamespace('list only Services in this namespace; pools and problems are not filtered')
     .withJson()
-    .action(async ({ watch, ...options }: StatusOptions & { watch?: number | true }) => {
+    .action(async ({ watch, waitForSwitch, ...options }: StatusFlags) => {
+      if (waitForSwitch !== undefined)
+        await (await import('./commands/wait-for-switch.ts')).waitForSwitch(socket(), waitForSwitch, io);
       if (watch === undefined) return (await import('./commands/show.ts')).showStatus(socket(), options, io);
       const intervalMs = (watch === true ? WATCH_INTERVAL_S : watch) * 1000;
       await (await import('./commands/watch-status.ts')).watchStatus(

@@ -82,6 +82,8 @@ export type StatusDocument = {
   readonly election?: ElectionStatus;
   /** Set while lbd runs beside the load balancer that it replaces. */
   readonly migration?: MigrationStatus;
+  /** Present with `kubernetes.compat`, even if lbd sees no sign of the old load balancer. */
+  readonly switchBlockers?: SwitchBlockers;
   /** lbd's eBPF program in front of Cilium. Absent without `ebpf.enabled`, and until the helper's first answer. */
   readonly ebpf?: EbpfStatus;
   readonly problems: readonly Problem[];
@@ -94,6 +96,14 @@ export type EbpfStatus = {
   readonly nics: readonly string[];
   /** Why the program is unavailable. */
   readonly reason?: string;
+};
+
+/** What is missing before the old load balancer can be silenced. */
+export type SwitchBlockers = {
+  /** What this host has found. It gossips whether this list is empty. */
+  readonly here: readonly string[];
+  /** Names the other hosts that have not confirmed that their list is empty. */
+  readonly elsewhere: readonly string[];
 };
 
 export type MigrationStatus = {

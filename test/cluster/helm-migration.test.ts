@@ -29,8 +29,9 @@ const TIMERS = `--values <(echo '${JSON.stringify({ config: { gossip: parse(PATI
 
 const FORWARD = manualCommands('migrating.md', 'With Helm').flat();
 const BACK = manualCommands('migrating.md', 'Go back').flat();
-const STATUS = FORWARD.find((command) => command.endsWith('lbctl status')) ?? '';
-const STATUS_AT = FORWARD.indexOf(STATUS);
+const STATUS = BACK.find((command) => command.endsWith('lbctl status')) ?? '';
+const WAIT = `${STATUS} --wait-for-switch`;
+const WAIT_AT = FORWARD.indexOf(WAIT);
 
 type Site = {
   readonly cluster: RealCluster;
@@ -41,7 +42,7 @@ type Site = {
 };
 
 test('the migration with Helm takes at most eight commands, all on a workstation', () => {
-  assert.ok(STATUS_AT > 0 && FORWARD.length <= MAX_COMMANDS, FORWARD.join('\n'));
+  assert.ok(WAIT_AT > 0 && FORWARD.length <= MAX_COMMANDS, FORWARD.join('\n'));
   for (const command of [...FORWARD, ...BACK]) assert.match(command, /^(kubectl|helm|lbctl import) [^;&]*$/);
 });
 
@@ -90,20 +91,21 @@ async function serveWithMetalLb(cluster: RealCluster): Promise<Site> {
 async function install(site: Site): Promise<void> {
   const { admin, owners } = site;
   await admin.type(
-    FORWARD.slice(0, STATUS_AT).map((command) => command.replace(/^helm install .*/, `$& ${TIMERS}`)),
+    FORWARD.slice(0, WAIT_AT).map((command) => command.replace(/^helm install .*/, `$& ${TIMERS}`)),
   );
-  const status = await awaitOutput(admin, STATUS, /ready for the switch/);
+  const status = await admin.type([WAIT]);
+  assert.match(status, /ready for the switch/);
   for (const [vip, { name }] of owners) {
     // A reason that several VIPs share is printed once, as a footnote.
     assert.match(status, new RegExp(`${vip}\\b.* ${name} `));
-    assert.match(status, new RegExp(`served by MetalLB on ${name}`));
+    assert.match(status, new RegExp(`served by lbd beside MetalLB on ${name}`));
   }
   await assertNoProblems(site);
 }
 
 async function switchOver(site: Site): Promise<void> {
   const { cluster, admin, owners } = site;
-  await admin.type(FORWARD.slice(STATUS_AT + 1, -1));
+  await admin.type(FORWARD.slice(WAIT_AT + 1, -1));
   await awaitOutput(admin, STATUS, /^(?!.*running beside MetalLB)/s);
   for (const [vip, { name }] of owners) assert.equal((await cluster.ownerOf(vip)).name, name, vip);
   for (const node of cluster.others(cluster.first))

@@ -89,7 +89,7 @@ test('status says that lbd is missing on the node that serves a VIP', { skip: SK
   await lab.expectHealthy(VIPS.map(() => 'adopted'));
   await lab.assertNoWarningEvents();
   await cluster.setEndpoints('web0', cluster.hosts);
-  assert.match((await cluster.lbd(h3).lbctl(['drain', '--wait'])).stdout, /MetalLB still serves/);
+  assert.match((await cluster.lbd(h3).lbctl(['drain', '--wait'])).stdout, /MetalLB may still serve/);
 });
 
 test('a VIP that MetalLB moves after its adoption is reported, and its connections survive the switch', {

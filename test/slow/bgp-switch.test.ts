@@ -31,7 +31,7 @@ test('lbd waits beside an old speaker without a problem, and takes its session o
   assert.equal(bgp?.peers[0]?.heldBy, 'MetalLB');
   assert.match((await lbd.lbctl(['bgp'])).stdout, /waiting .*MetalLB has the session/);
   const explanation = (await lbd.lbctl(['explain', 'web'])).stdout;
-  assert.match(explanation, /served by MetalLB on h1/);
+  assert.doesNotMatch(explanation, /served by MetalLB/);
   assert.match(explanation, /MetalLB has the session/);
   const runsBfd = async () => (await host.run(['ss', '-Huan', 'sport = :3784'])).stdout !== '';
   assert.equal(await runsBfd(), false);
@@ -92,4 +92,23 @@ test('a waiting host drops stray packets at first, and resets their connections 
   await connections.closeAndAssert({ ended: 5 });
   await cluster.lbd(h2).stop('SIGKILL');
   await waitFor(async () => !(await hasDelay(h2)), { describe: 'the rules to vanish with lbd' });
+});
+
+test('a host is ready for the switch only while all hosts are', { skip: SKIP }, async () => {
+  await using lab = await switchLab(2);
+  const { cluster, router } = lab;
+  const [h1, h2] = [cluster.lab.host('h1'), cluster.lab.host('h2')];
+  await Promise.all(cluster.hosts.map((host) => lab.startOld(host)));
+  await router.routes.until(VIP, cluster.hosts);
+  const lbd = await lab.startLbd(h1);
+  const untilMissing = (text: RegExp) =>
+    lbd.waitForStatus(({ migration }) => text.test(migration?.missing.join() ?? ''), { describe: `${text}` });
+  await untilMissing(/no gossip from h2/);
+  const waiting = lbd.lbctl(['status', '--wait-for-switch']);
+  const second = await lab.startLbd(h2);
+  assert.match((await waiting).stdout, /ready for the switch/);
+  assert.equal((await lab.untilWaiting(h1)).services[0]?.state, 'allocated');
+
+  await second.reload('no_such_key = 1');
+  await untilMissing(/^lbd is not ready on h2/);
 });

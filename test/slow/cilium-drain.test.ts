@@ -20,5 +20,5 @@ test('beside Cilium, drain and explain say that a move resets connections', {
   assert.match(stderr, /when a layer 2 VIP moves: Cilium .* \[ebpf\]/);
   const { stdout } = await cluster.lbd(other).lbctl(['explain', ip]);
   assert.match(stdout, /failover +resets connections +Cilium /);
-  assert.doesNotMatch(stdout, /still serves/);
+  assert.doesNotMatch(stdout, /still serve/);
 });

@@ -122,7 +122,7 @@ function parseWaitMs(wait: string | true): number {
 function drainText({ drained, done, left, connections, stillServedBy }: DrainStatus): string {
   if (!drained) return 'the drain was cancelled: this host was undrained in the meantime';
   if (done && stillServedBy !== undefined)
-    return `lbd has released its VIPs, but ${stillServedBy} still serves them on this host; finish the migration before a reboot`;
+    return `lbd has released its VIPs, but ${stillServedBy} may still serve them on this host; finish the migration before a reboot`;
   if (done) {
     const text = 'this host is drained: all VIPs that can move are on other hosts';
     return connections === undefined ? text : `${text}; ${connectionsText(connections)}`;

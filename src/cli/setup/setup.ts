@@ -101,7 +101,7 @@ export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
 function nextStepText(migration: Migration | undefined): string {
   if (!migration?.isStarting) return 'to add another host, run "lbctl invite" on this host\n';
   return `next: run "lbctl invite" on this host, and add every node on which ${predecessorOf(migration.compat)} announces VIPs
-when "lbctl status" says "ready for the switch", switch over: see ${MIGRATION_GUIDE}
+"lbctl status --wait-for-switch" waits until all are ready for the switch: see ${MIGRATION_GUIDE}
 `;
 }
 

@@ -28,8 +28,10 @@ export type PlannedVip = DesiredRoutedVip & {
   readonly kind: 'local' | 'virtual';
   /** Hosts serve this routed VIP, but as far as lbd knows, no router gets its route. Used only for a warning. */
   readonly isUnadvertised?: true;
-  /** The old load balancer, and the hosts of this routed VIP on which it still has a BGP session: `MetalLB on node1`. */
-  readonly servedBy?: string;
+  /** Names the routed VIP's hosts on which lbd waits for another program's BGP session. */
+  readonly waitingHosts?: string;
+  /** All its hosts wait, so nothing shows that a router has its route. */
+  readonly areAllWaiting?: boolean;
 };
 
 /** How to compare a VIP with the one in the previous plan. An unchanged VIP keeps its object, so that controllers can skip it. */
@@ -43,7 +45,8 @@ const PLANNED_COMPARISON: Comparison<PlannedVip> = {
   others: isSame,
   outage: isSame,
   isUnadvertised: isSame,
-  servedBy: isSame,
+  waitingHosts: isSame,
+  areAllWaiting: isSame,
   route: isSamePrefix,
   services: isSameList,
 };
@@ -127,9 +130,9 @@ export type VipPlanInput = Pick<
     /** Why no traffic to routed VIPs reaches this host; undefined if it does. */
     readonly outage?: Outage | undefined;
     readonly fault?: RoutingFault | undefined;
-    /** The name of the load balancer that lbd replaces, and whether it still has a BGP session of this host. */
-    readonly predecessor?: string | undefined;
+    /** Whether the load balancer that lbd replaces still has a BGP session of this host, and whether lbd has another one meanwhile. */
     readonly awaitsBgpSession?: boolean;
+    readonly hasSecondSession?: boolean;
     /** The Nodes that serve routed VIPs only as a last resort, each with the reason. Default: `wanted.unhealthyNodes`. */
     readonly unhealthyNodes?: ReadonlyMap<string, string> | undefined;
     /** The other hosts; undefined until lbd knows them. */
@@ -162,16 +165,20 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
     unhealthyNodesOf(input).get(input.node) === DELETED &&
     !routed.some(([{ ip }]) => wanted.addresses.get(ip)?.rule === undefined && input.isHeld?.(ip) !== false);
   const hosts = hostsOf(input, classes, isRetired);
-  const predecessor = hosts.isAnyAwaitingSession ? input.predecessor : undefined;
+  const { isAnyAwaitingSession } = hosts;
   const inputs = { ...input, hosts, wanted: wanted.addresses, unready: wanted.unready };
   const routedVips = yield* mapInSteps(routed, ([address, routeInfo]): PlannedVip => {
     const placedVip = placeRoutedVip(address, routeInfo, inputs);
-    const waitingHosts = predecessor && hosts.waitingHostsText(constraintsOf(address.ip, wanted.addresses));
+    const constraints = isAnyAwaitingSession && constraintsOf(address.ip, wanted.addresses);
+    const waitingHosts = constraints && hosts.waitingHostsText(constraints);
     return {
       ...placedVip,
       kind: 'virtual',
       ...(isUnadvertised(placedVip, hosts, input) && { isUnadvertised: true }),
-      ...(waitingHosts && { servedBy: `${predecessor} on ${waitingHosts}` }),
+      ...(waitingHosts && {
+        waitingHosts,
+        areAllWaiting: !input.hasSecondSession && hosts.areAllWaiting(constraints),
+      }),
     };
   });
   const layer2 = hasGossip

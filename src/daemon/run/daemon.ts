@@ -197,7 +197,11 @@ function buildSubsystems({ configFile, source, fdStore, logger, reload }: Daemon
     features,
   };
   const reconcilerSubsystem = buildReconciler(context, subsystems, () => [gossip.controller, ...controllers]);
-  const gossip: GossipSubsystem = buildGossip(context, { ...subsystems, reconcilerSubsystem });
+  const gossip: GossipSubsystem = buildGossip(context, {
+    ...subsystems,
+    reconcilerSubsystem,
+    isReadyForSwitch: () => clusterStatus.isReadyForSwitch,
+  });
   const control = buildControl(
     context,
     { ...subsystems, reconcilerSubsystem, gossip, reload },

@@ -84,7 +84,7 @@ import {
 import { unadvertisedProblems } from '../status/unadvertised.ts';
 import { unreachableEndpoints } from '../status/unreachable-endpoints.ts';
 import { type UnservedVip, unplacedVips, unservedVips, whyIdle } from '../status/vip-location.ts';
-import type { ForwardingStatus, MigrationStatus } from '../types.ts';
+import type { ForwardingStatus } from '../types.ts';
 import {
   type BgpDocument,
   type DrainStatus,
@@ -320,7 +320,7 @@ export class StatusReporter {
       sysctls,
       ...(bgp === undefined ? {} : { bgp }),
       ...(election === undefined ? {} : { election }),
-      ...(migration && { migration }),
+      ...migration,
       ...features.status(),
       problems,
     };
@@ -328,14 +328,13 @@ export class StatusReporter {
 
   #migration(
     sources: Pick<MigrationSources, 'vips' | 'isUnplaced' | 'problems'>,
-  ): MigrationStatus | undefined {
+  ): Pick<StatusDocument, 'migration' | 'switchBlockers'> {
     const { config, gossip, cluster, reconciler, bgp } = this.#daemon;
     const predecessor = predecessorOf(config().kubernetes.compat);
-    if (predecessor === undefined) return undefined;
+    if (predecessor === undefined) return {};
     const election = gossip()?.election;
     const members = election === undefined ? [] : liveMembers(election).toArray();
-    const nodesWithLbd = new Set(members.map(({ meta }) => meta.node));
-    const nodes = election === undefined ? [] : [...cluster.nodes().values()];
+    const nodesWithLbd = new Set([config().host.node, ...members.map(({ meta }) => meta.node)]);
     return migrationStatus({
       ...sources,
       predecessor,
@@ -343,7 +342,12 @@ export class StatusReporter {
         ...members.flatMap(({ name, meta }) => (meta.facts.awaitsBgpSession ? name : [])),
         ...bgp.peers().flatMap(({ heldBy }) => (heldBy === undefined ? [] : config().host.name)),
       ],
-      otherNodes: nodes.filter(({ name }) => !nodesWithLbd.has(name)),
+      hasBgp: config().bgp !== undefined,
+      isStarting:
+        reconciler.vipPlan?.areServicesListed !== true ||
+        election?.ownership.inspect().holdDown.isStartupOver === false,
+      members: members.filter(({ name }) => name !== config().host.name),
+      otherNodes: [...cluster.nodes().values()].filter(({ name }) => !nodesWithLbd.has(name)),
       gossipPort: config().gossip?.port,
       host: this.#daemon.layer2Driver.host(),
       outsidePools: reconciler.leftAlone.flatMap(({ service, cause }) =>

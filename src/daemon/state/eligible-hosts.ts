@@ -94,6 +94,15 @@ export class EligibleHosts {
     });
   }
 
+  /** Whether every host that would advertise the VIP still waits for a BGP session. */
+  areAllWaiting(address: VipConstraints): boolean {
+    return this.#memoize(address, 'all-waiting', () =>
+      this.servingHosts(address).every(
+        (host) => awaitsSession(host) || this.reachOf(host, address) === 'none',
+      ),
+    );
+  }
+
   /** The same hosts, but those whose lbd has just disappeared count as unusable. No VIP may be handed to such a host. */
   get withoutAbsent(): EligibleHosts {
     const { others } = this.snapshot;

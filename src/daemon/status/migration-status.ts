@@ -1,5 +1,7 @@
 /** Says whether lbd runs beside the load balancer that it replaces, and what is missing before that one can be silenced. Pure. */
 
+import type { Member } from '../../election/types.ts';
+import { SWITCH_CAPABILITY } from '../../election/wire/capability.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { Node } from '../../kube/types.ts';
 import { PREDECESSOR_WARNING_MS } from '../../lib/compat.ts';
@@ -8,7 +10,7 @@ import { isInRanges } from '../../lib/ip.ts';
 import { listed } from '../messages/migration-text.ts';
 import { problem, problemList } from '../messages/problems/problem.ts';
 import type { ProblemCode } from '../messages/problems/problem-codes.ts';
-import type { MigrationStatus, PredecessorStatus, Problem } from '../types.ts';
+import type { PredecessorStatus, Problem, StatusDocument } from '../types.ts';
 import { awaitsPredecessor, predecessorPlace } from './predecessor-status.ts';
 
 const BLOCKING_WARNINGS: ReadonlySet<Problem['code']> = new Set<ProblemCode>([
@@ -25,6 +27,13 @@ export type MigrationSources = {
   readonly isUnplaced: (ip: Ip) => boolean;
   /** The hosts on which the predecessor has a BGP session. */
   readonly bgpHosts: readonly string[];
+  readonly hasBgp: boolean;
+  /** Whether this host has yet to list the Services and Nodes, or to join the election. */
+  readonly isStarting: boolean;
+  /** The other live members. */
+  readonly members: readonly (Pick<Member, 'name' | 'state'> & {
+    readonly meta: Pick<Member['meta'], 'capability' | 'facts'>;
+  })[];
   /** The Nodes that have no live member. */
   readonly otherNodes: readonly Pick<Node, 'name' | 'isExcluded'>[];
   readonly gossipPort: number | undefined;
@@ -34,10 +43,35 @@ export type MigrationSources = {
   readonly problems: readonly Problem[];
 };
 
-/** Undefined if there is no sign of the predecessor. */
-export function migrationStatus(sources: MigrationSources): MigrationStatus | undefined {
-  const { predecessor, vips, isUnplaced, bgpHosts, otherNodes, outsidePools, problems } = sources;
-  if (vips.length + bgpHosts.length === 0) return undefined;
+/** `migration` is absent if there is no sign of the predecessor. */
+export function migrationStatus(
+  sources: MigrationSources,
+): Pick<StatusDocument, 'migration' | 'switchBlockers'> {
+  const { predecessor, vips, bgpHosts } = sources;
+  const switchBlockers = { here: ownBlockers(sources), elsewhere: unconfirmedHosts(sources) };
+  if (vips.length + bgpHosts.length === 0) return { switchBlockers };
+  const missing = [...switchBlockers.here, ...switchBlockers.elsewhere];
+  const hosts = [...new Set([...vips.flatMap(({ host }) => host ?? []), ...bgpHosts])].sort();
+  return { migration: { from: predecessor, hosts, isReady: missing.length === 0, missing }, switchBlockers };
+}
+
+function unconfirmedHosts({ members }: MigrationSources): readonly string[] {
+  const { older = [], current = [] } = Object.groupBy(
+    members.filter(({ state, meta }) => state !== 'alive' || !meta.facts.isReadyForSwitch),
+    ({ meta }) => (meta.capability < SWITCH_CAPABILITY ? 'older' : 'current'),
+  );
+  return [
+    ...listed('lbd is not ready on', namesOf(current)).map((text) => `${text}: see "lbctl status" there`),
+    ...listed('lbd is too old to confirm on', namesOf(older)).map((text) => `${text}: upgrade it`),
+  ];
+}
+
+function namesOf(items: readonly { readonly name: string }[]): readonly string[] {
+  return items.map(({ name }) => name).sort();
+}
+
+function ownBlockers(sources: MigrationSources): readonly string[] {
+  const { predecessor, vips, isUnplaced, bgpHosts, otherNodes, outsidePools, problems, gossipPort } = sources;
   const ipsIn = (...states: readonly PredecessorStatus['state'][]) =>
     vips.flatMap(({ ip, state }) => (states.includes(state) ? ip : []));
   const withoutLbd = ipsIn('unknown-machine', 'lbd-stopped');
@@ -46,11 +80,15 @@ export function migrationStatus(sources: MigrationSources): MigrationStatus | un
   );
   // A node without lbd may have a BGP session too, and its connections would be lost.
   const absent = otherNodes.filter(
-    ({ isExcluded }) => withoutLbd.length > 0 || (bgpHosts.length > 0 && !isExcluded),
+    ({ isExcluded }) => withoutLbd.length > 0 || ((sources.hasBgp || bgpHosts.length > 0) && !isExcluded),
   );
-  const advice = `: if ${predecessor} runs there, start lbd or open port ${sources.gossipPort}`;
-  const missing = [
-    ...listed('no gossip from', absent.map(({ name }) => name).sort()).map((text) => text + advice),
+  const advice =
+    gossipPort === undefined
+      ? ': without [gossip], check each host yourself'
+      : `: if ${predecessor} runs there, start lbd or open port ${gossipPort}`;
+  return [
+    ...listed('no gossip from', namesOf(absent)).map((text) => text + advice),
+    ...(sources.isStarting ? ['lbd is starting'] : []),
     ...listed('set "interfaces" to the NIC on which clients reach the pool', poolsWithGuessedNic(sources)),
     ...listed('no lbd is known on the machine that serves', withoutLbd),
     ...listed('lbd has not adopted', ipsIn('probing', 'adopting')),
@@ -58,8 +96,6 @@ export function migrationStatus(sources: MigrationSources): MigrationStatus | un
     ...listed('no pool has the VIP of', outsidePools),
     ...listed('status reports', [...new Set(blocking.flatMap(({ code }) => code ?? []))]),
   ];
-  const hosts = [...new Set([...vips.flatMap(({ host }) => host ?? []), ...bgpHosts])].sort();
-  return { from: predecessor, hosts, isReady: missing.length === 0, missing };
 }
 
 /** A speaker answers on all NICs, so its reply does not show that the default NIC is the right one for a network without host addresses. */
@@ -73,12 +109,6 @@ function poolsWithGuessedNic({
       interfaces.length === 0 && gateway === undefined && vips.some(({ ip }) => isInRanges(ip, ranges)),
   );
   return [...new Set(guessed.flatMap(({ pools }) => pools))];
-}
-
-/** Adds what only the allocator knows: the other hosts that report an error. */
-export function withFailingHosts(migration: MigrationStatus, hosts: readonly string[]): MigrationStatus {
-  const missing = [...migration.missing, ...listed('status has an error on', hosts)];
-  return { ...migration, isReady: missing.length === 0, missing };
 }
 
 export function predecessorProblems(vips: readonly PredecessorVip[]): readonly Problem[] {

@@ -79,17 +79,23 @@ export function predecessorPlace({ state, host, mac }: PredecessorStatus): strin
 }
 
 const REMARKS: Readonly<Partial<Record<PredecessorStatus['state'], string>>> = {
-  adopted: ', and by lbd there',
   adopting: '; lbd there is adopting it',
-  'on-interface': '; lbd adds it once it is removed from the NIC',
   ineligible: ', which is not eligible; it moves at the switch',
   'lbd-stopped': ', where lbd is not running',
   duplicate: ', which is not its owner',
 };
 
+/** Says that the predecessor serves the VIP only if a member's NIC has answered for this very VIP without lbd. */
 export function predecessorText(status: PredecessorStatus): string {
-  if (status.state === 'probing') return `probing whether ${status.name} serves it`;
-  return `served by ${status.name} ${predecessorPlace(status)}${REMARKS[status.state] ?? ''}`;
+  const { name, state } = status;
+  const place = predecessorPlace(status);
+  if (state === 'probing') return `probing whether ${name} serves it`;
+  if (state === 'unlisted') return `${name} may serve it ${place}`;
+  if (state === 'adopted') return `served by lbd beside ${name} ${place}`;
+  if (state === 'unknown-machine') return `in use ${place}, possibly by ${name}`;
+  if (state === 'on-interface')
+    return `already ${place}, possibly from ${name}; lbd adds it once it is removed from the NIC`;
+  return `served by ${name} ${place}${REMARKS[state] ?? ''}`;
 }
 
 /** Whether the VIP has no owner only because of the predecessor. That is not a fault. */

@@ -130,8 +130,9 @@ function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
   const predecessor = sources.predecessorAt?.(ip);
   if (predecessor !== undefined && awaitsPredecessor(predecessor)) {
     const note = predecessorText(predecessor);
-    if (predecessor.state === 'probing') return { reason: note, isUnknown: true };
-    return { location: `by ${predecessor.name} ${predecessorPlace(predecessor)}`, note };
+    if (predecessor.host === undefined) return { reason: note, isUnknown: true };
+    const by = predecessor.state === 'on-interface' ? '' : `by ${predecessor.name} `;
+    return { location: `${by}${predecessorPlace(predecessor)}`, note };
   }
   const remark = predecessor && { note: predecessorText(predecessor) };
   if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };
@@ -182,13 +183,12 @@ function whereIsRouted(
   // No BGP peer gets the route from this host. With gossip, `outage` has already covered every cause but a prefix limit.
   if (unsent !== undefined && (unsent.isOverLimit || sources.owners === undefined))
     return { reason: unsent.reason, isUnsent: true, ...(others !== 'none' && { isUnknown: true }) };
+  const note =
+    planned.waitingHosts &&
+    `another program has the BGP session on ${planned.waitingHosts}, and lbd cannot see its routes`;
+  if (note && planned.areAllWaiting) return { reason: note, isUnknown: true, isUnsent: true };
   if (isHere || others === 'serve')
-    return (
-      onFailingHost(ip, undefined, sources) ?? {
-        location: BY_ROUTING,
-        ...(planned.servedBy && { note: `served by ${planned.servedBy}` }),
-      }
-    );
+    return onFailingHost(ip, undefined, sources) ?? { location: BY_ROUTING, ...(note && { note }) };
   // With gossip, no other host is known to serve the VIP yet. That is temporary, until this host has seen the other members.
   if (sources.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_TEXT}`, isUnknown: true };
   return { reason: `${reason}; ${UNVERIFIED_TEXT}`, isUnknown: true, isLeftToOthers: true };

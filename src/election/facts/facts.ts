@@ -41,6 +41,8 @@ export const FLAGS = {
   awaitsBgpSession: 30,
   /** The member's eBPF program is in effect, so connections survive a move to it although Cilium replaces kube-proxy. */
   hasEbpfGate: 31,
+  /** The member has `compat`, and itself finds nothing missing before the switch from the old load balancer. */
+  isReadyForSwitch: 45,
   /** The member has `Local` Services, and has not listed their endpoints since lbd started. Others reply with `peerEndpoints`. */
   lacksEndpoints: 48,
 } as const;

@@ -21,7 +21,7 @@ test('connections survive the switch from MetalLB, on an eligible node and on an
   await cluster.startAll();
   await lab.expectHealthy(['adopted', 'adopted', 'adopted', 'adopted', 'ineligible', 'ineligible']);
   for (const ip of ON_EXCLUDED) assert.deepEqual(await cluster.holders(ip), []);
-  const { stdout } = await cluster.lbd(cluster.lab.host('h1')).lbctl(['status']);
+  const { stdout } = await cluster.lbd(cluster.lab.host('h1')).lbctl(['status', '--wait-for-switch']);
   assert.match(stdout, /ready for the switch.*MetalLB on h1/s);
 
   for (const host of ['h1', 'h3']) await lab.speak(host, []);

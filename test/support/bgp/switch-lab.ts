@@ -59,14 +59,14 @@ export async function switchLab(hosts: number, kind: RouterKind = 'bird') {
       /** `peer`: more lines of `[[bgp.peer]]`. */
       startLbd: (host: LabHost, peer = '') =>
         cluster.startLbd(host, { toml: cluster.toml(host) + bgp + peer }),
-      /** Resolves with the host's status once it has the VIP, and says that the old speaker serves it on all hosts. */
+      /** Resolves with the host's status once it has the VIP, and says that the old speaker has the session on all hosts. */
       untilWaiting: (host: LabHost) =>
         cluster
           .lbd(host)
           .waitForStatus(
             ({ services, addresses }) =>
               services[0]?.reason ===
-                `served by MetalLB on ${cluster.hosts.map(({ name }) => name).join(', ')}` &&
+                `another program has the BGP session on ${cluster.hosts.map(({ name }) => name).join(', ')}, and lbd cannot see its routes` &&
               addresses[0]?.state === 'held',
             { describe: `${host.name} to wait for the old speaker` },
           ),

@@ -39,6 +39,7 @@ type Sources = {
   readonly features: Features;
   readonly reconcilerSubsystem: ReconcilerSubsystem;
   readonly configuration: { readonly revision: string | undefined };
+  readonly isReadyForSwitch: () => boolean;
 };
 
 /** Builds the gossip subsystem. The host joins only at `start()`, as its first message needs the state of all other subsystems. */
@@ -119,6 +120,7 @@ function join(
       ...features.facts(),
       outage: routed.outages.outage,
       awaitsBgpSession: routed.bgp.awaitsSession,
+      isReadyForSwitch: sources.isReadyForSwitch(),
       ...routed.standby.facts,
       nodeFaults: nodeFaults(),
       forgetRequests: removal.requests,

@@ -7,7 +7,6 @@ import { reportedNodeFault } from '../../../election/facts/node-faults.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { DesiredAddress } from '../../../iface/types.ts';
 import { locateWithCurrentPrefix, type Pools } from '../../../ipam/pools.ts';
-import { predecessorOf } from '../../../lib/compat.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import { vipSourceOf } from '../../plan/allocation-plan.ts';
@@ -58,7 +57,7 @@ type HealthDeps = {
   /** Polls kube-proxy's readiness. Undefined if `health_check_node_ports` is off. */
   readonly kubeProxyHealth: Pick<KubeProxyHealthController, 'withReadiness'> | undefined;
   readonly addressChecks: Pick<AddressCheckController, 'advertised' | 'neverPassedVips'>;
-  readonly bgp: Pick<BgpController, 'awaitsSession'>;
+  readonly bgp: Pick<BgpController, 'awaitsSession' | 'peers'>;
   readonly outages: Pick<OutageWatch, 'outage' | 'fault'>;
 };
 
@@ -266,8 +265,8 @@ function hostInputs(
     checkStates: addressChecks.advertised(),
     outage: outages.outage,
     fault: outages.fault,
-    predecessor: predecessorOf(config.kubernetes.compat),
     awaitsBgpSession: deps.bgp.awaitsSession,
+    hasSecondSession: deps.bgp.awaitsSession && deps.bgp.peers().some(({ state }) => state === 'established'),
     isHeld,
     hasSavedEndpoints: saved?.isReliable,
     delaysWithdrawal: (ip, departure) => deps.delayedWithdrawals.keepsServing(ip, departure, now()),

@@ -1,5 +1,6 @@
 import type { Member, MemberName } from '../../../election/types.ts';
 import { STATUS_CONFIG_MAP, updateRolesCommand } from '../../../kube/permissions.ts';
+import { predecessorOf } from '../../../lib/compat.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import type { Instant } from '../../../lib/time.ts';
 import { threadCpuMs } from '../../../sys/clock.ts';
@@ -12,6 +13,7 @@ import { sharedDigest } from '../../controllers/gossip/config-digest.ts';
 import type { GossipSubsystem } from '../../controllers/gossip/subsystem.ts';
 import { clusterStateOf, fingerprintOf } from '../../status/cluster/cluster-state.ts';
 import { hostReportOf } from '../../status/cluster/host-report.ts';
+import type { StatusDocument } from '../../types.ts';
 import type { StatusReporter } from '../host-documents.ts';
 import type { DaemonLogger } from '../lifecycle/logger.ts';
 import { Publisher } from './publisher.ts';
@@ -41,6 +43,8 @@ export class ClusterStatusSubsystem implements Controller {
   #allocatorSince: Instant | undefined;
   #seenLogLines = 0;
   #isBuilding = false;
+  #isMigrating = false;
+  #isReadyForSwitch = false;
   #stopTicks: (() => void) | undefined;
 
   constructor(context: StatusContext, sources: Sources) {
@@ -76,6 +80,11 @@ export class ClusterStatusSubsystem implements Controller {
     changes.onAny(['members', 'claims'], () => this.apply());
   }
 
+  /** This host's own answer from its latest status, for gossip. */
+  get isReadyForSwitch(): boolean {
+    return this.#isReadyForSwitch;
+  }
+
   start(): void {
     this.#stopTicks = pollEvery(1, () => this.#tick());
   }
@@ -101,13 +110,16 @@ export class ClusterStatusSubsystem implements Controller {
     // Most problems, and every change of a BGP session, come with a log line.
     if (logger.lineCount() !== this.#seenLogLines) this.#schedule.noteEvent();
     this.#seenLogLines = logger.lineCount();
+    // Other hosts rely on this host's readiness for the switch, which can change without an event.
+    if (this.#isMigrating) this.#schedule.noteEvent();
     if (isAllocator) this.#collector.tick();
     if (!this.#isBuilding && this.#needsStatus() && this.#schedule.takeDue(now())) void this.#rebuild();
     else this.#flush();
   }
 
   #needsStatus(): boolean {
-    if (this.#allocatorSince === undefined) return this.#sender.isWanted;
+    if (this.#allocatorSince === undefined)
+      return this.#sender.isWanted || predecessorOf(this.#context.config.kubernetes.compat) !== undefined;
     return this.#collector.isComplete || this.#context.now() - this.#allocatorSince >= MAX_REPORT_WAIT_MS;
   }
 
@@ -127,9 +139,18 @@ export class ClusterStatusSubsystem implements Controller {
     this.#flush();
   }
 
+  #noteMigration({ migration, switchBlockers }: StatusDocument): void {
+    this.#isMigrating = migration !== undefined;
+    const isReady = switchBlockers?.here.length === 0;
+    if (isReady === this.#isReadyForSwitch || this.#stopTicks === undefined) return;
+    this.#isReadyForSwitch = isReady;
+    this.#context.changes.emit('own-meta');
+  }
+
   /** Passes the current state to the publisher, or the current report to the sender. Returns whether it has changed. */
   *#build(allocatorSince: Instant | undefined): Steps<boolean> {
     const status = yield* this.#sources.statusReporter.status();
+    this.#noteMigration(status);
     yield;
     const report = hostReportOf(status);
     if (allocatorSince === undefined) return this.#sender.offer(report);

@@ -6,7 +6,6 @@ import { REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../../messages/gossip-mes
 import { kindOf } from '../../messages/problems/problem-codes.ts';
 import type { MemberStatus, StatusDocument } from '../../types.ts';
 import { problemsOfMember } from '../election-problems.ts';
-import { withFailingHosts } from '../migration-status.ts';
 import { PageContent } from '../page-document.ts';
 import { downFirst, type HostReport, problemsByScope } from './host-report.ts';
 import { publicProblem, publicText, withoutDurations } from './public-text.ts';
@@ -68,15 +67,12 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
     };
   });
   const { nodesWithoutLbd, unknownNodes } = otherNodesOf(sources, members);
-  const failingHosts = hosts.flatMap(({ name, health }) =>
-    health === 'error' && name !== status.host.name ? name : [],
-  );
   const sumOf = (list: keyof HostReport['omitted']) =>
     reports.reduce((sum, { omitted }) => sum + omitted[list], 0);
   yield;
   return {
     allocator: status.host.name,
-    ...(status.migration && { migration: withFailingHosts(status.migration, failingHosts) }),
+    ...(status.migration && { migration: status.migration }),
     problems: problemsByScope(status).cluster.map(publicProblem),
     hosts: [
       ...hosts,

@@ -107,6 +107,26 @@ test('Announced does not stay True for a route that the allocator cannot send', 
   assert.equal(announced('serve', false), 'True', 'gossip says that another host has a next hop');
 });
 
+test("neither another program's BGP session nor its replies for other VIPs show that a VIP is served", () => {
+  const { a, service } = planned((cluster) => Object.assign(cluster.a, { reach: PEER }));
+  const address = a.plan?.addresses[0] ?? assert.fail();
+  const { ip } = address;
+  const addresses = new Map([[ip, { state: 'held', reason: undefined } as const]]);
+  const sources = { host: 'a', planned: new Map(), addresses, owners: new Map(), unserved: [] };
+  const routed = (areAllWaiting: boolean) =>
+    whereIs(ip, service.key, {
+      ...sources,
+      planned: new Map([[ip, { ...address, waitingHosts: 'a', areAllWaiting }]]),
+    });
+  const layer2 = (state: 'unlisted' | 'unknown-machine') =>
+    whereIs(ip, service.key, { ...sources, predecessorAt: () => ({ name: 'MetalLB', state }) });
+  assert.equal(routed(false).location, 'by routing');
+  for (const where of [routed(true), layer2('unlisted'), layer2('unknown-machine')]) {
+    assert.ok(where.location === undefined && where.isUnknown && where.problem === undefined);
+    assert.doesNotMatch(where.reason, /served by/);
+  }
+});
+
 test('a host that waits for its subnets does not assume that others have the VIP', () => {
   const others = (isUnsure: boolean) =>
     planned(({ a, hosts }) => {

@@ -7,8 +7,8 @@ import {
   migrationStatus,
   type PredecessorVip,
   predecessorProblems,
-  withFailingHosts,
 } from '../../../../src/daemon/status/migration-status.ts';
+import type { MemberName } from '../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import type { NodeName } from '../../../../src/kube/types.ts';
 import { PREDECESSOR_WARNING_MS } from '../../../../src/lib/compat.ts';
@@ -30,12 +30,21 @@ function hostWithSpareNic(interfaces: readonly string[]): MigrationSources['host
   return { nics: [nic], vipNetworks: [{ ...network, family: 'v4', isAddressless: false, otherNics: [] }] };
 }
 
-function textOf(sources: Partial<MigrationSources>): string | undefined {
-  const status = migrationStatus({
+function node2(isReadyForSwitch: boolean, capability = 3, state: 'alive' | 'suspect' = 'alive') {
+  return {
+    members: [{ name: 'node2' as MemberName, state, meta: { capability, facts: { isReadyForSwitch } } }],
+  };
+}
+
+function statusOf(sources: Partial<MigrationSources>) {
+  return migrationStatus({
     predecessor: 'MetalLB',
     vips: [vip('adopted')],
     isUnplaced: () => false,
     bgpHosts: [],
+    hasBgp: false,
+    isStarting: false,
+    ...node2(true),
     otherNodes: [],
     gossipPort: 7_948,
     host: { nics: [] },
@@ -43,7 +52,11 @@ function textOf(sources: Partial<MigrationSources>): string | undefined {
     problems: [],
     ...sources,
   });
-  return status && migrationText(status);
+}
+
+function textOf(sources: Partial<MigrationSources>): string | undefined {
+  const { migration } = statusOf(sources);
+  return migration && migrationText(migration);
 }
 
 test('there is no migration without a sign of the old load balancer', () => {
@@ -73,6 +86,18 @@ test('status says what is missing before the switch', () => {
       'no gossip from a, b, c, d, e and 2 more: if MetalLB runs there, start lbd or open port 7948',
     ],
     [{ host: hostWithSpareNic([]) }, 'set "interfaces" to the NIC on which clients reach the pool dmz'],
+    [{ isStarting: true }, 'lbd is starting'],
+    [node2(false), 'lbd is not ready on node2: see "lbctl status" there'],
+    [node2(true, 3, 'suspect'), 'lbd is not ready on node2: see "lbctl status" there'],
+    [node2(false, 2), 'lbd is too old to confirm on node2: upgrade it'],
+    [
+      { hasBgp: true, otherNodes: nodes('a') },
+      'no gossip from a: if MetalLB runs there, start lbd or open port 7948',
+    ],
+    [
+      { hasBgp: true, otherNodes: nodes('a'), gossipPort: undefined },
+      'no gossip from a: without [gossip], check each host yourself',
+    ],
     [{ outsidePools: ['shop/web'] }, 'no pool has the VIP of shop/web'],
     [{ problems: [problem('not-advertised', { reason: '' })] }, 'status reports not-advertised'],
   ];
@@ -80,12 +105,9 @@ test('status says what is missing before the switch', () => {
     assert.equal(textOf(sources), `running beside MetalLB on node1: do not switch yet: ${missing}`);
 });
 
-test("in the status ConfigMap, another host's error delays the switch", () => {
-  const ready = { from: 'MetalLB', hosts: [], isReady: true, missing: [] };
-  assert.deepEqual(
-    [[], ['node2']].map((hosts) => withFailingHosts(ready, hosts).isReady),
-    [true, false],
-  );
+test("a host's own answer does not wait for the others, and needs no sign of the old load balancer", () => {
+  const { switchBlockers } = statusOf({ vips: [], ...node2(false) });
+  assert.deepEqual([switchBlockers?.here.length, switchBlockers?.elsewhere.length], [0, 1]);
 });
 
 test('a wait that lasts becomes a warning', () => {

@@ -132,6 +132,6 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     standby: { others: (members) => members },
     delayedWithdrawals: { keepsServing: () => false },
     routeClasses: () => undefined,
-    bgp: { whyUnsent: () => undefined, awaitsSession: false },
+    bgp: { whyUnsent: () => undefined, awaitsSession: false, peers: () => [] },
   };
 }
