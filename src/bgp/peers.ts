@@ -142,7 +142,7 @@ export function withUniqueName(target: PeerTarget, others: readonly PeerTarget[]
   return withUniqueName({ ...target, name: `${name} ${detail}` }, others);
 }
 
-function sessionsOf(peers: readonly BgpPeerConfig[], host: BgpHostView): Peers {
+export function sessionsOf(peers: readonly BgpPeerConfig[], host: BgpHostView): Peers {
   const targets: PeerTarget[] = [];
   const problems: PeerProblem[] = [];
   for (const config of peers) {
@@ -222,7 +222,7 @@ function whyNoRouter({ interface: nic, gateway }: BgpPeerConfig): string {
   return `this host has no ${gatewayText} yet: set bgp.peer.address`;
 }
 
-function nameOf({ name, address, interface: nic }: BgpPeerConfig): string {
+export function nameOf({ name, address, interface: nic }: BgpPeerConfig): string {
   return name ?? address ?? nic ?? 'the default gateway';
 }
 

@@ -80,6 +80,8 @@ const MAX_RESTART_STATE_BYTES = 64 * 1024 * 1024;
 
 export type BgpControllerOptions = {
   readonly config: Config;
+  /** Replaces the peers whose change waits for another host with their old settings. */
+  readonly inUse?: (wanted: BgpConfig) => BgpConfig;
   readonly store: DescriptorStore;
   readonly environment: Environment;
   /** The host's current NICs, IPs and gateways. The controller fills in `routers` and `labels`. */
@@ -214,6 +216,7 @@ export class BgpController implements Controller {
   /** Resumes the BGP sessions of the previous lbd process, and connects to the other peers. */
   start(): void {
     const { descriptors, drop } = this.#options.store;
+    this.#setConfig(this.#config);
     this.#updateSpeaker();
     // Remove the BGP sockets from systemd's descriptor store. Otherwise their sessions would stay open if this process crashed.
     for (const name of descriptors.keys()) drop(name);
@@ -222,8 +225,12 @@ export class BgpController implements Controller {
     this.#inheritedSockets = new Map();
   }
 
+  #setConfig(wanted: BgpConfig | undefined): void {
+    this.#config = wanted && (this.#options.inUse?.(wanted) ?? wanted);
+  }
+
   reconfigure(config: Config): void {
-    this.#config = config.bgp;
+    this.#setConfig(config.bgp);
     this.#policy = policyOf(config);
     this.#lastHostJson = '';
     this.#entriesByPlan = new WeakMap();
@@ -360,6 +367,19 @@ export class BgpController implements Controller {
         return { ...reach, isUp: reach.isUp && canHold };
       },
     });
+  }
+
+  /** Each session with its `[[bgp.peer]]` entry. */
+  sessions() {
+    return (this.#speaker?.status.peers() ?? []).flatMap((session) => {
+      const peer = this.#config?.peers[session.configIndex ?? -1];
+      return peer === undefined ? [] : { ...session, peer };
+    });
+  }
+
+  hostView(): BgpHostView {
+    const { host, labels } = this.#options;
+    return { ...host(), labels: labels(), routers: (this.#routerDiscovery ?? this.#restartState).routers };
   }
 
   retention(): RouteRetention {

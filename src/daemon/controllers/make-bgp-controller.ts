@@ -1,6 +1,6 @@
 import { readPassword } from '../../bgp/io/password.ts';
 import { ownLabels } from '../../bgp/selectors.ts';
-import type { Config } from '../../config/types.ts';
+import type { BgpConfig, Config } from '../../config/types.ts';
 import type { Layer2Driver } from '../../iface/io/layer2-driver.ts';
 import type { ManagedAddresses } from '../../iface/io/managed-addresses.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
@@ -16,6 +16,7 @@ import type { RoutedController } from './routed-controller.ts';
 
 export type BgpSources = {
   readonly config: Config;
+  readonly inUse: (wanted: BgpConfig) => BgpConfig;
   readonly store: DescriptorStore;
   readonly rtnetlink: Rtnetlink;
   readonly managedAddresses: ManagedAddresses;
@@ -47,6 +48,7 @@ export function makeBgpController(sources: BgpSources): BgpController {
   return new BgpController({
     config,
     store,
+    inUse: sources.inUse,
     environment: process.env,
     host: () => {
       const { links, addresses, routes } = rtnetlink.observed();

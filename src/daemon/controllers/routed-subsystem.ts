@@ -4,6 +4,7 @@ import { isIpv6Disabled } from '../../sys/sysctl.ts';
 import { OutageWatch } from '../state/hosts/outage-watch.ts';
 import { VipModes } from '../state/vip-modes.ts';
 import type { BgpController } from './bgp-controller.ts';
+import { BgpRolloutController } from './bgp-rollout-controller.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
 import type { HostsSubsystem } from './hosts-subsystem.ts';
@@ -22,10 +23,11 @@ type Sources = {
   readonly cluster: ClusterSubsystem;
   readonly network: NetworkSubsystem;
   readonly hostWatches: HostsSubsystem;
+  readonly configuration: { readonly revision: string | undefined };
 };
 
 /** Builds everything for routed VIPs: classifying VIPs as routed or layer 2, the dummy interface `kube-lb0`, routing rules and BGP. */
-export function buildRouted(context: Context, { cluster, network, hostWatches }: Sources) {
+export function buildRouted(context: Context, { cluster, network, hostWatches, configuration }: Sources) {
   const { config, currentConfig, logger, changes, descriptors } = context;
   const { rtnetlink, managedAddresses, layer2Driver, host } = network;
   const bypass = new AggregateBypass({
@@ -68,6 +70,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
   const bgp: BgpController = makeBgpController({
     config,
     store: descriptors.bgpStore,
+    inUse: (wanted) => rollout.inUse(wanted),
     rtnetlink,
     managedAddresses,
     layer2Driver,
@@ -83,6 +86,8 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
       context.onOwnMetaChange();
     },
   });
+  const rollout = new BgpRolloutController({ ...context, bgp, revision: () => configuration.revision });
+  changes.on('members', () => rollout.membersChanged());
   const outages = new OutageWatch({
     lacksLink: () => routedVips.lacksLink,
     lacksBgpSession: () => bgp.hasNoSession,
@@ -116,17 +121,22 @@ export function buildRouted(context: Context, { cluster, network, hostWatches }:
     routedVips,
     sourceRouting,
     bgp,
+    rollout,
     outages,
     selectors,
     // BGP comes first, so that it withdraws a route before the route's last VIP is removed.
-    controllers: [bgp, vipModes, routedVips, selectors, standby],
+    controllers: [rollout, bgp, vipModes, routedVips, selectors, standby],
     availabilityOf: (ip: Ip) =>
       availabilityOf(ip, { vipModes, layer2Driver, hostAddresses: hostWatches.addresses }),
     start(): void {
+      rollout.start();
       bgp.start();
       outages.start(bgp.hadNoSession);
     },
     /** Stops checking whether traffic to routed VIPs can reach this host. Called at shutdown; the last result stays readable. */
-    quiesce: () => outages.close(),
+    quiesce(): void {
+      outages.close();
+      rollout.quiesce();
+    },
   };
 }

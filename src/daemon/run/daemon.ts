@@ -149,6 +149,7 @@ function buildSubsystems({ configFile, source, fdStore, logger, reload }: Daemon
       election: context.election(),
       states: checks.addressChecks.advertised(),
       isHeld: network.isHeld,
+      hasUnprovenPeer: routed.rollout.isUnproven,
       isRouted: (ip) => routed.vipModes.isRouted(ip),
     }),
   });
@@ -176,7 +177,7 @@ function buildSubsystems({ configFile, source, fdStore, logger, reload }: Daemon
   const cluster = buildCluster(context);
   const network = buildNetwork(context, { cluster });
   const hostWatches = buildHosts(context, { cluster, network });
-  const routed = buildRouted(context, { cluster, network, hostWatches });
+  const routed = buildRouted(context, { cluster, network, hostWatches, configuration });
   const dhcp = buildDhcp(context, { cluster, network, routed });
   const layer2 = buildLayer2(context, { network, dhcp });
   const allocation = buildAllocation(context, { cluster, network, hostWatches, routed, dhcp });

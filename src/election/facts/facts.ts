@@ -24,6 +24,8 @@ export const FLAGS = {
   isVerificationOff: 20,
   hasBgpPeers: 21,
   hasExternalRouting: 22,
+  /** The member has `bgpWaits`, and is the only route of some VIP, so another host should go first. */
+  isOnlyRoute: 43,
   /** The member's lbd is starting. What its previous process gossiped about its routes may still apply. */
   isStarting: 23,
   /** The member's Node was deleted, and it has no routed VIP. */
@@ -110,6 +112,11 @@ export const SETS = {
   routesDown: { id: 136, max: 12, reserved: 12 },
   routesToNoPeer: { id: 137, max: 12, reserved: 12 },
   routesToSomePeers: { id: 138, max: 12, reserved: 12 },
+  /** The changed BGP peers that the member tries first, or waits for (`bgp/rollout/rollout.ts`). If partial, all of them. */
+  bgpTrials: { id: 175, max: 16, overflow: 'sample' },
+  bgpWaits: { id: 176, max: 16, overflow: 'sample' },
+  /** The settings of BGP peers that work on the member, while other members wait for them. */
+  bgpProofs: { id: 177, max: 16, overflow: 'sample' },
   /** The pods that the member cannot reach, while it does not know who is at fault; and such pods of others that it does reach. */
   unreachedPods: { id: 170, max: 16, reserved: 4, overflow: 'sample' },
   reachedPods: { id: 171, max: 16, reserved: 4, overflow: 'sample' },

@@ -122,6 +122,7 @@ function join(
       awaitsBgpSession: routed.bgp.awaitsSession,
       isReadyForSwitch: sources.isReadyForSwitch(),
       ...routed.standby.facts,
+      ...routed.rollout.facts,
       nodeFaults: nodeFaults(),
       forgetRequests: removal.requests,
       isStopping: hostWatches.drain.isForStop,

@@ -29,6 +29,30 @@ export const ROUTER_PROBLEMS = {
     action:
       'Run `ss -tnp dst PEER` as root to see the program. If it is the old load balancer, [finish the migration](../migrating.md). Otherwise give the peer a different `source`, because a router accepts only one session from each address.',
   },
+  'bgp-change-waiting': {
+    severity: 'warning',
+    text: {
+      trial:
+        'BGP: the change of {keys} would end the session with {peer}, so it waits until it works on {first}',
+      choosing:
+        'BGP: the change of {keys} would end the session with {peer}, so it waits for one host to try it first',
+    },
+    remedy: 'lbctl bgp',
+    subjects: ['peer'],
+    meaning:
+      'The ConfigMap [changed a peer](../config-map.md#change-a-bgp-peer). This host keeps its session and routes until the new settings work on another host, or until the session goes down.',
+    action:
+      'If this lasts, run `lbctl bgp` on the host that the message names. Change the router to match, or correct or revert the ConfigMap.',
+  },
+  'bgp-change-trial': {
+    severity: 'warning',
+    text: 'BGP: this host tries the new settings for {peer} first; waiting for the result: {hosts}',
+    remedy: 'lbctl bgp',
+    subjects: ['peer'],
+    meaning:
+      'The ConfigMap [changed a peer](../config-map.md#change-a-bgp-peer). The other hosts follow when the session of this host stays up.',
+    action: 'If the session stays down, change the router to match, or correct or revert the ConfigMap.',
+  },
   'bgp-routes': {
     severity: 'error',
     text: 'BGP: {peer}< ({address})>: {reason}',

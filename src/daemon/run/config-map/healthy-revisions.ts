@@ -9,6 +9,8 @@ export type VipView = {
   readonly election: Election | undefined;
   /** The results of this host's `[[address]]` health checks, by name. */
   readonly states: ReadonlyMap<string, AddressCheckState>;
+  /** Whether a changed BGP peer still waits or is on trial on this host. */
+  readonly hasUnprovenPeer: boolean;
   readonly isHeld: (ip: Ip) => boolean;
   readonly isRouted: (ip: Ip) => boolean;
 };
@@ -16,9 +18,11 @@ export type VipView = {
 /** The ConfigMap revision of each host on which the VIP's health check passes. `ownRevision` is this host's. */
 export function healthyRevisions(
   { name, ips }: StaticAddressConfig,
-  { election, states, isHeld }: VipView,
+  { election, states, isHeld, isRouted, hasUnprovenPeer }: VipView,
   ownRevision: string | undefined,
 ): readonly (string | undefined)[] {
+  // The VIP may be reachable only through sessions that still have the old settings.
+  if (hasUnprovenPeer && ips.some(isRouted)) return [];
   // Without gossip, only this host's health check is known. If another host has the VIP, assume that its check passes.
   if (election === undefined) return states.get(name) === 'able' || !ips.some(isHeld) ? [ownRevision] : [];
   return liveMembers(election)
