@@ -40,7 +40,7 @@ async function migrate(lab: VipNetworkLab, adverts: readonly object[], addedKeys
   const pool = metallb('IPAddressPool', 'dmz', { addresses: VIPS.map((ip) => `${ip}-${ip}`) });
   await h1.writeFile('/etc/old.yaml', JSON.stringify({ kind: 'List', items: [nodes, pool, ...adverts] }));
   const imported = await lbctl('import', 'metallb', '/etc/old.yaml');
-  assert.match(imported.stderr, /^IPAddressPool dmz: .* "subnets" and "gateways".*\n$/);
+  assert.match(imported.stderr, /^WARNING: IPAddressPool dmz: .* "subnets" and "gateways".*\n$/);
   const pools = imported.stdout.replace('[[pool]]\n', `[[pool]]\n${addedKeys}\n`);
   const tomlOf = (host: LabHost) =>
     `[gossip]\n${cluster.seeds(host)}\ninsecure = true\n${PATIENT_TIMERS}\n${pools}`;

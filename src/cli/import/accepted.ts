@@ -9,7 +9,7 @@ import type { ImportWarnings } from './warnings.ts';
 
 /** The most pools that an lbd configuration may have. The limits here copy `config/schema/schema.ts` and `config/io/load.ts`. */
 const MAX_POOLS = 1_000;
-const MAX_CONFIG_BYTES = 1 << 20;
+export const MAX_CONFIG_BYTES = 1 << 20;
 const WIDEST_PROJECT_TITLE = 'kube-vip';
 
 /** Validates the imported configuration with lbd's parser. Warns about each TOML table that it rejects, and drops or restricts it. */

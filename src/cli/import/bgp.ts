@@ -15,8 +15,11 @@ const MAX_BFD_MS = 10_000;
 const MAX_PEER_NAME_LENGTH = 63;
 
 export const NO_LISTEN_WARNING = 'lbd connects and never listens: the router must accept the connection';
-export const ROUTER_ID_WARNING =
-  'lbd chooses one for each host; to set it, write "router_id" in the file of that host';
+export const ROUTER_ID_NOTE =
+  'lbd chooses one for each host; to set it, write "bgp.router_id" in a file in /etc/lbd.d on that host';
+/** For a program that keeps its BGP sessions after the switch. A router accepts one session from each address. */
+export const SECOND_SESSION_ADVICE =
+  'lbd cannot use a session that another program keeps, so before you start lbd, give each host a second address that the router accepts as a neighbour, and set "source" in each [[bgp.peer]] to a prefix that contains only these addresses';
 
 /** Reads a BGP peer's IP, which may have a /32 or /128 suffix. Rejects link-local addresses. */
 export function routerAddress(fields: FieldReader, key: string): string | undefined {
@@ -24,7 +27,10 @@ export function routerAddress(fields: FieldReader, key: string): string | undefi
   if (text === undefined) return undefined;
   const ip = parseIp(text.replace(/\/(?:32|128)$/, ''));
   if (ip !== undefined && !/^fe[89ab]/.test(ip)) return ip;
-  fields.warn(key, `expected an address that is unique beyond its link, got ${text}; use "interface"`);
+  fields.warn(
+    key,
+    `expected an address that is unique beyond its link, got ${text}; for a link-local router, add a [[bgp.peer]] with "interface"`,
+  );
   return undefined;
 }
 
@@ -44,14 +50,14 @@ export function holdTime(fields: FieldReader, key: string): string | undefined {
   const ms = text === undefined ? undefined : durationMs(text);
   if (text === undefined || (ms !== undefined && ms >= MIN_HOLD_MS && ms <= MAX_HOLD_MS))
     return ms === undefined ? undefined : formatFineDuration(Math.floor(ms / 1_000) * 1_000);
-  fields.warn(key, 'expected 3 to 65535 seconds; in lbd 9s apply');
+  fields.note(key, 'expected 3 to 65535 seconds; in lbd 9s apply');
   return undefined;
 }
 
 /** Clamps a BFD interval to lbd's limits and formats it as a `bfd` value. */
 export function bfdInterval(fields: FieldReader, key: string, ms: number): string {
   const clampedMs = Math.min(Math.max(ms, MIN_BFD_MS), MAX_BFD_MS);
-  if (clampedMs !== ms) fields.warn(key, `lbd takes 50ms to 10s, so ${formatFineDuration(clampedMs)} apply`);
+  if (clampedMs !== ms) fields.note(key, `lbd takes 50ms to 10s, so ${formatFineDuration(clampedMs)} apply`);
   return formatFineDuration(clampedMs);
 }
 

@@ -13,8 +13,10 @@ import {
   MAX_U32,
   NO_LISTEN_WARNING,
   routerAddress,
+  SECOND_SESSION_ADVICE,
   toPeerName,
 } from './bgp.ts';
+import { type NodeOverrides, readOverrides, withOverrides } from './cilium-overrides.ts';
 import { exclusiveNodes, labelsOnly, simplifyFor } from './cilium-selectors.ts';
 import { interfaceName } from './interfaces.ts';
 import { secretPassword } from './passwords.ts';
@@ -30,16 +32,21 @@ type Advert = Omit<Advertisement, 'pools' | 'peers' | 'nodes'> & { readonly pool
 
 type FamilyAdvert = { readonly advert: Advert; readonly family: Family };
 
-type PeerWithAdverts = { readonly neighbour: ImportedPeer; readonly offers: readonly FamilyAdvert[] };
+type PeerWithAdverts = {
+  readonly neighbour: ImportedPeer;
+  readonly offers: readonly FamilyAdvert[];
+  /** What Cilium advertises to this peer besides VIPs, such as `PodCIDR`. */
+  readonly otherRoutes: readonly string[];
+};
 
 type AdvertObject = {
   readonly spec: FieldReader;
   readonly labels: Labels;
   readonly adverts: readonly Advert[];
+  readonly otherRoutes: readonly string[];
 };
 
-const VIPS_ONLY_WARNING =
-  'lbd advertises only VIPs of LoadBalancer Services; Cilium can keep advertising the rest';
+const VIPS_ONLY_WARNING = 'left out, because lbd advertises only VIPs of LoadBalancer Services';
 
 export function ciliumRouters(
   resources: readonly Resource[],
@@ -51,11 +58,18 @@ export function ciliumRouters(
     resources.filter(({ type }) => type === `cilium.io/${kind}`);
   const objects = ofKind('CiliumBGPAdvertisement').map((resource): AdvertObject => {
     const spec = warnings.specOf(resource);
-    return { spec, labels: resource.labels, adverts: spec.tables('advertisements').flatMap(advertOf) };
+    const entries = spec.tables('advertisements');
+    return {
+      spec,
+      labels: resource.labels,
+      adverts: entries.flatMap(advertOf),
+      otherRoutes: entries.flatMap(otherRoutesOf),
+    };
   });
   const peerConfigs = new Map(
     ofKind('CiliumBGPPeerConfig').map((resource) => [resource.name, warnings.specOf(resource)]),
   );
+  const overrides = readOverrides(resources, warnings);
   const peerNames = new Set<string>();
   const routersOf = (
     kind: string,
@@ -67,7 +81,7 @@ export function ciliumRouters(
   };
   const routers = [
     ...routersOf('CiliumBGPClusterConfig', (spec, nodes) =>
-      clusterRouters(spec, nodes, peerNames, peerConfigs, objects, secretNamespace),
+      clusterRouters(spec, nodes, peerNames, peerConfigs, objects, overrides, secretNamespace),
     ),
     ...routersOf('CiliumBGPPeeringPolicy', (spec, nodes) =>
       policyRouters(spec, nodes, peerNames, ofKind('CiliumLoadBalancerIPPool'), secretNamespace),
@@ -79,10 +93,10 @@ export function ciliumRouters(
   );
   for (const { spec, adverts } of objects)
     if (adverts.some((advert) => !offers.has(advert)))
-      spec.skip('advertisements', 'left out, because no peer selects it');
+      spec.skipUnused('advertisements', 'left out, because no peer selects it');
   for (const config of peerConfigs.values())
     if (!routers.some(({ neighbour }) => neighbour.sources.includes(config)))
-      config.skip('families', 'left out, because no peer refers to it');
+      config.skipUnused('families', 'left out, because no peer refers to it');
   const advertisements = [...offers].flatMap(([advert, peerOffers]) => {
     const byPeer = [...Map.groupBy(peerOffers, ({ peer }) => peer)];
     const peers = new Map(
@@ -91,12 +105,26 @@ export function ciliumRouters(
     return pools.flatMap((pool) => advertisementFor(advert, peers, pool, warnings));
   });
   return routingOf(
-    routers.map(({ neighbour }) => neighbour),
+    peersForLbd(routers, warnings),
     advertisements,
     pools.map(({ table }) => table),
     resources.filter(({ type }) => type === 'Node'),
     warnings,
   );
+}
+
+/** Warns about the sessions that Cilium still needs after the switch. Omits those without VIPs, which lbd could only disturb. */
+function peersForLbd(routers: readonly PeerWithAdverts[], warnings: ImportWarnings): readonly ImportedPeer[] {
+  return routers.flatMap(({ neighbour, offers, otherRoutes }) => {
+    if (otherRoutes.length === 0) return [neighbour];
+    const routes = `${[...new Set(otherRoutes)].join(' and ')} routes, which lbd does not advertise`;
+    const hasVips = offers.some(({ advert }) => advert.services.length > 0);
+    const text = hasVips
+      ? `it also gets ${routes}. They are lost if you delete Cilium's BGP configuration. To keep them, make the switch by removing only the LoadBalancer IPs from what Cilium advertises. ${SECOND_SESSION_ADVICE}`
+      : `left out, because it gets only ${routes}. Keep this peer in Cilium at the switch`;
+    warnings.alert(neighbour.origin, '', text);
+    return hasVips ? [neighbour] : [];
+  });
 }
 
 /** Converts a Cilium advertisement for one pool. A namespace selector can be imported only if the pool has the same restriction. */
@@ -152,6 +180,7 @@ function clusterRouters(
   peerNames: Set<string>,
   peerConfigs: ReadonlyMap<string, FieldReader>,
   objects: readonly AdvertObject[],
+  overrides: NodeOverrides,
   secretNamespace: string,
 ): readonly PeerWithAdverts[] {
   return spec.tables('bgpInstances').flatMap((instance) => {
@@ -191,23 +220,51 @@ function clusterRouters(
         nodes,
         sources: config === undefined ? [peer] : [peer, config],
       };
-      return [{ neighbour, offers: config === undefined ? [] : selectedAdvertsOf(config, objects) }];
+      const routes =
+        config === undefined ? { offers: [], otherRoutes: [] } : selectedAdvertsOf(config, objects);
+      return withOverrides(neighbour, instance.text('name'), peer.text('name'), overrides).map((variant) => ({
+        neighbour: variant,
+        ...routes,
+      }));
     });
   });
 }
 
 /** Returns the advertisements that a CiliumBGPPeerConfig selects for each IP family. Ignores its settings that lbd does not need. */
-function selectedAdvertsOf(config: FieldReader, objects: readonly AdvertObject[]): readonly FamilyAdvert[] {
+function selectedAdvertsOf(
+  config: FieldReader,
+  objects: readonly AdvertObject[],
+): Omit<PeerWithAdverts, 'neighbour'> {
   config.ignore('ebgpMultihop');
   config.table('gracefulRestart').ignore('enabled', 'restartTimeSeconds');
   config.table('timers').ignore('keepAliveTimeSeconds');
-  config.table('timers').warnIfSet('connectRetryTimeSeconds');
-  config.table('transport').warnIfSet('localPort', 'sourceInterface');
-  return config.tables('families').flatMap((fields) => {
+  config.table('timers').noteIfSet('connectRetryTimeSeconds');
+  const transport = config.table('transport');
+  transport.warnIfSet('localPort');
+  if (transport.has('sourceInterface'))
+    transport.warn(
+      'sourceInterface',
+      `not imported, so the router may refuse lbd: set "source" in its [[bgp.peer]] to a prefix that contains only the hosts' addresses on that interface`,
+    );
+  const selected = config.tables('families').flatMap((fields) => {
     const selection = fields.isSet('advertisements') ? selectorIn(fields, 'advertisements') : NOTHING;
-    const adverts = objects.flatMap(({ labels, adverts }) => (matches(selection, labels) ? adverts : []));
-    return familyIn(fields).flatMap((family) => adverts.map((advert) => ({ advert, family })));
+    const matching = objects.filter(({ labels }) => matches(selection, labels));
+    return familyIn(fields).flatMap((family) => matching.map((object) => ({ ...object, family })));
   });
+  return {
+    offers: selected.flatMap(({ adverts, family }) => adverts.map((advert) => ({ advert, family }))),
+    otherRoutes: selected.flatMap(({ otherRoutes }) => otherRoutes),
+  };
+}
+
+function otherRoutesOf(fields: FieldReader): readonly string[] {
+  const type = fields.text('advertisementType') ?? 'unknown';
+  return type === 'Service'
+    ? fields
+        .table('service')
+        .texts('addresses')
+        .filter((kind) => kind !== 'LoadBalancerIP')
+    : [type];
 }
 
 /** Parses one Cilium advertisement. Returns nothing unless it covers LoadBalancer IPs. */
@@ -226,9 +283,8 @@ function advertOf(fields: FieldReader): readonly Advert[] {
     fields.skip('service', VIPS_ONLY_WARNING);
     return [];
   }
-  if (addresses.some((kind) => kind !== 'LoadBalancerIP')) service.warn('addresses', VIPS_ONLY_WARNING);
   if (!fields.isSet('selector')) {
-    fields.skip('selector', 'left out, because without a selector it matches no Service');
+    fields.skipUnused('selector', 'left out, because without a selector it matches no Service');
     return [];
   }
   const attributes = fields.table('attributes');
@@ -258,8 +314,11 @@ function policyRouters(
   secretNamespace: string,
 ): readonly PeerWithAdverts[] {
   return spec.tables('virtualRouters').flatMap((router) => {
-    for (const key of ['exportPodCIDR', 'podIPPoolSelector'])
-      if (router.has(key)) router.warn(key, VIPS_ONLY_WARNING);
+    const otherRoutes = [
+      ...(router.flag('exportPodCIDR') ? ['PodCIDR'] : []),
+      ...(router.isSet('podIPPoolSelector') ? ['CiliumPodIPPool'] : []),
+      ...router.texts('serviceAdvertisements').filter((kind) => kind !== 'LoadBalancerIP'),
+    ];
     const ownAsn = router.number('localASN', 1, MAX_ASN);
     const selected = selectorIn(router, 'serviceSelector');
     if (!router.has('serviceSelector'))
@@ -268,7 +327,7 @@ function policyRouters(
     const baseAdvert: Advert = { origin: spec.resource, services, communities: [] };
     return router.tables('neighbors').flatMap((fields): readonly PeerWithAdverts[] => {
       fields.ignore('eBGPMultihopTTL', 'keepAliveTimeSeconds');
-      fields.warnIfSet('connectRetryTimeSeconds');
+      fields.noteIfSet('connectRetryTimeSeconds');
       fields.table('gracefulRestart').ignore('enabled', 'restartTimeSeconds');
       const address = routerAddress(fields, 'peerAddress');
       if (address === undefined) {
@@ -296,7 +355,7 @@ function policyRouters(
       const offers = [baseAdvert, ...attributeAdverts].flatMap((advert) =>
         families.map((family) => ({ advert, family })),
       );
-      return [{ neighbour, offers }];
+      return [{ neighbour, offers, otherRoutes }];
     });
   });
 }
@@ -307,7 +366,6 @@ function advertisesLoadBalancers(router: FieldReader): boolean {
   const isIncluded = kinds.length === 0 || kinds.includes('LoadBalancerIP');
   if (!isIncluded)
     router.warn('serviceAdvertisements', 'has no LoadBalancerIP, so lbd advertises nothing to these routers');
-  else if (kinds.length > 1) router.warn('serviceAdvertisements', VIPS_ONLY_WARNING);
   return isIncluded;
 }
 
@@ -318,7 +376,7 @@ function withAttributes(
   pools: readonly Resource[],
 ): readonly Advert[] {
   if (fields.text('selectorType') !== 'CiliumLoadBalancerIPPool') {
-    fields.skip('selectorType', VIPS_ONLY_WARNING);
+    fields.skipUnused('selectorType', 'left out, because these attributes are not for VIPs');
     return [];
   }
   const selection = selectorIn(fields, 'selector');

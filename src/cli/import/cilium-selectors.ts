@@ -88,7 +88,7 @@ export function exclusiveNodes(specs: readonly FieldReader[]): readonly Selectio
     const selected = selections[index] ?? NOTHING;
     const exclusive = difference(selected, selections.toSpliced(index, 1).flat());
     if (!covers(exclusive, selected))
-      spec.warn(
+      spec.note(
         'nodeSelector',
         'Cilium applies at most one such object to a node, so nodes that another one selects are excluded',
       );

@@ -20,9 +20,9 @@ export const CILIUM: Project = {
     'cilium.io/CiliumBGPClusterConfig',
     'cilium.io/CiliumBGPPeerConfig',
     'cilium.io/CiliumBGPAdvertisement',
+    'cilium.io/CiliumBGPNodeConfigOverride',
     'cilium.io/CiliumBGPPeeringPolicy',
   ],
-  reportedTypes: ['cilium.io/CiliumBGPNodeConfigOverride'],
   isOwn: isAgent,
   // Cilium stays as the CNI, so the settings of its pods are not dropped.
   handles: () => true,
@@ -40,9 +40,9 @@ export const CILIUM: Project = {
 
 const DEFAULT_NAMESPACE = 'kube-system';
 const CONFIG_MAP = 'cilium-config';
-/** The entries of that ConfigMap, as `key=value`, that tune or restrict the load balancer. */
-const DROPPED_SETTING =
-  /^l2-announcements-|^bgp-router-id-.*=(?!default$).|^default-lb-service-ipam=(?!lbipam$)|^enable-(?:lb-ipam|l2-announcements)=false$/;
+/** The entries of that ConfigMap, as `key=value`, that restrict the load balancer, and those that only tune it. */
+const DROPPED_SETTING = /^default-lb-service-ipam=(?!lbipam$)|^enable-(?:lb-ipam|l2-announcements)=false$/;
+const TUNING_SETTING = /^l2-announcements-|^bgp-router-id-.*=(?!default$)./;
 
 function isAgent({ resource, settings }: Container): boolean {
   return (
@@ -65,11 +65,9 @@ function readAgentSettings(resources: readonly Resource[], warnings: ImportWarni
   if (configMap === undefined) return {};
   warnings.markRead(configMap);
   const data = labelsOf(valueAt(configMap.body, ['data']));
-  report(
-    configMap,
-    'data',
-    Object.keys(data).filter((key) => DROPPED_SETTING.test(`${key}=${data[key]}`)),
-  );
+  const keysOf = (setting: RegExp) => Object.keys(data).filter((key) => setting.test(`${key}=${data[key]}`));
+  report(configMap, 'data', keysOf(DROPPED_SETTING));
+  for (const key of keysOf(TUNING_SETTING)) warnings.addNeedless(titleOf(configMap), key);
   return data;
 }
 
@@ -114,7 +112,7 @@ function sourcePool(
   const exclude = allocatesFirstAndLast(resource, spec) ? [] : prefixes.flatMap(networkAndBroadcastOf);
   const isDisabled = spec.flag('disabled');
   if (isDisabled)
-    spec.warn(
+    spec.note(
       'disabled',
       '"service_selector" matches no Service, so existing Services keep their VIPs and new ones get none',
     );
@@ -173,7 +171,7 @@ function allocatesFirstAndLast({ body }: Resource, spec: FieldReader): boolean {
   if (!isV2 && !spec.has('cidrs')) {
     const text =
       'not set: "exclude" lists the first and last IP of each block, which Cilium allocates only since 1.16';
-    spec.warn('allowFirstLastIPs', text);
+    spec.note('allowFirstLastIPs', text);
   }
   return isV2;
 }
@@ -196,11 +194,15 @@ function reservationOf(selector: Selector, addresses: readonly string[]): PoolTa
 }
 
 function announcementOf(spec: FieldReader): readonly Announcement[] {
+  if (spec.has('externalIPs'))
+    spec.warn(
+      'externalIPs',
+      'lbd does not announce these. If Services have any, keep this policy at the switch, with loadBalancerIPs set to false',
+    );
   if (!spec.flag('loadBalancerIPs')) {
-    spec.skip('loadBalancerIPs', 'left out, because this policy does not cover LoadBalancer IPs');
+    spec.skipUnused('loadBalancerIPs', 'left out, because this policy does not cover LoadBalancer IPs');
     return [];
   }
-  if (spec.has('externalIPs')) spec.warn('externalIPs', 'lbd announces only VIPs of LoadBalancer Services');
   const expressions = spec.texts('interfaces');
   return [
     {

@@ -1,5 +1,6 @@
 /** `lbctl import`: prints a configuration to standard output, and its notes and the preview to standard error. */
 
+import { DEFAULT_GOSSIP_PORT } from '../../config/schema/gossip-schema.ts';
 import { ApiClient, ApiError } from '../../kube/io/api-client.ts';
 import { now } from '../../kube/io/get-once.ts';
 import { serviceItem } from '../../kube/objects.ts';
@@ -8,6 +9,7 @@ import { DIALECTS } from '../../lib/compat.ts';
 import { renderReport } from '../check/check-report.ts';
 import { type CliIo, UsageError } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
+import { MAX_CONFIG_BYTES } from './accepted.ts';
 import { type ClusterResources, freeGossipPort, readCluster, usedPortsOf } from './cluster.ts';
 import { importError, readFiles } from './files.ts';
 import { noteMetricsPort, renderHelmValues } from './helm-values.ts';
@@ -61,9 +63,10 @@ async function importCluster(run: ImportRun): Promise<void> {
     const cluster = await readCluster(client, project, warnings);
     const tables = tablesOf(run, cluster);
     checkNotSwitched(run, cluster.resources);
+    const port = tables.host?.gossip?.port;
     if (!options.helmValues)
       reportHostTables(
-        { kubernetes: { compat: [name] }, gossip: { port: tables.host?.gossip?.port } },
+        { kubernetes: { compat: [name] }, gossip: port === DEFAULT_GOSSIP_PORT ? {} : { port } },
         warnings,
       );
     print(run, tables, renderReport(await previewOf(tables, cluster.resources, { client, server })));
@@ -90,7 +93,7 @@ function tablesOf(
     );
   }
   if (warnings.isForHelm && DIALECTS[name].addsVipsToNics) {
-    const text = `with ${project.title}, the hosts' own ports and hostPorts also answer on VIPs. The chart closes them there, unless you set service_ports_only to false`;
+    const text = `with ${project.title}, the hosts' own ports and hostPorts also answer on VIPs. The chart closes them there, unless you set service_ports_only = false`;
     warnings.add('config.firewall', '', text);
   }
   if (warnings.isForHelm) noteMetricsPort(usedPorts, resources, warnings);
@@ -115,13 +118,15 @@ function checkNotSwitched({ project, warnings }: ImportRun, resources: readonly 
   warnings.alert(project.title, '', text);
 }
 
-/** Alerts come last on the terminal, and are repeated in the output for those who only review the file. */
+/** Warnings come last on the terminal, and are repeated in the output for those who only review the file. */
 function print({ project, options, warnings, io }: ImportRun, tables: Tables, preview: string): void {
   const all = warnings.all();
-  const notes = renderWarnings(all.filter(({ isAlert }) => !isAlert));
-  const alerts = renderWarnings(all.filter(({ isAlert }) => isAlert));
+  const notes = renderWarnings(all.filter(({ severity }) => severity === 'note'));
+  const alerts = renderWarnings(all.filter(({ severity }) => severity !== 'note'));
   const render = options.helmValues ? renderHelmValues : options.configMap ? renderConfigMap : renderTables;
-  io.out(alerts.replaceAll(/^(?=.)/gm, '# ') + render(project.title, tables));
+  const output = render(project.title, tables);
+  const commented = alerts.replaceAll(/^(?=.)/gm, '# ') + output;
+  io.out(Buffer.byteLength(commented) <= MAX_CONFIG_BYTES ? commented : output);
   io.err([notes, preview, alerts].filter(Boolean).join('\n'));
 }
 

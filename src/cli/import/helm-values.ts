@@ -40,7 +40,7 @@ export function noteMetricsPort(
   const [ip] = ipsAt(resources.find(({ type }) => type === 'Node')?.body, ['status', 'addresses'], 'address');
   const listen = `${ip?.includes(':') ? '[::]' : '0.0.0.0'}:${port}`;
   const text = `port ${CHART_METRICS_PORT} is taken on the nodes. To enable metrics or the PodMonitor before it is free, set listen: "${listen}"`;
-  warnings.add('config.metrics', '', text);
+  warnings.note('config.metrics', '', text);
 }
 
 /** Every string is quoted. TOML's scalars and arrays of strings are also valid YAML. */

@@ -12,6 +12,9 @@ import { containersOf } from './workloads.ts';
 const MAX_WARNINGS = 1_000;
 /** The objects with which Flux, k3s and Argo CD install a chart. */
 const CHART_INSTALLER = /\/Helm(?:Release|Chart|ChartConfig)$|^argoproj\.io\/Application$/;
+/** What `helm template` and `kubectl get` print besides a load balancer's settings. */
+const UNRELATED_TYPE =
+  /^(?:Namespace|Pod|Secret|Service|ServiceAccount)$|^(?:apps|batch|policy|[\w.]+\.k8s\.io|monitoring\.coreos\.com)\//;
 
 /** Converts another load balancer's Kubernetes resources to the TOML tables of an lbd configuration. Pure. */
 export function convert(project: Project, resources: readonly Resource[], warnings: ImportWarnings): Tables {
@@ -27,24 +30,24 @@ export function convert(project: Project, resources: readonly Resource[], warnin
   );
   for (const [type, { length }] of unreadByType) {
     const text = `${plural(length, 'object')} of this kind ${length === 1 ? 'is' : 'are'} not imported`;
-    warnings.add(type, '', CHART_INSTALLER.test(type) ? `${text}; ${HELM_ADVICE}` : text);
+    if (UNRELATED_TYPE.test(type)) warnings.note(type, '', text);
+    else warnings.add(type, '', CHART_INSTALLER.test(type) ? `${text}; ${HELM_ADVICE}` : text);
   }
   const nodeSubnets = likelySubnets(resources.filter(({ type }) => type === 'Node'));
   const pool = removePoolOverlaps(tables.pool, warnings);
   return { ...validateTables({ ...tables, pool }, nodeSubnets, warnings), host, placement };
 }
 
-/** Alerts come last, and the limit never hides one. */
+/** The most severe come last. */
 export function renderWarnings(warnings: readonly ImportWarning[]): string {
+  const { note = [], warning = [], alert = [] } = Object.groupBy(warnings, ({ severity }) => severity);
   const lineOf = ({ resource, field, text }: ImportWarning) =>
     printable([resource, ...(field === '' ? [] : [field]), text].join(': '));
-  const notes = warnings.filter(({ isAlert }) => !isAlert);
-  const omittedCount = notes.length - MAX_WARNINGS;
-  return [
-    ...notes.slice(0, MAX_WARNINGS).map(lineOf),
-    ...(omittedCount > 0 ? [`${omittedCount} more are not shown`] : []),
-    ...warnings.filter(({ isAlert }) => isAlert).map((alert) => `WARNING: ${lineOf(alert)}`),
-  ]
+  const limited = (all: readonly ImportWarning[]) => [
+    ...all.slice(0, MAX_WARNINGS).map(lineOf),
+    ...(all.length > MAX_WARNINGS ? [`${all.length - MAX_WARNINGS} more are not shown`] : []),
+  ];
+  return [...limited(note), ...[...limited(warning), ...alert.map(lineOf)].map((line) => `WARNING: ${line}`)]
     .map((line) => `${line}\n`)
     .join('');
 }

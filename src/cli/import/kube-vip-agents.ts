@@ -51,7 +51,7 @@ function modeOf(env: FieldReader): { readonly usesArp: boolean | undefined; read
   const isOn = (name: string) => isTrue(env.text(name));
   const routedMode = ROUTED_MODES.find(isOn);
   const isOnLoopback = (env.text('vip_servicesinterface') || env.text('vip_interface')) === LOOPBACK;
-  const notImported = 'its routing is not imported: add [bgp] or a routing daemon';
+  const notImported = 'its routing is not imported: add [bgp] with a peer, or a routing daemon';
   if (!isOn('vip_arp'))
     return routedMode === undefined && !isOnLoopback
       ? { usesArp: undefined }
@@ -61,7 +61,7 @@ function modeOf(env: FieldReader): { readonly usesArp: boolean | undefined; read
     return { usesArp: false, note: `vip_arp has no effect on ${LOOPBACK}, and ${notImported}` };
   return {
     usesArp: true,
-    note: `it sets both vip_arp and ${routedMode}, but only ARP is imported: to keep the routes, add [bgp] and a [[bgp.advertise]] rule with local = true`,
+    note: `it sets both vip_arp and ${routedMode}, but only ARP is imported: to keep the routes, add [bgp] with a peer, and a [[bgp.advertise]] rule with local = true`,
   };
 }
 

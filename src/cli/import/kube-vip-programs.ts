@@ -1,6 +1,7 @@
 /** Reads the flags and environment of kube-vip and of its allocator, kube-vip-cloud-provider. */
 
 import { DIALECTS } from '../../lib/compat.ts';
+import { SECOND_SESSION_ADVICE } from './bgp.ts';
 import type { ObjectName } from './project.ts';
 import type { HostTables, Resource } from './types.ts';
 import { type ImportWarnings, titleOf } from './warnings.ts';
@@ -86,12 +87,15 @@ export function hostTablesOf(resources: readonly Resource[]): HostTables {
 export function alertControlPlane(resources: readonly Resource[], warnings: ImportWarnings): void {
   for (const container of resources.flatMap(containersOf).filter(isKubeVip)) {
     const { resource, settings, hasEnvFrom } = container;
-    const { cp_enable, address, vip_address, config_file } = variablesOf(container);
+    const { cp_enable, address, vip_address, config_file, bgp_enable } = variablesOf(container);
     const isHidden =
       cp_enable === undefined && (hasEnvFrom || settings.has('cp_enable') || Boolean(config_file));
     if (!isHidden && !isTrue(cp_enable)) continue;
     const vip = `the control plane VIP ${address || vip_address || ''}`.trimEnd();
-    const text = `it ${isHidden ? 'may hold' : 'holds'} ${vip} (cp_enable), which is NOT imported. Without that VIP, all nodes lose the API server. Keep this kube-vip running with svc_enable set to false, until an [[address]] in lbd serves the VIP`;
-    warnings.alert(titleOf(resource), '', text);
+    const text = `it ${isHidden ? 'may hold' : 'holds'} ${vip} (cp_enable), which is NOT imported. Without that VIP, all nodes lose the API server. Keep this kube-vip running, and at the switch only set svc_enable to false. To replace it later, first add the VIP as an [[address]] on the control plane nodes: lbd takes it over when kube-vip is gone`;
+    const sessions = isTrue(bgp_enable)
+      ? `. Until then, kube-vip keeps its BGP sessions. ${SECOND_SESSION_ADVICE}`
+      : '';
+    warnings.alert(titleOf(resource), '', text + sessions);
   }
 }

@@ -78,7 +78,7 @@ function withLayer2(
   if (agents.length > 0 && arpAgents.length === 0) return table;
   if (!agents.some(({ usesArp }) => usesArp) && nodeInSubnetOf(table, nodes) === undefined) {
     const text =
-      'the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2"';
+      'the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2" and "interfaces", and add [bgp] with a peer';
     warnings.add(table.origin, '', text);
   }
   // An interface in the ConfigMap becomes an annotation of the Service, which overrides kube-vip's own.
@@ -115,7 +115,7 @@ function agentInterfaces(
 function poolTables(data: FieldReader, keys: readonly string[]): readonly PoolTable[] {
   const names = new Set(keys.flatMap((key) => POOL_KEY.exec(key)?.[2] ?? []));
   const tables = [...names].flatMap((name) => poolTable(data, name));
-  data.warnIfSet('search-order');
+  data.noteIfSet('search-order');
   data.markRead('skip-end-ips-in-cidr');
   for (const key of keys) {
     const [, setting, name = ''] = /^(interface|allow-share)-(.+)$/.exec(key) ?? [];
@@ -131,7 +131,10 @@ function poolTables(data: FieldReader, keys: readonly string[]): readonly PoolTa
         'in lbd an interface belongs to a pool, and this namespace has none of its own: it gets no new VIPs',
       );
     if (setting === 'allow-share' && data.flag(key))
-      data.warn(key, 'in lbd, Services share a VIP when they have the same lbd.io/sharing-key');
+      data.warn(
+        key,
+        'in lbd, Services share a VIP when they have the same annotation lbd.io/sharing-key: add it to those that share one before you start lbd',
+      );
   }
   // Find the namespaces with their own range or interface. They must not use the global pool. Usually `confine` in their own pool
   // ensures that. If one has no such pool, the global pool gets a `namespace_selector` that excludes them.
@@ -153,15 +156,15 @@ function poolTable(data: FieldReader, name: string): readonly PoolTable[] {
   const key = data.has(`cidr-${name}`) ? `cidr-${name}` : `range-${name}`;
   const isUnused = key.startsWith('range-') && data.has(`cidr-${GLOBAL}`);
   if (key.startsWith('cidr-') && data.has(`range-${name}`))
-    data.warn(`range-${name}`, `kube-vip did not allocate these addresses, because ${key} takes precedence`);
+    data.note(`range-${name}`, `kube-vip did not allocate these addresses, because ${key} takes precedence`);
   if (isUnused) {
     const text = `kube-vip did not allocate these addresses, because cidr-${GLOBAL} takes precedence; neither does lbd`;
-    data.warn(key, text);
+    data.note(key, text);
   }
   const text = data.text(key) ?? '';
   if (text === DHCP_CIDR) {
     const message =
-      'these addresses come from DHCP: add a [[pool]] with the subnet of the hosts and ipam = "dhcp"';
+      'these addresses come from DHCP: add a [[pool]] with the range of the DHCP server and ipam = "dhcp". lbd requests leases with other MACs, so the VIPs may change';
     data.warn(key, message);
     return [];
   }

@@ -11,7 +11,9 @@ import { type ImportWarnings, isMapping, valueAt } from './warnings.ts';
 export type BgpUse = 'none' | 'without-peers' | 'advertised';
 
 const SHARED_SCOPE = 'only on the nodes and for the Services of layer 2';
-const KEEP_ROUTES = 'to keep the routes, give it a [[bgp.advertise]] rule with local = true';
+/** A new rule alone would bypass the imported peers, selectors and communities. */
+export const KEEP_ROUTES =
+  'to keep the routes, append a [[bgp.advertise]] rule, and set local = true in it and in all other rules';
 
 /** Returns the value of `layer2` for a pool that the other load balancer announced at layer 2. */
 export function layer2Key(
@@ -27,7 +29,9 @@ export function layer2Key(
     return undefined;
   }
   if (bgpUse === 'without-peers')
-    warn('it is imported as a layer 2 pool, because no BGP peer is imported: to route it, delete "layer2"');
+    warn(
+      'it is imported as a layer 2 pool, because no BGP peer is imported: to route it, delete "layer2" and add [bgp] with a peer',
+    );
   const outside = rangesOutside(table, nodes);
   if (outside.length === 0) return true;
   warn(`${outside[0]} seems to be outside the subnets of the Nodes: ${networkAdvice(table)}`);
@@ -64,7 +68,7 @@ export function nodeInSubnetOf(
 }
 
 /** The pool's ranges that are probably in no Node's subnet. */
-function rangesOutside({ addresses }: PoolTable, nodes: readonly Resource[]): readonly string[] {
+export function rangesOutside({ addresses }: PoolTable, nodes: readonly Resource[]): readonly string[] {
   const subnets = likelySubnets(nodes).map(prefixRange);
   return addresses.filter((entry) => !subnets.some(overlapsAny([entry])));
 }

@@ -7,7 +7,7 @@ import {
   MAX_ASN,
   MAX_PORT,
   MAX_U32,
-  ROUTER_ID_WARNING,
+  ROUTER_ID_NOTE,
   routerAddress,
   toPeerName,
 } from './bgp.ts';
@@ -141,7 +141,7 @@ function convert(input: readonly Resource[], warnings: ImportWarnings): Tables {
   return {
     pool: pools.map((pool) => completePool(pool, routing, resources, warnings)),
     bgp: routing.bgp,
-    host: hostTablesOf(programs),
+    host: hostTablesOf(programs, resources, warnings),
   };
 }
 
@@ -255,7 +255,7 @@ function announcementOf({ origin, fields }: SourceObject, pools: readonly string
   fields.ignore('enableL2Lease');
   const hasServiceSelectors = fields.has('serviceSelectors');
   if (hasServiceSelectors)
-    fields.warn(
+    fields.note(
       'serviceSelectors',
       'lbd also announces those of these Services that have allow-shared-ip, which MetalLB does not',
     );
@@ -347,7 +347,7 @@ function conflictsOf(
       const effect = isWithheld
         ? 'MetalLB does not advertise what both select, nor does lbd'
         : 'lbd sends the higher one';
-      warnings.add(one.origin, '', `its localPref differs from that of ${other.origin}: ${effect}`);
+      warnings.note(one.origin, '', `its localPref differs from that of ${other.origin}: ${effect}`);
       if (!isWithheld) continue;
       const conflict = {
         origin: `${other.origin} conflicts with ${one.origin}`,
@@ -373,7 +373,7 @@ function peerOf(
   ownNamespace: string | undefined,
 ): readonly Peer[] {
   fields.ignore('ebgpMultiHop', 'enableGracefulRestart', 'disableMP');
-  fields.warnIfSet('connectTime');
+  fields.noteIfSet('connectTime');
   fields.rejectIfSet('vrf');
   const ownAsn = fields.number('myASN', 1, MAX_ASN);
   const localAsn = fields.number('localASN', 1, MAX_ASN);
@@ -401,8 +401,8 @@ function peerOf(
     nodes: selectorsIn(fields, 'nodeSelectors'),
     sources: [fields],
   };
-  if (fields.has('routerID')) fields.warn('routerID', ROUTER_ID_WARNING);
-  if (fields.has('keepaliveTime')) fields.warn('keepaliveTime', 'lbd sends three keepalives per "hold_time"');
+  if (fields.has('routerID')) fields.note('routerID', ROUTER_ID_NOTE);
+  if (fields.has('keepaliveTime')) fields.note('keepaliveTime', 'lbd sends three keepalives per "hold_time"');
   const isDualStack = fields.flag('dualStackAddressFamily') || address === undefined;
   const families = isDualStack ? BOTH_FAMILIES : familiesOf([address]);
   if (address !== undefined || nic !== undefined) return [{ name, families, neighbour }];
@@ -425,11 +425,11 @@ function bfdProfiles(objects: readonly SourceObject[]): ReadonlyMap<string, stri
         'receiveInterval',
         'transmitInterval',
       ].map((key) => fields.number(key, 10, 60_000));
-      fields.warnIfSet('echoInterval', 'echoMode', 'passiveMode', 'minimumTtl');
+      fields.noteIfSet('echoInterval', 'echoMode', 'passiveMode', 'minimumTtl');
       if (fields.has('detectMultiplier') && fields.text('detectMultiplier') !== '3')
-        fields.warn('detectMultiplier', 'in lbd a BFD session goes down after three missed packets');
+        fields.note('detectMultiplier', 'in lbd a BFD session goes down after three missed packets');
       if (receive !== transmit)
-        fields.warn('receiveInterval', 'lbd has one interval for both directions, and uses the longer one');
+        fields.note('receiveInterval', 'lbd has one interval for both directions, and uses the longer one');
       return [name, bfdInterval(fields, 'transmitInterval', Math.max(receive, transmit))];
     }),
   );

@@ -5,7 +5,7 @@ import {
   MAX_ASN,
   MAX_PORT,
   NO_LISTEN_WARNING,
-  ROUTER_ID_WARNING,
+  ROUTER_ID_NOTE,
   routerAddress,
   toPeerName,
 } from './bgp.ts';
@@ -86,15 +86,16 @@ function sourcePool({ resource, spec }: SourceObject): readonly SourcePool[] {
     const text = isDefault
       ? 'left out, because this is the default Eip: Services of all other namespaces get its addresses, too'
       : 'in OpenELB, Services of other namespaces could request this Eip; in lbd they cannot';
-    spec.warn(key, text);
+    if (isDefault) spec.note(key, text);
+    else spec.warn(key, text);
   }
   const isDisabled = spec.flag('disable');
   if (isDisabled)
-    spec.warn(
+    spec.note(
       'disable',
       '"service_selector" matches no Service, so existing Services keep their VIPs and new ones get none',
     );
-  spec.warnIfSet('usingKnownIPs');
+  spec.noteIfSet('usingKnownIPs');
   const protocol = spec.text('protocol') ?? 'bgp';
   const isLayer2 = protocol === 'layer2' || protocol === 'vip';
   if (!isLayer2 && protocol !== 'bgp') spec.reject('protocol', 'expected bgp, layer2 or vip');
@@ -147,13 +148,18 @@ type BgpConf = { readonly spec: FieldReader; readonly asn: number | undefined };
 
 function configurationOf({ resource, spec }: SourceObject): readonly BgpConf[] {
   if (resource.name !== 'default') {
-    spec.skip('as', 'left out, because OpenELB uses only the BgpConf named "default"');
+    spec.skipUnused('as', 'left out, because OpenELB uses only the BgpConf named "default"');
     return [];
   }
   spec.ignore('families', 'useMultiplePaths', 'gracefulRestart');
-  spec.warnIfSet('asPerRack', 'listenAddresses');
+  spec.warnIfSet('listenAddresses');
+  if (spec.has('asPerRack'))
+    spec.warn(
+      'asPerRack',
+      'not imported, so routers that expect these AS numbers refuse lbd: replace each [[bgp.peer]] with one for each rack, with its own "node_selector" and "local_asn"',
+    );
   spec.rejectIfSet('policy');
-  if (spec.has('routerId')) spec.warn('routerId', ROUTER_ID_WARNING);
+  if (spec.has('routerId')) spec.note('routerId', ROUTER_ID_NOTE);
   if (spec.has('listenPort')) spec.warn('listenPort', NO_LISTEN_WARNING);
   return [{ spec, asn: spec.number('as', 1, MAX_ASN) }];
 }
@@ -169,20 +175,14 @@ function peerOf(
   spec.table('ebgpMultihop').ignore('enabled', 'multihopTtl');
   const conf = spec.table('conf');
   conf.markRead('description');
-  conf.warnIfSet(
-    'peerType',
-    'removePrivateAs',
-    'routeFlapDamping',
-    'sendCommunity',
-    'allowOwnAs',
-    'replacePeerAs',
-  );
+  conf.noteIfSet('peerType', 'routeFlapDamping', 'sendCommunity', 'allowOwnAs');
+  conf.warnIfSet('removePrivateAs', 'replacePeerAs');
   conf.rejectIfSet('peerGroup', 'neighborInterface', 'vrf', 'adminDown');
   const transport = spec.table('transport');
   transport.warnIfSet('mtuDiscovery', 'remoteAddress', 'tcpMss');
   const timers = spec.table('timers').table('config');
   timers.ignore('keepaliveInterval');
-  timers.warnIfSet('connectRetry', 'minimumAdvertisementInterval');
+  timers.noteIfSet('connectRetry', 'minimumAdvertisementInterval');
   if (transport.has('passiveMode')) transport.warn('passiveMode', NO_LISTEN_WARNING);
   const address = routerAddress(conf, 'neighborAddress');
   const name = toPeerName(resource.name, peerNames);

@@ -13,7 +13,7 @@ export function inlinePassword(fields: FieldReader, key: string, peer: string): 
   if (!fields.isForHelm) return passwordFile(fields, key, peer);
   const name = `lbd-bgp-${peer.toLowerCase().replaceAll(/[_:]/g, '-')}-password`;
   const command = `kubectl -n ${NEW_SECRET_NAMESPACE} create secret generic ${name} --from-file=password=FILE`;
-  fields.alert(key, `before you install the chart, save the password in a file and run: ${command}`);
+  fields.warn(key, `before you install the chart, save the password in a file and run: ${command}`);
   return { password_secret: { namespace: NEW_SECRET_NAMESPACE, name } };
 }
 
@@ -37,6 +37,9 @@ export function secretPassword(
 
 function passwordFile(fields: FieldReader, key: string, peer: string): PasswordKeys {
   const file = `/etc/lbd/${peer.replaceAll(':', '-')}.password`;
-  fields.warn(key, `write the password to ${file}, for root and the group lbd (mode 0640)`);
+  fields.warn(
+    key,
+    `before you start lbd, write the password to ${file} on every host, for root and the group lbd (mode 0640)`,
+  );
   return { password_file: file };
 }

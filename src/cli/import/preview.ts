@@ -63,7 +63,10 @@ export async function previewOf(
       nodes,
       host: undefined,
       protectedIps,
-      placeWithoutHost: (allocations) => describeKeptVips(config, allocations, nodes),
+      placeWithoutHost: (allocations) => [
+        ...describeKeptVips(config, allocations, nodes),
+        describeAbandonedVips(config, allocations, ofType('Service')),
+      ],
     }),
     { title: 'Ports', remarks: truncateRemarks(describeExternalIps(config, ofType('Service'))) },
     {
@@ -112,6 +115,26 @@ function describeKeptVips(
   return [...Map.groupBy(lines, ({ text }) => text).values()].map((group) =>
     group.map(({ severity, subject, text }) => ({ severity, text: `${subject} ${text}` })),
   );
+}
+
+/** A class or an annotation is no evidence that a third program serves a VIP from the old load balancer's own pools. */
+function describeAbandonedVips(
+  { pools }: Config,
+  allocations: readonly Allocation[],
+  services: readonly Resource[],
+): readonly Remark[] {
+  const managed = new Set<string>(allocations.map(({ service }) => service));
+  return services.flatMap(({ namespace, name, body }) => {
+    const key = `${namespace}/${name}`;
+    if (managed.has(key)) return [];
+    return ipsAt(body, ['status', 'loadBalancer', 'ingress'], 'ip')
+      .filter((ip) => pools.some(({ ranges }) => isInRanges(ip, ranges)))
+      .map((ip) =>
+        warning(
+          `${key}: ${ip} is in an imported pool, but lbd ignores this Service. It stops answering at the switch, unless another program serves it`,
+        ),
+      );
+  });
 }
 
 function hasNode({ rules }: PoolConfig, nodes: readonly Node[]): boolean {

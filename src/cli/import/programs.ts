@@ -10,6 +10,9 @@ import { type Container, containersOf } from './workloads.ts';
 /** Logging, metrics, TLS, webhooks and the pod's own identity, which end with the old program and have no effect on VIPs. */
 const HOUSEKEEPING =
   /^(?:GO[A-Z]+|--v)$|log_?level|(?:^|[-_])(?:log|metrics|prometheus|pprof|tls|cert|webhook|(?:node|pod)[-_]?name)(?:[-_]|$)/i;
+/** The old program's own elections, which lbd's replace. */
+const ELECTION =
+  /election$|lease_?(?:name|duration|renewduration|retry)$|renewdeadline$|retryperiod$|^cp_namespace$/i;
 /** Kubernetes sets these taints for a Node's current condition. */
 const CONDITION_TAINT = /^node\.(?:cloudprovider\.)?kubernetes\.io\//;
 const REQUIRED = 'requiredDuringSchedulingIgnoredDuringExecution';
@@ -29,7 +32,11 @@ export function reportSettings(
         ([name, value]) => value !== '' && !HOUSEKEEPING.test(name) && !project.handles?.(name, container),
       )
       .map(([name]) => name);
-    if (dropped.length > 0) report(`these flags and variables are not imported: ${dropped.join(', ')}`);
+    const { needless = [], unknown } = Object.groupBy(dropped, (name) =>
+      ELECTION.test(name) ? 'needless' : 'unknown',
+    );
+    for (const name of needless) warnings.addNeedless(titleOf(resource), name);
+    if (unknown) report(`these flags and variables are not imported: ${unknown.join(', ')}`);
     if (hasEnvFrom) report('the variables from "envFrom" are not imported');
   }
 }
@@ -38,7 +45,11 @@ export function reportSettings(
 export function reportHostTables(host: HostTables, warnings: ImportWarnings): void {
   for (const [name, table] of Object.entries(host))
     for (const [header = '', ...lines] of renderTable(`[${name}]`, table))
-      warnings.add(header, '', `set ${lines.join(' and ')} in /etc/lbd.toml on every host`);
+      warnings.add(
+        header,
+        '',
+        `set ${lines.join(' and ')} in /etc/lbd.toml on every host${name === 'gossip' ? ' that has this table' : ''}`,
+      );
 }
 
 /** Returns the chart's values that put lbd on the same nodes as these containers, which announce the VIPs. */
@@ -62,7 +73,10 @@ export function placementOf(
       : 'another DaemonSet differs, so the values put lbd on all nodes: set "affinity" to restrict it';
   for (const { resource, placement } of placements) {
     const keys = Object.keys(placement).join(' and ');
-    if (keys !== '') warnings.add(titleOf(resource), '', `its nodes are restricted by ${keys}; ${advice}`);
+    if (keys === '') continue;
+    const text = `its nodes are restricted by ${keys}; ${advice}`;
+    if (warnings.isForHelm && isUniform) warnings.note(titleOf(resource), '', text);
+    else warnings.add(titleOf(resource), '', text);
   }
   return isUniform ? placements[0]?.placement : undefined;
 }

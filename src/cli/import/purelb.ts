@@ -1,8 +1,9 @@
 import type { Family } from '../../lib/ip.ts';
 import { nameMatcher } from '../../lib/text/glob.ts';
 import { aggregateOf, familiesOf, validRangesOf } from './addresses.ts';
-import { holdTime, MAX_ASN, NO_LISTEN_WARNING, ROUTER_ID_WARNING, routerAddress, toPeerName } from './bgp.ts';
+import { holdTime, MAX_ASN, NO_LISTEN_WARNING, ROUTER_ID_NOTE, routerAddress, toPeerName } from './bgp.ts';
 import { interfaceName, interfaceNames, interfacePatterns } from './interfaces.ts';
+import { rangesOutside } from './layer2.ts';
 import { nodeInterfaces } from './node-interfaces.ts';
 import { inlinePassword, secretPassword } from './passwords.ts';
 import type { Project } from './project.ts';
@@ -93,6 +94,18 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
     return spec.isSafeToImport() ? servedTable : disablePool(servedTable, UNSUPPORTED_FIELD_REASON, warnings);
   });
   const { interfaces, dummy } = agents;
+  for (const { group, table } of pools) {
+    if (!group.mayBeRemote || !(group.spec.has('remote') || rangesOutside(table, ofType('Node')).length > 0))
+      continue;
+    const text = `lbd cannot add routed VIPs to a link that PureLB created: right after the switch, run "ip link delete ${dummy}" on every node`;
+    warnings.add('PureLB', '', text);
+    if (bgp === undefined)
+      warnings.add(
+        'PureLB',
+        '',
+        `no BGP peer is imported for its routed VIPs: keep the routing daemon that reads ${dummy}, or replace it by [bgp] with a peer`,
+      );
+  }
   return {
     local: interfaces?.length ? { interfaces } : undefined,
     virtual: dummy === DEFAULT_DUMMY ? undefined : { interface: dummy },
@@ -119,7 +132,7 @@ function poolTable(group: ServiceGroup, groups: readonly ServiceGroup[]): readon
     if (spec.has(ipamKey)) spec.warn(ipamKey, 'external IPAM is not imported: see [[ipam]]');
   const isRemote = spec.has('remote');
   const settings = spec.table(isRemote ? 'remote' : 'local');
-  settings.warnIfSet('skipIPv6DAD');
+  settings.noteIfSet('skipIPv6DAD');
   const ranges = rangesOf(settings);
   const addresses = ranges.flatMap((range) => validRangesOf(range, 'pool', [range.text('pool') ?? '']));
   if (addresses.length === 0) return [];
@@ -135,7 +148,8 @@ function poolTable(group: ServiceGroup, groups: readonly ServiceGroup[]): readon
     const text = servesAll
       ? 'left out, because Services of all other namespaces get addresses of this group, too'
       : 'in PureLB, Services of other namespaces could request this group; in lbd they cannot';
-    spec.warn('namespaces', text);
+    if (servesAll) spec.note('namespaces', text);
+    else spec.warn('namespaces', text);
   }
   const hasSeveralRanges = addresses.length > familiesOf(addresses).length;
   const isAutoAssigned = servesAll || namespaces.some((namespace) => groupFor(namespace, groups) === group);
@@ -243,7 +257,7 @@ function agentsOf(
     );
   for (const { spec } of safeAgents.filter((agent) => agent.dummy !== dummy)) {
     const text =
-      'its nodes serve no remote group, because they need other interfaces: set these in the files of these hosts, and widen "node_selector"';
+      'its nodes serve no remote group, because they need other interfaces: add them to "node_selector", and let their routing daemon read the same link as on the other nodes';
     spec.warn('local', text);
   }
   const withOtherNics = safeAgents
@@ -280,12 +294,12 @@ function isSame(left: unknown, right: unknown): boolean {
 
 function agentOf(spec: FieldReader): readonly Agent[] {
   if (!spec.isSet('local')) {
-    spec.skip('local', 'left out, because PureLB skips an agent without it');
+    spec.skipUnused('local', 'left out, because PureLB skips an agent without it');
     return [];
   }
   const local = spec.table('local');
   local.ignore('sendgarp');
-  local.warnIfSet('garpConfig', 'addressConfig');
+  local.noteIfSet('garpConfig', 'addressConfig');
   if (local.isSet('addressGuard'))
     local.reject('addressGuard', 'this filter is not imported: see "service_ports_only" in [firewall]');
   const dummy = interfaceName(local, 'dummyInterface') ?? interfaceName(local, 'extlbint') ?? DEFAULT_DUMMY;
@@ -313,7 +327,7 @@ function peersOf(
   global.ignore('families', 'gracefulRestart', 'useMultiplePaths', 'nodeStatus', 'routerIDPool');
   global.warnIfSet('listenAddresses', 'routeSelectionOptions', 'defaultRouteDistance', 'confederation');
   global.rejectIfSet('applyPolicy', 'bindToDevice');
-  // These fields are safe to ignore, so only warn. They have no effect without a field such as `applyPolicy`, which is rejected.
+  // These fields do not disable the peers. They restrict no route without a field such as `applyPolicy`, which is rejected.
   spec.warnIfSet(
     'peerGroups',
     'dynamicNeighbors',
@@ -322,13 +336,18 @@ function peersOf(
     'definedSets',
     'netlinkExport',
   );
-  if (global.has('routerID')) global.warn('routerID', ROUTER_ID_WARNING);
+  if (global.has('routerID')) global.note('routerID', ROUTER_ID_NOTE);
   if (global.has('listenPort')) global.warn('listenPort', NO_LISTEN_WARNING);
   const asn = global.number('asn', 1, MAX_ASN);
   const netlinkImport = spec.table('netlinkImport');
   netlinkImport.rejectIfSet('vrf');
   const isListed = nameMatcher(netlinkImport.texts('interfaceList'))(dummy);
   const hasRoutes = netlinkImport.flag('enabled') && isListed;
+  if (netlinkImport.flag('enabled') && netlinkImport.texts('interfaceList').some((name) => name !== dummy))
+    netlinkImport.warn(
+      'interfaceList',
+      'lbd advertises only VIPs, so the routes of other interfaces end with PureLB',
+    );
   if (!hasRoutes)
     spec.warn('netlinkImport', `does not import ${dummy}, so lbd advertises nothing to these routers`);
   return spec.tables('neighbors').flatMap((fields): readonly Peer[] => {
@@ -338,7 +357,7 @@ function peersOf(
     const transport = fields.table('transport');
     const timers = fields.table('timers').table('config');
     timers.ignore('keepaliveInterval');
-    timers.warnIfSet('connectRetry', 'minimumAdvertisementInterval');
+    timers.noteIfSet('connectRetry', 'minimumAdvertisementInterval');
     fields.ignore('ebgpMultihop', 'gracefulRestart');
     fields.warnIfSet('routeReflector');
     fields.rejectIfSet('applyPolicy');
@@ -364,7 +383,7 @@ function peersOf(
     const afiSafis = fields.tables('afiSafis');
     // Without `afiSafis`, GoBGP uses the family of the peer's address.
     const families = afiSafis.length === 0 ? familiesOf([address ?? '::']) : afiSafis.flatMap(familyIn);
-    if (config.has('adminDown')) config.skip('adminDown', 'this neighbour is left out');
+    if (config.has('adminDown')) config.skipUnused('adminDown', 'this neighbour is left out');
     else if (address === undefined && nic === undefined)
       config.skip('neighborAddress', 'without an address or an interface this neighbour is left out');
     else return [{ neighbour, families: hasRoutes ? families : [] }];
@@ -374,7 +393,7 @@ function peersOf(
 
 function familyIn(afiSafi: FieldReader): readonly Family[] {
   afiSafi.ignore('addPaths');
-  afiSafi.warnIfSet('prefixLimit');
+  afiSafi.noteIfSet('prefixLimit');
   const family = afiSafi.text('family');
   if (afiSafi.flag('enabled') && (family === 'ipv4-unicast' || family === 'ipv6-unicast'))
     return [family === 'ipv4-unicast' ? 'v4' : 'v6'];

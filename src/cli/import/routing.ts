@@ -107,7 +107,7 @@ function withoutPeers(
     covers(services, EVERYTHING);
   for (const each of advertisements) {
     const text = isUnrestricted(each)
-      ? 'no peer is imported, so add [bgp] or a routing daemon'
+      ? 'no peer is imported, so add [bgp] with a peer, or a routing daemon'
       : 'left out, because no peer is imported';
     if (each.source !== undefined) warnings.add(each.origin, '', text);
   }
@@ -124,9 +124,11 @@ function usablePeers(neighbours: readonly ImportedPeer[], warnings: ImportWarnin
   const acceptedPeers: ImportedPeer[] = [];
   for (const neighbour of neighbours) {
     const { origin, ownAsn } = neighbour;
-    if (ownAsn === undefined) warnings.add(origin, '', 'left out, because it has no local ASN');
+    const selector = selectionText(neighbour.nodes);
+    const nodesText = selector === undefined ? '' : ` for the nodes ${JSON.stringify(selector)}`;
+    if (ownAsn === undefined) warnings.add(origin, '', `left out${nodesText}, because it has no local ASN`);
     else if (acceptedPeers.length === MAX_PEERS)
-      warnings.add(origin, '', `left out, because lbd accepts at most ${MAX_PEERS} peers`);
+      warnings.add(origin, '', `left out${nodesText}, because lbd accepts at most ${MAX_PEERS} peers`);
     else acceptedPeers.push(neighbour);
   }
   return acceptedPeers;
@@ -206,7 +208,9 @@ function rulesFor(
   const families = familiesOf(pool.addresses);
   const familyCount = (name: string): number =>
     families.filter((one) => peers.get(name)?.includes(one)).length;
-  const targetPeers = neighbours.map(({ name }) => name).filter((name) => familyCount(name) > 0);
+  const targetPeers = [...new Set(neighbours.map(({ name }) => name))].filter(
+    (name) => familyCount(name) > 0,
+  );
   const ruleFor = (names: readonly string[]): Rule => {
     return { ...rest, origins: [origin], pools: new Set([pool.name]), peers: new Set(names) };
   };
@@ -245,7 +249,7 @@ function rulesFor(
   for (const family of unsentFamilies) {
     const names = servedPeers.filter((name) => lacks(name, family)).join(', ');
     const text = `${FAMILY_NAMES[family]} routes are withheld from ${names}, which had only the other address family`;
-    warnings.add(origin, '', text);
+    warnings.note(origin, '', text);
   }
   const everywhere = { nodes: EVERYTHING, services: EVERYTHING, communities: [], localPref: undefined };
   return [

@@ -7,7 +7,7 @@
 import { MAX_INTERFACES } from '../../config/schema/schema-text.ts';
 import { plural } from '../render/text.ts';
 import { overlapsAny } from './addresses.ts';
-import { ipsAt, layer2Key, nodeInSubnetOf } from './layer2.ts';
+import { ipsAt, KEEP_ROUTES, layer2Key, nodeInSubnetOf } from './layer2.ts';
 import { nodeInterfaces } from './node-interfaces.ts';
 import { type Preference, rankingOf } from './preferences.ts';
 import type { Routing } from './routing.ts';
@@ -77,12 +77,26 @@ export function completePool(
   const inputNodes = resources.filter(({ type }) => type === 'Node');
   const disable = (base: PoolTable, reason: string) => disablePool(base, reason, warnings);
   if (scope === undefined) {
+    if (!aggregateByPool.has(name)) {
+      const routes =
+        bgp === undefined
+          ? 'add [bgp] with a peer'
+          : `add a first [[bgp.advertise]] rule with pools = ${JSON.stringify([name])}`;
+      const reason = pool.source.isSafeToImport()
+        ? 'no imported advertisement announces it'
+        : UNSUPPORTED_FIELD_REASON;
+      return disablePool(
+        table,
+        reason,
+        warnings,
+        `. Outside the hosts' subnets, also set layer2 = true, or ${routes}`,
+      );
+    }
     if (!pool.source.isSafeToImport()) return disable(table, UNSUPPORTED_FIELD_REASON);
-    if (!aggregateByPool.has(name)) return disable(table, 'no imported advertisement announces it');
     const node = nodeInSubnetOf(table, inputNodes);
     if (node === undefined) return table;
     const message = `it is for BGP only, but seems to be in the subnet of Node ${node}, where lbd answers ARP and NDP`;
-    return disable(table, message);
+    return disablePool(table, message, warnings, `; ${KEEP_ROUTES}`);
   }
   const remaining = announcements.filter((each) => !contains(scope, each));
   const forOtherNics = remaining.filter(({ services }) => covers(services, scope.services));
@@ -125,10 +139,15 @@ export function completePool(
 }
 
 /** Sets a pool's `node_selector` to match no node, with a warning that says why and how to enable the pool. */
-export function disablePool(table: PoolTable, reason: string, warnings: ImportWarnings): PoolTable {
+export function disablePool(
+  table: PoolTable,
+  reason: string,
+  warnings: ImportWarnings,
+  moreAdvice = '',
+): PoolTable {
   const { node_selector: nodes } = table;
   if (nodes === MATCHES_NOTHING) return table;
-  const text = `no node serves this pool, because ${reason}. To serve it, ${remedyFor(nodes)}`;
+  const text = `no node serves this pool, because ${reason}. To serve it, ${remedyFor(nodes)}${moreAdvice}`;
   warnings.add(table.origin, '', text);
   return { ...table, node_selector: MATCHES_NOTHING };
 }
@@ -228,12 +247,12 @@ function preferredNodes(
     const reason = isRouted
       ? 'in lbd they would also keep the other nodes from advertising it by BGP'
       : 'they are for some of its Services: annotate these with lbd.io/prefer-nodes';
-    warnings.add(each.origin, '', `its preferred nodes are left out for pool "${name}", because ${reason}`);
+    warnings.note(each.origin, '', `its preferred nodes are left out for pool "${name}", because ${reason}`);
     return [];
   });
   const { selectors, difference } = rankingOf(preferences, scope.nodes);
   if (difference !== undefined)
-    warnings.add(origin, '', `"prefer_nodes" differs from the weights: ${difference}`);
+    warnings.note(origin, '', `"prefer_nodes" differs from the weights: ${difference}`);
   return selectors.length === 0 ? undefined : selectors;
 }
 

@@ -8,8 +8,8 @@ export type ImportWarning = {
   /** The field's path in the resource; empty if the warning is about the whole resource. */
   readonly field: string;
   readonly text: string;
-  /** Overlooking it causes an outage. */
-  readonly isAlert?: true;
+  /** A `note` cannot cost traffic. A `warning` may. An `alert` is a warning about the whole cluster, which no limit hides. */
+  readonly severity: 'note' | 'warning' | 'alert';
 };
 
 const NO_EQUIVALENT = 'lbd has no equivalent';
@@ -31,14 +31,24 @@ export class ImportWarnings {
     this.isForHelm = isForHelm;
   }
 
-  /** Records a warning. Duplicates are reported once. */
+  /** Records a warning. This is the default for anything that the import drops or changes. Duplicates are reported once. */
   add(resource: string, field: string, text: string): void {
-    this.#warnings.set(JSON.stringify([resource, field, text]), { resource, field, text });
+    this.#record({ resource, field, text, severity: 'warning' });
   }
 
-  /** Records a warning that the user must act on to avoid an outage. */
+  /** Records a difference that is known to cost no traffic, even if the user ignores it. */
+  note(resource: string, field: string, text: string): void {
+    this.#record({ resource, field, text, severity: 'note' });
+  }
+
+  /** Records a warning about an outage of the whole cluster. */
   alert(resource: string, field: string, text: string): void {
-    this.#warnings.set(JSON.stringify([resource, field, text]), { resource, field, text, isAlert: true });
+    this.#record({ resource, field, text, severity: 'alert' });
+  }
+
+  #record(warning: ImportWarning): void {
+    const text = this.isForHelm ? inHelmSyntax(warning.text) : warning.text;
+    this.#warnings.set(JSON.stringify([warning.resource, warning.field, text]), { ...warning, text });
   }
 
   /** Records a field for which lbd needs no setting. Those of a resource are reported in one line. */
@@ -79,11 +89,16 @@ export class ImportWarnings {
     for (const fields of this.#fieldReaders)
       for (const field of fields.unreadPaths()) this.add(fields.resource, field, UNKNOWN_FIELD);
     for (const [resource, fields] of this.#needless)
-      this.add(resource, '', `not imported, because lbd needs no such setting: ${[...fields].join(', ')}`);
+      this.note(resource, '', `not imported, because lbd needs no such setting: ${[...fields].join(', ')}`);
     const byResource = Map.groupBy(this.#warnings.values(), ({ resource }) => resource);
     const resources = new Set([...this.#fieldReaders.map(({ resource }) => resource), ...byResource.keys()]);
     return [...resources].flatMap((resource) => byResource.get(resource) ?? []);
   }
+}
+
+/** Rewrites the TOML in advice, so that it can be copied into Helm values. */
+function inHelmSyntax(text: string): string {
+  return text.replaceAll(/(?<=\w) = /g, ': ').replaceAll(/(?<= )\[\[?([a-z][a-z_.]*)\]\]?/g, 'config.$1');
 }
 
 /** Formats a resource's kind and name, as in `BGPPeer tor`. */
@@ -216,9 +231,14 @@ export class FieldReader {
     for (const key of keys) this.#readField(key);
   }
 
-  /** Warns that lbd has no equivalent, for each of these fields that is set. Use it for fields that are safe to ignore. */
+  /** Warns that lbd has no equivalent, for each of these fields that is set. The mapping is still imported. */
   warnIfSet(...keys: readonly string[]): void {
     for (const key of keys) if (this.has(key)) this.warn(key, NO_EQUIVALENT);
+  }
+
+  /** Like `warnIfSet()`, for fields whose loss is known to cost no traffic. */
+  noteIfSet(...keys: readonly string[]): void {
+    for (const key of keys) if (this.has(key)) this.note(key, NO_EQUIVALENT);
   }
 
   /** Rejects each of these unsupported fields that is set. Use it for fields that could expose more VIPs or routes if ignored. */
@@ -253,9 +273,16 @@ export class FieldReader {
     this.#location.warnings.add(this.resource, this.#pathOf(this.#spelledKey(key)), text);
   }
 
-  /** Warns about a field that the user must act on to avoid an outage. */
-  alert(key: string, text: string): void {
-    this.#location.warnings.alert(this.resource, this.#pathOf(this.#spelledKey(key)), text);
+  /** Reports a difference that is known to cost no traffic. */
+  note(key: string, text: string): void {
+    this.#readField(key);
+    this.#location.warnings.note(this.resource, this.#pathOf(this.#spelledKey(key)), text);
+  }
+
+  /** Like `skip()`, for a mapping that carried no traffic in the old load balancer either. */
+  skipUnused(key: string, text: string): void {
+    this.note(key, text);
+    this.#isSkipped = true;
   }
 
   /** Warns that the whole mapping is skipped, and suppresses warnings about its unread fields. */

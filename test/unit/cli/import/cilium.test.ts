@@ -187,21 +187,21 @@ local_pref = 99
 withhold = true
 `,
     leftovers: `
-CiliumL2AnnouncementPolicy policy1: spec.externalIPs: lbd announces only VIPs of LoadBalancer Services
-CiliumLoadBalancerIPPool tenant: it is announced at layer 2 and by BGP: VIPs in a subnet of the hosts are layer 2 and lose their routes, and the others are routed, only on the nodes and for the Services of layer 2; to keep the routes, give it a [[bgp.advertise]] rule with local = true
-CiliumLoadBalancerIPPool one-service: it is announced at layer 2 and by BGP: VIPs in a subnet of the hosts are layer 2 and lose their routes, and the others are routed, only on the nodes and for the Services of layer 2; to keep the routes, give it a [[bgp.advertise]] rule with local = true
 CiliumLoadBalancerIPPool by-name: spec.disabled: "service_selector" matches no Service, so existing Services keep their VIPs and new ones get none
-CiliumLoadBalancerIPPool by-name: spec.serviceSelector: an lbd pool cannot select Services by name, so "service_selector" matches none: list new ones in [pool.reserve]
-CiliumLoadBalancerIPPool by-name: it is announced at layer 2 and by BGP: VIPs in a subnet of the hosts are layer 2 and lose their routes, and the others are routed, only on the nodes and for the Services of layer 2; to keep the routes, give it a [[bgp.advertise]] rule with local = true
-CiliumBGPAdvertisement advertisements: spec.advertisements[0].advertisementType: lbd advertises only VIPs of LoadBalancer Services; Cilium can keep advertising the rest
-CiliumBGPAdvertisement advertisements: spec.advertisements[1].service.addresses: lbd advertises only VIPs of LoadBalancer Services; Cilium can keep advertising the rest
-CiliumBGPAdvertisement advertisements: its aggregate is larger than pool "one-service", so lbd advertises each VIP instead
-CiliumBGPAdvertisement advertisements: its aggregate is larger than pool "by-name", so lbd advertises each VIP instead
-CiliumBGPAdvertisement advertisements: lbd warns: service_selector: expected pools without an aggregate, got "tenant": the peers of this rule get a host route for each VIP in place of its aggregate. To keep it, limit the rule with pools or peers
-CiliumBGPPeerConfig cilium-peer: spec.authSecretRef: write the password to /etc/lbd/tor.password, for root and the group lbd (mode 0640)
 CiliumBGPPeerConfig cilium-peer: spec.timers.connectRetryTimeSeconds: lbd has no equivalent
 CiliumBGPPeerConfig cilium-peer: not imported, because lbd needs no such setting: spec.ebgpMultihop, spec.gracefulRestart.enabled, spec.gracefulRestart.restartTimeSeconds, spec.timers.keepAliveTimeSeconds
-CiliumBGPClusterConfig rack0: spec.bgpInstances[0].localPort: lbd connects and never listens: the router must accept the connection
+WARNING: CiliumL2AnnouncementPolicy policy1: spec.externalIPs: lbd does not announce these. If Services have any, keep this policy at the switch, with loadBalancerIPs set to false
+WARNING: CiliumLoadBalancerIPPool tenant: it is announced at layer 2 and by BGP: VIPs in a subnet of the hosts are layer 2 and lose their routes, and the others are routed, only on the nodes and for the Services of layer 2; to keep the routes, append a [[bgp.advertise]] rule, and set local = true in it and in all other rules
+WARNING: CiliumLoadBalancerIPPool one-service: it is announced at layer 2 and by BGP: VIPs in a subnet of the hosts are layer 2 and lose their routes, and the others are routed, only on the nodes and for the Services of layer 2; to keep the routes, append a [[bgp.advertise]] rule, and set local = true in it and in all other rules
+WARNING: CiliumLoadBalancerIPPool by-name: spec.serviceSelector: an lbd pool cannot select Services by name, so "service_selector" matches none: list new ones in [pool.reserve]
+WARNING: CiliumLoadBalancerIPPool by-name: it is announced at layer 2 and by BGP: VIPs in a subnet of the hosts are layer 2 and lose their routes, and the others are routed, only on the nodes and for the Services of layer 2; to keep the routes, append a [[bgp.advertise]] rule, and set local = true in it and in all other rules
+WARNING: CiliumBGPAdvertisement advertisements: spec.advertisements[0].advertisementType: left out, because lbd advertises only VIPs of LoadBalancer Services
+WARNING: CiliumBGPAdvertisement advertisements: its aggregate is larger than pool "one-service", so lbd advertises each VIP instead
+WARNING: CiliumBGPAdvertisement advertisements: its aggregate is larger than pool "by-name", so lbd advertises each VIP instead
+WARNING: CiliumBGPAdvertisement advertisements: lbd warns: service_selector: expected pools without an aggregate, got "tenant": the peers of this rule get a host route for each VIP in place of its aggregate. To keep it, limit the rule with pools or peers
+WARNING: CiliumBGPPeerConfig cilium-peer: spec.authSecretRef: before you start lbd, write the password to /etc/lbd/tor.password on every host, for root and the group lbd (mode 0640)
+WARNING: CiliumBGPClusterConfig rack0: spec.bgpInstances[0].localPort: lbd connects and never listens: the router must accept the connection
+WARNING: CiliumBGPClusterConfig rack0, peer tor: it also gets PodCIDR and ClusterIP routes, which lbd does not advertise. They are lost if you delete Cilium's BGP configuration. To keep them, make the switch by removing only the LoadBalancer IPs from what Cilium advertises. lbd cannot use a session that another program keeps, so before you start lbd, give each host a second address that the router accepts as a neighbour, and set "source" in each [[bgp.peer]] to a prefix that contains only these addresses
 `,
   },
   {
@@ -271,9 +271,9 @@ pools = ["blue"]
 communities = ["64512:100"]
 `,
     leftovers: `
-CiliumBGPPeeringPolicy rack0: spec.virtualRouters[0].exportPodCIDR: lbd advertises only VIPs of LoadBalancer Services; Cilium can keep advertising the rest
-CiliumBGPPeeringPolicy rack0: spec.virtualRouters[0].neighbors[0].advertisedPathAttributes[1].selectorType: lbd advertises only VIPs of LoadBalancer Services; Cilium can keep advertising the rest
+CiliumBGPPeeringPolicy rack0: spec.virtualRouters[0].neighbors[0].advertisedPathAttributes[1].selectorType: left out, because these attributes are not for VIPs
 CiliumBGPPeeringPolicy rack0: not imported, because lbd needs no such setting: spec.virtualRouters[0].neighbors[0].eBGPMultihopTTL
+WARNING: CiliumBGPPeeringPolicy rack0, neighbour 10.0.0.1: it also gets PodCIDR routes, which lbd does not advertise. They are lost if you delete Cilium's BGP configuration. To keep them, make the switch by removing only the LoadBalancer IPs from what Cilium advertises. lbd cannot use a session that another program keeps, so before you start lbd, give each host a second address that the router accepts as a neighbour, and set "source" in each [[bgp.peer]] to a prefix that contains only these addresses
 `,
   },
   {
@@ -356,11 +356,6 @@ gateway = "v6"
 name = "leaf"
 interface = "eth5"
 
-# CiliumBGPPeeringPolicy rack1, neighbour 10.1.0.1
-[[bgp.peer]]
-address = "10.1.0.1"
-asn = 64601
-
 # CiliumBGPPeeringPolicy rack1, neighbour 10.1.0.2
 [[bgp.peer]]
 address = "10.1.0.2"
@@ -384,8 +379,10 @@ withhold = true
 CiliumL2AnnouncementPolicy external: spec.loadBalancerIPs: left out, because this policy does not cover LoadBalancer IPs
 CiliumLoadBalancerIPPool green: spec.allowFirstLastIPs: not set: "exclude" lists the first and last IP of each block, which Cilium allocates only since 1.16
 CiliumBGPAdvertisement services: spec.advertisements[0].selector: left out, because without a selector it matches no Service
-CiliumBGPPeeringPolicy rack1: spec.virtualRouters[0].serviceAdvertisements: has no LoadBalancerIP, so lbd advertises nothing to these routers
-CiliumBGPPeeringPolicy rack1: spec.virtualRouters[1].serviceAdvertisements: lbd advertises only VIPs of LoadBalancer Services; Cilium can keep advertising the rest
+WARNING: CiliumL2AnnouncementPolicy external: spec.externalIPs: lbd does not announce these. If Services have any, keep this policy at the switch, with loadBalancerIPs set to false
+WARNING: CiliumBGPPeeringPolicy rack1: spec.virtualRouters[0].serviceAdvertisements: has no LoadBalancerIP, so lbd advertises nothing to these routers
+WARNING: CiliumBGPPeeringPolicy rack1, neighbour 10.1.0.1: left out, because it gets only ClusterIP and ExternalIP routes, which lbd does not advertise. Keep this peer in Cilium at the switch
+WARNING: CiliumBGPPeeringPolicy rack1, neighbour 10.1.0.2: it also gets ClusterIP routes, which lbd does not advertise. They are lost if you delete Cilium's BGP configuration. To keep them, make the switch by removing only the LoadBalancer IPs from what Cilium advertises. lbd cannot use a session that another program keeps, so before you start lbd, give each host a second address that the router accepts as a neighbour, and set "source" in each [[bgp.peer]] to a prefix that contains only these addresses
 `,
   },
   {
@@ -409,9 +406,9 @@ metadata: {name: policy}
 
 `,
     leftovers: `
-CiliumLoadBalancerIPPool empty: spec.blocks: without addresses this pool is left out
-CiliumBGPClusterConfig cilium-bgp: spec.bgpInstances[0].peers[0].peerAddress: without an address this peer is left out
-cilium.io/CiliumNetworkPolicy: 1 object of this kind is not imported
+WARNING: CiliumLoadBalancerIPPool empty: spec.blocks: without addresses this pool is left out
+WARNING: CiliumBGPClusterConfig cilium-bgp: spec.bgpInstances[0].peers[0].peerAddress: without an address this peer is left out
+WARNING: cilium.io/CiliumNetworkPolicy: 1 object of this kind is not imported
 `,
   },
 ]);

@@ -87,7 +87,7 @@ for (const [name, objects] of Object.entries(INSTALLATIONS)) {
     const { code, stdout, stderr } = await run(name);
     assert.equal(code, 0, stderr);
     assert.match(stdout, /^addresses = \["10\.0\.0\.200/m);
-    assert.doesNotMatch(stdout, /\[kubernetes\]|\[gossip\]|10\.9\./);
+    assert.doesNotMatch(stdout, /^\[kubernetes\]|^\[gossip\]|10\.9\./m);
     assert.ok(stderr.includes(`[kubernetes]: set compat = ["${name}"]`), stderr);
     assert.match(stderr, /default\/web: 10\.0\.0\.201 of pool "\w+" will (probably )?be layer 2/);
     assert.doesNotMatch(stderr, /of this kind/);
@@ -97,6 +97,14 @@ for (const [name, objects] of Object.entries(INSTALLATIONS)) {
     assert.deepEqual(await projectsWithPools(new ApiClient(credentials, now)), [name]);
   });
 }
+
+test('the preview does not assume that another program serves a VIP from an imported pool', async (context) => {
+  const spec = { loadBalancerClass: 'example.com/other' };
+  const services = [service('inside', '10.0.0.202', spec), service('outside', '10.9.0.1', spec)];
+  const { run } = await startCluster(context, [...METALLB_OBJECTS, ...services]);
+  const { stderr } = await run('metallb');
+  assert.deepEqual(stderr.match(/\S+ \S+(?= is in an imported pool, but)/g), ['default/inside: 10.0.0.202']);
+});
 
 test('lbctl import finds credentials as kubectl does, and says which cluster it reads', async (context) => {
   const { url, HOME, config, write } = await startCluster(context, METALLB_OBJECTS);
@@ -149,7 +157,7 @@ test('lbctl import refuses a cluster whose peers and advertisements are deleted,
   const { stdout, stderr } = await (await startCluster(context, [...without(/Peer/), adopted])).run(
     'metallb',
   );
-  assert.match(stdout, /^# WARNING: MetalLB: lbd has already run/);
+  assert.match(stdout, /^# WARNING: MetalLB: lbd has already run/m);
   assert.match(stderr, /WARNING: default\/api: 192\.0\.2\.1 of pool "routed" will not answer/);
 });
 
@@ -191,13 +199,16 @@ test('lbctl import reads only what the running MetalLB reads', async (context) =
     await startCluster(context, [...old, stray, ...frr, ...METALLB_OBJECTS])
   ).run('metallb');
   assert.match(stdout, /routed/);
-  assert.doesNotMatch(stdout, /legacy|stray/);
-  assert.match(stderr, /FRRConfiguration: 1 object of this kind is not imported/);
+  assert.doesNotMatch(stdout, /legacy|"stray"/);
+  assert.deepEqual(stderr.match(/FRRConfiguration[^:]*/g), ['FRRConfiguration filters']);
 });
 
 test("lbctl import finds kube-vip's static pods, and warns about the control plane VIP last", async (context) => {
   const args = ['manager', '--controlplane', '--address', '10.0.0.10'];
   const pod = workload('Pod', 'kube-system/kube-vip-node1', { image: 'kube-vip', args });
   const { run } = await startCluster(context, [...INSTALLATIONS['kube-vip'], pod]);
-  assert.match((await run('kube-vip')).stderr, /\n\nWARNING: Pod kube-vip-node1: .* 10\.0\.0\.10 .*\n$/);
+  assert.match(
+    (await run('kube-vip')).stderr,
+    /\n\nWARNING: \[kubernetes\].*\nWARNING: Pod kube-vip-node1: .* 10\.0\.0\.10 .*\n$/,
+  );
 });

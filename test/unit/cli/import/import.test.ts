@@ -92,8 +92,8 @@ test('lbctl import reads several files as one configuration', async (context) =>
     }),
   );
   assert.equal(await lbctl(['import', 'metallb', ...files], io), 0);
-  assert.equal(io.stdout(), `${TOML}interfaces = ["eth1"]\n`);
-  assert.match(io.stderr(), /^L2Advertisement a: appears more than once in the input/);
+  assert.equal(io.stdout(), `# ${io.stderr()}${TOML}interfaces = ["eth1"]\n`);
+  assert.match(io.stderr(), /^WARNING: L2Advertisement a: appears more than once in the input/);
 });
 
 test('lbctl import reads standard input', () => {

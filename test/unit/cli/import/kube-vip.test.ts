@@ -24,9 +24,9 @@ addresses = ["192.0.2.200-192.0.2.210"]
 layer2 = true
 `,
     leftovers: `
-ConfigMap kubevip, range-global: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2"
-Service shop/mail: metadata.annotations: lbd ignores kube-vip.io/egress-destination-ports: the egress IP applies to all traffic, except to the networks in [egress] inside
 Service: 2 objects of this kind are not imported
+WARNING: ConfigMap kubevip, range-global: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2" and "interfaces", and add [bgp] with a peer
+WARNING: Service shop/mail: metadata.annotations: lbd ignores kube-vip.io/egress-destination-ports: the egress IP applies to all traffic, except to the networks in [egress] inside
 `,
   },
   {
@@ -48,7 +48,7 @@ addresses = ["192.0.2.200-192.0.2.210"]
 layer2 = true
 `,
     leftovers: `
-ConfigMap kubevip, range-global: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2"
+WARNING: ConfigMap kubevip, range-global: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2" and "interfaces", and add [bgp] with a peer
 `,
   },
   {
@@ -103,16 +103,16 @@ interfaces = ["eth0"]
 `,
     leftovers: `
 ConfigMap kubevip: data.range-shop: kube-vip did not allocate these addresses, because cidr-shop takes precedence
-ConfigMap kubevip: data.cidr-shop: 192.0.2.210/29 has host bits set, and is imported as all of 192.0.2.208/29; for fewer addresses, write a range such as 192.0.2.210-192.0.2.215
 ConfigMap kubevip: data.range-crm: kube-vip did not allocate these addresses, because cidr-global takes precedence; neither does lbd
-ConfigMap kubevip: data.cidr-lab: these addresses come from DHCP: add a [[pool]] with the subnet of the hosts and ipam = "dhcp"
 ConfigMap kubevip: data.search-order: lbd has no equivalent
-ConfigMap kubevip: data.interface-wiki: in lbd an interface belongs to a pool, and this namespace has none of its own: it gets no new VIPs
-ConfigMap kubevip: data.allow-share-global: in lbd, Services share a VIP when they have the same lbd.io/sharing-key
-ConfigMap kubevip, cidr-global: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2"
-ConfigMap kubevip, cidr-global: some of its addresses are in another pool, which keeps them
-ConfigMap kubevip, cidr-shop: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2"
-ConfigMap kubevip, range-crm: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2"
+WARNING: ConfigMap kubevip: data.cidr-shop: 192.0.2.210/29 has host bits set, and is imported as all of 192.0.2.208/29; for fewer addresses, write a range such as 192.0.2.210-192.0.2.215
+WARNING: ConfigMap kubevip: data.cidr-lab: these addresses come from DHCP: add a [[pool]] with the range of the DHCP server and ipam = "dhcp". lbd requests leases with other MACs, so the VIPs may change
+WARNING: ConfigMap kubevip: data.interface-wiki: in lbd an interface belongs to a pool, and this namespace has none of its own: it gets no new VIPs
+WARNING: ConfigMap kubevip: data.allow-share-global: in lbd, Services share a VIP when they have the same annotation lbd.io/sharing-key: add it to those that share one before you start lbd
+WARNING: ConfigMap kubevip, cidr-global: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2" and "interfaces", and add [bgp] with a peer
+WARNING: ConfigMap kubevip, cidr-global: some of its addresses are in another pool, which keeps them
+WARNING: ConfigMap kubevip, cidr-shop: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2" and "interfaces", and add [bgp] with a peer
+WARNING: ConfigMap kubevip, range-crm: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2" and "interfaces", and add [bgp] with a peer
 `,
   },
   {
@@ -150,11 +150,11 @@ confine = true
 layer2 = true
 `,
     leftovers: `
-ConfigMap kube-vip: data.cidr-plunder: 192.0.2.210/29 has host bits set, and is imported as all of 192.0.2.208/29; for fewer addresses, write a range such as 192.0.2.210-192.0.2.215
-ConfigMap kube-vip: data.allow-share-default: in lbd, Services share a VIP when they have the same lbd.io/sharing-key
-ConfigMap kube-vip, cidr-default: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2"
-ConfigMap kube-vip, cidr-plunder: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2"
-ConfigMap: 1 object of this kind is not imported
+WARNING: ConfigMap kube-vip: data.cidr-plunder: 192.0.2.210/29 has host bits set, and is imported as all of 192.0.2.208/29; for fewer addresses, write a range such as 192.0.2.210-192.0.2.215
+WARNING: ConfigMap kube-vip: data.allow-share-default: in lbd, Services share a VIP when they have the same annotation lbd.io/sharing-key: add it to those that share one before you start lbd
+WARNING: ConfigMap kube-vip, cidr-default: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2" and "interfaces", and add [bgp] with a peer
+WARNING: ConfigMap kube-vip, cidr-plunder: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2" and "interfaces", and add [bgp] with a peer
+WARNING: ConfigMap: 1 object of this kind is not imported
 `,
   },
   {
@@ -170,7 +170,7 @@ data:
 
 `,
     leftovers: `
-ConfigMap kubevip: data.cidr-global: these addresses come from DHCP: add a [[pool]] with the subnet of the hosts and ipam = "dhcp"
+WARNING: ConfigMap kubevip: data.cidr-global: these addresses come from DHCP: add a [[pool]] with the range of the DHCP server and ipam = "dhcp". lbd requests leases with other MACs, so the VIPs may change
 `,
   },
 ]);

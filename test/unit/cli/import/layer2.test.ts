@@ -97,7 +97,7 @@ test('an advertisement for each host name keeps every node, with its own NIC', (
   assert.equal(known.notes, '');
   assert.match(
     assumed.notes,
-    /^L2Advertisement h2: the input has no Node with kubernetes\.io\/hostname=h2: .*$/,
+    /^WARNING: L2Advertisement h2: the input has no Node with kubernetes\.io\/hostname=h2: .*$/,
   );
 });
 
@@ -135,11 +135,14 @@ test('other labels are resolved by the Nodes, and a node that cannot be named ne
   );
   assert.match(
     notes,
-    /^L2Advertisement b: .* add later ones to \[pool\.node_interfaces\] and "node_selector"$/,
+    /^WARNING: L2Advertisement b: .* add later ones to \[pool\.node_interfaces\] and "node_selector"$/,
   );
   const without = run(METALLB, ...racks);
   assert.equal(without.nicsOn('b1', { rack: 'b' }), undefined);
-  assert.match(without.notes, /^L2Advertisement b: only partly imported .* add the Nodes to the input$/);
+  assert.match(
+    without.notes,
+    /^WARNING: L2Advertisement b: only partly imported .* add the Nodes to the input$/,
+  );
 });
 
 test('an advertisement for labels sets interfaces, even after many for single hosts', () => {

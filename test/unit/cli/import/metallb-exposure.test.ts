@@ -320,7 +320,7 @@ test('seven advertisements that all overlap fit, and the routes of an eighth are
   const { config, notes } = run(pool('p0'), peer('r0'), ...overlapping(8));
   assert.match(
     notes,
-    /^BGPAdvertisement a7: .* more rules or selectors than lbd accepts: its routes are withheld/,
+    /^WARNING: BGPAdvertisement a7: .* more rules or selectors than lbd accepts: its routes are withheld/,
   );
   assert.deepEqual(routeOf(config, 'p0', 'r0', {}, { k0: 'x', k6: 'x' })?.communities, ['1:0', '1:6']);
   assert.equal(routeOf(config, 'p0', 'r0', {}, { k0: 'x', k7: 'x' }), undefined);

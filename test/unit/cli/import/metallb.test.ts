@@ -199,19 +199,19 @@ local_pref = 100
 withhold = true
 `,
     leftovers: `
-IPAddressPool last: spec.addresses: 198.51.100.10/24 has host bits set, and is imported as all of 198.51.100.0/24; for fewer addresses, write a range such as 198.51.100.10-198.51.100.255
 BFDProfile fast: spec.echoMode: lbd has no equivalent
 BFDProfile fast: spec.detectMultiplier: in lbd a BFD session goes down after three missed packets
 BFDProfile fast: spec.receiveInterval: lbd has one interval for both directions, and uses the longer one
 BFDProfile fast: spec.transmitInterval: lbd takes 50ms to 10s, so 50ms apply
 BGPPeer tor: spec.connectTime: lbd has no equivalent
-BGPPeer tor: spec.password: write the password to /etc/lbd/tor.password, for root and the group lbd (mode 0640)
-BGPPeer tor: spec.routerID: lbd chooses one for each host; to set it, write "router_id" in the file of that host
+BGPPeer tor: spec.routerID: lbd chooses one for each host; to set it, write "bgp.router_id" in a file in /etc/lbd.d on that host
 BGPPeer tor: spec.keepaliveTime: lbd sends three keepalives per "hold_time"
 BGPPeer tor: not imported, because lbd needs no such setting: spec.enableGracefulRestart
-BGPPeer unnumbered: spec.passwordSecret: write the password to /etc/lbd/unnumbered.password, for root and the group lbd (mode 0640)
-BGPPeer unnumbered: spec.bfdProfile: the BFDProfile is not imported, so 300ms apply
 apps/Deployment: 1 object of this kind is not imported
+WARNING: IPAddressPool last: spec.addresses: 198.51.100.10/24 has host bits set, and is imported as all of 198.51.100.0/24; for fewer addresses, write a range such as 198.51.100.10-198.51.100.255
+WARNING: BGPPeer tor: spec.password: before you start lbd, write the password to /etc/lbd/tor.password on every host, for root and the group lbd (mode 0640)
+WARNING: BGPPeer unnumbered: spec.passwordSecret: before you start lbd, write the password to /etc/lbd/unnumbered.password on every host, for root and the group lbd (mode 0640)
+WARNING: BGPPeer unnumbered: spec.bfdProfile: the BFDProfile is not imported, so 300ms apply
 `,
   },
   {
@@ -297,10 +297,10 @@ communities = ["64512:1", "no-export"]
 withhold = true
 `,
     leftovers: `
-ConfigMap config: address-pools[1].name: "my-l2-space" in lbd; update the Service annotations that refer to it
 ConfigMap config: bfd-profiles[0].receive-interval: lbd has one interval for both directions, and uses the longer one
-ConfigMap config: peers[0].password: write the password to /etc/lbd/peer1.password, for root and the group lbd (mode 0640)
 ConfigMap config: not imported, because lbd needs no such setting: peers[0].ebgp-multihop
+WARNING: ConfigMap config: address-pools[1].name: "my-l2-space" in lbd; update the Service annotations that refer to it
+WARNING: ConfigMap config: peers[0].password: before you start lbd, write the password to /etc/lbd/peer1.password on every host, for root and the group lbd (mode 0640)
 `,
   },
   {
@@ -433,15 +433,15 @@ spec: {peerIP: 10.0.0.1, asNumber: 64512}
 
 `,
     leftovers: `
-IPAddressPool wrong: spec.addresses: 192.0.2.9-192.0.2.1: expected the lower address first, as in 192.0.2.1-192.0.2.9
-IPAddressPool wrong: spec.addresses: 127.0.0.1/32: expected an address that can be a VIP; it is a loopback address (RFC 1122 3.2.1.3)
-IPAddressPool wrong: spec.addresses: example.com: expected a prefix such as 10.0.0.0/24 or 2001:db8::/64
-BGPPeer nowhere: spec.peerAddress: expected an address that is unique beyond its link, got fe80::1; use "interface"
-BGPPeer nowhere: spec.peerAddress: without an address or an interface this peer is left out
-BGPAdvertisement of-nothing: spec.ipAddressPools: refers to objects that are not imported: missing
-BGPAdvertisement of-nothing: spec.peers: refers to objects that are not imported: missing
-BGPAdvertisement of-nothing: left out, because no peer is imported
-crd.projectcalico.org/BGPPeer: 1 object of this kind is not imported
+WARNING: IPAddressPool wrong: spec.addresses: 192.0.2.9-192.0.2.1: expected the lower address first, as in 192.0.2.1-192.0.2.9
+WARNING: IPAddressPool wrong: spec.addresses: 127.0.0.1/32: expected an address that can be a VIP; it is a loopback address (RFC 1122 3.2.1.3)
+WARNING: IPAddressPool wrong: spec.addresses: example.com: expected a prefix such as 10.0.0.0/24 or 2001:db8::/64
+WARNING: BGPPeer nowhere: spec.peerAddress: expected an address that is unique beyond its link, got fe80::1; for a link-local router, add a [[bgp.peer]] with "interface"
+WARNING: BGPPeer nowhere: spec.peerAddress: without an address or an interface this peer is left out
+WARNING: BGPAdvertisement of-nothing: spec.ipAddressPools: refers to objects that are not imported: missing
+WARNING: BGPAdvertisement of-nothing: spec.peers: refers to objects that are not imported: missing
+WARNING: BGPAdvertisement of-nothing: left out, because no peer is imported
+WARNING: crd.projectcalico.org/BGPPeer: 1 object of this kind is not imported
 `,
   },
 ]);

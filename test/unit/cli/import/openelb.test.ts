@@ -141,17 +141,17 @@ pools = ["on-request"]
 withhold = true
 `,
     leftovers: `
-Eip second: spec.namespaceSelector: in OpenELB, Services of other namespaces could request this Eip; in lbd they cannot
 Eip second: spec.usingKnownIPs: lbd has no equivalent
-Eip second: spec.interface: lbd does not look up the route to 192.0.2.1, and uses a NIC with a subnet in 192.0.0.0/16: if that is wrong, set "interfaces"
-Eip first: spec.namespaces: in OpenELB, Services of other namespaces could request this Eip; in lbd they cannot
 Eip first: spec.disable: "service_selector" matches no Service, so existing Services keep their VIPs and new ones get none
 Eip default: spec.namespaces: left out, because this is the default Eip: Services of all other namespaces get its addresses, too
-BgpConf default: spec.routerId: lbd chooses one for each host; to set it, write "router_id" in the file of that host
-BgpConf default: spec.listenPort: lbd connects and never listens: the router must accept the connection
-BgpPeer leaf1: spec.transport.mtuDiscovery: lbd has no equivalent
-BgpPeer leaf1: spec.conf.authPassword: write the password to /etc/lbd/leaf1.password, for root and the group lbd (mode 0640)
+BgpConf default: spec.routerId: lbd chooses one for each host; to set it, write "bgp.router_id" in a file in /etc/lbd.d on that host
 BgpPeer leaf1: not imported, because lbd needs no such setting: spec.timers.config.keepaliveInterval, spec.afiSafis[0].addPaths
+WARNING: Eip second: spec.namespaceSelector: in OpenELB, Services of other namespaces could request this Eip; in lbd they cannot
+WARNING: Eip second: spec.interface: lbd does not look up the route to 192.0.2.1, and uses a NIC with a subnet in 192.0.0.0/16: if that is wrong, set "interfaces"
+WARNING: Eip first: spec.namespaces: in OpenELB, Services of other namespaces could request this Eip; in lbd they cannot
+WARNING: BgpConf default: spec.listenPort: lbd connects and never listens: the router must accept the connection
+WARNING: BgpPeer leaf1: spec.transport.mtuDiscovery: lbd has no equivalent
+WARNING: BgpPeer leaf1: spec.conf.authPassword: before you start lbd, write the password to /etc/lbd/leaf1.password on every host, for root and the group lbd (mode 0640)
 `,
   },
   {
@@ -176,9 +176,9 @@ auto_assign = false
 node_selector = "lbd.io/none,!lbd.io/none"
 `,
     leftovers: `
-Eip eip-sample: no node serves this pool, because no imported advertisement announces it. To serve it, delete "node_selector"
-BgpPeer peer: spec.conf.localAs: import the BgpConf, too: without an ASN this peer is left out
-Eip: no Eip has the annotation eip.openelb.kubesphere.io/is-default-eip: lbd allocates VIPs only to Services that request a pool
+WARNING: Eip eip-sample: no node serves this pool, because no imported advertisement announces it. To serve it, delete "node_selector". Outside the hosts' subnets, also set layer2 = true, or add [bgp] with a peer
+WARNING: BgpPeer peer: spec.conf.localAs: import the BgpConf, too: without an ASN this peer is left out
+WARNING: Eip: no Eip has the annotation eip.openelb.kubesphere.io/is-default-eip: lbd allocates VIPs only to Services that request a pool
 `,
   },
   {
@@ -210,8 +210,8 @@ node_selector = "lbd.io/none,!lbd.io/none"
 withhold = true
 `,
     leftovers: `
-BgpConf default: spec.policy: lbd has no equivalent
-BgpPeer leaf: no node uses this peer, because a field that is not imported may restrict it. To use it, set node_selector = "rack=r1"
+WARNING: BgpConf default: spec.policy: lbd has no equivalent
+WARNING: BgpPeer leaf: no node uses this peer, because a field that is not imported may restrict it. To use it, set node_selector = "rack=r1"
 `,
   },
   {
@@ -231,8 +231,8 @@ spec: {as: 50000}
 
 `,
     leftovers: `
-Eip empty: spec.address: expected addresses, got none
 BgpConf ignored-by-openelb: spec.as: left out, because OpenELB uses only the BgpConf named "default"
+WARNING: Eip empty: spec.address: expected addresses, got none
 `,
   },
 ]);

@@ -4,20 +4,21 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { load } from 'js-yaml';
 import { valueAt } from '../../../../src/cli/import/warnings.ts';
+import { EXCLUDE_LABEL } from '../../../../src/kube/objects.ts';
 import { importFile } from './support/command.ts';
 import { env, INSTALLATIONS, METALLB_OBJECTS, node, object, speaker, workload } from './support/objects.ts';
 
 const at = (yaml: string, path: string) => valueAt(load(yaml), path.split('.'));
 
 test("lbctl import warns about kube-vip's control plane VIP, however it is set", async (context) => {
-  const holds = /^# WARNING: DaemonSet vip: it holds the control plane VIP 10\.0\.0\.10 /;
+  const holds = /^# WARNING: DaemonSet vip: it holds the control plane VIP 10\.0\.0\.10 /m;
   for (const [container, expected] of [
     [{ env: env({ cp_enable: 'true', svc_enable: 'true', address: '10.0.0.10' }) }, holds],
     [{ env: env({ cp_enable: '1', vip_address: '10.0.0.10' }) }, holds],
     [{ command: ['/kube-vip', '--controlplane', 'manager', '--vip=10.0.0.10'] }, holds],
-    [{ image: 'kube-vip', envFrom: [{ configMapRef: { name: 'a' } }] }, /^# WARNING: .* may hold/],
-    [{ env: [{ name: 'cp_enable', valueFrom: {} }] }, /^# WARNING: .* may hold/],
-    [{ args: ['--controlplane'], env: env({ cp_enable: 'false' }) }, /^# From/],
+    [{ image: 'kube-vip', envFrom: [{ configMapRef: { name: 'a' } }] }, /^# WARNING: .* may hold/m],
+    [{ env: [{ name: 'cp_enable', valueFrom: {} }] }, /^# WARNING: .* may hold/m],
+    [{ args: ['--controlplane'], env: env({ cp_enable: 'false' }) }, /^(?!.*cp_enable).*# From/s],
   ] as const) {
     const objects = [...INSTALLATIONS['kube-vip'], workload('DaemonSet', 'vip', container)];
     assert.match((await importFile(context, objects, 'kube-vip')).stdout, expected);
@@ -40,12 +41,12 @@ test('lbctl import names each flag and variable that it drops, without its value
     const { stderr } = await importFile(context, [workload('DaemonSet', 'old', container)], project);
     assert.match(
       stderr,
-      /^DaemonSet old: these flags and variables are not imported: pass, --novel\nlbctl: /,
+      /^WARNING: DaemonSet old: these flags and variables are not imported: pass, --novel\nlbctl: /,
     );
   }
   assert.match(
     (await importFile(context, INSTALLATIONS.cilium, 'cilium')).stderr,
-    /not imported: l2-announcements-lease-duration$/m,
+    /^ConfigMap .*needs no such setting: l2-announcements-lease-duration$/m,
   );
 });
 
@@ -56,6 +57,7 @@ test("the speakers' flags and nodes become Helm values, or notes beside unchange
     ...METALLB_OBJECTS,
     speaker({ args: ['--lb-class', 'example.com/lb', '--ignore-exclude-lb'] }, pod),
     node('node1', '10.0.0.11', { taints: [{ key, effect: 'NoSchedule' }] }),
+    object('v1', 'Node', 'node2', {}, { labels: { [EXCLUDE_LABEL]: '' } }),
   ];
   const valuesWith = async (taint: string) =>
     (await importFile(context, tainted(taint), 'metallb', '--helm-values')).stdout;
@@ -72,10 +74,11 @@ test("the speakers' flags and nodes become Helm values, or notes beside unchange
   for (const taint of ['edge', 'node.kubernetes.io/unschedulable'])
     assert.equal(at(await valuesWith(taint), 'tolerations'), undefined);
   const { stdout, stderr } = await importFile(context, tainted('gpu'), 'metallb');
-  assert.equal(stdout, (await importFile(context, METALLB_OBJECTS, 'metallb')).stdout);
+  const tablesIn = (toml: string) => toml.slice(toml.indexOf('# From'));
+  assert.equal(tablesIn(stdout), tablesIn((await importFile(context, METALLB_OBJECTS, 'metallb')).stdout));
   assert.match(
     stderr,
-    /set load_balancer_class = .*\n.*set exclude_labelled_nodes = false.*\n.*nodeSelector and tolerations/,
+    /nodeSelector and tolerations.*\n.*set load_balancer_class = .*\n.*set exclude_labelled_nodes = false/,
   );
 });
 
@@ -87,7 +90,7 @@ test("kube-vip's flags count like its variables", async (context) => {
     stdout,
     /load_balancer_class: "kube-vip.io\/kube-vip-class".*port: 7946.*interfaces: \["eth7"\]/s,
   );
-  assert.match(stderr, /^config\.firewall: .*service_ports_only.*\n$/);
+  assert.match(stderr, /^WARNING: config\.firewall: .*service_ports_only.*\n$/);
 });
 
 test('Helm values avoid the ports that are in use on the nodes', async (context) => {

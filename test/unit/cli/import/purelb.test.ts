@@ -199,17 +199,18 @@ withhold = true
 `,
     leftovers: `
 ServiceGroup default: spec.namespaces: left out, because Services of all other namespaces get addresses of this group, too
-ServiceGroup default: spec.remote.v4pools[0].aggregation: an lbd pool has one prefix length for v4: the longest of its ranges
 ServiceGroup shop: spec.local.skipIPv6DAD: lbd has no equivalent
-ServiceGroup wiki: spec.namespaces: in PureLB, Services of other namespaces could request this group; in lbd they cannot
 LBNodeAgent default: spec.local.garpConfig: lbd has no equivalent
-BGPConfiguration default: spec.global.routerID: lbd chooses one for each host; to set it, write "router_id" in the file of that host
-BGPConfiguration default: spec.global.listenPort: lbd connects and never listens: the router must accept the connection
+BGPConfiguration default: spec.global.routerID: lbd chooses one for each host; to set it, write "bgp.router_id" in a file in /etc/lbd.d on that host
 BGPConfiguration default: spec.neighbors[0].timers.config.connectRetry: lbd has no equivalent
-BGPConfiguration default: spec.neighbors[0].config.authPasswordSecretRef: write the password to /etc/lbd/10.0.0.1.password, for root and the group lbd (mode 0640)
-BGPConfiguration default: spec.neighbors[1].transport.passiveMode: lbd connects and never listens: the router must accept the connection
 BGPConfiguration default: not imported, because lbd needs no such setting: spec.global.families, spec.neighbors[0].timers.config.keepaliveInterval
 Each remote ServiceGroup: IPv4 routes are withheld from 2001:db8:1::1, which had only the other address family
+WARNING: ServiceGroup default: spec.remote.v4pools[0].aggregation: an lbd pool has one prefix length for v4: the longest of its ranges
+WARNING: ServiceGroup wiki: spec.namespaces: in PureLB, Services of other namespaces could request this group; in lbd they cannot
+WARNING: BGPConfiguration default: spec.global.listenPort: lbd connects and never listens: the router must accept the connection
+WARNING: BGPConfiguration default: spec.neighbors[0].config.authPasswordSecretRef: before you start lbd, write the password to /etc/lbd/10.0.0.1.password on every host, for root and the group lbd (mode 0640)
+WARNING: BGPConfiguration default: spec.neighbors[1].transport.passiveMode: lbd connects and never listens: the router must accept the connection
+WARNING: PureLB: lbd cannot add routed VIPs to a link that PureLB created: right after the switch, run "ip link delete lb0" on every node
 `,
   },
   {
@@ -326,9 +327,11 @@ pools = ["far"]
 withhold = true
 `,
     leftovers: `
-LBNodeAgent b: left out for local groups: its nodes have other interfaces, which lbd sets by name: add the Nodes to the input
-BGPConfiguration default: spec.neighbors[1].applyPolicy: lbd has no equivalent
-BGPConfiguration default, neighbour 10.0.0.2: no node uses this peer, because a field that is not imported may restrict it. To use it, delete "node_selector"
+WARNING: LBNodeAgent b: left out for local groups: its nodes have other interfaces, which lbd sets by name: add the Nodes to the input
+WARNING: BGPConfiguration default: spec.netlinkImport.interfaceList: lbd advertises only VIPs, so the routes of other interfaces end with PureLB
+WARNING: BGPConfiguration default: spec.neighbors[1].applyPolicy: lbd has no equivalent
+WARNING: BGPConfiguration default, neighbour 10.0.0.2: no node uses this peer, because a field that is not imported may restrict it. To use it, delete "node_selector"
+WARNING: PureLB: lbd cannot add routed VIPs to a link that PureLB created: right after the switch, run "ip link delete kube-lb0" on every node
 `,
   },
   {
@@ -356,9 +359,9 @@ spec:
 
 `,
     leftovers: `
-ServiceGroup default: spec.netbox: external IPAM is not imported: see [[ipam]]
-ServiceGroup external: spec.external: external IPAM is not imported: see [[ipam]]
 LBNodeAgent default: spec.local: left out, because PureLB skips an agent without it
+WARNING: ServiceGroup default: spec.netbox: external IPAM is not imported: see [[ipam]]
+WARNING: ServiceGroup external: spec.external: external IPAM is not imported: see [[ipam]]
 `,
   },
 ]);

@@ -83,7 +83,7 @@ test('a load balancer that has its own class, or announces nothing, is imported 
     assert.equal((await offer(cluster, { yes: true })).name, undefined);
   const { text = '', output } = await offer(withClass, { import: 'metallb' });
   assert.match(text, /^load_balancer_class = "example.com\/old"$/m);
-  assert.doesNotMatch(output, /on every host/);
+  assert.doesNotMatch(output, /lbd\.toml on every host/);
 });
 
 test('a cluster that cannot be read is a warning, unless an import was requested', async () => {

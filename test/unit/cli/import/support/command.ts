@@ -4,6 +4,7 @@ import type { TestContext } from 'node:test';
 import { lbctl } from '../../../../../src/cli/lbctl.ts';
 import { temporaryDirectory } from '../../support/fake-daemon.ts';
 import { testIo } from '../../support/test-io.ts';
+import { assertAdviceParses } from './imports.ts';
 
 export type Outcome = { readonly code: number; readonly stdout: string; readonly stderr: string };
 
@@ -13,7 +14,9 @@ export async function lbctlImport(
   env: Readonly<Record<string, string>> = {},
 ): Promise<Outcome> {
   const io = testIo({ env });
-  return { code: await lbctl(['import', ...args], io), stdout: io.stdout(), stderr: io.stderr() };
+  const code = await lbctl(['import', ...args], io);
+  assertAdviceParses(io.stderr());
+  return { code, stdout: io.stdout(), stderr: io.stderr() };
 }
 
 export function importFile(

@@ -31,7 +31,12 @@ type Rule = Placed & {
 export type Imported = {
   readonly pool?: readonly Pool[];
   readonly bgp?: {
-    readonly peer: readonly (Placed & { readonly name: string })[];
+    readonly asn: number;
+    readonly peer: readonly (Placed & {
+      readonly name: string;
+      readonly local_asn?: number;
+      readonly source?: string;
+    })[];
     readonly advertise?: readonly Rule[];
   };
 };

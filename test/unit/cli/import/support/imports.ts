@@ -101,7 +101,29 @@ function documentsOf(input: string): readonly unknown[] {
 }
 
 export function imported(project: Project, input: string): Output {
-  return convertDocuments(project, documentsOf(input));
+  const output = convertDocuments(project, documentsOf(input));
+  assertAdviceParses(output.leftovers);
+  return output;
+}
+
+const POOL = '[[pool]]\naddresses = ["192.0.2.0/24"]';
+const PEER = `${POOL}\n[bgp]\nasn = 64512\n[[bgp.peer]]`;
+const ADVISED_TABLES = [
+  POOL,
+  PEER,
+  `${PEER}\n[[bgp.advertise]]`,
+  `${POOL}\n[kubernetes]`,
+  `${POOL}\n[firewall]`,
+  `${POOL}\n[gossip]\ninsecure = true`,
+];
+
+/** lbd accepts each `key = value` that the notes suggest, in one of its tables. */
+export function assertAdviceParses(notes: string): void {
+  for (const line of new Set(notes.match(/\b\w+ = (?:"[^"]*"|\[[^\]]*\]|\w+)/g))) {
+    const isAccepted = (table: string) =>
+      parseConfig(`${table}\n${line}`, 'lbd.toml', { hostName: 'edge-1' }).ok;
+    assert.ok(ADVISED_TABLES.some(isAccepted), line);
+  }
 }
 
 export function convertDocuments(project: Project, documents: readonly unknown[]): Output {
