@@ -1,6 +1,7 @@
 import { plural, printable } from '../render/text.ts';
 import { validateTables } from './accepted.ts';
 import { removePoolOverlaps } from './addresses.ts';
+import { reportK3sNodes } from './k3s.ts';
 import { likelySubnets } from './layer2.ts';
 import { placementOf, reportHostTables, reportSettings } from './programs.ts';
 import type { Project } from './project.ts';
@@ -20,6 +21,7 @@ const UNRELATED_TYPE =
 export function convert(project: Project, resources: readonly Resource[], warnings: ImportWarnings): Tables {
   const tables = project.convert(resources, warnings);
   reportSettings(project, resources, warnings);
+  reportK3sNodes(tables, resources, warnings);
   const { host } = tables;
   if (host !== undefined && !warnings.isForHelm) reportHostTables(host, warnings);
   const speakers = resources.flatMap(containersOf).filter(project.isSpeaker ?? project.isOwn);

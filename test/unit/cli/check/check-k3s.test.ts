@@ -1,8 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkK3s } from '../../../../src/cli/check/check-k3s.ts';
+import { PROJECTS } from '../../../../src/cli/import/projects.ts';
 import { nodeItem } from '../../../../src/kube/objects.ts';
 import { dmzHost, type HostCase } from '../../../support/dmz-host.ts';
+import { convertDocuments } from '../import/support/imports.ts';
+import { metallb } from '../import/support/objects.ts';
 
 function k3sNode(args: string) {
   return {
@@ -55,3 +58,19 @@ for (const [what, host, warns] of [
     assert.ok(node);
     assert.match(checkK3s(config, observed.host, [node]).remarks[0]?.text ?? '', warns ? ADVICE : /^$/);
   });
+
+test('the import gives the same warning if a pool may use the NIC', () => {
+  const warns = (range: string, kind: string, spec = {}) =>
+    convertDocuments(PROJECTS.metallb, [
+      ON_ETH0,
+      metallb('IPAddressPool', 'lan', { addresses: [range] }),
+      metallb(kind, 'all', spec),
+    ])
+      .leftovers.split('\n')
+      .some((line) => line.startsWith('WARNING: ') && ADVICE.test(line));
+  assert.equal(warns('192.168.1.16/28', 'L2Advertisement'), true);
+  assert.equal(warns('203.0.113.0/28', 'L2Advertisement', { interfaces: ['eth0'] }), true);
+  assert.equal(warns('203.0.113.0/28', 'L2Advertisement', { interfaces: ['eth1'] }), false);
+  assert.equal(warns('203.0.113.0/28', 'BGPAdvertisement'), false);
+  assert.equal(warns('fd00::100/120', 'L2Advertisement'), false);
+});
