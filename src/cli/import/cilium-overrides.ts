@@ -72,7 +72,6 @@ export function withOverrides(
       nodes: intersection(peer.nodes, hostsNamed(namesOf(group))) ?? NOTHING,
     }),
   );
-  // The general peer comes first, because lbd refuses a peer with a selector after one that has only `hosts`.
   return [{ ...peer, nodes: withoutHosts(peer.nodes, namesOf(differing)) }, ...variants].filter(
     ({ nodes }) => nodes.length > 0,
   );

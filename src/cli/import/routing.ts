@@ -5,7 +5,7 @@ import { DNS_SUBDOMAIN } from '../../config/schema/schema-text.ts';
 import { FAMILY_NAMES, type Family } from '../../lib/ip.ts';
 import { AGGREGATE_LENGTH_LIMITS, aggregateOf, familiesOf } from './addresses.ts';
 import { advertiseTables, consequenceFor, type Rule, withholdingRulesFor } from './bgp-rules.ts';
-import { nodeKeys, remedyFor } from './selector-fields.ts';
+import { HOST_NAME_LABEL, nodeKeys, remedyFor } from './selector-fields.ts';
 import { covers, EVERYTHING, NOTHING, type Selection, selectionText } from './selectors.ts';
 import type { Aggregate, BgpTable, NodeKeys, PeerTable, PoolTable, Resource } from './types.ts';
 import { type FieldReader, type ImportWarnings, UNSUPPORTED_FIELD_REASON } from './warnings.ts';
@@ -86,7 +86,7 @@ export function routingOf(
     nodes,
   };
   const advertise = advertiseTables(mergeByPool([...rules.values()].flat()), importedNames, warnings);
-  const peer = neighbours.map((neighbour) => peerTable(neighbour, asn, nodes, warnings));
+  const peer = withoutShadowing(neighbours.map((neighbour) => peerTable(neighbour, asn, nodes, warnings)));
   return { bgp: { asn, peer, advertise }, aggregateByPool };
 }
 
@@ -155,6 +155,18 @@ function peerTable(
     ...nodeKeys(isSafeToImport ? nodes : NOTHING, allNodes),
     local_asn: localAsn === asn ? undefined : localAsn,
   };
+}
+
+/** lbd refuses a peer with a selector after one for the same router that has only `hosts`. So the earlier one gets a selector too. */
+function withoutShadowing(peers: readonly PeerTable[]): readonly PeerTable[] {
+  return peers.map((peer, index) => {
+    const isShadowed = (later: PeerTable) =>
+      later.node_selector !== undefined &&
+      later.address === peer.address &&
+      later.interface === peer.interface;
+    if (peer.hosts === undefined || !peers.slice(index + 1).some(isShadowed)) return peer;
+    return { ...peer, hosts: undefined, node_selector: `${HOST_NAME_LABEL} in (${peer.hosts.join(',')})` };
+  });
 }
 
 /** BGP communities that keep a route near the cluster. A route with one of them is rarely the route that clients use. */

@@ -97,10 +97,9 @@ test('overrides in two lists of hosts with the same router lose no peer', async 
     cilium('BGPNodeConfigOverride', `${rack}2`, { bgpInstances: [{ name: 'main', localASN: 65_002 }] }),
   ]);
   const { bgp } = importedOf((await importFile(context, objects, 'cilium')).stdout);
-  assert.deepEqual(
-    bgp?.peer.flatMap(({ hosts }) => hosts),
-    ['a1', 'a2', 'b1', 'b2'],
-  );
+  const asnsOf = (host: string) =>
+    bgp?.peer.filter((peer) => isOn(peer, { [HOST_NAME]: host })).map(({ local_asn = bgp.asn }) => local_asn);
+  assert.deepEqual(['a1', 'a2', 'b1', 'b2'].map(asnsOf), [[65_000], [65_002], [65_000], [65_002]]);
 });
 
 test('a program that keeps its BGP sessions gets a warning that lbd needs its own', async (context) => {
