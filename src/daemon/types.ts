@@ -754,6 +754,8 @@ export type BgpPeerStatus = {
     | undefined;
   /** The load balancer that lbd replaces, while lbd waits for its session with this peer. `sinceMs` is then the time waited. */
   readonly heldBy?: string;
+  /** The program on this host to which lbd leaves the session, such as `BIRD`. The session counts as down. */
+  readonly blockedBy?: string;
   /** Why the session is not established, or why the peer does not get all its routes. */
   readonly reason: string | undefined;
 };

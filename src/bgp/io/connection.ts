@@ -1,6 +1,6 @@
 /** A TCP connection to a BGP router. lbd always connects and never listens. */
 
-import { fstatSync, readSync } from 'node:fs';
+import { readSync } from 'node:fs';
 import { Socket } from 'node:net';
 import { getSystemErrorMessage } from 'node:util';
 import { ByteWriter } from '../../lib/bytes.ts';
@@ -129,11 +129,8 @@ export class Connection {
     return parseIp(this.#socket?.localAddress?.replace(/%.*$/, '') ?? '');
   }
 
-  /** The inode of the socket; undefined before the connection is up. */
-  get inode(): number | undefined {
-    // Call fstat() only on an open socket: the descriptor number of a destroyed socket may have been reused.
-    const isOpen = !this.#isClosed && this.#socket?.destroyed === false;
-    return isOpen && this.#fd !== undefined ? fstatSync(this.#fd).ino : undefined;
+  get localPort(): number | undefined {
+    return this.#socket?.localPort;
   }
 
   /** The descriptor to pass to the next lbd process. Undefined if the socket is closed or Node.js still buffers data for it. */
@@ -158,7 +155,7 @@ export class Connection {
     } catch (error) {
       if (!isSystemError(error)) throw error;
       // Only failing to set a key is fatal. Removing one fails if there was none (ENOENT) or the kernel lacks TCP MD5 (ENOPROTOOPT).
-      if (target.password.length > 0) queueMicrotask(() => this.#closeWithReason(errorText(error)));
+      if (target.password.length > 0) queueMicrotask(() => this.#closeWithReason(passwordErrorText(error)));
     }
   }
 
@@ -228,7 +225,18 @@ function setOptions(socket: RawSocket, family: Family, target: ConnectionTarget)
   socket.setOption(level, tosOption, DSCP_CS6);
   socket.setOption(IPPROTO_TCP, TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES);
   if (ttlSecurity) socket.setOption(level, minTtlOption, MAX_TTL);
-  if (password.length > 0) socket.setOption(IPPROTO_TCP, TCP_MD5SIG, md5Signature(target));
+  if (password.length === 0) return;
+  try {
+    socket.setOption(IPPROTO_TCP, TCP_MD5SIG, md5Signature(target));
+  } catch (error) {
+    throw new Error(passwordErrorText(error));
+  }
+}
+
+function passwordErrorText(error: unknown): string {
+  return isSystemError(error, 'ENOPROTOOPT')
+    ? 'cannot use the password, because this kernel lacks TCP MD5 (CONFIG_TCP_MD5SIG): use a kernel that has it, or remove the password here and on the router'
+    : `cannot set the TCP MD5 password: ${errorText(error)}`;
 }
 
 /** Encodes the peer's address and password as struct tcp_md5sig (linux/tcp.h). An empty password removes the key. */

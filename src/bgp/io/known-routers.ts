@@ -1,34 +1,51 @@
 import * as z from 'zod/mini';
+import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { recordText, StateRecord } from '../../sys/files/state-record.ts';
 import type { PeerTarget } from '../peers.ts';
 
 /** Beyond this, lbd forgets the router that it learned first. */
 export const MAX_KNOWN_ROUTERS = 1_024;
-const MAX_FILE_BYTES = MAX_KNOWN_ROUTERS * 128;
+const MAX_FILE_BYTES = MAX_KNOWN_ROUTERS * 512;
 
 type Router = Pick<PeerTarget, 'address' | 'nic'>;
 
-/** The routers with which lbd has ever had a session, in `bgp-peers.json`. For these, the migration is over although `compat` is set. */
+const STORED = z.object({
+  routers: z.array(z.string()),
+  reserved: z.optional(z.record(z.string(), z.string())),
+});
+
+/**
+ * Who has had the session with each router, in `bgp-peers.json`. For the routers that were added, lbd has: their migration is over although
+ * `compat` is set. A reserved session belongs to another program.
+ */
 export class KnownRouters {
-  readonly #file: StateRecord<readonly string[]>;
+  readonly #file: StateRecord<z.infer<typeof STORED>>;
   #keys: readonly string[];
+  /** Program names by router and source IP. Bounded by `MAX_KNOWN_ROUTERS`. */
+  #reserved: ReadonlyMap<string, string>;
 
   constructor(directory: string, logger: Logger) {
     this.#file = new StateRecord({
       directory,
       name: 'bgp-peers',
       maxBytes: MAX_FILE_BYTES,
-      read: ({ routers }) => {
-        const { data } = z.array(z.string()).safeParse(routers);
+      read: (document) => {
+        const { data } = STORED.safeParse(document);
         if (data === undefined) throw new Error('expected a list of routers');
         return data;
       },
-      text: () => recordText({ routers: this.#keys }),
+      text: () =>
+        recordText({
+          routers: this.#keys,
+          ...(this.#reserved.size > 0 && { reserved: Object.fromEntries(this.#reserved) }),
+        }),
       isWrittenAtOnce: true,
       logger,
     });
-    this.#keys = this.#file.load() ?? [];
+    const stored = this.#file.load();
+    this.#keys = stored?.routers ?? [];
+    this.#reserved = new Map(Object.entries(stored?.reserved ?? {}));
   }
 
   has(router: Router): boolean {
@@ -43,6 +60,28 @@ export class KnownRouters {
 
   delete(router: Router): void {
     this.#keys = this.#keys.filter((key) => key !== keyOf(router));
+    this.#file.changed();
+  }
+
+  reservedFor(router: Router, source: Ip): string | undefined {
+    return this.#reserved.get(`${keyOf(router)} ${source}`);
+  }
+
+  reserve(router: Router, source: Ip, program: string): void {
+    if (this.reservedFor(router, source) === program) return;
+    const entry = [`${keyOf(router)} ${source}`, program] as const;
+    this.#reserved = new Map([...this.#reserved, entry].slice(-MAX_KNOWN_ROUTERS));
+    this.#file.changed();
+  }
+
+  /** Ends the reservation of one session, or of all. */
+  release(session?: { readonly router: Router; readonly source: Ip }): void {
+    const kept =
+      session === undefined
+        ? []
+        : [...this.#reserved].filter(([key]) => key !== `${keyOf(session.router)} ${session.source}`);
+    if (kept.length === this.#reserved.size) return;
+    this.#reserved = new Map(kept);
     this.#file.changed();
   }
 

@@ -8,6 +8,7 @@ import { after, instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { AdjRibOut } from '../adj-rib-out.ts';
+import { ADMINISTRATIVE_SHUTDOWN } from '../constants.ts';
 import {
   initialSession,
   resumedSession,
@@ -19,6 +20,7 @@ import {
   stepSession,
 } from '../fsm.ts';
 import { KEEPALIVE_MESSAGE, MessageStream } from '../messages.ts';
+import { cease } from '../notification.ts';
 import type { PeerRestartState } from '../restart-state.ts';
 import type { BgpError, NextHops, RouteAttributes, Session } from '../types.ts';
 import { Connection, type ConnectionListener, type ConnectionTarget } from './connection.ts';
@@ -43,7 +45,7 @@ export type PeerSessionOptions = {
   readonly onChange: () => void;
   /** Called when all pending UPDATEs have been sent to the peer. */
   readonly onAdvertised: () => void;
-  /** Defers connection attempts while another program has the session; undefined without `compat`. */
+  /** Defers connection attempts while another program has the session. */
   readonly wait?: SessionWait | undefined;
   /** The session's state and connection from before a restart of lbd. */
   readonly inherited?: { readonly fd: number; readonly restartState: PeerRestartState } | undefined;
@@ -89,8 +91,8 @@ export class PeerSession {
     const { peer, upMs, unfinished, told } = restartState;
     const state = resumedSession(peer, this.#settings.own, instant(now - upMs), now);
     this.#state = state;
-    this.#options.wait?.established();
     this.#connection = Connection.adopt(fd, this.#newListener());
+    this.#endWait();
     const { session } = state;
     this.#adjRibOut.resume({ session, nextHops: nextHops(session, this.localIp) }, told);
     // Set the TCP MD5 password on the inherited connection, because it may have changed while lbd restarted.
@@ -103,12 +105,8 @@ export class PeerSession {
     return this.#establishedCount;
   }
 
-  get wait(): Pick<SessionWait, 'isBlocked' | 'awaitedSince'> | undefined {
+  get wait(): Pick<SessionWait, 'isBlocked' | 'awaitedSince' | 'holder'> | undefined {
     return this.#options.wait;
-  }
-
-  get inode(): number | undefined {
-    return this.#connection?.inode;
   }
 
   /** The connection's source IP; undefined while there is no connection. */
@@ -155,8 +153,8 @@ export class PeerSession {
 
   /** Sends `error` as a NOTIFICATION and closes. Without `error`, drops the connection as if lbd had crashed. */
   stop(error: BgpError | undefined): void {
-    this.#options.wait?.close();
     this.#applyEvent({ kind: 'stopped', error });
+    this.#options.wait?.close();
     this.#fsmTimer.close();
     this.#nextHopGraceTimer.close();
     clearImmediate(this.#scheduledSend);
@@ -272,7 +270,7 @@ export class PeerSession {
         return;
       case 'up': {
         this.#establishedCount += 1;
-        this.#options.wait?.established();
+        this.#endWait();
         const nextHops = this.#options.nextHops(effect.session, this.localIp);
         this.#adjRibOut.begin({ session: effect.session, nextHops });
         // Clear the Restart State flag for later OPEN messages: it applies only to the first session after lbd restarts.
@@ -296,6 +294,14 @@ export class PeerSession {
       default:
         effect satisfies never;
     }
+  }
+
+  #endWait(): void {
+    this.#options.wait?.established(this.#connection?.localPort ?? 0, (program) => {
+      const error = cease(ADMINISTRATIVE_SHUTDOWN, `lbd leaves the session to ${program}`);
+      this.#applyEvent({ kind: 'stopped', error });
+      this.start();
+    });
   }
 
   #connect(): void {

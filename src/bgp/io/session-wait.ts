@@ -1,17 +1,20 @@
 /**
- * With `compat`, keeps lbd from connecting while another program on this host has the session with a peer. A router accepts one session
- * per address, so it would refuse lbd or, with graceful restart, close the other session.
+ * Keeps lbd from connecting while the session with a peer belongs to another program on this host. A router accepts one session per
+ * address, so it would refuse lbd or, with graceful restart, close the other session.
  *
- *   lbd's own session with the peer   while another program has the session
- *   never, or only briefly            lbd waits, and that is healthy: the old load balancer still advertises
- *   in this process                   lbd waits, because the two would displace each other for ever. The session counts as down
- *   only in an earlier process        lbd connects, as without `compat`
+ *   the other program                          the session counts as   when that program's session ends
+ *   the old load balancer, before the switch   up                      lbd connects at once
+ *   the old load balancer, after the switch    down                    lbd connects at once
+ *   any other, such as a CNI                   down                    it stays reserved, because the program may be restarting
  */
 
 import { after, type Instant } from '../../lib/time.ts';
+import type { OtherSession } from './other-programs.ts';
 
-/** Each poll looks up one socket by its addresses, so its cost does not depend on the number of sockets. */
+/** How often lbd checks the session of the old load balancer. */
 export const POLL_EVERY_MS = 25;
+/** How often lbd checks the session of any other program. */
+export const CONFLICT_POLL_MS = 1_000;
 /** How long lbd retries quickly after the other session has ended. Routers refuse connections while they clean it up. */
 export const TAKE_OVER_MS = 5_000;
 /**
@@ -19,25 +22,41 @@ export const TAKE_OVER_MS = 5_000;
  * every 2 minutes.
  */
 export const COMEBACK_MS = 180_000;
+/** A router may close both connections. This long after that, the other program has sent its OPEN, and lbd has not yet reconnected. */
+const CHECK_AFTER_LOSS_MS = 250;
+
+/** Watches for another program's attempts to open the session that lbd has. `check()` looks now instead of at the next poll. */
+export type AttemptWatch = { check(): void; close(): void };
 
 export type SessionWaitOptions = {
-  /** Searches all sockets for another program's session. The result tells cheaply whether that session is still open. */
-  readonly findOtherSession: () => { isOpen(): boolean } | undefined;
+  /** Searches all sockets for another program's session. */
+  readonly findOtherSession: () => OtherSession | undefined;
+  readonly watchAttempts: (ownPort: number, onAttempt: (program: string) => void) => AttemptWatch | undefined;
+  readonly mayBePredecessor: (program: string) => boolean;
+  /** The program for which the session is reserved. The reservation survives a reboot, and the operator ends it. */
+  readonly reservedFor: () => string | undefined;
+  readonly reserve: (program: string) => void;
   /** Whether lbd has ever had its own session with the peer. */
   readonly hadOwnSession: boolean;
   /** Called when lbd has taken the session over, and with false if the other program was not done with it. */
   readonly onOwnSession: (isTakenOver: boolean) => void;
-  /** Called when the router has just given lbd's session to another program. */
-  readonly onTaken?: (() => void) | undefined;
-  /** Called when `isBlocked` or `awaitedSince` has changed. */
+  /** Called when lbd's own session has ended. */
+  readonly onLost: () => void;
+  /** Called when `holder` or `awaitedSince` has changed. */
   readonly onChange: () => void;
   readonly now: () => Instant;
 };
 
-type Wait = {
+export type SessionHolder = {
+  readonly program: string;
+  /** `reserved`: the program has no session at the moment. */
+  readonly kind: 'predecessor' | 'connected' | 'reserved';
+};
+
+type Wait = SessionHolder & {
   readonly since: Instant;
-  /** When the other session ended; undefined while it is open. */
-  readonly freedAt: Instant | undefined;
+  /** When the old load balancer's session ended; undefined while it is open. */
+  readonly freedAt?: Instant;
 };
 
 export class SessionWait {
@@ -45,15 +64,20 @@ export class SessionWait {
   #wait: Wait | undefined;
   /** When this process first had the session. */
   #establishedAt: Instant | undefined;
-  /** The other program had the session before that. */
+  /** The old load balancer had the session before that. */
   #wasOtherFirst = false;
-  #pollTimer: NodeJS.Timeout | undefined;
+  #timer: NodeJS.Timeout | undefined;
+  #attempts: AttemptWatch | undefined;
 
   constructor(options: SessionWaitOptions) {
     this.#options = options;
   }
 
-  /** Whether another program has the session now. */
+  get holder(): SessionHolder | undefined {
+    return this.#wait;
+  }
+
+  /** Whether the session belongs to another program now. */
   get isBlocked(): boolean {
     return this.#wait !== undefined && this.#wait.freedAt === undefined;
   }
@@ -65,52 +89,90 @@ export class SessionWait {
 
   /** When the healthy wait for lbd's first session began. It includes the time to connect, so that no standby reacts to the switch. */
   get awaitedSince(): Instant | undefined {
-    return this.#establishedAt === undefined ? this.#wait?.since : undefined;
+    const isBeforeSwitch = this.#establishedAt === undefined && !this.#options.hadOwnSession;
+    return isBeforeSwitch && this.#wait?.kind === 'predecessor' ? this.#wait.since : undefined;
   }
 
   /** Call before each connection attempt. If it returns true, do not connect until `onFree` is called. */
   defers(onFree: () => void): boolean {
-    const { findOtherSession, hadOwnSession, now, onChange } = this.#options;
-    if (this.isBlocked) return true;
-    const other = hadOwnSession && this.#establishedAt === undefined ? undefined : findOtherSession();
-    if (other === undefined) return false;
-    if (this.#establishedAt === undefined) this.#wasOtherFirst = true;
-    else if (this.#wasOtherFirst && now() - this.#establishedAt < COMEBACK_MS) {
-      this.#establishedAt = undefined;
-      this.#options.onOwnSession(false);
+    this.#attempts?.close();
+    return this.isBlocked || this.#awaitHolder(onFree);
+  }
+
+  /** Begins or continues to wait, and returns false if the session is free. */
+  #awaitHolder(onFree: () => void): boolean {
+    const { findOtherSession, mayBePredecessor, reservedFor, reserve, onChange } = this.#options;
+    const other = findOtherSession();
+    if (other !== undefined && mayBePredecessor(other.program)) {
+      this.#awaitPredecessor(other, onFree);
+      return true;
     }
-    const since = this.#wait?.since ?? now();
-    this.#wait = { since, freedAt: undefined };
-    clearInterval(this.#pollTimer);
-    this.#pollTimer = setInterval(() => {
-      const freedAt = this.#wait?.freedAt;
-      if (freedAt === undefined && !other.isOpen()) {
-        this.#wait = { since, freedAt: now() };
+    const program = other?.program ?? reservedFor();
+    // A reservation may date from before `compat` was set.
+    if (program === undefined || mayBePredecessor(program)) return false;
+    const renew = () => other?.isConfirmed && other.isPrivileged && reserve(program);
+    renew();
+    this.#begin({ program, kind: other === undefined ? 'reserved' : 'connected' }, CONFLICT_POLL_MS, () => {
+      if (other?.isConfirmed && other.isOpen()) renew();
+      else if (!this.#awaitHolder(onFree)) {
+        this.close();
         onFree();
         onChange();
-      } else if (freedAt !== undefined && now() >= after(freedAt, TAKE_OVER_MS)) {
-        this.close();
-        onChange();
       }
-    }, POLL_EVERY_MS);
-    onChange();
+    });
     return true;
   }
 
-  /** Call when lbd's own session is established or resumed. */
-  established(): void {
+  #awaitPredecessor(other: OtherSession, onFree: () => void): void {
+    const { now, onChange, onOwnSession, hadOwnSession } = this.#options;
+    if (this.#establishedAt === undefined) this.#wasOtherFirst = !hadOwnSession;
+    else if (this.#wasOtherFirst && now() - this.#establishedAt < COMEBACK_MS) {
+      this.#establishedAt = undefined;
+      onOwnSession(false);
+    }
+    this.#begin({ program: other.program, kind: 'predecessor' }, POLL_EVERY_MS, (wait) => {
+      if (wait.freedAt === undefined && !other.isOpen()) {
+        this.#wait = { ...wait, freedAt: now() };
+        onFree();
+        onChange();
+      } else if (wait.freedAt !== undefined && now() >= after(wait.freedAt, TAKE_OVER_MS)) {
+        this.close();
+        onChange();
+      }
+    });
+  }
+
+  #begin(holder: SessionHolder, pollMs: number, poll: (wait: Wait) => void): void {
+    const isSame =
+      this.isBlocked && this.#wait?.kind === holder.kind && this.#wait.program === holder.program;
+    this.#wait = { ...holder, since: this.#wait?.since ?? this.#options.now() };
+    clearInterval(this.#timer);
+    this.#timer = setInterval(() => this.#wait && poll(this.#wait), pollMs);
+    if (!isSame) this.#options.onChange();
+  }
+
+  /** Call when lbd's own session is established or resumed. `onYield` must end it, because another program is being refused. */
+  established(ownPort: number, onYield: (program: string) => void): void {
+    const { now, onOwnSession, watchAttempts, reserve } = this.#options;
     this.close();
-    this.#establishedAt ??= this.#options.now();
-    this.#options.onOwnSession(true);
+    this.#establishedAt ??= now();
+    onOwnSession(true);
+    this.#attempts = watchAttempts(ownPort, (program) => {
+      reserve(program);
+      onYield(program);
+    });
   }
 
   /** Call when lbd's own session has ended. */
   lost(): void {
-    if (this.#options.findOtherSession() !== undefined) this.#options.onTaken?.();
+    this.#options.onLost();
+    this.#timer = setTimeout(() => this.#attempts?.check(), CHECK_AFTER_LOSS_MS).unref();
   }
 
   close(): void {
-    clearInterval(this.#pollTimer);
+    clearInterval(this.#timer);
+    this.#attempts?.close();
+    this.#attempts = undefined;
     this.#wait = undefined;
   }
 }

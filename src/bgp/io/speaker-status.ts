@@ -3,7 +3,7 @@ import type { BgpPeerConfig } from '../../config/types.ts';
 import { BOTH_FAMILIES, FAMILY_NAMES, type Family, familyOf, formatPrefix, type Ip } from '../../lib/ip.ts';
 import { type Instant, instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import type { SessionEnd, SessionState } from '../fsm.ts';
+import type { SessionState } from '../fsm.ts';
 import type { PeerOpen } from '../open.ts';
 import { type RouteRetention, retentionOf } from '../retention.ts';
 import type { AdvertisableRoute } from '../routes.ts';
@@ -11,8 +11,8 @@ import { type ExportDecision, type RuleInput, type SelectorResult, UNKNOWN_DECIS
 import type { PeerReach, UnsentReason } from '../types.ts';
 import type { Advertiser } from './advertiser.ts';
 import type { BfdSessions } from './bfd-thread.ts';
-import { CONFLICT_ADVICE, OtherSpeakers, type SessionEndpoints } from './other-programs.ts';
 import { isAwaited, isEstablished, type Peer, type PeerTable } from './peer-table.ts';
+import { UNKNOWN_PROGRAM } from './program-names.ts';
 
 /** A snapshot of one BGP peer, for status output. */
 export type PeerView = {
@@ -37,9 +37,9 @@ export type PeerView = {
   /** Messages that explain why the peer lacks routes that the export rules allow, such as `max_prefixes` being reached. */
   readonly missingRouteReasons: readonly string[];
   /** Describes another program on this host whose BGP session with the peer prevents lbd's. */
-  readonly conflict: string | undefined;
-  /** Set while lbd waits for the session of the load balancer that it replaces. */
-  readonly wait?: { readonly heldBy: string; readonly since: Instant } | undefined;
+  readonly conflict: { readonly program: string; readonly text: string } | undefined;
+  /** Set while lbd waits for the session of the load balancer that it replaces. `program` is the process that lbd sees. */
+  readonly wait?: { readonly heldBy: string; readonly program: string; readonly since: Instant } | undefined;
 };
 
 /** Whether a route is advertised to one peer, and why or why not. */
@@ -62,7 +62,6 @@ export class SpeakerStatus {
   readonly #table: PeerTable;
   readonly #advertiser: ExportState;
   readonly #bfdSessions: BfdStates;
-  readonly #otherSpeakers = new OtherSpeakers();
   readonly #predecessor: string | undefined;
 
   constructor(table: PeerTable, advertiser: ExportState, bfd: BfdStates, predecessor: string | undefined) {
@@ -178,7 +177,6 @@ export class SpeakerStatus {
   }
 
   peers(): readonly PeerView[] {
-    const conflicts = this.#conflictingSpeakers();
     return this.#table.list().map((peer) => {
       const { target, session } = peer;
       const { config, name, address } = target;
@@ -197,10 +195,7 @@ export class SpeakerStatus {
         establishedCount: session.establishedCount,
         advertised: { ...session.adjRibOut.counts },
         missingRouteReasons: this.#missingRouteReasonsOf(peer),
-        conflict:
-          isBlocked && wait === undefined
-            ? `${this.#predecessor} or another program on this host has taken the session from lbd: remove lbd if you are going back; otherwise ${CONFLICT_ADVICE}`
-            : session.state.lastEnd && conflicts.get(session.state.lastEnd),
+        conflict: isBlocked && wait === undefined ? this.#conflictOf(peer) : undefined,
         wait,
         bfd:
           intervalMs === undefined
@@ -216,7 +211,24 @@ export class SpeakerStatus {
 
   #waitOf({ session }: Peer): PeerView['wait'] {
     const [heldBy, since] = [this.#predecessor, session.wait?.awaitedSince];
-    return heldBy === undefined || since === undefined ? undefined : { heldBy, since };
+    const seen = session.wait?.holder?.program;
+    if (heldBy === undefined || since === undefined || seen === undefined) return undefined;
+    return { heldBy, since, program: seen === UNKNOWN_PROGRAM ? `${seen} that may be ${heldBy}` : seen };
+  }
+
+  #conflictOf({ session, target }: Peer): PeerView['conflict'] {
+    if (session.wait?.holder === undefined) return undefined;
+    const { program, kind } = session.wait.holder;
+    const route = `from ${this.#table.sourceOf(target) ?? 'this host'} to this peer`;
+    const has = `${program} ${session.establishedCount > 0 ? 'has taken the' : 'already has a'} session ${route}`;
+    const advice = 'set a different source in [[bgp.peer]], or remove the peer from that program';
+    const release = `${advice} and then run "lbctl reload" on this host`;
+    const texts = {
+      predecessor: `${has}: remove lbd if you are going back; otherwise ${advice}`,
+      connected: `${has}: ${release}`,
+      reserved: `the session ${route} is reserved for ${program}, which is not connected but may be starting: ${release}`,
+    };
+    return { program, text: texts[kind] };
   }
 
   hasSession(nic: string, router: Ip): boolean {
@@ -235,25 +247,13 @@ export class SpeakerStatus {
       const decision = this.#advertiser.decisionOf(peer, route, key);
       const isAdvertised = session.adjRibOut.has(key);
       const isMissing = !isAdvertised && decision.kind === 'advertise' && route.withholdReason === undefined;
-      const waitText = isAwaited(peer) ? `${this.#predecessor} has the session` : undefined;
+      const wait = this.#waitOf(peer);
+      const waitText = wait && `${wait.program} has the session`;
       const blocker = isMissing
         ? (waitText ?? session.whyNotAdvertised(familyOf(route.prefix.network)))
         : undefined;
       return { peer: target.name, isAdvertised, decision, selector: rules.selectorOf(route), blocker };
     });
-  }
-
-  /** For each session that is down, describes any other program on this host that has a session with the same router. */
-  #conflictingSpeakers(): ReadonlyMap<SessionEnd, string> {
-    const endpointsByFailure = new Map<SessionEnd, SessionEndpoints>();
-    for (const { target, session, scopeId } of this.#table.peers.values()) {
-      const { lastEnd, status } = session.state;
-      if (lastEnd === undefined || status === 'established') continue;
-      const source = this.#table.sourceOf(target);
-      if (source !== undefined)
-        endpointsByFailure.set(lastEnd, { source, router: target.address, scopeId, ownInode: session.inode });
-    }
-    return this.#otherSpeakers.conflictsFor(endpointsByFailure);
   }
 
   /** Whether any session with the router carries the address family. There may be one session per family. */

@@ -1,6 +1,8 @@
 import { createHash } from 'node:crypto';
+import { fstatSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import type { BgpConfig } from '../../config/types.ts';
+import { type Compat, predecessorOf } from '../../lib/compat.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { type Family, familyOf, type Ip, ipFromNumber } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
@@ -33,11 +35,12 @@ import type { ConnectionTarget } from './connection.ts';
 import { GatewayPeers } from './gateway-peers.ts';
 import { connectionName, InheritedSessions } from './inherited-sessions.ts';
 import type { KnownRouters } from './known-routers.ts';
-import { findOtherSession } from './other-programs.ts';
+import { findOtherSession, otherConnections, type SessionAddresses } from './other-programs.ts';
 import { PeerBfd } from './peer-bfd.ts';
 import { PeerSession } from './peer-session.ts';
 import { lastEstablishedAt, PeerTable } from './peer-table.ts';
-import { SessionWait } from './session-wait.ts';
+import { mayBePredecessor } from './program-names.ts';
+import { type AttemptWatch, SessionWait } from './session-wait.ts';
 import { SpeakerStatus } from './speaker-status.ts';
 
 export type SpeakerOptions = {
@@ -57,14 +60,21 @@ export type SpeakerOptions = {
   /** The state from before a restart of lbd. `descriptors` has the inherited connections, by `connectionName()`. */
   readonly restartState: RestartState;
   readonly descriptors: ReadonlyMap<string, number>;
-  /** The load balancer that lbd replaces, and the routers whose sessions lbd has taken over; undefined without `compat`. */
-  readonly predecessor?:
-    | {
-        readonly name: string;
-        readonly knownRouters: KnownRouters;
-        readonly onSessionTaken?: (() => void) | undefined;
-      }
-    | undefined;
+  /** Without this, the speaker ignores the sessions of other programs. */
+  readonly otherPrograms?: OtherProgramOptions;
+};
+
+type OtherProgramOptions = {
+  readonly compat: Compat;
+  readonly knownRouters: KnownRouters;
+  readonly attempts: {
+    watch(
+      session: SessionAddresses & { readonly ownPort: number },
+      onAttempt: (program: string) => void,
+    ): AttemptWatch;
+  };
+  /** With `compat`, called when the router has just given lbd's session to another program. */
+  readonly onSessionTaken: (() => void) | undefined;
 };
 
 /**
@@ -76,6 +86,8 @@ export class Speaker {
   readonly #options: SpeakerOptions;
   readonly #table: PeerTable;
   readonly #inheritedSessions: InheritedSessions;
+  /** systemd may hold an inherited socket open for a moment after lbd has closed it. That is not another program's session. */
+  readonly #inheritedInodes: readonly number[];
   readonly #gatewayPeers: GatewayPeers;
   readonly #advertiser: Advertiser;
   readonly #peerBfd: PeerBfd;
@@ -90,6 +102,7 @@ export class Speaker {
     const { restartState } = options;
     this.#options = options;
     this.#table = new PeerTable(options.ifIndexOf);
+    this.#inheritedInodes = Array.from(options.descriptors.values(), (fd) => fstatSync(fd).ino);
     this.#inheritedSessions = new InheritedSessions(restartState.peers, options.descriptors);
     this.#gatewayPeers = new GatewayPeers(this.#table, {
       inherited: this.#inheritedSessions,
@@ -103,7 +116,7 @@ export class Speaker {
       this.#table,
       this.#advertiser,
       this.#peerBfd.sessions,
-      options.predecessor?.name,
+      predecessorOf(options.otherPrograms?.compat),
     );
   }
 
@@ -385,19 +398,32 @@ export class Speaker {
   }
 
   #newWait(key: string, target: PeerTarget): SessionWait | undefined {
-    const { predecessor, onChange } = this.#options;
-    if (predecessor === undefined) return undefined;
+    const { otherPrograms, onChange } = this.#options;
+    if (otherPrograms === undefined) return undefined;
+    const { compat, knownRouters, attempts, onSessionTaken } = otherPrograms;
     const { address: router, nic, config } = target;
+    const withAddresses = <T>(use: (addresses: SessionAddresses) => T): T | undefined => {
+      const source = this.#table.peers.get(key)?.session.localIp ?? this.#table.sourceOf(target);
+      return source && use({ source, router, scopeId: this.#table.scopeIdOf(nic), port: config.port });
+    };
     return new SessionWait({
-      findOtherSession: () => {
-        const source = this.#table.sourceOf(target);
-        return (
-          source && findOtherSession({ source, router, scopeId: this.#table.scopeIdOf(nic) }, config.port)
-        );
+      findOtherSession: () =>
+        withAddresses((addresses) => findOtherSession(addresses, this.#inheritedInodes)),
+      watchAttempts: (ownPort, onAttempt) =>
+        withAddresses((addresses) => attempts.watch({ ...addresses, ownPort }, onAttempt)),
+      mayBePredecessor: (program) => mayBePredecessor(program, compat),
+      reservedFor: () => withAddresses(({ source }) => knownRouters.reservedFor(target, source)),
+      reserve: (program) => withAddresses(({ source }) => knownRouters.reserve(target, source, program)),
+      hadOwnSession: knownRouters.has(target),
+      onOwnSession: (isTakenOver) => {
+        if (compat.length === 0) return;
+        knownRouters[isTakenOver ? 'add' : 'delete'](target);
+        // A reservation from before the migration must not apply again when `compat` is removed.
+        withAddresses(({ source }) => knownRouters.release({ router: target, source }));
       },
-      hadOwnSession: predecessor.knownRouters.has(target),
-      onOwnSession: (isTakenOver) => predecessor.knownRouters[isTakenOver ? 'add' : 'delete'](target),
-      onTaken: predecessor.onSessionTaken,
+      onLost: () => {
+        if (compat.length > 0 && withAddresses(otherConnections)?.length) onSessionTaken?.();
+      },
       // A new session begins to wait before it is in the table.
       onChange: () =>
         queueMicrotask(() => {

@@ -2,7 +2,7 @@ import { closeSync } from 'node:fs';
 import { ADMINISTRATIVE_SHUTDOWN } from '../../bgp/constants.ts';
 import { GRACEFUL_SHUTDOWN_MS } from '../../bgp/io/advertiser.ts';
 import { KnownRouters } from '../../bgp/io/known-routers.ts';
-import { Speaker, type SpeakerOptions } from '../../bgp/io/speaker.ts';
+import { Speaker } from '../../bgp/io/speaker.ts';
 import { cease } from '../../bgp/notification.ts';
 import { type BgpHostView, unnumberedNics } from '../../bgp/peers.ts';
 import {
@@ -27,7 +27,6 @@ import type { KernelChanges } from '../../iface/host/observed.ts';
 import { RouterDiscovery } from '../../iface/io/router-discovery.ts';
 import type { KernelAddress, Link } from '../../iface/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
-import { predecessorOf } from '../../lib/compat.ts';
 import { errorText } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
@@ -63,6 +62,7 @@ import {
   type Problem,
   STATUS_VERSION,
 } from '../types.ts';
+import { BgpAttemptWatch } from './bgp-attempt-watch.ts';
 import type { Controller } from './controller.ts';
 import type { DescriptorStore } from './descriptors.ts';
 
@@ -126,7 +126,8 @@ export class BgpController implements Controller {
   /** True while routers still have the previous process's routes, and this process has not replaced them. */
   #isResuming = false;
   readonly #stateFile: StateFileWriter | undefined;
-  readonly #predecessor: SpeakerOptions['predecessor'];
+  readonly #knownRouters: KnownRouters;
+  readonly #attemptWatch: BgpAttemptWatch;
   readonly #withdrawalTimer = new DeadlineTimer(() => this.#updateWithBackoff());
   /** Limits the wait for Services and endpoints after a restart. */
   readonly #resumeTimer = new DeadlineTimer(() => this.#updateRoutes());
@@ -183,15 +184,8 @@ export class BgpController implements Controller {
     this.#config = config.bgp;
     this.#policy = policyOf(config);
     this.#inheritedSockets = store.descriptors;
-    const name = predecessorOf(config.kubernetes.compat);
-    this.#predecessor =
-      name === undefined
-        ? undefined
-        : {
-            name,
-            knownRouters: new KnownRouters(config.state.directory, logger),
-            onSessionTaken: options.onSessionTaken,
-          };
+    this.#knownRouters = new KnownRouters(config.state.directory, logger);
+    this.#attemptWatch = new BgpAttemptWatch(config.kubernetes.compat ?? [], logger);
     const path = runtimeFile(environment, 'bgp.json');
     const restartState = path === undefined ? NO_RESTART_STATE : readRestartState(path, logger);
     this.#restartState = restartState ?? NO_RESTART_STATE;
@@ -447,10 +441,16 @@ export class BgpController implements Controller {
     return failures.map((failure) => problem('router-unknown', { reason: failure.problem }));
   }
 
+  /** Lets lbd use the sessions that are reserved for other programs, unless those are connected. */
+  releaseReservations(): void {
+    this.#knownRouters.release();
+  }
+
   async close(): Promise<void> {
     this.#stopUpdates();
     await this.#stateFile?.close();
-    await this.#predecessor?.knownRouters.close();
+    await this.#attemptWatch.close();
+    await this.#knownRouters.close();
   }
 
   #updateSpeaker(): void {
@@ -527,7 +527,12 @@ export class BgpController implements Controller {
       vipsInKernel: this.#options.heldVips,
       restartState,
       descriptors,
-      predecessor: this.#predecessor,
+      otherPrograms: {
+        compat: config.kubernetes.compat ?? [],
+        knownRouters: this.#knownRouters,
+        attempts: this.#attemptWatch,
+        onSessionTaken: this.#options.onSessionTaken,
+      },
     });
   }
 

@@ -32,11 +32,12 @@ export function peerStatus(view: PeerView, now: Instant, locationOf?: SettingLoc
     ...(bfd === undefined ? {} : { bfd }),
     reason: isUp
       ? view.missingRouteReasons.join('; ') || undefined
-      : (view.conflict ?? sessionEndText(view, locationOf)),
+      : (view.conflict?.text ?? sessionEndText(view, locationOf)),
+    ...(view.conflict && { blockedBy: view.conflict.program }),
     ...(wait && {
       heldBy: wait.heldBy,
       sinceMs: Math.round(now - wait.since),
-      reason: `${wait.heldBy} has the session; lbd connects as soon as it is free`,
+      reason: `${wait.program} has the session; lbd connects as soon as it is free`,
     }),
   };
 }
@@ -155,17 +156,19 @@ export const STARTUP_GRACE_MS = 2_000;
 
 export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): readonly Problem[] {
   const hasSession = peers.some(({ state, heldBy }) => state === 'established' || heldBy !== undefined);
-  const sessionProblems = peers.flatMap(({ name: peer, address, state, reason, heldBy, sinceMs = 0 }) => {
-    const router = { peer, address: address === peer ? undefined : address };
-    if (state === 'established') return problemIf('bgp-routes', reason, router);
-    if (heldBy !== undefined)
-      return sinceMs < PREDECESSOR_WARNING_MS
-        ? []
-        : problem('bgp-session-held', { ...router, predecessor: heldBy });
-    const args = { ...router, reason: reason ?? 'no answer yet' };
-    if (uptimeMs >= SESSION_TIMEOUT_MS) return problem('bgp-session', args);
-    return hasSession || uptimeMs < STARTUP_GRACE_MS ? [] : problem('bgp-starting', args);
-  });
+  const sessionProblems = peers.flatMap(
+    ({ name: peer, address, state, reason, heldBy, blockedBy, sinceMs = 0 }) => {
+      const router = { peer, address: address === peer ? undefined : address };
+      if (state === 'established') return problemIf('bgp-routes', reason, router);
+      if (heldBy !== undefined)
+        return sinceMs < PREDECESSOR_WARNING_MS
+          ? []
+          : problem('bgp-session-held', { ...router, predecessor: heldBy });
+      const args = { ...router, reason: reason ?? 'no answer yet' };
+      if (blockedBy !== undefined || uptimeMs >= SESSION_TIMEOUT_MS) return problem('bgp-session', args);
+      return hasSession || uptimeMs < STARTUP_GRACE_MS ? [] : problem('bgp-starting', args);
+    },
+  );
   const bfdProblems = peers.flatMap(({ name: peer, bfd }) => problemIf('bfd-off', bfd?.problem, { peer }));
   return [...truncateProblems(sessionProblems), ...truncateProblems(bfdProblems)];
 }

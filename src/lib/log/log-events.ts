@@ -852,7 +852,12 @@ export const LOG_EVENTS = {
   'bgp.session.up': { level: 'info', ends: ['bgp.session.down'], text: 'the BGP session with {peer} is up' },
   'bgp.session.waiting': {
     level: 'info',
-    text: 'another program on this host has the BGP session with {peer}; lbd connects as soon as it is free',
+    text: 'the BGP session with {peer} belongs to another program on this host, so lbd waits',
+  },
+  'bgp.watch.unavailable': {
+    level: 'warn',
+    text: 'lbd may not notice that another program needs its BGP session, because the kernel rejected the nftables rules: {error}',
+    remedy: 'load the kernel module `nf_tables`',
   },
   'bgp.session.down': {
     level: 'warn',

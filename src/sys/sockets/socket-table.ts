@@ -5,8 +5,13 @@ import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../li
 import { AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP } from '../constants.ts';
 
 export type SocketQuery =
-  /** TCP connections to any of these remote addresses. */
-  | { readonly protocol: 'tcp'; readonly remote: readonly Ip[]; readonly family: Family }
+  /** TCP connections to any of these remote addresses. `withSent` also requests `SocketRow.sent`. */
+  | {
+      readonly protocol: 'tcp';
+      readonly remote: readonly Ip[];
+      readonly family: Family;
+      readonly withSent?: true;
+    }
   /** TCP connections on any of these local IPs. IPv6 sockets can also have IPv4 connections. */
   | { readonly protocol: 'tcp'; readonly local: readonly Ip[]; readonly family: Family }
   /** Listening TCP sockets, or UDP sockets, with this local port. */
@@ -19,6 +24,10 @@ export type SocketRow = {
   readonly ifIndex: number;
   readonly uid: number;
   readonly inode: number;
+  /** The cgroup of the process that created the socket. */
+  readonly cgroupId?: number;
+  /** The data that a TCP connection has sent, including retransmissions. */
+  readonly sent?: { readonly bytes: number; readonly segments: number };
   /** False for a TCP connection that either side has begun to close. */
   readonly isEstablished: boolean;
   /** Identifies the socket to the kernel: its family and struct inet_diag_sockid. */
@@ -35,6 +44,11 @@ const INET_DIAG_REQ_BYTECODE = 1;
 const INET_DIAG_BC_JMP = 1;
 const INET_DIAG_BC_S_COND = 7;
 const INET_DIAG_BC_D_COND = 8;
+const INET_DIAG_INFO = 2;
+const INET_DIAG_CGROUP_ID = 21;
+/** Offsets in struct tcp_info. */
+const TCPI_DATA_SEGS_OUT = 156;
+const TCPI_BYTES_SENT = 200;
 const TCP_ESTABLISHED = 1;
 const TCP_LISTEN = 10;
 
@@ -46,6 +60,8 @@ const JUMP_BYTES = 4;
 const ADDRESS_BYTES = 16;
 /** struct inet_diag_sockid: ports, addresses, NIC, cookie. */
 const SOCKET_ID_BYTES = 2 + 2 + 2 * ADDRESS_BYTES + 4 + 8;
+/** struct inet_diag_msg. */
+const MESSAGE_BYTES = 4 + SOCKET_ID_BYTES + 5 * 4;
 const ALL_STATES = 0xffff_ffff;
 
 /** Encodes a sock_diag request to list the matching sockets. `decodeSockets()` decodes the replies. */
@@ -62,6 +78,7 @@ export function encodeSocketQuery(query: SocketQuery): Uint8Array {
       .zeros(SOCKET_ID_BYTES - 2)
       .finish(),
     filter: filterOf(query),
+    extensions: 'withSent' in query ? 1 << (INET_DIAG_INFO - 1) : 0,
   });
 }
 
@@ -93,6 +110,7 @@ export function encodeSocketLookup({ key }: Pick<SocketRow, 'key'>): Uint8Array 
 type DiagRequest = {
   readonly family: number;
   readonly protocol: number;
+  readonly extensions?: number;
   readonly states: number;
   readonly id: Uint8Array;
   readonly filter: Uint8Array;
@@ -101,7 +119,7 @@ type DiagRequest = {
 function encodeRequest(
   type: number,
   flags: number,
-  { family, protocol, states, id, filter }: DiagRequest,
+  { family, protocol, extensions = 0, states, id, filter }: DiagRequest,
 ): Uint8Array {
   const out = new ByteWriter()
     .u32Host(0)
@@ -110,7 +128,8 @@ function encodeRequest(
     .zeros(8)
     .u8(family)
     .u8(protocol)
-    .zeros(2)
+    .u8(extensions)
+    .zeros(1)
     .u32Host(states)
     .bytes(id)
     .bytes(filter)
@@ -184,5 +203,33 @@ function decodeRow(bytes: Uint8Array): readonly SocketRow[] {
   if (reader.overrun || local === undefined || remote === undefined) return [];
   const endpoints = { local: { ip: local, port: localPort }, remote: { ip: remote, port: remotePort } };
   const key = { family, id: bytes.slice(4, 4 + SOCKET_ID_BYTES) };
-  return [{ ...endpoints, ifIndex, uid, inode, isEstablished, key }];
+  return [
+    {
+      ...endpoints,
+      ifIndex,
+      uid,
+      inode,
+      isEstablished,
+      key,
+      ...decodeAttributes(bytes.subarray(MESSAGE_BYTES)),
+    },
+  ];
+}
+
+function decodeAttributes(bytes: Uint8Array): Pick<SocketRow, 'cgroupId' | 'sent'> {
+  const values = new Map<number, Uint8Array>();
+  for (let at = 0; at < bytes.length; ) {
+    const header = new ByteReader(bytes.subarray(at));
+    const [length, type] = [header.u16Host(), header.u16Host()];
+    if (header.overrun || length < ATTRIBUTE_HEADER_BYTES) break;
+    values.set(type, bytes.subarray(at + ATTRIBUTE_HEADER_BYTES, at + length));
+    at += (length + 3) & ~3;
+  }
+  const u32 = (value: Uint8Array, at: number) => new ByteReader(value.subarray(at)).u32Host();
+  const u64 = (value: Uint8Array, at: number) => u32(value, at) + 2 ** 32 * u32(value, at + 4);
+  const [cgroup, info] = [values.get(INET_DIAG_CGROUP_ID), values.get(INET_DIAG_INFO)];
+  return {
+    ...(cgroup && { cgroupId: u64(cgroup, 0) }),
+    ...(info && { sent: { bytes: u64(info, TCPI_BYTES_SENT), segments: u32(info, TCPI_DATA_SEGS_OUT) } }),
+  };
 }

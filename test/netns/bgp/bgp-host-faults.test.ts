@@ -140,7 +140,7 @@ describe('a fault of a router or of the host:', { skip: SKIP || NO_ROUTING }, ()
     let host: LabHost;
     let lbd: Lbd;
 
-    test('lbctl names the user of BIRD when BIRD has a session with the same router', async () => {
+    test('lbctl names BIRD when it has a session with the same router', async () => {
       host = lab.host('beside');
       await RoutingDaemon.startBird(
         host,
@@ -154,7 +154,7 @@ protocol bgp uplink { connect delay time 1; local ${host.ip} as 64512; neighbor 
       await first.routes.until('198.51.100.7', [host]);
       lbd = await lab.startLbd(host, toml(`address = "${first.host.ip}"`, 'bfd = "300ms"'));
       await net.serve(host);
-      const expected = new RegExp(`user root .*${host.ip} .*source`);
+      const expected = new RegExp(`BIRD .*${host.ip} .*source`);
       await lbd.waitForStatus(({ bgp }) => bgp?.peers.some(({ reason }) => expected.test(reason ?? '')), {
         describe: "BIRD's session as the reason",
       });
@@ -166,7 +166,7 @@ protocol bgp uplink { connect delay time 1; local ${host.ip} as 64512; neighbor 
         'core',
         (each) => isUp(each) && each.bfd?.problem !== undefined,
       );
-      assert.match(bfd?.problem ?? '', /user root .*UDP .*3784/);
+      assert.match(bfd?.problem ?? '', /BIRD .*UDP .*3784/);
       await net.learn(host, [core]);
     });
 

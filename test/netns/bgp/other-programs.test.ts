@@ -1,17 +1,14 @@
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { connect, createServer, type Socket } from 'node:net';
+import { connect, createServer } from 'node:net';
 import { test } from 'node:test';
-import {
-  findOtherSession,
-  OtherSpeakers,
-  type SessionEndpoints,
-  udpPortHolder,
-} from '../../../src/bgp/io/other-programs.ts';
+import { Connection } from '../../../src/bgp/io/connection.ts';
+import { findOtherSession, otherConnections, udpPortHolder } from '../../../src/bgp/io/other-programs.ts';
+import { BgpAttemptWatch } from '../../../src/daemon/controllers/bgp-attempt-watch.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
-import { instant } from '../../../src/lib/time.ts';
-import { AF_INET, SOCK_DGRAM } from '../../../src/sys/constants.ts';
+import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
+import { AF_INET, SOCK_DGRAM, TCP_MD5SIG } from '../../../src/sys/constants.ts';
 import { sockaddrInet } from '../../../src/sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../src/sys/sockets/socket.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -19,55 +16,23 @@ import { enterOwnNamespace, ip, SKIP } from '../own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);
 
-const AT = instant(0);
-const failure = () => ({
-  at: AT,
-  reason: 'refused',
-  cause: undefined,
-  routesKeptUntil: AT,
-  prefixBackoffMs: 0,
-});
-
-test("lbd finds other programs' BGP sessions with its routers, with one query after each failed attempt", {
-  skip: SKIP,
-}, async (t) => {
-  ip('link set lo up');
-  const [source, router] = ['127.0.0.1' as Ip, '127.0.0.2' as Ip];
-  const server = createServer().listen(179, router);
-  t.after(() => server.close());
-  await once(server, 'listening');
-  const speakers = new OtherSpeakers();
-  const since = (failed: ReturnType<typeof failure>, of: SessionEndpoints) =>
-    speakers.conflictsFor(new Map([[failed, of]])).get(failed);
-  const ends = { source, router, scopeId: 0, ownInode: undefined };
-  const first = failure();
-  assert.equal(since(first, ends), undefined);
-  const accepted = once(server, 'connection');
-  const session = connect({ host: router, port: 179, localAddress: source });
-  const [peer] = (await accepted) as [Socket];
-  t.after(() => [session, peer].map((socket) => socket.destroy()));
-  assert.equal(since(first, ends), undefined);
-  assert.match(since(failure(), ends) ?? '', new RegExp(`^user root .*${source} .*source`));
-  assert.equal(since(failure(), { ...ends, source: '127.0.0.3' as Ip }), undefined);
-  // The kernel goes through its sockets once for all of them.
-  const others = ['127.0.0.4', '127.0.0.5', 'fd77::1'].map((other) => ({ ...ends, router: other as Ip }));
-  const failures = new Map([...others, ends, ...others].map((each) => [failure(), each]));
-  assert.deepEqual([...speakers.conflictsFor(failures).keys()], [[...failures.keys()][3]]);
-});
-
-test('lbd names the user of a UDP port', { skip: SKIP }, (t) => {
-  const socket = new RawSocket(AF_INET, SOCK_DGRAM);
-  t.after(() => socket.close());
-  socket.bind(sockaddrInet(new Uint8Array(4), 3784));
-  assert.match(udpPortHolder(3784), /^user root .* 3784$/);
-  assert.match(udpPortHolder(4784), /^another program .* 4784$/);
-});
-
-for (const [source, router, zone] of [
+const OPEN = Buffer.from(`${'ff'.repeat(16)}001d0104fc00005a0a00000100`, 'hex');
+const KEEPALIVE = Buffer.from(`${'ff'.repeat(16)}001304`, 'hex');
+const ADDRESSES = [
   ['127.0.0.11', '127.0.0.12', ''],
   ['fd77::11', 'fd77::12', ''],
   ['fe80::11', 'fe80::12', '%lo'],
-] as [Ip, Ip, string][])
+] as [Ip, Ip, string][];
+
+test('lbd does not name the user of a UDP port', { skip: SKIP }, (t) => {
+  const socket = new RawSocket(AF_INET, SOCK_DGRAM);
+  t.after(() => socket.close());
+  socket.bind(sockaddrInet(new Uint8Array(4), 3784));
+  assert.match(udpPortHolder(3784), /^another program .* 3784$/);
+  assert.match(udpPortHolder(4784), /^another program .* 4784$/);
+});
+
+for (const [source, router, zone] of ADDRESSES)
   for (const opener of ['host', 'router'])
     test(`lbd follows another program's session with ${router} that the ${opener} opened`, {
       skip: SKIP,
@@ -84,12 +49,21 @@ for (const [source, router, zone] of [
       const [ofHost, ofRouter] = opener === 'host' ? [outgoing, incoming] : [incoming, outgoing];
       t.after(() => [ofHost, ofRouter].map((socket) => socket.destroy()));
       const addresses = { source, router, scopeId: zone === '' ? 0 : 1 };
-      const find = (changes = {}) => findOtherSession({ ...addresses, ...changes }, 1_179);
-      assert.equal(find(), undefined, 'the socket belongs to this process');
+      const find = (changes = {}) => findOtherSession({ ...addresses, port: 1_179, ...changes });
 
-      const program = spawn('sleep', ['infinity'], { stdio: [ofHost, 'ignore', 'ignore'] });
+      const program = spawn('cat', { stdio: ['pipe', ofHost, 'ignore'] });
+      assert.deepEqual(otherConnections({ ...addresses, port: 1_179 }), [], 'this process has the socket');
       t.after(() => program.kill());
       await once(ofHost.destroy(), 'close');
+      assert.equal(find(), undefined, 'a probe that sends nothing');
+      for (const message of [OPEN, KEEPALIVE]) {
+        program.stdin?.write(message);
+        await once(ofRouter, 'data');
+        assert.equal(find()?.isConfirmed, message === KEEPALIVE);
+      }
+      const all = { ...addresses, port: 1_179 };
+      const inodes = otherConnections(all).map(({ inode }) => inode);
+      assert.equal(findOtherSession(all, inodes), undefined, 'an inherited socket that systemd still holds');
       const session = find();
       assert.equal(session?.isOpen(), true);
       assert.equal(find({ source: '127.0.0.13' }), undefined);
@@ -99,3 +73,58 @@ for (const [source, router, zone] of [
       await waitFor(() => !session.isOpen(), { describe: 'a half-closed session to count as free' });
       assert.equal(find(), undefined);
     });
+
+for (const [source, router, zone] of ADDRESSES)
+  test(`lbd notices a rejected OPEN to ${router}, and ignores probes and a node mesh`, {
+    skip: SKIP,
+  }, async (t) => {
+    ip('link set lo up');
+    for (const address of [source, router]) ip(`addr replace ${address} dev lo`);
+    const listen = async (port: number) => {
+      const server = createServer((socket) => socket.resume().end()).listen(port);
+      t.after(() => server.close());
+      await once(server, 'listening');
+    };
+    const watch = new BgpAttemptWatch([], SILENT_LOGGER);
+    t.after(() => watch.close());
+    const onAttempt = t.mock.fn();
+    watch.watch({ source, router, scopeId: zone === '' ? 0 : 1, port: 1_179, ownPort: 2_000 }, onAttempt);
+    await listen(1_179);
+    await watch.poll();
+    assert.equal(String(execFileSync('nft', ['list', 'tables'])), '', 'nothing listens on port 179');
+    await listen(179);
+    await watch.poll();
+    const isNoticed = async (data: Buffer | string, changes = {}) => {
+      await once(
+        connect({ host: router + zone, port: 1_179, localAddress: source + zone, ...changes })
+          .resume()
+          .end(data),
+        'close',
+      );
+      await watch.poll();
+      return onAttempt.mock.callCount() > 0;
+    };
+    assert.equal(await isNoticed(''), false);
+    assert.equal(await isNoticed('GET / HTTP/1.1\r\n'.repeat(9)), false);
+    assert.equal(await isNoticed(OPEN, { localPort: 2_000 }), false, "lbd's own connection");
+    assert.equal(await isNoticed(OPEN, { host: source + zone }), false, 'another peer');
+    assert.equal(await isNoticed(OPEN, { localAddress: router + zone }), false, 'another source');
+    assert.equal(await isNoticed(OPEN), true);
+  });
+
+test('a connection names a kernel without TCP MD5 as the reason why its password fails', {
+  skip: SKIP,
+}, async (t) => {
+  t.mock.method(RawSocket.prototype, 'setOption', (_level: number, option: number) => {
+    const fields = { code: 'ENOPROTOOPT', errno: -92, syscall: 'setsockopt', args: '' };
+    if (option === TCP_MD5SIG) throw Object.assign(new Error('Protocol not available'), fields);
+  });
+  const target = { ip: '127.0.0.1' as Ip, port: 179, scopeId: 0, source: undefined, ttlSecurity: false };
+  const reason = await new Promise<string>((onClosed) =>
+    Connection.open(
+      { ...target, password: Uint8Array.of(1) },
+      { onConnected() {}, onData() {}, onDrained() {}, onClosed },
+    ),
+  );
+  assert.match(reason, /this kernel lacks TCP MD5/);
+});

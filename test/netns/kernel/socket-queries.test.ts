@@ -2,9 +2,8 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 import { test } from 'node:test';
-import { OtherSpeakers } from '../../../src/bgp/io/other-programs.ts';
+
 import type { Ip } from '../../../src/lib/ip.ts';
-import { instant } from '../../../src/lib/time.ts';
 import { RawSocket } from '../../../src/sys/sockets/socket.ts';
 import { resetConnections } from '../../../src/sys/sockets/socket-queries.ts';
 import { enterOwnNamespace, ip, SKIP } from '../own-namespace.ts';
@@ -47,13 +46,4 @@ test('the kernel gets one query for each family, however many addresses there ar
   const addresses = Array.from({ length: 8 }, (_, index) => `10.0.0.${index}` as Ip);
   resetConnections(addresses);
   assert.equal(sent.callCount(), 2, 'IPv6 sockets can have IPv4 addresses, too');
-
-  sent.resetCalls();
-  const at = instant(0);
-  const failures = addresses.map((router) => {
-    const failure = { at, reason: 'refused', cause: undefined, routesKeptUntil: at, prefixBackoffMs: 0 };
-    return [failure, { source: '10.0.1.1' as Ip, router, scopeId: 0, ownInode: undefined }] as const;
-  });
-  new OtherSpeakers().conflictsFor(new Map(failures));
-  assert.equal(sent.callCount(), 1, 'the search for other BGP speakers');
 });

@@ -17,7 +17,7 @@ export const ROUTER_PROBLEMS = {
     subjects: ['peer'],
     meaning: 'The BGP session is down, so this peer does not route traffic to this host.',
     action:
-      'If the peer sent an error, the reason starts with it. Check that the ASN, address and password match on both sides. Some routers, such as Junos, reject a hold time below 20 s: increase `hold_time`.',
+      'If the peer sent an error, the reason starts with it. Check that the ASN, address and password match on both sides. Some routers, such as Junos, reject a hold time below 20 s: increase `hold_time`. If the reason names another program, see [CNIs that speak BGP](../cni.md#cnis-that-speak-bgp).',
   },
   'bgp-session-held': {
     severity: 'warning',
@@ -25,7 +25,7 @@ export const ROUTER_PROBLEMS = {
     remedy: 'lbctl bgp',
     subjects: ['peer'],
     meaning:
-      'With `compat`, lbd waits for the session of the old load balancer, and assumes that it advertises the VIPs. lbd cannot tell which program has the session. If it is a CNI such as Calico, the VIPs may not be advertised.',
+      'With `compat`, lbd waits for the session of the old load balancer, and assumes that it advertises the VIPs. A program that lbd cannot identify counts as that load balancer, and so does any FRR in a migration from MetalLB. If it is something else, the VIPs may not be advertised.',
     action:
       'Run `ss -tnp dst PEER` as root to see the program. If it is the old load balancer, [finish the migration](../migrating.md). Otherwise give the peer a different `source`, because a router accepts only one session from each address.',
   },

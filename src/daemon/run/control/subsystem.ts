@@ -60,7 +60,11 @@ export function buildControl(
     return document;
   });
   const reloads = new ReloadRequests({
-    reload: sources.reload,
+    reload: () => {
+      sources.reload();
+      // Only the operator's command ends reservations. Other reloads, as for the ConfigMap, also happen while a host boots.
+      sources.routed.bgp.releaseReservations();
+    },
     origin: sources.configuration.origin,
     keys: () => (config.gossip?.keyFile === undefined ? undefined : sources.gossip.gossip()),
   });

@@ -17,8 +17,15 @@ test('KnownRouters replaces a damaged file, and the next process knows the newes
   });
   const first = new KnownRouters(directory, SILENT_LOGGER);
   for (let index = 0; index <= MAX_KNOWN_ROUTERS; index++) first.add(router(index));
+  const sources = ['fe80::1', 'fe80::2', 'fe80::3'] as [Ip, Ip, Ip];
+  for (const source of sources.slice(1)) first.reserve(router(0), source, 'BIRD');
+  first.release({ router: router(0), source: sources[2] });
   await first.close();
   const next = new KnownRouters(directory, SILENT_LOGGER);
+  assert.deepEqual(
+    sources.map((source) => next.reservedFor(router(0), source)),
+    [undefined, 'BIRD', undefined],
+  );
   assert.deepEqual(
     [0, 1, MAX_KNOWN_ROUTERS].map((index) => next.has(router(index))),
     [false, true, true],

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import {
   COMEBACK_MS,
+  CONFLICT_POLL_MS,
   POLL_EVERY_MS,
   SessionWait,
   TAKE_OVER_MS,
@@ -10,13 +11,25 @@ import { instant } from '../../../../src/lib/time.ts';
 
 function besideOldSpeaker(t: TestContext, hadOwnSession = false) {
   t.mock.timers.enable({ apis: ['setInterval', 'Date'] });
-  const host = { isOpen: true, scans: 0, connects: 0, isTakenOver: false };
+  const host = {
+    isOpen: true,
+    scans: 0,
+    connects: 0,
+    isTakenOver: false,
+    reserved: undefined as string | undefined,
+  };
+  const other = { program: 'MetalLB', isConfirmed: true, isPrivileged: true, isOpen: () => host.isOpen };
   const wait = new SessionWait({
     findOtherSession: () => {
       host.scans += 1;
-      return host.isOpen ? { isOpen: () => host.isOpen } : undefined;
+      return host.isOpen ? other : undefined;
     },
     hadOwnSession,
+    watchAttempts: () => undefined,
+    mayBePredecessor: (program) => program === 'MetalLB',
+    reservedFor: () => host.reserved,
+    reserve: (reserved) => Object.assign(host, { reserved }),
+    onLost: () => {},
     onOwnSession: (isTakenOver) => Object.assign(host, { isTakenOver }),
     onChange: () => {},
     now: () => instant(Date.now()),
@@ -28,7 +41,7 @@ function besideOldSpeaker(t: TestContext, hadOwnSession = false) {
     host.isOpen = false;
     t.mock.timers.tick(POLL_EVERY_MS);
   };
-  return { host, wait, attempt, endOldSession };
+  return { other, host, wait, attempt, endOldSession };
 }
 
 test('lbd scans the sockets once while it waits, and connects at the first poll after the old session', (t) => {
@@ -39,7 +52,7 @@ test('lbd scans the sockets once while it waits, and connects at the first poll 
   assert.deepEqual([host.scans, host.connects, wait.awaitedSince], [1, 0, 0]);
   endOldSession();
   assert.deepEqual([host.connects, wait.isTakingOver, wait.awaitedSince], [1, true, 0]);
-  wait.established();
+  wait.established(0, () => {});
   assert.deepEqual([wait.isTakingOver, wait.awaitedSince], [false, undefined]);
 });
 
@@ -61,15 +74,42 @@ test('the same wait goes on if the old speaker reconnects first', (t) => {
   assert.deepEqual([host.connects, wait.isBlocked, wait.awaitedSince], [1, true, 0]);
 });
 
-test('after its own session lbd yields only to a program that displaced it, and that is not healthy', (t) => {
+test('after the switch, lbd still waits for the old speaker, but the session counts as down', (t) => {
   const { host, wait, attempt, endOldSession } = besideOldSpeaker(t, true);
   attempt();
-  assert.deepEqual([host.scans, host.connects], [0, 1]);
-  wait.established();
-  attempt();
-  assert.deepEqual([host.connects, wait.isBlocked, wait.awaitedSince], [1, true, undefined]);
+  assert.deepEqual([host.connects, wait.isBlocked, wait.awaitedSince], [0, true, undefined]);
   endOldSession();
-  assert.equal(host.connects, 2);
+  assert.equal(host.connects, 1);
+});
+
+test("a CNI's session counts as down, and stays reserved until the operator releases it", (t) => {
+  const { host, other, wait, attempt, endOldSession } = besideOldSpeaker(t);
+  other.program = 'BIRD';
+  attempt();
+  assert.deepEqual([wait.holder?.kind, wait.awaitedSince], ['connected', undefined]);
+  endOldSession();
+  t.mock.timers.tick(3_600_000);
+  assert.deepEqual([wait.holder?.kind, host.connects], ['reserved', 0]);
+  host.reserved = undefined;
+  t.mock.timers.tick(CONFLICT_POLL_MS);
+  assert.deepEqual([wait.holder, host.connects], [undefined, 1]);
+});
+
+for (const flag of ['isConfirmed', 'isPrivileged'])
+  test(`a connection without ${flag} reserves nothing`, (t) => {
+    const { host, other, attempt, endOldSession } = besideOldSpeaker(t);
+    Object.assign(other, { program: 'another program', [flag]: false });
+    attempt();
+    endOldSession();
+    t.mock.timers.tick(CONFLICT_POLL_MS);
+    assert.deepEqual([host.reserved, host.connects], [undefined, 1]);
+  });
+
+test('a reservation for the old load balancer does not delay a migration', (t) => {
+  const { host, attempt } = besideOldSpeaker(t);
+  Object.assign(host, { isOpen: false, reserved: 'MetalLB' });
+  attempt();
+  assert.equal(host.connects, 1);
 });
 
 test('an old speaker that soon has its session back is awaited again, as after a restart of the router', (t) => {
@@ -80,7 +120,7 @@ test('an old speaker that soon has its session back is awaited again, as after a
     [COMEBACK_MS, false],
   ] as const) {
     endOldSession();
-    wait.established();
+    wait.established(0, () => {});
     t.mock.timers.tick(afterMs);
     host.isOpen = true;
     attempt();

@@ -50,7 +50,10 @@ test('the status of a peer gives the line of the setting that prevents its sessi
 });
 
 test('waiting for the old load balancer is no problem until it has lasted, and then a warning', () => {
-  const view = { ...peerWithout('refused', undefined), wait: { heldBy: 'MetalLB', since: instant(0) } };
+  const view = {
+    ...peerWithout('refused', undefined),
+    wait: { heldBy: 'MetalLB', program: 'FRR', since: instant(0) },
+  };
   const problemsAt = (ms: number) => bgpProblems([peerStatus(view, instant(ms))], ms);
   assert.equal(peerStatus(view, NOW).heldBy, 'MetalLB');
   for (const ms of [5_000, PREDECESSOR_WARNING_MS - 1]) assert.deepEqual(problemsAt(ms), []);
@@ -60,4 +63,11 @@ test('waiting for the old load balancer is no problem until it has lasted, and t
     warning?.text ?? '',
     /if it is MetalLB, finish the migration; otherwise set a different source/,
   );
+});
+
+test("another program's session is an error from the start", () => {
+  const view = { ...peerWithout('refused', undefined), conflict: { program: 'BIRD', text: 'BIRD has it' } };
+  const [error] = bgpProblems([peerStatus(view, NOW)], 0);
+  assert.deepEqual([error?.code, error?.severity], ['bgp-session', 'error']);
+  assert.match(error?.text ?? '', /BIRD has it/);
 });
