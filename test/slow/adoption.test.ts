@@ -23,7 +23,7 @@ test("a host adds kube-vip's VIPs when kube-vip removes them from its NIC", { sk
     ({ problems, migration, services }) => [
       problems,
       migration,
-      services.every(({ reason }) => reason?.includes('kube-vip on h2')),
+      services.every(({ reason }) => reason?.includes('already on h2, possibly from kube-vip')),
     ],
     [[], { from: 'kube-vip', hosts: ['h2'], isReady: true, missing: [] }, true],
   );
