@@ -412,6 +412,11 @@ function peerOf(
 
 function bfdOf(fields: FieldReader, profiles: ReadonlyMap<string, string>): string | undefined {
   const name = fields.text('bfdProfile');
+  if (name !== undefined)
+    fields.warn(
+      'bfdProfile',
+      'if the router runs BIRD, set "error wait time 1, 10;" in its BGP protocols before the switch, or it can refuse nodes for a minute. BFD stays off until MetalLB is uninstalled',
+    );
   const interval = name === undefined ? undefined : profiles.get(name);
   if (name === undefined || interval !== undefined) return interval;
   fields.warn('bfdProfile', `the BFDProfile is not imported, so ${DEFAULT_BFD_MS}ms apply`);

@@ -1,6 +1,9 @@
 import { METALLB } from '../../../../src/cli/import/metallb.ts';
 import { testImports } from './support/imports.ts';
 
+const BFD_WARNING =
+  'if the router runs BIRD, set "error wait time 1, 10;" in its BGP protocols before the switch, or it can refuse nodes for a minute. BFD stays off until MetalLB is uninstalled';
+
 testImports(METALLB, [
   {
     title: 'the simplest configuration',
@@ -210,7 +213,9 @@ BGPPeer tor: not imported, because lbd needs no such setting: spec.enableGracefu
 apps/Deployment: 1 object of this kind is not imported
 WARNING: IPAddressPool last: spec.addresses: 198.51.100.10/24 has host bits set, and is imported as all of 198.51.100.0/24; for fewer addresses, write a range such as 198.51.100.10-198.51.100.255
 WARNING: BGPPeer tor: spec.password: before you start lbd, write the password to /etc/lbd/tor.password on every host, for root and the group lbd (mode 0640)
+WARNING: BGPPeer tor: spec.bfdProfile: ${BFD_WARNING}
 WARNING: BGPPeer unnumbered: spec.passwordSecret: before you start lbd, write the password to /etc/lbd/unnumbered.password on every host, for root and the group lbd (mode 0640)
+WARNING: BGPPeer unnumbered: spec.bfdProfile: ${BFD_WARNING}
 WARNING: BGPPeer unnumbered: spec.bfdProfile: the BFDProfile is not imported, so 300ms apply
 `,
   },
@@ -301,6 +306,7 @@ ConfigMap config: bfd-profiles[0].receive-interval: lbd has one interval for bot
 ConfigMap config: not imported, because lbd needs no such setting: peers[0].ebgp-multihop
 WARNING: ConfigMap config: address-pools[1].name: "my-l2-space" in lbd; update the Service annotations that refer to it
 WARNING: ConfigMap config: peers[0].password: before you start lbd, write the password to /etc/lbd/peer1.password on every host, for root and the group lbd (mode 0640)
+WARNING: ConfigMap config: peers[0].bfd-profile: ${BFD_WARNING}
 `,
   },
   {
