@@ -102,7 +102,7 @@ ${hosts.map(({ name, ip }) => `protocol bgp ${name} from lbd { neighbor ${ip} as
   };
 }
 
-test("a wrong ASN costs only one host's routes, through a second edit and restarts", {
+test("a wrong ASN costs only one host's routes, through a second edit and restarts without the API server", {
   skip: SKIP,
 }, async (context) => {
   const { lab, routes, via, settled, setConfigMap, lbd, reports } = await rolloutLab(context);
@@ -127,11 +127,13 @@ test("a wrong ASN costs only one host's routes, through a second edit and restar
   );
   await setConfigMap(64998, 64997);
   await sleep(QUIET_MS);
+  await lab.apiServer.fault('refuseConnections');
   await lbd('h1').restart();
   await lbd('h3').restart('kill');
   await lbd('h2').restart('kill');
   await sleep(QUIET_MS);
   for (const name of ['h1', 'h3']) await reports(name, 'bgp-change-waiting');
+  await lab.apiServer.fault('acceptConnections');
   await setConfigMap(64513, 64512);
   await settled();
   for (const hops of routes.history(VIP).slice(changeCount))
