@@ -212,7 +212,7 @@ function addConfigCommands(program: CliCommand, io: CliIo, socket: () => string)
     .command('reload')
     .about(
       'apply the configuration files to the running lbd',
-      'Also reloads the gossip keys. Reports whether the configuration was applied, unchanged or refused, and which changes need a restart.',
+      'Also reloads the gossip keys, and frees BGP sessions that are reserved for a program that is not connected. Reports whether the configuration was applied, unchanged or refused, and which changes need a restart.',
       'Exits with 1 if lbd refuses the configuration or the keys; it then keeps the previous ones.',
     )
     .example('lbctl reload')
