@@ -26,6 +26,10 @@ import {
 const SETTLE_MS = 2_000;
 /** How long to wait for a host that has another revision, or for a first host that has disappeared. */
 const MAX_ABSENCE_MS = 10_000;
+/** A change that has not worked on the first host after this time is probably a mistake. */
+const FAILED_AFTER_MS = 30_000;
+/** How long a VIP's only route then waits for a first host that has disappeared. It covers the reboot of a server. */
+const MAX_REBOOT_MS = 15 * 60_000;
 /** How long a new session must stay up. A router may close it when it reads the first routes. */
 const STABLE_MS = 3_000;
 /** After a start, a session has its hold time and this long to return. Some routers refuse it while they retain its routes. */
@@ -188,7 +192,7 @@ function waitFor(change: PeerChange, state: Rollout, inputs: RolloutInputs): Wai
 
 function goesFirst({ to, since, first }: Wait, isOnlyRoute: boolean, inputs: RolloutInputs): boolean {
   const { now, others, host, revision, knowsOthers } = inputs;
-  if (first !== undefined && keepsTurn(first, inputs)) return false;
+  if (first !== undefined && keepsTurn(first, since, inputs)) return false;
   if (!knowsOthers || others.length === 0) return knowsOthers;
   const isAnyBehind = others.some((other) => other.revision !== undefined && other.revision !== revision);
   if (now < after(since, isAnyBehind ? MAX_ABSENCE_MS : SETTLE_MS)) return false;
@@ -198,9 +202,13 @@ function goesFirst({ to, since, first }: Wait, isOnlyRoute: boolean, inputs: Rol
   return !to.some((peer) => waitingHosts(peer, candidates).some(ranksHigher));
 }
 
-function keepsTurn(first: NonNullable<Wait['first']>, { now, others, revision }: RolloutInputs): boolean {
+function keepsTurn(first: NonNullable<Wait['first']>, since: Instant, inputs: RolloutInputs): boolean {
+  const { now, others, revision, isOnlyRoute } = inputs;
   const member = others.find(({ name }) => name === first.name);
-  if (member === undefined) return now < after(first.seenAt, MAX_ABSENCE_MS);
+  if (member === undefined) {
+    const hasFailed = first.seenAt >= after(since, FAILED_AFTER_MS);
+    return now < after(first.seenAt, hasFailed && isOnlyRoute ? MAX_REBOOT_MS : MAX_ABSENCE_MS);
+  }
   // The first host has rolled the change back, or has a revert that has not reached this host.
   const hasMovedOn = first.revision === revision && member.revision !== revision;
   return hasMovedOn || now < after(first.seenAt, SETTLE_MS);

@@ -238,6 +238,29 @@ test('the next host replaces a first host that stays dead', () => {
   assert.deepEqual([lab.run(8), lab.run(60)], ['', 'h2']);
 });
 
+/** Of two hosts, h1 tries a wrong ASN for this long, and then dies. */
+function lastRoute(trialS: number) {
+  const lab = cluster(A);
+  lab.live = [lab.h1, lab.h2];
+  lab.edit([WRONG]);
+  assert.equal(lab.run(trialS), 'h1');
+  lab.live.shift();
+  lab.h2.isOnlyRoute = true;
+  return lab;
+}
+
+test('the last route waits for the reboot of a first host on which the change failed, but not forever', () => {
+  const lab = lastRoute(60);
+  assert.deepEqual([lab.run(600), lab.run(600)], ['', 'h2']);
+});
+
+test('a dead first host delays neither a correction nor a change that it had only just begun', () => {
+  const lab = lastRoute(60);
+  lab.run(60);
+  lab.edit([HARMLESS]);
+  assert.deepEqual([lab.run(), lastRoute(4).run(11)], ['h2', 'h2']);
+});
+
 test('a host without other members applies the change at once', () => {
   const lab = cluster(A);
   lab.live = [lab.h3];
