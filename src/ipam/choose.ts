@@ -413,8 +413,9 @@ function describeExhausted(pool: Pool, context: ChoiceContext): Refusal {
       : '';
   const refusal = isDhcp(pool) ? leaseRefusal(pool, context) : undefined;
   if (refusal !== undefined) return refusal;
-  const usageTexts = [`${ledger.allocatedCount(pool)} in use`];
-  const withheld = ledger.withheld(pool);
+  const counts = fullFamilies.map((family) => ledger.count(pool, family));
+  const usageTexts = [`${counts.reduce((sum, { used }) => sum + used, 0)} in use`];
+  const withheld = counts.reduce((sum, each) => sum + each.withheld, 0n);
   if (withheld > 0n) usageTexts.push(`${withheld} withheld by the pool's rules`);
   const heldCount = freeAddresses.keepReleasedCount(pool);
   if (heldCount > 0) usageTexts.push(`${heldCount} held for Services that had them before`);

@@ -216,7 +216,7 @@ describe('allocate() in a pool that reserves addresses', () => {
     const services = [1, 2, 3, 4].map((createdAt) => service(`s${createdAt}`, { createdAt }));
     assert.equal(
       reasonOf(services, [web], 's4'),
-      `pool "web" (192.0.2.0/30, 2001:db8::/64, ${2n ** 64n + 4n} addresses) has no free IPv4 address: 3 in use, 2 withheld by the pool's rules`,
+      `pool "web" (192.0.2.0/30, 2001:db8::/64, ${2n ** 64n + 4n} addresses) has no free IPv4 address: 3 in use, 1 withheld by the pool's rules`,
     );
   });
 
