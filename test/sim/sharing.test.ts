@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import { hostByBucketOf, searchHopsOf } from '../../src/daemon/features/spread/buckets.ts';
 import type { SpreadState } from '../../src/daemon/features/spread/facts.ts';
 import { FormerSpreadHosts } from '../../src/daemon/features/spread/former-spread-hosts.ts';
+import { SearchRoles } from '../../src/daemon/features/spread/search-roles.ts';
 import { spreadHostsOf } from '../../src/daemon/features/spread/spread-plan.ts';
 import { SubnetHosts, type SubnetMember } from '../../src/daemon/features/spread/subnet-hosts.ts';
 import type { MemberName } from '../../src/election/types.ts';
@@ -40,7 +41,13 @@ const former = new WeakMap<object, FormerSpreadHosts>();
 /** The hosts with a share of an address, and those to search for a connection, as this host finds them; undefined while its lbd is dead. */
 function viewOf({ process, name }: SimHost, { now }: World): View | undefined {
   if (process === undefined) return undefined;
-  const near = new SubnetHosts(process.election, name as MemberName, () => false, instant(now));
+  const near = new SubnetHosts(
+    process.election,
+    name as MemberName,
+    () => false,
+    instant(now),
+    new SearchRoles(),
+  );
   const hosts = near.inSubnet(SUBNETS.data);
   const obstacles = near.blockers(SUBNETS.data, OWNER, TERMS);
   const { vipStates, eligibility } = process.election.ownership.inspect();

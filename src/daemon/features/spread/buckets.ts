@@ -18,7 +18,16 @@ export type BucketHost = {
   readonly ip: Ip | undefined;
 };
 
-export type SearchedHost = BucketHost & { readonly searchRole: SearchRole };
+/** `unknown`: the host has been unreachable since it last gossiped, so its rules may be gone. */
+type ObservedRole = SearchRole | 'unknown';
+
+export type SearchPosition = {
+  readonly searchRole: ObservedRole;
+  /** The role that other hosts may still assume. The host is tried in the positions of both roles. */
+  readonly formerRole?: ObservedRole;
+};
+
+export type SearchedHost = BucketHost & SearchPosition;
 
 export type SearchHops = {
   readonly first: readonly (Ip | undefined)[];
@@ -44,11 +53,13 @@ export function searchHopsOf(hosts: readonly SearchedHost[]): SearchHops {
   const hashed = withHashes(hosts);
   const self = hashed.find(({ ip }) => ip === undefined);
   const others = hashed.filter((host) => host !== self);
-  const withRole = (...roles: readonly SearchRole[]) =>
-    others.filter(({ searchRole }) => roles.includes(searchRole));
+  const withRole = (...roles: readonly ObservedRole[]) =>
+    others.filter(({ searchRole, formerRole }) =>
+      roles.some((role) => role === searchRole || role === formerRole),
+    );
   const forwarders = withRole('passes-on', 'leaving');
   const ended = withRole('ended', 'leaving');
-  const last = ended.length > 0 ? ended : withRole('never');
+  const last = ended.length > 0 ? ended : withRole('never', 'unknown');
   const nextHop = (bucket: number, previous?: Hashed<SearchedHost>) =>
     (
       topRankedHost(forwarders, bucket, previous) ??

@@ -359,8 +359,8 @@ function cacheKeyOf(hosts: readonly NamedHost[]): string {
 function hostKeyOf(host: NamedHost): string {
   const cached = hostKeyCache.get(host);
   if (cached !== undefined) return cached;
-  const { name, weight, ip, searchRole } = host;
-  const text = `${name}=${weight}@${ip} ${searchRole}`;
+  const { name, weight, ip, searchRole, formerRole } = host;
+  const text = `${name}=${weight}@${ip} ${searchRole} ${formerRole}`;
   hostKeyCache.set(host, text);
   return text;
 }

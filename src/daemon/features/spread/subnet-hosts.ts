@@ -5,6 +5,7 @@ import type { Member, MemberName, SegmentKey } from '../../../election/types.ts'
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import { isEbpfProxy, type SpreadAbility, type SpreadRequirements, spreadAbilityOf } from './facts.ts';
+import type { SearchRoles } from './search-roles.ts';
 import type { SpreadBlocker, SubnetHost } from './spread-plan.ts';
 
 /** A host whose lbd is restarting keeps getting new connections for the lifetime of its VIPs, but at most this long. */
@@ -30,16 +31,28 @@ export class SubnetHosts {
   readonly #self: MemberName;
   readonly #isReachable: (host: Ip) => boolean;
   readonly #now: Instant;
+  readonly #roles: SearchRoles;
   readonly #hostsBySubnet = new Map<SegmentKey, readonly SubnetMember[]>();
   /** The hosts that cannot serve an owner's VIPs, with the reasons. Cached, because most VIPs of one owner have the same result. */
   readonly #blockerCache = new Map<string, ReadonlyMap<MemberName, SpreadBlocker>>();
 
-  /** `isReachable` tells whether a host whose gossip has stopped still answers ARP or NDP probes. */
-  constructor(election: Election, self: MemberName, isReachable: (host: Ip) => boolean, now: Instant) {
+  /** `isReachable` tells whether a host whose gossip has stopped still answers ARP or NDP probes. `roles` outlives the snapshot. */
+  constructor(
+    election: Election,
+    self: MemberName,
+    isReachable: (host: Ip) => boolean,
+    now: Instant,
+    roles: SearchRoles,
+  ) {
+    this.#roles = roles;
     this.#isReachable = isReachable;
     this.#now = now;
     this.#election = election;
     this.#self = self;
+    const members = [...election.swim.members().values()];
+    roles.retain(
+      members.flatMap((member) => segmentsOf(member).map(({ ip }) => ({ name: member.name, ip }))),
+    );
   }
 
   inSubnet(subnet: Prefix): readonly SubnetMember[] {
@@ -92,7 +105,11 @@ export class SubnetHosts {
       const isSelf = name === this.#self;
       const failure = this.#election.swim.failure(name);
       const life = isSelf ? 'runs' : livenessOf(member, failure);
-      if (!isSelf && !isRunningAt(member, failure, segment.ip) && !this.#isReachable(segment.ip)) continue;
+      const isGossiping = isRunningAt(member, failure, segment.ip);
+      if (!isSelf && !isGossiping && !this.#isReachable(segment.ip)) {
+        this.#roles.recordUnreachable({ name, ip: segment.ip });
+        continue;
+      }
       const restartsUntil = life === 'ended' ? this.#restartsUntil(member) : undefined;
       hosts.push({
         name,
@@ -103,7 +120,14 @@ export class SubnetHosts {
         isDrained: meta.drained,
         isRunning: life === 'runs',
         restartsUntil,
-        searchRole: isSelf ? 'passes-on' : (meta.facts.spreadRole ?? 'never'),
+        ...(isSelf
+          ? { searchRole: 'passes-on' }
+          : this.#roles.observe(
+              { name, ip: segment.ip },
+              meta.facts.spreadRole ?? 'never',
+              isGossiping,
+              this.#now,
+            )),
         cannotReachNode: (node) => meta.facts.unreachableNodes?.has(node) === true,
         abilityFor: (owner, requirements) => {
           const ability =
@@ -130,9 +154,12 @@ export class SubnetHosts {
     return until > this.#now ? until : undefined;
   }
 
-  /** The next time at which a restarting host stops getting connections. Covers only the subnets that have been looked up. */
+  /** When a restarting host next loses its share, or the search order changes. Covers only the subnets that have been looked up. */
   get deadline(): Instant {
     const all = [...this.#hostsBySubnet.values()].flat();
-    return all.reduce((first, { restartsUntil = NEVER }) => earliest(first, restartsUntil), NEVER);
+    return all.reduce(
+      (first, { restartsUntil = NEVER }) => earliest(first, restartsUntil),
+      this.#roles.deadline(this.#now),
+    );
   }
 }

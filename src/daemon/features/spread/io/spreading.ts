@@ -36,6 +36,7 @@ import type { MeasuredConnections } from '../measured-shares.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from '../messages.ts';
 import type { SpreadAddressEntry } from '../nft/spread-table.ts';
 import { nodePortsOf } from '../node-ports.ts';
+import { SearchRoles } from '../search-roles.ts';
 import {
   hasRestrictedHosts,
   limitHostSets,
@@ -138,6 +139,7 @@ export class Spreading implements Controller {
   readonly #options: SpreadingOptions;
   #planner = new SpreadPlanner();
   readonly #servingHistory = new FormerSpreadHosts();
+  readonly #searchRoles = new SearchRoles();
   readonly #tables = new TableLifecycle({
     sync: () => this.#sync(),
     log: (reason) => this.#options.logger.warn({ reason }, 'spread.refused'),
@@ -380,7 +382,13 @@ export class Spreading implements Controller {
     const entries = this.#renewEntries(now());
     // Start probing before choosing the serving hosts, so that no host is left out merely because its gossip has stopped.
     peers.watchHosts('spread', this.#neighbourIps(election));
-    const subnetHosts = new SubnetHosts(election, this.#self, (ip) => peers.isReachable(ip), now());
+    const subnetHosts = new SubnetHosts(
+      election,
+      this.#self,
+      (ip) => peers.isReachable(ip),
+      now(),
+      this.#searchRoles,
+    );
     nodes.update(!isNode());
     const known = this.#options.knownEndpoints();
     const { endpointsSynced } = this.#plan;

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type SpreadState, spreadFacts } from '../../../../../src/daemon/features/spread/facts.ts';
+import { SearchRoles } from '../../../../../src/daemon/features/spread/search-roles.ts';
 import { SubnetHosts } from '../../../../../src/daemon/features/spread/subnet-hosts.ts';
 import type { Member, MemberName } from '../../../../../src/election/types.ts';
 import { instant } from '../../../../../src/lib/time.ts';
@@ -35,7 +36,11 @@ function obstacles(
   });
   const election = buildElection({ name: STANDBY, members: new Map(members).values() });
   return Object.fromEntries(
-    new SubnetHosts(election, STANDBY, () => false, instant(0)).blockers(SUBNET, STANDBY, TERMS),
+    new SubnetHosts(election, STANDBY, () => false, instant(0), new SearchRoles()).blockers(
+      SUBNET,
+      STANDBY,
+      TERMS,
+    ),
   );
 }
 
