@@ -11,7 +11,7 @@
  *             the host's route already uses the NIC         none, or FALLBACK if the default route has another gateway
  *             otherwise                                     FORCED
  *
- * A hairpin path marks no request, and each reply FORCED. A connection has its mark only while the requests come from a router's MAC.
+ * A hairpin path marks no request, and each reply FORCED. A connection has its mark only while the requests come through a router.
  *
  * The packet mark is removed after routing, or else a tunnel's outer packet would follow it. A packet in which another program has
  * set one of the mask's bits is left alone.
@@ -24,6 +24,7 @@ import {
   IPS_DST_NAT,
   NF_ACCEPT,
   NFT_CMP_EQ,
+  NFT_CMP_LTE,
   NFT_CT_DST_IP,
   NFT_CT_DST_IP6,
   NFT_CT_STATUS,
@@ -52,7 +53,7 @@ import {
   verdict,
 } from './nft-expressions.ts';
 import { type Hook, NftTable } from './nft-table.ts';
-import { destination, FAMILIES, inState, isToThisHost, source } from './passing-rules.ts';
+import { destination, FAMILIES, inState, isToThisHost, source, ttlIs } from './passing-rules.ts';
 
 type Rule = readonly Attribute[];
 
@@ -69,6 +70,9 @@ const ETHERNET = new Uint8Array(Uint16Array.of(1).buffer);
 const SOURCE_MAC = { header: NFT_PAYLOAD_LL_HEADER, offset: MAC_LENGTH, length: MAC_LENGTH };
 /** The size of an interface name in a rule, which is zero-padded to IFNAMSIZ. */
 const NAME_BYTES = 16;
+
+/** Hosts forward packets to each other with at most this TTL. A client in the subnet sends with 64 or more. */
+const MAX_DETOUR_TTL = 48;
 
 const HOOKS = {
   /** After DNAT, but before firewalld's reverse path filter for IPv6, which needs the mark of a request. */
@@ -211,6 +215,8 @@ function directRequestRules(path: MarkedPath, isOfPath: Rule): readonly Rule[] {
   return [
     // An ICMP error says nothing about the client's route. Later paths must not mark the connection because of it.
     [...isRequest, ...inState(STATE_RELATED), verdict(NF_ACCEPT)],
+    // Nor does a request that another host has forwarded, as after a drain: it has that host's MAC.
+    [...isRequest, ...ttlIs(path.family, NFT_CMP_LTE, MAX_DETOUR_TTL), verdict(NF_ACCEPT)],
     [...isRequest, ...setConnectionMark(path.mask, 0)],
   ];
 }
