@@ -19,6 +19,7 @@ import {
   CTA_PROTOINFO_TCP,
   CTA_PROTOINFO_TCP_STATE,
   CTA_STATUS,
+  CTA_TIMEOUT,
   CTA_TUPLE_IP,
   CTA_TUPLE_ORIG,
   CTA_TUPLE_PROTO,
@@ -88,6 +89,11 @@ export function hasSeenReply({ attributes }: ConntrackEntry): boolean {
 export function isTcpEstablished({ attributes }: ConntrackEntry): boolean {
   const state = attributeAt(attributes, CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE);
   return state?.[0] === TCP_CONNTRACK_ESTABLISHED;
+}
+
+/** The time until the entry expires unless another packet arrives, rounded down to seconds. */
+export function timeoutMsOf({ attributes }: ConntrackEntry): number {
+  return 1_000 * (attributeAt(attributes, CTA_TIMEOUT)?.reduce((sum, byte) => sum * 256 + byte, 0) ?? 0);
 }
 
 /** Copies a conntrack entry's ID and original tuple out of the receive buffer, so that it can be deleted after the dump. */

@@ -213,6 +213,7 @@ export const IPCTNL_MSG_CT_DELETE = 2;
 export const CTA_TUPLE_ORIG = 1;
 export const CTA_TUPLE_REPLY = 2;
 export const CTA_STATUS = 3;
+export const CTA_TIMEOUT = 7;
 export const CTA_PROTOINFO = 4;
 export const CTA_TUPLE_IP = 1;
 export const CTA_TUPLE_PROTO = 2;

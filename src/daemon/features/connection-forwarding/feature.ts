@@ -7,8 +7,10 @@ import { ConnectionForwarding } from './io/connection-forwarding.ts';
 import { ConntrackWatch } from './io/conntrack-watch.ts';
 import { countConnections } from './io/count-connections.ts';
 import { FormerHostDriver } from './io/former-host-driver.ts';
+import { probeClients } from './io/probe-clients.ts';
 import { testForwarding } from './io/test-forwarding.ts';
 import { forwardingMetrics } from './metrics.ts';
+import { ResetConnections } from './reset-connections.ts';
 
 /** The host probes and firewall tests that this feature shares with `spread` and `egress`, which also forward packets to hosts. */
 export type Peers = Pick<ConnectionForwarding, 'mayForward'> &
@@ -27,12 +29,13 @@ export function connectionForwardingFeature(
   const { changes } = core;
   const vipSources: (() => ReadonlySet<Ip>)[] = [];
   const peerHosts = new PeerHosts(core);
+  const resets = new ResetConnections(probeClients);
   const forwarding = new ConnectionForwarding({
     ...core,
     gate,
     hosts: peerHosts,
     driver: new FormerHostDriver(core.socket('netfilter')),
-    countConnections,
+    countConnections: (vips) => countConnections(vips, resets),
     testForwarding,
     setStaticNeighbours,
     servedVips: () => new Set(vipSources.flatMap((vips) => [...vips()])),

@@ -10,15 +10,10 @@ import {
   tupleProtocol,
 } from '../../../iface/netfilter/conntrack-codec.ts';
 import type { NetfilterMessage } from '../../../iface/netfilter/netfilter-message.ts';
-import { TCP_ACK, TCP_SYN } from '../../../iface/netfilter/passing-rules.ts';
 import type { NodeName } from '../../../kube/types.ts';
-import { ByteWriter } from '../../../lib/bytes.ts';
-import { transportChecksum } from '../../../lib/checksum.ts';
-import { type Ip, ipToBytes } from '../../../lib/ip.ts';
+import type { Ip } from '../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 import type { Redirect } from './redirects.ts';
-
-const TCP_HEADER_BYTES = 20;
 
 export type Flow = Pick<Redirect, 'vip' | 'protocol' | 'port'> & {
   readonly pod: Ip;
@@ -59,24 +54,4 @@ export function decodeFlow(message: NetfilterMessage): Flow | undefined {
   if (!client || !vip || !pod || !key || protocol === undefined) return undefined;
   const [clientPort, port] = [tuplePort(original, 'source'), tuplePort(original, 'destination')];
   return { vip, protocol, port, pod, client, clientPort, hasReply: hasSeenReply(entry), key };
-}
-
-/**
- * Builds a SYN-ACK that makes an idle client send a challenge ACK (RFC 5961 4.2), which a live pod then resets. lbd cannot send the
- * reset itself, because conntrack does not export sequence numbers. Unlike a SYN, a SYN-ACK creates no conntrack entry.
- */
-export function buildSynAck({ vip, port, client, clientPort }: Flow): Uint8Array {
-  const segment = (checksum: number) =>
-    new ByteWriter(TCP_HEADER_BYTES)
-      .u16(port)
-      .u16(clientPort)
-      .u32(0)
-      .u32(0)
-      .u8((TCP_HEADER_BYTES / 4) << 4)
-      .u8(TCP_SYN | TCP_ACK)
-      .u16(0)
-      .u16(checksum)
-      .u16(0)
-      .finish();
-  return segment(transportChecksum(IPPROTO_TCP, ipToBytes(vip), ipToBytes(client), segment(0)));
 }

@@ -3,10 +3,10 @@ import { NO_STORE, TableSocket } from '../../../../iface/io/netfilter/table-sock
 import { DUMP_ALL_ENTRIES, deleteEntry } from '../../../../iface/netfilter/conntrack-codec.ts';
 import { familyOf, type Ip } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
+import { SynAckSender } from '../../common/io/syn-ack-sender.ts';
 import { decodeFlow, type Flow } from '../flows.ts';
 import { replaceTables } from '../redirect-table.ts';
 import type { Redirect } from '../redirects.ts';
-import { SynAckSender } from './client-prompter.ts';
 
 /** Maximum number of flows to collect for deletion from one conntrack dump. If there are more, lbd dumps conntrack again. */
 const MAX_FLOWS_PER_DUMP = 16_384;

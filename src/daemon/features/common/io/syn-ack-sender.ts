@@ -11,9 +11,9 @@ import {
 } from '../../../../sys/constants.ts';
 import { sockaddrInet, sockaddrInet6 } from '../../../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../../sys/sockets/socket.ts';
-import { buildSynAck, type Flow } from '../flows.ts';
+import { buildSynAck, type ClientConnection } from '../syn-ack.ts';
 
-/** Makes idle TCP clients send a packet, so that they notice a lost connection. Sends from a VIP, which this host need not own. */
+/** Makes idle TCP clients send a packet, which reveals a lost connection. Sends from a VIP, which this host need not own. */
 export class SynAckSender {
   readonly #socket: RawSocket;
   readonly #sockaddrOf: (ip: Ip) => Uint8Array;
@@ -32,8 +32,8 @@ export class SynAckSender {
     }
   }
 
-  /** Sends the flow's client one SYN-ACK. If that is lost, the connection is reset only when the client next sends a packet. */
-  sendSynAck(flow: Flow): void {
+  /** Sends the flow's client one SYN-ACK, which may be lost. */
+  sendSynAck(flow: ClientConnection): void {
     this.#socket.send(buildSynAck(flow), this.#sockaddrOf(flow.client));
   }
 
