@@ -57,7 +57,12 @@ export function describeNetwork(
       })),
   ];
   const unmatchedRules = nicLists.flatMap(({ setting, rules }) =>
-    rules.filter((rule) => !matchesAny(rule, host.nics)).map((rule) => `"${rule}" in ${setting}`),
+    [...Map.groupBy(rules, seriesOf).values()]
+      .filter((series) => !matchesAny(series, host.nics))
+      .map(
+        ([first, ...others]) =>
+          `"${first}"${others.length > 0 ? ` (and ${others.length} like it)` : ''} in ${setting}`,
+      ),
   );
   return {
     title: 'Network',
@@ -90,8 +95,13 @@ function isAnyOrLoopback(ip: Ip): boolean {
   return ip === '::' || ip === '::1' || /^(?:0|127)\./.test(ip);
 }
 
-function matchesAny(rule: string, nics: readonly Nic[]): boolean {
-  const matches = nicMatcher([rule]);
+/** Patterns that differ only in a number stand for one regular expression, such as `^eth[0-9]+`. No host has a NIC for each of them. */
+function seriesOf(rule: string): string {
+  return /[*?]/.test(rule) ? rule.replaceAll(/[\d?]+/g, '?') : rule;
+}
+
+function matchesAny(rules: readonly string[], nics: readonly Nic[]): boolean {
+  const matches = nicMatcher(rules);
   return nics.some(({ name, subnets }) => matches({ names: [name], subnets }));
 }
 

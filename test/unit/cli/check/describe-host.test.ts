@@ -7,6 +7,7 @@ import {
   describePools,
   describeSysctls,
 } from '../../../../src/cli/check/describe-host.ts';
+import { regexToGlobs } from '../../../../src/cli/import/interfaces.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Config } from '../../../../src/config/types.ts';
 import { withHostAddresses } from '../../../../src/daemon/plan/host-pool.ts';
@@ -271,4 +272,18 @@ test('describeSysctls() says which values lbd sets, keeps or leaves alone', () =
   assert.deepEqual(describeSysctls(config(), hostOf([nic(0, [])], [0]), plan(0, 0), new Map()).remarks, []);
   const all = lines(describeSysctls(config(), host, plan(0, 0, 3), new Map()));
   assert.ok(all.includes('note: lbd will set net.ipv4.conf.all.arp_announce to 2.'), all.join('\n'));
+});
+
+test('the patterns of an imported regular expression give one warning, and only if none matches', () => {
+  const warningsFor = (expression: string) => {
+    const text = `[local]\ninterfaces = ${JSON.stringify(regexToGlobs(expression)?.patterns)}\n`;
+    return lines(describeNetwork(config(text), hostOf([ETH0], [0]), BOTH)).filter((line) =>
+      line.startsWith('warning'),
+    );
+  };
+  assert.deepEqual(['^eth[0-9]+', '^eth[0-9]+$'].flatMap(warningsFor), []);
+  assert.deepEqual(warningsFor('^eno[0-9]+'), [
+    'warning: "eno0*" (and 9 like it) in [local] interfaces matches no usable NIC; available: eth0.',
+  ]);
+  assert.equal(warningsFor('^eth[01]$').length, 1, 'a name without wildcards must exist');
 });

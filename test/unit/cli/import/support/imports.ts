@@ -114,6 +114,7 @@ const ADVISED_TABLES = [
   `${PEER}\n[[bgp.advertise]]`,
   `${POOL}\n[kubernetes]`,
   `${POOL}\n[firewall]`,
+  `${POOL}\n[ebpf]`,
   `${POOL}\n[gossip]\ninsecure = true`,
 ];
 
