@@ -4,7 +4,8 @@
 #include <fcntl.h>
 #include <string.h>
 
-#define MAX_DESCRIPTOR_BYTES (128 * sizeof(int))
+/* The kernel's SCM_MAX_FD. */
+#define MAX_DESCRIPTOR_BYTES (253 * sizeof(int))
 
 /* Sends a message with descriptors (SCM_RIGHTS) on a connected unix socket. Returns the bytes sent, or -EAGAIN. */
 static napi_value send_rights(napi_env env, int socket, struct iovec vector, const void *fds, size_t fd_bytes) {
@@ -57,7 +58,7 @@ napi_value send_descriptors_fd(napi_env env, napi_callback_info info) {
       !read_bytes(&call, 1, "bytes", &bytes, &length) || !read_bytes(&call, 2, "fds", &fds, &fd_bytes)) {
     return NULL;
   }
-  if (fd_bytes > MAX_DESCRIPTOR_BYTES) return throw_type(env, "fds: expected at most 128 descriptors");
+  if (fd_bytes > MAX_DESCRIPTOR_BYTES) return throw_type(env, "fds: expected at most 253 descriptors");
   return send_rights(env, socket, (struct iovec){bytes, length}, fds, fd_bytes);
 }
 

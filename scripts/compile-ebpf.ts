@@ -1,6 +1,6 @@
 /**
- * Compiles each `NAME.bpf.c` to `NAME.bpf.ts`, which is committed, so that building lbd needs no clang. A source has one function that
- * is not inlined, no global data and no headers of its own. It refers to maps by index, so loading it needs no relocations.
+ * Compiles each `NAME.bpf.c` to `NAME.bpf.ts`, which is committed, so that building lbd needs no clang. A source has at most one function
+ * in each of `SECTIONS`, no global data and no headers of its own. It refers to maps by index, so loading it needs no relocations.
  */
 
 import { execFileSync } from 'node:child_process';
@@ -9,6 +9,8 @@ import { globSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 
 const ROOT = join(import.meta.dirname, '..');
+/** The ELF section of each export. */
+const SECTIONS = { INSTRUCTIONS: '.text', EGRESS_INSTRUCTIONS: 'egress' };
 
 export function ebpfSources(): readonly string[] {
   return globSync('{src,test}/**/*.bpf.c', { cwd: ROOT }).map((path) => join(ROOT, path));
@@ -37,9 +39,14 @@ export function compileModule(source: string): string {
     `-I/usr/include/${machine}`,
   ];
   const object = execFileSync('clang-19', [...flags, '-c', source, '-o', '-']);
-  const code = execFileSync('llvm-objcopy-19', ['-O', 'binary', '-j', '.text', '-', '-'], { input: object });
-  const lines = code.toString('hex').match(/.{1,96}/g) ?? [];
-  return `${headerOf(source)}export const INSTRUCTIONS = \`\n${lines.join('\n')}\n\`;\n`;
+  const programs = Object.entries(SECTIONS).map(([name, section]) => {
+    const code = execFileSync('llvm-objcopy-19', ['-O', 'binary', '-j', section, '-', '-'], {
+      input: object,
+    });
+    const lines = code.toString('hex').match(/.{1,96}/g);
+    return lines === null ? '' : `export const ${name} = \`\n${lines.join('\n')}\n\`;\n`;
+  });
+  return headerOf(source) + programs.join('');
 }
 
 if (import.meta.main)

@@ -89,14 +89,16 @@ describe('the eBPF helper under the real systemd', { skip: SKIP }, () => {
     await node.type(`chmod 660 ${AGENT_SOCKET}`);
   }
 
-  /** Waits until the program is attached and exactly one helper unit exists. Resolves with its pid and the ID of its tcx link. */
+  /** Waits until the program is attached and exactly one helper unit exists. Resolves with its pid and the ID of its first tcx link. */
   function attached(previousPid?: string): Promise<{ readonly pid: string; readonly link: number }> {
     const probe = async () => {
       const pid = await show(HELPER, 'MainPID');
       assert.match(pid, /^[1-9]\d*$/);
       assert.notEqual(pid, previousPid);
       assert.deepEqual((await node.status()).ebpf, { state: 'attached', nics: ['eth0'] });
-      const link = Number(await node.type(`sed -n 's/^link_id://p' /proc/${pid}/fdinfo/*`));
+      const link = Number(
+        await node.type(`sed -n 's/^link_id://p' /proc/${pid}/fdinfo/* | sort -n | head -n 1`),
+      );
       return isAttached(link) && { pid, link };
     };
     return waitFor(probe, { describe: 'one helper with the program' });

@@ -205,10 +205,10 @@ export class EbpfLab {
   }
 
   /** Waits until new connections to these VIPs reach exactly these pods, such as `h1 h2`, and none fails. */
-  async untilAnswering(vips: readonly string[], pods: string): Promise<void> {
+  async untilAnswering(vips: readonly string[], pods: string, timeoutMs = 2 * GIVE_UP_MS): Promise<void> {
     for (const vip of vips)
       await waitForEqual(
-        () => answeringPods(this.cluster.client, vip, 2 * GIVE_UP_MS),
+        () => answeringPods(this.cluster.client, vip, timeoutMs),
         pods,
         `the pods at ${vip}`,
       );

@@ -52,7 +52,7 @@ function gateReason(
   if (blocker !== undefined && !gate.mayRedirectToLocalPods)
     return "the Service has no ready pod on a third node, and Cilium's BPF host routing or host firewall rules out this node's own pods";
   if (gate.isUnanswered(service))
-    return 'the connections that lbd sent to other pods got no answer, so Cilium chooses again; check the forward chain of the firewall';
+    return 'too many SYNs that lbd sent to other pods got no answer, so Cilium chooses first until one is answered';
   return gate.whyNotRedirected(service);
 }
 

@@ -13,13 +13,15 @@ export const MAX_NICS = 64;
 export const MAX_IDLE_S = 3 * 60 * 60;
 /** A port's credit when its redirects begin: eight times `SYN_COST`. */
 export const FIRST_CREDIT = 32;
+/** Enough for one SYN. */
+export const TRIAL_CREDIT = 1;
 
 const PORT_KEY_BYTES = 20;
 /** Twice the limit, because new entries are added before old ones are deleted. */
 const SETTINGS = { maxEntries: 2 * MAX_PORTS, valueBytes: 4 };
 const CONNECTIONS = { keyBytes: 40, valueBytes: 12 };
 
-/** In the order of `enum map`. */
+/** In the order of `enum map`. Add new maps at the end, so that an upgrade keeps the others. */
 export const MAP_SPECS = {
   clocks: { name: 'lbd_clocks', type: 'array', keyBytes: 4, valueBytes: 4, maxEntries: 2 },
   ports: { name: 'lbd_ports', type: 'hash', keyBytes: PORT_KEY_BYTES, ...SETTINGS, valueBytes: 12 },
@@ -29,6 +31,7 @@ export const MAP_SPECS = {
   handshakes: { name: 'lbd_handshakes', type: 'lru', ...CONNECTIONS, maxEntries: MAX_HANDSHAKES },
   established: { name: 'lbd_established', type: 'hash', ...CONNECTIONS, maxEntries: MAX_ESTABLISHED },
   transient: { name: 'lbd_transient', type: 'lru', ...CONNECTIONS, maxEntries: MAX_TRANSIENT },
+  clients: { name: 'lbd_clients', type: 'hash', keyBytes: 20, valueBytes: 28, maxEntries: MAX_ESTABLISHED },
 } as const;
 
 export const CLOCKS = { now: words(0), overflowedAt: words(1) };
@@ -66,6 +69,11 @@ export function movedVipKey(vip: Ip, ifIndex: number): Uint8Array {
 /** The VIP in the key of a port or of a connection. */
 export function vipOfKey(key: Uint8Array): Ip | undefined {
   return ipFromBytes(key.subarray(0, key[PORT_KEY_BYTES - 2] === 4 ? 4 : 16));
+}
+
+/** When the client last sent a packet, from the value of a connection or of a client. */
+export function seenAtOf(value: Uint8Array): number {
+  return firstWord(value.subarray(4));
 }
 
 export function decodeConnection(value: Uint8Array) {

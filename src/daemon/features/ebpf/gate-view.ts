@@ -78,7 +78,12 @@ export function gateProblems(
     omitted.size === 0
       ? undefined
       : `the ports and source ranges of ${listNames([...omitted])} exceed its limit`;
-  return problemIf('ebpf-limited', whyLimited(view) ?? excess, {});
+  const unanswered = [...new Set(view.report?.unansweredVips)];
+  const paused =
+    unanswered.length === 0
+      ? undefined
+      : `dead node avoidance is paused for ${listNames(unanswered)}, because too many redirected SYNs got no answer`;
+  return problemIf('ebpf-limited', whyLimited(view) ?? paused ?? excess ?? view.report?.error, {});
 }
 
 function obstacleOf({ links, report }: GateView): string | undefined {

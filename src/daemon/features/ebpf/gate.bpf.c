@@ -10,6 +10,8 @@
  *   SYN -> HANDSHAKES --next packet--> ESTABLISHED --FIN or RST--> TRANSIENT
  *   unknown packet -> TRANSIENT --next packet, unless FORWARDED--> ESTABLISHED
  *
+ * A second program, `replies`, runs on egress. It only observes the server's SYN-ACK, FIN and RST.
+ *
  * gate-maps.ts has the same maps, layouts and constants. Run "make ebpf" after a change. The program is loaded without CAP_PERFMON, so
  * the verifier accepts no uninitialised stack memory.
  */
@@ -21,7 +23,7 @@
 #include <linux/ipv6.h>
 #include <stdbool.h>
 
-enum map { CLOCKS, PORTS, SOURCES, MOVED_VIPS, REDIRECTS, HANDSHAKES, ESTABLISHED, TRANSIENT };
+enum map { CLOCKS, PORTS, SOURCES, MOVED_VIPS, REDIRECTS, HANDSHAKES, ESTABLISHED, TRANSIENT, CLIENTS };
 enum path { CILIUM, FORWARDED, REDIRECTED };
 /* The entries of CLOCKS, in seconds. The helper advances NOW, and resets OVERFLOWED_AT to 0. */
 enum clock { NOW, OVERFLOWED_AT };
@@ -86,8 +88,29 @@ struct flow {
 struct connection {
   __u32 sequence, seen_at;
   __u16 path;
-  /* The client has sent a FIN or RST, and has gone on sending afterwards, as during a download. */
-  bool is_closing, is_half_closed;
+  union {
+    /* Either side has sent a FIN or RST. */
+    bool is_closing;
+    /* In HANDSHAKES: the server has sent its SYN-ACK. */
+    bool is_answered;
+  };
+  /* The client has gone on sending after the FIN, as during a download. */
+  bool is_half_closed;
+};
+
+/*
+ * CLIENTS finds an established connection without its VIP. The reply of a local pod may still have the pod's address, because Cilium
+ * translates it after `replies`, and lets no later program run.
+ */
+struct client {
+  struct address address;
+  __be16 port;
+  __u16 ip_version;
+};
+
+struct last_request {
+  __u32 acknowledgement, seen_at;
+  struct service_port service;
 };
 
 struct ip_header {
@@ -106,7 +129,7 @@ struct tcp_header {
 
 struct packet {
   struct flow flow;
-  __u32 sequence, nic, now, port_flags;
+  __u32 sequence, acknowledgement, nic, now, port_flags;
   __u8 tcp_flags, ttl;
 };
 
@@ -117,14 +140,39 @@ inlined __u32 read_clock(__u32 clock) {
   return seconds ? *seconds : 0;
 }
 
+inlined bool is_near(__u32 sequence, __u32 other, __u32 window) {
+  return sequence - other + window < 2 * window;
+}
+
 inlined bool belongs_to(const struct packet *packet, const struct connection *connection) {
   if (!connection) return false;
-  const __u32 window = connection->is_closing ? CLOSING_WINDOW : ESTABLISHED_WINDOW;
-  return packet->sequence - connection->sequence + window < 2 * window;
+  return is_near(packet->sequence, connection->sequence, connection->is_closing ? CLOSING_WINDOW : ESTABLISHED_WINDOW);
+}
+
+inlined struct client client_of(const struct flow *flow) {
+  return (struct client){flow->client, flow->client_port, flow->service.ip_version};
+}
+
+inlined void record_client(const struct packet *packet) {
+  const struct client client = client_of(&packet->flow);
+  const struct last_request request = {packet->acknowledgement, packet->now, packet->flow.service};
+  struct last_request *last = map_get(CLIENTS, &client);
+  if (last) *last = request;
+  else (void)map_set(CLIENTS, &client, &request);
+}
+
+/* A client may use the same port for another Service, whose entry stays. */
+inlined void forget_client(const struct flow *flow) {
+  const struct client client = client_of(flow);
+  const struct last_request *last = map_get(CLIENTS, &client);
+  if (!last || last->service.port != flow->service.port) return;
+  for (int word = 0; word < 4; word++)
+    if (last->service.vip.words[word] != flow->service.vip.words[word]) return;
+  map_delete(CLIENTS, &client);
 }
 
 inlined struct connection entry_for(const struct packet *packet, enum path path) {
-  return (struct connection){packet->sequence, packet->now, path, packet->tcp_flags & (TCP_FIN | TCP_RST), false};
+  return (struct connection){packet->sequence, packet->now, path, {packet->tcp_flags & (TCP_FIN | TCP_RST)}, false};
 }
 
 inlined enum path record_transient(const struct packet *packet, enum path path) {
@@ -139,6 +187,7 @@ inlined enum path record_served(const struct packet *packet, enum path path) {
   if (!entry.is_closing) {
     if (map_set(ESTABLISHED, &packet->flow, &entry)) {
       map_delete(TRANSIENT, &packet->flow);
+      record_client(packet);
       return path;
     }
     const __u32 clock = OVERFLOWED_AT;
@@ -146,6 +195,7 @@ inlined enum path record_served(const struct packet *packet, enum path path) {
   }
   record_transient(packet, path);
   map_delete(ESTABLISHED, &packet->flow);
+  forget_client(&packet->flow);
   return path;
 }
 
@@ -185,12 +235,23 @@ inlined enum path path_of_unknown(const struct packet *packet) {
   return knows_all && can_forward(packet) ? FORWARDED : CILIUM;
 }
 
-/* Cilium's path may work where lbd's does not, as behind a forward chain that drops packets. The credit limits that harm. */
-inlined bool take_credit(const struct packet *packet) {
+/*
+ * Cilium's path may work where lbd's does not, as behind a forward chain that drops packets. The credit limits that harm. A SYN that
+ * got no answer through Cilium has nothing to lose, so it needs no credit, and its answer earns some.
+ */
+inlined bool take_credit(const struct packet *packet, bool has_cilium_failed) {
   __s32 *credit = map_get(REDIRECTS, &packet->flow.service);
-  if (!credit || *credit <= 0 || read_clock(OVERFLOWED_AT) || !is_in_source_ranges(&packet->flow)) return false;
+  if (!credit || read_clock(OVERFLOWED_AT) || !is_in_source_ranges(&packet->flow)) return false;
+  if (*credit <= 0) return has_cilium_failed;
   __sync_fetch_and_add(credit, -SYN_COST);
   return true;
+}
+
+inlined void record_answer(const struct packet *packet, struct connection *handshake) {
+  if (handshake->is_answered) return;
+  handshake->is_answered = true;
+  __s32 *credit = handshake->path == REDIRECTED ? map_get(REDIRECTS, &packet->flow.service) : 0;
+  if (credit && *credit < MAX_CREDIT) __sync_fetch_and_add(credit, ANSWER_REFUND);
 }
 
 /* A SYN leaves the entry of an earlier connection in place, because anybody can forge it. */
@@ -199,9 +260,11 @@ inlined enum path path_of_syn(const struct packet *packet) {
   const bool is_late_copy = open && open->sequence - packet->sequence < HANDSHAKE_WINDOW;
   if (is_late_copy) return open->path;
   const struct connection *earlier = map_get(HANDSHAKES, &packet->flow);
-  const bool has_redirect_failed = earlier && earlier->sequence == packet->sequence && earlier->path == REDIRECTED;
+  const bool is_repeated = earlier && earlier->sequence == packet->sequence;
+  const bool has_redirect_failed = is_repeated && earlier->path == REDIRECTED;
+  const bool has_cilium_failed = is_repeated && earlier->path == CILIUM && !earlier->is_answered;
   const bool may_redirect = !has_redirect_failed && !(packet->tcp_flags & (TCP_ACK | TCP_FIN | TCP_RST));
-  const struct connection entry = entry_for(packet, may_redirect && take_credit(packet) ? REDIRECTED : CILIUM);
+  const struct connection entry = entry_for(packet, may_redirect && take_credit(packet, has_cilium_failed) ? REDIRECTED : CILIUM);
   return map_set(HANDSHAKES, &packet->flow, &entry) ? entry.path : CILIUM;
 }
 
@@ -211,21 +274,25 @@ inlined bool ends_handshake(const struct packet *packet, const struct connection
   return (packet->tcp_flags & TCP_RST) || packet->sequence - handshake->sequence < HANDSHAKE_WINDOW;
 }
 
-inlined enum path finish_handshake(const struct packet *packet, enum path path) {
-  __s32 *credit = path == REDIRECTED ? map_get(REDIRECTS, &packet->flow.service) : 0;
-  if (credit && *credit < MAX_CREDIT) __sync_fetch_and_add(credit, ANSWER_REFUND);
+inlined enum path finish_handshake(const struct packet *packet, struct connection *handshake) {
+  const enum path path = handshake->path;
+  /* The SYN-ACK may have left by a NIC without the gate. */
+  record_answer(packet, handshake);
   if (!(packet->tcp_flags & TCP_RST)) record_served(packet, path);
   map_delete(HANDSHAKES, &packet->flow);
   return path;
 }
 
 inlined enum path path_of_segment(const struct packet *packet) {
-  const struct connection *handshake = map_get(HANDSHAKES, &packet->flow);
-  if (ends_handshake(packet, handshake)) return finish_handshake(packet, handshake->path);
+  struct connection *handshake = map_get(HANDSHAKES, &packet->flow);
+  if (ends_handshake(packet, handshake)) return finish_handshake(packet, handshake);
 
   struct connection *known = map_get(ESTABLISHED, &packet->flow);
-  if (belongs_to(packet, known))
-    return packet->tcp_flags & (TCP_FIN | TCP_RST) ? record_served(packet, known->path) : refresh(known, packet);
+  if (belongs_to(packet, known)) {
+    if (packet->tcp_flags & (TCP_FIN | TCP_RST)) return record_served(packet, known->path);
+    record_client(packet);
+    return refresh(known, packet);
+  }
 
   known = map_get(TRANSIENT, &packet->flow);
   if (!belongs_to(packet, known)) return record_transient(packet, path_of_unknown(packet));
@@ -239,6 +306,32 @@ inlined enum path path_of_error(const struct packet *packet) {
   if (!known) known = map_get(TRANSIENT, &packet->flow);
   if (!known) return path_of_unknown(packet);
   return known->path == FORWARDED && !can_forward(packet) ? CILIUM : known->path;
+}
+
+/* ---- replies */
+
+inlined void observe_syn_ack(const struct packet *reply) {
+  struct connection *handshake = map_get(HANDSHAKES, &reply->flow);
+  if (handshake && reply->acknowledgement - handshake->sequence < HANDSHAKE_WINDOW) record_answer(reply, handshake);
+}
+
+/* Treats the server's FIN or RST like the client's, if its numbers show that it belongs to the connection. */
+inlined void observe_end(struct packet *reply) {
+  const struct client client = client_of(&reply->flow);
+  const struct last_request *last = map_get(CLIENTS, &client);
+  const bool has_ack = reply->tcp_flags & TCP_ACK;
+  /* A server without the connection sends no ACK, and echoes the client's acknowledgement number (RFC 9293 3.10.7.1). */
+  if (!has_ack && (!last || reply->sequence != last->acknowledgement)) return;
+  const struct connection *known = map_get(ESTABLISHED, &reply->flow);
+  if (!known) {
+    if (!last || !is_near(reply->sequence, last->acknowledgement, CLOSING_WINDOW)) return;
+    reply->flow.service = last->service;
+    known = map_get(ESTABLISHED, &reply->flow);
+  }
+  if (!known || (has_ack && !is_near(reply->acknowledgement, known->sequence, CLOSING_WINDOW))) return;
+  reply->sequence = known->sequence;
+  reply->now = read_clock(NOW);
+  record_served(reply, known->path);
 }
 
 /* ---- headers */
@@ -264,6 +357,7 @@ inlined bool read_segment(struct __sk_buff *skb, const struct ip_header *ip, str
   if (!read_bytes(skb, ip->end, &tcp, __builtin_offsetof(struct tcp_header, flags) + 1)) return false;
   packet->flow = (struct flow){{ip->destination, tcp.destination, ip->version}, ip->source, tcp.source, 0};
   packet->sequence = __builtin_bswap32(tcp.sequence);
+  packet->acknowledgement = __builtin_bswap32(tcp.acknowledgement);
   packet->tcp_flags = tcp.flags;
   return true;
 }
@@ -329,4 +423,16 @@ int gate(struct __sk_buff *skb) {
     (void)map_set(TRANSIENT, &key, &first);
   }
   return verdict_for(skb, path);
+}
+
+__attribute__((section("egress"))) int replies(struct __sk_buff *skb) {
+  struct ip_header ip = {};
+  struct packet reply = {};
+  if (!read_ip_header(skb, ETH_HLEN, &ip) || ip.protocol != IPPROTO_TCP || (ip.fragment & IP_FRAGMENT_OFFSET)) return TO_CILIUM;
+  if (!read_segment(skb, &ip, &reply) || !(reply.tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST))) return TO_CILIUM;
+  const __be16 source_port = reply.flow.client_port, destination_port = reply.flow.service.port;
+  reply.flow = (struct flow){{ip.source, source_port, ip.version}, ip.destination, destination_port, 0};
+  if (reply.tcp_flags & (TCP_FIN | TCP_RST)) observe_end(&reply);
+  else if (reply.tcp_flags & TCP_ACK) observe_syn_ack(&reply);
+  return TO_CILIUM;
 }

@@ -48,9 +48,9 @@ export class HelperSocket {
   }
 
   /** Replaces the socket and its helpers, if they run. */
-  async start(capabilities: readonly string[] = ['bpf', 'net_admin']): Promise<void> {
+  async start(capabilities: readonly string[] = ['bpf', 'net_admin'], binary = BINARY): Promise<void> {
     await this.stop();
-    const helper = [...lbdCommand('lbd', BINARY), 'ebpf-helper', '--config', '/etc/lbd.toml'];
+    const helper = [...lbdCommand('lbd', binary), 'ebpf-helper', '--config', '/etc/lbd.toml'];
     this.#acceptor = await this.#host.spawn(
       favoured(['python3', '-c', ACCEPTOR, ...withOnly(capabilities), ...helper]),
     );

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import {
+  MAP_SPECS,
   MAX_ESTABLISHED,
   MAX_HANDSHAKES,
   MAX_IDLE_S,
@@ -59,6 +60,19 @@ function host(t: TestContext, family: Family, first: Tracked = { owner: 'self' }
     track,
     frame,
     send,
+    /** Sends a packet of the server. The client always acknowledges the sequence number 0. */
+    reply(clientPort: number, flags: number, { from = vip, sequence = 0, offset = 1 } = {}) {
+      const header = tcpHeader(
+        from === vip ? 80 : 8080,
+        clientPort,
+        sequence,
+        flags,
+        flags & ACK ? ISN + offset : FAR,
+      );
+      assert.equal(gate.run(frameOf(ipPacket({ from, to: client }, header)), 'egress'), 'cilium');
+    },
+    sizeOf: (name: keyof typeof MAP_SPECS) =>
+      gate.state.maps[Object.keys(MAP_SPECS).indexOf(name)]?.entries().toArray().length,
     open: (clientPort: number, fields?: Segment) =>
       `${send(clientPort, SYN, fields)} ${send(clientPort, ACK, fields)}`,
     redirect: (...ports: number[]) => gate.state.apply({ redirects: ports.map((port) => ({ vip, port })) }),
@@ -163,6 +177,38 @@ for (const family of ['v4', 'v6'] as const) {
     assert.equal(open(2, { from: stranger }), 'cilium cilium');
   });
 
+  test(`${family}: handshakes that the client never finishes cost no credit`, (t) => {
+    const { send, reply, redirect, state, counts } = host(t, family);
+    redirect(80);
+    for (let port = 1; port <= 1_000; port++) {
+      assert.equal(send(port, SYN), 'stack');
+      reply(port, SYN | ACK);
+    }
+    assert.deepEqual([state.unansweredVips, counts().served], [[], 0]);
+  });
+
+  for (const [source, from] of Object.entries({ 'the VIP': vip, 'a local pod': stranger }))
+    test(`${family}: a FIN or RST from ${source} removes its connection, and no other`, (t) => {
+      const { open, send, reply, redirect, state, counts, sizeOf } = host(t, family);
+      state.apply({ movedVips: [] });
+      redirect(80);
+      open(99);
+      for (const [port, flags] of [RST, RST | ACK, FIN | ACK].entries()) {
+        open(port);
+        reply(port, flags, { from });
+        assert.equal(send(port, ACK), 'stack', 'a packet in flight keeps its path');
+        reply(99, flags, { from, sequence: 1, offset: FAR });
+        reply(99, flags, { from: stranger, sequence: FAR });
+      }
+      reply(99, ACK, { from });
+      state.setTime(START_S + MAX_IDLE_S);
+      runAllSteps(state.expire());
+      assert.deepEqual([sizeOf('established'), sizeOf('clients'), counts().dependent], [1, 1, 1]);
+      state.setTime(START_S + MAX_IDLE_S + 1);
+      runAllSteps(state.expire());
+      assert.equal(sizeOf('clients'), 0);
+    });
+
   test(`${family}: an ICMP error about the path MTU follows its connection`, (t) => {
     const { open, redirect, tooBig, state } = host(t, family);
     open(1);
@@ -230,6 +276,49 @@ test('the gate stops redirecting to a port whose SYNs get no answer', (t) => {
   send(1_000, ACK);
   for (let port = 10_000; port < 12_000; port++) assert.equal(open(port), 'stack stack');
   assert.deepEqual([state.unansweredVips, redirected(3_000)], [[], 257]);
+});
+
+test('an answer earns credit only once', (t) => {
+  const { send, reply, redirect } = host(t, 'v4');
+  redirect(80);
+  send(1, SYN);
+  for (let copy = 0; copy < 5; copy++) reply(1, SYN | ACK);
+  send(1, ACK);
+  assert.equal(Array.from({ length: 50 }, (_, at) => send(2 + at, SYN)).indexOf('cilium'), 9);
+});
+
+test('without credit, a SYN that got no answer through Cilium is redirected, and its answer restores the credit', (t) => {
+  const gate = host(t, 'v4');
+  gate.redirect(80);
+  flood(gate, 100, SYN);
+  gate.send(1, SYN);
+  gate.reply(1, SYN | ACK);
+  assert.equal(gate.send(1, SYN), 'cilium', 'Cilium has chosen a live pod');
+  assert.deepEqual([gate.send(2, SYN), gate.open(2), gate.open(3)], ['cilium', 'stack stack', 'stack stack']);
+});
+
+test('a forward chain that rejects gets ever fewer trials, and redirects resume when it accepts', (t) => {
+  const gate = host(t, 'v4');
+  const tick = (second: number) => {
+    gate.state.setTime(START_S + second);
+    gate.state.grantTrials();
+  };
+  gate.redirect(80);
+  flood(gate, 8, SYN);
+  const trials = [];
+  for (let second = 0; second < 200; second++) {
+    tick(second);
+    assert.deepEqual(gate.state.unansweredVips, [ADDRESSES.v4.vip]);
+    if (gate.send(1_000 + second, SYN) === 'cilium') continue;
+    gate.reply(1_000 + second, RST | ACK);
+    trials.push(second);
+  }
+  assert.deepEqual(trials, [2, 6, 14, 30, 62, 126, 190]);
+  tick(254);
+  assert.deepEqual(
+    [gate.open(1), gate.open(2), gate.state.unansweredVips],
+    ['stack stack', 'stack stack', []],
+  );
 });
 
 test('the gate stops redirecting if only the local half of the pods answers', (t) => {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { closeSync } from 'node:fs';
 import { type TestContext, test } from 'node:test';
-import { MAP_SPECS } from '../../../../src/daemon/features/ebpf/gate-maps.ts';
+import { MAP_SPECS, MAX_NICS } from '../../../../src/daemon/features/ebpf/gate-maps.ts';
 import { Helper, type HelperOptions, RETRY_AFTER_S } from '../../../../src/daemon/features/ebpf/io/helper.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { fail, ok } from '../../../../src/lib/result.ts';
@@ -21,11 +21,12 @@ assert.ok(
 const BPF_PROG_QUERY = 16;
 const BPF_LINK_DETACH = 34;
 const BPF_TCX_INGRESS = 46;
+const BPF_TCX_EGRESS = 47;
 const VIP = '192.0.2.200' as Ip;
 
-function attachedPrograms(): readonly number[] {
+function attachedPrograms(hook = BPF_TCX_INGRESS): readonly number[] {
   const ids = new Uint32Array(8);
-  bpf(BPF_PROG_QUERY, { 0: NIC, 4: BPF_TCX_INGRESS, 16: new Uint8Array(ids.buffer), 24: ids.length });
+  bpf(BPF_PROG_QUERY, { 0: NIC, 4: hook, 16: new Uint8Array(ids.buffer), 24: ids.length });
   return [...ids].filter((id) => id !== 0);
 }
 
@@ -33,7 +34,11 @@ function newShelf(t: TestContext): number {
   const shelf = createShelf();
   t.after(() => {
     closeSync(shelf);
-    assert.deepEqual(attachedPrograms(), [], 'the program leaves with the shelf');
+    assert.deepEqual(
+      [...attachedPrograms(), ...attachedPrograms(BPF_TCX_EGRESS)],
+      [],
+      'the programs leave with the shelf',
+    );
   });
   return shelf;
 }
@@ -98,6 +103,36 @@ test("without the key in the host's files, the helper neither loads a program no
     helperOn(shelf, { whyForbidden: () => 'no key', queryAgent: () => assert.fail() }),
   );
   assert.deepEqual([report.error, attachedPrograms(), readShelf(shelf)?.fds], ['no key', [], []]);
+});
+
+test('an upgrade from 0.4.0 keeps its eight maps, and adds the program for replies', async (t) => {
+  const shelf = newShelf(t);
+  await serve(helperOn(shelf));
+  withShelved(shelf, (link, maps) => {
+    EbpfMap.adopt(MAP_SPECS.established, maps[6] ?? -1)?.set(new Uint8Array(40), new Uint8Array(12));
+    writeShelf(shelf, { text: '{"linkCount":1}', fds: [link, ...maps.slice(0, 8)] });
+  });
+  assert.deepEqual(attachedPrograms(BPF_TCX_EGRESS), []);
+  for (const step of ['upgrade', 'restart']) {
+    await serve(helperOn(shelf));
+    assert.deepEqual(
+      [sizeOf(shelf, 'established'), sizeOf(shelf, 'clients'), attachedPrograms(BPF_TCX_EGRESS).length],
+      [1, 0, 1],
+      step,
+    );
+  }
+});
+
+test('the shelf has room for the maps and both links of every NIC', (t) => {
+  const shelf = newShelf(t);
+  const { fd } = EbpfMap.create(MAP_SPECS.clocks);
+  const count = 2 * MAX_NICS + Object.keys(MAP_SPECS).length;
+  writeShelf(shelf, { text: '', fds: Array(count).fill(fd) });
+  closeSync(fd);
+  assert.equal(
+    withShelved(shelf, (_, others) => 1 + others.length),
+    count,
+  );
 });
 
 test('maps with another layout are replaced', async (t) => {

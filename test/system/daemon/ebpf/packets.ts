@@ -2,7 +2,7 @@
 
 import { closeSync } from 'node:fs';
 import type { TestContext } from 'node:test';
-import { INSTRUCTIONS } from '../../../../src/daemon/features/ebpf/gate.bpf.ts';
+import { EGRESS_INSTRUCTIONS, INSTRUCTIONS } from '../../../../src/daemon/features/ebpf/gate.bpf.ts';
 import { GateState } from '../../../../src/daemon/features/ebpf/io/gate-state.ts';
 import { ByteWriter } from '../../../../src/lib/bytes.ts';
 import { familyOf, type Ip, ipToBytes } from '../../../../src/lib/ip.ts';
@@ -48,12 +48,18 @@ export function ipPacket(fields: IpFields, payload: Uint8Array): Uint8Array {
     .finish();
 }
 
-export function tcpHeader(fromPort: number, toPort: number, sequence: number, flags: number): Uint8Array {
+export function tcpHeader(
+  fromPort: number,
+  toPort: number,
+  sequence: number,
+  flags: number,
+  acknowledgement = 0,
+): Uint8Array {
   return new ByteWriter(20)
     .u16(fromPort)
     .u16(toPort)
     .u32(sequence >>> 0)
-    .u32(0)
+    .u32(acknowledgement >>> 0)
     .u8(0x50)
     .u8(flags)
     .zeros(6)
@@ -67,19 +73,22 @@ export function frameOf(packet: Uint8Array): Buffer {
 
 export function loadGate(t: TestContext) {
   const state = GateState.create(START_S);
-  const program = loadProgram('lbd_gate', INSTRUCTIONS, state.maps);
+  const programs = {
+    ingress: loadProgram('lbd_gate', INSTRUCTIONS, state.maps),
+    egress: loadProgram('lbd_replies', EGRESS_INSTRUCTIONS, state.maps),
+  };
   t.after(() => {
-    closeSync(program);
+    for (const program of Object.values(programs)) closeSync(program);
     state.close();
   });
   const [outputs, context] = [Buffer.alloc(128), Buffer.alloc(256)];
   return {
     state,
     /** Returns who gets the frame. */
-    run(frame: Uint8Array): string | undefined {
+    run(frame: Uint8Array, hook: keyof typeof programs = 'ingress'): string | undefined {
       bpf(
         BPF_PROG_TEST_RUN,
-        { 0: program, 8: frame.length, 16: frame, 44: context.length, 56: context },
+        { 0: programs[hook], 8: frame.length, 16: frame, 44: context.length, 56: context },
         outputs.fill(0),
       );
       return VERDICTS[outputs.readInt32LE(4)];

@@ -13,20 +13,26 @@ import {
   movedVipKey,
   nextPortValue,
   portKey,
+  seenAtOf,
   sourceKey,
+  TRIAL_CREDIT,
   vipOfKey,
   words,
 } from '../gate-maps.ts';
 import type { ConnectionCounts, HelperRequest, TrackedPorts } from '../protocol.ts';
 
-/** The gate does not see a reset by the server. So a drain waits only for connections that have sent a packet within this time. */
+/** A client may vanish, and some replies bypass the gate. So a drain waits only for connections that have sent a packet within this time. */
 export const MAX_SILENCE_S = 300;
 const MAX_PAUSE_S = 5;
+/** The delay before a port without credit gets one SYN to try. It doubles, because a failed trial may cost a connection. */
+const FIRST_TRIAL_DELAY_S = 2;
+const MAX_TRIAL_DELAY_S = 64;
 
 type Maps = Readonly<Record<keyof typeof MAP_SPECS, EbpfMap>>;
 type WantedEntry = readonly [key: Uint8Array, valueOf: (old: Uint8Array | undefined) => Uint8Array];
 
 const present = () => words(1);
+const textOf = (key: Uint8Array) => Buffer.from(key).toString('latin1');
 
 /** The gate's maps in the kernel: its settings, and the connections that it has seen. All methods throw `SystemError`. */
 export class GateState {
@@ -34,6 +40,8 @@ export class GateState {
   readonly maps: readonly EbpfMap[];
   readonly #byName: Maps;
   #nowS = 0;
+  /** By the key of each redirected port that has less than its first credit. */
+  #trials = new Map<string, { sinceS: number; delayS: number }>();
 
   private constructor(maps: readonly EbpfMap[], nowS: number) {
     this.maps = maps;
@@ -41,24 +49,22 @@ export class GateState {
     this.setTime(nowS);
   }
 
-  static create(nowS: number): GateState {
+  static create(nowS: number, inherited: readonly EbpfMap[] = []): GateState {
     const maps: EbpfMap[] = [];
     try {
-      for (const spec of Object.values(MAP_SPECS)) maps.push(EbpfMap.create(spec));
+      for (const spec of Object.values(MAP_SPECS).slice(inherited.length)) maps.push(EbpfMap.create(spec));
     } catch (thrown) {
       for (const { fd } of maps) closeSync(fd);
       throw thrown;
     }
-    return new GateState(maps, nowS);
+    return new GateState([...inherited, ...maps], nowS);
   }
 
-  /** Continues with the maps of an earlier helper. Undefined if they are those of a version with other maps. */
+  /** Continues with the maps of an earlier helper, and adds those that its version lacked. Undefined if any has another layout. */
   static adopt(fds: readonly number[], nowS: number): GateState | undefined {
     const specs = Object.values(MAP_SPECS);
     const maps = fds.flatMap((fd, at) => (specs[at] && EbpfMap.adopt(specs[at], fd)) ?? []);
-    return maps.length === specs.length && fds.length === specs.length
-      ? new GateState(maps, nowS)
-      : undefined;
+    return maps.length > 0 && maps.length === fds.length ? GateState.create(nowS, maps) : undefined;
   }
 
   setTime(nowS: number): void {
@@ -80,13 +86,33 @@ export class GateState {
       );
   }
 
+  /** Lets ports without credit try again. Otherwise only a client that retransmits its SYN would restore the credit. */
+  grantTrials(): void {
+    const { redirects } = this.#byName;
+    const earlier = this.#trials;
+    this.#trials = new Map();
+    for (const [key, value] of redirects.entries()) {
+      const credit = firstWord(value);
+      if (credit >= FIRST_CREDIT) continue;
+      const trial = earlier.get(textOf(key)) ?? { sinceS: this.#nowS, delayS: FIRST_TRIAL_DELAY_S };
+      this.#trials.set(textOf(key), trial);
+      if (credit > 0) trial.sinceS = this.#nowS;
+      if (this.#nowS - trial.sinceS < trial.delayS) continue;
+      redirects.set(key, words(TRIAL_CREDIT));
+      trial.sinceS = this.#nowS;
+      trial.delayS = Math.min(2 * trial.delayS, MAX_TRIAL_DELAY_S);
+    }
+  }
+
   get hasOverflowed(): boolean {
     return this.#overflowedAtS !== 0;
   }
 
   get unansweredVips(): readonly Ip[] {
     const entries = this.#byName.redirects.entries().toArray();
-    return entries.flatMap(([key, credit]) => (firstWord(credit) > 0 ? [] : (vipOfKey(key) ?? [])));
+    return entries.flatMap(([key, credit]) =>
+      firstWord(credit) > TRIAL_CREDIT ? [] : (vipOfKey(key) ?? []),
+    );
   }
 
   *count(servedVips: ReadonlySet<Ip | undefined>): Steps<ConnectionCounts> {
@@ -112,11 +138,12 @@ export class GateState {
 
   /** Forgets idle connections, and an overflow once the connections that it missed would have expired too. */
   *expire(): Steps<void> {
-    const { established, clocks } = this.#byName;
+    const { established, clients, clocks } = this.#byName;
     if (this.#nowS - this.#overflowedAtS > MAX_IDLE_S) clocks.set(CLOCKS.overflowedAt, words(0));
-    yield* eachInSteps(established.entries(), ([key, value]) => {
-      if (this.#nowS - decodeConnection(value).seenAtS > MAX_IDLE_S) established.delete(key);
-    });
+    for (const map of [established, clients])
+      yield* eachInSteps(map.entries(), ([key, value]) => {
+        if (this.#nowS - seenAtOf(value) > MAX_IDLE_S) map.delete(key);
+      });
   }
 
   close(): void {
@@ -148,7 +175,6 @@ export class GateState {
 
 /** Writes the entries that differ, then deletes all others if `wanted` is complete. */
 function reconcile(map: EbpfMap, wanted: readonly WantedEntry[], isComplete = true): void {
-  const textOf = (key: Uint8Array) => Buffer.from(key).toString('latin1');
   const existing = new Map(map.entries().map((entry) => [textOf(entry[0]), entry]));
   const wantedByKey = new Map(wanted.map((entry) => [textOf(entry[0]), entry]));
   for (const [text, [key, nextValue]] of wantedByKey) {

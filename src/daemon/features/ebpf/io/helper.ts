@@ -1,16 +1,14 @@
 import { closeSync } from 'node:fs';
 import { fail, type Result } from '../../../../lib/result.ts';
 import type { Steps } from '../../../../lib/steps.ts';
-import { attachProgram, loadProgram, nicOfLink, replaceProgram } from '../../../../sys/ebpf.ts';
 import { readShelf, writeShelf } from '../../../../sys/sockets/descriptor-shelf.ts';
 import { isSystemError } from '../../../../sys/system-error.ts';
 import type { AgentSettings } from '../agent-settings.ts';
-import { INSTRUCTIONS } from '../gate.bpf.ts';
 import { loadFailureText } from '../messages.ts';
 import type { HelperReport, HelperRequest } from '../protocol.ts';
+import { Attachment } from './attachment.ts';
 import { GateState } from './gate-state.ts';
 
-const PROGRAM_NAME = 'lbd_gate';
 /** The delay after a failure to load or attach the program. Each attempt allocates the maps. */
 export const RETRY_AFTER_S = 10;
 const EXPIRE_EVERY_S = 300;
@@ -27,15 +25,22 @@ export type HelperOptions = {
   readonly nowS: () => number;
 };
 
-/** The text on the shelf, whose descriptors are the links followed by the maps. Later versions must be able to read it. */
-type ShelfLabel = { readonly linkCount: number; readonly agent?: AgentSettings | undefined };
+/**
+ * The text on the shelf, whose descriptors are the ingress links, the maps and the egress links. Other versions must be able to read it:
+ * 0.4.0 puts its ingress program into the first `linkCount` descriptors.
+ */
+type ShelfLabel = {
+  readonly linkCount: number;
+  readonly egressLinkCount?: number;
+  readonly agent?: AgentSettings | undefined;
+};
 
 /** Does what the daemon has no privilege for: it queries cilium-agent, loads and attaches the gate, and fills its maps. */
 export class Helper {
   readonly #options: HelperOptions;
-  #links: number[];
+  readonly #ingress: Attachment;
+  readonly #egress: Attachment;
   #state: GateState | undefined;
-  #program: number | undefined;
   #agent: AgentSettings | undefined;
   #agentError: string | undefined;
   #failure: { readonly text: string; readonly atS: number } | undefined;
@@ -46,11 +51,13 @@ export class Helper {
   constructor(options: HelperOptions) {
     this.#options = options;
     const { text = '{"linkCount":0}', fds = [] } = readShelf(options.shelf) ?? {};
-    const { linkCount, agent } = JSON.parse(text) as ShelfLabel;
+    const { linkCount, egressLinkCount = 0, agent } = JSON.parse(text) as ShelfLabel;
     this.#agent = agent;
-    this.#links = fds.slice(0, linkCount);
-    this.#state = GateState.adopt(fds.slice(linkCount), options.nowS());
-    if (this.#state === undefined) for (const fd of fds.slice(linkCount)) closeSync(fd);
+    const maps = fds.slice(linkCount, fds.length - egressLinkCount);
+    this.#ingress = new Attachment('ingress', fds.slice(0, linkCount));
+    this.#egress = new Attachment('egress', fds.slice(linkCount + maps.length));
+    this.#state = GateState.adopt(maps, options.nowS());
+    if (this.#state === undefined) for (const fd of maps) closeSync(fd);
   }
 
   async pollAgent(): Promise<void> {
@@ -67,6 +74,7 @@ export class Helper {
     this.#wanted = { ...this.#wanted, ...request };
     this.#state?.setTime(nowS);
     this.#state?.apply(request);
+    this.#state?.grantTrials();
     if (request.nics !== undefined) this.#setNics(request.nics, nowS);
     this.#shelve();
     const state = this.#state;
@@ -80,7 +88,7 @@ export class Helper {
     return {
       agent: this.#agent,
       error: this.#agent === undefined ? this.#agentError : this.#failure?.text,
-      nics: this.#links.map(nicOfLink).filter((nic) => nic !== 0),
+      nics: this.#ingress.nics,
       hasOverflowed: state?.hasOverflowed,
       unansweredVips: state?.unansweredVips,
       counts:
@@ -91,37 +99,30 @@ export class Helper {
   /** Call it when the daemon has gone, and with it the table `lbd-dead-nodes`. Everything else stays for as long as the shelf does. */
   close(): void {
     this.#state?.apply({ redirects: [] });
-    for (const link of this.#links) closeSync(link);
     this.#unload();
   }
 
   #setNics(nics: readonly number[], nowS: number): void {
-    const { kept = [], unwanted = [] } = Object.groupBy(this.#links, (link) =>
-      nics.includes(nicOfLink(link)) ? 'kept' : 'unwanted',
-    );
-    for (const link of unwanted) closeSync(link);
-    this.#links = kept;
+    this.#ingress.keepOnly(nics);
+    this.#egress.keepOnly(nics);
     // Maps that have missed packets no longer list all of Cilium's connections.
-    if (kept.length === 0) this.#unload();
-    const missing = new Set(nics).difference(new Set(kept.map(nicOfLink)));
-    if (missing.size === 0 && (this.#program !== undefined || kept.length === 0)) this.#failure = undefined;
+    if (this.#ingress.links.length === 0) this.#unload();
+    if (this.#ingress.covers(nics) && this.#egress.covers(nics)) this.#failure = undefined;
     else if (this.#failure === undefined || nowS - this.#failure.atS >= RETRY_AFTER_S) {
-      const text = this.#options.whyForbidden() ?? this.#attach(missing, nowS);
+      const text = this.#options.whyForbidden() ?? this.#attach(nics, nowS);
       this.#failure = text === undefined ? undefined : { text, atS: nowS };
     }
   }
 
-  /** Loads this version's program, puts it into the existing links, and adds links to `nics`. Returns the reason for a failure. */
-  #attach(nics: Iterable<number>, nowS: number): string | undefined {
+  /** Returns the reason for a failure. */
+  #attach(nics: readonly number[], nowS: number): string | undefined {
     try {
       if (this.#state === undefined) {
         this.#state = GateState.create(nowS);
         this.#state.apply(this.#wanted);
       }
-      const program = this.#program ?? loadProgram(PROGRAM_NAME, INSTRUCTIONS, this.#state.maps);
-      this.#program = program;
-      for (const link of this.#links) replaceProgram(link, program);
-      for (const nic of nics) this.#links.push(attachProgram(program, nic, 'ingress', 'first'));
+      this.#ingress.attach(nics, this.#state.maps);
+      this.#egress.attach(nics, this.#state.maps);
       return undefined;
     } catch (thrown) {
       if (!isSystemError(thrown)) throw thrown;
@@ -134,15 +135,24 @@ export class Helper {
 
   #unload(): void {
     this.#state?.close();
-    if (this.#program !== undefined) closeSync(this.#program);
-    [this.#state, this.#program] = [undefined, undefined];
+    this.#state = undefined;
+    this.#ingress.close();
+    this.#egress.close();
   }
 
   #shelve(): void {
-    const fds = [...this.#links, ...(this.#state?.maps.map(({ fd }) => fd) ?? [])];
+    const fds = [
+      ...this.#ingress.links,
+      ...(this.#state?.maps.map(({ fd }) => fd) ?? []),
+      ...this.#egress.links,
+    ];
     const isTooLong = String(this.#agent?.envoyServices).length > MAX_ENVOY_LIST_LENGTH;
     const agent = this.#agent && { ...this.#agent, ...(isTooLong && { envoyServices: 'unknown' as const }) };
-    const text = JSON.stringify({ linkCount: this.#links.length, agent } satisfies ShelfLabel);
+    const text = JSON.stringify({
+      linkCount: this.#ingress.links.length,
+      egressLinkCount: this.#egress.links.length,
+      agent,
+    } satisfies ShelfLabel);
     if (`${fds} ${text}` === this.#shelved) return;
     writeShelf(this.#options.shelf, { text, fds });
     this.#shelved = `${fds} ${text}`;

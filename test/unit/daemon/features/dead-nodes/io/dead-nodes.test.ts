@@ -228,6 +228,7 @@ test('beside Cilium, the gate has a TCP port only while the table has its rule',
   );
   gate.isUnanswered = () => true;
   assert.match(reason(), /got no answer/);
+  assert.doesNotMatch(reason(), /firewall/);
   Object.assign(gate, { isActive: false, whyUnavailable: 'XDP' });
   nodes.schedule();
   await until('no rules', () => calls.length === 4);

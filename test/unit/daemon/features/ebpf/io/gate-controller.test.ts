@@ -174,6 +174,16 @@ test('a full map is reported in status, in explain and to the other hosts', asyn
   assert.match(gate.whyNotRedirected(WEB) ?? '', /full/);
 });
 
+test('status names a VIP without credit until it recovers, and moves still keep connections', async (t) => {
+  const { gate, codes, change } = await running(t, {
+    report: { ...START.report, unansweredVips: [VIP, VIP] },
+  });
+  assert.deepEqual([codes(), gate.isForwarding], [['ebpf-limited'], true]);
+  assert.match(JSON.stringify(gate.problems()), new RegExp(`paused for ${VIP}, because`));
+  await change({ report: START.report });
+  assert.deepEqual(codes(), []);
+});
+
 test('close() ends the redirects, and leaves the gate for the next process', async (t) => {
   const { gate, world, requests } = await running(t);
   await gate.setRedirects([{ vip: VIP, port: 80 }]);
