@@ -35,6 +35,7 @@ export const BENCHES: Readonly<Record<string, () => Promise<Bench>>> = {
   released: () => import('./released.ts'),
   'released-idle': () => import('./released-idle.ts'),
   'released-takeovers': async () => ({ run: (await import('./released.ts')).runTakeovers }),
+  'routed-connections': () => import('./routed-connections.ts'),
   'seven-hosts': async () => ({ run: (await import('./ownership.ts')).runSeven }),
   simulation: () => import('./simulation.ts'),
   spread: () => import('./spread.ts'),

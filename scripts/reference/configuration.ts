@@ -35,8 +35,8 @@ Every message names the file, line and key. An **error**, such as an unknown key
 with the previous one. A **warning** marks a setting that is risky or has no effect, and does not block the reload.
 
 Changes to these tables take effect only after \`systemctl restart lbd\`. Until then, \`lbctl status\` and \`lbctl config show\` report them:
-${headers(RESTART_ONLY_TABLES)}. A reload does apply \`gossip.drain_on_stop\` and
-\`virtual.relay_mtu_errors\`.
+${headers(RESTART_ONLY_TABLES)}. A reload does apply \`gossip.drain_on_stop\`,
+\`virtual.relay_mtu_errors\` and \`virtual.keep_connections\`.
 
 ## Drop-ins
 

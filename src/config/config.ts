@@ -80,8 +80,9 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       type: virtual.type,
       routes: toRouteSettings(virtual),
     },
-    /** Keep these two outside the `virtual` object. They can be reloaded, whereas any change in `virtual` needs a restart. */
+    /** Keep these outside the `virtual` object. They can be reloaded, whereas any change in `virtual` needs a restart. */
     ...omitUndefined({ hasExternalRouting: virtual.external_routing || undefined }),
+    ...omitUndefined({ keepsRoutedConnections: virtual.keep_connections || undefined }),
     ...omitUndefined({ skipsMtuRelay: !virtual.relay_mtu_errors || undefined }),
     ...omitUndefined({
       egress: egress.enabled

@@ -693,6 +693,8 @@ export type AddressExplanation = {
   readonly formerHost?: string;
   /** What a move does to TCP connections. Only for a layer 2 VIP that can move, where an eBPF proxy replaces kube-proxy. */
   readonly onMove?: MoveOutcome;
+  /** Only for a routed VIP, with `[virtual] keep_connections`. */
+  readonly ring?: RingStatus;
   /** The hosts that share the connections of an active-active VIP. Absent if `spread` is off for it. */
   readonly sharing?: SpreadStatus;
   /** Which host serves the client that `?from=` names. Absent if the request names no client IP of the VIP's family. */
@@ -816,6 +818,9 @@ export type Subjects = {
 };
 
 export type MoveOutcome = { readonly keepsConnections: boolean; readonly reason: string };
+
+/** The hosts among which a routed VIP keeps its TCP connections. `reason` says why some or all are not kept. */
+export type RingStatus = { readonly hosts: readonly string[]; readonly reason?: string };
 
 /** Whether this host can forward the traffic of Services, in each IP family. */
 export type ForwardingStatus = Readonly<Record<'v4' | 'v6', 'proven' | 'unknown' | 'failing'>>;

@@ -7,4 +7,5 @@ testNoHarm([
   { topology: 'one-nic', fault: 'pod-routes-lost' },
   { topology: 'pod-nic', fault: 'reboot' },
   { topology: 'routed', fault: 'power-loss' },
+  { topology: 'ring', fault: 'reboot' },
 ]);

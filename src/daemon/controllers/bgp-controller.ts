@@ -96,6 +96,8 @@ export type BgpControllerOptions = {
   readonly isOwnVip: (address: KernelAddress) => boolean;
   /** The routed VIPs that are configured on this host. */
   readonly heldRoutedVips: () => ReadonlySet<Ip>;
+  /** Whether the first route to a routed VIP must wait. Ignored if routers still have the previous process's routes. */
+  readonly holdsRoute?: (ip: Ip) => boolean;
   readonly poolOf: (ip: Ip) => string | undefined;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   /** Returns undefined until the EndpointSlices are listed. */
@@ -125,6 +127,7 @@ export class BgpController implements Controller {
   #inheritedSockets: ReadonlyMap<string, number>;
   /** True while routers still have the previous process's routes, and this process has not replaced them. */
   #isResuming = false;
+  readonly #holdsRoute: BgpControllerOptions['holdsRoute'];
   readonly #stateFile: StateFileWriter | undefined;
   readonly #knownRouters: KnownRouters;
   readonly #attemptWatch: BgpAttemptWatch;
@@ -190,6 +193,7 @@ export class BgpController implements Controller {
     const restartState = path === undefined ? NO_RESTART_STATE : readRestartState(path, logger);
     this.#restartState = restartState ?? NO_RESTART_STATE;
     this.#awaitsServices = restartState === undefined || restartState.isIncomplete === true;
+    this.#holdsRoute = restartState?.peers.length === 0 ? options.holdsRoute : undefined;
     this.hadNoSession = restartState !== NO_RESTART_STATE && restartState?.peers.length === 0;
     this.#stateFile =
       path === undefined
@@ -586,7 +590,8 @@ export class BgpController implements Controller {
       addresses,
       services: services(),
       endpointsOf: endpointsOf(),
-      isHeld: ({ ip, kind }) => (kind === 'virtual' ? routedIps : held).has(ip),
+      isHeld: ({ ip, kind }) =>
+        kind === 'virtual' ? routedIps.has(ip) && !this.#holdsRoute?.(ip) : held.has(ip),
       poolOf,
       advertisesLayer2: this.#config?.rules.some(({ local }) => local) === true,
       isLeaving,

@@ -92,5 +92,7 @@ export type Lookups = {
   readonly mayRemoveUnplanned: (ip: Ip) => boolean;
   /** Whether the VIP is routed, and in no aggregate. */
   readonly hasHostRoute: (ip: Ip) => boolean;
+  /** Whether a feature delays the first BGP route to a routed VIP. */
+  readonly holdsRoute: (ip: Ip) => boolean;
   readonly isForEgress: (service: Service | undefined) => boolean;
 };

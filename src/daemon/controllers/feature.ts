@@ -61,6 +61,8 @@ export type Features = {
   start(): void | Promise<void>;
   /** Called at shutdown if the feature's nftables rules will be removed. Gossip is still up, so the feature can warn other hosts. */
   leave(): Promise<void>;
+  /** Whether the first BGP route to a routed VIP must wait for the feature's rules. Once false, it stays false. */
+  holdsRoute(ip: Ip): boolean;
 
   // Hooks that the election uses:
   /** The feature's part of the metadata that this host gossips. */
@@ -109,6 +111,7 @@ export function combineFeatures(features: readonly Feature[]): Features {
     async leave() {
       for (const feature of features) await feature.leave?.();
     },
+    holdsRoute: (ip) => features.some((feature) => feature.holdsRoute?.(ip)),
     facts: () => mergeResults((feature) => feature.facts?.()),
     isSpread: (ip, users) => features.some((feature) => feature.isSpread?.(ip, users)),
     isForEgress: (service) => features.some((feature) => feature.isForEgress?.(service)),

@@ -6,6 +6,7 @@ import type { ManagedAddresses } from '../../iface/io/managed-addresses.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
 import type { KernelAddress } from '../../iface/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
+import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { bgpHostViewOf } from '../state/bgp-host-view.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
@@ -27,6 +28,7 @@ export type BgpSources = {
   /** Returns a lookup of each Service's endpoint counts, or undefined until the EndpointSlices are listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly logger: Logger;
+  readonly holdsRoute: (ip: Ip) => boolean;
   readonly onPeers: () => void;
   readonly onSessionTaken: () => void;
 };
@@ -68,6 +70,7 @@ export function makeBgpController(sources: BgpSources): BgpController {
     },
     isOwnVip: isVip,
     heldRoutedVips: () => routed.presentVips(),
+    holdsRoute: sources.holdsRoute,
     poolOf: (ip) => vipModes.poolOf(ip),
     services: () => cluster.services(),
     endpointsOf,

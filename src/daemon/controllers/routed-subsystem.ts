@@ -79,6 +79,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches, c
     cluster: cluster.client,
     endpointsOf: cluster.endpointsOf,
     logger,
+    holdsRoute: context.holdsRoute,
     onSessionTaken: changes.emitter('session-taken'),
     onPeers: () => {
       if (bgp.awaitsSession === awaitedSession) return context.onChange();

@@ -171,6 +171,7 @@ function buildSubsystems({ configFile, source, fdStore, logger, reload }: Daemon
     allocations: () => reconcilerSubsystem.reconciler.allocations,
     mayRemoveUnplanned: (ip) => reconcilerSubsystem.reconciler.mayRemoveUnplanned(ip),
     hasHostRoute: (ip) => routed.vipModes.isRouted(ip) && routed.vipModes.aggregateOf(ip) === undefined,
+    holdsRoute: (ip) => features.holdsRoute(ip),
     isForEgress: (service) => features.isForEgress(service),
   };
 

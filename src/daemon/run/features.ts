@@ -7,6 +7,7 @@ import { ebpfFeature } from '../features/ebpf/feature.ts';
 import { egressFeature } from '../features/egress/feature.ts';
 import { mtuRelayFeature } from '../features/mtu-relay/feature.ts';
 import { resetDelayFeature } from '../features/reset-delay/feature.ts';
+import { routedConnectionsFeature } from '../features/routed-connections/feature.ts';
 import { servicePortsOnlyFeature } from '../features/service-ports-only/feature.ts';
 import { spreadFeature } from '../features/spread/feature.ts';
 
@@ -22,6 +23,7 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
     spreadFeature(core, forwarding.peers),
     egressFeature(core, forwarding.peers),
     deadNodesFeature(core, ebpf.gate),
+    routedConnectionsFeature(core, forwarding.peers),
     mtuRelayFeature(core),
     resetDelayFeature(core),
   ]);

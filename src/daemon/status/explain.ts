@@ -68,7 +68,7 @@ export type ExplainSources = {
 export type ServiceDetails = Pick<Explanation['services'][number], 'deadNodes' | 'egress'>;
 export type AddressDetails = Pick<
   AddressExplanation,
-  'lastMove' | 'dampers' | 'formerHost' | 'onMove' | 'sharing' | 'client'
+  'lastMove' | 'dampers' | 'formerHost' | 'onMove' | 'ring' | 'sharing' | 'client'
 >;
 
 /** The client IP and port given to `lbctl explain --from`, which asks which host serves that client. */

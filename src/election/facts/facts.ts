@@ -100,6 +100,8 @@ export const SETS = {
   /** The VIP owners with which the connectivity test of active-active has failed, or passed. If partial, it has passed with all. */
   spreadBlockedBy: { id: 130, max: 8, reserved: 8 },
   spreadVerifiedBy: { id: 131, max: 8, reserved: 8, overflow: 'summary' },
+  /** The member's IPs at which it forwards packets to routed VIPs around the subnet's ring. */
+  ringAddresses: { id: 183, max: 32, reserved: 8 },
   /** The port ranges and egress IPs for which the member forwards replies. */
   egressAcks: { id: 132, max: 10, reserved: 10 },
   /** The egress IPs, or whole namespaces, whose address another machine uses. If partial, all egress IPs that the member owns. */

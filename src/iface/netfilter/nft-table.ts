@@ -15,6 +15,7 @@ import {
   NFT_DATA_VERDICT,
   NFT_GOTO,
   NFT_MSG_DELCHAIN,
+  NFT_MSG_DELRULE,
   NFT_MSG_DELSETELEM,
   NFT_MSG_DELTABLE,
   NFT_MSG_GETRULE,
@@ -167,6 +168,14 @@ export class NftTable {
     return this.request(NFT_MSG_DELCHAIN, [
       [NFTA_CHAIN_TABLE, this.#name],
       [NFTA_CHAIN_NAME, name],
+    ]);
+  }
+
+  /** The request that removes all rules of a chain. */
+  emptyChain(name: string): NetfilterRequest {
+    return this.request(NFT_MSG_DELRULE, [
+      [NFTA_RULE_TABLE, this.#name],
+      [NFTA_RULE_CHAIN, name],
     ]);
   }
 

@@ -348,6 +348,12 @@ export const LOG_EVENTS = {
     remedy:
       'if large responses hang, use a kernel with the modules `nf_tables`, `nft_limit`, `nft_dup_ipv4` and `nft_dup_ipv6`, or clamp the MSS on the router',
   },
+  'routed-connections.unavailable': {
+    level: 'warn',
+    text: 'connections to routed VIPs are not kept, because the kernel rejected the nftables rules: {error}',
+    remedy:
+      'use a kernel with the modules `nf_tables`, `nft_ct`, `nft_limit`, `nft_dup_ipv4` and `nft_dup_ipv6`',
+  },
   'reset-delay.unavailable': {
     level: 'warn',
     text: 'connections to routed VIPs may be reset when lbd takes the BGP sessions over, because the kernel rejected the nftables rules: {error}',

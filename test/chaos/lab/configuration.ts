@@ -17,6 +17,7 @@ export function hostToml({ config, hosts, hasConfigMap }: Model, host: string): 
   return [
     seeds.length > 0 ? gossip + PATIENT_TIMERS : '',
     table('[firewall]', { service_ports_only: config.noFilter ? undefined : true }),
+    config.keepRouted && table('[virtual]', { keep_connections: true }),
     config.sourceRouting && table('[[interface]]', { name: 'eth0', source_routing: true }),
     hasConfigMap ? table('[kubernetes]', { config_map: 'kube-system/lbd' }) : sharedToml(config),
   ].join('\n');

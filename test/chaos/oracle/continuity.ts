@@ -1,4 +1,4 @@
-/** What must last from one check to the next: the VIPs of Services, and idle TCP connections to layer 2 VIPs. */
+/** What must last from one check to the next: the VIPs of Services, and idle TCP connections that lbd keeps. */
 
 import { addressesOf, type ServiceObject } from '../../support/lab/lab-api.ts';
 import type { Agent } from '../lab/agent.ts';
@@ -75,7 +75,8 @@ export class Continuity {
 
   async #judgeConnections({ model, vips }: View, steps: readonly Step[]): Promise<readonly Complaint[]> {
     const targets = vips
-      .filter(({ pool }) => pool !== 'routed' && !model.config.noKeep && !model.hasFault('no-forward'))
+      .filter(({ pool }) => (pool === 'routed' ? model.config.keepRouted : !model.config.noKeep))
+      .filter(() => !model.hasFault('no-forward'))
       .flatMap((vip) =>
         vip.services
           .filter((name) => mustAnswer(model, vip, name))
@@ -127,12 +128,15 @@ export class Continuity {
 
   #mayBreak({ service, ip, entry, pod }: Connection, steps: readonly Step[]): boolean {
     // A forwarded connection may pass through any host.
-    const isForwarded = !this.#previousVips.some((vip) => vip.ip === ip && vip.holders.includes(entry));
+    const isForwarded = !this.#previousVips.some(
+      (vip) => vip.ip === ip && vip.pool !== 'routed' && vip.holders.includes(entry),
+    );
     return (
       edits(steps, service, ['key', 'ports', 'protocols', 'dual']) ||
       steps.some(
         ({ verb, target, settings }) =>
           'noKeep' in settings ||
+          'keepRouted' in settings ||
           (DISRUPTIONS.includes(verb) && (isForwarded || target === entry || target === pod)),
       )
     );

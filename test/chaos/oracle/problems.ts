@@ -52,6 +52,7 @@ function hasCause(view: View, { name, node, isDrained }: Host, { code = '', text
     'node-selector': view.vips.some(hasNoHost) || isUnusedLabel('edge') || isUnusedLabel('fast'),
     'not-advertised': config.noBgp,
     'pool-full': config.lanRange === 'low',
+    'routed-connections-not-kept': config.keepRouted && (model.hosts.length === 1 || !model.isHealthy),
     'service-refused': model.services.has(service) && vips.length === 0,
     'service-unserved': vips.some((vip) => hasNoHost(vip) || model.backends(service).length === 0),
     'settings-undone': model.count(['flush', 'replug', 'link-down'], name),

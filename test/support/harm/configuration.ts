@@ -88,11 +88,12 @@ function rankingOf(ip: string): readonly string[] {
 export type Setup = { readonly topology: Topology; readonly arm: Arm; readonly timing: Timing };
 
 export function tomlOf({ topology, arm, timing }: Setup, seeds: readonly string[], routerIp: string): string {
-  const { nics, vips: networks, isRouted, wire, hasCilium } = topology;
+  const { nics, vips: networks, isRouted, wire, hasCilium, hasRing } = topology;
   const interfaces = nics.flatMap((network, index) => (networks.includes(network) ? `eth${index}` : []));
   const local = networks.length > 1 ? [`interfaces = ${JSON.stringify(interfaces)}`] : [];
   const tables = {
     ...arm.tables,
+    ...(hasRing && arm.usesRing && { virtual: ['keep_connections = true'] }),
     ...(hasCilium && { ebpf: [`enabled = ${arm.usesEbpf}`] }),
     local: [...(arm.tables['local'] ?? []), ...local],
     gossip: [`seeds = ${JSON.stringify(seeds)}`, 'insecure = true', timing.timers],
@@ -100,7 +101,8 @@ export function tomlOf({ topology, arm, timing }: Setup, seeds: readonly string[
   const pools = keysOf(ROLES).flatMap((role) => {
     const ips = vipsOf(topology).flatMap((vip) => (vip.role === role ? `${vip.ip}/32` : []));
     const preferred = ROLES[role].slice(0, 2).map((host) => `kubernetes.io/hostname=${host}`);
-    const preference = isRouted && arm.prefersNodes ? [`prefer_nodes = ${JSON.stringify(preferred)}`] : [];
+    const preference =
+      isRouted && !hasRing && arm.prefersNodes ? [`prefer_nodes = ${JSON.stringify(preferred)}`] : [];
     const network = wire === undefined ? [] : WIRES[wire];
     return ['[[pool]]', `name = "${role}"`, `addresses = ${JSON.stringify(ips)}`, ...preference, ...network];
   });

@@ -12,6 +12,8 @@ export type Topology = {
   readonly vips: readonly [Network, ...Network[]];
   /** The VIPs are outside the subnets, and BIRD learns them by BGP with BFD. */
   readonly isRouted?: true;
+  /** All nodes advertise, and `[virtual] keep_connections` is one of the reactions. */
+  readonly hasRing?: true;
   /** The VIPs are on a VIP network, and the client is behind a router: see `VipNetworkLab`. */
   readonly wire?: 'shared' | 'separate';
   /** A stand-in for Cilium replaces kube-proxy. */
@@ -23,6 +25,7 @@ export const TOPOLOGIES = {
   'pod-nic': { nics: ['public', 'lan'], vips: ['public'] },
   'two-networks': { nics: ['lan', 'public'], vips: ['public', 'lan'] },
   routed: { nics: ['lan'], vips: ['lan'], isRouted: true },
+  ring: { nics: ['lan'], vips: ['lan'], isRouted: true, hasRing: true },
   'second-subnet': { nics: ['lan'], vips: ['lan'], wire: 'shared' },
   'no-address': { nics: ['lan', 'dmz'], vips: ['dmz'], wire: 'separate' },
   cilium: { nics: ['lan'], vips: ['lan'], hasCilium: true },
@@ -81,11 +84,17 @@ export type Arm = {
   readonly prefersNodes: boolean;
   /** `[ebpf] enabled`, where Cilium replaces kube-proxy. */
   readonly usesEbpf: boolean;
+  readonly usesRing: boolean;
 };
 
 /** The two configurations that are compared. `defaults` has the port filter and the eBPF program, because `lbctl setup` proposes them. */
 export const ARMS = {
-  defaults: { tables: { firewall: ['service_ports_only = true'] }, prefersNodes: true, usesEbpf: true },
+  defaults: {
+    tables: { firewall: ['service_ports_only = true'] },
+    prefersNodes: true,
+    usesEbpf: true,
+    usesRing: true,
+  },
   off: {
     tables: {
       kubernetes: ['verify_forwarding = false'],
@@ -95,6 +104,7 @@ export const ARMS = {
     },
     prefersNodes: false,
     usesEbpf: false,
+    usesRing: false,
   },
 } as const satisfies Record<string, Arm>;
 

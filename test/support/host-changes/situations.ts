@@ -52,6 +52,12 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     toml: `${BGP}\nbfd = "3s"\n[[bgp.peer]]\naddress = "198.51.100.1"\nbfd = "3s"`,
     prepare: ({ router }) => Witness.start('bird', router),
   },
+  'routed-connections': {
+    shows: ['Routed connections'],
+    allows: ['Routed VIPs'],
+    pool: ROUTED_POOL,
+    toml: '[virtual]\nexternal_routing = true\nkeep_connections = true',
+  },
   'aggregates beside a return path': {
     shows: ['Aggregates'],
     allows: ['Routed VIPs', 'Return paths', 'Source routing'],

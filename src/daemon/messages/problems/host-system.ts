@@ -85,6 +85,15 @@ export const HOST_SYSTEM_PROBLEMS = {
     meaning: 'Large responses may hang for clients behind a link with a smaller MTU.',
     action: `${LOAD_MODULES} To disable the feature, set \`[virtual] relay_mtu_errors = false\`.`,
   },
+  'routed-connections-not-kept': {
+    severity: 'warning',
+    text: 'connections to routed {family} VIPs may be reset when routes change: {reason}',
+    remedy: 'lbctl doctor',
+    meaning:
+      '`[virtual] keep_connections` does not cover all hosts. A host is missing from the ring if it is in another subnet, lacks the key, or reports its own reason.',
+    action:
+      'Meet the [requirements](../bgp.md#keep-connections-when-routes-change) on each host, or remove the key.',
+  },
   'resets-not-delayed': {
     severity: 'warning',
     text: 'connections to routed VIPs may be reset when lbd takes the BGP sessions over: the kernel rejected the rules ({reason})',

@@ -113,6 +113,7 @@ type = "auto"             # default
 # table is not set
 # protocol is not set
 external_routing = false  # default
+keep_connections = false  # default
 relay_mtu_errors = true   # default
 
 [egress]

@@ -142,6 +142,7 @@ test('parseConfigFiles() returns the file and line of each value', () => {
     'virtual.table = undefined default',
     'virtual.protocol = undefined default',
     'virtual.external_routing = false default',
+    'virtual.keep_connections = false default',
     'virtual.relay_mtu_errors = true default',
     'egress.enabled = false default',
     'egress.inside = [] default',

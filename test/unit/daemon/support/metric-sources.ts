@@ -1,6 +1,7 @@
 import { forwardingMetrics } from '../../../../src/daemon/features/connection-forwarding/metrics.ts';
 import { deadNodeMetrics } from '../../../../src/daemon/features/dead-nodes/status.ts';
 import { egressMetrics } from '../../../../src/daemon/features/egress/metrics.ts';
+import { ringMetrics } from '../../../../src/daemon/features/routed-connections/metrics.ts';
 import { spreadMetrics } from '../../../../src/daemon/features/spread/metrics.ts';
 import { GossipStatistics } from '../../../../src/daemon/state/gossip-statistics.ts';
 import type { GossipSources, MetricSources } from '../../../../src/daemon/status/metrics.ts';
@@ -167,6 +168,7 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
     gossip: gossip(),
     features: [
       ...forwardingMetrics(FIGURES.passedPackets),
+      ...ringMetrics([]),
       ...spreadMetrics(FIGURES.shared),
       ...egressMetrics(FIGURES.egress),
       ...deadNodeMetrics({ nodeCount: 1, serviceCount: 2, deletedFlowCount: 3 }),

@@ -13,8 +13,17 @@ const IPPROTO_RAW = 255;
 /** Whether the firewall let the test packet out. `unknown`: the test could not run, as without a route or without nf_tables. */
 export type TestOutcome = 'passed' | 'dropped' | 'unknown';
 
-/** Tests whether this host's firewall lets a forwarded packet out. Calls must not overlap. Rejects if a system call fails. */
-export async function testForwarding(test: PacketTest): Promise<TestOutcome> {
+/** The kernel has one test table, so the tests of all features take turns. */
+let lastTest: Promise<unknown> = Promise.resolve();
+
+/** Tests whether this host's firewall lets a forwarded packet out. Rejects if a system call fails. */
+export function testForwarding(test: PacketTest): Promise<TestOutcome> {
+  const outcome = lastTest.then(() => runTest(test));
+  lastTest = outcome.catch(() => undefined);
+  return outcome;
+}
+
+async function runTest(test: PacketTest): Promise<TestOutcome> {
   // The kernel removes the temporary test table when this socket closes.
   const netfilter = NetfilterSocket.open();
   try {

@@ -8,7 +8,8 @@ import type { FeatureHost } from '../../../controllers/feature.ts';
 import { problem } from '../../../messages/problems/problem.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
-import { type NicPeers, peersByNic, type RelayGroups, receivedVips, relayGroups } from '../relay-groups.ts';
+import { type NicPeers, peersByNic } from '../../common/nic-peers.ts';
+import { type RelayGroups, receivedVips, relayGroups } from '../relay-groups.ts';
 import { RelayTable } from '../relay-table.ts';
 
 const NO_GROUPS: RelayGroups = new Map();
@@ -100,6 +101,7 @@ export class MtuRelay implements Controller {
       this.#arePeersStale = false;
       this.#peers = yield* peersByNic(host(), members.values(), family);
     }
-    return yield* relayGroups(vips, plan, this.#peers);
+    const ringHosts = [...members.values()].filter(({ meta }) => meta.facts.ringAddresses !== undefined);
+    return yield* relayGroups(vips, plan, this.#peers, ringHosts);
   }
 }

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { peersByNic } from '../../../../../src/daemon/features/common/nic-peers.ts';
 import {
   MAX_RELAY_HOSTS,
   MAX_RELAY_RULES,
-  peersByNic,
   receivedVips,
   relayGroups,
 } from '../../../../../src/daemon/features/mtu-relay/relay-groups.ts';

@@ -1,0 +1,46 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
+import { type Family, familyOf } from '../../../lib/ip.ts';
+import type { Feature, FeatureHost } from '../../controllers/feature.ts';
+import { PeerHosts } from '../common/peer-hosts.ts';
+import type { Peers } from '../connection-forwarding/feature.ts';
+import { testForwarding } from '../connection-forwarding/io/test-forwarding.ts';
+import { RingController } from './io/ring-controller.ts';
+import { ringMetrics } from './metrics.ts';
+
+/** `[virtual] keep_connections`: when a router's ECMP set changes, a ring of hosts brings each TCP packet to the host of its connection. */
+export function routedConnectionsFeature(core: FeatureHost, peers: Pick<Peers, 'addCountedVips'>): Feature {
+  const controllerOf = (family: Family) =>
+    new RingController({
+      ...core,
+      family,
+      socket: new TableSocket(core.socket(`ring-${family}`)),
+      hosts: new PeerHosts(core),
+      testForwarding,
+      sleep,
+      onRoutesReleased: core.changes.emitter('plan-input'),
+    });
+  const byFamily = { v4: controllerOf('v4'), v6: controllerOf('v6') };
+  const controllers = Object.values(byFamily);
+  for (const controller of controllers)
+    core.changes.onAny(['members', 'member-missed', 'host-answers', 'kube-proxy'], () =>
+      controller.schedule(),
+    );
+  peers.addCountedVips(() => new Set(controllers.flatMap(({ detouredVips }) => detouredVips)));
+  return {
+    controllers,
+    async start() {
+      await Promise.all(controllers.map((controller) => controller.start()));
+    },
+    async leave() {
+      await Promise.all(controllers.map((controller) => controller.leave()));
+    },
+    facts: () => ({ ringAddresses: controllers.flatMap(({ joined }) => joined) }),
+    holdsRoute: (ip) => byFamily[familyOf(ip)].holdsRoutes,
+    metrics: () => (core.currentConfig().keepsRoutedConnections ? ringMetrics(controllers) : []),
+    explainAddress(ip) {
+      const ring = byFamily[familyOf(ip)].explain(ip);
+      return ring === undefined ? {} : { ring };
+    },
+  };
+}

@@ -1,0 +1,303 @@
+/**
+ * Keeps this host in the rings of one IP family. Other hosts send it packets as soon as it gossips `ringAddresses`, so the order matters:
+ *
+ *   join    test the firewall, install the rules, gossip, advertise the routes
+ *   leave   gossip, wait for the other hosts, remove the rules
+ */
+
+import type { Election } from '../../../../election/election.ts';
+import { livenessOf } from '../../../../election/member-segments.ts';
+import type { MemberName } from '../../../../election/types.ts';
+import { TableLifecycle } from '../../../../iface/io/netfilter/table-lifecycle.ts';
+import { mayStay } from '../../../../iface/routed/routed-diff.ts';
+import { FAMILY_NAMES, type Family, familyOf, type Ip, prefixContains } from '../../../../lib/ip.ts';
+import { pollEvery } from '../../../../sys/poll-every.ts';
+import { runInSlices } from '../../../../sys/time-slices.ts';
+import type { Controller } from '../../../controllers/controller.ts';
+import type { FeatureHost } from '../../../controllers/feature.ts';
+import { problem } from '../../../messages/problems/problem.ts';
+import { type PlannedVip, routedVipsOf, type VipPlan } from '../../../plan/vip-plan.ts';
+import type { Problem, RingStatus } from '../../../types.ts';
+import { EBPF_BYPASS_TEXT } from '../../common/ebpf-proxies.ts';
+import { addressesOf, peersByNic } from '../../common/nic-peers.ts';
+import type { PeerHosts } from '../../common/peer-hosts.ts';
+import type { testForwarding } from '../../connection-forwarding/io/test-forwarding.ts';
+import { RingPresence, ringOf } from '../ring-members.ts';
+import { MAX_RING_HOSTS, type Ring, type RingRules } from '../ring-table.ts';
+import { type ServicePorts, servicePorts } from '../service-ports.ts';
+import { FirewallTest } from './firewall-test.ts';
+import { RingDriver, type RingSocket } from './ring-driver.ts';
+
+/** How long the rules outlast the gossip that this host leaves. */
+const LEAVE_MS = 1_000;
+/** How long the first routes wait for the ring. */
+export const MAX_JOIN_MS = 5_000;
+const POLL_S = 2;
+const NO_RULES: RingRules = { ports: new Map(), rings: [], joined: [] };
+
+export type RingOptions = Pick<
+  FeatureHost,
+  | 'currentConfig'
+  | 'election'
+  | 'host'
+  | 'services'
+  | 'ebpfProxy'
+  | 'lacksKubeProxy'
+  | 'gossipMeta'
+  | 'logger'
+  | 'now'
+> & {
+  readonly family: Family;
+  readonly socket: RingSocket;
+  readonly hosts: Pick<PeerHosts, 'watch' | 'isReachable'>;
+  readonly testForwarding: typeof testForwarding;
+  readonly sleep: (ms: number) => Promise<void>;
+  /** Called when `holdsRoutes` turns false. */
+  readonly onRoutesReleased: () => void;
+};
+
+export class RingController implements Controller {
+  readonly #options: RingOptions;
+  readonly #driver: RingDriver;
+  readonly #presence = new RingPresence();
+  readonly #lifecycle = new TableLifecycle<Problem>({
+    sync: () => this.#sync(),
+    log: (error) => this.#options.logger.warn({ error }, 'routed-connections.unavailable'),
+    problems: () => [],
+  });
+  /** The family's routed VIPs, also those that only other hosts serve. Undefined until the first plan. */
+  #vips: readonly PlannedVip[] | undefined;
+  #ports: ServicePorts = new Map();
+  #testByNic: ReadonlyMap<string, FirewallTest> = new Map();
+  #joined: readonly Ip[] = [];
+  #hasTooManyHosts = false;
+  #isLeaving = false;
+  #holdsRoutes = false;
+  #holdTimer: NodeJS.Timeout | undefined;
+  #stopPoll: (() => void) | undefined;
+
+  constructor(options: RingOptions) {
+    this.#options = options;
+    this.#driver = new RingDriver(options.family, options.socket);
+  }
+
+  async start(): Promise<void> {
+    this.#joined = await this.#driver.readJoined().catch(() => []);
+    this.#holdsRoutes = this.#isEnabled && this.#joined.length === 0;
+    this.#lifecycle.open();
+    this.reconfigure();
+  }
+
+  reconfigure(): void {
+    this.#stopPoll?.();
+    this.#stopPoll = this.#isEnabled ? pollEvery(POLL_S, () => this.poll()) : undefined;
+    this.#lifecycle.retryNow();
+  }
+
+  apply(plan: VipPlan): void {
+    if (!this.#isEnabled) return;
+    this.#vips = routedVipsOf(plan).filter(({ ip }) => familyOf(ip) === this.#options.family);
+    if (this.#holdsRoutes && this.#vips.some(mayStay))
+      this.#holdTimer ??= setTimeout(() => this.#releaseRoutes(), MAX_JOIN_MS).unref();
+    this.schedule();
+  }
+
+  kernelChanged(): void {
+    this.schedule();
+  }
+
+  schedule(): void {
+    if (this.#isEnabled) this.#lifecycle.schedule();
+  }
+
+  /** Reads the counters. The firewall can change at any time, so it is tested again while packets depend on it. */
+  poll(): Promise<void> {
+    return this.#lifecycle.enqueue(async () => {
+      const { forwarded } = this.packets;
+      await this.#driver.readCounters();
+      const tests = [...this.#testByNic.values()];
+      for (const test of tests) test.isDue ||= test.state !== 'passed' || this.packets.forwarded > forwarded;
+      if (this.#isInherited || this.#presence.hasAbsentPeer || tests.some(({ isDue }) => isDue))
+        await this.#sync();
+    });
+  }
+
+  leave(): Promise<void> {
+    this.#isLeaving = true;
+    return this.#lifecycle.enqueue(() => this.#sync());
+  }
+
+  async close(): Promise<void> {
+    this.#stopPoll?.();
+    clearTimeout(this.#holdTimer);
+    await this.#lifecycle.close();
+    await this.#options.socket.close();
+  }
+
+  get joined(): readonly Ip[] {
+    return this.#joined;
+  }
+
+  get holdsRoutes(): boolean {
+    return this.#holdsRoutes;
+  }
+
+  get packets(): Readonly<RingDriver['packets']> {
+    return this.#driver.packets;
+  }
+
+  /** The hosts that share a ring with this one, including itself. Empty without a ring. */
+  get hosts(): readonly string[] {
+    const names = this.#driver.installed?.rings.flatMap(({ peers }) => peers.map(({ name }) => name)) ?? [];
+    return names.length === 0 ? [] : [...new Set([this.#self, ...names])].sort();
+  }
+
+  /** The VIPs whose connections reach this host only through the ring. */
+  get detouredVips(): readonly Ip[] {
+    if (this.hosts.length === 0) return [];
+    return this.#vips?.filter(({ placement }) => placement === 'elsewhere').map(({ ip }) => ip) ?? [];
+  }
+
+  explain(vip: Ip): RingStatus | undefined {
+    if (!this.#isEnabled || !this.#vips?.some(({ ip }) => ip === vip)) return undefined;
+    if (!this.#ports.values().some(({ ip }) => ip === vip))
+      return { hosts: [], reason: 'the ring has no TCP port of a Service at this VIP' };
+    const reason = this.#whyNotKept() ?? (this.hosts.length === 0 ? 'there is no other host' : undefined);
+    return { hosts: this.hosts, ...(reason && { reason }) };
+  }
+
+  problems(): readonly Problem[] {
+    const reason = this.#ports.size > 0 && !this.#isStarting ? this.#whyNotKept() : undefined;
+    const family = FAMILY_NAMES[this.#options.family];
+    return reason === undefined ? [] : [problem('routed-connections-not-kept', { family, reason })];
+  }
+
+  get #self(): MemberName {
+    return this.#options.currentConfig().host.name as MemberName;
+  }
+
+  get #isEnabled(): boolean {
+    return this.#options.currentConfig().keepsRoutedConnections === true && !this.#isLeaving;
+  }
+
+  /** Whether the kernel still has the rules of the previous lbd process. */
+  get #isInherited(): boolean {
+    return this.#joined.length > 0 && this.#driver.installed === undefined;
+  }
+
+  get #isStarting(): boolean {
+    return (
+      this.#vips === undefined ||
+      this.#options.election()?.ownership.inspect().holdDown.isStartupOver === false
+    );
+  }
+
+  #isRunning(name: string): boolean {
+    const swim = this.#options.election()?.swim;
+    const member = swim?.members().get(name as MemberName);
+    return member !== undefined && livenessOf(member, swim?.failure(member.name)) === 'runs';
+  }
+
+  #whyUnsupported(): string | undefined {
+    const { currentConfig, ebpfProxy, lacksKubeProxy } = this.#options;
+    if (currentConfig().gossip === undefined) return 'this host has no [gossip]';
+    const proxy = ebpfProxy();
+    if (proxy !== undefined) return EBPF_BYPASS_TEXT[proxy];
+    return lacksKubeProxy() ? 'kube-proxy does not run on this host' : undefined;
+  }
+
+  #whyNotKept(): string | undefined {
+    const unsupported = this.#whyUnsupported();
+    if (unsupported !== undefined) return unsupported;
+    if (this.#lifecycle.error !== undefined)
+      return `the kernel rejected the rules (${this.#lifecycle.error})`;
+    for (const [nic, { state }] of this.#testByNic) {
+      if (state === 'dropped') return `this host's firewall drops forwarded packets on ${nic}`;
+      if (state === 'unknown') return `the kernel could not forward a test packet on ${nic}`;
+    }
+    if (this.#hasTooManyHosts) return `more than ${MAX_RING_HOSTS} hosts in the subnet have keep_connections`;
+    const inside = new Set([this.#self, ...this.hosts]);
+    const [first, ...others] = [...(this.#options.election()?.swim.members().values() ?? [])]
+      .filter(({ name, meta }) => !inside.has(name) && !meta.facts.isNonNode && this.#isRunning(name))
+      .map(({ name }) => name)
+      .sort();
+    const more = others.length === 0 ? '' : ` and ${others.length} more`;
+    return first && `the ring of this host's subnet lacks ${first}${more}`;
+  }
+
+  async #sync(): Promise<void> {
+    const { services, hosts, family, sleep } = this.#options;
+    const isStarting = this.#isStarting;
+    // Until gossip has found the other hosts, the previous process knew better.
+    if (this.#isEnabled && isStarting && this.#isInherited) return;
+    const vips = (this.#isEnabled && this.#vips) || [];
+    this.#ports = vips.length === 0 ? NO_RULES.ports : await runInSlices(servicePorts(vips, services()));
+    const election = this.#ports.size > 0 && this.#whyUnsupported() === undefined && this.#options.election();
+    const wanted = election ? await this.#wantedRules(election) : NO_RULES;
+    if (!election && this.#testByNic.size > 0) {
+      this.#testByNic = new Map();
+      hosts.watch(`${family} ring`, new Set(), 'all');
+    }
+    if (this.#setJoined(this.#joined.filter((ip) => wanted.joined.includes(ip)))) await sleep(LEAVE_MS);
+    if (wanted.joined.length === 0) {
+      await this.#driver.remove();
+      this.#lifecycle.record(undefined);
+    } else if (!this.#lifecycle.isBackingOff) this.#lifecycle.record(await this.#driver.set(wanted));
+    this.#setJoined(this.#driver.installed?.joined ?? []);
+    if (!this.#isEnabled || this.hosts.length > 0 || (!isStarting && vips.some(mayStay)))
+      this.#releaseRoutes();
+  }
+
+  async #wantedRules({ swim }: Election): Promise<RingRules> {
+    const { host, family, testForwarding } = this.#options;
+    const self = swim.members().get(this.#self);
+    const ownIps = (self ? addressesOf(self) : [])
+      .map(({ ip }) => ip)
+      .filter((ip) => familyOf(ip) === family);
+    const testByNic = new Map<string, FirewallTest>();
+    const joined = new Set<Ip>();
+    const rings: Ring[] = [];
+    for (const peers of await runInSlices(peersByNic(host(), swim.members().values(), family))) {
+      const nic = host().nics.find(({ ifIndex }) => ifIndex === peers.ifIndex);
+      const ips = ownIps.filter((ip) => nic?.subnets.some((subnet) => prefixContains(subnet, ip)));
+      const [target] = peers.ipByHost.values();
+      if (nic === undefined || target === undefined || ips.length === 0) continue;
+      const hasJoined = ips.some((ip) => this.#joined.includes(ip));
+      const test = this.#testByNic.get(nic.name) ?? new FirewallTest(testForwarding, hasJoined);
+      testByNic.set(nic.name, test);
+      if (test.isDue) await test.run(nic.name, target, this.#ports);
+      if (test.state !== 'passed') continue;
+      for (const ip of ips) joined.add(ip);
+      rings.push(ringOf(peers, swim.members(), this.#self));
+    }
+    this.#testByNic = testByNic;
+    return { ports: this.#ports, rings: this.#usableRings(rings), joined: [...joined].sort() };
+  }
+
+  /** The hosts of a ring that is too large stay joined. Otherwise it would shrink, and they would all join again. */
+  #usableRings(rings: readonly Ring[]): readonly Ring[] {
+    const { hosts, family, now } = this.#options;
+    const small = rings.filter(({ peers }) => peers.length < MAX_RING_HOSTS);
+    this.#hasTooManyHosts = small.length < rings.length;
+    hosts.watch(`${family} ring`, new Set(small.flatMap(({ peers }) => peers.map(({ ip }) => ip))), 'all');
+    return this.#presence.filter(
+      small,
+      { isRunning: (name) => this.#isRunning(name), isReachable: (ip) => hosts.isReachable(ip) },
+      now(),
+    );
+  }
+
+  /** Returns whether the addresses have changed. */
+  #setJoined(joined: readonly Ip[]): boolean {
+    if (joined.join() === this.#joined.join()) return false;
+    this.#joined = joined;
+    this.#options.gossipMeta();
+    return true;
+  }
+
+  #releaseRoutes(): void {
+    if (!this.#holdsRoutes) return;
+    this.#holdsRoutes = false;
+    this.#options.onRoutesReleased();
+  }
+}

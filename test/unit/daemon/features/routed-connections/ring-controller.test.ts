@@ -1,0 +1,172 @@
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import {
+  MAX_JOIN_MS,
+  RingController,
+  type RingOptions,
+} from '../../../../../src/daemon/features/routed-connections/io/ring-controller.ts';
+import { MAX_ABSENCE_MS } from '../../../../../src/daemon/features/routed-connections/ring-members.ts';
+import { MAX_RING_HOSTS } from '../../../../../src/daemon/features/routed-connections/ring-table.ts';
+import {
+  MAX_RING_PORTS,
+  servicePorts,
+} from '../../../../../src/daemon/features/routed-connections/service-ports.ts';
+import { factsOf } from '../../../../../src/election/facts/facts.ts';
+import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
+import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import { runAllSteps } from '../../../../../src/lib/steps.ts';
+import { instant } from '../../../../../src/lib/time.ts';
+import { buildConfig } from '../../../builders/config.ts';
+import { buildElection, learn, type MemberFields, segmentAt } from '../../../builders/election.ts';
+import { prefix } from '../../../iface/routed-kernel.ts';
+import { DMZ, labelled, settled } from '../../plan/routed-cluster.ts';
+
+const CONFIG = { host: { name: 'h1' }, gossip: {} };
+
+function member(number: number, hasJoined = true): MemberFields {
+  const ip = `10.0.0.${number}`;
+  return {
+    name: `h${number}`,
+    meta: { segments: [segmentAt(ip)], facts: factsOf({ ringAddresses: hasJoined ? [ip] : [] }) },
+  };
+}
+
+function serviceOf(key: string, count: number, protocol = 'TCP'): [ServiceKey, Service] {
+  const ports = Array.from({ length: count }, (_, index) => ({ protocol, port: index + 1 }));
+  return [key as ServiceKey, { ports } as unknown as Service];
+}
+
+/** The controller of h1, after its first plan. */
+async function start(t: TestContext, overrides: Partial<RingOptions> = {}) {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const calls: string[] = [];
+  const world = { nowMs: 0, answersProbes: true, error: undefined as string | undefined };
+  const config = buildConfig({ ...CONFIG, keepsRoutedConnections: true });
+  const election = buildElection({ members: [member(1), member(2)] });
+  const plan = settled(DMZ, labelled('dmz', 'a', 'b'), 'ab').a.plan ?? assert.fail();
+  const nics = [{ name: 'eth0', ifIndex: 2, subnets: [prefix('10.0.0.0/24')] }];
+  const ring: RingController = new RingController({
+    family: 'v4',
+    currentConfig: () => config,
+    election: () => election,
+    host: () => ({ nics, ownAddresses: new Set(['10.0.0.1']) }) as unknown as HostView,
+    services: () =>
+      new Map(plan.addresses.flatMap(({ services }) => services.map((key) => serviceOf(key, 1)))),
+    ebpfProxy: () => undefined,
+    lacksKubeProxy: () => false,
+    logger: SILENT_LOGGER,
+    now: () => instant(world.nowMs),
+    hosts: { watch: () => {}, isReachable: () => world.answersProbes },
+    testForwarding: async () => 'passed',
+    gossipMeta: () => calls.push(`gossip [${ring.joined}]`),
+    sleep: async () => void calls.push('wait'),
+    onRoutesReleased: () => calls.push('advertise'),
+    socket: {
+      query: async () => undefined,
+      change: async () => {
+        calls.push('change');
+        return world.error;
+      },
+      remove: async () => void calls.push('remove'),
+      close: async () => {},
+    },
+    ...overrides,
+  });
+  t.after(() => ring.close());
+  const sync = async (...members: readonly MemberFields[]) => {
+    learn(election, { members });
+    ring.reconfigure();
+    await ring.poll();
+    return ring.hosts.join();
+  };
+  await ring.start();
+  await sync();
+  calls.length = 0;
+  ring.apply(plan);
+  await sync();
+  return { ring, calls, world, sync, problem: () => ring.problems()[0]?.text ?? '' };
+}
+
+test('a host has the rules before it gossips or advertises, and keeps them until the others know that it leaves', async (t) => {
+  const { ring, calls, problem } = await start(t);
+  assert.equal(problem(), '');
+  await ring.leave();
+  assert.deepEqual(calls, ['change', 'gossip [10.0.0.1]', 'advertise', 'gossip []', 'wait', 'remove']);
+});
+
+test('routes wait for the ring only for a limited time', async (t) => {
+  const election = buildElection({ isStartupOver: false });
+  const { ring } = await start(t, { election: () => election });
+  assert.equal(ring.holdsRoutes, true);
+  t.mock.timers.tick(MAX_JOIN_MS);
+  assert.equal(ring.holdsRoutes, false);
+});
+
+const EXCLUDED: readonly (readonly [string, Partial<RingOptions>, RegExp])[] = [
+  ['without the key', { currentConfig: () => buildConfig(CONFIG) }, /^$/],
+  ['without gossip', { currentConfig: () => buildConfig({ keepsRoutedConnections: true }) }, /\[gossip\]/],
+  ['under Cilium', { ebpfProxy: () => 'cilium' }, /Cilium/],
+  ['without kube-proxy', { lacksKubeProxy: () => true }, /kube-proxy/],
+  ['whose firewall drops', { testForwarding: async () => 'dropped' }, /firewall .* eth0/],
+  ['whose test cannot run', { testForwarding: () => Promise.reject(new Error()) }, /test packet/],
+];
+for (const [name, overrides, reason] of EXCLUDED)
+  test(`a host ${name} gets no table, and holds no routes`, async (t) => {
+    const { ring, calls, problem } = await start(t, overrides);
+    assert.deepEqual([ring.joined, ring.holdsRoutes, calls.includes('change')], [[], false, false]);
+    assert.match(problem(), reason);
+  });
+
+test('a host whose kernel rejects a change leaves', async (t) => {
+  const { ring, world, sync, problem } = await start(t);
+  world.error = 'ENOMEM';
+  await sync(member(3));
+  assert.deepEqual(ring.joined, []);
+  assert.match(problem(), /ENOMEM/);
+});
+
+test('a host that has not joined is skipped and named', async (t) => {
+  const { sync, problem } = await start(t);
+  assert.equal(await sync(member(3, false)), 'h1,h2');
+  assert.match(problem(), /lacks h3/);
+});
+
+test('a ring with too many hosts turns off', async (t) => {
+  const { ring, sync, problem } = await start(t);
+  await sync(...Array.from({ length: MAX_RING_HOSTS }, (_, index) => member(index + 1)));
+  assert.equal(ring.hosts.length, MAX_RING_HOSTS);
+  assert.equal(await sync(member(MAX_RING_HOSTS + 1)), '');
+  assert.match(problem(), /more than 16/);
+});
+
+test('a host that only answers probes stays for a limited time', async (t) => {
+  const { world, sync } = await start(t);
+  assert.equal(await sync({ ...member(2), state: 'left' }), 'h1,h2');
+  world.nowMs = MAX_ABSENCE_MS;
+  assert.equal(await sync(), '');
+});
+
+test('a rebooted host returns with its lbd, not with its kernel', async (t) => {
+  const { world, sync } = await start(t);
+  world.answersProbes = false;
+  assert.equal(await sync({ ...member(2), state: 'left' }), '');
+  world.answersProbes = true;
+  assert.equal(await sync(), '');
+  assert.equal(await sync(member(2)), 'h1,h2');
+});
+
+test('the ring has only TCP ports, and one namespace cannot use them all up', () => {
+  const services = new Map([
+    serviceOf('a/big', MAX_RING_PORTS),
+    serviceOf('b/web', 1),
+    serviceOf('b/dns', 1, 'UDP'),
+  ]);
+  const vips = [...services.keys()].map((key, index) => ({ ip: `192.0.2.${index}` as Ip, services: [key] }));
+  const ports = runAllSteps(servicePorts(vips, services));
+  assert.deepEqual(
+    [ports.size, ports.has('192.0.2.1 1'), ports.has('192.0.2.2 1')],
+    [MAX_RING_PORTS, true, false],
+  );
+});
