@@ -1,3 +1,6 @@
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { createInterface } from 'node:readline';
 import { reloaded } from '../test/support/cluster-waits.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
 import { listed } from '../test/support/nft-listing.ts';
@@ -14,21 +17,23 @@ import { type Figures, median, sized } from './harness.ts';
 const ROUNDS = sized(15, 1);
 const BLOCKS = sized(3_000, 10);
 
-/** Arguments: the VIP, the pod's network namespace, and a number of blocks. For each line of input, prints the line and Gbit/s. */
+/** Arguments: the VIP, the client's and the pod's network namespace, and a number of blocks. For each line of input, prints Gbit/s. */
 const UPLOAD = `
 import ctypes, os, socket, sys, time
 os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})
+def enter(path):
+    if ctypes.CDLL(None).setns(os.open(path, os.O_RDONLY), 0): sys.exit('cannot enter ' + path)
+enter(sys.argv[2])
 client = socket.socket()
 client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-assert ctypes.CDLL(None).setns(os.open(sys.argv[2], os.O_RDONLY), 0) == 0
+enter(sys.argv[3])
 listener = socket.create_server(('', 8443))
 client.connect((sys.argv[1], 443))
-pod, block, count = listener.accept()[0], bytes(32768), int(sys.argv[3])
-print('connected', flush=True)
+pod, block, count = listener.accept()[0], bytes(32768), int(sys.argv[4])
 for line in sys.stdin:
     begun = time.process_time()
     for _ in range(count): client.sendall(block); pod.recv(len(block), socket.MSG_WAITALL)
-    print(line.strip(), count * len(block) * 8e-9 / (time.process_time() - begun), flush=True)
+    print(count * len(block) * 8e-9 / (time.process_time() - begun), flush=True)
 `;
 
 export async function run(figures: Figures): Promise<void> {
@@ -45,10 +50,11 @@ export async function run(figures: Figures): Promise<void> {
       target,
       against: '',
     });
+  let upload: Awaited<ReturnType<typeof connect>> | undefined;
   try {
     await cluster.startAll();
     await enterAt(h1);
-    const upload = await connect(lab, h1);
+    upload = await connect(lab, h1);
     const rounds = [];
     for (let round = 0; round < ROUNDS; round++) {
       await reloaded(cluster.lbd(h1), cluster.toml(h1).replace('keep_connections = true', ''));
@@ -56,10 +62,10 @@ export async function run(figures: Figures): Promise<void> {
         describe: 'no ring',
         everyMs: 200,
       });
-      const off = await upload();
+      const off = await upload.measure();
       await reloaded(cluster.lbd(h1), cluster.toml(h1));
       await untilRing(cluster.hosts);
-      rounds.push({ off, on: await upload() });
+      rounds.push({ off, on: await upload.measure() });
     }
     record(
       'without the key',
@@ -82,15 +88,16 @@ export async function run(figures: Figures): Promise<void> {
       ['two hops', h2],
     ] as const) {
       await enterAt(entry);
-      record(`a detour of ${name}`, await Array.fromAsync({ length: ROUNDS }, upload), 'Gbit/s');
+      record(`a detour of ${name}`, await Array.fromAsync({ length: ROUNDS }, upload.measure), 'Gbit/s');
     }
   } finally {
+    upload?.close();
     await cluster.close();
   }
 }
 
-/** Connects to the first node's pod. Resolves with the function that measures one upload. */
-async function connect({ cluster: { client } }: RingLab, node: LabHost): Promise<() => Promise<number>> {
+/** Connects to the first node's pod. */
+async function connect({ cluster: { client } }: RingLab, node: LabHost) {
   const [vip] = RING_VIPS;
   const toPod = `ip daddr ${vip} tcp dport 443 dnat to ${podOf(vip, 1)}:8443`;
   await node.run([
@@ -99,21 +106,16 @@ async function connect({ cluster: { client } }: RingLab, node: LabHost): Promise
   ]);
   // Without segmentation offload, each packet of 1,500 bytes passes the rules, which is the worst case.
   await client.ipBatch(['link set eth0 gso_max_segs 1']);
-  const inPod = await node.spawn([
-    'ip',
-    'netns',
-    'exec',
-    `pod-${node.name}`,
-    'sh',
-    '-c',
-    'echo $$; exec cat',
-  ]);
-  const namespace = `/proc/${await inPod.waitForLine(/^\d+$/)}/ns/net`;
-  const program = await client.spawn(['python3', '-c', UPLOAD, vip, namespace, String(BLOCKS)]);
-  await program.waitForLine(/^connected/);
-  let count = 0;
-  return async () => {
-    program.write(`${++count}\n`);
-    return Number((await program.waitForLine(new RegExp(`^${count} `))).split(' ')[1]);
+  const namespaces = [`/proc/${client.pid}/ns/net`, node.outside(`/run/netns/pod-${node.name}`)];
+  const program = spawn('python3', ['-c', UPLOAD, vip, ...namespaces, String(BLOCKS)], {
+    stdio: ['pipe', 'pipe', 'inherit'],
+  });
+  const lines = createInterface(program.stdout)[Symbol.asyncIterator]();
+  return {
+    close: () => program.kill(),
+    async measure(): Promise<number> {
+      program.stdin.write('\n');
+      return Number((await lines.next()).value ?? assert.fail('the upload failed'));
+    },
   };
 }
