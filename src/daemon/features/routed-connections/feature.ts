@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { KubeProxyRules } from '../../../iface/io/netfilter/kube-proxy-rules.ts';
 import { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
 import { type Family, familyOf } from '../../../lib/ip.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
@@ -15,6 +16,7 @@ export function routedConnectionsFeature(core: FeatureHost, peers: Pick<Peers, '
       ...core,
       family,
       socket: new TableSocket(core.socket(`ring-${family}`)),
+      proxyRules: new KubeProxyRules(),
       hosts: new PeerHosts(core),
       testForwarding,
       sleep,

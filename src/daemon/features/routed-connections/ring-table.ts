@@ -73,9 +73,11 @@ import type { ServicePorts } from './service-ports.ts';
 export const MAX_RING_HOSTS = 16;
 /** Packets per second that one host sends around the ring in vain, for one port of one VIP (safety rule 14). */
 export const MAX_UNKNOWN_PER_S = 5_000;
-export const HOME_TTL = 160;
+
+const HOME_TTL = 160;
 const BELOW_RING_TTL = 128;
-const DEFAULT_TTL = 64;
+/** Low enough for `reply-mark-table.ts` to see that another host has forwarded the packet. */
+const DELIVERED_TTL = 32;
 const FLOOD_PAUSE_MS = 1_000;
 /** A detoured connection is exempt from a flood's pause if it sent a packet this recently. */
 const REMEMBER_MS = 600_000;
@@ -183,7 +185,12 @@ function fixedRules(family: Family): Readonly<Record<string, readonly (readonly 
   return {
     prerouting: [
       [...inState(STATE_NEW | STATE_INVALID), goTo('no-entry')],
-      [...isOnItsWay(family), ...inState(STATE_ESTABLISHED), ...isPortIn(family, 'ports'), goTo('delivered')],
+      [
+        ...isTtlIn(family, BELOW_RING_TTL, HOME_TTL + MAX_RING_HOSTS),
+        ...inState(STATE_ESTABLISHED),
+        ...isPortIn(family, 'ports'),
+        goTo('delivered'),
+      ],
     ],
     'no-entry': foreignConnectionMatches(family)
       .filter(({ isError }) => !isError)
@@ -200,7 +207,7 @@ function fixedRules(family: Family): Readonly<Record<string, readonly (readonly 
     ],
     forwarded: [[goTo('next-hop')]],
     // The pod's node must not mistake the packet for one that is still on its way.
-    delivered: [setTtl(family, DEFAULT_TTL)],
+    delivered: [setTtl(family, DELIVERED_TTL)],
     unknown: [
       setTtl(family, MIN_FORWARDED_TTL),
       [...client(family), lookup('detoured', NFT_REG_1, undefined), goTo('returned')],

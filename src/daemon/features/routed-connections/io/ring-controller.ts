@@ -8,6 +8,7 @@
 import type { Election } from '../../../../election/election.ts';
 import { livenessOf } from '../../../../election/member-segments.ts';
 import type { MemberName } from '../../../../election/types.ts';
+import type { KubeProxyRules } from '../../../../iface/io/netfilter/kube-proxy-rules.ts';
 import { TableLifecycle } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import { mayStay } from '../../../../iface/routed/routed-diff.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip, prefixContains } from '../../../../lib/ip.ts';
@@ -49,6 +50,7 @@ export type RingOptions = Pick<
 > & {
   readonly family: Family;
   readonly socket: RingSocket;
+  readonly proxyRules: Pick<KubeProxyRules, 'exist' | 'close'>;
   readonly hosts: Pick<PeerHosts, 'watch' | 'isReachable'>;
   readonly testForwarding: typeof testForwarding;
   readonly sleep: (ms: number) => Promise<void>;
@@ -71,6 +73,7 @@ export class RingController implements Controller {
   #testByNic: ReadonlyMap<string, FirewallTest> = new Map();
   #joined: readonly Ip[] = [];
   #hasTooManyHosts = false;
+  #lacksProxy = false;
   #isLeaving = false;
   #holdsRoutes = false;
   #holdTimer: NodeJS.Timeout | undefined;
@@ -117,8 +120,8 @@ export class RingController implements Controller {
       await this.#driver.readCounters();
       const tests = [...this.#testByNic.values()];
       for (const test of tests) test.isDue ||= test.state !== 'passed' || this.packets.forwarded > forwarded;
-      if (this.#isInherited || this.#presence.hasAbsentPeer || tests.some(({ isDue }) => isDue))
-        await this.#sync();
+      const isWaiting = this.#isInherited || this.#lacksProxy || this.#presence.hasAbsentPeer;
+      if (isWaiting || tests.some(({ isDue }) => isDue)) await this.#sync();
     });
   }
 
@@ -132,6 +135,7 @@ export class RingController implements Controller {
     clearTimeout(this.#holdTimer);
     await this.#lifecycle.close();
     await this.#options.socket.close();
+    await this.#options.proxyRules.close();
   }
 
   get joined(): readonly Ip[] {
@@ -199,11 +203,11 @@ export class RingController implements Controller {
   }
 
   #whyUnsupported(): string | undefined {
-    const { currentConfig, ebpfProxy, lacksKubeProxy } = this.#options;
+    const { currentConfig, ebpfProxy } = this.#options;
     if (currentConfig().gossip === undefined) return 'this host has no [gossip]';
     const proxy = ebpfProxy();
     if (proxy !== undefined) return EBPF_BYPASS_TEXT[proxy];
-    return lacksKubeProxy() ? 'kube-proxy does not run on this host' : undefined;
+    return this.#lacksProxy ? 'kube-proxy does not run on this host' : undefined;
   }
 
   #whyNotKept(): string | undefined {
@@ -226,12 +230,13 @@ export class RingController implements Controller {
   }
 
   async #sync(): Promise<void> {
-    const { services, hosts, family, sleep } = this.#options;
+    const { services, hosts, family, sleep, lacksKubeProxy, proxyRules } = this.#options;
     const isStarting = this.#isStarting;
     // Until gossip has found the other hosts, the previous process knew better.
     if (this.#isEnabled && isStarting && this.#isInherited) return;
     const vips = (this.#isEnabled && this.#vips) || [];
     this.#ports = vips.length === 0 ? NO_RULES.ports : await runInSlices(servicePorts(vips, services()));
+    this.#lacksProxy = this.#ports.size > 0 && lacksKubeProxy() && !(await proxyRules.exist(family));
     const election = this.#ports.size > 0 && this.#whyUnsupported() === undefined && this.#options.election();
     const wanted = election ? await this.#wantedRules(election) : NO_RULES;
     if (!election && this.#testByNic.size > 0) {

@@ -56,6 +56,7 @@ async function start(t: TestContext, overrides: Partial<RingOptions> = {}) {
       new Map(plan.addresses.flatMap(({ services }) => services.map((key) => serviceOf(key, 1)))),
     ebpfProxy: () => undefined,
     lacksKubeProxy: () => false,
+    proxyRules: { exist: async () => false, close: async () => {} },
     logger: SILENT_LOGGER,
     now: () => instant(world.nowMs),
     hosts: { watch: () => {}, isReachable: () => world.answersProbes },
