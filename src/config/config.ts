@@ -61,6 +61,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       /** How often to repeat the gratuitous ARP or NDP announcement of each VIP; 0 for never. */
       announceIntervalMs: durationMs(local.announce_interval),
       keepConnections: local.keep_connections,
+      ...omitUndefined({ ignoresCordon: !local.hand_over_on_cordon || undefined }),
       ...omitUndefined({ skipsVerification: !local.verify_vips || undefined }),
       ...omitUndefined({
         replyMarkMask: local.reply_mark_mask === undefined ? undefined : Number(local.reply_mark_mask),

@@ -143,6 +143,8 @@ export type WantedVip = {
   readonly isLastResort?: boolean;
   /** Active-active VIP. A host that is not a node may own it too, and forwards its connections to `nodes`. */
   readonly isSpread?: boolean;
+  /** Connection forwarding covers all of the VIP's traffic, so it avoids cordoned nodes. */
+  readonly followsCordon?: boolean;
   /** Which hosts may serve the VIP, if it belongs to an [[address]]. The same object until the configuration changes. */
   readonly rule?: HostRule | undefined;
   /** The node selectors of the VIP's pool and Services; absent if they have none. */

@@ -435,6 +435,7 @@ export function nodeItem(raw: unknown): Item<Node> | undefined {
       name: identity.name as NodeName,
       ...(labels === undefined ? {} : { labels }),
       isExcluded: isExcludedBy(recordOf(recordOf(object['metadata'])['labels'])),
+      ...(recordOf(object['spec'])['unschedulable'] === true ? { isCordoned: true } : {}),
       ...(hasCalico ? { hasCalico } : {}),
       ...(calicoIps.length === 0 ? {} : { calicoIps }),
       ...(k3sNodeIpNic === undefined ? {} : { k3sNodeIpNic }),

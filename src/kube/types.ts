@@ -190,6 +190,8 @@ export type Node = {
   readonly labels?: Labels;
   /** The Node has the label `node.kubernetes.io/exclude-from-external-load-balancers`, and its value is not false. */
   readonly isExcluded: boolean;
+  /** spec.unschedulable, which `kubectl cordon` and `kubectl drain` set. */
+  readonly isCordoned?: true;
   /** The Node has Calico's address annotation, so Calico runs on it. */
   readonly hasCalico?: true;
   /** The addresses in those annotations, which Calico uses as the node's own. */

@@ -54,6 +54,24 @@ async function start(context: TestContext) {
   return { cluster, layer2, startLbd, servedBy, connect };
 }
 
+test('a cordon hands over a layer 2 VIP with its connections, but no route and no [[address]]', {
+  skip: SKIP || NO_ROUTING,
+}, async (context) => {
+  const { cluster, layer2, servedBy, connect } = await start(context);
+  const [owner, staticOwner] = [await cluster.ownerOf(layer2), await cluster.ownerOf(STATIC)];
+  const next = cluster.others(owner).find((host) => host !== staticOwner) ?? assert.fail();
+  const connections = await connect();
+  for (const { name } of cluster.others(next)) await cluster.lab.kubectl(['cordon', name]);
+  await onlyOn(cluster, layer2, next);
+  await waitFor(
+    async () => (await cluster.lbd(next).lbctl(['explain', layer2])).stdout.includes('was cordoned'),
+    { describe: 'the reason of the move' },
+  );
+  await servedBy(cluster.hosts);
+  await onlyOn(cluster, STATIC, staticOwner);
+  for (const each of connections) await each.closeAndAssert();
+});
+
 describe('the exclusion label', { skip: SKIP || NO_ROUTING }, () => {
   test('drains a node and keeps its connections, but moves no [[address]], and nothing if all nodes have it', async (context) => {
     const { cluster, layer2, servedBy, connect } = await start(context);

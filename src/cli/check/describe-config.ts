@@ -62,7 +62,14 @@ const TABLE_SUMMARIES: Readonly<Record<string, TableSummary>> = {
       rowsOf(externalIpams?.[index], ({ name, type, url }) => [`external IPAM ${name}`, `${type} at ${url}`]),
   },
   local: {
-    coveredKeys: ['interfaces', 'prefix', 'lifetime', 'keep_connections', 'verify_vips'],
+    coveredKeys: [
+      'interfaces',
+      'prefix',
+      'lifetime',
+      'keep_connections',
+      'hand_over_on_cordon',
+      'verify_vips',
+    ],
     rows: ({ local, gossip }) => [
       ['layer 2 VIPs', `on ${interfacesText(local.interfaces)}, ${prefixText(local.prefix)}`],
       ['lifetime', lifetimeText(local.lifetimeMs)],
@@ -71,6 +78,7 @@ const TABLE_SUMMARIES: Readonly<Record<string, TableSummary>> = {
         'kept connections',
         onOff(local.keepConnections),
       ),
+      ...rowIf(local.ignoresCordon === true, 'cordon hand-over', 'off'),
       ...rowIf(local.skipsVerification === true, 'VIP verification', 'off'),
     ],
   },

@@ -92,6 +92,11 @@ function withoutGossip(
       ['local', 'keep_connections'],
       'a [gossip] table: VIPs do not move between hosts',
     ),
+    ...warnIfMissing(
+      !local.hand_over_on_cordon,
+      ['local', 'hand_over_on_cordon'],
+      'a [gossip] table: no VIP moves',
+    ),
     ...warnIfMissing(!local.verify_vips, ['local', 'verify_vips'], 'a [gossip] table: no VIPs are verified'),
     ...warnIfMissing(
       !dead_nodes.enabled,

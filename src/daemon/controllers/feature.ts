@@ -70,6 +70,8 @@ export type Features = {
   /** Whether the layer 2 VIP of these Services is active-active, so that several hosts share its connections. */
   isSpread(ip: Ip, users: readonly Service[]): boolean;
   isForEgress(service: Service | undefined): boolean;
+  /** Whether the layer 2 VIP of these Services can move at no cost, so that it avoids cordoned nodes. */
+  followsCordon(ip: Ip, users: readonly Service[]): boolean;
   /** Whether gossip must remember this dead member, because the feature still needs its metadata. */
   needsDeadMember(member: MemberName): boolean;
   /** Whether this host must not acquire the VIP yet, because the feature's nftables rules for it are missing. */
@@ -115,6 +117,7 @@ export function combineFeatures(features: readonly Feature[]): Features {
     facts: () => mergeResults((feature) => feature.facts?.()),
     isSpread: (ip, users) => features.some((feature) => feature.isSpread?.(ip, users)),
     isForEgress: (service) => features.some((feature) => feature.isForEgress?.(service)),
+    followsCordon: (ip, users) => features.some((feature) => feature.followsCordon?.(ip, users)),
     needsDeadMember: (member) => features.some((feature) => feature.needsDeadMember?.(member)),
     lacksRules: (ip) => features.some((feature) => feature.lacksRules?.(ip)),
     status: () => mergeResults((feature) => feature.status?.()),

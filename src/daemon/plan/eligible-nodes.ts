@@ -32,6 +32,8 @@ export type EligibilityInput = {
   readonly savedNodes?: NodesByVip | undefined;
   /** Whether the VIP of these Services is active-active. */
   readonly isSpread?: (ip: Ip, services: readonly Service[]) => boolean;
+  /** Whether the VIP of these Services avoids cordoned nodes. */
+  readonly followsCordon?: (ip: Ip, services: readonly Service[]) => boolean;
   /** Picks the nodes for an `externalTrafficPolicy: Local` VIP while its pods may be moving. Default: the nodes with endpoints. */
   readonly usableNodes?: ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes) => UsableNodes) | undefined;
   /** Nodes where Cilium replaces kube-proxy. Cilium treats an endpoint without `nodeName` as local; kube-proxy never does. */
@@ -107,7 +109,12 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
       const hasNodes = (nodes ?? choice) === undefined || allowsAnyNode(choice, labels, nodes);
       const wanted = wantedAddress(ip, placement, choice, hasNodes && isSpread());
       const isInherited = vipServices.some(({ ingressManager }) => ingressManager !== undefined);
-      addresses.set(ip, isInherited ? { ...wanted, isInherited } : wanted);
+      const followsCordon = input.followsCordon?.(ip, vipServices) === true;
+      addresses.set(ip, {
+        ...wanted,
+        ...(isInherited && { isInherited }),
+        ...(followsCordon && { followsCordon }),
+      });
     };
     if (!input.endpointsSynced && vipServices.some((service) => service.externalTrafficPolicy === 'Local')) {
       areEndpointsKnown &&= savedNodes?.has(ip) === true;

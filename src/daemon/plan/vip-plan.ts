@@ -55,6 +55,7 @@ const WANTED_COMPARISON: Comparison<WantedVip> = {
   ip: isSame,
   isLastResort: isSame,
   isSpread: isSame,
+  followsCordon: isSame,
   isInherited: isSame,
   rule: isSame,
   choice: (left, right) => left?.key === right?.key,

@@ -2,6 +2,7 @@ import type { Context } from '../controllers/context.ts';
 import { combineFeatures, type Features } from '../controllers/feature.ts';
 import { buildFeatureHost, type CoreSources } from '../controllers/feature-core.ts';
 import { connectionForwardingFeature } from '../features/connection-forwarding/feature.ts';
+import { cordonFeature } from '../features/cordon/feature.ts';
 import { deadNodesFeature } from '../features/dead-nodes/feature.ts';
 import { ebpfFeature } from '../features/ebpf/feature.ts';
 import { egressFeature } from '../features/egress/feature.ts';
@@ -16,12 +17,15 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
   const core = buildFeatureHost(context, sources);
   const ebpf = ebpfFeature(core);
   const forwarding = connectionForwardingFeature(core, ebpf.gate);
+  const spread = spreadFeature(core, forwarding.peers);
+  const egress = egressFeature(core, forwarding.peers);
   return combineFeatures([
     servicePortsOnlyFeature(core),
     ebpf,
     forwarding,
-    spreadFeature(core, forwarding.peers),
-    egressFeature(core, forwarding.peers),
+    spread,
+    egress,
+    cordonFeature(core, forwarding, egress, ebpf.gate),
     deadNodesFeature(core, ebpf.gate),
     routedConnectionsFeature(core, forwarding.peers),
     mtuRelayFeature(core),

@@ -47,6 +47,10 @@ export const FLAGS = {
   isReadyForSwitch: 45,
   /** The member has `Local` Services, and has not listed their endpoints since lbd started. Others reply with `peerEndpoints`. */
   lacksEndpoints: 48,
+  /** The member's Node is cordoned. Never set together with `isCordonExempt`. */
+  isCordoned: 49,
+  /** A cordon moves no VIP from or to the member: that is turned off, it cannot keep connections, or it has not listed the Nodes. */
+  isCordonExempt: 50,
 } as const;
 
 /** How long others may wait for a host's lbd to return. The longest covers a watchdog restart. */

@@ -83,6 +83,11 @@ export class Failback {
     return after(this.#waitingSince(ip, undefined, now), BOOT_HAND_OVER_DELAY_MS);
   }
 
+  /** When a cordoned owner hands the VIP to `host`: at once, before evicted pods' clients reconnect, unless `host` has failed with it. */
+  cordonHandOverAt(ip: Ip, host: string, now: Instant): Instant {
+    return this.#damperOf(ip, host, now) === undefined ? now : this.failbackAt(ip, host, now);
+  }
+
   /** The remaining failback delay, for status output; undefined unless the VIP is waiting to return to a preferred host. */
   damperStatus(ip: Ip, now: Instant): DamperStatus | undefined {
     const host = this.#pendingMoves.get(ip)?.host;

@@ -75,8 +75,9 @@ export class MoveReasons {
     const drainReason = this.isDrained(name) ? this.#drainReasonOf(name) : undefined;
     const unprovenReason =
       vip && eligibility.provenStandby(name, vip) !== undefined ? this.unprovenReasonOf(name) : undefined;
+    const cordonReason = vip && eligibility.cordonStandby(name, vip) !== undefined ? 'cordoned' : undefined;
     if (ineligibility === undefined)
-      return checkFailure ?? this.goneReasonOf(name) ?? drainReason ?? unprovenReason;
+      return checkFailure ?? this.goneReasonOf(name) ?? drainReason ?? unprovenReason ?? cordonReason;
     return this.goneReasonOf(name) ?? this.reasonFor(ineligibility, name, vip);
   }
 

@@ -21,6 +21,7 @@ export const MOVE_REASONS = {
   'no-endpoint': 'had no ready endpoint (externalTrafficPolicy: Local)',
   'not-ready': "failed kube-proxy's health check (healthCheckNodePort)",
   drained: 'was drained',
+  cordoned: 'was cordoned',
   yielding: 'had a Node that was deleted, unhealthy or excluded from load balancing',
   'check-fails': 'failed the health check',
   'check-late': 'did not pass the health check in time',

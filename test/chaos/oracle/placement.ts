@@ -15,14 +15,14 @@ export function* judgePlacement({ vips, addresses }: View): Generator<Complaint>
     if (!vip.isUnspecified && !isWellPlaced(vip))
       yield {
         kind: 'placement',
-        text: `${vip.ip} of [${vip.services}] is on ${named(vip.holders)}; allowed: ${named(vip.allowed)}`,
+        text: `${vip.ip} of [${vip.services}] is on ${named(vip.holders)}; allowed: ${named(vip.owners ?? vip.allowed)}`,
       };
 }
 
-function isWellPlaced({ pool, holders, allowed, required }: Vip): boolean {
+function isWellPlaced({ pool, holders, allowed, owners = allowed, required }: Vip): boolean {
   if (holders.length === 0) return allowed.length === 0;
   return (
-    holders.every((host) => allowed.includes(host)) &&
+    holders.every((host) => owners.includes(host)) &&
     (pool !== 'routed' || required.every((host) => holders.includes(host)))
   );
 }

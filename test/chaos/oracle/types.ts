@@ -59,6 +59,8 @@ export type Vip = {
   readonly holders: readonly string[];
   /** The hosts that may hold it. If there are any, one must. */
   readonly allowed: readonly string[];
+  /** Those of `allowed` that may hold the VIP in view of cordons. Default: all. */
+  readonly owners?: readonly string[];
   /** The hosts that must all serve it if it is routed or active-active. */
   readonly required: readonly string[];
   /** A damping delay or a doubt may end at any time. */

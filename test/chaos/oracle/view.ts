@@ -95,7 +95,7 @@ function ranked(
   seen: Observation,
   vip: Subject,
   eligible: readonly Host[],
-): Pick<Vip, 'allowed' | 'required' | 'mayStillMove'> {
+): Pick<Vip, 'allowed' | 'required' | 'owners' | 'mayStillMove'> {
   const names = (hosts: readonly Host[]) => hosts.map(({ name }) => name);
   if (eligible.some((host) => mayRankLower(model, seen, vip, host)))
     return { allowed: names(eligible), required: [], mayStillMove: true };
@@ -105,7 +105,32 @@ function ranked(
   const awaitsFailback =
     model.count([...DISRUPTIONS, 'kill']) > 0 && vip.holders.some((host) => !names(preferred).includes(host));
   if (awaitsFailback) return { allowed: names(bestTier), required: [], mayStillMove: true };
-  return { allowed: names(preferred), required: names(preferred), mayStillMove: false };
+  const isCordoned = ({ node }: Host) => Boolean(node.cordoned) && followsCordon(model, vip);
+  const uncordoned = names(lowest(preferred, (host) => Number(isCordoned(host))));
+  // The same delay applies to a cordoned host that has taken over.
+  const mayStillMove =
+    model.count([...DISRUPTIONS, 'kill']) > 0 && vip.holders.some((host) => !uncordoned.includes(host));
+  return {
+    allowed: names(preferred),
+    required: names(preferred),
+    ...(!mayStillMove && { owners: uncordoned }),
+    mayStillMove,
+  };
+}
+
+/** Whether the VIP must leave a cordoned node for an equal one. */
+function followsCordon(model: Model, { pool, services }: Subject): boolean {
+  const survivesMove = (name: string) =>
+    model.ports(name).every(({ protocol }) => protocol === 'TCP') &&
+    !(model.hasEgress && model.service(name).egress);
+  const isUpgraded = model.hosts.every(({ isReleased }) => !isReleased);
+  return (
+    pool !== 'routed' &&
+    !model.config.noKeep &&
+    isUpgraded &&
+    services.length > 0 &&
+    services.every(survivesMove)
+  );
 }
 
 function lowest(hosts: readonly Host[], rankOf: (host: Host) => number): readonly Host[] {

@@ -92,6 +92,8 @@ export class World {
   keepsPulse: (from: SimHost, to: SimHost) => number = () => 0;
   /** The label selectors of each address. The next `want()` applies them. */
   choiceOf: (ip: Ip) => NodeChoice | undefined = () => undefined;
+  /** Applies from the next `want()`. */
+  followsCordon = true;
   #labels = NO_LABELS;
   #wanted: Wanted = { addresses: new Map(), excludedNodes: new Set(), isFresh: true };
   #desired: readonly DesiredAddress[] = [];
@@ -182,7 +184,16 @@ export class World {
     lateMs: (host: SimHost) => number = () => 0,
   ): void {
     const wanted = new Map(
-      addresses.map((ip) => [ip, { ip, nodes: nodesOf(ip), rule: this.#rule, choice: this.choiceOf(ip) }]),
+      addresses.map((ip) => [
+        ip,
+        {
+          ip,
+          nodes: nodesOf(ip),
+          rule: this.#rule,
+          choice: this.choiceOf(ip),
+          followsCordon: this.followsCordon,
+        },
+      ]),
     );
     // Addresses with a check are there before the cluster.
     this.#wanted = {

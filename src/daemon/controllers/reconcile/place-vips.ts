@@ -48,7 +48,7 @@ type EligibilityDeps = {
   readonly savedEndpoints: Pick<SavedEndpoints, 'recall'>;
   readonly podMoves: Pick<PodMoves, 'usableNodes'>;
   readonly poolHistory: Pick<PoolHistory, 'spanOf'>;
-  readonly features: Pick<Features, 'isSpread' | 'isForEgress'>;
+  readonly features: Pick<Features, 'isSpread' | 'isForEgress' | 'followsCordon'>;
   readonly ciliumNodes: () => ReadonlySet<string>;
 };
 
@@ -222,6 +222,7 @@ function findEligibleNodes(
     ciliumNodes: deps.ciliumNodes(),
     usableNodes,
     isFresh: isComplete && endpointsSynced && cluster.reachable,
+    followsCordon: (ip, users) => !vipModes.isRouted(ip) && features.followsCordon(ip, users),
     isForEgress: (service) => features.isForEgress(service),
     ...nodeExclusions(gossip),
     // Without gossip this host cannot know whether lbd runs elsewhere, so it keeps its VIPs even if its Node is unhealthy.

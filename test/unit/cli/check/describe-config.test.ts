@@ -56,6 +56,7 @@ interfaces = ["eth0"]
 prefix = "subnet"
 lifetime = "60s"
 keep_connections = false
+hand_over_on_cordon = false
 verify_vips = false
 spread = true
 [[interface]]

@@ -133,6 +133,7 @@ test('parseConfigFiles() returns the file and line of each value', () => {
     'local.lifetime = 0 10:1',
     'local.announce_interval = 0 default',
     'local.keep_connections = true default',
+    'local.hand_over_on_cordon = true default',
     'local.verify_vips = true default',
     'local.reply_mark_mask = undefined default',
     'local.spread = false default',

@@ -288,6 +288,7 @@ describe('settings that need gossip', () => {
     [
       ['pool[0].prefer_nodes', `${POOL}prefer_nodes = ["edge"]\n`],
       ['local.keep_connections', `${POOL}[local]\nkeep_connections = false\n`],
+      ['local.hand_over_on_cordon', `${POOL}[local]\nhand_over_on_cordon = false\n`],
       ['local.verify_vips', `${POOL}[local]\nverify_vips = false\n`],
       ['dead_nodes.enabled', `${POOL}[dead_nodes]\nenabled = false\n`],
       ['ebpf.enabled', `${POOL}[ebpf]\nenabled = true\n`],

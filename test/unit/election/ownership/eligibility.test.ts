@@ -99,3 +99,18 @@ test('the order of a failover ignores doubts while a member of 0.4 does', () => 
   assert.deepEqual(new Set(ranksOf([FAILING, {}])), new Set([1]));
   assert.deepEqual(ranksOf([FAILING, { capability: 2 }]), ranksOf([{}, {}]));
 });
+
+test('cordonStandby() names no host that ranks lower, and none while lbd 0.4 is a member', () => {
+  const standbyWith = (...others: readonly Partial<MemberMeta>[]) => {
+    const eligibility = new Eligibility();
+    for (const [index, meta] of [{ facts: gossiped({ isCordoned: true }) }, ...others].entries())
+      eligibility.memberChanged(nameOf(index), metaOf(index, meta), true);
+    return eligibility.cordonStandby(
+      nameOf(0),
+      eligibility.addVip({ ip: IP, nodes: undefined, followsCordon: true }),
+    );
+  };
+  assert.equal(standbyWith(DRAINED, {}), 'host-2');
+  assert.equal(standbyWith(DRAINED, BOOTING, { facts: gossiped({ forwardingV4: 'no-pods' }) }), undefined);
+  assert.equal(standbyWith({ capability: 2 }, {}), undefined);
+});

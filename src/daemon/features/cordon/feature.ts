@@ -1,0 +1,40 @@
+import type { NodeName, Service } from '../../../kube/types.ts';
+import type { Feature, FeatureHost } from '../../controllers/feature.ts';
+import type { Gate } from '../common/gate.ts';
+
+/**
+ * Gossips this host's part in hand-overs on a cordon (`[local] hand_over_on_cordon`). Each host speaks only for its own Node, so that
+ * all rank alike even if their API data or their settings differ.
+ */
+export function cordonFeature(
+  core: Pick<FeatureHost, 'currentConfig' | 'nodes' | 'changes' | 'gossipMeta'>,
+  forwarding: Pick<Feature, 'connectionLoss'>,
+  egress: Pick<Feature, 'isForEgress'>,
+  gate: Pick<Gate, 'exemptionOf'>,
+): Feature {
+  const currentState = () => {
+    const { host, local } = core.currentConfig();
+    const nodes = core.nodes();
+    const keepsConnections = local.keepConnections && forwarding.connectionLoss?.() === undefined;
+    if (local.ignoresCordon || !keepsConnections || nodes === undefined) return 'exempt';
+    return nodes.get(host.node as NodeName)?.isCordoned ? 'cordoned' : 'uncordoned';
+  };
+  let state: ReturnType<typeof currentState> = 'exempt';
+  const update = (): void => {
+    const previous = state;
+    state = currentState();
+    if (state !== previous) core.gossipMeta();
+  };
+  core.changes.onAny(['claims', 'members', 'host-answers'], update);
+  // UDP flows, kube-proxy's affinity records and outgoing connections do not follow a VIP.
+  const survivesMove = (service: Service) =>
+    service.ports.every(({ protocol }) => protocol === 'TCP') &&
+    !service.isSticky &&
+    !egress.isForEgress?.(service);
+  return {
+    followsCordon: (ip, users) =>
+      users.length > 0 && users.every(survivesMove) && gate.exemptionOf(ip) !== 'too-large',
+    controllers: [{ apply: update }],
+    facts: () => ({ isCordoned: state === 'cordoned', isCordonExempt: state === 'exempt' }),
+  };
+}

@@ -1,0 +1,53 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { combineFeatures, type FeatureHost } from '../../../../src/daemon/controllers/feature.ts';
+import { cordonFeature } from '../../../../src/daemon/features/cordon/feature.ts';
+import type { Service } from '../../../../src/kube/types.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
+
+const IP = '192.0.2.1' as Ip;
+const TOO_LARGE = '192.0.2.2' as Ip;
+
+function featureWith({ local = {}, isListed = true, isCordoned = true, loss = '' }) {
+  const core = {
+    currentConfig: () => ({ host: { node: 'a' }, local: { keepConnections: true, ...local } }),
+    nodes: () => (isListed ? new Map([['a', { isCordoned }]]) : undefined),
+    changes: { onAny: (_topics: unknown, update: () => void) => update() },
+    gossipMeta: () => undefined,
+  } as unknown as FeatureHost;
+  return combineFeatures([
+    cordonFeature(
+      core,
+      { connectionLoss: () => loss || undefined },
+      { isForEgress: (service) => service?.name === 'egress' },
+      { exemptionOf: (ip) => (ip === TOO_LARGE ? 'too-large' : undefined) },
+    ),
+  ]);
+}
+
+test('a host is exempt from cordons if the key is off, it loses connections, or it has not listed the Nodes', () => {
+  assert.deepEqual(featureWith({}).facts(), { isCordoned: true, isCordonExempt: false });
+  assert.deepEqual(featureWith({ isCordoned: false }).facts(), { isCordoned: false, isCordonExempt: false });
+  for (const setup of [
+    { local: { ignoresCordon: true } },
+    { local: { keepConnections: false } },
+    { loss: 'a firewall' },
+    { isListed: false },
+  ])
+    assert.deepEqual(featureWith(setup).facts(), { isCordoned: false, isCordonExempt: true });
+});
+
+test('a VIP follows a cordon only if all of its Services survive a move', () => {
+  const { followsCordon } = featureWith({});
+  const service = (fields: object = {}) =>
+    ({ ports: [{ protocol: 'TCP' }], ...fields }) as unknown as Service;
+  assert.ok(followsCordon(IP, [service(), service()]));
+  assert.ok(!followsCordon(IP, []));
+  assert.ok(!followsCordon(TOO_LARGE, [service()]));
+  for (const fields of [
+    { ports: [{ protocol: 'TCP' }, { protocol: 'UDP' }] },
+    { isSticky: true },
+    { name: 'egress' },
+  ])
+    assert.ok(!followsCordon(IP, [service(), service(fields)]));
+});
