@@ -162,16 +162,17 @@ scenario('new VIPs and failovers avoid a cordoned host, also after its restart',
 });
 
 scenario(
-  'a cordoned host takes over from the last other one, and damps the return',
-  { hosts: 2 },
+  'cordoned hosts take over from the last uncordoned one, and damp the return',
+  {},
   ({ world, set, holders }) => {
+    set(2, CORDONED);
     set(0, CORDONED);
     world.host(1).powerOff();
     world.run(REST_MS);
     world.host(1).powerOn();
     world.host(1).start(seedsOf(world));
     world.run(FAILBACK_WAIT_MS - MOVE_MS);
-    assert.equal(holders(), '0');
+    assert.equal(holders(), '0,2');
     world.run(REST_MS);
     assert.equal(holders(), '1');
   },

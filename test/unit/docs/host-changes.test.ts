@@ -17,7 +17,8 @@ test('each feature has a lab that compares the kernel with the reference', () =>
   const names = Object.keys(SITUATIONS).join();
   assert.deepEqual(
     readdirSync(`${ROOT}/src/daemon/features`).filter((folder) => !names.includes(folder)),
-    ['common'],
+    // These change nothing in the kernel by themselves.
+    ['common', 'cordon'],
   );
 });
 
