@@ -4,6 +4,7 @@ import { withoutSymptoms } from '../../daemon/messages/problems/root-causes.ts';
 import type { ElectionStatus, MemberStatus, Problem } from '../../daemon/types.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding, mostUrgentFirst, statusFindings } from './findings.ts';
+import { imbalanceFindings } from './imbalance.ts';
 
 /** The results of a TCP connection and a ping to another host in the gossip cluster. */
 export type MemberProbe = {
@@ -45,6 +46,7 @@ export function diagnoseMembers(
       ...probeFindings,
       ...statusFindings(withoutSymptoms(realProblems), 'Hosts'),
       ...subnetFindings(members, others),
+      ...imbalanceFindings(election.owners),
     ]),
   };
 }

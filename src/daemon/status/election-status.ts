@@ -251,7 +251,19 @@ function toOwnerStatus(
   const detail = state === 'nobody' ? whyUnplaced(ip) : undefined;
   const reason = detail === undefined ? view.reason : `${view.reason}: ${detail}`;
   const status = withPredecessor(ownership, { ip, state, owner, epoch, sinceMs, heir: standby, reason }, now);
-  return withObservedFaults(ownership, status);
+  return withObservedFaults(ownership, { ...status, ...rebalanceOf(ownership, view) });
+}
+
+function rebalanceOf(
+  { vipStates, eligibility, adoption }: OwnershipState,
+  { ip, owner, state }: AddressView,
+): Pick<OwnerStatus, 'rebalanceTo'> {
+  const vip = vipStates.get(ip)?.vip;
+  if (vip === undefined || owner === undefined || state === 'orphaned') return {};
+  // A host hands over no VIP of a Service while the old load balancer's speaker runs there.
+  if (vip.rule === undefined && adoption?.speakerHosts.has(owner)) return {};
+  const best = eligibility.standby(vip);
+  return best === undefined || best === owner ? {} : { rebalanceTo: best };
 }
 
 function withPredecessor(state: OwnershipState, status: OwnerStatus, now: Instant): OwnerStatus {

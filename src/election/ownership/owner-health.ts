@@ -74,6 +74,13 @@ export class OwnerHealth {
     return member?.state === 'left' || (failure !== undefined && failure.why !== 'silent');
   }
 
+  /** Whether a member misses its heartbeats, but is not dead yet. */
+  hasStalledMember(): boolean {
+    return this.#healthByMember
+      .values()
+      .some(({ member, failure }) => member?.state === 'suspect' && failure?.why === 'silent');
+  }
+
   /** Live members that are in the subnet, or were until just now. They may have been isolated together with this host. */
   *liveMembersIn(key: SegmentKey, now: Instant): Iterable<MemberName> {
     for (const [name, health] of this.#healthByMember) {
