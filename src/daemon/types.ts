@@ -476,6 +476,8 @@ export type OwnerStatus = {
   readonly sinceMs: number | undefined;
   /** The standby host, which would take the VIP over. Undefined if there is none. Not computed if there are very many VIPs. */
   readonly heir: string | undefined;
+  /** The host to which `lbctl rebalance` would move the VIP. Absent if it would stay, or if there are very many VIPs. */
+  readonly rebalanceTo?: string;
   /** Why the VIP is not where it should be, or why it is on a host that serves only as a last resort. */
   readonly reason: string | undefined;
   /** The VIP's owner, another host, has not added it: a machine outside the cluster answers ARP or NDP for the IP. */
