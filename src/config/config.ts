@@ -62,6 +62,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       announceIntervalMs: durationMs(local.announce_interval),
       keepConnections: local.keep_connections,
       ...omitUndefined({ ignoresCordon: !local.hand_over_on_cordon || undefined }),
+      ...omitUndefined({ skipsResetDelay: !local.delay_resets || undefined }),
       ...omitUndefined({ skipsVerification: !local.verify_vips || undefined }),
       ...omitUndefined({
         replyMarkMask: local.reply_mark_mask === undefined ? undefined : Number(local.reply_mark_mask),

@@ -220,6 +220,11 @@ function localKeys() {
       true,
       "When this host's Node is cordoned, hand over the layer 2 VIPs of Services that can move without losing a connection. With false, a cordon moves no VIP from or to this host. Set false if switches filter by source address or limit ARP.",
     ),
+    delay_resets: withDefault(
+      z.boolean(),
+      true,
+      'Wait about 5 s for an unreachable previous owner of a VIP before its TCP connections are reset, so that they survive a short outage. With false, or with reset_early in [dead_nodes], clients of a dead host are reset after about a second. The VIP moves equally fast.',
+    ),
     verify_vips: withDefault(
       z.boolean(),
       true,
@@ -283,7 +288,7 @@ function deadNodesKeys() {
     reset_early: withDefault(
       z.boolean(),
       false,
-      'Reset those connections about a second after the node stops answering. Clients reconnect sooner, but a short network outage also resets connections that would have survived it.',
+      'Reset those connections about a second after the node stops answering. Clients reconnect sooner, but a short network outage also resets connections that would have survived it. Implies delay_resets = false in [local].',
     ),
   };
 }

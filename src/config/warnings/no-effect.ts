@@ -27,6 +27,7 @@ function warnIfMissing(isMissing: boolean, path: KeyPath, prerequisite: string):
 }
 
 function withoutPrerequisite({
+  local,
   metrics,
   egress,
   address,
@@ -43,7 +44,7 @@ function withoutPrerequisite({
       warnIfMissing(!egress.enabled && egress[key].length > 0, ['egress', key], 'enabled = true in [egress]'),
     ),
     ...warnIfMissing(
-      !dead_nodes.enabled && dead_nodes.reset_early,
+      !dead_nodes.enabled && dead_nodes.reset_early && !(local.keep_connections && local.delay_resets),
       ['dead_nodes', 'reset_early'],
       'enabled = true in [dead_nodes]',
     ),
@@ -97,17 +98,14 @@ function withoutGossip(
       ['local', 'hand_over_on_cordon'],
       'a [gossip] table: no VIP moves',
     ),
+    ...warnIfMissing(!local.delay_resets, ['local', 'delay_resets'], 'a [gossip] table'),
     ...warnIfMissing(!local.verify_vips, ['local', 'verify_vips'], 'a [gossip] table: no VIPs are verified'),
     ...warnIfMissing(
       !dead_nodes.enabled,
       ['dead_nodes', 'enabled'],
       'a [gossip] table: lbd detects no dead nodes',
     ),
-    ...warnIfMissing(
-      dead_nodes.enabled && dead_nodes.reset_early,
-      ['dead_nodes', 'reset_early'],
-      'a [gossip] table',
-    ),
+    ...warnIfMissing(dead_nodes.reset_early, ['dead_nodes', 'reset_early'], 'a [gossip] table'),
     ...warnIfMissing(ebpf.enabled, ['ebpf', 'enabled'], 'a [gossip] table'),
   ];
 }

@@ -12,6 +12,7 @@ import { encodeRequest } from '../../../src/iface/netfilter/netfilter-message.ts
 import type { IfIndex } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { countPerTurn } from '../../support/turns/count-per-turn.ts';
+import { waitFor } from '../../support/wait.ts';
 import { enterOwnNamespace, indexOf, ip, run, SKIP } from '../own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);
@@ -67,6 +68,20 @@ test('the table matches the desired state, is readable by nft, and vanishes with
   assert.equal(await other.change([], [element(203)]), undefined, 'a refusal is not for ever');
   await other.remove();
   assert.equal(tables(), '');
+});
+
+test('the kernel ends a delay of resets by itself, and lbd can still remove its element', {
+  skip: SKIP,
+}, async () => {
+  const driver = new FormerHostDriver(NO_STORE);
+  const delays = (timeoutMs: number) =>
+    manyElements(1).map((element): MapElement => ({ ...element, map: 'awaited-host', timeoutMs }));
+  assert.equal(await driver.change([], delays(600_000)), undefined);
+  assert.equal((await driver.elements()).length, 1);
+  assert.equal(await driver.change(delays(600_000), delays(100)), undefined);
+  await waitFor(async () => (await driver.elements()).length === 0, { describe: 'the element to expire' });
+  assert.equal(await driver.change(delays(100), []), undefined);
+  await driver.close();
 });
 
 test('an unread netlink reply is not mistaken for the reply to a later request', {

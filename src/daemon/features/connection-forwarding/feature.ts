@@ -34,6 +34,7 @@ export function connectionForwardingFeature(
     ...core,
     gate,
     hosts: peerHosts,
+    unansweredMs: (host) => core.reachability.of(host).unansweredMs,
     driver: new FormerHostDriver(core.socket('netfilter')),
     countConnections: (vips) => countConnections(vips, resets),
     testForwarding,

@@ -2,7 +2,7 @@
 
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import { after, type Instant, NEVER } from '../../../lib/time.ts';
+import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 
 /** How long a previous owner is remembered: kube-proxy's default for idle connections (`--conntrack-tcp-timeout-established`). */
 export const OWNER_EXPIRY_MS = 24 * 60 * 60 * 1_000;
@@ -12,6 +12,10 @@ export const MAX_OWNERS = 9;
 /** This host (`here`), the next hop to another host (usually its IP in the VIP's subnet), or owners that a restart of lbd may have lost. */
 export type OwnerHost = Ip | 'here' | 'unknown';
 
+export function isOtherHost(host: OwnerHost): host is Ip {
+  return host !== 'here' && host !== 'unknown';
+}
+
 /** A current or previous owner of a VIP. */
 type Owner = {
   host: OwnerHost;
@@ -20,6 +24,10 @@ type Owner = {
   expiresAt: Instant;
   /** The host has been unreachable at some time since it lost the VIP. */
   wasDown: boolean;
+  /** The host's turn as owner was before this host's last but one. */
+  isBeforeReturn?: boolean;
+  /** While packets cannot be forwarded to the host: until when its connections wait for it. */
+  awaitedUntil?: Instant | undefined;
 };
 
 /** Translates between members and their present next hops for one VIP. */
@@ -41,6 +49,10 @@ export class OwnerHistory {
       return;
     }
     if (last !== undefined) last.expiresAt = after(now, OWNER_EXPIRY_MS);
+    if (host === 'here') {
+      const ownIndex = owners.findIndex((owner) => owner.host === 'here');
+      for (const [index, owner] of owners.entries()) owner.isBeforeReturn = ownIndex >= 0 && index > ownIndex;
+    }
     const others = owners.filter((owner) => owner.host !== host).slice(0, MAX_OWNERS - 1);
     this.#owners.set(ip, [{ host, member, expiresAt: NEVER, wasDown: false }, ...others]);
   }
@@ -48,7 +60,7 @@ export class OwnerHistory {
   /** Updates the next hops to the VIP's owners, which change with a host's IP or MAC. An owner without one keeps its last. */
   refreshHops(ip: Ip, { hopTo, memberAt }: CurrentHops): void {
     for (const owner of this.#owners.get(ip) ?? []) {
-      if (owner.host === 'here' || owner.host === 'unknown') continue;
+      if (!isOtherHost(owner.host)) continue;
       owner.member ??= memberAt(owner.host);
       owner.host = (owner.member && hopTo(owner.member)) ?? owner.host;
     }
@@ -68,6 +80,28 @@ export class OwnerHistory {
 
   wasDown(ip: Ip, host: OwnerHost): boolean {
     return this.#owners.get(ip)?.find((entry) => entry.host === host)?.wasDown === true;
+  }
+
+  /** Whether `host` came after this host in the search until the VIP last returned here. */
+  isBeforeReturn(ip: Ip, host: Ip): boolean {
+    return this.#owners.get(ip)?.find((entry) => entry.host === host)?.isBeforeReturn === true;
+  }
+
+  /**
+   * The remaining time for each unavailable owner whose connections still wait for it. `maxWaitMs` returns undefined for an available
+   * host. It can shorten a wait, but not extend it.
+   */
+  updateWaits(ip: Ip, maxWaitMs: (host: Ip) => number | undefined, now: Instant): ReadonlyMap<Ip, number> {
+    const waits = new Map<Ip, number>();
+    for (const owner of this.#owners.get(ip) ?? []) {
+      if (!isOtherHost(owner.host)) continue;
+      const maxMs = maxWaitMs(owner.host);
+      const until =
+        maxMs === undefined ? undefined : earliest(owner.awaitedUntil ?? NEVER, after(now, maxMs));
+      owner.awaitedUntil = until;
+      if (until !== undefined && until > now) waits.set(owner.host, until - now);
+    }
+    return waits;
   }
 
   /** The current owner, followed by the previous owners that may still have connections. */
@@ -105,7 +139,7 @@ export type NextHops = {
 };
 
 export function nextHopsOf(owners: readonly OwnerHost[], isReachable: (host: Ip) => boolean): NextHops {
-  const isOther = (host: OwnerHost): host is Ip => host !== 'here' && host !== 'unknown' && isReachable(host);
+  const isOther = (host: OwnerHost): host is Ip => isOtherHost(host) && isReachable(host);
   const ownIndex = owners.indexOf('here');
   const lastHost = owners.find(isOther);
   const hostBefore = ownIndex < 0 ? undefined : owners.slice(ownIndex + 1).find(isOther);

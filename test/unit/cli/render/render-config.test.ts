@@ -103,6 +103,7 @@ lifetime = "30s"                # default
 announce_interval = 0           # default
 keep_connections = true         # default
 hand_over_on_cordon = true      # default
+delay_resets = true             # default
 verify_vips = true              # default
 # reply_mark_mask is not set
 spread = false                  # default

@@ -134,6 +134,7 @@ test('parseConfigFiles() returns the file and line of each value', () => {
     'local.announce_interval = 0 default',
     'local.keep_connections = true default',
     'local.hand_over_on_cordon = true default',
+    'local.delay_resets = true default',
     'local.verify_vips = true default',
     'local.reply_mark_mask = undefined default',
     'local.spread = false default',

@@ -56,9 +56,10 @@ describe('a setting without effect gets a warning', () => {
       `${POOL}[egress]\nnamespaces = []`,
     ],
     [
-      `${POOL}${GOSSIP}[dead_nodes]\nenabled = false\nreset_early = true`,
+      `${POOL}${GOSSIP}[local]\ndelay_resets = false\n[dead_nodes]\nenabled = false\nreset_early = true`,
       'dead_nodes.reset_early: has no effect without enabled = true',
       `${POOL}${GOSSIP}[dead_nodes]\nreset_early = true`,
+      `${POOL}${GOSSIP}[dead_nodes]\nenabled = false\nreset_early = true`,
     ],
     [
       `${VIP}timeout = "2s"`,
@@ -289,6 +290,7 @@ describe('settings that need gossip', () => {
       ['pool[0].prefer_nodes', `${POOL}prefer_nodes = ["edge"]\n`],
       ['local.keep_connections', `${POOL}[local]\nkeep_connections = false\n`],
       ['local.hand_over_on_cordon', `${POOL}[local]\nhand_over_on_cordon = false\n`],
+      ['local.delay_resets', `${POOL}[local]\ndelay_resets = false\n`],
       ['local.verify_vips', `${POOL}[local]\nverify_vips = false\n`],
       ['dead_nodes.enabled', `${POOL}[dead_nodes]\nenabled = false\n`],
       ['ebpf.enabled', `${POOL}[ebpf]\nenabled = true\n`],

@@ -1,21 +1,28 @@
 import type { Election } from '../../../../election/election.ts';
+import { livenessOf } from '../../../../election/member-segments.ts';
 import type { Member, MemberName } from '../../../../election/types.ts';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
 import { type VipNetwork, vipNetworkOf } from '../../../../iface/host/vip-networks.ts';
 import type { setStaticNeighbours } from '../../../../iface/io/static-neighbours.ts';
 import type { Ip } from '../../../../lib/ip.ts';
+import type { Instant } from '../../../../lib/time.ts';
 import { problem } from '../../../messages/problems/problem.ts';
 import type { Problem } from '../../../types.ts';
 import type { PeerHosts } from '../../common/peer-hosts.ts';
 import { type HopFinder, SUBNET_HOPS } from '../former-hosts.ts';
 import { NetworkHops } from '../network-hops.ts';
 
+/** How long a previous owner may be unreachable before its connections are reset. It covers a link renegotiation or a VM's migration. */
+const RESET_DELAY_MS = 5_000;
+
 export type NextHopsOptions = {
   readonly election: () => Election | undefined;
   readonly host: () => HostView;
   readonly observed: () => Pick<KernelState, 'routes'>;
   readonly hosts: Pick<PeerHosts, 'watch' | 'isReachable'>;
+  /** How long probes of the host have gone unanswered. */
+  readonly unansweredMs: (host: Ip) => number;
   readonly setStaticNeighbours: typeof setStaticNeighbours;
 };
 
@@ -31,6 +38,8 @@ export class NextHops implements HopFinder {
   #routeProblem: Problem | undefined;
   /** Why the kernel rejected a static neighbour. Others may be missing too, so none is used until a retry succeeds. */
   #rejection: string | undefined;
+  /** Whether connections wait for a previous owner that has just become unreachable. */
+  delaysResets = false;
 
   constructor(self: MemberName, options: NextHopsOptions) {
     this.#self = self;
@@ -48,6 +57,20 @@ export class NextHops implements HopFinder {
     if (network === undefined) return true;
     if (this.#rejection !== undefined && this.#networkHops.hostOf(hop) !== undefined) return false;
     return this.#isStarting || this.#networkHops.isUsable(network, hop);
+  }
+
+  maxWaitMs(vip: Ip, hop: Ip, member: Member, now: Instant): number {
+    const { election, unansweredMs } = this.#options;
+    const [network, neighbour] = [this.networkOf(vip), this.#networkHops.hostOf(hop)];
+    const cannotForward =
+      network && neighbour && (this.#rejection !== undefined || this.#networkHops.errors.has(network));
+    if (!this.delaysResets || cannotForward) return 0;
+    const liveness = livenessOf(member, election()?.swim.failure(member.name));
+    // A host that disappears after its lbd has exited is shutting down. After a reboot, it has no connections either.
+    if (liveness === 'ended' || (liveness === 'runs' && member.meta.isBooting)) return 0;
+    // This host may have only just begun to probe a member that died long ago.
+    const deadMs = member.state === 'dead' ? now - member.since : 0;
+    return Math.max(0, RESET_DELAY_MS - Math.max(deadMs, unansweredMs(neighbour?.probeIp ?? hop)));
   }
 
   nameOf(hop: Ip): MemberName | undefined {
