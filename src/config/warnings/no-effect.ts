@@ -44,7 +44,7 @@ function withoutPrerequisite({
       warnIfMissing(!egress.enabled && egress[key].length > 0, ['egress', key], 'enabled = true in [egress]'),
     ),
     ...warnIfMissing(
-      !dead_nodes.enabled && dead_nodes.reset_early && !(local.keep_connections && local.delay_resets),
+      !dead_nodes.enabled && dead_nodes.reset_early && !local.delay_resets,
       ['dead_nodes', 'reset_early'],
       'enabled = true in [dead_nodes]',
     ),

@@ -5,9 +5,7 @@ import type { IfIndex } from '../../../iface/types.ts';
 import { familyOf, type Ip, prefixContains } from '../../../lib/ip.ts';
 import { HISTORY_MAPS, type MapElement, type MapName } from './former-host-table.ts';
 import { isOtherHost, type NextHops, type OwnerHost } from './owner-history.ts';
-
-/** The kernel rounds a timeout down to jiffies, and an element with a timeout of 0 never expires. */
-const MIN_TIMEOUT_MS = 100;
+import { elementTimeoutMs } from './reset-delay.ts';
 
 /** The previous owners to which one VIP's packets are forwarded, and the NIC. */
 export type VipElements = NextHops & {
@@ -34,7 +32,7 @@ export function elementsOf(ip: Ip, programmed: VipElements | undefined): readonl
   add('new-owner', newOwner);
   add('before-return', beforeReturn);
   if (awaited !== undefined) {
-    const timeoutMs = Math.max(MIN_TIMEOUT_MS, Math.ceil(awaited.remainingMs));
+    const timeoutMs = elementTimeoutMs(awaited.remainingMs);
     elements.push({ map: 'awaited-host', ip, ifIndex, host: awaited.host, timeoutMs });
   }
   // A single other owner can be read from the elements above.

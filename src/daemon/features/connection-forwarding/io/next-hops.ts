@@ -12,9 +12,7 @@ import type { Problem } from '../../../types.ts';
 import type { PeerHosts } from '../../common/peer-hosts.ts';
 import { type HopFinder, SUBNET_HOPS } from '../former-hosts.ts';
 import { NetworkHops } from '../network-hops.ts';
-
-/** How long a previous owner may be unreachable before its connections are reset. It covers a link renegotiation or a VM's migration. */
-const RESET_DELAY_MS = 5_000;
+import { hasLostConnections, RESET_DELAY_MS } from '../reset-delay.ts';
 
 export type NextHopsOptions = {
   readonly election: () => Election | undefined;
@@ -66,8 +64,7 @@ export class NextHops implements HopFinder {
       network && neighbour && (this.#rejection !== undefined || this.#networkHops.errors.has(network));
     if (!this.delaysResets || cannotForward) return 0;
     const liveness = livenessOf(member, election()?.swim.failure(member.name));
-    // A host that disappears after its lbd has exited is shutting down. After a reboot, it has no connections either.
-    if (liveness === 'ended' || (liveness === 'runs' && member.meta.isBooting)) return 0;
+    if (hasLostConnections(member, liveness)) return 0;
     // This host may have only just begun to probe a member that died long ago.
     const deadMs = member.state === 'dead' ? now - member.since : 0;
     return Math.max(0, RESET_DELAY_MS - Math.max(deadMs, unansweredMs(neighbour?.probeIp ?? hop)));

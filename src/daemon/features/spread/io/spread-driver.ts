@@ -8,7 +8,13 @@ import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/i
 import type { ConnectionCount } from '../measured-shares.ts';
 import { decodeCounts } from '../nft/connection-counts.ts';
 import { changeNodePorts, type NodePort, removeNodePorts, replaceNodePorts } from '../nft/node-port-table.ts';
-import { removeSearchTables, replaceSearchTables, type SearchRules } from '../nft/search-table.ts';
+import {
+  type DelayedAddress,
+  removeSearchTables,
+  replaceSearchTables,
+  type SearchRules,
+  setResetDelays,
+} from '../nft/search-table.ts';
 import { dumpServed, removeServedTables, replaceServedTables, servedFamilies } from '../nft/served-table.ts';
 import {
   changeServers,
@@ -35,6 +41,7 @@ export class SpreadDriver {
   #rulesFingerprint: { readonly spread: string; readonly search: string } | undefined;
   /** Whether this process, rather than an earlier one, created the `netdev lbd` table. Only then are its counters read. */
   #hasCreatedTable = false;
+  #hasResetDelays = false;
   readonly #trafficByHost = new TrafficSum();
   /** New connections per serving host and VIP. The key is the host's nftables chain and the VIP, separated by a space. */
   readonly #trafficByVip = new TrafficSum();
@@ -59,6 +66,7 @@ export class SpreadDriver {
     spread: SpreadRules,
     search: SearchRules,
     addresses: readonly SpreadAddressEntry[],
+    delayed: readonly DelayedAddress[] = [],
   ): Promise<string | undefined> {
     const wanted = { spread: JSON.stringify(spread), search: JSON.stringify(search) };
     const isSpreadNew = wanted.spread !== this.#rulesFingerprint?.spread;
@@ -72,10 +80,15 @@ export class SpreadDriver {
       ? concatRequests(replaceSpreadTable(spread, addresses), replaceServedTables(spread.ports))
       : renewAddresses(addresses);
     const failure = await this.#socket.change(
-      isSearchNew ? concatRequests(spreadRequests, replaceSearchTables(search)) : spreadRequests,
+      concatRequests(
+        spreadRequests,
+        isSearchNew ? replaceSearchTables(search) : [],
+        this.#hasResetDelays || delayed.length > 0 ? setResetDelays(search, delayed) : [],
+      ),
     );
     if (failure !== undefined) return failure;
     this.#rulesFingerprint = wanted;
+    this.#hasResetDelays = delayed.length > 0;
     if (isSpreadNew) this.#restartCounts(servedFamilies(spread.ports));
     this.#hasCreatedTable = true;
     return undefined;

@@ -28,14 +28,17 @@ import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/i
 import { isOnVipNetwork } from '../../common/vip-network-vips.ts';
 import type { Peers } from '../../connection-forwarding/feature.ts';
 import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
+import { delaysResets, elementTimeoutMs } from '../../connection-forwarding/reset-delay.ts';
 import { withBridgePorts } from '../bridge-ports.ts';
 import { chooseTestVips, type TestVip } from '../connectivity-test-vips.ts';
 import { isEbpfProxy, type SearchRole, type SpreadRequirements, type SpreadState } from '../facts.ts';
 import { FormerSpreadHosts } from '../former-spread-hosts.ts';
 import type { MeasuredConnections } from '../measured-shares.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from '../messages.ts';
+import type { DelayedAddress, SearchRules } from '../nft/search-table.ts';
 import type { SpreadAddressEntry } from '../nft/spread-table.ts';
 import { nodePortsOf } from '../node-ports.ts';
+import { ResetDelays } from '../reset-delays.ts';
 import { SearchRoles } from '../search-roles.ts';
 import {
   hasRestrictedHosts,
@@ -140,6 +143,7 @@ export class Spreading implements Controller {
   #planner = new SpreadPlanner();
   readonly #servingHistory = new FormerSpreadHosts();
   readonly #searchRoles = new SearchRoles();
+  readonly #resetDelays = new ResetDelays();
   readonly #tables = new TableLifecycle({
     sync: () => this.#sync(),
     log: (reason) => this.#options.logger.warn({ reason }, 'spread.refused'),
@@ -435,8 +439,11 @@ export class Spreading implements Controller {
     const search = { ...wanted, addresses: wanted.addresses.filter(({ ip }) => peers.mayForward(ip)) };
     const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), spreadAddresses.values());
     const rules = withBridgePorts(spread, this.#options.observed().links);
+    this.#resetDelays.update(election.swim, now());
     const failure =
-      (await driver.update(rules, search, entries)) ?? (await driver.updateNodePorts(ports)) ?? refusal;
+      (await driver.update(rules, search, entries, this.#delayedVips(search, now()))) ??
+      (await driver.updateNodePorts(ports)) ??
+      refusal;
     this.#tables.record(failure);
     if (failure !== undefined) return;
     if (this.#forwardingRole === 'never') this.#forwardingRole = 'passes-on';
@@ -484,6 +491,15 @@ export class Spreading implements Controller {
       this.#recentVips.delete(ip);
       this.#servingHistory.forget(ip);
     }
+  }
+
+  #delayedVips({ addresses }: SearchRules, now: Instant): readonly DelayedAddress[] {
+    if (!delaysResets(this.#config)) return [];
+    const statics = staticAddresses(this.#config.addresses);
+    return addresses.flatMap(({ ip, ifIndex }) => {
+      const remainingMs = statics.has(ip) ? 0 : this.#resetDelays.remainingMs(ip, now);
+      return remainingMs > 0 ? { ip, ifIndex, timeoutMs: elementTimeoutMs(remainingMs) } : [];
+    });
   }
 
   #gossipIfChanged(): void {

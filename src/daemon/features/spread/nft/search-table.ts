@@ -5,11 +5,13 @@
  */
 
 import {
+  NF_DROP,
   NFT_CMP_GT,
   NFT_CMP_GTE,
   NFT_CMP_LTE,
   NFT_REG_1,
   NFT_REG_3,
+  NFT_SET_TIMEOUT,
 } from '../../../../iface/netfilter/netfilter-constants.ts';
 import type { Attribute, NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import {
@@ -18,6 +20,7 @@ import {
   lookup,
   resetConnection,
   u32Host,
+  verdict,
 } from '../../../../iface/netfilter/nft-expressions.ts';
 import { NFT_TYPE, NftTable, type SetElement } from '../../../../iface/netfilter/nft-table.ts';
 import {
@@ -66,6 +69,9 @@ export type SearchRules = {
   readonly addresses: readonly SearchedAddress[];
 };
 
+/** A searched VIP whose unknown packets are dropped for `timeoutMs`, instead of causing a reset. */
+export type DelayedAddress = Pick<SearchedAddress, 'ip' | 'ifIndex'> & { readonly timeoutMs: number };
+
 const TABLE = 'lbd-spread';
 const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 const HOOK_CHAIN = 'prerouting';
@@ -85,6 +91,21 @@ export function* replaceSearchTables(rules: SearchRules): Iterable<NetfilterRequ
   }
 }
 
+/** Replaces the delayed VIPs in the tables that exist for `rules`. */
+export function* setResetDelays(
+  rules: SearchRules,
+  delayed: readonly DelayedAddress[],
+): Iterable<NetfilterRequest> {
+  for (const family of new Set(rules.addresses.map(({ ip }) => familyOf(ip)))) {
+    const ofFamily = delayed.values().filter(({ ip }) => familyOf(ip) === family);
+    yield TABLES[family].empty('delayed');
+    yield* TABLES[family].add(
+      'delayed',
+      ofFamily.map((each) => ({ key: addressOnNic(each), timeoutMs: each.timeoutMs })),
+    );
+  }
+}
+
 function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   const { type, bytes } = FAMILIES[family];
@@ -93,6 +114,7 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
   yield* table.replace();
   yield table.chain(HOOK_CHAIN, HOOK);
   yield table.set('connections', { id: id++, ...byAddress });
+  yield table.set('delayed', { id: id++, ...addressOnNicKeyType(family), flags: NFT_SET_TIMEOUT });
   yield table.set('errors', { id: id++, ...byAddress });
   yield table.set('lone-hosts', { id: id++, ...byAddress, value: { type: [type], bytes } });
   for (const { comment, isError, expressions } of foreignConnectionMatches(family))
@@ -167,6 +189,12 @@ function searchRules(
       ...bucket,
       lookup(`next-${index}`, NFT_REG_1, NFT_REG_3),
       ...forwardToHost(),
+    ]),
+    table.rule(chain, 'its host may return', [
+      ...destinationAndNic(family),
+      lookup('delayed', NFT_REG_1, undefined),
+      counter(),
+      verdict(NF_DROP),
     ]),
     table.rule(chain, 'no host knows it', [
       ...ttlIs(family, NFT_CMP_LTE, MAX_FORWARDED_TTL),

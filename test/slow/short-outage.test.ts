@@ -1,0 +1,32 @@
+import { test } from 'node:test';
+import { LongConnections } from '../support/clients/long-connections.ts';
+import { listed } from '../support/nft-listing.ts';
+import { SKIP } from '../support/scenario.ts';
+import { SpreadLab } from '../support/spread-lab.ts';
+import { waitFor } from '../support/wait.ts';
+
+test('connections to an active-active VIP survive a short outage of its owner', {
+  skip: SKIP,
+}, async (context) => {
+  const lab = await SpreadLab.start();
+  context.after(() => lab.close());
+  const { cluster } = lab;
+  await cluster.startAll();
+  const { ip, owner } = await lab.serve({ name: 'outage' });
+  const connections = await LongConnections.open(cluster.client, ip, 40, 'idle');
+  const untilTables = (describe: string, isDone: (tables: string) => boolean) =>
+    waitFor(
+      async () =>
+        isDone(
+          String(await Promise.all(cluster.others(owner).map((host) => listed(host, 'table ip lbd-spread')))),
+        ),
+      { describe },
+    );
+  await cluster.lab.segment().disconnect(owner);
+  const nextHop = new RegExp(`: ${RegExp.escape(owner.ip)}\\b`);
+  await untilTables('the search to skip the owner', (tables) => !nextHop.test(tables));
+  const closed = connections.closeAndAssert();
+  await untilTables('a delayed reset', (tables) => /@delayed counter packets [1-9]/.test(tables));
+  await cluster.lab.segment().connect(owner);
+  await closed;
+});
