@@ -129,6 +129,18 @@ for (const wire of ['separate', 'shared'] as const)
         assert.match(await listed(h1, 'counter netdev leaks leaks'), /packets 0 /);
       });
 
+    test('survive when their host briefly loses the VIP network', async () => {
+      await moveTo(h1);
+      const groups = await connect(vips.slice(0, 2));
+      await moveTo(h2);
+      await lab.segment.disconnect(h1);
+      await waitFor(async () => (await listed(h2, 'map ip lbd awaited-host')).includes('expires'), {
+        describe: 'h2 to delay resets',
+      });
+      await lab.segment.connect(h1);
+      await closeAndAssert(groups);
+    });
+
     test('are reset when their host loses the VIP network', async () => {
       await moveTo(h1);
       // On a shared wire, h1's pod is cut off too, and the policy Cluster may choose it.

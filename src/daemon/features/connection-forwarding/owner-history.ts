@@ -24,7 +24,7 @@ type Owner = {
   expiresAt: Instant;
   /** The host has been unreachable at some time since it lost the VIP. */
   wasDown: boolean;
-  /** The host's turn as owner was before this host's last but one. */
+  /** The host came after this host in the search, at the last `rememberOrder()` under another owner. */
   isBeforeReturn?: boolean;
   /** While packets cannot be forwarded to the host: until when its connections wait for it. */
   awaitedUntil?: Instant | undefined;
@@ -49,10 +49,6 @@ export class OwnerHistory {
       return;
     }
     if (last !== undefined) last.expiresAt = after(now, OWNER_EXPIRY_MS);
-    if (host === 'here') {
-      const ownIndex = owners.findIndex((owner) => owner.host === 'here');
-      for (const [index, owner] of owners.entries()) owner.isBeforeReturn = ownIndex >= 0 && index > ownIndex;
-    }
     const others = owners.filter((owner) => owner.host !== host).slice(0, MAX_OWNERS - 1);
     this.#owners.set(ip, [{ host, member, expiresAt: NEVER, wasDown: false }, ...others]);
   }
@@ -80,6 +76,17 @@ export class OwnerHistory {
 
   wasDown(ip: Ip, host: OwnerHost): boolean {
     return this.#owners.get(ip)?.find((entry) => entry.host === host)?.wasDown === true;
+  }
+
+  /**
+   * Remembers the search order in case the VIP returns here. Call it once before a batch of `recordOwner()`: the election may report a
+   * move after its claim, which looks like a second return.
+   */
+  rememberOrder(ip: Ip): void {
+    const owners = this.#owners.get(ip) ?? [];
+    const ownIndex = owners.findIndex(({ host }) => host === 'here');
+    if (ownIndex === 0) return;
+    for (const [index, owner] of owners.entries()) owner.isBeforeReturn = ownIndex > 0 && index > ownIndex;
   }
 
   /** Whether `host` came after this host in the search until the VIP last returned here. */

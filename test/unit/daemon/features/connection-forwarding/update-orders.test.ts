@@ -31,7 +31,7 @@ const MEMBERS = buildElection({
 type Table = ReadonlyMap<MapName, MapElement>;
 type Packet = { readonly at: string; readonly ttl: number };
 /** What happens on every host after each move. */
-type Disruption = 'nothing' | 'a restart' | 'a rebuild of the table';
+type Disruption = 'nothing' | 'a late report of the move' | 'a restart' | 'a rebuild of the table';
 
 /** All sequences of owners, up to a renaming of the hosts. */
 function* histories(owners = HOSTS.slice(0, 1)): Iterable<readonly string[]> {
@@ -59,9 +59,15 @@ function tablesOf(host: string, owners: readonly string[], disruption: Disruptio
     for (const element of added) table.set(element.map, element);
     return new Map(table);
   };
-  return owners.map((owner) => {
+  return owners.map((owner, index) => {
     const updated = sync(owner);
     if (disruption === 'nothing') return updated;
+    if (disruption === 'a late report of the move') {
+      lbd.recordMoves([
+        { ip: VIP, from: (owners[index - 1] ?? owner) as MemberName, to: owner as MemberName },
+      ]);
+      return sync(owner);
+    }
     if (disruption === 'a restart') {
       lbd = start();
       lbd.restore([...table.values()], () => owner === host, NOW);
@@ -112,7 +118,12 @@ function* cases(disruption: Disruption) {
   }
 }
 
-for (const disruption of ['nothing', 'a restart', 'a rebuild of the table'] as const)
+for (const disruption of [
+  'nothing',
+  'a late report of the move',
+  'a restart',
+  'a rebuild of the table',
+] as const)
   test(`a packet reaches all previous owners in any order of updates, with ${disruption} between moves`, () => {
     for (const { mayMiss, reachesAll, name } of cases(disruption)) assert.ok(mayMiss || reachesAll(), name);
   });
