@@ -1,5 +1,6 @@
 import { test } from 'node:test';
 import { LongConnections } from '../support/clients/long-connections.ts';
+import { EbpfLab } from '../support/ebpf-lab.ts';
 import { listed } from '../support/nft-listing.ts';
 import { SKIP } from '../support/scenario.ts';
 import { SpreadLab } from '../support/spread-lab.ts';
@@ -28,5 +29,26 @@ test('connections to an active-active VIP survive a short outage of its owner', 
   const closed = connections.closeAndAssert();
   await untilTables('a delayed reset', (tables) => /@delayed counter packets [1-9]/.test(tables));
   await cluster.lab.segment().connect(owner);
+  await closed;
+});
+
+test('with Cilium and the eBPF program, connections survive a short outage of their host', {
+  skip: SKIP,
+}, async (context) => {
+  const lab = await EbpfLab.start({ isEnabled: true });
+  context.after(() => lab.close());
+  await lab.serve('outage', 'Local');
+  await lab.moveTo(lab.h1);
+  const connections = await LongConnections.open(lab.cluster.client, lab.vips, 5, 'idle');
+  await lab.moveTo(lab.h2);
+  await lab.cluster.lab.segment().disconnect(lab.h1);
+  const untilAwaited = (element: RegExp) =>
+    waitFor(async () => element.test(await listed(lab.h2, 'map ip lbd awaited-host')), {
+      describe: `${element} in awaited-host`,
+    });
+  await untilAwaited(/expires/);
+  const closed = connections.closeAndAssert();
+  await untilAwaited(/packets [1-9]/);
+  await lab.cluster.lab.segment().connect(lab.h1);
   await closed;
 });
