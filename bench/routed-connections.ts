@@ -11,11 +11,11 @@ import { type Figures, median, sized } from './harness.ts';
 
 /**
  * The throughput of an upload to a routed VIP, without `[virtual] keep_connections`, with it, and on a detour. One process is both client and
- * pod, and the kernel carries each packet through all hosts on its CPU. So bytes per CPU time do not depend on other load.
+ * pod, and the kernel carries each packet through all hosts on its CPU. A round takes the best of 100 samples, in bits per CPU time.
  */
 
-const ROUNDS = sized(15, 1);
-const BLOCKS = sized(3_000, 10);
+const ROUNDS = sized(11, 1);
+const BLOCKS = 10;
 
 /** Arguments: the VIP, the client's and the pod's network namespace, and a number of blocks. For each line of input, prints Gbit/s. */
 const UPLOAD = `
@@ -30,10 +30,11 @@ enter(sys.argv[3])
 listener = socket.create_server(('', 8443))
 client.connect((sys.argv[1], 443))
 pod, block, count = listener.accept()[0], bytes(32768), int(sys.argv[4])
-for line in sys.stdin:
+def sample():
     begun = time.process_time()
     for _ in range(count): client.sendall(block); pod.recv(len(block), socket.MSG_WAITALL)
-    print(count * len(block) * 8e-9 / (time.process_time() - begun), flush=True)
+    return count * len(block) * 8e-9 / (time.process_time() - begun)
+for line in sys.stdin: print(max(sample() for _ in range(100)), flush=True)
 `;
 
 export async function run(figures: Figures): Promise<void> {

@@ -113,8 +113,8 @@ describe('connections to routed VIPs', { skip: SKIP }, () => {
     await connections.closeAndAssert();
   });
 
-  test('survive a flood on their port, which is limited whatever its TTL', async () => {
-    const connections = await openDetoured();
+  test('take detours again after a flood, which is limited whatever its TTL', async () => {
+    await podsOn(h2);
     for (const ttl of [64, 170]) {
       const limited = await counted('limited');
       const flood = [RING_VIPS[0], 80, ttl, 6 * MAX_UNKNOWN_PER_S].map(String);
@@ -123,7 +123,10 @@ describe('connections to routed VIPs', { skip: SKIP }, () => {
         assert.ok((await counted('limited')) > limited);
       });
     }
-    await connections.closeAndAssert();
+    await eventually('the end of the pause', async () =>
+      assert.doesNotMatch(await listed(h2, 'set ip lbd-ring flooded'), /elements/),
+    );
+    await (await openDetoured()).closeAndAssert();
   });
 
   test('begin a detour during a flood on another port', async (t) => {

@@ -19,12 +19,13 @@ import {
   NFT_CMP_GT,
   NFT_CMP_LTE,
   NFT_GOTO,
+  NFT_JUMP,
   NFT_META_IIF,
   NFT_MSG_DELSETELEM,
   NFT_PAYLOAD_LL_HEADER,
-  NFT_PAYLOAD_TRANSPORT_HEADER,
   NFT_REG_1,
   NFT_REG_3,
+  NFT_RETURN,
   NFT_SET_EVAL,
   NFT_SET_TIMEOUT,
   NFTA_SET_EXPR,
@@ -34,7 +35,6 @@ import type { Attribute, NetfilterRequest } from '../../../iface/netfilter/netfi
 import {
   compare,
   counter,
-  deleteFromSet,
   immediate,
   lookup,
   payload,
@@ -52,7 +52,6 @@ import {
   forwardToHost,
   inState,
   isToThisHost,
-  keyRegister,
   loadNic,
   MIN_FORWARDED_TTL,
   nicBytes,
@@ -60,7 +59,6 @@ import {
   STATE_INVALID,
   STATE_NEW,
   setTtl,
-  source,
   tcpDestination,
   ttlIs,
 } from '../../../iface/netfilter/passing-rules.ts';
@@ -79,13 +77,10 @@ const BELOW_RING_TTL = 128;
 /** Low enough for `reply-mark-table.ts` to see that another host has forwarded the packet. */
 const DELIVERED_TTL = 32;
 const FLOOD_PAUSE_MS = 1_000;
-/** A detoured connection is exempt from a flood's pause if it sent a packet this recently. */
-const REMEMBER_MS = 600_000;
 
 /** Before the table `lbd-migration`, which then delays only the packets that no host knows. */
 const HOOK = { ...AFTER_CONNTRACK, priority: AFTER_CONNTRACK.priority - 1 };
 const SOURCE_MAC = { header: NFT_PAYLOAD_LL_HEADER, offset: 6, length: 6 };
-const SOURCE_PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 2 };
 const STATE_ESTABLISHED = 2;
 const RING_CHAINS = ['stray', 'first-hop', 'next-hop'];
 /** Each of these chains has one counter, which outlasts changes of the ring. */
@@ -149,7 +144,6 @@ function* rulesOfRing(family: Family, { ifIndex, peers }: Ring): Iterable<Netfil
     yield rule('stray', ...isOnItsWay(family), ...isFromPeer, goTo('forwarded'));
   }
   yield rule('stray', ...isPortIn(family, 'ports'), goTo('service'));
-  yield rule('first-hop', ...client(family), renewInSet('detoured', NFT_REG_1));
   yield rule('first-hop', ...setTtl(family, HOME_TTL + peers.length + 1), goTo('forwarded'));
   yield rule('next-hop', immediate(NFT_REG_3, ipToBytes(next.ip)), ...forwardToHost());
 }
@@ -158,21 +152,19 @@ function createTable(family: Family): readonly NetfilterRequest[] {
   const table = ringTable(family);
   const { type, bytes } = FAMILIES[family];
   const byPort = { key: [type, NFT_TYPE.port], keyBytes: bytes + 4 };
-  const expiring = (timeoutMs: number) =>
-    ({
-      ...byPort,
-      flags: NFT_SET_EVAL | NFT_SET_TIMEOUT,
-      extra: [[NFTA_SET_TIMEOUT, u64(timeoutMs)]],
-    }) as const;
   return [
     ...table.replace(),
     table.set('ports', { id: 1, ...byPort }),
     table.set('rates', { id: 2, ...byPort, extra: [[NFTA_SET_EXPR, ratePerElement(MAX_UNKNOWN_PER_S)]] }),
-    table.set('flooded', { id: 3, ...expiring(FLOOD_PAUSE_MS) }),
-    table.set('detoured', { id: 4, ...expiring(REMEMBER_MS) }),
-    table.set(JOINED_SET, { id: 5, key: [type], keyBytes: bytes }),
+    table.set('flooded', {
+      id: 3,
+      ...byPort,
+      flags: NFT_SET_EVAL | NFT_SET_TIMEOUT,
+      extra: [[NFTA_SET_TIMEOUT, u64(FLOOD_PAUSE_MS)]],
+    }),
+    table.set(JOINED_SET, { id: 4, key: [type], keyBytes: bytes }),
     table.chain('prerouting', HOOK),
-    ...['no-entry', 'service', 'returned', ...RING_CHAINS, ...OUTCOMES].map((chain) => table.chain(chain)),
+    ...['no-entry', 'service', 'flood', ...RING_CHAINS, ...OUTCOMES].map((chain) => table.chain(chain)),
     ...OUTCOMES.map((chain) => table.rule(chain, undefined, [counter()])),
     ...Object.entries(fixedRules(family)).flatMap(([chain, rules]) =>
       rules.map((rule) => table.rule(chain, undefined, rule)),
@@ -201,7 +193,6 @@ function fixedRules(family: Family): Readonly<Record<string, readonly (readonly 
       // The sender is a host that has just joined, or a client that imitates one.
       [...isOnItsWay(family), ...isWithinRate, goTo('forwarded')],
       [...isOnItsWay(family), goTo('limited')],
-      [...client(family), lookup('detoured', NFT_REG_1, undefined), goTo('first-hop')],
       [...isPortIn(family, 'flooded'), goTo('limited')],
       [goTo('first-hop')],
     ],
@@ -210,14 +201,12 @@ function fixedRules(family: Family): Readonly<Record<string, readonly (readonly 
     delivered: [setTtl(family, DELIVERED_TTL)],
     unknown: [
       setTtl(family, MIN_FORWARDED_TTL),
-      [...client(family), lookup('detoured', NFT_REG_1, undefined), goTo('returned')],
-      // Hosts disagree on the ring, so the packet has ended on another host. Without a local endpoint, kube-proxy would drop it silently.
+      [verdict(NFT_JUMP, 'flood')],
+      // If hosts disagree on the ring, a round can end on a host without an endpoint, whose kube-proxy would drop the packet silently.
       [...inState(STATE_NEW), ...isToThisHost(false), ...ofProtocol(IPPROTO_TCP), resetConnection()],
-      [goTo('returned')],
     ],
-    returned: [
-      [...client(family), deleteFromSet('detoured', NFT_REG_1)],
-      [...isWithinRate, verdict(NF_ACCEPT)],
+    flood: [
+      [...isWithinRate, verdict(NFT_RETURN)],
       [...tcpDestination(family), renewInSet('flooded', NFT_REG_1)],
     ],
   };
@@ -233,14 +222,6 @@ function isTtlIn(family: Family, above: number, atMost: number): readonly Attrib
 
 function isPortIn(family: Family, set: string): readonly Attribute[] {
   return [...tcpDestination(family), lookup(set, NFT_REG_1, undefined)];
-}
-
-function client(family: Family): readonly Attribute[] {
-  return [
-    ...ofProtocol(IPPROTO_TCP),
-    payload(source(family), NFT_REG_1),
-    payload(SOURCE_PORT, keyRegister(family, 0)),
-  ];
 }
 
 function goTo(chain: string): Attribute {
