@@ -203,7 +203,8 @@ export class HarmLab {
     const { lab, hosts } = this.#cluster;
     for (const host of hosts) await router.untilBfdIsUp(host);
     const wanted = this.vips.map(({ ip, role }) => {
-      const advertisers = this.#setup.arm.prefersNodes ? ROLES[role].slice(0, 1) : ROLES[role];
+      const advertisers =
+        this.#setup.arm.prefersNodes && !this.topology.hasRing ? ROLES[role].slice(0, 1) : ROLES[role];
       return `${ip} via ${advertisers.map((name) => lab.host(name).ip).sort()}`;
     });
     const probe = () => {
