@@ -73,6 +73,16 @@ describe('connections to routed VIPs', { skip: SKIP }, () => {
     assert.match(stdout, /ring +3 hosts +keeps TCP connections among h1, h2, h3\n/);
   });
 
+  test('are counted in the metrics', async () => {
+    await reloaded(lab.cluster.lbd(h1), `${lab.cluster.toml(h1)}\n[metrics]\nlisten = "127.0.0.1:7472"`);
+    const scrape = "fetch('http://127.0.0.1:7472/metrics').then((reply) => reply.text()).then(console.log)";
+    await eventually('the metrics', async () => {
+      const { stdout } = await h1.run([process.execPath, '-e', scrape]);
+      assert.match(stdout, /^lbd_ring_hosts 3$/m);
+      assert.match(stdout, /^lbd_ring_packets_total\{outcome="delivered"\} [1-9]/m);
+    });
+  });
+
   test('stay on their host if conntrack forgets them', async () => {
     const connections = await open();
     for (const host of [h1, h2, h3]) await host.run(['conntrack', '-F']);

@@ -68,6 +68,7 @@ function setUp(
     );
   const web = service('web');
   const held = new Set<Ip>([IP]);
+  const delayed = new Set<Ip>();
   const shown = { hasEndpoints: true, endpoints: 1, removable: 0, onUpdate: () => {} };
   const bgpService = new BgpController({
     config: buildConfig({ bgp }),
@@ -89,6 +90,7 @@ function setUp(
     heldVips: () => new Set(held),
     isOwnVip: () => true,
     heldRoutedVips: () => held,
+    holdsRoute: (ip) => delayed.has(ip),
     poolOf: () => 'public',
     services: () => {
       shown.onUpdate();
@@ -106,7 +108,7 @@ function setUp(
     await bgpService.close();
     rmSync(directory, { recursive: true, force: true });
   });
-  return { service: bgpService, shown, held, directory };
+  return { service: bgpService, shown, held, delayed, directory };
 }
 
 async function routerOf(t: TestContext): Promise<OneRouter> {
@@ -127,6 +129,19 @@ test('mayRemove() is true once the VIP’s route is withdrawn, and at once when 
   await router.has([]);
   await waitFor(() => bgp.mayRemove(IP), { describe: 'the address to be free to go' });
   assert.ok(shown.removable > 0);
+});
+
+test('a route waits while a feature holds it', async (t) => {
+  const router = await routerOf(t);
+  const { service: bgp, held, delayed } = setUp(t, configOf(router.port));
+  const vips = [...held.add('203.0.113.8' as Ip)].map((ip) => planned(ip));
+  delayed.add(IP);
+  bgp.start();
+  bgp.apply(planOf(vips));
+  await router.has(['203.0.113.8/32']);
+  delayed.clear();
+  bgp.apply(planOf(vips));
+  await router.has(['203.0.113.8/32', '203.0.113.9/32']);
 });
 
 test('a router that reads nothing delays the removal of a VIP by a second, and keeps its session', async (t) => {
