@@ -57,6 +57,13 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     allows: ['Routed VIPs'],
     pool: ROUTED_POOL,
     toml: '[virtual]\nexternal_routing = true\nkeep_connections = true',
+    prepare: ({ h1 }) =>
+      h1.run([
+        'nft',
+        ['ip', 'ip6']
+          .map((family) => `table ${family} kube-proxy { chain nat-prerouting { counter; }; };`)
+          .join(''),
+      ]),
   },
   'aggregates beside a return path': {
     shows: ['Aggregates'],
