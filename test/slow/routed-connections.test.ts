@@ -74,7 +74,6 @@ describe('connections to routed VIPs', { skip: SKIP }, () => {
   });
 
   test('are counted in the metrics', async () => {
-    await reloaded(lab.cluster.lbd(h1), `${lab.cluster.toml(h1)}\n[metrics]\nlisten = "127.0.0.1:7472"`);
     const scrape = "fetch('http://127.0.0.1:7472/metrics').then((reply) => reply.text()).then(console.log)";
     await eventually('the metrics', async () => {
       const { stdout } = await h1.run([process.execPath, '-e', scrape]);

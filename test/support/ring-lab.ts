@@ -22,7 +22,7 @@ export async function startRingLab() {
     others: ['router'],
     segments: { lan: {}, office: {} },
     pool: [`${RING_VIPS[0]}/32`, `${RING_VIPS[1]}/128`],
-    toml: '[virtual]\nkeep_connections = true\n[bgp]\nasn = 64512\n[[bgp.peer]]\nasn = 64513\nhold_time = "90s"\n',
+    toml: '[metrics]\nlisten = "127.0.0.1:7472"\n[virtual]\nkeep_connections = true\n[bgp]\nasn = 64512\n[[bgp.peer]]\nasn = 64513\nhold_time = "90s"\n',
     hostOptions: {
       client: { nics: { eth0: { segment: 'office' } } },
       router: {
