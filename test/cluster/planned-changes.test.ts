@@ -1,14 +1,12 @@
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { after, before, describe, type TestContext, test } from 'node:test';
 import type { LabHost } from '../support/lab/lab-host.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
-import { RoutingDaemon } from '../support/routing.ts';
 import { FAST, selectingPool, ZONE } from '../support/selector-lab.ts';
 import { PATIENT_TIMERS } from '../support/timers.ts';
 import { sleep } from '../support/wait.ts';
 import { type AppOptions, deploy } from './support/app.ts';
+import { startRouter } from './support/bgp.ts';
 import {
   configure,
   installPackage,
@@ -26,7 +24,6 @@ const UDP_FLOWS = 7;
 const FREEZE_MS = 500;
 /** lbd probes a silent host for this long. */
 const SURVIVED_MS = 700;
-const BGP = `[bgp]\nasn = 64512\n[[bgp.peer]]\nasn = 64513\n[[pool]]\nname = "routed"\naddresses = ["198.51.100.0/28"]\n`;
 const SELECTING_POOLS = [
   selectingPool('dmz', '10.0.0.224/30'),
   `${selectingPool('dmz-spread', '10.0.0.228/30')}spread = true\n`,
@@ -87,10 +84,8 @@ describe('planned changes in a kubeadm cluster', { skip: SKIP }, () => {
 
   describe('with patient timers and a BGP peer', () => {
     before(async () => {
-      const manual = readFileSync(join(import.meta.dirname, '../../docs/reference/routers.md'), 'utf8');
-      const [, bird] = /^```bird\n(.*?)^```$/ms.exec(manual) ?? [];
-      await RoutingDaemon.startBird(cluster.router, `router id 10.0.0.1;\n${bird}`);
-      await configure(cluster, 'planned', `[gossip]\n${PATIENT_TIMERS}\n${BGP}${SELECTING_POOLS}`);
+      const bgp = await startRouter(cluster);
+      await configure(cluster, 'planned', `[gossip]\n${PATIENT_TIMERS}\n${bgp}${SELECTING_POOLS}`);
     });
 
     /** Moves the only pod of a Local Service to the other worker and back. No SYN may be lost. Resolves with the failed connections. */

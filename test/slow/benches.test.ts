@@ -21,7 +21,7 @@ describe('one round', { skip: SKIP }, () => {
     // `network` runs `network-policy` as well.
     if (NAMES.some((other) => bench.startsWith(`${other}-`))) continue;
     // A real cluster needs the machine for itself. test/cluster/dead-nodes.test.ts runs the same setup.
-    if (bench === 'real-cluster') continue;
+    if (bench === 'real-cluster' || bench === 'patch-day') continue;
     test(`the benchmark "${bench}" runs`, { skip: SKIPS[bench] ?? false }, async () => {
       const env = { ...process.env, LBD_BENCH: 'trial' };
       const argv = [join(ROOT, 'bench/run.ts'), bench];

@@ -1,4 +1,3 @@
-import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
@@ -6,8 +5,8 @@ import { sleep, TIMEOUT_MS } from '../../support/wait.ts';
 import type { Connection, Report } from './traffic.ts';
 
 /**
- * The client of traffic.ts: `node traffic-program.ts HELD VIP...`. It opens new connections at a steady rate, to the VIPs in turn, and
- * holds HELD others open to each. A line with a time on its input ends it, with a report that leaves out earlier new connections.
+ * The client of traffic.ts: `node traffic-program.ts VIP...`. It opens new connections at a steady rate, to the VIPs in turn. The input
+ * line `hold N` opens N long ones to each. A line with a time ends it, with a report that leaves out earlier new connections.
  */
 
 const NEW_EVERY_MS = 50;
@@ -15,7 +14,7 @@ const HELD_REQUEST_EVERY_MS = 250;
 /** After the action under test, so that its last effects are seen, too. */
 const LAST_CONNECTIONS = 40;
 
-const [heldCount, ...vips] = process.argv.slice(2);
+const vips = process.argv.slice(2);
 let isEnding = false;
 
 /** Sends a request. Resolves with the line in which the pod names its node and the client. */
@@ -34,8 +33,8 @@ function ask(socket: Socket): Promise<string> {
   });
 }
 
-/** Opens a connection and asks once. If `more` is given, the connection is closed only when that resolves. */
-async function open(turn: number, more?: (socket: Socket) => Promise<void>): Promise<Connection> {
+/** Opens a connection and asks once. With `onHeld`, it keeps asking until the program ends. */
+async function open(turn: number, onHeld?: (name: string) => void): Promise<Connection> {
   const vip = vips[turn % vips.length] ?? '';
   const startedMs = labTimeMs();
   const socket = connect({ host: vip, port: 80, timeout: TIMEOUT_MS });
@@ -44,7 +43,13 @@ async function open(turn: number, more?: (socket: Socket) => Promise<void>): Pro
   try {
     const [, node, client] = /^node=(\S+) client=(\S+)$/.exec(await ask(socket)) ?? [];
     answered = { node, client, answeredAfterMs: labTimeMs() - startedMs };
-    await more?.(socket);
+    onHeld?.(`${vip} ${socket.localPort}`);
+    for (let isLast = onHeld === undefined; !isLast; ) {
+      answered = { ...answered, port: socket.localPort, lastAnswerMs: labTimeMs() };
+      isLast = isEnding;
+      if (!isLast) await sleep(HELD_REQUEST_EVERY_MS);
+      await ask(socket);
+    }
     return { vip, startedMs, ...answered };
   } catch (error) {
     return { vip, startedMs, ...answered, error: String(error) };
@@ -53,16 +58,12 @@ async function open(turn: number, more?: (socket: Socket) => Promise<void>): Pro
   }
 }
 
-async function hold(socket: Socket): Promise<void> {
-  console.log('holding');
-  while (!isEnding) {
-    await sleep(HELD_REQUEST_EVERY_MS);
-    await ask(socket);
-  }
-  await ask(socket);
+/** Resolves at the first answer, or with undefined if there is none. */
+function hold(turn: number): Promise<string | undefined> {
+  return new Promise((resolve) => held.push(open(turn, resolve).finally(() => resolve(undefined))));
 }
 
-const held = Array.from({ length: Number(heldCount) * vips.length }, (_, turn) => open(turn, hold));
+const held: Promise<Connection>[] = [];
 const opened: { readonly atMs: number; readonly result: Promise<Connection> }[] = [];
 const timer = setInterval(
   () => opened.push({ atMs: labTimeMs(), result: open(opened.length) }),
@@ -70,10 +71,21 @@ const timer = setInterval(
 );
 console.log('started');
 
-const [sinceMs] = await once(createInterface(process.stdin), 'line');
+let sinceMs = 0;
+for await (const line of createInterface(process.stdin)) {
+  const [word, count] = line.split(' ');
+  if (word !== 'hold') {
+    sinceMs = Number(word);
+    break;
+  }
+  const names = await Promise.all(
+    Array.from({ length: Number(count) * vips.length }, (_, turn) => hold(turn)),
+  );
+  console.log(`${line},${names.filter((name) => name !== undefined).join()}`);
+}
 for (const enough = opened.length + LAST_CONNECTIONS; opened.length < enough; ) await sleep(NEW_EVERY_MS);
 clearInterval(timer);
-const judged = opened.filter(({ atMs }) => atMs >= Number(sinceMs));
+const judged = opened.filter(({ atMs }) => atMs >= sinceMs);
 const results = await Promise.all(judged.map(({ result }) => result));
 isEnding = true;
 const report: Report = { opened: results, held: await Promise.all(held) };

@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import type { TestContext } from 'node:test';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import type { LabProcess } from '../../support/lab/lab-process.ts';
-import { waitFor } from '../../support/wait.ts';
 import { CLUSTER_TIMEOUT_MS } from './node.ts';
 
 /** The judge of the real cluster's tests: a client that opens new connections continuously and holds long ones. */
@@ -19,6 +18,9 @@ export type Connection = {
   readonly client?: string;
   /** A SYN that had to be repeated shows here. It is no failure, because that depends on the machine's speed. */
   readonly answeredAfterMs?: number;
+  /** The client's port, and when a long connection last had an answer. */
+  readonly port?: number | undefined;
+  readonly lastAnswerMs?: number;
   /** It was refused, reset or closed, or it got no answer for a minute. */
   readonly error?: string;
 };
@@ -35,15 +37,21 @@ export class Traffic {
   /** Resolves when `held` long connections to each VIP have had their first answer. */
   static async start(client: LabHost, to: string | readonly string[], held = 0): Promise<Traffic> {
     const vips = [to].flat();
-    const program = await client.spawn([process.execPath, PROGRAM, String(held), ...vips]);
+    const program = await client.spawn([process.execPath, PROGRAM, ...vips]);
     await program.waitForLine(/^started$/);
-    await waitFor(
-      () => program.lines.filter(({ text }) => text === 'holding').length === held * vips.length,
-      {
-        describe: `${held} connections to ${vips.join(', ')}`,
-      },
-    );
-    return new Traffic(program);
+    const traffic = new Traffic(program);
+    if (held > 0) assert.equal((await traffic.hold(held)).length, held * vips.length, 'long connections');
+    return traffic;
+  }
+
+  /** Opens `count` more long connections to each VIP. Resolves with `VIP PORT` for each that got an answer. */
+  async hold(count: number): Promise<readonly string[]> {
+    const request = `hold ${count} #${this.#program.lines.length}`;
+    this.#program.write(`${request}\n`);
+    const line = await this.#program.waitForLine(new RegExp(`^${request},`), {
+      timeoutMs: CLUSTER_TIMEOUT_MS,
+    });
+    return line.split(',').slice(1);
   }
 
   /** Ends the client when all its connections have a result. New connections from before `sinceMs` are left out. */
