@@ -18,7 +18,7 @@ import { type Figures, IS_TRIAL } from './harness.ts';
  * `topology/fault`.
  */
 
-export const LONGEST_MIN = 130;
+export const LONGEST_MIN = 145;
 
 const SELECTED = new RegExp(process.env['CASES'] ?? (IS_TRIAL ? '^one-nic/lbd-restarts$' : ''));
 
