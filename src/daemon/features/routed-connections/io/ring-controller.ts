@@ -158,7 +158,7 @@ export class RingController implements Controller {
 
   /** The VIPs whose connections reach this host only through the ring. */
   get detouredVips(): readonly Ip[] {
-    if (this.hosts.length === 0) return [];
+    if (this.hosts.length === 0 && !this.#isInherited) return [];
     return this.#vips?.filter(({ placement }) => placement === 'elsewhere').map(({ ip }) => ip) ?? [];
   }
 

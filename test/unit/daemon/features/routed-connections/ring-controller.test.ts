@@ -5,6 +5,7 @@ import {
   RingController,
   type RingOptions,
 } from '../../../../../src/daemon/features/routed-connections/io/ring-controller.ts';
+import { RingDriver } from '../../../../../src/daemon/features/routed-connections/io/ring-driver.ts';
 import { MAX_ABSENCE_MS } from '../../../../../src/daemon/features/routed-connections/ring-members.ts';
 import { MAX_RING_HOSTS } from '../../../../../src/daemon/features/routed-connections/ring-table.ts';
 import {
@@ -103,6 +104,17 @@ test('routes wait for the ring only for a limited time', async (t) => {
   assert.equal(ring.holdsRoutes, true);
   t.mock.timers.tick(MAX_JOIN_MS);
   assert.equal(ring.holdsRoutes, false);
+});
+
+test('a drain counts connections while the rules of the previous process keep them', async (t) => {
+  t.mock.method(RingDriver.prototype, 'readJoined', async () => ['10.0.0.1']);
+  const election = buildElection({ isStartupOver: false });
+  const { ring } = await start(t, { election: () => election });
+  const cluster = settled(DMZ, labelled('dmz', 'a', 'b'), 'ab');
+  cluster.a.isDrained = true;
+  cluster.settle();
+  ring.apply(cluster.a.plan ?? assert.fail());
+  assert.equal(ring.detouredVips.length, 1);
 });
 
 const EXCLUDED: readonly (readonly [string, Partial<RingOptions>, RegExp])[] = [
