@@ -13,7 +13,7 @@ import type { TestVip } from './connectivity-test-vips.ts';
 import { isEbpfProxy, type SpreadAbility } from './facts.ts';
 import type { SearchedAddress, SearchOrder, SearchRules } from './nft/search-table.ts';
 import type { BucketAssignment, SpreadPortEntry, SpreadRules, TestPort } from './nft/spread-table.ts';
-import type { SpreadPort } from './spread-ports.ts';
+import { portName, type SpreadPort } from './spread-ports.ts';
 
 /** A host with a NIC in a VIP's subnet. */
 export type SubnetHost = SearchedHost & { readonly mac: Mac };
@@ -56,6 +56,8 @@ export type SpreadAddress = {
   readonly eligible: ReadonlySet<MemberName>;
   /** The hosts that get new connections. If empty, the owner serves them all. */
   readonly spreadHosts: ReadonlySet<MemberName>;
+  /** Overrides `spreadHosts` for some ports of a shared VIP, keyed by `portName()`. The owner serves a port whose set is empty. */
+  readonly hostsByPort?: ReadonlyMap<string, ReadonlySet<MemberName>>;
   /** Hosts that get no connections only because other hosts match a preferred node selector. */
   readonly outranked?: ReadonlySet<MemberName>;
   /** The hosts in the subnet that cannot take a share of the VIP's traffic, each with the reason, such as a failed test. */
@@ -255,15 +257,21 @@ export class SpreadPlanner {
     if (!address.isDistributedHere) return;
     for (const { mac } of address.nodes) if (mac !== undefined) this.#macs.add(mac);
     this.#nics.set(nic.ifIndex, nic.name);
-    const spreadHosts = bucketHostsOf({ ...address, spreadHosts: forwardTargetsOf(address) });
-    if (spreadHosts.every((host) => host.ip === undefined)) return;
-    const bucketMappings = this.bucketMappings.indexOf(keyOf(spreadHosts), () => ({
-      family,
-      ifIndex: nic.ifIndex,
-      buckets: hostByBucketOf(spreadHosts),
-    }));
-    for (const { protocol, port, by } of address.ports)
-      this.#ports.push({ ip, protocol, port, hashBy: by, mappingIndex: bucketMappings });
+    const groups = portGroupsOf(address);
+    if (groups.every(({ targets }) => targets.every((host) => host.ip === undefined))) return;
+    const isByPort = groups.length > 1 && new Set(groups.map(({ targets }) => keyOf(targets))).size > 1;
+    for (const { targets, ports } of groups) {
+      if (targets.length === 0) continue;
+      const mappingIndex = this.bucketMappings.indexOf(keyOf(targets), () => ({
+        family,
+        ifIndex: nic.ifIndex,
+        buckets: hostByBucketOf(targets),
+      }));
+      for (const { protocol, port, by } of ports) {
+        const entry = { ip, protocol, port, hashBy: by, mappingIndex };
+        this.#ports.push(isByPort ? { ...entry, isByPort } : entry);
+      }
+    }
   }
 
   /** Returns the rules for all added VIPs. The hash `seed` must be the same on all hosts. */
@@ -287,6 +295,20 @@ export class SpreadPlanner {
       },
     };
   }
+}
+
+type PortGroup = { readonly targets: readonly BucketHost[]; readonly ports: readonly SpreadPort[] };
+
+/** Groups a VIP's ports by the hosts that get their new connections. */
+function portGroupsOf(address: SpreadAddress): readonly PortGroup[] {
+  const { hosts, nodes, hostsByPort } = address;
+  const group = (ports: readonly SpreadPort[], spreadHosts = forwardTargetsOf(address)): PortGroup => ({
+    targets: bucketHostsOf({ hosts, nodes, spreadHosts }),
+    ports,
+  });
+  if (hostsByPort === undefined) return [group(address.ports)];
+  const byHosts = Map.groupBy(address.ports, (port) => hostsByPort.get(portName(port)));
+  return Array.from(byHosts, ([names, ports]) => group(ports, names));
 }
 
 /**

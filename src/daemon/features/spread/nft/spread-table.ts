@@ -84,6 +84,8 @@ export type SpreadPortEntry = {
   readonly hashBy: 'connection' | 'client';
   /** The mapping from hash buckets to hosts that this port uses, as an index into `SpreadRules.shares`. */
   readonly mappingIndex: number;
+  /** Set if other ports of the VIP go to other hosts. Fragments and ICMP errors then cannot be distributed by VIP and protocol alone. */
+  readonly isByPort?: true;
 };
 
 export type SpreadAddressEntry = {
