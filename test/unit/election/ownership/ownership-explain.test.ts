@@ -168,3 +168,9 @@ for (const [what, facts, why, words] of [
     }
   });
 }
+
+test('viewAddress() does not call a VIP "mine" on a host that has left its subnet', () => {
+  const { cluster, owner } = settled();
+  cluster.setMeta(owner, { segments: [] });
+  assert.equal(view(owner).state, 'orphaned');
+});
