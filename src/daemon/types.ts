@@ -708,6 +708,15 @@ export type SpreadStatus = {
   readonly obstacle?: string;
   /** How recent connections were spread over the hosts. Only the VIP's owner reports this. */
   readonly measured?: MeasuredShares;
+  /** The hosts of each Service's ports, if the Services that share the VIP have their own. `hosts` then averages over the Services. */
+  readonly services?: readonly {
+    readonly service: string;
+    /** Such as `TCP 443`. */
+    readonly ports: readonly string[];
+    readonly hosts: readonly { readonly name: string; readonly share: number }[];
+    /** Why the ports have no hosts, untested ones, or fewer than they could. */
+    readonly reason?: string;
+  }[];
   readonly hosts: readonly {
     readonly name: string;
     /** The host's planned share of new connections, from 0 to 1. */

@@ -143,6 +143,8 @@ export type WantedVip = {
   readonly isLastResort?: boolean;
   /** Active-active VIP. A host that is not a node may own it too, and forwards its connections to `nodes`. */
   readonly isSpread?: boolean;
+  /** Set if the Services on an active-active VIP need different nodes. It has no effect on who owns the VIP. */
+  readonly nodesByService?: NodesByService;
   /** Connection forwarding covers all of the VIP's traffic, so it avoids cordoned nodes. */
   readonly followsCordon?: boolean;
   /** Which hosts may serve the VIP, if it belongs to an [[address]]. The same object until the configuration changes. */
@@ -303,3 +305,6 @@ export type PersistentState = {
   /** The last known owner of each VIP. A restored claim of a dead member does not block a failover. */
   readonly claims: readonly Claim[];
 };
+
+/** The nodes that can serve each Service on a VIP, oldest Service first. Undefined means any node. */
+export type NodesByService = ReadonlyMap<string, ReadonlySet<string> | undefined>;

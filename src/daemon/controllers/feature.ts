@@ -7,6 +7,8 @@ import type { EgressCondition, Node, NodeName, ReflectorStatus, Service } from '
 import type { HostProbes } from '../../layer2-coordinator/io/coordinator-driver.ts';
 import type { Event } from '../../layer2-coordinator/types.ts';
 import type { Ip } from '../../lib/ip.ts';
+import type { UnservedService } from '../plan/eligible-nodes.ts';
+import type { VipPlan } from '../plan/vip-plan.ts';
 import type { KnownEndpoints } from '../state/endpoint-record.ts';
 import type { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
 import type { AddressDetails, Client, ServiceDetails } from '../status/explain.ts';
@@ -82,6 +84,8 @@ export type Features = {
   status(): Pick<StatusDocument, 'ebpf'>;
   /** Adds the feature's details to the VIP owners in status. */
   owners(owners: readonly OwnerStatus[]): readonly OwnerStatus[];
+  /** Takes the Services without an endpoint on their VIP's host, and leaves out those that the feature serves anyway. */
+  unserved(services: readonly UnservedService[], plan: VipPlan): readonly UnservedService[];
   problems(ownerOf: (ip: Ip) => string | undefined): readonly Problem[];
   /** The feature's metrics. They are exported only on hosts with gossip. */
   metrics(): readonly Metric[];
@@ -122,6 +126,8 @@ export function combineFeatures(features: readonly Feature[]): Features {
     lacksRules: (ip) => features.some((feature) => feature.lacksRules?.(ip)),
     status: () => mergeResults((feature) => feature.status?.()),
     owners: (owners) => features.reduce((known, feature) => feature.owners?.(known) ?? known, owners),
+    unserved: (services, plan) =>
+      features.reduce((rest, feature) => feature.unserved?.(rest, plan) ?? rest, services),
     problems: (ownerOf) => features.flatMap((feature) => feature.problems?.(ownerOf) ?? []),
     metrics: () => features.flatMap((feature) => feature.metrics?.() ?? []),
     explainService: (service) => mergeResults((feature) => feature.explainService?.(service)),

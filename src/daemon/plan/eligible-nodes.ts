@@ -1,7 +1,7 @@
 /** Finds the Nodes that may serve each VIP, from endpoints, node selectors and Node health. Pure. */
 
 import { allowsAnyNode, excludingSelector } from '../../election/ownership/node-choice.ts';
-import type { NodeChoice, Wanted, WantedVip } from '../../election/types.ts';
+import type { NodeChoice, NodesByService, Wanted, WantedVip } from '../../election/types.ts';
 import type { EndpointSlice, Node, NodeName, RememberedNode, Service, ServiceKey } from '../../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
@@ -11,7 +11,13 @@ import { noEligibleHostText, WITHOUT_NODE_NAME } from '../messages/endpoint-mess
 import type { NodesByVip } from '../state/endpoint-record.ts';
 import type { EndpointNodes, UsableNodes } from '../state/pod-moves.ts';
 import { nodeChoice, type SelectorPool } from './node-choices.ts';
-import { placeSharedVip, type SharedPlacement, type Sharer } from './shared-endpoints.ts';
+import {
+  nodesByServiceOf,
+  placeSharedVip,
+  type SharedPlacement,
+  type Sharer,
+  type UnservedSharer,
+} from './shared-endpoints.ts';
 import type { StaticAddresses } from './static-addresses.ts';
 
 export type EligibilityInput = {
@@ -30,12 +36,15 @@ export type EligibilityInput = {
   readonly endpointsSynced: boolean;
   /** The nodes of `Local` VIPs until the endpoints are listed. Any node may serve a VIP without an entry. */
   readonly savedNodes?: NodesByVip | undefined;
+  readonly savedSharers?: ReadonlyMap<Ip, NodesByService> | undefined;
   /** Whether the VIP of these Services is active-active. */
   readonly isSpread?: (ip: Ip, services: readonly Service[]) => boolean;
   /** Whether the VIP of these Services avoids cordoned nodes. */
   readonly followsCordon?: (ip: Ip, services: readonly Service[]) => boolean;
   /** Picks the nodes for an `externalTrafficPolicy: Local` VIP while its pods may be moving. Default: the nodes with endpoints. */
-  readonly usableNodes?: ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes) => UsableNodes) | undefined;
+  readonly usableNodes?:
+    | ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes, isByPort: boolean) => UsableNodes)
+    | undefined;
   /** Nodes where Cilium replaces kube-proxy. Cilium treats an endpoint without `nodeName` as local; kube-proxy never does. */
   readonly ciliumNodes?: ReadonlySet<string> | undefined;
   readonly isFresh: boolean;
@@ -51,18 +60,19 @@ export type EligibilityInput = {
 };
 
 export type ServiceEligibility = Wanted & {
-  /** Services that get no traffic on their VIP, because the VIP's host has none of their endpoints. */
+  /** Services without an endpoint on their VIP's host. They get no traffic, unless active-active forwards their ports. */
   readonly unserved: readonly UnservedService[];
   /** The Nodes that serve routed VIPs only as a last resort. Includes Nodes with the exclusion label even while endpoints are unknown. */
   readonly unhealthyForRouted?: ReadonlyMap<string, string>;
 };
 
-export type UnservedService = {
+export type UnservedService = UnservedSharer & {
   readonly ip: Ip;
   readonly key: ServiceKey;
-  readonly reason: string;
   /** The Service's ready endpoints have no `nodeName`, so no node treats them as local. */
   readonly lacksNodeName?: true;
+  /** Active-active is still starting for the Service. That normally takes a moment, and deserves no Event. */
+  readonly isStarting?: true;
 };
 
 /** Returns, for each VIP, the nodes that may serve it. */
@@ -89,10 +99,10 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
   const unserved: UnservedService[] = [];
   const { labels, poolOf, savedNodes } = input;
   let areEndpointsKnown = input.endpointsSynced || savedNodes !== undefined;
-  const endpointsOf = (key: ServiceKey, ip: Ip): UsableNodes | undefined => {
+  const endpointsOf = (key: ServiceKey, ip: Ip, isByPort = false): UsableNodes | undefined => {
     if (!localPolicyKeys.has(key)) return undefined;
     const endpoints = endpointNodes.get(key)?.[familyOf(ip)] ?? NO_NODES;
-    return input.usableNodes?.(key, ip, endpoints) ?? currentUsableNodes(endpoints);
+    return input.usableNodes?.(key, ip, endpoints, isByPort) ?? currentUsableNodes(endpoints);
   };
   yield* eachInSteps(input.desired, ({ ip, services }) => {
     const rule = input.statics?.get(ip)?.rule;
@@ -104,7 +114,7 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     const vipServices = keys.flatMap((key) => input.services.get(key) ?? []);
     const choice = nodeChoice(poolOf?.(ip), vipServices);
     const isSpread = () => input.isSpread?.(ip, vipServices) === true;
-    const add = (placement: Placement | undefined): void => {
+    const add = (placement: Placement | undefined, nodesByService?: NodesByService): void => {
       const nodes = placement?.nodes;
       const hasNodes = (nodes ?? choice) === undefined || allowsAnyNode(choice, labels, nodes);
       const wanted = wantedAddress(ip, placement, choice, hasNodes && isSpread());
@@ -112,20 +122,22 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
       const followsCordon = input.followsCordon?.(ip, vipServices) === true;
       addresses.set(ip, {
         ...wanted,
+        ...(nodesByService && wanted.isSpread && { nodesByService }),
         ...(isInherited && { isInherited }),
         ...(followsCordon && { followsCordon }),
       });
     };
     if (!input.endpointsSynced && vipServices.some((service) => service.externalTrafficPolicy === 'Local')) {
       areEndpointsKnown &&= savedNodes?.has(ip) === true;
-      return add({ nodes: savedNodes?.get(ip), isLastResort: false });
+      return add({ nodes: savedNodes?.get(ip), isLastResort: false }, input.savedSharers?.get(ip));
     }
     const [only, ...others] = keys;
     const isEgressIp = keys.some((key) => egressServices.has(key));
     const nodeless = keys.filter((key) => endpointNodes.get(key)?.[familyOf(ip)].lacksNodeName === true);
     for (const key of nodeless) unserved.push({ ip, key, reason: WITHOUT_NODE_NAME, lacksNodeName: true });
     if (others.length === 0 && !isEgressIp) return add(only && endpointsOf(only, ip));
-    const sharers = keys.map((key): Sharer => ({ key, endpoints: endpointsOf(key, ip) }));
+    const isByPort = others.length > 0 && isSpread();
+    const sharers = keys.map((key): Sharer => ({ key, endpoints: endpointsOf(key, ip, isByPort) }));
     let hosts: ReadonlySet<string> | undefined;
     const hasHost = (nodes: ReadonlySet<string>) => {
       hosts ??= input.nodesWithHost(ip, isSpread());
@@ -138,9 +150,9 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     // If no eligible host has endpoints, an egress IP may go to any host. Some host must still forward replies to the pods.
     const placement =
       isEgressIp && shared.nodes !== undefined && !hasHost(shared.nodes) ? placeAnywhere(sharers) : shared;
-    add(placement);
-    for (const { key, reason } of placement.unserved)
-      if (!nodeless.includes(key as ServiceKey)) unserved.push({ ip, key: key as ServiceKey, reason });
+    add(placement, isByPort ? nodesByServiceOf(sharers, placement.nodes) : undefined);
+    for (const { key, ...cause } of placement.unserved)
+      if (!nodeless.includes(key as ServiceKey)) unserved.push({ ip, key: key as ServiceKey, ...cause });
   });
   const withoutNetwork =
     input.excludeNetworkUnavailable === 'last'

@@ -4,7 +4,7 @@
  */
 
 import { isUnready } from '../../election/facts/health.ts';
-import type { Member } from '../../election/types.ts';
+import type { Member, NodesByService } from '../../election/types.ts';
 import { type Ip, prefixContains } from '../../lib/ip.ts';
 import {
   noEligibleHostText,
@@ -24,7 +24,14 @@ export type SharedPlacement = {
   readonly nodes: ReadonlySet<string> | undefined;
   readonly isLastResort: boolean;
   /** Services without an endpoint on `nodes`, each with the reason. Empty if no host can serve the VIP. */
-  readonly unserved: readonly { readonly key: string; readonly reason: string }[];
+  readonly unserved: readonly UnservedSharer[];
+};
+
+export type UnservedSharer = {
+  readonly key: string;
+  readonly reason: string;
+  /** Eligible hosts have the Service's endpoints, but none of them has those of the older Services. */
+  readonly isApart?: true;
 };
 
 /**
@@ -38,7 +45,7 @@ export function placeSharedVip(
   let nodes: ReadonlySet<string> | undefined;
   let isLastResort = false;
   const served: string[] = [];
-  const unserved: { readonly key: string; readonly reason: string }[] = [];
+  const unserved: UnservedSharer[] = [];
   for (const { key, endpoints } of sharers) {
     if (endpoints === undefined) continue;
     const serviceNodes = endpoints.nodes;
@@ -50,12 +57,32 @@ export function placeSharedVip(
     } else if (serviceNodes.size === 0) unserved.push({ key, reason: noLocalEndpointText(serviceNodes) });
     else if (nodes === undefined || !hasHost(serviceNodes))
       unserved.push({ key, reason: noEligibleHostText(serviceNodes) });
-    else unserved.push({ key, reason: sharedVipMismatchText(serviceNodes, { keys: served, nodes }) });
+    else
+      unserved.push({
+        key,
+        reason: sharedVipMismatchText(serviceNodes, { keys: served, nodes }),
+        isApart: true,
+      });
   }
   if (unserved.length < sharers.length) return { nodes, isLastResort, unserved };
   const localEndpoints = sharers.flatMap(({ endpoints }) => endpoints ?? []);
   const first = localEndpoints.find((endpoints) => endpoints.nodes.size > 0) ?? localEndpoints[0];
   return { nodes: first?.nodes, isLastResort: first?.isLastResort === true, unserved: [] };
+}
+
+/** The nodes for each Service's ports on an active-active VIP. Undefined if they are the VIP's nodes for every Service. */
+export function nodesByServiceOf(
+  sharers: readonly Sharer[],
+  vipNodes: SharedPlacement['nodes'],
+): NodesByService | undefined {
+  const byService = new Map(
+    sharers.map(({ key, endpoints }) => [key, endpoints?.servingNodes ?? endpoints?.nodes]),
+  );
+  return byService.values().every((nodes) => isSameNodes(nodes, vipNodes)) ? undefined : byService;
+}
+
+export function isSameNodes(one: SharedPlacement['nodes'], other: SharedPlacement['nodes']): boolean {
+  return one === other || (other !== undefined && one?.size === other.size && one.isSubsetOf(other));
 }
 
 /**

@@ -1,5 +1,6 @@
 /** The desired state of all VIPs: whether this host serves each one, and why. Every controller applies this plan. Pure. */
 
+import { isDeepStrictEqual } from 'node:util';
 import type { Election } from '../../election/election.ts';
 import { factsOf, type OwnFacts } from '../../election/facts/facts.ts';
 import { checkFacts } from '../../election/facts/health.ts';
@@ -55,6 +56,7 @@ const WANTED_COMPARISON: Comparison<WantedVip> = {
   ip: isSame,
   isLastResort: isSame,
   isSpread: isSame,
+  nodesByService: (left, right) => left === right || isDeepStrictEqual(left, right),
   followsCordon: isSame,
   isInherited: isSame,
   rule: isSame,

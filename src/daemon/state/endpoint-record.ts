@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import * as z from 'zod/mini';
+import type { NodesByService } from '../../election/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { ipSchema, validItems } from '../../lib/state-schemas.ts';
@@ -10,6 +11,8 @@ export type NodesByVip = ReadonlyMap<Ip, ReadonlySet<string> | undefined>;
 
 export type KnownEndpoints = {
   readonly endpoints: NodesByVip;
+  /** The active-active VIPs whose Services need different nodes. Absent if there are none. */
+  readonly sharers?: ReadonlyMap<Ip, NodesByService>;
   /** The unhealthy or excluded Nodes, which should get no active-active traffic, each with the reason. */
   readonly yielding: ReadonlyMap<string, string>;
   /** The ID of the boot in which this was known. Absent in the files of lbd 0.4 and older. */
@@ -22,6 +25,10 @@ const MAX_NAMES = 100_000;
 const MAX_FILE_BYTES = 32 << 20;
 
 const ENDPOINTS_ENTRY = z.object({ ip: ipSchema, nodes: z.optional(z.array(z.string())) });
+const SHARERS_ENTRY = z.object({
+  ip: ipSchema,
+  services: z.array(z.object({ key: z.string(), nodes: z.optional(z.array(z.string())) })),
+});
 const UNHEALTHY_ENTRY = z.object({ node: z.string(), reason: z.string() });
 
 /**
@@ -37,7 +44,8 @@ export class EndpointRecord {
       directory,
       name: 'endpoints',
       maxBytes: MAX_FILE_BYTES,
-      read: ({ addresses, yielding, boot }) => ({
+      read: ({ addresses, sharers, yielding, boot }) => ({
+        ...(Array.isArray(sharers) && { sharers: readSharers(sharers) }),
         ...(typeof boot === 'string' && { boot }),
         endpoints: new Map(
           validItems(ENDPOINTS_ENTRY, MAX_NAMES, addresses).map(({ ip, nodes }) => [
@@ -73,14 +81,28 @@ export class EndpointRecord {
   }
 }
 
+function readSharers(entries: unknown): ReadonlyMap<Ip, NodesByService> {
+  return new Map(
+    validItems(SHARERS_ENTRY, MAX_NAMES, entries).map(({ ip, services }) => [
+      ip,
+      new Map(services.map(({ key, nodes }) => [key, nodes && new Set(nodes)])),
+    ]),
+  );
+}
+
 function documentOf(
-  { endpoints, yielding, boot }: KnownEndpoints = { endpoints: new Map(), yielding: new Map() },
+  { endpoints, sharers, yielding, boot }: KnownEndpoints = { endpoints: new Map(), yielding: new Map() },
 ) {
   let count = 0;
   const addresses = [...endpoints].flatMap(([ip, nodes]) => {
     count += (nodes?.size ?? 0) + 1;
     return count > MAX_NAMES ? [] : [{ ip, nodes: nodes && [...nodes].sort() }];
   });
+  const shared = [...(sharers ?? [])].flatMap(([ip, byService]) => {
+    const services = Array.from(byService, ([key, nodes]) => ({ key, nodes: nodes && [...nodes].sort() }));
+    for (const { nodes } of services) count += (nodes?.length ?? 0) + 1;
+    return count > MAX_NAMES ? [] : [{ ip, services }];
+  });
   const nodes = [...yielding].slice(0, MAX_NAMES).map(([node, reason]) => ({ node, reason }));
-  return { addresses, yielding: nodes, boot };
+  return { addresses, sharers: sharers && shared, yielding: nodes, boot };
 }

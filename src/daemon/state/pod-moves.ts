@@ -35,6 +35,8 @@ export type UsableNodes = {
   readonly nodes: ReadonlySet<string>;
   /** True if this node has no ready endpoint, and terminating endpoints may still serve the VIP. */
   readonly isLastResort: boolean;
+  /** `nodes` without this one. Set while this node's kube-proxy has no rules for its new endpoint. */
+  readonly servingNodes?: ReadonlySet<string>;
 };
 
 export type LocalPolicyVip = {
@@ -42,6 +44,8 @@ export type LocalPolicyVip = {
   readonly service: ServiceKey;
   readonly port: number | undefined;
   readonly isRouted: boolean;
+  /** Whether the VIP is shared and active-active, so that even a host without an endpoint may forward the Service's ports. */
+  readonly isByPort?: boolean;
   /** Whether lbd on `node` declines the VIP because kube-proxy's health check fails there (`health_check_node_ports`). */
   readonly isRefusedBy: (node: string) => boolean;
 };
@@ -108,7 +112,12 @@ export class PodMoves {
     const nodes = keepsOldNodes ? readyNodes.union(terminating) : readyNodes;
     const isMoving = ready.size > 0 && terminating.size > 0;
     this.#trackedVips.set(key, { nodes, isMoving, arriving, overlapEnds });
-    return { nodes, isLastResort: keepsOldNodes && !ready.has(this.#self) };
+    const isEarly = vip.isByPort && arriving.has(this.#self) && !terminating.has(this.#self);
+    return {
+      nodes,
+      isLastResort: keepsOldNodes && !ready.has(this.#self),
+      ...(isEarly && { servingNodes: nodes.difference(new Set([this.#self])) }),
+    };
   }
 
   /** Whether the pods of any Service are moving: it has both ready and terminating endpoints. */
@@ -166,7 +175,8 @@ export class PodMoves {
     now: Instant,
   ): ReadonlyMap<string, Probe> {
     const arriving = new Map<string, Probe>();
-    if (previous === undefined || !(ready.has(this.#self) || terminating.has(this.#self))) return arriving;
+    if (previous === undefined || !(vip.isByPort || ready.has(this.#self) || terminating.has(this.#self)))
+      return arriving;
     const isNew = (node: string): boolean => {
       const probe = previous.arriving.get(node);
       return probe === undefined ? !previous.nodes.has(node) : this.#pendingNodes.has(probe);

@@ -11,13 +11,14 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { type OwnFacts, SETS } from '../../election/facts/facts.ts';
-import type { Member, Wanted } from '../../election/types.ts';
+import type { Member, NodesByService, Wanted } from '../../election/types.ts';
 import { CAPABILITY } from '../../election/wire/capability.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
-import type { EndpointRecord, NodesByVip } from './endpoint-record.ts';
+import { isSameNodes } from '../plan/shared-endpoints.ts';
+import type { EndpointRecord, KnownEndpoints, NodesByVip } from './endpoint-record.ts';
 
 /** How many members reply, so that a restart changes the metadata of only a few. */
 export const MAX_REPLYING_MEMBERS = 3;
@@ -37,6 +38,7 @@ export type SavedEndpointsOptions = {
 export type RecalledEndpoints = {
   /** Has no entry for a VIP about which nothing is known. */
   readonly nodes: NodesByVip;
+  readonly sharers: ReadonlyMap<Ip, NodesByService>;
   /** Whether this host may act on the entry of a routed VIP. Its pods from before a reboot may never have started again. */
   readonly isReliable: (ip: Ip) => boolean;
 };
@@ -93,7 +95,7 @@ export class SavedEndpoints {
       const source = this.#verdicts.get(ip)?.source;
       return source === 1 || (saved?.boot === boot && saved.endpoints.has(ip));
     };
-    return { nodes, isReliable };
+    return { nodes, sharers: recallSharers(saved, nodes), isReliable };
   }
 
   /** Saves the plan's endpoints if they come from the API server. */
@@ -108,7 +110,13 @@ export class SavedEndpoints {
         (node) => [node, 'is excluded from load balancing'] as const,
       );
       const yielding = new Map([...excluded, ...(wanted.unhealthyNodes ?? [])]);
-      record.update({ endpoints: this.#endpointsOf(wanted), yielding, boot });
+      const endpoints = this.#endpointsOf(wanted);
+      const sharers = new Map<Ip, NodesByService>();
+      for (const ip of endpoints.keys()) {
+        const byService = wanted.addresses.get(ip)?.nodesByService;
+        if (byService !== undefined) sharers.set(ip, byService);
+      }
+      record.update({ endpoints, ...(sharers.size > 0 && { sharers }), yielding, boot });
     }
     this.membersChanged();
   }
@@ -139,7 +147,8 @@ export class SavedEndpoints {
   #endpointsOf({ addresses }: Wanted): NodesByVip {
     const nodesOf = ({ ip }: DesiredAddress) => addresses.get(ip)?.nodes;
     const saved = this.#options.record.lastKnown?.endpoints;
-    const isSaved = (vip: DesiredAddress) => saved?.has(vip.ip) && sameNodes(saved.get(vip.ip), nodesOf(vip));
+    const isSaved = (vip: DesiredAddress) =>
+      saved?.has(vip.ip) && isSameNodes(saved.get(vip.ip), nodesOf(vip));
     if (saved?.size === this.#localVips.length && this.#localVips.every(isSaved)) return saved;
     const tenantOf = ({ services }: DesiredAddress) => namespaceOf(services[0] ?? '');
     const vips = fairOrder(this.#localVips, tenantOf, (vip) => (nodesOf(vip)?.size ?? 0) + 1);
@@ -180,6 +189,17 @@ function subjectOf(node: string, ip: Ip): string {
   return `${node} ${ip}`;
 }
 
-function sameNodes(one: ReadonlySet<string> | undefined, other: ReadonlySet<string> | undefined): boolean {
-  return one === other || (other !== undefined && one?.size === other.size && one.isSubsetOf(other));
+/** The saved nodes of each Service. A node that has since been found to serve the VIP also serves the Services that placed it. */
+function recallSharers(
+  saved: KnownEndpoints | undefined,
+  recalled: NodesByVip,
+): RecalledEndpoints['sharers'] {
+  const sharers = new Map<Ip, NodesByService>();
+  for (const [ip, byService] of saved?.sharers ?? []) {
+    const [before, current] = [saved?.endpoints.get(ip), recalled.get(ip)];
+    const corrected = (nodes: ReadonlySet<string>) =>
+      current && before?.isSubsetOf(nodes) ? nodes.difference(before).union(current) : nodes;
+    sharers.set(ip, new Map(Array.from(byService, ([key, nodes]) => [key, nodes && corrected(nodes)])));
+  }
+  return sharers;
 }

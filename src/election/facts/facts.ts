@@ -37,6 +37,8 @@ export const FLAGS = {
   spreadsWithoutNode: 27,
   /** The member is not a node, but may own active-active VIPs and forward their connections to nodes. */
   ownsForNodes: 28,
+  /** The kernel rejected the host's last active-active rules. */
+  hasSpreadFailed: 53,
   /** The member's name and subnets fill its metadata, so it has left out its other facts. */
   isFull: 29,
   /** The load balancer that lbd replaces still has a BGP session of the member, and lbd waits for it. */

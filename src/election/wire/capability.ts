@@ -5,10 +5,11 @@
  *   0  lbd 0.1, 0.2  Claims, hand-overs and failure reports.
  *   1  lbd 0.3       VIP networks, reports of silent VIPs, `lbctl forget`, and host reports.
  *   2  lbd 0.4       This number, typed fields in the metadata, and adoption in place.
- *   3  lbd 0.5       Ranks hosts by their forwarding state and by cordons.
+ *   3  lbd 0.5       Ranks hosts by their forwarding state and by cordons. Chooses hosts for each port of a shared VIP.
  */
 export const CAPABILITY = 3;
 export const FORWARDING_CAPABILITY = 3;
+export const PORT_HOSTS_CAPABILITY = 3;
 /** From this capability on, a member gossips `isReadyForSwitch`. */
 export const SWITCH_CAPABILITY = 3;
 

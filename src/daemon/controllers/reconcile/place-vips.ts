@@ -48,7 +48,7 @@ type EligibilityDeps = {
   readonly savedEndpoints: Pick<SavedEndpoints, 'recall'>;
   readonly podMoves: Pick<PodMoves, 'usableNodes'>;
   readonly poolHistory: Pick<PoolHistory, 'spanOf'>;
-  readonly features: Pick<Features, 'isSpread' | 'isForEgress' | 'followsCordon'>;
+  readonly features: Pick<Features, 'isSpread' | 'isForEgress' | 'followsCordon' | 'unserved'>;
   readonly ciliumNodes: () => ReadonlySet<string>;
 };
 
@@ -80,8 +80,7 @@ export type PlacementDeps = CommonDeps &
 
 export class PlacementStage {
   vipPlan: VipPlan | undefined;
-  /** Services that get no traffic, because their shared VIP is on hosts without one of their endpoints. */
-  unservedServices: readonly UnservedService[] = [];
+  #withoutEndpoint: readonly UnservedService[] = [];
   readonly #deps: PlacementDeps;
   readonly #pools: () => Pools;
   readonly #staticIpsSinceStart = new Set<Ip>();
@@ -89,6 +88,12 @@ export class PlacementStage {
   constructor(deps: PlacementDeps, pools: () => Pools) {
     this.#pools = pools;
     this.#deps = deps;
+  }
+
+  /** Services that get no traffic, because their shared VIP reaches no host with one of their endpoints. */
+  get unservedServices(): readonly UnservedService[] {
+    if (this.vipPlan === undefined || this.#withoutEndpoint.length === 0) return [];
+    return this.#deps.features.unserved(this.#withoutEndpoint, this.vipPlan);
   }
 
   /** Builds the `VipPlan`. Returns undefined if lbd does not know the Services or Nodes yet; the host then keeps its VIPs. */
@@ -118,7 +123,7 @@ export class PlacementStage {
       withheld,
       ipsToProbe: () => (source === 'none' ? [] : usageAndProbes().probeAhead),
     });
-    this.unservedServices = eligibility.unserved;
+    this.#withoutEndpoint = eligibility.unserved;
     return this.vipPlan;
   }
 
@@ -198,11 +203,11 @@ function findEligibleNodes(
     locateWithCurrentPrefix(pools(), ip).range?.pool ??
     pools().byName.get(poolHistory.spanOf(ip)?.pool ?? '');
   const isRefused = unreadyNodeTest(() => (election ? liveMembers(election) : []));
-  const usableNodes: EligibilityInput['usableNodes'] = (service, ip, endpoints) => {
+  const usableNodes: EligibilityInput['usableNodes'] = (service, ip, endpoints, isByPort) => {
     const port = services.get(service)?.healthCheckNodePort;
     const isRefusedBy = (node: string) => isRefused(node, ip);
     return podMoves.usableNodes(
-      { ip, service, port, isRouted: vipModes.isRouted(ip), isRefusedBy },
+      { ip, service, port, isRouted: vipModes.isRouted(ip), isByPort, isRefusedBy },
       endpoints,
       now(),
     );
@@ -218,6 +223,7 @@ function findEligibleNodes(
     poolOf: pools().list.some(poolSelectsNodes) ? poolOf : undefined,
     endpointsSynced,
     savedNodes: saved?.nodes,
+    savedSharers: saved?.sharers,
     isSpread: (ip, users) => !vipModes.isRouted(ip) && features.isSpread(ip, users),
     ciliumNodes: deps.ciliumNodes(),
     usableNodes,

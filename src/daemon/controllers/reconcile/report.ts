@@ -81,7 +81,10 @@ export class ReportStage {
     yield;
     yield* this.#events.emitUnserved([
       ...unplacedVipNotes(unplaced, plan.desired, services),
-      ...noTrafficNotes(unservedServices, services),
+      ...noTrafficNotes(
+        unservedServices.filter(({ isStarting }) => !isStarting),
+        services,
+      ),
     ]);
     const unadvertisedAt = yield* this.#events.emitUnadvertised(unadvertisedIn(vipPlan), services, now());
     const unmanagedAt = yield* this.#events.emitUnmanaged(leftAlone, config().kubernetes, now());

@@ -19,6 +19,8 @@ export type SpreadState = {
   /** The settings that must match on all hosts, as one string for Services and one for `[[address]]`. Empty without active-active. */
   readonly settings: readonly string[];
   readonly search: SearchRole;
+  /** Whether the kernel rejected the last rules. */
+  readonly hasFailed?: boolean;
   /** The VIP owners for which this host's connectivity test passed: clients receive its replies from their VIPs. */
   readonly verifiedOwners: readonly MemberName[];
   /** The VIP owners for which this host's connectivity test failed: the network drops its replies from their VIPs. */
@@ -47,6 +49,7 @@ export function spreadFacts(spread: SpreadState | undefined): OwnFacts {
     spreadsWithoutNode: !spread.isNode,
     spreadRole: spread.search === 'never' ? undefined : spread.search,
     spreadProxy: spread.proxy,
+    ...(spread.hasFailed && { hasSpreadFailed: true }),
     spreadVerifiedBy: spread.verifiedOwners,
     spreadBlockedBy: spread.blockedOwners,
     ownsForNodes: spread.ownsForNodes,

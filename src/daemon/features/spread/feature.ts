@@ -50,6 +50,7 @@ export function spreadFeature(core: FeatureHost, peers: Peers): Feature {
         spreading.measuredConnectionsOf(ip),
       );
     },
+    unserved: (services, plan) => spreading.unserved(services, plan),
     problems: (ownerOf) => [
       ...spreadProblems(spreading.spreadAddresses, ownerOf, spreading.hostsWithoutTestTarget),
       ...refusalProblems(spreading.refused, currentConfig()),

@@ -34,6 +34,17 @@ export type SpreadBlocker = Exclude<SpreadAbility, 'able'>;
 /** A VIP of this host that other hosts use for their connectivity tests. */
 type OwnTestVip = Pick<SpreadAddress, 'nic' | 'hosts'> & Pick<TestVip, 'ip' | 'servicePorts'>;
 
+/** A Service on a shared VIP, with the hosts of its ports. */
+export type SpreadService = Pick<SpreadAddress, 'spreadHosts' | 'nodes'> & {
+  readonly key: string;
+  /** As `portName()` formats them. */
+  readonly ports: readonly string[];
+  /** Why the Service gets no traffic, or may get none. */
+  readonly obstacle?: string;
+  /** Set if the Service is over the limit on distinct sets of serving hosts. */
+  readonly isLimited?: boolean;
+};
+
 export type SpreadAddress = {
   readonly ip: Ip;
   /** The VIP's namespace. Namespaces get fair shares of lbd's size limits. */
@@ -56,6 +67,8 @@ export type SpreadAddress = {
   readonly eligible: ReadonlySet<MemberName>;
   /** The hosts that get new connections. If empty, the owner serves them all. */
   readonly spreadHosts: ReadonlySet<MemberName>;
+  /** Set if the Services that share the VIP have their own hosts. Oldest first. */
+  readonly services?: readonly SpreadService[];
   /** Overrides `spreadHosts` for some ports of a shared VIP, keyed by `portName()`. The owner serves a port whose set is empty. */
   readonly hostsByPort?: ReadonlyMap<string, ReadonlySet<MemberName>>;
   /** Hosts that get no connections only because other hosts match a preferred node selector. */
@@ -137,7 +150,7 @@ export type SpreadPlan = { readonly spread: SpreadRules; readonly search: Search
 /** Maximum number of distinct lists of hosts to try for packets without a conntrack entry. Further VIPs try all hosts in the subnet. */
 const MAX_SEARCH_LISTS = 32;
 /** Maximum number of distinct sets of serving hosts among the VIPs of one owner in one IP family. */
-const MAX_HOST_SETS = 64;
+export const MAX_HOST_SETS = 64;
 
 /**
  * Limits the number of distinct sets of serving hosts per owner. A VIP over the limit is served by one host: its owner, or one node
@@ -203,7 +216,7 @@ function vipsOverSetLimit(
   );
 }
 
-function pickOneHost(hosts: ReadonlySet<MemberName>, ip: Ip): ReadonlySet<MemberName> {
+export function pickOneHost(hosts: ReadonlySet<MemberName>, ip: Ip): ReadonlySet<MemberName> {
   const at = hashText(ip) % hosts.size;
   return new Set([...hosts].sort().slice(at, at + 1));
 }

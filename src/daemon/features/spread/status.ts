@@ -15,9 +15,8 @@ import { isEbpfProxy } from './facts.ts';
 import type { MeasuredConnections } from './measured-shares.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from './messages.ts';
 import { bucketOfClient } from './nft/client-bucket.ts';
-import { BUCKETS } from './nft/spread-table.ts';
 import type { NodeWithoutLbd } from './nodes-without-lbd.ts';
-import { bucketHostsOf, type SpreadAddress, type SpreadBlocker } from './spread-plan.ts';
+import { bucketHostsOf, type SpreadAddress, type SpreadBlocker, type SpreadService } from './spread-plan.ts';
 import { isSpreadConfigured, portName, type SpreadPort } from './spread-ports.ts';
 
 export type SpreadInputs = {
@@ -45,13 +44,15 @@ const BLOCKER_TEXTS: Readonly<Record<SpreadBlocker, string>> = {
 
 export function spreadStatus(inputs: SpreadInputs): SpreadStatus {
   const { address, members, owner, ineligibilityOf } = inputs;
-  const buckets = refusalOf(inputs) === undefined ? hostsOfBuckets(address) : undefined;
+  const obstacle = address.services ? inputs.refusal : refusalOf(inputs);
+  const buckets = obstacle === undefined ? bucketsOfVip(address) : undefined;
   const planned = plannedShares(buckets ?? []);
-  const obstacle = refusalOf(inputs);
+  const services = obstacle === undefined && address.services?.map((each) => serviceStatus(address, each));
   const unused = unusedNodes(inputs);
   return {
     ...(obstacle === undefined ? {} : { obstacle }),
-    ...(inputs.measured && buckets && { measured: measuredStatus(inputs.measured, planned) }),
+    ...(inputs.measured && buckets && !services && { measured: measuredStatus(inputs.measured, planned) }),
+    ...(services && { services }),
     hosts: [...new Set([...members, ...address.nodes.map(({ name }) => name), ...unused.keys()])].map(
       (name) => {
         const isAlone = buckets === undefined && name === owner && address.blockers.get(name) !== 'no-node';
@@ -87,9 +88,32 @@ export function spreadStatus(inputs: SpreadInputs): SpreadStatus {
   };
 }
 
+function serviceStatus(address: SpreadAddress, service: SpreadService) {
+  const hosts = Array.from(plannedShares(bucketsOfService(address, service)), ([name, share]) => ({
+    name,
+    share,
+  }));
+  hosts.sort((left, right) => (left.name < right.name ? -1 : 1));
+  const reason = service.isLimited ? TOO_MANY_SETS_TEXT : service.obstacle;
+  return { service: service.key, ports: service.ports, hosts, ...(reason && { reason }) };
+}
+
+/** The buckets of all Services on the VIP, one after another. Undefined if the owner serves all connections. */
+function bucketsOfVip(address: SpreadAddress): readonly MemberName[] | undefined {
+  return address.services?.flatMap((each) => bucketsOfService(address, each)) ?? hostsOfBuckets(address);
+}
+
+function bucketsOfService(address: SpreadAddress, service: SpreadService): readonly MemberName[] {
+  const isOnOwner = service.spreadHosts.size === 0 && service.obstacle === undefined;
+  return (
+    hostsOfBuckets({ ...address, spreadHosts: isOnOwner ? new Set([address.owner]) : service.spreadHosts }) ??
+    []
+  );
+}
+
 function plannedShares(buckets: readonly MemberName[]): ReadonlyMap<string, number> {
   const groups = Map.groupBy(buckets, (name) => name);
-  return new Map([...groups].map(([name, { length }]) => [name, shareOf(length, BUCKETS)]));
+  return new Map([...groups].map(([name, { length }]) => [name, shareOf(length, buckets.length)]));
 }
 
 function shareOf(part: number, whole: number): number {
@@ -159,11 +183,16 @@ function refusalOf({ address, owner, refusal }: SpreadInputs): string | undefine
 /** Adds to each VIP's status the number of hosts other than the owner that serve it. */
 export function withSpreadHosts(
   owners: readonly OwnerStatus[],
-  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'spreadHosts'>>,
+  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'spreadHosts' | 'services'>>,
 ): readonly OwnerStatus[] {
   if (spreadAddresses.size === 0) return owners;
   return owners.map((owner) => {
-    const spreadHosts = spreadAddresses.get(owner.ip)?.spreadHosts ?? new Set<string>();
+    const address = spreadAddresses.get(owner.ip);
+    if (address === undefined) return owner;
+    const spreadHosts = (address.services ?? []).reduce(
+      (all, each) => all.union(each.spreadHosts),
+      address.spreadHosts,
+    );
     const otherSharers = spreadHosts.size - Number(spreadHosts.has(owner.owner as MemberName));
     return otherSharers === 0 ? owner : { ...owner, otherSharers };
   });
@@ -182,6 +211,8 @@ export function withMeasuredShares(
     const address = spreadAddresses.get(owner.ip);
     const measured = address && measuredOf(owner.ip);
     if (address === undefined || measured === undefined || measured.byHost.size === 0) return owner;
+    // The split between Services with different hosts depends on their clients, so there is no plan to compare with.
+    if (address.services !== undefined) return owner;
     const key = bucketHostsOf(address)
       .map(({ name }) => name)
       .join();
@@ -198,7 +229,7 @@ export function withMeasuredShares(
 export function spreadProblems(
   spreadAddresses: ReadonlyMap<
     Ip,
-    Pick<SpreadAddress, 'ip' | 'blockers' | 'spreadHosts' | 'isLimitedToOneHost'>
+    Pick<SpreadAddress, 'ip' | 'blockers' | 'spreadHosts' | 'isLimitedToOneHost' | 'services'>
   >,
   ownerOf: (ip: Ip) => string | undefined,
   unanswered: ReadonlySet<MemberName> = new Set(),
@@ -207,9 +238,11 @@ export function spreadProblems(
     return spreadHosts.size === 0 && blockers.get(ownerOf(ip) as MemberName) === 'no-node';
   });
   const unservedIps = [...unserved].map(({ ip }) => ip);
-  const limited = [...spreadAddresses.values().filter(({ isLimitedToOneHost }) => isLimitedToOneHost)].map(
-    ({ ip }) => ip,
-  );
+  const limited = [
+    ...spreadAddresses
+      .values()
+      .filter((vip) => vip.services?.some(({ isLimited }) => isLimited) ?? vip.isLimitedToOneHost),
+  ].map(({ ip }) => ip);
   const warning = (variant: 'no-host' | 'one-host', ips: readonly Ip[], reason: string) =>
     ips.length === 0 ? [] : [problem('config-warning', { variant, addresses: listNames(ips, 1), reason })];
   const blocked = (variant: 'dropped' | 'untested', vipsByHost: ReturnType<typeof addressesByHost>) =>
@@ -281,7 +314,15 @@ export function clientStatuses(
   client: Client,
   seed: number,
 ): readonly ClientStatus[] {
-  const { address, owner } = inputs;
+  const { owner } = inputs;
+  const { services, ...address } = inputs.address;
+  if (services !== undefined && inputs.refusal === undefined)
+    return services.flatMap(({ ports: names, spreadHosts, obstacle }) => {
+      if (spreadHosts.size === 0 && obstacle) return { host: undefined, ports: names, reason: obstacle };
+      const ownNames = new Set(names);
+      const ports = address.ports.filter((port) => ownNames.has(portName(port)));
+      return clientStatuses({ ...inputs, address: { ...address, ports, spreadHosts } }, client, seed);
+    });
   const buckets = inputs.refusal === undefined ? hostsOfBuckets(address) : undefined;
   if (buckets === undefined)
     return [{ host: owner, ports: address.ports.map(portName), reason: SINGLE_OWNER_REASON }];

@@ -116,7 +116,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     reassignments: { renumberings: () => new Map(), recordAllocation: () => {} },
     poolHistory: { observe: () => {}, spanOf: () => undefined },
     sourceRecords: { add: (conditions) => conditions },
-    savedEndpoints: { recall: () => ({ nodes: new Map(), isReliable: () => false }) },
+    savedEndpoints: { recall: () => ({ nodes: new Map(), sharers: new Map(), isReliable: () => false }) },
     nodeWatch: { update: () => new Map() },
     podMoves: {
       usableNodes: (_vip, { ready, terminating }) => {

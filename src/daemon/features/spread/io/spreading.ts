@@ -2,8 +2,6 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 import type { Config } from '../../../../config/types.ts';
 import type { Election } from '../../../../election/election.ts';
 import { segmentsOf } from '../../../../election/member-segments.ts';
-import type { VipPlacement } from '../../../../election/ownership/eligibility.ts';
-import { excludingSelector, preferenceRank } from '../../../../election/ownership/node-choice.ts';
 import { segmentKey } from '../../../../election/segment-key.ts';
 import type { AddressCheckState, EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
@@ -18,6 +16,7 @@ import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import { problem } from '../../../messages/problems/problem.ts';
+import type { UnservedService } from '../../../plan/eligible-nodes.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { KnownEndpoints } from '../../../state/endpoint-record.ts';
@@ -40,16 +39,20 @@ import type { SpreadAddressEntry } from '../nft/spread-table.ts';
 import { nodePortsOf } from '../node-ports.ts';
 import { ResetDelays } from '../reset-delays.ts';
 import { SearchRoles } from '../search-roles.ts';
+import { rankOf, servingHostsOf, type VipView } from '../serving-hosts.ts';
+import {
+  planServices,
+  unlessForwarded,
+  withHostsByPort,
+  withObstacle,
+  withSpreadHint,
+} from '../shared-vips.ts';
 import {
   hasRestrictedHosts,
   limitHostSets,
   limitRules,
-  mostPreferred,
-  type PlainNode,
   type SpreadAddress,
   SpreadPlanner,
-  spreadHostsOf,
-  withPlainNodes,
 } from '../spread-plan.ts';
 import {
   type Addresses,
@@ -211,6 +214,7 @@ export class Spreading implements Controller {
       isNode: this.#options.isNode(),
       proxy: this.#proxy,
       search,
+      ...(this.#tables.error !== undefined && { hasFailed: true }),
       verifiedOwners,
       blockedOwners,
       // Just after a restart, assume that this host can still forward to nodes, so that the restart alone does not move its VIPs.
@@ -281,6 +285,37 @@ export class Spreading implements Controller {
 
   get spreadAddresses(): ReadonlyMap<Ip, SpreadAddress> {
     return this.#spreadAddresses;
+  }
+
+  /**
+   * Leaves out the Services whose ports the owner forwards, and says what would help the others. It uses gossip and not this host's
+   * rules, which lag behind the plan and cover only this host's subnets.
+   */
+  unserved(services: readonly UnservedService[], plan: VipPlan): readonly UnservedService[] {
+    const { peers, host, ebpfProxy, now } = this.#options;
+    const election = this.#options.election();
+    if (election === undefined) return services;
+    const subnetHosts = new SubnetHosts(
+      election,
+      this.#self,
+      (ip) => peers.isReachable(ip),
+      now(),
+      new SearchRoles(),
+    );
+    const subnets = [...election.swim.members().values()].flatMap(segmentsOf).map(({ subnet }) => subnet);
+    return services.flatMap((service) => {
+      const { ip, key, isApart } = service;
+      const refusal = this.#refusals.get(ip);
+      if (refusal !== undefined) return isApart ? withObstacle(service, SPREAD_REFUSALS[refusal]) : service;
+      const placement = election.ownership.inspect().vipStates.get(ip)?.vip;
+      const subnet = subnets.find((each) => prefixContains(each, ip));
+      if (placement === undefined || subnet === undefined || isOnVipNetwork(ip, host())) return service;
+      const nodes = plan.wanted.addresses.get(ip)?.nodesByService?.get(key);
+      if (nodes === undefined)
+        return isApart && ebpfProxy() === undefined ? withSpreadHint(service) : service;
+      const view = this.#viewOf({ election, placement, unhealthyNodes: new Map() }, subnet, subnetHosts);
+      return unlessForwarded(service, view, nodes);
+    });
   }
 
   /** Contains this host's name if no machine responds to its connectivity tests, and is empty otherwise. */
@@ -418,7 +453,7 @@ export class Spreading implements Controller {
     }
     const spreadAddresses = new Map<Ip, SpreadAddress>();
     const planner = new SpreadPlanner(this.#planner);
-    const limited = limitHostSets(planned);
+    const limited = withHostsByPort(limitHostSets(planned));
     for (const address of limited)
       if (this.#portsByVip.has(address.ip)) spreadAddresses.set(address.ip, address);
     for (const [index, address] of limitRules(limited, this.#self).entries()) {
@@ -445,7 +480,7 @@ export class Spreading implements Controller {
       (await driver.updateNodePorts(ports)) ??
       refusal;
     this.#tables.record(failure);
-    if (failure !== undefined) return;
+    if (failure !== undefined) return this.#gossipIfChanged();
     if (this.#forwardingRole === 'never') this.#forwardingRole = 'passes-on';
     this.#gossipIfChanged();
     this.#syncTimer.set(
@@ -581,42 +616,22 @@ export class Spreading implements Controller {
     { lacksEndpoints, unhealthyNodes }: Required<Pick<SpreadAddress, 'lacksEndpoints' | 'unhealthyNodes'>>,
   ): SpreadAddress | undefined {
     const selection = selectNic(ip, this.#options.host());
-    const { vipStates, eligibility } = election.ownership.inspect();
-    const electedPlacement = vipStates.get(ip)?.vip;
-    if (selection.kind !== 'nic' || electedPlacement === undefined) return undefined;
-    const placement = lacksEndpoints ? { ...electedPlacement, nodes: undefined } : electedPlacement;
-    const hosts = subnetHosts.inSubnet(selection.subnet);
-    const owner = this.#ownerOf(ip, election, hosts);
-    const blockers = subnetHosts.blockers(selection.subnet, owner, this.#requirementsOf(ip));
-    const serves = (host: MemberName) => blockers.get(host) !== 'no-node';
-    const members = election.swim.members();
-    const isUnhealthy = (host: MemberName) =>
-      placement.rule === undefined && unhealthyNodes.has(members.get(host)?.meta.node ?? '');
-    // A host keeps its Service traffic while its lbd restarts. Static VIPs (`[[address]]`) differ: they need lbd's rules, which may be gone.
-    const restarting =
-      placement.rule === undefined
-        ? hosts.flatMap(({ name, restartsUntil }) => (restartsUntil === undefined ? [] : name))
-        : [];
-    const isHealthyServer = (host: MemberName) => serves(host) && !isUnhealthy(host);
-    const healthy = eligibility.spreadHosts(placement, isHealthyServer, restarting);
-    const eligible = healthy.size > 0 ? healthy : eligibility.spreadHosts(placement, serves, restarting);
-    const labelsOf = (host: MemberName) =>
-      eligibility.rules.labels?.get(members.get(host)?.meta.node ?? host);
-    const plainNodes = serves(owner) ? [] : this.#plainNodesFor(placement, selection.subnet, owner, hosts);
-    const nodes = plainNodes.filter(
-      ({ name }) => excludingSelector(placement.choice, labelsOf(name)) === undefined,
+    const elected = election.ownership.inspect().vipStates.get(ip)?.vip;
+    if (selection.kind !== 'nic' || elected === undefined) return undefined;
+    const placement = lacksEndpoints ? { ...elected, nodes: undefined } : elected;
+    const view = this.#viewOf(
+      { election, placement, lacksEndpoints, unhealthyNodes },
+      selection.subnet,
+      subnetHosts,
     );
-    const allowed = withPlainNodes(spreadHostsOf(eligible, blockers, owner, !lacksEndpoints), nodes);
-    const rankOf = (host: MemberName) => preferenceRank(placement.choice, labelsOf(host));
-    const ownerRank =
-      placement.choice && serves(owner) ? this.#servingHistory.bestRank(ip, owner, rankOf(owner)) : 0;
-    const preferred = (all: typeof eligible) =>
-      placement.choice ? mostPreferred(all, rankOf, ownerRank) : all;
-    const spreadHosts = preferred(allowed);
+    const { owner, hosts, blockers } = view;
+    const { eligible, spreadHosts, outranked, nodes, candidates } = servingHostsOf(view);
+    const nodesByService = this.#plan?.wanted.addresses.get(ip)?.nodesByService;
+    const services = nodesByService && planServices(view, nodesByService, this.#options.services());
     const subnet = segmentKey(selection.subnet);
     const scope = hasRestrictedHosts(placement) ? this.#servingHistory.separateHistoryOf(ip, subnet) : subnet;
-    const candidates = placement.choice ? preferred(eligible).union(spreadHosts) : eligible;
-    const searchedHosts = this.#servingHistory.hostsToSearch(scope, hosts, candidates, this.#options.now());
+    const servers = services?.reduce((all, each) => all.union(each.spreadHosts), candidates) ?? candidates;
+    const searchedHosts = this.#servingHistory.hostsToSearch(scope, hosts, servers, this.#options.now());
     const { ifIndex, name } = selection.nic;
     return {
       ip,
@@ -631,12 +646,13 @@ export class Spreading implements Controller {
       isDistributedHere: this.#distributeUntil.has(ip),
       eligible,
       spreadHosts,
-      ...(spreadHosts.size < allowed.size && { outranked: allowed.difference(spreadHosts) }),
+      ...(outranked && { outranked }),
+      ...(services && { services }),
       blockers,
       hosts,
       searchedHosts,
       lastSoleHost: this.#servingHistory.lastSoleHost(ip, owner, spreadHosts),
-      nodes,
+      nodes: services ? [...new Set([...nodes, ...services.flatMap((each) => each.nodes)])] : nodes,
     };
   }
 
@@ -647,16 +663,39 @@ export class Spreading implements Controller {
     return isRunning || this.#options.isNode() ? owner : this.#self;
   }
 
-  /** The nodes without lbd that may serve a VIP. A node counts as up if the VIP's owner, which forwards to it, can reach it. */
-  #plainNodesFor(
-    placement: VipPlacement,
+  #viewOf(
+    {
+      election,
+      placement,
+      unhealthyNodes,
+      lacksEndpoints = false,
+    }: Pick<VipView, 'election' | 'placement' | 'lacksEndpoints' | 'unhealthyNodes'>,
     subnet: Prefix,
-    owner: MemberName,
-    hosts: readonly SubnetMember[],
-  ): readonly PlainNode[] {
-    const ownerHost = owner === this.#self ? undefined : hosts.find(({ name }) => name === owner);
-    const subnetHosts = this.#options.nodes.inSubnet(subnet, ownerHost?.cannotReachNode);
-    return subnetHosts.filter(({ name }) => placement.nodes === undefined || placement.nodes.has(name));
+    subnetHosts: SubnetHosts,
+  ): VipView {
+    const { ip, choice } = placement;
+    const hosts = subnetHosts.inSubnet(subnet);
+    const owner = this.#ownerOf(ip, election, hosts);
+    const requirements = this.#requirementsOf(ip);
+    const blockers = subnetHosts.blockers(subnet, owner, requirements);
+    const isNode = blockers.get(owner) !== 'no-node';
+    // A node without lbd counts as up if the VIP's owner, which forwards to it, can reach it.
+    const ownerHost = isNode || owner === this.#self ? undefined : hosts.find(({ name }) => name === owner);
+    const plainNodes = isNode ? [] : this.#options.nodes.inSubnet(subnet, ownerHost?.cannotReachNode);
+    const ownerRank =
+      choice && isNode ? this.#servingHistory.bestRank(ip, owner, rankOf(election, placement, owner)) : 0;
+    return {
+      election,
+      placement,
+      unhealthyNodes,
+      lacksEndpoints,
+      requirements,
+      hosts,
+      owner,
+      blockers,
+      plainNodes,
+      ownerRank,
+    };
   }
 
   #requirementsOf(ip: Ip): SpreadRequirements {
@@ -671,7 +710,9 @@ export class Spreading implements Controller {
     const { isHeld, isNode } = this.#options;
     // A host without kube-proxy programs all VIPs in advance. Otherwise it would refuse connections to one that it has just acquired.
     const needsAll = !isNode();
-    const isSpread = (ip: Ip): boolean => needsAll || isHeld(ip);
+    // A node does so for a VIP whose ports have different hosts. It would drop the packets of Services that have no endpoint here.
+    const isByPort = (ip: Ip) => this.#plan?.wanted.addresses.get(ip)?.nodesByService !== undefined;
+    const isSpread = (ip: Ip): boolean => needsAll || isHeld(ip) || isByPort(ip);
     for (const ip of this.#portsByVip.keys())
       if (isSpread(ip)) this.#distributeUntil.set(ip, after(now, this.#entryTimeoutMs));
     for (const [ip, until] of this.#distributeUntil) {
