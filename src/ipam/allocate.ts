@@ -3,7 +3,7 @@ import type { ProbeCandidate } from '../iface/types.ts';
 import type { NamespaceLabels, Service } from '../kube/types.ts';
 import type { ServedClasses } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
-import { runAllSteps, type Steps } from '../lib/steps.ts';
+import { eachInSteps, runAllSteps, type Steps } from '../lib/steps.ts';
 import type { VipSupply } from './choose.ts';
 import {
   byPrecedence,
@@ -18,6 +18,7 @@ import { type FormerLookup, RestrictedAddresses, type VipRelease } from './forme
 import { FormerRangeSharing } from './former-range-sharing.ts';
 import { FreeAddresses } from './free-addresses.ts';
 import { reserveHostParts } from './host-parts.ts';
+import { KeyRenames, type RenameClock, type RenameDeadlines } from './key-renames.ts';
 import { Ledger, type ReadonlyLedger } from './ledger.ts';
 import { ignoredServiceOf, withoutForeignIps } from './left-alone.ts';
 import { compilePools, familyOfPool, type Pools } from './pools.ts';
@@ -47,6 +48,7 @@ import {
  *
  * 1. Each Service is parsed (vip-requester.ts) into a `VipDemand`: which VIPs it keeps and which it lacks (service-request.ts).
  * 2. The `Ledger` records the VIPs that are in statuses. In a conflict, the Service that changed loses the VIP (conflicts.ts).
+ *    A Service that renames its sharing key first waits for the others on its VIP (key-renames.ts).
  * 3. A Service whose status another controller emptied gets its former VIPs back (`restoreFormerVips()`).
  * 4. Services that lack a VIP get one, ordered by `byPrecedence()` (decide.ts, choose.ts): the requested address, else a former
  *    VIP, a shared VIP (sharing.ts) or the lowest free address (free-addresses.ts). Pool rules (pool-access.ts, quotas.ts) apply
@@ -74,7 +76,7 @@ export function* allocateInSteps(input: AllocationInput): Steps<AllocationRun> {
     input.lateConflictOf,
     hostVips?.isHostVip,
   );
-  const { managed, unmanaged, ignored } = yield* enterStatusVips(input, ledger);
+  const { managed, unmanaged, ignored, renames } = yield* enterStatusVips(input, ledger);
   const allocations = unmanaged.flatMap(({ settledResult }) => settledResult ?? []);
   const conflicts = ledger.resolveConflicts(former);
   const undecided: PendingService[] = [];
@@ -91,9 +93,13 @@ export function* allocateInSteps(input: AllocationInput): Steps<AllocationRun> {
   let choiceCount = 0;
   for (const [index, pendingService] of pending.entries()) {
     if (index % DECISIONS_PER_STEP === DECISIONS_PER_STEP - 1) yield;
+    const delay =
+      choiceCount >= maxChoices
+        ? 'waiting for the allocator to assign its VIPs'
+        : renames.delayOf(pendingService.requester);
     const allocation =
-      choiceCount >= maxChoices && hasEmptyStatus(pendingService)
-        ? postpone(pendingService, 'waiting for the allocator to assign its VIPs')
+      delay !== undefined && hasEmptyStatus(pendingService)
+        ? postpone(pendingService, delay)
         : decideAllocation(pendingService, supply, supply.formerRangeSharing);
     if (allocation === undefined) ignored.push(ignoredServiceOf(pendingService.requester));
     else allocations.push(allocation);
@@ -107,9 +113,9 @@ export function* allocateInSteps(input: AllocationInput): Steps<AllocationRun> {
       // Search for free addresses first. The search also collects the unavailable addresses that the next two fields need.
       probeAhead: addressesToProbe(pools, freeAddresses, unprobed, input.probeAheadCount),
       usage: usageOf(pools, ledger, freeAddresses),
-      validForMs: restricted.nextExpiryInMs,
+      validForMs: Math.min(restricted.nextExpiryInMs, renames.nextExpiryInMs),
     });
-  return { allocations, leftAlone: ignored, ledger, usageAndProbes };
+  return { allocations, leftAlone: ignored, ledger, usageAndProbes, renameDeadlines: renames.deadlines };
 }
 
 type RequestersByRole = {
@@ -121,7 +127,7 @@ type RequestersByRole = {
 function* enterStatusVips(
   input: AllocationInput,
   ledger: Ledger,
-): Steps<RequestersByRole & { ignored: IgnoredService[] }> {
+): Steps<RequestersByRole & { ignored: IgnoredService[]; renames: KeyRenames }> {
   const managed: VipRequester[] = [];
   const unmanaged: VipRequester[] = [];
   const ignored: IgnoredService[] = [];
@@ -136,14 +142,17 @@ function* enterStatusVips(
     if (filtered === undefined) continue;
     const requester = withPoolChanges(filtered, input);
     if (requester.role === 'managed') {
-      ledger.enterManaged(requester);
       managed.push(requester);
     } else if (requester.role === 'unmanaged') {
       ledger.enterUnmanaged(requester);
       unmanaged.push(requester);
     }
   }
-  return { managed, unmanaged, ignored };
+  const renames = new KeyRenames();
+  if (input.renameClock !== undefined) yield* renames.find(managed, input.renameClock, input.hostVips);
+  const effective = managed.map((requester) => renames.effective(requester));
+  yield* eachInSteps(effective, (requester) => ledger.enterManaged(requester));
+  return { managed: effective, unmanaged, ignored, renames };
 }
 
 /** A Service keeps a VIP that a reload moved to another pool. It replaces a VIP after `lbctl reassign`, or to leave a removed range. */
@@ -265,6 +274,8 @@ export type AllocationInput = ServicesInput & {
   readonly formerPoolOf?: (ip: Ip) => string | undefined;
   /** Returns which Services released an address and when, for `keep_released`. `exists` looks up a managed Service by UID. */
   readonly releaseOf?: (ip: Ip, exists: (uid: string) => boolean) => VipRelease | undefined;
+  /** Times the wait of Services that rename their sharing key. Without it, the result is what follows if no other Service is renamed. */
+  readonly renameClock?: RenameClock;
   /** The Services whose VIPs an operator is replacing. */
   readonly renumberings?: Renumberings | undefined;
   /** The external IPAM records and DHCP leases. In pools that use them, an address without a record must have availability `unknown`. */
@@ -296,6 +307,8 @@ export type AllocationRun = {
   readonly leftAlone: readonly IgnoredService[];
   /** Which Service has which VIP after this run. */
   readonly ledger: ReadonlyLedger;
+  /** To be passed to the next run, in `renameClock`. */
+  readonly renameDeadlines: RenameDeadlines;
   /** Computes pool usage and the addresses to probe next. It runs on demand, so that status writes need not wait for it. */
   readonly usageAndProbes: () => PoolUsageAndProbes;
 };
@@ -305,7 +318,7 @@ export type PoolUsageAndProbes = {
   readonly usage: readonly PoolUsage[];
   /** Addresses to probe by ARP or NDP, most urgent first: those chosen for a Service, the next free ones, then those last seen in use. */
   readonly probeAhead: readonly ProbeCandidate[];
-  /** The time until `keep_released` frees an address, which requires a new allocation run. Infinity if no address is held back. */
+  /** The time until `keep_released` frees an address or a renamed Service stops waiting, which requires a new run. May be Infinity. */
   readonly validForMs: number;
 };
 

@@ -10,7 +10,8 @@ import { byAge, sharingRecordFor, type VipRequester } from './vip-requester.ts';
  * (sharing-record.ts). These faults lower a Service's rank, the worst first:
  *
  * 1. It uses a port that only another Service has recorded.
- * 2. Its sharing key differs from the recorded one, or it has no `Allocated` condition from lbd.
+ * 2. Its sharing key differs from the recorded one, or it has no `Allocated` condition from lbd. Among these, one that was already
+ *    waiting for the others to follow its rename (key-renames.ts) changed first, and ranks lower.
  * 3. It has changed since this host last saw it. This check uses local memory, so a status writer cannot forge it.
  * 4. It differs from its record in any other way. This matters when the recorded port lists were truncated.
  * 5. It is newer.
@@ -24,7 +25,7 @@ export function rankConflicting(
   const ranked = requesters.map((requester) => ({
     requester,
     takesPort: Number(portTakers.has(requester)),
-    hasChangedSharing: Number(hasChangedSharing(requester)),
+    hasChangedSharing: hasChangedSharing(requester) ? 1 + Number(hasWaited(requester)) : 0,
     historyRank: historyRank(ip, requester, former),
   }));
   ranked.sort(
@@ -39,7 +40,7 @@ export function rankConflicting(
 }
 
 /** Returns the Services that have added a port of another Service on the VIP, judging by the ports recorded in their statuses. */
-function findPortTakers(requesters: readonly VipRequester[]): ReadonlySet<VipRequester> {
+export function findPortTakers(requesters: readonly VipRequester[]): ReadonlySet<VipRequester> {
   const userCountByPort = new Map<string, number>();
   for (const { ports } of requesters)
     for (const name of ports) userCountByPort.set(name, (userCountByPort.get(name) ?? 0) + 1);
@@ -69,17 +70,26 @@ const PORT_RIGHT_RANKS = [false, undefined, true];
  * not yet in the holder's status. Otherwise the holder could undo the edit, and the Services would conflict while both look unedited.
  */
 export function blocksJoining(holder: VipRequester, joining: VipRequester, isHostVip: boolean): boolean {
+  if (holder.isRenamingKey) return true;
   const isRecordedPort = recordedPorts(sharingRecordOf(holder.service));
   return (
     joining.service.ports.some((port) => isRecordedPort(port)) || (!isHostVip && hasChangedSharing(holder))
   );
 }
 
-function hasChangedSharing(requester: VipRequester): boolean {
+/** Whether the Service's sharing key differs from the one in its status, or lbd has not allocated to it. */
+export function hasChangedSharing(requester: VipRequester): boolean {
   const { service, current } = requester;
   if (service.conditions?.[ALLOCATED]?.status !== 'True') return true;
   const addresses = current.map(({ ip }) => ip);
   return sharingTermsIn(sharingRecordOf(service)) !== sharingTermsFor(requester, addresses);
+}
+
+/** Starts the part of the `Allocated` message that reports a wait. The condition's reason cannot show it, because `TakenOver` comes first. */
+export const KEY_CHANGED = 'its sharing key has changed';
+
+function hasWaited({ service }: VipRequester): boolean {
+  return service.conditions?.[ALLOCATED]?.message.includes(`; ${KEY_CHANGED}`) === true;
 }
 
 /** Scores how a Service changed since this host last saw it. 0: unchanged. 1: never seen. 2: other ports or sharing key. 3: other VIP. */

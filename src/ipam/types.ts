@@ -130,6 +130,8 @@ export type RefusalCode =
   | 'annotation-ignored'
   /** Two Services have or request the same VIP, but their ports overlap, or lbd does not manage one of them. */
   | 'address-conflict'
+  /** The Service keeps its VIP under its old sharing key, while it waits for the others on the VIP to get the new one. */
+  | 'sharing-key-changed'
   | 'family-unavailable';
 
 /** Whether an address is unused on the network, according to this host's probes and its own addresses. */

@@ -49,6 +49,8 @@ export type VipRequester = ServiceRequests & {
   readonly keepsAnyPool?: true;
   readonly renumbering?: Renumbering;
   readonly sharingKey: string | undefined;
+  /** The Service waits for others to follow its rename, and `sharingKey` is its old key (key-renames.ts). */
+  readonly isRenamingKey?: true;
   /** The Service's ports, such as `TCP/80`. */
   readonly ports: readonly string[];
   /** VIPs that the Service may share without a sharing key: as in kube-vip and OpenELB, requesting the same IP is enough. */

@@ -22,6 +22,8 @@ export const REFUSAL_REASONS = {
     'Another Service or machine uses the address, or it is [protected](allocation.md#protected-addresses).',
   AddressConflict:
     'The Service cannot [share the VIP](../services.md#share-a-vip-between-services): ports overlap, or lbd does not manage the other Service.',
+  SharingKeyChanged:
+    'The Service keeps its VIP while it waits for the others on it to [get its new sharing key](../services.md#share-a-vip-between-services). This causes no Event.',
   AddressOfHost: "The IP in the Service's status belongs to a host, so it cannot be a VIP.",
   AnnotationMisspelt: "An annotation's name looks like a typo. The message has the right spelling.",
   AnnotationIgnored: 'An annotation is unknown, unsupported or invalid. The Service still gets its VIP.',

@@ -119,7 +119,9 @@ export function* planAllocation(input: AllocationPlanInput): Steps<AllocationPla
       writes.push({ service, addresses: [], kind: 'release', pool: undefined });
     }
     const refusal = refusalOf(allocation);
-    if (refusal !== undefined) refusals.push(refusalEvent(service, refusal));
+    // The wait during a rename is no failure, and must not trigger alerts on `AllocationFailed`.
+    if (refusal !== undefined && refusal.code !== 'sharing-key-changed')
+      refusals.push(refusalEvent(service, refusal));
     if ('hostIpReasons' in allocation && allocation.hostIpReasons !== undefined)
       refusals.push(hostAddressEvent(service, allocation.hostIpReasons));
     const deletionBlocker = service.deleting ? finalizerMessage(service) : undefined;

@@ -6,6 +6,7 @@ import { ProtectedAddresses } from '../../../src/daemon/state/protected-addresse
 import { conditionsOfWrite, type OriginOf, wantedConditions } from '../../../src/daemon/status/conditions.ts';
 import type { AllocationInput } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
+import type { RenameDeadlines } from '../../../src/ipam/key-renames.ts';
 import type { Allocation } from '../../../src/ipam/types.ts';
 import {
   ALLOCATED,
@@ -38,6 +39,7 @@ export class TenantCluster {
   readonly #pools: readonly PoolConfig[];
   #former = new FormerAddresses();
   #clock = 0;
+  #renameDeadlines: RenameDeadlines = new Map();
 
   constructor(pools: readonly PoolConfig[]) {
     this.#pools = pools;
@@ -74,6 +76,7 @@ export class TenantCluster {
 
   /** The same host starts again, with what it has saved. */
   restart(): this {
+    this.#renameDeadlines = new Map();
     this.#former = new FormerAddresses(
       [...this.#former.all()].map(({ sharingRecord: _, ...saved }) => saved),
     );
@@ -82,8 +85,15 @@ export class TenantCluster {
 
   /** A host that has never seen the Services becomes the allocator. */
   newAllocator(): this {
+    this.#renameDeadlines = new Map();
     this.#former = new FormerAddresses();
     return this;
+  }
+
+  /** Lets time pass, and settles. */
+  pass(ms: number): this {
+    this.#clock += ms;
+    return this.settle();
   }
 
   /** Plans until nothing changes any more. Writes fail for Services that are not `isWritable`. */
@@ -101,16 +111,18 @@ export class TenantCluster {
     const needs = new ProtectedAddresses(
       new ClusterAddresses().of({ ...facts, services: services.values(), served: SERVED }),
     );
-    const { allocations } = run(this.#pools, [...services.values()], {
+    const { allocations, renameDeadlines } = run(this.#pools, [...services.values()], {
       ...SERVED,
       former,
       releaseOf: (address, exists) => former.releaseOf(address, now, exists),
       wantsOtherPool: (each) => former.wantsOtherPool(each),
       protectionOf: (...asked) => needs.of(...asked),
       hostVips: { isHostVip: (_, address) => address === OWN, availabilityOf: usable },
+      renameClock: { now, deadlines: this.#renameDeadlines, mayExpire: true },
       ...this.input,
     });
     this.allocations = allocations;
+    this.#renameDeadlines = renameDeadlines;
     former.learn(allocations, services, now);
     const { writes } = runAllSteps(
       planAllocation({

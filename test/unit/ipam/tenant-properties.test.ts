@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { MAX_RENAME_WAIT_MS } from '../../../src/ipam/key-renames.ts';
 import type { Service } from '../../../src/kube/types.ts';
 import { fc, runs } from '../fast-check.ts';
 import { ip, pool, type ServiceChange } from './fixtures.ts';
@@ -74,6 +75,7 @@ const restart = step('restart', (cluster) => cluster.restart());
 /** Edits between two of these happen while lbd is stopped. A tenant that edits fast enough makes the writes of its statuses fail. */
 const planning = fc.constantFrom(
   settle,
+  step('let renames expire', (cluster) => cluster.pass(MAX_RENAME_WAIT_MS)),
   step('plan once', (cluster) => cluster.plan()),
   step('settle the others', (cluster) => cluster.settle((each) => isOther(each.key))),
 );

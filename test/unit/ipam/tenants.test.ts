@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { FormerAddresses, MAX_FORMER_ENTRIES } from '../../../src/ipam/former-addresses.ts';
+import { MAX_RENAME_WAIT_MS } from '../../../src/ipam/key-renames.ts';
 import { MAX_SHAREABLE_VIPS } from '../../../src/ipam/sharing.ts';
 import { ALLOCATED, type Service, type ServiceKey } from '../../../src/kube/types.ts';
 import { ip, pool } from './fixtures.ts';
@@ -43,6 +44,7 @@ for (const [when, interrupt] of [
   ] as const)
     test(`a Service that ${what} ${when} leaves the shared VIP`, () => {
       const cluster = interrupt(sharing(false).apply('tenant/old', change)).settle();
+      if (what === 'changes its sharing key') cluster.pass(MAX_RENAME_WAIT_MS);
       assert.deepEqual(both(cluster), [VIP, '192.0.2.1']);
     });
 }

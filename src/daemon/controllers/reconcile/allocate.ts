@@ -86,6 +86,7 @@ export class AllocateStage {
   last: Omit<AllocationRun, 'usageAndProbes'> & Partial<AllocationRun> = {
     allocations: [],
     leftAlone: [],
+    renameDeadlines: new Map(),
     ledger: new Ledger(compilePools([]), () => undefined),
   };
   /** True once lbd has checked the listed Services for VIPs from removed pool ranges, which their conditions record. */
@@ -188,6 +189,7 @@ export class AllocateStage {
       },
       externalIpam,
       renumberings: new Map(renumbering.flatMap((source) => [...(source.renumberings() ?? [])])),
+      renameClock: { now: this.#deps.now(), deadlines: this.last.renameDeadlines, mayExpire: mayAllocate },
       hostVips: hostPool,
       suspended: this.#deps.suspendedRanges?.(),
       formerPoolOf: (ip) => poolHistory.spanOf(ip)?.pool,
