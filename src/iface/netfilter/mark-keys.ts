@@ -19,13 +19,26 @@ export function asMark(register: number): readonly Attribute[] {
 
 /** Loads one byte of the packet as a set key of type mark. A mark has 32 bits, so it reads four bytes and masks. Overwrites NFT_REG_4. */
 export function byteAsMark(
-  { header, offset }: Omit<Field, 'length'>,
+  field: Omit<Field, 'length'>,
   register: number,
   mask = 0xff,
 ): readonly Attribute[] {
+  return maskedAsMark(field, register, Uint8Array.of(mask, 0, 0, 0));
+}
+
+/** The same for the two bytes of a port. */
+export function portAsMark(field: Omit<Field, 'length'>, register: number): readonly Attribute[] {
+  return maskedAsMark(field, register, Uint8Array.of(0xff, 0xff, 0, 0));
+}
+
+function maskedAsMark(
+  { header, offset }: Omit<Field, 'length'>,
+  register: number,
+  mask: Uint8Array,
+): readonly Attribute[] {
   return [
     payload({ header, offset, length: 4 }, register),
-    bitwise(register, Uint8Array.of(mask, 0, 0, 0), new Uint8Array(4)),
+    bitwise(register, mask, new Uint8Array(4)),
     ...asMark(register),
   ];
 }

@@ -9,6 +9,7 @@ import { addCiliumLink } from '../cilium-lab.ts';
 import { RANGE } from '../dhcp-cluster.ts';
 import { startDhcpServer } from '../dhcp-servers.ts';
 import { createPod } from '../egress-lab.ts';
+import { setEndpoints } from '../endpoints.ts';
 import type { LabHost } from '../lab/lab-host.ts';
 import { CiliumNode } from '../stand-ins/cilium/cilium-node.ts';
 import { startPodServer } from '../stand-ins/kube-proxy.ts';
@@ -19,6 +20,7 @@ const ROUTED_POOL = '[[pool]]\naddresses = ["192.0.2.0/24", "fd55::/64"]';
 const SECOND_SUBNET = '[[pool]]\naddresses = ["192.0.2.2-192.0.2.9", "fd55::2-fd55::9"]\nlayer2 = true';
 const BGP = `[bgp]\nasn = 64512\n[[bgp.peer]]\nasn = 64513\n${PATIENT_HOLD}`;
 const ONLY_IPV4 = { spec: { ipFamilyPolicy: 'SingleStack', ipFamilies: ['IPv4'] } };
+const SHARED = { annotations: { 'lbd.io/sharing-key': 'one' } };
 const VIP_NETWORK = ['VIP networks', 'Return paths'];
 
 export const SITUATIONS: Readonly<Record<string, Situation>> = {
@@ -102,6 +104,17 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     staticVips: ['10.77.0.100'],
     prepare: ({ cluster, h1, h2 }) =>
       Promise.all([cluster.deleteNodes([h1]), startPodServer(h1), startPodServer(h2)]),
+  },
+  'spread, with Services that share a VIP': {
+    shows: ['Shared active-active VIPs'],
+    allows: ['Active-active'],
+    toml: '[local]\nspread = true',
+    service: { ...ONLY_IPV4, ...SHARED },
+    act: async ({ cluster: { lab }, h1 }) => {
+      await setEndpoints(lab.api, 'dns', [h1], 'IPv4');
+      const spec = { externalTrafficPolicy: 'Local', ports: [{ protocol: 'UDP', port: 53 }] };
+      await lab.api.createService({ name: 'dns', ...SHARED, spec });
+    },
   },
   egress: {
     shows: ['Egress IPs'],

@@ -7,6 +7,12 @@ import {
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
 import type { ConnectionCount } from '../measured-shares.ts';
 import { decodeCounts } from '../nft/connection-counts.ts';
+import {
+  removeDatagramTables,
+  renewDatagramTable,
+  renewDatagramTables,
+  replaceDatagramTables,
+} from '../nft/datagram-table.ts';
 import { changeNodePorts, type NodePort, removeNodePorts, replaceNodePorts } from '../nft/node-port-table.ts';
 import {
   type DelayedAddress,
@@ -77,11 +83,16 @@ export class SpreadDriver {
     // Read the counters before they vanish with the table. Only traffic until the replacement goes uncounted.
     if (isSpreadNew) await this.#readCounters();
     const spreadRequests = isSpreadNew
-      ? concatRequests(replaceSpreadTable(spread, addresses), replaceServedTables(spread.ports))
+      ? concatRequests(
+          replaceSpreadTable(spread, addresses),
+          replaceServedTables(spread.ports),
+          replaceDatagramTables(spread),
+        )
       : renewAddresses(addresses);
     const failure = await this.#socket.change(
       concatRequests(
         spreadRequests,
+        renewDatagramTables(spread, addresses),
         isSearchNew ? replaceSearchTables(search) : [],
         this.#hasResetDelays || delayed.length > 0 ? setResetDelays(search, delayed) : [],
       ),
@@ -96,7 +107,12 @@ export class SpreadDriver {
 
   /** Restarts the timeouts of these VIPs' nftables entries without changing the rules, even those of an earlier lbd process. */
   async renew(addresses: readonly SpreadAddressEntry[]): Promise<void> {
-    if (this.#socket.isOpen) await this.#socket.change(renewAddresses(addresses));
+    // It is unknown which tables an earlier process has left, so each gets its own batch, which may fail.
+    const batches = [
+      renewAddresses(addresses),
+      ...BOTH_FAMILIES.map((family) => renewDatagramTable(family, addresses)),
+    ];
+    for (const batch of batches) if (this.#socket.isOpen) await this.#socket.change(batch);
   }
 
   /** Programs the DNAT from `[[address]]` VIPs to the server that handles their connections. Resolves with the reason on failure. */
@@ -169,6 +185,7 @@ export class SpreadDriver {
     await this.#socket.remove([
       ...removeSpreadTable(),
       ...removeServedTables(),
+      ...removeDatagramTables(),
       ...removeSearchTables(),
       ...removeServerTables(BOTH_FAMILIES),
       ...removeNodePorts(BOTH_FAMILIES),

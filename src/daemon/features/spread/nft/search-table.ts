@@ -134,7 +134,7 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
     for (const map of ['first', 'next'] as const) {
       const name = `${map}-${index}`;
       yield table.set(name, { id: id++, key: [NFT_TYPE.mark], keyBytes: 4, value: { type: [type], bytes } });
-      yield* table.add(name, elementsOf(order[map]));
+      yield* table.add(name, bucketElements(order[map]));
     }
     for (const { chain, bucket } of bucketChains(family, index, order.seed)) {
       yield table.chain(chain);
@@ -205,7 +205,7 @@ function searchRules(
   ];
 }
 
-function elementsOf(hosts: readonly (Ip | undefined)[]): readonly SetElement[] {
+export function bucketElements(hosts: readonly (Ip | undefined)[]): readonly SetElement[] {
   return hosts.flatMap((host, bucket) =>
     host === undefined ? [] : [{ key: u32Host(bucket), value: ipToBytes(host) }],
   );

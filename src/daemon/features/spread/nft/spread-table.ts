@@ -8,10 +8,13 @@
  *
  * UDP, fragments and `sessionAffinity: ClientIP` hash the client's IP alone (`clients-0`). "Fragmentation needed" hashes the client
  * in the quoted packet (`connection-errors-0`). Frames from other hosts have already been forwarded once, so they stay here.
+ *
+ * If a VIP's ports go to different hosts, its ICMP errors are looked up by the quoted port (`port-errors-v4-6`), and its fragmented
+ * datagrams are left to datagram-table.ts.
  */
 
 import { macToBytes } from '../../../../iface/mac.ts';
-import { asMark, byteAsMark } from '../../../../iface/netfilter/mark-keys.ts';
+import { asMark, byteAsMark, portAsMark } from '../../../../iface/netfilter/mark-keys.ts';
 import {
   NF_ACCEPT,
   NFPROTO_NETDEV,
@@ -128,6 +131,8 @@ const PACKET_HOST = 0;
 /** ARPHRD_ETHER, 16 bits in host order. */
 const ARPHRD_ETHER_BYTES = new Uint8Array(Uint16Array.of(1).buffer);
 const ICMP_BYTES = 8;
+/** An empty chain, which keeps a fragment on this host. Without it, a first fragment would match its port and leave alone. */
+const REASSEMBLY_CHAIN = 'reassembly';
 
 /** IP header sizes and offsets, per family. `fragmentedAt` is the offset at which a fragment carries its packet's protocol. */
 const HEADERS = {
@@ -161,9 +166,7 @@ export function* replaceSpreadTable(
   const { macs, nics, bucketMappings, ports, testPorts, seed } = rules;
   yield* TABLE.replace();
   let id = 1;
-  yield TABLE.set('hosts', { id: id++, key: [NFT_TYPE.mac], keyBytes: MAC_BYTES });
-  const macKeys = macs.map((mac) => ({ key: macToBytes(mac) }));
-  yield* TABLE.add('hosts', macKeys);
+  yield* hostMacSet(TABLE, id++, macs);
   for (const family of BOTH_FAMILIES) {
     const { type, bytes } = FAMILIES[family];
     const verdicts = { value: 'verdict' } as const;
@@ -209,6 +212,7 @@ export function* replaceSpreadTable(
       yield TABLE.rule(chain, undefined, [...matchFamily(family), ...bucket, jumpByMap(map, NFT_REG_1)]);
     }
   }
+  if (ports.some(needsReassembly)) yield TABLE.chain(REASSEMBLY_CHAIN);
   for (const family of BOTH_FAMILIES) {
     const ofFamily = ports.filter(({ ip }) => familyOf(ip) === family);
     yield* TABLE.add(`ports-${family}`, Iterator.from(ofFamily).map(toPortElement));
@@ -217,16 +221,21 @@ export function* replaceSpreadTable(
       `trials-${family}`,
       tests.map(({ ip, port, host }) => ({ key: addressAndPort({ ip, port }), value: chainTo(host) })),
     );
+    const byPort = ofFamily.filter(({ isByPort }) => isByPort);
+    for (const [protocol, entries] of Map.groupBy(byPort, (port) => port.protocol))
+      yield* portErrorChain(family, protocol, id++, entries);
     yield* TABLE.add(
       `errors-${family}`,
-      toProtocolElements(ofFamily, ({ hashBy, mappingIndex }) =>
-        bucketChainName(hashBy, 'quoted', mappingIndex),
+      toProtocolElements(ofFamily, ({ isByPort, protocol, hashBy, mappingIndex }) =>
+        isByPort ? portErrorChainName(family, protocol) : bucketChainName(hashBy, 'quoted', mappingIndex),
       ),
     );
     // Hash fragments by client IP, because they have no port. A wrong host reassembles a TCP packet and forwards it to the right one.
     yield* TABLE.add(
       `fragments-${family}`,
-      toProtocolElements(ofFamily, ({ mappingIndex }) => bucketChainName('client', 'header', mappingIndex)),
+      toProtocolElements(ofFamily, (port) =>
+        needsReassembly(port) ? REASSEMBLY_CHAIN : bucketChainName('client', 'header', port.mappingIndex),
+      ),
     );
   }
   for (const nic of nics) yield* nicChain(nic);
@@ -240,12 +249,53 @@ export function* renewAddresses(addresses: readonly SpreadAddressEntry[]): Itera
 
 function* addAddresses(addresses: readonly SpreadAddressEntry[]): Iterable<NetfilterRequest> {
   for (const family of BOTH_FAMILIES)
-    yield* TABLE.add(
-      `addresses-${family}`,
-      addresses
-        .filter(({ ip }) => familyOf(ip) === family)
-        .map(({ ip, timeoutMs }) => ({ key: ipToBytes(ip), timeoutMs })),
-    );
+    yield* TABLE.add(`addresses-${family}`, addressElements(family, addresses));
+}
+
+export function addressElements(
+  family: Family,
+  addresses: readonly SpreadAddressEntry[],
+): readonly SetElement[] {
+  return addresses
+    .filter(({ ip }) => familyOf(ip) === family)
+    .map(({ ip, timeoutMs }) => ({ key: ipToBytes(ip), timeoutMs }));
+}
+
+/** Whether fragments to the port must be reassembled before their host is chosen. TCP has the search for a connection's host instead. */
+export function needsReassembly({ isByPort, protocol }: SpreadPortEntry): boolean {
+  return isByPort === true && protocol !== IPPROTO_TCP;
+}
+
+function portErrorChainName(family: Family, protocol: number): string {
+  return `port-errors-${family}-${protocol}`;
+}
+
+/** Distributes ICMP errors by the source port of the quoted packet, which is the Service's port. */
+function* portErrorChain(
+  family: Family,
+  protocol: number,
+  id: number,
+  ports: readonly SpreadPortEntry[],
+): Iterable<NetfilterRequest> {
+  const { type, bytes, icmp } = FAMILIES[family];
+  const name = portErrorChainName(family, protocol);
+  const quotedPort = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: ICMP_BYTES + HEADERS[family].bytes };
+  yield TABLE.set(name, { id, key: [type, NFT_TYPE.mark], keyBytes: bytes + 4, value: 'verdict' });
+  yield* TABLE.add(
+    name,
+    Iterator.from(ports).map((port) => ({
+      key: addressAndPort(port),
+      value: bucketChainName(port.hashBy, 'quoted', port.mappingIndex),
+    })),
+  );
+  yield TABLE.chain(name);
+  yield TABLE.rule(name, undefined, [
+    ...matchFamily(family),
+    ...ofProtocol(icmp),
+    payload(destination(family), NFT_REG_1),
+    ...portAsMark(quotedPort, keyRegister(family, 0)),
+    jumpByMap(name, NFT_REG_1),
+  ]);
 }
 
 /** Creates the NIC's chain, and hooks it to the frames that are addressed to this host. */
@@ -263,9 +313,7 @@ function nicHooks(name: string, { name: device, bridge }: SpreadNic): readonly N
   const ports = bridge.ports.flatMap((port, index) => [
     TABLE.chain(`${name}-port-${index}`, { ...INGRESS, device: port }),
     TABLE.rule(`${name}-port-${index}`, 'for this host, not through the bridge', [
-      ...matchEthernet(),
-      payload({ header: NFT_PAYLOAD_LL_HEADER, offset: 0, length: MAC_BYTES }, NFT_REG_1),
-      compare(NFT_REG_1, NFT_CMP_EQ, macToBytes(bridge.mac)),
+      ...matchDestinationMac(bridge.mac),
       verdict(NFT_GOTO, name),
     ]),
   ]);
@@ -275,7 +323,6 @@ function nicHooks(name: string, { name: device, bridge }: SpreadNic): readonly N
 function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
   // Name the chain by interface index, because nft cannot parse every NIC name as a chain name, for example `10g0` or `bridge`.
   const name = `nic-${nic.ifIndex}`;
-  const sourceMac = { header: NFT_PAYLOAD_LL_HEADER, offset: SOURCE_MAC_AT, length: MAC_BYTES };
   return [
     ...nicHooks(name, nic),
     ...BOTH_FAMILIES.map((family) =>
@@ -289,12 +336,7 @@ function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
         jumpByMap(`trials-${family}`, NFT_REG_1),
       ]),
     ),
-    TABLE.rule(name, 'passed on once already', [
-      ...matchEthernet(),
-      payload(sourceMac, NFT_REG_1),
-      lookup('hosts', NFT_REG_1, undefined),
-      verdict(NF_ACCEPT),
-    ]),
+    keepForwarded(TABLE, name),
     ...BOTH_FAMILIES.map((family) =>
       TABLE.rule(name, undefined, [
         ...matchFamily(family),
@@ -303,6 +345,33 @@ function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
         verdict(NFT_GOTO, family),
       ]),
     ),
+  ];
+}
+
+/** Creates the set of the other hosts' MACs, which `keepForwarded()` needs. */
+export function* hostMacSet(table: NftTable, id: number, macs: readonly Mac[]): Iterable<NetfilterRequest> {
+  yield table.set('hosts', { id, key: [NFT_TYPE.mac], keyBytes: MAC_BYTES });
+  const keys = macs.map((mac) => ({ key: macToBytes(mac) }));
+  yield* table.add('hosts', keys);
+}
+
+/** The rule that keeps frames from other hosts here, so that hosts which disagree cause no loop. */
+export function keepForwarded(table: NftTable, chain: string): NetfilterRequest {
+  const sourceMac = { header: NFT_PAYLOAD_LL_HEADER, offset: SOURCE_MAC_AT, length: MAC_BYTES };
+  return table.rule(chain, 'passed on once already', [
+    ...matchEthernet(),
+    payload(sourceMac, NFT_REG_1),
+    lookup('hosts', NFT_REG_1, undefined),
+    verdict(NF_ACCEPT),
+  ]);
+}
+
+/** Loads the packet's destination address, protocol and port as a set key, starting at NFT_REG_1. */
+export function loadPortKey(family: Family): readonly Attribute[] {
+  return [
+    payload(destination(family), NFT_REG_1),
+    meta(NFT_META_L4PROTO, keyRegister(family, 0)),
+    payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 1)),
   ];
 }
 
@@ -322,9 +391,7 @@ function rulesOf(family: Family): readonly NetfilterRequest[] {
     ]),
     TABLE.rule(family, undefined, [
       ...matchFamily(family),
-      payload(destination(family), NFT_REG_1),
-      meta(NFT_META_L4PROTO, keyRegister(family, 0)),
-      payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 1)),
+      ...loadPortKey(family),
       jumpByMap(`ports-${family}`, NFT_REG_1),
     ]),
     TABLE.rule(family, 'a router says that packets to a client are too big', [
@@ -356,7 +423,7 @@ export function bucketChains(
 }
 
 /** Hashes the client's IP and port to a bucket in NFT_REG_1. `quoted` reads them from the packet inside an ICMP error. */
-function bucketOf(
+export function bucketOf(
   family: Family,
   hashBy: 'connection' | 'client',
   packetPart: 'header' | 'quoted',
@@ -433,7 +500,7 @@ export function bucketChainName(
   return packetPart === 'header' ? `${hashBy}s-${mappingIndex}` : `${hashBy}-errors-${mappingIndex}`;
 }
 
-function toPortElement({ ip, protocol, port, hashBy, mappingIndex }: SpreadPortEntry): SetElement {
+export function toPortElement({ ip, protocol, port, hashBy, mappingIndex }: SpreadPortEntry): SetElement {
   return { key: portKey(ip, protocol, port), value: bucketChainName(hashBy, 'header', mappingIndex) };
 }
 
@@ -455,6 +522,14 @@ function toProtocolElements(
 /** Matches Ethernet NICs. Without this match, nft does not recognise a field as a MAC, and cannot parse its own output. */
 function matchEthernet(): readonly Attribute[] {
   return [meta(NFT_META_IIFTYPE, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, ARPHRD_ETHER_BYTES)];
+}
+
+export function matchDestinationMac(mac: Mac): readonly Attribute[] {
+  return [
+    ...matchEthernet(),
+    payload({ header: NFT_PAYLOAD_LL_HEADER, offset: 0, length: MAC_BYTES }, NFT_REG_1),
+    compare(NFT_REG_1, NFT_CMP_EQ, macToBytes(mac)),
+  ];
 }
 
 function matchFamily(family: Family): readonly Attribute[] {
