@@ -67,6 +67,30 @@ test('the owner forwards the test ports that no Service uses, even at a VIP that
   );
 });
 
+test('each port gets its own hosts, and equal hosts give the rules of an unshared VIP', () => {
+  const ports = [25, 80, 443].map((port) => ({ protocol: IPPROTO_TCP, port, by: 'connection' as const }));
+  const rulesFor = (mail: readonly string[], web: readonly string[]) => {
+    const hostsByPort = new Map([
+      ['TCP 25', new Set(mail as MemberName[])],
+      ['TCP 80', new Set(web as MemberName[])],
+    ]);
+    return planOf(address(1, 20, { ports, hostsByPort })).spread;
+  };
+  const rules = rulesFor(['h2'], []);
+  assert.deepEqual(
+    rules.ports.map(({ port, isByPort, mappingIndex }) => [
+      port,
+      isByPort,
+      new Set(rules.bucketMappings[mappingIndex]?.buckets),
+    ]),
+    [
+      [25, true, new Set(['10.0.1.2'])],
+      [443, true, new Set([undefined, '10.0.1.2'])],
+    ],
+  );
+  assert.deepEqual(rulesFor(['h1', 'h2'], ['h2', 'h1']), planOf(address(1, 20, { ports })).spread);
+});
+
 test('a VIP that one host serves alone is searched for connections, but not distributed', () => {
   const { spread, search } = planOf(address(1, 20, { isDistributedHere: false, spreadHosts: new Set() }));
   assert.deepEqual([spread.ports, spread.bucketMappings, spread.testPorts], [[], [], []]);
