@@ -53,6 +53,33 @@ describe('eligibleNodesOf()', () => {
     assert.deepEqual(nodesOf({ policy: 'Local', endpoints: [hidden] }), []);
   });
 
+  test('lists the nodes of each Service on an active-active VIP, but leaves the VIP with the oldest', () => {
+    const [web, dns] = [service('web', 'Local'), { ...service('dns', 'Local'), createdAt: 1 }];
+    const wanted = (isSpread: boolean, dnsNode: string) => {
+      const shared = input({
+        desired: [{ ip: IP, services: [dns.key, web.key] }],
+        services: new Map([web, dns].map((each) => [each.key, each])),
+        endpointSlices: new Map([
+          ['1', slice(web.key, [endpoint('a')])],
+          ['2', slice(dns.key, [endpoint(dnsNode)])],
+        ]),
+        isSpread: () => isSpread,
+      });
+      return runAllSteps(eligibleNodesOf(shared)).addresses.get(IP) ?? assert.fail();
+    };
+    const { nodes, nodesByService = [] } = wanted(true, 'b');
+    assert.deepEqual(nodes, new Set('a'));
+    assert.deepEqual(
+      [...nodesByService],
+      [
+        [web.key, new Set('a')],
+        [dns.key, new Set('b')],
+      ],
+    );
+    assert.equal(wanted(false, 'b').nodesByService, undefined);
+    assert.equal(wanted(true, 'a').nodesByService, undefined);
+  });
+
   test('allows no node when the Service has no endpoint', () => {
     assert.deepEqual(nodesOf({ policy: 'Local', endpoints: [] }), []);
   });

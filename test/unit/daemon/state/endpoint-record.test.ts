@@ -39,6 +39,23 @@ test('the next run loads the nodes with endpoints, including an empty list', asy
     assert.deepEqual(await afterRestart(directory, next), next);
 });
 
+test('the next run loads the nodes of each Service on a shared VIP', async (t) => {
+  const directory = directoryFor(t);
+  const sharers = new Map([
+    [
+      '10.0.0.1' as Ip,
+      new Map([
+        ['x/web', new Set(['n1'])],
+        ['x/any', undefined],
+      ]),
+    ],
+  ]);
+  const record = new EndpointRecord(directory, SILENT_LOGGER);
+  record.update({ endpoints: known({ '10.0.0.1': ['n1'] }), sharers, yielding: YIELDING });
+  await record.close();
+  assert.deepEqual(new EndpointRecord(directory, SILENT_LOGGER).lastKnown?.sharers, sharers);
+});
+
 test('an unchanged record is not written again', async (t) => {
   const directory = directoryFor(t);
   const same = () => known({ '10.0.0.1': ['n1'] });

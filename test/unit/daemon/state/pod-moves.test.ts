@@ -80,6 +80,18 @@ test('the old node keeps the VIP until kube-proxy on the new one is ready, and a
   assert.equal(host.moves.deadline(), NEVER);
 });
 
+test('a host that forwards the ports of a shared VIP waits for the new kube-proxy, also for its own', () => {
+  const third = moving('c', { isByPort: true }).pass(3_000, 'not-ready');
+  assert.equal(third.nodes, 'a');
+  assert.equal(third.pass(1_000, 'ready').nodes, 'b');
+  const { moves } = moving('b', { isByPort: true });
+  const endpoints = { ready: new Set('b'), terminating: new Set('a') };
+  assert.deepEqual(
+    moves.usableNodes({ ...VIP, isByPort: true }, endpoints, instant(0)).servingNodes,
+    new Set('a'),
+  );
+});
+
 test('the new node does not advertise a routed VIP before it forwards, but accepts a layer 2 VIP', () => {
   const routed = moving('b', { isRouted: true }).pass(1_000, 'not-ready');
   assert.equal(routed.nodes, 'a');
