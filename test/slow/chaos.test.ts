@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { parsePlan } from '../chaos/plan/steps.ts';
 import { runPlan } from '../chaos/run.ts';
+import { NO_RELEASED } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';
 import { temporaryDirectory } from '../unit/cli/support/fake-daemon.ts';
 
@@ -33,4 +34,25 @@ test('the chaos test accepts a working cluster, notices lost UDP traffic, and sa
   const saved = (file: string) => readFileSync(join(directory, file), 'utf8');
   assert.deepEqual(parsePlan(saved('plan'), 'plan'), plan);
   assert.equal(JSON.parse(saved('state.json')).statuses.length, 2);
+});
+
+const SHARED_PLAN = `hosts 3 released=h3
+  config spread=true
+  service s1 pods=h1 key=a pool=lan dual=true policy=Local
+  service s2 pods=h2 key=a pool=lan dual=true policy=Local protocols=TCP,UDP
+  service s3 pods=h3 key=a pool=lan dual=true
+  check
+  upgrade h3
+  check
+  service s2 pods=h2,h3
+  drain h1
+  check
+  power-off h1
+  check`;
+
+test('Services that share a VIP pass the chaos test before and after an upgrade, and without their owner', {
+  skip: SKIP || NO_RELEASED,
+}, async (context) => {
+  const { complaints } = await runPlan(parsePlan(SHARED_PLAN, 'plan'), temporaryDirectory(context));
+  assert.deepEqual(complaints, []);
 });

@@ -3,7 +3,7 @@
 import type { Problem } from '../../../src/daemon/types.ts';
 import type { Host } from '../plan/model.ts';
 import type { Complaint, View, Vip } from './types.ts';
-import { isLeftOver, vipsOf } from './view.ts';
+import { forService, isLeftOver, vipsOf } from './view.ts';
 
 /** Any fault that has not been healed excuses these. */
 const DURING_FAULTS = [
@@ -54,7 +54,9 @@ function hasCause(view: View, { name, node, isDrained }: Host, { code = '', text
     'pool-full': config.lanRange === 'low',
     'routed-connections-not-kept': config.keepRouted && (model.hosts.length === 1 || !model.isHealthy),
     'service-refused': model.services.has(service) && vips.length === 0,
-    'service-unserved': vips.some((vip) => hasNoHost(vip) || model.backends(service).length === 0),
+    'service-unserved': vips.some(
+      (vip) => hasNoHost(forService(vip, service)) || model.backends(service).length === 0,
+    ),
     'settings-undone': model.count(['flush', 'replug', 'link-down'], name),
   };
   return Boolean(causes[code]) || (!model.isHealthy && DURING_FAULTS.includes(code));

@@ -2,7 +2,7 @@
 
 import { hasRequestedVips } from './allocation.ts';
 import type { Complaint, View } from './types.ts';
-import { conditionOf, named, vipsOf } from './view.ts';
+import { conditionOf, forService, named, vipsOf } from './view.ts';
 
 export function* judgeElection({ model, statuses, vips }: View): Generator<Complaint> {
   const allocators = statuses
@@ -36,20 +36,22 @@ export function* judgeElection({ model, statuses, vips }: View): Generator<Compl
 export function* judgeAnnounced(view: View): Generator<Complaint> {
   for (const service of view.services) {
     const { name } = service.metadata;
-    const vips = vipsOf(view, name);
+    const vips = vipsOf(view, name).map((vip) => forService(vip, name));
     const isHeld = vips.length > 0 && vips.every(({ holders }) => holders.length > 0);
     if (isHeld && (view.model.backends(name).length === 0 || vips.some((vip) => vip.isUnspecified))) continue;
+    const isServed =
+      isHeld && vips.every(({ sharers, allowed }) => sharers === undefined || allowed.length > 0);
     const where = `${name} has [${vips.map(({ ip, holders }) => `${ip} on ${named(holders)}`)}]`;
     const { status, message = '' } = conditionOf(service, 'Announced') ?? {};
     const namesOwners = vips.every(
       ({ pool, holders }) => pool === 'routed' || message.includes(named(holders)),
     );
-    if (status === 'True' ? !isHeld || !namesOwners : isHeld)
+    if (status === 'True' ? !isServed || !namesOwners : isServed)
       yield { kind: 'condition', text: `${where}, but Announced is ${status} (${message})` };
     const kind = hasRequestedVips(view.model, service) ? 'status' : 'request-status';
     for (const { host, services } of view.statuses) {
       const { state, reason = 'no reason' } = services.find((each) => each.name === `default/${name}`) ?? {};
-      if ((state === 'announced') !== isHeld)
+      if ((state === 'announced') !== isServed)
         yield { kind, host: host.name, text: `${where}, but is ${state} for ${host.name} (${reason})` };
     }
   }

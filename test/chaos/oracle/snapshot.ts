@@ -18,6 +18,7 @@ const LINGERING = [
   // Rules and next hops for old connections. The sets and maps that steer new connections are compared.
   /^nft ip6? lbd(-spread\S*|-served\S*)?( |$)/,
   /^nft netdev lbd(?! set addresses-v\d has)/,
+  /^nft \w+ lbd-datagrams(?! set addresses has)/,
   /^nft \w+ lbd-egress(?! map pods has)/,
   /^nft \w+ lbd-node-ports(?! map)/,
   /^(24\d\.|fe80::6c62:)/,

@@ -5,7 +5,7 @@ import { contains, familyOf, hostAt, podIp, SOURCE_RANGES } from '../plan/addres
 import type { Model } from '../plan/model.ts';
 import { listOf } from '../plan/settings.ts';
 import type { Complaint, Probes, Vip } from './types.ts';
-import { isLeftOver, named } from './view.ts';
+import { forService, isLeftOver, named } from './view.ts';
 
 const CONNECTIONS = 3;
 /** So many miss one of four hosts in 0.4 % of all looks. */
@@ -20,13 +20,14 @@ export async function judgeTraffic(model: Model, vip: Vip, probes: Probes): Prom
     judgeOwner(vip, probes),
     judgePortFilter(model, vip, probes),
     judgeOwnSource(model, vip, probes),
-    ...vip.services.map((service) => judgeService(model, vip, service, probes)),
+    ...vip.services.map((service) => judgeService(model, forService(vip, service), service, probes)),
   ]);
   return findings.filter((finding) => finding !== false);
 }
 
 /** Whether every connection from the client must succeed. */
-export function mustAnswer(model: Model, vip: Vip, service: string): boolean {
+export function mustAnswer(model: Model, wholeVip: Vip, service: string): boolean {
+  const vip = forService(wholeVip, service);
   if (isLeftOver(model, vip.ip, service)) return false;
   const isOn = (host: string) => model.host(host).state !== 'off';
   const backends = model.backends(service);
@@ -128,6 +129,8 @@ async function judgeService(model: Model, vip: Vip, service: string, probes: Pro
   const pods = model.pods(service).map(({ host }) => podIp(host, service, familyOf(ip)));
   if (replies.some(({ server = '' }) => !pods.includes(server)))
     return { kind: 'traffic', text: `${subject} reaches a wrong pod` };
+  if (model.service(service).policy && replies.some(({ peer = '' }) => hostAt(peer) !== undefined))
+    return { kind: 'client-ip', text: `${subject} does not see the client's IP` };
   const entries = new Set(replies.map(entryOf));
   const least = spread.length > 0 ? vip.required : [];
   const most = isSpread ? vip.allowed : holders;

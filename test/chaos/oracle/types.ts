@@ -54,7 +54,7 @@ export type Probes = {
 export type Vip = {
   readonly ip: string;
   readonly pool: Pool;
-  /** Empty for the `[[address]]`. */
+  /** Oldest first. Empty for the `[[address]]`. */
   readonly services: readonly string[];
   readonly holders: readonly string[];
   /** The hosts that may hold it. If there are any, one must. */
@@ -69,6 +69,10 @@ export type Vip = {
   readonly isUnspecified: boolean;
   readonly isSpread: boolean;
   readonly needsRoute: boolean;
+  /** For a shared active-active VIP: the hosts of each Service's ports. */
+  readonly sharers?: ReadonlyMap<string, PortHosts>;
 };
+
+export type PortHosts = Pick<Vip, 'allowed' | 'required' | 'isUnspecified'>;
 
 export type View = Observation & { readonly model: Model; readonly vips: readonly Vip[] };

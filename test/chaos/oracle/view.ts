@@ -4,7 +4,7 @@ import { addressesOf, type ServiceObject } from '../../support/lab/lab-api.ts';
 import { familyOf, poolOf, STATIC_VIPS } from '../plan/addresses.ts';
 import { DISRUPTIONS, type Host, type Model } from '../plan/model.ts';
 import { listOf } from '../plan/settings.ts';
-import type { Observation, View, Vip } from './types.ts';
+import type { Observation, PortHosts, View, Vip } from './types.ts';
 
 /** The longest boot phase (docs/internals/moves.md). */
 const MAX_BOOT_MS = 120_000;
@@ -22,6 +22,7 @@ export function viewOf(model: Model, seen: Observation): View {
       pool: poolOf(ip) ?? 'routed',
       services: seen.services
         .filter((each) => addressesOf(each).includes(ip))
+        .sort((left, right) => (seniorityOf(left) < seniorityOf(right) ? -1 : 1))
         .map(({ metadata }) => metadata.name),
       holders: seen.addresses.filter((each) => each.ip === ip).map(({ host }) => host),
     }),
@@ -31,6 +32,15 @@ export function viewOf(model: Model, seen: Observation): View {
 
 export function vipsOf({ vips }: View, service: string): readonly Vip[] {
   return vips.filter(({ services }) => services.includes(service));
+}
+
+/** The VIP with the hosts that serve this Service's ports. */
+export function forService(vip: Vip, service: string): Vip {
+  return { ...vip, ...vip.sharers?.get(service) };
+}
+
+function seniorityOf({ metadata }: ServiceObject): string {
+  return `${metadata.creationTimestamp} ${metadata.name}`;
 }
 
 export function conditionOf({ status }: ServiceObject, name: string) {
@@ -51,7 +61,12 @@ function expectationOf(model: Model, seen: Observation, vip: Subject): Vip {
   const { config } = model;
   const { pool, services } = vip;
   const selected = model.running.filter((host) => isSelected(model, vip, host));
-  const withPods = selected.filter(({ name }) => hasEndpoints(model, vip, name));
+  const isSpread =
+    pool === 'lan' && services.every((name) => (model.service(name).spread ?? config.spread) === 'true');
+  const hasSharers = isSpread && services.length > 1 && services.some((name) => model.service(name).policy);
+  const withPods = hasSharers
+    ? hostsOfOldest(model, vip, selected)
+    : selected.filter(({ name }) => hasEndpoints(model, vip, name));
   const eligible = withPods.filter(({ name }) => !(pool === 'dmz' && model.hasFault('eth1', name)));
   const isEgress =
     model.hasEgress && services.some((name) => model.service(name).egress && model.pods(name).length > 0);
@@ -59,18 +74,51 @@ function expectationOf(model: Model, seen: Observation, vip: Subject): Vip {
   // Such a VIP may stay on a host that cannot serve all of its Services.
   const hasLastResort =
     withPods.length > 0 || (selected.length > 0 && (isEgress || (services.length > 1 && hasBackends)));
-  return {
+  const expected: Vip = {
     ...vip,
     ...ranked(model, seen, vip, eligible),
     isUnspecified:
       (eligible.length === 0 && hasLastResort) || services.some((name) => isLeftOver(model, vip.ip, name)),
-    isSpread:
-      pool === 'lan' && services.every((name) => (model.service(name).spread ?? config.spread) === 'true'),
+    isSpread,
     needsRoute:
       !config.noBgp &&
       (pool === 'routed' || (pool === 'lan' && Boolean(config.advertiseLan))) &&
       (isEgress || hasBackends),
   };
+  if (!hasSharers || expected.isUnspecified) return expected;
+  const sharers = services.map((name) => [name, portHostsOf(model, seen, expected, name)] as const);
+  return { ...expected, sharers: new Map(sharers) };
+}
+
+function canServe(model: Model, service: string, host: string): boolean {
+  return !model.service(service).policy || model.backends(service).includes(host);
+}
+
+/** The possible owners of a shared VIP. Each Service narrows those of the older ones, unless none would remain (safety rule 14). */
+function hostsOfOldest(model: Model, { services }: Subject, selected: readonly Host[]): readonly Host[] {
+  let hosts: readonly Host[] | undefined;
+  for (const service of services) {
+    const common = (hosts ?? selected).filter(({ name }) => canServe(model, service, name));
+    if (common.length > 0) hosts = common;
+  }
+  return hosts ?? [];
+}
+
+function portHostsOf(model: Model, seen: Observation, vip: Vip, service: string): PortHosts {
+  const none = { allowed: [], required: [], isUnspecified: false };
+  // Beside the last release, all ports go to the VIP's own hosts.
+  if (model.running.some(({ isReleased }) => isReleased))
+    return vip.allowed.some((host) => canServe(model, service, host)) ? vip : none;
+  const hosts = model.hosts.filter(
+    (host) => isSelected(model, vip, host) && canServe(model, service, host.name),
+  );
+  const running = hosts.filter(({ state }) => state === 'running');
+  // kube-proxy still works on a host whose lbd has stopped, so lbd may use it.
+  if (running.length === 0) return { ...none, isUnspecified: hosts.some(({ state }) => state === 'stopped') };
+  // Which preference counts depends on the owner's.
+  if (hasSelector(model, vip, 'prefer')) return { ...none, allowed: running.map(({ name }) => name) };
+  const { allowed, required } = ranked(model, seen, { ...vip, holders: [] }, running);
+  return { allowed, required, isUnspecified: false };
 }
 
 function hasSelector(model: Model, { pool, services }: Subject, key: 'select' | 'prefer'): boolean {

@@ -22,6 +22,8 @@ import {
 } from './steps.ts';
 
 const ROUNDS_PER_RESTART = 8;
+/** The Services that are put on one active-active VIP. Independent settings would rarely do that. */
+const SHARERS = SERVICE_NAMES.slice(-3);
 
 type Focus = { readonly host: string; readonly service: string };
 type Event = readonly [weight: number, draw: () => Step | readonly Step[]];
@@ -83,7 +85,8 @@ class Rounds {
 
   *all(hasTime: (round: number) => boolean): Generator<Step> {
     yield stepOf('config', '', '', this.#dice.settings(this.#usable(CONFIG_SETTINGS)));
-    for (const name of SERVICE_NAMES) yield this.#editService(name);
+    for (const name of SERVICE_NAMES) if (!SHARERS.includes(name)) yield this.#editService(name);
+    yield* this.#shareVip();
     yield stepOf('check');
     for (let round = 1; hasTime(round); round++) {
       yield* this.#round();
@@ -140,6 +143,7 @@ class Rounds {
     return [
       [14, () => this.#editService(service)],
       [7, () => SERVICE_NAMES.filter(() => dice.chance(0.3)).map((name) => this.#editService(name))],
+      [3, () => this.#shareVip()],
       [4, () => stepOf(dice.pick(['delete', 'recreate']), service)],
       [9, () => stepOf('node', host, '', dice.change(this.#usable(NODE_SETTINGS), model.host(host).node))],
       [9, () => stepOf('config', '', '', dice.change(this.#usable(CONFIG_SETTINGS), model.config))],
@@ -156,6 +160,26 @@ class Rounds {
       // A switch reboots.
       [1, () => model.hosts.map(({ name }) => stepOf('cable', name, nic))],
     ];
+  }
+
+  /** Resets the sharers' settings, and gives each of them pods on one or two hosts. */
+  #shareVip(): readonly Step[] {
+    const [dice, model] = [this.#dice, this.#model];
+    const common = { key: 'd', pool: 'lan', spread: 'true', dual: dice.pick(SERVICE_SETTINGS.dual.values) };
+    const anyHost = () => dice.pick(model.hosts).name;
+    return SHARERS.map((name) => {
+      const current: Settings = model.service(name);
+      const wanted = {
+        ...Object.fromEntries(Object.keys(current).map((key) => [key, ''])),
+        ...common,
+        pods: [...new Set(Array.from({ length: dice.pick([1, 1, 2]) }, anyHost))].join(),
+        policy: dice.chance(0.8) ? 'Local' : '',
+        protocols: current['protocols'] ?? dice.pick(SERVICE_SETTINGS.protocols.values),
+      };
+      // Only changes, because the oracle excuses broken connections after a step that names a pool or a key.
+      const changes = Object.entries(wanted).filter(([key, value]) => value !== (current[key] ?? ''));
+      return stepOf('service', name, '', Object.fromEntries(changes));
+    });
   }
 
   /** Creates the Service if it does not exist. */

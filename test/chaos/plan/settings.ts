@@ -34,7 +34,8 @@ export const SERVICE_SETTINGS = {
   ports: { values: ['80', '80,443', '33000,47000,60000', '', ''], accepts: /^\d{1,5}(,\d{1,5})*$/ },
   protocols: oneOf('UDP', 'TCP,UDP', '', ''),
   dual: SWITCH,
-  key: oneOf('a', 'b', 'c', '', '', ''),
+  /** plan/draw.ts reserves `d` for the Services that share an active-active VIP. */
+  key: { ...oneOf('a', 'b', 'c', '', '', ''), accepts: /^d$/ },
   ip: oneOf('10.77.0.201', '10.77.0.205', '192.0.2.130', '203.0.113.3', ...Array(16).fill('')),
   pool: oneOf('lan', 'routed', 'dmz', ''),
   type: oneOf('ClusterIP', 'NodePort', ...Array(16).fill('')),

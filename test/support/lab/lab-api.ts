@@ -35,6 +35,7 @@ export type ServiceObject = {
     readonly name: string;
     readonly namespace: string;
     readonly uid?: string;
+    readonly creationTimestamp?: string;
     readonly resourceVersion?: string;
     readonly annotations?: Readonly<Record<string, string>>;
   };

@@ -49,6 +49,24 @@ test('the seeds cover one to four hosts, and every value of every setting', () =
         );
 });
 
+test('most clusters begin with Local Services that share an active-active VIP and have no node in common', () => {
+  const models = PLANS.map((plan) =>
+    modelAfter(
+      plan.slice(
+        0,
+        plan.findIndex(({ verb }) => verb === 'check'),
+      ),
+    ),
+  ).filter(({ hosts }) => hosts.length > 1);
+  const apart = models.filter((model) => {
+    const sharers = [...model.services].filter(
+      ([, { key, policy, spread }]) => key === 'd' && policy && spread,
+    );
+    return !model.hosts.some((host) => sharers.every(([name]) => model.backends(name).includes(host.name)));
+  });
+  assert.ok(apart.length > models.length / 2, `${apart.length} of ${models.length}`);
+});
+
 test('a new setting is not drawn while a host runs the last release', () => {
   for (const plan of PLANS.filter(([first]) => first?.settings['released']))
     assert.notEqual(

@@ -127,6 +127,49 @@ for (const [title, kinds, steps, changes] of CASES)
     assert.equal(kindsOf(await judge(viewOf(modelOf(steps), seen), seen)), kinds);
   });
 
+const SHARER = 'policy=Local key=a spread=true';
+const FORWARDED = { server: '10.244.2.12', peer: '10.77.0.100' };
+
+for (const [title, kinds, { cluster = '', steps = '', reply = FORWARDED, isAnnounced = true }] of [
+  ['is served on its own node', '', {}],
+  ['gets no traffic', 'traffic', { reply: { error: 'timeout' } }],
+  ["loses the client's IP", 'client-ip', { reply: { ...FORWARDED, peer: '10.77.0.12' } }],
+  ['is reported as unserved', 'condition,status', { isAnnounced: false }],
+  ['has taken the VIP to its node', 'placement', { steps: 'service s1 pods=h2;service s2 pods=h1' }],
+  ['is announced on a dead node', 'condition,status', { steps: 'power-off h2' }],
+  ['is announced beside the last release', 'condition,status', { cluster: 'released=h2' }],
+  [
+    'is unserved beside the last release',
+    '',
+    { cluster: 'released=h2', isAnnounced: false, reply: { error: 'timeout' } },
+  ],
+] satisfies [string, string, { cluster?: string; steps?: string; reply?: object; isAnnounced?: boolean }][])
+  test(`the oracle ${kinds === '' ? 'accepts' : 'reports'} a newer Service on a shared VIP that ${title}`, async () => {
+    const model = modelOf(`service s1 pods=h1 ${SHARER};service s2 pods=h2 ${SHARER};${steps}`, cluster);
+    const conditions = (SERVICE.status?.conditions ?? []).filter(
+      ({ reason }) => isAnnounced || reason !== 'Announced',
+    );
+    const newer = {
+      ...SERVICE,
+      metadata: { name: 's2', namespace: 'default' },
+      status: { ...SERVICE.status, conditions },
+    };
+    const state = isAnnounced ? 'announced' : 'allocated';
+    const seen: typeof SEEN = {
+      ...SEEN,
+      services: [newer, SERVICE],
+      statuses: [
+        {
+          ...STATUS,
+          services: [...STATUS.services, { name: 'default/s2', addresses: [ip], state, reason: undefined }],
+        },
+      ],
+      client: async (call) =>
+        call.kind === 'connect' && call.port === 1002 ? reply : { ...FORWARDED, server: '10.244.1.11' },
+    };
+    assert.equal(kindsOf(await judge(viewOf(model, seen), seen)), kinds);
+  });
+
 for (const [code, text, isExcused] of [
   ['address-unowned', '203.0.113.2 has no owner', true],
   ['address-unowned', '203.0.113.20 has no owner', false],
