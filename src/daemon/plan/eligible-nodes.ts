@@ -55,6 +55,8 @@ export type EligibilityInput = {
   readonly excludeNetworkUnavailable: boolean | 'last';
   /** Unhealthy Nodes, each with the reason. They serve a VIP only if no other Node can. */
   readonly unhealthyNodes: ReadonlyMap<string, string>;
+  /** Nodes that no longer count when a shared active-active VIP is placed. */
+  readonly departingNodes?: ReadonlySet<string> | undefined;
   /** The nodes on which a live lbd host could serve the VIP. Undefined means any node, or that the hosts are unknown. */
   readonly nodesWithHost: (ip: Ip, isSpread: boolean) => ReadonlySet<string> | undefined;
 };
@@ -141,7 +143,9 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     let hosts: ReadonlySet<string> | undefined;
     const hasHost = (nodes: ReadonlySet<string>) => {
       hosts ??= input.nodesWithHost(ip, isSpread());
-      const isAllowed = (node: string) => excludingSelector(choice, labels?.get(node)) === undefined;
+      const isAllowed = (node: string) =>
+        !(isByPort && input.departingNodes?.has(node)) &&
+        excludingSelector(choice, labels?.get(node)) === undefined;
       return nodes
         .values()
         .some((node) => !excluded.has(node) && hosts?.has(node) !== false && isAllowed(node));

@@ -5,6 +5,7 @@
 
 import { isUnready } from '../../election/facts/health.ts';
 import type { Member, NodesByService } from '../../election/types.ts';
+import { PORT_HOSTS_CAPABILITY } from '../../election/wire/capability.ts';
 import { type Ip, prefixContains } from '../../lib/ip.ts';
 import {
   noEligibleHostText,
@@ -100,6 +101,22 @@ export function nodesWithHost(
   );
   if (isSpread && onSegment.some(({ meta }) => meta.facts.ownsForNodes)) return undefined;
   return new Set((onSegment.length > 0 ? onSegment : members).map(({ meta }) => meta.node));
+}
+
+/**
+ * The nodes that should hand their shared active-active VIPs to the next Service, because lbd is stopping there and will no longer
+ * forward ports. Empty unless active-active is known to work, because the oldest Service then depends on it.
+ */
+export function departingNodes(liveMembers: Iterable<Pick<Member, 'meta'>>): ReadonlySet<string> {
+  const metas = Array.from(liveMembers, ({ meta }) => meta);
+  const works =
+    metas.some(({ facts }) => facts.spreadVerifiedBy) &&
+    metas.every(
+      ({ capability, facts }) =>
+        capability >= PORT_HOSTS_CAPABILITY &&
+        !(facts.spreadBlockedBy || facts.spreadProxy || facts.hasSpreadFailed),
+    );
+  return new Set(works ? metas.filter(({ facts }) => facts.isExiting).map(({ node }) => node) : []);
 }
 
 /** Returns a function that checks whether a node has gossiped that its kube-proxy is not ready for a VIP. */

@@ -19,6 +19,11 @@ export const OLD_NODE_OVERLAP_MS = 250;
 export const MAX_NOT_READY_MS = 10_000;
 /** How long a VIP waits for an unresponsive kube-proxy, as behind a firewall. kube-proxy's default `minSyncPeriod` is 1 s. */
 export const MAX_UNANSWERED_MS = 2_000;
+/**
+ * How long the ports of a dual-stack Service wait after a 200. kube-proxy syncs each IP family separately, up to `minSyncPeriod` apart.
+ * If it listens on the wildcard address, one family has the health check port and replies for both.
+ */
+export const OTHER_FAMILY_MS = 1_500;
 /** The most nodes with new endpoints whose kube-proxy is probed at a time. Further nodes may get the VIP without waiting. */
 export const MAX_PENDING_NODES = 32;
 export const MAX_PENDING_PER_NAMESPACE = 16;
@@ -46,6 +51,7 @@ export type LocalPolicyVip = {
   readonly isRouted: boolean;
   /** Whether the VIP is shared and active-active, so that even a host without an endpoint may forward the Service's ports. */
   readonly isByPort?: boolean;
+  readonly isDualStack?: boolean;
   /** Whether lbd on `node` declines the VIP because kube-proxy's health check fails there (`health_check_node_ports`). */
   readonly isRefusedBy: (node: string) => boolean;
 };
@@ -58,8 +64,10 @@ export type Probe = { readonly node: string; readonly port: number; readonly vip
 type PendingNode = {
   readonly namespace: string;
   readonly since: Instant;
+  /** How long the node still waits after its kube-proxy has reported that it is ready. */
+  readonly settleMs: number;
   endsAt: Instant;
-  /** When to send the next probe; NEVER while a probe is in flight. */
+  /** When to send the next probe; NEVER while a probe is in flight, and after a 200. */
   probeAt: Instant;
 };
 
@@ -156,9 +164,10 @@ export class PodMoves {
   recordResult(probe: Probe, result: ProbeResult, now: Instant): void {
     const pendingNode = this.#pendingNodes.get(probe);
     if (pendingNode === undefined) return;
-    pendingNode.probeAt = after(now, PROBE_EVERY_MS);
+    pendingNode.probeAt = result === 'ready' ? NEVER : after(now, PROBE_EVERY_MS);
     if (result === 'not-ready') pendingNode.endsAt = after(pendingNode.since, MAX_NOT_READY_MS);
-    else if (result !== 'unanswered') pendingNode.endsAt = now;
+    else if (result === 'ready') pendingNode.endsAt = after(now, pendingNode.settleMs);
+    else if (result === 'closed') pendingNode.endsAt = now;
   }
 
   deadline(): Instant {
@@ -191,7 +200,11 @@ export class PodMoves {
     return arriving;
   }
 
-  #startProbing({ ip, service, port }: LocalPolicyVip, node: string, now: Instant): Probe | undefined {
+  #startProbing(
+    { ip, service, port, isByPort, isDualStack }: LocalPolicyVip,
+    node: string,
+    now: Instant,
+  ): Probe | undefined {
     if (port === undefined || this.#pendingNodes.size >= MAX_PENDING_NODES) return undefined;
     const namespace = service.slice(0, service.indexOf('/'));
     const inNamespace = [...this.#pendingNodes.values()].filter((other) => other.namespace === namespace);
@@ -200,6 +213,7 @@ export class PodMoves {
     this.#pendingNodes.set(probe, {
       namespace,
       since: now,
+      settleMs: isByPort && isDualStack ? OTHER_FAMILY_MS : 0,
       endsAt: after(now, MAX_UNANSWERED_MS),
       probeAt: now,
     });

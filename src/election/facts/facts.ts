@@ -39,6 +39,8 @@ export const FLAGS = {
   ownsForNodes: 28,
   /** The kernel rejected the host's last active-active rules. */
   hasSpreadFailed: 53,
+  /** lbd drains for a shutdown. Unlike `isStopping`, it is also set after an operator's drain. */
+  isExiting: 54,
   /** The member's name and subnets fill its metadata, so it has left out its other facts. */
   isFull: 29,
   /** The load balancer that lbd replaces still has a BGP session of the member, and lbd waits for it. */

@@ -95,6 +95,7 @@ export class GossipController {
   #discoveredSeeds: readonly Endpoint[] = [];
   #lastUnplacedText = '';
   #unplacedTimer: NodeJS.Timeout | undefined;
+  #wanted: VipPlan['wanted'] | undefined;
   #lastSeedsText = '';
   #keyProblem: string | undefined;
   #clusterSeed = 0;
@@ -193,7 +194,8 @@ export class GossipController {
   }
 
   /** Updates the IP families in use. With `discover = "kubernetes"`, also updates the seeds. Runs before the election gets the plan. */
-  apply({ addresses }: VipPlan): void {
+  apply({ addresses, wanted }: VipPlan): void {
+    this.#wanted = wanted;
     this.#gossip.detectIpv6(addresses.map(({ ip }) => ip));
     const { discover, port } = this.#options.config;
     if (discover !== 'kubernetes') return;
@@ -256,9 +258,16 @@ export class GossipController {
   /** Drains this host for a shutdown, and waits up to `limitMs` for its VIPs to move. Resolves with true if all have moved. */
   async #drainAndWait(limitMs: number): Promise<boolean> {
     const deadline = bootTimeMs() + limitMs;
+    // A shared active-active VIP may get its standbys only once the hosts know that this one is stopping.
+    const forwardsPorts = this.election
+      .grants()
+      .keys()
+      .some((ip) => this.#wanted?.addresses.get(ip)?.nodesByService);
+    const patientUntil = bootTimeMs() + (forwardsPorts ? MAX_HAND_OVER_MS : 0);
     // Give up if no other host can take a VIP. Check that only every few polls, because it is slow with thousands of VIPs.
     for (let polls = 0; !this.isDrained && bootTimeMs() < deadline; polls++) {
-      if (polls % POLLS_PER_STANDBY_CHECK === 0 && !this.#hasStandbys()) break;
+      if (polls % POLLS_PER_STANDBY_CHECK === 0 && bootTimeMs() >= patientUntil && !this.#hasStandbys())
+        break;
       if (polls === 0) this.drainForStop();
       await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
     }

@@ -5,6 +5,7 @@ import { DrainFile } from './drain-file.ts';
 export class HostDrain {
   readonly #file: DrainFile;
   #isDraining: boolean;
+  #isExiting = false;
   #isForStop = false;
 
   constructor(stateDirectory: string, logger: Logger) {
@@ -22,6 +23,11 @@ export class HostDrain {
     return this.#isForStop;
   }
 
+  /** Whether lbd drains for a shutdown. Unlike `isForStop`, it is also true if an operator drained the host before. */
+  get isExiting(): boolean {
+    return this.#isExiting;
+  }
+
   /** Why the drain state would not survive a restart; undefined if it would. */
   get problem(): string | undefined {
     return this.#file.problem;
@@ -35,6 +41,7 @@ export class HostDrain {
 
   /** Drains the host for a shutdown, without saving that to disk. Does nothing if an operator has already drained the host. */
   setForStop(): void {
+    this.#isExiting = true;
     this.#isForStop ||= !this.#isDraining;
     this.#isDraining = true;
   }

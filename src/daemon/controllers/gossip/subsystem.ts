@@ -126,6 +126,7 @@ function join(
       nodeFaults: nodeFaults(),
       forgetRequests: removal.requests,
       isStopping: hostWatches.drain.isForStop,
+      isExiting: hostWatches.drain.isExiting,
       ...hostWatches.forwarding.facts,
       hasCiliumProxy: hostWatches.ciliumNodes().has(currentConfig().host.node),
     }),

@@ -17,7 +17,7 @@ import {
   type UnservedService,
 } from '../../plan/eligible-nodes.ts';
 import { poolSelectsNodes } from '../../plan/node-choices.ts';
-import { nodesWithHost, unreadyNodeTest } from '../../plan/shared-endpoints.ts';
+import { departingNodes, nodesWithHost, unreadyNodeTest } from '../../plan/shared-endpoints.ts';
 import { type StaticAddresses, staticAddresses, withStaticVips } from '../../plan/static-addresses.ts';
 import { planVips, type VipPlan, type VipPlanInput } from '../../plan/vip-plan.ts';
 import { factsOfStoppedMembers, otherMembers, otherNodes } from '../../state/cluster-hosts.ts';
@@ -205,9 +205,10 @@ function findEligibleNodes(
   const isRefused = unreadyNodeTest(() => (election ? liveMembers(election) : []));
   const usableNodes: EligibilityInput['usableNodes'] = (service, ip, endpoints, isByPort) => {
     const port = services.get(service)?.healthCheckNodePort;
+    const isDualStack = services.get(service)?.ipFamilies.length === 2;
     const isRefusedBy = (node: string) => isRefused(node, ip);
     return podMoves.usableNodes(
-      { ip, service, port, isRouted: vipModes.isRouted(ip), isByPort, isRefusedBy },
+      { ip, service, port, isRouted: vipModes.isRouted(ip), isByPort, isDualStack, isRefusedBy },
       endpoints,
       now(),
     );
@@ -233,6 +234,7 @@ function findEligibleNodes(
     ...nodeExclusions(gossip),
     // Without gossip this host cannot know whether lbd runs elsewhere, so it keeps its VIPs even if its Node is unhealthy.
     unhealthyNodes: election === undefined ? new Map() : unhealthyNodes,
+    departingNodes: election && departingNodes(liveMembers(election)),
     nodesWithHost: (ip, isSpread) => {
       if (election !== undefined) return nodesWithHost(liveMembers(election), ip, isSpread);
       // Without gossip, only this host serves a layer 2 VIP, but any node may serve a routed VIP.

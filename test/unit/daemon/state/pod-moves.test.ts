@@ -8,6 +8,7 @@ import {
   MAX_PROBED_NODES,
   MAX_UNANSWERED_MS,
   OLD_NODE_OVERLAP_MS,
+  OTHER_FAMILY_MS,
   PodMoves,
   PROBE_EVERY_MS,
   type ProbeResult,
@@ -90,6 +91,13 @@ test('a host that forwards the ports of a shared VIP waits for the new kube-prox
     moves.usableNodes({ ...VIP, isByPort: true }, endpoints, instant(0)).servingNodes,
     new Set('a'),
   );
+});
+
+test('the ports of a dual-stack Service also wait for the other IP family, while the old pod serves', () => {
+  const waiting = () => moving('c', { isByPort: true, isDualStack: true }).pass(OTHER_FAMILY_MS - 1, 'ready');
+  assert.equal(waiting().nodes, 'a');
+  assert.equal(waiting().pass(1 + OLD_NODE_OVERLAP_MS, 'ready').nodes, 'b');
+  assert.equal(waiting().endpoints('b').nodes, 'b');
 });
 
 test('the new node does not advertise a routed VIP before it forwards, but accepts a layer 2 VIP', () => {

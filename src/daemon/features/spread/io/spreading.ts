@@ -223,11 +223,20 @@ export class Spreading implements Controller {
     };
   }
 
-  /** Whether this host has neither kube-proxy nor active-active rules for the VIP. If it owned the VIP, it would reset all connections. */
+  /** Whether this host has no active-active rules for the VIP yet, and would reset or drop connections if it owned the VIP. */
   lacksRules(ip: Ip): boolean {
-    if (this.#forwardingRole !== 'never' || this.#tables.error !== undefined || this.#options.isNode())
-      return false;
+    if (this.#forwardingRole !== 'never' || this.#tables.error !== undefined) return false;
+    if (this.#options.isNode()) return this.#isByPort(ip) && !this.#refusals.has(ip);
     return this.#requirementsOf(ip).needsNode && (this.#plan === undefined || this.#pendingVips.has(ip));
+  }
+
+  /** Whether the ports of any VIP have different hosts. */
+  get forwardsPorts(): boolean {
+    return this.#spreadAddresses.values().some(({ services }) => services !== undefined);
+  }
+
+  #isByPort(ip: Ip): boolean {
+    return this.#plan?.wanted.addresses.get(ip)?.nodesByService !== undefined;
   }
 
   get #self(): MemberName {
@@ -711,8 +720,7 @@ export class Spreading implements Controller {
     // A host without kube-proxy programs all VIPs in advance. Otherwise it would refuse connections to one that it has just acquired.
     const needsAll = !isNode();
     // A node does so for a VIP whose ports have different hosts. It would drop the packets of Services that have no endpoint here.
-    const isByPort = (ip: Ip) => this.#plan?.wanted.addresses.get(ip)?.nodesByService !== undefined;
-    const isSpread = (ip: Ip): boolean => needsAll || isHeld(ip) || isByPort(ip);
+    const isSpread = (ip: Ip): boolean => needsAll || isHeld(ip) || this.#isByPort(ip);
     for (const ip of this.#portsByVip.keys())
       if (isSpread(ip)) this.#distributeUntil.set(ip, after(now, this.#entryTimeoutMs));
     for (const [ip, until] of this.#distributeUntil) {

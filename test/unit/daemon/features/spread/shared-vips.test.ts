@@ -17,6 +17,7 @@ import type { SpreadAddress } from '../../../../../src/daemon/features/spread/sp
 import { clientStatuses } from '../../../../../src/daemon/features/spread/status.ts';
 import { SubnetHosts } from '../../../../../src/daemon/features/spread/subnet-hosts.ts';
 import { nodeChoice } from '../../../../../src/daemon/plan/node-choices.ts';
+import { departingNodes } from '../../../../../src/daemon/plan/shared-endpoints.ts';
 import { segmentKey } from '../../../../../src/election/segment-key.ts';
 import type { MemberMeta, MemberName, MemberState } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
@@ -147,6 +148,22 @@ test('a port stays on its only node despite a drain, a stop of lbd, a hand-over 
     { d: { settings: ['other'] } },
   ] as const)
     assert.deepEqual([hostsOf(viewOf(changes), 'b'), statusOf(viewOf(changes), 'b')], ['b', 'served']);
+});
+
+test('a stopping owner leaves the VIP to the next Service only where active-active works', () => {
+  const a = { meta: { facts: gossiped({ isExiting: true }) } };
+  const departing = (others: Record<string, HostChanges>) =>
+    letters(
+      departingNodes(
+        viewOf({ a, ...others })
+          .election.swim.members()
+          .values(),
+      ),
+    );
+  assert.equal(departing({}), 'a');
+  assert.equal(departing({ b: UNTESTED, c: UNTESTED, d: UNTESTED }), '');
+  for (const b of [BLOCKED, { proxy: 'cilium' }, { hasFailed: true }, { meta: { capability: 2 } }] as const)
+    assert.equal(departing({ b }), '');
 });
 
 test('an untested node gets a port only as a last resort, and does not count as serving', () => {
