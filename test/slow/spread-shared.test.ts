@@ -25,14 +25,17 @@ test('the condition of a Service on a shared VIP follows its port, which survive
   }
   const [ip = ''] = (await api.waitForAddresses('second')).addresses;
   await lab.nodes.serve({ [ip]: 'Local' });
-  const untilAnnounced = (name: string, expected: RegExp) =>
-    waitFor(
-      async () =>
-        (await api.getService(name)).status?.conditions?.some(
-          ({ type, status, message }) => type === 'lbd.io/Announced' && expected.test(`${status} ${message}`),
-        ),
-      { describe: `${name} to have the condition ${expected}` },
+  const isAnnounced = async (name: string) =>
+    (await api.getService(name)).status?.conditions?.some(
+      ({ type, status }) => type === 'lbd.io/Announced' && status === 'True',
     );
+  const untilAnnounced = (name: string) =>
+    waitFor(() => isAnnounced(name), { describe: `${name} to be announced` });
+  const assertUnserved = async (reason: RegExp) => {
+    const status = () => cluster.lbd(owner).lbctl(['status', '--json'], { mayFail: true });
+    await waitFor(async () => reason.test((await status()).stdout), { describe: `the problem ${reason}` });
+    assert.ok(!(await isAnnounced('second')));
+  };
   const assertForwarded = async () => {
     const services = await waitFor(
       async () => (await explain(owner, ip).catch(() => undefined))?.sharing?.services,
@@ -48,18 +51,18 @@ test('the condition of a Service on a shared VIP follows its port, which survive
     assert.equal((await lab.nodes.connectionsOn(other)).served, 8);
     await connections.closeAndAssert();
   };
-  await untilAnnounced('second', /^False .*set lbd.io\/spread/);
+  await assertUnserved(/set lbd.io\/spread/);
 
   const filter = `table netdev guard { chain out { type filter hook egress device eth0 priority 0; ip saddr ${ip} tcp flags & syn == 0 drop; }; }`;
   await other.run(['nft', '-f', '-'], { stdin: filter });
   for (const name of ['first', 'second'])
     await api.patchService(name, { metadata: { annotations: { 'lbd.io/spread': 'true' } } });
-  await untilAnnounced('second', /^False .*the network drops replies/);
-  await untilAnnounced('first', /^True/);
+  await assertUnserved(/spread is on, but the network drops replies/);
+  await untilAnnounced('first');
   assert.equal(await cluster.ownerOf(ip), owner);
 
   await other.run(['nft', 'delete', 'table', 'netdev', 'guard']);
-  await untilAnnounced('second', /^True/);
+  await untilAnnounced('second');
   await assertForwarded();
 
   await apiServer.stop();
