@@ -21,3 +21,10 @@ export function isSameList<Of>(
   if (left === right) return true;
   return left.length === right.length && left.every((each, index) => isSameElement(each, right[index] as Of));
 }
+
+export function isSameSet<Item>(
+  one: ReadonlySet<Item> | undefined,
+  other: ReadonlySet<Item> | undefined,
+): boolean {
+  return one === other || (other !== undefined && one?.size === other.size && one.isSubsetOf(other));
+}

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SKIP } from '../support/scenario.ts';
-import { explain, SpreadLab, sharesOn } from '../support/spread-lab.ts';
+import { explain, listed, SpreadLab } from '../support/spread-lab.ts';
 import { waitFor } from '../support/wait.ts';
 
 test('the condition of a Service on a shared VIP follows its port, which survives a restart without the API server', {
@@ -45,7 +45,9 @@ test('the condition of a Service on a shared VIP follows its port, which survive
       services.map(({ ports }) => `${ports}`),
       ['TCP 81', 'TCP 80'],
     );
-    await waitFor(async () => (await sharesOn(owner, ip)).size > 0, { describe: 'rules on the owner' });
+    await waitFor(async () => (await listed(owner, 'table netdev lbd')).includes(`goto to-${other.ip}`), {
+      describe: 'rules on the owner',
+    });
     await lab.nodes.resetConnections();
     const connections = await lab.connect(ip, 8);
     assert.equal((await lab.nodes.connectionsOn(other)).served, 8);

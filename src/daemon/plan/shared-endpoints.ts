@@ -6,6 +6,7 @@
 import { isUnready } from '../../election/facts/health.ts';
 import type { Member, NodesByService } from '../../election/types.ts';
 import { PORT_HOSTS_CAPABILITY } from '../../election/wire/capability.ts';
+import { isSameSet } from '../../lib/comparison.ts';
 import { type Ip, prefixContains } from '../../lib/ip.ts';
 import {
   noEligibleHostText,
@@ -79,11 +80,7 @@ export function nodesByServiceOf(
   const byService = new Map(
     sharers.map(({ key, endpoints }) => [key, endpoints?.servingNodes ?? endpoints?.nodes]),
   );
-  return byService.values().every((nodes) => isSameNodes(nodes, vipNodes)) ? undefined : byService;
-}
-
-export function isSameNodes(one: SharedPlacement['nodes'], other: SharedPlacement['nodes']): boolean {
-  return one === other || (other !== undefined && one?.size === other.size && one.isSubsetOf(other));
+  return byService.values().every((nodes) => isSameSet(nodes, vipNodes)) ? undefined : byService;
 }
 
 /**

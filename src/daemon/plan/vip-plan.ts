@@ -1,6 +1,5 @@
 /** The desired state of all VIPs: whether this host serves each one, and why. Every controller applies this plan. Pure. */
 
-import { isDeepStrictEqual } from 'node:util';
 import type { Election } from '../../election/election.ts';
 import { factsOf, type OwnFacts } from '../../election/facts/facts.ts';
 import { checkFacts } from '../../election/facts/health.ts';
@@ -8,7 +7,7 @@ import type { HostState } from '../../election/ownership/ineligibility.ts';
 import type { AddressCheckState, Outage, Wanted, WantedVip } from '../../election/types.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { AddressStatus, DesiredAddress, ProbeCandidate } from '../../iface/types.ts';
-import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
+import { type Comparison, isEqual, isSame, isSameList, isSameSet } from '../../lib/comparison.ts';
 import { familyOf, hostPrefixOf, type Ip, isSamePrefix } from '../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
@@ -56,13 +55,15 @@ const WANTED_COMPARISON: Comparison<WantedVip> = {
   ip: isSame,
   isLastResort: isSame,
   isSpread: isSame,
-  nodesByService: (left, right) => left === right || isDeepStrictEqual(left, right),
+  nodesByService: (left, right) =>
+    left === right ||
+    (isSameList([...(left?.keys() ?? [])], [...(right?.keys() ?? [])]) &&
+      [...(left ?? [])].every(([key, nodes]) => isSameSet(nodes, right?.get(key)))),
   followsCordon: isSame,
   isInherited: isSame,
   rule: isSame,
   choice: (left, right) => left?.key === right?.key,
-  nodes: (left, right) =>
-    left === right || (left?.size === right?.size && right?.isSubsetOf(left ?? new Set()) === true),
+  nodes: isSameSet,
 };
 
 export type VipPlan = {

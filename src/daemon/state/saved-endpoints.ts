@@ -15,9 +15,9 @@ import type { Member, NodesByService, Wanted } from '../../election/types.ts';
 import { CAPABILITY } from '../../election/wire/capability.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
+import { isSameSet } from '../../lib/comparison.ts';
 import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
-import { isSameNodes } from '../plan/shared-endpoints.ts';
 import type { EndpointRecord, KnownEndpoints, NodesByVip } from './endpoint-record.ts';
 
 /** How many members reply, so that a restart changes the metadata of only a few. */
@@ -147,8 +147,7 @@ export class SavedEndpoints {
   #endpointsOf({ addresses }: Wanted): NodesByVip {
     const nodesOf = ({ ip }: DesiredAddress) => addresses.get(ip)?.nodes;
     const saved = this.#options.record.lastKnown?.endpoints;
-    const isSaved = (vip: DesiredAddress) =>
-      saved?.has(vip.ip) && isSameNodes(saved.get(vip.ip), nodesOf(vip));
+    const isSaved = (vip: DesiredAddress) => saved?.has(vip.ip) && isSameSet(saved.get(vip.ip), nodesOf(vip));
     if (saved?.size === this.#localVips.length && this.#localVips.every(isSaved)) return saved;
     const tenantOf = ({ services }: DesiredAddress) => namespaceOf(services[0] ?? '');
     const vips = fairOrder(this.#localVips, tenantOf, (vip) => (nodesOf(vip)?.size ?? 0) + 1);
