@@ -67,7 +67,7 @@ test('the condition of a Service on a shared VIP follows its port, which survive
   await untilAnnounced('second');
   await assertForwarded();
 
-  await apiServer.stop();
+  await apiServer.fault('refuseConnections');
   await cluster.lbd(owner).lbctl(['drain'], { mayFail: true });
   await cluster.lbd(owner).stop('SIGTERM');
   assert.deepEqual(
