@@ -76,6 +76,13 @@ test('the condition of a Service on a shared VIP follows its port, which survive
     'a stop hands the VIP to the next Service',
   );
   await cluster.startLbd(owner);
+  await assertForwarded();
+  await apiServer.fault('clear');
   await cluster.ownerOf(ip, { but: cluster.others(owner) });
+  await assertForwarded();
+
+  await apiServer.fault('refuseConnections');
+  await cluster.lbd(owner).stop('SIGKILL');
+  await cluster.startLbd(owner);
   await assertForwarded();
 });
