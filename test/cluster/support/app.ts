@@ -10,6 +10,8 @@ export type AppOptions = {
   readonly name: string;
   /** One pod on each. */
   readonly nodes: readonly Node[];
+  /** The container's named ports. */
+  readonly ports?: readonly object[];
   /** More fields of the Service's spec. */
   readonly spec?: object;
   readonly annotations?: Readonly<Record<string, string>>;
@@ -83,7 +85,7 @@ export async function forwards(nodes: readonly Node[], vip: string): Promise<voi
     });
 }
 
-export function deployment({ name, nodes }: AppOptions): object {
+export function deployment({ name, nodes, ports }: AppOptions): object {
   const labels = { app: name };
   const onNodes = {
     matchExpressions: [
@@ -99,6 +101,7 @@ export function deployment({ name, nodes }: AppOptions): object {
   const container = {
     name: 'web',
     image: 'nginx:1',
+    ports,
     env: [
       { name: 'NODE', valueFrom: { fieldRef: { fieldPath: 'spec.nodeName' } } },
       { name: 'CONFIG', value: NGINX },
