@@ -136,9 +136,10 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
       yield table.set(name, { id: id++, key: [NFT_TYPE.mark], keyBytes: 4, value: { type: [type], bytes } });
       yield* table.add(name, bucketElements(order[map]));
     }
-    for (const { chain, bucket } of bucketChains(family, index, order.seed)) {
+    for (const { chain, isError, bucket } of bucketChains(family, index, order.seed)) {
       yield table.chain(chain);
       yield* searchRules(table, chain, family, index, bucket);
+      if (!isError) yield resetRule(table, chain, family);
     }
   }
   const toElement =
@@ -196,13 +197,16 @@ function searchRules(
       counter(),
       verdict(NF_DROP),
     ]),
-    table.rule(chain, 'no host knows it', [
-      ...ttlIs(family, NFT_CMP_LTE, MAX_FORWARDED_TTL),
-      ...ofProtocol(IPPROTO_TCP),
-      counter(),
-      resetConnection(),
-    ]),
   ];
+}
+
+function resetRule(table: NftTable, chain: string, family: Family): NetfilterRequest {
+  return table.rule(chain, 'no host knows it', [
+    ...ttlIs(family, NFT_CMP_LTE, MAX_FORWARDED_TTL),
+    ...ofProtocol(IPPROTO_TCP),
+    counter(),
+    resetConnection(),
+  ]);
 }
 
 export function bucketElements(hosts: readonly (Ip | undefined)[]): readonly SetElement[] {

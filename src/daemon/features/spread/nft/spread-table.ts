@@ -413,10 +413,11 @@ export function bucketChains(
   family: Family,
   index: number,
   seed: number,
-): readonly { readonly chain: string; readonly bucket: readonly Attribute[] }[] {
+): readonly { readonly chain: string; readonly isError: boolean; readonly bucket: readonly Attribute[] }[] {
   return (['connection', 'client'] as const).flatMap((hashBy) =>
     (['header', 'quoted'] as const).map((packetPart) => ({
       chain: bucketChainName(hashBy, packetPart, index),
+      isError: packetPart === 'quoted',
       bucket: bucketOf(family, hashBy, packetPart, seed),
     })),
   );
