@@ -444,8 +444,13 @@ async function idle(record: Record, { hosts, services, mostPercent }: Idle): Pro
 }
 
 /** Starts hosts with encrypted gossip. Resolves when the address of each Service has an owner. */
-export function startServingCluster(hosts: number, services: number, binary: string): Promise<Cluster> {
-  return startWideCluster({ hosts, binary }, async (cluster) => {
+export function startServingCluster(
+  hosts: number,
+  services: number,
+  binary: string,
+  toml = '',
+): Promise<Cluster> {
+  return startWideCluster({ hosts, binary, toml }, async (cluster) => {
     await cluster.lab.apiServer.load(
       Array.from({ length: services }, (_, at) => storedService(`idle-${at}`)),
     );

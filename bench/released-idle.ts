@@ -1,4 +1,5 @@
-import { sleep } from '../test/support/wait.ts';
+import type { Cluster } from '../test/support/cluster.ts';
+import { sleep, waitFor } from '../test/support/wait.ts';
 import { atRestBesideReleased, isAsked, type Times } from './beside-released.ts';
 import { RoutedCluster } from './bgp-service.ts';
 import { createWideLab, startWithServices } from './first-light.ts';
@@ -14,7 +15,10 @@ const WINDOW_MS = sized(10_000, 10);
 /** As in `ownership`, the first two minutes do not count: V8 still compiles. */
 const WINDOWS = { skipped: sized(12, 0), rounds: Number(process.env['ROUNDS'] ?? sized(15, 1)) };
 
-export const LONGEST_MIN = 20;
+/** Shorter, so that `PARTS=spread LABS=1` takes under four minutes. */
+const SPREAD_WINDOWS = { skipped: sized(6, 0), rounds: Number(process.env['ROUNDS'] ?? sized(10, 1)) };
+
+export const LONGEST_MIN = 25;
 
 /** A lab, and the processes whose figures are added. */
 type Hosts = { readonly pids: readonly number[]; close(): Promise<void> };
@@ -27,9 +31,44 @@ const SUBJECTS: Readonly<Record<string, (binary: string) => Promise<Hosts>>> = {
 };
 
 export async function run(figures: Figures): Promise<void> {
+  if (isAsked('spread'))
+    await atRestBesideReleased(figures, startSpreadCluster, { ...SPREAD_WINDOWS, measure: measureSpread });
   if (!isAsked('idle')) return;
   for (const [name, start] of Object.entries(SUBJECTS))
     await atRestBesideReleased(figures, start, { ...WINDOWS, measure: (hosts) => measure(name, hosts) });
+}
+
+async function startSpreadCluster(binary: string): Promise<Cluster> {
+  await using starting = new AsyncDisposableStack();
+  const cluster = starting.adopt(
+    await startServingCluster(3, SERVICES, binary, '[local]\nspread = true\n'),
+    (each) => each.close(),
+  );
+  await waitFor(async () => (await rulesetsOf(cluster)).split(' . tcp . 80 : goto').length > SERVICES, {
+    describe: 'active-active rules for all VIPs',
+    everyMs: 1_000,
+  });
+  starting.move();
+  return cluster;
+}
+
+async function rulesetsOf({ hosts }: Cluster): Promise<string> {
+  const listings = await Promise.all(hosts.map((host) => host.run(['nft', '--handle', 'list', 'ruleset'])));
+  return listings.map(({ stdout }) => stdout).join('');
+}
+
+async function measureSpread(cluster: Cluster, index: number): Promise<Times> {
+  const name = `three idle hosts, ${SERVICES} active-active Services`;
+  const times = await measure(name, cluster);
+  // Listing the rules takes CPU time, so it comes last.
+  if (index < SPREAD_WINDOWS.skipped + SPREAD_WINDOWS.rounds - 1) return times;
+  const rulesets = await rulesetsOf(cluster);
+  const sets = rulesets.match(/elements = \{[^}]*/g) ?? [];
+  return {
+    ...times,
+    [`${name}: number of nftables rules`]: rulesets.match(/[^{] # handle/g)?.length ?? 0,
+    [`${name}: number of set elements`]: sets.flatMap((set) => set.split(',')).length,
+  };
 }
 
 async function startSingleHost(binary: string): Promise<Hosts> {
