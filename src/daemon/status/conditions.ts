@@ -91,6 +91,9 @@ function announcedCondition(locations: VipLocations, current: Condition | undefi
   const unadvertised = unlocated.filter(({ where }) => 'isUnsent' in where);
   // This host does not know whether other hosts serve these VIPs, so leave the Announced condition unchanged.
   if (unserved.length + unadvertised.length === 0) return {};
+  const [cause] = unserved.flatMap((each) => ('isApart' in each.where ? each.where.reason : []));
+  if (cause !== undefined)
+    return { [ANNOUNCED]: condition('False', 'NoHost', `${unservedText(unserved)}: ${cause}`) };
   // A new Service gets no Announced condition until it is True. Writing False first would be a needless API request.
   if (current === undefined) return { [ANNOUNCED]: null };
   if (unserved.length === 0) {
@@ -125,7 +128,9 @@ export class WantedConditions {
     const addresses = allocation?.kind === 'settled' ? allocation.addresses : [];
     const locations = addresses.map((ip) => {
       const where = whereOf(ip, service);
-      return where.location ?? (where.isOnFailingHost ? where.reason : Object.keys(where).join());
+      return (
+        where.location ?? (where.isOnFailingHost || where.isApart ? where.reason : Object.keys(where).join())
+      );
     });
     if (egress !== null) locations.push(egress.message);
     const cached = this.#cache.get(service);

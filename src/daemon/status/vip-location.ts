@@ -27,6 +27,8 @@ export type VipLocation =
       readonly isUnsent?: true;
       /** The VIP is served, but only for other Services that share it, not for this Service. */
       readonly isForOthers?: true;
+      /** The Service has no node in common with the older ones on its VIP, and the owner will not forward its ports. */
+      readonly isApart?: true;
       /** The Service is `Local`, and its ready endpoints have no nodeName. */
       readonly lacksNodeName?: true;
       /** Hosts have the VIP, but do not advertise it because no endpoint is ready. This is normal for a Service scaled to zero. */
@@ -98,6 +100,8 @@ export function whyIdle(
 export function whereIs(ip: Ip, service: ServiceKey, sources: LocationSources): VipLocation {
   const unservedService = sources.unserved.find((one) => one.ip === ip && one.key === service);
   if (unservedService?.lacksNodeName) return { reason: unservedService.reason, lacksNodeName: true };
+  if (unservedService?.isApart && !unservedService.isStarting)
+    return { reason: unservedService.reason, isForOthers: true, isApart: true };
   if (unservedService !== undefined) return { reason: unservedService.reason, isForOthers: true };
   const hostLocation = sources.locateHostVip?.(ip, service);
   if (hostLocation !== undefined) return hostLocation;

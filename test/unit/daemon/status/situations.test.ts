@@ -429,7 +429,6 @@ test('a Service that its shared VIP does not serve gets that reason, and not tha
   const services = ['near', 'far'].map((name, index) =>
     service(name, {
       status: [NEAR],
-      conditions: WORKED,
       externalTrafficPolicy: 'Local',
       annotations: { 'lbd.io/sharing-key': 'k' },
       ports: [{ protocol: 'TCP', port: 80 + index }],
@@ -438,11 +437,11 @@ test('a Service that its shared VIP does not serve gets that reason, and not tha
   );
   const told = await tell(t, { ...WELL, services, endpoints: { near: ['h2'], far: ['h3'] } });
   const condition = (name: string) => told.conditions[name]?.[ANNOUNCED];
+  const why = told.status.services.find(({ name }) => name === 'default/far')?.reason;
   assert.deepEqual(
     [condition('near')?.message, condition('far')?.status, condition('far')?.message],
-    [`${NEAR} on h2`, 'False', `This Service is not served at ${NEAR}`],
+    [`${NEAR} on h2`, 'False', `This Service is not served at ${NEAR}: ${why}`],
   );
-  const why = told.status.services.find(({ name }) => name === 'default/far')?.reason;
   assert.match(why ?? '', /older Services that share the VIP have endpoints on h2/);
   assert.equal(told.explain('far').services[0]?.reason, why);
   assert.deepEqual(
