@@ -247,7 +247,7 @@ function localKeys() {
     allow_spread_annotation: withDefault(
       z.boolean(),
       true,
-      'Allow a Service to enable active-active with the annotation lbd.io/spread. A Service can always disable it. Set it on every host.',
+      'Allow a Service to enable active-active with the annotation lbd.io/spread. Disabling it needs no permission. Set it on every host.',
     ),
   };
 }

@@ -1,5 +1,6 @@
 import { type PoolsConfig, servingPools } from '../../../config/serving-pools.ts';
 import type { Config } from '../../../config/types.ts';
+import { decidingServices } from '../../../ipam/deciding-services.ts';
 import { hasProxyMode } from '../../../kube/proxy-labels.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { ANNOTATIONS, annotationValue } from '../../../lib/annotations.ts';
@@ -42,10 +43,13 @@ export function mayBeSpreadVips(
   config: SpreadConfig,
 ): Addresses {
   const staticIps = new Set(spreadStatics(config).flatMap(({ ips }) => ips));
-  return addresses.filter(({ ip, kind, services: [key] }) => {
+  return addresses.filter(({ ip, kind, services: keys }) => {
     if (kind !== 'local') return false;
-    const first = services.get(key as ServiceKey);
-    return first === undefined || requestsSpread(first, ip, config) || staticIps.has(ip);
+    if (keys.length === 0 || staticIps.has(ip)) return true;
+    return keys.some((key) => {
+      const user = services.get(key as ServiceKey);
+      return user === undefined || requestsSpread(user, ip, config);
+    });
   });
 }
 
@@ -204,17 +208,26 @@ function* spreadRequests(
   for (const { ip, kind, services: keys } of addresses) {
     if (kind !== 'local') continue;
     const users = keys.flatMap((key) => services.get(key as ServiceKey) ?? []);
-    if (allRequestSpread(users, ip, config)) yield { ip, keys, users, refusal: refusalOf(users, ip, config) };
+    if (isSpreadRequested(users, ip, config))
+      yield { ip, keys, users, refusal: refusalOf(users, ip, config) };
   }
 }
 
 export function isSpreadAddress(ip: Ip, users: readonly Service[], config: SpreadSettings): boolean {
-  return allRequestSpread(users, ip, config) && refusalOf(users, ip, config) === undefined;
+  return isSpreadRequested(users, ip, config) && refusalOf(users, ip, config) === undefined;
 }
 
-/** Whether all Services on the VIP request active-active. They must agree, because all packets to a VIP take one path. */
-function allRequestSpread(users: readonly Service[], ip: Ip, config: SpreadSettings): boolean {
-  return users.length > 0 && users.every((user) => requestsSpread(user, ip, config));
+/**
+ * Whether the VIP's Services request active-active. They must agree, because all packets to a VIP take one path. But several `Local`
+ * Services may get traffic only in this mode, so a Service that merely joins them does not end it (safety rule 14).
+ */
+function isSpreadRequested(users: readonly Service[], ip: Ip, config: SpreadSettings): boolean {
+  const requesting = users.filter((user) => requestsSpread(user, ip, config));
+  if (requesting.length === users.length) return users.length > 0;
+  if (requesting.filter((user) => user.externalTrafficPolicy === 'Local').length < 2) return false;
+  const [oldest, ...others] = decidingServices(users);
+  const hasOptOut = others.some((user) => annotationValue(user, ANNOTATIONS.spread) === false);
+  return oldest !== undefined && requesting.includes(oldest) && !hasOptOut;
 }
 
 function refusalOf(users: readonly Service[], ip: Ip, config: SpreadSettings): SpreadRefusal | undefined {

@@ -71,6 +71,24 @@ test('Services that share a VIP must all request spread', () => {
   assert.equal(found(config(true), service(), other)?.length, 3);
 });
 
+test('a Service that joins several Local Services does not end active-active for them', () => {
+  const local = (createdAt: number, spread?: string, namespace = 'default') =>
+    service({
+      createdAt,
+      namespace,
+      externalTrafficPolicy: 'Local',
+      annotations: spread === undefined ? {} : { 'lbd.io/spread': spread },
+      ports: [{ protocol: 'TCP', port: 80 + createdAt }],
+    });
+  const portsWith = (other: Service) =>
+    found(config(false), other, local(1, 'true'), local(2, 'true'))?.length;
+  assert.equal(portsWith(local(3)), 3);
+  assert.equal(portsWith(local(3, 'false', 'guest')), 3);
+  assert.equal(portsWith(local(3, 'false')), undefined, 'the first namespace can opt out');
+  assert.equal(portsWith(local(0)), undefined, 'newer Services cannot turn it on');
+  assert.equal(found(config(false), local(1, 'true'), local(3)), undefined);
+});
+
 test('the owner serves a VIP alone with ipMode Proxy, and without gossip', () => {
   const ingress = [{ ip: IP, hostname: undefined, ipMode: 'Proxy' }];
   assert.equal(found(config(true), service({ ingress })), undefined);
