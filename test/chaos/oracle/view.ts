@@ -61,8 +61,7 @@ function expectationOf(model: Model, seen: Observation, vip: Subject): Vip {
   const { config } = model;
   const { pool, services } = vip;
   const selected = model.running.filter((host) => isSelected(model, vip, host));
-  const isSpread =
-    pool === 'lan' && services.every((name) => (model.service(name).spread ?? config.spread) === 'true');
+  const isSpread = pool === 'lan' && requestsSpread(model, services);
   const hasSharers = isSpread && services.length > 1 && services.some((name) => model.service(name).policy);
   const withPods = hasSharers
     ? hostsOfOldest(model, vip, selected)
@@ -88,6 +87,19 @@ function expectationOf(model: Model, seen: Observation, vip: Subject): Vip {
   if (!hasSharers || expected.isUnspecified) return expected;
   const sharers = services.map((name) => [name, portHostsOf(model, seen, expected, name)] as const);
   return { ...expected, sharers: new Map(sharers) };
+}
+
+/** All Services must request active-active, unless the oldest does, two `Local` ones depend on it, and none opts out. */
+function requestsSpread(model: Model, services: readonly string[]): boolean {
+  const requesting = services.filter(
+    (name) => (model.service(name).spread ?? model.config.spread) === 'true',
+  );
+  if (requesting.length === services.length) return true;
+  return (
+    requesting[0] === services[0] &&
+    requesting.filter((name) => model.service(name).policy).length > 1 &&
+    services.every((name) => model.service(name).spread !== 'false')
+  );
 }
 
 function canServe(model: Model, service: string, host: string): boolean {
