@@ -60,7 +60,7 @@ export function spreadPorts(
 ): ReadonlyMap<Ip, readonly SpreadPort[]> {
   const result = new Map<Ip, readonly SpreadPort[]>();
   for (const { ip, users, refusal } of limitedRequests(addresses, services, config))
-    if (refusal === undefined) result.set(ip, portsOf(users));
+    if (refusal === undefined) result.set(ip, portsOf(forwardedUsers(users, ip)));
   for (const [ip, port] of staticPorts(addresses, config))
     result.set(ip, [{ protocol: IPPROTO_TCP, port, by: 'connection' }]);
   return result;
@@ -193,7 +193,8 @@ function limitedRequests(
 ): readonly SpreadRequest[] {
   const all = [...spreadRequests(addresses, services, config)];
   const granted = all.filter(({ refusal }) => refusal === undefined);
-  const portCount = ({ users }: SpreadRequest) => users.reduce((sum, { ports }) => sum + ports.length, 0);
+  const portCount = ({ users, ip }: SpreadRequest) =>
+    forwardedUsers(users, ip).reduce((sum, { ports }) => sum + ports.length, 0);
   if (granted.reduce((sum, request) => sum + portCount(request), 0) <= MAX_PORTS) return all;
   granted.sort((left, right) => compareIps(left.ip, right.ip));
   const refused = itemsOverLimit(granted, MAX_PORTS, ({ keys }) => tenantOf(keys), portCount);
@@ -224,7 +225,7 @@ export function isSpreadAddress(ip: Ip, users: readonly Service[], config: Sprea
 function isSpreadRequested(users: readonly Service[], ip: Ip, config: SpreadSettings): boolean {
   const requesting = users.filter((user) => requestsSpread(user, ip, config));
   if (requesting.length === users.length) return users.length > 0;
-  if (requesting.filter((user) => user.externalTrafficPolicy === 'Local').length < 2) return false;
+  if (!hasSeveralLocal(requesting)) return false;
   const [oldest, ...others] = decidingServices(users);
   const hasOptOut = others.some((user) => annotationValue(user, ANNOTATIONS.spread) === false);
   return oldest !== undefined && requesting.includes(oldest) && !hasOptOut;
@@ -232,8 +233,27 @@ function isSpreadRequested(users: readonly Service[], ip: Ip, config: SpreadSett
 
 function refusalOf(users: readonly Service[], ip: Ip, config: SpreadSettings): SpreadRefusal | undefined {
   if (config.local.forbidsSpreadAnnotation && !isSpreadByDefault(ip, config)) return 'forbidden';
-  if (users.some((user) => hasProxyMode(user, ip))) return 'proxy-mode';
-  return users.some(({ ports }) => ports.length > MAX_SERVICE_PORTS) ? 'too-many-ports' : undefined;
+  return forwardedUsers(users, ip)
+    .map((user) => serviceRefusalOf(user, ip))
+    .find((refusal) => refusal !== undefined);
+}
+
+/** Why the owner cannot forward the ports of this Service. */
+export function serviceRefusalOf(service: Service, ip: Ip): SpreadRefusal | undefined {
+  if (hasProxyMode(service, ip)) return 'proxy-mode';
+  return service.ports.length > MAX_SERVICE_PORTS ? 'too-many-ports' : undefined;
+}
+
+/** Leaves a newer Service that cannot be forwarded to the owner, if ending the mode for it could cost others their traffic. */
+function forwardedUsers(users: readonly Service[], ip: Ip): readonly Service[] {
+  const able = users.filter((user) => serviceRefusalOf(user, ip) === undefined);
+  if (able.length === users.length || !hasSeveralLocal(able)) return users;
+  const [oldest] = decidingServices(users);
+  return oldest !== undefined && able.includes(oldest) ? able : users;
+}
+
+function hasSeveralLocal(users: readonly Service[]): boolean {
+  return users.filter((user) => user.externalTrafficPolicy === 'Local').length > 1;
 }
 
 function requestsSpread(service: Service, ip: Ip, config: SpreadSettings): boolean {

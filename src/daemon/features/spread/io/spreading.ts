@@ -60,6 +60,7 @@ import {
   isSpreadConfigured,
   mayBeSpreadVips,
   type SpreadPort,
+  serviceRefusalOf,
   spreadPorts,
   spreadRefusals,
   spreadRequirements,
@@ -322,9 +323,16 @@ export class Spreading implements Controller {
       const nodes = plan.wanted.addresses.get(ip)?.nodesByService?.get(key);
       if (nodes === undefined)
         return isApart && ebpfProxy() === undefined ? withSpreadHint(service) : service;
+      const ownRefusal = this.#refusalOf(key, ip);
+      if (ownRefusal !== undefined) return withObstacle(service, SPREAD_REFUSALS[ownRefusal]);
       const view = this.#viewOf({ election, placement, unhealthyNodes: new Map() }, subnet, subnetHosts);
       return unlessForwarded(service, view, nodes);
     });
+  }
+
+  #refusalOf(key: string, ip: Ip): SpreadRefusal | undefined {
+    const service = this.#options.services().get(key as ServiceKey);
+    return service && serviceRefusalOf(service, ip);
   }
 
   /** Contains this host's name if no machine responds to its connectivity tests, and is empty otherwise. */
@@ -636,7 +644,8 @@ export class Spreading implements Controller {
     const { owner, hosts, blockers } = view;
     const { eligible, spreadHosts, outranked, nodes, candidates } = servingHostsOf(view);
     const nodesByService = this.#plan?.wanted.addresses.get(ip)?.nodesByService;
-    const services = nodesByService && planServices(view, nodesByService, this.#options.services());
+    const forwarded = nodesByService?.entries().filter(([key]) => this.#refusalOf(key, ip) === undefined);
+    const services = forwarded && planServices(view, new Map(forwarded), this.#options.services());
     const subnet = segmentKey(selection.subnet);
     const scope = hasRestrictedHosts(placement) ? this.#servingHistory.separateHistoryOf(ip, subnet) : subnet;
     const servers = services?.reduce((all, each) => all.union(each.spreadHosts), candidates) ?? candidates;

@@ -85,6 +85,12 @@ test('a Service that joins several Local Services does not end active-active for
   assert.equal(portsWith(local(3)), 3);
   assert.equal(portsWith(local(3, 'false', 'guest')), 3);
   assert.equal(portsWith(local(3, 'false')), undefined, 'the first namespace can opt out');
+  const ports = Array.from({ length: 5_000 }, (_, index) => ({ protocol: 'UDP', port: 10_000 + index }));
+  assert.equal(
+    portsWith({ ...local(3, 'true'), ports }),
+    2,
+    'the owner serves only the oversized Service alone',
+  );
   assert.equal(portsWith(local(0)), undefined, 'newer Services cannot turn it on');
   assert.equal(found(config(false), local(1, 'true'), local(3)), undefined);
 });
