@@ -84,8 +84,8 @@ class PatchDay {
   readonly #cluster: RealCluster;
   readonly #traffic: Traffic;
   readonly #rounds: Round[] = [];
-  /** By the VIP and the client's port. */
-  readonly #entryNodes = new Map<string, string>();
+  /** The entry nodes of each batch of connections, by the VIP and the client's port. A later batch may reuse a port. */
+  readonly #batches: { readonly startedMs: number; readonly entryNodes: ReadonlyMap<string, string> }[] = [];
 
   constructor(cluster: RealCluster, traffic: Traffic) {
     this.#cluster = cluster;
@@ -134,6 +134,8 @@ class PatchDay {
   }
 
   async #connect(): Promise<void> {
+    const entryNodes = new Map<string, string>();
+    this.#batches.push({ startedMs: labTimeMs(), entryNodes });
     const wanted = new Set(await this.#traffic.hold(HELD));
     for (const { name, host } of this.#cluster.nodes) {
       const { stdout } = await host.run([
@@ -146,12 +148,12 @@ class PatchDay {
         'ESTABLISHED',
       ]);
       for (const [, vip, port] of stdout.matchAll(/ESTABLISHED src=\S+ dst=(\S+) sport=(\d+).*\[ASSURED\]/g))
-        if (wanted.has(`${vip} ${port}`)) this.#entryNodes.set(`${vip} ${port}`, name);
+        if (wanted.has(`${vip} ${port}`)) entryNodes.set(`${vip} ${port}`, name);
     }
   }
 
-  #entryOf({ vip, port }: Connection): string | undefined {
-    return this.#entryNodes.get(`${vip} ${port}`);
+  #entryOf({ vip, port, startedMs }: Connection): string | undefined {
+    return this.#batches.findLast((batch) => batch.startedMs <= startedMs)?.entryNodes.get(`${vip} ${port}`);
   }
 
   #causeOf(connection: Connection): 'pod' | 'entry' | 'other' {
