@@ -1,6 +1,6 @@
 /**
  * debian/changelog from CHANGELOG.md, whose sections are `## 0.2.0, 2027-03-01`, or `## 0.2.0, unreleased` for the version
- * being built.
+ * being built. Their subsections, such as `### Added`, become `[ Added ]`.
  */
 
 export type ChangelogInputs = {
@@ -20,15 +20,25 @@ export function debianChangelog({ markdown, version, maintainer, epoch }: Change
       const [title = '', ...rest] = section.split('\n');
       const [, released, date] = /^v?(\d[^\s,]*)(?:.*?(\d{4}-\d{2}-\d{2}))?/.exec(title) ?? [];
       const when = date === undefined ? epoch : Date.parse(`${date}T12:00:00Z`) / 1000;
-      const changes = bullets(rest.join('\n'));
+      const changes = paragraphs(rest.join('\n'));
       return [
         `lbd (${date === undefined ? version : released}) unstable; urgency=medium`,
-        ...(changes.length === 0 ? ['See CHANGELOG.md.'] : changes).map((change) => wrap(change)),
+        ...(changes.length === 0 ? [wrap('See CHANGELOG.md.')] : changes),
         ` -- ${maintainer}  ${debianDate(when)}`,
       ].join('\n\n');
     })
     .join('\n\n')
     .concat('\n');
+}
+
+/** One paragraph for each subsection that has items. Items before the first subsection get no heading. */
+function paragraphs(section: string): readonly string[] {
+  return section.split(/^(?=### )/m).flatMap((group) => {
+    const [, heading] = /^### (.*)/.exec(group) ?? [];
+    const items = bullets(group).map(wrap);
+    if (items.length === 0) return [];
+    return [[...(heading === undefined ? [] : [`  [ ${heading} ]`]), ...items].join('\n')];
+  });
 }
 
 /** The items of its lists, each on one line, without Markdown's marks. */

@@ -46,7 +46,8 @@ describe('the documentation', () => {
       assert.equal(levels.filter((level) => level === 1).length, 1, `${path}: has one title`);
       for (const [index, level] of levels.entries())
         assert.ok(level <= (levels[index - 1] ?? 0) + 1, `${path}: heading ${index + 1} leaves out a level`);
-      const anchors = anchorsOf(text);
+      // Each release in the changelog has the same subsections.
+      const anchors = anchorsOf(path === 'CHANGELOG.md' ? text.replaceAll(/^### .*/gm, '') : text);
       const twice = anchors.filter((anchor, index) => anchors.indexOf(anchor) !== index);
       assert.deepEqual(twice, [], `${path}: a link to this heading leads to the first one only`);
     }
