@@ -51,7 +51,7 @@ export const CONDITION_REASONS = {
     },
     Unknown: {
       NotAdvertised:
-        'The allocator cannot advertise a routed VIP, and [does not know](../internals/conditions.md#announced) whether another host does.',
+        'The allocator cannot advertise a routed VIP, and does not know whether another host does, as without `[gossip]` or beyond `max_prefixes`.',
     },
   },
   'lbd.io/Egress': {
@@ -79,7 +79,7 @@ export const EVENT_REASONS = {
         'lbd [refused a request](#refused-requests), waits for DHCP or external IPAM, or cannot write the status.',
       AnnotationIgnored: REFUSAL_REASONS.AnnotationIgnored,
       LeftAlone:
-        'lbd [ignores the Service](../internals/other-controllers.md#services-that-lbd-ignores), because another controller wrote its status, or it is being deleted and has no VIP.',
+        'lbd [ignores the Service](allocation.md#services-that-lbd-ignores), because another controller wrote its status, or it is being deleted and has no VIP.',
       StatusOverwritten:
         'Another controller [overwrote the status](problems.md#status-overwritten), and lbd restored it.',
       DeletionBlocked:

@@ -110,7 +110,7 @@ test("lbd is installed as the README says, and no reinstall changes a Service's 
     await admin.run('helm uninstall lbd -n balancer --no-hooks');
     admin.namespace = 'kube-system';
     await assert.rejects(helmInstall(), /ownership/);
-    await admin.run(manualCommands('helm.md', 'After a failed install').flat().join('\n'));
+    await admin.run(manualCommands('helm-uninstall.md', 'After a failed install').flat().join('\n'));
     assert.equal(await admin.kubectl(`get job,serviceaccount,clusterrolebinding -A ${JOB}`), '');
     await helmInstall();
     await assertServed();

@@ -233,7 +233,7 @@ test("a test address on the hosts' wire moves no VIP, which also fails over from
   await cluster.lbd(owner).stop('SIGKILL');
   await cluster.startLbd(owner);
   await gossiped(lab, owner, true);
-  // A starting host recognises its address as an extra one only when it has met the others (docs/reference/limits.md).
+  // A starting host recognises its address as an extra one only when it has met the others (docs/layer2.md#limits-of-vip-networks).
   for (const host of lab.hosts)
     await cluster
       .lbd(host)

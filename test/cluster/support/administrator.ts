@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { load } from 'js-yaml';
 import { parse } from 'toml';
@@ -9,6 +8,7 @@ import type { LabHost } from '../../support/lab/lab-host.ts';
 import type { LabProcess, RunOptions, RunResult } from '../../support/lab/lab-process.ts';
 import { manualCommands } from '../../support/quick-start.ts';
 import { PATIENT_TIMERS } from '../../support/timers.ts';
+import { textOf } from '../../unit/docs/pages.ts';
 import { CLUSTER_TIMEOUT_MS, type Node } from './node.ts';
 import { REGISTRY_ADDRESS, type RealCluster, until } from './real-cluster.ts';
 import type { Release } from './releases.ts';
@@ -20,7 +20,8 @@ const BUILD = join(import.meta.dirname, '../../../build');
 const ENVIRONMENT = { HOME, KUBECONFIG: `${HOME}/.kube/config`, PATH: `${INSTALLED}:${BUILD}:/usr/bin` };
 const INSTALLERS = 'app.kubernetes.io/name=lbd,app.kubernetes.io/component=installer';
 
-const MANUAL = readFileSync(new URL('../../../docs/helm.md', import.meta.url), 'utf8');
+const PAGES = ['helm.md', 'helm-secrets.md', 'helm-uninstall.md'];
+const MANUAL = textOf('docs/helm.md');
 /** The manual's values.yaml: the image in the registry, and one pool. */
 export const MANUAL_VALUES = load(
   /```yaml\n([^`]*)```/.exec(MANUAL)?.[1]?.replace('registry.example', REGISTRY_ADDRESS) ?? '',
@@ -149,7 +150,8 @@ export async function importImage(node: Node, release: Release): Promise<void> {
 
 /** The manual's commands, with the files of this release. */
 function commandsFor({ image, chart, tag }: Release, heading: string, start: string): readonly string[] {
-  const page = MANUAL.includes(`# ${heading}\n`) ? 'helm.md' : 'helm-secrets.md';
+  const page = PAGES.find((name) => textOf(`docs/${name}`).includes(`# ${heading}\n`));
+  assert.ok(page, `no page about Helm has the heading "${heading}"`);
   const commands = manualCommands(page, heading)
     .flat()
     .filter((command) => command.startsWith(start));

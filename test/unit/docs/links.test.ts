@@ -27,6 +27,19 @@ function linksOf(path: string, text: string): readonly { file: string; anchor: s
   });
 }
 
+/** A sentence that marks its links as optional reading. */
+const BACKGROUND = /For\s+background\b.*?\.\s/gs;
+/** These describe mechanisms, or changes to them, in detail. */
+const MAY_CITE_INTERNALS = [
+  'docs/architecture.md',
+  'docs/reference/benchmarks.md',
+  'docs/reference/host-changes.md',
+  'docs/reference/migration.md',
+  'docs/reference/upgrades.md',
+];
+/** Any page may link to these. */
+const OPEN_INTERNALS = ['docs/internals/README.md', 'docs/internals/network-managers.md'];
+
 describe('the documentation', () => {
   test('has only links that lead to a file and a heading', () => {
     const broken = PAGES.flatMap(({ path, text }) => linksOf(path, text)).filter(({ file, anchor }) => {
@@ -65,6 +78,24 @@ describe('the documentation', () => {
     }
     assert.deepEqual(
       PAGES.map(({ path }) => path).filter((path) => path.startsWith('docs/') && !found.has(path)),
+      [],
+    );
+  });
+
+  test('sends operators to the internals only for background', () => {
+    const manual = PAGES.filter(
+      ({ path }) => /^docs\/(?:reference\/)?[^/]+$/.test(path) && !MAY_CITE_INTERNALS.includes(path),
+    );
+    const needed = manual
+      .flatMap(({ path, text }) =>
+        linksOf(
+          path,
+          text.replaceAll(BACKGROUND, (sentence) => sentence.replaceAll('](', '  ')),
+        ),
+      )
+      .filter(({ file }) => file.startsWith('docs/internals/') && !OPEN_INTERNALS.includes(file));
+    assert.deepEqual(
+      needed.map(({ where }) => where),
       [],
     );
   });

@@ -122,9 +122,9 @@ export const HOST_SYSTEM_PROBLEMS = {
     text: 'the eBPF program leaves some connections to Cilium: {reason}',
     remedy: 'lbctl explain SERVICE',
     meaning:
-      'These connections are reset when their VIP moves to this host, and do not avoid dead nodes. Connections that this host already serves or forwards are not affected. Unanswered SYNs only pause dead node avoidance, which [resumes by itself](../internals/ebpf.md#credit).',
+      'These connections are reset when their VIP moves to this host, and do not avoid dead nodes. Connections that this host already serves or forwards are not affected. Unanswered SYNs only pause dead node avoidance, which resumes by itself.',
     action:
-      'Stay within the [limits](../internals/ebpf.md#limits), for example by spreading VIPs over more hosts. After too many connections, the warning lasts three hours, or until lbd is stopped and started. If SYNs stay unanswered, possible causes are the forward chain of the firewall, a network policy, or forged source IPs.',
+      'Stay within the [limits](limits.md#ebpf-program), for example by spreading VIPs over more hosts. After too many connections, the warning lasts three hours, or until lbd is stopped and started. If SYNs stay unanswered, possible causes are the forward chain of the firewall, a network policy, or forged source IPs.',
   },
   'connections-blocked': {
     severity: 'warning',

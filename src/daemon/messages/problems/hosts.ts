@@ -17,7 +17,7 @@ export const HOST_PROBLEMS = {
     text: "other hosts get only a part of this host's state, because these lists are too long for gossip: {lists}",
     remedy: 'lbctl members --json',
     meaning:
-      'Each list has [a limit](../internals/gossip-format.md#limits). With too many `unreadyVips`, this host counts as unready for all `Local` Services. With too many `failingChecks`, it keeps some VIPs whose check fails, until you drain it. Other overflows can delay a move, or hide a fault from other hosts.',
+      'Each list has [a limit](limits.md#gossip). With too many `unreadyVips`, this host counts as unready for all `Local` Services. With too many `failingChecks`, it keeps some VIPs whose check fails, until you drain it. Other overflows can delay a move, or hide a fault from other hosts.',
     action:
       'Most lists grow with a fault, so fix the other problems of this host first. If a list of selectors is named, use at most 12 different node selectors for routed pools, and 12 for their Services.',
   },
@@ -121,7 +121,7 @@ export const HOST_PROBLEMS = {
     text: 'this host has booted and cannot forward traffic yet: waiting for {connection}',
     remedy: 'kubectl get pods --all-namespaces --output wide',
     meaning:
-      'Test connections through the CNI or the Service proxy fail, which is normal while they start. For up to two minutes, this host gets only VIPs that no other host can serve. See [Boot](../internals/moves.md#boot).',
+      'Test connections through the CNI or the Service proxy fail, which is normal while they start. For up to two minutes, this host gets only VIPs that no other host can serve. See [Reboot or shut down](../maintenance.md#reboot-or-shut-down).',
     action: "If it persists, check the CNI's and kube-proxy's pods on this node.",
   },
   'host-not-forwarding': {
