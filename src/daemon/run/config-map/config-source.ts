@@ -17,7 +17,7 @@ import { missingEntryText } from './entries.ts';
  * Loads this host's configuration: the ConfigMap named in its local files, with those files merged on top. The files must be valid
  * alone, because a new host may start before it can read the ConfigMap.
  *
- * Each ConfigMap text is validated together with the files, and applied or rejected as a whole. After a rejection the last good text
+ * Each ConfigMap text is validated together with the files, and accepted or rejected as a whole. After a rejection the last good text
  * stays in use. A reload retries the rejected text, because changed files may make it valid.
  */
 
