@@ -1,7 +1,7 @@
 import { CONFIG_MAP_TABLES } from '../../src/config/config-map.ts';
 import { MAX_CONFIG_BYTES, MAX_DROP_INS } from '../../src/config/io/load.ts';
 import { MAX_PROBLEMS } from '../../src/config/problem.ts';
-import { RESTART_ONLY_TABLES } from '../../src/daemon/run/fixed-tables.ts';
+import { RELOADABLE_KEYS, RESTART_ONLY_TABLES } from '../../src/daemon/run/fixed-tables.ts';
 import { type JsonSchema, type SchemaTable, schemaTables, tomlKey } from './schema-tables.ts';
 
 /** docs/reference/configuration.md: the rules of the file format, then every table and key of the schema. */
@@ -35,8 +35,8 @@ Every message names the file, line and key. An **error**, such as an unknown key
 with the previous one. A **warning** marks a setting that is risky or has no effect, and does not block the reload.
 
 Changes to these tables take effect only after \`systemctl restart lbd\`. Until then, \`lbctl status\` and \`lbctl config show\` report them:
-${headers(RESTART_ONLY_TABLES)}. A reload does apply \`gossip.drain_on_stop\`,
-\`virtual.relay_mtu_errors\` and \`virtual.keep_connections\`.
+${headers(RESTART_ONLY_TABLES)}. A reload does apply these of their keys:
+${RELOADABLE_KEYS.map((key) => `\`${key}\``).join(', ')}.
 
 ## Drop-ins
 

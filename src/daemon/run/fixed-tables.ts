@@ -1,6 +1,6 @@
 import type { Config } from '../../config/types.ts';
 
-/** Configuration tables whose changes require a restart. `gossip.drain_on_stop` is exempt, because only a stop reads it. */
+/** Configuration tables whose changes require a restart, except for `RELOADABLE_KEYS`. */
 export const RESTART_ONLY_TABLES = [
   'host',
   'kubernetes',
@@ -9,6 +9,17 @@ export const RESTART_ONLY_TABLES = [
   'control',
   'metrics',
   'state',
+] as const;
+
+/**
+ * The keys of those tables that a reload applies, for the manual. Only a stop reads the first, and `toConfig()` keeps the others outside
+ * `Config.virtual`.
+ */
+export const RELOADABLE_KEYS = [
+  'gossip.drain_on_stop',
+  'virtual.external_routing',
+  'virtual.keep_connections',
+  'virtual.relay_mtu_errors',
 ] as const;
 
 /** Returns the configuration to use after a reload, and the changed tables that are waiting for a restart. */
