@@ -52,7 +52,7 @@ binary: setup
 deb: binary
 	@$(NODE) scripts/build-deb.ts $(DEB_ARGS)
 
-# It runs on users' nodes, so it avoids `setup`, which also installs the tools of the labs. The README finds the two files with
+# It runs on users' nodes, so it avoids `setup`, which also installs the tools of the labs. The quick start finds the two files with
 # wildcards, so neither earlier versions nor the parts of the image may remain.
 chart:
 	@scripts/setup.sh chart

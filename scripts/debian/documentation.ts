@@ -43,9 +43,9 @@ export function packagedPages(root: string): readonly PackagedPage[] {
   });
 }
 
-/** The pages of docs/ are beside the README. */
+/** The pages of docs/ are beside the README, so their index needs another name. */
 function placeOf(source: string): string {
-  return source.replace(/^docs\//, '');
+  return source === 'docs/README.md' ? 'index.md' : source.replace(/^docs\//, '');
 }
 
 function sharedPlaceOf(source: string): string | undefined {

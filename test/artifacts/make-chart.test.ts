@@ -6,12 +6,12 @@ import { test } from 'node:test';
 import { semanticVersion, treeVersion } from '../../scripts/version.ts';
 import { skipWithout } from '../package/support/built.ts';
 import { at, find, NO_HELM, ONE_POOL, render } from '../support/helm.ts';
-import { installSteps } from '../support/quick-start.ts';
+import { helmSteps } from '../support/quick-start.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 const OUTPUT = join(ROOT, 'build/chart');
 
-test("make chart leaves only this version's image and chart, one for each wildcard of the README", {
+test("make chart leaves only this version's image and chart, one for each wildcard of the quick start", {
   skip: NO_HELM || skipWithout('mksquashfs'),
 }, async () => {
   mkdirSync(OUTPUT, { recursive: true });
@@ -23,7 +23,7 @@ test("make chart leaves only this version's image and chart, one for each wildca
   const tag = semanticVersion(treeVersion());
   const image = join(OUTPUT, `lbd-${treeVersion()}-image-${process.arch.replace('x64', 'amd64')}.tar`);
   const chart = join(OUTPUT, `lbd-${tag}.tgz`);
-  const patterns = installSteps().helm.flatMap((command) => command.match(/build\/\S+/g) ?? []);
+  const patterns = helmSteps().flatMap((command) => command.match(/build\/\S+/g) ?? []);
   assert.deepEqual(
     patterns.map((pattern) => globSync(join(ROOT, pattern))),
     [[image], [chart]],

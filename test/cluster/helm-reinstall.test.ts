@@ -4,7 +4,7 @@ import { globSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { scratchDirectory } from '../package/support/built.ts';
-import { installSteps, manualCommands } from '../support/quick-start.ts';
+import { helmSteps, installSteps, manualCommands } from '../support/quick-start.ts';
 import { ROOT } from '../unit/docs/pages.ts';
 import { Administrator } from './support/administrator.ts';
 import { joined, pidsOf } from './support/lbd.ts';
@@ -14,13 +14,11 @@ import { SKIP_HELM } from './support/requirements.ts';
 const JOB = '-l app.kubernetes.io/component=uninstall';
 const ENFORCE = 'pod-security.kubernetes.io/enforce';
 
-test("lbd is installed as the README says, and no reinstall changes a Service's VIP", {
+test("lbd is installed as the quick start says, and no reinstall changes a Service's VIP", {
   skip: SKIP_HELM,
 }, async (context) => {
-  const {
-    helm: [build = '', copyImage = '', ...install],
-    service,
-  } = installSteps();
+  const [build = '', copyImage = '', ...install] = helmSteps();
+  const { service } = installSteps();
   execFileSync('sh', ['-c', build], { cwd: ROOT, stdio: 'pipe' });
   const [chart = ''] = globSync(join(ROOT, 'build/chart/*.tgz'));
   const cluster = await RealCluster.boot();
@@ -49,7 +47,7 @@ test("lbd is installed as the README says, and no reinstall changes a Service's 
     await until('an answer', () => admin.run(`curl -sf -m 2 http://${before.at(-1)}/`));
   }
 
-  await context.test("the README's Helm path ends with the page of nginx", async (step) => {
+  await context.test("the quick start's Helm path ends with the page of nginx", async (step) => {
     const scratch = scratchDirectory();
     step.after(() => scratch.remove());
     // The nodes have no SSH server, so this records each command and its input for the node.

@@ -21,7 +21,7 @@ import { MANUAL_VERSION } from '../package/support/manual.ts';
 import { CertificateAuthority } from '../support/apiserver/certificates.ts';
 import { INSTALLED } from '../support/kubernetes-programs.ts';
 import { createLab, type Lab } from '../support/lab/lab.ts';
-import { installSteps } from '../support/quick-start.ts';
+import { helmSteps } from '../support/quick-start.ts';
 
 type SoftwareList = { readonly components: readonly { readonly name: string; readonly purl?: string }[] };
 
@@ -148,7 +148,7 @@ describe('the image of the Helm chart', { skip: skipWithout(...TOOLS) }, () => {
     await type(`${pull} --username robot --password password; cmp "$HOME"/lbd-*.tgz ${chart}`);
   });
 
-  test("the commands of the manual and the README import it into containerd, under the chart's default name", {
+  test("the commands of the manual and its quick start import it into containerd, under the chart's default name", {
     skip: skipWithout(join(CONTAINERS, 'containerd'), HELM),
   }, async () => {
     const node = lab.host('node');
@@ -170,13 +170,13 @@ describe('the image of the Helm chart', { skip: skipWithout(...TOOLS) }, () => {
     const name = `${IMAGE_REPOSITORY}:${MANUAL_VERSION}`;
     assert.equal(await type('ctr -n k8s.io images list --quiet'), `${name}\n`);
 
-    // The README's commands, after `make chart`. This host stands for each node.
+    // The quick start's commands, after `make chart`. This host stands for each node.
     await type(`ctr -n k8s.io images remove ${name}`);
     const release = join(scratch.path, 'build/chart');
     mkdirSync(release, { recursive: true });
     symlinkSync(archive, join(release, basename(archive)));
     built('build-chart.ts', ['--version', MANUAL_VERSION, '--output', release]);
-    const [, copy, install = ''] = installSteps().helm;
+    const [, copy, install = ''] = helmSteps();
     await type(`ssh() { shift; "$@"; }\n${copy}`);
     assert.equal(await type('ctr -n k8s.io images list --quiet'), `${name}\n`);
     const rendered = await type(install.replace('helm install ', 'helm template '));

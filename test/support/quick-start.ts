@@ -8,16 +8,21 @@ const [, INSTALL = ''] = /^## Install\n([\s\S]*?)^## /m.exec(README) ?? [];
 
 type Commands = readonly string[];
 
-/** The blocks of the README's section, without comments. A reader types either the two for packages or the one for Helm. */
+/** The blocks of the README's section, without comments. */
 export function installSteps(): Readonly<
-  Record<'prepare' | 'firstHost' | 'furtherHost' | 'helm' | 'service', Commands>
+  Record<'prepare' | 'firstHost' | 'furtherHost' | 'service', Commands>
 > {
-  const [prepare, firstHost, furtherHost, helm, service, ...others] = shellBlocksOf(INSTALL);
+  const [prepare, firstHost, furtherHost, service, ...others] = shellBlocksOf(INSTALL);
   assert.ok(
-    prepare && firstHost && furtherHost && helm && service && others.length === 0,
-    'README.md: expected five blocks of commands under "Install"',
+    prepare && firstHost && furtherHost && service && others.length === 0,
+    'README.md: expected four blocks of commands under "Install"',
   );
-  return { prepare, firstHost, furtherHost, helm, service };
+  return { prepare, firstHost, furtherHost, service };
+}
+
+/** The quick start's commands for Helm, which replace those for the first host and the further ones. */
+export function helmSteps(): Commands {
+  return manualCommands('quick-start.md', 'Install with Helm').flat();
 }
 
 /** The README's commands from a clone to a Service that answers, with the package on one host. */

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { installSteps } from '../../support/quick-start.ts';
+import { helmSteps } from '../../support/quick-start.ts';
 import { blocksOf, textOf, USER_PAGES } from './pages.ts';
 
 /** These have separate sections for Helm, or are about one way to run lbd. */
@@ -42,11 +42,11 @@ test('troubleshooting begins with commands of docs/kubectl.md', () => {
   }
 });
 
-test("each distribution has a command that can replace the README's import", () => {
+test("each distribution has a command that can replace the quick start's import", () => {
   const rows = [...textOf('docs/distributions.md').matchAll(/^\| (\w+)[^|]*\| `(.* images import -)` \|$/gm)];
   assert.deepEqual(
     rows.map(([, name]) => name),
     ['kubeadm', 'k3s', 'RKE2', 'k0s', 'MicroK8s'],
   );
-  assert.ok(installSteps().helm.some((command) => command.includes(` ${rows[0]?.[2]};`)));
+  assert.ok(helmSteps().some((command) => command.includes(` ${rows[0]?.[2]};`)));
 });

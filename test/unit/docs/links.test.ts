@@ -29,14 +29,8 @@ function linksOf(path: string, text: string): readonly { file: string; anchor: s
 
 /** A sentence that marks its links as optional reading. */
 const BACKGROUND = /For\s+background\b.*?\.\s/gs;
-/** These describe mechanisms, or changes to them, in detail. */
-const MAY_CITE_INTERNALS = [
-  'docs/architecture.md',
-  'docs/reference/benchmarks.md',
-  'docs/reference/host-changes.md',
-  'docs/reference/migration.md',
-  'docs/reference/upgrades.md',
-];
+/** These are for contributors, or describe how something was measured. */
+const MAY_CITE_INTERNALS = ['docs/architecture.md', 'docs/reference/benchmarks.md'];
 /** Any page may link to these. */
 const OPEN_INTERNALS = ['docs/internals/README.md', 'docs/internals/network-managers.md'];
 
@@ -70,11 +64,7 @@ describe('the documentation', () => {
     const found = new Set(['README.md']);
     for (const page of found) {
       const text = PAGES.find(({ path }) => path === page)?.text ?? '';
-      for (const { file } of linksOf(page, text)) {
-        // A link to a directory shows its list of files.
-        const files = file.endsWith('/') ? globSync(`${file}*.md`, { cwd: ROOT }) : [file];
-        for (const each of files) found.add(each);
-      }
+      for (const { file } of linksOf(page, text)) found.add(file);
     }
     assert.deepEqual(
       PAGES.map(({ path }) => path).filter((path) => path.startsWith('docs/') && !found.has(path)),

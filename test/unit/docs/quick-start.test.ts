@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { installSteps, manualCommands, shellBlocksOf } from '../../support/quick-start.ts';
+import { helmSteps, installSteps, shellBlocksOf } from '../../support/quick-start.ts';
 import { readmeCommands } from '../../vm/support/readme.ts';
 import { textOf } from './pages.ts';
 
@@ -27,19 +27,18 @@ test('docs/quick-start.md has the commands that the tests on a real machine look
   assert.equal(places.at(-1), typed.length - 1, 'the VIP answers at the end');
 });
 
-test('the README and docs/quick-start.md install by the same commands, which the page only adds checks to', () => {
-  const { prepare, firstHost, furtherHost, helm, service } = installSteps();
+test('the README and docs/quick-start.md install by the same commands, to which the page only adds checks and Helm', () => {
+  const { prepare, firstHost, furtherHost, service } = installSteps();
   const isCheck = (command: string) => /^(?:lbctl (?:check|status)|kubectl get|ip addr|curl)\b/.test(command);
   const [invite = ''] = /(?<=`)lbctl invite[^`]*/.exec(textOf('README.md')) ?? [];
   assert.deepEqual(
     shellBlocksOf(PAGE)
       .flat()
       .filter((command) => !isCheck(command)),
-    [...prepare, ...firstHost, invite, ...furtherHost, ...helm, ...service].filter(
+    [...prepare, ...firstHost, invite, ...furtherHost, ...helmSteps(), ...service].filter(
       (command) => !isCheck(command),
     ),
   );
-  assert.deepEqual(manualCommands('quick-start.md', 'Install with Helm'), [helm]);
 });
 
 test('the README and docs/quick-start.md need no server that the reader has to provide', () => {
@@ -47,5 +46,5 @@ test('the README and docs/quick-start.md need no server that the reader has to p
 });
 
 test('the commands for Helm build only the chart and its image', () => {
-  assert.equal(installSteps().helm[0], 'make chart');
+  assert.equal(helmSteps()[0], 'make chart');
 });
