@@ -13,6 +13,7 @@ import {
   networkManagerIsDone,
   RECONFIGURE,
   startDhcpServer,
+  useStaticAddress,
 } from './support/network-manager.ts';
 import { SKIP } from './support/requirements.ts';
 import { Session } from './support/session.ts';
@@ -82,6 +83,13 @@ describe('an address that lbd holds on a NIC with a network manager', { skip: SK
     return /^Network manager\n((?: .*\n)+)/m.exec(text)?.[1] ?? '';
   }
 
+  /** The IPv4 addresses that were removed since the last action began. */
+  async function removed(): Promise<readonly string[]> {
+    const removals = (await log.changes()).filter(({ kind }) => kind === 'removed');
+    return removals.flatMap(({ text }) => /^inet ([\d.]+)/.exec(text)?.[1] ?? []);
+  }
+
+  const remedyIn = (advice: string) => /To prevent that: (.*)/.exec(advice)?.[1] ?? 'false';
   const networkd = () => networkdIsDone(machine);
   const networkManager = () => networkManagerIsDone(machine);
 
@@ -113,11 +121,34 @@ describe('an address that lbd holds on a NIC with a network manager', { skip: SK
       advice,
       /WARNING: eth0 is managed by systemd-networkd with \S+10-eth0\.network, which has no KeepConf/,
     );
-    const command = /To prevent that: (.*)/.exec(advice)?.[1] ?? 'false';
-    await disturb(t, command, networkd);
+    await machine.run(remedyIn(advice));
     await keeps(t, 'systemctl restart systemd-networkd', networkd);
+    assert.deepEqual(await removed(), []);
     await keeps(t, RECONFIGURE, networkd);
     assert.match(await checked(), /^ {2}eth0 is managed by systemd-networkd .* It keeps VIPs/);
+  });
+
+  test("is kept together with the host's static address by KeepConfiguration=yes, but not by dhcp", async (t) => {
+    await useStaticAddress(machine, machine.ip, 'KeepConfiguration=dhcp');
+    await holds(machine, VIP);
+    await disturb(t, 'systemctl restart systemd-networkd', networkd);
+    assert.ok((await removed()).includes(machine.ip));
+
+    const advice = await checked();
+    assert.match(advice, /WARNING: .* keeps VIPs, but not the host's static address/);
+    await machine.run(remedyIn(advice));
+    await keeps(t, 'systemctl restart systemd-networkd', networkd);
+    assert.deepEqual(await removed(), []);
+    assert.doesNotMatch(await checked(), /WARNING/);
+
+    // No setting prevents this, so the manual asks for a drain.
+    await disturb(t, 'networkctl reconfigure eth0', async () => {
+      await waitFor(async () => (await removed()).includes(machine.ip), {
+        describe: "the removal of the host's address",
+        everyMs: 1_000,
+      });
+      await networkd();
+    });
   });
 
   test('is kept by NetworkManager unless a profile is applied again, and is then restored', async (t) => {

@@ -60,7 +60,7 @@ export function nodeFiles(host: LabHost, registry: string): Readonly<Record<stri
     '/etc/sysctl.d/kubernetes.conf': 'net.ipv4.ip_forward = 1\nnet.ipv6.conf.all.forwarding = 1\n',
     '/etc/systemd/network/eth0.network': `[Match]\nName=eth0\n\n[Network]\nIPv6AcceptRA=no\n${network.join('\n')}\n`,
     // As docs/layer2.md and `lbd check` ask for.
-    '/etc/systemd/network/eth0.network.d/lbd.conf': '[Network]\nKeepConfiguration=dhcp\n',
+    '/etc/systemd/network/eth0.network.d/lbd.conf': '[Network]\nKeepConfiguration=yes\n',
     // The kernel's log and its audit setting belong to the machine.
     '/etc/systemd/journald.conf.d/container.conf': '[Journal]\nReadKMsg=no\nAudit=\n',
     '/etc/systemd/system/multi-user.target.d/node.conf':

@@ -45,6 +45,21 @@ export async function manageByNetworkd(machine: Machine): Promise<void> {
   await networkdIsDone(machine);
 }
 
+/** Has systemd-networkd give the NIC this static address, with these further lines in `[Network]`. */
+export async function useStaticAddress(machine: Machine, ip: string, lines: string): Promise<void> {
+  const network = `[Match]\nName=eth0\n[Network]\nAddress=${ip}/24\nGateway=10.77.0.1\n${lines}\n`;
+  await machine.writeFile('/etc/systemd/network/10-eth0.network', network);
+  await machine.run(
+    `set -e
+    systemctl stop systemd-networkd.socket systemd-networkd
+    rm -rf /etc/systemd/network/10-eth0.network.d
+    ip -4 addr flush dev eth0
+    systemctl start systemd-networkd`,
+    { timeoutMs: TIMEOUT_MS },
+  );
+  await networkdIsDone(machine);
+}
+
 /**
  * Has systemd-networkd configure the NIC anew. networkctl does not wait, and the old state looks done, so this waits for the new lease: the last
  * that changes addresses.

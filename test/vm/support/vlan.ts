@@ -21,8 +21,8 @@ const WITHOUT_IFUPDOWN = `ifdown eth0; printf 'auto lo\\niface lo inet loopback\
 
 /** Hands eth0 over to systemd-networkd, and creates the VLAN as the manual says. */
 export async function createVlanWithNetworkd(machine: Machine): Promise<void> {
-  // Without KeepConfiguration, a restart removes the gossip address for 240 ms. That can be seconds on the clock of an idle peer.
-  const network = `[Match]\nName=eth0\n[Network]\nAddress=${machine.ip}/24\nGateway=10.77.0.1\nIPv6AcceptRA=no\nKeepConfiguration=static\n`;
+  // As the manual advises. Without KeepConfiguration=yes, a restart of networkd removes the gossip address, and VIPs move.
+  const network = `[Match]\nName=eth0\n[Network]\nAddress=${machine.ip}/24\nGateway=10.77.0.1\nIPv6AcceptRA=no\nKeepConfiguration=yes\n`;
   await machine.writeFile('/etc/systemd/network/10-eth0.network', network);
   await machine.run(`${WITHOUT_IFUPDOWN}; systemctl start systemd-networkd`);
   await networkdIsDone(machine);

@@ -57,23 +57,33 @@ function describeNetworkd(
   const managedText = `${nic} is managed by systemd-networkd with ${file}`;
   if (typeof settings === 'string')
     return [unseen(`whether ${nic}, managed by systemd-networkd with ${file}, keeps VIPs: ${settings}.`)];
-  const { keptAddresses, setting, hasDhcp } = settings;
-  const vipKind = lifetimeMs > 0 ? 'dynamic' : 'static';
-  if (setting !== undefined && (keptAddresses === vipKind || keptAddresses === 'everything'))
-    return [note(`${managedText}. It keeps VIPs, because of ${setting}.`)];
-  const value = keepConfigurationValue(keptAddresses, vipKind);
-  const keepsExpiredLease = value !== 'static' && hasDhcp;
-  const netplanSuffix = basename(file).includes('netplan-') ? ', and at each "netplan apply"' : '';
-  return [
-    warning(
-      `${managedText}, ${describeCause(setting, keptAddresses, lifetimeMs)}. It removes VIPs when it restarts or applies a ` +
-        `changed file${netplanSuffix}, and lbd must restore them each time.`,
-    ),
-    note(`To prevent that: ${dropInCommand(file, value)}`),
-    ...(keepsExpiredLease
+  const { keptAddresses, setting, hasDhcp, hasStaticAddress } = settings;
+  const keeps = (kind: KeptAddresses) => keptAddresses === kind || keptAddresses === 'everything';
+  const remedy = [
+    note(`To prevent that: ${dropInCommand(file)}`),
+    ...(hasDhcp && !keeps('dynamic')
       ? [note(`With that setting, ${nic} keeps its DHCP address even after the lease expires.`)]
       : []),
   ];
+  if (!keeps(lifetimeMs > 0 ? 'dynamic' : 'static')) {
+    const netplanSuffix = basename(file).includes('netplan-') ? ', and at each "netplan apply"' : '';
+    return [
+      warning(
+        `${managedText}, ${describeCause(setting, keptAddresses, lifetimeMs)}. It removes VIPs when it restarts or applies a ` +
+          `changed file${netplanSuffix}, and lbd must restore them each time.`,
+      ),
+      ...remedy,
+    ];
+  }
+  if ((hasStaticAddress && !keeps('static')) || (hasDhcp && !keeps('dynamic')))
+    return [
+      warning(
+        `${managedText}, whose ${setting} keeps VIPs, but not the host's ${keeps('static') ? 'DHCP' : 'static'} address. ` +
+          'A restart of networkd can remove that address for a moment, as in systemd 252, and VIPs then move to other hosts.',
+      ),
+      ...remedy,
+    ];
+  return [note(`${managedText}. It keeps VIPs, because of ${setting}.`)];
 }
 
 function describeCause(setting: string | undefined, keeps: KeptAddresses, lifetimeMs: number): string {
@@ -85,17 +95,11 @@ function describeCause(setting: string | undefined, keeps: KeptAddresses, lifeti
   return `whose ${setting} keeps only the addresses that it configured`;
 }
 
-/** Returns the `KeepConfiguration=` value that makes networkd keep VIPs. Uses `dhcp`, because its new name `dynamic` needs systemd 257. */
-function keepConfigurationValue(keeps: KeptAddresses, vipKind: 'static' | 'dynamic'): string {
-  if (keeps !== 'nothing') return 'yes';
-  return vipKind === 'dynamic' ? 'dhcp' : 'static';
-}
-
-/** Returns a command that writes a networkd drop-in. Tools such as netplan overwrite the main file, but not its drop-ins. */
-function dropInCommand(file: string, value: string): string {
+/**
+ * Returns a command that writes a networkd drop-in. Tools such as netplan overwrite the main file, but not its drop-ins. networkd reads
+ * it at its next start, which is early enough. A reload would remove the host's own address despite the new setting (systemd 252).
+ */
+function dropInCommand(file: string): string {
   const directory = `/etc/systemd/network/${basename(file)}.d`;
-  return (
-    `mkdir -p ${directory} && printf '[Network]\\nKeepConfiguration=${value}\\n' >${directory}/lbd.conf && ` +
-    'networkctl reload'
-  );
+  return `mkdir -p ${directory} && printf '[Network]\\nKeepConfiguration=yes\\n' >${directory}/lbd.conf`;
 }

@@ -13,6 +13,7 @@ export type NetworkSettings = {
   /** The line that determines `keptAddresses`, as in `KeepConfiguration=static (/etc/systemd/network/a.network:4)`; undefined if there is none. */
   readonly setting: string | undefined;
   readonly hasDhcp: boolean;
+  readonly hasStaticAddress: boolean;
 };
 
 /** Maps each `KeepConfiguration=` value to the addresses that survive a restart of networkd. */
@@ -39,11 +40,13 @@ export function networkSettings(files: readonly NetworkFile[]): NetworkSettings 
   let keepSetting: Pick<NetworkSettings, 'keptAddresses' | 'setting'> | undefined;
   let legacySetting: typeof keepSetting;
   let hasDhcp = false;
+  let hasStaticAddress = false;
   for (const { path, text } of files) {
     for (const { section, key, value, line } of parseAssignments(text)) {
       const name = `${section}.${key}`;
       const setting = `${key}=${value} (${path}:${line})`;
       if (name === 'Network.DHCP') hasDhcp = TRUE_WORDS.has(value.toLowerCase()) || DHCP_VALUES.has(value);
+      if (name === 'Network.Address' || name === 'Address.Address') hasStaticAddress = value !== '';
       if (name === 'Network.KeepConfiguration')
         keepSetting = toKeepSetting(parseKeepValue(value), setting) ?? keepSetting;
       // CriticalConnection= was the name of KeepConfiguration= until systemd 243. networkd still uses it as a fallback.
@@ -51,7 +54,8 @@ export function networkSettings(files: readonly NetworkFile[]): NetworkSettings 
         legacySetting = toKeepSetting(parseKeepBoolean(value), setting) ?? legacySetting;
     }
   }
-  return { ...(keepSetting ?? legacySetting ?? { keptAddresses: 'nothing', setting: undefined }), hasDhcp };
+  const kept = keepSetting ?? legacySetting ?? { keptAddresses: 'nothing', setting: undefined };
+  return { ...kept, hasDhcp, hasStaticAddress };
 }
 
 /** Pairs a parsed `KeepConfiguration=` value with its source line. Undefined for an unknown value, which networkd ignores. */

@@ -12,7 +12,13 @@ function networkd(settings: Partial<NetworkSettings> | string, lifetimeMs = 30_0
   const full =
     typeof settings === 'string'
       ? settings
-      : { keptAddresses: 'nothing' as const, setting: undefined, hasDhcp: false, ...settings };
+      : {
+          keptAddresses: 'nothing' as const,
+          setting: undefined,
+          hasDhcp: false,
+          hasStaticAddress: false,
+          ...settings,
+        };
   const { remarks } = describeManagers(
     [{ manager: 'systemd-networkd', nic: 'eth0', file: FILE, settings: full }],
     lifetimeMs,
@@ -20,45 +26,47 @@ function networkd(settings: Partial<NetworkSettings> | string, lifetimeMs = 30_0
   return remarks.map(({ severity, text }) => `${severity}: ${text}`);
 }
 
-function remedy(value: string): string {
-  const directory = '/etc/systemd/network/10-netplan-eth0.network.d';
-  return (
-    `note: To prevent that: mkdir -p ${directory} && ` +
-    `printf '[Network]\\nKeepConfiguration=${value}\\n' >${directory}/lbd.conf && networkctl reload`
-  );
-}
+const DROP_INS = '/etc/systemd/network/10-netplan-eth0.network.d';
+const REMEDY =
+  `note: To prevent that: mkdir -p ${DROP_INS} && ` +
+  `printf '[Network]\\nKeepConfiguration=yes\\n' >${DROP_INS}/lbd.conf`;
 
 test('describeManagers() says nothing on a host without a manager', () => {
   assert.deepEqual(describeManagers([], 30_000).remarks, []);
 });
 
 test('describeManagers() warns when systemd-networkd removes addresses, and gives the commands to run', () => {
-  assert.deepEqual(networkd({}), [
-    `warning: ${WITH}, which has no KeepConfiguration=. ${REMOVES}`,
-    remedy('dhcp'),
-  ]);
+  assert.deepEqual(networkd({}), [`warning: ${WITH}, which has no KeepConfiguration=. ${REMOVES}`, REMEDY]);
   assert.deepEqual(networkd({ setting: 'KeepConfiguration=no (f:4)' }), [
     `warning: ${WITH}, whose KeepConfiguration=no (f:4) keeps only the addresses that it configured. ${REMOVES}`,
-    remedy('dhcp'),
+    REMEDY,
   ]);
-  assert.deepEqual(networkd({}, 0)[1], remedy('static'));
+  assert.deepEqual(networkd({}, 0)[1], REMEDY);
 });
 
 test('describeManagers() explains why a value of KeepConfiguration= does not keep VIPs', () => {
   assert.deepEqual(networkd({ keptAddresses: 'static', setting: 'KeepConfiguration=static (f:4)' }), [
     `warning: ${WITH}, whose KeepConfiguration=static (f:4) keeps only addresses without a lifetime, but VIPs have a lifetime of 30s. ${REMOVES}`,
-    remedy('yes'),
+    REMEDY,
   ]);
   assert.deepEqual(networkd({ keptAddresses: 'dynamic', setting: 'KeepConfiguration=dhcp (f:4)' }, 0), [
     `warning: ${WITH}, whose KeepConfiguration=dhcp (f:4) keeps only addresses with a lifetime, but VIPs have none ([local] lifetime = 0). ${REMOVES}`,
-    remedy('yes'),
+    REMEDY,
   ]);
 });
 
 test('describeManagers() says how the remedy affects an address from DHCP', () => {
   const consequence = 'note: With that setting, eth0 keeps its DHCP address even after the lease expires.';
-  assert.deepEqual(networkd({ hasDhcp: true }).slice(1), [remedy('dhcp'), consequence]);
-  assert.deepEqual(networkd({ hasDhcp: true }, 0).slice(1), [remedy('static')]);
+  assert.deepEqual(networkd({ hasDhcp: true }).slice(1), [REMEDY, consequence]);
+});
+
+test("describeManagers() warns when systemd-networkd keeps VIPs, but not the host's own address", () => {
+  const dynamic = { keptAddresses: 'dynamic', setting: 'KeepConfiguration=dhcp (f:4)' } as const;
+  const [warning, ...rest] = networkd({ ...dynamic, hasStaticAddress: true });
+  assert.match(warning ?? '', /^warning: .*=dhcp \(f:4\) keeps VIPs, but not the host's static address/);
+  assert.deepEqual(rest, [REMEDY]);
+  const fixed = { keptAddresses: 'static', setting: 'KeepConfiguration=static (f:4)' } as const;
+  assert.match(networkd({ ...fixed, hasDhcp: true }, 0)[0] ?? '', /^warning: .* not the host's DHCP address/);
 });
 
 test('describeManagers() does not warn when systemd-networkd keeps the addresses', () => {
@@ -66,9 +74,9 @@ test('describeManagers() does not warn when systemd-networkd keeps the addresses
   const fixed = { keptAddresses: 'static', setting: 'KeepConfiguration=static (f:4)' } as const;
   const all = { keptAddresses: 'everything', setting: 'CriticalConnection=yes (f:4)' } as const;
   for (const [settings, lifetimeMs] of [
-    [dynamic, 30_000],
-    [fixed, 0],
-    [all, 30_000],
+    [{ ...dynamic, hasDhcp: true }, 30_000],
+    [{ ...fixed, hasStaticAddress: true }, 0],
+    [{ ...all, hasDhcp: true, hasStaticAddress: true }, 30_000],
     [all, 0],
   ] as const) {
     assert.deepEqual(networkd(settings, lifetimeMs), [

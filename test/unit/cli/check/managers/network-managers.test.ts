@@ -44,7 +44,10 @@ test('findManagers() finds nothing on a host without a network manager', (contex
 test('findManagers() finds the .network file that systemd-networkd applies, and its settings', (context) => {
   const root = rootWith(context, { '/run/systemd/netif/links/2': CONFIGURED, [FILE]: TEXT });
   assert.deepEqual(findManagers(NICS, root), [
-    { ...NETWORKD, settings: { keptAddresses: 'nothing', setting: undefined, hasDhcp: false } },
+    {
+      ...NETWORKD,
+      settings: { keptAddresses: 'nothing', setting: undefined, hasDhcp: false, hasStaticAddress: true },
+    },
   ]);
 });
 
@@ -61,7 +64,7 @@ test('findManagers() reads drop-ins in the order of their names, and prefers /et
   });
   const setting = `KeepConfiguration=dhcp (/etc/systemd/network/${dropIns}/10-keep.conf:2)`;
   assert.deepEqual(findManagers(NICS, root), [
-    { ...NETWORKD, settings: { keptAddresses: 'dynamic', setting, hasDhcp: false } },
+    { ...NETWORKD, settings: { keptAddresses: 'dynamic', setting, hasDhcp: false, hasStaticAddress: true } },
   ]);
 });
 

@@ -28,7 +28,11 @@ test('networkSettings() says which addresses each value keeps, as systemd 252 an
     ['KeepConfiguration=toString\n', 'nothing', undefined],
   ] as const;
   for (const [text, keptAddresses, setting] of cases)
-    assert.deepEqual(settingsOf(`${BASE}${text}`), { keptAddresses, setting, hasDhcp: true }, text);
+    assert.deepEqual(
+      settingsOf(`${BASE}${text}`),
+      { keptAddresses, setting, hasDhcp: true, hasStaticAddress: false },
+      text,
+    );
 });
 
 test('networkSettings() uses the last value in a file and its drop-ins', () => {
@@ -50,4 +54,11 @@ test('networkSettings() says whether the NIC gets an address by DHCP', () => {
   for (const value of ['no', 'false', 'none'])
     assert.equal(settingsOf(`[Network]\nDHCP=${value}\n`).hasDhcp, false, value);
   assert.equal(settingsOf('[Network]\nAddress=192.0.2.1/24\n').hasDhcp, false);
+});
+
+test('networkSettings() says whether the NIC has a static address', () => {
+  const own = '[Network]\nAddress=192.0.2.1/24\n';
+  assert.equal(settingsOf(own).hasStaticAddress, true);
+  assert.equal(settingsOf('[Address]\nAddress=2001:db8::1/64\n').hasStaticAddress, true);
+  assert.equal(settingsOf(own, '[Network]\nAddress=\n').hasStaticAddress, false);
 });
