@@ -8,6 +8,7 @@ import type { LabHost } from '../../support/lab/lab-host.ts';
 import { listed } from '../../support/nft-listing.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { Nodes, startPodServer } from '../../support/stand-ins/kube-proxy.ts';
+import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
 import { TIMEOUT_MS } from '../../support/wait.ts';
 
 /**
@@ -109,6 +110,22 @@ describe('path MTU errors for routed VIPs', { skip: SKIP }, () => {
 
   test('reach the server of an [[address]]', async () =>
     assert.equal(await echo(STATIC_VIP, 8_080), '20000'));
+
+  test('are relayed while systemd restarts lbd, and not after it has stopped', async () => {
+    const peers = [h2.ip, '10.77.1.12', h2.ip6, 'fd77:1::12'];
+    await cluster.lbd(h1).stop();
+    ServiceManager.build();
+    const service = await ServiceManager.start(cluster.lab, h1, cluster.toml(h1));
+    await relays(h1, peers);
+    await service.restartUntilRules('ip lbd-mtu');
+    await relays(h1, peers);
+    await service.crash();
+    assert.deepEqual(await relayedTo(h1), peers);
+    assert.equal(await echo(STATIC_VIP, 8_080), '20000');
+    await service.stop();
+    await relays(h1, []);
+    await cluster.startLbd(h1);
+  });
 
   test('are not relayed with relay_mtu_errors = false, or without another host', async () => {
     const toml = cluster.toml(h1);

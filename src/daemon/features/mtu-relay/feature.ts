@@ -1,4 +1,4 @@
-import { NO_STORE, TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
+import { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
 import { BOTH_FAMILIES } from '../../../lib/ip.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { MtuRelay } from './io/mtu-relay.ts';
@@ -8,9 +8,8 @@ import { MtuRelay } from './io/mtu-relay.ts';
  * than the connection that it is about. That host copies it to the VIP's other hosts.
  */
 export function mtuRelayFeature(core: FeatureHost): Feature {
-  // systemd need not keep the rules during a restart: each retransmission of the large packet causes a new error.
   const relays = BOTH_FAMILIES.map(
-    (family) => new MtuRelay({ ...core, family, socket: new TableSocket(NO_STORE) }),
+    (family) => new MtuRelay({ ...core, family, socket: new TableSocket(core.socket(`mtu-${family}`)) }),
   );
   for (const relay of relays) core.changes.on('members', () => relay.refreshPeers());
   return { controllers: relays };

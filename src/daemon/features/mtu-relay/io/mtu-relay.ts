@@ -1,6 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import { TableLifecycle, type TableWriter } from '../../../../iface/io/netfilter/table-lifecycle.ts';
+import type { TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
 import { FAMILY_NAMES, type Family } from '../../../../lib/ip.ts';
 import type { Steps } from '../../../../lib/steps.ts';
 import type { Controller } from '../../../controllers/controller.ts';
@@ -16,10 +17,13 @@ const NO_GROUPS: RelayGroups = new Map();
 
 export type MtuRelayOptions = Pick<FeatureHost, 'currentConfig' | 'election' | 'host' | 'logger'> & {
   readonly family: Family;
-  readonly socket: TableWriter;
+  readonly socket: TableWriter & Pick<TableSocket, 'hasEarlierTables'>;
 };
 
-/** Keeps one family's relay rules up to date. The table and its socket exist only while there is a host to relay to. */
+/**
+ * Keeps one family's relay rules up to date. The table and its socket exist only while there is a host to relay to. The rules outlive a
+ * restart. Outdated ones do no harm: they only make copies, within the rate limits, and a host without the connection ignores them.
+ */
 export class MtuRelay implements Controller {
   readonly #options: MtuRelayOptions;
   readonly #table: RelayTable;
@@ -38,17 +42,20 @@ export class MtuRelay implements Controller {
   #lastHostView: HostView | undefined;
   #peers: readonly NicPeers[] = [];
   #arePeersStale = true;
+  /** Whether the kernel still has the rules of the previous lbd process. */
+  #isInherited: boolean;
 
   constructor(options: MtuRelayOptions) {
     this.#options = options;
     this.#table = new RelayTable(options.family);
+    this.#isInherited = options.socket.hasEarlierTables;
     this.#lifecycle.open();
   }
 
   apply(plan: VipPlan): void {
     // A host without routed VIPs schedules no work.
     const hasRouted = plan.addresses.some(({ kind }) => kind === 'virtual');
-    if (hasRouted || this.#plan !== undefined) this.#lifecycle.schedule();
+    if (hasRouted || this.#plan !== undefined || this.#isInherited) this.#lifecycle.schedule();
     this.#plan = hasRouted ? plan : undefined;
   }
 
@@ -72,18 +79,22 @@ export class MtuRelay implements Controller {
     return this.#lifecycle.problems();
   }
 
-  /** Stops the controller. The kernel removes the table with its socket. */
+  /** Stops the controller. The table stays for as long as systemd keeps its socket. */
   async close(): Promise<void> {
     await this.#lifecycle.close();
     await this.#options.socket.close();
   }
 
   async #sync(): Promise<void> {
+    // Keep the previous process's rules until gossip has found the other hosts. The queue's rate limit paces this check.
+    if (this.#isInherited && this.#options.election()?.ownership.inspect().holdDown.isStartupOver === false)
+      return this.#lifecycle.schedule();
     const steps = this.#wantedGroups();
     let step = steps.next();
     for (; step.done !== true; step = steps.next()) await nextTurn();
     const groups = step.value;
-    if (this.#table.has(groups)) return this.#lifecycle.record(undefined);
+    if (!this.#isInherited && this.#table.has(groups)) return this.#lifecycle.record(undefined);
+    this.#isInherited = false;
     if (groups.size > 0 && this.#lifecycle.isBackingOff) return;
     const { socket } = this.#options;
     const error = groups.size === 0 ? undefined : await socket.change(this.#table.change(groups));

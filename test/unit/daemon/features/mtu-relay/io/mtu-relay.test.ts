@@ -2,9 +2,11 @@ import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { MtuRelay } from '../../../../../../src/daemon/features/mtu-relay/io/mtu-relay.ts';
+import { PROFILES } from '../../../../../../src/election/settings.ts';
 import type { HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import { FIRST_RETRY_MS } from '../../../../../../src/iface/io/netfilter/table-lifecycle.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
+import { instant } from '../../../../../../src/lib/time.ts';
 import { buildConfig } from '../../../../builders/config.ts';
 import { buildElection, learn, segmentAt } from '../../../../builders/election.ts';
 import { prefix } from '../../../../iface/routed-kernel.ts';
@@ -14,12 +16,13 @@ import { DMZ, labelled, settled } from '../../../plan/routed-cluster.ts';
 const QUIET_MS = 150;
 
 /** The relay of the host `a`, which serves a VIP together with `b`. `calls` has what it did to its socket and its log. */
-function start(t: TestContext, kernel: { error?: string } = {}) {
+function start(t: TestContext, kernel: { error?: string; hasEarlierTables?: boolean } = {}) {
+  const { hasEarlierTables = false } = kernel;
   t.mock.timers.enable({ apis: ['setTimeout'] });
   t.mock.method(performance, 'now', () => 0);
   const calls: string[] = [];
   const host = { nics: [{ ifIndex: 2, subnets: [prefix('10.0.0.0/24')] }], ownAddresses: new Map() };
-  const election = buildElection({ name: 'a' });
+  const election = buildElection({ name: 'a', isStartupOver: !hasEarlierTables });
   const setPeerIp = (ip: string) =>
     learn(election, { members: [{ name: 'b', meta: { segments: [segmentAt(ip)] } }] });
   setPeerIp('10.0.0.2');
@@ -30,6 +33,7 @@ function start(t: TestContext, kernel: { error?: string } = {}) {
     host: () => host as unknown as HostView,
     logger: { ...SILENT_LOGGER, info: (_fields, event) => void calls.push(event) },
     socket: {
+      hasEarlierTables,
       change: async (requests) => {
         Array.from(requests);
         calls.push('change');
@@ -49,7 +53,8 @@ function start(t: TestContext, kernel: { error?: string } = {}) {
     }
     assert.deepEqual(calls.splice(0), expected);
   };
-  return { relay, cluster, setPeerIp, apply, hasCalled };
+  const endStartup = () => election.ownership.advance(instant(PROFILES.lan.settleMs));
+  return { relay, cluster, setPeerIp, apply, hasCalled, endStartup };
 }
 
 test('the rules change with the address of a member, and go with the last routed VIP', async (t) => {
@@ -69,6 +74,22 @@ test('the rules change with the address of a member, and go with the last routed
   apply();
   await hasCalled('remove');
 });
+
+for (const [isRouted, call] of [
+  [true, 'change'],
+  [false, 'remove'],
+] as const)
+  test(`the previous process's rules stay until gossip has started, ${isRouted ? 'with' : 'without'} a routed VIP`, async (t) => {
+    const { cluster, apply, hasCalled, endStartup } = start(t, { hasEarlierTables: true });
+    cluster.isRouted = isRouted;
+    cluster.settle();
+    apply();
+    await hasCalled();
+    endStartup();
+    await hasCalled(call);
+    apply();
+    await hasCalled();
+  });
 
 test('rules that the kernel rejects are logged once, and are not sent again with each plan', async (t) => {
   const { relay, apply, hasCalled } = start(t, { error: 'ENOENT' });
