@@ -17,6 +17,8 @@ export type PeerRestartState = {
   readonly key: string;
   readonly own: OwnOpen;
   readonly peer: PeerOpen;
+  /** The file of the password in use, which may be older than the configuration. Null without a password; undefined before 0.5.0. */
+  readonly passwordFile?: string | null | undefined;
   /** Milliseconds since the session came up, at the time of writing. */
   readonly upMs: number;
   /** The bytes received so far of an incomplete message. */
@@ -161,6 +163,7 @@ const PEER_SCHEMA = z.object({
     canRefresh: z.boolean(),
     restartTimeMs: orUndefined(NON_NEGATIVE),
   }),
+  passwordFile: z.optional(z.nullable(z.string())),
   upMs: NON_NEGATIVE,
   unfinished: BYTES,
 });

@@ -37,6 +37,8 @@ export type ConnectionTarget = {
   readonly source: Ip | undefined;
   /** The TCP MD5 key (RFC 2385); empty for none. */
   readonly password: Uint8Array;
+  /** Where `password` was read from. */
+  readonly passwordFile?: string | undefined;
   /** Whether to drop packets from more than one hop away (RFC 5082). */
   readonly ttlSecurity: boolean;
 };

@@ -168,6 +168,7 @@ export class PeerSession {
       key,
       own: this.#settings.own,
       peer: state.peer,
+      passwordFile: this.#connectionTarget.passwordFile ?? null,
       upMs: Math.max(0, bootTimeMs() - state.since),
       unfinished: this.#messageStream.unfinished,
       told: [...this.#adjRibOut.routes()],

@@ -197,8 +197,8 @@ export class Speaker {
     const inheritedRoutes =
       existing?.inheritedRoutes ?? this.#inheritedSessions.unclaimed.get(key)?.told ?? [];
     const scopeId = this.#table.scopeIdOf(target.nic) || (existing?.scopeId ?? 0);
-    const connection = this.#connectionOf(target);
-    // If the password is unreadable, an existing session keeps its old password, and no new session starts.
+    const connection = this.#connectionOf(target, target.config.passwordFile);
+    // If the password is unreadable, an existing session keeps its old password, even across a restart, and no new session starts.
     const problem = connection.ok ? undefined : { name: target.name, problem: connection.error };
     // The kernel binds a link-local connection to the NIC's index. If the NIC was recreated with a new index, the connection is dead.
     let session = existing?.scopeId === scopeId ? existing.session : undefined;
@@ -206,7 +206,7 @@ export class Speaker {
     if (connection.ok) {
       session?.reconfigure(target.name, connection.value, target.config.maxPrefixes);
       session ??= this.#startSession(key, target, connection.value);
-    }
+    } else session ??= this.#resumeWithOldPassword(key, target);
     if (session === undefined) {
       this.#table.peers.delete(key);
       return problem;
@@ -397,6 +397,14 @@ export class Speaker {
     return session;
   }
 
+  /** Starts a session of the previous lbd process with the password that it had. Undefined without such a session, or if that file is gone. */
+  #resumeWithOldPassword(key: string, target: PeerTarget): PeerSession | undefined {
+    const passwordFile = this.#inheritedSessions.unclaimed.get(key)?.passwordFile;
+    if (passwordFile === undefined) return undefined;
+    const connection = this.#connectionOf(target, passwordFile ?? undefined);
+    return connection.ok ? this.#startSession(key, target, connection.value) : undefined;
+  }
+
   #newWait(key: string, target: PeerTarget): SessionWait | undefined {
     const { otherPrograms, onChange } = this.#options;
     if (otherPrograms === undefined) return undefined;
@@ -462,14 +470,17 @@ export class Speaker {
   }
 
   /** Returns the address, options and password for a peer's TCP connection, or an error text if the password file is unreadable. */
-  #connectionOf({ address, nic, source, config }: PeerTarget): Result<ConnectionTarget, string> {
-    const { passwordFile, port, ttlSecurity } = config;
+  #connectionOf(
+    { address, nic, source, config }: PeerTarget,
+    passwordFile: string | undefined,
+  ): Result<ConnectionTarget, string> {
+    const { port, ttlSecurity } = config;
     const target = { ip: address, port, scopeId: this.#table.scopeIdOf(nic), source, ttlSecurity };
     if (passwordFile === undefined) return ok({ ...target, password: new Uint8Array(0) });
     try {
       const password = this.#passwordsByFile.get(passwordFile) ?? this.#options.readPassword(passwordFile);
       this.#passwordsByFile.set(passwordFile, password);
-      return ok({ ...target, password });
+      return ok({ ...target, password, passwordFile });
     } catch (error) {
       if (error instanceof LbdError) return fail(error.message);
       throw error;

@@ -1,12 +1,14 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { PATIENT_HOLD, ROUTER_SYSCTLS, SECOND_KIND, Witness } from '../../support/bgp/bgp-witness.ts';
+import { waitForRecord } from '../../support/bgp/daemon-peers.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
 import { waitForProblem } from '../../support/outcomes.ts';
 import { NO_ROUTING } from '../../support/routing.ts';
 import { onNic, SKIP } from '../../support/scenario.ts';
+import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
 import { VirtualLab } from '../../support/virtual-lab.ts';
 import { waitFor } from '../../support/wait.ts';
 
@@ -189,5 +191,33 @@ ${POOL}`;
     await onNic(host, LOCAL);
     await lbd.lbctl(['undrain']);
     await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
+  });
+
+  test('sessions keep their password through restarts and a crash while a new password file is missing', async () => {
+    const withPassword = (file: string) =>
+      `[bgp]\nasn = 64512\n[[bgp.peer]]\naddress = "${split.host.ip}"\npassword_file = "${file}"\n${PATIENT_HOLD}
+[[bgp.peer]]\naddress = "${bird.host.ip}"\n${file === PASSWORD_FILE ? '' : `password_file = "${file}"`}\n${PATIENT_HOLD}\n${POOL}`;
+    const learnAll = (ips: readonly string[]) => Promise.all([learn(split, ips), learn(bird, ips)]);
+    const sessions = () =>
+      Promise.all([split, bird].map(async (router) => (await router.heard(host)).sessions));
+    await lbd.stop();
+    await learnAll([]);
+    await host.writeFile(PASSWORD_FILE, 'first');
+    ServiceManager.build();
+    const service = await ServiceManager.start(lab.lab, host, withPassword(PASSWORD_FILE));
+    await learnAll(WEB);
+    const sessionsBefore = await sessions();
+
+    // As when the ConfigMap names a Secret that the chart has not copied yet. One session had another password, and one had none.
+    await service.upgrade(withPassword(`${PASSWORD_FILE}-new`));
+    await service.restart();
+    await lab.setEndpoints('web0', []);
+    await learnAll(WEB.slice(1));
+    assert.deepEqual(await sessions(), sessionsBefore);
+
+    await waitForRecord(host, WEB.slice(1), 2);
+    await service.restart('kill');
+    await lab.setEndpoints('web0', [host]);
+    await learnAll(WEB);
   });
 });
