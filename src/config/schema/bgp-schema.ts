@@ -33,7 +33,7 @@ const MIN_HOLD_MS = 3_000;
 const MAX_HOLD_MS = 65_535_000;
 const MIN_BFD_MS = 50;
 const MAX_BFD_MS = 10_000;
-const BFD_EXPECTED = 'expected a duration from "50ms" to "10s", such as "300ms"';
+const BFD_EXPECTED = 'expected a duration from "50ms" to "10s", such as "500ms"';
 /** Peer names have no wildcards, and no commas, which separate peers in lbctl's output. */
 const PEER_NAME = /^[-_.:A-Za-z0-9]{1,63}$/;
 /** Interface names that the kernel accepts (dev_valid_name), minus the separators in the output of `ip`. */
@@ -99,7 +99,7 @@ function peerKeys() {
     ),
     bfd: optional(
       z.union([checkedText(bfdProblem), z.boolean()], BFD_EXPECTED),
-      'The BFD interval, 50ms to 10s; true means 300ms. The session goes down after three missed packets. Default: BFD is disabled.',
+      'The BFD interval, 50ms to 10s; true means 300ms. The session goes down after three missed packets. 500ms gives a slow host time to restart lbd after a crash. Default: BFD is disabled.',
     ),
     ttl_security: withDefault(
       z.boolean(),
