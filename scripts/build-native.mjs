@@ -11,6 +11,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, w
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
+import { ADDON_FLAGS, hardeningFlags } from '../native/compiler-flags.ts';
 import { buildDirectory, crossTool } from './packages/cross.ts';
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
@@ -32,14 +33,6 @@ const compiler = process.env.CC ?? crossTool(architecture, 'gcc') ?? 'cc';
 const nodePackage = `node-linux-${process.arch}`;
 
 const warnings = ['-Wall', '-Wextra', '-Werror', '-Wshadow', '-Wvla', '-Wno-missing-field-initializers'];
-const hardening = [
-  '-D_FORTIFY_SOURCE=2',
-  '-fstack-protector-strong',
-  '-fstack-clash-protection',
-  ...(architecture === 'x64' ? ['-fcf-protection=full'] : []),
-  '-Wl,-z,relro,-z,now,-z,noexecstack',
-  '-Wl,--build-id=none',
-];
 const sanitizers = [
   '-g',
   '-fno-omit-frame-pointer',
@@ -129,9 +122,9 @@ function unpackHeaders(directory) {
 
 const headers = headerDirectory();
 const flags = [
-  ...['-std=gnu11', '-O2', '-fPIC', '-shared', '-fvisibility=hidden'],
+  ...ADDON_FLAGS,
   ...warnings,
-  ...(sanitize ? sanitizers : hardening),
+  ...(sanitize ? sanitizers : hardeningFlags(architecture)),
   `-ffile-prefix-map=${root}=.`,
   ...['-isystem', headers],
 ];

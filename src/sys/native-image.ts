@@ -117,7 +117,7 @@ function verifyAddonFile(descriptor: number, expected: string): void {
   }
 }
 
-function sha256(bytes: Uint8Array): string {
+export function sha256(bytes: Uint8Array): string {
   return createHash('sha256').update(bytes).digest('hex');
 }
 

@@ -3,7 +3,7 @@ import { getAsset, getRawAsset, isSea } from 'node:sea';
 import { fileURLToPath } from 'node:url';
 import { assert } from '../lib/assert.ts';
 import { errorText, LbdError } from '../lib/errors.ts';
-import { extractionDirectories, loadFromImage } from './native-image.ts';
+import { extractionDirectories, loadFromImage, sha256 } from './native-image.ts';
 
 /** An opaque handle for a socket of the addon. */
 export type SocketHandle = { readonly __handle: 'lbd_sys socket' };
@@ -150,9 +150,15 @@ export const ADDON_HASH_ASSET = 'lbd_sys.sha256';
 
 // The addon is global to the process, because a shared object is never unloaded.
 let loadedAddon: NativeAddon | undefined;
+let addonSource: (() => Uint8Array) | undefined;
+
+/** Makes `loadNative()` get the addon's bytes from `source`. The npm package compiles them there, if a command needs them. */
+export function setAddonSource(source: () => Uint8Array): void {
+  addonSource = source;
+}
 
 /**
- * Loads the addon on first use, from the single executable's asset or else from `path` (default: build/native/lbd_sys.node). Throws
+ * Loads the addon on first use: from `path`, the single executable's asset, the addon source, or else build/native/lbd_sys.node. Throws
  * LbdError `native.not-built`, `native.not-loadable`, `native.old-host` or `native.corrupt`.
  */
 export function loadNative(path?: string): NativeAddon {
@@ -165,13 +171,14 @@ function loadAddon(path: string | undefined): NativeAddon {
     os.endianness() === 'LE',
     'lbd runs on little-endian machines only: netlink is parsed in host order',
   );
+  const loading = { directories: extractionDirectories(process.env), load: openAddon };
   if (path === undefined && isSea()) {
-    return loadFromImage({
-      image: new Uint8Array(getRawAsset(ADDON_ASSET)),
-      sha256: getAsset(ADDON_HASH_ASSET, 'utf8').trim(),
-      directories: extractionDirectories(process.env),
-      load: openAddon,
-    });
+    const image = new Uint8Array(getRawAsset(ADDON_ASSET));
+    return loadFromImage({ image, sha256: getAsset(ADDON_HASH_ASSET, 'utf8').trim(), ...loading });
+  }
+  if (path === undefined && addonSource !== undefined) {
+    const image = addonSource();
+    return loadFromImage({ image, sha256: sha256(image), ...loading });
   }
   const file = path ?? fileURLToPath(new URL('../../build/native/lbd_sys.node', import.meta.url));
   try {

@@ -11,10 +11,8 @@ import { Cluster } from '../support/cluster.ts';
 
 const PLATFORM = process.arch === 'arm64' ? 'arm64' : 'amd64';
 const PAGE = readFileSync(join(import.meta.dirname, '../../docs/reference/import.md'), 'utf8');
-const [FROM_TARBALL = '', FROM_IMAGE = ''] = Array.from(
-  PAGE.matchAll(/^```sh\n(.*?)^```$/gms),
-  ([, block]) => block,
-);
+const [, FROM_TARBALL = ''] = /^```sh\n(.*?)^```$/ms.exec(PAGE) ?? [];
+const [IN_IMAGE = ''] = /\/release\/[\w/]+/.exec(PAGE) ?? [];
 const AS_NOBODY = ['chroot', '--userspec=65534:65534'];
 
 test('lbctl from the tarball and from the image reads a cluster without root', {
@@ -59,8 +57,7 @@ test('lbctl from the tarball and from the image reads a cluster without root', {
   ]);
   assert.match(stdout, /addresses: \["10\.77\.0\.80\/29"\]/);
 
-  const [, mount = '', program = '', args = ''] =
-    /:(\S+):ro" --entrypoint (\S+) \\\s+\S+ (.*) >/.exec(FROM_IMAGE) ?? [];
-  writeFileSync(join(root, mount), kubeconfig);
-  assert.equal((await client.run([...AS_NOBODY, root, program, ...args.split(' ')])).stdout, stdout);
+  writeFileSync(join(root, 'kubeconfig'), kubeconfig);
+  const args = ['import', 'metallb', '--helm-values', '--kubeconfig', '/kubeconfig'];
+  assert.equal((await client.run([...AS_NOBODY, root, IN_IMAGE, ...args])).stdout, stdout);
 });

@@ -127,6 +127,7 @@ export async function untilAnswered(client: LabHost, argv: readonly string[]): P
 function script(directory: string): string {
   return `#!/bin/sh
 case $1 in
+show) echo LoadState=loaded ;;
 is-active) test -e ${directory}/active ;;
 enable | restart) echo "$*" >${directory}/asked; read -r status <${directory}/answer; exit "$status" ;;
 *) echo "unexpected: systemctl $*" >&2; exit 1 ;;

@@ -33,6 +33,14 @@ export const runProgram: RunProgram = (name, args) =>
     });
   });
 
+/** Whether the unit, or systemd itself, is certainly missing. A systemctl that fails for another reason, such as a timeout, proves nothing. */
+export async function isUnitMissing(run: RunProgram): Promise<boolean> {
+  const shown = await run('systemctl', ['show', UNIT, '--property=LoadState']);
+  return shown.ok
+    ? shown.value.stdout.trim() === 'LoadState=not-found'
+    : /\bENOENT\b|not been booted with systemd/.test(shown.error);
+}
+
 /** Queries systemctl and journalctl. Returns an error if systemd or the unit is missing. */
 export async function unitState(run: RunProgram): Promise<Result<UnitState, string>> {
   const journalFilters = ['_PID=1', `UNIT=${UNIT}`, `MESSAGE_ID=${PROCESS_EXIT_MESSAGE_ID}`];

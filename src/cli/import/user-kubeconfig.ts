@@ -1,7 +1,7 @@
 /** Opens the user's own kubeconfig by kubectl's rules. Unlike kubectl, it has no default server. */
 
 import { statSync } from 'node:fs';
-import { join } from 'node:path';
+import { delimiter, join } from 'node:path';
 import { Credentials } from '../../kube/io/credentials/credentials.ts';
 import { now } from '../../kube/io/get-once.ts';
 import { LbdError } from '../../lib/errors.ts';
@@ -15,8 +15,10 @@ export function openUserCredentials(
   { kubeconfig, context }: KubeconfigOptions,
   env: CliIo['env'],
 ): Credentials {
-  const { KUBECONFIG: list, HOME: home } = env;
-  const candidates = list ? list.split(':') : home ? [join(home, '.kube/config')] : [];
+  const list = env['KUBECONFIG'];
+  // Windows has USERPROFILE, and separates the list with semicolons.
+  const home = env['HOME'] || env['USERPROFILE'];
+  const candidates = list ? list.split(delimiter) : home ? [join(home, '.kube/config')] : [];
   const [path, ...laterPaths] = kubeconfig
     ? [kubeconfig]
     : candidates.filter((file) => !isMissingOrEmpty(file));

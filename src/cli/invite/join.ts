@@ -7,7 +7,7 @@ import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { fetchMembers } from '../control-client.ts';
 import { printable } from '../render/text.ts';
 import { readConfig } from '../setup/configuration.ts';
-import { checkStep, planService, requireRoot } from '../setup/service.ts';
+import { checkStep, planService, requireRoot, requireUnit } from '../setup/service.ts';
 import { runSteps } from '../setup/steps.ts';
 import { parseCode } from './code.ts';
 import { acceptInvitation, MAX_PAYLOAD_BYTES } from './exchange.ts';
@@ -23,6 +23,7 @@ const CONTINUE_HINT = 'run "lbctl setup" to continue';
 
 /** Implements `lbctl setup --join`: receives the files from `lbctl invite` and starts lbd. Never overwrites an existing configuration. */
 export async function join(target: string, io: CliIo): Promise<number> {
+  await requireUnit(io);
   requireRoot();
   const existing = readConfig(DEFAULT_CONFIG_FILE, io);
   if (existing === undefined) return EXIT_FAILURE;

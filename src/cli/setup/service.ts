@@ -7,7 +7,7 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import { check } from '../check/check.ts';
 import { type CliIo, EXIT_OK } from '../cli-io.ts';
 import { fetchConfig } from '../control-client.ts';
-import { runProgram } from '../doctor/unit-state.ts';
+import { isUnitMissing, runProgram } from '../doctor/unit-state.ts';
 import type { ExistingConfig } from './configuration.ts';
 import type { PlannedSteps, Step } from './steps.ts';
 
@@ -16,6 +16,16 @@ const UNIT = 'lbd';
 export function requireRoot(): void {
   if (process.geteuid?.() === 0) return;
   throw new LbdError('setup.not-root', 'this command must run as root, to read and write /etc/lbd; use sudo');
+}
+
+/** Throws if setup could not start lbd, as after an install with npm. A dry run only warns. */
+export async function requireUnit(io: CliIo, isDryRun = false): Promise<void> {
+  if (!(await isUnitMissing(runProgram))) return;
+  const message =
+    'setup starts lbd with systemd, but this host has no systemd unit lbd.service. To run lbd on a node, install its package ' +
+    '(deb, rpm or tarball) or the Helm chart. An install with npm includes no service';
+  if (!isDryRun) throw new LbdError('setup.no-unit', message);
+  io.err(`warning: ${message}\n`);
 }
 
 /** Returns the step that runs `lbctl check`. `nextStep` is the advice to print if it finds errors. */

@@ -25,7 +25,7 @@ import { chooseGossipPort, planKeys, promptGossip } from './gossip.ts';
 import { type Imported, MIGRATION_GUIDE, type OfferOptions, offerImport } from './import-offer.ts';
 import { IMPORT_FILE, isImportPending, planAllocatorCheck } from './old-allocator.ts';
 import { Questions } from './questions.ts';
-import { checkStep, planService, requireRoot } from './service.ts';
+import { checkStep, planService, requireRoot, requireUnit } from './service.ts';
 import { type PlannedSteps, runSteps } from './steps.ts';
 
 export type SetupOptions = AccessOptions &
@@ -60,6 +60,7 @@ type Migration = {
 export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
   if (options.addresses !== undefined && (options.import ?? 'no') !== 'no')
     throw new UsageError('--addresses cannot be used with --import, which provides the pools');
+  await requireUnit(io, options.dryRun);
   requireRoot();
   const existing = readConfig(DEFAULT_CONFIG_FILE, io);
   if (existing === undefined) return EXIT_FAILURE;

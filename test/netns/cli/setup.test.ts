@@ -34,6 +34,21 @@ describe('lbctl setup', { skip: SKIP }, () => {
     assert.equal(await filesOf(first), before);
   });
 
+  test('without the unit it points to the packages, and changes nothing; a dry run only warns', async () => {
+    const before = await filesOf(first);
+    await first.host.writeFile('/run/no-unit/systemctl', '#!/bin/sh\necho LoadState=not-found\n', 0o755);
+    for (const [args, status] of [
+      ['--yes', 1],
+      ['--join 10.77.0.12', 1],
+      ['--yes --dry-run', 0],
+    ] as const) {
+      const { code, stderr } = await first.type(`PATH=/run/no-unit:$PATH lbctl setup ${args}`);
+      assert.match(stderr, /no systemd unit lbd\.service.*package.*Helm chart/, args);
+      assert.equal(code, status, stderr);
+    }
+    assert.equal(await filesOf(first), before);
+  });
+
   test("finds the kubeconfigs of k0s and MicroK8s, and proposes the host's address for the API server", async () => {
     const k3s = '/etc/rancher/k3s/k3s.yaml';
     const admin = await first.host.readFile(k3s);

@@ -163,14 +163,20 @@ test('Dependabot updates Node.js with its types, apart from other packages and w
   const { updates } = load(read('.github/dependabot.yml')) as { readonly updates: readonly Update[] };
   const npm = updates.find((update) => update['package-ecosystem'] === 'npm');
   const names = ['node', '@types/node'] as const;
-  assert.deepEqual(Object.values(npm?.groups ?? {})[0], { patterns: names });
+  const updated = [...names, 'node-*'];
+  assert.deepEqual(Object.values(npm?.groups ?? {})[0], { patterns: updated });
   assert.deepEqual(
     npm?.ignore,
-    names.map((name) => ({ 'dependency-name': name, 'update-types': ['version-update:semver-major'] })),
+    updated.map((name) => ({ 'dependency-name': name, 'update-types': ['version-update:semver-major'] })),
   );
   // scripts/claim-pinned-node.cjs reads the version, so it cannot be a range.
   const majors = names.map((name) => /^(\d+)\.\d+\.\d+$/.exec(manifest.devDependencies[name])?.[1]);
-  for (const major of majors) assert.equal(`>=${major}`, manifest.engines.node);
+  assert.ok(majors[0] !== undefined);
+  assert.equal(majors[0], majors[1]);
+  for (const [name, version] of Object.entries(manifest.optionalDependencies)) {
+    assert.match(name, /^node-/);
+    assert.equal(version, manifest.devDependencies.node, name);
+  }
 });
 
 test('the bug form requires a support bundle, in a field that takes attachments', () => {

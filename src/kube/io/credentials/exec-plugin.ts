@@ -1,7 +1,7 @@
 /** Runs a kubeconfig's `exec` credential plugin, as client-go does (kubernetes.io/docs/reference/access-authn-authz/authentication). */
 
 import { type ChildProcess, type ChildProcessByStdio, spawn } from 'node:child_process';
-import { accessSync, constants, readFileSync, writeFileSync } from 'node:fs';
+import { accessSync, constants, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Readable } from 'node:stream';
 import { LbdError } from '../../../lib/errors.ts';
@@ -190,6 +190,8 @@ const OOM_SCORE_PATH = '/proc/self/oom_score_adj';
 
 /** Runs `start` with a neutral OOM score. Otherwise the child would inherit OOMScoreAdjust=-900 from lbd's systemd unit. */
 function withoutOomScore<T>(start: () => T): T {
+  // `lbctl import` also runs on systems without /proc.
+  if (!existsSync(OOM_SCORE_PATH)) return start();
   const score = readFileSync(OOM_SCORE_PATH, 'utf8');
   if (!setOomScore('0')) return start();
   try {
@@ -209,12 +211,13 @@ function setOomScore(score: string): boolean {
   }
 }
 
-function killGroup({ pid }: ChildProcess): void {
-  if (pid === undefined) return;
+function killGroup(child: ChildProcess): void {
+  if (child.pid === undefined) return;
   try {
-    process.kill(-pid, 'SIGKILL');
+    process.kill(-child.pid, 'SIGKILL');
   } catch {
-    // The process group has already exited.
+    // The process group has already exited, or the system has no groups.
+    child.kill('SIGKILL');
   }
 }
 

@@ -11,7 +11,7 @@ import { diagnoseMembers } from '../../../../src/cli/doctor/members.ts';
 import { diagnoseOthers, hasRoutingDaemon, portConflictFinding } from '../../../../src/cli/doctor/others.ts';
 import { diagnoseRouters } from '../../../../src/cli/doctor/routers.ts';
 import { diagnoseService } from '../../../../src/cli/doctor/service.ts';
-import { type RunProgram, unitState } from '../../../../src/cli/doctor/unit-state.ts';
+import { isUnitMissing, type RunProgram, unitState } from '../../../../src/cli/doctor/unit-state.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Config } from '../../../../src/config/types.ts';
 import { problem } from '../../../../src/daemon/messages/problems/problem.ts';
@@ -448,4 +448,16 @@ test('doctor says why the eBPF program is unavailable, without advising to run d
   const [section] = otherProblems([problem('ebpf-unavailable', { reason: 'no helper' })]);
   assert.ok(section);
   assert.match(said(section), /^WARNING .*unavailable: no helper \[ebpf-unavailable]$/);
+});
+
+test('isUnitMissing() is true only if systemd or the unit is certainly missing', async () => {
+  for (const [result, isMissing] of [
+    [ok({ stdout: 'LoadState=not-found\n', stderr: '' }), true],
+    [fail('spawn systemctl ENOENT'), true],
+    [fail("System has not been booted with systemd as init system (PID 1). Can't operate."), true],
+    [ok({ stdout: 'LoadState=loaded\n', stderr: '' }), false],
+    [ok({ stdout: 'LoadState=masked\n', stderr: '' }), false],
+    [fail('Command failed: systemctl show lbd.service --property=LoadState'), false],
+  ] as const)
+    assert.equal(await isUnitMissing(async () => result), isMissing, JSON.stringify(result));
 });

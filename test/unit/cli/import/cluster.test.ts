@@ -119,6 +119,7 @@ test('lbctl import finds credentials as kubectl does, and says which cluster it 
   ].join(':');
   for (const [args, env, used] of [
     [[], { HOME }, 'home'],
+    [[], { USERPROFILE: HOME }, 'home'],
     [['--context', 'other'], { HOME }, 'other'],
     [[], { HOME, KUBECONFIG }, 'other'],
     [['--kubeconfig', join(HOME, '.kube/config')], { KUBECONFIG }, 'home'],
