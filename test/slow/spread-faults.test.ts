@@ -112,3 +112,16 @@ describe('faults of hosts that share the connections to a VIP', { skip: SKIP }, 
     await gateway.waitForLine(/a whole connection from 10\.77\.0\.2\d\d$/);
   });
 });
+
+test('two hosts whose gateway drops the network test pass it with a reference', { skip: SKIP }, async (t) => {
+  const lab = await SpreadLab.start({ hosts: 2, gossip: 'reference = ["10.77.0.1", "10.77.0.101"]' });
+  t.after(() => lab.close());
+  const { cluster } = lab;
+  await cluster.lab
+    .host('api')
+    .run(['nft', 'table ip wall { chain input { type filter hook input priority 0; tcp dport 53 drop; }; }']);
+  await lab.addClients();
+  await cluster.startAll();
+  const { ip } = await lab.serve({ name: 'web' });
+  await (await lab.connect(ip)).closeAndAssert();
+});

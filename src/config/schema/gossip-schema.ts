@@ -83,7 +83,7 @@ export function gossipKeys() {
     ),
     reference: optional(
       listOf(ipText(), MAX_ADDRESSES, 'addresses'),
-      'Addresses to probe with ARP or NDP when no other host is reachable. A reply shows that this host is not isolated. [] disables these probes. Default: the gateway of each subnet.',
+      'Addresses to probe with ARP or NDP when no other host is reachable. A reply shows that this host is not isolated. The network test of active-active and egress IPs can use them too. [] disables these probes. Default: the gateway of each subnet.',
     ),
     drain_on_stop: withDefault(
       z.boolean(),

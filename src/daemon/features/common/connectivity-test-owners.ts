@@ -2,14 +2,15 @@
  * Types and target selection for connectivity tests, which check that clients receive packets that this host sends from another host's VIP.
  */
 
+import type { GossipConfig } from '../../../config/types.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 
-/** Connectivity tests connect to a gateway's DNS port, which is often open. If it refuses, only the first packet is known to arrive. */
-const GATEWAY_PORT = 53;
+/** The port to test on a machine without lbd: DNS, which is often open. If it refuses, only the first packet is known to arrive. */
+const DNS_PORT = 53;
 
-/** The machine that a connectivity test connects to: another lbd host (`runsLbd`), or else a gateway, which may refuse connections. */
+/** The machine that a connectivity test connects to: another lbd host (`runsLbd`), or else a gateway or reference, which may refuse. */
 export type TestTarget = { readonly ip: Ip; readonly port: number; readonly runsLbd: boolean };
 
 /** The result of a connectivity test: whether clients receive the packets that this host sends from another host's VIP. */
@@ -32,19 +33,29 @@ export function pathKey(subnet: Prefix, owner: MemberName): string {
   return `${subnet.network} ${owner}`;
 }
 
+/** The IPs in `gossip.reference` that are not VIPs. kube-proxy would serve a test to a VIP on this host, so it would prove nothing. */
+export function testableReferences(
+  gossip: Pick<GossipConfig, 'reference'> | undefined,
+  claims: Pick<ReadonlyMap<Ip, unknown>, 'get'>,
+): readonly Ip[] {
+  return gossip?.reference?.filter((ip) => claims.get(ip) === undefined) ?? [];
+}
+
 /**
- * The machines that a connectivity test connects to: the subnet's `members`, or else its gateways. Omit this host and the VIP's owner.
+ * The machines that a connectivity test connects to: the subnet's `members`, or else its gateways and `references`. Omit this host and
+ * the VIP's owner from `members`.
  * With IPVS, members cannot act as clients: the VIP is local on each of them, so they drop packets from it as martians.
  */
 export function targetsIn(
   subnet: Prefix,
   members: Iterable<Omit<TestTarget, 'runsLbd'>>,
-  { gateways, hasIpvs }: Pick<HostView, 'gateways' | 'hasIpvs'>,
+  { gateways, hasIpvs, ownAddresses }: Pick<HostView, 'gateways' | 'hasIpvs' | 'ownAddresses'>,
+  references: readonly Ip[],
 ): readonly TestTarget[] {
   const inSubnet = [...members].filter(({ ip }) => prefixContains(subnet, ip));
   if (inSubnet.length > 0 && hasIpvs !== true)
     return inSubnet.map(({ ip, port }) => ({ ip, port, runsLbd: true }));
-  return [...gateways]
-    .filter((ip) => prefixContains(subnet, ip))
-    .map((ip) => ({ ip, port: GATEWAY_PORT, runsLbd: false }));
+  return [...new Set([...gateways, ...references])]
+    .filter((ip) => prefixContains(subnet, ip) && !ownAddresses.has(ip))
+    .map((ip) => ({ ip, port: DNS_PORT, runsLbd: false }));
 }

@@ -219,6 +219,7 @@ export function ownersToTest(
   ownerOf: (ip: Ip) => MemberName | undefined,
   neighbours: readonly EgressNeighbour[],
   host: HostView,
+  references: readonly Ip[],
 ): ReadonlyMap<string, TestedOwner> {
   const owners = new Map<string, TestedOwner>();
   for (const { address } of pods.values()) {
@@ -237,7 +238,7 @@ export function ownersToTest(
     const members = neighbours
       .filter((each) => each.isRunning && each.name !== name)
       .flatMap(({ nextHops, port }) => nextHops.map(({ ip }) => ({ ip, port })));
-    const targets = targetsIn(selection.subnet, members, host);
+    const targets = targetsIn(selection.subnet, members, host, references);
     owners.set(key, { name, vip, localIp, ports, targets });
   }
   return owners;

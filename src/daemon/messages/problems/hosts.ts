@@ -215,7 +215,7 @@ export const HOST_PROBLEMS = {
     meaning:
       "With an active-active VIP, each host replies directly to clients, using a VIP that another host owns as the source IP. A switch or firewall drops this host's replies as spoofed. The other hosts serve all connections.",
     action:
-      "Relax anti-spoofing on the host's switch port: see [Layer 2](../layer2.md). Host firewalls must also allow TCP port 7946 from the pool addresses. lbd retries every 30 s.",
+      "Relax anti-spoofing on the host's switch port: see [Layer 2](../layer2.md). Host firewalls must also allow TCP port 7946 from the pool addresses. If no third machine responds, [add one to `reference`](../active-active.md#check-the-network). lbd retries every 30 s.",
   },
   egress: {
     severity: 'warning',

@@ -4,7 +4,7 @@
  *
  *   untried ──test passes──► works ──3 failures in a row──► blocked ──test passes──► works
  *
- * With two hosts, or with IPVS, the gateway plays the client. A failure then proves nothing, so the path keeps its state.
+ * With two hosts, or with IPVS, the gateway or a reference plays the client. A failure then proves nothing, so the path keeps its state.
  */
 
 import type { MemberName } from '../../../../election/types.ts';
@@ -74,7 +74,7 @@ export class ConnectivityTests {
     return [...new Set(blocked.map(([, { name }]) => name))].sort();
   }
 
-  /** Whether the tests for some owner keep failing inconclusively: the only target is a gateway, and it does not respond. */
+  /** Whether the tests for some owner keep failing inconclusively: no target runs lbd, and none responds. */
   get isInconclusive(): boolean {
     const paths = this.#ownersToTest.keys().map((key) => this.#statusByPath.get(key));
     return paths.some((path) => path?.state === 'untried' && path.failureCount >= MAX_FAILURES);
@@ -147,7 +147,9 @@ export class ConnectivityTests {
     if (port === undefined) return { failure: 'there are too many hosts', isConclusive: true };
     if (target === undefined)
       return { failure: 'there is no third host to act as the client', isConclusive: false };
-    const vip = failureCount % 2 === 0 ? owner.vip : (owner.spareVip ?? owner.vip);
+    // With an even number of targets, each would always get the same VIP. So the VIPs swap places after each round.
+    const swapCount = targets.length % 2 === 0 ? Math.floor(failureCount / targets.length) : 0;
+    const vip = (failureCount + swapCount) % 2 === 0 ? owner.vip : (owner.spareVip ?? owner.vip);
     const test = { vip, port, target: target.ip, targetPort: target.port };
     const failure = await this.#options.run(test, localIp).catch((error: unknown) => errorText(error));
     const isGatewayReset = failure === 'ECONNREFUSED' && !target.runsLbd;

@@ -26,7 +26,11 @@ import { problem } from '../../../messages/problems/problem.ts';
 import type { PlannedVip, VipPlan } from '../../../plan/vip-plan.ts';
 import { liveMembers } from '../../../status/election-status.ts';
 import type { Problem } from '../../../types.ts';
-import { type ConnectivityState, pathKey } from '../../common/connectivity-test-owners.ts';
+import {
+  type ConnectivityState,
+  pathKey,
+  testableReferences,
+} from '../../common/connectivity-test-owners.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
 import { isOnVipNetwork } from '../../common/vip-network-vips.ts';
 import type { Peers } from '../../connection-forwarding/feature.ts';
@@ -420,7 +424,8 @@ export class Egress implements Controller {
       return owner === this.#self ? undefined : owner;
     };
     const testInputs = { paths, blocks: this.#portBlocks, excludedBlocks };
-    const toTest = ownersToTest(candidates, testInputs, ownerOf, neighbours, host());
+    const references = testableReferences(this.#config.gossip, claims);
+    const toTest = ownersToTest(candidates, testInputs, ownerOf, neighbours, host(), references);
     this.#connectivityTests.update(toTest);
     const { ownClaims } = election.ownership.inspect();
     const ownVips = addresses.filter((ip) => claims.get(ip)?.owner === this.#self);

@@ -21,7 +21,7 @@ import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { KnownEndpoints } from '../../../state/endpoint-record.ts';
 import type { Problem } from '../../../types.ts';
-import { type TestedOwner, targetsIn } from '../../common/connectivity-test-owners.ts';
+import { type TestedOwner, targetsIn, testableReferences } from '../../common/connectivity-test-owners.ts';
 import { assignTestPorts } from '../../common/connectivity-test-ports.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
 import { isOnVipNetwork } from '../../common/vip-network-vips.ts';
@@ -481,7 +481,10 @@ export class Spreading implements Controller {
     this.#spreadAddresses = spreadAddresses;
     const refusal = await this.#syncStaticVipDnat();
     const testGroups = this.#groupTestVips(vips, election, subnetHosts);
-    this.#tests.update(this.#proxy === undefined ? this.#ownersToTest(testGroups, subnetHosts) : new Map());
+    const references = testableReferences(this.#config.gossip, election.ownership.claims());
+    this.#tests.update(
+      this.#proxy === undefined ? this.#ownersToTest(testGroups, subnetHosts, references) : new Map(),
+    );
     const ownGroups = [...testGroups.values()].filter(({ owner }) => owner === this.#self);
     const targets = ownGroups.flatMap(({ nic, hosts, vips: chosen }) =>
       chosen.map((vip) => ({ ...vip, nic, hosts })),
@@ -593,6 +596,7 @@ export class Spreading implements Controller {
   #ownersToTest(
     testGroups: ReadonlyMap<string, TestGroup>,
     subnetHosts: SubnetHosts,
+    references: readonly Ip[],
   ): ReadonlyMap<string, TestedOwner> {
     const host = this.#options.host();
     const self = this.#self;
@@ -619,7 +623,7 @@ export class Spreading implements Controller {
         spareVip,
         localIp,
         ports,
-        targets: targetsIn(selection.subnet, members, host),
+        targets: targetsIn(selection.subnet, members, host, references),
       });
     }
     return owners;

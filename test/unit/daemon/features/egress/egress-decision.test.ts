@@ -159,7 +159,7 @@ test('a namespace with ports in very many blocks does not influence which blocks
 
 test('a failed connectivity test counts only for its namespace, and a passed one for all', () => {
   const hosts = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3')];
-  const keys = [...ownersToTest(BOTH, FACTS, () => 'h2' as MemberName, hosts, HOST).keys()];
+  const keys = [...ownersToTest(BOTH, FACTS, () => 'h2' as MemberName, hosts, HOST, []).keys()];
   const way = pathKey(prefix('10.0.0.0/24'), 'h2' as MemberName);
   const states = (...tried: readonly ConnectivityState[]) =>
     [...BOTH.pods.values()].map(({ address }) =>
@@ -190,8 +190,8 @@ test('pods use the egress IP only on NICs that have a return path', () => {
 
 test('a host tests the paths through other owners from the last ports of its block, against another host or the gateway', () => {
   const [owner, third] = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3')];
-  const tried = (neighbours: readonly EgressNeighbour[], pods = found(), of: string | undefined = 'h2') =>
-    [...ownersToTest(pods, FACTS, () => of as MemberName, neighbours, HOST).values()].map(
+  const tried = (neighbours: readonly EgressNeighbour[], pods = found(), references: readonly Ip[] = []) =>
+    [...ownersToTest(pods, FACTS, () => 'h2' as MemberName, neighbours, HOST, references).values()].map(
       ({ name, localIp, ports, targets }) => [
         name,
         localIp,
@@ -203,8 +203,13 @@ test('a host tests the paths through other owners from the last ports of its blo
   const expected = ['h2', '10.0.0.1', BLOCK + 1_023, 8];
   assert.deepEqual(tried([owner, third]), [[...expected, '10.0.0.3']]);
   assert.deepEqual(tried([owner, neighbour('h3', '10.0.0.3', false)]), [[...expected, '10.0.0.254']]);
+  assert.deepEqual(tried([owner], found(), ['10.0.0.9' as Ip]), [[...expected, '10.0.0.254,10.0.0.9']]);
   assert.deepEqual(tried([owner], found('203.0.113.9' as Ip, 'virtual')), []);
-  assert.deepEqual([...ownersToTest(found(), FACTS, () => undefined, [owner], HOST)], [], 'this host has it');
+  assert.deepEqual(
+    [...ownersToTest(found(), FACTS, () => undefined, [owner], HOST, [])],
+    [],
+    'this host has it',
+  );
 });
 
 test('a host needs a block for pods that could use an egress IP, and another host keeps its block while it is reachable', () => {

@@ -133,3 +133,23 @@ test('a test that fails at one VIP of the owner passes at the spare VIP, and the
   trials.close();
   assert.equal(state, 'works');
 });
+
+test('failing tests try each of two targets with both VIPs of the owner', async () => {
+  const done = Promise.withResolvers<void>();
+  const [vip, spareVip, localIp] = ['10.0.0.200', '10.0.0.201', '10.0.0.2'] as [Ip, Ip, Ip];
+  const pairs: string[] = [];
+  const trials = new ConnectivityTests({
+    run: async (trial) => {
+      if (pairs.push(`${trial.vip} ${trial.target}`) === 4) done.resolve();
+      return 'no answer';
+    },
+    onChange: () => {},
+    onFailure: () => {},
+    now: fastClock(),
+  });
+  const targets = (['10.0.0.1', '10.0.0.5'] as Ip[]).map((ip) => ({ ip, port: 53, runsLbd: false }));
+  trials.update(new Map([['subnet h1', { name: OWNER, vip, spareVip, localIp, ports: [40_000], targets }]]));
+  await done.promise;
+  trials.close();
+  assert.equal(new Set(pairs.slice(0, 4)).size, 4);
+});
