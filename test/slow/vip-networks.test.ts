@@ -233,14 +233,27 @@ test("a test address on the hosts' wire moves no VIP, which also fails over from
   await cluster.lbd(owner).stop('SIGKILL');
   await cluster.startLbd(owner);
   await gossiped(lab, owner, true);
-  // A starting host recognises its address as an extra one only when it has met the others (docs/layer2.md#limits-of-vip-networks).
-  for (const host of lab.hosts)
-    await cluster
-      .lbd(host)
-      .waitForStatus(({ election }) => election?.networks?.some(({ family }) => family === 'v4'), {
-        describe: `the IPv4 network on ${host.name}`,
-      });
   await cluster.settled();
+  await lab.segment.disconnect(owner);
+  assert.equal((await movedFrom(cluster, vip, owner)).name, await lab.answer(vip));
+});
+
+test('a host with a test address that restarts and fails at once leaves the VIP to the others', {
+  skip: SKIP,
+}, async () => {
+  await using running = await serving({ hosts: 3, wire: 'shared' });
+  const { lab } = running;
+  const { cluster } = lab;
+  const { vip } = DMZ.v4;
+  const owner = await cluster.ownerOf(vip);
+  await owner.ipBatch([`address add ${TEST_ADDRESS} dev eth0`]);
+  await gossiped(lab, owner, true);
+  await cluster.lbd(owner).stop('SIGTERM');
+  // No news from the API server starts a reconciliation that would correct the new process's first metadata.
+  const rule = `ip daddr ${cluster.lab.host('api').ip} meta l4proto tcp drop`;
+  await owner.run(['nft', `table ip wall { chain out { type filter hook output priority 0; ${rule}; }; }`]);
+  await cluster.startLbd(owner);
+  await cluster.joined();
   await lab.segment.disconnect(owner);
   assert.equal((await movedFrom(cluster, vip, owner)).name, await lab.answer(vip));
 });

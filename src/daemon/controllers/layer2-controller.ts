@@ -16,6 +16,7 @@
 
 import type { Config } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
+import type { Member } from '../../election/types.ts';
 import type { OrdinarySubnets } from '../../iface/host/nic-rules.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { KernelChanges } from '../../iface/host/observed.ts';
@@ -58,6 +59,8 @@ export class Layer2Controller implements Controller {
   readonly #subnetWatch = new OrdinarySubnetWatch();
   #ordinarySubnets: OrdinarySubnets = { own: [], ofMembers: [] };
   #appliedSubnets = this.#ordinarySubnets;
+  /** The members that the previous process saved. The election has them once it exists. */
+  #savedMembers: readonly Member[] = [];
   readonly #subnetTimer = new DeadlineTimer(() => this.#refreshNetworks());
 
   constructor(options: Layer2ControllerOptions) {
@@ -88,6 +91,15 @@ export class Layer2Controller implements Controller {
     coordinator.dispatch({ ...event, plannedVips: markExpiredLeases(event.plannedVips) });
   }
 
+  /**
+   * Places the VIP networks by the saved members' subnets. Call before gossip starts: a host that knows no member takes its extra
+   * address for an ordinary subnet, and the others would leave that subnet's VIPs to it.
+   */
+  restoreMembers(members: readonly Member[]): void {
+    this.#savedMembers = members;
+    this.#refreshNetworks();
+  }
+
   #refreshNetworks(): void {
     const config = this.#options.config();
     if (!this.#updateSubnets(config) && !this.#haveOverlapsChanged()) return;
@@ -104,11 +116,11 @@ export class Layer2Controller implements Controller {
   #updateSubnets(config: Config): boolean {
     if (config.pools.every(({ layer2 }) => layer2 === undefined)) return false;
     const { coordinator, election, now } = this.#options;
-    const members = election()?.swim.members().values() ?? [];
+    const members = election()?.swim.membersToSave() ?? this.#savedMembers;
     const inputs = {
       host: coordinator.layer2Driver.host(),
       rules: nicRules(config).vipNetworks ?? [],
-      members: [...members].filter(({ name }) => name !== config.host.name),
+      members: members.filter(({ name }) => name !== config.host.name),
     };
     this.#ordinarySubnets = this.#subnetWatch.update(inputs, now());
     this.#subnetTimer.set(this.#subnetWatch.deadline());

@@ -5,7 +5,7 @@ import { loadKeys } from '../../../election/io/crypto/key-ring.ts';
 import { SeedResolver } from '../../../election/io/seeds.ts';
 import { gossipStateFile } from '../../../election/io/state-file.ts';
 import { countBlocks } from '../../../election/ownership/port-blocks.ts';
-import type { Endpoint, MemberName } from '../../../election/types.ts';
+import type { Endpoint, Member, MemberName } from '../../../election/types.ts';
 import { isSupported, MIN_VERSION } from '../../../election/wire/capability.ts';
 import type { Node } from '../../../kube/types.ts';
 import type { CoordinatorDriver } from '../../../layer2-coordinator/io/coordinator-driver.ts';
@@ -70,6 +70,8 @@ export type GossipControllerOptions = {
   readonly lacksRules: GossipOptions['lacksRules'];
   readonly logger: Logger;
   readonly servicesOf: MoveLogOptions['servicesOf'];
+  /** Gets the members that the previous process saved, before this host builds its first metadata. */
+  readonly onRestored: (members: readonly Member[]) => void;
   readonly onChange: () => void;
   /** The controller emits `claims`, `moves`, `members`, `member-missed` and `host-report` here, for the other subsystems. */
   readonly changes: Context['changes'];
@@ -118,6 +120,8 @@ export class GossipController {
       state: () => this.#gossip.election.persistentState(),
       logger,
     });
+    const restored = this.#stateFile.load();
+    options.onRestored(restored?.members ?? []);
     this.#gossip = new Gossip({
       ...configured,
       meta: { ...configured.meta, version: VERSION, ...options.shared },
@@ -129,7 +133,7 @@ export class GossipController {
       lacksRules: options.lacksRules,
       compat: options.daemonConfig.kubernetes.compat,
       random: Math.random,
-      restored: this.#stateFile.load(),
+      restored,
       addresses: [
         ...firstIpsOf(options.daemonConfig.pools),
         ...coordinator.layer2Driver.statuses().map(({ ip }) => ip),

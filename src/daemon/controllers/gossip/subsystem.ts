@@ -11,6 +11,7 @@ import type { Context } from '../context.ts';
 import type { Controller } from '../controller.ts';
 import type { Features } from '../feature.ts';
 import type { HostsSubsystem } from '../hosts-subsystem.ts';
+import type { Layer2Controller } from '../layer2-controller.ts';
 import type { NetworkSubsystem } from '../network/subsystem.ts';
 import type { ReconcilerSubsystem } from '../reconciler-subsystem.ts';
 import type { RoutedSubsystem } from '../routed-subsystem.ts';
@@ -34,6 +35,7 @@ type Sources = {
   readonly network: NetworkSubsystem;
   readonly hostWatches: HostsSubsystem;
   readonly routed: RoutedSubsystem;
+  readonly layer2: Pick<Layer2Controller, 'restoreMembers'>;
   readonly allocation: AllocationSubsystem;
   readonly checks: ChecksSubsystem;
   readonly features: Features;
@@ -134,6 +136,7 @@ function join(
     needsDeadMember: features.needsDeadMember,
     lacksRules: features.lacksRules,
     servicesOf: (ips) => servicesUsing(ips, reconcilerSubsystem.reconciler.vipPlan),
+    onRestored: (members) => sources.layer2.restoreMembers(members),
     logger,
     onChange,
     changes,
