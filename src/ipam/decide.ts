@@ -5,6 +5,7 @@ import { chooseVips, type VipPick as PoolPick, type VipChoice, type VipSupply } 
 import { decidingServices } from './deciding-services.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import type { FormerRangeSharing } from './former-range-sharing.ts';
+import { warningWith } from './initial-requests.ts';
 import { describeUnmanaged, type Ledger, type VipConflict } from './ledger.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
 import { demandOf, type VipDemand } from './service-request.ts';
@@ -168,13 +169,13 @@ export function postpone({ requester }: PendingService, explain: string): Alloca
 }
 
 /** Returns a warning if an unmanaged Service also has one of these VIPs. Otherwise returns the warning about ignored annotations. */
-function warningFor(pending: PendingService, kept: readonly LocatedVip[]): Refusal | undefined {
-  for (const { ip } of kept) {
+function warningFor(pending: PendingService, vips: readonly LocatedVip[]): Refusal | undefined {
+  for (const { ip } of vips) {
     const unmanaged = pending.unmanaged.get(ip);
     if (unmanaged !== undefined)
       return { code: 'address-conflict', reason: describeUnmanaged(ip, unmanaged) };
   }
-  return pending.requester.warning;
+  return warningWith(pending.requester, vips);
 }
 
 /** Builds the allocation for a request that cannot be met. The Service keeps any VIPs that it has. */
@@ -260,7 +261,7 @@ function assignVips(
       chosen,
       chosen.some((vip) => joinsOtherNamespace(requester, vip, kept, ledger)),
     ),
-    unmet: unmet ?? warningFor(pending, kept),
+    unmet: unmet ?? warningFor(pending, chosen),
   };
 }
 

@@ -1,6 +1,7 @@
 import type { ServiceKey } from '../kube/types.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import { isInPool, type LocatedVip } from './pools.ts';
+import type { AddressRequest } from './requests.ts';
 import { demandOf, effectiveRequests, isMulti, type VipDemand } from './service-request.ts';
 import type { Renumbering, VipRequester } from './vip-requester.ts';
 
@@ -84,13 +85,23 @@ function isNewestVip(vip: LocatedVip, requester: VipRequester): boolean {
 export function withRenumbering(requester: VipRequester, renumbering: Renumbering): VipRequester {
   const { settledResult: _, ...draft } = requester;
   const staying = requester.current.filter(({ ip }) => !renumbering.old.has(ip));
-  const demand = demandOf(requester, staying, requester.pools);
+  const addressRequest =
+    renumbering.why === undefined ? requestOnReassign(requester, staying) : requester.addressRequest;
+  const demand = demandOf({ ...requester, addressRequest }, staying, requester.pools);
   return {
     ...draft,
     demand: renumbering.keepsOld ? keepingOldVips(demand, requester, renumbering) : demand,
     renumbering,
     settledResult: undefined,
   };
+}
+
+/** `lbctl reassign` is a first allocation for each IP family that keeps no VIP, so another project's annotation applies to that family. */
+function requestOnReassign({ addressRequest }: VipRequester, staying: readonly LocatedVip[]): AddressRequest {
+  if (addressRequest.kind !== 'exact' || !addressRequest.isInitial) return addressRequest;
+  const keptFamilies = new Set(staying.map(({ ip }) => familyOf(ip)));
+  const addresses = addressRequest.addresses.filter((ip) => !keptFamilies.has(familyOf(ip)));
+  return { kind: 'exact', source: addressRequest.source, addresses };
 }
 
 function keepingOldVips(demand: VipDemand, { current }: VipRequester, { old }: Renumbering): VipDemand {

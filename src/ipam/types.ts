@@ -126,7 +126,7 @@ export type RefusalCode =
   | 'address-invalid'
   /** An annotation's name looks like a typo of a known one. The Service gets no VIP until it is corrected. */
   | 'annotation-misspelt'
-  /** An annotation is unknown, unsupported or invalid. The Service still gets its VIP. */
+  /** An annotation is unknown, unsupported or invalid, or a request came after the first allocation. The Service still gets its VIP. */
   | 'annotation-ignored'
   /** Two Services have or request the same VIP, but their ports overlap, or lbd does not manage one of them. */
   | 'address-conflict'

@@ -6,6 +6,7 @@ import { hostPartOf, isHostPart, isUniqueLocal, withPrefix } from '../lib/host-p
 import { familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 import { quote } from '../lib/text/quote.ts';
+import { warningWith } from './initial-requests.ts';
 import {
   isDhcp,
   isHostPool,
@@ -348,7 +349,7 @@ function allocationIfUnchanged(requester: Omit<VipRequester, 'settledResult'>): 
     demand.extraGroups.length === 0 &&
     demand.keep.length === current.length &&
     requester.invalidEntries.length === 0;
-  return isSatisfied ? settledAllocation(requester, current, requester.warning) : undefined;
+  return isSatisfied ? settledAllocation(requester, current, warningWith(requester, current)) : undefined;
 }
 
 function releaseAllocation(requester: Pick<VipRequester, 'service' | 'current'>): Allocation {

@@ -26,7 +26,8 @@ export const REFUSAL_REASONS = {
     'The Service keeps its VIP while it waits for the others on it to [get its new sharing key](../services.md#share-a-vip-between-services). This causes no Event.',
   AddressOfHost: "The IP in the Service's status belongs to a host, so it cannot be a VIP.",
   AnnotationMisspelt: "An annotation's name looks like a typo. The message has the right spelling.",
-  AnnotationIgnored: 'An annotation is unknown, unsupported or invalid. The Service still gets its VIP.',
+  AnnotationIgnored:
+    'An annotation is unknown, unsupported or invalid, or a request that [applies only to the first allocation](allocation.md#annotations-of-other-load-balancers) names another VIP or pool. The Service still gets its VIP.',
 } as const;
 
 /** The meaning of each reason, by the condition's type and status. */

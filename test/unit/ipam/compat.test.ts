@@ -117,9 +117,13 @@ describe('allocate() with compat', () => {
     const annotations = { 'metallb.io/address-pool': 'public', 'metallb.io/loadBalancerIPs': '198.51.100.1' };
     const has = { status: ['192.0.2.9'] };
     const compat = ['metallb'] as const;
-    assert.deepEqual(given(compat, annotated('a', annotations, has)), { a: 'settled 192.0.2.9' });
+    assert.deepEqual(given(compat, annotated('a', annotations, has)), {
+      a: 'settled 192.0.2.9 !annotation-ignored',
+    });
     const wrong = { 'metallb.io/address-pool': 'gone', 'metallb.io/loadBalancerIPs': 'x' };
-    assert.deepEqual(given(compat, annotated('a', wrong, has)), { a: 'settled 192.0.2.9' });
+    assert.deepEqual(given(compat, annotated('a', wrong, has)), {
+      a: 'settled 192.0.2.9 !annotation-ignored',
+    });
     // What lbd's own annotation asks for does move it.
     const own = { ...annotations, 'lbd.io/pool': 'public' };
     assert.deepEqual(given(compat, annotated('a', own, has)), { a: 'assign 198.51.100.0' });
@@ -127,7 +131,7 @@ describe('allocate() with compat', () => {
     const former = { of: () => ({ service: one.key, uid: one.uid, addresses: ['192.0.2.9' as never] }) };
     const one = annotated('a', annotations);
     const restored = run(POOLS, [one], { compat, former });
-    assert.deepEqual(summary(restored), { a: 'assign 192.0.2.9' });
+    assert.deepEqual(summary(restored), { a: 'assign 192.0.2.9 !annotation-ignored' });
   });
 
   it('lets kube-vip and OpenELB Services share a VIP that both request, if their ports differ', () => {
@@ -247,7 +251,7 @@ describe('allocate() with compat', () => {
       'kube-vip.io/loadbalancerIPs: 0.0.0.0 requests an address from DHCP, but no pool has ipam = "dhcp": specify an address, or remove the request',
     );
     const has = annotated('a', dhcp, { status: ['192.0.2.9'] });
-    assert.deepEqual(given(['kube-vip'], has), { a: 'settled 192.0.2.9' });
+    assert.deepEqual(given(['kube-vip'], has), { a: 'settled 192.0.2.9 !annotation-ignored' });
   });
 
   it("gives new Services the same VIPs as with lbd's annotations", () => {

@@ -152,7 +152,9 @@ describe('spec.externalIPs of a Service', () => {
 
   test('a Service that has a VIP keeps it, whatever is listed there', () => {
     const settled = { ...gateway, ingress: service('x', { status: ['192.0.2.5'] }).ingress };
-    assert.deepEqual(summary(run([POOL], [settled], own)), { gateway: 'settled 192.0.2.5' });
+    assert.deepEqual(summary(run([POOL], [settled], own)), {
+      gateway: 'settled 192.0.2.5 !annotation-ignored',
+    });
   });
 
   test('lbd.io/addresses and spec.loadBalancerIP take precedence', () => {

@@ -1,0 +1,52 @@
+/**
+ * Requests that apply only to a Service's first allocation: other load balancers' annotations, and `spec.externalIPs`. They never move a
+ * VIP (safety rule 6). Users of those load balancers expect that an edit does, so the Service reports a request that it does not match.
+ */
+
+import type { Service } from '../kube/types.ts';
+import { ANNOTATIONS } from '../lib/annotations.ts';
+import { listNames } from '../lib/text/list-names.ts';
+import { quote } from '../lib/text/quote.ts';
+import { isInPool, type LocatedVip } from './pools.ts';
+import { type ServiceRequests, withoutInitialRequests } from './requests.ts';
+import type { Refusal } from './types.ts';
+
+const MAX_NAMED = 4;
+
+type Requester = ServiceRequests & {
+  readonly service: Pick<Service, 'key'>;
+  readonly warning: Refusal | undefined;
+};
+
+/** Returns the warning about ignored annotations for a Service that has `vips` after this allocation. */
+export function warningWith(requester: Requester, vips: readonly LocatedVip[]): Refusal | undefined {
+  const { warning, service } = requester;
+  const unmatched = unmatchedRequest(requester, vips);
+  if (unmatched === undefined) return warning;
+  const { source, wanted, annotation } = unmatched;
+  const remedy = `to change the VIP, set ${annotation} or run "lbctl reassign ${service.key}"`;
+  const reason = `${source} requests ${wanted}, but applies only to the first allocation: ${remedy}`;
+  return { code: 'annotation-ignored', reason: warning ? `${warning.reason}; ${reason}` : reason };
+}
+
+function unmatchedRequest(
+  requests: ServiceRequests,
+  vips: readonly LocatedVip[],
+): { readonly source: string; readonly wanted: string; readonly annotation: string } | undefined {
+  // A request that stays in effect, such as lbd's own annotation, is the user's choice.
+  const inEffect = withoutInitialRequests(requests);
+  if (inEffect.addressRequest.kind !== 'none' || inEffect.poolRequest !== undefined) return undefined;
+  const { addressRequest, poolRequest } = requests;
+  if (addressRequest.kind === 'exact') {
+    const missing = addressRequest.addresses.filter((ip) => !vips.some((vip) => vip.ip === ip));
+    if (missing.length === 0) return undefined;
+    const wanted = listNames(missing, MAX_NAMED);
+    return { source: addressRequest.source, wanted, annotation: ANNOTATIONS.addresses.name };
+  }
+  if (poolRequest === undefined) return undefined;
+  const { source, names } = poolRequest;
+  // A VIP outside all pools may have come from the requested pool. One match is enough, because `--keep-old` leaves the old VIP.
+  if (vips.some((vip) => !isInPool(vip) || names.includes(vip.range.pool.name))) return undefined;
+  const wanted = names.length === 0 ? 'a DHCP pool' : `pool ${listNames(names.map(quote), MAX_NAMED)}`;
+  return { source, wanted, annotation: ANNOTATIONS.pool.name };
+}
