@@ -64,6 +64,8 @@ export type EligibilityInput = {
 export type ServiceEligibility = Wanted & {
   /** Services without an endpoint on their VIP's host. They get no traffic, unless active-active forwards their ports. */
   readonly unserved: readonly UnservedService[];
+  /** The VIPs whose Services are all `Local` and have no pods, not even unready ones. */
+  readonly scaledToZero?: ReadonlySet<Ip>;
   /** The Nodes that serve routed VIPs only as a last resort. Includes Nodes with the exclusion label even while endpoints are unknown. */
   readonly unhealthyForRouted?: ReadonlyMap<string, string>;
 };
@@ -82,6 +84,8 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
   const endpointNodes = new Map<ServiceKey, NodesByFamily>();
   /** Services whose pods use the VIP as their egress IP. */
   const egressServices = new Set<ServiceKey>();
+  const podlessServices = new Set<ServiceKey>();
+  const scaledToZero = new Set<Ip>();
   const localPolicyKeys = input.endpointsSynced ? localServices(input.services) : new Set<ServiceKey>();
   if (localPolicyKeys.size > 0) {
     yield* eachInSteps(slicesOf(input.endpointSlices, localPolicyKeys), ([service, slices]) => {
@@ -90,6 +94,7 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
         v6: nodesOf(slices, 'IPv6', input.ciliumNodes),
       });
       const hasPods = slices.some(({ endpoints }) => endpoints.length > 0);
+      if (!hasPods) podlessServices.add(service);
       const ownService = input.services.get(service);
       if (hasPods && ownService !== undefined && input.isForEgress?.(ownService) === true)
         egressServices.add(service);
@@ -134,6 +139,7 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
       return add({ nodes: savedNodes?.get(ip), isLastResort: false }, input.savedSharers?.get(ip));
     }
     const [only, ...others] = keys;
+    if (only !== undefined && keys.every((key) => podlessServices.has(key))) scaledToZero.add(ip);
     const isEgressIp = keys.some((key) => egressServices.has(key));
     const nodeless = keys.filter((key) => endpointNodes.get(key)?.[familyOf(ip)].lacksNodeName === true);
     for (const key of nodeless) unserved.push({ ip, key, reason: WITHOUT_NODE_NAME, lacksNodeName: true });
@@ -175,6 +181,7 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     ...(poolOf && { poolChoiceOf: (ip: Ip) => nodeChoice(poolOf(ip)) }),
     isFresh: input.isFresh,
     unserved,
+    scaledToZero,
   };
 }
 

@@ -84,6 +84,8 @@ export type VipPlan = {
   readonly isDrained: boolean;
   /** Layer 2 VIPs that no host may announce, for status. */
   readonly unserved: readonly AddressStatus[];
+  /** The VIPs of `Local` Services that have no pods. No host serves them, which is no fault. */
+  readonly scaledToZero?: ReadonlySet<Ip> | undefined;
   /** The state of all hosts, from which lbd decided which of them serve each routed VIP. */
   readonly hosts: EligibleHosts;
 } & OwnRouteFacts;
@@ -116,7 +118,10 @@ export type VipPlanInput = Pick<
   | 'isHeld'
   | 'delaysWithdrawal'
 > &
-  Pick<VipPlan, 'wanted' | 'areServicesListed' | 'ipsToProbe' | 'isAllocator' | 'isDrained'> & {
+  Pick<
+    VipPlan,
+    'wanted' | 'areServicesListed' | 'ipsToProbe' | 'isAllocator' | 'isDrained' | 'scaledToZero'
+  > & {
     /** Whether the host drains only because lbd is stopping. */
     readonly isStopping?: boolean;
     /** Every VIP, with the Services that use it. */
@@ -208,6 +213,7 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
     isAllocator,
     isDrained: input.isDrained,
     unserved: [...input.withheld, ...layer2.unserved],
+    scaledToZero: input.scaledToZero,
     hosts,
     ...(yield* ownRouteFacts(routedVips, hosts, input)),
   };

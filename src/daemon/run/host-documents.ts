@@ -58,6 +58,7 @@ import {
   membersOf,
   ownerStatus,
   predecessorLookup,
+  unplacedLayer2Vips,
   unusableSubnets,
 } from '../status/election-status.ts';
 import { type AddressDetails, type Client, explain, singleOwnerClientStatus } from '../status/explain.ts';
@@ -414,6 +415,7 @@ export class StatusReporter {
       owners,
       predecessorAt: this.#predecessorLookup(),
       unserved: reconciler.unservedServices,
+      scaledToZero: reconciler.vipPlan?.scaledToZero,
       locateHostVip: this.#daemon.hostPool?.whereIs,
       unwritten: reconciler.statusWrites.errors(),
       endpoints,
@@ -605,8 +607,12 @@ export class StatusReporter {
       lifetimeMs: layer2Driver.lifetimeMs(),
       renewalAgeMs: renewedAt === undefined ? undefined : bootTimeMs() - renewedAt,
       bgpPeers: this.#daemon.config().bgp && bgp.peers(),
+      scaledToZero: vipPlan?.scaledToZero,
       gossip: gossip?.metricValues(
-        unplacedVips(vipPlan, routedVips, this.#bgpInputs(), this.#predecessorLookup()).length,
+        [
+          ...unplacedLayer2Vips(gossip.election, bootTimeMs()),
+          ...unplacedVips(vipPlan, routedVips, this.#bgpInputs(), this.#predecessorLookup()),
+        ].filter(({ ip }) => !vipPlan?.scaledToZero?.has(ip)).length,
       ),
       features: this.#daemon.features.metrics(),
     };

@@ -43,6 +43,8 @@ export type MetricSources = {
   readonly addressEvents: ReadonlyMap<string, number>;
   readonly announcements: number;
   /** How often lbd has restored routed VIPs, their link or their routes after another program changed them. */
+  /** The VIPs of `Local` Services that have no pods. */
+  readonly scaledToZero?: ReadonlySet<string> | undefined;
   readonly routedRepairs: number;
   readonly sourceRoutingRepairs: number;
   /** The number of Services by the last result of their kube-proxy health check; undefined if these checks are off. */
@@ -252,12 +254,21 @@ function familySamples(pool: string, figures: FamilyCounts): Metric['samples'] {
 function addressMetrics(sources: MetricSources): readonly Metric[] {
   const { addresses, addressEvents, announcements, renewalAgeMs, lifetimeMs, netlink } = sources;
   const { routedRepairs, sourceRoutingRepairs, sysctlDrifts, kubeProxy, checks } = sources;
-  const states = tally(addresses.map(({ state }) => state));
+  const states = tally(
+    addresses.map(({ ip, state }) =>
+      state === 'unserved' && sources.scaledToZero?.has(ip) ? 'idle' : state,
+    ),
+  );
   // Always include these states, so that alerts need no special case for an absent series.
   for (const state of ['held', 'conflict', 'failed', 'unserved'] as const)
     states.set(state, states.get(state) ?? 0);
   return [
-    gaugeBy('lbd_addresses', 'VIPs that this host manages, by state.', 'state', states),
+    gaugeBy(
+      'lbd_addresses',
+      'VIPs that this host manages, by state. Those of `Local` Services without pods are `idle` instead of `unserved`.',
+      'state',
+      states,
+    ),
     ...heldAddressMetrics(addresses),
     counterBy('lbd_address_events_total', 'VIP events on this host, by event.', 'event', addressEvents),
     counter(
@@ -480,7 +491,7 @@ function ownershipMetrics(gossip: GossipSources): readonly Metric[] {
     gauge('lbd_owned_addresses', 'Layer 2 VIPs that this host owns.', ownedVipCount),
     gauge(
       'lbd_homeless_addresses',
-      'VIPs in the cluster, layer 2 or routed, that no host can currently serve.',
+      'VIPs in the cluster, layer 2 or routed, that no host can currently serve, except those of `Local` Services without pods.',
       unplacedVipCount,
     ),
     gauge(

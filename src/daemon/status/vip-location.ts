@@ -11,7 +11,8 @@ import { awaitsPredecessor, predecessorPlace, predecessorText } from './predeces
 
 /**
  * Where a Service's VIP is served (`on edge-1`, `by routing`), or why no host serves it. The status, conditions, `explain` and
- * `doctor` all use this. Kubernetes Events and metrics must agree with it on which VIPs are unserved (`unplacedVips()`).
+ * `doctor` all use this. Kubernetes Events and metrics must agree with it on which VIPs are unserved (`unplacedVips()`). Metrics omit
+ * those of Services that are scaled to zero, which must not fire an alert.
  */
 export type VipLocation =
   /** `note` says that the load balancer which lbd replaces serves the VIP. */
@@ -53,6 +54,7 @@ export const UNSERVED_CODES = [
   'address-without-subnet',
   'address-conflict',
   'address-not-here',
+  'address-without-pods',
 ] as const;
 type UnservedCode = (typeof UNSERVED_CODES)[number];
 
@@ -72,6 +74,7 @@ export type LocationSources = {
     | IpLookup<Pick<OwnerStatus, 'state' | 'owner' | 'reason' | 'isInConflict' | 'isSilent'>>
     | undefined;
   readonly unserved: readonly UnservedService[];
+  readonly scaledToZero?: VipPlan['scaledToZero'];
   /** Returns which host serves a VIP from a pool with `addresses = ["host"]`, where the VIP is a host's own address. */
   readonly locateHostVip?: ((ip: Ip, service: ServiceKey) => VipLocation | undefined) | undefined;
   /** The Services' endpoints, which decide whether lbd advertises a VIP. Undefined without `[bgp]`: other daemons ignore endpoints. */
@@ -114,14 +117,16 @@ export function whereIs(ip: Ip, service: ServiceKey, sources: LocationSources): 
 
 export type UnservedVip = { readonly ip: Ip; readonly reason: string; readonly problem: UnservedCode };
 
-/** The VIPs among `ips` that no host serves, each with its problem code. Omits normal cases, such as a Service scaled to zero. */
+/** The VIPs among `ips` that no host serves, each with its problem code. Omits normal cases, such as a route that waits for endpoints. */
 export function unservedVips(ips: readonly Ip[], sources: LocationSources): readonly UnservedVip[] {
   return ips.flatMap((ip) => {
     const result = whereIsAddress(ip, sources);
     if (result.location !== undefined || result.problem === undefined) return [];
     const cause = sources.unserved.find((one) => one.ip === ip && one.lacksNodeName);
     const reason = (result.problem === 'address-unowned' && cause?.reason) || result.reason;
-    return [{ ip, reason, problem: result.problem }];
+    const lacksHost = result.problem === 'address-unowned' || result.problem === 'address-not-here';
+    const problem = lacksHost && sources.scaledToZero?.has(ip) ? 'address-without-pods' : result.problem;
+    return [{ ip, reason, problem }];
   });
 }
 

@@ -41,6 +41,7 @@ function hasCause(view: View, { name, node, isDrained }: Host, { code = '', text
     'address-not-here': model.hosts.length === 1 && isAboutUnservedVip,
     'address-unowned': isAboutUnservedVip,
     'address-was-silent': model.count(['silence'], name),
+    'address-without-pods': isAboutUnservedVip,
     'config-warning': true,
     drained: isDrained,
     egress:

@@ -199,10 +199,10 @@ describe('externalTrafficPolicy on a host without gossip', { skip: SKIP }, () =>
     const { lbd, ip } = await scenario.startWithService({}, { spec: LOCAL });
     assert.equal(ip, VIP);
     const cases = [
-      [[], NO_ENDPOINT],
-      [[client], /Local.* other nodes: client$/],
+      [[], NO_ENDPOINT, 'address-without-pods'],
+      [[client], /Local.* other nodes: client$/, 'address-not-here'],
     ] as const;
-    for (const [endpoints, cause] of cases) {
+    for (const [endpoints, cause, code] of cases) {
       await setEndpoints(api, 'web', endpoints);
       await onNic(host, ip, false);
       const { reason: expected = '' } = await inState(lbd, ip, 'unserved');
@@ -212,7 +212,7 @@ describe('externalTrafficPolicy on a host without gossip', { skip: SKIP }, () =>
       assert.ok(stdout.includes(expected), stdout);
       const status = await lbd.status();
       assert.equal(status.services[0]?.reason, expected);
-      assert.ok(findProblem(status, 'address-not-here', { address: ip })?.text.includes(expected));
+      assert.ok(findProblem(status, code, { address: ip })?.text.includes(expected));
       await setEndpoints(api, 'web', [host]);
       await held(lbd, ip);
     }

@@ -359,8 +359,8 @@ export class GossipController {
     return unplacedLayer2Vips(this.election, bootTimeMs());
   }
 
-  /** Values for the gossip metrics. `otherUnplacedCount` counts the VIPs outside the election that no host can serve. Cheap to call. */
-  metricValues(otherUnplacedCount: number): GossipSources {
+  /** Values for the gossip metrics. `unplacedVipCount` counts the VIPs, layer 2 or routed, that no host can serve. Cheap to call. */
+  metricValues(unplacedVipCount: number): GossipSources {
     const claims = this.election.ownership.claims();
     const ownedVips = claims.ownedBy(this.#options.daemonConfig.host.name as MemberName);
     return {
@@ -369,7 +369,7 @@ export class GossipController {
       counters: this.#gossip.counters(),
       claimCount: claims.size,
       ownedVipCount: ownedVips.size - countBlocks(ownedVips),
-      unplacedVipCount: this.unplacedVips().length + otherUnplacedCount,
+      unplacedVipCount,
       silentVipCount: this.election.ownership.silentVips.count(),
     };
   }

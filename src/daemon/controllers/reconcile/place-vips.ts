@@ -271,6 +271,7 @@ function hostInputs(
       ? { ...withProxyState, unready: new Map([...(withProxyState.unready ?? []), ...neverPassed]) }
       : withProxyState,
     unhealthyNodes: eligibility.unhealthyForRouted,
+    scaledToZero: eligibility.scaledToZero,
     checkStates: addressChecks.advertised(),
     outage: outages.outage,
     fault: outages.fault,

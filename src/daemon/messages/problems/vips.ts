@@ -13,6 +13,18 @@ export const VIP_PROBLEMS = {
     action:
       "The message lists why hosts are not eligible, for example an excluded Node, no local endpoint or no NIC on the subnet. If no node has a usable endpoint, check the Service's pods with `kubectl -n NAMESPACE get pods,endpointslices`. If a host has no BGP session or no `kube-lb0`, run `lbctl status` on that host.",
   },
+  'address-without-pods': {
+    severity: 'warning',
+    text: '{address} has no owner: {reason}',
+    remedy: 'lbctl explain {address}',
+    subjects: ['address'],
+    groupBy: ['address'],
+    scope: 'cluster',
+    meaning:
+      'The Service has `externalTrafficPolicy: Local` and no pods, so no host serves its VIP. If it has pods that are not ready, the problem is [address-unowned](#address-unowned).',
+    action:
+      "Nothing, if you have scaled the pods to zero. Otherwise check the Service's selector with `kubectl -n NAMESPACE get pods,endpointslices`.",
+  },
   'address-silent': {
     severity: 'error',
     text: '{address} does not answer: {reason}',

@@ -482,6 +482,20 @@ test('a Service that is scaled to zero is no problem, with BGP or without', asyn
   }
 });
 
+test('a Local Service that is scaled to zero is a warning that fires no alert, but one with unready pods is an error', async (t) => {
+  const said = async (pods: Situation['endpoints'][string], more: Partial<Situation> = {}) => {
+    const told = await tell(t, { services: LOCAL, endpoints: { near: pods, far: pods }, ...more });
+    const problems = new Set(told.status.problems.map(({ severity, code }) => `${severity} ${code}`));
+    const unserved = /^lbd_addresses\{state="unserved"\} (\d+)$/m.exec(told.metrics())?.[1];
+    return [[...problems][0], told.homeless ?? Number(unserved)];
+  };
+  const unready = [{ node: 'h1', ready: false }] as const;
+  for (const more of [{}, { toml: BGP }, { isAlone: true, isOnlyNode: true }] as const) {
+    assert.deepEqual(await said([], more), ['warning address-without-pods', 0]);
+    assert.deepEqual(await said(unready, more), ['error address-unowned', 2]);
+  }
+});
+
 test('without gossip, a VIP that is left to other Nodes gets the True that scripts wait for, and causes no warning', async (t) => {
   const lost: Conditions = { [ANNOUNCED]: { status: 'False', reason: 'NoEndpoint', message: BEFORE } };
   for (const conditions of [{}, lost]) {

@@ -17,11 +17,9 @@ import { AddressClassifier } from '../../../../src/daemon/state/address-classifi
 import { ClassifierReadiness, NETWORK_WAIT_MS } from '../../../../src/daemon/state/classifier-readiness.ts';
 import { EndpointCounts } from '../../../../src/daemon/state/endpoint-counts.ts';
 import { ProtectedAddresses } from '../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
-import {
-  electionOverview,
-  ownerStatuses,
-  unplacedLayer2Vips,
-} from '../../../../src/daemon/status/election-status.ts';
+import { electionOverview, ownerStatuses } from '../../../../src/daemon/status/election-status.ts';
+import { collectMetrics } from '../../../../src/daemon/status/metrics.ts';
+import { formatMetrics } from '../../../../src/daemon/status/metrics-text.ts';
 import type {
   BgpPeerStatus,
   DrainStatus,
@@ -148,6 +146,7 @@ export type Told = {
   readonly events: readonly AnyEventNote[];
   /** Undefined without gossip. */
   readonly homeless: number | undefined;
+  readonly metrics: () => string;
   /** The Services by the state of their allocation, as metrics count them. */
   readonly allocations: readonly string[];
   /** What `/readyz` says; empty: this host is ready. */
@@ -193,6 +192,7 @@ export async function tell(t: TestContext, situation: Situation, allocator = 'h1
     conditions,
     events,
     homeless: figures.gossip?.unplacedVipCount,
+    metrics: () => formatMetrics(collectMetrics({ ...metricSources(), ...figures })),
     allocations: figures.allocations.map(({ kind }) => kind),
     unready: unreadyReasons(documents.readiness()),
   };
@@ -512,17 +512,16 @@ class ToldHost {
       drift: () => undefined,
       now,
     });
-    const homeless = () => unplacedLayer2Vips(election, now);
     return {
       election,
       keyProblem: undefined,
       seed: 0,
       status: () => ({ ...overview, owners: ownerStatuses(election, now) }),
       drainStatus: () => ({ done: false, left: 0, homeless: [], homelessCount: 0 }),
-      metricValues: (unelected: number) => ({
+      metricValues: (unplacedVipCount: number) => ({
         ...(metricSources().gossip ?? assert.fail()),
         election: overview,
-        unplacedVipCount: homeless().length + unelected,
+        unplacedVipCount,
       }),
     };
   }
