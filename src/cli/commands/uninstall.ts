@@ -2,10 +2,10 @@ import { ApiClient } from '../../kube/io/api-client.ts';
 import {
   type CreatedObjects,
   clearStatus,
-  conditionsAfterUninstall,
   deleteObject,
   findCreated,
-  hasOwnVips,
+  planCleanup,
+  type StatusCleanup,
 } from '../../kube/io/created-objects.ts';
 import { Credentials } from '../../kube/io/credentials/credentials.ts';
 import { awaitRenewal } from '../../kube/io/fetch-lease.ts';
@@ -55,10 +55,9 @@ export async function uninstall(
     print(`cluster: ${credentials.server}, from ${adminAccess.path}`);
     const client = new ApiClient(credentials, now);
     const created = await findCreated(client);
-    const removals = removalsOf(created, client, options.keepVips);
-    const adopted = created.services.filter(
-      (each) => conditionsAfterUninstall(each, options.keepVips)[ALLOCATED] !== null,
-    );
+    const cleanups = created.services.map((service) => planCleanup(service, options.keepVips));
+    const removals = removalsOf(created, cleanups, client);
+    const adopted = cleanups.filter(({ conditions }) => conditions[ALLOCATED] !== null);
     if (adopted.length > 0)
       print(
         `keeping the condition ${ALLOCATED} of ${plural(adopted.length, 'Service')}, so that a new install recognises the VIPs that lbd adopted`,
@@ -92,19 +91,23 @@ export async function uninstall(
   }
 }
 
-function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boolean): readonly Removal[] {
-  const { services, events } = created;
+function removalsOf(
+  created: CreatedObjects,
+  cleanups: readonly StatusCleanup[],
+  client: ApiClient,
+): readonly Removal[] {
+  const { events } = created;
   const objects = created.objects.map((object) => ({
     description: objectText(object.kind, object),
     run: () => deleteObject(client, object),
   }));
-  const statuses = services.flatMap((service) => {
-    const vips = hasOwnVips(service) && !keepsVips ? service.ingress.flatMap(({ ip }) => ip ?? []) : [];
+  const statuses = cleanups.flatMap((cleanup) => {
+    const { service, conditions, removesVips } = cleanup;
+    const vips = removesVips ? service.ingress.flatMap(({ ip }) => ip ?? []) : [];
     const types = Object.keys(service.conditions ?? {});
-    const keepsAllocated = conditionsAfterUninstall(service, keepsVips)[ALLOCATED] !== null;
-    const parts = [...vips, ...types.filter((type) => type !== ALLOCATED || !keepsAllocated)];
+    const parts = [...vips, ...types.filter((type) => type !== ALLOCATED || conditions[ALLOCATED] === null)];
     const description = `from the status of Service ${service.key}: ${parts.join(', ')}`;
-    return parts.length === 0 ? [] : { description, run: () => clearStatus(client, service, keepsVips) };
+    return parts.length === 0 ? [] : { description, run: () => clearStatus(client, cleanup) };
   });
   const deleteEvents = async (): Promise<void> => {
     for (let first = 0; first < events.length; first += EVENT_DELETE_BATCH)

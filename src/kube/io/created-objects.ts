@@ -61,7 +61,7 @@ export async function findCreated(client: ApiClient): Promise<CreatedObjects> {
 }
 
 /** Whether lbd wrote the VIPs in the status. VIPs that it adopted from another load balancer do not count. */
-export function hasOwnVips({ ingress, isIngressOwn, ingressManager, conditions }: Service): boolean {
+function hasOwnVips({ ingress, isIngressOwn, ingressManager, conditions }: Service): boolean {
   if (ingress.length === 0 || ingressManager !== undefined) return false;
   // Also accept lbd's `Allocated` condition as proof, because a restore from a backup drops managedFields.
   return isIngressOwn === true || conditions?.[ALLOCATED]?.status === 'True';
@@ -77,7 +77,7 @@ export async function deleteObject(client: ApiClient, { kind, ...object }: Objec
  * The hosts' state is gone by then, so nothing else shows a new installation that such a VIP is lbd's if no pool contains it.
  * An annotation would not do, because a tenant could forge it (safety rule 14).
  */
-export function conditionsAfterUninstall(service: Service, keepsVips: boolean): ConditionChanges {
+function conditionsAfterUninstall(service: Service, keepsVips: boolean): ConditionChanges {
   const none = { [ALLOCATED]: null, [ANNOUNCED]: null, [EGRESS]: null };
   const { [ALLOCATED]: allocated, [ANNOUNCED]: announced } = service.conditions ?? {};
   if (!keepsVips || service.isIngressOwn || allocated?.status !== 'True') return none;
@@ -87,13 +87,26 @@ export function conditionsAfterUninstall(service: Service, keepsVips: boolean): 
   return { ...none, [ALLOCATED]: { status: 'True', reason: TAKEN_OVER, message: allocated.message } };
 }
 
-/** Removes lbd's conditions and VIPs from a Service's status. `keepsVips` leaves the VIPs, and the evidence that they are lbd's. */
-export async function clearStatus(client: ApiClient, listed: Service, keepsVips: boolean): Promise<void> {
-  const { resource, path } = resourcePath('Service', listed);
-  let service: Service | undefined = listed;
-  for (let conflicts = 0; service !== undefined; conflicts++) {
-    const conditions = conditionsAfterUninstall(service, keepsVips);
-    const change: StatusChange = { conditions, ...(hasOwnVips(service) && !keepsVips && { ips: [] }) };
+/** What an uninstall changes in one version of a Service's status. */
+export type StatusCleanup = {
+  readonly service: Service;
+  readonly keepsVips: boolean;
+  readonly conditions: ConditionChanges;
+  readonly removesVips: boolean;
+};
+
+/** Plans the removal of lbd's conditions and VIPs from a status. `keepsVips` leaves the VIPs, and the evidence that they are lbd's. */
+export function planCleanup(service: Service, keepsVips: boolean): StatusCleanup {
+  const conditions = conditionsAfterUninstall(service, keepsVips);
+  return { service, keepsVips, conditions, removesVips: hasOwnVips(service) && !keepsVips };
+}
+
+/** Applies the cleanup. If the Service has changed since it was listed, plans again. */
+export async function clearStatus(client: ApiClient, planned: StatusCleanup): Promise<void> {
+  const { resource, path } = resourcePath('Service', planned.service);
+  let cleanup: StatusCleanup | undefined = planned;
+  for (let conflicts = 0; cleanup !== undefined; conflicts++) {
+    const change: StatusChange = { conditions: cleanup.conditions, ...(cleanup.removesVips && { ips: [] }) };
     try {
       await client.request({
         verb: 'patch',
@@ -101,7 +114,7 @@ export async function clearStatus(client: ApiClient, listed: Service, keepsVips:
         method: 'PATCH',
         path: `${path}/status`,
         contentType: 'application/strategic-merge-patch+json',
-        body: statusPatch(service, change, false, ''),
+        body: statusPatch(cleanup.service, change, false, ''),
       });
       return;
     } catch (error) {
@@ -109,9 +122,10 @@ export async function clearStatus(client: ApiClient, listed: Service, keepsVips:
       if (outcome === 'gone') return;
       if (outcome !== 'stale' || conflicts === MAX_CONFLICT_RETRIES) throw error;
     }
-    service = serviceItem(
+    const service = serviceItem(
       await ignoreNotFound(client.request({ verb: 'get', method: 'GET', resource, path })),
     )?.value;
+    cleanup = service && planCleanup(service, planned.keepsVips);
   }
 }
 
