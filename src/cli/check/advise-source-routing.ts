@@ -1,9 +1,9 @@
-/** Finds the NICs with layer 2 VIPs whose replies to remote clients would leave through another NIC, and advises `source_routing`. Pure. */
+/** Finds the NICs with layer 2 VIPs or a BGP peer whose replies to remote clients would leave through another NIC, and advises `source_routing`. Pure. */
 
 import type { Config } from '../../config/types.ts';
 import { type Nic, toMatchable } from '../../iface/host/nic.ts';
 import { nicMatcher } from '../../iface/host/nic-rules.ts';
-import type { HostView } from '../../iface/host/nic-selection.ts';
+import { type HostView, longestMatch } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import type { PolicyRule } from '../../iface/io/policy-routes.ts';
 import { activeDefaultRoutes, defaultGateway } from '../../iface/source-routing.ts';
@@ -19,6 +19,7 @@ import {
   prefixContains,
   prefixesOverlap,
 } from '../../lib/ip.ts';
+import { appliesTo } from '../../lib/text/glob.ts';
 import { type Remark, warning } from './check-report.ts';
 
 export type HostRouting = {
@@ -27,8 +28,8 @@ export type HostRouting = {
   readonly policyRules?: readonly PolicyRule[];
 };
 
-/** A subnet of a NIC, and the first VIP of a range in it. */
-type Placement = { readonly nic: Nic; readonly subnet: Prefix; readonly vip: Ip };
+/** A subnet of a NIC, and the first VIP of a range whose requests arrive there: from the BGP peer `router`, if the range is routed. */
+type Placement = { readonly nic: Nic; readonly subnet: Prefix; readonly vip: Ip; readonly router?: Ip };
 
 /** One warning for each such NIC. It is not an error, because all clients may be in the NIC's subnet. */
 export function adviseSourceRouting(
@@ -42,27 +43,48 @@ export function adviseSourceRouting(
     (each) => !isDecided(toMatchable(each.nic)) && leavesElsewhere(each, routing),
   );
   return [...Map.groupBy(stranded, ({ nic }) => nic)].map(([nic, placements]) => {
-    const subnets = [...new Set(placements.map(({ subnet }) => subnet))];
-    const isDropped = isStrict(nic.name) && subnets.some(({ network }) => familyOf(network) === 'v4');
+    const vips = new Set(
+      placements.map(({ subnet, router }) =>
+        router ? 'routed VIPs' : `the VIPs in ${formatPrefix(subnet)}`,
+      ),
+    );
+    const isDropped = isStrict(nic.name) && placements.some(({ vip }) => familyOf(vip) === 'v4');
     const effect = isDropped
       ? `rp_filter = 1 on ${nic.name} drops their requests`
       : 'a router or firewall may drop them';
+    const exception = vips.has('routed VIPs') ? 'that path works' : 'all clients are in that subnet';
     const text =
-      `replies from the VIPs in ${subnets.map(formatPrefix).join(' and ')} to remote clients follow the default route instead of ` +
-      `${nic.name}, so ${effect}. Add these lines, or the same with source_routing = false if all clients are in that subnet.`;
-    return { ...warning(text), lines: linesFor(nic, subnets, routing.routes) };
+      `replies from ${[...vips].join(' and ')} to remote clients follow the default route instead of ` +
+      `${nic.name}, so ${effect}. Add these lines, or the same with source_routing = false if ${exception}.`;
+    return { ...warning(text), lines: linesFor(nic, placements, routing.routes) };
   });
 }
 
 /** Source routing does not apply to the host's own addresses, so a pool of them has no placement. */
-function placementsOf({ pools, addresses = [] }: Config, host: HostView): readonly Placement[] {
+function placementsOf(
+  { pools, addresses = [], bgp, host: { name } }: Config,
+  host: HostView,
+): readonly Placement[] {
   const ranges = [
     ...pools.flatMap(({ ranges, rules }) => (rules?.isOfHost ? [] : ranges)),
     ...addresses.flatMap(({ ips }) => ips.map((ip) => ({ first: ip, last: ip }))),
   ];
+  const routers = (bgp?.peers ?? []).flatMap(({ address: router, hosts }) => {
+    if (router === undefined || !appliesTo(hosts, name)) return [];
+    const match = longestMatch(router, host.nics);
+    return match === undefined ? [] : [{ ...match, router }];
+  });
   return ranges
     .flatMap((range) => placeRange(range, host))
-    .flatMap((part) => (part.kind === 'local' && part.nic.up ? [{ ...part, vip: part.range.first }] : []));
+    .flatMap((part): readonly Placement[] => {
+      const vip = part.range.first;
+      if (part.kind === 'local') return [{ ...part, vip }];
+      if (part.kind !== 'virtual') return [];
+      return routers
+        .filter(({ router }) => familyOf(router) === familyOf(vip))
+        .map((each) => ({ ...each, vip }));
+    })
+    .filter(({ nic }) => nic.up);
 }
 
 /** False without a default route, and if it uses the NIC or another one in the subnet, or if the host's own rules may route the replies. */
@@ -78,12 +100,18 @@ function leavesElsewhere({ nic, subnet, vip }: Placement, { host, routes, policy
   return defaults.length > 0 && !defaults.some(isOnWire) && !hasOwnRule;
 }
 
-/** `gateways` is needed for each family in which the NIC has a subnet but no default route. Routers usually have the subnet's first address. */
-function linesFor(nic: Nic, subnets: readonly Prefix[], routes: readonly KernelRoute[]): readonly string[] {
+/** `gateways` is needed for each family in which the NIC has a subnet but no default route. The guess is a BGP peer, or the subnet's first address. */
+function linesFor(
+  nic: Nic,
+  placements: readonly Placement[],
+  routes: readonly KernelRoute[],
+): readonly string[] {
+  const subnets = placements.map(({ subnet }) => subnet);
   const guesses = BOTH_FAMILIES.flatMap((family) => {
     const subnet = [...subnets, ...nic.subnets].find(({ network }) => familyOf(network) === family);
     if (subnet === undefined || defaultGateway(nic, family, routes) !== undefined) return [];
-    return [`"${ipFromNumber(family, ipToNumber(subnet.network) + 1n)}"`];
+    const peer = placements.find(({ router }) => router && familyOf(router) === family)?.router;
+    return [`"${peer ?? ipFromNumber(family, ipToNumber(subnet.network) + 1n)}"`];
   });
   const gateways = `gateways = [${guesses.join(', ')}]   # a guess: use your router's address on ${nic.name}`;
   return [

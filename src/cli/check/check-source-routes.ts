@@ -73,11 +73,13 @@ function findStrongHostRule(run: RunSystemProgram): StrongHostRule | undefined {
     const output = run(program, args);
     return output?.ok ? output.value : '';
   };
-  // Ask iptables first: nft shows its rules too, in another syntax.
-  const iptablesRule = outputOf('iptables-save')
-    .split('\n')
-    .find((line) => IPTABLES_RULE.test(line));
-  if (iptablesRule !== undefined) return { text: iptablesRule, fix: 'remove "--limit-iface-in" from it' };
+  // Ask iptables first: nft shows its rules too, in another syntax. Legacy rules apply too, but iptables-nft does not list them.
+  for (const program of ['iptables-save', 'iptables-legacy-save']) {
+    const text = outputOf(program)
+      .split('\n')
+      .find((line) => IPTABLES_RULE.test(line));
+    if (text !== undefined) return { text, fix: 'remove "--limit-iface-in" from it' };
+  }
   const nftRule = outputOf('nft', '--stateless', '--terse', 'list', 'ruleset')
     .split(/^table /m)
     .filter((table) => IPV4_TABLE.test(table))

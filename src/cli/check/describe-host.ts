@@ -6,7 +6,7 @@ import { poolContains } from '../../config/pool-rules.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
 import { PoolOverlaps } from '../../daemon/state/protected-addresses/pool-overlaps.ts';
 import type { ProtectedAddresses } from '../../daemon/state/protected-addresses/protected-addresses.ts';
-import type { Nic } from '../../iface/host/nic.ts';
+import { type Nic, toMatchable } from '../../iface/host/nic.ts';
 import { nicMatcher } from '../../iface/host/nic-rules.ts';
 import { type HostView, nicsWithDefaultRoute, strictArpNics } from '../../iface/host/nic-selection.ts';
 import { blockedAddresses, placeRange, type RangePart } from '../../iface/host/range-placement.ts';
@@ -48,6 +48,7 @@ export function describeNetwork(
   const nicNames = host.nics.map((nic) => nic.name);
   const nicLists = [
     { setting: '[local] interfaces', rules: config.local.interfaces },
+    { setting: '[[interface]] name', rules: config.interfaces.map(({ name }) => name) },
     // A pool on a VIP network needs only one match, on some hosts. `describeVipNetworks()` reports that.
     ...config.pools
       .filter(({ name }) => !host.vipNetworks?.some(({ pools }) => pools.includes(name)))
@@ -102,7 +103,7 @@ function seriesOf(rule: string): string {
 
 function matchesAny(rules: readonly string[], nics: readonly Nic[]): boolean {
   const matches = nicMatcher(rules);
-  return nics.some(({ name, subnets }) => matches({ names: [name], subnets }));
+  return nics.some((nic) => matches(toMatchable(nic)));
 }
 
 function describeSelectedNics(

@@ -72,6 +72,21 @@ test('a static VIP and IPv6 get the advice too, once for the NIC', () => {
   assert.match(advice[0]?.lines?.at(-1) ?? '', /^gateways = \["10\.1\.0\.1", "2001:db8::1"\]/);
 });
 
+test('routed VIPs get the advice if a BGP peer is on a second NIC, with that peer as the gateway', () => {
+  const withPeer = (address: string, range = '203.0.113.0/24') =>
+    `[[pool]]\naddresses = ["${range}"]\n[bgp]\nasn = 65000\n[[bgp.peer]]\naddress = "${address}"\nasn = 65001\n`;
+  const toml = withPeer('10.1.0.254');
+  const [advice, ...others] = adviceOf(toml);
+  assert.deepEqual(others, []);
+  assert.match(advice?.text ?? '', /^replies from routed VIPs .* instead of eth1/);
+  assert.match(advice?.lines?.at(-1) ?? '', /^gateways = \["10\.1\.0\.254"/);
+  assert.deepEqual(adviceOf(`${toml}${advice?.lines?.join('\n')}`), []);
+  assert.deepEqual(adviceOf(toml, { routes: [VIA_ETH0, VIA_ETH1] }), []);
+  assert.deepEqual(adviceOf(toml, { policyRules: [ruleFrom('203.0.113.0/24')] }), []);
+  for (const peer of ['192.0.2.1', '198.51.100.1']) assert.deepEqual(adviceOf(withPeer(peer)), []);
+  assert.deepEqual(adviceOf(withPeer('10.1.0.254', '192.0.2.200/32')), []);
+});
+
 test('a standby default route on the NIC carries no replies, but supplies the gateway', () => {
   const routes = [VIA_ETH0, { ...VIA_ETH1, metric: 200 }, defaultRoute(ETH1, 'fe80::1' as Ip)];
   const [advice] = adviceOf(POOL, { routes });

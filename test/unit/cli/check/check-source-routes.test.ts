@@ -47,10 +47,8 @@ test('checkSourceRoutes() warns about a strong-host rule, and names the Service 
     );
   const iptables =
     '*raw\n-A PREROUTING -i eth0 -m addrtype ! --dst-type LOCAL --limit-iface-in -j DROP\nCOMMIT\n';
-  assert.match(
-    await said({ 'iptables-save': iptables }),
-    /^warning: .* remove "--limit-iface-in" from it\.$/,
-  );
+  for (const program of ['iptables-save', 'iptables-legacy-save'])
+    assert.match(await said({ [program]: iptables }), /^warning: .* remove "--limit-iface-in" from it\.$/);
 });
 
 test('checkSourceRoutes() ignores rules that a source route does not affect', async () => {

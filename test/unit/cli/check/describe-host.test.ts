@@ -274,6 +274,18 @@ test('describeSysctls() says which values lbd sets, keeps or leaves alone', () =
   assert.ok(all.includes('note: lbd will set net.ipv4.conf.all.arp_announce to 2.'), all.join('\n'));
 });
 
+test('an [[interface]] that matches no NIC gives a warning', () => {
+  const warningsFor = (name: string) => {
+    const text = `[[interface]]\nname = "${name}"\nreply_via_gateway = true\n`;
+    const said = lines(describeNetwork(config(text), hostOf([{ ...ETH0, formerName: 'ens3' }], [0]), BOTH));
+    return said.filter((line) => line.startsWith('warning'));
+  };
+  assert.deepEqual(['eth0', 'eth*', 'ens3'].flatMap(warningsFor), []);
+  assert.deepEqual(warningsFor('eht0'), [
+    'warning: "eht0" in [[interface]] name matches no usable NIC; available: eth0.',
+  ]);
+});
+
 test('the patterns of an imported regular expression give one warning, and only if none matches', () => {
   const warningsFor = (expression: string) => {
     const text = `[local]\ninterfaces = ${JSON.stringify(regexToGlobs(expression)?.patterns)}\n`;
