@@ -11,7 +11,7 @@ function memberHeader(hasConfigMap: boolean) {
     'SINCE',
     dispensable('RTT'),
     dispensable('VERSION'),
-    dispensable('CONFIG'),
+    dispensable('SHARED CONFIG'),
     ...(hasConfigMap ? ['CONFIGMAP'] : []),
     'DRAINED',
     'VIPS',

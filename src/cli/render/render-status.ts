@@ -108,7 +108,7 @@ function headerRows(document: StatusDocument, context: RenderContext): readonly 
     ...(document.bgp === undefined ? [] : [['  BGP', bgpCell(document.bgp.peers)]]),
     ...(document.ebpf === undefined ? [] : [['  eBPF', ebpfCell(document.ebpf)]]),
     ...(document.migration === undefined ? [] : [['  migration', migrationText(document.migration)]]),
-    ['  config', `${config.file} (${config.digest}), loaded ${formatAge(config.loadedMsAgo)} ago`],
+    ['  config', `${config.file} (digest ${config.digest}), loaded ${formatAge(config.loadedMsAgo)} ago`],
     ...(config.configMap === undefined ? [] : [['  ConfigMap', configMapCell(config.configMap)]]),
   ];
 }

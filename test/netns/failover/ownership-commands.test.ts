@@ -62,7 +62,7 @@ describe('commands among three hosts', { skip: SKIP }, () => {
         { describe: 'all round trips' },
       );
     const text = await shows(first, 'members');
-    assert.match(text, /^NAME +STATE +SINCE +RTT +VERSION +CONFIG +DRAINED +VIPS/);
+    assert.match(text, /^NAME +STATE +SINCE +RTT +VERSION +SHARED CONFIG +DRAINED +VIPS/);
     assert.match(text, /^h1 \(this host\) +alive +\d+\w+ +- /m);
     for (const name of ['h2', 'h3']) {
       assert.match(

@@ -19,7 +19,7 @@ export function renderClusterStatus(status: ClusterStatus): string {
     status.migration === undefined ? [] : [printable(`Migration: ${migrationText(status.migration)}`)],
     section(problemsOf(status.problems, reported), (shown) => shown.map(printable)),
     rejectionLines(status),
-    table(['HOST', 'STATE', 'HEALTH', 'VERSION', 'CONFIG', 'CONFIGMAP'], hosts, (host) => [
+    table(['HOST', 'STATE', 'HEALTH', 'VERSION', 'SHARED CONFIG', 'CONFIGMAP'], hosts, (host) => [
       host.name,
       host.drained ? `${host.state}, drained` : host.state,
       host.health,

@@ -55,10 +55,10 @@ test('lbctl members lists the members with their problems', async (context) => {
   const { status, io } = await run(socket, ['members']);
   assert.equal(status, 0);
   assert.deepEqual(io.stdout().split('\n'), [
-    'NAME                STATE  SINCE  RTT   VERSION  CONFIG    DRAINED  VIPS  REASON',
-    'edge-1 (this host)  alive  1m5s   -     0.1.0    abcd0123  -        12',
-    'edge-2              alive  1m5s   13ms  0.1.0    abcd0123  yes      0     UDP to or from it is blocked; configuration differs: pool "a" differs',
-    'edge-3              dead   1h     -     0.1.0    abcd0123  -        0     its lbd exited',
+    'NAME                STATE  SINCE  RTT   VERSION  SHARED CONFIG  DRAINED  VIPS  REASON',
+    'edge-1 (this host)  alive  1m5s   -     0.1.0    abcd0123       -        12',
+    'edge-2              alive  1m5s   13ms  0.1.0    abcd0123       yes      0     UDP to or from it is blocked; configuration differs: pool "a" differs',
+    'edge-3              dead   1h     -     0.1.0    abcd0123       -        0     its lbd exited',
     '',
     'SEGMENT          OWN ADDRESS  STATE                                        NEIGHBOURS',
     '192.0.2.0/24     192.0.2.1    isolated, released its VIPs                  -',

@@ -58,7 +58,7 @@ test('renderStatus() says in its first line that the host is healthy, and shows 
     '  lbd         0.1.0 (abc1234), pid 4242, up 3d4h',
     '  API server  https://10.0.0.10:6443, reachable',
     '  allocator   this host',
-    '  config      /etc/lbd.toml (3f2a91c0d1e2), loaded 1m5s ago',
+    '  config      /etc/lbd.toml (digest 3f2a91c0d1e2), loaded 1m5s ago',
     '',
   ]);
 });
@@ -313,7 +313,7 @@ test('renderStatus() adds to each problem its code, and prints a command that se
     };
   };
   const document = statusDocument({ problems: [DOWN, suspect('edge-2'), suspect('edge-3')] });
-  assert.deepEqual(renderStatus(document, plainPaint, { columns: 60 }).split('\n').slice(6), [
+  assert.deepEqual(renderStatus(document, plainPaint, { columns: 60 }).split('\n').slice(-7), [
     'ERROR    eth0 is down: this host cannot serve VIPs in',
     '         192.0.2.0/24 [nic-down]',
     '         ip link set eth0 up',
