@@ -583,6 +583,30 @@ test('explain names no owner of a routed VIP that no traffic reaches', async (t)
   assert.doesNotMatch(explained, /announced/);
 });
 
+test('explain calls a dead host the last owner, and says once why the VIP has not moved', async (t) => {
+  const onH3: Situation = { services: LOCAL, endpoints: { near: ['h3'] }, owners: { [NEAR]: 'h3' } };
+  const explained = async (situation: Situation) =>
+    renderExplanation((await tell(t, situation)).explain('near'), plainPaint);
+  const dead = await explained({ ...onH3, silent: { h3: 'silent' } });
+  assert.match(dead, /^ {2}last owner +h3 /m);
+  assert.match(dead, /^ {2}h3 +last owner /m);
+  assert.equal(dead.split('no host is eligible now').length, 2, dead);
+  assert.doesNotMatch(await explained(onH3), /last owner/);
+});
+
+test('a request that applies only to the first allocation is in the condition, an Event, and once in explain', async (t) => {
+  const services = [service('near', { status: [NEAR], externalIps: ['10.0.0.11' as Ip] })];
+  const told = await tell(t, { ...WELL, services });
+  const note = /spec\.externalIPs requests 10\.0\.0\.11.*lbd\.io\/addresses.*lbctl reassign default\/near/;
+  const { status, message = '' } = told.conditions['near']?.[ALLOCATED] ?? {};
+  assert.equal(status, 'True');
+  assert.match(message, note);
+  assert.match(told.events.find(({ reason }) => reason === 'AnnotationIgnored')?.note ?? '', note);
+  const explained = renderExplanation(told.explain('near'), plainPaint);
+  assert.equal(explained.split(note).length, 2, explained);
+  assert.deepEqual(told.status.problems, []);
+});
+
 test('explain names a host that goes on serving a routed VIP that it would not add', async (t) => {
   const onlyHere = { services: LOCAL, endpoints: { near: ALL, far: ['h1'] } };
   const told = await tell(t, { ...WELL, ...onlyHere, router: FAR, hadVirtual: true });
