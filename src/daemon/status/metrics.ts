@@ -42,9 +42,9 @@ export type MetricSources = {
   /** Counts of this host's VIP events since startup, by kind. */
   readonly addressEvents: ReadonlyMap<string, number>;
   readonly announcements: number;
-  /** How often lbd has restored routed VIPs, their link or their routes after another program changed them. */
   /** The VIPs of `Local` Services that have no pods. */
   readonly scaledToZero?: ReadonlySet<string> | undefined;
+  /** How often lbd has restored routed VIPs, their link or their routes after another program changed them. */
   readonly routedRepairs: number;
   readonly sourceRoutingRepairs: number;
   /** The number of Services by the last result of their kube-proxy health check; undefined if these checks are off. */
