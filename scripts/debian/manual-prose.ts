@@ -32,7 +32,7 @@ export const PROSE: Readonly<Record<string, Prose>> = {
         entries: [
           [
             'SIGHUP',
-            'Reload the configuration, as "lbctl reload" does. If it has an error, lbd keeps the previous one.',
+            'Reload the configuration, as "lbctl reload" does. If it has an error, lbd keeps the previous one. With --foreground, lbd stops instead if its terminal has closed.',
           ],
           ['SIGTERM', 'Stop and keep the VIPs, because a restart may follow. "lbd cleanup" removes them.'],
           ['SIGINT', 'Stop and remove the VIPs.'],

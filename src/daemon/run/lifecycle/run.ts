@@ -1,4 +1,5 @@
 import { closeSync } from 'node:fs';
+import { isatty } from 'node:tty';
 import { dropInDirectory } from '../../../config/io/load.ts';
 import { formatProblem } from '../../../config/problem.ts';
 import type { ConfigProblem } from '../../../config/types.ts';
@@ -30,6 +31,7 @@ const GC_JITTER_MS = 1_000;
 const FIRST_TRIM_MS = 1_000;
 /** The delay from a garbage collection to the second return of free memory. A burst of work has finished its writes by then. */
 const SECOND_TRIM_MS = 15_000;
+const STDERR_FD = 2;
 
 export type RunOptions = {
   readonly configFile: string;
@@ -105,17 +107,20 @@ async function serve(
   } catch (error) {
     return reportStartFailure(error, logger);
   }
-  // Install the handler before the start, or SIGHUP would kill the process. A reload during startup is then applied too.
-  process.on('SIGHUP', reloadConfig);
   // Handle a stop signal during startup too, so that lbd still notifies the other hosts.
   const stop = listenForStop();
+  // A terminal that closes sends SIGHUP too, and is no terminal afterwards.
+  const hadTerminal = options.foreground && isatty(STDERR_FD);
+  const onHangup = () => (hadTerminal && !isatty(STDERR_FD) ? stop.request('SIGHUP') : reloadConfig());
+  // Install the handler before the start, or SIGHUP would kill the process. A reload during startup is then applied too.
+  process.on('SIGHUP', onHangup);
   try {
     await daemon.start();
   } catch (error) {
     const failure = reportStartFailure(error, logger);
     // Stop the controllers that did start. Otherwise the process would stay alive and keep another lbd from starting.
     await daemon.stop('leave');
-    process.off('SIGHUP', reloadConfig);
+    process.off('SIGHUP', onHangup);
     stop.stopListening();
     notify.close();
     logger.flush();
@@ -183,6 +188,8 @@ function startSystemdUpdates(daemon: Daemon, notify: ServiceNotifier): () => voi
 type StopSignal = {
   readonly signal: Promise<NodeJS.Signals>;
   readonly wasReceived: () => boolean;
+  /** Stops as if a stop signal had arrived. */
+  readonly request: (signal: NodeJS.Signals) => void;
   /** Restores the default handling of the stop signals. */
   readonly stopListening: () => void;
 };
@@ -199,7 +206,7 @@ function listenForStop(): StopSignal {
   const stopListening = (): void => {
     for (const signal of signals) process.off(signal, onStop);
   };
-  return { signal: promise, wasReceived: () => wasReceived, stopListening };
+  return { signal: promise, wasReceived: () => wasReceived, request: onStop, stopListening };
 }
 
 /** On an uncaught exception, logs the stack and exits. The restarted process reconciles. */
