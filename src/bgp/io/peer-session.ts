@@ -206,8 +206,11 @@ export class PeerSession {
   reconfigure(name: string, target: ConnectionTarget, maxPrefixes = Number.POSITIVE_INFINITY): void {
     this.#peerName = name;
     const isSamePassword = Buffer.compare(target.password, this.#connectionTarget.password) === 0;
+    const isSameFile = target.passwordFile === this.#connectionTarget.passwordFile;
     this.#connectionTarget = target;
     if (!isSamePassword) this.#connection?.setPassword(target);
+    // The restart state names the file.
+    if (!isSameFile) this.#options.onChange();
     if (maxPrefixes === this.#adjRibOut.maxPrefixes) return;
     this.#adjRibOut.maxPrefixes = maxPrefixes;
     this.start();

@@ -3,11 +3,11 @@ import { after, before, describe, test } from 'node:test';
 import { PATIENT_HOLD, ROUTER_SYSCTLS, SECOND_KIND, Witness } from '../../support/bgp/bgp-witness.ts';
 import { waitForRecord } from '../../support/bgp/daemon-peers.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
-import type { Lbd } from '../../support/lab/lab-lbd.ts';
+import { type Lbd, lbdCommand } from '../../support/lab/lab-lbd.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
 import { waitForProblem } from '../../support/outcomes.ts';
 import { NO_ROUTING } from '../../support/routing.ts';
-import { onNic, SKIP } from '../../support/scenario.ts';
+import { BINARY, onNic, SKIP } from '../../support/scenario.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
 import { VirtualLab } from '../../support/virtual-lab.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -219,5 +219,13 @@ ${POOL}`;
     await service.restart('kill');
     await lab.setEndpoints('web0', [host]);
     await learnAll(WEB);
+
+    // A reload that changes only the file is recorded too, or the next crash would look for a file that may be gone.
+    await waitForRecord(host, WEB, 2);
+    const renamed = `${PASSWORD_FILE}-renamed`;
+    await host.writeFile(renamed, 'first');
+    await host.writeFile('/etc/lbd.toml', withPassword(PASSWORD_FILE).replace(PASSWORD_FILE, renamed));
+    await host.run([...lbdCommand('lbctl', BINARY), 'reload']);
+    await waitForRecord(host, [renamed], 2);
   });
 });
