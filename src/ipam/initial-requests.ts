@@ -20,33 +20,30 @@ type Requester = ServiceRequests & {
 
 /** Returns the warning about ignored annotations for a Service that has `vips` after this allocation. */
 export function warningWith(requester: Requester, vips: readonly LocatedVip[]): Refusal | undefined {
-  const { warning, service } = requester;
-  const unmatched = unmatchedRequest(requester, vips);
-  if (unmatched === undefined) return warning;
-  const { source, wanted, annotation } = unmatched;
-  const remedy = `to change the VIP, set ${annotation} or run "lbctl reassign ${service.key}"`;
-  const reason = `${source} requests ${wanted}, but applies only to the first allocation: ${remedy}`;
+  const { warning } = requester;
+  const reason = whyIgnored(requester, vips);
+  if (reason === undefined) return warning;
   return { code: 'annotation-ignored', reason: warning ? `${warning.reason}; ${reason}` : reason };
 }
 
-function unmatchedRequest(
-  requests: ServiceRequests,
-  vips: readonly LocatedVip[],
-): { readonly source: string; readonly wanted: string; readonly annotation: string } | undefined {
+function whyIgnored(requests: Requester, vips: readonly LocatedVip[]): string | undefined {
   // A request that stays in effect, such as lbd's own annotation, is the user's choice.
   const inEffect = withoutInitialRequests(requests);
   if (inEffect.addressRequest.kind !== 'none' || inEffect.poolRequest !== undefined) return undefined;
-  const { addressRequest, poolRequest } = requests;
+  const { addressRequest, poolRequest, service } = requests;
+  const tooLate = (source: string, wanted: string, annotation: string): string =>
+    `${source} requests ${wanted}, but applies only to the first allocation: to change the VIP, set ${annotation} or run "lbctl reassign ${service.key}"`;
+  if (addressRequest.kind === 'invalid')
+    return `${addressRequest.refusal.reason}; that annotation applies only to the first allocation: to change the VIP, set ${ANNOTATIONS.addresses.name}`;
   if (addressRequest.kind === 'exact') {
     const missing = addressRequest.addresses.filter((ip) => !vips.some((vip) => vip.ip === ip));
     if (missing.length === 0) return undefined;
-    const wanted = listNames(missing, MAX_NAMED);
-    return { source: addressRequest.source, wanted, annotation: ANNOTATIONS.addresses.name };
+    return tooLate(addressRequest.source, listNames(missing, MAX_NAMED), ANNOTATIONS.addresses.name);
   }
   if (poolRequest === undefined) return undefined;
   const { source, names } = poolRequest;
   // A VIP outside all pools may have come from the requested pool. One match is enough, because `--keep-old` leaves the old VIP.
   if (vips.some((vip) => !isInPool(vip) || names.includes(vip.range.pool.name))) return undefined;
   const wanted = names.length === 0 ? 'a DHCP pool' : `pool ${listNames(names.map(quote), MAX_NAMED)}`;
-  return { source, wanted, annotation: ANNOTATIONS.pool.name };
+  return tooLate(source, wanted, ANNOTATIONS.pool.name);
 }

@@ -47,6 +47,12 @@ describe('a request that applies only to the first allocation', () => {
       assert.equal('explain' in allocation && allocation.explain, `already has 192.0.2.9; ${reason}`);
     });
 
+  it('keeps the VIP, and names the mistake, if the address is mistyped', () => {
+    const allocation = allocated(web({ [ADDRESS]: '192.0.2.261' }));
+    assert.equal(brief(allocation), 'settled 192.0.2.9 !annotation-ignored');
+    assert.match('explain' in allocation ? allocation.explain : '', /192\.0\.2\.261.*set lbd\.io\/addresses/);
+  });
+
   const quiet: Readonly<Record<string, Service>> = {
     'the address matches': web({ [ADDRESS]: '192.0.2.9' }),
     'the pool matches': web({ [POOL]: 'default' }),
