@@ -69,8 +69,9 @@ function placementsOf(
     ...pools.flatMap(({ ranges, rules }) => (rules?.isOfHost ? [] : ranges)),
     ...addresses.flatMap(({ ips }) => ips.map((ip) => ({ first: ip, last: ip }))),
   ];
-  const routers = (bgp?.peers ?? []).flatMap(({ address: router, hosts }) => {
-    if (router === undefined || !appliesTo(hosts, name)) return [];
+  const routers = (bgp?.peers ?? []).flatMap(({ address: router, hosts, nodeSelector }) => {
+    // The Node's labels are not known here, so a peer with a selector may not be this host's.
+    if (router === undefined || nodeSelector !== undefined || !appliesTo(hosts, name)) return [];
     const match = longestMatch(router, host.nics);
     return match === undefined ? [] : [{ ...match, router }];
   });

@@ -83,6 +83,7 @@ test('routed VIPs get the advice if a BGP peer is on a second NIC, with that pee
   assert.deepEqual(adviceOf(`${toml}${advice?.lines?.join('\n')}`), []);
   assert.deepEqual(adviceOf(toml, { routes: [VIA_ETH0, VIA_ETH1] }), []);
   assert.deepEqual(adviceOf(toml, { policyRules: [ruleFrom('203.0.113.0/24')] }), []);
+  assert.deepEqual(adviceOf(`${toml}node_selector = "rack=b"`), []);
   for (const peer of ['192.0.2.1', '198.51.100.1']) assert.deepEqual(adviceOf(withPeer(peer)), []);
   assert.deepEqual(adviceOf(withPeer('10.1.0.254', '192.0.2.200/32')), []);
 });
