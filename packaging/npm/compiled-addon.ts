@@ -38,6 +38,10 @@ export function compiledAddon(): Uint8Array {
 }
 
 function compile(sources: readonly string[]): Uint8Array {
+  if (!existsSync(join(HEADERS, 'node_api.h')))
+    throw notBuilt(
+      `which needs the headers of this Node.js in ${HEADERS}. They are often a separate package`,
+    );
   // As in make, CC may have arguments.
   const [compiler = 'cc', ...options] = (process.env['CC']?.trim() || 'cc').split(/\s+/);
   let directory: string | undefined;

@@ -20,6 +20,7 @@ import {
   type WireDocument,
 } from '../daemon/types.ts';
 import { errorText, LbdError } from '../lib/errors.ts';
+import { IS_FROM_NPM } from '../lib/version.ts';
 import { RequestTimeout, request } from './control-request.ts';
 
 const REQUEST_TIMEOUT_MS = 5_000;
@@ -27,6 +28,7 @@ const REQUEST_TIMEOUT_MS = 5_000;
 const MAX_ERROR_LENGTH = 1_000;
 
 export const STATUS_HINT = 'see "systemctl status lbd"';
+const START_HINT = IS_FROM_NPM ? 'start it with "lbd run --foreground"' : STATUS_HINT;
 
 /** Fetches the status document without checking its version, so that `--json` can print it unchanged. */
 export async function fetchStatus(
@@ -250,7 +252,7 @@ function explainErrno(errno: string | undefined, thrown: unknown, socket: string
     case 'ENOENT':
       return [
         'control.no-socket',
-        `no socket ${socket}: lbd is not running here, or listens elsewhere; ${STATUS_HINT}`,
+        `no socket ${socket}: lbd is not running here, or listens elsewhere; ${START_HINT}`,
       ];
     case 'EACCES':
     case 'EPERM':
@@ -261,7 +263,7 @@ function explainErrno(errno: string | undefined, thrown: unknown, socket: string
     case 'ECONNREFUSED':
       return [
         'control.refused',
-        `connection refused on ${socket}: lbd has exited and left its socket behind; ${STATUS_HINT}`,
+        `connection refused on ${socket}: lbd has exited and left its socket behind; ${START_HINT}`,
       ];
     default:
       return ['control.failed', `cannot query lbd on ${socket}: ${errorText(thrown)}; ${STATUS_HINT}`];

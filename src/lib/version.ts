@@ -10,3 +10,6 @@ export const COMMIT = typeof __LBD_COMMIT__ === 'string' ? __LBD_COMMIT__ : 'sou
 
 /** A prefix of the embedded native addon's SHA-256; `source` when lbd runs from the sources. */
 export const ADDON_HASH = typeof __LBD_ADDON__ === 'string' ? __LBD_ADDON__ : 'source';
+
+/** Whether npm installed this program, which then has no systemd unit (packaging/npm/start.js). */
+export const IS_FROM_NPM = COMMIT === 'npm';

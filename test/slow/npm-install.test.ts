@@ -9,6 +9,7 @@ import { scratchDirectory } from '../package/support/built.ts';
 import { NpmUser } from '../package/support/npm-user.ts';
 import { Cluster } from '../support/cluster.ts';
 import { untilAnswered } from '../support/fresh-host.ts';
+import { waitFor } from '../support/wait.ts';
 
 const PAGE = readFileSync(join(import.meta.dirname, '../../docs/npm.md'), 'utf8');
 const [FROM_GIT = '', FROM_FILE = ''] = Array.from(
@@ -110,6 +111,7 @@ for (const [way, install] of Object.entries(WAYS))
         ['lbd run', NEEDS_COMPILER],
         ['lbd cleanup', NEEDS_COMPILER],
         ['lbctl check --offline', NEEDS_COMPILER],
+        ['lbctl status', /lbd run --foreground/],
         ['lbctl setup', /no systemd unit lbd\.service.*package.*Helm chart/],
         ['lbctl setup --join 10.77.0.12', /no systemd unit lbd\.service/],
       ] as const) {
@@ -120,12 +122,24 @@ for (const [way, install] of Object.entries(WAYS))
       }
     });
 
+    test('says that it needs the headers of its runtime', async () => {
+      const headers = join(runtime(), '../../include');
+      const hidden = ['unshare', '--mount', 'sh', '-c', 'mount -t tmpfs none "$0" && exec "$@"', headers];
+      const options = { env: user.environment(prefix), mayFail: true };
+      const { stderr } = await cluster.lab.host('h1').run([...hidden, 'lbd', 'run'], options);
+      assert.match(stderr, /needs the headers of this Node\.js/);
+    });
+
     test('serves a VIP until it is stopped', async () => {
       const host = cluster.lab.host('h1');
       const env = user.environment(prefix);
+      await host.writeFile('/run/admin.conf', await cluster.lab.apiServer.kubeconfig('admin'));
+      const made = await host.run(['lbctl', 'kubeconfig', '--admin-kubeconfig', '/run/admin.conf'], { env });
+      assert.match(made.stdout, /next: .*lbd run --foreground/);
       const lbd = await cluster.startLbd(host, {
         binary: join(prefix, 'bin/lbd'),
         args: ['--foreground'],
+        kubeconfig: null,
         env,
       });
       await cluster.startWebServers();
@@ -137,6 +151,13 @@ for (const [way, install] of Object.entries(WAYS))
         runtime(),
         'the started process is the daemon itself',
       );
+      const bundle = await host.run(['lbctl', 'support-bundle', '--output', '/run/bundle.tar.gz'], { env });
+      assert.match(bundle.stdout, /bundle\.tar\.gz: \d+ files/);
+      const watch = await host.spawn(['lbctl', 'status', '--watch'], { env });
+      await watch.waitForLine(/default\/web/);
+      watch.kill('SIGKILL');
+      const findLbctl = () => host.run(['pgrep', '--exact', '--runstates=R,S', 'lbctl'], { mayFail: true });
+      await waitFor(async () => (await findLbctl()).code === 1, { describe: 'the killed lbctl to be gone' });
       await lbd.stop();
       assert.deepEqual(await cluster.holders(ip), []);
     });

@@ -10,6 +10,7 @@ import { DEFAULT_ACCESS, DEFAULT_CONFIG_MAP } from '../../kube/permissions.ts';
 import { objectText } from '../../kube/resource-paths.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { isLoopback } from '../../lib/ip.ts';
+import { IS_FROM_NPM } from '../../lib/version.ts';
 import type { CliIo } from '../cli-io.ts';
 import { formatAge, printable } from '../render/text.ts';
 import { writeSecret } from './write-secret.ts';
@@ -81,6 +82,7 @@ export async function makeKubeconfig(options: KubeconfigOptions, io: CliIo): Pro
     );
   }
   if (options.output === STDOUT_PATH) return;
+  if (IS_FROM_NPM) return print('next: "lbctl check", then "lbd run --foreground"');
   print('to replace another load balancer, continue with "lbctl setup", which imports it before lbd starts');
   print('otherwise, next: "lbctl check", then "systemctl enable --now lbd"');
 }

@@ -2,6 +2,7 @@
 
 import type { StatusDocument } from '../../daemon/types.ts';
 import type { Result } from '../../lib/result.ts';
+import { IS_FROM_NPM } from '../../lib/version.ts';
 import { formatAge, plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 import type { UnitState } from './unit-state.ts';
@@ -52,7 +53,8 @@ function unavailableFinding(
   if (daemon.kind === 'hung') return finding('error', daemon.why, LOG_COMMAND);
   if (startupError !== undefined)
     return finding('error', `${NOT_RUNNING}: ${startupError.text}`, startupError.remedy);
-  if (!unit.ok) return finding('error', NOT_RUNNING, 'systemctl status lbd');
+  if (!unit.ok)
+    return finding('error', NOT_RUNNING, IS_FROM_NPM ? 'lbd run --foreground' : 'systemctl status lbd');
   const { activeState, result, exitMessages } = unit.value;
   if (activeState === 'inactive' && result === 'success')
     return finding('error', `${NOT_RUNNING}: it was stopped`, 'systemctl start lbd');

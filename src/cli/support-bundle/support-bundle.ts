@@ -64,6 +64,8 @@ export async function makeSupportBundle(
     writeNewFile(output, Buffer.alloc(0));
     rmSync(output);
   });
+  // Load the largest command before any timeout begins. In the npm package, that blocks the event loop for seconds.
+  await import('../doctor/doctor.ts');
   const runningConfig = fetchConfig(socket, FIRST_REQUEST_TIMEOUT_MS * timeoutFactor).catch(asLbdError);
   const fallbackConfig = options.config ?? DEFAULT_CONFIG_FILE;
   const configFile = runningConfig.then((listing) =>
