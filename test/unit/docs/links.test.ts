@@ -31,8 +31,8 @@ function linksOf(path: string, text: string): readonly { file: string; anchor: s
 const BACKGROUND = /For\s+background\b.*?\.\s/gs;
 /** These are for contributors, or describe how something was measured. */
 const MAY_CITE_INTERNALS = ['docs/architecture.md', 'docs/reference/benchmarks.md'];
-/** Any page may link to these. */
-const OPEN_INTERNALS = ['docs/internals/README.md', 'docs/internals/network-managers.md'];
+/** Any page may link to the index. */
+const OPEN_INTERNALS = ['docs/internals/README.md'];
 
 describe('the documentation', () => {
   test('has only links that lead to a file and a heading', () => {
