@@ -11,7 +11,7 @@ import { ServiceManager } from '../stand-ins/service-manager.ts';
 import { PATIENT_TIMERS } from '../timers.ts';
 import { VipNetworkLab } from '../vip-network-lab.ts';
 import { waitFor } from '../wait.ts';
-import { type KernelObject, rulesetObjects, watchKernel } from './kernel-state.ts';
+import { createdTables, type KernelObject, watchKernel } from './kernel-state.ts';
 import { describes, LISTED, type Listed } from './page.ts';
 
 /** The sections of the page that apply to a healthy host with a pool and gossip. */
@@ -72,7 +72,7 @@ export async function compareWithPage(situation: Situation): Promise<void> {
   for (const family of ['IPv4', 'IPv6'] as const)
     await setEndpoints(cluster.lab.api, 'web', [h1, h2], family);
   await situation.prepare?.(hosts);
-  const tableLog = await h1.spawn(['stdbuf', '-oL', 'nft', 'monitor', 'new', 'tables']);
+  const tableLog = await h1.spawn(['stdbuf', '-oL', 'nft', 'monitor']);
   const changes = await watchKernel(h1);
 
   const { manager, vips } = await serve(hosts, situation);
@@ -93,7 +93,7 @@ export async function compareWithPage(situation: Situation): Promise<void> {
   const expected = allowed.filter(({ section, text }) => shows.includes(section) && !UNOBSERVABLE.test(text));
   const running = await waitFor(
     async () => {
-      const [present, created] = [entriesOf(await changes()), entriesOf(rulesetObjects(tableLog.stdout))];
+      const [present, created] = [entriesOf(await changes()), entriesOf(createdTables(tableLog.stdout))];
       const missing = expected.filter((entry) => !(BRIEF.test(entry.text) ? created : present).has(entry));
       assert.ok(missing.length === 0, `missing: ${missing.map(nameOf)}; not listed: ${[...unlisted]}`);
       return present;
@@ -114,7 +114,7 @@ export async function compareWithPage(situation: Situation): Promise<void> {
     },
     { describe: 'no eBPF program after the stop' },
   );
-  entriesOf(rulesetObjects(tableLog.stdout));
+  entriesOf(createdTables(tableLog.stdout));
   assert.deepEqual(
     {
       unlisted: [...unlisted],

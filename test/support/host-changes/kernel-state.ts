@@ -25,6 +25,15 @@ export function* rulesetObjects(ruleset: string): Iterable<KernelObject> {
   }
 }
 
+/**
+ * The tables that have existed, from the output of `nft monitor`. To remove a table that may be missing, lbd adds and deletes it in one
+ * transaction, which changes nothing.
+ */
+export function createdTables(monitorLog: string): Iterable<KernelObject> {
+  const added = monitorLog.match(/^add table (\S+ \S+)(?=\s)(?!.*\ndelete table \1\s)/gm) ?? [];
+  return rulesetObjects(added.join('\n'));
+}
+
 /** What is new or has another value in `after`, and what is missing there. A new link includes its settings. */
 export function changesBetween(
   before: readonly KernelObject[],
