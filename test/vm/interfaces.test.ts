@@ -123,13 +123,11 @@ describe('on the kernel of Debian, lbd', { skip: SKIP }, () => {
     assert.doesNotMatch(await machine.output('cat /run/watched'), new RegExp(`^Deleted .* ${vip}[ /]`, 'm'));
 
     await machine.run('ip -n far link set slave1 down');
-    await says(
-      'lbctl status',
-      new RegExp(`WARNING +${vip} is not announced here: ${nic}, whose subnet contains ${vip}, is down`),
-    );
-    await holds(machine, vip, false);
-    await machine.run('ip -n far link set slave0 up; ip -n far link set slave1 up');
+    await says('lbctl status', new RegExp(`ERROR +${nic} has no carrier`));
+    // No other host could take the VIP.
     await holds(machine, vip);
+    await machine.run('ip -n far link set slave0 up; ip -n far link set slave1 up');
+    await machine.waitFor(`grep -x 1 /sys/class/net/${nic}/carrier`, { describe: `a carrier on ${nic}` });
     assert.equal(await answerer(machine, vip), mac);
     await session.neverGone();
   });
@@ -138,16 +136,13 @@ describe('on the kernel of Debian, lbd', { skip: SKIP }, () => {
     return machine.output(`cat /sys/class/net/${bond}/bonding/active_slave`);
   }
 
-  test('releases a VIP when the cable is unplugged, and acquires it again when the cable is back', async (t) => {
+  test('keeps a VIP and reports the fault while the cable is unplugged, and answers again when it is back', async (t) => {
     await machine.run('ip netns del far; ip link del bond1; ip link del br0; ip link del red');
     await reload(CONFIG);
     await session.prober.firstAnswer(VIP, { sinceMs: labTimeMs() });
     await machine.setCable(false);
-    await holds(machine, VIP, false);
-    await says(
-      'lbctl status',
-      new RegExp(`WARNING +${VIP} is not announced here: eth0, whose subnet contains ${VIP}, is down`),
-    );
+    await says('lbctl status', /ERROR +eth0 has no carrier/);
+    await holds(machine, VIP);
     const backMs = labTimeMs();
     await machine.setCable(true);
     const { atMs, mac } = await session.prober.firstAnswer(VIP, { sinceMs: backMs, timeoutMs: 120_000 });
