@@ -10,6 +10,7 @@ const EXEMPT_PAGES = [
   'README.md',
   'docs/quick-start.md',
   'docs/packages.md',
+  'docs/npm.md',
   'docs/helm.md',
   'docs/helm-secrets.md',
   'docs/migrating.md',
