@@ -100,7 +100,7 @@ function withoutChance(status: string): string {
   return status
     .replace(/^( +lbd +)\S+ \(.*\), pid \d+/m, '$1BUILD')
     .replaceAll(/\b(?:\d+[ms])+\b/g, 'AGE')
-    .replace(/\([\da-f]{8,}\)/, '(DIGEST)')
+    .replace(/\(digest [\da-f]{8,}\)/, '(DIGEST)')
     .replaceAll(/node[23]/g, 'WORKER');
 }
 
