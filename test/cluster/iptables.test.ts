@@ -178,8 +178,8 @@ describe('a kubeadm cluster with kube-proxy in iptables mode', { skip: SKIP }, (
         assert.deepEqual(distinct(failed(held), 'node'), [drained.name]);
         const [other] = cluster.others(cluster.first, drained);
         assert.equal(opened.at(-1)?.node, other?.name);
-        // A node without pods can go on forwarding, but not for a Local Service.
-        assert.equal(await drained.has(vip), externalTrafficPolicy === 'Cluster');
+        // The cordon has handed the VIP over, and the uncordon does not bring it back.
+        assert.equal(await drained.has(vip), false);
       });
     });
   }
