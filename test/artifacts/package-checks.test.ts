@@ -33,8 +33,8 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
   });
 
   test(`fits: at most ${PACKAGE_MB} MB, and ${INSTALLED_MB} MB installed`, () => {
-    // The released file is smaller: it is compressed with more effort.
-    const packed = statSync(buildPackage(join(scratch.path, 'packed'), { compression: 'zstd' })).size;
+    // The released file is smaller: it has the same format, at a higher level.
+    const packed = statSync(buildPackage(join(scratch.path, 'packed'), { compression: 'xz' })).size;
     assert.ok(packed <= PACKAGE_MB * 1e6, `${packed} bytes`);
     const kibibytes = Number(execFileSync('dpkg-deb', ['-f', deb, 'Installed-Size'], { encoding: 'utf8' }));
     assert.ok(kibibytes > statSync(join(tree, 'usr/bin/lbd')).size / 1024);

@@ -9,12 +9,12 @@ const ROOT = join(import.meta.dirname, '../../..');
 export const EPOCH = 1_800_000_000;
 
 /** Compression levels that take little CPU time. */
-const LITTLE_EFFORT = { gzip: '1', none: '0', zstd: '3' } as const;
+const LITTLE_EFFORT = { gzip: '1', none: '0', xz: '0' } as const;
 
 type PackageOptions = {
   readonly version?: string;
   readonly umask?: number;
-  /** Default `gzip`, the fastest format that every tool reads. `xz`, as in releases, takes ten seconds. */
+  /** Default `gzip`, the fastest format that every tool reads. `xz`, the format of releases, takes ten seconds. */
   readonly compression?: keyof typeof LITTLE_EFFORT;
   /** The place of the releases, for the documentation in the package. */
   readonly releases?: string;
