@@ -18,14 +18,13 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
   const ebpf = ebpfFeature(core);
   const forwarding = connectionForwardingFeature(core, ebpf.gate);
   const spread = spreadFeature(core, forwarding.peers);
-  const egress = egressFeature(core, forwarding.peers);
   return combineFeatures([
     servicePortsOnlyFeature(core),
     ebpf,
     forwarding,
     spread,
-    egress,
-    cordonFeature(core, forwarding, egress, ebpf.gate),
+    egressFeature(core, forwarding.peers),
+    cordonFeature(core, forwarding, context, ebpf.gate),
     deadNodesFeature(core, ebpf.gate),
     routedConnectionsFeature(core, forwarding.peers),
     mtuRelayFeature(core),

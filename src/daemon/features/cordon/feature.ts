@@ -1,4 +1,5 @@
 import type { NodeName, Service } from '../../../kube/types.ts';
+import type { Context } from '../../controllers/context.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import type { Gate } from '../common/gate.ts';
 
@@ -9,7 +10,7 @@ import type { Gate } from '../common/gate.ts';
 export function cordonFeature(
   core: Pick<FeatureHost, 'currentConfig' | 'nodes' | 'changes' | 'gossipMeta'>,
   forwarding: Pick<Feature, 'connectionLoss'>,
-  egress: Pick<Feature, 'isForEgress'>,
+  context: Pick<Context, 'isForEgress'>,
   gate: Pick<Gate, 'exemptionOf'>,
 ): Feature {
   const currentState = () => {
@@ -30,7 +31,7 @@ export function cordonFeature(
   const survivesMove = (service: Service) =>
     service.ports.every(({ protocol }) => protocol === 'TCP') &&
     !service.isSticky &&
-    !egress.isForEgress?.(service);
+    !context.isForEgress(service);
   return {
     followsCordon: (ip, users) =>
       users.length > 0 && users.every(survivesMove) && gate.exemptionOf(ip) !== 'too-large',
