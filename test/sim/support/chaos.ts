@@ -211,7 +211,17 @@ export class Chaos {
       return world.now - Math.max(world.changedAt(host), startedAt) < RETURN_MS;
     });
     const wasStormy = this.#troubled.has('storm') || world.now - this.#stormedAt < RETURN_MS;
-    return isBack || wasStormy ? RETURN_MS : undefined;
+    return isBack || wasStormy || this.#mayMissHandOver(hosts) ? RETURN_MS : undefined;
+  }
+
+  /**
+   * Whether both messages about a hand-over can be lost: the gossip, which goes over the management network, and the first ARP
+   * announcement. The old owner then learns of it from a later one.
+   */
+  #mayMissHandOver(hosts: readonly SimHost[]): boolean {
+    const { lan, management } = this.world;
+    if (management === undefined || lan.settings.loss === 0) return false;
+    return hosts.some((host) => !management.isIntact(host.portOn('management')));
   }
 
   /**
