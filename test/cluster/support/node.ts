@@ -140,6 +140,9 @@ export class Node {
   async #boot(): Promise<void> {
     const { lab, cgroups, root } = this.#options;
     this.#boots += 1;
+    // networkd may keep the lab's routes or replace them. Both give the same state if they look like its own.
+    for (const gateway of this.host.plan.gateways)
+      await this.host.run(['ip', 'route', 'replace', 'default', 'via', gateway, 'proto', 'static']);
     const own = cgroups.make(`lbd-${lab.name}-${this.name}-${this.#boots}`);
     // The host of a lab has its own /sys, without the cgroups. They are reached through this process.
     const reachable = own.map((cgroup) => `/run/lab/proc/${process.pid}/root${cgroup}`);
