@@ -159,7 +159,9 @@ contract('uninstall', (context) => {
       assert.equal((await admin.get(path)).code, 404, path);
     for (const kind of ['roles', 'rolebindings']) ok(await admin.get(`${tenant}/${kind}/lbd`));
     ok(await admin.get(`${tenantLeases}/lbd-allocator`));
-    assert.deepEqual(names(ok(await admin.get(events))), ['other']);
+    // A real API server may add Events of its own about the new Services. Their names have the form SERVICE.SUFFIX.
+    const posted = names(ok(await admin.get(events))).filter((name) => !name.includes('.'));
+    assert.deepEqual(posted, ['other']);
     assert.deepEqual(await statusOf(ns, 'web'), ['example.com/Other']);
     assert.deepEqual(await statusOf(ns, 'others'), ['192.0.2.11']);
     assert.deepEqual(await statusOf(ns, 'taken-over'), ['192.0.2.12']);
