@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { predecessorLookup } from '../../src/daemon/status/election-status.ts';
+import type { MemberName } from '../../src/election/types.ts';
 import type { Ip } from '../../src/lib/ip.ts';
 import type { SimHost, SimHostOptions } from './support/host.ts';
 import { clusterAtRest, forSeeds, ownerOf, seeds, seedsOf, vips } from './support/scenario.ts';
@@ -199,6 +200,47 @@ describe('beside an old load balancer', () => {
     assert.ok(migration.holders().includes(''));
     assert.deepEqual(migration.states(), [undefined]);
   });
+});
+
+describe('when kube-vip removes its VIPs from a NIC', () => {
+  /** Another host has claimed the VIPs before it heard of kube-vip, and its release arrives `lateMs` after the removal. */
+  function holdersAfterRelease(seed: number, lateMs: number): readonly string[] {
+    const onNic = new Set(vips(6));
+    const foreignAddresses = (index: number) => (index === 2 ? [...onNic] : []);
+    const migration = new Migration(seed, { host: { ...COMPAT, compat: ['kube-vip'], foreignAddresses } });
+    const { world, ips, speakers } = migration;
+    const [other, leader] = [world.host(0), world.host(2)];
+    for (const ip of ips) speakers.serve(ip, leader);
+    migration.start();
+    onNic.clear();
+    speakers.hostOf.clear();
+    leader.process?.hostChanged();
+    world.run(lateMs);
+    const updates = ips.map((ip) => {
+      const claim = leader.process?.election.ownership.claims().get(ip);
+      assert.equal(claim?.owner, leader.name);
+      return { kind: 'claim', ip, owner: undefined, epoch: claim.epoch + 1 } as const;
+    });
+    leader.take(
+      { kind: 'gossip', from: other.name as MemberName, updates },
+      other,
+      'data',
+      undefined,
+      world.now,
+    );
+    world.run(500);
+    const holders = migration.holders();
+    world.run(15_000);
+    assert.deepEqual(migration.holders(), holders);
+    return holders;
+  }
+
+  for (const lateMs of [10, 300])
+    test(`its host keeps them, although a release supersedes its claims after ${lateMs} ms`, () => {
+      forSeeds(SEEDS, (seed) =>
+        assert.deepEqual(new Set(holdersAfterRelease(seed, lateMs)), new Set(['h2'])),
+      );
+    });
 });
 
 describe('with compat, after the old load balancer has gone', () => {

@@ -42,7 +42,6 @@ test('a VIP follows kube-vip to the NIC of its next leader', { skip: SKIP }, asy
     await host.ipBatch(vips.map((ip) => `address add ${ip}/32 dev eth0`));
     if (host.name === 'h2') await lab.cluster.startAll();
     await lab.expectOnAllHosts(({ problems, migration }) => [problems, migration?.hosts], [[], [host.name]]);
-    await lab.untilReleasesReach(host);
     await host.ipBatch(vips.map((ip) => `address del ${ip}/32 dev eth0`));
     await lab.expectHealthy();
     assert.deepEqual(new Set(await lab.owners()), new Set([host.name]));

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { fileURLToPath } from 'node:url';
 import type { PredecessorStatus, StatusDocument } from '../../src/daemon/types.ts';
-import type { Claim } from '../../src/election/types.ts';
 import type { Compat } from '../../src/lib/compat.ts';
 import { LongConnections } from './clients/long-connections.ts';
 import { Cluster } from './cluster.ts';
@@ -94,25 +93,6 @@ export class AdoptionLab {
       }),
       { problems: [], missing: states && [], states: this.#vips.map((_, index) => states?.[index]) },
     );
-  }
-
-  /**
-   * Waits until `host` knows that all claims are released. A host may claim a VIP briefly before it hears of the old load balancer,
-   * and a late release would supersede the claim of `host`.
-   */
-  async untilReleasesReach(host: LabHost): Promise<void> {
-    const { cluster } = this;
-    const outdated = async () => {
-      const { election } = await cluster.lbd(host).status();
-      const logs = cluster.hosts.flatMap((each) => cluster.lbd(each).logs);
-      const claims = logs.flatMap((line) => (line['claim'] as Claim | undefined) ?? []);
-      return this.#vips.filter((ip) => {
-        const known = election?.owners.find((each) => each.ip === ip);
-        if (known === undefined || known.owner !== undefined) return true;
-        return claims.some((claim) => claim.ip === ip && claim.epoch > known.epoch);
-      });
-    };
-    await waitForEqual(outdated, [], `${host.name} to know of all releases`);
   }
 
   owners(): Promise<readonly string[]> {

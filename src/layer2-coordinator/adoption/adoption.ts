@@ -76,6 +76,11 @@ export class Adoption implements AdoptionView {
   readonly #speakers: SpeakerHosts;
   /** Bounded by the VIPs in the election. */
   readonly #waiting = new Map<Ip, WaitingVip>();
+  /**
+   * When a claim ended the wait of each VIP that the predecessor served on this host. Another host may claim and release such a VIP
+   * before it hears of the predecessor. Its release can arrive late and supersede this host's claim, so the wait can resume for a while.
+   */
+  readonly #resumableSince = new Map<Ip, Instant>();
   #wanted: Wanted | undefined;
   /** The Services have been listed since lbd started, so a VIP that appears now is not from before this installation. */
   #hasListed = false;
@@ -129,7 +134,11 @@ export class Adoption implements AdoptionView {
 
   verdictOn(ip: Ip, now: Instant): WaitingVip['verdict'] {
     const wait = this.#syncWait(ip, now);
-    if (wait === undefined) return this.#isBlocked(ip) && this.#servingHosts.has(ip) ? 'release' : undefined;
+    if (wait === undefined) {
+      if (!this.#isBlocked(ip) || !this.#servingHosts.has(ip)) return undefined;
+      this.#resumableSince.delete(ip);
+      return 'release';
+    }
     const { name, vipStates, eligibility } = this.#state;
     const vip = vipStates.get(ip)?.vip;
     const isEligible = vip !== undefined && eligibility.isCandidate(name, vip);
@@ -223,11 +232,12 @@ export class Adoption implements AdoptionView {
 
   /** Begins or ends a VIP's wait, according to its claim. */
   #syncWait(ip: Ip, now: Instant): WaitingVip | undefined {
-    const { vipStates, ownClaims } = this.#state;
+    const { name, vipStates, ownClaims } = this.#state;
     const vip = vipStates.get(ip)?.vip;
     const claim = ownClaims.claims.get(ip);
     const hasOwner = claim?.owner !== undefined && !this.#hasStopped(claim.owner, ip);
     if (vip === undefined || vip.rule !== undefined || hasOwner) {
+      if (hasOwner && this.#waiting.get(ip)?.host === name) this.#resumableSince.set(ip, now);
       if (!this.#waiting.delete(ip)) return undefined;
       this.#answers.unwatch(ip);
       this.#hint(now);
@@ -237,11 +247,17 @@ export class Adoption implements AdoptionView {
     // Running speakers also serve new VIPs, and those that lbd has given up.
     const mayBeServed =
       (isInherited && (claim === undefined || this.#isOnOwnNic(ip))) || this.#speakerHosts.size > 0;
-    if (mayBeServed && !this.#waiting.has(ip)) {
-      const unknown = { isSilent: false, isUnplaced: false, host: undefined, verdict: undefined };
-      this.#waiting.set(ip, { since: now, reportedAt: now, ...unknown });
+    const host = this.#mayResume(ip, now) ? name : undefined;
+    if ((mayBeServed || host !== undefined) && !this.#waiting.has(ip)) {
+      const unknown = { isSilent: false, isUnplaced: false, verdict: undefined };
+      this.#waiting.set(ip, { since: now, reportedAt: now, host, ...unknown });
     }
     return this.#waiting.get(ip);
+  }
+
+  #mayResume(ip: Ip, now: Instant): boolean {
+    const since = this.#resumableSince.get(ip);
+    return since !== undefined && now - since < GOSSIP_DELAY_MS;
   }
 
   /** Whether only the owner's lbd is down, so that its speaker may go on. A stop without a drain looks like a restart. */
@@ -258,6 +274,8 @@ export class Adoption implements AdoptionView {
       .values()
       .filter((member) => member.name !== name && !ownerHealth.of(member.name).isGone);
     this.#reported = new ReportedSightings([...reporters], [...members().keys()]);
+    for (const ip of this.#resumableSince.keys())
+      if (!this.#mayResume(ip, now)) this.#resumableSince.delete(ip);
     const changed: Ip[] = [];
     for (const [ip, wait] of this.#waiting) {
       const before = wait.verdict;

@@ -58,6 +58,8 @@ export type SimProcessOptions = {
   readonly ignoresSelectors?: (index: number) => boolean;
   readonly lifetimeMs?: number;
   readonly compat?: Compat;
+  /** The addresses that another program has added to the host's NIC. Call `hostChanged()` when they change. */
+  readonly foreignAddresses?: (index: number) => readonly Ip[];
   /** `verify_vips = false`. */
   readonly skipsVerification?: (index: number) => boolean;
   /** Whether the host probes its gateway before it considers itself isolated. */
@@ -151,7 +153,7 @@ export class SimProcess {
     const moment = { now: host.clock() };
     const present = host.kernel.dump();
     const adopted = [
-      ...this.#failover.step({ kind: 'host-changed', host: viewOf(host) }, moment),
+      ...this.#failover.step({ kind: 'host-changed', host: viewOf(host, this.#options) }, moment),
       ...(present.length > 0
         ? this.#failover.step({ kind: 'addresses-changed', present, gone: [] }, moment)
         : []),
@@ -249,7 +251,7 @@ export class SimProcess {
 
   /** The host's own NICs changed. */
   hostChanged(): void {
-    this.#step({ kind: 'host-changed', host: viewOf(this.#host) });
+    this.#step({ kind: 'host-changed', host: viewOf(this.#host, this.#options) });
     this.#metaChanged();
   }
 
@@ -513,7 +515,7 @@ function metaOf(host: SimHost, options: SimProcessOptions): OwnMeta {
     version: '0.0.0',
     segments,
     others: [],
-    vipNetworks: ownNetworks(viewOf(host), segments),
+    vipNetworks: ownNetworks(viewOf(host, options), segments),
     drained: false,
     weight: options.weight?.(host.index) ?? 100,
     ...(options.isBooting?.(host.index) === true ? { isBooting: true } : {}),
@@ -541,7 +543,7 @@ function vipNetworkOn(nic: Nic, { world }: SimHost): VipNetwork {
   };
 }
 
-function viewOf(host: SimHost): HostView {
+function viewOf(host: SimHost, { foreignAddresses }: SimProcessOptions): HostView {
   const data: Nic = {
     ifIndex: NIC_INDEX,
     name: 'eth0',
@@ -550,6 +552,7 @@ function viewOf(host: SimHost): HostView {
     subnets: host.world.isVipNetwork ? [] : [SUBNETS.data],
   };
   const nics: Nic[] = [data];
+  const foreign = foreignAddresses?.(host.index) ?? [];
   if (host.managementPort !== undefined)
     nics.push({
       ifIndex: MANAGEMENT_NIC_INDEX,
@@ -564,10 +567,11 @@ function viewOf(host: SimHost): HostView {
     ownAddresses: new Map([
       [host.ip, 'eth0'],
       [host.managementIp, 'eth1'],
+      ...foreign.map((ip) => [ip, 'eth0'] as const),
     ]),
     ...(host.world.isVipNetwork && { vipNetworks: [vipNetworkOn(data, host)] }),
     gateways: new Set([GATEWAY_IP]),
     macs: new Set(nics.map(({ mac }) => mac)),
-    signature: nics.map(({ up }) => (up ? 'up' : 'down')).join(),
+    signature: [...nics.map(({ up }) => (up ? 'up' : 'down')), ...foreign].join(),
   };
 }
