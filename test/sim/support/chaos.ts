@@ -211,17 +211,18 @@ export class Chaos {
       return world.now - Math.max(world.changedAt(host), startedAt) < RETURN_MS;
     });
     const wasStormy = this.#troubled.has('storm') || world.now - this.#stormedAt < RETURN_MS;
-    return isBack || wasStormy || this.#mayMissHandOver(hosts) ? RETURN_MS : undefined;
+    return isBack || wasStormy || this.#mayMissHandOver(ip, hosts) ? RETURN_MS : undefined;
   }
 
   /**
-   * Whether both messages about a hand-over can be lost: the gossip, which goes over the management network, and the first ARP
-   * announcement. The old owner then learns of it from a later one.
+   * Whether one host has offered the address to the other, and can miss both signs of its acceptance: the reply, which goes over the
+   * management network, and the first ARP announcement. The old owner then learns of the hand-over from a later announcement.
    */
-  #mayMissHandOver(hosts: readonly SimHost[]): boolean {
+  #mayMissHandOver(ip: Ip, hosts: readonly SimHost[]): boolean {
     const { lan, management } = this.world;
-    if (management === undefined || lan.settings.loss === 0) return false;
-    return hosts.some((host) => !management.isIntact(host.portOn('management')));
+    if (management === undefined || lan.settings.loss === 0 || hosts.length !== 2) return false;
+    if (hosts.every((host) => management.isIntact(host.portOn('management')))) return false;
+    return hosts.some((from) => hosts.some((to) => hasOffered(from, to, ip)));
   }
 
   /**
@@ -519,6 +520,10 @@ function nameOf(hosts: readonly SimHost[]): string {
 /** The epoch of the claim that the host knows. */
 function epochOf({ process }: SimHost, ip: Ip): number {
   return process?.election.ownership.claims().get(ip)?.epoch ?? 0;
+}
+
+function hasOffered({ process }: SimHost, to: SimHost, ip: Ip): boolean {
+  return process?.election.ownership.inspect().outgoing.whyOffered(ip, to.name as MemberName) !== undefined;
 }
 
 function knowsAll({ process }: SimHost, hosts: readonly SimHost[]): boolean {
