@@ -13,7 +13,7 @@ import { serviceItem } from '../../src/kube/objects.ts';
 import { parseIp } from '../../src/lib/ip.ts';
 import { arrayOf, at, type JsonObject } from '../support/apiserver/json.ts';
 import { testIo } from '../unit/cli/support/test-io.ts';
-import { contract, created, names, ok, service, servicesPath } from './target.ts';
+import { contract, created, ok, service, servicesPath } from './target.ts';
 
 const RBAC = '/apis/rbac.authorization.k8s.io/v1';
 const ACCOUNT = '/api/v1/namespaces/kube-system/serviceaccounts/lbd';
@@ -159,9 +159,11 @@ contract('uninstall', (context) => {
       assert.equal((await admin.get(path)).code, 404, path);
     for (const kind of ['roles', 'rolebindings']) ok(await admin.get(`${tenant}/${kind}/lbd`));
     ok(await admin.get(`${tenantLeases}/lbd-allocator`));
-    // A real API server may add Events of its own about the new Services. Their names have the form SERVICE.SUFFIX.
-    const posted = names(ok(await admin.get(events))).filter((name) => !name.includes('.'));
-    assert.deepEqual(posted, ['other']);
+    // A real API server may add Events about the ClusterIPs and NodePorts of the new Services.
+    const reporters = arrayOf(at(ok(await admin.get(events)), 'items'))
+      .map((each) => at(each, 'reportingController'))
+      .filter((reporter) => !/^(ip|port)allocator-repair-controller$/.test(String(reporter)));
+    assert.deepEqual(reporters, ['example.com/other']);
     assert.deepEqual(await statusOf(ns, 'web'), ['example.com/Other']);
     assert.deepEqual(await statusOf(ns, 'others'), ['192.0.2.11']);
     assert.deepEqual(await statusOf(ns, 'taken-over'), ['192.0.2.12']);
