@@ -18,11 +18,18 @@ export type WithdrawalInputs = {
   readonly hasPreferredHost: boolean;
 };
 
+type VipState = {
+  /** This host has left the VIP to a preferred host. */
+  isReleased: boolean;
+  /** When that host stopped serving the VIP. This counts as a failure only once this host has added the VIP in its place. */
+  readonly lostAt: Instant | undefined;
+};
+
 export class DelayedWithdrawals {
   readonly #failback = new Failback();
-  /** For each VIP of the current reconciliation, whether this host has released it to a preferred host. */
-  #isReleasedByVip = new Map<Ip, boolean>();
-  #wasReleasedByVip: ReadonlyMap<Ip, boolean> = new Map();
+  /** The VIPs of the current reconciliation, and of the previous one. */
+  #states = new Map<Ip, VipState>();
+  #previousStates: ReadonlyMap<Ip, VipState> = new Map();
   #deadline: Instant = NEVER;
 
   /** Whether this host keeps serving a VIP that it should release. Call for each VIP with node selectors, then call `finish()`. */
@@ -31,9 +38,15 @@ export class DelayedWithdrawals {
     { ineligibility, isHeld, awaitsSuccessor, hasPreferredHost }: WithdrawalInputs,
     now: Instant,
   ): boolean {
-    const wasReleased = this.#isReleasedByVip.get(ip) ?? this.#wasReleasedByVip.get(ip) ?? false;
-    this.#isReleasedByVip.set(ip, ineligibility === 'not-preferred' && !isHeld);
-    if (wasReleased && ineligibility === undefined && hasPreferredHost) this.#failback.recordFailure(ip, now);
+    const previous = this.#states.get(ip) ?? this.#previousStates.get(ip);
+    const lostAt = previous?.isReleased && hasPreferredHost ? now : previous?.lostAt;
+    const state: VipState = {
+      isReleased: ineligibility === 'not-preferred' && !isHeld,
+      lostAt: ineligibility === undefined ? lostAt : undefined,
+    };
+    this.#states.set(ip, state);
+    if (ineligibility !== undefined && isHeld && previous?.lostAt !== undefined)
+      this.#failback.recordFailure(ip, previous.lostAt);
     if (ineligibility === undefined || ineligibility === 'reluctant' || !isHeld || awaitsSuccessor) {
       this.#failback.reset(ip);
       return ineligibility !== undefined && isHeld && awaitsSuccessor;
@@ -43,20 +56,15 @@ export class DelayedWithdrawals {
         ? this.#failback.withdrawAt(ip, now)
         : this.#failback.failbackAt(ip, 'any', now);
     if (now < releaseAt) this.#deadline = earliest(this.#deadline, releaseAt);
-    else this.#isReleasedByVip.set(ip, ineligibility === 'not-preferred');
+    else state.isReleased = ineligibility === 'not-preferred';
     return now < releaseAt;
   }
 
   /** Forgets the VIPs that were not passed to `keepsServing()` in this reconciliation. Returns when to reconcile again. */
   finish(): Instant {
-    for (const ip of this.#wasReleasedByVip.keys())
-      if (!this.#isReleasedByVip.has(ip)) this.#failback.forget(ip);
+    for (const ip of this.#previousStates.keys()) if (!this.#states.has(ip)) this.#failback.forget(ip);
     const deadline = this.#deadline;
-    [this.#wasReleasedByVip, this.#isReleasedByVip, this.#deadline] = [
-      this.#isReleasedByVip,
-      new Map(),
-      NEVER,
-    ];
+    [this.#previousStates, this.#states, this.#deadline] = [this.#states, new Map(), NEVER];
     return deadline;
   }
 

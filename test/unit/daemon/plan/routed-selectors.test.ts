@@ -140,6 +140,23 @@ test('the other nodes keep advertising beside a preferred one that flaps', () =>
   assert.deepEqual(alone, [true, ...Array.from({ length: 9 }, () => false)]);
 });
 
+test('a preferred host has not failed if no other host added the VIP in its place, as while all hosts start', () => {
+  const cluster = settled(FAST, labelled('fast', 'a'), 'a');
+  for (let round = 0; round < 3; round++) {
+    for (const host of cluster.hosts) host.isUnsure = true;
+    cluster.a.fault = 'down';
+    assert.deepEqual(cluster.run(1_000), ['a']);
+    cluster.a.fault = undefined;
+    cluster.run(1_000);
+    for (const host of cluster.hosts) host.isUnsure = false;
+    assert.equal(cluster.settle(), 'a');
+  }
+  cluster.a.isUp = false;
+  assert.equal(cluster.run(2_000).at(-1), 'bc');
+  cluster.a.isUp = true;
+  assert.deepEqual(cluster.run(FAILBACK_WAIT_MS + 1_000), ['abc', 'a']);
+});
+
 test('hosts that each prefer the other do not both withdraw', () => {
   const cluster = settled(FAST, labelled('fast', 'a'), 'a');
   cluster.relabel(labelled('fast', 'b'), [cluster.a]);
