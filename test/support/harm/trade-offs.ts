@@ -30,6 +30,29 @@ export const TRADE_OFFS: readonly TradeOff[] = [
       pod === 'h1',
   },
   {
+    // The new owner reaches that pod from its own pod CIDR, to which the failing node has no route.
+    name: "with Cilium, UDP flows to a failing node's own pod hang after the move",
+    manual: 'docs/high-availability.md#trade-offs',
+    covers: ({ harm, role, traffic, pod }, { topology, fault }) =>
+      topology === 'cilium' &&
+      fault === 'pod-routes-lost' &&
+      role === 'owner' &&
+      traffic === 'udp' &&
+      harm === 'hanging' &&
+      pod === 'h1',
+  },
+  {
+    // The ring keeps only TCP connections.
+    name: 'the router rehashes UDP flows when a failing node withdraws',
+    manual: 'docs/high-availability.md#trade-offs',
+    covers: ({ harm, service, traffic }, { topology, fault }) =>
+      topology === 'ring' &&
+      fault === 'pod-routes-lost' &&
+      service === 'routed Cluster' &&
+      traffic === 'udp' &&
+      harm === 'reset',
+  },
+  {
     // Without forwarding, the pod resets these connections if they send anything between the hand-over and the shutdown.
     name: 'Cilium sends a forwarded connection to a dead pod',
     manual: 'docs/high-availability.md#trade-offs',
