@@ -203,18 +203,26 @@ describe('beside an old load balancer', () => {
 });
 
 describe('when kube-vip removes its VIPs from a NIC', () => {
-  /** Another host has claimed the VIPs before it heard of kube-vip, and its release arrives `lateMs` after the removal. */
-  function holdersAfterRelease(seed: number, lateMs: number): readonly string[] {
+  function atRemoval(seed: number, hosts: number) {
     const onNic = new Set(vips(6));
-    const foreignAddresses = (index: number) => (index === 2 ? [...onNic] : []);
-    const migration = new Migration(seed, { host: { ...COMPAT, compat: ['kube-vip'], foreignAddresses } });
+    const foreignAddresses = (index: number) => (index === 1 ? [...onNic] : []);
+    const migration = new Migration(seed, {
+      hosts,
+      host: { ...COMPAT, compat: ['kube-vip'], foreignAddresses },
+    });
     const { world, ips, speakers } = migration;
-    const [other, leader] = [world.host(0), world.host(2)];
+    const [other, leader] = [world.host(0), world.host(1)];
     for (const ip of ips) speakers.serve(ip, leader);
     migration.start();
     onNic.clear();
     speakers.hostOf.clear();
     leader.process?.hostChanged();
+    return { migration, world, ips, other, leader };
+  }
+
+  /** Another host has claimed the VIPs before it heard of kube-vip, and its release arrives `lateMs` after the removal. */
+  function holdersAfterRelease(seed: number, hosts: number, lateMs: number): readonly string[] {
+    const { migration, world, ips, other, leader } = atRemoval(seed, hosts);
     world.run(lateMs);
     const updates = ips.map((ip) => {
       const claim = leader.process?.election.ownership.claims().get(ip);
@@ -237,10 +245,20 @@ describe('when kube-vip removes its VIPs from a NIC', () => {
 
   for (const lateMs of [10, 300])
     test(`its host keeps them, although a release supersedes its claims after ${lateMs} ms`, () => {
-      forSeeds(SEEDS, (seed) =>
-        assert.deepEqual(new Set(holdersAfterRelease(seed, lateMs)), new Set(['h2'])),
-      );
+      for (const hosts of [2, 3])
+        forSeeds(SEEDS, (seed) =>
+          assert.deepEqual(new Set(holdersAfterRelease(seed, hosts, lateMs)), new Set(['h1'])),
+        );
     });
+
+  test('the other host takes them if the kernel of kube-vip’s host refuses them', () => {
+    forSeeds(SEEDS, (seed) => {
+      const { migration, world, other, leader } = atRemoval(seed, 2);
+      leader.kernel.refusesAdds = true;
+      world.run(15_000);
+      assert.deepEqual(new Set(migration.holders()), new Set([other.name]));
+    });
+  });
 });
 
 describe('with compat, after the old load balancer has gone', () => {

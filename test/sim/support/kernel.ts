@@ -36,6 +36,7 @@ type Entry = { readonly ifIndex: IfIndex; readonly validUntil: Instant };
 
 /** The addresses that a host's kernel has on its NIC. The kernel removes each one when its lifetime ends. */
 export class SimKernel {
+  refusesAdds = false;
   readonly #options: KernelOptions;
   readonly #entries = new Map<Ip, Entry>();
   /** When the kernel checks the lifetimes next. */
@@ -141,6 +142,7 @@ export class SimKernel {
       this.#options.onChange(ip);
       return { ok: true, request };
     }
+    if (op === 'add' && this.refusesAdds) return { ok: false, request, errno: 'EACCES', message: 'refused' };
     if (op === 'add' && known !== undefined) {
       return { ok: false, request, errno: 'EEXIST', message: 'there already' };
     }
