@@ -54,6 +54,17 @@ export function encodeRequest(request: NetfilterRequest, sequence: number): Uint
   return endMessage(writer, start).finish();
 }
 
+/** The same request with its nested attributes already encoded, so that it is small to keep and cheap to send twice. */
+export function preEncode(request: NetfilterRequest): NetfilterRequest {
+  const attributes = request.attributes.map(([type, value]): Attribute => {
+    if (!Array.isArray(value)) return [type, value];
+    const writer = new ByteWriter(256);
+    writeAttributes(writer, value);
+    return [type | NLA_F_NESTED, writer.finish()];
+  });
+  return { ...request, attributes };
+}
+
 /**
  * Encodes an atomic nf_tables batch. The caller must send all parts in one datagram. The kernel's final response has the number
  * `sequence`; it answers the last change, or rejects the whole batch. Errors for the other changes have the number `sequence + 1`.

@@ -244,6 +244,12 @@ export class NftTable {
     return this.request(NFT_MSG_DELSETELEM, this.#setAttributes(set));
   }
 
+  /** Turns a request of another table into the same request for this one. */
+  retarget(request: NetfilterRequest): NetfilterRequest {
+    return { ...request, attributes: request.attributes.with(0, [NFTA_TABLE_NAME, this.#name]) };
+  }
+
+  /** The first attribute must name the table. It has the type NFTA_TABLE_NAME in all messages. */
   request(type: number, attributes: readonly Attribute[]): NetfilterRequest {
     return { subsystem: NFNL_SUBSYS_NFTABLES, type, flags: NLM_F_CREATE, family: this.#family, attributes };
   }
@@ -254,6 +260,11 @@ export class NftTable {
       [NFTA_SET_ELEM_LIST_SET, set],
     ];
   }
+}
+
+/** The name of the `NftTable` that has made the request. */
+export function tableNameOf({ attributes }: NetfilterRequest): string {
+  return String(attributes[0]?.[1]).slice(0, -NAME_SUFFIX.length);
 }
 
 export type DumpedElement = {

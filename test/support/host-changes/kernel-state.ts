@@ -11,10 +11,13 @@ export type KernelObject = {
   readonly settingOf?: string;
 };
 
-/** The tables in the output of nft, and the bits of the marks that its rules change. A table of `ip6` counts as that of `ip`. */
+/**
+ * The tables in the output of nft, and the bits of the marks that its rules change. A table of `ip6` counts as that of `ip`,
+ * and a temporary table as the one that it overlaps.
+ */
 export function* rulesetObjects(ruleset: string): Iterable<KernelObject> {
   for (const [, family, name] of ruleset.matchAll(/^(?:add )?table (ip|[a-z]+)6? (\S+)/gm))
-    yield { kind: 'nftables table', text: `${family} ${name}` };
+    yield { kind: 'nftables table', text: `${family} ${name?.replace(/-next$/, '')}` };
   const setsMark = /\b(meta|ct) mark set (?:\1 mark(?: & (0x\w+))?(?: [|^] (0x\w+))?)?/g;
   for (const [, owner, kept, set] of ruleset.matchAll(setsMark)) {
     const bits = kept === undefined && set === undefined ? -1 : ~Number(kept ?? -1) | Number(set ?? 0);

@@ -1,6 +1,13 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { errorText } from '../../../lib/errors.ts';
-import type { NetfilterMessage, NetfilterRequest } from '../../netfilter/netfilter-message.ts';
-import { NetfilterSocket } from './netfilter-socket.ts';
+import { packetBarrier } from '../../../sys/sockets/packet-barrier.ts';
+import {
+  type NetfilterMessage,
+  type NetfilterRequest,
+  preEncode,
+} from '../../netfilter/netfilter-message.ts';
+import { overlapOf } from '../../netfilter/table-overlap.ts';
+import { NetfilterSocket, YIELD_AFTER_BYTES } from './netfilter-socket.ts';
 
 /** Keeps a socket in systemd's file descriptor store for the next lbd process. */
 export type SocketStore = {
@@ -20,6 +27,10 @@ export const NO_STORE: SocketStore = { descriptor: undefined, keep: () => {}, dr
 export class TableSocket {
   readonly #fdStore: SocketStore;
   #socket: NetfilterSocket | undefined;
+  /** Whether each table exists that this process has replaced or removed. Bounded by the names of lbd's tables. */
+  readonly #existence = new Map<string, boolean>();
+  /** Resolves when the last change is done. A change can take several batches, and nothing may come between them. */
+  #lastChange: Promise<unknown> = Promise.resolve();
 
   constructor(store: SocketStore) {
     this.#fdStore = store;
@@ -41,20 +52,43 @@ export class TableSocket {
     request: NetfilterRequest,
     onMessage: (message: NetfilterMessage) => void,
   ): Promise<string | undefined> {
-    return this.#socket?.query(request, onMessage);
+    const socket = this.#socket;
+    await this.#lastChange;
+    return socket?.query(request, onMessage);
   }
 
-  /** Applies the changes atomically. Resolves with the error if the kernel rejects them. */
+  /** Applies the changes atomically, and lets no packet miss a replaced table. Resolves with the error if the kernel rejects them. */
   async change(requests: Iterable<NetfilterRequest>): Promise<string | undefined> {
     try {
       if (this.#socket === undefined) {
         this.#socket = NetfilterSocket.open();
         this.#fdStore.keep(this.#socket.fd);
       }
-      return await this.#socket.change(requests);
     } catch (error) {
       return errorText(error);
     }
+    const socket = this.#socket;
+    const result = this.#lastChange.then(() => this.#apply(socket, requests)).catch(errorText);
+    this.#lastChange = result;
+    return result;
+  }
+
+  async #apply(socket: NetfilterSocket, requests: Iterable<NetfilterRequest>): Promise<string | undefined> {
+    const send = (batch: readonly NetfilterRequest[]) => socket.change(batch).catch(errorText);
+    const batch = await preEncodeAll(requests);
+    const { begin, end, existence } = overlapOf(
+      batch,
+      (key) => this.#existence.get(key) ?? this.hasEarlierTables,
+    );
+    // If the kernel rejects only the temporary tables, a replacement without them is better than outdated rules.
+    const isOverlapping = begin.length > 0 && (await send(begin)) === undefined;
+    if (isOverlapping) await packetBarrier();
+    const batchFailure = await send(batch);
+    if (isOverlapping) await packetBarrier();
+    const endFailure = end.length > 0 ? await send(end) : undefined;
+    const failure = batchFailure ?? endFailure;
+    if (failure === undefined) for (const [key, exists] of existence) this.#existence.set(key, exists);
+    return failure;
   }
 
   /** Sends the requests that delete the tables, then closes the socket and removes it from systemd's store. */
@@ -69,6 +103,20 @@ export class TableSocket {
   async close(): Promise<void> {
     const socket = this.#socket;
     this.#socket = undefined;
+    await this.#lastChange;
     await socket?.close();
   }
+}
+
+/** Yields to the event loop in between, because building and encoding thousands of elements takes a long time. */
+async function preEncodeAll(requests: Iterable<NetfilterRequest>): Promise<readonly NetfilterRequest[]> {
+  const batch: NetfilterRequest[] = [];
+  for (const request of Iterator.from(requests).map(preEncode)) {
+    batch.push(request);
+    if (
+      request.attributes.some(([, value]) => value instanceof Uint8Array && value.length >= YIELD_AFTER_BYTES)
+    )
+      await nextTurn();
+  }
+  return batch;
 }

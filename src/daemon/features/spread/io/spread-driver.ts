@@ -76,11 +76,9 @@ export class SpreadDriver {
   ): Promise<string | undefined> {
     const wanted = { spread: JSON.stringify(spread), search: JSON.stringify(search) };
     const isSpreadNew = wanted.spread !== this.#rulesFingerprint?.spread;
-    // Replace the tables that locate existing connections only if they changed, which a drain does not do. During a replacement, a
-    // packet may miss both the old and the new table.
     const isSearchNew = wanted.search !== this.#rulesFingerprint?.search;
     this.#rulesFingerprint = undefined;
-    // Read the counters before they vanish with the table. Only traffic until the replacement goes uncounted.
+    // Read the counters before they vanish with the table. Only traffic during the replacement goes uncounted.
     if (isSpreadNew) await this.#readCounters();
     const spreadRequests = isSpreadNew
       ? concatRequests(

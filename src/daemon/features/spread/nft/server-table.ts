@@ -6,8 +6,6 @@
  * The host's firewall must decide before DNAT, because firewalld accepts every connection with DNAT. So the first packet passes twice:
  *
  *   prerouting ─► INPUT chains of the host ─► after-firewall ─► a copy: track ─► output (DNAT) ─► postrouting
- *
- * Update the elements, never the table: a connection that begins without its rule is reset when the owner changes.
  */
 
 import {

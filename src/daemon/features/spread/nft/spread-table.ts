@@ -158,7 +158,6 @@ export function removeSpreadTable(): readonly NetfilterRequest[] {
   return TABLE.remove();
 }
 
-/** Replaces the table `netdev lbd`. The batch is atomic, so no packet misses the rules. */
 export function* replaceSpreadTable(
   rules: SpreadRules,
   addresses: readonly SpreadAddressEntry[],
