@@ -57,6 +57,8 @@ export class GateController implements Controller, Gate {
   readonly #listeners: (() => void)[] = [];
   #stopPolling = () => {};
   #plan: Pick<VipPlan, 'addresses' | 'areServicesListed'> | undefined;
+  /** An index of the plan, built on first use. Each reconciliation asks for the exemption of every VIP. */
+  #servicesByVip: ReadonlyMap<Ip, readonly string[]> | undefined;
   #wanted: HelperRequest = { redirects: [] };
   #redirectsSent = Promise.resolve();
   /** When each VIP of the plan last moved here, in seconds since the boot. */
@@ -94,6 +96,7 @@ export class GateController implements Controller, Gate {
 
   apply(plan: Pick<VipPlan, 'addresses' | 'areServicesListed'>): void {
     this.#plan = plan;
+    this.#servicesByVip = undefined;
     this.onOwnersChange();
   }
 
@@ -165,10 +168,11 @@ export class GateController implements Controller, Gate {
   }
 
   exemptionOf(vip: Ip): ReturnType<Gate['exemptionOf']> {
-    const keys = (this.#plan?.addresses.find(({ ip }) => ip === vip)?.services ??
-      []) as readonly ServiceKey[];
-    if (keys.some((key) => this.#omitted.has(key))) return 'too-large';
     const agent = this.#report?.agent;
+    if (agent === undefined && this.#omitted.size === 0) return undefined;
+    this.#servicesByVip ??= new Map(this.#plan?.addresses.map(({ ip, services }) => [ip, services]));
+    const keys = (this.#servicesByVip.get(vip) ?? []) as readonly ServiceKey[];
+    if (keys.some((key) => this.#omitted.has(key))) return 'too-large';
     const services = keys.flatMap((key) => this.#options.services().get(key) ?? []);
     const isKept =
       agent !== undefined && services.length > 0 && services.every((each) => isKeptByCilium(each, agent));

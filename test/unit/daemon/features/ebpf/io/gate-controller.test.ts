@@ -215,3 +215,15 @@ test('the gate is attached once the kernel accepts the guard tables', async (t) 
   await change({ guardError: undefined });
   assert.deepEqual([gate.status?.state, codes()], ['attached', []]);
 });
+
+for (const isEnabled of [true, false])
+  test(`exemptionOf() ${isEnabled ? 'reads each plan only once' : 'reads no plan without the key'}`, async (t) => {
+    const agent = { ...DEFAULT_AGENT_SETTINGS, usesDsr: true, usesMaglev: true };
+    const { gate } = await running(t, { isEnabled, report: { agent } });
+    assert.equal(gate.exemptionOf(VIP), isEnabled ? 'maglev' : undefined);
+    const plan = buildVipPlan({ addresses: [{ ip: VIP, services: [] }] });
+    gate.apply(plan);
+    const reads = t.mock.property(plan, 'addresses').mock;
+    for (let count = 0; count < 3; count++) assert.equal(gate.exemptionOf(VIP), undefined);
+    assert.equal(reads.accessCount(), isEnabled ? 1 : 0);
+  });
