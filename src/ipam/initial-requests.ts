@@ -5,9 +5,10 @@
 
 import type { Service } from '../kube/types.ts';
 import { ANNOTATIONS } from '../lib/annotations.ts';
+import type { Ip } from '../lib/ip.ts';
 import { listNames } from '../lib/text/list-names.ts';
 import { quote } from '../lib/text/quote.ts';
-import { isInPool, type LocatedVip } from './pools.ts';
+import { isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
 import { type ServiceRequests, withoutInitialRequests } from './requests.ts';
 import type { Refusal } from './types.ts';
 
@@ -15,6 +16,7 @@ const MAX_NAMED = 4;
 
 type Requester = ServiceRequests & {
   readonly service: Pick<Service, 'key'>;
+  readonly pools: Pools;
   readonly warning: Refusal | undefined;
 };
 
@@ -27,20 +29,24 @@ export function warningWith(requester: Requester, vips: readonly LocatedVip[]): 
 }
 
 function whyIgnored(requests: Requester, vips: readonly LocatedVip[]): string | undefined {
-  // A request that stays in effect, such as lbd's own annotation, is the user's choice.
+  // A request that stays in effect, such as lbd's own annotation, is the user's choice. It overrides any that contradicts it.
   const inEffect = withoutInitialRequests(requests);
-  if (inEffect.addressRequest.kind !== 'none' || inEffect.poolRequest !== undefined) return undefined;
-  const { addressRequest, poolRequest, service } = requests;
+  if (inEffect.addressRequest.kind !== 'none') return undefined;
+  const { addressRequest, poolRequest, service, pools } = requests;
+  const isInChosenPool = (ip: Ip): boolean =>
+    inEffect.poolRequest?.names.some((name) => name === locate(pools, ip).range?.pool.name) ?? true;
   const tooLate = (source: string, wanted: string, annotation: string): string =>
     `${source} requests ${wanted}, but applies only to the first allocation: to change the VIP, set ${annotation} or run "lbctl reassign ${service.key}"`;
   if (addressRequest.kind === 'invalid')
     return `${addressRequest.refusal.reason}; that annotation applies only to the first allocation: to change the VIP, set ${ANNOTATIONS.addresses.name}`;
   if (addressRequest.kind === 'exact') {
-    const missing = addressRequest.addresses.filter((ip) => !vips.some((vip) => vip.ip === ip));
+    const missing = addressRequest.addresses.filter(
+      (ip) => isInChosenPool(ip) && !vips.some((vip) => vip.ip === ip),
+    );
     if (missing.length === 0) return undefined;
     return tooLate(addressRequest.source, listNames(missing, MAX_NAMED), ANNOTATIONS.addresses.name);
   }
-  if (poolRequest === undefined) return undefined;
+  if (!poolRequest?.isInitial) return undefined;
   const { source, names } = poolRequest;
   // A VIP outside all pools may have come from the requested pool. One match is enough, because `--keep-old` leaves the old VIP.
   if (vips.some((vip) => !isInPool(vip) || names.includes(vip.range.pool.name))) return undefined;

@@ -33,6 +33,11 @@ export function sourceIn(allocated: Condition | undefined): string | undefined {
   return allocated?.status === 'True' ? MESSAGE_PATTERN.exec(allocated.message)?.[2] : undefined;
 }
 
+/** Whether a warning follows the records in the message of an `Allocated` condition. */
+export function hasWarning({ status, message }: Condition): boolean {
+  return status === 'True' && message.replace(MESSAGE_PATTERN, '').startsWith(';');
+}
+
 /** Parses the VIPs' pool ranges and DHCP lease from a Service's `Allocated` condition. Skips malformed entries. */
 export function recordedSource(service: Pick<Service, 'conditions'> | undefined): SourceRecord {
   const entries = sourceIn(service?.conditions?.[ALLOCATED])?.split(', ') ?? [];

@@ -3,13 +3,13 @@
  * differs. Writes are rate limited by kind:
  *
  *   at once              a condition is removed or becomes True; Allocated is added, or gets another status or reason, or
- *                        its message records other ports, another pool range or another DHCP lease
+ *                        its message records other ports, another pool range or another DHCP lease, or gains or loses a warning
  *   one per second       any other change to Announced or Egress, as when it names another host
  *   every 5 minutes      any other change to the message of Allocated (per Service)
  */
 
 import { sharingRecordIn } from '../../ipam/sharing-record.ts';
-import { sourceIn } from '../../ipam/source-record.ts';
+import { hasWarning, sourceIn } from '../../ipam/source-record.ts';
 import {
   ALLOCATED,
   type Condition,
@@ -256,9 +256,9 @@ function rateLimitOf(
   if (current?.status === wanted.status && current.reason === wanted.reason) {
     if (current.message === wanted.message) return undefined;
     if (type !== ALLOCATED) return 'move';
-    return sharingRecordIn(current) === sharingRecordIn(wanted) && sourceIn(current) === sourceIn(wanted)
-      ? 'message'
-      : 'now';
+    // A reason such as `TakenOver` stays when a warning appears, so only the message shows the warning.
+    const parts = [sharingRecordIn, sourceIn, hasWarning];
+    return parts.every((partOf) => partOf(current) === partOf(wanted)) ? 'message' : 'now';
   }
   return type === ALLOCATED || wanted.status === 'True' ? 'now' : 'move';
 }

@@ -124,9 +124,11 @@ describe('allocate() with compat', () => {
     assert.deepEqual(given(compat, annotated('a', wrong, has)), {
       a: 'settled 192.0.2.9 !annotation-ignored',
     });
-    // What lbd's own annotation asks for does move it.
+    // lbd's own annotation does move it, but not to the address in the other one.
     const own = { ...annotations, 'lbd.io/pool': 'public' };
-    assert.deepEqual(given(compat, annotated('a', own, has)), { a: 'assign 198.51.100.0' });
+    assert.deepEqual(given(compat, annotated('a', own, has)), {
+      a: 'assign 198.51.100.0 !annotation-ignored',
+    });
     // Nor does it when another controller emptied the status.
     const former = { of: () => ({ service: one.key, uid: one.uid, addresses: ['192.0.2.9' as never] }) };
     const one = annotated('a', annotations);

@@ -31,6 +31,7 @@ describe('a request that applies only to the first allocation', () => {
   const unmatched: readonly (readonly [string, Service, string])[] = [
     [`${ADDRESS} requests 192.0.2.3`, web({ [ADDRESS]: '192.0.2.3' }), 'addresses'],
     [`${ADDRESS} requests 192.0.2.4`, web({ [ADDRESS]: '192.0.2.9,192.0.2.4' }), 'addresses'],
+    [`${ADDRESS} requests 192.0.2.5`, web({ [ADDRESS]: '192.0.2.5', 'lbd.io/pool': 'default' }), 'addresses'],
     ['spec.externalIPs requests 192.0.2.3', web({}, { externalIps: [ip('192.0.2.3')] }), 'addresses'],
     [`${POOL} requests pool "public"`, web({ [POOL]: 'public' }), 'pool'],
     [
@@ -63,7 +64,7 @@ describe('a request that applies only to the first allocation', () => {
       [POOL]: 'public',
       'lbd.io/addresses': '192.0.2.9',
     }),
-    'lbd.io/pool is set': web({ [ADDRESS]: '198.51.100.1', 'lbd.io/pool': 'default' }),
+    'lbd.io/pool excludes the address': web({ [ADDRESS]: '198.51.100.1', 'lbd.io/pool': 'default' }),
     'the Service is new': web({ [ADDRESS]: '192.0.2.3' }, { status: [] }),
     '--keep-old has left the old VIP': web({ [POOL]: 'public' }, { status: ['198.51.100.0', '192.0.2.9'] }),
   };
@@ -75,6 +76,7 @@ describe('a request that applies only to the first allocation', () => {
   it('is granted by lbctl reassign, without a warning', () => {
     assert.equal(reassigned(web({ [ADDRESS]: '192.0.2.3' })), 'assign 192.0.2.3');
     assert.equal(reassigned(web({ [ADDRESS]: '192.0.2.3' }), true), 'assign 192.0.2.3 192.0.2.9');
+    assert.equal(reassigned(web({ [ADDRESS]: '192.0.2.3', 'lbd.io/pool': 'default' })), 'assign 192.0.2.3');
     assert.equal(reassigned(web({ [POOL]: 'public' })), 'assign 198.51.100.0');
   });
 

@@ -162,6 +162,20 @@ test('a new grant is written at once', async (t) => {
   assert.match(bench.conditions('web')?.[ALLOCATED]?.message ?? '', / \[ports TCP\/80; sharing key k\]$/);
 });
 
+test('a warning is added and removed at once, although the reason stays TakenOver', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const bench = new Bench((ms) => t.mock.timers.tick(ms));
+  await bench.put({ ...web, ingressManager: 'controller' }).pass(300);
+  for (const [externalIps, message] of [
+    [['192.0.2.7' as Ip], /; spec\.externalIPs requests 192\.0\.2\.7/],
+    [[], /^The Service has 192\.0\.2\.1$/],
+  ] as const) {
+    await bench.put({ ...(bench.store.get(web.key) ?? web), externalIps }).pass(300);
+    assert.equal(bench.conditions('web')?.[ALLOCATED]?.reason, 'TakenOver');
+    assert.match(bench.conditions('web')?.[ALLOCATED]?.message ?? '', message);
+  }
+});
+
 test('a new allocator writes missing conditions immediately, and a new message only after 5 minutes', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new Bench((ms) => t.mock.timers.tick(ms));
