@@ -6,13 +6,9 @@ import {
   FilterDriver,
   MAX_BATCH_ELEMENTS,
 } from '../../../src/daemon/features/service-ports-only/io/filter-driver.ts';
-import { NO_NETWORK_FILTERS } from '../../../src/daemon/features/service-ports-only/network-filters.ts';
 import { MAX_PORTS, type VipPorts } from '../../../src/daemon/features/service-ports-only/vip-ports.ts';
 import type { SocketStore } from '../../../src/iface/io/netfilter/table-socket.ts';
-import type { IfIndex } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
-import { afterEachBatch } from '../../support/nft-batches.ts';
-import { cutOut } from '../../support/nft-listing.ts';
 import { enterOwnNamespace, ipBatch, type OtherHost, run, SKIP, startOtherHost } from '../own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);
@@ -131,20 +127,6 @@ test('elements that exceed one batch are all programmed', { skip: SKIP }, async 
   assert.equal(await driver.update(new Map([[VIP6, tcp(80)]])), undefined);
   assert.match(run('nft', 'list ruleset'), /elements = \{ fd00::200 \. tcp \. 80 \}/);
   await driver.close();
-});
-
-test('a replaced table never lacks its backends', { skip: SKIP }, async (t) => {
-  const nic = { ifIndex: 200 as IfIndex, name: 'eth1', isBridge: false };
-  const networks = { ...NO_NETWORK_FILTERS, closedNics: [nic], hasCilium: true } as const;
-  const backends = [{ nic, ip: '10.244.0.5' as Ip, protocol: 6, port: 8080 }];
-  const driver = new FilterDriver(NO_STORE);
-  t.after(() => driver.close());
-  const update = (hasKubeProxy: boolean) =>
-    driver.update(new Map([[VIP, tcp(80)]]), hasKubeProxy, networks, backends);
-  assert.equal(await update(true), undefined);
-  const tables = afterEachBatch(t, () => cutOut(run('nft', 'list ruleset'), 'table ip lbd-ports'));
-  assert.equal(await update(false), undefined);
-  assert.deepEqual(new Set(tables.map((table) => table.includes('10.244.0.5'))), new Set([true]));
 });
 
 test('nft reads its own listing of the tables', { skip: SKIP }, async () => {

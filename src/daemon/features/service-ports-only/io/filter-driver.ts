@@ -1,5 +1,5 @@
 import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
-import { concatRequests, type NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+import { concatRequests } from '../../../../iface/netfilter/netfilter-message.ts';
 import { counterOfRule } from '../../../../iface/netfilter/rule-counter.ts';
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
 import { hasArpRules, removeArpTable, replaceArpTable } from '../arp-table.ts';
@@ -65,9 +65,8 @@ export class FilterDriver {
     let failure: string | undefined;
     for (const family of BOTH_FAMILIES) {
       const ofFamily = new Map(wanted.entries().filter(([ip]) => familyOf(ip) === family));
-      const pods = backends.filter(({ ip }) => familyOf(ip) === family);
       const error =
-        (await this.#updateFamily(family, ofFamily, pods)) ?? (await this.#updateBackends(family, pods));
+        (await this.#updateFamily(family, ofFamily)) ?? (await this.#updateBackends(family, backends));
       if (error === undefined) this.#programmedFilters.set(family, ofFamily);
       else this.#programmedFilters.delete(family);
       failure ??= error;
@@ -103,41 +102,27 @@ export class FilterDriver {
   }
 
   /** Updates the table of one IP family, or removes it if it has nothing to filter. */
-  async #updateFamily(
-    family: Family,
-    wanted: Filters,
-    backends: readonly Backend[],
-  ): Promise<string | undefined> {
+  async #updateFamily(family: Family, wanted: Filters): Promise<string | undefined> {
     const programmed = this.#programmedFilters.get(family);
     const needsTable = ({ size }: Filters) => size > 0 || hasNetworkRules(family, this.#networks);
     const hasTable = programmed === undefined ? undefined : needsTable(programmed);
     if (hasTable !== true) this.#programmedBackends.delete(family);
     if (!needsTable(wanted))
       return hasTable === false ? undefined : this.#socket.change(removeFilterTable(family));
-    let setup = hasTable === true ? undefined : this.#newTable(family, backends);
+    let setup = hasTable === true ? [] : replaceFilterTable(family, this.#hasKubeProxy, this.#networks);
     for (const { removed, added } of batchesOf(programmed ?? new Map(), wanted)) {
-      const failure = await this.#socket.change(
-        concatRequests(setup ?? [], changeFilter(family, removed, added)),
-      );
+      const failure = await this.#socket.change(concatRequests(setup, changeFilter(family, removed, added)));
       if (failure !== undefined) return failure;
-      setup = undefined;
+      setup = [];
     }
-    return setup === undefined ? undefined : this.#socket.change(setup);
-  }
-
-  /** A new table has its backends from the start, because it would drop their traffic until the next batch. */
-  #newTable(family: Family, backends: readonly Backend[]): Iterable<NetfilterRequest> {
-    const first = byKey(backends.slice(0, MAX_BATCH_ELEMENTS));
-    this.#programmedBackends.set(family, first);
-    return concatRequests(
-      replaceFilterTable(family, this.#hasKubeProxy, this.#networks),
-      changeBackends(family, 'add', [...first.values()]),
-    );
+    return setup.length === 0 ? undefined : this.#socket.change(setup);
   }
 
   async #updateBackends(family: Family, backends: readonly Backend[]): Promise<string | undefined> {
     const programmed = this.#programmedBackends.get(family) ?? new Map<string, Backend>();
-    const wanted = byKey(backends);
+    const wanted = new Map(
+      backends.filter(({ ip }) => familyOf(ip) === family).map((each) => [backendKey(each), each]),
+    );
     for (const [change, from, except] of [
       ['add', wanted, programmed],
       ['remove', programmed, wanted],
@@ -170,10 +155,6 @@ export class FilterDriver {
     await this.#socket.change(removeArpTable());
     this.#arpTable = 'absent';
   }
-}
-
-function byKey(backends: readonly Backend[]): ReadonlyMap<string, Backend> {
-  return new Map(backends.map((each) => [backendKey(each), each]));
 }
 
 function backendKey({ nic, ip, protocol, port }: Backend): string {
