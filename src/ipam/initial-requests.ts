@@ -5,7 +5,7 @@
 
 import type { Service } from '../kube/types.ts';
 import { ANNOTATIONS } from '../lib/annotations.ts';
-import type { Ip } from '../lib/ip.ts';
+import { type Ip, parseIp } from '../lib/ip.ts';
 import { listNames } from '../lib/text/list-names.ts';
 import { quote } from '../lib/text/quote.ts';
 import { isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
@@ -15,7 +15,7 @@ import type { Refusal } from './types.ts';
 const MAX_NAMED = 4;
 
 type Requester = ServiceRequests & {
-  readonly service: Pick<Service, 'key'>;
+  readonly service: Pick<Service, 'key' | 'loadBalancerIp'>;
   readonly pools: Pools;
   readonly warning: Refusal | undefined;
 };
@@ -43,7 +43,7 @@ function whyIgnored(requests: Requester, vips: readonly LocatedVip[]): string | 
     const missing = addressRequest.addresses.filter(
       (ip) => isInChosenPool(ip) && !vips.some((vip) => vip.ip === ip),
     );
-    if (missing.length === 0) return undefined;
+    if (missing.length === 0) return whyFieldIgnored(service, addressRequest.source, vips);
     return tooLate(addressRequest.source, listNames(missing, MAX_NAMED), ANNOTATIONS.addresses.name);
   }
   if (!poolRequest?.isInitial) return undefined;
@@ -52,4 +52,15 @@ function whyIgnored(requests: Requester, vips: readonly LocatedVip[]): string | 
   if (vips.some((vip) => !isInPool(vip) || names.includes(vip.range.pool.name))) return undefined;
   const wanted = names.length === 0 ? 'a DHCP pool' : `pool ${listNames(names.map(quote), MAX_NAMED)}`;
   return tooLate(source, wanted, ANNOTATIONS.pool.name);
+}
+
+/** kube-vip's cloud provider sets both its annotation and the field, and a user may later edit only the field. */
+function whyFieldIgnored(
+  { loadBalancerIp = '' }: Requester['service'],
+  annotation: string,
+  vips: readonly LocatedVip[],
+): string | undefined {
+  const ip = parseIp(loadBalancerIp.trim());
+  if (ip === undefined || vips.some((vip) => vip.ip === ip)) return undefined;
+  return `spec.loadBalancerIP requests ${ip}, but ${annotation} overrides it: to change the VIP, remove that annotation`;
 }

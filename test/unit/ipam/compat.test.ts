@@ -105,7 +105,8 @@ describe('allocate() with compat', () => {
     const left = Object.entries(annotations);
     for (const last of [1, 2, 3, 4, 5]) {
       const one = annotated('a', Object.fromEntries(left), { loadBalancerIp: '192.0.2.5' });
-      assert.deepEqual(given(['kube-vip', 'metallb'], one), { a: `assign 192.0.2.${last}` });
+      const warning = last === 1 || last === 5 ? '' : ' !annotation-ignored';
+      assert.deepEqual(given(['kube-vip', 'metallb'], one), { a: `assign 192.0.2.${last}${warning}` });
       left.shift();
     }
     const both = annotated('a', annotations);

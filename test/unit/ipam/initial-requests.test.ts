@@ -54,8 +54,15 @@ describe('a request that applies only to the first allocation', () => {
     assert.match('explain' in allocation ? allocation.explain : '', /192\.0\.2\.261.*set lbd\.io\/addresses/);
   });
 
+  it('says that it overrides an edited spec.loadBalancerIP', () => {
+    const allocation = allocated(web({ [ADDRESS]: '192.0.2.9' }, { loadBalancerIp: '192.0.2.3' }));
+    assert.equal(brief(allocation), 'settled 192.0.2.9 !annotation-ignored');
+    assert.match('explain' in allocation ? allocation.explain : '', /requests 192\.0\.2\.3, but metallb/);
+  });
+
   const quiet: Readonly<Record<string, Service>> = {
     'the address matches': web({ [ADDRESS]: '192.0.2.9' }),
+    'spec.loadBalancerIP matches too': web({ [ADDRESS]: '192.0.2.9' }, { loadBalancerIp: '192.0.2.9' }),
     'the pool matches': web({ [POOL]: 'default' }),
     'the VIP is outside all pools': web({ [POOL]: 'public' }, { status: ['203.0.113.1'] }),
     'the external IP is outside all pools': web({}, { externalIps: [ip('203.0.113.1')] }),
