@@ -48,6 +48,18 @@ test('a VIP follows kube-vip to the NIC of its next leader', { skip: SKIP }, asy
   }
 });
 
+test('a drain says that kube-vip still has VIPs on this host', { skip: SKIP }, async () => {
+  const vips = VIPS.slice(0, 3);
+  await using lab = await AdoptionLab.start('kube-vip', vips);
+  const { cluster } = lab;
+  const [h1, h2] = [cluster.lab.host('h1'), cluster.lab.host('h2')];
+  await h2.ipBatch(vips.map((ip) => `address add ${ip}/32 dev eth0`));
+  await cluster.startAll();
+  await lab.expectOnAllHosts(({ migration }) => migration?.hosts, ['h2']);
+  assert.match((await cluster.lbd(h2).lbctl(['drain', '--wait'])).stdout, /kube-vip may still serve/);
+  assert.match((await cluster.lbd(h1).lbctl(['drain', '--wait'])).stdout, /this host is drained/);
+});
+
 test('connections survive a second attempt, after MetalLB has moved the VIPs', { skip: SKIP }, async () => {
   await using lab = await AdoptionLab.start('metallb', VIPS);
   const { cluster } = lab;

@@ -396,7 +396,10 @@ export class StatusReporter {
   /** The name of the old load balancer, if it attracts traffic to this host. */
   #predecessorHere(): string | undefined {
     const state = this.#daemon.gossip()?.election.ownership.inspect();
-    if (state?.adoption?.speakerHosts.has(state.name)) return state.adoption.predecessor;
+    if (state?.adoption !== undefined) {
+      const { speakerHosts, servingHosts, predecessor } = state.adoption;
+      if ([...speakerHosts, ...servingHosts.values()].includes(state.name)) return predecessor;
+    }
     return this.#daemon.bgp.peers().find(({ heldBy }) => heldBy !== undefined)?.heldBy;
   }
 
