@@ -68,6 +68,11 @@ export class DelayedWithdrawals {
     return deadline;
   }
 
+  /** For `lbctl rebalance`: the next reconciliation releases the VIPs that only wait for their failback delay. */
+  skipFailbackDelays(now: Instant): void {
+    this.#failback.skipDelays(now);
+  }
+
   damperStatus(ip: Ip, now: Instant): DamperStatus | undefined {
     return this.#failback.damperStatus(ip, now);
   }

@@ -97,6 +97,12 @@ export class Failback {
     return remainingMs > 0 ? { kind: 'failback', flaps, remainingMs } : undefined;
   }
 
+  /** Ends the wait of each VIP that is returning to a preferred host. The failures still count. */
+  skipDelays(now: Instant): void {
+    for (const [ip, { host }] of this.#pendingMoves)
+      if (host !== undefined) this.#pendingMoves.set(ip, { host, since: after(now, -MAX_FAILBACK_WAIT_MS) });
+  }
+
   /** Cancels the VIP's pending failback or withdrawal, because this host no longer has a reason to release it. */
   reset(ip: Ip): void {
     this.#pendingMoves.delete(ip);

@@ -80,6 +80,20 @@ describe('pools that choose nodes by label', { skip: SKIP }, () => {
     await servedBy(cluster, [layer2, routed], [h1]);
   });
 
+  test('lbctl rebalance on the owner ends the failback delay of a routed VIP', async () => {
+    const hasDelay = async (host: LabHost) => {
+      const { addresses } = await explanationOf(cluster.lbd(host), 'far');
+      return addresses[0]?.dampers?.some(({ kind }) => kind === 'failback') === true;
+    };
+    await labelOnly(cluster, FAST, [h2]);
+    await eventually('the failback delay', async () => assert.ok(await hasDelay(h1)));
+    await cluster.lbd(h1).lbctl(['rebalance']);
+    assert.equal(await hasDelay(h1), false);
+    await servedBy(cluster, [layer2, routed], [h2]);
+    await labelOnly(cluster, FAST, [h1]);
+    await servedBy(cluster, [layer2, routed], [h1]);
+  });
+
   test('annotations narrow the nodes of the pool and come first, but never widen them', async () => {
     await cluster.labelNode(h2, { rack: '2' });
     await cluster.labelNode(h3, { rack: '3' });

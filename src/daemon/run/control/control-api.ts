@@ -35,6 +35,8 @@ export type ControlHandlers = {
   readonly gossip: () => GossipController | undefined;
   /** Drains or undrains this host. Resolves after saving the new state to disk. `drainStatus()` reports a failed save. */
   readonly drain: (command: 'drain' | 'undrain') => Promise<void>;
+  /** Leaves routed VIPs to their preferred hosts without the failback delay. */
+  readonly failBackRoutedVips: () => void;
   readonly drainStatus: () => DrainStatus;
   /** Counts the connections that this host serves for VIPs of other hosts. */
   readonly countConnections: () => Promise<FlowCounts | undefined>;
@@ -57,8 +59,10 @@ export type ControlHandlers = {
 
 export function controlApi(host: ControlHandlers): ControlApi {
   const runCommand = async (name: 'drain' | 'undrain' | 'rebalance'): Promise<DrainStatus> => {
-    if (name === 'rebalance') gossipOf(host).rebalance();
-    else await host.drain(name);
+    if (name === 'rebalance') {
+      gossipOf(host).rebalance();
+      host.failBackRoutedVips();
+    } else await host.drain(name);
     const status = host.drainStatus();
     host.logger.info({ command: name, ...status }, 'control.command');
     return status;

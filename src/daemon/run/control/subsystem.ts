@@ -156,8 +156,17 @@ function buildStatusReporter(
 }
 
 function controlHandlersOf(
-  { config, logger }: ControlContext,
-  { configuration, network, hostWatches, allocation, features, reconcilerSubsystem, gossip }: Subsystems,
+  { config, logger, now }: ControlContext,
+  {
+    configuration,
+    network,
+    hostWatches,
+    routed,
+    allocation,
+    features,
+    reconcilerSubsystem,
+    gossip,
+  }: Subsystems,
   statusReporter: StatusReporter,
   status: StatusCache,
   reloads: ReloadRequests,
@@ -179,6 +188,10 @@ function controlHandlersOf(
       // Reconcile now, because the response lists the VIPs that stay on this host.
       reconcilerSubsystem.reconcileNow();
       await hostWatches.drain.save();
+    },
+    failBackRoutedVips: () => {
+      routed.selectors.delayedWithdrawals.skipFailbackDelays(now());
+      reconcilerSubsystem.reconcileNow();
     },
     drainStatus: () => statusReporter.drainStatus(),
     countConnections: features.countConnections,

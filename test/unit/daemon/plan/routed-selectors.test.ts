@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { SETS } from '../../../../src/election/facts/facts.ts';
 import { FAILBACK_WAIT_MS, LABEL_CHANGE_DELAY_MS } from '../../../../src/election/ownership/failback.ts';
 import { formatPrefix } from '../../../../src/lib/ip.ts';
-import { NEVER } from '../../../../src/lib/time.ts';
+import { instant, NEVER } from '../../../../src/lib/time.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { Cluster, DMZ, FAST, labelled, settled } from './routed-cluster.ts';
@@ -138,6 +138,18 @@ test('the other nodes keep advertising beside a preferred one that flaps', () =>
     return cluster.run(20_000).includes('a');
   });
   assert.deepEqual(alone, [true, ...Array.from({ length: 9 }, () => false)]);
+});
+
+test('lbctl rebalance skips the current failback delay, but not the next one', () => {
+  const cluster = settled(FAST, labelled('fast', 'a'), 'a');
+  for (let failure = 0; failure < 2; failure++) {
+    cluster.a.isUp = false;
+    cluster.run(2_000);
+    cluster.a.isUp = true;
+    assert.deepEqual(cluster.run(LABEL_CHANGE_DELAY_MS), ['abc']);
+    for (const host of cluster.hosts) host.departures.skipFailbackDelays(instant(cluster.now));
+    assert.equal(cluster.run(1_000).at(-1), 'a');
+  }
 });
 
 test('a preferred host has not failed if no other host added the VIP in its place, as while all hosts start', () => {

@@ -17,6 +17,7 @@ function eventsAsked(query: string): readonly unknown[] {
     explain: unused,
     gossip: unused,
     drain: unused,
+    failBackRoutedVips: unused,
     drainStatus: unused,
     countConnections: unused,
     pools: unused,
