@@ -15,9 +15,6 @@ const WINDOW_MS = sized(10_000, 10);
 /** As in `ownership`, the first two minutes do not count: V8 still compiles. */
 const WINDOWS = { skipped: sized(12, 0), rounds: Number(process.env['ROUNDS'] ?? sized(15, 1)) };
 
-/** Shorter, so that `PARTS=spread LABS=1` takes under four minutes. */
-const SPREAD_WINDOWS = { skipped: sized(6, 0), rounds: Number(process.env['ROUNDS'] ?? sized(10, 1)) };
-
 export const LONGEST_MIN = 25;
 
 /** A lab, and the processes whose figures are added. */
@@ -32,7 +29,7 @@ const SUBJECTS: Readonly<Record<string, (binary: string) => Promise<Hosts>>> = {
 
 export async function run(figures: Figures): Promise<void> {
   if (isAsked('spread'))
-    await atRestBesideReleased(figures, startSpreadCluster, { ...SPREAD_WINDOWS, measure: measureSpread });
+    await atRestBesideReleased(figures, startSpreadCluster, { ...WINDOWS, measure: measureSpread });
   if (!isAsked('idle')) return;
   for (const [name, start] of Object.entries(SUBJECTS))
     await atRestBesideReleased(figures, start, { ...WINDOWS, measure: (hosts) => measure(name, hosts) });
@@ -61,7 +58,7 @@ async function measureSpread(cluster: Cluster, index: number): Promise<Times> {
   const name = `three idle hosts, ${SERVICES} active-active Services`;
   const times = await measure(name, cluster);
   // Listing the rules takes CPU time, so it comes last.
-  if (index < SPREAD_WINDOWS.skipped + SPREAD_WINDOWS.rounds - 1) return times;
+  if (index < WINDOWS.skipped + WINDOWS.rounds - 1) return times;
   const rulesets = await rulesetsOf(cluster);
   const sets = rulesets.match(/elements = \{[^}]*/g) ?? [];
   return {
