@@ -251,19 +251,21 @@ function toOwnerStatus(
   const detail = state === 'nobody' ? whyUnplaced(ip) : undefined;
   const reason = detail === undefined ? view.reason : `${view.reason}: ${detail}`;
   const status = withPredecessor(ownership, { ip, state, owner, epoch, sinceMs, heir: standby, reason }, now);
-  return withObservedFaults(ownership, { ...status, ...rebalanceOf(ownership, view) });
+  const rebalanceTo = rebalanceTarget(ownership, view);
+  return withObservedFaults(ownership, rebalanceTo === undefined ? status : { ...status, rebalanceTo });
 }
 
-function rebalanceOf(
+/** The standby is the best host but the owner, so one comparison replaces a second search of all hosts. */
+function rebalanceTarget(
   { vipStates, eligibility, adoption }: OwnershipState,
-  { ip, owner, state }: AddressView,
-): Pick<OwnerStatus, 'rebalanceTo'> {
+  { ip, owner, standby, state }: AddressView,
+): MemberName | undefined {
   const vip = vipStates.get(ip)?.vip;
-  if (vip === undefined || owner === undefined || state === 'orphaned') return {};
+  if (vip === undefined || owner === undefined || standby === undefined || state === 'orphaned')
+    return undefined;
   // A host hands over no VIP of a Service while the old load balancer's speaker runs there.
-  if (vip.rule === undefined && adoption?.speakerHosts.has(owner)) return {};
-  const best = eligibility.standby(vip);
-  return best === undefined || best === owner ? {} : { rebalanceTo: best };
+  if (vip.rule === undefined && adoption?.speakerHosts.has(owner)) return undefined;
+  return eligibility.outranks(owner, standby, vip) ? undefined : standby;
 }
 
 function withPredecessor(state: OwnershipState, status: OwnerStatus, now: Instant): OwnerStatus {

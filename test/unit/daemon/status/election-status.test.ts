@@ -214,6 +214,12 @@ test('ownerStatuses() names the owner of each address in a known subnet', () => 
   ]);
 });
 
+test('ownerStatuses() searches the hosts once for each VIP, as its work limit assumes', (t) => {
+  const one = election();
+  const search = t.mock.method(one.ownership.inspect().eligibility, 'standby');
+  assert.equal(ownerStatuses(one, LATER).length, search.mock.callCount());
+});
+
 test('ownerStatuses() omits only standbys and reasons beyond its work limit', () => {
   const all = ownerStatuses(election(), LATER);
   const quick = ownerStatuses(election(), LATER, 0);

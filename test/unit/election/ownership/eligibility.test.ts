@@ -90,6 +90,18 @@ test('a host that is not a node ranks below a drained one, except for an active-
   assert.deepEqual(standbys, ['host-1', 'host-0', 'host-0']);
 });
 
+test('an owner outranks its standby only if it ranks first of all hosts', () => {
+  for (const owner of [{}, DRAINED, BOOTING, FAILING, { weight: 400 }, { segments: [] }]) {
+    const eligibility = eligibilityOf([owner, PROVEN, {}]);
+    for (let index = 0; index < 40; index++) {
+      const nodes = index % 2 === 0 ? undefined : new Set(['node-1', 'node-2']);
+      const vip = eligibility.addVip({ ip: address(index), nodes });
+      const standby = eligibility.standby(vip, new Set([nameOf(0)])) ?? assert.fail();
+      assert.equal(eligibility.outranks(nameOf(0), standby, vip), eligibility.standby(vip) === nameOf(0));
+    }
+  }
+});
+
 test('the order of a failover ignores doubts while a member of 0.4 does', () => {
   const ranksOf = (changes: readonly Partial<MemberMeta>[]) => {
     const eligibility = eligibilityOf(changes);
