@@ -37,6 +37,7 @@ export type EligibilityInput = {
   /** The nodes of `Local` VIPs until the endpoints are listed. Any node may serve a VIP without an entry. */
   readonly savedNodes?: NodesByVip | undefined;
   readonly savedSharers?: ReadonlyMap<Ip, NodesByService> | undefined;
+  readonly savedScaledToZero?: ReadonlySet<Ip> | undefined;
   /** Whether the VIP of these Services is active-active. */
   readonly isSpread?: (ip: Ip, services: readonly Service[]) => boolean;
   /** Whether the VIP of these Services avoids cordoned nodes. */
@@ -136,7 +137,9 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     };
     if (!input.endpointsSynced && vipServices.some((service) => service.externalTrafficPolicy === 'Local')) {
       areEndpointsKnown &&= savedNodes?.has(ip) === true;
-      return add({ nodes: savedNodes?.get(ip), isLastResort: false }, input.savedSharers?.get(ip));
+      const nodes = savedNodes?.get(ip);
+      if (nodes?.size === 0 && input.savedScaledToZero?.has(ip)) scaledToZero.add(ip);
+      return add({ nodes, isLastResort: false }, input.savedSharers?.get(ip));
     }
     const [only, ...others] = keys;
     if (only !== undefined && keys.every((key) => podlessServices.has(key))) scaledToZero.add(ip);

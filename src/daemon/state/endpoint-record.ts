@@ -13,6 +13,8 @@ export type KnownEndpoints = {
   readonly endpoints: NodesByVip;
   /** The active-active VIPs whose Services need different nodes. Absent if there are none. */
   readonly sharers?: ReadonlyMap<Ip, NodesByService>;
+  /** The VIPs whose Services have no pods at all. Absent if there are none. */
+  readonly scaledToZero?: ReadonlySet<Ip>;
   /** The unhealthy or excluded Nodes, which should get no active-active traffic, each with the reason. */
   readonly yielding: ReadonlyMap<string, string>;
   /** The ID of the boot in which this was known. Absent in the files of lbd 0.4 and older. */
@@ -44,8 +46,11 @@ export class EndpointRecord {
       directory,
       name: 'endpoints',
       maxBytes: MAX_FILE_BYTES,
-      read: ({ addresses, sharers, yielding, boot }) => ({
+      read: ({ addresses, sharers, scaledToZero, yielding, boot }) => ({
         ...(Array.isArray(sharers) && { sharers: readSharers(sharers) }),
+        ...(Array.isArray(scaledToZero) && {
+          scaledToZero: new Set(validItems(ipSchema, MAX_NAMES, scaledToZero)),
+        }),
         ...(typeof boot === 'string' && { boot }),
         endpoints: new Map(
           validItems(ENDPOINTS_ENTRY, MAX_NAMES, addresses).map(({ ip, nodes }) => [
@@ -90,9 +95,8 @@ function readSharers(entries: unknown): ReadonlyMap<Ip, NodesByService> {
   );
 }
 
-function documentOf(
-  { endpoints, sharers, yielding, boot }: KnownEndpoints = { endpoints: new Map(), yielding: new Map() },
-) {
+function documentOf(known: KnownEndpoints = { endpoints: new Map(), yielding: new Map() }) {
+  const { endpoints, sharers, yielding, boot } = known;
   let count = 0;
   const addresses = [...endpoints].flatMap(([ip, nodes]) => {
     count += (nodes?.size ?? 0) + 1;
@@ -104,5 +108,6 @@ function documentOf(
     return count > MAX_NAMES ? [] : [{ ip, services }];
   });
   const nodes = [...yielding].slice(0, MAX_NAMES).map(([node, reason]) => ({ node, reason }));
-  return { addresses, sharers: sharers && shared, yielding: nodes, boot };
+  const scaledToZero = known.scaledToZero?.values().take(MAX_NAMES).toArray();
+  return { addresses, sharers: sharers && shared, scaledToZero, yielding: nodes, boot };
 }

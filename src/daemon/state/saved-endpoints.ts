@@ -39,6 +39,7 @@ export type RecalledEndpoints = {
   /** Has no entry for a VIP about which nothing is known. */
   readonly nodes: NodesByVip;
   readonly sharers: ReadonlyMap<Ip, NodesByService>;
+  readonly scaledToZero?: KnownEndpoints['scaledToZero'];
   /** Whether this host may act on the entry of a routed VIP. Its pods from before a reboot may never have started again. */
   readonly isReliable: (ip: Ip) => boolean;
 };
@@ -47,6 +48,7 @@ type AppliedPlan = {
   readonly addresses: readonly DesiredAddress[];
   readonly wanted: Wanted;
   readonly endpointsSynced: boolean;
+  readonly scaledToZero?: KnownEndpoints['scaledToZero'];
 };
 
 export class SavedEndpoints {
@@ -95,13 +97,13 @@ export class SavedEndpoints {
       const source = this.#verdicts.get(ip)?.source;
       return source === 1 || (saved?.boot === boot && saved.endpoints.has(ip));
     };
-    return { nodes, sharers: recallSharers(saved, nodes), isReliable };
+    return { nodes, sharers: recallSharers(saved, nodes), scaledToZero: saved?.scaledToZero, isReliable };
   }
 
   /** Saves the plan's endpoints if they come from the API server. */
   apply(plan: AppliedPlan): void {
     const { record, boot } = this.#options;
-    const { addresses, wanted, endpointsSynced } = plan;
+    const { addresses, wanted, endpointsSynced, scaledToZero = new Set() } = plan;
     this.#plan = plan;
     this.#localVips = this.#withLocalPolicy(addresses);
     if (endpointsSynced) {
@@ -116,7 +118,13 @@ export class SavedEndpoints {
         const byService = wanted.addresses.get(ip)?.nodesByService;
         if (byService !== undefined) sharers.set(ip, byService);
       }
-      record.update({ endpoints, ...(sharers.size > 0 && { sharers }), yielding, boot });
+      record.update({
+        endpoints,
+        ...(sharers.size > 0 && { sharers }),
+        ...(scaledToZero.size > 0 && { scaledToZero }),
+        yielding,
+        boot,
+      });
     }
     this.membersChanged();
   }

@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
 import { onlyOn } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { findProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { expectOnLink } from '../../support/virtual-lab.ts';
 import { sleep, waitFor } from '../../support/wait.ts';
@@ -50,6 +51,29 @@ test('without the API server, restarted hosts place `Local` VIPs by saved endpoi
   await cluster.joined();
   await cluster.drain(h1);
   await servedOnlyBy(h2);
+});
+
+test('a `Local` Service that is scaled to zero stays a warning after a restart without the API server', {
+  skip: SKIP,
+}, async (t) => {
+  const cluster = await Cluster.start({ hosts: 1, pool: [`${LAYER2}/32`] });
+  t.after(() => cluster.close());
+  const host = cluster.lab.host('h1');
+  const untilWarning = () =>
+    cluster
+      .lbd(host)
+      .waitForStatus(
+        (status) => findProblem(status, 'address-without-pods', { address: LAYER2 }) !== undefined,
+        { describe: 'the warning about the missing pods' },
+      );
+  await cluster.startAll();
+  await cluster.setEndpoints('web', []);
+  await cluster.lab.api.createService({ name: 'web', spec: { externalTrafficPolicy: 'Local' } });
+  await untilWarning();
+  await cluster.lbd(host).stop();
+  await cluster.lab.apiServer.fault('refuseConnections');
+  await cluster.startLbd(host);
+  await untilWarning();
 });
 
 test('without a gateway, the first host to finish a common restart keeps its VIP and remembers the others', {

@@ -225,6 +225,7 @@ function findEligibleNodes(
     endpointsSynced,
     savedNodes: saved?.nodes,
     savedSharers: saved?.sharers,
+    savedScaledToZero: saved?.scaledToZero,
     isSpread: (ip, users) => !vipModes.isRouted(ip) && features.isSpread(ip, users),
     ciliumNodes: deps.ciliumNodes(),
     usableNodes,
