@@ -19,6 +19,7 @@ import { FormerRangeSharing } from './former-range-sharing.ts';
 import { FreeAddresses } from './free-addresses.ts';
 import { reserveHostParts } from './host-parts.ts';
 import { KeyRenames, type RenameClock, type RenameDeadlines } from './key-renames.ts';
+import { withRecordedSharing } from './keyless-sharing.ts';
 import { Ledger, type ReadonlyLedger } from './ledger.ts';
 import { ignoredServiceOf, withoutForeignIps } from './left-alone.ts';
 import { compilePools, familyOfPool, type Pools } from './pools.ts';
@@ -48,7 +49,8 @@ import {
  *
  * 1. Each Service is parsed (vip-requester.ts) into a `VipDemand`: which VIPs it keeps and which it lacks (service-request.ts).
  * 2. The `Ledger` records the VIPs that are in statuses. In a conflict, the Service that changed loses the VIP (conflicts.ts).
- *    A Service that renames its sharing key first waits for the others on its VIP (key-renames.ts).
+ *    A Service that renames its sharing key first waits for the others on its VIP (key-renames.ts). One that shares without a key
+ *    keeps doing so after an edit of its request (keyless-sharing.ts).
  * 3. A Service whose status another controller emptied gets its former VIPs back (`restoreFormerVips()`).
  * 4. Services that lack a VIP get one, ordered by `byPrecedence()` (decide.ts, choose.ts): the requested address, else a former
  *    VIP, a shared VIP (sharing.ts) or the lowest free address (free-addresses.ts). Pool rules (pool-access.ts, quotas.ts) apply
@@ -148,9 +150,10 @@ function* enterStatusVips(
       unmanaged.push(requester);
     }
   }
+  const requesters = yield* withRecordedSharing(managed, input.hostVips);
   const renames = new KeyRenames();
-  if (input.renameClock !== undefined) yield* renames.find(managed, input.renameClock, input.hostVips);
-  const effective = managed.map((requester) => renames.effective(requester));
+  if (input.renameClock !== undefined) yield* renames.find(requesters, input.renameClock, input.hostVips);
+  const effective = requesters.map((requester) => renames.effective(requester));
   yield* eachInSteps(effective, (requester) => ledger.enterManaged(requester));
   return { managed: effective, unmanaged, ignored, renames };
 }

@@ -9,8 +9,9 @@
  */
 
 import { ALLOCATED, type Condition, type Service, type ServicePort } from '../kube/types.ts';
+import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { shortDigest } from '../lib/digest.ts';
-import type { Ip } from '../lib/ip.ts';
+import { type Ip, parseIp } from '../lib/ip.ts';
 import type { SharingRecord } from './types.ts';
 
 /** The most characters of a port list in a Service's status. A longer list is truncated, and a hash is added to detect edits. */
@@ -52,6 +53,12 @@ export function sharingTermsFor(
 /** Returns the text after the ports in a Service's sharing record: its sharing key, and the VIPs that it shares without a key. */
 export function sharingTermsIn(sharingRecord: SharingRecord | undefined): string {
   return /;.*/.exec(sharingRecord ?? '')?.[0] ?? '';
+}
+
+/** Returns the VIPs that a Service shares without a key, according to its sharing record. */
+export function keylessVipsIn(sharingRecord: SharingRecord | undefined): readonly Ip[] {
+  const entries = /; shares (.*)/.exec(sharingRecord ?? '')?.[1]?.split(' ', MAX_SERVICE_VIPS) ?? [];
+  return entries.flatMap((entry) => parseIp(entry) ?? []);
 }
 
 /** Formats the start of the message of `lbd.io/Allocated`. */

@@ -23,7 +23,7 @@ export const REFUSAL_REASONS = {
   AddressConflict:
     'The Service cannot [share the VIP](../services.md#share-a-vip-between-services): ports overlap, or lbd does not manage the other Service.',
   SharingKeyChanged:
-    'The Service keeps its VIP while it waits for the others on it to [get its new sharing key](../services.md#share-a-vip-between-services). This causes no Event.',
+    'The Service keeps its VIP while it waits for the others on it to [get its new sharing key](../services.md#share-a-vip-between-services), or shares it [only because of `compat`](../migrating.md#keep-the-old-annotations). This causes no Event.',
   AddressOfHost: "The IP in the Service's status belongs to a host, so it cannot be a VIP.",
   AnnotationMisspelt: "An annotation's name looks like a typo. The message has the right spelling.",
   AnnotationIgnored:
