@@ -60,7 +60,6 @@ describe("the manual's Services on one IP, in a kubeadm cluster", { skip: SKIP }
     const env = { KUBECONFIG: '/etc/kubernetes/admin.conf' };
     const output = await first.type(`set -e\n${COMMANDS?.text}`, { env });
     context.diagnostic(output);
-    assert.match(output, /51820.*node1/);
     for (const { name, node } of PODS)
       await until(`kube-proxy on ${node} to forward ${name}`, async () =>
         (await cluster.node(node).type('iptables-save -t nat')).includes(`default/${name} loadbalancer IP`),
@@ -95,5 +94,7 @@ describe("the manual's Services on one IP, in a kubeadm cluster", { skip: SKIP }
       remote.ip,
     ]);
     assert.match(flows.stdout, /sport=7 /, 'the pod replies to the client, and not to a node');
+    // `explain` lists the ports of this host's rules, which can follow a moment after the allocator has written the condition.
+    assert.match(await first.type(`lbctl explain ${VIP}`), /51820.*node1/);
   });
 });
