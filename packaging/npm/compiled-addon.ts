@@ -20,6 +20,9 @@ import { errorText, LbdError } from '../../src/lib/errors.ts';
 const NATIVE = join(import.meta.dirname, '../../native');
 const HEADERS = join(process.execPath, '../../include/node');
 
+/** A command can ask for the addon several times, and a compiler can take seconds to fail. */
+let compilerFailure: LbdError | undefined;
+
 /** Returns the addon's bytes. Throws LbdError `native.not-built`, which says what is missing. */
 export function compiledAddon(): Uint8Array {
   if (process.platform !== 'linux')
@@ -38,6 +41,7 @@ export function compiledAddon(): Uint8Array {
 }
 
 function compile(sources: readonly string[]): Uint8Array {
+  if (compilerFailure !== undefined) throw compilerFailure;
   if (!existsSync(join(HEADERS, 'node_api.h')))
     throw notBuilt(
       `which needs the headers of this Node.js in ${HEADERS}. They are often a separate package`,
@@ -58,7 +62,9 @@ function compile(sources: readonly string[]): Uint8Array {
       `which needs a C compiler and the C library's headers (apt install gcc libc6-dev), but "${compiler}" failed: ${reason}`,
     );
   } catch (cause) {
-    throw cause instanceof LbdError ? cause : notBuilt(`but cannot compile it: ${errorText(cause)}`);
+    compilerFailure =
+      cause instanceof LbdError ? cause : notBuilt(`but cannot compile it: ${errorText(cause)}`);
+    throw compilerFailure;
   } finally {
     if (directory !== undefined) rmSync(directory, { recursive: true, force: true });
   }

@@ -122,6 +122,14 @@ for (const [way, install] of Object.entries(WAYS))
       }
     });
 
+    test('runs a failing compiler once for a command', async () => {
+      const host = cluster.lab.host('h1');
+      await host.writeFile('/run/failing-cc', 'echo called >>/run/cc-calls; exit 1');
+      const env = { ...user.environment(prefix), CC: 'sh /run/failing-cc' };
+      await host.run(['lbd', 'cleanup'], { env, mayFail: true });
+      assert.equal((await host.run(['cat', '/run/cc-calls'])).stdout, 'called\n');
+    });
+
     test('says that it needs the headers of its runtime', async () => {
       const headers = join(runtime(), '../../include');
       const hidden = ['unshare', '--mount', 'sh', '-c', 'mount -t tmpfs none "$0" && exec "$@"', headers];
