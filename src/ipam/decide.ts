@@ -37,7 +37,9 @@ export function pendingServiceOf(
     return { requester, current: requester.current, lost: lostVips, demand: requester.demand, unmanaged };
   }
   const current = requester.current.filter((each) => !lostVips.has(each.ip));
-  return { requester, current, lost: lostVips, demand: demandOf(requester, current, pools), unmanaged };
+  // A refusal names the first lost VIP, so their order must not depend on that of the other Services.
+  const lost = new Map([...lostVips].sort(([left], [right]) => (left < right ? -1 : 1)));
+  return { requester, current, lost, demand: demandOf(requester, current, pools), unmanaged };
 }
 
 const NO_CONFLICT: VipConflict = { lostVips: new Map(), unmanaged: new Map() };

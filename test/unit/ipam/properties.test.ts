@@ -187,6 +187,14 @@ describe('allocate(), for any snapshot', () => {
     );
   });
 
+  it('allocate() gives a Service that loses two VIPs the same reason in any order', () => {
+    const status = ['10.9.9.8', '10.9.9.9'];
+    const loser = service('loser', { createdAt: 1, deleting: true, status });
+    const services = [loser, ...status.map((each) => service(each, { status: [each] }))];
+    const reordered = [loser, ...services.slice(1).reverse()];
+    assert.deepEqual(byService(run(POOLS, reordered)), byService(run(POOLS, services)));
+  });
+
   it('allocate() reaches a stable state: written addresses stay, and soon there is nothing left to write', () => {
     fc.assert(
       fc.property(snapshot, (before) => {
