@@ -104,6 +104,24 @@ function play(all: readonly Step[]): TenantCluster {
   return cluster;
 }
 
+test('no edits and restarts take a VIP from another namespace that shares it without a key', () => {
+  const requests = (...names: readonly string[]) =>
+    fc
+      .tuple(fc.constantFrom(...names), fc.constantFrom('192.0.2.0', '192.0.2.1'), key)
+      .map(([name, one, more]) => ({ [name]: one, ...more }));
+  const annotations = fc.oneof(key, {
+    weight: 5,
+    arbitrary: requests('kube-vip.io/loadbalancerIPs', 'lbd.io/addresses'),
+  });
+  const change = fc.record({ annotations, ports }, { requiredKeys: ['annotations'] });
+  const conversions = fc.tuple(tenantService, change).map(([name, one]) => apply(name, one));
+  const others = creations(['open'], requests('kube-vip.io/loadbalancerIPs'));
+  fc.assert(
+    fc.property(steps([5, conversions], [2, others], [4, planning], [1, restarts]), (all) => void play(all)),
+    { numRuns: runs(500) },
+  );
+});
+
 for (const pools of [['host'], ['open'], ['host', 'open', 'fair', 'closed']])
   test(`no edits and restarts take a VIP from another namespace, in the pools ${pools.join(', ')}`, () => {
     const sequences = steps([5, edits(pools)], [2, creations(pools, key)], [4, planning], [1, restarts]);
