@@ -41,9 +41,10 @@ export const PROCESSORS: Readonly<
     { readonly qemu: string; readonly hardware: readonly string[]; readonly kernel: readonly string[] }
   >
 > = {
+  // The IPVS test runs three nodes in one machine. With 512 MB, `lbctl doctor` beside them can make the page cache thrash.
   amd64: {
     qemu: 'qemu-system-x86_64',
-    hardware: ['-machine', 'q35', '-cpu', 'Nehalem', '-m', '512'],
+    hardware: ['-machine', 'q35', '-cpu', 'Nehalem', '-m', '768'],
     kernel: ['console=ttyS0', 'tsc=reliable', 'no_timer_check'],
   },
   // The CPU of a Raspberry Pi 5, and the memory of its smallest model. Older CPUs have no 16 KiB pages.
