@@ -30,20 +30,21 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
     const [ip = ''] = addresses;
     const service = await api.getService('web');
     await setEndpoints(api, 'web', [h1, h2]);
-    await eventually('h2 to know that kube-proxy on h1 does not answer', async () =>
-      assert.match(
-        (await explainedMember(cluster.lbd(h2), ip, 'h1')).reason,
-        /kube-proxy .*healthCheckNodePort/,
-      ),
-    );
+    const untilKnown = (observer: LabHost, { name }: LabHost, state: 'ready' | 'unready') =>
+      eventually(`${observer.name} to know that kube-proxy on ${name} is ${state}`, async () => {
+        const { reason } = await explainedMember(cluster.lbd(observer), ip, name);
+        assert.equal(/kube-proxy .*healthCheckNodePort/.test(reason) ? 'unready' : 'ready', state, reason);
+      });
+    await untilKnown(h2, h1, 'unready');
+    await untilKnown(h1, h2, 'unready');
     await cluster.ownerOf(ip);
 
     const first = await HealthServer.start(h1, service);
+    // h1 may already have the VIP as a last resort. It would rightly lose the VIP if h2 passed its check first.
+    await untilKnown(h2, h1, 'ready');
     await onlyOn(cluster, ip, h1);
     const second = await HealthServer.start(h2, service);
-    await eventually('h2 to be ready', async () =>
-      assert.doesNotMatch((await explainedMember(cluster.lbd(h1), ip, 'h2')).reason, /kube-proxy/),
-    );
+    await untilKnown(h1, h2, 'ready');
     assert.deepEqual(await cluster.holders(ip), [h1]);
 
     const clients = await cluster.watch(ip, { probeMs: 20 });
