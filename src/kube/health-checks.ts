@@ -41,7 +41,7 @@ export const MAX_CHECKED_SERVICES = 4_096;
 export type CheckedService = {
   readonly service: ServiceKey;
   readonly port: number;
-  /** This host already serves the Service, as after a restart, so it starts as ready. */
+  /** This host already serves the Service, as after a restart, and knows of no failed check. So the Service starts as ready. */
   readonly isServed: boolean;
 };
 

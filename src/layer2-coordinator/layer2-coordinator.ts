@@ -87,7 +87,7 @@ type ElectionState = {
   own: OwnMeta;
   /** The VIP lifetime, the unready VIPs and the ARP failure reports, as this host last gossiped them. */
   lifetimeMs: number;
-  unready: ReadonlySet<Ip>;
+  unready: ReadonlySet<string>;
   silenceFacts: OwnFacts;
   /** The revision of the election's list of unanswered VIPs at the last update of `silenceFacts`. Undefined forces an update. */
   silenceRevision: number | undefined;
@@ -204,7 +204,7 @@ export class Layer2Coordinator {
       overrunMs,
       own,
       lifetimeMs,
-      unready: new Set(),
+      unready: new Set(own.facts?.unreadyVips),
       lastStepAt: now,
       hasLeft: false,
     };

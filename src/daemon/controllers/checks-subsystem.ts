@@ -39,6 +39,7 @@ export function buildChecks(context: Context, { cluster, network, hostWatches, r
     addresses: () => [...layer2.addresses(), ...routed.routedVips.addresses()],
     savedNodeIp: () =>
       Iterator.from(hostWatches.addresses.nodeAddresses()).find(({ name }) => name === config.host.node)?.ip,
+    unreadyFile: runtimeFile(process.env, 'unready-vips.json'),
     logger,
     onChange,
   });

@@ -12,12 +12,14 @@ import { bootTimeMs } from '../../sys/clock.ts';
 import { problem, problemList } from '../messages/problems/problem.ts';
 import type { ServiceEligibility } from '../plan/eligible-nodes.ts';
 import { limitUnready } from '../plan/unready-limit.ts';
+import { SavedUnreadyVips } from '../state/saved-unready-vips.ts';
 import type { Problem } from '../types.ts';
 
 const LOOPBACK = '127.0.0.1' as Ip;
 const MAX_TIMER_MS = 60_000;
 /** Report readiness changes at most this often, so that 1,000 Services at startup do not cause 1,000 reconciliations. */
 const MIN_CHANGE_INTERVAL_MS = 100;
+const UNREADY_BEFORE_RESTART = 'kube-proxy on this host was not ready before lbd restarted';
 
 export type KubeProxyHealthOptions = {
   readonly node: string;
@@ -25,6 +27,8 @@ export type KubeProxyHealthOptions = {
   readonly addresses: () => readonly AddressStatus[];
   /** An IP that this host's Node had before the restart. kube-proxy may not listen on the loopback. */
   readonly savedNodeIp?: () => Ip | undefined;
+  /** The runtime file in which the next lbd process finds the VIPs for which kube-proxy is not ready. */
+  readonly unreadyFile?: string | undefined;
   readonly logger: Logger;
   /** Called when kube-proxy's readiness for a Service has changed, to trigger a reconciliation. */
   readonly onChange: () => void;
@@ -32,6 +36,7 @@ export type KubeProxyHealthOptions = {
 
 /** Polls each Service's `healthCheckNodePort` to learn whether this host's kube-proxy is ready for its VIPs. */
 export class KubeProxyHealthController {
+  readonly saved: SavedUnreadyVips;
   readonly #options: KubeProxyHealthOptions;
   readonly #checks = new HealthChecks(bootTimeMs());
   #polledServices: ReadonlySet<ServiceKey> = new Set();
@@ -44,6 +49,7 @@ export class KubeProxyHealthController {
 
   constructor(options: KubeProxyHealthOptions) {
     this.#options = options;
+    this.saved = new SavedUnreadyVips(options.unreadyFile);
   }
 
   /** Adds `unready` to the result: the VIPs for which this host's kube-proxy is not ready. Also updates which Services are polled. */
@@ -60,8 +66,9 @@ export class KubeProxyHealthController {
     if (ownNode !== undefined) this.#kubeProxyIp = ownNode.internalIps[0] ?? LOOPBACK;
     this.#kubeProxyIp ??= this.#options.savedNodeIp?.();
     const isNew = [...vipsByService.keys()].some((service) => !this.#polledServices.has(service));
-    const held = new Set(isNew ? heldIpsOf(this.#options.addresses()) : []);
-    this.#checks.setTargets(targetsOf(vipsByService, services, held), bootTimeMs());
+    const held = isNew ? heldIpsOf(this.#options.addresses()) : [];
+    const assumedReady = new Set(held.filter((ip) => !this.saved.wasUnready(ip)));
+    this.#checks.setTargets(targetsOf(vipsByService, services, assumedReady), bootTimeMs());
     this.#polledServices = new Set(vipsByService.keys());
     const vips = [...this.#checks.unready()].flatMap(([service, reason]) =>
       (vipsByService.get(service) ?? []).map((ip) => ({ ip, service, reason })),
@@ -70,7 +77,12 @@ export class KubeProxyHealthController {
     const unready = new Map(
       declined.map(({ ip, service, reason }) => [ip, problem('kube-proxy', { service, reason }).text]),
     );
+    if (wanted.isFresh) this.saved.dropInherited();
+    // The first plans after a restart may lack Services.
+    for (const ip of this.saved.inherited)
+      if (!wanted.addresses.has(ip)) unready.set(ip, UNREADY_BEFORE_RESTART);
     this.#unreadyVips = declined;
+    this.saved.save([...unready.keys()]);
     return { ...wanted, unready };
   }
 
@@ -181,10 +193,10 @@ function servicesToPoll(
 function* targetsOf(
   vipsByService: ReadonlyMap<ServiceKey, readonly Ip[]>,
   services: ReadonlyMap<ServiceKey, Service>,
-  held: ReadonlySet<Ip>,
+  assumedReady: ReadonlySet<Ip>,
 ): Iterable<CheckedService> {
   for (const [service, ips] of vipsByService) {
     const port = services.get(service)?.healthCheckNodePort;
-    if (port !== undefined) yield { service, port, isServed: ips.some((ip) => held.has(ip)) };
+    if (port !== undefined) yield { service, port, isServed: ips.some((ip) => assumedReady.has(ip)) };
   }
 }

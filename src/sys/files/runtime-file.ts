@@ -3,7 +3,7 @@
 import { join } from 'node:path';
 import { readStateFile, replaceStateFileSync } from './state-file.ts';
 
-const MAX_FILE_BYTES = 1_000;
+const MAX_FILE_BYTES = 4_096;
 
 export type Environment = Readonly<Record<string, string | undefined>>;
 

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { AddressRemovals } from '../../support/address-removals.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { agreedClaims, eventually, onlyOn } from '../../support/cluster-waits.ts';
 import { setEndpoints } from '../../support/endpoints.ts';
@@ -11,13 +12,13 @@ import { HealthServer } from '../../support/stand-ins/health-server.ts';
 import { sleep } from '../../support/wait.ts';
 
 const LOCAL = { externalTrafficPolicy: 'Local' } as const;
+const CHECKED = '[kubernetes]\nhealth_check_node_ports = true';
 
 describe('healthCheckNodePort', { skip: SKIP }, () => {
   let cluster: Cluster;
-  const checked = '[kubernetes]\nhealth_check_node_ports = true';
 
   before(async () => {
-    cluster = await Cluster.start({ hosts: 2, toml: checked });
+    cluster = await Cluster.start({ hosts: 2, toml: CHECKED });
     await cluster.startAll();
   });
   after(() => cluster?.close());
@@ -121,3 +122,45 @@ for (const isChecked of [false, true])
       if (clients !== undefined) assert.deepEqual((await clients.stop(fromMs)).losses, []);
     }
   });
+
+test('while the check fails on all hosts, restarts of lbd move no VIP, also without the API server', {
+  skip: SKIP,
+}, async (context) => {
+  const [layer2, routed] = ['10.77.0.200', '198.51.100.1'];
+  const cluster = await Cluster.start({ hosts: 2, toml: CHECKED, pool: [`${layer2}/32`, `${routed}/32`] });
+  context.after(() => cluster.close());
+  const { lab, hosts } = cluster;
+  const start = async (host: LabHost) => {
+    await host.run(['mkdir', '-p', '/run/lbd']);
+    return cluster.startLbd(host, { env: { RUNTIME_DIRECTORY: '/run/lbd' } });
+  };
+  const untilFailing = async (host: LabHost) => {
+    for (const service of ['default/layer2', 'default/routed'])
+      await waitForProblem(cluster.lbd(host), 'kube-proxy', { service });
+  };
+  await cluster.createNodes();
+  await Promise.all(hosts.map(start));
+  await cluster.joined();
+  for (const [name, loadBalancerIP] of Object.entries({ layer2, routed })) {
+    await setEndpoints(lab.api, name, hosts);
+    await lab.api.createService({ name, spec: { ...LOCAL, loadBalancerIP } });
+  }
+  for (const host of hosts) await untilFailing(host);
+  for (const host of hosts) await onNic(host, routed, true, undefined, 'kube-lb0');
+  const owner = await cluster.ownerOf(layer2);
+  const claims = await agreedClaims(cluster);
+  const removals = await Promise.all(hosts.map((host) => AddressRemovals.watch(host)));
+
+  for (const hasApiServer of [true, false]) {
+    if (!hasApiServer) await lab.apiServer.fault('refuseConnections');
+    for (const host of hosts) {
+      await cluster.lbd(host).stop('SIGKILL');
+      await start(host);
+      await untilFailing(host);
+      await cluster.joined();
+    }
+  }
+  for (const each of removals) await each.assertKept(layer2, routed);
+  assert.deepEqual(await agreedClaims(cluster), claims);
+  assert.deepEqual(await cluster.holders(layer2), [owner]);
+});

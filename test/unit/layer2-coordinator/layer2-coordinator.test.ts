@@ -44,11 +44,11 @@ class Host {
     this.tell({ kind: 'host-changed', host: buildHostView(facts, { interfaces: [] }, () => false) });
   }
 
-  join(): Election {
+  join(own = this.ownMeta()): Election {
     return this.failover.join(
       {
         name: 'h0' as MemberName,
-        own: this.ownMeta(),
+        own,
         settings: SETTINGS,
         isolation: 'auto',
         random: () => 0.5,
@@ -269,6 +269,15 @@ test("a plan gossips this host's unready VIPs before the election learns the wan
   );
   host.tell({ kind: 'plan-changed', electionInput, plannedVips: [], ipsToProbe: [] });
   assert.equal(heard.at(-2)?.event.kind, 'plan-changed', 'it is announced once');
+});
+
+test('a restarted host gossips the unready VIPs of the previous process until its first plan', () => {
+  const host = new Host();
+  const { swim } = host.join({ ...host.ownMeta(), facts: { unreadyVips: [X] } });
+  host.tell({ kind: 'own-meta-changed', own: { ...host.ownMeta(), weight: 50 } });
+  assert.deepEqual([swim.self.meta.weight, swim.self.meta.facts.unreadyVips?.subjects], [50, [X]]);
+  host.want(X);
+  assert.equal(swim.self.meta.facts.unreadyVips, undefined);
 });
 
 test('the kernel gets one batch at a time, without requests that are outdated by then', () => {

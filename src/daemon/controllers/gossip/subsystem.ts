@@ -118,6 +118,8 @@ function join(
     protectedIps: () => allocation.protectedAddresses.toGossip(hostWatches.prefixPool.currentPools),
     facts: () => ({
       ...checkFacts(checks.addressChecks.advertised()),
+      // Used only for joining the election. Each plan then brings the current list.
+      unreadyVips: checks.kubeProxy?.saved.inherited,
       ...cluster.savedEndpoints.facts,
       ...features.facts(),
       outage: routed.outages.outage,

@@ -55,7 +55,7 @@ type EligibilityDeps = {
 /** The inputs that decide whether this host is healthy enough to serve a VIP. */
 type HealthDeps = {
   /** Polls kube-proxy's readiness. Undefined if `health_check_node_ports` is off. */
-  readonly kubeProxyHealth: Pick<KubeProxyHealthController, 'withReadiness'> | undefined;
+  readonly kubeProxyHealth: Pick<KubeProxyHealthController, 'withReadiness' | 'saved'> | undefined;
   readonly addressChecks: Pick<AddressCheckController, 'advertised' | 'neverPassedVips'>;
   readonly bgp: Pick<BgpController, 'awaitsSession' | 'peers'>;
   readonly outages: Pick<OutageWatch, 'outage' | 'fault'>;
@@ -262,8 +262,10 @@ function hostInputs(
       );
   const hasCalico = endpointsSynced ? nodes.values().some((each) => each.hasCalico === true) : undefined;
   const isHeld = heldVipTest(deps);
-  // Saved endpoints may be terminating ones, which fail kube-proxy's check although they serve. So the check removes no VIP then.
-  const checkedVips = endpointsSynced ? desired : desired.filter(({ ip }) => !isHeld(ip));
+  // Saved endpoints may be terminating ones, which fail kube-proxy's check although they serve. So no held VIP starts to fail then.
+  const checkedVips = endpointsSynced
+    ? desired
+    : desired.filter(({ ip }) => !isHeld(ip) || deps.kubeProxyHealth?.saved.wasUnready(ip));
   const withProxyState =
     deps.kubeProxyHealth?.withReadiness(eligibility, checkedVips, services, nodes) ?? eligibility;
   const neverPassed = election === undefined ? addressChecks.neverPassedVips() : undefined;

@@ -1,10 +1,14 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { KubeProxyHealthController } from '../../../../src/daemon/controllers/kube-proxy-health-controller.ts';
 import type { ServiceEligibility } from '../../../../src/daemon/plan/eligible-nodes.ts';
+import { MAX_SAVED_UNREADY_VIPS, SavedUnreadyVips } from '../../../../src/daemon/state/saved-unready-vips.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -24,7 +28,7 @@ class Bench {
   savedNodeIp: Ip | undefined;
   readonly #server: Server;
 
-  private constructor() {
+  private constructor(unreadyFile: string | undefined) {
     this.#server = createServer((request, response) => {
       this.requests.push(`${request.method} ${request.url}`);
       response.statusCode = this.status;
@@ -34,6 +38,7 @@ class Bench {
       node: 'n1',
       addresses: () => this.held.map((ip) => ({ ip, state: 'held' }) as AddressStatus),
       savedNodeIp: () => this.savedNodeIp,
+      unreadyFile,
       logger: SILENT_LOGGER,
       onChange: () => {
         this.changes += 1;
@@ -41,8 +46,8 @@ class Bench {
     });
   }
 
-  static async start(t: TestContext): Promise<Bench> {
-    const bench = new Bench();
+  static async start(t: TestContext, unreadyFile?: string): Promise<Bench> {
+    const bench = new Bench(unreadyFile);
     bench.#server.listen(0, '127.0.0.1');
     await once(bench.#server, 'listening');
     t.after(() => bench.close());
@@ -119,6 +124,43 @@ test('a VIP already on this host, as after a restart, stays until health checks 
   assert.match(bench.unready(['n1']) ?? '', /returned 503/);
   const damper = { kind: 'kube-proxy', flaps: 1, remainingMs: 500, remainingPasses: 2 };
   assert.deepEqual(bench.checks.damperStatus(IP), damper);
+});
+
+function runtimeFile(t: TestContext): string {
+  const directory = mkdtempSync(join(tmpdir(), 'lbd-unready-'));
+  t.after(() => rmSync(directory, { recursive: true }));
+  return join(directory, 'unready-vips.json');
+}
+
+test('a VIP on this host that was unready before a restart stays so until its health check passes', async (t) => {
+  const file = runtimeFile(t);
+  const previous = await Bench.start(t, file);
+  previous.status = 503;
+  previous.unready(['n1']);
+  previous.close();
+
+  const bench = await Bench.start(t, file);
+  bench.held = [IP];
+  const noServices = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: false, unserved: [] };
+  assert.ok(bench.checks.withReadiness(noServices, [], new Map(), new Map()).unready?.has(IP));
+  assert.match(bench.unready(['n1']) ?? '', /has not been checked yet/);
+  await waitFor(() => bench.changes === 1, { describe: 'the answer' });
+  assert.equal(bench.unready(['n1']), undefined);
+  assert.deepEqual([bench.checks.saved.inherited, new SavedUnreadyVips(file).inherited], [[], []]);
+});
+
+test('after a restart, more unready VIPs than fit into gossip stand for all VIPs', (t) => {
+  const file = runtimeFile(t);
+  const longIps = Array.from({ length: 200 }, (_, index) => `${'fd77:'.repeat(7)}${1_000 + index}` as Ip);
+  for (const [count, isForAll] of [
+    [MAX_SAVED_UNREADY_VIPS - 1, false],
+    [longIps.length, true],
+  ] as const) {
+    new SavedUnreadyVips(file).save(longIps.slice(0, count));
+    const restarted = new SavedUnreadyVips(file);
+    assert.deepEqual(restarted.inherited, longIps.slice(0, Math.min(count, MAX_SAVED_UNREADY_VIPS)));
+    assert.equal(restarted.wasUnready(IP), isForAll);
+  }
 });
 
 test('the controller sends no health check when no endpoint is here, none is needed or all of them terminate', async (t) => {
