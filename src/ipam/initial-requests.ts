@@ -17,6 +17,8 @@ const MAX_NAMED = 4;
 type Requester = ServiceRequests & {
   readonly service: Pick<Service, 'key' | 'loadBalancerIp'>;
   readonly pools: Pools;
+  readonly sharingKey: string | undefined;
+  readonly sharedWithoutKey: readonly Ip[];
   readonly warning: Refusal | undefined;
 };
 
@@ -37,14 +39,17 @@ function whyIgnored(requests: Requester, vips: readonly LocatedVip[]): string | 
     inEffect.poolRequest?.names.some((name) => name === locate(pools, ip).range?.pool.name) ?? true;
   const tooLate = (source: string, wanted: string, annotation: string): string =>
     `${source} requests ${wanted}, but applies only to the first allocation: to change the VIP, set ${annotation} or run "lbctl reassign ${service.key}"`;
+  // With lbd's annotation, requesting the same address is no longer enough to share it.
+  const needsKey = requests.sharingKey === undefined && requests.sharedWithoutKey.length > 0;
+  const addressAnnotation = `${ANNOTATIONS.addresses.name}${needsKey ? ` (and ${ANNOTATIONS.sharingKey.name} to share it)` : ''}`;
   if (addressRequest.kind === 'invalid')
-    return `${addressRequest.refusal.reason}; that annotation applies only to the first allocation: to change the VIP, set ${ANNOTATIONS.addresses.name}`;
+    return `${addressRequest.refusal.reason}; that annotation applies only to the first allocation: to change the VIP, set ${addressAnnotation}`;
   if (addressRequest.kind === 'exact') {
     const missing = addressRequest.addresses.filter(
       (ip) => isInChosenPool(ip) && !vips.some((vip) => vip.ip === ip),
     );
     if (missing.length === 0) return whyFieldIgnored(service, addressRequest.source, vips);
-    return tooLate(addressRequest.source, listNames(missing, MAX_NAMED), ANNOTATIONS.addresses.name);
+    return tooLate(addressRequest.source, listNames(missing, MAX_NAMED), addressAnnotation);
   }
   if (!poolRequest?.isInitial) return undefined;
   const { source, names } = poolRequest;

@@ -1,7 +1,7 @@
 /**
  * In kube-vip and OpenELB, Services share a VIP by requesting the same address. An edit of that request, or its conversion to lbd's
  * annotations, must not cost a Service the VIP (safety rule 6). So it goes on sharing the VIP that its status records, until it has
- * moved, is alone there, or all Services on the VIP have one sharing key.
+ * moved, is alone there, or all Services on the VIP have one sharing key. An edit that lbd ignores never ends the sharing.
  */
 
 import { DIALECTS } from '../lib/compat.ts';
@@ -30,7 +30,9 @@ export function* withRecordedSharing(
   yield* eachInSteps(edited, (requester) => {
     const { service, current, sharedWithoutKey } = requester;
     const isNeeded = (ip: Ip) =>
-      keylessVips.has(ip) && current.some((vip) => vip.ip === ip) && !hostVips?.isHostVip(service, ip);
+      (keylessVips.has(ip) || isIgnoredEdit(requester, ip)) &&
+      current.some((vip) => vip.ip === ip) &&
+      !hostVips?.isHostVip(service, ip);
     const kept = keylessVipsIn(sharingRecordOf(service)).filter(isNeeded);
     if (kept.some((ip) => !sharedWithoutKey.includes(ip)))
       replacements.set(requester, sharing(kept, requester));
@@ -47,6 +49,12 @@ function mayKeepSharing({
 }: VipRequester): boolean {
   if (!hasUnrecordedEdit || (addressRequest.kind === 'none' && sharingKey === undefined)) return false;
   return servedClasses.compat?.some((project) => DIALECTS[project].sharesRequestedVips) === true;
+}
+
+/** Whether another project's annotation no longer names the VIP. Such an edit has no effect, so others may still join the VIP. */
+function isIgnoredEdit({ addressRequest: request }: VipRequester, ip: Ip): boolean {
+  if (request.kind === 'none' || request.isInitial !== true) return false;
+  return request.kind === 'invalid' || !request.addresses.includes(ip);
 }
 
 /** The VIPs with several Services that do not all have one sharing key. */

@@ -50,6 +50,25 @@ test('a converted Service neither takes a port nor keeps a recreated Service fro
   assert.deepEqual(vips(cluster.apply('dns/a', { ports: tcp(2) }).settle()), ['', VIP, VIP]);
 });
 
+test("a recreated Service returns to its VIP although the only other Service there has edited kube-vip's annotation", () => {
+  for (const edit of [ofKubeVip(OTHER), ofKubeVip('192.0.2.600')]) {
+    const cluster = sharing(['dns/a', 'dns/b']).apply('dns/a', edit).settle().delete('dns/b').settle();
+    cluster
+      .newAllocator()
+      .apply('dns/b', { ports: tcp(2), ...ofKubeVip(VIP) })
+      .settle();
+    assert.deepEqual([cluster.has('dns/a'), cluster.has('dns/b')], [VIP, VIP]);
+  }
+});
+
+test('the advice for an edited annotation names the sharing key that a shared VIP then needs', () => {
+  const cluster = sharing();
+  for (const name of NAMES) cluster.apply(name, ofKubeVip(OTHER)).settle();
+  assert.match(cluster.message('dns/a'), /set lbd\.io\/addresses \(and lbd\.io\/sharing-key to share it\)/);
+  for (const name of NAMES) cluster.apply(name, ofLbd(OTHER, KEY)).settle();
+  assert.deepEqual(vips(cluster), [OTHER, OTHER, OTHER]);
+});
+
 test('a converted VIP admits no Service without its key', () => {
   for (const [names, edit] of [
     [['dns/a'], ofLbd(VIP)],
