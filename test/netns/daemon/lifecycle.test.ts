@@ -159,22 +159,27 @@ describe('lbd', { skip: SKIP }, () => {
     assert.equal(await shown(scenario.host, ip), undefined);
   });
 
-  test('in the foreground, reloads on SIGHUP, but removes its VIPs and exits when its terminal closes', async () => {
-    const { host } = scenario;
-    const { lbd, ip } = await scenario.startWithService({ args: ['--foreground'] });
-    await lbd.stop();
-    const command = `echo $$ >/run/pid; exec ${lbdCommand('lbd', BINARY).join(' ')} run --foreground`;
-    const terminal = await host.spawn(['script', '--quiet', '--command', command, '/dev/null']);
-    await onNic(host, ip, true);
-    await host.run(['sh', '-c', 'kill -HUP $(cat /run/pid)']);
-    await terminal.waitForLine(/config\.reloaded/);
-    await terminal.stop('SIGKILL');
-    const isRunning = ['sh', '-c', 'test -e /proc/$(cat /run/pid)/exe'];
-    await waitFor(async () => (await host.run(isRunning, { mayFail: true })).code !== 0, {
-      describe: 'lbd to exit',
+  for (const [target, redirection, follow] of [
+    ['the terminal', '', ''],
+    ['a file', '>/run/lbd.log 2>&1', 'touch /run/lbd.log; tail -f /run/lbd.log &'],
+  ])
+    test(`in the foreground, with its log in ${target}, reloads on SIGHUP, but removes its VIPs and exits when its terminal closes`, async () => {
+      const { host } = scenario;
+      const { lbd, ip } = await scenario.startWithService({ args: ['--foreground'] });
+      await lbd.stop();
+      const run = `${lbdCommand('lbd', BINARY).join(' ')} run --foreground ${redirection}`;
+      const command = `${follow} echo $$ >/run/pid; exec ${run}`;
+      const terminal = await host.spawn(['script', '--quiet', '--command', command, '/dev/null']);
+      await onNic(host, ip, true);
+      await host.run(['sh', '-c', 'kill -HUP $(cat /run/pid)']);
+      await terminal.waitForLine(/config\.reloaded/);
+      await terminal.stop('SIGKILL');
+      const isRunning = ['sh', '-c', 'test -e /proc/$(cat /run/pid)/exe'];
+      await waitFor(async () => (await host.run(isRunning, { mayFail: true })).code !== 0, {
+        describe: 'lbd to exit',
+      });
+      assert.equal(await shown(host, ip), undefined);
     });
-    assert.equal(await shown(host, ip), undefined);
-  });
 
   test('does not restore a VIP that another host acquired while lbd was paused for longer than the lifetime', async () => {
     const { host, rival, client } = scenario;

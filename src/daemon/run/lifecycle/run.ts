@@ -31,7 +31,7 @@ const GC_JITTER_MS = 1_000;
 const FIRST_TRIM_MS = 1_000;
 /** The delay from a garbage collection to the second return of free memory. A burst of work has finished its writes by then. */
 const SECOND_TRIM_MS = 15_000;
-const STDERR_FD = 2;
+const STANDARD_FDS = [0, 1, 2];
 
 export type RunOptions = {
   readonly configFile: string;
@@ -110,8 +110,8 @@ async function serve(
   // Handle a stop signal during startup too, so that lbd still notifies the other hosts.
   const stop = listenForStop();
   // A terminal that closes sends SIGHUP too, and is no terminal afterwards.
-  const hadTerminal = options.foreground && isatty(STDERR_FD);
-  const onHangup = () => (hadTerminal && !isatty(STDERR_FD) ? stop.request('SIGHUP') : reloadConfig());
+  const terminals = options.foreground ? STANDARD_FDS.filter(isatty) : [];
+  const onHangup = () => (terminals.every(isatty) ? reloadConfig() : stop.request('SIGHUP'));
   // Install the handler before the start, or SIGHUP would kill the process. A reload during startup is then applied too.
   process.on('SIGHUP', onHangup);
   try {
