@@ -86,6 +86,13 @@ for (const [way, install] of Object.entries(WAYS))
       assert.match(checked.stdout, /lbd\.toml: valid/, checked.stderr);
     });
 
+    test("reads a low file descriptor, as zsh's process substitution gives it", async () => {
+      const pool =
+        '{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {name: lan}, spec: {addresses: [10.77.0.80/29]}}';
+      const command = `echo '${pool}' | lbctl import metallb /dev/fd/11 11<&0 </dev/null`;
+      assert.match((await asUser(['bash', '-c', command])).stdout, /10\.77\.0\.80\/29/);
+    });
+
     test('says what it needs if its runtime does not start', async () => {
       const broken = [
         'unshare',
