@@ -3,8 +3,10 @@ import { once } from 'node:events';
 import { openSync, readdirSync } from 'node:fs';
 import { after } from 'node:test';
 import type { IfIndex } from '../../src/iface/types.ts';
+import { TIMEOUT_MS } from '../support/wait.ts';
 
 const MARK = 'LBD_TEST_OWN_NAMESPACE';
+const ADDS_IPV6 = /\baddr(?:ess)? (?:add|replace) (?<address>[\da-f]*:[\da-f:]*).* dev (?<link>\S+)/;
 
 /** The reason why the tests of this file cannot run here, or false. */
 export const SKIP: string | false =
@@ -25,9 +27,30 @@ export function run(program: string, ...args: readonly string[]): string {
   return execFileSync(program, args, { encoding: 'utf8', stdio: ['pipe', 'pipe', 'pipe'] });
 }
 
-/** Runs `ip` with the arguments in one line. */
+/**
+ * The kernel finishes adding an IPv6 address in the background, also on `lo`. Until the address has its local route,
+ * bind() fails with EADDRNOTAVAIL, or with `nodad`, packets to the address are lost.
+ */
+function waitForAddedAddress(line: string, runThere: typeof run): void {
+  const { address, link } = ADDS_IPV6.exec(line)?.groups ?? {};
+  if (address === undefined || link === undefined) return;
+  const deadline = performance.now() + TIMEOUT_MS;
+  const query = `-6 route show table all type local ${address} dev ${link}`.split(' ');
+  while (runThere('ip', ...query) === '') {
+    if (performance.now() > deadline) throw new Error(`${address} on ${link} did not become usable`);
+    run('sleep', '0.01');
+  }
+}
+
+function runIp(line: string, runThere: typeof run): string {
+  const output = runThere('ip', ...line.split(' '));
+  waitForAddedAddress(line, runThere);
+  return output;
+}
+
+/** Runs `ip` with the arguments in one line. An address that it adds is usable when it returns. */
 export function ip(line: string): string {
-  return run('ip', ...line.split(' '));
+  return runIp(line, run);
 }
 
 /** The interface index of a link of this namespace. */
@@ -40,6 +63,7 @@ export function indexOf(name: string): IfIndex {
 /** Runs `ip -batch` with these lines. */
 export function ipBatch(lines: readonly string[]): void {
   execFileSync('ip', ['-batch', '-'], { input: `${lines.join('\n')}\n`, stdio: ['pipe', 'ignore', 'pipe'] });
+  for (const line of lines) waitForAddedAddress(line, run);
 }
 
 /** Another host: a network namespace that exists until the tests of the file end. */
@@ -54,7 +78,7 @@ export async function startOtherHost(): Promise<OtherHost> {
   const { pid } = child;
   if (pid === undefined) throw new Error('unshare did not start');
   const inside = (...command: string[]) => run('nsenter', '-t', String(pid), '-n', ...command);
-  return { pid, ip: (line) => inside('ip', ...line.split(' ')), run: inside };
+  return { pid, ip: (line) => runIp(line, inside), run: inside };
 }
 
 /** Lets this process open only a few more files and sockets. */

@@ -32,11 +32,7 @@ test('gossip from a link-local address is counted, but raises no warning', { ski
   const sender = createSocket('udp6').bind(0, 'fe80::1%lo');
   t.after(() => sender.close());
   await once(sender, 'listening');
-  // The address gets its local route a moment after it is added.
-  const isCounted = () => {
-    sender.send('gossip', PORT, 'fe80::1%lo', () => {});
-    return transport.counters().refused['source'];
-  };
-  await waitFor(isCounted, { describe: 'a refused packet' });
+  sender.send('gossip', PORT, 'fe80::1%lo');
+  await waitFor(() => transport.counters().refused['source'], { describe: 'a refused packet' });
   assert.deepEqual([transport.refusals(60_000), warnings], [[], []]);
 });
