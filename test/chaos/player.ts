@@ -116,11 +116,7 @@ export class Player {
     if (isAtRest) await sleep(QUIET_MS);
     else this.#print('a VIP may still move, so the state before the restarts is not compared');
     const before = isAtRest ? await this.#snapshot(kernelAndStatusOf) : new Map();
-    // Just after its own start, lbd 0.4 claims the VIPs of a host that restarts slowly. So it goes last.
-    const turnOf = ({ name }: { readonly name: string }) => Number(this.#world.model.host(name).isReleased);
-    const restarts = this.#world.running
-      .toSorted((one, other) => turnOf(one) - turnOf(other))
-      .map(({ name }) => stepOf('restart', name));
+    const restarts = this.#world.running.map(({ name }) => stepOf('restart', name));
     return this.#compareAfter(restarts, step, before, kernelAndStatusOf);
   }
 

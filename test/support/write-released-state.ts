@@ -1,4 +1,5 @@
-import { cpSync, globSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
+import assert from 'node:assert/strict';
+import { cpSync, globSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { MemberName } from '../../src/election/types.ts';
@@ -27,6 +28,7 @@ const WRITTEN_MS = 5_000;
 const isRecent = !commit.startsWith('f07af1c8');
 const hasCiliumRecord = isRecent && !commit.startsWith('4329bb10');
 const hasKnownRouters = hasCiliumRecord && !/^(402ed018|f5d1820a)/.test(commit);
+const hasRollout = hasKnownRouters && !commit.startsWith('db2e50f3');
 
 const cluster = await Cluster.start({
   hosts: 2,
@@ -101,7 +103,8 @@ await sleep(WRITTEN_MS);
 for (const name of readdirSync(host.outside('/var/lib/lbd')).filter((each) => each !== 'host-lock'))
   cpSync(host.outside(`/var/lib/lbd/${name}`), join(target, name));
 
-// lbd writes these only on a kernel before 5.18, after a failed start, with kube-proxy, with Cilium, and with `compat`.
+// lbd writes these only on a kernel before 5.18, after a failed start, with kube-proxy, with Cilium, with `compat`,
+// and while a changed BGP peer is on trial.
 const { ManagedAddresses } =
   await load<typeof import('../../src/iface/io/managed-addresses.ts')>('managed-addresses.ts');
 const address = { ifIndex: 2, ip: '10.77.0.200', prefixLength: 24 } as KernelAddress;
@@ -133,6 +136,26 @@ if (hasKnownRouters) {
   routers.add({ address: router.ip as Ip, nic: undefined });
   routers.add({ address: 'fe80::1' as Ip, nic: 'eth0' });
   await routers.close();
+}
+if (hasRollout) {
+  const { parseConfig } = await load<typeof import('../../src/config/parse.ts')>('config/parse.ts');
+  const { rolloutDocument } =
+    await load<typeof import('../../src/bgp/rollout/saved-rollout.ts')>('saved-rollout.ts');
+  const { recordText } = await load<typeof import('../../src/sys/files/state-record.ts')>('state-record.ts');
+  const parsed = parseConfig(`${more}${cluster.toml(host)}`, 'lbd.toml', { hostName: host.name });
+  const [peer = assert.fail('no BGP peer')] = (parsed.ok && parsed.value.config.bgp?.peers) || [];
+  const since = instant(0);
+  const document = rolloutDocument({
+    revision: '1a2b3c4d',
+    peers: [peer],
+    waits: [{ from: [peer], to: [{ ...peer, asn: 65_001 }], since }],
+    trials: [{ peer, sessionCount: 1, keepsConnection: false, since }],
+    isOnlyRoute: true,
+  });
+  writeFileSync(join(target, 'bgp-rollout.json'), recordText(document));
+  const { SavedUnreadyVips } =
+    await load<typeof import('../../src/daemon/state/saved-unready-vips.ts')>('saved-unready-vips.ts');
+  new SavedUnreadyVips(join(target, 'run/unready-vips.json')).save(['10.77.0.210' as Ip]);
 }
 
 /** The release's module with this file name, in whichever directory. */

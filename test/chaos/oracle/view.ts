@@ -118,9 +118,6 @@ function hostsOfOldest(model: Model, { services }: Subject, selected: readonly H
 
 function portHostsOf(model: Model, seen: Observation, vip: Vip, service: string): PortHosts {
   const none = { allowed: [], required: [], isUnspecified: false };
-  // Beside the last release, all ports go to the VIP's own hosts.
-  if (model.running.some(({ isReleased }) => isReleased))
-    return vip.allowed.some((host) => canServe(model, service, host)) ? vip : none;
   const hosts = model.hosts.filter(
     (host) => isSelected(model, vip, host) && canServe(model, service, host.name),
   );
@@ -183,14 +180,7 @@ function followsCordon(model: Model, { pool, services }: Subject): boolean {
   const survivesMove = (name: string) =>
     model.ports(name).every(({ protocol }) => protocol === 'TCP') &&
     !(model.hasEgress && model.service(name).egress);
-  const isUpgraded = model.hosts.every(({ isReleased }) => !isReleased);
-  return (
-    pool !== 'routed' &&
-    !model.config.noKeep &&
-    isUpgraded &&
-    services.length > 0 &&
-    services.every(survivesMove)
-  );
+  return pool !== 'routed' && !model.config.noKeep && services.length > 0 && services.every(survivesMove);
 }
 
 function lowest(hosts: readonly Host[], rankOf: (host: Host) => number): readonly Host[] {

@@ -52,7 +52,7 @@ export const NODE_SETTINGS = {
   fast: SWITCH,
   excluded: RARE_SWITCH,
   cordoned: SWITCH,
-  noNetwork: { ...RARE_SWITCH, isNew: true },
+  noNetwork: RARE_SWITCH,
   notReady: SWITCH,
 } satisfies SettingTable;
 
@@ -74,7 +74,7 @@ export const CONFIG_SETTINGS = {
   noFilter: SWITCH,
   noEgress: RARE_SWITCH,
   noKeep: RARE_SWITCH,
-  keepRouted: { ...oneOf('true', 'true', ''), isNew: true },
+  keepRouted: oneOf('true', 'true', ''),
   noBgp: RARE_SWITCH,
   community: oneOf('100', '200', ''),
   advertiseLan: SWITCH,

@@ -8,6 +8,7 @@ import {
   CONFIG_SETTINGS,
   NODE_SETTINGS,
   SERVICE_SETTINGS,
+  type SettingTable,
 } from '../../chaos/plan/settings.ts';
 import { formatPlan, parsePlan } from '../../chaos/plan/steps.ts';
 import { modelAfter, planOf } from './plans.ts';
@@ -68,11 +69,12 @@ test('most clusters begin with Local Services that share an active-active VIP an
 });
 
 test('a new setting is not drawn while a host runs the last release', () => {
-  for (const plan of PLANS.filter(([first]) => first?.settings['released']))
-    assert.notEqual(
-      plan.find(({ verb, settings }) => verb === 'upgrade' || 'noNetwork' in settings)?.verb,
-      'node',
-    );
+  const tables: readonly SettingTable[] = [CONFIG_SETTINGS, NODE_SETTINGS, SERVICE_SETTINGS];
+  const isNew = (key: string) => tables.some((table) => table[key]?.isNew);
+  for (const plan of PLANS.filter(([first]) => first?.settings['released'])) {
+    const step = plan.find(({ verb, settings }) => verb === 'upgrade' || Object.keys(settings).some(isNew));
+    assert.equal(step?.verb ?? 'upgrade', 'upgrade');
+  }
 });
 
 for (const [steps, scope] of Object.entries({

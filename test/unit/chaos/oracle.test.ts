@@ -73,8 +73,7 @@ const h2Booting = (uptimeMs: number) => ({
 const REBOOT = 'node h1 excluded=true;power-off h2;heal;';
 const FLAP = 'no-forward h2 routes;heal;';
 
-const modelOf = (steps: string, cluster = '') =>
-  modelAfter(planOf(`hosts 2 ${cluster};service s1 pods=h2;check;${steps}`));
+const modelOf = (steps: string) => modelAfter(planOf(`hosts 2;service s1 pods=h2;check;${steps}`));
 const kindsOf = (complaints: readonly Complaint[]) => [...new Set(complaints.map(({ kind }) => kind))].join();
 
 const CASES: readonly (readonly [
@@ -130,22 +129,16 @@ for (const [title, kinds, steps, changes] of CASES)
 const SHARER = 'policy=Local key=a spread=true';
 const FORWARDED = { server: '10.244.2.12', peer: '10.77.0.100' };
 
-for (const [title, kinds, { cluster = '', steps = '', reply = FORWARDED, isAnnounced = true }] of [
+for (const [title, kinds, { steps = '', reply = FORWARDED, isAnnounced = true }] of [
   ['is served on its own node', '', {}],
   ['gets no traffic', 'traffic', { reply: { error: 'timeout' } }],
   ["loses the client's IP", 'client-ip', { reply: { ...FORWARDED, peer: '10.77.0.12' } }],
   ['is reported as unserved', 'condition,status', { isAnnounced: false }],
   ['has taken the VIP to its node', 'placement', { steps: 'service s1 pods=h2;service s2 pods=h1' }],
   ['is announced on a dead node', 'condition,status', { steps: 'power-off h2' }],
-  ['is announced beside the last release', 'condition,status', { cluster: 'released=h2' }],
-  [
-    'is unserved beside the last release',
-    '',
-    { cluster: 'released=h2', isAnnounced: false, reply: { error: 'timeout' } },
-  ],
-] satisfies [string, string, { cluster?: string; steps?: string; reply?: object; isAnnounced?: boolean }][])
+] satisfies [string, string, { steps?: string; reply?: object; isAnnounced?: boolean }][])
   test(`the oracle ${kinds === '' ? 'accepts' : 'reports'} a newer Service on a shared VIP that ${title}`, async () => {
-    const model = modelOf(`service s1 pods=h1 ${SHARER};service s2 pods=h2 ${SHARER};${steps}`, cluster);
+    const model = modelOf(`service s1 pods=h1 ${SHARER};service s2 pods=h2 ${SHARER};${steps}`);
     const conditions = (SERVICE.status?.conditions ?? []).filter(
       ({ reason }) => isAnnounced || reason !== 'Announced',
     );
@@ -190,32 +183,6 @@ test('a logged crash is a complaint, even if lbd has started again', () => {
     judgeCrashes('h1', [{ event: 'daemon.crashed', error: 'bug' }, { event: 'daemon.ready' }]),
     [{ kind: 'crash', text: 'lbd on h1 crashed: bug' }],
   );
-});
-
-test('only known faults of the last release are excused, and only until its upgrade', async () => {
-  const kinds = async (steps: string) =>
-    kindsOf(await judge(viewOf(modelOf(steps, 'released=h1'), SEEN), { ...SEEN, ...TIMES_OUT }));
-  assert.equal(await kinds(''), 'traffic');
-  assert.equal(await kinds('no-forward h1 proxy'), '');
-  assert.equal(await kinds('no-forward h1 proxy;upgrade h1'), 'traffic');
-});
-
-test('a host may wait only for a request that the last release ignores as the allocator', async () => {
-  const kinds = async (steps: string, allocator: string) => {
-    const message = 'h1, removed from the pool';
-    const conditions = (SERVICE.status?.conditions ?? []).map((each) => ({ ...each, message }));
-    const reason = `waiting for the allocator; if this lasts, run "lbctl status" on ${allocator}`;
-    const services = [{ name: 'default/s1', addresses: [ip], state: 'allocated', reason }] as const;
-    const view = viewOf(modelOf(steps, 'released=h1'), {
-      ...SEEN,
-      services: [{ ...SERVICE, status: { ...SERVICE.status, conditions } }],
-      statuses: [{ ...STATUS, host: { name: 'h2', uptimeMs: 0 }, services }],
-    });
-    return kindsOf(await judge(view, SEEN));
-  };
-  assert.equal(await kinds('service s1 pool=dmz', 'h1'), '');
-  assert.equal(await kinds('service s1 pool=dmz', 'h2'), 'request-status');
-  assert.equal(await kinds('', 'h1'), 'status');
 });
 
 test('only a refused Service keeps the VIP of a removed IP family, which need not answer', () => {

@@ -11,7 +11,7 @@ import { fitMeta } from '../../../src/election/wire/fit-meta.ts';
 import { readFrame } from '../../../src/election/wire/meta-frame.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { decodeMeta, metaWith } from '../../support/gossip-meta.ts';
-import { NO_RELEASED } from '../../support/released.ts';
+import { NO_RELEASED, OLDER_RELEASES } from '../../support/released.ts';
 import { anyOwnMeta, macOf, named, segmentsOf } from '../election/wire/any-own-meta.ts';
 import { fc } from '../fast-check.ts';
 import { loadReleased } from './releases.ts';
@@ -36,10 +36,11 @@ const WANTED = metaWith({
 const plain = (meta: MemberMeta): object => JSON.parse(JSON.stringify(meta));
 
 describe('the metadata of lbd 0.4.0', { skip: NO_RELEASED }, async () => {
+  const commit = OLDER_RELEASES.db2e50f3;
   const released = {
-    ...(await loadReleased<{ fitMeta(meta: object): MemberMeta }>('src/election/wire/fit-meta.ts')),
-    ...(await loadReleased<{ encodeMeta: typeof encodeMeta }>('src/election/wire/codec-meta.ts')),
-    ...(await loadReleased<{ decodeMeta: typeof decodeMeta }>('test/support/gossip-meta.ts')),
+    ...(await loadReleased<{ fitMeta(meta: object): MemberMeta }>('src/election/wire/fit-meta.ts', commit)),
+    ...(await loadReleased<{ encodeMeta: typeof encodeMeta }>('src/election/wire/codec-meta.ts', commit)),
+    ...(await loadReleased<{ decodeMeta: typeof decodeMeta }>('test/support/gossip-meta.ts', commit)),
   };
   const sent = (meta: MemberMeta, oldestReader: number) =>
     released.encodeMeta(released.fitMeta({ ...meta, oldestReader }));

@@ -13,7 +13,12 @@ import { loadReleased } from './releases.ts';
 type Codec = typeof import('../../../src/election/wire/codec.ts');
 
 /** Builds before 0.2.0 drop messages with extension fields. */
-const READERS = { '0.4.0': RELEASED, '0.3.0': OLDER_RELEASES.f5d1820a, '0.2.0': OLDER_RELEASES['402ed018'] };
+const READERS = {
+  '0.5.0': RELEASED,
+  '0.4.0': OLDER_RELEASES.db2e50f3,
+  '0.3.0': OLDER_RELEASES.f5d1820a,
+  '0.2.0': OLDER_RELEASES['402ed018'],
+};
 
 for (const [release, commit] of Object.entries(READERS))
   test(`lbd ${release} decodes the metadata of members, and passes it on unchanged`, {

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
 import { KnownRouters } from '../../../src/bgp/io/known-routers.ts';
 import { formatRestartState, parseRestartState } from '../../../src/bgp/restart-state.ts';
+import { readRollout, rolloutDocument } from '../../../src/bgp/rollout/saved-rollout.ts';
 import type { NamedRange } from '../../../src/config/types.ts';
 import { PoolHistory } from '../../../src/daemon/controllers/allocation/pool-history.ts';
 import { DrainFile } from '../../../src/daemon/controllers/gossip/drain-file.ts';
@@ -16,6 +17,7 @@ import { EndpointRecord } from '../../../src/daemon/state/endpoint-record.ts';
 import { FormerAddressFile, serializeFormer } from '../../../src/daemon/state/hosts/former-address-file.ts';
 import { hostAddressRecord } from '../../../src/daemon/state/hosts/host-address-record.ts';
 import { nodeRecord } from '../../../src/daemon/state/hosts/node-watch.ts';
+import { SavedUnreadyVips } from '../../../src/daemon/state/saved-unready-vips.ts';
 import { SubnetRecord } from '../../../src/daemon/state/subnet-record.ts';
 import { gossipStateFile, stateText } from '../../../src/election/io/state-file.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';
@@ -69,21 +71,28 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
     });
     return { routers };
   },
+  'bgp-rollout.json': ({ stored }) => rolloutDocument(readRollout(stored, NOW) ?? assert.fail()),
   'config-map.json': ({ directory, stored: { server, authorities, cluster } }) => {
     const saved = savedConfigMap(directory, 'kube-system/lbd', { path: '/nonexistent', context: undefined });
     return { server, authorities, cluster, ...saved };
   },
   'endpoints.json': ({ directory }) => {
-    const { endpoints, yielding } = new EndpointRecord(directory, logger).lastKnown ?? assert.fail();
+    const { endpoints, yielding, boot } = new EndpointRecord(directory, logger).lastKnown ?? assert.fail();
     return {
       addresses: [...endpoints].map(([ip, nodes]) => ({ ip, nodes: nodes && [...nodes] })),
       yielding: [...yielding].map(([node, reason]) => ({ node, reason })),
+      boot,
     };
   },
   'former-addresses.json': ({ directory }) =>
     JSON.parse(serializeFormer(new FormerAddressFile(directory, logger, () => NOW, times).addresses.all())),
-  'gossip.json': ({ directory }) =>
-    JSON.parse(stateText(gossipStateFile({ directory, state: unused, logger }).load() ?? assert.fail())),
+  'gossip.json': ({ directory, stored }) => {
+    const state = gossipStateFile({ directory, state: unused, logger }).load() ?? assert.fail();
+    const read: { members?: readonly unknown[][] } = JSON.parse(stateText(state));
+    // The time of a member's last change depends on this machine's clock.
+    const rows = stored['members'] as typeof read.members;
+    return { ...read, members: read.members?.map((row, index) => row.with(3, rows?.[index]?.[3])) };
+  },
   'host-addresses.json': ({ directory }) =>
     hostAddressRecord({ directory, logger, stateToSave: unused, now: () => NOW, times }).load(),
   'node-labels.json': ({ directory, stored }) => {
@@ -150,13 +159,16 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
     await backOffAfterCrashes(options, { RUNTIME_DIRECTORY: join(directory, 'run') });
     return { ...documentOf(directory, 'run/starts.json') };
   },
+  'run/unready-vips.json': ({ directory }) => ({
+    ...new SavedUnreadyVips(join(directory, 'run/unready-vips.json')).inherited,
+  }),
 };
 
 function documentOf(directory: string, name: string): Stored {
   return JSON.parse(readFileSync(join(directory, name), 'utf8'));
 }
 
-for (const release of ['04aa40e', 'f07af1c8', '4329bb10', '402ed018', 'f5d1820a', 'db2e50f3']) {
+for (const release of ['04aa40e', 'f07af1c8', '4329bb10', '402ed018', 'f5d1820a', 'db2e50f3', '360264b0']) {
   describe(`the state of the release ${release}`, () => {
     const fixture = join(FIXTURES, `state-${release}`);
     const names = globSync('**/*.json', { cwd: fixture }).sort();

@@ -25,12 +25,7 @@ describe('the interface of the released version still exists', { skip: NO_RELEAS
     >('src/config/schema/json-schema.ts');
     const keys = schemaKeys(released());
     assert.ok(keys.size > 30, `only ${keys.size} keys were found`);
-    // The upgrade notes name this changed default.
-    const [before, now] = ['true', '"last"'].map((value) => `gossip.exclude_network_unavailable = ${value}`);
-    assertKept(
-      new Set([...keys].map((key) => (key === before && now) || key)),
-      schemaKeys(configJsonSchema()),
-    );
+    assertKept(keys, schemaKeys(configJsonSchema()));
   });
 
   test('every command, argument and option', async () => {
