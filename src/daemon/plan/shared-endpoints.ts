@@ -5,7 +5,6 @@
 
 import { isUnready } from '../../election/facts/health.ts';
 import type { Member, NodesByService } from '../../election/types.ts';
-import { PORT_HOSTS_CAPABILITY } from '../../election/wire/capability.ts';
 import { isSameSet } from '../../lib/comparison.ts';
 import { type Ip, prefixContains } from '../../lib/ip.ts';
 import {
@@ -108,11 +107,7 @@ export function departingNodes(liveMembers: Iterable<Pick<Member, 'meta'>>): Rea
   const metas = Array.from(liveMembers, ({ meta }) => meta);
   const works =
     metas.some(({ facts }) => facts.spreadVerifiedBy) &&
-    metas.every(
-      ({ capability, facts }) =>
-        capability >= PORT_HOSTS_CAPABILITY &&
-        !(facts.spreadBlockedBy || facts.spreadProxy || facts.hasSpreadFailed),
-    );
+    metas.every(({ facts }) => !(facts.spreadBlockedBy || facts.spreadProxy || facts.hasSpreadFailed));
   return new Set(works ? metas.filter(({ facts }) => facts.isExiting).map(({ node }) => node) : []);
 }
 

@@ -12,7 +12,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { type OwnFacts, SETS } from '../../election/facts/facts.ts';
 import type { Member, NodesByService, Wanted } from '../../election/types.ts';
-import { CAPABILITY } from '../../election/wire/capability.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { isSameSet } from '../../lib/comparison.ts';
@@ -175,7 +174,7 @@ export class SavedEndpoints {
     let rank = 0;
     for (const { name, meta } of aliveMembers()) {
       if (name !== host.name && meta.facts.lacksEndpoints) askers.push(meta.node);
-      else if (name < host.name && meta.capability >= CAPABILITY) rank += 1;
+      else if (name < host.name) rank += 1;
       if (rank === MAX_REPLYING_MEMBERS) return undefined;
     }
     if (askers.length === 0) return undefined;

@@ -1,7 +1,6 @@
 /** Says whether lbd runs beside the load balancer that it replaces, and what is missing before that one can be silenced. Pure. */
 
 import type { Member } from '../../election/types.ts';
-import { SWITCH_CAPABILITY } from '../../election/wire/capability.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { Node } from '../../kube/types.ts';
 import { PREDECESSOR_WARNING_MS } from '../../lib/compat.ts';
@@ -32,7 +31,7 @@ export type MigrationSources = {
   readonly isStarting: boolean;
   /** The other live members. */
   readonly members: readonly (Pick<Member, 'name' | 'state'> & {
-    readonly meta: Pick<Member['meta'], 'capability' | 'facts'>;
+    readonly meta: Pick<Member['meta'], 'facts'>;
   })[];
   /** The Nodes that have no live member. */
   readonly otherNodes: readonly Pick<Node, 'name' | 'isExcluded'>[];
@@ -56,14 +55,8 @@ export function migrationStatus(
 }
 
 function unconfirmedHosts({ members }: MigrationSources): readonly string[] {
-  const { older = [], current = [] } = Object.groupBy(
-    members.filter(({ state, meta }) => state !== 'alive' || !meta.facts.isReadyForSwitch),
-    ({ meta }) => (meta.capability < SWITCH_CAPABILITY ? 'older' : 'current'),
-  );
-  return [
-    ...listed('lbd is not ready on', namesOf(current)).map((text) => `${text}: see "lbctl status" there`),
-    ...listed('lbd is too old to confirm on', namesOf(older)).map((text) => `${text}: upgrade it`),
-  ];
+  const unready = members.filter(({ state, meta }) => state !== 'alive' || !meta.facts.isReadyForSwitch);
+  return listed('lbd is not ready on', namesOf(unready)).map((text) => `${text}: see "lbctl status" there`);
 }
 
 function namesOf(items: readonly { readonly name: string }[]): readonly string[] {

@@ -9,9 +9,6 @@
  */
 export const CAPABILITY = 3;
 export const FORWARDING_CAPABILITY = 3;
-export const PORT_HOSTS_CAPABILITY = 3;
-/** From this capability on, a member gossips `isReadyForSwitch`. */
-export const SWITCH_CAPABILITY = 3;
 
 /** The lowest capability in the support window (ADR 25), and the version that has it. */
 export const MIN_CAPABILITY = 2;

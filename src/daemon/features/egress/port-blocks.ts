@@ -221,7 +221,7 @@ export class PortBlocks {
     const hasTestPorts = (block: number) => isTestPort(block) || isTestPort(block + PORTS_PER_BLOCK - 1);
     const order = PORT_BLOCKS.toSorted(
       (left, right) =>
-        // Replies to a test port take a detour through that port's host, and 0.4 fails its tests in another host's block.
+        // Replies to a test port take a detour through that port's host.
         Number(hasTestPorts(left)) - Number(hasTestPorts(right)) ||
         // Prefer high ports, because Services mostly use low ones.
         Number(right >= FIRST_EPHEMERAL_PORT) - Number(left >= FIRST_EPHEMERAL_PORT) ||

@@ -8,7 +8,6 @@ import type { Election } from '../../../election/election.ts';
 import type { VipPlacement } from '../../../election/ownership/eligibility.ts';
 import { excludingSelector, preferenceRank } from '../../../election/ownership/node-choice.ts';
 import type { MemberName } from '../../../election/types.ts';
-import { PORT_HOSTS_CAPABILITY } from '../../../election/wire/capability.ts';
 import { summarizeNames } from '../../messages/endpoint-messages.ts';
 import { isEbpfProxy, type SpreadRequirements, spreadAbilityOf } from './facts.ts';
 import { SPREAD_REFUSALS } from './messages.ts';
@@ -80,16 +79,9 @@ export function servingHostsOf(view: VipView): ServingHosts {
 }
 
 /** Why all Services on the VIP must use the same hosts; undefined if each may have its own. */
-export function whyNotByPort({ election, hosts, blockers, owner }: VipView): string | undefined {
+export function whyNotByPort({ blockers, owner }: VipView): string | undefined {
   const ownerBlocker = blockers.get(owner);
-  if (isEbpfProxy(ownerBlocker)) return SPREAD_REFUSALS[ownerBlocker];
-  const members = election.swim.members();
-  const older = hosts.find(
-    ({ name, isRunning, restartsUntil }) =>
-      (isRunning || restartsUntil !== undefined) &&
-      (members.get(name)?.meta.capability ?? 0) < PORT_HOSTS_CAPABILITY,
-  );
-  return older && `${older.name} runs a version of lbd that cannot choose hosts for each port`;
+  return isEbpfProxy(ownerBlocker) ? SPREAD_REFUSALS[ownerBlocker] : undefined;
 }
 
 /** The hosts for the ports of one Service, whose endpoints are on `nodes`. Undefined `nodes` means that any node can serve it. */

@@ -30,9 +30,9 @@ function hostWithSpareNic(interfaces: readonly string[]): MigrationSources['host
   return { nics: [nic], vipNetworks: [{ ...network, family: 'v4', isAddressless: false, otherNics: [] }] };
 }
 
-function node2(isReadyForSwitch: boolean, capability = 3, state: 'alive' | 'suspect' = 'alive') {
+function node2(isReadyForSwitch: boolean, state: 'alive' | 'suspect' = 'alive') {
   return {
-    members: [{ name: 'node2' as MemberName, state, meta: { capability, facts: { isReadyForSwitch } } }],
+    members: [{ name: 'node2' as MemberName, state, meta: { facts: { isReadyForSwitch } } }],
   };
 }
 
@@ -88,8 +88,7 @@ test('status says what is missing before the switch', () => {
     [{ host: hostWithSpareNic([]) }, 'set "interfaces" to the NIC on which clients reach the pool dmz'],
     [{ isStarting: true }, 'lbd is starting'],
     [node2(false), 'lbd is not ready on node2: see "lbctl status" there'],
-    [node2(true, 3, 'suspect'), 'lbd is not ready on node2: see "lbctl status" there'],
-    [node2(false, 2), 'lbd is too old to confirm on node2: upgrade it'],
+    [node2(true, 'suspect'), 'lbd is not ready on node2: see "lbctl status" there'],
     [
       { hasBgp: true, otherNodes: nodes('a') },
       'no gossip from a: if MetalLB runs there, start lbd or open port 7948',

@@ -132,7 +132,6 @@ test('where forwarding cannot work, the oldest Service keeps its port, and the o
     [{ b: BLOCKED }, /drops replies from b/],
     [{ a: { proxy: 'cilium' } }, /Cilium/],
     [{ b: { proxy: 'cilium' } }, /Cilium/],
-    [{ d: { meta: { capability: 2 } } }, /d runs a version/],
   ] as const) {
     assert.match(portHosts(planOf(viewOf(changes), [WEB, DNS])).join(), /^a?,a?$/);
     assert.match(statusOf(viewOf(changes), 'b'), reason);
@@ -162,7 +161,7 @@ test('a stopping owner leaves the VIP to the next Service only where active-acti
     );
   assert.equal(departing({}), 'a');
   assert.equal(departing({ b: UNTESTED, c: UNTESTED, d: UNTESTED }), '');
-  for (const b of [BLOCKED, { proxy: 'cilium' }, { hasFailed: true }, { meta: { capability: 2 } }] as const)
+  for (const b of [BLOCKED, { proxy: 'cilium' }, { hasFailed: true }] as const)
     assert.equal(departing({ b }), '');
 });
 
