@@ -445,7 +445,7 @@ export type MemberStatus = {
   readonly udpLost: boolean;
   readonly silence: string | undefined;
   readonly version: string;
-  /** What the member's version understands (`election/wire/capability.ts`). lbd 0.3 omits it. */
+  /** What the member's version understands (`election/wire/capability.ts`); 0 if it does not say. lbd 0.3 omits it. */
   readonly capability?: number;
   /** What the member gossips about its state. Only in the response to `/v1/members`. */
   readonly facts?: Readonly<Record<string, unknown>>;

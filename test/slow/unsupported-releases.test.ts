@@ -17,7 +17,11 @@ const QUIET_MS = 10_000;
 const SERVER = "require('node:net').createServer((socket) => socket.destroy()).listen(5353)";
 
 /** Releases outside the support window that can still read this version's gossip. */
-const RELEASES = { '0.2.0': OLDER_RELEASES['402ed018'], '0.3.0': OLDER_RELEASES.f5d1820a };
+const RELEASES = {
+  '0.2.0': OLDER_RELEASES['402ed018'],
+  '0.3.0': OLDER_RELEASES.f5d1820a,
+  '0.4.0': OLDER_RELEASES.db2e50f3,
+};
 
 for (const [name, commit] of Object.entries(RELEASES)) {
   const options = { skip: SKIP || NO_RELEASED };

@@ -5,20 +5,14 @@
  *   0  lbd 0.1, 0.2  Claims, hand-overs and failure reports.
  *   1  lbd 0.3       VIP networks, reports of silent VIPs, `lbctl forget`, and host reports.
  *   2  lbd 0.4       This number, typed fields in the metadata, and adoption in place.
- *   3  lbd 0.5       Ranks hosts by their forwarding state and by cordons. Chooses hosts for each port of a shared VIP.
+ *   3  lbd 0.5, 0.6  Ranks hosts by their forwarding state and by cordons. Chooses hosts for each port of a shared VIP.
  */
 export const CAPABILITY = 3;
 export const FORWARDING_CAPABILITY = 3;
 
 /** The lowest capability in the support window (ADR 25), and the version that has it. */
-export const MIN_CAPABILITY = 2;
-export const MIN_VERSION = '0.4';
-
-/** The capability of a member that gossips none. lbd 0.4 omits it while 0.1 or 0.2 is a member. */
-export function capabilityOf(version: string): number {
-  if (/^0\.[12]\./.test(version)) return 0;
-  return version.startsWith('0.3.') ? 1 : 2;
-}
+export const MIN_CAPABILITY = 3;
+export const MIN_VERSION = '0.5';
 
 export function isSupported({ capability }: { readonly capability: number }): boolean {
   return capability >= MIN_CAPABILITY;

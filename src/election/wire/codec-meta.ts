@@ -7,7 +7,6 @@ import { assert } from '../../lib/assert.ts';
 import { hostPrefixOf } from '../../lib/ip.ts';
 import { FACTS_WHEN_FULL } from '../facts/facts.ts';
 import type { MemberMeta, Segment } from '../types.ts';
-import { capabilityOf } from './capability.ts';
 import type { FieldReader } from './codec-fields.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS } from './message.ts';
 import { encodeFrame, type FixedMeta, type MetaFrame, readFrame } from './meta-frame.ts';
@@ -16,8 +15,8 @@ import { encodeTypedFields, readTypedFields } from './typed-fields.ts';
 
 const CAPABILITY_FIELD = 0;
 const TYPED_FIELDS = 1;
-/** The version, the ConfigMap revision, the pool names and the rest of the digest: `0.4.0@1a2b3c4d=default,public#89abcdef`. */
-const UNTYPED_VERSION = /^(.*?)(?:@([0-9a-f]{8}))?(?:=([a-z0-9.,-]+))?#([0-9a-f]{8})$/;
+/** The version and the rest of the digest, with other data in between: `0.3.0@1a2b3c4d=default,public#89abcdef`. */
+const UNTYPED_VERSION = /^([^@=#]*).*#([0-9a-f]{8})$/;
 
 /** The bytes of each metadata object that this host has received or encoded. The objects are immutable. */
 const encodings = new WeakMap<MemberMeta, Uint8Array>();
@@ -66,16 +65,15 @@ function interpret(frame: MetaFrame, reader: FieldReader): MemberMeta {
     typed === undefined
       ? readUntyped(frame.fixed)
       : reader.within(typed, (inner) => readTypedFields(inner, frame.fixed));
-  const capability = frame.extensions.get(CAPABILITY_FIELD)?.[0] ?? capabilityOf(meta.version);
+  const capability = frame.extensions.get(CAPABILITY_FIELD)?.[0] ?? 0;
   if (meta.isolatedSegments?.length === 0) Reflect.deleteProperty(meta, 'isolatedSegments');
   // Avoid a spread, which is slow, because a state exchange can have thousands of members.
   return Object.assign(meta, { capability });
 }
 
-/** Reads metadata without typed fields: from a member outside the support window, or from a starting lbd 0.4 that is short of room. */
+/** Reads metadata without typed fields, which only a member outside the support window sends. */
 function readUntyped(fixed: FixedMeta): Omit<MemberMeta, 'capability'> {
-  const [, version = fixed.version, configMap, pools, digestRest = ''] =
-    UNTYPED_VERSION.exec(fixed.version) ?? [];
+  const [, version = fixed.version, digestRest = ''] = UNTYPED_VERSION.exec(fixed.version) ?? [];
   const { isolated = [], needed, others, networks } = Object.groupBy(fixed.isolatedSegments ?? [], meaningOf);
   return {
     ...fixed,
@@ -83,8 +81,6 @@ function readUntyped(fixed: FixedMeta): Omit<MemberMeta, 'capability'> {
     configDigest: fixed.configDigest + digestRest,
     isolatedSegments: isolated,
     facts: FACTS_WHEN_FULL,
-    ...(configMap && { configMap }),
-    ...(pools && { pools: pools.split(',') }),
     ...(needed && { needed: needed.map(({ subnet }) => subnet.network) }),
     ...(others && { others: others.map(({ ip, mac }) => ({ ip, mac })) }),
     ...(networks && { networks: networkLinks(networks, fixed.segments) }),

@@ -79,7 +79,7 @@ export function readFrame(reader: FieldReader): MetaFrame {
   const weight = readWeight(reader);
   const configDigest = reader.hex(DIGEST_BYTES, '');
   const lifetimeMs = reader.ms('lifetime');
-  // A starting lbd 0.4 repeats its facts in these words, for 0.3. They are only checked.
+  // Members outside the support window have facts in these words, which are only checked.
   const words = has(LEGACY_WORDS) ? reader.list(1, MAX_LEGACY_WORDS, 'words', () => reader.u32()) : [];
   checkAscending(reader, words);
   const fields = has(EXTENSIONS) ? reader.list(1, MAX_EXTENSIONS, 'extensions', () => readField(reader)) : [];

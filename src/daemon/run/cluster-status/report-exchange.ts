@@ -1,7 +1,7 @@
 /**
  * Brings the hosts' reports to the allocator. The allocator asks each member once a minute, with an empty frame. The member then sends
  * its report, and sends it again whenever it changes. So a host reports even if it cannot read the Lease, and gossip's metadata and
- * incarnations stay as they are. Released versions are never contacted.
+ * incarnations stay as they are. Members outside the support window are never contacted.
  */
 
 import { fallbackEndpoints } from '../../../election/member-addresses.ts';
