@@ -7,7 +7,7 @@ import { describe, test } from 'node:test';
 import { CHART_DIRECTORY } from '../../scripts/helm/generated-files.ts';
 import type { Schema } from '../../scripts/helm/json-schema.ts';
 import { CHART, HOME, NO_HELM, ONE_POOL, render, sharedTextOf } from '../support/helm.ts';
-import { NO_RELEASED, OLDER_RELEASES, releasedTree } from '../support/released.ts';
+import { NO_RELEASED, OLDER_RELEASES, RELEASED, releasedTree } from '../support/released.ts';
 
 const EVERY_VALUE = {
   config: {
@@ -32,6 +32,7 @@ const EVERY_VALUE = {
   apiServer: 'https://[2001:db8::1]:6443',
   existingSecret: 'other/keys',
   uninstall: false,
+  omitHooks: false,
   clearVipsOnUninstall: true,
   prometheus: {
     podMonitor: { enabled: true, labels: { 'app.kubernetes.io/name': 'other' } },
@@ -88,8 +89,8 @@ describe('the values of the released chart', { skip: NO_HELM || NO_RELEASED }, (
   test('render the same with the defaults of each release, which "helm upgrade --reuse-values" keeps', async () => {
     const reused = join(HOME, 'reused');
     cpSync(CHART, reused, { recursive: true });
-    for (const tree of [releasedTree(), releasedTree(OLDER_RELEASES.f5d1820a)]) {
-      cpSync(join(tree, CHART_DIRECTORY, 'values.yaml'), join(reused, 'values.yaml'));
+    for (const commit of [RELEASED, OLDER_RELEASES.db2e50f3, OLDER_RELEASES.f5d1820a]) {
+      cpSync(join(releasedTree(commit), CHART_DIRECTORY, 'values.yaml'), join(reused, 'values.yaml'));
       for (const values of [
         { config: ONE_POOL },
         { config: ONE_POOL, grafana: { dashboard: { enabled: true } } },

@@ -161,6 +161,7 @@ print(prompts("/old.deb"), prompts("/new.deb"))'`);
     // Earlier releases had no RPM package.
     for (const [release, commit] of Object.entries({
       'the latest release': RELEASED,
+      db2e50f3: OLDER_RELEASES.db2e50f3,
       f5d1820a: OLDER_RELEASES.f5d1820a,
       '402ed018': OLDER_RELEASES['402ed018'],
       '4329bb10': OLDER_RELEASES['4329bb10'],
