@@ -14,6 +14,7 @@ import {
   type PoolsDocument,
   type ReadinessDocument,
   type ReassignDocument,
+  type RebalanceStatus,
   type ReloadDocument,
   STATUS_VERSION,
   type StatusDocument,
@@ -117,8 +118,12 @@ export async function fetchDrain(
 export async function startCommand(
   socket: string,
   name: 'drain' | 'undrain' | 'rebalance',
-): Promise<DrainStatus> {
+): Promise<DrainStatus & Partial<RebalanceStatus>> {
   return asDrainStatus(socket, await send(socket, 'POST', `/v1/${name}`, REQUEST_TIMEOUT_MS));
+}
+
+export function fetchRebalance(socket: string): Promise<RebalanceStatus> {
+  return requestDocument(socket, 'GET', '/v1/rebalance', ({ kept }) => Array.isArray(kept));
 }
 
 /** Makes the daemon forget a host that was removed from the cluster, and release its IPs. Throws if the daemon refuses. */

@@ -432,7 +432,10 @@ function addDrainCommands(program: CliCommand, io: CliIo, socket: () => string):
     );
   program
     .command('rebalance')
-    .about('move VIPs to their preferred hosts', 'Moves VIPs to and from this host, a few at a time.')
+    .about(
+      'move VIPs to their preferred hosts',
+      'Moves VIPs to and from this host, a few at a time. Waits up to 4 s, and lists the VIPs that stay because they might not work on the other host.',
+    )
     .example('lbctl rebalance')
     .withJson()
     .action(async ({ json }: JsonOption) =>

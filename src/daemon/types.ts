@@ -317,6 +317,14 @@ export type DrainStatus = {
   readonly problem?: string | undefined;
 };
 
+/** The response to `GET /v1/rebalance`. `POST /v1/rebalance` adds these fields to a `DrainStatus`, since 0.6.0. */
+export type RebalanceStatus = {
+  /** The number of layer 2 VIPs that are still to move from or to this host. */
+  readonly moving: number;
+  /** The VIPs that stay where they are, because they might not work on the `host` that ranks higher. */
+  readonly kept: readonly { readonly host: string; readonly reason: string; readonly count: number }[];
+};
+
 /** The fields of `DrainStatus` that come from conntrack. */
 export type FlowCounts = { readonly connections: number; readonly udpFlows?: number };
 

@@ -7,6 +7,7 @@ import type { ElectionSettings } from './settings.ts';
 import type {
   AdoptionView,
   Endpoint,
+  FreshTestOf,
   KeyMismatch,
   Member,
   MemberMeta,
@@ -39,6 +40,8 @@ export type ElectionOptions = {
   readonly isForwardedTo?: ((name: MemberName) => boolean) | undefined;
   /** Whether the VIP's nftables rules are still missing. This host then declines hand-overs, because it would reset connections. */
   readonly lacksNftRules?: ((ip: Ip) => boolean) | undefined;
+  /** This host repeats its forwarding test before it accepts a hand-over. */
+  readonly freshTestOf?: FreshTestOf | undefined;
   /** Set with `kubernetes.compat`. */
   readonly adoption?: AdoptionView | undefined;
   readonly now: Instant;

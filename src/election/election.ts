@@ -97,6 +97,7 @@ export class Election {
       failureOf: (member) => this.#swim.failure(member),
       keyMismatchOf: options.keyMismatchOf,
       lacksRules: options.lacksNftRules,
+      freshTestOf: options.freshTestOf,
       adoption: options.adoption,
       wasSeenDirectly: (member) => lastSeenAt(member) !== undefined,
       broadcast: (update) => this.#swim.broadcast(update, this.#stepTime),

@@ -1,6 +1,6 @@
 /** The shared types of the election: members, claims, and its interface to the rest of lbd. */
 
-import type { Ip, IpRange, Prefix } from '../lib/ip.ts';
+import type { Family, Ip, IpRange, Prefix } from '../lib/ip.ts';
 import type { LabelSelector, LabelsByName } from '../lib/label-selector.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Instant } from '../lib/time.ts';
@@ -139,6 +139,8 @@ export type WantedVip = {
   readonly ip: Ip;
   /** For `externalTrafficPolicy: Local`, the nodes with a usable endpoint; undefined allows any node. */
   readonly nodes: ReadonlySet<string> | undefined;
+  /** The Services with the policy `Cluster`, if they share a VIP that is not active-active with a `Local` one. */
+  readonly clusterServices?: readonly string[] | undefined;
   /** No endpoint is ready, but those on `nodes` still serve while they terminate (KEP-1669). */
   readonly isLastResort?: boolean;
   /** Active-active VIP. A host that is not a node may own it too, and forwards its connections to `nodes`. */
@@ -209,6 +211,12 @@ export type HostRule = {
   readonly name: string;
 };
 
+/** A repetition of this host's forwarding test. `endedAt` is NEVER until its result is in the host's facts. */
+export type FreshTest = { readonly startedAt: Instant; readonly endedAt: Instant };
+
+/** Returns the test that is under way or has just ended in this IP family, or starts one. Undefined if the host does not test. */
+export type FreshTestOf = (family: Family) => FreshTest | undefined;
+
 export type Outage = NonNullable<Facts['outage']>;
 
 /** A CNI whose eBPF programs replace kube-proxy. They handle packets before nf_tables sees them. */
@@ -229,6 +237,8 @@ export type Wanted = {
   readonly unhealthyNodes?: ReadonlyMap<string, string>;
   /** The Nodes that are `NetworkUnavailable`, but not excluded for it. Absent if there are none. */
   readonly nodesWithoutNetwork?: ReadonlySet<string>;
+  /** The Nodes that are not ready, whatever `exclude_not_ready` says. Absent if there are none. */
+  readonly notReadyNodes?: ReadonlySet<string>;
   /** The labels of each Node; undefined until they are known. The same object until they change. */
   readonly labels?: LabelsByName | undefined;
   /** Returns the node selectors of the pool that contains this free address. */

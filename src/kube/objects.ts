@@ -337,6 +337,7 @@ export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSli
       addressType: enumOf(object['addressType'], ADDRESS_TYPES) ?? textOf(object['addressType'], 32) ?? '',
       endpoints: endpointsOf(object['endpoints']),
       ...(isApiServerSlice ? { addresses: addressesOfEndpoints(object['endpoints']) } : {}),
+      ...(isMaintained && { isMaintained }),
       ...(pods.length === 0 ? {} : { pods }),
       ...(isPlaceholder ? { isCiliumPlaceholder: true } : proxiedEndpointsOf(object)),
     },

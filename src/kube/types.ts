@@ -167,6 +167,8 @@ export type EndpointSlice = {
   readonly endpoints: readonly Endpoint[];
   /** The slice has only Cilium's dummy endpoint. Cilium's Envoy serves such a Gateway or Ingress on every node, in both IP families. */
   readonly isCiliumPlaceholder?: true;
+  /** The EndpointSlice controller maintains the slice, so its endpoints are pods. */
+  readonly isMaintained?: true;
   /** The endpoint IPs. Stored only for the `default/kubernetes` Service, whose endpoints are the API servers. */
   readonly addresses?: readonly Ip[];
   /** The pod IPs on this node, ready or not. Absent if there are none, or the EndpointSlice controller does not manage the slice. */

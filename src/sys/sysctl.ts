@@ -42,10 +42,10 @@ export function readSysctlNumber(sysctl: InterfaceSysctl, root?: string): number
   throw new LbdError('sysctl.not-a-number', `${sysctlPath(sysctl, root)}: expected a number, got "${text}"`);
 }
 
-/** Whether the host forwards packets of this IP family. Never throws: if the sysctl cannot be read, it counts as on. */
-export function isIpForwardingOn(family: 'v4' | 'v6'): boolean {
+/** Whether forwarding is on for a link, or for `all`. Never throws: if the sysctl cannot be read, it counts as on. */
+export function isIpForwardingOn(family: 'v4' | 'v6', link: string): boolean {
   try {
-    return readFileSync(`${PROC_SYS}/net/ip${family}/conf/all/forwarding`, 'utf8').trim() !== '0';
+    return readFileSync(`${PROC_SYS}/net/ip${family}/conf/${link}/forwarding`, 'utf8').trim() !== '0';
   } catch {
     return true;
   }

@@ -167,7 +167,7 @@ function kubernetesKeys() {
     verify_forwarding: withDefault(
       z.boolean(),
       true,
-      'After signs of trouble, test whether this host still has a Service proxy and reaches pods. If it keeps failing, its VIPs move to a host that passes. With false, lbd tests only after a boot.',
+      'Before a planned move and after signs of trouble, test whether this host has a working Service proxy and reaches pods. If it keeps failing, its VIPs move to a host that passes. With false, lbd tests only after a boot.',
     ),
     config_map: optional(
       checkedText(configMapProblem),

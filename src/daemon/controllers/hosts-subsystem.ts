@@ -1,4 +1,6 @@
 import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
+import { familyOf } from '../../lib/ip.ts';
+import { takenOverSince, type VipPlan } from '../plan/vip-plan.ts';
 import { networksOfOthers } from '../state/cluster-hosts.ts';
 import { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
 import { PrefixPool } from './allocation/prefix-pool.ts';
@@ -18,6 +20,14 @@ export function buildHosts(
 ) {
   const { config, logger, changes, election, onChange } = context;
   const { forwarding, close } = makeForwardingWatch(context, cluster, network);
+  changes.on('moves', (moves) =>
+    forwarding.testSoon(moves.flatMap(({ ip, to }) => (to === config.host.name ? familyOf(ip) : []))),
+  );
+  let lastPlan: VipPlan | undefined;
+  const apply = (plan: VipPlan): void => {
+    forwarding.testSoon(takenOverSince(lastPlan, plan).map(({ ip }) => familyOf(ip)));
+    lastPlan = plan;
+  };
   const ciliumNodes = trackCiliumNodes(
     context,
     () => ebpfProxyOf(network.observed().links.values(), forwarding.lacksProxy) === 'cilium',
@@ -47,7 +57,7 @@ export function buildHosts(
     ciliumNodes,
     prefixPool,
     addresses,
-    controllers: [{ problems: () => forwarding.problems() }],
+    controllers: [{ apply, problems: () => forwarding.problems() }],
     start: () => forwarding.start(),
     /** Stops testing whether this host can forward traffic. Called at shutdown; the last result stays readable. */
     quiesce: () => forwarding.close(),

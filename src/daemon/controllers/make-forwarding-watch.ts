@@ -1,10 +1,11 @@
 import type { Election } from '../../election/election.ts';
 import { livenessOf } from '../../election/member-segments.ts';
 import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
-import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';
+import { ipvsProxyOf, KUBE_ROUTER_LINK } from '../../iface/host/proxy-links.ts';
 import { KubeProxyRules } from '../../iface/io/netfilter/kube-proxy-rules.ts';
 import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../kube/io/kube-proxy-metrics.ts';
 import type { NodeName } from '../../kube/types.ts';
+import { parseIp } from '../../lib/ip.ts';
 import { bootId } from '../../sys/boot-id.ts';
 import { tryConnect } from '../../sys/sockets/try-connect.ts';
 import { isIpForwardingOn } from '../../sys/sysctl.ts';
@@ -15,6 +16,7 @@ import type { Members } from '../state/forwarding/witness.ts';
 import { liveMembers } from '../status/election-status.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
+import { forwardingSysctls } from './network/ip-forwarding.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
 
 /** Connects a `ForwardingWatch` to the kernel, kube-proxy, the API server and gossip. */
@@ -30,13 +32,17 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
     boot: bootId(),
     now,
     queryRules: (onlyPresence) => kubeProxy.rules(onlyPresence),
+    queryHealth: () => kubeProxy.health(),
+    lastProxySync: () => kubeProxy.lastSyncS,
+    hasOtherProxy: () =>
+      ebpfProxyOf(links(), true) !== undefined || links().some(({ name }) => name === KUBE_ROUTER_LINK),
     proxyMode: () => kubeProxy.lastMode,
     seesProxyRules: async (family, isKubeProxyAbsent) =>
       (ebpfProxyOf(links(), isKubeProxyAbsent) ?? ipvsProxyOf(links())) !== undefined || rules.exist(family),
     routeTo: async (to) => {
       const route = await network.rtnetlink.lookUp({ to });
       return route.ok && route.value.destination.length > 0
-        ? `${route.value.gateway} ${route.value.ifIndex}`
+        ? { gateway: route.value.gateway, ifIndex: route.value.ifIndex }
         : undefined;
     },
     node: ownNode,
@@ -63,7 +69,18 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
         }),
       ),
     connect: tryConnect,
-    isIpForwardingOn,
+    forwardingSysctls: (family, podRoute) =>
+      forwardingSysctls(family, {
+        host: network.host(),
+        vips: () =>
+          client
+            .services()
+            .values()
+            .flatMap(({ ingress }) => ingress.flatMap(({ ip = '' }) => parseIp(ip) ?? [])),
+        routers: context.currentConfig().bgp?.peers.flatMap(({ address }) => address ?? []) ?? [],
+        podLink: podRoute?.ifIndex && network.observed().links.get(podRoute.ifIndex)?.name,
+        isOn: isIpForwardingOn,
+      }),
     canKeep: (ip) => network.isHeld(ip) || context.hasHostRoute(ip),
     logger,
     onChange: context.onOwnMetaChange,

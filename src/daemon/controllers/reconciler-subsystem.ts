@@ -56,6 +56,7 @@ export function buildReconciler(
     hostAddresses: hostWatches.addresses,
     prefixPool: hostWatches.prefixPool,
     ciliumNodes: hostWatches.ciliumNodes,
+    freshTestOf: (family) => hostWatches.forwarding.freshTestOf(family),
     vipModes: routed.vipModes,
     routed: routed.routedVips,
     outages: routed.outages,

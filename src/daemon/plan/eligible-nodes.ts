@@ -128,8 +128,15 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
       const wanted = wantedAddress(ip, placement, choice, hasNodes && isSpread());
       const isInherited = vipServices.some(({ ingressManager }) => ingressManager !== undefined);
       const followsCordon = input.followsCordon?.(ip, vipServices) === true;
+      const clusterServices =
+        nodes === undefined || wanted.isSpread
+          ? []
+          : vipServices.flatMap(({ key, externalTrafficPolicy }) =>
+              externalTrafficPolicy === 'Local' ? [] : key,
+            );
       addresses.set(ip, {
         ...wanted,
+        ...(clusterServices.length > 0 && { clusterServices }),
         ...(nodesByService && wanted.isSpread && { nodesByService }),
         ...(isInherited && { isInherited }),
         ...(followsCordon && { followsCordon }),
@@ -171,9 +178,11 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     input.excludeNetworkUnavailable === 'last'
       ? knownNodes(input).filter((node) => node.networkUnavailable)
       : [];
+  const notReady = notReadyNodes(input);
   return {
     addresses,
     excludedNodes: excluded,
+    ...(notReady.size > 0 && { notReadyNodes: notReady }),
     ...(withoutNetwork.length > 0 && {
       nodesWithoutNetwork: new Set(withoutNetwork.map(({ name }) => name)),
     }),
@@ -206,6 +215,12 @@ function unhealthyNodes(input: EligibilityInput): ReadonlyMap<string, string> {
     ...(staleUnavailable ?? []).map(({ name }) => [name, NODE_FAULTS['no-network']] as const),
     ...input.unhealthyNodes,
   ]);
+}
+
+/** A deleted Node is not ready either. */
+function notReadyNodes({ nodes, unhealthyNodes }: EligibilityInput): ReadonlySet<string> {
+  const deleted = unhealthyNodes.keys().filter((name) => !nodes.has(name as NodeName));
+  return new Set([...nodes.values().flatMap(({ name, ready }) => (ready ? [] : [name])), ...deleted]);
 }
 
 type KnownNode = Omit<RememberedNode, 'state'> & Partial<Pick<RememberedNode, 'state'>>;

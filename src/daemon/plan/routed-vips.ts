@@ -15,6 +15,7 @@ import {
   noHostText,
   noSelectedHostText,
   OUTAGE_TEXTS,
+  objectionText,
   preferenceText,
 } from '../../election/ownership/ineligibility-messages.ts';
 import type { MemberName, Wanted, WantedVip } from '../../election/types.ts';
@@ -48,6 +49,8 @@ export type RoutedInputs = {
   readonly isHeld?: (ip: Ip) => boolean;
   /** Whether to keep serving a VIP for a while after a label change made this host ineligible. Default: withdraw at once. */
   readonly delaysWithdrawal?: (ip: Ip, departure: WithdrawalInputs) => boolean;
+  /** Whether this host has just repeated its forwarding test. If not, the call starts one. Default: true. */
+  readonly isTested?: (family: Family) => boolean;
 };
 
 const PREFERRED_HOST_REASON =
@@ -80,7 +83,12 @@ export function placeRoutedVip(
     return { ...common, placement: 'unknown', reason: 'it is not known yet which hosts have endpoints' };
   if (ineligibility === 'not-selected' && inputs.hosts.snapshot.rules.labels === undefined)
     return { ...common, placement: 'unknown', reason: whyNotHere(ineligibility, target, inputs) };
-  const untilText = delayTextOf(target, ineligibility, effectiveInputs);
+  const refusal = isHeld ? refusalOf(ineligibility, target, effectiveInputs.hosts) : undefined;
+  const untilText = delayTextOf(target, refusal ? undefined : ineligibility, effectiveInputs);
+  if (refusal !== undefined) {
+    const reason = `it does not move to ${refusal.host.name}: ${objectionText(refusal.objection, target)}`;
+    return { ...common, placement: 'here', reason, others: otherHostsServe(target, inputs) };
+  }
   if (untilText !== undefined && ineligibility !== undefined) {
     const reason = `${whyNotHere(ineligibility, target, inputs)}; it stays ${untilText}`;
     return { ...common, placement: 'here', reason, others: otherHostsServe(target, inputs), isLeaving: true };
@@ -124,9 +132,32 @@ export function placeRoutedVip(
   if (holdReason === 'too-early') return { ...common, placement: 'unknown', reason: modeUnknownReason };
   if (rules.labels === undefined && !isHeld && inputs.hosts.isServedByPreferred(target))
     return { ...common, placement: 'elsewhere', reason: PREFERRED_HOST_REASON, others };
+  const whyNoFailback = isHeld ? undefined : whyNoFailbackOf(target, inputs);
+  if (whyNoFailback !== undefined)
+    return {
+      ...common,
+      placement: 'kept',
+      reason: `it does not fail back to this host: ${whyNoFailback}`,
+      others,
+    };
   const remark = needsLocalEndpoint ? undefined : routeInfo.reason;
   const reason = priorityNote === undefined ? remark : `this host: ${priorityNote}`;
   return { ...common, placement: 'here', reason, others, ...leaving };
+}
+
+/** Why this host keeps a VIP that works here, although it ranks below other hosts. */
+function refusalOf(ineligibility: Ineligibility | undefined, target: VipConstraints, hosts: EligibleHosts) {
+  if (ineligibility === 'yields') return hosts.objectionToYielding(target);
+  const refusal = ineligibility === 'not-preferred' ? hosts.objectionToFailback(target) : undefined;
+  return refusal?.host === hosts.snapshot.self ? undefined : refusal;
+}
+
+/** Routers send traffic to a preferred host as soon as it advertises, so it passes the gate before it adds the VIP. */
+function whyNoFailbackOf(target: VipConstraints, { hosts, isTested }: RoutedInputs): string | undefined {
+  if (hosts.fallbackHosts(target).length === 0) return undefined;
+  const refusal = hosts.objectionToFailback(target);
+  if (refusal?.host === hosts.snapshot.self) return objectionText(refusal.objection, target);
+  return isTested?.(familyOf(target.ip)) === false ? 'it is repeating its forwarding test' : undefined;
 }
 
 /** After a label change, this host may keep serving a VIP for a while. Returns a text that says until when, or undefined if not. */
@@ -183,8 +214,8 @@ export function whyNotHere(
 }
 
 export function constraintsOf(ip: Ip, wanted: ReadonlyMap<Ip, WantedVip>): VipConstraints {
-  const { nodes, rule, choice } = wanted.get(ip) ?? {};
-  return { ip, nodes, rule, choice };
+  const { nodes, clusterServices, rule, choice } = wanted.get(ip) ?? {};
+  return { ip, nodes, clusterServices, rule, choice };
 }
 
 /** The part of a `VipPlan` that explains its routed VIPs. */

@@ -59,6 +59,7 @@ const WANTED_COMPARISON: Comparison<WantedVip> = {
     left === right ||
     (isSameList([...(left?.keys() ?? [])], [...(right?.keys() ?? [])]) &&
       [...(left ?? [])].every(([key, nodes]) => isSameSet(nodes, right?.get(key)))),
+  clusterServices: (left, right) => isSameList(left ?? [], right ?? []),
   followsCordon: isSame,
   isInherited: isSame,
   rule: isSame,
@@ -117,6 +118,7 @@ export type VipPlanInput = Pick<
   | 'hasGossip'
   | 'isHeld'
   | 'delaysWithdrawal'
+  | 'isTested'
 > &
   Pick<
     VipPlan,
@@ -277,7 +279,13 @@ function hostsOf(
   isRetired: boolean,
 ): EligibleHosts {
   const { host, node, isDrained, isStopping = false, isBooting, others, wanted, checkStates = [] } = input;
-  const { excludedNodes, nodesWithoutNetwork, labels, unready = new Map<Ip, string>() } = wanted;
+  const {
+    excludedNodes,
+    nodesWithoutNetwork,
+    notReadyNodes,
+    labels,
+    unready = new Map<Ip, string>(),
+  } = wanted;
   const { outage, hasExternalRouting, awaitsBgpSession } = input;
   const unreadyVips = [...unready.keys()];
   const facts = factsOf({
@@ -290,7 +298,13 @@ function hostsOf(
     awaitsBgpSession,
   });
   const self = { name: host, node, isUsable: true, isDrained, isStopping, isBooting, facts };
-  const rules = { excludedNodes, unhealthyNodes: unhealthyNodesOf(input), nodesWithoutNetwork, labels };
+  const rules = {
+    excludedNodes,
+    unhealthyNodes: unhealthyNodesOf(input),
+    nodesWithoutNetwork,
+    notReadyNodes,
+    labels,
+  };
   return new EligibleHosts({ self, others, rules, stoppedHostFacts: input.stopped, routeClasses });
 }
 
@@ -319,6 +333,17 @@ export function layer2PlanEventOf(plan: VipPlan, election: Election | undefined)
     plannedVips: plannedLayer2Vips(plan),
     ipsToProbe: isAllocator || ownership === undefined ? ipsToProbe : ipsToProbe.filter(wouldOwn),
   } as const;
+}
+
+/** The routed VIPs whose traffic this host has taken over from other hosts since the previous plan. */
+export function takenOverSince(previous: VipPlan | undefined, plan: VipPlan): readonly PlannedVip[] {
+  if (previous === undefined || previous.addresses === plan.addresses) return [];
+  const shared = routedVipsOf(previous).filter(({ others }) => others === 'serve');
+  const placements = new Map(shared.map(({ ip, placement }) => [ip, placement]));
+  return routedVipsOf(plan).filter(({ ip, placement, others }) => {
+    const before = placements.get(ip);
+    return placement === 'here' && before !== undefined && (before === 'elsewhere' || others === 'none');
+  });
 }
 
 export function routedVipsOf({ addresses }: VipPlan): readonly PlannedVip[] {

@@ -60,6 +60,11 @@ export class DelayedWithdrawals {
     return now < releaseAt;
   }
 
+  /** Asks for another reconciliation, for a VIP that waits for something of which no event tells. */
+  recheckAt(at: Instant): void {
+    this.#deadline = earliest(this.#deadline, at);
+  }
+
   /** Forgets the VIPs that were not passed to `keepsServing()` in this reconciliation. Returns when to reconcile again. */
   finish(): Instant {
     for (const ip of this.#previousStates.keys()) if (!this.#states.has(ip)) this.#failback.forget(ip);

@@ -27,7 +27,8 @@ import {
   TIER,
   type VipConstraints,
 } from '../../election/ownership/ineligibility.ts';
-import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
+import { type Objection, objectionTo } from '../../election/ownership/move-gate.ts';
+import { excludingSelector, hasPreferences, preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice } from '../../election/types.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { summarizeNames } from '../messages/endpoint-messages.ts';
@@ -46,6 +47,9 @@ export type HostsSnapshot = {
   /** Which BGP peers get the route of each routed VIP. A VIP without an entry is assumed to reach all peers. */
   readonly routeClasses?: ReadonlyMap<Ip, RouteClass>;
 };
+
+/** The host to which a routed VIP does not move, and why. */
+export type Refusal = { readonly host: HostState; readonly objection: Objection };
 
 /** Decides which hosts may serve each routed VIP. Evaluates a host only when a VIP depends on it. */
 export class EligibleHosts {
@@ -208,6 +212,51 @@ export class EligibleHosts {
           (address.choice && confirmsServing(host.facts, address.choice, 'unranked')));
       return others.length > 0 && !others.some(servesVip);
     });
+  }
+
+  /** The less preferred hosts that serve the VIP in place of this one. They keep it until this host confirms that it serves it. */
+  fallbackHosts(address: VipConstraints): readonly HostState[] {
+    const { choice } = address;
+    const { self } = this.snapshot;
+    if (choice === undefined || !hasPreferences(choice)) return [];
+    const isFallback = (host: HostState) =>
+      this.#rankOf(host, address) > this.#rankOf(self, address) &&
+      confirmsServing(host.facts, choice, this.#rankOf(host, address)) === true &&
+      this.#canReplace(host, self, address);
+    return this.#memoize(address, 'fallbacks', () => this.#eligibleHosts(address).filter(isFallback));
+  }
+
+  /** Why the VIP does not fail back from this host or to it; undefined if nothing is in the way. */
+  objectionToFailback(address: VipConstraints): Refusal | undefined {
+    const { self } = this.snapshot;
+    if (!hasPreferences(address.choice)) return undefined;
+    const isPreferred = (host: HostState) => this.#rankOf(host, address) < this.#rankOf(self, address);
+    return this.#memoize(address, 'failback objection', () => {
+      const [objection] = this.fallbackHosts(address).flatMap(
+        (host) => this.#objectionTo(host, self, address) ?? [],
+      );
+      return objection ? { host: self, objection } : this.#objectionToLeaving(address, isPreferred);
+    });
+  }
+
+  /** Why this host keeps the VIP although it yields because of its Node; undefined if it does not. */
+  objectionToYielding(address: VipConstraints): Refusal | undefined {
+    const isHealthy = (host: HostState) => !this.#rankedHostOf(host).hasUnhealthyNode;
+    return this.#memoize(address, 'yield objection', () => this.#objectionToLeaving(address, isHealthy));
+  }
+
+  /** One of the objections, if each eligible host that `isBetter` is worse than this one in some other way. */
+  #objectionToLeaving(address: VipConstraints, isBetter: (host: HostState) => boolean): Refusal | undefined {
+    const hosts = this.#eligibleHosts(address).filter(isBetter);
+    const refusals = hosts.flatMap((host) => {
+      const objection = this.#objectionTo(this.snapshot.self, host, address);
+      return objection === undefined ? [] : { host, objection };
+    });
+    return refusals.length === hosts.length ? refusals[0] : undefined;
+  }
+
+  #objectionTo(owner: HostState, target: HostState, address: VipConstraints): Objection | undefined {
+    return objectionTo(address, this.#rankedHostOf(owner), this.#rankedHostOf(target));
   }
 
   /** Whether another host matches the VIP's preferred node selectors better than this one. Dead hosts count; drained ones do not. */

@@ -265,7 +265,11 @@ function rebalanceTarget(
     return undefined;
   // A host hands over no VIP of a Service while the old load balancer's speaker runs there.
   if (vip.rule === undefined && adoption?.speakerHosts.has(owner)) return undefined;
-  return eligibility.outranks(owner, standby, vip) ? undefined : standby;
+  if (eligibility.outranks(owner, standby, vip)) return undefined;
+  const target = eligibility.objectionTo(owner, standby, vip)
+    ? eligibility.gatedStandby(owner, vip)
+    : standby;
+  return target === owner ? undefined : target;
 }
 
 function withPredecessor(state: OwnershipState, status: OwnerStatus, now: Instant): OwnerStatus {

@@ -4,8 +4,8 @@ import { familyOf, type Ip } from '../../lib/ip.ts';
 import { constraintsOf } from '../plan/routed-vips.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 
-/** Names the failing hosts of a VIP, with their faults. `owner` is undefined for a routed VIP. */
-export type FailingHostsOf = (ip: Ip, owner: string | undefined) => string | undefined;
+/** Names the failing hosts of a VIP, with their faults. `owner` is undefined for a routed VIP. With `service`, only its traffic counts. */
+export type FailingHostsOf = (ip: Ip, owner: string | undefined, service?: string) => string | undefined;
 
 /** Returns a lookup of the hosts that receive a VIP's traffic but fail the forwarding test; undefined if no host fails it. Pure. */
 export function failingHostsLookup(plan: VipPlan | undefined): FailingHostsOf | undefined {
@@ -16,13 +16,15 @@ export function failingHostsLookup(plan: VipPlan | undefined): FailingHostsOf | 
     ({ facts }) => faultOf(facts.forwardingV4) ?? faultOf(facts.forwardingV6),
   );
   if (failing.length === 0) return undefined;
-  return (ip, owner) => {
+  return (ip, owner, service) => {
     const vip = constraintsOf(ip, wanted.addresses);
     const receivers =
       owner === undefined ? hosts.servingHosts(vip) : failing.filter(({ name }) => name === owner);
+    const needsPodNetwork = service === undefined || vip.clusterServices?.includes(service);
+    const traffic = needsPodNetwork ? vip : { ...vip, clusterServices: undefined };
     return noHostText(
       receivers.flatMap((host) => {
-        const fault = faultOf(hosts.doubtOf(host, vip));
+        const fault = faultOf(hosts.doubtOf(host, traffic));
         return fault === undefined ? [] : [[host.name, faultText(fault, familyOf(ip))] as const];
       }),
     );

@@ -108,7 +108,7 @@ export function whereIs(ip: Ip, service: ServiceKey, sources: LocationSources): 
   if (unservedService !== undefined) return { reason: unservedService.reason, isForOthers: true };
   const hostLocation = sources.locateHostVip?.(ip, service);
   if (hostLocation !== undefined) return hostLocation;
-  const result = whereIsAddress(ip, sources);
+  const result = whereIsAddress(ip, sources, service);
   const isUnowned =
     result.location === undefined &&
     (result.problem === 'address-unowned' || result.problem === 'address-moving');
@@ -130,12 +130,12 @@ export function unservedVips(ips: readonly Ip[], sources: LocationSources): read
   });
 }
 
-function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
+function whereIsAddress(ip: Ip, sources: LocationSources, service?: ServiceKey): VipLocation {
   const planned = sources.planned?.get(ip);
   const localStatus = sources.addresses.get(ip);
   const owner = sources.owners?.get(ip);
   const problem = problemOf(planned, localStatus, owner);
-  if (planned?.kind === 'virtual') return whereIsRouted(planned, problem, sources);
+  if (planned?.kind === 'virtual') return whereIsRouted(planned, problem, sources, service);
   const predecessor = sources.predecessorAt?.(ip);
   if (predecessor !== undefined && awaitsPredecessor(predecessor)) {
     const note = predecessorText(predecessor);
@@ -147,10 +147,10 @@ function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
   if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };
   if (owner?.isSilent) return { reason: owner.reason ?? '', problem: 'address-silent' };
   if (owner?.state === 'theirs')
-    return onFailingHost(ip, owner.owner, sources) ?? { location: `on ${owner.owner}`, ...remark };
+    return onFailingHost(ip, owner.owner, sources, service) ?? { location: `on ${owner.owner}`, ...remark };
   // The VIP is on this host. That includes a VIP that another machine also claims, because this host keeps answering for it.
   if (localStatus?.state === 'held' || localStatus?.heldSinceMs !== undefined)
-    return onFailingHost(ip, sources.host, sources) ?? { location: `on ${sources.host}`, ...remark };
+    return onFailingHost(ip, sources.host, sources, service) ?? { location: `on ${sources.host}`, ...remark };
   if (localStatus !== undefined)
     return { reason: localStatus.reason ?? owner?.reason ?? `${ip} is ${localStatus.state}`, problem };
   if (sources.planned === undefined)
@@ -164,8 +164,13 @@ function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
   return { reason: owner.reason ?? owner.state, problem };
 }
 
-function onFailingHost(ip: Ip, owner: string | undefined, sources: LocationSources): VipLocation | undefined {
-  const hosts = sources.failingHostsOf?.(ip, owner);
+function onFailingHost(
+  ip: Ip,
+  owner: string | undefined,
+  sources: LocationSources,
+  service: ServiceKey | undefined,
+): VipLocation | undefined {
+  const hosts = sources.failingHostsOf?.(ip, owner, service);
   if (hosts === undefined) return undefined;
   return { reason: `on a failing host: ${hosts}`, isOnFailingHost: true, problem: 'address-not-forwarded' };
 }
@@ -174,6 +179,7 @@ function whereIsRouted(
   planned: PlannedVip,
   problem: UnservedCode | undefined,
   sources: LocationSources,
+  service: ServiceKey | undefined,
 ): VipLocation {
   const { ip, placement, others, outage } = planned;
   const localStatus = sources.addresses.get(ip);
@@ -197,7 +203,7 @@ function whereIsRouted(
     `another program has the BGP session on ${planned.waitingHosts}, and lbd cannot see its routes`;
   if (note && planned.areAllWaiting) return { reason: note, isUnknown: true, isUnsent: true };
   if (isHere || others === 'serve')
-    return onFailingHost(ip, undefined, sources) ?? { location: BY_ROUTING, ...(note && { note }) };
+    return onFailingHost(ip, undefined, sources, service) ?? { location: BY_ROUTING, ...(note && { note }) };
   // With gossip, no other host is known to serve the VIP yet. That is temporary, until this host has seen the other members.
   if (sources.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_TEXT}`, isUnknown: true };
   return { reason: `${reason}; ${UNVERIFIED_TEXT}`, isUnknown: true, isLeftToOthers: true };

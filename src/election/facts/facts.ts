@@ -12,7 +12,7 @@ export const FLAGS = {
   isStopping: 16,
   /** The member no longer counts as booting only because the time limit of its boot test has passed. */
   hasFailedBootTest: 17,
-  /** The member's forwarding is proven in some IP family. Only lbd 0.4 reads this. */
+  /** The member's forwarding is proven in some IP family. No host reads this, but `lbctl members --json` prints it. */
   hasPassedBootTest: 18,
   /** Cilium replaces kube-proxy, so endpoints without a `nodeName` count as local. */
   hasCiliumProxy: 19,
@@ -70,6 +70,9 @@ export const FORWARDING_STATES = [
   'no-ip-forwarding',
 ] as const;
 
+/** What a member's last round of the forwarding test found in an IP family (`forwarding.ts`). */
+export const TEST_RESULTS = ['own-pods-suffice', 'own-pods-only', 'no-pods', 'no-proxy'] as const;
+
 /** Facts that have one of several values, or are absent. */
 export const CHOICES = {
   /** Why no traffic for routed VIPs reaches the member: `kube-lb0` cannot be created, no BGP session is up, or IPv6 is disabled. */
@@ -83,6 +86,10 @@ export const CHOICES = {
   spreadProxy: { id: 69, values: ['cilium', 'calico'] },
   forwardingV4: { id: 70, values: FORWARDING_STATES },
   forwardingV6: { id: 71, values: FORWARDING_STATES },
+  lastTestV4: { id: 72, values: TEST_RESULTS },
+  lastTestV6: { id: 73, values: TEST_RESULTS },
+  /** The kube-proxy process, whose rules outlive it. `down`: it has exited or is unhealthy. Absent if the member has none. */
+  kubeProxy: { id: 74, values: ['healthy', 'down'] },
 } as const;
 
 export type SetRule = {

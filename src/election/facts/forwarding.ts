@@ -1,12 +1,23 @@
 /** What a member's facts say about its ability to forward the traffic of Services (docs/internals/forwarding.md). */
 
 import { FAMILY_NAMES, type Family } from '../../lib/ip.ts';
-import type { Facts, FORWARDING_STATES } from './facts.ts';
+import type { Facts, FORWARDING_STATES, TEST_RESULTS } from './facts.ts';
 
 /** A member's state in one IP family. A member without one is unknown. */
 export type ForwardingState = (typeof FORWARDING_STATES)[number];
 
-/** Why a member is failing: it reaches no pod on other nodes, it has lost its Service proxy, or a sysctl was turned off. */
+/**
+ * The result of a single round, whoever is at fault. It decides whether the member is offered VIPs, but does not change its rank. A
+ * member has none if it reached a pod that Services need on another node, or could test nothing.
+ *
+ *   own-pods-suffice  it reaches its own pods, and Services have no others, except on dead or failing hosts
+ *   own-pods-only     it reaches its own pods, but none on other nodes
+ *   no-pods           it reaches no pod at all
+ *   no-proxy          it lacks a Service proxy or IP forwarding
+ */
+export type TestResult = (typeof TEST_RESULTS)[number];
+
+/** Why a member is failing: it reaches no pod on other nodes, its Service proxy is missing or outdated, or a sysctl is off. */
 export type Fault = 'no-pods' | 'no-proxy' | 'no-ip-forwarding';
 
 /** The states of a member that passes again after repeated faults. It ranks as if it were still failing. */
@@ -23,11 +34,27 @@ export function forwardingOf(
   return family === 'v4' ? facts.forwardingV4 : facts.forwardingV6;
 }
 
+export function lastTestOf(
+  facts: Pick<Facts, 'lastTestV4' | 'lastTestV6'>,
+  family: Family,
+): TestResult | undefined {
+  return family === 'v4' ? facts.lastTestV4 : facts.lastTestV6;
+}
+
+export function isFailure(result: TestResult | undefined): boolean {
+  return result !== undefined && result !== 'own-pods-suffice';
+}
+
+/** Whether the member's kube-proxy is down, or its last round has failed in some IP family. */
+export function failsLastTest({ kubeProxy, lastTestV4, lastTestV6 }: Facts): boolean {
+  return kubeProxy === 'down' || isFailure(lastTestV4) || isFailure(lastTestV6);
+}
+
 export function faultOf(state: string | undefined): Fault | undefined {
   return state === 'no-pods' || state === 'no-proxy' || state === 'no-ip-forwarding' ? state : undefined;
 }
 
-export function isDamped(state: ForwardingState | undefined): boolean {
+export function isDamped(state: string | undefined): boolean {
   return state === 'had-no-pods' || state === 'had-no-proxy';
 }
 
@@ -44,8 +71,8 @@ export function summaryOf(state: ForwardingState | undefined): 'proven' | 'unkno
 
 /** Describes a fault for people. "It" is the host. */
 export function faultText(fault: Fault, family: Family): string {
-  if (fault === 'no-ip-forwarding') return `its sysctl net.ip${family}.conf.all.forwarding was turned off`;
+  if (fault === 'no-ip-forwarding') return `its sysctls turn ${FAMILY_NAMES[family]} forwarding off`;
   return fault === 'no-pods'
     ? `it cannot reach pods on other nodes over ${FAMILY_NAMES[family]}`
-    : `it lacks the ${FAMILY_NAMES[family]} rules of kube-proxy or its replacement`;
+    : `it lacks current ${FAMILY_NAMES[family]} rules of kube-proxy or its replacement`;
 }

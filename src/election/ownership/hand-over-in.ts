@@ -2,8 +2,10 @@
  * The receiving side of a planned hand-over. An accepted VIP is granted at once. When it has been added and announced, this host
  * repeats `taken` until the previous owner replies `released`.
  *
- *   accepted ──held──► taken ──"released", or MAX_TAKEN_SENDS──► (nothing)
- *      └──timeout, conflict or kernel error──► declined
+ *   waiting ──tested──► accepted ──held──► taken ──"released", or MAX_TAKEN_SENDS──► (nothing)
+ *                          └──timeout, conflict or kernel error──► declined
+ *
+ * While this host repeats its forwarding test, it does not reply. The owner repeats the offer, and each copy is decided anew.
  *
  * A decline is final for that offer. The owner tries the next standby at once, while copies of the offer may still be queued in our
  * socket. Accepting one would let two hosts claim the VIP with the same epoch.
@@ -22,8 +24,11 @@ const TAKEN_RETRY_MS = 15;
 const TAKEN_BATCH_DELAY_MS = 2;
 /** The most VIPs that are accepted but not added yet. Further offers are declined, and the owner repeats them later. */
 const MAX_PENDING_VIPS = 4_096;
-/** How many declined offers are remembered. Each owner has at most two open offers to this host. */
-const MAX_DECLINED_OFFERS = 256;
+/** How many offers that were declined or had to wait are remembered. Each owner has at most two open offers to this host. */
+const MAX_UNACCEPTED_OFFERS = 256;
+
+/** A claim confirms that this host owns the VIP already. */
+export type OfferDecision = 'accept' | 'decline' | 'wait' | Claim;
 
 type AcceptedOffer = {
   readonly seq: number;
@@ -42,8 +47,8 @@ export class IncomingHandOvers {
   readonly #send: (to: Endpoint, message: HandOver) => void;
   readonly #offers = new Map<string, AcceptedOffer>();
   readonly #offerByVip = new Map<Ip, AcceptedOffer>();
-  /** The declined VIPs of each offer, oldest first. */
-  readonly #declined = new Map<string, Set<Ip>>();
+  /** The offers with VIPs that were declined or had to wait, oldest first. A later copy does not extend an offer. */
+  readonly #unaccepted = new Map<string, { readonly declined: Set<Ip>; readonly expiresAt: Instant }>();
 
   constructor(self: MemberName, settings: ElectionSettings, send: (to: Endpoint, message: HandOver) => void) {
     this.#self = self;
@@ -71,7 +76,7 @@ export class IncomingHandOvers {
     offer: HandOver,
     endpoint: Endpoint,
     now: Instant,
-    decide: (claim: Claim) => 'accept' | 'decline' | Claim,
+    decide: (claim: Claim) => OfferDecision,
     arrivedAt = now,
   ): readonly Ip[] {
     const key = keyOf(offer);
@@ -82,8 +87,16 @@ export class IncomingHandOvers {
     for (const claim of offer.claims) {
       if (batch.pending.has(claim.ip) || batch.taken.has(claim.ip)) continue;
       const decision = this.#offerByVip.size >= MAX_PENDING_VIPS ? 'decline' : decide(claim);
-      const isClosed = now >= batch.expiresAt || this.#declined.get(key)?.has(claim.ip) === true;
-      if (decision === 'decline' || (decision === 'accept' && isClosed)) declined.push(claim);
+      const earlier = this.#unaccepted.get(key);
+      const isLate = now >= batch.expiresAt;
+      // A VIP whose test ends too late for this offer gets no reply either, so that the owner makes a new one.
+      if (decision === 'wait' || (decision === 'accept' && isLate && earlier?.declined.size === 0))
+        this.#remember(batch);
+      else if (
+        decision === 'decline' ||
+        (decision === 'accept' && (isLate || earlier?.declined.has(claim.ip)))
+      )
+        declined.push(claim);
       else if (decision === 'accept') {
         this.#offerByVip.get(claim.ip)?.pending.delete(claim.ip);
         batch.pending.add(claim.ip);
@@ -128,11 +141,18 @@ export class IncomingHandOvers {
   }
 
   #sendDeclined(batch: AcceptedOffer, claims: readonly Claim[]): void {
-    const key = keyOf(batch);
-    this.#declined.set(key, new Set([...(this.#declined.get(key) ?? []), ...claims.map(({ ip }) => ip)]));
-    const [oldest] = this.#declined.size > MAX_DECLINED_OFFERS ? this.#declined.keys() : [];
-    if (oldest !== undefined) this.#declined.delete(oldest);
+    const { declined } = this.#remember(batch);
+    for (const { ip } of claims) declined.add(ip);
     this.#send(batch.endpoint, this.#message('declined', batch.seq, claims));
+  }
+
+  #remember(batch: AcceptedOffer) {
+    const key = keyOf(batch);
+    const entry = this.#unaccepted.get(key) ?? { declined: new Set<Ip>(), expiresAt: batch.expiresAt };
+    this.#unaccepted.set(key, entry);
+    const [oldest] = this.#unaccepted.size > MAX_UNACCEPTED_OFFERS ? this.#unaccepted.keys() : [];
+    if (oldest !== undefined) this.#unaccepted.delete(oldest);
+    return entry;
   }
 
   /** Cancels a VIP's hand-over without notifying the owner, which knows already or is gone. */
@@ -191,7 +211,9 @@ export class IncomingHandOvers {
 
   #newOffer({ seq, from }: HandOver, endpoint: Endpoint, arrivedAt: Instant): AcceptedOffer {
     // Let the offer expire here before the owner's timeout. The owner then tries another standby, and only one may acquire the VIP.
-    const expiresAt = after(arrivedAt, this.#settings.handOverTimeoutMs * 0.8);
+    const expiresAt =
+      this.#unaccepted.get(keyOf({ from, seq }))?.expiresAt ??
+      after(arrivedAt, this.#settings.handOverTimeoutMs * 0.8);
     const pending = new Set<Ip>();
     return { seq, from, endpoint, pending, taken: new Map(), expiresAt, resendAt: NEVER, takenSends: 0 };
   }

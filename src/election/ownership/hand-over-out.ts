@@ -5,6 +5,8 @@
  *     ▲                 │
  *     └──declined, or no reply in handOverTimeoutMs: the next standby; none left: abandoned
  *
+ * A VIP with one fixed recipient is offered again if there is no reply, because that host may still be testing its forwarding.
+ *
  * This host answers ARP until the overlap ends. Urgent moves (a drain, the last endpoint gone) and others have separate limits.
  */
 
@@ -25,6 +27,8 @@ export const MAX_URGENT_HAND_OVERS = 512;
 export const MAX_NORMAL_HAND_OVERS = 16;
 /** The interval at which an unanswered offer is repeated. It is short: if the reply was lost, both hosts have the VIP. */
 const OFFER_RETRY_MS = 15;
+/** How long a fixed recipient is given to reply. Its forwarding test takes about 2 s if connections time out. */
+const MAX_REPLY_WAIT_MS = 4_000;
 
 export type OutgoingCallbacks = {
   readonly standbyOf: (ip: Ip, triedMembers: ReadonlySet<MemberName>) => MemberName | undefined;
@@ -46,6 +50,7 @@ type PendingMove = {
   readonly triedMembers: Set<MemberName>;
   to: MemberName;
   offer: Offer | undefined;
+  firstOfferedAt?: Instant;
 };
 
 type Offer = {
@@ -159,7 +164,7 @@ export class OutgoingHandOvers {
     else this.#removeFromOffer(move, move.offer);
   }
 
-  /** Moves the VIPs queued for this member to the next standby. Open offers stay, because the member may have accepted them. */
+  /** Moves the VIPs queued for a member that is gone or unfit to the next standby. Open offers stay, because the member may have accepted them. */
   memberGone(name: MemberName): void {
     for (const { queues } of [this.#urgentLane, this.#normalLane]) {
       for (const move of [...(queues.get(name) ?? [])]) this.#tryNextStandby(move);
@@ -195,7 +200,8 @@ export class OutgoingHandOvers {
 
   advance(now: Instant): OutgoingRound {
     for (const offer of [...this.#offers.values()]) {
-      if (now >= offer.deadline) for (const move of [...offer.moves.values()]) this.#tryNextStandby(move);
+      if (now >= offer.deadline)
+        for (const move of [...offer.moves.values()]) this.#onTimeout(move, offer, now);
       else if (now >= offer.resendAt) this.#sendOffer(offer, now);
     }
     const overlapEnded = this.#endOverlaps(now);
@@ -268,6 +274,7 @@ export class OutgoingHandOvers {
       if (moves.size >= MAX_HANDOVER_CLAIMS || lane.offeredCount >= lane.limit) break;
       this.#dequeue(move);
       move.offer = offer;
+      move.firstOfferedAt ??= now;
       moves.set(move.ip, move);
       lane.offeredCount += 1;
     }
@@ -285,6 +292,13 @@ export class OutgoingHandOvers {
     }
     offer.resendAt = after(now, OFFER_RETRY_MS);
     this.#callbacks.send(offer.endpoint, { kind: 'offer', from: this.#self, seq: offer.seq, claims });
+  }
+
+  #onTimeout(move: PendingMove, offer: Offer, now: Instant): void {
+    const isPatient = move.reason !== 'leave' && now < after(move.firstOfferedAt ?? now, MAX_REPLY_WAIT_MS);
+    if (!isPatient || this.#callbacks.mustMoveAway(move.ip)) return this.#tryNextStandby(move);
+    this.#removeFromOffer(move, offer);
+    this.#enqueue(move);
   }
 
   /** Queues the VIP for the next standby. Abandons the hand-over if none is left, or if it had one fixed recipient. */

@@ -1,6 +1,6 @@
 /** The texts that say why a host may not serve a VIP, for status, `explain`, Events and problems. In them, "it" is the host. */
 
-import { familyOf } from '../../lib/ip.ts';
+import { FAMILY_NAMES, familyOf } from '../../lib/ip.ts';
 import { listNames } from '../../lib/text/list-names.ts';
 import { faultText } from '../facts/forwarding.ts';
 import type { NetworkState, Outage } from '../types.ts';
@@ -14,6 +14,7 @@ import {
   tierFor,
   type VipConstraints,
 } from './ineligibility.ts';
+import type { Objection } from './move-gate.ts';
 import { allowsAnyNode, excludingSelector, preferenceRank } from './node-choice.ts';
 
 /** The host, VIP and Node data from which `ineligibilityText()` builds its message. */
@@ -78,6 +79,27 @@ export function doubtText(doubt: Doubt, { ip }: Pick<VipConstraints, 'ip'>): str
     default:
       return faultText(doubt, familyOf(ip));
   }
+}
+
+/** Why a VIP that works does not move to a host. */
+export function objectionText(objection: Objection, { ip }: Pick<VipConstraints, 'ip'>): string {
+  const family = FAMILY_NAMES[familyOf(ip)];
+  const texts: Record<Objection, string> = {
+    'in-doubt': 'it may be unable to forward traffic',
+    unable: 'its health check or its link for this VIP fails',
+    booting: 'it has booted and cannot forward traffic yet',
+    drained: 'it is drained',
+    'was-silent': WAS_SILENT_TEXT,
+    'node-not-ready': 'its Node is not ready',
+    'kube-proxy-down': 'its kube-proxy has exited or is unhealthy',
+    'proxy-test-failed': `its last forwarding test found no working ${family} Service proxy`,
+    'pod-test-failed': `its last forwarding test reached no ${family} pod on another node`,
+    'boot-test-failed': 'its forwarding test failed after its boot',
+    damped: doubtText('had-no-pods', { ip }),
+    'unhealthy-node': 'its Node is deleted, not ready or labelled out of load balancing',
+    'pods-are-isolated': "it may not reach the VIP's pods, because their node fails the forwarding test",
+  };
+  return texts[objection];
 }
 
 /** Why a host serves no VIPs on a VIP network. `state` is undefined if it does not gossip the network. */

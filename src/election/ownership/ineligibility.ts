@@ -92,6 +92,8 @@ export type VipConstraints = {
   readonly ip: Ip;
   /** For `externalTrafficPolicy: Local`, the nodes with a usable endpoint; undefined allows any node. */
   readonly nodes: ReadonlySet<string> | undefined;
+  /** The Services with the policy `Cluster`, if they share the VIP with a `Local` one. */
+  readonly clusterServices?: readonly string[] | undefined;
   /** Active-active VIP: a host that is not a node may forward connections to the eligible nodes. */
   readonly isSpread?: boolean | undefined;
   /** Which hosts may serve the VIP of an [[address]]. If set, Nodes and endpoints are ignored. */
@@ -101,8 +103,13 @@ export type VipConstraints = {
 };
 
 /** A live host, with the fields that rank it for a VIP. `tier` is its priority tier for the VIPs of Services. */
-export type RankedHost = Pick<HostState, 'name' | 'node' | 'isDrained' | 'facts' | 'unreachableOn'> & {
+export type RankedHost = Pick<
+  HostState,
+  'name' | 'node' | 'isDrained' | 'isBooting' | 'facts' | 'unreachableOn'
+> & {
   readonly isExcluded: boolean;
+  readonly hasUnhealthyNode: boolean;
+  readonly isNotReady: boolean;
   readonly lacksNetwork: boolean;
   /** The labels of the host's Node; undefined if it has no Node, or the Nodes are not known yet. */
   readonly labels: Labels | undefined;
@@ -115,6 +122,8 @@ export type NodeRules = {
   readonly unhealthyNodes: ReadonlyMap<string, string>;
   /** The Nodes that are `NetworkUnavailable`, but not excluded for it. */
   readonly nodesWithoutNetwork?: ReadonlySet<string> | undefined;
+  /** The Nodes that are not ready. They rank as usual, because hosts learn of this at different times, but get no working VIP. */
+  readonly notReadyNodes?: ReadonlySet<string> | undefined;
   /** The labels of each Node; undefined until they are known. */
   readonly labels?: LabelsByName | undefined;
 };
@@ -205,7 +214,7 @@ export function holdReasonOf(inputs: {
 }
 
 export function rankedHostOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules): RankedHost {
-  const { name, node, isDrained, facts, unreachableOn } = host;
+  const { name, node, isDrained, isBooting, facts, unreachableOn } = host;
   const isExcluded = rules.excludedNodes.has(node);
   const labels = rules.labels?.get(node);
   const lacksNetwork = rules.nodesWithoutNetwork?.has(node) === true;
@@ -213,9 +222,12 @@ export function rankedHostOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules
     name,
     node,
     isDrained,
+    isBooting,
     facts,
     unreachableOn,
     isExcluded,
+    hasUnhealthyNode: rules.unhealthyNodes.has(node),
+    isNotReady: rules.notReadyNodes?.has(node) === true,
     lacksNetwork,
     labels,
     tier: hostTierOf(host, rules),

@@ -8,7 +8,6 @@
  *   3  lbd 0.5, 0.6  Ranks hosts by their forwarding state and by cordons. Chooses hosts for each port of a shared VIP.
  */
 export const CAPABILITY = 3;
-export const FORWARDING_CAPABILITY = 3;
 
 /** The lowest capability in the support window (ADR 25), and the version that has it. */
 export const MIN_CAPABILITY = 3;

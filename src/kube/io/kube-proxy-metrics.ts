@@ -10,6 +10,9 @@ export const KUBE_PROXY_METRICS: readonly ProxyEndpoint[] = [
   { ip: '::1' as Ip, port: 10_249 },
 ];
 
+/** The default port of kube-proxy's `healthzBindAddress`. */
+const HEALTH_PORT = 10_256;
+
 /** The request for kube-proxy's metrics. On k3s the response has over 10 MiB and takes seconds, so prefer `/proxyMode`. */
 const METRICS_REQUEST = { path: '/metrics', timeoutMs: 10_000, maxBytes: 1 << 30 };
 const MODE_REQUEST = { path: '/proxyMode', timeoutMs: 1_000, maxBytes: 100 };
@@ -29,6 +32,9 @@ const ANY_METRIC_PATTERN = /^kubeproxy_/m;
 
 /** Whether kube-proxy has programmed its rules. `unknown`: it runs, but its metrics were not read. `absent`: it does not respond. */
 export type ProxyRules = 'written' | 'unwritten' | 'unknown' | 'absent';
+
+/** `unhealthy`: kube-proxy has failed to write a change for a minute. `absent`: it has exited or hangs. */
+export type ProxyHealth = 'healthy' | 'unhealthy' | 'absent';
 
 /** Returns the mode of this host's kube-proxy, such as `nftables`. Undefined if it does not respond. Never rejects. */
 export async function fetchProxyMode(endpoints: readonly ProxyEndpoint[]): Promise<string | undefined> {
@@ -70,6 +76,26 @@ export class KubeProxyMetrics {
     return hasMode && rules === 'absent' ? 'unknown' : rules;
   }
 
+  /** Asks kube-proxy's health endpoint, on the IPs of its metrics. If that is turned off or elsewhere, any response for metrics will do. */
+  async health(port = HEALTH_PORT): Promise<ProxyHealth> {
+    for (const { ip } of this.#endpoints) {
+      // /healthz also fails while the Node is being deleted. /livez does not, and exists since Kubernetes 1.28.
+      const liveStatus = await statusOf({ ip, port }, '/livez');
+      const status = liveStatus === 404 ? await statusOf({ ip, port }, '/healthz') : liveStatus;
+      if (status === 200 || status === 503) return status === 200 ? 'healthy' : 'unhealthy';
+    }
+    const statuses = await Promise.all(this.#endpoints.map((each) => statusOf(each, MODE_REQUEST.path)));
+    return statuses.some((status) => status !== undefined) ? 'healthy' : 'absent';
+  }
+
+  /** When kube-proxy last wrote its rules in any IP family, as of the last scrape. In seconds since 1970; 0 for never. */
+  get lastSyncS(): number {
+    return Math.max(
+      0,
+      ...[...this.#lines.matchAll(SYNCED_PATTERN)].map(([, , seconds]) => Number(seconds) || 0),
+    );
+  }
+
   /** Returns the wall-clock time when kube-proxy last queued a sync of its rules. If the scrape is slow, uses the previous scrape. */
   async lastSyncQueuedAtMs(): Promise<number | undefined> {
     const { promise: timeout, resolve } = Promise.withResolvers<void>();
@@ -103,6 +129,15 @@ async function scrape(endpoint: ProxyEndpoint): Promise<{ readonly lines: string
     filter.push(chunk);
   });
   return { lines: isComplete ? filter.end() : '', bytes };
+}
+
+/** Resolves with the status code of a request, or with undefined if there is no response. */
+function statusOf({ ip, port }: ProxyEndpoint, path: string): Promise<number | undefined> {
+  const request = { timeoutMs: MODE_REQUEST.timeoutMs, maxBytes: 0, shouldReadBody: () => false };
+  return boundedRequest(`http://${formatEndpoint(ip, port)}${path}`, request).then(
+    ({ status }) => status,
+    () => undefined,
+  );
 }
 
 /** Resolves with true if a 200 response arrived completely within the limits. */

@@ -1,4 +1,5 @@
 import { randomInt } from 'node:crypto';
+import { constants } from 'node:os';
 import { ByteWriter } from '../../lib/bytes.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import {
@@ -20,6 +21,8 @@ import { RawSocket } from './socket.ts';
 
 /** The connect timeout. It is shorter than TCP's first retransmission (1 s), so each attempt sends one SYN. */
 const TIMEOUT_MS = 900;
+/** A connection with a TTL can be answered only by a neighbour. */
+const NEIGHBOUR_TIMEOUT_MS = 100;
 /** If the timeout fires later than this, the host is too short of CPU time for it to mean anything. */
 const MAX_LATE_MS = 300;
 /** The errors with which connect(2) reports a missing route, or an `unreachable`, `blackhole` or `prohibit` route. */
@@ -27,14 +30,21 @@ const ROUTE_ERRORS: ReadonlySet<string> = new Set(['ENETUNREACH', 'EHOSTUNREACH'
 /** The 13th and 14th byte of a TCP header without options that has only the SYN flag. */
 const SYN_WITHOUT_OPTIONS = 0x5002;
 
-/** `blocked`: this host's own firewall refuses the connection. `inconclusive`: lbd was short of CPU time or other resources. */
-export type ConnectResult = 'accepted' | 'failed' | 'blocked' | 'inconclusive';
+/** `blocked`: this host's own firewall stops the connection. `inconclusive`: lbd was short of CPU time or other resources. */
+export type ConnectResult = 'accepted' | 'refused' | 'failed' | 'blocked' | 'inconclusive';
+
+const RESULTS = new Map<number, ConnectResult>([
+  [0, 'accepted'],
+  [constants.errno.ECONNREFUSED, 'refused'],
+]);
 
 /** Tests a TCP port by connecting and closing at once. */
 export async function tryConnect(ip: Ip, port: number, ttl?: number): Promise<ConnectResult> {
   try {
     const result = await connect(ip, port, ttl);
-    return result === 'failed' && ttl === undefined && isSynDropped(ip, port) ? 'blocked' : result;
+    return (result === 'failed' || result === 'refused') && ttl === undefined && isSynDropped(ip, port)
+      ? 'blocked'
+      : result;
   } catch (error) {
     if (!isSystemError(error)) throw error;
     if (error.code === 'EPERM') return 'blocked';
@@ -47,17 +57,18 @@ async function connect(ip: Ip, port: number, ttl: number | undefined): Promise<C
   const isV4 = familyOf(ip) === 'v4';
   const socket = new RawSocket(isV4 ? AF_INET : AF_INET6, SOCK_STREAM);
   const { promise, resolve, reject } = Promise.withResolvers<ConnectResult>();
-  const lateAtMs = performance.now() + TIMEOUT_MS + MAX_LATE_MS;
+  const timeoutMs = ttl === undefined ? TIMEOUT_MS : NEIGHBOUR_TIMEOUT_MS;
+  const lateAtMs = performance.now() + timeoutMs + MAX_LATE_MS;
   // Timers run before I/O, so let the event loop look at the socket once more.
   const timer = setTimeout(
     () => setImmediate(resolve, performance.now() > lateAtMs ? 'inconclusive' : 'failed'),
-    TIMEOUT_MS,
+    timeoutMs,
   );
   try {
     if (ttl !== undefined)
       socket.setOption(isV4 ? IPPROTO_IP : IPPROTO_IPV6, isV4 ? IP_TTL : IPV6_UNICAST_HOPS, ttl);
     socket.connect(sockaddrOf(ip, port));
-    const onWritable = () => resolve(socket.numberOption(SOL_SOCKET, SO_ERROR) === 0 ? 'accepted' : 'failed');
+    const onWritable = () => resolve(RESULTS.get(socket.numberOption(SOL_SOCKET, SO_ERROR)) ?? 'failed');
     socket.startPolling({ onWritable, onThrow: reject }, { maxDatagramBytes: 0 });
     socket.watchWritable();
     return await promise;

@@ -7,6 +7,7 @@ import { type ElectionSettings, PROFILES } from '../../../src/election/settings.
 import type {
   Claim,
   Endpoint,
+  FreshTestOf,
   Grant,
   Member,
   MemberFailure,
@@ -92,6 +93,8 @@ export class Host {
   /** Whether the process runs. */
   lives = true;
   diedAt: Instant = NEVER;
+  /** By default, the host does not test its forwarding. */
+  freshTestOf: FreshTestOf = () => undefined;
 
   constructor(cluster: Cluster, index: number, restored: readonly Claim[] = []) {
     this.index = index;
@@ -112,6 +115,7 @@ export class Host {
       failureOf: (name) => host.silences.get(name),
       wasSeenDirectly: (name) => cluster.hostNamed(name).diedAt >= startedAt,
       broadcast: (update) => cluster.gossip(host, update),
+      freshTestOf: (family) => host.freshTestOf(family),
       meta: host.meta,
       restoredClaims,
       startedAt,

@@ -68,6 +68,7 @@ export type GossipControllerOptions = {
   readonly removedMembers: () => readonly string[];
   readonly needsDeadMember: GossipOptions['needsDeadMember'];
   readonly lacksRules: GossipOptions['lacksRules'];
+  readonly freshTestOf: GossipOptions['freshTestOf'];
   readonly logger: Logger;
   readonly servicesOf: MoveLogOptions['servicesOf'];
   /** Gets the members that the previous process saved, before this host builds its first metadata. */
@@ -131,6 +132,7 @@ export class GossipController {
       facts: options.facts,
       needsDeadMember: options.needsDeadMember,
       lacksRules: options.lacksRules,
+      freshTestOf: options.freshTestOf,
       compat: options.daemonConfig.kubernetes.compat,
       random: Math.random,
       restored,

@@ -54,6 +54,7 @@ export type GossipOptions = {
   readonly facts: () => OwnFacts;
   readonly needsDeadMember?: ElectionOptions['isForwardedTo'];
   readonly lacksRules?: ElectionOptions['lacksNftRules'];
+  readonly freshTestOf?: ElectionOptions['freshTestOf'];
   readonly compat?: JoinOptions['compat'];
   readonly settings: ElectionOptions['settings'];
   readonly isolation: ElectionOptions['isolation'];
@@ -161,6 +162,7 @@ export class Gossip {
         keyMismatchOf: (member) => refusalOf(member, this.keyRejecters(), this.rejectedSenders()),
         isForwardedTo: options.needsDeadMember,
         lacksNftRules: options.lacksRules,
+        freshTestOf: options.freshTestOf,
         compat: options.compat,
       },
       electionIo,

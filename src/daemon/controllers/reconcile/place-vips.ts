@@ -4,11 +4,13 @@
  */
 
 import { reportedNodeFault } from '../../../election/facts/node-faults.ts';
+import type { FreshTestOf } from '../../../election/types.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { DesiredAddress } from '../../../iface/types.ts';
 import { locateWithCurrentPrefix, type Pools } from '../../../ipam/pools.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Steps } from '../../../lib/steps.ts';
+import { after, NEVER } from '../../../lib/time.ts';
 import { vipSourceOf } from '../../plan/allocation-plan.ts';
 import {
   type EligibilityInput,
@@ -42,6 +44,9 @@ import type { StandbyController } from '../standby-controller.ts';
 import type { Reconciliation } from './allocate.ts';
 import type { CommonDeps } from './types.ts';
 
+/** How often a routed VIP that waits for the forwarding test is placed again. */
+const TEST_RECHECK_MS = 250;
+
 /** The inputs that decide which Nodes are eligible for a VIP. */
 type EligibilityDeps = {
   readonly nodeWatch: Pick<NodeWatch, 'update'>;
@@ -59,13 +64,14 @@ type HealthDeps = {
   readonly addressChecks: Pick<AddressCheckController, 'advertised' | 'neverPassedVips'>;
   readonly bgp: Pick<BgpController, 'awaitsSession' | 'peers'>;
   readonly outages: Pick<OutageWatch, 'outage' | 'fault'>;
+  readonly freshTestOf: FreshTestOf;
 };
 
 type RoutingDeps = {
   readonly vipModes: Pick<VipModes, 'isRouted' | 'classify'>;
   readonly routed: Pick<RoutedController, 'presentVips'>;
   readonly standby: Pick<StandbyController, 'others'>;
-  readonly delayedWithdrawals: Pick<DelayedWithdrawals, 'keepsServing'>;
+  readonly delayedWithdrawals: Pick<DelayedWithdrawals, 'keepsServing' | 'recheckAt'>;
   readonly routeClasses: () => VipPlanInput['classOf'];
 };
 
@@ -283,6 +289,11 @@ function hostInputs(
     isHeld,
     hasSavedEndpoints: saved?.isReliable,
     delaysWithdrawal: (ip, departure) => deps.delayedWithdrawals.keepsServing(ip, departure, now()),
+    isTested: (family) => {
+      const isRunning = deps.freshTestOf(family)?.endedAt === NEVER;
+      if (isRunning) deps.delayedWithdrawals.recheckAt(after(now(), TEST_RECHECK_MS));
+      return !isRunning;
+    },
     host: name,
     node,
     others: election ? deps.standby.others(otherMembers(election, name)) : otherNodes(nodes, node),

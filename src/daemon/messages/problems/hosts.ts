@@ -131,7 +131,16 @@ export const HOST_PROBLEMS = {
     meaning:
       'The host keeps failing the [forwarding test](../high-availability.md#a-node-that-cannot-forward). It leaves the affected VIPs to eligible hosts that pass, and keeps them if there are none.',
     action:
-      "Check the CNI's and kube-proxy's pods on this node, the routes to the pods in `ip route`, and `net.ipv4.ip_forward`. If the host is no longer meant to be a node, delete its Node. lbd notices a repair within 30 s. Run `lbctl rebalance` to bring layer 2 VIPs back.",
+      "Check the CNI's and kube-proxy's pods on this node, the routes to the pods in `ip route`, and the sysctl that the message names. If the host is no longer meant to be a node, delete its Node. lbd notices a repair within 30 s. Run `lbctl rebalance` to bring layer 2 VIPs back.",
+  },
+  'kube-proxy-down': {
+    severity: 'warning',
+    text: 'kube-proxy on this host has exited or is unhealthy, so its rules no longer follow the pods',
+    remedy: 'kubectl get pods --namespace kube-system --output wide',
+    meaning:
+      'kube-proxy has not answered, or has called itself unhealthy, for about 30 s. Its rules keep working until the endpoints of a LoadBalancer Service change. The host then [gives its VIPs up](../high-availability.md#a-node-that-cannot-forward), if another host has a working kube-proxy.',
+    action:
+      'Start kube-proxy again, or k3s or RKE2, which run it. If another program has replaced kube-proxy, remove the old rules with `kube-proxy --cleanup`, or reboot the node.',
   },
   'host-slow': {
     severity: 'warning',

@@ -1,5 +1,6 @@
 import { parseSeed } from '../../../config/seed.ts';
 import type { ConfigListing } from '../../../config/types.ts';
+import type { Election } from '../../../election/election.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Steps } from '../../../lib/steps.ts';
@@ -17,6 +18,7 @@ import {
   type PoolsDocument,
   type ReadinessDocument,
   type ReassignDocument,
+  type RebalanceStatus,
   type ReloadDocument,
   STATUS_VERSION,
   type StatusDocument,
@@ -35,8 +37,9 @@ export type ControlHandlers = {
   readonly gossip: () => GossipController | undefined;
   /** Drains or undrains this host. Resolves after saving the new state to disk. `drainStatus()` reports a failed save. */
   readonly drain: (command: 'drain' | 'undrain') => Promise<void>;
-  /** Leaves routed VIPs to their preferred hosts without the failback delay. */
-  readonly failBackRoutedVips: () => void;
+  /** Leaves routed VIPs to their preferred hosts without the failback delay, and repeats the forwarding test, in case it was repaired. */
+  readonly prepareRebalance: () => void;
+  readonly rebalanceStatus: (election: Election) => RebalanceStatus;
   readonly drainStatus: () => DrainStatus;
   /** Counts the connections that this host serves for VIPs of other hosts. */
   readonly countConnections: () => Promise<FlowCounts | undefined>;
@@ -61,12 +64,13 @@ export function controlApi(host: ControlHandlers): ControlApi {
   const runCommand = async (name: 'drain' | 'undrain' | 'rebalance'): Promise<DrainStatus> => {
     if (name === 'rebalance') {
       gossipOf(host).rebalance();
-      host.failBackRoutedVips();
+      host.prepareRebalance();
     } else await host.drain(name);
     const status = host.drainStatus();
     host.logger.info({ command: name, ...status }, 'control.command');
     return status;
   };
+  const rebalanceStatus = () => host.rebalanceStatus(gossipOf(host).election);
   return {
     documents: {
       '/v1/status': () => host.status(),
@@ -80,6 +84,7 @@ export function controlApi(host: ControlHandlers): ControlApi {
         const counts = query.has('connections') ? await host.countConnections() : undefined;
         return { ...host.drainStatus(), ...counts };
       },
+      '/v1/rebalance': () => ({ version: STATUS_VERSION, ...rebalanceStatus() }),
       '/v1/pools': (query) => host.pools(query.get('name') ?? undefined),
       *'/v1/bgp'(): Steps<BgpDocument> {
         const document = yield* host.bgp();
@@ -109,7 +114,7 @@ export function controlApi(host: ControlHandlers): ControlApi {
     commands: {
       '/v1/drain': () => runCommand('drain'),
       '/v1/undrain': () => runCommand('undrain'),
-      '/v1/rebalance': () => runCommand('rebalance'),
+      '/v1/rebalance': async () => ({ ...(await runCommand('rebalance')), ...rebalanceStatus() }),
       '/v1/reload': () => host.reload(),
       '/v1/reassign': (query) => host.reassign(query),
       '/v1/forget': (query): ForgetStatus => {

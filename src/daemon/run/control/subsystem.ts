@@ -1,4 +1,5 @@
 import { ebpfProxyOf } from '../../../iface/host/ebpf-proxy.ts';
+import { BOTH_FAMILIES } from '../../../lib/ip.ts';
 import { runInSlices } from '../../../sys/time-slices.ts';
 import type { AllocationSubsystem } from '../../controllers/allocation/subsystem.ts';
 import type { ChecksSubsystem } from '../../controllers/checks-subsystem.ts';
@@ -13,6 +14,7 @@ import type { NetworkSubsystem } from '../../controllers/network/subsystem.ts';
 import type { ReconcilerSubsystem } from '../../controllers/reconciler-subsystem.ts';
 import type { RoutedSubsystem } from '../../controllers/routed-subsystem.ts';
 import { searchTermsOf } from '../../plan/vip-plan.ts';
+import { rebalanceStatusOf } from '../../status/rebalance-status.ts';
 import type { Configuration } from '../configuration.ts';
 import { StatusReporter, type StatusSources } from '../host-documents.ts';
 import type { DaemonLogger } from '../lifecycle/logger.ts';
@@ -189,7 +191,10 @@ function controlHandlersOf(
       reconcilerSubsystem.reconcileNow();
       await hostWatches.drain.save();
     },
-    failBackRoutedVips: () => {
+    rebalanceStatus: (election) =>
+      rebalanceStatusOf(election.ownership.inspect(), reconcilerSubsystem.reconciler.vipPlan),
+    prepareRebalance: () => {
+      hostWatches.forwarding.testSoon(BOTH_FAMILIES);
       routed.selectors.delayedWithdrawals.skipFailbackDelays(now());
       reconcilerSubsystem.reconcileNow();
     },

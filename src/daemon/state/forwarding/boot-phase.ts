@@ -3,20 +3,19 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { after, earliest, type Instant, instant, NEVER } from '../../../lib/time.ts';
 import { type BootWait, waitsOf } from './boot-waits.ts';
 import type { ProbeTarget } from './probe-targets.ts';
-import { type Connect, probe, sampleOf } from './probes.ts';
+import { type Network, probe, sampleOf } from './probes.ts';
 import type { ProxyWatch } from './proxy-watch.ts';
 import type { SavedForwarding } from './saved-forwarding.ts';
 
 /** How long a booted host may wait for its CNI and its Service proxy. Counts from lbd's first start. */
 export const MAX_BOOT_WAIT_MS = 120_000;
 
-export type BootPhaseOptions = {
+export type BootPhaseOptions = Network & {
   /** The kernel's boot ID. */
   readonly boot: string;
   readonly now: () => Instant;
   readonly node: () => Node | undefined;
   readonly isNode: () => boolean;
-  readonly connect: Connect;
   readonly logger: Logger;
 };
 
@@ -70,12 +69,12 @@ export class BootPhase {
 
   /** Makes one round of test connections, and updates what the host waits for. `targets` is undefined while they are not known. */
   async advance(targets: readonly ProbeTarget[] | undefined): Promise<void> {
-    const { now, isNode, connect } = this.#options;
+    const { now, isNode } = this.#options;
     let wait = this.#nextWait(targets);
     // If test connections end one wait, test the next one immediately instead of in the next round.
     for (let probed: string | undefined; wait !== undefined && wait.text !== probed; ) {
       probed = wait.text;
-      this.#reachedTargets.push(...(await probe(sampleOf(wait.targets), connect)).reached);
+      this.#reachedTargets.push(...(await probe(sampleOf(wait.targets), this.#options)).reached);
       wait = this.#nextWait(targets);
     }
     this.wait = wait;

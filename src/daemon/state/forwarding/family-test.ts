@@ -1,16 +1,22 @@
+import type { FreshTest } from '../../../election/types.ts';
 import type { Family } from '../../../lib/ip.ts';
+import { after, NEVER } from '../../../lib/time.ts';
 import { PodTest, type PodTestOptions } from './pod-test.ts';
 import type { FamilyTargets } from './probe-targets.ts';
-import { type Connect, proberOf } from './probes.ts';
+import { proberOf } from './probes.ts';
+import type { ProxyOutage } from './proxy-outage.ts';
 import { ProxyTest, type ProxyTestOptions } from './proxy-test.ts';
 import type { ProxyWatch } from './proxy-watch.ts';
 import type { SavedFamily } from './saved-forwarding.ts';
 import { Verdict } from './verdict.ts';
 import type { Members } from './witness.ts';
 
-export type FamilyTestOptions = PodTestOptions & ProxyTestOptions & { readonly connect: Connect };
+/** How long one test serves for all VIPs that move to this host. */
+export const FRESH_MS = 3_000;
 
-/** Runs the tests of the Service proxy and of the pods in one IP family, but only after a sign of change or while they fail. */
+export type FamilyTestOptions = PodTestOptions & ProxyTestOptions;
+
+/** Runs the tests of the Service proxy and of the pods in one IP family, but only after a sign of change, on request, or while they fail. */
 export class FamilyTest {
   readonly family: Family;
   readonly verdict: Verdict;
@@ -18,28 +24,32 @@ export class FamilyTest {
   readonly pods: PodTest;
   readonly #options: FamilyTestOptions;
   #lastSigns = '';
+  #requested: FreshTest | undefined;
 
   constructor(
     family: Family,
     options: FamilyTestOptions,
     kubeProxy: ProxyWatch,
+    outage: ProxyOutage,
     saved: SavedFamily,
     isSameBoot: boolean,
   ) {
     this.family = family;
     this.#options = options;
-    this.verdict = new Verdict(isSameBoot ? saved.state : undefined, options.now());
-    this.proxy = new ProxyTest(family, options, kubeProxy);
+    this.verdict = new Verdict(isSameBoot ? saved : {}, options.now());
+    this.proxy = new ProxyTest(family, options, kubeProxy, outage);
     this.pods = new PodTest(family, options, this.verdict);
     this.proxy.evidence = saved.proxyEvidence;
     if (!isSameBoot) return;
     this.proxy.resume(saved);
-    this.pods.watchedPod = saved.pod;
+    this.pods.resume(saved);
   }
 
   get saved(): SavedFamily | undefined {
     const saved = {
       state: this.verdict.state,
+      result: this.verdict.result,
+      hadRoute: this.pods.hadRoute,
       proxyEvidence: this.proxy.evidence,
       hadIpForwarding: this.proxy.hadIpForwarding,
       pod: this.pods.watchedPod,
@@ -47,36 +57,62 @@ export class FamilyTest {
     return Object.values(saved).some((value) => value !== undefined) ? saved : undefined;
   }
 
+  get isRequested(): boolean {
+    return this.#requested?.endedAt === NEVER;
+  }
+
+  /** Returns the last requested test if it is fresh, and else requests another. */
+  request(): FreshTest {
+    const now = this.#options.now();
+    if (this.#requested !== undefined && now < after(this.#requested.endedAt, FRESH_MS))
+      return this.#requested;
+    // Nothing needs to wait for a failure that is already known.
+    const hasFailed = this.verdict.failedRounds > 0;
+    if (hasFailed) this.verdict.sign(now);
+    this.#requested = { startedAt: now, endedAt: hasFailed ? now : NEVER };
+    return this.#requested;
+  }
+
+  /** Call when a round that began after the request has its result. */
+  #endRequest(): void {
+    if (this.#requested?.endedAt === NEVER)
+      this.#requested = { ...this.#requested, endedAt: this.#options.now() };
+  }
+
   /** Makes the state unknown, because the host has nothing to forward in this family. */
   suspend(): void {
     this.verdict.record({ kind: 'untested' }, this.#options.now());
     this.pods.askWitnesses(false);
-    [this.proxy.result, this.#lastSigns] = ['unknown', ''];
+    [this.proxy.result, this.proxy.seesRules, this.#lastSigns] = ['unknown', false, ''];
+    this.#endRequest();
   }
 
   /**
    * Looks for signs, and makes a round if one is due. `targets` is undefined until the API server has listed them. `otherSigns` are
-   * further things whose change calls for a round.
+   * further things whose change calls for a round. `wasRequested`: `isRequested` was true before the caller gathered these.
    */
   async advance(
     targets: FamilyTargets | undefined,
     members: Members,
     otherSigns: readonly unknown[],
+    wasRequested: boolean,
   ): Promise<void> {
-    const { now, connect } = this.#options;
+    const { now } = this.#options;
     const { verdict, proxy, pods } = this;
     const nodePorts = targets?.nodePorts ?? [];
     const ownSigns = [
       nodePorts.length > 0,
-      await proxy.look(members.peers),
       await pods.look(targets, members),
+      await proxy.look(members.peers, pods.route),
     ];
     const signs = JSON.stringify([ownSigns, otherSigns]);
     if (signs !== this.#lastSigns) verdict.sign(now());
     this.#lastSigns = signs;
-    if (now() < verdict.dueAt) return;
-    const prober = proberOf(connect, verdict.failedRounds === 0);
-    verdict.record((await proxy.run(nodePorts, prober)) ?? (await pods.run(targets, members, prober)), now());
-    pods.askWitnesses(verdict.isInDoubt && proxy.result !== 'missing');
+    if (now() < verdict.dueAt && !wasRequested) return;
+    const prober = proberOf(this.#options, verdict.failedRounds === 0);
+    const round = (await proxy.run(nodePorts, prober)) ?? (await pods.run(targets, members, prober));
+    verdict.record(round, now());
+    pods.askWitnesses(verdict.keepsFailing && proxy.result !== 'missing');
+    if (wasRequested && round.kind !== 'inconclusive') this.#endRequest();
   }
 }

@@ -8,6 +8,7 @@ import {
   isAboutPods,
   summaryOf,
 } from '../../../election/facts/forwarding.ts';
+import type { FreshTest } from '../../../election/types.ts';
 import { BOTH_FAMILIES, FAMILY_NAMES, type Family, type Ip } from '../../../lib/ip.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
@@ -16,6 +17,7 @@ import type { ForwardingStatus, Problem } from '../../types.ts';
 import { BootPhase, type BootPhaseOptions } from './boot-phase.ts';
 import { FamilyTest, type FamilyTestOptions } from './family-test.ts';
 import { bootTargetsOf, subjectOf, type Targets } from './probe-targets.ts';
+import { ProxyOutage, type ProxyOutageOptions } from './proxy-outage.ts';
 import { ProxyWatch, type ProxyWatchOptions } from './proxy-watch.ts';
 import type { SavedForwarding } from './saved-forwarding.ts';
 import { type Members, type Peer, Witness, witnessedPeers } from './witness.ts';
@@ -32,6 +34,7 @@ const NOTHING_SAVED: SavedForwarding = { hasProxy: false };
 
 export type ForwardingWatchOptions = BootPhaseOptions &
   FamilyTestOptions &
+  ProxyOutageOptions &
   ProxyWatchOptions & {
     readonly name: string;
     /** `verify_forwarding`. If false, the state is unknown after the boot phase. */
@@ -57,6 +60,7 @@ export class ForwardingWatch {
   readonly #kubeProxy: ProxyWatch;
   readonly #witness = new Witness();
   #boot: BootPhase;
+  #outage: ProxyOutage;
   #tests: readonly FamilyTest[] = [];
   #isNonNode = false;
   #selfContainedVips: readonly string[] = [];
@@ -68,12 +72,14 @@ export class ForwardingWatch {
   /** What the rest of the daemon sees. It changes only together with a notification. */
   #published = { isBooting: true, lacksProxy: false, facts: {} as OwnFacts };
   #isPolling = false;
+  #pollsAgain = false;
   #stopPolling: (() => void) | undefined;
 
   constructor(options: ForwardingWatchOptions) {
     this.#options = options;
     this.#kubeProxy = new ProxyWatch(options);
     this.#boot = new BootPhase(options, this.#kubeProxy, NOTHING_SAVED);
+    this.#outage = new ProxyOutage(options, this.#kubeProxy, undefined);
     this.restore(NOTHING_SAVED);
   }
 
@@ -82,8 +88,14 @@ export class ForwardingWatch {
     this.#kubeProxy.hasProxy = saved.hasProxy;
     this.#boot = new BootPhase(this.#options, this.#kubeProxy, saved);
     const keepsState = this.#boot.wasOver && this.#options.isEnabled;
+    this.#outage = new ProxyOutage(
+      this.#options,
+      this.#kubeProxy,
+      keepsState ? saved.proxyOutage : undefined,
+    );
     this.#tests = BOTH_FAMILIES.map(
-      (family) => new FamilyTest(family, this.#options, this.#kubeProxy, saved[family] ?? {}, keepsState),
+      (family) =>
+        new FamilyTest(family, this.#options, this.#kubeProxy, this.#outage, saved[family] ?? {}, keepsState),
     );
     this.#isNonNode = saved.isNonNode === true;
     this.#selfContainedVips = (keepsState && saved.selfContainedVips) || [];
@@ -94,6 +106,7 @@ export class ForwardingWatch {
     return {
       ...this.#boot.saved,
       hasProxy: this.#kubeProxy.hasProxy,
+      ...(this.#outage.saved && { proxyOutage: this.#outage.saved }),
       ...(this.#isNonNode && { isNonNode: true }),
       ...Object.fromEntries(this.#tests.flatMap(({ family, saved }) => (saved ? [[family, saved]] : []))),
       ...(this.#selfContainedVips.length > 0 && { selfContainedVips: [...this.#selfContainedVips] }),
@@ -130,10 +143,30 @@ export class ForwardingWatch {
   problems(): readonly Problem[] {
     if (this.isBooting)
       return this.#boot.indicatesFault ? [problem('host-booting', { connection: this.waitsFor ?? '' })] : [];
-    return this.#tests.flatMap(({ family }) => {
-      const fault = faultOf(forwardingOf(this.facts, family));
-      return fault === undefined ? [] : problem('host-not-forwarding', { reason: faultText(fault, family) });
+    const faults = this.#tests.flatMap((test) => {
+      const reason = this.#faultTextOf(test);
+      return reason === undefined ? [] : problem('host-not-forwarding', { reason });
     });
+    return this.#outage.isLasting ? [...faults, problem('kube-proxy-down', {})] : faults;
+  }
+
+  /** Repeats the test, unless it has just run. Returns undefined if the test is off or has not begun after a boot. */
+  freshTestOf(family: Family): FreshTest | undefined {
+    const test = this.#tests.find((each) => each.family === family);
+    if (test === undefined || !this.#options.isEnabled || !this.#boot.isOver || !this.#stopPolling)
+      return undefined;
+    const wasRequested = test.isRequested;
+    const freshTest = test.request();
+    if (test.isRequested && !wasRequested) {
+      this.#pollsAgain = true;
+      void this.#poll();
+    }
+    return freshTest;
+  }
+
+  /** Call when this host has taken VIPs over without a test. The test waits for the next poll, so that it delays no failover. */
+  testSoon(families: Iterable<Family>): void {
+    for (const wanted of new Set(families)) this.#tests.find(({ family }) => family === wanted)?.request();
   }
 
   /** Call when Services, endpoints or Nodes have changed. */
@@ -153,7 +186,7 @@ export class ForwardingWatch {
 
   async #poll(): Promise<void> {
     if (this.#isPolling) return;
-    this.#isPolling = true;
+    [this.#isPolling, this.#pollsAgain] = [true, false];
     const boot = this.#boot;
     await this.#kubeProxy.refresh(boot.isOver ? IDLE_QUERY_EVERY_MS : 0, boot.isOver);
     await this.#checkNode();
@@ -163,6 +196,7 @@ export class ForwardingWatch {
     if (isEnabled && (boot.isOver || after(now(), BOOT_OVERLAP_MS) >= boot.limitAt)) await this.#test();
     this.#publish();
     this.#isPolling = false;
+    if (this.#pollsAgain) void this.#poll();
   }
 
   async #checkNode(): Promise<void> {
@@ -175,8 +209,9 @@ export class ForwardingWatch {
   }
 
   async #test(): Promise<void> {
-    const { now, name, node, isApiServerLost, connect } = this.#options;
-    const isDue = this.#tests.some(({ verdict }) => now() >= verdict.dueAt);
+    const { now, name, node, isApiServerLost } = this.#options;
+    const requested = this.#tests.filter(({ isRequested }) => isRequested);
+    const isDue = requested.length > 0 || this.#tests.some(({ verdict }) => now() >= verdict.dueAt);
     const members = isDue || now() >= this.#lookAt ? this.#options.members() : undefined;
     if (members === undefined) return;
     this.#lookAt = after(now(), LOOK_EVERY_MS);
@@ -184,17 +219,27 @@ export class ForwardingWatch {
       verdict.failedRounds === 0 ? witnessedPeers(name, members.peers, family) : [],
     );
     if (isDue) this.#found = undefined;
-    // A host in the state unknown only repeats its own test, which may prove it.
-    const asking = witnessed.filter((_, index) => this.#tests[index]?.verdict.state === 'proven');
+    // Any other host only repeats its own test, which may prove it.
+    const asking = witnessed.filter((_, index) => this.#tests[index]?.verdict.hasPassed);
     const found = await this.#findTargets(asking.flat());
-    const signs = [isApiServerLost(), node()?.ready, node()?.networkUnavailable];
-    const rounds = this.#tests.map((test, index) => {
-      if (this.#isNonNode || !found.families.has(test.family)) return test.suspend();
-      const witnessedNames = witnessed[index]?.map((peer) => peer.name);
-      return test.advance(found.listed?.[test.family], members, [...signs, witnessedNames]);
+    await this.#outage.check({
+      endpoints: found.listed?.endpointsDigest,
+      isStillUsed:
+        this.#tests.some(({ proxy }) => proxy.seesRules) ||
+        members.peers.some(({ facts }) => facts.kubeProxy === 'healthy'),
+      isUrgent: requested.length > 0,
     });
-    await Promise.all([...rounds, this.#witness.answer(found.listed?.requested ?? [], connect, now())]);
-    this.#updateSelfContained(found);
+    this.#publish();
+    const signs = [isApiServerLost(), node()?.ready, node()?.networkUnavailable];
+    const rounds = this.#tests.map(async (test, index) => {
+      const ownSigns = [...signs, witnessed[index]?.map((peer) => peer.name)];
+      if (this.#isNonNode || !found.families.has(test.family)) test.suspend();
+      else await test.advance(found.listed?.[test.family], members, ownSigns, requested.includes(test));
+      this.#updateSelfContained(found);
+      // A hand-over that waits for this round must see its result, while the other family's round may take seconds.
+      this.#publish();
+    });
+    await Promise.all([...rounds, this.#witness.answer(found.listed?.requested ?? [], this.#options, now())]);
   }
 
   #findTargets(witnessed: readonly Peer[]): Promise<Targets> {
@@ -216,18 +261,22 @@ export class ForwardingWatch {
 
   #current() {
     const [forwardingV4, forwardingV6] = this.#tests.map(({ verdict }) => verdict.state);
+    const [lastTestV4, lastTestV6] = this.#tests.map(({ verdict }) => verdict.result);
     const proxies = this.#tests.map(({ proxy }) => proxy.result);
-    const isProven = forwardingV4 === 'proven' || forwardingV6 === 'proven';
+    const hasPassed = this.#tests.some(({ verdict }) => verdict.hasPassed);
     const facts: OwnFacts = {
       forwardingV4,
       forwardingV6,
+      lastTestV4,
+      lastTestV6,
+      kubeProxy: this.#outage.fact,
       hasServiceProxy: proxies.includes('present') && !proxies.includes('missing'),
       isNonNode: this.#isNonNode,
       unreachedPods: this.#tests.flatMap(({ pods }) => pods.unreachedPods.map(subjectOf)),
       reachedPods: this.#witness.reachedPods,
       selfContainedVips: this.#selfContainedVips,
-      hasPassedBootTest: isProven,
-      hasFailedBootTest: this.#boot.hasJustTimedOut && !isProven,
+      hasPassedBootTest: hasPassed,
+      hasFailedBootTest: this.#boot.hasJustTimedOut && !hasPassed,
     };
     return { isBooting: !this.#boot.isOver, lacksProxy: this.#kubeProxy.lacksProxy, facts };
   }
@@ -236,19 +285,27 @@ export class ForwardingWatch {
     if (this.#stopPolling === undefined) return;
     const [before, current] = [this.#published, this.#current()];
     this.#published = current;
-    for (const { family } of this.#tests) this.#logChange(family, before.facts);
+    for (const test of this.#tests) this.#logChange(test, before.facts);
     if (before.lacksProxy !== current.lacksProxy) this.#options.onProxyChange();
     if (before.isBooting !== current.isBooting || !isDeepStrictEqual(before.facts, current.facts))
       this.#options.onChange();
   }
 
-  #logChange(family: Family, before: OwnFacts): void {
+  #faultTextOf({ family, proxy }: FamilyTest): string | undefined {
+    const fault = faultOf(forwardingOf(this.facts, family));
+    const sysctls = proxy.linksWithoutForwarding.map((link) => `net.ip${family}.conf.${link}.forwarding`);
+    const detail = fault === 'no-ip-forwarding' && sysctls.length > 0 ? ` (${sysctls.join(', ')})` : '';
+    return fault && `${faultText(fault, family)}${detail}`;
+  }
+
+  #logChange(test: FamilyTest, before: OwnFacts): void {
+    const { family } = test;
     const { logger } = this.#options;
     const state = forwardingOf(this.facts, family);
     const fault = faultOf(state);
     if (fault === faultOf(forwardingOf(before, family))) return;
     const fields = { family: FAMILY_NAMES[family] };
     if (fault === undefined) logger.info({ ...fields, state: summaryOf(state) }, 'host.forwarding-recovered');
-    else logger.warn({ ...fields, reason: faultText(fault, family) }, 'host.forwarding-fails');
+    else logger.warn({ ...fields, reason: this.#faultTextOf(test) ?? '' }, 'host.forwarding-fails');
   }
 }

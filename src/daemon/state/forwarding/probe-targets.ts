@@ -1,3 +1,4 @@
+import { hashText } from '../../../election/wire/rank.ts';
 import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { EndpointSlice, Node, NodeName, Service, ServiceKey } from '../../../kube/types.ts';
 import { fairOrder } from '../../../lib/fair-share.ts';
@@ -14,6 +15,7 @@ export const MAX_TARGETS = 1_024;
 const SYSTEM_NAMESPACE = 'kube-system';
 /** cilium-health listens here once the agent has attached its programs to the NICs (`runServer` in Cilium's pkg/health). */
 const CILIUM_HEALTH_PORT = 4240;
+const OWN_PORT = { isTcp: true, isNeeded: false };
 
 export type ProbeTarget = {
   /** `pod`: on another node, to test the CNI. `own-pod`: on this one. `node-port`: on this host, to test the Service proxy. */
@@ -22,6 +24,10 @@ export type ProbeTarget = {
   readonly port: number;
   readonly namespace: string;
   readonly node: NodeName;
+  /** False for a pod that has only UDP or SCTP ports. It is sent a TCP SYN all the same, and its reset counts as an answer. */
+  readonly isTcp: boolean;
+  /** The pod belongs to a Service with the policy Cluster, so a VIP's traffic goes to it from every node. */
+  readonly isNeeded: boolean;
 };
 
 export type ClusterView = {
@@ -39,9 +45,12 @@ export type ClusterView = {
 export type FamilyTargets = {
   /** Pods on other nodes, of which the host must reach one. Empty unless a Service with the policy Cluster has such a pod. */
   readonly remotePods: readonly ProbeTarget[];
-  /** Other pods, which can prove a host that has no usable `remotePods`. It is no fault if they do not answer. */
+  /** Otherwise, pods on other nodes that can prove the host. It is no fault if they do not answer. */
   readonly sparePods: readonly ProbeTarget[];
+  readonly ownPods: readonly ProbeTarget[];
   readonly nodePorts: readonly ProbeTarget[];
+  /** Whether all Services with a VIP are in one namespace. */
+  readonly hasOneTenant: boolean;
 };
 
 export type Targets = {
@@ -50,6 +59,8 @@ export type Targets = {
   readonly listed?: Readonly<Record<Family, FamilyTargets>> & {
     readonly cilium: readonly ProbeTarget[];
     readonly requested: readonly ProbeTarget[];
+    /** Changes with the endpoints to which this host's Service proxy sends the traffic of VIPs. */
+    readonly endpointsDigest: number;
     /** The VIPs with the policy Cluster whose endpoints this host reaches without routes to other nodes' pods, in a fair order. */
     readonly selfContainedVips: () => readonly Ip[];
   };
@@ -68,19 +79,27 @@ export function isSystemPod({ namespace }: Pick<ProbeTarget, 'namespace'>): bool
 export function bootTargetsOf({ listed }: Targets): readonly ProbeTarget[] | undefined {
   if (listed === undefined) return undefined;
   const { v4, v6, cilium } = listed;
-  return [...v4.remotePods, ...v6.remotePods, ...v4.nodePorts, ...v6.nodePorts, ...cilium];
+  // A NetworkPolicy may drop TCP to a pod that serves only UDP.
+  const pods = [...v4.remotePods, ...v6.remotePods].filter(({ isTcp }) => isTcp);
+  return [...pods, ...v4.nodePorts, ...v6.nodePorts, ...cilium];
 }
 
 export function* findTargets(view: ClusterView): Steps<Targets> {
-  const { ownNode, services, slices, isRequested } = view;
+  const { ownNode, services, isRequested } = view;
   const families = new Set<Family>();
-  for (const service of services.values().filter(hasVip))
-    for (const { ip } of service.ingress) if (ip !== undefined) families.add(ip.includes(':') ? 'v6' : 'v4');
-  if (slices === undefined) return { families };
+  const namespaces = new Set<string>();
+  for (const { ingress, namespace } of services.values().filter(hasVip)) {
+    namespaces.add(namespace);
+    for (const { ip } of ingress) if (ip !== undefined) families.add(ip.includes(':') ? 'v6' : 'v4');
+  }
+  if (view.slices === undefined) return { families };
+  const slices = [...view.slices];
+  const isPod = podTestOf(slices, view.nodes);
   const groups = new Map<string, ProbeTarget[]>();
   const requested: ProbeTarget[] = [];
   /** For each Service with the policy Cluster and ready endpoints, whether one is a pod on another node. */
   const hasRemotePods = { v4: new Map<Service, boolean>(), v6: new Map<Service, boolean>() };
+  let endpointsDigest = 0;
   for (const slice of slices) {
     yield;
     const sliceService = slice.service && services.get(slice.service);
@@ -89,11 +108,17 @@ export function* findTargets(view: ClusterView): Steps<Targets> {
     if (ownNode === undefined || first === undefined || (service === undefined && !isSystemPod(slice)))
       continue;
     const family = familyOf(first.ip);
-    const { pods, isAnyRemote } = podsOf(slice, view);
-    if (service?.externalTrafficPolicy === 'Cluster')
+    const isNeeded = service?.externalTrafficPolicy === 'Cluster';
+    const pods = podsOf(slice, isNeeded, isPod, view);
+    if (service) endpointsDigest = (endpointsDigest + digestOf(slice, isNeeded, ownNode)) % 2 ** 32;
+    if (isNeeded) {
+      const isAnyRemote = pods.some(({ kind }) => kind === 'pod');
       hasRemotePods[family].set(service, isAnyRemote || hasRemotePods[family].get(service) === true);
-    for (const target of [...pods, ...nodePortsOf(service, family, ownNode)]) {
-      const key = `${target.kind} ${family} ${target.namespace}`;
+    }
+    // A connection to a NodePort ends at one of the Service's endpoints.
+    const hasPods = pods.length > 0 || isPod(slice, first.ip, first.node && view.nodes.get(first.node));
+    for (const target of [...pods, ...(hasPods ? nodePortsOf(service, family, ownNode) : [])]) {
+      const key = `${target.kind} ${family} ${target.namespace} ${target.isTcp}`;
       const group = groups.get(key) ?? [];
       if (group.length < MAX_TARGETS_PER_NAMESPACE) group.push(target);
       groups.set(key, group);
@@ -102,35 +127,82 @@ export function* findTargets(view: ClusterView): Steps<Targets> {
   }
   const maxPerGroup = Math.max(1, Math.floor(MAX_TARGETS / groups.size));
   const all = [...groups.values()].flatMap((group) => group.slice(0, maxPerGroup));
-  const v4 = familyTargets('v4', all, hasRemotePods.v4, view);
+  const hasOneTenant = namespaces.size === 1;
+  const v4 = { ...familyTargets('v4', all, hasRemotePods.v4), hasOneTenant };
   yield;
-  const v6 = familyTargets('v6', all, hasRemotePods.v6, view);
+  const v6 = { ...familyTargets('v6', all, hasRemotePods.v6), hasOneTenant };
   const selfContainedVips = () => selfContainedIn([...hasRemotePods.v4, ...hasRemotePods.v6]);
-  return { families, listed: { v4, v6, cilium: ciliumHealthTargets(view), requested, selfContainedVips } };
+  const cilium = ciliumHealthTargets(view);
+  return { families, listed: { v4, v6, cilium, requested, endpointsDigest, selfContainedVips } };
 }
 
-function podsOf({ namespace, ready = [], ports = [] }: EndpointSlice, view: ClusterView) {
-  const tcpPorts = ports.filter(isTcp);
-  const pods: ProbeTarget[] = [];
-  let isAnyRemote = false;
-  for (const [index, { ip, node: name }] of ready.entries()) {
+type IsPod = (slice: EndpointSlice, ip: Ip, node: Node | undefined) => boolean;
+
+/**
+ * Returns a test for whether an endpoint is a pod. A hand-written EndpointSlice can list any server, so its endpoints must be in their
+ * Node's podCIDRs. That cannot be demanded if no controller writes slices and the CNI does not use podCIDRs.
+ */
+function podTestOf(slices: readonly EndpointSlice[], nodes: ClusterView['nodes']): IsPod {
+  const hasController = slices.some(({ isMaintained }) => isMaintained);
+  const isOutside = ({ ready = [] }: EndpointSlice) =>
+    ready.some(({ ip, node }) => isOnNode(ip, node && nodes.get(node)) === false);
+  const ignoresCidrs = !hasController && slices.filter(isSystemPod).some(isOutside);
+  return (slice, ip, node) => slice.isMaintained ?? (ignoresCidrs || (isOnNode(ip, node) ?? !hasController));
+}
+
+/** Whether the IP is in the Node's podCIDRs, or the Node's own. Undefined if the Node has no podCIDR of that family. */
+function isOnNode(ip: Ip, node: Node | undefined): boolean | undefined {
+  if (node?.internalIps.includes(ip)) return true;
+  const cidrs = node?.podNetworks?.filter(({ network }) => familyOf(network) === familyOf(ip)) ?? [];
+  return cidrs.length === 0 ? undefined : cidrs.some((cidr) => prefixContains(cidr, ip));
+}
+
+function podsOf(
+  slice: EndpointSlice,
+  isNeeded: boolean,
+  isPod: IsPod,
+  view: ClusterView,
+): readonly ProbeTarget[] {
+  const { namespace, ready = [], ports = [] } = slice;
+  const isTcp = ports.some(isTcpPort);
+  // Pods without a TCP port are targets only if a VIP depends on the way to them.
+  const testedPorts = isTcp || !isNeeded ? ports.filter(isTcpPort) : ports.slice(0, 1);
+  return ready.flatMap(({ ip, node: name }, index) => {
     const node = name && view.nodes.get(name);
-    if (node === undefined || !isBehindCni(ip, node, view)) continue;
+    if (node === undefined || !isBehindCni(ip, node, view) || !isPod(slice, ip, node)) return [];
     const kind = node.name === view.ownNode?.name ? 'own-pod' : 'pod';
-    isAnyRemote ||= kind === 'pod';
     // A pod may not listen on every port of its Service. Try all ports of the first pod, and only the first port of the others.
-    for (const { port } of index === 0 ? tcpPorts : tcpPorts.slice(0, 1))
-      pods.push({ kind, ip, port, namespace, node: node.name });
-  }
-  return { pods, isAnyRemote };
+    return (index === 0 ? testedPorts : testedPorts.slice(0, 1)).map(
+      ({ port }): ProbeTarget => ({ kind, ip, port, namespace, node: node.name, isTcp, isNeeded }),
+    );
+  });
+}
+
+/** Does not depend on the order of the endpoints. The rules for a `Local` Service have only this node's. */
+function digestOf(
+  { service, ready = [], ports = [] }: EndpointSlice,
+  isCluster: boolean,
+  ownNode: Node,
+): number {
+  const prefix = `${service} ${ports.map(({ port }) => port)}`;
+  return ready.reduce(
+    (sum, { ip, node }) => (isCluster || node === ownNode.name ? sum + hashText(`${prefix} ${ip}`) : sum),
+    0,
+  );
 }
 
 function nodePortsOf(service: Service | undefined, family: Family, ownNode: Node): readonly ProbeTarget[] {
   const ip = ownNode.internalIps.find((each) => familyOf(each) === family);
   if (service === undefined || ip === undefined) return [];
-  const common = { kind: 'node-port', ip, namespace: service.namespace, node: ownNode.name } as const;
+  const common = {
+    ...OWN_PORT,
+    kind: 'node-port',
+    ip,
+    namespace: service.namespace,
+    node: ownNode.name,
+  } as const;
   return service.ports
-    .filter(isTcp)
+    .filter(isTcpPort)
     .flatMap(({ nodePort: port }) => (port === undefined ? [] : { ...common, port }));
 }
 
@@ -138,15 +210,17 @@ function familyTargets(
   family: Family,
   all: readonly ProbeTarget[],
   hasRemotePods: ReadonlyMap<Service, boolean>,
-  { nodes }: ClusterView,
-): FamilyTargets {
+) {
   const ofKind = (wanted: ProbeTarget['kind']) =>
     all.filter(({ kind, ip }) => kind === wanted && familyOf(ip) === family);
   const needsRoutes = hasRemotePods.values().some((isRemote) => isRemote);
-  const spares = [...(needsRoutes ? [] : ofKind('pod')), ...ofKind('own-pod')];
+  // If all Services are `Local`, tenants' pods get no test connections.
+  const podsOfKind = (kind: ProbeTarget['kind']) =>
+    ofKind(kind).filter((pod) => hasRemotePods.size > 0 || isSystemPod(pod));
   return {
-    remotePods: needsRoutes ? withoutNonPods(ofKind('pod'), nodes) : [],
-    sparePods: hasRemotePods.size > 0 ? withoutNonPods(spares, nodes) : spares.filter(isSystemPod),
+    remotePods: needsRoutes ? ofKind('pod') : [],
+    sparePods: needsRoutes ? [] : podsOfKind('pod'),
+    ownPods: podsOfKind('own-pod'),
     nodePorts: ofKind('node-port'),
   };
 }
@@ -164,7 +238,7 @@ function hasVip({ type, ingress, labels }: Service): boolean {
   return type === 'LoadBalancer' && ingress.length > 0 && !isIgnoredByKubeProxy(labels);
 }
 
-function isTcp({ protocol }: { readonly protocol: string }): boolean {
+function isTcpPort({ protocol }: { readonly protocol: string }): boolean {
   return protocol === 'TCP';
 }
 
@@ -175,15 +249,17 @@ function isBehindCni(ip: Ip, node: Node, { ownNode, subnets }: ClusterView): boo
   return node.name === ownNode?.name || !subnets.some((subnet) => prefixContains(subnet, ip));
 }
 
-/** Drops endpoints that are outside the Nodes' podCIDRs, because an EndpointSlice can list any server. Some CNIs ignore podCIDRs. */
-function withoutNonPods(pods: readonly ProbeTarget[], nodes: ClusterView['nodes']): readonly ProbeTarget[] {
-  const isInCidr = ({ ip, node }: ProbeTarget) =>
-    nodes.get(node)?.podNetworks?.some((cidr) => prefixContains(cidr, ip)) === true;
-  return pods.some(isInCidr) ? pods.filter((pod) => isSystemPod(pod) || isInCidr(pod)) : pods;
-}
-
 function ciliumHealthTargets({ ownNode, hasCilium }: ClusterView): readonly ProbeTarget[] {
   const ip = ownNode?.internalIps[0];
   if (!hasCilium || ownNode === undefined || ip === undefined) return [];
-  return [{ kind: 'cilium', ip, port: CILIUM_HEALTH_PORT, namespace: SYSTEM_NAMESPACE, node: ownNode.name }];
+  return [
+    {
+      ...OWN_PORT,
+      kind: 'cilium',
+      ip,
+      port: CILIUM_HEALTH_PORT,
+      namespace: SYSTEM_NAMESPACE,
+      node: ownNode.name,
+    },
+  ];
 }

@@ -1,7 +1,7 @@
 /** The key `forwarding` of `subnets.json`. With it, a restart of lbd does not change the host's rank. */
 
 import * as z from 'zod/mini';
-import { FORWARDING_STATES, SETS } from '../../../election/facts/facts.ts';
+import { FORWARDING_STATES, SETS, TEST_RESULTS } from '../../../election/facts/facts.ts';
 import type { NodeName } from '../../../kube/types.ts';
 import { parseIp } from '../../../lib/ip.ts';
 import { withConversion } from '../../../lib/state-schemas.ts';
@@ -18,6 +18,8 @@ const POD = withConversion(
     port: z.int().check(z.gte(1), z.lte(65_535)),
     namespace: z.string(),
     node: z.string(),
+    isTcp: z.catch(z.boolean(), true),
+    isNeeded: z.catch(z.boolean(), false),
   }),
   (pod): ProbeTarget => ({ kind: 'pod', ...pod, node: pod.node as NodeName }),
 );
@@ -25,6 +27,8 @@ const POD = withConversion(
 const FAMILY = z.object({
   pod: lenient(POD),
   state: lenient(z.enum(FORWARDING_STATES)),
+  result: lenient(z.enum(TEST_RESULTS)),
+  hadRoute: lenient(z.literal(true)),
   hadIpForwarding: lenient(z.literal(true)),
   /** What last showed that the host has a Service proxy. Unlike the state, this outlasts a reboot. */
   proxyEvidence: lenient(z.enum(['rules', 'node-port'])),
@@ -36,6 +40,10 @@ export const SAVED_FORWARDING = z.object({
   /** Set during the boot phase: the boot ID, and the uptime at which lbd first started in that boot. */
   waiting: lenient(z.object({ boot: z.string(), sinceMs: z.number() })),
   hasProxy: z.catch(z.boolean(), false),
+  /** Set while kube-proxy is down: the uptime at which lbd noticed, and a digest of the endpoints that it last saw. */
+  proxyOutage: lenient(
+    z.object({ sinceMs: z.number(), endpoints: z.optional(z.number()), isStale: z.boolean() }),
+  ),
   isNonNode: lenient(z.boolean()),
   v4: lenient(FAMILY),
   v6: lenient(FAMILY),

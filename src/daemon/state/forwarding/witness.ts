@@ -8,8 +8,8 @@ import { faultOf, forwardingOf } from '../../../election/facts/forwarding.ts';
 import { hashText, rendezvousHash } from '../../../election/wire/rank.ts';
 import type { Family } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import { isSystemPod, type ProbeTarget, subjectOf } from './probe-targets.ts';
-import { type Connect, probe, sampleOf } from './probes.ts';
+import { type ProbeTarget, subjectOf } from './probe-targets.ts';
+import { type Network, probe, sampleOf } from './probes.ts';
 import { MAX_PAUSE_MS } from './verdict.ts';
 
 export const MAX_WITNESSES = 3;
@@ -39,35 +39,25 @@ export function witnessedPeers(self: string, peers: readonly Peer[], family: Fam
   });
 }
 
-/**
- * Whether a witness has reached the pod. A NetworkPolicy never blocks the pod's own node. So for a tenant's pod, that node counts only
- * if this host also lacks a route (safety rule 14).
- */
-export function isReachedByWitness(pod: ProbeTarget, witnesses: readonly Peer[], hasRoute: boolean): boolean {
-  const trustsOwnNode = isSystemPod(pod) || !hasRoute;
-  return witnesses.some(
-    ({ node, facts }) => facts.reachedPods?.has(subjectOf(pod)) && (trustsOwnNode || node !== pod.node),
-  );
-}
-
-/** This host's work as a witness. It connects to a healthy pod once, however many hosts ask for it and for how long. */
+/** This host's work as a witness. However many hosts ask for a pod, it connects once, and again when the result has expired. */
 export class Witness {
-  /** For each requested pod, that it was reached or when to try it again. Oldest first. */
-  readonly #results = new Map<string, 'reached' | Instant>();
+  /** Oldest first. */
+  readonly #results = new Map<string, { readonly isReached: boolean; readonly expiresAt: Instant }>();
 
   /** The newest come first, because older ones have had their effect. */
   get reachedPods(): readonly string[] {
-    const reached = [...this.#results].flatMap(([subject, result]) => (result === 'reached' ? subject : []));
+    const reached = [...this.#results].flatMap(([subject, { isReached }]) => (isReached ? subject : []));
     return reached.reverse().slice(0, SETS.reachedPods.max);
   }
 
-  async answer(requested: readonly ProbeTarget[], connect: Connect, now: Instant): Promise<void> {
+  async answer(requested: readonly ProbeTarget[], network: Network, now: Instant): Promise<void> {
     const subjects = new Set(requested.map(subjectOf));
-    for (const [subject, result] of this.#results)
-      if (!subjects.has(subject) || (result !== 'reached' && now >= result)) this.#results.delete(subject);
-    const pods = sampleOf(requested.filter((pod) => !this.#results.has(subjectOf(pod))));
-    const { reached } = await probe(pods, connect);
+    for (const subject of this.#results.keys()) if (!subjects.has(subject)) this.#results.delete(subject);
+    const isDue = (pod: ProbeTarget) => now >= (this.#results.get(subjectOf(pod))?.expiresAt ?? now);
+    const pods = sampleOf(requested.filter(isDue));
+    const { reached } = await probe(pods, network);
+    const expiresAt = after(now, MAX_PAUSE_MS);
     for (const pod of pods)
-      this.#results.set(subjectOf(pod), reached.includes(pod) ? 'reached' : after(now, MAX_PAUSE_MS));
+      this.#results.set(subjectOf(pod), { isReached: reached.includes(pod), expiresAt });
   }
 }

@@ -496,6 +496,17 @@ test('lbctl undrain and rebalance report what they started', async (context) => 
   assert.equal(JSON.parse(json.io.stdout()).drained, false);
 });
 
+test('lbctl rebalance waits for the tests of other hosts, and says why VIPs stay', async (context) => {
+  const kept = [{ host: 'h3', reason: 'its Node is not ready', count: 4 }];
+  const socket = await daemon(context, {
+    'POST /v1/rebalance': () => ({ ...drained({ drained: false, done: false }), moving: 4, kept: [] }),
+    'GET /v1/rebalance': () => ({ version: 1, moving: 0, kept }),
+  });
+  const { status, io } = await run(socket, ['rebalance']);
+  assert.deepEqual([status, io.stderr()], [0, 'lbctl: 4 VIPs do not move to h3: its Node is not ready\n']);
+  assert.deepEqual(JSON.parse((await run(socket, ['rebalance', '--json'])).io.stdout()).kept, kept);
+});
+
 test('commands print the daemon’s refusal, and recognise an older lbd', async (context) => {
   const refusing = await daemon(context, {
     'GET /v1/members': () => ({ error: 'this host does not gossip' }),

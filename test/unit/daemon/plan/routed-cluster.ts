@@ -7,7 +7,7 @@ import { type ClassSources, routeClasses } from '../../../../src/daemon/plan/rou
 import { planVips, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { DelayedWithdrawals } from '../../../../src/daemon/state/delayed-withdrawals.ts';
 import type { RoutingFault } from '../../../../src/daemon/state/hosts/outage-watch.ts';
-import type { Facts } from '../../../../src/election/facts/facts.ts';
+import type { Facts, OwnFacts } from '../../../../src/election/facts/facts.ts';
 import { UNKNOWN_HOST_FACTS } from '../../../../src/election/facts/health.ts';
 import { LABEL_CHANGE_DELAY_MS } from '../../../../src/election/ownership/failback.ts';
 import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
@@ -48,6 +48,9 @@ type Host = {
   /** It has just started. */
   isUnsure: boolean;
   hasExternalRouting?: boolean;
+  /** What it gossips about its forwarding. */
+  forwarding?: OwnFacts;
+  isTesting?: boolean;
   plan: VipPlan | undefined;
   deadline: number;
 };
@@ -70,6 +73,7 @@ export class Cluster {
   /** Further Services, each with a routed VIP of the same pool. */
   others: readonly Service[] = [];
   yielding: ReadonlyMap<string, string> = new Map();
+  notReady: ReadonlySet<string> = new Set();
   rules: ClassSources['rules'] = [];
   now = 0;
 
@@ -157,7 +161,7 @@ export class Cluster {
     const planning = planVips({
       ...common,
       withheld: [],
-      wanted: runAllSteps(wanted),
+      wanted: { ...runAllSteps(wanted), notReadyNodes: this.notReady },
       host: host.name,
       node: host.name,
       areServicesListed: true,
@@ -167,6 +171,8 @@ export class Cluster {
       others: this.hosts.filter((other) => other !== host).map((other) => this.#heard(other)),
       isBooting: host.isBooting,
       isDrained: host.isDrained,
+      forwardingFacts: host.forwarding ?? {},
+      isTested: () => host.isTesting !== true,
       fault: host.fault,
       hasExternalRouting: host.hasExternalRouting,
       hasBgpPeers: this.hasBgpPeers,
@@ -184,13 +190,19 @@ export class Cluster {
     host.isHeld = standing === 'here' || (standing === 'unknown' && host.isHeld);
   }
 
-  #heard({ name, isUp, isDrained, isBooting, isAbsent, reach, plan }: Host): HostState {
+  #heard({ name, isUp, isDrained, isBooting, isAbsent, reach, plan, forwarding }: Host): HostState {
     const named = { name, node: name };
     if (!this.gossips)
       return { ...named, isUsable: true, isDrained: false, isBooting: false, facts: UNKNOWN_HOST_FACTS };
     const hasPeers = plan?.hosts.snapshot.routeClasses?.values().some(({ peers }) => peers !== 'none');
     const { servedPoolSelectors, servedServiceSelectors, ...routes } = plan?.routeFacts ?? {};
-    const own = { servedPoolSelectors, servedServiceSelectors, ...(reach && routes), hasBgpPeers: hasPeers };
+    const own = {
+      servedPoolSelectors,
+      servedServiceSelectors,
+      ...(reach && routes),
+      hasBgpPeers: hasPeers,
+      ...forwarding,
+    };
     const key = JSON.stringify(own);
     const facts = decodedFacts.get(key) ?? gossiped(own);
     decodedFacts.set(key, facts);

@@ -789,6 +789,25 @@ namespaces = ["shop"]
   assert.match(early.explain('192.0.2.2').addresses[0]?.obstacle ?? '', /has not listed the Services yet/);
 });
 
+test('on a VIP that they share, a host without routes to pods fails the Cluster Service but not the Local one', async (t) => {
+  const services = (['Local', 'Cluster'] as const).map((externalTrafficPolicy, index) =>
+    service(index === 0 ? 'near' : 'far', {
+      status: [NEAR],
+      externalTrafficPolicy,
+      annotations: { 'lbd.io/sharing-key': 'k' },
+      ports: [{ protocol: 'TCP', port: 80 + index }],
+    }),
+  );
+  const told = await tell(t, {
+    ...WELL,
+    services,
+    endpoints: { near: ['h2'], far: ['h3'] },
+    notForwarding: ['h2'],
+  });
+  const reasons = ['near', 'far'].map((name) => told.conditions[name]?.[ANNOUNCED]?.reason);
+  assert.deepEqual(reasons, ['Announced', 'HostFailing']);
+});
+
 test('no text calls a VIP announced while a failing host has it', async (t) => {
   const told = await tell(t, { ...WELL, notForwarding: ['h2'] });
   const why = 'on a failing host: h2: it cannot reach pods on other nodes over IPv4';

@@ -130,7 +130,8 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     addressChecks: { advertised: () => new Map(), neverPassedVips: () => new Map() },
     outages: { outage: undefined, fault: undefined },
     standby: { others: (members) => members },
-    delayedWithdrawals: { keepsServing: () => false },
+    delayedWithdrawals: { keepsServing: () => false, recheckAt: () => undefined },
+    freshTestOf: () => undefined,
     routeClasses: () => undefined,
     bgp: { whyUnsent: () => undefined, awaitsSession: false, peers: () => [] },
   };

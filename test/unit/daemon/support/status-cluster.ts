@@ -310,7 +310,7 @@ class ToldHost {
         isStillServed: (ip) => situation.isStillServed === true && places.routeOf(ip) === undefined,
       },
       outages: { outage: situation.outages?.['h1'], fault: undefined },
-      delayedWithdrawals: { keepsServing: () => situation.isDeparting === true },
+      delayedWithdrawals: { ...deps.delayedWithdrawals, keepsServing: () => situation.isDeparting === true },
       routed: routedVips,
       vipModes: {
         ...deps.vipModes,

@@ -102,17 +102,26 @@ test('an owner outranks its standby only if it ranks first of all hosts', () => 
   }
 });
 
-test('the order of a failover ignores doubts while a member of 0.4 does', () => {
-  const ranksOf = (changes: readonly Partial<MemberMeta>[]) => {
-    const eligibility = eligibilityOf(changes);
-    const ips = Array.from({ length: 20 }, (_, index) => address(index));
-    return ips.map((ip) => eligibility.rankOf(nameOf(0), eligibility.addVip({ ip, nodes: undefined })));
-  };
-  assert.deepEqual(new Set(ranksOf([FAILING, {}])), new Set([1]));
-  assert.deepEqual(ranksOf([FAILING, { capability: 2 }]), ranksOf([{}, {}]));
+test('a VIP that a Local and a Cluster Service share leaves a host without routes to pods, if another has the Local pod too', () => {
+  const eligibility = eligibilityOf([FAILING, PROVEN]);
+  const standbyOf = (wanted: Partial<WantedVip>) =>
+    eligibility.provenStandby(
+      nameOf(0),
+      eligibility.addVip({ ip: IP, nodes: new Set(['node-0', 'node-1']), ...wanted }),
+    );
+  assert.deepEqual([standbyOf({}), standbyOf({ clusterServices: ['default/web'] })], [undefined, 'host-1']);
 });
 
-test('cordonStandby() names no host that ranks lower, and none while lbd 0.4 is a member', () => {
+test('a VIP does not leave a failing host that has its pods, because others may not reach them', () => {
+  const eligibility = eligibilityOf([
+    { facts: gossiped({ forwardingV4: 'no-pods', selfContainedVips: [IP] }) },
+    PROVEN,
+  ]);
+  const vip = eligibility.addVip({ ip: IP, nodes: undefined });
+  assert.equal(eligibility.objectionTo(nameOf(0), nameOf(1), vip), 'pods-are-isolated');
+});
+
+test('cordonStandby() names no host that ranks lower', () => {
   const standbyWith = (...others: readonly Partial<MemberMeta>[]) => {
     const eligibility = new Eligibility();
     for (const [index, meta] of [{ facts: gossiped({ isCordoned: true }) }, ...others].entries())
@@ -124,5 +133,4 @@ test('cordonStandby() names no host that ranks lower, and none while lbd 0.4 is 
   };
   assert.equal(standbyWith(DRAINED, {}), 'host-2');
   assert.equal(standbyWith(DRAINED, BOOTING, { facts: gossiped({ forwardingV4: 'no-pods' }) }), undefined);
-  assert.equal(standbyWith({ capability: 2 }, {}), undefined);
 });

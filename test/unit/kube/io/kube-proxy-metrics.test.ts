@@ -50,6 +50,24 @@ test('fetchProxyMode() uses the endpoint on which kube-proxy listens', async (t)
   assert.equal(await fetchProxyMode([other]), undefined);
 });
 
+for (const [what, statuses, expected] of [
+  ['a kube-proxy whose Node is being deleted', { '/livez': 200, '/healthz': 503 }, 'healthy'],
+  ['a kube-proxy that fails to write its rules', { '/livez': 503, '/healthz': 503 }, 'unhealthy'],
+  ['one without /livez', { '/healthz': 503 }, 'unhealthy'],
+  ['one that answers only for its metrics', { '/proxyMode': 200 }, 'healthy'],
+] as const)
+  test(`health() is ${expected} for ${what}`, async (t) => {
+    const proxy = await serveOn(t, '127.0.0.1', ({ url }, response) =>
+      response.writeHead(statuses[url as keyof typeof statuses] ?? 404).end(),
+    );
+    assert.equal(await new KubeProxyMetrics([proxy]).health(proxy.port), expected);
+  });
+
+test('health() is absent without any response', async (t) => {
+  const broken = await serveOn(t, '127.0.0.1', (_, response) => response.destroy());
+  assert.equal(await new KubeProxyMetrics([broken]).health(broken.port), 'absent');
+});
+
 test('rules() uses the endpoint on which kube-proxy listens', async (t) => {
   const serve = (ip: string, answer: RequestListener) => serveOn(t, ip, answer);
   const proxy = await serve('::1', (_, response) => response.end(`${NAME} 7\n`));

@@ -13,7 +13,7 @@ import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 
 function target(kind: ProbeTarget['kind'], ip: string, node = 'far', namespace = 'default'): ProbeTarget {
-  return { kind, ip: ip as Ip, port: 80, node: node as NodeName, namespace };
+  return { kind, ip: ip as Ip, port: 80, node: node as NodeName, namespace, isTcp: true, isNeeded: true };
 }
 
 const POD = target('pod', '10.244.2.5');
@@ -36,12 +36,13 @@ const DEFAULTS = {
 type Host = typeof DEFAULTS;
 
 function listedAs(targets: readonly ProbeTarget[]) {
-  const none = { remotePods: [], sparePods: [], nodePorts: [] };
+  const none = { remotePods: [], sparePods: [], ownPods: [], nodePorts: [], hasOneTenant: true };
   return {
     v4: { ...none, remotePods: targets },
     v6: none,
     cilium: [],
     requested: [],
+    endpointsDigest: 0,
     selfContainedVips: () => [],
   };
 }
@@ -75,7 +76,10 @@ async function start(t: TestContext, known: SavedForwarding | undefined, given: 
     seesProxyRules: () => assert.fail(),
     proxyMode: () => assert.fail(),
     routeTo: () => assert.fail(),
-    isIpForwardingOn: () => assert.fail(),
+    forwardingSysctls: () => assert.fail(),
+    queryHealth: () => assert.fail(),
+    lastProxySync: () => assert.fail(),
+    hasOtherProxy: () => assert.fail(),
     canKeep: () => assert.fail(),
     logger: { ...SILENT_LOGGER, info: log, warn: log },
     onChange: () => {

@@ -5,26 +5,33 @@ import type { TestContext } from 'node:test';
 import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
 import { ForwardingWatch } from '../../../../../src/daemon/state/forwarding/forwarding-watch.ts';
 import { findTargets } from '../../../../../src/daemon/state/forwarding/probe-targets.ts';
+import type { PodRoute } from '../../../../../src/daemon/state/forwarding/probes.ts';
 import { SAVED_FORWARDING } from '../../../../../src/daemon/state/forwarding/saved-forwarding.ts';
 import { type Facts, factsOf } from '../../../../../src/election/facts/facts.ts';
+import { rankedHostOf } from '../../../../../src/election/ownership/ineligibility.ts';
+import { objectionTo } from '../../../../../src/election/ownership/move-gate.ts';
 import { endpointSliceItem, nodeItem, serviceItem } from '../../../../../src/kube/objects.ts';
 import type { NodeName } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
-import { instant } from '../../../../../src/lib/time.ts';
+import { instant, NEVER } from '../../../../../src/lib/time.ts';
 import type { ConnectResult } from '../../../../../src/sys/sockets/try-connect.ts';
 
 export const VIP = '192.0.2.200' as Ip;
 const NODE_PORT = 30_000;
+const TUNNEL: PodRoute = { gateway: undefined, ifIndex: undefined };
 
 /** The Service of the namespace `default` has `VIP`. That of `kube-system` is no LoadBalancer. */
 export type Pod = {
   readonly on: number;
   readonly namespace: string;
   readonly ip: string;
+  readonly protocol: 'TCP' | 'UDP';
   /** `isolated`: a NetworkPolicy admits only its own node. */
   health: 'healthy' | 'crashed' | 'isolated';
+  /** The host that a NetworkPolicy shuts out. */
+  refuses?: number;
 };
 
 const HEALTHY = {
@@ -38,6 +45,12 @@ const HEALTHY = {
   /** Traffic to other nodes' pods and to its own is lost, even if the routes exist. */
   isTunnelBroken: false,
   runsKubeProxy: true,
+  /** It runs, but fails to write changes. */
+  isKubeProxyStuck: false,
+  /** It has just started, and has written nothing. */
+  isKubeProxyNew: false,
+  lastProxySync: 1,
+  hasCilium: false,
   hasRules: true,
   /** iptables-legacy. */
   hidesRules: false,
@@ -55,6 +68,8 @@ export class ForwardingCluster {
   readonly hosts: HostModel[];
   readonly watches: ForwardingWatch[] = [];
   pods: Pod[] = [];
+  /** Each has a Service, even without pods. */
+  readonly #namespaces = new Set(['default']);
   /** The namespace of each connection that a pod has accepted. */
   readonly accepted: string[] = [];
   readonly counts = { attempts: 0, gossipUpdates: 0 };
@@ -79,11 +94,16 @@ export class ForwardingCluster {
     if (change.isAlive === false || change.runsLbd === false) this.watch(index).close();
   }
 
-  addPods(hosts: readonly number[], namespace = 'default'): readonly Pod[] {
+  addPods(
+    hosts: readonly number[],
+    namespace = 'default',
+    protocol: Pod['protocol'] = 'TCP',
+  ): readonly Pod[] {
     const pods = hosts.map(
-      (on): Pod => ({ on, namespace, ip: `10.244.${on}.${++this.#podCount}`, health: 'healthy' }),
+      (on): Pod => ({ on, namespace, ip: `10.244.${on}.${++this.#podCount}`, protocol, health: 'healthy' }),
     );
     this.pods = [...this.pods, ...pods];
+    this.#namespaces.add(namespace);
     for (const watch of this.watches) watch.clusterChanged();
     return pods;
   }
@@ -102,6 +122,30 @@ export class ForwardingCluster {
 
   get states(): readonly string[] {
     return this.watches.map((watch) => watch.status().v4);
+  }
+
+  /** The codes of the problems on each host. */
+  get problems() {
+    return this.watches.map((watch) => watch.problems().map(({ code }) => code));
+  }
+
+  /** Replaces the pods of the namespace `default` with new ones on these hosts. */
+  replacePods(hosts: readonly number[]): void {
+    this.pods = this.pods.filter(({ namespace }) => namespace !== 'default');
+    this.addPods(hosts);
+  }
+
+  /** Lets the target repeat its test, as an offer of `VIP` does. Returns why the VIP would then stay. */
+  async objectionTo(owner: number, target: number): Promise<string | undefined> {
+    this.watch(target).freshTestOf('v4');
+    await new Promise(setImmediate);
+    assert.notEqual(this.watch(target).freshTestOf('v4')?.endedAt, NEVER, 'the test has ended');
+    const rankedHost = (index: number) =>
+      rankedHostOf(this.#members().find(({ name }) => name === `h${index}`) ?? assert.fail(), {
+        excludedNodes: new Set(),
+        unhealthyNodes: new Map(),
+      });
+    return objectionTo({ ip: VIP, nodes: undefined }, rankedHost(owner), rankedHost(target));
   }
 
   /** The live hosts that leave `VIP` to others now. */
@@ -128,12 +172,17 @@ export class ForwardingCluster {
       boot: host.boot,
       isEnabled: host.isEnabled,
       now: () => instant(this.#nowMs),
-      queryRules: async () => (host.runsKubeProxy ? 'written' : 'absent'),
+      queryRules: async () =>
+        host.runsKubeProxy ? (host.isKubeProxyNew ? 'unwritten' : 'written') : 'absent',
+      queryHealth: async () =>
+        host.runsKubeProxy ? (host.isKubeProxyStuck ? 'unhealthy' : 'healthy') : 'absent',
+      lastProxySync: () => host.lastProxySync,
+      hasOtherProxy: () => host.hasCilium,
       proxyMode: () => 'iptables',
       seesProxyRules: async () => host.hasRules && !host.hidesRules,
       // Calico withdraws the routes to a dead node.
       routeTo: async (ip) =>
-        host.hasRoutes && this.hosts[Number(ip.split('.')[2])]?.isAlive ? 'tunnel' : undefined,
+        host.hasRoutes && this.hosts[Number(ip.split('.')[2])]?.isAlive ? TUNNEL : undefined,
       node: () => this.#node(index),
       isNode: () => host.hasNode,
       lacksNode: () => (host.stalePods === 'unlisted' ? undefined : !host.hasNode),
@@ -148,7 +197,7 @@ export class ForwardingCluster {
         runAllSteps(findTargets({ ...this.#view(host, name), isRequested })),
       connect: async (ip, port, ttl) => (ttl === undefined ? this.#connect(host, ip, port) : 'failed'),
       canKeep: () => isHeld,
-      isIpForwardingOn: () => host.hasIpForwarding,
+      forwardingSysctls: () => new Map([['all', host.hasIpForwarding]]),
       logger: SILENT_LOGGER,
       onChange: () => {
         this.counts.gossipUpdates += 1;
@@ -175,10 +224,11 @@ export class ForwardingCluster {
   #connect(host: HostModel, ip: string, port: number): ConnectResult {
     this.counts.attempts += 1;
     if (host.forcedResult !== undefined) return host.forcedResult;
-    const isReachable = ({ on, health }: Pod) =>
+    const isReachable = ({ on, health, refuses = -1 }: Pod) =>
       this.hosts[on] === host
         ? health !== 'crashed'
         : health === 'healthy' &&
+          this.hosts[refuses] !== host &&
           this.hosts[on]?.isAlive &&
           host.hasRoutes &&
           !host.isTunnelBroken &&
@@ -187,6 +237,7 @@ export class ForwardingCluster {
       (each) => (port === NODE_PORT ? host.hasRules : each.ip === ip) && isReachable(each),
     );
     if (pod === undefined) return 'failed';
+    if (pod.protocol === 'UDP') return 'refused';
     this.accepted.push(pod.namespace);
     return 'accepted';
   }
@@ -200,7 +251,7 @@ export class ForwardingCluster {
 
   #view({ stalePods = this.pods }: HostModel, name: string) {
     const pods = stalePods === 'unlisted' ? [] : stalePods;
-    const namespaces = [...new Set(['default', ...pods.map(({ namespace }) => namespace)])];
+    const namespaces = [...this.#namespaces];
     const services = namespaces.flatMap((namespace, index) => {
       const spec = {
         type: namespace === 'kube-system' ? 'ClusterIP' : 'LoadBalancer',
@@ -214,7 +265,12 @@ export class ForwardingCluster {
       const own = pods.filter((pod) => pod.namespace === namespace);
       const endpoints = own.map(({ ip, on }) => ({ addresses: [ip], nodeName: `h${on}` }));
       return (
-        endpointSliceItem({ metadata, addressType: 'IPv4', ports: [{ port: 8080 }], endpoints })?.value ?? []
+        endpointSliceItem({
+          metadata,
+          addressType: 'IPv4',
+          ports: [{ port: 8080, protocol: own[0]?.protocol }],
+          endpoints,
+        })?.value ?? []
       );
     });
     const nodes = new Map(

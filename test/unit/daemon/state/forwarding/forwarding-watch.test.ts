@@ -1,9 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
 import { MAX_BOOT_WAIT_MS } from '../../../../../src/daemon/state/forwarding/boot-phase.ts';
-import { KEEP_FAILURE_MS } from '../../../../../src/daemon/state/forwarding/pod-test.ts';
+import { FRESH_MS } from '../../../../../src/daemon/state/forwarding/family-test.ts';
 import { SAVED_FORWARDING } from '../../../../../src/daemon/state/forwarding/saved-forwarding.ts';
-import { MAX_PAUSE_MS, RECOVERY_DAMPING } from '../../../../../src/daemon/state/forwarding/verdict.ts';
+import {
+  KEEP_FAILURE_MS,
+  MAX_PAUSE_MS,
+  RECOVERY_DAMPING,
+} from '../../../../../src/daemon/state/forwarding/verdict.ts';
 import { MAX_WITNESSES } from '../../../../../src/daemon/state/forwarding/witness.ts';
 import { ForwardingCluster, type HostModel } from './forwarding-cluster.ts';
 
@@ -88,7 +92,7 @@ describe('a host leaves its VIPs to the others', () => {
   test('when it loses the tunnel to the only other host, which then cannot reach its pods either', async (t) => {
     const cluster = await atRest(t, 2, [0, 1]);
     cluster.set(0, { hasRoutes: false, isTunnelBroken: true });
-    assert.deepEqual([await cluster.run(DETECTION_S), cluster.states], [[0], ['failing', 'proven']]);
+    assert.deepEqual([await cluster.run(DETECTION_S), cluster.states], [[0], ['failing', 'unknown']]);
   });
 
   test('when it loses its routes after a restart without the API server, until they return', async (t) => {
@@ -169,12 +173,6 @@ describe('no VIP moves, and no problem is raised,', () => {
     for (const pod of cluster.pods) if (pod.namespace === 'default') pod.health = health;
   };
   const cases: readonly (readonly [string, (cluster: ForwardingCluster) => void, Partial<HostModel>?])[] = [
-    ['when kube-proxy exits and leaves its rules', (cluster) => cluster.set(0, { runsKubeProxy: false })],
-    [
-      'when it does so under iptables-legacy',
-      (cluster) => cluster.set(0, { runsKubeProxy: false }),
-      { hidesRules: true },
-    ],
     ["when the CNI's agent restarts", (cluster) => cluster.set(0, { networkUnavailable: true })],
     ["by one tenant's NetworkPolicy", breakPods('isolated')],
     ["by one tenant's crashed pods", breakPods('crashed')],
@@ -202,6 +200,7 @@ describe('no VIP moves, and no problem is raised,', () => {
       test(`${when}, with ${hosts} hosts`, async (t) => {
         const cluster = await atRest(t, hosts, [1], all);
         cluster.addPods([0], 'kube-system');
+        cluster.addPods([], 'other');
         await cluster.run(5);
         act(cluster);
         cluster.set(0, { isReady: false });
@@ -240,6 +239,124 @@ describe('no VIP moves, and no problem is raised,', () => {
   });
 });
 
+describe('only a connection across the pod network', () => {
+  test('proves a host', async (t) => {
+    const cluster = await atRest(t, 2, [0]);
+    assert.deepEqual(cluster.states, ['unknown', 'proven']);
+  });
+
+  test('convicts one: the node with all pods of kube-system loses its tunnel, beside a UDP Service', async (t) => {
+    const cluster = new ForwardingCluster(t, 3);
+    cluster.addPods([0], 'kube-system');
+    cluster.addPods([1], 'default', 'UDP');
+    await cluster.run(5);
+    cluster.set(0, { isTunnelBroken: true });
+    for (const index of cluster.hosts.keys()) cluster.set(index, { isReady: false });
+    assert.deepEqual([await cluster.run(60), cluster.states], [[0], ['failing', 'unknown', 'proven']]);
+  });
+
+  for (const hosts of [2, 3])
+    test(`convicts one: NetworkPolicies shield the DNS pod and a UDP pod, with ${hosts} hosts`, async (t) => {
+      const cluster = new ForwardingCluster(t, hosts);
+      for (const pod of [...cluster.addPods([1], 'kube-system'), ...cluster.addPods([1], 'default', 'UDP')])
+        pod.health = 'isolated';
+      assert.deepEqual([await cluster.run(60), cluster.problems.flat()], [[], []]);
+    });
+});
+
+describe('pods that refuse one host', () => {
+  const cases = [
+    ['do not convict it if they are of one tenant', ['other'], []],
+    ['convict it if they are of two', ['other', 'third'], [0]],
+    ['convict it if they are of kube-system too', ['other', 'kube-system'], [0]],
+  ] as const;
+  for (const [what, namespaces, yielding] of cases)
+    test(what, async (t) => {
+      const cluster = new ForwardingCluster(t, 3);
+      for (const pod of namespaces.flatMap((namespace) => cluster.addPods([1], namespace))) pod.refuses = 0;
+      assert.deepEqual(await cluster.run(60), yielding);
+    });
+
+  test('keep it failing only while a witness reaches them', async (t) => {
+    const cluster = new ForwardingCluster(t, 3);
+    const pods = cluster.addPods([1]);
+    cluster.addPods([0], 'kube-system');
+    for (const pod of pods) pod.refuses = 0;
+    await cluster.run(2 * (KEEP_FAILURE_MS / 1_000));
+    assert.equal(cluster.states[0], 'failing');
+    for (const pod of pods) pod.health = 'isolated';
+    await cluster.run((KEEP_FAILURE_MS + 3 * MAX_PAUSE_MS) / 1_000);
+    assert.deepEqual([cluster.yielding(), cluster.states[0]], [[], 'unknown']);
+  });
+});
+
+describe('a test for a move', () => {
+  const SILENT = { isTunnelBroken: true };
+  const cases: readonly (readonly [string, number, readonly number[], Partial<HostModel>, string?])[] = [
+    ['passes on a healthy host', 3, [0, 1, 2], {}],
+    ['finds a dropped tunnel', 3, [0, 1, 2], SILENT, 'pod-test-failed'],
+    ['finds it if the owner has all pods', 2, [0], SILENT, 'pod-test-failed'],
+    ['finds it between two hosts that both have pods', 2, [0, 1], SILENT, 'pod-test-failed'],
+    ['finds a kube-proxy that has just exited', 2, [0, 1], { runsKubeProxy: false }, 'kube-proxy-down'],
+    ['finds IP forwarding turned off', 2, [0, 1], { hasIpForwarding: false }, 'proxy-test-failed'],
+    ['lets the move go ahead without pods', 2, [], SILENT],
+    ['lets it go ahead if the target has all pods', 2, [1], SILENT],
+    ['lets it go ahead if a firewall blocks only the test', 2, [0, 1], { forcedResult: 'blocked' }],
+  ];
+  for (const [what, hosts, pods, fault, objection] of cases)
+    test(what, async (t) => {
+      const cluster = await atRest(t, hosts, pods);
+      cluster.set(1, fault);
+      assert.equal(await cluster.objectionTo(0, 1), objection);
+      // The owner's own test may fail by now.
+      await cluster.run(FRESH_MS / 1_000);
+      assert.equal(await cluster.objectionTo(0, 1), objection);
+    });
+
+  test('is not made with verify_forwarding = false', async (t) => {
+    const cluster = await atRest(t, 2, [0, 1], { isEnabled: false });
+    cluster.set(1, SILENT);
+    assert.deepEqual([await cluster.objectionTo(0, 1), cluster.counts.attempts], [undefined, 0]);
+  });
+
+  test('lets the move go ahead if no host reaches any pod', async (t) => {
+    const cluster = new ForwardingCluster(t, 2);
+    for (const pod of cluster.addPods([0, 1])) pod.health = 'crashed';
+    await cluster.run(5);
+    assert.equal(await cluster.objectionTo(0, 1), undefined);
+  });
+
+  test('serves all VIPs for some seconds', async (t) => {
+    const cluster = await atRest(t, 2, [0, 1]);
+    cluster.accepted.length = 0;
+    for (let count = 0; count < 100; count++) await cluster.objectionTo(0, 1);
+    assert.equal(cluster.accepted.length, 1);
+    await cluster.run(FRESH_MS / 1_000);
+    await cluster.objectionTo(0, 1);
+    assert.equal(cluster.accepted.length, 2);
+  });
+
+  test('no longer objects after a repair', async (t) => {
+    const cluster = await atRest(t, 2, [0, 1]);
+    cluster.set(1, SILENT);
+    await cluster.objectionTo(0, 1);
+    await cluster.run(100);
+    cluster.set(1, { isTunnelBroken: false });
+    await cluster.run(MAX_PAUSE_MS / 1_000 + 1);
+    assert.equal(await cluster.objectionTo(0, 1), undefined);
+  });
+
+  for (const hosts of [2, 3])
+    test(`follows a failover, and convicts the new owner, with ${hosts} hosts left`, async (t) => {
+      const cluster = await atRest(t, hosts, [1]);
+      cluster.addPods([0, 1], 'kube-system');
+      cluster.set(0, SILENT);
+      assert.deepEqual(await cluster.run(20), []);
+      cluster.watch(0).testSoon(['v4']);
+      assert.deepEqual(await cluster.run(DETECTION_S), [0]);
+    });
+});
+
 describe('a failing host reports it, but keeps', () => {
   for (const fault of [{ hasRoutes: false }, KILLED]) {
     test(`its VIPs if all hosts have ${JSON.stringify(fault)}`, async (t) => {
@@ -260,6 +377,7 @@ describe('a failing host reports it, but keeps', () => {
   test('a VIP whose pods are all on that host', async (t) => {
     const cluster = await atRest(t, 3, [0]);
     cluster.addPods([1, 2], 'other');
+    await cluster.run(3);
     cluster.restart(0, true);
     cluster.set(0, { hasRoutes: false });
     assert.deepEqual([await cluster.run(30), cluster.states[0]], [[], 'failing']);
@@ -287,7 +405,8 @@ test('a failing host backs off, and notices a repair without a sign', async (t) 
   await cluster.run(100);
   const { attempts } = cluster.counts;
   assert.deepEqual(await cluster.run((10 * MAX_PAUSE_MS) / 1_000), [0]);
-  assert.equal(cluster.counts.attempts - attempts, 10);
+  // The host and the two others each connect once per pause.
+  assert.equal(cluster.counts.attempts - attempts, 3 * 10);
   cluster.set(0, { isTunnelBroken: false });
   await cluster.run(MAX_PAUSE_MS / 1_000);
   assert.deepEqual(cluster.yielding(), []);
@@ -314,7 +433,8 @@ test('among 100 hosts, a failure is found as quickly, and involves only a few', 
   assert.deepEqual(await cluster.run(DETECTION_S), [0]);
   await cluster.run(20);
   assert.equal(cluster.accepted.length, MAX_WITNESSES * (cluster.pods.length + 1));
-  assert.equal(cluster.counts.gossipUpdates - gossipUpdates, 2 * (MAX_WITNESSES + 1));
+  // The host gossips its failed round, its doubt and its failure.
+  assert.equal(cluster.counts.gossipUpdates - gossipUpdates, MAX_WITNESSES + 3);
 });
 
 test('an invalid field of the saved state does not cost the others', () => {

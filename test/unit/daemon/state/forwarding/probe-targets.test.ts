@@ -22,13 +22,15 @@ type App = {
   readonly pods: readonly string[];
   readonly protocol?: string;
   readonly spec?: object;
+  readonly isMaintained?: boolean;
 };
 
+const CONTROLLER = { 'endpointslice.kubernetes.io/managed-by': 'endpointslice-controller.k8s.io' };
 const OWN = node('own', ['192.0.2.1', '2001:db8::1']);
 const NODES = [OWN, node('far', ['198.51.100.2'], ['10.244.2.0/24'])];
 
 function targets(apps: readonly App[], more: Partial<ClusterView> = {}): readonly string[] {
-  const objects = apps.map(({ namespace = 'default', pods, protocol = 'TCP', spec }, index) => {
+  const objects = apps.map(({ namespace = 'default', pods, protocol = 'TCP', spec, isMaintained }, index) => {
     const metadata = { namespace, name: `app${index}` };
     const service = serviceItem({
       metadata,
@@ -36,7 +38,10 @@ function targets(apps: readonly App[], more: Partial<ClusterView> = {}): readonl
       status: { loadBalancer: { ingress: [{ ip: '192.0.2.200' }] } },
     });
     const slice = endpointSliceItem({
-      metadata: { ...metadata, labels: { 'kubernetes.io/service-name': metadata.name } },
+      metadata: {
+        ...metadata,
+        labels: { 'kubernetes.io/service-name': metadata.name, ...(isMaintained && CONTROLLER) },
+      },
       addressType: pods[0]?.includes(':') ? 'IPv6' : 'IPv4',
       ports: [{ port: 8080, protocol }],
       endpoints: pods.map((pod) => pod.split(' ')).map(([ip, nodeName]) => ({ addresses: [ip], nodeName })),
@@ -67,7 +72,7 @@ describe('findTargets()', () => {
     ['both for IPv6', [{ pods: ['fd00::5 far'] }], ['pod [fd00::5]:8080', 'node-port [2001:db8::1]:30000']],
     ['no local pod', [{ pods: ['10.244.1.5 own'] }], [NODE_PORT]],
     ['no hostNetwork pod', [{ pods: ['198.51.100.2 far'] }], [NODE_PORT]],
-    ['no machine on the LAN', [{ pods: ['192.0.2.9 far'] }], [NODE_PORT]],
+    ['no machine on the LAN, not even through a NodePort', [{ pods: ['192.0.2.9 far'] }], []],
     ['no endpoint without a Node', [{ pods: ['10.9.9.9', '10.9.9.8 gone'] }], [NODE_PORT]],
     [
       'no pod for Local Services',
@@ -88,15 +93,25 @@ describe('findTargets()', () => {
       ],
       [],
     ],
-    [
-      'no server outside the podCIDRs while the CNI uses them',
-      [{ pods: ['203.0.113.9 far'] }, DNS],
-      ['pod 10.244.2.53:8080', NODE_PORT],
-    ],
+    ['no server outside the podCIDRs while the CNI uses them', [{ pods: ['203.0.113.9 far'] }, DNS], []],
+    ['no such server if it is the only endpoint', [{ pods: ['203.0.113.9 far'] }], []],
     [
       'pods outside podCIDRs that the CNI ignores',
-      [{ pods: ['172.16.0.9 far'] }],
+      [{ pods: ['172.16.0.9 far'], isMaintained: true }],
       ['pod 172.16.0.9:8080', NODE_PORT],
+    ],
+    [
+      'no hand-written endpoint beside them',
+      [
+        { pods: ['203.0.113.9 far', '203.0.113.10'] },
+        { ...DNS, pods: ['172.16.0.53 far'], isMaintained: true },
+      ],
+      [],
+    ],
+    [
+      'hand-written pods outside podCIDRs, if those of kube-system are like that too',
+      [{ pods: ['172.16.0.9 far'] }, { ...DNS, pods: ['172.16.0.53 far'] }],
+      ['pod 172.16.0.9:8080', 'pod 172.16.0.53:8080', NODE_PORT],
     ],
   ];
   for (const [what, apps, expected] of cases)

@@ -1,0 +1,127 @@
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { Cluster } from '../../support/cluster.ts';
+import type { LabHost } from '../../support/lab/lab-host.ts';
+import { SKIP } from '../../support/scenario.ts';
+import { Nodes, podOf } from '../../support/stand-ins/kube-proxy.ts';
+import { expectOnLink } from '../../support/virtual-lab.ts';
+import { waitFor } from '../../support/wait.ts';
+
+const VIPS = { near: '10.77.0.200', far: '203.0.113.1' };
+const ROUTE = `${VIPS.far}/32`;
+/** No pod listens on this port for TCP, so only its reset can pass the test. */
+const UDP_PORT = { port: 5353, protocol: 'UDP' };
+
+/** Both VIPs prefer h3, and their only pod is on h2. */
+describe('a silent fault on the preferred node', { skip: SKIP }, () => {
+  let cluster: Cluster;
+  let [h1, h2, h3] = [] as unknown as [LabHost, LabHost, LabHost];
+
+  const owner = () => cluster.ownerOf(VIPS.near);
+  const untilOn = (host: LabHost) =>
+    waitFor(async () => (await owner()) === host, { describe: `the VIP on ${host.name}` });
+  const untilState = (host: LabHost, state: string) =>
+    cluster
+      .lbd(host)
+      .waitForStatus((status) => status.host.forwarding?.v4 === state, {
+        describe: `${host.name} to be ${state}`,
+      });
+  const dropTunnel = () => cluster.lab.segment().drop({ from: h3, match: 'ip daddr 10.244.0.0/16' });
+  const drainPreferred = async () => {
+    await cluster.drain(h3);
+    await waitFor(async () => (await owner()) !== h3, { describe: 'the drain' });
+    await expectOnLink(h3, []);
+  };
+
+  before(async () => {
+    cluster = await Cluster.start({ hosts: 3, pool: ['10.77.0.200-10.77.0.220', '203.0.113.0/28'] });
+    [h1, h2, h3] = cluster.hosts as [LabHost, LabHost, LabHost];
+    const nodes = await Nodes.start(cluster.hosts);
+    await nodes.serve({ [VIPS.near]: 'Cluster', [VIPS.far]: 'Cluster' });
+    await cluster.createNodes();
+    await cluster.setReady(cluster.hosts, true);
+    await cluster.labelNode(h3, { edge: 'yes' });
+    await cluster.startAll();
+    for (const [name, ip] of Object.entries(VIPS)) {
+      const annotations = { 'lbd.io/addresses': ip, 'lbd.io/prefer-nodes': 'edge=yes' };
+      await cluster.lab.api.createService({ name, annotations, spec: { ports: [UDP_PORT] } });
+      await cluster.lab.api.expect('POST', '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices', {
+        apiVersion: 'discovery.k8s.io/v1',
+        kind: 'EndpointSlice',
+        metadata: { name, labels: { 'kubernetes.io/service-name': name } },
+        addressType: 'IPv4',
+        endpoints: [{ addresses: [podOf(ip, 2)], nodeName: h2.name }],
+        ports: [UDP_PORT],
+      });
+    }
+    for (const host of [h1, h3]) await untilState(host, 'proven');
+    await untilOn(h3);
+  });
+  after(() => cluster?.close());
+
+  test('keeps both VIPs from failing back while its Node is not ready, and rebalance says so', async () => {
+    await drainPreferred();
+    await cluster.setReady([h3], false);
+    const explained = async (host: LabHost) => (await cluster.lbd(host).lbctl(['explain', VIPS.near])).stdout;
+    await cluster.undrain(h3);
+    await waitFor(async () => (await explained(h1)).includes('its Node is not ready'), {
+      describe: 'the reason',
+    });
+    const { stdout } = await cluster.lbd(h3).lbctl(['rebalance', '--json']);
+    assert.partialDeepStrictEqual(JSON.parse(stdout).kept, [{ host: 'h3', count: 2 }]);
+    await cluster.setReady([h3], true);
+    await untilOn(h3);
+    await expectOnLink(h3, [ROUTE]);
+  });
+
+  test('is found by the test before a failback, which follows the repair', async () => {
+    await drainPreferred();
+    const tunnel = await dropTunnel();
+    await cluster.undrain(h3);
+    await untilState(h3, 'failing');
+    const moves = cluster.lbd(h1).logs.filter(({ event }) => event === 'gossip.moved');
+    assert.equal(moves.at(-1)?.['from'], 'h3');
+    await expectOnLink(h3, []);
+    await tunnel.remove();
+    await untilOn(h3);
+    await expectOnLink(h3, [ROUTE]);
+  });
+
+  test('moves both VIPs if it is the sysctl of their NIC', async () => {
+    await h3.run(['sh', '-c', 'echo 0 >/proc/sys/net/ipv4/conf/eth0/forwarding']);
+    await untilState(h3, 'failing');
+    await expectOnLink(h3, []);
+    await waitFor(async () => (await owner()) !== h3, { describe: 'the move' });
+  });
+});
+
+describe('a failover to a node with a silent fault', { skip: SKIP }, () => {
+  test('is followed by a test, after which the VIP moves on', async (context) => {
+    const cluster = await Cluster.start({ hosts: 3 });
+    context.after(() => cluster.close());
+    const [h1, h2, h3] = cluster.hosts as [LabHost, LabHost, LabHost];
+    await (await Nodes.start(cluster.hosts)).serve({ [VIPS.near]: 'Cluster' });
+    await cluster.createNodes();
+    await cluster.labelNode(h1, { first: 'yes' });
+    await cluster.labelNode(h3, { second: 'yes' });
+    await cluster.startAll();
+    const annotations = { 'lbd.io/addresses': VIPS.near, 'lbd.io/prefer-nodes': 'first=yes;second=yes' };
+    await cluster.lab.api.createService({ name: 'web', annotations });
+    await cluster.lab.api.expect('POST', '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices', {
+      apiVersion: 'discovery.k8s.io/v1',
+      kind: 'EndpointSlice',
+      metadata: { name: 'web', labels: { 'kubernetes.io/service-name': 'web' } },
+      addressType: 'IPv4',
+      endpoints: [{ addresses: [podOf(VIPS.near, 2)], nodeName: h2.name }],
+      ports: [{ port: 8080 }],
+    });
+    await cluster
+      .lbd(h3)
+      .waitForStatus(({ host }) => host.forwarding?.v4 === 'proven', { describe: 'h3 to pass' });
+    await waitFor(async () => (await cluster.ownerOf(VIPS.near)) === h1, { describe: 'the VIP on h1' });
+    await cluster.lab.segment().drop({ from: h3, match: 'ip daddr 10.244.0.0/16' });
+    await h1.powerOff();
+    const move = await cluster.lbd(h2).waitForLog('gossip.moved', { to: 'h2' });
+    assert.deepEqual([move['from'], move['why']], ['h3', 'not-forwarding']);
+  });
+});

@@ -1,0 +1,106 @@
+import assert from 'node:assert/strict';
+import { describe, test } from 'node:test';
+import { takenOverSince } from '../../../../src/daemon/plan/vip-plan.ts';
+import { Cluster, FAST, labelled } from './routed-cluster.ts';
+
+/** A routed VIP that works moves only to a host that is no worse. Host a is preferred, or the only one without a label. */
+
+const FLAWS: Readonly<Record<string, readonly [(cluster: Cluster, hasFlaw: boolean) => unknown, RegExp]>> = {
+  'fails its test': [
+    ({ a }, hasFlaw) => (a.forwarding = hasFlaw ? { lastTestV4: 'own-pods-only' } : {}),
+    /reached no IPv4 pod/,
+  ],
+  'has lost kube-proxy': [
+    ({ a }, hasFlaw) => (a.forwarding = hasFlaw ? { kubeProxy: 'down' } : {}),
+    /kube-proxy has exited/,
+  ],
+  'is not ready': [
+    (cluster, hasFlaw) => (cluster.notReady = new Set(hasFlaw ? ['a'] : [])),
+    /Node is not ready/,
+  ],
+};
+
+function clusterOf(labels = labelled('fast', 'a')): Cluster {
+  const cluster = new Cluster(FAST, labels);
+  for (const host of cluster.hosts) host.reach = () => ({ peers: 'all', isUp: true });
+  return cluster;
+}
+
+function withoutPreferredHost(): Cluster {
+  const cluster = clusterOf();
+  cluster.a.isDrained = true;
+  assert.equal(cluster.settle(), 'bc');
+  return cluster;
+}
+
+for (const [flaw, [set, reason]] of Object.entries(FLAWS))
+  describe(`a host that ${flaw}`, () => {
+    test('does not advertise when it returns, also while the others restart, until it is repaired', () => {
+      const cluster = withoutPreferredHost();
+      set(cluster, true);
+      cluster.a.isDrained = false;
+      assert.deepEqual(cluster.run(30_000), ['bc']);
+      assert.match(cluster.a.plan?.addresses[0]?.reason ?? '', reason);
+      for (const isAbsent of [true, false]) {
+        cluster.b.isAbsent = cluster.c.isAbsent = isAbsent;
+        assert.deepEqual(cluster.run(2_000), ['bc']);
+      }
+      set(cluster, false);
+      assert.deepEqual(cluster.run(30_000), ['abc', 'a']);
+    });
+
+    test('advertises when no other host is left', () => {
+      const cluster = withoutPreferredHost();
+      set(cluster, true);
+      cluster.a.isDrained = cluster.b.isUp = cluster.c.isUp = false;
+      assert.equal(cluster.settle(), 'a');
+    });
+
+    test('makes no other host withdraw when it becomes preferred', () => {
+      const cluster = clusterOf(labelled('fast'));
+      cluster.settle();
+      set(cluster, true);
+      cluster.relabel(labelled('fast', 'a'));
+      assert.deepEqual(cluster.run(30_000), ['abc']);
+      assert.match(cluster.b.plan?.addresses[0]?.reason ?? '', reason);
+    });
+
+    test('makes no labelled host withdraw', () => {
+      const cluster = clusterOf(labelled('fast'));
+      cluster.settle();
+      set(cluster, true);
+      cluster.run(1_000);
+      cluster.yielding = new Map(['b', 'c'].map((name) => [name, 'is labelled']));
+      assert.deepEqual(cluster.run(30_000), ['abc']);
+      set(cluster, false);
+      assert.equal(cluster.settle(), 'a');
+    });
+
+    test('keeps the VIP that it has', () => {
+      const cluster = clusterOf();
+      assert.equal(cluster.settle(), 'a');
+      set(cluster, true);
+      assert.deepEqual(cluster.run(30_000), ['a']);
+    });
+  });
+
+test('a preferred host that returns advertises only after its test', () => {
+  const cluster = withoutPreferredHost();
+  Object.assign(cluster.a, { isDrained: false, isTesting: true });
+  assert.deepEqual(cluster.run(3_000), ['bc']);
+  cluster.a.isTesting = false;
+  assert.deepEqual(cluster.run(30_000), ['abc', 'a']);
+});
+
+test('a standby does not wait for a test in a failover, but has taken the VIP over', () => {
+  const cluster = clusterOf();
+  cluster.settle();
+  const before = cluster.b.plan;
+  cluster.b.isTesting = true;
+  cluster.a.isUp = false;
+  assert.deepEqual(cluster.run(250), ['bc']);
+  const failedOver = cluster.b.plan ?? assert.fail();
+  assert.equal(takenOverSince(before, failedOver).length, 1);
+  cluster.settle();
+  assert.deepEqual(takenOverSince(failedOver, cluster.b.plan ?? assert.fail()), []);
+});

@@ -1,0 +1,178 @@
+import assert from 'node:assert/strict';
+import { describe, test } from 'node:test';
+import { FRESH_MS } from '../../../../src/daemon/state/forwarding/family-test.ts';
+import { rebalanceStatusOf } from '../../../../src/daemon/status/rebalance-status.ts';
+import { explainAddress } from '../../../../src/election/explain.ts';
+import { MAX_TEST_WAIT_MS } from '../../../../src/election/ownership/hand-over-rules.ts';
+import type { FreshTest } from '../../../../src/election/types.ts';
+import { after, NEVER } from '../../../../src/lib/time.ts';
+import { type Cluster, nameOf, wantedOf } from '../ownership-cluster.ts';
+import { clusterWith, metaWith, nodeRulesOf, type Traits, VIPS } from './small-clusters.ts';
+
+/** A target that learns of its fault only when an offer makes it test. Host 0 is the owner. */
+
+const IPS = VIPS.flatMap(({ ip, nodes }) => (nodes === undefined ? ip : []));
+/** Two rounds of connections that time out. */
+const TIMEOUTS_MS = 1_800;
+const REST_MS = 20_000;
+
+/** Lets each test of the host take `ms`, and then find `traits`. Returns a count of the tests. */
+function testing(cluster: Cluster, index: number, ms: number, traits: Traits = []) {
+  const [host, counts] = [cluster.host(index), { tests: 0 }];
+  let current: FreshTest | undefined;
+  host.freshTestOf = () => {
+    if (current !== undefined && cluster.now < after(current.endedAt, FRESH_MS)) return current;
+    const started = { startedAt: cluster.now, endedAt: NEVER };
+    counts.tests += 1;
+    current = started;
+    cluster.later(ms, () => {
+      current = { ...started, endedAt: cluster.now };
+      host.meta = { ...host.meta, ...metaWith(traits) };
+      cluster.do(host, () => host.ownership.ownMetaChanged(host.meta, cluster.now));
+      cluster.later(100, () => cluster.tellAll(host, { meta: host.meta }));
+    });
+    return current;
+  };
+  return counts;
+}
+
+function healthy(hosts: number, preempt = false): Cluster {
+  return clusterWith(
+    Array.from({ length: hosts }, () => []),
+    preempt,
+  );
+}
+
+function holders(cluster: Cluster): readonly number[] {
+  return [...new Set(IPS.flatMap((ip) => cluster.serving(ip)))]
+    .map((name) => cluster.hostNamed(name).index)
+    .sort();
+}
+
+function command(cluster: Cluster, index: number, name: 'drain' | 'rebalance'): void {
+  const host = cluster.host(index);
+  if (name === 'drain') cluster.setMeta(host, { drained: true });
+  else cluster.do(host, () => host.ownership.command(name, cluster.now));
+}
+
+function setNodes(cluster: Cluster, hosts: readonly Traits[]): void {
+  cluster.want({
+    ...wantedOf([]),
+    addresses: new Map(VIPS.map((vip) => [vip.ip, vip])),
+    ...nodeRulesOf(hosts),
+  });
+}
+
+const MOVES: Readonly<Record<string, (cluster: Cluster) => void>> = {
+  'a cordon': (cluster) => cluster.setMeta(cluster.host(0), metaWith(['cordoned'])),
+  'a failback': (cluster) => setNodes(cluster, [[], ['preferred']]),
+  'a label on the owner': (cluster) => setNodes(cluster, [['labelled'], []]),
+  'the damping of the owner': (cluster) => cluster.setMeta(cluster.host(0), metaWith(['damped'])),
+  'a rebalance on the owner': (cluster) => command(cluster, 0, 'rebalance'),
+  'a rebalance on the target': (cluster) => command(cluster, 1, 'rebalance'),
+  preempt: () => undefined,
+};
+
+for (const [move, start] of Object.entries(MOVES))
+  describe(move, () => {
+    const holdersAfter = (ms: number, traits?: Traits) => {
+      const cluster = healthy(2, move === 'preempt');
+      const counts = testing(cluster, 1, ms, traits);
+      start(cluster);
+      cluster.run(REST_MS);
+      assert.equal(cluster.longestGapMs, 0);
+      return { isMoved: holders(cluster).includes(1), ...counts };
+    };
+
+    for (const ms of [5, 450, TIMEOUTS_MS])
+      test(`moves VIPs after one test that passes in ${ms} ms`, () => {
+        assert.deepEqual(holdersAfter(ms), { isMoved: true, tests: 1 });
+      });
+
+    for (const trait of ['test-failed', 'kube-proxy-down'] as const)
+      test(`moves no VIP if the test finds ${trait}`, () => {
+        assert.equal(holdersAfter(TIMEOUTS_MS, [trait]).isMoved, false);
+      });
+
+    test('moves no VIP while the test does not end', () => {
+      assert.equal(holdersAfter(2 * REST_MS).isMoved, false);
+    });
+  });
+
+test('explain and rebalance say why VIPs stay, and they move when the host passes again', () => {
+  const cluster = healthy(2);
+  testing(cluster, 1, TIMEOUTS_MS, ['test-failed']);
+  MOVES['a failback']?.(cluster);
+  cluster.run(REST_MS);
+  const { ip } = VIPS.find(({ choice }) => choice) ?? assert.fail();
+  const reason = 'its last forwarding test reached no IPv4 pod on another node';
+  for (const { ownership } of cluster.hosts) {
+    assert.match(
+      explainAddress(ownership.inspect(), ip)[1]?.reason ?? '',
+      new RegExp(`only a failover .*: ${reason}`),
+    );
+    assert.partialDeepStrictEqual(rebalanceStatusOf(ownership.inspect(), undefined), {
+      moving: 0,
+      kept: [{ host: nameOf(1), reason }],
+    });
+  }
+  testing(cluster, 1, 5);
+  cluster.setMeta(cluster.host(1), metaWith([]));
+  cluster.run(REST_MS);
+  assert.deepEqual(cluster.serving(ip), [nameOf(1)]);
+});
+
+describe('a drain', () => {
+  const DELAY_MS = MAX_TEST_WAIT_MS + 1_500;
+
+  for (const [passMs, failMs] of [
+    [5, 5],
+    [5, TIMEOUTS_MS],
+    [TIMEOUTS_MS / 2, 5],
+    [TIMEOUTS_MS / 2, TIMEOUTS_MS],
+  ] as const)
+    test(`prefers a host that passes in ${passMs} ms to one that fails in ${failMs} ms`, () => {
+      const cluster = healthy(3);
+      testing(cluster, 1, failMs, ['test-failed']);
+      testing(cluster, 2, passMs);
+      command(cluster, 0, 'drain');
+      cluster.run(DELAY_MS);
+      assert.deepEqual(holders(cluster), [2]);
+    });
+
+  test('prefers even a labelled host', () => {
+    const cluster = clusterWith([[], [], ['labelled']]);
+    testing(cluster, 1, TIMEOUTS_MS, ['test-failed']);
+    command(cluster, 0, 'drain');
+    cluster.run(REST_MS);
+    assert.deepEqual(holders(cluster), [2]);
+  });
+
+  for (const [when, ms] of [
+    ['fails', TIMEOUTS_MS],
+    ['does not end', REST_MS],
+  ] as const)
+    test(`is delayed only by seconds if the test of the only other host ${when}`, () => {
+      const cluster = healthy(2);
+      testing(cluster, 1, ms, ['test-failed']);
+      command(cluster, 0, 'drain');
+      cluster.run(DELAY_MS);
+      assert.deepEqual(holders(cluster), [1]);
+    });
+
+  test('uses a host that fails if the one that passes refuses the VIPs', () => {
+    const cluster = clusterWith([[], ['test-failed'], []]);
+    cluster.refuses = ({ index }) => index === 2;
+    command(cluster, 0, 'drain');
+    cluster.run(DELAY_MS);
+    assert.deepEqual(holders(cluster), [1]);
+  });
+});
+
+test('a failover does not wait for a test', () => {
+  const cluster = healthy(2);
+  const counts = testing(cluster, 1, REST_MS);
+  cluster.kill(cluster.host(0));
+  cluster.run(400);
+  assert.deepEqual([holders(cluster), counts.tests], [[1], 0]);
+});
