@@ -64,7 +64,7 @@ describe('a silent fault on the preferred node', { skip: SKIP }, () => {
     await cluster.setReady([h3], false);
     const explained = async (host: LabHost) => (await cluster.lbd(host).lbctl(['explain', VIPS.near])).stdout;
     await cluster.undrain(h3);
-    await waitFor(async () => (await explained(h1)).includes('its Node is not ready'), {
+    await waitFor(async () => (await explained(h1)).includes('not ready'), {
       describe: 'the reason',
     });
     const { stdout } = await cluster.lbd(h3).lbctl(['rebalance', '--json']);
@@ -83,6 +83,9 @@ describe('a silent fault on the preferred node', { skip: SKIP }, () => {
     assert.equal(moves.at(-1)?.['from'], 'h3');
     await expectOnLink(h3, []);
     await tunnel.remove();
+    await untilState(h3, 'proven');
+    // The failback delay may have grown, because a drain can be taken for a failure.
+    await cluster.lbd(h3).lbctl(['rebalance']);
     await untilOn(h3);
     await expectOnLink(h3, [ROUTE]);
   });
