@@ -83,9 +83,14 @@ export class KubeProxies {
     });
   }
 
+  /** Its rules stay. */
+  async kill(host: LabHost): Promise<void> {
+    await this.#running.get(host)?.stop('SIGKILL');
+  }
+
   /** In another mode, it removes its former rules. */
   async restart(host: LabHost, mode: ProxyMode): Promise<void> {
-    await this.#running.get(host)?.stop('SIGKILL');
+    await this.kill(host);
     await this.start(host, mode);
   }
 
