@@ -61,7 +61,12 @@ export class MoveReasons {
     if (from === host.name && ownReason === undefined) return 'superseded';
     const isPlanned = ownReason !== undefined || (path === 'direct' && this.#wereBothReachable(move));
     if (vip !== undefined && eligibility.morePreferredHost(from, vip) === to) return 'not-preferred';
-    if (vip !== undefined && isPlanned && host.hasFreshDataFor(vip) && eligibility.standby(vip) === to)
+    if (
+      vip !== undefined &&
+      isPlanned &&
+      host.hasFreshDataFor(vip) &&
+      eligibility.gatedStandby(from, vip) === to
+    )
       return 'rebalance';
     return ownReason ?? 'unknown';
   }
