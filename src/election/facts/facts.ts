@@ -83,6 +83,8 @@ export const CHOICES = {
   spreadProxy: { id: 69, values: ['cilium', 'calico'] },
   forwardingV4: { id: 70, values: FORWARDING_STATES },
   forwardingV6: { id: 71, values: FORWARDING_STATES },
+  /** The member's rules for previous owners: the two steps of a stop, or `new` from a start without rules until it owns a VIP. */
+  previousOwnerRules: { id: 80, values: ['leaving', 'ended', 'new'] },
 } as const;
 
 export type SetRule = {

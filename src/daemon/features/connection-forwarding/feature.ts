@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { setStaticNeighbours } from '../../../iface/io/static-neighbours.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
@@ -39,6 +40,7 @@ export function connectionForwardingFeature(
     countConnections: (vips) => countConnections(vips, resets),
     testForwarding,
     setStaticNeighbours,
+    sleep,
     servedVips: () => new Set(vipSources.flatMap((vips) => [...vips()])),
     onPathChange: changes.emitter('host-answers'),
   });
@@ -58,6 +60,8 @@ export function connectionForwardingFeature(
     },
     controllers: [forwarding, new ConntrackWatch(core.config)],
     start: () => forwarding.start(),
+    leave: () => forwarding.leave(),
+    facts: () => ({ previousOwnerRules: forwarding.gossipedRules }),
     metrics: () => forwardingMetrics(forwarding.forwardedPackets),
     explainAddress: (ip, owner) => forwarding.explain(ip, owner),
     countConnections: () => forwarding.connections(),

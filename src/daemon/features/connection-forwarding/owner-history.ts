@@ -1,4 +1,7 @@
-/** Remembers each layer 2 VIP's owners, newest first and each once. Hosts forward only to earlier owners, so packets cannot loop. */
+/**
+ * Remembers each layer 2 VIP's owners in the order of the search: newest first, and each once. A previous owner that has lost its rules
+ * cannot pass packets on, but may still have connections. It moves to the end, and stays there until it owns the VIP again.
+ */
 
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
@@ -24,6 +27,8 @@ type Owner = {
   expiresAt: Instant;
   /** The host has been unreachable at some time since it lost the VIP. */
   wasDown: boolean;
+  /** The host has lost its rules since it owned the VIP, so it no longer knows the owners before it. */
+  hasLostRules?: boolean;
   /** The host came after this host in the search, at the last `rememberOrder()` under another owner. */
   isBeforeReturn?: boolean;
   /** While packets cannot be forwarded to the host: until when its connections wait for it. */
@@ -66,6 +71,19 @@ export class OwnerHistory {
   extendExpiry(ip: Ip, host: OwnerHost, now: Instant): void {
     const owner = this.#owners.get(ip)?.find((entry) => entry.host === host);
     if (owner !== undefined && owner.expiresAt !== NEVER) owner.expiresAt = after(now, OWNER_EXPIRY_MS);
+  }
+
+  /** Moves the previous owners that have lost their rules behind those that have not. */
+  markRulesLost(ip: Ip, hasLostRules: (host: Ip) => boolean): void {
+    const [current, ...previous] = this.#owners.get(ip) ?? [];
+    if (current === undefined) return;
+    for (const owner of previous) owner.hasLostRules ||= isOtherHost(owner.host) && hasLostRules(owner.host);
+    previous.sort((left, right) => Number(left.hasLostRules) - Number(right.hasLostRules));
+    this.#owners.set(ip, [current, ...previous]);
+  }
+
+  hasLostRules(ip: Ip, host: OwnerHost): boolean {
+    return this.#owners.get(ip)?.find((entry) => entry.host === host)?.hasLostRules === true;
   }
 
   /** Sets `wasDown` on each previous owner of the VIP that is among the unreachable `hosts`. */

@@ -16,13 +16,15 @@ export type VipElements = NextHops & {
   readonly beforeReturn: Ip | undefined;
   /** An unavailable next host whose connections are not reset yet. */
   readonly awaited: { readonly host: Ip; readonly remainingMs: number } | undefined;
-  /** Newest first. */
+  /** In the order of the search. */
   readonly owners: readonly OwnerHost[];
+  /** The first of the `owners` that has lost its rules. All later ones have too. */
+  readonly lostRules: Ip | undefined;
 };
 
 export function elementsOf(ip: Ip, programmed: VipElements | undefined): readonly MapElement[] {
   if (programmed === undefined) return [];
-  const { ifIndex, lastHost, hostBefore, newOwner, beforeReturn, awaited, owners } = programmed;
+  const { ifIndex, lastHost, hostBefore, newOwner, beforeReturn, awaited, owners, lostRules } = programmed;
   const elements: MapElement[] = [];
   const add = (map: MapName, host: Ip | undefined) => host && elements.push({ map, ip, ifIndex, host });
   if (lastHost && prefixContains(STATIC_NEIGHBOUR_PREFIXES[familyOf(ip)], lastHost))
@@ -31,6 +33,7 @@ export function elementsOf(ip: Ip, programmed: VipElements | undefined): readonl
   add('host-before', hostBefore);
   add('new-owner', newOwner);
   add('before-return', beforeReturn);
+  add('lost-rules', lostRules);
   if (awaited !== undefined) {
     const timeoutMs = elementTimeoutMs(awaited.remainingMs);
     elements.push({ map: 'awaited-host', ip, ifIndex, host: awaited.host, timeoutMs });

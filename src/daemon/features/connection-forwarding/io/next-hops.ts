@@ -57,6 +57,10 @@ export class NextHops implements HopFinder {
     return this.#isStarting || this.#networkHops.isUsable(network, hop);
   }
 
+  isRunning(member: Member): boolean {
+    return livenessOf(member, this.#options.election()?.swim.failure(member.name)) === 'runs';
+  }
+
   maxWaitMs(vip: Ip, hop: Ip, member: Member, now: Instant): number {
     const { election, unansweredMs } = this.#options;
     const [network, neighbour] = [this.networkOf(vip), this.#networkHops.hostOf(hop)];

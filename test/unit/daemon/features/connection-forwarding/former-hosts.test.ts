@@ -9,6 +9,7 @@ import {
   MAX_OWNERS,
   OWNER_EXPIRY_MS,
 } from '../../../../../src/daemon/features/connection-forwarding/owner-history.ts';
+import type { Facts } from '../../../../../src/election/facts/facts.ts';
 import type { Claim, Member, MemberName } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
@@ -29,7 +30,7 @@ function member(name: MemberName, ip = ipOf(name)): Member {
   const subnet = parsePrefix('10.0.0.0/24');
   assert.ok(subnet.ok);
   const mac = `02:00:00:00:00:${name.slice(1).padStart(2, '0')}` as Mac;
-  const meta = { segments: [{ subnet: subnet.value, ip, mac }] };
+  const meta = { segments: [{ subnet: subnet.value, ip, mac }], facts: {} };
   return { name, incarnation: 1, state: 'alive', since: instant(0), meta } as unknown as Member;
 }
 
@@ -82,6 +83,31 @@ class Cluster {
       this.#members.set(name, { ...renumbered, meta: { ...renumbered.meta, segments } });
       for (const each of HOSTS) this.look(each);
     }
+  }
+
+  /** Changes what a host gossips. `missed`: hosts that have not learned of it yet. */
+  gossip(
+    name: MemberName,
+    previousOwnerRules: Facts['previousOwnerRules'],
+    { state = 'alive', missed = [] }: { state?: Member['state']; missed?: readonly MemberName[] } = {},
+  ): void {
+    const before = member(name);
+    this.#members.set(name, { ...before, state, meta: { ...before.meta, facts: { previousOwnerRules } } });
+    for (const each of this.hosts.keys()) if (!missed.includes(each)) this.look(each);
+  }
+
+  /** Removes a host's lbd with its rules. It leaves as 0.5.0 does, without a warning. */
+  stop(name: MemberName): void {
+    this.hosts.delete(name);
+    this.elements.set(name, new Map());
+    this.gossip(name, undefined, { state: 'left' });
+  }
+
+  /** Starts a host's lbd without rules, as after a stop or a reboot. */
+  start(name: MemberName): void {
+    this.hosts.set(name, new FormerHosts(name, () => NIC));
+    this.elements.set(name, new Map());
+    this.gossip(name, 'new');
   }
 
   pass(ms: number): void {
@@ -178,6 +204,76 @@ test('while a previous owner is unreachable, its packets go to the owner before 
   assert.deepEqual(wayWithout(H1, H2), [H3]);
   assert.equal(host.formerHostOf(VIP), undefined);
   assert.deepEqual(wayWithout(), [H3, H2, H1]);
+});
+
+function afterMoves(owners: readonly MemberName[]): Cluster {
+  const cluster = new Cluster();
+  for (const owner of owners) cluster.own(owner);
+  return cluster;
+}
+
+test('a previous owner that stops or reboots is tried last, also after restarts of the others', () => {
+  for (const lost of [H1, H2, H3])
+    for (const steps of [['stop'], ['stop', 'start'], ['start']] as const) {
+      const cluster = afterMoves([H1, H2, H3, H4]);
+      const others = [H4, H3, H2, H1].filter((name) => name !== lost);
+      for (const step of steps) cluster[step](lost);
+      assert.deepEqual(cluster.wayOf(undefined), [...others, lost], `${steps} of ${lost}`);
+      cluster.gossip(lost, undefined);
+      for (const name of others) cluster.restart(name);
+      assert.deepEqual(cluster.wayOf(undefined), [...others, lost], `${steps} of ${lost}, and restarts`);
+    }
+});
+
+test('while a host leaves, a packet reaches all previous owners, whichever hosts have updated their rules', () => {
+  const all = [H1, H2, H3, H4];
+  for (const leaver of all)
+    for (let bits = 0; bits < 2 ** all.length; bits++) {
+      const cluster = afterMoves(all);
+      if (leaver === H4) cluster.own(H1);
+      const missed = all.filter((_, index) => bits & (1 << index));
+      for (const step of ['leaving', 'ended'] as const) {
+        cluster.gossip(leaver, step, { missed });
+        assert.deepEqual(new Set(cluster.wayOf(undefined)), new Set(all), `${leaver} ${step}, not ${missed}`);
+        cluster.gossip(leaver, step);
+      }
+    }
+});
+
+test('a stopped host keeps the last position from one that has rebooted, in either order', () => {
+  for (const order of ['reboot first', 'reboot first, then restarts', 'stop first']) {
+    const cluster = afterMoves([H1, H2, H3, H4]);
+    if (order === 'stop first') cluster.stop(H2);
+    cluster.start(H3);
+    if (order === 'reboot first, then restarts') {
+      cluster.gossip(H3, undefined);
+      for (const name of [H1, H4]) cluster.restart(name);
+    }
+    cluster.stop(H2);
+    assert.deepEqual(cluster.wayOf(undefined), [H4, H1, H2], order);
+    if (order === 'stop first') continue;
+    cluster.start(H2);
+    assert.deepEqual(cluster.wayOf(undefined), [H4, H1, H2], `${order}, and a start`);
+  }
+});
+
+test('a host that has rebooted rejoins the order when it owns the VIP again', () => {
+  const cluster = afterMoves([H1, H2, H3]);
+  cluster.start(H2);
+  assert.equal(cluster.hosts.get(H2)?.knowsOwnHistory, false);
+  cluster.own(H2);
+  assert.equal(cluster.hosts.get(H2)?.knowsOwnHistory, true);
+  cluster.gossip(H2, undefined);
+  cluster.own(H4);
+  assert.deepEqual(cluster.wayOf(undefined), [H4, H2, H3, H1]);
+});
+
+test('a host whose lbd is only frozen, killed or restarting keeps its position', () => {
+  const cluster = afterMoves([H1, H2, H3]);
+  for (const state of ['suspect', 'dead', 'alive'] as const) {
+    cluster.gossip(H2, undefined, { state });
+    assert.deepEqual(cluster.wayOf(undefined), [H3, H2, H1]);
+  }
 });
 
 test('a previous owner that was down is not reported as having connections, until it has owned the VIP again', () => {

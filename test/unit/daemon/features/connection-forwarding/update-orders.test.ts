@@ -77,14 +77,14 @@ function tablesOf(host: string, owners: readonly string[], disruption: Disruptio
   });
 }
 
-/** The chain `unknown-connection`. `isOld`: as in 0.4.0. */
-function forward(table: Table, ttl: number, isOld: boolean): Packet | undefined {
+/** The chain `unknown-connection`. */
+function forward(table: Table, ttl: number): Packet | undefined {
   const rules: readonly (readonly [matches: boolean, MapName, ttl: number])[] = [
     [ttl > FIRST_HOP_TTL, 'new-owner', FIRST_HOP_TTL],
     [ttl > MAX_FORWARDED_TTL, 'last-host', MAX_FORWARDED_TTL - 1],
-    [!isOld && ttl >= MIN_FORWARDED_TTL && ttl <= MAX_FORWARDED_TTL - 2, 'before-return', ttl - 1],
+    [ttl >= MIN_FORWARDED_TTL && ttl <= MAX_FORWARDED_TTL - 2, 'before-return', ttl - 1],
     [ttl >= MIN_FORWARDED_TTL, 'host-before', ttl - 1],
-    [!isOld && ttl > RETURNED_TTL, 'last-host', RETURNED_TTL],
+    [ttl > RETURNED_TTL, 'last-host', RETURNED_TTL],
   ];
   for (const [matches, map, nextTtl] of rules) {
     const at = table.get(map)?.host;
@@ -100,20 +100,20 @@ function* cases(disruption: Disruption) {
     const tables = new Map(hosts.map((host) => [host, tablesOf(host, owners, disruption)]));
     for (const behind of subsets(hosts))
       for (const entry of owners.slice(-2)) {
-        const reachesAll = (oldHosts: readonly string[] = []) => {
+        const reachesAll = () => {
           const missed = new Set(owners.slice(0, -1));
           let packet: Packet | undefined = { at: entry, ttl: 64 };
           while (packet !== undefined) {
             missed.delete(packet.at);
             const table: Table =
               tables.get(packet.at)?.at(behind.includes(packet.at) ? -2 : -1) ?? assert.fail();
-            packet = forward(table, packet.ttl, oldHosts.includes(packet.at));
+            packet = forward(table, packet.ttl);
           }
           return missed.size === 0;
         };
         // The limit in docs/internals/moves.md.
         const mayMiss = entry !== owners.at(-1) && hosts.length > 3 && behind.length > 0;
-        yield { hosts, mayMiss, reachesAll, name: `owners ${owners}, behind ${behind}, client at ${entry}` };
+        yield { mayMiss, reachesAll, name: `owners ${owners}, behind ${behind}, client at ${entry}` };
       }
   }
 }
@@ -127,9 +127,3 @@ for (const disruption of [
   test(`a packet reaches all previous owners in any order of updates, with ${disruption} between moves`, () => {
     for (const { mayMiss, reachesAll, name } of cases(disruption)) assert.ok(mayMiss || reachesAll(), name);
   });
-
-test('no mix with 0.4.0 hosts loses a connection that 0.4.0 alone keeps', () => {
-  for (const { hosts, reachesAll, name } of cases('nothing'))
-    if (reachesAll(hosts))
-      for (const old of subsets(hosts)) assert.ok(reachesAll(old), `${name}, 0.4.0 on ${old}`);
-});
