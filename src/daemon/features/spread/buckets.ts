@@ -18,7 +18,7 @@ export type BucketHost = {
   readonly ip: Ip | undefined;
 };
 
-/** `unknown`: the host has been unreachable since it last gossiped, so its rules may be gone. */
+/** `unknown`: the host has been unreachable since it last gossiped, so it may have rebooted. It is not tried. */
 type ObservedRole = SearchRole | 'unknown';
 
 export type SearchPosition = {
@@ -59,7 +59,7 @@ export function searchHopsOf(hosts: readonly SearchedHost[]): SearchHops {
     );
   const forwarders = withRole('passes-on', 'leaving');
   const ended = withRole('ended', 'leaving');
-  const last = ended.length > 0 ? ended : withRole('never', 'unknown');
+  const last = ended.length > 0 ? ended : withRole('never');
   const nextHop = (bucket: number, previous?: Hashed<SearchedHost>) =>
     (
       topRankedHost(forwarders, bucket, previous) ??

@@ -2,7 +2,7 @@
  * Decides where other hosts stand in the search for a connection. The role that a host gossips is not enough:
  *
  *   the host                                      is tried            because
- *   answers probes again, but does not gossip     last                it may have rebooted, and would reset others' connections
+ *   answers probes again, but does not gossip     not at all          it may have rebooted, and would drop or reset the packets
  *   has just begun to forward, or gossips again   in order and last   hosts update at different times, and some still skip it
  */
 
@@ -30,8 +30,7 @@ export class SearchRoles {
   observe(host: Host, gossiped: SearchRole, isGossiping: boolean, now: Instant): SearchPosition {
     const known = this.#hosts.get(keyOf(host));
     const formerRole = known?.position.searchRole;
-    const forwards = gossiped === 'passes-on' || gossiped === 'leaving';
-    const searchRole = forwards && formerRole === 'unknown' && !isGossiping ? 'unknown' : gossiped;
+    const searchRole = formerRole === 'unknown' && !isGossiping ? 'unknown' : gossiped;
     if (searchRole === formerRole && known?.joinsUntil !== undefined && now < known.joinsUntil)
       return known.position;
     const isJoining = searchRole === 'passes-on' && formerRole !== undefined && formerRole !== searchRole;

@@ -276,6 +276,22 @@ test('a host whose lbd is only frozen, killed or restarting keeps its position',
   }
 });
 
+test('a previous owner that answers probes again gets no packets until its lbd is back', () => {
+  for (const state of ['left', 'dead'] as const) {
+    const cluster = afterMoves([H1, H2]);
+    const wayAfterProbes = (answers: boolean) => {
+      cluster.hosts.get(H2)?.applyProbes(() => answers);
+      cluster.take(H2);
+      return cluster.wayOf(undefined);
+    };
+    cluster.gossip(H1, undefined, { state });
+    assert.deepEqual(wayAfterProbes(true), [H2, H1], 'only its lbd is gone');
+    assert.deepEqual([wayAfterProbes(false), wayAfterProbes(true)], [[H2], [H2]]);
+    cluster.gossip(H1, undefined);
+    assert.deepEqual(wayAfterProbes(true), [H2, H1]);
+  }
+});
+
 test('a previous owner that was down is not reported as having connections, until it has owned the VIP again', () => {
   const cluster = new Cluster();
   for (const owner of [H1, H2]) cluster.own(owner);

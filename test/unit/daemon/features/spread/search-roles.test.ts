@@ -36,7 +36,7 @@ function observer() {
   };
 }
 
-test('after a power cut or a link failure, a host comes last until it gossips, and then joins the order', () => {
+test('after a power cut or a link failure, a host is left out until it gossips, and then joins the order', () => {
   const see = observer();
   assert.deepEqual(see('dead', 'passes-on'), ['passes-on', undefined, NEVER], 'a stalled lbd has its rules');
   see('dead', 'passes-on', { isReachable: false });
@@ -44,6 +44,15 @@ test('after a power cut or a link failure, a host comes last until it gossips, a
   for (const now of [0, JOIN_MS - 1])
     assert.deepEqual(see('alive', 'passes-on', { now }), ['passes-on', 'unknown', JOIN_MS]);
   assert.deepEqual(see('alive', 'passes-on', { now: JOIN_MS }), ['passes-on', undefined, NEVER]);
+});
+
+test('a host that answers again after a shutdown gets no packets until it gossips, because its kernel would drop them', () => {
+  const see = observer();
+  see('left', 'ended', { isReachable: false });
+  assert.deepEqual(see('left', 'ended'), ['unknown', undefined, NEVER]);
+  const view = [IN_ORDER, IN_ORDER, IN_ORDER, { searchRole: 'unknown' }] as const;
+  assert.ok(!findsLastHost([view, view, view]));
+  assert.deepEqual(see('alive'), ['never', undefined, NEVER]);
 });
 
 test('a host that stops while it joins the order leaves it as usual', () => {
@@ -86,7 +95,7 @@ test('a joining host is found whichever hosts have updated, unlike one that jump
     Array.from({ length: 8 }).every((_, updated) =>
       findsLastHost([1, 2, 4].map((bit) => [IN_ORDER, IN_ORDER, IN_ORDER, updated & bit ? next : before])),
     );
-  for (const searchRole of ['never', 'ended', 'unknown'] as const) {
+  for (const searchRole of ['never', 'ended'] as const) {
     const joining = { ...IN_ORDER, formerRole: searchRole };
     assert.ok(isAlwaysFound({ searchRole }, joining));
     assert.ok(isAlwaysFound(joining, IN_ORDER));
