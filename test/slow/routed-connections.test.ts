@@ -191,6 +191,17 @@ describe('connections to routed VIPs', { skip: SKIP }, () => {
     await connections.closeAndAssert({ ended: 40 });
   });
 
+  test('are reset, and do not hang, if their host stops forwarding, and it still passes others on', async () => {
+    const others = await openDetoured();
+    await podsOn(h3);
+    const own = await LongConnections.open(lab.cluster.client, RING_VIPS[0], 20);
+    await podsOn(h2);
+    await h3.run(['sh', '-c', 'echo 0 >/proc/sys/net/ipv4/ip_forward']);
+    await own.closeAndAssert({ ended: 20 });
+    await others.closeAndAssert();
+    await h3.run(['sh', '-c', 'echo 1 >/proc/sys/net/ipv4/ip_forward']);
+  });
+
   test('bypass a dead host', async () => {
     const connections = await openDetoured();
     await lab.cluster.lab.segment().disconnect(h3);

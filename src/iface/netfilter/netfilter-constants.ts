@@ -173,6 +173,7 @@ export const NFTA_DYNSET_SREG_KEY = 4;
 export const NFTA_DYNSET_EXPR = 7;
 export const NFT_DYNSET_OP_ADD = 0;
 export const NFT_DYNSET_OP_UPDATE = 1;
+export const NFT_DYNSET_OP_DELETE = 2;
 export const NFTA_DUP_SREG_ADDR = 1;
 export const NFTA_DUP_SREG_DEV = 2;
 export const NFTA_LIMIT_RATE = 1;

@@ -9,6 +9,7 @@ import {
   NFT_CMP_EQ,
   NFT_CMP_NEQ,
   NFT_DYNSET_OP_ADD,
+  NFT_DYNSET_OP_DELETE,
   NFT_DYNSET_OP_UPDATE,
   NFT_FIB_RESULT_ADDRTYPE,
   NFT_FIB_RESULT_OIFNAME,
@@ -339,6 +340,15 @@ export function renewInSet(set: string, key: number): Attribute {
     'dynset',
     [NFTA_DYNSET_SET_NAME, set],
     [NFTA_DYNSET_OP, NFT_DYNSET_OP_UPDATE],
+    [NFTA_DYNSET_SREG_KEY, key],
+  );
+}
+
+export function deleteFromSet(set: string, key: number): Attribute {
+  return expression(
+    'dynset',
+    [NFTA_DYNSET_SET_NAME, set],
+    [NFTA_DYNSET_OP, NFT_DYNSET_OP_DELETE],
     [NFTA_DYNSET_SREG_KEY, key],
   );
 }

@@ -58,9 +58,12 @@ export const FIRST_HOP_TTL = MAX_FORWARDED_TTL + 1;
 export const MIN_FORWARDED_TTL = 8;
 /** The TTL with which a packet that no host knows returns to the owner's Cilium. It is lower than that of any other forwarded packet. */
 export const RETURNED_TTL = MIN_FORWARDED_TTL - 2;
+/** The ring sets this TTL on a connection's host. No forwarded packet has a higher one there. `reply-mark-table.ts` relies on that. */
+export const DELIVERED_TTL = 32;
 
-/** The `ct state` bits for `invalid` and `new` (net/netfilter/nf_conntrack.h). */
+/** The `ct state` bits for `invalid`, `established` and `new` (net/netfilter/nf_conntrack.h). */
 export const STATE_INVALID = 1;
+export const STATE_ESTABLISHED = 2;
 export const STATE_NEW = 8;
 /** The `ct state` bit for `untracked` (NF_CT_STATE_UNTRACKED_BIT). */
 export const STATE_UNTRACKED = 64;

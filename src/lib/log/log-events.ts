@@ -470,6 +470,11 @@ export const LOG_EVENTS = {
     text: 'connections are reset when a layer 2 VIP moves: the kernel rejected the nftables rules that preserve them: {reason}',
     remedy: RUN_STATUS,
   },
+  'connections.not-reset': {
+    level: 'warn',
+    text: 'connections may hang while this host cannot forward: the kernel rejected the nftables rules that reset them: {reason}',
+    remedy: RUN_STATUS,
+  },
   'connections.blocked': {
     level: 'warn',
     text: 'connections are reset when a VIP moves to this host: its firewall drops the packets that lbd forwards to other hosts on {nics}',

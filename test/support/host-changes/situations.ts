@@ -28,6 +28,11 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     shows: ['While a node is dead'],
     act: ({ h2 }) => h2.powerOff(),
   },
+  'a host that cannot forward': {
+    shows: ['While this host cannot forward'],
+    prepare: ({ h1 }) => h1.run(['sh', '-c', 'echo 1 >/proc/sys/net/ipv4/ip_forward']),
+    act: ({ h1 }) => h1.run(['sh', '-c', 'echo 0 >/proc/sys/net/ipv4/ip_forward']),
+  },
   'source ranges': {
     shows: ['Source ranges'],
     service: { spec: { loadBalancerSourceRanges: ['10.77.0.0/24'] } },

@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { NO_STORE, TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
 import { setStaticNeighbours } from '../../../iface/io/static-neighbours.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
@@ -9,6 +10,7 @@ import { ConntrackWatch } from './io/conntrack-watch.ts';
 import { countConnections } from './io/count-connections.ts';
 import { FormerHostDriver } from './io/former-host-driver.ts';
 import { probeClients } from './io/probe-clients.ts';
+import { StalledConnections } from './io/stalled-connections.ts';
 import { testForwarding } from './io/test-forwarding.ts';
 import { forwardingMetrics } from './metrics.ts';
 import { ResetConnections } from './reset-connections.ts';
@@ -44,6 +46,15 @@ export function connectionForwardingFeature(
     servedVips: () => new Set(vipSources.flatMap((vips) => [...vips()])),
     onPathChange: changes.emitter('host-answers'),
   });
+  const stalled = new StalledConnections({
+    ...core,
+    tables: new TableSocket(NO_STORE),
+    isInUse() {
+      const { local, keepsRoutedConnections } = core.currentConfig();
+      return local.keepConnections || keepsRoutedConnections === true || forwarding.isSpreading;
+    },
+  });
+  changes.on('members', () => stalled.apply());
   changes.onAny(['claims', 'members', 'member-missed'], () => forwarding.schedule());
   gate.onChange(() => forwarding.schedule());
   changes.on('moves', (moves) => forwarding.recordMoves(moves));
@@ -58,7 +69,7 @@ export function connectionForwardingFeature(
       mayForward: (vip) => forwarding.mayForward(vip),
       addCountedVips: (vips) => vipSources.push(vips),
     },
-    controllers: [forwarding, new ConntrackWatch(core.config)],
+    controllers: [forwarding, stalled, new ConntrackWatch(core.config)],
     start: () => forwarding.start(),
     leave: () => forwarding.leave(),
     facts: () => ({ previousOwnerRules: forwarding.gossipedRules }),

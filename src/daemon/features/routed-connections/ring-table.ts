@@ -47,6 +47,7 @@ import {
 import { NFT_TYPE, NftTable } from '../../../iface/netfilter/nft-table.ts';
 import {
   AFTER_CONNTRACK,
+  DELIVERED_TTL,
   FAMILIES,
   foreignConnectionMatches,
   forwardToHost,
@@ -56,6 +57,7 @@ import {
   MIN_FORWARDED_TTL,
   nicBytes,
   ofProtocol,
+  STATE_ESTABLISHED,
   STATE_INVALID,
   STATE_NEW,
   setTtl,
@@ -74,14 +76,11 @@ export const MAX_UNKNOWN_PER_S = 5_000;
 
 const HOME_TTL = 160;
 const BELOW_RING_TTL = 128;
-/** Low enough for `reply-mark-table.ts` to see that another host has forwarded the packet. */
-const DELIVERED_TTL = 32;
 const FLOOD_PAUSE_MS = 1_000;
 
 /** Before the table `lbd-migration`, which then delays only the packets that no host knows. */
 const HOOK = { ...AFTER_CONNTRACK, priority: AFTER_CONNTRACK.priority - 1 };
 const SOURCE_MAC = { header: NFT_PAYLOAD_LL_HEADER, offset: 6, length: 6 };
-const STATE_ESTABLISHED = 2;
 const RING_CHAINS = ['stray', 'first-hop', 'next-hop'];
 /** Each of these chains has one counter, which outlasts changes of the ring. */
 export const OUTCOMES = ['forwarded', 'delivered', 'unknown', 'limited'] as const;
