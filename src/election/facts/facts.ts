@@ -165,6 +165,8 @@ export const SETS = {
   predecessorVips: { id: 154, max: 48, overflow: 'sample' },
   /** The nodes of the members with `lacksEndpoints`, and the `Local` VIPs that each may serve. If partial, an absent VIP is unknown. */
   peerEndpoints: { id: 160, max: 128, overflow: 'sample' },
+  /** While lbd stops: each VIP whose packets the member passes on, with the earlier owner that gets them. */
+  passesOnTo: { id: 190, max: 128, overflow: 'sample' },
 } as const satisfies Record<string, SetRule>;
 
 type FlagName = keyof typeof FLAGS;

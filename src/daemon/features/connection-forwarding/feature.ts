@@ -72,7 +72,7 @@ export function connectionForwardingFeature(
     controllers: [forwarding, stalled, new ConntrackWatch(core.config)],
     start: () => forwarding.start(),
     leave: () => forwarding.leave(),
-    facts: () => ({ previousOwnerRules: forwarding.gossipedRules }),
+    facts: () => forwarding.facts,
     metrics: () => forwardingMetrics(forwarding.forwardedPackets),
     explainAddress: (ip, owner) => forwarding.explain(ip, owner),
     countConnections: () => forwarding.connections(),

@@ -73,6 +73,15 @@ export class OwnerHistory {
     if (owner !== undefined && owner.expiresAt !== NEVER) owner.expiresAt = after(now, OWNER_EXPIRY_MS);
   }
 
+  /** Adds an owner from before this host's time, which `next` has named as the one before it. */
+  recordOwnerBefore(ip: Ip, next: Ip, host: Ip, now: Instant): void {
+    const owners = this.#owners.get(ip) ?? [];
+    if (owners.some((owner) => owner.host === host)) return;
+    const added = { host, member: undefined, expiresAt: after(now, OWNER_EXPIRY_MS), wasDown: false };
+    const index = owners.findIndex((owner) => owner.host === next);
+    this.#owners.set(ip, owners.toSpliced(index + 1, 0, added).slice(0, MAX_OWNERS));
+  }
+
   /** Moves the previous owners that have lost their rules behind those that have not. */
   markRulesLost(ip: Ip, hasLostRules: (host: Ip) => boolean): void {
     const [current, ...previous] = this.#owners.get(ip) ?? [];

@@ -9,7 +9,7 @@ import {
   MAX_OWNERS,
   OWNER_EXPIRY_MS,
 } from '../../../../../src/daemon/features/connection-forwarding/owner-history.ts';
-import type { Facts } from '../../../../../src/election/facts/facts.ts';
+import { type Facts, factsOf } from '../../../../../src/election/facts/facts.ts';
 import type { Claim, Member, MemberName } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
@@ -92,7 +92,10 @@ class Cluster {
     { state = 'alive', missed = [] }: { state?: Member['state']; missed?: readonly MemberName[] } = {},
   ): void {
     const before = member(name);
-    this.#members.set(name, { ...before, state, meta: { ...before.meta, facts: { previousOwnerRules } } });
+    const isStopping = previousOwnerRules === 'leaving' || previousOwnerRules === 'ended';
+    const passesOnTo = isStopping ? this.hosts.get(name)?.passesOnTo : undefined;
+    const facts = factsOf({ previousOwnerRules, passesOnTo });
+    this.#members.set(name, { ...before, state, meta: { ...before.meta, facts } });
     for (const each of this.hosts.keys()) if (!missed.includes(each)) this.look(each);
   }
 
@@ -266,6 +269,33 @@ test('a host that has rebooted rejoins the order when it owns the VIP again', ()
   cluster.gossip(H2, undefined);
   cluster.own(H4);
   assert.deepEqual(cluster.wayOf(undefined), [H4, H2, H3, H1]);
+});
+
+test("an owner's connections survive any series of clean reboots of the other hosts", () => {
+  const others = [H2, H3, H4];
+  const extend = (series: readonly MemberName[]) => others.map((host) => [...series, host]);
+  // Each series has the second owner, and then three times a host that reboots and the one that would get its VIP.
+  for (const [second = H2, ...steps] of Array.from({ length: 6 }).reduce<MemberName[][]>(
+    (all) => all.flatMap(extend),
+    others.map((host) => [host]),
+  )) {
+    const pairs = [0, 2, 4].map((at) => steps.slice(at, at + 2));
+    if (pairs.some(([host, next]) => host === next)) continue;
+    const cluster = afterMoves([H1, second]);
+    let owner = second;
+    for (const [host = H2, next = H3] of pairs) {
+      if (host === owner) {
+        owner = next;
+        cluster.own(owner);
+        cluster.gossip(owner, undefined);
+      }
+      for (const step of ['leaving', 'ended'] as const) cluster.gossip(host, step);
+      cluster.stop(host);
+      assert.equal(cluster.wayOf(H1).at(-1), H1, `${second}, ${steps}: while ${host} is stopped`);
+      cluster.start(host);
+      assert.equal(cluster.wayOf(H1).at(-1), H1, `${second}, ${steps}: after the start of ${host}`);
+    }
+  }
 });
 
 test('a host whose lbd is only frozen, killed or restarting keeps its position', () => {
