@@ -162,7 +162,7 @@ export function spreadRequirements(config: SpreadConfig & Pick<Config, 'gossip'>
     rules?.spread === undefined ? [] : [`${name} ${rules.spread} ${ranges.map(formatRange).join()}`],
   );
   const { excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady } = config.gossip ?? {};
-  // The default of lbd 0.4 is true.
+  // Released versions hash `last` as true, and hosts compare the hashes.
   const network = excludeNetworkUnavailable === 'last' || excludeNetworkUnavailable;
   const excluded = [excludeLabelledNodes, network, excludeNotReady].join();
   // Add no text by default, so that the settings string has the same hash as in released versions.
