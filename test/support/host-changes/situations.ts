@@ -28,10 +28,10 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     shows: ['While a node is dead'],
     act: ({ h2 }) => h2.powerOff(),
   },
-  'a host that cannot forward': {
+  'no Service proxy': {
     shows: ['While this host cannot forward'],
-    prepare: ({ h1 }) => h1.run(['sh', '-c', 'echo 1 >/proc/sys/net/ipv4/ip_forward']),
-    act: ({ h1 }) => h1.run(['sh', '-c', 'echo 0 >/proc/sys/net/ipv4/ip_forward']),
+    // Only the other host gets kube-proxy's rules.
+    act: ({ h2 }) => h2.run(['nft', 'table ip kube-proxy { chain nat-prerouting { counter; }; }']),
   },
   'source ranges': {
     shows: ['Source ranges'],
