@@ -34,8 +34,9 @@ for (const [family, table] of [
       await cluster.lbd(host).waitForStatus((status) => status.host.forwarding?.[key] === 'proven', {
         describe: `${host.name} to pass its forwarding test`,
       });
-    // Without the backoff, a client retransmits every second.
-    await client.run(['sh', '-c', 'echo 1000 >/proc/sys/net/ipv4/tcp_rto_max_ms'], { mayFail: true });
+    // The client never gives up. From Linux 6.15 on, it also retransmits every second.
+    const steady = 'cd /proc/sys/net/ipv4; echo 255 >tcp_retries2; echo 1000 >tcp_rto_max_ms';
+    await client.run(['sh', '-c', steady], { mayFail: true });
     const busy = await LongConnections.open(client, ip, COUNT);
     const { stdout } = await owner.run(['ip', 'netns', 'exec', `pod-${owner.name}`, 'ss', '-Htn']);
     const local = stdout.match(/^ESTAB/gm)?.length ?? 0;
@@ -44,7 +45,7 @@ for (const [family, table] of [
     const pods = hosts.flatMap((host, index) => (host === owner ? [] : podOf(ip, index + 1)));
     await owner.ipBatch(pods.map((pod) => `route add blackhole ${pod}`));
     await followOwner(cluster, ip, owner);
-    await busy.closeAndAssert({ ended: COUNT - local });
+    assert.partialDeepStrictEqual(await busy.close(), { alive: local, hanging: 0, endedBy: ['ECONNRESET'] });
 
     await owner.ipBatch(pods.map((pod) => `route delete blackhole ${pod}`));
     await idle.closeAndAssert();
