@@ -90,6 +90,8 @@ export const CHOICES = {
   lastTestV6: { id: 73, values: TEST_RESULTS },
   /** The kube-proxy process, whose rules outlive it. `down`: it has exited or is unhealthy. Absent if the member has none. */
   kubeProxy: { id: 74, values: ['healthy', 'down'] },
+  /** The member's rules for previous owners: the two steps of a stop, or `new` from a start without rules until it owns a VIP. */
+  previousOwnerRules: { id: 80, values: ['leaving', 'ended', 'new'] },
 } as const;
 
 export type SetRule = {
@@ -170,6 +172,8 @@ export const SETS = {
   predecessorVips: { id: 154, max: 48, overflow: 'sample' },
   /** The nodes of the members with `lacksEndpoints`, and the `Local` VIPs that each may serve. If partial, an absent VIP is unknown. */
   peerEndpoints: { id: 160, max: 128, overflow: 'sample' },
+  /** While lbd stops: each VIP whose packets the member passes on, with the earlier owner that gets them. */
+  passesOnTo: { id: 190, max: 128, overflow: 'sample' },
 } as const satisfies Record<string, SetRule>;
 
 type FlagName = keyof typeof FLAGS;

@@ -28,6 +28,11 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     shows: ['While a node is dead'],
     act: ({ h2 }) => h2.powerOff(),
   },
+  'no Service proxy': {
+    shows: ['While this host cannot forward'],
+    // Only the other host gets kube-proxy's rules.
+    act: ({ h2 }) => h2.run(['nft', 'table ip kube-proxy { chain nat-prerouting { counter; }; }']),
+  },
   'source ranges': {
     shows: ['Source ranges'],
     service: { spec: { loadBalancerSourceRanges: ['10.77.0.0/24'] } },
