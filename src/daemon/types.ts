@@ -313,6 +313,8 @@ export type DrainStatus = {
   readonly connectionLoss?: string | undefined;
   /** The load balancer that lbd replaces, if it still serves VIPs on this host. A drain does not move those. */
   readonly stillServedBy?: string | undefined;
+  /** Up to 10 other hosts that have layer 2 VIPs although their last forwarding test failed. Present only once the drain is done. */
+  readonly failingHosts?: readonly string[] | undefined;
   /** Why the drain would not survive a restart of lbd; absent if it would. */
   readonly problem?: string | undefined;
 };

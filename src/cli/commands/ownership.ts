@@ -85,6 +85,7 @@ export async function drain(
   if (udpFlows !== undefined && udpFlows > 0) io.err(`lbctl: ${udpText(udpFlows)}\n`);
   if (status.homelessCount > 0) io.err(`lbctl: ${unplacedText(status)}\n`);
   if (status.staying !== undefined && !status.isLastHost) io.err(`lbctl: ${stayingText(status.staying)}\n`);
+  if (status.failingHosts !== undefined) io.err(`lbctl: ${failingText(status.failingHosts)}\n`);
   if (status.connectionLoss !== undefined) io.err(`lbctl: ${status.connectionLoss}\n`);
   else if (connections && status.done && status.connections === undefined)
     io.err('lbctl: cannot count the connections that this host still serves; a reboot resets them\n');
@@ -150,6 +151,10 @@ function drainText({ drained, done, left, connections, stillServedBy }: DrainSta
 function connectionsText(count: number): string {
   if (count === 0) return 'it serves no connections to VIPs that moved';
   return `it still serves ${plural(count, 'connection')} to VIPs that moved; a reboot resets them`;
+}
+
+function failingText(hosts: readonly string[]): string {
+  return `VIPs may not work on ${hosts.join(', ')}, where the last forwarding test failed or kube-proxy is down; check "lbctl status" there before a reboot`;
 }
 
 function udpText(count: number): string {

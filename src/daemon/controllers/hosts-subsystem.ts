@@ -1,5 +1,6 @@
+import { hostTierOf } from '../../election/ownership/ineligibility.ts';
 import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
-import { familyOf } from '../../lib/ip.ts';
+import { BOTH_FAMILIES, familyOf } from '../../lib/ip.ts';
 import { takenOverSince, type VipPlan } from '../plan/vip-plan.ts';
 import { networksOfOthers } from '../state/cluster-hosts.ts';
 import { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
@@ -26,6 +27,8 @@ export function buildHosts(
   let lastPlan: VipPlan | undefined;
   const apply = (plan: VipPlan): void => {
     forwarding.testSoon(takenOverSince(lastPlan, plan).map(({ ip }) => familyOf(ip)));
+    // A host that is undrained or loses its label gets a share of active-active VIPs without any hand-over.
+    if (lastPlan !== undefined && ownTierIn(plan) < ownTierIn(lastPlan)) forwarding.testSoon(BOTH_FAMILIES);
     lastPlan = plan;
   };
   const ciliumNodes = trackCiliumNodes(
@@ -63,4 +66,8 @@ export function buildHosts(
     quiesce: () => forwarding.close(),
     close: () => Promise.all([addresses.close(), close()]),
   };
+}
+
+function ownTierIn({ hosts: { snapshot } }: VipPlan): number {
+  return hostTierOf(snapshot.self, snapshot.rules);
 }

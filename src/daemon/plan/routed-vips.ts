@@ -129,17 +129,14 @@ export function placeRoutedVip(
     return { ...common, placement: 'kept', reason: 'it is not in any pool or host subnet' };
   if (holdReason === 'needed-here')
     return { ...common, placement: 'kept', reason: `this host needs it: ${protectedPeer}`, others };
+  const whyNoFailback = whyNoFailbackOf(target, isHeld, inputs);
+  if (whyNoFailback !== undefined) {
+    const reason = `it does not fail back to this host: ${whyNoFailback}`;
+    return { ...common, placement: 'elsewhere', reason, others, isHeldBack: true };
+  }
   if (holdReason === 'too-early') return { ...common, placement: 'unknown', reason: modeUnknownReason };
   if (rules.labels === undefined && !isHeld && inputs.hosts.isServedByPreferred(target))
     return { ...common, placement: 'elsewhere', reason: PREFERRED_HOST_REASON, others };
-  const whyNoFailback = isHeld ? undefined : whyNoFailbackOf(target, inputs);
-  if (whyNoFailback !== undefined)
-    return {
-      ...common,
-      placement: 'kept',
-      reason: `it does not fail back to this host: ${whyNoFailback}`,
-      others,
-    };
   const remark = needsLocalEndpoint ? undefined : routeInfo.reason;
   const reason = priorityNote === undefined ? remark : `this host: ${priorityNote}`;
   return { ...common, placement: 'here', reason, others, ...leaving };
@@ -152,12 +149,23 @@ function refusalOf(ineligibility: Ineligibility | undefined, target: VipConstrai
   return refusal?.host === hosts.snapshot.self ? undefined : refusal;
 }
 
-/** Routers send traffic to a preferred host as soon as it advertises, so it passes the gate before it adds the VIP. */
-function whyNoFailbackOf(target: VipConstraints, { hosts, isTested }: RoutedInputs): string | undefined {
+/**
+ * Routers send traffic to a preferred host as soon as it advertises, so it passes the gate before it adds the VIP. It also removes a
+ * VIP that it still has from before a failure of its BGP sessions or its lbd.
+ */
+function whyNoFailbackOf(
+  target: VipConstraints,
+  isHeld: boolean,
+  { hosts, isTested }: RoutedInputs,
+): string | undefined {
   if (hosts.fallbackHosts(target).length === 0) return undefined;
+  const { self } = hosts.snapshot;
   const refusal = hosts.objectionToFailback(target);
-  if (refusal?.host === hosts.snapshot.self) return objectionText(refusal.objection, target);
-  return isTested?.(familyOf(target.ip)) === false ? 'it is repeating its forwarding test' : undefined;
+  if (refusal?.host === self) return objectionText(refusal.objection, target);
+  if (hosts.reachOf(self, target) === 'down') return 'no router would get its route now';
+  return !isHeld && isTested?.(familyOf(target.ip)) === false
+    ? 'it is repeating its forwarding test'
+    : undefined;
 }
 
 /** After a label change, this host may keep serving a VIP for a while. Returns a text that says until when, or undefined if not. */
@@ -242,7 +250,7 @@ export function membersOfRoutedVip(
   // This host keeps the VIP if it has it, but would not add it. Other hosts do not know the reason.
   const isDeclined = plannedVip?.placement === 'unknown' || plannedVip?.placement === 'kept';
   const isKept = isDeclined && isHeld;
-  const declineReason = isDeclined && !isKept ? plannedVip.reason : failure;
+  const declineReason = (isDeclined && !isKept) || plannedVip?.isHeldBack ? plannedVip.reason : failure;
   const views = plan.hosts.ineligibilities(target).map(([host, ineligibility]): MemberView => {
     if (host === self && ineligibility !== undefined && plannedVip?.placement === 'here')
       return {

@@ -41,6 +41,7 @@ const PLANNED_COMPARISON: Comparison<PlannedVip> = {
   placement: isSame,
   reason: isSame,
   isDrained: isSame,
+  isHeldBack: isSame,
   isLeaving: isSame,
   others: isSame,
   outage: isSame,

@@ -386,6 +386,7 @@ export class StatusReporter {
       homelessCount: (gossip?.homelessCount ?? 0) + staying.size,
       isLastHost: gossip?.isLastHost,
       goneHosts: gossip?.goneHosts,
+      failingHosts: gossip?.failingHosts,
       staying: (gossip === undefined || gossip.isLastHost) && held > 0 ? held : undefined,
       connectionLoss: features.connectionLoss(),
       stillServedBy: this.#predecessorHere(),

@@ -222,7 +222,9 @@ export class EligibleHosts {
     const isFallback = (host: HostState) =>
       this.#rankOf(host, address) > this.#rankOf(self, address) &&
       confirmsServing(host.facts, choice, this.#rankOf(host, address)) === true &&
-      this.#canReplace(host, self, address);
+      this.#canReplace(host, self, address) &&
+      // A host that reaches more peers than this one keeps the VIP in any case.
+      this.#reachNeededBy(host, address) <= this.#reachNeededBy(self, address);
     return this.#memoize(address, 'fallbacks', () => this.#eligibleHosts(address).filter(isFallback));
   }
 

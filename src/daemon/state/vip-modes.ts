@@ -232,6 +232,8 @@ export class VipModes {
 
   close(): void {
     this.#stopPolling();
+    // The forwarding test has some state that it saves only now. A process that failed to start has nothing new.
+    if (this.#whyModeUnknown !== undefined) this.#save(bootTimeMs());
   }
 
   /** Names of the NICs that need strict ARP. Includes NICs that needed it earlier and have no IPv4 address yet. */

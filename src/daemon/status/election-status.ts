@@ -8,6 +8,7 @@ import {
   viewAddress,
 } from '../../election/explain.ts';
 import { overflowsOf } from '../../election/facts/facts.ts';
+import { failsLastTest } from '../../election/facts/forwarding.ts';
 import { isStopping } from '../../election/facts/health.ts';
 import type { PeerView } from '../../election/failure-detector/detector-types.ts';
 import { addressesOf } from '../../election/member-addresses.ts';
@@ -234,6 +235,15 @@ function unplacedReasons(state: OwnershipState): (ip: Ip) => string | undefined 
     if (!cache.has(key)) cache.set(key, explainNoEligibleHost(state, placement));
     return cache.get(key);
   };
+}
+
+/** The members that own VIPs although their last forwarding test failed. Empty if this host's failed too, as the fault is then shared. */
+export function failingOwners(election: Election): readonly MemberName[] {
+  if (failsLastTest(election.swim.self.meta.facts)) return [];
+  const ownsVips = (name: MemberName) => election.ownership.claims().ownedBy(name).size > 0;
+  return Array.from(liveMembers(election)).flatMap(({ name, meta }) =>
+    failsLastTest(meta.facts) && ownsVips(name) ? name : [],
+  );
 }
 
 function toOwnerStatus(

@@ -9,14 +9,15 @@ import type { RebalanceStatus } from '../types.ts';
 /** The most pairs of host and reason that are listed. */
 const MAX_KEPT_GROUPS = 10;
 
-/** Covers the VIPs that a rebalance on this host concerns: its own, and those for which it ranks first. */
+/** Covers the VIPs that a rebalance on this host concerns: its own, and those that it should get. */
 export function rebalanceStatusOf(state: OwnershipState, plan: VipPlan | undefined): RebalanceStatus {
   const { eligibility, name: self } = state;
   const kept: { readonly host: string; readonly reason: string }[] = [];
   let moving = 0;
   for (const [ip, { vip, rebalanceUntil }] of state.vipStates) {
     const owner = state.ownClaims.claims.get(ip)?.owner;
-    const first = eligibility.standby(vip);
+    // A host in doubt ranks last, but its operator still wants to know why it gets nothing.
+    const first = owner !== self && eligibility.doubtOf(self, vip) ? self : eligibility.standby(vip);
     if (owner === undefined || first === undefined || owner === first) continue;
     if (owner !== self && first !== self) continue;
     const objection = eligibility.objectionTo(owner, first, vip);

@@ -3,7 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { SKIP } from '../../support/scenario.ts';
-import { Nodes, podOf } from '../../support/stand-ins/kube-proxy.ts';
+import { listPods, Nodes, podOf } from '../../support/stand-ins/kube-proxy.ts';
 import { expectOnLink } from '../../support/virtual-lab.ts';
 import { waitFor } from '../../support/wait.ts';
 
@@ -11,6 +11,11 @@ const VIPS = { near: '10.77.0.200', far: '203.0.113.1' };
 const ROUTE = `${VIPS.far}/32`;
 /** No pod listens on this port for TCP, so only its reset can pass the test. */
 const UDP_PORT = { port: 5353, protocol: 'UDP' };
+
+function untilState(cluster: Cluster, host: LabHost, state: string) {
+  const describe = `${host.name} to be ${state}`;
+  return cluster.lbd(host).waitForStatus((status) => status.host.forwarding?.v4 === state, { describe });
+}
 
 /** Both VIPs prefer h3, and their only pod is on h2. */
 describe('a silent fault on the preferred node', { skip: SKIP }, () => {
@@ -20,12 +25,6 @@ describe('a silent fault on the preferred node', { skip: SKIP }, () => {
   const owner = () => cluster.ownerOf(VIPS.near);
   const untilOn = (host: LabHost) =>
     waitFor(async () => (await owner()) === host, { describe: `the VIP on ${host.name}` });
-  const untilState = (host: LabHost, state: string) =>
-    cluster
-      .lbd(host)
-      .waitForStatus((status) => status.host.forwarding?.v4 === state, {
-        describe: `${host.name} to be ${state}`,
-      });
   const dropTunnel = () => cluster.lab.segment().drop({ from: h3, match: 'ip daddr 10.244.0.0/16' });
   const drainPreferred = async () => {
     await cluster.drain(h3);
@@ -54,7 +53,7 @@ describe('a silent fault on the preferred node', { skip: SKIP }, () => {
         ports: [UDP_PORT],
       });
     }
-    for (const host of [h1, h3]) await untilState(host, 'proven');
+    for (const host of [h1, h3]) await untilState(cluster, host, 'proven');
     await untilOn(h3);
   });
   after(() => cluster?.close());
@@ -78,12 +77,12 @@ describe('a silent fault on the preferred node', { skip: SKIP }, () => {
     await drainPreferred();
     const tunnel = await dropTunnel();
     await cluster.undrain(h3);
-    await untilState(h3, 'failing');
+    await untilState(cluster, h3, 'failing');
     const moves = cluster.lbd(h1).logs.filter(({ event }) => event === 'gossip.moved');
     assert.equal(moves.at(-1)?.['from'], 'h3');
     await expectOnLink(h3, []);
     await tunnel.remove();
-    await untilState(h3, 'proven');
+    await untilState(cluster, h3, 'proven');
     // The failback delay may have grown, because a drain can be taken for a failure.
     await cluster.lbd(h3).lbctl(['rebalance']);
     await untilOn(h3);
@@ -92,14 +91,32 @@ describe('a silent fault on the preferred node', { skip: SKIP }, () => {
 
   test('moves both VIPs if it is the sysctl of their NIC', async () => {
     await h3.run(['sh', '-c', 'echo 0 >/proc/sys/net/ipv4/conf/eth0/forwarding']);
-    await untilState(h3, 'failing');
+    await untilState(cluster, h3, 'failing');
     await expectOnLink(h3, []);
     await waitFor(async () => (await owner()) !== h3, { describe: 'the move' });
   });
 });
 
-describe('a failover to a node with a silent fault', { skip: SKIP }, () => {
-  test('is followed by a test, after which the VIP moves on', async (context) => {
+describe('a node with a silent fault tests itself', { skip: SKIP }, () => {
+  test('when it is undrained, and a drain that has no other host names it', async (context) => {
+    const cluster = await Cluster.start({ hosts: 2 });
+    context.after(() => cluster.close());
+    const [h1, h2] = cluster.hosts as [LabHost, LabHost];
+    await Nodes.start(cluster.hosts);
+    await cluster.createNodes();
+    await cluster.startAll();
+    await cluster.drain(h1);
+    const { ip } = await cluster.serve({ name: 'web' });
+    await listPods(cluster.lab, 'web', ip, cluster.hosts);
+    await untilState(cluster, h1, 'proven');
+    await cluster.lab.segment().drop({ from: h1, match: 'ip daddr 10.244.0.0/16' });
+    await cluster.undrain(h1);
+    await untilState(cluster, h1, 'unknown');
+    const { stdout } = await cluster.lbd(h2).lbctl(['drain', '--wait', '--json']);
+    assert.deepEqual(JSON.parse(stdout).failingHosts, ['h1']);
+  });
+
+  test('after a failover to it, and passes the VIP on', async (context) => {
     const cluster = await Cluster.start({ hosts: 3 });
     context.after(() => cluster.close());
     const [h1, h2, h3] = cluster.hosts as [LabHost, LabHost, LabHost];
@@ -118,9 +135,7 @@ describe('a failover to a node with a silent fault', { skip: SKIP }, () => {
       endpoints: [{ addresses: [podOf(VIPS.near, 2)], nodeName: h2.name }],
       ports: [{ port: 8080 }],
     });
-    await cluster
-      .lbd(h3)
-      .waitForStatus(({ host }) => host.forwarding?.v4 === 'proven', { describe: 'h3 to pass' });
+    await untilState(cluster, h3, 'proven');
     await waitFor(async () => (await cluster.ownerOf(VIPS.near)) === h1, { describe: 'the VIP on h1' });
     await cluster.lab.segment().drop({ from: h3, match: 'ip daddr 10.244.0.0/16' });
     await h1.powerOff();

@@ -21,6 +21,7 @@ import { GossipStatistics } from '../../state/gossip-statistics.ts';
 import {
   type ElectionInputs,
   electionOverview,
+  failingOwners,
   liveMembers,
   ownerStatuses,
   unplacedLayer2Vips,
@@ -334,13 +335,15 @@ export class GossipController {
 
   drainStatus(): Pick<
     DrainStatus,
-    'done' | 'left' | 'homeless' | 'homelessCount' | 'isLastHost' | 'goneHosts'
+    'done' | 'left' | 'homeless' | 'homelessCount' | 'isLastHost' | 'goneHosts' | 'failingHosts'
   > {
     const unplacedVips = this.unplacedVips().map(({ ip }) => ip);
     const { swim, ownership } = this.election;
     // Wait for the startup hold-down before reporting this host as the last one. It may not have discovered the others yet.
     const isLastHost = swim.otherLiveCount === 0 && ownership.inspect().holdDown.isStartupOver;
+    const failingHosts = this.isDrained ? failingOwners(this.election).slice(0, MAX_LISTED_UNPLACED) : [];
     return {
+      ...(failingHosts.length > 0 && { failingHosts }),
       ...(isLastHost && { isLastHost, goneHosts: swim.members().size - 1 }),
       done: this.isDrained,
       left: this.election.grants().size,

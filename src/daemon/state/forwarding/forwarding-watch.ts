@@ -103,10 +103,11 @@ export class ForwardingWatch {
   }
 
   savedState(): SavedForwarding {
+    const proxyOutage = this.#outage.saved(this.#stopPolling === undefined);
     return {
       ...this.#boot.saved,
       hasProxy: this.#kubeProxy.hasProxy,
-      ...(this.#outage.saved && { proxyOutage: this.#outage.saved }),
+      ...(proxyOutage && { proxyOutage }),
       ...(this.#isNonNode && { isNonNode: true }),
       ...Object.fromEntries(this.#tests.flatMap(({ family, saved }) => (saved ? [[family, saved]] : []))),
       ...(this.#selfContainedVips.length > 0 && { selfContainedVips: [...this.#selfContainedVips] }),
@@ -223,7 +224,7 @@ export class ForwardingWatch {
     const asking = witnessed.filter((_, index) => this.#tests[index]?.verdict.hasPassed);
     const found = await this.#findTargets(asking.flat());
     await this.#outage.check({
-      endpoints: found.listed?.endpointsDigest,
+      endpoints: found.listed?.endpoints,
       isStillUsed:
         this.#tests.some(({ proxy }) => proxy.seesRules) ||
         members.peers.some(({ facts }) => facts.kubeProxy === 'healthy'),

@@ -1,9 +1,9 @@
-import { hashText } from '../../../election/wire/rank.ts';
 import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { EndpointSlice, Node, NodeName, Service, ServiceKey } from '../../../kube/types.ts';
 import { fairOrder } from '../../../lib/fair-share.ts';
 import { type Family, familyOf, type Ip, type Prefix, parseIp, prefixContains } from '../../../lib/ip.ts';
 import type { Steps } from '../../../lib/steps.ts';
+import { ProxiedEndpoints, type ProxiedSlice } from './proxied-endpoints.ts';
 
 /** Chooses the targets of the test connections that prove that a host can forward traffic. Pure. */
 
@@ -59,8 +59,7 @@ export type Targets = {
   readonly listed?: Readonly<Record<Family, FamilyTargets>> & {
     readonly cilium: readonly ProbeTarget[];
     readonly requested: readonly ProbeTarget[];
-    /** Changes with the endpoints to which this host's Service proxy sends the traffic of VIPs. */
-    readonly endpointsDigest: number;
+    readonly endpoints: ProxiedEndpoints;
     /** The VIPs with the policy Cluster whose endpoints this host reaches without routes to other nodes' pods, in a fair order. */
     readonly selfContainedVips: () => readonly Ip[];
   };
@@ -99,7 +98,7 @@ export function* findTargets(view: ClusterView): Steps<Targets> {
   const requested: ProbeTarget[] = [];
   /** For each Service with the policy Cluster and ready endpoints, whether one is a pod on another node. */
   const hasRemotePods = { v4: new Map<Service, boolean>(), v6: new Map<Service, boolean>() };
-  let endpointsDigest = 0;
+  const proxied: ProxiedSlice[] = [];
   for (const slice of slices) {
     yield;
     const sliceService = slice.service && services.get(slice.service);
@@ -110,7 +109,7 @@ export function* findTargets(view: ClusterView): Steps<Targets> {
     const family = familyOf(first.ip);
     const isNeeded = service?.externalTrafficPolicy === 'Cluster';
     const pods = podsOf(slice, isNeeded, isPod, view);
-    if (service) endpointsDigest = (endpointsDigest + digestOf(slice, isNeeded, ownNode)) % 2 ** 32;
+    if (service) proxied.push({ slice, onlyOn: isNeeded ? undefined : ownNode.name });
     if (isNeeded) {
       const isAnyRemote = pods.some(({ kind }) => kind === 'pod');
       hasRemotePods[family].set(service, isAnyRemote || hasRemotePods[family].get(service) === true);
@@ -133,7 +132,8 @@ export function* findTargets(view: ClusterView): Steps<Targets> {
   const v6 = { ...familyTargets('v6', all, hasRemotePods.v6), hasOneTenant };
   const selfContainedVips = () => selfContainedIn([...hasRemotePods.v4, ...hasRemotePods.v6]);
   const cilium = ciliumHealthTargets(view);
-  return { families, listed: { v4, v6, cilium, requested, endpointsDigest, selfContainedVips } };
+  const endpoints = new ProxiedEndpoints(proxied);
+  return { families, listed: { v4, v6, cilium, requested, endpoints, selfContainedVips } };
 }
 
 type IsPod = (slice: EndpointSlice, ip: Ip, node: Node | undefined) => boolean;
@@ -176,19 +176,6 @@ function podsOf(
       ({ port }): ProbeTarget => ({ kind, ip, port, namespace, node: node.name, isTcp, isNeeded }),
     );
   });
-}
-
-/** Does not depend on the order of the endpoints. The rules for a `Local` Service have only this node's. */
-function digestOf(
-  { service, ready = [], ports = [] }: EndpointSlice,
-  isCluster: boolean,
-  ownNode: Node,
-): number {
-  const prefix = `${service} ${ports.map(({ port }) => port)}`;
-  return ready.reduce(
-    (sum, { ip, node }) => (isCluster || node === ownNode.name ? sum + hashText(`${prefix} ${ip}`) : sum),
-    0,
-  );
 }
 
 function nodePortsOf(service: Service | undefined, family: Family, ownNode: Node): readonly ProbeTarget[] {

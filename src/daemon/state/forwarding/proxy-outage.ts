@@ -1,6 +1,7 @@
 import type { OwnFacts } from '../../../election/facts/facts.ts';
 import type { ProxyHealth } from '../../../kube/io/kube-proxy-metrics.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
+import type { ProxiedEndpoints } from './proxied-endpoints.ts';
 import type { ProxyWatch } from './proxy-watch.ts';
 import type { SavedForwarding } from './saved-forwarding.ts';
 
@@ -21,8 +22,8 @@ export type ProxyOutageOptions = {
 };
 
 type Situation = {
-  /** A digest of the endpoints for which kube-proxy writes rules; undefined until the API server has listed them. */
-  readonly endpoints: number | undefined;
+  /** A new object after each change in the cluster; undefined until the API server has listed the endpoints. */
+  readonly endpoints: ProxiedEndpoints | undefined;
   /** Whether kube-proxy's rules are still in the kernel, or it runs on another host. Otherwise it may have been uninstalled. */
   readonly isStillUsed: boolean;
   readonly isUrgent: boolean;
@@ -35,8 +36,8 @@ export class ProxyOutage {
   /** Set while kube-proxy is down. */
   #since: Instant | undefined;
   #isStale = false;
-  /** The endpoints that kube-proxy has seen. */
-  #syncedEndpoints: number | undefined;
+  /** The endpoints that kube-proxy has seen. After a restart of lbd, only their digest is known, and after a crash not even that. */
+  #syncedEndpoints: ProxiedEndpoints | number | undefined;
   #lastSync: number | undefined;
   #isHealthy = false;
   #checkAt = instant(0);
@@ -44,14 +45,17 @@ export class ProxyOutage {
   constructor(options: ProxyOutageOptions, kubeProxy: ProxyWatch, saved: SavedForwarding['proxyOutage']) {
     this.#options = options;
     this.#kubeProxy = kubeProxy;
-    this.#since = saved && instant(saved.sinceMs);
+    this.#since = saved?.sinceMs === undefined ? undefined : instant(saved.sinceMs);
     this.#isStale = saved?.isStale === true;
     this.#syncedEndpoints = saved?.endpoints;
   }
 
-  get saved(): SavedForwarding['proxyOutage'] {
-    if (this.#since === undefined) return undefined;
-    return { sinceMs: Math.round(this.#since), endpoints: this.#syncedEndpoints, isStale: this.#isStale };
+  /** Endpoints change too often to save each time. So without an outage, they are saved only when lbd exits. */
+  saved(isExiting: boolean): SavedForwarding['proxyOutage'] {
+    if (this.#since === undefined && !(isExiting && this.#kubeProxy.hasProxy)) return undefined;
+    const synced = this.#syncedEndpoints;
+    const endpoints = typeof synced === 'object' ? synced.digest : synced;
+    return { sinceMs: this.#since && Math.round(this.#since), endpoints, isStale: this.#isStale };
   }
 
   get fact(): OwnFacts['kubeProxy'] {
@@ -75,7 +79,8 @@ export class ProxyOutage {
     const { hasProxy } = this.#kubeProxy;
     this.#isHealthy &&= hasProxy;
     // A check right after a change shows whether kube-proxy was still there to see it.
-    const isDue = isUrgent || endpoints !== this.#syncedEndpoints || now() >= this.#checkAt;
+    const hasChanged = endpoints !== undefined && endpoints !== this.#syncedEndpoints;
+    const isDue = isUrgent || hasChanged || now() >= this.#checkAt;
     if (!wasDown && !(hasProxy && isDue)) return;
     this.#checkAt = after(now(), CHECK_EVERY_MS);
     const health = await queryHealth();
@@ -86,9 +91,10 @@ export class ProxyOutage {
     this.#since = this.#isHealthy || isReplaced ? undefined : (this.#since ?? now());
     if (this.#since === undefined) [this.#isStale, this.#lastSync] = [false, undefined];
     if (endpoints === undefined) return;
-    if (this.#since === undefined || hasSynced) this.#syncedEndpoints = endpoints;
-    this.#syncedEndpoints ??= endpoints;
-    this.#isStale = endpoints !== this.#syncedEndpoints;
+    const isAsSaved = typeof this.#syncedEndpoints === 'number' && this.#syncedEndpoints === endpoints.digest;
+    if (this.#since === undefined || hasSynced || isAsSaved) this.#syncedEndpoints = endpoints;
+    const synced = this.#syncedEndpoints;
+    this.#isStale = typeof synced !== 'object' || (synced !== endpoints && endpoints.breaksRulesFor(synced));
   }
 
   /** kube-proxy also calls itself unhealthy if only one IP family fails, and goes on writing the rules of the other. */

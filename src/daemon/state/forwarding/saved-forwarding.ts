@@ -40,9 +40,9 @@ export const SAVED_FORWARDING = z.object({
   /** Set during the boot phase: the boot ID, and the uptime at which lbd first started in that boot. */
   waiting: lenient(z.object({ boot: z.string(), sinceMs: z.number() })),
   hasProxy: z.catch(z.boolean(), false),
-  /** Set while kube-proxy is down: the uptime at which lbd noticed, and a digest of the endpoints that it last saw. */
+  /** The uptime since which kube-proxy is down, if it is, and a digest of the endpoints that it last saw. */
   proxyOutage: lenient(
-    z.object({ sinceMs: z.number(), endpoints: z.optional(z.number()), isStale: z.boolean() }),
+    z.object({ sinceMs: z.optional(z.number()), endpoints: z.optional(z.number()), isStale: z.boolean() }),
   ),
   isNonNode: lenient(z.boolean()),
   v4: lenient(FAMILY),

@@ -496,6 +496,13 @@ test('lbctl undrain and rebalance report what they started', async (context) => 
   assert.equal(JSON.parse(json.io.stdout()).drained, false);
 });
 
+test('lbctl drain warns if the VIPs went to a host that fails its test', async (context) => {
+  const socket = await daemon(context, { 'POST /v1/drain': () => drained({ failingHosts: ['h2'] }) });
+  const { status, io } = await run(socket, ['drain']);
+  assert.equal(status, 0);
+  assert.match(io.stderr(), /^lbctl: VIPs may not work on h2, where the last forwarding test failed/);
+});
+
 test('lbctl rebalance waits for the tests of other hosts, and says why VIPs stay', async (context) => {
   const kept = [{ host: 'h3', reason: 'its Node is not ready', count: 4 }];
   const socket = await daemon(context, {

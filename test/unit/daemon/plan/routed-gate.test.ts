@@ -61,8 +61,17 @@ for (const [flaw, [set, reason]] of Object.entries(FLAWS))
       cluster.settle();
       set(cluster, true);
       cluster.relabel(labelled('fast', 'a'));
-      assert.deepEqual(cluster.run(30_000), ['abc']);
-      assert.match(cluster.b.plan?.addresses[0]?.reason ?? '', reason);
+      assert.deepEqual(cluster.run(30_000), ['bc']);
+    });
+
+    test('removes the VIP that it still has when its lbd returns from a long absence', () => {
+      const cluster = clusterOf();
+      cluster.settle();
+      cluster.a.isUp = false;
+      cluster.settle();
+      set(cluster, true);
+      Object.assign(cluster.a, { isUp: true, isHeld: true, isUnsure: true });
+      assert.deepEqual(cluster.run(5_000), ['bc']);
     });
 
     test('makes no labelled host withdraw', () => {
@@ -72,6 +81,7 @@ for (const [flaw, [set, reason]] of Object.entries(FLAWS))
       cluster.run(1_000);
       cluster.yielding = new Map(['b', 'c'].map((name) => [name, 'is labelled']));
       assert.deepEqual(cluster.run(30_000), ['abc']);
+      assert.match(cluster.b.plan?.addresses[0]?.reason ?? '', reason);
       set(cluster, false);
       assert.equal(cluster.settle(), 'a');
     });
@@ -87,6 +97,18 @@ for (const [flaw, [set, reason]] of Object.entries(FLAWS))
 test('a preferred host that returns advertises only after its test', () => {
   const cluster = withoutPreferredHost();
   Object.assign(cluster.a, { isDrained: false, isTesting: true });
+  assert.deepEqual(cluster.run(3_000), ['bc']);
+  cluster.a.isTesting = false;
+  assert.deepEqual(cluster.run(30_000), ['abc', 'a']);
+});
+
+test('a preferred host whose BGP sessions return advertises only after its test', () => {
+  const cluster = clusterOf();
+  cluster.settle();
+  const { reach } = cluster.a;
+  cluster.a.reach = () => ({ peers: 'all', isUp: false });
+  assert.equal(cluster.settle(), 'bc');
+  Object.assign(cluster.a, { reach, isTesting: true });
   assert.deepEqual(cluster.run(3_000), ['bc']);
   cluster.a.isTesting = false;
   assert.deepEqual(cluster.run(30_000), ['abc', 'a']);

@@ -122,6 +122,17 @@ test('explain and rebalance say why VIPs stay, and they move when the host passe
   assert.deepEqual(cluster.serving(ip), [nameOf(1)]);
 });
 
+test('rebalance says why a failing host gets no VIP, and explain announces no move from it', () => {
+  const { ownership } = clusterWith([[], ['no-proxy']]).host(1);
+  assert.partialDeepStrictEqual(rebalanceStatusOf(ownership.inspect(), undefined).kept, [
+    { host: nameOf(1), count: VIPS.length },
+  ]);
+  assert.doesNotMatch(
+    explainAddress(ownership.inspect(), IPS[0] ?? assert.fail())[1]?.reason ?? assert.fail(),
+    /will move/,
+  );
+});
+
 describe('a drain', () => {
   const DELAY_MS = MAX_TEST_WAIT_MS + 1_500;
 

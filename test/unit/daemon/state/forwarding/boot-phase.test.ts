@@ -4,6 +4,7 @@ import { MAX_BOOT_WAIT_MS } from '../../../../../src/daemon/state/forwarding/boo
 import { ForwardingWatch } from '../../../../../src/daemon/state/forwarding/forwarding-watch.ts';
 import type { ProbeTarget } from '../../../../../src/daemon/state/forwarding/probe-targets.ts';
 import { MAX_PROBES } from '../../../../../src/daemon/state/forwarding/probes.ts';
+import { ProxiedEndpoints } from '../../../../../src/daemon/state/forwarding/proxied-endpoints.ts';
 import { FORGET_PROXY_MS } from '../../../../../src/daemon/state/forwarding/proxy-watch.ts';
 import type { SavedForwarding } from '../../../../../src/daemon/state/forwarding/saved-forwarding.ts';
 import type { ProxyRules } from '../../../../../src/kube/io/kube-proxy-metrics.ts';
@@ -42,7 +43,7 @@ function listedAs(targets: readonly ProbeTarget[]) {
     v6: none,
     cilium: [],
     requested: [],
-    endpointsDigest: 0,
+    endpoints: new ProxiedEndpoints([]),
     selfContainedVips: () => [],
   };
 }

@@ -41,6 +41,8 @@ const HEALTHY = {
   diesAs: 'silent' as 'silent' | 'stopped',
   hasIpForwarding: true,
   runsLbd: true,
+  /** Its lbd saves nothing when it exits. */
+  crashes: false,
   hasRoutes: true,
   /** Traffic to other nodes' pods and to its own is lost, even if the routes exist. */
   isTunnelBroken: false,
@@ -205,8 +207,9 @@ export class ForwardingCluster {
       },
       onProxyChange: () => {},
     });
-    previous?.close();
+    if (!host.crashes) previous?.close();
     if (previous) watch.restore(SAVED_FORWARDING.parse(JSON.parse(JSON.stringify(previous.savedState()))));
+    previous?.close();
     [this.watches[index], this.#facts[index]] = [watch, factsOf(watch.facts)];
     this.#t.after(() => watch.close());
     watch.start();

@@ -43,6 +43,22 @@ describe('a kube-proxy that leaves its rules behind', () => {
         assert.deepEqual([cluster.yielding(), cluster.problems[0]], [[], []]);
       });
 
+  for (const crashes of [false, true])
+    test(`is a failure if it exits and pods change while lbd ${crashes ? 'crashes' : 'restarts'}`, async (t) => {
+      const cluster = await atRest(t, 3, { crashes });
+      cluster.set(0, EXITED);
+      cluster.replacePods([1]);
+      cluster.restart(0);
+      assert.deepEqual(await cluster.run(OUTAGE_S), [0]);
+    });
+
+  test('is a failure when a new Service has no rules', async (t) => {
+    const cluster = await atRest(t, 3);
+    cluster.set(0, EXITED);
+    cluster.addPods([1], 'other');
+    assert.deepEqual(await cluster.run(OUTAGE_S), [0]);
+  });
+
   test('stays a failure while it crashes before it has written its rules', async (t) => {
     const cluster = await atRest(t, 3);
     cluster.set(0, { ...EXITED, isKubeProxyNew: true });
@@ -72,6 +88,20 @@ describe('no VIP moves', () => {
     assert.deepEqual(await cluster.run(20), []);
     cluster.set(0, { runsKubeProxy: true });
     assert.deepEqual([await cluster.run(60), cluster.problems.flat()], [[], []]);
+  });
+
+  test('when it exits while lbd restarts, and no pod changes', async (t) => {
+    const cluster = await atRest(t, 3);
+    cluster.set(0, EXITED);
+    cluster.restart(0);
+    assert.deepEqual([await cluster.run(120), cluster.problems[0]], [[], WARNING]);
+  });
+
+  test('when it has exited, and a Service only gains a pod', async (t) => {
+    const cluster = await atRest(t, 3);
+    cluster.set(0, EXITED);
+    cluster.addPods([1]);
+    assert.deepEqual([await cluster.run(120), cluster.problems[0]], [[], WARNING]);
   });
 
   test('when it exits shortly after it has seen a change', async (t) => {
