@@ -2,6 +2,7 @@ import { errorText } from '../src/lib/errors.ts';
 import { plainPaint, renderTable } from '../src/lib/text/table.ts';
 import { TIMINGS } from '../test/support/harm/configuration.ts';
 import { CASES, type Case, keysOf, ROLES } from '../test/support/harm/matrix.ts';
+import { nameOfPair, PAIRS, runPair } from '../test/support/harm/pairs.ts';
 import { NO_MATRIX, runCase } from '../test/support/harm/run-case.ts';
 import {
   type Comparison,
@@ -15,17 +16,19 @@ import { type Figures, IS_TRIAL } from './harness.ts';
 
 /**
  * The whole fault matrix with the default timers (docs/internals/fault-matrix.md). $CASES is a regular expression that selects cases by
- * `topology/fault`.
+ * `topology/fault`, and pairs by `topology/operation+fault`.
  */
 
-export const LONGEST_MIN = 145;
+export const LONGEST_MIN = 155;
 
 const SELECTED = new RegExp(process.env['CASES'] ?? (IS_TRIAL ? '^one-nic/lbd-restarts$' : ''));
 
 export async function run(figures: Figures): Promise<void> {
   if (NO_MATRIX !== false) return void process.stderr.write(`harm is skipped: it ${NO_MATRIX}\n`);
   const cases = CASES.filter((tested) => SELECTED.test(nameOf(tested)));
-  if (cases.length === 0) throw new Error(`CASES matches none of ${CASES.map(nameOf).join(', ')}`);
+  const pairs = PAIRS.filter((pair) => SELECTED.test(nameOfPair(pair)));
+  if (cases.length + pairs.length === 0)
+    throw new Error(`CASES matches none of ${[...CASES.map(nameOf), ...PAIRS.map(nameOfPair)].join(', ')}`);
   ServiceManager.build();
   const rows: (readonly string[])[] = [];
   for (const tested of cases) {
@@ -41,17 +44,26 @@ export async function run(figures: Figures): Promise<void> {
       rows.push([nameOf(tested), '', '', '', 'ERROR']);
       problems = [errorText(error)];
     }
-    figures.record({
-      bench: 'harm',
-      case: nameOf(tested),
-      value: problems.length,
-      unit: 'findings',
-      target: { atMost: 0 },
-      against: problems.join('; '),
-    });
+    record(figures, nameOf(tested), problems);
+  }
+  for (const pair of pairs) {
+    const problems = await runPair(pair, TIMINGS.default).catch((error) => [errorText(error)]);
+    rows.push([nameOfPair(pair), '', '', '', problems.length === 0 ? 'ok' : 'FAILED']);
+    record(figures, nameOfPair(pair), problems);
   }
   const header = ['CASE', 'ROLE', 'LOST WITH THE DEFAULTS', 'LOST WITH THE REACTIONS OFF', 'VERDICT'];
   process.stdout.write(`\n${renderTable(header, rows, plainPaint).join('\n')}\n\n`);
+}
+
+function record(figures: Figures, name: string, problems: readonly string[]): void {
+  figures.record({
+    bench: 'harm',
+    case: name,
+    value: problems.length,
+    unit: 'findings',
+    target: { atMost: 0 },
+    against: problems.join('; '),
+  });
 }
 
 function rowsOf(tested: Case, { defaults, off }: Comparison, findings: readonly Judged[]) {

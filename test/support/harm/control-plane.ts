@@ -11,6 +11,7 @@ import { type Endpoint, nodePortOf, type WorkerNode } from './worker-node.ts';
  */
 
 const SLICES = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
+const DNS_SLICES = SLICES.replace('default', 'kube-system');
 const MERGE = 'application/merge-patch+json';
 const STEP_MS = 100;
 /** kube-proxy's `minSyncPeriod`. */
@@ -20,7 +21,12 @@ const CONNECTED_MS = 750;
 const PORTS = ['TCP', 'UDP'].map((protocol) => ({ name: protocol.toLowerCase(), protocol }));
 
 /** What the API server has about a node. */
-type NodeRecord = { readonly isReady: boolean; readonly bootId: string; readonly podIp: string };
+type NodeRecord = {
+  readonly isReady: boolean;
+  readonly bootId: string;
+  readonly podIp: string;
+  readonly isEvicted: boolean;
+};
 
 export class ControlPlane {
   readonly #lab: Lab;
@@ -46,6 +52,7 @@ export class ControlPlane {
   /** Creates the Nodes, Services and EndpointSlices, and keeps them up to date until the lab closes. */
   async start(): Promise<void> {
     for (const node of this.#nodes) await this.register(node);
+    await this.#createSlice(DNS_SLICES, 'kube-dns');
     for (const [index, vip] of this.#vips.entries()) await this.#createService(vip, nodePortOf(index));
     this.#lab.atClose(() => {
       this.#isClosed = true;
@@ -79,12 +86,27 @@ export class ControlPlane {
     return done;
   }
 
-  /** Waits until all Nodes are ready, and every kube-proxy has all pods. */
+  cordon({ host }: WorkerNode): Promise<unknown> {
+    const spec = { unschedulable: true };
+    return this.#lab.api.expect('PATCH', `/api/v1/nodes/${host.name}`, { spec }, MERGE);
+  }
+
+  async removeUdpPorts(): Promise<void> {
+    for (const [index, vip] of this.#vips.entries()) {
+      const ports = servicePorts(nodePortOf(index)).filter(({ protocol }) => protocol === 'TCP');
+      const path = `/api/v1/namespaces/default/services/${nameOf(vip)}`;
+      await this.#lab.api.expect('PATCH', path, { spec: { ports } }, MERGE);
+    }
+  }
+
+  /** Waits until exactly the running nodes are ready, and each working kube-proxy has their pods. */
   async settled(): Promise<void> {
-    const all = this.#nodes.map(({ host, podIp }) => ({ node: host.name, ip: podIp }));
-    await waitFor(() => this.#queue.then(() => this.#nodes.every((node) => node.hasSynced(all))), {
-      describe: 'every kube-proxy to have all pods',
-    });
+    const running = this.#nodes.filter(({ isRunning }) => isRunning);
+    const all = running.flatMap(({ host, podIp, isEvicted }) =>
+      isEvicted ? [] : { node: host.name, ip: podIp },
+    );
+    const isSettled = () => running.every((node) => node.isProxyDead || node.hasSynced(all));
+    await waitFor(() => this.#queue.then(isSettled), { describe: 'every kube-proxy to have all pods' });
   }
 
   async #follow(): Promise<void> {
@@ -105,7 +127,7 @@ export class ControlPlane {
     const ready = await this.#publishEndpoints();
     const { atMs } = this.#published;
     if (Date.now() - atMs < SYNC_DELAY_MS) return;
-    const outdated = connected.filter((node) => !node.hasSynced(ready));
+    const outdated = connected.filter((node) => !node.isProxyDead && !node.hasSynced(ready));
     await Promise.all(outdated.map((node) => node.sync(this.#vips, ready, atMs)));
   }
 
@@ -123,44 +145,62 @@ export class ControlPlane {
   async #publishEndpoints(): Promise<readonly Endpoint[]> {
     const records = this.#nodes.flatMap((node) => {
       const record = this.#records.get(node);
-      return record === undefined ? [] : [{ node: node.host.name, ip: record.podIp, ready: record.isReady }];
+      return record === undefined ? [] : [{ ...record, node: node.host.name, dnsIp: node.dnsIp }];
     });
+    const pods = records.filter(({ isEvicted }) => !isEvicted);
     if (!isDeepStrictEqual(records, this.#published.records)) {
-      const endpoints = records.map(({ node, ip, ready }) => ({
-        addresses: [ip],
-        nodeName: node,
-        conditions: { ready, serving: ready, terminating: false },
-      }));
+      const endpoints = pods.map((record) => endpointOf(record.podIp, record));
       for (const vip of this.#vips)
         await this.#lab.api.expect('PATCH', `${SLICES}/${nameOf(vip)}`, { endpoints }, MERGE);
+      const dns = records.map((record) => endpointOf(record.dnsIp, record));
+      await this.#lab.api.expect('PATCH', `${DNS_SLICES}/kube-dns`, { endpoints: dns }, MERGE);
       this.#published = { records, atMs: Date.now() };
     }
-    return records.filter(({ ready }) => ready).map(({ node, ip }) => ({ node, ip }));
+    return pods.filter(({ isReady }) => isReady).map(({ node, podIp }) => ({ node, ip: podIp }));
   }
 
-  async #createService(vip: Vip, nodePort: number): Promise<void> {
-    const name = nameOf(vip);
-    await this.#lab.api.expect('POST', SLICES, {
+  async #createSlice(path: string, name: string): Promise<void> {
+    await this.#lab.api.expect('POST', path, {
       apiVersion: 'discovery.k8s.io/v1',
       kind: 'EndpointSlice',
-      metadata: { name, labels: { 'kubernetes.io/service-name': name } },
+      metadata: {
+        name,
+        labels: {
+          'kubernetes.io/service-name': name,
+          'endpointslice.kubernetes.io/managed-by': 'endpointslice-controller.k8s.io',
+        },
+      },
       addressType: 'IPv4',
       ports: PORTS.map((port) => ({ ...port, port: 8080 })),
       endpoints: [],
     });
+  }
+
+  async #createService(vip: Vip, nodePort: number): Promise<void> {
+    const name = nameOf(vip);
+    await this.#createSlice(SLICES, name);
     await this.#lab.api.createService({
       name,
       annotations: { 'lbd.io/addresses': vip.ip },
-      spec: {
-        externalTrafficPolicy: vip.policy,
-        ports: PORTS.map((port) => ({ ...port, port: 80, targetPort: 8080, nodePort })),
-      },
+      spec: { externalTrafficPolicy: vip.policy, ports: servicePorts(nodePort) },
     });
   }
 }
 
-function healthy({ bootId, podIp }: WorkerNode): NodeRecord {
-  return { isReady: true, bootId, podIp };
+function healthy({ bootId, podIp, isEvicted }: WorkerNode): NodeRecord {
+  return { isReady: true, bootId, podIp, isEvicted };
+}
+
+function endpointOf(ip: string, { node, isReady }: NodeRecord & { readonly node: string }) {
+  return {
+    addresses: [ip],
+    nodeName: node,
+    conditions: { ready: isReady, serving: isReady, terminating: false },
+  };
+}
+
+function servicePorts(nodePort: number) {
+  return PORTS.map((port) => ({ ...port, port: 80, targetPort: 8080, nodePort }));
 }
 
 function nameOf({ role, service }: Vip): string {

@@ -13,7 +13,7 @@ import { ROUTED_SUBNET, type Setup, SUBNETS, tomlOf, vipsOf } from './configurat
 import { ControlPlane } from './control-plane.ts';
 import { type Network, type Repair, ROLES, type Topology } from './matrix.ts';
 import type { Vip } from './traffic.ts';
-import { STEADY_TCP, WorkerNode } from './worker-node.ts';
+import { nodePortOf, STEADY_TCP, WorkerNode } from './worker-node.ts';
 
 /** Three nodes with lbd in one topology of the fault matrix, and the actions that faults are made of. */
 
@@ -21,6 +21,7 @@ import { STEADY_TCP, WorkerNode } from './worker-node.ts';
 const KUBELET_DELAY_MS = 2_000;
 const UPTIME_S = 10;
 const POLL_MS = 250;
+const SOCKET = '/run/lbd/lbd.sock';
 
 /**
  * The router hashes the 5-tuple with a fixed seed. Policy 1 would take the hash of the sender's socket from the veth, which
@@ -49,12 +50,13 @@ export class HarmLab {
   readonly client: LabHost;
   /** The host that every fault hits. */
   readonly victim: LabHost;
-  /** The other end of a fault between two hosts. */
+  /** The other end of a fault between two hosts, and the host with the silent fault of a pair. */
   readonly peer: LabHost;
   readonly #setup: Setup;
   readonly #cluster: Cluster;
   readonly #nodes: readonly WorkerNode[];
   readonly #victimNode: WorkerNode;
+  readonly #peerNode: WorkerNode;
   readonly #controlPlane: ControlPlane;
   readonly #daemons = new Map<LabHost, ServiceManager>();
   #router: Witness | undefined;
@@ -68,8 +70,8 @@ export class HarmLab {
     this.#setup = setup;
     this.#cluster = cluster;
     this.#victimNode = new WorkerNode(this.victim, 1);
-    const others = cluster.others(this.victim).map((host, index) => new WorkerNode(host, index + 2));
-    this.#nodes = [this.#victimNode, ...others];
+    this.#peerNode = new WorkerNode(this.peer, 2);
+    this.#nodes = [this.#victimNode, this.#peerNode, new WorkerNode(cluster.lab.host('h3'), 3)];
     this.#controlPlane = new ControlPlane(cluster.lab, this.#nodes, this.vips, setup.timing.graceMs);
   }
 
@@ -152,6 +154,62 @@ export class HarmLab {
     };
   }
 
+  /** Runs a command of lbctl. */
+  async control(command: 'drain' | 'undrain' | 'rebalance', host: LabHost): Promise<void> {
+    const { code, text } = await unixRequest(host.outside(SOCKET), 'POST', `/v1/${command}`);
+    assert.ok(code < 400, `${command} on ${host.name}: ${text}`);
+  }
+
+  /** Drains the peer, and waits until it has no VIP. */
+  async emptyPeer(): Promise<void> {
+    await this.control('drain', this.peer);
+    const isEmpty = async () => {
+      const { stdout } = await this.peer.run(['ip', '-oneline', 'addr']);
+      return !this.vips.some(({ ip }) => stdout.includes(` ${ip}/`));
+    };
+    await waitFor(isEmpty, { describe: 'the VIPs to leave the peer' });
+  }
+
+  /** A cordon moves only the VIPs of Services without UDP ports. */
+  async cordon(): Promise<void> {
+    await this.#controlPlane.removeUdpPorts();
+    await this.#controlPlane.cordon(this.#victimNode);
+  }
+
+  /** The peer keeps its routes. The Services' pod leaves it first, because otherwise no `Cluster` VIP would work. */
+  async dropPeerTunnel(): Promise<void> {
+    this.#peerNode.isEvicted = true;
+    await this.#controlPlane.settled();
+    const match = 'ip daddr 10.244.0.0/16';
+    await this.drop({ from: this.peer, match }, { to: this.peer, match });
+  }
+
+  killPeerProxy(): Promise<void> {
+    return this.#controlPlane.between(() => this.#peerNode.killProxy());
+  }
+
+  /** As when their certificates have expired, kubelet and kube-proxy lose the API server, and lbd does not. kube-proxy stays healthy. */
+  async makePeerNotReady(): Promise<void> {
+    this.#peerNode.isRunning = false;
+    this.#peerNode.heardAtMs = Number.NEGATIVE_INFINITY;
+    await this.#controlPlane.settled();
+  }
+
+  /** A rolling update, after which stale rules lead nowhere. */
+  async replacePods(): Promise<void> {
+    const running = this.#nodes.filter(({ isRunning }) => isRunning);
+    const removals = await Promise.all(running.map((node) => node.replacePod()));
+    await this.#controlPlane.settled();
+    await Promise.all(removals.map((remove) => remove()));
+  }
+
+  /** Whether the peer's own rules and routes lead to a pod on another node. The source port selects that pod. */
+  async canPeerForward(): Promise<boolean> {
+    const connect = `require('node:net').connect({ host: '${this.peer.ip}', port: ${nodePortOf(0)}, localPort: 3002, timeout: 2000 })
+      .on('connect', function () { this.resetAndDestroy(); }).on('timeout', () => process.exit(1))`;
+    return (await this.peer.run([process.execPath, '-e', connect], { mayFail: true })).code === 0;
+  }
+
   /** Waits until Kubernetes and gossip have all nodes, each layer 2 VIP has one owner, and routed VIPs have failed back. */
   async recovered(): Promise<void> {
     await this.#controlPlane.settled();
@@ -229,7 +287,7 @@ export class HarmLab {
   async #untilAllHosts(describe: string, isTrue: (status: StatusDocument) => boolean): Promise<void> {
     for (const host of this.#cluster.hosts) {
       const probe = async () => {
-        const { text } = await unixRequest(host.outside('/run/lbd/lbd.sock'), 'GET', '/v1/status');
+        const { text } = await unixRequest(host.outside(SOCKET), 'GET', '/v1/status');
         const status: StatusDocument = JSON.parse(text);
         if (isTrue(status)) return true;
         throw new Error(JSON.stringify([status.problems, status.election?.owners]));

@@ -3,6 +3,7 @@ import { before, describe, test } from 'node:test';
 import { ServiceManager } from '../stand-ins/service-manager.ts';
 import { TIMINGS } from './configuration.ts';
 import type { Case } from './matrix.ts';
+import { nameOfPair, type Pair, runPair } from './pairs.ts';
 import { NO_MATRIX, runCase } from './run-case.ts';
 import { findingText, judge, lossesText } from './verdict.ts';
 
@@ -22,5 +23,14 @@ export function testNoHarm(samples: readonly Sample[]): void {
         assert.equal(worse.length, 0, [...report, ...worse.map(findingText)].join('\n'));
         if (!sample.isHarmless) assert.notEqual(off, 'none', 'the fault had no effect');
       });
+  });
+}
+
+/** Defines a test for each pair, with patient timers. */
+export function testPairs(pairs: readonly Pair[]): void {
+  describe('an operation beside a silent fault leaves no VIP dead', { skip: NO_MATRIX }, () => {
+    before(() => ServiceManager.build());
+    for (const pair of pairs)
+      test(nameOfPair(pair), async () => assert.deepEqual(await runPair(pair, TIMINGS.patient), []));
   });
 }

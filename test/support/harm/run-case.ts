@@ -5,7 +5,7 @@ import type { Timing } from './configuration.ts';
 import { SYNC_DELAY_MS } from './control-plane.ts';
 import { HarmLab } from './harm-lab.ts';
 import { ARMS, type Arm, type Case, FAULTS, type Fault, TOPOLOGIES } from './matrix.ts';
-import { PODS, ROUND_MS, Traffic } from './traffic.ts';
+import { connectionsIn, Traffic } from './traffic.ts';
 import type { Comparison, Losses } from './verdict.ts';
 
 /** Why the fault matrix cannot run here, or false. */
@@ -17,7 +17,7 @@ export async function runCase(tested: Case, timing: Timing): Promise<Comparison>
   return {
     defaults: await runArm(tested, ARMS.defaults, timing),
     off: await runArm(tested, ARMS.off, timing),
-    toleratedFailures: (PODS * timing.toleranceMs) / ROUND_MS,
+    toleratedFailures: connectionsIn(timing.toleranceMs),
   };
 }
 

@@ -19,6 +19,11 @@ export const FLOWS_PER_POD = 4;
 /** Each round opens `PODS` new connections to each VIP. */
 export const ROUND_MS = 250;
 
+/** How many new connections each VIP gets in this time. */
+export function connectionsIn(ms: number): number {
+  return (PODS * ms) / ROUND_MS;
+}
+
 export type Vip = Pick<TrafficClass, 'service'> & {
   readonly ip: string;
   readonly role: Role;
@@ -75,17 +80,15 @@ export class Traffic {
     return traffic;
   }
 
-  /** Waits for a round in which no new connection fails, and each `Cluster` Service uses all its pods. */
-  async untilAllPodsAnswer(): Promise<void> {
+  /** Waits for a round in which no new connection fails, and each `Cluster` Service uses at least so many pods. */
+  async untilAllPodsAnswer(pods = PODS): Promise<void> {
     const sinceMs = labTimeMs();
     await this.#until(
-      'new connections to reach all pods',
+      'new connections to all VIPs to succeed',
       ({ cleanRound }) =>
         cleanRound !== undefined &&
         cleanRound.startedMs > sinceMs &&
-        this.#vips.every(
-          ({ ip, policy }) => policy === 'Local' || new Set(cleanRound.pods[ip]).size === PODS,
-        ),
+        this.#vips.every(({ ip, policy }) => policy === 'Local' || new Set(cleanRound.pods[ip]).size >= pods),
     );
   }
 

@@ -1,17 +1,13 @@
 import { randomUUID } from 'node:crypto';
 import type { LabHost } from '../lab/lab-host.ts';
-import { favoured } from '../lab/lab-process.ts';
+import { favoured, type LabProcess } from '../lab/lab-process.ts';
 import { labTimeMs } from '../lab/lab-time.ts';
 import { addressOf } from '../lab/lab-topology.ts';
 import { CiliumNode } from '../stand-ins/cilium/cilium-node.ts';
+import { reportSync, startProxyProcess } from '../stand-ins/kube-proxy-process.ts';
 import { POD_SLOTS, type Vip } from './traffic.ts';
 
 /** What Kubernetes runs on one host of the fault matrix: stand-ins for kubelet, the CNI and kube-proxy or Cilium, and one pod. */
-
-const METRICS_FILE = '/etc/kube-proxy-metrics';
-const METRICS = `require('node:http')
-  .createServer((_, response) => response.end(require('node:fs').readFileSync('${METRICS_FILE}')))
-  .listen(10249, '127.0.0.1', () => console.log('listening'))`;
 
 /** After a boot, lbd waits for cilium-health's port. */
 const CILIUM_HEALTH = `require('node:http').createServer().listen(4240, () => console.log('listening'))`;
@@ -40,10 +36,18 @@ export class WorkerNode {
   bootId = '';
   /** When kubelet last reached the API server. */
   heardAtMs = labTimeMs();
-  /** False until `start()`, and after a power loss. */
+  /** Whether kubelet and kube-proxy talk to the API server. False until `start()`, and after a power loss. */
   isRunning = false;
+  isProxyDead = false;
+  /** Whether the Services have no pod here. The DNS pod stays. */
+  isEvicted = false;
+  /** The pod of kube-system, which shares the namespace and the server of the Services' pod. */
+  readonly dnsIp: string;
   readonly #podNet: string;
-  #boots = 0;
+  /** Counts the boots and the replacements of the pod. */
+  #pods = 0;
+  #inPod: readonly string[] = [];
+  #proxy: LabProcess | undefined;
   #cilium: CiliumNode | undefined;
   /** The endpoints in kube-proxy's rules. */
   #proxied: readonly Endpoint[] | undefined;
@@ -53,17 +57,18 @@ export class WorkerNode {
     this.ip = addressOf(host.plan.nics.find(({ segment }) => segment === 'lan')?.addresses[0] ?? '');
     this.#podNet = `10.244.${number}`;
     this.podCidr = `${this.#podNet}.0/24`;
+    this.dnsIp = `${this.#podNet}.53`;
   }
 
   /** As with most CNIs, the pod has another address after a reboot. */
   get podIp(): string {
-    return `${this.#podNet}.${1 + this.#boots}`;
+    return `${this.#podNet}.${1 + this.#pods}`;
   }
 
   /** Gives the host a boot ID of its own. Call it before lbd starts. */
   async boot(): Promise<void> {
     this.bootId = randomUUID();
-    this.#boots += 1;
+    this.#pods += 1;
     this.#proxied = undefined;
     await this.host.writeFile('/etc/boot-id', `${this.bootId}\n`);
     await this.host.run(['mount', '--bind', '/etc/boot-id', '/proc/sys/kernel/random/boot_id']);
@@ -72,16 +77,31 @@ export class WorkerNode {
   /** Pings stand in for kubelet's requests, so that a fault of the network reaches Kubernetes as it would in a real cluster. */
   async start(others: readonly WorkerNode[], apiServerIp: string, hasCilium = false): Promise<void> {
     if (hasCilium) this.#cilium = await CiliumNode.start(this.host);
-    await this.host.writeFile(METRICS_FILE, metrics(0, 0));
     await Promise.all([
       this.#startPod(others),
-      this.#serve([process.execPath, '-e', hasCilium ? CILIUM_HEALTH : METRICS]),
+      hasCilium ? this.#serve([process.execPath, '-e', CILIUM_HEALTH]) : this.#startProxy(),
     ]);
     const kubelet = await this.host.spawn(['ping', '-n', '-i', '0.25', apiServerIp]);
     kubelet.onLine((line) => {
-      if (line.includes('bytes from')) this.heardAtMs = labTimeMs();
+      if (this.isRunning && line.includes('bytes from')) this.heardAtMs = labTimeMs();
     });
     this.isRunning = true;
+  }
+
+  /** Its rules stay. */
+  async killProxy(): Promise<void> {
+    this.isProxyDead = true;
+    await this.#proxy?.stop('SIGKILL');
+  }
+
+  /** Gives the pod a new address, and resolves with the function that removes the old one. */
+  async replacePod(): Promise<() => Promise<unknown>> {
+    const change = (verb: string, number: number) =>
+      this.host.run([...this.#inPod, 'ip', 'addr', verb, `${this.#podNet}.${number}/24`, 'dev', 'eth0']);
+    const old = 1 + this.#pods;
+    await change('add', old + 1);
+    this.#pods += 1;
+    return () => change('del', old);
   }
 
   hasSynced(endpoints: readonly Endpoint[]): boolean {
@@ -125,13 +145,13 @@ export class WorkerNode {
       if (!endpoints.some((endpoint) => endpoint.ip === ip))
         // It exits with 1 if there was no such flow.
         await this.host.run(['sh', '-c', `conntrack -D -p udp --reply-src ${ip} || [ $? = 1 ]`]);
-    await this.host.writeFile(`${METRICS_FILE}.new`, metrics(changedAtMs, Date.now()));
-    await this.host.run(['mv', `${METRICS_FILE}.new`, METRICS_FILE]);
+    await reportSync(this.host, changedAtMs, Date.now());
   }
 
   async #startPod(others: readonly WorkerNode[]): Promise<void> {
-    const pod = `pod-${this.host.name}-${this.#boots}`;
+    const pod = `pod-${this.host.name}-${this.#pods}`;
     const inPod = ['ip', 'netns', 'exec', pod];
+    this.#inPod = inPod;
     await this.host.ipBatch([
       `netns add ${pod}`,
       `link add pod0 type veth peer name eth0 netns ${pod}`,
@@ -142,11 +162,16 @@ export class WorkerNode {
     const settings = [
       'link set eth0 up',
       `addr add ${this.podIp}/24 dev eth0`,
+      `addr add ${this.dnsIp}/32 dev eth0`,
       `route add default via ${this.#podNet}.1`,
     ];
     await this.host.run([...inPod, 'ip', '-batch', '-'], { stdin: `${settings.join('\n')}\n` });
-    await this.host.run([...inPod, ...STEADY_TCP]);
+    await this.host.run([...inPod, ...STEADY_TCP, 'net.ipv4.conf.eth0.promote_secondaries=1']);
     await this.#serve([...inPod, ...favoured([process.execPath, '-e', POD])]);
+  }
+
+  async #startProxy(): Promise<void> {
+    this.#proxy = await startProxyProcess(this.host);
   }
 
   async #serve(argv: readonly string[]): Promise<void> {
@@ -157,12 +182,6 @@ export class WorkerNode {
 /** Of the Service of the VIP with this index. After a boot, lbd tests kube-proxy with it. */
 export function nodePortOf(index: number): number {
   return 32_000 + index;
-}
-
-/** Both are times of day. */
-function metrics(queuedAtMs: number, syncedAtMs: number): string {
-  return `kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds ${queuedAtMs / 1_000}
-kubeproxy_sync_proxy_rules_last_timestamp_seconds ${syncedAtMs / 1_000}\n`;
 }
 
 /** The pod for each source port modulo `POD_SLOTS`. Empty if this node has none to choose. */
