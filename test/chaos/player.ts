@@ -11,7 +11,7 @@ import { judge } from './oracle/judge.ts';
 import { withoutKnownFaults } from './oracle/released.ts';
 import { settle } from './oracle/settle.ts';
 import { differences, type Snapshot } from './oracle/snapshot.ts';
-import type { Complaint } from './oracle/types.ts';
+import type { Complaint, Vip } from './oracle/types.ts';
 import { viewOf } from './oracle/view.ts';
 import { type Step, stepOf } from './plan/steps.ts';
 
@@ -32,6 +32,8 @@ export class Player {
   readonly #print: (text: string) => void;
   readonly #continuity: Continuity;
   #baseline: Snapshot = new Map();
+  /** The VIPs at the last look of a check without a silent fault. */
+  #checkedVips: readonly Vip[] = [];
 
   constructor(world: World, print: (text: string) => void) {
     this.#world = world;
@@ -91,7 +93,13 @@ export class Player {
 
   async #check(step: Step): Verdict {
     const world = this.#world;
-    const view = async () => viewOf(world.model, await observe(world));
+    const view = async () => {
+      const seen = await observe(world);
+      if (world.model.silentFault !== undefined) return viewOf(world.model, seen, this.#checkedVips);
+      const current = viewOf(world.model, seen);
+      this.#checkedVips = current.vips;
+      return current;
+    };
     let printAtMs = performance.now() + PROGRESS_MS;
     const complaints = await settle(async () => {
       const found = await judge(await view(), probesOf(world));

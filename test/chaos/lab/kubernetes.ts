@@ -2,8 +2,17 @@
 
 import type { Family } from '../../../src/lib/ip.ts';
 import type { LabApi, ServiceObject } from '../../support/lab/lab-api.ts';
-import { FAMILIES, nodeIp, POD_PORT, podCidr, podIp, poolOf, SOURCE_RANGES } from '../plan/addresses.ts';
-import type { Model } from '../plan/model.ts';
+import {
+  dnsIp,
+  FAMILIES,
+  nodeIp,
+  POD_PORT,
+  podCidr,
+  podIp,
+  poolOf,
+  SOURCE_RANGES,
+} from '../plan/addresses.ts';
+import type { Model, Pod } from '../plan/model.ts';
 import { listOf, type ServiceSettings } from '../plan/settings.ts';
 import { SERVICE_NAMES } from '../plan/steps.ts';
 import { sharedToml } from './configuration.ts';
@@ -15,6 +24,7 @@ const PATHS = {
   ConfigMap: '/api/v1/namespaces/kube-system/configmaps',
   EndpointSlice: '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices',
 };
+const SYSTEM_SLICES = PATHS.EndpointSlice.replace('default', 'kube-system');
 const MERGE = 'application/merge-patch+json';
 
 type Fields = { readonly metadata?: object; readonly [field: string]: unknown };
@@ -53,10 +63,24 @@ export class Kubernetes {
         ...(old && !dual && { clusterIPs: [old.spec['clusterIP']] }),
       },
     });
-    await this.writeEndpoints(name);
+    await this.#writeEndpoints(name);
   }
 
-  async writeEndpoints(service: string): Promise<void> {
+  /** For a change of a Node's readiness. It includes the DNS pods, which lbd's forwarding test needs as a second namespace. */
+  async writeAllEndpoints(): Promise<void> {
+    for (const name of this.#model.services.keys()) await this.#writeEndpoints(name);
+    const pods = this.#model.hosts.map(({ name, node }) => ({
+      host: name,
+      state: node.notReady ? 'unready' : 'ready',
+    }));
+    const ports = [{ name: 'dns-tcp', protocol: 'TCP' }];
+    for (const family of FAMILIES) {
+      const slice = sliceOf('kube-dns', family, ports, pods, (host) => dnsIp(host, family));
+      await this.#write('EndpointSlice', `kube-dns-${family}`, slice, SYSTEM_SLICES);
+    }
+  }
+
+  async #writeEndpoints(service: string): Promise<void> {
     await this.#writeSlice(service, 'v4');
     if (this.#model.service(service).dual) await this.#writeSlice(service, 'v6');
     else await this.#api.request('DELETE', `${PATHS.EndpointSlice}/${service}-v6`);
@@ -115,38 +139,55 @@ export class Kubernetes {
   }
 
   #writeSlice(service: string, family: Family): Promise<void> {
-    return this.#write('EndpointSlice', `${service}-${family}`, {
-      apiVersion: 'discovery.k8s.io/v1',
-      metadata: {
-        labels: {
-          'kubernetes.io/service-name': service,
-          'endpointslice.kubernetes.io/managed-by': 'endpointslice-controller.k8s.io',
-        },
-      },
-      addressType: `IP${family}`,
-      ports: this.#ports(service).map((port) => ({ ...port, port: POD_PORT })),
-      endpoints: this.#model.pods(service).map(({ host, state }) => ({
-        addresses: [podIp(host, service, family)],
-        nodeName: host,
-        conditions: {
-          ready: state === 'ready',
-          serving: state !== 'unready',
-          terminating: state === 'terminating',
-        },
-      })),
-    });
+    const ipOn = (host: string) => podIp(host, service, family);
+    const slice = sliceOf(service, family, this.#ports(service), this.#model.pods(service), ipOn);
+    return this.#write('EndpointSlice', `${service}-${family}`, slice);
   }
 
   /** Creates or patches the object. An undefined field is removed. */
-  async #write(kind: keyof typeof PATHS, name: string, { status, ...fields }: Fields): Promise<void> {
-    const path = `${PATHS[kind]}/${name}`;
+  async #write(
+    kind: keyof typeof PATHS,
+    name: string,
+    { status, ...fields }: Fields,
+    collection = PATHS[kind],
+  ): Promise<void> {
+    const path = `${collection}/${name}`;
     const object = { apiVersion: 'v1', kind, ...fields, metadata: { name, ...fields.metadata } };
     const patch = JSON.parse(JSON.stringify(object, (_, value) => value ?? null));
     const { code, body } = await this.#api.request('PATCH', path, patch, MERGE);
-    if (code === 404) await this.#api.expect('POST', PATHS[kind], object);
+    if (code === 404) await this.#api.expect('POST', collection, object);
     else if (code >= 400) throw new Error(`PATCH ${path}: ${code} ${body['message']}`);
     if (status !== undefined) await this.#api.expect('PATCH', `${path}/status`, { status }, MERGE);
   }
+}
+
+function sliceOf(
+  service: string,
+  family: Family,
+  ports: readonly object[],
+  pods: readonly Pod[],
+  ipOn: (host: string) => string,
+): Fields {
+  return {
+    apiVersion: 'discovery.k8s.io/v1',
+    metadata: {
+      labels: {
+        'kubernetes.io/service-name': service,
+        'endpointslice.kubernetes.io/managed-by': 'endpointslice-controller.k8s.io',
+      },
+    },
+    addressType: `IP${family}`,
+    ports: ports.map((port) => ({ ...port, port: POD_PORT })),
+    endpoints: pods.map(({ host, state }) => ({
+      addresses: [ipOn(host)],
+      nodeName: host,
+      conditions: {
+        ready: state === 'ready',
+        serving: state !== 'unready',
+        terminating: state === 'terminating',
+      },
+    })),
+  };
 }
 
 function annotationsOf(settings: ServiceSettings) {

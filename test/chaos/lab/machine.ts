@@ -6,13 +6,15 @@ import type { Lab } from '../../support/lab/lab.ts';
 import type { ServiceObject } from '../../support/lab/lab-api.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import type { LogLine } from '../../support/lab/lab-lbd.ts';
+import type { LabProcess } from '../../support/lab/lab-process.ts';
 import { nicCommands, routeCommands } from '../../support/lab/lab-topology.ts';
 import { releasedBinary } from '../../support/released.ts';
 import { BINARY } from '../../support/scenario.ts';
 import { startFlannel } from '../../support/stand-ins/flannel.ts';
+import { reportSync, startProxyProcess } from '../../support/stand-ins/kube-proxy-process.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
 import { unixRequest } from '../../support/unix-http.ts';
-import { FAMILIES, familyOf, inPodSubnet, nodeIp, podCidr, podIp } from '../plan/addresses.ts';
+import { dnsIp, FAMILIES, familyOf, inPodSubnet, nodeIp, podCidr, podIp } from '../plan/addresses.ts';
 import type { Model } from '../plan/model.ts';
 import { SERVICE_NAMES } from '../plan/steps.ts';
 import { type Agent, startAgent } from './agent.ts';
@@ -33,6 +35,7 @@ export class Machine {
   readonly #model: Model;
   readonly #allDaemons: ServiceManager[] = [];
   #rebootedAtMs: number | undefined;
+  #proxy: LabProcess | undefined;
   #proxyRules = '';
 
   constructor(lab: Lab, model: Model, name: string) {
@@ -88,7 +91,7 @@ export class Machine {
     // Otherwise the kernel would close the connections of the killed processes.
     for (const { segment } of this.host.plan.nics) await this.#lab.segment(segment).carrierDown(this.host);
     await this.host.powerOff();
-    this.daemon = this.pods = undefined;
+    this.daemon = this.pods = this.#proxy = undefined;
   }
 
   /** Reloads lbd if its file has changed, and restarts it if it asks for that. */
@@ -103,9 +106,13 @@ export class Machine {
   }
 
   async syncProxy(services: readonly ServiceObject[]): Promise<void> {
+    if (this.pods === undefined) return;
+    await this.#syncProxyProcess();
+    const isStale = ['kube-proxy', 'not-ready'].some((fault) => this.#model.hasFault(fault, this.name));
     const rules = proxyRules(this.#model, this.name, services);
-    if (this.pods === undefined || rules === this.#proxyRules) return;
+    if (isStale || rules === this.#proxyRules) return;
     await this.host.run(['nft', '-f', '-'], { stdin: rules });
+    await reportSync(this.host, Date.now(), Date.now());
     this.#proxyRules = rules;
   }
 
@@ -158,6 +165,16 @@ export class Machine {
     }
   }
 
+  async #syncProxyProcess(): Promise<void> {
+    if (['proxy', 'kube-proxy'].some((fault) => this.#model.hasFault(fault, this.name))) {
+      await this.#proxy?.stop('SIGKILL');
+      this.#proxy = undefined;
+    } else if (this.#proxy === undefined) {
+      this.#proxy = await startProxyProcess(this.host);
+      this.#proxyRules = '';
+    }
+  }
+
   async #boot(): Promise<void> {
     if (this.bootId !== '') {
       await this.host.powerOn();
@@ -169,15 +186,17 @@ export class Machine {
     await this.#startPods();
     await this.syncPodRoutes();
     await this.#startFirewall();
+    await this.#syncProxyProcess();
   }
 
   async #startPods(): Promise<void> {
     const namespace = `pods-${this.bootId}`;
     const enter = ['ip', 'netns', 'exec', namespace];
     const gateways = FAMILIES.map((family) => inPodSubnet(this.name, family, '1'));
-    const pods = FAMILIES.flatMap((family) =>
-      SERVICE_NAMES.map((service) => podIp(this.name, service, family)),
-    );
+    const pods = FAMILIES.flatMap((family) => [
+      ...SERVICE_NAMES.map((service) => podIp(this.name, service, family)),
+      dnsIp(this.name, family),
+    ]);
     const setUp = (nic: string, ips: readonly string[]) => [
       `link set ${nic} up`,
       ...ips.map((ip) => `addr add dev ${nic} ${ip}/${familyOf(ip) === 'v4' ? '24' : '64 nodad'}`),

@@ -88,7 +88,7 @@ export class World {
   /** Plays a step that the model has just accepted. */
   async play(verb: Action, step: Step): Promise<void> {
     await this.#actions(step)[verb]();
-    if (['flush', 'heal', 'no-forward'].includes(verb)) await this.syncProxies();
+    if (['flush', 'heal', 'no-forward', 'break'].includes(verb)) await this.syncProxies();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -117,8 +117,7 @@ export class World {
       recreate: () => kubernetes.deleteService(target).then(() => kubernetes.writeService(target)),
       node: async () => {
         await writeNode();
-        if ('notReady' in step.settings)
-          for (const name of model.services.keys()) await kubernetes.writeEndpoints(name);
+        if ('notReady' in step.settings) await kubernetes.writeAllEndpoints();
       },
       config: async () => {
         await kubernetes.writeConfigMap();
@@ -155,6 +154,7 @@ export class World {
       },
       flush: () => machine().flush(detail),
       'no-forward': fault(syncForwarding, syncForwarding),
+      break: () => this.#break(step),
       'delete-node': writeNode,
       'api-cut': async () => {
         const rule = await segment.drop({ ...(target && { from: host() }), match: 'tcp dport 6443' });
@@ -168,7 +168,27 @@ export class World {
     };
   }
 
+  /** `Machine.syncProxy()` has the effects on kube-proxy. */
+  async #break(step: Step): Promise<void> {
+    const { name, host, bootId } = this.machine(step.target);
+    if (step.detail === 'not-ready') {
+      await this.kubernetes.writeNode(name, bootId);
+      await this.kubernetes.writeAllEndpoints();
+      this.#repairs.set(step, () => this.kubernetes.writeAllEndpoints());
+    } else if (step.detail === 'tunnel') {
+      const segment = this.lab.segment('lan');
+      const rules = await Promise.all(
+        ['ip daddr 10.244.0.0/16', 'ip6 daddr fd24::/16'].flatMap((match) => [
+          segment.drop({ from: host, match }),
+          segment.drop({ to: host, match }),
+        ]),
+      );
+      this.#repairs.set(step, () => Promise.all(rules.map((rule) => rule.remove())));
+    }
+  }
+
   async #install(): Promise<void> {
+    await this.kubernetes.writeAllEndpoints();
     await this.kubernetes.writeConfigMap();
     await Promise.all(
       this.machines.map(async ({ name, bootId }) => {

@@ -4,6 +4,7 @@ import type { Reply } from '../lab/agent.ts';
 import { contains, familyOf, hostAt, podIp, SOURCE_RANGES } from '../plan/addresses.ts';
 import type { Model } from '../plan/model.ts';
 import { listOf } from '../plan/settings.ts';
+import { survivesSilentFault } from './silent-faults.ts';
 import type { Complaint, Probes, Vip } from './types.ts';
 import { forService, isLeftOver, named } from './view.ts';
 
@@ -37,7 +38,11 @@ export function mustAnswer(model: Model, wholeVip: Vip, service: string): boolea
     : model.pods(service).some(({ host, state }) => state === 'ready' && isOn(host));
   const isReachable = vip.allowed.length > 0 && (vip.pool !== 'routed' || vip.needsRoute);
   return (
-    isReachable && hasPod && admitsClient(model, service) && survivesForwardingFault(model, vip, service)
+    isReachable &&
+    hasPod &&
+    admitsClient(model, service) &&
+    survivesForwardingFault(model, vip, service) &&
+    survivesSilentFault(model, vip, service)
   );
 }
 

@@ -57,6 +57,8 @@ export type Vip = {
   /** Oldest first. Empty for the `[[address]]`. */
   readonly services: readonly string[];
   readonly holders: readonly string[];
+  /** The hosts that could serve it, whatever their rank. */
+  readonly eligible: readonly string[];
   /** The hosts that may hold it. If there are any, one must. */
   readonly allowed: readonly string[];
   /** Those of `allowed` that may hold the VIP in view of cordons. Default: all. */
@@ -71,8 +73,10 @@ export type Vip = {
   readonly needsRoute: boolean;
   /** For a shared active-active VIP: the hosts of each Service's ports. */
   readonly sharers?: ReadonlyMap<string, PortHosts>;
+  /** During a silent fault: the VIP at the check before it. */
+  readonly before?: Vip | undefined;
 };
 
-export type PortHosts = Pick<Vip, 'allowed' | 'required' | 'isUnspecified'>;
+export type PortHosts = Pick<Vip, 'eligible' | 'allowed' | 'required' | 'isUnspecified'>;
 
 export type View = Observation & { readonly model: Model; readonly vips: readonly Vip[] };

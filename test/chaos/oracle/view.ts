@@ -9,9 +9,10 @@ import type { Observation, PortHosts, View, Vip } from './types.ts';
 /** The longest boot phase (docs/internals/moves.md). */
 const MAX_BOOT_MS = 120_000;
 
-type Subject = Pick<Vip, 'ip' | 'pool' | 'services' | 'holders'>;
+type Subject = Pick<Vip, 'ip' | 'pool' | 'services' | 'holders' | 'before'>;
 
-export function viewOf(model: Model, seen: Observation): View {
+/** `before` has the VIPs at the check before a silent fault. */
+export function viewOf(model: Model, seen: Observation, before: readonly Vip[] = []): View {
   const ips = new Set([
     ...seen.services.flatMap(addressesOf),
     ...(model.config.address ? Object.values(STATIC_VIPS) : []),
@@ -25,6 +26,7 @@ export function viewOf(model: Model, seen: Observation): View {
         .sort((left, right) => (seniorityOf(left) < seniorityOf(right) ? -1 : 1))
         .map(({ metadata }) => metadata.name),
       holders: seen.addresses.filter((each) => each.ip === ip).map(({ host }) => host),
+      before: before.find((each) => each.ip === ip),
     }),
   );
   return { ...seen, model, vips };
@@ -75,6 +77,7 @@ function expectationOf(model: Model, seen: Observation, vip: Subject): Vip {
     withPods.length > 0 || (selected.length > 0 && (isEgress || (services.length > 1 && hasBackends)));
   const expected: Vip = {
     ...vip,
+    eligible: names(eligible),
     ...ranked(model, seen, vip, eligible),
     isUnspecified:
       (eligible.length === 0 && hasLastResort) || services.some((name) => isLeftOver(model, vip.ip, name)),
@@ -117,17 +120,18 @@ function hostsOfOldest(model: Model, { services }: Subject, selected: readonly H
 }
 
 function portHostsOf(model: Model, seen: Observation, vip: Vip, service: string): PortHosts {
-  const none = { allowed: [], required: [], isUnspecified: false };
+  const none = { eligible: [], allowed: [], required: [], isUnspecified: false };
   const hosts = model.hosts.filter(
     (host) => isSelected(model, vip, host) && canServe(model, service, host.name),
   );
   const running = hosts.filter(({ state }) => state === 'running');
   // kube-proxy still works on a host whose lbd has stopped, so lbd may use it.
   if (running.length === 0) return { ...none, isUnspecified: hosts.some(({ state }) => state === 'stopped') };
+  const eligible = names(running);
   // Which preference counts depends on the owner's.
-  if (hasSelector(model, vip, 'prefer')) return { ...none, allowed: running.map(({ name }) => name) };
+  if (hasSelector(model, vip, 'prefer')) return { ...none, eligible, allowed: eligible };
   const { allowed, required } = ranked(model, seen, { ...vip, holders: [] }, running);
-  return { allowed, required, isUnspecified: false };
+  return { eligible, allowed, required, isUnspecified: false };
 }
 
 function hasSelector(model: Model, { pool, services }: Subject, key: 'select' | 'prefer'): boolean {
@@ -153,7 +157,6 @@ function ranked(
   vip: Subject,
   eligible: readonly Host[],
 ): Pick<Vip, 'allowed' | 'required' | 'owners' | 'mayStillMove'> {
-  const names = (hosts: readonly Host[]) => hosts.map(({ name }) => name);
   if (eligible.some((host) => mayRankLower(model, seen, vip, host)))
     return { allowed: names(eligible), required: [], mayStillMove: true };
   const bestTier = lowest(eligible, (host) => tierOf(model, vip, host));
@@ -181,6 +184,10 @@ function followsCordon(model: Model, { pool, services }: Subject): boolean {
     model.ports(name).every(({ protocol }) => protocol === 'TCP') &&
     !(model.hasEgress && model.service(name).egress);
   return pool !== 'routed' && !model.config.noKeep && services.length > 0 && services.every(survivesMove);
+}
+
+function names(hosts: readonly Host[]): readonly string[] {
+  return hosts.map(({ name }) => name);
 }
 
 function lowest(hosts: readonly Host[], rankOf: (host: Host) => number): readonly Host[] {

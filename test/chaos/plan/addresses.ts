@@ -72,6 +72,11 @@ export function podIp(host: string, service: string, family: Family): string {
   return inPodSubnet(host, family, `1${Number.parseInt(service.slice(1), 10)}`);
 }
 
+/** Each host has one pod of kube-system. */
+export function dnsIp(host: string, family: Family): string {
+  return inPodSubnet(host, family, '53');
+}
+
 /** The host that has this node IP or pod IP. */
 export function hostAt(ip: string): string | undefined {
   const number = /^(?:10\.77\.0\.1|fd77::1|10\.244\.|fd24:)(\d)\b/.exec(ip)?.[1];

@@ -16,14 +16,28 @@ import {
   MAX_HOSTS,
   NICS,
   SERVICE_NAMES,
+  SILENT_FAULTS,
   type Step,
   stepOf,
   type Verb,
 } from './steps.ts';
 
 const ROUNDS_PER_RESTART = 8;
+const ROUNDS_PER_PAIR = 3;
 /** The Services that are put on one active-active VIP. Independent settings would rarely do that. */
 const SHARERS = SERVICE_NAMES.slice(-3);
+/** The Services that a pair resets, so that its operation has VIPs to move. The first is routed. */
+const MOVERS = SERVICE_NAMES.slice(0, 4);
+
+/** The routine operations of pairs. `owner` has the VIPs, and `broken` has the silent fault. */
+const OPERATIONS: Readonly<Record<string, (owner: string, broken: string) => Step>> = {
+  cordon: (owner) => stepOf('node', owner, '', { cordoned: 'true' }),
+  drain: (owner) => stepOf('drain', owner),
+  rebalance: (_, broken) => stepOf('rebalance', broken),
+  failback: (_, broken) => stepOf('undrain', broken),
+  restart: (owner) => stepOf('restart', owner),
+  failover: (owner) => stepOf('power-off', owner),
+};
 
 type Focus = { readonly host: string; readonly service: string };
 type Event = readonly [weight: number, draw: () => Step | readonly Step[]];
@@ -89,7 +103,8 @@ class Rounds {
     yield* this.#shareVip();
     yield stepOf('check');
     for (let round = 1; hasTime(round); round++) {
-      yield* this.#round();
+      const hasPair = round % ROUNDS_PER_PAIR === 0 && this.#model.hosts.length > 1 && !this.#isMixed;
+      yield* hasPair ? this.#pair() : this.#round();
       if (round % ROUNDS_PER_RESTART === 0) yield stepOf('check-restart');
     }
     yield stepOf('check-baseline');
@@ -111,9 +126,58 @@ class Rounds {
     yield stepOf('check');
   }
 
+  /** A routine operation beside a silent fault on another host. Pods move afterwards, so that stale rules show. */
+  *#pair(): Generator<Step> {
+    const dice = this.#dice;
+    const names = this.#model.hosts.map(({ name }) => name);
+    const broken = dice.pick(names);
+    const owner = dice.pick(names.filter((name) => name !== broken));
+    const [operation, operate] = dice.pick(Object.entries(OPERATIONS));
+    const fault = dice.pick(SILENT_FAULTS);
+    yield* this.#gatherVips(owner, operation === 'failback' ? broken : undefined);
+    yield stepOf('check');
+    yield stepOf('break', broken, fault);
+    yield stepOf('wait', dice.pick(['0', '4', '8']));
+    yield operate(owner, broken);
+    // Otherwise the check could pass before a failback has begun.
+    yield stepOf('wait', '10');
+    const spare = names.filter((name) => name !== owner && name !== broken);
+    const pods = dice.pick(spare.length > 0 ? spare : [fault === 'tunnel' ? owner : broken]);
+    for (const name of MOVERS) yield stepOf('service', name, '', { pods });
+    yield stepOf('check', '90');
+    yield stepOf('heal');
+    yield stepOf('check');
+  }
+
+  /** Makes the Nodes equal, and moves the VIPs to `owner`. The host `preferred` stays drained, so that an undrain starts a failback. */
+  *#gatherVips(owner: string, preferred: string | undefined): Generator<Step> {
+    const { hosts } = this.#model;
+    for (const { name, node } of hosts) {
+      const fast = name === (preferred ?? owner) ? 'true' : '';
+      yield stepOf('node', name, '', changesTo({ edge: 'true', fast }, node));
+      yield stepOf(name === owner ? 'undrain' : 'drain', name);
+    }
+    for (const name of MOVERS) {
+      const isRouted = name === MOVERS[0];
+      const wanted = {
+        pods: owner,
+        pool: isRouted ? 'routed' : 'lan',
+        spread: 'false',
+        prefer: isRouted || preferred !== undefined ? 'fast' : '',
+        dual: this.#dice.pick(SERVICE_SETTINGS.dual.values),
+      };
+      yield stepOf('service', name, '', changesTo(wanted, this.#model.service(name)));
+    }
+    yield stepOf('wait', '3');
+    for (const { name } of hosts) if (name !== owner && name !== preferred) yield stepOf('undrain', name);
+  }
+
+  get #isMixed(): boolean {
+    return this.#model.hosts.some(({ isReleased }) => isReleased);
+  }
+
   #usable(table: SettingTable): SettingTable {
-    const isMixed = this.#model.hosts.some(({ isReleased }) => isReleased);
-    return Object.fromEntries(Object.entries(table).filter(([, { isNew }]) => !(isNew && isMixed)));
+    return Object.fromEntries(Object.entries(table).filter(([, { isNew }]) => !(isNew && this.#isMixed)));
   }
 
   #focus(): Focus {
@@ -170,15 +234,12 @@ class Rounds {
     return SHARERS.map((name) => {
       const current: Settings = model.service(name);
       const wanted = {
-        ...Object.fromEntries(Object.keys(current).map((key) => [key, ''])),
         ...common,
         pods: [...new Set(Array.from({ length: dice.pick([1, 1, 2]) }, anyHost))].join(),
         policy: dice.chance(0.8) ? 'Local' : '',
         protocols: current['protocols'] ?? dice.pick(SERVICE_SETTINGS.protocols.values),
       };
-      // Only changes, because the oracle excuses broken connections after a step that names a pool or a key.
-      const changes = Object.entries(wanted).filter(([key, value]) => value !== (current[key] ?? ''));
-      return stepOf('service', name, '', Object.fromEntries(changes));
+      return stepOf('service', name, '', changesTo(wanted, current));
     });
   }
 
@@ -199,4 +260,10 @@ class Rounds {
       dice.chance(0.3) ? { pods } : dice.change(this.#usable(SERVICE_SETTINGS), current),
     );
   }
+}
+
+/** Removes all other settings. It has only changes, because the oracle excuses broken connections after a step that names a pool or a key. */
+function changesTo(wanted: Settings, current: Settings): Settings {
+  const all = { ...Object.fromEntries(Object.keys(current).map((key) => [key, ''])), ...wanted };
+  return Object.fromEntries(Object.entries(all).filter(([key, value]) => value !== (current[key] ?? '')));
 }

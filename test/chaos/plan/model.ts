@@ -31,6 +31,7 @@ export const DISRUPTIONS: readonly Verb[] = [
   'replug',
   'flush',
   'no-forward',
+  'break',
 ];
 
 /** The steps after which the hosts need the API server to catch up. */
@@ -45,6 +46,7 @@ export const NEEDS_API: readonly Verb[] = [
   'power-off',
   'api-restart',
   'no-forward',
+  'break',
   'upgrade',
 ];
 
@@ -96,11 +98,21 @@ export class Model {
   get scope(): 'everything' | 'clients' | 'nothing' {
     const [fault] = this.faults;
     const down = this.hosts.length - this.running.length;
+    if (fault?.verb === 'break')
+      return down <= 1 && this.stepsAfter(fault).every(isRoutine) ? 'clients' : 'nothing';
     if (this.running.length === 0 || down + this.faults.length > 1) return 'nothing';
     if (fault === undefined || fault.detail === 'eth1') return 'everything';
     return fault.verb === 'no-forward' || (fault.verb === 'api-cut' && !this.#hasUncheckedChange)
       ? 'clients'
       : 'nothing';
+  }
+
+  get silentFault(): Step | undefined {
+    return this.faults.find(({ verb }) => verb === 'break');
+  }
+
+  stepsAfter(step: Step): readonly Step[] {
+    return this.history.slice(this.history.lastIndexOf(step) + 1);
   }
 
   host(name: string): Host {
@@ -166,6 +178,8 @@ export class Model {
       case 'api-cut':
         return this.#addFault(step, verb);
       case 'heal':
+        for (const host of this.hosts)
+          if (this.hasFault('not-ready', host.name)) host.node = merged(host.node, { notReady: '' });
         this.faults = this.faults.filter((fault) => target === 'hosts' && fault.verb === 'api-cut');
         this.#hasUncheckedChange ||= this.hosts.some(({ state }) => state === 'off');
         for (const host of this.hosts) host.state = 'running';
@@ -213,6 +227,11 @@ export class Model {
       case 'link-down':
       case 'no-forward':
         return isOn && this.#addFault(step, detail);
+      case 'break':
+        // Only a check shows which VIPs worked before.
+        if (!this.isHealthy || this.history.at(-1)?.verb !== 'check') return false;
+        if (detail === 'not-ready') host.node = merged(host.node, { notReady: 'true' });
+        return this.#addFault(step, detail);
       case 'delete-node':
       case 'api-cut':
         return this.#addFault(step, verb);
@@ -232,6 +251,23 @@ export class Model {
     this.faults.push(step);
     return true;
   }
+}
+
+/** Whether the oracle knows the outcome of this step beside a silent fault. */
+function isRoutine({ verb, settings }: Step): boolean {
+  const verbs = [
+    'service',
+    'node',
+    'drain',
+    'undrain',
+    'rebalance',
+    'restart',
+    'power-off',
+    'wait',
+    'check',
+    'show',
+  ];
+  return verbs.includes(verb) && Object.keys(settings).every((key) => ['pods', 'cordoned'].includes(key));
 }
 
 export function merged(settings: Settings, changes: Settings): Settings {

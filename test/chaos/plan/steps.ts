@@ -15,6 +15,8 @@ export const SERVICE_NAMES = numbered('s', 14);
 export const NICS = ['eth0', 'eth1'];
 export const FLUSH_TARGETS = ['firewall', 'rules', 'kube-lb0', ...NICS];
 export const FORWARDING_FAULTS = ['routes', 'proxy', 'sysctl'];
+/** Faults that leave a host's routes and kube-proxy's rules in place. */
+export const SILENT_FAULTS = ['tunnel', 'kube-proxy', 'not-ready'];
 
 /** A list has the allowed words. `command` is the rest of the line. */
 type Argument = 'host' | 'seconds' | 'command' | readonly string[];
@@ -50,6 +52,7 @@ const SYNTAX = {
   replug: ON_NIC,
   flush: { args: ['host', FLUSH_TARGETS] },
   'no-forward': { args: ['host', FORWARDING_FAULTS] },
+  break: { args: ['host', SILENT_FAULTS] },
   'delete-node': ON_HOST,
   'api-cut': { args: ['host'], isOptional: true },
   'api-restart': { args: [] },

@@ -10,7 +10,7 @@ import {
   SERVICE_SETTINGS,
   type SettingTable,
 } from '../../chaos/plan/settings.ts';
-import { formatPlan, parsePlan } from '../../chaos/plan/steps.ts';
+import { formatPlan, formatStep, parsePlan, SILENT_FAULTS } from '../../chaos/plan/steps.ts';
 import { modelAfter, planOf } from './plans.ts';
 
 const drawn = (seed: number, rounds = 20) => [...drawPlan(seed, (round) => round <= rounds)];
@@ -77,12 +77,52 @@ test('a new setting is not drawn while a host runs the last release', () => {
   }
 });
 
+test('every routine operation is drawn beside every silent fault, and a check judges each pair', () => {
+  const pairs = new Set<string>();
+  for (const plan of Array.from({ length: 64 }, (_, seed) => drawn(seed)))
+    for (const [index, { verb, target, detail }] of plan.entries()) {
+      if (verb !== 'break') continue;
+      const operation = plan.slice(index + 1).find((step) => step.verb !== 'wait') ?? assert.fail();
+      pairs.add(
+        `${formatStep(operation).replace(target, 'broken').replace(/h\d/, 'other')} beside ${detail}`,
+      );
+      const end = plan.findIndex((step, at) => at > index && step.verb === 'heal');
+      assert.equal(plan[end - 1]?.verb, 'check');
+    }
+  const operations = [
+    'node other cordoned=true',
+    'drain other',
+    'rebalance broken',
+    'undrain broken',
+    'restart other',
+    'power-off other',
+  ];
+  assert.deepEqual(
+    pairs,
+    new Set(operations.flatMap((each) => SILENT_FAULTS.map((fault) => `${each} beside ${fault}`))),
+  );
+});
+
+test('twelve rounds have four pairs, except with a single host or the last release', () => {
+  for (const seed of PLANS.keys()) {
+    const plan = drawn(seed, 12);
+    const model = modelAfter(plan);
+    if (model.hosts.length === 1 || model.hosts.some(({ isReleased }) => isReleased))
+      assert.equal(model.count(['break']), 0);
+    else if (model.count(['upgrade']) === 0) assert.equal(model.count(['break']), 4);
+  }
+});
+
 for (const [steps, scope] of Object.entries({
   'power-off h1': 'everything',
   'cable h1 eth0': 'nothing',
   'cable h1 eth0;power-off h1': 'everything',
   'stop h1;cable h2 eth1': 'nothing',
   'no-forward h1 routes': 'clients',
+  'break h1 tunnel': 'everything',
+  'check;break h1 tunnel;power-off h2;service s1 pods=h3': 'clients',
+  'check;break h1 tunnel;cable h2 eth1': 'nothing',
+  'check;break h1 kube-proxy;service s1 policy=Local': 'nothing',
   'service s1;api-cut': 'nothing',
   'service s1;check;api-cut;stop h1;heal hosts': 'clients',
 }))

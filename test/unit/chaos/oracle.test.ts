@@ -9,7 +9,7 @@ import { judgeProblems } from '../../chaos/oracle/problems.ts';
 import { settle } from '../../chaos/oracle/settle.ts';
 import { differences, kernelLines } from '../../chaos/oracle/snapshot.ts';
 import { mustAnswer } from '../../chaos/oracle/traffic.ts';
-import type { Complaint, Observation, Probes, Status } from '../../chaos/oracle/types.ts';
+import type { Complaint, Observation, Probes, Status, Vip } from '../../chaos/oracle/types.ts';
 import { viewOf } from '../../chaos/oracle/view.ts';
 import type { ServiceObject } from '../../support/lab/lab-api.ts';
 import { modelAfter, planOf } from './plans.ts';
@@ -90,6 +90,7 @@ const CASES: readonly (readonly [
   ['a missing failback', 'placement', 'config prefer=lan;node h2 fast=true'],
   ['a delayed failback', '', 'config prefer=lan spread=true;node h2 fast=true;power-off h2;heal'],
   ['a NotReady owner', '', 'node h1 notReady=true'],
+  ['a NotReady Node that has recovered', '', 'break h1 not-ready;heal;config excludeNotReady=true'],
   ['an excluded NotReady owner', 'placement', 'node h1 notReady=true;config excludeNotReady=true'],
   ['damping after one failure', 'placement', `node h1 excluded=true;${FLAP}`, H2_DAMPED],
   ['damping after two failures', '', `node h1 excluded=true;${FLAP}${FLAP}`, H2_DAMPED],
@@ -124,6 +125,47 @@ for (const [title, kinds, steps, changes] of CASES)
   test(`the oracle ${kinds === '' ? 'accepts' : 'reports'} ${title}`, async () => {
     const seen = { ...SEEN, ...changes };
     assert.equal(kindsOf(await judge(viewOf(modelOf(steps), seen), seen)), kinds);
+  });
+
+const MOVE = 'service s1 pods=h3';
+
+// Before h2 breaks, the VIP is on h1 unless the case says otherwise. Afterwards it is on h2, and dead.
+for (const [title, isReported, steps, { hosts = 3, setup = '', was = 'h1' }] of [
+  ['after a cordon', true, `not-ready;node h1 cordoned=true;${MOVE}`, {}],
+  ['after a drain', true, 'tunnel;drain h1', {}],
+  ['after a drain that had no other host', false, 'tunnel;drain h1', { hosts: 2 }],
+  ['after a rebalance', true, 'tunnel;rebalance h2', { hosts: 2 }],
+  [
+    'after a failback',
+    true,
+    'tunnel;undrain h2',
+    { setup: 'service s1 spread=true prefer=fast;node h2 fast=true;drain h2' },
+  ],
+  [
+    'after an undrain that adds an equal host',
+    false,
+    'tunnel;undrain h2',
+    { setup: 'service s1 spread=true;drain h2' },
+  ],
+  ['after a failover with a witness', true, `tunnel;power-off h1;${MOVE}`, { hosts: 4 }],
+  ['after a failover without a witness', false, `tunnel;power-off h1;${MOVE}`, {}],
+  ['after a failover to a dead kube-proxy', true, `kube-proxy;power-off h1;${MOVE}`, {}],
+  ['after a failover to a NotReady node', false, `not-ready;power-off h1;${MOVE}`, {}],
+  ['after a failover to the last host', false, 'kube-proxy;power-off h1;service s1 pods=h2', { hosts: 2 }],
+  ['that was there before the tunnel dropped', false, 'tunnel;restart h1', { was: 'h2' }],
+  ['that was there before kube-proxy exited', true, `kube-proxy;${MOVE}`, { was: 'h2' }],
+  ['whose rules are not stale', true, 'not-ready', { was: 'h2' }],
+  ['whose pod is behind the tunnel', false, 'tunnel', { setup: 'service s1 pods=h1,h2' }],
+  ['that needs no tunnel', true, 'tunnel', { setup: 'service s1 pods=h2 policy=Local', was: 'h2' }],
+] satisfies [string, boolean, string, { hosts?: number; setup?: string; was?: string }][])
+  test(`beside a silent fault, the oracle ${isReported ? 'reports' : 'accepts'} a dead VIP ${title}`, async () => {
+    const viewAfter = (more: string, host: string, before?: readonly Vip[]) => {
+      const model = modelAfter(planOf(`hosts ${hosts};service s1 pods=h1;${setup};check;${more}`));
+      return viewOf(model, { ...SEEN, addresses: [{ ip, host }] }, before);
+    };
+    const view = viewAfter(`break h2 ${steps}`, 'h2', viewAfter('', was).vips);
+    const complaints = await judge(view, { ...SEEN, ...TIMES_OUT, answering: async () => ['h2'] });
+    assert.equal(kindsOf(complaints), isReported ? 'traffic' : '');
   });
 
 const SHARER = 'policy=Local key=a spread=true';
