@@ -11,7 +11,7 @@ import { judge } from './oracle/judge.ts';
 import { withoutKnownFaults } from './oracle/released.ts';
 import { settle } from './oracle/settle.ts';
 import { differences, type Snapshot } from './oracle/snapshot.ts';
-import type { Complaint, Vip } from './oracle/types.ts';
+import type { Complaint, View, Vip } from './oracle/types.ts';
 import { viewOf } from './oracle/view.ts';
 import { type Step, stepOf } from './plan/steps.ts';
 
@@ -45,7 +45,7 @@ export class Player {
 
   async play(step: Step): Verdict {
     const { model } = this.#world;
-    if (model.apply(step)) return withoutKnownFaults(model, await this.#execute(step));
+    if (model.apply(step, performance.now())) return withoutKnownFaults(model, await this.#execute(step));
     this.#print('skipped: the step does not apply in this state');
     return [];
   }
@@ -91,25 +91,27 @@ export class Player {
     }
   }
 
+  async #view(): Promise<View> {
+    const { model } = this.#world;
+    const seen = await observe(this.#world);
+    if (model.silentFault !== undefined) return viewOf(model, seen, this.#checkedVips);
+    const view = viewOf(model, seen);
+    this.#checkedVips = view.vips;
+    return view;
+  }
+
   async #check(step: Step): Verdict {
     const world = this.#world;
-    const view = async () => {
-      const seen = await observe(world);
-      if (world.model.silentFault !== undefined) return viewOf(world.model, seen, this.#checkedVips);
-      const current = viewOf(world.model, seen);
-      this.#checkedVips = current.vips;
-      return current;
-    };
     let printAtMs = performance.now() + PROGRESS_MS;
     const complaints = await settle(async () => {
-      const found = await judge(await view(), probesOf(world));
+      const found = await judge(await this.#view(), probesOf(world));
       if (found[0] !== undefined && performance.now() > printAtMs) {
         this.#print(`waiting: ${found[0].kind}: ${found[0].text}`);
         printAtMs += PROGRESS_MS;
       }
       return found;
     }, patienceMsOf(step));
-    return complaints.length > 0 ? complaints : this.#continuity.judge(await view());
+    return complaints.length > 0 ? complaints : this.#continuity.judge(await this.#view());
   }
 
   /** If a restart changes anything, either the old process had stale state or the new one has lost some. */
@@ -118,14 +120,23 @@ export class Player {
     if (config.excludeNotReady && hosts.some(({ node }) => node.notReady)) await sleep(NOT_READY_MS);
     const complaints = await this.#check(step);
     if (complaints.length > 0) return complaints;
-    const isAtRest = !viewOf(this.#world.model, await observe(this.#world)).vips.some(
-      (vip) => vip.mayStillMove,
-    );
-    if (isAtRest) await sleep(QUIET_MS);
-    else this.#print('a VIP may still move, so the state before the restarts is not compared');
-    const before = isAtRest ? await this.#snapshot(kernelAndStatusOf) : new Map();
+    const delays = this.#delays;
+    await sleep(QUIET_MS);
+    const before = await this.#snapshot(kernelAndStatusOf);
     const restarts = this.#world.running.map(({ name }) => stepOf('restart', name));
-    return this.#compareAfter(restarts, step, before, kernelAndStatusOf);
+    return this.#compareAfter(restarts, step, before, kernelAndStatusOf, async () => {
+      await this.#view();
+      const hasEnded = this.#delays !== delays && delays !== '';
+      if (hasEnded) this.#print('a delay has ended, so the state before the restarts is not compared');
+      return hasEnded;
+    });
+  }
+
+  /** The VIPs that a delay kept from their place at the last look, as text. */
+  get #delays(): string {
+    return this.#checkedVips
+      .flatMap(({ ip, holders, delayedBy }) => (delayedBy.length > 0 ? `${ip} ${holders} ${delayedBy}` : []))
+      .join('\n');
   }
 
   #checkBaseline(step: Step): Verdict {
@@ -137,15 +148,21 @@ export class Player {
     return this.#compareAfter(removals, step, this.#baseline, kernelOf);
   }
 
-  async #compareAfter(steps: readonly Step[], check: Step, expected: Snapshot, read: Reader): Verdict {
+  async #compareAfter(
+    steps: readonly Step[],
+    check: Step,
+    expected: Snapshot,
+    read: Reader,
+    isExcused = async () => false,
+  ): Verdict {
     for (const step of [...steps, stepOf('check', check.target)]) {
       const complaints = await this.play(step);
       if (complaints.length > 0) return complaints;
     }
-    return settle(
-      async () => [...differences(check.verb, expected, await this.#snapshot(read))],
-      patienceMsOf(check),
-    );
+    return settle(async () => {
+      const found = [...differences(check.verb, expected, await this.#snapshot(read))];
+      return found.length > 0 && (await isExcused()) ? [] : found;
+    }, patienceMsOf(check));
   }
 
   async #snapshot(read: Reader): Promise<Snapshot> {

@@ -1,7 +1,7 @@
 /** Reads from the lab what the oracle judges. */
 
 import { readdir } from 'node:fs/promises';
-import type { MembersDocument, StatusDocument } from '../../../src/daemon/types.ts';
+import type { Explanation, MembersDocument, StatusDocument } from '../../../src/daemon/types.ts';
 import { readPublished } from '../../support/cluster-status.ts';
 import { birdc } from '../../support/routing.ts';
 import { kernelLines, statusLines } from '../oracle/snapshot.ts';
@@ -18,7 +18,26 @@ export async function observe(world: World): Promise<Observation> {
     birdc(world.lab.host('router'), 'show', 'route', 'all').then(parseRoutes),
     readPublished(world.lab),
   ]);
-  return { services, statuses, addresses: addresses.flat(), routes, published: published?.vips ?? [] };
+  const held = addresses.flat();
+  const failbacks = await Promise.all(held.map(({ ip, host }) => failbacksOf(world.machine(host), ip)));
+  return {
+    nowMs: performance.now(),
+    services,
+    statuses,
+    addresses: held,
+    failbacks: failbacks.flat(),
+    routes,
+    published: published?.vips ?? [],
+  };
+}
+
+async function failbacksOf(machine: Machine, ip: string): Promise<Observation['failbacks']> {
+  if (machine.daemon === undefined) return [];
+  const { addresses } = await machine.ask<Explanation>('GET', `explain?subject=${ip}`);
+  return addresses
+    .flatMap((address) => (address.ip === ip && address.dampers) || [])
+    .filter(({ kind }) => kind === 'failback')
+    .map(({ flaps, remainingMs }) => ({ ip, host: machine.name, flaps, remainingMs }));
 }
 
 async function statusWithFacts(machine: Machine): Promise<StatusDocument> {

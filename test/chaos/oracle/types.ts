@@ -31,10 +31,19 @@ export type Status = Pick<StatusDocument, 'services' | 'problems'> & {
 };
 
 export type Observation = {
+  /** On the clock of `Model.apply()`. */
+  readonly nowMs: number;
   readonly services: readonly ServiceObject[];
   readonly statuses: readonly Status[];
   /** The VIPs in the hosts' kernels. */
   readonly addresses: readonly { readonly ip: string; readonly host: string }[];
+  /** The failback delays that `lbctl explain` shows on the hosts with the VIPs. */
+  readonly failbacks: readonly {
+    readonly ip: string;
+    readonly host: string;
+    readonly flaps: number;
+    readonly remainingMs: number;
+  }[];
   /** The router's BGP paths. */
   readonly routes: readonly Route[];
   /** From the status ConfigMap. */
@@ -65,8 +74,8 @@ export type Vip = {
   readonly owners?: readonly string[];
   /** The hosts that must all serve it if it is routed or active-active. */
   readonly required: readonly string[];
-  /** A damping delay or a doubt may end at any time. */
-  readonly mayStillMove: boolean;
+  /** The hosts with a doubt or a failback delay, whose end may move the VIP. */
+  readonly delayedBy: readonly string[];
   /** The manual leaves open whether and where it is served. */
   readonly isUnspecified: boolean;
   readonly isSpread: boolean;

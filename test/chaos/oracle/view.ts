@@ -2,12 +2,10 @@
 
 import { addressesOf, type ServiceObject } from '../../support/lab/lab-api.ts';
 import { familyOf, poolOf, STATIC_VIPS } from '../plan/addresses.ts';
-import { DISRUPTIONS, type Host, type Model } from '../plan/model.ts';
+import type { Host, Model } from '../plan/model.ts';
 import { listOf } from '../plan/settings.ts';
+import { awaitsFailback, mayRankLower } from './delays.ts';
 import type { Observation, PortHosts, View, Vip } from './types.ts';
-
-/** The longest boot phase (docs/internals/moves.md). */
-const MAX_BOOT_MS = 120_000;
 
 type Subject = Pick<Vip, 'ip' | 'pool' | 'services' | 'holders' | 'before'>;
 
@@ -156,26 +154,19 @@ function ranked(
   seen: Observation,
   vip: Subject,
   eligible: readonly Host[],
-): Pick<Vip, 'allowed' | 'required' | 'owners' | 'mayStillMove'> {
-  if (eligible.some((host) => mayRankLower(model, seen, vip, host)))
-    return { allowed: names(eligible), required: [], mayStillMove: true };
+): Pick<Vip, 'allowed' | 'required' | 'owners' | 'delayedBy'> {
+  const inDoubt = names(eligible.filter((host) => mayRankLower(model, seen, vip, host)));
+  if (inDoubt.length > 0) return { allowed: names(eligible), required: [], delayedBy: inDoubt };
   const bestTier = lowest(eligible, (host) => tierOf(model, vip, host));
   const preferred = lowest(bestTier, ({ node }) => (node.fast && hasSelector(model, vip, 'prefer') ? 0 : 1));
-  // After a failure, the failback delay can be an hour.
-  const awaitsFailback =
-    model.count([...DISRUPTIONS, 'kill']) > 0 && vip.holders.some((host) => !names(preferred).includes(host));
-  if (awaitsFailback) return { allowed: names(bestTier), required: [], mayStillMove: true };
+  const best = { allowed: names(preferred), required: names(preferred) };
+  if (awaitsFailback(model, seen, vip, best.allowed))
+    return { allowed: names(bestTier), required: [], delayedBy: vip.holders };
   const isCordoned = ({ node }: Host) => Boolean(node.cordoned) && followsCordon(model, vip);
   const uncordoned = names(lowest(preferred, (host) => Number(isCordoned(host))));
   // The same delay applies to a cordoned host that has taken over.
-  const mayStillMove =
-    model.count([...DISRUPTIONS, 'kill']) > 0 && vip.holders.some((host) => !uncordoned.includes(host));
-  return {
-    allowed: names(preferred),
-    required: names(preferred),
-    ...(!mayStillMove && { owners: uncordoned }),
-    mayStillMove,
-  };
+  if (awaitsFailback(model, seen, vip, uncordoned)) return { ...best, delayedBy: vip.holders };
+  return { ...best, owners: uncordoned, delayedBy: [] };
 }
 
 /** Whether the VIP must leave a cordoned node for an equal one. */
@@ -199,23 +190,4 @@ function tierOf({ config, hosts }: Model, vip: Subject, { isDrained, node }: Hos
   const countsNotReady =
     config.excludeNotReady && hosts.filter((host) => host.node.notReady).length <= hosts.length / 2;
   return vip.services.length > 0 && (node.excluded || (node.notReady && countsNotReady)) ? 2 : 1;
-}
-
-/** Doubts and penalties depend on timing, so this takes them from lbd's status, provided that the plan has given a cause. */
-function mayRankLower(model: Model, { statuses }: Observation, vip: Subject, { name, node }: Host): boolean {
-  const status = statuses.find(({ host }) => host.name === name);
-  if (vip.pool !== 'routed' && status?.problems.some(({ code }) => code === 'address-was-silent'))
-    return true;
-  if (vip.services.length === 0) return false;
-  const family = familyOf(vip.ip);
-  const facts = status?.election?.members.find((member) => member.name === name)?.facts;
-  const isDamped = String(facts?.[`forwarding${family.toUpperCase()}`]).startsWith('had-');
-  const awaitsNode =
-    status?.host.waitsFor === 'its Node to become ready' && status.host.uptimeMs < MAX_BOOT_MS;
-  return (
-    (awaitsNode && Boolean(node.notReady) && model.count(['shut-down', 'power-off'], name) > 0) ||
-    model.hasFault('no-forward', name) ||
-    (isDamped && model.count(DISRUPTIONS, name) > 1) ||
-    (Boolean(node.noNetwork) && status?.host.forwarding?.[family] !== 'proven')
-  );
 }

@@ -59,6 +59,8 @@ export class Model {
   /** The steps that last until `heal`, other than those in `Host.state`. */
   faults: Step[] = [];
   #hasUncheckedChange = false;
+  /** When each step of `history` began. */
+  readonly #timesMs: number[] = [];
 
   /** Takes the step `hosts`. */
   constructor({ target, settings }: Step) {
@@ -73,10 +75,11 @@ export class Model {
   }
 
   /** Returns false for a step that is impossible now, such as a restart of a stopped lbd. So a plan stays valid without any line. */
-  apply(step: Step): boolean {
+  apply(step: Step, nowMs = 0): boolean {
     const host = this.hosts.find(({ name }) => name === step.target);
     if (!(host === undefined ? this.#applyToCluster(step) : this.#applyToHost(step, host))) return false;
     this.history.push(step);
+    this.#timesMs.push(nowMs);
     this.#hasUncheckedChange ||= NEEDS_API.includes(step.verb);
     return true;
   }
@@ -136,6 +139,14 @@ export class Model {
   count(verbs: readonly Verb[], host?: string): number {
     return this.history.filter(({ verb, target }) => verbs.includes(verb) && target === (host ?? target))
       .length;
+  }
+
+  /** When the host's last such step ended: at the next `heal`, or at once if there was none. Minus infinity without such a step. */
+  endedAtMs(verbs: readonly Verb[], host: string): number {
+    const last = this.history.findLastIndex(({ verb, target }) => verbs.includes(verb) && target === host);
+    if (last < 0) return Number.NEGATIVE_INFINITY;
+    const heal = this.history.findIndex(({ verb }, index) => index > last && verb === 'heal');
+    return this.#timesMs[Math.max(last, heal)] ?? 0;
   }
 
   /** Kubernetes marks the pods of a NotReady node as not ready. */

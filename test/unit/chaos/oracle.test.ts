@@ -11,6 +11,7 @@ import { differences, kernelLines } from '../../chaos/oracle/snapshot.ts';
 import { mustAnswer } from '../../chaos/oracle/traffic.ts';
 import type { Complaint, Observation, Probes, Status, Vip } from '../../chaos/oracle/types.ts';
 import { viewOf } from '../../chaos/oracle/view.ts';
+import { DISRUPTIONS, Model } from '../../chaos/plan/model.ts';
 import type { ServiceObject } from '../../support/lab/lab-api.ts';
 import { modelAfter, planOf } from './plans.ts';
 
@@ -37,8 +38,10 @@ const STATUS: Status = {
   problems: [],
 };
 const SEEN: Observation & Probes = {
+  nowMs: 0,
   services: [SERVICE],
   statuses: [STATUS],
+  failbacks: [],
   addresses: [{ ip, host: 'h1' }],
   routes: [],
   published: [{ ip, services: [], mode: 'layer2', state: 'announced', owner: 'h1' }],
@@ -52,11 +55,12 @@ const ADVERTISED = { routes: [{ prefix: `${ip}/32`, host: 'h1', communities: [] 
 const DRAIN_REPORTED = {
   statuses: [{ ...STATUS, problems: [{ severity: 'warning', code: 'drained', text: '' }] }],
 } as const;
-const H2_DAMPED: Partial<Observation> = {
+const h2Damped = (nowMs: number, uptimeMs = 3_600_000): Partial<Observation> => ({
+  nowMs,
   statuses: [
     {
       ...STATUS,
-      host: { name: 'h2', uptimeMs: 0 },
+      host: { name: 'h2', uptimeMs },
       election: {
         owners: [{ ip, state: 'theirs', owner: 'h1' }],
         members: [
@@ -66,10 +70,16 @@ const H2_DAMPED: Partial<Observation> = {
       },
     },
   ],
-};
-const h2Booting = (uptimeMs: number) => ({
-  statuses: [{ ...STATUS, host: { name: 'h2', uptimeMs, waitsFor: 'its Node to become ready' } }],
 });
+const h2Booting = (nowMs: number) => ({
+  nowMs,
+  statuses: [{ ...STATUS, host: { name: 'h2', uptimeMs: 0, waitsFor: 'its Node to become ready' } }],
+});
+const h1Waits = (flaps: number, remainingMs: number) => ({
+  failbacks: [{ ip, host: 'h1', flaps, remainingMs }],
+});
+const PREFER = 'config prefer=lan;node h2 fast=true;';
+const KILLS = 'kill h2;kill h2;kill h2';
 const REBOOT = 'node h1 excluded=true;power-off h2;heal;';
 const FLAP = 'no-forward h2 routes;heal;';
 
@@ -88,12 +98,38 @@ const CASES: readonly (readonly [
   ['an owner without a local pod', 'placement', 'service s1 policy=Local'],
   ['an owner that is not selected', 'placement', 'config select=lan;node h1 edge='],
   ['a missing failback', 'placement', 'config prefer=lan;node h2 fast=true'],
-  ['a delayed failback', '', 'config prefer=lan spread=true;node h2 fast=true;power-off h2;heal'],
+  ['a missing failback after failures', 'placement', PREFER + KILLS],
+  ['a failback that waits 90 s after three failures', '', PREFER + KILLS, h1Waits(3, 90_000)],
+  ['a failback at the end of such a delay', '', PREFER + KILLS, h1Waits(3, 1_000)],
+  ['a failback that waits longer', 'placement', PREFER + KILLS, h1Waits(3, 91_000)],
+  ['a failback whose delay a check can wait for', 'placement', PREFER + KILLS, h1Waits(2, 30_000)],
+  [
+    "a failback that waits for another host's failures",
+    'placement',
+    PREFER + KILLS.replaceAll('h2', 'h1'),
+    h1Waits(3, 90_000),
+  ],
+  [
+    'a failback that waits an hour after a silence',
+    '',
+    `${PREFER}silence h2 eth0;heal`,
+    h1Waits(1, 3_600_000),
+  ],
+  ['a cordoned owner after failures', 'placement', `node h1 cordoned=true;${KILLS}`],
+  ['a cordoned owner that waits for its delay', '', `node h1 cordoned=true;${KILLS}`, h1Waits(3, 90_000)],
   ['a NotReady owner', '', 'node h1 notReady=true'],
   ['a NotReady Node that has recovered', '', 'break h1 not-ready;heal;config excludeNotReady=true'],
   ['an excluded NotReady owner', 'placement', 'node h1 notReady=true;config excludeNotReady=true'],
-  ['damping after one failure', 'placement', `node h1 excluded=true;${FLAP}`, H2_DAMPED],
-  ['damping after two failures', '', `node h1 excluded=true;${FLAP}${FLAP}`, H2_DAMPED],
+  ['damping after one failure', 'placement', `node h1 excluded=true;${FLAP}`, h2Damped(0)],
+  ['damping after two failures', '', `node h1 excluded=true;${FLAP.repeat(2)}`, h2Damped(59_000)],
+  ['damping beyond its delay', 'placement', `node h1 excluded=true;${FLAP.repeat(2)}`, h2Damped(61_000)],
+  ['longer damping after three failures', '', `node h1 excluded=true;${FLAP.repeat(3)}`, h2Damped(119_000)],
+  [
+    'damping that a restart has renewed',
+    '',
+    `node h1 excluded=true;${FLAP.repeat(2)}`,
+    h2Damped(100_000, 50_000),
+  ],
   ['a boot that waits for a NotReady Node', '', `node h2 notReady=true;${REBOOT}`, h2Booting(60_000)],
   ['a boot that waits for a Ready Node', 'placement', REBOOT, h2Booting(60_000)],
   ['a boot that exceeds its limit', 'placement', `node h2 notReady=true;${REBOOT}`, h2Booting(130_000)],
@@ -219,6 +255,13 @@ for (const [code, text, isExcused] of [
     });
     assert.equal(kindsOf([...judgeProblems(view)]), isExcused ? '' : `problem ${code}`);
   });
+
+test('a delay counts from the end of a fault', () => {
+  const [first = assert.fail(), ...steps] = planOf('hosts 2;power-off h2;wait 1;heal;flush h1 rules');
+  const model = new Model(first);
+  for (const [index, step] of steps.entries()) model.apply(step, index);
+  assert.deepEqual([model.endedAtMs(DISRUPTIONS, 'h2'), model.endedAtMs(DISRUPTIONS, 'h1')], [2, 3]);
+});
 
 test('a logged crash is a complaint, even if lbd has started again', () => {
   assert.deepEqual(
