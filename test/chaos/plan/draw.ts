@@ -135,13 +135,15 @@ class Rounds {
     const [operation, operate] = dice.pick(Object.entries(OPERATIONS));
     const fault = dice.pick(SILENT_FAULTS);
     yield* this.#gatherVips(owner, operation === 'failback' ? broken : undefined);
+    const spare = names.filter((name) => name !== owner && name !== broken);
+    // This makes the broken host the next choice for every VIP. Otherwise the hash decides.
+    if (dice.chance(0.5)) for (const name of spare) yield stepOf('node', name, '', { cordoned: 'true' });
     yield stepOf('check');
     yield stepOf('break', broken, fault);
     yield stepOf('wait', dice.pick(['0', '4', '8']));
     yield operate(owner, broken);
     // Otherwise the check could pass before a failback has begun.
     yield stepOf('wait', '10');
-    const spare = names.filter((name) => name !== owner && name !== broken);
     const pods = dice.pick(spare.length > 0 ? spare : [fault === 'tunnel' ? owner : broken]);
     for (const name of MOVERS) yield stepOf('service', name, '', { pods });
     yield stepOf('check', '90');
@@ -151,7 +153,10 @@ class Rounds {
 
   /** Makes the Nodes equal, and moves the VIPs to `owner`. The host `preferred` stays drained, so that an undrain starts a failback. */
   *#gatherVips(owner: string, preferred: string | undefined): Generator<Step> {
-    const { hosts } = this.#model;
+    const { hosts, config } = this.#model;
+    // With these settings, a cordon or a rebalance would move nothing.
+    for (const key of ['prefer', 'noKeep'] as const)
+      if (config[key]) yield stepOf('config', '', '', { [key]: '' });
     for (const { name, node } of hosts) {
       const fast = name === (preferred ?? owner) ? 'true' : '';
       yield stepOf('node', name, '', changesTo({ edge: 'true', fast }, node));
