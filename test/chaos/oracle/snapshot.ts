@@ -61,6 +61,7 @@ function* nftLines(ruleset: string): Generator<string> {
   }
 }
 
+/** Omits why a Service is refused. Only the allocator knows that at once; other hosts read a condition that may be 5 minutes old. */
 export function statusLines({
   services,
   pools,
@@ -72,11 +73,16 @@ export function statusLines({
   const lines = (name: string, entries: readonly object[] = [], keys?: string[]) =>
     entries.map((entry) => `${name} ${JSON.stringify(entry, keys)}`);
   return [
-    ...lines('service', services),
+    ...lines(
+      'service',
+      services.map((each) => (each.state === 'refused' ? { ...each, reason: '' } : each)),
+    ),
     ...lines('pool', pools),
     ...lines('address', addresses, ['ip', 'kind', 'state', 'prefixLength', 'reason']),
     ...lines('owner', election?.owners, ['ip', 'state', 'owner', 'heir', 'reason']),
     ...lines('peer', bgp?.peers, ['state', 'told', 'v4', 'v6', 'bfd']),
-    ...problems.map(({ code, text }) => `problem ${code} ${text}`),
+    ...problems.map(
+      ({ code, text }) => `problem ${code} ${code === 'service-refused' ? text.split(':')[0] : text}`,
+    ),
   ];
 }
