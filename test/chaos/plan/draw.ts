@@ -140,7 +140,8 @@ class Rounds {
     if (dice.chance(0.5)) for (const name of spare) yield stepOf('node', name, '', { cordoned: 'true' });
     yield stepOf('check');
     yield stepOf('break', broken, fault);
-    yield stepOf('wait', dice.pick(['0', '4', '8']));
+    // A target may rely on a test that is 3 s old.
+    yield stepOf('wait', dice.pick(['4', '8']));
     yield operate(owner, broken);
     // Otherwise the check could pass before a failback has begun.
     yield stepOf('wait', '10');
