@@ -48,9 +48,9 @@ export function kernelLines(links: readonly Link[], network: string, ruleset: st
     );
 }
 
-/** A line for each table, rule and element of lbd. */
+/** A line for each table, rule and element of lbd. nft prints two spaces after the name of a table that has an owner. */
 function* nftLines(ruleset: string): Generator<string> {
-  for (const [, table, body = ''] of ruleset.matchAll(/^table (\w+ lbd\S*) \{(.*?)^\}/gms)) {
+  for (const [, table, body = ''] of ruleset.matchAll(/^table (\w+ lbd\S*) +\{(.*?)^\}/gms)) {
     yield `nft ${table}`;
     for (const [, part = '', content = ''] of body.matchAll(/^\t(\w+ \S+) \{\n(.*?)^\t\}/gms)) {
       const entries = part.startsWith('chain')

@@ -332,7 +332,7 @@ test('a check waits for a transient complaint, and reports a lasting or flapping
 test('snapshots differ by a lost element, but not by order, lifetimes or interface indexes', () => {
   const snapshot = (ifindex: number, elements: string) => {
     const network = `eth0 inet ${ip}/32\\ valid_lft ${ifindex}sec\ndefault table 100000000${ifindex}`;
-    const ruleset = `table inet lbd-filter {\n\tset ports {\n\t\telements = { ${elements} }\n\t}\n}\n`;
+    const ruleset = `table inet lbd-filter  { # progname lbd\n\tset ports {\n\t\telements = { ${elements} }\n\t}\n}\n`;
     return new Map([['h1', kernelLines([{ ifindex, ifname: 'eth0' }], network, ruleset)]]);
   };
   assert.deepEqual(
