@@ -123,8 +123,10 @@ async function judgeService(model: Model, vip: Vip, service: string, probes: Pro
   if (!mustAnswer(model, vip, service)) return false;
   // Active-active sends all UDP flows of one client to the same host.
   const spread = calls.filter(({ protocol }) => isSpread && protocol === 'TCP');
+  // A few connections could miss the broken one of several next hops.
+  const count = model.silentFault !== undefined && holders.length > 1 ? SPREAD_CONNECTIONS : CONNECTIONS;
   const all = calls.flatMap((call) => {
-    const share = spread.includes(call) ? SPREAD_CONNECTIONS / spread.length : CONNECTIONS / calls.length;
+    const share = spread.includes(call) ? SPREAD_CONNECTIONS / spread.length : count / calls.length;
     return Array.from({ length: Math.ceil(share) }, () => call);
   });
   const replies = await Promise.all(all.map((call) => probes.client(call)));
