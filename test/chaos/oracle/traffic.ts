@@ -4,6 +4,7 @@ import type { Reply } from '../lab/agent.ts';
 import { contains, familyOf, hostAt, podIp, SOURCE_RANGES } from '../plan/addresses.ts';
 import type { Model } from '../plan/model.ts';
 import { listOf } from '../plan/settings.ts';
+import { survivesSilentFault } from './silent-faults.ts';
 import type { Complaint, Probes, Vip } from './types.ts';
 import { forService, isLeftOver, named } from './view.ts';
 
@@ -37,7 +38,11 @@ export function mustAnswer(model: Model, wholeVip: Vip, service: string): boolea
     : model.pods(service).some(({ host, state }) => state === 'ready' && isOn(host));
   const isReachable = vip.allowed.length > 0 && (vip.pool !== 'routed' || vip.needsRoute);
   return (
-    isReachable && hasPod && admitsClient(model, service) && survivesForwardingFault(model, vip, service)
+    isReachable &&
+    hasPod &&
+    admitsClient(model, service) &&
+    survivesForwardingFault(model, vip, service) &&
+    survivesSilentFault(model, vip, service)
   );
 }
 
@@ -118,8 +123,10 @@ async function judgeService(model: Model, vip: Vip, service: string, probes: Pro
   if (!mustAnswer(model, vip, service)) return false;
   // Active-active sends all UDP flows of one client to the same host.
   const spread = calls.filter(({ protocol }) => isSpread && protocol === 'TCP');
+  // A few connections could miss the broken one of several next hops.
+  const count = model.silentFault !== undefined && holders.length > 1 ? SPREAD_CONNECTIONS : CONNECTIONS;
   const all = calls.flatMap((call) => {
-    const share = spread.includes(call) ? SPREAD_CONNECTIONS / spread.length : CONNECTIONS / calls.length;
+    const share = spread.includes(call) ? SPREAD_CONNECTIONS / spread.length : count / calls.length;
     return Array.from({ length: Math.ceil(share) }, () => call);
   });
   const replies = await Promise.all(all.map((call) => probes.client(call)));

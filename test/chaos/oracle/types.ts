@@ -31,10 +31,19 @@ export type Status = Pick<StatusDocument, 'services' | 'problems'> & {
 };
 
 export type Observation = {
+  /** On the clock of `Model.apply()`. */
+  readonly nowMs: number;
   readonly services: readonly ServiceObject[];
   readonly statuses: readonly Status[];
   /** The VIPs in the hosts' kernels. */
   readonly addresses: readonly { readonly ip: string; readonly host: string }[];
+  /** The failback delays that `lbctl explain` shows on the hosts with the VIPs. */
+  readonly failbacks: readonly {
+    readonly ip: string;
+    readonly host: string;
+    readonly flaps: number;
+    readonly remainingMs: number;
+  }[];
   /** The router's BGP paths. */
   readonly routes: readonly Route[];
   /** From the status ConfigMap. */
@@ -57,22 +66,26 @@ export type Vip = {
   /** Oldest first. Empty for the `[[address]]`. */
   readonly services: readonly string[];
   readonly holders: readonly string[];
+  /** The hosts that could serve it, whatever their rank. */
+  readonly eligible: readonly string[];
   /** The hosts that may hold it. If there are any, one must. */
   readonly allowed: readonly string[];
   /** Those of `allowed` that may hold the VIP in view of cordons. Default: all. */
   readonly owners?: readonly string[];
   /** The hosts that must all serve it if it is routed or active-active. */
   readonly required: readonly string[];
-  /** A damping delay or a doubt may end at any time. */
-  readonly mayStillMove: boolean;
+  /** The hosts with a doubt or a failback delay, whose end may move the VIP. */
+  readonly delayedBy: readonly string[];
   /** The manual leaves open whether and where it is served. */
   readonly isUnspecified: boolean;
   readonly isSpread: boolean;
   readonly needsRoute: boolean;
   /** For a shared active-active VIP: the hosts of each Service's ports. */
   readonly sharers?: ReadonlyMap<string, PortHosts>;
+  /** During a silent fault: the VIP at the check before it. */
+  readonly before?: Vip | undefined;
 };
 
-export type PortHosts = Pick<Vip, 'allowed' | 'required' | 'isUnspecified'>;
+export type PortHosts = Pick<Vip, 'eligible' | 'allowed' | 'required' | 'isUnspecified'>;
 
 export type View = Observation & { readonly model: Model; readonly vips: readonly Vip[] };

@@ -2,16 +2,15 @@
 
 import { addressesOf, type ServiceObject } from '../../support/lab/lab-api.ts';
 import { familyOf, poolOf, STATIC_VIPS } from '../plan/addresses.ts';
-import { DISRUPTIONS, type Host, type Model } from '../plan/model.ts';
+import type { Host, Model } from '../plan/model.ts';
 import { listOf } from '../plan/settings.ts';
+import { awaitsFailback, mayRankLower } from './delays.ts';
 import type { Observation, PortHosts, View, Vip } from './types.ts';
 
-/** The longest boot phase (docs/internals/moves.md). */
-const MAX_BOOT_MS = 120_000;
+type Subject = Pick<Vip, 'ip' | 'pool' | 'services' | 'holders' | 'before'>;
 
-type Subject = Pick<Vip, 'ip' | 'pool' | 'services' | 'holders'>;
-
-export function viewOf(model: Model, seen: Observation): View {
+/** `before` has the VIPs at the check before a silent fault. */
+export function viewOf(model: Model, seen: Observation, before: readonly Vip[] = []): View {
   const ips = new Set([
     ...seen.services.flatMap(addressesOf),
     ...(model.config.address ? Object.values(STATIC_VIPS) : []),
@@ -25,6 +24,7 @@ export function viewOf(model: Model, seen: Observation): View {
         .sort((left, right) => (seniorityOf(left) < seniorityOf(right) ? -1 : 1))
         .map(({ metadata }) => metadata.name),
       holders: seen.addresses.filter((each) => each.ip === ip).map(({ host }) => host),
+      before: before.find((each) => each.ip === ip),
     }),
   );
   return { ...seen, model, vips };
@@ -75,6 +75,7 @@ function expectationOf(model: Model, seen: Observation, vip: Subject): Vip {
     withPods.length > 0 || (selected.length > 0 && (isEgress || (services.length > 1 && hasBackends)));
   const expected: Vip = {
     ...vip,
+    eligible: names(eligible),
     ...ranked(model, seen, vip, eligible),
     isUnspecified:
       (eligible.length === 0 && hasLastResort) || services.some((name) => isLeftOver(model, vip.ip, name)),
@@ -117,17 +118,18 @@ function hostsOfOldest(model: Model, { services }: Subject, selected: readonly H
 }
 
 function portHostsOf(model: Model, seen: Observation, vip: Vip, service: string): PortHosts {
-  const none = { allowed: [], required: [], isUnspecified: false };
+  const none = { eligible: [], allowed: [], required: [], isUnspecified: false };
   const hosts = model.hosts.filter(
     (host) => isSelected(model, vip, host) && canServe(model, service, host.name),
   );
   const running = hosts.filter(({ state }) => state === 'running');
   // kube-proxy still works on a host whose lbd has stopped, so lbd may use it.
   if (running.length === 0) return { ...none, isUnspecified: hosts.some(({ state }) => state === 'stopped') };
+  const eligible = names(running);
   // Which preference counts depends on the owner's.
-  if (hasSelector(model, vip, 'prefer')) return { ...none, allowed: running.map(({ name }) => name) };
+  if (hasSelector(model, vip, 'prefer')) return { ...none, eligible, allowed: eligible };
   const { allowed, required } = ranked(model, seen, { ...vip, holders: [] }, running);
-  return { allowed, required, isUnspecified: false };
+  return { eligible, allowed, required, isUnspecified: false };
 }
 
 function hasSelector(model: Model, { pool, services }: Subject, key: 'select' | 'prefer'): boolean {
@@ -152,27 +154,19 @@ function ranked(
   seen: Observation,
   vip: Subject,
   eligible: readonly Host[],
-): Pick<Vip, 'allowed' | 'required' | 'owners' | 'mayStillMove'> {
-  const names = (hosts: readonly Host[]) => hosts.map(({ name }) => name);
-  if (eligible.some((host) => mayRankLower(model, seen, vip, host)))
-    return { allowed: names(eligible), required: [], mayStillMove: true };
+): Pick<Vip, 'allowed' | 'required' | 'owners' | 'delayedBy'> {
+  const inDoubt = names(eligible.filter((host) => mayRankLower(model, seen, vip, host)));
+  if (inDoubt.length > 0) return { allowed: names(eligible), required: [], delayedBy: inDoubt };
   const bestTier = lowest(eligible, (host) => tierOf(model, vip, host));
   const preferred = lowest(bestTier, ({ node }) => (node.fast && hasSelector(model, vip, 'prefer') ? 0 : 1));
-  // After a failure, the failback delay can be an hour.
-  const awaitsFailback =
-    model.count([...DISRUPTIONS, 'kill']) > 0 && vip.holders.some((host) => !names(preferred).includes(host));
-  if (awaitsFailback) return { allowed: names(bestTier), required: [], mayStillMove: true };
+  const best = { allowed: names(preferred), required: names(preferred) };
+  if (awaitsFailback(model, seen, vip, best.allowed))
+    return { allowed: names(bestTier), required: [], delayedBy: vip.holders };
   const isCordoned = ({ node }: Host) => Boolean(node.cordoned) && followsCordon(model, vip);
   const uncordoned = names(lowest(preferred, (host) => Number(isCordoned(host))));
   // The same delay applies to a cordoned host that has taken over.
-  const mayStillMove =
-    model.count([...DISRUPTIONS, 'kill']) > 0 && vip.holders.some((host) => !uncordoned.includes(host));
-  return {
-    allowed: names(preferred),
-    required: names(preferred),
-    ...(!mayStillMove && { owners: uncordoned }),
-    mayStillMove,
-  };
+  if (awaitsFailback(model, seen, vip, uncordoned)) return { ...best, delayedBy: vip.holders };
+  return { ...best, owners: uncordoned, delayedBy: [] };
 }
 
 /** Whether the VIP must leave a cordoned node for an equal one. */
@@ -181,6 +175,10 @@ function followsCordon(model: Model, { pool, services }: Subject): boolean {
     model.ports(name).every(({ protocol }) => protocol === 'TCP') &&
     !(model.hasEgress && model.service(name).egress);
   return pool !== 'routed' && !model.config.noKeep && services.length > 0 && services.every(survivesMove);
+}
+
+function names(hosts: readonly Host[]): readonly string[] {
+  return hosts.map(({ name }) => name);
 }
 
 function lowest(hosts: readonly Host[], rankOf: (host: Host) => number): readonly Host[] {
@@ -192,23 +190,4 @@ function tierOf({ config, hosts }: Model, vip: Subject, { isDrained, node }: Hos
   const countsNotReady =
     config.excludeNotReady && hosts.filter((host) => host.node.notReady).length <= hosts.length / 2;
   return vip.services.length > 0 && (node.excluded || (node.notReady && countsNotReady)) ? 2 : 1;
-}
-
-/** Doubts and penalties depend on timing, so this takes them from lbd's status, provided that the plan has given a cause. */
-function mayRankLower(model: Model, { statuses }: Observation, vip: Subject, { name, node }: Host): boolean {
-  const status = statuses.find(({ host }) => host.name === name);
-  if (vip.pool !== 'routed' && status?.problems.some(({ code }) => code === 'address-was-silent'))
-    return true;
-  if (vip.services.length === 0) return false;
-  const family = familyOf(vip.ip);
-  const facts = status?.election?.members.find((member) => member.name === name)?.facts;
-  const isDamped = String(facts?.[`forwarding${family.toUpperCase()}`]).startsWith('had-');
-  const awaitsNode =
-    status?.host.waitsFor === 'its Node to become ready' && status.host.uptimeMs < MAX_BOOT_MS;
-  return (
-    (awaitsNode && Boolean(node.notReady) && model.count(['shut-down', 'power-off'], name) > 0) ||
-    model.hasFault('no-forward', name) ||
-    (isDamped && model.count(DISRUPTIONS, name) > 1) ||
-    (Boolean(node.noNetwork) && status?.host.forwarding?.[family] !== 'proven')
-  );
 }
