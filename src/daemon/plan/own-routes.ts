@@ -43,17 +43,17 @@ export function* ownRouteFacts(
   /** Which BGP peers get this host's routes. One entry per group of VIPs with the same BGP rules, and one per VIP that is not added. */
   const reaches = new Map<RouteClass | Ip, ScopedReach>();
   const blockedScopes = new Set<string>();
-  yield* eachInSteps(routed, ({ ip, placement, isHeldBack }) => {
+  yield* eachInSteps(routed, ({ ip, placement, heldBack }) => {
     const { choice, rule } = wanted.addresses.get(ip) ?? {};
     // An `[[address]]` whose health check fails needs no entry here. Other hosts learn of that from the gossiped check state.
     const keptReach = rule !== undefined && placement === 'kept' ? undefined : DECLINED_REACH[placement];
-    const declinedReach = isHeldBack ? 'none' : keptReach;
+    const declinedReach = heldBack === 'refused' ? 'none' : keptReach;
     const isKept = keptReach !== undefined && isHeld?.(ip) === true;
     const routeClass = routeClasses?.get(ip);
     // Use the live BGP session state if known: `fault` is polled, so it may still be `down` after a session has recovered.
     const isUp = routeClass?.isUp ?? fault !== 'down';
     const isWanted = placement === 'here' || isKept;
-    const state = isWanted && isUp ? 'served' : isWanted || declinedReach ? 'lacking' : 'left';
+    const state = isWanted && isUp ? 'served' : isWanted || declinedReach || heldBack ? 'lacking' : 'left';
     if (choice !== undefined) bySelector.set(choice, (bySelector.get(choice) ?? new Set()).add(state));
     if (routeClass === undefined) return;
     if (routeClass.isBlocked) blockedScopes.add(routeClass.key);

@@ -1,6 +1,7 @@
 /** Decides whether this host serves each routed VIP, and explains the decision. Pure. */
 
 import type { MemberView } from '../../election/explain.ts';
+import type { Facts } from '../../election/facts/facts.ts';
 import { outageOf } from '../../election/facts/routes.ts';
 import {
   failsCheck,
@@ -18,6 +19,8 @@ import {
   objectionText,
   preferenceText,
 } from '../../election/ownership/ineligibility-messages.ts';
+import { MAX_TEST_WAIT_MS } from '../../election/ownership/move-gate.ts';
+import { hasPreferences } from '../../election/ownership/node-choice.ts';
 import type { MemberName, Wanted, WantedVip } from '../../election/types.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
@@ -50,7 +53,9 @@ export type RoutedInputs = {
   /** Whether to keep serving a VIP for a while after a label change made this host ineligible. Default: withdraw at once. */
   readonly delaysWithdrawal?: (ip: Ip, departure: WithdrawalInputs) => boolean;
   /** Whether this host has just repeated its forwarding test. If not, the call starts one. Default: true. */
-  readonly isTested?: (family: Family) => boolean;
+  readonly isTested?: (family: Family, maxWaitMs: number) => boolean;
+  /** What this host has gossiped about its routed VIPs so far. */
+  readonly ownFacts?: Facts;
 };
 
 const PREFERRED_HOST_REASON =
@@ -129,11 +134,8 @@ export function placeRoutedVip(
     return { ...common, placement: 'kept', reason: 'it is not in any pool or host subnet' };
   if (holdReason === 'needed-here')
     return { ...common, placement: 'kept', reason: `this host needs it: ${protectedPeer}`, others };
-  const whyNoFailback = whyNoFailbackOf(target, isHeld, inputs);
-  if (whyNoFailback !== undefined) {
-    const reason = `it does not fail back to this host: ${whyNoFailback}`;
-    return { ...common, placement: 'elsewhere', reason, others, isHeldBack: true };
-  }
+  const holdBack = hasPreferences(target.choice) && holdBackOf(target, isHeld, inputs);
+  if (holdBack) return { ...common, ...holdBack, placement: 'elsewhere', others };
   if (holdReason === 'too-early') return { ...common, placement: 'unknown', reason: modeUnknownReason };
   if (rules.labels === undefined && !isHeld && inputs.hosts.isServedByPreferred(target))
     return { ...common, placement: 'elsewhere', reason: PREFERRED_HOST_REASON, others };
@@ -150,22 +152,33 @@ function refusalOf(ineligibility: Ineligibility | undefined, target: VipConstrai
 }
 
 /**
- * Routers send traffic to a preferred host as soon as it advertises, so it passes the gate before it adds the VIP. It also removes a
- * VIP that it still has from before a failure of its BGP sessions or its lbd.
+ * Routers send traffic to a host as soon as it advertises. So a preferred host that returns, or a standby that steps in, passes the
+ * gate first, unless no other host would serve the VIP.
  */
-function whyNoFailbackOf(
+function holdBackOf(
   target: VipConstraints,
   isHeld: boolean,
-  { hosts, isTested }: RoutedInputs,
-): string | undefined {
-  if (hosts.fallbackHosts(target).length === 0) return undefined;
+  { hosts, isTested, ownFacts = {} }: RoutedInputs,
+) {
   const { self } = hosts.snapshot;
-  const refusal = hosts.objectionToFailback(target);
-  if (refusal?.host === self) return objectionText(refusal.objection, target);
-  if (hosts.reachOf(self, target) === 'down') return 'no router would get its route now';
-  return !isHeld && isTested?.(familyOf(target.ip)) === false
-    ? 'it is repeating its forwarding test'
-    : undefined;
+  const holdBack = (heldBack: 'waits' | 'refused', why: string) => ({
+    heldBack,
+    reason: `it does not move to this host: ${why}`,
+  });
+  // The VIP may still be here from before a failure of the BGP sessions or of lbd.
+  if (hosts.fallbackHosts(target).length > 0) {
+    const refusal = hosts.objectionToFailback(target);
+    if (refusal?.host === self) return holdBack('refused', objectionText(refusal.objection, target));
+    if (hosts.reachOf(self, target) === 'down') return holdBack('waits', 'no router would get its route now');
+  }
+  // Holding a new VIP back would tell the standbys that this host no longer serves the others with the same selectors.
+  if (isHeld || hosts.confirmsServing({ ...self, facts: ownFacts }, target)) return undefined;
+  const objection = hosts.objectionToJoining(target);
+  if (objection !== undefined) return holdBack('refused', objectionText(objection, target));
+  const servers = hosts.confirmedHosts(target);
+  const maxWaitMs = servers.every(({ isDrained }) => isDrained) ? MAX_TEST_WAIT_MS : Number.POSITIVE_INFINITY;
+  const isTesting = servers.length > 0 && isTested?.(familyOf(target.ip), maxWaitMs) === false;
+  return isTesting ? holdBack('waits', 'it is repeating its forwarding test') : undefined;
 }
 
 /** After a label change, this host may keep serving a VIP for a while. Returns a text that says until when, or undefined if not. */
@@ -250,7 +263,7 @@ export function membersOfRoutedVip(
   // This host keeps the VIP if it has it, but would not add it. Other hosts do not know the reason.
   const isDeclined = plannedVip?.placement === 'unknown' || plannedVip?.placement === 'kept';
   const isKept = isDeclined && isHeld;
-  const declineReason = (isDeclined && !isKept) || plannedVip?.isHeldBack ? plannedVip.reason : failure;
+  const declineReason = (isDeclined && !isKept) || plannedVip?.heldBack ? plannedVip.reason : failure;
   const views = plan.hosts.ineligibilities(target).map(([host, ineligibility]): MemberView => {
     if (host === self && ineligibility !== undefined && plannedVip?.placement === 'here')
       return {

@@ -41,7 +41,7 @@ const PLANNED_COMPARISON: Comparison<PlannedVip> = {
   placement: isSame,
   reason: isSame,
   isDrained: isSame,
-  isHeldBack: isSame,
+  heldBack: isSame,
   isLeaving: isSame,
   others: isSame,
   outage: isSame,
@@ -178,7 +178,8 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
     !routed.some(([{ ip }]) => wanted.addresses.get(ip)?.rule === undefined && input.isHeld?.(ip) !== false);
   const hosts = hostsOf(input, classes, isRetired);
   const { isAnyAwaitingSession } = hosts;
-  const inputs = { ...input, hosts, wanted: wanted.addresses, unready: wanted.unready };
+  const ownFacts = factsOf(input.previous?.routeFacts ?? {});
+  const inputs = { ...input, hosts, ownFacts, wanted: wanted.addresses, unready: wanted.unready };
   const routedVips = yield* mapInSteps(routed, ([address, routeInfo]): PlannedVip => {
     const placedVip = placeRoutedVip(address, routeInfo, inputs);
     const constraints = isAnyAwaitingSession && constraintsOf(address.ip, wanted.addresses);

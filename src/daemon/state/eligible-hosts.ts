@@ -27,7 +27,7 @@ import {
   TIER,
   type VipConstraints,
 } from '../../election/ownership/ineligibility.ts';
-import { type Objection, objectionTo } from '../../election/ownership/move-gate.ts';
+import { isSound, type Objection, objectionTo } from '../../election/ownership/move-gate.ts';
 import { excludingSelector, hasPreferences, preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice } from '../../election/types.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
@@ -214,18 +214,46 @@ export class EligibleHosts {
     });
   }
 
+  /** Whether the host gossips that it serves the VIPs with these node selectors. */
+  confirmsServing(host: HostState, address: VipConstraints): boolean {
+    return (
+      address.choice !== undefined &&
+      confirmsServing(host.facts, address.choice, this.#rankOf(host, address)) === true
+    );
+  }
+
+  /** The other hosts that confirm that they serve the VIP, to as many routers as this one would. They may be draining. */
+  confirmedHosts(address: VipConstraints): readonly HostState[] {
+    const { self } = this.snapshot;
+    const serves = (host: HostState) =>
+      host.isUsable && this.confirmsServing(host, address) && this.#canReplace(host, self, address);
+    return this.#memoize(address, 'confirmed', () => this.#candidates(address).filter(serves));
+  }
+
   /** The less preferred hosts that serve the VIP in place of this one. They keep it until this host confirms that it serves it. */
   fallbackHosts(address: VipConstraints): readonly HostState[] {
-    const { choice } = address;
     const { self } = this.snapshot;
-    if (choice === undefined || !hasPreferences(choice)) return [];
     const isFallback = (host: HostState) =>
       this.#rankOf(host, address) > this.#rankOf(self, address) &&
-      confirmsServing(host.facts, choice, this.#rankOf(host, address)) === true &&
-      this.#canReplace(host, self, address) &&
+      this.#baseIneligibilityOf(host, address) === undefined &&
       // A host that reaches more peers than this one keeps the VIP in any case.
       this.#reachNeededBy(host, address) <= this.#reachNeededBy(self, address);
-    return this.#memoize(address, 'fallbacks', () => this.#eligibleHosts(address).filter(isFallback));
+    return this.#memoize(address, 'fallbacks', () => this.confirmedHosts(address).filter(isFallback));
+  }
+
+  /** Why this host leaves the VIP to another one that serves it or is about to, and on which nothing suggests that it would fail. */
+  objectionToJoining(address: VipConstraints): Objection | undefined {
+    const { self } = this.snapshot;
+    const isBetter = (host: HostState) =>
+      host.facts !== UNKNOWN_HOST_FACTS &&
+      isSound(address, this.#rankedHostOf(host)) &&
+      this.#canReplace(host, self, address);
+    return this.#memoize(address, 'joining objection', () => {
+      const better = isSound(address, this.#rankedHostOf(self))
+        ? undefined
+        : this.servingHosts(address).find(isBetter);
+      return better && this.#objectionTo(better, self, address);
+    });
   }
 
   /** Why the VIP does not fail back from this host or to it; undefined if nothing is in the way. */

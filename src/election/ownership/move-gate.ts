@@ -10,6 +10,9 @@ import { wasSilent } from '../facts/silence.ts';
 import { doubtOf, usesPodNetwork } from './doubts.ts';
 import { type Ineligibility, type RankedHost, TIER, tierFor, type VipConstraints } from './ineligibility.ts';
 
+/** How long a forced move, such as a drain, waits for the target's forwarding test. */
+export const MAX_TEST_WAIT_MS = 3_000;
+
 type HasFlaw = (host: RankedHost, vip: VipConstraints) => boolean;
 
 /** With one of these flaws, a host cannot serve the VIP or must give it up. */

@@ -32,8 +32,8 @@ export type DesiredRoutedVip = {
   readonly outage?: string | undefined;
   /** Set if this host would serve the VIP if it were not drained. */
   readonly isDrained?: true;
-  /** Set if this host is preferred, but leaves the VIP to the hosts that serve it until it has passed the gate. */
-  readonly isHeldBack?: true;
+  /** Set if this host is eligible, but leaves the VIP to others: it `waits` for a test or its routers, or was `refused` by the gate. */
+  readonly heldBack?: 'waits' | 'refused';
   /** Set if this host should stop serving the VIP, but keeps it until other hosts serve it. */
   readonly isLeaving?: true;
 };

@@ -289,8 +289,9 @@ function hostInputs(
     isHeld,
     hasSavedEndpoints: saved?.isReliable,
     delaysWithdrawal: (ip, departure) => deps.delayedWithdrawals.keepsServing(ip, departure, now()),
-    isTested: (family) => {
-      const isRunning = deps.freshTestOf(family)?.endedAt === NEVER;
+    isTested: (family, maxWaitMs) => {
+      const test = deps.freshTestOf(family);
+      const isRunning = test?.endedAt === NEVER && now() < after(test.startedAt, maxWaitMs);
       if (isRunning) deps.delayedWithdrawals.recheckAt(after(now(), TEST_RECHECK_MS));
       return !isRunning;
     },

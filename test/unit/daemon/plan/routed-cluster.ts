@@ -24,6 +24,7 @@ import { service } from '../../ipam/fixtures.ts';
 
 const VIP = '203.0.113.9' as Ip;
 const STEP_MS = 250;
+export const TEST_MS = 8_000;
 /** Facts as other hosts decode them, by their JSON. Few of the many plans differ. */
 const decodedFacts = new Map<string, Facts>();
 export const DMZ: SelectorPool = { name: 'dmz', rules: { nodeSelector: ['dmz'] } };
@@ -50,7 +51,8 @@ type Host = {
   hasExternalRouting?: boolean;
   /** What it gossips about its forwarding. */
   forwarding?: OwnFacts;
-  isTesting?: boolean;
+  /** The start of a forwarding test that takes `TEST_MS`. */
+  testingSince?: number;
   plan: VipPlan | undefined;
   deadline: number;
 };
@@ -172,7 +174,9 @@ export class Cluster {
       isBooting: host.isBooting,
       isDrained: host.isDrained,
       forwardingFacts: host.forwarding ?? {},
-      isTested: () => host.isTesting !== true,
+      isTested: (_family, maxWaitMs) =>
+        this.now >= (host.testingSince ?? -Infinity) + Math.min(maxWaitMs, TEST_MS),
+      previous: host.plan,
       fault: host.fault,
       hasExternalRouting: host.hasExternalRouting,
       hasBgpPeers: this.hasBgpPeers,

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { takenOverSince } from '../../../../src/daemon/plan/vip-plan.ts';
-import { Cluster, FAST, labelled } from './routed-cluster.ts';
+import { MAX_TEST_WAIT_MS } from '../../../../src/election/ownership/move-gate.ts';
+import { Cluster, FAST, labelled, TEST_MS } from './routed-cluster.ts';
 
 /** A routed VIP that works moves only to a host that is no worse. Host a is preferred, or the only one without a label. */
 
@@ -86,6 +87,16 @@ for (const [flaw, [set, reason]] of Object.entries(FLAWS))
       assert.equal(cluster.settle(), 'a');
     });
 
+    for (const other of ['b', undefined])
+      test(`steps in for a drained preferred host only if no other can: ${other ?? 'none'}`, () => {
+        const cluster = clusterOf(labelled('fast', 'c'));
+        cluster.b.isUp = other !== undefined;
+        assert.equal(cluster.settle(), 'c');
+        set(cluster, true);
+        cluster.c.isDrained = true;
+        assert.deepEqual(cluster.run(30_000), [other ?? 'a']);
+      });
+
     test('keeps the VIP that it has', () => {
       const cluster = clusterOf();
       assert.equal(cluster.settle(), 'a');
@@ -96,9 +107,8 @@ for (const [flaw, [set, reason]] of Object.entries(FLAWS))
 
 test('a preferred host that returns advertises only after its test', () => {
   const cluster = withoutPreferredHost();
-  Object.assign(cluster.a, { isDrained: false, isTesting: true });
-  assert.deepEqual(cluster.run(3_000), ['bc']);
-  cluster.a.isTesting = false;
+  Object.assign(cluster.a, { isDrained: false, testingSince: cluster.now });
+  assert.deepEqual(cluster.run(TEST_MS), ['bc']);
   assert.deepEqual(cluster.run(30_000), ['abc', 'a']);
 });
 
@@ -108,17 +118,34 @@ test('a preferred host whose BGP sessions return advertises only after its test'
   const { reach } = cluster.a;
   cluster.a.reach = () => ({ peers: 'all', isUp: false });
   assert.equal(cluster.settle(), 'bc');
-  Object.assign(cluster.a, { reach, isTesting: true });
-  assert.deepEqual(cluster.run(3_000), ['bc']);
-  cluster.a.isTesting = false;
+  Object.assign(cluster.a, { reach, testingSince: cluster.now });
+  assert.deepEqual(cluster.run(TEST_MS), ['bc']);
   assert.deepEqual(cluster.run(30_000), ['abc', 'a']);
+});
+
+test('in a drain, a standby tests first, but delays the drain only by seconds', () => {
+  const cluster = clusterOf();
+  cluster.c.isUp = false;
+  cluster.settle();
+  cluster.a.isDrained = true;
+  cluster.b.testingSince = cluster.now;
+  assert.deepEqual(cluster.run(MAX_TEST_WAIT_MS), ['a']);
+  assert.equal(cluster.a.plan?.addresses[0]?.isLeaving, true);
+  assert.deepEqual(cluster.run(1_000), ['ab', 'b']);
+});
+
+test('hosts that serve other VIPs with the same selectors add a new one without a test', () => {
+  const cluster = clusterOf(labelled('fast', 'a', 'b'));
+  cluster.settle();
+  Object.assign(cluster.a, { isHeld: false, testingSince: cluster.now });
+  assert.deepEqual(cluster.run(1_000), ['ab']);
 });
 
 test('a standby does not wait for a test in a failover, but has taken the VIP over', () => {
   const cluster = clusterOf();
   cluster.settle();
   const before = cluster.b.plan;
-  cluster.b.isTesting = true;
+  cluster.b.testingSince = cluster.now;
   cluster.a.isUp = false;
   assert.deepEqual(cluster.run(250), ['bc']);
   const failedOver = cluster.b.plan ?? assert.fail();

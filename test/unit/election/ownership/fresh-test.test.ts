@@ -3,7 +3,7 @@ import { describe, test } from 'node:test';
 import { FRESH_MS } from '../../../../src/daemon/state/forwarding/family-test.ts';
 import { rebalanceStatusOf } from '../../../../src/daemon/status/rebalance-status.ts';
 import { explainAddress } from '../../../../src/election/explain.ts';
-import { MAX_TEST_WAIT_MS } from '../../../../src/election/ownership/hand-over-rules.ts';
+import { MAX_TEST_WAIT_MS } from '../../../../src/election/ownership/move-gate.ts';
 import type { FreshTest } from '../../../../src/election/types.ts';
 import { after, NEVER } from '../../../../src/lib/time.ts';
 import { type Cluster, nameOf, wantedOf } from '../ownership-cluster.ts';
