@@ -67,9 +67,11 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   {
     name: 'the preferred node has all connections',
     manual: 'docs/high-availability.md#trade-offs',
-    covers: ({ harm, role }, tested) =>
+    covers: ({ harm, role, service }, tested) =>
       tested.topology === 'routed' &&
-      (isSilent(tested) || ['lbd-stops', 'node-deleted', 'pod-routes-lost'].includes(tested.fault)) &&
+      (isSilent(tested) ||
+        ['lbd-stops', 'node-deleted'].includes(tested.fault) ||
+        (tested.fault === 'pod-routes-lost' && service === 'routed Cluster')) &&
       role === 'owner' &&
       harm === 'reset',
   },
