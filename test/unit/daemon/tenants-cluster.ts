@@ -195,7 +195,7 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
     services: () => services,
     isNode: () => true,
     knownEndpoints: () => undefined,
-    testRecord: { owners: [], save: () => {}, close: done },
+    testRecord: { owners: [], save: () => {}, vips: new Map(), saveVips: () => {}, close: done },
     ebpfProxy: () => undefined,
     clusterSeed: () => 0,
     gossipMeta: () => {},

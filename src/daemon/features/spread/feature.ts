@@ -27,7 +27,7 @@ export function spreadFeature(core: FeatureHost, peers: Peers): Feature {
     ...core,
     nodes,
     peers,
-    testRecord: new TestRecord(config.state.directory, logger),
+    testRecord: new TestRecord(config.state.directory, logger, core.now),
     driver: new SpreadDriver(core.socket('spread')),
     runTestConnection,
   });

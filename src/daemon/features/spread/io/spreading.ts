@@ -26,7 +26,6 @@ import { assignTestPorts } from '../../common/connectivity-test-ports.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
 import { isOnVipNetwork } from '../../common/vip-network-vips.ts';
 import type { Peers } from '../../connection-forwarding/feature.ts';
-import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
 import { delaysResets, elementTimeoutMs } from '../../connection-forwarding/reset-delay.ts';
 import { withBridgePorts } from '../bridge-ports.ts';
 import { chooseTestVips, type TestVip } from '../connectivity-test-vips.ts';
@@ -37,6 +36,7 @@ import { SPREAD_REFUSALS, type SpreadRefusal } from '../messages.ts';
 import type { DelayedAddress, SearchRules } from '../nft/search-table.ts';
 import type { SpreadAddressEntry } from '../nft/spread-table.ts';
 import { nodePortsOf } from '../node-ports.ts';
+import { firstExpiryOf, type RecentVip, type RecentVips, withFormerVips } from '../recent-vips.ts';
 import { ResetDelays } from '../reset-delays.ts';
 import { SearchRoles } from '../search-roles.ts';
 import { rankOf, servingHostsOf, type VipView } from '../serving-hosts.ts';
@@ -87,10 +87,6 @@ const RENEWALS_PER_TIMEOUT = 3;
 /** At startup, how often to check whether this host knows enough to program its rules. */
 const STARTUP_POLL_MS = 200;
 const VIPS_PER_BATCH = 250;
-/** Maximum number of formerly active-active VIPs to remember. Above it, VIPs that no longer have a Service are forgotten. */
-const MAX_FORMER_VIPS = 10_000;
-
-type RecentVip = Pick<SpreadAddress, 'ports' | 'tenant'> & { readonly until: Instant };
 
 /** The VIPs of one owner in one subnet that other hosts use as the source IP of their connectivity tests. */
 type TestGroup = Pick<SpreadAddress, 'nic' | 'hosts'> & {
@@ -112,7 +108,7 @@ export type SpreadingOptions = {
   readonly isNode: () => boolean;
   /** The state file with each VIP's endpoint nodes and the unhealthy Nodes, for a restart without the API server. */
   readonly knownEndpoints: () => KnownEndpoints | undefined;
-  readonly testRecord: Pick<TestRecord, 'owners' | 'save' | 'close'>;
+  readonly testRecord: Pick<TestRecord, 'owners' | 'save' | 'vips' | 'saveVips' | 'close'>;
   readonly ebpfProxy: () => EbpfProxy | undefined;
   /** The seed for hashing clients to hosts. It is derived from the gossip key, and so is the same on all hosts. */
   readonly clusterSeed: () => number;
@@ -171,7 +167,7 @@ export class Spreading implements Controller {
   #refusals: ReadonlyMap<Ip, SpreadRefusal> = new Map();
   #loggedRefusals: ReadonlySet<SpreadRefusal> = new Set();
   /** The VIPs that are active-active, or were within the last day. */
-  readonly #recentVips = new Map<Ip, RecentVip>();
+  #recentVips: RecentVips = new Map();
   /** For each VIP that this host owns or has just released, when this host stops distributing its traffic among the hosts. */
   readonly #distributeUntil = new Map<Ip, Instant>();
   readonly #tests: ConnectivityTests;
@@ -420,7 +416,9 @@ export class Spreading implements Controller {
     this.#proxy = this.#options.ebpfProxy();
     this.#logRefusals();
     this.#gossipIfChanged();
-    this.#updateRecentVips(vips, now());
+    // Without any Services yet, the saved VIPs would only replace the previous process's rules with empty ones.
+    if (this.#plan.areServicesListed || this.#portsByVip.size + this.#recentVips.size > 0)
+      this.#updateRecentVips(vips, now());
     if (this.#recentVips.size === 0) {
       this.#tests.update(new Map());
       peers.watchHosts('spread', new Set());
@@ -506,6 +504,7 @@ export class Spreading implements Controller {
     this.#syncTimer.set(
       earliest(
         subnetHosts.deadline,
+        firstExpiryOf(this.#recentVips),
         entries.length > 0 ? after(now(), this.#entryTimeoutMs / RENEWALS_PER_TIMEOUT) : NEVER,
       ),
     );
@@ -530,22 +529,15 @@ export class Spreading implements Controller {
 
   /** Remembers VIPs after they stop being active-active, because other hosts still have connections to them. */
   #updateRecentVips(vips: ReadonlyMap<Ip, TestVip>, now: Instant): void {
-    const expiresAt = after(now, OWNER_EXPIRY_MS);
-    for (const [ip, ports] of this.#portsByVip)
-      this.#recentVips.set(ip, { ports, tenant: vips.get(ip)?.tenant ?? '', until: expiresAt });
-    for (const [ip, recent] of this.#recentVips) {
-      const { ports, until } = recent;
-      // Keep at most one port of a VIP that is no longer active-active. It only needs to record whether source ports were hashed.
-      if (ports.length > 1 && !this.#portsByVip.has(ip))
-        this.#recentVips.set(ip, {
-          ...recent,
-          ports: ports.filter(({ by }) => by === 'connection').slice(0, 1),
-        });
-      const isFull = this.#recentVips.size > this.#portsByVip.size + MAX_FORMER_VIPS;
-      if (until > now && !(isFull && this.#plan?.wanted.addresses.has(ip) === false)) continue;
-      this.#recentVips.delete(ip);
-      this.#servingHistory.forget(ip);
-    }
+    const { testRecord } = this.#options;
+    const active = new Map(
+      this.#portsByVip.entries().map(([ip, ports]) => [ip, { ports, tenant: vips.get(ip)?.tenant ?? '' }]),
+    );
+    const isWanted = (ip: Ip) => this.#plan?.wanted.addresses.has(ip) !== false;
+    const recent = withFormerVips(active, testRecord.vips, isWanted, now);
+    for (const ip of this.#recentVips.keys()) if (!recent.has(ip)) this.#servingHistory.forget(ip);
+    this.#recentVips = recent;
+    testRecord.saveVips(recent);
   }
 
   #delayedVips({ addresses }: SearchRules, now: Instant): readonly DelayedAddress[] {

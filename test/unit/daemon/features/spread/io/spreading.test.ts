@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type SpreadState, spreadFacts } from '../../../../../../src/daemon/features/spread/facts.ts';
+import { TestRecord } from '../../../../../../src/daemon/features/spread/io/connectivity-test-record.ts';
 import {
   Spreading,
   type SpreadingOptions,
 } from '../../../../../../src/daemon/features/spread/io/spreading.ts';
+import type { SearchRules } from '../../../../../../src/daemon/features/spread/nft/search-table.ts';
 import type {
   SpreadAddressEntry,
   SpreadRules,
@@ -18,23 +20,26 @@ import type { ServiceKey } from '../../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../../src/lib/time.ts';
+import { StoredTimes } from '../../../../../../src/sys/files/stored-times.ts';
 import { gossiped } from '../../../../../support/gossip-meta.ts';
 import { buildConfig } from '../../../../builders/config.ts';
 import { buildElection, claimOf } from '../../../../builders/election.ts';
 import { buildVipPlan } from '../../../../builders/vip-plan.ts';
+import { temporaryDirectory } from '../../../../cli/support/fake-daemon.ts';
 import { macOf, metaOf, nameOf, SUBNET, wantedOf } from '../../../../election/ownership-cluster.ts';
 import { service } from '../../../../ipam/fixtures.ts';
 
 const IP = '10.0.0.200' as Ip;
 const OTHER_IP = '10.0.0.201' as Ip;
 const KEY = 'default/web' as ServiceKey;
+const OTHER_KEY = 'default/other' as ServiceKey;
 
 function driver(hasEarlierRules: boolean): SpreadingOptions['driver'] {
   return { hasEarlierRules } as SpreadingOptions['driver'];
 }
 
 function tried(...owners: readonly MemberName[]): SpreadingOptions['testRecord'] {
-  return { owners, save: () => {}, close: async () => {} };
+  return { owners, save: () => {}, vips: new Map(), saveVips: () => {}, close: async () => {} };
 }
 
 test('a reason that prevents active-active is logged once, not for each plan', () => {
@@ -117,8 +122,17 @@ const NODE = {
   isLastResort: false,
 };
 
+/** Only the first Service gets the annotations. */
+function servicesWith(annotations: Readonly<Record<string, string>>) {
+  return new Map([
+    [KEY, service('web', { status: [IP], annotations })],
+    [OTHER_KEY, service('other', { status: [OTHER_IP] })],
+  ]);
+}
+
 type Work = {
   readonly rules: SpreadRules;
+  readonly search: SearchRules;
   readonly held: readonly SpreadAddressEntry[];
   /** After its end. */
   readonly spreading: Spreading;
@@ -168,7 +182,7 @@ async function workOfStandby(
       addresses: new Map([[IP, { ip: IP, nodes: savedNodes ?? new Set([NODE.name]) }]]),
     }),
   });
-  const updated = Promise.withResolvers<Pick<Work, 'rules' | 'held'>>();
+  const updated = Promise.withResolvers<Pick<Work, 'rules' | 'search' | 'held'>>();
   const done = async () => undefined;
   const spreading = new Spreading({
     config,
@@ -177,7 +191,7 @@ async function workOfStandby(
     observed: () => ({ links: new Map() }),
     isHeld: () => false,
     lifetimeMs: () => 10_000,
-    services: () => new Map([[KEY, service('web', { status: [IP] })]]),
+    services: () => servicesWith({}),
     isNode: () => false,
     knownEndpoints: () => undefined,
     testRecord: tried(),
@@ -198,8 +212,8 @@ async function workOfStandby(
     },
     driver: {
       hasEarlierRules: false,
-      update: async (rules: SpreadRules, _search: unknown, held: readonly SpreadAddressEntry[]) =>
-        updated.resolve({ rules, held }),
+      update: async (rules: SpreadRules, search: SearchRules, held: readonly SpreadAddressEntry[]) =>
+        updated.resolve({ rules, search, held }),
       updateServers: done,
       updateNodePorts: done,
       renew: done,
@@ -211,7 +225,10 @@ async function workOfStandby(
     now: () => instant(1_000),
     ...more,
   } as Partial<SpreadingOptions> as SpreadingOptions);
-  const addresses = [IP, OTHER_IP].map((ip) => ({ ip, services: [KEY] }));
+  const addresses = [
+    { ip: IP, services: [KEY] },
+    { ip: OTHER_IP, services: [OTHER_KEY] },
+  ];
   // As with a NIC that is down, the election has no place for the second address.
   const wanted = { addresses: new Map([IP, OTHER_IP].map((ip) => [ip, { ip, nodes: new Set(['n2']) }])) };
   spreading.apply(buildVipPlan({ addresses, wanted: wantedOf([], wanted), endpointsSynced }));
@@ -315,4 +332,24 @@ test("a VIP's entry times out with the VIP's lifetime, which grows with the numb
     held,
     [IP, OTHER_IP].map((ip) => ({ ip, timeoutMs: 395_000 })),
   );
+});
+
+test('after a reboot, a host searches for the connections of a formerly active-active VIP for the rest of the day', async (t) => {
+  const directory = temporaryDirectory(t);
+  const now = () => instant(1_000);
+  const searchedAfterBoot = async (hour: number, spread: string) => {
+    const times = new StoredTimes({ wallClock: () => Date.UTC(2030, 0, 1, hour), boot: `boot ${hour}` });
+    const { search } = await workOfStandby({}, undefined, {
+      now,
+      testRecord: new TestRecord(directory, SILENT_LOGGER, now, times),
+      services: () => servicesWith({ 'lbd.io/spread': spread }),
+    });
+    return search.addresses.map(({ ip, hashBy }) => `${ip} ${hashBy}`);
+  };
+  const searched = [`${IP} connection`];
+  assert.deepEqual(await searchedAfterBoot(0, 'false'), []);
+  assert.deepEqual(await searchedAfterBoot(1, 'true'), searched);
+  assert.deepEqual(await searchedAfterBoot(30, 'false'), searched);
+  assert.deepEqual(await searchedAfterBoot(53, 'false'), searched);
+  assert.deepEqual(await searchedAfterBoot(54, 'false'), []);
 });
