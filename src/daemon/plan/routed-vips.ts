@@ -165,19 +165,28 @@ function holdBackOf(
     heldBack,
     reason: `it does not move to this host: ${why}`,
   });
+  const family = familyOf(target.ip);
+  const isFailback = hosts.fallbackHosts(target).length > 0;
   // The VIP may still be here from before a failure of the BGP sessions or of lbd.
-  if (hosts.fallbackHosts(target).length > 0) {
+  if (isFailback) {
     const refusal = hosts.objectionToFailback(target);
     if (refusal?.host === self) return holdBack('refused', objectionText(refusal.objection, target));
-    if (hosts.reachOf(self, target) === 'down') return holdBack('waits', 'no router would get its route now');
+    // Through a short failure, a router may retain the route (graceful restart). A new session without the route would withdraw it.
+    const isDown = isHeld ? self.facts.outage === 'no-router' : hosts.reachOf(self, target) === 'down';
+    if (isDown) return holdBack('waits', 'no router would get its route now');
   }
   // Holding a new VIP back would tell the standbys that this host no longer serves the others with the same selectors.
-  if (isHeld || hosts.confirmsServing({ ...self, facts: ownFacts }, target)) return undefined;
+  if (hosts.confirmsServing({ ...self, facts: ownFacts }, target)) return undefined;
+  if (isHeld) {
+    // The test runs beside the route. If it fails, the gate above removes the VIP.
+    if (isFailback) isTested?.(family, Number.POSITIVE_INFINITY);
+    return undefined;
+  }
   const objection = hosts.objectionToJoining(target);
   if (objection !== undefined) return holdBack('refused', objectionText(objection, target));
   const servers = hosts.confirmedHosts(target);
   const maxWaitMs = servers.every(({ isDrained }) => isDrained) ? MAX_TEST_WAIT_MS : Number.POSITIVE_INFINITY;
-  const isTesting = servers.length > 0 && isTested?.(familyOf(target.ip), maxWaitMs) === false;
+  const isTesting = servers.length > 0 && isTested?.(family, maxWaitMs) === false;
   return isTesting ? holdBack('waits', 'it is repeating its forwarding test') : undefined;
 }
 

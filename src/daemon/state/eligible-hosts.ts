@@ -236,8 +236,9 @@ export class EligibleHosts {
     const isFallback = (host: HostState) =>
       this.#rankOf(host, address) > this.#rankOf(self, address) &&
       this.#baseIneligibilityOf(host, address) === undefined &&
-      // A host that reaches more peers than this one keeps the VIP in any case.
-      this.#reachNeededBy(host, address) <= this.#reachNeededBy(self, address);
+      // A host that reaches more peers than this one does with its sessions up keeps the VIP in any case.
+      (self.facts.outage === 'no-router' ||
+        this.#reachNeededBy(host, address) <= this.#reachNeededBy(self, address));
     return this.#memoize(address, 'fallbacks', () => this.confirmedHosts(address).filter(isFallback));
   }
 

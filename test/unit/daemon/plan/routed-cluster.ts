@@ -53,6 +53,10 @@ type Host = {
   forwarding?: OwnFacts;
   /** The start of a forwarding test that takes `TEST_MS`. */
   testingSince?: number;
+  /** When it last asked for a forwarding test. */
+  askedForTestAt?: number;
+  /** Set once its BGP sessions have been down for some time. */
+  outage?: 'no-router' | undefined;
   plan: VipPlan | undefined;
   deadline: number;
 };
@@ -174,8 +178,11 @@ export class Cluster {
       isBooting: host.isBooting,
       isDrained: host.isDrained,
       forwardingFacts: host.forwarding ?? {},
-      isTested: (_family, maxWaitMs) =>
-        this.now >= (host.testingSince ?? -Infinity) + Math.min(maxWaitMs, TEST_MS),
+      isTested: (_family, maxWaitMs) => {
+        host.askedForTestAt = this.now;
+        return this.now >= (host.testingSince ?? -Infinity) + Math.min(maxWaitMs, TEST_MS);
+      },
+      outage: host.outage,
       previous: host.plan,
       fault: host.fault,
       hasExternalRouting: host.hasExternalRouting,

@@ -112,13 +112,26 @@ test('a preferred host that returns advertises only after its test', () => {
   assert.deepEqual(cluster.run(30_000), ['abc', 'a']);
 });
 
-test('a preferred host whose BGP sessions return advertises only after its test', () => {
+test('a preferred host keeps its route through a short failure of its BGP sessions, and tests when they return', () => {
   const cluster = clusterOf();
   cluster.settle();
   const { reach } = cluster.a;
   cluster.a.reach = () => ({ peers: 'all', isUp: false });
+  assert.deepEqual(cluster.run(3_000).at(-1), 'abc');
+  const returnedAt = cluster.now;
+  Object.assign(cluster.a, { reach, testingSince: returnedAt, askedForTestAt: -1 });
+  assert.deepEqual(cluster.run(30_000), ['abc', 'a']);
+  assert.ok((cluster.a.askedForTestAt ?? -1) >= returnedAt);
+});
+
+test('a preferred host whose BGP sessions return after an outage advertises only after its test', () => {
+  const cluster = clusterOf();
+  cluster.settle();
+  const { reach } = cluster.a;
+  cluster.a.reach = () => ({ peers: 'all', isUp: false });
+  cluster.a.outage = 'no-router';
   assert.equal(cluster.settle(), 'bc');
-  Object.assign(cluster.a, { reach, testingSince: cluster.now });
+  Object.assign(cluster.a, { reach, outage: undefined, testingSince: cluster.now });
   assert.deepEqual(cluster.run(TEST_MS), ['bc']);
   assert.deepEqual(cluster.run(30_000), ['abc', 'a']);
 });

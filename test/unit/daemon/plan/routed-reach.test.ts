@@ -96,7 +96,7 @@ test('standbys advertise unless the preferred node does', () => {
     [RELEASED, 'a'],
     [SOME, 'abc'],
     [NONE, 'abc'],
-    [DOWN, 'bc'],
+    [DOWN, 'abc'],
   ] as const)
     assert.equal(clusterOf([preferred, ALL, ALL], FAST).settle(), serving);
 });
