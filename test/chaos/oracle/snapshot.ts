@@ -52,13 +52,30 @@ export function kernelLines(links: readonly Link[], network: string, ruleset: st
 function* nftLines(ruleset: string): Generator<string> {
   for (const [, table, body = ''] of ruleset.matchAll(/^table (\w+ lbd\S*) +\{(.*?)^\}/gms)) {
     yield `nft ${table}`;
-    for (const [, part = '', content = ''] of body.matchAll(/^\t(\w+ \S+) \{\n(.*?)^\t\}/gms)) {
+    for (const [, part = '', content = ''] of withStableNames(body).matchAll(
+      /^\t(\w+ \S+) \{\n(.*?)^\t\}/gms,
+    )) {
       const entries = part.startsWith('chain')
         ? content.trim().split('\n')
         : /elements = \{(.*)\}/s.exec(content)?.[1]?.split(',');
       for (const entry of entries ?? []) yield `nft ${table} ${part} has ${entry.trim()}`;
     }
   }
+}
+
+/** The MTU relay numbers its chains in the order in which it creates them. This names each after the hosts that it relays to. */
+function withStableNames(body: string): string {
+  const chains = body.matchAll(/^\tchain (hosts-\d+) \{\n(.*?)^\t\}/gms);
+  const names = new Map(
+    chains.map(([, name, rules = '']) => [
+      name,
+      `hosts-${rules
+        .match(/(?<=dup to )\S+/g)
+        ?.sort()
+        .join('+')}`,
+    ]),
+  );
+  return body.replace(/\bhosts-\d+/g, (name) => names.get(name) ?? name);
 }
 
 /** Omits why a Service is refused. Only the allocator knows that at once; other hosts read a condition that may be 5 minutes old. */

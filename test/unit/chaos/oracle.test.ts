@@ -340,3 +340,13 @@ test('snapshots differ by a lost element, but not by order, lifetimes or interfa
     [{ kind: 'restart', text: 'h1 has lost: nft inet lbd-filter set ports has 80' }],
   );
 });
+
+test('snapshots of the MTU relay differ by the hosts of a chain, but not by its number', () => {
+  const lines = (chain: string, host: string) => {
+    const map = `\tmap vips {\n\t\telements = { ${ip} : goto ${chain} }\n\t}\n`;
+    const rules = `\tchain ${chain} {\n\t\tcounter dup to ${host} device iif\n\t}\n`;
+    return kernelLines([], '', `table ip lbd-mtu {\n${map}${rules}}\n`);
+  };
+  assert.deepEqual(lines('hosts-3', '10.77.0.11'), lines('hosts-1', '10.77.0.11'));
+  assert.notDeepEqual(lines('hosts-1', '10.77.0.11'), lines('hosts-1', '10.77.0.12'));
+});
