@@ -176,7 +176,7 @@ function holdBackOf(
     if (isDown) return holdBack('waits', 'no router would get its route now');
   }
   // Holding a new VIP back would tell the standbys that this host no longer serves the others with the same selectors.
-  if (hosts.confirmsServing({ ...self, facts: ownFacts }, target)) return undefined;
+  if (hosts.gossipsServing({ ...self, facts: ownFacts }, target)) return undefined;
   if (isHeld) {
     // The test runs beside the route. If it fails, the gate above removes the VIP.
     if (isFailback) isTested?.(family, Number.POSITIVE_INFINITY);

@@ -214,8 +214,8 @@ export class EligibleHosts {
     });
   }
 
-  /** Whether the host gossips that it serves the VIPs with these node selectors. */
-  confirmsServing(host: HostState, address: VipConstraints): boolean {
+  /** Whether the host gossips that it serves the VIPs with these node selectors. A host that gossips no such list does not. */
+  gossipsServing(host: HostState, address: VipConstraints): boolean {
     return (
       address.choice !== undefined &&
       confirmsServing(host.facts, address.choice, this.#rankOf(host, address)) === true
@@ -226,7 +226,7 @@ export class EligibleHosts {
   confirmedHosts(address: VipConstraints): readonly HostState[] {
     const { self } = this.snapshot;
     const serves = (host: HostState) =>
-      host.isUsable && this.confirmsServing(host, address) && this.#canReplace(host, self, address);
+      host.isUsable && this.gossipsServing(host, address) && this.#canReplace(host, self, address);
     return this.#memoize(address, 'confirmed', () => this.#candidates(address).filter(serves));
   }
 
