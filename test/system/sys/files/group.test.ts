@@ -23,7 +23,8 @@ test('shareWithGroup() gives exactly one more group access to the socket', {
   const mayConnect = (gid: number): boolean => {
     const script = `require('node:net').connect(${JSON.stringify(path)}).on('connect', () => process.exit(0))`;
     const options = { uid: 65_534, gid, cwd: '/', env: {} };
-    return spawnSync(process.execPath, ['--eval', script], options).status === 0;
+    // Another user may be unable to enter the directory of `process.execPath`, as in a clone under /root.
+    return spawnSync('/proc/self/exe', ['--eval', script], options).status === 0;
   };
   assert.deepEqual([own, second, other].map(mayConnect), [true, false, false]);
   shareWithGroup(path, second);

@@ -55,7 +55,8 @@ async function startListener(
   const name = JSON.stringify(`\0${place.socket}`);
   const act = `socket.on('error', () => {}); ${answer === '' ? '' : `socket.end(${answer})`}`;
   const script = `require('node:net').createServer((socket) => { ${act} }).listen(${name}, () => console.log(1))`;
-  const child = spawn(process.execPath, ['--eval', script], {
+  // Another user may be unable to enter the directory of `process.execPath`, as in a clone under /root.
+  const child = spawn('/proc/self/exe', ['--eval', script], {
     uid,
     cwd: '/',
     env: {},
