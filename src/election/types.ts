@@ -316,5 +316,5 @@ export type PersistentState = {
   readonly claims: readonly Claim[];
 };
 
-/** The nodes that can serve each Service on a VIP, oldest Service first. Undefined means any node. */
+/** The nodes that can serve each Service on a VIP, in their order of arrival. Undefined means any node. */
 export type NodesByService = ReadonlyMap<string, ReadonlySet<string> | undefined>;

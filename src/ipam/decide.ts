@@ -2,14 +2,14 @@ import { isRefused } from '../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../lib/ip.ts';
 import { quote } from '../lib/text/quote.ts';
 import { chooseVips, type VipPick as PoolPick, type VipChoice, type VipSupply } from './choose.ts';
-import { decidingServices } from './deciding-services.ts';
+import { arrivalAfter } from './deciding-services.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import type { FormerRangeSharing } from './former-range-sharing.ts';
 import { warningWith } from './initial-requests.ts';
 import { describeUnmanaged, type Ledger, type VipConflict } from './ledger.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
 import { demandOf, type VipDemand } from './service-request.ts';
-import { hasJoined } from './sharing-record.ts';
+import { type Arrival, arrivalOf, FIRST_ARRIVAL, isGranted } from './sharing-record.ts';
 import type { Allocation, HostIpReasons, Refusal } from './types.ts';
 import { byAge, settledAllocation, sharingRecordFor, type VipRequester } from './vip-requester.ts';
 
@@ -258,28 +258,43 @@ function assignVips(
   return {
     kind: 'assign',
     ...commonFields,
-    ...sharingRecordFor(
-      requester,
-      chosen,
-      chosen.some((vip) => joinsOtherNamespace(requester, vip, kept, ledger)),
-    ),
+    ...sharingRecordFor(requester, chosen, arrivalOn(vips, kept, requester, ledger)),
     unmet: unmet ?? warningFor(pending, chosen),
   };
 }
 
-/** Whether a Service in another namespace had the shared VIP first. */
-function joinsOtherNamespace(
-  requester: VipRequester,
-  vip: LocatedVip,
+/** Returns the Service's place among the Services on its VIPs: behind those that have one of the `added` VIPs already. */
+function arrivalOn(
+  added: readonly LocatedVip[],
   kept: readonly LocatedVip[],
+  requester: VipRequester,
   ledger: Ledger,
-): boolean {
-  if (kept.includes(vip)) return hasJoined(requester.service);
-  const others = ledger.holders(vip).filter((holder) => holder !== requester);
-  // Services that already have the VIP in their status came first. Consider those that get it in this run only if there are none.
-  const earlier = others.filter(({ current }) => current.some(({ ip }) => ip === vip.ip));
-  const [first] = decidingServices((earlier.length > 0 ? earlier : others).map(({ service }) => service));
-  return first !== undefined && first.namespace !== requester.service.namespace;
+): Arrival {
+  const { service, renumbering, current } = requester;
+  // Services that move together, or that add an IP family one by one, keep their order whichever of them is first on the new VIP.
+  const isMoved = renumbering !== undefined && !renumbering.isRequested;
+  const companions = new Set((isMoved ? current : kept).flatMap((vip) => ledger.holders(vip)));
+  const isCompanion = (holder: VipRequester) =>
+    holder === requester || companions.has(holder) || (isMoved && arrivalOf(holder.service).isJoined);
+  const arrivals = added.map((vip) => {
+    const others = ledger.holders(vip).filter((holder) => !isCompanion(holder));
+    // A Service whose status write is still pending has no record yet. It counts only if no Service has one.
+    const granted = others.filter((holder) => isGranted(holder.service, vip.ip));
+    const listed = others.filter((holder) => holder.current.some(({ ip }) => ip === vip.ip));
+    const earlier = granted.length > 0 ? granted : listed;
+    if (earlier.length > 0)
+      return arrivalAfter(
+        earlier.map((holder) => holder.service),
+        service,
+      );
+    // Services that get the VIP in one run have the same turn.
+    return { turn: 1, isJoined: others.length > 0 && others[0]?.service.namespace !== service.namespace };
+  });
+  arrivals.push(isMoved || kept.length > 0 ? arrivalOf(service) : FIRST_ARRIVAL);
+  return {
+    turn: Math.max(...arrivals.map(({ turn }) => turn)),
+    isJoined: arrivals.some(({ isJoined }) => isJoined),
+  };
 }
 
 /** A chosen VIP. A shared VIP may be outside all pools, if its range was removed. */

@@ -1,16 +1,53 @@
+/**
+ * Who had a shared VIP first. The age of a Service does not tell, because an old Service can join a VIP at any time. So the allocator
+ * records each Service's `Arrival` in its status, and all hosts derive the same order from that (safety rule 14).
+ */
+
 import type { Service } from '../kube/types.ts';
-import { hasJoined } from './sharing-record.ts';
+import { type Arrival, arrivalOf } from './sharing-record.ts';
+
+/** Sorts the Services of one VIP in the order in which they got it. A Service of the namespace that had the VIP first always leads. */
+export function inOrderOfArrival(services: readonly Service[]): readonly Service[] {
+  if (services.length <= 1) return services;
+  const sorted = byTurn(services);
+  const first = sorted.find((service) => !arrivalOf(service).isJoined);
+  if (first === undefined || first.namespace === sorted[0]?.namespace) return sorted;
+  // The first Service has left, or the records are from lbd 0.5, which wrote no turns.
+  const isGuest = ({ namespace }: Service) => Number(namespace !== first.namespace);
+  return sorted.toSorted((left, right) => isGuest(left) - isGuest(right));
+}
 
 /**
- * Returns the Services whose labels and annotations control a shared VIP, oldest first. They belong to the namespace that had the VIP
- * first, so another tenant cannot move, hide or expose the VIP by sharing it (safety rule 14). If no status says which namespace was
- * first, the namespace of the oldest Service counts as first.
+ * Returns the Services whose labels and annotations control a shared VIP, in their order of arrival. They belong to the namespace that
+ * had the VIP first, so another tenant cannot move, hide or expose the VIP by sharing it.
  */
 export function decidingServices(services: readonly Service[]): readonly Service[] {
   if (services.length <= 1) return services;
-  const byAge = services.toSorted(
-    (left, right) => left.createdAt - right.createdAt || (left.key < right.key ? -1 : 1),
+  const sorted = inOrderOfArrival(services);
+  return sorted.filter(({ namespace }) => namespace === sorted[0]?.namespace);
+}
+
+/** Whether the status of `service` records that it joined another namespace's VIP, and `first` leads that VIP. */
+export function isGuestOf(first: Service | undefined, service: Service): boolean {
+  return first !== undefined && first.namespace !== service.namespace && arrivalOf(service).isJoined;
+}
+
+/** Returns the arrival that puts `service` behind `holders`. It starts a new turn only if the Service's age would put it ahead. */
+export function arrivalAfter(holders: readonly Service[], service: Service): Arrival {
+  const [first] = inOrderOfArrival(holders);
+  const last = byTurn(holders).at(-1);
+  return {
+    isJoined: first !== undefined && first.namespace !== service.namespace,
+    turn: last === undefined ? 1 : arrivalOf(last).turn + Number(byAge(service, last) < 0),
+  };
+}
+
+function byTurn(services: readonly Service[]): readonly Service[] {
+  return services.toSorted(
+    (left, right) => arrivalOf(left).turn - arrivalOf(right).turn || byAge(left, right),
   );
-  const first = byAge.find((service) => !hasJoined(service)) ?? byAge[0];
-  return byAge.filter(({ namespace }) => namespace === first?.namespace);
+}
+
+function byAge(left: Service, right: Service): number {
+  return left.createdAt - right.createdAt || (left.key < right.key ? -1 : 1);
 }

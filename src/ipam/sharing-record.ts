@@ -4,8 +4,8 @@
  *
  *   The Service has 192.0.2.1 [ports TCP/80,443,8000-8010 UDP/53; sharing key dns]
  *
- * `(joined)` after the ports means that another namespace had the VIP first (`deciding-services.ts`). An older lbd overwrites this
- * message. It would leave a separate condition stale, so the record is not one.
+ * `(turn 2)` and `(joined)` after the ports record the Service's `Arrival`. An older lbd overwrites this message. It would leave a
+ * separate condition stale, so the record is not one.
  */
 
 import { ALLOCATED, type Condition, type Service, type ServicePort } from '../kube/types.ts';
@@ -21,6 +21,16 @@ const MAX_KEY_LENGTH = 128;
 const TRUNCATED_MARKER = '...';
 const JOINED_MARKER = ' (joined)';
 
+/** When a Service got a shared VIP, relative to the others on it (`deciding-services.ts`). */
+export type Arrival = {
+  /** Services of a lower turn had the VIP earlier. Within one turn, older Services did. */
+  readonly turn: number;
+  /** Another namespace had the VIP first. */
+  readonly isJoined: boolean;
+};
+
+export const FIRST_ARRIVAL: Arrival = { turn: 1, isJoined: false };
+
 type SharingService = {
   readonly service: Pick<Service, 'ports'>;
   readonly sharingKey: string | undefined;
@@ -32,11 +42,13 @@ export function formatSharingRecord(
   sharer: SharingService,
   addresses: readonly Ip[],
   isHostVip: boolean,
-  isJoined = false,
+  { turn, isJoined } = FIRST_ARRIVAL,
 ): SharingRecord | undefined {
   const terms = sharingTermsFor(sharer, addresses);
   if (terms === '' && !isHostVip) return undefined;
-  return `ports ${portList(sharer.service.ports)}${isJoined && !isHostVip ? JOINED_MARKER : ''}${terms}` as SharingRecord;
+  // lbd 0.5 finds `(joined)` only directly before the terms.
+  const arrival = `${turn > 1 ? ` (turn ${turn})` : ''}${isJoined ? JOINED_MARKER : ''}`;
+  return `ports ${portList(sharer.service.ports)}${isHostVip ? '' : arrival}${terms}` as SharingRecord;
 }
 
 /** Formats the Service's sharing key, and the VIPs that it shares without a key, for its status. Empty if it does not share. */
@@ -82,8 +94,20 @@ export function sharingRecordOf({ conditions }: Pick<Service, 'conditions'>): Sh
   return sharingRecordIn(conditions?.[ALLOCATED]);
 }
 
-export function hasJoined(service: Pick<Service, 'conditions'>): boolean {
-  return sharingRecordOf(service)?.includes(`${JOINED_MARKER};`) === true;
+export function arrivalOf(service: Pick<Service, 'conditions'>): Arrival {
+  // Sorting calls this often, and few Services have a marker.
+  if (!service.conditions?.[ALLOCATED]?.message.includes(');')) return FIRST_ARRIVAL;
+  const [ports = ''] = sharingRecordOf(service)?.split(';') ?? [];
+  return {
+    turn: Number(/ \(turn (\d{1,15})\)/.exec(ports)?.[1] ?? 1),
+    isJoined: ports.endsWith(JOINED_MARKER),
+  };
+}
+
+/** Whether lbd has written to the Service's status that it has this VIP. */
+export function isGranted({ conditions }: Pick<Service, 'conditions'>, ip: Ip): boolean {
+  const allocated = conditions?.[ALLOCATED];
+  return allocated?.status === 'True' && isRecordedVip(allocated, ip);
 }
 
 /** Returns a test for whether a port is recorded in a Service's status. It gives undefined for a missing or truncated record. */

@@ -28,7 +28,7 @@ import {
   sharedWithoutKey,
 } from './requests.ts';
 import { demandOf, effectiveRequests, unknownPoolWarning, type VipDemand } from './service-request.ts';
-import { formatSharingRecord, hasJoined, sharingRecordOf } from './sharing-record.ts';
+import { arrivalOf, formatSharingRecord, sharingRecordOf } from './sharing-record.ts';
 import type { Allocation, Refusal, SharingRecord } from './types.ts';
 
 /** A Service with its parsed VIP requests and current VIPs. Cached per Service object, so that unchanged Services cost little. */
@@ -393,13 +393,13 @@ export function settledAllocation(
 export function sharingRecordFor(
   requester: Pick<VipRequester, 'service' | 'sharingKey' | 'sharedWithoutKey'>,
   vips: readonly LocatedVip[],
-  isJoined = hasJoined(requester.service),
+  arrival = arrivalOf(requester.service),
 ): { readonly sharingRecord?: SharingRecord } {
   const isHostVip =
     hasHostAddress(requester.service) ||
     vips.some(({ range }) => range !== undefined && isHostPool(range.pool));
   const addresses = vips.map(({ ip }) => ip);
-  const sharingRecord = formatSharingRecord(requester, addresses, isHostVip, isJoined);
+  const sharingRecord = formatSharingRecord(requester, addresses, isHostVip, arrival);
   return sharingRecord === undefined ? {} : { sharingRecord };
 }
 

@@ -20,13 +20,13 @@ export function noEligibleHostText(nodes: ReadonlySet<string>): string {
   return `${LOCAL_POLICY_PREFIX} its endpoints are on ${summarizeNames(nodes)}, where no host is eligible`;
 }
 
-/** Why a Service gets no traffic on a VIP that it shares with older Services. */
+/** Why a Service gets no traffic on a VIP that it shares with earlier Services. */
 export function sharedVipMismatchText(
   endpointNodes: ReadonlySet<string>,
-  older: { readonly keys: readonly string[]; readonly nodes: ReadonlySet<string> },
+  earlier: { readonly keys: readonly string[]; readonly nodes: ReadonlySet<string> },
 ): string {
-  const keys = summarizeNames(new Set(older.keys));
-  return `${LOCAL_POLICY_PREFIX} its endpoints are on ${summarizeNames(endpointNodes)}, but older Services that share the VIP have endpoints on ${summarizeNames(older.nodes)} (${keys})`;
+  const keys = summarizeNames(new Set(earlier.keys));
+  return `${LOCAL_POLICY_PREFIX} its endpoints are on ${summarizeNames(endpointNodes)}, but earlier Services that share the VIP have endpoints on ${summarizeNames(earlier.nodes)} (${keys})`;
 }
 
 /** Lists the first few names in sorted order, and counts the rest: `a, b, c and 2 more`. */

@@ -2,6 +2,7 @@
 
 import { allowsAnyNode, excludingSelector } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice, NodesByService, Wanted, WantedVip } from '../../election/types.ts';
+import { inOrderOfArrival } from '../../ipam/deciding-services.ts';
 import type { EndpointSlice, Node, NodeName, RememberedNode, Service, ServiceKey } from '../../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
@@ -118,8 +119,10 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
       addresses.set(ip, { ip, nodes: undefined, rule });
       return;
     }
-    const keys = sortByAge(services as readonly ServiceKey[], input.services);
-    const vipServices = keys.flatMap((key) => input.services.get(key) ?? []);
+    const vipServices = inOrderOfArrival(
+      services.flatMap((key) => input.services.get(key as ServiceKey) ?? []),
+    );
+    const keys = vipServices.map(({ key }) => key);
     const choice = nodeChoice(poolOf?.(ip), vipServices);
     const isSpread = () => input.isSpread?.(ip, vipServices) === true;
     const add = (placement: Placement | undefined, nodesByService?: NodesByService): void => {
@@ -252,15 +255,6 @@ function wantedAddress(
     ...(isSpread ? { isSpread } : {}),
     ...(choice && { choice }),
   };
-}
-
-/** Sorts Services oldest first, in the same order on every host. */
-function sortByAge(
-  keys: readonly ServiceKey[],
-  services: ReadonlyMap<ServiceKey, Service>,
-): readonly ServiceKey[] {
-  const createdAt = (key: ServiceKey) => services.get(key)?.createdAt ?? Number.MAX_VALUE;
-  return keys.toSorted((left, right) => createdAt(left) - createdAt(right) || (left < right ? -1 : 1));
 }
 
 /** The nodes with a Service's endpoints, per IP family, because kube-proxy sends traffic only to endpoints of the VIP's family. */

@@ -31,13 +31,13 @@ export type SharedPlacement = {
 export type UnservedSharer = {
   readonly key: string;
   readonly reason: string;
-  /** Eligible hosts have the Service's endpoints, but none of them has those of the older Services. */
+  /** Eligible hosts have the Service's endpoints, but none of them has those of the earlier Services. */
   readonly isApart?: true;
 };
 
 /**
- * Finds the nodes that have endpoints of all Services that share a VIP. `sharers` lists the oldest Service first. A Service is left
- * unserved if it has no host in common with the older ones. `hasHost`: whether lbd on one of the nodes could serve the VIP.
+ * Finds the nodes that have endpoints of all Services that share a VIP. `sharers` lists them in their order of arrival. A Service is left
+ * unserved if it has no host in common with the earlier ones. `hasHost`: whether lbd on one of the nodes could serve the VIP.
  */
 export function placeSharedVip(
   sharers: readonly Sharer[],
@@ -101,7 +101,7 @@ export function nodesWithHost(
 
 /**
  * The nodes that should hand their shared active-active VIPs to the next Service, because lbd is stopping there and will no longer
- * forward ports. Empty unless active-active is known to work, because the oldest Service then depends on it.
+ * forward ports. Empty unless active-active is known to work, because the first Service then depends on it.
  */
 export function departingNodes(liveMembers: Iterable<Pick<Member, 'meta'>>): ReadonlySet<string> {
   const metas = Array.from(liveMembers, ({ meta }) => meta);

@@ -57,7 +57,7 @@ function selectorUsesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly
   ];
 }
 
-/** Warns about each Service whose node selectors are ignored because an older Service in another namespace shares its VIP. */
+/** Warns about each Service whose node selectors are ignored because an earlier Service in another namespace shares its VIP. */
 export function overruledServices(ip: Ip, services: readonly Service[]): ProblemArguments<'node-selector'>[] {
   const [first] = decidingServices(services);
   return services

@@ -28,7 +28,7 @@ export type VipLocation =
       readonly isUnsent?: true;
       /** The VIP is served, but only for other Services that share it, not for this Service. */
       readonly isForOthers?: true;
-      /** The Service has no node in common with the older ones on its VIP, and the owner will not forward its ports. */
+      /** The Service has no node in common with the earlier ones on its VIP, and the owner will not forward its ports. */
       readonly isApart?: true;
       /** The Service is `Local`, and its ready endpoints have no nodeName. */
       readonly lacksNodeName?: true;

@@ -2,6 +2,7 @@ import type { PoolConfig } from '../../config/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { HOST_NAME_ANNOTATIONS } from '../../lib/compat.ts';
 import type { Ip } from '../../lib/ip.ts';
+import { firstHolders } from '../first-holders.ts';
 import { compilePools, isInPool, locate } from '../pools.ts';
 import type { Allocation } from '../types.ts';
 import type { WantedRecord } from './types.ts';
@@ -18,7 +19,7 @@ export type WantedInput = {
 /** The DNS names that NetBox accepts. */
 const HOST_NAME_PATTERN = /^(?=.{1,253}$)(?:[0-9a-z_-]+|\*)(?:\.[0-9a-z_-]+)*$/;
 
-/** Returns the records that an external IPAM should have: VIPs in use, chosen or reserved. A shared VIP names its oldest Service. */
+/** Returns the records that an external IPAM should have: VIPs in use, chosen or reserved. A shared VIP names its first Service. */
 export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord> {
   const { allocations, services, pools, ipamName } = input;
   const wanted = new Map<Ip, WantedRecord>();
@@ -33,13 +34,8 @@ export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord>
       isInPool(vip) && vip.range.pool.rules?.externalIpam === ipamName ? vip.range.pool.name : undefined;
     wanted.set(ip, { ip, service, hostName: hostNameOf(services.get(service)), pool, isInUse, mayBeWritten });
   };
-  for (const allocation of allocations) {
-    for (const ip of vipsInUse(allocation)) {
-      const other = wanted.get(ip);
-      if (other === undefined || isOlder(services.get(allocation.service), services.get(other.service)))
-        addRecord(ip, allocation.service, { isInUse: true, mayBeWritten: true });
-    }
-  }
+  for (const [ip, service] of firstHolders(allocations, services, vipsInUse))
+    addRecord(ip, service, { isInUse: true, mayBeWritten: true });
   for (const allocation of allocations) {
     if (allocation.kind !== 'probing') continue;
     for (const ip of allocation.unprobed)
@@ -72,14 +68,6 @@ function vipsInUse(allocation: Allocation): readonly Ip[] {
     default:
       return [];
   }
-}
-
-function isOlder(service: Service | undefined, other: Service | undefined): boolean {
-  if (service === undefined || other === undefined) return service !== undefined;
-  return (
-    service.createdAt - other.createdAt < 0 ||
-    (service.createdAt === other.createdAt && service.uid < other.uid)
-  );
 }
 
 function hostNameOf(service: Service | undefined): string | undefined {

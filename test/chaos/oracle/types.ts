@@ -63,7 +63,7 @@ export type Probes = {
 export type Vip = {
   readonly ip: string;
   readonly pool: Pool;
-  /** Oldest first. Empty for the `[[address]]`. */
+  /** In their order of arrival. Empty for the `[[address]]`. */
   readonly services: readonly string[];
   readonly holders: readonly string[];
   /** The hosts that could serve it, whatever their rank. */

@@ -39,8 +39,11 @@ export function forService(vip: Vip, service: string): Vip {
   return { ...vip, ...vip.sharers?.get(service) };
 }
 
-function seniorityOf({ metadata }: ServiceObject): string {
-  return `${metadata.creationTimestamp} ${metadata.name}`;
+/** A Service that got its VIP after a newer one has a turn in its status. */
+function seniorityOf(service: ServiceObject): string {
+  const { metadata } = service;
+  const turn = /\(turn (\d+)\)/.exec(conditionOf(service, 'Allocated')?.message ?? '')?.[1] ?? '1';
+  return `${turn.padStart(6, '0')} ${metadata.creationTimestamp} ${metadata.name}`;
 }
 
 export function conditionOf({ status }: ServiceObject, name: string) {
@@ -64,7 +67,7 @@ function expectationOf(model: Model, seen: Observation, vip: Subject): Vip {
   const isSpread = pool === 'lan' && requestsSpread(model, services);
   const hasSharers = isSpread && services.length > 1 && services.some((name) => model.service(name).policy);
   const withPods = hasSharers
-    ? hostsOfOldest(model, vip, selected)
+    ? hostsOfFirst(model, vip, selected)
     : selected.filter(({ name }) => hasEndpoints(model, vip, name));
   const eligible = withPods.filter(({ name }) => !(pool === 'dmz' && model.hasFault('eth1', name)));
   const isEgress =
@@ -90,7 +93,7 @@ function expectationOf(model: Model, seen: Observation, vip: Subject): Vip {
   return { ...expected, sharers: new Map(sharers) };
 }
 
-/** All Services must request active-active, unless the oldest does, two `Local` ones depend on it, and none opts out. */
+/** All Services must request active-active, unless the first does, two `Local` ones depend on it, and none opts out. */
 function requestsSpread(model: Model, services: readonly string[]): boolean {
   const requesting = services.filter(
     (name) => (model.service(name).spread ?? model.config.spread) === 'true',
@@ -107,8 +110,8 @@ function canServe(model: Model, service: string, host: string): boolean {
   return !model.service(service).policy || model.backends(service).includes(host);
 }
 
-/** The possible owners of a shared VIP. Each Service narrows those of the older ones, unless none would remain (safety rule 14). */
-function hostsOfOldest(model: Model, { services }: Subject, selected: readonly Host[]): readonly Host[] {
+/** The possible owners of a shared VIP. Each Service narrows those of the earlier ones, unless none would remain (safety rule 14). */
+function hostsOfFirst(model: Model, { services }: Subject, selected: readonly Host[]): readonly Host[] {
   let hosts: readonly Host[] | undefined;
   for (const service of services) {
     const common = (hosts ?? selected).filter(({ name }) => canServe(model, service, name));

@@ -35,7 +35,7 @@ test('the namespace that had a VIP first controls it, even when an older Service
   const joined = allocated([...allocated([sharing('shop', 'web', 50)]), sharing('guest', 'old', 10)]);
   assert.equal(
     joined[1]?.conditions?.[ALLOCATED]?.message,
-    'The Service has 192.0.2.0 [ports TCP/10 (joined); sharing key k]',
+    'The Service has 192.0.2.0 [ports TCP/10 (turn 2) (joined); sharing key k]',
   );
   assert.deepEqual(deciding(joined), ['shop/web']);
   const more = allocated(allocated([...joined, sharing('shop', 'dns', 60), sharing('guest', 'older', 5)]));

@@ -1,6 +1,7 @@
-/** Plans one DHCP lease per Service, for its first VIP from a DHCP pool. If Services share a VIP, the oldest Service has the lease. */
+/** Plans one DHCP lease per Service, for its first VIP from a DHCP pool. If Services share a VIP, the one that had it first has the lease. */
 
 import type { PoolConfig } from '../../../config/types.ts';
+import { firstHolders } from '../../../ipam/first-holders.ts';
 import { compilePools, isDhcp, isInPool, locate } from '../../../ipam/pools.ts';
 import type { Allocation } from '../../../ipam/types.ts';
 import type { Renumbering } from '../../../ipam/vip-requester.ts';
@@ -45,7 +46,6 @@ export function planLeases({ pools, allocations, services, isAllocator }: LeaseP
     return isInPool(position) && isDhcp(position.range.pool) ? position.range.pool.name : undefined;
   };
   const planned: PlannedLease[] = [];
-  const leasedVips = new Set<Ip>();
   const extraVips: Ip[] = [];
   const vipsInUse = new Set<Ip>();
   const createdAtOf = (key: ServiceKey) => services.get(key)?.createdAt ?? Number.POSITIVE_INFINITY;
@@ -53,27 +53,27 @@ export function planLeases({ pools, allocations, services, isAllocator }: LeaseP
     (left, right) =>
       createdAtOf(left.service) - createdAtOf(right.service) || (left.service < right.service ? -1 : 1),
   );
+  const vipsOf = (allocation: Allocation) => {
+    if (allocation.kind === 'release' || allocation.kind === 'refused')
+      return { currentVips: [], wanted: [] };
+    const current = allocation.kind === 'settled' ? allocation.addresses : allocation.current;
+    const wanted = isAllocator ? [...new Set([...allocation.addresses, ...current])] : current;
+    return { currentVips: current.filter(poolOf), wanted: wanted.filter(poolOf) };
+  };
+  const leasedVips = firstHolders(allocations, services, (each) => vipsOf(each).wanted.slice(0, 1));
   for (const allocation of byAge) {
     const { service } = allocation;
-    if (allocation.kind === 'release' || allocation.kind === 'refused') continue;
-    const all = allocation.kind === 'settled' ? allocation.addresses : allocation.current;
-    const currentVips = all.filter((ip) => poolOf(ip) !== undefined);
+    const { currentVips, wanted } = vipsOf(allocation);
     for (const ip of currentVips) vipsInUse.add(ip);
-    const wanted = isAllocator ? [...new Set([...allocation.addresses, ...currentVips])] : currentVips;
-    const [first, ...more] = wanted.flatMap((ip) => {
-      const pool = poolOf(ip);
-      return pool === undefined ? [] : [{ ip, pool }];
-    });
-    extraVips.push(...more.map(({ ip }) => ip));
-    if (first !== undefined && !leasedVips.has(first.ip)) {
-      const { ip, pool } = first;
-      const isInStatus = currentVips.includes(ip);
-      leasedVips.add(ip);
+    const [first, ...more] = wanted;
+    extraVips.push(...more);
+    if (first !== undefined && leasedVips.get(first) === service) {
+      const isInStatus = currentVips.includes(first);
       planned.push({
         service,
-        pool,
+        pool: poolOf(first) ?? '',
         currentVips,
-        request: { ip, isInStatus, acceptsOther: whenToAcceptOther(isInStatus, isAllocator) },
+        request: { ip: first, isInStatus, acceptsOther: whenToAcceptOther(isInStatus, isAllocator) },
       });
     } else if (first === undefined && isAllocator && allocation.kind === 'probing' && allocation.lease) {
       const { ip, isExact, sharedWith } = allocation.lease;

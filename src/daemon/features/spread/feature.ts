@@ -36,7 +36,7 @@ export function spreadFeature(core: FeatureHost, peers: Peers): Feature {
     spreading.schedule(),
   );
   changes.on('members', () => spreading.membersChanged());
-  // When the oldest Service's last host fails or stops, only a new plan makes the next Service's hosts eligible.
+  // When the first Service's last host fails or stops, only a new plan makes the next Service's hosts eligible.
   changes.onAny(['members', 'member-missed'], () => {
     if (spreading.forwardsPorts) changes.emit('plan-input');
   });

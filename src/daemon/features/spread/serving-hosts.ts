@@ -1,6 +1,6 @@
 /**
  * Chooses the hosts that get an active-active VIP's new connections: for the whole VIP, and for each Service that shares it. The
- * election places a shared VIP as it does without active-active. So if no port can be forwarded, the oldest Service keeps its traffic
+ * election places a shared VIP as it does without active-active. So if no port can be forwarded, the first Service keeps its traffic
  * (safety rule 14). Pure.
  */
 

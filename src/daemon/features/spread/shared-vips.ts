@@ -8,7 +8,7 @@ import type { UnservedService } from '../../plan/eligible-nodes.ts';
 import { NO_HOST_TEXT, serviceHostsOf, type VipView, whyNotByPort } from './serving-hosts.ts';
 import { MAX_HOST_SETS, pickOneHost, type SpreadAddress, type SpreadService } from './spread-plan.ts';
 
-/** Plans each Service on the VIP, oldest first. Returns undefined if all must use the VIP's hosts. */
+/** Plans each Service on the VIP, in their order of arrival. Returns undefined if all must use the VIP's hosts. */
 export function planServices(
   view: VipView,
   nodesByService: NodesByService,
@@ -18,7 +18,7 @@ export function planServices(
   const taken = new Set<string>();
   return Array.from(nodesByService, ([key, nodes]) => {
     const names = services.get(key as ServiceKey)?.ports.map(({ protocol, port }) => `${protocol} ${port}`);
-    // Until the allocator resolves a port conflict, the older Service keeps the port.
+    // Until the allocator resolves a port conflict, the earlier Service keeps the port.
     const ports = [...new Set(names).difference(taken)];
     for (const port of ports) taken.add(port);
     return { key, ports, ...serviceHostsOf(view, nodes) };

@@ -67,7 +67,7 @@ export type SpreadAddress = {
   readonly eligible: ReadonlySet<MemberName>;
   /** The hosts that get new connections. If empty, the owner serves them all. */
   readonly spreadHosts: ReadonlySet<MemberName>;
-  /** Set if the Services that share the VIP have their own hosts. Oldest first. */
+  /** Set if the Services that share the VIP have their own hosts. In their order of arrival. */
   readonly services?: readonly SpreadService[];
   /** Overrides `spreadHosts` for some ports of a shared VIP, keyed by `portName()`. The owner serves a port whose set is empty. */
   readonly hostsByPort?: ReadonlyMap<string, ReadonlySet<MemberName>>;

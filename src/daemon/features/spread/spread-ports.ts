@@ -226,9 +226,9 @@ function isSpreadRequested(users: readonly Service[], ip: Ip, config: SpreadSett
   const requesting = users.filter((user) => requestsSpread(user, ip, config));
   if (requesting.length === users.length) return users.length > 0;
   if (!hasSeveralLocal(requesting)) return false;
-  const [oldest, ...others] = decidingServices(users);
+  const [first, ...others] = decidingServices(users);
   const hasOptOut = others.some((user) => annotationValue(user, ANNOTATIONS.spread) === false);
-  return oldest !== undefined && requesting.includes(oldest) && !hasOptOut;
+  return first !== undefined && requesting.includes(first) && !hasOptOut;
 }
 
 function refusalOf(users: readonly Service[], ip: Ip, config: SpreadSettings): SpreadRefusal | undefined {
@@ -244,12 +244,12 @@ export function serviceRefusalOf(service: Service, ip: Ip): SpreadRefusal | unde
   return service.ports.length > MAX_SERVICE_PORTS ? 'too-many-ports' : undefined;
 }
 
-/** Leaves a newer Service that cannot be forwarded to the owner, if ending the mode for it could cost others their traffic. */
+/** Leaves a later Service that cannot be forwarded to the owner, if ending the mode for it could cost others their traffic. */
 function forwardedUsers(users: readonly Service[], ip: Ip): readonly Service[] {
   const able = users.filter((user) => serviceRefusalOf(user, ip) === undefined);
   if (able.length === users.length || !hasSeveralLocal(able)) return users;
-  const [oldest] = decidingServices(users);
-  return oldest !== undefined && able.includes(oldest) ? able : users;
+  const [first] = decidingServices(users);
+  return first !== undefined && able.includes(first) ? able : users;
 }
 
 function hasSeveralLocal(users: readonly Service[]): boolean {

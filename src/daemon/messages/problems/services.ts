@@ -20,7 +20,7 @@ export const SERVICE_PROBLEMS = {
     groupBy: ['service'],
     scope: 'cluster',
     meaning:
-      'The Service shares its VIP with older Services whose endpoints are on other hosts. Alternatively, no host has an endpoint for the Service, and the VIP is announced only as an [egress IP](../egress.md). Or its endpoints have no `nodeName`.',
+      'The Service shares its VIP with earlier Services whose endpoints are on other hosts. Alternatively, no host has an endpoint for the Service, and the VIP is announced only as an [egress IP](../egress.md). Or its endpoints have no `nodeName`.',
     action:
       'Turn on [active-active](../active-active.md#shared-vips), run pods of all Services that share the VIP on the same node, or give this Service its own VIP. For an egress IP, run a ready pod on a node that runs lbd. For endpoints without `nodeName`, see [traffic policies](../services.md#choose-a-traffic-policy).',
   },

@@ -204,7 +204,7 @@ describe('eligibleNodesOf()', () => {
       const { nodes, unserved } = shared({ web: ['n1', 'n2'], dns: ['n3'], mail: ['n2', 'n3'] });
       assert.deepEqual(nodes, ['n2']);
       assert.deepEqual(unserved, {
-        'default/dns': `${POLICY} its endpoints are on n3, but older Services that share the VIP have endpoints on n1, n2 (default/web)`,
+        'default/dns': `${POLICY} its endpoints are on n3, but earlier Services that share the VIP have endpoints on n1, n2 (default/web)`,
       });
     });
 

@@ -442,7 +442,7 @@ test('a Service that its shared VIP does not serve gets that reason, and not tha
     [condition('near')?.message, condition('far')?.status, condition('far')?.message],
     [`${NEAR} on h2`, 'False', `This Service is not served at ${NEAR}: ${why}`],
   );
-  assert.match(why ?? '', /older Services that share the VIP have endpoints on h2/);
+  assert.match(why ?? '', /earlier Services that share the VIP have endpoints on h2/);
   assert.equal(told.explain('far').services[0]?.reason, why);
   assert.deepEqual(
     told.status.problems.map(({ text }) => text),

@@ -1,0 +1,122 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { planLeases } from '../../../src/daemon/features/dhcp/leases.ts';
+import { eligibleNodesOf } from '../../../src/daemon/plan/eligible-nodes.ts';
+import { inOrderOfArrival } from '../../../src/ipam/deciding-services.ts';
+import { wantedRecords } from '../../../src/ipam/external/wanted.ts';
+import { ALLOCATED } from '../../../src/kube/types.ts';
+import { runAllSteps } from '../../../src/lib/steps.ts';
+import { fc, runs } from '../fast-check.ts';
+import { ip, pool } from './fixtures.ts';
+import { ingressOf, TenantCluster, tcp } from './tenant-cluster.ts';
+
+const VIP = ip('192.0.2.0');
+const RANGES = ['192.0.2.0/29', '2001:db8::10/126'];
+/** Oldest first. */
+const NAMES = ['other/old', 'other/app', 'third/db', 'shop/mail', 'shop/web'];
+const EXPOSED = { type: 'LoadBalancer', externalTrafficPolicy: 'Local' } as const;
+
+/** All Services exist as ClusterIP Services, and these get the shared VIP one by one. */
+function arriving(...names: readonly string[]): TenantCluster {
+  const cluster = new TenantCluster([pool('lan', RANGES)]);
+  for (const [index, name] of NAMES.entries())
+    cluster.apply(name, {
+      type: 'ClusterIP',
+      ports: tcp(index + 1),
+      annotations: { 'lbd.io/sharing-key': 'k' },
+    });
+  for (const name of names) cluster.apply(name, EXPOSED).settle().newAllocator();
+  return cluster.settle();
+}
+
+const holders = ({ services }: TenantCluster) =>
+  [...services.values()].filter(({ ingress }) => ingress.length > 0);
+const order = (cluster: TenantCluster) => inOrderOfArrival(holders(cluster)).map(({ key }) => key);
+
+/** The nodes of the VIP, if each Service has its pod on a node of its own name. */
+function nodesOfVip(cluster: TenantCluster): readonly string[] {
+  const { addresses } = runAllSteps(
+    eligibleNodesOf({
+      desired: [{ ip: VIP, services: holders(cluster).map(({ key }) => key) }],
+      services: cluster.services,
+      endpointSlices: new Map(),
+      nodes: new Map(),
+      endpointsSynced: true,
+      usableNodes: (key) => ({ nodes: new Set([key]), isLastResort: false }),
+      isFresh: true,
+      excludeLabelled: false,
+      excludeNetworkUnavailable: false,
+      unhealthyNodes: new Map(),
+      nodesWithHost: () => undefined,
+    }),
+  );
+  return [...(addresses.get(VIP)?.nodes ?? [])];
+}
+
+test('a shared VIP follows its Services in their order of arrival, whatever their age and namespace', () => {
+  fc.assert(
+    fc.property(fc.shuffledSubarray(NAMES, { minLength: 2 }), (names) => {
+      const cluster = arriving(...names);
+      assert.deepEqual(order(cluster), names);
+      assert.deepEqual(nodesOfVip(cluster), names.slice(0, 1));
+    }),
+    { numRuns: runs(100) },
+  );
+});
+
+test('Services that arrive in the order of their age have the records of lbd 0.5', () => {
+  const cluster = arriving(...NAMES);
+  for (const name of NAMES) assert.doesNotMatch(cluster.message(name), /turn/);
+});
+
+test('an older Service that joined under lbd 0.5 comes after the namespace that was first', () => {
+  const cluster = arriving('shop/mail', 'shop/web', 'other/old');
+  const message = `The Service has ${VIP} [ports TCP/1 (joined); sharing key k]`;
+  cluster.apply('other/old', {
+    conditions: { [ALLOCATED]: { status: 'True', reason: 'Allocated', message } },
+  });
+  assert.deepEqual(order(cluster.settle()), ['shop/mail', 'shop/web', 'other/old']);
+});
+
+test('a pending status write does not make its namespace the first', () => {
+  const cluster = arriving('shop/web').apply('other/old', { ...EXPOSED, ingress: ingressOf([VIP]) });
+  cluster.apply('other/app', EXPOSED).plan(({ name }) => name === 'app');
+  assert.match(cluster.message('other/app'), /\(turn 2\) \(joined\)/);
+});
+
+test('the order stays when a later Service adds an IP family first', () => {
+  const cluster = arriving('shop/web', 'other/old');
+  for (const name of ['other/old', 'shop/web'])
+    cluster.apply(name, { ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' }).settle();
+  assert.equal(cluster.has('shop/web'), `${VIP},2001:db8::10`);
+  assert.deepEqual(order(cluster), ['shop/web', 'other/old']);
+});
+
+for (const firstWritten of ['shop', 'other'])
+  test(`the order stays when an operator replaces the VIP, and ${firstWritten} moves first`, () => {
+    const cluster = arriving('shop/web', 'other/old');
+    const renumbering = { old: new Set([VIP]), keepsOld: false };
+    cluster.input = { renumberings: new Map(holders(cluster).map(({ key }) => [key, renumbering])) };
+    cluster.settle(({ namespace }) => namespace === firstWritten).settle();
+    assert.deepEqual([cluster.has('shop/web'), cluster.has('other/old')], ['192.0.2.1', '192.0.2.1']);
+    assert.deepEqual(order(cluster), ['shop/web', 'other/old']);
+  });
+
+for (const [when, isWritable] of [
+  ['while', false],
+  ['after', true],
+] as const)
+  test(`the first Service keeps the DHCP lease and the record in external IPAM ${when} an older one joins`, () => {
+    const { allocations, services } = arriving('shop/web')
+      .apply('other/old', EXPOSED)
+      .settle(() => isWritable);
+    const input = { allocations, services, pools: [pool('lan', RANGES, true, { maxLeases: 2 })] };
+    assert.deepEqual(
+      planLeases({ ...input, isAllocator: true }).leases.map(({ service }) => service),
+      ['shop/web'],
+    );
+    assert.equal(
+      wantedRecords({ ...input, ipamName: 'netbox', isFree: () => true }).get(VIP)?.service,
+      'shop/web',
+    );
+  });
