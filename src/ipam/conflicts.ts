@@ -1,7 +1,15 @@
 import { ALLOCATED } from '../kube/types.ts';
 import type { Ip } from '../lib/ip.ts';
+import { inOrderOfArrival, isGuestOf } from './deciding-services.ts';
 import type { FormerLookup } from './former-addresses.ts';
-import { recordedPorts, sharingRecordOf, sharingTermsFor, sharingTermsIn } from './sharing-record.ts';
+import { SharedAddress } from './sharing.ts';
+import {
+  isGranted,
+  recordedPorts,
+  sharingRecordOf,
+  sharingTermsFor,
+  sharingTermsIn,
+} from './sharing-record.ts';
 import { byAge, sharingRecordFor, type VipRequester } from './vip-requester.ts';
 
 /**
@@ -15,6 +23,8 @@ import { byAge, sharingRecordFor, type VipRequester } from './vip-requester.ts';
  * 3. It has changed since this host last saw it. This check uses local memory, so a status writer cannot forge it.
  * 4. It differs from its record in any other way. This matters when the recorded port lists were truncated.
  * 5. It is newer.
+ *
+ * There is one exception. The namespace that had the VIP first chooses its sharing key, and guests that lack the key lose.
  */
 export function rankConflicting(
   ip: Ip,
@@ -36,7 +46,29 @@ export function rankConflicting(
       Number(left.requester.hasUnrecordedEdit) - Number(right.requester.hasUnrecordedEdit) ||
       byAge(left.requester, right.requester),
   );
-  return ranked.map(({ requester }) => requester);
+  const order = ranked.map(({ requester }) => requester);
+  // A forged status must not make its Service the first on the VIP.
+  const remembered = ranked.filter(({ historyRank }) => historyRank === UNCHANGED || historyRank === EDITED);
+  const credible = remembered.length > 0 ? remembered.map(({ requester }) => requester) : order;
+  const keeper = keeperAgainstGuests(
+    ip,
+    credible.filter(({ service }) => isGranted(service, ip)),
+  );
+  if (keeper === undefined || portTakers.has(keeper)) return order;
+  return [keeper, ...order.filter((each) => each !== keeper)];
+}
+
+/** Returns the best Service of the namespace that had the VIP first, if it would lose the VIP to a guest because their keys differ. */
+function keeperAgainstGuests(ip: Ip, ranked: readonly VipRequester[]): VipRequester | undefined {
+  const [winner] = ranked;
+  const [first] = inOrderOfArrival(ranked.map(({ service }) => service));
+  if (winner === undefined || !isGuestOf(first, winner.service)) return undefined;
+  const keeper = ranked.find((each) => !isGuestOf(first, each.service) && wantsToKeep(ip, each));
+  return keeper && !new SharedAddress(ip, keeper, false).mayJoin(winner) ? keeper : undefined;
+}
+
+function wantsToKeep(ip: Ip, { service, demand }: VipRequester): boolean {
+  return !service.deleting && (demand.kind === 'impossible' || demand.keep.some((vip) => vip.ip === ip));
 }
 
 /** Returns the Services that have added a port of another Service on the VIP, judging by the ports recorded in their statuses. */
@@ -92,13 +124,15 @@ function hasWaited({ service }: VipRequester): boolean {
   return service.conditions?.[ALLOCATED]?.message.includes(`; ${KEY_CHANGED}`) === true;
 }
 
-/** Scores how a Service changed since this host last saw it. 0: unchanged. 1: never seen. 2: other ports or sharing key. 3: other VIP. */
+const [UNCHANGED, NEVER_SEEN, EDITED, HAD_OTHER_VIP] = [0, 1, 2, 3];
+
+/** Scores how a Service's VIPs, ports and sharing key changed since this host last saw it. */
 function historyRank(ip: Ip, requester: VipRequester, former: FormerLookup): number {
   const formerVips = former.of(requester.service.key);
-  if (formerVips?.uid !== requester.service.uid) return 1;
-  if (!formerVips.addresses.includes(ip)) return 3;
+  if (formerVips?.uid !== requester.service.uid) return NEVER_SEEN;
+  if (!formerVips.addresses.includes(ip)) return HAD_OTHER_VIP;
   return formerVips.sharingRecord === undefined ||
     formerVips.sharingRecord === sharingRecordFor(requester, requester.current).sharingRecord
-    ? 0
-    : 2;
+    ? UNCHANGED
+    : EDITED;
 }

@@ -4,11 +4,12 @@
  * (safety rule 14), and every host can derive the wait from the statuses. Only the deadline is in memory.
  */
 
-import { ALLOCATED } from '../kube/types.ts';
+import { ALLOCATED, type Service } from '../kube/types.ts';
 import type { Ip } from '../lib/ip.ts';
 import { eachInSteps, type Steps } from '../lib/steps.ts';
 import { type Instant, instant } from '../lib/time.ts';
 import { findPortTakers, hasChangedSharing, KEY_CHANGED } from './conflicts.ts';
+import { inOrderOfArrival, isGuestOf } from './deciding-services.ts';
 import { isRecordedVip } from './sharing-record.ts';
 import type { HostAddressLookup, Refusal } from './types.ts';
 import { settledAllocation, type VipRequester } from './vip-requester.ts';
@@ -48,7 +49,7 @@ export class KeyRenames {
       if (deadline !== undefined) this.deadlines.set(requester.service.uid, deadline);
     });
     if (changed.size === 0) return;
-    yield* eachInSteps(yield* findRenames(managed, changed, hostVips), ({ awaited, renamed }) => {
+    yield* eachInSteps(yield* findRenames(managed, changed, hostVips), ({ awaited, renamed, first }) => {
       // The Services have one deadline, so that they leave together and can share their next VIP.
       const deadline = renamed.reduce(
         (earliest, { service }) => Math.min(earliest, deadlines.get(service.uid) ?? earliest),
@@ -58,7 +59,7 @@ export class KeyRenames {
       if (mayExpire && now >= deadline) return;
       if (mayExpire) this.nextExpiryInMs = Math.min(this.nextExpiryInMs, deadline - now);
       for (const requester of renamed) {
-        this.#withOldKey.set(requester, waitingFor(awaited, requester));
+        this.#withOldKey.set(requester, waitingFor(awaited, requester, first));
         this.#waitingByNewKey.set(namespacedKeyOf(requester), requester);
       }
     });
@@ -77,8 +78,12 @@ export class KeyRenames {
   }
 }
 
-/** An incomplete rename: `awaited` still has the key that the `renamed` Services had. */
-type Rename = { readonly awaited: VipRequester; readonly renamed: readonly VipRequester[] };
+/** An incomplete rename: `awaited` still has the key that the `renamed` Services had. `first` had the VIP first. */
+type Rename = {
+  readonly first: Service | undefined;
+  readonly awaited: VipRequester;
+  readonly renamed: readonly VipRequester[];
+};
 
 function* findRenames(
   managed: readonly VipRequester[],
@@ -102,7 +107,10 @@ function* findRenames(
   });
   const renames: Rename[] = [];
   yield* eachInSteps(holdersByVip, ([firstVip, holders]) => {
-    const awaited = holders.find((each) => each.sharingKey !== undefined && !hasChangedSharing(each));
+    const [first] = inOrderOfArrival(holders.map(({ service }) => service));
+    const unchanged = holders.filter((each) => each.sharingKey !== undefined && !hasChangedSharing(each));
+    // Once a Service of the first namespace has the new key in its status, the others no longer wait for a guest.
+    const awaited = unchanged.find(({ service }) => !isGuestOf(first, service)) ?? unchanged[0];
     if (awaited === undefined) return;
     const renamed: VipRequester[] = [];
     // A waiting Service has the old key on all its VIPs, so the renamed Services on its other VIPs must wait as well.
@@ -115,7 +123,7 @@ function* findRenames(
         renamed.push(holder);
         for (const { ip } of holder.current) vips.add(ip);
       }
-    if (renamed.length > 0) renames.push({ awaited, renamed });
+    if (renamed.length > 0) renames.push({ awaited, renamed, first });
   });
   return renames;
 }
@@ -129,10 +137,16 @@ function wantsToStay({ sharingKey, demand, current, service }: VipRequester): bo
 }
 
 /** Returns a copy of the Service with its old key. Its other requests wait too, so that it joins no further VIP under that key. */
-function waitingFor(awaited: VipRequester, requester: VipRequester): VipRequester {
+function waitingFor(
+  awaited: VipRequester,
+  requester: VipRequester,
+  first: Service | undefined,
+): VipRequester {
+  const staysOnVip = isGuestOf(first, awaited.service) && !isGuestOf(first, requester.service);
+  const outcome = staysOnVip ? 'that Service leaves the VIP' : 'leaves the VIP';
   const warning: Refusal = {
     code: 'sharing-key-changed',
-    reason: `${KEY_CHANGED}: it waits up to ${MAX_RENAME_WAIT_MS / 1_000} s for ${awaited.service.key} to get the same key, and otherwise leaves the VIP`,
+    reason: `${KEY_CHANGED}: it waits up to ${MAX_RENAME_WAIT_MS / 1_000} s for ${awaited.service.key} to get the same key, and otherwise ${outcome}`,
   };
   const waiting = { ...requester, sharingKey: awaited.sharingKey, isRenamingKey: true, warning } as const;
   return { ...waiting, settledResult: settledAllocation(waiting, requester.current, warning) };

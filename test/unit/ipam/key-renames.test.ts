@@ -143,3 +143,74 @@ test('a Service does not wait on a VIP that needs no key', () => {
     assert.equal(cluster.has('dns/a'), cluster.has('dns/b'));
   }
 });
+
+const GUEST = 'other/guest';
+
+/** An older Service of another namespace has joined the VIP. */
+function withGuest(): TenantCluster {
+  const cluster = new TenantCluster([LAN]).apply(GUEST, { type: 'ClusterIP', ...keyed('old') });
+  for (const [index, name] of NAMES.entries())
+    cluster.apply(name, { ports: tcp(index + 1), ...keyed('old') });
+  return cluster.settle().apply(GUEST, { type: 'LoadBalancer' }).settle();
+}
+
+function renamingWithGuest(): TenantCluster {
+  const cluster = withGuest();
+  for (const name of NAMES) cluster.apply(name, keyed('new')).settle();
+  return cluster;
+}
+
+const withGuestVip = (cluster: TenantCluster) => [...vips(cluster), cluster.has(GUEST)];
+
+for (const interrupt of ['settle', 'restart', 'newAllocator'] as const) {
+  test(`the namespace that had the VIP first keeps it when it renames a leaked key (${interrupt})`, () => {
+    const cluster = renamingWithGuest()[interrupt]().settle();
+    assert.match(cluster.message('dns/a'), /for other\/guest .* otherwise that Service leaves the VIP/);
+    assert.deepEqual(withGuestVip(cluster.pass(MAX_RENAME_WAIT_MS)), [VIP, VIP, VIP, NEXT]);
+  });
+
+  for (const written of [['dns/a'], NAMES])
+    test(`the guest leaves although ${written} recorded the new key before its write (${interrupt})`, () => {
+      const cluster = renamingWithGuest().pass(MAX_RENAME_WAIT_MS, ({ key }) => written.includes(key));
+      assert.deepEqual(withGuestVip(cluster[interrupt]().settle()), [VIP, VIP, VIP, NEXT]);
+    });
+}
+
+test('a guest stays if it follows the rename, and leaves if it picks another key', () => {
+  assert.deepEqual(withGuestVip(renamingWithGuest().apply(GUEST, keyed('new')).settle()), [
+    VIP,
+    VIP,
+    VIP,
+    VIP,
+  ]);
+  assert.deepEqual(withGuestVip(renamingWithGuest().apply(GUEST, keyed('guess')).settle()), [
+    VIP,
+    VIP,
+    VIP,
+    NEXT,
+  ]);
+});
+
+test('a guest stays while the first namespace still uses the old key', () => {
+  const cluster = withGuest().apply('dns/a', keyed('new')).settle();
+  assert.match(cluster.message('dns/a'), /for dns\/b .* otherwise leaves the VIP/);
+  assert.deepEqual(withGuestVip(cluster.pass(MAX_RENAME_WAIT_MS)), [NEXT, VIP, VIP, VIP]);
+});
+
+for (const [what, change, expected] of [
+  ['removes its key keeps the VIP', { annotations: {} }, [VIP, NEXT]],
+  ['requests another VIP leaves the guest alone', keyed('new', { 'lbd.io/addresses': NEXT }), [NEXT, VIP]],
+  ["adds the guest's port leaves the VIP", { ports: tcp(80) }, [NEXT, VIP]],
+] as const)
+  test(`the only Service of the first namespace that ${what}`, () => {
+    const cluster = withGuest().delete('dns/b').delete('dns/c').apply('dns/a', change).settle();
+    assert.deepEqual([cluster.has('dns/a'), cluster.has(GUEST)], expected);
+  });
+
+test('a forged status does not evict a guest that the first namespace has left alone on the VIP', () => {
+  const cluster = withGuest();
+  const { conditions = {} } = cluster.services.values().find(({ name }) => name === 'a') ?? {};
+  for (const name of NAMES) cluster.delete(name);
+  cluster.settle().apply('third/forger', { ingress: ingressOf([VIP]), conditions });
+  assert.equal(cluster.settle().has(GUEST), VIP);
+});

@@ -91,9 +91,9 @@ export class TenantCluster {
   }
 
   /** Lets time pass, and settles. */
-  pass(ms: number): this {
+  pass(ms: number, isWritable?: (service: Service) => boolean): this {
     this.#clock += ms;
-    return this.settle();
+    return this.settle(isWritable);
   }
 
   /** Plans until nothing changes any more. Writes fail for Services that are not `isWritable`. */

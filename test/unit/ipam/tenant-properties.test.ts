@@ -89,12 +89,32 @@ function steps(...kinds: readonly (readonly [number, fc.Arbitrary<Step>])[]) {
   return fc.array(one, { maxLength: 40, size: 'max' });
 }
 
-/** Fails as soon as a Service of the other namespace loses or changes its VIP. */
+/** The Services that joined a VIP of the tenant, where one of the tenant's no longer shares on their terms. */
+function unwelcomeGuests(cluster: TenantCluster): readonly string[] {
+  const all = [...cluster.services.values()];
+  const shares = ({ annotations }: Service, guest: Service) =>
+    ['lbd.io/sharing-key', 'kube-vip.io/loadbalancerIPs'].every((name) =>
+      [undefined, annotations[name]].includes(guest.annotations[name]),
+    );
+  return all
+    .filter((guest) => cluster.message(guest.key).includes('(joined)'))
+    .filter((guest) =>
+      all.some(
+        (each) =>
+          !isOther(each.key) && cluster.has(each.key) === cluster.has(guest.key) && !shares(each, guest),
+      ),
+    )
+    .map((guest) => guest.key);
+}
+
+/** Fails as soon as a Service of the other namespace loses or changes its VIP, unless it was a guest and the key has changed. */
 function play(all: readonly Step[]): TenantCluster {
   const cluster = new TenantCluster(POOLS);
   const given = new Map<string, string>();
   for (const each of [...all, settle]) {
+    const unwelcome = unwelcomeGuests(cluster);
     each(cluster);
+    for (const name of unwelcome) given.delete(name);
     for (const name of cluster.services.keys().filter(isOther)) {
       const has = cluster.has(name);
       assert.equal(has, given.get(name) ?? has, `${name}: ${cluster.message(name)}`);

@@ -7,7 +7,7 @@ import { ALLOCATED, type Service, type ServiceKey } from '../../../src/kube/type
 import { ip, pool } from './fixtures.ts';
 import { HOST_POOL, ingressOf, OWN, TenantCluster, tcp } from './tenant-cluster.ts';
 
-/** Safety rule 14 by example. `tenant/old` is always the older Service. */
+/** Safety rule 14 by example. `tenant/old` is always the older Service, and `shop/web` has a shared VIP first. */
 
 const VIP = '192.0.2.0';
 const LAN = pool('lan', ['192.0.2.0/29']);
@@ -18,8 +18,10 @@ const onlyOfShop = ({ namespace }: Service) => namespace === 'shop';
 function sharing(ofHost: boolean): TenantCluster {
   const more = ofHost ? {} : keyed('k');
   return new TenantCluster([ofHost ? HOST_POOL : LAN])
-    .apply('tenant/old', { ports: tcp(8_000), ...more })
+    .apply('tenant/old', { ports: tcp(8_000), ...more, type: 'ClusterIP' })
     .apply('shop/web', { ports: tcp(443), ...more })
+    .settle()
+    .apply('tenant/old', { type: 'LoadBalancer' })
     .settle();
 }
 
@@ -62,10 +64,7 @@ test('Services keep their VIP when they swap their ports or rename their key tog
   const cluster = sharing(false).apply('shop/web', { ports: tcp(8_000), ...keyed('l') });
   cluster.apply('tenant/old', { ports: tcp(443), ...keyed('l') }).settle();
   assert.deepEqual(both(cluster), [VIP, VIP]);
-  assert.equal(
-    cluster.message('shop/web'),
-    `The Service has ${VIP} [ports TCP/8000 (joined); sharing key l]`,
-  );
+  assert.equal(cluster.message('shop/web'), `The Service has ${VIP} [ports TCP/8000; sharing key l]`);
 });
 
 test('a finalizer does not let a Service keep a port that it took', () => {
