@@ -358,7 +358,7 @@ function pickShared(group: RangeGroup, context: ChoiceContext): VipPick | undefi
   for (const vip of ledger.shareable(requester)) {
     if (!isInRangeGroup(vip, group) || isHostPool(vip.range.pool)) continue;
     if (refusalFor(vip, context) !== undefined) continue;
-    return { vip, isUnprobed: ledger.isUnprobed(vip.ip), why: `shared under key ${JSON.stringify(key)}` };
+    return { vip, isUnprobed: ledger.isUnprobed(vip.ip), why: 'shared under its sharing key' };
   }
   return undefined;
 }

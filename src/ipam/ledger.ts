@@ -206,17 +206,16 @@ export class Ledger {
     return new Set([...this.#holders.requesters(), ...[...this.#requestersByVip.values()].flat()]);
   }
 
+  /** The reason never has a sharing key: the status page publishes it, and anyone with the key can share the VIP. */
   #sharingRefusal(ip: Ip, holder: VipRequester, requester: VipRequester): Refusal | undefined {
     const shared = this.#sharingOf(ip, holder);
     if (!shared.mayJoin(requester)) {
-      const reason = `${ip} is in use by ${holder.service.key}${keyHint(holder, requester)}`;
-      return { code: 'address-taken', reason };
+      const hint = requester.sharingKey === undefined ? '' : ', which does not have this sharing key';
+      return { code: 'address-taken', reason: `${ip} is in use by ${holder.service.key}${hint}` };
     }
     const clash = shared.portConflict(requester);
     if (clash === undefined) return undefined;
-    const keyText =
-      requester.sharingKey === undefined ? '' : ` under key ${describeKey(requester.sharingKey)}`;
-    const reason = `${ip} is shared${keyText}, but its port ${clash.port} is used by ${clash.holder.service.key}`;
+    const reason = `${ip} is shared, but its port ${clash.port} is used by ${clash.holder.service.key}`;
     return { code: 'address-conflict', reason };
   }
 
@@ -375,14 +374,6 @@ function sharingGroupKey(namespace: string, sharingKey: string): string {
   return `${namespace}/${sharingKey}`;
 }
 
-/** Explains a sharing key mismatch. It hides the holder's key from other namespaces, because anyone with the key can share the VIP. */
-function keyHint(holder: VipRequester, { sharingKey, service }: VipRequester): string {
-  if (sharingKey === undefined) return '';
-  return holder.service.namespace === service.namespace
-    ? `, whose sharing key is ${describeKey(holder.sharingKey)}`
-    : ', which does not have this sharing key';
-}
-
 function conflictOf(conflicts: VipConflicts, requester: VipRequester): VipConflict {
   const existing = conflicts.get(requester);
   if (existing !== undefined) return existing;
@@ -416,8 +407,4 @@ export function describeUnmanaged(ip: Ip, unmanaged: VipRequester): string {
           ? 'which has no load balancer class and belongs to another controller'
           : `which belongs to the load balancer class ${JSON.stringify(loadBalancerClass)}`;
   return `${ip} is in the status of ${key}, ${explanation}`;
-}
-
-function describeKey(key: string | undefined): string {
-  return key === undefined ? 'not set' : JSON.stringify(key);
 }

@@ -7,6 +7,7 @@
  */
 
 import { FairQueue } from '../lib/fair-share.ts';
+import { printable } from '../lib/text/printable.ts';
 import type { Instant } from '../lib/time.ts';
 import { after, earliest, NEVER } from '../lib/time.ts';
 import type { ConfigMapEventNote, EventNote, NodeEventNote } from './types.ts';
@@ -95,7 +96,7 @@ export function emptyEventQueue(now: Instant): EventQueue {
 
 /** Queues an Event, or only counts it if an identical one was offered within DEDUPLICATE_MS. */
 export function offerEvent(queue: EventQueue, offered: AnyEventNote, now: Instant): void {
-  const note = { ...offered, note: truncateNote(offered.note) };
+  const note = { ...offered, note: truncateNote(printable(offered.note)) };
   const subject = subjectOf(note);
   const { uid, name } = subject;
   const digest = JSON.stringify([uid, eventNamespace(subject), name, note.reason, note.note]);

@@ -17,6 +17,7 @@ import {
 } from '../../kube/types.ts';
 import { isSameList } from '../../lib/comparison.ts';
 import type { Ip } from '../../lib/ip.ts';
+import { printable } from '../../lib/text/printable.ts';
 import type { StatusWrite } from '../plan/allocation-plan.ts';
 import { BY_ROUTING, type VipLocation } from './vip-location.ts';
 
@@ -187,7 +188,7 @@ function condition<Status extends Condition['status'], Reason extends string>(
 }
 
 function messageOf(text: string): string {
-  return textOf(text, MAX_MESSAGE_LENGTH) ?? '';
+  return textOf(printable(text), MAX_MESSAGE_LENGTH) ?? '';
 }
 
 type CamelCase<Code extends string> = Code extends `${infer Word}-${infer Rest}`

@@ -41,7 +41,7 @@ const GIVEN: readonly Case[] = [
   ],
   ['192.0.2.3: requested by spec.loadBalancerIP', { loadBalancerIp: '192.0.2.3' }],
   ['192.0.2.3: requested by lbd.io/addresses', annotated('addresses', ' 192.0.2.3,\r\n')],
-  ['192.0.2.0: shared under key "k"', shares(443)],
+  ['192.0.2.0: shared under its sharing key', shares(443)],
   ['192.0.2.3: it had this VIP before', {}, had('192.0.2.3')],
   [
     'keeps 192.0.2.3, which its status listed until another controller changed it',
@@ -88,11 +88,11 @@ const GIVEN: readonly Case[] = [
 const REFUSED: readonly Case[] = [
   [`${ASKS} 192.0.2.0: 192.0.2.0 is in use by default/taken`, { loadBalancerIp: '192.0.2.0' }],
   [
-    `${ASKS} 192.0.2.0: 192.0.2.0 is in use by default/taken, whose sharing key is "k"`,
+    `${ASKS} 192.0.2.0: 192.0.2.0 is in use by default/taken, which does not have this sharing key`,
     annotated('sharing-key', 'x', { loadBalancerIp: '192.0.2.0' }),
   ],
   [
-    `${ASKS} 192.0.2.0: 192.0.2.0 is shared under key "k", but its port TCP/80 is used by default/taken`,
+    `${ASKS} 192.0.2.0: 192.0.2.0 is shared, but its port TCP/80 is used by default/taken`,
     { ...shares(80), loadBalancerIp: '192.0.2.0' },
   ],
   [

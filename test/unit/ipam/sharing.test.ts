@@ -66,7 +66,7 @@ describe('allocate() on shared addresses', () => {
       'x',
     );
     assert(refused.kind === 'refused');
-    assert.match(refused.reason, /key "k".*TCP\/80.*default\/holder/);
+    assert.match(refused.reason, /is shared.*TCP\/80.*default\/holder/);
   });
 
   it('allocate() keeps Services on one address when their statuses and keys agree', () => {

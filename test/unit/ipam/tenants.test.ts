@@ -159,12 +159,25 @@ test('keep_released keeps only the last max_per_namespace VIPs of a namespace', 
   assert.deepEqual([cluster.has('shop/web'), cluster.has('crm/web')], ['192.0.2.0', '192.0.2.2']);
 });
 
-test('a refusal does not show the sharing key of another namespace', () => {
+test('no refusal or explanation shows a sharing key', () => {
   const cluster = new TenantCluster([LAN]).apply('shop/web', keyed('secret')).settle();
   const annotations = { 'lbd.io/sharing-key': 'guess', 'lbd.io/addresses': VIP };
   cluster.apply('tenant/spy', { annotations }).apply('shop/typo', { annotations }).settle();
   assert.match(cluster.message('tenant/spy'), /in use by shop\/web, which does not have this sharing key$/);
-  assert.match(cluster.message('shop/typo'), /whose sharing key is "secret"$/);
+  cluster.apply('shop/clash', { annotations: { ...annotations, 'lbd.io/sharing-key': 'secret' } });
+  cluster.apply('shop/dns', { ...keyed('secret'), ports: tcp(53) }).plan();
+  assert.match(cluster.message('shop/clash'), /its port TCP\/80 is used by shop\/web$/);
+  const texts = JSON.stringify(cluster.allocations, (name, value) => (name === 'sharingRecord' ? '' : value));
+  assert.doesNotMatch(texts, /secret|guess/);
+});
+
+test("a refusal escapes the control characters in a tenant's text", () => {
+  const cluster = new TenantCluster([LAN]);
+  for (const name of ['pool', 'addresses', 'node-selector', 'prefer-nodes', 'spread'])
+    cluster.apply(`tenant/${name}`, { annotations: { [`lbd.io/${name}`]: 'a\u009b31m\u202eb' } });
+  cluster.settle();
+  assert.match(cluster.message('tenant/pool'), /"a\\u009b31m\\u202eb"/);
+  assert.doesNotMatch(JSON.stringify(cluster.allocations), /[\u009b\u202e]/);
 });
 
 test('with share = "namespace", other namespaces\' VIPs with the same key do not prevent sharing', () => {
@@ -207,4 +220,10 @@ test('a Service that adds a port also loses when the port lists are too long for
     .restart()
     .settle();
   assert.deepEqual(both(cluster), [OWN, '']);
+});
+
+test('a condition escapes control characters from any source', () => {
+  const cluster = new TenantCluster([LAN]).apply('shop/web', { annotations: { 'lbd.io/addresses': VIP } });
+  cluster.input = { availabilityOf: () => ({ kind: 'blocked', reason: 'a\u202e' }) };
+  assert.match(cluster.settle().message('shop/web'), /a\\u\{202e\}/);
 });

@@ -23,6 +23,13 @@ function note(text: string, service = 'web'): EventNote {
 }
 
 describe('EventQueue', () => {
+  it('escapes control characters', () => {
+    const queue = emptyEventQueue(instant(0));
+    offerEvent(queue, note('a\u009b\u202e'), instant(0));
+    const write = takeEvent(queue, instant(0));
+    assert.equal(write?.kind === 'create' && write.note.note, 'a\\u{9b}\\u{202e}');
+  });
+
   it('writes the same Event once within five minutes, and counts the repetitions', () => {
     const queue = emptyEventQueue(instant(0));
     offerEvent(queue, note('a'), instant(0));

@@ -5,6 +5,7 @@ import { readFileSync } from 'node:fs';
 import { getAsset, isSea } from 'node:sea';
 import { fileURLToPath } from 'node:url';
 import { parseIp } from '../../../lib/ip.ts';
+import { printableJson } from '../../../lib/text/printable.ts';
 import type { EventMemory } from '../../state/event-memory.ts';
 import { PageContent } from '../../status/page-document.ts';
 import type { StatusDocument } from '../../types.ts';
@@ -88,7 +89,7 @@ export class StatusPage {
     const isOverBudget = cache.filterCount >= MAX_FILTERS || cache.filteringMs >= MAX_FILTERING_MS;
     if (terms.length > 0 && isOverBudget) return this.#jsonBody(cache, []);
     const startedAtMs = this.#nowMs();
-    const body = Buffer.from(`${JSON.stringify(cache.content.document(terms))}\n`);
+    const body = Buffer.from(`${printableJson(JSON.stringify(cache.content.document(terms)))}\n`);
     if (terms.length > 0) {
       cache.filterCount += 1;
       cache.filteringMs += this.#nowMs() - startedAtMs;

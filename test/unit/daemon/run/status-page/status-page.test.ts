@@ -150,3 +150,9 @@ test('with 1,000 Services and 7 hosts, a response has at most 200 kB', async (t)
   assert.ok(bytes <= 200_000, `${bytes} bytes`);
   t.diagnostic(`${bytes} bytes`);
 });
+
+test('status.json escapes control characters', async (t) => {
+  const status = statusDocument();
+  const { url } = await serving(t, () => ({ ...status, host: { ...status.host, name: 'a\u009b\u202e' } }));
+  assert.match(await (await fetch(`${url}/status.json`)).text(), /"a\\u009b\\u202e"/);
+});
