@@ -353,8 +353,6 @@ function requestLease(
 
 function pickShared(group: RangeGroup, context: ChoiceContext): VipPick | undefined {
   const { requester, ledger } = context;
-  const key = requester.sharingKey;
-  if (key === undefined) return undefined;
   for (const vip of ledger.shareable(requester)) {
     if (!isInRangeGroup(vip, group) || isHostPool(vip.range.pool)) continue;
     if (refusalFor(vip, context) !== undefined) continue;

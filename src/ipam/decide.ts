@@ -180,10 +180,12 @@ function warningFor(pending: PendingService, vips: readonly LocatedVip[]): Refus
   return warningWith(pending.requester, vips);
 }
 
-/** Builds the allocation for a request that cannot be met. The Service keeps any VIPs that it has. */
+/** Builds the allocation for a request that cannot be met. The Service keeps its VIPs, unless it has removed their IP family. */
 function refuse(pending: PendingService, refusal: Refusal): Allocation {
   const { requester, current } = pending;
-  if (current.length > 0) return keepVips(pending, current, refusal);
+  // kube-proxy has no rules for such a VIP, and DNS records from the status would still send clients there.
+  const kept = current.filter(({ ip }) => requester.families.families.includes(familyOf(ip)));
+  if (kept.length > 0) return keepVips(pending, kept, refusal);
   // Leave a node IP in the status until lbd has a VIP to replace it. Another load balancer may be serving the Service on that IP.
   const removedVips = requester.current.filter(({ ip }) => pending.lost.get(ip)?.code !== 'address-of-host');
   const stale = [...removedVips.map((each) => each.ip), ...requester.invalidEntries];

@@ -83,7 +83,8 @@ export function demandOf(
   const exact: ExactAddress[] = [];
   const requested = addressRequest.kind === 'exact' ? addressRequest.addresses : [];
   for (const ip of requested) {
-    const existing = current.find((each) => each.ip === ip);
+    const hasFamily = requester.families.families.includes(familyOf(ip));
+    const existing = current.find((each) => hasFamily && each.ip === ip);
     const checked = existing === undefined ? checkRequestedVip(ip, requester, namedPools, pools) : undefined;
     if (existing !== undefined) keep.push(existing);
     else if (checked?.kind === 'exact') exact.push(checked.exact);

@@ -39,7 +39,8 @@ function* judgeRequest(view: View, service: ServiceObject): Generator<Complaint>
   const isGranted = hasRequestedVips(view.model, service);
   const text = `${name} has [${ips}], and Allocated is ${condition?.status} (${condition?.message})`;
   const isRefusable = mayRefuse(view, name);
-  if (!isGranted && !isRefusable) yield { kind: 'allocation', text };
+  const hasRemovedFamily = !view.model.service(name).dual && ips.map(familyOf).includes('v6');
+  if ((!isGranted && !isRefusable) || hasRemovedFamily) yield { kind: 'allocation', text };
   else if (
     condition?.status !== (ips.length > 0 ? 'True' : 'False') ||
     !(condition.reason === 'Allocated' ? isGranted : isRefusable)

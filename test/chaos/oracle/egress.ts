@@ -3,7 +3,7 @@
 import type { ServiceObject } from '../../support/lab/lab-api.ts';
 import { FAMILIES, familyOf, nodeIp, podIp } from '../plan/addresses.ts';
 import type { Complaint, Probes, View } from './types.ts';
-import { conditionOf, isLeftOver, vipsOf } from './view.ts';
+import { conditionOf, vipsOf } from './view.ts';
 
 export async function judgeEgress(
   view: View,
@@ -46,9 +46,7 @@ export async function judgeEgress(
 function expectedSources(view: View, service: string) {
   const { model } = view;
   return FAMILIES.flatMap((family) => {
-    const vip = vipsOf(view, service).find(
-      ({ ip }) => familyOf(ip) === family && !isLeftOver(model, ip, service),
-    );
+    const vip = vipsOf(view, service).find(({ ip }) => familyOf(ip) === family);
     // lbd then expects another program to advertise the VIP, and the lab has none.
     if (vip?.pool === 'routed' && model.config.noBgp) return [];
     const isPossible = vip !== undefined && model.hasEgress && vip.pool !== 'dmz' && vip.holders.length > 0;

@@ -3,7 +3,7 @@
 import type { Problem } from '../../../src/daemon/types.ts';
 import type { Host } from '../plan/model.ts';
 import type { Complaint, View, Vip } from './types.ts';
-import { forService, isLeftOver, vipsOf } from './view.ts';
+import { forService, vipsOf } from './view.ts';
 
 /** Any fault that has not been healed excuses these. */
 const DURING_FAULTS = [
@@ -32,8 +32,7 @@ function hasCause(view: View, { name, node, isDrained }: Host, { code = '', text
   const { config } = model;
   const service = /default\/(s\d+)/.exec(text)?.[1] ?? '';
   const vips = vipsOf(view, service);
-  const hasNoHost = ({ allowed, ip, services }: Vip) =>
-    allowed.length === 0 || services.some((each) => isLeftOver(model, ip, each));
+  const hasNoHost = ({ allowed }: Vip) => allowed.length === 0;
   const isAboutUnservedVip = view.vips.some((vip) => hasNoHost(vip) && text.startsWith(`${vip.ip} `));
   const isUnusedLabel = (label: 'edge' | 'fast') =>
     text.includes(label) && !model.running.some((host) => host.node[label]);

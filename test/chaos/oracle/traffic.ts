@@ -6,7 +6,7 @@ import type { Model } from '../plan/model.ts';
 import { listOf } from '../plan/settings.ts';
 import { survivesSilentFault } from './silent-faults.ts';
 import type { Complaint, Probes, Vip } from './types.ts';
-import { forService, isLeftOver, named } from './view.ts';
+import { forService, named } from './view.ts';
 
 const CONNECTIONS = 3;
 /** So many miss one of four hosts in 0.4 % of all looks. */
@@ -29,7 +29,6 @@ export async function judgeTraffic(model: Model, vip: Vip, probes: Probes): Prom
 /** Whether every connection from the client must succeed. */
 export function mustAnswer(model: Model, wholeVip: Vip, service: string): boolean {
   const vip = forService(wholeVip, service);
-  if (isLeftOver(model, vip.ip, service)) return false;
   const isOn = (host: string) => model.host(host).state !== 'off';
   const backends = model.backends(service);
   // Dead node avoidance redirects only to ready pods.

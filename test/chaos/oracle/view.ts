@@ -1,7 +1,7 @@
 /** Works out where each VIP belongs, by the rules of docs/internals/ownership.md and forwarding.md. It uses none of lbd's code. */
 
 import { addressesOf, type ServiceObject } from '../../support/lab/lab-api.ts';
-import { familyOf, poolOf, STATIC_VIPS } from '../plan/addresses.ts';
+import { poolOf, STATIC_VIPS } from '../plan/addresses.ts';
 import type { Host, Model } from '../plan/model.ts';
 import { listOf } from '../plan/settings.ts';
 import { awaitsFailback, mayRankLower } from './delays.ts';
@@ -50,11 +50,6 @@ export function conditionOf({ status }: ServiceObject, name: string) {
   return status?.conditions?.find(({ type }) => type === `lbd.io/${name}`);
 }
 
-/** A refused Service keeps all its VIPs, even one of an IP family in which it no longer has endpoints. */
-export function isLeftOver(model: Model, ip: string, service: string): boolean {
-  return familyOf(ip) === 'v6' && !model.service(service).dual;
-}
-
 /** A set of hosts as text, for messages and comparisons. */
 export function named(hosts: readonly string[]): string {
   return [...new Set(hosts)].sort().join('+') || 'no host';
@@ -80,8 +75,7 @@ function expectationOf(model: Model, seen: Observation, vip: Subject): Vip {
     ...vip,
     eligible: names(eligible),
     ...ranked(model, seen, vip, eligible),
-    isUnspecified:
-      (eligible.length === 0 && hasLastResort) || services.some((name) => isLeftOver(model, vip.ip, name)),
+    isUnspecified: eligible.length === 0 && hasLastResort,
     isSpread,
     needsRoute:
       !config.noBgp &&

@@ -8,7 +8,6 @@ import { judge } from '../../chaos/oracle/judge.ts';
 import { judgeProblems } from '../../chaos/oracle/problems.ts';
 import { settle } from '../../chaos/oracle/settle.ts';
 import { differences, kernelLines } from '../../chaos/oracle/snapshot.ts';
-import { mustAnswer } from '../../chaos/oracle/traffic.ts';
 import type { Complaint, Observation, Probes, Status, Vip } from '../../chaos/oracle/types.ts';
 import { viewOf } from '../../chaos/oracle/view.ts';
 import { DISRUPTIONS, Model } from '../../chaos/plan/model.ts';
@@ -270,7 +269,7 @@ test('a logged crash is a complaint, even if lbd has started again', () => {
   );
 });
 
-test('only a refused Service keeps the VIP of a removed IP family, which need not answer', () => {
+test('not even a refused Service may keep the VIP of a removed IP family', () => {
   const status = {
     loadBalancer: { ingress: [{ ip }, { ip: 'fd77::200' }] },
     conditions: [{ type: 'lbd.io/Allocated', status: 'True', reason: 'Refused', message: '' }],
@@ -278,11 +277,7 @@ test('only a refused Service keeps the VIP of a removed IP family, which need no
   const viewAfter = (steps: string) =>
     viewOf(modelOf(steps), { ...SEEN, services: [{ ...SERVICE, status }] });
   const refused = viewAfter('config dmzRange=high;service s1 ip=203.0.113.3');
-  assert.equal(kindsOf([...judgeAllocation(refused)]), '');
-  assert.deepEqual(
-    refused.vips.map((vip) => mustAnswer(refused.model, vip, 's1')),
-    [true, false],
-  );
+  assert.equal(kindsOf([...judgeAllocation(refused)]), 'allocation');
   assert.equal(kindsOf([...judgeAllocation(viewAfter(''))]), 'allocation');
 });
 

@@ -678,3 +678,21 @@ it('checks the spelling of an annotation on 1,000 Services once, and never for o
   const comparisonsOf = (name: string) => mock.calls.filter((call) => String(call.this) === name).length;
   assert.deepEqual([ours, others].map(comparisonsOf), [1, 0]);
 });
+
+describe('a refused Service that removes an IP family', () => {
+  for (const annotations of [
+    { 'lbd.io/pool': 'unknown' },
+    { 'lbd.io/addresses': '192.0.2.2' },
+    { 'lbd.io/addresses': '192.0.2.1,2001:db8::1' },
+  ])
+    it(`loses only the VIP of that family, with ${JSON.stringify(annotations)}`, () => {
+      const services = [
+        service('web', { annotations, status: ['192.0.2.1', '2001:db8::1'] }),
+        service('other', { status: ['192.0.2.2'] }),
+      ];
+      const { allocations } = run([pool('lan', ['192.0.2.0/29', '2001:db8::/126'])], services);
+      const web = allocations.find((each) => each.service === 'default/web');
+      assert.ok(web?.kind === 'assign' && web.unmet !== undefined);
+      assert.deepEqual(web.addresses, ['192.0.2.1']);
+    });
+});
