@@ -23,6 +23,12 @@
  *
  * If the first read shows our own name, this host held the Lease before a restart and resumes at once. If the Lease is later renewed
  * under our name, another host has the same name: lbd reports that and treats it like any other holder.
+ *
+ * Every status write must end before the Lease expires, or the next allocator could give its VIP out again. While the API server is
+ * slow, requests get extra time (`api-latency.ts`), and the holder writes a duration that has room for it:
+ *
+ *   renewal sent ── its response, and the next renewal ──► renew deadline ── the last status write ──► the Lease expires
+ *                   10 s + 2 × extra                                         5 s + extra
  */
 
 import { unreachable } from '../lib/assert.ts';
@@ -30,11 +36,22 @@ import type { EventName } from '../lib/log/log-events.ts';
 import type { Random } from '../lib/prng.ts';
 import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
 import { type ApiFailure, failureText } from './api-failure.ts';
+import {
+  type ApiLatency,
+  extraTimeInFlightMs,
+  extraTimeMs,
+  NORMAL_LATENCY,
+  withRequestTime,
+} from './api-latency.ts';
 import { integerOf, recordOf, shortTextOf, textOf } from './raw.ts';
 
 export const LEASE_NAME = 'lbd-allocator';
 export const LEASE_DURATION_MS = 15_000;
 const RENEW_DEADLINE_MS = 10_000;
+/** The timeout of a Lease request. The holder renews 6 s before its deadline, so this leaves time to read the Lease and retry. */
+export const REQUEST_TIMEOUT_MS = 2_500;
+/** The timeout of a status write. It fits between the renew deadline and the end of the Lease. */
+export const STATUS_TIMEOUT_MS = 4_000;
 /** How often the holder renews the Lease. Longer than client-go's 2 s, to reduce the load on an idle host and on etcd. */
 const RENEW_INTERVAL_MS = 4_000;
 /** The retry delay after a failed Lease request, for hosts that do not hold the Lease. */
@@ -84,7 +101,7 @@ export type LeaseWrite = {
 type Phase =
   | { readonly kind: 'idle' | 'stopped' }
   | { readonly kind: 'reading' }
-  | { readonly kind: 'writing'; readonly sentAt: Instant }
+  | { readonly kind: 'writing'; readonly sentAt: Instant; readonly extraMs: number }
   | { readonly kind: 'waiting'; readonly until: Instant };
 
 export type LeaseState = {
@@ -95,6 +112,9 @@ export type LeaseState = {
   readonly observedLease: { readonly record: LeaseRecord; readonly since: Instant } | undefined;
   /** When this host loses the Lease unless it renews. Undefined if it is not the holder. */
   readonly holdsUntil: Instant | undefined;
+  readonly latency: ApiLatency;
+  /** The extra time for a status write that the stored Lease certainly has room for. */
+  readonly grantedExtraMs: number;
   /** Since when this host has held the Lease without interruption. */
   readonly heldSince: Instant | undefined;
   /** A write to the Lease got no response, so it may or may not have been applied. */
@@ -131,6 +151,8 @@ export type LeaseEvent =
       readonly verb: 'get' | 'create' | 'patch';
       readonly failure: ApiFailure;
     }
+  /** A request of the allocator got its response, or a write timed out, after `tookMs`. */
+  | { readonly kind: 'timed'; readonly tookMs: number }
   /** A reflector noticed that the API server responds again. */
   | { readonly kind: 'server-recovered' }
   | (Outvoted & { readonly kind: 'deadline-passed' })
@@ -166,6 +188,8 @@ export function initialLease(identity: string): LeaseState {
     attempt: 0,
     observedLease: undefined,
     holdsUntil: undefined,
+    latency: NORMAL_LATENCY,
+    grantedExtraMs: 0,
     heldSince: undefined,
     isWriteUncertain: false,
     conflictCount: 0,
@@ -199,6 +223,18 @@ export function holdsLease(state: LeaseState, now: Instant): boolean {
   return state.holdsUntil !== undefined && now < state.holdsUntil;
 }
 
+export function requestTimeoutMs({ latency }: LeaseState, now: Instant): number {
+  return REQUEST_TIMEOUT_MS + extraTimeMs(latency, now);
+}
+
+export function statusTimeoutMs({ latency, grantedExtraMs }: LeaseState, now: Instant): number {
+  return STATUS_TIMEOUT_MS + Math.min(grantedExtraMs, extraTimeMs(latency, now));
+}
+
+function renewDeadline(sentAt: Instant, extraMs: number): Instant {
+  return after(sentAt, RENEW_DEADLINE_MS + 2 * extraMs);
+}
+
 export function leaseDeadline(state: LeaseState): Instant {
   const wakeAt = state.phase.kind === 'waiting' ? state.phase.until : NEVER;
   return state.phase.kind === 'stopped' ? NEVER : earliest(wakeAt, state.holdsUntil ?? NEVER);
@@ -217,6 +253,8 @@ export function stepLease(state: LeaseState, event: LeaseEvent, now: Instant, ra
       return onWritten(state, event.record, now);
     case 'failed':
       return onFailed(state, event, now, random);
+    case 'timed':
+      return { state: { ...state, latency: withRequestTime(state.latency, event.tookMs, now) }, effects: [] };
     case 'server-recovered':
       return onRecovered(state, now, random);
     case 'deadline-passed':
@@ -240,14 +278,22 @@ function write(state: LeaseState, now: Instant): LeaseStep {
   const attempt = state.attempt + 1;
   const record = state.observedLease?.record;
   const isOurs = record?.holder === state.identity;
+  const extraMs = extraTimeInFlightMs(state.latency, now);
   const lease: LeaseWrite = {
     holder: state.identity,
-    durationSeconds: LEASE_DURATION_MS / 1_000,
+    durationSeconds: (LEASE_DURATION_MS + 3 * extraMs) / 1_000,
     acquireTime: isOurs ? record.acquireTime : undefined,
     transitions: record === undefined ? 0 : isOurs ? record.transitions : record.transitions + 1,
   };
   return {
-    state: { ...state, attempt, phase: { kind: 'writing', sentAt: now } },
+    state: {
+      ...state,
+      attempt,
+      phase: { kind: 'writing', sentAt: now, extraMs },
+      // A shorter duration applies at once, because the API server may store it without responding.
+      holdsUntil: state.holdsUntil && earliest(state.holdsUntil, renewDeadline(now, extraMs)),
+      grantedExtraMs: Math.min(state.grantedExtraMs, extraMs),
+    },
     effects: [{ kind: 'write', attempt, resourceVersion: record?.resourceVersion, lease }],
   };
 }
@@ -263,6 +309,8 @@ function onRead(
   const previous = state.observedLease?.record;
   const updated = observe(state, record, now);
   if (record.holder === state.identity) {
+    if (previous === undefined && !state.isWriteUncertain && record.durationMs > LEASE_DURATION_MS)
+      return awaitEarlierWrites(updated, record, now);
     const renewedElsewhere = previous !== undefined && previous.renewTime !== record.renewTime;
     if (!state.hasNameConflict && (!renewedElsewhere || state.isWriteUncertain)) return write(updated, now);
     return onNameConflict(updated, now, random);
@@ -278,6 +326,14 @@ function onRead(
     state: { ...next.state, error: undefined, hasNameConflict: false },
     effects: [...lost.effects, ...next.effects],
   };
+}
+
+/** After a restart with a slow API server, waits until the writes of the previous process have ended. */
+function awaitEarlierWrites(state: LeaseState, record: LeaseRecord, now: Instant): LeaseStep {
+  const extraMs = (record.durationMs - LEASE_DURATION_MS) / 3;
+  const phase = { kind: 'waiting', until: after(now, STATUS_TIMEOUT_MS + extraMs) } as const;
+  const latency = withRequestTime(state.latency, extraMs, now);
+  return { state: { ...state, phase, latency, isWriteUncertain: true, error: undefined }, effects: [] };
 }
 
 /** Handles another host that renews the Lease under our name. Two allocators could assign one VIP to two Services. */
@@ -307,13 +363,14 @@ function observe(state: LeaseState, record: LeaseRecord, now: Instant): LeaseSta
 
 function onWritten(state: LeaseState, record: LeaseRecord, now: Instant): LeaseStep {
   if (state.phase.kind !== 'writing') return { state, effects: [] };
-  const { sentAt } = state.phase;
+  const { sentAt, extraMs } = state.phase;
   if (record.holder !== state.identity) return onReleased(state, record, now);
   const wasHolder = state.holdsUntil !== undefined;
   const next: LeaseState = {
     ...observe(state, record, now),
     // Count the renew deadline from when the write was sent, which is before any other host can have seen the renewal.
-    holdsUntil: after(sentAt, RENEW_DEADLINE_MS),
+    holdsUntil: renewDeadline(sentAt, extraMs),
+    grantedExtraMs: extraMs,
     heldSince: state.heldSince ?? now,
     phase: { kind: 'waiting', until: after(sentAt, RENEW_INTERVAL_MS) },
     isWriteUncertain: false,
@@ -395,7 +452,7 @@ function renew(state: LeaseState, isOutvoted: boolean, now: Instant): LeaseStep 
   const lost = loseLease(state, "more hosts share a different configuration than share this host's");
   const attempt = state.attempt + 1;
   return {
-    state: { ...lost.state, attempt, phase: { kind: 'writing', sentAt: now } },
+    state: { ...lost.state, attempt, phase: { kind: 'writing', sentAt: now, extraMs: 0 } },
     effects: [...lost.effects, release(attempt, observedLease.record)],
   };
 }

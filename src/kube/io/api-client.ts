@@ -18,6 +18,8 @@ export const MAX_BODY_BYTES = 32 * 1_024 * 1_024;
 /** The longest line in a watch stream. A line is one object: up to 1.5 MiB in etcd, and six times that with JSON escapes. */
 export const MAX_LINE_BYTES = 10 * 1_024 * 1_024;
 const DEFAULT_TIMEOUT_MS = 10_000;
+/** A write may wait for admission webhooks. kube-apiserver abandons it after 34 s. */
+const DEFAULT_WRITE_TIMEOUT_MS = 35_000;
 /** A response above this size takes a millisecond or more to parse, so it is parsed in its own event loop turn. */
 const LARGE_BODY_BYTES = 32 * 1_024;
 
@@ -55,6 +57,8 @@ export type ApiRequest = {
   readonly maxBytes?: number | undefined;
   /** The timeout for the whole response, or for the headers of a watch. */
   readonly timeoutMs?: number;
+  /** A shorter timeout for the TCP and TLS handshakes, so that patience with a slow server does not hide an unreachable one. */
+  readonly connectTimeoutMs?: number;
   readonly signal?: AbortSignal;
   /** Returns false to cancel the request. Called again right before sending, because the process may have stalled while connecting. */
   readonly maySend?: () => boolean;
@@ -261,7 +265,8 @@ function sendOnce(request: ApiRequest, connection: Connection): Promise<SendOutc
       isStaleSocket: false,
     });
   return new Promise((resolve) => {
-    const timeoutMs = request.timeoutMs ?? DEFAULT_TIMEOUT_MS;
+    const timeoutMs =
+      request.timeoutMs ?? (request.method === 'GET' ? DEFAULT_TIMEOUT_MS : DEFAULT_WRITE_TIMEOUT_MS);
     const outgoing = tryStartRequest(request, connection);
     if (!(outgoing instanceof ClientRequest)) {
       resolve({ kind: 'failed', failure: outgoing, isStaleSocket: false });
@@ -272,15 +277,20 @@ function sendOnce(request: ApiRequest, connection: Connection): Promise<SendOutc
     let withdrawn = false;
     const end = (reason: string) => (incoming ?? outgoing).destroy(new Error(reason));
     const abort = () => end('cancelled');
-    const timer = setTimeout(() => {
-      timedOut = true;
-      end(`no response within ${Number((timeoutMs / 1_000).toPrecision(2))} s`);
-    }, timeoutMs);
+    const failAfter = (ms: number) =>
+      setTimeout(() => {
+        timedOut = true;
+        end(`no response within ${Number((ms / 1_000).toPrecision(2))} s`);
+      }, ms);
+    const timer = failAfter(timeoutMs);
+    const connectTimer = failAfter(request.connectTimeoutMs ?? request.timeoutMs ?? DEFAULT_TIMEOUT_MS);
     const cleanUp = () => {
+      clearTimeout(connectTimer);
       clearTimeout(timer);
       request.signal?.removeEventListener('abort', abort);
     };
     const send = () => {
+      clearTimeout(connectTimer);
       if (outgoing.destroyed) return;
       withdrawn = request.maySend?.() === false;
       if (withdrawn) end('not sent');

@@ -279,6 +279,7 @@ export class KubeCluster {
       client,
       () => this.isAllocator(),
       (item) => this.#services.written(item),
+      (write) => this.#lease.withinLease(write),
     );
   }
 

@@ -14,14 +14,17 @@ import {
   leaseDeadline,
   leaseRecord,
   leaseStatus,
+  REQUEST_TIMEOUT_MS,
+  requestTimeoutMs,
+  statusTimeoutMs,
   stepLease,
 } from '../lease.ts';
 import { recordOf, shortTextOf } from '../raw.ts';
 import { resourcePath } from '../resource-paths.ts';
-import { ABSENT_VERSION, type ApiClient, ApiError } from './api-client.ts';
+import { ABSENT_VERSION, type ApiClient, ApiError, type ApiRequest } from './api-client.ts';
 
-/** The timeout of a Lease request. The holder renews 6 s before its deadline, so this leaves time to read the Lease and retry. */
-const REQUEST_TIMEOUT_MS = 2_500;
+/** The timeout of a read after a failure. It finds out whether the API server is only slow. */
+const RETRY_READ_TIMEOUT_MS = 10_000;
 const MAX_TIMER_MS = 60_000;
 
 export type LeaseDriverOptions = {
@@ -65,6 +68,16 @@ export class LeaseDriver {
 
   status(): ReturnType<typeof leaseStatus> {
     return leaseStatus(this.#state, this.#options.now());
+  }
+
+  /** Runs a status write with the timeout that the Lease has room for, and learns from its duration. */
+  withinLease<Result>(write: (timeoutMs: number) => Promise<Result>): Promise<Result> {
+    const startedAt = this.#options.now();
+    return write(statusTimeoutMs(this.#state, startedAt)).finally(() => this.#noteDuration(startedAt));
+  }
+
+  #noteDuration(startedAt: Instant): void {
+    this.#dispatch({ kind: 'timed', tookMs: this.#options.now() - startedAt });
   }
 
   start(): void {
@@ -147,13 +160,32 @@ export class LeaseDriver {
     }
   }
 
+  async #request(request: ApiRequest): Promise<unknown> {
+    const startedAt = this.#options.now();
+    const isRead = request.verb === 'get';
+    const minTimeoutMs = isRead && this.#state.error !== undefined ? RETRY_READ_TIMEOUT_MS : 0;
+    const timeoutMs = Math.max(minTimeoutMs, requestTimeoutMs(this.#state, startedAt));
+    try {
+      const lease = await this.#options.client.request({
+        ...request,
+        timeoutMs,
+        connectTimeoutMs: REQUEST_TIMEOUT_MS,
+      });
+      this.#noteDuration(startedAt);
+      return lease;
+    } catch (error) {
+      // A failed read suggests an outage, which is no reason for a longer Lease.
+      if (!isRead) this.#noteDuration(startedAt);
+      throw error;
+    }
+  }
+
   #getLease(): Promise<unknown> {
-    return this.#options.client.request({
+    return this.#request({
       verb: 'get',
       resource: 'leases',
       method: 'GET',
       path: this.#path(),
-      timeoutMs: REQUEST_TIMEOUT_MS,
     });
   }
 
@@ -166,29 +198,27 @@ export class LeaseDriver {
       renewTime,
       leaseTransitions: effect.lease.transitions,
     };
-    const { client, namespace } = this.#options;
+    const { namespace } = this.#options;
     if (effect.resourceVersion === undefined) {
       // Server-side apply, because RBAC cannot limit a POST to one name.
       const metadata = { name: LEASE_NAME, namespace, resourceVersion: ABSENT_VERSION };
       const body = { apiVersion: 'coordination.k8s.io/v1', kind: 'Lease', metadata, spec };
-      return client.request({
+      return this.#request({
         verb: 'create',
         resource: 'leases',
         method: 'PATCH',
         path: `${this.#path()}?fieldManager=lbd`,
         contentType: 'application/apply-patch+yaml',
         body,
-        timeoutMs: REQUEST_TIMEOUT_MS,
       });
     }
-    return client.request({
+    return this.#request({
       verb: 'patch',
       resource: 'leases',
       method: 'PATCH',
       path: this.#path(),
       contentType: 'application/merge-patch+json',
       body: { metadata: { resourceVersion: effect.resourceVersion }, spec },
-      timeoutMs: REQUEST_TIMEOUT_MS,
     });
   }
 

@@ -2,6 +2,7 @@
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { FairQueue } from '../../lib/fair-share.ts';
+import { STATUS_TIMEOUT_MS } from '../lease.ts';
 import type { Item } from '../objects.ts';
 import { serviceItem } from '../objects.ts';
 import { classifyPatchFailure, type StatusChange, statusPatch } from '../status-patch.ts';
@@ -9,8 +10,9 @@ import type { Service, ServiceKey } from '../types.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
 
 const MAX_CONCURRENT_WRITES = 32;
-/** The timeout of a status write. The allocator may write for 10 s after a Lease renewal, and another host may take over after 15 s. */
-const WRITE_TIMEOUT_MS = 4_000;
+
+/** Runs a write with a timeout that ends before another host can acquire the Lease. */
+type WithinLease = (write: (timeoutMs: number) => Promise<unknown>) => Promise<unknown>;
 
 /** `stale`: the Service changed or has a write in flight. `gone`: it was deleted. `error`: retry, but not before `retryAfterMs`. */
 export type StatusOutcome = 'written' | 'stale' | 'gone' | { readonly error: ApiError };
@@ -19,6 +21,7 @@ export class StatusWriter {
   readonly #client: ApiClient;
   readonly #onWritten: (item: Item<Service>) => void;
   readonly #mayWrite: () => boolean;
+  readonly #withinLease: WithinLease;
   /** The Services whose VIPs are being written. */
   readonly #vipWriteKeys = new Set<ServiceKey>();
   /** In-flight writes that change only conditions. */
@@ -32,7 +35,13 @@ export class StatusWriter {
   #supportsIpMode = true;
 
   /** `mayWrite` is checked just before each request, because this host may lose the allocator Lease while a write is queued. */
-  constructor(client: ApiClient, mayWrite: () => boolean, onWritten: (item: Item<Service>) => void) {
+  constructor(
+    client: ApiClient,
+    mayWrite: () => boolean,
+    onWritten: (item: Item<Service>) => void,
+    withinLease: WithinLease = (write) => write(STATUS_TIMEOUT_MS),
+  ) {
+    this.#withinLease = withinLease;
     this.#client = client;
     this.#mayWrite = mayWrite;
     this.#onWritten = onWritten;
@@ -83,16 +92,21 @@ export class StatusWriter {
     for (;;) {
       const withIpMode = this.#supportsIpMode;
       try {
-        const response = await this.#client.request({
-          verb: 'patch',
-          resource: 'services/status',
-          method: 'PATCH',
-          path: `/api/v1/namespaces/${service.namespace}/services/${service.name}/status`,
-          contentType: 'application/strategic-merge-patch+json',
-          timeoutMs: WRITE_TIMEOUT_MS,
-          maySend: this.#mayWrite,
-          body: statusPatch(service, change, withIpMode, wholeSeconds(new Date())),
-        });
+        const response = await this.#withinLease((timeoutMs) =>
+          this.#client.request({
+            verb: 'patch',
+            resource: 'services/status',
+            method: 'PATCH',
+            // The API server gets the timeout too. Otherwise it would store the write of a host that has died meanwhile, however late.
+            path: `/api/v1/namespaces/${service.namespace}/services/${service.name}/status?timeout=${timeoutMs}ms`,
+            contentType: 'application/strategic-merge-patch+json',
+            timeoutMs,
+            connectTimeoutMs: STATUS_TIMEOUT_MS,
+
+            maySend: this.#mayWrite,
+            body: statusPatch(service, change, withIpMode, wholeSeconds(new Date())),
+          }),
+        );
         const item = serviceItem(response);
         if (item !== undefined) this.#onWritten(item);
         return 'written';

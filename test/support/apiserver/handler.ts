@@ -74,7 +74,10 @@ export class Handler {
     const call = takeApart(request, response, body, identity);
     const user = identity?.name ?? '';
     const verdict = this.parts.faults.verdict({ verb: call.verb, resource: call.resource, user });
-    if (verdict.delayMs > 0) await new Promise((resolve) => setTimeout(resolve, verdict.delayMs));
+    // Like kube-apiserver, abandon a request at the time in its `timeout` parameter.
+    const timeoutMs = Number(/[?&]timeout=(\d+)ms/.exec(request.url ?? '')?.[1] ?? Number.POSITIVE_INFINITY);
+    if (verdict.delayMs > 0)
+      await new Promise((resolve) => setTimeout(resolve, Math.min(verdict.delayMs, timeoutMs)));
     if (verdict.effect === 'hang') return;
     if (verdict.effect === 'drop') {
       request.socket.destroy();
@@ -82,6 +85,8 @@ export class Handler {
     }
     call.startedAt = performance.now();
     try {
+      if (verdict.delayMs > timeoutMs)
+        throw new ApiError(504, 'Timeout', 'Timeout: the request was abandoned');
       if (verdict.error !== undefined) throw verdict.error;
       if (body.length > BODY_LIMIT_BYTES) {
         throw new ApiError(

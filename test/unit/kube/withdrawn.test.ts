@@ -27,6 +27,12 @@ describe('ApiClient.request()', () => {
     return { gate, client: new ApiClient(credentials, now) };
   }
 
+  test('gives up on a handshake sooner than on a response', async () => {
+    const { client } = await clientBehindGate();
+    const request = { verb: 'get', resource: 'version', method: 'GET', path: '/version' } as const;
+    await assert.rejects(client.request({ ...request, connectTimeoutMs: 50 }), /no response within 0.05 s/);
+  });
+
   for (const { may, title } of [
     { may: false, title: 'sends nothing when the right to send is lost while the connection is made' },
     { may: true, title: 'sends when the right to send is still there' },

@@ -122,3 +122,18 @@ test('StatusWriter lets namespaces take turns', async () => {
     33,
   );
 });
+
+test('a write passes the timeout that the Lease allows on to the API server', async () => {
+  const sent: unknown[] = [];
+  const client = buildApiClient({
+    request: async ({ path, timeoutMs }) => sent.push(path.split('?')[1], timeoutMs),
+  });
+  const writer = new StatusWriter(
+    client,
+    () => true,
+    () => undefined,
+    (write) => write(16_000),
+  );
+  await writer.write(service('web'), { conditions: {} });
+  assert.deepEqual(sent, ['timeout=16000ms', 16_000]);
+});
