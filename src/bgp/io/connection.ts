@@ -131,10 +131,6 @@ export class Connection {
     return parseIp(this.#socket?.localAddress?.replace(/%.*$/, '') ?? '');
   }
 
-  get localPort(): number | undefined {
-    return this.#socket?.localPort;
-  }
-
   /** The descriptor to pass to the next lbd process. Undefined if the socket is closed or Node.js still buffers data for it. */
   get fd(): number | undefined {
     return this.#isClosed || this.#socket?.writableLength !== 0 ? undefined : this.#fd;

@@ -7,12 +7,19 @@ import type { PeerTarget } from '../peers.ts';
 /** Beyond this, lbd forgets the router that it learned first. */
 export const MAX_KNOWN_ROUTERS = 1_024;
 const MAX_FILE_BYTES = MAX_KNOWN_ROUTERS * 512;
+/**
+ * 0.5.0 also reserved sessions for programs that the router refuses. Its reservations end this long after the start, unless the program has
+ * had the session by then. That is enough for a CNI to start if the upgrade came with a reboot.
+ */
+export const UNVERIFIED_RESERVATION_MS = 5 * 60_000;
 
 type Router = Pick<PeerTarget, 'address' | 'nic'>;
 
 const STORED = z.object({
   routers: z.array(z.string()),
   reserved: z.optional(z.record(z.string(), z.string())),
+  /** The keys of `reserved` whose program has had the session. 0.5.0 ignores this field, and does not write it. */
+  verified: z.optional(z.array(z.string())),
 });
 
 /**
@@ -24,6 +31,8 @@ export class KnownRouters {
   #keys: readonly string[];
   /** Program names by router and source IP. Bounded by `MAX_KNOWN_ROUTERS`. */
   #reserved: ReadonlyMap<string, string>;
+  readonly #unverified: Set<string>;
+  readonly #expiryTimer: NodeJS.Timeout;
 
   constructor(directory: string, logger: Logger) {
     this.#file = new StateRecord({
@@ -38,7 +47,10 @@ export class KnownRouters {
       text: () =>
         recordText({
           routers: this.#keys,
-          ...(this.#reserved.size > 0 && { reserved: Object.fromEntries(this.#reserved) }),
+          ...(this.#reserved.size > 0 && {
+            reserved: Object.fromEntries(this.#reserved),
+            verified: [...this.#reserved.keys()].filter((key) => !this.#unverified.has(key)),
+          }),
         }),
       isWrittenAtOnce: true,
       logger,
@@ -46,6 +58,9 @@ export class KnownRouters {
     const stored = this.#file.load();
     this.#keys = stored?.routers ?? [];
     this.#reserved = new Map(Object.entries(stored?.reserved ?? {}));
+    this.#unverified = new Set(this.#reserved.keys()).difference(new Set(stored?.verified));
+    const expire = () => this.#releaseIf((key) => this.#unverified.has(key));
+    this.#expiryTimer = setTimeout(expire, UNVERIFIED_RESERVATION_MS).unref();
   }
 
   has(router: Router): boolean {
@@ -68,24 +83,28 @@ export class KnownRouters {
   }
 
   reserve(router: Router, source: Ip, program: string): void {
-    if (this.reservedFor(router, source) === program) return;
-    const entry = [`${keyOf(router)} ${source}`, program] as const;
+    const key = `${keyOf(router)} ${source}`;
+    const wasUnverified = this.#unverified.delete(key);
+    if (this.#reserved.get(key) === program && !wasUnverified) return;
+    const entry = [key, program] as const;
     this.#reserved = new Map([...this.#reserved, entry].slice(-MAX_KNOWN_ROUTERS));
     this.#file.changed();
   }
 
   /** Ends the reservation of one session, or of all. */
   release(session?: { readonly router: Router; readonly source: Ip }): void {
-    const kept =
-      session === undefined
-        ? []
-        : [...this.#reserved].filter(([key]) => key !== `${keyOf(session.router)} ${session.source}`);
+    this.#releaseIf((key) => session === undefined || key === `${keyOf(session.router)} ${session.source}`);
+  }
+
+  #releaseIf(matches: (key: string) => boolean): void {
+    const kept = [...this.#reserved].filter(([key]) => !matches(key));
     if (kept.length === this.#reserved.size) return;
     this.#reserved = new Map(kept);
     this.#file.changed();
   }
 
   close(): Promise<void> {
+    clearTimeout(this.#expiryTimer);
     return this.#file.close();
   }
 }

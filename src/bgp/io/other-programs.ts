@@ -21,7 +21,7 @@ export type SessionAddresses = {
 
 export type OtherSession = {
   readonly program: string;
-  /** False during the handshake, which a probe can resemble for a moment. */
+  /** Both sides have sent more than their OPEN. */
   readonly isConfirmed: boolean;
   /** The socket belongs to root or a system user, or has a privileged port. */
   readonly isPrivileged: boolean;
@@ -38,12 +38,12 @@ export function findOtherSession(
     if (ownInodes.includes(socket.inode)) continue;
     const { bytes = 0, segments = 0 } = socket.sent ?? {};
     // A speaker sends its KEEPALIVE in reply to the router's OPEN. Routers close a connection that sends anything else.
-    const isConfirmed = segments > 1 && bytes >= MIN_OPEN_BYTES + KEEPALIVE_BYTES;
+    const hasSentKeepalive = segments > 1 && bytes >= MIN_OPEN_BYTES + KEEPALIVE_BYTES;
     const isPrivileged = socket.uid <= MAX_SYSTEM_UID || socket.local.port === BGP_PORT;
-    if (isConfirmed || (isPrivileged && bytes >= MIN_OPEN_BYTES))
+    if (hasSentKeepalive || (isPrivileged && bytes >= MIN_OPEN_BYTES))
       return {
         program: programOf(socket),
-        isConfirmed,
+        isConfirmed: hasSentKeepalive && (socket.receivedSegments ?? 0) > 1,
         isPrivileged,
         isOpen: () => isStillEstablished(socket),
       };

@@ -8,7 +8,6 @@ import { after, instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { AdjRibOut } from '../adj-rib-out.ts';
-import { ADMINISTRATIVE_SHUTDOWN } from '../constants.ts';
 import {
   initialSession,
   resumedSession,
@@ -20,7 +19,6 @@ import {
   stepSession,
 } from '../fsm.ts';
 import { KEEPALIVE_MESSAGE, MessageStream } from '../messages.ts';
-import { cease } from '../notification.ts';
 import type { PeerRestartState } from '../restart-state.ts';
 import type { BgpError, NextHops, RouteAttributes, Session } from '../types.ts';
 import { Connection, type ConnectionListener, type ConnectionTarget } from './connection.ts';
@@ -92,7 +90,7 @@ export class PeerSession {
     const state = resumedSession(peer, this.#settings.own, instant(now - upMs), now);
     this.#state = state;
     this.#connection = Connection.adopt(fd, this.#newListener());
-    this.#endWait();
+    this.#options.wait?.established();
     const { session } = state;
     this.#adjRibOut.resume({ session, nextHops: nextHops(session, this.localIp) }, told);
     // Set the TCP MD5 password on the inherited connection, because it may have changed while lbd restarted.
@@ -274,7 +272,7 @@ export class PeerSession {
         return;
       case 'up': {
         this.#establishedCount += 1;
-        this.#endWait();
+        this.#options.wait?.established();
         const nextHops = this.#options.nextHops(effect.session, this.localIp);
         this.#adjRibOut.begin({ session: effect.session, nextHops });
         // Clear the Restart State flag for later OPEN messages: it applies only to the first session after lbd restarts.
@@ -298,14 +296,6 @@ export class PeerSession {
       default:
         effect satisfies never;
     }
-  }
-
-  #endWait(): void {
-    this.#options.wait?.established(this.#connection?.localPort ?? 0, (program) => {
-      const error = cease(ADMINISTRATIVE_SHUTDOWN, `lbd leaves the session to ${program}`);
-      this.#applyEvent({ kind: 'stopped', error });
-      this.start();
-    });
   }
 
   #connect(): void {

@@ -6,6 +6,8 @@
  *   the old load balancer, before the switch   up                      lbd connects at once
  *   the old load balancer, after the switch    down                    lbd connects at once
  *   any other, such as a CNI                   down                    it stays reserved, because the program may be restarting
+ *
+ * lbd never closes its own session for another program, because the router may refuse that program anyway.
  */
 
 import { after, type Instant } from '../../lib/time.ts';
@@ -22,16 +24,10 @@ export const TAKE_OVER_MS = 5_000;
  * every 2 minutes.
  */
 export const COMEBACK_MS = 180_000;
-/** A router may close both connections. This long after that, the other program has sent its OPEN, and lbd has not yet reconnected. */
-const CHECK_AFTER_LOSS_MS = 250;
-
-/** Watches for another program's attempts to open the session that lbd has. `check()` looks now instead of at the next poll. */
-export type AttemptWatch = { check(): void; close(): void };
 
 export type SessionWaitOptions = {
   /** Searches all sockets for another program's session. */
   readonly findOtherSession: () => OtherSession | undefined;
-  readonly watchAttempts: (ownPort: number, onAttempt: (program: string) => void) => AttemptWatch | undefined;
   readonly mayBePredecessor: (program: string) => boolean;
   /** The program for which the session is reserved. The reservation survives a reboot, and the operator ends it. */
   readonly reservedFor: () => string | undefined;
@@ -67,7 +63,6 @@ export class SessionWait {
   /** The old load balancer had the session before that. */
   #wasOtherFirst = false;
   #timer: NodeJS.Timeout | undefined;
-  #attempts: AttemptWatch | undefined;
 
   constructor(options: SessionWaitOptions) {
     this.#options = options;
@@ -95,7 +90,6 @@ export class SessionWait {
 
   /** Call before each connection attempt. If it returns true, do not connect until `onFree` is called. */
   defers(onFree: () => void): boolean {
-    this.#attempts?.close();
     return this.isBlocked || this.#awaitHolder(onFree);
   }
 
@@ -110,11 +104,11 @@ export class SessionWait {
     const program = other?.program ?? reservedFor();
     // A reservation may date from before `compat` was set.
     if (program === undefined || mayBePredecessor(program)) return false;
-    const renew = () => other?.isConfirmed && other.isPrivileged && reserve(program);
-    renew();
     this.#begin({ program, kind: other === undefined ? 'reserved' : 'connected' }, CONFLICT_POLL_MS, () => {
-      if (other?.isConfirmed && other.isOpen()) renew();
-      else if (!this.#awaitHolder(onFree)) {
+      // A refusal looks like a completed handshake until the connection closes. So only a connection that outlasts a poll is a session.
+      if (other?.isConfirmed && other.isOpen()) {
+        if (other.isPrivileged) reserve(program);
+      } else if (!this.#awaitHolder(onFree)) {
         this.close();
         onFree();
         onChange();
@@ -151,28 +145,20 @@ export class SessionWait {
     if (!isSame) this.#options.onChange();
   }
 
-  /** Call when lbd's own session is established or resumed. `onYield` must end it, because another program is being refused. */
-  established(ownPort: number, onYield: (program: string) => void): void {
-    const { now, onOwnSession, watchAttempts, reserve } = this.#options;
+  /** Call when lbd's own session is established or resumed. */
+  established(): void {
     this.close();
-    this.#establishedAt ??= now();
-    onOwnSession(true);
-    this.#attempts = watchAttempts(ownPort, (program) => {
-      reserve(program);
-      onYield(program);
-    });
+    this.#establishedAt ??= this.#options.now();
+    this.#options.onOwnSession(true);
   }
 
   /** Call when lbd's own session has ended. */
   lost(): void {
     this.#options.onLost();
-    this.#timer = setTimeout(() => this.#attempts?.check(), CHECK_AFTER_LOSS_MS).unref();
   }
 
   close(): void {
     clearInterval(this.#timer);
-    this.#attempts?.close();
-    this.#attempts = undefined;
     this.#wait = undefined;
   }
 }

@@ -40,7 +40,7 @@ import { PeerBfd } from './peer-bfd.ts';
 import { PeerSession } from './peer-session.ts';
 import { lastEstablishedAt, PeerTable } from './peer-table.ts';
 import { mayBePredecessor } from './program-names.ts';
-import { type AttemptWatch, SessionWait } from './session-wait.ts';
+import { SessionWait } from './session-wait.ts';
 import { SpeakerStatus } from './speaker-status.ts';
 
 export type SpeakerOptions = {
@@ -67,12 +67,6 @@ export type SpeakerOptions = {
 type OtherProgramOptions = {
   readonly compat: Compat;
   readonly knownRouters: KnownRouters;
-  readonly attempts: {
-    watch(
-      session: SessionAddresses & { readonly ownPort: number },
-      onAttempt: (program: string) => void,
-    ): AttemptWatch;
-  };
   /** With `compat`, called when the router has just given lbd's session to another program. */
   readonly onSessionTaken: (() => void) | undefined;
 };
@@ -408,7 +402,7 @@ export class Speaker {
   #newWait(key: string, target: PeerTarget): SessionWait | undefined {
     const { otherPrograms, onChange } = this.#options;
     if (otherPrograms === undefined) return undefined;
-    const { compat, knownRouters, attempts, onSessionTaken } = otherPrograms;
+    const { compat, knownRouters, onSessionTaken } = otherPrograms;
     const { address: router, nic, config } = target;
     const withAddresses = <T>(use: (addresses: SessionAddresses) => T): T | undefined => {
       const source = this.#table.peers.get(key)?.session.localIp ?? this.#table.sourceOf(target);
@@ -417,8 +411,6 @@ export class Speaker {
     return new SessionWait({
       findOtherSession: () =>
         withAddresses((addresses) => findOtherSession(addresses, this.#inheritedInodes)),
-      watchAttempts: (ownPort, onAttempt) =>
-        withAddresses((addresses) => attempts.watch({ ...addresses, ownPort }, onAttempt)),
       mayBePredecessor: (program) => mayBePredecessor(program, compat),
       reservedFor: () => withAddresses(({ source }) => knownRouters.reservedFor(target, source)),
       reserve: (program) => withAddresses(({ source }) => knownRouters.reserve(target, source, program)),

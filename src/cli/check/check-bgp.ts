@@ -1,5 +1,5 @@
 import { readPassword } from '../../bgp/io/password.ts';
-import type { PeerTarget } from '../../bgp/peers.ts';
+import { type PeerTarget, peersOf } from '../../bgp/peers.ts';
 import { type OwnLabels, ownLabels, selectsNode } from '../../bgp/selectors.ts';
 import type { LoadedFiles } from '../../config/io/load.ts';
 import type { BgpConfig } from '../../config/types.ts';
@@ -10,6 +10,7 @@ import { judgedByDaemon, type Section, unseen } from './check-report.ts';
 import { checkSecret, describeSecret } from './check-secret.ts';
 import { describeBgp } from './describe-bgp.ts';
 import type { ObservedHost } from './observe-host.ts';
+import { describeOtherSpeaker, findOtherSpeakers } from './other-speakers.ts';
 
 export const BGP_TITLE = 'BGP';
 
@@ -22,7 +23,7 @@ export function checkBgp(
   isSessionDown = false,
 ): Section {
   const title = BGP_TITLE;
-  const { bgp, host } = loaded.config;
+  const { bgp, host, kubernetes } = loaded.config;
   if (bgp === undefined) return { title, remarks: [] };
   const labels = ownLabels(nodes && new Map(nodes.map((node) => [node.name, node.labels ?? {}])), host.node);
   const passwordRemarks = passwordFiles(bgp, host.name, labels).map((file) => {
@@ -36,10 +37,12 @@ export function checkBgp(
     return { title, remarks: [unseen(`the peers of this host: ${observed}.`), ...passwordRemarks] };
   const { links, neighbours, bgpView } = observed;
   const ifIndexOf = ({ nic }: PeerTarget) => links.find(({ name }) => name === nic)?.index;
+  const defaultSourceOf = (target: PeerTarget) => sourceTowards(target.address, ifIndexOf(target) ?? 0);
+  const hostView = { ...bgpView, labels };
   const remarks = describeBgp(bgp, {
-    hostView: { ...bgpView, labels },
+    hostView,
     sourceOf: (target) => {
-      const routeSource = sourceTowards(target.address, ifIndexOf(target) ?? 0);
+      const routeSource = defaultSourceOf(target);
       return routeSource === undefined ? undefined : (target.source ?? routeSource);
     },
     macOf: (target) => {
@@ -49,8 +52,15 @@ export function checkBgp(
     },
     locationOf: (peerIndex) => locationOf(loaded, peerIndex),
   });
+  const sessions = peersOf(bgp, hostView).targets.map((target) => ({
+    ...target,
+    router: target.address,
+    defaultSource: defaultSourceOf(target),
+  }));
+  const speakers = sessions.length === 0 ? [] : findOtherSpeakers(kubernetes.compat ?? []);
+  const conflicts = speakers.flatMap((speaker) => describeOtherSpeaker(speaker, sessions));
   const skipped = neighbours.ok ? [] : [unseen(`whether routers share a gateway: ${neighbours.error}.`)];
-  return { title, remarks: [...remarks, ...skipped, ...passwordRemarks] };
+  return { title, remarks: [...remarks, ...conflicts, ...skipped, ...passwordRemarks] };
 }
 
 function passwordFiles({ peers }: BgpConfig, hostName: string, labels: OwnLabels): readonly string[] {

@@ -62,7 +62,6 @@ import {
   type Problem,
   STATUS_VERSION,
 } from '../types.ts';
-import { BgpAttemptWatch } from './bgp-attempt-watch.ts';
 import type { Controller } from './controller.ts';
 import type { DescriptorStore } from './descriptors.ts';
 
@@ -130,7 +129,6 @@ export class BgpController implements Controller {
   readonly #holdsRoute: BgpControllerOptions['holdsRoute'];
   readonly #stateFile: StateFileWriter | undefined;
   readonly #knownRouters: KnownRouters;
-  readonly #attemptWatch: BgpAttemptWatch;
   readonly #withdrawalTimer = new DeadlineTimer(() => this.#updateWithBackoff());
   /** Limits the wait for Services and endpoints after a restart. */
   readonly #resumeTimer = new DeadlineTimer(() => this.#updateRoutes());
@@ -188,7 +186,6 @@ export class BgpController implements Controller {
     this.#policy = policyOf(config);
     this.#inheritedSockets = store.descriptors;
     this.#knownRouters = new KnownRouters(config.state.directory, logger);
-    this.#attemptWatch = new BgpAttemptWatch(config.kubernetes.compat ?? [], logger);
     const path = runtimeFile(environment, 'bgp.json');
     const restartState = path === undefined ? NO_RESTART_STATE : readRestartState(path, logger);
     this.#restartState = restartState ?? NO_RESTART_STATE;
@@ -453,7 +450,6 @@ export class BgpController implements Controller {
   async close(): Promise<void> {
     this.#stopUpdates();
     await this.#stateFile?.close();
-    await this.#attemptWatch.close();
     await this.#knownRouters.close();
   }
 
@@ -534,7 +530,6 @@ export class BgpController implements Controller {
       otherPrograms: {
         compat: config.kubernetes.compat ?? [],
         knownRouters: this.#knownRouters,
-        attempts: this.#attemptWatch,
         onSessionTaken: this.#options.onSessionTaken,
       },
     });

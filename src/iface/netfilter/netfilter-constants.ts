@@ -145,7 +145,6 @@ export const NFT_META_IIF = 4;
 export const NFT_META_OIF = 5;
 export const NFT_META_IIFNAME = 6;
 export const NFT_META_IIFTYPE = 8;
-export const NFT_META_SKUID = 10;
 export const NFT_META_L4PROTO = 16;
 export const NFT_META_PKTTYPE = 19;
 export const NFT_META_PRANDOM = 24;

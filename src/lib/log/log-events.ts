@@ -868,7 +868,7 @@ export const LOG_EVENTS = {
   'bgp.watch.unavailable': {
     level: 'warn',
     text: 'lbd may not notice that another program needs its BGP session, because the kernel rejected the nftables rules: {error}',
-    remedy: 'load the kernel module `nf_tables`',
+    remedy: 'none: only lbd 0.5 logs this event',
   },
   'bgp.session.down': {
     level: 'warn',

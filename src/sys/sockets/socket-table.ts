@@ -5,7 +5,7 @@ import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../li
 import { AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP } from '../constants.ts';
 
 export type SocketQuery =
-  /** TCP connections to any of these remote addresses. `withSent` also requests `SocketRow.sent`. */
+  /** TCP connections to any of these remote addresses. `withSent` also requests `sent` and `receivedSegments`. */
   | {
       readonly protocol: 'tcp';
       readonly remote: readonly Ip[];
@@ -28,6 +28,8 @@ export type SocketRow = {
   readonly cgroupId?: number;
   /** The data that a TCP connection has sent, including retransmissions. */
   readonly sent?: { readonly bytes: number; readonly segments: number };
+  /** How many segments with data a TCP connection has received. */
+  readonly receivedSegments?: number;
   /** False for a TCP connection that either side has begun to close. */
   readonly isEstablished: boolean;
   /** Identifies the socket to the kernel: its family and struct inet_diag_sockid. */
@@ -47,6 +49,7 @@ const INET_DIAG_BC_D_COND = 8;
 const INET_DIAG_INFO = 2;
 const INET_DIAG_CGROUP_ID = 21;
 /** Offsets in struct tcp_info. */
+const TCPI_DATA_SEGS_IN = 152;
 const TCPI_DATA_SEGS_OUT = 156;
 const TCPI_BYTES_SENT = 200;
 const TCP_ESTABLISHED = 1;
@@ -216,7 +219,7 @@ function decodeRow(bytes: Uint8Array): readonly SocketRow[] {
   ];
 }
 
-function decodeAttributes(bytes: Uint8Array): Pick<SocketRow, 'cgroupId' | 'sent'> {
+function decodeAttributes(bytes: Uint8Array): Pick<SocketRow, 'cgroupId' | 'sent' | 'receivedSegments'> {
   const values = new Map<number, Uint8Array>();
   for (let at = 0; at < bytes.length; ) {
     const header = new ByteReader(bytes.subarray(at));
@@ -230,6 +233,9 @@ function decodeAttributes(bytes: Uint8Array): Pick<SocketRow, 'cgroupId' | 'sent
   const [cgroup, info] = [values.get(INET_DIAG_CGROUP_ID), values.get(INET_DIAG_INFO)];
   return {
     ...(cgroup && { cgroupId: u64(cgroup, 0) }),
-    ...(info && { sent: { bytes: u64(info, TCPI_BYTES_SENT), segments: u32(info, TCPI_DATA_SEGS_OUT) } }),
+    ...(info && {
+      sent: { bytes: u64(info, TCPI_BYTES_SENT), segments: u32(info, TCPI_DATA_SEGS_OUT) },
+      receivedSegments: u32(info, TCPI_DATA_SEGS_IN),
+    }),
   };
 }

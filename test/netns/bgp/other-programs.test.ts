@@ -1,13 +1,11 @@
 import assert from 'node:assert/strict';
-import { execFileSync, spawn } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import { test } from 'node:test';
 import { Connection } from '../../../src/bgp/io/connection.ts';
 import { findOtherSession, otherConnections, udpPortHolder } from '../../../src/bgp/io/other-programs.ts';
-import { BgpAttemptWatch } from '../../../src/daemon/controllers/bgp-attempt-watch.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
-import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
 import { AF_INET, SOCK_DGRAM, TCP_MD5SIG } from '../../../src/sys/constants.ts';
 import { sockaddrInet } from '../../../src/sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../src/sys/sockets/socket.ts';
@@ -59,8 +57,10 @@ for (const [source, router, zone] of ADDRESSES)
       for (const message of [OPEN, KEEPALIVE]) {
         program.stdin?.write(message);
         await once(ofRouter, 'data');
-        assert.equal(find()?.isConfirmed, message === KEEPALIVE);
+        assert.equal(find()?.isConfirmed, false, 'the router has not accepted the OPEN');
+        await new Promise((resolve) => ofRouter.write(message, resolve));
       }
+      await waitFor(() => find()?.isConfirmed, { describe: "the router's KEEPALIVE" });
       const all = { ...addresses, port: 1_179 };
       const inodes = otherConnections(all).map(({ inode }) => inode);
       assert.equal(findOtherSession(all, inodes), undefined, 'an inherited socket that systemd still holds');
@@ -73,44 +73,6 @@ for (const [source, router, zone] of ADDRESSES)
       await waitFor(() => !session.isOpen(), { describe: 'a half-closed session to count as free' });
       assert.equal(find(), undefined);
     });
-
-for (const [source, router, zone] of ADDRESSES)
-  test(`lbd notices a rejected OPEN to ${router}, and ignores probes and a node mesh`, {
-    skip: SKIP,
-  }, async (t) => {
-    ip('link set lo up');
-    for (const address of [source, router]) ip(`addr replace ${address} dev lo`);
-    const listen = async (port: number) => {
-      const server = createServer((socket) => socket.resume().end()).listen(port);
-      t.after(() => server.close());
-      await once(server, 'listening');
-    };
-    const watch = new BgpAttemptWatch([], SILENT_LOGGER);
-    t.after(() => watch.close());
-    const onAttempt = t.mock.fn();
-    watch.watch({ source, router, scopeId: zone === '' ? 0 : 1, port: 1_179, ownPort: 2_000 }, onAttempt);
-    await listen(1_179);
-    await watch.poll();
-    assert.equal(String(execFileSync('nft', ['list', 'tables'])), '', 'nothing listens on port 179');
-    await listen(179);
-    await watch.poll();
-    const isNoticed = async (data: Buffer | string, changes = {}) => {
-      await once(
-        connect({ host: router + zone, port: 1_179, localAddress: source + zone, ...changes })
-          .resume()
-          .end(data),
-        'close',
-      );
-      await watch.poll();
-      return onAttempt.mock.callCount() > 0;
-    };
-    assert.equal(await isNoticed(''), false);
-    assert.equal(await isNoticed('GET / HTTP/1.1\r\n'.repeat(9)), false);
-    assert.equal(await isNoticed(OPEN, { localPort: 2_000 }), false, "lbd's own connection");
-    assert.equal(await isNoticed(OPEN, { host: source + zone }), false, 'another peer');
-    assert.equal(await isNoticed(OPEN, { localAddress: router + zone }), false, 'another source');
-    assert.equal(await isNoticed(OPEN), true);
-  });
 
 test('a connection names a kernel without TCP MD5 as the reason why its password fails', {
   skip: SKIP,

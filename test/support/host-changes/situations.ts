@@ -57,12 +57,7 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     shows: ['Routed VIPs', 'BGP and BFD'],
     pool: ROUTED_POOL,
     toml: `${BGP}\nbfd = "3s"\n[[bgp.peer]]\naddress = "198.51.100.1"\nbfd = "3s"`,
-    async prepare({ router, h1 }) {
-      await Witness.start('bird', router);
-      // The table lbd-bgp exists only beside another BGP speaker.
-      const listen = "require('node:net').createServer().listen(179, () => console.log('listening'))";
-      await (await h1.spawn([process.execPath, '-e', listen])).waitForLine(/listening/);
-    },
+    prepare: ({ router }) => Witness.start('bird', router),
   },
   'routed-connections': {
     shows: ['Routed connections'],

@@ -25,7 +25,6 @@ function besideOldSpeaker(t: TestContext, hadOwnSession = false) {
       return host.isOpen ? other : undefined;
     },
     hadOwnSession,
-    watchAttempts: () => undefined,
     mayBePredecessor: (program) => program === 'MetalLB',
     reservedFor: () => host.reserved,
     reserve: (reserved) => Object.assign(host, { reserved }),
@@ -52,7 +51,7 @@ test('lbd scans the sockets once while it waits, and connects at the first poll 
   assert.deepEqual([host.scans, host.connects, wait.awaitedSince], [1, 0, 0]);
   endOldSession();
   assert.deepEqual([host.connects, wait.isTakingOver, wait.awaitedSince], [1, true, 0]);
-  wait.established(0, () => {});
+  wait.established();
   assert.deepEqual([wait.isTakingOver, wait.awaitedSince], [false, undefined]);
 });
 
@@ -87,6 +86,7 @@ test("a CNI's session counts as down, and stays reserved until the operator rele
   other.program = 'BIRD';
   attempt();
   assert.deepEqual([wait.holder?.kind, wait.awaitedSince], ['connected', undefined]);
+  t.mock.timers.tick(CONFLICT_POLL_MS);
   endOldSession();
   t.mock.timers.tick(3_600_000);
   assert.deepEqual([wait.holder?.kind, host.connects], ['reserved', 0]);
@@ -95,11 +95,21 @@ test("a CNI's session counts as down, and stays reserved until the operator rele
   assert.deepEqual([wait.holder, host.connects], [undefined, 1]);
 });
 
+test('a program that the router refuses at the end of the handshake reserves nothing', (t) => {
+  const { host, other, attempt, endOldSession } = besideOldSpeaker(t);
+  other.program = 'BIRD';
+  attempt();
+  endOldSession();
+  t.mock.timers.tick(CONFLICT_POLL_MS);
+  assert.deepEqual([host.reserved, host.connects], [undefined, 1]);
+});
+
 for (const flag of ['isConfirmed', 'isPrivileged'])
   test(`a connection without ${flag} reserves nothing`, (t) => {
     const { host, other, attempt, endOldSession } = besideOldSpeaker(t);
     Object.assign(other, { program: 'another program', [flag]: false });
     attempt();
+    t.mock.timers.tick(CONFLICT_POLL_MS);
     endOldSession();
     t.mock.timers.tick(CONFLICT_POLL_MS);
     assert.deepEqual([host.reserved, host.connects], [undefined, 1]);
@@ -120,7 +130,7 @@ test('an old speaker that soon has its session back is awaited again, as after a
     [COMEBACK_MS, false],
   ] as const) {
     endOldSession();
-    wait.established(0, () => {});
+    wait.established();
     t.mock.timers.tick(afterMs);
     host.isOpen = true;
     attempt();
