@@ -6,6 +6,9 @@ import { appliesTo } from '../../lib/text/glob.ts';
 import { type BgpHostView, isSameRouter, type PeerTarget, sessionsOf } from '../peers.ts';
 import { selectsNode } from '../selectors.ts';
 
+/** Junos may refuse a shorter hold time without being configured to. */
+const MIN_SAFE_HOLD_TIME_MS = 20_000;
+
 /** Entries in use, and those that replace them. Neither list is empty, and most have one entry. */
 export type PeerChange = { readonly from: readonly BgpPeerConfig[]; readonly to: readonly BgpPeerConfig[] };
 
@@ -42,6 +45,21 @@ export function includesPeer(peers: readonly BgpPeerConfig[], peer: BgpPeerConfi
 export function changedKeys({ from, to }: PeerChange): readonly string[] {
   const [first = {}, ...rest] = [...from, ...to].map(settingsOf);
   return Object.keys(first).filter((key) => rest.some((other) => other[key] !== first[key]));
+}
+
+/** Whether routers that accept the old entries may well refuse the new ones. */
+export function mayBeRefused({ from, to }: PeerChange): boolean {
+  return !from.every((old) => to.some((next) => isSafeReplacement(old, next)));
+}
+
+function isSafeReplacement(old: BgpPeerConfig, next: BgpPeerConfig): boolean {
+  const isSafe: Readonly<Record<string, boolean>> = {
+    hold_time: next.holdTimeMs >= Math.min(old.holdTimeMs, MIN_SAFE_HOLD_TIME_MS),
+    // These two only turn off a check of lbd's own. The router sees no difference.
+    asn: next.asn === undefined,
+    ttl_security: !next.ttlSecurity,
+  };
+  return changedKeys({ from: [old], to: [next] }).every((key) => isSafe[key]);
 }
 
 /**

@@ -1,9 +1,9 @@
 /**
- * Decides when this host applies a ConfigMap's change that ends a BGP session. One host tries the change, and the others keep their
- * sessions until it works there. docs/internals/bgp-rollout.md has the reasons.
+ * Decides when this host applies a ConfigMap's change that ends a BGP session. If the router may refuse it, one host tries it,
+ * and the others keep their sessions until it works there. docs/internals/bgp-rollout.md has the reasons.
  *
  *   state     when                                                        next state
- *   applied   a new revision replaces a peer whose session is up          waiting
+ *   applied   a new revision has such a change, and the session is up     waiting
  *   waiting   the change works on another host, or the session is down    applied
  *   waiting   no host has a trial, and this one ranks first               trial
  *   trial     the peer changes again                                      trial
@@ -16,6 +16,7 @@ import type { BgpHostView } from '../peers.ts';
 import {
   changedKeys,
   includesPeer,
+  mayBeRefused,
   ownPeers,
   type PeerChange,
   peerChanges,
@@ -166,6 +167,8 @@ function waitFor(change: PeerChange, state: Rollout, inputs: RolloutInputs): Wai
   const { now, others, isReadable } = inputs;
   const { from, to } = change;
   const known = state.waits.find((wait) => to.every((peer) => includesPeer(wait.to, peer)));
+  // Going in turns makes a router without graceful restart rehash twice. A wait that 0.5.0 saved goes on, because its trial may have failed.
+  if (known === undefined && !mayBeRefused(change)) return undefined;
   const isFromFiles = known === undefined && inputs.revision === state.revision;
   // The chart's installers bring a new password file to one host at a time, and test it there.
   const awaitsInstaller =

@@ -19,7 +19,9 @@ import { metaWith } from '../../../support/gossip-meta.ts';
 
 const [A, B, C] = ['address = "10.0.0.1"', 'address = "10.0.0.2"', 'address = "10.0.0.3"'];
 const WRONG = `${A}\nlocal_asn = 9`;
-const HARMLESS = `${A}\nhold_time = "30s"`;
+/** One host tries this first, and the routers accept it. */
+const HARMLESS = `${A}\nlocal_asn = 2`;
+const withHold = (seconds: number, peer = A) => `${peer}\nhold_time = "${seconds}s"`;
 const ALL = 'h1 h2 h3';
 
 function bgpOf(peers: readonly string[]): BgpConfig {
@@ -150,6 +152,10 @@ for (const [what, before, wrong] of [
 
 for (const [what, before, next] of [
   ['the removal of a peer', [A, B], [B]],
+  ['a longer hold time', [A, B], [withHold(12), withHold(12, B)]],
+  ['a shorter hold time that routers accept', [withHold(90)], [withHold(20)]],
+  ["the removal of the peer's ASN", [`${A}\nasn = 2`], [A]],
+  ['the end of TTL security', [`${A}\nttl_security = true`], [A]],
   ['a new peer', [A], [C, A]],
   ['a change that keeps the session', [A], [`${A}\nname = "tor"\nmax_prefixes = 5`]],
   ['a narrower pattern', ['interface = "eth*"'], ['interface = "eth0"']],
@@ -161,6 +167,32 @@ for (const [what, before, next] of [
     lab.edit(next);
     assert.equal(lab.run(), ALL);
   });
+
+for (const [what, before, next] of [
+  ['a hold time that falls below 20 s', withHold(90), withHold(19)],
+  ['a longer hold time with another ASN', A, withHold(90, HARMLESS)],
+  ['TTL security', A, `${A}\nttl_security = true`],
+] as const)
+  test(`one host tries ${what} first`, () => {
+    const lab = cluster(before);
+    lab.edit([next]);
+    assert.deepEqual([lab.run(4), lab.run(4)], ['h1', ALL]);
+  });
+
+test('a wait that 0.5.0 began for a safe change ends with the proof of a host that did not wait', () => {
+  const lab = cluster(A);
+  lab.edit([withHold(90)]);
+  for (const host of [lab.h2, lab.h3]) {
+    const wait = { from: host.state.peers, to: host.wanted.peers, since: instant(0) };
+    host.state = { ...host.state, waits: [wait] };
+    lab.restart(host);
+  }
+  const { accepts } = lab;
+  lab.accepts = ({ holdTimeMs }) => holdTimeMs === 9_000;
+  assert.equal(lab.run(60), 'h1 h2');
+  lab.accepts = (peer, host) => host !== lab.h2 && accepts(peer, host);
+  assert.equal(lab.run(5), ALL);
+});
 
 test('the others follow a change that works, although one NIC never had a session, and gossip is then empty', () => {
   const lab = cluster('interface = "eth*"');
