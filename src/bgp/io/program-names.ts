@@ -22,7 +22,7 @@ const PROGRAMS: readonly { name: string; commands: readonly string[]; partOf: Co
   { name: 'Cilium', commands: ['cilium-agent'], partOf: ['cilium'] },
   { name: 'kube-router', commands: ['kube-router'], partOf: [] },
   { name: 'ExaBGP', commands: ['exabgp'], partOf: [] },
-  { name: 'Calico', commands: ['calico-node'], partOf: [] },
+  { name: 'Calico', commands: ['calico-node', 'calico'], partOf: [] },
 ];
 
 /** Returns a name such as `FRR`, or `BIRD or MetalLB` if both fit. It reads a file for every process. `root` replaces `/` in tests. */

@@ -154,7 +154,11 @@ function checkCalico(family: Family, nics: string, method: string | undefined): 
 export function readNodeIpSettings(root = '/proc'): NodeIpSettings {
   const programs = runningPrograms(root);
   const kubelet = programs.find(({ name }) => name === 'kubelet');
-  const calico = programs.find(({ name }) => name === 'calico-node');
+  // From Calico 3.33, Typha, the controllers and the CNI plugin are all named `calico` too, but lack the variables of calico-node.
+  const calico = programs.find(
+    ({ name, command }) =>
+      name === 'calico-node' || (name === 'calico' && / component (?:felix|confd)\b/.test(command)),
+  );
   return {
     // `::` and 0.0.0.0 only select the family.
     kubeletHasNodeIp: kubelet && /--node-ip[= ](?!(?:::|0\.0\.0\.0)?(?: |$))/.test(kubelet.command),

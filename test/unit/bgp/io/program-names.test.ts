@@ -36,4 +36,6 @@ test("programOf() names the process with the socket's network namespace, uid and
     names.filter((name) => mayBePredecessor(name, [])),
     [],
   );
+  run('6', 'calico', 0, 'calico-3.33');
+  assert.equal(programOf(run('7', 'bird', 0, 'calico-3.33'), root), "Calico's BIRD");
 });

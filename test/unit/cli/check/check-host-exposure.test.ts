@@ -79,6 +79,10 @@ test('readNodeIpSettings() reads the flag of kubelet and the variables of calico
   assert.deepEqual(readNodeIpSettings(root), { calico: undefined, kubeletHasNodeIp: undefined });
   start('7', 'calico-node', 'environ', ['IP=autodetect', 'IP6_AUTODETECTION_METHOD=first-found']);
   assert.deepEqual(readNodeIpSettings(root).calico, { v4: 'first-found', v6: 'none' });
+  start('6', 'calico', 'cmdline', ['calico', 'component', 'kube-controllers']);
+  start('6', 'calico', 'environ', []);
+  start('7', 'calico', 'cmdline', ['calico', 'component', 'felix']);
+  assert.deepEqual(readNodeIpSettings(root).calico, { v4: 'first-found', v6: 'none' }, 'Calico 3.33');
   for (const [flags, hasNodeIp] of [
     [['--node-ip=192.0.2.2'], true],
     [['--node-ip', 'fd00::2'], true],
