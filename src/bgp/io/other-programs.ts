@@ -1,9 +1,10 @@
 /** Finds other programs on this host, such as BIRD or FRR, whose BGP session or BFD port conflicts with lbd's. */
 
+import type { Compat } from '../../lib/compat.ts';
 import { BOTH_FAMILIES, familyOf, type Ip } from '../../lib/ip.ts';
 import { isOwnSocket, isStillEstablished, socketsOf } from '../../sys/sockets/socket-queries.ts';
 import type { SocketRow } from '../../sys/sockets/socket-table.ts';
-import { programOf, UNKNOWN_PROGRAM } from './program-names.ts';
+import { isBgpListener, programOf, UNKNOWN_PROGRAM } from './program-names.ts';
 
 export const BGP_PORT = 179;
 const MIN_OPEN_BYTES = 29;
@@ -32,9 +33,10 @@ export type OtherSession = {
 /** Finds another program's session. A connection that has sent no OPEN, such as a port probe, does not count. */
 export function findOtherSession(
   addresses: SessionAddresses,
+  compat: Compat,
   ownInodes: readonly number[] = [],
 ): OtherSession | undefined {
-  for (const socket of otherConnections(addresses)) {
+  for (const socket of otherConnections(addresses, compat)) {
     if (ownInodes.includes(socket.inode)) continue;
     const { bytes = 0, segments = 0 } = socket.sent ?? {};
     // A speaker sends its KEEPALIVE in reply to the router's OPEN. Routers close a connection that sends anything else.
@@ -51,15 +53,28 @@ export function findOtherSession(
   return undefined;
 }
 
-/** The connections on the BGP port between these addresses, whichever side opened them. Omits lbd's own, also inherited ones. */
-export function otherConnections({ source, router, scopeId, port }: SessionAddresses): readonly SocketRow[] {
-  return socketsOf({ protocol: 'tcp', remote: [router], family: familyOf(router), withSent: true }).filter(
-    (socket) =>
-      (scopeId === 0 || socket.ifIndex === scopeId) &&
-      socket.local.ip === source &&
-      (socket.local.port === BGP_PORT || socket.remote.port === port) &&
-      !isOwnSocket(socket),
+/** The BGP connections between these addresses, whichever side opened them. Omits lbd's own, also inherited ones. */
+export function otherConnections(
+  { source, router, scopeId, port }: SessionAddresses,
+  compat: Compat,
+): readonly SocketRow[] {
+  const family = familyOf(router);
+  const sockets = socketsOf({ protocol: 'tcp', remote: [router], family, withSent: true }).filter(
+    ({ ifIndex, local }) => (scopeId === 0 || ifIndex === scopeId) && local.ip === source,
   );
+  if (sockets.length === 0) return [];
+  const onBgpPort = sockets.filter(({ local, remote }) => local.port === BGP_PORT || remote.port === port);
+  // Decide once for each port, because a proxy on the router may have thousands of connections.
+  const byPort = Map.groupBy(sockets, ({ local }) => local.port);
+  const onOtherPorts = socketsOf({ protocol: 'tcp', family, port: 'any' }).flatMap((listener) => {
+    const { port: ownPort } = listener.local;
+    const accepted = byPort.get(ownPort);
+    byPort.delete(ownPort);
+    return accepted !== undefined && ownPort !== BGP_PORT && isBgpListener(listener, ownPort, compat)
+      ? accepted
+      : [];
+  });
+  return [...onBgpPort, ...onOtherPorts].filter((socket) => !isOwnSocket(socket));
 }
 
 /** Describes which program holds a UDP port that lbd cannot bind. */

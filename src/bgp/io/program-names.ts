@@ -25,8 +25,35 @@ const PROGRAMS: readonly { name: string; commands: readonly string[]; partOf: Co
   { name: 'Calico', commands: ['calico-node', 'calico'], partOf: [] },
 ];
 
+/** Programs that accept BGP connections, and little else. */
+const ROUTING_DAEMONS = ['BIRD', 'FRR', 'GoBGP', 'OpenELB'];
+
+type SocketOwner = Pick<SocketRow, 'uid' | 'cgroupId'>;
+
 /** Returns a name such as `FRR`, or `BIRD or MetalLB` if both fit. It reads a file for every process. `root` replaces `/` in tests. */
-export function programOf({ uid, cgroupId }: Pick<SocketRow, 'uid' | 'cgroupId'>, root = ''): string {
+export function programOf(socket: SocketOwner, root = ''): string {
+  return namesOf(socket, root, { needsCgroup: false }).join(OR) || UNKNOWN_PROGRAM;
+}
+
+/**
+ * Whether a listener on another port than 179 speaks BGP. A router also connects to sshd, API servers and the metrics of a CNI, and lbd must
+ * not wait for those connections. So the port has to be named after BGP's, like 1179 and 17900, or be the old load balancer's beyond doubt.
+ */
+export function isBgpListener(socket: SocketOwner, port: number, compat: Compat, root = ''): boolean {
+  if (String(port).includes('179')) return programOf(socket, root) !== UNKNOWN_PROGRAM;
+  return (
+    compat.length > 0 &&
+    namesOf(socket, root, { needsCgroup: true }).some(
+      (name) => ROUTING_DAEMONS.includes(name) && mayBePredecessor(name, compat),
+    )
+  );
+}
+
+function namesOf(
+  { uid, cgroupId }: SocketOwner,
+  root: string,
+  { needsCgroup }: { readonly needsCgroup: boolean },
+): readonly string[] {
   // Each network namespace has its own inodes under /proc/net. Unlike /proc/PID/ns/net, they are visible to every user.
   const namespace = inodeOf(`${root}/proc/self/net/dev`);
   const names = new Set<string>();
@@ -35,11 +62,13 @@ export function programOf({ uid, cgroupId }: Pick<SocketRow, 'uid' | 'cgroupId'>
     const program = PROGRAMS.find(({ commands }) => commands.includes(command));
     if (program === undefined || inodeOf(`${path}/net/dev`) !== namespace) continue;
     if (/^Uid:\s+\d+\s+(\d+)/m.exec(readOrEmpty(`${path}/status`))?.[1] !== String(uid)) continue;
-    if (cgroupId === undefined || (cgroupIdOf(path, root) ?? cgroupId) === cgroupId) names.add(program.name);
+    const ofProcess = cgroupIdOf(path, root);
+    if (cgroupId === undefined || ofProcess === undefined ? !needsCgroup : ofProcess === cgroupId)
+      names.add(program.name);
   }
   // Calico speaks BGP only through the BIRD in its container.
   if (names.delete('Calico') && names.delete('BIRD')) names.add("Calico's BIRD");
-  return [...names].sort().join(OR) || UNKNOWN_PROGRAM;
+  return [...names].sort();
 }
 
 /** Whether a result of `programOf()` may be the load balancer that lbd replaces. */

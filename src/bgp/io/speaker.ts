@@ -410,7 +410,7 @@ export class Speaker {
     };
     return new SessionWait({
       findOtherSession: () =>
-        withAddresses((addresses) => findOtherSession(addresses, this.#inheritedInodes)),
+        withAddresses((addresses) => findOtherSession(addresses, compat, this.#inheritedInodes)),
       mayBePredecessor: (program) => mayBePredecessor(program, compat),
       reservedFor: () => withAddresses(({ source }) => knownRouters.reservedFor(target, source)),
       reserve: (program) => withAddresses(({ source }) => knownRouters.reserve(target, source, program)),
@@ -422,7 +422,8 @@ export class Speaker {
         withAddresses(({ source }) => knownRouters.release({ router: target, source }));
       },
       onLost: () => {
-        if (compat.length > 0 && withAddresses(otherConnections)?.length) onSessionTaken?.();
+        if (compat.length > 0 && withAddresses((addresses) => otherConnections(addresses, compat))?.length)
+          onSessionTaken?.();
       },
       // A new session begins to wait before it is in the table.
       onChange: () =>

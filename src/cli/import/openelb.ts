@@ -32,6 +32,8 @@ export const OPENELB: Project = {
 };
 
 const DEFAULT_ANNOTATION = 'eip.openelb.kubesphere.io/is-default-eip';
+const EVERY_NODE_WARNING =
+  'the router needs every node as a neighbour, and "node_selector" must not omit any that should get traffic: OpenELB advertised other nodes as next hops, but each lbd host advertises only itself';
 const LOWEST_PRIORITY = Number.MAX_SAFE_INTEGER;
 
 type SourceObject = { readonly resource: Resource; readonly spec: FieldReader };
@@ -65,6 +67,7 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
     communities: [],
   };
   const neighbours = peers.map(({ neighbour }) => neighbour);
+  for (const { origin } of neighbours) warnings.add(origin, '', EVERY_NODE_WARNING);
   const routing = routingOf(neighbours, [advertisement], pool, nodes, warnings);
   return {
     pool: sourcePools.map((each) => completePool(each, routing, resources, warnings)),

@@ -47,10 +47,14 @@ for (const [source, router, zone] of ADDRESSES)
       const [ofHost, ofRouter] = opener === 'host' ? [outgoing, incoming] : [incoming, outgoing];
       t.after(() => [ofHost, ofRouter].map((socket) => socket.destroy()));
       const addresses = { source, router, scopeId: zone === '' ? 0 : 1 };
-      const find = (changes = {}) => findOtherSession({ ...addresses, port: 1_179, ...changes });
+      const find = (changes = {}) => findOtherSession({ ...addresses, port: 1_179, ...changes }, []);
 
       const program = spawn('cat', { stdio: ['pipe', ofHost, 'ignore'] });
-      assert.deepEqual(otherConnections({ ...addresses, port: 1_179 }), [], 'this process has the socket');
+      assert.deepEqual(
+        otherConnections({ ...addresses, port: 1_179 }, []),
+        [],
+        'this process has the socket',
+      );
       t.after(() => program.kill());
       await once(ofHost.destroy(), 'close');
       assert.equal(find(), undefined, 'a probe that sends nothing');
@@ -62,8 +66,12 @@ for (const [source, router, zone] of ADDRESSES)
       }
       await waitFor(() => find()?.isConfirmed, { describe: "the router's KEEPALIVE" });
       const all = { ...addresses, port: 1_179 };
-      const inodes = otherConnections(all).map(({ inode }) => inode);
-      assert.equal(findOtherSession(all, inodes), undefined, 'an inherited socket that systemd still holds');
+      const inodes = otherConnections(all, []).map(({ inode }) => inode);
+      assert.equal(
+        findOtherSession(all, [], inodes),
+        undefined,
+        'an inherited socket that systemd still holds',
+      );
       const session = find();
       assert.equal(session?.isOpen(), true);
       assert.equal(find({ source: '127.0.0.13' }), undefined);
@@ -73,6 +81,30 @@ for (const [source, router, zone] of ADDRESSES)
       await waitFor(() => !session.isOpen(), { describe: 'a half-closed session to count as free' });
       assert.equal(find(), undefined);
     });
+
+for (const [port, isSession] of [
+  [17_900, true],
+  [6_443, false],
+] as const)
+  test(`the router's connection to port ${port} is ${isSession ? "OpenELB's" : 'no'} session`, {
+    skip: SKIP,
+  }, async (t) => {
+    ip('link set lo up');
+    const [source, router] = ['127.0.0.11', '127.0.0.12'] as [Ip, Ip];
+    const script = `process.title = 'openelb-speaker';
+      require('node:net').createServer((socket) => socket.pipe(socket)).listen(${port}, '${source}', () => console.log('listening'))`;
+    const speaker = spawn(process.execPath, ['-e', script]);
+    t.after(() => speaker.kill());
+    await once(speaker.stdout, 'data');
+    const ofRouter = connect({ host: source, port, localAddress: router });
+    t.after(() => ofRouter.destroy());
+    for (const message of [OPEN, KEEPALIVE]) {
+      ofRouter.write(message);
+      await once(ofRouter, 'data');
+    }
+    const session = findOtherSession({ source, router, scopeId: 0, port: 179 }, []);
+    assert.equal(session?.program, isSession ? 'OpenELB' : undefined);
+  });
 
 test('a connection names a kernel without TCP MD5 as the reason why its password fails', {
   skip: SKIP,

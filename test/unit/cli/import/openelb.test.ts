@@ -152,6 +152,7 @@ WARNING: Eip first: spec.namespaces: in OpenELB, Services of other namespaces co
 WARNING: BgpConf default: spec.listenPort: lbd connects and never listens: the router must accept the connection
 WARNING: BgpPeer leaf1: spec.transport.mtuDiscovery: lbd has no equivalent
 WARNING: BgpPeer leaf1: spec.conf.authPassword: before you start lbd, write the password to /etc/lbd/leaf1.password on every host, for root and the group lbd (mode 0640)
+WARNING: BgpPeer leaf1: the router needs every node as a neighbour, and "node_selector" must not omit any that should get traffic: OpenELB advertised other nodes as next hops, but each lbd host advertises only itself
 `,
   },
   {
@@ -211,6 +212,7 @@ withhold = true
 `,
     leftovers: `
 WARNING: BgpConf default: spec.policy: lbd has no equivalent
+WARNING: BgpPeer leaf: the router needs every node as a neighbour, and "node_selector" must not omit any that should get traffic: OpenELB advertised other nodes as next hops, but each lbd host advertises only itself
 WARNING: BgpPeer leaf: no node uses this peer, because a field that is not imported may restrict it. To use it, set node_selector = "rack=r1"
 `,
   },
