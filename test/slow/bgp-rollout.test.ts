@@ -16,7 +16,7 @@ const [VIP, LOCAL_VIP] = ['203.0.113.1', '203.0.113.2'];
 /** Longer than a host needs to decide that it goes first. */
 const QUIET_MS = 5_000;
 
-async function rolloutLab(context: TestContext) {
+async function rolloutLab(context: TestContext, routerOptions = '') {
   ServiceManager.build();
   const cluster = await Cluster.start({ hosts: 3, others: ['router'] });
   context.after(() => cluster.close());
@@ -26,13 +26,12 @@ async function rolloutLab(context: TestContext) {
   const birdConfig = (routerAsn: number, hostAsn: number) => `router id ${router.ip};
 protocol device { }
 protocol kernel { merge paths on; ipv4 { import none; export all; }; }
-template bgp lbd { local as ${routerAsn}; passive on; error wait time 1, 2; ipv4 { import all; export none; }; }
+template bgp lbd { local as ${routerAsn}; passive on; ${routerOptions} error wait time 1, 2; ipv4 { import all; export none; }; }
 ${hosts.map(({ name, ip }) => `protocol bgp ${name} from lbd { neighbor ${ip} as ${hostAsn}; }`).join('\n')}
 `;
-  const setConfigMap = (routerAsn: number | undefined, hostAsn: number) => {
-    const asn = routerAsn === undefined ? '' : `asn = ${routerAsn}`;
+  const setConfigMap = (routerAsn: number, hostAsn: number, hold = PATIENT_HOLD) => {
     const pools = `[[pool]]\nname = "web"\naddresses = ["${VIP}/32"]\n[[pool]]\nname = "local"\naddresses = ["${LOCAL_VIP}/32"]\n`;
-    const bgp = `[bgp]\nasn = ${hostAsn}\n[[bgp.peer]]\naddress = "${router.ip}"\n${asn}\n${PATIENT_HOLD}\n`;
+    const bgp = `[bgp]\nasn = ${hostAsn}\n[[bgp.peer]]\naddress = "${router.ip}"\nasn = ${routerAsn}\n${hold}\n`;
     const metadata = { namespace: 'kube-system', name: 'lbd' };
     const stdin = JSON.stringify({
       apiVersion: 'v1',
@@ -157,6 +156,26 @@ test('the other hosts follow when a change works on the first', { skip: SKIP }, 
   const { via, settled, setConfigMap } = await rolloutLab(context);
   await setConfigMap(64999, 64512);
   await via('h1', 'h3');
-  await setConfigMap(undefined, 64512);
+  await setConfigMap(64513, 64512, 'hold_time = "19s"');
+  await settled();
+});
+
+test('without graceful restart, all hosts drop stray packets while they apply a new hold time', {
+  skip: SKIP,
+}, async (context) => {
+  const { lab, settled, setConfigMap } = await rolloutLab(context, 'graceful restart off;');
+  await setConfigMap(64513, 64512, 'hold_time = "77s"');
+  for (const name of ['h1', 'h2', 'h3'])
+    await waitFor(
+      async () => (await lab.host(name).run(['nft', 'list tables'])).stdout.includes('lbd-migration'),
+      {
+        describe: `the table on ${name}`,
+      },
+    );
+  await waitFor(
+    async () =>
+      (await birdc(lab.host('router'), 'show', 'protocols', 'all')).match(/Hold timer:.*\/77/g)?.length === 3,
+    { describe: 'the new hold time' },
+  );
   await settled();
 });

@@ -7,7 +7,7 @@ import { LbdError } from '../../lib/errors.ts';
 import { type Family, familyOf, type Ip, ipFromNumber } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
-import { after, earliest, NEVER } from '../../lib/time.ts';
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { PEER_DE_CONFIGURED } from '../constants.ts';
@@ -27,6 +27,7 @@ import {
   withUniqueName,
 } from '../peers.ts';
 import type { PeerRestartState, RestartState } from '../restart-state.ts';
+import { mayBeRefused } from '../rollout/peer-changes.ts';
 import type { AdvertisableRoute } from '../routes.ts';
 import { PeerRules } from '../rules.ts';
 import type { Asn, BgpError, NextHops, Session } from '../types.ts';
@@ -43,6 +44,9 @@ import { mayBePredecessor } from './program-names.ts';
 import { SessionWait } from './session-wait.ts';
 import { SpeakerStatus } from './speaker-status.ts';
 
+/** How long the other hosts may need to read the same ConfigMap, and to begin dropping stray packets. */
+const REPLACEMENT_DELAY_MS = 1_000;
+
 export type SpeakerOptions = {
   readonly hostName: string;
   /** The index of the NIC with this name; 0 when there is none. */
@@ -55,6 +59,8 @@ export type SpeakerOptions = {
   readonly onChange: () => void;
   /** Called after announcements or withdrawals have been sent to a peer. */
   readonly onAdvertised: () => void;
+  /** Called when a router will lack this host's routes until a new session is up: lbd's own with new settings, or the old load balancer's. */
+  readonly onSessionReplaced?: (() => void) | undefined;
   /** Returns the VIPs that are currently in this host's kernel. */
   readonly vipsInKernel: () => ReadonlySet<Ip>;
   /** The state from before a restart of lbd. `descriptors` has the inherited connections, by `connectionName()`. */
@@ -67,8 +73,6 @@ export type SpeakerOptions = {
 type OtherProgramOptions = {
   readonly compat: Compat;
   readonly knownRouters: KnownRouters;
-  /** With `compat`, called when the router has just given lbd's session to another program. */
-  readonly onSessionTaken: (() => void) | undefined;
 };
 
 /**
@@ -85,11 +89,12 @@ export class Speaker {
   readonly #gatewayPeers: GatewayPeers;
   readonly #advertiser: Advertiser;
   readonly #peerBfd: PeerBfd;
-  /** Closes the sessions with peers whose `node_selector` no longer matches this node. */
+  /** Closes the sessions with peers whose `node_selector` no longer matches this node, and those whose replacement is delayed. */
   readonly #sessionCloseTimer = new DeadlineTimer(() => this.#updateAgain());
   /** Passwords by file name, cached until the next reload. `update()` retries a failed read. */
   readonly #passwordsByFile = new Map<string, Uint8Array>();
   #excludedPeers: readonly ExcludedPeer[] = [];
+  #replacesAt: Instant = NEVER;
   #cachedRouterId: Ip | undefined;
 
   constructor(options: SpeakerOptions) {
@@ -129,13 +134,14 @@ export class Speaker {
       if (!wanted.has(key) && this.#isTemporarilyMissing(target, targets)) wanted.set(key, target);
     const formerTargets = this.#gatewayPeers.formerGateways(wanted);
     for (const [key, target] of formerTargets) wanted.set(key, target);
+    this.#delayReplacements(wanted);
     this.#stopUnwantedSessions(wanted);
     const failures = [...wanted].flatMap(
       ([key, target]) => this.#updatePeer(key, target, formerTargets.has(key), config) ?? [],
     );
     const peers = this.#table.list();
     this.#sessionCloseTimer.set(
-      peers.reduce((next, { closesAt = NEVER }) => earliest(next, closesAt), NEVER),
+      peers.reduce((next, { closesAt = NEVER }) => earliest(next, closesAt), this.#replacesAt),
     );
     const excluded = excludedPeers(config, hostView);
     // Without the Node's labels, a peer with a `node_selector` cannot start. Report that as a problem if no such peer has a session.
@@ -155,6 +161,26 @@ export class Speaker {
     this.#advertiser.refresh();
   }
 
+  /** Keeps old sessions in `wanted` for a moment if all hosts restart them together, and the router will move their traffic meanwhile. */
+  #delayReplacements(wanted: Map<string, PeerTarget>): void {
+    const now = bootTimeMs();
+    const until = earliest(this.#replacesAt, after(now, REPLACEMENT_DELAY_MS));
+    this.#replacesAt = NEVER;
+    if (now >= until) return;
+    for (const [key, { target, session }] of this.#table.peers) {
+      if (wanted.has(key) || !lacksGracefulRestart(session)) continue;
+      const replacement = [...wanted].find(([, other]) => other.key === target.key);
+      if (replacement === undefined) continue;
+      const [nextKey, next] = replacement;
+      if (mayBeRefused({ from: [target.config], to: [next.config] })) continue;
+      wanted.delete(nextKey);
+      // The new rules know the peer by its new name.
+      wanted.set(key, { ...next, config: target.config });
+      this.#replacesAt = until;
+    }
+    if (this.#replacesAt !== NEVER) this.#options.onSessionReplaced?.();
+  }
+
   #stopUnwantedSessions(wanted: ReadonlyMap<string, PeerTarget>): void {
     for (const [key, { target, session }] of this.#table.peers) {
       if (wanted.has(key)) continue;
@@ -168,6 +194,7 @@ export class Speaker {
           : this.#table.hasPeerConfig(target.config)
             ? 'this host has a different router now'
             : 'removed from the configuration';
+      if (isReplaced && lacksGracefulRestart(session)) this.#options.onSessionReplaced?.();
       session.stop(isReplaced ? undefined : cease(PEER_DE_CONFIGURED, why));
       this.#table.peers.delete(key);
     }
@@ -400,9 +427,9 @@ export class Speaker {
   }
 
   #newWait(key: string, target: PeerTarget): SessionWait | undefined {
-    const { otherPrograms, onChange } = this.#options;
+    const { otherPrograms, onChange, onSessionReplaced } = this.#options;
     if (otherPrograms === undefined) return undefined;
-    const { compat, knownRouters, onSessionTaken } = otherPrograms;
+    const { compat, knownRouters } = otherPrograms;
     const { address: router, nic, config } = target;
     const withAddresses = <T>(use: (addresses: SessionAddresses) => T): T | undefined => {
       const source = this.#table.peers.get(key)?.session.localIp ?? this.#table.sourceOf(target);
@@ -423,7 +450,7 @@ export class Speaker {
       },
       onLost: () => {
         if (compat.length > 0 && withAddresses((addresses) => otherConnections(addresses, compat))?.length)
-          onSessionTaken?.();
+          onSessionReplaced?.();
       },
       // A new session begins to wait before it is in the table.
       onChange: () =>
@@ -497,6 +524,10 @@ export class Speaker {
     if (!session.hasExtendedNextHop) return { v4, v6 };
     return { v4: localIp !== undefined && isLinkLocal(localIp) ? localIp : (v4 ?? v6), v6 };
   }
+}
+
+function lacksGracefulRestart({ state }: PeerSession): boolean {
+  return state.status === 'established' && state.peer.restartTimeMs === undefined;
 }
 
 /** The router ID for a host without IPv4. Any number that is unique within the AS will do (RFC 6286). */

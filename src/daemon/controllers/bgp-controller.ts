@@ -107,7 +107,7 @@ export type BgpControllerOptions = {
   readonly onRemovable: () => void;
   /** Called when BGP peers, sessions or rules changed, to trigger a reconciliation. */
   readonly onPeersChange?: () => void;
-  readonly onSessionTaken?: () => void;
+  readonly onSessionReplaced?: () => void;
 };
 
 /** A route update that takes longer than this counts as slow, and makes the next update back off. */
@@ -524,13 +524,13 @@ export class BgpController implements Controller {
         this.#allowRemovals();
         this.#peersChanged();
       },
+      onSessionReplaced: this.#options.onSessionReplaced,
       vipsInKernel: this.#options.heldVips,
       restartState,
       descriptors,
       otherPrograms: {
         compat: config.kubernetes.compat ?? [],
         knownRouters: this.#knownRouters,
-        onSessionTaken: this.#options.onSessionTaken,
       },
     });
   }

@@ -36,8 +36,8 @@ export type Changes = {
   'address-free': [];
   /** The routed VIPs in the kernel changed. */
   'routed-vips': [];
-  /** With `compat`: a router has given one of lbd's BGP sessions to another program on this host. */
-  'session-taken': [];
+  /** A BGP session restarts without graceful restart, or a router has given it back to the old load balancer. */
+  'session-replaced': [];
   /** The result of an `[[address]]` health check changed. */
   checks: [];
   /** kube-proxy was found to be present or absent on this host. */

@@ -30,7 +30,7 @@ export type BgpSources = {
   readonly logger: Logger;
   readonly holdsRoute: (ip: Ip) => boolean;
   readonly onPeers: () => void;
-  readonly onSessionTaken: () => void;
+  readonly onSessionReplaced: () => void;
 };
 
 export function makeBgpController(sources: BgpSources): BgpController {
@@ -78,6 +78,6 @@ export function makeBgpController(sources: BgpSources): BgpController {
     logger,
     onRemovable: () => routed.removalAllowed(),
     onPeersChange: sources.onPeers,
-    onSessionTaken: sources.onSessionTaken,
+    onSessionReplaced: sources.onSessionReplaced,
   });
 }

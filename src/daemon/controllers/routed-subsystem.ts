@@ -80,7 +80,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches, c
     endpointsOf: cluster.endpointsOf,
     logger,
     holdsRoute: context.holdsRoute,
-    onSessionTaken: changes.emitter('session-taken'),
+    onSessionReplaced: changes.emitter('session-replaced'),
     onPeers: () => {
       if (bgp.awaitsSession === awaitedSession) return context.onChange();
       awaitedSession = bgp.awaitsSession;

@@ -356,7 +356,7 @@ export const LOG_EVENTS = {
   },
   'reset-delay.unavailable': {
     level: 'warn',
-    text: 'connections to routed VIPs may be reset when lbd takes the BGP sessions over, because the kernel rejected the nftables rules: {error}',
+    text: 'connections to routed VIPs may be reset when lbd restarts BGP sessions or takes them over, because the kernel rejected the nftables rules: {error}',
     remedy: 'load the kernel modules `nf_tables` and `nft_ct` before the switch',
   },
   'source-routing.failed': { level: 'warn', text: 'cannot set routing rules: {error}', remedy: RUN_STATUS },

@@ -96,9 +96,9 @@ export const HOST_SYSTEM_PROBLEMS = {
   },
   'resets-not-delayed': {
     severity: 'warning',
-    text: 'connections to routed VIPs may be reset when lbd takes the BGP sessions over: the kernel rejected the rules ({reason})',
+    text: 'connections to routed VIPs may be reset when lbd restarts BGP sessions or takes them over: the kernel rejected the rules ({reason})',
     remedy: 'modprobe --all nf_tables nft_ct',
-    meaning: 'During the switch, routers briefly send packets to hosts that lack their connection.',
+    meaning: 'While a session is replaced, routers briefly send packets to hosts that lack their connection.',
     action: LOAD_MODULES,
   },
   'api-bypass-rejected': {

@@ -10,6 +10,7 @@ import { LbdError } from '../../../../src/lib/errors.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { TIMEOUT_MS, waitFor, within } from '../../../support/wait.ts';
+import { stopClocks } from '../../stop-clocks.ts';
 import { frame } from '../support.ts';
 
 const LOOPBACK = '127.0.0.1' as Ip;
@@ -107,6 +108,39 @@ describe('Speaker', () => {
       speaker.stop(undefined);
     }
   });
+
+  for (const [what, change, isGraceful, expected] of [
+    [
+      'a new hold time is reported, and waits for the other hosts',
+      { holdTimeMs: 30_000 },
+      false,
+      [true, 'established'],
+    ],
+    ['a new ASN is reported, and applies at once', { localAsn: 64_600 }, false, [true, 'connect']],
+    ['a new hold time just applies', { holdTimeMs: 30_000 }, true, [false, 'connect']],
+  ] as const)
+    test(`${isGraceful ? 'with' : 'without'} graceful restart, ${what}`, async (t) => {
+      const router = await listen();
+      const marker = 'ff'.repeat(16);
+      const open = isGraceful ? '00230104fc01005a0a00000106020440020078' : '001d0104fc01005a0a00000100';
+      router.on('connection', (socket) => socket.resume().write(`${marker}${open}${marker}001304`, 'hex'));
+      const clock = stopClocks(t, 'boot');
+      const onSessionReplaced = t.mock.fn();
+      const speaker = speakerOf(() => new Uint8Array(0), { onSessionReplaced });
+      t.after(() => speaker.stop(undefined));
+      const states = () =>
+        speaker.status
+          .peers()
+          .map(({ state }) => state.status)
+          .join();
+      speaker.update(configOf(peer('tor', router.port)), HOST);
+      await waitFor(() => states() === 'established', { describe: 'the session' });
+      const reconnected = once(router, 'connection');
+      speaker.update(configOf({ ...peer('tor', router.port), ...change }), HOST);
+      assert.deepEqual([onSessionReplaced.mock.callCount() > 0, states()], expected);
+      clock.advance(1_000);
+      await reconnected;
+    });
 
   test('its OPEN says whether lbd has restarted, and whether the VIPs are still on the host', async () => {
     const router = await listen();

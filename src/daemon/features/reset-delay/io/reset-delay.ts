@@ -11,7 +11,7 @@ import { createDelayTables, removeDelayTables, setDelayedVips } from '../delay-t
 /** How long the rules outlast the last wait. Routers need time to converge, and without gossip other hosts may still be switching. */
 export const LINGER_MS = 30_000;
 
-/** Keeps the rules in the kernel while any host waits for a BGP session. */
+/** Keeps the rules in the kernel while any host waits for a BGP session, and after a session was replaced. */
 export class ResetDelay implements Controller {
   readonly #tables: SimpleTable<readonly Ip[], Problem>;
   #plan: VipPlan | undefined;
@@ -34,8 +34,8 @@ export class ResetDelay implements Controller {
       this.#lingerTimer ??= setTimeout(() => this.#setVips([]), LINGER_MS);
   }
 
-  /** The old load balancer is taking the sessions back. The other hosts' routes are about to be replaced, too. */
-  sessionTaken(): void {
+  /** The old load balancer takes a session back, or its settings have changed. The other hosts' routes are about to be replaced, too. */
+  sessionReplaced(): void {
     if (this.#plan === undefined) return;
     this.#enable(this.#plan);
     this.apply(this.#plan);
