@@ -4,8 +4,8 @@
  * form. With `announce_interval`, they continue periodically.
  *
  * Announcements that clients are waiting for are sent at once. Others wait for the switch port's ARP rate limit
- * (`frame-rate-limit.ts`). If a large failover exceeds that limit anyway, only `FRAMES_PER_S` applies. All ARP requests are sent
- * before any ARP reply.
+ * (`frame-rate-limit.ts`). If a large failover exceeds that limit anyway, only `FRAMES_PER_S` applies, and a slow round
+ * follows (`slow-round.ts`). All ARP requests are sent before any ARP reply.
  */
 
 import { Alarms } from '../../lib/alarms.ts';
@@ -13,7 +13,8 @@ import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
 import { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex } from '../types.ts';
-import { type FrameClass, FrameRateLimiter } from '../wire/frame-rate-limit.ts';
+import { type FrameClass, FrameRateLimiter, MAX_FRAMES_PER_S } from '../wire/frame-rate-limit.ts';
+import { SlowRound } from './slow-round.ts';
 
 /** When each announcement of a VIP is sent, in ms after the first one. */
 export const ANNOUNCE_AT_MS: Readonly<Record<Family, readonly number[]>> = {
@@ -26,6 +27,8 @@ const FRAMES_PER_S = { first: 5_000, correction: 2_000, repeat: 1_000 } as const
 const BURST_FRAMES = 256;
 /** If periodic announcements need more frames per second than this, they bypass the switch port's ARP rate limit. */
 const MAX_PERIODIC_FRAMES_PER_S = 4;
+/** One announcement of this many VIPs, in both ARP forms, fits within the NIC's limit. */
+const MAX_VIPS_WITHOUT_SLOW_ROUND = MAX_FRAMES_PER_S / 2;
 
 /**
  * The priority class of an announcement. Each class has its own queue.
@@ -97,6 +100,8 @@ export class AnnouncementScheduler {
     repeat: new TokenBucket(FRAMES_PER_S.repeat, BURST_FRAMES),
   };
   readonly #rateLimiter: FrameRateLimiter;
+  /** Apart from `#nextByVip`, so that a VIP that waits here can still be defended, and announced periodically. */
+  readonly #slowRounds = { v4: new SlowRound(), v6: new SlowRound() };
   #lastAdvanceAt = instant(0);
   /** How often each VIP has been announced since it was acquired. */
   readonly #sentCounts = new Map<Ip, number>();
@@ -158,6 +163,7 @@ export class AnnouncementScheduler {
 
   /** Cancels the remaining repeats of a VIP's announcement. A VIP that has not been announced yet keeps its schedule. */
   cancelSeries(ip: Ip): void {
+    this.#slowRounds[familyOf(ip)].delete(ip);
     const schedule = this.#nextByVip.get(ip);
     if (schedule === undefined || !this.#isInSeries(ip)) return;
     if (schedule.priority === 'first' || schedule.priority === 'newVip') return;
@@ -166,6 +172,7 @@ export class AnnouncementScheduler {
   }
 
   stop(ip: Ip): void {
+    this.#slowRounds[familyOf(ip)].delete(ip);
     this.#unschedule(ip);
     this.#sentCounts.delete(ip);
     this.#unsentCounts.delete(ip);
@@ -212,6 +219,7 @@ export class AnnouncementScheduler {
     for (const _ of ARP_FORMS) {
       for (const [ip, schedule] of this.#takeAllDue(now)) {
         const { ifIndex, isArpReplyDue } = schedule;
+        this.#updateSlowRound(ip, schedule, now);
         const needsArpReply = familyOf(ip) === 'v4' && !isArpReplyDue;
         if (!isArpReplyDue) this.#sentCounts.set(ip, this.count(ip) + 1);
         const isComplete = !needsArpReply && (!isArpReplyDue || announcements.has(ip));
@@ -224,11 +232,25 @@ export class AnnouncementScheduler {
     }
     // Schedule each VIP's next announcement only after the loop. A late call then sends one announcement per VIP, not all missed ones.
     for (const [ip, schedule] of finished) this.#scheduleNext(ip, schedule, now);
-    return [...announcements.values()];
+    const slow = Object.values(this.#slowRounds).flatMap((round) => round.take(now) ?? []);
+    for (const { ip, form } of slow) if (form !== 'second') this.#sentCounts.set(ip, this.count(ip) + 1);
+    return [...announcements.values(), ...slow];
+  }
+
+  /** Called for each frame. A VIP needs the slow round if even the last announcement of its series is part of a burst. */
+  #updateSlowRound(ip: Ip, { ifIndex, nextIndex }: NextAnnouncement, now: Instant): void {
+    if (nextIndex === undefined) return;
+    const family = familyOf(ip);
+    const round = this.#slowRounds[family];
+    round.delete(ip);
+    if (this.#sentCounts.size <= MAX_VIPS_WITHOUT_SLOW_ROUND) return;
+    if (!this.#rateLimiter.isSuspended(ifIndex, ip, now)) return;
+    round.onBurst(now);
+    if (nextIndex === ANNOUNCE_AT_MS[family].length - 1) round.add(ip, ifIndex);
   }
 
   deadline(): Instant {
-    let earliestAt: Instant = NEVER;
+    let earliestAt = earliest(this.#slowRounds.v4.deadline(), this.#slowRounds.v6.deadline());
     for (const priority of PRIORITIES) {
       const due = this.#dueByPriority[priority].first();
       if (due < earliestAt) earliestAt = earliest(earliestAt, latest(due, this.#readyAt(priority)));

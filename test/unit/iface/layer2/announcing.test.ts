@@ -5,8 +5,8 @@ import {
   type Announcement,
   AnnouncementScheduler,
 } from '../../../../src/iface/layer2/announcing.ts';
-import { MAX_FRAMES_PER_S } from '../../../../src/iface/wire/frame-rate-limit.ts';
-import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
+import { FrameRateLimiter, MAX_FRAMES_PER_S } from '../../../../src/iface/wire/frame-rate-limit.ts';
+import { type Family, type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';
 import { ETH0, ETH1 } from '../../../support/fake-host.ts';
 
@@ -102,7 +102,7 @@ function isPaced(sent: readonly (Sent & { readonly frames: number })[], perSecon
 }
 
 for (const family of ['v4', 'v6'] as const) {
-  test(`10,000 ${family} addresses are each announced once at 5,000 frames a second, then repeated at 1,000`, () => {
+  test(`10,000 ${family} addresses are each announced once at 5,000 frames a second, then repeated at 1,000, and once slowly`, () => {
     const announcing = new AnnouncementScheduler();
     const first = family === 'v4' ? 0x0a000000n : 0x20010db8n << 96n;
     const ips = Array.from({ length: 10_000 }, (_, index) => ipFromNumber(family, first + BigInt(index)));
@@ -110,7 +110,7 @@ for (const family of ['v4', 'v6'] as const) {
     const sent = drain(announcing).map((each) => ({ ...each, frames: frames(each) }));
     const perAnnouncement = family === 'v4' ? 2 : 1;
     const total = sent.reduce((sum, each) => sum + each.frames, 0);
-    assert.equal(total, ips.length * ANNOUNCE_AT_MS[family].length * perAnnouncement);
+    assert.equal(total, ips.length * (ANNOUNCE_AT_MS[family].length * perAnnouncement + 2));
     const firsts = new Map<Ip, number>();
     for (const { ip, at } of sent) if (!firsts.has(ip)) firsts.set(ip, at);
     // 256 at once, then 5,000 a second. For IPv4, the first form of every address goes before any second form.
@@ -135,7 +135,8 @@ for (const family of ['v4', 'v6'] as const) {
       ),
       'repeats',
     );
-    for (const ip of ips) assert.equal(announcing.count(ip), ANNOUNCE_AT_MS[family].length);
+    for (const ip of ips)
+      assert.equal(announcing.count(ip), ANNOUNCE_AT_MS[family].length + 2 / perAnnouncement);
   });
 }
 
@@ -144,8 +145,9 @@ test('single announcements of many addresses are sent at 2,000 frames a second',
   const ips = Array.from({ length: 2_000 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
   for (const ip of ips) announcing.announceOnce(ip, ETH0, T0);
   const sent = drain(announcing).map((each) => ({ ...each, frames: frames(each) }));
+  const beforeSlowRound = sent.filter(({ at }) => at <= 2_000);
   assert.equal(
-    sent.reduce((sum, each) => sum + each.frames, 0),
+    beforeSlowRound.reduce((sum, each) => sum + each.frames, 0),
     4_000,
   );
   assert.ok(isPaced(sent, 2_000));
@@ -196,4 +198,78 @@ test('the first announcement of a series is sent at once when the budget for sin
   assert.equal(announcing.advance(T0).length, 256);
   announcing.start(X, ETH0, T0);
   assert.deepEqual(announcing.advance(T0), [{ ifIndex: ETH0, ip: X, form: 'first' }]);
+});
+
+/** Starts the series of `count` VIPs after the three urgent probes that precede the failover of each. */
+function failOver(family: Family, count: number) {
+  const limiter = new FrameRateLimiter();
+  const announcing = new AnnouncementScheduler(limiter);
+  const first = family === 'v4' ? 0x0a000000n : 0x20010db8n << 96n;
+  const ips = Array.from({ length: count }, (_, index) => ipFromNumber(family, first + BigInt(index)));
+  for (const ip of [...ips, ...ips, ...ips]) limiter.recordUrgent(ETH0, ip, T0);
+  for (const ip of ips) announcing.start(ip, ETH0, T0);
+  return { announcing, ips };
+}
+
+/** The announcements that pass a router that ignores frames while it has received more than `limit` in the last second. */
+function throttled(sent: readonly Sent[], limit: number): readonly Sent[] {
+  let times: number[] = [];
+  return sent.filter((each) => {
+    times = [...times.filter((at) => at > each.at - 1_000), ...Array(frames(each)).fill(each.at)];
+    return times.length <= limit;
+  });
+}
+
+for (const family of ['v4', 'v6'] as const) {
+  for (const count of [15, 50, 600]) {
+    test(`a router that accepts 12 frames a second learns all of ${count} ${family} VIPs, from either ARP form`, () => {
+      const passed = throttled(drain(failOver(family, count).announcing), 12);
+      const requests = passed.filter(({ form }) => form !== 'second');
+      const replies = passed.filter(({ form }) => form !== 'first');
+      for (const learnt of [requests, replies]) assert.equal(new Set(learnt.map(({ ip }) => ip)).size, count);
+      const inTime = requests.filter(({ at }) => at <= 4_000 + 110 * count);
+      assert.equal(new Set(inTime.map(({ ip }) => ip)).size, count);
+    });
+  }
+
+  test(`seven ${family} VIPs get no slow round`, () => {
+    const { announcing, ips } = failOver(family, 7);
+    drain(announcing);
+    for (const ip of ips) assert.equal(announcing.count(ip), ANNOUNCE_AT_MS[family].length);
+  });
+}
+
+const IN_SLOW_ROUND = after(T0, 10_000);
+
+/** A scheduler in which `X` waits for the slow round, behind 200 other VIPs. */
+function inSlowRound(): AnnouncementScheduler {
+  const { announcing } = failOver('v4', 200);
+  announcing.start(X, ETH0, after(T0, 500));
+  for (let now = T0; now < IN_SLOW_ROUND; now = after(now, 10)) announcing.advance(now);
+  return announcing;
+}
+
+function restOfX(announcing: AnnouncementScheduler): readonly Sent[] {
+  return drain(announcing, IN_SLOW_ROUND).filter(({ ip }) => ip === X);
+}
+
+test('the slow round leaves out a VIP that was released, or that another member has announced', () => {
+  assert.equal(restOfX(inSlowRound()).length, 2);
+  for (const end of ['stop', 'cancelSeries'] as const) {
+    const announcing = inSlowRound();
+    announcing[end](X);
+    assert.deepEqual(restOfX(announcing), [], end);
+  }
+});
+
+test('a VIP that waits for the slow round is defended at once', () => {
+  const announcing = inSlowRound();
+  announcing.announceOnce(X, ETH0, IN_SLOW_ROUND);
+  assert.equal(restOfX(announcing)[0]?.at, IN_SLOW_ROUND - T0);
+});
+
+test('the slow round does not announce a VIP on a NIC that the VIP has left', () => {
+  const announcing = inSlowRound();
+  announcing.start(X, ETH1, IN_SLOW_ROUND);
+  assert.ok(restOfX(announcing).every(({ ifIndex }) => ifIndex === ETH1));
 });
