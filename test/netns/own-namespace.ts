@@ -16,9 +16,17 @@ export const SKIP: string | false =
  * Restarts this process, which must run only one test file, in its own network and mount namespace. The namespaces end
  * with the process, so nothing is left behind, even when a test crashes.
  */
-export function enterOwnNamespace(file: string): void {
+export function enterOwnNamespace(file: string, unshareOptions: readonly string[] = []): void {
   if (SKIP !== false || process.env[MARK] === file) return;
-  const command = ['unshare', '--net', '--mount', process.execPath, ...process.execArgv, file];
+  const command = [
+    'unshare',
+    ...unshareOptions,
+    '--net',
+    '--mount',
+    process.execPath,
+    ...process.execArgv,
+    file,
+  ];
   process.execve?.('/usr/bin/env', ['env', ...command], { ...process.env, [MARK]: file });
 }
 

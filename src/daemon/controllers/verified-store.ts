@@ -101,5 +101,5 @@ export class VerifiedStore implements DescriptorStore, Controller {
 function causeOf({ count, max }: StoreUsage): string {
   return count >= max
     ? `the unit has FileDescriptorStoreMax=${max}`
-    : 'SELinux or another security module may deny it access';
+    : 'SELinux or another security module may deny it access, as the stock policy of RHEL, Rocky Linux and Fedora does';
 }

@@ -7,7 +7,9 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { getCallSites } from 'node:util';
 import { checkSavedFirewall } from '../../../src/cli/check/check-saved-firewall.ts';
+import { replaceTable } from '../../../src/daemon/features/connection-forwarding/former-host-table.ts';
 import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
+import { NFT_MSG_NEWRULE } from '../../../src/iface/netfilter/netfilter-constants.ts';
 import { NftTable } from '../../../src/iface/netfilter/nft-table.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import { rulesetObjects } from '../../support/host-changes/kernel-state.ts';
@@ -47,6 +49,13 @@ const TYPED =
 /** A dot without such a field on both sides. An operation has the type of its left operand. */
 const UNTYPED_CONCATENATION = new RegExp(`(?<!\\b${TYPED}(?: [&^|] \\w+)?) \\. | \\. (?!${TYPED}\\b)`);
 
+/** The samples, and the rules that the table `lbd` has only in an unprivileged container. */
+function* allRules() {
+  yield* sampleTables(NICS);
+  for (const family of ['v4', 'v6'] as const)
+    yield* replaceTable(family, false).filter(({ type }) => type === NFT_MSG_NEWRULE);
+}
+
 test('test/support/nft-samples.ts reaches each line of lbd that makes a rule', (t) => {
   const reached = new Set<string>();
   const { rule } = NftTable.prototype;
@@ -55,7 +64,7 @@ test('test/support/nft-samples.ts reaches each line of lbd that makes a rule', (
     reached.add(`${caller?.scriptName.replace(/.*\/(?=src\/)/, '')}:${caller?.lineNumber}`);
     return rule.apply(this, args);
   });
-  Array.from(sampleTables(NICS));
+  Array.from(allRules());
   const lines = globSync('src/**/*.ts', { cwd: ROOT }).flatMap((file) => {
     const text = readFileSync(join(ROOT, file), 'utf8');
     if (!text.includes('netfilter')) return [];
@@ -74,7 +83,7 @@ describe('a firewall that was saved with all of lbd’s tables', { skip: SKIP },
     directory = mkdtempSync(join(tmpdir(), 'lbd-saved-'));
     for (const line of ADD_NICS) ip(line);
     lbd = NetfilterSocket.open();
-    assert.equal(await lbd.change(sampleTables(NICS)), undefined);
+    assert.equal(await lbd.change(allRules()), undefined);
     run('nft', FIREWALL);
   });
   after(async () => {

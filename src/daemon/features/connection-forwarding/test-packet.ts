@@ -9,7 +9,6 @@
 import {
   NF_DROP,
   NFT_CMP_EQ,
-  NFT_CMP_GT,
   NFT_META_OIF,
   NFT_PAYLOAD_TRANSPORT_HEADER,
   NFT_REG_1,
@@ -29,12 +28,12 @@ import { NftTable } from '../../../iface/netfilter/nft-table.ts';
 import {
   destination,
   FAMILIES,
+  inState,
   MAX_FORWARDED_TTL,
   ofProtocol,
-  setTtl,
+  STATE_INVALID,
   source,
   TCP_ACK,
-  ttlIs,
 } from '../../../iface/netfilter/passing-rules.ts';
 import { ByteWriter } from '../../../lib/bytes.ts';
 import { familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
@@ -53,7 +52,6 @@ export type PacketTest = {
 const FIRST_HOOK = { number: 3, priority: -500 };
 const LAST_HOOK = { number: 4, priority: 0x7fff_fffe };
 const TCP_BYTES = 20;
-const TTL = 64;
 
 export function packetTestTable(test: PacketTest): readonly NetfilterRequest[] {
   const { vip, host, port } = test;
@@ -75,8 +73,8 @@ export function packetTestTable(test: PacketTest): readonly NetfilterRequest[] {
     table.chain('postrouting', LAST_HOOK),
     table.rule('output', undefined, [
       ...matchTestPacket,
-      ...ttlIs(family, NFT_CMP_GT, MAX_FORWARDED_TTL),
-      ...setTtl(family, MAX_FORWARDED_TTL),
+      // The original has no conntrack state yet. Its copy passes this chain too, but is untracked.
+      ...inState(STATE_INVALID),
       counter(),
       immediate(NFT_REG_3, ipToBytes(host)),
       meta(NFT_META_OIF, NFT_REG_1),
@@ -96,8 +94,8 @@ export function dumpTestRules(test: PacketTest): NetfilterRequest {
 export function buildTestPacket({ vip, host, port }: PacketTest): Uint8Array {
   const packet = new ByteWriter();
   // The kernel fills in the IPv4 length and checksum (raw(7)).
-  if (familyOf(vip) === 'v4') packet.u8(0x45).zeros(7).u8(TTL).u8(IPPROTO_TCP).u16(0);
-  else packet.u8(0x60).zeros(3).u16(TCP_BYTES).u8(IPPROTO_TCP).u8(TTL);
+  if (familyOf(vip) === 'v4') packet.u8(0x45).zeros(7).u8(MAX_FORWARDED_TTL).u8(IPPROTO_TCP).u16(0);
+  else packet.u8(0x60).zeros(3).u16(TCP_BYTES).u8(IPPROTO_TCP).u8(MAX_FORWARDED_TTL);
   packet.bytes(ipToBytes(host)).bytes(ipToBytes(vip));
   const headerWords = TCP_BYTES / 4;
   return packet

@@ -22,6 +22,6 @@ export function loadFailureText(
   if (!isKernelAtLeast(kernelRelease, MIN_KERNEL))
     return `it needs Linux 6.6 or later, and this host runs ${kernelRelease}`;
   return error.code === 'EPERM'
-    ? 'the helper lacks the privilege to load it: lbd-ebpf@.service needs CAP_BPF, CAP_NET_ADMIN and the bpf system call'
+    ? 'the helper lacks the privilege to load it: lbd-ebpf@.service needs CAP_BPF, CAP_NET_ADMIN and the bpf system call, and cannot work in an unprivileged container'
     : `the kernel rejected it (${error.message})`;
 }

@@ -1,7 +1,7 @@
 import type { ProblemKinds } from './problem-kind.ts';
 
 const LOAD_MODULES =
-  'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries within 30 s.';
+  'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries within 30 s. A container has [further limits](../compatibility.md#lxc).';
 
 export const HOST_SYSTEM_PROBLEMS = {
   // Only alerts use this code. The text is what `lbctl` shows elsewhere in that case.
@@ -53,7 +53,7 @@ export const HOST_SYSTEM_PROBLEMS = {
     meaning:
       "lbd's nftables tables outlive a restart only if systemd holds their sockets. Without them, a restart or an upgrade can reset forwarded, active-active and egress connections, and briefly opens ports that `service_ports_only` closes. VIPs stay up.",
     action:
-      'A custom unit needs `FileDescriptorStoreMax=128`. With SELinux, look for denials of `netlink_netfilter_socket` with `ausearch -m avc -c systemd`, and allow them with `audit2allow`. lbd retries every 5 minutes.',
+      'A custom unit needs `FileDescriptorStoreMax=128`. The stock SELinux policy of RHEL, Rocky Linux and Fedora does not let systemd hold these sockets, so the problem is permanent there until you [add a rule](../compatibility.md#selinux). lbd retries every 5 minutes.',
   },
   'connections-not-kept': {
     severity: 'warning',

@@ -5,13 +5,15 @@ import {
   AF_NETLINK,
   NETLINK_CAP_ACK,
   NETLINK_NETFILTER,
+  SO_SNDBUF,
   SO_SNDBUFFORCE,
   SOCK_RAW,
   SOL_NETLINK,
   SOL_SOCKET,
 } from '../../../sys/constants.ts';
 import { sockaddrNetlink } from '../../../sys/sockets/sockaddr.ts';
-import { RawSocket } from '../../../sys/sockets/socket.ts';
+import { RawSocket, setSocketOptionOnFd } from '../../../sys/sockets/socket.ts';
+import { isSystemError } from '../../../sys/system-error.ts';
 import {
   decodeMessages,
   encodeBatch,
@@ -28,6 +30,9 @@ export const YIELD_AFTER_BYTES = 4_096;
 /** The send buffer must hold a whole nftables transaction, including all elements of all maps. */
 const SEND_BUFFER_BYTES = 16 * 1024 * 1024;
 
+/** Explains EPERM in a user namespace, where Linux 968cc2c96390 and its backports reject every rule that writes to a packet. */
+export const REWRITING_REFUSED = 'EPERM: recent kernels do not let an unprivileged container rewrite packets';
+
 const writeFd = promisify(write);
 const readFd = promisify(read);
 
@@ -41,6 +46,7 @@ export class NetfilterSocket {
   #lastRequest: Promise<unknown>;
   /** The netlink sequence number of the last request. It advances by two, because a batch uses two numbers. */
   #sequence = 0;
+  #isUnprivileged = false;
 
   /** Discards unread responses first, because `fd` may be inherited from a process that exited before reading them. */
   constructor(fd: number) {
@@ -52,7 +58,6 @@ export class NetfilterSocket {
   static open(): NetfilterSocket {
     const socket = new RawSocket(AF_NETLINK, SOCK_RAW, NETLINK_NETFILTER);
     try {
-      socket.setOption(SOL_SOCKET, SO_SNDBUFFORCE, SEND_BUFFER_BYTES);
       socket.setOption(SOL_NETLINK, NETLINK_CAP_ACK, 1);
       socket.bind(sockaddrNetlink());
       // Connect to the kernel, so that other processes cannot send to this socket.
@@ -73,8 +78,9 @@ export class NetfilterSocket {
   }
 
   /** Sends a batch of nftables changes, which the kernel applies atomically. Resolves with the first errno, if any. */
-  change(requests: Iterable<NetfilterRequest>): Promise<string | undefined> {
-    return this.#enqueue((sequence) => encodeBatch(requests, sequence));
+  async change(requests: Iterable<NetfilterRequest>): Promise<string | undefined> {
+    const errno = await this.#enqueue((sequence) => encodeBatch(requests, sequence));
+    return errno === 'EPERM' && this.#isUnprivileged ? REWRITING_REFUSED : errno;
   }
 
   async close(): Promise<void> {
@@ -99,6 +105,19 @@ export class NetfilterSocket {
     for (;;) await readFd(this.fd, buffer, 0, buffer.length, null);
   }
 
+  async #send(datagram: Uint8Array): Promise<void> {
+    // Sized for each request, because the socket outlives restarts, and a raised net.core.wmem_max must reach it.
+    this.#isUnprivileged = sizeSendBuffer(this.fd) === 'capped';
+    try {
+      await writeFd(this.fd, datagram);
+    } catch (thrown) {
+      if (!this.#isUnprivileged || (thrown as NodeJS.ErrnoException).code !== 'EMSGSIZE') throw thrown;
+      throw new Error(
+        `EMSGSIZE: ${datagram.length} bytes of rules exceed the send buffer; set the sysctl net.core.wmem_max to ${SEND_BUFFER_BYTES} on the machine that runs this container`,
+      );
+    }
+  }
+
   async #exchange(
     request: Iterable<Uint8Array>,
     sequence: number,
@@ -110,7 +129,7 @@ export class NetfilterSocket {
       // Yield to the event loop, because encoding thousands of elements takes a long time.
       if (part.length >= YIELD_AFTER_BYTES) await nextTurn();
     }
-    await writeFd(this.fd, Buffer.concat(parts));
+    await this.#send(Buffer.concat(parts));
     const buffer = new Uint8Array(DATAGRAM_BYTES);
     let failure: string | undefined;
     for (;;) {
@@ -126,5 +145,17 @@ export class NetfilterSocket {
         if (message.kind === 'answer' && isLast) return failure;
       }
     }
+  }
+}
+
+/** Exceeding net.core.wmem_max needs CAP_NET_ADMIN in the initial user namespace, which an unprivileged container lacks. */
+function sizeSendBuffer(fd: number): 'forced' | 'capped' {
+  try {
+    setSocketOptionOnFd(fd, SOL_SOCKET, SO_SNDBUFFORCE, SEND_BUFFER_BYTES);
+    return 'forced';
+  } catch (thrown) {
+    if (!isSystemError(thrown, 'EPERM')) throw thrown;
+    setSocketOptionOnFd(fd, SOL_SOCKET, SO_SNDBUF, SEND_BUFFER_BYTES);
+    return 'capped';
   }
 }

@@ -59,7 +59,10 @@ test('denied sockets are reported, and stored without a restart once systemd acc
   const { store, stored, logged, systemd, after } = start(t, { 'spread-2': 3 });
   systemd.refusals = Number.POSITIVE_INFINITY;
   store.keep('egress-2', 20);
-  assert.match(await after(VERIFY_DELAY_MS), /^systemd stored only 1 of 2 sockets, .*: SELinux/);
+  assert.match(
+    await after(VERIFY_DELAY_MS),
+    /^systemd stored only 1 of 2 sockets, .*: SELinux .* stock policy of RHEL/,
+  );
   await after(RETRY_MS);
   assert.deepEqual([logged, store.hasMissingSockets], [['systemd.sockets-not-stored'], true]);
   systemd.refusals = 0;

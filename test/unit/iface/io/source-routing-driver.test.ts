@@ -189,7 +189,7 @@ test('status reports that packets for unallocated addresses loop back when the k
   await driver.syncNow();
   assert.match(
     driver.faults().errors.join(),
-    /^drop packets for free addresses of aggregates, so they go back to the router: EBADF/,
+    /^drop packets for free addresses of aggregates, so they go back to the router: .*ENOTSOCK/,
   );
   assert.deepEqual(warnings, ['free-addresses.not-dropped']);
   bypass = wantedBypass({ ...options, aggregates: [], routerNics: [] });
@@ -204,6 +204,6 @@ test('without nftables, the rules by source address are added, and status says w
   const { driver, kernel } = start(undefined, undefined, { mask: () => 0x7c, table: marks });
   await driver.syncNow();
   assert.ok(kernel.rules.some(({ priority }) => priority === 10_801));
-  assert.match(driver.faults().errors.join(), /^mark connections, so replies from pods .*: EBADF/);
+  assert.match(driver.faults().errors.join(), /^mark connections, so replies from pods .*: .*ENOTSOCK/);
   driver.close();
 });
