@@ -4,8 +4,7 @@
  *
  *   /etc/yum.repos.d/lbd.repo    baseurl=https://where.it/is  repo_gpgcheck=1  gpgkey=https://where.it/is/lbd.asc
  *
- * The signature is that of the list, which has the SHA-256 of each package. So packages have none of their own, and the same tree
- * gives the same bytes.
+ * The list is signed, and so is the copy of each package that this key has not signed yet, such as one of an earlier release.
  */
 
 import { execFileSync } from 'node:child_process';
@@ -13,7 +12,7 @@ import { copyFileSync, mkdirSync, rmSync, utimesSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageDate } from './debian/date.ts';
-import { withKey } from './packages/signing.ts';
+import { signRpms, withKey } from './packages/signing.ts';
 
 const { values: options, positionals: packages } = parseArgs({
   options: {
@@ -30,11 +29,11 @@ function buildRepository(rpms: readonly string[], directory: string, key: string
   rmSync(directory, { recursive: true, force: true });
   mkdirSync(directory, { recursive: true });
   const epoch = packageDate(process.env);
-  for (const rpm of rpms) {
-    copyFileSync(rpm, join(directory, basename(rpm)));
-    // The list has the times of the files.
-    utimesSync(join(directory, basename(rpm)), epoch, epoch);
-  }
+  const copyOf = (rpm: string): string => join(directory, basename(rpm));
+  for (const rpm of rpms) copyFileSync(rpm, copyOf(rpm));
+  signRpms(rpms.map(copyOf), key, epoch);
+  // The list has the times of the files.
+  for (const rpm of rpms) utimesSync(copyOf(rpm), epoch, epoch);
   execFileSync(
     'createrepo_c',
     [

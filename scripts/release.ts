@@ -26,12 +26,13 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
+import { packageDate } from './debian/date.ts';
 import { git } from './git.ts';
 import { QUICK_ARGUMENTS } from './packages/pack.ts';
 import { builtProduct } from './packages/product.ts';
 import { releaseDirectory, releaseObstacle } from './packages/release-obstacle.ts';
 import { softwareList } from './packages/sbom.ts';
-import { fingerprintOf, withKey } from './packages/signing.ts';
+import { fingerprintOf, signRpms, withKey } from './packages/signing.ts';
 import { treeVersion } from './version.ts';
 
 const ROOT = join(import.meta.dirname, '..');
@@ -56,7 +57,7 @@ async function main(): Promise<void> {
   if (!options.trial) {
     const obstacle =
       options.key === undefined
-        ? 'a release is signed: make release KEY=FILE, with an armoured secret key of OpenPGP without a passphrase'
+        ? 'a release is signed: make release KEY=FILE, with an armoured secret key of OpenPGP (RSA) without a passphrase'
         : releaseObstacle({
             version,
             commit,
@@ -88,6 +89,8 @@ async function main(): Promise<void> {
     }),
   );
   await Promise.all(packed);
+  const rpms = globSync('*.rpm', { cwd: unfinished }).map((name) => join(unfinished, name));
+  signRpms(rpms, options.key, packageDate(process.env));
   const platforms = ARCHITECTURES.flatMap((architecture) => ['--architecture', architecture]);
   await run('build-image.ts', ...platforms, '--output', unfinished, ...(options.trial ? ['--quick'] : []));
   for (const stamp of globSync('.*.stamp', { cwd: unfinished })) rmSync(join(unfinished, stamp));

@@ -3,8 +3,10 @@ import { chmodSync, existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-const OWN_KEY = join(import.meta.dirname, '../../.cache/apt-signing-key.asc');
+const OWN_KEY = join(import.meta.dirname, '../../.cache/signing-key.asc');
 const KEY_NAME = 'lbd, a key for trying things out <nobody@lbd.invalid>';
+/** The number of RSA among OpenPGP's algorithms (RFC 9580 9.1). */
+const RSA = '1';
 
 /** Runs gpg with these arguments, and returns its standard output. */
 type Gpg = (args: readonly string[]) => string;
@@ -13,7 +15,7 @@ type Gpg = (args: readonly string[]) => string;
  * Runs `use` with a gpg that has one secret key, in a temporary home directory. Removes that directory and ends the gpg
  * agent afterwards. `key` is a file with an armoured secret key without a passphrase; without it, a key is made and kept in .cache.
  */
-export function withKey<Result>(key: string | undefined, use: (gpg: Gpg) => Result): Result {
+export function withKey<Result>(key: string | undefined, use: (gpg: Gpg, home: string) => Result): Result {
   // The agent's socket is in this directory, and the path of a socket must be short.
   const home = mkdtempSync(join(tmpdir(), 'lbd-gpg-'));
   chmodSync(home, 0o700);
@@ -38,7 +40,7 @@ export function withKey<Result>(key: string | undefined, use: (gpg: Gpg) => Resu
   try {
     if (key === undefined && !existsSync(OWN_KEY)) makeOwnKey(gpg);
     else gpg(['--import', key ?? OWN_KEY]);
-    return use(gpg);
+    return use(gpg, home);
   } finally {
     execFileSync('gpgconf', ['--kill', 'all'], { env, stdio: 'ignore' });
     rmSync(home, { recursive: true, force: true });
@@ -57,8 +59,36 @@ export function fingerprintOf(gpg: Gpg): string {
   return fingerprint;
 }
 
+/**
+ * Signs RPM packages in place, because RPM 6 installs only signed ones. The signatures are dated `epoch`, or with the key's creation if
+ * that is later, so the same package and key give the same bytes. Throws unless the key is RSA.
+ */
+export function signRpms(files: readonly string[], key: string | undefined, epoch: number): void {
+  withKey(key, (gpg, home) => {
+    const signingKeys = gpg(['--list-keys', '--with-colons'])
+      .split('\n')
+      .map((line) => line.split(':'))
+      .filter((fields) => /^[ps]ub$/.test(fields[0] ?? '') && fields[11]?.includes('s'))
+      .map(([, , , algorithm, , created]) => ({ algorithm, created: Number(created) }));
+    if (signingKeys.some(({ algorithm }) => algorithm !== RSA))
+      throw new Error('expected an RSA signing key, because older versions of rpm reject other signatures');
+    const signedAt = Math.max(epoch, ...signingKeys.map(({ created }) => created));
+    const macros = [
+      '__gpg /usr/bin/gpg',
+      `_gpg_name ${fingerprintOf(gpg)}`,
+      '_gpg_digest_algo sha256',
+      `_gpg_sign_cmd_extra_args --batch --faked-system-time ${signedAt}!`,
+    ];
+    for (const file of files)
+      execFileSync('rpmsign', ['--resign', ...macros.flatMap((macro) => ['--define', macro]), file], {
+        env: { ...process.env, HOME: home, GNUPGHOME: home },
+        stdio: 'pipe',
+      });
+  });
+}
+
 function makeOwnKey(gpg: Gpg): void {
-  gpg(['--quick-generate-key', KEY_NAME, 'ed25519', 'sign', 'never']);
+  gpg(['--quick-generate-key', KEY_NAME, 'rsa3072', 'sign', 'never']);
   mkdirSync(join(OWN_KEY, '..'), { recursive: true });
   gpg(['--armor', '--export-secret-keys', '--output', OWN_KEY]);
   chmodSync(OWN_KEY, 0o600);

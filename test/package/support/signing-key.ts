@@ -12,7 +12,7 @@ export function makeKey(home: string, name: string, file: string): string {
       stdio: ['ignore', 'ignore', 'pipe'],
     });
   const keyring = join(home, 'public.gpg');
-  gpg('--quick-generate-key', `${name} <${name}@lbd.invalid>`, 'ed25519', 'sign', 'never');
+  gpg('--quick-generate-key', `${name} <${name}@lbd.invalid>`, 'rsa2048', 'sign', 'never');
   gpg('--armor', '--output', file, '--export-secret-keys');
   gpg('--output', keyring, '--export');
   execFileSync('gpgconf', ['--kill', 'all'], { env, stdio: 'ignore' });

@@ -7,6 +7,7 @@ import { releaseDirectory, releaseObstacle } from '../../../scripts/packages/rel
 import { fingerprintOf, withKey } from '../../../scripts/packages/signing.ts';
 import { skipWithout } from '../../package/support/built.ts';
 import { makeKey } from '../../package/support/signing-key.ts';
+import { IS_TEST_ALL } from '../../support/level.ts';
 import { temporaryDirectory } from '../../unit/cli/support/fake-daemon.ts';
 
 const ROOT = join(import.meta.dirname, '../../..');
@@ -123,3 +124,42 @@ test('scripts/release.ts prints and publishes the fingerprint of the signing key
   assert.equal(stdout, 'build/release\n');
   assert.equal(readFileSync(join(root, 'build/release/FINGERPRINT'), 'utf8'), `${fingerprint}\n`);
 });
+
+if (IS_TEST_ALL)
+  test('scripts/release.ts signs RPM packages as RPM 6 demands, reproducibly, and also those of earlier releases', {
+    skip: skipWithout('gpg', 'gpgconf', 'rpmbuild', 'rpmsign', 'createrepo_c'),
+  }, (context) => {
+    const { root, git, write, release } = repository(context);
+    const run = (command: string) => execFileSync('sh', ['-ec', command], { cwd: root, stdio: 'pipe' });
+    write(
+      'build/spec',
+      'Name: lbd\nVersion: 1\nRelease: 1\nSummary: none\nLicense: none\n%description\n%files\n',
+    );
+    run(`rpmbuild -bb --define "_topdir $PWD/build" --define '_build_name_fmt lbd.rpm' build/spec`);
+    cpSync(join(root, 'build/RPMS/lbd.rpm'), join(root, 'build/release/0.1.0/earlier.rpm'));
+    for (const script of globSync('scripts/build-*', { cwd: root }))
+      if (script !== 'scripts/build-dnf-repo.ts') write(script, '');
+    write(
+      'scripts/build-rpm.ts',
+      `import { cpSync } from 'node:fs';
+      if (process.argv.includes('x64')) cpSync('build/RPMS/lbd.rpm', 'build/release/.unfinished/lbd.rpm');`,
+    );
+    write('scripts/packages/product.ts', 'export const builtProduct = () => ({});');
+    write('scripts/packages/sbom.ts', "export const softwareList = () => '';");
+    git('commit', '--quiet', '--all', '--message=second');
+    const keys = temporaryDirectory(context);
+    const key = join(keys, 'secret.asc');
+    makeKey(join(keys, 'gpg'), 'publisher', key);
+    const releasedRpm = () => {
+      const { status, stderr } = release(key);
+      assert.equal(status, 0, stderr);
+      return readFileSync(join(root, 'build/release/0.2.0/lbd.rpm'));
+    };
+    assert.deepEqual(releasedRpm(), releasedRpm());
+
+    const rpmkeys = `rpmkeys --dbpath "$PWD/build/rpmdb" --define '_pkgverify_level all'`;
+    run(`${rpmkeys} --import build/release/dnf/lbd.asc`);
+    assert.throws(() => run(`${rpmkeys} --checksig build/RPMS/lbd.rpm`));
+    run(`${rpmkeys} --checksig build/release/0.2.0/lbd.rpm build/release/dnf/earlier.rpm`);
+    run('cd build/release/0.2.0; sha256sum --check SHA256SUMS; cmp lbd.rpm ../dnf/lbd.rpm');
+  });

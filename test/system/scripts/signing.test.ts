@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { appendFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { fingerprintOf, withKey } from '../../../scripts/packages/signing.ts';
+import { fingerprintOf, signRpms, withKey } from '../../../scripts/packages/signing.ts';
 import { skipWithout } from '../../package/support/built.ts';
 import { MANUAL_VERSION, manualCommands } from '../../package/support/manual.ts';
 import { makeKey } from '../../package/support/signing-key.ts';
@@ -45,4 +45,15 @@ test('fingerprintOf() refuses a file with two keys', { skip }, (context) => {
   makeKey(join(directory, 'b'), 'second', second);
   appendFileSync(first, readFileSync(second));
   assert.throws(() => withKey(first, fingerprintOf), /expected one signing key in the key file, got 2/);
+});
+
+test('signRpms() refuses a key that would sign with another algorithm than RSA', { skip }, (context) => {
+  const directory = temporaryDirectory(context);
+  const secret = join(directory, 'secret.asc');
+  makeKey(join(directory, 'gpg'), 'publisher', secret);
+  withKey(secret, (gpg) => {
+    gpg(['--quick-add-key', fingerprintOf(gpg), 'ed25519', 'sign', 'never']);
+    gpg(['--armor', '--export-secret-keys', '--output', secret]);
+  });
+  assert.throws(() => signRpms([], secret, 1), /expected an RSA signing key/);
 });

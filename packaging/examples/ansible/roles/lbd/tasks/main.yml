@@ -26,7 +26,7 @@
     baseurl: "{{ lbd_releases }}/dnf"
     gpgkey: "{{ lbd_releases }}/dnf/lbd.asc"
     repo_gpgcheck: true
-    gpgcheck: false
+    gpgcheck: true
 
 - name: lbd from dnf
   when: ansible_pkg_mgr in ['dnf', 'dnf5']
