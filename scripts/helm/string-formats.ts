@@ -41,7 +41,10 @@ const FORMATS: readonly (readonly [keys: RegExp, source: string])[] = [
   [/^egress\.inside$|^gossip\.(?:bind|allow)$|^bgp\.peer\.source$/, `${IP}|${PREFIX}`],
   [/^address\.v4$|^bgp\.router_id$/, V4],
   [/^address\.v6$/, V6],
-  [/\.interfaces$|^pool\.node_interfaces\.\*$|^interface\.name$/, String.raw`[^\s/:]{1,15}|${PREFIX}`],
+  [
+    /\.interfaces$|^pool\.node_interfaces\.\*$|^interface\.name$/,
+    String.raw`[^\s/:]{1,15}|[\w.-]{16,127}|${PREFIX}`,
+  ],
   [/^bgp\.peer\.interface$/, String.raw`[^\s/:,;@]{1,15}`],
   [/_selector$|^pool\.prefer_nodes$/, String.raw`${REQUIREMENT}(?:\s*,\s*${REQUIREMENT})*`],
   [

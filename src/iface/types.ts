@@ -15,6 +15,8 @@ export const RENEWALS_PER_LIFETIME = 4;
 export type Link = {
   readonly index: IfIndex;
   readonly name: string;
+  /** The alternative names (IFLA_ALT_IFNAME), if any. No other link has one of them as any of its names. */
+  readonly altNames?: readonly string[];
   /** The interface flags (IFF_* in linux/if.h). */
   readonly flags: number;
   /** The hardware type (ARPHRD_*); 1 is Ethernet. */

@@ -45,6 +45,7 @@ export function hostViewOf(
   config: Config,
   nics = TWO_NICS,
   clusterNetworks: readonly ClusterNetwork[] = [],
+  altNames: Readonly<Record<string, readonly string[]>> = {},
 ): HostView {
   const entries = Object.entries(nics).map(([name, texts], index) => ({
     name,
@@ -53,6 +54,7 @@ export function hostViewOf(
   }));
   const links = entries.map(({ name, texts, ifIndex }) => ({
     ...link(ifIndex, name),
+    ...(altNames[name] && { altNames: altNames[name] }),
     ...(texts.includes('down') && { flags: IFF_UP }),
     ...(texts.includes('disabled') && { flags: 0 }),
   }));

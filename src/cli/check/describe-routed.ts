@@ -7,6 +7,7 @@ import {
   BRIDGE_FALLBACK_NOTE,
   foreignLinkReason,
   isRoutedLink,
+  linkWithName,
   loadModuleAdvice,
   type RoutedLinkType,
 } from '../../iface/routed/routed-link.ts';
@@ -51,9 +52,9 @@ export function describeRouted(
     savedName: undefined,
     hasCalico,
   });
-  const link = allLinks.find((each) => each.name === name);
+  const link = linkWithName(allLinks, name);
   if (link !== undefined && !isRoutedLink(link))
-    return { title, remarks: [error(`${foreignLinkReason(link)}.`)] };
+    return { title, remarks: [error(`${foreignLinkReason(link, name)}.`)] };
   const remark = link === undefined ? describeNewLink(name, type, moduleStateOf) : describeLink(link, type);
   const calicoText = hasCalico ? calicoWarning(name, isNameConfigured, false) : undefined;
   return { title, remarks: calicoText === undefined ? [remark] : [remark, warning(`${calicoText}.`)] };

@@ -10,8 +10,11 @@ const ABSOLUTE_PATH = /^\/[^\0\r\n]*$/;
 export const DNS_LABEL = /^(?=.{1,63}$)[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$/;
 export const DNS_SUBDOMAIN =
   /^(?=.{1,253}$)[a-z0-9](?:[-a-z0-9]*[a-z0-9])?(?:\.[a-z0-9](?:[-a-z0-9]*[a-z0-9])?)*$/;
-/** An interface name or glob: at most 15 characters (IFNAMSIZ), without `/`, `:` or white space (the kernel's dev_valid_name). */
-const INTERFACE_PATTERN = /^[^\s/:]{1,15}$/;
+/**
+ * An interface name or glob: at most 15 characters (IFNAMSIZ), without `/`, `:` or white space (the kernel's dev_valid_name). An
+ * alternative name has up to 127 (ALTIFNAMSIZ).
+ */
+const INTERFACE_PATTERN = /^(?:[^\s/:]{1,15}|[\w.-]{16,127})$/;
 export const MAX_INTERFACES = 100;
 const MAX_PATTERNS = 100;
 const MAX_SELECTORS = 1000;

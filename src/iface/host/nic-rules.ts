@@ -10,7 +10,7 @@ import {
 } from '../../lib/ip.ts';
 import { patternToRegExp } from '../../lib/text/glob.ts';
 
-/** A NIC name with `*` and `?` wildcards, or a CIDR prefix, which selects the NICs with a subnet inside it. */
+/** A NIC name with `*` and `?` wildcards, an alternative name, or a CIDR prefix, which selects the NICs with a subnet inside it. */
 export type NicRule = string;
 
 export type NicRules = {
@@ -74,7 +74,12 @@ export type VipNetworkRule = {
 };
 
 /** The properties of a NIC that the patterns in an `interfaces` setting are matched against. */
-export type MatchableNic = { readonly names: readonly string[]; readonly subnets: readonly Prefix[] };
+export type MatchableNic = {
+  readonly names: readonly string[];
+  /** Wildcards do not apply to these. udev gives most NICs names such as `enp0s3`, so `en*` would select nearly every NIC. */
+  readonly altNames?: readonly string[];
+  readonly subnets: readonly Prefix[];
+};
 
 /** Returns a predicate for the NICs that any of the `rules` selects. */
 export function nicMatcher(rules: readonly NicRule[]): (nic: MatchableNic) => boolean {
@@ -90,5 +95,5 @@ function matcherOf(rule: NicRule): (nic: MatchableNic) => boolean {
       subnets.some((subnet) => subnet.length >= value.length && prefixContains(value, subnet.network));
   }
   const pattern = patternToRegExp(rule);
-  return ({ names }) => names.some((name) => pattern.test(name));
+  return ({ names, altNames = [] }) => altNames.includes(rule) || names.some((name) => pattern.test(name));
 }

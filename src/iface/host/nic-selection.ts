@@ -157,6 +157,7 @@ export function buildHostView(
     allNics.push({
       ifIndex: link.index,
       name: link.name,
+      ...(link.altNames && { altNames: link.altNames }),
       mac: link.mac,
       up,
       ...(isDisabled && { isDisabled }),

@@ -9,6 +9,7 @@ export type Nic = {
   readonly name: string;
   /** The NIC's name before it was renamed. Configuration for that name still applies. */
   readonly formerName?: string;
+  readonly altNames?: readonly string[];
   readonly mac: Mac;
   /** True if the NIC is administratively up and has a carrier. */
   readonly up: boolean;
@@ -25,6 +26,6 @@ export function canHoldVips({ up, keepsVips }: Nic): boolean {
   return up || keepsVips === true;
 }
 
-export function toMatchable({ name, formerName, subnets }: Nic): MatchableNic {
-  return { names: formerName === undefined ? [name] : [name, formerName], subnets };
+export function toMatchable({ name, formerName, altNames = [], subnets }: Nic): MatchableNic {
+  return { names: formerName === undefined ? [name] : [name, formerName], altNames, subnets };
 }

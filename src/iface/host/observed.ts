@@ -529,6 +529,7 @@ function routeSignature(route: KernelRoute): string {
 function sameLink(left: Link, right: Link): boolean {
   return (
     left.name === right.name &&
+    left.altNames?.join('\0') === right.altNames?.join('\0') &&
     left.flags === right.flags &&
     left.type === right.type &&
     left.mac === right.mac &&

@@ -128,17 +128,22 @@ function matchingNics(
 ): readonly Nic[] {
   const { subnet, interfaces, family } = rule;
   const matchers = interfaces.map((each) => nicMatcher([each]));
-  const positionOf = (nic: Nic): number => matchers.findIndex((matches) => matches(toMatchable(nic)));
   const rankOf = (nic: Nic): number => {
     if (subnet !== undefined && hasSubnet(nic, subnet)) return 0;
     // A network with its own subnet and interface is usually a separate one. Any other shares the wire with the hosts.
     const prefersAddressless = subnet !== undefined && interfaces.length > 0;
     return (nic.subnets.length === 0) === prefersAddressless ? 1 : 2;
   };
-  if (interfaces.length > 0) {
+  const rankedBy = (describe: typeof toMatchable): readonly Nic[] => {
+    const positionOf = (nic: Nic): number => matchers.findIndex((matches) => matches(describe(nic)));
     return nics
       .filter((nic) => positionOf(nic) >= 0)
       .sort((left, right) => rankOf(left) - rankOf(right) || positionOf(left) - positionOf(right));
+  };
+  if (interfaces.length > 0) {
+    // A list may have the names of several hosts' NICs, and udev may have given one of these to a NIC on another wire here.
+    const byMainName = rankedBy((nic) => ({ ...toMatchable(nic), altNames: [] }));
+    return [...new Set([...byMainName, ...rankedBy(toMatchable)])];
   }
   // A family without a default route selects all NICs, so the other family's choice breaks the tie.
   const otherFamily = selected[family === 'v4' ? 'v6' : 'v4'];

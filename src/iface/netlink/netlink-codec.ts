@@ -40,10 +40,12 @@ import {
   IFA_LOCAL,
   IFA_PROTO,
   IFLA_ADDRESS,
+  IFLA_ALT_IFNAME,
   IFLA_IFNAME,
   IFLA_INFO_KIND,
   IFLA_LINKINFO,
   IFLA_MASTER,
+  IFLA_PROP_LIST,
   IFLA_WIRELESS,
   INFINITY_LIFE_TIME,
   NDA_DST,
@@ -203,12 +205,14 @@ function decodeLink(event: 'new' | 'del', header: Header, reader: ByteReader): D
   // Ignore AF_BRIDGE messages, which describe bridge ports. Their RTM_DELLINK means only that the link left the bridge.
   if (family !== AF_UNSPEC) return undefined;
   let name = '';
+  let altNames: readonly string[] = [];
   let mac: Mac | undefined;
   let master: IfIndex | undefined;
   let kind: string | undefined;
   const attributes = new NetlinkAttributes(reader);
   while (attributes.next()) {
     if (attributes.type === IFLA_IFNAME) name = attributes.text();
+    else if (attributes.type === IFLA_PROP_LIST) altNames = decodeAltNames(attributes.value());
     else if (attributes.type === IFLA_ADDRESS) mac = macFromBytes(attributes.value());
     else if (attributes.type === IFLA_MASTER) master = attributes.u32() as IfIndex;
     else if (attributes.type === IFLA_LINKINFO) kind = decodeLinkKind(attributes.value());
@@ -216,8 +220,24 @@ function decodeLink(event: 'new' | 'del', header: Header, reader: ByteReader): D
     else if (attributes.type === IFLA_WIRELESS) return undefined;
   }
   if (attributes.malformed) return 'bad-attribute';
-  const link: Link = { index, name, flags, type, mac, master, kind };
+  const link: Link = {
+    index,
+    name,
+    flags,
+    type,
+    mac,
+    master,
+    kind,
+    ...(altNames.length > 0 && { altNames }),
+  };
   return { ...header, kind: 'link', event, link };
+}
+
+function decodeAltNames(properties: Uint8Array): readonly string[] {
+  const attributes = new NetlinkAttributes(new ByteReader(properties));
+  const names: string[] = [];
+  while (attributes.next()) if (attributes.type === IFLA_ALT_IFNAME) names.push(attributes.text());
+  return names;
 }
 
 function decodeLinkKind(linkInfo: Uint8Array): string | undefined {

@@ -64,6 +64,8 @@ export const IFLA_WIRELESS = 11;
 export const IFLA_LINKINFO = 18;
 export const IFLA_AF_SPEC = 26;
 export const IFLA_EXT_MASK = 29;
+export const IFLA_PROP_LIST = 52;
+export const IFLA_ALT_IFNAME = 53;
 export const IFLA_INFO_KIND = 1;
 /** The attribute that holds a link's IPv4 sysctls by number, nested in IFLA_AF_SPEC (linux/ip.h). */
 export const IFLA_INET_CONF = 1;

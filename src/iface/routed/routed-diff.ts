@@ -41,7 +41,13 @@ import {
   type LinkRequest,
   type RouteRequest,
 } from '../types.ts';
-import { foreignLinkReason, isRoutedLink, type RoutedLinkType, routedLinkMac } from './routed-link.ts';
+import {
+  foreignLinkReason,
+  isRoutedLink,
+  linkWithName,
+  type RoutedLinkType,
+  routedLinkMac,
+} from './routed-link.ts';
 import type { DesiredRoutedVip, RoutedSettings } from './routed-types.ts';
 
 /** The metric of an IPv6 prefix route (net/ipv6/addrconf.c, include/uapi/linux/ipv6_route.h). */
@@ -111,9 +117,9 @@ const NOTHING_WANTED = { desired: new Map(), isComplete: true, isUnwanted: () =>
 
 function findLink(input: RoutedInput): LinkState {
   const { settings, observed } = input;
-  const link = [...observed.links.values()].find(({ name }) => name === settings.interface);
+  const link = linkWithName(observed.links.values(), settings.interface);
   if (link === undefined) return { kind: 'missing' };
-  if (!isRoutedLink(link)) return { kind: 'obstructed', reason: foreignLinkReason(link) };
+  if (!isRoutedLink(link)) return { kind: 'obstructed', reason: foreignLinkReason(link, settings.interface) };
   const hasRightType = settings.type === 'auto' || settings.type === link.kind;
   if (hasRightType && link.mac === routedLinkMac(settings.routes)) return { kind: 'ready', link };
   const foreignUse = foreignUseOf(link, input);

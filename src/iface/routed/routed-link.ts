@@ -33,11 +33,20 @@ export function loadModuleAdvice(type: RoutedLinkType): string {
   return `run "modprobe ${type}" (and add "${type}" to /etc/modules-load.d/ for the next boot)`;
 }
 
+/** The link that occupies `name`. The kernel also refuses to create a link whose name is an alternative name of another. */
+export function linkWithName(links: Iterable<Link>, name: string): Link | undefined {
+  return Iterator.from(links).find(
+    (link) => link.name === name || (link.altNames?.includes(name) && !isRoutedLink(link)),
+  );
+}
+
 /** Explains why `type = "auto"` created a bridge instead of a dummy link. */
 export const BRIDGE_FALLBACK_NOTE = `the kernel had no dummy device when lbd created it; to use one, ${loadModuleAdvice('dummy')}, then stop and start lbd`;
 
 /** The error message for a link that has the configured name but was not created by lbd. */
-export function foreignLinkReason({ name, kind }: Pick<Link, 'name' | 'kind'>): string {
+export function foreignLinkReason({ name, kind }: Pick<Link, 'name' | 'kind'>, wantedName = name): string {
+  if (wantedName !== name)
+    return `${wantedName} is an alternative name of ${name}: set a different name in [virtual] interface`;
   const what = kind === undefined ? 'an interface' : `a ${kind}`;
   return `${name} is ${what} that lbd did not create: remove it, or set a different name in [virtual] interface`;
 }

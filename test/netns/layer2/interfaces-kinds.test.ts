@@ -102,6 +102,17 @@ describe('a link', { skip: SKIP }, () => {
     await scenario.ping(ip);
   });
 
+  test('is selected by an alternative name, also when it loses and gets that name while lbd runs', async () => {
+    const altName = (verb: string) =>
+      scenario.host.ipBatch([`link property ${verb} dev eth0 altname uplink`]);
+    await altName('add');
+    await scenario.startWithService({ toml: '[local]\ninterfaces = ["uplink"]' });
+    await altName('del');
+    await waitForEqual(() => scenario.tagged(), [], 'the VIPs in the kernel');
+    await altName('add');
+    await waitForEqual(() => scenario.tagged(), ['10.77.0.200/32 eth0'], 'the VIPs in the kernel');
+  });
+
   test('that is a macvlan carries VIPs, and keeps them when it is renamed', async () => {
     const { host, client } = scenario;
     const ip = '10.88.0.200';

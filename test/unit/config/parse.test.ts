@@ -276,8 +276,8 @@ test('parseConfig() refuses names, paths and patterns that cannot work', () => {
       '2: kubernetes.lease_namespace: expected the name of a namespace, got "kube.system"',
     ],
     [
-      '[local]\ninterfaces = ["eth0", "a-name-that-is-too-long"]\n',
-      '2: local.interfaces[1]: expected the name of a network interface, a pattern such as "eth*" or a prefix such as 10.0.0.0/24, got "a-name-that-is-too-long"',
+      '[local]\ninterfaces = ["eth0", "a-pattern-that-is-too-long*"]\n',
+      '2: local.interfaces[1]: expected the name of a network interface, a pattern such as "eth*" or a prefix such as 10.0.0.0/24, got "a-pattern-that-is-too-long*"',
     ],
     [
       `${POOL}[local]\ninterfaces = ["eth0",\n"eth0"]\n`,

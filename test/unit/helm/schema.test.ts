@@ -121,7 +121,7 @@ test('the chart refuses malformed strings, and durations out of range', () => {
       '1::2::3',
       '::/129',
     ],
-    'pool.interfaces': ['a-name-that-is-too-long', 'eth0 eth1'],
+    'pool.interfaces': ['a-pattern-that-is-too-long*', 'eth0 eth1'],
     'pool.node_selector': ['app: web', 'a=b,', ''],
     'pool.keep_released': ['', '721h', '31d', '1.5h', '1 h'],
     'address.v4': ['::1', '10.0.0.1/32'],

@@ -28,13 +28,13 @@ const NETWORK_DIRECTORIES = [
 
 /** Returns each NIC's network managers. `root` replaces `/` in tests. */
 export function findManagers(
-  nics: readonly { readonly name: string; readonly ifIndex: number }[],
+  nics: readonly { readonly name: string; readonly altNames?: readonly string[]; readonly ifIndex: number }[],
   root = '/',
 ): readonly ManagedNic[] {
-  return nics.flatMap(({ name, ifIndex }) => [
+  return nics.flatMap(({ name, altNames = [], ifIndex }) => [
     ...networkdOf(name, ifIndex, root),
     ...networkManagerOf(name, ifIndex, root),
-    ...ifupdownOf(name, root),
+    ...[name, ...altNames].flatMap((each) => ifupdownOf(each, root)),
     ...antreaOf(name, root),
   ]);
 }

@@ -127,3 +127,8 @@ test('describeAggregates() lists aggregates that are not advertised whole, and t
     /^warning: .* because the aggregate 203\.0\.113\.0\/24 of pool "a" contains 203\.0\.113\.250, the API server\./,
   );
 });
+
+test('describeRouted() reports that another link has the name as an alternative name', () => {
+  const other = { ...link('bridge', '02:00:00:00:00:01' as Mac), name: 'br0', altNames: ['kube-lb0'] };
+  assert.match(remark(POOL, BOTH, [other]) ?? '', /^error: kube-lb0 is an alternative name of br0: /);
+});

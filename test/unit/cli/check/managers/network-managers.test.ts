@@ -112,3 +112,10 @@ test('findManagers() finds the NICs whose addresses are on a port of the bridge 
   const files = { '/sys/class/net/eth1/mtu': '', '/sys/class/net/eth1~/mtu': '' };
   assert.deepEqual(findManagers(NICS, rootWith(context, files, [])), [{ manager: 'Antrea', nic: 'eth1' }]);
 });
+
+test('findManagers() finds a NIC that ifupdown knows by an alternative name', (context) => {
+  const root = rootWith(context, { '/run/network/ifstate.uplink': 'uplink\n' }, []);
+  assert.deepEqual(findManagers([{ name: 'eth0', altNames: ['uplink'], ifIndex: 2 }], root), [
+    { manager: 'ifupdown', nic: 'uplink' },
+  ]);
+});
