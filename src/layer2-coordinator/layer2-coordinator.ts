@@ -138,6 +138,7 @@ export class Layer2Coordinator {
       connectivityOf: (ifIndex, ip) => this.#replyEvidenceAt(ifIndex, ip),
       recentSenders: this.#recentSenders,
       memberOf: (mac) => this.#daemonStateOf(mac),
+      isOffered: (ip) => this.#electionState?.election.ownership.isOffered(ip) === true,
     });
     this.#layer2DueAt = this.layer2Vips.deadline();
     this.#verifiesVips = settings.skipsVerification !== true;

@@ -101,7 +101,7 @@ export class AnnouncementScheduler {
   };
   readonly #rateLimiter: FrameRateLimiter;
   /** Apart from `#nextByVip`, so that a VIP that waits here can still be defended, and announced periodically. */
-  readonly #slowRounds = { v4: new SlowRound(), v6: new SlowRound() };
+  readonly #slowRounds: Readonly<Record<Family, SlowRound>>;
   #lastAdvanceAt = instant(0);
   /** How often each VIP has been announced since it was acquired. */
   readonly #sentCounts = new Map<Ip, number>();
@@ -109,7 +109,9 @@ export class AnnouncementScheduler {
   /** `announce_interval`; 0 disables periodic announcements. */
   #periodMs = 0;
 
-  constructor(rateLimiter = new FrameRateLimiter()) {
+  /** `isOffered` says whether this host is handing a VIP over. */
+  constructor(rateLimiter = new FrameRateLimiter(), isOffered: (ip: Ip) => boolean = () => false) {
+    this.#slowRounds = { v4: new SlowRound(isOffered), v6: new SlowRound(isOffered) };
     this.#rateLimiter = rateLimiter;
   }
 

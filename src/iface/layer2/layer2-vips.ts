@@ -66,7 +66,7 @@ export class Layer2Vips {
   readonly #probes: AddressProbes;
   /** Counts all outgoing frames, to keep each NIC below 15 ARP frames per second. */
   readonly #rateLimiter = new FrameRateLimiter();
-  readonly #announcer = new AnnouncementScheduler(this.#rateLimiter);
+  readonly #announcer: AnnouncementScheduler;
   /** The VIPs that this host should hold. Undefined until the Services are known; lbd renews the VIPs in the kernel meanwhile. */
   #desired: Map<Ip, DesiredAddress> | undefined;
   readonly #probeAhead: ProbeAhead;
@@ -75,8 +75,12 @@ export class Layer2Vips {
   #effects: Effect[] = [];
   readonly #heldVips: HeldAddresses;
 
-  constructor(settings: Layer2Settings, subnetInfo?: SubnetKnowledge) {
+  constructor(
+    settings: Layer2Settings,
+    subnetInfo?: SubnetKnowledge & { readonly isOffered?: (ip: Ip) => boolean },
+  ) {
     this.#settings = settings;
+    this.#announcer = new AnnouncementScheduler(this.#rateLimiter, subnetInfo?.isOffered);
     this.#probes = new AddressProbes(this.#probeBudget, subnetInfo, this.#rateLimiter, (ifIndex, ip) =>
       this.#heldVips.renewals.isAllowed(ifIndex, ip),
     );

@@ -27,6 +27,11 @@ export class SlowRound {
   readonly #secondPass = new Map<Ip, IfIndex>();
   readonly #tokens = new TokenBucket(FRAMES_PER_S, BURST_FRAMES);
   #pausedUntil = instant(0);
+  readonly #isOffered: (ip: Ip) => boolean;
+
+  constructor(isOffered: (ip: Ip) => boolean) {
+    this.#isOffered = isOffered;
+  }
 
   add(ip: Ip, ifIndex: IfIndex): void {
     this.#unannounced.set(ip, ifIndex);
@@ -53,6 +58,11 @@ export class SlowRound {
     if (next === undefined || now < this.#pausedUntil || !this.#tokens.takeAll(1, now)) return undefined;
     const [ip, ifIndex] = next;
     queue.delete(ip);
+    // The frame could follow the next owner's announcement, and draw clients back. The VIP stays queued, as the hand-over may fail.
+    if (this.#isOffered(ip)) {
+      queue.set(ip, ifIndex);
+      return undefined;
+    }
     const isFirst = queue === this.#unannounced;
     if (isFirst) this.#secondPass.set(ip, ifIndex);
     if (familyOf(ip) === 'v6') return { ifIndex, ip, form: 'both' };

@@ -201,9 +201,9 @@ test('the first announcement of a series is sent at once when the budget for sin
 });
 
 /** Starts the series of `count` VIPs after the three urgent probes that precede the failover of each. */
-function failOver(family: Family, count: number) {
+function failOver(family: Family, count: number, isOffered?: (ip: Ip) => boolean) {
   const limiter = new FrameRateLimiter();
-  const announcing = new AnnouncementScheduler(limiter);
+  const announcing = new AnnouncementScheduler(limiter, isOffered);
   const first = family === 'v4' ? 0x0a000000n : 0x20010db8n << 96n;
   const ips = Array.from({ length: count }, (_, index) => ipFromNumber(family, first + BigInt(index)));
   for (const ip of [...ips, ...ips, ...ips]) limiter.recordUrgent(ETH0, ip, T0);
@@ -272,4 +272,13 @@ test('the slow round does not announce a VIP on a NIC that the VIP has left', ()
   const announcing = inSlowRound();
   announcing.start(X, ETH1, IN_SLOW_ROUND);
   assert.ok(restOfX(announcing).every(({ ifIndex }) => ifIndex === ETH1));
+});
+
+test('the slow round postpones the VIPs that are offered to another host', () => {
+  let isOffered = true;
+  const { announcing, ips } = failOver('v4', 20, () => isOffered);
+  for (let now = T0; now < IN_SLOW_ROUND; now = after(now, 10)) announcing.advance(now);
+  for (const ip of ips) assert.equal(announcing.count(ip), ANNOUNCE_AT_MS.v4.length);
+  isOffered = false;
+  assert.equal(drain(announcing, IN_SLOW_ROUND).length, 2 * ips.length);
 });
