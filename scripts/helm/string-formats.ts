@@ -45,7 +45,7 @@ const FORMATS: readonly (readonly [keys: RegExp, source: string])[] = [
     /\.interfaces$|^pool\.node_interfaces\.\*$|^interface\.name$/,
     String.raw`[^\s/:]{1,15}|[\w.-]{16,127}|${PREFIX}`,
   ],
-  [/^bgp\.peer\.interface$/, String.raw`[^\s/:,;@]{1,15}`],
+  [/^bgp\.peer\.interface$/, String.raw`[^\s/:,;@]{1,15}|[\w.-]{16,127}`],
   [/_selector$|^pool\.prefer_nodes$/, String.raw`${REQUIREMENT}(?:\s*,\s*${REQUIREMENT})*`],
   [
     /^address\.check$/,

@@ -2,7 +2,7 @@
 
 import type { BgpConfig, BgpPeerConfig } from '../config/types.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, prefixContains } from '../lib/ip.ts';
-import { appliesTo, patternToRegExp } from '../lib/text/glob.ts';
+import { appliesTo, isPattern, patternToRegExp } from '../lib/text/glob.ts';
 import { type OwnLabels, selectorText, selectsNode } from './selectors.ts';
 
 /** The host's state that determines its BGP peers. */
@@ -15,6 +15,8 @@ export type BgpHostView = {
   readonly ipv6Gateways?: readonly Gateway[];
   /** The names of the host's NICs that a peer's `interface` pattern can match. */
   readonly nics: readonly string[];
+  /** The alternative names of those NICs that have any. `interface` can give one in full, but a pattern does not match them. */
+  readonly altNames?: readonly { readonly altName: string; readonly nic: string }[];
   /** The host's own IPs, without VIPs and temporary addresses. */
   readonly addresses: readonly OwnAddress[];
   readonly subnets: readonly Prefix[];
@@ -151,11 +153,13 @@ export function sessionsOf(peers: readonly BgpPeerConfig[], host: BgpHostView): 
     if (locations.length === 0) problems.push({ name: nameOf(config), problem: whyNoRouter(config) });
     for (const { address, nic } of locations) {
       const source = sourceOf(config, host);
+      // `[[bgp.advertise]]` refers to the peer as it is configured, which may be by an alternative name.
+      const nicName = config.interface === undefined || isPattern(config.interface) ? nic : config.interface;
       if (address === undefined) {
-        problems.push({ name: config.name ?? nic ?? '', problem: `no router discovered on ${nic} yet` });
+        problems.push({ name: config.name ?? nicName ?? '', problem: `no router discovered on ${nic} yet` });
         continue;
       }
-      const name = config.name ?? nic ?? address;
+      const name = config.name ?? nicName ?? address;
       // If one configured name covers several routers, each needs its own name in messages.
       const displayName =
         locations.length > 1 && config.name !== undefined ? `${config.name} ${nic ?? address}` : name;
@@ -177,17 +181,9 @@ export function sessionsOf(peers: readonly BgpPeerConfig[], host: BgpHostView): 
  * Returns the NICs with link-local (unnumbered) BGP sessions, including those to a default gateway. lbd discovers routers on these
  * NICs. It also sends router advertisements there, because FRR accepts a session only from a neighbour that has sent one.
  */
-export function unnumberedNics(
-  { peers }: BgpConfig,
-  hostName: string,
-  nics: readonly string[],
-  gateways: readonly Gateway[] = [],
-  ipv6Gateways: readonly Gateway[] = [],
-  labels: OwnLabels = undefined,
-): ReadonlySet<string> {
-  const host = { nics, gateways, ipv6Gateways, routers: new Map() };
+export function unnumberedNics({ peers }: BgpConfig, host: BgpHostView): ReadonlySet<string> {
   const applicablePeers = peers.filter(
-    (peer) => appliesTo(peer.hosts, hostName) && selectsNode(peer.nodeSelector, labels),
+    (peer) => appliesTo(peer.hosts, host.name) && selectsNode(peer.nodeSelector, host.labels),
   );
   const locations = applicablePeers.flatMap((peer) => routerLocationsOf(peer, host));
   return new Set(locations.flatMap(({ nic }) => nic ?? []));
@@ -197,17 +193,15 @@ type PeerLocation = { readonly address: Ip | undefined; readonly nic: string | u
 
 function routerLocationsOf(
   config: BgpPeerConfig,
-  {
-    gateways,
-    ipv6Gateways = [],
-    nics,
-    routers,
-  }: Omit<BgpHostView, 'name' | 'addresses' | 'subnets' | 'primaryIp'>,
+  { gateways, ipv6Gateways = [], nics, altNames = [], routers }: BgpHostView,
 ): readonly PeerLocation[] {
   if (config.address !== undefined) return [{ address: config.address, nic: undefined }];
   if (config.interface !== undefined) {
     const pattern = patternToRegExp(config.interface);
-    return nics.filter((name) => pattern.test(name)).map((nic) => ({ address: routers.get(nic), nic }));
+    const named = altNames.find(({ altName }) => altName === config.interface)?.nic;
+    return nics
+      .filter((name) => name === named || pattern.test(name))
+      .map((nic) => ({ address: routers.get(nic), nic }));
   }
   const chosen =
     config.gateway === 'v6'

@@ -36,8 +36,8 @@ const MAX_BFD_MS = 10_000;
 const BFD_EXPECTED = 'expected a duration from "50ms" to "10s", such as "500ms"';
 /** Peer names have no wildcards, and no commas, which separate peers in lbctl's output. */
 const PEER_NAME = /^[-_.:A-Za-z0-9]{1,63}$/;
-/** Interface names that the kernel accepts (dev_valid_name), minus the separators in the output of `ip`. */
-const INTERFACE_NAME = /^[^\s/:,;@]{1,15}$/;
+/** Interface names that the kernel accepts (dev_valid_name), minus the separators in the output of `ip`. Alternative names are longer. */
+const INTERFACE_NAME = /^(?:[^\s/:,;@]{1,15}|[\w.-]{16,127})$/;
 
 function bgpKeys() {
   return {

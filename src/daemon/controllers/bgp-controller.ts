@@ -475,12 +475,12 @@ export class BgpController implements Controller {
   }
 
   /** Starts or updates router discovery on the NICs that have unnumbered BGP peers. */
-  #discoverRouters(config: BgpConfig, { name, nics, gateways, ipv6Gateways, labels }: BgpHostView): void {
+  #discoverRouters(config: BgpConfig, host: BgpHostView): void {
     const { formerGateways, routers } = this.#restartState;
     const hasSelector = config.peers.some(({ nodeSelector }) => nodeSelector !== undefined);
     const inherited = [...formerGateways.map(({ nic }) => nic), ...(hasSelector ? routers.keys() : [])];
     const former = this.#speaker?.lingeringSessionNics() ?? inherited;
-    const names = unnumberedNics(config, name, nics, gateways, ipv6Gateways, labels).union(new Set(former));
+    const names = unnumberedNics(config, host).union(new Set(former));
     if (this.#routerDiscovery === undefined && names.size === 0) return;
     this.#routerDiscovery ??= new RouterDiscovery({
       logger: this.#options.logger,

@@ -57,14 +57,18 @@ export function bgpHostViewOf(options: BgpHostViewOptions): BgpHostView {
   const ipv6Defaults = defaultRoutes('v6', kernelState.routes, links);
   const ipv4Defaults = defaultRoutes('v4', kernelState.routes, links);
   const defaults = ipv4Defaults.length > 0 ? ipv4Defaults : ipv6Defaults;
+  const nics = [...links.values()]
+    .filter(isNicInUse)
+    .sort((left, right) => (left.name < right.name ? -1 : 1));
+  const altNames = nics.flatMap(
+    (link) => link.altNames?.map((altName) => ({ altName, nic: link.name })) ?? [],
+  );
   return {
     name,
     gateways: gatewaysOf(defaults, links),
     ipv6Gateways: gatewaysOf(ipv6Defaults, links),
-    nics: [...links.values()]
-      .filter(isNicInUse)
-      .map((link) => link.name)
-      .sort(),
+    nics: nics.map((link) => link.name),
+    ...(altNames.length > 0 && { altNames }),
     addresses: stableIps.flatMap((address): readonly OwnAddress[] => {
       const link = links.get(address.ifIndex);
       return link === undefined ? [] : [{ ip: address.ip, nic: link.name }];

@@ -153,7 +153,7 @@ describe('unnumbered sessions of the BGP speaker', { skip: SKIP || NO_ROUTING },
 const TOML = `[bgp]
 asn = 64512
 [[bgp.peer]]
-interface = "eth*"
+interface = "uplink"
 ${PATIENT_HOLD}
 [[pool]]
 name = "default"
@@ -161,7 +161,7 @@ addresses = ["203.0.113.0/24", "fd55::/120"]
 `;
 
 describe('an unnumbered session of lbd', { skip: SKIP || NO_ROUTING }, () => {
-  test('continues after a restart, before lbd receives the next router advertisement', async () => {
+  test('starts when the NIC gets the configured alternative name, and continues after a restart, before lbd receives the next router advertisement', async () => {
     ServiceManager.build();
     const lab = await VirtualLab.start({ hosts: { h1: {} }, others: { bird: {} } });
     try {
@@ -170,6 +170,7 @@ describe('an unnumbered session of lbd', { skip: SKIP || NO_ROUTING }, () => {
       const lbd = await ServiceManager.start(lab.lab, host, TOML);
       await lab.setEndpoints('web', [host]);
       await lab.serve('web', ['203.0.113.1', 'fd55::1']);
+      await host.ipBatch(['link property add dev eth0 altname uplink']);
       const hop = linkLocal(host.nic('eth0').mac);
       const routes = async () => (await router.run(['ip', '-6', 'route', 'show', 'fd55::1'])).stdout;
       await waitFor(async () => (await routes()).includes(hop), {

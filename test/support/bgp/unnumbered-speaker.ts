@@ -58,7 +58,7 @@ function look(): void {
   const { addresses, routes } = rtnetlink.observed();
   const kernelState = { links: links(), addresses: addresses.values(), routes };
   const seen = bgpHostViewOf({ name, kernelState, isVip: () => false });
-  const nics = unnumberedNics(config, name, seen.nics, seen.gateways);
+  const nics = unnumberedNics(config, seen);
   discovery.update(links().filter((link) => nics.has(link.name)));
   speaker.update(config, { ...seen, routers: discovery.routers });
   const up = new Set(seen.nics);

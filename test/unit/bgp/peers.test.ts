@@ -144,11 +144,16 @@ test('rules match all routers of a peer by its configured name', () => {
   );
 });
 
+test("a peer's interface can be a whole alternative name, which then names the peer", () => {
+  const host = { altNames: [{ altName: 'uplink', nic: 'eth0' }] };
+  assert.deepEqual(found({ interface: 'uplink' }, host), ['uplink fe80::1 eth0 -']);
+  assert.deepEqual(found({ interface: 'up*' }, host), ['up*: this host has no network interface up*']);
+});
+
 describe('unnumberedNics()', () => {
   const nics = (peer: Partial<BgpPeerConfig>, host: Partial<BgpHostView> = {}) => {
     const bgp = { asn: 64_512, routerId: undefined, peers: [{ ...PEER, ...peer }], rules: [] };
-    const { name, nics, gateways } = { ...HOST, ...host };
-    return [...unnumberedNics(bgp, name, nics, gateways)];
+    return [...unnumberedNics(bgp, { ...HOST, ...host })];
   };
   test('returns the matching interfaces, whether or not a router was discovered on them', () => {
     assert.deepEqual(nics({ interface: 'eth*' }), ['eth0', 'eth1']);
@@ -159,7 +164,7 @@ describe('unnumberedNics()', () => {
     assert.deepEqual(nics({}), []);
     const ipv6Gateways = [{ ip: 'fe80::1' as Ip, nic: 'ib0' }];
     const bgp = { asn: 64_512, routerId: undefined, peers: [{ ...PEER, gateway: 'v6' as const }], rules: [] };
-    assert.deepEqual([...unnumberedNics(bgp, 'a', ['ib0'], HOST.gateways, ipv6Gateways)], ['ib0']);
+    assert.deepEqual([...unnumberedNics(bgp, { ...HOST, ipv6Gateways })], ['ib0']);
   });
 });
 

@@ -26,6 +26,17 @@ test('poolsInAggregate() finds every pool with addresses in an aggregate', () =>
 
 test('lbd sends router advertisements only for peers that select this node', () => {
   const config = configOf('asn = 64512\n[[peer]]\ninterface = "eth1"\nnode_selector = "edge"');
-  const nics = (labels: OwnLabels) => [...unnumberedNics(config, 'h1', ['eth1'], [], [], labels)];
+  const nics = (labels: OwnLabels) => [
+    ...unnumberedNics(config, {
+      name: 'h1',
+      nics: ['eth1'],
+      gateways: [],
+      addresses: [],
+      subnets: [],
+      primaryIp: undefined,
+      routers: new Map(),
+      labels,
+    }),
+  ];
   assert.deepEqual([nics({ edge: '' }), nics({}), nics(undefined)], [['eth1'], [], []]);
 });
