@@ -1,5 +1,5 @@
 import { ALLOCATED } from '../kube/types.ts';
-import type { Ip } from '../lib/ip.ts';
+import { familyOf, type Ip } from '../lib/ip.ts';
 import { inOrderOfArrival, isGuestOf } from './deciding-services.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import { SharedAddress } from './sharing.ts';
@@ -61,9 +61,14 @@ export function rankConflicting(
 /** Returns the best Service of the namespace that had the VIP first, if it would lose the VIP to a guest because their keys differ. */
 function keeperAgainstGuests(ip: Ip, ranked: readonly VipRequester[]): VipRequester | undefined {
   const [winner] = ranked;
-  const [first] = inOrderOfArrival(ranked.map(({ service }) => service));
-  if (winner === undefined || !isGuestOf(first, winner.service)) return undefined;
-  const keeper = ranked.find((each) => !isGuestOf(first, each.service) && wantsToKeep(ip, each));
+  const [first] = inOrderOfArrival(
+    ranked.map(({ service }) => service),
+    familyOf(ip),
+  );
+  if (winner === undefined || !isGuestOf(first, winner.service, familyOf(ip))) return undefined;
+  const keeper = ranked.find(
+    (each) => !isGuestOf(first, each.service, familyOf(ip)) && wantsToKeep(ip, each),
+  );
   return keeper && !new SharedAddress(ip, keeper, false).mayJoin(winner) ? keeper : undefined;
 }
 

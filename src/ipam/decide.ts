@@ -1,15 +1,14 @@
 import { isRefused } from '../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../lib/ip.ts';
 import { quote } from '../lib/text/quote.ts';
+import { decideArrival } from './arrival.ts';
 import { chooseVips, type VipPick as PoolPick, type VipChoice, type VipSupply } from './choose.ts';
-import { arrivalAfter } from './deciding-services.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import type { FormerRangeSharing } from './former-range-sharing.ts';
 import { warningWith } from './initial-requests.ts';
 import { describeUnmanaged, type Ledger, type VipConflict } from './ledger.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
 import { demandOf, type VipDemand } from './service-request.ts';
-import { type Arrival, arrivalOf, FIRST_ARRIVAL, isGranted } from './sharing-record.ts';
 import type { Allocation, HostIpReasons, Refusal } from './types.ts';
 import { byAge, settledAllocation, sharingRecordFor, type VipRequester } from './vip-requester.ts';
 
@@ -128,20 +127,17 @@ export function decideAllocation(
   if (choice.picks.length === 0) return keepVips(pending, demand.keep, choice.unmet);
   return (
     awaitSharingRecord(pending, choice.picks, supply.ledger) ??
-    assignVips(pending, demand.keep, choice, supply.ledger)
+    assignVips(pending, demand.keep, choice, supply)
   );
 }
 
-function shareVips(
-  pending: PendingService,
-  vips: readonly LocatedVip[],
-  { ledger, quotas }: VipSupply,
-): Allocation {
+function shareVips(pending: PendingService, vips: readonly LocatedVip[], supply: VipSupply): Allocation {
+  const { ledger, quotas } = supply;
   for (const vip of vips) ledger.assign(vip, pending.requester, false);
   quotas.exchange([], vips, pending.requester);
   const picks = vips.map((vip) => ({ vip, isUnprobed: false, why: 'shared' }));
   return (
-    awaitSharingRecord(pending, picks, ledger) ?? assignVips(pending, [], { picks, unmet: undefined }, ledger)
+    awaitSharingRecord(pending, picks, ledger) ?? assignVips(pending, [], { picks, unmet: undefined }, supply)
   );
 }
 
@@ -238,13 +234,13 @@ function assignVips(
   pending: PendingService,
   kept: readonly LocatedVip[],
   { picks, unmet }: ChosenVips,
-  ledger: Ledger,
+  supply: VipSupply,
 ): Allocation {
   const { requester } = pending;
   const vips = picks.map((pick) => pick.vip);
   // Clients use the first VIP in the status, so list the new ones before the old.
   const chosen = requester.renumbering?.keepsOld ? [...vips, ...kept] : [...kept, ...vips];
-  // Include both families: the Service may keep a requested VIP whose family is not in `spec.ipFamilies`.
+  // Include both families: an old VIP may stay during a renumbering although its family is not in `spec.ipFamilies`.
   const families = new Set<Family>([...requester.families.families, 'v4', 'v6']);
   const addresses = [...families].flatMap((family) => ofFamily(chosen, family));
   const unprobed = picks.filter((pick) => pick.isUnprobed).map((pick) => pick.vip.ip);
@@ -260,42 +256,10 @@ function assignVips(
   return {
     kind: 'assign',
     ...commonFields,
-    ...sharingRecordFor(requester, chosen, arrivalOn(vips, kept, requester, ledger)),
+    ...sharingRecordFor(requester, chosen, (family) =>
+      decideArrival(requester, { added: vips, kept }, family, supply),
+    ),
     unmet: unmet ?? warningFor(pending, chosen),
-  };
-}
-
-/** Returns the Service's place among the Services on its VIPs: behind those that have one of the `added` VIPs already. */
-function arrivalOn(
-  added: readonly LocatedVip[],
-  kept: readonly LocatedVip[],
-  requester: VipRequester,
-  ledger: Ledger,
-): Arrival {
-  const { service, renumbering, current } = requester;
-  // Services that move together, or that add an IP family one by one, keep their order whichever of them is first on the new VIP.
-  const isMoved = renumbering !== undefined && !renumbering.isRequested;
-  const companions = new Set((isMoved ? current : kept).flatMap((vip) => ledger.holders(vip)));
-  const isCompanion = (holder: VipRequester) =>
-    holder === requester || companions.has(holder) || (isMoved && arrivalOf(holder.service).isJoined);
-  const arrivals = added.map((vip) => {
-    const others = ledger.holders(vip).filter((holder) => !isCompanion(holder));
-    // A Service whose status write is still pending has no record yet. It counts only if no Service has one.
-    const granted = others.filter((holder) => isGranted(holder.service, vip.ip));
-    const listed = others.filter((holder) => holder.current.some(({ ip }) => ip === vip.ip));
-    const earlier = granted.length > 0 ? granted : listed;
-    if (earlier.length > 0)
-      return arrivalAfter(
-        earlier.map((holder) => holder.service),
-        service,
-      );
-    // Services that get the VIP in one run have the same turn.
-    return { turn: 1, isJoined: others.length > 0 && others[0]?.service.namespace !== service.namespace };
-  });
-  arrivals.push(isMoved || kept.length > 0 ? arrivalOf(service) : FIRST_ARRIVAL);
-  return {
-    turn: Math.max(...arrivals.map(({ turn }) => turn)),
-    isJoined: arrivals.some(({ isJoined }) => isJoined),
   };
 }
 

@@ -4,13 +4,14 @@
  */
 
 import type { Service } from '../kube/types.ts';
+import type { Family } from '../lib/ip.ts';
 import { type Arrival, arrivalOf } from './sharing-record.ts';
 
 /** Sorts the Services of one VIP in the order in which they got it. A Service of the namespace that had the VIP first always leads. */
-export function inOrderOfArrival(services: readonly Service[]): readonly Service[] {
+export function inOrderOfArrival(services: readonly Service[], family: Family): readonly Service[] {
   if (services.length <= 1) return services;
-  const sorted = byTurn(services);
-  const first = sorted.find((service) => !arrivalOf(service).isJoined);
+  const sorted = byTurn(services, family);
+  const first = sorted.find((service) => !arrivalOf(service, family).isJoined);
   if (first === undefined || first.namespace === sorted[0]?.namespace) return sorted;
   // The first Service has left, or the records are from lbd 0.5, which wrote no turns.
   const isGuest = ({ namespace }: Service) => Number(namespace !== first.namespace);
@@ -21,30 +22,30 @@ export function inOrderOfArrival(services: readonly Service[]): readonly Service
  * Returns the Services whose labels and annotations control a shared VIP, in their order of arrival. They belong to the namespace that
  * had the VIP first, so another tenant cannot move, hide or expose the VIP by sharing it.
  */
-export function decidingServices(services: readonly Service[]): readonly Service[] {
+export function decidingServices(services: readonly Service[], family: Family): readonly Service[] {
   if (services.length <= 1) return services;
-  const sorted = inOrderOfArrival(services);
+  const sorted = inOrderOfArrival(services, family);
   return sorted.filter(({ namespace }) => namespace === sorted[0]?.namespace);
 }
 
 /** Whether the status of `service` records that it joined another namespace's VIP, and `first` leads that VIP. */
-export function isGuestOf(first: Service | undefined, service: Service): boolean {
-  return first !== undefined && first.namespace !== service.namespace && arrivalOf(service).isJoined;
+export function isGuestOf(first: Service | undefined, service: Service, family: Family): boolean {
+  return first !== undefined && first.namespace !== service.namespace && arrivalOf(service, family).isJoined;
 }
 
 /** Returns the arrival that puts `service` behind `holders`. It starts a new turn only if the Service's age would put it ahead. */
-export function arrivalAfter(holders: readonly Service[], service: Service): Arrival {
-  const [first] = inOrderOfArrival(holders);
-  const last = byTurn(holders).at(-1);
+export function arrivalAfter(holders: readonly Service[], service: Service, family: Family): Arrival {
+  const [first] = inOrderOfArrival(holders, family);
+  const last = byTurn(holders, family).at(-1);
   return {
     isJoined: first !== undefined && first.namespace !== service.namespace,
-    turn: last === undefined ? 1 : arrivalOf(last).turn + Number(byAge(service, last) < 0),
+    turn: last === undefined ? 1 : arrivalOf(last, family).turn + Number(byAge(service, last) < 0),
   };
 }
 
-function byTurn(services: readonly Service[]): readonly Service[] {
+function byTurn(services: readonly Service[], family: Family): readonly Service[] {
   return services.toSorted(
-    (left, right) => arrivalOf(left).turn - arrivalOf(right).turn || byAge(left, right),
+    (left, right) => arrivalOf(left, family).turn - arrivalOf(right, family).turn || byAge(left, right),
   );
 }
 

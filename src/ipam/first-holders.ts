@@ -1,5 +1,5 @@
 import type { Service, ServiceKey } from '../kube/types.ts';
-import type { Ip } from '../lib/ip.ts';
+import { familyOf, type Ip } from '../lib/ip.ts';
 import { inOrderOfArrival } from './deciding-services.ts';
 import type { Allocation } from './types.ts';
 
@@ -21,7 +21,7 @@ export function firstHolders(
     const sharers = [...keys].flatMap((key) => services.get(key) ?? []);
     // A Service that is only about to get the VIP has no record of its arrival yet.
     const holders = sharers.filter(({ ingress }) => ingress.some((entry) => entry.ip === ip));
-    const [first] = inOrderOfArrival(holders.length > 0 ? holders : sharers);
+    const [first] = inOrderOfArrival(holders.length > 0 ? holders : sharers, familyOf(ip));
     if (first !== undefined) firstByVip.set(ip, first.key);
   }
   return firstByVip;

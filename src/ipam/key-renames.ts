@@ -4,8 +4,8 @@
  * (safety rule 14), and every host can derive the wait from the statuses. Only the deadline is in memory.
  */
 
-import { ALLOCATED, type Service } from '../kube/types.ts';
-import type { Ip } from '../lib/ip.ts';
+import { ALLOCATED } from '../kube/types.ts';
+import { familyOf, type Ip } from '../lib/ip.ts';
 import { eachInSteps, type Steps } from '../lib/steps.ts';
 import { type Instant, instant } from '../lib/time.ts';
 import { findPortTakers, hasChangedSharing, KEY_CHANGED } from './conflicts.ts';
@@ -49,7 +49,7 @@ export class KeyRenames {
       if (deadline !== undefined) this.deadlines.set(requester.service.uid, deadline);
     });
     if (changed.size === 0) return;
-    yield* eachInSteps(yield* findRenames(managed, changed, hostVips), ({ awaited, renamed, first }) => {
+    yield* eachInSteps(yield* findRenames(managed, changed, hostVips), ({ awaited, renamed, keepsVip }) => {
       // The Services have one deadline, so that they leave together and can share their next VIP.
       const deadline = renamed.reduce(
         (earliest, { service }) => Math.min(earliest, deadlines.get(service.uid) ?? earliest),
@@ -59,7 +59,7 @@ export class KeyRenames {
       if (mayExpire && now >= deadline) return;
       if (mayExpire) this.nextExpiryInMs = Math.min(this.nextExpiryInMs, deadline - now);
       for (const requester of renamed) {
-        this.#withOldKey.set(requester, waitingFor(awaited, requester, first));
+        this.#withOldKey.set(requester, waitingFor(awaited, requester, keepsVip));
         this.#waitingByNewKey.set(namespacedKeyOf(requester), requester);
       }
     });
@@ -78,9 +78,10 @@ export class KeyRenames {
   }
 }
 
-/** An incomplete rename: `awaited` still has the key that the `renamed` Services had. `first` had the VIP first. */
+/** An incomplete rename: `awaited` still has the key that the `renamed` Services had. */
 type Rename = {
-  readonly first: Service | undefined;
+  /** At the deadline, `awaited` leaves the VIP instead of the renamed Services. */
+  readonly keepsVip: boolean;
   readonly awaited: VipRequester;
   readonly renamed: readonly VipRequester[];
 };
@@ -107,10 +108,14 @@ function* findRenames(
   });
   const renames: Rename[] = [];
   yield* eachInSteps(holdersByVip, ([firstVip, holders]) => {
-    const [first] = inOrderOfArrival(holders.map(({ service }) => service));
+    const [first] = inOrderOfArrival(
+      holders.map(({ service }) => service),
+      familyOf(firstVip),
+    );
+    const isGuest = ({ service }: VipRequester) => isGuestOf(first, service, familyOf(firstVip));
     const unchanged = holders.filter((each) => each.sharingKey !== undefined && !hasChangedSharing(each));
     // Once a Service of the first namespace has the new key in its status, the others no longer wait for a guest.
-    const awaited = unchanged.find(({ service }) => !isGuestOf(first, service)) ?? unchanged[0];
+    const awaited = unchanged.find((each) => !isGuest(each)) ?? unchanged[0];
     if (awaited === undefined) return;
     const renamed: VipRequester[] = [];
     // A waiting Service has the old key on all its VIPs, so the renamed Services on its other VIPs must wait as well.
@@ -123,7 +128,9 @@ function* findRenames(
         renamed.push(holder);
         for (const { ip } of holder.current) vips.add(ip);
       }
-    if (renamed.length > 0) renames.push({ awaited, renamed, first });
+    // Guests have their own deadline, so that their rename does not shorten the time of the namespace that was first.
+    for (const [areGuests, group] of Map.groupBy(renamed, isGuest))
+      renames.push({ awaited, renamed: group, keepsVip: !areGuests && isGuest(awaited) });
   });
   return renames;
 }
@@ -137,13 +144,8 @@ function wantsToStay({ sharingKey, demand, current, service }: VipRequester): bo
 }
 
 /** Returns a copy of the Service with its old key. Its other requests wait too, so that it joins no further VIP under that key. */
-function waitingFor(
-  awaited: VipRequester,
-  requester: VipRequester,
-  first: Service | undefined,
-): VipRequester {
-  const staysOnVip = isGuestOf(first, awaited.service) && !isGuestOf(first, requester.service);
-  const outcome = staysOnVip ? 'that Service leaves the VIP' : 'leaves the VIP';
+function waitingFor(awaited: VipRequester, requester: VipRequester, keepsVip: boolean): VipRequester {
+  const outcome = keepsVip ? 'that Service leaves the VIP' : 'leaves the VIP';
   const warning: Refusal = {
     code: 'sharing-key-changed',
     reason: `${KEY_CHANGED}: it waits up to ${MAX_RENAME_WAIT_MS / 1_000} s for ${awaited.service.key} to get the same key, and otherwise ${outcome}`,

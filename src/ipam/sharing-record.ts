@@ -4,14 +4,15 @@
  *
  *   The Service has 192.0.2.1 [ports TCP/80,443,8000-8010 UDP/53; sharing key dns]
  *
- * `(turn 2)` and `(joined)` after the ports record the Service's `Arrival`. An older lbd overwrites this message. It would leave a
+ * `(turn 2)` and `(joined)` after the ports record the Service's `Arrival`. If that differs on its IPv6 VIP, a marker such as
+ * `(IPv6: turn 1, joined)` precedes them. An older lbd overwrites this message. It would leave a
  * separate condition stale, so the record is not one.
  */
 
 import { ALLOCATED, type Condition, type Service, type ServicePort } from '../kube/types.ts';
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { shortDigest } from '../lib/digest.ts';
-import { type Ip, parseIp } from '../lib/ip.ts';
+import { type Family, familyOf, type Ip, parseIp } from '../lib/ip.ts';
 import type { SharingRecord } from './types.ts';
 
 /** The most characters of a port list in a Service's status. A longer list is truncated, and a hash is added to detect edits. */
@@ -42,13 +43,22 @@ export function formatSharingRecord(
   sharer: SharingService,
   addresses: readonly Ip[],
   isHostVip: boolean,
-  { turn, isJoined } = FIRST_ARRIVAL,
+  arrivalFor: (family: Family) => Arrival = () => FIRST_ARRIVAL,
 ): SharingRecord | undefined {
   const terms = sharingTermsFor(sharer, addresses);
   if (terms === '' && !isHostVip) return undefined;
-  // lbd 0.5 finds `(joined)` only directly before the terms.
-  const arrival = `${turn > 1 ? ` (turn ${turn})` : ''}${isJoined ? JOINED_MARKER : ''}`;
-  return `ports ${portList(sharer.service.ports)}${isHostVip ? '' : arrival}${terms}` as SharingRecord;
+  return `ports ${portList(sharer.service.ports)}${isHostVip ? '' : arrivalMarkers(addresses, arrivalFor)}${terms}` as SharingRecord;
+}
+
+function arrivalMarkers(addresses: readonly Ip[], arrivalFor: (family: Family) => Arrival): string {
+  const [main = FIRST_ARRIVAL, v6 = main] = [...new Set(addresses.map(familyOf))].sort().map(arrivalFor);
+  const isAlike = v6.turn === main.turn && v6.isJoined === main.isJoined;
+  return [
+    isAlike ? '' : ` (IPv6: turn ${v6.turn}${v6.isJoined ? ', joined' : ''})`,
+    main.turn > 1 ? ` (turn ${main.turn})` : '',
+    // lbd 0.5 finds this marker only directly before the terms.
+    main.isJoined ? JOINED_MARKER : '',
+  ].join('');
 }
 
 /** Formats the Service's sharing key, and the VIPs that it shares without a key, for its status. Empty if it does not share. */
@@ -94,12 +104,18 @@ export function sharingRecordOf({ conditions }: Pick<Service, 'conditions'>): Sh
   return sharingRecordIn(conditions?.[ALLOCATED]);
 }
 
-export function arrivalOf(service: Pick<Service, 'conditions'>): Arrival {
+export function arrivalOf(service: Pick<Service, 'conditions'>, family: Family): Arrival {
   // Sorting calls this often, and few Services have a marker.
   if (!service.conditions?.[ALLOCATED]?.message.includes(');')) return FIRST_ARRIVAL;
-  const [ports = ''] = sharingRecordOf(service)?.split(';') ?? [];
+  return arrivalIn(sharingRecordOf(service), family);
+}
+
+export function arrivalIn(sharingRecord: SharingRecord | undefined, family: Family): Arrival {
+  const [ports = ''] = sharingRecord?.split(';') ?? [];
+  const v6 = family === 'v6' ? /\(IPv6: turn (\d{1,15})(, joined)?\)/.exec(ports) : null;
+  if (v6 !== null) return { turn: Number(v6[1]), isJoined: v6[2] !== undefined };
   return {
-    turn: Number(/ \(turn (\d{1,15})\)/.exec(ports)?.[1] ?? 1),
+    turn: Number(/\(turn (\d{1,15})\)/.exec(ports)?.[1] ?? 1),
     isJoined: ports.endsWith(JOINED_MARKER),
   };
 }

@@ -3,7 +3,7 @@ import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { ANNOTATIONS, annotationValue } from '../lib/annotations.ts';
 import { type Compat, isServed, type ServedClasses } from '../lib/compat.ts';
 import { hostPartOf, isHostPart, isUniqueLocal, withPrefix } from '../lib/host-part.ts';
-import { familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
+import { type Family, familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 import { quote } from '../lib/text/quote.ts';
 import { warningWith } from './initial-requests.ts';
@@ -393,13 +393,13 @@ export function settledAllocation(
 export function sharingRecordFor(
   requester: Pick<VipRequester, 'service' | 'sharingKey' | 'sharedWithoutKey'>,
   vips: readonly LocatedVip[],
-  arrival = arrivalOf(requester.service),
+  arrivalFor = (family: Family) => arrivalOf(requester.service, family),
 ): { readonly sharingRecord?: SharingRecord } {
   const isHostVip =
     hasHostAddress(requester.service) ||
     vips.some(({ range }) => range !== undefined && isHostPool(range.pool));
   const addresses = vips.map(({ ip }) => ip);
-  const sharingRecord = formatSharingRecord(requester, addresses, isHostVip, arrival);
+  const sharingRecord = formatSharingRecord(requester, addresses, isHostVip, arrivalFor);
   return sharingRecord === undefined ? {} : { sharingRecord };
 }
 

@@ -121,9 +121,10 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     }
     const vipServices = inOrderOfArrival(
       services.flatMap((key) => input.services.get(key as ServiceKey) ?? []),
+      familyOf(ip),
     );
     const keys = vipServices.map(({ key }) => key);
-    const choice = nodeChoice(poolOf?.(ip), vipServices);
+    const choice = nodeChoice(poolOf?.(ip), vipServices, familyOf(ip));
     const isSpread = () => input.isSpread?.(ip, vipServices) === true;
     const add = (placement: Placement | undefined, nodesByService?: NodesByService): void => {
       const nodes = placement?.nodes;

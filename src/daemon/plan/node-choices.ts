@@ -5,6 +5,7 @@ import type { NodeChoice, NodeSelector } from '../../election/types.ts';
 import { decidingServices } from '../../ipam/deciding-services.ts';
 import type { Service } from '../../kube/types.ts';
 import { ANNOTATIONS, type Annotation, annotationValue } from '../../lib/annotations.ts';
+import type { Family } from '../../lib/ip.ts';
 import { anyOfText, parseValidSelector } from '../../lib/label-selector.ts';
 import { memoize } from '../../lib/memoize.ts';
 
@@ -19,9 +20,10 @@ const MAX_CACHED_CHOICES = 4_096;
 export function nodeChoice(
   pool: SelectorPool | undefined,
   services: readonly Service[] = [],
+  family: Family = 'v4',
 ): NodeChoice | undefined {
   if (!services.some(hasNodeSelectors)) return pool && poolChoice(pool);
-  const selectingServices = decidingServices(services);
+  const selectingServices = decidingServices(services, family);
   const selectorsIn = (annotation: Annotation<readonly string[]>): readonly (readonly string[])[] =>
     selectingServices.flatMap((service) => {
       const texts = annotationValue(service, annotation) ?? [];

@@ -54,11 +54,11 @@ export function routeClasses(sources: ClassSources): (address: DesiredAddress) =
 
 /** The labels of the VIP's Services, for matching a BGP rule's `service_selector`. Empty for an `[[address]]`; undefined if unknown. */
 export function serviceLabels(
-  { services: keys }: Pick<DesiredAddress, 'services'>,
+  { ip, services: keys }: Pick<DesiredAddress, 'ip' | 'services'>,
   all: ReadonlyMap<ServiceKey, Service>,
 ): readonly Labels[] | undefined {
   if (keys.some((key) => namespaceOf(key) === '')) return [];
   const services = keys.flatMap((key) => all.get(key as ServiceKey) ?? []);
   if (services.length === 0 || services.length < keys.length) return undefined;
-  return decidingServices(services).map(({ labels = NO_LABELS }) => labels);
+  return decidingServices(services, familyOf(ip)).map(({ labels = NO_LABELS }) => labels);
 }

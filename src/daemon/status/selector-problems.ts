@@ -5,7 +5,7 @@ import { matches } from '../../election/ownership/node-choice.ts';
 import type { NodeSelector } from '../../election/types.ts';
 import { decidingServices } from '../../ipam/deciding-services.ts';
 import type { Service } from '../../kube/types.ts';
-import type { Ip } from '../../lib/ip.ts';
+import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
 import { summarizeNames } from '../messages/endpoint-messages.ts';
 import { type ProblemArguments, problem } from '../messages/problems/problem.ts';
@@ -59,7 +59,7 @@ function selectorUsesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly
 
 /** Warns about each Service whose node selectors are ignored because an earlier Service in another namespace shares its VIP. */
 export function overruledServices(ip: Ip, services: readonly Service[]): ProblemArguments<'node-selector'>[] {
-  const [first] = decidingServices(services);
+  const [first] = decidingServices(services, familyOf(ip));
   return services
     .filter((service) => service.namespace !== first?.namespace && hasNodeSelectors(service))
     .map(({ key }) => ({ variant: 'overruled', service: key, address: ip, other: first?.key ?? '' }));

@@ -1,7 +1,7 @@
 /** Works out where each VIP belongs, by the rules of docs/internals/ownership.md and forwarding.md. It uses none of lbd's code. */
 
 import { addressesOf, type ServiceObject } from '../../support/lab/lab-api.ts';
-import { poolOf, STATIC_VIPS } from '../plan/addresses.ts';
+import { familyOf, poolOf, STATIC_VIPS } from '../plan/addresses.ts';
 import type { Host, Model } from '../plan/model.ts';
 import { listOf } from '../plan/settings.ts';
 import { awaitsFailback, mayRankLower } from './delays.ts';
@@ -21,7 +21,7 @@ export function viewOf(model: Model, seen: Observation, before: readonly Vip[] =
       pool: poolOf(ip) ?? 'routed',
       services: seen.services
         .filter((each) => addressesOf(each).includes(ip))
-        .sort((left, right) => (seniorityOf(left) < seniorityOf(right) ? -1 : 1))
+        .sort((left, right) => (seniorityOf(left, ip) < seniorityOf(right, ip) ? -1 : 1))
         .map(({ metadata }) => metadata.name),
       holders: seen.addresses.filter((each) => each.ip === ip).map(({ host }) => host),
       before: before.find((each) => each.ip === ip),
@@ -40,9 +40,10 @@ export function forService(vip: Vip, service: string): Vip {
 }
 
 /** A Service that got its VIP after a newer one has a turn in its status. */
-function seniorityOf(service: ServiceObject): string {
+function seniorityOf(service: ServiceObject, ip: string): string {
   const { metadata } = service;
-  const turn = /\(turn (\d+)\)/.exec(conditionOf(service, 'Allocated')?.message ?? '')?.[1] ?? '1';
+  const marker = familyOf(ip) === 'v6' ? /\((?:IPv6: )?turn (\d+)/ : /\(turn (\d+)/;
+  const turn = marker.exec(conditionOf(service, 'Allocated')?.message ?? '')?.[1] ?? '1';
   return `${turn.padStart(6, '0')} ${metadata.creationTimestamp} ${metadata.name}`;
 }
 

@@ -4,7 +4,8 @@ import { planLeases } from '../../../src/daemon/features/dhcp/leases.ts';
 import { eligibleNodesOf } from '../../../src/daemon/plan/eligible-nodes.ts';
 import { inOrderOfArrival } from '../../../src/ipam/deciding-services.ts';
 import { wantedRecords } from '../../../src/ipam/external/wanted.ts';
-import { ALLOCATED } from '../../../src/kube/types.ts';
+import { ALLOCATED, type ServiceKey } from '../../../src/kube/types.ts';
+import type { Family } from '../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../src/lib/steps.ts';
 import { fc, runs } from '../fast-check.ts';
 import { ip, pool } from './fixtures.ts';
@@ -31,7 +32,8 @@ function arriving(...names: readonly string[]): TenantCluster {
 
 const holders = ({ services }: TenantCluster) =>
   [...services.values()].filter(({ ingress }) => ingress.length > 0);
-const order = (cluster: TenantCluster) => inOrderOfArrival(holders(cluster)).map(({ key }) => key);
+const order = (cluster: TenantCluster, family: Family = 'v4') =>
+  inOrderOfArrival(holders(cluster), family).map(({ key }) => key);
 
 /** The nodes of the VIP, if each Service has its pod on a node of its own name. */
 function nodesOfVip(cluster: TenantCluster): readonly string[] {
@@ -84,23 +86,56 @@ test('a pending status write does not make its namespace the first', () => {
   assert.match(cluster.message('other/app'), /\(turn 2\) \(joined\)/);
 });
 
-test('the order stays when a later Service adds an IP family first', () => {
+test('each IP family has its own order', () => {
   const cluster = arriving('shop/web', 'other/old');
   for (const name of ['other/old', 'shop/web'])
     cluster.apply(name, { ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' }).settle();
   assert.equal(cluster.has('shop/web'), `${VIP},2001:db8::10`);
   assert.deepEqual(order(cluster), ['shop/web', 'other/old']);
+  assert.deepEqual(order(cluster, 'v6'), ['other/old', 'shop/web']);
+  cluster.apply('shop/web', { annotations: {} }).settle();
+  assert.deepEqual(
+    [cluster.has('shop/web'), cluster.has('other/old')],
+    [`${VIP},2001:db8::11`, '192.0.2.1,2001:db8::10'],
+  );
 });
 
-for (const firstWritten of ['shop', 'other'])
-  test(`the order stays when an operator replaces the VIP, and ${firstWritten} moves first`, () => {
-    const cluster = arriving('shop/web', 'other/old');
-    const renumbering = { old: new Set([VIP]), keepsOld: false };
-    cluster.input = { renumberings: new Map(holders(cluster).map(({ key }) => [key, renumbering])) };
-    cluster.settle(({ namespace }) => namespace === firstWritten).settle();
-    assert.deepEqual([cluster.has('shop/web'), cluster.has('other/old')], ['192.0.2.1', '192.0.2.1']);
+test("a Service that joins another's IPv6 VIP stays the first on its IPv4 VIP", () => {
+  const cluster = arriving('shop/web', 'other/old')
+    .apply('other/app', { ...EXPOSED, ipFamilies: ['IPv6'] })
+    .settle();
+  cluster.apply('shop/web', { ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' }).settle();
+  assert.match(cluster.message('shop/web'), /TCP\/5 \(IPv6: turn 1, joined\);/);
+  assert.deepEqual(nodesOfVip(cluster.delete('other/app')), ['shop/web']);
+});
+
+for (const name of ['shop/web', 'other/old'])
+  test(`${name} returns to its place when it is recreated`, () => {
+    const cluster = arriving('shop/web', 'other/old').delete(name).settle();
+    cluster.apply(name, { annotations: { 'lbd.io/sharing-key': 'k' } }).settle();
     assert.deepEqual(order(cluster), ['shop/web', 'other/old']);
   });
+
+test('a Service that an operator moves onto a VIP comes after a former guest that is alone there', () => {
+  const cluster = arriving('third/db', 'shop/web').delete('third/db');
+  cluster.apply('other/old', { ...EXPOSED, ingress: ingressOf(['192.0.2.5']) }).settle();
+  cluster.input = {
+    renumberings: new Map([
+      ['other/old' as ServiceKey, { old: new Set([ip('192.0.2.5')]), keepsOld: false }],
+    ]),
+  };
+  assert.equal(cluster.settle().has('other/old'), VIP);
+  assert.deepEqual(order(cluster), ['shop/web', 'other/old']);
+});
+
+test('the order stays when an operator replaces the VIP', () => {
+  const cluster = arriving('shop/web', 'other/old');
+  const renumbering = { old: new Set([VIP]), keepsOld: false };
+  cluster.input = { renumberings: new Map(holders(cluster).map(({ key }) => [key, renumbering])) };
+  cluster.settle();
+  assert.deepEqual([cluster.has('shop/web'), cluster.has('other/old')], ['192.0.2.1', '192.0.2.1']);
+  assert.deepEqual(order(cluster), ['shop/web', 'other/old']);
+});
 
 for (const [when, isWritable] of [
   ['while', false],

@@ -29,7 +29,7 @@ function allocated(services: readonly Service[]): readonly Service[] {
   });
 }
 
-const deciding = (services: readonly Service[]) => decidingServices(services).map(({ key }) => key);
+const deciding = (services: readonly Service[]) => decidingServices(services, 'v4').map(({ key }) => key);
 
 test('the namespace that had a VIP first controls it, even when an older Service joins', () => {
   const joined = allocated([...allocated([sharing('shop', 'web', 50)]), sharing('guest', 'old', 10)]);

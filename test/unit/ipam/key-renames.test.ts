@@ -214,3 +214,9 @@ test('a forged status does not evict a guest that the first namespace has left a
   cluster.settle().apply('third/forger', { ingress: ingressOf([VIP]), conditions });
   assert.equal(cluster.settle().has(GUEST), VIP);
 });
+
+test("a guest's rename does not shorten the time that the first namespace has for its own", () => {
+  const cluster = withGuest().apply(GUEST, keyed('own')).settle().pass(HALF_MS);
+  cluster.apply('dns/a', keyed('new')).settle().pass(HALF_MS);
+  assert.deepEqual(withGuestVip(cluster), [VIP, VIP, VIP, NEXT]);
+});

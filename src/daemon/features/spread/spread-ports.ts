@@ -5,7 +5,7 @@ import { hasProxyMode } from '../../../kube/proxy-labels.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { ANNOTATIONS, annotationValue } from '../../../lib/annotations.ts';
 import { itemsOverLimit, tenantOf } from '../../../lib/fair-share.ts';
-import { compareIps, formatRange, type Ip, isInRanges } from '../../../lib/ip.ts';
+import { compareIps, familyOf, formatRange, type Ip, isInRanges } from '../../../lib/ip.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import type { PlannedVip } from '../../plan/vip-plan.ts';
 import { isTestPort } from '../common/connectivity-test-ports.ts';
@@ -226,7 +226,7 @@ function isSpreadRequested(users: readonly Service[], ip: Ip, config: SpreadSett
   const requesting = users.filter((user) => requestsSpread(user, ip, config));
   if (requesting.length === users.length) return users.length > 0;
   if (!hasSeveralLocal(requesting)) return false;
-  const [first, ...others] = decidingServices(users);
+  const [first, ...others] = decidingServices(users, familyOf(ip));
   const hasOptOut = others.some((user) => annotationValue(user, ANNOTATIONS.spread) === false);
   return first !== undefined && requesting.includes(first) && !hasOptOut;
 }
@@ -248,7 +248,7 @@ export function serviceRefusalOf(service: Service, ip: Ip): SpreadRefusal | unde
 function forwardedUsers(users: readonly Service[], ip: Ip): readonly Service[] {
   const able = users.filter((user) => serviceRefusalOf(user, ip) === undefined);
   if (able.length === users.length || !hasSeveralLocal(able)) return users;
-  const [first] = decidingServices(users);
+  const [first] = decidingServices(users, familyOf(ip));
   return first !== undefined && able.includes(first) ? able : users;
 }
 
