@@ -59,7 +59,7 @@ export function notificationText({ code, subcode, data }: Omit<BgpError, 'detail
     return `supports BGP up to version ${reader.u16()}`;
   if (code === OPEN_MESSAGE_ERROR && subcode === BAD_PEER_AS) return 'expects a different ASN for this host';
   if (code === OPEN_MESSAGE_ERROR && subcode === UNACCEPTABLE_HOLD_TIME)
-    return 'unacceptable hold time: set a longer hold_time, such as "30s"';
+    return 'unacceptable hold time: set a longer hold_time, such as "90s"';
   const [name, subcodes] = ERROR_TEXTS[code] ?? [`error ${code}`, {}];
   const subcodeText = subcodes[subcode] ?? (subcode === 0 ? undefined : `subcode ${subcode}`);
   const text = subcodeText === undefined ? name : `${name}: ${subcodeText}`;

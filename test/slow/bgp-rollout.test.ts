@@ -179,3 +179,13 @@ test('without graceful restart, all hosts drop stray packets while they apply a 
   );
   await settled();
 });
+
+test('without graceful restart, the hosts that wait drop the stray packets of the first host', {
+  skip: SKIP,
+}, async (context) => {
+  const { lab, via, setConfigMap } = await rolloutLab(context, 'graceful restart off;');
+  await setConfigMap(64999, 64512);
+  await via('h1', 'h3');
+  for (const name of ['h1', 'h3'])
+    assert.match((await lab.host(name).run(['nft', 'list tables'])).stdout, /lbd-migration/);
+});

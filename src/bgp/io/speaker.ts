@@ -526,7 +526,7 @@ export class Speaker {
   }
 }
 
-function lacksGracefulRestart({ state }: PeerSession): boolean {
+export function lacksGracefulRestart({ state }: Pick<PeerSession, 'state'>): boolean {
   return state.status === 'established' && state.peer.restartTimeMs === undefined;
 }
 

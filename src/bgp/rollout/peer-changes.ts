@@ -6,9 +6,6 @@ import { appliesTo } from '../../lib/text/glob.ts';
 import { type BgpHostView, isSameRouter, type PeerTarget, sessionsOf } from '../peers.ts';
 import { selectsNode } from '../selectors.ts';
 
-/** Junos may refuse a shorter hold time without being configured to. */
-const MIN_SAFE_HOLD_TIME_MS = 20_000;
-
 /** Entries in use, and those that replace them. Neither list is empty, and most have one entry. */
 export type PeerChange = { readonly from: readonly BgpPeerConfig[]; readonly to: readonly BgpPeerConfig[] };
 
@@ -54,7 +51,8 @@ export function mayBeRefused({ from, to }: PeerChange): boolean {
 
 function isSafeReplacement(old: BgpPeerConfig, next: BgpPeerConfig): boolean {
   const isSafe: Readonly<Record<string, boolean>> = {
-    hold_time: next.holdTimeMs >= Math.min(old.holdTimeMs, MIN_SAFE_HOLD_TIME_MS),
+    // A router may have a minimum hold time, but has no maximum.
+    hold_time: next.holdTimeMs >= old.holdTimeMs,
     // These two only turn off a check of lbd's own. The router sees no difference.
     asn: next.asn === undefined,
     ttl_security: !next.ttlSecurity,

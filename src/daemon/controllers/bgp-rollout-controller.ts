@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { readPassword } from '../../bgp/io/password.ts';
+import { lacksGracefulRestart } from '../../bgp/io/speaker.ts';
 import { nameOf } from '../../bgp/peers.ts';
 import { changedKeys } from '../../bgp/rollout/peer-changes.ts';
 import {
@@ -34,6 +35,8 @@ type Options = Pick<
   'config' | 'currentConfig' | 'election' | 'logger' | 'now' | 'onOwnMetaChange'
 > & {
   readonly bgp: Pick<BgpController, 'hostView' | 'sessions' | 'reconfigure'>;
+  /** Called before some host restarts a session whose router will move its connections to the other hosts. */
+  readonly onSessionReplaced: () => void;
   /** The ConfigMap revision in use. */
   readonly revision: () => string | undefined;
 };
@@ -146,7 +149,11 @@ export class BgpRolloutController implements Controller {
     this.#facts = rolloutFacts(this.#state, inputs);
     this.#timer.set(this.#isPending() ? after(inputs.now, POLL_MS) : NEVER);
     if (!isDeepStrictEqual(rolloutDocument(before), rolloutDocument(this.#state))) this.#file.changed();
-    if (!isDeepStrictEqual(factsBefore, this.#facts)) this.#options.onOwnMetaChange();
+    if (isDeepStrictEqual(factsBefore, this.#facts)) return;
+    // A new wait means that the first host restarts its session next, and a new proof that the others do.
+    if (this.#isPending() && this.#options.bgp.sessions().some(lacksGracefulRestart))
+      this.#options.onSessionReplaced();
+    this.#options.onOwnMetaChange();
   }
 
   #isPending(): boolean {

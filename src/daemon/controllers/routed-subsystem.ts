@@ -87,7 +87,12 @@ export function buildRouted(context: Context, { cluster, network, hostWatches, c
       context.onOwnMetaChange();
     },
   });
-  const rollout = new BgpRolloutController({ ...context, bgp, revision: () => configuration.revision });
+  const rollout = new BgpRolloutController({
+    ...context,
+    bgp,
+    revision: () => configuration.revision,
+    onSessionReplaced: changes.emitter('session-replaced'),
+  });
   changes.on('members', () => rollout.membersChanged());
   const outages = new OutageWatch({
     lacksLink: () => routedVips.lacksLink,

@@ -486,7 +486,7 @@ describe('the session machine', () => {
       ['0602 09 746f6b656e3d616263', 'ceased: administrative shutdown, "token=(removed)"'],
       ['0202', 'expects a different ASN for this host'],
       ['0201 0003', 'supports BGP up to version 3'],
-      ['0206', 'unacceptable hold time: set a longer hold_time, such as "30s"'],
+      ['0206', 'unacceptable hold time: set a longer hold_time, such as "90s"'],
       ['060a', 'ceased: BFD down'],
       ['0400', 'hold timer expired'],
       ['63ff', 'error 99: subcode 255'],

@@ -89,6 +89,11 @@ export function* setDelayedVips(vips: readonly Ip[]): Iterable<NetfilterRequest>
   }
 }
 
+/** The requests that give connections whose delay is over a new one. */
+export function forgetDelays(): readonly NetfilterRequest[] {
+  return BOTH_FAMILIES.map((family) => tableOf(family).empty('seen'));
+}
+
 export function removeDelayTables(): readonly NetfilterRequest[] {
   return [...tableOf('v4').remove(), ...tableOf('v6').remove()];
 }

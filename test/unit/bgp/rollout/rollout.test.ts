@@ -153,7 +153,6 @@ for (const [what, before, wrong] of [
 for (const [what, before, next] of [
   ['the removal of a peer', [A, B], [B]],
   ['a longer hold time', [A, B], [withHold(12), withHold(12, B)]],
-  ['a shorter hold time that routers accept', [withHold(90)], [withHold(20)]],
   ["the removal of the peer's ASN", [`${A}\nasn = 2`], [A]],
   ['the end of TTL security', [`${A}\nttl_security = true`], [A]],
   ['a new peer', [A], [C, A]],
@@ -169,7 +168,7 @@ for (const [what, before, next] of [
   });
 
 for (const [what, before, next] of [
-  ['a hold time that falls below 20 s', withHold(90), withHold(19)],
+  ['a shorter hold time', withHold(90), withHold(60)],
   ['a longer hold time with another ASN', A, withHold(90, HARMLESS)],
   ['TTL security', A, `${A}\nttl_security = true`],
 ] as const)

@@ -6,21 +6,28 @@ import type { Controller } from '../../../controllers/controller.ts';
 import { problem } from '../../../messages/problems/problem.ts';
 import { routedVipsOf, type VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
-import { createDelayTables, removeDelayTables, setDelayedVips } from '../delay-table.ts';
+import { createDelayTables, forgetDelays, removeDelayTables, setDelayedVips } from '../delay-table.ts';
 
 /** How long the rules outlast the last wait. Routers need time to converge, and without gossip other hosts may still be switching. */
 export const LINGER_MS = 30_000;
 
 /** Keeps the rules in the kernel while any host waits for a BGP session, and after a session was replaced. */
 export class ResetDelay implements Controller {
-  readonly #tables: SimpleTable<readonly Ip[], Problem>;
+  readonly #tables: SimpleTable<{ readonly vips: readonly Ip[]; readonly replacements: number }, Problem>;
+  /** Counts replaced sessions. A connection that has survived one replacement needs its delay again for the next. */
+  #replacements = 0;
   #plan: VipPlan | undefined;
   #lingerTimer: NodeJS.Timeout | undefined;
 
   constructor(socket: TableWriter, logger: Logger) {
     this.#tables = new SimpleTable({
       socket,
-      change: (vips, installed) => concatRequests(installed ? [] : createDelayTables(), setDelayedVips(vips)),
+      change: ({ vips, replacements }, installed) =>
+        concatRequests(
+          installed ? [] : createDelayTables(),
+          installed && installed.replacements !== replacements ? forgetDelays() : [],
+          setDelayedVips(vips),
+        ),
       remove: removeDelayTables,
       log: (error) => logger.warn({ error }, 'reset-delay.unavailable'),
       problems: (reason) => [problem('resets-not-delayed', { reason })],
@@ -37,6 +44,7 @@ export class ResetDelay implements Controller {
   /** The old load balancer takes a session back, or its settings have changed. The other hosts' routes are about to be replaced, too. */
   sessionReplaced(): void {
     if (this.#plan === undefined) return;
+    this.#replacements++;
     this.#enable(this.#plan);
     this.apply(this.#plan);
   }
@@ -57,6 +65,6 @@ export class ResetDelay implements Controller {
   }
 
   #setVips(vips: readonly Ip[]): void {
-    void this.#tables.set(vips.length === 0 ? undefined : vips);
+    void this.#tables.set(vips.length === 0 ? undefined : { vips, replacements: this.#replacements });
   }
 }

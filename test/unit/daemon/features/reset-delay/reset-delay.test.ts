@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { forgetDelays } from '../../../../../src/daemon/features/reset-delay/delay-table.ts';
 import { LINGER_MS, ResetDelay } from '../../../../../src/daemon/features/reset-delay/io/reset-delay.ts';
 import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
 import { FIRST_RETRY_MS } from '../../../../../src/iface/io/netfilter/table-lifecycle.ts';
@@ -13,7 +14,9 @@ function setUp(t: TestContext, kernelError?: string) {
   const socket = {
     hasRules: false,
     kernelError,
-    async change() {
+    requests: [] as readonly unknown[],
+    async change(requests: Iterable<unknown>) {
+      this.requests = [...requests];
       this.hasRules = this.kernelError === undefined;
       return this.kernelError;
     },
@@ -62,4 +65,12 @@ test('rules that the kernel rejects cause one warning, and are a problem until a
   t.mock.timers.tick(FIRST_RETRY_MS);
   await nextTurn();
   assert.deepEqual([socket.hasRules, delay.problems()], [true, []]);
+});
+
+test('each replaced session gives connections a new delay', async (t) => {
+  const { hasRulesAfter, delay, socket } = setUp(t);
+  await hasRulesAfter(0, 'waits');
+  delay.sessionReplaced();
+  await nextTurn();
+  assert.deepEqual(socket.requests.slice(0, 2), forgetDelays());
 });
