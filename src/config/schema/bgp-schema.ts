@@ -75,7 +75,7 @@ function peerKeys() {
     ),
     interface: optional(
       checkedText(interfaceProblem),
-      'For unnumbered BGP, instead of address: peer with the router on each matching network interface, which lbd discovers from IPv6 router advertisements.',
+      'For unnumbered BGP, instead of address: peer with the router on each matching network interface, which lbd discovers from IPv6 router advertisements. The value is a name, an alternative name or a pattern.',
     ),
     gateway: optional(
       z.enum(['v4', 'v6']),

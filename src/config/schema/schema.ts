@@ -187,7 +187,7 @@ function localKeys() {
     interfaces: withDefault(
       interfaceRules(),
       [],
-      'The network interfaces for layer 2 VIPs: names, patterns with * and ?, or CIDR prefixes that contain their subnet. If empty, the interface that had the default route when lbd first started, and that of the InternalIP for pools in its subnets.',
+      'The network interfaces for layer 2 VIPs: names, alternative names, patterns with * and ?, or CIDR prefixes that contain their subnet. If empty, the interface that had the default route when lbd first started, and that of the InternalIP for pools in its subnets.',
     ),
     prefix: withDefault(
       z.enum(['host', 'subnet']),
@@ -258,7 +258,9 @@ function interfaceKeys() {
       .string()
       .check(
         checkText(interfaceProblem),
-        z.describe('The network interface: a name, a pattern, or a CIDR prefix that contains its subnet.'),
+        z.describe(
+          'The network interface: a name, an alternative name, a pattern, or a CIDR prefix that contains its subnet.',
+        ),
       ),
     source_routing: withDefault(
       z.boolean(),
