@@ -34,6 +34,7 @@ import type { SilenceReport } from '../election/facts/silence.ts';
 import { livenessOf } from '../election/member-segments.ts';
 import { verifyIntervalMs } from '../election/ownership/silent-vips.ts';
 import type { MemberName, ReplyEvidence, SegmentKey } from '../election/types.ts';
+import { hashText } from '../election/wire/rank.ts';
 import type {
   DriverEvent,
   Frame,
@@ -134,12 +135,20 @@ export class Layer2Coordinator {
   #haveVipsChanged = false;
 
   constructor(settings: Layer2Settings) {
-    this.layer2Vips = new Layer2Vips(settings, {
-      connectivityOf: (ifIndex, ip) => this.#replyEvidenceAt(ifIndex, ip),
-      recentSenders: this.#recentSenders,
-      memberOf: (mac) => this.#daemonStateOf(mac),
-      isOffered: (ip) => this.#electionState?.election.ownership.isOffered(ip) === true,
-    });
+    this.layer2Vips = new Layer2Vips(
+      settings,
+      {
+        connectivityOf: (ifIndex, ip) => this.#replyEvidenceAt(ifIndex, ip),
+        recentSenders: this.#recentSenders,
+        memberOf: (mac) => this.#daemonStateOf(mac),
+      },
+      {
+        isOffered: (ip) => this.election?.ownership.isOffered(ip) === true,
+        vipCount: () => this.election?.ownership.claims().size ?? 0,
+        ownerCount: () => this.election?.ownership.claims().ownerCount ?? 0,
+        hostHash: () => hashText(this.#electionState?.name ?? ''),
+      },
+    );
     this.#layer2DueAt = this.layer2Vips.deadline();
     this.#verifiesVips = settings.skipsVerification !== true;
     this.reachability = this.#newReachability();

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { ANNOUNCE_AT_MS } from '../../src/iface/layer2/announcing.ts';
 import type { SimHost } from './support/host.ts';
 import { clusterAtRest, forSeeds, longest, ownedBy, ownerOf, seeds } from './support/scenario.ts';
 import type { World } from './support/world.ts';
@@ -58,4 +59,25 @@ test('an isolated host probes its gateway at most 5 times a second', () => {
   const times = countFrames(world).get(host) ?? [];
   world.run(5_000);
   assert.ok(times.length >= 10 && mostInASecond(times) <= 5, `${mostInASecond(times)} frames`);
+});
+
+test('the new owners of a few VIPs each announce them all again, at 10 frames a second or less in total', () => {
+  forSeeds(seeds(30, 3), (seed) => {
+    const weight = (index: number) => (index === 0 ? 1_000 : 1);
+    const cluster = clusterAtRest({ seed, hosts: 5, addresses: 24, gateway: true, host: { weight } });
+    const { world } = cluster;
+    const owner = world.hosts[0] ?? assert.fail();
+    const moved = ownedBy(cluster, owner);
+    const transmit = world.transmit.bind(world);
+    const announcedAt = new Map(moved.map((ip) => [ip, [] as number[]]));
+    world.transmit = (from, frame) => {
+      if (frame.kind === 'tell' && frame.to === undefined) announcedAt.get(frame.ip)?.push(world.now);
+      transmit(from, frame);
+    };
+    owner.powerOff();
+    world.run(40_000);
+    const slow = [...announcedAt.values()].map((times) => times.slice(ANNOUNCE_AT_MS.v4.length));
+    assert.ok(moved.length > 20 && slow.every(({ length }) => length > 0));
+    assert.ok(mostInASecond(slow.flat()) <= 10, `${mostInASecond(slow.flat())} frames`);
+  });
 });

@@ -53,6 +53,10 @@ export class Claims {
     return this.#claimByVip.size;
   }
 
+  get ownerCount(): number {
+    return this.#vipsByOwner.size;
+  }
+
   get(ip: Ip): Claim | undefined {
     return this.#claimByVip.get(ip)?.claim;
   }

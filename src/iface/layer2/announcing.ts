@@ -4,8 +4,8 @@
  * form. With `announce_interval`, they continue periodically.
  *
  * Announcements that clients are waiting for are sent at once. Others wait for the switch port's ARP rate limit
- * (`frame-rate-limit.ts`). If a large failover exceeds that limit anyway, only `FRAMES_PER_S` applies, and a slow round
- * follows (`slow-round.ts`). All ARP requests are sent before any ARP reply.
+ * (`frame-rate-limit.ts`). If a large failover exceeds that limit anyway, only `FRAMES_PER_S` applies. All ARP requests are sent before
+ * any ARP reply. A slow round follows the series (`slow-round.ts`).
  */
 
 import { Alarms } from '../../lib/alarms.ts';
@@ -13,8 +13,8 @@ import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
 import { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex } from '../types.ts';
-import { type FrameClass, FrameRateLimiter, MAX_FRAMES_PER_S } from '../wire/frame-rate-limit.ts';
-import { SlowRound } from './slow-round.ts';
+import { type FrameClass, FrameRateLimiter } from '../wire/frame-rate-limit.ts';
+import { NO_CLUSTER, SlowRound } from './slow-round.ts';
 
 /** When each announcement of a VIP is sent, in ms after the first one. */
 export const ANNOUNCE_AT_MS: Readonly<Record<Family, readonly number[]>> = {
@@ -27,8 +27,8 @@ const FRAMES_PER_S = { first: 5_000, correction: 2_000, repeat: 1_000 } as const
 const BURST_FRAMES = 256;
 /** If periodic announcements need more frames per second than this, they bypass the switch port's ARP rate limit. */
 const MAX_PERIODIC_FRAMES_PER_S = 4;
-/** One announcement of this many VIPs, in both ARP forms, fits within the NIC's limit. */
-const MAX_VIPS_WITHOUT_SLOW_ROUND = MAX_FRAMES_PER_S / 2;
+/** Even if all VIPs of such a small cluster move at once, their last announcement has only 14 frames. */
+const MAX_VIPS_WITHOUT_SLOW_ROUND = 7;
 
 /**
  * The priority class of an announcement. Each class has its own queue.
@@ -62,6 +62,8 @@ type NextAnnouncement = {
   readonly rate: keyof typeof FRAMES_PER_S;
   /** IPv4 only: true if the ARP request was sent, and the ARP reply is due. */
   readonly isArpReplyDue: boolean;
+  /** Set for a series that replaces another MAC in clients' caches. */
+  readonly replacesMac?: true;
 };
 
 /** A VIP to announce. `form` selects the gratuitous ARP request (`first`), the reply (`second`), or `both`. IPv6 always uses `both`. */
@@ -100,6 +102,7 @@ export class AnnouncementScheduler {
     repeat: new TokenBucket(FRAMES_PER_S.repeat, BURST_FRAMES),
   };
   readonly #rateLimiter: FrameRateLimiter;
+  readonly #clusterVipCount: () => number;
   /** Apart from `#nextByVip`, so that a VIP that waits here can still be defended, and announced periodically. */
   readonly #slowRounds: Readonly<Record<Family, SlowRound>>;
   #lastAdvanceAt = instant(0);
@@ -109,9 +112,9 @@ export class AnnouncementScheduler {
   /** `announce_interval`; 0 disables periodic announcements. */
   #periodMs = 0;
 
-  /** `isOffered` says whether this host is handing a VIP over. */
-  constructor(rateLimiter = new FrameRateLimiter(), isOffered: (ip: Ip) => boolean = () => false) {
-    this.#slowRounds = { v4: new SlowRound(isOffered), v6: new SlowRound(isOffered) };
+  constructor(rateLimiter = new FrameRateLimiter(), cluster = NO_CLUSTER) {
+    this.#slowRounds = { v4: new SlowRound(rateLimiter, cluster), v6: new SlowRound(rateLimiter, cluster) };
+    this.#clusterVipCount = cluster.vipCount;
     this.#rateLimiter = rateLimiter;
   }
 
@@ -124,6 +127,7 @@ export class AnnouncementScheduler {
       priority: 'first',
       rate: 'first',
       isArpReplyDue: false,
+      replacesMac: true,
     });
   }
 
@@ -160,7 +164,15 @@ export class AnnouncementScheduler {
   restart(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     if (this.#nextByVip.get(ip)?.priority === 'first') return;
     const priority = 'correction';
-    this.#schedule(ip, { ifIndex, nextIndex: 0, at: now, priority, rate: priority, isArpReplyDue: false });
+    this.#schedule(ip, {
+      ifIndex,
+      nextIndex: 0,
+      at: now,
+      priority,
+      rate: priority,
+      isArpReplyDue: false,
+      replacesMac: true,
+    });
   }
 
   /** Cancels the remaining repeats of a VIP's announcement. A VIP that has not been announced yet keeps its schedule. */
@@ -239,16 +251,17 @@ export class AnnouncementScheduler {
     return [...announcements.values(), ...slow];
   }
 
-  /** Called for each frame. A VIP needs the slow round if even the last announcement of its series is part of a burst. */
-  #updateSlowRound(ip: Ip, { ifIndex, nextIndex }: NextAnnouncement, now: Instant): void {
+  /** Called for each frame. Even a series within the NIC's limit can be part of a burst, together with those of other new owners. */
+  #updateSlowRound(ip: Ip, { ifIndex, nextIndex, replacesMac }: NextAnnouncement, now: Instant): void {
     if (nextIndex === undefined) return;
     const family = familyOf(ip);
     const round = this.#slowRounds[family];
     round.delete(ip);
-    if (this.#sentCounts.size <= MAX_VIPS_WITHOUT_SLOW_ROUND) return;
-    if (!this.#rateLimiter.isSuspended(ifIndex, ip, now)) return;
+    if (Math.max(this.#sentCounts.size, this.#clusterVipCount()) <= MAX_VIPS_WITHOUT_SLOW_ROUND) return;
+    const hasExceededLimit = this.#rateLimiter.isSuspended(ifIndex, ip, now);
+    if (!hasExceededLimit && !replacesMac) return;
     round.onBurst(now);
-    if (nextIndex === ANNOUNCE_AT_MS[family].length - 1) round.add(ip, ifIndex);
+    if (nextIndex === ANNOUNCE_AT_MS[family].length - 1) round.add(ip, { ifIndex, hasExceededLimit });
   }
 
   deadline(): Instant {

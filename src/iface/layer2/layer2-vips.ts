@@ -50,6 +50,7 @@ import type {
   VipRequest,
 } from './layer2-types.ts';
 import { canHaveBothPrefixes, isSecondary, NicAssignment } from './nic-assignment.ts';
+import type { ClusterVips } from './slow-round.ts';
 
 /** How long lbd keeps a VIP while its NIC is up but has no host address in the subnet, for example while a DHCP client restarts. */
 export const SUBNET_GRACE_MS = 5_000;
@@ -75,12 +76,9 @@ export class Layer2Vips {
   #effects: Effect[] = [];
   readonly #heldVips: HeldAddresses;
 
-  constructor(
-    settings: Layer2Settings,
-    subnetInfo?: SubnetKnowledge & { readonly isOffered?: (ip: Ip) => boolean },
-  ) {
+  constructor(settings: Layer2Settings, subnetInfo?: SubnetKnowledge, cluster?: ClusterVips) {
     this.#settings = settings;
-    this.#announcer = new AnnouncementScheduler(this.#rateLimiter, subnetInfo?.isOffered);
+    this.#announcer = new AnnouncementScheduler(this.#rateLimiter, cluster);
     this.#probes = new AddressProbes(this.#probeBudget, subnetInfo, this.#rateLimiter, (ifIndex, ip) =>
       this.#heldVips.renewals.isAllowed(ifIndex, ip),
     );

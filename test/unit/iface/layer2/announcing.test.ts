@@ -5,6 +5,7 @@ import {
   type Announcement,
   AnnouncementScheduler,
 } from '../../../../src/iface/layer2/announcing.ts';
+import { type ClusterVips, NO_CLUSTER } from '../../../../src/iface/layer2/slow-round.ts';
 import { FrameRateLimiter, MAX_FRAMES_PER_S } from '../../../../src/iface/wire/frame-rate-limit.ts';
 import { type Family, type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';
@@ -201,14 +202,16 @@ test('the first announcement of a series is sent at once when the budget for sin
 });
 
 /** Starts the series of `count` VIPs after the three urgent probes that precede the failover of each. */
-function failOver(family: Family, count: number, isOffered?: (ip: Ip) => boolean) {
+function failOver(family: Family, count: number, cluster: Partial<ClusterVips> = {}, host = 0) {
   const limiter = new FrameRateLimiter();
-  const announcing = new AnnouncementScheduler(limiter, isOffered);
+  const announcing = new AnnouncementScheduler(limiter, { ...NO_CLUSTER, ...cluster });
   const first = family === 'v4' ? 0x0a000000n : 0x20010db8n << 96n;
-  const ips = Array.from({ length: count }, (_, index) => ipFromNumber(family, first + BigInt(index)));
+  const ips = Array.from({ length: count }, (_, index) =>
+    ipFromNumber(family, first + BigInt(host * count + index)),
+  );
   for (const ip of [...ips, ...ips, ...ips]) limiter.recordUrgent(ETH0, ip, T0);
   for (const ip of ips) announcing.start(ip, ETH0, T0);
-  return { announcing, ips };
+  return { announcing, ips, limiter };
 }
 
 /** The announcements that pass a router that ignores frames while it has received more than `limit` in the last second. */
@@ -232,12 +235,46 @@ for (const family of ['v4', 'v6'] as const) {
     });
   }
 
+  for (const [owners, count] of [
+    [2, 7],
+    [4, 6],
+    [4, 20],
+    [40, 1],
+  ] as const) {
+    test(`a router that accepts 12 frames a second in total learns ${count} ${family} VIPs from each of ${owners} owners`, () => {
+      const cluster = { vipCount: () => owners * count, ownerCount: () => owners };
+      const sent = Array.from({ length: owners }, (_, host) =>
+        drain(failOver(family, count, { ...cluster, hostHash: () => host }, host).announcing),
+      );
+      const passed = throttled(
+        sent.flat().sort((left, right) => left.at - right.at),
+        12,
+      );
+      assert.equal(new Set(passed.map(({ ip }) => ip)).size, owners * count);
+    });
+  }
+
   test(`seven ${family} VIPs get no slow round`, () => {
     const { announcing, ips } = failOver(family, 7);
     drain(announcing);
     for (const ip of ips) assert.equal(announcing.count(ip), ANNOUNCE_AT_MS[family].length);
   });
 }
+
+test('the slow round waits for the limit of a NIC that has stayed within it', () => {
+  const { announcing, ips, limiter } = failOver('v4', 1, { vipCount: () => 8 });
+  const busyAt = after(T0, 3_900);
+  for (let now = T0; now < busyAt; now = after(now, 10)) announcing.advance(now);
+  for (let frame = 0; frame < MAX_FRAMES_PER_S; frame++) limiter.recordUrgent(ETH0, X, busyAt);
+  assert.ok(drain(announcing, busyAt).every(({ at }) => at >= 4_900));
+  for (const ip of ips) assert.equal(announcing.count(ip), ANNOUNCE_AT_MS.v4.length + 1);
+});
+
+test('a new VIP gets no slow round', () => {
+  const announcing = new AnnouncementScheduler(undefined, { ...NO_CLUSTER, vipCount: () => 100 });
+  announcing.startForNewVip(X, ETH0, T0);
+  assert.equal(drain(announcing).length, ANNOUNCE_AT_MS.v4.length);
+});
 
 const IN_SLOW_ROUND = after(T0, 10_000);
 
@@ -276,7 +313,7 @@ test('the slow round does not announce a VIP on a NIC that the VIP has left', ()
 
 test('the slow round postpones the VIPs that are offered to another host', () => {
   let isOffered = true;
-  const { announcing, ips } = failOver('v4', 20, () => isOffered);
+  const { announcing, ips } = failOver('v4', 20, { isOffered: () => isOffered });
   for (let now = T0; now < IN_SLOW_ROUND; now = after(now, 10)) announcing.advance(now);
   for (const ip of ips) assert.equal(announcing.count(ip), ANNOUNCE_AT_MS.v4.length);
   isOffered = false;
