@@ -4,7 +4,7 @@ import type { ProblemKind } from '../../src/daemon/messages/problems/problem-kin
 const INTRODUCTION = `# Problem codes
 
 \`lbctl status\` lists a host's problems, most urgent first. On a terminal, each problem ends with its code, such as \`[nic-down]\`, and is
-followed by a command to run. In JSON output these are the fields \`code\` and \`remedy\`. \`subjects\` names the host, NIC, VIP or other
+usually followed by a command to run. In JSON output these are the fields \`code\` and \`remedy\`. \`subjects\` names the host, NIC, VIP or other
 objects concerned, and \`omitted\` counts further problems of a truncated list. Codes are stable, and [alerts](metrics.md#alerts) link to them.
 Messages may change between versions, and so may \`args\`, the values in a message.
 To start from a symptom instead, see [Troubleshooting](../troubleshooting.md).

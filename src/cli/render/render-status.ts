@@ -242,13 +242,13 @@ function allocatorCell({ allocator }: Kubernetes, { listedProblems }: RenderCont
 
 function renderProblems(problems: readonly Problem[], paint: Paint, width?: number): readonly string[] {
   if (problems.length === 0) return [];
-  const rows = problems.flatMap(({ severity, text, code, remedy }, index): (readonly Cell[])[] => {
+  const rows = problems.flatMap(({ severity, text, code, remedy, omitted }, index): (readonly Cell[])[] => {
     const mark: Cell = { text: severity.toUpperCase(), style: severity === 'error' ? 'red' : 'yellow' };
-    if (code === undefined || remedy === undefined) return [[mark, text]];
+    if (code === undefined || omitted !== undefined) return [[mark, text]];
     const row = [mark, `${text} [${code}]`];
     // Problems of one kind often have the same command, such as the errors in one file. It then follows the last of them.
     const next = problems[index + 1];
-    return next?.code === code && next.remedy === remedy
+    return remedy === undefined || (next?.code === code && next.remedy === remedy)
       ? [row]
       : [row, ['', { text: remedy, style: 'bold' }]];
   });

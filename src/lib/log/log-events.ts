@@ -482,7 +482,7 @@ export const LOG_EVENTS = {
   },
   'ports.not-filtered': {
     level: 'warn',
-    text: 'the port filter is not in effect: the kernel rejected its nftables rules: {reason}',
+    text: 'the kernel rejected nftables rules of the port filter: {reason}',
     remedy: RUN_STATUS,
   },
   'ports.stale': {
@@ -522,7 +522,7 @@ export const LOG_EVENTS = {
   'spread.blocked': {
     level: 'warn',
     mayFollowPause: true,
-    text: 'this host gets no active-active traffic for the VIPs of {owner}, because its replies to clients are dropped: {reason}',
+    text: 'this host gets no active-active traffic for the VIPs of {owner}, because the test of its replies to clients failed: {reason}',
     remedy: 'see [spread-blocked](problems.md#spread-blocked)',
   },
   'dead-nodes.avoided': {

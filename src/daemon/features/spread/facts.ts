@@ -32,7 +32,14 @@ export type SpreadState = {
 };
 
 /** Whether a member can serve connections to another owner's VIPs (`able`), or else why not. */
-export type SpreadAbility = 'able' | 'blocked' | 'untried' | 'no-node' | 'other-settings' | EbpfProxy;
+export type SpreadAbility =
+  | 'able'
+  | 'blocked'
+  | 'rejected'
+  | 'untried'
+  | 'no-node'
+  | 'other-settings'
+  | EbpfProxy;
 
 /** What a host needs in order to serve an active-active VIP: the same settings as other hosts, and possibly kube-proxy. */
 export type SpreadRequirements = {
@@ -57,11 +64,18 @@ export function spreadFacts(spread: SpreadState | undefined): OwnFacts {
   };
 }
 
-export function spreadAbilityOf(facts: Facts, needs: SpreadRequirements, owner: MemberName): SpreadAbility {
+export function spreadAbilityOf(
+  facts: Facts,
+  needs: SpreadRequirements,
+  owner: MemberName,
+  ownerFacts?: Facts,
+): SpreadAbility {
   if (facts.spreadProxy !== undefined) return facts.spreadProxy;
   if (!facts.spreadSettings?.has(needs.settings)) return 'other-settings';
   if (needs.needsNode && facts.spreadsWithoutNode) return 'no-node';
-  if (facts.spreadBlockedBy?.has(owner)) return 'blocked';
+  // The connectivity test needs rules on both hosts. Without them, its failure says nothing about the network.
+  if (facts.spreadBlockedBy?.has(owner))
+    return facts.hasSpreadFailed || ownerFacts?.hasSpreadFailed ? 'rejected' : 'blocked';
   const isVerified = facts.spreadVerifiedBy?.isPartial || facts.spreadVerifiedBy?.has(owner);
   return isVerified && facts.spreadRole === 'passes-on' ? 'able' : 'untried';
 }

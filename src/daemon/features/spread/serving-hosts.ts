@@ -101,7 +101,7 @@ function lastResortOf(view: VipView): Pick<ServiceHosts, 'spreadHosts' | 'obstac
   const { election, placement, hosts, owner, requirements } = view;
   const factsOf = (host: MemberName) => election.swim.members().get(host)?.meta.facts ?? {};
   const abilities = new Map(
-    hosts.map(({ name }) => [name, spreadAbilityOf(factsOf(name), requirements, owner)]),
+    hosts.map(({ name }) => [name, spreadAbilityOf(factsOf(name), requirements, owner, factsOf(owner))]),
   );
   const stopped = hosts.flatMap(({ name, isRunning }) => (isRunning ? [] : name));
   const best = (serves: (host: MemberName) => boolean) =>
@@ -124,6 +124,12 @@ function lastResortOf(view: VipView): Pick<ServiceHosts, 'spreadHosts' | 'obstac
     return {
       spreadHosts,
       obstacle: `the network drops replies from ${summarizeNames(blocked)} (docs/active-active.md)`,
+    };
+  const rejected = best((host) => abilities.get(host) === 'rejected');
+  if (rejected.size > 0)
+    return {
+      spreadHosts,
+      obstacle: `the kernel of ${summarizeNames(rejected)} or of the owner rejects lbd's rules`,
     };
   const proxy = [...best(() => true)].map((host) => abilities.get(host)).find(isEbpfProxy);
   return { spreadHosts, obstacle: proxy ? SPREAD_REFUSALS[proxy] : NO_HOST_TEXT };

@@ -100,7 +100,8 @@ export function spreadHostsOf(
   }
   if (ownerBlocker !== 'no-node') return new Set();
   // The owner is not a node and cannot serve the VIP itself, so also use nodes that have not passed their connectivity test yet.
-  const cannotServe = (name: MemberName) => ['no-node', 'blocked'].includes(blockers.get(name) ?? '');
+  const cannotServe = (name: MemberName) =>
+    ['no-node', 'blocked', 'rejected'].includes(blockers.get(name) ?? '');
   return new Set([...eligible].filter((name) => !cannotServe(name)));
 }
 

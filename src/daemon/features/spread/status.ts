@@ -38,6 +38,7 @@ const BLOCKER_TEXTS: Readonly<Record<SpreadBlocker, string>> = {
   'other-settings': 'it has different settings for spread or excluded Nodes',
   untried: 'it has not yet verified that its replies reach clients',
   blocked: 'the network drops its replies to clients (docs/active-active.md)',
+  rejected: "its kernel or the owner's rejects lbd's rules",
   cilium: SPREAD_REFUSALS.cilium,
   calico: SPREAD_REFUSALS.calico,
 };
@@ -245,7 +246,10 @@ export function spreadProblems(
   ].map(({ ip }) => ip);
   const warning = (variant: 'no-host' | 'one-host', ips: readonly Ip[], reason: string) =>
     ips.length === 0 ? [] : [problem('config-warning', { variant, addresses: listNames(ips, 1), reason })];
-  const blocked = (variant: 'dropped' | 'untested', vipsByHost: ReturnType<typeof addressesByHost>) =>
+  const blocked = (
+    variant: 'dropped' | 'rejected' | 'untested',
+    vipsByHost: ReturnType<typeof addressesByHost>,
+  ) =>
     problemList(vipsByHost, ([host, ips]) =>
       problem('spread-blocked', { variant, host, address: ips[0] ?? '', addresses: listNames(ips, 1) }),
     );
@@ -257,6 +261,7 @@ export function spreadProblems(
       problem('spread-differs', { host, addresses: listNames(ips, 1) }),
     ),
     ...blocked('dropped', addressesByHost(spreadAddresses, 'blocked')),
+    ...blocked('rejected', addressesByHost(spreadAddresses, 'rejected')),
     ...blocked('untested', untested),
     // Report one problem per CNI rather than per host, because all hosts usually run the same CNI.
     ...(['cilium', 'calico'] as const).flatMap((proxy) => {

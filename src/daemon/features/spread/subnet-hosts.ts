@@ -132,7 +132,12 @@ export class SubnetHosts {
         abilityFor: (owner, requirements) => {
           const ability =
             life === 'runs' || restartsUntil !== undefined
-              ? spreadAbilityOf(meta.facts, requirements, owner)
+              ? spreadAbilityOf(
+                  meta.facts,
+                  requirements,
+                  owner,
+                  this.#election.swim.members().get(owner)?.meta.facts,
+                )
               : undefined;
           // The owner needs no connectivity test for its own VIPs, but its settings must still match.
           const isAble =

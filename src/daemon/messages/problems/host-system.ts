@@ -1,7 +1,7 @@
 import type { ProblemKinds } from './problem-kind.ts';
 
 const LOAD_MODULES =
-  'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries within 30 s. A container has [further limits](../compatibility.md#lxc).';
+  'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries within 30 s. If the message names a container, modules do not help: see [LXC](../compatibility.md#lxc).';
 
 export const HOST_SYSTEM_PROBLEMS = {
   // Only alerts use this code. The text is what `lbctl` shows elsewhere in that case.
@@ -154,10 +154,11 @@ export const HOST_SYSTEM_PROBLEMS = {
       ports: 'service_ports_only is not in effect: the kernel rejected its rules ({reason})',
       networks:
         'the filter that hides the host on VIP networks is not in effect: the kernel rejected its rules ({reason})',
+      arp: "ARP requests on VIP networks reveal this host's IP, and routers may ignore them: the kernel rejected the port filter's ARP rules ({reason})",
     },
     remedy: 'modprobe --all nf_tables nft_ct nft_fib_ipv4 nft_fib_ipv6',
     meaning:
-      "The host's own ports may be reachable through VIPs, all its addresses through a NIC that has none, and a port that was just added to a Service may be blocked. The filter requires Linux 5.12 or later and nf_tables with `ct` and `fib`, and for VIP networks its `arp` family.",
+      "The host's own ports may be reachable through VIPs, all its addresses through a NIC that has none, and a port that was just added to a Service may be blocked. The filter requires Linux 5.12 or later and nf_tables with `ct` and `fib`, and for VIP networks its `arp` family. If only the ARP rules are rejected, ports are still filtered, but replies cannot reach a router that ignores ARP requests from other subnets.",
     action: LOAD_MODULES,
   },
   'conntrack-strict': {

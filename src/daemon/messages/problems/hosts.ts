@@ -215,6 +215,8 @@ export const HOST_PROBLEMS = {
     severity: 'warning',
     text: {
       dropped: '{host} gets no share of the traffic of {addresses}: the network drops its replies to clients',
+      rejected:
+        "{host} gets no share of the traffic of {addresses}: its kernel or the owner's rejects lbd's rules",
       untested:
         '{host} gets no share of the traffic of {addresses}: no third machine in the subnet responds to its test connection',
     },
@@ -222,9 +224,9 @@ export const HOST_PROBLEMS = {
     subjects: ['host', 'address'],
     groupBy: ['address'],
     meaning:
-      "With an active-active VIP, each host replies directly to clients, using a VIP that another host owns as the source IP. A switch or firewall drops this host's replies as spoofed. The other hosts serve all connections.",
+      "With an active-active VIP, each host replies directly to clients, using a VIP that another host owns as the source IP. A switch or firewall drops this host's replies as spoofed, or lbd cannot test whether they arrive. The other hosts serve all connections.",
     action:
-      "Relax anti-spoofing on the host's switch port: see [Layer 2](../layer2.md). Host firewalls must also allow TCP port 7946 from the pool addresses. If no third machine responds, [add one to `reference`](../active-active.md#check-the-network). lbd retries every 30 s.",
+      "Relax anti-spoofing on the host's switch port: see [Layer 2](../layer2.md). Host firewalls must also allow TCP port 7946 from the pool addresses. If no third machine responds, [add one to `reference`](../active-active.md#check-the-network). If a kernel rejects the rules, see [not-spread](#not-spread) on that host. lbd retries every 30 s.",
   },
   egress: {
     severity: 'warning',

@@ -1,3 +1,4 @@
+import { isContainerLimit } from '../../../lib/container-limits.ts';
 import type { Problem } from '../../types.ts';
 import { PROBLEM_KINDS, type ProblemCode } from './problem-codes.ts';
 import type { ArgumentsOf, ProblemKind } from './problem-kind.ts';
@@ -33,7 +34,10 @@ function build(code: ProblemCode, values: object): Problem {
     severity: kind.severity,
     text: problemText(kind, args),
     code,
-    remedy: kind.remedy.replaceAll(PLACEHOLDER, (_, name: string) => shellWord(name, args[name])),
+    // No command on this host lifts a container's limit.
+    ...(!isContainerLimit(args['reason']) && {
+      remedy: kind.remedy.replaceAll(PLACEHOLDER, (_, name: string) => shellWord(name, args[name])),
+    }),
     ...(subjects.length > 0 && { subjects: Object.fromEntries(subjects) }),
     args,
   };

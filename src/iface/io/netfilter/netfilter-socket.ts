@@ -1,6 +1,7 @@
 import { close, read, write } from 'node:fs';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { promisify } from 'node:util';
+import { OUTSIDE_CONTAINER, REWRITING_REFUSED } from '../../../lib/container-limits.ts';
 import {
   AF_NETLINK,
   NETLINK_CAP_ACK,
@@ -29,9 +30,6 @@ const DATAGRAM_BYTES = 65_536;
 export const YIELD_AFTER_BYTES = 4_096;
 /** The send buffer must hold a whole nftables transaction, including all elements of all maps. */
 const SEND_BUFFER_BYTES = 16 * 1024 * 1024;
-
-/** Explains EPERM in a user namespace, where Linux 968cc2c96390 and its backports reject every rule that writes to a packet. */
-export const REWRITING_REFUSED = 'EPERM: recent kernels do not let an unprivileged container rewrite packets';
 
 const writeFd = promisify(write);
 const readFd = promisify(read);
@@ -113,7 +111,7 @@ export class NetfilterSocket {
     } catch (thrown) {
       if (!this.#isUnprivileged || (thrown as NodeJS.ErrnoException).code !== 'EMSGSIZE') throw thrown;
       throw new Error(
-        `EMSGSIZE: ${datagram.length} bytes of rules exceed the send buffer; set the sysctl net.core.wmem_max to ${SEND_BUFFER_BYTES} on the machine that runs this container`,
+        `EMSGSIZE: ${datagram.length} bytes of rules exceed the send buffer; set the sysctl net.core.wmem_max to ${SEND_BUFFER_BYTES} ${OUTSIDE_CONTAINER}`,
       );
     }
   }

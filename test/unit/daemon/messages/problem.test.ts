@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { problem, problemList } from '../../../../src/daemon/messages/problems/problem.ts';
+import { OUTSIDE_CONTAINER, REWRITING_REFUSED } from '../../../../src/lib/container-limits.ts';
 
 test('problem() gives a problem the severity and the remedy of its kind', () => {
   assert.deepEqual(problem('service-refused', { service: 'default/web', reason: 'full' }), {
@@ -47,4 +48,10 @@ test('problemList() makes ten problems and counts the others, however many there
     omitted: 49_990,
   };
   assert.deepEqual(problems.at(-1), last);
+});
+
+test("problem() does not advise modprobe against a container's limits", () => {
+  assert.match(problem('not-spread', { reason: 'ENOENT' }).remedy ?? '', /^modprobe/);
+  for (const reason of [REWRITING_REFUSED, `EMSGSIZE: set the sysctl ${OUTSIDE_CONTAINER}`])
+    assert.equal(problem('not-spread', { reason }).remedy, undefined);
 });

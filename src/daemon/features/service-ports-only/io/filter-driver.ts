@@ -20,6 +20,9 @@ import type { VipFilter } from '../vip-ports.ts';
 /** Start a new netlink batch after this many set elements, so that each batch fits the socket's send buffer. */
 export const MAX_BATCH_ELEMENTS = 50_000;
 
+/** Begins the reason for a failed update if the kernel has accepted all other tables. */
+export const ARP_TABLE_ONLY = 'only the arp table: ';
+
 type Filters = ReadonlyMap<Ip, VipFilter>;
 type Batch = { readonly removed: FilterEntry[]; readonly added: FilterEntry[] };
 
@@ -72,7 +75,7 @@ export class FilterDriver {
       failure ??= error;
     }
     const arpFailure = await this.#updateArpTable();
-    return failure ?? arpFailure;
+    return failure ?? (arpFailure && `${ARP_TABLE_ONLY}${arpFailure}`);
   }
 
   /** The number of packets to backends that closed NICs have dropped since the tables were last replaced. Undefined if unreadable. */

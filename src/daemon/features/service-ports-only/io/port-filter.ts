@@ -27,7 +27,7 @@ import {
 } from '../network-filters.ts';
 import { type FilteredVip, filteredVips } from '../vip-ports.ts';
 import type { CiliumBackends } from './cilium-backends.ts';
-import type { FilterDriver } from './filter-driver.ts';
+import { ARP_TABLE_ONLY, type FilterDriver } from './filter-driver.ts';
 
 /** At startup, wait this long for the API server to list the Services before reporting the port filter as stale. */
 export const FIRST_LIST_GRACE_MS = 5_000;
@@ -46,6 +46,10 @@ export type PortFilterOptions = {
   readonly logger: Logger;
   readonly now: () => Instant;
 };
+
+function isFiltering(error: string | undefined): boolean {
+  return error === undefined || error.startsWith(ARP_TABLE_ONLY);
+}
 
 /** Keeps the kernel's port filter in sync with the Services' VIPs and ports and with the configuration, and reports failures. */
 export class PortFilter implements Controller {
@@ -96,15 +100,18 @@ export class PortFilter implements Controller {
   }
 
   problems(): readonly Problem[] {
-    if (this.#tables.error !== undefined) return this.#tables.problems();
+    if (!isFiltering(this.#tables.error)) return this.#tables.problems();
     const variant = this.#options.currentConfig().servicePortsOnly === true ? 'ports' : 'networks';
     return [
+      ...this.#tables.problems(),
       ...(this.#isStale() ? [problem('port-filter-stale', { variant })] : []),
       ...truncateProblems(learnedAddresses(this.#options.host(), this.#networks)),
     ];
   }
 
   #rejectionProblems(reason: string): readonly Problem[] {
+    if (isFiltering(reason))
+      return [problem('ports-not-filtered', { variant: 'arp', reason: reason.slice(ARP_TABLE_ONLY.length) })];
     const isConfigured = this.#options.currentConfig().servicePortsOnly === true;
     const hasNetworks = !isEmpty(this.#networks) || this.#filtersNetworks;
     return [
@@ -192,7 +199,7 @@ export class PortFilter implements Controller {
     );
     const error = await driver.update(this.#filteredVips, !lacksKubeProxy(), networks, backends);
     this.#tables.record(error);
-    if (error === undefined) this.#logClosedNics(network);
+    if (isFiltering(error)) this.#logClosedNics(network);
   }
 
   #logClosedNics({ host }: NetworkInput): void {

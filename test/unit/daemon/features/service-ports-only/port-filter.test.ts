@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { ARP_TABLE_ONLY } from '../../../../../src/daemon/features/service-ports-only/io/filter-driver.ts';
 import {
   FIRST_LIST_GRACE_MS,
   PortFilter,
@@ -36,6 +37,12 @@ test('rules that the kernel rejects are reported, and retried without another pl
   filter.apply({ addresses: [] });
   await waitFor(() => filter.problems().length > 0, { describe: 'the problem' });
   assert.match(filter.problems()[0]?.text ?? '', /^service_ports_only is not in effect: .*ENOENT/);
+  refusal = `${ARP_TABLE_ONLY}EPERM`;
+  await waitFor(() => filter.problems()[0]?.text.includes('EPERM'), { describe: 'the second reason' });
+  assert.deepEqual(
+    filter.problems().map(({ args }) => args),
+    [{ variant: 'arp', reason: 'EPERM' }],
+  );
   refusal = undefined;
   await waitFor(() => filter.problems().length === 0, { describe: 'the end of the problem' });
 });

@@ -54,3 +54,9 @@ test("a test with the previous owner counts only if the new owner's passed too, 
   assert.deepEqual(obstacles(TRIED, {}), { [OTHER]: 'untried' });
   assert.deepEqual(obstacles(TRIED, { ...TRIED, blockedOwners: [STANDBY] }), { [OTHER]: 'blocked' });
 });
+
+test('a failed test is not blamed on the network if the kernel of either host rejects the rules', () => {
+  const failed = { blockedOwners: [STANDBY] };
+  assert.deepEqual(obstacles({}, { ...failed, hasFailed: true }), { [OTHER]: 'rejected' });
+  assert.deepEqual(obstacles({ hasFailed: true }, failed), { [OTHER]: 'rejected' });
+});
