@@ -65,7 +65,8 @@ describe('the status ConfigMap', { skip: SKIP, concurrency: true }, () => {
     await lab.apiServer.fault('hang', { users: ['lbd'], resources: ['configmaps'], verbs: ['patch'] });
     const lbd = await cluster.startLbd(lab.host('h1'), { toml: ALONE });
     await cluster.serve({ name: 'first' });
-    await lbd.waitForLog('kube.status-map.failed');
+    // lbd logs the third failure, and gives each write the 35 s that admission webhooks may need.
+    await lbd.waitForLog('kube.status-map.failed', {}, 3 * 35_000 + TIMEOUT_MS);
     await cluster.serve({ name: 'second' });
     assert.deepEqual((await lbd.status()).problems, []);
     assert.deepEqual(
