@@ -158,6 +158,9 @@ function ranked(
   const bestTier = lowest(eligible, (host) => tierOf(model, vip, host));
   const preferred = lowest(bestTier, ({ node }) => (node.fast && hasSelector(model, vip, 'prefer') ? 0 : 1));
   const best = { allowed: names(preferred), required: names(preferred) };
+  // A drained host may stop at any time, so no other host gives up its route for it.
+  if (vip.pool === 'routed' && bestTier.some(({ isDrained }) => isDrained))
+    return { ...best, allowed: names(bestTier), delayedBy: [] };
   if (awaitsFailback(model, seen, vip, best.allowed))
     return { allowed: names(bestTier), required: [], delayedBy: vip.holders };
   const isCordoned = ({ node }: Host) => Boolean(node.cordoned) && followsCordon(model, vip);
