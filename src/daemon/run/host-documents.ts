@@ -399,7 +399,9 @@ export class StatusReporter {
     const state = this.#daemon.gossip()?.election.ownership.inspect();
     if (state?.adoption !== undefined) {
       const { speakerHosts, servingHosts, predecessor } = state.adoption;
-      if ([...speakerHosts, ...servingHosts.values()].includes(state.name)) return predecessor;
+      // Those two lag behind the sightings, which status already shows.
+      const sighted = state.vipStates.keys().map((ip) => state.adoption?.sightingOf(ip)?.host);
+      if ([...speakerHosts, ...servingHosts.values(), ...sighted].includes(state.name)) return predecessor;
     }
     return this.#daemon.bgp.peers().find(({ heldBy }) => heldBy !== undefined)?.heldBy;
   }
