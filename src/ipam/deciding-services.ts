@@ -44,9 +44,10 @@ export function arrivalAfter(holders: readonly Service[], service: Service, fami
 }
 
 function byTurn(services: readonly Service[], family: Family): readonly Service[] {
-  return services.toSorted(
-    (left, right) => arrivalOf(left, family).turn - arrivalOf(right, family).turn || byAge(left, right),
-  );
+  return services
+    .map((service) => ({ service, turn: arrivalOf(service, family).turn }))
+    .sort((left, right) => left.turn - right.turn || byAge(left.service, right.service))
+    .map(({ service }) => service);
 }
 
 function byAge(left: Service, right: Service): number {

@@ -105,7 +105,7 @@ export function sharingRecordOf({ conditions }: Pick<Service, 'conditions'>): Sh
 }
 
 export function arrivalOf(service: Pick<Service, 'conditions'>, family: Family): Arrival {
-  // Sorting calls this often, and few Services have a marker.
+  // Each plan reads this for all Services that share a VIP, and few have a marker.
   if (!service.conditions?.[ALLOCATED]?.message.includes(');')) return FIRST_ARRIVAL;
   return arrivalIn(sharingRecordOf(service), family);
 }

@@ -21,8 +21,9 @@
  *   any       failed                              → waiting   –
  *   any       stopped                             → stopped   write an empty holder if we hold the Lease
  *
- * If the first read shows our own name, this host held the Lease before a restart and resumes at once. If the Lease is later renewed
- * under our name, another host has the same name: lbd reports that and treats it like any other holder.
+ * If the first read shows our own name, this host held the Lease before a restart and resumes: at once, or with an extended Lease
+ * after the earlier writes have ended. If the Lease is later renewed under our name, another host has the same name: lbd
+ * reports that and treats it like any other holder.
  *
  * Every status write must end before the Lease expires, or the next allocator could give its VIP out again. While the API server is
  * slow, requests get extra time (`api-latency.ts`), and the holder writes a duration that has room for it:

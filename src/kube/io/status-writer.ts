@@ -102,7 +102,6 @@ export class StatusWriter {
             contentType: 'application/strategic-merge-patch+json',
             timeoutMs,
             connectTimeoutMs: STATUS_TIMEOUT_MS,
-
             maySend: this.#mayWrite,
             body: statusPatch(service, change, withIpMode, wholeSeconds(new Date())),
           }),

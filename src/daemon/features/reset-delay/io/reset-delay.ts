@@ -41,7 +41,7 @@ export class ResetDelay implements Controller {
       this.#lingerTimer ??= setTimeout(() => this.#setVips([]), LINGER_MS);
   }
 
-  /** The old load balancer takes a session back, or its settings have changed. The other hosts' routes are about to be replaced, too. */
+  /** The old load balancer takes a session back, or a peer's settings have changed. The other hosts' routes are about to be replaced, too. */
   sessionReplaced(): void {
     if (this.#plan === undefined) return;
     this.#replacements++;
