@@ -35,7 +35,7 @@ const DAEMON_CORES: ReadonlySet<string> = new Set(['plan', 'status']);
 
 const FEATURE_LIST = 'src/daemon/run/features.ts';
 /** The folders of daemon/features that the others build on. */
-const SHARED_BY_FEATURES = ['common', 'connection-forwarding'];
+const SHARED_BY_FEATURES = ['common', 'keep-connections'];
 
 /** Pure outside of their `io/` folders. */
 const CORES: ReadonlySet<string> = new Set([...FEATURES, 'layer2-coordinator']);

@@ -1,13 +1,13 @@
 import type { Context } from '../controllers/context.ts';
 import { combineFeatures, type Features } from '../controllers/feature.ts';
 import { buildFeatureHost, type CoreSources } from '../controllers/feature-core.ts';
-import { connectionForwardingFeature } from '../features/connection-forwarding/feature.ts';
+import { bgpMigrationFeature } from '../features/bgp-migration/feature.ts';
 import { cordonFeature } from '../features/cordon/feature.ts';
 import { deadNodesFeature } from '../features/dead-nodes/feature.ts';
 import { ebpfFeature } from '../features/ebpf/feature.ts';
 import { egressFeature } from '../features/egress/feature.ts';
+import { keepConnectionsFeature } from '../features/keep-connections/feature.ts';
 import { mtuRelayFeature } from '../features/mtu-relay/feature.ts';
-import { resetDelayFeature } from '../features/reset-delay/feature.ts';
 import { routedConnectionsFeature } from '../features/routed-connections/feature.ts';
 import { servicePortsOnlyFeature } from '../features/service-ports-only/feature.ts';
 import { spreadFeature } from '../features/spread/feature.ts';
@@ -16,18 +16,18 @@ import { spreadFeature } from '../features/spread/feature.ts';
 export function buildFeatures(context: Context, sources: CoreSources): Features {
   const core = buildFeatureHost(context, sources);
   const ebpf = ebpfFeature(core);
-  const forwarding = connectionForwardingFeature(core, ebpf.gate);
-  const spread = spreadFeature(core, forwarding.peers);
+  const kept = keepConnectionsFeature(core, ebpf.gate);
+  const spread = spreadFeature(core, kept.peers);
   return combineFeatures([
     servicePortsOnlyFeature(core),
     ebpf,
-    forwarding,
+    kept,
     spread,
-    egressFeature(core, forwarding.peers),
-    cordonFeature(core, forwarding, context, ebpf.gate),
+    egressFeature(core, kept.peers),
+    cordonFeature(core, kept, context, ebpf.gate),
     deadNodesFeature(core, ebpf.gate),
-    routedConnectionsFeature(core, forwarding.peers),
+    routedConnectionsFeature(core, kept.peers),
     mtuRelayFeature(core),
-    resetDelayFeature(core),
+    bgpMigrationFeature(core),
   ]);
 }

@@ -27,7 +27,7 @@ import type { PoolMode } from '../types.ts';
 import { AddressClassifier, type VipRoute } from './address-classifier.ts';
 import { ClassifierReadiness } from './classifier-readiness.ts';
 import { otherMembers } from './cluster-hosts.ts';
-import type { ForwardingWatch } from './forwarding/forwarding-watch.ts';
+import type { ForwardingWatch } from './forwarding-test/forwarding-watch.ts';
 import { SubnetRecord } from './subnet-record.ts';
 
 /** How often lbd checks whether the members' subnets have changed. VIPs in a changed subnet are unserved until the next check. */

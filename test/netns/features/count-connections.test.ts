@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { writeSync } from 'node:fs';
 import { test } from 'node:test';
-import { countConnections } from '../../../src/daemon/features/connection-forwarding/io/count-connections.ts';
+import { countConnections } from '../../../src/daemon/features/keep-connections/io/count-connections.ts';
 import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
 import {
   CTA_PROTOINFO,

@@ -5,8 +5,8 @@ import {
   dumpElements,
   type MapElement,
   type MapName,
-} from '../../../src/daemon/features/connection-forwarding/former-host-table.ts';
-import { FormerHostDriver } from '../../../src/daemon/features/connection-forwarding/io/former-host-driver.ts';
+} from '../../../src/daemon/features/keep-connections/former-host-table.ts';
+import { FormerHostDriver } from '../../../src/daemon/features/keep-connections/io/former-host-driver.ts';
 import type { SocketStore } from '../../../src/iface/io/netfilter/table-socket.ts';
 import { encodeRequest } from '../../../src/iface/netfilter/netfilter-message.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';

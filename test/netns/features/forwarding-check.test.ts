@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { testForwarding } from '../../../src/daemon/features/connection-forwarding/io/test-forwarding.ts';
-import { packetTestTable } from '../../../src/daemon/features/connection-forwarding/test-packet.ts';
+import { testFirewall } from '../../../src/daemon/features/keep-connections/io/test-firewall.ts';
+import { packetTestTable } from '../../../src/daemon/features/keep-connections/test-packet.ts';
 import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { enterOwnNamespace, ip, ipBatch, run, SKIP } from '../own-namespace.ts';
@@ -15,7 +15,7 @@ const ADDRESSES = [
 
 async function outcomes(): Promise<readonly string[]> {
   const found = [];
-  for (const [vip, host] of ADDRESSES) found.push(await testForwarding({ vip, host, nic: 'eth0', port: 9 }));
+  for (const [vip, host] of ADDRESSES) found.push(await testFirewall({ vip, host, nic: 'eth0', port: 9 }));
   return found;
 }
 

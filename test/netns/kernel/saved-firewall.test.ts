@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { getCallSites } from 'node:util';
 import { checkSavedFirewall } from '../../../src/cli/check/check-saved-firewall.ts';
-import { replaceTable } from '../../../src/daemon/features/connection-forwarding/former-host-table.ts';
+import { replaceTable } from '../../../src/daemon/features/keep-connections/former-host-table.ts';
 import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
 import { NFT_MSG_NEWRULE } from '../../../src/iface/netfilter/netfilter-constants.ts';
 import { NftTable } from '../../../src/iface/netfilter/nft-table.ts';

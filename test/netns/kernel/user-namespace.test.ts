@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { testForwarding } from '../../../src/daemon/features/connection-forwarding/io/test-forwarding.ts';
 import { replaceTables } from '../../../src/daemon/features/dead-nodes/redirect-table.ts';
+import { testFirewall } from '../../../src/daemon/features/keep-connections/io/test-firewall.ts';
 import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
 import { encodeBatch } from '../../../src/iface/netfilter/netfilter-message.ts';
 import { type Ip, ipFromNumber } from '../../../src/lib/ip.ts';
@@ -52,7 +52,7 @@ test('the firewall test works without rewriting its packet', { skip: SKIP }, asy
     'addr add 192.0.2.2/24 dev nic0',
   ]);
   const packet = { vip: '192.0.2.200' as Ip, host: '192.0.2.3' as Ip, nic: 'nic0', port: 9 };
-  assert.equal(await testForwarding(packet), 'passed');
+  assert.equal(await testFirewall(packet), 'passed');
   run('nft', 'add table ip wall; add chain ip wall out { type filter hook output priority 0; policy drop; }');
-  assert.equal(await testForwarding(packet), 'dropped');
+  assert.equal(await testFirewall(packet), 'dropped');
 });

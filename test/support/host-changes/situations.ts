@@ -47,7 +47,7 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     toml: '[local]\nprefix = "subnet"',
     service: { spec: { loadBalancerSourceRanges: ['10.77.0.0/24'] } },
   },
-  'connection-forwarding and the ARP sysctls turned off': {
+  'keep-connections and the ARP sysctls turned off': {
     shows: ['Layer 2 VIPs'],
     lacks: ['Connection forwarding', 'ARP sysctls'],
     toml: '[local]\nkeep_connections = false\n[arp]\nenforce_sysctls = false',
@@ -129,7 +129,7 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     // Only a host that is not the owner tests whether it can send from the VIP.
     act: ({ cluster, h1 }) => cluster.drain(h1),
   },
-  'reset-delay, during a migration': {
+  'bgp-migration, during a migration': {
     shows: ['Migration of BGP sessions'],
     allows: ['Routed VIPs'],
     pool: ROUTED_POOL,

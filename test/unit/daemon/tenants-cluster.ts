@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { advertisableRoutes } from '../../../src/bgp/routes.ts';
-import { FormerHosts } from '../../../src/daemon/features/connection-forwarding/former-hosts.ts';
 import { findAffectedServices, planRedirects } from '../../../src/daemon/features/dead-nodes/redirects.ts';
+import { FormerHosts } from '../../../src/daemon/features/keep-connections/former-hosts.ts';
 import { spreadFacts } from '../../../src/daemon/features/spread/facts.ts';
 import { Spreading, type SpreadingOptions } from '../../../src/daemon/features/spread/io/spreading.ts';
 import type { SpreadPlan } from '../../../src/daemon/features/spread/spread-plan.ts';

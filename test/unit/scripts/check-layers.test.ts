@@ -182,7 +182,7 @@ describe('optional features', () => {
   });
 
   it('share only forwarding and kept connections', () => {
-    assert.equal(importing('features/egress/x.ts', '../connection-forwarding/owner-history.ts'), '');
+    assert.equal(importing('features/egress/x.ts', '../keep-connections/owner-history.ts'), '');
     assert.equal(importing('features/egress/x.ts', './tags.ts'), '');
     assert.match(importing('features/egress/x.ts', '../spread/tags.ts'), /may use spread only through/);
   });

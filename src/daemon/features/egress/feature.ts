@@ -1,6 +1,6 @@
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { runTestConnection } from '../common/io/test-connection.ts';
-import type { Peers } from '../connection-forwarding/feature.ts';
+import type { PeerProbes } from '../keep-connections/feature.ts';
 import { isForEgress } from './egress-pods.ts';
 import { egressFacts } from './facts.ts';
 import { Egress } from './io/egress.ts';
@@ -10,7 +10,7 @@ import { egressMetrics } from './metrics.ts';
 import { egressCondition, egressProblems } from './status.ts';
 
 /** `[egress]`: pods use the VIP of their Service as the source IP of their connections. */
-export function egressFeature(core: FeatureHost, peers: Peers): Feature {
+export function egressFeature(core: FeatureHost, peers: PeerProbes): Feature {
   const egress = new Egress({
     ...core,
     peers,

@@ -4,13 +4,16 @@ import { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
 import { type Family, familyOf } from '../../../lib/ip.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { PeerHosts } from '../common/peer-hosts.ts';
-import type { Peers } from '../connection-forwarding/feature.ts';
-import { testForwarding } from '../connection-forwarding/io/test-forwarding.ts';
+import type { PeerProbes } from '../keep-connections/feature.ts';
+import { testFirewall } from '../keep-connections/io/test-firewall.ts';
 import { RingController } from './io/ring-controller.ts';
 import { ringMetrics } from './metrics.ts';
 
 /** `[virtual] keep_connections`: when a router's ECMP set changes, a ring of hosts brings each TCP packet to the host of its connection. */
-export function routedConnectionsFeature(core: FeatureHost, peers: Pick<Peers, 'addCountedVips'>): Feature {
+export function routedConnectionsFeature(
+  core: FeatureHost,
+  peers: Pick<PeerProbes, 'addCountedVips'>,
+): Feature {
   const controllerOf = (family: Family) =>
     new RingController({
       ...core,
@@ -18,7 +21,7 @@ export function routedConnectionsFeature(core: FeatureHost, peers: Pick<Peers, '
       socket: new TableSocket(core.socket(`ring-${family}`)),
       proxyRules: new KubeProxyRules(),
       hosts: new PeerHosts(core),
-      testForwarding,
+      testFirewall,
       sleep,
       onRoutesReleased: core.changes.emitter('plan-input'),
     });

@@ -2,7 +2,7 @@ import { tryConnect } from '../../../sys/sockets/port-probe.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { runTestConnection } from '../common/io/test-connection.ts';
 import { isOnVipNetwork } from '../common/vip-network-vips.ts';
-import type { Peers } from '../connection-forwarding/feature.ts';
+import type { PeerProbes } from '../keep-connections/feature.ts';
 import { explainSpread } from './explain.ts';
 import { spreadFacts } from './facts.ts';
 import { TestRecord } from './io/connectivity-test-record.ts';
@@ -15,7 +15,7 @@ import { isSpreadAddress } from './spread-ports.ts';
 import { refusalProblems, spreadProblems, withMeasuredShares, withSpreadHosts } from './status.ts';
 
 /** Active-active (`spread`): several hosts serve the connections to one layer 2 VIP, with direct server return. */
-export function spreadFeature(core: FeatureHost, peers: Peers): Feature {
+export function spreadFeature(core: FeatureHost, peers: PeerProbes): Feature {
   const { config, currentConfig, logger, changes, election } = core;
   const nodes = new PlainNodes({
     ...core,

@@ -1,7 +1,7 @@
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import { OWNER_EXPIRY_MS } from '../connection-forwarding/owner-history.ts';
+import { OWNER_EXPIRY_MS } from '../keep-connections/owner-history.ts';
 import { MAX_VISITED_HOSTS } from './spread-plan.ts';
 import type { SubnetMember } from './subnet-hosts.ts';
 

@@ -5,7 +5,7 @@
 
 import type { Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
-import { OWNER_EXPIRY_MS } from '../connection-forwarding/owner-history.ts';
+import { OWNER_EXPIRY_MS } from '../keep-connections/owner-history.ts';
 import type { SpreadPort } from './spread-ports.ts';
 
 export type RecentVip = {

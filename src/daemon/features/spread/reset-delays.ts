@@ -10,7 +10,7 @@ import type { Election } from '../../../election/election.ts';
 import { isRunningAt, livenessOf, segmentsOf } from '../../../election/member-segments.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import { hasLostConnections, RESET_DELAY_MS } from '../connection-forwarding/reset-delay.ts';
+import { hasLostConnections, RESET_DELAY_MS } from '../keep-connections/reset-delay.ts';
 
 type HostState = { readonly isGossiping: boolean; readonly until: Instant; readonly subnet: Prefix };
 

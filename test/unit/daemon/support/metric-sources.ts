@@ -1,6 +1,6 @@
-import { forwardingMetrics } from '../../../../src/daemon/features/connection-forwarding/metrics.ts';
 import { deadNodeMetrics } from '../../../../src/daemon/features/dead-nodes/status.ts';
 import { egressMetrics } from '../../../../src/daemon/features/egress/metrics.ts';
+import { keptConnectionMetrics } from '../../../../src/daemon/features/keep-connections/metrics.ts';
 import { ringMetrics } from '../../../../src/daemon/features/routed-connections/metrics.ts';
 import { spreadMetrics } from '../../../../src/daemon/features/spread/metrics.ts';
 import { GossipStatistics } from '../../../../src/daemon/state/gossip-statistics.ts';
@@ -167,7 +167,7 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
     lifetimeMs: 30_000,
     gossip: gossip(),
     features: [
-      ...forwardingMetrics(FIGURES.passedPackets),
+      ...keptConnectionMetrics(FIGURES.passedPackets),
       ...ringMetrics([]),
       ...spreadMetrics(FIGURES.shared),
       ...egressMetrics(FIGURES.egress),

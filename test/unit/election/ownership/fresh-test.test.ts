@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { FRESH_MS } from '../../../../src/daemon/state/forwarding/family-test.ts';
+import { FRESH_MS } from '../../../../src/daemon/state/forwarding-test/family-test.ts';
 import { rebalanceStatusOf } from '../../../../src/daemon/status/rebalance-status.ts';
 import { explainAddress } from '../../../../src/election/explain.ts';
 import { MAX_TEST_WAIT_MS } from '../../../../src/election/ownership/move-gate.ts';

@@ -33,8 +33,8 @@ import {
 } from '../../common/connectivity-test-owners.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
 import { isOnVipNetwork } from '../../common/vip-network-vips.ts';
-import type { Peers } from '../../connection-forwarding/feature.ts';
-import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
+import type { PeerProbes } from '../../keep-connections/feature.ts';
+import { OWNER_EXPIRY_MS } from '../../keep-connections/owner-history.ts';
 import { EgressAddresses, egressIpsByNamespace, lostVips } from '../egress-addresses.ts';
 import {
   decideEgress,
@@ -116,7 +116,7 @@ export type EgressOptions = {
   /** Returns this node's Pods. `isNeeded` starts or stops the API watch on them. */
   readonly pods: (isNeeded: boolean) => NodePods;
   readonly ebpfProxy: () => EbpfProxy | undefined;
-  readonly peers: Pick<Peers, 'watchHosts' | 'isReachable'>;
+  readonly peers: Pick<PeerProbes, 'watchHosts' | 'isReachable'>;
   /** Claims or releases a SNAT port range. Hosts agree on the owners of these ranges with the same election as for VIPs. */
   readonly submitBlockOrder: (command: BlockCommand) => void;
   /** Gossips this host's metadata again. Called when the egress state in it (`advertised`) changes. */

@@ -1,5 +1,5 @@
 import type { Ip } from '../../../../lib/ip.ts';
-import type { testForwarding } from '../../connection-forwarding/io/test-forwarding.ts';
+import type { testFirewall } from '../../keep-connections/io/test-firewall.ts';
 import type { ServicePorts } from '../service-ports.ts';
 
 /** A firewall may treat each port differently. Each test costs an nftables transaction, so the ports take turns. */
@@ -9,10 +9,10 @@ const MAX_PORTS_PER_RUN = 4;
 export class FirewallTest {
   state: 'unknown' | 'passed' | 'dropped';
   isDue = true;
-  readonly #test: typeof testForwarding;
+  readonly #test: typeof testFirewall;
   #nextPort = 0;
 
-  constructor(test: typeof testForwarding, hasPassed: boolean) {
+  constructor(test: typeof testFirewall, hasPassed: boolean) {
     this.#test = test;
     this.state = hasPassed ? 'passed' : 'unknown';
   }

@@ -22,7 +22,7 @@ import type { Problem, RingStatus } from '../../../types.ts';
 import { EBPF_BYPASS_TEXT } from '../../common/ebpf-proxies.ts';
 import { addressesOf, peersByNic } from '../../common/nic-peers.ts';
 import type { PeerHosts } from '../../common/peer-hosts.ts';
-import type { testForwarding } from '../../connection-forwarding/io/test-forwarding.ts';
+import type { testFirewall } from '../../keep-connections/io/test-firewall.ts';
 import { RingPresence, ringOf } from '../ring-members.ts';
 import { MAX_RING_HOSTS, type Ring, type RingRules } from '../ring-table.ts';
 import { type ServicePorts, servicePorts } from '../service-ports.ts';
@@ -52,7 +52,7 @@ export type RingOptions = Pick<
   readonly socket: RingSocket;
   readonly proxyRules: Pick<KubeProxyRules, 'exist' | 'close'>;
   readonly hosts: Pick<PeerHosts, 'watch' | 'isReachable'>;
-  readonly testForwarding: typeof testForwarding;
+  readonly testFirewall: typeof testFirewall;
   readonly sleep: (ms: number) => Promise<void>;
   /** Called when `holdsRoutes` turns false. */
   readonly onRoutesReleased: () => void;
@@ -254,7 +254,7 @@ export class RingController implements Controller {
   }
 
   async #wantedRules({ swim }: Election): Promise<RingRules> {
-    const { host, family, testForwarding } = this.#options;
+    const { host, family, testFirewall } = this.#options;
     const self = swim.members().get(this.#self);
     const ownIps = (self ? addressesOf(self) : [])
       .map(({ ip }) => ip)
@@ -268,7 +268,7 @@ export class RingController implements Controller {
       const [target] = peers.ipByHost.values();
       if (nic === undefined || target === undefined || ips.length === 0) continue;
       const hasJoined = ips.some((ip) => this.#joined.includes(ip));
-      const test = this.#testByNic.get(nic.name) ?? new FirewallTest(testForwarding, hasJoined);
+      const test = this.#testByNic.get(nic.name) ?? new FirewallTest(testFirewall, hasJoined);
       testByNic.set(nic.name, test);
       if (test.isDue) await test.run(nic.name, target, this.#ports);
       if (test.state !== 'passed') continue;

@@ -25,8 +25,8 @@ import { type TestedOwner, targetsIn, testableReferences } from '../../common/co
 import { assignTestPorts } from '../../common/connectivity-test-ports.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
 import { isOnVipNetwork } from '../../common/vip-network-vips.ts';
-import type { Peers } from '../../connection-forwarding/feature.ts';
-import { delaysResets, elementTimeoutMs } from '../../connection-forwarding/reset-delay.ts';
+import type { PeerProbes } from '../../keep-connections/feature.ts';
+import { delaysResets, elementTimeoutMs } from '../../keep-connections/reset-delay.ts';
 import { withBridgePorts } from '../bridge-ports.ts';
 import { chooseTestVips, type TestVip } from '../connectivity-test-vips.ts';
 import { isEbpfProxy, type SearchRole, type SpreadRequirements, type SpreadState } from '../facts.ts';
@@ -117,7 +117,7 @@ export type SpreadingOptions = {
   /** The result of each `[[address]]`'s health check on this host. */
   readonly checkStates: () => ReadonlyMap<string, AddressCheckState>;
   readonly runTestConnection: ConnectivityTestsOptions['run'];
-  readonly peers: Pick<Peers, 'watchHosts' | 'isReachable' | 'mayForward'>;
+  readonly peers: Pick<PeerProbes, 'watchHosts' | 'isReachable' | 'mayForward'>;
   readonly nodes: Pick<
     PlainNodes,
     'update' | 'all' | 'isProbingComplete' | 'unreachableIps' | 'inSubnet' | 'close'

@@ -61,7 +61,7 @@ async function start(t: TestContext, overrides: Partial<RingOptions> = {}) {
     logger: SILENT_LOGGER,
     now: () => instant(world.nowMs),
     hosts: { watch: () => {}, isReachable: () => world.answersProbes },
-    testForwarding: async () => 'passed',
+    testFirewall: async () => 'passed',
     gossipMeta: () => calls.push(`gossip [${ring.joined}]`),
     sleep: async () => void calls.push('wait'),
     onRoutesReleased: () => calls.push('advertise'),
@@ -122,8 +122,8 @@ const EXCLUDED: readonly (readonly [string, Partial<RingOptions>, RegExp])[] = [
   ['without gossip', { currentConfig: () => buildConfig({ keepsRoutedConnections: true }) }, /\[gossip\]/],
   ['under Cilium', { ebpfProxy: () => 'cilium' }, /Cilium/],
   ['without kube-proxy', { lacksKubeProxy: () => true }, /kube-proxy/],
-  ['whose firewall drops', { testForwarding: async () => 'dropped' }, /firewall .* eth0/],
-  ['whose test cannot run', { testForwarding: () => Promise.reject(new Error()) }, /test packet/],
+  ['whose firewall drops', { testFirewall: async () => 'dropped' }, /firewall .* eth0/],
+  ['whose test cannot run', { testFirewall: () => Promise.reject(new Error()) }, /test packet/],
 ];
 for (const [name, overrides, reason] of EXCLUDED)
   test(`a host ${name} gets no table, and holds no routes`, async (t) => {

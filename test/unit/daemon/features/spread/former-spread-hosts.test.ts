@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { OWNER_EXPIRY_MS } from '../../../../../src/daemon/features/connection-forwarding/owner-history.ts';
+import { OWNER_EXPIRY_MS } from '../../../../../src/daemon/features/keep-connections/owner-history.ts';
 import { FormerSpreadHosts } from '../../../../../src/daemon/features/spread/former-spread-hosts.ts';
 import type { SubnetMember } from '../../../../../src/daemon/features/spread/subnet-hosts.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';

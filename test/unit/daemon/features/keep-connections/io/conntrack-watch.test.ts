@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { ConntrackWatch } from '../../../../../../src/daemon/features/connection-forwarding/io/conntrack-watch.ts';
+import { ConntrackWatch } from '../../../../../../src/daemon/features/keep-connections/io/conntrack-watch.ts';
 import { buildConfig } from '../../../../builders/config.ts';
 import { temporaryDirectory } from '../../../../cli/support/fake-daemon.ts';
 

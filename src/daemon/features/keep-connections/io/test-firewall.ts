@@ -17,7 +17,7 @@ export type TestOutcome = 'passed' | 'dropped' | 'unknown';
 let lastTest: Promise<unknown> = Promise.resolve();
 
 /** Tests whether this host's firewall lets a forwarded packet out. Rejects if a system call fails. */
-export function testForwarding(test: PacketTest): Promise<TestOutcome> {
+export function testFirewall(test: PacketTest): Promise<TestOutcome> {
   const outcome = lastTest.then(() => runTest(test));
   lastTest = outcome.catch(() => undefined);
   return outcome;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SUBNET_HOPS } from '../../../../../../src/daemon/features/connection-forwarding/former-hosts.ts';
-import { ForwardingPaths } from '../../../../../../src/daemon/features/connection-forwarding/io/forwarding-paths.ts';
+import { SUBNET_HOPS } from '../../../../../../src/daemon/features/keep-connections/former-hosts.ts';
+import { HostPaths } from '../../../../../../src/daemon/features/keep-connections/io/host-paths.ts';
 import { MAX_CLAIMS } from '../../../../../../src/election/ownership/claims.ts';
 import type { HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import { ipFromNumber } from '../../../../../../src/lib/ip.ts';
@@ -18,10 +18,10 @@ test('the NICs of as many VIPs are cached as the election can have, and no more'
     signature: '',
   };
   let lookups = 0;
-  const paths = new ForwardingPaths({
+  const paths = new HostPaths({
     host: () => host,
     hops: { ...SUBNET_HOPS, networkOf: () => void lookups++ },
-    testForwarding: async () => 'passed',
+    testFirewall: async () => 'passed',
     onChange: () => {},
     logger: SILENT_LOGGER,
     now: () => instant(0),

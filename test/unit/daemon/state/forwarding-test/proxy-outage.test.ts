@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
-import { FORGET_PROXY_MS } from '../../../../../src/daemon/state/forwarding/proxy-watch.ts';
+import { FORGET_PROXY_MS } from '../../../../../src/daemon/state/forwarding-test/proxy-watch.ts';
 import { ForwardingCluster, type HostModel } from './forwarding-cluster.ts';
 
 const EXITED = { runsKubeProxy: false };

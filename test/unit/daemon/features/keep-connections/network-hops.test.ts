@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { keyOf, NetworkHops } from '../../../../../src/daemon/features/connection-forwarding/network-hops.ts';
+import { keyOf, NetworkHops } from '../../../../../src/daemon/features/keep-connections/network-hops.ts';
 import { networkIdOf } from '../../../../../src/election/attachments.ts';
 import type { Member, MemberFailure, MemberState, NetworkState } from '../../../../../src/election/types.ts';
 import type { Nic } from '../../../../../src/iface/host/nic.ts';

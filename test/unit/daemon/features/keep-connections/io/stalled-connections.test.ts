@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { failingFamilies } from '../../../../../../src/daemon/features/connection-forwarding/io/stalled-connections.ts';
+import { failingFamilies } from '../../../../../../src/daemon/features/keep-connections/io/stalled-connections.ts';
 import type { Facts } from '../../../../../../src/election/facts/facts.ts';
 import { buildElection, type MemberFields } from '../../../../builders/election.ts';
 

@@ -5,8 +5,8 @@ import { test } from 'node:test';
 import type {
   MapElement,
   MapName,
-} from '../../../../../src/daemon/features/connection-forwarding/former-host-table.ts';
-import { FormerHosts } from '../../../../../src/daemon/features/connection-forwarding/former-hosts.ts';
+} from '../../../../../src/daemon/features/keep-connections/former-host-table.ts';
+import { FormerHosts } from '../../../../../src/daemon/features/keep-connections/former-hosts.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import {
   FIRST_HOP_TTL,

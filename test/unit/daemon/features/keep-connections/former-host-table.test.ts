@@ -5,7 +5,7 @@ import {
   decodeElements,
   deleteElements,
   type MapElement,
-} from '../../../../../src/daemon/features/connection-forwarding/former-host-table.ts';
+} from '../../../../../src/daemon/features/keep-connections/former-host-table.ts';
 import {
   decodeMessages,
   encodeBatch,

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
-import type { MapElement } from '../../../../../../src/daemon/features/connection-forwarding/former-host-table.ts';
+import type { MapElement } from '../../../../../../src/daemon/features/keep-connections/former-host-table.ts';
 import {
-  ConnectionForwarding,
-  type ConnectionForwardingOptions,
-} from '../../../../../../src/daemon/features/connection-forwarding/io/connection-forwarding.ts';
+  KeptConnections,
+  type KeptConnectionsOptions,
+} from '../../../../../../src/daemon/features/keep-connections/io/kept-connections.ts';
 import { networkIdOf } from '../../../../../../src/election/attachments.ts';
 import type { Move } from '../../../../../../src/election/effects.ts';
 import type { EbpfProxy, MemberFailure, MemberName } from '../../../../../../src/election/types.ts';
@@ -28,15 +28,15 @@ import { buildGate } from '../../../../builders/gate.ts';
 
 const CONFIG = buildConfig({ gossip: {} });
 const ELECTION = buildElection();
-const DRIVER: ConnectionForwardingOptions['driver'] = {
+const DRIVER: KeptConnectionsOptions['driver'] = {
   elements: async () => [],
   change: async () => undefined,
   remove: async () => {},
   close: async () => {},
 };
 
-function keptWith(options: Partial<ConnectionForwardingOptions>): ConnectionForwarding {
-  return new ConnectionForwarding({
+function keptWith(options: Partial<KeptConnectionsOptions>): KeptConnections {
+  return new KeptConnections({
     config: CONFIG,
     election: () => ELECTION,
     host: () => EMPTY_HOST,
@@ -47,7 +47,7 @@ function keptWith(options: Partial<ConnectionForwardingOptions>): ConnectionForw
     unansweredMs: () => 0,
     driver: DRIVER,
     countConnections: async () => ({ connections: 0, udpFlows: 0 }),
-    testForwarding: async () => 'passed',
+    testFirewall: async () => 'passed',
     forwardedSinceBoot: () => false,
     ebpfProxy: () => undefined,
     gate: buildGate(),
@@ -136,9 +136,9 @@ const IP = '10.0.0.7' as Ip;
 /** h2 has the address, and h3 is a member as well. `changes`: the hosts that the kernel's maps get and lose. */
 function besideOwner(
   silence?: Pick<MemberFailure, 'why'>,
-  options: Partial<ConnectionForwardingOptions> = {},
+  options: Partial<KeptConnectionsOptions> = {},
 ): {
-  readonly kept: ConnectionForwarding;
+  readonly kept: KeptConnections;
   readonly changes: readonly string[];
 } {
   const subnet = { network: '10.0.0.0', length: 24 };
@@ -243,7 +243,7 @@ test('resets do not wait for a host that died before this host began to probe it
 });
 
 /** A host with a VIP network on a NIC without an address. h2 owns a VIP there, and one in their subnet. */
-function withVipNetwork(setStaticNeighbours: ConnectionForwardingOptions['setStaticNeighbours']) {
+function withVipNetwork(setStaticNeighbours: KeptConnectionsOptions['setStaticNeighbours']) {
   const [subnet, dmz] = [
     { network: '10.0.0.0' as Ip, length: 24 },
     { network: '203.0.113.0' as Ip, length: 27 },
@@ -416,8 +416,8 @@ test('beside Cilium, explain names the previous owner only if the gate forwards 
 test('keep_connections = false stays in effect while spread forwards to other hosts', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const config = { ...CONFIG, local: { ...CONFIG.local, keepConnections: false } };
-  const testForwarding = t.mock.fn(async () => 'passed' as const);
-  const { kept, changes } = besideOwner(undefined, { config, testForwarding });
+  const testFirewall = t.mock.fn(async () => 'passed' as const);
+  const { kept, changes } = besideOwner(undefined, { config, testFirewall });
   await kept.start();
   kept.isSpreading = true;
   kept.schedule();
@@ -427,11 +427,11 @@ test('keep_connections = false stays in effect while spread forwards to other ho
   }
   await kept.close();
   assert.deepEqual(changes, []);
-  assert.equal(testForwarding.mock.callCount(), 0);
+  assert.equal(testFirewall.mock.callCount(), 0);
 });
 
 /** Each clock reading advances a minute and lies far in the past, so the next test is due at once. */
-function hurriedClock(): ConnectionForwardingOptions['now'] {
+function hurriedClock(): KeptConnectionsOptions['now'] {
   let now = -1e12;
   return () => {
     now += 60_000;
@@ -444,7 +444,7 @@ test('a firewall that drops forwarded packets removes the rules and is reported,
   const tried: unknown[] = [];
   const { kept, changes } = besideOwner(undefined, {
     now: hurriedClock(),
-    testForwarding: async (trial) => {
+    testFirewall: async (trial) => {
       tried.push(trial);
       return outcome;
     },

@@ -23,7 +23,7 @@ import { whyProxyResets } from '../proxy-resets.ts';
 import { delaysResets } from '../reset-delay.ts';
 import type { countConnections } from './count-connections.ts';
 import type { FormerHostDriver } from './former-host-driver.ts';
-import { ForwardingPaths, type ForwardingPathsOptions } from './forwarding-paths.ts';
+import { HostPaths, type HostPathsOptions } from './host-paths.ts';
 import { NextHops, type NextHopsOptions } from './next-hops.ts';
 
 /** Interval for reading the packet counters. */
@@ -34,12 +34,12 @@ const NEIGHBOUR_POLL_S = 5;
 const LEAVE_STEP_MS = 1_000;
 const RESET_TEXT = 'connections are reset when a layer 2 VIP moves';
 
-export type ConnectionForwardingOptions = NextHopsOptions & {
+export type KeptConnectionsOptions = NextHopsOptions & {
   readonly config: Config;
   readonly isHeld: (ip: Ip) => boolean;
   readonly driver: Pick<FormerHostDriver, 'elements' | 'change' | 'remove' | 'close'>;
   readonly countConnections: typeof countConnections;
-  readonly testForwarding: ForwardingPathsOptions['testForwarding'];
+  readonly testFirewall: HostPathsOptions['testFirewall'];
   /** The eBPF replacement for kube-proxy on this host, if any. With one, lbd's rules see only what `gate` gives them. */
   readonly ebpfProxy: () => EbpfProxy | undefined;
   readonly gate: Gate;
@@ -57,12 +57,12 @@ export type ConnectionForwardingOptions = NextHopsOptions & {
 };
 
 /** Keeps connections alive when a layer 2 VIP moves: programs nftables to forward their packets to the VIP's previous owner. */
-export class ConnectionForwarding implements Controller {
-  readonly #options: ConnectionForwardingOptions;
-  readonly #driver: ConnectionForwardingOptions['driver'];
+export class KeptConnections implements Controller {
+  readonly #options: KeptConnectionsOptions;
+  readonly #driver: KeptConnectionsOptions['driver'];
   readonly #nextHops: NextHops;
   readonly #formerHosts: FormerHosts;
-  readonly #firewallPaths: ForwardingPaths;
+  readonly #firewallPaths: HostPaths;
   #lastHostView: HostView | undefined;
   #isEnabled: boolean;
   #staticVips: StaticAddresses;
@@ -79,7 +79,7 @@ export class ConnectionForwarding implements Controller {
   isSpreading = false;
   #stopPolls: readonly (() => void)[] = [];
 
-  constructor(options: ConnectionForwardingOptions) {
+  constructor(options: KeptConnectionsOptions) {
     const { config, driver } = options;
     this.#options = options;
     this.#isEnabled = isEnabled(config);
@@ -89,7 +89,7 @@ export class ConnectionForwarding implements Controller {
     this.#nextHops = new NextHops(self, options);
     this.#nextHops.delaysResets = delaysResets(config);
     this.#formerHosts = new FormerHosts(self, (ip) => this.#nicOf(ip), this.#nextHops);
-    this.#firewallPaths = new ForwardingPaths({
+    this.#firewallPaths = new HostPaths({
       ...options,
       hops: this.#nextHops,
       onChange: () => {

@@ -1,6 +1,6 @@
 import { type Metric, metric } from '../../status/metrics-text.ts';
 
-export function forwardingMetrics(forwardedPackets: number): readonly Metric[] {
+export function keptConnectionMetrics(forwardedPackets: number): readonly Metric[] {
   return [
     metric(
       'counter',

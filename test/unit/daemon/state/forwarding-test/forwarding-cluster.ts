@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
-import { ForwardingWatch } from '../../../../../src/daemon/state/forwarding/forwarding-watch.ts';
-import { findTargets } from '../../../../../src/daemon/state/forwarding/probe-targets.ts';
-import type { PodRoute } from '../../../../../src/daemon/state/forwarding/probes.ts';
-import { SAVED_FORWARDING } from '../../../../../src/daemon/state/forwarding/saved-forwarding.ts';
+import { ForwardingWatch } from '../../../../../src/daemon/state/forwarding-test/forwarding-watch.ts';
+import { findTargets } from '../../../../../src/daemon/state/forwarding-test/probe-targets.ts';
+import type { PodRoute } from '../../../../../src/daemon/state/forwarding-test/probes.ts';
+import { SAVED_FORWARDING } from '../../../../../src/daemon/state/forwarding-test/saved-forwarding.ts';
 import { type Facts, factsOf } from '../../../../../src/election/facts/facts.ts';
 import { rankedHostOf } from '../../../../../src/election/ownership/ineligibility.ts';
 import { objectionTo } from '../../../../../src/election/ownership/move-gate.ts';

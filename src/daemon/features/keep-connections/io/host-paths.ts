@@ -14,13 +14,13 @@ import type { TestConnection } from '../../common/connectivity-test-table.ts';
 import { ConnectivityTests } from '../../common/io/connectivity-tests.ts';
 import { keyOf } from '../network-hops.ts';
 import type { NextHops } from './next-hops.ts';
-import type { testForwarding } from './test-forwarding.ts';
+import type { testFirewall } from './test-firewall.ts';
 
 /** The test packet uses the discard port (RFC 863). A port that firewalls open on purpose would not be typical of all Services. */
 const TEST_PORT = 9;
 
-export type ForwardingPathsOptions = {
-  readonly testForwarding: typeof testForwarding;
+export type HostPathsOptions = {
+  readonly testFirewall: typeof testFirewall;
   readonly host: () => HostView;
   readonly hops: Pick<NextHops, 'hopTo' | 'isUsable' | 'networkOf'>;
   /** Called when this host's firewall starts or stops dropping the packets that lbd forwards in a subnet. */
@@ -33,8 +33,8 @@ export type ForwardingPathsOptions = {
 type NicSubnet = { readonly key: string; readonly nic: Nic; readonly vip: Ip };
 
 /** Verifies, for each subnet with layer 2 VIPs, that this host's firewall lets forwarded packets out to other hosts. */
-export class ForwardingPaths {
-  readonly #options: ForwardingPathsOptions;
+export class HostPaths {
+  readonly #options: HostPathsOptions;
   readonly #firewallTests: ConnectivityTests;
   /** The NIC and subnet of each VIP, or undefined if this host has none for it. Cached until the host's NICs change or it is full. */
   readonly #subnetByVip = new Map<Ip, NicSubnet | undefined>();
@@ -43,7 +43,7 @@ export class ForwardingPaths {
   /** The subnets in which the firewall is tested. A test needs another host in the subnet as its destination. */
   #testedSubnets: readonly NicSubnet[] = [];
 
-  constructor(options: ForwardingPathsOptions) {
+  constructor(options: HostPathsOptions) {
     this.#options = options;
     this.#firewallTests = new ConnectivityTests({
       run: (test) => this.#runFirewallTest(test),
@@ -132,7 +132,7 @@ export class ForwardingPaths {
     const tested = this.#testedSubnets.find((each) => each.vip === vip);
     if (tested === undefined) return undefined;
     const test = { vip, host, port, nic: tested.nic.name };
-    const outcome = await this.#options.testForwarding(test).catch(() => 'unknown');
+    const outcome = await this.#options.testFirewall(test).catch(() => 'unknown');
     const isBlocked = outcome === 'unknown' ? this.#isBlocked(tested) : outcome === 'dropped';
     return isBlocked ? 'dropped' : undefined;
   }

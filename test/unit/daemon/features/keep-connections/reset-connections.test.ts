@@ -7,7 +7,7 @@ import {
   MAX_WATCHED,
   PROBE_INTERVAL_MS,
   ResetConnections,
-} from '../../../../../src/daemon/features/connection-forwarding/reset-connections.ts';
+} from '../../../../../src/daemon/features/keep-connections/reset-connections.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 

@@ -6,13 +6,13 @@ import type { Controller } from '../../../controllers/controller.ts';
 import { problem } from '../../../messages/problems/problem.ts';
 import { routedVipsOf, type VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
-import { createDelayTables, forgetDelays, removeDelayTables, setDelayedVips } from '../delay-table.ts';
+import { createDelayTables, forgetDelays, removeDelayTables, setDelayedVips } from '../migration-table.ts';
 
 /** How long the rules outlast the last wait. Routers need time to converge, and without gossip other hosts may still be switching. */
 export const LINGER_MS = 30_000;
 
 /** Keeps the rules in the kernel while any host waits for a BGP session, and after a session was replaced. */
-export class ResetDelay implements Controller {
+export class StrayPackets implements Controller {
   readonly #tables: SimpleTable<{ readonly vips: readonly Ip[]; readonly replacements: number }, Problem>;
   /** Counts replaced sessions. A connection that has survived one replacement needs its delay again for the next. */
   #replacements = 0;

@@ -5,18 +5,18 @@ import type { Ip } from '../../../lib/ip.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import type { Gate } from '../common/gate.ts';
 import { PeerHosts } from '../common/peer-hosts.ts';
-import { ConnectionForwarding } from './io/connection-forwarding.ts';
 import { ConntrackWatch } from './io/conntrack-watch.ts';
 import { countConnections } from './io/count-connections.ts';
 import { FormerHostDriver } from './io/former-host-driver.ts';
+import { KeptConnections } from './io/kept-connections.ts';
 import { probeClients } from './io/probe-clients.ts';
 import { StalledConnections } from './io/stalled-connections.ts';
-import { testForwarding } from './io/test-forwarding.ts';
-import { forwardingMetrics } from './metrics.ts';
+import { testFirewall } from './io/test-firewall.ts';
+import { keptConnectionMetrics } from './metrics.ts';
 import { ResetConnections } from './reset-connections.ts';
 
 /** The host probes and firewall tests that this feature shares with `spread` and `egress`, which also forward packets to hosts. */
-export type Peers = Pick<ConnectionForwarding, 'mayForward'> &
+export type PeerProbes = Pick<KeptConnections, 'mayForward'> &
   Pick<PeerHosts, 'isReachable'> & {
     /** Starts ARP or NDP probes of any of `hosts` whose gossip has stopped. `isReachable()` reports the results. */
     watchHosts(feature: 'spread' | 'egress', hosts: ReadonlySet<Ip>): void;
@@ -25,22 +25,22 @@ export type Peers = Pick<ConnectionForwarding, 'mayForward'> &
   };
 
 /** Connection forwarding (`[local] keep_connections`): when a VIP moves, each TCP connection stays on the host where it began. */
-export function connectionForwardingFeature(
+export function keepConnectionsFeature(
   core: FeatureHost,
   gate: Gate,
-): Feature & { readonly peers: Peers } {
+): Feature & { readonly peers: PeerProbes } {
   const { changes } = core;
   const vipSources: (() => ReadonlySet<Ip>)[] = [];
   const peerHosts = new PeerHosts(core);
   const resets = new ResetConnections(probeClients);
-  const forwarding = new ConnectionForwarding({
+  const kept = new KeptConnections({
     ...core,
     gate,
     hosts: peerHosts,
     unansweredMs: (host) => core.reachability.of(host).unansweredMs,
     driver: new FormerHostDriver(core.socket('netfilter')),
     countConnections: (vips) => countConnections(vips, resets),
-    testForwarding,
+    testFirewall,
     setStaticNeighbours,
     sleep,
     servedVips: () => new Set(vipSources.flatMap((vips) => [...vips()])),
@@ -51,31 +51,31 @@ export function connectionForwardingFeature(
     tables: new TableSocket(NO_STORE),
     isInUse() {
       const { local, keepsRoutedConnections } = core.currentConfig();
-      return local.keepConnections || keepsRoutedConnections === true || forwarding.isSpreading;
+      return local.keepConnections || keepsRoutedConnections === true || kept.isSpreading;
     },
   });
   changes.on('members', () => stalled.apply());
-  changes.onAny(['claims', 'members', 'member-missed'], () => forwarding.schedule());
-  gate.onChange(() => forwarding.schedule());
-  changes.on('moves', (moves) => forwarding.recordMoves(moves));
-  changes.on('host-answers', () => forwarding.onReachabilityChange());
+  changes.onAny(['claims', 'members', 'member-missed'], () => kept.schedule());
+  gate.onChange(() => kept.schedule());
+  changes.on('moves', (moves) => kept.recordMoves(moves));
+  changes.on('host-answers', () => kept.onReachabilityChange());
   return {
     peers: {
       watchHosts: (feature, ips) => {
-        if (feature === 'spread') forwarding.isSpreading = ips.size > 0;
+        if (feature === 'spread') kept.isSpreading = ips.size > 0;
         peerHosts.watch(feature, ips, 'missed');
       },
       isReachable: (host) => peerHosts.isReachable(host),
-      mayForward: (vip) => forwarding.mayForward(vip),
+      mayForward: (vip) => kept.mayForward(vip),
       addCountedVips: (vips) => vipSources.push(vips),
     },
-    controllers: [forwarding, stalled, new ConntrackWatch(core.config)],
-    start: () => forwarding.start(),
-    leave: () => forwarding.leave(),
-    facts: () => forwarding.facts,
-    metrics: () => forwardingMetrics(forwarding.forwardedPackets),
-    explainAddress: (ip, owner) => forwarding.explain(ip, owner),
-    countConnections: () => forwarding.connections(),
-    connectionLoss: () => forwarding.resetReason,
+    controllers: [kept, stalled, new ConntrackWatch(core.config)],
+    start: () => kept.start(),
+    leave: () => kept.leave(),
+    facts: () => kept.facts,
+    metrics: () => keptConnectionMetrics(kept.forwardedPackets),
+    explainAddress: (ip, owner) => kept.explain(ip, owner),
+    countConnections: () => kept.connections(),
+    connectionLoss: () => kept.resetReason,
   };
 }

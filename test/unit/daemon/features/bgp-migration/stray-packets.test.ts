@@ -1,8 +1,11 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { forgetDelays } from '../../../../../src/daemon/features/reset-delay/delay-table.ts';
-import { LINGER_MS, ResetDelay } from '../../../../../src/daemon/features/reset-delay/io/reset-delay.ts';
+import {
+  LINGER_MS,
+  StrayPackets,
+} from '../../../../../src/daemon/features/bgp-migration/io/stray-packets.ts';
+import { forgetDelays } from '../../../../../src/daemon/features/bgp-migration/migration-table.ts';
 import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
 import { FIRST_RETRY_MS } from '../../../../../src/iface/io/netfilter/table-lifecycle.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
@@ -26,7 +29,7 @@ function setUp(t: TestContext, kernelError?: string) {
     },
   };
   const warn = t.mock.fn();
-  const delay = new ResetDelay(socket, { ...SILENT_LOGGER, warn });
+  const delay = new StrayPackets(socket, { ...SILENT_LOGGER, warn });
   const hasRulesAfter = async (ms: number, other: 'waits' | 'switched' | 'died waiting') => {
     const { snapshot } = buildVipPlan().hosts;
     const facts = { awaitsBgpSession: other !== 'switched' };

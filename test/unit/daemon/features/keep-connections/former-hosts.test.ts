@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { MapElement } from '../../../../../src/daemon/features/connection-forwarding/former-host-table.ts';
+import type { MapElement } from '../../../../../src/daemon/features/keep-connections/former-host-table.ts';
 import {
   type ElectionState,
   FormerHosts,
-} from '../../../../../src/daemon/features/connection-forwarding/former-hosts.ts';
+} from '../../../../../src/daemon/features/keep-connections/former-hosts.ts';
 import {
   MAX_OWNERS,
   OWNER_EXPIRY_MS,
-} from '../../../../../src/daemon/features/connection-forwarding/owner-history.ts';
+} from '../../../../../src/daemon/features/keep-connections/owner-history.ts';
 import { type Facts, factsOf } from '../../../../../src/election/facts/facts.ts';
 import type { Claim, Member, MemberName } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
-import { MAX_BOOT_WAIT_MS } from '../../../../../src/daemon/state/forwarding/boot-phase.ts';
-import { FRESH_MS } from '../../../../../src/daemon/state/forwarding/family-test.ts';
-import { SAVED_FORWARDING } from '../../../../../src/daemon/state/forwarding/saved-forwarding.ts';
+import { MAX_BOOT_WAIT_MS } from '../../../../../src/daemon/state/forwarding-test/boot-phase.ts';
+import { FRESH_MS } from '../../../../../src/daemon/state/forwarding-test/family-test.ts';
+import { SAVED_FORWARDING } from '../../../../../src/daemon/state/forwarding-test/saved-forwarding.ts';
 import {
   KEEP_FAILURE_MS,
   MAX_PAUSE_MS,
   RECOVERY_DAMPING,
-} from '../../../../../src/daemon/state/forwarding/verdict.ts';
-import { MAX_WITNESSES } from '../../../../../src/daemon/state/forwarding/witness.ts';
+} from '../../../../../src/daemon/state/forwarding-test/verdict.ts';
+import { MAX_WITNESSES } from '../../../../../src/daemon/state/forwarding-test/witness.ts';
 import { ForwardingCluster, type HostModel } from './forwarding-cluster.ts';
 
 /** In virtual time. A layer 2 VIP moves 5 s later. */
