@@ -2,10 +2,10 @@
  * Checks rules that tsc and biome cannot check: allowed imports between folders (docs/architecture.md), and what a pure core may
  * use. `node scripts/check-layers.ts` prints one finding per line; the exit status is 1 if there are any.
  *
- *   main > cli > daemon > layer2-coordinator > config kube ipam iface election bgp health-checks > sys > lib     imports only go down
+ *   main > cli > daemon > layer2-coordinator nft > config kube ipam iface election bgp health-checks > sys > lib     imports only go down
  *   a feature imports of another feature only its types.ts
  *   no cycle of files in src, bench or scripts, not even of types
- *   a feature and the layer2-coordinator outside their io/ are pure cores: no node:* module, no sys, no clock, no randomness, no timer
+ *   a feature, the layer2-coordinator and nft outside their io/ are pure cores: no node:* module, no sys, no clock, no randomness, no timer
  *   in the daemon: run > features > controllers > status > plan > state > messages > types.ts; plan and status are pure cores, too
  *   an optional feature (daemon/features) is pure outside its io/ and feature.ts, and only run/features.ts imports it
  */
@@ -23,7 +23,7 @@ const LAYERS: readonly (readonly string[])[] = [
   ['lib'],
   ['sys'],
   FEATURES,
-  ['layer2-coordinator'],
+  ['layer2-coordinator', 'nft'],
   ['daemon'],
   ['cli'],
   ['main.ts'],
@@ -38,7 +38,7 @@ const FEATURE_LIST = 'src/daemon/run/features.ts';
 const SHARED_BY_FEATURES = ['common', 'keep-connections'];
 
 /** Pure outside of their `io/` folders. */
-const CORES: ReadonlySet<string> = new Set([...FEATURES, 'layer2-coordinator']);
+const CORES: ReadonlySet<string> = new Set([...FEATURES, 'layer2-coordinator', 'nft']);
 
 /** Where a package may be imported; one that is not here, anywhere above the cores. */
 const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {

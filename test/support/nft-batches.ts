@@ -1,5 +1,5 @@
 import type { TestContext } from 'node:test';
-import { NetfilterSocket } from '../../src/iface/io/netfilter/netfilter-socket.ts';
+import { NetfilterSocket } from '../../src/nft/io/netfilter-socket.ts';
 
 /** Records what `read` returns after each nftables batch that this process sends. */
 export function afterEachBatch(t: TestContext, read: () => string): readonly string[] {

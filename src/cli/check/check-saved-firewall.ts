@@ -5,8 +5,8 @@
 
 import { globSync, readFileSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
-import { MANAGED_BY_LBD } from '../../iface/netfilter/nft-table.ts';
 import { errorText } from '../../lib/errors.ts';
+import { MANAGED_BY_LBD } from '../../nft/nft-table.ts';
 import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import { runSystemProgram } from './system-program.ts';
 

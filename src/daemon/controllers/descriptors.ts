@@ -1,4 +1,4 @@
-import type { SocketStore } from '../../iface/io/netfilter/table-socket.ts';
+import type { SocketStore } from '../../nft/io/table-socket.ts';
 
 /** systemd's file descriptor store, which keeps connections open when this process exits. */
 export type DescriptorStore = {

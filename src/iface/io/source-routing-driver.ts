@@ -9,9 +9,9 @@ import { type HairpinSettings, hairpinPaths } from '../hairpin-paths.ts';
 import { type HostView, hasLbdTag } from '../host/nic-selection.ts';
 import type { KernelChanges } from '../host/observed.ts';
 import { RepairBackoff } from '../layer2/repair-backoff.ts';
-import { NO_DROPS } from '../netfilter/free-address-table.ts';
 import { ANCHOR_IP } from '../programming/anchor.ts';
 import {
+  type MarkedPath,
   markedNics,
   markPaths,
   markRules,
@@ -20,7 +20,7 @@ import {
   tooFewBitsText,
   usedMarks,
 } from '../reply-marks.ts';
-import { BYPASS_TABLE, type Bypass, isAggregateRule } from '../routed/bypass.ts';
+import { BYPASS_TABLE, type Bypass, type FreeAddressDrops, isAggregateRule } from '../routed/bypass.ts';
 import {
   missingGatewayText,
   type ReturnPath,
@@ -33,10 +33,16 @@ import {
   wantedSourceRoutes,
 } from '../source-routing.ts';
 import type { KernelAddress, KernelRoute } from '../types.ts';
-import type { freeAddressTable, replyMarkTable } from './netfilter/routing-tables.ts';
 import { RouterMacs } from './router-macs.ts';
 import { hasRpFilter, hasStrictRpFilter } from './rp-filter.ts';
 import { describeSourceRequest, describeTarget, SourceRoutingKernel } from './source-routing-kernel.ts';
+
+/** The nftables tables for a state. Undefined removes them. */
+type NftTables<State> = {
+  set(wanted: State | undefined): Promise<void>;
+  problems(): readonly string[];
+  close(): Promise<void>;
+};
 
 export type SourceRoutingDriverOptions = {
   readonly settings: () => readonly SourceRoutingSettings[];
@@ -47,9 +53,9 @@ export type SourceRoutingDriverOptions = {
   /** Supplies the routing rules that keep other machines inside an advertised VIP prefix reachable. `limitError`: too many prefixes. */
   readonly bypass?: { wanted(): Bypass | undefined; readonly limitError: string | undefined };
   /** Drops packets to unallocated IPs in an advertised prefix, which would otherwise loop between this host and the router. */
-  readonly freeAddresses?: ReturnType<typeof freeAddressTable>;
+  readonly freeAddresses?: NftTables<FreeAddressDrops>;
   /** Marks the packets of connections that arrive on a return path, within the bits of `mask()`. */
-  readonly marks?: { mask(): number; readonly table: ReturnType<typeof replyMarkTable> };
+  readonly marks?: { mask(): number; readonly table: NftTables<readonly MarkedPath[]> };
   readonly logger: Logger;
   /** Replaces the kernel, for tests. */
   readonly kernel?: Pick<SourceRoutingKernel, 'subscribe' | 'read' | 'apply' | 'close'>;
@@ -258,8 +264,8 @@ export class SourceRoutingDriver {
     const present = await this.#kernel.read();
     if (!present.ok) return `read rules and routes: ${present.error}`;
     const { paths, bypass } = this.#desired;
-    const drops = bypass?.drops ?? NO_DROPS;
-    const hasDrops = drops.aggregates.length > 0 && drops.routerNics.length > 0;
+    const drops = bypass?.drops;
+    const hasDrops = drops && drops.aggregates.length > 0 && drops.routerNics.length > 0;
     // Install the nftables drop rules first. Otherwise the routing rules would send packets for unallocated IPs back to the router.
     if (bypass !== undefined) await this.#options.freeAddresses?.set(hasDrops ? drops : undefined);
     const byMark = await this.#updateMarks(present.value.rules);

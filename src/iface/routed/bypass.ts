@@ -22,7 +22,6 @@ import {
   prefixContains,
   prefixOf,
 } from '../../lib/ip.ts';
-import type { FreeAddressDrops } from '../netfilter/free-address-table.ts';
 import { RT_TABLE_MAIN } from '../netlink/netlink-constants.ts';
 import type { ReturnPath, SourceRoute, SourceRoutes, SourceRule } from '../source-routing.ts';
 import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from '../types.ts';
@@ -36,6 +35,14 @@ const FALLBACK_PRIORITY = 10_793;
 
 /** The most aggregate prefixes that get routing rules on a host, because the kernel checks every packet against every rule. */
 export const MAX_BYPASSES = 64;
+
+/** Packets from the routers to unallocated IPs in `aggregates` must be dropped. */
+export type FreeAddressDrops = {
+  readonly aggregates: readonly Prefix[];
+  readonly routerNics: readonly string[];
+  /** The name of lbd's dummy link, to which the kernel routes the advertised VIP prefixes. */
+  readonly link: string;
+};
 
 export type BypassInput = {
   readonly aggregates: readonly Prefix[];

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict';
 import { writeSync } from 'node:fs';
 import { test } from 'node:test';
 import { countConnections } from '../../../src/daemon/features/keep-connections/io/count-connections.ts';
-import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
+import { NLM_F_CREATE, NLM_F_EXCL } from '../../../src/iface/netlink/netlink-constants.ts';
+import { type Ip, ipToBytes } from '../../../src/lib/ip.ts';
 import {
   CTA_PROTOINFO,
   CTA_PROTOINFO_TCP,
@@ -12,14 +13,9 @@ import {
   IPS_CONFIRMED,
   NFNL_SUBSYS_CTNETLINK,
   TCP_CONNTRACK_ESTABLISHED,
-} from '../../../src/iface/netfilter/netfilter-constants.ts';
-import {
-  type Attribute,
-  encodeRequest,
-  type NetfilterRequest,
-} from '../../../src/iface/netfilter/netfilter-message.ts';
-import { NLM_F_CREATE, NLM_F_EXCL } from '../../../src/iface/netlink/netlink-constants.ts';
-import { type Ip, ipToBytes } from '../../../src/lib/ip.ts';
+} from '../../../src/nft/constants.ts';
+import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
+import { type Attribute, encodeRequest, type NetfilterRequest } from '../../../src/nft/message.ts';
 import { AF_INET, IPPROTO_TCP, IPPROTO_UDP } from '../../../src/sys/constants.ts';
 import { countPerTurn } from '../../support/turns/count-per-turn.ts';
 import { enterOwnNamespace, SKIP } from '../own-namespace.ts';

@@ -10,11 +10,11 @@ import {
   resetWrongSourceFlows,
 } from '../../../src/daemon/features/egress/io/egress-conntrack.ts';
 import { EgressDriver } from '../../../src/daemon/features/egress/io/egress-driver.ts';
-import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
-import type { SocketStore } from '../../../src/iface/io/netfilter/table-socket.ts';
-import { MAX_FORWARDED_TTL } from '../../../src/iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import { formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../src/lib/ip.ts';
+import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
+import type { SocketStore } from '../../../src/nft/io/table-socket.ts';
+import { MAX_FORWARDED_TTL } from '../../../src/nft/passing-rules.ts';
 import { cutOut } from '../../support/nft-listing.ts';
 import { waitFor } from '../../support/wait.ts';
 import { enterOwnNamespace, indexOf, ip, run, SKIP, startOtherHost } from '../own-namespace.ts';

@@ -7,10 +7,10 @@ import {
   type MapName,
 } from '../../../src/daemon/features/keep-connections/former-host-table.ts';
 import { FormerHostDriver } from '../../../src/daemon/features/keep-connections/io/former-host-driver.ts';
-import type { SocketStore } from '../../../src/iface/io/netfilter/table-socket.ts';
-import { encodeRequest } from '../../../src/iface/netfilter/netfilter-message.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
+import type { SocketStore } from '../../../src/nft/io/table-socket.ts';
+import { encodeRequest } from '../../../src/nft/message.ts';
 import { countPerTurn } from '../../support/turns/count-per-turn.ts';
 import { waitFor } from '../../support/wait.ts';
 import { enterOwnNamespace, indexOf, ip, run, SKIP } from '../own-namespace.ts';

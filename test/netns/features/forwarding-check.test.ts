@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { testFirewall } from '../../../src/daemon/features/keep-connections/io/test-firewall.ts';
 import { packetTestTable } from '../../../src/daemon/features/keep-connections/test-packet.ts';
-import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
+import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
 import { enterOwnNamespace, ip, ipBatch, run, SKIP } from '../own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);

@@ -6,9 +6,9 @@ import {
   MAX_ERRORS_PER_VIP,
   RelayTable,
 } from '../../../src/daemon/features/mtu-relay/relay-table.ts';
-import { NO_STORE, TableSocket } from '../../../src/iface/io/netfilter/table-socket.ts';
-import { MAX_FORWARDED_TTL } from '../../../src/iface/netfilter/passing-rules.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
+import { NO_STORE, TableSocket } from '../../../src/nft/io/table-socket.ts';
+import { MAX_FORWARDED_TTL } from '../../../src/nft/passing-rules.ts';
 import { cutOut } from '../../support/nft-listing.ts';
 import { waitFor } from '../../support/wait.ts';
 import { enterOwnNamespace, indexOf, ip, ipBatch, run, SKIP, startOtherHost } from '../own-namespace.ts';

@@ -7,8 +7,8 @@ import {
   MAX_BATCH_ELEMENTS,
 } from '../../../src/daemon/features/service-ports-only/io/filter-driver.ts';
 import { MAX_PORTS, type VipPorts } from '../../../src/daemon/features/service-ports-only/vip-ports.ts';
-import type { SocketStore } from '../../../src/iface/io/netfilter/table-socket.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
+import type { SocketStore } from '../../../src/nft/io/table-socket.ts';
 import { enterOwnNamespace, ipBatch, type OtherHost, run, SKIP, startOtherHost } from '../own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);

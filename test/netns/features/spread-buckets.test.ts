@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { bucketOfClient } from '../../../src/daemon/features/spread/nft/client-bucket.ts';
 import { bucketChains } from '../../../src/daemon/features/spread/nft/spread-table.ts';
-import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
-import { NFT_CMP_EQ, NFT_META_MARK, NFT_REG_1 } from '../../../src/iface/netfilter/netfilter-constants.ts';
-import { compare, counter, meta, u32Host } from '../../../src/iface/netfilter/nft-expressions.ts';
-import { NftTable } from '../../../src/iface/netfilter/nft-table.ts';
-import { FAMILIES } from '../../../src/iface/netfilter/passing-rules.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
+import { NFT_CMP_EQ, NFT_META_MARK, NFT_REG_1 } from '../../../src/nft/constants.ts';
+import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
+import { compare, counter, meta, u32Host } from '../../../src/nft/nft-expressions.ts';
+import { NftTable } from '../../../src/nft/nft-table.ts';
+import { FAMILIES } from '../../../src/nft/passing-rules.ts';
 import { enterOwnNamespace, ip, run, SKIP } from '../own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);

@@ -5,9 +5,9 @@ import { type TestContext, test } from 'node:test';
 import { runTestConnection } from '../../../src/daemon/features/common/io/test-connection.ts';
 import { replaceEgressTable } from '../../../src/daemon/features/egress/egress-table.ts';
 import { replaceSpreadTable } from '../../../src/daemon/features/spread/nft/spread-table.ts';
-import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
-import { MAX_FORWARDED_TTL } from '../../../src/iface/netfilter/passing-rules.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
+import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
+import { MAX_FORWARDED_TTL } from '../../../src/nft/passing-rules.ts';
 import { enterOwnNamespace, indexOf, ip, run, SKIP, startOtherHost } from '../own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);

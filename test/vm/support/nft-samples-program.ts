@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
-import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
+import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
 import { sampleTables } from '../../support/nft-samples.ts';
 
 /** Prints `nft list ruleset` of a host that has all of lbd's tables. Run it on a host of a lab, with the name of a NIC to create. */

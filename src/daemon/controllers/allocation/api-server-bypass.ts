@@ -8,13 +8,13 @@
  * The bypass is temporary, because a firewall may drop untracked packets.
  */
 
-import { SimpleTable, type TableWriter } from '../../../iface/io/netfilter/table-lifecycle.ts';
-import { removeApiPathTable, replaceApiPathTable } from '../../../iface/netfilter/api-path-table.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant } from '../../../lib/time.ts';
+import { SimpleTable, type TableWriter } from '../../../nft/io/table-lifecycle.ts';
 import { problem } from '../../messages/problems/problem.ts';
 import type { Problem } from '../../types.ts';
+import { removeApiPathTable, replaceApiPathTable } from './api-path-table.ts';
 
 /** How long API connections bypass conntrack at a time. Long enough for lbd to revoke the VIP and for kube-proxy to react. */
 export const BYPASS_MS = 60_000;

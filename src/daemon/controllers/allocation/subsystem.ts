@@ -1,6 +1,6 @@
 import { selectsNamespaces } from '../../../config/pool-rules.ts';
-import { NO_STORE, TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
 import { BOTH_FAMILIES, type Ip } from '../../../lib/ip.ts';
+import { NO_STORE, TableSocket } from '../../../nft/io/table-socket.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { isLocalPortOpen, tryConnect } from '../../../sys/sockets/port-probe.ts';
 import { socketsOf } from '../../../sys/sockets/socket-queries.ts';

@@ -1,7 +1,5 @@
 import type { Config } from '../../../config/types.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
-import { freeAddressTable, replyMarkTable } from '../../../iface/io/netfilter/routing-tables.ts';
-import type { SocketStore } from '../../../iface/io/netfilter/table-socket.ts';
 import type { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
 import {
   removeSourceRouting,
@@ -9,7 +7,9 @@ import {
   SourceRoutingDriver,
 } from '../../../iface/io/source-routing-driver.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
+import type { SocketStore } from '../../../nft/io/table-socket.ts';
 import type { AggregateBypass } from './aggregate-bypass.ts';
+import { freeAddressTable, replyMarkTable } from './routing-tables.ts';
 import { hairpinSettings, replyMarkMask, sourceRoutingSettings } from './source-routing-settings.ts';
 
 export type SourceRouting = SourceRoutingDriver;

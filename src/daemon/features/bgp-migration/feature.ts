@@ -1,4 +1,4 @@
-import { NO_STORE, TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
+import { NO_STORE, TableSocket } from '../../../nft/io/table-socket.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { StrayPackets } from './io/stray-packets.ts';
 

@@ -6,6 +6,7 @@
  * (safety rule 15). If a set is full, at 65,535 connections, the packets of further ones pass.
  */
 
+import { BOTH_FAMILIES, type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import {
   NF_ACCEPT,
   NF_DROP,
@@ -15,17 +16,10 @@ import {
   NFT_SET_EVAL,
   NFT_SET_TIMEOUT,
   NFTA_SET_TIMEOUT,
-} from '../../../iface/netfilter/netfilter-constants.ts';
-import type { NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
-import {
-  counter,
-  lookup,
-  payload,
-  renewInSet,
-  u64,
-  verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
-import { NFT_TYPE, NftTable } from '../../../iface/netfilter/nft-table.ts';
+} from '../../../nft/constants.ts';
+import type { NetfilterRequest } from '../../../nft/message.ts';
+import { counter, lookup, payload, renewInSet, u64, verdict } from '../../../nft/nft-expressions.ts';
+import { NFT_TYPE, NftTable } from '../../../nft/nft-table.ts';
 import {
   AFTER_CONNTRACK,
   destination,
@@ -33,8 +27,7 @@ import {
   foreignConnectionMatches,
   keyRegister,
   source,
-} from '../../../iface/netfilter/passing-rules.ts';
-import { BOTH_FAMILIES, type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
+} from '../../../nft/passing-rules.ts';
 
 const DROP_MS = 5_000;
 /** Longer than TCP's longest retransmission interval, so that a slow sender's second packet does not count as a first one. */

@@ -1,13 +1,9 @@
-import {
-  NFT_CMP_EQ,
-  NFT_PAYLOAD_TRANSPORT_HEADER,
-  NFT_REG_1,
-} from '../../../iface/netfilter/netfilter-constants.ts';
-import type { NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
-import { compare, immediate, payload, sourceNat } from '../../../iface/netfilter/nft-expressions.ts';
-import { NftTable } from '../../../iface/netfilter/nft-table.ts';
-import { destination, FAMILIES, ofProtocol, setTtl, source } from '../../../iface/netfilter/passing-rules.ts';
 import { familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
+import { NFT_CMP_EQ, NFT_PAYLOAD_TRANSPORT_HEADER, NFT_REG_1 } from '../../../nft/constants.ts';
+import type { NetfilterRequest } from '../../../nft/message.ts';
+import { compare, immediate, payload, sourceNat } from '../../../nft/nft-expressions.ts';
+import { NftTable } from '../../../nft/nft-table.ts';
+import { destination, FAMILIES, ofProtocol, setTtl, source } from '../../../nft/passing-rules.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
 /** The TCP connection of a connectivity test. This host opens it, and SNAT rewrites its source IP to another host's VIP. */

@@ -1,7 +1,7 @@
-import { TCP_ACK, TCP_SYN } from '../../../iface/netfilter/passing-rules.ts';
 import { ByteWriter } from '../../../lib/bytes.ts';
 import { transportChecksum } from '../../../lib/checksum.ts';
 import { type Ip, ipToBytes } from '../../../lib/ip.ts';
+import { TCP_ACK, TCP_SYN } from '../../../nft/passing-rules.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
 const TCP_HEADER_BYTES = 20;

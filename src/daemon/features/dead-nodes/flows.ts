@@ -1,5 +1,7 @@
 /** Selects the conntrack entries that still point to pods on dead nodes. */
 
+import type { NodeName } from '../../../kube/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
 import {
   type ConntrackKey,
   copyKey,
@@ -8,10 +10,8 @@ import {
   tupleIp,
   tuplePort,
   tupleProtocol,
-} from '../../../iface/netfilter/conntrack-codec.ts';
-import type { NetfilterMessage } from '../../../iface/netfilter/netfilter-message.ts';
-import type { NodeName } from '../../../kube/types.ts';
-import type { Ip } from '../../../lib/ip.ts';
+} from '../../../nft/conntrack-codec.ts';
+import type { NetfilterMessage } from '../../../nft/message.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 import type { Redirect } from './redirects.ts';
 

@@ -3,7 +3,7 @@
  * just before kube-proxy's and do the same, but with live pods only (ADR 20). Packets that they do not match go on to kube-proxy.
  */
 
-import { asMark } from '../../../iface/netfilter/mark-keys.ts';
+import { BOTH_FAMILIES, type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.ts';
 import {
   NF_ACCEPT,
   NFT_CMP_EQ,
@@ -16,8 +16,9 @@ import {
   NFT_REG_3,
   NFT_REG_4,
   NFT_REG32_09,
-} from '../../../iface/netfilter/netfilter-constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
+} from '../../../nft/constants.ts';
+import { asMark } from '../../../nft/mark-keys.ts';
+import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
 import {
   bitwise,
   compare,
@@ -34,10 +35,9 @@ import {
   setMeta,
   u32Host,
   verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
-import { NFT_TYPE, NftTable, type SetElement } from '../../../iface/netfilter/nft-table.ts';
-import { destination, FAMILIES, keyRegister, source } from '../../../iface/netfilter/passing-rules.ts';
-import { BOTH_FAMILIES, type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.ts';
+} from '../../../nft/nft-expressions.ts';
+import { NFT_TYPE, NftTable, type SetElement } from '../../../nft/nft-table.ts';
+import { destination, FAMILIES, keyRegister, source } from '../../../nft/passing-rules.ts';
 import { chainKey, type Redirect, targetCount } from './redirects.ts';
 
 const TABLE = 'lbd-dead-nodes';

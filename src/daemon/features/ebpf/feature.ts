@@ -1,4 +1,4 @@
-import { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
+import { TableSocket } from '../../../nft/io/table-socket.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import type { Gate } from '../common/gate.ts';
 import { GateController } from './io/gate-controller.ts';

@@ -4,29 +4,11 @@
  * gives its retransmission to Cilium. A NAT chain also keeps the kernel translating the connections that were redirected earlier.
  */
 
-import {
-  NF_DROP,
-  NFT_CMP_EQ,
-  NFT_META_MARK,
-  NFT_REG_1,
-} from '../../../iface/netfilter/netfilter-constants.ts';
-import type { NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
-import {
-  bitwise,
-  compare,
-  counter,
-  meta,
-  u32Host,
-  verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
-import { NftTable } from '../../../iface/netfilter/nft-table.ts';
-import {
-  AFTER_DNAT,
-  FAMILIES,
-  inState,
-  ofProtocol,
-  STATE_NEW,
-} from '../../../iface/netfilter/passing-rules.ts';
+import { NF_DROP, NFT_CMP_EQ, NFT_META_MARK, NFT_REG_1 } from '../../../nft/constants.ts';
+import type { NetfilterRequest } from '../../../nft/message.ts';
+import { bitwise, compare, counter, meta, u32Host, verdict } from '../../../nft/nft-expressions.ts';
+import { NftTable } from '../../../nft/nft-table.ts';
+import { AFTER_DNAT, FAMILIES, inState, ofProtocol, STATE_NEW } from '../../../nft/passing-rules.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
 /** The gate sets kube-proxy's masquerade bit. Cilium uses that bit only together with others of this byte. */

@@ -3,12 +3,12 @@
  * pods, and jumps to the chain `via-BLOCK`. There, the map `detours-BLOCK` diverts some pods to the SNAT chain of another range.
  */
 
-import { NFT_GOTO, NFT_REG_1 } from '../../../iface/netfilter/netfilter-constants.ts';
-import type { NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
-import { jumpByMap, payload, verdict } from '../../../iface/netfilter/nft-expressions.ts';
-import type { NftTable } from '../../../iface/netfilter/nft-table.ts';
-import { FAMILIES, source } from '../../../iface/netfilter/passing-rules.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
+import { NFT_GOTO, NFT_REG_1 } from '../../../nft/constants.ts';
+import type { NetfilterRequest } from '../../../nft/message.ts';
+import { jumpByMap, payload, verdict } from '../../../nft/nft-expressions.ts';
+import type { NftTable } from '../../../nft/nft-table.ts';
+import { FAMILIES, source } from '../../../nft/passing-rules.ts';
 
 /** Diverts a pod's connections from the SNAT port range `block` to the range `toBlock`. This host owns both ranges. */
 export type Detour = { readonly pod: Ip; readonly block: number; readonly toBlock: number };

@@ -1,3 +1,4 @@
+import type { Ip } from '../../../lib/ip.ts';
 import {
   type ConntrackKey,
   copyKey,
@@ -5,9 +6,8 @@ import {
   tupleIp,
   tuplePort,
   tupleProtocol,
-} from '../../../iface/netfilter/conntrack-codec.ts';
-import type { NetfilterMessage } from '../../../iface/netfilter/netfilter-message.ts';
-import type { Ip } from '../../../lib/ip.ts';
+} from '../../../nft/conntrack-codec.ts';
+import type { NetfilterMessage } from '../../../nft/message.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 
 /** A conntrack entry of a connection from a pod to a server outside the cluster. */

@@ -9,7 +9,21 @@
  * Updates change only elements, unless this host's blocks change. NAT is decided on a connection's first packet, so no gap is allowed.
  */
 
-import { asMark, byteAsMark } from '../../../iface/netfilter/mark-keys.ts';
+import type { IfIndex } from '../../../iface/types.ts';
+import {
+  compareIps,
+  type Family,
+  familyOf,
+  type Ip,
+  ipFromBytes,
+  ipFromNumber,
+  ipToBytes,
+  ipToNumber,
+  type Prefix,
+  prefixesOf,
+  prefixRange,
+} from '../../../lib/ip.ts';
+import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
 import {
   NF_ACCEPT,
   NF_DROP,
@@ -29,13 +43,14 @@ import {
   NFT_SET_INTERVAL,
   NFT_SET_TIMEOUT,
   NFTA_SET_ELEM_FLAGS,
-} from '../../../iface/netfilter/netfilter-constants.ts';
+} from '../../../nft/constants.ts';
+import { asMark, byteAsMark } from '../../../nft/mark-keys.ts';
 import {
   type Attribute,
   attributeAt,
   type NetfilterMessage,
   type NetfilterRequest,
-} from '../../../iface/netfilter/netfilter-message.ts';
+} from '../../../nft/message.ts';
 import {
   bitwise,
   compare,
@@ -48,8 +63,8 @@ import {
   sourceNat,
   u32Host,
   verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
-import { elementsOfDump, NFT_TYPE, NftTable, type SetElement } from '../../../iface/netfilter/nft-table.ts';
+} from '../../../nft/nft-expressions.ts';
+import { elementsOfDump, NFT_TYPE, NftTable, type SetElement } from '../../../nft/nft-table.ts';
 import {
   addressOnNic,
   addressOnNicKeyType,
@@ -71,22 +86,7 @@ import {
   setTtl,
   source,
   ttlIs,
-} from '../../../iface/netfilter/passing-rules.ts';
-import type { IfIndex } from '../../../iface/types.ts';
-import {
-  compareIps,
-  type Family,
-  familyOf,
-  type Ip,
-  ipFromBytes,
-  ipFromNumber,
-  ipToBytes,
-  ipToNumber,
-  type Prefix,
-  prefixesOf,
-  prefixRange,
-} from '../../../lib/ip.ts';
-import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
+} from '../../../nft/passing-rules.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import { type Detour, detourChains, detourElements, detourMap, viaChain } from './detour-rules.ts';
 

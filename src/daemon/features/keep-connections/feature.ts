@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { NO_STORE, TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
 import { setStaticNeighbours } from '../../../iface/io/static-neighbours.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import { NO_STORE, TableSocket } from '../../../nft/io/table-socket.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import type { Gate } from '../common/gate.ts';
 import { PeerHosts } from '../common/peer-hosts.ts';

@@ -17,6 +17,8 @@
  * maps already skip that host, and the kernel expires the element, so the delay ends without lbd.
  */
 
+import type { IfIndex } from '../../../iface/types.ts';
+import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../../lib/ip.ts';
 import {
   NF_ACCEPT,
   NF_DROP,
@@ -38,13 +40,13 @@ import {
   NFTA_SET_DESC_SIZE,
   NFTA_SET_ELEM_EXPR,
   NFTA_SET_EXPR,
-} from '../../../iface/netfilter/netfilter-constants.ts';
+} from '../../../nft/constants.ts';
 import {
   type Attribute,
   countAt,
   type NetfilterMessage,
   type NetfilterRequest,
-} from '../../../iface/netfilter/netfilter-message.ts';
+} from '../../../nft/message.ts';
 import {
   counter,
   exceedsRate,
@@ -52,8 +54,8 @@ import {
   lookup,
   resetConnection,
   verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
-import { elementsOfDump, NftTable } from '../../../iface/netfilter/nft-table.ts';
+} from '../../../nft/nft-expressions.ts';
+import { elementsOfDump, NftTable } from '../../../nft/nft-table.ts';
 import {
   AFTER_CONNTRACK,
   addressOnNic,
@@ -77,9 +79,7 @@ import {
   setTtl,
   source,
   ttlIs,
-} from '../../../iface/netfilter/passing-rules.ts';
-import type { IfIndex } from '../../../iface/types.ts';
-import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../../lib/ip.ts';
+} from '../../../nft/passing-rules.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 import { MAX_OWNERS } from './owner-history.ts';
 

@@ -10,6 +10,7 @@
  * So connections that still work, and idle ones, are not affected. Packets that came straight from a client are left to kube-proxy.
  */
 
+import { BOTH_FAMILIES, type Family } from '../../../lib/ip.ts';
 import {
   IPS_DST_NAT,
   NF_ACCEPT,
@@ -25,8 +26,8 @@ import {
   NFTA_SET_DESC,
   NFTA_SET_DESC_SIZE,
   NFTA_SET_TIMEOUT,
-} from '../../../iface/netfilter/netfilter-constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
+} from '../../../nft/constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
 import {
   compare,
   conntrack,
@@ -40,8 +41,8 @@ import {
   u32Host,
   u64,
   verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
-import { NFT_TYPE, NftTable } from '../../../iface/netfilter/nft-table.ts';
+} from '../../../nft/nft-expressions.ts';
+import { NFT_TYPE, NftTable } from '../../../nft/nft-table.ts';
 import {
   AFTER_CONNTRACK,
   DELIVERED_TTL,
@@ -54,8 +55,7 @@ import {
   source,
   tcpFlags,
   ttlIs,
-} from '../../../iface/netfilter/passing-rules.ts';
-import { BOTH_FAMILIES, type Family } from '../../../lib/ip.ts';
+} from '../../../nft/passing-rules.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
 /** How long data may go unanswered. A pod's kernel acknowledges it within 0.5 s (RFC 9293 3.8.6.3), even if the application hangs. */

@@ -6,6 +6,8 @@
  * chains, as the table `lbd` would, then counts and drops the copy after all other chains. Nothing leaves the host.
  */
 
+import { ByteWriter } from '../../../lib/bytes.ts';
+import { familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import {
   NF_DROP,
   NFT_CMP_EQ,
@@ -13,8 +15,8 @@ import {
   NFT_PAYLOAD_TRANSPORT_HEADER,
   NFT_REG_1,
   NFT_REG_3,
-} from '../../../iface/netfilter/netfilter-constants.ts';
-import type { NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
+} from '../../../nft/constants.ts';
+import type { NetfilterRequest } from '../../../nft/message.ts';
 import {
   compare,
   counter,
@@ -23,8 +25,8 @@ import {
   meta,
   payload,
   verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
-import { NftTable } from '../../../iface/netfilter/nft-table.ts';
+} from '../../../nft/nft-expressions.ts';
+import { NftTable } from '../../../nft/nft-table.ts';
 import {
   destination,
   FAMILIES,
@@ -34,9 +36,7 @@ import {
   STATE_INVALID,
   source,
   TCP_ACK,
-} from '../../../iface/netfilter/passing-rules.ts';
-import { ByteWriter } from '../../../lib/bytes.ts';
-import { familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
+} from '../../../nft/passing-rules.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
 export type PacketTest = {

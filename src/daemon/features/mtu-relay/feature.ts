@@ -1,5 +1,5 @@
-import { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
 import { BOTH_FAMILIES } from '../../../lib/ip.ts';
+import { TableSocket } from '../../../nft/io/table-socket.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { MtuRelay } from './io/mtu-relay.ts';
 

@@ -10,6 +10,7 @@
  * own sockets and for IPVS are relayed too. A host ignores an error for a connection that it does not have.
  */
 
+import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import {
   NF_ACCEPT,
   NFT_CMP_EQ,
@@ -20,8 +21,8 @@ import {
   NFT_REG_1,
   NFT_REG_3,
   NFTA_SET_EXPR,
-} from '../../../iface/netfilter/netfilter-constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
+} from '../../../nft/constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
 import {
   compare,
   counter,
@@ -31,8 +32,8 @@ import {
   payload,
   ratePerElement,
   verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
-import { NftTable } from '../../../iface/netfilter/nft-table.ts';
+} from '../../../nft/nft-expressions.ts';
+import { NftTable } from '../../../nft/nft-table.ts';
 import {
   AFTER_DNAT,
   addressOnNic,
@@ -44,8 +45,7 @@ import {
   MAX_FORWARDED_TTL,
   setTtl,
   ttlIs,
-} from '../../../iface/netfilter/passing-rules.ts';
-import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
+} from '../../../nft/passing-rules.ts';
 import type { RelayGroup, RelayGroups } from './relay-groups.ts';
 
 /** Errors per second for one VIP on one NIC. A flood uses up only its own VIP's rate (safety rule 14). */

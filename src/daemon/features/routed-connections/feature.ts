@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { KubeProxyRules } from '../../../iface/io/netfilter/kube-proxy-rules.ts';
-import { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
 import { type Family, familyOf } from '../../../lib/ip.ts';
+import { KubeProxyRules } from '../../../nft/io/kube-proxy-rules.ts';
+import { TableSocket } from '../../../nft/io/table-socket.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { PeerHosts } from '../common/peer-hosts.ts';
 import type { PeerProbes } from '../keep-connections/feature.ts';

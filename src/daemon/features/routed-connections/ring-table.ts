@@ -13,6 +13,9 @@
  */
 
 import { macToBytes } from '../../../iface/mac.ts';
+import type { IfIndex } from '../../../iface/types.ts';
+import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
+import type { Mac } from '../../../lib/mac.ts';
 import {
   NF_ACCEPT,
   NFT_CMP_EQ,
@@ -30,8 +33,8 @@ import {
   NFT_SET_TIMEOUT,
   NFTA_SET_EXPR,
   NFTA_SET_TIMEOUT,
-} from '../../../iface/netfilter/netfilter-constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
+} from '../../../nft/constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
 import {
   compare,
   counter,
@@ -43,8 +46,8 @@ import {
   resetConnection,
   u64,
   verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
-import { NFT_TYPE, NftTable } from '../../../iface/netfilter/nft-table.ts';
+} from '../../../nft/nft-expressions.ts';
+import { NFT_TYPE, NftTable } from '../../../nft/nft-table.ts';
 import {
   AFTER_CONNTRACK,
   DELIVERED_TTL,
@@ -63,10 +66,7 @@ import {
   setTtl,
   tcpDestination,
   ttlIs,
-} from '../../../iface/netfilter/passing-rules.ts';
-import type { IfIndex } from '../../../iface/types.ts';
-import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
-import type { Mac } from '../../../lib/mac.ts';
+} from '../../../nft/passing-rules.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 import type { ServicePorts } from './service-ports.ts';
 

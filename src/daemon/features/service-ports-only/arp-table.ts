@@ -6,6 +6,9 @@
  * machine answers (RFC 5227 2.5). A VIP as the sender would attract its traffic whenever the rule is behind the election.
  */
 
+import { ANCHOR_IP } from '../../../iface/programming/anchor.ts';
+import type { IfIndex } from '../../../iface/types.ts';
+import { prefixRange } from '../../../lib/ip.ts';
 import {
   NF_DROP,
   NFPROTO_ARP,
@@ -13,19 +16,10 @@ import {
   NFT_META_OIF,
   NFT_PAYLOAD_NETWORK_HEADER,
   NFT_REG_1,
-} from '../../../iface/netfilter/netfilter-constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
-import {
-  compare,
-  immediate,
-  payload,
-  setPayload,
-  verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
-import { NftTable } from '../../../iface/netfilter/nft-table.ts';
-import { ANCHOR_IP } from '../../../iface/programming/anchor.ts';
-import type { IfIndex } from '../../../iface/types.ts';
-import { prefixRange } from '../../../lib/ip.ts';
+} from '../../../nft/constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
+import { compare, immediate, payload, setPayload, verdict } from '../../../nft/nft-expressions.ts';
+import { NftTable } from '../../../nft/nft-table.ts';
 import { inRange, isNic } from './closed-nic-table.ts';
 import type { NetworkFilters } from './network-filters.ts';
 

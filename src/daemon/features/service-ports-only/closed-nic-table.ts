@@ -12,6 +12,18 @@
  * Packet sockets see frames before any of these hooks.
  */
 
+import { RTN_LOCAL } from '../../../iface/netlink/netlink-constants.ts';
+import { ANCHOR_IP } from '../../../iface/programming/anchor.ts';
+import type { IfIndex } from '../../../iface/types.ts';
+import {
+  type Family,
+  familyOf,
+  type Ip,
+  type IpRange,
+  ipToBytes,
+  LINK_LOCAL,
+  prefixRange,
+} from '../../../lib/ip.ts';
 import {
   IPS_DST_NAT,
   NF_ACCEPT,
@@ -30,8 +42,8 @@ import {
   NFT_PAYLOAD_TRANSPORT_HEADER,
   NFT_REG_1,
   NFT_REG32_01,
-} from '../../../iface/netfilter/netfilter-constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
+} from '../../../nft/constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
 import {
   compare,
   conntrack,
@@ -45,8 +57,8 @@ import {
   payload,
   u32Host,
   verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
-import { NFT_TYPE, type NftTable } from '../../../iface/netfilter/nft-table.ts';
+} from '../../../nft/nft-expressions.ts';
+import { NFT_TYPE, type NftTable } from '../../../nft/nft-table.ts';
 import {
   addressOnNicKeyType,
   byLoopback,
@@ -60,19 +72,7 @@ import {
   ofProtocol,
   STATE_NEW,
   source,
-} from '../../../iface/netfilter/passing-rules.ts';
-import { RTN_LOCAL } from '../../../iface/netlink/netlink-constants.ts';
-import { ANCHOR_IP } from '../../../iface/programming/anchor.ts';
-import type { IfIndex } from '../../../iface/types.ts';
-import {
-  type Family,
-  familyOf,
-  type Ip,
-  type IpRange,
-  ipToBytes,
-  LINK_LOCAL,
-  prefixRange,
-} from '../../../lib/ip.ts';
+} from '../../../nft/passing-rules.ts';
 import { IPPROTO_UDP } from '../../../sys/constants.ts';
 import type { NetworkFilters } from './network-filters.ts';
 

@@ -14,6 +14,7 @@
  */
 
 import { CILIUM_PROXY_MARK } from '../../../iface/cilium-rules.ts';
+import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
 import {
   NF_ACCEPT,
   NF_DROP,
@@ -25,8 +26,8 @@ import {
   NFT_MSG_DELSETELEM,
   NFT_MSG_NEWSETELEM,
   NFT_REG_1,
-} from '../../../iface/netfilter/netfilter-constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
+} from '../../../nft/constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
 import {
   bitwise,
   compare,
@@ -36,8 +37,8 @@ import {
   payload,
   u32Host,
   verdict,
-} from '../../../iface/netfilter/nft-expressions.ts';
-import { NFT_TYPE, NftTable, type SetElement } from '../../../iface/netfilter/nft-table.ts';
+} from '../../../nft/nft-expressions.ts';
+import { NFT_TYPE, NftTable, type SetElement } from '../../../nft/nft-table.ts';
 import {
   addressOnNic,
   byLoopback,
@@ -51,8 +52,7 @@ import {
   ofProtocol,
   portKey,
   STATE_NEW,
-} from '../../../iface/netfilter/passing-rules.ts';
-import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
+} from '../../../nft/passing-rules.ts';
 import {
   BACKEND_SET,
   DESTINATION_PORT,

@@ -11,9 +11,9 @@ import {
 import { REDIRECT_MARK } from '../../../../src/daemon/features/ebpf/guard-table.ts';
 import { MAX_SILENCE_S } from '../../../../src/daemon/features/ebpf/io/gate-state.ts';
 import type { TrackedPorts } from '../../../../src/daemon/features/ebpf/protocol.ts';
-import { MAX_FORWARDED_TTL, RETURNED_TTL } from '../../../../src/iface/netfilter/passing-rules.ts';
 import { type Family, hostPrefixOf, type Ip, prefixOf } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
+import { MAX_FORWARDED_TTL, RETURNED_TTL } from '../../../../src/nft/passing-rules.ts';
 import {
   ACK,
   FIN,

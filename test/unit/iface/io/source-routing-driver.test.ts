@@ -2,8 +2,11 @@ import assert from 'node:assert/strict';
 import { openSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import {
+  freeAddressTable,
+  replyMarkTable,
+} from '../../../../src/daemon/controllers/network/routing-tables.ts';
 import { buildHostView, hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
-import { freeAddressTable, replyMarkTable } from '../../../../src/iface/io/netfilter/routing-tables.ts';
 import {
   SourceRoutingDriver,
   type SourceRoutingDriverOptions,

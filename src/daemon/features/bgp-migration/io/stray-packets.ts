@@ -1,7 +1,7 @@
-import { SimpleTable, type TableWriter } from '../../../../iface/io/netfilter/table-lifecycle.ts';
-import { concatRequests } from '../../../../iface/netfilter/netfilter-message.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
+import { SimpleTable, type TableWriter } from '../../../../nft/io/table-lifecycle.ts';
+import { concatRequests } from '../../../../nft/message.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import { problem } from '../../../messages/problems/problem.ts';
 import { routedVipsOf, type VipPlan } from '../../../plan/vip-plan.ts';

@@ -1,5 +1,5 @@
 import { connect } from 'node:net';
-import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
+import { NetfilterSocket } from '../../../../nft/io/netfilter-socket.ts';
 import { type TestConnection, testSnatTable } from '../connectivity-test-table.ts';
 
 /** Long enough to retransmit two lost packets (initial RTO of 1 s, RFC 6298). */

@@ -1,10 +1,10 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isProxyLink } from '../../../../iface/host/proxy-links.ts';
-import { KernelQueue } from '../../../../iface/io/netfilter/kernel-queue.ts';
-import { TableLifecycle } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import type { EndpointSlice, NodeName, Service } from '../../../../kube/types.ts';
 import type { Steps } from '../../../../lib/steps.ts';
 import { mapInSteps } from '../../../../lib/steps.ts';
+import { KernelQueue } from '../../../../nft/io/kernel-queue.ts';
+import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';

@@ -1,7 +1,7 @@
-import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
-import { NO_STORE, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
-import { DUMP_ALL_ENTRIES, deleteEntry } from '../../../../iface/netfilter/conntrack-codec.ts';
 import { familyOf, type Ip } from '../../../../lib/ip.ts';
+import { DUMP_ALL_ENTRIES, deleteEntry } from '../../../../nft/conntrack-codec.ts';
+import { NetfilterSocket } from '../../../../nft/io/netfilter-socket.ts';
+import { NO_STORE, TableSocket } from '../../../../nft/io/table-socket.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { SynAckSender } from '../../common/io/syn-ack-sender.ts';
 import { decodeFlow, type Flow } from '../flows.ts';

@@ -1,10 +1,10 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Move } from '../../../../election/effects.ts';
 import { hasCilium } from '../../../../iface/host/ebpf-proxy.ts';
-import { KernelQueue } from '../../../../iface/io/netfilter/kernel-queue.ts';
-import { SimpleTable, type TableWriter } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import { type Ip, parseIp } from '../../../../lib/ip.ts';
+import { KernelQueue } from '../../../../nft/io/kernel-queue.ts';
+import { SimpleTable, type TableWriter } from '../../../../nft/io/table-lifecycle.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';

@@ -1,6 +1,6 @@
 import { closeSync } from 'node:fs';
 import { Socket } from 'node:net';
-import type { SocketStore } from '../../../../iface/io/netfilter/table-socket.ts';
+import type { SocketStore } from '../../../../nft/io/table-socket.ts';
 import { AF_UNIX, SOCK_STREAM } from '../../../../sys/constants.ts';
 import { createShelf } from '../../../../sys/sockets/descriptor-shelf.ts';
 import { sockaddrUnix } from '../../../../sys/sockets/sockaddr.ts';

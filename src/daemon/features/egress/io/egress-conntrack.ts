@@ -1,7 +1,7 @@
-import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
-import { DUMP_ALL_ENTRIES, deleteEntry, dumpEntriesBy } from '../../../../iface/netfilter/conntrack-codec.ts';
 import { familyOf, type Ip } from '../../../../lib/ip.ts';
 import { PORTS_PER_BLOCK } from '../../../../lib/port-ranges.ts';
+import { DUMP_ALL_ENTRIES, deleteEntry, dumpEntriesBy } from '../../../../nft/conntrack-codec.ts';
+import { NetfilterSocket } from '../../../../nft/io/netfilter-socket.ts';
 import { decodeEgressFlow, type EgressFlow } from '../egress-flow.ts';
 
 /** Maximum number of conntrack entries deleted at once per pod or VIP. Further connections keep their old source IP. */

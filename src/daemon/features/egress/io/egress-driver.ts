@@ -1,6 +1,6 @@
-import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
-import { concatRequests, type NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import { BOTH_FAMILIES, type Prefix } from '../../../../lib/ip.ts';
+import { type SocketStore, TableSocket } from '../../../../nft/io/table-socket.ts';
+import { concatRequests, type NetfilterRequest } from '../../../../nft/message.ts';
 import {
   changeEgressRules,
   decodeBounds,

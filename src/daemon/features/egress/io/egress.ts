@@ -5,7 +5,6 @@ import { segmentsOf } from '../../../../election/member-segments.ts';
 import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
 import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
-import { TableLifecycle } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import type {
   EndpointSlice,
   EventNote,
@@ -19,6 +18,7 @@ import type { Ip, Prefix } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import { PORTS_PER_BLOCK } from '../../../../lib/port-ranges.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
+import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/controller.ts';

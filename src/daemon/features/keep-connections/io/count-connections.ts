@@ -1,4 +1,5 @@
-import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
+import type { Ip } from '../../../../lib/ip.ts';
+import { after } from '../../../../lib/time.ts';
 import {
   DUMP_ALL_ENTRIES,
   decodeEntry,
@@ -7,9 +8,8 @@ import {
   tupleIp,
   tuplePort,
   tupleProtocol,
-} from '../../../../iface/netfilter/conntrack-codec.ts';
-import type { Ip } from '../../../../lib/ip.ts';
-import { after } from '../../../../lib/time.ts';
+} from '../../../../nft/conntrack-codec.ts';
+import { NetfilterSocket } from '../../../../nft/io/netfilter-socket.ts';
 import { bootTimeMs } from '../../../../sys/clock.ts';
 import { IPPROTO_UDP } from '../../../../sys/constants.ts';
 import type { FlowCounts } from '../../../types.ts';

@@ -1,7 +1,7 @@
-import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
-import { concatRequests } from '../../../../iface/netfilter/netfilter-message.ts';
 import { REWRITING_REFUSED } from '../../../../lib/container-limits.ts';
 import { BOTH_FAMILIES, type Family, familyOf } from '../../../../lib/ip.ts';
+import { type SocketStore, TableSocket } from '../../../../nft/io/table-socket.ts';
+import { concatRequests } from '../../../../nft/message.ts';
 import {
   addElements,
   type CountedElement,

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { FAMILIES } from '../../../../iface/netfilter/passing-rules.ts';
 import { ByteReader } from '../../../../lib/bytes.ts';
 import { type Family, familyOf, ipFromBytes } from '../../../../lib/ip.ts';
+import { FAMILIES } from '../../../../nft/passing-rules.ts';
 import {
   AF_PACKET,
   ETH_P_IP,

@@ -2,9 +2,9 @@ import type { Election } from '../../../../election/election.ts';
 import { faultOf, forwardingOf } from '../../../../election/facts/forwarding.ts';
 import { livenessOf } from '../../../../election/member-segments.ts';
 import type { Member } from '../../../../election/types.ts';
-import { SimpleTable, type TableWriter } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import { BOTH_FAMILIES, type Family } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
+import { SimpleTable, type TableWriter } from '../../../../nft/io/table-lifecycle.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import { replaceStalledTables } from '../stalled-table.ts';
 

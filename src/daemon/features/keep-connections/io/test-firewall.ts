@@ -1,7 +1,7 @@
-import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket.ts';
-import { FAMILIES } from '../../../../iface/netfilter/passing-rules.ts';
-import { counterOfRule } from '../../../../iface/netfilter/rule-counter.ts';
 import { familyOf, ipToBytes } from '../../../../lib/ip.ts';
+import { NetfilterSocket } from '../../../../nft/io/netfilter-socket.ts';
+import { FAMILIES } from '../../../../nft/passing-rules.ts';
+import { counterOfRule } from '../../../../nft/rule-counter.ts';
 import { SO_BINDTODEVICE, SOCK_RAW, SOL_SOCKET } from '../../../../sys/constants.ts';
 import { sockaddrInet, sockaddrInet6 } from '../../../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../../sys/sockets/socket.ts';

@@ -1,9 +1,9 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
-import { TableLifecycle, type TableWriter } from '../../../../iface/io/netfilter/table-lifecycle.ts';
-import type { TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
 import { FAMILY_NAMES, type Family } from '../../../../lib/ip.ts';
 import type { Steps } from '../../../../lib/steps.ts';
+import { TableLifecycle, type TableWriter } from '../../../../nft/io/table-lifecycle.ts';
+import type { TableSocket } from '../../../../nft/io/table-socket.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
 import { problem } from '../../../messages/problems/problem.ts';

@@ -8,10 +8,10 @@
 import type { Election } from '../../../../election/election.ts';
 import { livenessOf } from '../../../../election/member-segments.ts';
 import type { MemberName } from '../../../../election/types.ts';
-import type { KubeProxyRules } from '../../../../iface/io/netfilter/kube-proxy-rules.ts';
-import { TableLifecycle } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import { mayStay } from '../../../../iface/routed/routed-diff.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip, prefixContains } from '../../../../lib/ip.ts';
+import type { KubeProxyRules } from '../../../../nft/io/kube-proxy-rules.ts';
+import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';

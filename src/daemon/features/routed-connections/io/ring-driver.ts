@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
-import { elementsOfDump } from '../../../../iface/netfilter/nft-table.ts';
-import { counterOfRule } from '../../../../iface/netfilter/rule-counter.ts';
 import { type Family, type Ip, ipFromBytes } from '../../../../lib/ip.ts';
+import type { TableSocket } from '../../../../nft/io/table-socket.ts';
+import { elementsOfDump } from '../../../../nft/nft-table.ts';
+import { counterOfRule } from '../../../../nft/rule-counter.ts';
 import {
   changeRingTable,
   JOINED_SET,

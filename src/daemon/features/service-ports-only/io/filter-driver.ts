@@ -1,7 +1,7 @@
-import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
-import { concatRequests } from '../../../../iface/netfilter/netfilter-message.ts';
-import { counterOfRule } from '../../../../iface/netfilter/rule-counter.ts';
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import { type SocketStore, TableSocket } from '../../../../nft/io/table-socket.ts';
+import { concatRequests } from '../../../../nft/message.ts';
+import { counterOfRule } from '../../../../nft/rule-counter.ts';
 import { hasArpRules, removeArpTable, replaceArpTable } from '../arp-table.ts';
 import { BACKEND_CHAIN, hasNetworkRules } from '../closed-nic-table.ts';
 import {

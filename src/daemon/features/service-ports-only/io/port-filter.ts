@@ -2,11 +2,11 @@ import { type PoolsConfig, servingPools } from '../../../../config/serving-pools
 import type { Config } from '../../../../config/types.ts';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import type { KernelState } from '../../../../iface/host/observed.ts';
-import { TableLifecycle } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import type { ReflectorStatus, Service, ServiceKey } from '../../../../kube/types.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import { after, type Instant, NEVER } from '../../../../lib/time.ts';
+import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';

@@ -1,10 +1,6 @@
-import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
-import {
-  concatRequests,
-  type NetfilterMessage,
-  type NetfilterRequest,
-} from '../../../../iface/netfilter/netfilter-message.ts';
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import { type SocketStore, TableSocket } from '../../../../nft/io/table-socket.ts';
+import { concatRequests, type NetfilterMessage, type NetfilterRequest } from '../../../../nft/message.ts';
 import type { ConnectionCount } from '../measured-shares.ts';
 import { decodeCounts } from '../nft/connection-counts.ts';
 import {

@@ -7,11 +7,11 @@ import type { AddressCheckState, EbpfProxy, MemberName } from '../../../../elect
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
 import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
 import { sourceAddressFor } from '../../../../iface/host/own-address.ts';
-import { TableLifecycle } from '../../../../iface/io/netfilter/table-lifecycle.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
+import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/controller.ts';

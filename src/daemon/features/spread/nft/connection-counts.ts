@@ -1,3 +1,4 @@
+import { type Family, type Ip, ipFromBytes } from '../../../../lib/ip.ts';
 import {
   NFT_CMP_EQ,
   NFT_REG_1,
@@ -5,23 +6,16 @@ import {
   NFTA_COUNTER_PACKETS,
   NFTA_EXPR_DATA,
   NFTA_SET_ELEM_EXPR,
-} from '../../../../iface/netfilter/netfilter-constants.ts';
+} from '../../../../nft/constants.ts';
 import {
   type Attribute,
   countAt,
   type NetfilterMessage,
   type NetfilterRequest,
-} from '../../../../iface/netfilter/netfilter-message.ts';
-import { bitwise, compare, countInSet, payload } from '../../../../iface/netfilter/nft-expressions.ts';
-import { elementsOfDump, type NftTable } from '../../../../iface/netfilter/nft-table.ts';
-import {
-  destination,
-  FAMILIES,
-  TCP_ACK,
-  TCP_SYN,
-  tcpFlags,
-} from '../../../../iface/netfilter/passing-rules.ts';
-import { type Family, type Ip, ipFromBytes } from '../../../../lib/ip.ts';
+} from '../../../../nft/message.ts';
+import { bitwise, compare, countInSet, payload } from '../../../../nft/nft-expressions.ts';
+import { elementsOfDump, type NftTable } from '../../../../nft/nft-table.ts';
+import { destination, FAMILIES, TCP_ACK, TCP_SYN, tcpFlags } from '../../../../nft/passing-rules.ts';
 
 /** A set in which the kernel counts new TCP connections per VIP. Bounded by the VIPs, and by the kernel at 65,535. */
 export function countingSet(table: NftTable, name: string, id: number, family: Family): NetfilterRequest {

@@ -4,16 +4,17 @@
  * client, so a whole datagram that `netdev lbd` has kept on this host stays here.
  */
 
+import { BOTH_FAMILIES, type Family, familyOf } from '../../../../lib/ip.ts';
 import {
   NFT_CMP_EQ,
   NFT_META_IIF,
   NFT_REG_1,
   NFT_REG_3,
   NFT_SET_TIMEOUT,
-} from '../../../../iface/netfilter/netfilter-constants.ts';
-import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
-import { compare, jumpByMap, lookup, payload } from '../../../../iface/netfilter/nft-expressions.ts';
-import { NFT_TYPE, NftTable } from '../../../../iface/netfilter/nft-table.ts';
+} from '../../../../nft/constants.ts';
+import type { NetfilterRequest } from '../../../../nft/message.ts';
+import { compare, jumpByMap, lookup, payload } from '../../../../nft/nft-expressions.ts';
+import { NFT_TYPE, NftTable } from '../../../../nft/nft-table.ts';
 import {
   destination,
   FAMILIES,
@@ -21,8 +22,7 @@ import {
   inState,
   loadNic,
   nicBytes,
-} from '../../../../iface/netfilter/passing-rules.ts';
-import { BOTH_FAMILIES, type Family, familyOf } from '../../../../lib/ip.ts';
+} from '../../../../nft/passing-rules.ts';
 import { bucketElements } from './search-table.ts';
 import {
   addressElements,

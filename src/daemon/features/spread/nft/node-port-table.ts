@@ -1,5 +1,6 @@
 /** The `lbd-node-ports` tables let a host without kube-proxy connect to an active-active VIP. They DNAT it to a node's NodePort. */
 
+import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import {
   NFT_CT_DST_IP,
   NFT_CT_DST_IP6,
@@ -9,8 +10,8 @@ import {
   NFT_REG_3,
   NFT_REG_4,
   NFT_REG32_09,
-} from '../../../../iface/netfilter/netfilter-constants.ts';
-import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+} from '../../../../nft/constants.ts';
+import type { NetfilterRequest } from '../../../../nft/message.ts';
 import {
   destinationNat,
   lookup,
@@ -18,10 +19,9 @@ import {
   originalConntrack,
   payload,
   sourceNat,
-} from '../../../../iface/netfilter/nft-expressions.ts';
-import { NFT_TYPE, NftTable } from '../../../../iface/netfilter/nft-table.ts';
-import { destination, FAMILIES, keyRegister, portKey } from '../../../../iface/netfilter/passing-rules.ts';
-import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
+} from '../../../../nft/nft-expressions.ts';
+import { NFT_TYPE, NftTable } from '../../../../nft/nft-table.ts';
+import { destination, FAMILIES, keyRegister, portKey } from '../../../../nft/passing-rules.ts';
 import { BEFORE_SNAT, OUTPUT_NAT } from './server-table.ts';
 
 export type NodePort = {

@@ -4,6 +4,8 @@
  * connection.
  */
 
+import type { IfIndex } from '../../../../iface/types.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import {
   NF_DROP,
   NFT_CMP_GT,
@@ -12,8 +14,8 @@ import {
   NFT_REG_1,
   NFT_REG_3,
   NFT_SET_TIMEOUT,
-} from '../../../../iface/netfilter/netfilter-constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+} from '../../../../nft/constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../../nft/message.ts';
 import {
   counter,
   jumpByMap,
@@ -21,8 +23,8 @@ import {
   resetConnection,
   u32Host,
   verdict,
-} from '../../../../iface/netfilter/nft-expressions.ts';
-import { NFT_TYPE, NftTable, type SetElement } from '../../../../iface/netfilter/nft-table.ts';
+} from '../../../../nft/nft-expressions.ts';
+import { NFT_TYPE, NftTable, type SetElement } from '../../../../nft/nft-table.ts';
 import {
   AFTER_CONNTRACK,
   addressOnNic,
@@ -38,9 +40,7 @@ import {
   relayReset,
   setTtl,
   ttlIs,
-} from '../../../../iface/netfilter/passing-rules.ts';
-import type { IfIndex } from '../../../../iface/types.ts';
-import { BOTH_FAMILIES, type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
+} from '../../../../nft/passing-rules.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { bucketChainName, bucketChains } from './spread-table.ts';
 

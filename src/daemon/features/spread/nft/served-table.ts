@@ -1,11 +1,11 @@
 /** The `lbd-served` tables count the connections that a VIP's owner serves itself. Some of these bypass the table `netdev lbd`. */
 
-import { NFT_REG_1 } from '../../../../iface/netfilter/netfilter-constants.ts';
-import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
-import { lookup } from '../../../../iface/netfilter/nft-expressions.ts';
-import { NFT_TYPE, NftTable } from '../../../../iface/netfilter/nft-table.ts';
-import { FAMILIES, tcpDestination } from '../../../../iface/netfilter/passing-rules.ts';
 import { type Family, familyOf } from '../../../../lib/ip.ts';
+import { NFT_REG_1 } from '../../../../nft/constants.ts';
+import type { NetfilterRequest } from '../../../../nft/message.ts';
+import { lookup } from '../../../../nft/nft-expressions.ts';
+import { NFT_TYPE, NftTable } from '../../../../nft/nft-table.ts';
+import { FAMILIES, tcpDestination } from '../../../../nft/passing-rules.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { countByVip, countingSet, matchSyn } from './connection-counts.ts';
 import { addressAndPort, type SpreadPortEntry } from './spread-table.ts';

@@ -8,6 +8,7 @@
  *   prerouting ─► INPUT chains of the host ─► after-firewall ─► a copy: track ─► output (DNAT) ─► postrouting
  */
 
+import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import {
   NF_DROP,
   NFT_CT_DST_IP,
@@ -17,8 +18,8 @@ import {
   NFT_META_OIF,
   NFT_REG_1,
   NFT_REG_3,
-} from '../../../../iface/netfilter/netfilter-constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+} from '../../../../nft/constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../../nft/message.ts';
 import {
   destinationNat,
   duplicate,
@@ -29,8 +30,8 @@ import {
   setConntrack,
   sourceNat,
   verdict,
-} from '../../../../iface/netfilter/nft-expressions.ts';
-import { NFT_TYPE, NftTable } from '../../../../iface/netfilter/nft-table.ts';
+} from '../../../../nft/nft-expressions.ts';
+import { NFT_TYPE, NftTable } from '../../../../nft/nft-table.ts';
 import {
   byLoopback,
   FAMILIES,
@@ -43,8 +44,7 @@ import {
   setDestination,
   source,
   tcpDestination,
-} from '../../../../iface/netfilter/passing-rules.ts';
-import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
+} from '../../../../nft/passing-rules.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { addressAndPort } from './spread-table.ts';
 

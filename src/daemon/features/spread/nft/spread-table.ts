@@ -14,7 +14,9 @@
  */
 
 import { macToBytes } from '../../../../iface/mac.ts';
-import { asMark, byteAsMark, portAsMark } from '../../../../iface/netfilter/mark-keys.ts';
+import type { IfIndex } from '../../../../iface/types.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
+import type { Mac } from '../../../../lib/mac.ts';
 import {
   NF_ACCEPT,
   NFPROTO_NETDEV,
@@ -34,8 +36,9 @@ import {
   NFT_REG_3,
   NFT_REG32_05,
   NFT_SET_TIMEOUT,
-} from '../../../../iface/netfilter/netfilter-constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+} from '../../../../nft/constants.ts';
+import { asMark, byteAsMark, portAsMark } from '../../../../nft/mark-keys.ts';
+import type { Attribute, NetfilterRequest } from '../../../../nft/message.ts';
 import {
   compare,
   counter,
@@ -49,8 +52,8 @@ import {
   payload,
   u32Host,
   verdict,
-} from '../../../../iface/netfilter/nft-expressions.ts';
-import { NFT_TYPE, NftTable, type SetElement } from '../../../../iface/netfilter/nft-table.ts';
+} from '../../../../nft/nft-expressions.ts';
+import { NFT_TYPE, NftTable, type SetElement } from '../../../../nft/nft-table.ts';
 import {
   destination,
   FAMILIES,
@@ -61,10 +64,7 @@ import {
   ofProtocol,
   portKey,
   ttlIs,
-} from '../../../../iface/netfilter/passing-rules.ts';
-import type { IfIndex } from '../../../../iface/types.ts';
-import { BOTH_FAMILIES, type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
-import type { Mac } from '../../../../lib/mac.ts';
+} from '../../../../nft/passing-rules.ts';
 import { ETH_P_IP, ETH_P_IPV6, IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { countByVip, countingSet, matchSyn } from './connection-counts.ts';
 

@@ -1,5 +1,5 @@
-import type { NetfilterMessage } from '../../../../iface/netfilter/netfilter-message.ts';
-import { counterOfRule } from '../../../../iface/netfilter/rule-counter.ts';
+import type { NetfilterMessage } from '../../../../nft/message.ts';
+import { counterOfRule } from '../../../../nft/rule-counter.ts';
 
 /** The traffic that a VIP's owner sent to one host: new TCP connections, and the bytes of all packets. */
 export type Traffic = { readonly connections: number; readonly bytes: number };

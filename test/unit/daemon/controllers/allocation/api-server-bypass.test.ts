@@ -5,8 +5,8 @@ import {
   BYPASS_MS,
   BYPASS_RETRY_MS,
 } from '../../../../../src/daemon/controllers/allocation/api-server-bypass.ts';
-import { FIRST_RETRY_MS } from '../../../../../src/iface/io/netfilter/table-lifecycle.ts';
 import { instant } from '../../../../../src/lib/time.ts';
+import { FIRST_RETRY_MS } from '../../../../../src/nft/io/table-lifecycle.ts';
 
 class Bench {
   hasHostPool = true;

@@ -7,9 +7,9 @@ import {
 } from '../../../../../src/daemon/features/bgp-migration/io/stray-packets.ts';
 import { forgetDelays } from '../../../../../src/daemon/features/bgp-migration/migration-table.ts';
 import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
-import { FIRST_RETRY_MS } from '../../../../../src/iface/io/netfilter/table-lifecycle.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import { FIRST_RETRY_MS } from '../../../../../src/nft/io/table-lifecycle.ts';
 import { buildVipPlan } from '../../../builders/vip-plan.ts';
 
 function setUp(t: TestContext, kernelError?: string) {

@@ -6,13 +6,9 @@ import {
   deleteElements,
   type MapElement,
 } from '../../../../../src/daemon/features/keep-connections/former-host-table.ts';
-import {
-  decodeMessages,
-  encodeBatch,
-  type NetfilterRequest,
-} from '../../../../../src/iface/netfilter/netfilter-message.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
+import { decodeMessages, encodeBatch, type NetfilterRequest } from '../../../../../src/nft/message.ts';
 import { fc } from '../../../fast-check.ts';
 
 /** What Linux 6.18 answered to a dump of a map with one element, and then the end of the dump. The key is edited to today's layout. */

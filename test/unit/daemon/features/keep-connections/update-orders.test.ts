@@ -8,15 +8,15 @@ import type {
 } from '../../../../../src/daemon/features/keep-connections/former-host-table.ts';
 import { FormerHosts } from '../../../../../src/daemon/features/keep-connections/former-hosts.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
+import type { IfIndex } from '../../../../../src/iface/types.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { instant } from '../../../../../src/lib/time.ts';
 import {
   FIRST_HOP_TTL,
   MAX_FORWARDED_TTL,
   MIN_FORWARDED_TTL,
   RETURNED_TTL,
-} from '../../../../../src/iface/netfilter/passing-rules.ts';
-import type { IfIndex } from '../../../../../src/iface/types.ts';
-import type { Ip } from '../../../../../src/lib/ip.ts';
-import { instant } from '../../../../../src/lib/time.ts';
+} from '../../../../../src/nft/passing-rules.ts';
 import { buildElection, claimOf, segmentAt } from '../../../builders/election.ts';
 
 const VIP = '10.0.0.200' as Ip;

@@ -10,11 +10,11 @@ import { networkIdOf } from '../../../../../../src/election/attachments.ts';
 import type { Move } from '../../../../../../src/election/effects.ts';
 import type { EbpfProxy, MemberFailure, MemberName } from '../../../../../../src/election/types.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
-import { FIRST_RETRY_MS } from '../../../../../../src/iface/io/netfilter/table-lifecycle.ts';
 import { type Ip, prefixRange } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../../../src/lib/mac.ts';
 import { instant } from '../../../../../../src/lib/time.ts';
+import { FIRST_RETRY_MS } from '../../../../../../src/nft/io/table-lifecycle.ts';
 import { waitFor } from '../../../../../support/wait.ts';
 import { buildConfig } from '../../../../builders/config.ts';
 import {

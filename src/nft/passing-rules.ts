@@ -6,11 +6,11 @@
  * `MIN_FORWARDED_TTL`, which rules out loops. Only a packet's first hop may use a higher TTL, so that the next host begins the search.
  */
 
-import { ByteReader } from '../../lib/bytes.ts';
-import { type Family, type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
-import { AF_INET, AF_INET6, IPPROTO_ICMP, IPPROTO_ICMPV6, IPPROTO_TCP } from '../../sys/constants.ts';
-import { RTN_LOCAL } from '../netlink/netlink-constants.ts';
-import type { IfIndex } from '../types.ts';
+import { RTN_LOCAL } from '../iface/netlink/netlink-constants.ts';
+import type { IfIndex } from '../iface/types.ts';
+import { ByteReader } from '../lib/bytes.ts';
+import { type Family, type Ip, ipFromBytes, ipToBytes } from '../lib/ip.ts';
+import { AF_INET, AF_INET6, IPPROTO_ICMP, IPPROTO_ICMPV6, IPPROTO_TCP } from '../sys/constants.ts';
 import {
   IPS_CONFIRMED,
   NF_DROP,
@@ -26,8 +26,8 @@ import {
   NFT_REG_3,
   NFT_REG_4,
   NFT_REG32_01,
-} from './netfilter-constants.ts';
-import type { Attribute } from './netfilter-message.ts';
+} from './constants.ts';
+import type { Attribute } from './message.ts';
 import {
   bitwise,
   compare,

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
-import { KernelQueue } from '../../../../../src/iface/io/netfilter/kernel-queue.ts';
-import { stopClocks } from '../../../stop-clocks.ts';
+import { KernelQueue } from '../../../../src/nft/io/kernel-queue.ts';
+import { stopClocks } from '../../stop-clocks.ts';
 
 const WORK_MS = 40;
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { it } from 'node:test';
-import * as constants from '../../../../src/iface/netfilter/netfilter-constants.ts';
+import * as constants from '../../../src/nft/constants.ts';
 
 const HEADERS = [
   'netfilter',

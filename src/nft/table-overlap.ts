@@ -8,8 +8,8 @@
  * A packet that one table accepts also passes the other, so a table's rules must be safe to apply twice.
  */
 
-import { NFT_MSG_DELTABLE } from './netfilter-constants.ts';
-import type { NetfilterRequest } from './netfilter-message.ts';
+import { NFT_MSG_DELTABLE } from './constants.ts';
+import type { NetfilterRequest } from './message.ts';
 import { NftTable, tableNameOf } from './nft-table.ts';
 
 export type Overlap = {

@@ -1,5 +1,5 @@
-import { ByteReader } from '../../lib/bytes.ts';
-import { NetlinkAttributes } from '../netlink/netlink-attributes.ts';
+import { NetlinkAttributes } from '../iface/netlink/netlink-attributes.ts';
+import { ByteReader } from '../lib/bytes.ts';
 import {
   NFTA_COUNTER_BYTES,
   NFTA_COUNTER_PACKETS,
@@ -7,8 +7,8 @@ import {
   NFTA_EXPR_NAME,
   NFTA_RULE_CHAIN,
   NFTA_RULE_EXPRESSIONS,
-} from './netfilter-constants.ts';
-import { attributeAt, countAt, type NetfilterMessage, textAt } from './netfilter-message.ts';
+} from './constants.ts';
+import { attributeAt, countAt, type NetfilterMessage, textAt } from './message.ts';
 
 export type RuleCounter = {
   readonly chain: string;

@@ -6,8 +6,7 @@
  * Replies are matched by these clients' source ports, because replies to clients of the clusterIP must stay tracked for NAT.
  */
 
-import { ByteWriter } from '../../lib/bytes.ts';
-import { IPPROTO_TCP } from '../../sys/constants.ts';
+import { ByteWriter } from '../../../lib/bytes.ts';
 import {
   NFPROTO_INET,
   NFT_CMP_EQ,
@@ -17,11 +16,12 @@ import {
   NFT_SET_EVAL,
   NFT_SET_TIMEOUT,
   NFTA_SET_TIMEOUT,
-} from './netfilter-constants.ts';
-import type { NetfilterRequest } from './netfilter-message.ts';
-import { compare, lookup, noTracking, payload, renewInSet } from './nft-expressions.ts';
-import { NFT_TYPE, NftTable } from './nft-table.ts';
-import { byLoopback, ofProtocol } from './passing-rules.ts';
+} from '../../../nft/constants.ts';
+import type { NetfilterRequest } from '../../../nft/message.ts';
+import { compare, lookup, noTracking, payload, renewInSet } from '../../../nft/nft-expressions.ts';
+import { NFT_TYPE, NftTable } from '../../../nft/nft-table.ts';
+import { byLoopback, ofProtocol } from '../../../nft/passing-rules.ts';
+import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
 /** The output hook at raw priority, which runs before conntrack (NF_INET_LOCAL_OUT, NF_IP_PRI_RAW). */
 const BEFORE_CONNTRACK = { number: 3, priority: -300 };

@@ -1,12 +1,7 @@
-import type { Family } from '../../../lib/ip.ts';
-import { AF_INET, AF_INET6 } from '../../../sys/constants.ts';
-import {
-  NFNL_SUBSYS_NFTABLES,
-  NFT_MSG_GETRULE,
-  NFTA_RULE_CHAIN,
-  NFTA_RULE_TABLE,
-} from '../../netfilter/netfilter-constants.ts';
-import { NLM_F_DUMP } from '../../netlink/netlink-constants.ts';
+import { NLM_F_DUMP } from '../../iface/netlink/netlink-constants.ts';
+import type { Family } from '../../lib/ip.ts';
+import { AF_INET, AF_INET6 } from '../../sys/constants.ts';
+import { NFNL_SUBSYS_NFTABLES, NFT_MSG_GETRULE, NFTA_RULE_CHAIN, NFTA_RULE_TABLE } from '../constants.ts';
 import { NetfilterSocket } from './netfilter-socket.ts';
 
 /** Chains that kube-proxy always fills, with a few rules however many Services there are: in nftables mode, and in the other modes. */

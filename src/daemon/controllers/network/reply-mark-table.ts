@@ -17,9 +17,9 @@
  * set one of the mask's bits is left alone.
  */
 
-import { BOTH_FAMILIES, type Family, familyOf, ipToBytes, type Prefix } from '../../lib/ip.ts';
-import { MAC_LENGTH, macToBytes } from '../mac.ts';
-import type { MarkedPath } from '../reply-marks.ts';
+import { MAC_LENGTH, macToBytes } from '../../../iface/mac.ts';
+import type { MarkedPath } from '../../../iface/reply-marks.ts';
+import { BOTH_FAMILIES, type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.ts';
 import {
   IPS_DST_NAT,
   NF_ACCEPT,
@@ -34,8 +34,8 @@ import {
   NFT_META_MARK,
   NFT_PAYLOAD_LL_HEADER,
   NFT_REG_1,
-} from './netfilter-constants.ts';
-import type { Attribute, NetfilterRequest } from './netfilter-message.ts';
+} from '../../../nft/constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
 import {
   bitwise,
   compare,
@@ -51,9 +51,9 @@ import {
   setMeta,
   u32Host,
   verdict,
-} from './nft-expressions.ts';
-import { type Hook, NftTable } from './nft-table.ts';
-import { destination, FAMILIES, inState, isToThisHost, source, ttlIs } from './passing-rules.ts';
+} from '../../../nft/nft-expressions.ts';
+import { type Hook, NftTable } from '../../../nft/nft-table.ts';
+import { destination, FAMILIES, inState, isToThisHost, source, ttlIs } from '../../../nft/passing-rules.ts';
 
 type Rule = readonly Attribute[];
 

@@ -7,9 +7,9 @@
  * rule.
  */
 
-import { ByteReader } from '../../lib/bytes.ts';
-import { NetlinkAttributes } from '../netlink/netlink-attributes.ts';
-import { NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP } from '../netlink/netlink-constants.ts';
+import { NetlinkAttributes } from '../iface/netlink/netlink-attributes.ts';
+import { NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP } from '../iface/netlink/netlink-constants.ts';
+import { ByteReader } from '../lib/bytes.ts';
 import {
   NFNL_SUBSYS_NFTABLES,
   NFT_DATA_VERDICT,
@@ -63,13 +63,8 @@ import {
   NFTA_TABLE_USERDATA,
   NFTA_VERDICT_CHAIN,
   NFTA_VERDICT_CODE,
-} from './netfilter-constants.ts';
-import {
-  type Attribute,
-  attributeAt,
-  type NetfilterMessage,
-  type NetfilterRequest,
-} from './netfilter-message.ts';
+} from './constants.ts';
+import { type Attribute, attributeAt, type NetfilterMessage, type NetfilterRequest } from './message.ts';
 import { u64 } from './nft-expressions.ts';
 import { commentData, type DataType, NFT_TYPE, setUserData, typeId } from './nft-types.ts';
 

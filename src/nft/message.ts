@@ -3,22 +3,17 @@
  * Attributes are written as plain data, so that a rule reads like the output of `nft --debug=netlink list ruleset`.
  */
 
-import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
-import { NetlinkAttributes, padding } from '../netlink/netlink-attributes.ts';
+import { NetlinkAttributes, padding } from '../iface/netlink/netlink-attributes.ts';
 import {
   NLM_F_ACK,
   NLM_F_REQUEST,
   NLMSG_DONE,
   NLMSG_ERROR,
   NLMSG_HDRLEN,
-} from '../netlink/netlink-constants.ts';
-import { beginMessage, endMessage, writeAttribute } from '../netlink/netlink-message.ts';
-import {
-  NFNL_MSG_BATCH_BEGIN,
-  NFNL_MSG_BATCH_END,
-  NFNL_SUBSYS_NFTABLES,
-  NLA_F_NESTED,
-} from './netfilter-constants.ts';
+} from '../iface/netlink/netlink-constants.ts';
+import { beginMessage, endMessage, writeAttribute } from '../iface/netlink/netlink-message.ts';
+import { ByteReader, ByteWriter } from '../lib/bytes.ts';
+import { NFNL_MSG_BATCH_BEGIN, NFNL_MSG_BATCH_END, NFNL_SUBSYS_NFTABLES, NLA_F_NESTED } from './constants.ts';
 
 /** A netlink attribute. A number is encoded as a u32, a string is zero-terminated, and a list becomes nested attributes. */
 export type Attribute = readonly [type: number, value: number | string | Uint8Array | readonly Attribute[]];

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { SimpleTable, TableLifecycle } from '../../../../../src/iface/io/netfilter/table-lifecycle.ts';
+import { SimpleTable, TableLifecycle } from '../../../../src/nft/io/table-lifecycle.ts';
 
 function setUp(t: TestContext, error?: string) {
   t.mock.timers.enable({ apis: ['setTimeout'] });

@@ -1,8 +1,8 @@
 // Conntrack entries and requests (ctnetlink, net/netfilter/nf_conntrack_netlink.c). A dump can have a million entries, so each field is
 // decoded only when the caller needs it. Decoders never throw, whatever the bytes.
 
-import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
-import { AF_UNSPEC, NLM_F_ACK, NLM_F_DUMP } from '../netlink/netlink-constants.ts';
+import { AF_UNSPEC, NLM_F_ACK, NLM_F_DUMP } from '../iface/netlink/netlink-constants.ts';
+import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../lib/ip.ts';
 import {
   CTA_FILTER,
   CTA_FILTER_ORIG_FLAGS,
@@ -30,8 +30,8 @@ import {
   NFNL_SUBSYS_CTNETLINK,
   NLA_F_NESTED,
   TCP_CONNTRACK_ESTABLISHED,
-} from './netfilter-constants.ts';
-import { attributeAt, type NetfilterMessage, type NetfilterRequest } from './netfilter-message.ts';
+} from './constants.ts';
+import { attributeAt, type NetfilterMessage, type NetfilterRequest } from './message.ts';
 import { u32Host } from './nft-expressions.ts';
 import { FAMILIES } from './passing-rules.ts';
 

@@ -1,8 +1,8 @@
 import type { Logger } from '../../../lib/log/logger.ts';
-import { NO_DROPS, replaceFreeAddressTables } from '../../netfilter/free-address-table.ts';
-import { replaceReplyMarkTables } from '../../netfilter/reply-mark-table.ts';
-import { SimpleTable } from './table-lifecycle.ts';
-import { type SocketStore, TableSocket } from './table-socket.ts';
+import { SimpleTable } from '../../../nft/io/table-lifecycle.ts';
+import { type SocketStore, TableSocket } from '../../../nft/io/table-socket.ts';
+import { NO_DROPS, replaceFreeAddressTables } from './free-address-table.ts';
+import { replaceReplyMarkTables } from './reply-mark-table.ts';
 
 /**
  * Drops packets to unallocated IPs in an advertised prefix. If the kernel rejects the rules, the packets loop between host and router,

@@ -3,7 +3,7 @@
  * the rule. `nft --debug=netlink list ruleset` shows a host's rules in the same form.
  */
 
-import { ByteWriter } from '../../lib/bytes.ts';
+import { ByteWriter } from '../lib/bytes.ts';
 import {
   NF_NAT_RANGE_PROTO_RANDOM_FULLY,
   NFT_CMP_EQ,
@@ -94,8 +94,8 @@ import {
   NFTA_REJECT_TYPE,
   NFTA_VERDICT_CHAIN,
   NFTA_VERDICT_CODE,
-} from './netfilter-constants.ts';
-import type { Attribute } from './netfilter-message.ts';
+} from './constants.ts';
+import type { Attribute } from './message.ts';
 
 /** The position of a field in a packet, for `payload()`. */
 export type Field = { readonly header: number; readonly offset: number; readonly length: number };

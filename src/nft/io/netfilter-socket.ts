@@ -1,7 +1,8 @@
 import { close, read, write } from 'node:fs';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { OUTSIDE_CONTAINER, REWRITING_REFUSED } from '../../../lib/container-limits.ts';
+import { errnoName } from '../../iface/netlink/netlink-constants.ts';
+import { OUTSIDE_CONTAINER, REWRITING_REFUSED } from '../../lib/container-limits.ts';
 import {
   AF_NETLINK,
   NETLINK_CAP_ACK,
@@ -11,18 +12,17 @@ import {
   SOCK_RAW,
   SOL_NETLINK,
   SOL_SOCKET,
-} from '../../../sys/constants.ts';
-import { sockaddrNetlink } from '../../../sys/sockets/sockaddr.ts';
-import { RawSocket, setSocketOptionOnFd } from '../../../sys/sockets/socket.ts';
-import { isSystemError } from '../../../sys/system-error.ts';
+} from '../../sys/constants.ts';
+import { sockaddrNetlink } from '../../sys/sockets/sockaddr.ts';
+import { RawSocket, setSocketOptionOnFd } from '../../sys/sockets/socket.ts';
+import { isSystemError } from '../../sys/system-error.ts';
 import {
   decodeMessages,
   encodeBatch,
   encodeRequest,
   type NetfilterMessage,
   type NetfilterRequest,
-} from '../../netfilter/netfilter-message.ts';
-import { errnoName } from '../../netlink/netlink-constants.ts';
+} from '../message.ts';
 
 /** The receive buffer size. The kernel sends at most 32 KiB per datagram. */
 const DATAGRAM_BYTES = 65_536;

@@ -3,8 +3,8 @@
  * such keys, so the value is passed through the packet mark, and the set declares it as `NFT_TYPE.mark` (ADR 21).
  */
 
-import { NFT_META_MARK, NFT_REG_4 } from './netfilter-constants.ts';
-import type { Attribute } from './netfilter-message.ts';
+import { NFT_META_MARK, NFT_REG_4 } from './constants.ts';
+import type { Attribute } from './message.ts';
 import { bitwise, type Field, meta, payload, setMeta } from './nft-expressions.ts';
 
 /** Copies `register` to the packet mark and back, so that nft treats the value as a mark. Restores the mark; overwrites NFT_REG_4. */

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { it } from 'node:test';
+import type { Ip } from '../../../src/lib/ip.ts';
 import {
   copyKey,
   DUMP_ALL_ENTRIES,
@@ -11,9 +12,8 @@ import {
   tupleIp,
   tuplePort,
   tupleProtocol,
-} from '../../../../src/iface/netfilter/conntrack-codec.ts';
-import { encodeRequest } from '../../../../src/iface/netfilter/netfilter-message.ts';
-import type { Ip } from '../../../../src/lib/ip.ts';
+} from '../../../src/nft/conntrack-codec.ts';
+import { encodeRequest } from '../../../src/nft/message.ts';
 
 const bytes = (...hex: string[]) => Uint8Array.from(Buffer.from(hex.join(''), 'hex'));
 

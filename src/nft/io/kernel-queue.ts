@@ -1,4 +1,4 @@
-import { errorText } from '../../../lib/errors.ts';
+import { errorText } from '../../lib/errors.ts';
 
 /** Minimum delay between two rule updates. Gossip changes come in bursts: the first is applied at once, and the rest are batched. */
 const MIN_SYNC_GAP_MS = 50;

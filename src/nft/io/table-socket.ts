@@ -1,12 +1,8 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { errorText } from '../../../lib/errors.ts';
-import { packetBarrier } from '../../../sys/sockets/packet-barrier.ts';
-import {
-  type NetfilterMessage,
-  type NetfilterRequest,
-  preEncode,
-} from '../../netfilter/netfilter-message.ts';
-import { overlapOf } from '../../netfilter/table-overlap.ts';
+import { errorText } from '../../lib/errors.ts';
+import { packetBarrier } from '../../sys/sockets/packet-barrier.ts';
+import { type NetfilterMessage, type NetfilterRequest, preEncode } from '../message.ts';
+import { overlapOf } from '../table-overlap.ts';
 import { NetfilterSocket, YIELD_AFTER_BYTES } from './netfilter-socket.ts';
 
 /** Keeps a socket in systemd's file descriptor store for the next lbd process. */

@@ -10,7 +10,8 @@
  * through here.
  */
 
-import { BOTH_FAMILIES, type Family, familyOf, ipToBytes, type Prefix } from '../../lib/ip.ts';
+import type { FreeAddressDrops } from '../../../iface/routed/bypass.ts';
+import { BOTH_FAMILIES, type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.ts';
 import {
   NF_DROP,
   NFT_CMP_EQ,
@@ -18,8 +19,8 @@ import {
   NFT_GOTO,
   NFT_META_IIFNAME,
   NFT_REG_1,
-} from './netfilter-constants.ts';
-import type { Attribute, NetfilterRequest } from './netfilter-message.ts';
+} from '../../../nft/constants.ts';
+import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
 import {
   bitwise,
   compare,
@@ -32,16 +33,9 @@ import {
   payload,
   u32Host,
   verdict,
-} from './nft-expressions.ts';
-import { NftTable } from './nft-table.ts';
-import { AFTER_DNAT, destination, FAMILIES } from './passing-rules.ts';
-
-export type FreeAddressDrops = {
-  readonly aggregates: readonly Prefix[];
-  readonly routerNics: readonly string[];
-  /** The name of lbd's dummy link, to which the kernel routes the advertised VIP prefixes. */
-  readonly link: string;
-};
+} from '../../../nft/nft-expressions.ts';
+import { NftTable } from '../../../nft/nft-table.ts';
+import { AFTER_DNAT, destination, FAMILIES } from '../../../nft/passing-rules.ts';
 
 export const NO_DROPS: FreeAddressDrops = { aggregates: [], routerNics: [], link: '' };
 

@@ -6,7 +6,7 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import type { NetfilterRequest } from '../../netfilter/netfilter-message.ts';
+import type { NetfilterRequest } from '../message.ts';
 import { KernelQueue } from './kernel-queue.ts';
 import type { TableSocket } from './table-socket.ts';
 
