@@ -14,7 +14,7 @@ import type { TableSocket } from './table-socket.ts';
 export const FIRST_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 30_000;
 
-type Reporting<Problem> = {
+export type Reporting<Problem> = {
   /** Called for the first rejection in a row. */
   readonly log: (reason: string) => void;
   readonly problems: (reason: string) => readonly Problem[];

@@ -1,0 +1,39 @@
+import { type Batch, TableRequests } from './requests.ts';
+import type { Table, TableFamily } from './table.ts';
+
+/** One of lbd's tables in all its families, as a function of a state. */
+export class TableDefinition<State, Of extends TableFamily = TableFamily> {
+  readonly name: string;
+  readonly families: readonly Of[];
+  readonly #build: (family: TableFamily, state: State) => Table | undefined;
+
+  /** `build` returns undefined if a family needs no table. */
+  constructor(name: string, families: readonly Of[], build: (family: Of, state: State) => Table | undefined) {
+    this.name = name;
+    this.families = families;
+    this.#build = (family, state) => build(family as Of, state);
+  }
+
+  build(family: Of, state: State): Table | undefined {
+    return this.#build(family, state);
+  }
+
+  /** The same table in one family. */
+  only(family: Of): TableDefinition<State, Of> {
+    return new TableDefinition(this.name, [family], this.#build);
+  }
+
+  /** The requests for single changes and for dumps. */
+  in(family: Of): TableRequests {
+    return new TableRequests(family, this.name);
+  }
+
+  /** The batch that replaces the tables, whatever the kernel has. */
+  *replace(state: State): Batch {
+    for (const family of this.families) yield* this.in(family).replace(this.#build(family, state));
+  }
+
+  *remove(): Batch {
+    for (const family of this.families) yield* this.in(family).remove();
+  }
+}
