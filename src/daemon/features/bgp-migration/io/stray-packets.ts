@@ -1,20 +1,19 @@
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
-import { SimpleTable, type TableWriter } from '../../../../nft/io/table-lifecycle.ts';
-import { concatRequests } from '../../../../nft/message.ts';
+import type { TableWriter } from '../../../../nft/io/installed-tables.ts';
+import { SimpleTable } from '../../../../nft/io/simple-table.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import { problem } from '../../../messages/problems/problem.ts';
 import { routedVipsOf, type VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
-import { createDelayTables, forgetDelays, removeDelayTables, setDelayedVips } from '../migration-table.ts';
+import { type DelayedVips, MIGRATION_TABLE } from '../migration-table.ts';
 
 /** How long the rules outlast the last wait. Routers need time to converge, and without gossip other hosts may still be switching. */
 export const LINGER_MS = 30_000;
 
 /** Keeps the rules in the kernel while any host waits for a BGP session, and after a session was replaced. */
 export class StrayPackets implements Controller {
-  readonly #tables: SimpleTable<{ readonly vips: readonly Ip[]; readonly replacements: number }, Problem>;
-  /** Counts replaced sessions. A connection that has survived one replacement needs its delay again for the next. */
+  readonly #tables: SimpleTable<DelayedVips, Problem>;
   #replacements = 0;
   #plan: VipPlan | undefined;
   #lingerTimer: NodeJS.Timeout | undefined;
@@ -22,13 +21,7 @@ export class StrayPackets implements Controller {
   constructor(socket: TableWriter, logger: Logger) {
     this.#tables = new SimpleTable({
       socket,
-      change: ({ vips, replacements }, installed) =>
-        concatRequests(
-          installed ? [] : createDelayTables(),
-          installed && installed.replacements !== replacements ? forgetDelays() : [],
-          setDelayedVips(vips),
-        ),
-      remove: removeDelayTables,
+      definition: MIGRATION_TABLE,
       log: (error) => logger.warn({ error }, 'reset-delay.unavailable'),
       problems: (reason) => [problem('resets-not-delayed', { reason })],
     });

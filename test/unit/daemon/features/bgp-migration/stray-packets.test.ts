@@ -5,20 +5,22 @@ import {
   LINGER_MS,
   StrayPackets,
 } from '../../../../../src/daemon/features/bgp-migration/io/stray-packets.ts';
-import { forgetDelays } from '../../../../../src/daemon/features/bgp-migration/migration-table.ts';
 import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import { NFT_MSG_DELSETELEM, NFTA_SET_ELEM_LIST_SET } from '../../../../../src/nft/constants.ts';
 import { FIRST_RETRY_MS } from '../../../../../src/nft/io/table-lifecycle.ts';
+import type { NetfilterRequest } from '../../../../../src/nft/message.ts';
 import { buildVipPlan } from '../../../builders/vip-plan.ts';
 
 function setUp(t: TestContext, kernelError?: string) {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const socket = {
+    hasEarlierTables: false,
     hasRules: false,
     kernelError,
-    requests: [] as readonly unknown[],
-    async change(requests: Iterable<unknown>) {
+    requests: [] as readonly NetfilterRequest[],
+    async change(requests: Iterable<NetfilterRequest>) {
       this.requests = [...requests];
       this.hasRules = this.kernelError === undefined;
       return this.kernelError;
@@ -75,5 +77,8 @@ test('each replaced session gives connections a new delay', async (t) => {
   await hasRulesAfter(0, 'waits');
   delay.sessionReplaced();
   await nextTurn();
-  assert.deepEqual(socket.requests.slice(0, 2), forgetDelays());
+  assert.deepEqual(
+    socket.requests.map(({ type, attributes }) => [type, attributes.slice(1)]),
+    Array(2).fill([NFT_MSG_DELSETELEM, [[NFTA_SET_ELEM_LIST_SET, 'seen']]]),
+  );
 });
