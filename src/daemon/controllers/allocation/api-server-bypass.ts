@@ -11,10 +11,11 @@
 import type { ApiContact } from '../../../kube/io/cluster.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import { SimpleTable, type TableWriter } from '../../../nft/io/table-lifecycle.ts';
+import type { TableWriter } from '../../../nft/io/installed-tables.ts';
+import { SimpleTable } from '../../../nft/io/simple-table.ts';
 import { problem } from '../../messages/problems/problem.ts';
 import type { Problem } from '../../types.ts';
-import { removeApiPathTable, replaceApiPathTable } from './api-path-table.ts';
+import { API_PATH_TABLE } from './api-path-table.ts';
 
 /** How long API connections bypass conntrack at a time. Long enough for lbd to revoke the VIP and for kube-proxy to react. */
 export const BYPASS_MS = 60_000;
@@ -49,8 +50,7 @@ export class ApiServerBypass {
     this.#options = options;
     this.#table = new SimpleTable({
       socket: options.socket,
-      change: replaceApiPathTable,
-      remove: removeApiPathTable,
+      definition: API_PATH_TABLE,
       log: (error) => options.logger.warn({ port: this.#table.wanted ?? 0, error }, 'api-path.blocked'),
       problems: (reason) => [problem('api-bypass-rejected', { reason })],
     });

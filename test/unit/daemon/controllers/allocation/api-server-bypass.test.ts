@@ -27,6 +27,7 @@ class Bench {
     listensOn: (port) => port === this.listening,
     accepts: async () => this.accepts,
     socket: {
+      hasEarlierTables: false,
       change: async () => {
         this.hasTable = this.refusal === undefined;
         return this.refusal;
