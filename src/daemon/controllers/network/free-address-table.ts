@@ -11,98 +11,34 @@
  */
 
 import type { FreeAddressDrops } from '../../../iface/routed/bypass.ts';
-import { BOTH_FAMILIES, type Family, familyOf, ipToBytes, type Prefix } from '../../../lib/ip.ts';
-import {
-  NF_DROP,
-  NFT_CMP_EQ,
-  NFT_CT_STATE,
-  NFT_GOTO,
-  NFT_META_IIFNAME,
-  NFT_REG_1,
-} from '../../../nft/constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
-import {
-  bitwise,
-  compare,
-  conntrack,
-  counter,
-  hasBits,
-  meta,
-  nicOfSource,
-  outgoingNic,
-  payload,
-  u32Host,
-  verdict,
-} from '../../../nft/nft-expressions.ts';
-import { NftTable } from '../../../nft/nft-table.ts';
-import { AFTER_DNAT, destination, FAMILIES } from '../../../nft/passing-rules.ts';
+import { BOTH_FAMILIES, type Family, familyOf } from '../../../lib/ip.ts';
+import { TableDefinition } from '../../../nft/definition.ts';
+import { ct, ESTABLISHED, fib, IP_FIELDS, meta, RELATED } from '../../../nft/fields.ts';
+import { counter, drop, goto } from '../../../nft/statements.ts';
+import { DSTNAT, rule, type Table } from '../../../nft/table.ts';
 
-export const NO_DROPS: FreeAddressDrops = { aggregates: [], routerNics: [], link: '' };
+export const FREE_ADDRESS_TABLE = new TableDefinition('lbd-aggregates', BOTH_FAMILIES, freeAddressTable);
 
-const TABLE = 'lbd-aggregates';
-const HOOK_CHAIN = 'prerouting';
-const TO_AGGREGATE_CHAIN = 'to-aggregate';
-const TO_ROUTER_CHAIN = 'to-router';
-/** The bit mask for `ct state established,related` (NF_CT_STATE_BIT in net/netfilter/nf_conntrack.h). */
-const ESTABLISHED_OR_RELATED = 2 | 4;
-/** The size of an interface name in a rule, which is zero-padded to IFNAMSIZ. */
-const NAME_BYTES = 16;
-
-/** The requests that replace the nftables tables which drop packets to unallocated IPs. A family without aggregates gets no table. */
-export function replaceFreeAddressTables(drops: FreeAddressDrops): readonly NetfilterRequest[] {
-  return BOTH_FAMILIES.flatMap((family) => {
-    const table = new NftTable(FAMILIES[family].family, TABLE);
-    const aggregates = drops.aggregates.filter(({ network }) => familyOf(network) === family);
-    if (aggregates.length === 0) return table.remove();
-    return [...table.replace(), ...chainsOf(table, family, { ...drops, aggregates })];
-  });
-}
-
-function chainsOf(
-  table: NftTable,
-  family: Family,
-  { aggregates, routerNics, link }: FreeAddressDrops,
-): readonly NetfilterRequest[] {
+function freeAddressTable(family: Family, drops: FreeAddressDrops): Table | undefined {
+  const aggregates = drops.aggregates.filter(({ network }) => familyOf(network) === family);
+  if (aggregates.length === 0) return undefined;
+  const ip = IP_FIELDS[family];
   // For IPv6, the `fib` expression returns lbd's dummy link instead of the router's NIC, so match that link too. Linux 7.3 ignores
   // `suppress_prefixlength` in this lookup.
-  const names = family === 'v6' ? [...routerNics, link] : routerNics;
-  const isRouterNic = (nic: Attribute) =>
-    names.map((name) => [nic, compare(NFT_REG_1, NFT_CMP_EQ, nameBytes(name))]);
-  return [
-    table.chain(HOOK_CHAIN, AFTER_DNAT),
-    table.chain(TO_AGGREGATE_CHAIN),
-    table.chain(TO_ROUTER_CHAIN),
-    ...aggregates.map((aggregate) =>
-      table.rule(HOOK_CHAIN, undefined, [
-        ...matchDestination(family, aggregate),
-        conntrack(NFT_CT_STATE, NFT_REG_1),
-        ...hasBits(NFT_REG_1, u32Host(ESTABLISHED_OR_RELATED), false),
-        verdict(NFT_GOTO, TO_AGGREGATE_CHAIN),
-      ]),
-    ),
-    ...isRouterNic(outgoingNic(NFT_REG_1)).map((isToRouter) =>
-      table.rule(TO_AGGREGATE_CHAIN, undefined, [...isToRouter, verdict(NFT_GOTO, TO_ROUTER_CHAIN)]),
-    ),
-    ...[meta(NFT_META_IIFNAME, NFT_REG_1), nicOfSource(NFT_REG_1)]
-      .flatMap(isRouterNic)
-      .map((isFromRouter) =>
-        table.rule(TO_ROUTER_CHAIN, undefined, [...isFromRouter, counter(), verdict(NF_DROP)]),
-      ),
-  ];
-}
-
-function matchDestination(family: Family, { network, length }: Prefix): readonly Attribute[] {
-  const bytes = ipToBytes(network);
-  const mask = bytes.map((_, index) => 0xff00 >> Math.min(8, Math.max(0, length - 8 * index)));
-  return [
-    payload(destination(family), NFT_REG_1),
-    bitwise(NFT_REG_1, mask, new Uint8Array(bytes.length)),
-    compare(NFT_REG_1, NFT_CMP_EQ, bytes),
-  ];
-}
-
-function nameBytes(name: string): Uint8Array {
-  const bytes = new Uint8Array(NAME_BYTES);
-  new TextEncoder().encodeInto(name, bytes);
-  return bytes;
+  const routerNics = family === 'v6' ? [...drops.routerNics, drops.link] : drops.routerNics;
+  return {
+    chains: {
+      prerouting: [
+        { hook: 'prerouting', priority: DSTNAT + 1 },
+        ...aggregates.map((aggregate) =>
+          rule(ip.daddr.inPrefix(aggregate), ct.state.hasNone(ESTABLISHED | RELATED), goto('to-aggregate')),
+        ),
+      ],
+      'to-aggregate': routerNics.map((nic) => rule(fib.daddrOifname.is(nic), goto('to-router'))),
+      'to-router': [
+        ...routerNics.map((nic) => rule(meta.iifname.is(nic), counter, drop)),
+        ...routerNics.map((nic) => rule(fib.saddrOifname.is(nic), counter, drop)),
+      ],
+    },
+  };
 }

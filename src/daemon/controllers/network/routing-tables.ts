@@ -1,7 +1,8 @@
 import type { Logger } from '../../../lib/log/logger.ts';
-import { SimpleTable } from '../../../nft/io/table-lifecycle.ts';
+import { SimpleTable } from '../../../nft/io/simple-table.ts';
+import { SimpleTable as OldTable } from '../../../nft/io/table-lifecycle.ts';
 import { type SocketStore, TableSocket } from '../../../nft/io/table-socket.ts';
-import { NO_DROPS, replaceFreeAddressTables } from './free-address-table.ts';
+import { FREE_ADDRESS_TABLE } from './free-address-table.ts';
 import { replaceReplyMarkTables } from './reply-mark-table.ts';
 
 /**
@@ -11,8 +12,7 @@ import { replaceReplyMarkTables } from './reply-mark-table.ts';
 export function freeAddressTable(store: SocketStore, logger: Logger) {
   return new SimpleTable({
     socket: new TableSocket(store),
-    change: replaceFreeAddressTables,
-    remove: () => replaceFreeAddressTables(NO_DROPS),
+    definition: FREE_ADDRESS_TABLE,
     log: (error) => logger.warn({ error }, 'free-addresses.not-dropped'),
     problems: (error) => [
       `drop packets for free addresses of aggregates, so they go back to the router: ${error}`,
@@ -22,7 +22,7 @@ export function freeAddressTable(store: SocketStore, logger: Logger) {
 
 /** Marks the connections of return paths. If the kernel rejects the rules, the routing rules by source address still work. */
 export function replyMarkTable(store: SocketStore, logger: Logger) {
-  return new SimpleTable({
+  return new OldTable({
     socket: new TableSocket(store),
     change: replaceReplyMarkTables,
     remove: () => replaceReplyMarkTables([]),
