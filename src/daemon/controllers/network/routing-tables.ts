@@ -1,9 +1,8 @@
 import type { Logger } from '../../../lib/log/logger.ts';
 import { SimpleTable } from '../../../nft/io/simple-table.ts';
-import { SimpleTable as OldTable } from '../../../nft/io/table-lifecycle.ts';
 import { type SocketStore, TableSocket } from '../../../nft/io/table-socket.ts';
 import { FREE_ADDRESS_TABLE } from './free-address-table.ts';
-import { replaceReplyMarkTables } from './reply-mark-table.ts';
+import { REPLY_MARK_TABLE } from './reply-mark-table.ts';
 
 /**
  * Drops packets to unallocated IPs in an advertised prefix. If the kernel rejects the rules, the packets loop between host and router,
@@ -22,10 +21,9 @@ export function freeAddressTable(store: SocketStore, logger: Logger) {
 
 /** Marks the connections of return paths. If the kernel rejects the rules, the routing rules by source address still work. */
 export function replyMarkTable(store: SocketStore, logger: Logger) {
-  return new OldTable({
+  return new SimpleTable({
     socket: new TableSocket(store),
-    change: replaceReplyMarkTables,
-    remove: () => replaceReplyMarkTables([]),
+    definition: REPLY_MARK_TABLE,
     log: (error) =>
       logger.warn({ error: `mark connections with nftables: ${error}` }, 'source-routing.failed'),
     problems: (error) => [`mark connections, so replies from pods use the host's routes: ${error}`],
