@@ -3,8 +3,9 @@ import type { Move } from '../../../../election/effects.ts';
 import { hasCilium } from '../../../../iface/host/ebpf-proxy.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import { type Ip, parseIp } from '../../../../lib/ip.ts';
+import type { TableWriter } from '../../../../nft/io/installed-tables.ts';
 import { KernelQueue } from '../../../../nft/io/kernel-queue.ts';
-import { SimpleTable, type TableWriter } from '../../../../nft/io/table-lifecycle.ts';
+import { SimpleTable } from '../../../../nft/io/simple-table.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';
@@ -14,7 +15,7 @@ import type { EbpfStatus, Problem } from '../../../types.ts';
 import type { Gate } from '../../common/gate.ts';
 import type { VipPlace } from '../gate-maps.ts';
 import { type GateView, gateProblems, gateStatus, isWanted, wantedNics, whyLimited } from '../gate-view.ts';
-import { removeGuardTables, replaceGuardTables } from '../guard-table.ts';
+import { GUARD_TABLE } from '../guard-table.ts';
 import type { HelperReport, HelperRequest } from '../protocol.ts';
 import { isKeptByCilium, mayRedirectToLocalPods, planTracking, whyNotRedirected } from '../service-rules.ts';
 import type { HelperClient } from './helper-client.ts';
@@ -73,8 +74,7 @@ export class GateController implements Controller, Gate {
     this.#options = options;
     this.#guardTables = new SimpleTable({
       socket: options.guardTables,
-      change: replaceGuardTables,
-      remove: removeGuardTables,
+      definition: GUARD_TABLE,
       log: () => this.#publish(),
       problems: (reason) => [`the kernel rejected its nftables rules (${reason})`],
     });

@@ -58,7 +58,12 @@ async function running(t: TestContext, start: Partial<typeof START> = {}) {
     now: () => instant(world.nowMs),
     observed: (() => world) as unknown as GateControllerOptions['observed'],
     services: () => new Map([[WEB.key, WEB]]),
-    guardTables: { change: async () => world.guardError, remove: async () => {}, close: async () => {} },
+    guardTables: {
+      hasEarlierTables: false,
+      change: async () => world.guardError,
+      remove: async () => {},
+      close: async () => {},
+    },
     helper: {
       get hasShelf() {
         return world.hasShelf;
