@@ -5,10 +5,7 @@
  *      ▲──a change succeeds, or the table is no longer wanted──┘
  */
 
-import { isDeepStrictEqual } from 'node:util';
-import type { NetfilterRequest } from '../message.ts';
 import { KernelQueue } from './kernel-queue.ts';
-import type { TableSocket } from './table-socket.ts';
 
 /** The delay before the first retry. It doubles with each further one. */
 export const FIRST_RETRY_MS = 1_000;
@@ -80,55 +77,5 @@ export class TableLifecycle<Problem> extends KernelQueue {
       this.#retryAfter(Math.min(2 * delayMs, MAX_RETRY_MS));
       this.retryNow();
     }, delayMs).unref();
-  }
-}
-
-export type TableWriter = Pick<TableSocket, 'change' | 'remove' | 'close'>;
-
-type SimpleTableOptions<State, Problem> = Reporting<Problem> & {
-  readonly socket: TableWriter;
-  /** `installed` is undefined at first and after a rejection. The batch must then replace the table. */
-  readonly change: (wanted: State, installed: State | undefined) => Iterable<NetfilterRequest>;
-  readonly remove: () => Iterable<NetfilterRequest>;
-};
-
-/** The life cycle of a table that one value describes and one batch changes. It also tracks what is installed. */
-export class SimpleTable<State, Problem> extends TableLifecycle<Problem> {
-  readonly #options: SimpleTableOptions<State, Problem>;
-  #wanted: State | undefined;
-  /** The state that was last sent. The kernel has it, unless there is an `error`. */
-  #sent: State | undefined;
-
-  constructor(options: SimpleTableOptions<State, Problem>) {
-    super({ ...options, sync: () => this.#sync() });
-    this.#options = options;
-    this.open();
-  }
-
-  get wanted(): State | undefined {
-    return this.#wanted;
-  }
-
-  /** Undefined removes the table. Resolves when the kernel has answered. A state that it has just rejected is left to the next retry. */
-  set(wanted: State | undefined): Promise<void> {
-    this.#wanted = wanted;
-    return this.enqueue(() => this.#sync());
-  }
-
-  override async close(): Promise<void> {
-    await super.close();
-    await this.#options.socket.close();
-  }
-
-  async #sync(): Promise<void> {
-    const { socket, change, remove } = this.#options;
-    const [wanted, sent] = [this.#wanted, this.#sent];
-    const installed = this.error === undefined ? sent : undefined;
-    this.#sent = wanted;
-    if (wanted === undefined) {
-      await socket.remove(remove());
-      this.record(undefined);
-    } else if (!isDeepStrictEqual(wanted, this.isBackingOff ? sent : installed))
-      this.record(await socket.change(change(wanted, installed)));
   }
 }

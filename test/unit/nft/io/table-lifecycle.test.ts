@@ -1,7 +1,10 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { SimpleTable, TableLifecycle } from '../../../../src/nft/io/table-lifecycle.ts';
+import { NFT_MSG_DELCHAIN, NFT_MSG_NEWCHAIN } from '../../../../src/nft/constants.ts';
+import { TableDefinition } from '../../../../src/nft/definition.ts';
+import { SimpleTable } from '../../../../src/nft/io/simple-table.ts';
+import { TableLifecycle } from '../../../../src/nft/io/table-lifecycle.ts';
 
 function setUp(t: TestContext, error?: string) {
   t.mock.timers.enable({ apis: ['setTimeout'] });
@@ -9,15 +12,22 @@ function setUp(t: TestContext, error?: string) {
   const calls: string[] = [];
   const table = new SimpleTable<string, string>({
     socket: {
-      change: async () => kernel.error,
+      hasEarlierTables: false,
+      change: async (requests) => {
+        const chainsOf = (type: number) =>
+          batch.filter((each) => each.type === type).map(({ attributes }) => attributes[1]?.[1]);
+        const batch = [...requests];
+        const [[added], [removed]] = [chainsOf(NFT_MSG_NEWCHAIN), chainsOf(NFT_MSG_DELCHAIN)];
+        calls.push(removed === undefined ? `create ${added}` : `${removed} to ${added}`);
+        return kernel.error;
+      },
       remove: async () => void calls.push('remove'),
       close: async () => void calls.push('close'),
     },
-    change: (wanted, installed) => {
-      calls.push(installed === undefined ? `create ${wanted}` : `${installed} to ${wanted}`);
-      return [];
-    },
-    remove: () => [],
+    definition: new TableDefinition('test', ['v4'], (_, chain) => ({
+      chains: { [chain]: [] },
+      isEditedInPlace: true,
+    })),
     log: (reason) => calls.push(`log ${reason}`),
     problems: (reason) => [reason],
   });

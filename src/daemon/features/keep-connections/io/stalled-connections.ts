@@ -4,9 +4,10 @@ import { livenessOf } from '../../../../election/member-segments.ts';
 import type { Member } from '../../../../election/types.ts';
 import { BOTH_FAMILIES, type Family } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
-import { SimpleTable, type TableWriter } from '../../../../nft/io/table-lifecycle.ts';
+import type { TableWriter } from '../../../../nft/io/installed-tables.ts';
+import { SimpleTable } from '../../../../nft/io/simple-table.ts';
 import type { Controller } from '../../../controllers/controller.ts';
-import { replaceStalledTables } from '../stalled-table.ts';
+import { STALLED_TABLE } from '../stalled-table.ts';
 
 type Options = {
   readonly election: () => Election | undefined;
@@ -25,8 +26,7 @@ export class StalledConnections implements Controller {
     this.#options = options;
     this.#tables = new SimpleTable({
       socket: options.tables,
-      change: replaceStalledTables,
-      remove: () => replaceStalledTables([]),
+      definition: STALLED_TABLE,
       log: (reason) => options.logger.warn({ reason }, 'connections.not-reset'),
       problems: () => [],
     });

@@ -2,8 +2,8 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import { FAMILY_NAMES, type Family } from '../../../../lib/ip.ts';
 import type { Steps } from '../../../../lib/steps.ts';
-import { TableLifecycle, type TableWriter } from '../../../../nft/io/table-lifecycle.ts';
-import type { TableSocket } from '../../../../nft/io/table-socket.ts';
+import type { TableWriter } from '../../../../nft/io/installed-tables.ts';
+import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
 import { problem } from '../../../messages/problems/problem.ts';
@@ -17,7 +17,7 @@ const NO_GROUPS: RelayGroups = new Map();
 
 export type MtuRelayOptions = Pick<FeatureHost, 'currentConfig' | 'election' | 'host' | 'logger'> & {
   readonly family: Family;
-  readonly socket: TableWriter & Pick<TableSocket, 'hasEarlierTables'>;
+  readonly socket: TableWriter;
 };
 
 /**
