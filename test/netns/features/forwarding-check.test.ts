@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { testFirewall } from '../../../src/daemon/features/keep-connections/io/test-firewall.ts';
-import { packetTestTable } from '../../../src/daemon/features/keep-connections/test-packet.ts';
-import type { Ip } from '../../../src/lib/ip.ts';
+import { PACKET_TEST_TABLE } from '../../../src/daemon/features/keep-connections/test-packet.ts';
+import { familyOf, type Ip } from '../../../src/lib/ip.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
 import { enterOwnNamespace, ip, ipBatch, run, SKIP } from '../own-namespace.ts';
 
@@ -55,7 +55,10 @@ test('the test packet shows what the firewall does with forwarded packets, and d
 test('nft parses its own listing of the test tables', { skip: SKIP }, async () => {
   const socket = NetfilterSocket.open();
   for (const [vip, host] of ADDRESSES)
-    assert.equal(await socket.change(packetTestTable({ vip, host, nic: 'eth0', port: 9 })), undefined);
+    assert.equal(
+      await socket.change(PACKET_TEST_TABLE.only(familyOf(vip)).replace({ vip, host, nic: 'eth0', port: 9 })),
+      undefined,
+    );
   const saved = run('nft', 'list', 'ruleset');
   await socket.close();
   assert.match(saved, /dup to fd00::3 device oif drop/);

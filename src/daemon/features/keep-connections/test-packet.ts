@@ -7,37 +7,13 @@
  */
 
 import { ByteWriter } from '../../../lib/bytes.ts';
-import { familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
-import {
-  NF_DROP,
-  NFT_CMP_EQ,
-  NFT_META_OIF,
-  NFT_PAYLOAD_TRANSPORT_HEADER,
-  NFT_REG_1,
-  NFT_REG_3,
-} from '../../../nft/constants.ts';
-import type { NetfilterRequest } from '../../../nft/message.ts';
-import {
-  compare,
-  counter,
-  duplicate,
-  immediate,
-  meta,
-  payload,
-  verdict,
-} from '../../../nft/nft-expressions.ts';
-import { NftTable } from '../../../nft/nft-table.ts';
-import {
-  destination,
-  FAMILIES,
-  inState,
-  MAX_FORWARDED_TTL,
-  ofProtocol,
-  STATE_INVALID,
-  source,
-  TCP_ACK,
-} from '../../../nft/passing-rules.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
+import { TableDefinition } from '../../../nft/definition.ts';
+import { ACK, ct, INVALID, IP_FIELDS, tcp } from '../../../nft/fields.ts';
+import { counter, drop, dup } from '../../../nft/statements.ts';
+import { all, rule, type Table } from '../../../nft/table.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
+import { MAX_FORWARDED_TTL } from '../common/passing-rules.ts';
 
 export type PacketTest = {
   readonly vip: Ip;
@@ -48,46 +24,26 @@ export type PacketTest = {
   readonly port: number;
 };
 
-/** The test table's hooks: LOCAL_OUT before NF_IP_PRI_RAW_BEFORE_DEFRAG, and POST_ROUTING before NF_IP_PRI_CONNTRACK_CONFIRM. */
-const FIRST_HOOK = { number: 3, priority: -500 };
-const LAST_HOOK = { number: 4, priority: 0x7fff_fffe };
 const TCP_BYTES = 20;
 
-export function packetTestTable(test: PacketTest): readonly NetfilterRequest[] {
-  const { vip, host, port } = test;
-  const family = familyOf(vip);
-  const table = tableOf(test);
-  // Matches only the test packet: no real connection from another host has the same source and destination port.
-  const matchTestPacket = [
-    payload(source(family), NFT_REG_1),
-    compare(NFT_REG_1, NFT_CMP_EQ, ipToBytes(host)),
-    payload(destination(family), NFT_REG_1),
-    compare(NFT_REG_1, NFT_CMP_EQ, ipToBytes(vip)),
-    ...ofProtocol(IPPROTO_TCP),
-    payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 4 }, NFT_REG_1),
-    compare(NFT_REG_1, NFT_CMP_EQ, new ByteWriter(4).u16(port).u16(port).finish()),
-  ];
-  return [
-    ...table.replace(),
-    table.chain('output', FIRST_HOOK),
-    table.chain('postrouting', LAST_HOOK),
-    table.rule('output', undefined, [
-      ...matchTestPacket,
-      // The original has no conntrack state yet. Its copy passes this chain too, but is untracked.
-      ...inState(STATE_INVALID),
-      counter(),
-      immediate(NFT_REG_3, ipToBytes(host)),
-      meta(NFT_META_OIF, NFT_REG_1),
-      duplicate(NFT_REG_3, NFT_REG_1),
-      verdict(NF_DROP),
-    ]),
-    table.rule('postrouting', undefined, [...matchTestPacket, counter(), verdict(NF_DROP)]),
-  ];
-}
+/** The chain `output` counts the test packet, and `postrouting` counts the forwarded copy. */
+export const PACKET_TEST_TABLE = new TableDefinition('lbd-trial-kept', BOTH_FAMILIES, packetTestTable);
 
-/** Requests a dump of the test table's two rules. The first counts the test packet, and the second counts the forwarded copy. */
-export function dumpTestRules(test: PacketTest): NetfilterRequest {
-  return tableOf(test).dumpRules();
+function packetTestTable(family: Family, { vip, host, port }: PacketTest): Table {
+  const ip = IP_FIELDS[family];
+  // No real connection from another host has the same source and destination port.
+  const isTestPacket = all(ip.saddr.is(host), ip.daddr.is(vip), tcp.ports.is({ from: port, to: port }));
+  return {
+    chains: {
+      output: [
+        { hook: 'output', priority: -500 },
+        // The original has no conntrack state yet. Its copy passes this chain too, but is untracked.
+        rule(isTestPacket, ct.state.hasAny(INVALID), counter, dup(host, 'oif'), drop),
+      ],
+      // Only conntrack's confirmation has a later priority.
+      postrouting: [{ hook: 'postrouting', priority: 0x7fff_fffe }, rule(isTestPacket, counter, drop)],
+    },
+  };
 }
 
 /** Builds the test packet with its IP header. The TCP checksum is left wrong, so that a `reject` rule sends no reply to the other host. */
@@ -103,11 +59,7 @@ export function buildTestPacket({ vip, host, port }: PacketTest): Uint8Array {
     .u16(port)
     .zeros(8)
     .u8(headerWords << 4)
-    .u8(TCP_ACK)
+    .u8(ACK)
     .zeros(6)
     .finish();
-}
-
-function tableOf({ vip }: PacketTest): NftTable {
-  return new NftTable(FAMILIES[familyOf(vip)].family, 'lbd-trial-kept');
 }

@@ -1,11 +1,11 @@
+import { wireFamily } from '../../../../iface/netlink/netlink-message.ts';
 import { familyOf, ipToBytes } from '../../../../lib/ip.ts';
 import { NetfilterSocket } from '../../../../nft/io/netfilter-socket.ts';
-import { FAMILIES } from '../../../../nft/passing-rules.ts';
-import { counterOfRule } from '../../../../nft/rule-counter.ts';
+import { readCounters } from '../../../../nft/io/read-table.ts';
 import { SO_BINDTODEVICE, SOCK_RAW, SOL_SOCKET } from '../../../../sys/constants.ts';
 import { sockaddrInet, sockaddrInet6 } from '../../../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../../sys/sockets/socket.ts';
-import { buildTestPacket, dumpTestRules, type PacketTest, packetTestTable } from '../test-packet.ts';
+import { buildTestPacket, PACKET_TEST_TABLE, type PacketTest } from '../test-packet.ts';
 
 /** With this protocol, the caller supplies the IP header (raw(7)). */
 const IPPROTO_RAW = 255;
@@ -27,11 +27,12 @@ async function runTest(test: PacketTest): Promise<TestOutcome> {
   // The kernel removes the temporary test table when this socket closes.
   const netfilter = NetfilterSocket.open();
   try {
-    if ((await netfilter.change(packetTestTable(test))) !== undefined) return 'unknown';
+    const table = PACKET_TEST_TABLE.in(familyOf(test.vip));
+    const rules = PACKET_TEST_TABLE.build(familyOf(test.vip), test);
+    if ((await netfilter.change(table.replace(rules))) !== undefined) return 'unknown';
     sendTestPacket(test);
-    const counts: number[] = [];
-    await netfilter.query(dumpTestRules(test), (rule) => counts.push(counterOfRule(rule)?.packets ?? 0));
-    const [forwarded = 0, passed] = counts;
+    const counters = (await readCounters(netfilter, table)) ?? [];
+    const [forwarded = 0, passed] = counters.map(({ packets }) => packets);
     if (forwarded === 0 || passed === undefined) return 'unknown';
     return passed > 0 ? 'passed' : 'dropped';
   } finally {
@@ -42,7 +43,7 @@ async function runTest(test: PacketTest): Promise<TestOutcome> {
 /** Sends the test packet. The kernel runs all chains before the call returns. EPERM is expected: the test table drops the packet. */
 function sendTestPacket(test: PacketTest): void {
   const family = familyOf(test.host);
-  const socket = new RawSocket(FAMILIES[family].family, SOCK_RAW, IPPROTO_RAW);
+  const socket = new RawSocket(wireFamily(family), SOCK_RAW, IPPROTO_RAW);
   try {
     socket.setOption(SOL_SOCKET, SO_BINDTODEVICE, new TextEncoder().encode(test.nic));
     const sockaddr = family === 'v4' ? sockaddrInet : sockaddrInet6;
