@@ -30,7 +30,7 @@ export type SetOptions = {
 
 export type Element<Key, Value> = {
   readonly key: Key;
-  readonly value?: Value;
+  readonly value?: Value | undefined;
   readonly timeoutMs?: number | undefined;
   /** In an interval set, marks the first key after an interval. */
   readonly isEnd?: boolean;

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { replaceTables } from '../../../src/daemon/features/dead-nodes/redirect-table.ts';
+import { REDIRECT_TABLE } from '../../../src/daemon/features/dead-nodes/redirect-table.ts';
 import { testFirewall } from '../../../src/daemon/features/keep-connections/io/test-firewall.ts';
 import { type Ip, ipFromNumber } from '../../../src/lib/ip.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
@@ -18,7 +18,9 @@ function redirectTables(services: number) {
   const vips = Array.from({ length: services }, (_, at) => ipFromNumber('v4', 0x0a000000n + BigInt(at)));
   const targets = [{ ips: vips.slice(0, 3), port: 8_080 }];
   const common = { protocol: IPPROTO_TCP, sources: undefined, targets, deadPods: [] };
-  return [...replaceTables(vips.flatMap((vip) => [80, 443].map((port) => ({ ...common, vip, port }))))];
+  return [
+    ...REDIRECT_TABLE.replace(vips.flatMap((vip) => [80, 443].map((port) => ({ ...common, vip, port })))),
+  ];
 }
 
 test('the rules for 1,000 Services fit the stock send buffer, also on a socket that had a smaller one', {

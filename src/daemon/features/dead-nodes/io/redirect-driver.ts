@@ -5,7 +5,7 @@ import { NO_STORE, TableSocket } from '../../../../nft/io/table-socket.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { SynAckSender } from '../../common/io/syn-ack-sender.ts';
 import { decodeFlow, type Flow } from '../flows.ts';
-import { replaceTables } from '../redirect-table.ts';
+import { REDIRECT_TABLE } from '../redirect-table.ts';
 import type { Redirect } from '../redirects.ts';
 
 /** Maximum number of flows to collect for deletion from one conntrack dump. If there are more, lbd dumps conntrack again. */
@@ -18,8 +18,9 @@ export class RedirectDriver {
 
   /** Replaces all rules. If the kernel rejects them, removes the tables and resolves with the reason. Calls must not overlap. */
   async replace(redirects: readonly Redirect[]): Promise<string | undefined> {
-    const failure = redirects.length === 0 ? undefined : await this.#socket.change(replaceTables(redirects));
-    if (redirects.length === 0 || failure !== undefined) await this.#socket.remove(replaceTables([]));
+    const failure =
+      redirects.length === 0 ? undefined : await this.#socket.change(REDIRECT_TABLE.replace(redirects));
+    if (redirects.length === 0 || failure !== undefined) await this.#socket.remove(REDIRECT_TABLE.remove());
     return failure;
   }
 
