@@ -149,14 +149,16 @@ function rawFields(header: number) {
   };
 }
 
-/** The link layer header, the network header and the transport header. */
-export const ll = rawFields(k.NFT_PAYLOAD_LL_HEADER);
-export const nh = rawFields(k.NFT_PAYLOAD_NETWORK_HEADER);
+const link = rawFields(k.NFT_PAYLOAD_LL_HEADER);
 const transport = rawFields(k.NFT_PAYLOAD_TRANSPORT_HEADER);
+
+/** The link layer header, the network header and the transport header. */
+export const ll = { daddr: link.at(0, MAC), saddr: link.at(6, MAC) };
+export const nh = rawFields(k.NFT_PAYLOAD_NETWORK_HEADER);
 export const th = { ...transport, sport: transport.at(0, PORT), dport: transport.at(2, PORT) };
 
 const isEthernet = metaField(k.NFT_META_IIFTYPE, HOST_U16).is(ARPHRD_ETHER);
-export const ether = { daddr: ll.at(0, MAC).implying(isEthernet), saddr: ll.at(6, MAC).implying(isEthernet) };
+export const ether = { daddr: ll.daddr.implying(isEthernet), saddr: ll.saddr.implying(isEthernet) };
 
 export const isTcp = meta.l4proto.is(IPPROTO_TCP);
 export const tcp = {

@@ -66,6 +66,7 @@ async function start(t: TestContext, overrides: Partial<RingOptions> = {}) {
     sleep: async () => void calls.push('wait'),
     onRoutesReleased: () => calls.push('advertise'),
     socket: {
+      hasEarlierTables: false,
       query: async () => undefined,
       change: async () => {
         calls.push('change');
