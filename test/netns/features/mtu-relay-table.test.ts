@@ -1,12 +1,15 @@
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before, describe, mock, test } from 'node:test';
 import type { RelayGroups } from '../../../src/daemon/features/mtu-relay/relay-groups.ts';
 import {
   MAX_ERRORS,
   MAX_ERRORS_PER_VIP,
-  RelayTable,
+  type NamedGroups,
+  nameChains,
+  RELAY_TABLE,
 } from '../../../src/daemon/features/mtu-relay/relay-table.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
+import { InstalledTables } from '../../../src/nft/io/installed-tables.ts';
 import { NO_STORE, TableSocket } from '../../../src/nft/io/table-socket.ts';
 import { MAX_FORWARDED_TTL } from '../../../src/nft/passing-rules.ts';
 import { cutOut } from '../../support/nft-listing.ts';
@@ -69,7 +72,8 @@ before(() => {
 for (const { family, nft, ttl, net, vips, length, error, other } of FAMILIES)
   describe(`the relay's table for ${family}`, { skip: SKIP }, () => {
     const socket = new TableSocket(NO_STORE);
-    const table = new RelayTable(family);
+    const table = new InstalledTables(socket, RELAY_TABLE.only(family));
+    let named: NamedGroups = new Map();
     const vip = (last: number) => `${vips}${last}` as Ip;
     /** Errors for this VIP show that the earlier ones have been processed. */
     const LAST = 99;
@@ -86,8 +90,12 @@ for (const { family, nft, ttl, net, vips, length, error, other } of FAMILIES)
           { ifIndex, hosts: hosts.map((last) => `${net}${last}` as Ip), vips: new Set(lasts.map(vip)) },
         ]),
       );
-      assert.equal(await socket.change(table.change(wanted)), undefined);
-      assert.equal(table.has(wanted), true);
+      named = nameChains(wanted, named);
+      assert.equal(await table.apply(named), undefined);
+      const batches = mock.method(socket, 'change');
+      await table.apply(named);
+      assert.equal(batches.mock.callCount(), 0);
+      batches.mock.restore();
     }
 
     function send(

@@ -2,7 +2,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import { FAMILY_NAMES, type Family } from '../../../../lib/ip.ts';
 import type { Steps } from '../../../../lib/steps.ts';
-import type { TableWriter } from '../../../../nft/io/installed-tables.ts';
+import { InstalledTables, type TableWriter } from '../../../../nft/io/installed-tables.ts';
 import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
@@ -11,7 +11,7 @@ import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
 import { type NicPeers, peersByNic } from '../../common/nic-peers.ts';
 import { type RelayGroups, receivedVips, relayGroups } from '../relay-groups.ts';
-import { RelayTable } from '../relay-table.ts';
+import { type NamedGroups, nameChains, RELAY_TABLE } from '../relay-table.ts';
 
 const NO_GROUPS: RelayGroups = new Map();
 
@@ -26,7 +26,7 @@ export type MtuRelayOptions = Pick<FeatureHost, 'currentConfig' | 'election' | '
  */
 export class MtuRelay implements Controller {
   readonly #options: MtuRelayOptions;
-  readonly #table: RelayTable;
+  readonly #tables: InstalledTables<NamedGroups>;
   readonly #lifecycle = new TableLifecycle({
     sync: () => this.#sync(),
     log: (error) =>
@@ -38,6 +38,7 @@ export class MtuRelay implements Controller {
       problem('mtu-not-relayed', { family: FAMILY_NAMES[this.#options.family], reason }),
     ],
   });
+  #groups: NamedGroups = new Map();
   #plan: VipPlan | undefined;
   #lastHostView: HostView | undefined;
   #peers: readonly NicPeers[] = [];
@@ -47,7 +48,7 @@ export class MtuRelay implements Controller {
 
   constructor(options: MtuRelayOptions) {
     this.#options = options;
-    this.#table = new RelayTable(options.family);
+    this.#tables = new InstalledTables(options.socket, RELAY_TABLE.only(options.family));
     this.#isInherited = options.socket.hasEarlierTables;
     this.#lifecycle.open();
   }
@@ -92,13 +93,12 @@ export class MtuRelay implements Controller {
     const steps = this.#wantedGroups();
     let step = steps.next();
     for (; step.done !== true; step = steps.next()) await nextTurn();
-    const groups = step.value;
-    if (!this.#isInherited && this.#table.has(groups)) return this.#lifecycle.record(undefined);
     this.#isInherited = false;
-    if (groups.size > 0 && this.#lifecycle.isBackingOff) return;
-    const { socket } = this.#options;
-    const error = groups.size === 0 ? undefined : await socket.change(this.#table.change(groups));
-    if (groups.size === 0 || error !== undefined) await socket.remove(this.#table.remove());
+    const isWanted = step.value.size > 0;
+    if (isWanted && this.#lifecycle.isBackingOff) return;
+    this.#groups = nameChains(step.value, this.#groups);
+    const error = isWanted ? await this.#tables.apply(this.#groups) : undefined;
+    if ((!isWanted || error !== undefined) && this.#tables.mayExist) await this.#tables.remove();
     this.#lifecycle.record(error);
   }
 
