@@ -2,7 +2,8 @@ import assert from 'node:assert/strict';
 import { writeSync } from 'node:fs';
 import { test } from 'node:test';
 import {
-  dumpElements,
+  FORMER_HOST_TABLE,
+  hostMap,
   type MapElement,
   type MapName,
 } from '../../../src/daemon/features/keep-connections/former-host-table.ts';
@@ -93,7 +94,10 @@ test('an unread netlink reply is not mistaken for the reply to a later request',
   const elements = manyElements(2_000);
   assert.equal(await killed.change([], elements), undefined);
   const leaveAnswer = (map: MapName) =>
-    writeSync(descriptor, encodeRequest(dumpElements('v4', map), 0xffff_fffe));
+    writeSync(
+      descriptor,
+      encodeRequest(FORMER_HOST_TABLE.in('v4').dumpElements(hostMap('v4', map)), 0xffff_fffe),
+    );
   const found = async (driver: FormerHostDriver): Promise<number> =>
     (await driver.elements()).filter(({ map }) => map === 'last-host').length;
 

@@ -7,7 +7,6 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { getCallSites } from 'node:util';
 import { checkSavedFirewall } from '../../../src/cli/check/check-saved-firewall.ts';
-import { replaceTable } from '../../../src/daemon/features/keep-connections/former-host-table.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import { NFT_MSG_NEWRULE } from '../../../src/nft/constants.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
@@ -15,7 +14,7 @@ import { NftTable } from '../../../src/nft/nft-table.ts';
 import { rulesetObjects } from '../../support/host-changes/kernel-state.ts';
 import { describes, LISTED } from '../../support/host-changes/page.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
-import { type Nic, sampleTables } from '../../support/nft-samples.ts';
+import { containerTables, type Nic, sampleTables } from '../../support/nft-samples.ts';
 import { waitFor } from '../../support/wait.ts';
 import { enterOwnNamespace, ip, run, SKIP } from '../own-namespace.ts';
 
@@ -52,8 +51,7 @@ const UNTYPED_CONCATENATION = new RegExp(`(?<!\\b${TYPED}(?: [&^|] \\w+)?) \\. |
 /** The samples, and the rules that the table `lbd` has only in an unprivileged container. */
 function* allRules() {
   yield* sampleTables(NICS);
-  for (const family of ['v4', 'v6'] as const)
-    yield* replaceTable(family, false).filter(({ type }) => type === NFT_MSG_NEWRULE);
+  yield* containerTables().filter(({ type }) => type === NFT_MSG_NEWRULE);
 }
 
 test('test/support/nft-samples.ts reaches each line of lbd that makes a rule', (t) => {

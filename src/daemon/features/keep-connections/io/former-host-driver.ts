@@ -1,17 +1,15 @@
 import { REWRITING_REFUSED } from '../../../../lib/container-limits.ts';
 import { BOTH_FAMILIES, type Family, familyOf } from '../../../../lib/ip.ts';
+import { readElements } from '../../../../nft/io/read-table.ts';
 import { type SocketStore, TableSocket } from '../../../../nft/io/table-socket.ts';
 import { concatRequests } from '../../../../nft/message.ts';
 import {
-  addElements,
   type CountedElement,
-  decodeElements,
-  deleteElements,
-  dumpElements,
+  changeElements,
+  FORMER_HOST_TABLE,
+  hostMap,
   MAPS,
   type MapElement,
-  removeTables,
-  replaceTable,
 } from '../former-host-table.ts';
 
 /** Programs the nftables tables that forward packets of older connections to a VIP's previous owners. */
@@ -31,10 +29,10 @@ export class FormerHostDriver {
     if (!this.#socket.isOpen) return elements;
     for (const family of BOTH_FAMILIES)
       for (const map of MAPS) {
-        const failure = await this.#socket.query(dumpElements(family, map), (part) =>
-          elements.push(...decodeElements(map, part)),
-        );
-        if (failure === undefined && !this.#createdFamilies.has(family)) this.#staleFamilies.add(family);
+        const found = await readElements(this.#socket, FORMER_HOST_TABLE.in(family), hostMap(family, map));
+        if (found !== undefined && !this.#createdFamilies.has(family)) this.#staleFamilies.add(family);
+        for (const { key, value: host, packets } of found ?? [])
+          elements.push({ map, ifIndex: key[0], ip: key[1], host, packets });
       }
     return elements;
   }
@@ -56,7 +54,7 @@ export class FormerHostDriver {
 
   async remove(): Promise<void> {
     this.#resetState();
-    await this.#socket.remove(removeTables());
+    await this.#socket.remove(FORMER_HOST_TABLE.remove());
   }
 
   /** Closes the netlink socket. The nftables tables that it owns stay in the kernel as long as systemd keeps a copy of it. */
@@ -80,10 +78,12 @@ export class FormerHostDriver {
       return undefined;
     const apply = (canSetTtl: boolean) =>
       this.#socket.change(
-        concatRequests(
-          isCreated ? deleteElements(removed) : replaceTable(family, canSetTtl),
-          addElements(added),
-        ),
+        isCreated
+          ? changeElements(family, removed, added)
+          : concatRequests(
+              FORMER_HOST_TABLE.only(family).replace(canSetTtl),
+              changeElements(family, [], added),
+            ),
       );
     let failure = await apply(true);
     if (failure === REWRITING_REFUSED) failure = await apply(false);

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  addElements,
-  decodeElements,
-  deleteElements,
+  changeElements,
+  hostMap,
   type MapElement,
 } from '../../../../../src/daemon/features/keep-connections/former-host-table.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
+import { elementsOfDump } from '../../../../../src/nft/dumps.ts';
 import { decodeMessages, encodeBatch, type NetfilterRequest } from '../../../../../src/nft/message.ts';
 import { fc } from '../../../fast-check.ts';
 
@@ -32,8 +32,8 @@ const ELEMENT: MapElement = {
 test('map elements are decoded with their packet counts', () => {
   const messages = decodeMessages(Uint8Array.of(...DUMPED, ...DONE)) ?? [];
   assert.deepEqual(
-    messages.flatMap((message) => decodeElements('last-host', message)),
-    [{ ...ELEMENT, packets: 7 }],
+    messages.flatMap((message) => elementsOfDump(hostMap('v6', 'last-host'), message)),
+    [{ key: [ELEMENT.ifIndex, ELEMENT.ip], value: ELEMENT.host, isEnd: false, packets: 7 }],
   );
   assert.deepEqual(messages.at(-1), { kind: 'answer', sequence: 2, errno: 0 });
 });
@@ -45,7 +45,7 @@ test('the decoder never throws, whatever the bytes', () => {
     fc.property(changes, fc.nat(sample.length), (changed, length) => {
       const bytes = sample.slice(0, length);
       for (const [at, value] of changed) if (at < length) bytes[at] = value;
-      for (const message of decodeMessages(bytes) ?? []) decodeElements('last-host', message);
+      for (const message of decodeMessages(bytes) ?? []) elementsOfDump(hostMap('v6', 'last-host'), message);
     }),
   );
 });
@@ -69,8 +69,8 @@ test('an element is added and deleted as nft does it', () => {
     const [, change] = encodeBatch(requests, 2);
     return change?.subarray(16).toHex();
   };
-  assert.equal(message(addElements([element])), head + elementOf(key + data));
-  assert.equal(message(deleteElements([element])), head + elementOf(key));
+  assert.equal(message(changeElements('v4', [], [element])), head + elementOf(key + data));
+  assert.equal(message(changeElements('v4', [element], [])), head + elementOf(key));
 });
 
 /** The length field of an attribute with these bytes. */
@@ -83,7 +83,7 @@ test('thousands of elements are split across messages, because an attribute hold
     ...ELEMENT,
     ip: `fd00::1:${index.toString(16)}` as Ip,
   }));
-  const [, ...parts] = encodeBatch(addElements(elements), 2);
+  const [, ...parts] = encodeBatch(changeElements('v6', [], elements), 2);
   assert.equal(parts.length, 3 + 1);
   for (const part of parts) assert.ok(part.length <= 65_536);
 });
