@@ -7,58 +7,41 @@
  */
 
 import { ANCHOR_IP } from '../../../iface/programming/anchor.ts';
-import type { IfIndex } from '../../../iface/types.ts';
-import { prefixRange } from '../../../lib/ip.ts';
-import {
-  NF_DROP,
-  NFPROTO_ARP,
-  NFT_CMP_EQ,
-  NFT_META_OIF,
-  NFT_PAYLOAD_NETWORK_HEADER,
-  NFT_REG_1,
-} from '../../../nft/constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
-import { compare, immediate, payload, setPayload, verdict } from '../../../nft/nft-expressions.ts';
-import { NftTable } from '../../../nft/nft-table.ts';
-import { inRange, isNic } from './closed-nic-table.ts';
+import { type Ip, prefixRange } from '../../../lib/ip.ts';
+import { TableDefinition } from '../../../nft/definition.ts';
+import { arp, meta } from '../../../nft/fields.ts';
+import { drop } from '../../../nft/statements.ts';
+import { FILTER, rule, type Statement } from '../../../nft/table.ts';
 import type { NetworkFilters } from './network-filters.ts';
 
-const TABLE = new NftTable(NFPROTO_ARP, 'lbd-ports');
-/** NF_ARP_OUT (linux/netfilter_arp.h). Frames of packet sockets and bridged frames do not pass it. */
-const OUTPUT = { number: 1, priority: 0 };
-const OPERATION = { header: NFT_PAYLOAD_NETWORK_HEADER, offset: 6, length: 2 };
-const SENDER_IP = { header: NFT_PAYLOAD_NETWORK_HEADER, offset: 14, length: 4 };
-const TARGET_IP = { header: NFT_PAYLOAD_NETWORK_HEADER, offset: 24, length: 4 };
 const ARPOP_REQUEST = 1;
 
-export function hasArpRules({ closedNics, foreignSubnets }: NetworkFilters): boolean {
-  return closedNics.length + foreignSubnets.length > 0;
-}
-
-export function replaceArpTable({ closedNics, foreignSubnets }: NetworkFilters): readonly NetfilterRequest[] {
-  const through = (ifIndex: IfIndex) => isNic(NFT_META_OIF, NFT_CMP_EQ, ifIndex);
-  const toProbe = (match: readonly Attribute[]) =>
-    TABLE.rule('output', 'the host has no address in this subnet', [
-      ...match,
-      payload(OPERATION, NFT_REG_1),
-      compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(0, ARPOP_REQUEST)),
-      immediate(NFT_REG_1, new Uint8Array(SENDER_IP.length)),
-      setPayload(SENDER_IP, NFT_REG_1, undefined),
-    ]);
-  const fromAnchor = inRange(SENDER_IP, { first: ANCHOR_IP, last: ANCHOR_IP });
-  return [
-    ...TABLE.replace(),
-    TABLE.chain('output', OUTPUT),
-    ...closedNics.flatMap(({ ifIndex }) => [
-      toProbe(through(ifIndex)),
-      TABLE.rule('output', 'the anchor', [...through(ifIndex), ...fromAnchor, verdict(NF_DROP)]),
-    ]),
-    ...foreignSubnets.map(({ ifIndex, subnet }) =>
-      toProbe([...through(ifIndex), ...inRange(TARGET_IP, prefixRange(subnet))]),
-    ),
-  ];
-}
-
-export function removeArpTable(): readonly NetfilterRequest[] {
-  return TABLE.remove();
-}
+export const ARP_TABLE = new TableDefinition(
+  'lbd-ports',
+  ['arp'],
+  (_, { closedNics, foreignSubnets }: NetworkFilters) => {
+    if (closedNics.length + foreignSubnets.length === 0) return undefined;
+    const toProbe = (...matches: readonly Statement[]) =>
+      rule(
+        'the host has no address in this subnet',
+        ...matches,
+        arp.operation.is(ARPOP_REQUEST),
+        arp.saddrIp.set('0.0.0.0' as Ip),
+      );
+    return {
+      chains: {
+        output: [
+          // Frames of packet sockets and bridged frames do not pass this hook.
+          { hook: 'output', priority: FILTER },
+          ...closedNics.flatMap(({ ifIndex }) => [
+            toProbe(meta.oif.is(ifIndex)),
+            rule('the anchor', meta.oif.is(ifIndex), arp.saddrIp.is(ANCHOR_IP), drop),
+          ]),
+          ...foreignSubnets.map(({ ifIndex, subnet }) =>
+            toProbe(meta.oif.is(ifIndex), arp.daddrIp.inRange(prefixRange(subnet))),
+          ),
+        ],
+      },
+    };
+  },
+);

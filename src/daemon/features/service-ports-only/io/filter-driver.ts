@@ -1,8 +1,9 @@
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import { InstalledTables } from '../../../../nft/io/installed-tables.ts';
 import { type SocketStore, TableSocket } from '../../../../nft/io/table-socket.ts';
 import { concatRequests } from '../../../../nft/message.ts';
 import { counterOfRule } from '../../../../nft/rule-counter.ts';
-import { hasArpRules, removeArpTable, replaceArpTable } from '../arp-table.ts';
+import { ARP_TABLE } from '../arp-table.ts';
 import { BACKEND_CHAIN, hasNetworkRules } from '../closed-nic-table.ts';
 import {
   changeBackends,
@@ -14,7 +15,7 @@ import {
   replaceFilterTable,
 } from '../filter-table.ts';
 import type { Backend } from '../local-backends.ts';
-import { isEmpty, NO_NETWORK_FILTERS } from '../network-filters.ts';
+import { isEmpty, type NetworkFilters, NO_NETWORK_FILTERS } from '../network-filters.ts';
 import type { VipFilter } from '../vip-ports.ts';
 
 /** Start a new netlink batch after this many set elements, so that each batch fits the socket's send buffer. */
@@ -34,14 +35,13 @@ export class FilterDriver {
   readonly #programmedBackends = new Map<Family, ReadonlyMap<string, Backend>>();
   #hasKubeProxy = false;
   #networks = NO_NETWORK_FILTERS;
-  /** Whether the kernel has the ARP table: `current` if it matches `#networks`, and `unknown` after a change or a rejection. */
-  #arpTable: 'absent' | 'current' | 'unknown';
+  readonly #arpTable: InstalledTables<NetworkFilters>;
   #hasEarlierRules: boolean;
 
   constructor(store: SocketStore) {
     this.#hasEarlierRules = store.descriptor !== undefined;
-    this.#arpTable = this.#hasEarlierRules ? 'unknown' : 'absent';
     this.#socket = new TableSocket(store);
+    this.#arpTable = new InstalledTables(this.#socket, ARP_TABLE);
   }
 
   get hasEarlierRules(): boolean {
@@ -58,7 +58,6 @@ export class FilterDriver {
     this.#hasEarlierRules = false;
     const hasOtherNetworks = JSON.stringify(networks) !== JSON.stringify(this.#networks);
     if (hasKubeProxy !== this.#hasKubeProxy || hasOtherNetworks) this.#programmedFilters.clear();
-    if (hasOtherNetworks && this.#arpTable === 'current') this.#arpTable = 'unknown';
     this.#hasKubeProxy = hasKubeProxy;
     this.#networks = networks;
     if (wanted.size === 0 && isEmpty(networks)) {
@@ -74,7 +73,7 @@ export class FilterDriver {
       else this.#programmedFilters.delete(family);
       failure ??= error;
     }
-    const arpFailure = await this.#updateArpTable();
+    const arpFailure = await this.#updateArpTable(networks);
     return failure ?? (arpFailure && `${ARP_TABLE_ONLY}${arpFailure}`);
   }
 
@@ -94,7 +93,7 @@ export class FilterDriver {
   async remove(): Promise<void> {
     this.#hasEarlierRules = false;
     this.#programmedFilters.clear();
-    if (this.#socket.isOpen && this.#arpTable !== 'absent') await this.#removeArpTable();
+    if (this.#socket.isOpen) await this.#updateArpTable(NO_NETWORK_FILTERS);
     await this.#socket.remove(BOTH_FAMILIES.flatMap(removeFilterTable));
   }
 
@@ -142,21 +141,12 @@ export class FilterDriver {
     return undefined;
   }
 
-  async #updateArpTable(): Promise<string | undefined> {
-    if (!hasArpRules(this.#networks)) {
-      if (this.#arpTable !== 'absent') await this.#removeArpTable();
-      return undefined;
-    }
-    if (this.#arpTable === 'current') return undefined;
-    const failure = await this.#socket.change(replaceArpTable(this.#networks));
-    this.#arpTable = failure === undefined ? 'current' : 'unknown';
-    return failure;
-  }
-
-  /** Uses a batch of its own, and ignores errors: a kernel without the `arp` family rejects the request, but has no such table. */
-  async #removeArpTable(): Promise<void> {
-    await this.#socket.change(removeArpTable());
-    this.#arpTable = 'absent';
+  /** Uses a batch of its own. A kernel without the `arp` family rejects even the removal, but then it has no such table. */
+  async #updateArpTable(networks: NetworkFilters): Promise<string | undefined> {
+    const failure = await this.#arpTable.apply(networks);
+    if (failure === undefined || ARP_TABLE.build('arp', networks) !== undefined) return failure;
+    this.#arpTable.forget();
+    return undefined;
   }
 }
 
