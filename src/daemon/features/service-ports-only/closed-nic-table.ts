@@ -12,85 +12,20 @@
  * Packet sockets see frames before any of these hooks.
  */
 
-import { RTN_LOCAL } from '../../../iface/netlink/netlink-constants.ts';
 import { ANCHOR_IP } from '../../../iface/programming/anchor.ts';
-import type { IfIndex } from '../../../iface/types.ts';
-import {
-  type Family,
-  familyOf,
-  type Ip,
-  type IpRange,
-  ipToBytes,
-  LINK_LOCAL,
-  prefixRange,
-} from '../../../lib/ip.ts';
-import {
-  IPS_DST_NAT,
-  NF_ACCEPT,
-  NF_DROP,
-  NFT_CMP_EQ,
-  NFT_CMP_GTE,
-  NFT_CMP_LTE,
-  NFT_CMP_NEQ,
-  NFT_CT_DST_IP,
-  NFT_CT_DST_IP6,
-  NFT_CT_STATUS,
-  NFT_GOTO,
-  NFT_META_IIF,
-  NFT_META_L4PROTO,
-  NFT_META_OIF,
-  NFT_PAYLOAD_TRANSPORT_HEADER,
-  NFT_REG_1,
-  NFT_REG32_01,
-} from '../../../nft/constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
-import {
-  compare,
-  conntrack,
-  counter,
-  destinationTypeOnNic,
-  type Field,
-  hasBits,
-  lookup,
-  meta,
-  originalConntrack,
-  payload,
-  u32Host,
-  verdict,
-} from '../../../nft/nft-expressions.ts';
-import { NFT_TYPE, type NftTable } from '../../../nft/nft-table.ts';
-import {
-  addressOnNicKeyType,
-  byLoopback,
-  destination,
-  destinationAndNic,
-  FAMILIES,
-  inState,
-  keyRegister,
-  loadNic,
-  nicBytes,
-  ofProtocol,
-  STATE_NEW,
-  source,
-} from '../../../nft/passing-rules.ts';
+import { type Family, familyOf, type Ip, LINK_LOCAL, prefixRange } from '../../../lib/ip.ts';
+import { ct, ESTABLISHED, fib, IP_FIELDS, LOCAL, meta, NEW, RELATED, th } from '../../../nft/fields.ts';
+import { concat } from '../../../nft/operand.ts';
+import { NftSet } from '../../../nft/sets.ts';
+import { accept, counter, drop, goto } from '../../../nft/statements.ts';
+import { all, DSTNAT, type Hook, rule, type Statement, type Table } from '../../../nft/table.ts';
 import { IPPROTO_UDP } from '../../../sys/constants.ts';
 import type { NetworkFilters } from './network-filters.ts';
 
-/** The VIPs that each closed NIC accepts. */
-export const NETWORK_VIP_SET = 'network-vips';
-/** The NIC, IP, protocol and port of each `Backend`. */
-export const BACKEND_SET = 'backends';
 export const BACKEND_CHAIN = 'to-backend';
-/** `ct state`: NF_CT_STATE_BIT of IP_CT_ESTABLISHED and IP_CT_RELATED. */
-export const ESTABLISHED_OR_RELATED = 2 | 4;
-export const DESTINATION_PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
-
-const CLOSED_CHAIN = 'closed';
 /** After lbd's other tables have forwarded the packets of other hosts, and before kube-proxy's DNAT, its rejects and IPVS. */
-const PRIORITY = -131;
-const HOOKS = { prerouting: 0, input: 1, forward: 2, output: 3 };
+const PRIORITY = DSTNAT - 31;
 
-const ICMP_TYPE = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 1 };
 /** From a multicast listener query to a neighbour advertisement (RFC 2710, RFC 4861). Redirects are left out. */
 const NDP_TYPES = { first: 130, last: 136 };
 const MULTICAST = prefixRange({ network: 'ff00::' as Ip, length: 8 });
@@ -112,134 +47,94 @@ export function hasNetworkRules(family: Family, { closedNics, sourceRanges }: Ne
   return closedNics.length > 0 || (family === 'v6' && sourceRanges.length > 0);
 }
 
-/** The set and chains for VIP networks. `toListedPorts` continues in the port filter if the packet's VIP has a list of ports. */
-export function* networkRules(
-  table: NftTable,
-  family: Family,
-  filters: NetworkFilters,
-  toListedPorts: readonly Attribute[],
-): Iterable<NetfilterRequest> {
-  if (family === 'v6') yield* sourceChain(table, filters);
-  if (filters.closedNics.length === 0) return;
-  yield table.set(NETWORK_VIP_SET, { id: 4, ...addressOnNicKeyType(family) });
-  if (filters.hasCilium) yield* backendChain(table, family);
-  yield table.chain(CLOSED_CHAIN);
-  for (const [comment, expressions] of closedRules(family, filters, toListedPorts))
-    yield table.rule(CLOSED_CHAIN, comment, expressions);
-  const jumps = filters.closedNics.flatMap(({ ifIndex, isBridge }): [keyof typeof HOOKS, Attribute[]][] => {
-    const fromNic = [...isNic(NFT_META_IIF, NFT_CMP_EQ, ifIndex)];
-    if (!isBridge) return [['prerouting', fromNic]];
-    return [
-      ['input', fromNic],
-      ['forward', [...fromNic, ...isNic(NFT_META_OIF, NFT_CMP_NEQ, ifIndex)]],
-      ['forward', [...fromNic, ...hasDnat()]],
-    ];
-  });
-  for (const hook of new Set(jumps.map(([name]) => name)))
-    yield table.chain(`closed-${hook}`, { number: HOOKS[hook], priority: PRIORITY });
-  for (const [hook, match] of jumps)
-    yield table.rule(`closed-${hook}`, undefined, [...match, verdict(NFT_GOTO, CLOSED_CHAIN)]);
+export function closedNicSets(family: Family) {
+  const { daddr } = IP_FIELDS[family];
+  return {
+    /** The VIPs that each closed NIC accepts. */
+    networkVips: new NftSet('network-vips', concat(meta.iif, daddr)),
+    backends: new NftSet('backends', concat(meta.iif, daddr, meta.l4proto, th.dport)),
+  };
 }
 
-function* backendChain(table: NftTable, family: Family): Iterable<NetfilterRequest> {
-  const { type, bytes } = FAMILIES[family];
-  const keyType = { key: [NFT_TYPE.nic, type, NFT_TYPE.protocol, NFT_TYPE.port], keyBytes: bytes + 12 };
-  yield table.set(BACKEND_SET, { id: 5, ...keyType });
-  yield table.chain(BACKEND_CHAIN);
-  yield table.rule(BACKEND_CHAIN, undefined, [counter(), verdict(NF_DROP)]);
-}
-
-function backendRules(family: Family): readonly Rule[] {
-  // The NIC takes one more register in front of the IP.
-  const isIn = (set: string) => [
-    ...destinationAndNic(family),
-    meta(NFT_META_L4PROTO, keyRegister(family, 0) + 1),
-    payload(DESTINATION_PORT, keyRegister(family, 1) + 1),
-    lookup(set, NFT_REG_1, undefined),
-  ];
-  return [['an endpoint of a Service', [...isIn(BACKEND_SET), verdict(NFT_GOTO, BACKEND_CHAIN)]]];
-}
-
-type Rule = readonly [comment: string, expressions: readonly Attribute[]];
-
-function closedRules(
-  family: Family,
-  { closedRanges, closesV6Addresses, hasCilium }: NetworkFilters,
-  toListedPorts: readonly Attribute[],
-): readonly Rule[] {
+/** The sets and chains for closed NICs. `toListedPorts` continues in the port filter if the packet's VIP has a list of ports. */
+export function closedNicRules(family: Family, filters: NetworkFilters, toListedPorts: Statement): Table {
+  const { closedNics, closedRanges, closesV6Addresses, hasCilium = false } = filters;
+  if (closedNics.length === 0) return { chains: {} };
+  const ip = IP_FIELDS[family];
+  const { networkVips, backends } = closedNicSets(family);
   const { dhcpPort, dhcpClient, helper } = SPECIAL[family];
-  const [accept, drop] = [[verdict(NF_ACCEPT)], [counter(), verdict(NF_DROP)]];
-  const to = (range: IpRange) => inRange(destination(family), range);
-  const isNetworkVip = lookup(NETWORK_VIP_SET, NFT_REG_1, undefined);
-  const toVip = [...destinationAndNic(family), isNetworkVip];
-  const wasToVip = [
-    ...hasDnat(),
-    ...loadNic(NFT_META_IIF),
-    originalConntrack(family === 'v4' ? NFT_CT_DST_IP : NFT_CT_DST_IP6, NFT_REG32_01),
-    isNetworkVip,
-  ];
-  const toThisNic = [destinationTypeOnNic(NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, u32Host(RTN_LOCAL))];
-  const isDhcp = [
-    ...ofProtocol(IPPROTO_UDP),
-    payload(DESTINATION_PORT, NFT_REG_1),
-    compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(dhcpPort >> 8, dhcpPort & 0xff)),
-  ];
-  const isNdp = [
-    ...ofProtocol(FAMILIES.v6.icmp),
-    ...between(ICMP_TYPE, Uint8Array.of(NDP_TYPES.first), Uint8Array.of(NDP_TYPES.last)),
-  ];
-  const ndpTargets = family === 'v6' ? [to(MULTICAST), toThisNic] : [];
-  const ranges = closedRanges.filter(({ first }) => familyOf(first) === family);
-  const ownTargets = family === 'v6' && closesV6Addresses === true ? [] : [toThisNic];
-  return [
-    ['established traffic', [...inState(ESTABLISHED_OR_RELATED), ...accept]],
-    ['a VIP of this network', [...toVip, ...toListedPorts]],
-    ['a VIP without a list of ports', [...toVip, ...accept]],
-    ['a VIP before DNAT', [...wasToVip, ...accept]],
-    ...ndpTargets.map((target): Rule => ['NDP', [...target, ...isNdp, ...accept]]),
-    ['DHCP', [...to(dhcpClient), ...isDhcp, ...accept]],
-    ['link-local', [...to(helper), ...drop]],
-    ...ranges.map((range): Rule => ['a VIP whose ports are not known yet', [...to(range), ...drop]]),
-    ...ownTargets.map((target): Rule => ['the NIC has an address now', [...target, ...accept]]),
-    ...(hasCilium ? backendRules(family) : []),
-    ['the host has no address on this network', drop],
-  ];
+  const isToThisNic = fib.daddrTypeOnIif.is(LOCAL);
+  const isNdp = ip.icmpType.between(NDP_TYPES.first, NDP_TYPES.last);
+  const bridges = closedNics.filter(({ isBridge }) => isBridge);
+  const others = closedNics.filter(({ isBridge }) => !isBridge);
+  const enter = (hook: Hook['hook'], matches: readonly Statement[]): Table['chains'] =>
+    matches.length === 0
+      ? {}
+      : {
+          [`closed-${hook}`]: [
+            { hook, priority: PRIORITY },
+            ...matches.map((match) => rule(match, goto('closed'))),
+          ],
+        };
+  return {
+    sets: hasCilium ? [networkVips, backends] : [networkVips],
+    chains: {
+      ...enter(
+        'prerouting',
+        others.map(({ ifIndex }) => meta.iif.is(ifIndex)),
+      ),
+      ...enter(
+        'input',
+        bridges.map(({ ifIndex }) => meta.iif.is(ifIndex)),
+      ),
+      ...enter(
+        'forward',
+        bridges.flatMap(({ ifIndex }) => [
+          all(meta.iif.is(ifIndex), meta.oif.isNot(ifIndex)),
+          all(meta.iif.is(ifIndex), ct.isDnat),
+        ]),
+      ),
+      closed: [
+        rule('established traffic', ct.state.hasAny(ESTABLISHED | RELATED), accept),
+        rule('a VIP of this network', networkVips.has(), toListedPorts),
+        rule('a VIP without a list of ports', networkVips.has(), accept),
+        rule('a VIP before DNAT', ct.isDnat, networkVips.has(concat(meta.iif, ip.originalDaddr)), accept),
+        family === 'v6' && rule('NDP', ip.daddr.inRange(MULTICAST), isNdp, accept),
+        family === 'v6' && rule('NDP', isToThisNic, isNdp, accept),
+        rule(
+          'DHCP',
+          ip.daddr.inRange(dhcpClient),
+          meta.l4proto.is(IPPROTO_UDP),
+          th.dport.is(dhcpPort),
+          accept,
+        ),
+        rule('link-local', ip.daddr.inRange(helper), counter, drop),
+        ...closedRanges
+          .filter(({ first }) => familyOf(first) === family)
+          .map((range) =>
+            rule('a VIP whose ports are not known yet', ip.daddr.inRange(range), counter, drop),
+          ),
+        (family === 'v4' || !closesV6Addresses) && rule('the NIC has an address now', isToThisNic, accept),
+        hasCilium && rule('an endpoint of a Service', backends.has(), goto(BACKEND_CHAIN)),
+        rule('the host has no address on this network', counter, drop),
+      ],
+      ...(hasCilium && { [BACKEND_CHAIN]: [rule(counter, drop)] }),
+    },
+  };
 }
 
-/** Drops the host's own connections from a VIP, unless they stay on the host or in the VIP's subnet. */
-function* sourceChain(table: NftTable, { sourceRanges }: NetworkFilters): Iterable<NetfilterRequest> {
-  if (sourceRanges.length === 0) return;
-  const rules = sourceRanges.flatMap(({ range, subnet }) => {
-    const fromVip = inRange(source('v6'), range);
-    const onLink = subnet === undefined ? [] : [inRange(destination('v6'), prefixRange(subnet))];
-    return [
-      ...onLink.map((match) => [...fromVip, ...match, verdict(NF_ACCEPT)]),
-      [...fromVip, ...inState(STATE_NEW), counter(), verdict(NF_DROP)],
-    ];
-  });
-  yield table.chain('from-vip', { number: HOOKS.output, priority: PRIORITY });
-  for (const rule of [[...byLoopback(NFT_META_OIF), verdict(NF_ACCEPT)], ...rules])
-    yield table.rule('from-vip', undefined, rule);
-}
-
-/** Compares the packet's input (NFT_META_IIF) or output NIC (NFT_META_OIF) with `ifIndex`. */
-export function isNic(nicMetaKey: number, operator: number, ifIndex: IfIndex): readonly Attribute[] {
-  return [...loadNic(nicMetaKey), compare(NFT_REG_1, operator, nicBytes(ifIndex))];
-}
-
-export function inRange(field: Field, { first, last }: IpRange): readonly Attribute[] {
-  if (first === last) return [payload(field, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, ipToBytes(first))];
-  return between(field, ipToBytes(first), ipToBytes(last));
-}
-
-function between(field: Field, first: Uint8Array, last: Uint8Array): readonly Attribute[] {
-  return [
-    payload(field, NFT_REG_1),
-    compare(NFT_REG_1, NFT_CMP_GTE, first),
-    compare(NFT_REG_1, NFT_CMP_LTE, last),
-  ];
-}
-
-function hasDnat(): readonly Attribute[] {
-  return [conntrack(NFT_CT_STATUS, NFT_REG_1), ...hasBits(NFT_REG_1, u32Host(IPS_DST_NAT), true)];
+/** Drops the host's own IPv6 connections from a VIP, unless they stay on the host or in the VIP's subnet. */
+export function sourceChains(family: Family, { sourceRanges }: NetworkFilters): Table['chains'] {
+  if (family === 'v4' || sourceRanges.length === 0) return {};
+  const ip = IP_FIELDS.v6;
+  return {
+    'from-vip': [
+      { hook: 'output', priority: PRIORITY },
+      rule(meta.oifIsLoopback, accept),
+      ...sourceRanges.flatMap(({ range, subnet }) => [
+        subnet !== undefined && rule(ip.saddr.inRange(range), ip.daddr.inRange(prefixRange(subnet)), accept),
+        rule(ip.saddr.inRange(range), ct.state.hasAny(NEW), counter, drop),
+      ]),
+    ],
+  };
 }

@@ -14,157 +14,82 @@
  */
 
 import { CILIUM_PROXY_MARK } from '../../../iface/cilium-rules.ts';
-import { type Family, type Ip, ipToBytes } from '../../../lib/ip.ts';
-import {
-  NF_ACCEPT,
-  NF_DROP,
-  NFT_CMP_EQ,
-  NFT_GOTO,
-  NFT_META_IIF,
-  NFT_META_L4PROTO,
-  NFT_META_MARK,
-  NFT_MSG_DELSETELEM,
-  NFT_MSG_NEWSETELEM,
-  NFT_REG_1,
-} from '../../../nft/constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../nft/message.ts';
-import {
-  bitwise,
-  compare,
-  counter,
-  lookup,
-  meta,
-  payload,
-  u32Host,
-  verdict,
-} from '../../../nft/nft-expressions.ts';
-import { NFT_TYPE, NftTable, type SetElement } from '../../../nft/nft-table.ts';
-import {
-  addressOnNic,
-  byLoopback,
-  destination,
-  FAMILIES,
-  inState,
-  isNotSyn,
-  isToThisHost,
-  keyRegister,
-  nicBytes,
-  ofProtocol,
-  portKey,
-  STATE_NEW,
-} from '../../../nft/passing-rules.ts';
-import {
-  BACKEND_SET,
-  DESTINATION_PORT,
-  ESTABLISHED_OR_RELATED,
-  NETWORK_VIP_SET,
-  networkRules,
-} from './closed-nic-table.ts';
+import { BOTH_FAMILIES, type Family, type Ip } from '../../../lib/ip.ts';
+import { TableDefinition } from '../../../nft/definition.ts';
+import { ct, ESTABLISHED, fib, IP_FIELDS, LOCAL, meta, NEW, RELATED, th } from '../../../nft/fields.ts';
+import { concat } from '../../../nft/operand.ts';
+import type { Batch } from '../../../nft/requests.ts';
+import { NftSet } from '../../../nft/sets.ts';
+import { accept, counter, drop, goto } from '../../../nft/statements.ts';
+import { all, DSTNAT, rule, SRCNAT, type Table } from '../../../nft/table.ts';
+import { isNotSyn } from '../common/passing-rules.ts';
+import { closedNicRules, closedNicSets, sourceChains } from './closed-nic-table.ts';
 import type { Backend } from './local-backends.ts';
-import { type NetworkFilters, NO_NETWORK_FILTERS } from './network-filters.ts';
+import type { NetworkFilters } from './network-filters.ts';
 import type { VipFilter } from './vip-ports.ts';
 
 export type FilterEntry = VipFilter & { readonly ip: Ip };
+/** With kube-proxy, the table also keeps Service ports from reaching host processes. */
+type FilterRules = { readonly hasKubeProxy: boolean; readonly networks: NetworkFilters };
 
-const TABLE = 'lbd-ports';
-const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
-const VIP_SET = 'vips';
-const MANY_PORTS_SET = 'many-ports';
-const PORT_SET = 'service-ports';
-const FILTER_CHAIN = 'to-vip';
-const UNPROXIED_CHAIN = 'not-proxied';
+/** The tables with empty sets. `changeFilter()` and `changeBackends()` fill them. */
+export const FILTER_TABLE = new TableDefinition('lbd-ports', BOTH_FAMILIES, filterTable);
 
-/**
- * NF_INET_PRE_ROUTING, between NF_IP_PRI_MANGLE and NF_IP_PRI_NAT_DST. The filter runs after lbd's other tables have forwarded the
- * packets that belong to other hosts. A forwarded reply passes the filter on its final host as established traffic.
- */
-const BEFORE_DNAT = { number: 0, priority: -130 };
-/** NF_INET_LOCAL_IN. IPVS takes its packets at NF_IP_PRI_NAT_SRC - 1, which is 99 (net/netfilter/ipvs/ip_vs_core.c). */
-const AFTER_IPVS = { number: 1, priority: 110 };
-
-/** Creates or replaces the filter table, with empty sets. With kube-proxy, it also keeps Service ports from reaching host processes. */
-export function replaceFilterTable(
-  family: Family,
-  hasKubeProxy: boolean,
-  networks: NetworkFilters = NO_NETWORK_FILTERS,
-): readonly NetfilterRequest[] {
-  const table = TABLES[family];
-  const { type, bytes, icmp } = FAMILIES[family];
-  const address = payload(destination(family), NFT_REG_1);
-  const filter = (set: string) => [
-    address,
-    lookup(set, NFT_REG_1, undefined),
-    // Filter only packets for this host. One that it merely routes or bridges may be for another machine that uses the same address.
-    ...isToThisHost(true),
-    verdict(NFT_GOTO, FILTER_CHAIN),
-  ];
-  const accept = (comment: string, match: readonly Attribute[]) =>
-    table.rule(FILTER_CHAIN, comment, [...match, verdict(NF_ACCEPT)]);
-  return [
-    ...table.replace(),
-    table.set(VIP_SET, { id: 1, key: [type], keyBytes: bytes }),
-    table.set(MANY_PORTS_SET, { id: 2, key: [type], keyBytes: bytes }),
-    table.set(PORT_SET, { id: 3, key: [type, NFT_TYPE.protocol, NFT_TYPE.port], keyBytes: bytes + 8 }),
-    table.chain(FILTER_CHAIN),
-    table.chain('prerouting', BEFORE_DNAT),
-    table.chain('input', AFTER_IPVS),
-    table.rule('prerouting', undefined, filter(VIP_SET)),
-    ...(networks.hasCilium ? [table.rule('input', 'for the proxy of Cilium', acceptProxied())] : []),
-    table.rule('input', undefined, filter(MANY_PORTS_SET)),
-    accept('established traffic', inState(ESTABLISHED_OR_RELATED)),
-    accept('a port of a Service', toListedPort(family)),
-    accept('ICMP', ofProtocol(icmp)),
-    accept('from this host', byLoopback(NFT_META_IIF)),
-    table.rule(FILTER_CHAIN, 'service_ports_only', [counter(), verdict(NF_DROP)]),
-    ...(hasKubeProxy ? dropUnproxied(family) : []),
-    ...networkRules(table, family, networks, [
-      address,
-      lookup(VIP_SET, NFT_REG_1, undefined),
-      verdict(NFT_GOTO, FILTER_CHAIN),
-    ]),
-  ];
+function setsOf(family: Family) {
+  const { daddr } = IP_FIELDS[family];
+  return {
+    vips: new NftSet('vips', daddr),
+    manyPorts: new NftSet('many-ports', daddr),
+    servicePorts: new NftSet('service-ports', concat(daddr, meta.l4proto, th.dport)),
+  };
 }
 
-/** Cilium passes a Service's packets to Envoy without DNAT, so only their mark tells them from packets for a host process. */
-function acceptProxied(): readonly Attribute[] {
-  return [
-    meta(NFT_META_MARK, NFT_REG_1),
-    bitwise(NFT_REG_1, u32Host(CILIUM_PROXY_MARK.mask), u32Host(0)),
-    compare(NFT_REG_1, NFT_CMP_EQ, u32Host(CILIUM_PROXY_MARK.value)),
-    verdict(NF_ACCEPT),
-  ];
-}
-
-/** Drops new connections to a Service port that kube-proxy did not DNAT. Untracked packets pass, because Cilium's Envoy gets them. */
-function dropUnproxied(family: Family): readonly NetfilterRequest[] {
-  const table = TABLES[family];
-  const rule = (comment: string, expressions: readonly Attribute[]) =>
-    table.rule(UNPROXIED_CHAIN, comment, expressions);
-  return [
-    table.chain(UNPROXIED_CHAIN),
-    table.rule('input', undefined, [
-      ...inState(STATE_NEW),
-      ...toListedPort(family),
-      verdict(NFT_GOTO, UNPROXIED_CHAIN),
-    ]),
-    // Accept packets other than SYN: IPVS relies on the host's TCP stack to reset connections that began on the VIP's previous owner.
-    rule('gets a reset', [...isNotSyn(), verdict(NF_ACCEPT)]),
-    rule('from this host', [...byLoopback(NFT_META_IIF), verdict(NF_ACCEPT)]),
-    rule('service_ports_only', [counter(), verdict(NF_DROP)]),
-  ];
-}
-
-function toListedPort(family: Family): readonly Attribute[] {
-  return [
-    payload(destination(family), NFT_REG_1),
-    meta(NFT_META_L4PROTO, keyRegister(family, 0)),
-    payload(DESTINATION_PORT, keyRegister(family, 1)),
-    lookup(PORT_SET, NFT_REG_1, undefined),
-  ];
-}
-
-export function removeFilterTable(family: Family): readonly NetfilterRequest[] {
-  return TABLES[family].remove();
+function filterTable(family: Family, { hasKubeProxy, networks }: FilterRules): Table {
+  const { vips, manyPorts, servicePorts } = setsOf(family);
+  const closed = closedNicRules(family, networks, all(vips.has(), goto('to-vip')));
+  // Filter only packets for this host. One that it merely routes or bridges may be for another machine that uses the same address.
+  const isForThisHost = fib.daddrType.is(LOCAL);
+  return {
+    sets: [vips, manyPorts, servicePorts, ...(closed.sets ?? [])],
+    chains: {
+      prerouting: [
+        // After lbd's other tables have forwarded the packets of other hosts. A forwarded reply is established traffic on its final host.
+        { hook: 'prerouting', priority: DSTNAT - 30 },
+        rule(vips.has(), isForThisHost, goto('to-vip')),
+      ],
+      input: [
+        // IPVS takes its packets just before the priority of SNAT (net/netfilter/ipvs/ip_vs_core.c).
+        { hook: 'input', priority: SRCNAT + 10 },
+        // Cilium passes a Service's packets to Envoy without DNAT, so only their mark tells them from packets for a host process.
+        networks.hasCilium === true &&
+          rule(
+            'for the proxy of Cilium',
+            meta.mark.and(CILIUM_PROXY_MARK.mask).is(CILIUM_PROXY_MARK.value),
+            accept,
+          ),
+        rule(manyPorts.has(), isForThisHost, goto('to-vip')),
+        // A new connection to a Service port that kube-proxy did not DNAT. Untracked packets pass, because Cilium's Envoy gets them.
+        hasKubeProxy && rule(ct.state.hasAny(NEW), servicePorts.has(), goto('not-proxied')),
+      ],
+      'to-vip': [
+        rule('established traffic', ct.state.hasAny(ESTABLISHED | RELATED), accept),
+        rule('a port of a Service', servicePorts.has(), accept),
+        rule('ICMP', IP_FIELDS[family].isIcmp, accept),
+        rule('from this host', meta.iifIsLoopback, accept),
+        rule('service_ports_only', counter, drop),
+      ],
+      ...(hasKubeProxy && {
+        'not-proxied': [
+          // IPVS relies on the host's TCP stack to reset connections that began on the VIP's previous owner.
+          rule('gets a reset', isNotSyn, accept),
+          rule('from this host', meta.iifIsLoopback, accept),
+          rule('service_ports_only', counter, drop),
+        ],
+      }),
+      ...sourceChains(family, networks),
+      ...closed.chains,
+    },
+  };
 }
 
 /** Removes and adds VIPs with their ports, atomically, so no packet is dropped in between. A changed VIP is in both lists. */
@@ -172,51 +97,36 @@ export function* changeFilter(
   family: Family,
   removed: readonly FilterEntry[],
   added: readonly FilterEntry[],
-): Iterable<NetfilterRequest> {
-  const table = TABLES[family];
-  for (const [entries, type] of [
-    [removed, NFT_MSG_DELSETELEM],
-    [added, NFT_MSG_NEWSETELEM],
-  ] as const) {
-    const vips = (isUnlisted: boolean) =>
-      entries
-        .values()
-        .filter(({ ports }) => (isUnlisted ? ports === 'unlisted' : typeof ports === 'object'))
-        .map(({ ip }) => ({ key: ipToBytes(ip) }));
-    yield* table.add(VIP_SET, vips(false), type);
-    yield* table.add(MANY_PORTS_SET, vips(true), type);
-    yield* table.add(PORT_SET, entries.values().flatMap(portElements), type);
-    yield* table.add(NETWORK_VIP_SET, entries.values().flatMap(networkElements), type);
-  }
+): Batch {
+  const { vips, manyPorts, servicePorts } = setsOf(family);
+  const { networkVips } = closedNicSets(family);
+  const setsWith = (entries: readonly FilterEntry[]) => [
+    vips.with(entries, ({ ip, ports }) => (typeof ports === 'object' ? { key: ip } : [])),
+    manyPorts.with(entries, ({ ip, ports }) => (ports === 'unlisted' ? { key: ip } : [])),
+    servicePorts.with(entries, ({ ip, ports }) =>
+      typeof ports === 'object' ? ports.map(({ protocol, port }) => ({ key: [ip, protocol, port] })) : [],
+    ),
+    networkVips.with(entries, ({ ip, closedNic }) =>
+      closedNic === undefined ? [] : { key: [closedNic, ip] },
+    ),
+  ];
+  for (const set of setsWith(removed)) yield* FILTER_TABLE.in(family).deleteElements(set);
+  for (const set of setsWith(added)) yield* FILTER_TABLE.in(family).addElements(set);
 }
 
-export function* changeBackends(
+export function changeBackends(
   family: Family,
   change: 'add' | 'remove',
   backends: readonly Backend[],
-): Iterable<NetfilterRequest> {
-  const type = change === 'add' ? NFT_MSG_NEWSETELEM : NFT_MSG_DELSETELEM;
-  yield* TABLES[family].add(BACKEND_SET, backends.values().map(backendElement), type);
-}
-
-function backendElement({ nic, ip, protocol, port }: Backend): SetElement {
-  return { key: Uint8Array.of(...nicBytes(nic.ifIndex), ...portKey(ip, protocol, port)) };
-}
-
-export function dumpFilterRules(family: Family): NetfilterRequest {
-  return TABLES[family].dumpRules();
+): Batch {
+  const set = closedNicSets(family).backends.with(backends, ({ nic, ip, protocol, port }) => ({
+    key: [nic.ifIndex, ip, protocol, port],
+  }));
+  const table = FILTER_TABLE.in(family);
+  return change === 'add' ? table.addElements(set) : table.deleteElements(set);
 }
 
 /** The number of set elements that a VIP needs. */
 export function elementCount({ ports, closedNic }: VipFilter): number {
   return (typeof ports === 'object' ? 1 + ports.length : 1) + (closedNic === undefined ? 0 : 1);
-}
-
-function networkElements({ ip, closedNic }: FilterEntry): readonly SetElement[] {
-  return closedNic === undefined ? [] : [{ key: addressOnNic({ ip, ifIndex: closedNic }) }];
-}
-
-function portElements({ ip, ports }: FilterEntry): readonly SetElement[] {
-  if (typeof ports !== 'object') return [];
-  return ports.map(({ protocol, port }) => ({ key: portKey(ip, protocol, port) }));
 }

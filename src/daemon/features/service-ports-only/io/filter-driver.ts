@@ -1,18 +1,16 @@
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
 import { InstalledTables } from '../../../../nft/io/installed-tables.ts';
+import { readCounters } from '../../../../nft/io/read-table.ts';
 import { type SocketStore, TableSocket } from '../../../../nft/io/table-socket.ts';
 import { concatRequests } from '../../../../nft/message.ts';
-import { counterOfRule } from '../../../../nft/rule-counter.ts';
 import { ARP_TABLE } from '../arp-table.ts';
 import { BACKEND_CHAIN, hasNetworkRules } from '../closed-nic-table.ts';
 import {
   changeBackends,
   changeFilter,
-  dumpFilterRules,
   elementCount,
+  FILTER_TABLE,
   type FilterEntry,
-  removeFilterTable,
-  replaceFilterTable,
 } from '../filter-table.ts';
 import type { Backend } from '../local-backends.ts';
 import { isEmpty, type NetworkFilters, NO_NETWORK_FILTERS } from '../network-filters.ts';
@@ -25,7 +23,7 @@ export const MAX_BATCH_ELEMENTS = 50_000;
 export const ARP_TABLE_ONLY = 'only the arp table: ';
 
 type Filters = ReadonlyMap<Ip, VipFilter>;
-type Batch = { readonly removed: FilterEntry[]; readonly added: FilterEntry[] };
+type FilterChange = { readonly removed: FilterEntry[]; readonly added: FilterEntry[] };
 
 /** Programs the `lbd-ports` nftables tables, which drop packets to a VIP unless they are for a port of its Services. */
 export class FilterDriver {
@@ -81,11 +79,9 @@ export class FilterDriver {
   async backendDrops(): Promise<number | undefined> {
     let packets = 0;
     for (const family of BOTH_FAMILIES) {
-      const failure = await this.#socket.query(dumpFilterRules(family), (message) => {
-        const counter = counterOfRule(message);
-        if (counter?.chain === BACKEND_CHAIN) packets += counter.packets;
-      });
-      if (failure !== undefined) return undefined;
+      const counters = await readCounters(this.#socket, FILTER_TABLE.in(family));
+      if (counters === undefined) return undefined;
+      packets += counters.find(({ chain }) => chain === BACKEND_CHAIN)?.packets ?? 0;
     }
     return packets;
   }
@@ -94,7 +90,7 @@ export class FilterDriver {
     this.#hasEarlierRules = false;
     this.#programmedFilters.clear();
     if (this.#socket.isOpen) await this.#updateArpTable(NO_NETWORK_FILTERS);
-    await this.#socket.remove(BOTH_FAMILIES.flatMap(removeFilterTable));
+    await this.#socket.remove(FILTER_TABLE.remove());
   }
 
   /** Closes the netlink socket. The nftables tables that it owns stay in the kernel as long as systemd keeps a copy of it. */
@@ -110,8 +106,16 @@ export class FilterDriver {
     const hasTable = programmed === undefined ? undefined : needsTable(programmed);
     if (hasTable !== true) this.#programmedBackends.delete(family);
     if (!needsTable(wanted))
-      return hasTable === false ? undefined : this.#socket.change(removeFilterTable(family));
-    let setup = hasTable === true ? [] : replaceFilterTable(family, this.#hasKubeProxy, this.#networks);
+      return hasTable === false ? undefined : this.#socket.change(FILTER_TABLE.in(family).remove());
+    let setup =
+      hasTable === true
+        ? []
+        : [
+            ...FILTER_TABLE.only(family).replace({
+              hasKubeProxy: this.#hasKubeProxy,
+              networks: this.#networks,
+            }),
+          ];
     for (const { removed, added } of batchesOf(programmed ?? new Map(), wanted)) {
       const failure = await this.#socket.change(concatRequests(setup, changeFilter(family, removed, added)));
       if (failure !== undefined) return failure;
@@ -155,8 +159,8 @@ function backendKey({ nic, ip, protocol, port }: Backend): string {
 }
 
 /** Splits the changes from `programmed` to `wanted` into netlink batches. All changes of one VIP stay in the same batch. */
-function* batchesOf(programmed: Filters, wanted: Filters): Iterable<Batch> {
-  let batch: Batch = { removed: [], added: [] };
+function* batchesOf(programmed: Filters, wanted: Filters): Iterable<FilterChange> {
+  let batch: FilterChange = { removed: [], added: [] };
   let elements = 0;
   for (const ip of new Set([...programmed.keys(), ...wanted.keys()])) {
     const [before, after] = [programmed.get(ip), wanted.get(ip)];
