@@ -30,7 +30,8 @@ function integer(id: number, bytes: number, order: 'network' | 'host'): Required
     write(target, at, value) {
       for (let index = 0; index < bytes; index++) target[at + index] = value >>> shiftOf(index);
     },
-    read: (source) => source.reduce((sum, byte, index) => sum + byte * 2 ** shiftOf(index), 0),
+    read: (source) =>
+      source.subarray(0, bytes).reduce((sum, byte, index) => sum + byte * 2 ** shiftOf(index), 0),
   };
 }
 

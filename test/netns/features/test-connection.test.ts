@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
 import { type TestContext, test } from 'node:test';
 import { runTestConnection } from '../../../src/daemon/features/common/io/test-connection.ts';
-import { replaceEgressTable } from '../../../src/daemon/features/egress/egress-table.ts';
+import { EGRESS_TABLE } from '../../../src/daemon/features/egress/egress-table.ts';
 import { replaceSpreadTable } from '../../../src/daemon/features/spread/nft/spread-table.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
@@ -78,7 +78,10 @@ for (const { family, network, suffix, ttlOption } of [
       addresses: [{ ip: vip, ifIndex }],
       replyHops: [{ block, ifIndex, host }],
     };
-    assert.equal(await netfilter.change(replaceEgressTable(family, rules, [], 30_000)), undefined);
+    assert.equal(
+      await netfilter.change(EGRESS_TABLE.only(family).replace({ ...rules, pods: [], timeoutMs: 30_000 })),
+      undefined,
+    );
     assert.equal(await runTestConnection({ vip, port, target, targetPort: 53 }, own), 'ECONNREFUSED');
   });
 

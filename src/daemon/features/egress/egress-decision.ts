@@ -14,11 +14,10 @@ import {
   type TestedOwner,
   targetsIn,
 } from '../common/connectivity-test-owners.ts';
-import type { Detour } from './detour-rules.ts';
 import type { EgressFlow } from './egress-flow.ts';
 import type { EgressNeighbour, EgressPath } from './egress-plan.ts';
 import type { EgressPods } from './egress-pods.ts';
-import type { EgressRules, SnatPod } from './egress-table.ts';
+import type { Detour, EgressRules, SnatPod } from './egress-table.ts';
 import type { PortUsage, VipPortUsage } from './io/egress-conntrack.ts';
 import type { EgressRefusal } from './messages.ts';
 import type { PortBlockInputs, PortBlocks } from './port-blocks.ts';
