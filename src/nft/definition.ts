@@ -1,21 +1,23 @@
 import { type Batch, TableRequests } from './requests.ts';
 import type { Table, TableFamily } from './table.ts';
 
+/** Returns undefined if the family needs no table. `isInstalled`: this process has created the table, and it still exists. */
+type Build<State, Of> = (family: Of, state: State, isInstalled: boolean) => Table | undefined;
+
 /** One of lbd's tables in all its families, as a function of a state. */
 export class TableDefinition<State, Of extends TableFamily = TableFamily> {
   readonly name: string;
   readonly families: readonly Of[];
-  readonly #build: (family: TableFamily, state: State) => Table | undefined;
+  readonly #build: Build<State, TableFamily>;
 
-  /** `build` returns undefined if a family needs no table. */
-  constructor(name: string, families: readonly Of[], build: (family: Of, state: State) => Table | undefined) {
+  constructor(name: string, families: readonly Of[], build: Build<State, Of>) {
     this.name = name;
     this.families = families;
-    this.#build = (family, state) => build(family as Of, state);
+    this.#build = build as Build<State, TableFamily>;
   }
 
-  build(family: Of, state: State): Table | undefined {
-    return this.#build(family, state);
+  build(family: Of, state: State, isInstalled = false): Table | undefined {
+    return this.#build(family, state, isInstalled);
   }
 
   /** The same table in one family. */
@@ -30,7 +32,7 @@ export class TableDefinition<State, Of extends TableFamily = TableFamily> {
 
   /** The batch that replaces the tables, whatever the kernel has. */
   *replace(state: State): Batch {
-    for (const family of this.families) yield* this.in(family).replace(this.#build(family, state));
+    for (const family of this.families) yield* this.in(family).replace(this.build(family, state));
   }
 
   *remove(): Batch {

@@ -31,7 +31,7 @@ export class InstalledTables<State> {
   async apply(state: State): Promise<string | undefined> {
     const changes = new Map<TableFamily, { wanted: Table | undefined; parts: readonly Batch[] }>();
     for (const family of this.#definition.families) {
-      const wanted = this.#definition.build(family, state);
+      const wanted = this.#definition.build(family, state, typeof this.#installed.get(family) === 'object');
       const parts = await this.#changeTo(family, wanted);
       if (parts.length > 0) changes.set(family, { wanted, parts });
     }

@@ -1,4 +1,5 @@
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import { InstalledTables } from '../../../../nft/io/installed-tables.ts';
 import { type SocketStore, TableSocket } from '../../../../nft/io/table-socket.ts';
 import { concatRequests, type NetfilterMessage, type NetfilterRequest } from '../../../../nft/message.ts';
 import type { ConnectionCount } from '../measured-shares.ts';
@@ -9,7 +10,7 @@ import {
   renewDatagramTables,
   replaceDatagramTables,
 } from '../nft/datagram-table.ts';
-import { changeNodePorts, type NodePort, removeNodePorts, replaceNodePorts } from '../nft/node-port-table.ts';
+import { NODE_PORT_TABLE, type NodePort } from '../nft/node-port-table.ts';
 import {
   type DelayedAddress,
   removeSearchTables,
@@ -50,13 +51,13 @@ export class SpreadDriver {
   #servedFamilies: readonly Family[] = [];
   /** A fingerprint of the `lbd-servers` elements, for each family whose table this process created. */
   readonly #serverFingerprints = new Map<Family, string>();
-  /** A fingerprint of the `lbd-node-ports` elements, for each family whose table this process created. */
-  readonly #nodePortFingerprints = new Map<Family, string>();
+  readonly #nodePorts: InstalledTables<readonly NodePort[]>;
   /** The kinds of table whose leftovers from an earlier lbd process have been removed. A kind is identified by its fingerprint map. */
   readonly #cleanedUpTableKinds = new Set<Map<Family, string>>();
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
+    this.#nodePorts = new InstalledTables(this.#socket, NODE_PORT_TABLE);
   }
 
   get hasEarlierRules(): boolean {
@@ -121,14 +122,8 @@ export class SpreadDriver {
   }
 
   /** Programs the DNAT of this host's own connections, from an active-active VIP to a NodePort. Resolves with the reason on failure. */
-  async updateNodePorts(ports: readonly NodePort[]): Promise<string | undefined> {
-    return this.#syncTables(
-      this.#nodePortFingerprints,
-      ports,
-      replaceNodePorts,
-      changeNodePorts,
-      removeNodePorts,
-    );
+  updateNodePorts(ports: readonly NodePort[]): Promise<string | undefined> {
+    return this.#nodePorts.apply(ports);
   }
 
   /** Syncs one kind of nftables table with `wanted`: creates it per IP family when first needed, and later changes only elements. */
@@ -182,7 +177,7 @@ export class SpreadDriver {
       ...removeDatagramTables(),
       ...removeSearchTables(),
       ...removeServerTables(BOTH_FAMILIES),
-      ...removeNodePorts(BOTH_FAMILIES),
+      ...NODE_PORT_TABLE.remove(),
     ]);
   }
 
@@ -196,7 +191,7 @@ export class SpreadDriver {
     this.#rulesFingerprint = undefined;
     this.#hasCreatedTable = false;
     this.#serverFingerprints.clear();
-    this.#nodePortFingerprints.clear();
+    this.#nodePorts.forget();
     this.#restartCounts([]);
   }
 
