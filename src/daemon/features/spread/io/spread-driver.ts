@@ -1,4 +1,4 @@
-import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, type Ip } from '../../../../lib/ip.ts';
 import { InstalledTables } from '../../../../nft/io/installed-tables.ts';
 import { type SocketStore, TableSocket } from '../../../../nft/io/table-socket.ts';
 import { concatRequests, type NetfilterMessage, type NetfilterRequest } from '../../../../nft/message.ts';
@@ -19,12 +19,7 @@ import {
   setResetDelays,
 } from '../nft/search-table.ts';
 import { dumpServed, removeServedTables, replaceServedTables, servedFamilies } from '../nft/served-table.ts';
-import {
-  changeServers,
-  removeServerTables,
-  replaceServers,
-  type ServedAddress,
-} from '../nft/server-table.ts';
+import { SERVER_TABLE, type ServedAddress } from '../nft/server-table.ts';
 import {
   chainTo,
   dumpHostCounts,
@@ -49,14 +44,12 @@ export class SpreadDriver {
   /** New connections per serving host and VIP. The key is the host's nftables chain and the VIP, separated by a space. */
   readonly #trafficByVip = new TrafficSum();
   #servedFamilies: readonly Family[] = [];
-  /** A fingerprint of the `lbd-servers` elements, for each family whose table this process created. */
-  readonly #serverFingerprints = new Map<Family, string>();
+  readonly #servers: InstalledTables<readonly ServedAddress[]>;
   readonly #nodePorts: InstalledTables<readonly NodePort[]>;
-  /** The kinds of table whose leftovers from an earlier lbd process have been removed. A kind is identified by its fingerprint map. */
-  readonly #cleanedUpTableKinds = new Set<Map<Family, string>>();
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
+    this.#servers = new InstalledTables(this.#socket, SERVER_TABLE);
     this.#nodePorts = new InstalledTables(this.#socket, NODE_PORT_TABLE);
   }
 
@@ -111,47 +104,13 @@ export class SpreadDriver {
   }
 
   /** Programs the DNAT from `[[address]]` VIPs to the server that handles their connections. Resolves with the reason on failure. */
-  async updateServers(addresses: readonly ServedAddress[]): Promise<string | undefined> {
-    return this.#syncTables(
-      this.#serverFingerprints,
-      addresses,
-      replaceServers,
-      changeServers,
-      removeServerTables,
-    );
+  updateServers(addresses: readonly ServedAddress[]): Promise<string | undefined> {
+    return this.#servers.apply(addresses);
   }
 
   /** Programs the DNAT of this host's own connections, from an active-active VIP to a NodePort. Resolves with the reason on failure. */
   updateNodePorts(ports: readonly NodePort[]): Promise<string | undefined> {
     return this.#nodePorts.apply(ports);
-  }
-
-  /** Syncs one kind of nftables table with `wanted`: creates it per IP family when first needed, and later changes only elements. */
-  async #syncTables<Entry extends { readonly ip: Ip }>(
-    programmed: Map<Family, string>,
-    wanted: readonly Entry[],
-    replace: (family: Family, entries: readonly Entry[]) => Iterable<NetfilterRequest>,
-    change: (family: Family, entries: readonly Entry[]) => Iterable<NetfilterRequest>,
-    remove: (families: readonly Family[]) => Iterable<NetfilterRequest>,
-  ): Promise<string | undefined> {
-    if (this.hasEarlierRules && this.#socket.isOpen && !this.#cleanedUpTableKinds.has(programmed)) {
-      // Remove an earlier process's tables that this one does not need, because nothing else would replace them.
-      const unused = BOTH_FAMILIES.filter((family) => !wanted.some(({ ip }) => familyOf(ip) === family));
-      const failure = unused.length === 0 ? undefined : await this.#socket.change(remove(unused));
-      if (failure !== undefined) return failure;
-    }
-    this.#cleanedUpTableKinds.add(programmed);
-    for (const family of BOTH_FAMILIES) {
-      const entries = wanted.filter(({ ip }) => familyOf(ip) === family);
-      const fingerprint = JSON.stringify(entries);
-      const oldFingerprint = programmed.get(family);
-      if (fingerprint === oldFingerprint || (oldFingerprint === undefined && entries.length === 0)) continue;
-      const changes = oldFingerprint === undefined ? replace : change;
-      const failure = await this.#socket.change(changes(family, entries));
-      if (failure !== undefined) return failure;
-      programmed.set(family, fingerprint);
-    }
-    return undefined;
   }
 
   /** Returns the traffic sent to each host since the last call, keyed by the host's nftables chain. Includes tables replaced meanwhile. */
@@ -176,7 +135,7 @@ export class SpreadDriver {
       ...removeServedTables(),
       ...removeDatagramTables(),
       ...removeSearchTables(),
-      ...removeServerTables(BOTH_FAMILIES),
+      ...SERVER_TABLE.remove(),
       ...NODE_PORT_TABLE.remove(),
     ]);
   }
@@ -190,7 +149,7 @@ export class SpreadDriver {
   #resetState(): void {
     this.#rulesFingerprint = undefined;
     this.#hasCreatedTable = false;
-    this.#serverFingerprints.clear();
+    this.#servers.forget();
     this.#nodePorts.forget();
     this.#restartCounts([]);
   }
