@@ -18,7 +18,7 @@ import {
   type SearchRules,
   setResetDelays,
 } from '../nft/search-table.ts';
-import { dumpServed, removeServedTables, replaceServedTables, servedFamilies } from '../nft/served-table.ts';
+import { countingSet, SERVED_TABLE, servedFamilies } from '../nft/served-table.ts';
 import { SERVER_TABLE, type ServedAddress } from '../nft/server-table.ts';
 import {
   chainTo,
@@ -73,7 +73,7 @@ export class SpreadDriver {
     const spreadRequests = isSpreadNew
       ? concatRequests(
           replaceSpreadTable(spread, addresses),
-          replaceServedTables(spread.ports),
+          SERVED_TABLE.replace(spread.ports),
           replaceDatagramTables(spread),
         )
       : renewAddresses(addresses);
@@ -132,7 +132,7 @@ export class SpreadDriver {
     this.#resetState();
     await this.#socket.remove([
       ...removeSpreadTable(),
-      ...removeServedTables(),
+      ...SERVED_TABLE.remove(),
       ...removeDatagramTables(),
       ...removeSearchTables(),
       ...SERVER_TABLE.remove(),
@@ -175,7 +175,9 @@ export class SpreadDriver {
     });
     const sets = [
       ...activeChains.map((chain) => [chain, dumpHostCounts(chain)] as const),
-      ...this.#servedFamilies.map((family) => [localChain, dumpServed(family)] as const),
+      ...this.#servedFamilies.map(
+        (family) => [localChain, SERVED_TABLE.in(family).dumpElements(countingSet(family))] as const,
+      ),
     ];
     for (const [chain, request] of sets)
       await dump(request, (message) => {

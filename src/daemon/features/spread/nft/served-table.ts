@@ -1,53 +1,41 @@
 /** The `lbd-served` tables count the connections that a VIP's owner serves itself. Some of these bypass the table `netdev lbd`. */
 
-import { type Family, familyOf } from '../../../../lib/ip.ts';
-import { NFT_REG_1 } from '../../../../nft/constants.ts';
-import type { NetfilterRequest } from '../../../../nft/message.ts';
-import { lookup } from '../../../../nft/nft-expressions.ts';
-import { NFT_TYPE, NftTable } from '../../../../nft/nft-table.ts';
-import { FAMILIES, tcpDestination } from '../../../../nft/passing-rules.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import { TableDefinition } from '../../../../nft/definition.ts';
+import { ACK, IP_FIELDS, SYN, tcp } from '../../../../nft/fields.ts';
+import { concat } from '../../../../nft/operand.ts';
+import { NftSet } from '../../../../nft/sets.ts';
+import { RAW, rule, type Table } from '../../../../nft/table.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
-import { countByVip, countingSet, matchSyn } from './connection-counts.ts';
-import { addressAndPort, type SpreadPortEntry } from './spread-table.ts';
+import type { SpreadPortEntry } from './spread-table.ts';
 
-const TABLE = 'lbd-served';
-const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
-/** NF_INET_PRE_ROUTING with NF_IP_PRI_RAW, before any DNAT. */
-const BEFORE_DNAT = { number: 0, priority: -300 };
-const COUNTS_SET = 'connections';
+export const SERVED_TABLE = new TableDefinition('lbd-served', BOTH_FAMILIES, servedTable);
+
+/** The first packet of a TCP connection. */
+export const isNewConnection = tcp.flags.and(SYN | ACK).is(SYN);
+
+/** A set in which the kernel counts new TCP connections per VIP. Bounded by the VIPs, and by the kernel at 65,535. */
+export function countingSet(family: Family, name = 'connections'): NftSet<Ip> {
+  return new NftSet(name, IP_FIELDS[family].daddr, { flags: ['dynamic'] });
+}
 
 /** The IP families that need an `lbd-served` table: those in which an active-active VIP has a TCP port. */
 export function servedFamilies(ports: readonly SpreadPortEntry[]): readonly Family[] {
   return [...new Set(ports.filter(({ protocol }) => protocol === IPPROTO_TCP).map(({ ip }) => familyOf(ip)))];
 }
 
-export function* replaceServedTables(ports: readonly SpreadPortEntry[]): Iterable<NetfilterRequest> {
-  yield* removeServedTables();
-  for (const family of servedFamilies(ports)) {
-    const table = TABLES[family];
-    const { type, bytes } = FAMILIES[family];
-    yield* table.replace();
-    yield countingSet(table, COUNTS_SET, 1, family);
-    yield table.set('ports', { id: 2, key: [type, NFT_TYPE.port], keyBytes: bytes + 4 });
-    const tcpPorts = Iterator.from(ports).filter(
-      ({ ip, protocol }) => protocol === IPPROTO_TCP && familyOf(ip) === family,
-    );
-    const keys = tcpPorts.map((port) => ({ key: addressAndPort(port) }));
-    yield* table.add('ports', keys);
-    yield table.chain('prerouting', BEFORE_DNAT);
-    yield table.rule('prerouting', undefined, [
-      ...matchSyn(),
-      ...tcpDestination(family),
-      lookup('ports', NFT_REG_1, undefined),
-      ...countByVip(COUNTS_SET, family),
-    ]);
-  }
-}
-
-export function removeServedTables(): readonly NetfilterRequest[] {
-  return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
-}
-
-export function dumpServed(family: Family): NetfilterRequest {
-  return TABLES[family].dumpElements(COUNTS_SET);
+function servedTable(family: Family, allPorts: readonly SpreadPortEntry[]): Table | undefined {
+  const tcpPorts = allPorts.filter(({ ip, protocol }) => protocol === IPPROTO_TCP && familyOf(ip) === family);
+  if (tcpPorts.length === 0) return undefined;
+  const connections = countingSet(family);
+  const ports = new NftSet('ports', concat(IP_FIELDS[family].daddr, tcp.dport));
+  return {
+    sets: [connections, ports.with(tcpPorts, ({ ip, port }) => ({ key: [ip, port] }))],
+    chains: {
+      prerouting: [
+        { hook: 'prerouting', priority: RAW },
+        rule(isNewConnection, ports.has(), connections.count()),
+      ],
+    },
+  };
 }
