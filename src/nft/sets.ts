@@ -37,7 +37,10 @@ export type Element<Key, Value> = {
 };
 
 /** Converts an item to any number of elements, as in `flatMap()`. It runs only when the elements are compared or sent. */
-type ToElements<Item, Key, Value> = (item: Item) => Element<Key, Value> | readonly Element<Key, Value>[];
+type ToElements<Item, Key, Value> = (
+  item: Item,
+  index: number,
+) => Element<Key, Value> | readonly Element<Key, Value>[];
 
 /** Items that are compared by their keys in a collection, without conversion. The same `id` and key must mean the same element. */
 export type KeyedItems<Item, Key, Value> = {
@@ -56,12 +59,14 @@ export type FilledSet<Key = unknown, Value = unknown> = {
   elements(): Iterable<Element<Key, Value>>;
 };
 
-/** A set without elements. The methods for rules load the set's own key, unless they get another of the same type. */
+/** Create one for each value of a table. Its statements load the set's own key, unless they get another of the same type. */
 export class NftSet<Key, Value = never> implements FilledSet<Key, Value> {
   readonly name: string;
   readonly keyType: DataType<Key>;
   readonly valueType: DataType<Value> | 'verdict' | undefined = undefined;
   readonly options: SetOptions;
+  keyed?: readonly KeyedItems<unknown, Key, Value>[];
+  elements: () => Iterable<Element<Key, Value>> = () => [];
   readonly #key: Operand<Key>;
 
   constructor(name: string, key: Operand<Key>, options: SetOptions = {}) {
@@ -91,19 +96,17 @@ export class NftSet<Key, Value = never> implements FilledSet<Key, Value> {
     return this.#change(k.NFT_DYNSET_OP_DELETE, key);
   }
 
-  elements(): Iterable<Element<Key, Value>> {
-    return [];
-  }
-
-  /** The set with elements, for a table. `items` must not change afterwards. */
-  with<Item>(items: readonly Item[], toElements: ToElements<Item, Key, Value>): FilledSet<Key, Value> {
-    return { ...this, elements: () => items.values().flatMap((item) => [toElements(item)].flat()) };
+  /** Gives the set its elements, and returns it. `items` must not change afterwards. */
+  with<Item>(items: readonly Item[], toElements: ToElements<Item, Key, Value>): this {
+    this.elements = () => items.values().flatMap((item, index) => listOf(toElements(item, index)));
+    return this;
   }
 
   /** The same for thousands of elements that are compared often. */
-  withKeyed<Item>(keyed: readonly KeyedItems<Item, Key, Value>[]): FilledSet<Key, Value> {
-    const elements = () => keyed.values().flatMap(({ items, toElement }) => items.values().map(toElement));
-    return { ...this, keyed, elements };
+  withKeyed<Item>(keyed: readonly KeyedItems<Item, Key, Value>[]): this {
+    this.keyed = keyed;
+    this.elements = () => keyed.values().flatMap(({ items, toElement }) => items.values().map(toElement));
+    return this;
   }
 
   protected lookupInto(register: number | undefined, key: Operand<Key> = this.#key): Statement {
@@ -163,4 +166,8 @@ export class VerdictMap<Key> extends NftSet<Key, string> {
   goto(key?: Operand<Key>): Statement {
     return this.lookupInto(k.NFT_REG_VERDICT, key);
   }
+}
+
+function listOf<Item>(oneOrMany: Item | readonly Item[]): readonly Item[] {
+  return Array.isArray(oneOrMany) ? oneOrMany : [oneOrMany as Item];
 }

@@ -46,3 +46,11 @@ export function rule(...parts: readonly (Statement | string | false)[]): Rule {
 export function all(...statements: readonly Statement[]): Statement {
   return statements.flat();
 }
+
+/** One table with the sets and chains of all parts. */
+export function combine(parts: readonly Table[]): Table {
+  return {
+    sets: parts.flatMap(({ sets = [] }) => sets),
+    chains: Object.fromEntries(parts.flatMap(({ chains }) => Object.entries(chains))),
+  };
+}

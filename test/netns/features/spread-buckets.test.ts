@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { bucketChains } from '../../../src/daemon/features/spread/nft/bucket-chains.ts';
 import { bucketOfClient } from '../../../src/daemon/features/spread/nft/client-bucket.ts';
-import { bucketChains } from '../../../src/daemon/features/spread/nft/spread-table.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
-import { NFT_CMP_EQ, NFT_META_MARK, NFT_REG_1 } from '../../../src/nft/constants.ts';
+import { meta } from '../../../src/nft/fields.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
-import { compare, counter, meta, u32Host } from '../../../src/nft/nft-expressions.ts';
-import { NftTable } from '../../../src/nft/nft-table.ts';
-import { FAMILIES } from '../../../src/nft/passing-rules.ts';
+import { TableRequests } from '../../../src/nft/requests.ts';
+import { counter } from '../../../src/nft/statements.ts';
+import { rule } from '../../../src/nft/table.ts';
 import { enterOwnNamespace, ip, run, SKIP } from '../own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);
@@ -47,16 +47,12 @@ for (const [family, client] of [
     ip(`address add ${client} dev lo nodad`);
     const socket = NetfilterSocket.open();
     t.after(() => socket.close());
-    const table = new NftTable(FAMILIES[family].family, 'test');
-    const is = (value: number) => compare(NFT_REG_1, NFT_CMP_EQ, u32Host(value));
     for (const { chain, bucket } of bucketChains(family, 0, SEED)) {
       const expected = bucketOfClient(client, chain.startsWith('connection') ? CLIENT_PORT : undefined, SEED);
-      const rule = [...bucket, is(expected), meta(NFT_META_MARK, NFT_REG_1), is(MARK), counter()];
-      const requests = [
-        ...table.replace(),
-        table.chain('output', { number: 3, priority: 0 }),
-        table.rule('output', undefined, rule),
-      ];
+      const count = rule(bucket.is(expected), meta.mark.is(MARK), counter);
+      const requests = new TableRequests(family, 'test').replace({
+        chains: { output: [{ hook: 'output', priority: 0 }, count] },
+      });
       assert.equal(await socket.change(requests), undefined);
       run('python3', '-c', SEND, client, chain.includes('errors') ? 'quoted' : 'header');
       assert.match(run('nft', 'list', 'ruleset'), /counter packets 1 /, chain);

@@ -4,7 +4,7 @@ import { createServer, type Socket } from 'node:net';
 import { type TestContext, test } from 'node:test';
 import { runTestConnection } from '../../../src/daemon/features/common/io/test-connection.ts';
 import { EGRESS_TABLE } from '../../../src/daemon/features/egress/egress-table.ts';
-import { replaceSpreadTable } from '../../../src/daemon/features/spread/nft/spread-table.ts';
+import { SPREAD_TABLE } from '../../../src/daemon/features/spread/nft/spread-table.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
 import { MAX_FORWARDED_TTL } from '../../../src/nft/passing-rules.ts';
@@ -98,7 +98,7 @@ for (const { family, network, suffix, ttlOption } of [
       nics: [{ ifIndex, name: 'eth0' }],
       testPorts: [{ ip: vip, ifIndex, port, host }],
     };
-    assert.equal(await netfilter.change(replaceSpreadTable(rules, [])), undefined);
+    assert.equal(await netfilter.change(SPREAD_TABLE.replace({ ...rules, addresses: [] })), undefined);
     const program = `from socket import *
 s = socket(getaddrinfo('${vip}', 0)[0][0])
 s.setsockopt(${ttlOption}, ${MAX_FORWARDED_TTL})

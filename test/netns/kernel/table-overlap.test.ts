@@ -2,7 +2,8 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { describe, type TestContext, test } from 'node:test';
-import { BUCKETS, replaceSpreadTable } from '../../../src/daemon/features/spread/nft/spread-table.ts';
+import { BUCKETS } from '../../../src/daemon/features/spread/nft/bucket-chains.ts';
+import { SPREAD_TABLE } from '../../../src/daemon/features/spread/nft/spread-table.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { NFPROTO_INET } from '../../../src/nft/constants.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
@@ -68,7 +69,8 @@ describe('replacing a table', { skip: SKIP }, () => {
       testPorts: [],
     } as const;
     const socket = open(t);
-    const replace = () => socket.change(replaceSpreadTable(rules, [{ ip: VIP, timeoutMs: 600_000 }]));
+    const replace = () =>
+      socket.change(SPREAD_TABLE.replace({ ...rules, addresses: [{ ip: VIP, timeoutMs: 600_000 }] }));
     assert.equal(await replace(), undefined);
     const flood = spawn('nsenter', ['-t', String(node.pid), '-n', 'python3', '-c', FLOOD], {
       stdio: 'inherit',

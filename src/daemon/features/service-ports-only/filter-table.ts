@@ -19,7 +19,7 @@ import { TableDefinition } from '../../../nft/definition.ts';
 import { ct, ESTABLISHED, fib, IP_FIELDS, LOCAL, meta, NEW, RELATED, th } from '../../../nft/fields.ts';
 import { concat } from '../../../nft/operand.ts';
 import type { Batch } from '../../../nft/requests.ts';
-import { NftSet } from '../../../nft/sets.ts';
+import { type FilledSet, NftSet } from '../../../nft/sets.ts';
 import { accept, counter, drop, goto } from '../../../nft/statements.ts';
 import { all, DSTNAT, rule, SRCNAT, type Table } from '../../../nft/table.ts';
 import { isNotSyn } from '../common/passing-rules.ts';
@@ -98,9 +98,14 @@ export function* changeFilter(
   removed: readonly FilterEntry[],
   added: readonly FilterEntry[],
 ): Batch {
+  for (const set of setsWith(family, removed)) yield* FILTER_TABLE.in(family).deleteElements(set);
+  for (const set of setsWith(family, added)) yield* FILTER_TABLE.in(family).addElements(set);
+}
+
+function setsWith(family: Family, entries: readonly FilterEntry[]): readonly FilledSet[] {
   const { vips, manyPorts, servicePorts } = setsOf(family);
   const { networkVips } = closedNicSets(family);
-  const setsWith = (entries: readonly FilterEntry[]) => [
+  return [
     vips.with(entries, ({ ip, ports }) => (typeof ports === 'object' ? { key: ip } : [])),
     manyPorts.with(entries, ({ ip, ports }) => (ports === 'unlisted' ? { key: ip } : [])),
     servicePorts.with(entries, ({ ip, ports }) =>
@@ -110,8 +115,6 @@ export function* changeFilter(
       closedNic === undefined ? [] : { key: [closedNic, ip] },
     ),
   ];
-  for (const set of setsWith(removed)) yield* FILTER_TABLE.in(family).deleteElements(set);
-  for (const set of setsWith(added)) yield* FILTER_TABLE.in(family).addElements(set);
 }
 
 export function changeBackends(

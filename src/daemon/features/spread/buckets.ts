@@ -9,7 +9,7 @@ import type { MemberName } from '../../../election/types.ts';
 import { hashText, ranksBefore, rendezvousHash } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { SearchRole } from './facts.ts';
-import { BUCKETS } from './nft/spread-table.ts';
+import { BUCKETS } from './nft/bucket-chains.ts';
 
 export type BucketHost = {
   readonly name: MemberName;

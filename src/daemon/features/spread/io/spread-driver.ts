@@ -1,36 +1,25 @@
 import { BOTH_FAMILIES, type Family, type Ip } from '../../../../lib/ip.ts';
 import { InstalledTables } from '../../../../nft/io/installed-tables.ts';
+import { readCounters, readElements } from '../../../../nft/io/read-table.ts';
 import { type SocketStore, TableSocket } from '../../../../nft/io/table-socket.ts';
-import { concatRequests, type NetfilterMessage, type NetfilterRequest } from '../../../../nft/message.ts';
+import { concatRequests } from '../../../../nft/message.ts';
+import type { TableRequests } from '../../../../nft/requests.ts';
+import type { FilledSet } from '../../../../nft/sets.ts';
 import type { ConnectionCount } from '../measured-shares.ts';
-import { decodeCounts } from '../nft/connection-counts.ts';
-import {
-  removeDatagramTables,
-  renewDatagramTable,
-  renewDatagramTables,
-  replaceDatagramTables,
-} from '../nft/datagram-table.ts';
+import { countingSet } from '../nft/connection-counts.ts';
+import { DATAGRAM_TABLE, renewDatagramTable, renewDatagramTables } from '../nft/datagram-table.ts';
 import { NODE_PORT_TABLE, type NodePort } from '../nft/node-port-table.ts';
-import {
-  type DelayedAddress,
-  removeSearchTables,
-  replaceSearchTables,
-  type SearchRules,
-  setResetDelays,
-} from '../nft/search-table.ts';
-import { countingSet, SERVED_TABLE, servedFamilies } from '../nft/served-table.ts';
+import { type DelayedAddress, SEARCH_TABLE, type SearchRules, setResetDelays } from '../nft/search-table.ts';
+import { SERVED_TABLE, servedFamilies } from '../nft/served-table.ts';
 import { SERVER_TABLE, type ServedAddress } from '../nft/server-table.ts';
 import {
   chainTo,
-  dumpHostCounts,
-  dumpSpreadTable,
-  removeSpreadTable,
   renewAddresses,
-  replaceSpreadTable,
+  SPREAD_TABLE,
   type SpreadAddressEntry,
   type SpreadRules,
 } from '../nft/spread-table.ts';
-import { decodeTraffic, type Traffic, TrafficSum } from '../nft/traffic-counters.ts';
+import { type Traffic, TrafficSum } from '../nft/traffic-counters.ts';
 
 /** Programs the active-active nftables tables. Each VIP's entry has a timeout, so that it expires if lbd hangs. */
 export class SpreadDriver {
@@ -72,16 +61,16 @@ export class SpreadDriver {
     if (isSpreadNew) await this.#readCounters();
     const spreadRequests = isSpreadNew
       ? concatRequests(
-          replaceSpreadTable(spread, addresses),
+          SPREAD_TABLE.replace({ ...spread, addresses }),
           SERVED_TABLE.replace(spread.ports),
-          replaceDatagramTables(spread),
+          DATAGRAM_TABLE.replace(spread),
         )
       : renewAddresses(addresses);
     const failure = await this.#socket.change(
       concatRequests(
         spreadRequests,
         renewDatagramTables(spread, addresses),
-        isSearchNew ? replaceSearchTables(search) : [],
+        isSearchNew ? SEARCH_TABLE.replace(search) : [],
         this.#hasResetDelays || delayed.length > 0 ? setResetDelays(search, delayed) : [],
       ),
     );
@@ -131,10 +120,10 @@ export class SpreadDriver {
     await this.#readCounters();
     this.#resetState();
     await this.#socket.remove([
-      ...removeSpreadTable(),
+      ...SPREAD_TABLE.remove(),
       ...SERVED_TABLE.remove(),
-      ...removeDatagramTables(),
-      ...removeSearchTables(),
+      ...DATAGRAM_TABLE.remove(),
+      ...SEARCH_TABLE.remove(),
       ...SERVER_TABLE.remove(),
       ...NODE_PORT_TABLE.remove(),
     ]);
@@ -162,27 +151,21 @@ export class SpreadDriver {
 
   async #readCounters(): Promise<void> {
     if (!this.#hasCreatedTable) return;
+    const [table, localChain] = [SPREAD_TABLE.in('netdev'), chainTo(undefined)];
     // Ignore errors: a failure to read statistics must not block rule updates.
-    const dump = (request: NetfilterRequest, onMessage: (message: NetfilterMessage) => void) =>
-      this.#socket.query(request, onMessage).catch(() => {});
-    const localChain = chainTo(undefined);
-    const activeChains: string[] = [];
-    await dump(dumpSpreadTable(), (message) => {
-      const counted = decodeTraffic(message);
-      if (counted === undefined) return;
-      const added = this.#trafficByHost.record(counted.chain, counted.traffic);
-      if (added.connections > 0 && counted.chain !== localChain) activeChains.push(counted.chain);
-    });
-    const sets = [
-      ...activeChains.map((chain) => [chain, dumpHostCounts(chain)] as const),
-      ...this.#servedFamilies.map(
-        (family) => [localChain, SERVED_TABLE.in(family).dumpElements(countingSet(family))] as const,
-      ),
-    ];
-    for (const [chain, request] of sets)
-      await dump(request, (message) => {
-        for (const { ip, connections } of decodeCounts(message))
-          this.#trafficByVip.record(`${chain} ${ip}`, { connections });
-      });
+    const ignore = () => undefined;
+    const countByVip = async (chain: string, from: TableRequests, set: FilledSet<Ip, never>) => {
+      for (const { key, packets } of (await readElements(this.#socket, from, set).catch(ignore)) ?? [])
+        this.#trafficByVip.record(`${chain} ${key}`, { connections: packets });
+    };
+    for (const counter of (await readCounters(this.#socket, table).catch(ignore)) ?? []) {
+      const { chain, packets, bytes, isConditional } = counter;
+      // A rule with a match counts new connections, and one without counts bytes.
+      const added = this.#trafficByHost.record(chain, isConditional ? { connections: packets } : { bytes });
+      if (added.connections > 0 && chain !== localChain)
+        await countByVip(chain, table, countingSet(chain.includes('.') ? 'v4' : 'v6', chain));
+    }
+    for (const family of this.#servedFamilies)
+      await countByVip(localChain, SERVED_TABLE.in(family), countingSet(family));
   }
 }

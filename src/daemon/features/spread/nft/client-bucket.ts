@@ -1,7 +1,7 @@
 /** Computes a client's hash bucket as the kernel's rules do, so that `lbctl explain` can show which host serves the client. */
 
 import { type Ip, ipToBytes } from '../../../../lib/ip.ts';
-import { BUCKETS } from './spread-table.ts';
+import { BUCKETS } from './bucket-chains.ts';
 
 /** The hash bucket of a client's connection. `port` is its source port, or undefined if only the client's IP is hashed. */
 export function bucketOfClient(client: Ip, port: number | undefined, seed: number): number {

@@ -5,120 +5,68 @@
  */
 
 import { BOTH_FAMILIES, type Family, familyOf } from '../../../../lib/ip.ts';
+import { TableDefinition } from '../../../../nft/definition.ts';
+import { ct, ether, meta } from '../../../../nft/fields.ts';
+import type { Batch } from '../../../../nft/requests.ts';
+import type { FilledSet } from '../../../../nft/sets.ts';
+import { type Chain, RAW, rule, type Table } from '../../../../nft/table.ts';
+import { forwardTo } from '../../common/passing-rules.ts';
+import { bucketChainName, bucketMap, bucketOf, toBucketElement } from './bucket-chains.ts';
 import {
-  NFT_CMP_EQ,
-  NFT_META_IIF,
-  NFT_REG_1,
-  NFT_REG_3,
-  NFT_SET_TIMEOUT,
-} from '../../../../nft/constants.ts';
-import type { NetfilterRequest } from '../../../../nft/message.ts';
-import { compare, jumpByMap, lookup, payload } from '../../../../nft/nft-expressions.ts';
-import { NFT_TYPE, NftTable } from '../../../../nft/nft-table.ts';
-import {
-  destination,
-  FAMILIES,
-  forwardToHost,
-  inState,
-  loadNic,
-  nicBytes,
-} from '../../../../nft/passing-rules.ts';
-import { bucketElements } from './search-table.ts';
-import {
-  addressElements,
-  bucketChainName,
-  bucketOf,
+  addressSet,
   hostMacSet,
   keepForwarded,
-  loadPortKey,
-  matchDestinationMac,
   needsReassembly,
+  portMap,
   type SpreadAddressEntry,
-  type SpreadPortEntry,
   type SpreadRules,
-  toPortElement,
 } from './spread-table.ts';
 
-const TABLE = 'lbd-datagrams';
-const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
-/** NF_INET_PRE_ROUTING with NF_IP_PRI_RAW: after reassembly, and before conntrack and DNAT. */
-const HOOK = { number: 0, priority: -300 };
 /** All bits of `ct state`. The kernel reassembles before routing only while some rule uses conntrack. */
 const ANY_STATE = 0x4f;
 
-export function removeDatagramTables(): readonly NetfilterRequest[] {
-  return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
-}
+/** The tables have no effect until `renewDatagramTables()`. */
+export const DATAGRAM_TABLE = new TableDefinition('lbd-datagrams', BOTH_FAMILIES, datagramTable);
 
-/** Replaces the tables, and removes that of a family which needs none. They have no effect until `renewDatagramTables()`. */
-export function* replaceDatagramTables(rules: SpreadRules): Iterable<NetfilterRequest> {
-  const byFamily = portsByFamily(rules);
-  for (const family of BOTH_FAMILIES) {
-    const ports = byFamily.get(family);
-    yield* ports === undefined ? TABLES[family].remove() : replaceTable(family, { ...rules, ports });
+function datagramTable(family: Family, rules: SpreadRules): Table | undefined {
+  const datagramPorts = rules.ports.filter((port) => needsReassembly(port) && familyOf(port.ip) === family);
+  if (datagramPorts.length === 0) return undefined;
+  const [addresses, ports] = [addressSet('addresses', family), portMap('ports', family, datagramPorts)];
+  const sets: FilledSet[] = [hostMacSet(rules.macs), addresses, ports];
+  const chains: Record<string, Chain> = {
+    prerouting: [
+      { hook: 'prerouting', priority: RAW },
+      rule(addresses.has(), ct.state.hasAny(ANY_STATE), ports.goto()),
+    ],
+  };
+  const usedMappings = new Set(datagramPorts.map(({ mappingIndex }) => mappingIndex));
+  for (const [index, { ifIndex, buckets }] of rules.bucketMappings.entries()) {
+    if (!usedMappings.has(index)) continue;
+    const hosts = bucketMap(`hosts-${index}`, family);
+    const bridge = rules.nics.find((nic) => nic.ifIndex === ifIndex)?.bridge;
+    sets.push(hosts.with(buckets, toBucketElement));
+    chains[bucketChainName('client', 'header', index)] = [
+      keepForwarded(),
+      rule(
+        meta.iif.is(ifIndex),
+        // With bridge-nf-call-iptables, this hook also sees frames that only cross the bridge.
+        bridge !== undefined && ether.daddr.is(bridge.mac),
+        hosts.has(bucketOf(family, 'client', 'header', rules.seed)),
+        forwardTo(hosts.found),
+      ),
+    ];
   }
+  return { sets, chains };
 }
 
 /** Restarts the VIPs' timeouts in the tables that exist for `rules`. A VIP that is not listed stops being distributed at once. */
-export function* renewDatagramTables(
-  rules: SpreadRules,
-  addresses: readonly SpreadAddressEntry[],
-): Iterable<NetfilterRequest> {
-  for (const [family, ports] of portsByFamily(rules)) {
-    const ips = new Set(ports.map(({ ip }) => ip));
-    const used = addresses.filter(({ ip }) => ips.has(ip));
-    yield* renewDatagramTable(family, used);
-  }
+export function* renewDatagramTables(rules: SpreadRules, addresses: readonly SpreadAddressEntry[]): Batch {
+  const ips = new Set(rules.ports.filter(needsReassembly).map(({ ip }) => ip));
+  const used = addresses.filter(({ ip }) => ips.has(ip));
+  for (const family of new Set(ips.values().map(familyOf))) yield* renewDatagramTable(family, used);
 }
 
 /** The same for one table. The kernel rejects the requests if it does not exist. */
-export function* renewDatagramTable(
-  family: Family,
-  addresses: readonly SpreadAddressEntry[],
-): Iterable<NetfilterRequest> {
-  yield TABLES[family].empty('addresses');
-  yield* TABLES[family].add('addresses', addressElements(family, addresses));
-}
-
-function portsByFamily({ ports }: SpreadRules): ReadonlyMap<Family, readonly SpreadPortEntry[]> {
-  return Map.groupBy(ports.filter(needsReassembly), ({ ip }) => familyOf(ip));
-}
-
-function* replaceTable(family: Family, rules: SpreadRules): Iterable<NetfilterRequest> {
-  const table = TABLES[family];
-  const { type, bytes } = FAMILIES[family];
-  let id = 1;
-  yield* table.replace();
-  yield* hostMacSet(table, id++, rules.macs);
-  const usedMappings = new Set(rules.ports.map(({ mappingIndex }) => mappingIndex));
-  for (const [index, { ifIndex, buckets }] of rules.bucketMappings.entries()) {
-    if (!usedMappings.has(index)) continue;
-    const [chain, map] = [bucketChainName('client', 'header', index), `hosts-${index}`];
-    const bridge = rules.nics.find((nic) => nic.ifIndex === ifIndex)?.bridge;
-    yield table.set(map, { id: id++, key: [NFT_TYPE.mark], keyBytes: 4, value: { type: [type], bytes } });
-    yield* table.add(map, bucketElements(buckets));
-    yield table.chain(chain);
-    yield keepForwarded(table, chain);
-    yield table.rule(chain, undefined, [
-      ...loadNic(NFT_META_IIF),
-      compare(NFT_REG_1, NFT_CMP_EQ, nicBytes(ifIndex)),
-      // With bridge-nf-call-iptables, this hook also sees frames that only cross the bridge.
-      ...(bridge === undefined ? [] : matchDestinationMac(bridge.mac)),
-      ...bucketOf(family, 'client', 'header', rules.seed),
-      lookup(map, NFT_REG_1, NFT_REG_3),
-      ...forwardToHost(),
-    ]);
-  }
-  yield table.set('addresses', { id: id++, key: [type], keyBytes: bytes, flags: NFT_SET_TIMEOUT });
-  const key = [type, NFT_TYPE.protocol, NFT_TYPE.port];
-  yield table.set('ports', { id: id++, key, keyBytes: bytes + 8, value: 'verdict' });
-  yield* table.add('ports', Iterator.from(rules.ports).map(toPortElement));
-  yield table.chain('prerouting', HOOK);
-  yield table.rule('prerouting', undefined, [
-    payload(destination(family), NFT_REG_1),
-    lookup('addresses', NFT_REG_1, undefined),
-    ...inState(ANY_STATE),
-    ...loadPortKey(family),
-    jumpByMap('ports', NFT_REG_1),
-  ]);
+export function renewDatagramTable(family: Family, addresses: readonly SpreadAddressEntry[]): Batch {
+  return DATAGRAM_TABLE.in(family).refill(addressSet('addresses', family, addresses));
 }

@@ -5,44 +5,30 @@
  */
 
 import type { IfIndex } from '../../../../iface/types.ts';
-import { BOTH_FAMILIES, type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import { TableDefinition } from '../../../../nft/definition.ts';
+import { IP_FIELDS, isTcp, meta } from '../../../../nft/fields.ts';
+import { concat } from '../../../../nft/operand.ts';
+import type { Batch } from '../../../../nft/requests.ts';
+import { type FilledSet, NftMap, NftSet, VerdictMap } from '../../../../nft/sets.ts';
+import { counter, drop, rejectWithTcpReset } from '../../../../nft/statements.ts';
+import { type Chain, MANGLE, rule, type Table } from '../../../../nft/table.ts';
 import {
-  NF_DROP,
-  NFT_CMP_GT,
-  NFT_CMP_GTE,
-  NFT_CMP_LTE,
-  NFT_REG_1,
-  NFT_REG_3,
-  NFT_SET_TIMEOUT,
-} from '../../../../nft/constants.ts';
-import type { Attribute, NetfilterRequest } from '../../../../nft/message.ts';
-import {
-  counter,
-  jumpByMap,
-  lookup,
-  resetConnection,
-  u32Host,
-  verdict,
-} from '../../../../nft/nft-expressions.ts';
-import { NFT_TYPE, NftTable, type SetElement } from '../../../../nft/nft-table.ts';
-import {
-  AFTER_CONNTRACK,
-  addressOnNic,
-  addressOnNicKeyType,
-  destinationAndNic,
-  FAMILIES,
   FIRST_HOP_TTL,
-  foreignConnectionMatches,
-  forwardToHost,
+  foreignPackets,
+  forwardTo,
   MAX_FORWARDED_TTL,
   MIN_FORWARDED_TTL,
-  ofProtocol,
   relayReset,
-  setTtl,
-  ttlIs,
-} from '../../../../nft/passing-rules.ts';
-import { IPPROTO_TCP } from '../../../../sys/constants.ts';
-import { bucketChainName, bucketChains } from './spread-table.ts';
+} from '../../common/passing-rules.ts';
+import {
+  bucketChainName,
+  bucketChains,
+  bucketMap,
+  type HashBy,
+  type PacketPart,
+  toBucketElement,
+} from './bucket-chains.ts';
 
 export type SearchOrder = {
   readonly family: Family;
@@ -57,7 +43,7 @@ export type SearchOrder = {
 export type SearchedAddress = {
   readonly ip: Ip;
   readonly ifIndex: IfIndex;
-  readonly hashBy: 'connection' | 'client';
+  readonly hashBy: HashBy;
   /** The order in which hosts are tried for this VIP's unknown connections, as an index into `SearchRules.orders`. */
   readonly orderIndex: number;
   /** The host that last served the VIP alone, if any. Packets without a conntrack entry are forwarded there first. */
@@ -72,145 +58,90 @@ export type SearchRules = {
 /** A searched VIP whose unknown packets are dropped for `timeoutMs`, instead of causing a reset. */
 export type DelayedAddress = Pick<SearchedAddress, 'ip' | 'ifIndex'> & { readonly timeoutMs: number };
 
-const TABLE = 'lbd-spread';
-const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
-const HOOK_CHAIN = 'prerouting';
-/** Runs just before the table `lbd`, which forwards the connections of VIPs that are not active-active to their previous owner. */
-const HOOK = { ...AFTER_CONNTRACK, priority: AFTER_CONNTRACK.priority - 1 };
+/** The tables without delayed VIPs. A family without VIPs has none. */
+export const SEARCH_TABLE = new TableDefinition('lbd-spread', BOTH_FAMILIES, searchTable);
 
-export function removeSearchTables(): readonly NetfilterRequest[] {
-  return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
+function delayedSet(family: Family) {
+  return new NftSet('delayed', concat(meta.iif, IP_FIELDS[family].daddr), { flags: ['timeout'] });
 }
 
-/** Replaces the tables of both families. The table of a family without VIPs is removed. */
-export function* replaceSearchTables(rules: SearchRules): Iterable<NetfilterRequest> {
-  for (const family of BOTH_FAMILIES) {
-    const addresses = rules.addresses.filter(({ ip }) => familyOf(ip) === family);
-    if (addresses.length === 0) yield* TABLES[family].remove();
-    else yield* replaceTable(family, { ...rules, addresses });
+function searchTable(family: Family, rules: SearchRules): Table | undefined {
+  const vips = rules.addresses.filter((vip) => familyOf(vip.ip) === family);
+  if (vips.length === 0) return undefined;
+  const ip = IP_FIELDS[family];
+  const nicAndVip = concat(meta.iif, ip.daddr);
+  const [connections, errors] = [
+    new VerdictMap('connections', nicAndVip),
+    new VerdictMap('errors', nicAndVip),
+  ];
+  const loneHosts = new NftMap('lone-hosts', nicAndVip, ip.daddr);
+  const addresses = new NftSet('addresses', nicAndVip);
+  const delayed = delayedSet(family);
+  const toChain = (part: PacketPart) => (vip: SearchedAddress) => ({
+    key: [vip.ifIndex, vip.ip] as const,
+    value: bucketChainName(vip.hashBy, part, vip.orderIndex),
+  });
+  const sets: FilledSet[] = [
+    connections.with(vips, toChain('header')),
+    delayed,
+    errors.with(vips, toChain('quoted')),
+    loneHosts.with(vips, (vip) => (vip.loneHost ? { key: [vip.ifIndex, vip.ip], value: vip.loneHost } : [])),
+    addresses.with(vips, (vip) => ({ key: [vip.ifIndex, vip.ip] })),
+  ];
+  const chains: Record<string, Chain> = {
+    prerouting: [
+      // Just before the table `lbd`, which forwards the connections of VIPs that are not active-active to their previous owner.
+      { hook: 'prerouting', priority: MANGLE - 1 },
+      ...foreignPackets(family).map(({ comment, isError, match }) =>
+        rule(comment, match, (isError ? errors : connections).goto()),
+      ),
+      rule('a reset from a host with a bridge', relayReset(family, addresses)),
+    ],
+  };
+  const isForwarded = ip.ttl.atMost(MAX_FORWARDED_TTL);
+  const toLoneHost = rule(
+    'first to the host that served the address alone',
+    ip.ttl.above(FIRST_HOP_TTL),
+    loneHosts.has(),
+    ip.setTtl(FIRST_HOP_TTL + 1),
+    forwardTo(loneHosts.found),
+  );
+  const delay = rule('its host may return', delayed.has(), counter, drop);
+  const reset = rule('no host knows it', isForwarded, isTcp, counter, rejectWithTcpReset);
+  for (const [index, order] of rules.orders.entries()) {
+    if (order.family !== family) continue;
+    const [first, next] = [bucketMap(`first-${index}`, family), bucketMap(`next-${index}`, family)];
+    sets.push(first.with(order.first, toBucketElement), next.with(order.next, toBucketElement));
+    for (const { chain, isError, bucket } of bucketChains(family, index, order.seed))
+      chains[chain] = [
+        toLoneHost,
+        rule(
+          'from a client, or from the owner',
+          ip.ttl.above(MAX_FORWARDED_TTL),
+          first.has(bucket),
+          ip.setTtl(MAX_FORWARDED_TTL),
+          forwardTo(first.found),
+        ),
+        rule(
+          'from a host that does not know the connection either',
+          ip.ttl.atLeast(MIN_FORWARDED_TTL),
+          isForwarded,
+          next.has(bucket),
+          forwardTo(next.found),
+        ),
+        delay,
+        !isError && reset,
+      ];
   }
+  return { sets, chains };
 }
 
 /** Replaces the delayed VIPs in the tables that exist for `rules`. */
-export function* setResetDelays(
-  rules: SearchRules,
-  delayed: readonly DelayedAddress[],
-): Iterable<NetfilterRequest> {
-  for (const family of new Set(rules.addresses.map(({ ip }) => familyOf(ip)))) {
-    const ofFamily = delayed.values().filter(({ ip }) => familyOf(ip) === family);
-    yield TABLES[family].empty('delayed');
-    yield* TABLES[family].add(
-      'delayed',
-      ofFamily.map((each) => ({ key: addressOnNic(each), timeoutMs: each.timeoutMs })),
+export function* setResetDelays(rules: SearchRules, delayed: readonly DelayedAddress[]): Batch {
+  for (const family of new Set(rules.addresses.map(({ ip }) => familyOf(ip))))
+    yield* SEARCH_TABLE.in(family).refill(
+      delayedSet(family).with(delayed, ({ ifIndex, ip, timeoutMs }) =>
+        familyOf(ip) === family ? { key: [ifIndex, ip], timeoutMs } : [],
+      ),
     );
-  }
-}
-
-function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iterable<NetfilterRequest> {
-  const table = TABLES[family];
-  const { type, bytes } = FAMILIES[family];
-  const byAddress = { ...addressOnNicKeyType(family), value: 'verdict' } as const;
-  let id = 1;
-  yield* table.replace();
-  yield table.chain(HOOK_CHAIN, HOOK);
-  yield table.set('connections', { id: id++, ...byAddress });
-  yield table.set('delayed', { id: id++, ...addressOnNicKeyType(family), flags: NFT_SET_TIMEOUT });
-  yield table.set('errors', { id: id++, ...byAddress });
-  yield table.set('lone-hosts', { id: id++, ...byAddress, value: { type: [type], bytes } });
-  for (const { comment, isError, expressions } of foreignConnectionMatches(family))
-    yield table.rule(HOOK_CHAIN, comment, [
-      ...expressions,
-      ...destinationAndNic(family),
-      jumpByMap(isError ? 'errors' : 'connections', NFT_REG_1),
-    ]);
-  yield table.set('addresses', { id: id++, key: byAddress.key, keyBytes: byAddress.keyBytes });
-  yield table.rule(
-    HOOK_CHAIN,
-    'a reset from a host with a bridge',
-    relayReset(family, lookup('addresses', NFT_REG_1, undefined)),
-  );
-  for (const [index, order] of orders.entries()) {
-    if (order.family !== family) continue;
-    for (const map of ['first', 'next'] as const) {
-      const name = `${map}-${index}`;
-      yield table.set(name, { id: id++, key: [NFT_TYPE.mark], keyBytes: 4, value: { type: [type], bytes } });
-      yield* table.add(name, bucketElements(order[map]));
-    }
-    for (const { chain, isError, bucket } of bucketChains(family, index, order.seed)) {
-      yield table.chain(chain);
-      yield* searchRules(table, chain, family, index, bucket);
-      if (!isError) yield resetRule(table, chain, family);
-    }
-  }
-  const toElement =
-    (where: 'header' | 'quoted') =>
-    (address: SearchedAddress): SetElement => ({
-      key: addressOnNic(address),
-      value: bucketChainName(address.hashBy, where, address.orderIndex),
-    });
-  const keys = Iterator.from(addresses).map((address) => ({ key: addressOnNic(address) }));
-  yield* table.add('addresses', keys);
-  yield* table.add('connections', Iterator.from(addresses).map(toElement('header')));
-  yield* table.add('errors', Iterator.from(addresses).map(toElement('quoted')));
-  yield* table.add(
-    'lone-hosts',
-    Iterator.from(addresses).flatMap((address) =>
-      address.loneHost === undefined
-        ? []
-        : [{ key: addressOnNic(address), value: ipToBytes(address.loneHost) }],
-    ),
-  );
-}
-
-function searchRules(
-  table: NftTable,
-  chain: string,
-  family: Family,
-  index: number,
-  bucket: readonly Attribute[],
-): readonly NetfilterRequest[] {
-  return [
-    table.rule(chain, 'first to the host that served the address alone', [
-      ...ttlIs(family, NFT_CMP_GT, FIRST_HOP_TTL),
-      ...destinationAndNic(family),
-      lookup('lone-hosts', NFT_REG_1, NFT_REG_3),
-      ...setTtl(family, FIRST_HOP_TTL + 1),
-      ...forwardToHost(),
-    ]),
-    table.rule(chain, 'from a client, or from the owner', [
-      ...ttlIs(family, NFT_CMP_GT, MAX_FORWARDED_TTL),
-      ...bucket,
-      lookup(`first-${index}`, NFT_REG_1, NFT_REG_3),
-      ...setTtl(family, MAX_FORWARDED_TTL),
-      ...forwardToHost(),
-    ]),
-    table.rule(chain, 'from a host that does not know the connection either', [
-      ...ttlIs(family, NFT_CMP_GTE, MIN_FORWARDED_TTL),
-      ...ttlIs(family, NFT_CMP_LTE, MAX_FORWARDED_TTL),
-      ...bucket,
-      lookup(`next-${index}`, NFT_REG_1, NFT_REG_3),
-      ...forwardToHost(),
-    ]),
-    table.rule(chain, 'its host may return', [
-      ...destinationAndNic(family),
-      lookup('delayed', NFT_REG_1, undefined),
-      counter(),
-      verdict(NF_DROP),
-    ]),
-  ];
-}
-
-function resetRule(table: NftTable, chain: string, family: Family): NetfilterRequest {
-  return table.rule(chain, 'no host knows it', [
-    ...ttlIs(family, NFT_CMP_LTE, MAX_FORWARDED_TTL),
-    ...ofProtocol(IPPROTO_TCP),
-    counter(),
-    resetConnection(),
-  ]);
-}
-
-export function bucketElements(hosts: readonly (Ip | undefined)[]): readonly SetElement[] {
-  return hosts.flatMap((host, bucket) =>
-    host === undefined ? [] : [{ key: u32Host(bucket), value: ipToBytes(host) }],
-  );
 }

@@ -1,23 +1,16 @@
 /** The `lbd-served` tables count the connections that a VIP's owner serves itself. Some of these bypass the table `netdev lbd`. */
 
-import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf } from '../../../../lib/ip.ts';
 import { TableDefinition } from '../../../../nft/definition.ts';
-import { ACK, IP_FIELDS, SYN, tcp } from '../../../../nft/fields.ts';
+import { IP_FIELDS, tcp } from '../../../../nft/fields.ts';
 import { concat } from '../../../../nft/operand.ts';
 import { NftSet } from '../../../../nft/sets.ts';
 import { RAW, rule, type Table } from '../../../../nft/table.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
+import { countingSet, isNewConnection } from './connection-counts.ts';
 import type { SpreadPortEntry } from './spread-table.ts';
 
 export const SERVED_TABLE = new TableDefinition('lbd-served', BOTH_FAMILIES, servedTable);
-
-/** The first packet of a TCP connection. */
-export const isNewConnection = tcp.flags.and(SYN | ACK).is(SYN);
-
-/** A set in which the kernel counts new TCP connections per VIP. Bounded by the VIPs, and by the kernel at 65,535. */
-export function countingSet(family: Family, name = 'connections'): NftSet<Ip> {
-  return new NftSet(name, IP_FIELDS[family].daddr, { flags: ['dynamic'] });
-}
 
 /** The IP families that need an `lbd-served` table: those in which an active-active VIP has a TCP port. */
 export function servedFamilies(ports: readonly SpreadPortEntry[]): readonly Family[] {

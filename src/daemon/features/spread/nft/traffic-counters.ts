@@ -1,20 +1,7 @@
-import type { NetfilterMessage } from '../../../../nft/message.ts';
-import { counterOfRule } from '../../../../nft/rule-counter.ts';
-
 /** The traffic that a VIP's owner sent to one host: new TCP connections, and the bytes of all packets. */
 export type Traffic = { readonly connections: number; readonly bytes: number };
 
 const NO_TRAFFIC: Traffic = { connections: 0, bytes: 0 };
-
-/** Decodes the chain and counter of a dumped nftables rule. A rule with a match counts new connections, and one without counts bytes. */
-export function decodeTraffic(
-  message: NetfilterMessage,
-): { readonly chain: string; readonly traffic: Partial<Traffic> } | undefined {
-  const counted = counterOfRule(message);
-  if (counted === undefined) return undefined;
-  const { chain, packets, bytes, isConditional } = counted;
-  return { chain, traffic: isConditional ? { connections: packets } : { bytes } };
-}
 
 /** Accumulates kernel counters, which restart at 0 whenever the table is replaced. */
 export class TrafficSum {

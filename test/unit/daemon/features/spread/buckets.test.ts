@@ -6,7 +6,7 @@ import {
   searchHopsOf,
 } from '../../../../../src/daemon/features/spread/buckets.ts';
 import type { SearchRole } from '../../../../../src/daemon/features/spread/facts.ts';
-import { BUCKETS } from '../../../../../src/daemon/features/spread/nft/spread-table.ts';
+import { BUCKETS } from '../../../../../src/daemon/features/spread/nft/bucket-chains.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { fc, runs } from '../../../fast-check.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { BUCKETS } from '../../../../../../src/daemon/features/spread/nft/bucket-chains.ts';
 import { bucketOfClient, jhash } from '../../../../../../src/daemon/features/spread/nft/client-bucket.ts';
-import { BUCKETS } from '../../../../../../src/daemon/features/spread/nft/spread-table.ts';
 import type { Ip } from '../../../../../../src/lib/ip.ts';
 
 test('jhash() matches the test vectors of lookup3.c', () => {
