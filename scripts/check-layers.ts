@@ -7,6 +7,7 @@
  *   no cycle of files in src, bench or scripts, not even of types
  *   a feature, the layer2-coordinator and nft outside their io/ are pure cores: no node:* module, no sys, no clock, no randomness, no timer
  *   in the daemon: run > features > controllers > status > plan > state > messages > types.ts; plan and status are pure cores, too
+ *   only src/nft knows the kernel's registers and expressions; tables use its rule language
  *   an optional feature (daemon/features) is pure outside its io/ and feature.ts, and only run/features.ts imports it
  */
 
@@ -36,6 +37,9 @@ const DAEMON_CORES: ReadonlySet<string> = new Set(['plan', 'status']);
 const FEATURE_LIST = 'src/daemon/run/features.ts';
 /** The folders of daemon/features that the others build on. */
 const SHARED_BY_FEATURES = ['common', 'keep-connections'];
+
+/** The parts of src/nft below its rule language. */
+const NFT_INTERNALS = ['src/nft/constants.ts', 'src/nft/expressions.ts'];
 
 /** Pure outside of their `io/` folders. */
 const CORES: ReadonlySet<string> = new Set([...FEATURES, 'layer2-coordinator', 'nft']);
@@ -136,6 +140,8 @@ function relativeProblem(path: string, target: string, typeOnly: boolean): strin
     const problem = other === 'features' ? optionalFeatureProblem(path, target) : undefined;
     if (problem !== undefined) return problem;
   }
+  if (from !== 'nft' && NFT_INTERNALS.includes(target))
+    return `imports ${target}: outside src/nft, write rules with its fields, statements and sets`;
   const [fromLayer, toLayer] = [layerOf(from), layerOf(to)];
   if (fromLayer < 0) return `is in no known part of src (${LAYERS.flat().join(', ')})`;
   if (toLayer < 0) return `imports ${target}, which is in no known part of src`;

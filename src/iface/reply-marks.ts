@@ -1,6 +1,6 @@
 /**
  * The marks and routing rules that send replies back by connection. A reply from a pod still has the pod's IP when it is routed, and
- * so has the reverse path check of a request. Each return path has two packet marks, which `netfilter/reply-mark-table.ts` sets:
+ * so has the reverse path check of a request. Each return path has two packet marks, which `reply-mark-table.ts` sets:
  *
  *   10785: to SUBNET fwmark FORCED lookup TABLE                     on-link clients of a VIP network; a hairpin path's only rule
  *   10786: fwmark FORCED iif NIC goto 10802                         a request, on the way to its pod

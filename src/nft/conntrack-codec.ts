@@ -2,6 +2,7 @@
 // decoded only when the caller needs it. Decoders never throw, whatever the bytes.
 
 import { AF_UNSPEC, NLM_F_ACK, NLM_F_DUMP } from '../iface/netlink/netlink-constants.ts';
+import { wireFamily } from '../iface/netlink/netlink-message.ts';
 import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes } from '../lib/ip.ts';
 import {
   CTA_FILTER,
@@ -31,9 +32,8 @@ import {
   NLA_F_NESTED,
   TCP_CONNTRACK_ESTABLISHED,
 } from './constants.ts';
+import { encode, MARK } from './data-types.ts';
 import { attributeAt, type NetfilterMessage, type NetfilterRequest } from './message.ts';
-import { u32Host } from './nft-expressions.ts';
-import { FAMILIES } from './passing-rules.ts';
 
 /** A conntrack entry and its two tuples, still encoded. They point into the receive buffer, which the next read overwrites. */
 export type ConntrackEntry = {
@@ -125,10 +125,10 @@ export function dumpEntriesBy(field: keyof typeof DUMP_FILTERS, ip: Ip): Netfilt
   const family = familyOf(ip);
   return {
     ...DUMP_ALL_ENTRIES,
-    family: FAMILIES[family].family,
+    family: wireFamily(family),
     attributes: [
       [tuple, [[CTA_TUPLE_IP, [[ENDPOINT_ATTRIBUTES[endpoint][family], ipToBytes(ip)]]]]],
-      [CTA_FILTER, [[flagsAttribute, u32Host(flag)]]],
+      [CTA_FILTER, [[flagsAttribute, encode(MARK, flag)]]],
     ],
   };
 }
@@ -139,7 +139,7 @@ export function deleteEntry(family: Family, { id, original }: ConntrackKey): Net
     subsystem: NFNL_SUBSYS_CTNETLINK,
     type: IPCTNL_MSG_CT_DELETE,
     flags: NLM_F_ACK,
-    family: FAMILIES[family].family,
+    family: wireFamily(family),
     attributes: [
       [CTA_TUPLE_ORIG | NLA_F_NESTED, original],
       [CTA_ID, id],

@@ -93,13 +93,6 @@ export const NFT_REG_3 = 3;
 export const NFT_REG_4 = 4;
 /** The same four registers of 16 bytes can also be addressed in steps of 32 bits, from this number on. */
 export const NFT_REG32_00 = 8;
-/** The second 32 bits of NFT_REG_1. */
-export const NFT_REG32_01 = 9;
-export const NFT_REG32_02 = 10;
-/** The second 32 bits of NFT_REG_2. */
-export const NFT_REG32_05 = 13;
-/** The second 32 bits of NFT_REG_3. */
-export const NFT_REG32_09 = 17;
 /** nftables verdicts, as 32-bit numbers. */
 export const NF_DROP = 0;
 export const NF_ACCEPT = 1;

@@ -10,7 +10,7 @@
 
 import { NFT_MSG_DELTABLE } from './constants.ts';
 import type { NetfilterRequest } from './message.ts';
-import { NftTable, tableNameOf } from './nft-table.ts';
+import { TableRequests, tableNameOf } from './requests.ts';
 
 export type Overlap = {
   /** The batch that creates the temporary tables. Empty if no existing table is replaced. */
@@ -32,7 +32,7 @@ export function overlapOf(batch: readonly NetfilterRequest[], mayExist: (key: st
     const isReplaced = deletion !== requests.at(-1);
     existence.set(key, isReplaced);
     if (!mayExist(key)) continue;
-    const temporary = new NftTable(deletion.family, `${tableNameOf(deletion)}-next`);
+    const temporary = new TableRequests(deletion.family, `${tableNameOf(deletion)}-next`);
     if (isReplaced) for (const request of requests) begin.push(temporary.retarget(request));
     end.push(...temporary.remove());
   }

@@ -6,7 +6,7 @@
 import { globSync, readFileSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { errorText } from '../../lib/errors.ts';
-import { MANAGED_BY_LBD } from '../../nft/nft-table.ts';
+import { MANAGED_BY_LBD } from '../../nft/requests.ts';
 import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import { runSystemProgram } from './system-program.ts';
 

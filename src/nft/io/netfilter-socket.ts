@@ -27,7 +27,7 @@ import {
 /** The receive buffer size. The kernel sends at most 32 KiB per datagram. */
 const DATAGRAM_BYTES = 65_536;
 /** lbd yields to the event loop after encoding a message of at least this size. */
-export const YIELD_AFTER_BYTES = 4_096;
+const YIELD_AFTER_BYTES = 4_096;
 /** The send buffer must hold a whole nftables transaction, including all elements of all maps. */
 const SEND_BUFFER_BYTES = 16 * 1024 * 1024;
 

@@ -3,7 +3,10 @@ import { errorText } from '../../lib/errors.ts';
 import { packetBarrier } from '../../sys/sockets/packet-barrier.ts';
 import { type NetfilterMessage, type NetfilterRequest, preEncode } from '../message.ts';
 import { overlapOf } from '../table-overlap.ts';
-import { NetfilterSocket, YIELD_AFTER_BYTES } from './netfilter-socket.ts';
+import { NetfilterSocket } from './netfilter-socket.ts';
+
+/** Building and encoding this many bytes takes a few milliseconds. The rules of a small table are fewer. */
+const YIELD_AFTER_BYTES = 16_384;
 
 /** Keeps a socket in systemd's file descriptor store for the next lbd process. */
 export type SocketStore = {
@@ -104,15 +107,16 @@ export class TableSocket {
   }
 }
 
-/** Yields to the event loop in between, because building and encoding thousands of elements takes a long time. */
+/** Yields to the event loop in between, because building and encoding thousands of elements or rules takes a long time. */
 async function preEncodeAll(requests: Iterable<NetfilterRequest>): Promise<readonly NetfilterRequest[]> {
   const batch: NetfilterRequest[] = [];
+  let bytes = 0;
   for (const request of Iterator.from(requests).map(preEncode)) {
     batch.push(request);
-    if (
-      request.attributes.some(([, value]) => value instanceof Uint8Array && value.length >= YIELD_AFTER_BYTES)
-    )
-      await nextTurn();
+    for (const [, value] of request.attributes) if (value instanceof Uint8Array) bytes += value.length;
+    if (bytes < YIELD_AFTER_BYTES) continue;
+    bytes = 0;
+    await nextTurn();
   }
   return batch;
 }

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { test } from 'node:test';
+import { MAX_FORWARDED_TTL } from '../../../src/daemon/features/common/passing-rules.ts';
 import type { EgressRules } from '../../../src/daemon/features/egress/egress-table.ts';
 import {
   countEgressFlows,
@@ -14,7 +15,6 @@ import type { IfIndex } from '../../../src/iface/types.ts';
 import { formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../src/lib/ip.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
 import type { SocketStore } from '../../../src/nft/io/table-socket.ts';
-import { MAX_FORWARDED_TTL } from '../../../src/nft/passing-rules.ts';
 import { cutOut } from '../../support/nft-listing.ts';
 import { waitFor } from '../../support/wait.ts';
 import { enterOwnNamespace, indexOf, ip, run, SKIP, startOtherHost } from '../own-namespace.ts';

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, mock, test } from 'node:test';
+import { MAX_FORWARDED_TTL } from '../../../src/daemon/features/common/passing-rules.ts';
 import type { RelayGroups } from '../../../src/daemon/features/mtu-relay/relay-groups.ts';
 import {
   MAX_ERRORS,
@@ -11,7 +12,6 @@ import {
 import type { Ip } from '../../../src/lib/ip.ts';
 import { InstalledTables } from '../../../src/nft/io/installed-tables.ts';
 import { NO_STORE, TableSocket } from '../../../src/nft/io/table-socket.ts';
-import { MAX_FORWARDED_TTL } from '../../../src/nft/passing-rules.ts';
 import { cutOut } from '../../support/nft-listing.ts';
 import { waitFor } from '../../support/wait.ts';
 import { enterOwnNamespace, indexOf, ip, ipBatch, run, SKIP, startOtherHost } from '../own-namespace.ts';

@@ -3,11 +3,11 @@ import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
 import { type TestContext, test } from 'node:test';
 import { runTestConnection } from '../../../src/daemon/features/common/io/test-connection.ts';
+import { MAX_FORWARDED_TTL } from '../../../src/daemon/features/common/passing-rules.ts';
 import { EGRESS_TABLE } from '../../../src/daemon/features/egress/egress-table.ts';
 import { SPREAD_TABLE } from '../../../src/daemon/features/spread/nft/spread-table.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
-import { MAX_FORWARDED_TTL } from '../../../src/nft/passing-rules.ts';
 import { enterOwnNamespace, indexOf, ip, run, SKIP, startOtherHost } from '../own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);

@@ -10,7 +10,6 @@ import { checkSavedFirewall } from '../../../src/cli/check/check-saved-firewall.
 import type { IfIndex } from '../../../src/iface/types.ts';
 import { NFT_MSG_NEWRULE } from '../../../src/nft/constants.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
-import { NftTable } from '../../../src/nft/nft-table.ts';
 import { rulesetObjects } from '../../support/host-changes/kernel-state.ts';
 import { describes, LISTED } from '../../support/host-changes/page.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
@@ -56,19 +55,19 @@ function* allRules() {
 
 test('test/support/nft-samples.ts reaches each line of lbd that makes a rule', (t) => {
   const reached = new Set<string>();
-  const { rule } = NftTable.prototype;
-  t.mock.property(NftTable.prototype, 'rule', function (this: NftTable, ...args: Parameters<typeof rule>) {
-    const [, caller] = getCallSites(2);
-    reached.add(`${caller?.scriptName.replace(/.*\/(?=src\/)/, '')}:${caller?.lineNumber}`);
-    return rule.apply(this, args);
-  });
+  // A module's function cannot be mocked, but `rule()` calls this method.
+  const { flat } = Array.prototype;
+  t.mock.property(Array.prototype, 'flat', function (this: unknown[], depth?: number) {
+    const [, inner, caller] = getCallSites(3);
+    if (inner?.functionName === 'rule')
+      reached.add(`${caller?.scriptName.replace(/.*\/(?=src\/)/, '')}:${caller?.lineNumber}`);
+    return flat.call(this, depth);
+  } as typeof flat);
   Array.from(allRules());
   const lines = globSync('src/**/*.ts', { cwd: ROOT }).flatMap((file) => {
     const text = readFileSync(join(ROOT, file), 'utf8');
-    if (!text.includes('netfilter')) return [];
-    return text
-      .split('\n')
-      .flatMap((line, index) => (line.includes('.rule(') ? [`${file}:${index + 1}`] : []));
+    if (!text.includes('nft/table.ts')) return [];
+    return text.split('\n').flatMap((line, index) => (/\brule\(/.test(line) ? [`${file}:${index + 1}`] : []));
   });
   assert.deepEqual([...reached].sort(), lines.sort());
 });

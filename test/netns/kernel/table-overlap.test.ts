@@ -5,10 +5,11 @@ import { describe, type TestContext, test } from 'node:test';
 import { BUCKETS } from '../../../src/daemon/features/spread/nft/bucket-chains.ts';
 import { SPREAD_TABLE } from '../../../src/daemon/features/spread/nft/spread-table.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
-import { NFPROTO_INET } from '../../../src/nft/constants.ts';
+import { th } from '../../../src/nft/fields.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
 import { NO_STORE, TableSocket } from '../../../src/nft/io/table-socket.ts';
-import { NftTable } from '../../../src/nft/nft-table.ts';
+import { TableRequests } from '../../../src/nft/requests.ts';
+import { NftSet } from '../../../src/nft/sets.ts';
 import { IPPROTO_UDP } from '../../../src/sys/constants.ts';
 import { RawSocket } from '../../../src/sys/sockets/socket.ts';
 import { afterEachBatch } from '../../support/nft-batches.ts';
@@ -30,8 +31,8 @@ while True: s.sendto(b'x', ('${VIP}', 53))
 `;
 const COUNTER = `table ip seen { chain in { type filter hook prerouting priority 0; ip daddr ${VIP} counter drop; }; }`;
 
-const TABLE = new NftTable(NFPROTO_INET, 'lbd');
-const withChain = (chain: string, table = TABLE) => [...table.replace(), table.chain(chain)];
+const TABLE = new TableRequests('inet', 'lbd');
+const withChain = (chain: string, table = TABLE) => [...table.replace({ chains: { [chain]: [] } })];
 
 function open(t: TestContext, descriptor?: number): TableSocket {
   const socket = new TableSocket({ ...NO_STORE, descriptor });
@@ -87,7 +88,9 @@ describe('replacing a table', { skip: SKIP }, () => {
     const socket = open(t);
     const states = afterEachBatch(t, names);
     await Promise.all(
-      [withChain('old'), withChain('new'), [TABLE.chain('more')]].map((batch) => socket.change(batch)),
+      [withChain('old'), withChain('new'), [TABLE.createChain('more', [])]].map((batch) =>
+        socket.change(batch),
+      ),
     );
     assert.deepEqual(states, [
       'lbd,old',
@@ -132,8 +135,11 @@ describe('replacing a table', { skip: SKIP }, () => {
   test('keeps the old rules alone if the kernel rejects the batch', async (t) => {
     const socket = open(t);
     await socket.change(withChain('old'));
-    for (const table of [TABLE, new NftTable(NFPROTO_INET, 'other')]) {
-      assert.equal(await socket.change([...withChain('new'), table.empty('missing')]), 'ENOENT');
+    for (const table of [TABLE, new TableRequests('inet', 'other')]) {
+      assert.equal(
+        await socket.change([...withChain('new'), ...table.refill(new NftSet('missing', th.dport))]),
+        'ENOENT',
+      );
       assert.equal(names(), 'lbd,old');
     }
   });
@@ -156,7 +162,7 @@ describe('replacing a table', { skip: SKIP }, () => {
       const killed = NetfilterSocket.open();
       await killed.change([
         ...withChain('old'),
-        ...withChain('stale', new NftTable(NFPROTO_INET, 'lbd-next')),
+        ...withChain('stale', new TableRequests('inet', 'lbd-next')),
       ]);
       assert.equal(await open(t, killed.fd).change(batch), undefined);
       assert.equal(names(), expected);

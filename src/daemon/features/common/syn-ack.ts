@@ -1,7 +1,7 @@
 import { ByteWriter } from '../../../lib/bytes.ts';
 import { transportChecksum } from '../../../lib/checksum.ts';
 import { type Ip, ipToBytes } from '../../../lib/ip.ts';
-import { TCP_ACK, TCP_SYN } from '../../../nft/passing-rules.ts';
+import { ACK, SYN } from '../../../nft/fields.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 
 const TCP_HEADER_BYTES = 20;
@@ -30,7 +30,7 @@ export function buildSynAck({ vip, port, client, clientPort }: ClientConnection)
       .u32(0)
       .u32(0)
       .u8((TCP_HEADER_BYTES / 4) << 4)
-      .u8(TCP_SYN | TCP_ACK)
+      .u8(SYN | ACK)
       .u16(0)
       .u16(checksum)
       .u16(0)

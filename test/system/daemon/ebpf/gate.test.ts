@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
+import { MAX_FORWARDED_TTL, RETURNED_TTL } from '../../../../src/daemon/features/common/passing-rules.ts';
 import {
   MAP_SPECS,
   MAX_ESTABLISHED,
@@ -13,7 +14,6 @@ import { MAX_SILENCE_S } from '../../../../src/daemon/features/ebpf/io/gate-stat
 import type { TrackedPorts } from '../../../../src/daemon/features/ebpf/protocol.ts';
 import { type Family, hostPrefixOf, type Ip, prefixOf } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
-import { MAX_FORWARDED_TTL, RETURNED_TTL } from '../../../../src/nft/passing-rules.ts';
 import {
   ACK,
   FIN,

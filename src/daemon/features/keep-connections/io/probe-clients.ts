@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { ByteReader } from '../../../../lib/bytes.ts';
 import { type Family, familyOf, ipFromBytes } from '../../../../lib/ip.ts';
-import { FAMILIES } from '../../../../nft/passing-rules.ts';
+import { IP_HEADER } from '../../../../nft/fields.ts';
 import {
   AF_PACKET,
   ETH_P_IP,
@@ -70,7 +70,8 @@ export async function probeClients(connections: readonly ClientConnection[]): Pr
 /** An answer's sequence number is the probe's acknowledgment number, 0. */
 function listenForResets(socket: RawSocket, family: Family, onReset: (key: string) => void): void {
   const { etherType, protocolAt, tcpAt } = HEADERS[family];
-  const { sourceAt, destinationAt, bytes: ipBytes } = FAMILIES[family];
+  const { sourceAt, destinationAt } = IP_HEADER[family];
+  const ipBytes = destinationAt - sourceAt;
   socket.setOption(SOL_SOCKET, SO_RCVBUF, RECEIVE_BUFFER_BYTES);
   socket.attachFilter(
     assemble([

@@ -2,6 +2,12 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import {
+  FIRST_HOP_TTL,
+  MAX_FORWARDED_TTL,
+  MIN_FORWARDED_TTL,
+  RETURNED_TTL,
+} from '../../../../../src/daemon/features/common/passing-rules.ts';
 import type {
   MapElement,
   MapName,
@@ -11,12 +17,6 @@ import type { MemberName } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { instant } from '../../../../../src/lib/time.ts';
-import {
-  FIRST_HOP_TTL,
-  MAX_FORWARDED_TTL,
-  MIN_FORWARDED_TTL,
-  RETURNED_TTL,
-} from '../../../../../src/nft/passing-rules.ts';
 import { buildElection, claimOf, segmentAt } from '../../../builders/election.ts';
 
 const VIP = '10.0.0.200' as Ip;
