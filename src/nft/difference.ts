@@ -19,6 +19,7 @@ export function* difference(
   const changed = Object.entries(chains).filter(([name, chain]) => !isSame(chain, installed.chains[name]));
   const gone = Object.keys(installed.chains).filter((name) => !(name in chains));
   const canEdit =
+    (installed.parts ?? wanted.parts) === undefined &&
     sets.length === oldSets.size &&
     sets.every((set) => isSame(declarationOf(set), declarationOf(oldSets.get(set.name)))) &&
     (wanted.isEditedInPlace || changed.length + gone.length === 0);

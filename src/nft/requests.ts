@@ -47,6 +47,8 @@ const KEY_IN_HOST_ORDER = userData(encode(MARK, 1));
 export class TableRequests {
   readonly #family: number;
   readonly #name: string;
+  /** The kernel wants an ID for each new set in a batch. */
+  #setCount = 0;
 
   /** `family` can also be the number from a request. */
   constructor(family: TableFamily | number, name: string) {
@@ -64,8 +66,13 @@ export class TableRequests {
     yield* [create, this.#request(k.NFT_MSG_DELTABLE, [])];
     if (table === undefined) return;
     yield create;
-    const { sets = [], chains } = table;
-    for (const [index, set] of sets.entries()) yield this.#createSet(set, index + 1);
+    yield* this.#create(table);
+  }
+
+  /** Each part may refer to the parts before it, and the rest to all of them. */
+  *#create({ parts = [], sets = [], chains }: Table): Batch {
+    for (const part of parts) yield* this.#create(part);
+    for (const set of sets) yield this.#createSet(set);
     for (const [name, chain] of Object.entries(chains)) yield this.createChain(name, chain);
     for (const set of sets) yield* this.addElements(set);
     for (const [name, chain] of Object.entries(chains)) yield* this.addRules(name, chain);
@@ -139,7 +146,7 @@ export class TableRequests {
     return this.#request(type, attributes.slice(1), flags);
   }
 
-  #createSet({ name, keyType, valueType, options }: FilledSet, id: number): NetfilterRequest {
+  #createSet({ name, keyType, valueType, options }: FilledSet): NetfilterRequest {
     const { flags = [], size, timeoutMs, counter, limitPerS } = options;
     const value = valueType === 'verdict' ? { id: k.NFT_DATA_VERDICT, bytes: undefined } : valueType;
     return this.#request(k.NFT_MSG_NEWSET, [
@@ -149,7 +156,7 @@ export class TableRequests {
       [k.NFTA_SET_KEY_LEN, keyType.bytes],
       ...optional(k.NFTA_SET_DATA_TYPE, value?.id),
       ...optional(k.NFTA_SET_DATA_LEN, value?.bytes),
-      [k.NFTA_SET_ID, id],
+      [k.NFTA_SET_ID, ++this.#setCount],
       ...optional(k.NFTA_SET_USERDATA, keyType.id === MARK.id && KEY_IN_HOST_ORDER),
       ...optional(k.NFTA_SET_DESC, size && [[k.NFTA_SET_DESC_SIZE, size]]),
       ...optional(k.NFTA_SET_TIMEOUT, timeoutMs && u64(timeoutMs)),

@@ -13,6 +13,8 @@ export type Table = {
   readonly sets?: readonly FilledSet[];
   /** As in nft's syntax, a base chain begins with its hook. `false` stands for a rule that is left out. */
   readonly chains: Readonly<Record<string, Chain>>;
+  /** More sets and chains, built one part at a time so that the event loop is not blocked. A table with parts is always replaced. */
+  readonly parts?: Iterable<Table>;
   /** Changed chains are rewritten, so that the other chains keep their counters and elements their rates. Otherwise the table is replaced. */
   readonly isEditedInPlace?: true;
 };
@@ -45,12 +47,4 @@ export function rule(...parts: readonly (Statement | string | false)[]): Rule {
 /** Several statements as one, for use in several rules. */
 export function all(...statements: readonly Statement[]): Statement {
   return statements.flat();
-}
-
-/** One table with the sets and chains of all parts. */
-export function combine(parts: readonly Table[]): Table {
-  return {
-    sets: parts.flatMap(({ sets = [] }) => sets),
-    chains: Object.fromEntries(parts.flatMap(({ chains }) => Object.entries(chains))),
-  };
 }

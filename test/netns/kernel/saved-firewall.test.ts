@@ -57,12 +57,13 @@ test('test/support/nft-samples.ts reaches each line of lbd that makes a rule', (
   const reached = new Set<string>();
   // A module's function cannot be mocked, but `rule()` calls this method.
   const { flat } = Array.prototype;
-  t.mock.property(Array.prototype, 'flat', function (this: unknown[], depth?: number) {
+  t.after(() => Object.assign(Array.prototype, { flat }));
+  Array.prototype.flat = function (this: unknown[], depth?: number) {
     const [, inner, caller] = getCallSites(3);
     if (inner?.functionName === 'rule')
       reached.add(`${caller?.scriptName.replace(/.*\/(?=src\/)/, '')}:${caller?.lineNumber}`);
     return flat.call(this, depth);
-  } as typeof flat);
+  } as typeof flat;
   Array.from(allRules());
   const lines = globSync('src/**/*.ts', { cwd: ROOT }).flatMap((file) => {
     const text = readFileSync(join(ROOT, file), 'utf8');

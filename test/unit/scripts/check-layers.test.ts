@@ -167,6 +167,18 @@ describe('style', () => {
   });
 });
 
+describe('nftables', () => {
+  it('keeps registers and kernel expressions inside src/nft', () => {
+    const importing = (path: string, target: string) =>
+      problems(path, `import { x } from '${target}';`).join();
+    const table = 'src/daemon/features/egress/x.ts';
+    assert.match(importing(table, '../../../nft/constants.ts'), /outside src\/nft/);
+    assert.match(importing(table, '../../../nft/expressions.ts'), /outside src\/nft/);
+    assert.equal(importing(table, '../../../nft/fields.ts'), '');
+    assert.equal(importing('src/nft/sets.ts', './constants.ts'), '');
+  });
+});
+
 describe('optional features', () => {
   const importing = (path: string, target: string): string =>
     problems(`src/daemon/${path}`, `import { x } from '${target}';`).join();

@@ -33,31 +33,29 @@ function redirectTable(family: Family, allRedirects: readonly Redirect[]): Table
   const hasLocalPods = redirects.some((redirect) => redirect.localPods?.length);
 
   // Ports with the same allowed sources and the same number of pods share a chain.
-  const chainNames = new Map<string, string>();
-  const chains: Record<string, Chain> = {};
-  for (const redirect of redirects) {
-    if (chainNames.has(chainKey(redirect))) continue;
-    const name = `choose-${chainNames.size + 1}`;
-    const choosePod = all(
+  const groups = [...Map.groupBy(redirects, chainKey).values()].map((members, index) => ({
+    chain: `choose-${index + 1}`,
+    members,
+  }));
+  const choosePod = (redirect: Redirect): Chain => {
+    const toPod = all(
       counter,
       meta.mark.setBits(MASQUERADE_MARK, MASQUERADE_MARK),
       dnat(family, pods.get(podKey(targetCount(redirect)))),
     );
-    chainNames.set(chainKey(redirect), name);
-    chains[name] = [
-      ...(redirect.sources?.map((range) => rule(ip.saddr.inPrefix(range), choosePod)) ?? [rule(choosePod)]),
-      redirect.allowsVipSource === true && rule(ownSource.has(), choosePod),
+    return [
+      ...(redirect.sources?.map((range) => rule(ip.saddr.inPrefix(range), toPod)) ?? [rule(toPod)]),
+      redirect.allowsVipSource === true && rule(ownSource.has(), toPod),
     ];
-  }
+  };
 
   const byPort = rule('Services with pods on a dead node', ports.goto());
   return {
     sets: [
       vips.with(vipsOf(redirects), (key) => ({ key })),
-      ports.with(redirects, (each) => ({
-        key: [each.vip, each.protocol, each.port],
-        value: chainNames.get(chainKey(each)),
-      })),
+      ports.with(groups, ({ chain, members }) =>
+        members.map((each) => ({ key: [each.vip, each.protocol, each.port], value: chain })),
+      ),
       pods.with(redirects, ({ vip, protocol, port, targets }) =>
         targets
           .flatMap((target) => target.ips.map((pod) => [pod, target.port] as const))
@@ -69,7 +67,9 @@ function redirectTable(family: Family, allRedirects: readonly Redirect[]): Table
       ...(hasLocalPods ? [localPods.with(localPodsOf(redirects), (key) => ({ key }))] : []),
     ],
     chains: {
-      ...chains,
+      ...Object.fromEntries(
+        groups.map(({ chain, members }) => [chain, members.slice(0, 1).flatMap(choosePod)]),
+      ),
       // The DNAT hooks run just before kube-proxy's, because the first NAT chain wins. The SNAT hook runs just after kube-proxy's.
       prerouting: [{ hook: 'prerouting', priority: DSTNAT - 1, type: 'nat' }, byPort],
       output: [{ hook: 'output', priority: DSTNAT - 1, type: 'nat' }, byPort],

@@ -10,9 +10,9 @@ import { TableDefinition } from '../../../../nft/definition.ts';
 import { IP_FIELDS, isTcp, meta } from '../../../../nft/fields.ts';
 import { concat } from '../../../../nft/operand.ts';
 import type { Batch } from '../../../../nft/requests.ts';
-import { type FilledSet, NftMap, NftSet, VerdictMap } from '../../../../nft/sets.ts';
+import { NftMap, NftSet, VerdictMap } from '../../../../nft/sets.ts';
 import { counter, drop, rejectWithTcpReset } from '../../../../nft/statements.ts';
-import { type Chain, MANGLE, rule, type Table } from '../../../../nft/table.ts';
+import { MANGLE, rule, type Table } from '../../../../nft/table.ts';
 import {
   FIRST_HOP_TTL,
   foreignPackets,
@@ -65,6 +65,11 @@ function delayedSet(family: Family) {
   return new NftSet('delayed', concat(meta.iif, IP_FIELDS[family].daddr), { flags: ['timeout'] });
 }
 
+function loneHostMap(family: Family) {
+  const { daddr } = IP_FIELDS[family];
+  return new NftMap('lone-hosts', concat(meta.iif, daddr), daddr);
+}
+
 function searchTable(family: Family, rules: SearchRules): Table | undefined {
   const vips = rules.addresses.filter((vip) => familyOf(vip.ip) === family);
   if (vips.length === 0) return undefined;
@@ -74,66 +79,83 @@ function searchTable(family: Family, rules: SearchRules): Table | undefined {
     new VerdictMap('connections', nicAndVip),
     new VerdictMap('errors', nicAndVip),
   ];
-  const loneHosts = new NftMap('lone-hosts', nicAndVip, ip.daddr);
   const addresses = new NftSet('addresses', nicAndVip);
-  const delayed = delayedSet(family);
   const toChain = (part: PacketPart) => (vip: SearchedAddress) => ({
     key: [vip.ifIndex, vip.ip] as const,
     value: bucketChainName(vip.hashBy, part, vip.orderIndex),
   });
-  const sets: FilledSet[] = [
-    connections.with(vips, toChain('header')),
-    delayed,
-    errors.with(vips, toChain('quoted')),
-    loneHosts.with(vips, (vip) => (vip.loneHost ? { key: [vip.ifIndex, vip.ip], value: vip.loneHost } : [])),
-    addresses.with(vips, (vip) => ({ key: [vip.ifIndex, vip.ip] })),
-  ];
-  const chains: Record<string, Chain> = {
-    prerouting: [
-      // Just before the table `lbd`, which forwards the connections of VIPs that are not active-active to their previous owner.
-      { hook: 'prerouting', priority: MANGLE - 1 },
-      ...foreignPackets(family).map(({ comment, isError, match }) =>
-        rule(comment, match, (isError ? errors : connections).goto()),
-      ),
-      rule('a reset from a host with a bridge', relayReset(family, addresses)),
+  return {
+    parts: searchParts(family, rules.orders, vips),
+    sets: [
+      connections.with(vips, toChain('header')),
+      errors.with(vips, toChain('quoted')),
+      addresses.with(vips, (vip) => ({ key: [vip.ifIndex, vip.ip] })),
     ],
+    chains: {
+      prerouting: [
+        // Just before the table `lbd`, which forwards the connections of VIPs that are not active-active to their previous owner.
+        { hook: 'prerouting', priority: MANGLE - 1 },
+        ...foreignPackets(family).map(({ comment, isError, match }) =>
+          rule(comment, match, (isError ? errors : connections).goto()),
+        ),
+        rule('a reset from a host with a bridge', relayReset(family, addresses)),
+      ],
+    },
   };
-  const isForwarded = ip.ttl.atMost(MAX_FORWARDED_TTL);
-  const toLoneHost = rule(
-    'first to the host that served the address alone',
-    ip.ttl.above(FIRST_HOP_TTL),
-    loneHosts.has(),
-    ip.setTtl(FIRST_HOP_TTL + 1),
-    forwardTo(loneHosts.found),
+}
+
+function* searchParts(
+  family: Family,
+  orders: readonly SearchOrder[],
+  vips: readonly SearchedAddress[],
+): Iterable<Table> {
+  const loneHosts = loneHostMap(family).with(vips, ({ ifIndex, ip, loneHost }) =>
+    loneHost ? { key: [ifIndex, ip], value: loneHost } : [],
   );
-  const delay = rule('its host may return', delayed.has(), counter, drop);
-  const reset = rule('no host knows it', isForwarded, isTcp, counter, rejectWithTcpReset);
-  for (const [index, order] of rules.orders.entries()) {
-    if (order.family !== family) continue;
-    const [first, next] = [bucketMap(`first-${index}`, family), bucketMap(`next-${index}`, family)];
-    sets.push(first.with(order.first, toBucketElement), next.with(order.next, toBucketElement));
-    for (const { chain, isError, bucket } of bucketChains(family, index, order.seed))
-      chains[chain] = [
-        toLoneHost,
-        rule(
-          'from a client, or from the owner',
-          ip.ttl.above(MAX_FORWARDED_TTL),
-          first.has(bucket),
-          ip.setTtl(MAX_FORWARDED_TTL),
-          forwardTo(first.found),
-        ),
-        rule(
-          'from a host that does not know the connection either',
-          ip.ttl.atLeast(MIN_FORWARDED_TTL),
-          isForwarded,
-          next.has(bucket),
-          forwardTo(next.found),
-        ),
-        delay,
-        !isError && reset,
-      ];
-  }
-  return { sets, chains };
+  yield { sets: [delayedSet(family), loneHosts], chains: {} };
+  for (const [index, order] of orders.entries()) if (order.family === family) yield orderChains(order, index);
+}
+
+/** The chains that search for a connection's host, for the VIPs that have this order. */
+function orderChains(order: SearchOrder, index: number): Table {
+  const { family, seed } = order;
+  const ip = IP_FIELDS[family];
+  const [first, next] = [bucketMap(`first-${index}`, family), bucketMap(`next-${index}`, family)];
+  const loneHosts = loneHostMap(family);
+  const isForwarded = ip.ttl.atMost(MAX_FORWARDED_TTL);
+  return {
+    sets: [first.with(order.first, toBucketElement), next.with(order.next, toBucketElement)],
+    chains: Object.fromEntries(
+      bucketChains(family, index, seed).map(({ chain, isError, bucket }) => [
+        chain,
+        [
+          rule(
+            'first to the host that served the address alone',
+            ip.ttl.above(FIRST_HOP_TTL),
+            loneHosts.has(),
+            ip.setTtl(FIRST_HOP_TTL + 1),
+            forwardTo(loneHosts.found),
+          ),
+          rule(
+            'from a client, or from the owner',
+            ip.ttl.above(MAX_FORWARDED_TTL),
+            first.has(bucket),
+            ip.setTtl(MAX_FORWARDED_TTL),
+            forwardTo(first.found),
+          ),
+          rule(
+            'from a host that does not know the connection either',
+            ip.ttl.atLeast(MIN_FORWARDED_TTL),
+            isForwarded,
+            next.has(bucket),
+            forwardTo(next.found),
+          ),
+          rule('its host may return', delayedSet(family).has(), counter, drop),
+          !isError && rule('no host knows it', isForwarded, isTcp, counter, rejectWithTcpReset),
+        ],
+      ]),
+    ),
+  };
 }
 
 /** Replaces the delayed VIPs in the tables that exist for `rules`. */

@@ -23,7 +23,7 @@ import { concat } from '../../../../nft/operand.ts';
 import type { Batch } from '../../../../nft/requests.ts';
 import { NftSet, VerdictMap } from '../../../../nft/sets.ts';
 import { accept, counter, fwd, goto } from '../../../../nft/statements.ts';
-import { type Chain, combine, FILTER, type Rule, rule, type Table } from '../../../../nft/table.ts';
+import { type Chain, FILTER, type Rule, rule, type Table } from '../../../../nft/table.ts';
 import { ETH_P_IP, ETH_P_IPV6, IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { isMtuError, MAX_FORWARDED_TTL } from '../../common/passing-rules.ts';
 import { bucketChainName, bucketChains, type HashBy } from './bucket-chains.ts';
@@ -91,16 +91,23 @@ const IS_OF_FAMILY = { v4: meta.protocol.is(ETH_P_IP), v6: meta.protocol.is(ETH_
 
 type SpreadState = SpreadRules & { readonly addresses: readonly SpreadAddressEntry[] };
 
-export const SPREAD_TABLE = new TableDefinition('lbd', ['netdev'], (_, state: SpreadState) =>
-  combine([
-    { sets: [hostMacSet(state.macs)], chains: {} },
-    ...state.nics.map(nicChains),
-    ...BOTH_FAMILIES.map((family) => familyChain(family, state)),
-    ...state.bucketMappings.map((mapping, index) => mappingChains(mapping, index, state.seed)),
-    ...hostChains(state),
-    { chains: state.ports.some(needsReassembly) ? { [REASSEMBLY_CHAIN]: [] } : {} },
-  ]),
-);
+export const SPREAD_TABLE = new TableDefinition('lbd', ['netdev'], (_, state: SpreadState) => ({
+  parts: partsOf(state),
+  chains: {},
+}));
+
+/** From the last chains that a frame passes to the first. */
+function* partsOf(state: SpreadState): Iterable<Table> {
+  yield {
+    sets: [hostMacSet(state.macs)],
+    chains: state.ports.some(needsReassembly) ? { [REASSEMBLY_CHAIN]: [] } : {},
+  };
+  yield* hostChains(state);
+  for (const [index, mapping] of state.bucketMappings.entries())
+    yield mappingChains(mapping, index, state.seed);
+  for (const family of BOTH_FAMILIES) yield familyChain(family, state);
+  yield* state.nics.map(nicChains);
+}
 
 /** Restarts the timeout of each VIP's nftables entry. Traffic to a VIP that is not listed stops being distributed at once. */
 export function* renewAddresses(addresses: readonly SpreadAddressEntry[]): Batch {
@@ -197,7 +204,8 @@ function familyChain(family: Family, state: SpreadState): Table {
   const firstPorts = [
     ...new Map(ownPorts.toReversed().map((port) => [`${port.ip} ${port.protocol}`, port])).values(),
   ];
-  const main: Table = {
+  return {
+    parts: portErrorChains,
     sets: [
       addressSet(`addresses-${family}`, family, state.addresses),
       ports,
@@ -231,7 +239,6 @@ function familyChain(family: Family, state: SpreadState): Table {
       ],
     },
   };
-  return combine([main, ...portErrorChains]);
 }
 
 /** The chains that hash a packet and continue in the chain of its host. A single host needs no hash. */
