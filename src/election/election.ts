@@ -1,7 +1,7 @@
 import type { Ip } from '../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
 import { AntiEntropy } from './anti-entropy.ts';
-import { isUsableLink, livenessSegmentsOf, networkKey } from './attachments.ts';
+import { isUsableLink, linkOf, livenessSegmentsOf, networkKey } from './attachments.ts';
 import { DuplicateOwners } from './duplicate-owners.ts';
 import type { Effect } from './effects.ts';
 import type { ElectionEvent, ElectionOptions } from './election-types.ts';
@@ -12,6 +12,7 @@ import { IsolationPolicy } from './isolation-policy.ts';
 import { addressOn } from './member-addresses.ts';
 import { Swim } from './membership/swim.ts';
 import { Ownership } from './ownership/ownership.ts';
+import { GossipPeers, type Peers } from './peers.ts';
 import { segmentKey } from './segment-key.ts';
 import type {
   Claim,
@@ -20,6 +21,7 @@ import type {
   Member,
   MemberMeta,
   MemberName,
+  NetworkId,
   NetworkLink,
   PersistentState,
   ReplyEvidence,
@@ -42,6 +44,7 @@ const SOCKET_EVENTS: ReadonlySet<ElectionEvent['kind']> = new Set([
 
 /** Decides which host owns each layer 2 VIP. Passes events between `Swim`, `FailureDetector` and `Ownership` within one step. */
 export class Election {
+  readonly peers: Peers;
   readonly #name: MemberName;
   readonly #lifetimeLeftMs: ElectionOptions['lifetimeLeftMs'];
   readonly #out: Effect[] = [];
@@ -105,6 +108,12 @@ export class Election {
       startedAt: now,
     });
     this.#ownership.failback.restore(restored?.failbacks ?? []);
+    this.peers = new GossipPeers({
+      self: name,
+      swim: this.#swim,
+      isStartupOver: () => this.#ownership.isStartupOver,
+      keyMismatchOf: options.keyMismatchOf,
+    });
     this.#duplicateOwners = new DuplicateOwners(name, this.#swim, this.#ownership, out);
     const claims = this.#ownership.claims();
     this.#detector = new FailureDetector({
@@ -229,6 +238,12 @@ export class Election {
     return why === 'process-gone' || why === 'restarting' || state === 'left';
   }
 
+  /** Whether gossip shows that this host's own network works: its pings get replies, and another member is alive. */
+  get isWellConnected(): boolean {
+    const swim = this.#swim;
+    return swim.healthScore === 0 && !this.#detector.isAnyIsolated && swim.sampleAlive(1).length > 0;
+  }
+
   /** The peak number of live members, minus those that left permanently. */
   get memberCount(): number {
     return this.#isolationPolicy.hostCount;
@@ -263,6 +278,11 @@ export class Election {
 
   segments(): readonly Segment[] {
     return this.#meta.segments;
+  }
+
+  /** This host's NIC on a VIP network, as it would gossip it without an isolation. */
+  linkOn(network: NetworkId): NetworkLink | undefined {
+    return linkOf(this.#meta, network);
   }
 
   get swim(): Swim {

@@ -32,7 +32,7 @@ const MAX_FILE_BYTES = 4 * 1024 * 1024;
 
 type Options = Pick<
   Context,
-  'config' | 'currentConfig' | 'election' | 'logger' | 'now' | 'onOwnMetaChange'
+  'config' | 'currentConfig' | 'election' | 'peers' | 'logger' | 'now' | 'onOwnMetaChange'
 > & {
   readonly bgp: Pick<BgpController, 'hostView' | 'sessions' | 'reconfigure'>;
   /** Called before some host restarts a session whose router will move its connections to the other hosts. */
@@ -161,7 +161,7 @@ export class BgpRolloutController implements Controller {
   }
 
   #inputs(): RolloutInputs {
-    const { bgp, config, currentConfig, election, now, revision } = this.#options;
+    const { bgp, currentConfig, election, peers, now, revision } = this.#options;
     const wanted = currentConfig().bgp ?? { peers: [], rules: [] };
     return {
       now: now(),
@@ -175,7 +175,7 @@ export class BgpRolloutController implements Controller {
         isUntested: establishedCount === 0 && state.lastEnd?.cause?.setting === undefined,
       })),
       others: this.#others(),
-      knowsOthers: election()?.ownership.inspect().holdDown.isStartupOver ?? config.gossip === undefined,
+      knowsOthers: peers().areKnown,
       isOnlyRoute:
         this.#plan === undefined ||
         routedVipsOf(this.#plan).some(
@@ -188,10 +188,10 @@ export class BgpRolloutController implements Controller {
 
   /** Includes suspects, so that a first host keeps its turn while it restarts. */
   #others(): readonly RolloutMember[] {
-    const { config, election } = this.#options;
-    return [...(election()?.swim.members().values() ?? [])]
-      .filter(({ name, state }) => name !== config.host.name && (state === 'alive' || state === 'suspect'))
-      .map(({ name, meta }) => ({ name, revision: meta.configMap, facts: meta.facts }));
+    const { others } = this.#options.peers();
+    return others.flatMap(({ name, meta, facts, isConfirmedDown }) =>
+      isConfirmedDown ? [] : { name, revision: meta.configMap, facts },
+    );
   }
 }
 

@@ -5,14 +5,11 @@ import type { Context } from './context.ts';
  * agree on this list, even while a cluster migrates to Cilium node by node.
  */
 export function trackCiliumNodes(context: Context, runsHere: () => boolean): () => ReadonlySet<string> {
-  const { config, changes, election } = context;
+  const { config, changes, peers } = context;
   const ownNode = config.host.node;
   const findNodes = (): ReadonlySet<string> => {
-    const members = election()?.swim.members().values() ?? [];
-    const ciliumMembers = Iterator.from(members).filter(
-      ({ meta }) => meta.node !== ownNode && meta.facts.hasCiliumProxy,
-    );
-    return new Set([...(runsHere() ? [ownNode] : []), ...ciliumMembers.map(({ meta }) => meta.node)]);
+    const ciliumPeers = peers().all.filter(({ node, facts }) => node !== ownNode && facts.hasCiliumProxy);
+    return new Set([...(runsHere() ? [ownNode] : []), ...ciliumPeers.map(({ node }) => node)]);
   };
   let ciliumNodes: ReadonlySet<string> = new Set();
   const update = (): void => {

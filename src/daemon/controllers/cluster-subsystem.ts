@@ -51,7 +51,11 @@ export function buildCluster(context: Context) {
     boot: bootId(),
     record: endpointRecord,
     services: () => client.services(),
-    aliveMembers: () => context.election()?.swim.alive() ?? [],
+    aliveMembers: () =>
+      context
+        .peers()
+        .running.values()
+        .filter(({ state }) => state === 'alive'),
     onChange: context.onOwnMetaChange,
   });
   changes.on('members', () => savedEndpoints.membersChanged());

@@ -1,6 +1,7 @@
 import type { Config } from '../../config/types.ts';
 import type { Move } from '../../election/effects.ts';
 import type { Election } from '../../election/election.ts';
+import type { Peers } from '../../election/peers.ts';
 import type { ReportFrame } from '../../election/wire/report-frame.ts';
 import type { KernelChanges } from '../../iface/host/observed.ts';
 import type { NamedReport } from '../../iface/io/layer2-driver.ts';
@@ -82,6 +83,8 @@ export type Context = {
 export type Lookups = {
   /** The election of layer 2 VIP owners. Undefined on a host without gossip, and until gossip starts. */
   readonly election: () => Election | undefined;
+  /** The hosts in gossip, as they are now. Empty on a host without gossip, and until gossip starts. */
+  readonly peers: () => Peers;
   /** A hash seed that is the same on all hosts, because it is derived from the gossip key. */
   readonly clusterSeed: () => number;
   /** Whether this host's configuration is in the minority: more hosts agree on another one. */

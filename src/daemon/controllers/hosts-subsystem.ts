@@ -19,7 +19,7 @@ export function buildHosts(
   context: Context,
   { cluster, network }: { readonly cluster: ClusterSubsystem; readonly network: NetworkSubsystem },
 ) {
-  const { config, logger, changes, election, onChange } = context;
+  const { config, logger, changes, peers, onChange } = context;
   const { forwarding, close } = makeForwardingWatch(context, cluster, network);
   changes.on('moves', (moves) =>
     forwarding.testSoon(moves.flatMap(({ ip, to }) => (to === config.host.name ? familyOf(ip) : []))),
@@ -39,10 +39,7 @@ export function buildHosts(
     config,
     view: network.host,
     addresses: () => network.observed().addresses.values(),
-    otherPrefixes: () => {
-      const current = election();
-      return current === undefined ? [] : networksOfOthers(current, config.host.name);
-    },
+    otherPrefixes: () => networksOfOthers(peers()),
     onChange,
   });
   changes.on('kernel', (change) => prefixPool.kernelChanged(change));

@@ -116,7 +116,7 @@ export class Layer2Controller implements Controller {
   #updateSubnets(config: Config): boolean {
     if (config.pools.every(({ layer2 }) => layer2 === undefined)) return false;
     const { coordinator, election, now } = this.#options;
-    const members = election()?.swim.membersToSave() ?? this.#savedMembers;
+    const members = election()?.persistentState().members ?? this.#savedMembers;
     const inputs = {
       host: coordinator.layer2Driver.host(),
       rules: nicRules(config).vipNetworks ?? [],

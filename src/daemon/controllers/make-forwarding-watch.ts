@@ -1,5 +1,4 @@
-import type { Election } from '../../election/election.ts';
-import { livenessOf } from '../../election/member-segments.ts';
+import type { Peers } from '../../election/peers.ts';
 import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
 import { ipvsProxyOf, KUBE_ROUTER_LINK } from '../../iface/host/proxy-links.ts';
 import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../kube/io/kube-proxy-metrics.ts';
@@ -13,7 +12,6 @@ import { runInSlices } from '../../sys/time-slices.ts';
 import { ForwardingWatch } from '../state/forwarding-test/forwarding-watch.ts';
 import { findTargets } from '../state/forwarding-test/probe-targets.ts';
 import type { Members } from '../state/forwarding-test/witness.ts';
-import { liveMembers } from '../status/election-status.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
 import { forwardingSysctls } from './network/ip-forwarding.ts';
@@ -21,7 +19,7 @@ import type { NetworkSubsystem } from './network/subsystem.ts';
 
 /** Connects a `ForwardingWatch` to the kernel, kube-proxy, the API server and gossip. */
 export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem, network: NetworkSubsystem) {
-  const { config, logger, now, changes, election } = context;
+  const { config, logger, now, changes, peers } = context;
   const { client, nodeWatch } = cluster;
   const ownNode = () => client.nodes().get(config.host.node as NodeName);
   const links = () => network.observed().links.values();
@@ -54,8 +52,7 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
       return !cluster.isNode() && (!nodeWatch.hadNode || nodeWatch.isDeleted(config.host.node));
     },
     isApiServerLost: () => client.hasRequestFailed,
-    members: () =>
-      config.gossip === undefined ? { peers: [], goneNodes: new Map() } : membersOf(election()),
+    members: () => membersOf(peers()),
     findTargets: (isRequested) =>
       runInSlices(
         findTargets({
@@ -90,17 +87,10 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
   return { forwarding, close: () => rules.close() };
 }
 
-function membersOf(election: Election | undefined): Members | undefined {
-  if (election?.ownership.inspect().holdDown.isStartupOver !== true) return undefined;
-  const { swim } = election;
-  const others = liveMembers(election).filter(({ name }) => name !== swim.self.name);
+function membersOf({ areKnown, all, running }: Peers): Members | undefined {
+  if (!areKnown) return undefined;
   const goneNodes = new Map<string, 'silent' | 'stopped'>();
-  for (const member of swim.members().values()) {
-    const liveness = livenessOf(member, swim.failure(member.name));
-    if (liveness !== 'runs') goneNodes.set(member.meta.node, liveness === 'silent' ? liveness : 'stopped');
-  }
-  return {
-    peers: others.map(({ name, meta }) => ({ name, node: meta.node, facts: meta.facts })).toArray(),
-    goneNodes,
-  };
+  for (const { node, liveness } of all)
+    if (liveness !== 'runs') goneNodes.set(node, liveness === 'silent' ? liveness : 'stopped');
+  return { peers: running.filter(({ isSelf }) => !isSelf), goneNodes };
 }

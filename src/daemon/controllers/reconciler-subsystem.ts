@@ -47,6 +47,7 @@ export function buildReconciler(
   const reconciler: Reconciler = new Reconciler({
     config: context.currentConfig,
     election: context.election,
+    peers: context.peers,
     cluster: cluster.client,
     endpointsOf: cluster.endpointsOf,
     formerAddresses: cluster.formerAddresses,

@@ -5,7 +5,6 @@ import type { OwnFacts } from '../../election/facts/facts.ts';
 import { type ExitWaits, familyScope, waitFacts } from '../../election/facts/routes.ts';
 import { type HostState, hostTierOf, TIER } from '../../election/ownership/ineligibility.ts';
 import { hasPreferences } from '../../election/ownership/node-choice.ts';
-import type { MemberName } from '../../election/types.ts';
 import type { Target } from '../../iface/probing/reachability.ts';
 import type { HostProbes } from '../../layer2-coordinator/io/coordinator-driver.ts';
 import { prefixContains } from '../../lib/ip.ts';
@@ -74,17 +73,16 @@ export class StandbyController implements Controller {
     const { election, reachability, bgp, now } = this.#options;
     const activeElection = election();
     if (activeElection === undefined) return members;
-    const { swim, detector } = activeElection;
-    const isHealthy = swim.healthScore === 0 && !detector.isAnyIsolated && swim.sampleAlive(1).length > 0;
+    const { peers, isWellConnected } = activeElection;
     const evidence = {
-      failureOf: (name: string) => swim.failure(name as MemberName),
+      failureOf: (name: string) => peers.failureOf(name),
       probeResultOf: (name: string) => {
         const target = this.#probeTargetOf(name);
         return target === undefined ? 'unknown' : reachability.of(target.ip).answer;
       },
       // Whether this host's own network has worked since `at`. Assume so without BGP sessions, or a standby would wait forever.
       hasReceivedSince: (at: Instant) =>
-        isHealthy || bgp.routers().length === 0 || bgp.lastReceivedAt() >= at,
+        isWellConnected || bgp.routers().length === 0 || bgp.lastReceivedAt() >= at,
       ownExitWaits: this.#standbyWaits(),
     };
     return this.#absentHosts.update(members, evidence, now());
@@ -176,7 +174,7 @@ export class StandbyController implements Controller {
   /** The ARP or NDP probe target for a member. Includes the BGP routers, which test our own link even in a two-host cluster. */
   #probeTargetOf(name: string): Target | undefined {
     const { election, bgp } = this.#options;
-    const meta = election()?.swim.member(name as MemberName)?.meta;
+    const meta = election()?.peers.get(name)?.meta;
     if (meta === undefined) return undefined;
     const { ip } = meta.endpoint;
     const { mac, subnet } = meta.segments.find((segment) => segment.ip === ip) ?? {};

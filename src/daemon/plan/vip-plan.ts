@@ -327,13 +327,13 @@ export function plannedLayer2Vips({ addresses }: VipPlan): readonly DesiredAddre
 export function layer2PlanEventOf(plan: VipPlan, election: Election | undefined) {
   const { electionInput, isAllocator } = plan;
   const ipsToProbe = plan.ipsToProbe();
-  const ownership = election?.ownership.inspect();
-  const wouldOwn = ({ ip }: ProbeCandidate) => election?.ownership.firstOwnerOf(ip) === ownership?.name;
+  const wouldOwn = ({ ip }: ProbeCandidate) =>
+    election?.ownership.firstOwnerOf(ip) === plan.hosts.snapshot.self.name;
   return {
     kind: 'plan-changed',
     electionInput,
     plannedVips: plannedLayer2Vips(plan),
-    ipsToProbe: isAllocator || ownership === undefined ? ipsToProbe : ipsToProbe.filter(wouldOwn),
+    ipsToProbe: isAllocator || election === undefined ? ipsToProbe : ipsToProbe.filter(wouldOwn),
   } as const;
 }
 

@@ -1,4 +1,5 @@
 import type { Config, ConfigProblem } from '../../config/types.ts';
+import { BEFORE_GOSSIP, WITHOUT_GOSSIP } from '../../election/peers.ts';
 import { Notifier } from '../../lib/notifier.ts';
 import { COMMIT, VERSION } from '../../lib/version.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
@@ -166,6 +167,7 @@ function buildSubsystems({ configFile, source, fdStore, logger, reload }: Daemon
       changes.emit('plan-input');
     },
     election: () => gossip.gossip()?.election,
+    peers: () => context.election()?.peers ?? (context.config.gossip ? BEFORE_GOSSIP : WITHOUT_GOSSIP),
     clusterSeed: () => gossip.gossip()?.clusterSeed ?? 0,
     isOutvoted: () => gossip.gossip()?.isOutvoted() === true,
     allocations: () => reconcilerSubsystem.reconciler.allocations,

@@ -1,37 +1,37 @@
-import type { Election } from '../../election/election.ts';
 import { whyGone } from '../../election/explain.ts';
 import type { Facts } from '../../election/facts/facts.ts';
 import { isStopping, UNKNOWN_HOST_FACTS } from '../../election/facts/health.ts';
-import { isUsable } from '../../election/ownership/eligibility.ts';
 import type { HostState } from '../../election/ownership/ineligibility.ts';
+import type { Peer, Peers } from '../../election/peers.ts';
 import type { Node, NodeName } from '../../kube/types.ts';
 import { networkOf } from '../../lib/host-part.ts';
 import { familyOf, type Prefix } from '../../lib/ip.ts';
 
 /** A snapshot of the other gossip members, except those that have left. */
-
-export function otherMembers(election: Election, self: string): readonly HostState[] {
-  const { swim } = election;
-  const state = election.ownership.inspect();
-  const others = [...swim.members().values()].filter(({ name, state }) => name !== self && state !== 'left');
-  return others.map((member) => {
-    const isUp = isUsable(member, swim.failure(member.name) !== undefined);
+export function otherMembers(peers: Peers): readonly HostState[] {
+  return peers.others.filter(hasNotLeft).map((peer) => {
+    const { name, node, facts, meta } = peer;
+    const isUsable = peer.liveness === 'runs';
     return {
-      name: member.name,
-      node: member.meta.node,
-      isUsable: isUp,
-      ...(isUp ? {} : { whyGone: whyGone(state, member.name) }),
-      isDrained: member.meta.drained,
-      ...(isStopping(member.meta) && { isStopping: true }),
-      isBooting: member.meta.isBooting === true,
-      facts: member.meta.facts,
+      name,
+      node,
+      isUsable,
+      ...(!isUsable && { whyGone: whyGone(peer, peers.keyMismatchOf(name) ?? peers.failureOf(name)?.why) }),
+      isDrained: meta.drained,
+      ...(isStopping(meta) && { isStopping: true }),
+      isBooting: meta.isBooting === true,
+      facts,
     };
   });
 }
 
+function hasNotLeft({ state }: Peer): boolean {
+  return state !== 'left';
+}
+
 /** The facts that each stopped member last gossiped, such as whether it has BGP peers. */
-export function factsOfStoppedMembers({ swim }: Election): readonly Facts[] {
-  return [...swim.members().values()].flatMap(({ state, meta }) => (state === 'left' ? meta.facts : []));
+export function factsOfStoppedMembers(peers: Peers): readonly Facts[] {
+  return peers.all.flatMap(({ state, facts }) => (state === 'left' ? facts : []));
 }
 
 /**
@@ -39,40 +39,32 @@ export function factsOfStoppedMembers({ swim }: Election): readonly Facts[] {
  * key. Or this host may be isolated: it has two or more peers and reaches none.
  */
 export function possiblyServingNodes(
-  { swim, ownership }: Election,
-  self: string,
+  peers: Peers,
   nodes: ReadonlyMap<string, Pick<Node, 'ready'>>,
 ): ReadonlySet<string> {
-  const { keyMismatchOf } = ownership.inspect();
-  const others = [...swim.members().values()].filter(({ name, state }) => name !== self && state !== 'left');
-  const downMembers = others.filter((member) => !isUsable(member, swim.failure(member.name) !== undefined));
-  const isIsolated = downMembers.length > 1 && downMembers.length === others.length;
-  const candidates = downMembers.filter(
-    (member) =>
-      (member.state === 'suspect' && swim.failure(member.name)?.why === 'restarting') ||
-      keyMismatchOf(member) !== undefined ||
-      (isIsolated && (swim.failure(member.name)?.why ?? 'silent') === 'silent'),
-  );
-  return new Set(candidates.map(({ meta }) => meta.node).filter((node) => nodes.get(node)?.ready !== false));
+  const others = peers.others.filter(hasNotLeft);
+  const down = others.filter(({ liveness }) => liveness !== 'runs');
+  const isIsolated = down.length > 1 && down.length === others.length;
+  const candidates = down.filter(({ name, isConfirmedDown }) => {
+    const why = peers.failureOf(name)?.why ?? 'silent';
+    const isRestarting = why === 'restarting' && !isConfirmedDown;
+    return isRestarting || peers.keyMismatchOf(name) !== undefined || (isIsolated && why === 'silent');
+  });
+  return new Set(candidates.map(({ node }) => node).filter((node) => nodes.get(node)?.ready !== false));
 }
 
 export type OtherNetwork = { readonly host: string; readonly network: Prefix };
 
 /** The IPv6 networks of the other live members; undefined just after startup, while members are still being discovered. */
-export function networksOfOthers(
-  election: Election | undefined,
-  self: string,
-): readonly OtherNetwork[] | undefined {
-  if (election?.ownership.inspect().holdDown.isStartupOver !== true) return undefined;
-  const others = election.swim.members().values();
-  return others
-    .filter(({ name, state }) => name !== self && (state === 'alive' || state === 'suspect'))
+export function networksOfOthers(peers: Peers): readonly OtherNetwork[] | undefined {
+  if (!peers.areKnown) return undefined;
+  return peers.others
+    .filter(({ isConfirmedDown }) => !isConfirmedDown)
     .flatMap(({ name, meta }) =>
       meta.segments
         .filter(({ subnet }) => familyOf(subnet.network) === 'v6')
         .map(({ subnet }) => ({ host: name, network: networkOf(subnet.network) })),
-    )
-    .toArray();
+    );
 }
 
 /** Without gossip, derives the other hosts from the Nodes; undefined while there are no Nodes. */
@@ -88,10 +80,9 @@ export function otherNodes(
 
 /** The names of the other hosts, from both the Nodes and gossip. */
 export function otherHostNames(
-  self: { readonly name: string; readonly node: string },
+  ownNode: string,
   nodes: ReadonlyMap<NodeName, Pick<Node, 'name'>>,
-  election: Election | undefined,
+  peers: Peers,
 ): readonly string[] {
-  const members = election === undefined ? [] : otherMembers(election, self.name);
-  return [...(otherNodes(nodes, self.node) ?? []), ...members].map(({ name }) => name);
+  return [...(otherNodes(nodes, ownNode) ?? []), ...peers.others.filter(hasNotLeft)].map(({ name }) => name);
 }

@@ -2,6 +2,7 @@ import { type PoolsConfig, servingPools } from '../../config/serving-pools.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
 import { factsDigest, type OwnFacts } from '../../election/facts/facts.ts';
+import type { Peer, Peers } from '../../election/peers.ts';
 import type { ChosenNics } from '../../iface/host/chosen-nics.ts';
 import { type HostView, strictArpNics, v4Subnets } from '../../iface/host/nic-selection.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
@@ -43,8 +44,9 @@ export type VipModesOptions = {
   /** The NICs selected for VIPs. Restored from the previous run and saved for the next. */
   readonly chosenNics: ChosenNics;
   readonly forwarding: Pick<ForwardingWatch, 'restore' | 'savedState' | 'isBooting' | 'facts'>;
-  /** The gossip membership and VIP election; undefined on a host without gossip. */
+  /** The VIP election; undefined on a host without gossip. */
   readonly election: () => Election | undefined;
+  readonly peers: () => Peers;
   readonly isDrained: () => boolean;
   /** Whether the host drains only because lbd is stopping. */
   readonly isStopping?: () => boolean;
@@ -107,7 +109,7 @@ export class VipModes {
   /** Whether the API server has been unreachable at any time in this run. */
   #wasApiUnreachable = false;
   /** Cache of the other members' serialized state, for change detection. Valid for one version of the member list. */
-  #membersCache: { readonly version: number; readonly text: string } | undefined;
+  #membersCache: { readonly all: readonly Peer[]; readonly text: string } | undefined;
 
   constructor(options: VipModesOptions) {
     this.#options = options;
@@ -164,8 +166,14 @@ export class VipModes {
     const whyModeUnknown = { v4: readiness.v4 ?? blocker, v6: readiness.v6 ?? blocker };
     this.#whyModeUnknown = whyModeUnknown;
     this.rulelessAggregates = this.#options.rulelessAggregates();
-    this.#lastFingerprint = this.#fingerprint(election, whyModeUnknown);
-    this.#classifier.update(this.#options.host(), otherSubnets(election), now, protectedAddresses, usedVips);
+    this.#lastFingerprint = this.#fingerprint(whyModeUnknown);
+    this.#classifier.update(
+      this.#options.host(),
+      subnetsOf(this.#options.peers()),
+      now,
+      protectedAddresses,
+      usedVips,
+    );
     return {
       // A booting host leaves its VIPs to other hosts. Without gossip and API server it knows no others, so it keeps them.
       isBooting: this.#options.forwarding.isBooting && (election !== undefined || !this.#wasApiUnreachable),
@@ -217,7 +225,7 @@ export class VipModes {
   availabilityOf(ip: Ip): AddressAvailability | undefined {
     // In the first reconciliation, allocation runs before `classify()`, so load the subnets now.
     if (!this.#classifier.knowsHost)
-      this.#classifier.update(this.#options.host(), otherSubnets(this.#options.election()), bootTimeMs());
+      this.#classifier.update(this.#options.host(), subnetsOf(this.#options.peers()), bootTimeMs());
     const reason = this.#classifier.routeOf(ip)?.reservedReason;
     return reason === undefined ? undefined : { kind: 'blocked', reason };
   }
@@ -263,8 +271,7 @@ export class VipModes {
   #poll(): void {
     const now = bootTimeMs();
     const election = this.#options.election();
-    const hasChanged =
-      this.#fingerprint(election, this.#whyNotReady(election, now)) !== this.#lastFingerprint;
+    const hasChanged = this.#fingerprint(this.#whyNotReady(election, now)) !== this.#lastFingerprint;
     if (hasChanged || now >= this.#classifier.deadline()) this.#options.onChange();
     this.#save(now);
   }
@@ -278,43 +285,34 @@ export class VipModes {
 
   #whyNotReady(election: Election | undefined, now: Instant): Readonly<Record<Family, string | undefined>> {
     if (election !== undefined && this.#memberCount === undefined) this.#restoreFromElection(election, now);
-    const hasGossip = this.#options.config.gossip !== undefined;
+    const { areKnown, others } = this.#options.peers();
     const state = {
       host: this.#options.host(),
-      // Whether the startup delay for discovering members is over. With gossip, it is not over before the election has started.
-      isHoldDownOver: election?.ownership.inspect().holdDown.isStartupOver ?? !hasGossip,
+      isHoldDownOver: areKnown,
       memberCount: this.#memberCount ?? 1,
-      hasLiveMember: election !== undefined && this.#hasLiveMember(election),
+      hasLiveMember: others.some((peer) => peer.state === 'alive'),
     };
     return this.#readiness.reasons(state, now);
   }
 
-  #hasLiveMember({ swim }: Election): boolean {
-    const { name: self } = this.#options.config.host;
-    return [...swim.members().values()].some(({ name, state }) => name !== self && state === 'alive');
-  }
-
-  #fingerprint(
-    election: Election | undefined,
-    whyNotReady: Readonly<Record<Family, string | undefined>>,
-  ): string {
+  #fingerprint(whyNotReady: Readonly<Record<Family, string | undefined>>): string {
     const rulelessAggregates = this.#options.rulelessAggregates().map(formatPrefix).join();
     const { v4, v6 } = whyNotReady;
     const ownFingerprint = JSON.stringify([rulelessAggregates, v4, v6, this.#options.isDrained()]);
-    return election === undefined ? ownFingerprint : ownFingerprint + this.#membersFingerprint(election);
+    return ownFingerprint + this.#membersFingerprint(this.#options.peers());
   }
 
-  #membersFingerprint(election: Election): string {
-    const { version } = election.swim;
-    if (this.#membersCache?.version === version) return this.#membersCache.text;
-    const subnets = new Set(otherSubnets(election).map(formatPrefix));
-    const others = otherMembers(election, this.#options.config.host.name);
+  #membersFingerprint(peers: Peers): string {
+    const { all } = peers;
+    if (this.#membersCache?.all === all) return this.#membersCache.text;
+    const subnets = new Set(subnetsOf(peers).map(formatPrefix));
+    const others = otherMembers(peers);
     const hosts = others.map(({ facts, ...state }) =>
       JSON.stringify({ ...state, facts: factsDigest(facts) }),
     );
     const text = JSON.stringify([[...subnets].sort(), hosts.sort()]);
-    // Cache only while all members are up. A member's reason for being down can change without a new member list version.
-    if (others.every(({ isUsable }) => isUsable)) this.#membersCache = { version, text };
+    // Cache only while all members are up. A member's reason for being down can change without a new list of members.
+    if (others.every(({ isUsable }) => isUsable)) this.#membersCache = { all, text };
     return text;
   }
 
@@ -328,9 +326,6 @@ export class VipModes {
   }
 }
 
-function otherSubnets(election: Election | undefined): readonly Prefix[] {
-  if (election === undefined) return [];
-  return [...election.swim.members().values()].flatMap(({ meta }) =>
-    meta.segments.map(({ subnet }) => subnet),
-  );
+function subnetsOf(peers: Peers): readonly Prefix[] {
+  return peers.all.flatMap(({ meta }) => meta.segments.map(({ subnet }) => subnet));
 }

@@ -1,7 +1,4 @@
 import { servingPools } from '../../../config/serving-pools.ts';
-import { segmentsOf } from '../../../election/member-segments.ts';
-import { isLive } from '../../../election/membership/member-table.ts';
-import type { Member } from '../../../election/types.ts';
 import type { SuspendedRange } from '../../../ipam/types.ts';
 import { problem, problemList } from '../../messages/problems/problem.ts';
 import { subnetConflicts } from '../../state/subnet-conflicts.ts';
@@ -15,29 +12,25 @@ type Suspensions = { readonly ranges: readonly SuspendedRange[]; readonly proble
 
 /** Returns a function that finds the suspended addresses of layer 2 pools in the current state of the host, gossip and the cluster. */
 export function trackSuspensions(
-  { currentConfig, election }: Context,
+  { currentConfig, peers }: Context,
   { cluster, network }: { readonly cluster: ClusterSubsystem; readonly network: NetworkSubsystem },
 ): () => Suspensions {
   return () => {
     const host = network.host();
     if (host.vipNetworks === undefined) return { ranges: [], problems: [] };
     const config = currentConfig();
-    const members = [...(election()?.swim.members().values() ?? [])].filter(
-      ({ name }) => name !== config.host.name,
-    );
-    const subnetsOf = (member: Member) => segmentsOf(member).map(({ subnet }) => subnet);
     const nodes = [...cluster.client.nodes().values()];
     const conflicts = subnetConflicts({
       host,
       routes: network.rtnetlink.observed().routes,
       clusterNetworks: cluster.networks(),
       otherHosts: [
-        ...members
-          .filter(({ state }) => isLive(state))
-          .map((member) => ({
-            name: member.name,
-            subnets: subnetsOf(member),
-            ips: [member.meta.endpoint.ip],
+        ...peers()
+          .others.filter(({ isConfirmedDown }) => !isConfirmedDown)
+          .map(({ name, addresses, meta }) => ({
+            name,
+            subnets: addresses.map(({ subnet }) => subnet),
+            ips: [meta.endpoint.ip],
           })),
         ...nodes.map(({ name, internalIps }) => ({ name, subnets: [], ips: internalIps })),
       ],

@@ -88,7 +88,7 @@ function buildApiBypass(
   });
 }
 
-function buildHostPool({ config, election, now, onChange }: Context, sources: Sources): HostPool {
+function buildHostPool({ config, peers, now, onChange }: Context, sources: Sources): HostPool {
   const { network, hostWatches } = sources;
   const { client } = sources.cluster;
   return new HostPool({
@@ -99,7 +99,7 @@ function buildHostPool({ config, election, now, onChange }: Context, sources: So
       return { links: links.values(), addresses: addresses.values(), routes };
     },
     otherHostNames: () =>
-      client.areNodesListedOrDenied() ? otherHostNames(config.host, client.nodes(), election()) : undefined,
+      client.areNodesListedOrDenied() ? otherHostNames(config.host.node, client.nodes(), peers()) : undefined,
     hostWith: (ip) => hostWatches.addresses.hostNameOf(ip),
     services: () => client.services(),
     ports: new HostPorts({ sockets: socketsOf, isPortOpen: isLocalPortOpen, now, onChange }),
@@ -112,8 +112,8 @@ function buildProtectedAddresses(
   context: Context,
   { cluster: { client }, network, hostWatches, dhcp }: Sources,
 ): ProtectedAddressWatch {
-  const { config, election, now } = context;
-  const memberDependencies = new MemberDependencies(config.host.name);
+  const { config, peers, now } = context;
+  const memberDependencies = new MemberDependencies();
   return new ProtectedAddressWatch({
     config: context.currentConfig,
     contact: () => client.contact,
@@ -134,7 +134,7 @@ function buildProtectedAddresses(
       return { gateways: network.host().gateways, others };
     },
     dhcpServers: () => dhcp.servers(),
-    memberAddresses: () => memberDependencies.of(election(), now()),
+    memberAddresses: () => memberDependencies.of(peers(), now()),
     onChange: context.onOwnMetaChange,
   });
 }

@@ -22,7 +22,6 @@ import {
   type ElectionInputs,
   electionOverview,
   failingOwners,
-  liveMembers,
   ownerStatuses,
   unplacedLayer2Vips,
 } from '../../status/election-status.ts';
@@ -35,7 +34,7 @@ import { Gossip, type GossipOptions } from './gossip.ts';
 import { gossipOptions } from './gossip-options.ts';
 import type { HostDrain } from './host-drain.ts';
 import { MoveLog, type MoveLogOptions } from './move-log.ts';
-import { keyMismatchWith, reportFields, reportLevel } from './report-fields.ts';
+import { reportFields, reportLevel } from './report-fields.ts';
 import { ReportFilter } from './report-filter.ts';
 
 /** At shutdown, how often lbd checks whether its VIPs have been handed over. This affects only how long a stop takes. */
@@ -156,7 +155,7 @@ export class GossipController {
       },
       onMembers: () => {
         // The old load balancer may have stopped serving a VIP for which no host is eligible.
-        if (this.election.ownership.inspect().adoption !== undefined) this.#scheduleUnplacedCheck();
+        if (this.election.ownership.adoption !== undefined) this.#scheduleUnplacedCheck();
         options.changes.emit('members');
       },
     });
@@ -338,13 +337,13 @@ export class GossipController {
     'done' | 'left' | 'homeless' | 'homelessCount' | 'isLastHost' | 'goneHosts' | 'failingHosts'
   > {
     const unplacedVips = this.unplacedVips().map(({ ip }) => ip);
-    const { swim, ownership } = this.election;
+    const { areKnown, others } = this.election.peers;
     // Wait for the startup hold-down before reporting this host as the last one. It may not have discovered the others yet.
-    const isLastHost = swim.otherLiveCount === 0 && ownership.inspect().holdDown.isStartupOver;
+    const isLastHost = areKnown && others.every(({ isConfirmedDown }) => isConfirmedDown);
     const failingHosts = this.isDrained ? failingOwners(this.election).slice(0, MAX_LISTED_UNPLACED) : [];
     return {
       ...(failingHosts.length > 0 && { failingHosts }),
-      ...(isLastHost && { isLastHost, goneHosts: swim.members().size - 1 }),
+      ...(isLastHost && { isLastHost, goneHosts: others.length }),
       done: this.isDrained,
       left: this.election.grants().size,
       homeless: unplacedVips.slice(0, MAX_LISTED_UNPLACED),
@@ -354,8 +353,9 @@ export class GossipController {
 
   /** Whether this host's configuration is in the minority: more live members agree on another one. */
   isOutvoted(): boolean {
-    const own = this.election.swim.member(this.#options.daemonConfig.host.name as MemberName);
-    const digests = liveMembers(this.election).map(({ meta }) => meta.configDigest);
+    const { peers } = this.election;
+    const own = peers.get(this.#options.daemonConfig.host.name);
+    const digests = peers.running.map(({ meta }) => meta.configDigest);
     return own !== undefined && isOutvoted(own.meta.configDigest, digests);
   }
 
@@ -431,7 +431,7 @@ export class GossipController {
     // Ignore a stall that is longer than this process's uptime. It was measured from the previous process's last heartbeat.
     if (report.kind === 'paused' && report.forMs > bootTimeMs() - this.#startedAt) return;
     const { changes } = this.#options;
-    const refusal = report.kind === 'verdict' ? keyMismatchWith(report.name, this.election) : undefined;
+    const refusal = report.kind === 'verdict' ? this.election.peers.keyMismatchOf(report.name) : undefined;
     this.statistics.count(report, bootTimeMs(), refusal);
     if (report.kind === 'moved') {
       changes.emit('moves', report.moves);

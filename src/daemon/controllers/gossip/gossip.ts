@@ -133,8 +133,7 @@ export class Gossip {
           onChange: () => coordinator.dispatch({ kind: 'time-passed' }),
         },
       memberIpsOf: (ip) =>
-        this.election.swim
-          .members()
+        this.election.peers.all
           .values()
           .map(addressesOf)
           .find((ips) => ips.includes(ip)) ?? [],

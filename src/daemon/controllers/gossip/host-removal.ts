@@ -1,7 +1,8 @@
 import type { HostConfig } from '../../../config/types.ts';
 import { SETS } from '../../../election/facts/facts.ts';
-import { isLive, MAX_MEMBERS } from '../../../election/membership/member-table.ts';
-import type { Member, MemberName } from '../../../election/types.ts';
+import { MAX_MEMBERS } from '../../../election/membership/member-table.ts';
+import type { Peer, Peers } from '../../../election/peers.ts';
+import type { MemberName } from '../../../election/types.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant } from '../../../lib/time.ts';
@@ -17,8 +18,7 @@ const REMOVED_MEMBER_TTL_MS = 24 * 3_600_000;
 
 export type HostRemovalOptions = {
   readonly host: Pick<HostConfig, 'name' | 'node'>;
-  /** The gossip members, including this host. Undefined without gossip. */
-  readonly members: () => ReadonlyMap<MemberName, Member> | undefined;
+  readonly peers: () => Peers;
   readonly removeMember: (name: MemberName) => void;
   readonly addresses: Pick<HostAddressWatch, 'knownAddresses' | 'forget' | 'whyInUse'>;
   /** Why lbd keeps the IP from Services, such as "a seed in [gossip]". Undefined if the IP is not protected. */
@@ -58,7 +58,7 @@ export class HostRemoval {
 
   /** Handles `lbctl forget` for a host name or an IP. Throws `ControlRefusal` if the host or IP is in use, or the name is unknown. */
   forget(subject: string): ForgetStatus {
-    const { host, members, addresses, now, onChange } = this.#options;
+    const { host, peers, addresses, now, onChange } = this.#options;
     const ip = parseIp(subject);
     const inUseReason = ip && addresses.whyInUse(ip);
     if (inUseReason !== undefined) throw new ControlRefusal(409, inUseReason);
@@ -79,7 +79,7 @@ export class HostRemoval {
       .map((each) => each.ip);
     const ips = [...new Set([...(ip === undefined ? [] : [ip]), ...hostIps])];
     const released = ips.filter((each) => this.#whyReserved(each) === undefined);
-    const gossiped = members()?.get(host.name as MemberName)?.meta.facts.forgetRequests;
+    const gossiped = peers().get(host.name)?.facts.forgetRequests;
     return {
       version: STATUS_VERSION,
       ip: ip ?? released[0],
@@ -94,18 +94,16 @@ export class HostRemoval {
   update(): void {
     const { host, addresses, isDeleted, onChange } = this.#options;
     this.#dropExpired();
-    const members = [...(this.#options.members()?.values() ?? [])];
-    const running = members.filter(({ state }) => isLive(state));
-    const senders = running.filter(({ name, meta }) => name !== host.name && meta.facts.forgetRequests);
+    const { all, others } = this.#options.peers();
+    const running = all.filter(({ isConfirmedDown }) => !isConfirmedDown);
+    const senders = running.filter(({ isSelf, facts }) => !isSelf && facts.forgetRequests);
     const isRequested = (subject: string): boolean =>
-      this.#forgetRequests.has(subject) ||
-      senders.some(({ meta }) => meta.facts.forgetRequests?.has(subject));
-    for (const member of members) {
-      if (isLive(member.state) || member.name === host.name) continue;
+      this.#forgetRequests.has(subject) || senders.some(({ facts }) => facts.forgetRequests?.has(subject));
+    for (const member of others) {
+      if (!member.isConfirmedDown) continue;
       if (isRequested(member.name)) this.#remove(member, 'an operator ran lbctl forget');
       // Remove a member whose Node was deleted. Skip this if our own Node is deleted too: the cluster is probably being rebuilt.
-      else if (isDeleted(member.meta.node) && !isDeleted(host.node))
-        this.#remove(member, 'its Node was deleted');
+      else if (isDeleted(member.node) && !isDeleted(host.node)) this.#remove(member, 'its Node was deleted');
     }
     if (this.#forgetRequests.size + senders.length === 0) return;
     // Keep the IPs of a host that is still running. The host where `lbctl forget` ran may just have been unable to reach it.
@@ -118,9 +116,9 @@ export class HostRemoval {
     return this.#options.addresses.whyInUse(ip) ?? (protection && `${ip} is ${protection}`);
   }
 
-  #remove({ name }: Member, reason: string): void {
+  #remove({ name }: Peer, reason: string): void {
     this.#options.removeMember(name);
-    if (this.#options.members()?.has(name) !== false) return;
+    if (this.#options.peers().get(name) !== undefined) return;
     this.#removedMembers.delete(name);
     this.#removedMembers.set(name, after(this.#options.now(), REMOVED_MEMBER_TTL_MS));
     this.#options.logger.info({ member: name, reason }, 'gossip.removed');
@@ -142,11 +140,11 @@ export class HostRemoval {
   }
 
   #knownHosts(): KnownHosts {
-    const { host, members, addresses } = this.#options;
-    const others = Array.from(members()?.values() ?? [], ({ name, state, meta }) => ({
+    const { host, peers, addresses } = this.#options;
+    const others = peers().all.map(({ name, node, isConfirmedDown }) => ({
       name,
-      node: meta.node,
-      isRunning: isLive(state),
+      node,
+      isRunning: !isConfirmedDown,
     }));
     return {
       members: [{ name: host.name, node: host.node, isRunning: true }, ...others],

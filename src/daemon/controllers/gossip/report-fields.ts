@@ -1,9 +1,8 @@
 import type { Report } from '../../../election/effects.ts';
 import type { Election } from '../../../election/election.ts';
-import type { KeyMismatch, MemberName } from '../../../election/types.ts';
 import type { Instant } from '../../../lib/time.ts';
 
-type ElectionParts = Pick<Election, 'swim' | 'ownership' | 'detector'>;
+type ElectionParts = Pick<Election, 'peers' | 'detector'>;
 
 /** The log fields for an election event. If a member seems dead because its gossip key differs, the fields name that cause. */
 export function reportFields(
@@ -14,13 +13,13 @@ export function reportFields(
   const { kind, ...fields } = report;
   if ('member' in report) {
     const { member } = report;
-    const keyMismatch = kind === 'died' ? election.ownership.inspect().keyMismatchOf(member) : undefined;
+    const keyMismatch = kind === 'died' ? election.peers.keyMismatchOf(member.name) : undefined;
     const cause = isDueToRestart(report, election) ? 'restarting' : keyMismatch;
     return { member: member.name, incarnation: member.incarnation, ...(cause && { cause }) };
   }
   if (report.kind !== 'verdict') return fields;
   const { name, silence } = report;
-  const why = keyMismatchWith(name, election) ?? silence.why;
+  const why = election.peers.keyMismatchOf(name) ?? silence.why;
   return { name, silence: { why, silentMs: Math.round(now - silence.lastSeenAt) } };
 }
 
@@ -41,22 +40,13 @@ export function reportLevel(report: Report, election: ElectionParts): 'warn' | '
   return WARNING_KINDS.has(report.kind) && !isDueToRestart(report, election) ? 'warn' : 'info';
 }
 
-function isDueToRestart(report: Report, { swim, detector }: ElectionParts): boolean {
+function isDueToRestart(report: Report, { peers, detector }: ElectionParts): boolean {
   if (report.kind === 'verdict') return report.silence.why === 'restarting';
   if (report.kind !== 'suspected') return false;
   const { name } = report.member;
   // Also ask the heartbeat monitor whether the member announced a restart. SWIM may suspect the member before it knows that.
   return (
-    swim.failure(name)?.why === 'restarting' ||
+    peers.failureOf(name)?.why === 'restarting' ||
     detector.peers().some((peer) => peer.name === name && peer.isExcused)
   );
-}
-
-/** Why this host and a member reject each other's packets; undefined if they do not. */
-export function keyMismatchWith(
-  name: MemberName,
-  { swim, ownership }: ElectionParts,
-): KeyMismatch | undefined {
-  const member = swim.member(name);
-  return member && ownership.inspect().keyMismatchOf(member);
 }

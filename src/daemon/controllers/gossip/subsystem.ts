@@ -50,7 +50,7 @@ export function buildGossip(context: Context, sources: Sources): GossipSubsystem
   const { cluster, network, hostWatches, allocation } = sources;
   const removal = new HostRemoval({
     host: context.config.host,
-    members: () => gossip?.election.swim.members(),
+    peers: context.peers,
     removeMember: (name) => network.coordinator.dispatch({ kind: 'remove-member', name }),
     addresses: hostWatches.addresses,
     whyProtected: (ip) => allocation.protectedAddresses.list().of(ip)?.why,

@@ -4,7 +4,7 @@
  */
 
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
-import { attachmentsOf, linkOf, networkKey } from '../../../election/attachments.ts';
+import { attachmentsOf, networkKey } from '../../../election/attachments.ts';
 import type { Election } from '../../../election/election.ts';
 import type { Nic } from '../../../iface/host/nic.ts';
 import { selectNic } from '../../../iface/host/nic-selection.ts';
@@ -160,14 +160,14 @@ export function buildProbeRequests(
     send: ({ ifIndex }, frame) => wire.send(ifIndex, [frame]).error,
     describe: (ip, { nic, subnet, isHere }, macs) => {
       const election = lookups.election();
-      const network = election?.ownership.inspect().vipStates.get(ip)?.vip.network;
+      const network = election?.ownership.placementOf(ip)?.network;
       const key = network === undefined ? subnet : networkKey(network.id);
-      const others = [...(election?.swim.alive() ?? [])].filter(
-        ({ name, meta }) => name !== host && attachmentsOf(meta).some((attachment) => attachment.key === key),
+      const other = election?.peers.others.find(
+        ({ state, meta }) =>
+          state === 'alive' && attachmentsOf(meta).some((attachment) => attachment.key === key),
       );
-      const [other] = others;
       const networkName = vipNetworkOf(ip, coordinator.layer2Driver.host())?.name;
-      const link = network && linkOf(election?.ownership.inspect().meta, network.id);
+      const link = network && election?.linkOn(network.id);
       return {
         version: STATUS_VERSION,
         host,

@@ -32,7 +32,6 @@ import type { ProtectedAddressWatch } from '../../state/protected-addresses/prot
 import { machineAt, outsideAggregates } from '../../state/protected-addresses/protected-addresses.ts';
 import type { SavedEndpoints } from '../../state/saved-endpoints.ts';
 import type { VipModes } from '../../state/vip-modes.ts';
-import { liveMembers } from '../../status/election-status.ts';
 import type { AddressCheckController } from '../address-check-controller.ts';
 import type { PoolHistory } from '../allocation/pool-history.ts';
 import type { BgpController } from '../bgp-controller.ts';
@@ -161,7 +160,7 @@ function takeSnapshot(deps: PlacementDeps, desired: readonly DesiredAddress[]) {
   const { config, election, cluster, savedEndpoints } = deps;
   return {
     config: config(),
-    election: election(),
+    hasGossip: election() !== undefined,
     services: cluster.services(),
     nodes: cluster.nodes(),
     endpointsSynced: cluster.endpointsSynced(),
@@ -182,16 +181,15 @@ function heldVipTest({ routed, layer2Driver }: PlacementDeps): (ip: Ip) => boole
 /** Finds the Nodes that may serve each VIP, from endpoints, node selectors and Node health. */
 function findEligibleNodes(
   deps: PlacementDeps,
-  { config: { gossip, host }, election, services, nodes, endpointsSynced, saved, isComplete }: Snapshot,
+  { config: { gossip, host }, hasGossip, services, nodes, endpointsSynced, saved, isComplete }: Snapshot,
   desired: readonly DesiredAddress[],
   statics: StaticAddresses,
   pools: () => Pools,
 ): Steps<ServiceEligibility> {
   const { cluster, vipModes, features, poolHistory, podMoves, now } = deps;
-  const members = election?.swim.members().values();
-  const hostNodeNames = new Set(members?.map(({ meta }) => meta.node) ?? [host.node]);
-  const knowsHosts = election?.ownership.inspect().holdDown.isStartupOver !== false;
-  const rememberedNodes = cluster.rememberedNodes(knowsHosts ? hostNodeNames : undefined);
+  const peers = deps.peers();
+  const hostNodeNames = new Set(hasGossip ? peers.all.map(({ node }) => node) : [host.node]);
+  const rememberedNodes = cluster.rememberedNodes(peers.areKnown ? hostNodeNames : undefined);
   const unhealthyNodes = deps.nodeWatch.update({
     nodes,
     hostNodeNames,
@@ -201,14 +199,14 @@ function findEligibleNodes(
     syncedSince: cluster.nodesSteadySince(),
     own: {
       node: host.node,
-      reportedFault: () => election && reportedNodeFault(host.node, liveMembers(election)),
+      reportedFault: () => reportedNodeFault(host.node, peers.running),
     },
     excludeNotReady: gossip?.excludeNotReady === true,
   });
   const poolOf = (ip: Ip) =>
     locateWithCurrentPrefix(pools(), ip).range?.pool ??
     pools().byName.get(poolHistory.spanOf(ip)?.pool ?? '');
-  const isRefused = unreadyNodeTest(() => (election ? liveMembers(election) : []));
+  const isRefused = unreadyNodeTest(() => peers.running);
   const usableNodes: EligibilityInput['usableNodes'] = (service, ip, endpoints, isByPort) => {
     const port = services.get(service)?.healthCheckNodePort;
     const isDualStack = services.get(service)?.ipFamilies.length === 2;
@@ -240,10 +238,10 @@ function findEligibleNodes(
     isForEgress: (service) => features.isForEgress(service),
     ...nodeExclusions(gossip),
     // Without gossip this host cannot know whether lbd runs elsewhere, so it keeps its VIPs even if its Node is unhealthy.
-    unhealthyNodes: election === undefined ? new Map() : unhealthyNodes,
-    departingNodes: election && departingNodes(liveMembers(election)),
+    unhealthyNodes: hasGossip ? unhealthyNodes : new Map(),
+    departingNodes: hasGossip ? departingNodes(peers.running) : undefined,
     nodesWithHost: (ip, isSpread) => {
-      if (election !== undefined) return nodesWithHost(liveMembers(election), ip, isSpread);
+      if (hasGossip) return nodesWithHost(peers.running, ip, isSpread);
       // Without gossip, only this host serves a layer 2 VIP, but any node may serve a routed VIP.
       return vipModes.isRouted(ip) ? undefined : new Set([host.node]);
     },
@@ -253,7 +251,7 @@ function findEligibleNodes(
 /** The inputs of `planVips()` that describe the health and routing of this host and the other hosts. */
 function hostInputs(
   deps: PlacementDeps,
-  { config, election, services, nodes, endpointsSynced, saved, isComplete }: Snapshot,
+  { config, hasGossip, services, nodes, endpointsSynced, saved, isComplete }: Snapshot,
   desired: readonly DesiredAddress[],
   eligibility: ServiceEligibility,
 ): Omit<VipPlanInput, 'previous' | 'desired' | 'withheld' | 'ipsToProbe'> {
@@ -274,7 +272,7 @@ function hostInputs(
     : desired.filter(({ ip }) => !isHeld(ip) || deps.kubeProxyHealth?.saved.wasUnready(ip));
   const withProxyState =
     deps.kubeProxyHealth?.withReadiness(eligibility, checkedVips, services, nodes) ?? eligibility;
-  const neverPassed = election === undefined ? addressChecks.neverPassedVips() : undefined;
+  const neverPassed = hasGossip ? undefined : addressChecks.neverPassedVips();
   return {
     wanted: neverPassed
       ? { ...withProxyState, unready: new Map([...(withProxyState.unready ?? []), ...neverPassed]) }
@@ -297,8 +295,8 @@ function hostInputs(
     },
     host: name,
     node,
-    others: election ? deps.standby.others(otherMembers(election, name)) : otherNodes(nodes, node),
-    stopped: election && factsOfStoppedMembers(election),
+    others: hasGossip ? deps.standby.others(otherMembers(deps.peers())) : otherNodes(nodes, node),
+    stopped: factsOfStoppedMembers(deps.peers()),
     classOf: deps.routeClasses(),
     hasExternalRouting: config.hasExternalRouting,
     hasBgpPeers: (config.bgp?.peers.length ?? 0) > 0,
@@ -307,7 +305,7 @@ function hostInputs(
     areServicesListed: isComplete,
     isAllocator: cluster.isAllocator(),
     protectedPeerAt: (ip) => machineAt(protectedList, ip),
-    hasGossip: election !== undefined,
+    hasGossip,
     ...deps.vipModes.classify({
       endpointsSynced,
       areServicesListed: isComplete,

@@ -100,7 +100,7 @@ export class ReportStage {
     const isReady = cluster.isAllocator() && cluster.areNodesListedOrDenied() && cluster.endpointsSynced();
     // Conditions record the removed pool ranges that are still in use. Read those first, because a write would erase them.
     if (!isReady || vipPlan?.isAllocator !== true || !allocation.hasPoolHistory) return undefined;
-    if (election?.ownership.inspect().holdDown.isStartupOver === false) return undefined;
+    if (!this.#deps.peers().areKnown) return undefined;
     const { host, hasExternalRouting } = config();
     const services = cluster.services();
     const routedIps = routed.presentVips();
@@ -137,11 +137,11 @@ export class ReportStage {
 
   /** Returns a function that checks whether an unreachable host may still serve a VIP. lbd does not report such a VIP as unserved. */
   #unseenOwnerCheck(): (ip: Ip) => boolean {
-    const { cluster, config, layer2Driver } = this.#deps;
+    const { cluster, layer2Driver } = this.#deps;
     const election = this.#deps.election();
     const wanted = this.#stages.placement.vipPlan?.wanted;
     if (election === undefined || wanted === undefined) return (ip) => layer2Driver.isStillServed(ip);
-    const unreachableNodes = possiblyServingNodes(election, config().host.name, cluster.nodes()).difference(
+    const unreachableNodes = possiblyServingNodes(election.peers, cluster.nodes()).difference(
       wanted.excludedNodes,
     );
     return (ip) => {

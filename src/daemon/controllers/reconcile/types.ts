@@ -1,5 +1,6 @@
 import type { Config } from '../../../config/types.ts';
 import type { Election } from '../../../election/election.ts';
+import type { Peers } from '../../../election/peers.ts';
 import type { KubeCluster } from '../../../kube/io/cluster.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Instant } from '../../../lib/time.ts';
@@ -25,6 +26,7 @@ export type CommonDeps = {
     ApiWriter;
   /** The election of layer 2 VIP owners; undefined on a host without gossip. */
   readonly election: () => Election | undefined;
+  readonly peers: () => Peers;
   readonly logger: Logger;
   readonly now: () => Instant;
 };

@@ -5,6 +5,7 @@
  */
 
 import { fallbackEndpoints } from '../../../election/member-addresses.ts';
+import type { Peer, Peers } from '../../../election/peers.ts';
 import type { Endpoint, Member, MemberName } from '../../../election/types.ts';
 import { isSupported } from '../../../election/wire/capability.ts';
 import type { ReportFrame } from '../../../election/wire/report-frame.ts';
@@ -26,8 +27,7 @@ export const SUBSCRIPTION_MS = 600_000;
 const JITTER_PER_MEMBER_MS = 10;
 
 export type ReportLink = {
-  readonly self: string;
-  readonly members: () => ReadonlyMap<MemberName, Member>;
+  readonly peers: () => Peers;
   /** Resolves with whether the member confirmed the frame. Never rejects. */
   readonly send: (to: Endpoint, body: Uint8Array) => Promise<boolean>;
   readonly now: () => Instant;
@@ -38,8 +38,8 @@ export function isRequest({ body }: ReportFrame): boolean {
   return body.length === 0;
 }
 
-function isPartner(link: ReportLink, member: Member | undefined): member is Member {
-  return member?.state === 'alive' && member.name !== link.self && isSupported(member.meta);
+function isPartner(peer: Peer | undefined): peer is Peer {
+  return peer?.state === 'alive' && !peer.isSelf && isSupported(peer.meta);
 }
 
 /** Each failure selects the member's next endpoint. */
@@ -79,18 +79,18 @@ export class ReportCollector {
 
   /** Sends the requests that are due, and drops outdated reports. Call it about every second. */
   tick(): void {
-    const [members, now] = [this.#link.members(), this.#link.now()];
-    const validMs = REPORT_VALID_MS + (1_000 * members.size) / MAX_REQUESTS_PER_TICK;
+    const [peers, now] = [this.#link.peers(), this.#link.now()];
+    const validMs = REPORT_VALID_MS + (1_000 * peers.all.length) / MAX_REQUESTS_PER_TICK;
     for (const [name, source] of this.#sources) {
-      const isGone = !isPartner(this.#link, members.get(name));
+      const isGone = !isPartner(peers.get(name));
       if (isGone) this.#sources.delete(name);
       if (source.received === undefined || !(isGone || now - source.received.at > validMs)) continue;
       delete source.received;
       this.#onChange();
     }
     const due: { readonly member: Member; readonly source: Source }[] = [];
-    for (const member of members.values()) {
-      if (!isPartner(this.#link, member)) continue;
+    for (const member of peers.others) {
+      if (!isPartner(member)) continue;
       const source = this.#sources.get(member.name) ?? {
         askedAt: undefined,
         incarnation: 0,
@@ -169,7 +169,7 @@ export class ReportSender {
   }
 
   request(from: MemberName): void {
-    if (!isPartner(this.#link, this.#link.members().get(from))) return;
+    if (!isPartner(this.#link.peers().get(from))) return;
     // A report that no allocator wanted was not kept up to date.
     if (!this.isWanted) this.#latest = undefined;
     const now = this.#link.now();
@@ -179,11 +179,11 @@ export class ReportSender {
 
   /** Sets the report to send. Returns whether it differs from the previous one. */
   offer(report: HostReport): boolean {
-    const { members, now, random } = this.#link;
+    const { peers, now, random } = this.#link;
     const fingerprint = withoutDurations(JSON.stringify(report));
     const hasChanged = fingerprint !== this.#latest?.fingerprint;
     this.#latest = { report, fingerprint };
-    if (hasChanged) this.#sendAt ??= after(now(), random() * JITTER_PER_MEMBER_MS * members().size);
+    if (hasChanged) this.#sendAt ??= after(now(), random() * JITTER_PER_MEMBER_MS * peers().all.length);
     return hasChanged;
   }
 
@@ -193,11 +193,11 @@ export class ReportSender {
 
   /** Sends the report if that is due. Call it about every second. */
   async tick(): Promise<void> {
-    const { members, now, send } = this.#link;
+    const { peers, now, send } = this.#link;
     if (this.#isSending || this.#latest === undefined || this.#sendAt === undefined || now() < this.#sendAt)
       return;
-    const allocator = this.#subscriber && members().get(this.#subscriber.name);
-    if (!this.isWanted || !isPartner(this.#link, allocator)) return;
+    const allocator = this.#subscriber && peers().get(this.#subscriber.name);
+    if (!this.isWanted || !isPartner(allocator)) return;
     this.#sendAt = undefined;
     this.#isSending = true;
     const isConfirmed = await send(

@@ -1,4 +1,3 @@
-import type { Member, MemberName } from '../../../election/types.ts';
 import { STATUS_CONFIG_MAP, updateRolesCommand } from '../../../kube/permissions.ts';
 import { predecessorOf } from '../../../lib/compat.ts';
 import type { Steps } from '../../../lib/steps.ts';
@@ -22,7 +21,6 @@ import { isRequest, ReportCollector, type ReportLink, ReportSender } from './rep
 
 /** How long a new allocator waits for the reports, so that its first document does not call every host's health unknown. */
 const MAX_REPORT_WAIT_MS = 5_000;
-const NO_MEMBERS: ReadonlyMap<MemberName, Member> = new Map();
 
 type StatusContext = Context & { readonly logger: DaemonLogger };
 
@@ -53,8 +51,7 @@ export class ClusterStatusSubsystem implements Controller {
     const { config, changes, logger, now } = context;
     const { client } = sources.cluster;
     const link: ReportLink = {
-      self: config.host.name,
-      members: () => context.election()?.swim.members() ?? NO_MEMBERS,
+      peers: context.peers,
       send: async (to, body) => (await sources.gossip.gossip()?.sendReport(to, body)) === true,
       now,
       random: Math.random,

@@ -2,6 +2,7 @@ import { poolContains } from '../../../config/pool-rules.ts';
 import { servingPools } from '../../../config/serving-pools.ts';
 import type { Config, PoolConfig } from '../../../config/types.ts';
 import type { Election } from '../../../election/election.ts';
+import type { Peer, Peers } from '../../../election/peers.ts';
 import type { MemberMeta } from '../../../election/types.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
 import { ownAddresses } from '../../../iface/host/own-addresses.ts';
@@ -43,6 +44,7 @@ export type HostAddressWatchOptions = {
   readonly host: () => HostView;
   /** The gossip membership and VIP election; undefined on a host without gossip. */
   readonly election: () => Election | undefined;
+  readonly peers: () => Peers;
   /** Whether lbd has added the VIP to a NIC of this host. */
   readonly isHeld: (ip: Ip) => boolean;
   readonly logger: Logger;
@@ -64,7 +66,7 @@ export class HostAddressWatch {
   #knowsNodes: boolean;
   #isNodeListSettled: boolean;
   #allocations: readonly Allocation[] = [];
-  #lastMembersVersion: number | undefined;
+  #lastPeers: readonly Peer[] | undefined;
   readonly #stopPolling: () => void;
   /** Cache of the hosts' own addresses that lie in each pool. Valid until `HostAddresses.generation` changes. */
   #poolCache: { readonly generation: number; readonly byPool: Map<PoolConfig, readonly BlockedAddress[]> } = {
@@ -108,7 +110,7 @@ export class HostAddressWatch {
   /** Rereads the hosts' addresses from Nodes, gossip and the kernel. Call before each reconciliation, with the last allocations. */
   update(allocations: readonly Allocation[]): void {
     this.#allocations = allocations;
-    this.#lastMembersVersion = this.#options.election()?.swim.version;
+    this.#lastPeers = this.#options.peers().all;
     const nodes = this.#options.nodes();
     const previous = this.#addresses.generation;
     const sources = { nodes: nodes && this.#nodeSources(nodes), members: this.#memberSources() };
@@ -292,7 +294,7 @@ export class HostAddressWatch {
 
   #poll(): void {
     if (this.#storedTimes.hasClockJumped(bootTimeMs())) this.#stateFile.changed();
-    if (this.#options.election()?.swim.version === this.#lastMembersVersion) return;
+    if (this.#options.peers().all === this.#lastPeers) return;
     const previous = this.#addresses.generation;
     this.update(this.#allocations);
     if (this.#addresses.generation !== previous) this.#options.onChange();
@@ -340,11 +342,9 @@ export class HostAddressWatch {
     const { name: self, node } = this.#options.config().host;
     const ownAddresses = memoize(this.#hostViewCache, this.#options.host(), addressesOfHost);
     yield { kind: 'member', name: self, node, isReachable: true, addresses: ownAddresses };
-    for (const { name, state, meta } of this.#options.election()?.swim.members().values() ?? []) {
-      if (name === self) continue;
+    for (const { name, meta, isConfirmedDown } of this.#options.peers().others) {
       const addresses = memoize(this.#memberCache, meta, addressesOfMember);
-      const isReachable = state === 'alive' || state === 'suspect';
-      yield { kind: 'member', name, node: meta.node, isReachable, addresses };
+      yield { kind: 'member', name, node: meta.node, isReachable: !isConfirmedDown, addresses };
     }
   }
 

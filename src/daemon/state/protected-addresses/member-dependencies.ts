@@ -1,4 +1,4 @@
-import type { Election } from '../../../election/election.ts';
+import type { Peer, Peers } from '../../../election/peers.ts';
 import type { ProtectedAddress } from '../../../ipam/types.ts';
 import { hostPrefixOf, type Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
@@ -11,34 +11,22 @@ type GossipedAddress = { readonly host: string; readonly until: Instant };
 
 /** Collects the addresses that other hosts depend on, such as their routers and DNS servers, from gossip. */
 export class MemberDependencies {
-  readonly #ownHostName: string;
-  #membersVersion: number | undefined;
+  #lastOthers: readonly Peer[] | undefined;
   #gossiped: ReadonlyMap<Ip, GossipedAddress> = new Map();
   /** When the cached list expires: the earliest expiry of an address that no host gossips any more. */
   #cacheExpiry: Instant = NEVER;
   #addresses: readonly ProtectedAddress[] = [];
 
-  constructor(self: string) {
-    this.#ownHostName = self;
-  }
-
   /**
    * The addresses that other hosts depend on. Dead and stopped hosts count too, because they need their routers when they return.
    * Undefined until startup has found another host or timed out. Returns the same array while nothing changes.
    */
-  of(
-    election: Pick<Election, 'swim' | 'ownership'> | undefined,
-    now: Instant,
-  ): readonly ProtectedAddress[] | undefined {
-    if (election === undefined) return this.#addresses;
-    const { swim, ownership } = election;
-    const members = swim.members();
-    if (swim.otherLiveCount === 0 && !ownership.inspect().holdDown.isStartupOver) return undefined;
-    if (swim.version === this.#membersVersion && now < this.#cacheExpiry) return this.#addresses;
-    this.#membersVersion = swim.version;
+  of({ areKnown, others }: Peers, now: Instant): readonly ProtectedAddress[] | undefined {
+    if (!areKnown && others.every(({ isConfirmedDown }) => isConfirmedDown)) return undefined;
+    if (others === this.#lastOthers && now < this.#cacheExpiry) return this.#addresses;
+    this.#lastOthers = others;
     const gossiped = new Map<Ip, GossipedAddress>();
-    for (const { name, meta } of members.values()) {
-      if (name === this.#ownHostName) continue;
+    for (const { name, meta } of others) {
       // Most hosts depend on the same addresses. Attribute each to the host with the lowest name, so that the text is stable.
       for (const ip of meta.needed ?? [])
         if (name < (gossiped.get(ip)?.host ?? '\u{10ffff}')) gossiped.set(ip, { host: name, until: NEVER });

@@ -10,6 +10,7 @@ import {
 import { planVips } from '../../../../src/daemon/plan/vip-plan.ts';
 import { type ClusterKnowledge, VipModes } from '../../../../src/daemon/state/vip-modes.ts';
 import type { Election } from '../../../../src/election/election.ts';
+import { BEFORE_GOSSIP, WITHOUT_GOSSIP } from '../../../../src/election/peers.ts';
 import { ChosenNics } from '../../../../src/iface/host/chosen-nics.ts';
 import type { Nic } from '../../../../src/iface/host/nic.ts';
 import { EMPTY_HOST, type HostView } from '../../../../src/iface/host/nic-selection.ts';
@@ -96,6 +97,7 @@ function setUp(
       },
     },
     election: () => shown.election,
+    peers: () => shown.election?.peers ?? (common.config.gossip ? BEFORE_GOSSIP : WITHOUT_GOSSIP),
     isDrained: () => false,
     rulelessAggregates: () => bypass?.withoutRules ?? [],
   });

@@ -4,6 +4,7 @@ import type { Config, PoolConfig } from '../../../../src/config/types.ts';
 import { combineFeatures } from '../../../../src/daemon/controllers/feature.ts';
 import type { ReconcilerDeps } from '../../../../src/daemon/controllers/reconciler.ts';
 import { ProtectedAddresses } from '../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
+import { WITHOUT_GOSSIP } from '../../../../src/election/peers.ts';
 import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 
@@ -26,6 +27,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
   return {
     config: () => config,
     election: () => undefined,
+    peers: () => WITHOUT_GOSSIP,
     logger: SILENT_LOGGER,
     cluster: {
       services: () => new Map(),

@@ -29,6 +29,7 @@ import type {
 import type { Election } from '../../../../src/election/election.ts';
 import { NO_FACTS } from '../../../../src/election/facts/facts.ts';
 import { checkFacts } from '../../../../src/election/facts/health.ts';
+import { WITHOUT_GOSSIP } from '../../../../src/election/peers.ts';
 import type {
   AddressCheckState,
   MemberFailure,
@@ -302,6 +303,7 @@ class ToldHost {
       cluster,
       endpointsOf,
       election: () => (isAlone ? undefined : election),
+      peers: () => (isAlone ? WITHOUT_GOSSIP : election.peers),
       layer2Driver: {
         ...deps.layer2Driver,
         ...local,

@@ -3,11 +3,13 @@ import { test } from 'node:test';
 import { HostRemoval, REQUEST_TTL_MS } from '../../../../../src/daemon/controllers/gossip/host-removal.ts';
 import { type AddressSource, HostAddresses } from '../../../../../src/daemon/state/hosts/host-addresses.ts';
 import { SETS } from '../../../../../src/election/facts/facts.ts';
+import { WITHOUT_GOSSIP } from '../../../../../src/election/peers.ts';
 import type { Member, MemberName, MemberState } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { gossiped, metaWith } from '../../../../support/gossip-meta.ts';
+import { peersOver } from '../../../builders/peers.ts';
 
 type Machine = { state?: MemberState; node: string; hasNode: boolean; ips: string[] };
 
@@ -51,7 +53,7 @@ function world() {
       );
     const removal: HostRemoval = new HostRemoval({
       host: { name: self, node: self },
-      members: () => (hasGossip ? members() : undefined),
+      peers: () => (hasGossip ? peersOver(members, self) : WITHOUT_GOSSIP),
       removeMember: (name) => removed.add(name),
       addresses: {
         knownAddresses: () => addresses.savedAddresses(),

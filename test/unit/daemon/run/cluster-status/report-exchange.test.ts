@@ -18,6 +18,7 @@ import { CAPABILITY, MIN_CAPABILITY } from '../../../../../src/election/wire/cap
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { metaWith } from '../../../../support/gossip-meta.ts';
+import { peersOver } from '../../../builders/peers.ts';
 import { statusDocument } from '../../../cli/support/status-document.ts';
 
 const [A, B] = ['a', 'b'] as [MemberName, MemberName];
@@ -50,7 +51,8 @@ class World {
       else this.collector.receive(frame);
       return true;
     };
-    return { self, members: () => this.members, send, now: () => instant(this.nowMs), random: () => 0 };
+    const peers = peersOver(() => this.members, self);
+    return { peers: () => peers, send, now: () => instant(this.nowMs), random: () => 0 };
   }
 
   /** Returns the text that the allocator then has. */

@@ -6,6 +6,7 @@ import { type TestContext, test } from 'node:test';
 import { parseConfig } from '../../../../../src/config/parse.ts';
 import { HostAddressWatch } from '../../../../../src/daemon/state/hosts/host-address-watch.ts';
 import type { Election } from '../../../../../src/election/election.ts';
+import { WITHOUT_GOSSIP } from '../../../../../src/election/peers.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Allocation } from '../../../../../src/ipam/types.ts';
@@ -71,6 +72,7 @@ function setUp(t: TestContext, rules = '') {
       isNodeListSettled: () => facts.nodes !== undefined || facts.areNodesRefused,
       host: () => facts.host,
       election: () => facts.election,
+      peers: () => facts.election?.peers ?? WITHOUT_GOSSIP,
       isHeld: (ip) => facts.held.has(ip),
       logger: { debug() {}, info() {}, warn: note, error: note },
       onChange: () => void changes.push('change'),
