@@ -18,7 +18,7 @@ export function buildFeatureHost(
   context: Context,
   { cluster, network, hostWatches, checks }: CoreSources,
 ): FeatureHost {
-  const { config, currentConfig, logger, now, changes, election, clusterSeed } = context;
+  const { config, currentConfig, logger, now, changes, election, peers, clusterSeed } = context;
   const { client } = cluster;
   return {
     config,
@@ -27,6 +27,7 @@ export function buildFeatureHost(
     now,
     changes,
     election,
+    peers,
     clusterSeed,
     socket: context.descriptors.socket,
     gossipMeta: changes.emitter('own-meta'),

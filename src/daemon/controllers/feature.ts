@@ -20,7 +20,7 @@ import type { Controller } from './controller.ts';
 /** The daemon's API for optional features, such as egress IPs. Events arrive through `changes`. Usable from `start()` on. */
 export type FeatureHost = Pick<
   Context,
-  'config' | 'currentConfig' | 'logger' | 'now' | 'changes' | 'election' | 'clusterSeed'
+  'config' | 'currentConfig' | 'logger' | 'now' | 'changes' | 'election' | 'peers' | 'clusterSeed'
 > &
   Pick<KubeCluster, 'services' | 'endpointSlices' | 'endpointsSynced' | 'pods' | 'event'> & {
     readonly socket: Context['descriptors']['socket'];

@@ -17,16 +17,16 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
   const core = buildFeatureHost(context, sources);
   const ebpf = ebpfFeature(core);
   const kept = keepConnectionsFeature(core, ebpf.gate);
-  const spread = spreadFeature(core, kept.peers);
+  const spread = spreadFeature(core, kept.probes);
   return combineFeatures([
     servicePortsOnlyFeature(core),
     ebpf,
     kept,
     spread,
-    egressFeature(core, kept.peers),
+    egressFeature(core, kept.probes),
     cordonFeature(core, kept, context, ebpf.gate),
     deadNodesFeature(core, ebpf.gate),
-    routedConnectionsFeature(core, kept.peers),
+    routedConnectionsFeature(core, kept.probes),
     mtuRelayFeature(core),
     bgpMigrationFeature(core),
   ]);

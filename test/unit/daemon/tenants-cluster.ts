@@ -201,7 +201,7 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
     gossipMeta: () => {},
     checkStates: () => new Map(),
     runTestConnection: done,
-    peers: { watchHosts: () => {}, isReachable: () => true, mayForward: () => true },
+    probes: { watchHosts: () => {}, isReachable: () => true, mayForward: () => true },
     nodes: {
       update: () => {},
       all: [],

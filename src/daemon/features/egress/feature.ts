@@ -10,10 +10,10 @@ import { egressMetrics } from './metrics.ts';
 import { egressCondition, egressProblems } from './status.ts';
 
 /** `[egress]`: pods use the VIP of their Service as the source IP of their connections. */
-export function egressFeature(core: FeatureHost, peers: PeerProbes): Feature {
+export function egressFeature(core: FeatureHost, probes: PeerProbes): Feature {
   const egress = new Egress({
     ...core,
-    peers,
+    probes,
     submitBlockOrder: (order) => core.dispatch({ kind: 'port-block', ...order }),
     driver: new EgressDriver(core.socket('egress')),
     runTestConnection,

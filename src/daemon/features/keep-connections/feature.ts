@@ -28,7 +28,7 @@ export type PeerProbes = Pick<KeptConnections, 'mayForward'> &
 export function keepConnectionsFeature(
   core: FeatureHost,
   gate: Gate,
-): Feature & { readonly peers: PeerProbes } {
+): Feature & { readonly probes: PeerProbes } {
   const { changes } = core;
   const vipSources: (() => ReadonlySet<Ip>)[] = [];
   const peerHosts = new PeerHosts(core);
@@ -60,7 +60,7 @@ export function keepConnectionsFeature(
   changes.on('moves', (moves) => kept.recordMoves(moves));
   changes.on('host-answers', () => kept.onReachabilityChange());
   return {
-    peers: {
+    probes: {
       watchHosts: (feature, ips) => {
         if (feature === 'spread') kept.isSpreading = ips.size > 0;
         peerHosts.watch(feature, ips, 'missed');

@@ -12,7 +12,7 @@ import { ringMetrics } from './metrics.ts';
 /** `[virtual] keep_connections`: when a router's ECMP set changes, a ring of hosts brings each TCP packet to the host of its connection. */
 export function routedConnectionsFeature(
   core: FeatureHost,
-  peers: Pick<PeerProbes, 'addCountedVips'>,
+  probes: Pick<PeerProbes, 'addCountedVips'>,
 ): Feature {
   const controllerOf = (family: Family) =>
     new RingController({
@@ -31,7 +31,7 @@ export function routedConnectionsFeature(
     core.changes.onAny(['members', 'member-missed', 'host-answers', 'kube-proxy'], () =>
       controller.schedule(),
     );
-  peers.addCountedVips(() => new Set(controllers.flatMap(({ detouredVips }) => detouredVips)));
+  probes.addCountedVips(() => new Set(controllers.flatMap(({ detouredVips }) => detouredVips)));
   return {
     controllers,
     async start() {

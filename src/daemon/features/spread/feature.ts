@@ -15,7 +15,7 @@ import { isSpreadAddress } from './spread-ports.ts';
 import { refusalProblems, spreadProblems, withMeasuredShares, withSpreadHosts } from './status.ts';
 
 /** Active-active (`spread`): several hosts serve the connections to one layer 2 VIP, with direct server return. */
-export function spreadFeature(core: FeatureHost, peers: PeerProbes): Feature {
+export function spreadFeature(core: FeatureHost, probes: PeerProbes): Feature {
   const { config, currentConfig, logger, changes, election } = core;
   const nodes = new PlainNodes({
     ...core,
@@ -26,12 +26,12 @@ export function spreadFeature(core: FeatureHost, peers: PeerProbes): Feature {
   const spreading: Spreading = new Spreading({
     ...core,
     nodes,
-    peers,
+    probes,
     testRecord: new TestRecord(config.state.directory, logger, core.now),
     driver: new SpreadDriver(core.socket('spread')),
     runTestConnection,
   });
-  peers.addCountedVips(() => spreading.remoteVips);
+  probes.addCountedVips(() => spreading.remoteVips);
   changes.onAny(['claims', 'member-missed', 'host-answers', 'checks', 'kube-proxy'], () =>
     spreading.schedule(),
   );

@@ -116,7 +116,7 @@ export type EgressOptions = {
   /** Returns this node's Pods. `isNeeded` starts or stops the API watch on them. */
   readonly pods: (isNeeded: boolean) => NodePods;
   readonly ebpfProxy: () => EbpfProxy | undefined;
-  readonly peers: Pick<PeerProbes, 'watchHosts' | 'isReachable'>;
+  readonly probes: Pick<PeerProbes, 'watchHosts' | 'isReachable'>;
   /** Claims or releases a SNAT port range. Hosts agree on the owners of these ranges with the same election as for VIPs. */
   readonly submitBlockOrder: (command: BlockCommand) => void;
   /** Gossips this host's metadata again. Called when the egress state in it (`advertised`) changes. */
@@ -557,12 +557,12 @@ export class Egress implements Controller {
     candidates: EgressPods,
     inputs: Pick<EgressInputs, 'paths' | 'excludedBlocks'>,
   ): void {
-    const { peers, now, submitBlockOrder, ebpfProxy } = this.#options;
+    const { probes, now, submitBlockOrder, ebpfProxy } = this.#options;
     const claims = election.ownership.claims();
     const owners = new Set(blockOwners(claims).values());
     const hosts = neighbours.filter(({ name }) => owners.has(name));
-    peers.watchHosts('egress', new Set(hosts.flatMap(({ nextHops }) => nextHops.map(({ ip }) => ip))));
-    const isReachable = (ip: Ip): boolean => peers.isReachable(ip);
+    probes.watchHosts('egress', new Set(hosts.flatMap(({ nextHops }) => nextHops.map(({ ip }) => ip))));
+    const isReachable = (ip: Ip): boolean => probes.isReachable(ip);
     const view = portBlockInputs(this.#self, neighbours, isReachable, candidates, {
       ...inputs,
       proxy: ebpfProxy(),
@@ -619,7 +619,7 @@ export class Egress implements Controller {
 
   async #disable(): Promise<void> {
     this.#connectivityTests.update(new Map());
-    this.#options.peers.watchHosts('egress', new Set());
+    this.#options.probes.watchHosts('egress', new Set());
     this.#podVips = new Map();
     this.#refusals = new Map();
     this.#ackTexts = [];

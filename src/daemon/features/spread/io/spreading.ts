@@ -117,7 +117,7 @@ export type SpreadingOptions = {
   /** The result of each `[[address]]`'s health check on this host. */
   readonly checkStates: () => ReadonlyMap<string, AddressCheckState>;
   readonly runTestConnection: ConnectivityTestsOptions['run'];
-  readonly peers: Pick<PeerProbes, 'watchHosts' | 'isReachable' | 'mayForward'>;
+  readonly probes: Pick<PeerProbes, 'watchHosts' | 'isReachable' | 'mayForward'>;
   readonly nodes: Pick<
     PlainNodes,
     'update' | 'all' | 'isProbingComplete' | 'unreachableIps' | 'inSubnet' | 'close'
@@ -298,13 +298,13 @@ export class Spreading implements Controller {
    * rules, which lag behind the plan and cover only this host's subnets.
    */
   unserved(services: readonly UnservedService[], plan: VipPlan): readonly UnservedService[] {
-    const { peers, host, ebpfProxy, now } = this.#options;
+    const { probes, host, ebpfProxy, now } = this.#options;
     const election = this.#options.election();
     if (election === undefined) return services;
     const subnetHosts = new SubnetHosts(
       election,
       this.#self,
-      (ip) => peers.isReachable(ip),
+      (ip) => probes.isReachable(ip),
       now(),
       new SearchRoles(),
     );
@@ -401,7 +401,7 @@ export class Spreading implements Controller {
   }
 
   async #sync(): Promise<void> {
-    const { election: electionOf, services, clusterSeed, peers, nodes, isNode, driver, now } = this.#options;
+    const { election: electionOf, services, clusterSeed, probes, nodes, isNode, driver, now } = this.#options;
     // Program the DNAT for `[[address]]` VIPs first: before this host acquires one, and before other hosts forward connections here.
     await this.#syncStaticVipDnat();
     const election = electionOf();
@@ -421,7 +421,7 @@ export class Spreading implements Controller {
       this.#updateRecentVips(vips, now());
     if (this.#recentVips.size === 0) {
       this.#tests.update(new Map());
-      peers.watchHosts('spread', new Set());
+      probes.watchHosts('spread', new Set());
       nodes.close();
       // Keep the rules until the Services have been listed, because some of their VIPs may turn out to be active-active.
       if (!this.#plan.areServicesListed) return;
@@ -435,11 +435,11 @@ export class Spreading implements Controller {
     }
     const entries = this.#renewEntries(now());
     // Start probing before choosing the serving hosts, so that no host is left out merely because its gossip has stopped.
-    peers.watchHosts('spread', this.#neighbourIps(election));
+    probes.watchHosts('spread', this.#neighbourIps(election));
     const subnetHosts = new SubnetHosts(
       election,
       this.#self,
-      (ip) => peers.isReachable(ip),
+      (ip) => probes.isReachable(ip),
       now(),
       this.#searchRoles,
     );
@@ -489,7 +489,7 @@ export class Spreading implements Controller {
     );
     const { spread, search: wanted } = planner.finish(clusterSeed(), targets);
     // Do not forward packets of unknown connections if the firewall would drop them: a reset is better than a hanging connection.
-    const search = { ...wanted, addresses: wanted.addresses.filter(({ ip }) => peers.mayForward(ip)) };
+    const search = { ...wanted, addresses: wanted.addresses.filter(({ ip }) => probes.mayForward(ip)) };
     const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), spreadAddresses.values());
     const rules = withBridgePorts(spread, this.#options.observed().links);
     this.#resetDelays.update(election.swim, now());

@@ -121,7 +121,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     pods: () => (mayListPods ? owners : 'forbidden'),
     nodes: () => new Map(),
     ebpfProxy: () => undefined,
-    peers: { watchHosts() {}, isReachable: () => true },
+    probes: { watchHosts() {}, isReachable: () => true },
     submitBlockOrder: (order: BlockCommand) => orders.push(order),
     gossipMeta() {},
     driver: {

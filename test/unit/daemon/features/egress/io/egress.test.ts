@@ -108,7 +108,7 @@ class Host {
       },
       nodes: () => this.nodes,
       ebpfProxy: () => undefined,
-      peers: { watchHosts: () => {}, isReachable: () => this.isAnswered },
+      probes: { watchHosts: () => {}, isReachable: () => this.isAnswered },
       submitBlockOrder: ({ command, block }: BlockCommand) =>
         command === 'claim' ? this.claim(block) : this.#note(`${command} ${block}`),
       gossipMeta: () => {},

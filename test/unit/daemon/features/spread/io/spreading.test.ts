@@ -200,7 +200,7 @@ async function workOfStandby(
     gossipMeta: () => {},
     checkStates: () => new Map(),
     runTestConnection: async () => undefined,
-    peers: { watchHosts: () => {}, isReachable: () => false, mayForward: () => true },
+    probes: { watchHosts: () => {}, isReachable: () => false, mayForward: () => true },
     nodes: {
       update: () => {},
       all: [],
