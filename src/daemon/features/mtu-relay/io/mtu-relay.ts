@@ -15,7 +15,7 @@ import { type NamedGroups, nameChains, RELAY_TABLE } from '../relay-table.ts';
 
 const NO_GROUPS: RelayGroups = new Map();
 
-export type MtuRelayOptions = Pick<FeatureHost, 'currentConfig' | 'election' | 'host' | 'logger'> & {
+export type MtuRelayOptions = Pick<FeatureHost, 'currentConfig' | 'peers' | 'host' | 'logger'> & {
   readonly family: Family;
   readonly socket: TableWriter;
 };
@@ -88,8 +88,7 @@ export class MtuRelay implements Controller {
 
   async #sync(): Promise<void> {
     // Keep the previous process's rules until gossip has found the other hosts. The queue's rate limit paces this check.
-    if (this.#isInherited && this.#options.election()?.ownership.inspect().holdDown.isStartupOver === false)
-      return this.#lifecycle.schedule();
+    if (this.#isInherited && !this.#options.peers().areKnown) return this.#lifecycle.schedule();
     const steps = this.#wantedGroups();
     let step = steps.next();
     for (; step.done !== true; step = steps.next()) await nextTurn();
@@ -103,16 +102,16 @@ export class MtuRelay implements Controller {
   }
 
   *#wantedGroups(): Steps<RelayGroups> {
-    const { currentConfig, election, host, family } = this.#options;
-    const [plan, members] = [this.#plan, election()?.swim.members()];
-    if (plan === undefined || members === undefined || currentConfig().skipsMtuRelay) return NO_GROUPS;
+    const { currentConfig, peers, host, family } = this.#options;
+    const [plan, { all }] = [this.#plan, peers()];
+    if (plan === undefined || all.length === 0 || currentConfig().skipsMtuRelay) return NO_GROUPS;
     const vips = receivedVips(plan, family);
     if (vips.length === 0) return NO_GROUPS;
     if (this.#arePeersStale) {
       this.#arePeersStale = false;
-      this.#peers = yield* peersByNic(host(), members.values(), family);
+      this.#peers = yield* peersByNic(host(), all, family);
     }
-    const ringHosts = [...members.values()].filter(({ meta }) => meta.facts.ringAddresses !== undefined);
+    const ringHosts = all.filter(({ facts }) => facts.ringAddresses !== undefined);
     return yield* relayGroups(vips, plan, this.#peers, ringHosts);
   }
 }

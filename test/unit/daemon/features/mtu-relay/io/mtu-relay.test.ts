@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { MtuRelay } from '../../../../../../src/daemon/features/mtu-relay/io/mtu-relay.ts';
+import { BEFORE_GOSSIP } from '../../../../../../src/election/peers.ts';
 import { PROFILES } from '../../../../../../src/election/settings.ts';
 import type { HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
@@ -26,10 +27,11 @@ function start(t: TestContext, kernel: { error?: string; hasEarlierTables?: bool
   const setPeerIp = (ip: string) =>
     learn(election, { members: [{ name: 'b', meta: { segments: [segmentAt(ip)] } }] });
   setPeerIp('10.0.0.2');
+  const gossip = { hasStarted: true };
   const relay = new MtuRelay({
     family: 'v4',
     currentConfig: () => buildConfig(),
-    election: () => election,
+    peers: () => (gossip.hasStarted ? election.peers : BEFORE_GOSSIP),
     host: () => host as unknown as HostView,
     logger: { ...SILENT_LOGGER, info: (_fields, event) => void calls.push(event) },
     socket: {
@@ -54,7 +56,7 @@ function start(t: TestContext, kernel: { error?: string; hasEarlierTables?: bool
     assert.deepEqual(calls.splice(0), expected);
   };
   const endStartup = () => election.ownership.advance(instant(PROFILES.lan.settleMs));
-  return { relay, cluster, setPeerIp, apply, hasCalled, endStartup };
+  return { relay, cluster, gossip, setPeerIp, apply, hasCalled, endStartup };
 }
 
 test('the rules change with the address of a member, and go with the last routed VIP', async (t) => {
@@ -90,6 +92,13 @@ for (const [isRouted, call] of [
     apply();
     await hasCalled();
   });
+
+test("a reload before gossip has started keeps the previous process's rules", async (t) => {
+  const { relay, gossip, hasCalled } = start(t, { hasEarlierTables: true });
+  gossip.hasStarted = false;
+  relay.reconfigure();
+  await hasCalled();
+});
 
 test('rules that the kernel rejects are logged once, and are not sent again with each plan', async (t) => {
   const { relay, apply, hasCalled } = start(t, { error: 'ENOENT' });
