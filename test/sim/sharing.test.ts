@@ -39,15 +39,9 @@ type View = { readonly sharers: readonly SubnetMember[]; readonly searched: read
 const former = new WeakMap<object, FormerSpreadHosts>();
 
 /** The hosts with a share of an address, and those to search for a connection, as this host finds them; undefined while its lbd is dead. */
-function viewOf({ process, name }: SimHost, { now }: World): View | undefined {
+function viewOf({ process }: SimHost, { now }: World): View | undefined {
   if (process === undefined) return undefined;
-  const near = new SubnetHosts(
-    process.election,
-    name as MemberName,
-    () => false,
-    instant(now),
-    new SearchRoles(),
-  );
+  const near = new SubnetHosts(process.election.peers, () => false, instant(now), new SearchRoles());
   const hosts = near.inSubnet(SUBNETS.data);
   const obstacles = near.blockers(SUBNETS.data, OWNER, TERMS);
   const { vipStates, eligibility } = process.election.ownership.inspect();

@@ -1,3 +1,4 @@
+import type { ElectionView } from '../../election/election-view.ts';
 import type { OwnFacts } from '../../election/facts/facts.ts';
 import type { AddressCheckState, EbpfProxy, MemberName } from '../../election/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
@@ -20,9 +21,11 @@ import type { Controller } from './controller.ts';
 /** The daemon's API for optional features, such as egress IPs. Events arrive through `changes`. Usable from `start()` on. */
 export type FeatureHost = Pick<
   Context,
-  'config' | 'currentConfig' | 'logger' | 'now' | 'changes' | 'election' | 'peers' | 'clusterSeed'
+  'config' | 'currentConfig' | 'logger' | 'now' | 'changes' | 'peers' | 'clusterSeed'
 > &
   Pick<KubeCluster, 'services' | 'endpointSlices' | 'endpointsSynced' | 'pods' | 'event'> & {
+    /** Which host owns each layer 2 VIP, and which may. Undefined on a host without gossip, and until gossip starts. */
+    readonly election: () => ElectionView | undefined;
     readonly socket: Context['descriptors']['socket'];
     readonly host: () => HostView;
     readonly observed: () => KernelState;

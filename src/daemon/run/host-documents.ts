@@ -55,7 +55,6 @@ import {
 import {
   lastMoveOf,
   liveMembers,
-  membersOf,
   ownerStatus,
   predecessorLookup,
   unplacedLayer2Vips,
@@ -475,7 +474,7 @@ export class StatusReporter {
           ? membersOfRoutedVip(ip, reconciler.vipPlan, idle, { failure, isHeld: ownStatus.state === 'held' })
           : [];
       }
-      return election === undefined ? [] : membersOf(election, ip);
+      return election?.ownership.rolesOf(ip) ?? [];
     };
     const { allocator } = cluster.status();
     const explanation = explain(subject, {

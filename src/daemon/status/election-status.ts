@@ -1,12 +1,6 @@
 import { macsOf } from '../../election/attachments.ts';
 import type { Election } from '../../election/election.ts';
-import {
-  type AddressView,
-  explainAddress,
-  explainNoEligibleHost,
-  type MemberView,
-  viewAddress,
-} from '../../election/explain.ts';
+import { type AddressView, explainNoEligibleHost, viewAddress } from '../../election/explain.ts';
 import { overflowsOf } from '../../election/facts/facts.ts';
 import { failsLastTest } from '../../election/facts/forwarding.ts';
 import { isStopping } from '../../election/facts/health.ts';
@@ -209,11 +203,6 @@ export function lastMoveOf(election: Election, ip: Ip, now: Instant): Pick<Addre
   if (move === undefined || move === 'pending') return {};
   const { from, to, why, nodeFault, at } = move;
   return { lastMove: { from, to, why, ...(nodeFault && { nodeFault }), agoMs: Math.round(now - at) } };
-}
-
-/** Each gossip member's role in a VIP's election, such as owner, standby or ineligible. The owner comes first. */
-export function membersOf(election: Election, ip: Ip): readonly MemberView[] {
-  return explainAddress(election.ownership.inspect(), ip);
 }
 
 /**

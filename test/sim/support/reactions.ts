@@ -26,17 +26,17 @@ export class Reactions {
     this.process = process;
     this.#host = host;
     this.#formers = new FormerHosts(host.name as MemberName, () => NIC_INDEX);
-    this.#peers = new PeerHosts({ reachability: process.reachability, election: () => process.election });
+    this.#peers = new PeerHosts({ reachability: process.reachability, peers: () => process.election.peers });
   }
 
   update(nodes: SimNodes): void {
     const { election, reachability, hostView } = this.process;
     const now = this.#host.clock();
-    const missed = findSuspectNodes(election.swim, hostView, nodes, this.#states.dead);
+    const missed = findSuspectNodes(election.peers.all, hostView, nodes, this.#states.dead);
     reachability.watch('dead nodes', probeTargets(missed));
     this.#states.update(missed, reachability.of, false, now);
 
-    this.#formers.update({ members: election.swim.members(), claims: election.ownership.claims().list() });
+    this.#formers.update({ peers: election.peers, claims: election.ownership.claims().list() });
     do {
       const { removed = [], added = [] } = this.#formers.takeChanges(now) ?? {};
       for (const { map, ip } of removed) this.#elements.delete(`${map} ${ip}`);

@@ -22,6 +22,7 @@ import { instant } from '../../../src/lib/time.ts';
 import { gossiped } from '../../support/gossip-meta.ts';
 import { buildConfig } from '../builders/config.ts';
 import { buildElection } from '../builders/election.ts';
+import { peersOver } from '../builders/peers.ts';
 import { macOf, metaOf, nameOf } from '../election/ownership-cluster.ts';
 import { pool, run } from '../ipam/fixtures.ts';
 
@@ -236,7 +237,7 @@ function keptElementsOf(plan: VipPlan) {
   const claims = claimsOf(plan);
   const added = [];
   for (const owners of [claims.map((claim) => ({ ...claim, owner: NAMES.at(-1) ?? assert.fail() })), claims])
-    hosts.update({ members: MEMBERS, claims: owners });
+    hosts.update({ peers: peersOver(() => MEMBERS, SELF), claims: owners });
   for (let next = hosts.takeChanges(NOW); next; next = hosts.takeChanges(NOW)) added.push(...next.added);
   return added;
 }

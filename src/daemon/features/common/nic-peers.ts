@@ -1,5 +1,5 @@
-import { segmentsOf } from '../../../election/member-segments.ts';
-import type { Member, Segment } from '../../../election/types.ts';
+import type { Peer } from '../../../election/peers.ts';
+import type { Segment } from '../../../election/types.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../iface/types.ts';
 import { type Family, familyOf, type Ip, prefixContains } from '../../../lib/ip.ts';
@@ -9,14 +9,14 @@ import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 export type NicPeers = { readonly ifIndex: IfIndex; readonly ipByHost: ReadonlyMap<string, Ip> };
 
 /** A member's addresses, also on NICs without gossip. */
-export function addressesOf(member: Member): readonly Pick<Segment, 'ip' | 'mac'>[] {
-  return [...segmentsOf(member), ...(member.meta.others ?? [])];
+export function addressesOf({ addresses, meta }: Peer): readonly Pick<Segment, 'ip' | 'mac'>[] {
+  return [...addresses, ...(meta.others ?? [])];
 }
 
 /** Finds the members on each NIC that has any. The NIC need not be one on which the hosts gossip. */
 export function* peersByNic(
   { nics, ownAddresses }: Pick<HostView, 'nics' | 'ownAddresses'>,
-  members: Iterable<Member>,
+  members: Iterable<Peer>,
   family: Family,
 ): Steps<readonly NicPeers[]> {
   const peers = nics.map(({ ifIndex, subnets }) => ({ ifIndex, subnets, ipByHost: new Map<string, Ip>() }));

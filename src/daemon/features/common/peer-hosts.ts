@@ -1,5 +1,4 @@
-import type { Election } from '../../../election/election.ts';
-import { isRunningAt, segmentsOf } from '../../../election/member-segments.ts';
+import type { PeerAddress, Peers } from '../../../election/peers.ts';
 import { MAX_VM_FREEZE_MS } from '../../../iface/probing/path-check.ts';
 import type { Target } from '../../../iface/probing/reachability.ts';
 import type { Ip } from '../../../lib/ip.ts';
@@ -19,19 +18,19 @@ const MAX_UNANSWERED_MS = 5_000;
  * whose lbd is stopped still forwards, and one that gossips on another NIC may not.
  */
 export class PeerHosts {
-  readonly #core: Pick<FeatureHost, 'reachability' | 'election'>;
+  readonly #core: Pick<FeatureHost, 'reachability' | 'peers'>;
 
-  constructor(core: Pick<FeatureHost, 'reachability' | 'election'>) {
+  constructor(core: Pick<FeatureHost, 'reachability' | 'peers'>) {
     this.#core = core;
   }
 
   /** Sets the hosts to probe for `caller`. `all` probes each of `hosts`, `missed` only those whose gossip stopped. Call it on changes. */
   watch(caller: string, hosts: ReadonlySet<Ip>, probeScope: 'all' | 'missed'): void {
-    const { reachability, election } = this.#core;
-    const membersByIp = hosts.size === 0 ? undefined : indexMembersByIp(election()?.swim);
+    const { reachability, peers } = this.#core;
+    const addressByIp = hosts.size === 0 ? undefined : indexAddresses(peers());
     const intervalMs = Math.max(HEALTHY_PROBE_MS, hosts.size * SUSPECT_PROBE_MS);
     const targets = [...hosts].flatMap((ip): readonly Target[] => {
-      const { mac, isGossiping = false } = membersByIp?.get(ip) ?? {};
+      const { mac, isGossiping = false } = addressByIp?.get(ip) ?? {};
       if (isGossiping) return probeScope === 'all' ? [{ ip, mac, everyMs: intervalMs }] : [];
       return [{ ip, mac, everyMs: SUSPECT_PROBE_MS, isUrgent: true }];
     });
@@ -45,13 +44,9 @@ export class PeerHosts {
   }
 }
 
-function indexMembersByIp(swim: Election['swim'] | undefined) {
-  const entries = [...(swim?.members().values() ?? [])].flatMap((member) =>
-    segmentsOf(member).map(
-      ({ ip, mac }) =>
-        [ip, { mac, isGossiping: isRunningAt(member, swim?.failure(member.name), ip) }] as const,
-    ),
-  );
+function indexAddresses({ all }: Peers): ReadonlyMap<Ip, PeerAddress> {
+  const addresses = all.flatMap((peer) => peer.addresses);
   // A renamed host appears twice in the member list, with the same IP. Sort the running entry last, so that the map keeps it.
-  return new Map(entries.sort(([, left], [, right]) => Number(left.isGossiping) - Number(right.isGossiping)));
+  addresses.sort((left, right) => Number(left.isGossiping) - Number(right.isGossiping));
+  return new Map(addresses.map((address) => [address.ip, address]));
 }

@@ -7,7 +7,7 @@ import { deadNodeMetrics } from './status.ts';
 
 /** `[dead_nodes]`: steers connections to a VIP away from the pods of a dead node, before Kubernetes marks the Node NotReady. */
 export function deadNodesFeature(core: FeatureHost, gate: Gate): Feature {
-  const { changes, election } = core;
+  const { changes, peers } = core;
   const kubeProxy = new KubeProxyMetrics(KUBE_PROXY_METRICS);
   const nodes = new DeadNodes({
     ...core,
@@ -22,7 +22,7 @@ export function deadNodesFeature(core: FeatureHost, gate: Gate): Feature {
   return {
     controllers: [nodes],
     start: () => nodes.start(),
-    needsDeadMember: (member) => nodes.isAvoided(election()?.swim.members().get(member)?.meta.node),
+    needsDeadMember: (member) => nodes.isAvoided(peers().get(member)?.node),
     metrics: () => deadNodeMetrics(nodes.counts),
     explainService: (service) => nodes.explain(service),
   };

@@ -1,5 +1,4 @@
-import type { Election } from '../../../election/election.ts';
-import { livenessOf, segmentsOf } from '../../../election/member-segments.ts';
+import type { Peer } from '../../../election/peers.ts';
 import { type HostView, longestMatch } from '../../../iface/host/nic-selection.ts';
 import type { Machine } from '../../../iface/probing/reachability.ts';
 import type { Node, NodeName } from '../../../kube/types.ts';
@@ -15,7 +14,7 @@ export type SuspectNode = {
 
 /** Finds the nodes in this host's subnets that may be dead, because their gossip has stopped. A `dead` node stays suspect while it boots. */
 export function findSuspectNodes(
-  swim: Pick<Election['swim'], 'members' | 'failure'>,
+  peers: readonly Peer[],
   host: HostView,
   nodes: ReadonlyMap<NodeName, SuspectNode['node']>,
   dead: ReadonlySet<NodeName>,
@@ -25,10 +24,10 @@ export function findSuspectNodes(
   // The NIC on which to probe `ip`. None for this host's own IPs, because a host-local bridge has the same IP on every host.
   const nicOf = (ip: Ip) =>
     host.ownAddresses.has(ip) ? undefined : longestMatch(ip, host.nics)?.nic.ifIndex;
-  for (const member of swim.members().values()) {
-    const name = member.meta.node as NodeName;
-    const isBooting = member.meta.isBooting === true;
-    if (livenessOf(member, swim.failure(member.name)) === 'runs' && !(isBooting && dead.has(name))) {
+  for (const { meta, addresses, liveness } of peers) {
+    const name = meta.node as NodeName;
+    const isBooting = meta.isBooting === true;
+    if (liveness === 'runs' && !(isBooting && dead.has(name))) {
       running.push(name);
       continue;
     }
@@ -36,7 +35,7 @@ export function findSuspectNodes(
     const internalIps = node?.internalIps ?? [];
     if (internalIps.length > 0 && !internalIps.some(nicOf)) continue;
     if (node === undefined && !dead.has(name)) continue;
-    const all = [...segmentsOf(member), ...(member.meta.others ?? []), ...internalIps.map((ip) => ({ ip }))];
+    const all = [...addresses, ...(meta.others ?? []), ...internalIps.map((ip) => ({ ip }))];
     const byNic = Map.groupBy<unknown, Machine>(all, ({ ip }) => nicOf(ip));
     const probeAddresses = [...byNic].flatMap(([nic, [first]]) =>
       nic && first ? { ip: first.ip, mac: first.mac } : [],

@@ -1,7 +1,8 @@
 /** Works out on which NICs replies to an egress IP arrive, and how they reach the pod's host. */
 
 import { PORT_BLOCKS } from '../../../election/ownership/port-blocks.ts';
-import type { Member, MemberName, Segment } from '../../../election/types.ts';
+import type { Peer } from '../../../election/peers.ts';
+import type { MemberName } from '../../../election/types.ts';
 import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
 import type { IfIndex, KernelRoute } from '../../../iface/types.ts';
 import type { Node, Service, ServiceKey } from '../../../kube/types.ts';
@@ -49,26 +50,17 @@ export function refusedPath(why: EgressRefusal['why']): EgressPath {
   return { replyNics: [], exitNics: [], refusal: { why }, limitation: undefined };
 }
 
-export function egressNeighbours(
-  members: Iterable<Member>,
-  self: MemberName,
-  host: HostView,
-  segmentsOf: (member: Member) => readonly Segment[],
-): readonly EgressNeighbour[] {
-  return Iterator.from(members)
-    .filter(({ name }) => name !== self)
-    .map((member) => {
-      const segments = segmentsOf(member);
-      const isRunning = member.state === 'alive' || member.state === 'suspect';
-      const nextHops = host.nics.flatMap(({ ifIndex, subnets }) =>
-        subnets.flatMap((subnet) =>
-          segments.flatMap(({ ip }) => (prefixContains(subnet, ip) ? [{ ifIndex, ip }] : [])),
-        ),
-      );
-      const egressState = isRunning ? egressStateOf(member.meta.facts) : undefined;
-      return { name: member.name, isRunning, egressState, port: member.meta.endpoint.port, nextHops };
-    })
-    .toArray();
+export function egressNeighbours(others: readonly Peer[], host: HostView): readonly EgressNeighbour[] {
+  return others.map(({ name, addresses, facts, meta, isConfirmedDown }) => {
+    const isRunning = !isConfirmedDown;
+    const nextHops = host.nics.flatMap(({ ifIndex, subnets }) =>
+      subnets.flatMap((subnet) =>
+        addresses.flatMap(({ ip }) => (prefixContains(subnet, ip) ? [{ ifIndex, ip }] : [])),
+      ),
+    );
+    const egressState = isRunning ? egressStateOf(facts) : undefined;
+    return { name, isRunning, egressState, port: meta.endpoint.port, nextHops };
+  });
 }
 
 /**

@@ -15,7 +15,7 @@
  * and cost other tenants at most one block per host and half of the spare blocks.
  */
 
-import type { Claims } from '../../../election/ownership/claims.ts';
+import type { ClaimsView } from '../../../election/election-view.ts';
 import { claimIpOf, PORT_BLOCKS } from '../../../election/ownership/port-blocks.ts';
 import type { Claim, MemberName } from '../../../election/types.ts';
 import { hashText, rendezvousHash } from '../../../election/wire/rank.ts';
@@ -38,7 +38,7 @@ export const MAX_OWN_BLOCKS = 8;
 export const SPARE_BLOCKS = 12;
 
 export type PortBlockInputs = {
-  readonly claims: Pick<Claims, 'get' | 'since'>;
+  readonly claims: Pick<ClaimsView, 'get' | 'since'>;
   /** The egress IPs of the whole cluster, in the same order on all hosts. */
   readonly addresses: readonly Ip[];
   readonly ipsByNamespace?: readonly (readonly Ip[])[];
@@ -253,7 +253,7 @@ function commandsTo(command: BlockCommand['command'], blocks: Iterable<number>):
 const FIRST_EPHEMERAL_PORT = 32_768;
 
 /** The owner of each claimed SNAT port range, keyed by the range's first port. */
-export function blockOwners(claims: Pick<Claims, 'get'>): ReadonlyMap<number, MemberName> {
+export function blockOwners(claims: Pick<ClaimsView, 'get'>): ReadonlyMap<number, MemberName> {
   const owners = new Map<number, MemberName>();
   for (const block of PORT_BLOCKS) {
     const owner = claims.get(claimIpOf(block))?.owner;
@@ -275,7 +275,7 @@ const MAX_ACKED_NAMESPACES = 8;
  * range. The others list egress IPs, so that one outdated IP affects only the pods that use it.
  */
 export function ackTexts(
-  claims: Pick<Claims, 'get'>,
+  claims: Pick<ClaimsView, 'get'>,
   addresses: readonly Ip[],
   ipsByNamespace: PortBlockInputs['ipsByNamespace'] = [],
 ): readonly string[] {
@@ -297,6 +297,6 @@ export function ackTextsByVip(
   return (ip) => [ip, ...lists.flatMap(({ ips, text }) => (ips.has(ip) ? [text] : []))];
 }
 
-function blocksText(claims: Pick<Claims, 'get'>): string {
+function blocksText(claims: Pick<ClaimsView, 'get'>): string {
   return [...blockOwners(claims)].map(([block, owner]) => `${block} ${owner}`).join();
 }

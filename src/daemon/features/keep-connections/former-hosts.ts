@@ -7,8 +7,8 @@
  */
 
 import type { Move } from '../../../election/effects.ts';
-import { segmentsOf } from '../../../election/member-segments.ts';
-import type { Claim, Member, MemberName } from '../../../election/types.ts';
+import { BEFORE_GOSSIP, type Peer, type Peers } from '../../../election/peers.ts';
+import type { Claim, MemberName } from '../../../election/types.ts';
 import type { IfIndex } from '../../../iface/types.ts';
 import { type Ip, prefixContains } from '../../../lib/ip.ts';
 import type { Instant } from '../../../lib/time.ts';
@@ -21,28 +21,23 @@ export type MapChanges = { readonly removed: readonly MapElement[]; readonly add
 /** Whether a member can pass packets on to earlier owners. `stopped`: lbd is gone. `restarted`: lbd is back, without its old rules. */
 type RulesState = 'kept' | 'leaving' | 'stopped' | 'restarted';
 
-export type ElectionState = {
-  readonly members: ReadonlyMap<MemberName, Member>;
-  readonly claims: readonly Claim[];
-};
+export type ElectionState = { readonly peers: Peers; readonly claims: readonly Claim[] };
 
 /** Finds the next hops through which a VIP's packets reach other hosts. */
 export type HopFinder = {
-  hopTo(vip: Ip, member: Member): Ip | undefined;
+  hopTo(vip: Ip, member: Peer): Ip | undefined;
   /** Whether the next hop's host could serve the VIP's connections, provided that it is alive. */
   isUsable(vip: Ip, hop: Ip): boolean;
-  isRunning(member: Member): boolean;
   /** The host behind a next hop that is not one of its IPs. */
   nameOf(hop: Ip): MemberName | undefined;
   /** How much longer, at most, connections may wait for a member that is unreachable or unusable. Default: not at all. */
-  maxWaitMs?(vip: Ip, hop: Ip, member: Member, now: Instant): number;
+  maxWaitMs?(vip: Ip, hop: Ip, member: Peer, now: Instant): number;
 };
 
 /** For a VIP in a subnet of the hosts, the next hop to a host is its IP in that subnet. */
 export const SUBNET_HOPS: HopFinder = {
-  hopTo: (vip, member) => segmentsOf(member).find(({ subnet }) => prefixContains(subnet, vip))?.ip,
+  hopTo: (vip, { addresses }) => addresses.find(({ subnet }) => prefixContains(subnet, vip))?.ip,
   isUsable: () => true,
-  isRunning: ({ state }) => state === 'alive',
   nameOf: () => undefined,
 };
 
@@ -58,7 +53,7 @@ export class FormerHosts {
   readonly #vipCountByHost = new Map<Ip, number>();
   /** Hosts that do not answer probes. Packets are not forwarded to them, so their connections are reset. */
   #unreachableHosts: ReadonlySet<Ip> = new Set();
-  #members: ElectionState['members'] = new Map();
+  #peers = BEFORE_GOSSIP;
   #memberByIp: ReadonlyMap<Ip, MemberName> = new Map();
   readonly #claimByVip = new Map<Ip, Claim>();
   #lastClaimList: readonly Claim[] = [];
@@ -125,10 +120,7 @@ export class FormerHosts {
   applyProbes(isReachable: (host: Ip) => boolean): boolean {
     const isKnown = (host: Ip) =>
       Iterator.from(this.#ownerHistory.vipsOwnedBy(new Set([host]))).some(() => true);
-    const isRunning = (host: Ip) => {
-      const member = this.#memberOf(host);
-      return member !== undefined && this.#hops.isRunning(member);
-    };
+    const isRunning = (host: Ip) => this.#memberOf(host)?.liveness === 'runs';
     const isUp = (host: Ip) => isReachable(host) && (!this.#unreachableHosts.has(host) || isRunning(host));
     const unreachable = new Set(this.hostsToProbe.values().filter((host) => !isUp(host) && isKnown(host)));
     this.#invalidateVipsOf(unreachable.symmetricDifference(this.#unreachableHosts));
@@ -141,8 +133,8 @@ export class FormerHosts {
     for (const { ip, from, to } of moves) this.#queueOwners(ip, from, to);
   }
 
-  update({ members, claims }: ElectionState): void {
-    this.#recordMembers(members);
+  update({ peers, claims }: ElectionState): void {
+    this.#recordMembers(peers);
     for (const ip of this.#waitingVips) this.#dirtyVips.add(ip);
     // The election returns the same array until a VIP's ownership changes, so comparing references is enough.
     if (claims !== this.#lastClaimList) this.#recordClaims(claims);
@@ -240,25 +232,25 @@ export class FormerHosts {
   }
 
   /** Marks the VIPs of members whose IP or rules have changed. For next hops on VIP networks, the caller uses `invalidateAll()`. */
-  #recordMembers(members: ElectionState['members']): void {
+  #recordMembers(peers: Peers): void {
     const memberByIp = new Map<Ip, MemberName>();
     // A renamed host is listed twice with the same IPs. Its live entry counts.
-    for (const member of members.values())
-      for (const { ip } of segmentsOf(member))
+    for (const member of peers.all)
+      for (const { ip } of member.addresses)
         if (member.state === 'alive' || !memberByIp.has(ip)) memberByIp.set(ip, member.name);
     const added = memberByIp.entries().filter(([ip, name]) => this.#memberByIp.get(ip) !== name);
-    const rules = new Map(members.values().map((member) => [member.name, this.#rulesOf(member)]));
+    const rules = new Map(peers.all.map((member) => [member.name, this.#rulesOf(member)]));
     const changed = rules.keys().filter((name) => rules.get(name) !== this.#rulesByMember.get(name));
     this.#invalidateVipsOf(new Set([...added.toArray().flat(), ...changed]));
     this.#rulesByMember = rules;
-    this.#members = members;
+    this.#peers = peers;
     this.#memberByIp = memberByIp;
   }
 
-  #rulesOf(member: Member): RulesState {
-    const gossiped = member.meta.facts.previousOwnerRules;
+  #rulesOf(member: Peer): RulesState {
+    const gossiped = member.facts.previousOwnerRules;
     if (gossiped === undefined) return member.state === 'left' ? 'stopped' : 'kept';
-    if (!this.#hops.isRunning(member)) return 'stopped';
+    if (member.liveness !== 'runs') return 'stopped';
     if (gossiped === 'leaving') return 'leaving';
     return gossiped === 'ended' ? 'stopped' : 'restarted';
   }
@@ -268,9 +260,9 @@ export class FormerHosts {
     return (name && this.#rulesByMember.get(name)) ?? 'kept';
   }
 
-  #memberOf(hop: Ip): Member | undefined {
+  #memberOf(hop: Ip): Peer | undefined {
     const name = this.#memberAt(hop);
-    return name && this.#members.get(name);
+    return name && this.#peers.get(name);
   }
 
   #memberAt(hop: Ip): MemberName | undefined {
@@ -319,7 +311,7 @@ export class FormerHosts {
 
   #ownerIpOf(ip: Ip, name: MemberName): OwnerHost | undefined {
     if (name === this.#self) return 'here';
-    const member = this.#members.get(name);
+    const member = this.#peers.get(name);
     return member && this.#hops.hopTo(ip, member);
   }
 
@@ -353,8 +345,8 @@ export class FormerHosts {
   /** To bypass a host that stops, this host must know the owner before it, which may have had the VIP before this lbd started. */
   #learnEarlierOwners(ip: Ip, now: Instant): void {
     for (const next of this.#ownerHistory.ownersOf(ip, now).filter(isOtherHost)) {
-      const passesOnTo = this.#memberOf(next)?.meta.facts.passesOnTo;
-      const name = passesOnTo && this.#members.keys().find((each) => passesOnTo.has(`${ip} ${each}`));
+      const passesOnTo = this.#memberOf(next)?.facts.passesOnTo;
+      const name = passesOnTo && this.#peers.all.find((each) => passesOnTo.has(`${ip} ${each.name}`))?.name;
       const host = name && this.#ownerIpOf(ip, name);
       if (host !== undefined && isOtherHost(host)) this.#ownerHistory.recordOwnerBefore(ip, next, host, now);
     }

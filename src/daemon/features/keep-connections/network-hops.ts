@@ -7,9 +7,8 @@
  */
 
 import { isUsableLink, linkOf, networkIdOf } from '../../../election/attachments.ts';
-import type { Election } from '../../../election/election.ts';
-import { livenessOf, segmentsOf } from '../../../election/member-segments.ts';
-import type { Member, MemberName } from '../../../election/types.ts';
+import type { Peer } from '../../../election/peers.ts';
+import type { MemberName } from '../../../election/types.ts';
 import type { Nic } from '../../../iface/host/nic.ts';
 import { type HostView, longestMatch } from '../../../iface/host/nic-selection.ts';
 import type { VipNetwork } from '../../../iface/host/vip-networks.ts';
@@ -17,8 +16,6 @@ import { type StaticNeighbour, staticNeighbourIp } from '../../../iface/netlink/
 import type { KernelRoute } from '../../../iface/types.ts';
 import { type Family, familyOf, type Ip, LINK_LOCAL, prefixContains } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
-
-type Swim = Pick<Election['swim'], 'members' | 'failure'>;
 
 /** The host behind a static neighbour. `probeIp` is its IP in a subnet of this host. Without one, gossip says whether it is silent. */
 type NeighbourHost = {
@@ -44,29 +41,27 @@ export class NetworkHops {
 
   /** `routes` are the default and on-link routes of the main table. */
   constructor(
-    self: MemberName,
     host: Pick<HostView, 'nics' | 'vipNetworks'>,
     routes: readonly KernelRoute[],
-    swim?: Swim,
+    others: readonly Peer[],
   ) {
     for (const network of host.vipNetworks ?? []) {
       const { nic, family } = network;
-      if (nic === undefined || swim === undefined) continue;
+      if (nic === undefined) continue;
       const hops: HopsOnNetwork = { byMember: new Map(), usable: new Set() };
       this.#byNetwork.set(keyOf(network), hops);
       const id = networkIdOf(keyOf(network));
       const error = staticNeighbourError(nic, family, routes);
-      for (const member of swim.members().values()) {
-        const { name } = member;
-        const link = linkOf(member.meta, id);
-        if (name === self || link === undefined) continue;
+      for (const peer of others) {
+        const { name, liveness } = peer;
+        const link = linkOf(peer.meta, id);
+        if (link === undefined) continue;
         const { mac } = link;
-        const liveness = livenessOf(member, swim.failure(name));
-        const sharedIp = sharedIpOf(member, mac, nic, family);
+        const sharedIp = sharedIpOf(peer, mac, nic, family);
         const ip = sharedIp ?? staticNeighbourIp(mac, family);
         // A renamed host appears twice in the member list, with the same next hop. Its running entry counts.
         if (sharedIp === undefined && (liveness === 'runs' || !this.#neighbourHosts.has(ip))) {
-          const probeIp = segmentsOf(member).find((each) => longestMatch(each.ip, host.nics))?.ip;
+          const probeIp = peer.addresses.find((each) => longestMatch(each.ip, host.nics))?.ip;
           this.#neighbourHosts.set(ip, {
             name,
             probeIp,
@@ -75,8 +70,7 @@ export class NetworkHops {
         }
         hops.byMember.set(name, ip);
         // With `subnets`, replies need lbd's policy routing, which is removed when lbd stops.
-        const isStopped = member.state === 'left' || member.state === 'dead';
-        if (!isUsableLink(link) || (isStopped && network.subnet !== undefined)) continue;
+        if (!isUsableLink(link) || (peer.isConfirmedDown && network.subnet !== undefined)) continue;
         if (sharedIp === undefined && error !== undefined) {
           if (nic.up) this.errors.set(network, error);
           continue;
@@ -109,9 +103,9 @@ export function keyOf({ family, name }: VipNetwork): string {
 }
 
 /** The member's IP in a subnet of `nic`, provided that it is on the member's NIC for the VIP network. */
-function sharedIpOf(member: Member, mac: Mac, { subnets }: Nic, family: Family): Ip | undefined {
+function sharedIpOf({ addresses }: Peer, mac: Mac, { subnets }: Nic, family: Family): Ip | undefined {
   const isOnLink = (ip: Ip) => familyOf(ip) === family && subnets.some((own) => prefixContains(own, ip));
-  return segmentsOf(member).find((segment) => segment.mac === mac && isOnLink(segment.ip))?.ip;
+  return addresses.find((each) => each.mac === mac && isOnLink(each.ip))?.ip;
 }
 
 /**

@@ -1,4 +1,5 @@
-import type { EbpfProxy, Member } from '../../../election/types.ts';
+import type { Peer } from '../../../election/peers.ts';
+import type { EbpfProxy } from '../../../election/types.ts';
 import { listNames } from '../../../lib/text/list-names.ts';
 import { EBPF_RESET_TEXT } from '../common/ebpf-proxies.ts';
 
@@ -8,17 +9,17 @@ import { EBPF_RESET_TEXT } from '../common/ebpf-proxies.ts';
  */
 export function whyProxyResets(
   proxy: EbpfProxy,
-  members: Iterable<Pick<Member, 'name' | 'state' | 'meta'>>,
+  peers: readonly Pick<Peer, 'name' | 'facts' | 'isConfirmedDown'>[],
   from: string | undefined,
   whyUnavailable: string | undefined,
 ): string | undefined {
-  const running = [...members].filter(({ state }) => state === 'alive' || state === 'suspect');
-  if (proxy !== 'cilium' || !running.some(({ meta }) => meta.facts.hasEbpfGate))
+  const running = peers.filter(({ isConfirmedDown }) => !isConfirmedDown);
+  if (proxy !== 'cilium' || !running.some(({ facts }) => facts.hasEbpfGate))
     return whyUnavailable === undefined
       ? EBPF_RESET_TEXT[proxy]
       : `lbd's eBPF program is unavailable: ${whyUnavailable}`;
   const lacking = running.filter(
-    ({ name, meta }) => name !== from && meta.facts.hasCiliumProxy && !meta.facts.hasEbpfGate,
+    ({ name, facts }) => name !== from && facts.hasCiliumProxy && !facts.hasEbpfGate,
   );
   if (lacking.length === 0) return undefined;
   return `the new owner needs lbd's eBPF program, which is not in effect on ${listNames(lacking.map(({ name }) => name))}`;

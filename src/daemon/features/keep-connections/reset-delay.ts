@@ -1,8 +1,7 @@
 /** When connections wait for their unreachable host instead of being reset (`[local] delay_resets`, safety rule 15). */
 
 import type { Config } from '../../../config/types.ts';
-import type { Liveness } from '../../../election/member-segments.ts';
-import type { Member } from '../../../election/types.ts';
+import type { Peer } from '../../../election/peers.ts';
 
 /** Long enough for a link renegotiation or a VM's migration. */
 export const RESET_DELAY_MS = 5_000;
@@ -14,7 +13,7 @@ export function delaysResets({ local, resetsEarly }: Config): boolean {
 }
 
 /** Whether an unreachable member has rebooted, or has shut down: it disappeared after its lbd had exited. */
-export function hasLostConnections({ meta }: Member, liveness: Liveness): boolean {
+export function hasLostConnections({ meta, liveness }: Peer): boolean {
   return liveness === 'ended' || (liveness === 'runs' && meta.isBooting === true);
 }
 

@@ -1,6 +1,6 @@
 /** Decides which hosts form the ring of each NIC. Pure. */
 
-import type { Member } from '../../../election/types.ts';
+import type { Peers } from '../../../election/peers.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../../lib/time.ts';
 import { addressesOf, type NicPeers } from '../common/nic-peers.ts';
@@ -10,15 +10,11 @@ import type { Ring } from './ring-table.ts';
 export const MAX_ABSENCE_MS = 30_000;
 
 /** The ring of the NIC's hosts that gossip that they have joined it. All hosts sort it by name. */
-export function ringOf(
-  { ifIndex, ipByHost }: NicPeers,
-  members: ReadonlyMap<string, Member>,
-  self: string,
-): Ring {
+export function ringOf({ ifIndex, ipByHost }: NicPeers, members: Pick<Peers, 'get'>, self: string): Ring {
   const peers = [...ipByHost.keys()].sort().flatMap((name) => {
     const member = members.get(name);
     const address = member && addressesOf(member).find(({ ip }) => ip === ipByHost.get(name));
-    return address && member.meta.facts.ringAddresses?.has(address.ip)
+    return address && member.facts.ringAddresses?.has(address.ip)
       ? [{ name, ip: address.ip, mac: address.mac }]
       : [];
   });

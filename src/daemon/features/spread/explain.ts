@@ -1,8 +1,6 @@
-import type { Election } from '../../../election/election.ts';
-import { whyNotSpreadHost } from '../../../election/explain.ts';
+import type { ElectionView } from '../../../election/election-view.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import { membersOf } from '../../status/election-status.ts';
 import type { AddressDetails, Client } from '../../status/explain.ts';
 import type { Spreading } from './io/spreading.ts';
 import { clientStatuses, refusedSpread, spreadStatus } from './status.ts';
@@ -11,7 +9,7 @@ type ExplainQuery = {
   readonly ip: Ip;
   readonly owner: string | undefined;
   readonly client: Client | undefined;
-  readonly election: Election | undefined;
+  readonly election: ElectionView | undefined;
   /** The seed with which the kernel's rules hash a client to a host. */
   readonly seed: number;
 };
@@ -29,16 +27,16 @@ export function explainSpread(
     const refusal = spreading.refused.get(ip);
     return refusal === undefined ? {} : { sharing: refusedSpread(refusal) };
   }
-  const state = election.ownership.inspect();
+  const { ownership } = election;
   const inputs = {
     address,
     owner,
-    members: membersOf(election, ip).map(({ name }) => name),
+    members: ownership.rolesOf(ip).map(({ name }) => name),
     ineligibilityOf: (name: MemberName) =>
-      whyNotSpreadHost(state, address.placement, name, address.unhealthyNodes),
+      ownership.whyNotSpreadHost(address.placement, name, address.unhealthyNodes),
     refusal: spreading.problems()[0]?.text,
     nodes: spreading.nodesWithoutLbd,
-    labels: state.eligibility.rules.labels,
+    labels: ownership.nodeRules.labels,
     measured: spreading.measuredConnectionsOf(ip),
   };
   return { sharing: spreadStatus(inputs), ...(client && { client: clientStatuses(inputs, client, seed) }) };

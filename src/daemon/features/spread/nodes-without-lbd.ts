@@ -1,8 +1,8 @@
 /** Finds the nodes on which lbd is not running. Their kube-proxy serves VIPs too, so an owner that is not a node can forward to them. */
 
-import type { Election } from '../../../election/election.ts';
+import type { ElectionView } from '../../../election/election-view.ts';
 import type { NodeRules } from '../../../election/ownership/ineligibility.ts';
-import type { Member } from '../../../election/types.ts';
+import type { Peer } from '../../../election/peers.ts';
 import type { Node, NodeName } from '../../../kube/types.ts';
 import { compareIps, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 
@@ -21,15 +21,15 @@ export type NodeInputs = {
   /** The cluster's Nodes. Undefined until the API server has listed them. */
   readonly nodes: ReadonlyMap<NodeName, Node> | undefined;
   /** All gossip members, including dead ones. */
-  readonly members: Iterable<Pick<Member, 'name' | 'meta' | 'state'>>;
+  readonly members: Iterable<Pick<Peer, 'name' | 'meta' | 'isConfirmedDown'>>;
   readonly rules: NodeRules;
 };
 
 export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeInputs): readonly NodeWithoutLbd[] {
   const running = new Set<string>();
   const stopped = new Set<string>();
-  for (const { name, meta, state } of members) {
-    const entries = state === 'left' || state === 'dead' ? stopped : running;
+  for (const { name, meta, isConfirmedDown } of members) {
+    const entries = isConfirmedDown ? stopped : running;
     entries.add(name).add(meta.node);
     for (const { ip } of meta.segments) entries.add(ip);
   }
@@ -49,12 +49,11 @@ export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeInputs
 
 /** The nodes on which gossip knows no running lbd. Empty without gossip. */
 export function nodesOutsideGossip(
-  election: Election | undefined,
+  election: ElectionView | undefined,
   inputs: Pick<NodeInputs, 'addresses' | 'nodes'>,
 ): readonly NodeWithoutLbd[] {
   if (election === undefined) return [];
-  const { rules } = election.ownership.inspect().eligibility;
-  return nodesWithoutLbd({ ...inputs, members: election.swim.members().values(), rules });
+  return nodesWithoutLbd({ ...inputs, members: election.peers.all, rules: election.ownership.nodeRules });
 }
 
 export function addressIn({ ips }: NodeWithoutLbd, subnet: Prefix): Ip | undefined {

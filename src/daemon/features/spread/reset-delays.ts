@@ -6,8 +6,7 @@
  * before probes make any host skip the silent one, and it does not end early when that host returns.
  */
 
-import type { Election } from '../../../election/election.ts';
-import { isRunningAt, livenessOf, segmentsOf } from '../../../election/member-segments.ts';
+import type { Peer } from '../../../election/peers.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import { hasLostConnections, RESET_DELAY_MS } from '../keep-connections/reset-delay.ts';
@@ -19,15 +18,14 @@ export class ResetDelays {
   #hosts = new Map<string, HostState>();
   #awaited: readonly HostState[] = [];
 
-  update(swim: Pick<Election['swim'], 'members' | 'failure'>, now: Instant): void {
+  update(peers: readonly Peer[], now: Instant): void {
     const previous = this.#hosts;
     this.#hosts = new Map();
-    for (const member of swim.members().values()) {
-      const failure = swim.failure(member.name);
-      if (hasLostConnections(member, livenessOf(member, failure))) continue;
-      for (const { ip, subnet } of segmentsOf(member)) {
-        const key = `${member.name} ${ip}`;
-        const [before, isGossiping] = [previous.get(key), isRunningAt(member, failure, ip)];
+    for (const peer of peers) {
+      if (hasLostConnections(peer)) continue;
+      for (const { ip, subnet, isGossiping } of peer.addresses) {
+        const key = `${peer.name} ${ip}`;
+        const before = previous.get(key);
         const until =
           before?.isGossiping && !isGossiping ? after(now, RESET_DELAY_MS) : (before?.until ?? now);
         this.#hosts.set(key, { isGossiping, until, subnet });

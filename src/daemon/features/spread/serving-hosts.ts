@@ -4,7 +4,7 @@
  * (safety rule 14). Pure.
  */
 
-import type { Election } from '../../../election/election.ts';
+import type { ElectionView } from '../../../election/election-view.ts';
 import type { VipPlacement } from '../../../election/ownership/eligibility.ts';
 import { excludingSelector, preferenceRank } from '../../../election/ownership/node-choice.ts';
 import type { MemberName } from '../../../election/types.ts';
@@ -24,7 +24,7 @@ export type VipView = Pick<
   SpreadAddress,
   'placement' | 'owner' | 'blockers' | 'unhealthyNodes' | 'lacksEndpoints'
 > & {
-  readonly election: Election;
+  readonly election: ElectionView;
   readonly requirements: SpreadRequirements;
   readonly hosts: readonly SubnetMember[];
   /** The subnet's nodes without lbd. Empty if the owner is a node. */
@@ -47,7 +47,7 @@ export const NO_HOST_TEXT = 'no eligible host has one of its endpoints';
 
 export function servingHostsOf(view: VipView): ServingHosts {
   const { election, placement, owner, blockers, hosts, unhealthyNodes } = view;
-  const { eligibility } = election.ownership.inspect();
+  const { ownership } = election;
   const serves = (host: MemberName) => blockers.get(host) !== 'no-node';
   const isUnhealthy = (host: MemberName) =>
     placement.rule === undefined && unhealthyNodes.has(nodeOf(election, host));
@@ -56,12 +56,8 @@ export function servingHostsOf(view: VipView): ServingHosts {
     placement.rule === undefined
       ? hosts.flatMap(({ name, restartsUntil }) => (restartsUntil === undefined ? [] : name))
       : [];
-  const healthy = eligibility.spreadHosts(
-    placement,
-    (host) => serves(host) && !isUnhealthy(host),
-    restarting,
-  );
-  const eligible = healthy.size > 0 ? healthy : eligibility.spreadHosts(placement, serves, restarting);
+  const healthy = ownership.spreadHosts(placement, (host) => serves(host) && !isUnhealthy(host), restarting);
+  const eligible = healthy.size > 0 ? healthy : ownership.spreadHosts(placement, serves, restarting);
   const nodes = view.plainNodes.filter(
     ({ name }) =>
       placement.nodes?.has(name) !== false &&
@@ -99,13 +95,13 @@ export function serviceHostsOf(vip: VipView, nodes: VipPlacement['nodes']): Serv
  */
 function lastResortOf(view: VipView): Pick<ServiceHosts, 'spreadHosts' | 'obstacle'> {
   const { election, placement, hosts, owner, requirements } = view;
-  const factsOf = (host: MemberName) => election.swim.members().get(host)?.meta.facts ?? {};
+  const factsOf = (host: MemberName) => election.peers.get(host)?.facts ?? {};
   const abilities = new Map(
     hosts.map(({ name }) => [name, spreadAbilityOf(factsOf(name), requirements, owner, factsOf(owner))]),
   );
   const stopped = hosts.flatMap(({ name, isRunning }) => (isRunning ? [] : name));
   const best = (serves: (host: MemberName) => boolean) =>
-    preferred(view, election.ownership.inspect().eligibility.spreadHosts(placement, serves, stopped));
+    preferred(view, election.ownership.spreadHosts(placement, serves, stopped));
   const mayWork = (host: MemberName) =>
     ['able', 'untried', 'other-settings'].includes(abilities.get(host) ?? '');
   // The previous owner has had no reason to run a test, but the new owner has tested the same path in the other direction.
@@ -136,7 +132,7 @@ function lastResortOf(view: VipView): Pick<ServiceHosts, 'spreadHosts' | 'obstac
 }
 
 /** The host's rank among the VIP's preferred node selectors. A lower rank is better. */
-export function rankOf(election: Election, { choice }: VipPlacement, host: MemberName): number {
+export function rankOf(election: ElectionView, { choice }: VipPlacement, host: MemberName): number {
   return preferenceRank(choice, labelsOf(election, host));
 }
 
@@ -146,10 +142,10 @@ function preferred({ election, placement, ownerRank }: VipView, hosts: ReadonlyS
     : hosts;
 }
 
-function labelsOf(election: Election, host: MemberName) {
-  return election.ownership.inspect().eligibility.rules.labels?.get(nodeOf(election, host));
+function labelsOf(election: ElectionView, host: MemberName) {
+  return election.ownership.nodeRules.labels?.get(nodeOf(election, host));
 }
 
-function nodeOf({ swim }: Election, host: MemberName): string {
-  return swim.members().get(host)?.meta.node ?? host;
+function nodeOf({ peers }: ElectionView, host: MemberName): string {
+  return peers.get(host)?.node ?? host;
 }

@@ -76,7 +76,7 @@ export function unlessForwarded(
   const { election, owner } = view;
   const { obstacle, spreadHosts } = serviceHostsOf(view, nodes);
   if (obstacle === NO_HOST_TEXT) return [service];
-  const facts = election.swim.members().get(owner)?.meta.facts;
+  const facts = election.peers.get(owner)?.facts;
   const failure = facts?.hasSpreadFailed ? `the kernel of ${owner} rejects lbd's rules` : undefined;
   const lasting = whyNotByPort(view) ?? failure ?? (spreadHosts.size === 0 ? obstacle : undefined);
   if (lasting !== undefined) return [withObstacle(service, lasting)];

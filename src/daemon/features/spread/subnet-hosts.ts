@@ -1,7 +1,6 @@
-import type { Election } from '../../../election/election.ts';
-import { isRunningAt, livenessOf, segmentsOf } from '../../../election/member-segments.ts';
+import type { Peer, Peers } from '../../../election/peers.ts';
 import { segmentKey } from '../../../election/segment-key.ts';
-import type { Member, MemberName, SegmentKey } from '../../../election/types.ts';
+import type { MemberName, SegmentKey } from '../../../election/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import { isEbpfProxy, type SpreadAbility, type SpreadRequirements, spreadAbilityOf } from './facts.ts';
@@ -27,8 +26,7 @@ export type SubnetMember = SubnetHost & {
 
 /** A snapshot of the live hosts in each subnet, including this host, from gossip. */
 export class SubnetHosts {
-  readonly #election: Election;
-  readonly #self: MemberName;
+  readonly #peers: Peers;
   readonly #isReachable: (host: Ip) => boolean;
   readonly #now: Instant;
   readonly #roles: SearchRoles;
@@ -37,22 +35,12 @@ export class SubnetHosts {
   readonly #blockerCache = new Map<string, ReadonlyMap<MemberName, SpreadBlocker>>();
 
   /** `isReachable` tells whether a host whose gossip has stopped still answers ARP or NDP probes. `roles` outlives the snapshot. */
-  constructor(
-    election: Election,
-    self: MemberName,
-    isReachable: (host: Ip) => boolean,
-    now: Instant,
-    roles: SearchRoles,
-  ) {
+  constructor(peers: Peers, isReachable: (host: Ip) => boolean, now: Instant, roles: SearchRoles) {
     this.#roles = roles;
     this.#isReachable = isReachable;
     this.#now = now;
-    this.#election = election;
-    this.#self = self;
-    const members = [...election.swim.members().values()];
-    roles.retain(
-      members.flatMap((member) => segmentsOf(member).map(({ ip }) => ({ name: member.name, ip }))),
-    );
+    this.#peers = peers;
+    roles.retain(peers.all.flatMap(({ name, addresses }) => addresses.map(({ ip }) => ({ name, ip }))));
   }
 
   inSubnet(subnet: Prefix): readonly SubnetMember[] {
@@ -91,26 +79,23 @@ export class SubnetHosts {
 
   /** The VIP owners for which `host` passed its connectivity test, including dead ones. */
   #ownersVerifiedBy(host: MemberName): readonly MemberName[] {
-    const members = this.#election.swim.members();
-    const verifiedBy = members.get(host)?.meta.facts.spreadVerifiedBy;
-    return [...members.keys()].filter((owner) => verifiedBy?.has(owner));
+    const verifiedBy = this.#peers.get(host)?.facts.spreadVerifiedBy;
+    return this.#peers.all.flatMap(({ name }) => (verifiedBy?.has(name) ? name : []));
   }
 
   #findHostsIn(network: Ip): readonly SubnetMember[] {
     const hosts: SubnetMember[] = [];
-    for (const member of this.#election.swim.members().values()) {
-      const segment = segmentsOf(member).find(({ subnet }) => prefixContains(subnet, network));
+    for (const peer of this.#peers.all) {
+      const segment = peer.addresses.find(({ subnet }) => prefixContains(subnet, network));
       if (segment === undefined) continue;
-      const { name, meta } = member;
-      const isSelf = name === this.#self;
-      const failure = this.#election.swim.failure(name);
-      const life = isSelf ? 'runs' : livenessOf(member, failure);
-      const isGossiping = isRunningAt(member, failure, segment.ip);
+      const { name, meta, facts, isSelf } = peer;
+      const { isGossiping } = segment;
+      const life = isSelf ? 'runs' : peer.liveness;
       if (!isSelf && !isGossiping && !this.#isReachable(segment.ip)) {
         this.#roles.recordUnreachable({ name, ip: segment.ip });
         continue;
       }
-      const restartsUntil = life === 'ended' ? this.#restartsUntil(member) : undefined;
+      const restartsUntil = life === 'ended' ? this.#restartsUntil(peer) : undefined;
       hosts.push({
         name,
         weight: meta.weight,
@@ -124,20 +109,15 @@ export class SubnetHosts {
           ? { searchRole: 'passes-on' }
           : this.#roles.observe(
               { name, ip: segment.ip },
-              meta.facts.spreadRole ?? 'never',
+              facts.spreadRole ?? 'never',
               isGossiping,
               this.#now,
             )),
-        cannotReachNode: (node) => meta.facts.unreachableNodes?.has(node) === true,
+        cannotReachNode: (node) => facts.unreachableNodes?.has(node) === true,
         abilityFor: (owner, requirements) => {
           const ability =
             life === 'runs' || restartsUntil !== undefined
-              ? spreadAbilityOf(
-                  meta.facts,
-                  requirements,
-                  owner,
-                  this.#election.swim.members().get(owner)?.meta.facts,
-                )
+              ? spreadAbilityOf(facts, requirements, owner, this.#peers.get(owner)?.facts)
               : undefined;
           // The owner needs no connectivity test for its own VIPs, but its settings must still match.
           const isAble =
@@ -152,8 +132,8 @@ export class SubnetHosts {
     return hosts;
   }
 
-  #restartsUntil({ name, state, meta }: Member): Instant | undefined {
-    const failure = this.#election.swim.failure(name);
+  #restartsUntil({ name, state, meta }: Peer): Instant | undefined {
+    const failure = this.#peers.failureOf(name);
     if (state === 'left' || failure === undefined) return undefined;
     const until = after(failure.lastSeenAt, Math.min(meta.lifetimeMs || MAX_RESTART_MS, MAX_RESTART_MS));
     return until > this.#now ? until : undefined;

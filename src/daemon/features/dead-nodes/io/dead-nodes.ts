@@ -233,9 +233,9 @@ export class DeadNodes implements Controller {
   async #findAffectedServices(): Promise<readonly AffectedService[]> {
     const { election, host, nodes, services, endpointSlices, reachability, currentConfig, now } =
       this.#options;
-    const swim = this.#isInCluster && this.#hostBlocker === undefined ? election()?.swim : undefined;
-    const suspects = swim
-      ? findSuspectNodes(swim, host(), nodes() ?? new Map(), this.#nodeStates.dead)
+    const peers = this.#isInCluster && this.#hostBlocker === undefined ? election()?.peers : undefined;
+    const suspects = peers
+      ? findSuspectNodes(peers.all, host(), nodes() ?? new Map(), this.#nodeStates.dead)
       : new Map();
     // Read the slices once. A pod that leaves them during this sync would otherwise be neither listed nor known as removed.
     const listed = suspects.size === 0 ? [] : [...endpointSlices().values()];

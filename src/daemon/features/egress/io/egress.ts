@@ -1,7 +1,5 @@
 import type { Config } from '../../../../config/types.ts';
-import type { Election } from '../../../../election/election.ts';
-import { viewAddress } from '../../../../election/explain.ts';
-import { segmentsOf } from '../../../../election/member-segments.ts';
+import type { ElectionView } from '../../../../election/election-view.ts';
 import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
 import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
@@ -24,7 +22,6 @@ import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import { problem } from '../../../messages/problems/problem.ts';
 import type { PlannedVip, VipPlan } from '../../../plan/vip-plan.ts';
-import { liveMembers } from '../../../status/election-status.ts';
 import type { Problem } from '../../../types.ts';
 import {
   type ConnectivityState,
@@ -105,7 +102,7 @@ const NO_BLOCKS = { activeBlocks: [], blocksByVip: new Map() };
 export type EgressOptions = {
   readonly config: Config;
   /** Returns the VIP election and its gossip members. Undefined until gossip has started. */
-  readonly election: () => Election | undefined;
+  readonly election: () => ElectionView | undefined;
   readonly host: () => HostView;
   readonly observed: () => Pick<KernelState, 'routes' | 'links'>;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
@@ -260,12 +257,11 @@ export class Egress implements Controller {
   /** Returns a function that reports, per node, whether a Service's pods use its egress IP. */
   explain(): ReturnType<typeof egressOf> {
     const { egress, host, kubernetes } = this.#config;
-    const election = this.#options.election();
     const isEnabled = egress !== undefined;
     return egressOf({
       compat: kubernetes.compat,
       slices: this.#options.endpointSlices().values(),
-      members: election === undefined ? [] : liveMembers(election),
+      members: this.#options.election()?.peers.running ?? [],
       thisHost: { node: host.node, isEnabled, refused: this.#refusals, ackedTexts: this.#ackTexts },
       ownAddresses: this.#options.host().ownAddresses,
       isAllowed: allowedNamespaces(egress),
@@ -345,7 +341,7 @@ export class Egress implements Controller {
     const election = electionOf();
     // Keep the previous process's rules until gossip has started.
     if (election === undefined) return;
-    if (!election.ownership.inspect().holdDown.isStartupOver) {
+    if (!election.peers.areKnown) {
       // Right after boot, program the forwarding of replies early, because this host may acquire a VIP as soon as the startup wait ends.
       if (!driver.hasEarlierRules && this.#ackTexts.length === 0)
         await this.#forwardRepliesOnly(election, plan, requesting);
@@ -358,7 +354,7 @@ export class Egress implements Controller {
 
   /** Programs only the forwarding of replies to other hosts' pods. Local pods still use the node's IP. */
   async #forwardRepliesOnly(
-    election: Election,
+    election: ElectionView,
     plan: VipPlan,
     requesting: readonly EgressService[],
   ): Promise<void> {
@@ -376,9 +372,8 @@ export class Egress implements Controller {
     this.#tables.record(failure);
   }
 
-  #neighbours({ swim, ownership }: Election): readonly EgressNeighbour[] {
-    const host = this.#options.host();
-    const neighbours = egressNeighbours(swim.members().values(), this.#self, host, segmentsOf);
+  #neighbours({ peers, ownership }: ElectionView): readonly EgressNeighbour[] {
+    const neighbours = egressNeighbours(peers.others, this.#options.host());
     return withInheritedHosts(neighbours, blockOwners(ownership.claims()), this.#inheritedRules.replyHops);
   }
 
@@ -392,7 +387,7 @@ export class Egress implements Controller {
   }
 
   #replyRules(
-    election: Election,
+    election: ElectionView,
     neighbours: readonly EgressNeighbour[],
     paths: ReadonlyMap<Ip, EgressPath>,
   ): Pick<EgressRules, 'addresses' | 'replyHops' | 'excludedBlocks'> {
@@ -403,7 +398,11 @@ export class Egress implements Controller {
     };
   }
 
-  async #updateRules(election: Election, plan: VipPlan, requesting: readonly EgressService[]): Promise<void> {
+  async #updateRules(
+    election: ElectionView,
+    plan: VipPlan,
+    requesting: readonly EgressService[],
+  ): Promise<void> {
     const { host, driver, now, ebpfProxy } = this.#options;
     const claims = election.ownership.claims();
     const neighbours = this.#neighbours(election);
@@ -427,9 +426,8 @@ export class Egress implements Controller {
     const references = testableReferences(this.#config.gossip, claims);
     const toTest = ownersToTest(candidates, testInputs, ownerOf, neighbours, host(), references);
     this.#connectivityTests.update(toTest);
-    const { ownClaims } = election.ownership.inspect();
     const ownVips = addresses.filter((ip) => claims.get(ip)?.owner === this.#self);
-    const conflicted = new Set(ownVips.filter((ip) => ownClaims.stateOnHost(ip) === 'conflict'));
+    const conflicted = new Set(ownVips.filter((ip) => election.ownership.stateOnHost(ip) === 'conflict'));
     const ownerReportsConflict = (address: PlannedVip): boolean => {
       const ownerState = neighbours.find(({ name }) => name === ownerOf(address.ip))?.egressState;
       return ownerState?.hasConflict(address) === true;
@@ -551,7 +549,7 @@ export class Egress implements Controller {
   }
 
   #updateBlocks(
-    election: Election,
+    election: ElectionView,
     egressIps: Pick<PortBlockInputs, 'addresses' | 'ipsByNamespace'>,
     neighbours: readonly EgressNeighbour[],
     candidates: EgressPods,
@@ -637,7 +635,7 @@ export class Egress implements Controller {
     const { election: electionOf, submitBlockOrder, countEgressFlows } = this.#options;
     if (this.#config.gossip === undefined) return false;
     const election = electionOf();
-    if (election === undefined || !election.ownership.inspect().holdDown.isStartupOver) return true;
+    if (election === undefined || !election.peers.areKnown) return true;
     const owners = blockOwners(election.ownership.claims());
     const own = [...owners].flatMap(([block, owner]) => (owner === this.#self ? [block] : []));
     // Release nothing until the Services have been listed, because connections may use a VIP that lbd does not know yet.
@@ -651,10 +649,9 @@ export class Egress implements Controller {
 }
 
 /** Whether no host has the VIP. A dead owner's VIP is treated as owned as long as another host is ready to take it over. */
-function isUnowned({ ip, kind, placement }: PlannedVip, { ownership }: Election): boolean {
+function isUnowned({ ip, kind, placement }: PlannedVip, { ownership }: ElectionView): boolean {
   if (kind === 'virtual') return placement === 'nowhere';
-  if (ownership.claims().get(ip)?.owner === undefined) return true;
-  return viewAddress(ownership.inspect(), ip)?.state === 'nobody';
+  return ownership.claims().get(ip)?.owner === undefined || ownership.isUnplaced(ip);
 }
 
 function egressIpNicKey({ address, ifIndex }: SnatPod): string {

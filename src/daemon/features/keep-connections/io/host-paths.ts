@@ -1,6 +1,6 @@
 import { MAX_CLAIMS } from '../../../../election/ownership/claims.ts';
+import type { Peer } from '../../../../election/peers.ts';
 import { segmentKey } from '../../../../election/segment-key.ts';
-import type { Member } from '../../../../election/types.ts';
 import type { Nic } from '../../../../iface/host/nic.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
@@ -69,7 +69,7 @@ export class HostPaths {
   }
 
   /** Picks one of the other gossip members per subnet as the destination of firewall test packets. An empty list stops the tests. */
-  update(others: readonly Member[]): void {
+  update(others: readonly Peer[]): void {
     const paths = new Map<string, TestedOwner>();
     const { hops } = this.#options;
     for (const [key, { vip }] of this.#subnets) {

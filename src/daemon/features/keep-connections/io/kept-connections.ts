@@ -1,6 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Config } from '../../../../config/types.ts';
 import type { Move } from '../../../../election/effects.ts';
+import type { ElectionView } from '../../../../election/election-view.ts';
 import type { OwnFacts } from '../../../../election/facts/facts.ts';
 import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
@@ -36,6 +37,7 @@ const RESET_TEXT = 'connections are reset when a layer 2 VIP moves';
 
 export type KeptConnectionsOptions = NextHopsOptions & {
   readonly config: Config;
+  readonly election: () => ElectionView | undefined;
   readonly isHeld: (ip: Ip) => boolean;
   readonly driver: Pick<FormerHostDriver, 'elements' | 'change' | 'remove' | 'close'>;
   readonly countConnections: typeof countConnections;
@@ -86,7 +88,7 @@ export class KeptConnections implements Controller {
     this.#staticVips = staticAddresses(config.addresses);
     this.#driver = driver;
     const self = config.host.name as MemberName;
-    this.#nextHops = new NextHops(self, options);
+    this.#nextHops = new NextHops(options);
     this.#nextHops.delaysResets = delaysResets(config);
     this.#formerHosts = new FormerHosts(self, (ip) => this.#nicOf(ip), this.#nextHops);
     this.#firewallPaths = new HostPaths({
@@ -176,7 +178,7 @@ export class KeptConnections implements Controller {
     const formerHost =
       this.#seesPackets && gate.exemptionOf(ip) === undefined ? this.formerHostOf(ip) : undefined;
     const election = this.#options.election();
-    const canMove = election?.ownership.claims().get(ip) !== undefined && election.swim.members().size > 1;
+    const canMove = election?.ownership.claims().get(ip) !== undefined && election.peers.others.length > 0;
     return {
       ...(formerHost && { formerHost }),
       ...(canMove && this.#proxy && { onMove: this.#outcomeOfMove(ip, owner) }),
@@ -207,13 +209,12 @@ export class KeptConnections implements Controller {
 
   #resetReasonFor(owner: string | undefined): string | undefined {
     const election = this.#options.election();
-    if (election === undefined || election.swim.members().size < 2) return undefined;
+    if (election === undefined || election.peers.others.length === 0) return undefined;
     if (election.ownership.claims().size === 0) return undefined;
     const [rejection] = this.#tables.problems();
     if (rejection !== undefined) return rejection.text;
     const { whyUnavailable } = this.#options.gate;
-    const byProxy =
-      this.#proxy && whyProxyResets(this.#proxy, election.swim.members().values(), owner, whyUnavailable);
+    const byProxy = this.#proxy && whyProxyResets(this.#proxy, election.peers.all, owner, whyUnavailable);
     if (byProxy !== undefined) return `${RESET_TEXT}: ${byProxy}`;
     return this.#isEnabled
       ? (this.#firewallPaths.problem ?? this.#nextHops.problem)?.text
@@ -302,16 +303,15 @@ export class KeptConnections implements Controller {
     }
     if (this.#nextHops.update(election)) this.#formerHosts.invalidateAll();
     if (await this.#nextHops.syncNeighbours(this.#isEnabled)) this.#formerHosts.invalidateAll();
-    const { swim, ownership } = election;
-    const claims = withServingHosts(ownership.claims().list(), ownership.inspect().adoption?.servingHosts);
-    this.#formerHosts.update({ members: swim.members(), claims });
+    const { peers, ownership } = election;
+    const claims = withServingHosts(ownership.claims().list(), ownership.adoption?.servingHosts);
+    this.#formerHosts.update({ peers, claims });
     if (this.#isEnabled) await this.#applyChanges();
     if (this.#facts.previousOwnerRules === 'new' && this.#formerHosts.knowsOwnHistory) this.#gossip({});
     if (gate.isInUse) gate.setMovedVips(this.#formerHosts.programmedVips);
     this.#nextHops.watch(this.#isEnabled ? this.#formerHosts.hostsToProbe : new Set());
     const isForwarding = (this.#isEnabled || this.isSpreading) && claims.length > 0 && this.#seesPackets;
-    const others = [...swim.members().values()].filter(({ name }) => name !== this.#options.config.host.name);
-    this.#firewallPaths.update(isForwarding ? others : []);
+    this.#firewallPaths.update(isForwarding ? peers.others : []);
   }
 
   async #applyChanges(): Promise<void> {

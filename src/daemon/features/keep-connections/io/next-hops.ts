@@ -1,6 +1,6 @@
-import type { Election } from '../../../../election/election.ts';
-import { livenessOf } from '../../../../election/member-segments.ts';
-import type { Member, MemberName } from '../../../../election/types.ts';
+import type { ElectionView } from '../../../../election/election-view.ts';
+import type { Peer } from '../../../../election/peers.ts';
+import type { MemberName } from '../../../../election/types.ts';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
 import { type VipNetwork, vipNetworkOf } from '../../../../iface/host/vip-networks.ts';
@@ -15,7 +15,6 @@ import { NetworkHops } from '../network-hops.ts';
 import { hasLostConnections, RESET_DELAY_MS } from '../reset-delay.ts';
 
 export type NextHopsOptions = {
-  readonly election: () => Election | undefined;
   readonly host: () => HostView;
   readonly observed: () => Pick<KernelState, 'routes'>;
   readonly hosts: Pick<PeerHosts, 'watch' | 'isReachable'>;
@@ -26,7 +25,6 @@ export type NextHopsOptions = {
 
 /** The next hops to the previous owners of all VIPs. Probes their hosts, and maintains the static neighbours of VIP networks. */
 export class NextHops implements HopFinder {
-  readonly #self: MemberName;
   readonly #options: NextHopsOptions;
   #networkHops: NetworkHops;
   /** After a restart, gossip may not list a previous owner yet. The next hops that the previous process left stay in use meanwhile. */
@@ -39,13 +37,12 @@ export class NextHops implements HopFinder {
   /** Whether connections wait for a previous owner that has just become unreachable. */
   delaysResets = false;
 
-  constructor(self: MemberName, options: NextHopsOptions) {
-    this.#self = self;
+  constructor(options: NextHopsOptions) {
     this.#options = options;
-    this.#networkHops = new NetworkHops(self, { nics: [] }, []);
+    this.#networkHops = new NetworkHops({ nics: [] }, [], []);
   }
 
-  hopTo(vip: Ip, member: Member): Ip | undefined {
+  hopTo(vip: Ip, member: Peer): Ip | undefined {
     const network = this.networkOf(vip);
     return network ? this.#networkHops.hopTo(network, member.name) : SUBNET_HOPS.hopTo(vip, member);
   }
@@ -57,18 +54,12 @@ export class NextHops implements HopFinder {
     return this.#isStarting || this.#networkHops.isUsable(network, hop);
   }
 
-  isRunning(member: Member): boolean {
-    return livenessOf(member, this.#options.election()?.swim.failure(member.name)) === 'runs';
-  }
-
-  maxWaitMs(vip: Ip, hop: Ip, member: Member, now: Instant): number {
-    const { election, unansweredMs } = this.#options;
+  maxWaitMs(vip: Ip, hop: Ip, member: Peer, now: Instant): number {
+    const { unansweredMs } = this.#options;
     const [network, neighbour] = [this.networkOf(vip), this.#networkHops.hostOf(hop)];
     const cannotForward =
       network && neighbour && (this.#rejection !== undefined || this.#networkHops.errors.has(network));
-    if (!this.delaysResets || cannotForward) return 0;
-    const liveness = livenessOf(member, election()?.swim.failure(member.name));
-    if (hasLostConnections(member, liveness)) return 0;
+    if (!this.delaysResets || cannotForward || hasLostConnections(member)) return 0;
     // This host may have only just begun to probe a member that died long ago.
     const deadMs = member.state === 'dead' ? now - member.since : 0;
     return Math.max(0, RESET_DELAY_MS - Math.max(deadMs, unansweredMs(neighbour?.probeIp ?? hop)));
@@ -89,11 +80,11 @@ export class NextHops implements HopFinder {
   }
 
   /** Finds the next hops on the VIP networks again. Returns true if they have changed. */
-  update({ swim, ownership }: Election): boolean {
+  update({ peers, ownership }: ElectionView): boolean {
     const { host, observed } = this.#options;
     const [before, wasStarting] = [this.#networkHops, this.#isStarting];
-    this.#networkHops = new NetworkHops(this.#self, host(), observed().routes, swim);
-    this.#isStarting = host().vipNetworks !== undefined && !ownership.inspect().holdDown.isStartupOver;
+    this.#networkHops = new NetworkHops(host(), observed().routes, peers.others);
+    this.#isStarting = host().vipNetworks !== undefined && !peers.areKnown;
     const hasVips = (network: VipNetwork) =>
       ownership
         .claims()

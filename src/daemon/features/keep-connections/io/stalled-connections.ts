@@ -1,7 +1,5 @@
-import type { Election } from '../../../../election/election.ts';
 import { faultOf, forwardingOf } from '../../../../election/facts/forwarding.ts';
-import { livenessOf } from '../../../../election/member-segments.ts';
-import type { Member } from '../../../../election/types.ts';
+import type { Peer, Peers } from '../../../../election/peers.ts';
 import { BOTH_FAMILIES, type Family } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { TableWriter } from '../../../../nft/io/installed-tables.ts';
@@ -10,7 +8,7 @@ import type { Controller } from '../../../controllers/controller.ts';
 import { STALLED_TABLE } from '../stalled-table.ts';
 
 type Options = {
-  readonly election: () => Election | undefined;
+  readonly peers: () => Peers;
   /** Whether hosts forward packets to each other: for layer 2, routed or active-active VIPs. */
   readonly isInUse: () => boolean;
   readonly tables: TableWriter;
@@ -33,8 +31,7 @@ export class StalledConnections implements Controller {
   }
 
   apply(): void {
-    const swim = this.#options.election()?.swim;
-    const families = swim && this.#options.isInUse() ? failingFamilies(swim) : [];
+    const families = this.#options.isInUse() ? failingFamilies(this.#options.peers()) : [];
     if (families.length > 0 || this.#tables.wanted !== undefined)
       void this.#tables.set(families.length > 0 ? families : undefined);
   }
@@ -45,13 +42,10 @@ export class StalledConnections implements Controller {
 }
 
 /** The IP families in which this host is failing and another is not. If all hosts fail, a client gains nothing from a new connection. */
-export function failingFamilies(swim: Election['swim']): readonly Family[] {
+export function failingFamilies({ all, running }: Peers): readonly Family[] {
+  const self = all.find(({ isSelf }) => isSelf);
   return BOTH_FAMILIES.filter((family) => {
-    const isFailing = ({ meta }: Member) => faultOf(forwardingOf(meta.facts, family)) !== undefined;
-    const canServe = (member: Member) =>
-      livenessOf(member, swim.failure(member.name)) === 'runs' &&
-      !member.meta.facts.isNonNode &&
-      !isFailing(member);
-    return isFailing(swim.self) && swim.members().values().some(canServe);
+    const isFailing = ({ facts }: Peer) => faultOf(forwardingOf(facts, family)) !== undefined;
+    return self && isFailing(self) && running.some((peer) => !peer.facts.isNonNode && !isFailing(peer));
   });
 }

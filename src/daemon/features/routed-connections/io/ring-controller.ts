@@ -5,8 +5,7 @@
  *   leave   gossip, wait for the other hosts, remove the rules
  */
 
-import type { Election } from '../../../../election/election.ts';
-import { livenessOf } from '../../../../election/member-segments.ts';
+import type { Peers } from '../../../../election/peers.ts';
 import type { MemberName } from '../../../../election/types.ts';
 import { mayStay } from '../../../../iface/routed/routed-diff.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip, prefixContains } from '../../../../lib/ip.ts';
@@ -39,7 +38,7 @@ const NO_RULES: RingRules = { ports: new Map(), rings: [], joined: [] };
 export type RingOptions = Pick<
   FeatureHost,
   | 'currentConfig'
-  | 'election'
+  | 'peers'
   | 'host'
   | 'services'
   | 'ebpfProxy'
@@ -190,16 +189,7 @@ export class RingController implements Controller {
   }
 
   get #isStarting(): boolean {
-    return (
-      this.#vips === undefined ||
-      this.#options.election()?.ownership.inspect().holdDown.isStartupOver === false
-    );
-  }
-
-  #isRunning(name: string): boolean {
-    const swim = this.#options.election()?.swim;
-    const member = swim?.members().get(name as MemberName);
-    return member !== undefined && livenessOf(member, swim?.failure(member.name)) === 'runs';
+    return this.#vips === undefined || !this.#options.peers().areKnown;
   }
 
   #whyUnsupported(): string | undefined {
@@ -221,8 +211,9 @@ export class RingController implements Controller {
     }
     if (this.#hasTooManyHosts) return `more than ${MAX_RING_HOSTS} hosts in the subnet have keep_connections`;
     const inside = new Set([this.#self, ...this.hosts]);
-    const [first, ...others] = [...(this.#options.election()?.swim.members().values() ?? [])]
-      .filter(({ name, meta }) => !inside.has(name) && !meta.facts.isNonNode && this.#isRunning(name))
+    const [first, ...others] = this.#options
+      .peers()
+      .running.filter(({ name, facts }) => !inside.has(name) && !facts.isNonNode)
       .map(({ name }) => name)
       .sort();
     const more = others.length === 0 ? '' : ` and ${others.length} more`;
@@ -237,9 +228,9 @@ export class RingController implements Controller {
     const vips = (this.#isEnabled && this.#vips) || [];
     this.#ports = vips.length === 0 ? NO_RULES.ports : await runInSlices(servicePorts(vips, services()));
     this.#lacksProxy = this.#ports.size > 0 && lacksKubeProxy() && !(await proxyRules.exist(family));
-    const election = this.#ports.size > 0 && this.#whyUnsupported() === undefined && this.#options.election();
-    const wanted = election ? await this.#wantedRules(election) : NO_RULES;
-    if (!election && this.#testByNic.size > 0) {
+    const isWanted = this.#ports.size > 0 && this.#whyUnsupported() === undefined;
+    const wanted = isWanted ? await this.#wantedRules(this.#options.peers()) : NO_RULES;
+    if (!isWanted && this.#testByNic.size > 0) {
       this.#testByNic = new Map();
       hosts.watch(`${family} ring`, new Set(), 'all');
     }
@@ -253,16 +244,16 @@ export class RingController implements Controller {
       this.#releaseRoutes();
   }
 
-  async #wantedRules({ swim }: Election): Promise<RingRules> {
+  async #wantedRules(members: Peers): Promise<RingRules> {
     const { host, family, testFirewall } = this.#options;
-    const self = swim.members().get(this.#self);
+    const self = members.get(this.#self);
     const ownIps = (self ? addressesOf(self) : [])
       .map(({ ip }) => ip)
       .filter((ip) => familyOf(ip) === family);
     const testByNic = new Map<string, FirewallTest>();
     const joined = new Set<Ip>();
     const rings: Ring[] = [];
-    for (const peers of await runInSlices(peersByNic(host(), swim.members().values(), family))) {
+    for (const peers of await runInSlices(peersByNic(host(), members.all, family))) {
       const nic = host().nics.find(({ ifIndex }) => ifIndex === peers.ifIndex);
       const ips = ownIps.filter((ip) => nic?.subnets.some((subnet) => prefixContains(subnet, ip)));
       const [target] = peers.ipByHost.values();
@@ -273,7 +264,7 @@ export class RingController implements Controller {
       if (test.isDue) await test.run(nic.name, target, this.#ports);
       if (test.state !== 'passed') continue;
       for (const ip of ips) joined.add(ip);
-      rings.push(ringOf(peers, swim.members(), this.#self));
+      rings.push(ringOf(peers, members, this.#self));
     }
     this.#testByNic = testByNic;
     return { ports: this.#ports, rings: this.#usableRings(rings), joined: [...joined].sort() };
@@ -287,7 +278,10 @@ export class RingController implements Controller {
     hosts.watch(`${family} ring`, new Set(small.flatMap(({ peers }) => peers.map(({ ip }) => ip))), 'all');
     return this.#presence.filter(
       small,
-      { isRunning: (name) => this.#isRunning(name), isReachable: (ip) => hosts.isReachable(ip) },
+      {
+        isRunning: (name) => this.#options.peers().get(name)?.liveness === 'runs',
+        isReachable: (ip) => hosts.isReachable(ip),
+      },
       now(),
     );
   }

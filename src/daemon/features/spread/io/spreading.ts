@@ -1,7 +1,6 @@
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 import type { Config } from '../../../../config/types.ts';
-import type { Election } from '../../../../election/election.ts';
-import { segmentsOf } from '../../../../election/member-segments.ts';
+import type { ElectionView } from '../../../../election/election-view.ts';
 import { segmentKey } from '../../../../election/segment-key.ts';
 import type { AddressCheckState, EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
@@ -97,7 +96,7 @@ type TestGroup = Pick<SpreadAddress, 'nic' | 'hosts'> & {
 export type SpreadingOptions = {
   readonly config: Config;
   /** Returns the VIP election and its gossip members. Undefined until gossip has started. */
-  readonly election: () => Election | undefined;
+  readonly election: () => ElectionView | undefined;
   readonly host: () => HostView;
   readonly observed: () => Pick<KernelState, 'links'>;
   readonly isHeld: (ip: Ip) => boolean;
@@ -302,18 +301,17 @@ export class Spreading implements Controller {
     const election = this.#options.election();
     if (election === undefined) return services;
     const subnetHosts = new SubnetHosts(
-      election,
-      this.#self,
+      election.peers,
       (ip) => probes.isReachable(ip),
       now(),
       new SearchRoles(),
     );
-    const subnets = [...election.swim.members().values()].flatMap(segmentsOf).map(({ subnet }) => subnet);
+    const subnets = election.peers.all.flatMap(({ addresses }) => addresses.map(({ subnet }) => subnet));
     return services.flatMap((service) => {
       const { ip, key, isApart } = service;
       const refusal = this.#refusals.get(ip);
       if (refusal !== undefined) return isApart ? withObstacle(service, SPREAD_REFUSALS[refusal]) : service;
-      const placement = election.ownership.inspect().vipStates.get(ip)?.vip;
+      const placement = election.ownership.placementOf(ip);
       const subnet = subnets.find((each) => prefixContains(each, ip));
       if (placement === undefined || subnet === undefined || isOnVipNetwork(ip, host())) return service;
       const nodes = plan.wanted.addresses.get(ip)?.nodesByService?.get(key);
@@ -396,7 +394,7 @@ export class Spreading implements Controller {
   }
 
   async #readCounters(): Promise<void> {
-    const members = this.#options.election()?.swim.members().values();
+    const members = this.#options.election()?.peers.all;
     if (members !== undefined) await this.#traffic.readCounters(members, this.#options.nodes.all, this.#self);
   }
 
@@ -409,8 +407,7 @@ export class Spreading implements Controller {
     if (election === undefined || this.#plan === undefined) return;
     // Gossip early whether this host is a Kubernetes node, because other hosts need that for their first rules.
     this.#gossipIfChanged();
-    if (!election.ownership.inspect().holdDown.isStartupOver)
-      return this.#syncTimer.set(after(now(), STARTUP_POLL_MS));
+    if (!election.peers.areKnown) return this.#syncTimer.set(after(now(), STARTUP_POLL_MS));
     this.#portsByVip = spreadPorts(this.#candidates, services(), this.#config);
     const vips = testVipsOf(this.#candidates, services(), this.#config);
     this.#proxy = this.#options.ebpfProxy();
@@ -437,8 +434,7 @@ export class Spreading implements Controller {
     // Start probing before choosing the serving hosts, so that no host is left out merely because its gossip has stopped.
     probes.watchHosts('spread', this.#neighbourIps(election));
     const subnetHosts = new SubnetHosts(
-      election,
-      this.#self,
+      election.peers,
       (ip) => probes.isReachable(ip),
       now(),
       this.#searchRoles,
@@ -492,7 +488,7 @@ export class Spreading implements Controller {
     const search = { ...wanted, addresses: wanted.addresses.filter(({ ip }) => probes.mayForward(ip)) };
     const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), spreadAddresses.values());
     const rules = withBridgePorts(spread, this.#options.observed().links);
-    this.#resetDelays.update(election.swim, now());
+    this.#resetDelays.update(election.peers.all, now());
     const failure =
       (await driver.update(rules, search, entries, this.#delayedVips(search, now()))) ??
       (await driver.updateNodePorts(ports)) ??
@@ -520,10 +516,9 @@ export class Spreading implements Controller {
   }
 
   /** The IPs of the other hosts in this host's subnets, whether or not their lbd is running. */
-  #neighbourIps({ swim }: Election): ReadonlySet<Ip> {
+  #neighbourIps({ peers }: ElectionView): ReadonlySet<Ip> {
     const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
-    const others = [...swim.members().values()].filter(({ name }) => name !== this.#self);
-    const ips = others.flatMap((member) => segmentsOf(member).map(({ ip }) => ip));
+    const ips = peers.others.flatMap(({ addresses }) => addresses.map(({ ip }) => ip));
     return new Set(ips.filter((ip) => subnets.some((subnet) => prefixContains(subnet, ip))));
   }
 
@@ -560,7 +555,7 @@ export class Spreading implements Controller {
   /** Chooses the VIPs that serve as source IPs of connectivity tests, for each subnet and owner, including this host. */
   #groupTestVips(
     vips: ReadonlyMap<Ip, TestVip>,
-    election: Election,
+    election: ElectionView,
     subnetHosts: SubnetHosts,
   ): ReadonlyMap<string, TestGroup> {
     const host = this.#options.host();
@@ -624,12 +619,12 @@ export class Spreading implements Controller {
   #planVip(
     ip: Ip,
     { ports, tenant }: RecentVip,
-    election: Election,
+    election: ElectionView,
     subnetHosts: SubnetHosts,
     { lacksEndpoints, unhealthyNodes }: Required<Pick<SpreadAddress, 'lacksEndpoints' | 'unhealthyNodes'>>,
   ): SpreadAddress | undefined {
     const selection = selectNic(ip, this.#options.host());
-    const elected = election.ownership.inspect().vipStates.get(ip)?.vip;
+    const elected = election.ownership.placementOf(ip);
     if (selection.kind !== 'nic' || elected === undefined) return undefined;
     const placement = lacksEndpoints ? { ...elected, nodes: undefined } : elected;
     const view = this.#viewOf(
@@ -671,7 +666,7 @@ export class Spreading implements Controller {
   }
 
   /** The owner to plan the VIP's rules for. A host that is not a node plans as if it had replaced a dead owner, to be ready for failover. */
-  #ownerOf(ip: Ip, { ownership }: Election, hosts: readonly SubnetMember[]): MemberName {
+  #ownerOf(ip: Ip, { ownership }: ElectionView, hosts: readonly SubnetMember[]): MemberName {
     const owner = ownership.claims().get(ip)?.owner ?? this.#self;
     const isRunning = hosts.some((host) => host.name === owner && host.isRunning);
     return isRunning || this.#options.isNode() ? owner : this.#self;

@@ -1,5 +1,5 @@
-import { segmentsOf } from '../../../../election/member-segments.ts';
-import type { Member, MemberName } from '../../../../election/types.ts';
+import type { Peer } from '../../../../election/peers.ts';
+import type { MemberName } from '../../../../election/types.ts';
 import { MeasuredShares } from '../measured-shares.ts';
 import { chainTo } from '../nft/spread-table.ts';
 import type { Traffic } from '../nft/traffic-counters.ts';
@@ -25,7 +25,7 @@ export class TrafficByHost {
 
   /** Adds the increase of the kernel's counters to the totals. Call it every `COUNT_EVERY_S` seconds. */
   async readCounters(
-    members: Iterable<Member>,
+    members: Iterable<Peer>,
     nodes: readonly NodeWithoutLbd[],
     self: MemberName,
   ): Promise<void> {
@@ -33,8 +33,7 @@ export class TrafficByHost {
     if (byHost.size === 0) return this.recent.add([], COUNT_EVERY_S * 1_000);
     const names = new Map<string, string>([[chainTo(undefined), self]]);
     for (const { name, ips } of nodes) for (const ip of ips) names.set(chainTo(ip), name);
-    for (const member of members)
-      for (const { ip } of segmentsOf(member)) names.set(chainTo(ip), member.name);
+    for (const member of members) for (const { ip } of member.addresses) names.set(chainTo(ip), member.name);
     // The host behind an nftables chain. Falls back to the chain's name, because gossip forgets a host that has long been down.
     const nameOf = (chain: string): string => names.get(chain) ?? chain;
     this.recent.add(

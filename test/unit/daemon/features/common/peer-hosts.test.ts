@@ -14,7 +14,7 @@ function peerHosts(members: readonly MemberFields[], state: PathState = UNKNOWN)
   const watched: Target[] = [];
   const election = buildElection({ members });
   const hosts = new PeerHosts({
-    election: () => election,
+    peers: () => election.peers,
     reachability: { watch: (_user, targets) => watched.push(...targets), of: () => state },
   });
   return { hosts, watched };

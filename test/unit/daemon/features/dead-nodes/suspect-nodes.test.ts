@@ -24,13 +24,13 @@ type Host = {
 function probed(hosts: readonly Host[], wasDead = false): readonly string[] {
   const stations = (ips: readonly string[] = []) => ips.map((ip) => ({ ip }));
   const members = hosts.map(({ state = 'dead', ips, others, isBooting }) => ({
-    state,
-    meta: { node: 'n', isBooting, segments: stations(ips), others: stations(others) },
+    liveness: state === 'alive' ? 'runs' : 'silent',
+    addresses: stations(ips),
+    meta: { node: 'n', isBooting, others: stations(others) },
   }));
   const { internalIps = [], isDeleted = false } = hosts[0] ?? {};
-  const swim = { members: () => members, failure: () => undefined };
   const nodes = new Map(isDeleted ? [] : [['n', { internalIps }]]);
-  const args = [swim, HOST, nodes, new Set(wasDead ? ['n'] : [])];
+  const args = [members, HOST, nodes, new Set(wasDead ? ['n'] : [])];
   const [node] = findSuspectNodes(...(args as unknown as Parameters<typeof findSuspectNodes>)).values();
   return node?.stations.map(({ ip }) => ip) ?? [];
 }

@@ -11,7 +11,9 @@ import {
   withInheritedHosts,
 } from '../../../../../src/daemon/features/egress/egress-plan.ts';
 import { egressFacts } from '../../../../../src/daemon/features/egress/facts.ts';
-import type { Member, MemberName, Segment } from '../../../../../src/election/types.ts';
+import { livenessOf } from '../../../../../src/election/member-segments.ts';
+import { toPeer } from '../../../../../src/election/peers.ts';
+import type { Member, MemberName } from '../../../../../src/election/types.ts';
 import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex, KernelRoute } from '../../../../../src/iface/types.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../../src/lib/ip.ts';
@@ -48,8 +50,12 @@ function member(name: string, ip: string, egress = true): Member {
 }
 
 function neighbours(...members: readonly Member[]): readonly EgressNeighbour[] {
-  const segmentsOf = ({ meta }: Member): readonly Segment[] => meta.segments;
-  return egressNeighbours(members, 'h1' as MemberName, HOST, segmentsOf);
+  return egressNeighbours(
+    members
+      .filter(({ name }) => name !== 'h1')
+      .map((each) => toPeer(each, livenessOf(each, undefined), false)),
+    HOST,
+  );
 }
 
 test('egressPathOf() names the hosts that prevent pods from using an egress IP', () => {

@@ -15,6 +15,7 @@ import type { IfIndex } from '../../../../../src/iface/types.ts';
 import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
 import { instant } from '../../../../../src/lib/time.ts';
+import { peersOver } from '../../../builders/peers.ts';
 
 const VIP = '10.0.0.200' as Ip;
 const NIC = 2 as IfIndex;
@@ -62,7 +63,7 @@ class Cluster {
   look(name: MemberName): void {
     const host = this.hosts.get(name);
     const sources: ElectionState = {
-      members: this.#members,
+      peers: peersOver(() => this.#members, name),
       claims: this.#claims,
     };
     host?.update(sources);
@@ -382,9 +383,9 @@ test('a restarted lbd restores the owner history from the kernel', () => {
 test('a VIP gets its rule once its owner is a known member, as after a start of lbd', () => {
   const host = new FormerHosts(H2, () => NIC);
   const sources = { claims: [{ ip: VIP, owner: H1, epoch: 1 }] };
-  host.update({ ...sources, members: new Map() });
+  host.update({ ...sources, peers: peersOver(() => new Map()) });
   assert.deepEqual(host.takeChanges(instant(0))?.added, []);
-  host.update({ ...sources, members: new Map([[H1, member(H1)]]) });
+  host.update({ ...sources, peers: peersOver(() => new Map([[H1, member(H1)]]), H2) });
   assert.deepEqual(host.takeChanges(instant(1))?.added, [
     { map: 'last-host', ip: VIP, ifIndex: NIC, host: ipOf(H1) },
   ]);

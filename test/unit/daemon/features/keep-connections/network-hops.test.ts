@@ -8,6 +8,7 @@ import type { VipNetwork } from '../../../../../src/iface/host/vip-networks.ts';
 import type { IfIndex, KernelRoute } from '../../../../../src/iface/types.ts';
 import type { Family, Ip, Prefix } from '../../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
+import { peersOver } from '../../../builders/peers.ts';
 import { macOf, metaOf, nameOf, SUBNET } from '../../../election/ownership-cluster.ts';
 
 const LAN: Nic = { ifIndex: 2 as IfIndex, name: 'eth0', mac: macOf(0), up: true, subnets: [SUBNET] };
@@ -42,10 +43,12 @@ function hopsIn({ nic, family = 'v4', link = 'gateway', state = 'alive', ...more
   const network = { name: 'dmz', family, nic, ...(nic === DMZ && { subnet: SUBNET }) } as VipNetwork;
   const networks = [{ id: networkIdOf(keyOf(network)), mac: nic === DMZ ? DMZ_MAC : macOf(1), state: link }];
   const meta = metaOf(1, { networks, ...(!sharesSubnet && { segments: [] }) });
-  const hops = new NetworkHops(nameOf(0), { nics: [LAN, DMZ], vipNetworks: [network] }, routes, {
-    members: () => new Map([[OTHER, { name: OTHER, state, meta } as Member]]),
-    failure: () => failure && ({ why: failure } as MemberFailure),
-  });
+  const { others } = peersOver(
+    () => new Map([[OTHER, { name: OTHER, state, meta } as Member]]),
+    nameOf(0),
+    () => failure && ({ why: failure } as MemberFailure),
+  );
+  const hops = new NetworkHops({ nics: [LAN, DMZ], vipNetworks: [network] }, routes, others);
   const hop = hops.hopTo(network, OTHER) ?? assert.fail('no next hop');
   const { neighbours, errors } = hops;
   return {

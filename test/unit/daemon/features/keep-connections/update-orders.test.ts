@@ -24,9 +24,9 @@ const NOW = instant(0);
 const MAX_MOVES = 6;
 /** Each host is named after its IP. */
 const HOSTS = Array.from({ length: 5 }, (_, index) => `10.0.0.${index + 1}`);
-const MEMBERS = buildElection({
+const PEERS = buildElection({
   members: HOSTS.map((name) => ({ name, meta: { segments: [segmentAt(name)] } })),
-}).swim.members();
+}).peers;
 
 type Table = ReadonlyMap<MapName, MapElement>;
 type Packet = { readonly at: string; readonly ttl: number };
@@ -53,7 +53,7 @@ function tablesOf(host: string, owners: readonly string[], disruption: Disruptio
   let lbd = start();
   const table = new Map<MapName, MapElement>();
   const sync = (owner: string) => {
-    lbd.update({ members: MEMBERS, claims: [claimOf(VIP, owner)] });
+    lbd.update({ peers: PEERS, claims: [claimOf(VIP, owner)] });
     const { removed, added } = lbd.takeChanges(NOW) ?? assert.fail();
     for (const { map } of removed) table.delete(map);
     for (const element of added) table.set(element.map, element);

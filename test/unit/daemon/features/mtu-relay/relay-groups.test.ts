@@ -11,7 +11,8 @@ import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
 import { NO_FACTS } from '../../../../../src/election/facts/facts.ts';
 import type { HostState } from '../../../../../src/election/ownership/ineligibility.ts';
-import type { Member, WantedVip } from '../../../../../src/election/types.ts';
+import type { Peer } from '../../../../../src/election/peers.ts';
+import type { WantedVip } from '../../../../../src/election/types.ts';
 import type { Nic } from '../../../../../src/iface/host/nic.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Family, Ip } from '../../../../../src/lib/ip.ts';
@@ -98,7 +99,7 @@ test('each NIC has the members with an address in its subnets, but not an addres
   const nics = subnets.map((each, ifIndex) => ({ ifIndex, subnets: each.map(prefix) }) as unknown as Nic);
   const ownAddresses = new Map(['10.0.0.1', '172.17.0.1'].map((ip) => [ip as Ip, '']));
   const member = (name: string, main: string, ...others: readonly string[]) =>
-    ({ name, meta: { segments: [{ ip: main }], others: others.map((ip) => ({ ip })) } }) as unknown as Member;
+    ({ name, addresses: [{ ip: main }], meta: { others: others.map((ip) => ({ ip })) } }) as unknown as Peer;
   const members = [
     member('self', '10.0.0.1'),
     member('b', '10.0.0.2', '10.0.0.200', '10.0.1.2', '172.17.0.1', 'fd00::2'),

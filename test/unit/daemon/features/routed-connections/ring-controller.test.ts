@@ -51,7 +51,7 @@ async function start(t: TestContext, overrides: Partial<RingOptions> = {}) {
   const ring: RingController = new RingController({
     family: 'v4',
     currentConfig: () => config,
-    election: () => election,
+    peers: () => election.peers,
     host: () => ({ nics, ownAddresses: new Set(['10.0.0.1']) }) as unknown as HostView,
     services: () =>
       new Map(plan.addresses.flatMap(({ services }) => services.map((key) => serviceOf(key, 1)))),
@@ -101,7 +101,7 @@ test('a host has the rules before it gossips or advertises, and keeps them until
 
 test('routes wait for the ring only for a limited time', async (t) => {
   const election = buildElection({ isStartupOver: false });
-  const { ring } = await start(t, { election: () => election });
+  const { ring } = await start(t, { peers: () => election.peers });
   assert.equal(ring.holdsRoutes, true);
   t.mock.timers.tick(MAX_JOIN_MS);
   assert.equal(ring.holdsRoutes, false);
@@ -110,7 +110,7 @@ test('routes wait for the ring only for a limited time', async (t) => {
 test('a drain counts connections while the rules of the previous process keep them', async (t) => {
   t.mock.method(RingDriver.prototype, 'readJoined', async () => ['10.0.0.1']);
   const election = buildElection({ isStartupOver: false });
-  const { ring } = await start(t, { election: () => election });
+  const { ring } = await start(t, { peers: () => election.peers });
   const cluster = settled(DMZ, labelled('dmz', 'a', 'b'), 'ab');
   cluster.a.isDrained = true;
   cluster.settle();

@@ -7,6 +7,7 @@ import {
 import type { MemberName, MemberState } from '../../../../../src/election/types.ts';
 import type { Node, NodeName } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
+import { buildElection } from '../../../builders/election.ts';
 import { metaOf } from '../../../election/ownership-cluster.ts';
 
 const NAMES = ['n1', 'n2', 'n3', 'n4', 'n5'] as const;
@@ -34,7 +35,8 @@ test('lbd runs on a node when a member names it, has its name or has its address
   const ofSameName = { name: 'n2' as MemberName, meta: metaOf(101) };
   const atAddress = { name: 'c' as MemberName, meta: metaOf(2) };
   const all = [named, ofSameName, atAddress];
-  const inState = (state: MemberState) => found({ members: all.map((member) => ({ ...member, state })) });
+  const inState = (state: MemberState) =>
+    found({ members: buildElection({ members: all.map((member) => ({ ...member, state })) }).peers.others });
   assert.equal(inState('alive'), 'n4 n5');
   assert.equal(inState('suspect'), 'n4 n5');
   for (const state of ['left', 'dead'] as const)

@@ -16,7 +16,8 @@ function delaysAt(states: readonly (MemberState | 'booting')[], vip = '10.0.0.20
       ...(state === 'booting' && { isBooting: true as const }),
     };
     delays.update(
-      buildElection({ members: [{ name: 'h2', state: state === 'booting' ? 'alive' : state, meta }] }).swim,
+      buildElection({ members: [{ name: 'h2', state: state === 'booting' ? 'alive' : state, meta }] }).peers
+        .all,
       now,
     );
     return delays.remainingMs(vip as Ip, now);

@@ -30,7 +30,7 @@ function observer() {
       name: nameOf(0),
       members: state === 'removed' ? [] : [{ ...member, state }],
     });
-    const hosts = new SubnetHosts(election, nameOf(0), () => isReachable, instant(now), roles);
+    const hosts = new SubnetHosts(election.peers, () => isReachable, instant(now), roles);
     const host = hosts.inSubnet(SUBNET).find(({ name }) => name === member.name);
     return [host?.searchRole, host?.formerRole, hosts.deadline];
   };

@@ -63,7 +63,7 @@ function viewOf(changes: Readonly<Record<string, HostChanges>> = {}, rules: Pool
   learn(election, {
     members: members.map((each) => ({ ...each, state: changes[each.name]?.state ?? 'alive' })),
   });
-  const subnetHosts = new SubnetHosts(election, OWNER, () => true, instant(0), new SearchRoles());
+  const subnetHosts = new SubnetHosts(election.peers, () => true, instant(0), new SearchRoles());
   const requirements = { settings: 'same', needsNode: true };
   return {
     election,
@@ -152,13 +152,7 @@ test('a port stays on its only node despite a drain, a stop of lbd, a hand-over 
 test('a stopping owner leaves the VIP to the next Service only where active-active works', () => {
   const a = { meta: { facts: gossiped({ isExiting: true }) } };
   const departing = (others: Record<string, HostChanges>) =>
-    letters(
-      departingNodes(
-        viewOf({ a, ...others })
-          .election.swim.members()
-          .values(),
-      ),
-    );
+    letters(departingNodes(viewOf({ a, ...others }).election.peers.all));
   assert.equal(departing({}), 'a');
   assert.equal(departing({ b: UNTESTED, c: UNTESTED, d: UNTESTED }), '');
   for (const b of [BLOCKED, { proxy: 'cilium' }, { hasFailed: true }] as const)

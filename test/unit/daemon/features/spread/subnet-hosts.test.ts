@@ -36,7 +36,7 @@ function obstacles(
   });
   const election = buildElection({ name: STANDBY, members: new Map(members).values() });
   return Object.fromEntries(
-    new SubnetHosts(election, STANDBY, () => false, instant(0), new SearchRoles()).blockers(
+    new SubnetHosts(election.peers, () => false, instant(0), new SearchRoles()).blockers(
       SUBNET,
       STANDBY,
       TERMS,

@@ -9,7 +9,7 @@ function familiesOf(facts: Facts, other: Omit<MemberFields, 'name'> = {}) {
     { name: 'h1', meta: { facts } },
     { name: 'h2', ...other },
   ];
-  return failingFamilies(buildElection({ members }).swim);
+  return failingFamilies(buildElection({ members }).peers);
 }
 
 test('a host watches for stalled connections only in the IP families in which it is failing', () => {
