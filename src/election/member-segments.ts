@@ -1,6 +1,5 @@
 /** Queries on a member's liveness and subnets, as known from gossip. */
 
-import type { Ip } from '../lib/ip.ts';
 import { segmentKey } from './segment-key.ts';
 import type { Member, MemberFailure, Segment, SegmentKey } from './types.ts';
 
@@ -20,9 +19,4 @@ export function segmentsOf({ meta }: Member): readonly Segment[] {
 
 export function segmentOf(member: Pick<Member, 'meta'> | undefined, key: SegmentKey): Segment | undefined {
   return member?.meta.segments.find(({ subnet }) => segmentKey(subnet) === key);
-}
-
-/** Whether the member's lbd is running, and is not isolated in the subnet of the member's address `ip`. */
-export function isRunningAt(member: Member, failure: MemberFailure | undefined, ip: Ip): boolean {
-  return livenessOf(member, failure) === 'runs' && member.meta.segments.some((segment) => segment.ip === ip);
 }

@@ -54,9 +54,9 @@ import {
 } from '../status/bgp-status.ts';
 import {
   lastMoveOf,
-  liveMembers,
   ownerStatus,
   predecessorLookup,
+  predecessorOnThisHost,
   unplacedLayer2Vips,
   unusableSubnets,
 } from '../status/election-status.ts';
@@ -332,21 +332,19 @@ export class StatusReporter {
     const { config, gossip, cluster, reconciler, bgp } = this.#daemon;
     const predecessor = predecessorOf(config().kubernetes.compat);
     if (predecessor === undefined) return {};
-    const election = gossip()?.election;
-    const members = election === undefined ? [] : liveMembers(election).toArray();
-    const nodesWithLbd = new Set([config().host.node, ...members.map(({ meta }) => meta.node)]);
+    const peers = gossip()?.election.peers;
+    const members = peers?.running ?? [];
+    const nodesWithLbd = new Set([config().host.node, ...members.map(({ node }) => node)]);
     return migrationStatus({
       ...sources,
       predecessor,
       bgpHosts: [
-        ...members.flatMap(({ name, meta }) => (meta.facts.awaitsBgpSession ? name : [])),
+        ...members.flatMap(({ name, facts }) => (facts.awaitsBgpSession ? name : [])),
         ...bgp.peers().flatMap(({ heldBy }) => (heldBy === undefined ? [] : config().host.name)),
       ],
       hasBgp: config().bgp !== undefined,
-      isStarting:
-        reconciler.vipPlan?.areServicesListed !== true ||
-        election?.ownership.inspect().holdDown.isStartupOver === false,
-      members: members.filter(({ name }) => name !== config().host.name),
+      isStarting: reconciler.vipPlan?.areServicesListed !== true || peers?.areKnown === false,
+      members: members.filter(({ isSelf }) => !isSelf),
       otherNodes: [...cluster.nodes().values()].filter(({ name }) => !nodesWithLbd.has(name)),
       gossipPort: config().gossip?.port,
       host: this.#daemon.layer2Driver.host(),
@@ -395,14 +393,9 @@ export class StatusReporter {
 
   /** The name of the old load balancer, if it attracts traffic to this host. */
   #predecessorHere(): string | undefined {
-    const state = this.#daemon.gossip()?.election.ownership.inspect();
-    if (state?.adoption !== undefined) {
-      const { speakerHosts, servingHosts, predecessor } = state.adoption;
-      // Those two lag behind the sightings, which status already shows.
-      const sighted = state.vipStates.keys().map((ip) => state.adoption?.sightingOf(ip)?.host);
-      if ([...speakerHosts, ...servingHosts.values(), ...sighted].includes(state.name)) return predecessor;
-    }
-    return this.#daemon.bgp.peers().find(({ heldBy }) => heldBy !== undefined)?.heldBy;
+    const election = this.#daemon.gossip()?.election;
+    const ofLayer2 = election && predecessorOnThisHost(election);
+    return ofLayer2 ?? this.#daemon.bgp.peers().find(({ heldBy }) => heldBy !== undefined)?.heldBy;
   }
 
   /** Collects the inputs that determine which host serves each VIP. */
@@ -502,7 +495,7 @@ export class StatusReporter {
         const slices = cluster.endpointSlices();
         return {
           ...trafficOf(service, slices, cluster.nodes().get(config.host.node as NodeName)?.name),
-          ...unreachableEndpoints(service.key, slices.values(), election?.swim),
+          ...unreachableEndpoints(service.key, slices.values(), election?.peers.all ?? []),
         };
       },
       leaseOf: (service) => dhcpLeases?.explain(service.key),

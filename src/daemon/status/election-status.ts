@@ -6,9 +6,10 @@ import { failsLastTest } from '../../election/facts/forwarding.ts';
 import { isStopping } from '../../election/facts/health.ts';
 import type { PeerView } from '../../election/failure-detector/detector-types.ts';
 import { addressesOf } from '../../election/member-addresses.ts';
-import { isUsable, type VipPlacement } from '../../election/ownership/eligibility.ts';
+import type { VipPlacement } from '../../election/ownership/eligibility.ts';
 import type { OwnershipState } from '../../election/ownership/ownership-state.ts';
 import { countBlocks } from '../../election/ownership/port-blocks.ts';
+import type { Peer } from '../../election/peers.ts';
 import { segmentKey } from '../../election/segment-key.ts';
 import type { KeyMismatch, Member, MemberMeta, MemberName } from '../../election/types.ts';
 import type { NetworkReport } from '../../layer2-coordinator/network-check.ts';
@@ -53,7 +54,7 @@ export type ElectionInputs = {
 export function electionOverview(election: Election, inputs: ElectionInputs): ElectionOverview {
   const neighbours = Map.groupBy(election.detector.peers(), ({ name }) => name);
   const refusals = refusalsOf(election, inputs);
-  const members = [...election.swim.members().values()].map((member) => {
+  const members = election.peers.all.map((member) => {
     const peers = neighbours.get(member.name) ?? [];
     const silence = downReasonOf(election, member, peers);
     return memberStatus(election, member, peers, { ...inputs, silence });
@@ -94,19 +95,11 @@ export function electionOverview(election: Election, inputs: ElectionInputs): El
   };
 }
 
-/** This host, and all members that gossip considers alive. */
-export function liveMembers({ swim }: Election): IteratorObject<Member> {
-  const members = swim.members().values();
-  return members.filter((member) => isUsable(member, swim.failure(member.name) !== undefined));
-}
-
 /** The subnets in which this host may not own VIPs now, because it is isolated there or its NIC is down. */
 export function unusableSubnets(election: Election): readonly string[] {
   const ownSubnets = election.segments().map(({ subnet }) => segmentKey(subnet));
   // The subnets of all members, including dead ones: with its NIC down, this host may consider all others dead.
-  const memberSubnets = election.swim
-    .members()
-    .values()
+  const memberSubnets = election.peers.all
     .filter(({ state }) => state !== 'left')
     .flatMap(({ meta }) => meta.segments.map(({ subnet }) => segmentKey(subnet)));
   const lostSubnets = new Set(election.detector.lostSegments()).intersection(new Set(memberSubnets));
@@ -174,8 +167,8 @@ const UNOWNED = { state: 'nobody', owner: undefined, epoch: 0, sinceMs: undefine
 
 /** The VIPs that have no eligible host. Only VIPs without a live owner are examined in detail. */
 export function unplacedLayer2Vips(election: Election, now: Instant): readonly OwnerStatus[] {
+  if (!election.peers.areKnown) return [];
   const state = election.ownership.inspect();
-  if (!state.holdDown.isStartupOver) return [];
   const unowned = [...state.vipStates.keys()].filter((ip) => {
     const owner = state.ownClaims.claims.get(ip)?.owner;
     return owner === undefined || (owner !== state.name && state.ownerHealth.of(owner).isGone);
@@ -230,8 +223,8 @@ function unplacedReasons(state: OwnershipState): (ip: Ip) => string | undefined 
 export function failingOwners(election: Election): readonly MemberName[] {
   if (failsLastTest(election.swim.self.meta.facts)) return [];
   const ownsVips = (name: MemberName) => election.ownership.claims().ownedBy(name).size > 0;
-  return Array.from(liveMembers(election)).flatMap(({ name, meta }) =>
-    failsLastTest(meta.facts) && ownsVips(name) ? name : [],
+  return election.peers.running.flatMap(({ name, facts }) =>
+    failsLastTest(facts) && ownsVips(name) ? name : [],
   );
 }
 
@@ -287,6 +280,16 @@ export function predecessorLookup(election: Election | undefined, now: Instant) 
   return (ip: Ip) => state && predecessorStatusOf(state, ip, now);
 }
 
+/** The name of the old load balancer, if it attracts the traffic of a layer 2 VIP to this host. */
+export function predecessorOnThisHost({ ownership }: Election): string | undefined {
+  const { adoption, vipStates, name } = ownership.inspect();
+  if (adoption === undefined) return undefined;
+  const { speakerHosts, servingHosts, predecessor } = adoption;
+  // Those two lag behind the sightings, which status already shows.
+  const sighted = vipStates.keys().map((ip) => adoption.sightingOf(ip)?.host);
+  return [...speakerHosts, ...servingHosts.values(), ...sighted].includes(name) ? predecessor : undefined;
+}
+
 /** Whether the member's lbd is restarting. Its kernel keeps the VIPs meanwhile; if lbd does not return, the member is declared dead. */
 function isRestarting({ ownerHealth }: OwnershipState, name: MemberName | undefined): boolean {
   const health = name && ownerHealth.of(name);
@@ -316,19 +319,18 @@ function withObservedFaults(state: OwnershipState, status: OwnerStatus): OwnerSt
 
 function memberStatus(
   election: Election,
-  member: Member,
+  member: Peer,
   peers: readonly PeerView[],
   inputs: ElectionInputs & Pick<MemberStatus, 'silence'>,
 ): MemberStatus {
-  const { name, state, incarnation, since, meta } = member;
-  const isSelf = name === inputs.name;
-  const hasSameConfig = meta.configDigest === election.swim.member(inputs.name)?.meta.configDigest;
+  const { name, state, incarnation, since, meta, isSelf } = member;
+  const hasSameConfig = meta.configDigest === election.swim.self.meta.configDigest;
   const agesMs = peers.map((peer) => inputs.now - peer.lastSeenAt);
   const rtts = peers.flatMap(({ rttMs }) => rttMs ?? []);
   const ownedVips = election.ownership.claims().ownedBy(name);
   return {
     name,
-    state: isSelf && state !== 'left' ? 'alive' : state,
+    state,
     isSelf,
     incarnation,
     sinceMs: Math.round(inputs.now - since),
@@ -364,7 +366,7 @@ function refusalsOf(
     return { refusedLately: undefined, refusedBy: undefined };
   const names = new Map<string, string>();
   const rejectingIps = new Set<string>(keyRejectedBy);
-  for (const member of election.swim.members().values()) {
+  for (const member of election.peers.all) {
     for (const ip of addressesOf(member)) {
       names.set(ip, member.name);
       // A member that has left does not reject our key. It closes new connections because it exits, which looks the same.
@@ -403,12 +405,11 @@ function withNames(
 }
 
 function downReasonOf(
-  { swim, ownership }: Election,
-  member: Member,
-  peers: readonly PeerView[],
+  { peers }: Election,
+  { name, state }: Peer,
+  neighbours: readonly PeerView[],
 ): string | undefined {
-  const { name, state } = member;
-  const silence = swim.failure(name) ?? peers.find((peer) => peer.failure !== undefined)?.failure;
+  const silence = peers.failureOf(name) ?? neighbours.find((each) => each.failure !== undefined)?.failure;
   if (silence === undefined && state !== 'dead' && state !== 'suspect') return undefined;
-  return ownership.inspect().keyMismatchOf(member) ?? silence?.why;
+  return peers.keyMismatchOf(name) ?? silence?.why;
 }

@@ -10,21 +10,18 @@ const TOO_MANY_TEXT =
   'its gossip metadata has no room for more networks: merge pools, or give them the same subnets';
 
 export function networkStatuses(
-  { swim, ownership }: Election,
+  election: Election,
   reports: readonly NetworkReport[],
 ): readonly NetworkStatus[] {
-  const { meta, holdDown } = ownership.inspect();
+  const { areKnown, all } = election.peers;
   return reports.map(({ network, state, peers, isGatewaySilent, areMembersSilent }) => {
     const { id, name, family, gateway, nic, whyNoNic } = network;
-    const isGossiped = linkOf(meta, id) !== undefined;
+    const isGossiped = election.linkOn(id) !== undefined;
     const isOnNoHost =
-      holdDown.isStartupOver &&
+      areKnown &&
       // A subnet that overlaps the pods or Services has its own problem.
       network.conflict === undefined &&
-      !swim
-        .members()
-        .values()
-        .some((member) => linkOf(member.meta, id) !== undefined);
+      !all.some(({ meta }) => linkOf(meta, id) !== undefined);
     return {
       name,
       family,

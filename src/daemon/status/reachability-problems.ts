@@ -1,7 +1,6 @@
 import type { Election } from '../../election/election.ts';
 import { addressesOf } from '../../election/member-addresses.ts';
-import { segmentsOf } from '../../election/member-segments.ts';
-import type { Member } from '../../election/types.ts';
+import type { Peer } from '../../election/peers.ts';
 import type { Nic } from '../../iface/host/nic.ts';
 import { MAX_VM_FREEZE_MS } from '../../iface/probing/path-check.ts';
 import type { SilentPath } from '../../iface/probing/reachability.ts';
@@ -31,17 +30,17 @@ export function reachabilityProblems(election: Election, state: ReachabilityStat
   ];
 }
 
-function hostProbeProblems({ swim }: Election, { silent, nics }: ReachabilityState): readonly Problem[] {
-  const hasAddress = (member: Member, ip: Ip) =>
-    addressesOf(member).includes(ip) || segmentsOf(member).some((segment) => segment.ip === ip);
+function hostProbeProblems({ peers }: Election, { silent, nics }: ReachabilityState): readonly Problem[] {
+  const hasAddress = (member: Peer, ip: Ip) =>
+    addressesOf(member).includes(ip) || member.addresses.some((address) => address.ip === ip);
   const reportable = silent.flatMap((path) => {
     if (path.silentMs < MAX_VM_FREEZE_MS) return [];
-    const member = [...swim.members().values()].find((each) => hasAddress(each, path.ip));
+    const member = peers.all.find((each) => hasAddress(each, path.ip));
     const effect = path.users.map((user) => EFFECT_BY_FEATURE[user]).find((text) => text !== undefined);
     return effect === undefined && (member?.state ?? 'left') === 'left' ? [] : { ...path, member, effect };
   });
   // Members that are down come last. Their problems are only symptoms, and must not displace those of live hosts from a long list.
-  const isDown = (member: Member | undefined) =>
+  const isDown = (member: Peer | undefined) =>
     Number(member?.state === 'dead' || member?.state === 'suspect');
   return problemList(
     reportable.sort((one, other) => isDown(one.member) - isDown(other.member)),

@@ -1,7 +1,7 @@
 /** What `lbctl rebalance` reports: the VIPs that are still to move, and those that the gate keeps where they are. Pure. */
 
 import { objectionText } from '../../election/ownership/ineligibility-messages.ts';
-import type { OwnershipState } from '../../election/ownership/ownership-state.ts';
+import type { Ownership } from '../../election/ownership/ownership.ts';
 import { constraintsOf } from '../plan/routed-vips.ts';
 import { routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';
 import type { RebalanceStatus } from '../types.ts';
@@ -10,7 +10,8 @@ import type { RebalanceStatus } from '../types.ts';
 const MAX_KEPT_GROUPS = 10;
 
 /** Covers the VIPs that a rebalance on this host concerns: its own, and those that it should get. */
-export function rebalanceStatusOf(state: OwnershipState, plan: VipPlan | undefined): RebalanceStatus {
+export function rebalanceStatusOf(ownership: Ownership, plan: VipPlan | undefined): RebalanceStatus {
+  const state = ownership.inspect();
   const { eligibility, name: self } = state;
   const kept: { readonly host: string; readonly reason: string }[] = [];
   let moving = 0;

@@ -10,7 +10,6 @@ import { problem, truncateProblems } from '../messages/problems/problem.ts';
 import { joinReasons, reasonsOf } from '../messages/service-reason.ts';
 import type { CheckStatus, Explanation, Problem, ServiceStatus } from '../types.ts';
 import { checkFailure, localFailureText } from './check-status.ts';
-import { liveMembers } from './election-status.ts';
 import { areLeftToOthers, type LocationSources, whereIs } from './vip-location.ts';
 
 /** Presents the VIPs of [[address]] like Services, under their names, for the status and `lbctl explain`. Pure. */
@@ -54,8 +53,8 @@ function checkStatus(
   if (check === undefined) return undefined;
   const failure = failureOf(name);
   const results = new Map<string, boolean>();
-  for (const member of election === undefined ? [] : liveMembers(election)) {
-    const state = checkStateOf(member.meta.facts, name);
+  for (const member of election?.peers.running ?? []) {
+    const state = checkStateOf(member.facts, name);
     results.set(member.name, state === 'able' || state === 'keeps');
   }
   results.set(host, failure === undefined);

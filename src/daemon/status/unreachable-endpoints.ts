@@ -1,18 +1,15 @@
 /** Finds the endpoints that Kubernetes reports as ready although gossip cannot reach their node. Pure. */
 
-import type { Election } from '../../election/election.ts';
-import { livenessOf } from '../../election/member-segments.ts';
+import type { Peer } from '../../election/peers.ts';
 import type { EndpointSlice, ServiceKey } from '../../kube/types.ts';
 import type { ServiceTraffic } from '../types.ts';
-
-type Members = Pick<Election['swim'], 'members' | 'failure'>;
 
 export function unreachableEndpoints(
   service: ServiceKey,
   slices: Iterable<EndpointSlice>,
-  swim: Members | undefined,
+  peers: readonly Peer[],
 ): Pick<ServiceTraffic, 'unreachable'> {
-  const nodes = swim === undefined ? new Set() : unreachableNodes(swim);
+  const nodes = unreachableNodes(peers);
   const counts = new Map<string, number>();
   for (const slice of nodes.size === 0 ? [] : slices) {
     if (slice.service !== service) continue;
@@ -24,12 +21,11 @@ export function unreachableEndpoints(
 }
 
 /** The Nodes that gossip cannot reach. Excludes those where only lbd has stopped, or where a renamed lbd is running. */
-function unreachableNodes(swim: Members): ReadonlySet<string> {
+function unreachableNodes(peers: readonly Peer[]): ReadonlySet<string> {
   const [silent, alive] = [new Set<string>(), new Set<string>()];
-  for (const member of swim.members().values()) {
-    const liveness = livenessOf(member, swim.failure(member.name));
-    if (liveness === 'runs') alive.add(member.meta.node);
-    if (liveness === 'silent') silent.add(member.meta.node);
+  for (const { node, liveness } of peers) {
+    if (liveness === 'runs') alive.add(node);
+    if (liveness === 'silent') silent.add(node);
   }
   return silent.difference(alive);
 }

@@ -10,12 +10,13 @@ import {
   witnessIpOf,
 } from '../attachments.ts';
 import { sameFacts } from '../facts/facts.ts';
+import { livenessOf } from '../member-segments.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Member, MemberFailure, MemberMeta, MemberName, PreviousOwner, SegmentKey } from '../types.ts';
 import { isSameFailure } from '../wire/failure.ts';
 import { maxRemovalDelayMs } from '../wire/lifetime.ts';
-import { isUsable, type VipPlacement } from './eligibility.ts';
+import type { VipPlacement } from './eligibility.ts';
 
 /** Whether a member serves its VIPs, and what its standbys need to know if it does not. */
 export type MemberHealth = {
@@ -109,7 +110,7 @@ export class OwnerHealth {
       return { health: UNKNOWN_MEMBER, hasReturned: false, affectsClaims: previous.member !== undefined };
     }
     const failure = this.#failureOf(name);
-    const isGone = !isUsable(member, failure !== undefined);
+    const isGone = livenessOf(member, failure) !== 'runs';
     const segments = previous.member === undefined ? [] : attachmentsOf(previous.member.meta);
     const haveSegmentsChanged =
       previous.member?.meta.segments !== member.meta.segments ||

@@ -290,9 +290,9 @@ export class Gossip {
   }
 
   #onMembersChanged(): void {
-    const { memberCount, swim } = this.election;
+    const { memberCount, peers } = this.election;
     const hadKeptVips = this.#layer2Driver.host().nics.some(({ keepsVips }) => keepsVips);
-    this.#layer2Driver.setAlone(memberCount <= 1 && swim.members().size === 1);
+    this.#layer2Driver.setAlone(memberCount <= 1 && peers.others.length === 0);
     // The new view of the NICs is queued behind the current step.
     if (hadKeptVips) queueMicrotask(() => this.hostChanged());
     this.#options.onMembers();

@@ -3,7 +3,6 @@ import type { Election } from '../../../election/election.ts';
 import { checkStateOf } from '../../../election/facts/health.ts';
 import type { AddressCheckState } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import { liveMembers } from '../../status/election-status.ts';
 
 export type VipView = {
   readonly election: Election | undefined;
@@ -25,8 +24,7 @@ export function healthyRevisions(
   if (hasUnprovenPeer && ips.some(isRouted)) return [];
   // Without gossip, only this host's health check is known. If another host has the VIP, assume that its check passes.
   if (election === undefined) return states.get(name) === 'able' || !ips.some(isHeld) ? [ownRevision] : [];
-  return liveMembers(election)
-    .filter(({ meta }) => checkStateOf(meta.facts, name) === 'able')
-    .map(({ meta }) => meta.configMap)
-    .toArray();
+  return election.peers.running
+    .filter(({ facts }) => checkStateOf(facts, name) === 'able')
+    .map(({ meta }) => meta.configMap);
 }

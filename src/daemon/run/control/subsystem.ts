@@ -192,7 +192,7 @@ function controlHandlersOf(
       await hostWatches.drain.save();
     },
     rebalanceStatus: (election) =>
-      rebalanceStatusOf(election.ownership.inspect(), reconcilerSubsystem.reconciler.vipPlan),
+      rebalanceStatusOf(election.ownership, reconcilerSubsystem.reconciler.vipPlan),
     prepareRebalance: () => {
       hostWatches.forwarding.testSoon(BOTH_FAMILIES);
       routed.selectors.delayedWithdrawals.skipFailbackDelays(now());

@@ -111,7 +111,7 @@ test('explain and rebalance say why VIPs stay, and they move when the host passe
       explainAddress(ownership.inspect(), ip)[1]?.reason ?? '',
       new RegExp(`only a failover .*: ${reason}`),
     );
-    assert.partialDeepStrictEqual(rebalanceStatusOf(ownership.inspect(), undefined), {
+    assert.partialDeepStrictEqual(rebalanceStatusOf(ownership, undefined), {
       moving: 0,
       kept: [{ host: nameOf(1), reason }],
     });
@@ -124,7 +124,7 @@ test('explain and rebalance say why VIPs stay, and they move when the host passe
 
 test('rebalance says why a failing host gets no VIP, and explain announces no move from it', () => {
   const { ownership } = clusterWith([[], ['no-proxy']]).host(1);
-  assert.partialDeepStrictEqual(rebalanceStatusOf(ownership.inspect(), undefined).kept, [
+  assert.partialDeepStrictEqual(rebalanceStatusOf(ownership, undefined).kept, [
     { host: nameOf(1), count: VIPS.length },
   ]);
   assert.doesNotMatch(
