@@ -9,6 +9,7 @@
  *   in the daemon: run > features > controllers > status > plan > state > messages > types.ts; plan and status are pure cores, too
  *   only src/nft knows the kernel's registers and expressions; tables use its rule language
  *   an optional feature (daemon/features) is pure outside its io/ and feature.ts, and only run/features.ts imports it
+ *   the daemon asks `Peers` about the hosts, and an optional feature imports only the listed files of the election
  */
 
 import { globSync, readFileSync } from 'node:fs';
@@ -40,6 +41,29 @@ const SHARED_BY_FEATURES = ['common', 'keep-connections'];
 
 /** The parts of src/nft below its rule language. */
 const NFT_INTERNALS = ['src/nft/constants.ts', 'src/nft/expressions.ts'];
+
+/** What an optional feature may import from src/election: the views, and functions that hold no state. A final `/` means a folder. */
+const ELECTION_FOR_FEATURES = [
+  'types.ts',
+  'peers.ts',
+  'election-view.ts',
+  'facts/',
+  'attachments.ts',
+  'segment-key.ts',
+  'wire/rank.ts',
+  'ownership/claims.ts',
+  'ownership/ineligibility-messages.ts',
+  'ownership/node-choice.ts',
+  'ownership/port-blocks.ts',
+];
+/** These files define types that the views and `Changes` hand out. */
+const ELECTION_TYPES_FOR_FEATURES = ['effects.ts', 'ownership/eligibility.ts', 'ownership/ineligibility.ts'];
+
+/** The election's internals, each with the folders of the daemon that may use it. */
+const ELECTION_INTERNALS = [
+  { pattern: /\bswim\b/g, folders: ['status/', 'controllers/gossip/'], instead: 'Peers' },
+  { pattern: /(?<=\.)inspect(?=\(\))/g, folders: ['status/'], instead: 'an accessor of Ownership' },
+];
 
 /** Pure outside of their `io/` folders. */
 const CORES: ReadonlySet<string> = new Set([...FEATURES, 'layer2-coordinator', 'nft']);
@@ -79,6 +103,11 @@ export function checkFile(path: string, source: string): Finding[] {
     for (const match of text.matchAll(/\bexport\s+default\b/g)) {
       report(match.index, 'a default export: export it by its name');
     }
+  }
+  for (const { pattern, folders, instead } of path.startsWith('src/daemon/') ? ELECTION_INTERNALS : []) {
+    if (isListed(path, 'src/daemon/', folders)) continue;
+    for (const match of text.matchAll(pattern))
+      report(match.index, `${match[0]} is only for ${folders.join(' and ')}: use ${instead}`);
   }
   if (isCore(path)) {
     for (const match of text.matchAll(IMPURE)) {
@@ -142,6 +171,12 @@ function relativeProblem(path: string, target: string, typeOnly: boolean): strin
   }
   if (from !== 'nft' && NFT_INTERNALS.includes(target))
     return `imports ${target}: outside src/nft, write rules with its fields, statements and sets`;
+
+  if (path.startsWith('src/daemon/features/') && to === 'election') {
+    const allowed = [...ELECTION_FOR_FEATURES, ...(typeOnly ? ELECTION_TYPES_FOR_FEATURES : [])];
+    if (!isListed(target, 'src/election/', allowed))
+      return `imports ${target}: an optional feature sees the election only through Peers and ElectionView`;
+  }
   const [fromLayer, toLayer] = [layerOf(from), layerOf(to)];
   if (fromLayer < 0) return `is in no known part of src (${LAYERS.flat().join(', ')})`;
   if (toLayer < 0) return `imports ${target}, which is in no known part of src`;
@@ -180,6 +215,13 @@ function packageProblem(path: string, specifier: string): string | undefined {
   }
   if (homes.some((home) => path.startsWith(home))) return undefined;
   return `imports ${name}, which is allowed only in ${homes.join(' or ')}`;
+}
+
+/** `entries` are relative to `base`. One that ends with `/` covers a folder. */
+function isListed(path: string, base: string, entries: readonly string[]): boolean {
+  return entries.some((entry) =>
+    entry.endsWith('/') ? path.startsWith(base + entry) : path === base + entry,
+  );
 }
 
 /** The part of the tree a file under src belongs to: its directory, or a file's own name at the top. */

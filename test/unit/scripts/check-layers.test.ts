@@ -179,6 +179,22 @@ describe('nftables', () => {
   });
 });
 
+describe("the election's internals", () => {
+  const FOLDERS = ['features/egress', 'controllers', 'controllers/gossip', 'status', 'plan', 'state', 'run'];
+  const allowedIn = (source: string) =>
+    FOLDERS.filter((folder) => problems(`src/daemon/${folder}/x.ts`, source).length === 0);
+
+  it('are for status, and SWIM also for the code that runs gossip', () => {
+    assert.deepEqual(allowedIn('election.swim.members();'), ['controllers/gossip', 'status']);
+    assert.deepEqual(allowedIn('const { swim } = election;'), ['controllers/gossip', 'status']);
+    assert.deepEqual(allowedIn('election.ownership\n  .inspect();'), ['status']);
+  });
+
+  it('may be named in comments and texts', () => {
+    assert.deepEqual(allowedIn("// swim.inspect()\nlog('swim', util.inspect(value));"), FOLDERS);
+  });
+});
+
 describe('optional features', () => {
   const importing = (path: string, target: string): string =>
     problems(`src/daemon/${path}`, `import { x } from '${target}';`).join();
@@ -197,6 +213,17 @@ describe('optional features', () => {
     assert.equal(importing('features/egress/x.ts', '../keep-connections/owner-history.ts'), '');
     assert.equal(importing('features/egress/x.ts', './tags.ts'), '');
     assert.match(importing('features/egress/x.ts', '../spread/tags.ts'), /may use spread only through/);
+  });
+
+  it("import the election's views and stateless functions, but not its machines", () => {
+    const fromElection = (file: string, how = 'import') =>
+      problems('src/daemon/features/egress/x.ts', `${how} { x } from '../../../election/${file}';`).join();
+    for (const file of ['peers.ts', 'election-view.ts', 'facts/health.ts'])
+      assert.equal(fromElection(file), '');
+    assert.equal(fromElection('ownership/eligibility.ts', 'import type'), '');
+    assert.match(fromElection('ownership/eligibility.ts'), /only through Peers/);
+    for (const file of ['election.ts', 'membership/swim.ts', 'member-segments.ts', 'explain.ts'])
+      assert.match(fromElection(file, 'import type'), /only through Peers/);
   });
 
   it('are pure outside io/ and feature.ts', () => {
