@@ -79,7 +79,10 @@ export type PlacementDeps = CommonDeps &
   HealthDeps &
   RoutingDeps & {
     readonly layer2Driver: Pick<Layer2Driver, 'state' | 'statuses'>;
-    readonly hostAddresses: Pick<HostAddressWatch, 'isNodeListSettled' | 'withhold' | 'inAggregates'>;
+    readonly hostAddresses: Pick<
+      HostAddressWatch,
+      'isNodeListSettled' | 'wasOnlyNode' | 'withhold' | 'inAggregates'
+    >;
     readonly protectedAddresses: Pick<ProtectedAddressWatch, 'list' | 'isStarting'>;
   };
 
@@ -273,6 +276,18 @@ function hostInputs(
   const withProxyState =
     deps.kubeProxyHealth?.withReadiness(eligibility, checkedVips, services, nodes) ?? eligibility;
   const neverPassed = hasGossip ? undefined : addressChecks.neverPassedVips();
+  const classOf = deps.routeClasses();
+  const modes = deps.vipModes.classify({
+    endpointsSynced,
+    areServicesListed: isComplete,
+    isServerUnreachable: cluster.hasRequestFailed,
+    hasCalico,
+    protectedAddresses: protectedIps,
+    usedVips,
+  });
+  const others = hasGossip
+    ? deps.standby.others(otherMembers(deps.peers()))
+    : (otherNodes(nodes, node) ?? (modes.isDrained && isStillOnlyNode(deps) ? [] : undefined));
   return {
     wanted: neverPassed
       ? { ...withProxyState, unready: new Map([...(withProxyState.unready ?? []), ...neverPassed]) }
@@ -295,9 +310,9 @@ function hostInputs(
     },
     host: name,
     node,
-    others: hasGossip ? deps.standby.others(otherMembers(deps.peers())) : otherNodes(nodes, node),
+    others,
     stopped: factsOfStoppedMembers(deps.peers()),
-    classOf: deps.routeClasses(),
+    classOf,
     hasExternalRouting: config.hasExternalRouting,
     hasBgpPeers: (config.bgp?.peers.length ?? 0) > 0,
     services,
@@ -306,13 +321,14 @@ function hostInputs(
     isAllocator: cluster.isAllocator(),
     protectedPeerAt: (ip) => machineAt(protectedList, ip),
     hasGossip,
-    ...deps.vipModes.classify({
-      endpointsSynced,
-      areServicesListed: isComplete,
-      isServerUnreachable: cluster.hasRequestFailed,
-      hasCalico,
-      protectedAddresses: protectedIps,
-      usedVips,
-    }),
+    ...modes,
   };
+}
+
+/**
+ * Whether to assume that there is no other Node, while the API server has yet to answer. A drained host would otherwise leave its routed
+ * VIPs to hosts that do not exist (safety rule 12). If the Nodes will never be listed, an old list proves nothing.
+ */
+function isStillOnlyNode({ cluster, hostAddresses }: PlacementDeps): boolean {
+  return cluster.hasKubeconfig && !cluster.areNodesListedOrDenied() && hostAddresses.wasOnlyNode;
 }

@@ -139,6 +139,15 @@ export class HostAddressWatch {
     return all.filter(({ kind, goneAt, isCertain }) => kind === 'node' && goneAt === undefined && isCertain);
   }
 
+  /** Whether the last list of Nodes, which may be from an earlier run, had no other Node than this host's. */
+  get wasOnlyNode(): boolean {
+    const { node } = this.#options.config().host;
+    const listed = this.#addresses
+      .savedAddresses()
+      .filter(({ kind, goneAt }) => kind === 'node' && goneAt === undefined);
+    return listed.length > 0 && listed.every(({ name }) => name === node);
+  }
+
   /** Returns `blocked` if `ip` is a host's own address, so that it is not allocated; otherwise undefined. */
   availabilityOf(ip: Ip): AddressAvailability | undefined {
     const owner = this.#addresses.ownerOf(ip);

@@ -71,6 +71,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     },
     hostAddresses: {
       isNodeListSettled: true,
+      wasOnlyNode: false,
       update: () => {},
       availabilityOf: () => undefined,
       whyHostOwned: () => undefined,

@@ -106,6 +106,25 @@ test('the watch knows the addresses of Nodes after a restart while the API serve
   assert.deepEqual(warnings, ['state.host-addresses-ignored']);
 });
 
+test('the watch remembers over a restart whether this host had the only Node', async (t) => {
+  const { facts, start } = setUp(t);
+  const afterRestartWith = async (nodes: typeof facts.nodes) => {
+    facts.nodes = nodes;
+    const before = start();
+    before.update([]);
+    await before.close();
+    facts.nodes = undefined;
+    const after = start();
+    after.update([]);
+    await after.close();
+    return after.wasOnlyNode;
+  };
+  assert.equal(await afterRestartWith(undefined), false);
+  assert.equal(await afterRestartWith(nodesOf({ n1: OWN, n2: OTHER })), false);
+  assert.equal(await afterRestartWith(nodesOf({ n1: OWN })), true);
+  assert.equal(await afterRestartWith(nodesOf({ n2: OTHER })), false);
+});
+
 test('the watch remembers over a restart that the API server refuses access to Nodes', async (t) => {
   const { facts, start } = setUp(t);
   const first = start();
