@@ -1,6 +1,8 @@
 /**
  * Converts a validated TOML document into the `Config` that the rest of lbd reads (see `types.ts`). The schema documents the keys.
  *
+ * A switch keeps the name and the sense of its key: `hand_over_on_cordon` is `handOverOnCordon`.
+ *
  * Hosts compare digests of their configurations across versions. The field names of pool rules and of static addresses are hashed
  * (`config-digest.ts`), so do not rename them, and keep unset keys absent (`omitUndefined()`).
  */
@@ -42,10 +44,8 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       compat: kubernetes.compat,
       leaseNamespace: kubernetes.lease_namespace,
       healthCheckNodePorts: kubernetes.health_check_node_ports,
-      ...omitUndefined({
-        configMap: kubernetes.config_map,
-        skipsForwardingTest: !kubernetes.verify_forwarding || undefined,
-      }),
+      verifyForwarding: kubernetes.verify_forwarding,
+      ...omitUndefined({ configMap: kubernetes.config_map }),
     },
     pools: document.pool.flatMap((pool) => toPool(pool, usesDhcp(pool.ipam, ipamNames)) ?? []),
     ...omitUndefined({
@@ -61,14 +61,14 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       /** How often to repeat the gratuitous ARP or NDP announcement of each VIP; 0 for never. */
       announceIntervalMs: durationMs(local.announce_interval),
       keepConnections: local.keep_connections,
-      ...omitUndefined({ ignoresCordon: !local.hand_over_on_cordon || undefined }),
-      ...omitUndefined({ skipsResetDelay: !local.delay_resets || undefined }),
-      ...omitUndefined({ skipsVerification: !local.verify_vips || undefined }),
+      handOverOnCordon: local.hand_over_on_cordon,
+      delayResets: local.delay_resets,
+      verifyVips: local.verify_vips,
       ...omitUndefined({
         replyMarkMask: local.reply_mark_mask === undefined ? undefined : Number(local.reply_mark_mask),
       }),
       ...omitUndefined({ spread: local.spread || undefined }),
-      ...omitUndefined({ forbidsSpreadAnnotation: !local.allow_spread_annotation || undefined }),
+      allowSpreadAnnotation: local.allow_spread_annotation,
     },
     interfaces: document.interface.map((table) => ({
       name: table.name,
@@ -82,10 +82,12 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       type: virtual.type,
       routes: toRouteSettings(virtual),
     },
-    /** Keep these outside the `virtual` object. They can be reloaded, whereas any change in `virtual` needs a restart. */
-    ...omitUndefined({ hasExternalRouting: virtual.external_routing || undefined }),
-    ...omitUndefined({ keepsRoutedConnections: virtual.keep_connections || undefined }),
-    ...omitUndefined({ skipsMtuRelay: !virtual.relay_mtu_errors || undefined }),
+    /** The keys of `[virtual]` that a reload applies. Any change in `virtual` needs a restart. */
+    reloadableVirtual: {
+      externalRouting: virtual.external_routing,
+      keepConnections: virtual.keep_connections,
+      relayMtuErrors: virtual.relay_mtu_errors,
+    },
     ...omitUndefined({
       egress: egress.enabled
         ? {
@@ -94,9 +96,9 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
           }
         : undefined,
     }),
-    ...omitUndefined({ ignoresDeadNodes: !document.dead_nodes.enabled || undefined }),
-    ...omitUndefined({ resetsEarly: document.dead_nodes.reset_early || undefined }),
-    ...omitUndefined({ usesEbpf: (document.ebpf.enabled && gossip !== undefined) || undefined }),
+    deadNodes: { enabled: document.dead_nodes.enabled, resetEarly: document.dead_nodes.reset_early },
+    /** The eBPF program has nothing to do without `[gossip]`. */
+    ebpf: { enabled: document.ebpf.enabled && gossip !== undefined },
     ...omitUndefined({ servicePortsOnly: document.firewall.service_ports_only }),
     arp: { enforceSysctls: document.arp.enforce_sysctls },
     /** Undefined without `[gossip]`: this host runs standalone and acquires every VIP that it can serve. */

@@ -150,7 +150,7 @@ export class Layer2Coordinator {
       },
     );
     this.#layer2DueAt = this.layer2Vips.deadline();
-    this.#verifiesVips = settings.skipsVerification !== true;
+    this.#verifiesVips = settings.verifyVips !== false;
     this.reachability = this.#newReachability();
   }
 
@@ -330,7 +330,7 @@ export class Layer2Coordinator {
       case 'targets-changed':
         return this.reachability.watch(event.user, event.targets, this.#now);
       case 'settings-changed':
-        this.#verifiesVips = event.settings.skipsVerification !== true;
+        this.#verifiesVips = event.settings.verifyVips !== false;
         this.#silenceChanged();
         return this.#onLayer2Event(event);
       case 'plan-changed':

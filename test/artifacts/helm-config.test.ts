@@ -71,7 +71,7 @@ describe('the configuration in the values', { skip: NO_HELM }, () => {
     );
     const text = dropInText({ ...environmentOf(find(objects, 'DaemonSet')), NODE_NAME: 'edge' });
     const parsed = parseConfigFiles([{ file: 'drop-in', text }], { hostName: 'edge' });
-    assert.equal(parsed.ok && parsed.value.config.usesEbpf, true);
+    assert.equal(parsed.ok && parsed.value.config.ebpf.enabled, true);
   });
 
   test('becomes readable TOML that lbd accepts', async () => {

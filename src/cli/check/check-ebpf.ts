@@ -19,7 +19,7 @@ export type EbpfFacts = {
 export function checkEbpf(config: Config, facts: EbpfFacts): Section {
   return {
     title: 'eBPF program',
-    remarks: config.usesEbpf === true ? [describeEnabled(facts)] : describeDisabled(config, facts),
+    remarks: config.ebpf.enabled ? [describeEnabled(facts)] : describeDisabled(config, facts),
   };
 }
 
@@ -54,7 +54,7 @@ function describeDisabled(config: Config, { cilium, kernelRelease, status }: Ebp
   if (cilium?.ok !== true || !cilium.value.replacesKubeProxy || config.gossip === undefined) return [];
   const losses = [
     ...(config.local.keepConnections ? ['a drain breaks connections'] : []),
-    ...(config.ignoresDeadNodes === true ? [] : ['new connections still go to pods on a dead node']),
+    ...(config.deadNodes.enabled ? ['new connections still go to pods on a dead node'] : []),
   ];
   if (losses.length === 0) return [];
   if (cilium.value.usesDsr && cilium.value.usesMaglev)

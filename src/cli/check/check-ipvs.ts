@@ -9,13 +9,13 @@ export const STRICT_ARP_TEXT =
 
 /** Builds the IPVS section of `lbd check`, which is empty with other Service proxies. */
 export function checkIpvs(
-  { gossip, ignoresDeadNodes }: Pick<Config, 'gossip' | 'ignoresDeadNodes'>,
+  { gossip, deadNodes }: Pick<Config, 'gossip' | 'deadNodes'>,
   observed: { readonly host: Pick<HostView, 'hasIpvs'> } | string,
   isArpStrict: () => boolean = hasStrictArp,
 ): Section {
   const title = 'IPVS';
   if (typeof observed === 'string' || observed.host.hasIpvs !== true) return { title, remarks: [] };
-  const wantsAvoidance = gossip !== undefined && ignoresDeadNodes !== true;
+  const wantsAvoidance = gossip !== undefined && deadNodes.enabled;
   return {
     title,
     remarks: [

@@ -78,8 +78,8 @@ const TABLE_SUMMARIES: Readonly<Record<string, TableSummary>> = {
         'kept connections',
         onOff(local.keepConnections),
       ),
-      ...rowIf(local.ignoresCordon === true, 'cordon hand-over', 'off'),
-      ...rowIf(local.skipsVerification === true, 'VIP verification', 'off'),
+      ...rowIf(!local.handOverOnCordon, 'cordon hand-over', 'off'),
+      ...rowIf(!local.verifyVips, 'VIP verification', 'off'),
     ],
   },
   interface: {
@@ -100,18 +100,18 @@ const TABLE_SUMMARIES: Readonly<Record<string, TableSummary>> = {
   },
   dead_nodes: {
     coveredKeys: ['enabled', 'reset_early'],
-    rows: ({ gossip, ignoresDeadNodes = false, resetsEarly = false }, table) =>
+    rows: ({ gossip, deadNodes: { enabled, resetEarly } }, table) =>
       rowIf(
         gossip !== undefined || hasExplicitValue(table),
         'dead node avoidance',
         gossip === undefined
           ? 'off, needs [gossip]'
-          : `${onOff(!ignoresDeadNodes)}${resetsEarly && !ignoresDeadNodes ? ', resets connections early' : ''}`,
+          : `${onOff(enabled)}${resetEarly && enabled ? ', resets connections early' : ''}`,
       ),
   },
   ebpf: {
     coveredKeys: ['enabled'],
-    rows: ({ usesEbpf = false }, table) => rowIf(hasExplicitValue(table), 'eBPF program', onOff(usesEbpf)),
+    rows: ({ ebpf }, table) => rowIf(hasExplicitValue(table), 'eBPF program', onOff(ebpf.enabled)),
   },
   firewall: {
     coveredKeys: ['service_ports_only'],

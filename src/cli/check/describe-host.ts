@@ -162,7 +162,7 @@ function lifetimeText(lifetimeMs: number): string {
 
 /** Reports which parts of each pool are layer 2 or routed on this host. `speaksBgp`: this host advertises routed VIPs. */
 export function describePools(config: Config, host: HostView, speaksBgp = config.bgp !== undefined): Section {
-  const routing = config.hasExternalRouting ? 'external' : speaksBgp ? 'bgp' : 'none';
+  const routing = config.reloadableVirtual.externalRouting ? 'external' : speaksBgp ? 'bgp' : 'none';
   const remarks = config.pools.flatMap((pool) => describePool(pool, host, routing));
   if (config.pools.length === 0) {
     const text = 'No pool is configured, so no Service gets a VIP.';

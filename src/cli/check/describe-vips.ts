@@ -81,7 +81,7 @@ function describePart(part: RangePart, config: Config, unselectedReason: string 
     case 'unusable':
       return notHere(`${part.nic.name} has its subnet, but ${part.nic.why}`);
     case 'virtual':
-      return config.bgp !== undefined || config.hasExternalRouting
+      return config.bgp !== undefined || config.reloadableVirtual.externalRouting
         ? note('routed')
         : warning('routed, but no routing is configured: add [bgp], or set layer2 = true in its pool');
     default:

@@ -26,7 +26,7 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
   const [kubeProxy, rules] = [new KubeProxyMetrics(KUBE_PROXY_METRICS), new KubeProxyRules()];
   const forwarding = new ForwardingWatch({
     name: config.host.name,
-    isEnabled: config.kubernetes.skipsForwardingTest !== true,
+    isEnabled: config.kubernetes.verifyForwarding,
     boot: bootId(),
     now,
     queryRules: (onlyPresence) => kubeProxy.rules(onlyPresence),

@@ -12,8 +12,8 @@ export const RESTART_ONLY_TABLES = [
 ] as const;
 
 /**
- * The keys of those tables that a reload applies, for the manual. Only a stop reads the first, and `toConfig()` keeps the others outside
- * `Config.virtual`.
+ * The keys of those tables that a reload applies, for the manual. Only a stop reads the first, and `toConfig()` keeps the others in
+ * `Config.reloadableVirtual`.
  */
 export const RELOADABLE_KEYS = [
   'gossip.drain_on_stop',

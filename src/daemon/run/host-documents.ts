@@ -404,7 +404,7 @@ export class StatusReporter {
     owners: ServiceStatusSources['owners'],
   ): ServiceStatusSources {
     const { reconciler, bgp } = this.#daemon;
-    const { host, hasExternalRouting } = this.#daemon.config();
+    const { host, reloadableVirtual } = this.#daemon.config();
     const endpoints = this.#daemon.endpointsOf();
     return {
       host: host.name,
@@ -420,7 +420,7 @@ export class StatusReporter {
       bgp: this.#bgpInputs(),
       failingHostsOf: failingHostsLookup(reconciler.vipPlan),
       whyUnselected: (ip) => whyUnselected(ip, this.#daemon.layer2Driver.host()),
-      whyUnsent: hasExternalRouting ? undefined : (ip) => bgp.whyUnsent?.(ip),
+      whyUnsent: reloadableVirtual.externalRouting ? undefined : (ip) => bgp.whyUnsent?.(ip),
     };
   }
 

@@ -19,10 +19,8 @@ export type Layer2Settings = {
   readonly lifetimeMs: number;
   /** The interval for periodic announcements of held VIPs; 0 or absent disables them. */
   readonly announceIntervalMs?: number;
-  /** True if `hand_over_on_cordon = false`. */
-  readonly ignoresCordon?: boolean;
-  /** True if `verify_vips = false`, so this host does not check whether other hosts' VIPs answer ARP or NDP. */
-  readonly skipsVerification?: boolean;
+  /** Whether this host checks that other hosts' VIPs answer ARP or NDP. Default: true. */
+  readonly verifyVips?: boolean;
 };
 
 /** The NIC and prefix length with which a VIP is added to the kernel. */

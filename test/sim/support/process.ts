@@ -131,7 +131,7 @@ export class SimProcess {
     this.#failover = new Layer2Coordinator({
       prefix: 'host',
       lifetimeMs: options.lifetimeMs ?? DEFAULT_LIFETIME_MS,
-      skipsVerification: options.skipsVerification?.(host.index) === true,
+      verifyVips: options.skipsVerification?.(host.index) !== true,
     });
   }
 

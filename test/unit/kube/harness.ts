@@ -64,6 +64,7 @@ export class Harness {
         loadBalancerClass: undefined,
         compat: options.compat ?? [],
         healthCheckNodePorts: false,
+        verifyForwarding: true,
         leaseNamespace: 'kube-system',
         ...(options.configMap === undefined ? {} : { configMap: options.configMap }),
       },

@@ -313,7 +313,7 @@ function hostInputs(
     others,
     stopped: factsOfStoppedMembers(deps.peers()),
     classOf,
-    hasExternalRouting: config.hasExternalRouting,
+    hasExternalRouting: config.reloadableVirtual.externalRouting,
     hasBgpPeers: (config.bgp?.peers.length ?? 0) > 0,
     services,
     endpointsSynced,

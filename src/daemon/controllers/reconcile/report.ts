@@ -101,13 +101,13 @@ export class ReportStage {
     // Conditions record the removed pool ranges that are still in use. Read those first, because a write would erase them.
     if (!isReady || vipPlan?.isAllocator !== true || !allocation.hasPoolHistory) return undefined;
     if (!this.#deps.peers().areKnown) return undefined;
-    const { host, hasExternalRouting } = config();
+    const { host, reloadableVirtual } = config();
     const services = cluster.services();
     const routedIps = routed.presentVips();
     const locations = {
       host: host.name,
       bgp: this.#serviceEndpointsForBgp(),
-      whyUnsent: hasExternalRouting ? undefined : (ip: Ip) => bgp.whyUnsent(ip),
+      whyUnsent: reloadableVirtual.externalRouting ? undefined : (ip: Ip) => bgp.whyUnsent(ip),
       planned: new Map(vipPlan.addresses.map((address) => [address.ip, address])),
       addresses: {
         get: (ip: Ip) => (routedIps.has(ip) || layer2Driver.state(ip) === 'held' ? HELD : undefined),

@@ -17,7 +17,7 @@ export function cordonFeature(
     const { host, local } = core.currentConfig();
     const nodes = core.nodes();
     const keepsConnections = local.keepConnections && forwarding.connectionLoss?.() === undefined;
-    if (local.ignoresCordon || !keepsConnections || nodes === undefined) return 'exempt';
+    if (!local.handOverOnCordon || !keepsConnections || nodes === undefined) return 'exempt';
     return nodes.get(host.node as NodeName)?.isCordoned ? 'cordoned' : 'uncordoned';
   };
   let state: ReturnType<typeof currentState> = 'exempt';

@@ -42,11 +42,11 @@ export class NodeStates {
     return this.#deadNodes.get(node)?.deletion;
   }
 
-  /** Decides from probe results (`probeResultOf`) which `suspects` are dead. `resetsEarly` is the setting `[dead_nodes] reset_early`. */
+  /** Decides from probe results (`probeResultOf`) which `suspects` are dead. `resetEarly` is the setting `[dead_nodes] reset_early`. */
   update(
     suspects: ReadonlyMap<NodeName, SuspectNode>,
     probeResultOf: (ip: Ip) => PathState,
-    resetsEarly: boolean,
+    resetEarly: boolean,
     now: Instant,
   ): void {
     for (const name of this.#deadNodes.keys()) if (!suspects.has(name)) this.#deadNodes.delete(name);
@@ -63,7 +63,7 @@ export class NodeStates {
         this.#deadNodes.set(name, dead);
       else this.#deadNodes.delete(name);
       const isLost = !isReady(current) && (isReady(dead.stateAtFailure) || silentMs >= NODE_GRACE_MS);
-      const isConfirmed = resetsEarly || isLost;
+      const isConfirmed = resetEarly || isLost;
       if ((outlastsStall && isConfirmed) || hasRebooted(dead.stateAtFailure, current)) dead.deletion = 'all';
       else if (outlastsStall && dead.deletion === 'unanswered') dead.deletion = 'udp';
     }

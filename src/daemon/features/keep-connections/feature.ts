@@ -50,8 +50,8 @@ export function keepConnectionsFeature(
     ...core,
     tables: new TableSocket(NO_STORE),
     isInUse() {
-      const { local, keepsRoutedConnections } = core.currentConfig();
-      return local.keepConnections || keepsRoutedConnections === true || kept.isSpreading;
+      const { local, reloadableVirtual } = core.currentConfig();
+      return local.keepConnections || reloadableVirtual.keepConnections || kept.isSpreading;
     },
   });
   changes.on('members', () => stalled.apply());

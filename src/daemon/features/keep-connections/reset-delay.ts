@@ -8,8 +8,8 @@ export const RESET_DELAY_MS = 5_000;
 /** The kernel rounds a timeout down to jiffies, and an element with a timeout of 0 never expires. */
 const MIN_TIMEOUT_MS = 100;
 
-export function delaysResets({ local, resetsEarly }: Config): boolean {
-  return !local.skipsResetDelay && !resetsEarly;
+export function delaysResets({ local, deadNodes }: Config): boolean {
+  return local.delayResets && !deadNodes.resetEarly;
 }
 
 /** Whether an unreachable member has rebooted, or has shut down: it disappeared after its lbd had exited. */

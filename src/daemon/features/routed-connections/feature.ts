@@ -42,7 +42,7 @@ export function routedConnectionsFeature(
     },
     facts: () => ({ ringAddresses: controllers.flatMap(({ joined }) => joined) }),
     holdsRoute: (ip) => byFamily[familyOf(ip)].holdsRoutes,
-    metrics: () => (core.currentConfig().keepsRoutedConnections ? ringMetrics(controllers) : []),
+    metrics: () => (core.currentConfig().reloadableVirtual.keepConnections ? ringMetrics(controllers) : []),
     explainAddress(ip) {
       const ring = byFamily[familyOf(ip)].explain(ip);
       return ring === undefined ? {} : { ring };

@@ -166,7 +166,7 @@ export function spreadRequirements(config: SpreadConfig & Pick<Config, 'gossip'>
   const network = excludeNetworkUnavailable === 'last' || excludeNetworkUnavailable;
   const excluded = [excludeLabelledNodes, network, excludeNotReady].join();
   // Add no text by default, so that the settings string has the same hash as in released versions.
-  const forbidden = config.local.forbidsSpreadAnnotation ? ' forbidden' : '';
+  const forbidden = config.local.allowSpreadAnnotation ? '' : ' forbidden';
   const staticTexts = spreadStatics(config).map(({ name, port }) => `${name} ${port}`);
   return {
     services: {
@@ -232,7 +232,7 @@ function isSpreadRequested(users: readonly Service[], ip: Ip, config: SpreadSett
 }
 
 function refusalOf(users: readonly Service[], ip: Ip, config: SpreadSettings): SpreadRefusal | undefined {
-  if (config.local.forbidsSpreadAnnotation && !isSpreadByDefault(ip, config)) return 'forbidden';
+  if (!config.local.allowSpreadAnnotation && !isSpreadByDefault(ip, config)) return 'forbidden';
   return forwardedUsers(users, ip)
     .map((user) => serviceRefusalOf(user, ip))
     .find((refusal) => refusal !== undefined);

@@ -5,6 +5,7 @@ import { diagnoseWire, type VipProbe } from '../../../../src/cli/doctor/wire.ts'
 import type { GossipConfig } from '../../../../src/config/types.ts';
 
 const gossip = {} as GossipConfig;
+const deadNodes = { enabled: true, resetEarly: false };
 
 function said(config: Parameters<typeof checkIpvs>[0], hasIpvs: boolean, isArpStrict: boolean): string {
   return checkIpvs(config, { host: { hasIpvs } }, () => isArpStrict)
@@ -13,10 +14,10 @@ function said(config: Parameters<typeof checkIpvs>[0], hasIpvs: boolean, isArpSt
 }
 
 test('checkIpvs() says that dead node avoidance is unavailable, and when all nodes need lbd', () => {
-  assert.equal(said({ gossip }, false, false), '');
-  assert.equal(said({ gossip }, true, true), 'Dead node avoidance is not available with IPVS.');
+  assert.equal(said({ gossip, deadNodes }, false, false), '');
+  assert.equal(said({ gossip, deadNodes }, true, true), 'Dead node avoidance is not available with IPVS.');
   assert.match(
-    said({ gossip, ignoresDeadNodes: true }, true, false),
+    said({ gossip, deadNodes: { ...deadNodes, enabled: false } }, true, false),
     /^Run lbd on all nodes: .*strictARP: true\.$/,
   );
 });

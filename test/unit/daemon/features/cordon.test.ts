@@ -10,7 +10,10 @@ const TOO_LARGE = '192.0.2.2' as Ip;
 
 function featureWith({ local = {}, isListed = true, isCordoned = true, loss = '' }) {
   const core = {
-    currentConfig: () => ({ host: { node: 'a' }, local: { keepConnections: true, ...local } }),
+    currentConfig: () => ({
+      host: { node: 'a' },
+      local: { keepConnections: true, handOverOnCordon: true, ...local },
+    }),
     nodes: () => (isListed ? new Map([['a', { isCordoned }]]) : undefined),
     changes: { onAny: (_topics: unknown, update: () => void) => update() },
     gossipMeta: () => undefined,
@@ -29,7 +32,7 @@ test('a host is exempt from cordons if the key is off, it loses connections, or 
   assert.deepEqual(featureWith({}).facts(), { isCordoned: true, isCordonExempt: false });
   assert.deepEqual(featureWith({ isCordoned: false }).facts(), { isCordoned: false, isCordonExempt: false });
   for (const setup of [
-    { local: { ignoresCordon: true } },
+    { local: { handOverOnCordon: false } },
     { local: { keepConnections: false } },
     { loss: 'a firewall' },
     { isListed: false },

@@ -173,7 +173,7 @@ export class DeadNodes implements Controller {
 
   get #hostBlocker(): HostBlocker | undefined {
     const { currentConfig, observed, ebpfProxy, gate } = this.#options;
-    if (currentConfig().ignoresDeadNodes) return 'disabled';
+    if (!currentConfig().deadNodes.enabled) return 'disabled';
     if (gate.isActive) return undefined;
     const links = observed().links.values();
     return ebpfProxy() ?? (links.some(isProxyLink) ? 'ipvs' : undefined);
@@ -247,7 +247,7 @@ export class DeadNodes implements Controller {
     const relevant = this.#removedPods.nodes.union(withPods);
     this.#suspectNodes = new Map([...suspects].filter(([node]) => relevant.has(node)));
     reachability.watch('dead nodes', probeTargets(this.#suspectNodes));
-    this.#nodeStates.update(this.#suspectNodes, reachability.of, currentConfig().resetsEarly === true, now());
+    this.#nodeStates.update(this.#suspectNodes, reachability.of, currentConfig().deadNodes.resetEarly, now());
     const proxyChangedAtMs = this.#removedPods.hasNoRemovedPods
       ? undefined
       : await this.#options.readProxyChangeTime();

@@ -207,7 +207,7 @@ export class GateController implements Controller, Gate {
   }
 
   get #isEnabled(): boolean {
-    return this.#options.currentConfig().usesEbpf === true;
+    return this.#options.currentConfig().ebpf.enabled;
   }
 
   get #view(): GateView {

@@ -68,5 +68,5 @@ function whyForbidden(configFile: string): string | undefined {
     const file = loaded.error.find(({ severity }) => severity === 'error')?.file ?? configFile;
     return `the helper cannot load ${file}, which must be valid and readable by the group lbd`;
   }
-  return loaded.value.config.usesEbpf ? undefined : `[ebpf] enabled is not true in ${configFile}`;
+  return loaded.value.config.ebpf.enabled ? undefined : `[ebpf] enabled is not true in ${configFile}`;
 }

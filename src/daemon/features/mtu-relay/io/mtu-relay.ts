@@ -104,7 +104,8 @@ export class MtuRelay implements Controller {
   *#wantedGroups(): Steps<RelayGroups> {
     const { currentConfig, peers, host, family } = this.#options;
     const [plan, { all }] = [this.#plan, peers()];
-    if (plan === undefined || all.length === 0 || currentConfig().skipsMtuRelay) return NO_GROUPS;
+    if (plan === undefined || all.length === 0 || !currentConfig().reloadableVirtual.relayMtuErrors)
+      return NO_GROUPS;
     const vips = receivedVips(plan, family);
     if (vips.length === 0) return NO_GROUPS;
     if (this.#arePeersStale) {

@@ -180,7 +180,7 @@ export class RingController implements Controller {
   }
 
   get #isEnabled(): boolean {
-    return this.#options.currentConfig().keepsRoutedConnections === true && !this.#isLeaving;
+    return this.#options.currentConfig().reloadableVirtual.keepConnections && !this.#isLeaving;
   }
 
   /** Whether the kernel still has the rules of the previous lbd process. */

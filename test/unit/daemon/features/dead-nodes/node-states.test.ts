@@ -18,22 +18,22 @@ const no = (ms: number): PathState => ({ answer: 'no', silentMs: ms, unansweredM
 const unwitnessed = (ms: number): PathState => ({ ...UNKNOWN, unansweredMs: ms });
 
 /** Returns a function that applies what is known about the node, and returns how far lbd may go. */
-function observing(resetsEarly = false) {
+function observing(resetEarly = false) {
   const states = new NodeStates();
   return (paths: readonly PathState[], facts: Partial<SuspectNode> = {}, atMs = 0) => {
     const stations = paths.map((_, index) => ({ ip: String(index) as Ip }));
     const missed = new Map([[NAME, { stations, isBooting: false, node: NODE, ...facts }]]);
-    states.update(missed, (ip) => paths[Number(ip)] ?? UNKNOWN, resetsEarly, instant(atMs));
+    states.update(missed, (ip) => paths[Number(ip)] ?? UNKNOWN, resetEarly, instant(atMs));
     return states.deletionLevelOf(NAME);
   };
 }
 
 test('silence alone never resets a connection, unless reset_early is set', () => {
-  for (const [resetsEarly, last] of [
+  for (const [resetEarly, last] of [
     [false, 'udp'],
     [true, 'all'],
   ] as const) {
-    const observe = observing(resetsEarly);
+    const observe = observing(resetEarly);
     assert.deepEqual(
       [UNKNOWN, no(60), no(MAX_VM_FREEZE_MS - 1), no(MAX_VM_FREEZE_MS), no(600_000)].map((path) =>
         observe([path]),

@@ -44,7 +44,7 @@ async function start(t: TestContext, overrides: Partial<RingOptions> = {}) {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const calls: string[] = [];
   const world = { nowMs: 0, answersProbes: true, error: undefined as string | undefined };
-  const config = buildConfig({ ...CONFIG, keepsRoutedConnections: true });
+  const config = buildConfig({ ...CONFIG, reloadableVirtual: { keepConnections: true } });
   const election = buildElection({ members: [member(1), member(2)] });
   const plan = settled(DMZ, labelled('dmz', 'a', 'b'), 'ab').a.plan ?? assert.fail();
   const nics = [{ name: 'eth0', ifIndex: 2, subnets: [prefix('10.0.0.0/24')] }];
@@ -120,7 +120,11 @@ test('a drain counts connections while the rules of the previous process keep th
 
 const EXCLUDED: readonly (readonly [string, Partial<RingOptions>, RegExp])[] = [
   ['without the key', { currentConfig: () => buildConfig(CONFIG) }, /^$/],
-  ['without gossip', { currentConfig: () => buildConfig({ keepsRoutedConnections: true }) }, /\[gossip\]/],
+  [
+    'without gossip',
+    { currentConfig: () => buildConfig({ reloadableVirtual: { keepConnections: true } }) },
+    /\[gossip\]/,
+  ],
   ['under Cilium', { ebpfProxy: () => 'cilium' }, /Cilium/],
   ['without kube-proxy', { lacksKubeProxy: () => true }, /kube-proxy/],
   ['whose firewall drops', { testFirewall: async () => 'dropped' }, /firewall .* eth0/],

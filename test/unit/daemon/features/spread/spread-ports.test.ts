@@ -199,7 +199,7 @@ test('many Services of one namespace get only the ports that other namespaces le
 test('where the annotation is forbidden, it can only turn spread off', () => {
   const annotated = (spread: string) => service({ annotations: { 'lbd.io/spread': spread } });
   const forbidding = ({ local, pools }: Pick<Config, 'local' | 'pools'>) => ({
-    local: { ...local, forbidsSpreadAnnotation: true as const },
+    local: { ...local, allowSpreadAnnotation: false },
     pools,
   });
   for (const settings of [config(false), config(true, false)].map(forbidding)) {

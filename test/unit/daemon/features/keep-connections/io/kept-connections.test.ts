@@ -229,8 +229,8 @@ test('resets wait until a previous owner has been unreachable for 5 s, in each o
 for (const [when, h2, config] of [
   ['after a shutdown', { state: 'left' }, CONFIG],
   ['after a reboot', { meta: { isBooting: true } }, CONFIG],
-  ['with delay_resets = false', {}, { ...CONFIG, local: { ...CONFIG.local, skipsResetDelay: true } }],
-  ['with reset_early', {}, { ...CONFIG, resetsEarly: true }],
+  ['with delay_resets = false', {}, { ...CONFIG, local: { ...CONFIG.local, delayResets: false } }],
+  ['with reset_early', {}, { ...CONFIG, deadNodes: { enabled: true, resetEarly: true } }],
 ] as const)
   test(`resets do not wait ${when}`, async (t) => {
     const sync = await afterFailover(t, h2, config);
