@@ -13,8 +13,8 @@ import type { NodeChoice, Wanted } from '../../election/types.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
-import type { EligibleHosts, RouteClass } from '../state/eligible-hosts.ts';
 import type { RoutingFault } from '../state/hosts/outage-watch.ts';
+import type { EligibleHosts, RouteClass } from './eligible-hosts.ts';
 
 export type OwnRouteFacts = {
   /** Absent if there are no routed VIPs. */

@@ -11,7 +11,7 @@ import type { Service, ServiceKey } from '../../kube/types.ts';
 import { namespaceOf } from '../../lib/fair-share.ts';
 import { FAMILY_BITS, familyOf, type Ip } from '../../lib/ip.ts';
 import type { Labels } from '../../lib/label-selector.ts';
-import type { RouteClass } from '../state/eligible-hosts.ts';
+import type { RouteClass } from './eligible-hosts.ts';
 
 export type ClassSources = {
   readonly rules: readonly Pick<BgpRuleConfig, 'serviceSelector'>[];

@@ -29,7 +29,7 @@ import { type Family, familyOf, hostPrefixOf, type Ip, type Prefix } from '../..
 import { noEligibleHostText, noLocalEndpointText } from '../messages/endpoint-messages.ts';
 import type { VipRoute } from '../state/address-classifier.ts';
 import type { WithdrawalInputs } from '../state/delayed-withdrawals.ts';
-import type { EligibleHosts } from '../state/eligible-hosts.ts';
+import type { EligibleHosts } from './eligible-hosts.ts';
 
 export type RoutedInputs = {
   readonly hosts: EligibleHosts;

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { EligibleHosts } from '../../../../src/daemon/plan/eligible-hosts.ts';
 import { staticAddresses } from '../../../../src/daemon/plan/static-addresses.ts';
 import { splitWithoutGossip } from '../../../../src/daemon/plan/without-gossip.ts';
-import { EligibleHosts } from '../../../../src/daemon/state/eligible-hosts.ts';
 import { factsOf } from '../../../../src/election/facts/facts.ts';
 import type { WantedVip } from '../../../../src/election/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';

@@ -5,7 +5,7 @@ import {
   LINGER_MS,
   StrayPackets,
 } from '../../../../../src/daemon/features/bgp-migration/io/stray-packets.ts';
-import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
+import { EligibleHosts } from '../../../../../src/daemon/plan/eligible-hosts.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { NFT_MSG_DELSETELEM, NFTA_SET_ELEM_LIST_SET } from '../../../../../src/nft/constants.ts';

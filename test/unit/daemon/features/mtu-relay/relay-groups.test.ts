@@ -7,8 +7,8 @@ import {
   receivedVips,
   relayGroups,
 } from '../../../../../src/daemon/features/mtu-relay/relay-groups.ts';
+import { EligibleHosts } from '../../../../../src/daemon/plan/eligible-hosts.ts';
 import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
-import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
 import { NO_FACTS } from '../../../../../src/election/facts/facts.ts';
 import type { HostState } from '../../../../../src/election/ownership/ineligibility.ts';
 import type { Peer } from '../../../../../src/election/peers.ts';

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
-import { EligibleHosts } from '../../../../../src/daemon/state/eligible-hosts.ts';
+import { EligibleHosts } from '../../../../../src/daemon/plan/eligible-hosts.ts';
 import { ForwardingWatch } from '../../../../../src/daemon/state/forwarding-test/forwarding-watch.ts';
 import { findTargets } from '../../../../../src/daemon/state/forwarding-test/probe-targets.ts';
 import type { PodRoute } from '../../../../../src/daemon/state/forwarding-test/probes.ts';
