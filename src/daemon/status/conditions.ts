@@ -58,10 +58,10 @@ export function wantedConditions(
   if (allocation.kind !== 'settled' || service.ingress.length === 0) return undefined;
   const { addresses } = allocation;
   if (addresses.length === 0) return NO_CONDITIONS;
-  const locations = addresses.map((ip) => {
+  const locations = addresses.map((ip): LocatedVip => {
     const where = whereOf(ip, service);
     // Without gossip, this host cannot learn whether other hosts serve the VIP. Assume so, or `kubectl wait` would never return.
-    return { ip, where: 'isLeftToOthers' in where ? { location: BY_ROUTING } : where };
+    return where.kind === 'left-to-others' ? { ip, kind: 'served', location: BY_ROUTING } : { ip, ...where };
   });
   const adoptedOrigin = isTakenOver(service, allocation) ? TAKEN_OVER : undefined;
   const origin = originOf(service, addresses) ?? adoptedOrigin;
@@ -72,27 +72,29 @@ export function wantedConditions(
   };
 }
 
-type VipLocations = readonly { readonly ip: Ip; readonly where: VipLocation }[];
+type LocatedVip = VipLocation & { readonly ip: Ip };
 
-function announcedCondition(locations: VipLocations, current: Condition | undefined): ConditionChanges {
-  const unlocated = locations.filter(({ where }) => where.location === undefined);
-  if (unlocated.length === 0) {
-    const message = locations.map(({ ip, where }) => `${ip} ${where.location}`).join(', ');
+function announcedCondition(vips: readonly LocatedVip[], current: Condition | undefined): ConditionChanges {
+  if (vips.every((vip) => vip.kind === 'served')) {
+    const message = vips.map(({ ip, location }) => `${ip} ${location}`).join(', ');
     return { [ANNOUNCED]: condition('True', 'Announced', message) };
   }
+  const unlocated = vips.filter((vip) => vip.kind !== 'served');
   // Endpoints without a nodeName never recover by themselves. So report Announced=False at once, even for a new Service.
-  const { ip, where } = unlocated.find((each) => 'lacksNodeName' in each.where) ?? {};
-  if (where !== undefined && where.location === undefined)
-    return { [ANNOUNCED]: condition('False', 'NoNodeName', `${ip} is not served: ${where.reason}`) };
-  const failing = unlocated.flatMap((each) =>
-    'isOnFailingHost' in each.where ? `${each.ip} is ${each.where.reason}` : [],
+  const nameless = unlocated.find(({ kind }) => kind === 'no-node-name');
+  if (nameless !== undefined)
+    return {
+      [ANNOUNCED]: condition('False', 'NoNodeName', `${nameless.ip} is not served: ${nameless.reason}`),
+    };
+  const failing = unlocated.flatMap(({ kind, ip, reason }) =>
+    kind === 'failing-host' ? `${ip} is ${reason}` : [],
   );
   if (failing.length > 0) return { [ANNOUNCED]: condition('False', 'HostFailing', failing.join('; ')) };
-  const unserved = unlocated.filter(({ where }) => !('isUnknown' in where));
-  const unadvertised = unlocated.filter(({ where }) => 'isUnsent' in where);
+  const unserved = unlocated.filter(({ kind }) => kind !== 'unknown' && kind !== 'unsent');
+  const unadvertised = unlocated.filter(({ kind }) => kind === 'unsent');
   // This host does not know whether other hosts serve these VIPs, so leave the Announced condition unchanged.
   if (unserved.length + unadvertised.length === 0) return {};
-  const [cause] = unserved.flatMap((each) => ('isApart' in each.where ? each.where.reason : []));
+  const cause = unserved.find(({ kind }) => kind === 'apart')?.reason;
   if (cause !== undefined)
     return { [ANNOUNCED]: condition('False', 'NoHost', `${unservedText(unserved)}: ${cause}`) };
   // A new Service gets no Announced condition until it is True. Writing False first would be a needless API request.
@@ -101,14 +103,14 @@ function announcedCondition(locations: VipLocations, current: Condition | undefi
     const text = `The allocator cannot advertise ${unadvertised.map(({ ip }) => ip).join(', ')}, and does not know whether another host does`;
     return { [ANNOUNCED]: condition('Unknown', 'NotAdvertised', text) };
   }
-  const code = unserved.every(({ where }) => 'isIdle' in where) ? 'NoEndpoint' : 'NoHost';
+  const code = unserved.every(({ kind }) => kind === 'idle') ? 'NoEndpoint' : 'NoHost';
   return { [ANNOUNCED]: condition('False', code, unservedText(unserved)) };
 }
 
-function unservedText(unserved: VipLocations): string {
-  const groups = Map.groupBy(unserved, ({ where }) => {
-    if ('isForOthers' in where) return 'This Service is not served at';
-    return 'isIdle' in where ? 'No endpoint is ready for' : 'No host announces';
+function unservedText(unserved: readonly LocatedVip[]): string {
+  const groups = Map.groupBy(unserved, ({ kind }) => {
+    if (kind === 'for-others' || kind === 'apart') return 'This Service is not served at';
+    return kind === 'idle' ? 'No endpoint is ready for' : 'No host announces';
   });
   const parts = Array.from(groups, ([text, vips]) => `${text} ${vips.map(({ ip }) => ip).join(', ')}`);
   return parts.join('; ');
@@ -129,9 +131,8 @@ export class WantedConditions {
     const addresses = allocation?.kind === 'settled' ? allocation.addresses : [];
     const locations = addresses.map((ip) => {
       const where = whereOf(ip, service);
-      return (
-        where.location ?? (where.isOnFailingHost || where.isApart ? where.reason : Object.keys(where).join())
-      );
+      if (where.kind === 'served') return where.location;
+      return where.kind === 'failing-host' || where.kind === 'apart' ? where.reason : where.kind;
     });
     if (egress !== null) locations.push(egress.message);
     const cached = this.#cache.get(service);

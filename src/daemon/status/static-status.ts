@@ -10,7 +10,7 @@ import { problem, truncateProblems } from '../messages/problems/problem.ts';
 import { joinReasons, reasonsOf } from '../messages/service-reason.ts';
 import type { CheckStatus, Explanation, Problem, ServiceStatus } from '../types.ts';
 import { checkFailure, localFailureText } from './check-status.ts';
-import { areLeftToOthers, type LocationSources, whereIs } from './vip-location.ts';
+import { areUnservedOnlyAs, type LocationSources, whereIs, whyUnserved } from './vip-location.ts';
 
 /** Presents the VIPs of [[address]] like Services, under their names, for the status and `lbctl explain`. Pure. */
 
@@ -26,9 +26,7 @@ export function staticStatuses(
     const failure = failureOf(name);
     const localFailure = check && failure && localFailureText(check.text, failure);
     const locations = addresses.map((ip) => whereIs(ip, name as ServiceKey, sources));
-    const reasons = locations.map((location) =>
-      location.location === undefined ? location.reason : undefined,
-    );
+    const reasons = locations.map(whyUnserved);
     const servedCount = reasons.filter((reason) => reason === undefined).length;
     const state = servedCount === addresses.length ? 'announced' : servedCount > 0 ? 'partial' : 'allocated';
     const texts = reasons.map((reason) => reason && joinReasons([reason, localFailure]));
@@ -38,7 +36,7 @@ export function staticStatuses(
       state,
       reason: joinReasons([...reasons, localFailure]),
       ...reasonsOf(addresses, texts),
-      ...(areLeftToOthers(locations) ? { isLeftToOthers: true } : {}),
+      ...(areUnservedOnlyAs('left-to-others', locations) ? { isLeftToOthers: true } : {}),
     };
   });
 }
@@ -81,11 +79,13 @@ export function checkProblems(
     const reason = check && checkFailure(check, sources.host);
     if (check === undefined || reason === undefined) return [];
     const locations = ips.map((ip) => whereIs(ip, name as ServiceKey, sources));
-    if (locations.every((location) => location.location === undefined && location.problem !== undefined))
+    if (locations.every((location) => location.kind !== 'served' && location.problem !== undefined))
       return [];
     // Report a failure on all hosts only if that is certain. Without gossip, the check may pass on a host that this one cannot see.
     const code =
-      check.passingOn.length > 0 || areLeftToOthers(locations) ? 'check-fails' : 'check-fails-everywhere';
+      check.passingOn.length > 0 || areUnservedOnlyAs('left-to-others', locations)
+        ? 'check-fails'
+        : 'check-fails-everywhere';
     return problem(code, { name, reason, scope: check.failure === undefined ? 'cluster' : 'host' });
   });
   return [...Map.groupBy(problems, ({ code }) => code).values()].flatMap(truncateProblems);

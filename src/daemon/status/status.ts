@@ -20,11 +20,12 @@ import { electionProblems, memberOfMac } from './election-problems.ts';
 import type { PredecessorVip } from './migration-status.ts';
 import { predecessorProblems } from './migration-status.ts';
 import {
-  areLeftToOthers,
+  areUnservedOnlyAs,
   type LocationSources,
   UNSERVED_CODES,
   type UnservedVip,
   whereIs,
+  whyUnserved,
   withoutEndpoints,
 } from './vip-location.ts';
 
@@ -105,16 +106,16 @@ function serviceStatus(
     };
   }
   const locations = vips.map((ip) => whereIs(ip, service.key, sources));
-  const reasons = locations.map((location) =>
-    location.location === undefined ? location.reason : undefined,
-  );
+  const reasons = locations.map(whyUnserved);
   const served = reasons.filter((reason) => reason === undefined);
   if (isSettled && served.length === vips.length && served.length > 0) {
     const finalizer = service.deleting ? finalizerMessage(service) : undefined;
     const note = allocation.unmet?.reason ?? (isRestored ? allocation.explain : undefined);
     const remark = joinReasons([note, finalizer?.reason]);
     const unserved = withoutEndpoints(service.key, vips, sources.endpoints);
-    const predecessorNotes = locations.map((location) => ('note' in location ? location.note : undefined));
+    const predecessorNotes = locations.map((location) =>
+      location.kind === 'served' ? location.note : undefined,
+    );
     const remarks = vips.map((ip, index) =>
       joinReasons([
         predecessorNotes[index],
@@ -134,16 +135,14 @@ function serviceStatus(
   const state = served.length > 0 ? 'partial' : 'allocated';
   const texts = isWritten ? reasons : reasons.map((reason) => reason && writeStatus);
   const reason = isWritten ? joinReasons(reasons) : writeStatus;
-  const unserved = locations.filter((location) => location.location === undefined);
-  const isIdle = isWritten && unserved.length > 0 && unserved.every((location) => location.isIdle === true);
   return {
     name,
     addresses: vips,
     state,
     reason,
     ...reasonsOf(vips, texts),
-    ...(isIdle ? { isIdle } : {}),
-    ...(isWritten && areLeftToOthers(locations) ? { isLeftToOthers: true } : {}),
+    ...(isWritten && areUnservedOnlyAs('idle', locations) ? { isIdle: true } : {}),
+    ...(isWritten && areUnservedOnlyAs('left-to-others', locations) ? { isLeftToOthers: true } : {}),
   };
 }
 

@@ -16,29 +16,35 @@ import { awaitsPredecessor, predecessorPlace, predecessorText } from './predeces
  */
 export type VipLocation =
   /** `note` says that the load balancer which lbd replaces serves the VIP. */
-  | { readonly location: string; readonly note?: string }
+  | { readonly kind: 'served'; readonly location: string; readonly note?: string }
   | {
-      readonly location?: undefined;
+      readonly kind: UnservedKind | UncertainKind;
       readonly reason: string;
-      /** This host does not know yet whether another host serves the VIP. */
-      readonly isUnknown?: true;
-      /** This host leaves the VIP to other hosts and cannot see whether they serve it. Without gossip, this is normal and permanent. */
-      readonly isLeftToOthers?: true;
-      /** This host should advertise the VIP's route, but no BGP peer gets it. Other hosts may still advertise it. */
-      readonly isUnsent?: true;
-      /** The VIP is served, but only for other Services that share it, not for this Service. */
-      readonly isForOthers?: true;
-      /** The Service has no node in common with the earlier ones on its VIP, and the owner will not forward its ports. */
-      readonly isApart?: true;
-      /** The Service is `Local`, and its ready endpoints have no nodeName. */
-      readonly lacksNodeName?: true;
-      /** Hosts have the VIP, but do not advertise it because no endpoint is ready. This is normal for a Service scaled to zero. */
-      readonly isIdle?: true;
-      /** The VIP is announced, but by a host that fails the forwarding test. */
-      readonly isOnFailingHost?: true;
       /** The problem code for `lbctl status`; undefined if the state is normal or is already reported as another problem. */
       readonly problem?: UnservedCode | undefined;
     };
+
+type UnservedKind =
+  /** No host announces or advertises the VIP. */
+  | 'no-host'
+  /** Hosts have the VIP, but do not advertise it because no endpoint is ready. This is normal for a Service scaled to zero. */
+  | 'idle'
+  /** The VIP is announced, but by a host that fails the forwarding test. */
+  | 'failing-host'
+  /** The VIP is served, but only for other Services that share it, not for this Service. */
+  | 'for-others'
+  /** Like `for-others`, and lasting: the Service has no node in common with the earlier ones, and the owner will not forward its ports. */
+  | 'apart'
+  /** The Service is `Local`, and its ready endpoints have no nodeName. */
+  | 'no-node-name';
+
+type UncertainKind =
+  /** This host does not know yet whether another host serves the VIP. */
+  | 'unknown'
+  /** This host should advertise the VIP's route, but no BGP peer gets it. Other hosts may still advertise it. */
+  | 'unsent'
+  /** This host leaves the VIP to other hosts and cannot see whether they serve it. Without gossip, this is normal and permanent. */
+  | 'left-to-others';
 
 export const BY_ROUTING = 'by routing';
 const UNVERIFIED_TEXT = 'other Nodes should serve it, but lbd cannot verify that without [gossip]';
@@ -102,17 +108,17 @@ export function whyIdle(
 
 export function whereIs(ip: Ip, service: ServiceKey, sources: LocationSources): VipLocation {
   const unservedService = sources.unserved.find((one) => one.ip === ip && one.key === service);
-  if (unservedService?.lacksNodeName) return { reason: unservedService.reason, lacksNodeName: true };
-  if (unservedService?.isApart && !unservedService.isStarting)
-    return { reason: unservedService.reason, isForOthers: true, isApart: true };
-  if (unservedService !== undefined) return { reason: unservedService.reason, isForOthers: true };
+  if (unservedService !== undefined) {
+    const { reason, lacksNodeName, isApart, isStarting } = unservedService;
+    if (lacksNodeName) return { kind: 'no-node-name', reason };
+    return { kind: isApart && !isStarting ? 'apart' : 'for-others', reason };
+  }
   const hostLocation = sources.locateHostVip?.(ip, service);
   if (hostLocation !== undefined) return hostLocation;
   const result = whereIsAddress(ip, sources, service);
   const isUnowned =
-    result.location === undefined &&
-    (result.problem === 'address-unowned' || result.problem === 'address-moving');
-  return isUnowned && sources.mayHaveHiddenOwner?.(ip) === true ? { ...result, isUnknown: true } : result;
+    result.kind !== 'served' && (result.problem === 'address-unowned' || result.problem === 'address-moving');
+  return isUnowned && sources.mayHaveHiddenOwner?.(ip) === true ? { ...result, kind: 'unknown' } : result;
 }
 
 export type UnservedVip = { readonly ip: Ip; readonly reason: string; readonly problem: UnservedCode };
@@ -121,7 +127,7 @@ export type UnservedVip = { readonly ip: Ip; readonly reason: string; readonly p
 export function unservedVips(ips: readonly Ip[], sources: LocationSources): readonly UnservedVip[] {
   return ips.flatMap((ip) => {
     const result = whereIsAddress(ip, sources);
-    if (result.location !== undefined || result.problem === undefined) return [];
+    if (result.kind === 'served' || result.problem === undefined) return [];
     const cause = sources.unserved.find((one) => one.ip === ip && one.lacksNodeName);
     const reason = (result.problem === 'address-unowned' && cause?.reason) || result.reason;
     const lacksHost = result.problem === 'address-unowned' || result.problem === 'address-not-here';
@@ -139,29 +145,39 @@ function whereIsAddress(ip: Ip, sources: LocationSources, service?: ServiceKey):
   const predecessor = sources.predecessorAt?.(ip);
   if (predecessor !== undefined && awaitsPredecessor(predecessor)) {
     const note = predecessorText(predecessor);
-    if (predecessor.host === undefined) return { reason: note, isUnknown: true };
+    if (predecessor.host === undefined) return { kind: 'unknown', reason: note };
     const by = predecessor.state === 'on-interface' ? '' : `by ${predecessor.name} `;
-    return { location: `${by}${predecessorPlace(predecessor)}`, note };
+    return servedAt(`${by}${predecessorPlace(predecessor)}`, note);
   }
-  const remark = predecessor && { note: predecessorText(predecessor) };
-  if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };
-  if (owner?.isSilent) return { reason: owner.reason ?? '', problem: 'address-silent' };
-  if (owner?.state === 'theirs')
-    return onFailingHost(ip, owner.owner, sources, service) ?? { location: `on ${owner.owner}`, ...remark };
+  const on = (host: string | undefined): VipLocation =>
+    onFailingHost(ip, host, sources, service) ??
+    servedAt(`on ${host}`, predecessor && predecessorText(predecessor));
+  if (owner?.isInConflict)
+    return { kind: 'no-host', reason: owner.reason ?? '', problem: 'address-conflict' };
+  if (owner?.isSilent) return { kind: 'no-host', reason: owner.reason ?? '', problem: 'address-silent' };
+  if (owner?.state === 'theirs') return on(owner.owner);
   // The VIP is on this host. That includes a VIP that another machine also claims, because this host keeps answering for it.
-  if (localStatus?.state === 'held' || localStatus?.heldSinceMs !== undefined)
-    return onFailingHost(ip, sources.host, sources, service) ?? { location: `on ${sources.host}`, ...remark };
+  if (localStatus?.state === 'held' || localStatus?.heldSinceMs !== undefined) return on(sources.host);
   if (localStatus !== undefined)
-    return { reason: localStatus.reason ?? owner?.reason ?? `${ip} is ${localStatus.state}`, problem };
+    return {
+      kind: 'no-host',
+      reason: localStatus.reason ?? owner?.reason ?? `${ip} is ${localStatus.state}`,
+      problem,
+    };
   if (sources.planned === undefined)
-    return { reason: 'waiting for the API server to list the Services and Nodes' };
-  if (sources.owners === undefined) return { reason: planned?.reason ?? '' };
+    return { kind: 'no-host', reason: 'waiting for the API server to list the Services and Nodes' };
+  if (sources.owners === undefined) return { kind: 'no-host', reason: planned?.reason ?? '' };
   if (owner === undefined)
     return {
+      kind: 'no-host',
       reason: planned?.reason ?? sources.whyUnselected?.(ip) ?? NO_SUBNET,
       problem: 'address-without-subnet',
     };
-  return { reason: owner.reason ?? owner.state, problem };
+  return { kind: 'no-host', reason: owner.reason ?? owner.state, problem };
+}
+
+function servedAt(location: string, note: string | undefined): VipLocation {
+  return { kind: 'served', location, ...(note && { note }) };
 }
 
 function onFailingHost(
@@ -172,7 +188,7 @@ function onFailingHost(
 ): VipLocation | undefined {
   const hosts = sources.failingHostsOf?.(ip, owner, service);
   if (hosts === undefined) return undefined;
-  return { reason: `on a failing host: ${hosts}`, isOnFailingHost: true, problem: 'address-not-forwarded' };
+  return { kind: 'failing-host', reason: `on a failing host: ${hosts}`, problem: 'address-not-forwarded' };
 }
 
 function whereIsRouted(
@@ -186,33 +202,41 @@ function whereIsRouted(
   const isHere = localStatus?.state === 'held';
   const reason = localStatus?.reason ?? planned.reason ?? `${ip} is ${localStatus?.state ?? 'adding'}`;
   if (!isHere) {
-    if (others === 'none') return { reason, problem };
+    if (others === 'none') return { kind: 'no-host', reason, problem };
     // This host lacks the VIP. If it should have it, the same fault may affect the other hosts, so do not assume that they serve it.
     const isUnknown = others === undefined || placement === 'here';
-    if (isUnknown && outage === undefined) return { reason, isUnknown, problem };
+    if (isUnknown && outage === undefined) return { kind: 'unknown', reason, problem };
   }
   const idleReason = whyIdle(planned, sources);
-  if (idleReason !== undefined) return { reason: idleReason, isIdle: true };
-  if (outage !== undefined) return { reason: outage, problem };
+  if (idleReason !== undefined) return { kind: 'idle', reason: idleReason };
+  if (outage !== undefined) return { kind: 'no-host', reason: outage, problem };
   const unsent = isHere ? sources.whyUnsent?.(ip) : undefined;
   // No BGP peer gets the route from this host. With gossip, `outage` has already covered every cause but a prefix limit.
   if (unsent !== undefined && (unsent.isOverLimit || sources.owners === undefined))
-    return { reason: unsent.reason, isUnsent: true, ...(others !== 'none' && { isUnknown: true }) };
+    return { kind: others === 'none' ? 'no-host' : 'unsent', reason: unsent.reason };
   const note =
     planned.waitingHosts &&
     `another program has the BGP session on ${planned.waitingHosts}, and lbd cannot see its routes`;
-  if (note && planned.areAllWaiting) return { reason: note, isUnknown: true, isUnsent: true };
+  if (note && planned.areAllWaiting) return { kind: 'unsent', reason: note };
   if (isHere || others === 'serve')
-    return onFailingHost(ip, undefined, sources, service) ?? { location: BY_ROUTING, ...(note && { note }) };
+    return onFailingHost(ip, undefined, sources, service) ?? servedAt(BY_ROUTING, note);
   // With gossip, no other host is known to serve the VIP yet. That is temporary, until this host has seen the other members.
-  if (sources.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_TEXT}`, isUnknown: true };
-  return { reason: `${reason}; ${UNVERIFIED_TEXT}`, isUnknown: true, isLeftToOthers: true };
+  if (sources.owners !== undefined) return { kind: 'unknown', reason: `${reason}; ${NO_OTHER_TEXT}` };
+  return { kind: 'left-to-others', reason: `${reason}; ${UNVERIFIED_TEXT}` };
 }
 
-/** Whether every VIP that this host sees as unserved is meant for other hosts. Without gossip, it cannot verify that they serve it. */
-export function areLeftToOthers(locations: readonly VipLocation[]): boolean {
-  const unserved = locations.filter((result) => result.location === undefined);
-  return unserved.length > 0 && unserved.every((result) => result.isLeftToOthers === true);
+/** Whether some of the VIPs are not known to be served, and all of those are of this kind. */
+export function areUnservedOnlyAs(
+  kind: 'idle' | 'left-to-others',
+  locations: readonly VipLocation[],
+): boolean {
+  const unserved = locations.filter((each) => each.kind !== 'served');
+  return unserved.length > 0 && unserved.every((each) => each.kind === kind);
+}
+
+/** Why the VIP is not known to be served; undefined if it is. */
+export function whyUnserved(location: VipLocation): string | undefined {
+  return location.kind === 'served' ? undefined : location.reason;
 }
 
 export const NO_SUBNET = 'no host has a NIC that is up in its subnet and selected for VIPs';

@@ -97,7 +97,7 @@ describe('a request that applies only to the first allocation', () => {
 
   it('leaves Allocated True, with the records that other hosts read from its message', () => {
     const one = web({ [ADDRESS]: '192.0.2.3', 'metallb.io/allow-shared-ip': 'k', 'lbd.io/spread': 'x' });
-    const wanted = wantedConditions(one, allocated(one), () => ({ location: 'on h1' }));
+    const wanted = wantedConditions(one, allocated(one), () => ({ kind: 'served', location: 'on h1' }));
     const condition = withSource(wanted ?? {}, 'pool default 192.0.2.0/28', 1_024)[ALLOCATED];
     assert.ok(condition);
     assert.deepEqual([condition.status, condition.reason], ['True', 'AnnotationIgnored']);

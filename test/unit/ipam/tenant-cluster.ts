@@ -139,7 +139,7 @@ export class TenantCluster {
       const allocation = allocations.find((one) => one.service === each.key);
       const conditions = write
         ? conditionsOfWrite(write, originOf)
-        : wantedConditions(each, allocation, () => ({ location: 'here' }), originOf);
+        : wantedConditions(each, allocation, () => ({ kind: 'served', location: 'here' }), originOf);
       const next = written(each, write?.addresses, conditions?.[ALLOCATED]);
       if (JSON.stringify(next) === JSON.stringify(each)) continue;
       services.set(each.key, next);

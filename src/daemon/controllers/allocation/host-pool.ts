@@ -243,7 +243,9 @@ export class HostPool implements HostAddressLookup {
   whereIs = (ip: Ip, key: ServiceKey): VipLocation | undefined => {
     const host = this.hostOf(ip, key);
     if (host === undefined) return undefined;
-    return host.name === undefined ? { reason: NO_HOST_HAS_IT } : { location: `on ${host.name}` };
+    return host.name === undefined
+      ? { kind: 'no-host', reason: NO_HOST_HAS_IT }
+      : { kind: 'served', location: `on ${host.name}` };
   };
 
   #isInAnyPool(ip: Ip): boolean {

@@ -293,7 +293,8 @@ function placeOf(plan: ReturnType<typeof input>, key: ServiceKey): string | unde
   const held = plan.addresses.filter(({ placement }) => placement === 'here');
   const addresses = new Map(held.map(({ ip }) => [ip, { state: 'held', reason: undefined } as const]));
   const facts = { host: 'h1', planned, addresses, owners: new Map(), unserved: [] };
-  return whereIs(IP, key, facts).location;
+  const where = whereIs(IP, key, facts);
+  return where.kind === 'served' ? where.location : undefined;
 }
 
 test('a routed VIP that no host serves is reported in the condition, the problems and the explanation', () => {

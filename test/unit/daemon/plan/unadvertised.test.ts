@@ -120,9 +120,9 @@ test("neither another program's BGP session nor its replies for other VIPs show 
     });
   const layer2 = (state: 'unlisted' | 'unknown-machine') =>
     whereIs(ip, service.key, { ...sources, predecessorAt: () => ({ name: 'MetalLB', state }) });
-  assert.equal(routed(false).location, 'by routing');
+  assert.partialDeepStrictEqual(routed(false), { location: 'by routing' });
   for (const where of [routed(true), layer2('unlisted'), layer2('unknown-machine')]) {
-    assert.ok(where.location === undefined && where.isUnknown && where.problem === undefined);
+    assert.ok((where.kind === 'unknown' || where.kind === 'unsent') && where.problem === undefined);
     assert.doesNotMatch(where.reason, /served by/);
   }
 });

@@ -4,6 +4,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { WriteOutcome } from '../../../../src/daemon/controllers/allocation/status-writes.ts';
 import { ConditionWriter } from '../../../../src/daemon/controllers/condition-writer.ts';
 import { conditionsOfWrite, WantedConditions } from '../../../../src/daemon/status/conditions.ts';
+import type { VipLocation } from '../../../../src/daemon/status/vip-location.ts';
 import type { Allocation } from '../../../../src/ipam/types.ts';
 import {
   ALLOCATED,
@@ -44,9 +45,11 @@ class Bench {
       const { allocations } = run(POOLS, this.store.values());
       const byKey = new Map(allocations.map((each) => [each.service, each]));
       const allocationOf = (key: ServiceKey) => this.refusals.get(key) ?? byKey.get(key);
-      const whereOf = (ip: Ip) => {
+      const whereOf = (ip: Ip): VipLocation => {
         const host = this.hosts.get(ip);
-        return host === undefined ? { reason: 'nobody has it' } : { location: `on ${host}` };
+        return host === undefined
+          ? { kind: 'no-host', reason: 'nobody has it' }
+          : { kind: 'served', location: `on ${host}` };
       };
       const conditionsOf = (each: Service) => this.#wanted.of(each, allocationOf(each.key), whereOf);
       return this.isAllocator ? { services: this.store, conditionsOf } : undefined;
@@ -257,7 +260,7 @@ test('Allocated says that an address is the host’s own, whatever else there is
   const status = [{ ip: '192.0.2.1', hostname: undefined, ipMode: 'VIP' }];
   const allocation = allocationOf(run(POOLS, [{ ...web, ingress: status }]), 'web');
   // Also while no host has it.
-  const whereOf = () => ({ reason: 'no host has it now' });
+  const whereOf = (): VipLocation => ({ kind: 'no-host', reason: 'no host has it now' });
   const wanted = new WantedConditions().of(
     { ...web, ingress: status },
     allocation,

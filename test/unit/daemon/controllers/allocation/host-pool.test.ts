@@ -107,9 +107,10 @@ test('Services follow the host to a new IP, whatever lbd remembers', () => {
     [['default/web', { old: new Set([OLD]), keepsOld: false, why }]],
   );
   assert.deepEqual(bench.pool.whereIs(OLD, 'default/web' as never), {
+    kind: 'no-host',
     reason: 'it was a host IP, and no host has it any longer',
   });
-  assert.deepEqual(bench.pool.whereIs(NEW, 'default/new' as never), { location: 'on h1' });
+  assert.deepEqual(bench.pool.whereIs(NEW, 'default/new' as never), { kind: 'served', location: 'on h1' });
   assert.equal(bench.pool.whereIs('192.0.2.1' as Ip, 'default/others' as never), undefined);
   bench.addresses = [];
   bench.ranges();

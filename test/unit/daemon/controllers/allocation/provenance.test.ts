@@ -93,8 +93,10 @@ test('a Service gets its VIP back after another controller overwrote it', () => 
 test("a Service's condition records that lbd adopted its VIP, even after the VIP has left the pools", () => {
   const migrated = service('web', { status: ['192.0.2.3'], ingressManager: 'controller' });
   const reason = (one: Service, pools = POOLS) =>
-    wantedConditions(one, allocationOf(run(pools, [one]), 'web'), () => ({ location: 'on h1' }))?.[ALLOCATED]
-      ?.reason;
+    wantedConditions(one, allocationOf(run(pools, [one]), 'web'), () => ({
+      kind: 'served',
+      location: 'on h1',
+    }))?.[ALLOCATED]?.reason;
   assert.equal(reason(migrated), TAKEN_OVER);
   assert.equal(reason({ ...migrated, isIngressOwn: true }), 'Allocated');
   const marked = { ...migrated, conditions: { [ALLOCATED]: { ...ALLOCATED_BY_LBD, reason: TAKEN_OVER } } };
