@@ -8,7 +8,6 @@ import type { ServiceVips } from './quotas.ts';
 import type { VipRequester } from './vip-requester.ts';
 
 /** Whether a pool has host parts: IPv6 interface identifiers such as `::1:7`, which get the network's current prefix. */
-
 export function hasHostParts({ ranges }: Pick<PoolConfig, 'ranges'>): boolean {
   return ranges.some(({ last }) => isHostPart(last));
 }

@@ -6,7 +6,6 @@ import { demandOf, effectiveRequests, isMulti, type VipDemand } from './service-
 import type { Renumbering, VipRequester } from './vip-requester.ts';
 
 /** The Services whose VIPs are being replaced, as at an operator's request (`lbctl reassign`). */
-
 export type Renumberings = ReadonlyMap<ServiceKey, Renumbering>;
 
 /** Selects the VIPs to replace: those in one pool, or those outside all pools. Undefined: all. */

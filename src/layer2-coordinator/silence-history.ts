@@ -7,7 +7,6 @@ import { after, type Instant } from '../lib/time.ts';
  * How long this host remains the last choice for a VIP for which it did not answer ARP. It cannot retest a VIP that has moved, so it
  * assumes that the fault lasts. If none of its VIPs in a subnet answered, it is the last choice for the whole subnet.
  */
-
 export const HISTORY_RETENTION_MS = 3_600_000;
 /** The most VIPs that this host gossips as having failed ARP here. With more, it gossips their whole subnets instead. */
 const MAX_LISTED_VIPS = 8;

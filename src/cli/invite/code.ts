@@ -1,7 +1,6 @@
 import { randomInt } from 'node:crypto';
 
 /** The characters of the one-time code of `lbctl invite` (Crockford's base 32). A code has 16 of them, which makes 80 random bits. */
-
 const CODE_ALPHABET = '0123456789ABCDEFGHJKMNPQRSTVWXYZ';
 const CODE_LENGTH = 16;
 const GROUP_LENGTH = 4;

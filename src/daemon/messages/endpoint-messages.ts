@@ -1,6 +1,6 @@
-import { listNames } from '../../lib/text/list-names.ts';
-
 /** Messages that explain why a host does not serve a VIP with externalTrafficPolicy Local. */
+
+import { listNames } from '../../lib/text/list-names.ts';
 
 const LOCAL_POLICY_PREFIX = 'its externalTrafficPolicy is Local, and';
 const MAX_NAMED = 3;

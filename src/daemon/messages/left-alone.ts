@@ -1,11 +1,11 @@
+/** Messages on why lbd does not manage a Service, with the command that moves it to lbd. For status, `explain`, Events and `lbd check`. */
+
 import type { IgnoredService } from '../../ipam/types.ts';
 import type { Service } from '../../kube/types.ts';
 import { ignoringAnnotation, type ServedClasses, servedClasses } from '../../lib/compat.ts';
 import { formatPrefix } from '../../lib/ip.ts';
 import { listNames } from '../../lib/text/list-names.ts';
 import type { Advice } from '../types.ts';
-
-/** Messages on why lbd does not manage a Service, with the command that moves it to lbd. For status, `explain`, Events and `lbd check`. */
 
 /** The most entries of a Service's `status.loadBalancer.ingress` that a message names. It gives a count of the rest. */
 const MAX_ENTRIES_NAMED = 2;

@@ -1,8 +1,8 @@
+/** Derives the state and the reason of each VIP from the status of its Service. */
+
 import type { AddressStatus } from '../../iface/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Explanation, ServiceStatus } from '../types.ts';
-
-/** Derives the state and the reason of each VIP from the status of its Service. */
 
 /** The status text for one VIP of a Service. Falls back to the Service's text if all its VIPs have the same one. */
 export function reasonOf({ reason, reasons }: ServiceStatus, ip: Ip | undefined): string | undefined {

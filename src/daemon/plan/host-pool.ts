@@ -4,7 +4,6 @@ import type { HostView } from '../../iface/host/nic-selection.ts';
 import { BOTH_FAMILIES, familyOf, type Ip } from '../../lib/ip.ts';
 
 /** Returns the pool with `addresses = ["host"]`, which gives Services the host's own IPs as VIPs, if there is one. */
-
 export function hostPoolOf(pools: readonly PoolConfig[]): PoolConfig | undefined {
   return pools.find(({ rules }) => rules?.isOfHost === true);
 }

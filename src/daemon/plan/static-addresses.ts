@@ -5,7 +5,6 @@ import type { Ip } from '../../lib/ip.ts';
 import { nameMatcher } from '../../lib/text/glob.ts';
 
 /** A static VIP, which comes from `[[address]]` in the configuration instead of from a Service. `rule`: which hosts may serve it. */
-
 export type StaticAddress = { readonly name: string; readonly rule: HostRule };
 
 export type StaticAddresses = ReadonlyMap<Ip, StaticAddress>;

@@ -1,10 +1,3 @@
-import type { Facts } from '../../election/facts/facts.ts';
-import type { ExitKind, ExitWaits } from '../../election/facts/routes.ts';
-import type { HostState } from '../../election/ownership/ineligibility.ts';
-import type { MemberFailure } from '../../election/types.ts';
-import type { PathState } from '../../iface/probing/path-check.ts';
-import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
-
 /**
  * Decides how long standby hosts wait before they advertise the routed VIPs of a host whose lbd has disappeared. Routers keep its
  * routes for a while, and its kernel still forwards. If a standby advertised meanwhile, the routers would rehash and reset
@@ -19,6 +12,13 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
  *   is silent        no, unknown       at most FAILOVER_DELAY_MS
  *   exited           no                not at all
  */
+
+import type { Facts } from '../../election/facts/facts.ts';
+import type { ExitKind, ExitWaits } from '../../election/facts/routes.ts';
+import type { HostState } from '../../election/ownership/ineligibility.ts';
+import type { MemberFailure } from '../../election/types.ts';
+import type { PathState } from '../../iface/probing/path-check.ts';
+import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 
 /** How long a host may be unreachable before its routed VIPs move. Waiting longer would cost clients a second SYN retransmission. */
 export const FAILOVER_DELAY_MS = 1_000;

@@ -1,3 +1,10 @@
+/**
+ * Finds the sub-prefixes ("parts") of a pool's aggregate route that are safe to advertise. Routers send all traffic for an advertised
+ * prefix to the hosts, which drop whatever is not for a VIP. So a prefix must not cover another machine: it must lie within pools and
+ * contain no address that the cluster depends on. A pool's excluded addresses count as part of it: an operator who lists a whole
+ * aggregate wants one route, and many routers reject longer prefixes.
+ */
+
 import type { PoolConfig } from '../../config/types.ts';
 import type { ProtectedAddress } from '../../ipam/types.ts';
 import {
@@ -15,13 +22,6 @@ import {
   specialRoleIn,
 } from '../../lib/ip.ts';
 import { findRange, mergeRanges, type NumberRange, toNumbers } from '../../lib/number-ranges.ts';
-
-/**
- * Finds the sub-prefixes ("parts") of a pool's aggregate route that are safe to advertise. Routers send all traffic for an advertised
- * prefix to the hosts, which drop whatever is not for a VIP. So a prefix must not cover another machine: it must lie within pools and
- * contain no address that the cluster depends on. A pool's excluded addresses count as part of it: an operator who lists a whole
- * aggregate wants one route, and many routers reject longer prefixes.
- */
 
 /** Advertise no sub-prefix of fewer than 64 addresses, because each loses its first and last address. Use host routes instead. */
 const MIN_SUBPREFIX_HOST_BITS = 6;

@@ -1,12 +1,12 @@
-import type { HostView } from '../../iface/host/nic-selection.ts';
-import { type Family, familyOf, prefixContains, unusableReason, V4_LINK_LOCAL } from '../../lib/ip.ts';
-import { after, type Instant } from '../../lib/time.ts';
-
 /**
  * Decides whether this host knows enough subnets to classify a VIP as routed. Just after a boot, a VIP may be outside all known
  * subnets only because a NIC has no address yet, or because the members in that subnet have not been seen. On kube-lb0, such a VIP
  * could have duplicate owners. A family that is ready stays ready, because lbd remembers subnets.
  */
+
+import type { HostView } from '../../iface/host/nic-selection.ts';
+import { type Family, familyOf, prefixContains, unusableReason, V4_LINK_LOCAL } from '../../lib/ip.ts';
+import { after, type Instant } from '../../lib/time.ts';
 
 /** How long to wait for the network after startup. A switch port with spanning tree forwards nothing for 2 x 15 s. */
 export const NETWORK_WAIT_MS = 30_000;
@@ -14,8 +14,6 @@ export const NETWORK_WAIT_MS = 30_000;
 /** The uptime after which a boot is over. An lbd that starts later waits only briefly for the host's IP addresses. */
 export const MAX_BOOT_MS = 300_000;
 export const RESTART_WAIT_MS = 5_000;
-
-/** Link-local addresses, which a host assigns to itself when it gets no other (RFC 3927). */
 
 export type ReadinessInputs = {
   readonly host: HostView;

@@ -3,7 +3,6 @@ import { isSameList } from '../../lib/comparison.ts';
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 
 /** How many endpoints of a Service get traffic from kube-proxy: on this host and in total. */
-
 export type EndpointCount = {
   readonly here: number;
   readonly anywhere: number;

@@ -1,7 +1,3 @@
-import type { ServiceKey } from '../../kube/types.ts';
-import type { Ip } from '../../lib/ip.ts';
-import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-
 /**
  * Decides which nodes may have the VIP of a `Local` Service while its pods move. An EndpointSlice lists a new node before kube-proxy
  * there has its rules, and until then the node drops connections. kube-proxy returns 200 on the `healthCheckNodePort` only after
@@ -11,6 +7,10 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
  *
  * A node does not wait if no other node could serve meanwhile. Each host probes for itself, so gossip is not involved.
  */
+
+import type { ServiceKey } from '../../kube/types.ts';
+import type { Ip } from '../../lib/ip.ts';
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 export const PROBE_EVERY_MS = 100;
 /** How long the old node may keep the VIP after the new node's kube-proxy is ready. The overlap lets the new node notice first. */

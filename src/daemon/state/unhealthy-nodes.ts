@@ -1,7 +1,3 @@
-import type { Node, NodeName } from '../../kube/types.ts';
-import { NODE_FAULTS } from '../../lib/text/node-faults.ts';
-import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-
 /**
  * Finds the hosts that should hand their VIPs over because their Node was deleted or, if so configured, is not ready. Pure.
  *
@@ -13,6 +9,10 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
  * - While the API server is unreachable, only the allocator's gossip counts. When it is back, the 30 s of unconfirmed Nodes start again.
  * - While more than half of the Nodes are not ready, the control plane is the likely cause, and `not ready` is ignored.
  */
+
+import type { Node, NodeName } from '../../kube/types.ts';
+import { NODE_FAULTS } from '../../lib/text/node-faults.ts';
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 export const UNHEALTHY_AFTER_MS = 30_000;
 /** The most Nodes tracked. At the limit, a new Node is tracked only if it can replace a deleted, unused one. */

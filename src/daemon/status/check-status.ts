@@ -1,7 +1,7 @@
+/** Describes the health check of an [[address]], for `lbctl status`, `explain` and `doctor`. Pure. */
+
 import { summarizeNames } from '../messages/endpoint-messages.ts';
 import type { CheckStatus } from '../types.ts';
-
-/** Describes the health check of an [[address]], for `lbctl status`, `explain` and `doctor`. Pure. */
 
 /** Builds a text such as "tcp://:53 passes on edge-1; does not pass on edge-3". Gossip does not say if edge-3 fails the check or lacks it. */
 export function checkSummary({ text, passingOn, failingOn }: CheckStatus): string {

@@ -1,3 +1,5 @@
+/** Computes the status conditions that lbd sets on a Service. Pure. */
+
 import { allocatedMessage } from '../../ipam/sharing-record.ts';
 import type { Allocation, Refusal, RefusalCode } from '../../ipam/types.ts';
 import { MAX_MESSAGE_LENGTH } from '../../kube/objects.ts';
@@ -20,8 +22,6 @@ import type { Ip } from '../../lib/ip.ts';
 import { printable } from '../../lib/text/printable.ts';
 import type { StatusWrite } from '../plan/allocation-plan.ts';
 import { BY_ROUTING, type VipLocation } from './vip-location.ts';
-
-/** Computes the status conditions that lbd sets on a Service. Pure. */
 
 /** Removes all of lbd's conditions, for a Service that lbd does not manage. */
 const NO_CONDITIONS: ConditionChanges = { [ALLOCATED]: null, [ANNOUNCED]: null, [EGRESS]: null };

@@ -1,3 +1,5 @@
+/** Builds the status page's data (`GET /status.json`) from the status document. Pure. */
+
 import { HOST_KEYWORD } from '../../config/defaults.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import type { Family, Ip } from '../../lib/ip.ts';
@@ -16,8 +18,6 @@ import type {
   ServiceStatus,
   StatusDocument,
 } from '../types.ts';
-
-/** Builds the status page's data (`GET /status.json`) from the status document. Pure. */
 
 export const PAGE_VERSION = 1;
 

@@ -1,3 +1,5 @@
+/** The problems that this host's ARP and NDP probes have found. Pure. */
+
 import type { Election } from '../../election/election.ts';
 import { addressesOf } from '../../election/member-addresses.ts';
 import type { Peer } from '../../election/peers.ts';
@@ -8,8 +10,6 @@ import type { Layer2Coordinator } from '../../layer2-coordinator/layer2-coordina
 import type { Ip } from '../../lib/ip.ts';
 import { MAX_LISTED, problem, problemList } from '../messages/problems/problem.ts';
 import type { Problem } from '../types.ts';
-
-/** The problems that this host's ARP and NDP probes have found. Pure. */
 
 /** The consequence of a host not answering probes, for each feature that probes hosts. Also reported for hosts that left gossip. */
 const EFFECT_BY_FEATURE: Readonly<Record<string, string>> = {

@@ -1,3 +1,5 @@
+/** Presents the VIPs of [[address]] like Services, under their names, for the status and `lbctl explain`. Pure. */
+
 import type { StaticAddressConfig } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
 import type { MemberView } from '../../election/explain.ts';
@@ -11,8 +13,6 @@ import { joinReasons, reasonsOf } from '../messages/service-reason.ts';
 import type { CheckStatus, Explanation, Problem, ServiceStatus } from '../types.ts';
 import { checkFailure, localFailureText } from './check-status.ts';
 import { areUnservedOnlyAs, type LocationSources, whereIs, whyUnserved } from './vip-location.ts';
-
-/** Presents the VIPs of [[address]] like Services, under their names, for the status and `lbctl explain`. Pure. */
 
 /** Returns why the health check of an [[address]] fails on this host; undefined if it passes or does not run here. */
 export type FailureOf = (name: string) => string | undefined;

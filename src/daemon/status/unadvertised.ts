@@ -5,7 +5,6 @@ import type { VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';
 
 /** The routed VIPs whose route no host advertises, for status, doctor and Events. The usual cause is a typo in a pool. */
-
 export function unadvertisedIn(plan: VipPlan | undefined): VipPlan['addresses'] {
   return plan?.addresses.filter(({ isUnadvertised }) => isUnadvertised) ?? [];
 }

@@ -40,7 +40,6 @@ import {
 } from './probing.ts';
 
 /** The probe timing for a VIP that recently had an owner. */
-
 const REACQUIRE_TIMING = uniformTiming(20);
 /** How long a "no reply" result stays valid for a VIP that recently had an owner. */
 const REACQUIRE_RESULT_VALID_MS = 300;

@@ -6,7 +6,6 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
 import type { IfIndex } from '../types.ts';
 
 /** The number of unanswered probes that a failover needs. */
-
 export const FAILOVER_PROBE_COUNT = 3;
 export const FAILOVER_PROBE_INTERVAL_MS = 15;
 export const FAILOVER_PROBING_MS = FAILOVER_PROBE_COUNT * FAILOVER_PROBE_INTERVAL_MS;

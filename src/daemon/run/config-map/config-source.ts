@@ -1,3 +1,11 @@
+/**
+ * Loads this host's configuration: the ConfigMap named in its local files, with those files merged on top. The files must be valid
+ * alone, because a new host may start before it can read the ConfigMap.
+ *
+ * Each ConfigMap text is validated together with the files, and accepted or rejected as a whole. After a rejection the last good text
+ * stays in use. A reload retries the rejected text, because changed files may make it valid.
+ */
+
 import { configMapTitle } from '../../../config/config-map.ts';
 import {
   type ConfigMapText,
@@ -12,14 +20,6 @@ import { type SavedState, savedConfigMap, savedState } from '../../../kube/io/co
 import { fetchConfigMap } from '../../../kube/io/fetch-config-map.ts';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import { missingEntryText } from './entries.ts';
-
-/**
- * Loads this host's configuration: the ConfigMap named in its local files, with those files merged on top. The files must be valid
- * alone, because a new host may start before it can read the ConfigMap.
- *
- * Each ConfigMap text is validated together with the files, and accepted or rejected as a whole. After a rejection the last good text
- * stays in use. A reload retries the rejected text, because changed files may make it valid.
- */
 
 /** How long the first start waits for the ConfigMap. Later starts use the saved text. */
 const FIRST_READ_TIMEOUT_MS = 3_000;

@@ -1,7 +1,7 @@
+/** Messages about the ConfigMap's data entries, of which lbd reads only `lbd.toml`. Shared by the daemon and the CLI. */
+
 import { quote } from '../../../config/problem.ts';
 import { CONFIG_KEY } from '../../../kube/objects.ts';
-
-/** Messages about the ConfigMap's data entries, of which lbd reads only `lbd.toml`. Shared by the daemon and the CLI. */
 
 /** The error for a ConfigMap without `lbd.toml`. `others` lists the entries that it has instead. */
 export function missingEntryText(others: readonly string[]): string {

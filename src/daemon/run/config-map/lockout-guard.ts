@@ -1,13 +1,3 @@
-import { isDeepStrictEqual } from 'node:util';
-import { revisionOf } from '../../../config/io/load.ts';
-import type { RoutedConfig, StaticAddressConfig } from '../../../config/types.ts';
-import type { ApiContact } from '../../../kube/io/cluster.ts';
-import type { SavedLockout } from '../../../kube/io/config-map-file.ts';
-import type { Ip } from '../../../lib/ip.ts';
-import type { Instant } from '../../../lib/time.ts';
-import type { ConfigSource } from './config-source.ts';
-import { apiServerIps, type LockoutRisk, riskOf } from './lockout.ts';
-
 /**
  * Rolls back a ConfigMap revision that cuts this host off from the API server, and so from any later fix to the ConfigMap.
  *
@@ -20,6 +10,16 @@ import { apiServerIps, type LockoutRisk, riskOf } from './lockout.ts';
  * makes the API server reachable for those that have not. Time is counted in calls of `tick()`, so a stall of this host is not an
  * outage.
  */
+
+import { isDeepStrictEqual } from 'node:util';
+import { revisionOf } from '../../../config/io/load.ts';
+import type { RoutedConfig, StaticAddressConfig } from '../../../config/types.ts';
+import type { ApiContact } from '../../../kube/io/cluster.ts';
+import type { SavedLockout } from '../../../kube/io/config-map-file.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { Instant } from '../../../lib/time.ts';
+import type { ConfigSource } from './config-source.ts';
+import { apiServerIps, type LockoutRisk, riskOf } from './lockout.ts';
 
 export const ROLLBACK_AFTER_S = 10;
 

@@ -1,3 +1,8 @@
+/**
+ * Serves JSON over HTTP on a unix socket, for `lbctl` and `curl --unix-socket`: documents such as `GET /v1/status`, and commands such
+ * as `POST /v1/drain`. The socket's permissions control access: root and members of the groups `lbctl` and `lbd` may use both.
+ */
+
 import { lchownSync, lstatSync, rmSync } from 'node:fs';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { dirname } from 'node:path';
@@ -10,11 +15,6 @@ import { runInSlices } from '../../../sys/time-slices.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
 import { limitConnections } from '../metrics/connection-limit.ts';
 import { ResponseQueue } from './response-queue.ts';
-
-/**
- * Serves JSON over HTTP on a unix socket, for `lbctl` and `curl --unix-socket`: documents such as `GET /v1/status`, and commands such
- * as `POST /v1/drain`. The socket's permissions control access: root and members of the groups `lbctl` and `lbd` may use both.
- */
 
 /** The socket gets mode 0660. */
 const SOCKET_UMASK = 0o117;

@@ -1,9 +1,9 @@
-import { threadCpuMs } from '../../../sys/clock.ts';
-
 /**
  * Serializes and rate-limits requests on the control socket. Building a response blocks the event loop, which also renews VIPs and
  * sends heartbeats. So a delay follows each response: a client that polls in a loop gets slow responses, and delays nothing else.
  */
+
+import { threadCpuMs } from '../../../sys/clock.ts';
 
 /** The maximum share of the event loop's time that responses may use. */
 const MAX_CPU_SHARE = 0.2;

@@ -1,3 +1,11 @@
+/**
+ * Backs off when lbd crashes repeatedly (a bug, a signal, out of memory). Otherwise systemd would restart it twenty times a second.
+ *
+ * lbd records each start in a file that a clean exit removes, so records found at startup mean crashes. The first restarts are
+ * immediate, so that no VIP is lost. From the fifth start within a minute, the delay doubles from 1 s to 10 s. It never exceeds a
+ * third of the VIP lifetime, so even a short-lived lbd renews them. A configuration change or a stop ends the delay.
+ */
+
 import { rmSync } from 'node:fs';
 import {
   type Environment,
@@ -6,14 +14,6 @@ import {
   writeRuntimeFile,
 } from '../../../sys/files/runtime-file.ts';
 import { backOff } from './restart-backoff.ts';
-
-/**
- * Backs off when lbd crashes repeatedly (a bug, a signal, out of memory). Otherwise systemd would restart it twenty times a second.
- *
- * lbd records each start in a file that a clean exit removes, so records found at startup mean crashes. The first restarts are
- * immediate, so that no VIP is lost. From the fifth start within a minute, the delay doubles from 1 s to 10 s. It never exceeds a
- * third of the VIP lifetime, so even a short-lived lbd renews them. A configuration change or a stop ends the delay.
- */
 
 const CRASH_WINDOW_MS = 60_000;
 const IMMEDIATE_STARTS = 4;

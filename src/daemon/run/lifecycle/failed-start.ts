@@ -1,3 +1,10 @@
+/**
+ * Backs off when lbd cannot start. Otherwise systemd would restart it twenty times a second.
+ *
+ * After a first failure the process exits at once, so that `systemctl start` reports it without delay. If the same failure repeats,
+ * the process waits before it exits, doubling from 1 s to 10 s. A configuration change or a stop ends the wait.
+ */
+
 import { createHash } from 'node:crypto';
 import { rmSync } from 'node:fs';
 import {
@@ -7,13 +14,6 @@ import {
   writeRuntimeFile,
 } from '../../../sys/files/runtime-file.ts';
 import { backOff } from './restart-backoff.ts';
-
-/**
- * Backs off when lbd cannot start. Otherwise systemd would restart it twenty times a second.
- *
- * After a first failure the process exits at once, so that `systemctl start` reports it without delay. If the same failure repeats,
- * the process waits before it exits, doubling from 1 s to 10 s. A configuration change or a stop ends the wait.
- */
 
 const MIN_BACKOFF_MS = 1_000;
 const MAX_BACKOFF_MS = 10_000;

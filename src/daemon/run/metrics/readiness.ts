@@ -1,7 +1,6 @@
 import type { AddressStatus } from '../../../iface/types.ts';
 
 /** The inputs of `GET /readyz`, which reports whether this host serves all the VIPs that it should. */
-
 export type ReadinessSources = {
   /** False until lbd has enough data to decide which VIPs belong on this host. */
   readonly hasPlan: boolean;

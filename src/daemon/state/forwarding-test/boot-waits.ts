@@ -1,7 +1,3 @@
-import type { ProxyRules } from '../../../kube/io/kube-proxy-metrics.ts';
-import { BOTH_FAMILIES, FAMILY_NAMES, familyOf } from '../../../lib/ip.ts';
-import type { ProbeTarget } from './probe-targets.ts';
-
 /**
  * Lists the conditions that a host waits for after a boot, before it counts as able to forward traffic. Pure.
  *
@@ -16,6 +12,10 @@ import type { ProbeTarget } from './probe-targets.ts';
  *
  * Conditions that a healthy host may never meet have a timeout. It starts when all waits without a timeout have ended.
  */
+
+import type { ProxyRules } from '../../../kube/io/kube-proxy-metrics.ts';
+import { BOTH_FAMILIES, FAMILY_NAMES, familyOf } from '../../../lib/ip.ts';
+import type { ProbeTarget } from './probe-targets.ts';
 
 /** Timeout for reaching a NodePort: a custom `nodePortAddresses` of kube-proxy may exclude the Node's InternalIP. */
 const NODE_PORT_TIMEOUT_MS = 10_000;

@@ -1,11 +1,11 @@
+/** Chooses the targets of the test connections that prove that a host can forward traffic. Pure. */
+
 import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { EndpointSlice, Node, NodeName, Service, ServiceKey } from '../../../kube/types.ts';
 import { fairOrder } from '../../../lib/fair-share.ts';
 import { type Family, familyOf, type Ip, type Prefix, parseIp, prefixContains } from '../../../lib/ip.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import { ProxiedEndpoints, type ProxiedSlice } from './proxied-endpoints.ts';
-
-/** Chooses the targets of the test connections that prove that a host can forward traffic. Pure. */
 
 /** The most pod ports or NodePorts of one namespace that are candidates for test connections. */
 export const MAX_TARGETS_PER_NAMESPACE = 64;

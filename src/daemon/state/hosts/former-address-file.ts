@@ -1,3 +1,5 @@
+/** Persists the last VIPs of each Service in `former-addresses.json` in the state directory. */
+
 import type { AllocationInput } from '../../../ipam/allocate.ts';
 import {
   FormerAddresses,
@@ -14,8 +16,6 @@ import { after, type Instant, instant, NEVER } from '../../../lib/time.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import { readRecord, recordText, type StateDocument, StateRecord } from '../../../sys/files/state-record.ts';
 import { type StoredClock, StoredTimes } from '../../../sys/files/stored-times.ts';
-
-/** Persists the last VIPs of each Service in `former-addresses.json` in the state directory. */
 
 /** Enough for the maximum number of Services, with the longest names and two VIPs each. */
 const MAX_FILE_BYTES = 16 * 1_024 * 1_024;

@@ -1,3 +1,5 @@
+/** Persists `HostAddresses` in the state directory, so that lbd knows the other hosts' addresses right after it starts. */
+
 import * as z from 'zod/mini';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { ipSchema, lenientField, validItems, withConversion } from '../../../lib/state-schemas.ts';
@@ -5,8 +7,6 @@ import type { Instant } from '../../../lib/time.ts';
 import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
 import type { StoredTimes } from '../../../sys/files/stored-times.ts';
 import { type KnownAddress, MAX_HOST_ADDRESSES } from './host-addresses.ts';
-
-/** Persists `HostAddresses` in the state directory, so that lbd knows the other hosts' addresses right after it starts. */
 
 /** Enough for `MAX_HOST_ADDRESSES` entries with the longest names. */
 const MAX_FILE_BYTES = 32 << 20;

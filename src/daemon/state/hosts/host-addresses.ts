@@ -1,6 +1,3 @@
-import { familyOf, type Ip } from '../../../lib/ip.ts';
-import { after, type Instant, instant } from '../../../lib/time.ts';
-
 /**
  * Tracks which addresses belong to hosts, so that none is used as a VIP, even while its host is off. Pure; saved by `host-address-record.ts`.
  *
@@ -13,6 +10,9 @@ import { after, type Instant, instant } from '../../../lib/time.ts';
  * now, which another load balancer had added. Nodes also list VIPs, when kubelet mistakes one for the host's address. So a VIP that
  * is older than the Node's listing stays with its Service, unless a member has it on a NIC.
  */
+
+import { familyOf, type Ip } from '../../../lib/ip.ts';
+import { after, type Instant, instant } from '../../../lib/time.ts';
 
 /** How long an address stays blocked for VIPs after neither a Node nor a gossip member reports it. */
 export const FORGET_ADDRESS_AFTER_MS = 7 * 24 * 3_600_000;
