@@ -233,6 +233,7 @@ export class HeldAddresses {
     const { kernel, announcing, convergeAt, report, onExpired } = this.#options;
     const { target } = vip;
     const inKernel = kernel.get(ip, target);
+    vip.missingSince = inKernel === undefined ? (vip.missingSince ?? now) : undefined;
     const action = maintenanceFor(vip, inKernel, isSecondary(ip, target), this.lifetimeMs, now);
     if (action.kind === 'nothing') return;
     if (action.kind === 'lost') return onExpired(ip, vip, now);

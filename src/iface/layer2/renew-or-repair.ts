@@ -23,19 +23,17 @@ export type RenewOrRepair =
  * it, and `renew` if the last renewal failed or the VIP must switch between permanent and expiring.
  */
 export function maintenanceFor(
-  vip: HeldVip,
+  vip: Readonly<HeldVip>,
   inKernel: KernelVip | undefined,
   isSecondary: boolean,
   lifetimeMs: number,
   now: Instant,
 ): RenewOrRepair {
-  if (inKernel !== undefined) vip.missingSince = undefined;
   if (inKernel !== undefined && !isChanged(vip, inKernel, lifetimeMs, now)) {
     const hasRightPermanence = (inKernel.validUntil === NEVER) === (lifetimeMs === 0);
     return { kind: hasRightPermanence && vip.renewError === undefined ? 'nothing' : 'renew' };
   }
   if (now >= renewDeadline(vip)) return { kind: 'lost' };
-  if (inKernel === undefined) vip.missingSince ??= now;
   const until = Math.max(
     vip.lastRepair === undefined ? now : nextRepairAt(vip.lastRepair),
     inKernel === undefined && isSecondary ? after(vip.missingSince ?? now, SECONDARY_READD_DELAY_MS) : now,
