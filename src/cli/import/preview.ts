@@ -21,6 +21,9 @@ import { renderTable, renderTables } from './toml.ts';
 import type { Resource, Tables } from './types.ts';
 import { valueAt } from './warnings.ts';
 
+/** The section on what the preview cannot see from here. */
+export const HOSTS_TITLE = 'Hosts';
+
 /** `server` is the API server's URL. Rejects with an LbdError if a request fails. */
 export async function previewOf(
   tables: Tables,
@@ -70,7 +73,7 @@ export async function previewOf(
     }),
     { title: 'Ports', remarks: truncateRemarks(describeExternalIps(config, ofType('Service'))) },
     {
-      title: 'Hosts',
+      title: HOSTS_TITLE,
       remarks: [
         unseen('their NICs and subnets, which decide whether a VIP is layer 2 or routed, and on which NIC.'),
         unseen('the return paths of VIPs on a second NIC.'),

@@ -8,7 +8,7 @@ import { renderReport } from '../check/check-report.ts';
 import type { CliIo } from '../cli-io.ts';
 import { projectsWithPools, readCluster } from '../import/cluster.ts';
 import { convert, renderWarnings } from '../import/import.ts';
-import { previewOf } from '../import/preview.ts';
+import { HOSTS_TITLE, previewOf } from '../import/preview.ts';
 import { PROJECTS, type ProjectName } from '../import/projects.ts';
 import { renderTable, renderTables } from '../import/toml.ts';
 import { ImportWarnings } from '../import/warnings.ts';
@@ -106,7 +106,7 @@ async function showImport(
   // Leave out the advice that setup follows by itself: it writes these tables, and checks this host.
   const notes = warnings.all().filter(({ resource }) => hostBlocks.every(([header]) => header !== resource));
   const preview = (await previewOf({ ...tables, host }, resources, api)).filter(
-    ({ title }) => title !== 'Hosts',
+    ({ title }) => title !== HOSTS_TITLE,
   );
   io.out(`\n${renderReport(preview)}\n`);
   if (notes.length > 0) io.out(`${renderWarnings(notes)}\n`);
