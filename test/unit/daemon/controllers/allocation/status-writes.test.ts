@@ -510,7 +510,7 @@ test('close() stops all timers and ignores later responses', async (t) => {
   assert.deepEqual(bench.events, []);
 });
 
-test('reserve() returns the same objects as long as nothing changes', async () => {
+test('withPendingWrites() returns the same objects as long as nothing changes', async () => {
   const bench = new AllocatorBench().put(A, OLD).plan();
   const first = [...bench.allocator.withPendingWrites(bench.store)];
   const second = [...bench.allocator.withPendingWrites(bench.store)];
