@@ -10,10 +10,12 @@
  *   only src/nft knows the kernel's registers and expressions; tables use its rule language
  *   an optional feature (daemon/features) is pure outside its io/ and feature.ts, and only run/features.ts imports it
  *   the daemon asks `Peers` about the hosts, and an optional feature imports only the listed files of the election
+ *   the CLI imports only the daemon's files in cli-imports.ts
  */
 
 import { globSync, readFileSync } from 'node:fs';
 import { dirname, join, normalize } from 'node:path';
+import { DAEMON_FOR_CLI } from './cli-imports.ts';
 import { blank, type Import, importsOf } from './source-text.ts';
 
 export type Finding = { readonly path: string; readonly line: number; readonly problem: string };
@@ -177,6 +179,8 @@ function relativeProblem(path: string, target: string, typeOnly: boolean): strin
     if (!isListed(target, 'src/election/', allowed))
       return `imports ${target}: an optional feature sees the election only through Peers and ElectionView`;
   }
+  if (from === 'cli' && to === 'daemon' && !isListed(target, 'src/daemon/', DAEMON_FOR_CLI))
+    return `imports ${target}, which scripts/cli-imports.ts does not list`;
   const [fromLayer, toLayer] = [layerOf(from), layerOf(to)];
   if (fromLayer < 0) return `is in no known part of src (${LAYERS.flat().join(', ')})`;
   if (toLayer < 0) return `imports ${target}, which is in no known part of src`;

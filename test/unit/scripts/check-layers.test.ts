@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict';
+import { globSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { describe, it } from 'node:test';
 import { checkCycles, checkFile } from '../../../scripts/check-layers.ts';
+import { DAEMON_FOR_CLI } from '../../../scripts/cli-imports.ts';
 
 /** The findings of a file, each as `line: problem` up to the first colon of its explanation. */
 function problems(path: string, source: string): string[] {
@@ -10,7 +13,7 @@ function problems(path: string, source: string): string[] {
 describe('import layers', () => {
   const allowed: readonly (readonly [path: string, source: string])[] = [
     ['src/main.ts', "import { lbd } from './cli/lbd.ts';"],
-    ['src/cli/lbd.ts', "const { run } = await import('../daemon/run.ts');"],
+    ['src/cli/lbd.ts', "const { run } = await import('../daemon/run/lifecycle/run.ts');"],
     ['src/daemon/run/run.ts', "import { Watch } from '../../kube/io/watch.ts';"],
     ['src/daemon/run/run.ts', "import { monotonicMs } from '../../sys/clock.ts';"],
     ['src/daemon/status/status.ts', "import { plan } from '../plan/plan.ts';"],
@@ -176,6 +179,23 @@ describe('nftables', () => {
     assert.match(importing(table, '../../../nft/expressions.ts'), /outside src\/nft/);
     assert.equal(importing(table, '../../../nft/fields.ts'), '');
     assert.equal(importing('src/nft/sets.ts', './constants.ts'), '');
+  });
+});
+
+describe('the CLI', () => {
+  it('imports only the listed files of the daemon', () => {
+    const importing = (file: string) => problems('src/cli/x.ts', `await import('../daemon/${file}');`).join();
+    assert.equal(importing('types.ts') + importing('messages/problems/problem.ts'), '');
+    assert.match(importing('controllers/reconciler.ts'), /cli-imports\.ts does not list/);
+  });
+
+  it('uses every entry of that list', () => {
+    const files = globSync(join(import.meta.dirname, '../../../src/cli/**/*.ts'));
+    const sources = files.map((file) => readFileSync(file, 'utf8')).join();
+    assert.deepEqual(
+      DAEMON_FOR_CLI.filter((entry) => !sources.includes(`/daemon/${entry}`)),
+      [],
+    );
   });
 });
 
