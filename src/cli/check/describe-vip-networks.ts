@@ -57,7 +57,7 @@ export function describeVipNetworks(
 
 function otherHostsOf({ election, nodes }: ClusterInputs) {
   return [
-    ...liveMembers(election).map(({ name, segments, endpoint }) => ({
+    ...othersNotConfirmedDown(election).map(({ name, segments, endpoint }) => ({
       name,
       subnets: segments.map(parsePrefix).flatMap((prefix) => (prefix.ok ? prefix.value : [])),
       ips: [endpoint.ip],
@@ -66,7 +66,8 @@ function otherHostsOf({ election, nodes }: ClusterInputs) {
   ];
 }
 
-function liveMembers(election: ClusterInputs['election']) {
+/** Includes members with a failure report, as `trackSuspensions()` does: a restart of their lbd does not end an overlap of subnets. */
+function othersNotConfirmedDown(election: ClusterInputs['election']) {
   return (election?.members ?? []).filter(
     ({ isSelf, state }) => !isSelf && (state === 'alive' || state === 'suspect'),
   );
