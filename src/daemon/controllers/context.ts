@@ -25,8 +25,10 @@ export type Changes = {
   config: [config: Config];
 
   // Changes on this host:
-  /** The kernel's links, addresses or routes changed. */
+  /** The kernel's links, addresses or routes changed. Not emitted for pods' links. */
   kernel: [changes: KernelChanges];
+  /** A route to a single pod on this host was added or removed. */
+  'pod-routes': [];
   /** A NIC changed, or a layer 2 VIP has a new owner, probe result or state. */
   'vips-changed': [];
   /** A layer 2 VIP was added, lost, repaired or found in conflict. This goes to the log and into a Kubernetes Event. */

@@ -31,6 +31,11 @@ export class ChosenNics {
     }
   }
 
+  /** The names of the NICs that have been chosen so far, for any family. */
+  get names(): readonly string[] {
+    return [...this.#nicNames.values()].flat();
+  }
+
   choiceAt(now: Instant): NicChoice {
     for (const [family, since] of this.#noRouteSince)
       if (!this.#nicNames.has(family) && now >= after(since, DEFAULT_ROUTE_WAIT_MS))

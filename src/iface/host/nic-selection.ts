@@ -34,6 +34,7 @@ import { HostSubnets } from './host-subnets.ts';
 import { isLinkUp } from './link-damping.ts';
 import { canHoldVips, type Nic, toMatchable } from './nic.ts';
 import { EVERY_NIC, type NicChoice, type NicRule, type NicRules, nicMatcher } from './nic-rules.ts';
+import type { PodLinkSet } from './pod-links.ts';
 import { isProxyAddress, isProxyLink } from './proxy-links.ts';
 import { placeVipNetworks, type VipNetwork, vipNetworkOf, vipNetworksOn } from './vip-networks.ts';
 
@@ -57,7 +58,8 @@ export type HostView = {
   /** The host's own addresses (not lbd's), each with the name of its link. */
   readonly ownAddresses: ReadonlyMap<Ip, string>;
   readonly gateways: ReadonlySet<Ip>;
-  readonly macs: ReadonlySet<Mac>;
+  /** The MACs of the host's links. This includes the current links of pods, which are not otherwise part of the snapshot. */
+  readonly macs: Pick<ReadonlySet<Mac>, 'has'>;
   /** True if Cilium is this host's CNI, even while its agent is down. IPv4 VIPs then use the subnet's prefix length, not /32 (ADR 11). */
   readonly isCiliumNode?: boolean;
   /** True if the Service proxy uses IPVS. Every node then treats every VIP as its own address. */
@@ -94,6 +96,7 @@ export type HostNetwork = {
   readonly links: Iterable<Link>;
   readonly addresses: Iterable<KernelAddress>;
   readonly routes: readonly KernelRoute[];
+  readonly podLinks?: PodLinkSet | undefined;
 };
 
 export const EMPTY_HOST: HostView = {
@@ -115,8 +118,11 @@ export function buildHostView(
   isOurs: (address: KernelAddress) => boolean,
   formerNames: ReadonlyMap<IfIndex, string> = NO_NAMES,
 ): HostView {
+  const { podLinks } = kernel;
   const links = new Map(
-    [...kernel.links].filter((link) => !isHelperLink(link)).map((link) => [link.index, link]),
+    [...kernel.links]
+      .filter((link) => !isHelperLink(link) && podLinks?.has(link.index) !== true)
+      .map((link) => [link.index, link]),
   );
   const ownAddresses = new Map<Ip, string>();
   const addresses: KernelAddress[] = [];
@@ -220,7 +226,8 @@ export function buildHostView(
     unusable,
     ownAddresses,
     gateways,
-    macs,
+    // An unused veth on the VIPs' wire looks like a pod's link, and may answer this host's own probes.
+    macs: podLinks === undefined ? macs : { has: (mac) => macs.has(mac) || podLinks.hasMac(mac) },
     isCiliumNode,
     hasIpvs,
     signature,

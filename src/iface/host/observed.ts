@@ -1,11 +1,20 @@
 /**
  * A cache of the kernel's links, addresses and routes. Notifications update the links and addresses. Routes are dumped again after
  * any possible change (`routesStale`), because the kernel silently drops IPv4 routes when a link goes down or a source address is
- * removed (fib_sync_down_dev, fib_sync_down_addr in net/ipv4/fib_semantics.c). `host-routes.ts` has the one exception. The state is
- * mutable, because a host may hold 10,000 addresses.
+ * removed (fib_sync_down_dev, fib_sync_down_addr in net/ipv4/fib_semantics.c). `host-routes.ts` and `pod-links.ts` have the
+ * exceptions. The state is mutable, because a host may hold 10,000 addresses.
  */
 
-import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix, prefixOf } from '../../lib/ip.ts';
+import {
+  FAMILY_BITS,
+  familyOf,
+  formatPrefix,
+  type Ip,
+  LINK_LOCAL,
+  type Prefix,
+  prefixContains,
+  prefixOf,
+} from '../../lib/ip.ts';
 import type { NetlinkMessage } from '../netlink/netlink-codec.ts';
 import {
   IFA_F_NOPREFIXROUTE,
@@ -23,6 +32,7 @@ import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type 
 import { HostRoutes } from './host-routes.ts';
 import { isLinkUp } from './link-damping.ts';
 import { type NextHop, NextHops } from './next-hops.ts';
+import { type PodLinkSet, PodLinks } from './pod-links.ts';
 import { isProxyLink } from './proxy-links.ts';
 
 /** Identifies an address, as in `2 192.0.2.10/24`. A NIC can have one IP several times, with different prefix lengths or peers. */
@@ -56,6 +66,8 @@ export type KernelState = {
   readonly links: ReadonlyMap<IfIndex, Link>;
   readonly addresses: ReadonlyMap<AddressKey, KernelAddress>;
   readonly v6Count: number;
+  /** Which of the links lead to pods. They are cached with their addresses and routes, but `KernelChanges` leaves them out. */
+  readonly podLinks?: PodLinkSet;
   /** The main table's default and on-link unicast routes, one entry per next hop. Excludes the many routes on lbd's dummy link. */
   readonly routes: readonly KernelRoute[];
   /** The gateways of the host's static, DHCP and router advertisement routes, including non-default routes. */
@@ -99,6 +111,9 @@ export class KernelStateCache implements KernelState {
   readonly #addresses = new Map<AddressKey, KernelAddress>();
   #v6Count = 0;
   #routes: readonly KernelRoute[] = [];
+  readonly #podLinks: PodLinks;
+  /** `#routes` followed by the routes to pods, and the two lists that this was made from. */
+  #allRoutes: Readonly<Record<'all' | 'ofHost' | 'ofPods', readonly KernelRoute[]>> | undefined;
   #ownRoutes: readonly KernelRoute[] = [];
   #coveringRoutes: readonly KernelRoute[] = [];
   /** The destinations whose routes lbd also caches: every prefix that covers an aggregate of routed VIPs, as text. */
@@ -124,8 +139,16 @@ export class KernelStateCache implements KernelState {
   #linkTransitions = new Map<IfIndex, number>();
   readonly #isOwnPort: (portId: number) => boolean;
 
-  /** `ownRoutes` selects the routes that lbd creates, if any. `isOwnPort` recognises lbd's own netlink sockets in notifications. */
-  constructor(ownRoutes?: RouteFilter, isOwnPort: (portId: number) => boolean = () => false) {
+  /**
+   * `ownRoutes` selects the routes that lbd creates, if any. `isOwnPort` recognises lbd's own netlink sockets in notifications.
+   * A link for which `isLinkNeeded` returns true never counts as a pod's.
+   */
+  constructor(
+    ownRoutes?: RouteFilter,
+    isOwnPort: (portId: number) => boolean = () => false,
+    isLinkNeeded: (link: Link) => boolean = () => true,
+  ) {
+    this.#podLinks = new PodLinks(isLinkNeeded);
     this.#ownRouteFilter = ownRoutes;
     this.#isOwnPort = isOwnPort;
   }
@@ -143,7 +166,24 @@ export class KernelStateCache implements KernelState {
   }
 
   get routes(): readonly KernelRoute[] {
-    return this.#routes;
+    const [ofHost, ofPods] = [this.#routes, this.#podLinks.routes];
+    if (this.#allRoutes?.ofHost !== ofHost || this.#allRoutes.ofPods !== ofPods)
+      this.#allRoutes = { all: [...ofHost, ...ofPods], ofHost, ofPods };
+    return this.#allRoutes.all;
+  }
+
+  get podLinks(): PodLinkSet {
+    return this.#podLinks;
+  }
+
+  /** Whether the routes to pods have changed since the last call. */
+  takePodRoutesChanged(): boolean {
+    return this.#podLinks.takeRoutesChanged();
+  }
+
+  /** Turns the pods' links for which `isLinkNeeded` has become true into ordinary links. */
+  recheckPodLinks(): void {
+    for (const ifIndex of this.#podLinks.needed()) this.#makeOrdinary(ifIndex);
   }
 
   get nextHops(): ReadonlySet<Ip> {
@@ -200,14 +240,15 @@ export class KernelStateCache implements KernelState {
   /** Applies one netlink message. Ignores `ack`, `done` and `overrun`, which carry no state. */
   apply(message: NetlinkMessage): void {
     if (message.kind === 'link') {
-      this.#recordChanger(linkSubject(message.link), message.portId);
       if (message.event === 'new') this.#setLink(message.link);
       else this.#removeLink(message.link);
+      if (this.#changedLinks.has(message.link.index))
+        this.#recordChanger(linkSubject(message.link), message.portId);
     } else if (message.kind === 'address') {
       const key = addressKey(message.address);
-      this.#recordChanger(key, message.portId);
       if (message.event === 'new') this.#applyAddress(key, message.address, message.portId);
       else this.#removeAddress(message.address);
+      if (this.#changedAddresses.has(key)) this.#recordChanger(key, message.portId);
     } else if (message.kind === 'route') {
       for (const route of message.routes) this.#applyRoute(route, message.event === 'new', message.portId);
     }
@@ -230,6 +271,8 @@ export class KernelStateCache implements KernelState {
 
   #applyRoute(route: KernelRoute, exists: boolean, portId: number): void {
     if (route.table === RT_TABLE_LOCAL) return exists ? undefined : this.#onLocalRouteDeleted(route, portId);
+    if (this.#podLinks.isPodRoute(route)) return this.#podLinks.applyRoute(route, exists);
+    if (exists) this.#makeOrdinary(route.ifIndex);
     if (this.#nextHops.applyNotification(route, exists)) this.#routesChanged = true;
     if (this.#isHostRoute(route)) {
       const key = hostRouteKey(route);
@@ -270,20 +313,24 @@ export class KernelStateCache implements KernelState {
     if (portId !== 0 && !this.#isOwnPort(portId)) this.#changerPortIds.set(subject, portId);
   }
 
-  /** Replaces the cache with a full dump, and returns what differs. `allowCountdown` ignores address lifetimes that have only run down. */
+  /**
+   * Replaces the cache with a full dump, and returns what differs, except on pods' links. `allowCountdown` ignores address lifetimes
+   * that have only run down.
+   */
   replaceAll(dump: KernelDump, allowCountdown = false): ReadonlySet<ChangeSubject> {
     const differences = new Set<ChangeSubject>();
     const links = new Set(dump.links.map((link) => link.index));
     for (const link of [...this.#links.values()]) {
       if (links.has(link.index)) continue;
-      differences.add(linkSubject(link));
+      if (!this.#podLinks.has(link.index)) differences.add(linkSubject(link));
       this.#removeLink(link);
     }
     for (const link of dump.links) if (this.#setLink(link)) differences.add(linkSubject(link));
+    for (const route of dump.routes) if (!this.#podLinks.isPodRoute(route)) this.#makeOrdinary(route.ifIndex);
     const addresses = new Set(dump.addresses.map(addressKey));
     for (const [key, address] of [...this.#addresses]) {
       if (addresses.has(key)) continue;
-      differences.add(key);
+      if (!this.#podLinks.has(address.ifIndex)) differences.add(key);
       this.#removeAddress(address);
     }
     for (const dumped of dump.addresses) {
@@ -292,10 +339,12 @@ export class KernelStateCache implements KernelState {
       const isSame = cached?.addedCs !== undefined && cached.addedCs === dumped.addedCs;
       const address = isSame ? recogniseAddress(dumped, cached) : dumped;
       if (cached !== undefined && sameAddress(cached, address, allowCountdown)) continue;
-      // A tentative address is not a missed notification, because the kernel reports it only after DAD (addrconf_dad_completed).
-      if ((address.flags & IFA_F_TENTATIVE) === 0) differences.add(addressKey(address));
       this.#setAddress(address);
+      // A tentative address is not a missed notification, because the kernel reports it only after DAD (addrconf_dad_completed).
+      if ((address.flags & IFA_F_TENTATIVE) === 0 && !this.#podLinks.has(address.ifIndex))
+        differences.add(addressKey(address));
     }
+    this.#podLinks.replaceRoutes(dump.routes);
     this.#markRoutesFresh();
     if (this.replaceRoutes(dump.routes)) differences.add('routes');
     return differences;
@@ -313,7 +362,7 @@ export class KernelStateCache implements KernelState {
     };
   }
 
-  /** Replaces the routes with a dump. Returns whether they differ from the cached ones. */
+  /** Replaces the routes with a dump, except those to pods. Returns whether they differ from the cached ones. */
   replaceRoutes(routes: readonly KernelRoute[]): boolean {
     if (this.#nextHops.replace(routes)) this.#routesChanged = true;
     // Callers are waiting for this dump of the dummy link's routes. Notify them even if no route changed.
@@ -369,6 +418,7 @@ export class KernelStateCache implements KernelState {
   }
 
   #shouldCache(route: KernelRoute): boolean {
+    if (this.#podLinks.isPodRoute(route)) return false;
     if (!this.#isOnOwnLink(route)) return isDefaultOrOnLink(route) || this.#coversAggregate(route);
     return this.#isOwnRoute(route) || this.#isConnectedRoute(route);
   }
@@ -417,10 +467,27 @@ export class KernelStateCache implements KernelState {
     return link !== undefined && isRoutedLink(link);
   }
 
+  /** If the link has counted as a pod's, reports it as a new link. Its routes come from dumps from now on. */
+  #makeOrdinary(ifIndex: IfIndex | undefined): void {
+    const link = ifIndex === undefined ? undefined : this.#links.get(ifIndex);
+    if (link === undefined || !this.#podLinks.has(link.index)) return;
+    this.#routes = [...this.#routes, ...this.#podLinks.delete(link.index)];
+    this.#routesSignature = undefined;
+    this.#markRoutesStale(false);
+    this.#changedLinks.set(link.index, link);
+  }
+
+  /** Returns whether that is a change to report. */
   #setLink(reported: Link): boolean {
     const cached = this.#links.get(reported.index);
     const link = recogniseLink(reported, cached);
     if (cached !== undefined && sameLink(cached, link)) return false;
+    if ((cached === undefined || this.#podLinks.has(link.index)) && this.#podLinks.accepts(link)) {
+      this.#links.set(link.index, link);
+      this.#podLinks.set(link);
+      return false;
+    }
+    this.#makeOrdinary(link.index);
     // The kernel drops routes when a link goes down or loses its carrier.
     if (cached !== undefined && cached.flags !== link.flags) this.#markRoutesStale(isRoutedLink(link));
     if (cached !== undefined && isLinkUp(cached) !== isLinkUp(link))
@@ -432,17 +499,22 @@ export class KernelStateCache implements KernelState {
 
   #removeLink(link: Link): void {
     if (!this.#links.delete(link.index)) return;
-    this.#changedLinks.set(link.index, link);
-    this.#markRoutesStale(isRoutedLink(link));
-    for (const address of [...this.#addresses.values()]) {
+    for (const address of this.#addresses.values()) {
       if (address.ifIndex === link.index) this.#removeAddress(address);
     }
+    if (this.#podLinks.has(link.index)) return void this.#podLinks.delete(link.index);
+    this.#changedLinks.set(link.index, link);
+    this.#markRoutesStale(isRoutedLink(link));
   }
 
   #setAddress(address: KernelAddress): void {
     const key = addressKey(address);
     if (familyOf(address.ip) === 'v6' && !this.#addresses.has(key)) this.#v6Count += 1;
     this.#addresses.set(key, address);
+    if (this.#podLinks.has(address.ifIndex)) {
+      if (prefixContains(LINK_LOCAL, address.ip)) return;
+      this.#makeOrdinary(address.ifIndex);
+    }
     this.#changedAddresses.set(key, address);
     if (!this.#ownRoutesStale && this.#createsRoute(address)) this.#markRoutesStale(true);
   }
@@ -467,6 +539,7 @@ export class KernelStateCache implements KernelState {
     const key = addressKey(address);
     if (!this.#addresses.delete(key)) return;
     if (familyOf(address.ip) === 'v6') this.#v6Count -= 1;
+    if (this.#podLinks.has(address.ifIndex)) return;
     this.#changedAddresses.set(key, address);
     if (address.protocol !== LBD_PROTOCOL || this.#mayBeRouteSource(address))
       this.#markRoutesStale(this.#isOnOwnLink(address));

@@ -205,6 +205,7 @@ export class Layer2Driver {
   reconfigure(settings: Layer2Settings, rules: NicRules): void {
     this.#nicRules = rules;
     this.#nicNames.forget();
+    this.#options.rtnetlink.recheckPodLinks();
     this.#updateHostView();
     this.#dispatch({ kind: 'settings-changed', settings });
   }
@@ -297,8 +298,13 @@ export class Layer2Driver {
   }
 
   #updateHostView(): void {
-    const { links, addresses, routes } = this.#options.rtnetlink.observed();
-    const kernel = { links: this.#dampedLinks.dampedLinks(links), addresses: addresses.values(), routes };
+    const { links, addresses, routes, podLinks } = this.#options.rtnetlink.observed();
+    const kernel = {
+      links: this.#dampedLinks.dampedLinks(links),
+      addresses: addresses.values(),
+      routes,
+      podLinks,
+    };
     const now = bootTimeMs();
     const rules = {
       ...this.#nicRules,
@@ -324,6 +330,8 @@ export class Layer2Driver {
     this.#probedNics.clear();
     for (const nic of nics) wire.watch(nic.ifIndex, nic.mac);
     this.#nicsInUse = nics;
+    // lbd needs the ports of a NIC that is a bridge.
+    this.#options.rtnetlink.recheckPodLinks();
   }
 
   #dispatch(event: DriverEvent): void {

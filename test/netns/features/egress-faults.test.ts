@@ -160,6 +160,21 @@ describe('egress IPs under faults and special cases', { skip: SKIP }, () => {
     await api.expect('DELETE', '/api/v1/namespaces/tenant/services/forged');
   });
 
+  test('a pod whose link and route appear after its endpoint gets the egress IP', async () => {
+    const pod = lab.podOf(first);
+    await first.ipBatch(['route del 10.244.1.0/24 dev pod0']);
+    try {
+      await lab.serve('late', [first]);
+      await waitForProblem(lab.cluster.lbd(first), 'egress', { service: 'default/late' });
+      await first.ipBatch(['link add late0 type veth', 'link set late0 up', `route add ${pod}/32 dev late0`]);
+      await waitFor(async () => (await listed(first, 'map ip lbd-egress pods')).includes(pod), {
+        describe: 'the rule for the pod',
+      });
+    } finally {
+      await first.ipBatch(['route add 10.244.1.0/24 dev pod0 proto kernel src 10.244.1.1', 'link del late0']);
+    }
+  });
+
   test("a host that could own the VIP has egress disabled: pods use their node's IP", async () => {
     const { cluster } = lab;
     const last = cluster.lab.host('h3');

@@ -215,3 +215,25 @@ test('the process that deletes a source routing rule is named, and lbd itself is
   });
   assert.match(netlinkProcess(asker) ?? '', /^pid \d+, which has exited$/);
 });
+
+test(
+  "a pod's routes are followed without a reported change, also when the kernel drops them silently",
+  OPTIONS,
+  async (t) => {
+    let calls = 0;
+    const onRoutesChange = () => void calls++;
+    const { rtnetlink, changes } = await open(t, { podLinks: { isNeeded: () => false, onRoutesChange } });
+    const hasRoute = () => rtnetlink.observed().routes.some(({ destination }) => destination.network === X);
+    ip('link add pod0 type veth peer name pod1');
+    ip('link set pod0 up');
+    ip('link set pod1 up');
+    ip(`route add ${X}/32 dev pod0`);
+    await waitFor(() => calls === 1 && hasRoute(), { describe: 'the route to the pod' });
+    ip('link set pod0 down');
+    await waitFor(() => calls === 2 && !hasRoute(), { describe: 'the route to go' });
+    const pod = indexOf('pod0');
+    ip('link del pod0');
+    await waitFor(() => !rtnetlink.observed().links.has(pod), { describe: 'the link to go' });
+    assert.deepEqual(changes, []);
+  },
+);

@@ -87,7 +87,7 @@ class OldKernel {
     const wire = { watch() {}, unwatch() {}, send, readBacklog: () => this.readBacklog() };
     return new CoordinatorDriver({
       // Only what the driver uses of both.
-      rtnetlink: { observed, apply } as unknown as Rtnetlink,
+      rtnetlink: { observed, apply, recheckPodLinks() {} } as unknown as Rtnetlink,
       wire: wire as unknown as Wire,
       managedAddresses: new ManagedAddresses({
         file: this.record,

@@ -22,6 +22,7 @@ export function buildGuards(
 ) {
   const { vipModes, sourceRouting } = routed;
   const { directory } = config.state;
+  network.neededLinks.previousNics = vipModes.previousNics;
   const nics = new NicWatch({
     config,
     host: network.host,

@@ -12,6 +12,7 @@ import type { Context } from '../context.ts';
 import { addressFilePath } from './address-record.ts';
 import { CiliumRecord } from './cilium-record.ts';
 import { ipvsRouteController } from './ipvs-routes.ts';
+import { NeededLinks } from './needed-links.ts';
 import { nicRules } from './nic-rules.ts';
 import { buildProbeRequests, type ProbeRequests } from './probe-requests.ts';
 import { SourceRouteController } from './source-routes.ts';
@@ -22,10 +23,16 @@ export type NetworkSubsystem = ReturnType<typeof buildNetwork>;
 export function buildNetwork(context: Context, { cluster }: { readonly cluster: ClusterSubsystem }) {
   const { config, logger, changes } = context;
   const managedAddresses = new ManagedAddresses({ file: addressFilePath(config.state.directory), logger });
+  const neededLinks: NeededLinks = new NeededLinks({
+    config: context.currentConfig,
+    chosenNames: () => layer2Driver.chosenNics.names,
+    nicsInUse: () => layer2Driver.nics(),
+  });
   const rtnetlink = new Rtnetlink({
     logger,
     ownRoutes: config.virtual.routes,
     onChange: changes.emitter('kernel'),
+    podLinks: { isNeeded: (link) => neededLinks.has(link), onRoutesChange: changes.emitter('pod-routes') },
   });
   const wire: Wire = new Wire({
     logger,
@@ -65,6 +72,7 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
   changes.on('kernel', ({ links }) => cilium.noteLinks(links.present));
   return {
     managedAddresses,
+    neededLinks,
     rtnetlink,
     wire,
     coordinator,

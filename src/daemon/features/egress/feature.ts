@@ -21,7 +21,7 @@ export function egressFeature(core: FeatureHost, probes: PeerProbes): Feature {
     resetVipFlows,
     countEgressFlows,
   });
-  core.changes.onAny(['claims', 'members', 'host-answers'], () => egress.schedule());
+  core.changes.onAny(['claims', 'members', 'host-answers', 'pod-routes'], () => egress.schedule());
   return {
     controllers: [egress],
     start: () => egress.start(),

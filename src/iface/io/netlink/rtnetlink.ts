@@ -35,7 +35,7 @@ import {
   writeRequests,
 } from '../../netlink/netlink-requests.ts';
 import type { RouteQuery } from '../../netlink/netlink-rule-requests.ts';
-import type { AddressRequest, KernelRequest, KernelRoute } from '../../types.ts';
+import type { AddressRequest, KernelRequest, KernelRoute, Link } from '../../types.ts';
 import { lookUpRoute } from './look-up-route.ts';
 import { describeRequest, groupDump, readDump } from './netlink-responses.ts';
 import { isFromKernel, openNotificationSocket } from './netlink-socket.ts';
@@ -79,6 +79,12 @@ export type RtnetlinkOptions = {
   readonly logger: Logger;
   /** Reports changes of the kernel's links, addresses and routes. Called at most once per event loop turn. */
   readonly onChange: (changes: KernelChanges) => void;
+  /** If set, changes on pods' links do not go to `onChange` (`host/pod-links.ts`). */
+  readonly podLinks?: {
+    /** Whether lbd needs the link even if it looks like a pod's. Call `recheckPodLinks()` when that may have changed. */
+    readonly isNeeded: (link: Link) => boolean;
+    readonly onRoutesChange: () => void;
+  };
   readonly notificationBufferBytes?: number;
   /** The table and protocol of the routes that lbd creates, if any. */
   readonly ownRoutes?: RouteFilter | undefined;
@@ -101,6 +107,7 @@ export type RtnetlinkCounters = {
 export class Rtnetlink {
   readonly #logger: Logger;
   readonly #onChange: (changes: KernelChanges) => void;
+  readonly #onPodRoutesChange: (() => void) | undefined;
   readonly #notificationBufferBytes: number;
   readonly #requestSocket = new RequestSocket();
   readonly #ownRouteFilter: RouteFilter | undefined;
@@ -135,9 +142,14 @@ export class Rtnetlink {
   constructor(options: RtnetlinkOptions) {
     this.#logger = options.logger;
     this.#onChange = options.onChange;
+    this.#onPodRoutesChange = options.podLinks?.onRoutesChange;
     this.#notificationBufferBytes = options.notificationBufferBytes ?? NOTIFICATION_BUFFER_BYTES;
     this.#ownRouteFilter = options.ownRoutes;
-    this.#cache = new KernelStateCache(options.ownRoutes, (portId) => this.#requestSocket.isOwnPort(portId));
+    this.#cache = new KernelStateCache(
+      options.ownRoutes,
+      (portId) => this.#requestSocket.isOwnPort(portId),
+      options.podLinks?.isNeeded,
+    );
     this.#openNotifications = options.openNotifications ?? openNotificationSocket;
     this.#compareIntervalMs = options.compareIntervalMs ?? COMPARE_INTERVAL_MS;
   }
@@ -196,6 +208,13 @@ export class Rtnetlink {
   trackAggregates(aggregates: Iterable<Prefix>): Promise<void> | undefined {
     if (!this.#cache.trackAggregates(aggregates)) return undefined;
     return this.#enqueue(() => this.#refreshRoutes());
+  }
+
+  /** Turns the pods' links that lbd now needs into ordinary links. The cache shows that at once. */
+  recheckPodLinks(): void {
+    this.#cache.recheckPodLinks();
+    this.#scheduleRouteDump();
+    this.#reportChangesSoon();
   }
 
   /** Reads the routes that match `filter` from the kernel, for tables that are not cached. */
@@ -372,6 +391,7 @@ export class Rtnetlink {
       if (this.#bufferedNotifications !== undefined) return;
       const changes = this.#cache.takeChanges();
       if (changes !== undefined) this.#onChange(changes);
+      if (this.#cache.takePodRoutesChanged()) this.#onPodRoutesChange?.();
     });
   }
 

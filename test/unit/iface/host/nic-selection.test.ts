@@ -482,7 +482,7 @@ test('strictArpNics() returns the NICs in use for IPv4, and others whose subnets
 
 test("the MACs of all links count as the host's own, including those of bridge members", () => {
   const host = view({ links: [link(ETH0, 'eth0'), link(ETH1, 'eth1', { master: OTHER })] });
-  assert.deepEqual([...host.macs].sort(), ['02:00:00:00:00:02', '02:00:00:00:00:03']);
+  assert.deepEqual(host.macs, new Set(['02:00:00:00:00:02', '02:00:00:00:00:03']));
 });
 
 const CHANGES: readonly (readonly [what: string, facts: Facts, same: boolean])[] = [
