@@ -174,6 +174,8 @@ export const SETS = {
   peerEndpoints: { id: 160, max: 128, overflow: 'sample' },
   /** While lbd stops: each VIP whose packets the member passes on, with the earlier owner that gets them. */
   passesOnTo: { id: 190, max: 128, overflow: 'sample' },
+  /** The VIPs that the member saw as active-active within the last day, and that now have a single host (`spread/recent-vips.ts`). */
+  formerSpreadVips: { id: 191, max: 128, overflow: 'sample' },
 } as const satisfies Record<string, SetRule>;
 
 type FlagName = keyof typeof FLAGS;

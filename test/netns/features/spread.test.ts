@@ -8,7 +8,15 @@ import type { LabHost } from '../../support/lab/lab-host.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
 import { waitForProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
-import { CONNECTIONS, explain, listed, SpreadLab, sharesOn, TCP_AND_UDP } from '../../support/spread-lab.ts';
+import {
+  CONNECTIONS,
+  explain,
+  listed,
+  SpreadLab,
+  sharesOn,
+  TABLE_POLL_MS,
+  TCP_AND_UDP,
+} from '../../support/spread-lab.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
 import { unixRequest } from '../../support/unix-http.ts';
 import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
@@ -206,6 +214,34 @@ describe('an active-active layer 2 VIP', { skip: SKIP }, () => {
     const { ip, owner } = await lab.serve({ name: 'owner-dies' });
     await lab.assertLosesOnlyItsOwn(ip, owner);
   });
+});
+
+test('connections survive a move to a host that never saw their VIP as active-active', {
+  skip: SKIP,
+}, async (context) => {
+  const lab = await SpreadLab.start({ toml: '' });
+  context.after(() => lab.close());
+  const { cluster } = lab;
+  const late = cluster.lab.host('h3');
+  const early = cluster.others(late);
+  const setSpread = (value: string) =>
+    cluster.lab.api.patchService('missed', { metadata: { annotations: { 'lbd.io/spread': value } } });
+  await Promise.all(early.map((host) => cluster.startLbd(host)));
+  const { ip } = await cluster.serve({ name: 'missed' });
+  await lab.nodes.serve({ [ip]: 'Local' });
+  await setSpread('true');
+  await lab.untilSharedBy(ip, 2);
+  const connections = await lab.connect(ip);
+  await setSpread('false');
+  await cluster.startLbd(late);
+  await cluster.joined();
+  await waitFor(async () => (await listed(late, 'table ip lbd-spread')).includes(` . ${ip} `), {
+    describe: `${late.name} to search for connections to ${ip}`,
+    everyMs: TABLE_POLL_MS,
+  });
+  for (const host of early) await cluster.drain(host);
+  assert.equal(await cluster.ownerOf(ip), late);
+  await connections.closeAndAssert();
 });
 
 test('a host whose switch drops its replies gets no share, and reports it', {

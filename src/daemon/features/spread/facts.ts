@@ -19,6 +19,8 @@ export type SpreadState = {
   /** The settings that must match on all hosts, as one string for Services and one for `[[address]]`. Empty without active-active. */
   readonly settings: readonly string[];
   readonly search: SearchRole;
+  /** The formerly active-active VIPs that this host saw in that mode, from `formerVipSubjects()`. */
+  readonly formerVips?: readonly string[];
   /** Whether the kernel rejected the last rules. */
   readonly hasFailed?: boolean;
   /** The VIP owners for which this host's connectivity test passed: clients receive its replies from their VIPs. */
@@ -55,6 +57,7 @@ export function spreadFacts(spread: SpreadState | undefined): OwnFacts {
     spreadSettings: spread.settings,
     spreadsWithoutNode: !spread.isNode,
     spreadRole: spread.search === 'never' ? undefined : spread.search,
+    formerSpreadVips: spread.formerVips,
     spreadProxy: spread.proxy,
     ...(spread.hasFailed && { hasSpreadFailed: true }),
     spreadVerifiedBy: spread.verifiedOwners,

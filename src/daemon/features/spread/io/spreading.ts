@@ -35,7 +35,16 @@ import { SPREAD_REFUSALS, type SpreadRefusal } from '../messages.ts';
 import type { DelayedAddress, SearchRules } from '../nft/search-table.ts';
 import type { SpreadAddressEntry } from '../nft/spread-table.ts';
 import { nodePortsOf } from '../node-ports.ts';
-import { firstExpiryOf, type RecentVip, type RecentVips, withFormerVips } from '../recent-vips.ts';
+import {
+  firstExpiryOf,
+  formerVipSets,
+  formerVipSubjects,
+  gossipedVips,
+  type RecentVip,
+  type RecentVips,
+  withFormerVips,
+  withGossipedVips,
+} from '../recent-vips.ts';
 import { ResetDelays } from '../reset-delays.ts';
 import { SearchRoles } from '../search-roles.ts';
 import { rankOf, servingHostsOf, type VipView } from '../serving-hosts.ts';
@@ -167,6 +176,7 @@ export class Spreading implements Controller {
   #loggedRefusals: ReadonlySet<SpreadRefusal> = new Set();
   /** The VIPs that are active-active, or were within the last day. */
   #recentVips: RecentVips = new Map();
+  #formerVipSubjects: readonly string[];
   /** For each VIP that this host owns or has just released, when this host stops distributing its traffic among the hosts. */
   readonly #distributeUntil = new Map<Ip, Instant>();
   readonly #tests: ConnectivityTests;
@@ -181,6 +191,10 @@ export class Spreading implements Controller {
     this.#config = options.config;
     this.#hasEarlierRules = options.driver.hasEarlierRules;
     this.#forwardingRole = this.#hasEarlierRules ? 'passes-on' : 'never';
+    // The kernel still searches for these VIPs, so the other hosts must go on too.
+    this.#formerVipSubjects = this.#hasEarlierRules
+      ? formerVipSubjects(options.testRecord.vips, () => true)
+      : [];
     this.#requirements = spreadRequirements(options.config);
     this.#tests = new ConnectivityTests({
       run: options.runTestConnection,
@@ -210,6 +224,7 @@ export class Spreading implements Controller {
       isNode: this.#options.isNode(),
       proxy: this.#proxy,
       search,
+      formerVips: this.#formerVipSubjects,
       ...(this.#tables.error !== undefined && { hasFailed: true }),
       verifiedOwners,
       blockedOwners,
@@ -276,7 +291,9 @@ export class Spreading implements Controller {
 
   /** Requests a rule update, because a member's gossip may have changed whether it can serve connections or forward packets. */
   membersChanged(): void {
-    if (this.#servesStaticVips || this.#recentVips.size > 0) this.schedule();
+    const peers = this.#options.election()?.peers;
+    const hasGossipedVips = peers !== undefined && formerVipSets(peers).length > 0;
+    if (this.#servesStaticVips || this.#recentVips.size > 0 || hasGossipedVips) this.schedule();
   }
 
   /** Requests an update of the active-active rules. Call it when members, VIP owners or this host's NICs may have changed. */
@@ -413,9 +430,10 @@ export class Spreading implements Controller {
     this.#proxy = this.#options.ebpfProxy();
     this.#logRefusals();
     this.#gossipIfChanged();
+    const gossiped = gossipedVips(this.#plan.addresses, formerVipSets(election.peers));
     // Without any Services yet, the saved VIPs would only replace the previous process's rules with empty ones.
-    if (this.#plan.areServicesListed || this.#portsByVip.size + this.#recentVips.size > 0)
-      this.#updateRecentVips(vips, now());
+    if (this.#plan.areServicesListed || this.#portsByVip.size + this.#recentVips.size + gossiped.size > 0)
+      this.#updateRecentVips(vips, gossiped, now());
     if (this.#recentVips.size === 0) {
       this.#tests.update(new Map());
       probes.watchHosts('spread', new Set());
@@ -523,16 +541,18 @@ export class Spreading implements Controller {
   }
 
   /** Remembers VIPs after they stop being active-active, because other hosts still have connections to them. */
-  #updateRecentVips(vips: ReadonlyMap<Ip, TestVip>, now: Instant): void {
+  #updateRecentVips(vips: ReadonlyMap<Ip, TestVip>, gossiped: RecentVips, now: Instant): void {
     const { testRecord } = this.#options;
     const active = new Map(
       this.#portsByVip.entries().map(([ip, ports]) => [ip, { ports, tenant: vips.get(ip)?.tenant ?? '' }]),
     );
     const isWanted = (ip: Ip) => this.#plan?.wanted.addresses.has(ip) !== false;
-    const recent = withFormerVips(active, testRecord.vips, isWanted, now);
+    const own = withFormerVips(active, testRecord.vips, isWanted, now);
+    const recent = withGossipedVips(own, gossiped);
     for (const ip of this.#recentVips.keys()) if (!recent.has(ip)) this.#servingHistory.forget(ip);
     this.#recentVips = recent;
-    testRecord.saveVips(recent);
+    this.#formerVipSubjects = formerVipSubjects(own, isWanted);
+    testRecord.saveVips(own);
   }
 
   #delayedVips({ addresses }: SearchRules, now: Instant): readonly DelayedAddress[] {

@@ -353,3 +353,40 @@ test('after a reboot, a host searches for the connections of a formerly active-a
   assert.deepEqual(await searchedAfterBoot(53, 'false'), searched);
   assert.deepEqual(await searchedAfterBoot(54, 'false'), []);
 });
+
+test('a host that missed the active-active period of a VIP searches for it while another host gossips it', async (t) => {
+  const [witness, newcomer] = [temporaryDirectory(t), temporaryDirectory(t)];
+  const run = async (directory: string, spread: string, otherFacts = {}) => {
+    const now = () => instant(1_000);
+    const { search, spreading } = await workOfStandby(
+      { meta: metaOf(1, { facts: gossiped(otherFacts) }) },
+      undefined,
+      {
+        now,
+        testRecord: new TestRecord(directory, SILENT_LOGGER, now),
+        services: () => servicesWith({ 'lbd.io/spread': spread }),
+      },
+    );
+    const searched = search.addresses.map(({ ip, hashBy }) => `${ip} ${hashBy}`);
+    return { searched, facts: spreadFacts(spreading.advertised) };
+  };
+  await run(witness, 'true');
+  const { searched, facts } = await run(witness, 'false');
+  assert.deepEqual(searched, [`${IP} connection`]);
+  const learned = await run(newcomer, 'false', facts);
+  assert.deepEqual(learned.searched, searched);
+  assert.deepEqual(learned.facts.formerSpreadVips, [], 'it does not repeat the VIP');
+  assert.deepEqual((await run(newcomer, 'false')).searched, [], 'it has not saved the VIP');
+});
+
+test('after a restart, a host gossips its formerly active-active VIPs before it has a plan', () => {
+  const vips = new Map([[IP, { ports: [], tenant: 'default', endedAt: instant(0) }]]);
+  const spreading = new Spreading({
+    config: buildConfig(),
+    testRecord: { ...tried(), vips },
+    isNode: () => true,
+    nodes: { unreachableIps: [] } as unknown as SpreadingOptions['nodes'],
+    driver: driver(true),
+  } as Partial<SpreadingOptions> as SpreadingOptions);
+  assert.deepEqual(spreading.advertised?.formerVips, [`${IP} by client`]);
+});
