@@ -4,6 +4,7 @@ import { ClientRequest, request as httpRequest, type IncomingMessage } from 'nod
 import { request as httpsRequest } from 'node:https';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
+import { gunzipSync } from 'node:zlib';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import type { SecretFilter } from '../../lib/text/secret-filter.ts';
@@ -53,7 +54,7 @@ export type ApiRequest = {
     | 'application/apply-patch+yaml';
   /** The Accept header. Default: `application/json`. */
   readonly accept?: string;
-  /** A larger response fails with `too-large`. Default: `MAX_BODY_BYTES`. */
+  /** A response that is larger, before or after decompression, fails with `too-large`. Default: `MAX_BODY_BYTES`. */
   readonly maxBytes?: number | undefined;
   /** The timeout for the whole response, or for the headers of a watch. */
   readonly timeoutMs?: number;
@@ -64,6 +65,8 @@ export type ApiRequest = {
   readonly maySend?: () => boolean;
   /** Called with the response's headers and socket, before the body is read. */
   readonly onResponse?: (response: IncomingMessage) => void;
+  /** Called with the size of the decompressed body. */
+  readonly onBodyRead?: (bytes: number) => void;
 };
 
 export type WatchHandlers = { readonly opened: () => void; readonly line: (line: string) => void };
@@ -203,13 +206,16 @@ export class ApiClient {
     let bytes = 0;
     await this.#readChunks(request, response, (chunk) => {
       bytes += chunk.length;
-      if (bytes > maxBytes) return `a response of more than ${maxBytes} bytes`;
+      if (bytes > maxBytes) return tooLargeText(maxBytes);
       chunks.push(chunk);
       return undefined;
     });
+    const isCompressed = response.headers['content-encoding'] === 'gzip';
     // Parse a large body in its own event loop turn, because several responses may complete together.
-    if (bytes > LARGE_BODY_BYTES) await ownLoopTurn();
-    const text = Buffer.concat(chunks).toString('utf8');
+    if (isCompressed || bytes > LARGE_BODY_BYTES) await ownLoopTurn();
+    const body = isCompressed ? decompress(request, Buffer.concat(chunks), maxBytes) : Buffer.concat(chunks);
+    request.onBodyRead?.(body.length);
+    const text = body.toString('utf8');
     try {
       return JSON.parse(text);
     } catch {
@@ -249,6 +255,23 @@ export class ApiClient {
       response.on('error', (error) => fail('network', networkText(error)));
       response.on('close', () => fail('network', 'the connection was closed in the middle of a response'));
     });
+  }
+}
+
+function tooLargeText(maxBytes: number): string {
+  return `a response of more than ${maxBytes} bytes`;
+}
+
+/** Throws ApiError for a body that is not valid gzip, and as soon as the result exceeds `maxBytes`. */
+function decompress({ verb, resource }: ApiRequest, body: Buffer, maxBytes: number): Buffer {
+  try {
+    return gunzipSync(body, { maxOutputLength: maxBytes });
+  } catch (error) {
+    const failure =
+      error instanceof Error && 'code' in error && error.code === 'ERR_BUFFER_TOO_LARGE'
+        ? otherFailure('too-large', tooLargeText(maxBytes))
+        : otherFailure('protocol', `the response is not valid gzip: ${errorText(error)}`);
+    throw new ApiError(failure, verb, resource);
   }
 }
 
@@ -348,6 +371,8 @@ function startRequest(request: ApiRequest, { server, headers, agent }: Connectio
     headers: {
       ...headers,
       accept: request.accept ?? 'application/json',
+      // kube-apiserver compresses responses above 128 KiB. A watch stays plain, so that no proxy holds its events back to compress them.
+      ...(request.verb === 'watch' ? {} : { 'accept-encoding': 'gzip' }),
       'user-agent': 'lbd',
       ...(request.body === undefined ? {} : { 'content-type': request.contentType ?? 'application/json' }),
     },

@@ -57,10 +57,10 @@ const PING_TIMEOUT_MS = 3_000;
 /** How long a stop waits for the release of the allocator Lease. A Lease that is not released expires. */
 const MAX_RELEASE_WAIT_MS = 1_000;
 
-/** A small page size for listing Nodes, because one Node can have 20 KB, mostly its list of images. */
+/** A small first page for listing Nodes, because one Node can have 20 KB, mostly its list of images. */
 const NODES_PER_PAGE = 40;
 
-/** A small page size for listing Services, because they can have large annotations and parsing a page blocks the event loop. */
+/** A small first page for listing Services, because they can have large annotations and parsing a page blocks the event loop. */
 const SERVICES_PER_PAGE = 50;
 
 /** The settings of the Service cache. If a list lacks most Services, they stay cached until a second list or until their VIP is reused. */

@@ -2,7 +2,7 @@ import { type Pod, podItem, podOwners } from '../pods.ts';
 import type { NodePods } from '../types.ts';
 import { type ReflectorDependencies, ReflectorDriver } from './reflector-driver.ts';
 
-/** A small page size for listing Pods, because one has 5 to 20 KB and parsing a page blocks the event loop. */
+/** A small first page for listing Pods, because one has 5 to 20 KB and parsing a page blocks the event loop. */
 const PODS_PER_PAGE = 20;
 
 export type PodWatchOptions = ReflectorDependencies & {

@@ -8,7 +8,13 @@ import { httpFailure, otherFailure } from '../api-failure.ts';
 import { type Item, resourceVersionOf } from '../objects.ts';
 import { integerOf, listOf, recordOf, shortTextOf } from '../raw.ts';
 import type { ReflectorStatus } from '../types.ts';
-import { initialReflector, reflectorDeadline, reflectorStatus, stepReflector } from '../watch/reflector.ts';
+import {
+  initialReflector,
+  MAX_PAGE_BYTES,
+  reflectorDeadline,
+  reflectorStatus,
+  stepReflector,
+} from '../watch/reflector.ts';
 import type {
   ReflectorConfig,
   ReflectorEffect,
@@ -23,8 +29,6 @@ const WATCH_OPEN_TIMEOUT_MS = 10_000;
 /** How long a test watch stays open. It reveals changes that the main watch has missed, and the server sends those at once. */
 const TEST_WATCH_S = 1;
 const MAX_TIMER_MS = 60_000;
-/** The largest page of a list. Parsing blocks the event loop, so a larger page is requested again with fewer objects. */
-const MAX_PAGE_BYTES = 512 * 1_024;
 /** The most objects read from one page of a list: a safety limit, far above any page size that lbd requests. */
 const MAX_PAGE_ITEMS = 100_000;
 const MAX_CONTINUE_LENGTH = 16_384;
@@ -213,7 +217,11 @@ export class ReflectorDriver<Value> {
       effect.continueToken === undefined ? '' : `&continue=${encodeURIComponent(effect.continueToken)}`;
     const request = this.#buildRequest('list', `limit=${effect.limit}${token}`, LIST_TIMEOUT_MS);
     const maxBytes = effect.limit > 1 ? MAX_PAGE_BYTES : undefined;
-    const page = recordOf(await this.#options.client.request({ ...request, maxBytes, signal }));
+    let bytes = 0;
+    const onBodyRead = (size: number) => {
+      bytes = size;
+    };
+    const page = recordOf(await this.#options.client.request({ ...request, maxBytes, signal, onBodyRead }));
     // Yield to the event loop, because parsing the page took long.
     await ownLoopTurn();
     const metadata = recordOf(page['metadata']);
@@ -230,6 +238,7 @@ export class ReflectorDriver<Value> {
       kind: 'page-listed',
       attempt: effect.attempt,
       items,
+      bytes,
       isOtherCluster: this.#options.isOtherCluster?.() === true,
       resourceVersion,
       continueToken: shortTextOf(metadata['continue'], MAX_CONTINUE_LENGTH),

@@ -12,7 +12,7 @@ export type ReflectorConfig<Value> = {
   /** How many objects a list must lack before lbd distrusts it. The objects then stay cached until a second list lacks them too. */
   readonly relistIfMissing: ConfirmDeletionsRule;
   readonly ownedIpsOf?: OwnedIpsOf<Value>;
-  /** Objects per list page, for large objects. Default: `DEFAULT_PAGE_SIZE`. */
+  /** Objects in the first page, for large objects. Later pages follow the objects' actual size. Default: `DEFAULT_PAGE_SIZE`. */
   readonly pageLimit?: number;
 };
 
@@ -22,6 +22,8 @@ export type ReflectorPhase<Value> =
       readonly kind: 'listing';
       readonly since: Instant;
       readonly items: Map<string, Item<Value>>;
+      /** The objects listed so far, with repeated ones, and one for each empty page. */
+      readonly count: number;
       /** The resourceVersion of the first page, which all pages of a list share. */
       readonly resourceVersion: string | undefined;
       /** The `continue` token of the last requested page. Undefined for the first page. */
@@ -40,7 +42,7 @@ export type ReflectorPhase<Value> =
       readonly kind: 'backing-off';
       readonly until: Instant;
       readonly next: 'list' | 'watch';
-      /** The server set the delay with Retry-After. */
+      /** The server set the delay with Retry-After, or its list never ended. Nothing ends such a delay early. */
       readonly isRetryAfter: boolean;
     };
 
@@ -78,6 +80,8 @@ export type ReflectorEvent<Value> =
       readonly kind: 'page-listed';
       readonly attempt: number;
       readonly items: readonly Item<Value>[];
+      /** The size of the page as JSON. */
+      readonly bytes?: number;
       readonly resourceVersion: string;
       readonly continueToken: string | undefined;
       /** The list shows that the objects from the cache file belong to another cluster. */

@@ -5,6 +5,7 @@
  *   phase        event                          → phase         effect
  *   idle         started                        → listing       list the first page
  *   listing      page listed, more to come      → listing       list the next page
+ *                page listed, too many in all   → backing-off   – (the stored objects stay)
  *                page listed, the last          → watching      apply the list; watch from its version
  *                failed: 410                    → listing       list again, the first time without backoff, and in one
  *                                                               page, because a long list may expire each time
@@ -33,7 +34,7 @@
 import { assert, unreachable } from '../../lib/assert.ts';
 import type { Random } from '../../lib/prng.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { type ApiFailure, failureText, isAccessDenied } from '../api-failure.ts';
+import { type ApiFailure, failureText, isAccessDenied, otherFailure } from '../api-failure.ts';
 import { backoffMs } from '../backoff.ts';
 import type { Item } from '../objects.ts';
 import type { ReflectorStatus } from '../types.ts';
@@ -56,6 +57,16 @@ import type {
 import { compareResourceVersions, isNotNewer } from './resource-version.ts';
 
 export const DEFAULT_PAGE_SIZE = 100;
+/** The most objects that lbd asks for in one page, as client-go does. */
+export const MAX_PAGE_SIZE = 500;
+/** The largest page of a list. Parsing blocks the event loop, so a larger page is requested again with fewer objects. */
+export const MAX_PAGE_BYTES = 1_024 * 1_024;
+/** The page size to aim for. It leaves room for larger objects in the next page. */
+const TARGET_PAGE_BYTES = MAX_PAGE_BYTES / 2;
+/** A longer list is taken to be endless. Kubernetes is tested with up to 10,000 Services and 5,000 Nodes. */
+export const MAX_LISTED_OBJECTS = 200_000;
+/** The delay after an endless list. It is long, because each attempt costs seconds of CPU time. */
+const ENDLESS_LIST_DELAY_MS = 60_000;
 /** The API's `limit` for an unpaginated list. */
 const UNPAGINATED = 0;
 const MIN_WATCH_MS = 5 * 60_000;
@@ -169,6 +180,7 @@ function startList<Value>(state: ReflectorState<Value>, now: Instant): Reflector
         kind: 'listing',
         since: now,
         items: new Map(),
+        count: 0,
         resourceVersion: undefined,
         continueToken: undefined,
         written: new Map(),
@@ -218,9 +230,13 @@ function onPage<Value>(
   const resourceVersion = state.phase.resourceVersion ?? page.resourceVersion;
   const { continueToken } = page;
   if (continueToken !== undefined) {
-    // Double the page size, up to the configured one. Otherwise one large object would leave all later lists with tiny pages.
-    const pageLimit = Math.min(2 * state.pageLimit, state.config.pageLimit ?? DEFAULT_PAGE_SIZE);
-    const phase = { ...state.phase, resourceVersion, continueToken };
+    const count = state.phase.count + Math.max(1, page.items.length);
+    if (count >= MAX_LISTED_OBJECTS) {
+      const failure = otherFailure('protocol', `the list has more than ${MAX_LISTED_OBJECTS} objects`);
+      return onFailure(state, { ...failure, retryAfterMs: ENDLESS_LIST_DELAY_MS }, now, random);
+    }
+    const pageLimit = nextPageLimit(state.pageLimit, page.bytes ?? 0);
+    const phase = { ...state.phase, count, resourceVersion, continueToken };
     return listPage({ ...state, pageLimit, phase }, continueToken);
   }
   if (page.isOtherCluster === true && !state.synced) forgetAll(state.store);
@@ -245,6 +261,12 @@ function onPage<Value>(
     state: watch.state,
     effects: [...notify, ...listed.effects, ...pendingDeletionLog(state, hadUnconfirmed), ...watch.effects],
   };
+}
+
+/** Scales the page size towards `TARGET_PAGE_BYTES`. It at most doubles, because a few objects say little about the next ones. */
+function nextPageLimit(limit: number, bytes: number): number {
+  const fitting = Math.floor((limit * TARGET_PAGE_BYTES) / bytes);
+  return Math.max(1, Math.min(fitting, 2 * limit, MAX_PAGE_SIZE));
 }
 
 /** Requests the page of the current list that starts at `continueToken`, or the first page. */

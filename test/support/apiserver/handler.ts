@@ -2,6 +2,7 @@
 
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
+import { gzipSync } from 'node:zlib';
 import type { Cluster } from './cluster.ts';
 import { discoveryDocument } from './discovery/discovery.ts';
 import { SELF_SUBJECT_ACCESS_REVIEW, TOKEN_REQUEST } from './discovery/kinds.ts';
@@ -38,6 +39,9 @@ import { Watch, type WatchSettings } from './requests/watch.ts';
 import type { WriteRequest, WriteResult, Writer } from './requests/write.ts';
 import type { StatsCounter } from './stats.ts';
 import { authenticated, type Identity, type Users } from './users.ts';
+
+/** kube-apiserver's defaultGzipThresholdBytes. */
+const GZIP_ABOVE_BYTES = 128 * 1_024;
 
 /** A watch is closed when this much data waits for its client. */
 const WATCH_BACKLOG_LIMIT_BYTES = 64 * 1024 * 1024;
@@ -355,12 +359,17 @@ export class Handler {
     }
     this.parts.whenAwake(request.socket, () => {
       if (response.destroyed) return;
+      const isCompressed =
+        Buffer.byteLength(text) > GZIP_ABOVE_BYTES &&
+        /\bgzip\b/.test(request.headers['accept-encoding'] ?? '');
+      const body = isCompressed ? gzipSync(text, { level: 1 }) : text;
       response.writeHead(code, {
         'Content-Type': contentType,
-        'Content-Length': Buffer.byteLength(text),
+        ...(isCompressed && { 'Content-Encoding': 'gzip' }),
+        'Content-Length': Buffer.byteLength(body),
         'Cache-Control': 'no-cache, private',
       });
-      response.end(request.method === 'HEAD' ? undefined : text);
+      response.end(request.method === 'HEAD' ? undefined : body);
       this.record(call, code);
     });
   }

@@ -7,6 +7,9 @@ import {
   checkReflector,
   DEFAULT_PAGE_SIZE,
   initialReflector,
+  MAX_LISTED_OBJECTS,
+  MAX_PAGE_BYTES,
+  MAX_PAGE_SIZE,
   reflectorDeadline,
   reflectorStatus,
   stepReflector,
@@ -128,7 +131,7 @@ describe('stepReflector()', () => {
     assert.deepEqual(driver.asked(), {
       kind: 'list',
       attempt: 2,
-      limit: DEFAULT_PAGE_SIZE,
+      limit: 2 * DEFAULT_PAGE_SIZE,
       continueToken: 'next',
     });
     assert.equal(driver.notified, 0, 'half a list says nothing');
@@ -223,7 +226,7 @@ describe('stepReflector()', () => {
     driver.page([item('o1', 11)], 300);
     assert.deepEqual(driver.keys(), ['o1'], 'the pages of the abandoned list do not count');
     driver.send({ kind: 'list-wanted' });
-    assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: DEFAULT_PAGE_SIZE });
+    assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: 2 * DEFAULT_PAGE_SIZE });
   });
 
   it('backs off longer with each 410 until a watch delivers an event', () => {
@@ -312,19 +315,62 @@ describe('stepReflector()', () => {
   it('returns to full pages after a large object', () => {
     const driver = new Driver();
     for (let round = 0; round < 3; round++) driver.fail(otherFailure('too-large', 'an answer'));
-    const limits = Array.from({ length: 8 }, (_, index) => {
+    const limits = Array.from({ length: 10 }, (_, index) => {
       driver.page([item(`o${index}`, 5)], 40, 'next');
       const asked = driver.asked();
       return asked?.kind === 'list' && asked.limit;
     });
-    assert.deepEqual(limits, [2, 4, 8, 16, 32, 64, DEFAULT_PAGE_SIZE, DEFAULT_PAGE_SIZE]);
+    assert.deepEqual(limits, [2, 4, 8, 16, 32, 64, 128, 256, MAX_PAGE_SIZE, MAX_PAGE_SIZE]);
+  });
+
+  it('asks for as many objects as fill half of the largest page', () => {
+    for (const objectBytes of [2_048, 16_384, MAX_PAGE_BYTES]) {
+      const driver = new Driver();
+      for (let round = 0; round < 5; round++) {
+        const page = { items: [item(`o${round}`, 5)], resourceVersion: '40', continueToken: 'next' };
+        const bytes = driver.state.pageLimit * objectBytes;
+        driver.send({ kind: 'page-listed', attempt: driver.attempt, ...page, bytes });
+      }
+      assert.partialDeepStrictEqual(driver.asked(), { limit: Math.ceil(MAX_PAGE_BYTES / 2 / objectBytes) });
+    }
+  });
+
+  for (const [what, pageSize] of [
+    ['full', 10_000],
+    ['empty', 0],
+  ] as const) {
+    it(`refuses ${what} pages that never end, keeps its objects, and lists again later`, () => {
+      const driver = watching(2);
+      driver.send({ kind: 'list-wanted' });
+      const items = Array.from({ length: pageSize }, (_, index) => item(`endless${index}`, 5));
+      let pages = 0;
+      for (; driver.phase === 'listing' && pages <= MAX_LISTED_OBJECTS; pages++)
+        driver.page(items, 200, 'more');
+      assert.equal(pages, MAX_LISTED_OBJECTS / Math.max(1, pageSize));
+      assert.equal(driver.state.error, 'cannot list services: the list has more than 200000 objects');
+      assert.deepEqual(driver.keys(), ['o0', 'o1']);
+      driver.send({ kind: 'server-recovered' });
+      assert.equal(reflectorDeadline(driver.state), 60_000);
+      driver.wake();
+      driver.page([item('o0', 10), item('o1', 11), item('o2', 12)], 300);
+      assert.deepEqual([driver.keys(), driver.state.error], [['o0', 'o1', 'o2'], undefined]);
+    });
+  }
+
+  it('accepts a list with the most objects allowed', () => {
+    const driver = new Driver();
+    const items = Array.from({ length: 10_000 }, (_, index) => item(`o${index}`, 5));
+    for (let count = items.length; count < MAX_LISTED_OBJECTS; count += items.length)
+      driver.page(items, 40, 'more');
+    driver.page(items, 40);
+    assert.equal(driver.phase, 'watching');
   });
 
   it('goes on with the same list when a later page is too large', () => {
     const driver = new Driver();
     driver.page([item('a', 5)], 40, 'next');
     driver.fail(otherFailure('too-large', 'an answer'));
-    assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: 20, continueToken: 'next' });
+    assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: 40, continueToken: 'next' });
     driver.page([item('b', 6)], 41);
     assert.deepEqual(driver.keys(), ['a', 'b']);
   });
@@ -335,7 +381,7 @@ describe('stepReflector()', () => {
     driver.fail(GONE);
     assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: 0 });
     driver.fail(otherFailure('too-large', 'an answer'));
-    assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: DEFAULT_PAGE_SIZE });
+    assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: 2 * DEFAULT_PAGE_SIZE });
   });
 
   it('returns to pages when a single page takes too long', () => {
@@ -346,7 +392,7 @@ describe('stepReflector()', () => {
       assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: 0 });
       driver.fail(failure);
       driver.wake();
-      assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: DEFAULT_PAGE_SIZE });
+      assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: 2 * DEFAULT_PAGE_SIZE });
     }
   });
 
