@@ -558,7 +558,7 @@ export class Layer2Coordinator {
     for (const effect of this.layer2Vips.step(event, at)) {
       switch (effect.kind) {
         case 'program':
-          this.#netlinkQueue.push(effect.requests, effect.deadline);
+          this.#netlinkQueue.push(effect.requests, effect.deadline, this.#now);
           break;
         case 'send':
           this.#frames.push(effect);
@@ -684,7 +684,7 @@ export class Layer2Coordinator {
   }
 
   #nextBatch(): Extract<Effect, { kind: 'program' }> | undefined {
-    const batch = this.#netlinkQueue.take();
+    const batch = this.#netlinkQueue.take(this.#now);
     if (batch === undefined) return undefined;
     this.#isNetlinkBusy = true;
     return { kind: 'program', requests: this.#validRequests(batch.requests), deadline: batch.deadline };

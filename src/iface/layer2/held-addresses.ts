@@ -1,5 +1,5 @@
 import { Alarms } from '../../lib/alarms.ts';
-import type { Ip } from '../../lib/ip.ts';
+import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant } from '../../lib/time.ts';
 import type { TokenBucket } from '../../lib/token-bucket.ts';
@@ -21,10 +21,10 @@ import type { AddressStates } from './address-states.ts';
 import type { Announcement, AnnouncementScheduler } from './announcing.ts';
 import type { AnnouncementFrame, HeldVip, NicAndPrefix, Report, VipOutcome } from './layer2-types.ts';
 import {
+  addedRenewalAt,
   adoptedRenewalAt,
   lifetimeFor,
   newHeldVip,
-  nextRenewalAt,
   renewDeadline,
   renewRetryMs,
 } from './lifetime.ts';
@@ -52,6 +52,8 @@ export class HeldAddresses {
   readonly #resumeChecks: ResumeChecks;
   /** The total number of IPv6 addresses on the host. Each one makes an IPv6 renewal cost more CPU time. */
   hostV6Count = 0;
+  /** How many VIPs this host should hold, including those that it has yet to add. */
+  #wanted = { v4: 0, v6: 0 };
   #configuredLifetimeMs: number;
   #lifetimeMs: number;
   readonly #conflictScan: ConflictScan;
@@ -70,7 +72,8 @@ export class HeldAddresses {
 
   /** The kernel lifetime to give each VIP; 0 is permanent. It grows with the number of VIPs, and shrinks only when all are renewed. */
   get lifetimeMs(): number {
-    this.#lifetimeMs = Math.max(this.#lifetimeMs, this.#requiredLifetimeMs());
+    const minimumMs = this.#options.vipStates.heldCount === 0 ? 0 : this.#lifetimeMs;
+    this.#lifetimeMs = Math.max(minimumMs, this.#requiredLifetimeMs());
     return this.#lifetimeMs;
   }
 
@@ -89,12 +92,19 @@ export class HeldAddresses {
     this.#lifetimeMs = this.#requiredLifetimeMs();
   }
 
+  /** Call before adding any of these VIPs. The first ones need the lifetime for all, or they expire while lbd adds the others. */
+  expect(ips: Iterable<Ip>): void {
+    this.#wanted = { v4: 0, v6: 0 };
+    for (const ip of ips) this.#wanted[familyOf(ip)] += 1;
+  }
+
   #requiredLifetimeMs(): number {
-    const { heldCount, heldV6Count: v6 } = this.#options.vipStates;
+    const { heldCount, heldV6Count } = this.#options.vipStates;
+    const v6 = Math.max(this.#wanted.v6, heldV6Count);
     return lifetimeFor(this.#configuredLifetimeMs, {
-      v4: heldCount - v6,
+      v4: Math.max(this.#wanted.v4, heldCount - heldV6Count),
       v6,
-      hostV6Count: Math.max(v6, this.hostV6Count),
+      hostV6Count: v6 + Math.max(0, this.hostV6Count - heldV6Count),
     });
   }
 
@@ -223,8 +233,7 @@ export class HeldAddresses {
     else announcing.announceAtLowPriority(ip, ifIndex, now);
     report({ kind: 'held', ip, ifIndex, how });
     const { lifetimeMs } = this;
-    const due =
-      how === 'adopted' ? adoptedRenewalAt(now, validUntil, lifetimeMs) : nextRenewalAt(now, lifetimeMs);
+    const due = (how === 'adopted' ? adoptedRenewalAt : addedRenewalAt)(now, validUntil, lifetimeMs);
     this.renewals.renewNoLaterThan(due);
   }
 

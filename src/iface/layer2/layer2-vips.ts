@@ -272,6 +272,7 @@ export class Layer2Vips {
   ): void {
     const previous = this.#desired;
     this.#desired = new Map(addresses.map((address) => [address.ip, address]));
+    this.#heldVips.expect(this.#desired.keys());
     this.#probeAhead.replace(candidates);
     this.#nicAssignment.keepOnly((ip) => this.#desired?.has(ip) === true || this.#probeAhead.has(ip));
     for (const [ip, { acquisition }] of this.#desired) {

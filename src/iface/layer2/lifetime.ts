@@ -4,7 +4,7 @@
  * recreates a missing address (inet_rtm_newaddr in net/ipv4/devinet.c), and an expired VIP may have a new owner.
  */
 
-import { after, type Instant, NEVER } from '../../lib/time.ts';
+import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { RENEWALS_PER_LIFETIME } from '../types.ts';
 import type { HeldVip, NicAndPrefix } from './layer2-types.ts';
 
@@ -62,6 +62,11 @@ export function newHeldVip(target: NicAndPrefix, validUntil: Instant, now: Insta
 /** When VIPs that were renewed at `now` must be renewed again; `NEVER` for permanent VIPs. */
 export function nextRenewalAt(now: Instant, lifetimeMs: number): Instant {
   return lifetimeMs === 0 ? NEVER : after(now, lifetimeMs * RENEW_FRACTION);
+}
+
+/** When to first renew a VIP that lbd has added. Its own lifetime is shorter than `lifetimeMs` if that grew while the request waited. */
+export function addedRenewalAt(now: Instant, validUntil: Instant, lifetimeMs: number): Instant {
+  return earliest(nextRenewalAt(now, lifetimeMs), after(now, (validUntil - now) * RENEW_FRACTION));
 }
 
 /** When to first renew a VIP that lbd found in the kernel. The renewal waits if half the lifetime is left, so restarts write little. */

@@ -14,6 +14,9 @@ type FailedRemoval = {
   retryAt: Instant;
 };
 
+/** Requests that can create an address, and the earliest of their deadlines. */
+type Creations = { readonly requests: VipRequest[]; deadline: Instant };
+
 /**
  * Tracks the layer 2 VIPs in the kernel, and collects the netlink requests that one step of the state machine produces. A request
  * that can create an address has a deadline (safety rule 2), because another host may acquire the VIP while this process is stalled.
@@ -24,8 +27,8 @@ export class KernelRequests {
   readonly #pendingRemovals = new Map<AddressKey, KernelVip>();
   readonly #failedRemovals = new Map<AddressKey, FailedRemoval>();
   #removals: VipRequest[] = [];
-  #addsAndRenewals: VipRequest[] = [];
-  #batchDeadline: Instant = NEVER;
+  /** Kept apart, so that the short deadline of an addition does not apply to renewals. */
+  readonly #creations: Record<'add' | 'renew', Creations> = { add: noCreations(), renew: noCreations() };
 
   get(ip: Ip, target: NicAndPrefix): KernelVip | undefined {
     return this.#kernelVips.get(ip, target);
@@ -110,8 +113,9 @@ export class KernelRequests {
   /** Queues a request to add or renew a VIP. Only `add` fails if the address exists. The request is not sent after `deadline`. */
   create(op: 'add' | 'renew', ip: Ip, target: NicAndPrefix, lifetimeMs: number, deadline: Instant): void {
     const { ifIndex, prefixLength } = target;
-    this.#addsAndRenewals.push({ op, ip, ifIndex, prefixLength, lifetimeMs });
-    this.#batchDeadline = earliest(this.#batchDeadline, deadline);
+    const creations = this.#creations[op];
+    creations.requests.push({ op, ip, ifIndex, prefixLength, lifetimeMs });
+    creations.deadline = earliest(creations.deadline, deadline);
   }
 
   /** Queues the removal of the address, if the kernel has it. */
@@ -134,15 +138,19 @@ export class KernelRequests {
     if (this.#removals.length > 0) {
       batches.push({ kind: 'program', requests: this.#removals, deadline: undefined });
     }
-    if (this.#addsAndRenewals.length > 0) {
-      const deadline = this.#batchDeadline === NEVER ? undefined : this.#batchDeadline;
-      batches.push({ kind: 'program', requests: this.#addsAndRenewals, deadline });
-    }
     this.#removals = [];
-    this.#addsAndRenewals = [];
-    this.#batchDeadline = NEVER;
+    for (const op of ['add', 'renew'] as const) {
+      const { requests, deadline } = this.#creations[op];
+      if (requests.length === 0) continue;
+      batches.push({ kind: 'program', requests, deadline: deadline === NEVER ? undefined : deadline });
+      this.#creations[op] = noCreations();
+    }
     return batches;
   }
+}
+
+function noCreations(): Creations {
+  return { requests: [], deadline: NEVER };
 }
 
 function targetKey(ip: Ip, { ifIndex, prefixLength }: NicAndPrefix): AddressKey {
