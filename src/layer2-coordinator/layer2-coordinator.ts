@@ -683,17 +683,22 @@ export class Layer2Coordinator {
     ];
   }
 
+  /** The next batch with a valid request. If all have become invalid, an empty one, whose completion reports their failure. */
   #nextBatch(): Extract<Effect, { kind: 'program' }> | undefined {
-    const batch = this.#netlinkQueue.take(this.#now);
-    if (batch === undefined) return undefined;
-    this.#isNetlinkBusy = true;
-    return { kind: 'program', requests: this.#validRequests(batch.requests), deadline: batch.deadline };
+    let program: Extract<Effect, { kind: 'program' }> | undefined;
+    while (program === undefined || program.requests.length === 0) {
+      const batch = this.#netlinkQueue.take(this.#now);
+      if (batch === undefined) break;
+      program = { kind: 'program', requests: this.#validRequests(batch.requests), deadline: batch.deadline };
+    }
+    this.#isNetlinkBusy = program !== undefined;
+    return program;
   }
 
   /** Drops the netlink requests that became invalid while queued. They fail with ETIME when the rest of the batch completes. */
   #validRequests(requests: readonly VipRequest[]): readonly VipRequest[] {
     return requests.filter((request) => {
-      if (this.layer2Vips.isStillValid(request)) return true;
+      if (this.layer2Vips.isStillValid(request, this.#now)) return true;
       const message = `${request.ip} may not be ${request.op === 'add' ? 'added' : 'renewed'} now`;
       this.#staleOutcomes.push({ ok: false, request, errno: 'ETIME', message });
       return false;

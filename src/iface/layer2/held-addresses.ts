@@ -62,6 +62,9 @@ export class HeldAddresses {
   /** VIPs whose announcement was deferred because this host might no longer be their owner. */
   readonly #deferredAnnouncements = new Set<Ip>();
 
+  /** The VIPs that the last round of renewals had to leave out. */
+  readonly #skippedRenewals = new Set<Ip>();
+
   constructor(options: HeldAddressesOptions, configuredMs: number) {
     this.#options = options;
     this.#resumeChecks = new ResumeChecks(options.probeBudget);
@@ -113,12 +116,26 @@ export class HeldAddresses {
     return this.renewals.isAllowed(ifIndex, ip) && !this.#resumeChecks.blocksRenewal(ifIndex, ip, since);
   }
 
+  /** Whether lbd may extend the lifetime of a held VIP. While it is in the kernel, that needs less evidence than `mayRenew()`. */
+  mayExtend(ip: Ip, vip: HeldVip, now: Instant): boolean {
+    if (this.mayRenew(ip, vip)) return true;
+    const isInKernel = this.#options.kernel.get(ip, vip.target) !== undefined;
+    return isInKernel && this.#resumeChecks.permitsRenewal(vip.target.ifIndex, ip, now);
+  }
+
   /** Allows or forbids renewing the VIPs of a NIC or subnet. Returns true if renewals were forbidden before and are now allowed. */
   allow(allowed: boolean, scope: RenewalScope, now: Instant): boolean {
     if (!this.renewals.allow(allowed, scope)) return false;
-    if (!allowed) this.#resumeChecks.interrupt(scope);
-    else this.#resumeChecks.begin(scope, this.#heldVipsIn(scope), now);
-    return allowed;
+    if (!allowed) {
+      this.#resumeChecks.interrupt(scope);
+      return false;
+    }
+    const held = this.#heldVipsIn(scope);
+    this.#resumeChecks.begin(scope, held, now);
+    const mayCatchUp = ({ ip, ifIndex }: (typeof held)[number]) =>
+      this.#skippedRenewals.has(ip) && this.#resumeChecks.permitsRenewal(ifIndex, ip, now);
+    if (held.some(mayCatchUp)) this.renewals.renewNoLaterThan(now);
+    return true;
   }
 
   /** Returns the urgent probes for held VIPs. They check for a new owner after a stall or isolation, and recheck conflicting machines. */
@@ -248,7 +265,7 @@ export class HeldAddresses {
     if (action.kind === 'lost') return onExpired(ip, vip, now);
     if (action.kind === 'wait') return convergeAt.set(ip, action.until);
     // This host may have lost the VIP, so leave it alone. It converges again when renewals are allowed.
-    if (!this.mayRenew(ip, vip)) return;
+    if (!(action.kind === 'renew' ? this.mayExtend(ip, vip, now) : this.mayRenew(ip, vip))) return;
     if (action.kind === 'renew') {
       kernel.onAdded({ ip, ...target, validUntil: vip.validUntil });
       return kernel.create('renew', ip, target, this.lifetimeMs, renewDeadline(vip));
@@ -309,6 +326,7 @@ export class HeldAddresses {
   renewAll(now: Instant): void {
     const { vipStates, kernel, onExpired } = this.#options;
     this.renewals.forgetLastExpiry();
+    this.#skippedRenewals.clear();
     this.#lifetimeMs = this.#requiredLifetimeMs();
     for (const [ip, vip] of vipStates.all) {
       if (vip.status !== 'held' || vip.suspendReason !== undefined) continue;
@@ -316,7 +334,8 @@ export class HeldAddresses {
       if (now >= deadline) onExpired(ip, vip, now);
       else {
         this.renewals.recordExpiry(vip.validUntil);
-        if (this.mayRenew(ip, vip)) kernel.create('renew', ip, vip.target, this.lifetimeMs, deadline);
+        if (this.mayExtend(ip, vip, now)) kernel.create('renew', ip, vip.target, this.lifetimeMs, deadline);
+        else this.#skippedRenewals.add(ip);
       }
     }
     this.renewals.onBatchSent(now, this.lifetimeMs, vipStates.heldCount > 0);

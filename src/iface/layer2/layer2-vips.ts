@@ -156,12 +156,14 @@ export class Layer2Vips {
   }
 
   /** Whether a queued kernel request still matches the VIP's state. A stale add or renewal could restore a released VIP (safety rule 4). */
-  isStillValid(request: VipRequest): boolean {
+  isStillValid(request: VipRequest, now: Instant): boolean {
     if (request.op === 'remove') return true;
     const vip = this.#addressStates.get(request.ip);
     if (vip?.status !== 'held' && vip?.status !== 'adding') return false;
     if (vip.status === 'held' && vip.suspendReason !== undefined) return false;
     if (!isSameTarget(vip.target, request) && !isPrefixChange(vip, request)) return false;
+    if (vip.status === 'held' && request.op === 'renew')
+      return this.#heldVips.mayExtend(request.ip, vip, now);
     if (vip.status === 'held') return this.#heldVips.mayRenew(request.ip, vip);
     return this.#heldVips.renewals.isAllowed(request.ifIndex, request.ip);
   }

@@ -10,8 +10,8 @@
  * While comparing, lbd probes each of the other VIPs once. It sends its election claims to a member that replies, and the lower epoch loses.
  *
  * Kernel lifetimes keep running meanwhile. So after `MAX_INTERRUPTIONS` consecutive checks that another pause cut short, only the last
- * probe is repeated (`last-probe.ts`). If the NIC fails to send, lbd stops waiting after `MAX_SEND_RETRIES`, because a peer's packet
- * has just arrived on it.
+ * probe is repeated (`last-probe.ts`). If even its shortest wait does not fit between two stalls, a `RenewalPermit` keeps the VIPs alive.
+ * If the NIC fails to send, lbd stops waiting after `MAX_SEND_RETRIES`, because a peer's packet has just arrived on it.
  */
 
 import {
@@ -30,12 +30,15 @@ import { FAILOVER_PROBE_COUNT, FAILOVER_PROBE_INTERVAL_MS } from './failover-pro
 import { SAMPLE_COUNT } from './failover-probes.ts';
 import { lastWaitMs, repeatAt } from './last-probe.ts';
 import type { ProbeFrame } from './probing.ts';
+import { RenewalPermit } from './renewal-permit.ts';
 
 /** How long lbd probes its held VIPs after a stall or isolation before it renews them, if no machine replies. */
 export const RESUME_CHECK_MS = FAILOVER_PROBE_COUNT * FAILOVER_PROBE_INTERVAL_MS;
 /** How long renewals wait when another member also answers for a held VIP, so that the election can decide which host keeps it. */
 export const ELECTION_WAIT_MS = 200;
 export const MAX_INTERRUPTIONS = 3;
+/** After this many interruptions, the wait for a reply has been as short as it gets. */
+const STARVED_INTERRUPTIONS = 5;
 const UNSENT_RETRY_MS = 50;
 const MAX_SEND_RETRIES = 5;
 
@@ -60,6 +63,8 @@ type ResumeCheck = {
   /** When the next round of probes, or the end of the check, is due. */
   nextAt: Instant;
   unsentCount: number;
+  /** Set until the extra probes for this permit have left. They go at once, because the next stall comes before any timer. */
+  pendingPermit: RenewalPermit | undefined;
   /** The held VIPs that lbd has yet to probe. lbd normally probes only a few, and sets this once another member answers for one. */
   unprobedVips: HeldVip[] | undefined;
 };
@@ -76,6 +81,8 @@ export class ResumeChecks {
   readonly #checks = new Map<string, ResumeCheck>();
   /** How many times in a row another stall or isolation interrupted the probes of held VIPs, by NIC and subnet. */
   readonly #interruptionCounts = new Map<string, number>();
+  /** The permits of the NICs and subnets with at least `STARVED_INTERRUPTIONS`. */
+  readonly #permits = new Map<string, { readonly scope: RenewalScope; readonly permit: RenewalPermit }>();
   #sampleOffset = 0;
 
   constructor(budget: TokenBucket) {
@@ -85,12 +92,13 @@ export class ResumeChecks {
   /** Starts probing a sample of the `held` VIPs after a stall or isolation. lbd renews none of them until this check has ended. */
   begin(scope: RenewalScope, held: readonly HeldVip[], now: Instant): void {
     const key = scopeKey(scope);
-    if (held.length === 0) {
-      this.#interruptionCounts.delete(key);
-      return;
-    }
+    if (held.length === 0) return this.#forgetInterruptions(key);
     const interruptionCount = this.#interruptionCounts.get(key) ?? 0;
     const isShort = interruptionCount >= MAX_INTERRUPTIONS;
+    if (interruptionCount >= STARVED_INTERRUPTIONS && !this.#permits.has(key))
+      this.#permits.set(key, { scope, permit: new RenewalPermit() });
+    const permit = this.#permits.get(key)?.permit;
+    permit?.onConfirmed();
     this.#sampleOffset += 1;
     this.#checks.set(key, {
       scope,
@@ -101,16 +109,31 @@ export class ResumeChecks {
       probeRoundsLeft: isShort ? 1 : FAILOVER_PROBE_COUNT,
       nextAt: isShort ? repeatAt(now) : now,
       unsentCount: 0,
+      pendingPermit: permit,
       unprobedVips: undefined,
     });
+  }
+
+  #forgetInterruptions(key: string): void {
+    this.#interruptionCounts.delete(key);
+    this.#permits.delete(key);
+  }
+
+  /** Whether this VIP's lifetime may be extended although stalls keep interrupting its probes. */
+  permitsRenewal(ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
+    for (const { scope, permit } of this.#permits.values())
+      if (permit.isValid(now) && isInScope(scope, ifIndex, ip)) return true;
+    return false;
   }
 
   /** Aborts the probes of the held VIPs in `scope`, because this host has stalled or become isolated again. */
   interrupt(scope: RenewalScope): void {
     const keys = scope.ifIndex === undefined ? [...this.#checks.keys()] : [scopeKey(scope)];
-    for (const key of keys)
+    for (const key of keys) {
+      this.#permits.get(key)?.permit.suspend();
       if (this.#checks.delete(key))
         this.#interruptionCounts.set(key, (this.#interruptionCounts.get(key) ?? 0) + 1);
+    }
   }
 
   /** Whether lbd must finish probing after a stall or isolation before it renews this VIP. `since` is when it acquired the VIP. */
@@ -122,6 +145,8 @@ export class ResumeChecks {
 
   /** Handles another member that answers for a held VIP: lbd then probes all VIPs on that NIC or subnet, not just a sample. */
   onMemberConflict(ifIndex: IfIndex, ip: Ip, now: Instant): void {
+    for (const { scope, permit } of this.#permits.values())
+      if (isInScope(scope, ifIndex, ip)) permit.revoke();
     for (const check of this.#checks.values()) {
       if (check.unprobedVips !== undefined || !isInScope(check.scope, ifIndex, ip)) continue;
       check.unprobedVips = check.held.filter((held) => !check.sampledVips.includes(held));
@@ -131,6 +156,7 @@ export class ResumeChecks {
 
   /** Repeats the probes that the NIC failed to send, because the lack of a reply to them proves nothing. */
   onUnsent(ips: readonly Ip[], now: Instant): void {
+    for (const { permit } of this.#permits.values()) permit.revoke();
     for (const check of this.#checks.values()) {
       if (check.unprobedVips !== undefined || check.unsentCount >= MAX_SEND_RETRIES) continue;
       if (!check.sampledVips.some(({ ip }) => ips.includes(ip))) continue;
@@ -151,7 +177,7 @@ export class ResumeChecks {
       for (const { ip, ifIndex } of probed) frames.push({ ip, ifIndex });
       if (check.probeRoundsLeft > 0 || now < check.nextAt || (check.unprobedVips?.length ?? 0) > 0) continue;
       this.#checks.delete(key);
-      this.#interruptionCounts.delete(key);
+      this.#forgetInterruptions(key);
       endedScopes.push(check.scope);
     }
     return { frames, endedScopes };
@@ -168,7 +194,12 @@ export class ResumeChecks {
   }
 
   #probeSamples(check: ResumeCheck, now: Instant): readonly HeldVip[] {
-    const { sampledVips, intervalMs } = check;
+    const { sampledVips, intervalMs, pendingPermit } = check;
+    if (pendingPermit !== undefined && this.#probeBudget.takeAll(sampledVips.length, now)) {
+      check.pendingPermit = undefined;
+      pendingPermit.onProbed(now);
+      return sampledVips;
+    }
     if (
       check.probeRoundsLeft === 0 ||
       now < check.nextAt ||

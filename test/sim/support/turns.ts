@@ -8,13 +8,14 @@ export type Turns = {
   readonly phase: 'together' | 'shifted' | 'random';
 };
 
-/** Pauses and resumes lbd on these hosts for as long as it runs there. */
-export function runInTurns(hosts: readonly SimHost[], { runMs, pauseMs, phase }: Turns): void {
+/** Pauses and resumes lbd on these hosts for as long as it runs there, or until the returned function is called. */
+export function runInTurns(hosts: readonly SimHost[], { runMs, pauseMs, phase }: Turns): () => void {
+  let isOver = false;
   for (const [index, host] of hosts.entries()) {
     const { queue, random } = host.world;
     const vary = (ms: number): number => (phase === 'random' ? ms * (0.1 + 1.8 * random()) : ms);
     const pause = (): void => {
-      if (!host.isRunning) return;
+      if (isOver || !host.isRunning) return;
       host.stopProcess();
       queue.in(vary(pauseMs), () => {
         host.continueProcess();
@@ -23,4 +24,7 @@ export function runInTurns(hosts: readonly SimHost[], { runMs, pauseMs, phase }:
     };
     queue.in(phase === 'together' ? 0 : ((runMs + pauseMs) * index) / hosts.length, pause);
   }
+  return () => {
+    isOver = true;
+  };
 }

@@ -366,14 +366,14 @@ test('isStillValid() is false for a stale request', () => {
     prefixLength: 32,
     lifetimeMs: 30_000,
   } as const;
-  assert.equal(host.machine.isStillValid(request), true);
-  assert.equal(host.machine.isStillValid({ ...request, ifIndex: ETH1 }), false);
+  assert.equal(host.machine.isStillValid(request, host.now), true);
+  assert.equal(host.machine.isStillValid({ ...request, ifIndex: ETH1 }, host.now), false);
   host.deliver({ kind: 'renewals', allowed: false, ifIndex: ETH0 });
-  assert.equal(host.machine.isStillValid(request), false);
-  assert.equal(host.machine.isStillValid({ ...request, op: 'remove' }), true);
+  assert.equal(host.machine.isStillValid(request, host.now), false);
+  assert.equal(host.machine.isStillValid({ ...request, op: 'remove' }, host.now), true);
   host.deliver({ kind: 'renewals', allowed: true, ifIndex: ETH0 });
   host.deliver({ kind: 'withdraw', ips: [VIP as Ip] });
-  assert.equal(host.machine.isStillValid(request), false);
+  assert.equal(host.machine.isStillValid(request, host.now), false);
 });
 
 test('the lease is the longest remaining lifetime of all addresses', () => {

@@ -91,9 +91,9 @@ test('the add request of a prefix length change is not sent once the VIP is with
   const [request] = host.machine
     .step({ kind: 'host-changed', host: host.view() }, host.now)
     .flatMap((effect) => (effect.kind === 'program' ? effect.requests : []));
-  assert.ok(request !== undefined && host.machine.isStillValid(request));
+  assert.ok(request !== undefined && host.machine.isStillValid(request, host.now));
   host.deliver({ kind: 'withdraw', ips: [VIP] });
-  assert.equal(host.machine.isStillValid(request), false);
+  assert.equal(host.machine.isStillValid(request, host.now), false);
   assert.deepEqual(places(host), []);
 });
 

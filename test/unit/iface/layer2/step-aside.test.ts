@@ -115,9 +115,9 @@ test("isStillValid() is false for a renewal queued before the host's own address
     prefixLength: 24,
     lifetimeMs: 30_000,
   } as const;
-  assert.equal(host.machine.isStillValid(renewal), true);
+  assert.equal(host.machine.isStillValid(renewal, host.now), true);
   host.removeByHand(OWN);
-  assert.equal(host.machine.isStillValid(renewal), false);
+  assert.equal(host.machine.isStillValid(renewal, host.now), false);
 });
 
 test('a VIP is probed before it is restored when it was suspended for too long to be renewed', () => {

@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../../src/election/types.ts';
 import { FAILOVER_PROBE_COUNT } from '../../../../src/iface/probing/failover-probe-group.ts';
 import { SAMPLE_COUNT } from '../../../../src/iface/probing/failover-probes.ts';
+import { MAX_EVIDENCE_AGE_MS } from '../../../../src/iface/probing/renewal-permit.ts';
 import {
   ELECTION_WAIT_MS,
   MAX_INTERRUPTIONS,
@@ -93,9 +94,9 @@ test('isStillValid() is false for a queued renewal until the probes are over', (
     lifetimeMs: 30_000,
   } as const;
   paused(host).advance(RESUME_CHECK_MS - 1);
-  assert.equal(host.machine.isStillValid(request), false);
+  assert.equal(host.machine.isStillValid(request, host.now), false);
   host.advance(1);
-  assert.equal(host.machine.isStillValid(request), true);
+  assert.equal(host.machine.isStillValid(request, host.now), true);
 });
 
 test('nothing is announced until the probes are over', () => {
@@ -206,4 +207,67 @@ test('an address acquired during the check does not wait for it', () => {
   assert.equal(host.holds('192.0.2.13'), true);
   assert.equal(host.frames.filter(({ frame, ip }) => frame === 'announce' && ip === '192.0.2.13').length, 1);
   assert.deepEqual(renewed(host), []);
+});
+
+const TURN_MS = 150;
+
+/** A stall, and then a peer's confirmation. The next stall comes before any timer. */
+function busyTurn(host: FakeHost, stallMs = TURN_MS): void {
+  host.deliver({ kind: 'renewals', allowed: false, ifIndex: ETH0 });
+  host.pause(stallMs);
+  host.deliver({ kind: 'renewals', allowed: true, ifIndex: ETH0 });
+}
+
+/** A host that has stalled in every turn for a while, and whose next renewal is due within the next turn. */
+function starved(): FakeHost {
+  const host = holding(1);
+  const { lastRenewedAt = host.now, lifetimeMs } = host.machine.lifetimes;
+  while (host.now + TURN_MS < lastRenewedAt + lifetimeMs / 4) busyTurn(host);
+  host.frames.length = 0;
+  host.programs.length = 0;
+  return host;
+}
+
+test('a host that stalls in every turn renews on schedule, but announces nothing', () => {
+  const host = starved();
+  host.deliver({ kind: 'announce', ips: [VIP as Ip] });
+  for (let turn = 0; turn < 10; turn++) busyTurn(host);
+  assert.deepEqual(renewed(host), [VIP]);
+  assert.deepEqual(new Set(host.frames.map(({ frame }) => frame)), new Set(['probe']));
+});
+
+test('a host that stalls in every turn renews nothing without a confirmation', () => {
+  const host = starved();
+  host.deliver({ kind: 'renewals', allowed: false, ifIndex: ETH0 });
+  host.advance(2_000);
+  assert.deepEqual(renewed(host), []);
+});
+
+test('a host that stalls in every turn renews nothing while a member answers, or its probes are not sent', () => {
+  for (const fault of ['answered', 'unsent']) {
+    const host = starved();
+    host.sends = fault !== 'unsent';
+    for (let turn = 0; turn < 10; turn++) {
+      if (fault === 'answered') hearMember(host, VIP);
+      else host.deliver({ kind: 'probes-unsent', ips: [VIP as Ip] });
+      busyTurn(host);
+    }
+    assert.deepEqual(renewed(host), [], fault);
+  }
+});
+
+test('a host that stalls in every turn needs two new rounds of probes after a long stall', () => {
+  const host = starved();
+  busyTurn(host, MAX_EVIDENCE_AGE_MS);
+  busyTurn(host);
+  assert.deepEqual(renewed(host), []);
+  busyTurn(host);
+  assert.deepEqual(renewed(host), [VIP]);
+});
+
+test('a host that stalls in every turn does not restore a VIP that has left the kernel', () => {
+  const host = starved();
+  host.removeByHand(VIP);
+  for (let turn = 0; turn < 10; turn++) busyTurn(host);
+  assert.ok(!host.holds(VIP));
 });
