@@ -20,7 +20,7 @@ export const MAX_WANTED_VIPS = 50_000;
 export const MAX_EPOCH = 2 ** 40;
 /** The highest epoch accepted in the first claim seen for a VIP. It is half of MAX_EPOCH, which leaves room for later moves. */
 const MAX_FIRST_EPOCH = 2 ** 39;
-/** The largest accepted increase of a VIP's epoch: more moves than any host could have missed. */
+/** The largest accepted increase over a VIP's epoch and `baseEpoch`: more moves than any host could have missed. */
 const MAX_EPOCH_JUMP = 2 ** 20;
 
 export type MergeResult = 'newer' | 'same' | 'older';
@@ -40,7 +40,10 @@ export class Claims {
   readonly #ownerHashes = new Map<MemberName, number>();
   readonly #ownerDigests = new Map<MemberName, number>();
   #tableDigest = 0;
+  #releaseCount = 0;
   #baseEpoch = 0;
+  /** The VIP whose claim has set `baseEpoch`. */
+  #baseVip: Ip | undefined;
   #cachedList: readonly Claim[] | undefined;
 
   /** `isWanted`: whether a VIP is in use. When the table is full, the claims of such VIPs are evicted last. */
@@ -51,6 +54,11 @@ export class Claims {
 
   get size(): number {
     return this.#claimByVip.size;
+  }
+
+  /** The number of claims without an owner. */
+  get releaseCount(): number {
+    return this.#releaseCount;
   }
 
   get ownerCount(): number {
@@ -83,9 +91,15 @@ export class Claims {
     return this.#cachedList;
   }
 
-  /** The highest epoch of any known release or evicted claim. A VIP's first claim starts above it. */
+  /** No release that any host may have forgotten has a higher epoch. A claim may have replaced a release, so the epoch before it counts. */
   get baseEpoch(): number {
     return this.#baseEpoch;
+  }
+
+  /** The epoch of this host's next claim or release. A VIP without an owner may have had a later release that this host has forgotten. */
+  nextEpoch(ip: Ip): number {
+    const { owner, epoch = 0 } = this.get(ip) ?? {};
+    return (owner === undefined ? Math.max(epoch, this.#baseEpoch) : epoch) + 1;
   }
 
   /** A copy of the claims that have not changed since `at`. */
@@ -98,11 +112,11 @@ export class Claims {
     return claims;
   }
 
-  /** Forgets the claim of a released VIP. The release with the highest epoch is kept, so that joining hosts learn `baseEpoch`. */
+  /** Forgets the claim of a released VIP. The one that has set `baseEpoch` is kept, so that joining hosts learn that epoch. */
   forget(ip: Ip): void {
     const entry = this.#claimByVip.get(ip);
-    if (entry === undefined || entry.claim.owner !== undefined || entry.claim.epoch >= this.#baseEpoch)
-      return;
+    if (entry === undefined || entry.claim.owner !== undefined || ip === this.#baseVip) return;
+    this.#remove(entry);
     this.#claimByVip.delete(ip);
     this.#cachedList = undefined;
   }
@@ -123,7 +137,10 @@ export class Claims {
     // Ignore an old release of an unused VIP: this host may have forgotten it on purpose. A new claim gets a higher epoch anyway.
     const isReleased = previous === undefined && claim.owner === undefined;
     if (isReleased && claim.epoch <= this.#baseEpoch && !this.#isWanted(claim.ip)) return 'same';
-    const maxEpoch = previous === undefined ? MAX_FIRST_EPOCH : previous.claim.epoch + MAX_EPOCH_JUMP;
+    const maxEpoch =
+      previous === undefined
+        ? MAX_FIRST_EPOCH
+        : Math.max(previous.claim.epoch, this.#baseEpoch) + MAX_EPOCH_JUMP;
     if (!(claim.epoch >= 1 && claim.epoch <= Math.min(maxEpoch, MAX_EPOCH))) return 'older';
     const result = previous === undefined ? 'newer' : compare(claim, previous.claim);
     if (result !== 'newer') return result;
@@ -140,8 +157,9 @@ export class Claims {
     this.#claimByVip.delete(ip);
     const lastOwner = owner === undefined ? previous : undefined;
     this.#claimByVip.set(ip, { claim: { ip, owner, epoch }, since: now, digest, lastOwner });
+    this.#raiseBaseEpoch(ip, owner === undefined ? epoch : epoch - 1);
     if (owner === undefined) {
-      this.#raiseBaseEpoch(epoch);
+      this.#releaseCount += 1;
       return;
     }
     this.#tableDigest = (this.#tableDigest ^ digest) >>> 0;
@@ -152,7 +170,10 @@ export class Claims {
   }
 
   #remove({ claim: { ip, owner }, digest }: ClaimEntry): void {
-    if (owner === undefined) return;
+    if (owner === undefined) {
+      this.#releaseCount -= 1;
+      return;
+    }
     this.#tableDigest = (this.#tableDigest ^ digest) >>> 0;
     const owned = this.#vipsByOwner.get(owner);
     owned?.delete(ip);
@@ -165,8 +186,9 @@ export class Claims {
     this.#ownerHashes.delete(owner);
   }
 
-  #raiseBaseEpoch(epoch: number): void {
-    this.#baseEpoch = Math.max(this.#baseEpoch, Math.min(epoch, MAX_FIRST_EPOCH - 1));
+  #raiseBaseEpoch(ip: Ip, epoch: number): void {
+    const baseEpoch = Math.min(epoch, MAX_FIRST_EPOCH - 1);
+    if (baseEpoch > this.#baseEpoch) [this.#baseEpoch, this.#baseVip] = [baseEpoch, ip];
   }
 
   #hashOf(owner: MemberName | undefined): number {
@@ -188,7 +210,7 @@ export class Claims {
         this.#remove(entry);
         this.#claimByVip.delete(ip);
         // A new claim for this VIP must start above the epoch that other hosts may still know.
-        this.#raiseBaseEpoch(entry.claim.epoch);
+        this.#raiseBaseEpoch(ip, entry.claim.epoch);
         evictCount -= 1;
       }
     }

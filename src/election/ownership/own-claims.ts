@@ -93,7 +93,7 @@ export class OwnClaims {
   }
 
   #raiseEpoch(ip: Ip, owner: MemberName | undefined, now: Instant): Claim {
-    const claim: Claim = { ip, owner, epoch: (this.claims.get(ip)?.epoch ?? this.claims.baseEpoch) + 1 };
+    const claim: Claim = { ip, owner, epoch: this.claims.nextEpoch(ip) };
     this.mergeClaim(claim, now, true);
     this.broadcast(claim);
     return claim;

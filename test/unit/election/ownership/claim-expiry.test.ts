@@ -4,6 +4,8 @@ import {
   CLAIM_EXPIRY_MS,
   ClaimExpiry,
   EXPIRY_CHECK_INTERVAL_MS,
+  MIN_KEPT_RELEASES,
+  MIN_RELEASE_AGE_MS,
 } from '../../../../src/election/ownership/claim-expiry.ts';
 import { OwnClaims } from '../../../../src/election/ownership/own-claims.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
@@ -34,6 +36,7 @@ class Host {
     this.ageing = new ClaimExpiry({
       ownClaims: this.holdings,
       isWanted: () => (this.isFresh ? isWanted : undefined),
+      wantedCount: () => this.wanted.size,
       isGone: (owner) => this.gone.has(owner),
     });
   }
@@ -73,7 +76,7 @@ test('a claim of a missing member to an unused VIP is released after a day, and 
 });
 
 test('a claim stays while its VIP is wanted, its owner may still have it, or the view is not fresh', () => {
-  const host = new Host(A).learn(address(0), B, 4).learn(address(1), C, 4).learn(address(2), undefined, 1);
+  const host = new Host(A).learn(address(2), undefined, 1).learn(address(0), B, 4).learn(address(1), C, 4);
   host.learn(address(9), undefined, 9);
   host.gone.add(B);
   host.wanted.add(address(0)).add(address(2));
@@ -84,6 +87,24 @@ test('a claim stays while its VIP is wanted, its owner may still have it, or the
   host.live(6 * CLAIM_EXPIRY_MS);
   assert.equal(host.claims.size, 4);
 });
+
+for (const inUse of [3, 2 * MIN_KEPT_RELEASES])
+  test(`with ${inUse} VIPs in use, the oldest surplus releases are forgotten once gossip is done with them`, () => {
+    const kept = Math.max(inUse, MIN_KEPT_RELEASES);
+    const host = new Host(A);
+    // VIPs that came and went together have the same epoch.
+    for (let index = 0; index < kept + 500; index++)
+      host.learn(address(index), B, 1).learn(address(index), undefined, 2);
+    for (let index = 0; index < inUse; index++) host.wanted.add(address(10_000 + index));
+    host.ageing.startTimer(T0);
+    assert.equal(host.ageing.deadline(), T0 + MIN_RELEASE_AGE_MS);
+    host.ageing.advance(host.ageing.deadline());
+    assert.equal(host.claims.size, kept);
+    assert.equal(host.claims.get(address(1)), undefined);
+    assert.equal(host.claims.get(address(kept + 499))?.epoch, 2);
+    host.ageing.startTimer(T0);
+    assert.equal(host.ageing.deadline(), T0 + EXPIRY_CHECK_INTERVAL_MS);
+  });
 
 test('a new claim always wins over an old one, also on hosts that forgot the VIP or never knew it', () => {
   const ip = address(0);

@@ -132,10 +132,36 @@ test('wanted claims up to MAX_WANTED_VIPS stay, and are the same on all hosts, w
 test('a new claim to a dropped VIP gets a higher epoch than others may still know', () => {
   const claims = table(A, () => false);
   claims.merge(claim(0, B, 7), NOW);
-  assert.equal(claims.baseEpoch, 0);
+  assert.ok(claims.baseEpoch < 7);
   for (let index = 1; index <= MAX_CLAIMS; index++) claims.merge(claim(index, B, 1), NOW);
   assert.equal(claims.get(address(0)), undefined);
   assert.equal(claims.baseEpoch, 7);
+});
+
+test('a joining host claims above forgotten releases, even if the highest release has been claimed again', () => {
+  const claims = table(A, () => false);
+  for (const release of [claim(0, undefined, 7), claim(1, undefined, 8)]) claims.merge(release, NOW);
+  claims.forget(address(0));
+  claims.merge(claim(1, A, claims.nextEpoch(address(1))), NOW);
+  const joined = table(C);
+  for (const each of claims.list()) joined.merge(each, NOW);
+  assert.ok(joined.nextEpoch(address(0)) > 7);
+});
+
+test('an old release that a returning host brings back does not lower the next epoch', () => {
+  const claims = table();
+  for (const release of [claim(0, undefined, 7), claim(1, undefined, 8)]) claims.merge(release, NOW);
+  claims.forget(address(0));
+  claims.merge(claim(0, undefined, 2), NOW);
+  assert.ok(claims.nextEpoch(address(0)) > 7);
+});
+
+test('a host with an old claim accepts the new one, however many VIPs have come and gone since', () => {
+  const claims = table();
+  claims.merge(claim(0, A, 1), NOW);
+  claims.merge(claim(1, undefined, 2 ** 24), NOW);
+  assert.equal(claims.merge(claim(0, B, 2 ** 24 + 1), NOW), 'newer');
+  assert.equal(claims.merge(claim(0, C, 2 ** 25), NOW), 'older');
 });
 
 test('MAX_CLAIMS also holds when all claims are wanted', () => {
