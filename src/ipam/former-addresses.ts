@@ -9,7 +9,7 @@
 
 import type { PoolConfig } from '../config/types.ts';
 import { isReleased, type Service, type ServiceKey } from '../kube/types.ts';
-import { namespaceOf } from '../lib/fair-share.ts';
+import { itemsOverLimit, namespaceOf } from '../lib/fair-share.ts';
 import { type Ip, parseIp } from '../lib/ip.ts';
 import { runAllSteps, type Steps } from '../lib/steps.ts';
 import { type Instant, instant } from '../lib/time.ts';
@@ -19,6 +19,10 @@ import type { Allocation, ExternalIpamLookup, SharingRecord } from './types.ts';
 
 /** The most Services whose last VIPs are remembered. At the limit, lbd forgets the oldest Service of the largest namespace. */
 export const MAX_FORMER_ENTRIES = 10_000;
+/** lbd remembers as many deleted Services as there are existing ones, and at least this many, besides those that `keep_released` needs. */
+export const MIN_DELETED_ENTRIES = 1_000;
+/** The search for surplus entries reads them all, so it runs only after this many new Services. */
+export const NEW_ENTRIES_PER_SEARCH = 100;
 const ALLOCATIONS_PER_STEP = 1_000;
 
 export type FormerVips = {
@@ -55,6 +59,8 @@ export class FormerAddresses {
   #now = instant(0);
   /** True until the first `learn()`, which looks for Services that were deleted while lbd was stopped. */
   #isFirstLearn = true;
+  /** The entries that were added since the last search for surplus ones. */
+  #newEntryCount = 0;
 
   /** `saved` has the Services' last VIPs from before a restart, as `all()` returned them. */
   constructor(saved: readonly FormerVips[] = []) {
@@ -153,6 +159,30 @@ export class FormerAddresses {
     for (const old of [...skipped, ...previous.slice(next)]) if (!changed.has(old)) this.#releaseIfLast(old);
   }
 
+  /**
+   * Forgets the Services that were deleted longest ago, in the namespaces that have most. Each new Service pushes out at most two, so
+   * that Services that are all deleted and then restored get their VIPs back. Call it after `learn()`.
+   */
+  forgetSurplus(pools: Pools): void {
+    if (this.#newEntryCount < NEW_ENTRIES_PER_SEARCH) return;
+    const serviceCount = this.#lastAllocations.length;
+    const deleted = [...this.#lastVips.values()]
+      .filter((entry) => (entry.uid ?? entry.allocation) === undefined && !this.#isKept(entry, pools))
+      .sort((left, right) => (right.releasedAt ?? 0) - (left.releasedAt ?? 0));
+    const limit = Math.max(MIN_DELETED_ENTRIES, serviceCount, deleted.length - 2 * this.#newEntryCount);
+    this.#newEntryCount = 0;
+    for (const { service } of itemsOverLimit(deleted, limit, (entry) => namespaceOf(entry.service))) {
+      this.#removeEntry(service);
+      this.#generation += 1;
+    }
+  }
+
+  /** Whether `keep_released` holds one of the entry's VIPs. */
+  #isKept({ addresses, releasedAt }: FormerVips, pools: Pools): boolean {
+    const keepMsOf = (ip: Ip) => locate(pools, ip).range?.pool.rules?.keepReleasedMs ?? 0;
+    return releasedAt !== undefined && addresses.some((ip) => this.#now - releasedAt < keepMsOf(ip));
+  }
+
   #releaseDeletedServices(services: ReadonlyMap<ServiceKey, Service>): void {
     for (const { service, uid } of this.#lastVips.values()) {
       const current = services.get(service);
@@ -192,6 +222,7 @@ export class FormerAddresses {
         if (other !== key && (sharer === undefined || !hasInStatus(sharer, ip))) this.#removeVip(other, ip);
       }
     }
+    if (last === undefined) this.#newEntryCount += 1;
     this.#store({ service: key, uid, addresses, allocation, pools, sharingRecord });
   }
 

@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { PoolConfig } from '../../../src/config/types.ts';
-import { FormerAddresses, MAX_FORMER_ENTRIES } from '../../../src/ipam/former-addresses.ts';
+import {
+  FormerAddresses,
+  MAX_FORMER_ENTRIES,
+  MIN_DELETED_ENTRIES,
+  NEW_ENTRIES_PER_SEARCH,
+} from '../../../src/ipam/former-addresses.ts';
+import { compilePools } from '../../../src/ipam/pools.ts';
 import type { AddressAvailability } from '../../../src/ipam/types.ts';
 import { ALLOCATED, type Service, type ServiceKey } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
@@ -25,6 +31,7 @@ function seen(...snapshots: readonly (readonly Service[])[]): FormerAddresses {
 function see(former: FormerAddresses, services: readonly Service[], pools = POOLS, now = instant(0)): void {
   const { allocations } = run(pools, services, { former });
   former.learn(allocations, new Map(services.map((each) => [each.key, each])), now);
+  former.forgetSurplus(compilePools(pools));
 }
 
 function had(former: FormerAddresses, name: string): readonly Ip[] | undefined {
@@ -424,5 +431,58 @@ describe('a Service that requests a pool', () => {
     assert.equal(next(former, web, split), `settled ${X}`);
     const asks = { ...web, annotations: { 'lbd.io/pool': 'spare' } };
     assert.equal(next(former, asks, split), 'assign 198.51.100.0');
+  });
+});
+
+describe('FormerAddresses while Services come and go', () => {
+  const KEEP_MS = 3_600_000;
+  const CHURN_POOLS = [
+    pool('open', ['10.0.0.0/16']),
+    pool('kept', ['10.1.0.0/16'], true, { keepReleasedMs: KEEP_MS }),
+  ];
+  const numbered = (from: number, count: number, namespace = 'default', network = '10.0') =>
+    Array.from({ length: count }, (_, offset) => {
+      const index = from + offset;
+      return service(`s${index}`, { namespace, status: [`${network}.${index >> 8}.${index & 255}`] });
+    });
+  const knows = (former: FormerAddresses, services: readonly Service[]) =>
+    services.filter(({ key }) => former.of(key) !== undefined).length;
+
+  /** Replaces a batch of Services 40 times, a second apart. */
+  function churn(former: FormerAddresses, lasting: readonly Service[], fromMs = 0, from = 10_000): void {
+    for (let round = 1; round <= 40; round++) {
+      const batch = numbered(from + round * NEW_ENTRIES_PER_SEARCH, NEW_ENTRIES_PER_SEARCH);
+      see(former, [...lasting, ...batch], CHURN_POOLS, instant(fromMs + round * 1_000));
+    }
+  }
+
+  for (const lastingCount of [10, 2 * MIN_DELETED_ENTRIES])
+    it(`keeps ${lastingCount} existing Services, and a bounded number of the last deleted ones`, () => {
+      const lasting = numbered(0, lastingCount);
+      const former = new FormerAddresses();
+      churn(former, lasting);
+      const inUse = lastingCount + NEW_ENTRIES_PER_SEARCH;
+      assert.equal([...former.all()].length, inUse + Math.max(inUse, MIN_DELETED_ENTRIES));
+      assert.equal(knows(former, lasting), lastingCount);
+      assert.deepEqual([had(former, 's10100'), had(former, 's13900')], [undefined, ['10.0.54.76']]);
+    });
+
+  it('keeps the Services that keep_released needs, and the few of another namespace', () => {
+    const [kept, other] = [numbered(0, 1_500, 'default', '10.1'), numbered(0, 50, 'shop')];
+    const former = new FormerAddresses();
+    see(former, [...kept, ...other], CHURN_POOLS);
+    churn(former, []);
+    assert.deepEqual([knows(former, kept), knows(former, other)], [1_500, 50]);
+    churn(former, [], KEEP_MS, 20_000);
+    assert.deepEqual([knows(former, kept), knows(former, other)], [0, 50]);
+  });
+
+  it('keeps all Services that are deleted together, also through a restart and their restoration', () => {
+    const all = numbered(0, 3 * MIN_DELETED_ENTRIES);
+    const before = new FormerAddresses();
+    for (const services of [all, []]) see(before, services, CHURN_POOLS);
+    const former = new FormerAddresses([...before.all()]);
+    for (const count of [0, 500, 1_000]) see(former, all.slice(0, count), CHURN_POOLS);
+    assert.equal(knows(former, all), all.length);
   });
 });

@@ -153,7 +153,7 @@ export class AllocateStage {
     }
     // Remember no VIPs before the Nodes are known: a status may contain a node IP, which does not belong to the Service.
     if (!isListed || !cluster.endpointsSynced()) return;
-    yield* formerAddresses.recordCurrentVips(allocations, services);
+    yield* formerAddresses.recordCurrentVips(allocations, services, ledger.pools);
     yield;
   }
 

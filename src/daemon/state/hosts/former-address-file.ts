@@ -7,6 +7,7 @@ import {
   MAX_FORMER_ENTRIES,
   type VipRelease,
 } from '../../../ipam/former-addresses.ts';
+import type { Pools } from '../../../ipam/pools.ts';
 import type { Allocation } from '../../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
@@ -73,8 +74,10 @@ export class FormerAddressFile {
   *recordCurrentVips(
     allocations: readonly Allocation[],
     services: ReadonlyMap<ServiceKey, Service>,
+    pools: Pools,
   ): Steps<void> {
     yield* this.addresses.learnInSteps(allocations, services, this.#now());
+    this.addresses.forgetSurplus(pools);
     if (this.#withoutVipAtJoin === undefined) {
       this.#withoutVipAtJoin = servicesWithoutVip(allocations, services);
       this.#writeBackDeadline = after(this.#now(), WRITE_BACK_TIMEOUT_MS);

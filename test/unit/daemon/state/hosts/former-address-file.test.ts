@@ -8,6 +8,7 @@ import {
   parseFormer,
   serializeFormer,
 } from '../../../../../src/daemon/state/hosts/former-address-file.ts';
+import { compilePools } from '../../../../../src/ipam/pools.ts';
 import type { ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
@@ -16,6 +17,7 @@ import { instant } from '../../../../../src/lib/time.ts';
 import { StoredTimes } from '../../../../../src/sys/files/stored-times.ts';
 import { pool, run, service } from '../../../ipam/fixtures.ts';
 
+const NO_POOLS = compilePools([]);
 const WEB = 'default/web' as ServiceKey;
 
 describe('FormerAddressFile', () => {
@@ -44,13 +46,13 @@ describe('FormerAddressFile', () => {
     const byKey = new Map(services.map((each) => [each.key, each]));
     const { allocations } = run([pool('p', ['192.0.2.0/24', '2001:db8::/64'])], services);
     const first = open();
-    runAllSteps(first.recordCurrentVips(allocations, byKey));
+    runAllSteps(first.recordCurrentVips(allocations, byKey, NO_POOLS));
     await first.close();
     const second = open();
     const expected = { service: WEB, uid: 'uid-web', addresses: ['192.0.2.5', '2001:db8::5'] };
     assert.partialDeepStrictEqual(second.addresses.of(WEB), expected);
     rmSync(path());
-    runAllSteps(second.recordCurrentVips(allocations, byKey));
+    runAllSteps(second.recordCurrentVips(allocations, byKey, NO_POOLS));
     await second.close();
     assert.throws(() => readFileSync(path()), { code: 'ENOENT' });
     assert.deepEqual(logged, []);
@@ -72,10 +74,11 @@ describe('FormerAddressFile', () => {
       first.recordCurrentVips(
         run(pools, services).allocations,
         new Map(services.map((each) => [each.key, each])),
+        NO_POOLS,
       ),
     );
     clock.now = instant(2_000);
-    runAllSteps(first.recordCurrentVips([], new Map()));
+    runAllSteps(first.recordCurrentVips([], new Map(), NO_POOLS));
     clock.now = instant(5_000);
     await first.close();
     clock.now = instant(10);
@@ -98,7 +101,7 @@ describe('FormerAddressFile', () => {
     const whole = cluster(['192.0.2.5']);
     const file = start();
     assert.equal(file.mayBeIncomplete(new Map()), true, 'before the Services are known');
-    runAllSteps(file.recordCurrentVips(emptied.allocations, emptied.services));
+    runAllSteps(file.recordCurrentVips(emptied.allocations, emptied.services, NO_POOLS));
     assert.equal(file.mayBeIncomplete(emptied.services), true);
     const later = now;
     now = instant(20 * 60_000);
@@ -109,11 +112,11 @@ describe('FormerAddressFile', () => {
     );
     now = later;
     assert.equal(file.mayBeIncomplete(new Map()), false, 'the Service is gone');
-    runAllSteps(file.recordCurrentVips(whole.allocations, whole.services));
+    runAllSteps(file.recordCurrentVips(whole.allocations, whole.services, NO_POOLS));
     assert.equal(file.mayBeIncomplete(emptied.services), false, 'it was written back');
     await file.close();
     const again = start();
-    runAllSteps(again.recordCurrentVips(emptied.allocations, emptied.services));
+    runAllSteps(again.recordCurrentVips(emptied.allocations, emptied.services, NO_POOLS));
     assert.equal(again.mayBeIncomplete(emptied.services), false, 'this host has a record');
   });
 
@@ -121,13 +124,13 @@ describe('FormerAddressFile', () => {
     const services = new Map([['default/web' as ServiceKey, service('web', { status: [] })]]);
     const { allocations } = run([pool('p', ['192.0.2.0/24'])], [...services.values()]);
     const first = open();
-    runAllSteps(first.recordCurrentVips(allocations, services));
+    runAllSteps(first.recordCurrentVips(allocations, services, NO_POOLS));
     assert.equal(first.mayBeIncomplete(services), true);
     first.markComplete();
     assert.equal(first.mayBeIncomplete(services), false);
     await first.close();
     const second = open();
-    runAllSteps(second.recordCurrentVips(allocations, services));
+    runAllSteps(second.recordCurrentVips(allocations, services, NO_POOLS));
     assert.equal(second.mayBeIncomplete(services), false);
     await second.close();
   });
