@@ -237,3 +237,36 @@ test(
     assert.deepEqual(changes, []);
   },
 );
+
+async function withRenewal(t: TestContext) {
+  const nic = makeNic(t);
+  const opened = await open(t);
+  await opened.rtnetlink.apply([addition(nic)]);
+  const renewal = { ...addition(nic), kind: 'replace' } as AddressRequest;
+  const cached = () => opened.rtnetlink.observed().addresses.get(addressKey(renewal));
+  return { ...opened, renewal, cached };
+}
+
+test('a renewal causes a notification only if it changes the lifetime', OPTIONS, async (t) => {
+  const { rtnetlink, renewal, cached } = await withRenewal(t);
+  const { notifications } = rtnetlink.counters();
+  assert.deepEqual(await rtnetlink.apply([renewal]), [{ ok: true, request: renewal }]);
+  assert.equal(rtnetlink.counters().notifications, notifications);
+  await rtnetlink.apply([{ ...renewal, validSeconds: 600 } as AddressRequest]);
+  assert.equal(cached()?.validSeconds, 600);
+});
+
+for (const edit of ['del', 'change'])
+  test(`the cache is right after a renewal has undone an unread "ip addr ${edit}"`, OPTIONS, async (t) => {
+    const { rtnetlink, renewal, cached, changes, log } = await withRenewal(t);
+    await rtnetlink.apply([renewal]);
+    ip(`addr ${edit} ${X}/32 dev nic0`);
+    await rtnetlink.apply([renewal]);
+    assert.ok(Number.isFinite(cached()?.validSeconds), `the cache has ${JSON.stringify(cached())}`);
+    await new Promise(setImmediate);
+    assert.deepEqual(
+      changes.flatMap(({ addresses }) => addresses.gone),
+      [],
+    );
+    assert.deepEqual(log, []);
+  });

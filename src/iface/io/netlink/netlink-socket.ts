@@ -13,7 +13,9 @@ import {
 import {
   assemble,
   DROP,
+  type Instruction,
   JUMP_EQUAL,
+  JUMP_SET,
   KEEP_ALL,
   LOAD_BYTE,
   LOAD_HALF,
@@ -51,8 +53,8 @@ const NOTIFICATION_GROUPS = [
  * a BGP daemon may have a million routes. The filter accepts routes with lbd's protocol, and local routes that a program deleted
  * (non-zero port ID).
  */
-function notificationFilter(ownProtocol: number): Uint8Array {
-  return assemble([
+function notificationFilter(ownProtocol: number): readonly Instruction[] {
+  return [
     [LOAD_HALF, 0, 0, 4], // The message type (nlmsg_type), in host byte order.
     [JUMP_EQUAL, 5, 0, byteSwapped(RTM_NEWROUTE)],
     [JUMP_EQUAL, 0, 8, byteSwapped(RTM_DELROUTE)],
@@ -66,7 +68,25 @@ function notificationFilter(ownProtocol: number): Uint8Array {
     [JUMP_EQUAL, 0, 1, ownProtocol],
     [RETURN, 0, 0, KEEP_ALL],
     [RETURN, 0, 0, DROP],
-  ]);
+  ];
+}
+
+/** The bit of a request's sequence number that asks for no notification (`quiet-renewals.ts`). */
+export const QUIET_SEQUENCE = 2 ** 31;
+
+/** Makes a notification socket also drop the echoes of the quiet requests that come from `portId`. Throws `SystemError`. */
+export function dropQuietEchoes(socket: RawSocket, portId: number, ownProtocol = NO_PROTOCOL): void {
+  const swappedPortId = Buffer.from(Uint32Array.of(portId).buffer).readUInt32BE();
+  socket.attachFilter(
+    assemble([
+      [LOAD_BYTE, 0, 0, 11], // The highest byte of nlmsg_seq.
+      [JUMP_SET, 0, 3, QUIET_SEQUENCE >>> 24],
+      [LOAD_WORD, 0, 0, 12], // nlmsg_pid.
+      [JUMP_EQUAL, 0, 1, swappedPortId],
+      [RETURN, 0, 0, DROP],
+      ...notificationFilter(ownProtocol),
+    ]),
+  );
 }
 
 /** Used in the BPF filter if lbd creates no routes. It is larger than a byte, so it matches no route protocol. */
@@ -80,7 +100,7 @@ function byteSwapped(value: number): number {
 /** Opens a socket for notifications about links, addresses, and routes in the main table or with `ownProtocol`. Throws `SystemError`. */
 export function openNotificationSocket(receiveBufferBytes: number, ownProtocol = NO_PROTOCOL): RawSocket {
   const mask = NOTIFICATION_GROUPS.reduce((bits, group) => bits | (1 << (group - 1)), 0);
-  return open(receiveBufferBytes, mask, notificationFilter(ownProtocol));
+  return open(receiveBufferBytes, mask, assemble(notificationFilter(ownProtocol)));
 }
 
 /** Opens a socket for notifications about routing rules, and about routes with `ownProtocol`. Throws `SystemError`. */

@@ -6,7 +6,7 @@ import { parseSockaddrNetlink } from '../../../sys/sockets/sockaddr.ts';
 import type { Datagram, RawSocket } from '../../../sys/sockets/socket.ts';
 import { isSystemError } from '../../../sys/system-error.ts';
 import { decodeDatagram, type NetlinkMessage } from '../../netlink/netlink-codec.ts';
-import { isFromKernel, openRequestSocket } from './netlink-socket.ts';
+import { isFromKernel, openRequestSocket, QUIET_SEQUENCE } from './netlink-socket.ts';
 
 /** The netlink receive buffer size: enough for the responses to one batch of requests. The kernel doubles it for its bookkeeping. */
 const RECEIVE_BUFFER_BYTES = 1024 * 1024;
@@ -63,6 +63,11 @@ export class RequestSocket {
     return this.#ownPortIds.includes(portId);
   }
 
+  /** The netlink port of the last socket that was opened. */
+  get portId(): number | undefined {
+    return this.#ownPortIds[0];
+  }
+
   /** The most requests per send. Their responses must fit in the receive buffer, and the send must not block for long. */
   get inFlightLimit(): number {
     return Math.min(this.#maxBatchByBuffer, this.#maxBatchByTime);
@@ -70,7 +75,7 @@ export class RequestSocket {
 
   /** Reserves `count` consecutive sequence numbers, and returns the first. */
   takeSequences(count: number): number {
-    if (this.#lastSequence + count > 0xffff_ffff) this.#lastSequence = 0;
+    if (this.#lastSequence + count >= QUIET_SEQUENCE) this.#lastSequence = 0;
     const firstSequence = this.#lastSequence + 1;
     this.#lastSequence += count;
     return firstSequence;

@@ -38,7 +38,8 @@ import type { RouteQuery } from '../../netlink/netlink-rule-requests.ts';
 import type { AddressRequest, KernelRequest, KernelRoute, Link } from '../../types.ts';
 import { lookUpRoute } from './look-up-route.ts';
 import { describeRequest, groupDump, readDump } from './netlink-responses.ts';
-import { isFromKernel, openNotificationSocket } from './netlink-socket.ts';
+import { dropQuietEchoes, isFromKernel, openNotificationSocket, QUIET_SEQUENCE } from './netlink-socket.ts';
+import { isPlainRenewal, QuietRenewals } from './quiet-renewals.ts';
 import { type Exchange, RequestSocket } from './request-socket.ts';
 import { UnreportedAddresses } from './unreported-addresses.ts';
 
@@ -113,7 +114,10 @@ export class Rtnetlink {
   readonly #ownRouteFilter: RouteFilter | undefined;
   readonly #cache: KernelStateCache;
   readonly #unreportedAddresses = new UnreportedAddresses();
+  readonly #quietRenewals = new QuietRenewals();
   #notificationSocket: RawSocket | undefined;
+  /** The port whose quiet requests the notification socket's filter knows. */
+  #quietPortId: number | undefined;
   #bufferedNotifications: NetlinkMessage[] | undefined;
   /** Resolves when the last queued request or dump is done. They run one at a time. */
   #lastJob: Promise<unknown> = Promise.resolve();
@@ -258,9 +262,12 @@ export class Rtnetlink {
     deadline: Instant | undefined,
   ): Promise<readonly RequestOutcome<Request>[]> {
     const limit = Math.min(requests.length, from + this.#requestSocket.inFlightLimit);
-    const first = this.#requestSocket.takeSequences(limit - from);
+    const candidates = requests.slice(from, limit);
+    const isQuiet = candidates.every((request) => isPlainRenewal(request, this.#cache.addresses));
+    if (isQuiet) this.#beginQuietRenewals();
+    const first = this.#requestSocket.takeSequences(limit - from) + (isQuiet ? QUIET_SEQUENCE : 0);
     const writer = new ByteWriter(MAX_SEND_BYTES);
-    const count = writeRequests(writer, first, requests.slice(from, limit), MAX_SEND_BYTES);
+    const count = writeRequests(writer, first, candidates, MAX_SEND_BYTES);
     const chunk = requests.slice(from, from + count);
     const last = first + count - 1;
     const exchanging = this.#requestSocket.exchange(writer.finish(), first, last, { deadline });
@@ -273,10 +280,33 @@ export class Rtnetlink {
       const request = chunk[response.sequence - first];
       if (request !== undefined) outcomes.set(response.sequence, this.#outcome(request, response));
     }
+    if (isQuiet) await this.#endQuietRenewals(chunk);
     if (exchange.kind === 'lost') await this.#dumpAfterLoss(exchange);
     return chunk.map((request, index) => {
       return outcomes.get(first + index) ?? this.#implicitOutcome(request, exchange);
     });
+  }
+
+  #beginQuietRenewals(): void {
+    this.#quietRenewals.begin();
+    const { portId } = this.#requestSocket;
+    if (portId === undefined || portId === this.#quietPortId || this.#notificationSocket === undefined)
+      return;
+    this.#quietPortId = portId;
+    try {
+      dropQuietEchoes(this.#notificationSocket, portId, this.#ownRouteFilter?.protocol);
+    } catch (thrown) {
+      // The old filter stays, and the echoes only cost CPU time.
+      if (!isSystemError(thrown)) throw thrown;
+    }
+  }
+
+  async #endQuietRenewals(renewals: readonly KernelRequest[]): Promise<void> {
+    this.#notificationSocket?.deliverNow();
+    if (!this.#quietRenewals.end(renewals) || this.#isClosed) return;
+    const failure = await this.#dumpEverything();
+    if (failure !== undefined) this.#resyncSoon(failure);
+    this.#reportChangesSoon();
   }
 
   #outcome<Request extends KernelRequest>(
@@ -337,6 +367,7 @@ export class Rtnetlink {
   #subscribe(): void {
     const socket = this.#openNotifications(this.#notificationBufferBytes, this.#ownRouteFilter?.protocol);
     this.#notificationSocket = socket;
+    this.#quietPortId = undefined;
     socket.startPolling({
       onDatagrams: (datagrams) => this.#onDatagrams(datagrams),
       onError: (error) => {
@@ -374,6 +405,7 @@ export class Rtnetlink {
 
   #onNotification(message: NetlinkMessage): void {
     this.#unreportedAddresses.onNotification(message);
+    if (!this.#requestSocket.isOwnPort(message.portId)) this.#quietRenewals.onNotification(message);
     if (this.#notifiedSubjects !== undefined)
       for (const subject of subjectsOf(message)) this.#notifiedSubjects.add(subject);
     if (message.kind === 'overrun') this.#resyncSoon('NLMSG_OVERRUN');
