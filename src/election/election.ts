@@ -87,6 +87,7 @@ export class Election {
       out,
       now,
       lastSeenAt,
+      areAllInSync: () => this.#areAllInSync(),
       isForwardedTo,
     });
     this.#ownership = new Ownership({
@@ -168,6 +169,12 @@ export class Election {
     // After announcing a restart, send no heartbeat: it would make the neighbours think that the restart is over.
     if (event.kind === 'farewell') return this.#out.splice(0).filter((effect) => !isHeartbeat(effect));
     return this.#out.length === 0 ? NO_EFFECTS : this.#out.splice(0);
+  }
+
+  /** Whether all other members are neighbours, whose heartbeats have had nothing new. */
+  #areAllInSync(): boolean {
+    const neighbours = new Set(this.#detector.peers().map(({ name }) => name));
+    return this.#detector.isIdle && neighbours.size === this.#swim.members().size - 1;
   }
 
   #advanceTimers(now: Instant): void {

@@ -361,7 +361,8 @@ export class Layer2Coordinator {
     const electionState = this.#electionState;
     if (electionState === undefined || electionState.hasLeft) return;
     if (electionState.verifier.deadline() <= readSince) {
-      electionState.verifier.advance(this.#verifiesVips, this.#now);
+      // Dating the round at `readSince` makes its probes due in this step, which saves a wake-up.
+      electionState.verifier.advance(this.#verifiesVips, readSince);
       this.#silenceChanged();
     }
     const { frames, hasChanged } = electionState.networkCheck.advance(readSince, this.#now);

@@ -45,6 +45,8 @@ export type SwimOptions = {
   readonly now: Instant;
   /** When the failure detector last saw a member, directly or by a ping through another member; undefined if never. */
   readonly lastSeenAt?: (name: MemberName) => Instant | undefined;
+  /** Whether every member's heartbeats show the incarnation and the claims that this host knows. */
+  readonly areAllInSync?: () => boolean;
   readonly isForwardedTo?: ElectionOptions['isForwardedTo'];
 };
 

@@ -12,6 +12,8 @@ const FAST_SYNC_DURATION_MS = 3_000;
 const FAST_PUSH_PULL_MS = 1_000;
 /** Up to this many members, full state is exchanged every `pushPullMs`. Each doubling of the cluster adds another `pushPullMs`. */
 const SCALE_FROM_MEMBERS = 32;
+/** While heartbeats show that all members agree, only one in this many periodic exchanges takes place. */
+const INTERVALS_PER_IDLE_EXCHANGE = 4;
 /** Rate limits, per member and in total, for full state exchanges that an event triggers. */
 const MIN_EXCHANGE_INTERVAL_MS = 1_000;
 const EXCHANGES_PER_S = 4;
@@ -27,8 +29,17 @@ export class PushPull {
   #nextSyncAt: Instant = NEVER;
   #fastSyncUntil: Instant = instant(Number.NEGATIVE_INFINITY);
   #isStopped = false;
+  readonly #areAllInSync: () => boolean;
+  #skippedCount = 0;
 
-  constructor(settings: ElectionSettings, table: MemberTable, random: Random, out: Effect[]) {
+  constructor(
+    settings: ElectionSettings,
+    table: MemberTable,
+    random: Random,
+    out: Effect[],
+    areAllInSync = () => false,
+  ) {
+    this.#areAllInSync = areAllInSync;
     this.#settings = settings;
     this.#table = table;
     this.#random = random;
@@ -83,7 +94,9 @@ export class PushPull {
     if (now >= this.#seeds.deadline()) this.#contactSeeds(now);
     if (now < this.#nextSyncAt) return;
     this.#nextSyncAt = NEVER;
-    const [target] = this.#table.sampleAlive(1, undefined);
+    const maySkip = !this.isFastSync(now) && this.#areAllInSync();
+    this.#skippedCount = maySkip ? (this.#skippedCount + 1) % INTERVALS_PER_IDLE_EXCHANGE : 0;
+    const [target] = this.#skippedCount > 0 ? [] : this.#table.sampleAlive(1, undefined);
     if (target !== undefined) this.exchangeWith(target.meta.endpoint);
     this.startTimer(now);
   }

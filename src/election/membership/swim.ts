@@ -69,7 +69,7 @@ export class Swim {
       nextSeq: () => this.#nextSeq(),
       lastSeenAt: options.lastSeenAt ?? (() => undefined),
     });
-    this.#pushPull = new PushPull(settings, this.#membership.table, random, out);
+    this.#pushPull = new PushPull(settings, this.#membership.table, random, out, options.areAllInSync);
     this.#savedMembers = new SavedMembers(options.savedMembers ?? [], settings.settleMs, now);
     this.#lastSeq = Math.floor(random() * 0x4000_0000);
   }

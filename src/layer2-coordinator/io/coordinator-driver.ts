@@ -112,6 +112,10 @@ export class CoordinatorDriver {
       throw error;
     }
     this.#isStepping = false;
+    this.#setTimer();
+  }
+
+  #setTimer(): void {
     this.#deadlineTimer.set(this.#eventQueue.length > 0 ? bootTimeMs() : this.#coordinator.deadline());
   }
 
@@ -123,6 +127,8 @@ export class CoordinatorDriver {
     this.layer2Driver.recordSender(sender);
     if (this.#coordinator.recordFrame(sender, ifIndex, at))
       this.dispatch({ kind: 'sender-seen', ifIndex, sender });
+    // A reply ends the timeout of its probe, whose timer would wake lbd for nothing.
+    else if (sender.isReply && !this.#isStepping) this.#setTimer();
   }
 
   /** Handles a reply to a `GET /v1/wire` probe. `Layer2Vips` must not see it, but it still shows that its sender is reachable. */

@@ -30,6 +30,7 @@ import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { after, NEVER } from '../../../src/lib/time.ts';
 import { bootTimeMs } from '../../../src/sys/clock.ts';
+import { DeadlineTimer } from '../../../src/sys/deadline-timer.ts';
 import { defaultRoute, ETH0, kernelAddress, link } from '../../support/fake-host.ts';
 import { waitFor } from '../../support/wait.ts';
 
@@ -455,4 +456,16 @@ test('a frame that was queued in its socket does not prove to the election that 
   failover.frameReceived(ETH0, { ...claim, ip: X }, bootTimeMs(), true);
   failover.frameReceived(ETH0, { ...claim, ip: Y }, bootTimeMs(), false);
   assert.deepEqual(heard, [Y]);
+});
+
+test('a reply that needs no step still moves the timer, so that its timeout does not wake lbd', (t) => {
+  const { failover } = new OldKernel(t);
+  const nextRoundAt = after(bootTimeMs(), 1_500);
+  t.mock.method(Layer2Coordinator.prototype, 'deadline', () => nextRoundAt);
+  const set = t.mock.method(DeadlineTimer.prototype, 'set');
+  failover.frameReceived(ETH0, { ip: X, mac: OTHERS, kind: 'has', isReply: true }, bootTimeMs(), false);
+  assert.deepEqual(
+    set.mock.calls.map((call) => call.arguments),
+    [[nextRoundAt]],
+  );
 });
