@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto';
 import { dirname } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { errorText } from '../../lib/errors.ts';
@@ -40,7 +41,8 @@ export class StateFileWriter {
   #isDirty = false;
   #cooldownUntilMs = 0;
   #writeError: string | undefined;
-  #writtenText = '';
+  /** What the file has. A hash stands for the text, which can have megabytes. */
+  #written = fingerprintOf('');
 
   constructor(options: StateFileWriterOptions) {
     this.#options = options;
@@ -90,7 +92,7 @@ export class StateFileWriter {
       if (this.#writeError !== undefined) logger.info({ file: path }, `${event}.recovered`);
       this.#writeError = undefined;
       const endedMs = performance.now();
-      const needsCooldown = delayMs > 0 && this.#writtenText.length > LARGE_FILE_CHARS;
+      const needsCooldown = delayMs > 0 && this.#written.length > LARGE_FILE_CHARS;
       this.#cooldownUntilMs = needsCooldown ? endedMs + (endedMs - startedMs) * COOLDOWN_FACTOR : 0;
     } catch (error) {
       this.#recordFailure(`cannot write ${path}: ${errorText(error)}`);
@@ -108,9 +110,14 @@ export class StateFileWriter {
   async #writeIfChanged(): Promise<void> {
     const { path } = this.#options;
     const text = await this.#options.text();
-    if (text === this.#writtenText) return;
+    const fingerprint = fingerprintOf(text);
+    if (fingerprint.hash === this.#written.hash) return;
     makeDirectory(dirname(path), 0o750);
     await replaceStateFile(path, text);
-    this.#writtenText = text;
+    this.#written = fingerprint;
   }
+}
+
+function fingerprintOf(text: string): { readonly hash: string; readonly length: number } {
+  return { hash: hash('sha256', text), length: text.length };
 }
