@@ -54,7 +54,7 @@ export class DeadlineTimer {
     this.#pendingCall ??= setImmediate(() => {
       this.#pendingCall = undefined;
       this.#onDue(firedAt);
-      pollWhileAwake();
     });
+    pollWhileAwake();
   }
 }

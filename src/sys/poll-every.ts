@@ -31,20 +31,65 @@ export function pollEvery(intervalS: number, callback: () => unknown): () => voi
   };
 }
 
-/** Runs the `pollEvery()` callbacks now if they are almost due, which saves a wake-up. Call it when JavaScript is running anyway. */
+export type PendingPoll = {
+  /** Resumes the calls, because something has changed. */
+  readonly wake: () => void;
+  /** Ends the calls for good. */
+  readonly stop: () => void;
+};
+
+/**
+ * Like `pollEvery()`, but only while `callback` returns true, which means that it is still waiting for something. The calls begin at
+ * once. Wake the poll from the notifier: a burst of changes then costs one call, and a host at rest none.
+ */
+export function pollWhilePending(intervalS: number, callback: () => boolean): PendingPoll {
+  let stopPolling: (() => void) | undefined;
+  let [isStopped, wasWoken] = [false, false];
+  const pause = (): void => {
+    stopPolling?.();
+    stopPolling = undefined;
+  };
+  const poll = (): void => {
+    wasWoken = false;
+    // The callback itself may cause a change that needs another call.
+    if (!callback() && !wasWoken) pause();
+  };
+  const wake = (): void => {
+    wasWoken = true;
+    if (!isStopped) stopPolling ??= pollEvery(intervalS, poll);
+  };
+  wake();
+  return {
+    wake,
+    stop: () => {
+      isStopped = true;
+      pause();
+    },
+  };
+}
+
+/**
+ * Runs the `pollEvery()` callbacks in this turn of the event loop if they are almost due, which saves a wake-up. Call it from a
+ * timer's callback: Node.js still wakes up for its earliest timer if that was cleared anywhere else.
+ */
 export function pollWhileAwake(): void {
-  if (pollTimer !== undefined && performance.now() - polledAtMs >= PERIOD_MS - MAX_EARLY_MS)
-    runDuePolls(SHARED_WAKE_SLACK_MS);
+  if (pollTimer === undefined || performance.now() - polledAtMs < PERIOD_MS - MAX_EARLY_MS) return;
+  schedulePoll(SHARED_WAKE_SLACK_MS);
+  setImmediate(runDuePolls);
 }
 
 function schedulePoll(slackMs: number): void {
   clearTimeout(pollTimer);
   polledAtMs = performance.now();
-  pollTimer = setTimeout(() => runDuePolls(PERIOD_SLACK_MS), PERIOD_MS + slackMs).unref();
+  pollTimer = setTimeout(onTimeout, PERIOD_MS + slackMs).unref();
 }
 
-function runDuePolls(slackMs: number): void {
-  schedulePoll(slackMs);
+function onTimeout(): void {
+  schedulePoll(PERIOD_SLACK_MS);
+  runDuePolls();
+}
+
+function runDuePolls(): void {
   tickCount += 1;
   for (const entry of [...polls]) {
     if (!polls.has(entry) || entry.isRunning || tickCount % entry.intervalS !== 0) continue;

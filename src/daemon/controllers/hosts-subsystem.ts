@@ -51,6 +51,7 @@ export function buildHosts(
     host: network.host,
     isHeld: network.isHeld,
   });
+  changes.on('members', () => addresses.membersChanged());
   return {
     drain: new HostDrain(config.state.directory, logger),
     forwarding,

@@ -56,6 +56,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches, c
     isStopping: () => hostWatches.drain.isForStop,
     rulelessAggregates: () => bypass.withoutRules,
   });
+  changes.onAny(['members', 'own-meta', 'kernel'], () => vipModes.recheck());
   const routedVips = new RoutedController({
     ...context,
     rtnetlink,

@@ -21,9 +21,9 @@ import {
   prefixOf,
 } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import type { Instant } from '../../lib/time.ts';
+import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import { pollEvery } from '../../sys/poll-every.ts';
+import { pollEvery, pollWhilePending } from '../../sys/poll-every.ts';
 import type { PoolMode } from '../types.ts';
 import { AddressClassifier, type VipRoute } from './address-classifier.ts';
 import { ClassifierReadiness } from './classifier-readiness.ts';
@@ -31,8 +31,10 @@ import { otherMembers } from './cluster-hosts.ts';
 import type { ForwardingWatch } from './forwarding-test/forwarding-watch.ts';
 import { SubnetRecord } from './subnet-record.ts';
 
-/** How often lbd checks whether the members' subnets have changed. VIPs in a changed subnet are unserved until the next check. */
+/** How soon after a change lbd compares the members' subnets. VIPs in a changed subnet are unserved until then. */
 const POLL_EVERY_S = 1;
+/** How often lbd saves what changes without a notification, such as details of the forwarding test, or the wall clock. */
+const SAVE_EVERY_S = 10;
 
 const CALICO_UNKNOWN_TEXT = 'it is not known yet whether Calico is in the cluster';
 const AGGREGATE_UNKNOWN_TEXT = 'it is not known yet whether an address in its aggregate is in use elsewhere';
@@ -95,7 +97,8 @@ export class VipModes {
   readonly previousNics: ReadonlySet<string>;
   /** The number of gossip members when lbd last exited; undefined until the election has started. */
   #memberCount: number | undefined;
-  readonly #stopPolling: () => void;
+  readonly #changePoll = pollWhilePending(POLL_EVERY_S, () => this.#poll());
+  readonly #stopSaving = pollEvery(SAVE_EVERY_S, () => this.#save(bootTimeMs()));
   /** The members, subnets and drain state at the last reconciliation, serialized so that polling can detect a change. */
   #lastFingerprint = '';
   #pools: readonly PoolConfig[];
@@ -126,7 +129,11 @@ export class VipModes {
     this.#classifier.restore(subnets, now);
     this.previousNics = new Set(nics);
     this.#nicsWithoutSubnet = this.previousNics;
-    this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
+  }
+
+  /** Call when the members, this host's NICs or its drain state may have changed. */
+  recheck(): void {
+    this.#changePoll.wake();
   }
 
   reconfigure(config: PoolsConfig): void {
@@ -155,9 +162,7 @@ export class VipModes {
     const election = this.#options.election();
     const now = bootTimeMs();
     const readiness = this.#whyNotReady(election, now);
-    const areAggregatesUndecided =
-      protectedAddresses === undefined &&
-      this.#pools.some(({ aggregate: { v4, v6 } }) => (v4 ?? v6) !== undefined);
+    const areAggregatesUndecided = protectedAddresses === undefined && this.#pools.some(hasAggregate);
     const blocker = isLinkNameUndecided
       ? CALICO_UNKNOWN_TEXT
       : areAggregatesUndecided
@@ -188,6 +193,7 @@ export class VipModes {
   /** Saves subnets and NICs immediately: lbd may exit before the next poll, and the next run relies on the file. */
   apply(): void {
     this.#save(bootTimeMs());
+    this.recheck();
   }
 
   /** Evicts cached classifications of addresses that are not in `ips`. */
@@ -239,7 +245,8 @@ export class VipModes {
   }
 
   close(): void {
-    this.#stopPolling();
+    this.#changePoll.stop();
+    this.#stopSaving();
     // The forwarding test has some state that it saves only now. A process that failed to start has nothing new.
     if (this.#whyModeUnknown !== undefined) this.#save(bootTimeMs());
   }
@@ -268,12 +275,22 @@ export class VipModes {
     return { ...vipRoute, route: prefixOf(ip, FAMILY_BITS[familyOf(ip)]), reason };
   }
 
-  #poll(): void {
+  /** Requests a reconciliation if its inputs have changed. Returns whether they may change without a call of `recheck()`. */
+  #poll(): boolean {
     const now = bootTimeMs();
     const election = this.#options.election();
-    const hasChanged = this.#fingerprint(this.#whyNotReady(election, now)) !== this.#lastFingerprint;
+    const whyNotReady = this.#whyNotReady(election, now);
+    const hasChanged = this.#fingerprint(whyNotReady) !== this.#lastFingerprint;
     if (hasChanged || now >= this.#classifier.deadline()) this.#options.onChange();
     this.#save(now);
+    return (
+      hasChanged ||
+      (whyNotReady.v4 ?? whyNotReady.v6) !== undefined ||
+      this.#classifier.deadline() !== NEVER ||
+      // The kernel may refuse an aggregate's rules at any time, and a member's reason for being down changes with time.
+      this.#pools.some(hasAggregate) ||
+      this.#membersCache?.all !== this.#options.peers().all
+    );
   }
 
   #restoreFromElection(election: Election, now: Instant): void {
@@ -324,6 +341,10 @@ export class VipModes {
     const subnets = this.#classifier.savedSubnets();
     this.#subnetFile.save({ subnets, nics, chosen, forwarding, link: this.#savedLinkName }, now);
   }
+}
+
+function hasAggregate({ aggregate: { v4, v6 } }: PoolConfig): boolean {
+  return (v4 ?? v6) !== undefined;
 }
 
 function subnetsOf(peers: Peers): readonly Prefix[] {

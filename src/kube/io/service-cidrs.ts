@@ -1,4 +1,4 @@
-import { pollEvery } from '../../sys/poll-every.ts';
+import { pollEvery, pollWhilePending } from '../../sys/poll-every.ts';
 import { isAccessDenied } from '../api-failure.ts';
 import type { ClusterIps } from '../cluster-ips.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
@@ -41,10 +41,11 @@ export class ServiceCidrs {
   }
 
   start(): void {
-    const retry = () => {
+    const retries = pollWhilePending(RETRY_EVERY_S, () => {
       if (!this.#hasDefiniteResponse) void this.#fetch();
-    };
-    this.#stopPollers = [pollEvery(READ_EVERY_S, () => void this.#fetch()), pollEvery(RETRY_EVERY_S, retry)];
+      return !this.#hasDefiniteResponse;
+    });
+    this.#stopPollers = [pollEvery(READ_EVERY_S, () => void this.#fetch()), retries.stop];
     void this.#fetch();
   }
 

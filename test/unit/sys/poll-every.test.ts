@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
-import { pollEvery, pollWhileAwake } from '../../../src/sys/poll-every.ts';
+import { pollEvery, pollWhileAwake, pollWhilePending } from '../../../src/sys/poll-every.ts';
 
 /** Lets time pass in steps of a timer's resolution, so that callbacks see the time at which they are due. */
 function clockOf(t: TestContext): (ms: number) => void {
@@ -35,16 +35,18 @@ test('pollEvery() runs all polls together, each at its own interval, until they 
   assert.equal(poll(1), 'again');
 });
 
-test('pollWhileAwake() does the polls that are due soon, and the next ones a whole period later', (t) => {
+test('pollWhileAwake() does the polls that are due soon, and the next ones a whole period later', async (t) => {
   const pass = clockOf(t);
   let polls = 0;
   const stop = pollEvery(1, () => (polls += 1));
   pass(700);
   pollWhileAwake();
+  await turn();
   assert.equal(polls, 0);
   pass(200);
   pollWhileAwake();
   pollWhileAwake();
+  await turn();
   assert.equal(polls, 1);
   pass(1_060);
   assert.equal(polls, 1);
@@ -53,7 +55,29 @@ test('pollWhileAwake() does the polls that are due soon, and the next ones a who
   stop();
   pass(2_000);
   pollWhileAwake();
+  await turn();
   assert.equal(polls, 2);
+});
+
+test('pollWhilePending() calls while something is pending, and once after any number of wake-ups', (t) => {
+  const pass = clockOf(t);
+  let pendingCalls = 3;
+  const callback = t.mock.fn(() => --pendingCalls > 0);
+  const poll = pollWhilePending(1, callback);
+  const callsAfter = (change: () => void): number => {
+    change();
+    pass(10_100);
+    return callback.mock.callCount();
+  };
+  const wakeTwice = () => [poll.wake(), poll.wake()];
+  assert.deepEqual([callsAfter(() => {}), callsAfter(wakeTwice)], [3, 4]);
+  callback.mock.mockImplementationOnce(() => {
+    poll.wake();
+    return false;
+  });
+  assert.equal(callsAfter(poll.wake), 6, 'a change that the callback causes is not lost');
+  poll.stop();
+  assert.equal(callsAfter(poll.wake), 6);
 });
 
 test('pollEvery() skips a poll while its previous call is still running', async (t) => {

@@ -68,6 +68,11 @@ export class ApiServerBypass {
     return this.#pendingPoll;
   }
 
+  /** Whether `poll()` may have work to do before the next reload. */
+  get isPending(): boolean {
+    return this.#options.hasHostPool() || this.#table.wanted !== undefined;
+  }
+
   /** Closes the netlink socket, which makes the kernel remove the nftables table of the conntrack bypass. */
   async close(): Promise<void> {
     await this.#pendingPoll;

@@ -1,7 +1,7 @@
 import { selectsNamespaces } from '../../../config/pool-rules.ts';
 import { BOTH_FAMILIES, type Ip } from '../../../lib/ip.ts';
 import { NO_STORE, TableSocket } from '../../../nft/io/table-socket.ts';
-import { pollEvery } from '../../../sys/poll-every.ts';
+import { pollWhilePending } from '../../../sys/poll-every.ts';
 import { isLocalPortOpen, tryConnect } from '../../../sys/sockets/port-probe.ts';
 import { socketsOf } from '../../../sys/sockets/socket-queries.ts';
 import { hostPoolOf } from '../../plan/host-pool.ts';
@@ -44,6 +44,7 @@ export function buildAllocation(context: Context, sources: Sources) {
     leases: sources.dhcp,
   });
   const protectedAddresses = buildProtectedAddresses(context, sources);
+  changes.onAny(['config', 'kernel', 'members', 'cluster', 'plan-input'], () => protectedAddresses.recheck());
   const apiBypass = buildApiBypass(context, sources);
   const suspensions = trackSuspensions(context, sources);
   let stopPolling = (): void => {};
@@ -60,7 +61,12 @@ export function buildAllocation(context: Context, sources: Sources) {
     controllers: [externalIpam, hostPoolController, { problems: () => suspensions().problems }],
     start(): void {
       protectedAddresses.start();
-      stopPolling = pollEvery(1, () => void apiBypass.poll());
+      const poll = pollWhilePending(1, () => {
+        void apiBypass.poll();
+        return apiBypass.isPending;
+      });
+      changes.on('config', poll.wake);
+      stopPolling = poll.stop;
     },
     /** Stops polling for protected addresses and for a blocked API server. Called at shutdown; the last state stays readable. */
     quiesce(): void {
@@ -135,6 +141,7 @@ function buildProtectedAddresses(
     },
     dhcpServers: () => dhcp.servers(),
     memberAddresses: () => memberDependencies.of(peers(), now()),
+    areMemberAddressesExpiring: () => memberDependencies.isExpiring,
     onChange: context.onOwnMetaChange,
   });
 }

@@ -56,6 +56,14 @@ export class HostRemoval {
     return [...this.#removedMembers.keys()];
   }
 
+  /** Whether `update()` may have work to do even if no member changes. */
+  get isPending(): boolean {
+    if (this.#forgetRequests.size + this.#removedMembers.size > 0) return true;
+    return this.#options
+      .peers()
+      .others.some(({ isConfirmedDown, facts }) => isConfirmedDown || facts.forgetRequests);
+  }
+
   /** Handles `lbctl forget` for a host name or an IP. Throws `ControlRefusal` if the host or IP is in use, or the name is unknown. */
   forget(subject: string): ForgetStatus {
     const { host, peers, addresses, now, onChange } = this.#options;
@@ -90,7 +98,7 @@ export class HostRemoval {
     };
   }
 
-  /** Removes the members that any host was asked to forget, or whose Node was deleted. Call this about once a second. */
+  /** Removes the members that any host was asked to forget, or whose Node was deleted. Call this about once a second while `isPending`. */
   update(): void {
     const { host, addresses, isDeleted, onChange } = this.#options;
     this.#dropExpired();

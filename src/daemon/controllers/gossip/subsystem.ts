@@ -2,7 +2,7 @@ import type { Config, GossipConfig } from '../../../config/types.ts';
 import { checkFacts } from '../../../election/facts/health.ts';
 import { nodeFaultSubjects } from '../../../election/facts/node-faults.ts';
 import { isSameList } from '../../../lib/comparison.ts';
-import { pollEvery } from '../../../sys/poll-every.ts';
+import { pollWhilePending } from '../../../sys/poll-every.ts';
 import { servicesUsing } from '../../plan/vip-plan.ts';
 import type { AllocationSubsystem } from '../allocation/subsystem.ts';
 import type { ChecksSubsystem } from '../checks-subsystem.ts';
@@ -77,7 +77,12 @@ export function buildGossip(context: Context, sources: Sources): GossipSubsystem
       },
     },
     async start() {
-      stopPolling = pollEvery(1, () => removal.update());
+      const poll = pollWhilePending(1, () => {
+        removal.update();
+        return removal.isPending;
+      });
+      context.changes.onAny(['members', 'own-meta'], poll.wake);
+      stopPolling = poll.stop;
       if (context.config.gossip === undefined) return;
       gossip = join(context, context.config.gossip, sources, removal, () => nodeFaults);
       await gossip.start();

@@ -176,13 +176,19 @@ export class ForwardingWatch {
   }
 
   start(): void {
-    this.#stopPolling = pollEvery(1, () => void this.#poll());
+    this.#stopPolling = pollEvery(1, () => this.#isPollDue() && void this.#poll());
     void this.#poll();
   }
 
   close(): void {
     this.#stopPolling?.();
     this.#stopPolling = undefined;
+  }
+
+  #isPollDue(): boolean {
+    const now = this.#options.now();
+    const isTestDue = this.#tests.some(({ isRequested, verdict }) => isRequested || now >= verdict.dueAt);
+    return isTestDue || now >= this.#lookAt || !this.#boot.isOver;
   }
 
   async #poll(): Promise<void> {

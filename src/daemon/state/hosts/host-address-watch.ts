@@ -15,7 +15,7 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import type { StateRecord } from '../../../sys/files/state-record.ts';
 import { StoredTimes } from '../../../sys/files/stored-times.ts';
-import { pollEvery } from '../../../sys/poll-every.ts';
+import { pollEvery, pollWhilePending } from '../../../sys/poll-every.ts';
 import { k3sNodeIpProblem, mayHoldV4Vip } from '../../messages/k3s-node-ip.ts';
 import { problem, problemList } from '../../messages/problems/problem.ts';
 import { unservedStatus } from '../../messages/unserved-status.ts';
@@ -32,6 +32,8 @@ import {
 } from './host-addresses.ts';
 
 const POLL_EVERY_S = 1;
+/** How often lbd checks for a step of the wall clock, after which the times in the state file are wrong. */
+const CLOCK_CHECK_EVERY_S = 10;
 /** The status lists at most this many host addresses for each pool; there may be thousands. */
 const MAX_LISTED_PER_POOL = 64;
 
@@ -67,7 +69,13 @@ export class HostAddressWatch {
   #isNodeListSettled: boolean;
   #allocations: readonly Allocation[] = [];
   #lastPeers: readonly Peer[] | undefined;
-  readonly #stopPolling: () => void;
+  readonly #memberPoll = pollWhilePending(POLL_EVERY_S, () => {
+    this.#checkMembers();
+    return false;
+  });
+  readonly #stopClockChecks = pollEvery(CLOCK_CHECK_EVERY_S, () => {
+    if (this.#storedTimes.hasClockJumped(bootTimeMs())) this.#stateFile.changed();
+  });
   /** Cache of the hosts' own addresses that lie in each pool. Valid until `HostAddresses.generation` changes. */
   #poolCache: { readonly generation: number; readonly byPool: Map<PoolConfig, readonly BlockedAddress[]> } = {
     generation: -1,
@@ -99,7 +107,10 @@ export class HostAddressWatch {
     this.#isNodeListSettled = nodesAnswered;
     this.#knowsNodes = addresses.some(({ kind }) => kind === 'node');
     this.#addresses = new HostAddresses(addresses);
-    this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
+  }
+
+  membersChanged(): void {
+    this.#memberPoll.wake();
   }
 
   /** Whether the API server has listed the Nodes or denied the request, in this run or an earlier one. */
@@ -297,12 +308,12 @@ export class HostAddressWatch {
 
   /** Writes pending changes and stops polling. Never rejects. */
   close(): Promise<void> {
-    this.#stopPolling();
+    this.#memberPoll.stop();
+    this.#stopClockChecks();
     return this.#stateFile.close();
   }
 
-  #poll(): void {
-    if (this.#storedTimes.hasClockJumped(bootTimeMs())) this.#stateFile.changed();
+  #checkMembers(): void {
     if (this.#options.peers().all === this.#lastPeers) return;
     const previous = this.#addresses.generation;
     this.update(this.#allocations);

@@ -40,6 +40,11 @@ export class MemberDependencies {
     return this.#addresses;
   }
 
+  /** Whether the last result of `of()` has an address that no host gossips any more. */
+  get isExpiring(): boolean {
+    return this.#cacheExpiry !== NEVER;
+  }
+
   #keepWithdrawn(gossiped: Map<Ip, GossipedAddress>, now: Instant): void {
     this.#cacheExpiry = NEVER;
     for (const [ip, previous] of this.#gossiped) {

@@ -4,7 +4,7 @@ import type { ProtectedAddress } from '../../../ipam/types.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
 import { isSameList } from '../../../lib/comparison.ts';
 import { compareIps, type Ip, isInRanges, parseIp } from '../../../lib/ip.ts';
-import { pollEvery } from '../../../sys/poll-every.ts';
+import { type PendingPoll, pollEvery, pollWhilePending } from '../../../sys/poll-every.ts';
 import { ClusterAddresses, type ClusterObjects } from './cluster-addresses.ts';
 import {
   apiServerHosts,
@@ -43,6 +43,8 @@ export type ProtectedAddressWatchOptions = {
   readonly dhcpServers: () => Iterable<Ip>;
   /** The addresses that other hosts depend on; undefined while unknown. Must be the same array while nothing changes. */
   readonly memberAddresses: () => readonly ProtectedAddress[] | undefined;
+  /** Whether `memberAddresses()` will change even if no member does. */
+  readonly areMemberAddressesExpiring?: () => boolean;
   /** Called when the addresses that the cluster depends on have changed, and once when they are first known. */
   readonly onChange: () => void;
   /** Replaces the system's resolver in tests. */
@@ -71,6 +73,7 @@ export class ProtectedAddressWatch {
   #lastClusterList: readonly ProtectedAddress[] = [];
   /** The addresses that this host and the other hosts depended on when `onChange()` was last called. */
   #lastReportedLists: readonly unknown[] = [];
+  #changePoll: PendingPoll | undefined;
   #stopTimers: () => void = () => {};
 
   constructor(options: ProtectedAddressWatchOptions) {
@@ -84,16 +87,25 @@ export class ProtectedAddressWatch {
     const stopFastRetries = pollEvery(1, () => {
       if (this.#dnsCache.isIncomplete) void this.refresh();
     });
-    const stopChecking = pollEvery(POLL_EVERY_S, () => this.#poll());
+    this.#changePoll = pollWhilePending(POLL_EVERY_S, () => {
+      this.#poll();
+      const { memberAddresses, areMemberAddressesExpiring } = this.#options;
+      return memberAddresses() === undefined || areMemberAddressesExpiring?.() === true;
+    });
     const fastRetryTimer = setTimeout(stopFastRetries, FAST_RETRY_PERIOD_MS).unref();
     this.#stopTimers = () => {
       clearTimeout(startupTimer);
       clearTimeout(fastRetryTimer);
       stopPolling();
       stopFastRetries();
-      stopChecking();
+      this.#changePoll?.stop();
     };
     void this.refresh().then(() => this.#markReady());
+  }
+
+  /** Call when the addresses that this host or another depends on may have changed. */
+  recheck(): void {
+    this.#changePoll?.wake();
   }
 
   close(): void {

@@ -8,6 +8,7 @@ import {
   type RoutedControllerOptions,
 } from '../../../../src/daemon/controllers/routed-controller.ts';
 import { planVips } from '../../../../src/daemon/plan/vip-plan.ts';
+import { NETWORK_WAIT_MS } from '../../../../src/daemon/state/classifier-readiness.ts';
 import { type ClusterKnowledge, VipModes } from '../../../../src/daemon/state/vip-modes.ts';
 import type { Election } from '../../../../src/election/election.ts';
 import { BEFORE_GOSSIP, WITHOUT_GOSSIP } from '../../../../src/election/peers.ts';
@@ -213,6 +214,23 @@ test('a host with gossip adds no routed VIP before it has an election and has di
   await waitFor(() => counts.changes > 0, { describe: 'the news of the other one' });
   assert.match(state(), /^adding/);
   assert.ok(isLocal('203.0.113.9'), 'somebody owned it');
+});
+
+test('once the modes are known, the members are compared only after recheck()', (t) => {
+  const clock = stopClocks(t, 'boot');
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const { places, isLocal, counts, shown } = setUp(t);
+  clock.advance(NETWORK_WAIT_MS);
+  isLocal();
+  t.mock.timers.tick(1_010);
+  const before = counts.changes;
+  shown.election = buildElection();
+  learn(shown.election, { members: [{ name: 'h2' }] });
+  t.mock.timers.tick(1_010);
+  assert.equal(counts.changes, before);
+  places.recheck();
+  t.mock.timers.tick(1_010);
+  assert.equal(counts.changes, before + 1);
 });
 
 test('a pool has no mode while it may be in the subnet of a host that is not known yet', (t) => {

@@ -97,6 +97,18 @@ for (const state of ['dead', 'left'] as const)
     assert.deepEqual(n1.view(), { members: ['n1', 'n2'], reserved: ALL_IPS });
   });
 
+test('updates are needed only while a host is down, or a request or a removal has not expired', () => {
+  const { machines, clock, n1, n2 } = world();
+  const pending = () => [n1, n2].map(({ view, removal }) => view() && removal.isPending);
+  assert.deepEqual(pending(), [false, false]);
+  machines.n3.state = 'dead';
+  assert.deepEqual(pending(), [true, true]);
+  n1.removal.forget('n3');
+  assert.deepEqual(pending(), [true, true]);
+  clock.now = instant(25 * 3_600_000);
+  assert.deepEqual(pending(), [false, false]);
+});
+
 test('a deleted Node removes no host that runs or is only suspected, and none when all Nodes are deleted', () => {
   const { machines, n1 } = world();
   machines.n3.hasNode = false;

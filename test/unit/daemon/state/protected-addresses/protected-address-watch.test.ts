@@ -98,6 +98,24 @@ test('a name that no longer resolves keeps its addresses, and a new name is look
   assert.deepEqual(addresses(needs), ['192.0.2.1', '192.0.2.4', '192.0.2.2']);
 });
 
+test('the watch compares the addresses after recheck(), and not while nothing happens', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const memberAddresses = t.mock.fn(() => NOBODY);
+  const { needs, dhcpServers, changes } = serviceWith({ 'seed.example': ['192.0.2.3'] }, memberAddresses);
+  needs.start();
+  t.after(() => needs.close());
+  await needs.refresh();
+  await new Promise(setImmediate);
+  t.mock.timers.tick(1_010);
+  const [calls, before] = [memberAddresses.mock.callCount(), changes()];
+  t.mock.timers.tick(1_010);
+  assert.equal(memberAddresses.mock.callCount(), calls);
+  dhcpServers.push(ip('192.0.2.7'));
+  needs.recheck();
+  t.mock.timers.tick(1_010);
+  assert.equal(changes(), before + 1);
+});
+
 test('in the first ten minutes, an unresolved name is retried every second', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const answers: Answers = { 'seed.example': undefined };
