@@ -11,6 +11,7 @@ export const BENCHES: Readonly<Record<string, () => Promise<Bench>>> = {
   bgp: () => import('./bgp.ts'),
   'bgp-switch': () => import('./bgp-switch.ts'),
   busy: () => import('./busy.ts'),
+  churn: () => import('./churn.ts'),
   'control-plane': () => import('./control-plane.ts'),
   cost: () => import('./cost.ts'),
   decoders: () => import('./decoders.ts'),

@@ -95,13 +95,30 @@ const ASK_DEBUGGER = `
   }));
   socket.onmessage = ({ data }) => { console.log(JSON.stringify(JSON.parse(data).result.result.value)); socket.close(); };`;
 
-async function heapOf(lbd: Lbd): Promise<Heap> {
+/** Resolves with the value of an expression in lbd's process, as JSON. */
+async function evaluate(lbd: Lbd, expression: string): Promise<string> {
   process.kill(lbd.pid, 'SIGUSR1');
   const { stdout } = await lbd.host.run([
     process.execPath,
-    ...['--input-type=module', '--eval', ASK_DEBUGGER, '--', QUESTION],
+    ...['--input-type=module', '--eval', ASK_DEBUGGER, '--', expression],
   ]);
-  const { external, spaces } = JSON.parse(stdout) as ReturnType<typeof process.memoryUsage> & {
+  return stdout;
+}
+
+const LIVE_HEAP = `
+  process.getBuiltinModule('node:v8').setFlagsFromString('--expose-gc');
+  process.getBuiltinModule('node:vm').runInNewContext('gc')();
+  process.memoryUsage().heapUsed`;
+
+/** V8's heap in use after a full garbage collection, which pauses lbd. */
+export async function liveHeapMb(lbd: Lbd): Promise<number> {
+  return Number(await evaluate(lbd, LIVE_HEAP)) / 1e6;
+}
+
+async function heapOf(lbd: Lbd): Promise<Heap> {
+  const { external, spaces } = JSON.parse(await evaluate(lbd, QUESTION)) as ReturnType<
+    typeof process.memoryUsage
+  > & {
     readonly spaces: ReturnType<typeof import('node:v8').getHeapSpaceStatistics>;
   };
   const sum = (key: 'physical_space_size' | 'space_used_size', of: RegExp): number =>
@@ -151,7 +168,7 @@ export function partsOfImports(): readonly Part[] {
 
 function anonymousWith(bundle: string | undefined): number {
   const args = [
-    '--max-semi-space-size=4',
+    '--max-semi-space-size=2',
     '--eval',
     SAY_ANONYMOUS,
     ...(bundle === undefined ? [] : [bundle]),
