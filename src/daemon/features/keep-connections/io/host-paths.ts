@@ -1,4 +1,3 @@
-import { MAX_CLAIMS } from '../../../../election/ownership/claims.ts';
 import type { Peer } from '../../../../election/peers.ts';
 import { segmentKey } from '../../../../election/segment-key.ts';
 import type { Nic } from '../../../../iface/host/nic.ts';
@@ -36,7 +35,7 @@ type NicSubnet = { readonly key: string; readonly nic: Nic; readonly vip: Ip };
 export class HostPaths {
   readonly #options: HostPathsOptions;
   readonly #firewallTests: ConnectivityTests;
-  /** The NIC and subnet of each VIP, or undefined if this host has none for it. Cached until the host's NICs change or it is full. */
+  /** The NIC and subnet of each VIP, or undefined if this host has none for it. Cached until the host's NICs change, or `trimCache()`. */
   readonly #subnetByVip = new Map<Ip, NicSubnet | undefined>();
   /** The distinct subnets with layer 2 VIPs, keyed by subnet and NIC name. */
   readonly #subnets = new Map<string, NicSubnet>();
@@ -58,6 +57,11 @@ export class HostPaths {
     if (!this.#subnetByVip.has(vip)) this.#findSubnetOf(vip);
     const nicSubnet = this.#subnetByVip.get(vip);
     return nicSubnet === undefined || this.#isBlocked(nicSubnet) ? undefined : nicSubnet.nic.ifIndex;
+  }
+
+  /** Empties the cache once most of its VIPs are gone. */
+  trimCache(vipCount: number): void {
+    if (this.#subnetByVip.size > 2 * vipCount) this.#subnetByVip.clear();
   }
 
   /** Looks up the NIC of each subnet again. Call it when this host's NICs may have changed. */
@@ -113,7 +117,6 @@ export class HostPaths {
         : undefined;
     if (nicSubnet !== undefined && !this.#subnets.has(nicSubnet.key))
       this.#subnets.set(nicSubnet.key, nicSubnet);
-    if (this.#subnetByVip.size >= MAX_CLAIMS) this.#subnetByVip.clear();
     this.#subnetByVip.set(vip, nicSubnet && this.#subnets.get(nicSubnet.key));
   }
 

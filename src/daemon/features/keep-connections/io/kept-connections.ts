@@ -306,6 +306,7 @@ export class KeptConnections implements Controller {
     const { peers, ownership } = election;
     const claims = withServingHosts(ownership.claims().list(), ownership.adoption?.servingHosts);
     this.#formerHosts.update({ peers, claims });
+    this.#firewallPaths.trimCache(claims.length);
     if (this.#isEnabled) await this.#applyChanges();
     if (this.#facts.previousOwnerRules === 'new' && this.#formerHosts.knowsOwnHistory) this.#gossip({});
     if (gate.isInUse) gate.setMovedVips(this.#formerHosts.programmedVips);

@@ -2,13 +2,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SUBNET_HOPS } from '../../../../../../src/daemon/features/keep-connections/former-hosts.ts';
 import { HostPaths } from '../../../../../../src/daemon/features/keep-connections/io/host-paths.ts';
-import { MAX_CLAIMS } from '../../../../../../src/election/ownership/claims.ts';
 import type { HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import { ipFromNumber } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../../src/lib/time.ts';
 
-test('the NICs of as many VIPs are cached as the election can have, and no more', () => {
+test('the NICs of VIPs are cached until most of the VIPs are gone', () => {
   const host: HostView = {
     nics: [],
     selected: { v4: new Set(), v6: new Set() },
@@ -31,6 +30,9 @@ test('the NICs of as many VIPs are cached as the election can have, and no more'
     paths.nicOf(ipFromNumber('v4', BigInt(0x0a00_0000 + index)));
     return lookups === before;
   };
-  for (let index = 0; index < MAX_CLAIMS; index++) isCached(index);
-  assert.deepEqual([0, MAX_CLAIMS, 0].map(isCached), [true, false, false]);
+  for (let index = 0; index < 100; index++) isCached(index);
+  paths.trimCache(50);
+  assert.equal(isCached(0), true);
+  paths.trimCache(49);
+  assert.equal(isCached(0), false);
 });
