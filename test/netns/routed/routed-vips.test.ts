@@ -257,6 +257,9 @@ describe('a routed VIP', { skip: SKIP }, () => {
     await held(lbd, '203.0.113.1');
     assert.deepEqual(await textsOnLink(h1, 'dummy-lb0'), ['203.0.113.1/24']);
     assert.equal(await onLink(h1), undefined);
+    await waitFor(async () => (await h1.readFile('/var/lib/lbd/subnets.json')).includes('"dummy-lb0"'), {
+      describe: "the link's name in subnets.json",
+    });
     await lbd.stop('SIGKILL');
     await h1.ipBatch(['link delete vxlan.calico', 'link delete dummy-lb0']);
     const next = await lab.startLbd(h1, AGGREGATED);
