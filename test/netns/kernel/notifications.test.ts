@@ -5,6 +5,7 @@ import { closeSync, readdirSync, readlinkSync } from 'node:fs';
 import { type TestContext, test } from 'node:test';
 import { addressKey, type KernelChanges } from '../../../src/iface/host/observed.ts';
 import { openNotificationSocket } from '../../../src/iface/io/netlink/netlink-socket.ts';
+import { RequestSocket } from '../../../src/iface/io/netlink/request-socket.ts';
 import { Rtnetlink, type RtnetlinkOptions } from '../../../src/iface/io/netlink/rtnetlink.ts';
 import { SourceRoutingKernel } from '../../../src/iface/io/source-routing-kernel.ts';
 import { FIRST_TABLE, TABLE_PRIORITY } from '../../../src/iface/source-routing.ts';
@@ -270,3 +271,11 @@ for (const edit of ['del', 'change'])
     );
     assert.deepEqual(log, []);
   });
+
+test('the cache is right after a renewal has undone a removal of the same batch', OPTIONS, async (t) => {
+  const { rtnetlink, renewal, cached } = await withRenewal(t);
+  // Each request goes into its own datagram, as if the batch were split between them.
+  t.mock.getter(RequestSocket.prototype, 'inFlightLimit', () => 1);
+  await rtnetlink.apply([{ ...renewal, kind: 'delete' }, renewal]);
+  assert.equal(cached()?.validSeconds, 300);
+});

@@ -32,8 +32,10 @@ export class QuietRenewals {
     this.#notified = new Set();
   }
 
-  onNotification(message: NetlinkMessage): void {
-    if (message.kind === 'address') this.#notified?.add(addressKey(message.address));
+  /** `isOwn`: lbd caused the notification. Then only a removal counts, which may be from earlier in the same batch. */
+  onNotification(message: NetlinkMessage, isOwn: boolean): void {
+    if (message.kind !== 'address' || (isOwn && message.event === 'new')) return;
+    this.#notified?.add(addressKey(message.address));
   }
 
   /** Returns whether a notification crossed one of the renewals. Read all queued notifications first. */

@@ -405,7 +405,7 @@ export class Rtnetlink {
 
   #onNotification(message: NetlinkMessage): void {
     this.#unreportedAddresses.onNotification(message);
-    if (!this.#requestSocket.isOwnPort(message.portId)) this.#quietRenewals.onNotification(message);
+    this.#quietRenewals.onNotification(message, this.#requestSocket.isOwnPort(message.portId));
     if (this.#notifiedSubjects !== undefined)
       for (const subject of subjectsOf(message)) this.#notifiedSubjects.add(subject);
     if (message.kind === 'overrun') this.#resyncSoon('NLMSG_OVERRUN');
