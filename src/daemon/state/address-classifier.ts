@@ -55,8 +55,8 @@ type PoolRange = {
   readonly isLayer2: boolean;
 };
 
-/** Limit on cached results for addresses that no Service uses. */
-const MAX_UNUSED_CACHE_ENTRIES = 10_000;
+/** A cache keeps as many addresses that no Service uses as there are VIPs, and at least this many. */
+const MIN_UNUSED_CACHE_ENTRIES = 1_000;
 
 export class AddressClassifier {
   readonly #knownSubnets = new KnownSubnets();
@@ -183,7 +183,7 @@ export class AddressClassifier {
   /** Shrinks each oversized cache to the addresses in `ips`. Small caches are kept, because the same free addresses recur. */
   trimCaches(ips: ReadonlySet<Ip>): void {
     for (const cached of [this.#routeCache, this.#poolNameCache]) {
-      if (cached.size <= ips.size + MAX_UNUSED_CACHE_ENTRIES) continue;
+      if (cached.size <= ips.size + Math.max(MIN_UNUSED_CACHE_ENTRIES, ips.size)) continue;
       for (const ip of cached.keys()) if (!ips.has(ip)) cached.delete(ip);
     }
   }

@@ -264,3 +264,16 @@ test('modeOf() follows a subnet that another host joins with', () => {
   found.update(host(['10.0.0.0/24']), [subnet('10.0.1.0/24')], 0 as Instant);
   assert.equal(modeOf(found, ['10.0.1.200/29']), 'layer2');
 });
+
+test('trimCaches() keeps as many unused addresses as there are VIPs, and at least 1,000', () => {
+  const ipAt = (index: number) => `198.18.${index >> 8}.${index & 255}` as Ip;
+  const keepsUnused = (usedCount: number, unusedCount: number): boolean => {
+    const classifier = places([]);
+    const ips = Array.from({ length: unusedCount + usedCount }, (_, index) => ipAt(index));
+    const [first] = ips.map((ip) => classifier.routeOf(ip));
+    classifier.trimCaches(new Set(ips.slice(unusedCount)));
+    return classifier.routeOf(ipAt(0)) === first;
+  };
+  assert.deepEqual([keepsUnused(10, 1_000), keepsUnused(10, 1_001)], [true, false]);
+  assert.deepEqual([keepsUnused(3_000, 3_000), keepsUnused(3_000, 3_001)], [true, false]);
+});
