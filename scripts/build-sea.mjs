@@ -58,10 +58,11 @@ const SECOND_NAME = join(BUILD, 'lbctl');
 const STAMP = join(BUILD, 'lbd.stamp');
 
 // V8 lets its heap grow to a multiple of the live data, which suits a server with a machine of its own. Anonymous memory
-// after start with 1,000 Services: 109..120 MB with V8's defaults; 70..79 MB with a young generation of at most 4 MB; less with
-// src/sys/tune-v8.ts. The young generation has its 4 MB from the start: lbctl status and events then collect garbage once at most, and
-// lbd with no Service takes 3 MB more.
-const YOUNG_GENERATION = ['--min-semi-space-size=4', '--max-semi-space-size=4'];
+// after start with 1,000 Services: 109..120 MB with V8's defaults; 70..79 MB with semi-spaces of 4 MB; less with 2 MB and
+// src/sys/tune-v8.ts. The young generation has its full size from the start, so that lbctl collects garbage less often.
+const YOUNG_GENERATION = ['--min-semi-space-size=2', '--max-semi-space-size=2'];
+// Short calls need a second mapping of V8's builtins. The code cache must be written with the same flags.
+const CODE_FLAGS = ['--no-short-builtin-calls'];
 
 process.chdir(ROOT);
 mkdirSync(BUILD, { recursive: true });
@@ -202,7 +203,7 @@ function buildExecutable(stamp) {
       disableExperimentalSEAWarning: true,
       // Ignore NODE_OPTIONS: a user's environment must not change the code that root runs.
       execArgvExtension: 'none',
-      execArgv: YOUNG_GENERATION,
+      execArgv: [...YOUNG_GENERATION, ...CODE_FLAGS],
       // scripts/sea-main.cjs asks for the bundles by these names.
       assets: {
         'build/lbd.cjs': BUNDLE,
@@ -245,7 +246,7 @@ function writeCodeCache(file, isWhole) {
     writeFileSync(file + '.cache', program.createCachedData());`;
   // The code cache contains V8's hash seed, so a fixed random seed gives the same bytes each time. --hash-seed or
   // --predictable would not work: V8 compares these flags before it accepts a cache, and would refuse it at each start.
-  runNode(options.architecture, ['--random-seed=1', '--eval', script, file]);
+  runNode(options.architecture, ['--random-seed=1', ...CODE_FLAGS, '--eval', script, file]);
 }
 
 /**
