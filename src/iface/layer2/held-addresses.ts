@@ -119,8 +119,14 @@ export class HeldAddresses {
   /** Whether lbd may extend the lifetime of a held VIP. While it is in the kernel, that needs less evidence than `mayRenew()`. */
   mayExtend(ip: Ip, vip: HeldVip, now: Instant): boolean {
     if (this.mayRenew(ip, vip)) return true;
+    const { ifIndex } = vip.target;
     const isInKernel = this.#options.kernel.get(ip, vip.target) !== undefined;
-    return isInKernel && this.#resumeChecks.permitsRenewal(vip.target.ifIndex, ip, now);
+    // Subnets can overlap. A permit for one must not lift the ban on another.
+    return (
+      isInKernel &&
+      this.renewals.isAllowed(ifIndex, ip) &&
+      this.#resumeChecks.permitsRenewal(ifIndex, ip, now)
+    );
   }
 
   /** Allows or forbids renewing the VIPs of a NIC or subnet. Returns true if renewals were forbidden before and are now allowed. */

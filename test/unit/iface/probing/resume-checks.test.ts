@@ -9,7 +9,7 @@ import {
   MAX_INTERRUPTIONS,
   RESUME_CHECK_MS,
 } from '../../../../src/iface/probing/resume-checks.ts';
-import type { Ip } from '../../../../src/lib/ip.ts';
+import { type Ip, prefixOf } from '../../../../src/lib/ip.ts';
 import { after } from '../../../../src/lib/time.ts';
 import { ETH0, FakeHost, NEIGHBOUR } from '../../../support/fake-host.ts';
 import { IS_TEST_ALL } from '../../../support/level.ts';
@@ -270,4 +270,11 @@ test('a host that stalls in every turn does not restore a VIP that has left the 
   host.removeByHand(VIP);
   for (let turn = 0; turn < 10; turn++) busyTurn(host);
   assert.ok(!host.holds(VIP));
+});
+
+test('a host that stalls in every turn renews nothing in a subnet where it is isolated, whatever else is confirmed', () => {
+  const host = starved();
+  host.deliver({ kind: 'renewals', allowed: false, ifIndex: ETH0, subnet: prefixOf(VIP as Ip, 28) });
+  for (let turn = 0; turn < 10; turn++) busyTurn(host);
+  assert.deepEqual(renewed(host), []);
 });
