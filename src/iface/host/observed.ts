@@ -32,7 +32,7 @@ import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type 
 import { HostRoutes } from './host-routes.ts';
 import { isLinkUp } from './link-damping.ts';
 import { type NextHop, NextHops } from './next-hops.ts';
-import { type PodLinkSet, PodLinks } from './pod-links.ts';
+import { mayBePodGateway, type PodLinkSet, PodLinks } from './pod-links.ts';
 import { isProxyLink } from './proxy-links.ts';
 
 /** Identifies an address, as in `2 192.0.2.10/24`. A NIC can have one IP several times, with different prefix lengths or peers. */
@@ -498,10 +498,11 @@ export class KernelStateCache implements KernelState {
   }
 
   #removeLink(link: Link): void {
-    if (!this.#links.delete(link.index)) return;
+    if (!this.#links.has(link.index)) return;
     for (const address of this.#addresses.values()) {
       if (address.ifIndex === link.index) this.#removeAddress(address);
     }
+    this.#links.delete(link.index);
     if (this.#podLinks.has(link.index)) return void this.#podLinks.delete(link.index);
     this.#changedLinks.set(link.index, link);
     this.#markRoutesStale(isRoutedLink(link));
@@ -512,11 +513,26 @@ export class KernelStateCache implements KernelState {
     if (familyOf(address.ip) === 'v6' && !this.#addresses.has(key)) this.#v6Count += 1;
     this.#addresses.set(key, address);
     if (this.#podLinks.has(address.ifIndex)) {
-      if (prefixContains(LINK_LOCAL, address.ip)) return;
+      if (prefixContains(LINK_LOCAL, address.ip) || this.#isSharedGateway(address)) return;
       this.#makeOrdinary(address.ifIndex);
     }
     this.#changedAddresses.set(key, address);
     if (!this.#ownRoutesStale && this.#createsRoute(address)) this.#markRoutesStale(true);
+  }
+
+  /** Whether an ordinary veth has this single IP too, so that it is nothing new for the host. */
+  #isSharedGateway(address: KernelAddress): boolean {
+    return this.#vethsWith(address).some(({ index }) => !this.#podLinks.has(index));
+  }
+
+  /** If this address may be the gateway of pods, returns the veths that have it. */
+  #vethsWith(address: KernelAddress): IteratorObject<Link> {
+    const isVeth = (link: Link | undefined) => link?.kind === 'veth';
+    if (!isVeth(this.#links.get(address.ifIndex)) || !mayBePodGateway(address)) return Iterator.from([]);
+    return this.#links.values().filter((link) => {
+      const copy = this.#addresses.get(addressKey({ ...address, ifIndex: link.index }));
+      return isVeth(link) && copy !== undefined && mayBePodGateway(copy);
+    });
   }
 
   /** Whether this address on lbd's dummy link makes the kernel create a prefix route. The route's notification arrives later. */
@@ -541,6 +557,11 @@ export class KernelStateCache implements KernelState {
     if (familyOf(address.ip) === 'v6') this.#v6Count -= 1;
     if (this.#podLinks.has(address.ifIndex)) return;
     this.#changedAddresses.set(key, address);
+    // If only pods' links still have the IP, one of them must show it.
+    if (!this.#isSharedGateway(address)) {
+      const [successor] = this.#vethsWith(address);
+      this.#makeOrdinary(successor?.index);
+    }
     if (address.protocol !== LBD_PROTOCOL || this.#mayBeRouteSource(address))
       this.#markRoutesStale(this.#isOnOwnLink(address));
   }

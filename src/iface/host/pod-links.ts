@@ -5,15 +5,18 @@
  * CNIs name these links as they like, and in a container the host's own NIC is a veth too. So every new veth or netkit link counts
  * as a pod's, until one of these makes it an ordinary link for the rest of its life:
  *
- *   - it gets an address other than an IPv6 link-local one,
+ *   - it gets an address other than an IPv6 link-local one or a shared gateway (see below),
  *   - it gets a route other than an on-link route to one IP, as a CNI adds for a pod, or
  *   - lbd needs it even without an address, for example because the configuration names it.
+ *
+ * The CNI plugin `ptp` puts the pods' gateway on each of their links, as a /32 or /128. One of these links is ordinary, so that the
+ * gateway counts as an IP of the host. When that link goes, another takes its place.
  */
 
-import { FAMILY_BITS, LINK_LOCAL, prefixContains } from '../../lib/ip.ts';
+import { FAMILY_BITS, familyOf, LINK_LOCAL, prefixContains } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { IFF_UP, RT_TABLE_MAIN, RTN_UNICAST } from '../netlink/netlink-constants.ts';
-import type { IfIndex, KernelRoute, Link } from '../types.ts';
+import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type Link } from '../types.ts';
 
 const POD_LINK_KINDS: ReadonlySet<string | undefined> = new Set(['veth', 'netkit']);
 
@@ -115,6 +118,11 @@ export class PodLinks {
     this.#routes = undefined;
     this.#haveRoutesChanged = true;
   }
+}
+
+/** Whether the address is a single IP without a subnet or a peer, and is not a VIP. */
+export function mayBePodGateway({ ip, prefixLength, peer, protocol }: KernelAddress): boolean {
+  return prefixLength === FAMILY_BITS[familyOf(ip)] && peer === undefined && protocol !== LBD_PROTOCOL;
 }
 
 function isToOneIp({ family, destination, table, type }: KernelRoute): boolean {

@@ -196,3 +196,66 @@ test('a link of another kind is a NIC even without an address', () => {
   host.link({ ...POD, kind: 'vlan' });
   host.assertOrdinary({ ...POD, kind: 'vlan' });
 });
+
+for (const [gateway, prefixLength] of [
+  ['10.244.0.1', 32],
+  ['fd00::1', 128],
+] as const) {
+  const [second, third] = [veth(3, 'second'), veth(4, 'third')];
+  const gatewayOn = (link: Link) => address(link, gateway, prefixLength);
+
+  /** A host with two pods of the CNI plugin `ptp`. */
+  const ptpHost = (): Host => {
+    const host = new Host();
+    for (const link of [POD, second]) {
+      host.link(link);
+      host.address(gatewayOn(link));
+    }
+    host.assertOrdinary(POD);
+    host.cache.beginRouteDump();
+    return host;
+  };
+
+  test(`a pod whose link has the gateway ${gateway} like another starts and stops without a change to report`, () => {
+    const host = ptpHost();
+    const { signature } = host.view;
+    host.startPod(third);
+    host.address(gatewayOn(third));
+    assert.equal(host.view.signature, signature);
+    host.address(gatewayOn(third), 'del');
+    host.link(third, 'del');
+    host.assertQuiet();
+  });
+
+  test(`the gateway ${gateway} is the host's own IP for as long as any pod's link has it`, () => {
+    const host = ptpHost();
+    host.link(POD, 'del');
+    host.assertOrdinary(second);
+    assert.equal(host.view.ownAddresses.get(gateway as Ip), second.name);
+    host.link(second, 'del');
+    assert.ok(!host.view.ownAddresses.has(gateway as Ip));
+  });
+
+  test(`the gateway ${gateway} is still the host's own IP after a full dump in which all pods are new`, () => {
+    const { cache, dump } = ptpHost();
+    const addresses = [...dump.addresses, gatewayOn(third)];
+    cache.replaceAll({ ...dump, links: [NIC, third], addresses });
+    assert.deepEqual(cache.takeChanges()?.links.present, [third]);
+  });
+}
+
+test('a veth is a NIC if it shares an address with a subnet, or with a link of another kind', () => {
+  const loopback = { ...veth(3, 'lo'), kind: undefined };
+  for (const [other, prefixLength] of [
+    [NIC, 24],
+    [loopback, 32],
+  ] as const) {
+    const host = new Host();
+    host.link(other);
+    host.address(address(other, '198.51.100.2', prefixLength));
+    host.cache.takeChanges();
+    host.link(POD);
+    host.address(address(POD, '198.51.100.2', prefixLength));
+    host.assertOrdinary(POD);
+  }
+});
