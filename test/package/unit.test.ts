@@ -84,6 +84,11 @@ test('the CPU weight is on lbd.slice', () => {
   assert.deepEqual(valuesOf('lbd.service', 'CPUWeight'), []);
 });
 
+// A cgroup gets no more protection than its parent has.
+test('the memory protection is on lbd.slice', () => {
+  assert.deepEqual(valuesOf('lbd.slice', 'MemoryLow'), ['512M']);
+});
+
 // With cgroup v1, systemd deletes all blkio cgroups, also those of pods, when the last unit with such a setting stops.
 test('no unit has an I/O setting', () => {
   for (const name of ['lbd.slice', 'lbd-ebpf.socket', ...NAMES])

@@ -64,6 +64,25 @@ describe('lbd that holds a VIP', { skip: SKIP }, () => {
     assert.match(refused.stderr, /permission denied on .*usermod -aG lbctl/);
   });
 
+  test('keeps its code in memory while the kernel can reclaim the page cache of others', async () => {
+    const slice = '/sys/fs/cgroup/lbd.slice';
+    const pagesLostInReclaim = async () => {
+      const count = `awk '$1 == "pgsteal" { print $2 }' ${slice}/lbd.service/memory.stat`;
+      const script = `set -e; before=$(${count})
+        truncate -s 150M /var/tmp/cached; dd if=/var/tmp/cached of=/dev/null bs=1M status=none
+        echo 100M >/sys/fs/cgroup/memory.reclaim
+        rm /var/tmp/cached; echo $(($(${count}) - before))`;
+      return Number(await machine.output(script));
+    };
+    assert.equal(await pagesLostInReclaim(), 0);
+    const protection = await machine.output(`cat ${slice}/memory.low; echo 0 >${slice}/memory.low`);
+    try {
+      assert.ok((await pagesLostInReclaim()) > 0, 'without the protection, lbd loses nothing either');
+    } finally {
+      await machine.run(`echo ${protection} >${slice}/memory.low`);
+    }
+  });
+
   test('is killed by the watchdog after a third of the lifetime when it hangs, and restarted before the address expires', async (t) => {
     const pid = await mainPid(machine);
     const stoppedAt = Number(await machine.output(`kill -STOP ${pid}; cut -d ' ' -f 1 /proc/uptime`));
