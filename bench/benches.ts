@@ -21,6 +21,7 @@ export const BENCHES: Readonly<Record<string, () => Promise<Bench>>> = {
   harm: () => import('./harm.ts'),
   ipam: () => import('./ipam.ts'),
   'ipam-burst': () => import('./ipam-burst.ts'),
+  'many-vips': () => import('./many-vips.ts'),
   network: () => import('./network.ts'),
   'network-policy': () => import('./network-policy.ts'),
   'network-takeover': () => import('./network-takeover.ts'),

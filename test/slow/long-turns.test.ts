@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { AddressRemovals } from '../support/address-removals.ts';
 import { Cluster } from '../support/cluster.ts';
+import { ManyVipsLab } from '../support/many-vips-lab.ts';
 import { SKIP } from '../support/scenario.ts';
 import { sleep, waitFor } from '../support/wait.ts';
 
@@ -47,4 +48,15 @@ test('a restarted lbd that stalls in every turn keeps its VIP without the API se
     },
     { describe: 'another host to be the only one with the VIP' },
   );
+});
+
+// At one batch of 64 in each turn, the renewals would take 9.4 s, and their deadline comes after 7.5 s.
+test('a host whose every turn is long renews 4,000 VIPs in time', { skip: SKIP }, async () => {
+  const lbd = { binary: 'source', env: { NODE_OPTIONS: `--import ${PRELOAD}` } };
+  await using lab = await ManyVipsLab.start(4_000, { hosts: 1, lbd });
+  const { cluster } = lab;
+  const { removals } = await lab.step(cluster.hosts, LIFETIME_MS, async () => {
+    for (const host of cluster.hosts) cluster.lbd(host).kill('SIGUSR2');
+  });
+  assert.equal(removals, 0);
 });

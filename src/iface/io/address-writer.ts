@@ -1,8 +1,7 @@
-import type { Instant } from '../../lib/time.ts';
 import { isAddressRequest } from '../netlink/netlink-requests.ts';
 import type { AddressRequest, KernelRequest } from '../types.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
-import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
+import type { ApplyOptions, RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
 
 /**
  * Sends netlink requests, and records which addresses lbd added, so that lbd never changes another program's address (safety rule 5).
@@ -20,7 +19,7 @@ export class AddressWriter {
   /** Sends the requests to the kernel. Returns one outcome per request, in the same order. */
   async write<Request extends KernelRequest>(
     requests: readonly Request[],
-    options: { readonly deadline?: Instant } = {},
+    options: ApplyOptions = {},
   ): Promise<readonly RequestOutcome<Request>[]> {
     const additions = (requests as readonly KernelRequest[]).filter(isAddition);
     const error = this.#managedAddresses.record(additions);

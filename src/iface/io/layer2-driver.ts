@@ -417,7 +417,10 @@ export class Layer2Driver {
       op === 'remove' && this.#vips.desired(ip) === undefined ? [ip] : [],
     );
     if (releasedIps.length > 0) this.#options.onRemoving?.(releasedIps);
-    const writeOptions = deadline === undefined || deadline === NEVER ? {} : { deadline };
+    const writeOptions = {
+      mayCatchUp: true,
+      ...(deadline !== undefined && deadline !== NEVER && { deadline }),
+    };
     const anchors = this.#anchorsFor(requests);
     const anchorRemovals = this.#unusedAnchorRemovals(requests);
     this.#writer

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import { after, type Instant, instant } from '../../lib/time.ts';
+import { after, instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { findHelperLink, SOURCE_LINK } from '../host/helper-links.ts';
 import { addressKey, type KernelChanges } from '../host/observed.ts';
@@ -21,7 +21,7 @@ import type { AddressRequest, IfIndex, KernelAddress, KernelRequest, RouteReques
 import { AddressWriter } from './address-writer.ts';
 import { createHelperLink } from './helper-link.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
-import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
+import type { ApplyOptions, RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
 
 /** The minimum time between repairs of the VIPs' local routes. It limits CPU use if another program keeps removing them. */
 const MIN_REPAIR_GAP_MS = 100;
@@ -37,8 +37,6 @@ export type VipWriterOptions = {
   /** The kernel lifetime of VIPs; 0 is permanent. */
   readonly lifetimeMs: () => number;
 };
-
-type WriteOptions = { readonly deadline?: Instant };
 
 /**
  * Adds each layer 2 VIP, together with a local route if it needs one. The route makes the host use its own IP as the source when it
@@ -95,7 +93,7 @@ export class VipWriter {
   }
 
   /** Sends address requests to the kernel, and in the same batch adds or deletes the route that sets each VIP's source IP. */
-  write(requests: readonly AddressRequest[], options: WriteOptions): Promise<readonly RequestOutcome[]> {
+  write(requests: readonly AddressRequest[], options: ApplyOptions): Promise<readonly RequestOutcome[]> {
     return this.#enqueue(async () => {
       const wantsRoute = ({ kind, peer, ip }: AddressRequest) =>
         peer === ANCHOR_IP && kind !== 'delete' && this.#wantsRoute(ip);
@@ -204,7 +202,7 @@ export class VipWriter {
     ];
   }
 
-  async #send(requests: readonly KernelRequest[], options: WriteOptions = {}) {
+  async #send(requests: readonly KernelRequest[], options: ApplyOptions = {}) {
     const outcomes = await this.#writer.write(requests, options);
     let error: string | undefined;
     for (const outcome of outcomes) {

@@ -279,3 +279,25 @@ test('the cache is right after a renewal has undone a removal of the same batch'
   await rtnetlink.apply([{ ...renewal, kind: 'delete' }, renewal]);
   assert.equal(cached()?.validSeconds, 300);
 });
+
+test(
+  'several batches of renewals share a turn of the event loop if every turn is long',
+  OPTIONS,
+  async (t) => {
+    const { rtnetlink, renewal } = await withRenewal(t);
+    const batchCount = 30;
+    let turns = 0;
+    let nextTurn = setImmediate(function block() {
+      turns += 1;
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200);
+      nextTurn = setImmediate(block);
+    });
+    t.after(() => clearImmediate(nextTurn));
+    for (let batch = 0; batch < batchCount; batch++) {
+      const outcomes = await rtnetlink.apply(Array(64).fill(renewal), { mayCatchUp: true });
+      assert.ok(outcomes.every(({ ok }) => ok));
+    }
+    assert.ok(turns < batchCount - 1, `${turns} turns`);
+    t.diagnostic(`${turns} turns`);
+  },
+);

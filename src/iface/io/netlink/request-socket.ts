@@ -53,7 +53,7 @@ export class RequestSocket {
   #maxBatchByTime = MAX_IN_FLIGHT;
   #lastSequence = 0;
   #isClosed = false;
-  /** True if `readNow()` has already run in this event loop turn. */
+  /** True if `readOncePerTurn()` has already run in this event loop turn. */
   #hasReadThisTurn = false;
   /** The netlink ports of the current and the previous socket, whose requests may still cause notifications. */
   #ownPortIds: readonly number[] = [];
@@ -109,12 +109,18 @@ export class RequestSocket {
     });
   }
 
-  /** Reads netlink responses without waiting for the event loop to poll. At most once per turn, so requests cannot starve the loop. */
+  /** Reads netlink responses without waiting for the event loop to poll. */
   readNow(): void {
-    if (this.#hasReadThisTurn) return;
+    queueMicrotask(() => this.#socket?.deliverNow());
+  }
+
+  /** Calls `readNow()` at most once per turn, so that requests cannot starve the event loop. Returns whether it did. */
+  readOncePerTurn(): boolean {
+    if (this.#hasReadThisTurn) return false;
     this.#hasReadThisTurn = true;
     setImmediate(() => (this.#hasReadThisTurn = false));
-    queueMicrotask(() => this.#socket?.deliverNow());
+    this.readNow();
+    return true;
   }
 
   close(): void {

@@ -13,6 +13,7 @@ import { BOTH_FAMILIES, type Family, type Prefix } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import type { Instant } from '../../../lib/time.ts';
+import { bootTimeMs } from '../../../sys/clock.ts';
 import type { Datagram, RawSocket } from '../../../sys/sockets/socket.ts';
 import { isSystemError } from '../../../sys/system-error.ts';
 import {
@@ -23,6 +24,7 @@ import {
   KernelStateCache,
   subjectsOf,
 } from '../../host/observed.ts';
+import { CatchUp } from '../../netlink/catch-up.ts';
 import { decodeDatagram, type NetlinkMessage } from '../../netlink/netlink-codec.ts';
 import { errnoName } from '../../netlink/netlink-constants.ts';
 import {
@@ -49,6 +51,12 @@ const NOTIFICATION_BUFFER_BYTES = 16 * 1024 * 1024;
 const MAX_SEND_BYTES = 32 * 1024;
 /** For batches up to this size, lbd reads the kernel's responses at once, because a VIP's announcement may be waiting for them. */
 const MAX_READ_NOW_REQUESTS = 16;
+
+export type ApplyOptions = {
+  readonly deadline?: Instant;
+  /** Lets the requests prolong a turn of the event loop, if all turns are long (`catch-up.ts`). */
+  readonly mayCatchUp?: boolean;
+};
 const MAX_DUMP_ATTEMPTS = 5;
 /** The minimum time between two dumps of the kernel's state or routes, to bound their CPU use. */
 const RESYNC_INTERVAL_MS = 200;
@@ -114,6 +122,7 @@ export class Rtnetlink {
   readonly #ownRouteFilter: RouteFilter | undefined;
   readonly #cache: KernelStateCache;
   readonly #unreportedAddresses = new UnreportedAddresses();
+  readonly #catchUp = new CatchUp();
   readonly #quietRenewals = new QuietRenewals();
   #notificationSocket: RawSocket | undefined;
   /** The port whose quiet requests the notification socket's filter knows. */
@@ -192,13 +201,13 @@ export class Rtnetlink {
    */
   apply<Request extends KernelRequest>(
     requests: readonly Request[],
-    options: { readonly deadline?: Instant } = {},
+    options: ApplyOptions = {},
   ): Promise<readonly RequestOutcome<Request>[]> {
     return this.#enqueue(async () => {
       const outcomes: RequestOutcome<Request>[] = [];
       this.#unreportedAddresses.begin();
       while (outcomes.length < requests.length) {
-        outcomes.push(...(await this.#applyChunk(requests, outcomes.length, options.deadline)));
+        outcomes.push(...(await this.#applyChunk(requests, outcomes.length, options)));
       }
       // Read the notifications that these requests caused, which arrive on the other socket, so that the cache is current on return.
       this.#notificationSocket?.deliverNow();
@@ -259,7 +268,7 @@ export class Rtnetlink {
   async #applyChunk<Request extends KernelRequest>(
     requests: readonly Request[],
     from: number,
-    deadline: Instant | undefined,
+    { deadline, mayCatchUp = false }: ApplyOptions,
   ): Promise<readonly RequestOutcome<Request>[]> {
     const limit = Math.min(requests.length, from + this.#requestSocket.inFlightLimit);
     const candidates = requests.slice(from, limit);
@@ -271,8 +280,14 @@ export class Rtnetlink {
     const chunk = requests.slice(from, from + count);
     const last = first + count - 1;
     const exchanging = this.#requestSocket.exchange(writer.finish(), first, last, { deadline });
-    if (requests.length <= MAX_READ_NOW_REQUESTS) this.#requestSocket.readNow();
+    const sentAt = bootTimeMs();
+    const isCatchingUp = mayCatchUp && this.#catchUp.isActive(sentAt);
+    if (isCatchingUp) this.#requestSocket.readNow();
+    const isReadNow =
+      isCatchingUp || (requests.length <= MAX_READ_NOW_REQUESTS && this.#requestSocket.readOncePerTurn());
     const exchange = await exchanging;
+    if (!isReadNow && exchange.kind === 'answered')
+      this.#catchUp.onWaited(bootTimeMs() - sentAt, bootTimeMs());
     const responses = exchange.kind === 'not-sent' ? [] : exchange.messages;
     const outcomes = new Map<number, RequestOutcome<Request>>();
     for (const response of responses) {

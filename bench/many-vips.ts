@@ -1,0 +1,38 @@
+import { ManyVipsLab, type StepResult } from '../test/support/many-vips-lab.ts';
+import { type Figures, sized } from './harness.ts';
+
+/** A drain, a failover and a restart with as many layer 2 VIPs as lbd is built for. Each hits the host with the most VIPs. */
+
+export const LONGEST_MIN = 25;
+
+const COUNT = sized(Number(process.env['N'] ?? 10_000), 30);
+/** The default lifetime. A VIP that a host has added and then fails to renew may last longer, until a later step. */
+const WATCH_MS = sized(30_000, 0);
+
+export async function run(figures: Figures): Promise<void> {
+  await using lab = await ManyVipsLab.start(COUNT);
+  const { cluster } = lab;
+
+  const drained = await lab.busiestOf(cluster.hosts);
+  const drain = () => cluster.lbd(drained).lbctl(['drain']);
+  record(figures, 'drain', await lab.step(cluster.others(drained), WATCH_MS, drain));
+  await cluster.undrain(drained);
+
+  const failed = await lab.busiestOf(cluster.hosts);
+  const survivors = cluster.others(failed);
+  record(figures, 'failover', await lab.step(survivors, WATCH_MS, () => failed.powerOff()));
+
+  const restarted = await lab.busiestOf(survivors);
+  const restart = async () => {
+    await cluster.lbd(restarted).stop();
+    await cluster.startLbd(restarted);
+  };
+  record(figures, 'restart', await lab.step(survivors, WATCH_MS, restart));
+}
+
+function record(figures: Figures, step: string, { tookMs, removals, longestGapMs }: StepResult): void {
+  const common = { bench: 'many-vips', against: `with ${COUNT} VIPs`, target: undefined };
+  figures.record({ ...common, case: `${step}: VIPs lost`, value: removals, unit: '', target: { atMost: 0 } });
+  figures.record({ ...common, case: `${step}: until all are placed`, value: tookMs / 1_000, unit: 's' });
+  figures.record({ ...common, case: `${step}: longest gap`, value: longestGapMs / 1_000, unit: 's' });
+}
