@@ -3,10 +3,8 @@ import { type Figures, sized } from './harness.ts';
 
 /** A drain, a failover and a restart with as many layer 2 VIPs as lbd is built for. Each hits the host with the most VIPs. */
 
-export const LONGEST_MIN = 25;
-
-const COUNT = sized(Number(process.env['N'] ?? 10_000), 30);
-/** The default lifetime. A VIP that a host has added and then fails to renew may last longer, until a later step. */
+const COUNT = sized(10_000, 30);
+/** Half the lifetime of 10,000 VIPs. A host drops a VIP that it has not renewed by then. */
 const WATCH_MS = sized(30_000, 0);
 
 export async function run(figures: Figures): Promise<void> {
