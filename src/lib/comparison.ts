@@ -4,6 +4,7 @@ export type Comparison<Of> = {
 };
 
 export function isEqual<Of>(left: Of, right: Of, comparison: Comparison<Of>): boolean {
+  if (left === right) return true;
   for (const field in comparison) if (!comparison[field](left[field], right[field])) return false;
   return true;
 }
@@ -19,7 +20,10 @@ export function isSameList<Of>(
   isSameElement: (left: Of, right: Of) => boolean = isSame,
 ): boolean {
   if (left === right) return true;
-  return left.length === right.length && left.every((each, index) => isSameElement(each, right[index] as Of));
+  if (left.length !== right.length) return false;
+  for (let index = 0; index < left.length; index++)
+    if (left[index] !== right[index] && !isSameElement(left[index] as Of, right[index] as Of)) return false;
+  return true;
 }
 
 export function isSameSet<Item>(
