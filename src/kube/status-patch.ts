@@ -69,6 +69,13 @@ function withoutConditions(service: Service): string {
   return JSON.stringify({ ...service, resourceVersion: '', conditions: undefined });
 }
 
+/** Whether two versions of a Service differ at most in their status. */
+export function hasSameSpec(left: Service, right: Service): boolean {
+  const withoutStatus = ({ ingressManager: _, isIngressOwn: __, ...service }: Service) =>
+    withoutConditions({ ...service, ingress: [] });
+  return left === right || withoutStatus(left) === withoutStatus(right);
+}
+
 /** Classifies a failed status patch. `retry-without-mode`: the server rejects `ipMode`, which is unknown before Kubernetes 1.29. */
 export function classifyPatchFailure(
   failure: ApiFailure,

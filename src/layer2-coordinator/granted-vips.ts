@@ -2,13 +2,17 @@ import type { Grant } from '../election/types.ts';
 import type { Event } from '../iface/layer2/layer2-types.ts';
 import type { DesiredAddress, ProbeCandidate } from '../iface/types.ts';
 import type { Ip } from '../lib/ip.ts';
+import { LastResult } from '../lib/reuse/last-result.ts';
+import { changesBetween } from '../lib/reuse/list-changes.ts';
+import { valuesOf } from '../lib/reuse/listed-map.ts';
 
 /** Filters the planned layer 2 VIPs down to those that this host won in the election, as events for `Layer2Vips`. Pure. */
 export class GrantedVips {
   readonly #grants: () => ReadonlyMap<Ip, Grant>;
   #plannedVips: readonly DesiredAddress[] | undefined;
   #ipsToProbe: readonly ProbeCandidate[] = [];
-  #grantedIps: ReadonlySet<Ip> = new Set();
+  #lastGrants: readonly Grant[] = [];
+  readonly #lastAddresses = new LastResult<readonly DesiredAddress[]>();
   /** The latest plan has not been passed on to `Layer2Vips` yet. */
   #hasUnsentPlan = false;
 
@@ -32,18 +36,27 @@ export class GrantedVips {
   grantsChanged(): readonly Event[] {
     this.#hasUnsentPlan = false;
     const grants = this.#grants();
-    const lostVips: Ip[] = [];
-    for (const ip of this.#grantedIps) if (!grants.has(ip)) lostVips.push(ip);
-    this.#grantedIps = new Set(grants.keys());
+    const { removed } = changesBetween(this.#lastGrants, valuesOf(grants));
+    this.#lastGrants = valuesOf(grants);
+    const lostVips = removed.flatMap(({ ip }) => (grants.has(ip) ? [] : ip));
     const events: Event[] = lostVips.length === 0 ? [] : [{ kind: 'withdraw', ips: lostVips }];
-    if (this.#plannedVips === undefined) return events;
-    const addresses: DesiredAddress[] = [];
-    for (const { ip, services, isLeaseLost } of this.#plannedVips) {
-      const grant = grants.get(ip);
-      if (grant !== undefined)
-        addresses.push({ ip, services, acquisition: grant.acquisition, ...(isLeaseLost && { isLeaseLost }) });
-    }
+    const planned = this.#plannedVips;
+    if (planned === undefined) return events;
+    const addresses = this.#lastAddresses.of([planned, this.#lastGrants], () => withGrants(planned, grants));
     events.push({ kind: 'grants-changed', addresses, candidates: this.#ipsToProbe });
     return events;
   }
+}
+
+function withGrants(
+  planned: readonly DesiredAddress[],
+  grants: ReadonlyMap<Ip, Grant>,
+): readonly DesiredAddress[] {
+  const addresses: DesiredAddress[] = [];
+  for (const { ip, services, isLeaseLost } of planned) {
+    const grant = grants.get(ip);
+    if (grant !== undefined)
+      addresses.push({ ip, services, acquisition: grant.acquisition, ...(isLeaseLost && { isLeaseLost }) });
+  }
+  return addresses;
 }

@@ -68,8 +68,7 @@ export function buildCluster(context: Context) {
     savedEndpoints,
     controllers: [nodeWatch, savedEndpoints],
     /** Returns a lookup of each Service's endpoint counts, or undefined until the EndpointSlices are listed. */
-    endpointsOf: () =>
-      client.endpointsSynced() ? endpoints.count(client.endpointSlices().values()) : undefined,
+    endpointsOf: () => (client.endpointsSynced() ? endpoints.count(client.endpointSlices()) : undefined),
     /** The cluster's Nodes; undefined until the API server has listed them. */
     nodes: () => (client.nodesSynced() ? client.nodes() : undefined),
     /** The networks of Services and pods, as far as they are known. */

@@ -1,6 +1,6 @@
 /**
- * Keeps the conditions of Services up to date. Level-triggered: each pass compares all Services, and so retries whatever still
- * differs. Writes are rate limited by kind:
+ * Keeps the conditions of Services up to date. Level-triggered: each pass compares the Services that have changed and those that still
+ * differ. Not every change names its Services, so some passes compare all of them. Writes are rate limited by kind:
  *
  *   at once              a condition is removed or becomes True; Allocated is added, or gets another status or reason, or
  *                        its message records other ports, another pool range or another DHCP lease, or gains or loses a warning
@@ -26,10 +26,14 @@ import type { WriteOutcome } from './allocation/status-writes.ts';
 
 /** The most condition writes in flight at once. Low, so that thousands of new Services do not overload the API server or older hosts. */
 const MAX_CONCURRENT_WRITES = 8;
-/** The minimum interval between two comparisons of all Services' conditions. With thousands of Services, one takes milliseconds. */
+/** The minimum interval between two comparisons of conditions. With thousands of Services, one takes milliseconds. */
 const MIN_COMPARE_GAP_MS = 200;
-/** How often to compare the conditions without a trigger. Writes wait until all VIP owners are known, and no event signals that. */
+/** How often to compare all Services without a trigger. Writes wait until all VIP owners are known, and no event signals that. */
 const RESYNC_MS = 10_000;
+/** With thousands of Services, that interval grows: to a minute with 10,000. */
+const RESYNC_MS_PER_SERVICE = 6;
+/** The minimum interval between two comparisons of all Services, per Service. So they take the same share of CPU time in any cluster. */
+const MIN_RESYNC_MS_PER_SERVICE = 2;
 const MOVE_WRITE_GAP_MS = 1_000;
 const MESSAGE_WRITE_GAP_MS = 300_000;
 const MIN_RETRY_MS = 1_000;
@@ -39,6 +43,8 @@ const STALE_WRITE_RETRY_MS = 5_000;
 
 export type ConditionSource = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
+  /** The Services for which something has changed since the previous source. Default: all. */
+  readonly changed?: Iterable<ServiceKey> | undefined;
   /** Returns a Service's desired conditions, or undefined to leave them as they are. An unchanged result is the same object. */
   readonly conditionsOf: (service: Service) => ConditionChanges | undefined;
 };
@@ -73,6 +79,11 @@ export class ConditionWriter {
   /** When this host became the allocator. Rate limits count from here, because the previous allocator may have just written. */
   #allocatorSince: Instant | undefined;
   #comparedAt = instant(0);
+  /** When all Services must be compared again. */
+  #resyncAt = instant(0);
+  #earliestResyncAt = instant(0);
+  /** The Services that the next pass compares in any case, such as those whose conditions differed in the last one. */
+  #pending = new Set<ServiceKey>();
   #moveWrittenAt = instant(0);
   #compareTimer: NodeJS.Timeout | undefined;
   #nextCompareAt: Instant = NEVER;
@@ -85,8 +96,15 @@ export class ConditionWriter {
     this.#options = options;
   }
 
-  /** Schedules a comparison of all Services' conditions. Call this after any change that may affect them. */
-  schedule(): void {
+  /** Call this after a change that may affect any Service. In a large cluster, `first` and the changed Services do not wait for the others. */
+  schedule(first: Iterable<ServiceKey> = []): void {
+    for (const key of first) this.#pending.add(key);
+    this.#resyncAt = this.#earliestResyncAt;
+    this.scheduleChanged();
+  }
+
+  /** Call this after a change that affects only the Services that the source reports as changed. */
+  scheduleChanged(): void {
     this.#scheduleAt(after(this.#comparedAt, MIN_COMPARE_GAP_MS));
   }
 
@@ -132,7 +150,10 @@ export class ConditionWriter {
     this.#comparedAt = now;
     this.#dueWrites = [];
     const source = this.#options.source();
+    const pending = this.#pending;
+    this.#pending = new Set();
     if (source === undefined) {
+      this.#resyncAt = this.#earliestResyncAt = instant(0);
       this.#allocatorSince = undefined;
       this.#lastWriteAt.clear();
       this.#backoffs.clear();
@@ -140,19 +161,32 @@ export class ConditionWriter {
       return;
     }
     this.#allocatorSince ??= now;
-    for (const map of [this.#lastWriteAt, this.#backoffs])
-      for (const key of map.keys()) if (!source.services.has(key)) map.delete(key);
-    let next = after(now, RESYNC_MS);
+    const changed = now < this.#resyncAt ? source.changed : undefined;
+    if (changed === undefined) {
+      const { size } = source.services;
+      this.#earliestResyncAt = after(now, MIN_RESYNC_MS_PER_SERVICE * size);
+      this.#resyncAt = after(now, Math.max(RESYNC_MS, RESYNC_MS_PER_SERVICE * size));
+      for (const map of [this.#lastWriteAt, this.#backoffs])
+        for (const key of map.keys()) if (!source.services.has(key)) map.delete(key);
+    }
+    let next: Instant = NEVER;
     const due: DueWrite[] = [];
-    for (const service of source.services.values()) {
+    for (const key of changed === undefined ? source.services.keys() : new Set([...pending, ...changed])) {
       yield;
-      const wanted = this.#writesInFlight.has(service.key) ? undefined : source.conditionsOf(service);
-      if (wanted === undefined || this.#matchedConditions.get(service) === wanted) continue;
-      const limits = differencesOf(service, wanted);
-      if (limits.length === 0) {
+      const service = source.services.get(key);
+      if (service === undefined) {
+        for (const map of [this.#lastWriteAt, this.#backoffs]) map.delete(key);
+        continue;
+      }
+      const wanted = this.#writesInFlight.has(key) ? undefined : source.conditionsOf(service);
+      if (wanted !== undefined && this.#matchedConditions.get(service) === wanted) continue;
+      const limits = wanted && differencesOf(service, wanted);
+      if (wanted !== undefined && limits?.length === 0) {
         this.#matchedConditions.set(service, wanted);
         continue;
       }
+      this.#pending.add(key);
+      if (wanted === undefined || limits === undefined) continue;
       const dueAt = this.#dueAt(service, limits, now);
       next = earliest(next, dueAt > now ? dueAt : NEVER);
       if (dueAt > now) continue;
@@ -163,7 +197,7 @@ export class ConditionWriter {
     }
     if (this.#isClosed) return;
     this.#dueWrites = fairOrder(due, ({ service }) => service.namespace).reverse();
-    this.#scheduleAt(next);
+    this.#scheduleAt(earliest(next, this.#resyncAt));
     this.#writeNext();
   }
 
@@ -226,7 +260,7 @@ export class ConditionWriter {
         forbidsEarlyRetry: false,
       });
     this.#writeNext();
-    if (this.#dueWrites.length === 0) this.schedule();
+    if (this.#dueWrites.length === 0) this.scheduleChanged();
   }
 }
 

@@ -15,6 +15,7 @@ import {
 import type { ServedClasses } from '../../lib/compat.ts';
 import { itemsOverLimit } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
+import { changesBetween } from '../../lib/reuse/list-changes.ts';
 import { mapInSteps, type Steps } from '../../lib/steps.ts';
 import { moveReasonText } from '../../lib/text/move-reasons.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
@@ -47,10 +48,12 @@ export class EventReporter {
   /** Callbacks that emit a VIP's Event once the election reports why the VIP moved. That takes only seconds, which bounds the map. */
   readonly #awaitingMoveReason = new Map<Ip, (move: Move) => void>();
   /** Each Service's last known VIPs, so that the `Released` Event of a deleted Service can name them. */
-  #vipsByService = new Map<
+  readonly #vipsByService = new Map<
     ServiceKey,
     { readonly reference: EventNote['service']; readonly addresses: readonly Ip[] }
   >();
+  /** The allocations from which `#vipsByService` was built. */
+  #allocations: readonly Allocation[] = [];
 
   constructor(write: (note: EventNote) => void, host: string) {
     this.#emit = write;
@@ -131,15 +134,18 @@ export class EventReporter {
 
   /** Given all allocations, emits a `Released` Event for each Service that has disappeared since the last call. */
   emitReleases(allocations: readonly Allocation[], services: ReadonlyMap<ServiceKey, Service>): void {
-    for (const [key, { reference, addresses }] of this.#vipsByService) {
-      const service = services.get(key);
-      if (service?.uid === reference.uid && !isReleased(service)) continue;
-      const note = `Released ${addresses.join(', ')}: the Service was deleted or is no longer of type LoadBalancer`;
-      this.#emit({ service: reference, type: 'Normal', reason: 'Released', action: 'Release', note });
+    // A Service that has disappeared also loses its allocation, at the latest in the next reconciliation.
+    const { added, removed } = changesBetween(this.#allocations, allocations);
+    this.#allocations = allocations;
+    for (const { service: key } of removed) {
+      const [known, service] = [this.#vipsByService.get(key), services.get(key)];
+      this.#vipsByService.delete(key);
+      if (known === undefined || (service?.uid === known.reference.uid && !isReleased(service))) continue;
+      const note = `Released ${known.addresses.join(', ')}: the Service was deleted or is no longer of type LoadBalancer`;
+      this.#emit({ service: known.reference, type: 'Normal', reason: 'Released', action: 'Release', note });
     }
-    this.#vipsByService = new Map();
-    for (const allocation of allocations) {
-      const service = allocation.kind === 'settled' ? services.get(allocation.service) : undefined;
+    for (const allocation of added) {
+      const service = services.get(allocation.service);
       if (service === undefined || allocation.kind !== 'settled') continue;
       const reference = { namespace: service.namespace, name: service.name, uid: service.uid };
       this.#vipsByService.set(service.key, { reference, addresses: allocation.addresses });
@@ -149,6 +155,7 @@ export class EventReporter {
   /** Forgets which Events were emitted. Called while another host is the allocator, because that host emits them. */
   resetAllocatorState(): void {
     this.#vipsByService.clear();
+    this.#allocations = [];
     this.#unservedEvents.forget();
     this.#unmanagedEvents.forget();
     this.#unadvertisedEvents.forget();
@@ -268,6 +275,7 @@ export function unplacedVipNotes(
   desired: readonly DesiredAddress[],
   services: ReadonlyMap<ServiceKey, Service>,
 ): readonly UnservedVip[] {
+  if (unplaced.length === 0) return [];
   const reasons = new Map(unplaced.map(({ ip, reason = '' }) => [ip, reason]));
   return desired.flatMap(({ ip, services: keys }) => {
     const reason = reasons.get(ip);

@@ -77,6 +77,8 @@ export type Features = {
   isForEgress(service: Service | undefined): boolean;
   /** Whether the layer 2 VIP of these Services can move at no cost, so that it avoids cordoned nodes. */
   followsCordon(ip: Ip, users: readonly Service[]): boolean;
+  /** What the three hooks above read besides their arguments and the configuration. lbd reuses their results until one of these changes. */
+  placementInputs(): readonly unknown[];
   /** Whether gossip must remember this dead member, because the feature still needs its metadata. */
   needsDeadMember(member: MemberName): boolean;
   /** Whether this host must not acquire the VIP yet, because the feature's nftables rules for it are missing. */
@@ -125,6 +127,7 @@ export function combineFeatures(features: readonly Feature[]): Features {
     isSpread: (ip, users) => features.some((feature) => feature.isSpread?.(ip, users)),
     isForEgress: (service) => features.some((feature) => feature.isForEgress?.(service)),
     followsCordon: (ip, users) => features.some((feature) => feature.followsCordon?.(ip, users)),
+    placementInputs: () => features.flatMap((feature) => feature.placementInputs?.() ?? []),
     needsDeadMember: (member) => features.some((feature) => feature.needsDeadMember?.(member)),
     lacksRules: (ip) => features.some((feature) => feature.lacksRules?.(ip)),
     status: () => mergeResults((feature) => feature.status?.()),

@@ -4,13 +4,14 @@ import { ipvsProxyOf, KUBE_ROUTER_LINK } from '../../iface/host/proxy-links.ts';
 import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../kube/io/kube-proxy-metrics.ts';
 import type { NodeName } from '../../kube/types.ts';
 import { parseIp } from '../../lib/ip.ts';
+import { valuesOf } from '../../lib/reuse/listed-map.ts';
 import { KubeProxyRules } from '../../nft/io/kube-proxy-rules.ts';
 import { bootId } from '../../sys/boot-id.ts';
 import { tryConnect } from '../../sys/sockets/try-connect.ts';
 import { isIpForwardingOn } from '../../sys/sysctl.ts';
 import { runInSlices } from '../../sys/time-slices.ts';
 import { ForwardingWatch } from '../state/forwarding-test/forwarding-watch.ts';
-import { findTargets } from '../state/forwarding-test/probe-targets.ts';
+import { findTargets, TargetCache } from '../state/forwarding-test/probe-targets.ts';
 import type { Members } from '../state/forwarding-test/witness.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
@@ -24,6 +25,7 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
   const ownNode = () => client.nodes().get(config.host.node as NodeName);
   const links = () => network.observed().links.values();
   const [kubeProxy, rules] = [new KubeProxyMetrics(KUBE_PROXY_METRICS), new KubeProxyRules()];
+  const targetCache = new TargetCache();
   const forwarding = new ForwardingWatch({
     name: config.host.name,
     isEnabled: config.kubernetes.verifyForwarding,
@@ -55,15 +57,19 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
     members: () => membersOf(peers()),
     findTargets: (isRequested) =>
       runInSlices(
-        findTargets({
-          ownNode: ownNode(),
-          nodes: client.nodes(),
-          services: client.services(),
-          slices: client.synced() && client.endpointsSynced() ? client.endpointSlices().values() : undefined,
-          subnets: network.host().nics.flatMap(({ subnets }) => subnets),
-          hasCilium: network.host().isCiliumNode === true,
-          isRequested,
-        }),
+        findTargets(
+          {
+            ownNode: ownNode(),
+            nodes: client.nodes(),
+            services: client.services(),
+            slices:
+              client.synced() && client.endpointsSynced() ? valuesOf(client.endpointSlices()) : undefined,
+            subnets: network.host().nics.flatMap(({ subnets }) => subnets),
+            hasCilium: network.host().isCiliumNode === true,
+            isRequested,
+          },
+          targetCache,
+        ),
       ),
     connect: tryConnect,
     forwardingSysctls: (family, podRoute) =>

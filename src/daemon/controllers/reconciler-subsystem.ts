@@ -81,9 +81,7 @@ export function buildReconciler(
       cacheKey: context.currentConfig,
     }),
     scheduler,
-    // The first entry only counts the endpoints, which `BgpController` then reads from the cache. Counting is slow after thousands of
-    // EndpointSlices changed. As a separate controller, it gets a time slice of its own.
-    controllers: () => [{ apply: () => void cluster.endpointsOf() }, ...controllers()],
+    controllers,
     logger,
     now,
   });
@@ -93,7 +91,7 @@ export function buildReconciler(
     const conflictingMember =
       what.kind === 'rival-heard' ? network.coordinator.memberWith(what.mac) : undefined;
     reportLog.write(vipReport, conflictingMember);
-    reconciler.conditions.schedule();
+    reconciler.conditions.schedule(services as readonly ServiceKey[]);
     // Emit no Event for a conflict with another lbd host. The election resolves it in milliseconds, and hand-overs overlap on purpose.
     if (conflictingMember !== undefined) return;
     const knownServices = cluster.client.services();

@@ -92,8 +92,10 @@ export class Reconciler {
       // 5. Apply the plan to this host.
       if (vipPlan !== undefined) yield* applyPlan(deps, vipPlan);
       if (!run.isApplied) triggers.reconcileOnExpiry(run);
+      // 6. Report conditions and Events. If this allocation was applied before, only endpoints have changed since.
+      if (run.isApplied) reports.conditions.scheduleChanged();
+      else reports.conditions.schedule();
       run.isApplied = true;
-      // 6. Report conditions and Events.
       yield* reports.report(run, (at) => triggers.reconcileForEventsAt(at));
     }
   }

@@ -26,7 +26,7 @@ export type RoutedControllerOptions = {
   readonly host: () => HostView;
   readonly vipModes: Pick<
     VipModes,
-    'isRouted' | 'aggregateOf' | 'trimCaches' | 'rulelessAggregates' | 'linkName' | 'isCalicoNode'
+    'isRouted' | 'aggregateOf' | 'rulelessAggregates' | 'linkName' | 'isCalicoNode'
   >;
   /** False while routers may still send traffic for a routed VIP to this host. */
   readonly mayRemove: (ip: Ip) => boolean;
@@ -76,7 +76,6 @@ export class RoutedController implements Controller {
     const { vipModes } = this.#options;
     const name = this.#chooseLinkName();
     this.#driver.interface = name;
-    vipModes.trimCaches(new Set(plan.addresses.map(({ ip }) => ip)));
     const routedVips = routedVipsOf(plan);
     const isUnwanted = (ip: Ip) => !vipModes.isRouted(ip) || this.#options.mayRemoveUnplanned(ip);
     this.#driverInput = [routedVips, plan.areServicesListed, isUnwanted];
@@ -105,6 +104,7 @@ export class RoutedController implements Controller {
   /** The routed VIPs in the kernel. Empty while lbd's dummy interface is down. */
   presentVips(): ReadonlySet<Ip> {
     const { links, addresses } = this.#options.rtnetlink.observed();
+    if (!links.values().some(isRoutedLinkUp)) return new Set();
     const routedAddresses = addresses.values().filter(({ ifIndex }) => isRoutedLinkUp(links.get(ifIndex)));
     return new Set(routedAddresses.map(({ ip }) => ip));
   }

@@ -2,9 +2,13 @@ import type { DesiredAddress } from '../../iface/types.ts';
 import type { Allocation, HostIpReasons, Refusal, SharingRecord } from '../../ipam/types.ts';
 import { hasProxyMode } from '../../kube/proxy-labels.ts';
 import type { EventNote, Service, ServiceKey } from '../../kube/types.ts';
+import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
-import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
+import { LastList, LastResult } from '../../lib/reuse/last-result.ts';
+import { ListCache } from '../../lib/reuse/list-cache.ts';
+import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { finalizerMessage, inOneLine } from '../messages/left-alone.ts';
+import { reuseUnchanged } from './unchanged-vips.ts';
 
 /** The actions that an allocation leads to: which VIPs the hosts serve, and which statuses the allocator writes. */
 export type AllocationPlan = {
@@ -76,60 +80,121 @@ export type AllocationPlanInput = {
   readonly mayAllocate: boolean;
 };
 
-export function* planAllocation(input: AllocationPlanInput): Steps<AllocationPlan> {
-  const servicesByIp = new Map<Ip, ServiceKey[]>();
-  const writes: StatusWrite[] = [];
-  const refusals: EventNote[] = [];
-  yield* eachInSteps(input.allocations, (allocation) => {
-    const service = input.services.get(allocation.service);
-    if (service === undefined) return;
-    for (const ip of vipsToServe(allocation, service, input)) {
-      if (input.isHostIp?.(service, ip)) continue;
-      const sharers = servicesByIp.get(ip);
-      if (sharers === undefined) servicesByIp.set(ip, [service.key]);
-      else sharers.push(service.key);
-    }
-    if (!input.mayAllocate) return;
-    const sharing = 'sharingRecord' in allocation && { sharingRecord: allocation.sharingRecord };
-    if (allocation.kind === 'assign') {
-      const { addresses, pool, isRestored, unmet } = allocation;
-      const optionalFields = { ...(isRestored && { isRestored }), ...(unmet && { unmet }) };
-      writes.push({ service, addresses, kind: 'assign', pool, ...optionalFields, ...sharing });
-    } else if (allocation.kind === 'settled' && (input.withCurrentPrefix?.(service) ?? service) !== service) {
-      writes.push({ service, addresses: allocation.addresses, kind: 'assign', pool: undefined, ...sharing });
-    } else if (
-      allocation.kind === 'settled' &&
-      input.hasCompat &&
-      needsModeReset(service, allocation.addresses)
-    ) {
-      const { addresses, unmet } = allocation;
-      const optionalFields = { ...(unmet && { unmet }), ...sharing };
-      writes.push({
-        service,
-        addresses,
-        kind: 'assign',
-        pool: undefined,
-        isModeReset: true,
-        ...optionalFields,
-      });
-    } else if (
-      allocation.kind === 'release' ||
-      (allocation.kind === 'refused' && allocation.stale.length > 0)
-    ) {
-      writes.push({ service, addresses: [], kind: 'release', pool: undefined });
-    }
-    const refusal = refusalOf(allocation);
-    // The wait during a rename is no failure, and must not trigger alerts on `AllocationFailed`.
-    if (refusal !== undefined && refusal.code !== 'sharing-key-changed')
-      refusals.push(refusalEvent(service, refusal));
-    if ('hostIpReasons' in allocation && allocation.hostIpReasons !== undefined)
-      refusals.push(hostAddressEvent(service, allocation.hostIpReasons));
-    const deletionBlocker = service.deleting ? finalizerMessage(service) : undefined;
-    if (deletionBlocker !== undefined)
-      refusals.push({ ...warningOn(service), reason: 'DeletionBlocked', note: inOneLine(deletionBlocker) });
+type UsedVip = Pick<DesiredAddress, 'ip' | 'services'>;
+
+/** What one allocation leads to. */
+type ServicePlan = {
+  /** The VIPs to serve, each with only this Service. */
+  readonly vips: readonly UsedVip[];
+  readonly write: StatusWrite | undefined;
+  readonly refusals: readonly EventNote[];
+  /** The status is as it should be. The result then stays valid, because a change of the Service or the pools makes a new allocation. */
+  readonly isFinal: boolean;
+};
+
+/** The results that `planAllocation()` reuses from its last call. */
+export class AllocationPlanCache {
+  readonly byService = new ListCache<Allocation, ServicePlan>();
+  readonly vips = new LastList<UsedVip>();
+  readonly merged = new LastResult<readonly UsedVip[]>();
+  desired: readonly UsedVip[] = [];
+}
+
+export function* planAllocation(
+  input: AllocationPlanInput,
+  cache = new AllocationPlanCache(),
+): Steps<AllocationPlan> {
+  const plans = yield* cache.byService.map(input.allocations, {
+    inputs: [input.mayAllocate, input.hasCompat],
+    compute: (allocation, previous) => planService(allocation, input, previous),
+    isCurrent: ({ isFinal }) => isFinal,
   });
-  const desired = yield* mapInSteps(servicesByIp, ([ip, services]) => ({ ip, services }));
-  return { desired, writes, refusals };
+  const [all, writes, refusals]: [UsedVip[], StatusWrite[], EventNote[]] = [[], [], []];
+  for (const plan of plans) {
+    for (const vip of plan.vips) all.push(vip);
+    for (const refusal of plan.refusals) refusals.push(refusal);
+    if (plan.write !== undefined) writes.push(plan.write);
+  }
+  const vips = cache.vips.of(all);
+  cache.desired = yield* cache.merged.inSteps([vips], () => mergeShared(vips, cache.desired));
+  return { desired: cache.desired, writes, refusals };
+}
+
+const VIP_COMPARISON: Comparison<UsedVip> = { ip: isSame, services: isSameList };
+
+/** Merges the entries of each shared VIP into one. Unchanged VIPs keep their objects from `previous`, so that placement can skip them. */
+function* mergeShared(vips: readonly UsedVip[], previous: readonly UsedVip[]): Steps<readonly UsedVip[]> {
+  const byIp = new Map<Ip, UsedVip>();
+  const sharersByIp = new Map<Ip, string[]>();
+  yield* eachInSteps(vips, (vip) => {
+    const first = byIp.get(vip.ip);
+    if (first === undefined) return void byIp.set(vip.ip, vip);
+    const sharers = sharersByIp.get(vip.ip) ?? [...first.services];
+    sharers.push(...vip.services);
+    sharersByIp.set(vip.ip, sharers);
+  });
+  for (const [ip, services] of sharersByIp) byIp.set(ip, { ip, services });
+  return yield* reuseUnchanged([...byIp.values()], previous, VIP_COMPARISON);
+}
+
+const NO_EVENTS: readonly EventNote[] = [];
+
+function planService(
+  allocation: Allocation,
+  input: AllocationPlanInput,
+  previous?: ServicePlan,
+): ServicePlan {
+  const service = input.services.get(allocation.service);
+  if (service === undefined) return { vips: [], write: undefined, refusals: NO_EVENTS, isFinal: false };
+  const vips = vipsToServe(allocation, service, input)
+    .filter((ip) => input.isHostIp?.(service, ip) !== true)
+    .map((ip): UsedVip => ({ ip, services: [service.key] }));
+  const write = input.mayAllocate ? writeFor(allocation, service, input) : undefined;
+  const isSameVip = (left: UsedVip, right: UsedVip) => isEqual(left, right, VIP_COMPARISON);
+  return {
+    vips: previous !== undefined && isSameList(vips, previous.vips, isSameVip) ? previous.vips : vips,
+    write,
+    refusals: input.mayAllocate ? warningsOf(allocation, service) : NO_EVENTS,
+    isFinal: allocation.kind === 'settled' && write === undefined && !input.hasPendingWrite(service),
+  };
+}
+
+function writeFor(
+  allocation: Allocation,
+  service: Service,
+  input: AllocationPlanInput,
+): StatusWrite | undefined {
+  if (allocation.kind === 'release' || (allocation.kind === 'refused' && allocation.stale.length > 0))
+    return { service, addresses: [], kind: 'release', pool: undefined };
+  if (allocation.kind !== 'assign' && allocation.kind !== 'settled') return undefined;
+  const { addresses, unmet, sharingRecord } = allocation;
+  const write = {
+    service,
+    addresses,
+    kind: 'assign',
+    ...(sharingRecord !== undefined && { sharingRecord }),
+  } as const;
+  if (allocation.kind === 'assign') {
+    const { pool, isRestored } = allocation;
+    return { ...write, pool, ...(isRestored && { isRestored }), ...(unmet && { unmet }) };
+  }
+  if ((input.withCurrentPrefix?.(service) ?? service) !== service) return { ...write, pool: undefined };
+  if (!input.hasCompat || !needsModeReset(service, addresses)) return undefined;
+  return { ...write, pool: undefined, isModeReset: true, ...(unmet && { unmet }) };
+}
+
+function warningsOf(allocation: Allocation, service: Service): readonly EventNote[] {
+  const events: EventNote[] = [];
+  const refusal = refusalOf(allocation);
+  // The wait during a rename is no failure, and must not trigger alerts on `AllocationFailed`.
+  if (refusal !== undefined && refusal.code !== 'sharing-key-changed')
+    events.push(refusalEvent(service, refusal));
+  if ('hostIpReasons' in allocation && allocation.hostIpReasons !== undefined)
+    events.push(hostAddressEvent(service, allocation.hostIpReasons));
+  const deletionBlocker = service.deleting ? finalizerMessage(service) : undefined;
+  if (deletionBlocker !== undefined)
+    events.push({ ...warningOn(service), reason: 'DeletionBlocked', note: inOneLine(deletionBlocker) });
+  return events.length === 0 ? NO_EVENTS : events;
 }
 
 /**

@@ -4,8 +4,12 @@ import { allowsAnyNode, excludingSelector } from '../../election/ownership/node-
 import type { NodeChoice, NodesByService, Wanted, WantedVip } from '../../election/types.ts';
 import { inOrderOfArrival } from '../../ipam/deciding-services.ts';
 import type { EndpointSlice, Node, NodeName, RememberedNode, Service, ServiceKey } from '../../kube/types.ts';
-import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
+import { type SlicesOf, slicesByService } from '../../kube/watch/slices-by-service.ts';
+import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
+import { LastResult } from '../../lib/reuse/last-result.ts';
+import { ListCache } from '../../lib/reuse/list-cache.ts';
+import { valuesOf } from '../../lib/reuse/listed-map.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { NODE_FAULTS } from '../../lib/text/node-faults.ts';
 import { noEligibleHostText, WITHOUT_NODE_NAME } from '../messages/endpoint-messages.ts';
@@ -20,10 +24,13 @@ import {
   type UnservedSharer,
 } from './shared-endpoints.ts';
 import type { StaticAddresses } from './static-addresses.ts';
+import { isSameWantedVip } from './unchanged-vips.ts';
+
+type UsedVip = { readonly ip: Ip; readonly services: readonly string[] };
 
 export type EligibilityInput = {
   /** Every VIP, with the Services that use it. */
-  readonly desired: readonly { readonly ip: Ip; readonly services: readonly string[] }[];
+  readonly desired: readonly UsedVip[];
   /** The VIPs of `desired` that come from `[[address]]`. */
   readonly statics?: StaticAddresses;
   readonly services: ReadonlyMap<ServiceKey, Service>;
@@ -51,6 +58,8 @@ export type EligibilityInput = {
   readonly ciliumNodes?: ReadonlySet<string> | undefined;
   readonly isFresh: boolean;
   readonly isForEgress?: (service: Service) => boolean;
+  /** Everything that `poolOf`, `isSpread`, `followsCordon` and `isForEgress` read besides their arguments. */
+  readonly lookupInputs?: readonly unknown[];
   /** Whether to exclude Nodes labelled `exclude-from-external-load-balancers`. `last`: use them only as a last resort. */
   readonly excludeLabelled: boolean | 'last';
   /** The same for Nodes that are `NetworkUnavailable`. `last` spares hosts whose forwarding is proven. */
@@ -81,103 +90,62 @@ export type UnservedService = UnservedSharer & {
   readonly isStarting?: true;
 };
 
+/** The result for one VIP. */
+type VipEligibility = {
+  readonly wanted: WantedVip;
+  readonly unserved: readonly UnservedService[];
+  /** It has a `Local` Service. */
+  readonly isLocal: boolean;
+  readonly isScaledToZero: boolean;
+  /** The VIP needs endpoints, but they are neither listed nor saved. */
+  readonly lacksEndpoints: boolean;
+  /** What the result was computed from. Undefined if it also depends on the hosts or the time, so that it cannot be reused. */
+  readonly sources: readonly Source[] | undefined;
+};
+
+/** What was read about one of a VIP's Services. Only a `Local` Service has `slices` and `endpoints`. */
+type Source = {
+  readonly key: ServiceKey;
+  readonly service: Service | undefined;
+  readonly slices: readonly EndpointSlice[] | undefined;
+  endpoints: UsableNodes | undefined;
+};
+
+type VipInput = EligibilityInput & { readonly slicesOf: SlicesOf; readonly excluded: ReadonlySet<string> };
+
+/** The results that `eligibleNodesOf()` reuses from its last call. */
+export class EligibilityCache {
+  readonly byVip = new ListCache<UsedVip, VipEligibility>();
+  services: readonly Service[] = [];
+  readonly merged = new LastResult<MergedVips>();
+}
+
 /** Returns, for each VIP, the nodes that may serve it. */
-export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibility> {
-  const endpointNodes = new Map<ServiceKey, NodesByFamily>();
-  /** Services whose pods use the VIP as their egress IP. */
-  const egressServices = new Set<ServiceKey>();
-  const podlessServices = new Set<ServiceKey>();
-  const scaledToZero = new Set<Ip>();
-  const localPolicyKeys = input.endpointsSynced ? localServices(input.services) : new Set<ServiceKey>();
-  if (localPolicyKeys.size > 0) {
-    yield* eachInSteps(slicesOf(input.endpointSlices, localPolicyKeys), ([service, slices]) => {
-      endpointNodes.set(service, {
-        v4: nodesOf(slices, 'IPv4', input.ciliumNodes),
-        v6: nodesOf(slices, 'IPv6', input.ciliumNodes),
-      });
-      const hasPods = slices.some(({ endpoints }) => endpoints.length > 0);
-      if (!hasPods) podlessServices.add(service);
-      const ownService = input.services.get(service);
-      if (hasPods && ownService !== undefined && input.isForEgress?.(ownService) === true)
-        egressServices.add(service);
-    });
-  }
+export function* eligibleNodesOf(
+  input: EligibilityInput,
+  cache = new EligibilityCache(),
+): Steps<ServiceEligibility> {
+  const { statics, labels, poolOf, savedNodes, endpointsSynced, ciliumNodes = [], lookupInputs = [] } = input;
   const excluded = excludedNodes(input);
   const unhealthy = unhealthyNodes(input);
-  const addresses = new Map<Ip, WantedVip>();
-  const unserved: UnservedService[] = [];
-  const { labels, poolOf, savedNodes } = input;
-  let areEndpointsKnown = input.endpointsSynced || savedNodes !== undefined;
-  const endpointsOf = (key: ServiceKey, ip: Ip, isByPort = false): UsableNodes | undefined => {
-    if (!localPolicyKeys.has(key)) return undefined;
-    const endpoints = endpointNodes.get(key)?.[familyOf(ip)] ?? NO_NODES;
-    return input.usableNodes?.(key, ip, endpoints, isByPort) ?? currentUsableNodes(endpoints);
-  };
-  yield* eachInSteps(input.desired, ({ ip, services }) => {
-    const rule = input.statics?.get(ip)?.rule;
-    if (rule !== undefined) {
-      addresses.set(ip, { ip, nodes: undefined, rule });
-      return;
-    }
-    const vipServices = inOrderOfArrival(
-      services.flatMap((key) => input.services.get(key as ServiceKey) ?? []),
-      familyOf(ip),
-    );
-    const keys = vipServices.map(({ key }) => key);
-    const choice = nodeChoice(poolOf?.(ip), vipServices, familyOf(ip));
-    const isSpread = () => input.isSpread?.(ip, vipServices) === true;
-    const add = (placement: Placement | undefined, nodesByService?: NodesByService): void => {
-      const nodes = placement?.nodes;
-      const hasNodes = (nodes ?? choice) === undefined || allowsAnyNode(choice, labels, nodes);
-      const wanted = wantedAddress(ip, placement, choice, hasNodes && isSpread());
-      const isInherited = vipServices.some(({ ingressManager }) => ingressManager !== undefined);
-      const followsCordon = input.followsCordon?.(ip, vipServices) === true;
-      const clusterServices =
-        nodes === undefined || wanted.isSpread
-          ? []
-          : vipServices.flatMap(({ key, externalTrafficPolicy }) =>
-              externalTrafficPolicy === 'Local' ? [] : key,
-            );
-      addresses.set(ip, {
-        ...wanted,
-        ...(clusterServices.length > 0 && { clusterServices }),
-        ...(nodesByService && wanted.isSpread && { nodesByService }),
-        ...(isInherited && { isInherited }),
-        ...(followsCordon && { followsCordon }),
-      });
-    };
-    if (!input.endpointsSynced && vipServices.some((service) => service.externalTrafficPolicy === 'Local')) {
-      areEndpointsKnown &&= savedNodes?.has(ip) === true;
-      const nodes = savedNodes?.get(ip);
-      if (nodes?.size === 0 && input.savedScaledToZero?.has(ip)) scaledToZero.add(ip);
-      return add({ nodes, isLastResort: false }, input.savedSharers?.get(ip));
-    }
-    const [only, ...others] = keys;
-    if (only !== undefined && keys.every((key) => podlessServices.has(key))) scaledToZero.add(ip);
-    const isEgressIp = keys.some((key) => egressServices.has(key));
-    const nodeless = keys.filter((key) => endpointNodes.get(key)?.[familyOf(ip)].lacksNodeName === true);
-    for (const key of nodeless) unserved.push({ ip, key, reason: WITHOUT_NODE_NAME, lacksNodeName: true });
-    if (others.length === 0 && !isEgressIp) return add(only && endpointsOf(only, ip));
-    const isByPort = others.length > 0 && isSpread();
-    const sharers = keys.map((key): Sharer => ({ key, endpoints: endpointsOf(key, ip, isByPort) }));
-    let hosts: ReadonlySet<string> | undefined;
-    const hasHost = (nodes: ReadonlySet<string>) => {
-      hosts ??= input.nodesWithHost(ip, isSpread());
-      const isAllowed = (node: string) =>
-        !(isByPort && input.departingNodes?.has(node)) &&
-        excludingSelector(choice, labels?.get(node)) === undefined;
-      return nodes
-        .values()
-        .some((node) => !excluded.has(node) && hosts?.has(node) !== false && isAllowed(node));
-    };
-    const shared = placeSharedVip(sharers, hasHost);
-    // If no eligible host has endpoints, an egress IP may go to any host. Some host must still forward replies to the pods.
-    const placement =
-      isEgressIp && shared.nodes !== undefined && !hasHost(shared.nodes) ? placeAnywhere(sharers) : shared;
-    add(placement, isByPort ? nodesByServiceOf(sharers, placement.nodes) : undefined);
-    for (const { key, ...cause } of placement.unserved)
-      if (!nodeless.includes(key as ServiceKey)) unserved.push({ ip, key: key as ServiceKey, ...cause });
+  const vipInput = { ...input, slicesOf: slicesByService(input.endpointSlices), excluded };
+  const services = valuesOf(input.services);
+  const areServicesSame = services === cache.services;
+  const vips = yield* cache.byVip.map(input.desired, {
+    inputs: [statics, labels, endpointsSynced, [...ciliumNodes].join(), ...lookupInputs],
+    compute: (vip, previous) => {
+      const result = eligibilityOf(vip, vipInput);
+      const isSame = previous !== undefined && isSameWantedVip(previous.wanted, result.wanted);
+      return isSame ? { ...result, wanted: previous.wanted } : result;
+    },
+    isCurrent: ({ isLocal, sources }) =>
+      (areServicesSame && !isLocal) || sources?.every((source) => isCurrent(source, vipInput)) === true,
   });
+  cache.services = services;
+  const { addresses, unserved, scaledToZero, lacksEndpoints } = yield* cache.merged.inSteps([vips], () =>
+    merge(vips),
+  );
+  const areEndpointsKnown = (endpointsSynced || savedNodes !== undefined) && !lacksEndpoints;
   const withoutNetwork =
     input.excludeNetworkUnavailable === 'last'
       ? knownNodes(input).filter((node) => node.networkUnavailable)
@@ -199,6 +167,119 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
     unserved,
     scaledToZero,
   };
+}
+
+function isCurrent({ key, service, slices, endpoints }: Source, { services, slicesOf }: VipInput): boolean {
+  if (services.get(key) !== service) return false;
+  return slices === undefined || (slicesOf(key) === slices && endpoints?.reuse?.() === true);
+}
+
+type MergedVips = Required<Pick<ServiceEligibility, 'addresses' | 'unserved' | 'scaledToZero'>> &
+  Pick<VipEligibility, 'lacksEndpoints'>;
+
+function* merge(vips: readonly VipEligibility[]): Steps<MergedVips> {
+  const addresses = new Map<Ip, WantedVip>();
+  const unserved: UnservedService[] = [];
+  const scaledToZero = new Set<Ip>();
+  let lacksEndpoints = false;
+  yield* eachInSteps(vips, (vip) => {
+    addresses.set(vip.wanted.ip, vip.wanted);
+    if (vip.unserved.length > 0) unserved.push(...vip.unserved);
+    if (vip.isScaledToZero) scaledToZero.add(vip.wanted.ip);
+    lacksEndpoints ||= vip.lacksEndpoints;
+  });
+  return { addresses, unserved, scaledToZero, lacksEndpoints };
+}
+
+const USUAL = { unserved: [], isLocal: false, isScaledToZero: false, lacksEndpoints: false } as const;
+
+function eligibilityOf({ ip, services: keys }: UsedVip, input: VipInput): VipEligibility {
+  const rule = input.statics?.get(ip)?.rule;
+  if (rule !== undefined) return { ...USUAL, wanted: { ip, nodes: undefined, rule }, sources: [] };
+  const sources = (keys as readonly ServiceKey[]).map((key): Source => {
+    const service = input.services.get(key);
+    const slices = service?.externalTrafficPolicy === 'Local' ? input.slicesOf(key) : undefined;
+    return { key, service, slices, endpoints: undefined };
+  });
+  const services = inOrderOfArrival(
+    sources.flatMap(({ service }) => service ?? []),
+    familyOf(ip),
+  );
+  const vip = { ip, services, choice: nodeChoice(input.poolOf?.(ip), services, familyOf(ip)) };
+  if (sources.every(({ slices }) => slices === undefined))
+    return { ...USUAL, wanted: wantedVip(vip, input), sources };
+  return input.endpointsSynced ? byEndpoints(vip, sources, input) : bySavedEndpoints(vip, input);
+}
+
+/** A VIP with its Services, in their order of arrival, and its node selectors. */
+type ServiceVip = {
+  readonly ip: Ip;
+  readonly services: readonly Service[];
+  readonly choice: NodeChoice | undefined;
+};
+
+function bySavedEndpoints(vip: ServiceVip, input: VipInput): VipEligibility {
+  const { savedNodes, savedSharers, savedScaledToZero } = input;
+  const nodes = savedNodes?.get(vip.ip);
+  return {
+    ...USUAL,
+    wanted: wantedVip(vip, input, { nodes, isLastResort: false }, savedSharers?.get(vip.ip)),
+    isLocal: true,
+    isScaledToZero: nodes?.size === 0 && savedScaledToZero?.has(vip.ip) === true,
+    lacksEndpoints: savedNodes?.has(vip.ip) !== true,
+    sources: undefined,
+  };
+}
+
+/** Places a VIP that has at least one `Local` Service. Fills in the `endpoints` of `sources`. */
+function byEndpoints(vip: ServiceVip, sources: readonly Source[], input: VipInput): VipEligibility {
+  const { ip, services } = vip;
+  const isByPort = services.length > 1 && input.isSpread?.(ip, services) === true;
+  const nodeless: UnservedService[] = [];
+  let [isScaledToZero, isEgressIp] = [true, false];
+  const sourceByKey = new Map(sources.map((source) => [source.key, source]));
+  const sharers = services.map((service): Sharer => {
+    const { key } = service;
+    const source = sourceByKey.get(key);
+    const hasPods = source?.slices?.some(({ endpoints }) => endpoints.length > 0) === true;
+    // A selector without pods still has an empty slice.
+    isScaledToZero &&= !hasPods && (source?.slices?.length ?? 0) > 0;
+    if (source?.slices === undefined) return { key, endpoints: undefined };
+    isEgressIp ||= hasPods && input.isForEgress?.(service) === true;
+    const nodes = nodesOf(source.slices, ADDRESS_TYPES[familyOf(ip)], input.ciliumNodes);
+    if (nodes.lacksNodeName) nodeless.push({ ip, key, reason: WITHOUT_NODE_NAME, lacksNodeName: true });
+    source.endpoints = input.usableNodes?.(key, ip, nodes, isByPort) ?? currentUsableNodes(nodes);
+    return { key, endpoints: source.endpoints };
+  });
+  const common = { ...USUAL, unserved: nodeless, isLocal: true, isScaledToZero };
+  if (sharers.length === 1 && !isEgressIp)
+    return { ...common, wanted: wantedVip(vip, input, sharers[0]?.endpoints), sources };
+  const hasHost = hostTestOf(vip, isByPort, input);
+  const shared = placeSharedVip(sharers, hasHost);
+  // If no eligible host has endpoints, an egress IP may go to any host. Some host must still forward replies to the pods.
+  const placement =
+    isEgressIp && shared.nodes !== undefined && !hasHost(shared.nodes) ? placeAnywhere(sharers) : shared;
+  const apart = placement.unserved
+    .filter(({ key }) => nodeless.every((each) => each.key !== key))
+    .map(({ key, ...cause }) => ({ ip, key: key as ServiceKey, ...cause }));
+  const nodesByService = isByPort ? nodesByServiceOf(sharers, placement.nodes) : undefined;
+  return {
+    ...common,
+    wanted: wantedVip(vip, input, placement, nodesByService),
+    unserved: [...nodeless, ...apart],
+    sources: undefined,
+  };
+}
+
+/** Returns a test for whether lbd on one of some nodes could serve the VIP. */
+function hostTestOf({ ip, services, choice }: ServiceVip, isByPort: boolean, input: VipInput) {
+  const hosts = input.nodesWithHost(ip, input.isSpread?.(ip, services) === true);
+  const canServe = (node: string) =>
+    !input.excluded.has(node) &&
+    hosts?.has(node) !== false &&
+    !(isByPort && input.departingNodes?.has(node)) &&
+    excludingSelector(choice, input.labels?.get(node)) === undefined;
+  return (nodes: ReadonlySet<string>): boolean => nodes.values().some(canServe);
 }
 
 /** Lets any host hold the VIP, and lists its `externalTrafficPolicy: Local` Services as getting no traffic. */
@@ -243,48 +324,38 @@ function wasNetworkDown({ state, networkUnavailable }: KnownNode): boolean {
 
 type Placement = Pick<SharedPlacement, 'nodes' | 'isLastResort'>;
 
-function wantedAddress(
-  ip: Ip,
-  placement: Placement | undefined,
-  choice: NodeChoice | undefined,
-  isSpread: boolean,
+function wantedVip(
+  { ip, services, choice }: ServiceVip,
+  input: VipInput,
+  placement?: Placement,
+  nodesByService?: NodesByService,
 ): WantedVip {
+  const nodes = placement?.nodes;
+  const hasNodes = (nodes ?? choice) === undefined || allowsAnyNode(choice, input.labels, nodes);
+  const isSpread = hasNodes && input.isSpread?.(ip, services) === true;
+  const isInherited = services.some(({ ingressManager }) => ingressManager !== undefined);
+  const followsCordon = input.followsCordon?.(ip, services) === true;
+  const clusterServices =
+    nodes === undefined || isSpread
+      ? []
+      : services.flatMap(({ key, externalTrafficPolicy }) => (externalTrafficPolicy === 'Local' ? [] : key));
   return {
     ip,
-    nodes: placement?.nodes,
-    ...(placement?.isLastResort === true ? { isLastResort: true } : {}),
-    ...(isSpread ? { isSpread } : {}),
+    nodes,
+    ...(placement?.isLastResort === true && { isLastResort: true }),
+    ...(isSpread && { isSpread }),
     ...(choice && { choice }),
+    ...(clusterServices.length > 0 && { clusterServices }),
+    ...(nodesByService && isSpread && { nodesByService }),
+    ...(isInherited && { isInherited }),
+    ...(followsCordon && { followsCordon }),
   };
 }
 
-/** The nodes with a Service's endpoints, per IP family, because kube-proxy sends traffic only to endpoints of the VIP's family. */
-type NodesByFamily = Readonly<Record<Family, SliceNodes>>;
+/** kube-proxy sends traffic only to endpoints of the VIP's family. */
+const ADDRESS_TYPES = { v4: 'IPv4', v6: 'IPv6' } as const;
 
 type SliceNodes = EndpointNodes & { readonly lacksNodeName: boolean };
-
-const NO_NODES: EndpointNodes = { ready: new Set(), terminating: new Set() };
-
-function localServices(services: ReadonlyMap<ServiceKey, Service>): Set<ServiceKey> {
-  const keys = new Set<ServiceKey>();
-  for (const service of services.values())
-    if (service.externalTrafficPolicy === 'Local') keys.add(service.key);
-  return keys;
-}
-
-function slicesOf(
-  slices: ReadonlyMap<string, EndpointSlice>,
-  services: ReadonlySet<ServiceKey>,
-): Map<ServiceKey, EndpointSlice[]> {
-  const byService = new Map<ServiceKey, EndpointSlice[]>();
-  for (const slice of slices.values()) {
-    if (slice.service === undefined || !services.has(slice.service)) continue;
-    const serviceSlices = byService.get(slice.service);
-    if (serviceSlices === undefined) byService.set(slice.service, [slice]);
-    else serviceSlices.push(slice);
-  }
-  return byService;
-}
 
 /**
  * The nodes with ready endpoints, and those with usable terminating ones. kube-proxy uses a terminating endpoint (KEP-1669) if it is

@@ -4,11 +4,14 @@ import type { Election } from '../../election/election.ts';
 import { factsOf, type OwnFacts } from '../../election/facts/facts.ts';
 import { checkFacts } from '../../election/facts/health.ts';
 import type { HostState } from '../../election/ownership/ineligibility.ts';
-import type { AddressCheckState, Outage, Wanted, WantedVip } from '../../election/types.ts';
+import type { AddressCheckState, Outage, Wanted } from '../../election/types.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { AddressStatus, DesiredAddress, ProbeCandidate } from '../../iface/types.ts';
-import { type Comparison, isEqual, isSame, isSameList, isSameSet } from '../../lib/comparison.ts';
+import { type Comparison, isSame, isSameList } from '../../lib/comparison.ts';
 import { familyOf, hostPrefixOf, type Ip, isSamePrefix } from '../../lib/ip.ts';
+import { LastResult } from '../../lib/reuse/last-result.ts';
+import { ListCache } from '../../lib/reuse/list-cache.ts';
+import { changesBetween } from '../../lib/reuse/list-changes.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import type { VipRoute } from '../state/address-classifier.ts';
@@ -18,6 +21,7 @@ import { EligibleHosts, type HostsSnapshot, type RouteClass } from './eligible-h
 import { limitLayer2Vips } from './layer2-limit.ts';
 import { type OwnRouteFacts, ownRouteFacts } from './own-routes.ts';
 import { constraintsOf, placeRoutedVip, type RoutedInputs } from './routed-vips.ts';
+import { isSameWantedVip, reuseUnchanged } from './unchanged-vips.ts';
 import { splitWithoutGossip } from './without-gossip.ts';
 
 export type PlannedVip = DesiredRoutedVip & {
@@ -50,22 +54,6 @@ const PLANNED_COMPARISON: Comparison<PlannedVip> = {
   areAllWaiting: isSame,
   route: isSamePrefix,
   services: isSameList,
-};
-
-const WANTED_COMPARISON: Comparison<WantedVip> = {
-  ip: isSame,
-  isLastResort: isSame,
-  isSpread: isSame,
-  nodesByService: (left, right) =>
-    left === right ||
-    (isSameList([...(left?.keys() ?? [])], [...(right?.keys() ?? [])]) &&
-      [...(left ?? [])].every(([key, nodes]) => isSameSet(nodes, right?.get(key)))),
-  clusterServices: (left, right) => isSameList(left ?? [], right ?? []),
-  followsCordon: isSame,
-  isInherited: isSame,
-  rule: isSame,
-  choice: (left, right) => left?.key === right?.key,
-  nodes: isSameSet,
 };
 
 export type VipPlan = {
@@ -155,24 +143,35 @@ export type VipPlanInput = Pick<
     readonly hasExternalRouting?: boolean | undefined;
     /** The configuration has BGP peers, although perhaps only for other hosts. */
     readonly hasBgpPeers?: boolean;
-    /** Returns the route and pool membership of a routed VIP, or undefined for a layer 2 VIP. */
+    /** Returns the route and pool membership of a routed VIP, or undefined for a layer 2 VIP. A new function when its results change. */
     readonly routeOf: (ip: Ip) => VipRoute | undefined;
     /** The previous plan, whose unchanged objects are reused. */
     readonly previous?: VipPlan | undefined;
   };
 
-export function* planVips(input: VipPlanInput): Steps<VipPlan> {
+type VipsByMode = {
+  readonly layer2Vips: readonly DesiredAddress[];
+  readonly routed: readonly (readonly [DesiredAddress, VipRoute])[];
+};
+
+/** The results that `planVips()` reuses from its last call. */
+export class PlanCache {
+  readonly byMode = new LastResult<VipsByMode>();
+  readonly layer2Vips = new ListCache<DesiredAddress, PlannedVip>();
+  readonly wantedVips = new LastResult<WantedVips>();
+  readonly electedVips = new LastResult<WantedVips>();
+}
+
+export function* planVips(input: VipPlanInput, cache = new PlanCache()): Steps<VipPlan> {
   const { wanted, services, hasGossip, areServicesListed, endpointsSynced, ipsToProbe, isAllocator } = input;
-  const layer2Vips: DesiredAddress[] = [];
-  const routed: (readonly [DesiredAddress, VipRoute])[] = [];
+  const { desired, routeOf, classOf } = input;
+  const { layer2Vips, routed } = yield* cache.byMode.inSteps([desired, routeOf], () =>
+    splitByMode(desired, routeOf),
+  );
   const classes = new Map<Ip, RouteClass>();
-  yield* eachInSteps(input.desired, (address) => {
-    const routeInfo = input.routeOf(address.ip);
-    if (routeInfo === undefined) return void layer2Vips.push(address);
-    routed.push([address, routeInfo]);
-    // Group the VIPs by which BGP peers get their routes. The groups are used to compare hosts, which needs gossip.
-    if (hasGossip && input.classOf !== undefined) classes.set(address.ip, input.classOf(address));
-  });
+  // Group the VIPs by which BGP peers get their routes. The groups are used to compare hosts, which needs gossip.
+  if (hasGossip && classOf !== undefined)
+    yield* eachInSteps(routed, ([address]) => classes.set(address.ip, classOf(address)));
   const isRetired =
     unhealthyNodesOf(input).get(input.node) === DELETED &&
     !routed.some(([{ ip }]) => wanted.addresses.get(ip)?.rule === undefined && input.isHeld?.(ip) !== false);
@@ -197,20 +196,28 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
   const layer2 = hasGossip
     ? limitLayer2Vips(layer2Vips, wanted, services)
     : { ...splitWithoutGossip(layer2Vips, inputs), wanted };
-  const electionInput = yield* withoutRouted(layer2.wanted, routedVips);
-  const addresses = [
-    ...routedVips,
-    ...layer2.local.map(toLayer2Vip),
-    ...layer2.unserved.map((address) => ({
+  const wantedVips = yield* cache.wantedVips.inSteps([layer2.wanted.addresses], () =>
+    reuseWanted(layer2.wanted.addresses, input.previous?.wanted.addresses),
+  );
+  const electedVips = yield* cache.electedVips.inSteps([wantedVips, routed], function* () {
+    if (routed.length === 0) return wantedVips;
+    return yield* reuseWanted(
+      yield* withoutRouted(wantedVips, routed),
+      input.previous?.electionInput.addresses,
+    );
+  });
+  const addresses = routedVips.concat(
+    yield* cache.layer2Vips.map(layer2.local, { inputs: [], compute: toLayer2Vip }),
+    layer2.unserved.map((address) => ({
       ...toLayer2Vip(address),
       placement: 'nowhere' as const,
       reason: address.reason,
     })),
-  ];
+  );
   return {
     addresses: yield* reuseUnchanged(addresses, input.previous?.addresses ?? [], PLANNED_COMPARISON),
-    wanted: yield* reuseWanted(layer2.wanted, input.previous?.wanted),
-    electionInput: yield* reuseWanted(electionInput, input.previous?.electionInput),
+    wanted: { ...layer2.wanted, addresses: wantedVips },
+    electionInput: { ...layer2.wanted, addresses: electedVips },
     areServicesListed,
     endpointsSynced,
     ipsToProbe,
@@ -221,6 +228,20 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
     hosts,
     ...(yield* ownRouteFacts(routedVips, hosts, input)),
   };
+}
+
+function* splitByMode(
+  desired: readonly DesiredAddress[],
+  routeOf: VipPlanInput['routeOf'],
+): Steps<VipsByMode> {
+  const layer2Vips: DesiredAddress[] = [];
+  const routed: (readonly [DesiredAddress, VipRoute])[] = [];
+  yield* eachInSteps(desired, (address) => {
+    const routeInfo = routeOf(address.ip);
+    if (routeInfo === undefined) layer2Vips.push(address);
+    else routed.push([address, routeInfo]);
+  });
+  return { layer2Vips, routed };
 }
 
 function isUnadvertised(address: DesiredRoutedVip, hosts: EligibleHosts, input: VipPlanInput): boolean {
@@ -235,40 +256,23 @@ function isUnadvertised(address: DesiredRoutedVip, hosts: EligibleHosts, input: 
   return routeClass?.peers === 'none' && routeClass.isBlocked !== true;
 }
 
-/** Returns `current`, but reuses the objects of unchanged VIPs from `previous`. Returns `previous` itself if nothing changed. */
-function* reuseUnchanged<Address extends { readonly ip: Ip }>(
-  current: readonly Address[],
-  previous: readonly Address[],
-  comparison: Comparison<Address>,
-): Steps<readonly Address[]> {
-  let byIp: ReadonlyMap<Ip, Address> | undefined;
-  const reused = yield* mapInSteps(current, (address, index) => {
-    let previousVip = previous[index];
-    if (previousVip?.ip !== address.ip) {
-      byIp ??= new Map(previous.map((each) => [each.ip, each]));
-      previousVip = byIp.get(address.ip);
-    }
-    return previousVip !== undefined && isEqual(previousVip, address, comparison) ? previousVip : address;
-  });
-  return isSameList(reused, previous) ? previous : reused;
-}
+type WantedVips = Wanted['addresses'];
 
-/** Returns `current`, reusing the VIP map of `previous` if the two are equal. */
-function* reuseWanted(current: Wanted, previous: Wanted | undefined): Steps<Wanted> {
-  if (previous === undefined || current.addresses.size !== previous.addresses.size) return current;
+/** Returns `previous` if it is equal to `current`, so that the election can skip it. */
+function* reuseWanted(current: WantedVips, previous: WantedVips | undefined): Steps<WantedVips> {
+  if (previous?.size !== current.size) return current;
   let isSame = true;
-  yield* eachInSteps(current.addresses.values(), (address) => {
-    const previousVip = previous.addresses.get(address.ip);
-    isSame &&= previousVip !== undefined && isEqual(previousVip, address, WANTED_COMPARISON);
+  yield* eachInSteps(changesBetween([...previous.values()], [...current.values()]).added, (address) => {
+    const previousVip = previous.get(address.ip);
+    isSame &&= previousVip !== undefined && isSameWantedVip(previousVip, address);
   });
-  return isSame ? { ...current, addresses: previous.addresses } : current;
+  return isSame ? previous : current;
 }
 
-function* withoutRouted(wanted: Wanted, routedVips: readonly PlannedVip[]): Steps<Wanted> {
-  if (routedVips.length === 0) return wanted;
-  const addresses = new Map(wanted.addresses);
-  yield* eachInSteps(routedVips, ({ ip }) => addresses.delete(ip));
-  return { ...wanted, addresses };
+function* withoutRouted(all: WantedVips, routed: VipsByMode['routed']): Steps<WantedVips> {
+  const addresses = new Map(all);
+  yield* eachInSteps(routed, ([{ ip }]) => addresses.delete(ip));
+  return addresses;
 }
 
 function unhealthyNodesOf({ unhealthyNodes, wanted }: VipPlanInput): ReadonlyMap<string, string> {
@@ -317,7 +321,7 @@ function toLayer2Vip({ ip, services }: DesiredAddress): PlannedVip {
 
 /** The layer 2 VIPs for this host. With gossip, that is all of them, and the election then decides which ones it holds. */
 export function plannedLayer2Vips({ addresses }: VipPlan): readonly DesiredAddress[] {
-  return addresses.filter(({ kind, placement }) => kind === 'local' && placement === 'here');
+  return subsetsOf(addresses).layer2;
 }
 
 /**
@@ -349,5 +353,19 @@ export function takenOverSince(previous: VipPlan | undefined, plan: VipPlan): re
 }
 
 export function routedVipsOf({ addresses }: VipPlan): readonly PlannedVip[] {
-  return addresses.filter(({ kind }) => kind === 'virtual');
+  return subsetsOf(addresses).routed;
+}
+
+type Subsets = Readonly<Record<'layer2' | 'routed', readonly PlannedVip[]>>;
+
+/** Several controllers ask for the same subsets, and skip their work if they get the same array as before. */
+const subsets = new WeakMap<readonly PlannedVip[], Subsets>();
+
+function subsetsOf(addresses: readonly PlannedVip[]): Subsets {
+  const found = subsets.get(addresses) ?? {
+    layer2: addresses.filter(({ kind, placement }) => kind === 'local' && placement === 'here'),
+    routed: addresses.filter(({ kind }) => kind === 'virtual'),
+  };
+  subsets.set(addresses, found);
+  return found;
 }

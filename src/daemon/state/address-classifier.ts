@@ -9,6 +9,7 @@ import {
   SUBNET_RETENTION_MS,
 } from '../../iface/routed/known-subnets.ts';
 import type { ProtectedAddress } from '../../ipam/types.ts';
+import { isSameList } from '../../lib/comparison.ts';
 import {
   type Family,
   familyOf,
@@ -16,6 +17,7 @@ import {
   hostPrefixOf,
   type Ip,
   ipToNumber,
+  isSamePrefix,
   type Prefix,
   prefixContains,
   prefixesOverlap,
@@ -62,7 +64,8 @@ export class AddressClassifier {
   readonly #knownSubnets = new KnownSubnets();
   #poolRanges: Readonly<Record<'v4' | 'v6', readonly PoolRange[]>> = { v4: [], v6: [] };
   #host: HostView | undefined;
-  #routeCache = new Map<Ip, VipRoute | 'local'>();
+  readonly #routeCache = new Map<Ip, VipRoute | 'local'>();
+  #generation = 0;
   readonly #poolNameCache = new Map<Ip, string | undefined>();
   /** Cache of the addresses that are layer 2: all known subnets and VIP networks. */
   #layer2Ranges: Partial<Record<Family, readonly NumberRange[]>> = {};
@@ -106,7 +109,7 @@ export class AddressClassifier {
   restoreClaimed(ips: Iterable<Ip>, now: Instant): void {
     this.#restoredVips = new Set(ips);
     this.#restoredUntil = this.#restoredVips.size === 0 ? NEVER : after(now, SUBNET_RETENTION_MS);
-    this.#routeCache.clear();
+    this.#forgetRoutes();
   }
 
   /** The known layer 2 subnets, to be saved for lbd's next run. */
@@ -122,11 +125,12 @@ export class AddressClassifier {
     protectedAddresses: readonly ProtectedAddress[] = [],
     usedVips: ReadonlySet<Ip> = new Set(),
   ): void {
-    if (fingerprintOf(protectedAddresses) !== fingerprintOf(this.#protectedAddresses)) {
+    if (!isSameList(protectedAddresses, this.#protectedAddresses, isSameProtection)) {
       this.#protectedAddresses = protectedAddresses;
       this.#resetSubPrefixes();
     }
-    if (this.#aggregateParts.update(usedVips)) this.#routeCache.clear();
+    this.trimCaches(usedVips);
+    if (this.#aggregateParts.update(usedVips)) this.#forgetRoutes();
     this.#knownSubnets.update([...layer2Subnets(host), ...memberSubnets], now);
     if (now >= this.#restoredUntil) this.restoreClaimed([], now);
     if (host.signature === this.#host?.signature && this.#subnetsVersion === this.#knownSubnets.generation)
@@ -134,7 +138,12 @@ export class AddressClassifier {
     this.#host = host;
     this.#subnetsVersion = this.#knownSubnets.generation;
     this.#layer2Ranges = {};
-    this.#routeCache.clear();
+    this.#forgetRoutes();
+  }
+
+  /** A counter that changes whenever the results of `routeOf()` may have changed. */
+  get generation(): number {
+    return this.#generation;
   }
 
   /** Whether `update()` has supplied this host's subnets. Until then, every VIP is classified as layer 2. */
@@ -180,17 +189,22 @@ export class AddressClassifier {
     return this.#poolNameCache.get(ip);
   }
 
-  /** Shrinks each oversized cache to the addresses in `ips`. Small caches are kept, because the same free addresses recur. */
-  trimCaches(ips: ReadonlySet<Ip>): void {
+  /** Shrinks each oversized cache to the addresses in use. Small caches are kept, because the same free addresses recur. */
+  trimCaches(usedVips: ReadonlySet<Ip>): void {
     for (const cached of [this.#routeCache, this.#poolNameCache]) {
-      if (cached.size <= ips.size + Math.max(MIN_UNUSED_CACHE_ENTRIES, ips.size)) continue;
-      for (const ip of cached.keys()) if (!ips.has(ip)) cached.delete(ip);
+      if (cached.size <= usedVips.size + Math.max(MIN_UNUSED_CACHE_ENTRIES, usedVips.size)) continue;
+      for (const ip of cached.keys()) if (!usedVips.has(ip)) cached.delete(ip);
     }
+  }
+
+  #forgetRoutes(): void {
+    this.#routeCache.clear();
+    this.#generation += 1;
   }
 
   #resetSubPrefixes(): void {
     this.#aggregateParts = new AggregateParts(this.#pools, this.#protectedAddresses);
-    this.#routeCache.clear();
+    this.#forgetRoutes();
   }
 
   #classify(ip: Ip): VipRoute | undefined {
@@ -232,8 +246,8 @@ export class AddressClassifier {
   }
 }
 
-function fingerprintOf(protectedAddresses: readonly ProtectedAddress[]): string {
-  return protectedAddresses.map(({ prefix, why }) => `${formatPrefix(prefix)} ${why}`).join('\n');
+function isSameProtection(left: ProtectedAddress, right: ProtectedAddress): boolean {
+  return left.why === right.why && isSamePrefix(left.prefix, right.prefix);
 }
 
 /** Why routing all of `aggregate` to kube-lb0 would drop this host's traffic to other machines; undefined if it would not. */

@@ -1,6 +1,6 @@
 import type { Endpoint, EndpointSlice, ServiceKey } from '../../kube/types.ts';
-import { isSameList } from '../../lib/comparison.ts';
-import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
+import { slicesByService } from '../../kube/watch/slices-by-service.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../lib/ip.ts';
 
 /** How many endpoints of a Service get traffic from kube-proxy: on this host and in total. */
 export type EndpointCount = {
@@ -11,7 +11,7 @@ export type EndpointCount = {
 };
 
 /**
- * Looks up a Service's endpoint count in one IP family; the same object while its only slice is unchanged. Returns undefined if the
+ * Looks up a Service's endpoint count in one IP family; the same object while its slices are unchanged. Returns undefined if the
  * Service has no EndpointSlice. That differs from zero: a selector without pods still has an empty slice.
  */
 export type EndpointsOf = (service: ServiceKey, family: Family) => EndpointCount | undefined;
@@ -44,6 +44,8 @@ type SliceCount = {
   readonly hasPods: boolean;
 };
 
+type CountByFamily = Partial<Record<Family, SliceCount>>;
+
 const NO_ENDPOINTS: EndpointCount = { here: 0, anywhere: 0 };
 const AWAITS_EGRESS_REPLIES: EndpointCount = { ...NO_ENDPOINTS, awaitsEgressReplies: true };
 const FAMILY_OF: Readonly<Record<string, Family>> = { IPv4: 'v4', IPv6: 'v6' };
@@ -51,10 +53,8 @@ const FAMILY_OF: Readonly<Record<string, Family>> = { IPv4: 'v4', IPv6: 'v6' };
 export class EndpointCounts {
   readonly #ownNodeName: string;
   readonly #isForEgress: (service: ServiceKey) => boolean;
-  /** Cached counts. No invalidation is needed, because a changed slice is a new object. */
-  readonly #sliceCountCache = new WeakMap<EndpointSlice, SliceCount>();
-  #lastSlices: readonly EndpointSlice[] = [];
-  #lookUpCount: EndpointsOf = () => undefined;
+  /** The counts of each Service's slices. No invalidation is needed, because a change makes them a new array. */
+  readonly #counts = new WeakMap<readonly EndpointSlice[], CountByFamily>();
 
   /** `node` is this host's Node name. `isForEgress` returns whether a Service's pods use its VIP as their egress IP. */
   constructor(node: string, isForEgress: (service: ServiceKey) => boolean = () => false) {
@@ -62,41 +62,38 @@ export class EndpointCounts {
     this.#isForEgress = isForEgress;
   }
 
-  /** Counts the endpoints of all Services. Returns the same lookup function while no slice changes. */
-  count(slices: Iterable<EndpointSlice>): EndpointsOf {
-    const currentSlices = [...slices];
-
-    if (!isSameList(currentSlices, this.#lastSlices)) this.#lookUpCount = this.#countAll(currentSlices);
-    this.#lastSlices = currentSlices;
-    return this.#lookUpCount;
-  }
-
-  #countAll(slices: readonly EndpointSlice[]): EndpointsOf {
-    const counts = { v4: new Map<ServiceKey, SliceCount>(), v6: new Map<ServiceKey, SliceCount>() };
-    for (const slice of slices) {
-      const family = FAMILY_OF[slice.addressType];
-      if (slice.service === undefined || family === undefined) continue;
-      const sliceCount = this.#countSlice(slice);
-      for (const each of slice.isCiliumPlaceholder ? [counts.v4, counts.v6] : [counts[family]]) {
-        const previous = each.get(slice.service);
-        each.set(slice.service, previous === undefined ? sliceCount : sum(previous, sliceCount));
-      }
-    }
+  /** Returns a lookup of each Service's counts. A Service is counted when it is first looked up after a change. */
+  count(slices: ReadonlyMap<string, EndpointSlice>): EndpointsOf {
+    const slicesOf = slicesByService(slices);
     return (service, family) => {
-      const serviceCount = counts[family].get(service);
-      if (serviceCount !== undefined) {
-        if (serviceCount.ready.anywhere > 0) return serviceCount.ready;
-        const awaitsEgressReplies =
-          serviceCount.terminating.anywhere === 0 && serviceCount.hasPods && this.#isForEgress(service);
-        return awaitsEgressReplies ? AWAITS_EGRESS_REPLIES : serviceCount.terminating;
-      }
-      return counts.v4.has(service) || counts.v6.has(service) ? NO_ENDPOINTS : undefined;
+      const counts = this.#countService(slicesOf(service));
+      const count = counts[family];
+      if (count === undefined) return (counts.v4 ?? counts.v6) && NO_ENDPOINTS;
+      if (count.ready.anywhere > 0) return count.ready;
+      const awaitsEgressReplies =
+        count.terminating.anywhere === 0 && count.hasPods && this.#isForEgress(service);
+      return awaitsEgressReplies ? AWAITS_EGRESS_REPLIES : count.terminating;
     };
   }
 
+  #countService(slices: readonly EndpointSlice[]): CountByFamily {
+    const known = this.#counts.get(slices);
+    if (known !== undefined) return known;
+    const counts: CountByFamily = {};
+    for (const slice of slices) {
+      const family = FAMILY_OF[slice.addressType];
+      if (family === undefined) continue;
+      const sliceCount = this.#countSlice(slice);
+      for (const each of slice.isCiliumPlaceholder ? BOTH_FAMILIES : [family]) {
+        const previous = counts[each];
+        counts[each] = previous === undefined ? sliceCount : sum(previous, sliceCount);
+      }
+    }
+    this.#counts.set(slices, counts);
+    return counts;
+  }
+
   #countSlice(slice: EndpointSlice): SliceCount {
-    const previous = this.#sliceCountCache.get(slice);
-    if (previous !== undefined) return previous;
     const readyEndpoints = slice.endpoints.filter(({ ready, terminating }) => ready && !terminating);
     const terminatingEndpoints = slice.endpoints.filter(
       ({ ready, serving, terminating }) => terminating && (ready || serving),
@@ -106,9 +103,7 @@ export class EndpointCounts {
       anywhere: total(endpoints),
     }));
     const hasPods = slice.endpoints.length > 0;
-    const count = { ready: ready ?? NO_ENDPOINTS, terminating: terminating ?? NO_ENDPOINTS, hasPods };
-    this.#sliceCountCache.set(slice, count);
-    return count;
+    return { ready: ready ?? NO_ENDPOINTS, terminating: terminating ?? NO_ENDPOINTS, hasPods };
   }
 }
 

@@ -42,6 +42,11 @@ export type UsableNodes = {
   readonly isLastResort: boolean;
   /** `nodes` without this one. Set while this node's kube-proxy has no rules for its new endpoint. */
   readonly servingNodes?: ReadonlySet<string>;
+  /**
+   * Set while no pod moves, so that the result depends only on the endpoints. As long as those are the same, a reconciliation may call
+   * this instead of `usableNodes()`. It returns false if the result is outdated after all.
+   */
+  readonly reuse?: () => boolean;
 };
 
 export type LocalPolicyVip = {
@@ -79,13 +84,16 @@ type TrackedVip = {
   readonly arriving: ReadonlyMap<string, Probe>;
   /** For each node with new endpoints: until when the old nodes may keep the VIP. NEVER while the new kube-proxy is not ready. */
   readonly overlapEnds: ReadonlyMap<string, Instant>;
+  /** Whether the current reconciliation has asked about the VIP. */
+  isUsed: boolean;
+  /** The entry was replaced or forgotten. */
+  isDropped: boolean;
 };
 
 export class PodMoves {
   readonly #self: string;
   /** The state of each `Local` VIP, keyed by VIP and Service. Bounded by the VIPs of the last reconciliation. */
   readonly #trackedVips = new Map<string, TrackedVip>();
-  readonly #usedVipKeys = new Set<string>();
   readonly #pendingNodes = new Map<Probe, PendingNode>();
   #overlapEndsAt: Instant = NEVER;
 
@@ -97,7 +105,7 @@ export class PodMoves {
   usableNodes(vip: LocalPolicyVip, { ready, terminating }: EndpointNodes, now: Instant): UsableNodes {
     const key = `${vip.ip} ${vip.service}`;
     const previous = this.#trackedVips.get(key);
-    this.#usedVipKeys.add(key);
+    if (previous !== undefined) previous.isDropped = true;
     const arriving = this.#arrivingNodes(vip, { ready, terminating }, previous, now);
     const overlapEnds = new Map<string, Instant>();
     for (const node of ready) {
@@ -119,12 +127,14 @@ export class PodMoves {
     const readyNodes = waiting.size === 0 ? ready : ready.difference(waiting);
     const nodes = keepsOldNodes ? readyNodes.union(terminating) : readyNodes;
     const isMoving = ready.size > 0 && terminating.size > 0;
-    this.#trackedVips.set(key, { nodes, isMoving, arriving, overlapEnds });
+    const tracked = { nodes, isMoving, arriving, overlapEnds, isUsed: true, isDropped: false };
+    this.#trackedVips.set(key, tracked);
     const isEarly = vip.isByPort && arriving.has(this.#self) && !terminating.has(this.#self);
     return {
       nodes,
       isLastResort: keepsOldNodes && !ready.has(this.#self),
       ...(isEarly && { servingNodes: nodes.difference(new Set([this.#self])) }),
+      ...(terminating.size + arriving.size === 0 && { reuse: reuseOf(tracked) }),
     };
   }
 
@@ -136,11 +146,13 @@ export class PodMoves {
   /** Forgets the VIPs that the last reconciliation did not use, and stops probing kube-proxy for them. */
   forgetUnusedVips(): void {
     const awaited = new Set<Probe>();
-    for (const [key, { arriving }] of this.#trackedVips)
-      if (this.#usedVipKeys.has(key)) for (const probe of arriving.values()) awaited.add(probe);
-      else this.#trackedVips.delete(key);
+    this.#trackedVips.forEach((tracked, key) => {
+      tracked.isDropped = !tracked.isUsed;
+      tracked.isUsed = false;
+      if (tracked.isDropped) this.#trackedVips.delete(key);
+      else if (this.#pendingNodes.size > 0) for (const probe of tracked.arriving.values()) awaited.add(probe);
+    });
     for (const probe of this.#pendingNodes.keys()) if (!awaited.has(probe)) this.#pendingNodes.delete(probe);
-    this.#usedVipKeys.clear();
   }
 
   /** Returns the kube-proxy probes to send now, and whether any VIP's usable nodes changed. Call `recordResult()` for each probe. */
@@ -219,4 +231,11 @@ export class PodMoves {
     });
     return probe;
   }
+}
+
+function reuseOf(tracked: TrackedVip): () => boolean {
+  return () => {
+    tracked.isUsed = true;
+    return !tracked.isDropped;
+  };
 }

@@ -17,6 +17,8 @@ import type { Service, ServiceKey } from '../../kube/types.ts';
 import { isSameSet } from '../../lib/comparison.ts';
 import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
+import { LastResult } from '../../lib/reuse/last-result.ts';
+import { valuesOf } from '../../lib/reuse/listed-map.ts';
 import type { EndpointRecord, KnownEndpoints, NodesByVip } from './endpoint-record.ts';
 
 /** How many members reply, so that a restart changes the metadata of only a few. */
@@ -54,6 +56,7 @@ export class SavedEndpoints {
   readonly #options: SavedEndpointsOptions;
   #plan: AppliedPlan | undefined;
   #localVips: readonly DesiredAddress[] = [];
+  readonly #lastLocalVips = new LastResult<readonly DesiredAddress[]>();
   #facts: OwnFacts = {};
   #repliesText = '[]';
   /** Whether this node may serve each VIP, and the number of the source that says so. Outlasts the member that replied. */
@@ -147,7 +150,9 @@ export class SavedEndpoints {
   #withLocalPolicy(addresses: readonly DesiredAddress[]): readonly DesiredAddress[] {
     const services = this.#options.services();
     const isLocal = (key: string) => services.get(key as ServiceKey)?.externalTrafficPolicy === 'Local';
-    return addresses.filter((address) => address.services.some(isLocal));
+    return this.#lastLocalVips.of([addresses, valuesOf(services)], () =>
+      addresses.filter((address) => address.services.some(isLocal)),
+    );
   }
 
   /** The nodes of each `Local` VIP. Namespaces are interleaved, because the file and a reply drop their last entries when full. */

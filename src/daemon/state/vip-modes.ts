@@ -21,6 +21,7 @@ import {
   prefixOf,
 } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
+import { LastResult } from '../../lib/reuse/last-result.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { pollEvery, pollWhilePending } from '../../sys/poll-every.ts';
@@ -67,7 +68,7 @@ export type VipClassification = {
   readonly forwardingFacts?: OwnFacts;
   /** For each IP family, why lbd cannot yet classify VIPs as routed or layer 2; undefined once it can. */
   readonly whyModeUnknown: Readonly<Record<Family, string | undefined>>;
-  /** The route of a routed VIP; undefined for a layer 2 VIP. */
+  /** The route of a routed VIP; undefined for a layer 2 VIP. The same function while its results are the same. */
   readonly routeOf: (ip: Ip) => VipRoute | undefined;
 };
 
@@ -88,6 +89,7 @@ export type ClusterKnowledge = {
 export class VipModes {
   readonly #options: VipModesOptions;
   readonly #classifier = new AddressClassifier();
+  readonly #routeLookup = new LastResult<VipClassification['routeOf']>();
   readonly #subnetFile: SubnetRecord;
   readonly #readiness: ClassifierReadiness;
   /** Names of the NICs that have no IPv4 subnet now, but needed strict ARP (`arp_ignore`) earlier. */
@@ -186,7 +188,10 @@ export class VipModes {
       isDrained: this.#options.isDrained(),
       ...(this.#options.isStopping?.() === true && { isStopping: true }),
       whyModeUnknown,
-      routeOf: (ip) => this.#routeOf(ip),
+      routeOf: this.#routeLookup.of(
+        [this.generation, this.rulelessAggregates.map(formatPrefix).join()],
+        () => (ip) => this.#routeOf(ip),
+      ),
     };
   }
 
@@ -196,9 +201,9 @@ export class VipModes {
     this.recheck();
   }
 
-  /** Evicts cached classifications of addresses that are not in `ips`. */
-  trimCaches(ips: ReadonlySet<Ip>): void {
-    this.#classifier.trimCaches(ips);
+  /** A counter that changes whenever the results of `isRouted()` may have changed. */
+  get generation(): number {
+    return this.#classifier.generation;
   }
 
   /** The aggregate of a routed VIP; undefined if it has none. */

@@ -1,12 +1,12 @@
 import type { Ip } from '../../lib/ip.ts';
 import { summarizeNames } from '../messages/endpoint-messages.ts';
 import { problem } from '../messages/problems/problem.ts';
-import type { VipPlan } from '../plan/vip-plan.ts';
+import { routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';
 
 /** The routed VIPs whose route no host advertises, for status, doctor and Events. The usual cause is a typo in a pool. */
 export function unadvertisedIn(plan: VipPlan | undefined): VipPlan['addresses'] {
-  return plan?.addresses.filter(({ isUnadvertised }) => isUnadvertised) ?? [];
+  return plan === undefined ? [] : routedVipsOf(plan).filter(({ isUnadvertised }) => isUnadvertised);
 }
 
 export function unadvertisedText(ips: readonly Ip[]): string {

@@ -3,7 +3,7 @@ import type { AddressStatus } from '../../iface/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
-import type { PlannedVip, VipPlan } from '../plan/vip-plan.ts';
+import { type PlannedVip, routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';
 import { type EndpointState, type EndpointsOf, hasEndpoints } from '../state/endpoint-counts.ts';
 import type { OwnerStatus, PredecessorStatus } from '../types.ts';
 import type { FailingHostsOf } from './failing-hosts.ts';
@@ -274,7 +274,7 @@ export function unplacedVips(
   const isServed = ({ ip, placement }: PlannedVip) => placement === 'kept' && virtual.presentVips().has(ip);
   const isInOutage = (address: PlannedVip) =>
     address.outage !== undefined && whyIdle(address, { bgp }) === undefined;
-  const unplaced = plan.addresses
+  const unplaced = routedVipsOf(plan)
     .filter((address) => (isUnplaced(address) && !isServed(address)) || isInOutage(address))
     .map(({ ip, reason, outage }) => ({ ip, reason: outage ?? reason }));
   return [...plan.unserved.filter(({ ip }) => !awaitsPredecessor(predecessorAt?.(ip))), ...unplaced];

@@ -1,4 +1,5 @@
 import type { Ip } from '../../lib/ip.ts';
+import { ListedMap } from '../../lib/reuse/listed-map.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { Effect, Report } from '../effects.ts';
 import type { Acquisition, Claim, Grant, MemberName, VipStateOnHost } from '../types.ts';
@@ -16,7 +17,7 @@ export class OwnClaims {
   readonly #out: Effect[];
   readonly #broadcast: (update: ClaimUpdate) => void;
   readonly #onMove: OnMove;
-  readonly #grants = new Map<Ip, Grant>();
+  readonly #grants = new ListedMap<Ip, Grant>();
   /** VIPs that are failing over to this host and have not been added yet. */
   readonly #pendingFailovers = new Set<Ip>();
   /** VIPs that this host should hold, but has not added to its NIC yet. */

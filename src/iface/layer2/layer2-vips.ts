@@ -70,6 +70,8 @@ export class Layer2Vips {
   readonly #announcer: AnnouncementScheduler;
   /** The VIPs that this host should hold. Undefined until the Services are known; lbd renews the VIPs in the kernel meanwhile. */
   #desired: Map<Ip, DesiredAddress> | undefined;
+  /** The list that `#desired` was built from. */
+  #desiredList: readonly DesiredAddress[] | undefined;
   readonly #probeAhead: ProbeAhead;
   /** When to run `#converge()` for each VIP again, for retries, grace periods and repairs. */
   readonly #convergeAt = new Alarms<Ip>();
@@ -273,9 +275,13 @@ export class Layer2Vips {
     now: Instant,
   ): void {
     const previous = this.#desired;
+    this.#probeAhead.replace(candidates);
+    // Most plans change no VIP. The sizes show that none was withdrawn meanwhile, and that each has a state.
+    const isComplete = previous?.size === addresses.length && this.entries().size === addresses.length;
+    if (addresses === this.#desiredList && isComplete) return;
+    this.#desiredList = addresses;
     this.#desired = new Map(addresses.map((address) => [address.ip, address]));
     this.#heldVips.expect(this.#desired.keys());
-    this.#probeAhead.replace(candidates);
     this.#nicAssignment.keepOnly((ip) => this.#desired?.has(ip) === true || this.#probeAhead.has(ip));
     for (const [ip, { acquisition }] of this.#desired) {
       const state = this.#addressStates.get(ip);

@@ -9,6 +9,7 @@
  */
 
 import { assert } from '../../lib/assert.ts';
+import { ListedMap } from '../../lib/reuse/listed-map.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { Item } from '../objects.ts';
 import { isNotNewer } from './resource-version.ts';
@@ -36,7 +37,13 @@ export function emptyStore<Value>(
   relistIfMissing: ConfirmDeletionsRule,
   ownedIpsOf: OwnedIpsOf<Value> = () => [],
 ): ObjectStore<Value> {
-  return { objects: new Map(), versions: new Map(), absentSince: new Map(), relistIfMissing, ownedIpsOf };
+  return {
+    objects: new ListedMap(),
+    versions: new Map(),
+    absentSince: new Map(),
+    relistIfMissing,
+    ownedIpsOf,
+  };
 }
 
 /** Clears the store, because its objects belong to another cluster. */

@@ -7,6 +7,7 @@ export function buildGate(changes: Partial<Gate> = {}): { -readonly [Key in keyo
     isActive: false,
     whyUnavailable: undefined,
     mayRedirectToLocalPods: true,
+    omittedServices: new Set(),
     onChange: () => {},
     setMovedVips: () => {},
     exemptionOf: () => undefined,

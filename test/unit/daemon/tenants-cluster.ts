@@ -246,7 +246,9 @@ function routesOf({ addresses }: VipPlan, services: Services, slices: readonly E
   const facts = {
     addresses,
     services,
-    endpointsOf: new EndpointCounts(metaOf(0).node).count(slices),
+    endpointsOf: new EndpointCounts(metaOf(0).node).count(
+      new Map(slices.map((each, index) => [`${index}`, each])),
+    ),
     isHeld: () => true,
     poolOf: () => 'routed',
     advertisesLayer2: false,

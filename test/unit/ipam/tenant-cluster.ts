@@ -109,7 +109,7 @@ export class TenantCluster {
     const former = this.#former;
     const facts = { clusterIps: [], nodes: new Map(), endpointSlices: new Map(), pools: this.#pools };
     const needs = new ProtectedAddresses(
-      new ClusterAddresses().of({ ...facts, services: services.values(), served: SERVED }),
+      new ClusterAddresses().of({ ...facts, services: [...services.values()], served: SERVED }),
     );
     const { allocations, renameDeadlines } = run(this.#pools, [...services.values()], {
       ...SERVED,

@@ -13,6 +13,7 @@
 import type { EventNote, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
+import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import { after, exponentialBackoffMs, type Instant, NEVER } from '../../../lib/time.ts';
 import { OTHER_CONTROLLER_REMEDY, type UnwrittenStatus } from '../../messages/unwritten-status.ts';
 import type { StatusWrite } from '../../plan/allocation-plan.ts';
@@ -93,8 +94,12 @@ export class StatusWrites {
   }
 
   /** Returns all Services, with their pending status writes applied as if they had succeeded. */
-  withPendingWrites(services: ReadonlyMap<ServiceKey, Service>): Iterable<Service> {
-    return this.#attempts.size === 0 ? services.values() : this.#applyPendingWrites(services);
+  withPendingWrites(services: ReadonlyMap<ServiceKey, Service>): readonly Service[] {
+    if (this.#attempts.size === 0) return valuesOf(services);
+    return valuesOf(services).map((service) => {
+      const attempt = this.#attemptForVersion(service);
+      return attempt === undefined ? service : this.#withPendingStatus(service, attempt.write);
+    });
   }
 
   /** Whether lbd has sent a status write for this version of the Service, so that the status in `service` may be outdated. */
@@ -134,13 +139,6 @@ export class StatusWrites {
   /** Whether the Service has an unfinished status write. A write is finished once lbd has seen the Service's next version. */
   hasAttemptFor(key: ServiceKey): boolean {
     return this.#attempts.has(key);
-  }
-
-  *#applyPendingWrites(services: ReadonlyMap<ServiceKey, Service>): Iterable<Service> {
-    for (const service of services.values()) {
-      const attempt = this.#attemptForVersion(service);
-      yield attempt === undefined ? service : this.#withPendingStatus(service, attempt.write);
-    }
   }
 
   /**

@@ -1,5 +1,6 @@
 import { selectsNamespaces } from '../../../config/pool-rules.ts';
 import { BOTH_FAMILIES, type Ip } from '../../../lib/ip.ts';
+import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import { NO_STORE, TableSocket } from '../../../nft/io/table-socket.ts';
 import { pollWhilePending } from '../../../sys/poll-every.ts';
 import { isLocalPortOpen, tryConnect } from '../../../sys/sockets/port-probe.ts';
@@ -124,7 +125,7 @@ function buildProtectedAddresses(
     config: context.currentConfig,
     contact: () => client.contact,
     cluster: () => ({
-      services: client.services().values(),
+      services: valuesOf(client.services()),
       served: config.kubernetes,
       pools: hostWatches.prefixPool.currentPools,
       namespaces: client.namespaceLabels(selectsNamespaces(context.currentConfig().pools)),

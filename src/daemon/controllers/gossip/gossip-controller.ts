@@ -200,9 +200,9 @@ export class GossipController {
   }
 
   /** Updates the IP families in use. With `discover = "kubernetes"`, also updates the seeds. Runs before the election gets the plan. */
-  apply({ addresses, wanted }: VipPlan): void {
+  apply({ wanted }: VipPlan): void {
+    if (wanted.addresses !== this.#wanted?.addresses) this.#gossip.detectIpv6(wanted.addresses.keys());
     this.#wanted = wanted;
-    this.#gossip.detectIpv6(addresses.map(({ ip }) => ip));
     const { discover, port } = this.#options.config;
     if (discover !== 'kubernetes') return;
     const ips = [...this.#options.nodes()].flatMap(({ internalIps }) => internalIps);

@@ -7,6 +7,8 @@ import {
 } from '../../../iface/programming/source-routes.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { familyOf, type Ip, type Prefix } from '../../../lib/ip.ts';
+import { LastResult } from '../../../lib/reuse/last-result.ts';
+import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import type { PlannedVip, VipPlan } from '../../plan/vip-plan.ts';
 import type { Controller } from '../controller.ts';
@@ -24,7 +26,8 @@ export type SourceRouteControllerOptions = {
 /** Finds the VIPs that need a source route. It includes those of other hosts, so that a VIP that moves here has its route at once. */
 export class SourceRouteController implements Controller {
   readonly #options: SourceRouteControllerOptions;
-  #needs = new Map<Ip, SourceRouteNeed>();
+  #needs: ReadonlyMap<Ip, SourceRouteNeed> = new Map();
+  readonly #lastNeeds = new LastResult<ReadonlyMap<Ip, SourceRouteNeed>>();
   #host: HostView | undefined;
   /** The last result of `sourcesInsteadOfAnchor()` for each Service's ranges, until the host changes. */
   #results = new WeakMap<readonly Prefix[], { readonly ip: Ip; readonly sources: readonly Ip[] }>();
@@ -33,8 +36,20 @@ export class SourceRouteController implements Controller {
     this.#options = options;
   }
 
-  *prepare({ addresses, areServicesListed }: Plan): Steps<void> {
+  *prepare(plan: Plan): Steps<void> {
     const host = this.#options.host();
+    const inputs = [plan.addresses, plan.areServicesListed, valuesOf(this.#options.services()), host];
+    this.#needs = yield* this.#lastNeeds.inSteps(inputs, () => this.#findNeeds(plan, host));
+  }
+
+  apply(): void {
+    this.#options.driver.plan(this.#needs);
+  }
+
+  *#findNeeds(
+    { addresses, areServicesListed }: Plan,
+    host: HostView,
+  ): Steps<ReadonlyMap<Ip, SourceRouteNeed>> {
     if (host !== this.#host) this.#results = new WeakMap();
     this.#host = host;
     const needs = new Map<Ip, SourceRouteNeed>();
@@ -55,11 +70,7 @@ export class SourceRouteController implements Controller {
       const sources = this.#results.get(ranges)?.sources ?? [];
       if (sources.length > 0) needs.set(ip, narrowed(needs.get(ip), sources));
     }
-    this.#needs = needs;
-  }
-
-  apply(): void {
-    this.#options.driver.plan(this.#needs);
+    return needs;
   }
 }
 

@@ -10,7 +10,7 @@ import type { AddressAvailability, PoolUsage, SuspendedRange } from '../../../ip
 import type { Service } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Steps } from '../../../lib/steps.ts';
-import { type AllocationPlan, planAllocation } from '../../plan/allocation-plan.ts';
+import { type AllocationPlan, AllocationPlanCache, planAllocation } from '../../plan/allocation-plan.ts';
 import type { FormerAddressFile } from '../../state/hosts/former-address-file.ts';
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import { PoolOverlaps } from '../../state/protected-addresses/pool-overlaps.ts';
@@ -94,6 +94,7 @@ export class AllocateStage {
   readonly #deps: AllocateDeps;
   readonly #statusWrites: StatusWrites;
   readonly #provenance: Provenance;
+  readonly #planCache = new AllocationPlanCache();
   readonly #poolOverlaps = new PoolOverlaps();
 
   constructor(deps: AllocateDeps, statusWrites: StatusWrites) {
@@ -116,16 +117,20 @@ export class AllocateStage {
     const input = this.#ipamInput(inputs, blockedIps);
     const allocated = yield* allocateInSteps(input);
     reassignments.recordAllocation(input, allocated);
-    const plan = yield* planAllocation({
-      services: cluster.services(),
-      allocations: allocated.allocations,
-      hasPendingWrite: (service) => this.#statusWrites.hasPendingWrite(service) || inputs.hasChanged(service),
-      isHostIp: hostPool.isHostVip,
-      withCurrentPrefix: prefixPool.withCurrentPrefix,
-      belongsTo: (service, ip) => inputs.isListed && formerAddresses.addresses.isOwn(service, ip),
-      hasCompat: this.#deps.config().kubernetes.compat.length > 0,
-      mayAllocate: inputs.mayAllocate,
-    });
+    const plan = yield* planAllocation(
+      {
+        services: cluster.services(),
+        allocations: allocated.allocations,
+        hasPendingWrite: (service) =>
+          this.#statusWrites.hasPendingWrite(service) || inputs.hasChanged(service),
+        isHostIp: hostPool.isHostVip,
+        withCurrentPrefix: prefixPool.withCurrentPrefix,
+        belongsTo: (service, ip) => inputs.isListed && formerAddresses.addresses.isOwn(service, ip),
+        hasCompat: this.#deps.config().kubernetes.compat.length > 0,
+        mayAllocate: inputs.mayAllocate,
+      },
+      this.#planCache,
+    );
     return { ...inputs, ...allocated, plan, blockedIps };
   }
 

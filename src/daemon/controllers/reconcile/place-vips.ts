@@ -9,10 +9,12 @@ import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { DesiredAddress } from '../../../iface/types.ts';
 import { locateWithCurrentPrefix, type Pools } from '../../../ipam/pools.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import { LastList, LastResult } from '../../../lib/reuse/last-result.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import { after, NEVER } from '../../../lib/time.ts';
 import { vipSourceOf } from '../../plan/allocation-plan.ts';
 import {
+  EligibilityCache,
   type EligibilityInput,
   eligibleNodesOf,
   type ServiceEligibility,
@@ -21,7 +23,7 @@ import {
 import { poolSelectsNodes } from '../../plan/node-choices.ts';
 import { departingNodes, nodesWithHost, unreadyNodeTest } from '../../plan/shared-endpoints.ts';
 import { type StaticAddresses, staticAddresses, withStaticVips } from '../../plan/static-addresses.ts';
-import { planVips, type VipPlan, type VipPlanInput } from '../../plan/vip-plan.ts';
+import { PlanCache, planVips, type VipPlan, type VipPlanInput } from '../../plan/vip-plan.ts';
 import { factsOfStoppedMembers, otherMembers, otherNodes } from '../../state/cluster-hosts.ts';
 import type { DelayedWithdrawals } from '../../state/delayed-withdrawals.ts';
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
@@ -52,7 +54,10 @@ type EligibilityDeps = {
   readonly savedEndpoints: Pick<SavedEndpoints, 'recall'>;
   readonly podMoves: Pick<PodMoves, 'usableNodes'>;
   readonly poolHistory: Pick<PoolHistory, 'spanOf'>;
-  readonly features: Pick<Features, 'isSpread' | 'isForEgress' | 'followsCordon' | 'unserved'>;
+  readonly features: Pick<
+    Features,
+    'isSpread' | 'isForEgress' | 'followsCordon' | 'placementInputs' | 'unserved'
+  >;
   readonly ciliumNodes: () => ReadonlySet<string>;
 };
 
@@ -67,7 +72,7 @@ type HealthDeps = {
 };
 
 type RoutingDeps = {
-  readonly vipModes: Pick<VipModes, 'isRouted' | 'classify'>;
+  readonly vipModes: Pick<VipModes, 'isRouted' | 'generation' | 'classify'>;
   readonly routed: Pick<RoutedController, 'presentVips'>;
   readonly standby: Pick<StandbyController, 'others'>;
   readonly delayedWithdrawals: Pick<DelayedWithdrawals, 'keepsServing' | 'recheckAt'>;
@@ -92,6 +97,13 @@ export class PlacementStage {
   readonly #deps: PlacementDeps;
   readonly #pools: () => Pools;
   readonly #staticIpsSinceStart = new Set<Ip>();
+  readonly #cache = {
+    withStatics: new LastResult<readonly DesiredAddress[]>(),
+    desired: new LastList<DesiredAddress>(),
+    usedVips: new LastResult<ReadonlySet<Ip>>(),
+    eligibility: new EligibilityCache(),
+    plan: new PlanCache(),
+  };
 
   constructor(deps: PlacementDeps, pools: () => Pools) {
     this.#pools = pools;
@@ -118,19 +130,25 @@ export class PlacementStage {
     const serviceVips =
       source === 'list' ? plan.desired : this.#withHeldVips(source === 'cache' ? plan.desired : []);
     for (const ip of statics.keys()) this.#staticIpsSinceStart.add(ip);
-    const { free: desired, withheld } = hostAddresses.withhold(withStaticVips(serviceVips, statics), (ip) =>
-      statics.has(ip),
-    );
+    const cache = this.#cache;
+    const all = cache.withStatics.of([serviceVips, statics], () => withStaticVips(serviceVips, statics));
+    const { free, withheld } = hostAddresses.withhold(all, (ip) => statics.has(ip));
+    const desired = cache.desired.of(free);
+    const usedVips = cache.usedVips.of([desired], () => new Set(desired.values().map(({ ip }) => ip)));
     const snapshot = takeSnapshot(this.#deps, desired);
-    const eligibility = yield* findEligibleNodes(this.#deps, snapshot, desired, statics, this.#pools);
+    const eligibility = yield* eligibleNodesOf(
+      eligibilityInput(this.#deps, snapshot, desired, statics, this.#pools),
+      cache.eligibility,
+    );
     yield;
-    this.vipPlan = yield* planVips({
-      ...hostInputs(this.#deps, snapshot, desired, eligibility),
+    const input = {
+      ...hostInputs(this.#deps, snapshot, desired, usedVips, eligibility),
       previous: this.vipPlan,
       desired,
       withheld,
       ipsToProbe: () => (source === 'none' ? [] : usageAndProbes().probeAhead),
-    });
+    };
+    this.vipPlan = yield* planVips(input, cache.plan);
     this.#withoutEndpoint = eligibility.unserved;
     return this.vipPlan;
   }
@@ -181,14 +199,15 @@ function heldVipTest({ routed, layer2Driver }: PlacementDeps): (ip: Ip) => boole
   };
 }
 
-/** Finds the Nodes that may serve each VIP, from endpoints, node selectors and Node health. */
-function findEligibleNodes(
+/** The inputs of `eligibleNodesOf()`: endpoints, node selectors and Node health. */
+function eligibilityInput(
   deps: PlacementDeps,
-  { config: { gossip, host }, hasGossip, services, nodes, endpointsSynced, saved, isComplete }: Snapshot,
+  { config, hasGossip, services, nodes, endpointsSynced, saved, isComplete }: Snapshot,
   desired: readonly DesiredAddress[],
   statics: StaticAddresses,
   pools: () => Pools,
-): Steps<ServiceEligibility> {
+): EligibilityInput {
+  const { gossip, host } = config;
   const { cluster, vipModes, features, poolHistory, podMoves, now } = deps;
   const peers = deps.peers();
   const hostNodeNames = new Set(hasGossip ? peers.all.map(({ node }) => node) : [host.node]);
@@ -220,7 +239,7 @@ function findEligibleNodes(
       now(),
     );
   };
-  return eligibleNodesOf({
+  return {
     desired,
     statics,
     services,
@@ -239,6 +258,8 @@ function findEligibleNodes(
     isFresh: isComplete && endpointsSynced && cluster.reachable,
     followsCordon: (ip, users) => !vipModes.isRouted(ip) && features.followsCordon(ip, users),
     isForEgress: (service) => features.isForEgress(service),
+    // The configuration is a new object whenever `poolHistory` changes.
+    lookupInputs: [config, pools(), vipModes.generation, ...features.placementInputs()],
     ...nodeExclusions(gossip),
     // Without gossip this host cannot know whether lbd runs elsewhere, so it keeps its VIPs even if its Node is unhealthy.
     unhealthyNodes: hasGossip ? unhealthyNodes : new Map(),
@@ -248,7 +269,7 @@ function findEligibleNodes(
       // Without gossip, only this host serves a layer 2 VIP, but any node may serve a routed VIP.
       return vipModes.isRouted(ip) ? undefined : new Set([host.node]);
     },
-  });
+  };
 }
 
 /** The inputs of `planVips()` that describe the health and routing of this host and the other hosts. */
@@ -256,11 +277,11 @@ function hostInputs(
   deps: PlacementDeps,
   { config, hasGossip, services, nodes, endpointsSynced, saved, isComplete }: Snapshot,
   desired: readonly DesiredAddress[],
+  usedVips: ReadonlySet<Ip>,
   eligibility: ServiceEligibility,
 ): Omit<VipPlanInput, 'previous' | 'desired' | 'withheld' | 'ipsToProbe'> {
   const { cluster, addressChecks, protectedAddresses, outages, now } = deps;
   const { name, node } = config.host;
-  const usedVips = new Set(desired.map(({ ip }) => ip));
   const protectedList = protectedAddresses.list();
   const protectedIps = protectedAddresses.isStarting
     ? undefined

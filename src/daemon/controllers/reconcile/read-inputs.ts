@@ -2,6 +2,7 @@
 
 import { selectsNamespaces } from '../../../config/pool-rules.ts';
 import { prepareAllocation } from '../../../ipam/allocate.ts';
+import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import type { ProtectedAddressWatch } from '../../state/protected-addresses/protected-address-watch.ts';
 import type { ExternalIpamController } from '../allocation/external-ipam-controller.ts';
 import type { HostPool } from '../allocation/host-pool.ts';
@@ -30,7 +31,7 @@ export function readInputs(deps: InputDeps, statusWrites: StatusWrites) {
   const mayAllocate = cluster.mayAllocate();
   const poolsWithPrefixes = prefixPool.pools(externalIpam.pools());
   // The allocator counts its pending status writes as done, so that it does not allocate their IPs again.
-  const services = [...(mayAllocate ? statusWrites.withPendingWrites(stored) : stored.values())];
+  const services = mayAllocate ? statusWrites.withPendingWrites(stored) : valuesOf(stored);
   const snapshot = {
     pools: hostPool.pools(poolsWithPrefixes),
     services: prefixPool.isRewriting ? services.map(prefixPool.withCurrentPrefix) : services,

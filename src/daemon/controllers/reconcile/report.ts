@@ -4,6 +4,7 @@ import { allowsAnyNode } from '../../../election/ownership/node-choice.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { Service } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import { earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import { possiblyServingNodes } from '../../state/cluster-hosts.ts';
 import type { EndpointState, EndpointsOf } from '../../state/endpoint-counts.ts';
@@ -21,6 +22,7 @@ import { type EventReporter, noTrafficNotes, unplacedVipNotes } from '../event-r
 import type { Features } from '../feature.ts';
 import type { RoutedController } from '../routed-controller.ts';
 import type { AllocateStage, Reconciliation } from './allocate.ts';
+import { ChangedServices } from './changed-services.ts';
 import type { PlacementStage } from './place-vips.ts';
 import type { CommonDeps } from './types.ts';
 import type { StatusStage } from './write-statuses.ts';
@@ -47,6 +49,7 @@ export class ReportStage {
   readonly #stages: EarlierStages;
   readonly #events: EventReporter;
   readonly #wantedConditions = new WantedConditions();
+  #changedServices = new ChangedServices();
 
   constructor(deps: ReportDeps, stages: EarlierStages, events: EventReporter) {
     this.#deps = deps;
@@ -60,7 +63,7 @@ export class ReportStage {
     });
   }
 
-  /** Schedules the condition writes and emits the Events. Calls `onNextEvents` with the time when more Events are due, or `NEVER`. */
+  /** Emits the Events. Calls `onNextEvents` with the time when more Events are due, or `NEVER`. */
   *report(
     { plan, leftAlone, mayAllocate }: Reconciliation,
     onNextEvents: (at: Instant) => void,
@@ -68,7 +71,6 @@ export class ReportStage {
     const { cluster, config, hostAddresses, routed, now } = this.#deps;
     const { vipPlan, unservedServices } = this.#stages.placement;
     const services = cluster.services();
-    this.conditions.schedule();
     if (!mayAllocate) return this.#events.resetAllocatorState();
     yield;
     for (const note of hostAddresses.events()) cluster.event(note);
@@ -99,34 +101,52 @@ export class ReportStage {
     const election = this.#deps.election();
     const isReady = cluster.isAllocator() && cluster.areNodesListedOrDenied() && cluster.endpointsSynced();
     // Conditions record the removed pool ranges that are still in use. Read those first, because a write would erase them.
-    if (!isReady || vipPlan?.isAllocator !== true || !allocation.hasPoolHistory) return undefined;
-    if (!this.#deps.peers().areKnown) return undefined;
+    if (
+      !isReady ||
+      vipPlan?.isAllocator !== true ||
+      !allocation.hasPoolHistory ||
+      !this.#deps.peers().areKnown
+    ) {
+      this.#changedServices = new ChangedServices();
+      return undefined;
+    }
     const { host, reloadableVirtual } = config();
     const services = cluster.services();
+    const { unservedServices: unserved } = placement;
+    const index = this.#changedServices;
+    const changed = index.update({
+      services: valuesOf(services),
+      slices: valuesOf(cluster.endpointSlices()),
+      allocations: allocation.last.allocations,
+      unserved,
+      planned: vipPlan.addresses,
+      wanted: valuesOf(vipPlan.wanted.addresses),
+      claims: election?.ownership.claims().list() ?? [],
+    });
     const routedIps = routed.presentVips();
     const locations = {
       host: host.name,
       bgp: this.#serviceEndpointsForBgp(),
       whyUnsent: reloadableVirtual.externalRouting ? undefined : (ip: Ip) => bgp.whyUnsent(ip),
-      planned: new Map(vipPlan.addresses.map((address) => [address.ip, address])),
+      planned: { get: (ip: Ip) => index.plannedVipAt(ip) },
       addresses: {
         get: (ip: Ip) => (routedIps.has(ip) || layer2Driver.state(ip) === 'held' ? HELD : undefined),
       },
       owners: election && ownerLookup(election, now()),
       predecessorAt: predecessorLookup(election, now()),
-      unserved: placement.unservedServices,
+      unserved,
       locateHostVip: hostPool.whereIs,
       failingHostsOf: failingHostsLookup(vipPlan),
       mayHaveHiddenOwner: this.#unseenOwnerCheck(),
     };
     const locationOf = (ip: Ip, { key }: Service) => whereIs(ip, key, locations);
     const egressConditionOf = features.egressConditions();
-    const allocations = new Map(allocation.last.allocations.map((each) => [each.service, each]));
     return {
       services,
+      changed,
       conditionsOf: (service) => {
         if (statuses.writes.hasAttemptFor(service.key)) return undefined;
-        const allocated = allocations.get(service.key);
+        const allocated = index.allocationOf(service.key);
         const egress = egressConditionOf(service);
         const wanted = this.#wantedConditions.of(service, allocated, locationOf, statuses.originOf, egress);
         if (wanted === undefined || allocated?.kind !== 'settled') return wanted;

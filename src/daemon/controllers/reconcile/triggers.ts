@@ -50,7 +50,7 @@ export class ReconcileTriggers {
       return scheduler.isServiceFlood ? scheduler.later() : scheduler.soonForEndpoints();
     const key = change.after?.key;
     if (change.isConditionsOnly && key !== undefined && !this.#statusWrites.hasAttemptFor(key))
-      return this.#conditions.schedule();
+      return this.#conditions.scheduleChanged();
     scheduler.serviceChanged();
     if (scheduler.isServiceFlood) this.vipsChanged();
     else if (this.#isUrgent(change)) scheduler.soon();

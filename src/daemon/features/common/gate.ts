@@ -1,5 +1,5 @@
 import type { IfIndex } from '../../../iface/types.ts';
-import type { Service } from '../../../kube/types.ts';
+import type { Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
 /** The eBPF program that takes TCP packets past Cilium to lbd's nftables tables (`features/ebpf`), as those tables' features use it. */
@@ -10,6 +10,8 @@ export type Gate = {
   readonly isActive: boolean;
   /** Why the gate is not active although it is enabled. */
   readonly whyUnavailable: string | undefined;
+  /** The Services whose ports exceed the gate's limit. The same set while they do not change. */
+  readonly omittedServices: ReadonlySet<ServiceKey>;
   /** Calls `listener` whenever a member of this type may have changed. */
   onChange(listener: () => void): void;
 

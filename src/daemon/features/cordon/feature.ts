@@ -11,7 +11,7 @@ export function cordonFeature(
   core: Pick<FeatureHost, 'currentConfig' | 'nodes' | 'changes' | 'gossipMeta'>,
   forwarding: Pick<Feature, 'connectionLoss'>,
   context: Pick<Context, 'isForEgress'>,
-  gate: Pick<Gate, 'exemptionOf'>,
+  gate: Pick<Gate, 'omittedServices'>,
 ): Feature {
   const currentState = () => {
     const { host, local } = core.currentConfig();
@@ -31,10 +31,11 @@ export function cordonFeature(
   const survivesMove = (service: Service) =>
     service.ports.every(({ protocol }) => protocol === 'TCP') &&
     !service.isSticky &&
-    !context.isForEgress(service);
+    !context.isForEgress(service) &&
+    !gate.omittedServices.has(service.key);
   return {
-    followsCordon: (ip, users) =>
-      users.length > 0 && users.every(survivesMove) && gate.exemptionOf(ip) !== 'too-large',
+    followsCordon: (_ip, users) => users.length > 0 && users.every(survivesMove),
+    placementInputs: () => [gate.omittedServices],
     controllers: [{ apply: update }],
     facts: () => ({ isCordoned: state === 'cordoned', isCordonExempt: state === 'exempt' }),
   };

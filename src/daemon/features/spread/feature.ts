@@ -47,6 +47,7 @@ export function spreadFeature(core: FeatureHost, probes: PeerProbes): Feature {
     leave: () => spreading.leave(),
     facts: () => spreadFacts(spreading.advertised),
     isSpread: (ip, users) => isSpreadAddress(ip, users, currentConfig()) && !isOnVipNetwork(ip, core.host()),
+    placementInputs: () => [core.host()],
     lacksRules: (ip) => spreading.lacksRules(ip),
     owners: (owners) => {
       const { spreadAddresses } = spreading;

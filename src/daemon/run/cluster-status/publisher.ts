@@ -63,12 +63,19 @@ export class Publisher {
     this.#written = undefined;
   }
 
+  /** Whether the rate limits allow a write now. */
+  get hasBudget(): boolean {
+    const now = this.#options.now();
+    return this.#bytes.available(now) >= this.#lastBytes && this.#writes.available(now) >= 1;
+  }
+
   /** Writes the state if that is due. Call it about every second. */
   async tick(): Promise<void> {
     const [latest, written, now] = [this.#latest, this.#written, this.#options.now()];
     if (latest === undefined || this.#isWriting || now < this.#retryAt) return;
     const isCurrent = written?.fingerprint === latest.fingerprint && now - written.at < HEARTBEAT_MS;
-    if (isCurrent || this.#bytes.available(now) < this.#lastBytes || !this.#writes.takeAll(1, now)) return;
+    if (isCurrent || !this.hasBudget) return;
+    this.#writes.take(1, now);
     this.#isWriting = true;
     const wallMs = this.#options.wallNow();
     const times = { updatedAt: timeText(wallMs), staleAt: timeText(wallMs + STALE_AFTER_MS) };

@@ -1,5 +1,6 @@
 import { STATUS_CONFIG_MAP, updateRolesCommand } from '../../../kube/permissions.ts';
 import { predecessorOf } from '../../../lib/compat.ts';
+import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import type { Instant } from '../../../lib/time.ts';
 import { threadCpuMs } from '../../../sys/clock.ts';
@@ -18,6 +19,7 @@ import type { DaemonLogger } from '../lifecycle/logger.ts';
 import { Publisher } from './publisher.ts';
 import { RebuildSchedule } from './rebuild-schedule.ts';
 import { isRequest, ReportCollector, type ReportLink, ReportSender } from './report-exchange.ts';
+import { ReportedEndpoints } from './reported-endpoints.ts';
 
 /** How long a new allocator waits for the reports, so that its first document does not call every host's health unknown. */
 const MAX_REPORT_WAIT_MS = 5_000;
@@ -37,6 +39,8 @@ export class ClusterStatusSubsystem implements Controller {
   readonly #collector: ReportCollector;
   readonly #sender: ReportSender;
   readonly #publisher: Publisher;
+  readonly #endpoints = new ReportedEndpoints();
+  #allocations: unknown;
   #schedule = new RebuildSchedule();
   #allocatorSince: Instant | undefined;
   #seenLogLines = 0;
@@ -74,7 +78,7 @@ export class ClusterStatusSubsystem implements Controller {
       this.#sender.request(frame.from);
     });
     changes.onAny(['config', 'config-map', 'own-meta', 'routed-vips'], () => this.#schedule.noteEvent());
-    changes.onAny(['members', 'claims'], () => this.apply());
+    changes.onAny(['members', 'claims'], () => this.#noteClusterEvent());
   }
 
   /** This host's own answer from its latest status, for gossip. */
@@ -91,8 +95,17 @@ export class ClusterStatusSubsystem implements Controller {
     this.#stopTicks = undefined;
   }
 
-  /** Notes a change of Services, Nodes, members or owners. Only the allocator's document has those. */
+  /** A reconciliation that has reused the allocation was only for endpoints. Most of those leave the status as it is. */
   apply(): void {
+    if (this.#allocatorSince === undefined) return;
+    const { client } = this.#sources.cluster;
+    const haveEndpointsChanged = this.#endpoints.update(valuesOf(client.endpointSlices()), client.services());
+    if (haveEndpointsChanged || this.#context.allocations() !== this.#allocations) this.#noteClusterEvent();
+    this.#allocations = this.#context.allocations();
+  }
+
+  /** Notes a change of Services, Nodes, members or owners. Only the allocator's document has those. */
+  #noteClusterEvent(): void {
     if (this.#allocatorSince !== undefined) this.#schedule.noteEvent();
   }
 
@@ -117,6 +130,8 @@ export class ClusterStatusSubsystem implements Controller {
   #needsStatus(): boolean {
     if (this.#allocatorSince === undefined)
       return this.#sender.isWanted || predecessorOf(this.#context.config.kubernetes.compat) !== undefined;
+    // A document that cannot be written yet would be outdated by then.
+    if (!this.#publisher.hasBudget && !this.#isMigrating) return false;
     return this.#collector.isComplete || this.#context.now() - this.#allocatorSince >= MAX_REPORT_WAIT_MS;
   }
 

@@ -3,8 +3,20 @@
 import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { EndpointSlice, Node, NodeName, Service, ServiceKey } from '../../../kube/types.ts';
 import { fairOrder } from '../../../lib/fair-share.ts';
-import { type Family, familyOf, type Ip, type Prefix, parseIp, prefixContains } from '../../../lib/ip.ts';
-import type { Steps } from '../../../lib/steps.ts';
+import {
+  type Family,
+  familyOf,
+  formatPrefix,
+  type Ip,
+  type Prefix,
+  parseIp,
+  prefixContains,
+} from '../../../lib/ip.ts';
+import { memoize } from '../../../lib/memoize.ts';
+import { LastResult } from '../../../lib/reuse/last-result.ts';
+import { ListCache } from '../../../lib/reuse/list-cache.ts';
+import { valuesOf } from '../../../lib/reuse/listed-map.ts';
+import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import { ProxiedEndpoints, type ProxiedSlice } from './proxied-endpoints.ts';
 
 /** The most pod ports or NodePorts of one namespace that are candidates for test connections. */
@@ -35,7 +47,7 @@ export type ClusterView = {
   readonly nodes: ReadonlyMap<NodeName, Node>;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   /** Undefined until the API server has listed Services, EndpointSlices and Nodes. */
-  readonly slices: Iterable<EndpointSlice> | undefined;
+  readonly slices: readonly EndpointSlice[] | undefined;
   readonly subnets: readonly Prefix[];
   readonly hasCilium: boolean;
   /** Whether another host asks this one to try the pod with this `subjectOf()`. */
@@ -83,57 +95,136 @@ export function bootTargetsOf({ listed }: Targets): readonly ProbeTarget[] | und
   return [...pods, ...v4.nodePorts, ...v6.nodePorts, ...cilium];
 }
 
-export function* findTargets(view: ClusterView): Steps<Targets> {
-  const { ownNode, services, isRequested } = view;
-  const families = new Set<Family>();
-  const namespaces = new Set<string>();
-  for (const { ingress, namespace } of services.values().filter(hasVip)) {
-    namespaces.add(namespace);
-    for (const { ip } of ingress) if (ip !== undefined) families.add(ip.includes(':') ? 'v6' : 'v4');
-  }
-  if (view.slices === undefined) return { families };
-  const slices = [...view.slices];
-  const isPod = podTestOf(slices, view.nodes);
-  const groups = new Map<string, ProbeTarget[]>();
+/** What one EndpointSlice contributes to the targets. */
+type SliceTargets = ProxiedSlice & {
+  /** The slice's Service as it was read, with a VIP or not. */
+  readonly service: Service | undefined;
+  /** Undefined if the slice has no ready endpoint that matters. */
+  readonly family: Family | undefined;
+  /** The Service has a VIP. */
+  readonly isProxied: boolean;
+  /** The Service has a VIP and the policy Cluster. */
+  readonly isNeeded: boolean;
+  readonly hasRemotePods: boolean;
+  /** The `groupOf()` of its targets. */
+  readonly groups: readonly string[];
+  /** Kept only once they were asked for, because most slices of a large cluster are beyond the limits. */
+  targets?: readonly ProbeTarget[];
+};
+
+/** The results that `findTargets()` reuses from its last call. */
+export class TargetCache {
+  readonly tenants = new LastResult<ReturnType<typeof tenantsOf>>();
+  readonly bySlice = new ListCache<EndpointSlice, SliceTargets>();
+}
+
+export function* findTargets(view: ClusterView, cache = new TargetCache()): Steps<Targets> {
+  const { ownNode, nodes, services, slices, subnets, isRequested } = view;
+  const serviceList = valuesOf(services);
+  const { families, hasOneTenant } = cache.tenants.of([serviceList], () => tenantsOf(serviceList));
+  if (slices === undefined) return { families };
+  const podRules = podRulesOf(slices, nodes);
+  const isPod = podTestOf(podRules);
+  const bySlice = yield* cache.bySlice.map(slices, {
+    inputs: [ownNode, valuesOf(nodes), subnets.map(formatPrefix).join(), ...Object.values(podRules)],
+    compute: (slice) => sliceTargetsOf(slice, isPod, view),
+    isCurrent: ({ slice, service }) => (slice.service && services.get(slice.service)) === service,
+  });
+  const targetsIn = ({ slice, service, groups, targets }: SliceTargets) =>
+    targets ?? (groups.length === 0 ? [] : targetsOf(slice, service, isPod, view));
+  const all = yield* fairTargets(bySlice, (each) => (each.targets = targetsIn(each)));
   const requested: ProbeTarget[] = [];
-  /** For each Service with the policy Cluster and ready endpoints, whether one is a pod on another node. */
-  const hasRemotePods = { v4: new Map<Service, boolean>(), v6: new Map<Service, boolean>() };
-  const proxied: ProxiedSlice[] = [];
-  for (const slice of slices) {
-    yield;
-    const sliceService = slice.service && services.get(slice.service);
-    const service = sliceService && hasVip(sliceService) ? sliceService : undefined;
-    const first = slice.ready?.[0];
-    if (ownNode === undefined || first === undefined || (service === undefined && !isSystemPod(slice)))
-      continue;
-    const family = familyOf(first.ip);
-    const isNeeded = service?.externalTrafficPolicy === 'Cluster';
-    const pods = podsOf(slice, isNeeded, isPod, view);
-    if (service) proxied.push({ slice, onlyOn: isNeeded ? undefined : ownNode.name });
-    if (isNeeded) {
-      const isAnyRemote = pods.some(({ kind }) => kind === 'pod');
-      hasRemotePods[family].set(service, isAnyRemote || hasRemotePods[family].get(service) === true);
+  if (isRequested !== undefined)
+    for (const each of bySlice) {
+      yield;
+      for (const target of targetsIn(each))
+        if (requested.length < MAX_TARGETS && isRequested(subjectOf(target))) requested.push(target);
     }
-    // A connection to a NodePort ends at one of the Service's endpoints.
-    const hasPods = pods.length > 0 || isPod(slice, first.ip, first.node && view.nodes.get(first.node));
-    for (const target of [...pods, ...(hasPods ? nodePortsOf(service, family, ownNode) : [])]) {
-      const key = `${target.kind} ${family} ${target.namespace} ${target.isTcp}`;
-      const group = groups.get(key) ?? [];
-      if (group.length < MAX_TARGETS_PER_NAMESPACE) group.push(target);
-      groups.set(key, group);
-      if (requested.length < MAX_TARGETS && isRequested?.(subjectOf(target))) requested.push(target);
-    }
-  }
-  const maxPerGroup = Math.max(1, Math.floor(MAX_TARGETS / groups.size));
-  const all = [...groups.values()].flatMap((group) => group.slice(0, maxPerGroup));
-  const hasOneTenant = namespaces.size === 1;
-  const v4 = { ...familyTargets('v4', all, hasRemotePods.v4), hasOneTenant };
+  const needed = bySlice.filter(({ isNeeded }) => isNeeded);
+  const v4 = { ...familyTargets('v4', all, needed), hasOneTenant };
   yield;
-  const v6 = { ...familyTargets('v6', all, hasRemotePods.v6), hasOneTenant };
-  const selfContainedVips = () => selfContainedIn([...hasRemotePods.v4, ...hasRemotePods.v6]);
+  const v6 = { ...familyTargets('v6', all, needed), hasOneTenant };
+  const selfContainedVips = () => selfContainedIn(needed);
   const cilium = ciliumHealthTargets(view);
-  const endpoints = new ProxiedEndpoints(proxied);
+  const endpoints = new ProxiedEndpoints(bySlice.filter(({ isProxied }) => isProxied));
   return { families, listed: { v4, v6, cilium, requested, endpoints, selfContainedVips } };
+}
+
+function tenantsOf(services: readonly Service[]) {
+  const families = new Set<Family>();
+  const withVips = services.filter(hasVip);
+  for (const { ingress } of withVips)
+    for (const { ip } of ingress) if (ip !== undefined) families.add(ip.includes(':') ? 'v6' : 'v4');
+  const hasOneTenant =
+    withVips.length > 0 && withVips.every(({ namespace }) => namespace === withVips[0]?.namespace);
+  return { families, hasOneTenant };
+}
+
+function sliceTargetsOf(slice: EndpointSlice, isPod: IsPod, view: ClusterView): SliceTargets {
+  const service = slice.service && view.services.get(slice.service);
+  const first = view.ownNode && slice.ready?.[0];
+  const isProxied = first !== undefined && service !== undefined && hasVip(service);
+  const isNeeded = isProxied && service.externalTrafficPolicy === 'Cluster';
+  const targets = isProxied || isSystemPod(slice) ? targetsOf(slice, service, isPod, view) : [];
+  return {
+    slice,
+    onlyOn: isNeeded ? undefined : view.ownNode?.name,
+    service,
+    family: first && familyOf(first.ip),
+    isProxied,
+    isNeeded,
+    hasRemotePods: targets.some(({ kind }) => kind === 'pod'),
+    groups: internGroups([...new Set(targets.map(groupOf))].join()),
+  };
+}
+
+function targetsOf(
+  slice: EndpointSlice,
+  sliceService: Service | undefined,
+  isPod: IsPod,
+  view: ClusterView,
+): readonly ProbeTarget[] {
+  const first = slice.ready?.[0];
+  if (view.ownNode === undefined || first === undefined) return [];
+  const service = sliceService && hasVip(sliceService) ? sliceService : undefined;
+  const pods = podsOf(slice, service?.externalTrafficPolicy === 'Cluster', isPod, view);
+  // A connection to a NodePort ends at one of the Service's endpoints.
+  const hasPods = pods.length > 0 || isPod(slice, first.ip, first.node && view.nodes.get(first.node));
+  return hasPods ? [...pods, ...nodePortsOf(service, familyOf(first.ip), view.ownNode)] : pods;
+}
+
+/** The limits on targets apply to each such group. */
+function groupOf({ kind, ip, namespace, isTcp }: ProbeTarget): string {
+  return `${kind} ${familyOf(ip)} ${namespace} ${isTcp}`;
+}
+
+/** The slices of a namespace share one list of groups, which saves memory. */
+const internGroups = memoize(MAX_TARGETS, (text) => (text === '' ? [] : text.split(',')));
+
+/** The first targets of each group, within `MAX_TARGETS_PER_NAMESPACE` and an equal share of `MAX_TARGETS`. */
+function* fairTargets(
+  bySlice: readonly SliceTargets[],
+  targetsIn: (slice: SliceTargets) => readonly ProbeTarget[],
+): Steps<readonly ProbeTarget[]> {
+  const slicesByGroup = new Map<string, SliceTargets[]>();
+  yield* eachInSteps(bySlice, (each) => {
+    for (const group of each.groups) {
+      const slices = slicesByGroup.get(group);
+      if (slices === undefined) slicesByGroup.set(group, [each]);
+      else if (slices.length < MAX_TARGETS_PER_NAMESPACE) slices.push(each);
+    }
+  });
+  const limit = Math.min(
+    MAX_TARGETS_PER_NAMESPACE,
+    Math.max(1, Math.floor(MAX_TARGETS / slicesByGroup.size)),
+  );
+  const all: ProbeTarget[] = [];
+  for (const [group, slices] of slicesByGroup) {
+    yield;
+    const targets = slices.values().flatMap(targetsIn);
+    all.push(...targets.filter((target) => groupOf(target) === group).take(limit));
+  }
+  return all;
 }
 
 type IsPod = (slice: EndpointSlice, ip: Ip, node: Node | undefined) => boolean;
@@ -142,12 +233,15 @@ type IsPod = (slice: EndpointSlice, ip: Ip, node: Node | undefined) => boolean;
  * Returns a test for whether an endpoint is a pod. A hand-written EndpointSlice can list any server, so its endpoints must be in their
  * Node's podCIDRs. That cannot be demanded if no controller writes slices and the CNI does not use podCIDRs.
  */
-function podTestOf(slices: readonly EndpointSlice[], nodes: ClusterView['nodes']): IsPod {
+function podTestOf({ hasController, ignoresCidrs }: ReturnType<typeof podRulesOf>): IsPod {
+  return (slice, ip, node) => slice.isMaintained ?? (ignoresCidrs || (isOnNode(ip, node) ?? !hasController));
+}
+
+function podRulesOf(slices: readonly EndpointSlice[], nodes: ClusterView['nodes']) {
   const hasController = slices.some(({ isMaintained }) => isMaintained);
   const isOutside = ({ ready = [] }: EndpointSlice) =>
     ready.some(({ ip, node }) => isOnNode(ip, node && nodes.get(node)) === false);
-  const ignoresCidrs = !hasController && slices.filter(isSystemPod).some(isOutside);
-  return (slice, ip, node) => slice.isMaintained ?? (ignoresCidrs || (isOnNode(ip, node) ?? !hasController));
+  return { hasController, ignoresCidrs: !hasController && slices.filter(isSystemPod).some(isOutside) };
 }
 
 /** Whether the IP is in the Node's podCIDRs, or the Node's own. Undefined if the Node has no podCIDR of that family. */
@@ -193,17 +287,14 @@ function nodePortsOf(service: Service | undefined, family: Family, ownNode: Node
     .flatMap(({ nodePort: port }) => (port === undefined ? [] : { ...common, port }));
 }
 
-function familyTargets(
-  family: Family,
-  all: readonly ProbeTarget[],
-  hasRemotePods: ReadonlyMap<Service, boolean>,
-) {
+function familyTargets(family: Family, all: readonly ProbeTarget[], needed: readonly SliceTargets[]) {
   const ofKind = (wanted: ProbeTarget['kind']) =>
     all.filter(({ kind, ip }) => kind === wanted && familyOf(ip) === family);
-  const needsRoutes = hasRemotePods.values().some((isRemote) => isRemote);
+  const isNeeded = needed.some((each) => each.family === family);
+  const needsRoutes = isNeeded && needed.some((each) => each.family === family && each.hasRemotePods);
   // If all Services are `Local`, tenants' pods get no test connections.
   const podsOfKind = (kind: ProbeTarget['kind']) =>
-    ofKind(kind).filter((pod) => hasRemotePods.size > 0 || isSystemPod(pod));
+    ofKind(kind).filter((pod) => isNeeded || isSystemPod(pod));
   return {
     remotePods: needsRoutes ? ofKind('pod') : [],
     sparePods: needsRoutes ? [] : podsOfKind('pod'),
@@ -212,9 +303,10 @@ function familyTargets(
   };
 }
 
-function selfContainedIn(hasRemotePods: readonly (readonly [Service, boolean])[]): readonly Ip[] {
+function selfContainedIn(needed: readonly SliceTargets[]): readonly Ip[] {
   const vipsOf = (wanted: boolean) => {
-    const services = hasRemotePods.flatMap(([service, isRemote]) => (isRemote === wanted ? service : []));
+    const slices = needed.filter(({ hasRemotePods }) => hasRemotePods === wanted);
+    const services = new Set(slices.flatMap(({ service }) => service ?? []));
     const ingress = fairOrder(services, ({ namespace }) => namespace).flatMap((service) => service.ingress);
     return new Set(ingress.flatMap(({ ip = '' }) => parseIp(ip) ?? []));
   };

@@ -187,7 +187,7 @@ export class HostAddressWatch {
           unservedStatus(address, `${describeOwner(owner)}; lbd uses it once that host no longer has it`),
         );
     }
-    return { free, withheld };
+    return { free: withheld.length === 0 ? desired : free, withheld };
   }
 
   /** The hosts' own addresses that lie in a pool's aggregate route. No advertised prefix may cover them. */

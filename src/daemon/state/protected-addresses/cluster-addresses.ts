@@ -3,11 +3,13 @@ import { poolAccessRefusal } from '../../../ipam/pool-access.ts';
 import { compilePools, isInPool, locate } from '../../../ipam/pools.ts';
 import type { ProtectedAddress } from '../../../ipam/types.ts';
 import { CLUSTER_SERVICE } from '../../../kube/cluster-identity.ts';
+import { hasSameSpec } from '../../../kube/status-patch.ts';
 import type { EndpointSlice, NamespaceLabels, Node, NodeName, Service } from '../../../kube/types.ts';
 import { isSameList } from '../../../lib/comparison.ts';
 import { isServed, type ServedClasses } from '../../../lib/compat.ts';
 import { fairOrder } from '../../../lib/fair-share.ts';
 import { hostPrefixOf, type Ip, type Prefix, unusableReason } from '../../../lib/ip.ts';
+import { LastResult } from '../../../lib/reuse/last-result.ts';
 import { PodNetworks } from './pod-networks.ts';
 
 /** The most externalIPs that lbd excludes from allocation. Beyond that, it ignores the newest Services of the largest namespaces. */
@@ -15,7 +17,8 @@ const MAX_EXTERNAL_IPS = 10_000;
 
 /** The Kubernetes objects from which the cluster's own addresses are derived. */
 export type ClusterObjects = {
-  readonly services: Iterable<Service>;
+  /** Should be the same array while they do not change. */
+  readonly services: readonly Service[];
   readonly served: ServedClasses;
   /** The pools, whose rules also apply to externalIPs. Must be the same array while they do not change. */
   readonly pools?: readonly PoolConfig[] | undefined;
@@ -28,8 +31,11 @@ export type ClusterObjects = {
 
 /** Finds the addresses that the cluster depends on: clusterIP ranges, pod networks, API servers and externalIPs. */
 export class ClusterAddresses {
-  #lastInputs: readonly unknown[] = [];
-  #addresses: readonly ProtectedAddress[] = [];
+  readonly #addresses = new LastResult<readonly ProtectedAddress[]>();
+  #services: readonly Service[] = [];
+  #withExternalIps: readonly Service[] = [];
+  /** Counts the changes of `#withExternalIps`, except those of their statuses, which lbd itself writes by the thousand. */
+  #specChanges = 0;
   readonly #podNetworks = new PodNetworks();
 
   /** The addresses that the cluster depends on. Returns the same array while nothing changes, which is cheap to check. */
@@ -37,18 +43,19 @@ export class ClusterAddresses {
     const { services, served, pools, namespaces, clusterIps, nodes, endpointSlices } = objects;
     const podNetworks = this.#podNetworks.of(nodes.values());
     const endpoints = endpointSlices.get(CLUSTER_SERVICE)?.addresses;
-    const withExternalIps: Service[] = [];
-    for (const service of services) if (service.externalIps !== undefined) withExternalIps.push(service);
+    if (services !== this.#services) this.#setServices(services);
     const rules = [served.loadBalancerClass, served.compat, pools, namespaces];
-    const inputs = [clusterIps, podNetworks, endpoints, ...rules, ...withExternalIps];
-    if (isSameList(inputs, this.#lastInputs)) return this.#addresses;
-    this.#lastInputs = inputs;
-    this.#addresses = [
+    return this.#addresses.of([clusterIps, podNetworks, endpoints, this.#specChanges, ...rules], () => [
       ...clusterNetworksOf(clusterIps, podNetworks),
       ...apiServerAddresses(endpoints ?? []),
-      ...externalIpAddresses(capExternalIps(withExternalIps), served, reservationCheckOf(objects)),
-    ];
-    return this.#addresses;
+      ...externalIpAddresses(capExternalIps(this.#withExternalIps), served, reservationCheckOf(objects)),
+    ]);
+  }
+
+  #setServices(services: readonly Service[]): void {
+    const withExternalIps = services.filter(({ externalIps }) => externalIps !== undefined);
+    if (!isSameList(withExternalIps, this.#withExternalIps, hasSameSpec)) this.#specChanges += 1;
+    [this.#services, this.#withExternalIps] = [services, withExternalIps];
   }
 }
 

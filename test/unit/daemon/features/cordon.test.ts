@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { combineFeatures, type FeatureHost } from '../../../../src/daemon/controllers/feature.ts';
 import { cordonFeature } from '../../../../src/daemon/features/cordon/feature.ts';
-import type { Service } from '../../../../src/kube/types.ts';
+import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 
 const IP = '192.0.2.1' as Ip;
-const TOO_LARGE = '192.0.2.2' as Ip;
+const TOO_LARGE = 'default/too-large' as ServiceKey;
 
 function featureWith({ local = {}, isListed = true, isCordoned = true, loss = '' }) {
   const core = {
@@ -23,7 +23,7 @@ function featureWith({ local = {}, isListed = true, isCordoned = true, loss = ''
       core,
       { connectionLoss: () => loss || undefined },
       { isForEgress: (service) => service?.name === 'egress' },
-      { exemptionOf: (ip) => (ip === TOO_LARGE ? 'too-large' : undefined) },
+      { omittedServices: new Set([TOO_LARGE]) },
     ),
   ]);
 }
@@ -46,11 +46,11 @@ test('a VIP follows a cordon only if all of its Services survive a move', () => 
     ({ ports: [{ protocol: 'TCP' }], ...fields }) as unknown as Service;
   assert.ok(followsCordon(IP, [service(), service()]));
   assert.ok(!followsCordon(IP, []));
-  assert.ok(!followsCordon(TOO_LARGE, [service()]));
   for (const fields of [
     { ports: [{ protocol: 'TCP' }, { protocol: 'UDP' }] },
     { isSticky: true },
     { name: 'egress' },
+    { key: TOO_LARGE },
   ])
     assert.ok(!followsCordon(IP, [service(), service(fields)]));
 });

@@ -55,7 +55,7 @@ test("Cilium's placeholder needs no label, and stands for both IP families", () 
     assert.equal(placed(PLACEHOLDER, ['n1'], ip), 'n1');
     assert.equal(placed(PLACEHOLDER, [], ip), 'no nodeName');
   }
-  assert.equal(new EndpointCounts('n1').count([PLACEHOLDER])(KEY, 'v6')?.anywhere, 1);
+  assert.equal(new EndpointCounts('n1').count(new Map([[KEY, PLACEHOLDER]]))(KEY, 'v6')?.anywhere, 1);
   assert.equal(PLACEHOLDER.ready, undefined, 'lbd must never connect to it');
   assert.equal(slice([NODELESS], {}).service, undefined);
 });

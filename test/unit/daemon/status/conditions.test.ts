@@ -36,6 +36,8 @@ class Bench {
   isAllocator = true;
   /** How often the writer compared all Services. */
   looks = 0;
+  /** What the source reports as changed. Undefined: all Services. */
+  changed: readonly ServiceKey[] | undefined;
   now = 1_000_000;
   readonly #tick: (ms: number) => void;
   readonly #wanted = new WantedConditions();
@@ -52,7 +54,7 @@ class Bench {
           : { kind: 'served', location: `on ${host}` };
       };
       const conditionsOf = (each: Service) => this.#wanted.of(each, allocationOf(each.key), whereOf);
-      return this.isAllocator ? { services: this.store, conditionsOf } : undefined;
+      return this.isAllocator ? { services: this.store, changed: this.changed, conditionsOf } : undefined;
     },
     write: async ({ key }, changes) => {
       this.writes.push({ key, changes, at: this.now });
@@ -116,6 +118,22 @@ test('Announced becomes True as soon as a host answers, and a steady cluster is 
   });
   for (let minute = 0; minute < 10; minute++) await bench.pass(60_000);
   assert.equal(bench.writes.length, 2);
+});
+
+test('in a large cluster, a changed Service is compared at once, and the others a little later', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const bench = new Bench((ms) => t.mock.timers.tick(ms));
+  const others = Array.from({ length: 998 }, (_, index) => service(`other-${index}`, { type: 'ClusterIP' }));
+  await bench.put(web, service('db', { status: ['192.0.2.2'] }), ...others).pass(100);
+  const announced = () => ['web', 'db'].map((name) => bench.conditions(name)?.[ANNOUNCED]?.status);
+  bench.changed = [];
+  await bench.pass(500);
+  bench.hosts.set('192.0.2.1', 'a1').set('192.0.2.2', 'a1');
+  bench.changed = [web.key];
+  await bench.pass(500);
+  assert.deepEqual(announced(), ['True', undefined]);
+  await bench.pass(1_200);
+  assert.deepEqual(announced(), ['True', 'True']);
 });
 
 test('the hosts in the messages follow moves at one write a second', async (t) => {

@@ -62,6 +62,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     vipModes: {
       availabilityOf: () => undefined,
       isRouted: () => false,
+      generation: 0,
       classify: () => ({
         isBooting: false,
         isDrained: false,

@@ -296,7 +296,7 @@ class ToldHost {
       linkStatus: () => this.#virtual.linkStatus(this.#kernel),
     };
     const endpoints = new EndpointCounts('h1');
-    const endpointsOf = () => endpoints.count(slices.values());
+    const endpointsOf = () => endpoints.count(slices);
     const deps = standInDeps(config);
     this.reconciler = new Reconciler({
       ...deps,

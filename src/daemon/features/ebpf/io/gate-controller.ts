@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Move } from '../../../../election/effects.ts';
 import { hasCilium } from '../../../../iface/host/ebpf-proxy.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
+import { isSameSet } from '../../../../lib/comparison.ts';
 import { type Ip, parseIp } from '../../../../lib/ip.ts';
 import type { TableWriter } from '../../../../nft/io/installed-tables.ts';
 import { KernelQueue } from '../../../../nft/io/kernel-queue.ts';
@@ -167,6 +168,10 @@ export class GateController implements Controller, Gate {
     this.#queue.scheduleNow();
   }
 
+  get omittedServices(): ReadonlySet<ServiceKey> {
+    return this.#omitted;
+  }
+
   exemptionOf(vip: Ip): ReturnType<Gate['exemptionOf']> {
     const agent = this.#report?.agent;
     if (agent === undefined && this.#omitted.size === 0) return undefined;
@@ -258,7 +263,7 @@ export class GateController implements Controller, Gate {
       placeOf: (vip: Ip) => ({ ...this.#placeOf(vip), arrivedAtS: this.#arrivals.get(vip) }),
     };
     const { services, omitted } = await runInSlices(planTracking(input));
-    this.#omitted = omitted;
+    if (!isSameSet(omitted, this.#omitted)) this.#omitted = omitted;
     const vips = new Set(addresses.map(({ ip }) => ip));
     this.#arrivals = new Map(this.#arrivals.entries().filter(([vip]) => vips.has(vip)));
     if (JSON.stringify({ services, isComplete }) === JSON.stringify(this.#wanted.tracked)) return;

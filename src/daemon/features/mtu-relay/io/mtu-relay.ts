@@ -7,7 +7,7 @@ import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
 import { problem } from '../../../messages/problems/problem.ts';
-import type { VipPlan } from '../../../plan/vip-plan.ts';
+import { routedVipsOf, type VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
 import { type NicPeers, peersByNic } from '../../common/nic-peers.ts';
 import { type RelayGroups, receivedVips, relayGroups } from '../relay-groups.ts';
@@ -55,7 +55,7 @@ export class MtuRelay implements Controller {
 
   apply(plan: VipPlan): void {
     // A host without routed VIPs schedules no work.
-    const hasRouted = plan.addresses.some(({ kind }) => kind === 'virtual');
+    const hasRouted = routedVipsOf(plan).length > 0;
     if (hasRouted || this.#plan !== undefined || this.#isInherited) this.#lifecycle.schedule();
     this.#plan = hasRouted ? plan : undefined;
   }

@@ -30,6 +30,7 @@ function placementWithoutNodes(wasOnlyNode: boolean, cluster: Partial<PlacementD
       routed: { presentVips: () => new Set([VIP]) },
       vipModes: {
         isRouted: () => true,
+        generation: 0,
         classify: (inputs) => ({
           ...deps.vipModes.classify(inputs),
           isDrained: true,

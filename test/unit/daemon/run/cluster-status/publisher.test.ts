@@ -76,6 +76,16 @@ test('a state that always changes is written at a limited rate', async () => {
   assert.equal(world.writes.length, MAX_WRITE_BURST + 100 * MAX_WRITES_PER_SECOND);
 });
 
+test('hasBudget is false while the rate limit would delay a write', async () => {
+  const { world, publisher, run } = setUp();
+  assert.equal(publisher.hasBudget, true);
+  await run(100_000, () => String(world.nowMs));
+  await publisher.tick();
+  assert.equal(publisher.hasBudget, false);
+  world.nowMs += 1_000 / MAX_WRITES_PER_SECOND;
+  assert.equal(publisher.hasBudget, true);
+});
+
 test('a large state is written less often', async () => {
   const { world, run } = setUp();
   await run(300_000, () => String(world.nowMs), {

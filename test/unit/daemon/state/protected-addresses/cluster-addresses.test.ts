@@ -54,12 +54,18 @@ test('an externalIP is protected, and only Services of lbd that list it may requ
   ]);
 });
 
-test('of() returns the same array until a Service with externalIPs changes', () => {
+test('of() returns the same array until a Service with externalIPs changes more than its status', () => {
   const needs = new ClusterAddresses();
   const gateway = service('gateway', { externalIps: [ip('192.0.2.1')] });
   const before = needs.of({ ...NOTHING, services: [gateway] });
   assert.equal(needs.of({ ...NOTHING, services: [service('web'), gateway] }), before);
-  assert.notEqual(needs.of({ ...NOTHING, services: [{ ...gateway }] }), before);
+  const withVip = {
+    ...gateway,
+    resourceVersion: '99',
+    ingress: service('web', { status: ['192.0.2.1'] }).ingress,
+  };
+  assert.equal(needs.of({ ...NOTHING, services: [withVip] }), before);
+  assert.notEqual(needs.of({ ...NOTHING, services: [{ ...withVip, labels: { team: 'a' } }] }), before);
 });
 
 test('of more than 10,000 externalIPs, those of the oldest Services count', () => {

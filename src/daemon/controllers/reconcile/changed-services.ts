@@ -1,0 +1,60 @@
+import type { Claim, WantedVip } from '../../../election/types.ts';
+import type { Allocation } from '../../../ipam/types.ts';
+import type { EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import { changesBetween } from '../../../lib/reuse/list-changes.ts';
+import { ListIndex } from '../../../lib/reuse/list-index.ts';
+import type { UnservedService } from '../../plan/eligible-nodes.ts';
+import type { PlannedVip } from '../../plan/vip-plan.ts';
+
+/** The state that a Service's conditions depend on, as far as each item concerns only one Service or one VIP. */
+export type ServiceLists = {
+  readonly services: readonly Service[];
+  readonly slices: readonly EndpointSlice[];
+  readonly allocations: readonly Allocation[];
+  readonly unserved: readonly UnservedService[];
+  readonly planned: readonly PlannedVip[];
+  readonly wanted: readonly WantedVip[];
+  readonly claims: readonly Claim[];
+};
+
+/** Finds the Services that a change concerns, by comparing the lists with those of the last call. */
+export class ChangedServices {
+  readonly #allocations = new ListIndex(({ service }: Allocation) => service);
+  readonly #planned = new ListIndex(({ ip }: PlannedVip) => ip);
+  #last: ServiceLists | undefined;
+
+  /** Returns undefined at the first call, when any Service may have changed. */
+  update(lists: ServiceLists): ReadonlySet<ServiceKey> | undefined {
+    const last = this.#last;
+    this.#last = lists;
+    this.#allocations.update(lists.allocations);
+    this.#planned.update(lists.planned);
+    if (last === undefined) return undefined;
+    const vips = [...changed(last.wanted, lists.wanted), ...changed(last.claims, lists.claims)];
+    const planned = [
+      ...changed(last.planned, lists.planned),
+      ...vips.flatMap(({ ip }) => this.#planned.get(ip)),
+    ];
+    return new Set([
+      ...changed(last.services, lists.services).map(({ key }) => key),
+      ...changed(last.slices, lists.slices).flatMap(({ service }) => service ?? []),
+      ...changed(last.allocations, lists.allocations).map(({ service }) => service),
+      ...changed(last.unserved, lists.unserved).map(({ key }) => key),
+      ...planned.flatMap(({ services }) => services as readonly ServiceKey[]),
+    ]);
+  }
+
+  allocationOf(service: ServiceKey): Allocation | undefined {
+    return this.#allocations.get(service)[0];
+  }
+
+  plannedVipAt(ip: Ip): PlannedVip | undefined {
+    return this.#planned.get(ip)[0];
+  }
+}
+
+function changed<Item>(before: readonly Item[], after: readonly Item[]): readonly Item[] {
+  const { added, removed } = changesBetween(before, after);
+  return [...removed, ...added];
+}
