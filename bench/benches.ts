@@ -16,6 +16,7 @@ export const BENCHES: Readonly<Record<string, () => Promise<Bench>>> = {
   cost: () => import('./cost.ts'),
   decoders: () => import('./decoders.ts'),
   egress: () => import('./egress.ts'),
+  events: () => import('./events.ts'),
   'first-light': () => import('./first-light.ts'),
   'gossip-wire': () => import('./gossip-wire.ts'),
   harm: () => import('./harm.ts'),
