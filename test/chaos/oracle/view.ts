@@ -163,8 +163,14 @@ function ranked(
     return { ...best, allowed: names(bestTier), delayedBy: [] };
   if (awaitsFailback(model, seen, vip, best.allowed))
     return { allowed: names(bestTier), required: [], delayedBy: vip.holders };
+  // Neither a failback nor a cordon moves a VIP from a ready node to a NotReady one.
+  const staysAwayFrom = (hosts: readonly Host[]) =>
+    hosts.every(({ node }) => node.notReady) && vip.holders.some((name) => !model.host(name).node.notReady);
+  if (staysAwayFrom(preferred) && preferred.length < bestTier.length)
+    return { allowed: names(bestTier), required: [], delayedBy: [] };
   const isCordoned = ({ node }: Host) => Boolean(node.cordoned) && followsCordon(model, vip);
-  const uncordoned = names(lowest(preferred, (host) => Number(isCordoned(host))));
+  const targets = lowest(preferred, (host) => Number(isCordoned(host)));
+  const uncordoned = names(staysAwayFrom(targets) ? preferred : targets);
   // The same delay applies to a cordoned host that has taken over.
   if (awaitsFailback(model, seen, vip, uncordoned)) return { ...best, delayedBy: vip.holders };
   return { ...best, owners: uncordoned, delayedBy: [] };
