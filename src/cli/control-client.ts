@@ -25,6 +25,8 @@ import { IS_FROM_NPM } from '../lib/version.ts';
 import { RequestTimeout, request } from './control-request.ts';
 
 const REQUEST_TIMEOUT_MS = 5_000;
+/** For commands and their progress. lbd carries a command out even after lbctl has given up, so lbctl waits for a slow host. */
+const COMMAND_TIMEOUT_MS = 60_000;
 
 const MAX_ERROR_LENGTH = 1_000;
 
@@ -111,7 +113,7 @@ export async function fetchDrain(
   detail: 'with connections' | 'addresses only',
 ): Promise<DrainStatus> {
   const query = detail === 'with connections' ? '?connections' : '';
-  return asDrainStatus(socket, await send(socket, 'GET', `/v1/drain${query}`, REQUEST_TIMEOUT_MS));
+  return asDrainStatus(socket, await send(socket, 'GET', `/v1/drain${query}`, COMMAND_TIMEOUT_MS));
 }
 
 /** Starts a drain, undrain or rebalance, and resolves once it has begun. Throws if gossip is off. */
@@ -119,11 +121,17 @@ export async function startCommand(
   socket: string,
   name: 'drain' | 'undrain' | 'rebalance',
 ): Promise<DrainStatus & Partial<RebalanceStatus>> {
-  return asDrainStatus(socket, await send(socket, 'POST', `/v1/${name}`, REQUEST_TIMEOUT_MS));
+  return asDrainStatus(socket, await send(socket, 'POST', `/v1/${name}`, COMMAND_TIMEOUT_MS));
 }
 
 export function fetchRebalance(socket: string): Promise<RebalanceStatus> {
-  return requestDocument(socket, 'GET', '/v1/rebalance', ({ kept }) => Array.isArray(kept));
+  return requestDocument(
+    socket,
+    'GET',
+    '/v1/rebalance',
+    ({ kept }) => Array.isArray(kept),
+    COMMAND_TIMEOUT_MS,
+  );
 }
 
 /** Makes the daemon forget a host that was removed from the cluster, and release its IPs. Throws if the daemon refuses. */
@@ -151,8 +159,9 @@ async function requestDocument<Document>(
   method: 'GET' | 'POST',
   path: string,
   hasContent: (response: Readonly<Record<string, unknown>>) => boolean,
+  timeoutMs = method === 'POST' ? COMMAND_TIMEOUT_MS : REQUEST_TIMEOUT_MS,
 ): Promise<Document> {
-  const response = parseJson(await send(socket, method, path, REQUEST_TIMEOUT_MS));
+  const response = parseJson(await send(socket, method, path, timeoutMs));
   if (isRecord(response) && response['version'] === STATUS_VERSION && hasContent(response))
     return response as Document;
   throw incompatibleServerError(socket);
@@ -220,7 +229,9 @@ async function send(
   if (socket === '')
     throw new LbdError('control.no-socket', '--socket: expected the path of a socket, got ""');
   const response = await request(socket, method, path, timeoutMs).catch((thrown: unknown) => {
-    throw toControlError(thrown, socket, thrown instanceof RequestTimeout ? timeoutMs : undefined);
+    throw thrown instanceof RequestTimeout
+      ? timeoutError(socket, method, timeoutMs)
+      : toControlError(thrown, socket);
   });
   const { status, body } = response;
   if (status === 200) return body;
@@ -244,11 +255,14 @@ function rejectionOf(status: number, path: string, body: string): LbdError | und
   return new LbdError('control.request-refused', error.slice(0, MAX_ERROR_LENGTH), { fields: { path } });
 }
 
-function toControlError(thrown: unknown, socket: string, timedOutMs?: number): LbdError {
-  const [code, message] =
-    timedOutMs !== undefined
-      ? ['control.timeout', `lbd did not respond on ${socket} within ${timedOutMs / 1000} s; ${STATUS_HINT}`]
-      : explainErrno((thrown as NodeJS.ErrnoException).code, thrown, socket);
+function timeoutError(socket: string, method: 'GET' | 'POST', timeoutMs: number): LbdError {
+  const outcome = method === 'POST' ? ', but may still carry out the command' : '';
+  const message = `lbd did not respond on ${socket} within ${timeoutMs / 1000} s${outcome}; ${STATUS_HINT}`;
+  return new LbdError('control.timeout', message, { fields: { socket } });
+}
+
+function toControlError(thrown: unknown, socket: string): LbdError {
+  const [code, message] = explainErrno((thrown as NodeJS.ErrnoException).code, thrown, socket);
   return new LbdError(code, message, { fields: { socket } });
 }
 

@@ -55,11 +55,16 @@ export class ControlServer {
     // By default, Node.js checks timeouts only every 30 s. A few slow clients could block all others for that long.
     const options = { requestTimeout, connectionsCheckingInterval: requestTimeout / 5 };
     this.#server = createServer(options, (request, response) => {
-      serveRequest(request, response, api, this.#queue).catch((error: unknown) => {
-        if (error instanceof ControlRefusal) return respond(response, error.status, { error: error.message });
-        logger.error({ path: request.url, error: errorText(error) }, 'control.request-failed');
-        respond(response, 500, { error: errorText(error) });
-      });
+      // A client that waits for lbd is not idle. On a slow host, it must still learn the outcome of its command.
+      const socket = request.socket.setTimeout(0);
+      serveRequest(request, response, api, this.#queue)
+        .catch((error: unknown) => {
+          if (error instanceof ControlRefusal)
+            return respond(response, error.status, { error: error.message });
+          logger.error({ path: request.url, error: errorText(error) }, 'control.request-failed');
+          respond(response, 500, { error: errorText(error) });
+        })
+        .finally(() => socket.setTimeout(limits.idleTimeoutMs));
     });
     limitConnections(this.#server, limits.maxConnections);
     // A client may half-close after the request, as `socat` does, and must still get the response.

@@ -7,6 +7,7 @@ import { createConnection, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { ControlRefusal } from '../../../../../src/daemon/messages/control-refusal.ts';
 import {
   type ControlApi,
@@ -326,6 +327,14 @@ test('a client beyond the limit replaces the newest of those that are waiting in
   turn.resolve({});
   assert.equal((await third).code, 200);
   assert.match(await textFrom(first), /^HTTP\/1\.1 200/);
+});
+
+test('a client gets the response to a command that takes longer than the idle timeout', async (t) => {
+  const commands = { '/v1/drain': () => sleep(2 * QUICK.idleTimeoutMs, { drained: true }) };
+  const limits = { ...QUICK, requestTimeoutMs: 60_000 };
+  const socket = await connect(t, await listening(t, STATUS, { limits, commands }));
+  socket.write('POST /v1/drain HTTP/1.0\r\n\r\n');
+  assert.match(await textFrom(socket), /^HTTP\/1\.1 200.*"drained":true/s);
 });
 
 test('a client that half-closes the connection after the request gets its response', async (t) => {
