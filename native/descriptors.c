@@ -2,6 +2,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <poll.h>
 #include <string.h>
 
 /* The kernel's SCM_MAX_FD. */
@@ -109,4 +110,13 @@ napi_value close_on_exec(napi_env env, napi_callback_info info) {
   struct text arguments = {.length = 0};
   append(&arguments, "%d, F_SETFD", (int)fd);
   return throw_system(env, "fcntl", &arguments, number);
+}
+
+/* pollErrors(fd): returns the conditions that poll(2) always reports (POLLERR, POLLHUP, POLLNVAL), or 0. Does not wait. */
+napi_value poll_errors(napi_env env, napi_callback_info info) {
+  struct call call;
+  double fd = 0;
+  if (!read_call(env, info, &call) || !read_integer(&call, 0, "fd", 0, INT32_MAX, &fd)) return NULL;
+  struct pollfd polled = {.fd = (int)fd, .events = 0, .revents = 0};
+  return number_value(env, poll(&polled, 1, 0) > 0 ? polled.revents : 0);
 }

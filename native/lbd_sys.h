@@ -178,6 +178,7 @@ napi_value send_descriptor(napi_env env, napi_callback_info info);
 napi_value send_descriptors_fd(napi_env env, napi_callback_info info);
 napi_value receive_descriptors_fd(napi_env env, napi_callback_info info);
 napi_value close_on_exec(napi_env env, napi_callback_info info);
+napi_value poll_errors(napi_env env, napi_callback_info info);
 
 /* ---- receive.c */
 

@@ -85,6 +85,7 @@ static const struct {
     {"sendDescriptorsOnFd", send_descriptors_fd},
     {"receiveDescriptorsOnFd", receive_descriptors_fd},
     {"closeOnExec", close_on_exec},
+    {"pollErrors", poll_errors},
     {"startPolling", start_polling},
     {"stopPolling", stop_polling},
     {"watchWritable", watch_writable},

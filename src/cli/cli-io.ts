@@ -12,6 +12,8 @@ export type CliIo = {
   readonly terminal?: () => TerminalSize | undefined;
   /** Prompts the user and resolves with the typed line, or undefined at end of input. Absent if the session is not interactive. */
   readonly prompt?: (question: string) => Promise<string | undefined>;
+  /** Makes the process exit when the reader of its output does, even if it has nothing to write. For commands that never end. */
+  readonly exitWithReader?: () => Promise<void>;
   /** True if other commands run concurrently in this process, so this command must not block the event loop. */
   readonly isConcurrent?: boolean;
 };
@@ -40,8 +42,9 @@ export function reportFailure(program: string, thrown: unknown, io: CliIo): numb
  * other write error, such as a full disk, it exits with 1. `name` is the program name.
  */
 export function processIo(name: string): CliIo {
+  const exitSilently = (): void => process.exit(process.exitCode ?? EXIT_OK);
   const exitOnClosedPipe = (error: NodeJS.ErrnoException): void => {
-    if (error.code === 'EPIPE') process.exit(process.exitCode ?? EXIT_OK);
+    if (error.code === 'EPIPE') exitSilently();
   };
   process.stdout.on('error', (error) => {
     exitOnClosedPipe(error);
@@ -60,6 +63,9 @@ export function processIo(name: string): CliIo {
     // Any non-empty NO_COLOR disables colour (https://no-color.org).
     colour: process.stdout.isTTY === true && !process.env['NO_COLOR'] && process.env['TERM'] !== 'dumb',
     terminal: () => terminalSize(process.stdout),
+    exitWithReader: async () => {
+      if (!process.stdout.isTTY) (await import('./closed-output.ts')).watchOutput(exitSilently);
+    },
     ...(isatty(STDIN_FD) ? { prompt } : {}),
   };
 }

@@ -49,6 +49,8 @@ export type NativeAddon = {
   /** Waits for a message if `socket` is a blocking one. */
   receiveDescriptorsOnFd(socket: number, buffer: Uint8Array, flags: number): Uint8Array | undefined;
   closeOnExec(fd: number): void;
+  /** Returns the bits POLLERR, POLLHUP and POLLNVAL of the descriptor. The writing end of a pipe has POLLERR once no reader is left. */
+  pollErrors(fd: number): number;
   startPolling(
     handle: SocketHandle,
     onEvent: (kind: number, payload: unknown) => void,
@@ -123,6 +125,7 @@ const FUNCTION_NAMES: readonly (keyof NativeAddon)[] = [
   'sendDescriptorsOnFd',
   'receiveDescriptorsOnFd',
   'closeOnExec',
+  'pollErrors',
   'startPolling',
   'stopPolling',
   'watchWritable',

@@ -229,6 +229,7 @@ async function followEvents(
   const { subject } = scope;
   let { next, start } = firstResponse ?? { next: 0, start: '' };
   let isUnreachable = firstResponse === undefined;
+  await io.exitWithReader?.();
   while (signal?.aborted !== true) {
     await sleep(FOLLOW_POLL_MS, undefined, signal && { signal }).catch(() => {});
     try {

@@ -33,6 +33,7 @@ export async function watchStatus(
     : io.terminal?.() === undefined
       ? logView(io, verbose)
       : ttyView(io, options);
+  await io.exitWithReader?.();
   let lastResponseMs = Date.now();
   let hasResponded = false;
   while (signal?.aborted !== true) {
