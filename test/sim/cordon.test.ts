@@ -75,8 +75,12 @@ scenario('a VIP stays while its move has a cost, and explain says so', {}, ({ wo
   world.run(MOVE_MS);
   set(0, CORDONED);
   const ip = ips.find((each) => world.client.judge.holder(each) === 0) ?? assert.fail();
-  const [owner] = explainAddress(world.host(1).process?.election.ownership.inspect() ?? assert.fail(), ip);
-  assert.match(owner?.reason ?? '', /cordoned, but a move could disturb/);
+  const [owner] = explainAddress(
+    world.host(1).process?.election.ownership.inspect() ?? assert.fail(),
+    ip,
+    'flows break',
+  );
+  assert.match(owner?.reason ?? '', /cordoned, but the VIP stays: after a move, flows break/);
   world.followsCordon = true;
   world.want(ips);
   world.run(MOVE_MS);

@@ -95,6 +95,8 @@ export type Features = {
   /** The feature's metrics. They are exported only on hosts with gossip. */
   metrics(): readonly Metric[];
   explainService(service: Service): ServiceDetails;
+  /** What a move of these Services' VIP would cost, if `followsCordon()` is false for them. */
+  moveCost(users: readonly Service[]): string | undefined;
   /** The feature's part of `lbctl explain` for a VIP. `client` has the same family as `ip`. */
   explainAddress(ip: Ip, owner: string | undefined, client: Client | undefined): AddressDetails;
   /** Returns a lookup of each Service's `lbd.io/Egress` condition (null for none). Call this once, and use it for all Services. */
@@ -137,6 +139,7 @@ export function combineFeatures(features: readonly Feature[]): Features {
     problems: (ownerOf) => features.flatMap((feature) => feature.problems?.(ownerOf) ?? []),
     metrics: () => features.flatMap((feature) => feature.metrics?.() ?? []),
     explainService: (service) => mergeResults((feature) => feature.explainService?.(service)),
+    moveCost: (users) => firstResult((feature) => feature.moveCost?.(users)),
     explainAddress: (...args) => mergeResults((feature) => feature.explainAddress?.(...args)),
     egressConditions: () => firstResult((feature) => feature.egressConditions?.()) ?? (() => null),
     countConnections: async () => firstResult((feature) => feature.countConnections?.()),

@@ -60,7 +60,13 @@ import {
   unplacedLayer2Vips,
   unusableSubnets,
 } from '../status/election-status.ts';
-import { type AddressDetails, type Client, explain, singleOwnerClientStatus } from '../status/explain.ts';
+import {
+  type AddressDetails,
+  type Client,
+  explain,
+  servicesUsing,
+  singleOwnerClientStatus,
+} from '../status/explain.ts';
 import { failingHostsLookup } from '../status/failing-hosts.ts';
 import { unmanagedStatus } from '../status/left-alone-status.ts';
 import type { MigrationSources } from '../status/migration-status.ts';
@@ -467,7 +473,8 @@ export class StatusReporter {
           ? membersOfRoutedVip(ip, reconciler.vipPlan, idle, { failure, isHeld: ownStatus.state === 'held' })
           : [];
       }
-      return election?.ownership.rolesOf(ip) ?? [];
+      const users = servicesUsing(ip, { services: cluster.services(), allocations: reconciler.allocations });
+      return election?.ownership.rolesOf(ip, features.moveCost(users)) ?? [];
     };
     const { allocator } = cluster.status();
     const explanation = explain(subject, {

@@ -132,7 +132,10 @@ export function findService(subject: string, services: ReadonlyMap<ServiceKey, S
   throw new ControlRefusal(404, `expected one Service, got ${keys.length}: ${keys.slice(0, 10).join(', ')}`);
 }
 
-function servicesUsing(ip: Ip, { services, allocations }: ExplainSources): readonly Service[] {
+export function servicesUsing(
+  ip: Ip,
+  { services, allocations }: Pick<ExplainSources, 'services' | 'allocations'>,
+): readonly Service[] {
   const users = allocations.filter((one) => one.kind !== 'refused' && one.addresses.includes(ip));
   return users.flatMap(({ service }) => services.get(service) ?? []);
 }

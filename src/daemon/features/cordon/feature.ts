@@ -28,13 +28,27 @@ export function cordonFeature(
   };
   core.changes.onAny(['claims', 'members', 'host-answers'], update);
   // UDP flows, kube-proxy's affinity records and outgoing connections do not follow a VIP.
-  const survivesMove = (service: Service) =>
-    service.ports.every(({ protocol }) => protocol === 'TCP') &&
-    !service.isSticky &&
-    !context.isForEgress(service) &&
-    !gate.omittedServices.has(service.key);
+  const costOfMove = (service: Service): string | undefined => {
+    const { key, ports, isSticky } = service;
+    const port = ports.find(({ protocol }) => protocol !== 'TCP');
+    if (port !== undefined)
+      return `flows to ${port.protocol} port ${port.port} of ${key} could reach other pods`;
+    if (isSticky) return `clients of ${key} would lose their session affinity`;
+    if (context.isForEgress(service)) return `outgoing connections with the egress IP of ${key} could break`;
+    if (gate.omittedServices.has(key))
+      return `connections to ${key} would be reset: its ports exceed the limit of lbd's eBPF program`;
+    return undefined;
+  };
+  const moveCost = (users: readonly Service[]): string | undefined =>
+    users.length === 0
+      ? 'the traffic of an [[address]] would reach another server'
+      : users
+          .values()
+          .map(costOfMove)
+          .find((cost) => cost !== undefined);
   return {
-    followsCordon: (_ip, users) => users.length > 0 && users.every(survivesMove),
+    followsCordon: (_ip, users) => moveCost(users) === undefined,
+    moveCost,
     placementInputs: () => [gate.omittedServices],
     controllers: [{ apply: update }],
     facts: () => ({ isCordoned: state === 'cordoned', isCordonExempt: state === 'exempt' }),

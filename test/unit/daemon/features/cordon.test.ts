@@ -54,3 +54,19 @@ test('a VIP follows a cordon only if all of its Services survive a move', () => 
   ])
     assert.ok(!followsCordon(IP, [service(), service(fields)]));
 });
+
+test('moveCost() names the Service and what a move would cost it', () => {
+  const { moveCost } = featureWith({});
+  const web = { key: 'shop/web', ports: [{ protocol: 'TCP', port: 443 }] } as unknown as Service;
+  const costWith = (fields: object) => moveCost([web, { ...web, key: 'shop/dns' as ServiceKey, ...fields }]);
+  assert.equal(costWith({}), undefined);
+  for (const [fields, cost] of [
+    [{ ports: [...web.ports, { protocol: 'UDP', port: 53 }] }, /UDP port 53 of shop\/dns/],
+    [{ ports: [{ protocol: 'SCTP', port: 3868 }] }, /SCTP port 3868 of shop\/dns/],
+    [{ isSticky: true }, /shop\/dns .*session affinity/],
+    [{ name: 'egress' }, /egress IP of shop\/dns/],
+    [{ key: TOO_LARGE }, /default\/too-large .*eBPF/],
+  ] as const)
+    assert.match(costWith(fields) ?? '', cost);
+  assert.match(moveCost([]) ?? '', /\[\[address]]/);
+});
