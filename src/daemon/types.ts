@@ -63,6 +63,8 @@ export type StatusDocument = {
       readonly error: string | undefined;
     };
   };
+  /** Absent if no Node is cordoned or NotReady, or lbd has not listed the Nodes. Neither is a problem of lbd. */
+  readonly nodes?: NodeStates;
   readonly pools: readonly PoolStatus[];
   readonly services: readonly ServiceStatus[];
   /** LoadBalancer Services that lbd does not manage; absent if none. `count` is their total, and `services` may be truncated. */
@@ -88,6 +90,9 @@ export type StatusDocument = {
   readonly ebpf?: EbpfStatus;
   readonly problems: readonly Problem[];
 };
+
+/** The sorted names of the cluster's Nodes in each state, as the API server last reported them. */
+export type NodeStates = { readonly cordoned: readonly string[]; readonly notReady: readonly string[] };
 
 export type EbpfStatus = {
   /** `detaching`: the key is off, and the program stays until the connections that depend on it have ended. */

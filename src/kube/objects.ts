@@ -444,6 +444,7 @@ export function nodeItem(raw: unknown): Item<Node> | undefined {
       externalIps: addressesOf(status['addresses'], 'ExternalIP'),
       ...(podNetworks.length === 0 ? {} : { podNetworks }),
       ready: isTrue('Ready'),
+      ...(conditions.some(({ type }) => type === 'Ready') && !isTrue('Ready') ? { isNotReady: true } : {}),
       ...(bootId === undefined ? {} : { bootId }),
       networkUnavailable: isTrue('NetworkUnavailable'),
       isOutOfService: fullListOf(recordOf(object['spec'])['taints'])

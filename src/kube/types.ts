@@ -205,6 +205,8 @@ export type Node = {
   /** spec.podCIDRs, if the cluster assigns them. */
   readonly podNetworks?: readonly Prefix[];
   readonly ready: boolean;
+  /** kubectl shows the Node as NotReady: it has the condition Ready, which is not true. A new Node may have none yet. */
+  readonly isNotReady?: true;
   /** The kernel boot ID that kubelet last reported. */
   readonly bootId?: string;
   readonly networkUnavailable: boolean;

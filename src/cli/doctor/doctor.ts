@@ -38,6 +38,7 @@ import {
 } from './findings.ts';
 import { diagnoseHost, type FreeSpace } from './host.ts';
 import { diagnoseMembers } from './members.ts';
+import { diagnoseNodes } from './nodes.ts';
 import { diagnoseOthers, hasRoutingDaemon, portConflictFinding } from './others.ts';
 import { tracePath } from './path.ts';
 import { listeners, ownerOf, type Program, runningPrograms } from './processes.ts';
@@ -222,6 +223,7 @@ async function diagnoseWithConfig(
   return [
     diagnosis,
     diagnoseApiServer(config, access, observedHost?.host.ownAddresses, isolationCause),
+    ...(status === undefined ? [] : diagnoseNodes(status)),
     fromDaemon('Members', ({ election }) => diagnoseMembers(election, problems, memberProbes)),
     diagnoseOthers(
       programs,

@@ -1,4 +1,5 @@
 import { migrationText } from '../../daemon/messages/migration-text.ts';
+import { nodeStateText } from '../../daemon/messages/node-states.ts';
 import { withoutSymptoms } from '../../daemon/messages/problems/root-causes.ts';
 import {
   isPending,
@@ -102,6 +103,7 @@ function headerRows(document: StatusDocument, context: RenderContext): readonly 
       )
       .map((one) => [`  ${one.resource}`, reflectorCell(one)]),
     ...(hasCluster(document) ? [['  allocator', allocatorCell(kubernetes, context)]] : []),
+    ...nodeRows(document),
     ...(document.election === undefined ? [] : [['  gossip', membersCell(document.election)]]),
     ...networkRows(document.election?.networks),
     ...ifVerbose([...conflictCheckRows(document.conflictCheckMs), ...routedLinkRows(document.virtual)]),
@@ -111,6 +113,12 @@ function headerRows(document: StatusDocument, context: RenderContext): readonly 
     ['  config', `${config.file} (digest ${config.digest}), loaded ${formatAge(config.loadedMsAgo)} ago`],
     ...(config.configMap === undefined ? [] : [['  ConfigMap', configMapCell(config.configMap)]]),
   ];
+}
+
+/** The row for cordoned and NotReady Nodes. Shown only if there are any. */
+function nodeRows(document: StatusDocument): readonly (readonly Cell[])[] {
+  const text = joinReasons([nodeStateText(document, 'notReady'), nodeStateText(document, 'cordoned')]);
+  return text === undefined ? [] : [['  Nodes', { text, style: 'yellow' }]];
 }
 
 /** True if the problem list already explains a failing Kubernetes watch. Objects missing from a relist are always in that list. */

@@ -71,6 +71,7 @@ import { failingHostsLookup } from '../status/failing-hosts.ts';
 import { unmanagedStatus } from '../status/left-alone-status.ts';
 import type { MigrationSources } from '../status/migration-status.ts';
 import { migrationStatus } from '../status/migration-status.ts';
+import { nodeStates } from '../status/node-states.ts';
 import {
   countsByPool,
   type PoolSources,
@@ -317,6 +318,7 @@ export class StatusReporter {
       },
       config,
       kubernetes,
+      ...nodeStates(cluster.nodes().values()),
       pools: poolStatuses,
       services: statuses,
       ...unmanagedStatus(leftAlone, this.#daemon.config().kubernetes),

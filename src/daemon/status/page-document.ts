@@ -5,6 +5,7 @@ import type { AddressStatus } from '../../iface/types.ts';
 import type { Family, Ip } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
 import { downReasonText } from '../messages/gossip-messages.ts';
+import { nodeStateLabels } from '../messages/node-states.ts';
 import { kindOf } from '../messages/problems/problem-codes.ts';
 import { withoutSymptoms } from '../messages/problems/root-causes.ts';
 import { joinReasons, poolNoteOf, reasonOf, stateOf } from '../messages/service-reason.ts';
@@ -248,11 +249,11 @@ export class PageContent {
 
   /** The rows for the hosts, with dead and suspect hosts first. */
   #hostRows(): readonly PageHost[] {
-    const { host, lbd, kubernetes, election, addresses } = this.#status;
+    const { host, lbd, kubernetes, election, addresses, nodes } = this.#status;
     const { holder, self } = kubernetes.allocator;
     if (election === undefined) {
       const heldCount = addresses.filter(({ heldSinceMs }) => heldSinceMs !== undefined).length;
-      const notes = self ? [ALLOCATOR_NOTE] : [];
+      const notes = [...nodeStateLabels(nodes, host.nodeName), ...(self ? [ALLOCATOR_NOTE] : [])];
       const { name, uptimeMs: sinceMs } = host;
       return [{ name, state: 'alive', sinceMs, addresses: heldCount, version: lbd.version, notes }];
     }
@@ -262,6 +263,7 @@ export class PageContent {
       const notes = [
         ...(downReason === undefined ? [] : [downReason]),
         ...(member.drained && member.isStopping !== true ? ['drained'] : []),
+        ...nodeStateLabels(nodes, member.node),
         ...(member.udpLost ? ['reachable over TCP only'] : []),
         ...(member.drift === undefined ? [] : [`configuration differs: ${member.drift}`]),
         ...(name === holder || (member.isSelf && self) ? [ALLOCATOR_NOTE] : []),

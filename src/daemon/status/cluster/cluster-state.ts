@@ -3,6 +3,7 @@
 import { memoize } from '../../../lib/memoize.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../../lib/steps.ts';
 import { REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../../messages/gossip-messages.ts';
+import { nodeStateLabels } from '../../messages/node-states.ts';
 import { kindOf } from '../../messages/problems/problem-codes.ts';
 import type { MemberStatus, StatusDocument } from '../../types.ts';
 import { problemsOfMember } from '../election-problems.ts';
@@ -44,6 +45,10 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
   const reportOf = new Map(reports.map((report) => [report.name, report]));
   // `status.problems` has only the first few of each kind.
   const statusOf = new Map(status.election?.members.map((member) => [member.name, member]));
+  const nodeStatesOf = (node: string): Pick<ClusterHost, 'nodeStates'> => {
+    const nodeStates = nodeStateLabels(status.nodes, node);
+    return nodeStates.length === 0 ? {} : { nodeStates };
+  };
   const hosts = yield* mapInSteps(members, (member): ClusterHost => {
     const { name, node, state, drained, isStopping, version, configDigest, configMap } = member;
     const report = reportOf.get(name);
@@ -59,6 +64,7 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
       ...(nodes?.has(node) !== false && { node }),
       state,
       ...(drained && isStopping !== true && { drained }),
+      ...nodeStatesOf(node),
       version,
       configDigest,
       ...(configMap !== undefined && { configMapRevision: configMap }),
@@ -77,7 +83,14 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
     hosts: [
       ...hosts,
       ...unknownNodes.map(
-        (node): ClusterHost => ({ name: node, node, state: 'unknown', health: 'unknown', problems: [] }),
+        (node): ClusterHost => ({
+          name: node,
+          node,
+          state: 'unknown',
+          ...nodeStatesOf(node),
+          health: 'unknown',
+          problems: [],
+        }),
       ),
     ],
     nodesWithoutLbd,

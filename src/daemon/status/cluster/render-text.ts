@@ -21,7 +21,7 @@ export function renderClusterStatus(status: ClusterStatus): string {
     rejectionLines(status),
     table(['HOST', 'STATE', 'HEALTH', 'VERSION', 'SHARED CONFIG', 'CONFIGMAP'], hosts, (host) => [
       host.name,
-      host.drained ? `${host.state}, drained` : host.state,
+      [host.state, ...(host.drained ? ['drained'] : []), ...(host.nodeStates ?? [])].join(', '),
       host.health,
       host.version,
       host.configDigest?.slice(0, 8),

@@ -56,6 +56,8 @@ export type ClusterHost = {
   /** `unknown`: lbd may run there, but the allocator has no gossip, has just started, is isolated, or has another key. */
   readonly state: MemberStatus['state'] | 'unknown';
   readonly drained?: true;
+  /** `NotReady` and `cordoned`, as far as they apply to the host's Node. Absent if neither does. */
+  readonly nodeStates?: readonly string[];
   readonly version?: string;
   /** The digest of the settings that all hosts must share. */
   readonly configDigest?: string;

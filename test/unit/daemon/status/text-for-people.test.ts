@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
+import { diagnosesDocument, hasErrors, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
 import { diagnoseMembers } from '../../../../src/cli/doctor/members.ts';
+import { diagnoseNodes } from '../../../../src/cli/doctor/nodes.ts';
 import { renderStatus } from '../../../../src/cli/render/render-status.ts';
 import { problem, problemList } from '../../../../src/daemon/messages/problems/problem.ts';
 import { clusterStateOf } from '../../../../src/daemon/status/cluster/cluster-state.ts';
@@ -12,9 +13,11 @@ import {
 } from '../../../../src/daemon/status/cluster/host-report.ts';
 import { renderClusterStatus } from '../../../../src/daemon/status/cluster/render-text.ts';
 import { problemsOfMember } from '../../../../src/daemon/status/election-problems.ts';
+import { nodeStates } from '../../../../src/daemon/status/node-states.ts';
 import { PageContent } from '../../../../src/daemon/status/page-document.ts';
 import { serviceStatuses } from '../../../../src/daemon/status/status.ts';
 import type { MemberStatus, Problem, StatusDocument } from '../../../../src/daemon/types.ts';
+import { nodeItem } from '../../../../src/kube/objects.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { plainPaint } from '../../../../src/lib/text/table.ts';
 import { electionStatus, member, owner } from '../../cli/support/election-status.ts';
@@ -106,4 +109,58 @@ test('a VIP outside every pool is marked, and the status ConfigMap lists it firs
       [vips[0], undefined],
     ],
   );
+});
+
+/** The status of edge-1, if the Node of edge-2 has this `spec.unschedulable` and that of edge-3 this condition Ready. */
+function statusWithNodes(unschedulable: boolean, ready: string | undefined): StatusDocument {
+  const nodes = [
+    { name: 'edge-2', spec: { unschedulable }, conditions: [{ type: 'Ready', status: 'True' }] },
+    { name: 'edge-3', spec: {}, conditions: ready === undefined ? [] : [{ type: 'Ready', status: ready }] },
+  ].map(({ name, spec, conditions }) => {
+    const metadata = { name, uid: name, resourceVersion: '1' };
+    return nodeItem({ metadata, spec, status: { conditions } })?.value ?? assert.fail();
+  });
+  return { ...statusWith({}, []), ...nodeStates(nodes) };
+}
+
+test('every output shows a cordoned and a NotReady Node', () => {
+  const status = statusWithNodes(true, 'Unknown');
+  assert.deepEqual(status.nodes, { cordoned: ['edge-2'], notReady: ['edge-3'] });
+  assert.match(renderStatus(status, plainPaint), /^ {2}Nodes +edge-3 is NotReady; edge-2 is cordoned$/m);
+  const doctorText = renderDiagnoses(diagnoseNodes(status), plainPaint);
+  assert.match(doctorText, /^WARNING +Nodes +edge-3 is NotReady; edge-2 is cordoned$/m);
+  assert.ok(!hasErrors(diagnoseNodes(status)));
+  assert.deepEqual(
+    pageOf(status)
+      .hosts.rows.slice(1)
+      .map(({ notes }) => notes),
+    [['cordoned'], ['NotReady']],
+  );
+  assert.match(published(status).text, /^edge-2 +alive, cordoned +ok /m);
+  assert.match(published(status).text, /^edge-3 +alive, NotReady /m);
+});
+
+test('a cordon leaves status and doctor ok', () => {
+  const status = statusWithNodes(true, 'True');
+  assert.match(renderStatus(status, plainPaint), /^edge-1: ok/);
+  assert.deepEqual(diagnosesDocument(diagnoseNodes(status)).sections, [
+    { title: 'Nodes', state: 'ok', summary: 'edge-2 is cordoned', findings: [] },
+  ]);
+});
+
+test('ready Nodes, and new ones without conditions, are not mentioned', () => {
+  for (const ready of ['True', undefined]) {
+    const status = statusWithNodes(false, ready);
+    assert.doesNotMatch(renderStatus(status, plainPaint), /Nodes/);
+    assert.deepEqual(diagnoseNodes(status), []);
+  }
+});
+
+test('without the API server, status says that the state of a Node is the last known one', () => {
+  const status = statusWithNodes(false, 'False');
+  const text = renderStatus(
+    { ...status, kubernetes: { ...status.kubernetes, reachable: false } },
+    plainPaint,
+  );
+  assert.match(text, /edge-3 is NotReady \(last known state\)/);
 });
