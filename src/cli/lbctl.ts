@@ -339,7 +339,7 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
     .command('doctor')
     .about(
       'diagnose this host, or the path to one VIP',
-      'Checks the host and its network. With a subject, follows the path from the VIP to its pods.',
+      'Checks the host and its network, and connects to a few of its VIPs. With a subject, follows the path from the VIP to its pods.',
       'Changes nothing. Exits with 1 if it finds an error.',
     )
     .example('lbctl doctor', 'lbctl doctor web -n shop')

@@ -637,6 +637,10 @@ export type ServiceTraffic = {
   readonly unreachable?: readonly { readonly node: string; readonly ready: number }[];
   /** A sample of the ready endpoints of the TCP ports. Absent if this host cannot connect to them directly. */
   readonly pods?: readonly PodTarget[];
+  /** The Service has `externalTrafficPolicy: Local`, so pods see the IPs of clients. */
+  readonly isLocal?: true;
+  /** The Service has `loadBalancerSourceRanges`. */
+  readonly hasSourceRanges?: true;
 };
 
 export type PodTarget = {

@@ -40,6 +40,7 @@ import { diagnoseHost, type FreeSpace } from './host.ts';
 import { diagnoseMembers } from './members.ts';
 import { diagnoseNodes } from './nodes.ts';
 import { diagnoseOthers, hasRoutingDaemon, portConflictFinding } from './others.ts';
+import { diagnoseOwnVips, TRAFFIC_TITLE, testOwnVips } from './own-vips.ts';
 import { tracePath } from './path.ts';
 import { listeners, ownerOf, type Program, runningPrograms } from './processes.ts';
 import { probeMembers } from './reach.ts';
@@ -136,10 +137,9 @@ async function diagnose(socket: string, file: string, sources: DoctorSources): P
     ...firstSections,
     ...(await diagnoseWithConfig(socket, checked, daemon, programs, sources)),
   ];
-  return [
-    ...diagnoses,
-    ...otherProblems(notShownIn(diagnoses, status?.problems ?? []), hasErrors(diagnoses)),
-  ];
+  // Dead VIPs are an effect, and a warning of the daemon may name their cause.
+  const isAfterError = hasErrors(diagnoses.filter(({ title }) => title !== TRAFFIC_TITLE));
+  return [...diagnoses, ...otherProblems(notShownIn(diagnoses, status?.problems ?? []), isAfterError)];
 }
 
 export function notShownIn(
@@ -170,7 +170,7 @@ async function diagnoseWithConfig(
   // Checks with a timeout must not overlap work that blocks the event loop, such as parsing a large routing table or running a program.
   const observed = await observeHost(config);
   const cilium = await readCiliumSettings(observed);
-  const [access, memberProbes, vipProbes, kubeProxy] = await Promise.all([
+  const [access, memberProbes, vipProbes, vipTests, kubeProxy] = await Promise.all([
     checkAccess({
       config: config.kubernetes,
       node: config.host.node,
@@ -182,6 +182,7 @@ async function diagnoseWithConfig(
     }),
     probeMembers(status?.election?.members ?? []),
     status === undefined ? [] : probeVips(socket, vipsToProbe(status)),
+    status === undefined ? [] : testOwnVips(socket, status),
     sources.kubeProxyMode(),
   ]);
   // Suppress the warning that routed VIPs are not advertised. The daemon reports that itself, and knows the other hosts' routes.
@@ -233,6 +234,7 @@ async function diagnoseWithConfig(
       cilium?.ok ? cilium.value : undefined,
     ),
     fromDaemon('Wire', () => diagnoseWire(vipProbes, observedHost?.host.hasIpvs === true)),
+    ...(isolationCause === undefined ? diagnoseOwnVips(vipTests) : []),
     ...(returnPath === undefined ? [] : [fromDaemon(RETURN_PATH_TITLE, () => returnPath)]),
     ...(routers === undefined ? [] : [routers]),
   ];

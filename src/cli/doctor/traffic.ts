@@ -9,7 +9,7 @@ import { type ConnectFailure, tryConnect } from './reach.ts';
 
 const MAX_PORTS_TESTED = 8;
 
-type PortTest = {
+export type PortTest = {
   readonly service: string;
   readonly port: number;
   readonly failure: ConnectFailure | undefined;
@@ -53,7 +53,12 @@ export function diagnoseTraffic(vip: Ip, tests: readonly PortTest[], proxy?: Exp
   return { title, summary: `${ports}; from a node, this tests ${testedScope}`, findings };
 }
 
-function failingHop(vip: Ip, { service, port, failure, pods }: PortTest, proxy: string): Finding | undefined {
+/** Names the hop at which a connection failed; undefined if it succeeded. */
+export function failingHop(
+  vip: Ip,
+  { service, port, failure, pods }: PortTest,
+  proxy: string,
+): Finding | undefined {
   if (failure === undefined) return undefined;
   const [namespace, name] = service.split('/');
   const kubectl = `kubectl -n ${namespace}`;

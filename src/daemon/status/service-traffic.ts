@@ -8,7 +8,12 @@ const MAX_SAMPLED_PODS = 4;
 
 /** Summarizes a Service's endpoints. `ownNode` is undefined on a host that is not a node, and so has no route to pods. */
 export function trafficOf(
-  { key, ports }: Pick<Service, 'key' | 'ports'>,
+  {
+    key,
+    ports,
+    externalTrafficPolicy,
+    sourceRanges,
+  }: Pick<Service, 'key' | 'ports'> & Partial<Pick<Service, 'externalTrafficPolicy' | 'sourceRanges'>>,
   allSlices: ReadonlyMap<string, EndpointSlice>,
   ownNode?: string,
 ): ServiceTraffic {
@@ -18,10 +23,16 @@ export function trafficOf(
     endpoints += count;
     if (isReady) ready += count;
   }
-  if (ownNode === undefined || slices.some((slice) => slice.isCiliumPlaceholder))
-    return { ports, endpoints, ready };
+  const traffic: ServiceTraffic = {
+    ports,
+    endpoints,
+    ready,
+    ...(externalTrafficPolicy === 'Local' && { isLocal: true }),
+    ...(sourceRanges !== undefined && { hasSourceRanges: true }),
+  };
+  if (ownNode === undefined || slices.some((slice) => slice.isCiliumPlaceholder)) return traffic;
   const tcpPorts = ports.filter(({ protocol }) => protocol === 'TCP').slice(0, MAX_SAMPLED_PORTS);
-  return { ports, endpoints, ready, pods: tcpPorts.flatMap((port) => samplePods(port, slices, ownNode)) };
+  return { ...traffic, pods: tcpPorts.flatMap((port) => samplePods(port, slices, ownNode)) };
 }
 
 /** Takes a pod of this node, which answers without the CNI's routes, and then those of other nodes. */

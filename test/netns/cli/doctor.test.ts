@@ -145,6 +145,39 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     assert.deepEqual(await cluster.holders(ip), [owner]);
   });
 
+  test('a cordoned and a NotReady Node are shown, and are no error', async () => {
+    const cordon = (unschedulable: boolean) =>
+      cluster.lab.api.expect(
+        'PATCH',
+        '/api/v1/nodes/h2',
+        { spec: { unschedulable } },
+        'application/merge-patch+json',
+      );
+    await cluster.setReady([h3], false);
+    await cordon(true);
+    await using _end = undo(async () => {
+      await Promise.all([cordon(false), cluster.setConditions([h3], {})]);
+      for (const host of cluster.hosts)
+        await sees(cluster.lbd(host), 'healthy Nodes', ({ nodes }) => nodes === undefined);
+    });
+    await sees(cluster.lbd(h1), 'both Nodes', ({ nodes }) => nodes?.cordoned.length === 1);
+    await finds(h1, /^WARNING +Nodes +h3 is NotReady; h2 is cordoned$/);
+    assert.doesNotMatch(await doctor(h1), /^ERROR/m);
+  });
+
+  test('all VIPs of the host are dead', async () => {
+    const { addresses } = await cluster.lab.api.waitForAddresses('web');
+    const owner = await cluster.ownerOf(addresses[0] ?? '');
+    assert.match(await doctor(owner), /^ok +Traffic +1 VIP .* 1 accepted/m);
+    const rule = `ip daddr ${addresses[0]} tcp dport != 7946 reject with tcp reset`;
+    await owner.run([
+      'nft',
+      `table ip dead { chain output { type filter hook output priority -200; ${rule}; }; }`,
+    ]);
+    await using _end = undo(() => owner.run(['nft', 'delete table ip dead']));
+    await finds(owner, /^ERROR +Traffic +default\/web: /);
+  });
+
   test('no ready endpoint', async () => {
     await cluster.setEndpoints('web', []);
     const { services } = await sees(

@@ -76,3 +76,9 @@ test('tryConnect() recognises a closed port', async () => {
   await once(server.close(), 'close');
   assert.equal((await tryConnect(ip('127.0.0.1'), port))?.isRefused, true);
 });
+
+test('trafficOf() says whether a Service may treat clients and nodes differently', () => {
+  const service = { ...SERVICE, externalTrafficPolicy: 'Local', sourceRanges: [] } as const;
+  const { isLocal, hasSourceRanges } = trafficOf(service, new Map());
+  assert.deepEqual([isLocal, hasSourceRanges], [true, true]);
+});

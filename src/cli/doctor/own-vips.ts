@@ -1,0 +1,121 @@
+/**
+ * Doctor's section on whether this host's VIPs accept connections. It tries a few, as `lbctl doctor SERVICE` tries one. An error means
+ * that this host serves nothing. One broken application, or a Service that does not admit this host, must not cause one.
+ */
+
+import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
+import type { Explanation, StatusDocument } from '../../daemon/types.ts';
+import { LbdError } from '../../lib/errors.ts';
+import type { Ip } from '../../lib/ip.ts';
+import { fetchExplanation } from '../control-client.ts';
+import { plural } from '../render/text.ts';
+import { type Diagnosis, type Finding, finding } from './findings.ts';
+import { tryConnect } from './reach.ts';
+import { failingHop, type PortTest, testPorts } from './traffic.ts';
+
+export const TRAFFIC_TITLE = 'Traffic';
+/** The most VIPs that doctor asks the daemon about. Some turn out to have no TCP port. */
+export const MAX_CANDIDATES = 8;
+/** The most VIPs that doctor connects to, all at once. */
+export const MAX_VIPS_TRIED = 4;
+
+type VipTest = {
+  readonly ip: Ip;
+  /** `filtered`: the connection failed, but those of clients may succeed. */
+  readonly outcome: 'accepts' | 'filtered' | 'fails';
+  readonly ports: readonly PortTest[];
+  readonly proxy: Explanation['proxy'];
+};
+
+/** Connects to a few of the VIPs that this host holds for Services with a TCP port and a ready endpoint. */
+export async function testOwnVips(
+  socket: string,
+  status: StatusDocument,
+  connect = tryConnect,
+): Promise<readonly VipTest[]> {
+  const candidates = await Promise.all(candidatesOf(status).map((ip) => describeVip(socket, ip)));
+  const tried = candidates.flat().slice(0, MAX_VIPS_TRIED);
+  return Promise.all(
+    tried.map(async ({ ip, services, proxy }): Promise<VipTest> => {
+      const ports = await testPorts(ip, services, connect);
+      // Many Services list a port that their pods do not use, so one open port is enough.
+      if (ports.some(({ failure }) => failure === undefined)) return { ip, outcome: 'accepts', ports, proxy };
+      const isFiltered = (test: PortTest) =>
+        services.some((service) => service.name === test.service && mayRejectOnlyNodes(service, test, proxy));
+      return { ip, outcome: ports.every(isFiltered) ? 'filtered' : 'fails', ports, proxy };
+    }),
+  );
+}
+
+/** This host's VIPs, taken from each namespace in turn, so that one tenant does not fill the sample. */
+function candidatesOf({ addresses, services }: StatusDocument): readonly Ip[] {
+  const held = new Set(addresses.flatMap(({ ip, state }) => (state === 'held' ? ip : [])));
+  // An [[address]] has no namespace, and its own health check. A Service with a remark often has no endpoint, so it comes last.
+  const vips = services
+    .filter(({ name }) => name.includes('/'))
+    .flatMap(({ name, addresses: ips, reason }) =>
+      ips
+        .filter((ip) => held.has(ip))
+        .map((ip) => ({ ip, namespace: name.split('/')[0], hasRemark: reason !== undefined })),
+    );
+  const sorted = [...Map.groupBy(vips, ({ namespace }) => namespace).values()]
+    .flatMap((ofNamespace) => ofNamespace.map((vip, turn) => ({ ...vip, turn })))
+    .sort((one, other) => Number(one.hasRemark) - Number(other.hasRemark) || one.turn - other.turn);
+  return [...new Set(sorted.map(({ ip }) => ip))].slice(0, MAX_CANDIDATES);
+}
+
+/** The VIP with those of its Services that should accept a TCP connection. Empty if there are none. */
+async function describeVip(socket: string, ip: Ip) {
+  try {
+    const { services: all, proxy } = await fetchExplanation(socket, ip);
+    const services = all.filter(
+      ({ traffic }) =>
+        traffic !== undefined &&
+        traffic.ready > 0 &&
+        traffic.ports.some(({ protocol }) => protocol === 'TCP'),
+    );
+    return services.length === 0 ? [] : [{ ip, services, proxy }];
+  } catch (error) {
+    if (!(error instanceof LbdError)) throw error;
+    return [];
+  }
+}
+
+/** Whether a failed connection from this host is no evidence that the Service is broken. */
+function mayRejectOnlyNodes(
+  { traffic, egress }: Explanation['services'][number],
+  { pods }: PortTest,
+  proxy: Explanation['proxy'],
+): boolean {
+  // The port of a Service that exists for its egress IP is often a placeholder.
+  if (traffic?.hasSourceRanges || egress !== undefined) return true;
+  // A NetworkPolicy can tell clients from nodes only if pods see the client's IP. Otherwise kube-proxy gives both the node's.
+  const keepsClientIp = traffic?.isLocal === true || proxy !== undefined;
+  return keepsClientIp && (pods?.some(({ failure }) => failure !== undefined) ?? true);
+}
+
+/** Builds the section. There is none if no VIP could be tried. Pure. */
+export function diagnoseOwnVips(tests: readonly VipTest[]): readonly Diagnosis[] {
+  if (tests.length === 0) return [];
+  const { accepts = [], filtered = [], fails = [] } = Object.groupBy(tests, ({ outcome }) => outcome);
+  const remark =
+    filtered.length === 0
+      ? ''
+      : `; ${filtered.map(({ ip }) => ip).join(', ')} may admit only clients, so test from outside`;
+  const summary = `${plural(tests.length, 'VIP')} of this host tried: ${accepts.length} accepted a TCP connection${remark}`;
+  const severity = accepts.length === 0 && isFaultOfHost(fails) ? 'error' : 'warning';
+  return [{ title: TRAFFIC_TITLE, summary, findings: fails.flatMap((test) => failureOf(test, severity)) }];
+}
+
+/** A single application does not explain the failures if several Services fail, or if a VIP fails although its pods accept. */
+function isFaultOfHost(failed: readonly VipTest[]): boolean {
+  const ports = failed.flatMap((test) => test.ports);
+  const hasHealthyPods = ({ pods = [] }: PortTest) =>
+    pods.length > 0 && pods.every(({ failure }) => failure === undefined);
+  return new Set(ports.map(({ service }) => service)).size > 1 || ports.some(hasHealthyPods);
+}
+
+function failureOf({ ip, ports: [port], proxy }: VipTest, severity: Finding['severity']): readonly Finding[] {
+  const hop = port && failingHop(ip, port, proxyName(proxy));
+  return hop === undefined ? [] : [finding(severity, `${port?.service}: ${hop.text}`, `lbctl doctor ${ip}`)];
+}
