@@ -34,7 +34,7 @@ const FAILED_CHECK = 'health check {check} fails on this host: {reason}';
 /** Typical values of `{reason}`, by code and variant, where the message says little without one. Other components produce them. */
 const EXAMPLE_REASONS: Readonly<Record<string, readonly string[]>> = {
   'address-certificate expiry': ['expires in {time}', 'has expired'],
-  'address-conflict': ['{machine} answers for it', '{machine} claims it too'],
+  'address-conflict': ['{machine} answers for it', '{machine} uses it too'],
   'address-disputed': ['{machine} answers for it too, for {time}'],
   'check-fails': [FAILED_CHECK, 'health check {check} does not pass on {hosts}'],
   'check-fails-everywhere': [FAILED_CHECK],

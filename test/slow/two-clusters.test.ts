@@ -148,7 +148,7 @@ describe('two clusters with the same pool in one network', { skip: SKIP }, () =>
 /** Checks that status and an Event of the cluster name the other machine and say what to do. */
 async function isTold(cluster: Neighbour, owner: LabHost, other: LabHost): Promise<void> {
   const advice = new RegExp(
-    `${macOf(other)}.* claims .*separate the pools.*request a different VIP.*lbd.io/addresses`,
+    `${macOf(other)}.* uses .*separate the pools.*request a different VIP.*lbd.io/addresses`,
   );
   const { reason } = await inState(cluster.lbd(owner), VIP, 'conflict');
   assert.match(reason ?? '', advice);

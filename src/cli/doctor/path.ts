@@ -194,7 +194,7 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
   if (isRouted(address)) return healthyDiagnosis(`routed, on ${hosts ?? 'other hosts'}`);
   if (!gossips || owner === undefined) return healthyDiagnosis(`${host}, without gossip`);
   const since = owner.sinceMs === undefined ? '' : `, for ${formatAge(owner.sinceMs)}`;
-  return healthyDiagnosis(`${owner.owner}, epoch ${owner.epoch}${since}`);
+  return healthyDiagnosis(`${owner.owner}${since}`);
 }
 
 /** Returns a text that lists the hosts on which a routed VIP is configured; undefined if this host knows none. */

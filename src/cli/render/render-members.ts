@@ -27,7 +27,7 @@ export function renderMembers(election: ElectionOverview, paint: Paint, width?: 
   const revisionCell = ({ configMap = '-' }: MemberStatus): Cell =>
     configMap === (ownRevision ?? '-') ? configMap : { text: configMap, style: 'yellow' };
   const rows = members.map((member) => memberRow(member, hasConfigMap ? [revisionCell(member)] : []));
-  const subnetHeader = ['SEGMENT', 'OWN ADDRESS', 'STATE', 'NEIGHBOURS'];
+  const subnetHeader = ['SUBNET', 'OWN ADDRESS', 'STATE', 'NEIGHBOURS'];
   const blocks = [
     renderTable(memberHeader(hasConfigMap), rows, paint, width),
     renderTable(subnetHeader, election.segments.map(subnetRow), paint, width),

@@ -9,12 +9,12 @@ export type OwnerColumns = {
 };
 
 export const OWNER_COLUMNS: OwnerColumns = {
-  header: ['OWNER', dispensable('EPOCH'), dispensable('SINCE'), dispensable('STANDBY')],
+  header: ['OWNER', dispensable('SINCE'), dispensable('STANDBY')],
   cells: (owner) => {
-    if (owner === undefined) return ['-', '-', '-', '-'];
-    const { epoch, sinceMs, heir: standby } = owner;
+    if (owner === undefined) return ['-', '-', '-'];
+    const { sinceMs, heir: standby } = owner;
     const since = sinceMs === undefined ? '-' : formatAge(sinceMs);
-    return [ownerCell(owner), epoch === 0 ? '-' : String(epoch), since, standby ?? '-'];
+    return [ownerCell(owner), since, standby ?? '-'];
   },
 };
 

@@ -349,7 +349,7 @@ function eventFor(
     case 'rival-heard':
       return warning(
         'AddressConflict',
-        `${vipReport.other ?? report.mac} claims ${report.ip}, which is announced ${where}: ${CONFLICT_ADVICE}`,
+        `${vipReport.other ?? report.mac} also uses ${report.ip}, which is announced ${where}: ${CONFLICT_ADVICE}`,
       );
     case 'add-failed':
       return warning('NotAnnounced', `${report.ip} could not be added ${where}: ${report.reason}`);

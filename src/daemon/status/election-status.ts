@@ -302,7 +302,7 @@ function withObservedFaults(state: OwnershipState, status: OwnerStatus): OwnerSt
   const silentVip = state.silentVips.get(ip);
   if (silentVip !== undefined) {
     const retryNote = silentVip.moves > 0 ? '; a move did not help, so lbd waits before the next one' : '';
-    const reason = `${owner} claims it, but ARP or NDP probes get no answer${retryNote}`;
+    const reason = `${owner} owns it, but ARP or NDP probes get no answer${retryNote}`;
     return { ...status, reason, isSilent: true };
   }
   const meta = status.state === 'theirs' ? state.members().get(owner as MemberName)?.meta : undefined;
@@ -313,7 +313,7 @@ function withObservedFaults(state: OwnershipState, status: OwnerStatus): OwnerSt
     return { ...status, reason, isInConflict: true };
   }
   if (!meta.facts.defendedVips?.has(ip)) return status;
-  const reason = `another machine claims it too; ${owner} keeps it and defends it; ${hint}`;
+  const reason = `another machine uses it too; ${owner} keeps it and defends it; ${hint}`;
   return { ...status, reason, isDefended: true };
 }
 

@@ -115,7 +115,7 @@ function carrierReason(vips: Layer2Vips, { target }: HeldVip): string | undefine
 
 function conflictReason(ip: Ip, vip: HeldVip, nameOf: NameOf): string | undefined {
   if (vip.conflict === undefined || !hasConflict(vip)) return undefined;
-  return `${nameOf(vip.conflict.mac, ip)} claims it too; this host keeps it and defends it: ${CONFLICT_ADVICE}`;
+  return `${nameOf(vip.conflict.mac, ip)} uses it too; this host keeps it and defends it: ${CONFLICT_ADVICE}`;
 }
 
 /** A message for the operator if another member has answered for the VIP for longer than a hand-over takes. */

@@ -31,11 +31,11 @@ export const MOVE_REASONS = {
   rebalance: 'ranked lower in a rebalance',
   // The next four reasons are reported only by the VIP's previous owner, because other hosts cannot know them.
   'kernel-refused': 'could not add the VIP: its kernel rejected it',
-  unconfirmed: 'could not add the VIP again: no neighbour in the subnet confirmed its claim',
+  unconfirmed: 'could not add the VIP again: no neighbour in the subnet confirmed it as the owner',
   requested: 'was asked for a hand-over',
   superseded: 'lost contact with the new owner, for example in a pause or a partition',
   // Other hosts use the next two generic reasons when they do not know why the previous owner released the VIP.
-  released: 'released its claim; its own log has the cause',
+  released: 'released the VIP; its own log has the cause',
   unknown: 'may have logged the cause; this host does not know it',
 } as const;
 

@@ -26,7 +26,7 @@ describe('a live owner whose VIP does not answer', { skip: SKIP }, () => {
     for (const host of cluster.hosts) await filterArp(host, ip);
     await cluster.lbd(owner).waitForLog('gossip.no-answer', { name: owner.name });
     const next = await cluster.ownerOf(ip, { but: [owner] });
-    const detail = new RegExp(`${next.name} claims .*move .*not help`);
+    const detail = new RegExp(`${next.name} owns .*move .*not help`);
     for (const host of cluster.hosts)
       await waitForProblem(cluster.lbd(host), 'address-silent', { address: ip, detail });
     const { services } = await cluster.lbd(owner).status();

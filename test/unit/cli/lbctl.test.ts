@@ -102,7 +102,7 @@ test('lbctl addresses shows the VIPs as a table and as JSON', async (context) =>
 });
 
 test('lbctl addresses has no line that is longer than the terminal is wide', async (context) => {
-  const reason = '02:00:00:00:00:07 claims it too; this host keeps it and defends it';
+  const reason = '02:00:00:00:00:07 uses it too; this host keeps it and defends it';
   const socket = await fakeDaemon(context, statusDocument({ addresses: [{ ...ADDRESS, reason }] }));
   const io = testIo();
   const terminal = () => ({ columns: 60, rows: 24 });
@@ -112,7 +112,7 @@ test('lbctl addresses has no line that is longer than the terminal is wide', asy
     .split('\n')
     .map(({ length }) => length);
   assert.ok(Math.max(...lengths) <= 60, io.stdout());
-  assert.match(io.stdout(), /claims it too/);
+  assert.match(io.stdout(), /uses it too/);
 });
 
 test('lbctl version shows the versions of lbctl and the daemon', async (context) => {

@@ -196,7 +196,7 @@ export const HOST_SYSTEM_PROBLEMS = {
   },
   'state-unwritten': {
     severity: 'warning',
-    text: { claims: 'claims and epochs would not survive a restart: {reason}', drain: '{reason}' },
+    text: { claims: 'lbd cannot save which host owns each VIP: {reason}', drain: '{reason}' },
     remedy: 'df /var/lib/lbd',
     meaning: 'lbd cannot write to its state directory. Traffic is not affected.',
     action: 'Free up disk space, or make the directory writable.',

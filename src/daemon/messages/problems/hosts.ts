@@ -38,7 +38,7 @@ export const HOST_PROBLEMS = {
     text: {
       member: '{host} does not answer probes for {address}< on {nic}>: {effect}',
       node: 'a node does not answer probes for {address}< on {nic}>: {effect}',
-      vip: "{host} does not answer this host's probes for {address}, but no second witness confirms that: the VIP stays there",
+      vip: "{host} does not answer this host's probes for {address}, but no other host confirms that: the VIP stays there",
     },
     remedy: 'ping -c 3 {address}',
     subjects: ['host', 'address', 'nic'],

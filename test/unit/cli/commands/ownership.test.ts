@@ -60,7 +60,7 @@ test('lbctl members lists the members with their problems', async (context) => {
     'edge-2              alive  1m5s   13ms  0.1.0    abcd0123       yes      0     UDP to or from it is blocked; configuration differs: pool "a" differs',
     'edge-3              dead   1h     -     0.1.0    abcd0123       -        0     its lbd exited',
     '',
-    'SEGMENT          OWN ADDRESS  STATE                                        NEIGHBOURS',
+    'SUBNET           OWN ADDRESS  STATE                                        NEIGHBOURS',
     '192.0.2.0/24     192.0.2.1    isolated, released its VIPs                  -',
     '2001:db8::/64    192.0.2.1    waiting for a neighbour to confirm its VIPs  edge-2, edge-3',
     '2001:db8:1::/64  192.0.2.1    no neighbour seen yet                        -',

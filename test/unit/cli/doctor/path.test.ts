@@ -77,7 +77,7 @@ test('tracePath() traces a VIP from its Service to its pods, up to the first fau
   assert.equal(
     await followed(),
     `ok Service default/web has the VIP 192.0.2.10, from pool "default"
-ok Owner edge-3, epoch 2, for 21s
+ok Owner edge-3, for 21s
 ok ARP/NDP only 02:00:00:00:00:0e answers, a NIC of edge-3
 ok Endpoints all 2 ready
 ok Traffic no TCP port to test

@@ -452,7 +452,7 @@ test('renderStatus() fits a healthy host into 80 columns and 24 lines, and has t
   const shown = lines(document);
   assert.ok(shown.length <= 24 && shown.every(({ length }) => length <= 80), shown.join('\n'));
   assert.deepEqual(renderStatus(document, plainPaint, { columns: 80, rows: 23 }).split('\n'), shown);
-  for (const detail of [/modprobe/, /arp_ignore/, /token/, /EPOCH/]) {
+  for (const detail of [/modprobe/, /arp_ignore/, /token/, /SINCE/]) {
     assert.doesNotMatch(shown.join('\n'), detail);
     assert.match(verboseLines(document).join('\n'), detail);
   }

@@ -105,7 +105,7 @@ const WORDS: readonly (readonly [report: Report, told: string | undefined])[] = 
   ],
   [
     { kind: 'rival-heard', ip: X, mac: MAC, ifIndex: ETH0 },
-    `Warning AddressConflict: 02:00:00:00:00:99 claims 192.0.2.10, which is announced on eth0 of edge-1: ${CONFLICT_ADVICE}`,
+    `Warning AddressConflict: 02:00:00:00:00:99 also uses 192.0.2.10, which is announced on eth0 of edge-1: ${CONFLICT_ADVICE}`,
   ],
   [
     { kind: 'add-failed', ip: X, ifIndex: ETH0, reason: 'EPERM' },
@@ -144,7 +144,7 @@ test('reported() adds the other machine’s own address to its MAC when it is kn
   told.reporter.emitVipReport({ report, interface: 'eth0', services: [], other }, [service('a')]);
   assert.match(
     told.take()[0] ?? '',
-    /AddressConflict: 02:00:00:00:00:99 \(192\.0\.2\.3\) claims 192\.0\.2\.10/,
+    /AddressConflict: 02:00:00:00:00:99 \(192\.0\.2\.3\) also uses 192\.0\.2\.10/,
   );
 });
 

@@ -82,7 +82,7 @@ const CASES: readonly (readonly [Partial<ElectionProblemSources>, string])[] = [
   ],
   [
     electionWith({ stateProblem: 'cannot write /var/lib/lbd/gossip.json: ENOSPC' }),
-    'warning: claims and epochs would not survive a restart: cannot write /var/lib/lbd/gossip.json: ENOSPC',
+    'warning: lbd cannot save which host owns each VIP: cannot write /var/lib/lbd/gossip.json: ENOSPC',
   ],
   [
     electionWith({ keyProblem: '/etc/lbd/gossip.keys: expected a file with keys, got none' }),

@@ -544,7 +544,7 @@ test('from 2 s after its start, a host is not ok until it knows the Services, an
 test('an address that another host defends is announced, and a conflict', async (t) => {
   const told = await tell(t, { ...WELL, isDefended: true });
   const why =
-    'another machine claims it too; h2 keeps it and defends it; run "lbctl status" there for its MAC address';
+    'another machine uses it too; h2 keeps it and defends it; run "lbctl status" there for its MAC address';
   assert.deepEqual(toldProblems(told.status.problems), [`error: ${NEAR}: conflict: ${why}`]);
   assert.deepEqual(
     rowsOf(told).find(([ip]) => ip === NEAR),

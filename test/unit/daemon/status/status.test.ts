@@ -371,13 +371,13 @@ test('a Service that its shared address does not serve gets the reason, also on 
 
 test('findProblems() names the member that a conflict is with', () => {
   const conflicting = {
-    ...address(X, 'conflict', '02:00:00:00:00:02 claims it too'),
+    ...address(X, 'conflict', '02:00:00:00:00:02 uses it too'),
     otherMac: '02:00:00:00:00:02',
   };
   const members = [member('host', { isSelf: true }), member('edge-2', { macs: ['02:00:00:00:00:02'] })];
   const election = electionStatus({ members, owners: [owner(X, { state: 'mine', owner: 'host' })] });
   assert.deepEqual(problems({ addresses: [conflicting], election }), [
-    'error: 192.0.2.10: conflict: 02:00:00:00:00:02 claims it too (a NIC of edge-2)',
+    'error: 192.0.2.10: conflict: 02:00:00:00:00:02 uses it too (a NIC of edge-2)',
   ]);
 });
 

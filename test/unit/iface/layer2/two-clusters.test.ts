@@ -43,7 +43,7 @@ test('when two clusters allocate the same VIP, each host reports the other and t
     assert.equal(status?.state, 'conflict');
     assert.match(
       status?.reason ?? '',
-      new RegExp(`^${other} claims it too.*separate the pools.*a different VIP`),
+      new RegExp(`^${other} uses it too.*separate the pools.*a different VIP`),
     );
     assert.equal(host.reports.filter(({ kind }) => kind === 'rival-heard').length, 1);
     const most = 5 + 120_000 / DEFEND_INTERVAL_MS + 1;
