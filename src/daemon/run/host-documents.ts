@@ -60,13 +60,7 @@ import {
   unplacedLayer2Vips,
   unusableSubnets,
 } from '../status/election-status.ts';
-import {
-  type AddressDetails,
-  type Client,
-  explain,
-  servicesUsing,
-  singleOwnerClientStatus,
-} from '../status/explain.ts';
+import { type AddressDetails, type Client, explain, singleOwnerClientStatus } from '../status/explain.ts';
 import { failingHostsLookup } from '../status/failing-hosts.ts';
 import { unmanagedStatus } from '../status/left-alone-status.ts';
 import type { MigrationSources } from '../status/migration-status.ts';
@@ -461,7 +455,7 @@ export class StatusReporter {
     const ownerOf = (ip: Ip) => election && ownerStatus(election, ip, bootTimeMs());
     const statusByIp = byIp(this.addresses());
     const vipLocationInputs = this.#vipLocationInputs(statusByIp, election && { get: ownerOf });
-    const rolesOf = (ip: Ip) => {
+    const rolesOf = (ip: Ip, moveCost?: string) => {
       // Without gossip, lbd does not know which Nodes run lbd. It can then list their roles only for a VIP that no Node may serve.
       const knowsRoles =
         election !== undefined || vipLocationInputs.planned?.get(ip)?.placement === 'nowhere';
@@ -475,8 +469,7 @@ export class StatusReporter {
           ? membersOfRoutedVip(ip, reconciler.vipPlan, idle, { failure, isHeld: ownStatus.state === 'held' })
           : [];
       }
-      const users = servicesUsing(ip, { services: cluster.services(), allocations: reconciler.allocations });
-      return election?.ownership.rolesOf(ip, features.moveCost(users)) ?? [];
+      return election?.ownership.rolesOf(ip, moveCost) ?? [];
     };
     const { allocator } = cluster.status();
     const explanation = explain(subject, {
@@ -528,7 +521,7 @@ export class StatusReporter {
         );
       },
       ownerOf: election && ownerOf,
-      membersOf: rolesOf,
+      membersOf: (ip, users) => rolesOf(ip, features.moveCost(users)),
       addressDetails: (ip) => ({
         ...(election && lastMoveOf(election, ip, bootTimeMs())),
         ...dampersField(this.#daemon.dampersOf?.(ip, bootTimeMs()) ?? []),

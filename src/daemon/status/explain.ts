@@ -60,7 +60,7 @@ export type ExplainSources = {
   /** Returns the elected owner of a layer 2 VIP; undefined on a host without gossip. */
   readonly ownerOf: ((ip: Ip) => OwnerStatus | undefined) | undefined;
   /** Each host's role for the VIP, such as owner, standby or ineligible, as far as this host knows. */
-  readonly membersOf: (ip: Ip) => readonly MemberView[];
+  readonly membersOf: (ip: Ip, users: readonly Service[]) => readonly MemberView[];
   readonly addressDetails?: (ip: Ip) => AddressDetails;
 };
 
@@ -132,10 +132,7 @@ export function findService(subject: string, services: ReadonlyMap<ServiceKey, S
   throw new ControlRefusal(404, `expected one Service, got ${keys.length}: ${keys.slice(0, 10).join(', ')}`);
 }
 
-export function servicesUsing(
-  ip: Ip,
-  { services, allocations }: Pick<ExplainSources, 'services' | 'allocations'>,
-): readonly Service[] {
+function servicesUsing(ip: Ip, { services, allocations }: ExplainSources): readonly Service[] {
   const users = allocations.filter((one) => one.kind !== 'refused' && one.addresses.includes(ip));
   return users.flatMap(({ service }) => services.get(service) ?? []);
 }
@@ -211,7 +208,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
     ...(ofHost === undefined ? {} : { ofHost }),
     local: sources.ownStatusOf(ip),
     owner: sources.ownerOf?.(ip),
-    members: sources.membersOf(ip),
+    members: sources.membersOf(ip, users),
     ...(route === undefined ? {} : { route }),
     ...(users.length > 0 ? { obstacle: sources.whyUnavailable(ip) } : availabilityOf(ip, pool, sources)),
     ...(release === undefined ? {} : { released: toReleased(release, pool?.rules?.keepReleasedMs) }),

@@ -7,6 +7,7 @@ import { doctor, doctorLab, finds, KEYS, sees, undo } from '../../support/doctor
 import { NO_FAULTS } from '../../support/lab/lab-api-server.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { SKIP } from '../../support/scenario.ts';
+import { waitFor } from '../../support/wait.ts';
 
 /**
  * `lbctl doctor` with many faults, one after the other in one lab: its first finding names each. The order saves time: a
@@ -55,6 +56,15 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     await Promise.all([cluster.startLbd(h1), cluster.startLbd(h2)]);
   });
   after(() => cluster?.close());
+
+  function cordon({ name }: LabHost, unschedulable: boolean) {
+    return cluster.lab.api.expect(
+      'PATCH',
+      `/api/v1/nodes/${name}`,
+      { spec: { unschedulable } },
+      'application/merge-patch+json',
+    );
+  }
 
   test('lbd dead', async () => {
     await h3.writeFile('/etc/lbd.toml', cluster.toml(h3));
@@ -145,26 +155,6 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     assert.deepEqual(await cluster.holders(ip), [owner]);
   });
 
-  test('a cordoned and a NotReady Node are shown, and are no error', async () => {
-    const cordon = (unschedulable: boolean) =>
-      cluster.lab.api.expect(
-        'PATCH',
-        '/api/v1/nodes/h2',
-        { spec: { unschedulable } },
-        'application/merge-patch+json',
-      );
-    await cluster.setReady([h3], false);
-    await cordon(true);
-    await using _end = undo(async () => {
-      await Promise.all([cordon(false), cluster.setConditions([h3], {})]);
-      for (const host of cluster.hosts)
-        await sees(cluster.lbd(host), 'healthy Nodes', ({ nodes }) => nodes === undefined);
-    });
-    await sees(cluster.lbd(h1), 'both Nodes', ({ nodes }) => nodes?.cordoned.length === 1);
-    await finds(h1, /^WARNING +Nodes +h3 is NotReady; h2 is cordoned$/);
-    assert.doesNotMatch(await doctor(h1), /^ERROR/m);
-  });
-
   test('all VIPs of the host are dead', async () => {
     const { addresses } = await cluster.lab.api.waitForAddresses('web');
     const owner = await cluster.ownerOf(addresses[0] ?? '');
@@ -188,6 +178,39 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     assert.match(services[0]?.reason ?? '', /^no endpoint .*fail/);
     assert.equal(services[0]?.state, 'announced');
     await finds(h1, /^ERROR +Endpoints +default\/web has no endpoints/, ['default/web']);
+  });
+
+  test('a cordoned and a NotReady Node are shown, and are no error', async () => {
+    await cluster.setReady([h3], false);
+    await cordon(h2, true);
+    await using _end = undo(async () => {
+      await Promise.all([cordon(h2, false), cluster.setConditions([h3], {})]);
+      for (const host of cluster.hosts)
+        await sees(cluster.lbd(host), 'healthy Nodes', ({ nodes }) => nodes === undefined);
+    });
+    await sees(cluster.lbd(h1), 'both Nodes', ({ nodes }) => nodes?.cordoned.length === 1);
+    await finds(h1, /^WARNING +Nodes +h3 is NotReady; h2 is cordoned$/);
+    assert.doesNotMatch(await doctor(h1), /^ERROR/m);
+  });
+
+  test('explain names the UDP port that keeps a VIP on a cordoned Node', async () => {
+    const { api } = cluster.lab;
+    const { ip, owner } = await cluster.serve({
+      name: 'zone',
+      spec: { ports: [{ protocol: 'UDP', port: 53 }] },
+    });
+    await cordon(owner, true);
+    await using _end = undo(async () => {
+      await cordon(owner, false);
+      await api.expect('DELETE', '/api/v1/namespaces/default/services/zone');
+    });
+    const explanation = async () => (await cluster.lbd(h1).lbctl(['explain', ip])).stdout;
+    await waitFor(
+      async () => /cordoned, but the VIP stays: .*UDP port 53 of default\/zone/.test(await explanation()),
+      {
+        describe: 'the reason why the VIP stays',
+      },
+    );
   });
 
   test('bad file on disk', async () => {

@@ -103,8 +103,8 @@ test('renderAddresses() says how many hosts serve an address besides its owner',
     statusDocument({ election: electionStatus({ owners: [mine, shared] }) }),
     plainPaint,
   );
-  assert.match(text, /^192\.0\.2\.10 .* edge-2 {2,}3 /m);
-  assert.match(text, /^192\.0\.2\.11 .* edge-2 and 2 more {2,}3 /m);
+  assert.match(text, /^192\.0\.2\.10 .* edge-2 {2,}2m5s /m);
+  assert.match(text, /^192\.0\.2\.11 .* edge-2 and 2 more {2,}2m5s /m);
 });
 
 test('renderAddresses() says when there are no addresses', () => {
