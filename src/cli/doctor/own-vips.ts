@@ -41,7 +41,10 @@ export async function testOwnVips(
       // Many Services list a port that their pods do not use, so one open port is enough.
       if (ports.some(({ failure }) => failure === undefined)) return { ip, outcome: 'accepts', ports, proxy };
       const isFiltered = (test: PortTest) =>
-        services.some((service) => service.name === test.service && mayRejectOnlyNodes(service, test, proxy));
+        services.some(
+          (service) =>
+            service.name === test.service && mayRejectOnlyNodes(service, test, proxy, status.host.nodeName),
+        );
       return { ip, outcome: ports.every(isFiltered) ? 'filtered' : 'fails', ports, proxy };
     }),
   );
@@ -86,12 +89,16 @@ function mayRejectOnlyNodes(
   { traffic, egress }: Explanation['services'][number],
   { pods }: PortTest,
   proxy: Explanation['proxy'],
+  ownNode: string,
 ): boolean {
   // The port of a Service that exists for its egress IP is often a placeholder.
   if (traffic?.hasSourceRanges || egress !== undefined) return true;
   // A NetworkPolicy can tell clients from nodes only if pods see the client's IP. Otherwise kube-proxy gives both the node's.
   const keepsClientIp = traffic?.isLocal === true || proxy !== undefined;
-  return keepsClientIp && (pods?.some(({ failure }) => failure !== undefined) ?? true);
+  if (!keepsClientIp || pods === undefined) return keepsClientIp;
+  // No NetworkPolicy keeps a node from its own pods.
+  const failed = pods.filter(({ failure }) => failure !== undefined);
+  return failed.length > 0 && failed.every(({ node }) => node !== ownNode);
 }
 
 /** Builds the section. There is none if no VIP could be tried. Pure. */
@@ -103,6 +110,8 @@ export function diagnoseOwnVips(tests: readonly VipTest[]): readonly Diagnosis[]
       ? ''
       : `; ${filtered.map(({ ip }) => ip).join(', ')} may admit only clients, so test from outside`;
   const summary = `${plural(tests.length, 'VIP')} of this host tried: ${accepts.length} accepted a TCP connection${remark}`;
+  if (filtered.length === tests.length)
+    return [{ title: TRAFFIC_TITLE, summary, findings: [finding('unseen', summary)] }];
   const severity = accepts.length === 0 && isFaultOfHost(fails) ? 'error' : 'warning';
   return [{ title: TRAFFIC_TITLE, summary, findings: fails.flatMap((test) => failureOf(test, severity)) }];
 }

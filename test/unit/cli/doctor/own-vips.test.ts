@@ -25,6 +25,7 @@ type Case = {
   readonly name?: string;
   readonly vip?: typeof REFUSED;
   readonly pod?: typeof REFUSED;
+  readonly isPodHere?: true;
   readonly traffic?: Partial<ServiceTraffic>;
   readonly state?: AddressStatus['state'];
   readonly reason?: string;
@@ -40,8 +41,11 @@ async function diagnose(context: TestContext, cases: readonly Case[], proxy?: 'c
   let requestCount = 0;
   const socket = await listen(context, ({ url = '' }, response) => {
     requestCount++;
-    const { name, podIp, traffic } = all.find(({ vipIp }) => url.endsWith(`=${vipIp}`)) ?? assert.fail();
-    const pods = [{ servicePort: 80, ip: podIp, port: 8080, node: 'n2' }];
+    const { name, podIp, traffic, isPodHere } =
+      all.find(({ vipIp }) => url.endsWith(`=${vipIp}`)) ?? assert.fail();
+    const pods = [
+      { servicePort: 80, ip: podIp, port: 8080, node: isPodHere ? statusDocument().host.nodeName : 'n2' },
+    ];
     const services = [{ name, traffic: { ports: [HTTP], endpoints: 1, ready: 1, pods, ...traffic } }];
     response.end(JSON.stringify({ version: 1, proxy, services, addresses: [] }));
   });
@@ -75,6 +79,16 @@ const CASES: readonly (readonly [string, readonly Case[], string | undefined, 'c
   ['all VIPs work', twice(WORKS), 'ok'],
   ['kube-proxy has no rules for the only VIP', [NO_RULES], 'error'],
   ['kube-proxy has no rules for a Local Service', [{ ...NO_RULES, traffic: { isLocal: true } }], 'error'],
+  [
+    'Local Services cannot reach their pods on this node',
+    twice({ ...UNREACHABLE, isPodHere: true, traffic: { isLocal: true } }),
+    'error',
+  ],
+  [
+    'a restricted Service is beside a working one',
+    [{ vip: SILENT, traffic: { hasSourceRanges: true } }, WORKS],
+    'ok',
+  ],
   ['no pod can be reached', twice(UNREACHABLE), 'error'],
   [
     'all VIPs are dead, and the first have no TCP port',
@@ -98,14 +112,14 @@ const CASES: readonly (readonly [string, readonly Case[], string | undefined, 'c
   [
     'loadBalancerSourceRanges exclude the node',
     twice({ vip: SILENT, traffic: { hasSourceRanges: true } }),
-    'ok',
+    'not-seen',
   ],
   [
     'a NetworkPolicy of Local Services rejects the node',
     twice({ ...UNREACHABLE, traffic: { isLocal: true } }),
-    'ok',
+    'not-seen',
   ],
-  ['a NetworkPolicy of Cilium rejects the node', twice(UNREACHABLE), 'ok', 'cilium'],
+  ['a NetworkPolicy of Cilium rejects the node', twice(UNREACHABLE), 'not-seen', 'cilium'],
   ['no Service has a ready endpoint', twice({ ...NO_RULES, traffic: { ready: 0 } }), undefined],
   [
     'all ports are UDP',
