@@ -521,7 +521,7 @@ export class StatusReporter {
         );
       },
       ownerOf: election && ownerOf,
-      membersOf: (ip, users) => rolesOf(ip, features.moveCost(users)),
+      membersOf: (ip, users) => rolesOf(ip, users && features.moveCost(users)),
       addressDetails: (ip) => ({
         ...(election && lastMoveOf(election, ip, bootTimeMs())),
         ...dampersField(this.#daemon.dampersOf?.(ip, bootTimeMs()) ?? []),

@@ -59,8 +59,8 @@ export type ExplainSources = {
   readonly routeOf: (ip: Ip) => BgpRouteStatus | undefined;
   /** Returns the elected owner of a layer 2 VIP; undefined on a host without gossip. */
   readonly ownerOf: ((ip: Ip) => OwnerStatus | undefined) | undefined;
-  /** Each host's role for the VIP, such as owner, standby or ineligible, as far as this host knows. */
-  readonly membersOf: (ip: Ip, users: readonly Service[]) => readonly MemberView[];
+  /** Each host's role for the VIP, such as owner, standby or ineligible, as far as this host knows. `users` add what a move costs. */
+  readonly membersOf: (ip: Ip, users?: readonly Service[]) => readonly MemberView[];
   readonly addressDetails?: (ip: Ip) => AddressDetails;
 };
 
