@@ -158,6 +158,8 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
   test('all VIPs of the host are dead', async () => {
     const { addresses } = await cluster.lab.api.waitForAddresses('web');
     const owner = await cluster.ownerOf(addresses[0] ?? '');
+    // With a pod that refuses connections, the application would be at fault.
+    await cluster.startWebServers();
     assert.match(await doctor(owner), /^ok +Traffic +1 VIP .* 1 accepted/m);
     const rule = `ip daddr ${addresses[0]} tcp dport != 7946 reject with tcp reset`;
     await owner.run([
