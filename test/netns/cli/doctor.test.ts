@@ -135,6 +135,21 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     assert.doesNotMatch(stdout, /^ERROR/m);
   });
 
+  test('all VIPs of the host are dead', async () => {
+    const { addresses } = await cluster.lab.api.waitForAddresses('web');
+    const owner = await cluster.ownerOf(addresses[0] ?? '');
+    // With a pod that refuses connections, the application would be at fault.
+    await cluster.startWebServers();
+    assert.match(await doctor(owner), /^ok +Traffic +1 VIP .* 1 accepted/m);
+    const rule = `ip daddr ${addresses[0]} tcp dport != 7946 reject with tcp reset`;
+    await owner.run([
+      'nft',
+      `table ip dead { chain output { type filter hook output priority -200; ${rule}; }; }`,
+    ]);
+    await using _end = undo(() => owner.run(['nft', 'delete table ip dead']));
+    await finds(owner, /^ERROR +Traffic +default\/web: /);
+  });
+
   test('foreign machine answers', async () => {
     const { addresses } = await cluster.lab.api.waitForAddresses('web');
     const ip = addresses[0] ?? '';
@@ -153,21 +168,6 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     // The owner hears of the other machine only because it asked. That moves nothing.
     assert.deepEqual(await ownership(), before);
     assert.deepEqual(await cluster.holders(ip), [owner]);
-  });
-
-  test('all VIPs of the host are dead', async () => {
-    const { addresses } = await cluster.lab.api.waitForAddresses('web');
-    const owner = await cluster.ownerOf(addresses[0] ?? '');
-    // With a pod that refuses connections, the application would be at fault.
-    await cluster.startWebServers();
-    assert.match(await doctor(owner), /^ok +Traffic +1 VIP .* 1 accepted/m);
-    const rule = `ip daddr ${addresses[0]} tcp dport != 7946 reject with tcp reset`;
-    await owner.run([
-      'nft',
-      `table ip dead { chain output { type filter hook output priority -200; ${rule}; }; }`,
-    ]);
-    await using _end = undo(() => owner.run(['nft', 'delete table ip dead']));
-    await finds(owner, /^ERROR +Traffic +default\/web: /);
   });
 
   test('no ready endpoint', async () => {
