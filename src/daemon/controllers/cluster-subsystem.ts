@@ -41,6 +41,7 @@ export function buildCluster(context: Context) {
     node,
     stateDirectory,
     cluster: () => client.identity(),
+    hasRunningHost: (name) => context.peers().running.some((peer) => peer.node === name),
     logger,
     onChange,
   });

@@ -668,8 +668,8 @@ export const LOG_EVENTS = {
   },
   'node.yielding': {
     level: 'warn',
-    text: '{node} is handing its VIPs over to other hosts: {reason}',
-    remedy: 'run `kubectl describe node` for that host',
+    text: 'the Node {node} {reason}, so its host serves only the VIPs that no better host can take',
+    remedy: 'run `kubectl describe node` for that host; if its Node was deleted, restart kubelet or stop lbd there',
   },
   'host.forwards': {
     level: 'info',
@@ -690,7 +690,11 @@ export const LOG_EVENTS = {
     ends: ['host.forwarding-fails'],
     text: 'this host no longer fails the {family} forwarding test; its state is {state}',
   },
-  'node.well': { level: 'info', ends: ['node.yielding'], text: '{node} is eligible for VIPs again' },
+  'node.well': {
+    level: 'info',
+    ends: ['node.yielding'],
+    text: 'the Node {node} no longer makes its host give up VIPs',
+  },
 
   // --- Services -----------------------------------------------------------------------------------------------------
   'service.allocated': { level: 'info', text: '{service} was assigned {addresses}[ from pool "{pool}"]' },

@@ -26,6 +26,8 @@ export type NodeWatchOptions = {
   readonly stateDirectory: string;
   /** The identity of the cluster that the kubeconfig currently points to. */
   readonly cluster: () => ClusterIdentity;
+  /** Whether lbd runs on another host that has this Node. */
+  readonly hasRunningHost: (node: string) => boolean;
   readonly logger: Logger;
   /** Called when a Node's fault has lasted long enough to be confirmed, so that `update()` must run again. */
   readonly onChange: () => void;
@@ -40,7 +42,8 @@ export class NodeWatch {
   #savedNodes: SavedNodes | undefined;
   readonly #confirmTimer: DeadlineTimer;
   #unhealthyReasons: ReadonlyMap<string, string> = new Map();
-  #loggedReasons: ReadonlyMap<string, string> = new Map();
+  /** The unhealthy Nodes that this process has warned about. */
+  readonly #loggedNodes = new Set<string>();
   /** The revision of the Node list that was last saved. Undefined forces a write, because the file is from another cluster. */
   #savedRevision: number | undefined = 0;
 
@@ -111,12 +114,18 @@ export class NodeWatch {
   }
 
   #logChanges(): void {
-    const { logger } = this.#options;
-    const [previous, unhealthy] = [this.#loggedReasons, this.#unhealthyReasons];
-    for (const [node, reason] of unhealthy)
-      if (!previous.has(node)) logger.warn({ node, reason }, 'node.yielding');
-    for (const node of previous.keys()) if (!unhealthy.has(node)) logger.info({ node }, 'node.well');
-    this.#loggedReasons = unhealthy;
+    const { logger, node: ownNode, hasRunningHost } = this.#options;
+    for (const [node, reason] of this.#unhealthyReasons) {
+      // A deleted Node stays on record in case its host returns. Until then, it affects no VIP.
+      if (this.#loggedNodes.has(node) || (node !== ownNode && !hasRunningHost(node))) continue;
+      this.#loggedNodes.add(node);
+      logger.warn({ node, reason }, 'node.yielding');
+    }
+    for (const node of this.#loggedNodes) {
+      if (this.#unhealthyReasons.has(node)) continue;
+      this.#loggedNodes.delete(node);
+      logger.info({ node }, 'node.well');
+    }
   }
 }
 

@@ -15,7 +15,7 @@ const VIEW = {
 };
 
 /** Starts with a record in which the Node n1 was deleted. `own` is the cluster that the kubeconfig names. */
-function start(t: TestContext, own: Partial<ClusterIdentity>) {
+function start(t: TestContext, own: Partial<ClusterIdentity>, node = 'n1') {
   const directory = mkdtempSync(join(tmpdir(), 'lbd-nodes-'));
   t.after(() => rmSync(directory, { recursive: true, force: true }));
   const file = join(directory, 'nodes.json');
@@ -29,11 +29,16 @@ function start(t: TestContext, own: Partial<ClusterIdentity>) {
   writeFileSync(file, JSON.stringify(saved));
   const facts = { server: 'https://a', authorities: ['ca'], uid: undefined, ...own } as ClusterIdentity;
   let cluster = facts;
+  const running = new Set<string>();
+  const logs: string[] = [];
+  const log = (fields: Record<string, unknown>, event: string) =>
+    void logs.push(`${event} ${fields['node']}`);
   const watch = new NodeWatch({
-    node: 'n1',
+    node,
     stateDirectory: directory,
     cluster: () => cluster,
-    logger: SILENT_LOGGER,
+    hasRunningHost: (name) => running.has(name),
+    logger: { ...SILENT_LOGGER, info: log, warn: log },
     onChange: () => {},
   });
   const yields = (uid?: string) => {
@@ -42,8 +47,32 @@ function start(t: TestContext, own: Partial<ClusterIdentity>) {
     watch.apply();
     return isYielding;
   };
-  return { yields, read: () => JSON.parse(readFileSync(file, 'utf8')), close: () => watch.close() };
+  const read = () => JSON.parse(readFileSync(file, 'utf8'));
+  return { yields, read, running, logs, close: () => watch.close() };
 }
+
+test('a deleted Node causes a warning only once its host runs lbd, and only one', async (t) => {
+  const { yields, running, logs, close } = start(t, {}, 'n2');
+  assert.equal(yields(), true);
+  assert.deepEqual(logs, []);
+  running.add('n1');
+  yields();
+  running.clear();
+  yields();
+  running.add('n1');
+  yields();
+  assert.deepEqual(logs, ['node.yielding n1']);
+  yields('two');
+  assert.deepEqual(logs, ['node.yielding n1', 'node.well n1']);
+  await close();
+});
+
+test("this host's deleted Node causes a warning even without gossip", async (t) => {
+  const { yields, logs, close } = start(t, {});
+  yields();
+  assert.deepEqual(logs, ['node.yielding n1']);
+  await close();
+});
 
 test('the saved Nodes count under another URL with the same CA, until the API server shows another ID', async (t) => {
   const { yields, read, close } = start(t, { server: 'https://b' });
