@@ -673,12 +673,13 @@ export const LOG_EVENTS = {
   },
   'host.forwards': {
     level: 'info',
-    text: 'this host counts as able to forward traffic to pods, {uptimeMs} ms after boot[: {note}]',
+    text: 'this host no longer counts as booting, {uptimeMs} ms after boot: {note}',
+    valueTexts: { note: { '': 'a test connection has succeeded' } },
   },
   'host.forwarding-unproven': {
     level: 'warn',
     text: 'this host may be unable to forward traffic: it waited two minutes for {waitedFor}',
-    remedy: "check the CNI's and kube-proxy's pods on this node",
+    remedy: "check the CNI's and kube-proxy's pods on this node; after a boot, they need the API server",
   },
   'host.forwarding-fails': {
     level: 'warn',

@@ -101,12 +101,15 @@ export class BootPhase {
   }
 
   #end(): void {
-    const { now, logger } = this.#options;
+    const { now, logger, isNode } = this.#options;
     const { wait } = this;
     this.isOver = true;
-    if (wait && this.indicatesFault) logger.warn({ waitedFor: wait.text }, 'host.forwarding-unproven');
-    const untested = this.#reachedTargets.length === 0 ? 'no connection has tested it' : undefined;
-    const note = wait === undefined ? untested : `the limit ended the wait for ${wait.text}`;
+    // A healthy node meets every condition that has no timeout. Other hosts have no kube-proxy or Node to wait for.
+    if (wait && (this.indicatesFault || (wait.graceMs === undefined && isNode())))
+      logger.warn({ waitedFor: wait.text }, 'host.forwarding-unproven');
+    const untested =
+      this.#reachedTargets.length === 0 ? 'no connection has shown that it can forward traffic' : undefined;
+    const note = wait === undefined ? untested : `it gave up waiting for ${wait.text}`;
     logger.info({ uptimeMs: Math.round(now()), ...(note !== undefined && { note }) }, 'host.forwards');
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Lists the conditions that a host waits for after a boot, before it counts as able to forward traffic. Pure.
+ * Lists the conditions that a host waits for after a boot, before it ranks like the other hosts. Pure.
  *
  *   waits for                                 if                                           timeout
  *   kube-proxy's rules                        it runs, or ran before and nothing is proven

@@ -10,6 +10,7 @@ import type { SavedForwarding } from '../../../../../src/daemon/state/forwarding
 import type { ProxyRules } from '../../../../../src/kube/io/kube-proxy-metrics.ts';
 import type { Node, NodeName } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
+import { sentenceOf } from '../../../../../src/lib/log/log-sentence.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 
@@ -52,7 +53,7 @@ async function start(t: TestContext, known: SavedForwarding | undefined, given: 
   t.mock.timers.reset();
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const host = { ...DEFAULTS, ...given };
-  const seen = { changes: 0, connections: 0, lacksProxy: [] as boolean[], logs: [] as unknown[] };
+  const seen = { changes: 0, connections: 0, lacksProxy: [] as boolean[], logs: [] as { event: string }[] };
   const log = (fields: object, event: string) => void seen.logs.push({ event, ...fields });
   const watch = new ForwardingWatch({
     boot: 'this',
@@ -204,9 +205,21 @@ describe('the limit', () => {
     const waitedFor = 'an IPv4 connection to a pod on another node';
     assert.deepEqual(seen.logs, [
       { event: 'host.forwarding-unproven', waitedFor },
-      { event: 'host.forwards', uptimeMs: 720_000, note: `the limit ended the wait for ${waitedFor}` },
+      { event: 'host.forwards', uptimeMs: 720_000, note: `it gave up waiting for ${waitedFor}` },
     ]);
     assert.deepEqual(watch.savedState(), { boot: 'this', hasProxy: false });
+  });
+
+  test('warns on a node that boots without the API server, and does not claim that it can forward', async (t) => {
+    const { after, seen } = await start(t, REBOOTED, { rules: 'unwritten', targets: undefined });
+    assert.equal(await after(MAX_BOOT_WAIT_MS), 'nothing');
+    assert.deepEqual(
+      seen.logs.map((line) => sentenceOf(line.event, line)),
+      [
+        'this host may be unable to forward traffic: it waited two minutes for kube-proxy to write its rules',
+        'this host no longer counts as booting, 130000 ms after boot: it gave up waiting for kube-proxy to write its rules',
+      ],
+    );
   });
 
   const cases: readonly (readonly [string, SavedForwarding | undefined, number, boolean])[] = [
