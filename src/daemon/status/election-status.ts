@@ -237,7 +237,7 @@ function toOwnerStatus(
   const { ip, state, owner, epoch, standby } = view;
   const sinceMs = view.since === undefined ? undefined : Math.round(now - view.since);
   if (state === 'nobody' && isRestarting(ownership, owner)) {
-    const reason = `lbd on ${owner} is restarting, and no other host is eligible`;
+    const reason = `lbd on ${owner} shut down and has not rejoined yet, and no other host is eligible`;
     return { ip, state: 'orphaned', owner, epoch, sinceMs, heir: standby, reason };
   }
   const detail = state === 'nobody' ? whyUnplaced(ip) : undefined;
@@ -290,7 +290,7 @@ export function predecessorOnThisHost({ ownership }: Election): string | undefin
   return [...speakerHosts, ...servingHosts.values(), ...sighted].includes(name) ? predecessor : undefined;
 }
 
-/** Whether the member's lbd is restarting. Its kernel keeps the VIPs meanwhile; if lbd does not return, the member is declared dead. */
+/** Whether the member's lbd may be restarting. Its kernel keeps the VIPs meanwhile; if lbd does not return, the member is declared dead. */
 function isRestarting({ ownerHealth }: OwnershipState, name: MemberName | undefined): boolean {
   const health = name && ownerHealth.of(name);
   return health?.member?.state === 'suspect' && health.failure?.why === 'restarting';

@@ -6,7 +6,8 @@ import type { FailureUpdate } from './message.ts';
 export const FAILURE_TEXTS: Readonly<Record<MemberFailure['why'] | KeyMismatch, string>> = {
   silent: 'it sends no heartbeats',
   'process-gone': 'its lbd exited',
-  restarting: 'its lbd is restarting',
+  // Every clean exit that leaves VIPs in the kernel is announced as `restarting`, even before a power-off.
+  restarting: 'its lbd shut down and has not rejoined',
   isolated: 'it reports that it is isolated',
   'refuses-key': "it refuses this host's key",
   refused: 'its gossip is rejected here',

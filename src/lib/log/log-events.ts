@@ -395,7 +395,7 @@ export const LOG_EVENTS = {
     mayFollowPause: true,
     text: '{member} {cause}',
     valueTexts: {
-      cause: { '': 'is not responding', restarting: 'is not responding while lbd restarts there' },
+      cause: { '': 'is not responding', restarting: 'has shut lbd down and not rejoined yet' },
     },
     remedy: 'check that host and the network path to it',
   },
@@ -421,6 +421,7 @@ export const LOG_EVENTS = {
       'silence.why': {
         silent: 'unreachable',
         'process-gone': 'not running lbd',
+        restarting: 'not back since its lbd shut down',
         'refuses-key': "rejecting this host's gossip key",
         refused: 'rejected by this host',
       },

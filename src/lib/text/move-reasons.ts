@@ -7,7 +7,7 @@ import type { NodeFault } from './node-faults.ts';
 export const MOVE_REASONS = {
   silent: 'was unreachable',
   'process-gone': 'no longer ran lbd',
-  restarting: 'did not return from a restart',
+  restarting: 'shut lbd down without a hand-over, and did not rejoin in time',
   isolated: 'was isolated',
   'refuses-key': "rejected this host's gossip key",
   refused: 'was rejected by this host',

@@ -671,6 +671,16 @@ test('no Event and no condition says that no host answers while the lbd of the o
   );
 });
 
+test('no text says that lbd restarts on a host that may have been powered off', async (t) => {
+  const onH3 = { services: LOCAL, endpoints: { near: ['h3'], far: ['h3'] }, owners: { [NEAR]: 'h3' } };
+  for (const change of [{ restarting: ['h3'] }, { silent: { h3: 'restarting' } }] as const) {
+    const { status, events, conditions } = await tell(t, { ...onH3, ...change });
+    const texts = status.problems.map(({ text }) => text).join('\n');
+    assert.match(texts, /^h3 is (suspected|dead): its lbd shut down and has not rejoined$/m);
+    assert.doesNotMatch(JSON.stringify([texts, events, conditions]), /restart/);
+  }
+});
+
 test('no text calls an IPv6 VIP announced when IPv6 is disabled on all hosts that should have it', async (t) => {
   const routed6 = '2001:db8::1' as Ip;
   const both = service('both', {
