@@ -12,7 +12,6 @@ export const DAEMON_FOR_CLI: readonly string[] = [
   'status/cluster/types.ts',
   'status/selector-problems.ts',
   'status/unadvertised.ts',
-  'status/vip-location.ts',
   // The commands of `lbd`, and what they read before the daemon runs.
   'run/config-map/config-source.ts',
   'run/config-map/entries.ts',

@@ -59,6 +59,7 @@ import {
   predecessorOnThisHost,
   unplacedLayer2Vips,
   unusableSubnets,
+  whyNoSubnet,
 } from '../status/election-status.ts';
 import { type AddressDetails, type Client, explain, singleOwnerClientStatus } from '../status/explain.ts';
 import { failingHostsLookup } from '../status/failing-hosts.ts';
@@ -421,9 +422,16 @@ export class StatusReporter {
       endpoints,
       bgp: this.#bgpInputs(),
       failingHostsOf: failingHostsLookup(reconciler.vipPlan),
-      whyUnselected: (ip) => whyUnselected(ip, this.#daemon.layer2Driver.host()),
+      whyNoSubnet: (ip) => this.#whyNoSubnet(ip),
       whyUnsent: reloadableVirtual.externalRouting ? undefined : (ip) => bgp.whyUnsent?.(ip),
     };
+  }
+
+  /** Explains that no host is in the VIP's subnet. If this host has a NIC there that is not selected, that is the better hint. */
+  #whyNoSubnet(ip: Ip): string | undefined {
+    const election = this.#daemon.gossip()?.election;
+    const reason = election && whyNoSubnet(election, ip);
+    return reason && (whyUnselected(ip, this.#daemon.layer2Driver.host()) ?? reason);
   }
 
   #predecessorLookup(): ServiceStatusSources['predecessorAt'] {

@@ -6,6 +6,7 @@ import { failsLastTest } from '../../election/facts/forwarding.ts';
 import { isStopping } from '../../election/facts/health.ts';
 import type { PeerView } from '../../election/failure-detector/detector-types.ts';
 import { addressesOf } from '../../election/member-addresses.ts';
+import { isIsolatedIn } from '../../election/member-segments.ts';
 import type { VipPlacement } from '../../election/ownership/eligibility.ts';
 import type { OwnershipState } from '../../election/ownership/ownership-state.ts';
 import { countBlocks } from '../../election/ownership/port-blocks.ts';
@@ -14,6 +15,7 @@ import { segmentKey } from '../../election/segment-key.ts';
 import type { KeyMismatch, Member, MemberMeta, MemberName } from '../../election/types.ts';
 import type { NetworkReport } from '../../layer2-coordinator/network-check.ts';
 import { formatPrefix, type Ip } from '../../lib/ip.ts';
+import { listNames } from '../../lib/text/list-names.ts';
 import type { Instant } from '../../lib/time.ts';
 import { noEligibleHostText } from '../messages/endpoint-messages.ts';
 import { REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../messages/gossip-messages.ts';
@@ -27,7 +29,6 @@ import type {
 } from '../types.ts';
 import { networkStatuses } from './network-status.ts';
 import { awaitsPredecessor, predecessorStatusOf, predecessorText } from './predecessor-status.ts';
-import { NO_SUBNET } from './vip-location.ts';
 
 export type ElectionInputs = {
   readonly name: MemberName;
@@ -177,10 +178,25 @@ export function unplacedLayer2Vips(election: Election, now: Instant): readonly O
   return unowned.flatMap((ip) => {
     if (awaitsPredecessor(predecessorStatusOf(state, ip, now))) return [];
     const view = viewAddress(state, ip);
-    if (view === undefined) return [{ ...UNOWNED, ip, reason: NO_SUBNET }];
+    if (view === undefined) return [{ ...UNOWNED, ip, reason: noSubnetText(election, ip) }];
     const isUnplaced = view.state === 'nobody' && !isRestarting(state, view.owner);
     return isUnplaced ? [toOwnerStatus(state, view, now, whyUnplaced)] : [];
   });
+}
+
+export const NO_SUBNET = 'no host has a NIC that is up in its subnet and selected for VIPs';
+const MAX_NAMED_HOSTS = 3;
+
+/** Explains that no host is in the VIP's subnet. Undefined if one is, or the election does not know the VIP or the hosts yet. */
+export function whyNoSubnet(election: Election, ip: Ip): string | undefined {
+  const groups = election.ownership.inspect().vipStates.get(ip)?.vip.groups;
+  return groups?.length === 0 && election.peers.areKnown ? noSubnetText(election, ip) : undefined;
+}
+
+function noSubnetText({ peers }: Election, ip: Ip): string {
+  const isolated = peers.running.flatMap(({ name, meta }) => (isIsolatedIn(meta, ip) ? name : []));
+  if (isolated.length === 0) return NO_SUBNET;
+  return `no host in its subnet reaches another one there: ${listNames(isolated, MAX_NAMED_HOSTS)}`;
 }
 
 /** The owner of one VIP; undefined if the address is in no host's subnet, or is not a VIP. */

@@ -48,6 +48,7 @@ type UncertainKind =
 
 export const BY_ROUTING = 'by routing';
 const UNVERIFIED_TEXT = 'other Nodes should serve it, but lbd cannot verify that without [gossip]';
+const OWNER_UNKNOWN_TEXT = 'this host does not know its owner yet';
 const NO_SLICE_TEXT = 'it has no EndpointSlice';
 const NO_OTHER_TEXT = 'no other host is known to serve it yet';
 
@@ -87,8 +88,8 @@ export type LocationSources = {
   readonly bgp?: EndpointState | undefined;
   /** Returns why no BGP peer gets the VIP's route from this host. Not set if another routing daemon may advertise the route. */
   readonly whyUnsent?: ((ip: Ip) => UnsentReason | undefined) | undefined;
-  /** Explains that this host has a NIC in the VIP's subnet, which is not selected. */
-  readonly whyUnselected?: (ip: Ip) => string | undefined;
+  /** Explains that no host is in the VIP's subnet; undefined unless the election has found that. */
+  readonly whyNoSubnet?: (ip: Ip) => string | undefined;
   readonly failingHostsOf?: FailingHostsOf | undefined;
   readonly predecessorAt?: PredecessorLookup | undefined;
   /** Whether a host that gossip considers down may still answer for the VIP. */
@@ -167,13 +168,11 @@ function whereIsAddress(ip: Ip, sources: LocationSources, service?: ServiceKey):
   if (sources.planned === undefined)
     return { kind: 'no-host', reason: 'waiting for the API server to list the Services and Nodes' };
   if (sources.owners === undefined) return { kind: 'no-host', reason: planned?.reason ?? '' };
-  if (owner === undefined)
-    return {
-      kind: 'no-host',
-      reason: planned?.reason ?? sources.whyUnselected?.(ip) ?? NO_SUBNET,
-      problem: 'address-without-subnet',
-    };
-  return { kind: 'no-host', reason: owner.reason ?? owner.state, problem };
+  if (owner !== undefined) return { kind: 'no-host', reason: owner.reason ?? owner.state, problem };
+  const reason = planned?.reason ?? sources.whyNoSubnet?.(ip);
+  // The election gets a VIP last, after the allocation and the plan. On a busy host, that can take seconds.
+  if (reason === undefined) return { kind: 'unknown', reason: OWNER_UNKNOWN_TEXT };
+  return { kind: 'no-host', reason, problem: 'address-without-subnet' };
 }
 
 function servedAt(location: string, note: string | undefined): VipLocation {
@@ -238,8 +237,6 @@ export function areUnservedOnlyAs(
 export function whyUnserved(location: VipLocation): string | undefined {
   return location.kind === 'served' ? undefined : location.reason;
 }
-
-export const NO_SUBNET = 'no host has a NIC that is up in its subnet and selected for VIPs';
 
 /** The problem code for a VIP that no host serves. Undefined for conflicts and kernel errors, which `addressProblems()` reports. */
 function problemOf(

@@ -124,13 +124,14 @@ export class ReportStage {
       claims: election?.ownership.claims().list() ?? [],
     });
     const routedIps = routed.presentVips();
+    const withheld = new Map(vipPlan.unserved.map((status) => [status.ip, status]));
     const locations = {
       host: host.name,
       bgp: this.#serviceEndpointsForBgp(),
       whyUnsent: reloadableVirtual.externalRouting ? undefined : (ip: Ip) => bgp.whyUnsent(ip),
       planned: { get: (ip: Ip) => index.plannedVipAt(ip) },
       addresses: {
-        get: (ip: Ip) => (routedIps.has(ip) || layer2Driver.state(ip) === 'held' ? HELD : undefined),
+        get: (ip: Ip) => (routedIps.has(ip) || layer2Driver.state(ip) === 'held' ? HELD : withheld.get(ip)),
       },
       owners: election && ownerLookup(election, now()),
       predecessorAt: predecessorLookup(election, now()),

@@ -288,10 +288,7 @@ test('lbctl explain says why a VIP has no owner', async (context) => {
       },
       '  owner      none         no Service uses this address\n  last user  shop/old     released it 12m ago; it stays reserved for another 48m\n  use        unavailable  it is kept\n',
     ],
-    [
-      { addresses: [bare] },
-      '  owner  none  no host has a NIC that is up in its subnet and selected for VIPs\n',
-    ],
+    [{ addresses: [bare] }, '  owner  none  this host knows of no owner\n'],
     [
       { gossips: false, addresses: [bare] },
       '  owner  not elected  without [gossip], each host announces every VIP that it can\n',

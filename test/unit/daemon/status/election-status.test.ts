@@ -5,13 +5,13 @@ import { electionProblems } from '../../../../src/daemon/status/election-problem
 import {
   type ElectionInputs,
   electionOverview,
+  NO_SUBNET,
   ownerStatuses,
   refusalOf,
   unplacedLayer2Vips,
   unusableSubnets,
 } from '../../../../src/daemon/status/election-status.ts';
 import { withFacts } from '../../../../src/daemon/status/member-facts.ts';
-import { NO_SUBNET } from '../../../../src/daemon/status/vip-location.ts';
 import type { Report } from '../../../../src/election/effects.ts';
 import type { Election } from '../../../../src/election/election.ts';
 import type { ElectionOptions } from '../../../../src/election/election-types.ts';

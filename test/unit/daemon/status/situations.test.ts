@@ -6,8 +6,8 @@ import { diagnoseMembers } from '../../../../src/cli/doctor/members.ts';
 import { diagnoseOwner } from '../../../../src/cli/doctor/path.ts';
 import { renderExplanation } from '../../../../src/cli/render/render-explain.ts';
 import { renderStatus } from '../../../../src/cli/render/render-status.ts';
+import { NO_SUBNET } from '../../../../src/daemon/status/election-status.ts';
 import { PageContent } from '../../../../src/daemon/status/page-document.ts';
-import { NO_SUBNET } from '../../../../src/daemon/status/vip-location.ts';
 import { ALLOCATED, ANNOUNCED, type Conditions, type Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { plainPaint } from '../../../../src/lib/text/table.ts';
@@ -668,6 +668,29 @@ test('no Event and no condition says that no host answers while the lbd of the o
   assert.deepEqual(
     gone.events.map(({ reason }) => reason),
     ['NoEligibleHost', 'NoEligibleHost'],
+  );
+});
+
+test('no text blames the NICs while a busy host has not passed its plan to the election yet', async (t) => {
+  const { status, explain, conditions } = await tell(t, { ...WELL, isPlanPending: true });
+  assert.equal(explain('near').services[0]?.reason, 'this host does not know its owner yet');
+  assert.doesNotMatch(JSON.stringify([status.services, status.problems, conditions]), /NIC/);
+  assert.deepEqual(conditions['near']?.[ANNOUNCED], WORKED[ANNOUNCED]);
+});
+
+test('no text blames the NICs of hosts that are isolated in the subnet', async (t) => {
+  const situation: Situation = { ...WELL, owners: {}, hasNoSubnet: true, isolated: ['h2', 'h3'] };
+  const { status, explain } = await tell(t, situation);
+  const { services, addresses } = explain('near');
+  assert.match(services[0]?.reason ?? '', /^no host in its subnet reaches another one there: h2.* h3$/);
+  assert.doesNotMatch(JSON.stringify(status.problems), /no host has a NIC/);
+  assert.deepEqual(
+    Object.fromEntries(addresses[0]?.members.map(({ name, reason }) => [name, reason]) ?? []),
+    {
+      h1: `it has no NIC that is up in the subnet of ${NEAR}`,
+      h2: `it cannot reach any other host in the subnet of ${NEAR}`,
+      h3: `it cannot reach any other host in the subnet of ${NEAR}`,
+    },
   );
 });
 

@@ -352,10 +352,7 @@ test('serviceStatuses() counts an address that another host owns as announced', 
     assert.deepEqual([given?.state, given?.reason], [state, reason]);
   }
   const [nowhere] = serviceStatuses(services, [settled([X])], { ...NOWHERE, owners: new Map() });
-  assert.deepEqual(
-    [nowhere?.state, nowhere?.reason],
-    ['allocated', 'no host has a NIC that is up in its subnet and selected for VIPs'],
-  );
+  assert.deepEqual([nowhere?.state, nowhere?.reason], ['allocated', 'this host does not know its owner yet']);
 });
 
 test('a Service that its shared address does not serve gets the reason, also on the host that holds the address', () => {
@@ -415,7 +412,7 @@ test('findProblems() asks for a NIC only for an address that the status of its S
         mayAllocate: true,
       }),
     );
-    const where = { ...NOWHERE, owners: new Map() };
+    const where = { ...NOWHERE, owners: new Map(), whyNoSubnet: () => 'no host is in its subnet' };
     const statuses = serviceStatuses(services, allocations, where);
     const silent = unservedVips(
       served.map(({ ip }) => ip),
@@ -426,7 +423,7 @@ test('findProblems() asks for a NIC only for an address that the status of its S
   for (const [allocation, change, expected] of cases)
     assert.deepEqual(found(allocation, [], change), expected);
   assert.deepEqual(found(settled([X]), [X], {}), [
-    'warning: no host announces 192.0.2.10: no host has a NIC that is up in its subnet and selected for VIPs',
+    'warning: no host announces 192.0.2.10: no host is in its subnet',
   ]);
 });
 

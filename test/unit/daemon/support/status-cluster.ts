@@ -106,6 +106,10 @@ export type Situation = {
   readonly ownAddresses?: readonly (readonly [Ip, number])[];
   /** No host has a NIC that is up in the subnet of the layer 2 VIP. */
   readonly hasNoSubnet?: true;
+  /** With `hasNoSubnet`: the other hosts whose NIC is up, but which reach no host on it. */
+  readonly isolated?: readonly string[];
+  /** h1 has made its plan, but has had no time to apply it. */
+  readonly isPlanPending?: true;
   /** A router of h1, which the other hosts do not know. */
   readonly router?: Ip;
   /** h1 already holds the routed VIPs, including those that it would not add now. */
@@ -352,7 +356,7 @@ class ToldHost {
           this.#follow = () => Array.from(rest);
         },
       },
-      controllers: () => [{ apply: (plan) => this.#carryOut(plan) }],
+      controllers: () => (situation.isPlanPending ? [] : [{ apply: (plan) => this.#carryOut(plan) }]),
       now: () => now,
     });
     const sources: ConstructorParameters<typeof StatusReporter>[0] = {
@@ -422,7 +426,7 @@ class ToldHost {
   }
 
   #hear(election: Election, now: Instant): void {
-    const { drained = [], restarting = [], owners = {}, hasNoSubnet } = this.#situation;
+    const { drained = [], restarting = [], owners = {}, hasNoSubnet, isolated = [] } = this.#situation;
     const silent = { ...this.#situation.silent };
     for (const name of restarting) silent[name] = 'restarting';
     const members = OTHERS.map((name): MemberUpdate => {
@@ -439,6 +443,7 @@ class ToldHost {
         meta: {
           ...metaOf(name, drained),
           ...(hasNoSubnet ? { segments: [] } : {}),
+          ...(isolated.includes(name) && { isolatedSegments: metaOf(name, drained).segments }),
           ...saidBy(name, this.#situation),
         },
         by,
