@@ -1,5 +1,9 @@
 import { LOG_EVENTS, type LogEvent } from '../../src/lib/log/log-events.ts';
-import { MOVE_REASONS, NODE_FAULT_REASONS } from '../../src/lib/text/move-reasons.ts';
+import {
+  FORWARDING_FAULT_REASONS,
+  MOVE_REASONS,
+  NODE_FAULT_REASONS,
+} from '../../src/lib/text/move-reasons.ts';
 
 const INTRODUCTION = `# Log events
 
@@ -75,11 +79,19 @@ ${Object.entries(MOVE_REASONS)
   .map(([why, words]) => `| \`${why}\` | ${words} |`)
   .join('\n')}
 
-With \`yielding\`, the field \`nodeFault\` says which it was, unless the fault had ended when this host saw the move.
+With \`yielding\`, the field \`nodeFault\` names the fault, unless the fault had ended when this host saw the move.
 
 | \`nodeFault\` | The former owner |
 |---|---|
 ${Object.entries(NODE_FAULT_REASONS)
+  .map(([fault, words]) => `| \`${fault}\` | ${words} |`)
+  .join('\n')}
+
+With \`not-forwarding\`, the field \`forwardingFault\` does the same.
+
+| \`forwardingFault\` | The former owner |
+|---|---|
+${Object.entries(FORWARDING_FAULT_REASONS)
   .map(([fault, words]) => `| \`${fault}\` | ${words} |`)
   .join('\n')}
 

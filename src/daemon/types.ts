@@ -695,12 +695,13 @@ export type AddressExplanation = {
   readonly restriction?: string;
   /** The Services that last used the IP. `keptForMs`: how much longer it is kept for them (`keep_released`). */
   readonly released?: { readonly by: readonly string[]; readonly agoMs: number; readonly keptForMs?: number };
-  /** The VIP's last move, if this host saw it. `why` and `nodeFault` are as in the log event `gossip.moved`. */
+  /** The VIP's last move, if this host saw it. `why` and the faults are as in the log event `gossip.moved`. */
   readonly lastMove?: {
     readonly from: string;
     readonly to: string;
     readonly why: string;
     readonly nodeFault?: string;
+    readonly forwardingFault?: string;
     readonly agoMs: number;
   };
   /** The flap dampers that apply to the VIP on this host; absent if none. A damper delays a VIP's return after repeated failures. */

@@ -1,5 +1,5 @@
 import type { Ip } from '../lib/ip.ts';
-import type { MoveReason } from '../lib/text/move-reasons.ts';
+import type { ForwardingFault, MoveReason } from '../lib/text/move-reasons.ts';
 import type { NodeFault } from '../lib/text/node-faults.ts';
 import type { Instant } from '../lib/time.ts';
 import type { Claim, Endpoint, Member, MemberFailure, MemberName, PulseKey, SegmentKey } from './types.ts';
@@ -96,4 +96,6 @@ export type Move = {
   readonly why: MoveReason;
   /** With the reason `yielding`: what was wrong with the previous owner's Node. */
   readonly nodeFault?: NodeFault;
+  /** With the reason `not-forwarding`: why the previous owner was in doubt. */
+  readonly forwardingFault?: ForwardingFault;
 };

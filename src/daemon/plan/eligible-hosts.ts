@@ -27,6 +27,7 @@ import {
   TIER,
   type VipConstraints,
 } from '../../election/ownership/ineligibility.ts';
+import { objectionText } from '../../election/ownership/ineligibility-messages.ts';
 import { isSound, type Objection, objectionTo } from '../../election/ownership/move-gate.ts';
 import { excludingSelector, hasPreferences, preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice } from '../../election/types.ts';
@@ -274,6 +275,10 @@ export class EligibleHosts {
   objectionToYielding(address: VipConstraints): Refusal | undefined {
     const isHealthy = (host: HostState) => !this.#rankedHostOf(host).hasUnhealthyNode;
     return this.#memoize(address, 'yield objection', () => this.#objectionToLeaving(address, isHealthy));
+  }
+
+  refusalText({ host, objection }: Refusal, address: VipConstraints): string {
+    return objectionText(objection, address, this.snapshot.rules.unhealthyNodes.get(host.node));
   }
 
   /** One of the objections, if each eligible host that `isBetter` is worse than this one in some other way. */

@@ -16,7 +16,6 @@ import {
   noHostText,
   noSelectedHostText,
   OUTAGE_TEXTS,
-  objectionText,
   preferenceText,
 } from '../../election/ownership/ineligibility-messages.ts';
 import { MAX_TEST_WAIT_MS } from '../../election/ownership/move-gate.ts';
@@ -91,7 +90,7 @@ export function placeRoutedVip(
   const refusal = isHeld ? refusalOf(ineligibility, target, effectiveInputs.hosts) : undefined;
   const untilText = delayTextOf(target, refusal ? undefined : ineligibility, effectiveInputs);
   if (refusal !== undefined) {
-    const reason = `it does not move to ${refusal.host.name}: ${objectionText(refusal.objection, target)}`;
+    const reason = `it does not move to ${refusal.host.name}: ${inputs.hosts.refusalText(refusal, target)}`;
     return { ...common, placement: 'here', reason, others: otherHostsServe(target, inputs) };
   }
   if (untilText !== undefined && ineligibility !== undefined) {
@@ -170,7 +169,7 @@ function holdBackOf(
   // The VIP may still be here from before a failure of the BGP sessions or of lbd.
   if (isFailback) {
     const refusal = hosts.objectionToFailback(target);
-    if (refusal?.host === self) return holdBack('refused', objectionText(refusal.objection, target));
+    if (refusal?.host === self) return holdBack('refused', hosts.refusalText(refusal, target));
     // Through a short failure, a router may retain the route (graceful restart). A new session without the route would withdraw it.
     const isDown = isHeld ? self.facts.outage === 'no-router' : hosts.reachOf(self, target) === 'down';
     if (isDown) return holdBack('waits', 'no router would get its route now');
@@ -183,7 +182,8 @@ function holdBackOf(
     return undefined;
   }
   const objection = hosts.objectionToJoining(target);
-  if (objection !== undefined) return holdBack('refused', objectionText(objection, target));
+  if (objection !== undefined)
+    return holdBack('refused', hosts.refusalText({ host: self, objection }, target));
   const servers = hosts.confirmedHosts(target);
   const maxWaitMs = servers.every(({ isDrained }) => isDrained) ? MAX_TEST_WAIT_MS : Number.POSITIVE_INFINITY;
   const isTesting = servers.length > 0 && isTested?.(family, maxWaitMs) === false;

@@ -210,8 +210,9 @@ export function ownerStatus(election: Election, ip: Ip, now: Instant): OwnerStat
 export function lastMoveOf(election: Election, ip: Ip, now: Instant): Pick<AddressExplanation, 'lastMove'> {
   const move = election.ownership.lastMove(ip);
   if (move === undefined || move === 'pending') return {};
-  const { from, to, why, nodeFault, at } = move;
-  return { lastMove: { from, to, why, ...(nodeFault && { nodeFault }), agoMs: Math.round(now - at) } };
+  const { from, to, why, nodeFault, forwardingFault, at } = move;
+  const fault = { ...(nodeFault && { nodeFault }), ...(forwardingFault && { forwardingFault }) };
+  return { lastMove: { from, to, why, ...fault, agoMs: Math.round(now - at) } };
 }
 
 /**

@@ -24,13 +24,14 @@ export function rebalanceStatusOf(ownership: Ownership, plan: VipPlan | undefine
     const objection = eligibility.objectionTo(owner, first, vip);
     // A host that requests a VIP may pass its next test.
     if (state.outgoing.moveOf(ip) !== undefined || rebalanceUntil !== undefined) moving += 1;
-    if (objection !== undefined) kept.push({ host: first, reason: objectionText(objection, vip) });
+    if (objection !== undefined)
+      kept.push({ host: first, reason: objectionText(objection, vip, eligibility.nodeFaultOf(first)) });
   }
   if (plan !== undefined)
     for (const { ip } of routedVipsOf(plan)) {
       const vip = constraintsOf(ip, plan.wanted.addresses);
       const refusal = plan.hosts.objectionToFailback(vip);
-      if (refusal) kept.push({ host: refusal.host.name, reason: objectionText(refusal.objection, vip) });
+      if (refusal) kept.push({ host: refusal.host.name, reason: plan.hosts.refusalText(refusal, vip) });
     }
   const groups = Map.groupBy(kept, ({ host, reason }) => `${host} ${reason}`).values();
   const counted = groups.flatMap((group) =>

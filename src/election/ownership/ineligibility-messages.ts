@@ -81,8 +81,12 @@ export function doubtText(doubt: Doubt, { ip }: Pick<VipConstraints, 'ip'>): str
   }
 }
 
-/** Why a VIP that works does not move to a host. */
-export function objectionText(objection: Objection, { ip }: Pick<VipConstraints, 'ip'>): string {
+/** Why a VIP that works does not move to a host. `nodeFault` is the entry of that host's Node in `unhealthyNodes`. */
+export function objectionText(
+  objection: Objection,
+  { ip }: Pick<VipConstraints, 'ip'>,
+  nodeFault = 'is unhealthy',
+): string {
   const family = FAMILY_NAMES[familyOf(ip)];
   const texts: Record<Objection, string> = {
     'in-doubt': 'it may be unable to forward traffic',
@@ -96,7 +100,7 @@ export function objectionText(objection: Objection, { ip }: Pick<VipConstraints,
     'pod-test-failed': `its last forwarding test reached no ${family} pod on another node`,
     'boot-test-failed': 'its forwarding test failed after its boot',
     damped: doubtText('had-no-pods', { ip }),
-    'unhealthy-node': 'its Node is deleted, not ready or labelled out of load balancing',
+    'unhealthy-node': `its Node ${nodeFault}`,
     'pods-are-isolated': "it may not reach the VIP's pods, because their node fails the forwarding test",
   };
   return texts[objection];

@@ -7,7 +7,7 @@
  */
 
 import type { MoveReason } from '../../lib/text/move-reasons.ts';
-import { type NodeFault, nodeFaultOf } from '../../lib/text/node-faults.ts';
+import { nodeFaultOf } from '../../lib/text/node-faults.ts';
 import { after } from '../../lib/time.ts';
 import type { Move } from '../effects.ts';
 import { isStopping } from '../facts/health.ts';
@@ -21,8 +21,11 @@ import type { SilentVips } from './silent-vips.ts';
 /** A VIP move is not taken as planned if either owner became reachable within this time. A partition may have caused the move. */
 const PARTITION_CATCH_UP_MS = 1_000;
 
+/** The detail of a reason that has several possible causes. */
+export type MoveFault = Pick<Move, 'nodeFault' | 'forwardingFault'>;
+
 /** A change of a VIP's owner whose reason is not known yet. */
-export type ObservedMove = Omit<Move, 'why' | 'nodeFault'> & {
+export type ObservedMove = Omit<Move, 'why' | keyof MoveFault> & {
   /** `direct`: the new claim has the next epoch. `released`: the VIP had no owner in between. `gap`: this host missed a claim. */
   readonly path: 'direct' | 'released' | 'gap';
   /** Why this host released the VIP, if it is the previous owner. */
@@ -115,9 +118,15 @@ export class MoveReasons {
     return (member && this.#sources.keyMismatchOf(member)) ?? failure?.why ?? 'died';
   }
 
-  nodeFaultOf(name: MemberName): NodeFault | undefined {
-    const node = this.#metaOf(name)?.node ?? '';
-    return nodeFaultOf(this.#sources.eligibility.rules.unhealthyNodes.get(node));
+  /** Which fault of the member is behind the reason `why`. Empty if the reason needs no detail, or the fault has ended. */
+  faultOf(name: MemberName, why: MoveReason, vip: VipPlacement | undefined): MoveFault {
+    const { eligibility } = this.#sources;
+    if (why === 'yielding') {
+      const nodeFault = nodeFaultOf(eligibility.nodeFaultOf(name));
+      return { ...(nodeFault && { nodeFault }) };
+    }
+    const forwardingFault = why === 'not-forwarding' ? vip && eligibility.doubtOf(name, vip) : undefined;
+    return { ...(forwardingFault && { forwardingFault }) };
   }
 
   isDrained(name: MemberName): boolean {

@@ -17,7 +17,7 @@ type UnexplainedMove = {
   readonly until: Instant;
 };
 
-type Reasons = Pick<MoveReasons, 'certainReason' | 'inferredReason' | 'nodeFaultOf'>;
+type Reasons = Pick<MoveReasons, 'certainReason' | 'inferredReason' | 'faultOf'>;
 
 /** Delays the report of each VIP's move until its reason is known, and remembers each VIP's last move. */
 export class MoveReports {
@@ -101,10 +101,10 @@ export class MoveReports {
   }
 
   #report({ ip, from, to, epoch, at }: ObservedMove, why: MoveReason): void {
-    const nodeFault = why === 'yielding' ? this.#reasons.nodeFaultOf(from) : undefined;
-    const move: Move = { ip, from, to, epoch, at, why, ...(nodeFault && { nodeFault }) };
+    const vip = this.#vipOf(ip);
+    const move: Move = { ip, from, to, epoch, at, why, ...this.#reasons.faultOf(from, why, vip) };
     this.#unexplained.delete(ip);
     this.#readyMoves.push(move);
-    if (this.#vipOf(ip) !== undefined) this.#lastMoves.set(ip, move);
+    if (vip !== undefined) this.#lastMoves.set(ip, move);
   }
 }

@@ -6,7 +6,7 @@
  * Markdown.
  */
 
-import { MOVE_REASONS, NODE_FAULT_REASONS } from '../text/move-reasons.ts';
+import { FORWARDING_FAULT_REASONS, MOVE_REASONS, NODE_FAULT_REASONS } from '../text/move-reasons.ts';
 
 export type LogLevel = 'error' | 'warn' | 'info' | 'debug';
 
@@ -590,8 +590,12 @@ export const LOG_EVENTS = {
   },
   'gossip.moved': {
     level: 'info',
-    text: '{addresses}[ and {more} more] moved from {from} to {to}[, epoch {epoch}][: {from} {nodeFault|why}]',
-    valueTexts: { why: MOVE_REASONS, nodeFault: NODE_FAULT_REASONS },
+    text: '{addresses}[ and {more} more] moved from {from} to {to}[, epoch {epoch}][: {from} {nodeFault|forwardingFault|why}]',
+    valueTexts: {
+      why: MOVE_REASONS,
+      nodeFault: NODE_FAULT_REASONS,
+      forwardingFault: FORWARDING_FAULT_REASONS,
+    },
   },
   'gossip.handed-over': {
     level: 'info',
@@ -670,12 +674,12 @@ export const LOG_EVENTS = {
   'node.yielding': {
     level: 'warn',
     text: 'the Node {node} {reason}, so its host serves only the VIPs that no better host can take',
-    remedy: 'run `kubectl describe node` for that host; if its Node was deleted, restart kubelet or stop lbd there',
+    remedy:
+      'run `kubectl describe node` for that host; if its Node was deleted, restart kubelet or stop lbd there',
   },
   'host.forwards': {
     level: 'info',
-    text: 'this host no longer counts as booting, {uptimeMs} ms after boot: {note}',
-    valueTexts: { note: { '': 'a test connection has succeeded' } },
+    text: 'this host no longer counts as booting, {uptimeMs} ms after boot[: {note}]',
   },
   'host.forwarding-unproven': {
     level: 'warn',

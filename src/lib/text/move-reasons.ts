@@ -22,11 +22,11 @@ export const MOVE_REASONS = {
   'not-ready': "failed kube-proxy's health check (healthCheckNodePort)",
   drained: 'was drained',
   cordoned: 'was cordoned',
-  yielding: 'had a Node that was deleted, unhealthy or excluded from load balancing',
+  yielding: 'ranked lower because of the state of its Node',
   'check-fails': 'failed the health check',
   'check-late': 'did not pass the health check in time',
   booting: 'had booted and could not forward traffic yet',
-  'not-forwarding': 'failed the forwarding test, had no pod network, or was not a node',
+  'not-forwarding': 'may have been unable to forward traffic',
   'not-preferred': 'was less preferred',
   rebalance: 'ranked lower in a rebalance',
   // The next four reasons are reported only by the VIP's previous owner, because other hosts cannot know them.
@@ -50,10 +50,30 @@ export const NODE_FAULT_REASONS: Readonly<Record<NodeFault, string>> = {
   'no-network': 'had a Node without a network when lbd last reached the API server',
 };
 
-type MoveCause = { readonly from: string; readonly why: string; readonly nodeFault?: string };
+/** The texts that replace that of `not-forwarding` if the cause is known. The keys are the values of `forwardingFault` in logs and JSON. */
+export const FORWARDING_FAULT_REASONS = {
+  'no-pods': 'could not reach pods on other nodes',
+  'no-proxy': 'lacked current rules of kube-proxy or its replacement',
+  'no-ip-forwarding': 'had IP forwarding turned off by a sysctl',
+  'had-no-pods': 'had repeatedly failed to reach pods on other nodes',
+  'had-no-proxy': 'had repeatedly failed the forwarding test of its own Service proxy',
+  'no-network': 'had the Node condition NetworkUnavailable',
+  'non-node': 'was not a Kubernetes node and had no kube-proxy',
+} as const;
+
+export type ForwardingFault = keyof typeof FORWARDING_FAULT_REASONS;
+
+type MoveCause = {
+  readonly from: string;
+  readonly why: string;
+  readonly nodeFault?: string;
+  readonly forwardingFault?: string;
+};
 
 /** Describes why a VIP left host `from`, as in `h1 was drained`. An unknown reason, from a newer daemon, is returned unchanged. */
-export function moveReasonText({ from, why, nodeFault = '' }: MoveCause): string {
+export function moveReasonText({ from, why, nodeFault = '', forwardingFault = '' }: MoveCause): string {
+  if (Object.hasOwn(FORWARDING_FAULT_REASONS, forwardingFault))
+    return `${from} ${FORWARDING_FAULT_REASONS[forwardingFault as ForwardingFault]}`;
   if (Object.hasOwn(NODE_FAULT_REASONS, nodeFault))
     return `${from} ${NODE_FAULT_REASONS[nodeFault as NodeFault]}`;
   return Object.hasOwn(MOVE_REASONS, why) ? `${from} ${MOVE_REASONS[why as MoveReason]}` : why;

@@ -85,7 +85,8 @@ describe('a host that cannot forward', { skip: SKIP }, () => {
     await stateIs(h1, 'failing', 'proven');
     await expectOnLink(h1, [ROUTE6]);
     await isOn(h2);
-    assert.equal((await cluster.lbd(h2).waitForLog('gossip.moved'))['why'], 'not-forwarding');
+    const { why, forwardingFault } = await cluster.lbd(h2).waitForLog('gossip.moved');
+    assert.deepEqual([why, forwardingFault], ['not-forwarding', 'no-pods']);
     await announcedIs('HostFailing');
     const codesOn = async (host: LabHost) =>
       (await cluster.lbd(host).status()).problems.map(({ code }) => code);

@@ -4,6 +4,7 @@ import { REASON_TIMEOUT_MS } from '../../../src/election/ownership/move-reports.
 import type { Wanted } from '../../../src/election/types.ts';
 import { type MoveReason, moveReasonText, NODE_FAULT_REASONS } from '../../../src/lib/text/move-reasons.ts';
 import { NODE_FAULTS, type NodeFault } from '../../../src/lib/text/node-faults.ts';
+import { gossiped } from '../../support/gossip-meta.ts';
 import {
   ALL_UNREADY,
   address,
@@ -212,3 +213,36 @@ for (const fault of Object.keys(NODE_FAULTS) as NodeFault[])
       );
     }
   });
+
+const FORWARDING_FAULTS = [
+  ['no-pods', { forwardingV4: 'no-pods' }, 'could not reach pods on other nodes'],
+  ['no-proxy', { forwardingV4: 'no-proxy' }, 'lacked current rules of kube-proxy or its replacement'],
+  ['non-node', { isNonNode: true }, 'was not a Kubernetes node and had no kube-proxy'],
+] as const;
+
+for (const [fault, facts, text] of FORWARDING_FAULTS)
+  test(`every host names the forwarding fault "${fault}" as the cause of a move`, () => {
+    const { cluster, owner, others } = settled();
+    cluster.want(wantedOf([IP]));
+    for (const host of others)
+      cluster.setMeta(host, { facts: gossiped({ forwardingV4: 'proven', hasServiceProxy: true }) });
+    cluster.setMeta(owner, { facts: gossiped(facts) });
+    cluster.run(10_000);
+    for (const { reports } of cluster.hosts) {
+      const moves = reports.flatMap((report) => (report.kind === 'moved' ? report.moves : []));
+      assert.deepEqual(
+        moves.map((move) => [move.why, move.forwardingFault, moveReasonText(move)]),
+        [['not-forwarding', fault, `${owner.name} ${text}`]],
+      );
+    }
+  });
+
+test('the reason why a VIP does not move to a host names the fault of its Node', () => {
+  const { cluster, owner, others } = settled();
+  const unhealthyNodes = new Map(others.map(({ meta }) => [meta.node, NODE_FAULTS.deleted]));
+  cluster.want(wantedOf([IP], { unhealthyNodes }));
+  cluster.setMeta(owner, { facts: gossiped({ forwardingV4: 'had-no-pods' }) });
+  cluster.run(10_000);
+  const standby = owner.ownership.rolesOf(IP).find(({ role }) => role === 'heir');
+  assert.match(standby?.reason ?? '', /moves the VIP there: its Node was deleted$/);
+});

@@ -42,7 +42,7 @@ export class MoveLog {
 
   add(moves: readonly Move[]): void {
     for (const move of moves) {
-      const key = `${move.from} ${move.to} ${move.why} ${move.nodeFault ?? ''}`;
+      const key = `${move.from} ${move.to} ${move.why} ${move.nodeFault ?? move.forwardingFault ?? ''}`;
       const { moves: batchMoves } = this.#openBatches.get(key) ?? this.#startBatch(key);
       batchMoves.push(move);
       if (batchMoves.length === MOVES_PER_EVENT) this.#openBatches.delete(key);
@@ -94,13 +94,14 @@ export class MoveLog {
     if (this.#openBatches.get(key) === batch) this.#openBatches.delete(key);
     const [first] = moves;
     if (first === undefined) return;
-    const { from, to, why, nodeFault, epoch, at } = first;
+    const { from, to, why, nodeFault, forwardingFault, epoch, at } = first;
     const count = moves.length;
     const fields = {
       from,
       to,
       why,
       ...(nodeFault && { nodeFault }),
+      ...(forwardingFault && { forwardingFault }),
       ...(count === 1 && { epoch }),
       count,
       addresses: moves.slice(0, MAX_LISTED_VIPS).map(({ ip }) => ip),

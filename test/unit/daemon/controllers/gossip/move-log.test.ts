@@ -159,6 +159,24 @@ test('formerVipFields() counts all VIPs that moved and are still on their new ow
   assert.deepEqual(log.formerVipFields('h2' as MemberName), { fields: {} });
 });
 
+test('moves from a host that could not forward are logged with their cause, each cause in its own line', (t) => {
+  const { log, lines, pass } = setUp(t);
+  log.add([
+    { ...move(1, 'h2', 'h3', 'not-forwarding'), forwardingFault: 'no-pods' },
+    { ...move(2, 'h2', 'h3', 'not-forwarding'), forwardingFault: 'no-ip-forwarding' },
+    move(3, 'h2', 'h3', 'not-forwarding'),
+  ]);
+  pass(2_000);
+  assert.deepEqual(
+    lines.map(({ text }) => text.split(': ').at(-1)),
+    [
+      'h2 could not reach pods on other nodes',
+      'h2 had IP forwarding turned off by a sysctl',
+      'h2 may have been unable to forward traffic',
+    ],
+  );
+});
+
 test("a move because of a Node is logged with the Node's fault and the general reason", (t) => {
   const { log, lines, pass } = setUp(t);
   log.add([{ ...move(1, 'h2', 'h3', 'yielding'), nodeFault: 'labelled' }]);
