@@ -58,6 +58,14 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
     await cluster.joined();
   }
 
+  test('a host without VIPs leaves when it stops, although it has nothing to hand over', async () => {
+    const host = cluster.lab.host('h3');
+    await cluster.lbd(host).stop('SIGTERM');
+    await hasLeft(host);
+    await cluster.startLbd(host);
+    await cluster.joined();
+  });
+
   test('a drained host hands over its VIPs, and takes none until it is undrained, even after a restart', async () => {
     const { ip, owner } = await cluster.serve({ name: 'drain' });
     const now = await moves(ip, owner, () => cluster.drain(owner));

@@ -49,6 +49,9 @@ const DRAIN_ON_STOP_MS = 10_000;
 /** The response to `lbctl drain` lists at most this many VIPs that no other host can take. */
 export const MAX_LISTED_UNPLACED = 10;
 
+/** How lbd exits. `leaving-if-empty`: it stops without a completed drain, and so leaves the cluster only if it has no layer 2 VIP. */
+type Exit = 'restarting' | 'leaving' | 'leaving-if-empty';
+
 export type GossipControllerOptions = {
   /** The whole configuration. `config` is its `[gossip]` table. */
   readonly daemonConfig: Config;
@@ -180,7 +183,7 @@ export class GossipController {
    * Waits for hand-overs in progress, notifies the members and saves the state. Exiting in the middle of a hand-over would leave two
    * hosts answering ARP until the VIP's lifetime expires.
    */
-  async close(why: 'restarting' | 'leaving'): Promise<void> {
+  async close(exit: Exit): Promise<void> {
     this.#seedResolver.close();
     clearTimeout(this.#unplacedTimer);
     this.#unplacedTimer = undefined;
@@ -189,10 +192,18 @@ export class GossipController {
     while (ownership.isHandingOver() && bootTimeMs() < deadline) {
       await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
     }
-    this.#gossip.close(why);
+    // Decide this last, because a host that is not drained can acquire a VIP until now.
+    const isLeaving = exit === 'leaving' || (exit === 'leaving-if-empty' && this.#hasNoLayer2Vips());
+    this.#gossip.close(isLeaving ? 'leaving' : 'restarting');
     this.#moveLog.close();
     this.#reportFilter.close();
     await this.#stateFile.close();
+  }
+
+  #hasNoLayer2Vips(): boolean {
+    const { election } = this;
+    const { held } = this.#options.coordinator.layer2Driver.counts();
+    return held === 0 && election.grants().size === 0 && !election.ownership.isHandingOver();
   }
 
   hostChanged(): void {
@@ -250,15 +261,12 @@ export class GossipController {
     return this.#options.drain.isDraining && this.#gossip.election.ownership.isDrainDone();
   }
 
-  /**
-   * Prepares a shutdown. With `drain_on_stop`, hands all VIPs over to other hosts, except for a restart. Resolves with the status to
-   * gossip on exit: `leaving` if this host is fully drained and will not restart.
-   */
-  async beforeStop(isRestart: boolean, drainOnStop: boolean): Promise<'restarting' | 'leaving'> {
+  /** Prepares a shutdown. With `drain_on_stop`, hands all VIPs over, except for a restart. Resolves with the argument for `close()`. */
+  async beforeStop(isRestart: boolean, drainOnStop: boolean): Promise<Exit> {
     if (isRestart || (!drainOnStop && !this.#options.drain.isDraining)) return 'restarting';
     if (drainOnStop && !(await this.#drainAndWait(DRAIN_ON_STOP_MS)) && this.#hasStandbys())
       this.#options.logger.warn({ limitMs: DRAIN_ON_STOP_MS }, 'gossip.drain-unfinished');
-    return this.isDrained ? 'leaving' : 'restarting';
+    return this.isDrained ? 'leaving' : 'leaving-if-empty';
   }
 
   /** Drains this host for a shutdown, and waits up to `limitMs` for its VIPs to move. Resolves with true if all have moved. */
