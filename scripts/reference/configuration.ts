@@ -67,7 +67,7 @@ a file. lbd reads it first, and merges the main file and the drop-ins over it.
   milliseconds, such as \`"1.5s"\` or \`"50ms"\`.
 - **Patterns** use \`*\` for any number of characters and \`?\` for one. They are case-sensitive, and are not regular expressions.
 - **Empty filter lists** do not restrict anything: \`hosts = []\` means all hosts, not none.
-- **Paths** are absolute. lbd does not expand variables in any value.
+- **Paths** are absolute. lbd does not expand \`~\` or variables in any value.
 
 [IP pools](../pools.md) has examples for the keys of \`[[pool]]\`, and [Services](../services.md) describes the annotations.
 

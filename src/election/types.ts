@@ -201,7 +201,12 @@ export type NodeChoice = {
 };
 
 /** Matches a node if any selector in `anyOf` does. `name` is its text and where it was configured, for messages. */
-export type NodeSelector = { readonly name: string; readonly anyOf: readonly LabelSelector[] };
+export type NodeSelector = {
+  readonly name: string;
+  readonly anyOf: readonly LabelSelector[];
+  /** The selector comes from a Service's annotation. */
+  readonly isOfService?: true;
+};
 
 /** Decides which hosts may serve the VIP of an [[address]], in place of Nodes and endpoints. */
 export type HostRule = {

@@ -78,6 +78,13 @@ export function poolAccessRefusal(
   return undefined;
 }
 
+/** Whether the `service_selector` of any pool refers to the label. */
+export function selectsByLabel(pools: readonly RestrictedPool[], label: string): boolean {
+  return pools.some(({ restriction }) =>
+    restriction?.serviceSelectors?.flat().some(({ key }) => key === label),
+  );
+}
+
 const NO_LABELS: Labels = {};
 
 /** Whether the Service's namespace may use the pool. `all`: every namespace may. `unknown`: its labels are not known yet. */

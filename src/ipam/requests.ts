@@ -1,6 +1,7 @@
 /** Reads what a Service requests from its annotations and spec: addresses, pools and IP families. */
 
 import type { IpFamily, Service } from '../kube/types.ts';
+import { misspeltAnnotation, unknownAnnotation } from '../lib/annotation-names.ts';
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import {
   ANNOTATIONS,
@@ -8,7 +9,8 @@ import {
   annotationValue,
   annotationWarnings,
   findAnnotation,
-  misspeltAnnotation,
+  lengthError,
+  parseAnnotation,
 } from '../lib/annotations.ts';
 import { COMPAT_PROJECTS, type Compat, DIALECTS, unsupportedAnnotations } from '../lib/compat.ts';
 import { type Family, familyOf, type Ip } from '../lib/ip.ts';
@@ -30,6 +32,8 @@ export type PoolRequest = {
   readonly source: string;
   /** The pool names, in order of preference. */
   readonly names: readonly string[];
+  /** Set if the annotation is too long, so that `names` is incomplete. */
+  readonly lengthError?: string;
   readonly isInitial?: true;
 };
 
@@ -69,18 +73,21 @@ export function requestedAddresses(
   isAssignable: (ip: Ip) => boolean = () => false,
 ): AddressRequest {
   const misspelt = misspeltAnnotation(service);
-  if (misspelt !== undefined)
-    return { kind: 'invalid', refusal: { code: 'annotation-misspelt', reason: misspelt } };
+  if (misspelt !== undefined) return misspeltRequest(misspelt);
   const requested = requestedAddressText(service, compat);
   if (requested === undefined) return externalIpRequest(service, isAssignable);
-  const { source, text, isAlias } = requested;
+  const { source, isAlias } = requested;
   // In kube-vip, 0.0.0.0 is not an address but a request for DHCP, which `dhcpRequest()` handles.
   if (isForDhcp(requested, compat)) return NO_ADDRESS_REQUEST;
-  const parsed = ANNOTATIONS.addresses.parse(text);
+  const parsed = parseAnnotation(service, ANNOTATIONS.addresses, requested);
   const initial = isAlias && { isInitial: isAlias };
   if (parsed.ok) return { kind: 'exact', source, addresses: parsed.value, ...initial };
   const reason = `${source}: ${parsed.error}`;
   return { kind: 'invalid', refusal: { code: 'address-invalid', reason }, ...initial };
+}
+
+export function misspeltRequest(reason: string): AddressRequest {
+  return { kind: 'invalid', refusal: { code: 'annotation-misspelt', reason } };
 }
 
 function requestedAddressText(service: Service, compat: Compat): AnnotationText | undefined {
@@ -134,7 +141,14 @@ const NO_ADDRESSES: readonly Ip[] = [];
 export function requestedPools(service: Service, compat: Compat = []): PoolRequest | undefined {
   const found = findAnnotation(service, ANNOTATIONS.pool, compat);
   const names = annotationValue(service, ANNOTATIONS.pool, compat);
-  return found && names && { source: found.source, names, ...(found.isAlias && { isInitial: true }) };
+  if (found === undefined || names === undefined) return undefined;
+  const tooLong = lengthError(service, ANNOTATIONS.pool, found);
+  return {
+    source: found.source,
+    names,
+    ...(tooLong !== undefined && { lengthError: tooLong }),
+    ...(found.isAlias && { isInitial: true }),
+  };
 }
 
 /**
@@ -144,13 +158,14 @@ export function requestedPools(service: Service, compat: Compat = []): PoolReque
 export function ignoredAnnotationsWarning(
   service: Service,
   compat: Compat = [],
-  poolWarning?: string,
+  ...otherWarnings: readonly (string | undefined)[]
 ): Refusal | undefined {
   const warnings = [
     ...annotationWarnings(service, compat),
+    unknownAnnotation(service),
     ignoredAddressAlias(service, compat),
     unsupportedAnnotations(service.annotations),
-    poolWarning,
+    ...otherWarnings,
   ].filter((warning) => warning !== undefined);
   return warnings.length === 0 ? undefined : { code: 'annotation-ignored', reason: warnings.join('; ') };
 }

@@ -1,3 +1,4 @@
+import { listMistake } from '../lib/annotation-parsers.ts';
 import { ANNOTATIONS } from '../lib/annotations.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip, unusableReason } from '../lib/ip.ts';
 import { lookalikeIn } from '../lib/text/lookalikes.ts';
@@ -263,19 +264,24 @@ function impossible(code: RefusalCode, reason: string): Extract<VipDemand, { kin
   return { kind: 'impossible', refusal: { code, reason } };
 }
 
-function unknownPoolsReason({ source, names }: PoolRequest, pools: Pools): string {
+function unknownPoolsReason({ source, names, lengthError }: PoolRequest, pools: Pools): string {
+  if (lengthError !== undefined) return `${source}: ${lengthError}`;
   if (names.length === 0)
     return `${source} requests an address from DHCP, but no pool has ipam = "dhcp": specify an address, or remove the request`;
   const unknown = names.filter((name) => !pools.byName.has(name)).slice(0, MAX_LISTED_POOLS);
   const what = unknown.length === 1 ? 'which is not a pool' : 'which are not pools';
-  const lookalike = lookalikeIn(unknown.join(' '));
-  const hint = lookalike === undefined ? '' : `; ${lookalike}`;
+  const mistake = listMistake(unknown.join());
+  const cause =
+    lookalikeIn(unknown.join(' ')) ?? (mistake && `expected names separated by commas, ${mistake}`);
+  const hint = cause === undefined ? '' : `; ${cause}`;
   return `${source} names ${unknown.map(quote).join(' and ')}, ${what}${hint}; ${describeKnownPools(pools)}`;
 }
 
 /** Returns a warning if some of the requested pools do not exist. */
 export function unknownPoolWarning(wanted: PoolRequest | undefined, pools: Pools): string | undefined {
-  if (wanted === undefined || wanted.names.every((name) => pools.byName.has(name))) return undefined;
+  // An annotation that is too long has its own warning, and its last name is truncated.
+  if (wanted === undefined || wanted.lengthError !== undefined) return undefined;
+  if (wanted.names.every((name) => pools.byName.has(name))) return undefined;
   return unknownPoolsReason(wanted, pools);
 }
 

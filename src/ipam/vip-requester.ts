@@ -1,4 +1,5 @@
 import { ALLOCATED, hasHostAddress, isReleased, type NamespaceLabels, type Service } from '../kube/types.ts';
+import { misplacedAnnotation } from '../lib/annotation-names.ts';
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { ANNOTATIONS, annotationValue } from '../lib/annotations.ts';
 import { type Compat, isServed, type ServedClasses } from '../lib/compat.ts';
@@ -7,6 +8,7 @@ import { type Family, familyOf, type Ip, parseIp, unusableReason } from '../lib/
 import type { Labels } from '../lib/label-selector.ts';
 import { quote } from '../lib/text/quote.ts';
 import { warningWith } from './initial-requests.ts';
+import { selectsByLabel } from './pool-access.ts';
 import {
   isDhcp,
   isHostPool,
@@ -21,6 +23,7 @@ import {
   dhcpRequest,
   type FamilyRequest,
   ignoredAnnotationsWarning,
+  misspeltRequest,
   requestedAddresses,
   requestedFamilies,
   requestedPools,
@@ -169,12 +172,19 @@ function parseRequester(
   const { compat } = servedClasses;
   const status = readStatus(service, pools);
   const isManaged = service.type === 'LoadBalancer' && isServed(service, servedClasses);
+  const misplaced = isManaged
+    ? misplacedAnnotation(service, (label) => selectsByLabel(pools.list, label))
+    : undefined;
   const requests = {
     service,
     namespaceLabels,
     families: requestedFamilies(service),
     // Do not parse the requests of Services that lbd does not manage: they are unused, and checking annotations for typos is slow.
     ...(isManaged ? requestsOf(service, compat, pools, status.current) : NO_REQUESTS),
+    // Only the first allocation is blocked. The Service may have had this label for years, and its VIP must still be able to follow
+    // a host, a DHCP lease or a prefix.
+    ...(misplaced !== undefined &&
+      status.current.length === 0 && { addressRequest: misspeltRequest(misplaced) }),
   };
   const current = isManaged ? status.current : status.current.filter(isInPool);
   const role =
@@ -198,6 +208,7 @@ function parseRequester(
       ? ignoredAnnotationsWarning(
           service,
           compat,
+          misplaced,
           unknownPoolWarning(effectiveRequests(current, requests).poolRequest, pools),
         )
       : undefined,

@@ -1,6 +1,7 @@
 /** Parses raw API objects into the values that lbd stores. Never throws: invalid fields and unnamed objects are dropped. */
 
-import { KNOWN_ANNOTATION_NAMES } from '../lib/annotations.ts';
+import { isReportedName } from '../lib/annotation-names.ts';
+import { KNOWN_ANNOTATION_NAMES, MAX_ANNOTATION_LENGTH } from '../lib/annotations.ts';
 import { FOREIGN_FINALIZERS } from '../lib/compat.ts';
 import {
   FAMILY_BITS,
@@ -59,7 +60,6 @@ export type Item<Value> = {
 const MAX_NAME_LENGTH = 253;
 const MAX_KEY_LENGTH = 317;
 const MAX_IP_LENGTH = 64;
-const MAX_ANNOTATION_LENGTH = 1_024;
 const MAX_LABEL_LENGTH = 63;
 /** The most ports stored per Service. It allows every port of three protocols: a dropped port could hide a conflict on a shared VIP. */
 const MAX_PORTS = 3 * 65_535;
@@ -75,7 +75,6 @@ const MAX_NODE_ADDRESSES = 64;
 /** The IPv4-mapped IPv6 addresses (RFC 4291 2.5.5.2). */
 const IPV4_MAPPED: Prefix = { network: '::ffff:0:0' as Ip, length: 96 };
 
-const ANNOTATION_PREFIX = 'lbd.io/';
 /** lbd's name in metadata.managedFields, which the API server derives from the `User-Agent`. */
 const LBD_FIELD_MANAGER = 'lbd';
 const SERVICE_NAME_LABEL = 'kubernetes.io/service-name';
@@ -140,7 +139,7 @@ function serviceFrom(object: RawRecord, identity: Identity): Service {
     ipFamilyPolicy: enumOf(spec['ipFamilyPolicy'], FAMILY_POLICIES) ?? 'SingleStack',
     ports: portsOf(spec['ports']),
     ...(labels === undefined ? {} : { labels }),
-    annotations: annotationsOf(metadata['annotations']),
+    ...annotationsOf(metadata['annotations']),
     ...ciliumAnnotationsOf(metadata['annotations']),
     ingress: listOf(status['ingress'], MAX_INGRESS).map(ingressOf),
     ...ingressManagerOf(metadata['managedFields']),
@@ -242,18 +241,28 @@ function ciliumAnnotationsOf(raw: unknown): Pick<Service, 'ciliumAnnotations'> {
 
 const NO_ANNOTATIONS: Readonly<Record<string, string>> = Object.freeze({});
 
-function annotationsOf(raw: unknown): Readonly<Record<string, string>> {
+function annotationsOf(raw: unknown): Pick<Service, 'annotations' | 'annotationLengths'> {
   const kept: [string, string][] = [];
+  const lengths: [string, number][] = [];
   let unknownCount = 0;
   for (const [name, value] of Object.entries(recordOf(raw))) {
-    const isKnown = KNOWN_ANNOTATION_NAMES.has(name);
-    if (!isKnown && (unknownCount === MAX_UNKNOWN_ANNOTATIONS || !isOwnAnnotation(name))) continue;
-    const text = textOf(value, MAX_ANNOTATION_LENGTH);
-    if (text === undefined) continue;
-    kept.push([name, text]);
-    if (!isKnown) unknownCount += 1;
+    if (typeof value !== 'string') continue;
+    if (KNOWN_ANNOTATION_NAMES.has(name)) {
+      kept.push([name, textOf(value, MAX_ANNOTATION_LENGTH) ?? '']);
+      if (value.length > MAX_ANNOTATION_LENGTH) lengths.push([name, value.length]);
+    } else if (
+      unknownCount < MAX_UNKNOWN_ANNOTATIONS &&
+      name.length <= MAX_KEY_LENGTH &&
+      isReportedName(name)
+    ) {
+      kept.push([name, '']);
+      unknownCount += 1;
+    }
   }
-  return kept.length === 0 ? NO_ANNOTATIONS : Object.fromEntries(kept);
+  return {
+    annotations: kept.length === 0 ? NO_ANNOTATIONS : Object.fromEntries(kept),
+    ...(lengths.length > 0 && { annotationLengths: Object.fromEntries(lengths) }),
+  };
 }
 
 /** Parses an object's labels. Their number is not limited, because a selector may require any label or its absence. */
@@ -266,14 +275,6 @@ export function labelsOf(raw: unknown): Labels | undefined {
 
 function isLabelValue(value: unknown): boolean {
   return typeof value === 'string' && value.length <= MAX_LABEL_LENGTH;
-}
-
-/** Whether the annotation starts with `lbd.io/`. Ignores case, because Kubernetes accepts capital letters in the prefix. */
-function isOwnAnnotation(name: string): boolean {
-  return (
-    name.length <= MAX_KEY_LENGTH &&
-    name.slice(0, ANNOTATION_PREFIX.length).toLowerCase() === ANNOTATION_PREFIX
-  );
 }
 
 export function namespaceItem(raw: unknown): Item<Namespace> | undefined {

@@ -9,7 +9,7 @@ export type NodeName = string & { readonly __brand: 'NodeName' };
 
 export type IpFamily = 'IPv4' | 'IPv6';
 
-/** The most unknown `lbd.io/` annotations stored per Service. lbd uses them to warn about typos. */
+/** The most names of unknown annotations stored per Service. lbd uses them to warn about typos. */
 export const MAX_UNKNOWN_ANNOTATIONS = 8;
 
 /** The fields of a core/v1 Service that lbd uses. All others are dropped on arrival. */
@@ -42,8 +42,10 @@ export type Service = {
   /** The Service's ports. Never truncated, because Services can share a VIP only if their ports do not overlap. */
   readonly ports: readonly ServicePort[];
   readonly labels?: Labels;
-  /** Only `lbd.io/` annotations and those in `lib/annotations.ts`. Values are truncated to 1,024 characters. */
+  /** The annotations in `lib/annotations.ts`, truncated to 1,024 characters. Also those that look like lbd's, without their values. */
   readonly annotations: Readonly<Record<string, string>>;
+  /** The original lengths of the truncated annotations, if any. */
+  readonly annotationLengths?: Readonly<Record<string, number>>;
   /** The annotations that change how Cilium serves the Service, if any. */
   readonly ciliumAnnotations?: Readonly<Record<string, string>>;
   /** status.loadBalancer.ingress, unvalidated: it may contain host names, invalid entries or other controllers' IPs. */

@@ -1,6 +1,7 @@
 /** Defines the Service annotations that lbd supports. Parsing, validation and "did you mean" hints all derive from this table. */
 
 import {
+  MAX_SELECTOR_LENGTH,
   parseAddresses,
   parseBoolean,
   parsePoolNames,
@@ -8,14 +9,16 @@ import {
   parseSelectors,
 } from './annotation-parsers.ts';
 import { type Compat, FOREIGN_ANNOTATIONS, HOST_NAME_ANNOTATIONS } from './compat.ts';
-import { memoize } from './memoize.ts';
-import { ok, type Result } from './result.ts';
-import { quote } from './text/quote.ts';
-import { closestMatch } from './text/suggest.ts';
+import { fail, ok, type Result } from './result.ts';
+
+/** lbd stores only this much of an annotation's value. */
+export const MAX_ANNOTATION_LENGTH = 1_024;
 
 export type Annotation<Value> = {
   readonly name: `lbd.io/${string}`;
   readonly parse: (text: string) => Result<Value, string>;
+  /** The length limit of `parse`, if it is below `MAX_ANNOTATION_LENGTH`. */
+  readonly maxLength?: number;
   /** Other load balancers' names for the annotation, newest first. lbd reads them if `kubernetes.compat` lists that load balancer. */
   readonly aliases?: Readonly<Partial<Record<Compat[number], readonly string[]>>>;
   /** If true, a Service with an invalid value gets no VIPs allocated. By default, lbd ignores an invalid value and warns. */
@@ -63,23 +66,26 @@ export const ANNOTATIONS = {
   /** Whether the Service's pods use its VIP as their egress IP. */
   egress: { name: 'lbd.io/egress', parse: parseBoolean, aliases: { 'kube-vip': ['kube-vip.io/egress'] } },
   /** Restricts the nodes that may serve the Service's VIPs, in addition to the pool's `node_selector`. */
-  nodeSelector: { name: 'lbd.io/node-selector', parse: parseSelector },
+  nodeSelector: { name: 'lbd.io/node-selector', parse: parseSelector, maxLength: MAX_SELECTOR_LENGTH },
   /** Ranks the nodes that may serve the Service's VIPs, most preferred first. */
-  preferNodes: { name: 'lbd.io/prefer-nodes', parse: parseSelectors },
+  preferNodes: { name: 'lbd.io/prefer-nodes', parse: parseSelectors, maxLength: MAX_SELECTOR_LENGTH },
 } as const satisfies Record<string, Annotation<unknown>>;
 
 const ALL_ANNOTATIONS: readonly Annotation<unknown>[] = Object.values(ANNOTATIONS);
-const LBD_NAMES = ALL_ANNOTATIONS.map(({ name }) => name);
+export const ANNOTATION_NAMES = ALL_ANNOTATIONS.map(({ name }) => name);
 
 /** All annotation names that lbd reads. Every alias is included, so lbd need not list the Services again when `compat` changes. */
 export const KNOWN_ANNOTATION_NAMES: ReadonlySet<string> = new Set([
-  ...LBD_NAMES,
+  ...ANNOTATION_NAMES,
   ...ALL_ANNOTATIONS.flatMap(({ aliases = {} }) => Object.values(aliases).flat()),
   ...FOREIGN_ANNOTATIONS,
   ...HOST_NAME_ANNOTATIONS,
 ]);
 
-type AnnotatedObject = { readonly annotations: Readonly<Record<string, string>> };
+type AnnotatedObject = {
+  readonly annotations: Readonly<Record<string, string>>;
+  readonly annotationLengths?: Readonly<Record<string, number>>;
+};
 
 /** An annotation's unparsed value on a Service. `source` is the name that the Service uses: lbd's own, or another load balancer's. */
 export type AnnotationText = { readonly source: string; readonly text: string; readonly isAlias?: true };
@@ -112,41 +118,34 @@ export function annotationValue<Value>(
   return parsed?.ok ? parsed.value : undefined;
 }
 
-/** Returns a warning for each invalid value that lbd ignores, and for the first unknown `lbd.io/` annotation. */
+/** Parses an annotation that `findAnnotation()` returned. The error for a truncated value gives its length, which is the real cause. */
+export function parseAnnotation<Value>(
+  service: AnnotatedObject,
+  annotation: Annotation<Value>,
+  found: AnnotationText,
+): Result<Value, string> {
+  const parsed = annotation.parse(found.text);
+  return parsed.ok ? parsed : fail(lengthError(service, annotation, found) ?? parsed.error);
+}
+
+/** Returns an error with the annotation's length and limit, if lbd has truncated its value. */
+export function lengthError(
+  { annotationLengths }: AnnotatedObject,
+  { maxLength = MAX_ANNOTATION_LENGTH }: Annotation<unknown>,
+  { source }: AnnotationText,
+): string | undefined {
+  const length = annotationLengths?.[source];
+  return length === undefined ? undefined : `expected at most ${maxLength} characters, got ${length}`;
+}
+
+/** Returns a warning for each value that lbd ignores, in whole or in part. */
 export function annotationWarnings(service: AnnotatedObject, compat?: Compat): readonly string[] {
-  const warnings = ALL_ANNOTATIONS.flatMap((annotation) => {
+  return ALL_ANNOTATIONS.flatMap((annotation) => {
     const found = annotation.blocksIfInvalid ? undefined : findAnnotation(service, annotation, compat);
-    const parsed = found && annotation.parse(found.text);
-    return parsed?.ok === false ? [`${found?.source}: ${parsed.error}; lbd ignores it`] : [];
+    if (found === undefined) return [];
+    const parsed = parseAnnotation(service, annotation, found);
+    if (!parsed.ok) return `${found.source}: ${parsed.error}; lbd ignores it`;
+    const tooLong = lengthError(service, annotation, found);
+    return tooLong === undefined ? [] : `${found.source}: ${tooLong}; lbd ignores the rest`;
   });
-  const [unknown] = unknownNames(service);
-  if (unknown !== undefined)
-    warnings.push(
-      `lbd ignores the unknown annotation ${quote(unknown)}; the known ones are ${LBD_NAMES.join(', ')}`,
-    );
-  return warnings;
-}
-
-/** Returns a "did you mean" message if the Service has an unknown annotation whose name is close to one of lbd's. */
-export function misspeltAnnotation(service: AnnotatedObject): string | undefined {
-  for (const name of unknownNames(service)) {
-    const suggestion = suggestName(name);
-    if (suggestion !== undefined) return `unknown annotation ${quote(name)}: did you mean ${suggestion}?`;
-  }
-  return undefined;
-}
-
-const SUGGESTION_CACHE_SIZE = 4_096;
-
-const suggestName = memoize(SUGGESTION_CACHE_SIZE, (name) => {
-  const closest = closestMatch(withoutPrefix(name), LBD_NAMES.map(withoutPrefix));
-  return LBD_NAMES.find((each) => withoutPrefix(each) === closest);
-});
-
-function unknownNames({ annotations }: AnnotatedObject): readonly string[] {
-  return Object.keys(annotations).filter((name) => !KNOWN_ANNOTATION_NAMES.has(name));
-}
-
-function withoutPrefix(name: string): string {
-  return name.slice(name.indexOf('/') + 1);
 }

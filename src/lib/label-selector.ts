@@ -52,6 +52,13 @@ function requirementTexts(text: string): readonly string[] {
   return [...parts, text.slice(from)];
 }
 
+/** Removes empty requirements, such as the one after a trailing comma. A valid selector stays as it is. */
+export function withoutStrayCommas(text: string): string {
+  return requirementTexts(text)
+    .filter((part) => part.trim() !== '')
+    .join(',');
+}
+
 /** Parses a selector from the configuration, which the schema has already validated. */
 export function parseValidSelector(text: string): LabelSelector {
   const selector = parseLabelSelector(text);
@@ -85,7 +92,7 @@ export function selects(selector: LabelSelector, labels: Labels): boolean {
 
 /** Suggests a valid selector for an invalid one such as `app: web`, if it can. The suggestion never matches more than was meant. */
 export function suggestSelector(text: string): string | undefined {
-  const suggestion = text
+  const suggestion = withoutStrayCommas(text)
     .replaceAll(/["']/g, '')
     .replaceAll(/\bnot\s+in\b/gi, 'notin')
     .replaceAll(/\s*(==?|!=|:)\s*/g, (_, operator: string) => (operator === '!=' ? operator : '='))

@@ -6,9 +6,8 @@ import type { HostView } from '../../iface/host/nic-selection.ts';
 import { placeRange, type RangePart } from '../../iface/host/range-placement.ts';
 import type { Allocation } from '../../ipam/types.ts';
 import type { Node, Service } from '../../kube/types.ts';
-import { ANNOTATIONS, findAnnotation } from '../../lib/annotations.ts';
+import { ANNOTATIONS, annotationValue } from '../../lib/annotations.ts';
 import { FAMILY_NAMES, familyOf, type Ip, isInRanges } from '../../lib/ip.ts';
-import { parseLabelSelector, selects } from '../../lib/label-selector.ts';
 import { likelySubnetOf } from '../likely-subnet.ts';
 import { note, type Remark, warning } from './check-report.ts';
 
@@ -98,9 +97,8 @@ function whyNotSelected(
   if (node?.labels === undefined) return undefined;
   if (rules?.nodeSelector !== undefined && !matchesAnySelector(rules.nodeSelector, node.labels))
     return `the node_selector of pool "${name}" does not match this Node`;
-  const annotation = findAnnotation(service, ANNOTATIONS.nodeSelector);
-  const selector = annotation && parseLabelSelector(annotation.text);
-  return selector?.ok && !selects(selector.value, node.labels)
-    ? `${annotation?.source} does not match this Node`
+  const selectors = annotationValue(service, ANNOTATIONS.nodeSelector);
+  return selectors !== undefined && !matchesAnySelector(selectors, node.labels)
+    ? `${ANNOTATIONS.nodeSelector.name} does not match this Node`
     : undefined;
 }

@@ -6,6 +6,7 @@ import { parseLabelSelector } from '../../lib/label-selector.ts';
 import { DURATION_PATTERN } from '../duration.ts';
 
 const ABSOLUTE_PATH = /^\/[^\0\r\n]*$/;
+export const EXPECTED_PATH = 'expected an absolute path';
 /** RFC 1123 label and subdomain, as Kubernetes checks names (apimachinery validation). */
 export const DNS_LABEL = /^(?=.{1,63}$)[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$/;
 export const DNS_SUBDOMAIN =
@@ -25,7 +26,7 @@ export function text(pattern: RegExp, expected: string) {
 }
 
 export function absolutePath() {
-  return text(ABSOLUTE_PATH, 'expected an absolute path');
+  return text(ABSOLUTE_PATH, EXPECTED_PATH);
 }
 
 /** Makes a zod check from `problem`, which returns an error message, or undefined for a valid string. */

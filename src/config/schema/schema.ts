@@ -17,6 +17,7 @@ import {
   DNS_LABEL,
   DNS_SUBDOMAIN,
   durationText,
+  EXPECTED_PATH,
   interfaceProblem,
   interfaceRules,
   ipProblem,
@@ -347,7 +348,7 @@ function arpKeys() {
 function controlKeys() {
   return {
     socket: withDefault(
-      text(SOCKET_PATH, 'expected an absolute path of at most 107 characters'),
+      text(SOCKET_PATH, `${EXPECTED_PATH} of at most 107 characters`),
       DEFAULT_SOCKET,
       'The unix socket for lbctl.',
     ),

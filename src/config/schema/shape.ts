@@ -19,6 +19,7 @@ import {
   tableName,
   unknownKeys,
 } from '../toml/unknown-keys.ts';
+import { EXPECTED_PATH } from './schema-text.ts';
 
 /** `expected` is the part of the message that does not come from the value. */
 export type ShapeProblem = { readonly path: KeyPath; readonly message: string; readonly expected?: string };
@@ -47,6 +48,8 @@ export function shapeProblems(
     const value = valueAt(document, path);
     const valueText = shownValue(issue, path, value);
     const expected = expectedMessage(issue, path, value);
+    const home = homeDirectoryMistake(expected, value);
+    if (home !== undefined) return [{ path, message: `${expected}, ${home}`, expected }];
     const baseMessage = `${expected}, got ${valueText}`;
     const message = withTableHint(path, value, baseMessage, context.knownTables);
     // The "did you mean" search is slow. Skip it if the problem is already explained, involves a secret, or will not be shown.
@@ -57,6 +60,16 @@ export function shapeProblems(
       (skipsCorrection ? '' : correctionHint(issue, path, value, baseMessage));
     return [{ path, message: `${message}${hint}`, expected }];
   });
+}
+
+/** Explains a path such as `~/.kube/config`, without quoting more of a value that may be a secret. */
+function homeDirectoryMistake(expected: string, value: unknown): string | undefined {
+  if (!expected.startsWith(EXPECTED_PATH) || typeof value !== 'string') return undefined;
+  const [, home] = /^(~|\$HOME|\$\{HOME\})(?:[-.\w]*\/|$)/.exec(value) ?? [];
+  return (
+    home &&
+    `got one that begins with ${home}; lbd does not expand ${home}, and its systemd unit hides home directories, so use a path outside them`
+  );
 }
 
 function shownValue(issue: core.$ZodIssue, path: KeyPath, value: unknown): string {

@@ -20,7 +20,9 @@ import { mapInSteps, type Steps } from '../../lib/steps.ts';
 import { moveReasonText } from '../../lib/text/move-reasons.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { inOneLine, requestsOtherLb, unmanagedMessage } from '../messages/left-alone.ts';
+import { problem } from '../messages/problems/problem.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
+import type { UnmatchedPreference } from '../status/selector-problems.ts';
 import { unadvertisedText } from '../status/unadvertised.ts';
 
 /**
@@ -40,6 +42,7 @@ export class EventReporter {
   readonly #unservedEvents = new EventDeduplicator();
   readonly #unmanagedEvents = new EventDeduplicator();
   readonly #unadvertisedEvents = new EventDeduplicator();
+  readonly #preferenceEvents = new EventDeduplicator();
   #unadvertisedDue: ReadonlyMap<Ip, Instant> = new Map();
   /** When the next batch of Events about unmanaged Services may be sent; undefined if none is pending. */
   #nextBatchAt: Instant | undefined;
@@ -112,6 +115,16 @@ export class EventReporter {
     return this.#unservedEvents.write(addressNotes(addresses, 'NoEligibleHost'), this.#emit);
   }
 
+  /** Given all Services that prefer nodes that do not exist, emits an `AnnotationIgnored` Event for each new one. */
+  *emitUnmatchedPreferences(all: readonly UnmatchedPreference[]): Steps<void> {
+    const notes = yield* mapInSteps(all, ({ service: { namespace, name, uid }, args }): KeyedNote => {
+      const { text } = problem('node-selector', args);
+      const service = { namespace, name, uid };
+      return [uid, { service, type: 'Warning', reason: 'AnnotationIgnored', action: 'Announce', note: text }];
+    });
+    yield* this.#preferenceEvents.write(notes, this.#emit);
+  }
+
   /** Emits the due `NotAdvertised` Events for routed VIPs that no host advertises. Returns when the next Event is due. */
   *emitUnadvertised(
     addresses: readonly DesiredAddress[],
@@ -159,6 +172,7 @@ export class EventReporter {
     this.#unservedEvents.forget();
     this.#unmanagedEvents.forget();
     this.#unadvertisedEvents.forget();
+    this.#preferenceEvents.forget();
     this.#unadvertisedDue = new Map();
   }
 

@@ -1,11 +1,12 @@
 import type { Config } from '../../config/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { ServiceKey } from '../../kube/types.ts';
+import { runAllSteps } from '../../lib/steps.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { problem, problemList, truncateProblems } from '../messages/problems/problem.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 import { DelayedWithdrawals } from '../state/delayed-withdrawals.ts';
-import { overruledServices, unmatchedSelectors } from '../status/selector-problems.ts';
+import { overruledServices, unmatchedPreferences, unmatchedSelectors } from '../status/selector-problems.ts';
 import type { Problem } from '../types.ts';
 import type { Controller } from './controller.ts';
 
@@ -42,8 +43,12 @@ export class SelectorController implements Controller {
         services.flatMap((key) => cluster.services().get(key as ServiceKey) ?? []),
       ),
     );
+    const preferences = this.#plan ? runAllSteps(unmatchedPreferences(this.#plan, cluster.services())) : [];
     return [
       ...truncateProblems(unmatchedSelectors(config(), cluster.nodeLabels())),
+      ...problemList(preferences, ({ service, args }) =>
+        problem('node-selector', { ...args, service: service.key }),
+      ),
       ...problemList(overruled, (args) => problem('node-selector', args)),
     ];
   }

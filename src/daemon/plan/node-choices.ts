@@ -78,10 +78,18 @@ const compileSelectors = memoize(MAX_CACHED_CHOICES, (key): NodeChoice => {
     key,
     required: required.map((selector) => nodeSelector(...selector)),
     preferred: preferred.map((selector) => nodeSelector(...selector)),
-    isOfService: [...required, ...preferred].some(([source]) => source.startsWith('lbd.io/')),
+    isOfService: [...required, ...preferred].some(([source]) => isAnnotation(source)),
   };
 });
 
 export function nodeSelector(source: string, anyOf: readonly string[]): NodeSelector {
-  return { name: `${anyOfText(anyOf)} (${source})`, anyOf: anyOf.map(parseValidSelector) };
+  return {
+    name: `${anyOfText(anyOf)} (${source})`,
+    anyOf: anyOf.map(parseValidSelector),
+    ...(isAnnotation(source) && { isOfService: true }),
+  };
+}
+
+function isAnnotation(source: string): boolean {
+  return source.startsWith('lbd.io/');
 }

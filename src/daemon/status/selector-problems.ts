@@ -2,29 +2,92 @@
 
 import type { Config } from '../../config/types.ts';
 import { matches } from '../../election/ownership/node-choice.ts';
-import type { NodeSelector } from '../../election/types.ts';
+import type { NodeChoice, NodeSelector } from '../../election/types.ts';
 import { decidingServices } from '../../ipam/deciding-services.ts';
-import type { Service } from '../../kube/types.ts';
+import type { Service, ServiceKey } from '../../kube/types.ts';
+import { ANNOTATIONS, annotationValue } from '../../lib/annotations.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
+import { LastResult } from '../../lib/reuse/last-result.ts';
+import { valuesOf } from '../../lib/reuse/listed-map.ts';
+import { selectorMistake } from '../../lib/selector-mistakes.ts';
+import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { summarizeNames } from '../messages/endpoint-messages.ts';
 import { type ProblemArguments, problem } from '../messages/problems/problem.ts';
 import { hasNodeSelectors, nodeChoice, nodeSelector } from '../plan/node-choices.ts';
+import type { VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';
 
 type SelectorUse = { readonly selector: NodeSelector; readonly effect: string };
+
+const NO_EFFECT = 'this preference has no effect';
 
 /** A problem for each configured selector that matches no node. `labels` is undefined while the Nodes are not known. */
 export function unmatchedSelectors(
   config: Pick<Config, 'pools' | 'bgp'>,
   labels: LabelsByName | undefined,
 ): readonly Problem[] {
-  const isUnmatched = ({ selector }: SelectorUse) =>
-    labels?.values().some((each) => matches(selector, each)) !== true;
-  const variant = labels === undefined ? 'unknown' : 'unmatched';
   return selectorUsesOf(config)
-    .filter(isUnmatched)
-    .map(({ selector, effect }) => problem('node-selector', { variant, selector: selector.name, effect }));
+    .filter(({ selector }) => !matchesAnyNode(selector, labels))
+    .map((use) =>
+      labels === undefined
+        ? problem('node-selector', { variant: 'unknown', selector: use.selector.name, effect: use.effect })
+        : problem('node-selector', unmatchedArguments(use, labels)),
+    );
+}
+
+type UnmatchedArguments = Extract<ProblemArguments<'node-selector'>, { variant: 'unmatched' }>;
+
+function unmatchedArguments({ selector, effect }: SelectorUse, labels: LabelsByName): UnmatchedArguments {
+  const mistake = selectorMistake(selector.anyOf, labels);
+  return { variant: 'unmatched', selector: selector.name, effect, mistake };
+}
+
+export type UnmatchedPreference = { readonly service: Service; readonly args: UnmatchedArguments };
+
+/**
+ * Finds the Services that have an entry in `lbd.io/prefer-nodes` that matches no node. An unmatched `lbd.io/node-selector` needs no
+ * such search, because it is the reason why its VIP has no host.
+ */
+export function* unmatchedPreferences(
+  { addresses, wanted }: Pick<VipPlan, 'addresses' | 'wanted'>,
+  services: ReadonlyMap<ServiceKey, Service>,
+): Steps<readonly UnmatchedPreference[]> {
+  const { labels } = wanted;
+  if (labels === undefined) return [];
+  const problems = new Map<Ip, UnmatchedArguments>();
+  yield* eachInSteps(valuesOf(wanted.addresses), ({ ip, choice }) => {
+    const found = choice?.isOfService ? preferenceProblem(choice, labels) : undefined;
+    if (found !== undefined) problems.set(ip, found);
+  });
+  if (problems.size === 0) return [];
+  const byService = new Map<ServiceKey, UnmatchedPreference>();
+  yield* eachInSteps(addresses, ({ ip, services: keys }) => {
+    const found = problems.get(ip);
+    if (found === undefined) return;
+    const users = keys.flatMap((key) => services.get(key as ServiceKey) ?? []);
+    const service = decidingServices(users, familyOf(ip)).find(
+      (each) => annotationValue(each, ANNOTATIONS.preferNodes)?.length,
+    );
+    if (service !== undefined) byService.set(service.key, { service, args: found });
+  });
+  return [...byService.values()];
+}
+
+/** Services with the same selectors have the same `NodeChoice`, so the nodes are searched once for all of them. */
+const problemsByChoice = new WeakMap<NodeChoice, LastResult<UnmatchedArguments | undefined>>();
+
+function preferenceProblem(choice: NodeChoice, labels: LabelsByName): UnmatchedArguments | undefined {
+  const last = problemsByChoice.get(choice) ?? new LastResult<UnmatchedArguments | undefined>();
+  problemsByChoice.set(choice, last);
+  return last.of([labels], () => {
+    const selector = choice.preferred.find((each) => each.isOfService && !matchesAnyNode(each, labels));
+    return selector && unmatchedArguments({ selector, effect: NO_EFFECT }, labels);
+  });
+}
+
+function matchesAnyNode(selector: NodeSelector, labels: LabelsByName | undefined): boolean {
+  return labels?.values().some((each) => matches(selector, each)) === true;
 }
 
 /** A message for each configured selector that matches nodes, with their names. */
@@ -46,7 +109,7 @@ function selectorUsesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly
   return [
     ...pools.flatMap((pool) => [
       ...uses(nodeChoice(pool)?.required, 'the VIPs of the pool are withdrawn'),
-      ...uses(nodeChoice(pool)?.preferred, 'this preference has no effect'),
+      ...uses(nodeChoice(pool)?.preferred, NO_EFFECT),
     ]),
     ...(bgp?.peers ?? []).flatMap((peer, index) =>
       ofTable(`bgp.peer[${index}]`, peer.nodeSelector, 'no node has this peer'),

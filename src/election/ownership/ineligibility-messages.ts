@@ -1,6 +1,7 @@
 /** The texts that say why a host may not serve a VIP, for status, `explain`, Events and problems. In them, "it" is the host. */
 
 import { FAMILY_NAMES, familyOf } from '../../lib/ip.ts';
+import { selectorMistake } from '../../lib/selector-mistakes.ts';
 import { listNames } from '../../lib/text/list-names.ts';
 import { faultText } from '../facts/forwarding.ts';
 import type { NetworkState, Outage } from '../types.ts';
@@ -174,8 +175,14 @@ export function noSelectedHostText(
   { choice }: Pick<VipConstraints, 'choice'>,
   { labels }: Pick<NodeRules, 'labels'>,
 ): string | undefined {
-  if (labels !== undefined && !allowsAnyNode(choice, labels))
-    return `no node matches ${choice?.required.map(({ name }) => name).join(' and ')}`;
+  if (choice !== undefined && labels !== undefined && !allowsAnyNode(choice, labels)) {
+    const text = `no node matches ${choice.required.map(({ name }) => name).join(' and ')}`;
+    const mistake = selectorMistake(
+      choice.required.flatMap(({ anyOf }) => anyOf),
+      labels,
+    );
+    return mistake === undefined ? text : `${text}; ${mistake}`;
+  }
   const selected = hosts.filter(({ node }) => excludingSelector(choice, labels?.get(node)) === undefined);
   return noHostText((selected.length > 0 ? selected : hosts).map(({ name, text }) => [name, text]));
 }

@@ -6,13 +6,13 @@ import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Steps } from '../../lib/steps.ts';
 import { type ClusterIdentity, identityFields, isSameCluster, parseIdentity } from '../cluster-identity.ts';
 import { type Item, serviceItem } from '../objects.ts';
-import { integerOf, recordOf } from '../raw.ts';
+import { integerOf, type RawRecord, recordOf } from '../raw.ts';
 import type { Service } from '../types.ts';
 
 /** Increment this when the meaning of a field changes. A file with another version is ignored. */
 const CACHE_VERSION = 1;
 /** Increment this when lbd stores more fields of a Service, so that the first list replaces entries from older files. */
-const CACHE_FIELDS_VERSION = 8;
+const CACHE_FIELDS_VERSION = 9;
 export const MAX_CACHED_SERVICES = 10_000;
 export const MAX_CACHE_BYTES = 16 * 1_024 * 1_024;
 /** Space reserved for the file's header. */
@@ -100,7 +100,14 @@ function cachedItem(raw: unknown): Item<Service> | undefined {
   const item = serviceItem(raw);
   if (item?.value === undefined) return undefined;
   const createdAt = integerOf(recordOf(raw)['createdAt'], 0, Number.MAX_SAFE_INTEGER) ?? 0;
-  return { ...item, value: { ...item.value, createdAt } };
+  return { ...item, value: { ...item.value, createdAt, ...annotationLengthsOf(recordOf(raw)) } };
+}
+
+function annotationLengthsOf(line: RawRecord): Pick<Service, 'annotationLengths'> {
+  const lengths = Object.entries(recordOf(line['annotationLengths'])).filter(
+    (entry): entry is [string, number] => Number.isSafeInteger(entry[1]),
+  );
+  return lengths.length === 0 ? {} : { annotationLengths: Object.fromEntries(lengths) };
 }
 
 /** Returns an upper bound of the UTF-8 size: exact for ASCII, otherwise 3 bytes per UTF-16 unit. */
@@ -111,6 +118,7 @@ function maxUtf8Bytes(text: string): number {
 function apiShape(service: Service): unknown {
   return {
     createdAt: service.createdAt,
+    annotationLengths: service.annotationLengths,
     metadata: {
       namespace: service.namespace,
       name: service.name,

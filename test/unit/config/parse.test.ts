@@ -518,3 +518,35 @@ test('parseConfig() takes linear time, also when it looks for suggestions', () =
   accepted(context(`${'a'.repeat(500_000)}\u00e9`));
   accepted(context(`${'\u043e'.repeat(250_000)} ${'\u0435a '.repeat(100_000)}`));
 });
+
+test('a path that begins with ~ or $HOME gets a message with the cause, which does not quote the path', () => {
+  const ipam = '[[ipam]]\nname = "n"\ntype = "netbox"\nurl = "https://netbox.example"';
+  for (const [table, key] of [
+    ['[kubernetes]', 'kubeconfig'],
+    ['[control]', 'socket'],
+    ['[state]', 'directory'],
+    ['[gossip]', 'key_file'],
+    ['[bgp]\nasn = 1\n[[bgp.peer]]', 'password_file'],
+    [ipam, 'token_file'],
+    [ipam, 'ca_file'],
+  ])
+    for (const [path, home] of [
+      ['~/.kube/config', '~'],
+      ['~root/.kube/config', '~'],
+      ['$HOME/.kube/config', '$HOME'],
+    ]) {
+      const message =
+        refusal(`${table}\n${key} = "${path}"\n`).find((each) => each.includes(`.${key}: `)) ?? '';
+      assert.match(message, /expected an absolute path/);
+      assert.ok(
+        message.includes(`, got one that begins with ${home}; lbd does not expand ${home}, `),
+        message,
+      );
+      assert.ok(!message.includes('.kube/config'), message);
+    }
+  assert.match(refusal('[gossip]\nkey_file = "~secret"\n').join(), /not shown because it may be a secret$/);
+});
+
+test('a selector with a trailing comma gets a correction', () => {
+  assert.match(refusal(`${POOL}node_selector = "edge=yes,"\n`).join(), /did you mean "edge=yes"\?$/);
+});

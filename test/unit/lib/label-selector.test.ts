@@ -81,7 +81,8 @@ test('suggestSelector() corrects brackets, separators and operators, and never g
     ['app=web || tier=front', undefined],
     ['app in web tier in front', undefined],
     ['app in', undefined],
-    ['a,', undefined],
+    ['a,', 'a'],
+    [',', undefined],
   ];
   for (const [text, meant] of cases) assert.equal(suggestSelector(text), meant, text);
 });

@@ -12,6 +12,7 @@ import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import { WantedConditions } from '../../status/conditions.ts';
 import { ownerLookup, predecessorLookup, unplacedLayer2Vips } from '../../status/election-status.ts';
 import { failingHostsLookup } from '../../status/failing-hosts.ts';
+import { unmatchedPreferences } from '../../status/selector-problems.ts';
 import { unadvertisedIn } from '../../status/unadvertised.ts';
 import { unplacedVips, whereIs } from '../../status/vip-location.ts';
 import type { HostPool } from '../allocation/host-pool.ts';
@@ -88,6 +89,9 @@ export class ReportStage {
         services,
       ),
     ]);
+    yield* this.#events.emitUnmatchedPreferences(
+      vipPlan ? yield* unmatchedPreferences(vipPlan, services) : [],
+    );
     const unadvertisedAt = yield* this.#events.emitUnadvertised(unadvertisedIn(vipPlan), services, now());
     const unmanagedAt = yield* this.#events.emitUnmanaged(leftAlone, config().kubernetes, now());
     onNextEvents(earliest(unadvertisedAt, unmanagedAt ?? NEVER));

@@ -128,7 +128,7 @@ export const KUBERNETES_PROBLEMS = {
   'node-selector': {
     severity: 'warning',
     text: {
-      unmatched: 'no node matches {selector}: {effect}',
+      unmatched: '<{service}: >no node matches {selector}: {effect}<; {mistake}>',
       unknown: 'the labels of Nodes are not known yet, so no node matches {selector}: {effect}',
       overruled: '{service} cannot choose nodes for {address}: {other} had the VIP first',
     },

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { type TestContext, test } from 'node:test';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { SelectorController } from '../../../../src/daemon/controllers/selector-controller.ts';
+import { nodeChoice } from '../../../../src/daemon/plan/node-choices.ts';
 import { ANNOUNCED, type Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { LabelsByName } from '../../../../src/lib/label-selector.ts';
@@ -128,7 +129,10 @@ function problems(toml: string, labels: LabelsByName | undefined, services: read
     cluster: { nodeLabels: () => labels, services: () => new Map(services.map((each) => [each.key, each])) },
     onChange: () => {},
   });
-  part.apply(buildVipPlan({ addresses: [{ ip: LAYER2, services: services.map(({ key }) => key) }] }));
+  const choice = nodeChoice(undefined, services);
+  const vips = new Map([[LAYER2, { ip: LAYER2, nodes: undefined, ...(choice && { choice }) }]]);
+  const wanted = { ...buildVipPlan().wanted, addresses: vips, ...(labels && { labels }) };
+  part.apply(buildVipPlan({ addresses: [{ ip: LAYER2, services: services.map(({ key }) => key) }], wanted }));
   part.close();
   return part.problems().map(({ severity, code, text }) => `${severity} ${code}: ${text}`);
 }
@@ -157,4 +161,61 @@ test('status names a Service whose annotation is ignored because it shares the V
   assert.deepEqual(problems('', new Map(), services), [
     `warning node-selector: other/guest cannot choose nodes for ${LAYER2}: default/first had the VIP first`,
   ]);
+});
+
+const HOSTNAME = 'kubernetes.io/hostname';
+const NODES = {
+  h1: { [HOSTNAME]: 'h1', zone: 'a' },
+  h2: { [HOSTNAME]: 'h2.example.com', zone: 'b' },
+  h3: { zone: 'b' },
+};
+const BY_NAME = '; a selector matches the labels of a node, not its name';
+const TWO_VALUES = '; a comma means "and", but a label has only one value, so write "zone in (a,b)"';
+/** Selectors that match none of `NODES`, each with the end of its message. */
+const UNMATCHED = [
+  ['h1', `${BY_NAME}, so write "${HOSTNAME}=h1"`],
+  ['name=h1', `${BY_NAME}, so write "${HOSTNAME}=h1"`],
+  ['h1,h2', `${BY_NAME}, so write "${HOSTNAME} in (h1,h2.example.com)"`],
+  ['h3', BY_NAME],
+  ['zone=a,zone=b', TWO_VALUES],
+  ['zone=c', ''],
+  [`${HOSTNAME}=h1,zone=b`, ''],
+  ['zone in (a,c),zone=c', ''],
+] as const;
+
+async function warningsWith(t: TestContext, annotations: Service['annotations']) {
+  const services = [service('near', { status: [LAYER2], conditions, annotations })];
+  const toml = '[[pool]]\nname = "dmz"\naddresses = ["10.0.0.20"]\n';
+  const { events } = await tell(t, { ...SITUATION, services, toml, labels: NODES, owners: {} });
+  return events.filter(({ type }) => type === 'Warning').map(({ reason, note }) => `${reason}: ${note}`);
+}
+
+test('an Event and status report a preference that matches no node, with the likely cause', async (t) => {
+  for (const [selector, mistake] of UNMATCHED) {
+    const annotations = { 'lbd.io/prefer-nodes': selector };
+    const text = `no node matches "${selector}" (lbd.io/prefer-nodes): this preference has no effect${mistake}`;
+    assert.deepEqual(await warningsWith(t, annotations), [`AnnotationIgnored: ${text}`]);
+    assert.deepEqual(problems('', new Map(Object.entries(NODES)), [service('web', { annotations })]), [
+      `warning node-selector: default/web: ${text}`,
+    ]);
+  }
+  assert.deepEqual(await warningsWith(t, { 'lbd.io/prefer-nodes': 'zone=a; zone=b' }), []);
+});
+
+test('the warning about a preference follows the labels, and waits until they are known', () => {
+  const services = [service('web', { annotations: { 'lbd.io/prefer-nodes': 'zone=a; zone=b' } })];
+  const nodes = new Map(Object.entries(NODES));
+  assert.deepEqual(problems('', undefined, services), []);
+  assert.deepEqual(problems('', nodes, services), []);
+  assert.match(problems('', new Map([['h1', NODES.h1]]), services).join(), /no node matches "zone=b"/);
+  assert.deepEqual(problems('', nodes, services), []);
+});
+
+test('a required selector that matches no node gets the likely cause, in an annotation and in a pool', async (t) => {
+  for (const [selector, mistake] of UNMATCHED) {
+    const [warning = ''] = await warningsWith(t, { 'lbd.io/node-selector': selector });
+    assert.ok(warning.endsWith(`no node matches "${selector}" (lbd.io/node-selector)${mistake}`), warning);
+    const [problem = ''] = problems(POOL.replace('zone=dmz', selector), new Map(Object.entries(NODES)));
+    assert.ok(problem.endsWith(`the VIPs of the pool are withdrawn${mistake}`), problem);
+  }
 });

@@ -45,6 +45,7 @@ const serviceChange = fc.record({
     'egress=true',
     'node-selector=rack=a',
     'prefer-nodes=rack=b',
+    'prefer-nodes=rack=a,rack=b',
   ),
 });
 const pod = fc.record({

@@ -1,0 +1,92 @@
+/** Recognises the names of annotations and labels that were probably meant as one of lbd's annotations. */
+
+import { ANNOTATION_NAMES, KNOWN_ANNOTATION_NAMES } from './annotations.ts';
+import type { Labels } from './label-selector.ts';
+import { memoize } from './memoize.ts';
+import { quote } from './text/quote.ts';
+import { closestMatch } from './text/suggest.ts';
+
+const PREFIX = 'lbd.io/';
+/**
+ * lbd's prefix as people mistype it, such as `lbd/`, `lbd.io.` or `lbd.com/`, and the rest of the name. An edit distance would also
+ * accept the prefixes of other projects, such as `lxd.io/`.
+ */
+const LOOSE_NAME = /^(?:(?:io\.)?lbd(?:[-_.]?(?:io|oi|i|o|com|dev|net|org|k8s\.io))?|ldb\.io)[-_./]([^/]+)$/i;
+const SHORT_NAMES = ANNOTATION_NAMES.map((name) => name.slice(PREFIX.length));
+const SUGGESTION_CACHE_SIZE = 4_096;
+
+type Metadata = { readonly annotations: Readonly<Record<string, string>>; readonly labels?: Labels };
+
+/** Whether lbd reports an annotation with this name, which it does not know. */
+export function isReportedName(name: string): boolean {
+  return hasOwnPrefix(name) || meantAnnotation(name) !== undefined;
+}
+
+/** Returns a warning about the first unknown `lbd.io/` annotation. */
+export function unknownAnnotation(service: Metadata): string | undefined {
+  const name = unknownNames(service).find(hasOwnPrefix);
+  return (
+    name &&
+    `lbd ignores the unknown annotation ${quote(name)}; the known ones are ${ANNOTATION_NAMES.join(', ')}`
+  );
+}
+
+/** Returns a "did you mean" message if the Service has an unknown `lbd.io/` annotation whose name is close to one of lbd's. */
+export function misspeltAnnotation(service: Metadata): string | undefined {
+  for (const name of unknownNames(service).filter(hasOwnPrefix)) {
+    const meant = closestAnnotation(name.slice(PREFIX.length));
+    if (meant !== undefined) return didYouMean(name, meant);
+  }
+  return undefined;
+}
+
+/**
+ * Returns a message if the Service lacks one of lbd's annotations, but has it under a wrong prefix or as a label. Labels for which
+ * `isInUse` returns true are deliberate.
+ */
+export function misplacedAnnotation(
+  service: Metadata,
+  isInUse: (label: string) => boolean,
+): string | undefined {
+  const missingAnnotation = (name: string) => {
+    const meant = meantAnnotation(name);
+    return meant !== undefined && !Object.hasOwn(service.annotations, meant) ? meant : undefined;
+  };
+  for (const name of unknownNames(service)) {
+    const meant = hasOwnPrefix(name) ? undefined : missingAnnotation(name);
+    if (meant !== undefined) return didYouMean(name, meant);
+  }
+  for (const label of Object.keys(service.labels ?? {})) {
+    const meant = missingAnnotation(label);
+    if (meant !== undefined && !isInUse(label))
+      return `${quote(label)} is a label: did you mean the annotation ${meant}?`;
+  }
+  return undefined;
+}
+
+/** The annotation that a name stands for, if the name is not necessarily addressed to lbd. */
+function meantAnnotation(name: string): string | undefined {
+  const shortName = LOOSE_NAME.exec(name)?.[1];
+  if (shortName === undefined) return undefined;
+  const closest = closestAnnotation(shortName);
+  // A typo rarely changes the first letter, and a user's own label `lbd-ingress` does not mean `lbd.io/egress`.
+  return closest?.startsWith(PREFIX + shortName.charAt(0).toLowerCase()) ? closest : undefined;
+}
+
+const closestAnnotation = memoize(SUGGESTION_CACHE_SIZE, (shortName) => {
+  const closest = closestMatch(shortName, SHORT_NAMES);
+  return closest && PREFIX + closest;
+});
+
+function didYouMean(name: string, meant: string): string {
+  return `unknown annotation ${quote(name)}: did you mean ${meant}?`;
+}
+
+function unknownNames({ annotations }: Metadata): readonly string[] {
+  return Object.keys(annotations).filter((name) => !KNOWN_ANNOTATION_NAMES.has(name));
+}
+
+/** Ignores case, because Kubernetes accepts capital letters in the prefix. */
+function hasOwnPrefix(name: string): boolean {
+  return name.slice(0, PREFIX.length).toLowerCase() === PREFIX;
+}

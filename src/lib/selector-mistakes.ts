@@ -1,0 +1,47 @@
+/** Finds the likely cause why a valid node selector matches no node. */
+
+import { type LabelSelector, type LabelsByName, selects } from './label-selector.ts';
+
+const HOSTNAME_LABEL = 'kubernetes.io/hostname';
+
+/** Describes the first common mistake in the selectors, and how to fix it. Undefined if they have none. */
+export function selectorMistake(
+  selectors: readonly LabelSelector[],
+  nodes: LabelsByName,
+): string | undefined {
+  return selectors
+    .values()
+    .map((selector) => contradiction(selector) ?? namesInsteadOfLabels(selector, nodes))
+    .find((mistake) => mistake !== undefined);
+}
+
+/** Detects `zone=a,zone=b`, where the comma was meant as "or". */
+function contradiction(selector: LabelSelector): string | undefined {
+  const withValues = selector.filter(({ values, shouldMatch }) => shouldMatch && values !== undefined);
+  for (const [key, requirements] of Map.groupBy(withValues, (each) => each.key)) {
+    const values = [...new Set(requirements.flatMap((each) => each.values ?? []))];
+    if (!values.some((value) => selects(requirements, { [key]: value })))
+      return `a comma means "and", but a label has only one value, so write "${anyValueOf(key, values)}"`;
+  }
+  return undefined;
+}
+
+/** Detects `node1` and `name=node1`. A selector sees only a node's labels. */
+function namesInsteadOfLabels(selector: LabelSelector, nodes: LabelsByName): string | undefined {
+  const names = selector.flatMap((requirement) => {
+    const words = requirement.values ?? [requirement.key];
+    const isNames = requirement.shouldMatch && words.every((word) => nodes.has(word));
+    return isNames && !nodes.values().some((labels) => selects([requirement], labels)) ? words : [];
+  });
+  if (names.length === 0) return undefined;
+  const cause = 'a selector matches the labels of a node, not its name';
+  // The label usually has the Node's name, but can differ from it or be missing.
+  const hostnames = names.flatMap((name) => nodes.get(name)?.[HOSTNAME_LABEL] ?? []);
+  return hostnames.length === names.length
+    ? `${cause}, so write "${anyValueOf(HOSTNAME_LABEL, hostnames)}"`
+    : cause;
+}
+
+function anyValueOf(key: string, values: readonly string[]): string {
+  return values.length === 1 ? `${key}=${values.join()}` : `${key} in (${values.join()})`;
+}
