@@ -4,9 +4,9 @@ import type { PoolRules } from '../../config/types.ts';
 import type { NodeChoice, NodeSelector } from '../../election/types.ts';
 import { decidingServices } from '../../ipam/deciding-services.ts';
 import type { Service } from '../../kube/types.ts';
-import { ANNOTATIONS, type Annotation, annotationValue } from '../../lib/annotations.ts';
+import { ANNOTATIONS, type Annotation, annotationValue, findAnnotation } from '../../lib/annotations.ts';
 import type { Family } from '../../lib/ip.ts';
-import { anyOfText, parseValidSelector } from '../../lib/label-selector.ts';
+import { anyOfText, parseLabelSelector, parseValidSelector } from '../../lib/label-selector.ts';
 import { memoize } from '../../lib/memoize.ts';
 
 export type SelectorPool = { readonly name: string; readonly rules?: PoolRules | undefined };
@@ -16,18 +16,24 @@ type SelectorText = readonly [source: string, anyOf: readonly string[]];
 
 const MAX_CACHED_CHOICES = 4_096;
 
-/** The node selectors for a VIP; undefined if there are none. Skips an invalid annotation, which the allocation warns about. */
+/**
+ * The node selectors for a VIP; undefined if there are none. Skips an invalid annotation, which the allocation warns about.
+ *
+ * `isStrict` also skips an annotation with a stray comma, as lbd 0.5 does. Hosts that disagree about the selectors would hand a layer 2
+ * VIP back and forth, and could each leave a routed VIP to the other.
+ */
 export function nodeChoice(
   pool: SelectorPool | undefined,
   services: readonly Service[] = [],
   family: Family = 'v4',
+  isStrict = false,
 ): NodeChoice | undefined {
   if (!services.some(hasNodeSelectors)) return pool && poolChoice(pool);
   const selectingServices = decidingServices(services, family);
   const selectorsIn = (annotation: Annotation<readonly string[]>): readonly (readonly string[])[] =>
     selectingServices.flatMap((service) => {
       const texts = annotationValue(service, annotation) ?? [];
-      return texts.length > 0 ? [texts] : [];
+      return texts.length === 0 || (isStrict && hasStraySeparator(service, annotation)) ? [] : [texts];
     });
   const withSource = (source: string, texts: Iterable<string>) =>
     Array.from(texts, (text): SelectorText => [source, [text]]);
@@ -37,6 +43,12 @@ export function nodeChoice(
     withSource(ANNOTATIONS.nodeSelector.name, new Set(selectorsIn(ANNOTATIONS.nodeSelector).flat())),
     withSource(ANNOTATIONS.preferNodes.name, preferred),
   );
+}
+
+function hasStraySeparator(service: Service, annotation: Annotation<readonly string[]>): boolean {
+  const text = findAnnotation(service, annotation)?.text ?? '';
+  const written = annotation === ANNOTATIONS.preferNodes ? text.split(';') : [text];
+  return written.some((selector) => selector.trim() !== '' && !parseLabelSelector(selector).ok);
 }
 
 export function hasNodeSelectors({ annotations }: Service): boolean {

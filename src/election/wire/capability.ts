@@ -5,9 +5,11 @@
  *   0  lbd 0.1, 0.2  Claims, hand-overs and failure reports.
  *   1  lbd 0.3       VIP networks, reports of silent VIPs, `lbctl forget`, and host reports.
  *   2  lbd 0.4       This number, typed fields in the metadata, and adoption in place.
- *   3  lbd 0.5, 0.6  Ranks hosts by their forwarding state and by cordons. Chooses hosts for each port of a shared VIP.
+ *   3  lbd 0.5       Ranks hosts by their forwarding state and by cordons. Chooses hosts for each port of a shared VIP.
+ *   4  lbd 0.6       Accepts stray commas in a Service's node selectors.
  */
-export const CAPABILITY = 3;
+export const CAPABILITY = 4;
+export const STRAY_COMMAS_CAPABILITY = 4;
 
 /** The lowest capability in the support window (ADR 25), and the version that has it. */
 export const MIN_CAPABILITY = 3;

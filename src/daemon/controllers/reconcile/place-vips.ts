@@ -5,6 +5,7 @@
 
 import { reportedNodeFault } from '../../../election/facts/node-faults.ts';
 import type { FreshTestOf } from '../../../election/types.ts';
+import { STRAY_COMMAS_CAPABILITY } from '../../../election/wire/capability.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { DesiredAddress } from '../../../iface/types.ts';
 import { locateWithCurrentPrefix, type Pools } from '../../../ipam/pools.ts';
@@ -248,6 +249,8 @@ function eligibilityInput(
     rememberedNodes,
     labels: cluster.nodeLabels(),
     poolOf: pools().list.some(poolSelectsNodes) ? poolOf : undefined,
+    // Hosts that are down count too, or each restart of one would move VIPs.
+    hasStrictHost: peers.all.some(({ meta }) => meta.capability < STRAY_COMMAS_CAPABILITY),
     endpointsSynced,
     savedNodes: saved?.nodes,
     savedSharers: saved?.sharers,

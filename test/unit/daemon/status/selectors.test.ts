@@ -219,3 +219,20 @@ test('a required selector that matches no node gets the likely cause, in an anno
     assert.ok(problem.endsWith(`the VIPs of the pool are withdrawn${mistake}`), problem);
   }
 });
+
+test('selectors with stray commas apply only when no host runs 0.5, which ignores them', async (t) => {
+  const applies = async (annotations: Service['annotations'], change: Partial<Situation>) => {
+    const services = [service('near', { status: [LAYER2], conditions, annotations })];
+    const told = await tell(t, { ...SITUATION, services, ...change });
+    return hostsOf(told, LAYER2).join().includes('(lbd.io/');
+  };
+  const older = ['h3'];
+  for (const name of ['lbd.io/node-selector', 'lbd.io/prefer-nodes']) {
+    assert.equal(await applies({ [name]: 'nic=fast,' }, {}), true);
+    assert.equal(await applies({ [name]: 'nic=fast,' }, { older }), false);
+    assert.equal(await applies({ [name]: 'nic=fast,' }, { older, silent: { h3: 'silent' } }), false);
+    assert.equal(await applies({ [name]: 'nic in (fast,)' }, { older }), true);
+  }
+  assert.equal(await applies({ 'lbd.io/node-selector': 'nic=fast;' }, { older }), false);
+  assert.equal(await applies({ 'lbd.io/prefer-nodes': 'nic=fast;' }, { older }), true);
+});

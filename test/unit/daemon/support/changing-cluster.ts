@@ -3,6 +3,7 @@ import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Config } from '../../../../src/config/types.ts';
 import type { Election } from '../../../../src/election/election.ts';
 import { factsOf } from '../../../../src/election/facts/facts.ts';
+import { CAPABILITY, MIN_CAPABILITY } from '../../../../src/election/wire/capability.ts';
 import { EMPTY_HOST, type HostView } from '../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import { endpointSliceItem, nodeItem } from '../../../../src/kube/objects.ts';
@@ -44,6 +45,7 @@ const serviceChange = fc.record({
     'spread=true',
     'egress=true',
     'node-selector=rack=a',
+    'node-selector=rack=a,',
     'prefer-nodes=rack=b',
     'prefer-nodes=rack=a,rack=b',
   ),
@@ -80,7 +82,14 @@ const KINDS = [
     isExcluded: rarely,
     hasPodCidr: fc.boolean(),
   }),
-  fc.record({ kind: kind('member'), host, isDown: rarely, isDrained: rarely, hasCilium: fc.boolean() }),
+  fc.record({
+    kind: kind('member'),
+    host,
+    isDown: rarely,
+    isDrained: rarely,
+    hasCilium: fc.boolean(),
+    isOlder: rarely,
+  }),
   fc.record({ kind: kind('claim'), index, host }),
   fc.record({ kind: kind('held'), index, isHeld: fc.boolean() }),
   fc.record({ kind: kind('nic'), subnet: fc.constantFrom(FAR, '10.244.2') }),
@@ -323,10 +332,14 @@ function poolsOf(hasSelector: boolean): Config['pools'] {
   return [lan, pool('far', [`${FAR}.1-${FAR}.199`], false)];
 }
 
-function memberOf(name: string, { isDown, isDrained = false, hasCilium }: Partial<ChangeOf<'member'>> = {}) {
+function memberOf(
+  name: string,
+  { isDown, isDrained = false, hasCilium, isOlder }: Partial<ChangeOf<'member'>> = {},
+) {
   const meta = {
     segments: [segmentAt(ipOf(name))],
     drained: isDrained,
+    capability: isOlder ? MIN_CAPABILITY : CAPABILITY,
     facts: factsOf({ hasCiliumProxy: hasCilium }),
   };
   return { name, meta, state: isDown ? 'dead' : 'alive' } as const;
