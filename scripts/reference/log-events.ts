@@ -51,7 +51,7 @@ to journald, as in a terminal or a container, lbd logs to stderr.
 
 \`\`\`
 $ lbctl events default/web
-03:12:07.66           10.0.0.200 moved from node2 to node3, epoch 2: node2 was unreachable
+03:12:07.66           10.0.0.200 moved from node2 to node3: node2 was unreachable
 03:12:31.02           node2 is back; 10.0.0.200 stays on node3
 \`\`\`
 

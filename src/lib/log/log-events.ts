@@ -220,7 +220,7 @@ export const LOG_EVENTS = {
   },
   'address.rival-heard': {
     level: 'warn or info',
-    text: '{member|other|mac} claims {ip}, which this host announces[ on {interface}]',
+    text: '{member|other|mac} also answers for {ip}, which this host announces[ on {interface}]',
     remedy: FIND_MACHINE,
   },
   'address.add-failed': {
@@ -441,7 +441,7 @@ export const LOG_EVENTS = {
   },
   'gossip.no-answer': {
     level: 'warn',
-    text: '{name} claims {addresses}[ and {more} more], but ARP or NDP probes get no answer',
+    text: '{name} owns {addresses}[ and {more} more], but ARP or NDP probes get no answer',
     remedy: 'see [address-silent](problems.md#address-silent)',
   },
   'gossip.isolated': {
@@ -463,9 +463,9 @@ export const LOG_EVENTS = {
   'gossip.claimed': {
     level: 'info',
     ends: ['gossip.superseded'],
-    text: 'this host now owns {claim.ip}, epoch {claim.epoch}',
+    text: 'this host now owns {claim.ip}',
   },
-  'gossip.released': { level: 'info', text: 'this host released {claim.ip}, epoch {claim.epoch}' },
+  'gossip.released': { level: 'info', text: 'this host released {claim.ip}' },
   'connections.not-kept': {
     level: 'warn',
     text: 'connections are reset when a layer 2 VIP moves: the kernel rejected the nftables rules that preserve them: {reason}',
@@ -590,7 +590,7 @@ export const LOG_EVENTS = {
   },
   'gossip.moved': {
     level: 'info',
-    text: '{addresses}[ and {more} more] moved from {from} to {to}[, epoch {epoch}][: {from} {nodeFault|forwardingFault|why}]',
+    text: '{addresses}[ and {more} more] moved from {from} to {to}[: {from} {nodeFault|forwardingFault|why}]',
     valueTexts: {
       why: MOVE_REASONS,
       nodeFault: NODE_FAULT_REASONS,
@@ -599,12 +599,12 @@ export const LOG_EVENTS = {
   },
   'gossip.handed-over': {
     level: 'info',
-    text: 'this host handed {claim.ip} over to {claim.owner} in {tookMs} ms, epoch {claim.epoch}',
+    text: 'this host handed {claim.ip} over to {claim.owner} in {tookMs} ms',
   },
   'gossip.superseded': {
     level: 'warn',
     mayFollowPause: true,
-    text: 'this host no longer owns {claim.ip}[: the new owner is {claim.owner}], epoch {claim.epoch}',
+    text: 'this host no longer owns {claim.ip}[: the new owner is {claim.owner}]',
     remedy: 'none if this host was isolated or paused; otherwise run `lbctl members`',
   },
   'gossip.drained': {

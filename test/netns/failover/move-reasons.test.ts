@@ -34,7 +34,7 @@ describe('the reason for a move', { skip: SKIP }, () => {
       await eventually(`the move among the events of ${host.name}`, async () => {
         assert.match(
           await shows(host, 'events', 'web'),
-          new RegExp(`moved from h1 to h2, epoch \\d+: ${reason}`),
+          new RegExp(`moved from h1 to h2: ${reason}`),
         );
       });
       const explained = await shows(host, 'explain', 'web');

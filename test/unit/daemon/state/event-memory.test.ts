@@ -87,8 +87,9 @@ test('events that differ only in their address are merged, and each address stil
   const { events, pass } = memory();
   for (let index = 1; index <= 20; index++) {
     hold(events, index);
-    events.add('info', 'gossip.claimed', {
-      claim: { ip: `10.77.0.${index}`, owner: 'h1', epoch: index === 5 ? 9 : 2 },
+    events.add('info', 'gossip.handed-over', {
+      claim: { ip: `10.77.0.${index}`, owner: index === 5 ? 'h3' : 'h2', epoch: 2 },
+      tookMs: 3,
     });
   }
   pass(1_000);
@@ -97,14 +98,14 @@ test('events that differ only in their address are merged, and each address stil
     events.document('h1', 0, subjects).events.map(({ text, services }) => `${services?.length ?? 0} ${text}`);
   assert.deepEqual(texts(), [
     '20 10.77.0.1 is announced (added); the same for 19 other VIPs',
-    '0 this host now owns 10.77.0.1, epoch 2; the same for 3 other VIPs',
-    '0 this host now owns 10.77.0.5, epoch 9',
-    '0 this host now owns 10.77.0.6, epoch 2; the same for 14 other VIPs',
+    '0 this host handed 10.77.0.1 over to h2 in 3 ms; the same for 3 other VIPs',
+    '0 this host handed 10.77.0.5 over to h3 in 3 ms',
+    '0 this host handed 10.77.0.6 over to h2 in 3 ms; the same for 14 other VIPs',
     '1 10.77.0.21 is announced (added)',
   ]);
   assert.deepEqual(texts('default/web-7', '10.77.0.7'), [
     '20 10.77.0.7 is announced (added); the same for 19 other VIPs',
-    '0 this host now owns 10.77.0.7, epoch 2; the same for 14 other VIPs',
+    '0 this host handed 10.77.0.7 over to h2 in 3 ms; the same for 14 other VIPs',
   ]);
 });
 

@@ -56,6 +56,27 @@ test('the code logs each event at the level of the table', () => {
   assert.deepEqual(wrong, []);
 });
 
+/** Every text that a sentence can contain, without the names of fields. */
+function wordsOf({ text, valueTexts = {} }: LogEvent): readonly string[] {
+  return [text.replaceAll(/\{[^}]*\}/g, ''), ...Object.values(valueTexts).flatMap(Object.values)];
+}
+
+test("no sentence needs the election's own terms", () => {
+  const texts = Object.values<LogEvent>(LOG_EVENTS).flatMap(wordsOf);
+  assert.deepEqual(
+    texts.filter((text) => /epoch|\bclaim|segment|incarnation/i.test(text)),
+    [],
+  );
+});
+
+test('no sentence shows an epoch, a whole claim or acquisition, or a time of the monotonic clock', () => {
+  const internal = /[{|](?:[\w.]*(?:epoch|notBefore|[a-z]At)|entry[\w.]*|claim|silence)[|}]/;
+  assert.deepEqual(
+    Object.values<LogEvent>(LOG_EVENTS).filter(({ text }) => internal.test(text)),
+    [],
+  );
+});
+
 for (const [event, fields, sentence] of [
   [
     'address.held',
@@ -66,12 +87,12 @@ for (const [event, fields, sentence] of [
   [
     'address.rival-heard',
     { ip: '192.0.2.1', mac: '02::1' },
-    '02::1 claims 192.0.2.1, which this host announces',
+    '02::1 also answers for 192.0.2.1, which this host announces',
   ],
   [
     'address.rival-heard',
     { ip: '192.0.2.1', mac: '02::1', member: 'h2' },
-    'h2 claims 192.0.2.1, which this host announces',
+    'h2 also answers for 192.0.2.1, which this host announces',
   ],
   [
     'gossip.verdict',

@@ -57,7 +57,7 @@ test('a single move is logged with its reason and age', (t) => {
   pass(1);
   assert.deepEqual(lines, [
     {
-      text: '10.77.0.1 moved from h2 to h3, epoch 2: h2 was unreachable',
+      text: '10.77.0.1 moved from h2 to h3: h2 was unreachable',
       fields: {
         from: 'h2',
         to: 'h3',
@@ -79,8 +79,8 @@ test('moves between the same hosts for different reasons are different lines', (
   assert.deepEqual(
     lines.map(({ text }) => text),
     [
-      '10.77.0.1 moved from h2 to h3, epoch 2: h2 had no ready endpoint (externalTrafficPolicy: Local)',
-      '10.77.0.2 moved from h2 to h3, epoch 2: h2 ranked lower in a rebalance',
+      '10.77.0.1 moved from h2 to h3: h2 had no ready endpoint (externalTrafficPolicy: Local)',
+      '10.77.0.2 moved from h2 to h3: h2 ranked lower in a rebalance',
     ],
   );
 });
