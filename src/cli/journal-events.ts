@@ -1,6 +1,7 @@
 /** Reads lbd's events from the systemd journal, including plain text lines and entries from versions that set no journal fields. */
 
 import { readFileSync } from 'node:fs';
+import { isIP } from 'node:net';
 import { uptime } from 'node:os';
 import type { LogLevel } from '../lib/log/log-events.ts';
 import { sentenceOf } from '../lib/log/log-sentence.ts';
@@ -10,7 +11,15 @@ import type { ShownEvent } from './render/render-events.ts';
 import { runBounded, runBoundedSync } from './support-bundle/bounded-program.ts';
 
 const JOURNALCTL_LIMITS = { timeoutMs: 5_000, maxBytes: 64 << 20 };
-const JOURNAL_FIELDS = ['MESSAGE', 'PRIORITY', 'LBD_EVENT', 'LBD_ADDRESS', 'LBD_SERVICE', 'LBD_MEMBER'];
+const JOURNAL_FIELDS = [
+  'MESSAGE',
+  'PRIORITY',
+  'LBD_EVENT',
+  'LBD_JSON',
+  'LBD_ADDRESS',
+  'LBD_SERVICE',
+  'LBD_MEMBER',
+];
 
 type Severity = ShownEvent['severity'];
 type JsonObject = Readonly<Record<string, unknown>>;
@@ -84,10 +93,14 @@ export async function journalEvents(
 function eventOf(entry: JsonObject | undefined, thisBoot: BootInfo): ShownEvent | undefined {
   const message = entry?.['MESSAGE'];
   if (entry === undefined || typeof message !== 'string') return undefined;
-  const fields = parseJsonObject(message);
+  const fields = parseJsonObject(String(entry['LBD_JSON'] ?? message));
   const name = fields?.['event'] ?? entry['LBD_EVENT'];
   const event = typeof name === 'string' ? name : '';
-  const subjects = entry['LBD_EVENT'] === undefined ? subjectsOf(event, fields ?? {}) : subjectsIn(entry);
+  // An entry that reached the journal through stderr, as all do while lbd stops, has only its message.
+  const subjects =
+    entry['LBD_EVENT'] === undefined
+      ? subjectsOf(event, fields ?? { addresses: wordsOf(message).filter((word) => isIP(word) !== 0) })
+      : subjectsIn(entry);
   return {
     atMs: timeOf(entry, fields, thisBoot),
     severity:
@@ -121,6 +134,11 @@ function subjectsIn(entry: JsonObject): LogSubjects {
     ...(services?.length && { services }),
     ...(members?.length && { members }),
   };
+}
+
+/** Splits a sentence into its words and names, without punctuation. An IPv6 address may end with two colons. */
+export function wordsOf(sentence: string): readonly string[] {
+  return sentence.split(/(?<!:):\s|[\s,;()"]/).filter((word) => word !== '');
 }
 
 export function parseJsonObject(text: string): JsonObject | undefined {

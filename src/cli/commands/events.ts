@@ -3,12 +3,12 @@ import { parseDuration } from '../../config/duration.ts';
 import type { EventsDocument } from '../../daemon/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { type EventGroup, groupText, newGroup, tryMerge } from '../../lib/log/log-groups.ts';
-import { eventsAbout } from '../../lib/log/log-subjects.ts';
+import { eventsAbout, type LogSubjects } from '../../lib/log/log-subjects.ts';
 import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import type { CliIo } from '../cli-io.ts';
 import { asStatusDocument, fetchEvents, fetchStatus } from '../control-client.ts';
-import { journalEvents } from '../journal-events.ts';
+import { journalEvents, wordsOf } from '../journal-events.ts';
 import { EventLines, type ShownEvent } from '../render/render-events.ts';
 import { formatClock, formatDay, jsonText, printable } from '../render/text.ts';
 import { filterEvents, qualifyService } from './namespace.ts';
@@ -141,7 +141,7 @@ async function readHistory(
     const matchingEvents =
       subject === undefined
         ? journal
-        : eventsAbout(await aliasesOf(journal, subject), journal, (event) => event);
+        : eventsAbout(await aliasesOf(journal, subject), journal, searchableNames);
     const events = [...mergeSimilar(withoutDuplicates(matchingEvents, inMemory, startMs)), ...inMemory];
     const olderHint = completeSinceMs === undefined ? undefined : olderText(completeSinceMs, sinceMs);
     const older =
@@ -179,6 +179,11 @@ async function aliasesOf(events: readonly ShownEvent[], subject: string): Promis
       for (const name of [service, ...addresses]) names.add(name);
   }
   return [...names];
+}
+
+/** A sentence without journal fields does not say which of its words are hosts or Services, so any word can match. */
+function searchableNames(event: ShownEvent): LogSubjects {
+  return event.event === '' ? { members: wordsOf(event.text) } : event;
 }
 
 /** Drops the journal events that are also among the daemon's in-memory events, which reach back to `startMs`. */

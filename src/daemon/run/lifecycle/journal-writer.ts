@@ -27,6 +27,8 @@ export type JournalEntry = {
   readonly event: string;
   /** The text, including its trailing newline. */
   readonly line: string;
+  /** The event as a line of JSON, if `line` is a sentence. */
+  readonly json?: string;
   readonly subjects: LogSubjects;
 };
 
@@ -108,7 +110,7 @@ export class JournalWriter {
   }
 }
 
-function datagramOf({ level, event, line, subjects }: JournalEntry): Uint8Array {
+function datagramOf({ level, event, line, json, subjects }: JournalEntry): Uint8Array {
   const { addresses = [], services = [], members = [] } = subjects;
   const subjectFields = [
     ...members.map((name) => `LBD_MEMBER=${name}`),
@@ -120,6 +122,7 @@ function datagramOf({ level, event, line, subjects }: JournalEntry): Uint8Array 
     'SYSLOG_IDENTIFIER=lbd',
     `PRIORITY=${PRIORITIES[level]}`,
     `LBD_EVENT=${event}`,
+    ...(json === undefined ? [] : [`LBD_JSON=${json.trimEnd()}`]),
     // A newline in a value would start another field.
     ...subjectFields.filter((field) => !field.includes('\n')).slice(0, MAX_SUBJECT_FIELDS),
   ];

@@ -63,7 +63,7 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
     if (json === '') return;
     const line = format === 'text' ? `${sentenceOf(event, fields)}\n` : json;
     if (journal === undefined) stderr.write(line);
-    else journal.write({ level, event, line, subjects });
+    else journal.write({ level, event, line, subjects, ...(format === 'text' && { json }) });
   };
   let lineCount = 0;
   const repeats = new RepeatSuppressor();

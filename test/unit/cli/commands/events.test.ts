@@ -216,6 +216,53 @@ test('journal events of a Service are found by its name and by its former VIPs',
   );
 });
 
+test('a sentence in the journal has the time of its event, which may be earlier than that of the entry', async (t) => {
+  const { socket } = await daemonWith(t, []);
+  const moved = {
+    level: 'info',
+    addresses: ['192.0.2.6'],
+    from: 'h2',
+    to: 'h3',
+    agoMs: 1_500,
+    event: 'gossip.moved',
+  };
+  const lines = [
+    entry(2 * HOUR_MS + 1_000, 'h2 is back', { LBD_EVENT: 'gossip.returned' }),
+    entry(2 * HOUR_MS, '192.0.2.6 moved from h2 to h3', {
+      LBD_EVENT: moved.event,
+      LBD_JSON: JSON.stringify(moved),
+    }),
+  ];
+  const io = ioWith(t, prints(lines.join('\n')));
+  assert.equal(await lbctl(['-s', socket, 'events'], io), 0);
+  assert.match(io.stdout(), /192\.0\.2\.6 moved from h2 to h3\n(?:[\d-]+\n)?.* h2 is back\n$/);
+});
+
+test('a sentence that lbd wrote to stderr while it stopped is found by its VIP, Service and host', async (t) => {
+  const { socket } = await daemonWith(t, []);
+  const held = { LBD_EVENT: 'address.held', LBD_ADDRESS: '192.0.2.1', LBD_SERVICE: 'shop/web' };
+  const announced = '192.0.2.1 is announced (added)';
+  const handedOver = 'this host handed 192.0.2.1 over to h2 in 3 ms';
+  const moved = '192.0.2.10, 2001:db8:: moved from h3 to h20: h3 was drained';
+  const lines = [entry(3 * HOUR_MS, announced, held), entry(2 * HOUR_MS, handedOver), entry(HOUR_MS, moved)];
+  for (const [subject, expected] of [
+    [['192.0.2.1'], [announced, handedOver]],
+    [['shop/web'], [announced, handedOver]],
+    [
+      ['-n', 'shop'],
+      [announced, handedOver],
+    ],
+    [['h2'], [handedOver]],
+    [['h20'], [moved]],
+    [['2001:db8::'], [moved]],
+  ] as const) {
+    const io = ioWith(t, prints(lines.join('\n')));
+    assert.equal(await lbctl(['-s', socket, 'events', ...subject, '--json'], io), 0);
+    const texts = JSON.parse(io.stdout()).events.map(({ text }: Event) => text);
+    assert.deepEqual(texts, expected, subject.join(' '));
+  }
+});
+
 test('journal events of a VIP are found in any spelling of the IP', async (t) => {
   const { socket } = await daemonWith(t, []);
   const held = entry(HOUR_MS * 2, { level: 'info', ip: '2001:db8::a', how: 'taken', event: 'address.held' });

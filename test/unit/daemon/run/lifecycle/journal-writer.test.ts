@@ -174,6 +174,6 @@ test('a process whose stderr leads to journald sends its lines there, and its la
   await waitFor(() => entries.length > 0, { describe: 'the entry' });
   assert.match(
     entries[0] ?? '',
-    /^MESSAGE=h2 has joined\n.*\nPRIORITY=6\nLBD_EVENT=gossip.joined\nLBD_MEMBER=h2\n$/,
+    /^MESSAGE=h2 has joined\n.*\nPRIORITY=6\nLBD_EVENT=gossip.joined\nLBD_JSON=\{.*"member":"h2".*\}\nLBD_MEMBER=h2\n$/,
   );
 });
