@@ -104,7 +104,13 @@ export const PROSE: Readonly<Record<string, Prose>> = {
     sections: [
       {
         title: 'FILES',
-        entries: [['/etc/lbd.toml', 'The installed file lists every key with its default, commented out.']],
+        entries: [
+          [
+            '/etc/lbd.toml',
+            'The configuration. It is a copy of the example until you edit it or run "lbctl setup".',
+          ],
+          ['/usr/share/lbd/lbd.toml', 'The example, which lists every key with its default, commented out.'],
+        ],
       },
     ],
     seeAlso: 'lbd(8), lbctl(1), /usr/share/doc/lbd/reference/configuration.md',

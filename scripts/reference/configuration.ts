@@ -19,8 +19,9 @@ function introduction(tables: readonly SchemaTable[]): string {
   return `# Configuration reference
 
 lbd reads \`/etc/lbd.toml\` ([TOML 1.1](https://toml.io)) and its drop-ins. To give Services a VIP, you only need a \`[[pool]]\` with
-\`addresses\`. The installed file, [lbd.toml.example](../../etc/lbd.toml.example), lists every key as a comment. You can append the manual's
-snippets to it unless they say otherwise: lbd ignores the header of an empty table, so \`[metrics]\` may appear a second time.
+\`addresses\`. The installed file, [lbd.toml.example](../../etc/lbd.toml.example), lists every key as a comment. If you have not edited it,
+\`lbctl setup\` replaces it with a short one, and the example stays in \`/usr/share/lbd/lbd.toml\`. You can append the manual's snippets to
+either file unless they say otherwise: lbd ignores the header of an empty table, so \`[metrics]\` may appear a second time.
 
 ## Check and apply a change
 

@@ -7,7 +7,7 @@ import {
 
 const INTRODUCTION = `# Log events
 
-lbd logs one JSON line per event to the journal. \`lbctl events\` shows the same events as sentences.
+lbd logs one line per event to the journal, as a sentence or as JSON. \`lbctl events\` and the support bundle work with both formats.
 
 ## Log format
 
@@ -15,12 +15,19 @@ lbd logs one JSON line per event to the journal. \`lbctl events\` shows the same
 $ journalctl -u lbd -p warning                  # warnings and errors
 $ journalctl LBD_ADDRESS=10.0.0.200             # the history of one VIP
 $ journalctl -u lbd -o cat
+10.0.0.200 is announced on eth0 (added)
+\`\`\`
+
+\`lbctl setup\` writes \`format = "text"\` to \`[log]\` on a new host, unless its configuration already has a \`[log]\` setting. With Helm,
+set \`config.log.format=text\`. The default is \`"json"\`:
+
+\`\`\`
 {"level":"info","time":"2026-03-01T03:12:07.660Z","ip":"10.0.0.200","ifIndex":2,"how":"taken","interface":"eth0","services":["default/web"],"event":"address.held"}
 \`\`\`
 
 \`event\` is one of the [names below](#events), and \`level\` is \`error\`, \`warn\`, \`info\` or \`debug\`. The other fields depend on the event.
-Event names and fields are stable across versions, but the sentences may change. \`[log] level\` sets the minimum level, and
-\`[log] format = "text"\` logs sentences instead of JSON. Both take effect on \`lbctl reload\`.
+Event names and fields are stable across versions, but the sentences may change. \`[log] level\` sets the minimum level. The level
+and the format take effect on \`lbctl reload\`.
 
 You can filter the journal by these fields. An entry can have several values for one field.
 
@@ -28,11 +35,12 @@ You can filter the journal by these fields. An entry can have several values for
 |---|---|
 | \`PRIORITY\` | 3 for \`error\`, 4 for \`warn\`, 6 for \`info\`, 7 for \`debug\` |
 | \`LBD_EVENT\` | The event name |
+| \`LBD_JSON\` | With the format \`text\`, the JSON line. Print it with \`-o cat --output-fields=LBD_JSON\` |
 | \`LBD_ADDRESS\` | Each VIP or IP involved |
 | \`LBD_SERVICE\` | Each Service involved, as \`namespace/name\` |
 | \`LBD_MEMBER\` | Each host involved |
 
-Lines that journald could not accept immediately, and the last lines before lbd exits, have only \`PRIORITY\`. When stderr is not connected
+Lines that journald could not accept immediately, and those that lbd logs while it stops, have only \`PRIORITY\`. When stderr is not connected
 to journald, as in a terminal or a container, lbd logs to stderr.
 
 ## Repeated warnings and resolved problems

@@ -86,7 +86,7 @@ describe('a rolling reboot with a VXLAN pod network', { skip: SKIP }, () => {
       await startPodNetwork();
       await drain;
       for (const vip of vips) assert.equal((await cluster.ownerOf(vip)).name, node.name);
-      const ended = await node.type('journalctl -b -o cat LBD_EVENT=host.forwards');
+      const ended = await node.type('journalctl -b -o cat --output-fields=LBD_JSON LBD_EVENT=host.forwards');
       assert.equal(JSON.parse(ended).note, undefined, 'connections have ended the wait');
     }
     await cluster.node('node2').type('lbctl undrain');

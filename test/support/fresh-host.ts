@@ -31,6 +31,17 @@ export class FreshHost {
     const fresh = new FreshHost(lab, host);
     const directory = fresh.#directory;
     await host.writeFile('/etc/lbd.toml', readFileSync(SHIPPED, 'utf8'), 0o644);
+    // The packages' copy of that file. The mount exists only on this host.
+    await host.writeFile(`${directory}/share/lbd/lbd.toml`, readFileSync(SHIPPED, 'utf8'), 0o644);
+    await host.run([
+      'mount',
+      '-t',
+      'overlay',
+      '-o',
+      `lowerdir=${directory}/share:/usr/share`,
+      'overlay',
+      '/usr/share',
+    ]);
     await host.run(['sh', '-c', 'cp /etc/group /etc/g && echo lbd:x:990: >>/etc/g && mv /etc/g /etc/group']);
     await host.writeFile(`${directory}/systemctl`, script(directory), 0o755);
     const lbctl = lbdCommand('lbctl', BINARY).join(' ');

@@ -117,9 +117,9 @@ describe('lbd on a machine with trixie', { skip: SKIP || (await imageObstacle('t
     t.diagnostic(`longest time without an answer: ${gapMs} ms`);
     assert.deepEqual(await deleted(), []);
     assert.deepEqual(prober.duplicates(VIP), { probes: 0, overlapMs: 0 });
-    await journalHas(machine, /"how":"adopted".*address\.held/);
+    await journalHas(machine, /is announced .*\(kept from before a restart\)/);
     const story = await machine.output(`journalctl --no-pager -o cat -b -u lbd LBD_ADDRESS=${VIP}`);
-    assert.match(story, /address\.held/, 'journald finds the events of an address');
+    assert.match(story, /is announced/, 'journald finds the events of an address');
     // lbd finds its address by a tag in the kernel, which an `ip` of 2022 does not show.
     assert.match(await machine.output(`ip -o addr show dev eth0 to ${VIP}`), / proto 0x6c /);
     await machine.run('systemctl stop watch-addresses');

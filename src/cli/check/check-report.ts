@@ -39,6 +39,13 @@ export function withoutDaemonRemarks({ title, remarks }: Section): Section {
   return { title, remarks: remarks.filter(({ isJudgedByDaemon }) => !isJudgedByDaemon) };
 }
 
+/** Drops the notes that only describe. A section that proposes lines to paste keeps its notes, because they give the reason. */
+export function withoutPlainNotes(section: Section): Section {
+  const { title, remarks } = section;
+  if (remarks.some(({ lines }) => lines !== undefined)) return section;
+  return { title, remarks: remarks.filter(({ severity }) => severity !== 'note') };
+}
+
 const STYLES: Readonly<Record<Remark['severity'], Style | undefined>> = {
   note: undefined,
   unseen: 'dim',

@@ -12,7 +12,7 @@ import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { loadAndReport } from './check-file.ts';
-import { countRemarks, renderReport } from './check-report.ts';
+import { countRemarks, renderReport, withoutPlainNotes } from './check-report.ts';
 import { networksOf, runChecks } from './checks.ts';
 import { readCiliumSettings } from './cilium-settings.ts';
 import { observeHost } from './observe-host.ts';
@@ -24,11 +24,16 @@ const SERVICES_TIMEOUT_MS = 30_000;
 
 /**
  * `lbd check`: prints every configuration problem, then the configuration's effect on this host. It changes nothing, needs no
- * privileges, and lists what it could not check. The exit status says whether lbd would work.
+ * privileges, and lists what it could not check. The exit status says whether lbd would work. `isBrief` prints only what needs attention.
  */
 export async function check(
   file: string,
-  options: { readonly offline: boolean; readonly services: boolean; readonly file?: string },
+  options: {
+    readonly offline: boolean;
+    readonly services: boolean;
+    readonly file?: string;
+    readonly isBrief?: boolean;
+  },
   io: CliIo,
 ): Promise<number> {
   const request = { file, proposed: options.file, command: 'lbctl check' };
@@ -58,7 +63,8 @@ export async function check(
     isOffline: options.offline,
     listsServices: options.services,
   });
-  io.out(`\n${renderReport(sections, io.colour ? colourPaint : plainPaint)}`);
+  const shown = options.isBrief ? sections.map(withoutPlainNotes) : sections;
+  io.out(`\n${renderReport(shown, io.colour ? colourPaint : plainPaint)}`);
   return countRemarks(sections, 'error') > 0 ? EXIT_FAILURE : EXIT_OK;
 }
 

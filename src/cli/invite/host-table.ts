@@ -40,7 +40,8 @@ export function isDefaultConfig(text: string): boolean {
   return hasNoValues(otherTables);
 }
 
-function tablesOf(text: string): TomlTable | undefined {
+/** Parses a configuration file as lbd does. Undefined if it is not valid TOML. */
+export function tablesOf(text: string): TomlTable | undefined {
   const parsed = parseToml(withoutEmptyTables(withShippedPool(text)));
   return parsed.ok ? parsed.value : undefined;
 }

@@ -98,7 +98,8 @@ async function waitForMembers({ control, gossip }: Config): Promise<string> {
   for (;;) {
     const { members } = (await fetchMembers(control.socket)).election;
     const others = members.filter(({ isSelf, state }) => !isSelf && state === 'alive');
-    if (others.length > 0) return `this host has joined ${others.map(({ name }) => name).join(', ')}`;
+    if (others.length > 0)
+      return `this host has joined ${others.map(({ name }) => name).join(', ')}; run "lbctl status" to see the VIPs and their hosts`;
     if (performance.now() > deadline)
       return `no other host is reachable yet: check that UDP and TCP port ${gossip?.port} is open between the hosts, then see "lbctl members"`;
     await sleep(MEMBER_POLL_MS);

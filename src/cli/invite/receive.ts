@@ -1,12 +1,15 @@
 import { existsSync, readFileSync } from 'node:fs';
+import { DEFAULT_CONFIG_FILE } from '../../config/defaults.ts';
 import type { Config } from '../../config/types.ts';
 import { MADE_BY_LBCTL } from '../../kube/io/provision.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { VERSION } from '../../lib/version.ts';
+import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
 import type { CliIo } from '../cli-io.ts';
 import { writeSecret } from '../commands/write-secret.ts';
 import { printable } from '../render/text.ts';
 import { writeConfig } from '../setup/configuration.ts';
+import { configuresLog, HEADER, hasNoVips, LOG_TABLE, withTables } from '../setup/new-host.ts';
 import { shellQuote } from '../setup/steps.ts';
 import { duplicateNameError } from './exchange.ts';
 import { hostTable, isDefaultConfig } from './host-table.ts';
@@ -21,7 +24,9 @@ export async function installBundle(bundle: JoinBundle, config: Config, io: CliI
   if (ownName === bundle.from) throw duplicateNameError(ownName);
   const ownAddresses = await readOwnAddresses(config);
   const hosts = { inviterName: bundle.from, inviterNics: bundle.addresses, ownName, ownAddresses };
-  const files = bundle.files.map((file) => adaptAndCompare(file, hosts));
+  const files = withTextLog(bundle.files, config, readOrEmpty(DEFAULT_CONFIG_FILE)).map((file) =>
+    adaptAndCompare(file, hosts),
+  );
   refuseConflicts(files, bundle);
   // Write the configuration last: after a failure, a configuration without its secrets would look complete.
   const changedFiles = files
@@ -40,6 +45,23 @@ export async function installBundle(bundle: JoinBundle, config: Config, io: CliI
   if (bundle.version !== VERSION)
     io.err(`${from} has lbd ${printable(bundle.version)}, this host has ${VERSION}\n`);
   return changedFiles.length > 0;
+}
+
+/** Makes a new host log sentences, unless the inviting host configures its log. `config` and `ownText`, the main file, are this host's. */
+export function withTextLog(
+  files: readonly BundledFile[],
+  config: Config,
+  ownText: string,
+): readonly BundledFile[] {
+  if (files.some(({ path, text }) => isConfigPath(path) && configuresLog(text))) return files;
+  const isNewHost = hasNoVips(config) && isDefaultConfig(ownText);
+  const main = files.find(({ path }) => path === DEFAULT_CONFIG_FILE);
+  // A repeated join must arrive at the same text as the first one.
+  const hasJoinedAsNewHost =
+    ownText.includes(LOG_TABLE) && (main !== undefined || ownText.startsWith(HEADER));
+  if (!isNewHost && !hasJoinedAsNewHost) return files;
+  const text = withTables(main?.text ?? HEADER, LOG_TABLE);
+  return [{ path: DEFAULT_CONFIG_FILE, text }, ...files.filter((file) => file !== main)];
 }
 
 type ComparedFile = BundledFile & {

@@ -1,4 +1,4 @@
-/** Reads this host's configuration for `lbctl setup` and appends tables to it. Existing content is never changed. */
+/** Reads this host's configuration for `lbctl setup` and appends tables to it. It replaces only the unedited example. */
 
 import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs';
 import { hostname } from 'node:os';
@@ -9,9 +9,11 @@ import { formatProblem } from '../../config/problem.ts';
 import type { Config, ConfigProblem } from '../../config/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { makeDirectory } from '../../sys/files/directory.ts';
+import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
 import { replaceFile } from '../../sys/files/replace-file.ts';
 import type { CliIo } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
+import { EXAMPLE_FILE, HEADER, withTables } from './new-host.ts';
 import type { Step } from './steps.ts';
 
 const NEW_FILE_MODE = 0o644;
@@ -54,14 +56,25 @@ function parse(file: string, text: string, dropIns: readonly string[]) {
   return parseConfigFiles(texts, { hostName: hostname() });
 }
 
-export function appendStep({ file, dropIns }: ExistingConfig, tables: string, io: CliIo): Step {
+/** The step that adds tables to the main file. Tests set `exampleFile`. */
+export function addTablesStep(
+  { file, dropIns }: Pick<ExistingConfig, 'file' | 'dropIns'>,
+  tables: string,
+  io: CliIo,
+  exampleFile = EXAMPLE_FILE,
+): Step {
+  const readEditedText = (): string | undefined => {
+    const text = existsSync(file) ? readFileSync(file, 'utf8') : '';
+    return text === '' || text === readOrEmpty(exampleFile) ? undefined : text;
+  };
   return {
-    command: `cat >>${file} <<'END'\n${tables}END`,
+    command:
+      readEditedText() === undefined
+        ? `cat >${file} <<'END'\n${withTables(HEADER, tables)}END`
+        : `cat >>${file} <<'END'\n${tables}END`,
     run: async () => {
       // Read the file again, since it may have been edited during the prompts.
-      const text = existsSync(file) ? readFileSync(file, 'utf8') : '';
-      const separator = text === '' ? '' : text.endsWith('\n') ? '\n' : '\n\n';
-      const newText = `${text}${separator}${tables}`;
+      const newText = withTables(readEditedText() ?? HEADER, tables);
       const parsed = parse(file, newText, dropIns);
       if (!parsed.ok) return reportErrors(parsed.error, io, RETRY_HINT);
       await writeConfig(file, newText);

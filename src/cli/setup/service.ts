@@ -28,12 +28,15 @@ export async function requireUnit(io: CliIo, isDryRun = false): Promise<void> {
   io.err(`warning: ${message}\n`);
 }
 
-/** Returns the step that runs `lbctl check`. `nextStep` is the advice to print if it finds errors. */
+/**
+ * Returns the step that runs `lbctl check`. `nextStep` is the advice to print if it finds errors. With `services`, for a migration,
+ * it prints the whole report, which shows what happens to each Service.
+ */
 export function checkStep(io: CliIo, nextStep: string, services = false): Step {
   return {
     command: services ? 'lbctl check --services' : 'lbctl check',
     run: async () => {
-      const status = await check(DEFAULT_CONFIG_FILE, { offline: false, services }, io);
+      const status = await check(DEFAULT_CONFIG_FILE, { offline: false, services, isBrief: !services }, io);
       if (status === EXIT_OK) return '';
       io.err(`lbd was not started: fix the errors above, then ${nextStep}\n`);
       return undefined;
@@ -73,7 +76,7 @@ function systemctl(args: readonly string[]): Promise<string> {
   const child = spawn('systemctl', args, { stdio: ['ignore', 'inherit', 'inherit'] });
   child.once('error', (error) => rejectWith(`cannot run: ${errorText(error)}`));
   child.once('exit', (code, signal) =>
-    code === 0 ? resolve('lbd is running: see "lbctl status"') : rejectWith(`failed (${signal ?? code})`),
+    code === 0 ? resolve('lbd is running') : rejectWith(`failed (${signal ?? code})`),
   );
   return promise;
 }

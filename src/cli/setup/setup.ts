@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { DEFAULT_CONFIG_FILE } from '../../config/defaults.ts';
 import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
@@ -5,6 +6,7 @@ import { sourceAddressFor } from '../../iface/host/own-address.ts';
 import { type Compat, DIALECTS, predecessorOf } from '../../lib/compat.ts';
 import { LbdError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
+import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
 import { observeHost } from '../check/observe-host.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK, UsageError } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
@@ -17,16 +19,23 @@ import {
   withAdminApi,
 } from './access.ts';
 import { promptPool } from './addresses.ts';
-import { appendStep, dropInStep, type ExistingConfig, RETRY_HINT, readConfig } from './configuration.ts';
+import { addTablesStep, dropInStep, type ExistingConfig, RETRY_HINT, readConfig } from './configuration.ts';
 import { refuseSecondCluster } from './existing-cluster.ts';
 import { promptFirewall } from './firewall.ts';
 import { primarySubnet } from './free-addresses.ts';
 import { chooseGossipPort, planKeys, promptGossip } from './gossip.ts';
 import { type Imported, MIGRATION_GUIDE, type OfferOptions, offerImport } from './import-offer.ts';
+import { configuresLog, hasNoVips, LOG_TABLE } from './new-host.ts';
 import { IMPORT_FILE, isImportPending, planAllocatorCheck } from './old-allocator.ts';
 import { Questions } from './questions.ts';
 import { checkStep, planService, requireRoot, requireUnit } from './service.ts';
 import { type PlannedSteps, runSteps } from './steps.ts';
+
+const NEXT_STEPS = `Next steps:
+  lbctl invite                                          add another host
+  kubectl create service loadbalancer web --tcp=80:80   give a Service a VIP
+  lbctl status                                          see the VIPs and their hosts
+`;
 
 export type SetupOptions = AccessOptions &
   OfferOptions & {
@@ -95,12 +104,12 @@ export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
     }
   }
   if (!(await runSteps(steps, io))) return EXIT_FAILURE;
-  if (service.steps.length > 0) io.out(nextStepText(migration));
+  io.out(`\n${nextStepText(migration)}`);
   return EXIT_OK;
 }
 
 function nextStepText(migration: Migration | undefined): string {
-  if (!migration?.isStarting) return 'to add another host, run "lbctl invite" on this host\n';
+  if (!migration?.isStarting) return NEXT_STEPS;
   return `next: run "lbctl invite" on this host, and add every node on which ${predecessorOf(migration.compat)} announces VIPs
 "lbctl status --wait-for-switch" waits until all are ready for the switch: see ${MIGRATION_GUIDE}
 `;
@@ -193,7 +202,12 @@ async function planConfig(
     const firewall = await promptFirewall(options.servicePortsOnly, hasOpenPorts ? 'no' : 'yes', questions);
     if (firewall !== undefined) tables.push(firewall);
   }
-  const steps = tables.length === 0 ? [] : [appendStep(existing, tables.join('\n'), io)];
+  // Without a kubeconfig, lbd has not served the pools that were written by hand.
+  const isNewHost =
+    hasNoVips(config) || (config.addresses === undefined && !existsSync(config.kubernetes.kubeconfig));
+  if (isNewHost && tables.length > 0 && ![file, ...dropIns].map(readOrEmpty).some(configuresLog))
+    tables.push(LOG_TABLE);
+  const steps = tables.length === 0 ? [] : [addTablesStep(existing, tables.join('\n'), io)];
   if (imported) steps.push(dropInStep(IMPORT_FILE, imported.text));
   return { existingNotes: keptNotes, steps };
 }

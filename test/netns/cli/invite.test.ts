@@ -74,7 +74,9 @@ describe('lbctl invite', { skip: SKIP }, () => {
     assert.equal(second.code, 0, second.stdout);
     assert.equal(started, 'enable --now lbd');
     assert.match(second.stdout, /10\.77\.0\.11:7947 rejected the code/);
-    assert.match(second.stdout, /this host has joined h1\r?\n$/);
+    assert.match(second.stdout, /this host has joined h1; run "lbctl status" .*\r?\n$/);
+    assert.equal(await h2.host.readFile('/etc/lbd.toml'), await h1.host.readFile('/etc/lbd.toml'));
+    await h2.lbd.process.waitForLine(/^h1 has joined$/);
 
     const [third] = await Promise.all([
       h3.lbctl(['setup', '--join', '10.77.0.11'], { stdin: `${code}\n` }),

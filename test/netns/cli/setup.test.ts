@@ -93,7 +93,11 @@ describe('lbctl setup', { skip: SKIP }, () => {
       commands,
       `lbctl kubeconfig --admin-kubeconfig /etc/rancher/k3s/k3s.yaml --server https://10.77.0.11:6443
 lbctl keygen --out /etc/lbd/gossip.keys
-cat >>/etc/lbd.toml <<'END'
+cat >/etc/lbd.toml <<'END'
+#:schema file:///usr/share/lbd/lbd.schema.json
+# For all keys, see "man lbd.toml" or the example /usr/share/lbd/lbd.toml.
+# After a change, run "lbctl check" and "lbctl reload".
+
 [gossip]
 seeds = ["10.77.0.11"]
 discover = "kubernetes"
@@ -104,6 +108,9 @@ addresses = ["10.77.0.200-10.77.0.210"]
 
 [firewall]
 service_ports_only = true
+
+[log]
+format = "text"
 END
 lbctl check
 systemctl enable --now lbd
@@ -157,7 +164,13 @@ Continue [yes]: nothing was changed
     assert.equal(started, 'enable --now lbd');
     assert.match(done.stdout, /keeping .*\/etc\/lbd\.toml: default \(10\.77\.0\.241-10\.77\.0\.250\)/);
     assert.match(done.stdout, /remaining steps:\n\nlbctl check\nsystemctl enable --now lbd\n\n/);
+    assert.match(
+      done.stdout,
+      /: valid .*\n\nno errors\nlbd is running\n\nNext steps:\n +lbctl invite .*\n.*\n.*\n$/,
+    );
     assert.equal(await filesOf(first), before);
+    assert.ok((await first.host.readFile('/etc/lbd.toml')).split('\n').length < 24);
+    await first.lbd.process.waitForLine(/^lbd \S+ started on h1$/);
 
     await lab.api.createService({ name: 'web' });
     await held(first.lbd, '10.77.0.241');
@@ -179,8 +192,8 @@ Continue [yes]: nothing was changed
     const again = await first.lbctl(['setup']);
     assert.equal(again.code, 0, again.stderr);
     assert.match(again.stdout, /^lbd is running .*configuration$/m);
-    assert.match(again.stdout, /\nno errors\n$/);
-    await first.host.run(['sh', '-c', 'printf "[log]\\nlevel = \\"debug\\"\\n" >>/etc/lbd.toml']);
+    assert.match(again.stdout, /\nno errors\n\nNext steps:\n/);
+    await first.host.run(['sh', '-c', 'printf "level = \\"debug\\"\\n" >>/etc/lbd.toml']);
     const [, started] = await Promise.all([first.lbctl(['setup', '--yes']), first.serveStart()]);
     assert.equal(started, 'restart lbd');
   });
@@ -192,13 +205,13 @@ Continue [yes]: nothing was changed
     const { code, stdout } = await first.lbctl(['setup', '--yes']);
     assert.equal(code, 0, stdout);
     const hasTcx = isKernelAtLeast(release(), { major: 6, minor: 6 });
-    assert.match(stdout, hasTcx ? /^ +\[ebpf\]\n +enabled = true$/m : /needs Linux 6\.6/);
+    assert.equal(/^ +\[ebpf\]\n +enabled = true$/m.test(stdout), hasTcx, stdout);
     assert.equal(await filesOf(first), before);
   });
 
   test('refuses a configuration with an error, and names its line', async () => {
     const before = await first.host.readFile('/etc/lbd.toml');
-    await first.host.writeFile('/etc/lbd.toml', `${before}[log]\nlevel = "loud"\n`);
+    await first.host.writeFile('/etc/lbd.toml', before.replace('"debug"', '"loud"'));
     const { code, stderr } = await first.lbctl(['setup', '--yes']);
     assert.equal(code, 1);
     assert.match(stderr, /^\/etc\/lbd\.toml:\d+:1: .*\nfix .*\n$/);

@@ -24,9 +24,9 @@ function complete(snippet: string, file = ''): string {
 
 const SHIPPED = readFileSync(new URL('../../../etc/lbd.toml.example', import.meta.url), 'utf8');
 
-/** What `lbctl setup` appends, as the quick start shows. */
+/** What `lbctl setup` writes, as the quick start shows. */
 const [, SET_UP = ''] =
-  /^cat >>\/etc\/lbd\.toml <<'END'\n([\s\S]*?)^END$/m.exec(
+  /^cat >\/etc\/lbd\.toml <<'END'\n([\s\S]*?)^END$/m.exec(
     readFileSync(new URL('../../../docs/quick-start.md', import.meta.url), 'utf8'),
   ) ?? [];
 
@@ -34,10 +34,7 @@ const [, SET_UP = ''] =
 function addedToSetUp(snippet: string): string {
   const added = snippet.replace(/^\[gossip\] +# unless it is there already.*\n(?:.+\n)*/m, '');
   const isReplacement = /^\[\[pool\]\] +# (?:edit|delete) the existing pool/m.test(snippet);
-  return complete(
-    added,
-    SHIPPED + (isReplacement ? SET_UP.replace(/^\[\[pool\]\]\n(?:.+\n)*/m, '') : SET_UP),
-  );
+  return complete(added, isReplacement ? SET_UP.replace(/^\[\[pool\]\]\n(?:.+\n)*/m, '') : SET_UP);
 }
 
 test('lbd accepts every snippet of TOML in the documentation without a warning, also appended to the shipped file and to that of the quick start', () => {

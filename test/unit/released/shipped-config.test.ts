@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
+import { HEADER, LOG_TABLE } from '../../../src/cli/setup/new-host.ts';
 import { FIRST_RELEASE, NO_RELEASED } from '../../support/released.ts';
 import { loadReleased, RELEASES } from './releases.ts';
 
@@ -16,3 +17,11 @@ for (const [release, commit] of [...RELEASES, ['the release 04aa40e', FIRST_RELE
     const parsed = parseConfig(SHIPPED, 'lbd.toml', { hostName: 'edge' });
     assert.deepEqual(parsed.ok ? [] : parsed.error, []);
   });
+
+// It may receive these lines from "lbctl invite".
+test('the released version accepts what setup adds on a new host', { skip: NO_RELEASED }, async () => {
+  const { parseConfig } =
+    await loadReleased<typeof import('../../../src/config/parse.ts')>('src/config/parse.ts');
+  const parsed = parseConfig(`${HEADER}${LOG_TABLE}`, 'lbd.toml', { hostName: 'edge' });
+  assert.equal(parsed.ok && parsed.value.config.log.format, 'text');
+});
