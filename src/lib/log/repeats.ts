@@ -139,7 +139,7 @@ function endedLine(
   };
 }
 
-function withMaxDurations(line: LogLine, previousFields: Fields): LogLine {
+export function withMaxDurations(line: LogLine, previousFields: Fields): LogLine {
   const fields = { ...line.fields };
   for (const [name, value] of Object.entries(fields)) {
     const previousValue = previousFields[name];

@@ -1,13 +1,14 @@
 import { pino } from 'pino';
 import type { LogConfig } from '../../../config/types.ts';
+import { BriefStalls } from '../../../lib/log/brief-stalls.ts';
 import { LOG_EVENTS, type LogEvent, type LogLevel } from '../../../lib/log/log-events.ts';
 import { sentenceOf } from '../../../lib/log/log-sentence.ts';
 import { subjectsOf } from '../../../lib/log/log-subjects.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
-import { type LogLine, RepeatSuppressor } from '../../../lib/log/repeats.ts';
+import { type LogLine, RepeatSuppressor, WINDOW_MS } from '../../../lib/log/repeats.ts';
 import { RecentPauses } from '../../../lib/recent-pauses.ts';
 import { printableJson } from '../../../lib/text/printable.ts';
-import { NEVER } from '../../../lib/time.ts';
+import { earliest, NEVER } from '../../../lib/time.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import { EventMemory } from '../../state/event-memory.ts';
 import { isJournal, JournalWriter } from './journal-writer.ts';
@@ -30,7 +31,7 @@ export type DaemonLogger = Logger & {
   flush(): void;
 };
 
-/** Logs each event to journald or stderr without blocking, and summarises repeats (`repeats.ts`). Tests set `journalSocket`. */
+/** Logs each event to journald or stderr without blocking, and summarises repeats and brief stalls. Tests set `journalSocket`. */
 export function createLogger(config: LogConfig, journalSocket?: string): DaemonLogger {
   const stderr = new StderrWriter(BUFFER_BYTES);
   const journal = isJournal(process.env['JOURNAL_STREAM'])
@@ -67,14 +68,18 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
   };
   let lineCount = 0;
   const repeats = new RepeatSuppressor();
+  const stalls = new BriefStalls();
   const pauses = new RecentPauses();
   let summaryTimer: NodeJS.Timeout | undefined;
   const scheduleSummary = (): void => {
-    const at = repeats.deadline();
-    summaryTimer = at === NEVER ? undefined : setTimeout(summarise, Math.max(0, at - bootTimeMs())).unref();
+    const at = earliest(repeats.deadline(), stalls.deadline());
+    // Wait at most `WINDOW_MS`, so that no later line needs an earlier timer.
+    const delayMs = Math.min(Math.max(0, at - bootTimeMs()), WINDOW_MS);
+    summaryTimer = at === NEVER ? undefined : setTimeout(summarise, delayMs).unref();
   };
   const summarise = (): void => {
     repeats.advance(bootTimeMs()).forEach(write);
+    stalls.advance(bootTimeMs()).forEach(write);
     scheduleSummary();
   };
   const at =
@@ -87,7 +92,10 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
       const pausedMs = level === 'warn' && definition?.mayFollowPause ? pauses.totalMs(now) : undefined;
       const allFields = pausedMs === undefined ? fields : { ...fields, pausedMs };
       const line = { level, event, subjects, fields: allFields };
-      repeats.record(line, now).forEach(write);
+      if (!stalls.tryCount(line, now)) {
+        stalls.linesBefore(line, now).forEach(write);
+        repeats.record(line, now).forEach(write);
+      }
       if (summaryTimer === undefined) scheduleSummary();
     };
   return {
@@ -107,6 +115,7 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
     prepareForExit: () => journal?.prepareForExit(),
     flush: () => {
       repeats.flush(bootTimeMs()).forEach(write);
+      stalls.flush(bootTimeMs()).forEach(write);
       journal?.flush();
       stderr.flush();
     },

@@ -169,7 +169,7 @@ test('the logger summarises a repeated warning, and names a pause as the possibl
      const log = createLogger({ level: 'info', format: 'json' });
      log.warn({ forMs: 800, by: 'h2' }, 'gossip.paused');
      log.warn({ segment: 'before' }, 'gossip.isolated');
-     for (let n = 0; n < 4000; n++) log.warn({ forMs: 800 }, 'gossip.paused');
+     for (let n = 0; n < 4000; n++) log.warn({ forMs: 2800 }, 'gossip.paused');
      log.warn({ segment: 'after' }, 'gossip.isolated');
      log.warn({ key: 'a' }, 'sysctl.drift');
      log.flush();
@@ -188,4 +188,32 @@ test('the logger summarises a repeated warning, and names a pause as the possibl
     ],
   );
   assert.equal(stdout, '10');
+});
+
+test('the logger summarises brief suspicions, and writes the last one in front of a failover', async (t) => {
+  const child = Child.script(
+    t,
+    `${LOGGER}
+     const log = createLogger({ level: 'info', format: 'text' });
+     for (let n = 0; n < 100; n++) {
+       log.warn({ member: 'h2' }, 'gossip.suspected');
+       log.info({ member: 'h2' }, 'gossip.refuted');
+     }
+     log.warn({ member: 'h2' }, 'gossip.suspected');
+     log.warn({ member: 'h2' }, 'gossip.died');
+     for (let n = 0; n < 3; n++) log.warn({ forMs: 200 }, 'gossip.paused');
+     log.flush();`,
+  );
+  const written = (await child.ended()).stderr
+    .replaceAll(/ in \d+ s/g, '')
+    .trimEnd()
+    .split('\n');
+  assert.deepEqual(written.slice(0, 2), ['h2 is not responding', 'h2 is responding again']);
+  assert.ok(
+    written.includes('h2 is not responding (99 more times)') && written.length < 12,
+    written.join('\n'),
+  );
+  assert.equal(written.at(-4), 'h2 is not responding');
+  assert.match(written.at(-3) ?? '', /^h2 is dead/);
+  assert.equal(written.at(-1), 'this host was paused for 200 ms (2 more times)');
 });

@@ -1,0 +1,146 @@
+/**
+ * Summarises the log lines about stalls that change nothing: short pauses of this host, and suspicions of others that end at once.
+ *
+ * The first line of each kind about a host is written at once, so the failure of a healthy host is logged without delay. Further lines
+ * are counted, with one summary per window in the format of `repeats.ts`. Only a later event shows that a stall mattered, so the last
+ * counted line of each kind is kept. A failover writes those lines in front of its own, and starts the count anew.
+ */
+
+import { after, type Instant, NEVER } from '../time.ts';
+import type { EventName } from './log-events.ts';
+import { type LogLine, withMaxDurations } from './repeats.ts';
+
+export const STALL_WINDOW_MS = 300_000;
+/** A pause of this length, or a suspicion that is refuted only after this time, is not brief. */
+export const MAX_BRIEF_MS = 2_000;
+/** A line can explain a failover that follows within this time. An older one is only counted. */
+export const CAUSE_MS = 10_000;
+/** The most pairs of an event and a host that are counted. Lines about further hosts are logged every time. */
+export const MAX_COUNTS = 1_024;
+
+const FAILOVER_EVENTS: ReadonlySet<EventName> = new Set([
+  'gossip.died',
+  'gossip.isolated',
+  'gossip.claimed',
+  'gossip.superseded',
+  'gossip.moved',
+  'address.lost',
+]);
+
+/** The lines of one event about one host that were not written. */
+type Count = {
+  readonly total: number;
+  readonly last: LogLine;
+  readonly lastAt: Instant;
+  /** Stands for the lines before `last`, with their longest durations. */
+  readonly earlier: LogLine | undefined;
+};
+
+export class BriefStalls {
+  /** Has a key for each kind of line that has occurred lately. The value is undefined while none is counted. */
+  readonly #counts = new Map<string, Count | undefined>();
+  #windowStart = NEVER;
+  #suspicionCountedAt: Instant | undefined;
+
+  /** Returns true if the line was counted. Otherwise the caller writes it, after the lines from `linesBefore()`. */
+  tryCount(line: LogLine, now: Instant): boolean {
+    const isStall = reportsStall(line);
+    if (!isStall && !this.#endsCountedSuspicion(line, now)) return false;
+    const key = keyOf(line.event, line.fields);
+    if (!this.#counts.has(key)) {
+      if (this.#counts.size >= MAX_COUNTS) return false;
+      if (this.#counts.size === 0) this.#windowStart = now;
+      this.#counts.set(key, undefined);
+      if (isStall) return false;
+    }
+    const count = this.#counts.get(key);
+    this.#counts.set(key, {
+      total: (count?.total ?? 0) + 1,
+      last: line,
+      lastAt: now,
+      earlier: count && merged(count),
+    });
+    if (line.event === 'gossip.suspected') this.#suspicionCountedAt = now;
+    return true;
+  }
+
+  /** If the line shows that a stall mattered, returns all counted lines: the summaries, then the recent lines in full. */
+  linesBefore({ event, fields }: LogLine, now: Instant): readonly LogLine[] {
+    const endsLongSuspicion =
+      event === 'gossip.refuted' && this.#counts.get(keyOf('gossip.suspected', fields));
+    if (!endsLongSuspicion && !FAILOVER_EVENTS.has(event)) return [];
+    const summaries: LogLine[] = [];
+    const causes: LogLine[] = [];
+    for (const count of this.#oldestFirst()) {
+      const { total, last, lastAt, earlier } = count;
+      if (now - lastAt > CAUSE_MS) {
+        summaries.push(this.#summary(merged(count), total, now));
+        continue;
+      }
+      if (earlier !== undefined) summaries.push(this.#summary(earlier, total - 1, now));
+      causes.push({ ...last, fields: { ...last.fields, agoMs: Math.round(now - lastAt) } });
+    }
+    this.#counts.clear();
+    this.#suspicionCountedAt = undefined;
+    return [...summaries, ...causes];
+  }
+
+  /** When `advance()` must be called next. */
+  deadline(): Instant {
+    return this.#counts.size === 0 ? NEVER : after(this.#windowStart, STALL_WINDOW_MS);
+  }
+
+  advance(now: Instant): readonly LogLine[] {
+    return now < this.deadline() ? [] : this.flush(now);
+  }
+
+  /** Ends the window and returns its summaries. Call it also before the process exits. */
+  flush(now: Instant): readonly LogLine[] {
+    const summaries = this.#oldestFirst().map((count) => this.#summary(merged(count), count.total, now));
+    for (const [key, count] of this.#counts) {
+      if (count === undefined) this.#counts.delete(key);
+      else this.#counts.set(key, undefined);
+    }
+    this.#windowStart = now;
+    return summaries;
+  }
+
+  /** A suspicion can end with a refutation, and with one line for each VIP that this host was about to take over. */
+  #endsCountedSuspicion({ event, fields }: LogLine, now: Instant): boolean {
+    const isRecent = (at: Instant | undefined) => at !== undefined && now - at < MAX_BRIEF_MS;
+    if (event === 'gossip.refuted')
+      return isRecent(this.#counts.get(keyOf('gossip.suspected', fields))?.lastAt);
+    return event === 'address.dropped' && fields['wasHeld'] === false && isRecent(this.#suspicionCountedAt);
+  }
+
+  #oldestFirst(): readonly Count[] {
+    return [...this.#counts.values()]
+      .filter((count) => count !== undefined)
+      .sort((left, right) => left.lastAt - right.lastAt);
+  }
+
+  #summary(line: LogLine, repeats: number, now: Instant): LogLine {
+    return {
+      ...line,
+      fields: { ...line.fields, repeats, repeatsWithinMs: Math.round(now - this.#windowStart) },
+    };
+  }
+}
+
+function reportsStall({ level, event, fields }: LogLine): boolean {
+  // An announced restart is logged as `info`.
+  if (level !== 'warn') return false;
+  if (event === 'gossip.paused') return Number(fields['forMs']) < MAX_BRIEF_MS;
+  // The other reasons, such as a crash or a wrong key, do not pass by themselves.
+  if (event === 'gossip.verdict')
+    return (fields['silence'] as { why?: string } | undefined)?.why === 'silent';
+  return event === 'gossip.suspected' || event === 'address.still-served';
+}
+
+function keyOf(event: EventName, { member, name, by }: LogLine['fields']): string {
+  return `${event} ${member ?? name ?? by ?? ''}`;
+}
+
+function merged({ last, earlier }: Count): LogLine {
+  return earlier === undefined ? last : withMaxDurations(last, earlier.fields);
+}
