@@ -214,7 +214,7 @@ Continue [yes]: nothing was changed
     await first.host.writeFile('/etc/lbd.toml', before.replace('"debug"', '"loud"'));
     const { code, stderr } = await first.lbctl(['setup', '--yes']);
     assert.equal(code, 1);
-    assert.match(stderr, /^\/etc\/lbd\.toml:\d+:1: .*\nfix .*\n$/);
+    assert.match(stderr, /^\/etc\/lbd\.toml:\d+: log\.level: .*\nfix .*\n$/);
   });
 });
 

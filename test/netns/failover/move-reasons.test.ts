@@ -32,10 +32,7 @@ describe('the reason for a move', { skip: SKIP }, () => {
     const reason = 'h1 had no ready endpoint';
     for (const host of cluster.hosts) {
       await eventually(`the move among the events of ${host.name}`, async () => {
-        assert.match(
-          await shows(host, 'events', 'web'),
-          new RegExp(`moved from h1 to h2: ${reason}`),
-        );
+        assert.match(await shows(host, 'events', 'web'), new RegExp(`moved from h1 to h2: ${reason}`));
       });
       const explained = await shows(host, 'explain', 'web');
       assert.match(explained, new RegExp(`^  last move +from h1 +\\w+ ago: ${reason}`, 'm'));
