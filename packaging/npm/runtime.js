@@ -2,10 +2,13 @@
 // Finds the Node.js that lbd needs. This file runs on the user's Node.js, which may be as old as version 20.
 
 import { spawnSync } from 'node:child_process';
+import { existsSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 
 const require = createRequire(import.meta.url);
+const ROOT = dirname(fileURLToPath(new URL('../../package.json', import.meta.url)));
 
 /** @type {{ optionalDependencies: Record<string, string>, devDependencies: { node: string } }} */
 const manifest = require('../../package.json');
@@ -17,6 +20,10 @@ const MIN_MAJOR = Number.parseInt(manifest.devDependencies.node, 10);
  * @returns {string}
  */
 export function requireRuntime(program) {
+  if (isFreshClone()) {
+    console.error(`${program}: this clone has no dependencies yet. Run "npm install" in ${ROOT}`);
+    process.exit(1);
+  }
   const runtime = installedRuntime();
   const problem =
     runtime === undefined
@@ -28,6 +35,11 @@ export function requireRuntime(program) {
     `${program}: needs Node.js ${MIN_MAJOR} or later, in PATH or from its own package, but ${problem}`,
   );
   process.exit(1);
+}
+
+/** `npx .` and `npm link` run the commands in a clone without installing anything. The npm package has no Makefile. */
+function isFreshClone() {
+  return existsSync(join(ROOT, 'Makefile')) && !existsSync(join(ROOT, 'node_modules/commander'));
 }
 
 /** Each optional dependency is Node.js for one platform, and npm installs only the one that fits. */

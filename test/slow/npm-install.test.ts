@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import manifest from '../../package.json' with { type: 'json' };
 import { scratchDirectory } from '../package/support/built.ts';
-import { NpmUser } from '../package/support/npm-user.ts';
+import { NEWER_NPMS, NpmUser } from '../package/support/npm-user.ts';
 import { Cluster } from '../support/cluster.ts';
 import { untilAnswered } from '../support/fresh-host.ts';
 import { waitFor } from '../support/wait.ts';
@@ -33,6 +33,16 @@ const WAYS = {
     user.type(FROM_GIT.replace(/git\+\S+/, `git+file://${user.clone}`), { prefix }),
   'the file of npm pack': (prefix: string) => user.type(FROM_FILE, { cwd: user.clone, prefix }),
 };
+
+for (const [name, tools] of Object.entries(NEWER_NPMS))
+  test(`the command for a git URL also works with ${name}`, async (t) => {
+    const directory = scratchDirectory();
+    t.after(directory.remove);
+    const other = await NpmUser.create(directory.path, tools);
+    assert.equal(`npm ${Number.parseInt(await other.type('npm --version'), 10)}`, name);
+    await other.type(FROM_GIT.replace(/git\+\S+/, `git+file://${other.clone}`));
+    assert.equal(await other.type('"$HOME/bin/lbctl" --version'), `${manifest.version}\n`);
+  });
 
 for (const [way, install] of Object.entries(WAYS))
   describe(`lbd, installed from ${way},`, () => {
