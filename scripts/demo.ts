@@ -11,6 +11,7 @@ import type { HostOptions } from '../test/support/lab/lab-topology.ts';
 import { BIRD, RoutingDaemon } from '../test/support/routing.ts';
 import { onNic, shown } from '../test/support/scenario.ts';
 import { sleep, waitFor } from '../test/support/wait.ts';
+import { labObstacle } from './tests/lab-obstacle.ts';
 
 /**
  * Shows what lbd does, with an API server, three hosts with lbd and a web server, and a client, as network namespaces on
@@ -272,14 +273,16 @@ async function keep(lab: Lab): Promise<void> {
   clearInterval(alive);
 }
 
-if (process.getuid?.() !== 0) {
-  process.stderr.write('make demo creates network namespaces: run it as root\n');
+const obstacle = labObstacle();
+if (obstacle !== undefined) {
+  process.stderr.write(`the demo ${obstacle.reason}\n${obstacle.remedy}\n`);
   process.exit(1);
 }
 if (!existsSync(BINARY)) {
   process.stderr.write(`no ${BINARY}: run "make demo", which builds it\n`);
   process.exit(1);
 }
+await import('./tests/user-namespace.mjs');
 const stage = new Stage();
 const names = ['api', ...NODES, 'client', 'judge'];
 const hosts = { ...Object.fromEntries(names.map((name) => [name, {}])), router: ROUTER };

@@ -1,9 +1,9 @@
-import { spawnSync } from 'node:child_process';
-import { existsSync, readFileSync, statSync } from 'node:fs';
+import { readFileSync, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { IS_TEST_ALL } from '../../test/support/level.ts';
 import { SIMULATION_FLAGS } from '../simulation-flags.ts';
+import { labObstacle } from './lab-obstacle.ts';
 
 /** The test files of one directory. CONTRIBUTING.md says which test belongs where. */
 export type Suite = {
@@ -39,6 +39,9 @@ const MINUTE_MS = 60_000;
 /** For tests that run lbd's commands outside of a lab. */
 const OWN_NETWORK = `--import=${join(import.meta.dirname, 'own-network.mjs')}`;
 
+/** For labs, so that they need no root. */
+const USER_NAMESPACE = `--import=${join(import.meta.dirname, 'user-namespace.mjs')}`;
+
 /** Matches test files that change or measure something for their whole process, and so cannot share it. */
 const CHANGES_PROCESS =
   /process\.(?:chdir|exit|on|memoryUsage|cpuUsage)\(|process\.env\b[^;\n=]* = |setFlagsFromString/;
@@ -67,7 +70,8 @@ export const SUITES: readonly Suite[] = [
     needs: 'one lab',
     concurrency: CPUS + 1,
     fileLimitMs: 20 * MINUTE_MS,
-    obstacle: namespacesObstacle,
+    flags: [USER_NAMESPACE],
+    obstacle: () => labObstacle()?.reason,
   },
   {
     directory: 'test/sim',
@@ -96,7 +100,8 @@ export const SUITES: readonly Suite[] = [
     needs: 'one lab',
     concurrency: CPUS,
     fileLimitMs: 40 * MINUTE_MS,
-    obstacle: namespacesObstacle,
+    obstacle: () =>
+      process.getuid?.() === 0 ? labObstacle()?.reason : 'needs real root, for the heavy labs',
   },
   {
     directory: 'test/vm',
@@ -131,13 +136,4 @@ export function jobsOf(suite: Suite, files: readonly string[]): readonly Job[] {
     ...groups.values().map((group) => ({ suite, files: group.map(([, file]) => file) })),
     ...sorted.filter(isAlone).map((file) => ({ suite, files: [file] })),
   ];
-}
-
-/** Even root may lack the capability, for example in a container. */
-function namespacesObstacle(): string | undefined {
-  if (process.getuid?.() !== 0) return 'needs root, to make network namespaces';
-  if (!existsSync('/proc/self/ns/net')) return 'needs a kernel with network namespaces';
-  const made = spawnSync('unshare', ['--net', '--mount', 'ip', 'link', 'add', 'probe', 'type', 'veth']);
-  if (made.status === 0) return undefined;
-  return `needs to make network namespaces: ${String(made.error ?? made.stderr).trim()}`;
 }

@@ -16,13 +16,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { treeVersion } from '../../scripts/version.ts';
+import { NO_NAMESPACES } from '../support/namespaces.ts';
 import { TIMEOUT_MS } from '../support/wait.ts';
 
 const BUILD = join(import.meta.dirname, '../../build');
 const LBD = join(BUILD, 'lbd');
 const LBCTL = join(BUILD, 'lbctl');
-
-const needsRoot = process.getuid?.() === 0 ? false : 'needs root, to make network and mount namespaces';
 
 type Ran = { readonly status: number | null; readonly out: string; readonly err: string };
 
@@ -83,7 +82,7 @@ test('the executable ignores NODE_OPTIONS', () => {
 });
 
 test('the native addon is loaded from inside the executable and leaves nothing behind', {
-  skip: needsRoot,
+  skip: NO_NAMESPACES,
 }, (context) => {
   const directory = temporaryDirectory(context);
   const { status, out, err } = ranCleanup(LBD, { LBD_NATIVE_DIR: directory });
@@ -91,7 +90,7 @@ test('the native addon is loaded from inside the executable and leaves nothing b
   assert.deepEqual(readdirSync(directory), []);
 });
 
-test('an executable whose addon was changed is refused', { skip: needsRoot }, (context) => {
+test('an executable whose addon was changed is refused', { skip: NO_NAMESPACES }, (context) => {
   const changed = join(temporaryDirectory(context), 'lbd');
   copyFileSync(LBD, changed);
   const bytes = readFileSync(changed);
@@ -126,7 +125,7 @@ function ranWithMounts(optionsOf: (place: (typeof PLACES)[number]) => string, sc
 
 for (const place of PLACES) {
   test(`the addon is loaded from ${place} when all other places are mounted with noexec`, {
-    skip: needsRoot,
+    skip: NO_NAMESPACES,
   }, () => {
     const { status, out, err } = ranWithMounts((mounted) => (mounted === place ? 'exec' : 'noexec'));
     assert.deepEqual({ status, out, err }, { status: 0, out: 'nothing to clean up on this host\n', err: '' });
@@ -134,7 +133,7 @@ for (const place of PLACES) {
 }
 
 test('root writes the addon into no directory of user lbd, also where /tmp and /dev/shm are mounted without exec', {
-  skip: needsRoot,
+  skip: NO_NAMESPACES,
 }, () => {
   const script = WITH_MOUNTS.replace(/mkdir (.*)/, '$&; chown 4001 $1');
   const withExec = ranWithMounts((place) => (place === '/var/lib/lbd' ? 'exec' : 'noexec'), script);
@@ -144,7 +143,7 @@ test('root writes the addon into no directory of user lbd, also where /tmp and /
 });
 
 test('lbd names each directory and the remedy when all are mounted without exec', {
-  skip: needsRoot,
+  skip: NO_NAMESPACES,
 }, () => {
   const { status, err } = ranWithMounts(() => 'noexec');
   assert.equal(status, 1);
@@ -155,14 +154,14 @@ test('lbd names each directory and the remedy when all are mounted without exec'
 });
 
 test('lbd prints the same error with another reason when all file systems are full', {
-  skip: needsRoot,
+  skip: NO_NAMESPACES,
 }, () => {
   const { status, err } = ranWithMounts(() => 'exec,size=4k,nr_inodes=3');
   assert.equal(status, 1);
   assert.match(err, /\/run\/lbd: ENOSPC/);
 });
 
-test('lbd skips both a full file system and one without exec', { skip: needsRoot }, () => {
+test('lbd skips both a full file system and one without exec', { skip: NO_NAMESPACES }, () => {
   const options = {
     '/run/lbd': 'exec,size=4k,nr_inodes=3',
     '/var/lib/lbd': 'noexec',

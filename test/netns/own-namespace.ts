@@ -10,7 +10,7 @@ const ADDS_IPV6 = /\baddr(?:ess)? (?:add|replace) (?<address>[\da-f]*:[\da-f:]*)
 
 /** The reason why the tests of this file cannot run here, or false. */
 export const SKIP: string | false =
-  process.getuid?.() === 0 ? false : 'needs root: it makes network namespaces';
+  process.getuid?.() === 0 ? false : 'needs root, or a user namespace as in make test';
 
 /**
  * Restarts this process, which must run only one test file, in its own network and mount namespace. The namespaces end

@@ -18,7 +18,7 @@ import { TIMEOUT_MS, waitFor } from './wait.ts';
 
 /** Why these tests cannot run here, or false. */
 export const SKIP: string | false =
-  process.getuid?.() === 0 ? false : 'needs root: it makes network namespaces';
+  process.getuid?.() === 0 ? false : 'needs root, or a user namespace as in make test';
 
 export const POOL = ['10.77.0.200-10.77.0.220'];
 /** The first address of the pool, which the first Service gets. */

@@ -3,6 +3,7 @@ import { after, afterEach, before, describe, test } from 'node:test';
 import { ANNOUNCED } from '../../../src/kube/types.ts';
 import { ArpCapture } from '../../support/arp-capture.ts';
 import { Cluster } from '../../support/cluster.ts';
+import { NO_TCPDUMP } from '../../support/real-root.ts';
 import { addressOf, held, inState, Scenario, SKIP, shown, VIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 import { waitForEqual } from '../../support/wait-equal.ts';
@@ -19,7 +20,9 @@ describe('addresses that other machines use', { skip: SKIP }, () => {
   afterEach(() => scenario.reset());
   after(() => scenario?.close());
 
-  test('a new Service gets another VIP when a machine has appeared since the last probe', async () => {
+  test('a new Service gets another VIP when a machine has appeared since the last probe', {
+    skip: NO_TCPDUMP,
+  }, async () => {
     const hosts = [scenario.host];
     await using capture = await ArpCapture.start(scenario.client);
     const lbd = await scenario.startLbd({ pool: POOL });
@@ -73,7 +76,7 @@ describe('addresses that other machines use', { skip: SKIP }, () => {
   });
 });
 
-describe('addresses that other machines use, with three hosts', { skip: SKIP }, () => {
+describe('addresses that other machines use, with three hosts', { skip: SKIP || NO_TCPDUMP }, () => {
   let cluster: Cluster;
   let capture: ArpCapture;
 

@@ -11,17 +11,19 @@ import { addressesOf } from '../../support/lab/lab-api.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { lbdCommand } from '../../support/lab/lab-lbd.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
+import { needsRealRoot } from '../../support/real-root.ts';
 import { BINARY, held, onNic, SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
 /** Addresses by DHCP, from dnsmasq; in `make test-all`, from each server of Debian. Short leases are in test/slow/dhcp.test.ts. */
 
 const HOUR_S = 3_600;
+const NO_SERVERS = SKIP || needsRealRoot('to run a DHCP server, which changes its group');
 const SERVERS: readonly DhcpServerName[] = IS_TEST_ALL ? ['dnsmasq', 'udhcpd', 'dhcpd', 'kea'] : ['dnsmasq'];
 
 for (const name of SERVERS) {
   test(`${name} leases each Service a VIP, which survives a failover and a server that lost its leases`, {
-    skip: SKIP || lacksServer(name),
+    skip: NO_SERVERS || lacksServer(name),
   }, async () => {
     const cluster = await dhcpCluster(2);
     await using _lab = cluster.lab;
@@ -75,7 +77,7 @@ for (const name of SERVERS) {
   });
 }
 
-const WITH_DNSMASQ = { skip: SKIP || lacksServer('dnsmasq') };
+const WITH_DNSMASQ = { skip: NO_SERVERS || lacksServer('dnsmasq') };
 
 test(
   'a pool gives no more than max_leases, and a deleted Service gives its lease back',

@@ -6,6 +6,7 @@ import { GatewayLab, setGateways, vipOf } from '../../support/bgp/gateway-lab.ts
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { NO_TCPDUMP } from '../../support/real-root.ts';
 import { NO_ROUTING, RoutingDaemon } from '../../support/routing.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
@@ -267,7 +268,9 @@ protocol bgp uplink { connect delay time 1; local ${host.ip} as 64512; neighbor 
     });
   });
 
-  test('lbd withdraws a route before it removes the VIP, and removes it although a router reads nothing', async () => {
+  test('lbd withdraws a route before it removes the VIP, and removes it although a router reads nothing', {
+    skip: NO_TCPDUMP,
+  }, async () => {
     const host = lab.host('unread');
     const lbd = await lab.startLbd(host, toml(`address = "${second.host.ip}"`));
     await net.serve(host);

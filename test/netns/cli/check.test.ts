@@ -3,6 +3,7 @@ import { after, afterEach, before, describe, test } from 'node:test';
 import { accessRules, DEFAULT_ACCESS } from '../../../src/kube/permissions.ts';
 import { lbdCommand } from '../../support/lab/lab-lbd.ts';
 import type { RunResult } from '../../support/lab/lab-process.ts';
+import { NO_SERVICE_GROUP, needsRealRoot } from '../../support/real-root.ts';
 import { BINARY, held, Scenario, SKIP } from '../../support/scenario.ts';
 
 /** What `lbd check` reports on a host, and which kubeconfigs and configurations it accepts. */
@@ -177,7 +178,9 @@ describe('lbd check', { skip: SKIP }, () => {
     }
   });
 
-  test('names what it cannot read when the user has no privileges', async () => {
+  test('names what it cannot read when the user has no privileges', {
+    skip: needsRealRoot('to be another user'),
+  }, async () => {
     const { host } = scenario;
     await checked();
     const user = ['setpriv', '--reuid=65534', '--regid=65534', '--clear-groups'];
@@ -250,7 +253,7 @@ describe('lbd check', { skip: SKIP }, () => {
     assert.match(offline.stdout, /^directory = "\/var\/lib\/other" +# \/etc\/lbd\.d\/20-more\.toml:4$/m);
   });
 
-  test('lbctl kubeconfig creates a kubeconfig that lbd can use', async () => {
+  test('lbctl kubeconfig creates a kubeconfig that lbd can use', { skip: NO_SERVICE_GROUP }, async () => {
     const { host, lab } = scenario;
     await host.run([
       'sh',

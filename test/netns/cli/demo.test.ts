@@ -4,6 +4,8 @@ import { once } from 'node:events';
 import { existsSync, readFileSync } from 'node:fs';
 import { type TestContext, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
+import { buildEnter } from '../../support/lab/lab-process.ts';
+import { needsRealRoot } from '../../support/real-root.ts';
 import { BIRD } from '../../support/routing.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
@@ -13,15 +15,51 @@ import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
  * built the binary that it runs.
  */
 
-const DEMO = fileURLToPath(new URL('../../../scripts/demo.ts', import.meta.url));
+const ROOT = fileURLToPath(new URL('../../..', import.meta.url));
 const PAGE = fileURLToPath(new URL('../../../docs/demo.md', import.meta.url));
 /** For the whole demo, each of whose steps has the usual timeout. */
 const LIMIT_MS = 300_000;
+/**
+ * Runs a command as `nobody`, in a private mount of this tree, whose own path may be closed to other users. As on a host with systemd,
+ * there is a mount below /proc.
+ */
+const AS_NOBODY = [
+  ...['unshare', '--mount', 'sh', '-ec'],
+  `mount --rbind . /mnt
+  [ ! -d /proc/sys/fs/binfmt_misc ] || mount -t tmpfs none /proc/sys/fs/binfmt_misc
+  cd /mnt
+  exec setpriv --reuid=65534 --regid=65534 --clear-groups env -i HOME=/nonexistent PATH="$PATH" "$@"`,
+  'sh',
+];
 
-test('make demo shows a Service that gets a VIP, a failover with its gap, and a route advertised over BGP', {
-  skip: SKIP,
-}, async (t) => {
-  const demo = runDemo(t);
+test(
+  'make demo shows a Service that gets a VIP, a failover with its gap, and a route advertised over BGP',
+  {
+    skip: SKIP,
+  },
+  (t) => checkDemo(t, []),
+);
+
+test('make demo shows the same to an ordinary user', {
+  skip: SKIP || needsRealRoot('to be another user') || noUserNamespaces(),
+}, (t) => {
+  // The user may not write to this tree.
+  buildEnter();
+  return checkDemo(t, AS_NOBODY);
+});
+
+function noUserNamespaces(): string | false {
+  const [program = '', ...args] = AS_NOBODY;
+  const { status, stdout } = spawnSync(program, [...args, 'scripts/tests/lab-obstacle.sh'], {
+    cwd: ROOT,
+    encoding: 'utf8',
+  });
+  return status === 1 && stdout !== '' && `an ordinary user ${stdout.split('\n')[0]}`;
+}
+
+/** `user` is the start of a command line that changes the user. */
+async function checkDemo(t: TestContext, user: readonly string[]): Promise<void> {
+  const demo = runDemo(t, user);
   const stdout = await demo.until(/Ctrl-C stops the lab/);
   const answers = [...stdout.matchAll(/^hello from (node\d), asked as (\S+)$/gm)];
   assert.equal(answers.length, existsSync(BIRD) ? 3 : 2, stdout);
@@ -34,17 +72,18 @@ test('make demo shows a Service that gets a VIP, a failover with its gap, and a 
   assert.notEqual(answers[1]?.[1], isolated, stdout);
   assert.match(stdout, /^Duplicate owners for \d+ ms; the client lost /m);
   assert.doesNotMatch(stdout, /no endpoint is ready|no EndpointSlice/);
-  await goOn(stdout);
+  await goOn(stdout, user);
   if (existsSync(BIRD)) {
     assert.match(stdout, /^10\.77\.0\.1 .* established .* 1 v4, 0 v6 /m);
     assert.equal(stdout.match(/^\tnexthop via 10\.77\.0\.1[234] /gm)?.length, 3, stdout);
     assert.equal(answers[2]?.[2], '203.0.113.10', stdout);
   } else assert.match(stdout, /^\[.*\] No router is shown: this needs BIRD/m);
   assert.equal(await demo.interrupt(), 0);
-});
+}
 
-function runDemo(t: TestContext) {
-  const child = spawn(process.execPath, [DEMO, '--keep'], { stdio: ['ignore', 'pipe', 'inherit'] });
+function runDemo(t: TestContext, user: readonly string[]) {
+  const [program = '', ...args] = [...user, 'node_modules/.bin/node', 'scripts/demo.ts', '--keep'];
+  const child = spawn(program, args, { cwd: ROOT, stdio: ['ignore', 'pipe', 'inherit'] });
   const ended = once(child, 'exit');
   const interrupt = async (): Promise<unknown> => {
     child.kill('SIGINT');
@@ -65,7 +104,7 @@ function runDemo(t: TestContext) {
 }
 
 /** Types what the end of docs/demo.md has, in the lab that `stdout` describes. */
-async function goOn(stdout: string): Promise<void> {
+async function goOn(stdout: string, user: readonly string[]): Promise<void> {
   const [, block = ''] = /^```console\n(.*?)^```/ms.exec(readFileSync(PAGE, 'utf8')) ?? [];
   const typed = [...block.matchAll(/^(\w+)# (.*)$/gm)].map(([, host = '', command = '']) => ({
     host,
@@ -75,7 +114,8 @@ async function goOn(stdout: string): Promise<void> {
   const type = (host: string, lines: readonly string[]) => {
     const [, enter = ''] = new RegExp(`^ {2}${host} +(nsenter .*)$`, 'm').exec(stdout) ?? [];
     const input = ['set -e', ...lines].join('\n');
-    return spawnSync('sh', ['-c', enter], { input, encoding: 'utf8', timeout: TIMEOUT_MS });
+    const [program = '', ...args] = [...user, 'sh', '-c', enter];
+    return spawnSync(program, args, { cwd: ROOT, input, encoding: 'utf8', timeout: TIMEOUT_MS });
   };
   for (const [host, commands] of Map.groupBy(typed, (each) => each.host)) {
     if (host === 'router' && !existsSync(BIRD)) continue;

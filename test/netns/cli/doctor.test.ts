@@ -6,6 +6,7 @@ import type { Cluster } from '../../support/cluster.ts';
 import { doctor, doctorLab, finds, KEYS, sees, undo } from '../../support/doctor-lab.ts';
 import { NO_FAULTS } from '../../support/lab/lab-api-server.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { needsRealRoot } from '../../support/real-root.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
@@ -111,7 +112,9 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     assert.deepEqual(await addresses(), before);
   });
 
-  test('members of the group lbd see as much as root, except files that they may not read', async () => {
+  test('members of the group lbd see as much as root, except files that they may not read', {
+    skip: needsRealRoot('to be another user'),
+  }, async () => {
     await h1.run([
       'sh',
       '-c',
@@ -125,7 +128,9 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     assert.deepEqual(others, [''], stdout);
   });
 
-  test('a user without access to the control socket gets a note, and no error', async () => {
+  test('a user without access to the control socket gets a note, and no error', {
+    skip: needsRealRoot('to be another user'),
+  }, async () => {
     await h1.run(['chmod', '644', '/etc/lbd.toml']);
     const user = ['--reuid=65534', '--regid=65534', '--clear-groups'];
     const stdout = await doctor(h1, [], user);

@@ -4,6 +4,7 @@ import { after, before, describe, test } from 'node:test';
 import { FreshHost, untilAnswered } from '../../support/fresh-host.ts';
 import { createLab, type Lab } from '../../support/lab/lab.ts';
 import type { LabProcess } from '../../support/lab/lab-process.ts';
+import { NO_SERVICE_GROUP } from '../../support/real-root.ts';
 import { SKIP } from '../../support/scenario.ts';
 
 /** `lbctl invite` and `lbctl setup --join`: a first host, and others that join it. */
@@ -39,7 +40,7 @@ token_file = "/etc/lbd/netbox.token"
 ca_file = "/etc/lbd/netbox-ca.pem"
 `;
 
-describe('lbctl invite', { skip: SKIP }, () => {
+describe('lbctl invite', { skip: SKIP || NO_SERVICE_GROUP }, () => {
   let lab: Lab;
   let h1: FreshHost;
   let h2: FreshHost;

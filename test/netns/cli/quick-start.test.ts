@@ -6,6 +6,7 @@ import { createLab } from '../../support/lab/lab.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
 import { furtherHost, podsOnControlPlane, quickStart, shownStatus } from '../../support/quick-start.ts';
+import { NO_SERVICE_GROUP } from '../../support/real-root.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 import { readmeAnswers, readmeTranscript } from '../../vm/support/readme.ts';
@@ -24,7 +25,7 @@ const ELSEWHERE = /^(apt|make) |^kubectl (create deployment|rollout) /;
 const NODES = ['node1', 'node2', 'node3'];
 
 test("the README's quick start yields a reachable VIP on a kubeadm control plane node, two hosts join it, and the status is as shown", {
-  skip: SKIP,
+  skip: SKIP || NO_SERVICE_GROUP,
 }, async () => {
   await using lab = await createLab({
     segments: { net: { v4: '10.0.0.0/24' } },
@@ -104,7 +105,7 @@ function withoutChance(status: string): string {
     .replaceAll(/node[23]/g, 'WORKER');
 }
 
-test('docs/quick-start.md shows what lbctl setup prints', { skip: SKIP }, async () => {
+test('docs/quick-start.md shows what lbctl setup prints', { skip: SKIP || NO_SERVICE_GROUP }, async () => {
   const segments = { net: { v6: null } };
   await using lab = await createLab({ segments, hosts: { api: {}, h1: {} } });
   const server = await lab.startApiServer();

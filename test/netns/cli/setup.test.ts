@@ -5,12 +5,13 @@ import { isKernelAtLeast } from '../../../src/lib/kernel-release.ts';
 import { addCiliumLink } from '../../support/cilium-lab.ts';
 import { FreshHost, untilAnswered } from '../../support/fresh-host.ts';
 import { createLab, type Lab } from '../../support/lab/lab.ts';
+import { NO_SERVICE_GROUP } from '../../support/real-root.ts';
 import { held, SKIP } from '../../support/scenario.ts';
 import { CiliumAgent } from '../../support/stand-ins/cilium-agent.ts';
 
 /** `lbctl setup` on hosts that have nothing but the package, with an API server as k3s runs it. */
 
-describe('lbctl setup', { skip: SKIP }, () => {
+describe('lbctl setup', { skip: SKIP || NO_SERVICE_GROUP }, () => {
   let lab: Lab;
   let first: FreshHost;
 

@@ -5,6 +5,7 @@ import { PingLoop } from '../../support/clients/ping-loop.ts';
 import { Prober } from '../../support/clients/prober.ts';
 import { lbdCommand } from '../../support/lab/lab-lbd.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { needsRealRoot } from '../../support/real-root.ts';
 import { addressOf, BINARY, held, inState, onNic, Scenario, SKIP, shown } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
@@ -250,7 +251,9 @@ describe('lbd', { skip: SKIP }, () => {
     await assert.rejects(host.run(['test', '-e', SOCKET]));
   });
 
-  test('answers curl on its socket, which only root and the groups lbctl and lbd can open', async () => {
+  test('answers curl on its socket, which only root and the groups lbctl and lbd can open', {
+    skip: needsRealRoot('to be another user'),
+  }, async () => {
     const { host } = scenario;
     // In the lab, this file is a link to the machine's own.
     await host.run(['unlink', '/etc/group']);

@@ -2,11 +2,12 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { answeringPods } from '../../support/clients/answering-pods.ts';
 import { assertAlive, closeAll, countPackets, EbpfLab, PER_VIP } from '../../support/ebpf-lab.ts';
+import { needsRealRoot } from '../../support/real-root.ts';
 import { SKIP } from '../../support/scenario.ts';
 
 /** The wiring of `[ebpf] enabled`. test/slow/ebpf-*.test.ts have restarts, faults and other networks. */
 
-describe('where Cilium replaces kube-proxy', { skip: SKIP }, () => {
+describe('where Cilium replaces kube-proxy', { skip: SKIP || needsRealRoot('to load eBPF programs') }, () => {
   let lab: EbpfLab;
   let clusterVips: readonly string[];
 

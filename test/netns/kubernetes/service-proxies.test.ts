@@ -5,6 +5,7 @@ import { Cluster, macOf } from '../../support/cluster.ts';
 import { setEndpoints } from '../../support/endpoints.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { lbdCommand } from '../../support/lab/lab-lbd.ts';
+import { needsRealRoot } from '../../support/real-root.ts';
 import { BINARY, SKIP } from '../../support/scenario.ts';
 import { CiliumAgent } from '../../support/stand-ins/cilium-agent.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -83,7 +84,9 @@ describe('service proxies other than kube-proxy', { skip: SKIP }, () => {
     await h1.ipBatch(['link del cilium_host']);
   });
 
-  test("check and doctor read Cilium's settings from its agent", async () => {
+  test("check and doctor read Cilium's settings from its agent", {
+    skip: needsRealRoot('to be another user'),
+  }, async () => {
     const { owner } = await cluster.serve({ name: 'shop' });
     await setEndpoints(cluster.lab.api, 'shop', [owner]);
     await addCiliumLink(owner);

@@ -3,6 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
 import type { LabProcess } from '../../support/lab/lab-process.ts';
+import { NO_TCPDUMP } from '../../support/real-root.ts';
 import { addressOf, held, inState, SKIP } from '../../support/scenario.ts';
 import { VirtualLab } from '../../support/virtual-lab.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -23,7 +24,7 @@ type Frame = { readonly ip: string; readonly mac: string; readonly isReply: bool
  * The announcements of VIPs that a host on the segment receives. Their timing is tested in virtual time, in
  * test/unit/iface/layer2/announcing.test.ts and arp-rate-limit.test.ts.
  */
-describe('announcements on the segment', { skip: SKIP }, () => {
+describe('announcements on the segment', { skip: SKIP || NO_TCPDUMP }, () => {
   let lab: VirtualLab;
   let h1: LabHost;
   let capture: LabProcess;

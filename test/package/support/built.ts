@@ -2,6 +2,7 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, realpathSync, rmSync, statfsSync } from 'node:fs';
 import { freemem, tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { NO_NAMESPACES } from '../../support/namespaces.ts';
 
 const ROOT = join(import.meta.dirname, '../../..');
 
@@ -61,7 +62,7 @@ export function built(
 /** Runs a program of the package in a network of its own, which takes root. Returns what it prints. */
 export function ranAlone(program: string, args: readonly string[]): string {
   const command = [program, ...args];
-  const [file = '', ...others] = process.getuid?.() === 0 ? ['unshare', '--net', ...command] : command;
+  const [file = '', ...others] = NO_NAMESPACES ? command : ['unshare', '--net', ...command];
   return execFileSync(file, others, { encoding: 'utf8' });
 }
 

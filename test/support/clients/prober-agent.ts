@@ -12,6 +12,7 @@ import {
   ETH_P_IPV6,
   IPPROTO_ICMPV6,
   PACKET_IGNORE_OUTGOING,
+  SO_RCVBUF,
   SO_RCVBUFFORCE,
   SO_TIMESTAMPNS,
   SOCK_RAW,
@@ -21,6 +22,7 @@ import {
 import { sockaddrPacket } from '../../../src/sys/sockets/sockaddr.ts';
 import { type Datagram, RawSocket } from '../../../src/sys/sockets/socket.ts';
 import { labTimeMs } from '../lab/lab-time.ts';
+import { IS_ROOTLESS } from '../real-root.ts';
 import type { ProberReport, ProberTask, SeenKind } from './prober.ts';
 
 /**
@@ -65,7 +67,8 @@ function sourceOf(family: 'v4' | 'v6'): Ip {
 function open(protocol: number, onDatagram: (datagram: Datagram, atMs: number) => void): RawSocket {
   const socket = new RawSocket(AF_PACKET, SOCK_RAW, 0);
   socket.setOption(SOL_SOCKET, SO_TIMESTAMPNS, 1);
-  socket.setOption(SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES);
+  // Only real root may exceed net.core.rmem_max.
+  socket.setOption(SOL_SOCKET, IS_ROOTLESS ? SO_RCVBUF : SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES);
   socket.setOption(SOL_PACKET, PACKET_IGNORE_OUTGOING, 1);
   socket.bind(sockaddrPacket(ifIndex, protocol));
   socket.startPolling({

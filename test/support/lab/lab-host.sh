@@ -24,7 +24,8 @@ mount --bind "$files/run" /run/lbd
 mount --bind "$files/state" /var/lib/lbd
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys
-echo "$name" >/proc/sys/kernel/hostname
+# Only the machine's own root may write to /proc/sys/kernel/hostname.
+hostname "$name"
 ip link set lo up
 
 echo "up $name $pid"

@@ -1,6 +1,7 @@
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { LbdError } from '../../../src/lib/errors.ts';
+import { IS_ROOTLESS } from '../real-root.ts';
 import { waitFor } from '../wait.ts';
 import { type Entrance, LabProcess, type RunOptions, type RunResult, runInside } from './lab-process.ts';
 import { firstOfFamily, type HostPlan, type Nic, nicCommands, routeCommands } from './lab-topology.ts';
@@ -48,9 +49,10 @@ export class LabHost {
     return this.#configured('v6');
   }
 
-  /** A command for people, which enters the host from a root shell on the machine while the lab runs. */
+  /** A command for people, which enters the host from a shell of the lab's user while the lab runs. */
   get enterCommand(): string {
-    return `nsenter --target ${this.pid} --net --mount --uts --ipc --pid`;
+    const user = IS_ROOTLESS ? ' --user --preserve-credentials' : '';
+    return `nsenter --target ${this.pid}${user} --net --mount --uts --ipc --pid`;
   }
 
   get entrance(): Entrance {

@@ -10,16 +10,19 @@ set -eu
 scripts=$1
 lab=/run/lab
 
+# In a user namespace, the kernel refuses to bind a directory without the mounts below it, such as /proc/sys/fs/binfmt_misc.
+bind() { mount --bind "$1" "$2" 2>/dev/null || mount --rbind "$1" "$2"; }
+
 # Everything a host may write is under /run, in memory, and private to the lab.
 mount -t tmpfs -o mode=755 lbd-lab /run
 mkdir -p $lab/hosts $lab/tmp $lab/proc $lab/real/etc $lab/real/var/lib $lab/etc $lab/var-lib /run/lbd
 # The machine's /proc: a process reads its real pid from it, whichever PID namespace it is in.
-mount --bind /proc $lab/proc
+bind /proc $lab/proc
 
 # A private copy of directory $1 at $2, made of links to the content of the machine's own one, so that mount points can be
 # created in it. Existing links are copied unchanged, because they may be relative.
 farm() {
-  mount --bind "$1" "$lab/real$1"
+  bind "$1" "$lab/real$1"
   find "$lab/real$1" -mindepth 1 -maxdepth 1 ! -type l ! -name 'lbd*' -exec ln -s -t "$2" {} +
   find "$lab/real$1" -mindepth 1 -maxdepth 1 -type l ! -name 'lbd*' -exec cp -d -t "$2" {} +
 }

@@ -41,7 +41,11 @@ export class LabKeeper {
 
   /** `name` is in the environment of every process of the lab, as LBD_LAB. */
   static async start(name: string): Promise<LabKeeper> {
-    if (process.getuid?.() !== 0) throw new LbdError('lab.not-root', 'a lab needs root, to make namespaces');
+    if (process.getuid?.() !== 0)
+      throw new LbdError(
+        'lab.not-root',
+        'a lab needs root, or a user namespace: unshare --map-root-user COMMAND',
+      );
     if (SCRIPTS.startsWith('/run/'))
       throw new LbdError('lab.place', `a lab hides /run, so it cannot run from ${SCRIPTS}`);
     buildEnter();

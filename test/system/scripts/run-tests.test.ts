@@ -70,6 +70,17 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
     assert.deepEqual(await Promise.all(totals), [3, 4, 4]);
   });
 
+  test('skips the labs with the reason where namespaces are forbidden, and counts them', async () => {
+    const bin = join(directory, 'bin');
+    await mkdir(bin);
+    await writeFile(join(bin, 'unshare'), '#!/bin/sh\necho forbidden >&2\nexit 1\n', { mode: 0o755 });
+    const passes = "test('passes', () => {});";
+    const files = { 'test/contract/a.test.ts': passes, 'test/netns/b.test.ts': passes };
+    const { code, stdout } = await runOfTree('forbidden', files, { PATH: `${bin}:${process.env['PATH']}` });
+    assert.match(stdout, /\(forbidden\):\n {2}test\/netns\/b\.test\.ts\n\n1 passed, 0 failed, 1 skipped\n$/);
+    assert.equal(code, 0);
+  });
+
   test('has main labs that exist, and CI runs both parts', () => {
     assert.deepEqual(
       MAIN_LABS.filter((file) => !existsSync(join(ROOT, file))),

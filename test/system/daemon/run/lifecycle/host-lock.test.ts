@@ -13,10 +13,11 @@ import {
 } from '../../../../../src/daemon/run/lifecycle/host-lock.ts';
 import { LbdError } from '../../../../../src/lib/errors.ts';
 import { type Logger, SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import { NO_NAMESPACES } from '../../../../support/namespaces.ts';
 import { Child } from '../../../../unit/daemon/child.ts';
 
 const NOBODY = 65_534;
-const needsRoot = process.geteuid?.() !== 0 && 'needs root, to be somebody else or in another namespace';
+const needsRoot = process.geteuid?.() !== 0 && 'needs root, to be somebody else';
 
 let places = 0;
 
@@ -161,7 +162,7 @@ test('lbd starts when a root container has bound the socket’s name but does no
 });
 
 test('lbd detects another lbd in a container, which replies with its pid in that container', {
-  skip: needsRoot,
+  skip: NO_NAMESPACES,
 }, async (t) => {
   const place = ownPlace(t);
   const inside = { ...place, file: join(place.file, '..', 'inside', 'host-lock') };
@@ -205,7 +206,7 @@ test('an lbd 0.1.0 that starts later finds the socket’s name in use, and reads
 });
 
 test('hosts that share a file system but not a network namespace have separate locks', {
-  skip: needsRoot,
+  skip: NO_NAMESPACES,
 }, async (t) => {
   const place = ownPlace(t);
   await startHolder(t, place);
