@@ -1,14 +1,15 @@
 # Every target sets up what it needs (scripts/setup.sh) and is quick when there is nothing to set up.
 #
-#   make demo [ARGS=--keep]    the whole of lbd in a lab of network namespaces (root)
+#   make demo [ARGS=--keep]    the whole of lbd in a lab of network namespaces
 #   make test-unit [ONLY=pattern]  the unit tests: no root, and only the packages of the build
-#   make test [ONLY=pattern]   unit tests, simulation, contract tests, the binary and the main labs (root)
-#   make test-labs [ONLY=pattern]  the other labs (root). ONLY selects from the tests of both, by path or else by test name
+#   make test [ONLY=pattern]   unit tests, simulation, contract tests, the binary and the main labs
+#   make test-labs [ONLY=pattern]  the other labs. ONLY selects from the tests of both, by path or else by test name
 #   make test-all [ONLY=pattern]   both, plus slow labs, emulated machines and a real cluster. It runs only the files that
 #                              have not passed on this source tree; delete build/test-results.jsonl to start afresh
 #   make vm-test [ONLY=file]   only the emulated machines
 #   make sim-full [ONLY=file]  the simulation with as many seeds as its figures ask for: an hour or two
 #   make check                 types, lint and format, import layers and style, dead code and vocabulary
+#   make lint                  only lint and format
 #   make soak [SECONDS=60] [SEED=n]   the simulation and edits of pools with random seeds, or with one again
 #   make chaos [SEED=n] [MINUTES=10] [PLAN=file]   random events against real daemons, or a saved plan again (root)
 #   make fuzz [PACKETS=10000000]      mutated packets of BGP, BFD and gossip through the decoders and into what is behind them: minutes
@@ -27,14 +28,14 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-# nft, tcpdump and arping are in sbin, which is not on a plain user's PATH.
-export PATH := $(CURDIR)/node_modules/.bin:$(PATH):/usr/sbin:/sbin
+# nft, tcpdump and arping are in sbin, which is not on a plain user's PATH. scripts/fallback has an npm for machines without one.
+export PATH := $(CURDIR)/node_modules/.bin:$(PATH):/usr/sbin:/sbin:$(CURDIR)/scripts/fallback
 
 NODE := node_modules/.bin/node
 BIN := node_modules/.bin
 BUILD_BINARY := flock .cache/binary.lock $(NODE) scripts/build-sea.mjs
 
-.PHONY: help setup setup-build setup-tests setup-all setup-kubernetes demo test-unit test test-labs test-all vm-test sim-full check check-types check-lint check-layers check-dead check-prose bench soak chaos fuzz binary deb chart apt-repo release docs ebpf format clean
+.PHONY: help setup setup-build setup-tests setup-all setup-kubernetes demo test-unit test test-labs test-all vm-test sim-full check lint check-types check-lint check-layers check-dead check-prose bench soak chaos fuzz binary deb chart apt-repo release docs ebpf format clean
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -45,11 +46,11 @@ setup:
 setup-build:
 	@scripts/setup.sh build
 
-binary: setup
+binary: setup-build
 	@$(BUILD_BINARY)
 
 # DEB_ARGS are arguments of scripts/build-deb.ts, such as `--compression zstd`.
-deb: binary
+deb: setup binary
 	@$(NODE) scripts/build-deb.ts $(DEB_ARGS)
 
 # It runs on users' nodes, so it avoids `setup`, which also installs the tools of the labs. The quick start finds the two files with
@@ -62,15 +63,17 @@ chart:
 	@$(NODE) scripts/build-chart.ts --output build/chart
 	@rm build/chart/{*.tar.gz,*.raw,.*.stamp}
 
-apt-repo: binary
+apt-repo: setup binary
 	@$(NODE) scripts/build-apt-repo.ts $(if $(KEY),--key '$(KEY)') "$$($(NODE) scripts/build-deb.ts $(DEB_ARGS))"
 
 release: setup
 	@scripts/setup.sh release
 	@$(if $(RELEASES),LBD_RELEASES='$(RELEASES)') flock .cache/binary-arm64.lock flock .cache/binary.lock $(NODE) scripts/release.ts $(if $(KEY),--key '$(KEY)') $(if $(REGISTRY_PREFIX),--registry-prefix '$(REGISTRY_PREFIX)') $(RELEASE_ARGS)
 
-demo: binary
+# Its set-up comes first, so that a machine that cannot run the demo builds nothing.
+demo:
 	@scripts/setup.sh demo
+	@$(BUILD_BINARY)
 	@$(NODE) scripts/demo.ts $(ARGS)
 
 setup-tests:
@@ -116,6 +119,9 @@ bench: setup-all binary
 check: setup-build
 	@$(MAKE) --no-print-directory -j2 --output-sync=target --keep-going check-types check-lint check-layers check-dead check-prose
 	@echo 'check: types, lint, format, import layers, dead code and prose are in order'
+
+lint: setup-build
+	@$(MAKE) --no-print-directory check-lint
 
 check-types:
 	@$(BIN)/tsc -p .

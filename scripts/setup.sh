@@ -5,7 +5,7 @@
 #   setup.sh          installs what the build and the labs need; fails when something cannot be installed
 #   setup.sh build    installs only what the build needs, which is enough for `make check` and `make test-unit`
 #   setup.sh chart    installs only what `make chart` needs
-#   setup.sh demo     also installs BIRD for `make demo`, if it can
+#   setup.sh demo     installs only what `make demo` needs, and BIRD if it can; fails at once where no lab can run
 #   setup.sh tests    also installs what `make test` needs
 #   setup.sh all      the same for `make test-all` and `make bench`
 #   setup.sh kubernetes  also installs Kubernetes, Helm, Traefik and actionlint for tests, with micromamba
@@ -13,7 +13,8 @@
 #   setup.sh release  also installs what builds packages for other distributions and processors
 set -euo pipefail
 cd "$(dirname "$0")/.."
-PATH=$PATH:/usr/sbin:/sbin
+# The Makefile has added the fallback for npm, which must not count as an installed npm.
+PATH=${PATH//":$PWD/scripts/fallback"/}:/usr/sbin:/sbin
 
 say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$@"; exit 1; }
@@ -32,10 +33,16 @@ missing_of() {
   done
 }
 
+# Corepack can replace Debian's npm and its hundreds of packages (scripts/fallback/npm), but Debian 12 does not have it.
+missing_npm_package() {
+  if command -v npm >/dev/null || command -v corepack >/dev/null; then return 0; fi
+  if grep -qsE '^(1[3-9]|[2-9][0-9])\.' /etc/debian_version; then echo node-corepack; else echo npm; fi
+}
+
 missing_build_packages() {
+  missing_of <<<'nodejs node'
+  missing_npm_package
   missing_of <<'LIST'
-nodejs node
-npm npm
 gcc gcc
 libc6-dev /usr/include/stdlib.h
 git git
@@ -50,19 +57,26 @@ missing_chart_packages() {
   missing_of <<<'squashfs-tools mksquashfs'
 }
 
-missing_packages() {
+missing_demo_packages() {
   missing_build_packages
   missing_of <<'LIST'
 iproute2 ip
 nftables nft
-tcpdump tcpdump
-arping /usr/sbin/arping
 iputils-ping ping
 openssl openssl
 curl curl
-procps ps
 mount mount
+hostname hostname
 kubernetes-client kubectl
+LIST
+}
+
+missing_lab_packages() {
+  missing_demo_packages
+  missing_of <<'LIST'
+tcpdump tcpdump
+arping /usr/sbin/arping
+procps ps
 LIST
 }
 
@@ -86,14 +100,14 @@ llvm-19 llvm-objcopy-19
 LIST
 }
 
-missing_demo_packages() {
+missing_router_packages() {
   missing_of <<<'bird2 bird'
 }
 
 # Packages for `make test`: the demo's router, one DHCP server, the tool with which kube-proxy and CNIs write their rules, and Python
 # for clients with special sockets.
 missing_test_packages() {
-  missing_demo_packages
+  missing_router_packages
   missing_of <<'LIST'
 dnsmasq-base dnsmasq
 iptables iptables
@@ -140,18 +154,31 @@ skopeo skopeo
 LIST
 }
 
+can_install() { [[ $(id -u) == 0 ]] && command -v apt-get >/dev/null; }
+
+# For a user who has to install packages by hand: names all that are missing, with one command for them. The arguments are the required
+# packages, without which it exits, and the optional ones.
+check_packages() {
+  local all
+  all=$(xargs <<<"$1 ${2-}")
+  if [[ -z $all ]] || can_install; then return 0; fi
+  say "missing Debian packages: $all"
+  if command -v apt-get >/dev/null; then
+    say "to install them, run: sudo apt-get update && sudo apt-get install --no-install-recommends $all"
+    [[ $all != *bird2* ]] || say 'bird2 starts a service that labs do not need: sudo systemctl disable --now bird'
+  else
+    say 'this system has no apt-get: install its own packages of these programs'
+  fi
+  [[ -z $1 ]] || exit 1
+  say 'they are optional, so this run continues without them'
+}
+
 # The argument is the function that lists the missing packages.
 install_packages() {
   local missing
-  missing=$("$1" | tr '\n' ' ')
-  missing=${missing% }
+  missing=$("$1" | xargs)
   [[ -n $missing ]] || return 0
-  if ! command -v apt-get >/dev/null; then
-    die "missing Debian packages: $missing; this system has no apt-get: install its own packages of these programs"
-  fi
-  if [[ $(id -u) != 0 ]]; then
-    die "missing Debian packages; as root run: apt-get update && apt-get install --no-install-recommends $missing"
-  fi
+  check_packages "$missing"
   say "installing Debian packages: $missing"
   # shellcheck disable=SC2086 # one word each
   apt_install $missing
@@ -161,7 +188,7 @@ install_packages() {
 install_test_packages() {
   local missing each status=0
   missing=$("$1" | tr '\n' ' ')
-  if [[ -z $missing || $(id -u) != 0 ]] || ! command -v apt-get >/dev/null; then return 0; fi
+  if [[ -z $missing ]] || ! can_install; then return 0; fi
   say "installing Debian packages for labs: $missing"
   # Labs start their own servers. SYSTEMD_OFFLINE keeps the packages from starting theirs: a second BIRD would delete Calico's routes.
   # shellcheck disable=SC2086 # one word each
@@ -193,7 +220,7 @@ disable_service() {
 unpack_packages() {
   local directory=$1 each
   shift
-  if [[ -e $directory || $(id -u) != 0 ]] || ! command -v apt-get >/dev/null; then return 0; fi
+  if [[ -e $directory ]] || ! can_install; then return 0; fi
   say "unpacking for tests: $*"
   mkdir -p "$directory/packages/partial"
   apt-get -qq -o DPkg::Lock::Timeout=300 update || true
@@ -232,20 +259,26 @@ install_older_kubernetes() {
   done
 }
 
-install_release_packages() {
-  local missing
-  missing=$(missing_release_packages | tr '\n' ' ')
-  [[ -n $missing ]] || return 0
-  [[ $(id -u) == 0 ]] || die "missing Debian packages; as root run: apt-get update && apt-get install --no-install-recommends $missing"
-  say "installing Debian packages for releases: $missing"
-  # shellcheck disable=SC2086 # one word each
-  apt_install $missing
-}
-
 apt_install() {
   local -x DEBIAN_FRONTEND=noninteractive
-  apt-get -qq -o DPkg::Lock::Timeout=300 update &&
-    apt-get -qq -o DPkg::Lock::Timeout=300 -o Dpkg::Use-Pty=0 install -y --no-install-recommends "$@" >&2
+  local all
+  apt-get -qq -o DPkg::Lock::Timeout=300 update || return
+  mapfile -t all < <(apt-get --simulate --no-install-recommends install "$@" | sed -n 's/^Inst \([^ ]*\).*/\1/p' | sort)
+  say "with their dependencies, apt installs or upgrades ${#all[@]} packages: ${all[*]}"
+  apt-get -qq -o DPkg::Lock::Timeout=300 -o Dpkg::Use-Pty=0 install -y --no-install-recommends "$@" >&2
+}
+
+# --- namespaces ------------------------------------------------------------------------------------------------
+
+# Says why no lab can run here and what to do, and then fails. The argument names what needs a lab.
+check_labs() {
+  local obstacle
+  # Without unshare, the next step installs or names its package.
+  command -v unshare >/dev/null || return 0
+  obstacle=$(scripts/tests/lab-obstacle.sh) && return 0
+  say "$1 ${obstacle%%$'\n'*}"
+  say "${obstacle#*$'\n'}"
+  return 1
 }
 
 # --- npm packages ----------------------------------------------------------------------------------------------
@@ -266,6 +299,8 @@ install_npm_packages() {
   say 'installing npm packages: npm ci'
   rm -f "$stamp"
   npm_ci
+  # The runtimes for other platforms also have a command `node`. npm 10 links one of those, and removes the link with that package.
+  [[ -e node_modules/.bin/node ]] || ln -sf ../node/bin/node node_modules/.bin/node
   npm_tree_is_whole || die 'npm ci ran, but node_modules/.bin/node or its headers are not there: did npm refuse to run install scripts?'
   tools_start
   echo "$want" >"$stamp"
@@ -275,7 +310,7 @@ npm_ci() {
   if (($(node -p 'process.versions.node.split(".")[0]') < 26)); then
     local -x NODE_OPTIONS="${NODE_OPTIONS:-} --require \"$PWD/scripts/claim-pinned-node.cjs\""
   fi
-  npm ci --no-audit --no-fund --include=dev --engine-strict=false --ignore-scripts=false --loglevel=error >&2
+  PATH=$PATH:$PWD/scripts/fallback npm ci --no-audit --no-fund --include=dev --engine-strict=false --ignore-scripts=false --no-update-notifier --loglevel=error >&2
 }
 
 # Each tool has a native package per platform. npm treats these as optional and may silently skip them.
@@ -296,6 +331,18 @@ build_native() {
   touch "$addon"
 }
 
+# Find out what is possible here before anything is installed or built.
+case ${1-} in
+  demo)
+    check_labs 'the demo' || exit 1
+    check_packages "$(missing_demo_packages)" "$(missing_router_packages)"
+    ;;
+  tests)
+    check_labs 'each lab' || say 'the labs will be skipped'
+    check_packages "$(missing_lab_packages && missing_test_packages)"
+    ;;
+esac
+
 # Two runs of make at the same time (a test run and a build) must not install the same at once. While one of them installs
 # packages for tests, the other may go on.
 mkdir -p .cache
@@ -304,11 +351,12 @@ mkdir -p .cache
   case ${1-} in
     build) install_packages missing_build_packages 8>&- ;;
     chart) install_packages missing_chart_packages 8>&- ;;
-    *) install_packages missing_packages 8>&- ;;
+    demo) install_packages missing_demo_packages 8>&- ;;
+    *) install_packages missing_lab_packages 8>&- ;;
   esac
 ) 8>.cache/packages.lock
 case ${1-} in
-  demo) install_test_packages missing_demo_packages || say 'BIRD could not be installed (above): the demo skips its BGP step' ;;
+  demo) install_test_packages missing_router_packages || say 'BIRD could not be installed (above): the demo skips its BGP step' ;;
   tests) install_test_packages missing_test_packages ;;
   ebpf) install_test_packages missing_ebpf_packages ;;
   all)
@@ -331,7 +379,7 @@ case ${1-} in
       install_older_kubernetes 8>&-
     ) 8>.cache/kubernetes.lock
     ;;
-  release) install_release_packages ;;
+  release) install_packages missing_release_packages ;;
 esac
 exec 9>.cache/setup.lock
 flock 9

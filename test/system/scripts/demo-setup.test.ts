@@ -23,6 +23,8 @@ const INSTALLS_BIRD = /^offline apt-get .* install .* bird2$/;
 /** With systemd, or without. */
 const DISABLES_BIRD =
   /^dpkg-query .* bird2\n(systemctl disable --now bird|invoke-rc\.d --quiet bird stop\nupdate-rc\.d bird disable)$/;
+const FORBIDDEN = '#!/bin/sh\necho "unshare: unshare failed: Operation not permitted" >&2\nexit 1\n';
+const DEBIAN_VERSION = `grep() { builtin command grep "\${@/#\\/etc\\/debian_version/debian_version}"; }\n`;
 const RUNS_DEMO = 'node scripts/demo.ts';
 
 type Machine = {
@@ -31,38 +33,108 @@ type Machine = {
   /** A shell pattern of the recorded commands that fail. */
   readonly fails?: string;
   readonly uid?: number;
+  /** The content of /etc/debian_version. */
+  readonly debian?: string;
+  /** Whether `unshare` fails. */
+  readonly forbidsNamespaces?: boolean;
+  /** A file below /proc/sys and its content. No other sysctl exists. */
+  readonly sysctl?: readonly [string, string];
+  /** The expected exit status of make. */
+  readonly status?: number;
 };
 
-function make(t: TestContext, target: string, { lacks, fails = 'nothing', uid = 0 }: Machine) {
+function make(t: TestContext, target: string, machine: Machine) {
+  const { lacks, fails = 'nothing', uid = 0, debian = '13.1', sysctl = ['none', ''] } = machine;
   const tree = mkdtempSync(join(tmpdir(), 'lbd-demo-setup-'));
   t.after(() => rmSync(tree, { recursive: true }));
   const write = (path: string, text: string): void => {
     mkdirSync(dirname(join(tree, path)), { recursive: true });
     writeFileSync(join(tree, path), text, { mode: 0o755 });
   };
-  for (const path of ['Makefile', 'scripts/setup.sh']) cpSync(join(ROOT, path), join(tree, path));
+  for (const path of ['Makefile', 'scripts/setup.sh', 'scripts/tests/lab-obstacle.sh'])
+    cpSync(join(ROOT, path), join(tree, path));
   // The Makefile puts node_modules/.bin first in PATH.
-  const recorder = `#!/bin/sh\nline="\${0##*/} $*"\necho "\${SYSTEMD_OFFLINE:+offline }$line" >>log\ncase $line in ${fails}) exit 100 ;; esac\n`;
+  const recorder = `#!/bin/sh\nline="\${0##*/} $*"\necho "\${SYSTEMD_OFFLINE:+offline }$line" >>log\ncase $line in ${fails}) exit 100 ;; *--simulate*) printf 'Inst %s (1.0)\\n' nftables libnftables1 ;; esac\n`;
   for (const name of RECORDED) write(`node_modules/.bin/${name}`, recorder);
   write('node_modules/.bin/id', `#!/bin/sh\necho ${uid}\n`);
+  write('node_modules/.bin/unshare', machine.forbidsNamespaces ? FORBIDDEN : '#!/bin/sh\n');
+  write('node_modules/.bin/cat', `#!/bin/sh\n[ "$1" = /proc/sys/${sysctl[0]} ] && echo ${sysctl[1]}\n`);
+  write('debian_version', debian);
+  write('log', '');
   write('package-lock.json', '');
   write('node_modules/.lbd-setup', execFileSync('sha256sum', { input: '', encoding: 'utf8' }));
   write(`node_modules/node/node_modules/node-linux-${process.arch}/include/node/node_api.h`, '');
   // setup.sh always searches sbin, so PATH cannot hide this machine's BIRD from `command -v`.
-  write('bash-env', `command() { [[ ' ${lacks.join(' ')} ' != *" $2 "* ]]; }\n`);
+  write('bash-env', `command() { [[ ' ${lacks.join(' ')} ' != *" $2 "* ]]; }\n${DEBIAN_VERSION}`);
   const env = { PATH: process.env['PATH'], BASH_ENV: join(tree, 'bash-env') };
   const { status, stderr } = spawnSync('make', [target], { cwd: tree, env, encoding: 'utf8' });
-  assert.equal(status, 0, stderr);
-  return { log: readFileSync(join(tree, 'log'), 'utf8').trimEnd().split('\n'), stderr };
+  assert.equal(status, machine.status ?? 0, stderr);
+  return { log: readFileSync(join(tree, 'log'), 'utf8').split('\n').slice(0, -1), stderr };
 }
 
 function makeDemo(t: TestContext, machine: Machine) {
   const { log, stderr } = make(t, 'demo', machine);
-  const [build, ...commands] = log;
-  assert.equal(build, 'node scripts/build-sea.mjs');
-  assert.equal(commands.pop(), RUNS_DEMO);
-  return { commands, stderr };
+  assert.deepEqual(log.slice(-2), ['node scripts/build-sea.mjs', RUNS_DEMO]);
+  return { commands: log.slice(0, -2).filter((line) => !line.includes('--simulate')), stderr };
 }
+
+/** The packages of each `apt-get install`. */
+function installed(log: readonly string[]): readonly string[] {
+  return log.join('\n').match(/(?<=install -y --no-install-recommends ).*/g) ?? [];
+}
+
+test("make demo installs neither the tools of the tests nor Debian's npm, where Corepack can replace it", (t) => {
+  const lacks = ['node', 'npm', 'corepack', 'nft', 'tcpdump', 'ps', 'python3'];
+  assert.deepEqual(installed(make(t, 'demo', { lacks }).log), ['nodejs node-corepack nftables']);
+  assert.deepEqual(installed(make(t, 'demo', { lacks, debian: '12.11' }).log), ['nodejs npm nftables']);
+  assert.deepEqual(installed(make(t, 'demo', { lacks: ['npm'], debian: '12.11' }).log), []);
+});
+
+test('make demo says what it will install, even if that then fails', (t) => {
+  const { stderr } = make(t, 'demo', { lacks: ['nft'], fails: 'apt-get*-y*', status: 2 });
+  assert.match(stderr, /installing Debian packages: nftables\n.* 2 packages: libnftables1 nftables\n/);
+});
+
+test('without root, make names all missing packages in one command, and builds nothing', (t) => {
+  const lacks = ['gcc', 'nft', 'bird', 'python3'];
+  for (const [target, packages] of [
+    ['demo', 'gcc nftables bird2'],
+    ['test', 'gcc nftables bird2 python3'],
+    ['binary', 'gcc'],
+  ] as const) {
+    const { log, stderr } = make(t, target, { lacks, uid: 1000, status: 2 });
+    assert.deepEqual(stderr.match(/(?<=sudo apt-get install --no-install-recommends ).*/g), [packages]);
+    assert.deepEqual(log, []);
+  }
+});
+
+test('where namespaces are forbidden, make demo says what to do, and installs and builds nothing', (t) => {
+  const machine = { lacks: ['nft'], forbidsNamespaces: true, status: 2 };
+  const { log, stderr } = make(t, 'demo', machine);
+  assert.match(stderr, /the demo needs to make network namespaces .*not permitted.*\n.*--privileged/);
+  assert.deepEqual(log, []);
+});
+
+test('make demo names the sysctl that forbids user namespaces', (t) => {
+  for (const [sysctl, advice] of [
+    [
+      ['kernel/apparmor_restrict_unprivileged_userns', '1'],
+      /sysctl kernel\.apparmor_restrict_unprivileged_userns=0/,
+    ],
+    [['kernel/unprivileged_userns_clone', '0'], /sysctl kernel\.unprivileged_userns_clone=1/],
+    [['user/max_user_namespaces', '0'], /sysctl user\.max_user_namespaces=[1-9]/],
+  ] as const)
+    assert.match(
+      make(t, 'demo', { lacks: [], uid: 1000, forbidsNamespaces: true, sysctl, status: 2 }).stderr,
+      advice,
+    );
+});
+
+test('where namespaces are forbidden, make test says so first, and runs the other tests', (t) => {
+  const { log, stderr } = make(t, 'test', { lacks: [], uid: 1000, forbidsNamespaces: true });
+  assert.match(stderr, /each lab needs root or user namespaces.*\n.*\n.*will be skipped/);
+  assert.equal(log.at(-1), 'node scripts/run-tests.ts --part main --');
+});
 
 test('make demo installs BIRD without starting its service, and disables that before the demo runs', (t) => {
   const [, install = '', ...rest] = makeDemo(t, { lacks: ['bird'] }).commands;
@@ -100,8 +172,8 @@ test('make chart installs no tools for other architectures, other packages or la
     'nft',
     'kubectl',
   ];
-  const { log } = make(t, 'chart', { lacks: ['npm', 'gcc', 'mksquashfs', ...others] });
-  assert.deepEqual(log.join('\n').match(/(?<=--no-install-recommends ).*/g), ['npm gcc squashfs-tools']);
+  const { log } = make(t, 'chart', { lacks: ['gcc', 'mksquashfs', ...others] });
+  assert.deepEqual(installed(log), ['gcc squashfs-tools']);
 });
 
 test('make test-unit needs neither root, the tools of the labs nor the executable', (t) => {
