@@ -9,6 +9,7 @@ import { EgressLab } from './egress-lab.ts';
 import { FIREWALLS, type Firewall, VXLAN_PORT } from './firewalls.ts';
 import type { LabHost } from './lab/lab-host.ts';
 import { favoured } from './lab/lab-process.ts';
+import { needsRealRoot } from './real-root.ts';
 import { POOL, SKIP } from './scenario.ts';
 import { CONNECTIONS, explain, listed, TABLE_POLL_MS } from './spread-lab.ts';
 import { TIMEOUT_MS, waitFor } from './wait.ts';
@@ -107,7 +108,9 @@ async function addOverlay(hosts: readonly LabHost[]): Promise<void> {
 export function describeHardenedHosts(name: keyof typeof FIREWALLS): void {
   const firewall: Firewall = FIREWALLS[name];
 
-  describe(`nodes with a bridge and ${name}`, { skip: SKIP || firewall.skip }, () => {
+  describe(`nodes with a bridge and ${name}`, {
+    skip: SKIP || needsRealRoot('to run a DHCP server, which changes its group') || firewall.skip,
+  }, () => {
     let lab: EgressLab;
     let cluster: Cluster;
     let vips: Record<'plain' | 'spread' | 'spread6' | 'routed' | 'dhcp' | 'egress', string>;

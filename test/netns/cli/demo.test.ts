@@ -20,25 +20,25 @@ const PAGE = fileURLToPath(new URL('../../../docs/demo.md', import.meta.url));
 /** For the whole demo, each of whose steps has the usual timeout. */
 const LIMIT_MS = 300_000;
 /**
- * Runs a command as `nobody`, in a private mount of this tree, whose own path may be closed to other users. As on a host with systemd,
+ * Runs a command as `nobody`, in private mounts of this tree's folders, because its own path may be closed to other users. As on a host with systemd,
  * there is a mount below /proc.
  */
 const AS_NOBODY = [
   ...['unshare', '--mount', 'sh', '-ec'],
-  `mount --rbind . /mnt
+  `mount -t tmpfs -o mode=755 none /mnt
+  cp package.json /mnt
+  for each in */; do mkdir "/mnt/$each"; mount --no-canonicalize --rbind "$each" "/mnt/$each"; done
   [ ! -d /proc/sys/fs/binfmt_misc ] || mount -t tmpfs none /proc/sys/fs/binfmt_misc
   cd /mnt
   exec setpriv --reuid=65534 --regid=65534 --clear-groups env -i HOME=/nonexistent PATH="$PATH" "$@"`,
   'sh',
 ];
 
-test(
-  'make demo shows a Service that gets a VIP, a failover with its gap, and a route advertised over BGP',
-  {
-    skip: SKIP,
-  },
-  (t) => checkDemo(t, []),
-);
+test('make demo shows a Service that gets a VIP, a failover with its gap, and a route advertised over BGP', {
+  skip: SKIP,
+}, async (t) => {
+  await checkDemo(t, []);
+});
 
 test('make demo shows the same to an ordinary user', {
   skip: SKIP || needsRealRoot('to be another user') || noUserNamespaces(),
@@ -50,11 +50,11 @@ test('make demo shows the same to an ordinary user', {
 
 function noUserNamespaces(): string | false {
   const [program = '', ...args] = AS_NOBODY;
-  const { status, stdout } = spawnSync(program, [...args, 'scripts/tests/lab-obstacle.sh'], {
+  const { status, stdout, stderr } = spawnSync(program, [...args, 'scripts/tests/lab-obstacle.sh'], {
     cwd: ROOT,
     encoding: 'utf8',
   });
-  return status === 1 && stdout !== '' && `an ordinary user ${stdout.split('\n')[0]}`;
+  return status !== 0 && `an ordinary user cannot run labs here: ${(stdout + stderr).split('\n')[0]}`;
 }
 
 /** `user` is the start of a command line that changes the user. */

@@ -3,6 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import { answeringPods } from '../../support/clients/answering-pods.ts';
 import { LongConnections } from '../../support/clients/long-connections.ts';
 import { createLab, type Lab } from '../../support/lab/lab.ts';
+import { needsRealRoot } from '../../support/real-root.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
 
@@ -10,7 +11,7 @@ const DROP_VIPS = `table inet vips {
   chain prerouting { type filter hook prerouting priority raw; tcp dport 80 drop; }
 }`;
 
-describe('the stand-in for Cilium', { skip: SKIP }, () => {
+describe('the stand-in for Cilium', { skip: SKIP || needsRealRoot('to load eBPF programs') }, () => {
   let lab: Lab;
   let nodes: Nodes;
 
