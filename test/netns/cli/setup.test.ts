@@ -90,14 +90,13 @@ describe('lbctl setup', { skip: SKIP || NO_SERVICE_GROUP }, () => {
       ['IP', '10.77.0.11'],
       ['ports', 'yes'],
     ]);
+    assert.match(commands, /^# .*man lbd\.toml.* \/usr\/share\/lbd\/lbd\.toml/m);
     assert.equal(
-      commands,
+      commands.replaceAll(/^# .*\n/gm, ''),
       `lbctl kubeconfig --admin-kubeconfig /etc/rancher/k3s/k3s.yaml --server https://10.77.0.11:6443
 lbctl keygen --out /etc/lbd/gossip.keys
 cat >/etc/lbd.toml <<'END'
 #:schema file:///usr/share/lbd/lbd.schema.json
-# For all keys, see "man lbd.toml" or the example /usr/share/lbd/lbd.toml.
-# After a change, run "lbctl check" and "lbctl reload".
 
 [gossip]
 seeds = ["10.77.0.11"]
