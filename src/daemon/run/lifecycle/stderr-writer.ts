@@ -20,7 +20,10 @@ export class StderrWriter {
     if (this.#bufferedBytes + line.length > this.#maxBufferBytes) return;
     this.#bufferedLines.push(line);
     this.#bufferedBytes += line.length;
-    if (!this.#isWriting) this.#writeNext();
+    if (this.#isWriting) return;
+    this.#isWriting = true;
+    // A thread of libuv writes the chunk. If it started now, a `flush()` that follows at once could overtake it.
+    queueMicrotask(() => this.#writeNext());
   }
 
   /** Writes the buffered lines synchronously, with a short timeout. Call it last, before the process exits. */

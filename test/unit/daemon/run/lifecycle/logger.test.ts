@@ -112,6 +112,21 @@ test('a process that exits right after flush() has written everything', async (t
   assert.equal(lines(stderr).length, 2_000);
 });
 
+test('flush() keeps the order of the lines while the threads that write files are busy', async (t) => {
+  const child = Child.script(
+    t,
+    `${LOGGER}
+     const { pbkdf2 } = await import('node:crypto');
+     for (let n = 0; n < 4; n++) pbkdf2('', '', 200_000, 32, 'sha256', () => {});
+     const log = createLogger({ level: 'info', format: 'json' });
+     log.info({}, 'first');
+     log.info({}, 'second');
+     log.flush();`,
+  );
+  const events = lines((await child.ended()).stderr).map(({ event }) => event);
+  assert.deepEqual(events, ['first', 'second']);
+});
+
 test('lbd continues when the reader of stderr has closed the pipe', async (t) => {
   const child = Child.script(
     t,
