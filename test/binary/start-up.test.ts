@@ -54,7 +54,7 @@ const NOT_NEEDED = [
   /\/io\//,
   /^src\/(kube|ipam|iface|bgp|sys)\//,
   /^src\/config\/(?!defaults\.ts)/,
-  /^src\/daemon\/(?!types\.ts|messages\/(?:gossip-messages|migration-text|problems\/.*|service-reason)\.ts|status\/blocked-count\.ts)/,
+  /^src\/daemon\/(?!types\.ts|messages\/(?:gossip-messages|migration-text|node-states|problems\/.*|service-reason)\.ts|status\/blocked-count\.ts)/,
   /^node_modules\/(?!commander\/)/,
 ];
 const PRINTING: readonly (readonly [args: string, own: string])[] = [

@@ -68,8 +68,8 @@ describe('two hosts that gossip', { skip: SKIP }, () => {
     const fromMs = labTimeMs();
     const late = await cluster.startLbd(other);
     await late.waitForStatus(
-      ({ problems }) => problems.filter(({ code }) => code === 'address-without-subnet').length === 2,
-      { describe: 'both VIPs to count as layer 2 VIPs whose subnet is missing' },
+      ({ election }) => election?.owners.filter(({ state }) => state === 'nobody').length === 2,
+      { describe: 'both VIPs to count as layer 2 VIPs whose owner is unreachable' },
     );
     await sleep(COLD_START_MS);
     assert.deepEqual(await textsOnLink(other), []);
