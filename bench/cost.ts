@@ -9,7 +9,7 @@ import { startWideCluster, WIDE_POOL } from './wide-cluster.ts';
 
 /** What 1,000 new Services cost three hosts with a real API server, beside the released version: at once, just after, and at rest. */
 
-export const LONGEST_MIN = 20;
+export const LONGEST_MIN = 35;
 
 const SERVICES = sized(1_000, 3);
 const MINUTE_MS = sized(60_000, 10);
@@ -26,8 +26,8 @@ export async function run(figures: Figures): Promise<void> {
   if (missing) return void process.stderr.write(`cost: ${missing}\n`);
   const comparisons = [
     { rounds: 1, measure: createServices },
-    // V8 still compiles in the first minute.
-    { skipped: 1, rounds: 1, isAtRest: true, measure: rest },
+    // The slow round of announcements for 1,000 new VIPs takes more than five minutes.
+    { skipped: sized(5, 1), rounds: 1, isAtRest: true, measure: rest },
   ];
   await besideReleased(figures, start, comparisons, { bench: 'cost', repeats: 0.5 });
 }

@@ -12,10 +12,10 @@ import { cpuSeconds, memoryOf } from './process-figures.ts';
 const SERVICES = sized(1_000, 2);
 /** The median of such windows leaves out what lbd does once a minute, and the moments in which the machine is busy. */
 const WINDOW_MS = sized(10_000, 10);
-/** As in `ownership`, the first two minutes do not count: V8 still compiles. */
-const WINDOWS = { skipped: sized(12, 0), rounds: Number(process.env['ROUNDS'] ?? sized(15, 1)) };
+/** The first six minutes do not count, because the slow round of announcements for 1,000 VIPs takes almost as long. */
+const WINDOWS = { skipped: sized(36, 0), rounds: Number(process.env['ROUNDS'] ?? sized(15, 1)) };
 
-export const LONGEST_MIN = 25;
+export const LONGEST_MIN = 40;
 
 /** A lab, and the processes whose figures are added. */
 type Hosts = { readonly pids: readonly number[]; close(): Promise<void> };
