@@ -18,11 +18,16 @@ test('the architecture page has each folder of src in its table, and each featur
   }
 });
 
-test('the architecture page has a line for each folder within a feature', () => {
-  const folders = globSync('src/*/**/', { cwd: ROOT }).map((path) => path.replace(/^src\//, ''));
-  const inner = folders.filter((path) => path.includes('/') && basename(path) !== 'io');
-  assert.ok(inner.length > 20);
-  const missing = inner.filter((path) => !new RegExp(`^\\|[^|]*\`${path}/\`.*\\|$`, 'm').test(PAGE));
+test('the folders and files in the source layout of the architecture page exist', () => {
+  const rows = [...PAGE.matchAll(/^\| `([^`]+\/)` \|[^|]*\|(.*)$/gm)];
+  assert.ok(rows.length > 20);
+  const paths = rows.flatMap(([, folder = '', startAt = '']) => [
+    folder,
+    ...Array.from(startAt.matchAll(/`([^`]+)`/g), ([, file = '']) => join(folder, file)),
+  ]);
+  const missing = paths.filter(
+    (path) => !existsSync(join(ROOT, path)) && !existsSync(join(ROOT, 'src', path)),
+  );
   assert.deepEqual(missing, []);
 });
 
