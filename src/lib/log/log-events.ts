@@ -254,7 +254,11 @@ export const LOG_EVENTS = {
     remedy: 'check for a flapping NIC',
   },
   // Only earlier versions log this. `lbctl events` can still meet it in the journal.
-  'address.moved': { level: 'info', text: 'migrated {addresses:VIP} from lbd 0.1.0 to the anchor address' },
+  'address.moved': {
+    level: 'info',
+    text: 'migrated {addresses:VIP} from lbd 0.1.0 to the anchor address',
+    remedy: 'none: only lbd 0.4 and earlier log this event',
+  },
   'address.program-failed': {
     level: 'error',
     text: 'cannot program layer 2 VIPs: {error}',
