@@ -43,7 +43,7 @@ export type AllocateDeps = CommonDeps & {
   readonly formerAddresses: Pick<FormerAddressFile, 'addresses' | 'lookups' | 'recordCurrentVips'>;
   readonly hostAddresses: Pick<
     HostAddressWatch,
-    'update' | 'availabilityOf' | 'whyHostOwned' | 'withHostAddresses'
+    'update' | 'setAllocations' | 'availabilityOf' | 'whyHostOwned' | 'withHostAddresses'
   >;
   readonly protectedAddresses: Pick<ProtectedAddressWatch, 'list' | 'isComplete'>;
   /** The addresses of layer 2 pools that no Service may newly get for now. */
@@ -112,7 +112,7 @@ export class AllocateStage {
 
   *allocate(inputs: Inputs): Steps<AllocationResult> {
     const { cluster, reassignments, hostAddresses, hostPool, prefixPool, formerAddresses } = this.#deps;
-    hostAddresses.update(this.last.allocations);
+    hostAddresses.update();
     const blockedIps = new Set<Ip>();
     const input = this.#ipamInput(inputs, blockedIps);
     const allocated = yield* allocateInSteps(input);
@@ -142,6 +142,7 @@ export class AllocateStage {
     );
     this.current = { ...result, mayAllocate, hasAllRequestedVips, isApplied: false };
     this.last = this.current;
+    this.#deps.hostAddresses.setAllocations(result.allocations);
     return this.current;
   }
 

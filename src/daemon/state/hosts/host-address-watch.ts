@@ -118,14 +118,18 @@ export class HostAddressWatch {
     return this.#isNodeListSettled;
   }
 
-  /** Rereads the hosts' addresses from Nodes, gossip and the kernel. Call before each reconciliation, with the last allocations. */
-  update(allocations: readonly Allocation[]): void {
+  /** Call with each new allocation. A member's addresses can change before the next one, and may be among its VIPs. */
+  setAllocations(allocations: readonly Allocation[]): void {
     this.#allocations = allocations;
+  }
+
+  /** Rereads the hosts' addresses from Nodes, gossip and the kernel. Call before each reconciliation. */
+  update(): void {
     this.#lastPeers = this.#options.peers().all;
     const nodes = this.#options.nodes();
     const previous = this.#addresses.generation;
     const sources = { nodes: nodes && this.#nodeSources(nodes), members: this.#memberSources() };
-    this.#addresses.update({ ...sources, wasVip: this.#wasVipLookup(allocations) }, bootTimeMs());
+    this.#addresses.update({ ...sources, wasVip: this.#wasVipLookup(this.#allocations) }, bootTimeMs());
     this.#knowsNodes ||= nodes !== undefined;
     const isFirstAnswer = !this.#isNodeListSettled && this.#options.isNodeListSettled();
     this.#isNodeListSettled ||= isFirstAnswer;
@@ -316,7 +320,7 @@ export class HostAddressWatch {
   #checkMembers(): void {
     if (this.#options.peers().all === this.#lastPeers) return;
     const previous = this.#addresses.generation;
-    this.update(this.#allocations);
+    this.update();
     if (this.#addresses.generation !== previous) this.#options.onChange();
   }
 

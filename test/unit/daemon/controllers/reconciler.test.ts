@@ -42,6 +42,13 @@ test('a host that is too slow for its time slice still reads all Services, and a
   assert.equal(counts.allocations, 1);
 });
 
+test('the watch of host addresses gets an allocation at once, not with the next reconciliation', (t) => {
+  const web = service('web', { status: ['192.0.2.1'] });
+  const { reconciler, watchedServices } = started(t, { services: () => new Map([[web.key, web]]) });
+  reconciler.reconcile();
+  assert.deepEqual(watchedServices(), [web.key]);
+});
+
 test('an IP that is found free triggers a reconciliation while a Service lacks a VIP, and during an allocation', (t) => {
   const asksFor = (services: readonly Service[], isMeanwhile = false): number => {
     const byKey = new Map(services.map((each) => [each.key, each]));
@@ -315,6 +322,8 @@ function started(
   /** The steps that `follow()` does. */
   readonly rest: () => Iterable<unknown>;
   readonly plans: readonly VipPlan[];
+  /** The Services whose allocations the watch of host addresses has. */
+  readonly watchedServices: () => readonly ServiceKey[];
   /** How often the reconciler allocated, and set the time of the next plan. */
   readonly counts: { readonly allocations: number; readonly timers: number };
   /** How often the reconciler asked for a plan. */
@@ -326,6 +335,7 @@ function started(
   readonly wire: Readonly<Record<'blocked' | 'ofMembers' | 'ofAbsentHosts' | 'judged', Set<Ip>>>;
 } {
   let asked = 0;
+  let watchedServices: readonly ServiceKey[] = [];
   const flood = { changes: 0, delayed: 0, isOn: false };
   const clock = { ms: 0, stepMs: 0 };
   const wire = {
@@ -354,6 +364,9 @@ function started(
     hostAddresses: {
       ...deps.hostAddresses,
       whyHostOwned,
+      setAllocations(allocations) {
+        watchedServices = allocations.map((each) => each.service);
+      },
       availabilityOf: (ip) =>
         wire.ofAbsentHosts.has(ip) ? { kind: 'blocked', reason: 'h2 has it' } : undefined,
     },
@@ -398,6 +411,7 @@ function started(
     follow: () => Array.from(rest),
     rest: () => rest,
     counts,
+    watchedServices: () => watchedServices,
     plans,
     asked: () => asked,
     flood,

@@ -73,6 +73,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     hostAddresses: {
       isNodeListSettled: true,
       wasOnlyNode: false,
+      setAllocations: () => {},
       update: () => {},
       availabilityOf: () => undefined,
       whyHostOwned: () => undefined,

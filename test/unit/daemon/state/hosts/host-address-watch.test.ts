@@ -92,17 +92,17 @@ test('the watch knows the addresses of Nodes after a restart while the API serve
   facts.nodes = nodesOf({ n1: OWN, n2: OTHER });
   const first = start();
   assert.equal(first.isNodeListSettled, false);
-  first.update([]);
+  first.update();
   await first.close();
   facts.nodes = undefined;
   const again = start();
   assert.equal(again.isNodeListSettled, true);
-  again.update([]);
+  again.update();
   assert.match(again.whyHostOwned(OTHER) ?? '', /^10\.0\.0\.12 is an address of the host n2/);
   assert.equal(again.availabilityOf(OTHER)?.kind, 'blocked');
   assert.equal(again.whyHostOwned(VIP), undefined);
   writeFileSync(file, readFileSync(file, 'utf8').slice(0, -9));
-  start().update([]);
+  start().update();
   assert.deepEqual(warnings, ['state.host-addresses-ignored']);
 });
 
@@ -111,11 +111,11 @@ test('the watch remembers over a restart whether this host had the only Node', a
   const afterRestartWith = async (nodes: typeof facts.nodes) => {
     facts.nodes = nodes;
     const before = start();
-    before.update([]);
+    before.update();
     await before.close();
     facts.nodes = undefined;
     const after = start();
-    after.update([]);
+    after.update();
     await after.close();
     return after.wasOnlyNode;
   };
@@ -128,13 +128,13 @@ test('the watch remembers over a restart whether this host had the only Node', a
 test('the watch remembers over a restart that the API server refuses access to Nodes', async (t) => {
   const { facts, start } = setUp(t);
   const first = start();
-  first.update([]);
+  first.update();
   assert.equal(first.isNodeListSettled, false);
   await first.close();
   const second = start();
   assert.equal(second.isNodeListSettled, false, 'members alone say nothing of Nodes');
   facts.areNodesRefused = true;
-  second.update([]);
+  second.update();
   await second.close();
   facts.areNodesRefused = false;
   assert.equal(start().isNodeListSettled, true);
@@ -144,9 +144,10 @@ test('the watch reports a Node that lists a Service’s address once, with the r
   const { facts, start } = setUp(t);
   const service = start();
   facts.nodes = nodesOf({ n1: OWN });
-  service.update([]);
+  service.update();
   facts.nodes = nodesOf({ n1: VIP });
-  service.update([settled(VIP)]);
+  service.setAllocations([settled(VIP)]);
+  service.update();
   assert.equal(service.whyHostOwned(VIP), undefined);
   assert.deepEqual(toldProblems(service.problems([settled(VIP)])), [
     'error: Node n1 lists 10.0.0.200 as its own address, but it is the VIP of default/web: start kubelet there with --node-ip=10.0.0.11',
@@ -163,7 +164,8 @@ test('without a record from an earlier run, the watch recognizes VIPs by what th
   facts.nodes = nodesOf({ n1: VIP, n2: OTHER });
   facts.held.add(VIP);
   const service = start();
-  service.update([settled(VIP), settled(OTHER)]);
+  service.setAllocations([settled(VIP), settled(OTHER)]);
+  service.update();
   assert.equal(service.whyHostOwned(VIP), undefined);
   assert.match(service.whyHostOwned(OTHER) ?? '', /n2/);
 });
@@ -174,7 +176,7 @@ test('withhold() withholds a secondary address of another host, and the Service 
   facts.host = hostView(OWN, here);
   facts.election = electionWith([VIP]);
   const service = start();
-  service.update([]);
+  service.update();
   assert.equal(service.whyHostOwned(VIP), undefined);
   const desired = [VIP, OTHER, here].map((ip) => ({ ip, services: [WEB] }));
   const { free, withheld } = service.withhold(desired, () => false);
@@ -188,7 +190,7 @@ test('withhold() withholds a secondary address of another host, and the Service 
   );
   // n2 now has another address on that NIC, so the first one is gone there.
   facts.election = electionWith([OTHER]);
-  service.update([]);
+  service.update();
   assert.deepEqual(
     service.withhold(desired, () => false).withheld.map(({ ip }) => ip),
     [OTHER],
@@ -199,7 +201,7 @@ test('withhold() allows an [[address]] that another host has, unless it is the m
   const { facts, start } = setUp(t);
   facts.election = electionWith([VIP], [OTHER]);
   const service = start();
-  service.update([]);
+  service.update();
   const desired = [VIP, OTHER].map((ip) => ({ ip, services: ['control-plane'] }));
   const { free, withheld } = service.withhold(desired, () => true);
   assert.deepEqual(
@@ -212,7 +214,7 @@ test('withHostAddresses() adds hosts’ addresses inside a pool to the pool’s 
   const { facts, start } = setUp(t);
   facts.nodes = nodesOf({ n1: OWN, n2: OTHER, n3: '10.0.0.1' });
   const service = start();
-  service.update([]);
+  service.update();
   const blocked = [{ ip: OWN, reason: 'it is here' }];
   const usage = { name: 'lan', addresses: [], family: 'v4', size: '213', allocated: 0, blocked } as const;
   assert.deepEqual(
@@ -227,7 +229,7 @@ test('inAggregates() has the addresses of hosts, also of dead ones, in the whole
   const { facts, start } = setUp(t, 'exclude = ["10.0.0.12"]\naggregate = { v4 = 24 }\n');
   facts.nodes = nodesOf({ n2: OTHER, n3: '10.0.0.1', n4: '10.0.1.1', n5: 'fd00::5' });
   const service = start();
-  service.update([]);
+  service.update();
   const expected = [
     '10.0.0.12/32 an address of the host n2',
     '10.0.0.1/32 an address of the host n3',
@@ -235,7 +237,7 @@ test('inAggregates() has the addresses of hosts, also of dead ones, in the whole
   ];
   assert.deepEqual(textsOf(service), expected);
   facts.nodes = nodesOf({ n3: '10.0.0.1' });
-  service.update([]);
+  service.update();
   assert.deepEqual(textsOf(service), expected);
   service.forget(({ ip }) => ip === OTHER);
   assert.deepEqual(textsOf(service), expected.slice(1));
@@ -243,7 +245,7 @@ test('inAggregates() has the addresses of hosts, also of dead ones, in the whole
   const { facts: alone, start: startAlone } = setUp(t);
   alone.nodes = nodesOf({ n2: OTHER });
   const other = startAlone();
-  other.update([]);
+  other.update();
   assert.deepEqual(textsOf(other), [], 'the pool has no aggregate');
 });
 
@@ -251,14 +253,14 @@ test('forget() frees the address of an absent host, and names the host when it i
   const { facts, start } = setUp(t);
   facts.nodes = nodesOf({ n2: OTHER });
   const service = start();
-  service.update([]);
+  service.update();
   assert.equal(
     service.forget(() => true),
     false,
   );
   assert.match(service.whyInUse(OTHER) ?? '', /the host n2, which still uses it; .*"kubectl delete node n2"/);
   facts.nodes = nodesOf({});
-  service.update([]);
+  service.update();
   assert.match(
     service.whyHostOwned(OTHER) ?? '',
     /which has removed it or is unreachable \(run "lbctl forget 10\.0\.0\.12" if it was removed permanently\)/,
@@ -280,12 +282,26 @@ test('the watch notices a new secondary address of a member between reconciliati
   assert.equal(service.whyHostOwned(VIP), undefined, 'a Service may have it there');
 });
 
+test('the watch frees a VIP that kube-vip removes from a member right after the first allocation', async (t) => {
+  const { facts, start, changes } = setUp(t);
+  const service = start();
+  facts.nodes = nodesOf({ n1: OWN, n2: OTHER });
+  facts.election = electionWith([VIP], [OTHER]);
+  service.update();
+  service.setAllocations([settled(VIP)]);
+  assert.equal(service.hostNameOf(VIP), 'n2');
+  facts.election = electionWith([], [OTHER]);
+  service.membersChanged();
+  await waitFor(() => changes.length > 0, { describe: 'a change' });
+  assert.equal(service.availabilityOf(VIP), undefined);
+});
+
 test('the first IPv6 address of a NIC belongs to its host, even if the host gossips only IPv4 subnets', (t) => {
   const { facts, start } = setUp(t);
   const service = start();
   const [first, second] = ['fd00::12' as Ip, 'fd00::99' as Ip];
   facts.election = electionWith([first, second], [OTHER]);
-  service.update([]);
+  service.update();
   assert.match(service.whyHostOwned(first) ?? '', /^fd00::12 is an address of the host n2/);
   assert.equal(service.whyHostOwned(second), undefined, 'a Service may have it there');
 });
@@ -295,9 +311,10 @@ test('a Service keeps a VIP whose pool was removed when a Node reports that addr
   const poolless = '10.0.0.230' as Ip;
   facts.nodes = nodesOf({ n1: OWN });
   const service = start();
-  service.update([]);
+  service.update();
   facts.nodes = nodesOf({ n1: OWN, n2: poolless });
-  service.update([{ ...settled(poolless), foreign: [poolless] } as Allocation]);
+  service.setAllocations([{ ...settled(poolless), foreign: [poolless] } as Allocation]);
+  service.update();
   assert.equal(service.whyHostOwned(poolless), undefined);
 });
 
@@ -308,7 +325,8 @@ test("the watch reports a VIP that Calico took for a Node's address", (t) => {
     const annotations = { 'projectcalico.org/IPv4Address': `${detected}/32` };
     const node = nodeItem({ metadata: { name: 'n1', annotations } })?.value ?? assert.fail();
     facts.nodes = new Map([[node.name, node]]);
-    watch.update([settled(vip)]);
+    watch.setAllocations([settled(vip)]);
+    watch.update();
     return watch.problems([settled(vip)]).map(({ text }) => text);
   };
   assert.deepEqual(problemsWith(VIP, VIP), [
