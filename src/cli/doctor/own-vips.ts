@@ -116,12 +116,16 @@ export function diagnoseOwnVips(tests: readonly VipTest[]): readonly Diagnosis[]
   return [{ title: TRAFFIC_TITLE, summary, findings: fails.flatMap((test) => failureOf(test, severity)) }];
 }
 
-/** A single application does not explain the failures if several Services fail, or if a VIP fails although its pods accept. */
+/** A single application does not explain the failures if Services without a common pod fail, or if a VIP fails although its pods accept. */
 function isFaultOfHost(failed: readonly VipTest[]): boolean {
   const ports = failed.flatMap((test) => test.ports);
   const hasHealthyPods = ({ pods = [] }: PortTest) =>
     pods.length > 0 && pods.every(({ failure }) => failure === undefined);
-  return new Set(ports.map(({ service }) => service)).size > 1 || ports.some(hasHealthyPods);
+  const podsOfServices = [...Map.groupBy(ports, ({ service }) => service).values()].map((ofService) =>
+    ofService.flatMap(({ pods = [] }) => pods.map(({ ip }) => ip)),
+  );
+  const hasCommonPod = podsOfServices.flat().some((ip) => podsOfServices.every((pods) => pods.includes(ip)));
+  return (podsOfServices.length > 1 && !hasCommonPod) || ports.some(hasHealthyPods);
 }
 
 function failureOf({ ip, ports: [port], proxy }: VipTest, severity: Finding['severity']): readonly Finding[] {

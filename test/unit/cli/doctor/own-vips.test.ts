@@ -26,6 +26,7 @@ type Case = {
   readonly vip?: typeof REFUSED;
   readonly pod?: typeof REFUSED;
   readonly isPodHere?: true;
+  readonly podIp?: string;
   readonly traffic?: Partial<ServiceTraffic>;
   readonly state?: AddressStatus['state'];
   readonly reason?: string;
@@ -36,7 +37,7 @@ async function diagnose(context: TestContext, cases: readonly Case[], proxy?: 'c
     name: `shop/s${index}`,
     ...each,
     vipIp: ip(`192.0.2.${index + 1}`),
-    podIp: ip(`10.244.2.${index + 1}`),
+    podIp: ip(each.podIp ?? `10.244.2.${index + 1}`),
   }));
   let requestCount = 0;
   const socket = await listen(context, ({ url = '' }, response) => {
@@ -106,6 +107,11 @@ const CASES: readonly (readonly [string, readonly Case[], string | undefined, 'c
   [
     'the only application is broken on both of its VIPs',
     twice({ ...BROKEN_APP, name: 'shop/web' }),
+    'warning',
+  ],
+  [
+    'the only application is broken behind two Services',
+    twice({ ...BROKEN_APP, podIp: '10.244.2.9' }),
     'warning',
   ],
   ['one port of a Service is unused', [{ traffic: { ports: [UNUSED_PORT, HTTP] } }], 'ok'],
