@@ -173,7 +173,7 @@ function parseRequester(
   const status = readStatus(service, pools);
   const isManaged = service.type === 'LoadBalancer' && isServed(service, servedClasses);
   const misplaced = isManaged
-    ? misplacedAnnotation(service, (label) => selectsByLabel(pools.list, label))
+    ? misplacedAnnotation(service, compat, (label) => selectsByLabel(pools.list, label))
     : undefined;
   const requests = {
     service,
@@ -183,8 +183,8 @@ function parseRequester(
     ...(isManaged ? requestsOf(service, compat, pools, status.current) : NO_REQUESTS),
     // Only the first allocation is blocked. The Service may have had this label for years, and its VIP must still be able to follow
     // a host, a DHCP lease or a prefix.
-    ...(misplaced !== undefined &&
-      status.current.length === 0 && { addressRequest: misspeltRequest(misplaced) }),
+    ...(misplaced?.blocksFirstVip &&
+      status.current.length === 0 && { addressRequest: misspeltRequest(misplaced.message) }),
   };
   const current = isManaged ? status.current : status.current.filter(isInPool);
   const role =
@@ -208,7 +208,7 @@ function parseRequester(
       ? ignoredAnnotationsWarning(
           service,
           compat,
-          misplaced,
+          misplaced?.message,
           unknownPoolWarning(effectiveRequests(current, requests).poolRequest, pools),
         )
       : undefined,

@@ -1,6 +1,7 @@
 /** Recognises the names of annotations and labels that were probably meant as one of lbd's annotations. */
 
-import { ANNOTATION_NAMES, KNOWN_ANNOTATION_NAMES } from './annotations.ts';
+import { ANNOTATION_NAMES, ANNOTATIONS, findAnnotation, KNOWN_ANNOTATION_NAMES } from './annotations.ts';
+import type { Compat } from './compat.ts';
 import type { Labels } from './label-selector.ts';
 import { memoize } from './memoize.ts';
 import { quote } from './text/quote.ts';
@@ -12,6 +13,9 @@ const PREFIX = 'lbd.io/';
  * accept the prefixes of other projects, such as `lxd.io/`.
  */
 const LOOSE_NAME = /^(?:(?:io\.)?lbd(?:[-_.]?(?:io|oi|i|o|com|dev|net|org|k8s\.io))?|ldb\.io)[-_./]([^/]+)$/i;
+/** A label such as `lbd-pool`, which is how users name labels of their own. */
+const USERS_LABEL = /^lbd[-_][^/]+$/i;
+const VIP_CHOICES: readonly string[] = [ANNOTATIONS.pool.name, ANNOTATIONS.addresses.name];
 const SHORT_NAMES = ANNOTATION_NAMES.map((name) => name.slice(PREFIX.length));
 const SUGGESTION_CACHE_SIZE = 4_096;
 
@@ -40,28 +44,33 @@ export function misspeltAnnotation(service: Metadata): string | undefined {
   return undefined;
 }
 
+export type MisplacedAnnotation = { readonly message: string; readonly blocksFirstVip: boolean };
+
 /**
- * Returns a message if the Service lacks one of lbd's annotations, but has it under a wrong prefix or as a label. Labels for which
- * `isInUse` returns true are deliberate.
+ * Finds one of lbd's annotations that the Service lacks, but has under a wrong prefix or as a label. Labels for which `isInUse` returns
+ * true are deliberate. Other labels may be too, as for a BGP rule, so only one that would choose the VIP blocks its allocation.
  */
 export function misplacedAnnotation(
   service: Metadata,
+  compat: Compat | undefined,
   isInUse: (label: string) => boolean,
-): string | undefined {
+): MisplacedAnnotation | undefined {
   const missingAnnotation = (name: string) => {
     const meant = meantAnnotation(name);
-    return meant !== undefined && !Object.hasOwn(service.annotations, meant) ? meant : undefined;
+    const annotation = Object.values(ANNOTATIONS).find((each) => each.name === meant);
+    return annotation && findAnnotation(service, annotation, compat) === undefined ? meant : undefined;
   };
   for (const name of unknownNames(service)) {
     const meant = hasOwnPrefix(name) ? undefined : missingAnnotation(name);
-    if (meant !== undefined) return didYouMean(name, meant);
+    if (meant !== undefined) return { message: didYouMean(name, meant), blocksFirstVip: true };
   }
-  for (const label of Object.keys(service.labels ?? {})) {
-    const meant = missingAnnotation(label);
-    if (meant !== undefined && !isInUse(label))
-      return `${quote(label)} is a label: did you mean the annotation ${meant}?`;
-  }
-  return undefined;
+  const labels = Object.keys(service.labels ?? {}).flatMap((label) => {
+    const meant = USERS_LABEL.test(label) ? undefined : missingAnnotation(label);
+    if (meant === undefined || isInUse(label)) return [];
+    const message = `${quote(label)} is a label: did you mean the annotation ${meant}?`;
+    return { message, blocksFirstVip: VIP_CHOICES.includes(meant) };
+  });
+  return labels.find(({ blocksFirstVip }) => blocksFirstVip) ?? labels[0];
 }
 
 /** The annotation that a name stands for, if the name is not necessarily addressed to lbd. */
@@ -69,7 +78,7 @@ function meantAnnotation(name: string): string | undefined {
   const shortName = LOOSE_NAME.exec(name)?.[1];
   if (shortName === undefined) return undefined;
   const closest = closestAnnotation(shortName);
-  // A typo rarely changes the first letter, and a user's own label `lbd-ingress` does not mean `lbd.io/egress`.
+  // A typo rarely changes the first letter, and a user's own key `lbd-ingress` does not mean `lbd.io/egress`.
   return closest?.startsWith(PREFIX + shortName.charAt(0).toLowerCase()) ? closest : undefined;
 }
 

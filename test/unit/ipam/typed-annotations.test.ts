@@ -35,7 +35,7 @@ function outcome(service: Service, pools = POOLS): readonly [string, string] {
 const annotated = (name: string, value: string, vip?: string) =>
   typed({ annotations: { [name]: value } }, vip);
 
-test('a wrong prefix or a label blocks the first allocation, and only warns a Service that has a VIP', () => {
+test('a wrong prefix, or a label that would choose the VIP, blocks the first allocation, and only warns a Service that has a VIP', () => {
   const prefixes = [
     'lbd/',
     'lbd.io.',
@@ -53,14 +53,17 @@ test('a wrong prefix or a label blocks the first allocation, and only warns a Se
       ...[...misspelt, `${misspelt[0]}x`].map((name) => ({
         metadata: { annotations: { [name]: 'manual' } },
         message: `unknown annotation "${name}": did you mean ${meant}?`,
+        blocks: true,
       })),
       ...[meant, `${meant}x`, ...misspelt].map((name) => ({
         metadata: { labels: { [name]: 'manual' } },
         message: `"${name}" is a label: did you mean the annotation ${meant}?`,
+        blocks: ['lbd.io/pool', 'lbd.io/addresses'].includes(meant),
       })),
     ];
-    for (const { metadata, message } of cases) {
-      assert.deepEqual(outcome(typed(metadata)), ['refused annotation-misspelt', message]);
+    for (const { metadata, message, blocks } of cases) {
+      const first = blocks ? 'refused annotation-misspelt' : 'assign 10.0.0.200 !annotation-ignored';
+      assert.deepEqual(outcome(typed(metadata)), [first, message]);
       assert.deepEqual(outcome(typed(metadata, VIP)), [`settled ${VIP} !annotation-ignored`, message]);
     }
   }
@@ -87,7 +90,7 @@ test('the keys of other tools and of users are neither stored as annotations nor
   const keys = Object.fromEntries(names.map((name) => [name, 'x']));
   const service = typed({
     annotations: keys,
-    labels: { ...keys, 'lbd.io/advertise': 'x', 'lbd.io/ingress': 'x' },
+    labels: { ...keys, 'lbd.io/advertise': 'x', 'lbd.io/ingress': 'x', 'lbd-pool': 'x', lbd_spread: 'x' },
   });
   assert.deepEqual(service.annotations, {});
   assert.deepEqual(outcome(service), ['assign 10.0.0.200', '']);
@@ -99,6 +102,12 @@ test('a label is deliberate if the Service also has the annotation, or if a pool
   assert.deepEqual(outcome(both), ['assign 10.0.0.48', '']);
   const selecting = pool('manual', ['10.0.0.48/28'], true, { serviceSelector: ['lbd.io/pool=manual'] });
   assert.deepEqual(outcome(typed({ labels }), [selecting]), ['assign 10.0.0.48', '']);
+});
+
+test('a label is deliberate if the Service has the same annotation of another load balancer, with compat', () => {
+  const web = typed({ labels: { 'lbd.io/pool': 'x' }, annotations: { 'metallb.io/address-pool': 'manual' } });
+  assert.equal(brief(allocationOf(run(POOLS, [web], { compat: ['metallb'] }), 'web')), 'assign 10.0.0.48');
+  assert.equal(outcome(web)[0], 'refused annotation-misspelt');
 });
 
 test('lbd stores only the name of an unknown annotation', () => {
