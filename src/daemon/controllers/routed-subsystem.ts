@@ -110,6 +110,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches, c
   const selectors = new SelectorController({
     config: currentConfig,
     cluster: cluster.client,
+    peers: context.peers,
     onChange: context.onChange,
   });
   const standby = new StandbyController({

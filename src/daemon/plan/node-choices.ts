@@ -1,7 +1,9 @@
 /** Combines the node selectors of a pool with those of the Services that use a VIP. Pure. */
 
 import type { PoolRules } from '../../config/types.ts';
+import type { Peer, Peers } from '../../election/peers.ts';
 import type { NodeChoice, NodeSelector } from '../../election/types.ts';
+import { STRAY_COMMAS_CAPABILITY } from '../../election/wire/capability.ts';
 import { decidingServices } from '../../ipam/deciding-services.ts';
 import type { Service } from '../../kube/types.ts';
 import { ANNOTATIONS, type Annotation, annotationValue, findAnnotation } from '../../lib/annotations.ts';
@@ -45,10 +47,15 @@ export function nodeChoice(
   );
 }
 
-function hasStraySeparator(service: Service, annotation: Annotation<readonly string[]>): boolean {
+export function hasStraySeparator(service: Service, annotation: Annotation<readonly string[]>): boolean {
   const text = findAnnotation(service, annotation)?.text ?? '';
   const written = annotation === ANNOTATIONS.preferNodes ? text.split(';') : [text];
   return written.some((selector) => selector.trim() !== '' && !parseLabelSelector(selector).ok);
+}
+
+/** A host that ignores selectors with stray commas. Hosts that are down count too, or each restart of one would move VIPs. */
+export function strictHostOf({ all }: Peers): Peer | undefined {
+  return all.find(({ meta }) => meta.capability < STRAY_COMMAS_CAPABILITY);
 }
 
 export function hasNodeSelectors({ annotations }: Service): boolean {

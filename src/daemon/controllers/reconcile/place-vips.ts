@@ -5,7 +5,6 @@
 
 import { reportedNodeFault } from '../../../election/facts/node-faults.ts';
 import type { FreshTestOf } from '../../../election/types.ts';
-import { STRAY_COMMAS_CAPABILITY } from '../../../election/wire/capability.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { DesiredAddress } from '../../../iface/types.ts';
 import { locateWithCurrentPrefix, type Pools } from '../../../ipam/pools.ts';
@@ -21,7 +20,7 @@ import {
   type ServiceEligibility,
   type UnservedService,
 } from '../../plan/eligible-nodes.ts';
-import { poolSelectsNodes } from '../../plan/node-choices.ts';
+import { poolSelectsNodes, strictHostOf } from '../../plan/node-choices.ts';
 import { departingNodes, nodesWithHost, unreadyNodeTest } from '../../plan/shared-endpoints.ts';
 import { type StaticAddresses, staticAddresses, withStaticVips } from '../../plan/static-addresses.ts';
 import { PlanCache, planVips, type VipPlan, type VipPlanInput } from '../../plan/vip-plan.ts';
@@ -249,8 +248,7 @@ function eligibilityInput(
     rememberedNodes,
     labels: cluster.nodeLabels(),
     poolOf: pools().list.some(poolSelectsNodes) ? poolOf : undefined,
-    // Hosts that are down count too, or each restart of one would move VIPs.
-    hasStrictHost: peers.all.some(({ meta }) => meta.capability < STRAY_COMMAS_CAPABILITY),
+    hasStrictHost: strictHostOf(peers) !== undefined,
     endpointsSynced,
     savedNodes: saved?.nodes,
     savedSharers: saved?.sharers,

@@ -3,9 +3,11 @@ import { type TestContext, test } from 'node:test';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { SelectorController } from '../../../../src/daemon/controllers/selector-controller.ts';
 import { nodeChoice } from '../../../../src/daemon/plan/node-choices.ts';
+import { WITHOUT_GOSSIP } from '../../../../src/election/peers.ts';
 import { ANNOUNCED, type Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { LabelsByName } from '../../../../src/lib/label-selector.ts';
+import { buildElection } from '../../builders/election.ts';
 import { buildVipPlan } from '../../builders/vip-plan.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { type Situation, type Told, tell } from '../support/status-cluster.ts';
@@ -121,12 +123,18 @@ test('a drain counts a routed VIP as left until another host has taken over', as
   );
 });
 
-function problems(toml: string, labels: LabelsByName | undefined, services: readonly Service[] = []) {
+function problems(
+  toml: string,
+  labels: LabelsByName | undefined,
+  services: readonly Service[] = [],
+  peers = WITHOUT_GOSSIP,
+) {
   const parsed = parseConfig(toml, 'f', { hostName: 'h1' });
   assert.ok(parsed.ok);
   const part = new SelectorController({
     config: () => parsed.value.config,
     cluster: { nodeLabels: () => labels, services: () => new Map(services.map((each) => [each.key, each])) },
+    peers: () => peers,
     onChange: () => {},
   });
   const choice = nodeChoice(undefined, services);
@@ -161,6 +169,21 @@ test('status names a Service whose annotation is ignored because it shares the V
   assert.deepEqual(problems('', new Map(), services), [
     `warning node-selector: other/guest cannot choose nodes for ${LAYER2}: default/first had the VIP first`,
   ]);
+});
+
+test('status names a selector that is ignored for its stray comma while a host runs 0.5', () => {
+  const services = [
+    service('stray', { annotations: { 'lbd.io/node-selector': 'edge=yes,' } }),
+    service('clean', { annotations: { 'lbd.io/node-selector': 'edge=yes' } }),
+  ];
+  const beside = (capability: number) => {
+    const { peers } = buildElection({ name: 'h1', members: [{ name: 'h2', meta: { capability } }] });
+    return problems('', new Map(), services, peers);
+  };
+  assert.deepEqual(beside(3), [
+    'warning node-selector: default/stray: lbd ignores lbd.io/node-selector while h2 has lbd 0.5; remove the stray comma or semicolon',
+  ]);
+  assert.deepEqual(beside(4), []);
 });
 
 const HOSTNAME = 'kubernetes.io/hostname';
