@@ -113,6 +113,7 @@ export function buildRouted(context: Context, { cluster, network, hostWatches, c
     peers: context.peers,
     onChange: context.onChange,
   });
+  changes.on('members', () => selectors.membersChanged());
   const standby = new StandbyController({
     ...context,
     bgp,

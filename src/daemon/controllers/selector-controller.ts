@@ -21,7 +21,7 @@ export type SelectorOptions = {
   readonly config: () => Config;
   readonly cluster: Pick<KubeCluster, 'nodeLabels' | 'services'>;
   readonly peers: () => Peers;
-  /** Triggers a reconciliation when it is time to withdraw a VIP whose node selector no longer matches this host. */
+  /** Triggers a reconciliation: to withdraw a VIP whose node selector no longer matches this host, or because other selectors apply. */
   readonly onChange: () => void;
 };
 
@@ -31,6 +31,7 @@ export class SelectorController implements Controller {
   readonly #options: SelectorOptions;
   readonly #withdrawalTimer: DeadlineTimer;
   #plan: VipPlan | undefined;
+  #hadStrictHost = false;
 
   constructor(options: SelectorOptions) {
     this.#options = options;
@@ -39,7 +40,15 @@ export class SelectorController implements Controller {
 
   apply(plan: VipPlan): void {
     this.#plan = plan;
+    this.#hadStrictHost ||= strictHostOf(this.#options.peers()) !== undefined;
     this.#withdrawalTimer.set(this.delayedWithdrawals.finish());
+  }
+
+  /** Selectors with stray commas apply once the last host with 0.5 is gone, which may change nothing else. */
+  membersChanged(): void {
+    const hasStrictHost = strictHostOf(this.#options.peers()) !== undefined;
+    if (hasStrictHost !== this.#hadStrictHost) this.#options.onChange();
+    this.#hadStrictHost = hasStrictHost;
   }
 
   problems(): readonly Problem[] {

@@ -186,6 +186,25 @@ test('status names a selector that is ignored for its stray comma while a host r
   assert.deepEqual(beside(4), []);
 });
 
+test('the removal of the last host with 0.5 starts a reconciliation', () => {
+  let { peers } = buildElection({ name: 'h1', members: [{ name: 'h2', meta: { capability: 3 } }] });
+  let changes = 0;
+  const selectors = new SelectorController({
+    config: () => assert.fail(),
+    cluster: { nodeLabels: () => undefined, services: () => new Map() },
+    peers: () => peers,
+    onChange: () => void changes++,
+  });
+  selectors.apply(buildVipPlan());
+  selectors.membersChanged();
+  assert.equal(changes, 0);
+  peers = buildElection({ name: 'h1', members: [] }).peers;
+  selectors.membersChanged();
+  selectors.membersChanged();
+  selectors.close();
+  assert.equal(changes, 1);
+});
+
 const HOSTNAME = 'kubernetes.io/hostname';
 const NODES = {
   h1: { [HOSTNAME]: 'h1', zone: 'a' },
