@@ -28,6 +28,8 @@ type SoftwareList = { readonly components: readonly { readonly name: string; rea
 const PLATFORMS = { amd64: 'x86-64', arm64: 'arm64' } as const;
 const TOOLS = [...IMAGE_TOOLS, 'aarch64-linux-gnu-gcc', 'qemu-aarch64-static', 'busybox', 'dnsmasq'];
 const EXIT_NOT_RUN = 125;
+/** The manual's loop imports the image three times, which takes more than a minute on a busy machine. */
+const IMPORT_TIMEOUT_MS = 300_000;
 const ROOT = join(import.meta.dirname, '../..');
 /** scripts/setup.sh unpacks containerd and the registry here. */
 const CONTAINERS = join(ROOT, '.cache/containers/usr/bin');
@@ -163,7 +165,7 @@ describe('the image of the Helm chart', { skip: skipWithout(...TOOLS) }, () => {
     const containerd = await node.spawn(['containerd', '--config', '/etc/containerd.toml'], options);
     await containerd.waitForLine(/successfully booted/);
     const type = async (commands: string): Promise<string> =>
-      (await node.run(['sh', '-ec', commands], options)).stdout;
+      (await node.run(['sh', '-ec', commands], { ...options, timeoutMs: IMPORT_TIMEOUT_MS })).stdout;
 
     await type(manualBlock('images import'));
 
