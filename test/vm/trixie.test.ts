@@ -133,7 +133,7 @@ describe('lbd on a machine with trixie', { skip: SKIP || (await imageObstacle('t
     );
     await machine.run('lbctl support-bundle -o /tmp/bundle.tar.gz');
     const journal = "tar -xzOf /tmp/bundle.tar.gz --wildcards '*/journal.txt'";
-    assert.match(await machine.output(journal), /address\.held/);
+    assert.match(await machine.output(journal), /is announced on eth0 \(added\)/);
     await machine.run('rm /tmp/bundle.tar.gz');
   });
 
