@@ -22,6 +22,7 @@ import {
   ipPacket,
   loadGate,
   NIC,
+  NO_EBPF,
   RST,
   START_S,
   SYN,
@@ -98,7 +99,9 @@ function flood(gate: ReturnType<typeof host>, count: number, ...flags: number[])
 for (const family of ['v4', 'v6'] as const) {
   const { vip, client, stranger } = ADDRESSES[family];
 
-  test(`${family}: a connection that began here goes to Cilium until its end, and any other to the stack`, (t) => {
+  test(`${family}: a connection that began here goes to Cilium until its end, and any other to the stack`, {
+    skip: NO_EBPF,
+  }, (t) => {
     const { open, send, lastMark } = host(t, family);
     assert.equal(open(1), 'cilium cilium');
     for (const flags of [ACK, FIN | ACK, ACK, RST]) {
@@ -108,7 +111,9 @@ for (const family of ['v4', 'v6'] as const) {
     }
   });
 
-  test(`${family}: Cilium gets whatever is not a TCP packet for a Service's port on this host`, (t) => {
+  test(`${family}: Cilium gets whatever is not a TCP packet for a Service's port on this host`, {
+    skip: NO_EBPF,
+  }, (t) => {
     const { send, frame, run } = host(t, family);
     assert.equal(send(1, ACK, { port: 22 }), 'cilium');
     assert.equal(send(1, ACK, { to: stranger }), 'cilium');
@@ -118,7 +123,9 @@ for (const family of ['v4', 'v6'] as const) {
     assert.equal(send(1, ACK), 'stack');
   });
 
-  test(`${family}: without a previous owner on this NIC, the gate learns an unknown connection`, (t) => {
+  test(`${family}: without a previous owner on this NIC, the gate learns an unknown connection`, {
+    skip: NO_EBPF,
+  }, (t) => {
     const { state, send } = host(t, family);
     state.apply({ movedVips: [{ ip: vip, ifIndex: NIC + 1 }] });
     assert.equal(send(1, ACK), 'cilium');
@@ -128,7 +135,9 @@ for (const family of ['v4', 'v6'] as const) {
     assert.equal(send(2, ACK), 'cilium', 'the previous owner has died');
   });
 
-  test(`${family}: a packet that no host knows returns to Cilium, and so does the rest of its connection`, (t) => {
+  test(`${family}: a packet that no host knows returns to Cilium, and so does the rest of its connection`, {
+    skip: NO_EBPF,
+  }, (t) => {
     const { send } = host(t, family);
     assert.deepEqual(
       [64, RETURNED_TTL + 1, RETURNED_TTL, 64].map((ttl) => send(1, ACK, { ttl })),
@@ -136,7 +145,7 @@ for (const family of ['v4', 'v6'] as const) {
     );
   });
 
-  test(`${family}: nothing is forwarded that could be older than the gate`, (t) => {
+  test(`${family}: nothing is forwarded that could be older than the gate`, { skip: NO_EBPF }, (t) => {
     const { send, track } = host(t, family, { isHeld: true, owner: 'self' });
     const fromClientAndHost = (port: number) => [
       send(port, ACK, { ttl: MAX_FORWARDED_TTL + 1 }),
@@ -151,7 +160,9 @@ for (const family of ['v4', 'v6'] as const) {
     assert.deepEqual(fromClientAndHost(30), ['stack', 'stack']);
   });
 
-  test(`${family}: a connection keeps its path when a node dies and when it returns`, (t) => {
+  test(`${family}: a connection keeps its path when a node dies and when it returns`, {
+    skip: NO_EBPF,
+  }, (t) => {
     const { open, send, redirect, lastMark, state } = host(t, family);
     state.apply({ movedVips: [] });
     open(1);
@@ -166,7 +177,9 @@ for (const family of ['v4', 'v6'] as const) {
     assert.equal(open(2, { offset: 200_000 }), 'cilium cilium', 'the next connection from that port');
   });
 
-  test(`${family}: only clients in the source ranges bypass Cilium, also after the ranges have changed`, (t) => {
+  test(`${family}: only clients in the source ranges bypass Cilium, also after the ranges have changed`, {
+    skip: NO_EBPF,
+  }, (t) => {
     const { open, send, redirect, track } = host(t, family);
     track({ sources: [prefixOf(client, family === 'v4' ? 25 : 121)] });
     redirect(80);
@@ -177,7 +190,7 @@ for (const family of ['v4', 'v6'] as const) {
     assert.equal(open(2, { from: stranger }), 'cilium cilium');
   });
 
-  test(`${family}: handshakes that the client never finishes cost no credit`, (t) => {
+  test(`${family}: handshakes that the client never finishes cost no credit`, { skip: NO_EBPF }, (t) => {
     const { send, reply, redirect, state, counts } = host(t, family);
     redirect(80);
     for (let port = 1; port <= 1_000; port++) {
@@ -188,7 +201,9 @@ for (const family of ['v4', 'v6'] as const) {
   });
 
   for (const [source, from] of Object.entries({ 'the VIP': vip, 'a local pod': stranger }))
-    test(`${family}: a FIN or RST from ${source} removes its connection, and no other`, (t) => {
+    test(`${family}: a FIN or RST from ${source} removes its connection, and no other`, {
+      skip: NO_EBPF,
+    }, (t) => {
       const { open, send, reply, redirect, state, counts, sizeOf } = host(t, family);
       state.apply({ movedVips: [] });
       redirect(80);
@@ -209,7 +224,7 @@ for (const family of ['v4', 'v6'] as const) {
       assert.equal(sizeOf('clients'), 0);
     });
 
-  test(`${family}: an ICMP error about the path MTU follows its connection`, (t) => {
+  test(`${family}: an ICMP error about the path MTU follows its connection`, { skip: NO_EBPF }, (t) => {
     const { open, redirect, tooBig, state } = host(t, family);
     open(1);
     redirect(80);
@@ -222,13 +237,13 @@ for (const family of ['v4', 'v6'] as const) {
   });
 }
 
-test('an IPv6 address with the bytes of an IPv4 VIP is not that VIP', (t) => {
+test('an IPv6 address with the bytes of an IPv4 VIP is not that VIP', { skip: NO_EBPF }, (t) => {
   const { send } = host(t, 'v4');
   for (const to of ['c000:2c8::', '::ffff:c000:2c8'] as Ip[])
     assert.equal(send(1, ACK, { from: ADDRESSES.v6.client, to }), 'cilium');
 });
 
-test('IPv4 packets with options, and fragments, follow their connection', (t) => {
+test('IPv4 packets with options, and fragments, follow their connection', { skip: NO_EBPF }, (t) => {
   const { open, send } = host(t, 'v4');
   open(1);
   assert.deepEqual([send(1, ACK, { optionWords: 2 }), send(2, ACK, { optionWords: 2 })], ['cilium', 'stack']);
@@ -240,7 +255,9 @@ test('IPv4 packets with options, and fragments, follow their connection', (t) =>
   assert.equal(send(2, ACK, { fragment: 100, id: 8 }), 'cilium');
 });
 
-test("another host's connection is forwarded although this host has had one with the same ports", (t) => {
+test("another host's connection is forwarded although this host has had one with the same ports", {
+  skip: NO_EBPF,
+}, (t) => {
   const { open, send } = host(t, 'v4');
   open(1);
   send(1, FIN | ACK);
@@ -250,7 +267,7 @@ test("another host's connection is forwarded although this host has had one with
   assert.equal(send(2, ACK), 'cilium', 'a stray packet does not replace an open connection');
 });
 
-test("the RST that answers a pod's challenge ACK takes the path of the SYN", (t) => {
+test("the RST that answers a pod's challenge ACK takes the path of the SYN", { skip: NO_EBPF }, (t) => {
   const { send, open, redirect } = host(t, 'v4');
   send(1, FIN | ACK, { offset: FAR });
   assert.deepEqual([send(1, SYN), send(1, RST, { offset: FAR })], ['cilium', 'cilium']);
@@ -258,14 +275,14 @@ test("the RST that answers a pod's challenge ACK takes the path of the SYN", (t)
   assert.deepEqual([send(2, SYN), send(2, RST, { offset: FAR }), open(2)], ['stack', 'stack', 'stack stack']);
 });
 
-test('a retransmitted SYN tries the other path while a node is dead', (t) => {
+test('a retransmitted SYN tries the other path while a node is dead', { skip: NO_EBPF }, (t) => {
   const { send, redirect } = host(t, 'v4');
   send(1, SYN);
   redirect(80);
   assert.deepEqual([send(1, SYN), send(1, SYN), send(1, ACK)], ['stack', 'cilium', 'cilium']);
 });
 
-test('the gate stops redirecting to a port whose SYNs get no answer', (t) => {
+test('the gate stops redirecting to a port whose SYNs get no answer', { skip: NO_EBPF }, (t) => {
   const { open, send, redirect, state } = host(t, 'v4');
   const redirected = (firstPort: number) =>
     Array.from({ length: 500 }, (_, at) => send(firstPort + at, SYN)).filter((to) => to === 'stack').length;
@@ -278,7 +295,7 @@ test('the gate stops redirecting to a port whose SYNs get no answer', (t) => {
   assert.deepEqual([state.unansweredVips, redirected(3_000)], [[], 257]);
 });
 
-test('an answer earns credit only once', (t) => {
+test('an answer earns credit only once', { skip: NO_EBPF }, (t) => {
   const { send, reply, redirect } = host(t, 'v4');
   redirect(80);
   send(1, SYN);
@@ -287,7 +304,9 @@ test('an answer earns credit only once', (t) => {
   assert.equal(Array.from({ length: 50 }, (_, at) => send(2 + at, SYN)).indexOf('cilium'), 9);
 });
 
-test('without credit, a SYN that got no answer through Cilium is redirected, and its answer restores the credit', (t) => {
+test('without credit, a SYN that got no answer through Cilium is redirected, and its answer restores the credit', {
+  skip: NO_EBPF,
+}, (t) => {
   const gate = host(t, 'v4');
   gate.redirect(80);
   flood(gate, 100, SYN);
@@ -297,7 +316,9 @@ test('without credit, a SYN that got no answer through Cilium is redirected, and
   assert.deepEqual([gate.send(2, SYN), gate.open(2), gate.open(3)], ['cilium', 'stack stack', 'stack stack']);
 });
 
-test('a forward chain that rejects gets ever fewer trials, and redirects resume when it accepts', (t) => {
+test('a forward chain that rejects gets ever fewer trials, and redirects resume when it accepts', {
+  skip: NO_EBPF,
+}, (t) => {
   const gate = host(t, 'v4');
   const tick = (second: number) => {
     gate.state.setTime(START_S + second);
@@ -321,7 +342,7 @@ test('a forward chain that rejects gets ever fewer trials, and redirects resume 
   );
 });
 
-test('the gate stops redirecting if only the local half of the pods answers', (t) => {
+test('the gate stops redirecting if only the local half of the pods answers', { skip: NO_EBPF }, (t) => {
   const { open, send, redirect } = host(t, 'v4');
   redirect(80);
   const lost = Array.from({ length: 100 }, (_, at) => [open(1_000 + at), send(2_000 + at, SYN)]).filter(
@@ -330,7 +351,7 @@ test('the gate stops redirecting if only the local half of the pods answers', (t
   assert.equal(lost.length, 11);
 });
 
-test('floods of SYNs and of ACKs change the path of no established connection', (t) => {
+test('floods of SYNs and of ACKs change the path of no established connection', { skip: NO_EBPF }, (t) => {
   const gate = host(t, 'v4');
   gate.open(1);
   gate.redirect(80);
@@ -345,7 +366,9 @@ test('floods of SYNs and of ACKs change the path of no established connection', 
   assert.equal(gate.send(2, ACK), 'stack');
 });
 
-test('after a connection has not fitted into the map, unknown packets go to Cilium until it would have expired', (t) => {
+test('after a connection has not fitted into the map, unknown packets go to Cilium until it would have expired', {
+  skip: NO_EBPF,
+}, (t) => {
   const gate = host(t, 'v4');
   gate.send(1, ACK);
   flood(gate, MAX_ESTABLISHED, SYN, ACK);
@@ -365,7 +388,7 @@ test('after a connection has not fitted into the map, unknown packets go to Cili
   );
 });
 
-test('a port counts as fully known once all older connections would have expired', (t) => {
+test('a port counts as fully known once all older connections would have expired', { skip: NO_EBPF }, (t) => {
   const held = { isHeld: true, owner: 'self' } as const;
   const { state, track, send } = host(t, 'v4', held);
   state.setTime(START_S + MAX_IDLE_S + 1);
@@ -373,7 +396,7 @@ test('a port counts as fully known once all older connections would have expired
   assert.equal(send(1, ACK, { ttl: MAX_FORWARDED_TTL }), 'stack');
 });
 
-test('a list of ports removes the others only if it is complete', (t) => {
+test('a list of ports removes the others only if it is complete', { skip: NO_EBPF }, (t) => {
   const { state, send } = host(t, 'v4');
   state.apply({ tracked: { services: [], isComplete: false } });
   assert.equal(send(1, ACK), 'stack');
@@ -381,7 +404,9 @@ test('a list of ports removes the others only if it is complete', (t) => {
   assert.equal(send(1, ACK), 'cilium');
 });
 
-test('count() finds the connections that a drain waits for, and those that depend on the gate', (t) => {
+test('count() finds the connections that a drain waits for, and those that depend on the gate', {
+  skip: NO_EBPF,
+}, (t) => {
   const { state, open, send, redirect, counts } = host(t, 'v6');
   open(1);
   send(2, ACK);
@@ -396,7 +421,9 @@ test('count() finds the connections that a drain waits for, and those that depen
   assert.deepEqual(counts(), { served: 1, dependent: 1 });
 });
 
-test('for a while after a VIP has arrived, connections that have not sent a packet may depend on the gate', (t) => {
+test('for a while after a VIP has arrived, connections that have not sent a packet may depend on the gate', {
+  skip: NO_EBPF,
+}, (t) => {
   const { state, track, counts } = host(t, 'v4', { owner: 'other' });
   assert.equal(counts().dependent, 0);
   track({ owner: 'self', arrivedAtS: START_S });
@@ -407,7 +434,9 @@ test('for a while after a VIP has arrived, connections that have not sent a pack
   assert.equal(counts().dependent, 0);
 });
 
-test('a drain waits for a half-closed connection while it sends packets, but not for a closed one', (t) => {
+test('a drain waits for a half-closed connection while it sends packets, but not for a closed one', {
+  skip: NO_EBPF,
+}, (t) => {
   const { state, open, send, counts } = host(t, 'v4');
   for (const port of [1, 2]) {
     open(port);

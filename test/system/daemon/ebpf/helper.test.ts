@@ -11,10 +11,10 @@ import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { bpf, EbpfMap } from '../../../../src/sys/ebpf.ts';
 import { createShelf, readShelf, writeShelf } from '../../../../src/sys/sockets/descriptor-shelf.ts';
 import { DEFAULT_AGENT_SETTINGS } from '../../../support/stand-ins/cilium-agent.ts';
-import { NIC } from './packets.ts';
+import { NIC, NO_EBPF } from './packets.ts';
 
 assert.ok(
-  process.env['LBD_OWN_NETWORK'],
+  NO_EBPF || process.env['LBD_OWN_NETWORK'],
   'run this file with "make test ONLY=…", which gives it a network namespace',
 );
 
@@ -81,7 +81,9 @@ function sizeOf(shelf: number, name: keyof typeof MAP_SPECS): number | undefined
   );
 }
 
-test("the next helper replaces the program, and keeps the maps and the agent's last answer, but no redirect", async (t) => {
+test("the next helper replaces the program, and keeps the maps and the agent's last answer, but no redirect", {
+  skip: NO_EBPF,
+}, async (t) => {
   const shelf = newShelf(t);
   await serve(helperOn(shelf), {
     nics: [NIC],
@@ -97,7 +99,9 @@ test("the next helper replaces the program, and keeps the maps and the agent's l
   assert.deepEqual([attachedPrograms(), readShelf(shelf)?.fds], [[], []]);
 });
 
-test("without the key in the host's files, the helper neither loads a program nor queries the agent", async (t) => {
+test("without the key in the host's files, the helper neither loads a program nor queries the agent", {
+  skip: NO_EBPF,
+}, async (t) => {
   const shelf = newShelf(t);
   const report = await serve(
     helperOn(shelf, { whyForbidden: () => 'no key', queryAgent: () => assert.fail() }),
@@ -105,7 +109,9 @@ test("without the key in the host's files, the helper neither loads a program no
   assert.deepEqual([report.error, attachedPrograms(), readShelf(shelf)?.fds], ['no key', [], []]);
 });
 
-test('an upgrade from 0.4.0 keeps its eight maps, and adds the program for replies', async (t) => {
+test('an upgrade from 0.4.0 keeps its eight maps, and adds the program for replies', {
+  skip: NO_EBPF,
+}, async (t) => {
   const shelf = newShelf(t);
   await serve(helperOn(shelf));
   withShelved(shelf, (link, maps) => {
@@ -123,7 +129,7 @@ test('an upgrade from 0.4.0 keeps its eight maps, and adds the program for repli
   }
 });
 
-test('the shelf has room for the maps and both links of every NIC', (t) => {
+test('the shelf has room for the maps and both links of every NIC', { skip: NO_EBPF }, (t) => {
   const shelf = newShelf(t);
   const { fd } = EbpfMap.create(MAP_SPECS.clocks);
   const count = 2 * MAX_NICS + Object.keys(MAP_SPECS).length;
@@ -135,7 +141,7 @@ test('the shelf has room for the maps and both links of every NIC', (t) => {
   );
 });
 
-test('maps with another layout are replaced', async (t) => {
+test('maps with another layout are replaced', { skip: NO_EBPF }, async (t) => {
   const shelf = newShelf(t);
   await serve(helperOn(shelf));
   const other = EbpfMap.create({ ...MAP_SPECS.clocks, valueBytes: 64 });
@@ -147,7 +153,7 @@ test('maps with another layout are replaced', async (t) => {
   assert.deepEqual([attachedPrograms().length, sizeOf(shelf, 'clocks')], [1, 2]);
 });
 
-test('a link that another program has detached is restored, with new maps', async (t) => {
+test('a link that another program has detached is restored, with new maps', { skip: NO_EBPF }, async (t) => {
   const shelf = newShelf(t);
   await serve(helperOn(shelf), { nics: [NIC], movedVips: [{ ip: VIP, ifIndex: NIC }] });
   withShelved(shelf, (link) => bpf(BPF_LINK_DETACH, { 0: link }));
@@ -156,7 +162,7 @@ test('a link that another program has detached is restored, with new maps', asyn
   assert.deepEqual([attachedPrograms().length, sizeOf(shelf, 'movedVips')], [1, 0]);
 });
 
-test('a failure is reported, and the next attempt waits', async (t) => {
+test('a failure is reported, and the next attempt waits', { skip: NO_EBPF }, async (t) => {
   let nowS = 1;
   const helper = helperOn(newShelf(t), { nowS: () => nowS });
   await helper.pollAgent();
@@ -167,7 +173,9 @@ test('a failure is reported, and the next attempt waits', async (t) => {
   assert.deepEqual([nics, error], [[NIC], undefined]);
 });
 
-test("while the agent is down, the next helper knows Envoy's Services, unless there are too many", async (t) => {
+test("while the agent is down, the next helper knows Envoy's Services, unless there are too many", {
+  skip: NO_EBPF,
+}, async (t) => {
   const shelf = newShelf(t);
   const inherited = async (envoyServices: readonly string[]) => {
     await serve(

@@ -96,3 +96,5 @@ export function loadGate(t: TestContext) {
     lastMark: () => context.readUInt32LE(8),
   };
 }
+
+export const NO_EBPF: string | false = process.getuid?.() !== 0 && 'needs real root, to load eBPF programs';

@@ -88,7 +88,9 @@ describe('receiving', () => {
     assert.ok(links.length >= 1, 'at least the loopback');
   });
 
-  it('onError() reports ENOBUFS when the netlink queue overflows, and later datagrams still arrive', async () => {
+  it('onError() reports ENOBUFS when the netlink queue overflows, and later datagrams still arrive', {
+    skip: process.getuid?.() !== 0 && 'needs root, to join a netlink group',
+  }, async () => {
     const receiver = new RawSocket(AF_NETLINK, SOCK_RAW, NETLINK_USERSOCK);
     receiver.setOption(SOL_SOCKET, SO_RCVBUF, 2048);
     receiver.bind(sockaddrNetlink());
