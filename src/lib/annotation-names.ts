@@ -57,6 +57,7 @@ export function misplacedAnnotation(
 ): MisplacedAnnotation | undefined {
   const missingAnnotation = (name: string) => {
     const meant = meantAnnotation(name);
+    if (meant === undefined) return undefined;
     const annotation = Object.values(ANNOTATIONS).find((each) => each.name === meant);
     return annotation && findAnnotation(service, annotation, compat) === undefined ? meant : undefined;
   };
