@@ -18,8 +18,11 @@ import { elementsOf, ownersFrom, type VipElements } from './vip-elements.ts';
 
 export type MapChanges = { readonly removed: readonly MapElement[]; readonly added: readonly MapElement[] };
 
-/** Whether a member can pass packets on to earlier owners. `stopped`: lbd is gone. `restarted`: lbd is back, without its old rules. */
-type RulesState = 'kept' | 'leaving' | 'stopped' | 'restarted';
+/**
+ * Whether a member can pass packets on to earlier owners. `stopped`: lbd is gone. `restarted`: lbd is back, without its old rules.
+ * `rejoined`: it has taken a VIP since, but gossip still says `restarted`, because a member's facts spread more slowly than its claims.
+ */
+type RulesState = 'kept' | 'leaving' | 'stopped' | 'restarted' | 'rejoined';
 
 export type ElectionState = { readonly peers: Peers; readonly claims: readonly Claim[] };
 
@@ -61,7 +64,7 @@ export class FormerHosts {
   readonly #pendingOwners = new Map<Ip, MemberName[]>();
   /** VIPs whose owner has no known next hop yet. At startup, gossip may name an owner before it lists that member. */
   readonly #unresolvedVips = new Set<Ip>();
-  #rulesByMember: ReadonlyMap<MemberName, RulesState> = new Map();
+  #rulesByMember = new Map<MemberName, RulesState>();
   #knowsOwnHistory = false;
   /** The VIPs that this host may have owned before lbd restarted. Undefined while waiting for gossip to list the VIPs. */
   #possiblyOwnedVips: ReadonlySet<Ip> | undefined = new Set();
@@ -252,7 +255,8 @@ export class FormerHosts {
     if (gossiped === undefined) return member.state === 'left' ? 'stopped' : 'kept';
     if (member.liveness !== 'runs') return 'stopped';
     if (gossiped === 'leaving') return 'leaving';
-    return gossiped === 'ended' ? 'stopped' : 'restarted';
+    if (gossiped === 'ended') return 'stopped';
+    return this.#rulesByMember.get(member.name) === 'rejoined' ? 'rejoined' : 'restarted';
   }
 
   #rulesAt(host: OwnerHost): RulesState {
@@ -304,6 +308,8 @@ export class FormerHosts {
 
   #recordOwner(ip: Ip, name: MemberName, now: Instant): void {
     const host = this.#ownerIpOf(ip, name);
+    if (this.#rulesByMember.get(name) === 'restarted' && this.#ownerHistory.ownersOf(ip, now)[0] !== host)
+      this.#rulesByMember.set(name, 'rejoined');
     if (host === undefined) this.#unresolvedVips.add(ip);
     else this.#ownerHistory.recordOwner(ip, host, now, name);
     this.#knowsOwnHistory ||= host === 'here';

@@ -272,6 +272,24 @@ test('a host that has rebooted rejoins the order when it owns the VIP again', ()
   assert.deepEqual(cluster.wayOf(undefined), [H4, H2, H3, H1]);
 });
 
+test('a host keeps its position if its first VIP moves on before gossip has withdrawn that its rules are new', () => {
+  const cluster = afterMoves([H1]);
+  cluster.start(H2);
+  cluster.own(H2);
+  cluster.own(H3);
+  cluster.gossip(H2, undefined);
+  assert.deepEqual(cluster.wayOf(undefined), [H3, H2, H1]);
+  cluster.start(H2);
+  assert.deepEqual(cluster.wayOf(undefined), [H3, H1, H2], 'after its next reboot');
+});
+
+test('a host that learns late of a failover and of the reboot behind it searches the rebooted host last', () => {
+  const cluster = afterMoves([H1, H2]);
+  cluster.gossip(H2, 'new');
+  cluster.own(H3);
+  assert.equal(cluster.elements.get(H3)?.get('last-host')?.host, ipOf(H1));
+});
+
 test("an owner's connections survive any series of clean reboots of the other hosts", () => {
   const others = [H2, H3, H4];
   const extend = (series: readonly MemberName[]) => others.map((host) => [...series, host]);
