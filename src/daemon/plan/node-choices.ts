@@ -1,8 +1,8 @@
 /** Combines the node selectors of a pool with those of the Services that use a VIP. Pure. */
 
 import type { PoolRules } from '../../config/types.ts';
-import type { Peer, Peers } from '../../election/peers.ts';
-import type { NodeChoice, NodeSelector } from '../../election/types.ts';
+import type { Peers } from '../../election/peers.ts';
+import type { Member, NodeChoice, NodeSelector } from '../../election/types.ts';
 import { STRAY_COMMAS_CAPABILITY } from '../../election/wire/capability.ts';
 import { decidingServices } from '../../ipam/deciding-services.ts';
 import type { Service } from '../../kube/types.ts';
@@ -54,8 +54,8 @@ export function hasStraySeparator(service: Service, annotation: Annotation<reado
 }
 
 /** A host that ignores selectors with stray commas. Hosts that are down count too, or each restart of one would move VIPs. */
-export function strictHostOf({ all }: Peers): Peer | undefined {
-  return all.find(({ meta }) => meta.capability < STRAY_COMMAS_CAPABILITY);
+export function strictHostOf({ remembered }: Peers): Member | undefined {
+  return remembered.find(({ meta }) => meta.capability < STRAY_COMMAS_CAPABILITY);
 }
 
 export function hasNodeSelectors({ annotations }: Service): boolean {

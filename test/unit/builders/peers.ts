@@ -17,6 +17,7 @@ export function peersOver(
       members,
       member: (name) => members().get(name),
       failure,
+      membersToSave: () => [...members().values()].filter(({ name }) => name !== self),
     },
     isStartupOver: () => true,
     keyMismatchOf: undefined,

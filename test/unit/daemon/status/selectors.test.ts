@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { SelectorController } from '../../../../src/daemon/controllers/selector-controller.ts';
-import { nodeChoice } from '../../../../src/daemon/plan/node-choices.ts';
+import { nodeChoice, strictHostOf } from '../../../../src/daemon/plan/node-choices.ts';
 import { WITHOUT_GOSSIP } from '../../../../src/election/peers.ts';
 import { ANNOUNCED, type Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -184,6 +184,14 @@ test('status names a selector that is ignored for its stray comma while a host r
     'warning node-selector: default/stray: lbd ignores lbd.io/node-selector while h2 has lbd 0.5; remove the stray comma or semicolon',
   ]);
   assert.deepEqual(beside(4), []);
+});
+
+test('a stopped host with 0.5 counts from the moment that this host restarts', () => {
+  const stopped = { name: 'h2', state: 'left', meta: { capability: 3 } } as const;
+  const restored = buildElection({ members: [stopped] }).persistentState();
+  const { peers } = buildElection({ restored, isStartupOver: false });
+  assert.equal(peers.get('h2'), undefined);
+  assert.equal(strictHostOf(peers)?.name, 'h2');
 });
 
 test('the removal of the last host with 0.5 starts a reconciliation', () => {
