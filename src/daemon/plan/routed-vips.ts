@@ -18,7 +18,7 @@ import {
   OUTAGE_TEXTS,
   preferenceText,
 } from '../../election/ownership/ineligibility-messages.ts';
-import { MAX_TEST_WAIT_MS } from '../../election/ownership/move-gate.ts';
+import { MAX_TEST_WAIT_MS, type Objection } from '../../election/ownership/move-gate.ts';
 import { hasPreferences } from '../../election/ownership/node-choice.ts';
 import type { MemberName, Wanted, WantedVip } from '../../election/types.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
@@ -59,6 +59,9 @@ export type RoutedInputs = {
 
 const PREFERRED_HOST_REASON =
   'this host: a preferred host serves it, and the labels of Nodes are not known yet';
+
+/** Flaws that keep a VIP from returning to a host, but are no reason to withdraw one that it serves. */
+const MAY_STILL_FORWARD: ReadonlySet<Objection> = new Set(['node-not-ready', 'kube-proxy-down']);
 
 /** Decides whether this host serves a routed VIP. While an input is unknown, it neither adds nor removes the VIP (safety rule 10). */
 export function placeRoutedVip(
@@ -157,7 +160,7 @@ function refusalOf(ineligibility: Ineligibility | undefined, target: VipConstrai
 function holdBackOf(
   target: VipConstraints,
   isHeld: boolean,
-  { hosts, isTested, ownFacts = {} }: RoutedInputs,
+  { hosts, isTested, ownFacts = {}, whyModeUnknown }: RoutedInputs,
 ) {
   const { self } = hosts.snapshot;
   const holdBack = (heldBack: 'waits' | 'refused', why: string) => ({
@@ -166,16 +169,21 @@ function holdBackOf(
   });
   const family = familyOf(target.ip);
   const isFailback = hosts.fallbackHosts(target).length > 0;
+  const isServing = hosts.gossipsServing({ ...self, facts: ownFacts }, target);
   // The VIP may still be here from before a failure of the BGP sessions or of lbd.
   if (isFailback) {
     const refusal = hosts.objectionToFailback(target);
-    if (refusal?.host === self) return holdBack('refused', hosts.refusalText(refusal, target));
+    // Standbys confirm node selectors, not VIPs. One that serves only a `Local` Service without a pod here looks like a fallback too.
+    const isEstablished = isHeld && isServing && whyModeUnknown[family] === undefined;
+    const isTolerated = isEstablished && refusal !== undefined && MAY_STILL_FORWARD.has(refusal.objection);
+    if (refusal?.host === self && !isTolerated)
+      return holdBack('refused', hosts.refusalText(refusal, target));
     // Through a short failure, a router may retain the route (graceful restart). A new session without the route would withdraw it.
     const isDown = isHeld ? self.facts.outage === 'no-router' : hosts.reachOf(self, target) === 'down';
     if (isDown) return holdBack('waits', 'no router would get its route now');
   }
   // Holding a new VIP back would tell the standbys that this host no longer serves the others with the same selectors.
-  if (hosts.gossipsServing({ ...self, facts: ownFacts }, target)) return undefined;
+  if (isServing) return undefined;
   if (isHeld) {
     // The test runs beside the route. If it fails, the gate above removes the VIP.
     if (isFailback) isTested?.(family, Number.POSITIVE_INFINITY);

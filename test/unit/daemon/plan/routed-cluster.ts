@@ -11,7 +11,7 @@ import type { Facts, OwnFacts } from '../../../../src/election/facts/facts.ts';
 import { UNKNOWN_HOST_FACTS } from '../../../../src/election/facts/health.ts';
 import { LABEL_CHANGE_DELAY_MS } from '../../../../src/election/ownership/failback.ts';
 import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
-import type { Service } from '../../../../src/kube/types.ts';
+import type { EndpointSlice, Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Labels, LabelsByName } from '../../../../src/lib/label-selector.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
@@ -78,6 +78,7 @@ export class Cluster {
   service = service('web');
   /** Further Services, each with a routed VIP of the same pool. */
   others: readonly Service[] = [];
+  endpointSlices: ReadonlyMap<string, EndpointSlice> = new Map();
   yielding: ReadonlyMap<string, string> = new Map();
   notReady: ReadonlySet<string> = new Set();
   rules: ClassSources['rules'] = [];
@@ -146,7 +147,7 @@ export class Cluster {
     const common = { desired, services: new Map(all.map((each) => [each.key, each])), endpointsSynced: true };
     const wanted = eligibleNodesOf({
       ...common,
-      endpointSlices: new Map(),
+      endpointSlices: this.endpointSlices,
       nodes: new Map(),
       labels: host.labels,
       poolOf: () => host.pool,

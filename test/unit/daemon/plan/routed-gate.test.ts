@@ -2,6 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { takenOverSince } from '../../../../src/daemon/plan/vip-plan.ts';
 import { MAX_TEST_WAIT_MS } from '../../../../src/election/ownership/move-gate.ts';
+import { service } from '../../ipam/fixtures.ts';
+import { slice } from '../features/dead-nodes/cluster-view.ts';
 import { Cluster, FAST, labelled, TEST_MS } from './routed-cluster.ts';
 
 /** A routed VIP that works moves only to a host that is no worse. Host a is preferred, or the only one without a label. */
@@ -103,6 +105,17 @@ for (const [flaw, [set, reason]] of Object.entries(FLAWS))
       set(cluster, true);
       assert.deepEqual(cluster.run(30_000), ['a']);
     });
+  });
+
+for (const flaw of ['is not ready', 'has lost kube-proxy'])
+  test(`a preferred host that ${flaw} keeps its VIP while a standby serves a Local Service of the same pool`, () => {
+    const cluster = clusterOf();
+    cluster.others = [service('local', { externalTrafficPolicy: 'Local' })];
+    cluster.endpointSlices = new Map([['default/local', slice('local', { '10.244.2.2': 'b' })]]);
+    assert.equal(cluster.settle(), 'a');
+    assert.equal(cluster.b.plan?.addresses[1]?.placement, 'here');
+    FLAWS[flaw]?.[0](cluster, true);
+    assert.deepEqual(cluster.run(30_000), ['a']);
   });
 
 test('a preferred host that returns advertises only after its test', () => {
