@@ -29,8 +29,8 @@ function linksOf(path: string, text: string): readonly { file: string; anchor: s
 
 /** A sentence that marks its links as optional reading. */
 const BACKGROUND = /For\s+background\b.*?\.\s/gs;
-/** These are for contributors, or describe how something was measured. */
-const MAY_CITE_INTERNALS = ['docs/architecture.md', 'docs/reference/benchmarks.md'];
+/** These are for contributors. */
+const MAY_CITE_INTERNALS = ['docs/architecture.md'];
 /** Any page may link to the index. */
 const OPEN_INTERNALS = ['docs/internals/README.md'];
 
