@@ -143,7 +143,16 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
     };
   },
   'sysctls.json': ({ directory }) => Object.fromEntries(loadOriginalSysctls(directory)),
-  'trials.json': ({ directory }) => ({ owners: new TestRecord(directory, logger).owners }),
+  'trials.json': ({ directory }) => {
+    const { owners, vips } = new TestRecord(directory, logger, () => NOW, times);
+    const rows = Array.from(vips, ([ip, { tenant, ports, endedAt }]) => [
+      ip,
+      tenant,
+      ports[0]?.port ?? null,
+      endedAt ?? null,
+    ]);
+    return { owners, vips: rows };
+  },
   'run/bgp.json': ({ directory }) =>
     JSON.parse(formatRestartState(parseRestartState(readFileSync(join(directory, 'run/bgp.json'), 'utf8')))),
   'run/failed-start.json': async ({ directory, t }) => {
@@ -168,7 +177,16 @@ function documentOf(directory: string, name: string): Stored {
   return JSON.parse(readFileSync(join(directory, name), 'utf8'));
 }
 
-for (const release of ['04aa40e', 'f07af1c8', '4329bb10', '402ed018', 'f5d1820a', 'db2e50f3', '360264b0']) {
+for (const release of [
+  '04aa40e',
+  'f07af1c8',
+  '4329bb10',
+  '402ed018',
+  'f5d1820a',
+  'db2e50f3',
+  '360264b0',
+  '1bcce234',
+]) {
   describe(`the state of the release ${release}`, () => {
     const fixture = join(FIXTURES, `state-${release}`);
     const names = globSync('**/*.json', { cwd: fixture }).sort();
