@@ -247,6 +247,7 @@ export class ForwardingWatch {
       this.#publish();
     });
     await Promise.all([...rounds, this.#witness.answer(found.listed?.requested ?? [], this.#options, now())]);
+    if (this.#witness.isUndecided) this.#lookAt = now();
   }
 
   #findTargets(witnessed: readonly Peer[]): Promise<Targets> {

@@ -1,6 +1,6 @@
 /**
  * A failed connection does not show whether the host or the pod is at fault. So a host in doubt gossips the pods that it cannot reach.
- * A few proven hosts, its witnesses, connect to the same pods, and gossip those that accept.
+ * A few proven hosts, its witnesses, connect to the same pods, and gossip those that accept reliably.
  */
 
 import { type Facts, SETS } from '../../../election/facts/facts.ts';
@@ -13,6 +13,10 @@ import { type Network, probe, sampleOf } from './probes.ts';
 import { MAX_PAUSE_MS } from './verdict.ts';
 
 export const MAX_WITNESSES = 3;
+/** An overloaded pod accepts some SYNs and drops others. So a pod counts as reached only after this many connections in a row. */
+export const CONNECTIONS_TO_REACH = 3;
+/** The least time between these connections, because a full accept queue drains in bursts. They follow the polls, a second apart. */
+const REPEAT_AFTER_MS = 500;
 
 /** A live member. */
 export type Peer = { readonly name: string; readonly node: string; readonly facts: Facts };
@@ -39,15 +43,24 @@ export function witnessedPeers(self: string, peers: readonly Peer[], family: Fam
   });
 }
 
-/** This host's work as a witness. However many hosts ask for a pod, it connects once, and again when the result has expired. */
+/** `successes` counts the connections that the pod has accepted in a row. */
+type PodResult = { readonly successes: number; readonly expiresAt: Instant };
+
+/** This host's work as a witness. It keeps one result for each pod, however many hosts ask for it. */
 export class Witness {
   /** Oldest first. */
-  readonly #results = new Map<string, { readonly isReached: boolean; readonly expiresAt: Instant }>();
+  readonly #results = new Map<string, PodResult>();
 
   /** The newest come first, because older ones have had their effect. */
   get reachedPods(): readonly string[] {
-    const reached = [...this.#results].flatMap(([subject, { isReached }]) => (isReached ? subject : []));
-    return reached.reverse().slice(0, SETS.reachedPods.max);
+    const reached = [...this.#results].filter(([, { successes }]) => successes >= CONNECTIONS_TO_REACH);
+    const subjects = reached.map(([subject]) => subject);
+    return subjects.reverse().slice(0, SETS.reachedPods.max);
+  }
+
+  /** Whether some pod needs another connection, so that `answer()` should be called at the next poll. */
+  get isUndecided(): boolean {
+    return this.#results.values().some(({ successes }) => needsRepeat(successes));
   }
 
   async answer(requested: readonly ProbeTarget[], network: Network, now: Instant): Promise<void> {
@@ -56,8 +69,15 @@ export class Witness {
     const isDue = (pod: ProbeTarget) => now >= (this.#results.get(subjectOf(pod))?.expiresAt ?? now);
     const pods = sampleOf(requested.filter(isDue));
     const { reached } = await probe(pods, network);
-    const expiresAt = after(now, MAX_PAUSE_MS);
-    for (const pod of pods)
-      this.#results.set(subjectOf(pod), { isReached: reached.includes(pod), expiresAt });
+    for (const pod of pods) {
+      const subject = subjectOf(pod);
+      const successes = reached.includes(pod) ? (this.#results.get(subject)?.successes ?? 0) + 1 : 0;
+      const expiresAt = after(now, needsRepeat(successes) ? REPEAT_AFTER_MS : MAX_PAUSE_MS);
+      this.#results.set(subject, { successes, expiresAt });
+    }
   }
+}
+
+function needsRepeat(successes: number): boolean {
+  return successes > 0 && successes < CONNECTIONS_TO_REACH;
 }

@@ -32,6 +32,8 @@ export type Pod = {
   health: 'healthy' | 'crashed' | 'isolated';
   /** The host that a NetworkPolicy shuts out. */
   refuses?: number;
+  /** Set for an overloaded pod. Called for each SYN that arrives from this host. */
+  hasRoomFor?: (host: number) => boolean;
 };
 
 const HEALTHY = {
@@ -85,6 +87,10 @@ export class ForwardingCluster {
     t.mock.timers.enable({ apis: ['setTimeout'] });
     this.hosts = Array.from({ length: hostCount }, () => ({ ...HEALTHY, ...all }));
     for (const index of this.hosts.keys()) this.restart(index);
+  }
+
+  get nowMs(): number {
+    return this.#nowMs;
   }
 
   watch(index: number): ForwardingWatch {
@@ -239,7 +245,7 @@ export class ForwardingCluster {
     const pod = this.pods.find(
       (each) => (port === NODE_PORT ? host.hasRules : each.ip === ip) && isReachable(each),
     );
-    if (pod === undefined) return 'failed';
+    if (pod === undefined || pod.hasRoomFor?.(this.hosts.indexOf(host)) === false) return 'failed';
     if (pod.protocol === 'UDP') return 'refused';
     this.accepted.push(pod.namespace);
     return 'accepted';

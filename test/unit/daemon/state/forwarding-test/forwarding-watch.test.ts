@@ -8,7 +8,7 @@ import {
   MAX_PAUSE_MS,
   RECOVERY_DAMPING,
 } from '../../../../../src/daemon/state/forwarding-test/verdict.ts';
-import { MAX_WITNESSES } from '../../../../../src/daemon/state/forwarding-test/witness.ts';
+import { CONNECTIONS_TO_REACH, MAX_WITNESSES } from '../../../../../src/daemon/state/forwarding-test/witness.ts';
 import { ForwardingCluster, type HostModel } from './forwarding-cluster.ts';
 
 /** In virtual time. A layer 2 VIP moves 5 s later. */
@@ -290,6 +290,55 @@ describe('pods that refuse one host', () => {
   });
 });
 
+describe('an overloaded pod', () => {
+  /** Host 0 has the pod of kube-system, so its only target is the overloaded pod. The last host is its witness. */
+  async function overloaded(t: TestContext, hosts: number, hasRoomFor: (host: number) => boolean) {
+    const cluster = new ForwardingCluster(t, hosts);
+    const [pod = assert.fail()] = cluster.addPods([1]);
+    cluster.addPods([0], 'kube-system');
+    await cluster.run(5);
+    pod.hasRoomFor = hasRoomFor;
+    cluster.set(0, { isReady: false });
+    return cluster;
+  }
+
+  for (const hosts of [2, 3]) {
+    for (const pattern of ['+', '++', '+-+-+-+', '++-++-++'])
+      test(`convicts no host if it accepts a witness's SYNs as in ${pattern}, with ${hosts} hosts`, async (t) => {
+        const answers = [...pattern];
+        const cluster = await overloaded(t, hosts, (host) => host === hosts - 1 && answers.shift() === '+');
+        assert.deepEqual([await cluster.run(300), cluster.problems.flat(), answers], [[], [], []]);
+      });
+
+    test(`convicts no host if it accepts all SYNs of a witness for a moment, with ${hosts} hosts`, async (t) => {
+      let luckyAtMs: number | undefined;
+      const cluster: ForwardingCluster = await overloaded(t, hosts, (host) => {
+        if (host === hosts - 1) luckyAtMs ??= cluster.nowMs;
+        return host === hosts - 1 && cluster.nowMs === luckyAtMs;
+      });
+      assert.deepEqual([await cluster.run(300), luckyAtMs !== undefined], [[], true]);
+    });
+
+    test(`hides a broken tunnel only while it is overloaded, with ${hosts} hosts`, async (t) => {
+      let hasRoom = false;
+      const cluster = await atRest(t, hosts, [1]);
+      for (const pod of cluster.pods) pod.hasRoomFor = () => hasRoom;
+      cluster.set(0, { isTunnelBroken: true, isReady: false });
+      assert.deepEqual(await cluster.run(60), []);
+      hasRoom = true;
+      assert.deepEqual(await cluster.run(2 * (MAX_PAUSE_MS / 1_000) + DETECTION_S), [0]);
+    });
+  }
+
+  test('does not hide a broken tunnel beside a healthy pod', async (t) => {
+    let syns = 0;
+    const cluster = await overloaded(t, 3, () => ++syns % 2 === 0);
+    cluster.addPods([1]);
+    cluster.set(0, { isTunnelBroken: true });
+    assert.deepEqual(await cluster.run(DETECTION_S), [0]);
+  });
+});
+
 describe('a test for a move', () => {
   const SILENT = { isTunnelBroken: true };
   const cases: readonly (readonly [string, number, readonly number[], Partial<HostModel>, string?])[] = [
@@ -432,7 +481,7 @@ test('among 100 hosts, a failure is found as quickly, and involves only a few', 
   cluster.set(0, { hasRoutes: false });
   assert.deepEqual(await cluster.run(DETECTION_S), [0]);
   await cluster.run(20);
-  assert.equal(cluster.accepted.length, MAX_WITNESSES * (cluster.pods.length + 1));
+  assert.equal(cluster.accepted.length, MAX_WITNESSES * (CONNECTIONS_TO_REACH * cluster.pods.length + 1));
   // The host gossips its failed round, its doubt and its failure.
   assert.equal(cluster.counts.gossipUpdates - gossipUpdates, MAX_WITNESSES + 3);
 });
