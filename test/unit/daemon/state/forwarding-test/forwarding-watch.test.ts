@@ -8,7 +8,10 @@ import {
   MAX_PAUSE_MS,
   RECOVERY_DAMPING,
 } from '../../../../../src/daemon/state/forwarding-test/verdict.ts';
-import { CONNECTIONS_TO_REACH, MAX_WITNESSES } from '../../../../../src/daemon/state/forwarding-test/witness.ts';
+import {
+  CONNECTIONS_TO_REACH,
+  MAX_WITNESSES,
+} from '../../../../../src/daemon/state/forwarding-test/witness.ts';
 import { ForwardingCluster, type HostModel } from './forwarding-cluster.ts';
 
 /** In virtual time. A layer 2 VIP moves 5 s later. */
@@ -336,6 +339,92 @@ describe('an overloaded pod', () => {
     cluster.addPods([1]);
     cluster.set(0, { isTunnelBroken: true });
     assert.deepEqual(await cluster.run(DETECTION_S), [0]);
+  });
+});
+
+describe('a NetworkPolicy that admits only UDP to a UDP pod', () => {
+  /** In virtual time: until the witnesses have had their say. */
+  const SETTLED_S = 15;
+
+  /** Host 0 has all pods but the UDP pod, which is therefore its only target. */
+  async function withUdpPod(t: TestContext, hosts: number, hasPolicy = true) {
+    const cluster = new ForwardingCluster(t, hosts);
+    cluster.addPods([0]);
+    cluster.addPods([0], 'kube-system');
+    const [pod = assert.fail()] = cluster.addPods([1], 'game', 'UDP');
+    await cluster.run(5);
+    if (hasPolicy) pod.health = 'isolated';
+    return cluster;
+  }
+
+  /** Asserts each second that a move from host 1 to host 0 meets this objection. */
+  async function assertObjection(cluster: ForwardingCluster, seconds: number, objection: string | undefined) {
+    for (let second = 0; second < seconds; second++, await cluster.run(1))
+      assert.equal(await cluster.objectionTo(1, 0), objection, `after ${second} s`);
+  }
+
+  for (const hosts of [2, 3, 20]) {
+    test(`stops no move to a healthy host, also after a restart of lbd, with ${hosts} hosts`, async (t) => {
+      const cluster = await withUdpPod(t, hosts);
+      for (const start of [() => cluster.objectionTo(1, 0), () => cluster.restart(0)]) {
+        await start();
+        assert.deepEqual(await cluster.run(SETTLED_S), []);
+        assert.deepEqual([cluster.watch(0).facts.lastTestV4, cluster.problems.flat()], [undefined, []]);
+        await assertObjection(cluster, 70, undefined);
+      }
+    });
+
+    test(`is not assumed of a host with a broken tunnel, with ${hosts} hosts`, async (t) => {
+      const cluster = await withUdpPod(t, hosts, false);
+      cluster.set(0, { isTunnelBroken: true });
+      await assertObjection(cluster, DETECTION_S / 2, 'pod-test-failed');
+      for (let second = 0; second < 70; second++, await cluster.run(1))
+        assert.equal(cluster.watch(0).facts.lastTestV4, 'own-pods-only');
+    });
+
+    test(`does not hide lost routes, nor their return, with ${hosts} hosts`, async (t) => {
+      const cluster = await withUdpPod(t, hosts);
+      await cluster.objectionTo(1, 0);
+      await cluster.run(SETTLED_S);
+      cluster.set(0, { hasRoutes: false });
+      await cluster.run(DETECTION_S);
+      assert.equal(cluster.watch(0).facts.lastTestV4, 'own-pods-only');
+      cluster.set(0, { hasRoutes: true });
+      await cluster.run(2 * SETTLED_S);
+      assert.deepEqual([cluster.states[0], await cluster.objectionTo(1, 0)], ['unknown', undefined]);
+    });
+  }
+
+  for (const hosts of [2, 3])
+    test(`does not hide a tunnel that is broken when the test begins, with ${hosts} hosts`, async (t) => {
+      const cluster = await withUdpPod(t, hosts);
+      cluster.set(0, { isTunnelBroken: true });
+      await assertObjection(cluster, 70, 'pod-test-failed');
+    });
+
+  test("does not excuse a Service's TCP pod that only its own node reaches", async (t) => {
+    const cluster = await withUdpPod(t, 3);
+    for (const pod of cluster.addPods([1], 'shop')) pod.health = 'isolated';
+    await assertObjection(cluster, 70, 'pod-test-failed');
+  });
+
+  test('stops no move beside a third host with a broken tunnel', async (t) => {
+    const cluster = await withUdpPod(t, 3);
+    cluster.set(2, { isTunnelBroken: true });
+    await cluster.objectionTo(1, 0);
+    await cluster.run(SETTLED_S);
+    await assertObjection(cluster, 70, undefined);
+    assert.notEqual(await cluster.objectionTo(1, 2), undefined);
+  });
+
+  test('is not assumed of a new pod that the witnesses have not tried yet', async (t) => {
+    const cluster = await withUdpPod(t, 3, false);
+    cluster.set(0, { isTunnelBroken: true, isReady: false });
+    await cluster.run(60);
+    cluster.pods = cluster.pods.filter(({ protocol }) => protocol === 'TCP');
+    cluster.addPods([1], 'game', 'UDP');
+    for (let second = 0; second < 70; second++, await cluster.run(1))
+      assert.equal(cluster.watch(0).facts.lastTestV4, 'own-pods-only');
   });
 });
 
