@@ -26,6 +26,10 @@ const TAKEN_BATCH_DELAY_MS = 2;
 const MAX_PENDING_VIPS = 4_096;
 /** How many offers that were declined or had to wait are remembered. Each owner has at most two open offers to this host. */
 const MAX_UNACCEPTED_OFFERS = 256;
+/** The share of the owner's timeout after which an offer expires here. The owner then tries another standby, and only one may acquire the VIP. */
+const EXPIRY_SHARE = 0.8;
+/** The share of the owner's timeout within which a test must end. A VIP that is accepted later might expire before it is added. */
+export const TEST_SHARE = 0.6;
 
 /** A claim confirms that this host owns the VIP already. */
 export type OfferDecision = 'accept' | 'decline' | 'wait' | Claim;
@@ -82,6 +86,7 @@ export class IncomingHandOvers {
     const key = keyOf(offer);
     const existing = this.#offers.get(key);
     const batch = existing ?? this.#newOffer(offer, endpoint, arrivedAt);
+    const testEndsBy = after(batch.expiresAt, this.#settings.handOverTimeoutMs * (TEST_SHARE - EXPIRY_SHARE));
     const accepted: Ip[] = [];
     const declined: Claim[] = [];
     for (const claim of offer.claims) {
@@ -90,8 +95,8 @@ export class IncomingHandOvers {
       const earlier = this.#unaccepted.get(key);
       const isLate = now >= batch.expiresAt;
       // A VIP whose test ends too late for this offer gets no reply either, so that the owner makes a new one.
-      if (decision === 'wait' || (decision === 'accept' && isLate && earlier?.declined.size === 0))
-        this.#remember(batch);
+      const isTestedLate = earlier?.declined.size === 0 && now > testEndsBy;
+      if (decision === 'wait' || (decision === 'accept' && isTestedLate)) this.#remember(batch);
       else if (
         decision === 'decline' ||
         (decision === 'accept' && (isLate || earlier?.declined.has(claim.ip)))
@@ -210,10 +215,9 @@ export class IncomingHandOvers {
   }
 
   #newOffer({ seq, from }: HandOver, endpoint: Endpoint, arrivedAt: Instant): AcceptedOffer {
-    // Let the offer expire here before the owner's timeout. The owner then tries another standby, and only one may acquire the VIP.
     const expiresAt =
       this.#unaccepted.get(keyOf({ from, seq }))?.expiresAt ??
-      after(arrivedAt, this.#settings.handOverTimeoutMs * 0.8);
+      after(arrivedAt, this.#settings.handOverTimeoutMs * EXPIRY_SHARE);
     const pending = new Set<Ip>();
     return { seq, from, endpoint, pending, taken: new Map(), expiresAt, resendAt: NEVER, takenSends: 0 };
   }

@@ -7,6 +7,7 @@ import { restartingPeersIn } from '../../../src/election/restarting-peers.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import type {
   Endpoint,
+  FreshTest,
   MemberName,
   PersistentState,
   PulseKey,
@@ -52,6 +53,8 @@ export type SimProcessOptions = {
   readonly isBooting?: (index: number) => boolean;
   /** The results of the host's forwarding test. Call `hostChanged()` when they change. */
   readonly forwardingFacts?: (index: number) => OwnMeta['facts'];
+  /** Repeats the host's forwarding test, as the target of a hand-over does. Without it, a target replies at once. */
+  readonly freshTestOf?: (host: SimHost) => FreshTest;
   /** Whether metadata is encoded and decoded on its way, which is slower. */
   readonly usesCodec?: boolean;
   /** Whether the host knows neither labels nor selectors, as versions up to 4329bb10. */
@@ -167,6 +170,7 @@ export class SimProcess {
         random: this.#random,
         restored: this.#restored,
         compat: this.#options.compat,
+        freshTestOf: () => this.#options.freshTestOf?.(host),
         pulseKey: this.#pulse?.key,
         references: (ifIndex) =>
           ifIndex === NIC_INDEX && host.world.gateway !== undefined ? [GATEWAY_IP] : [],

@@ -50,11 +50,11 @@ test('the time limit of an offer runs while it waits in the socket', () => {
   assert.equal(incoming.deadlineOf(VIP), 600);
 });
 
-test('an offer that waits for a test keeps its time limit, and gets no reply after it', () => {
+test('an offer that waits for a test keeps its time limit, and gets no reply if too little of it is left', () => {
   const { incoming, sent } = standby();
   for (const seq of [1, 2]) incoming.receiveOffer({ ...OFFER, seq }, OWNER, instant(0), () => 'wait');
   const acceptedAt = (seq: number, ms: number) =>
     incoming.receiveOffer({ ...OFFER, seq }, OWNER, instant(ms), () => 'accept');
-  assert.deepEqual([acceptedAt(1, 450), sent], [[], []]);
-  assert.deepEqual([acceptedAt(2, 300), incoming.deadlineOf(VIP)], [[VIP], 400]);
+  assert.deepEqual([acceptedAt(1, 399), acceptedAt(1, 450), sent], [[], [], []]);
+  assert.deepEqual([acceptedAt(2, 260), incoming.deadlineOf(VIP)], [[VIP], 400]);
 });
