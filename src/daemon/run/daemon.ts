@@ -93,6 +93,7 @@ export class Daemon {
       await all.routed.standby.beforeStop(drainOnStop ? () => gossip.drainForStop() : undefined);
     // Withdraw routes first, so that routers stop sending traffic before the VIPs are removed.
     if (!isRestarting) bgp.end(`lbd is stopping on ${config.host.name}`);
+    if (!isRestarting && vipAction === 'leave') gossip?.refuseVips(drainOnStop);
     for (const each of [all.reconcilerSubsystem, all.allocation, all.hostWatches, all.routed, all.gossip])
       each.quiesce();
     if (vipAction === 'remove')
