@@ -62,7 +62,9 @@ function clusterWith(seed: number, { hosts, addresses, testMs }: Setup, handOver
       const { vip } = vipStates.get(first) ?? assert.fail();
       const rankOf = ({ process }: SimHost) =>
         eligibility.rankOf(process?.election.swim.self.name ?? assert.fail(), vip) ?? assert.fail();
-      return world.hosts.filter((host) => host !== owner).toSorted((one, other) => rankOf(one) - rankOf(other));
+      return world.hosts
+        .filter((host) => host !== owner)
+        .toSorted((one, other) => rankOf(one) - rankOf(other));
     },
     /** Asserts that the VIPs have moved in time, and that clients have noticed nothing. */
     expectDone(isDone: () => boolean, limitMs: number) {

@@ -71,7 +71,7 @@ export const FORWARDING_STATES = [
 ] as const;
 
 /** What a member's last round of the forwarding test found in an IP family (`forwarding.ts`). */
-export const TEST_RESULTS = ['own-pods-suffice', 'own-pods-only', 'no-pods', 'no-proxy'] as const;
+export const TEST_RESULTS = ['own-pods-suffice', 'own-pods-only', 'no-pods', 'no-proxy', 'blocked'] as const;
 
 /** Facts that have one of several values, or are absent. */
 export const CHOICES = {

@@ -8,12 +8,13 @@ export type ForwardingState = (typeof FORWARDING_STATES)[number];
 
 /**
  * The result of a single round, whoever is at fault. It decides whether the member is offered VIPs, but does not change its rank. A
- * member has none if it reached a pod that Services need on another node, or could test nothing.
+ * member has none if it reached a pod that Services need on another node, or had nothing to test.
  *
  *   own-pods-suffice  it reaches its own pods, and Services have no others, except on dead or failing hosts
  *   own-pods-only     it reaches its own pods, but none on other nodes
  *   no-pods           it reaches no pod at all
  *   no-proxy          it lacks a Service proxy or IP forwarding
+ *   blocked           its own firewall drops its test connections, and perhaps its clients' too
  */
 export type TestResult = (typeof TEST_RESULTS)[number];
 
@@ -42,7 +43,7 @@ export function lastTestOf(
 }
 
 export function isFailure(result: TestResult | undefined): boolean {
-  return result !== undefined && result !== 'own-pods-suffice';
+  return result !== undefined && result !== 'own-pods-suffice' && result !== 'blocked';
 }
 
 /** Whether the member's kube-proxy is down, or its last round has failed in some IP family. */

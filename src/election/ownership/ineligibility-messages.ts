@@ -99,6 +99,7 @@ export function objectionText(
     'kube-proxy-down': 'its kube-proxy has exited or is unhealthy',
     'proxy-test-failed': `its last forwarding test found no working ${family} Service proxy`,
     'pod-test-failed': `its last forwarding test reached no ${family} pod on another node`,
+    'test-blocked': `its own firewall drops its ${family} forwarding test, which passes on another host`,
     'boot-test-failed': 'its forwarding test failed after its boot',
     damped: doubtText('had-no-pods', { ip }),
     'unhealthy-node': `its Node ${nodeFault}`,

@@ -46,7 +46,7 @@ const RISKY = Object.values<HasFlaw>(RISKY_FLAWS);
 const ALL = Object.entries(FLAWS) as readonly (readonly [keyof typeof FLAWS, HasFlaw])[];
 
 /** Why a VIP stays: a flaw of the target, or that the VIP's pods are on the owner, whose pod network fails. */
-export type Objection = keyof typeof FLAWS | 'pods-are-isolated';
+export type Objection = keyof typeof FLAWS | 'test-blocked' | 'pods-are-isolated';
 
 /** Why a move that nothing forces may not go from `owner` to `target`; undefined if it may. */
 export function objectionTo(
@@ -62,9 +62,21 @@ export function objectionTo(
     flaw === 'pod-test-failed' ? resultOf(owner, vip) === 'no-pods' : has(owner, vip);
   // A VIP that may be dead on its owner can go to a host that ranks low, but not to one on which it may be dead too.
   const isEscape = FORCING.some((has) => has(owner, vip) && !has(target, vip));
-  return ALL.find(
+  const flaw = ALL.find(
     ([flaw, has]) => (!isEscape || flaw in RISKY_FLAWS) && has(target, vip) && !isShared(flaw, has),
   )?.[0];
+  return flaw ?? (isTestBlocked(vip, target) && isProven(vip, owner) ? 'test-blocked' : undefined);
+}
+
+/** Whether the host's own firewall drops its test. That is a flaw only beside a proven host, because all hosts may have that firewall. */
+export function isTestBlocked(vip: VipConstraints, host: RankedHost): boolean {
+  return usesPodNetwork(vip) && resultOf(host, vip) === 'blocked';
+}
+
+/** Whether the host's test has reached a pod on another node. A damped host passes too, unless it is blocked. */
+export function isProven(vip: VipConstraints, host: RankedHost): boolean {
+  const state = forwardingOf(host.facts, familyOf(vip.ip));
+  return state === 'proven' || (isDamped(state) && !isTestBlocked(vip, host));
 }
 
 /** Whether nothing suggests that the VIP would fail on the host. A move that is forced, as by a drain, prefers such hosts. */

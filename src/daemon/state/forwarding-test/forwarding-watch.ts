@@ -6,6 +6,7 @@ import {
   faultText,
   forwardingOf,
   isAboutPods,
+  lastTestOf,
   summaryOf,
 } from '../../../election/facts/forwarding.ts';
 import type { FreshTest } from '../../../election/types.ts';
@@ -239,7 +240,8 @@ export class ForwardingWatch {
     this.#publish();
     const signs = [isApiServerLost(), node()?.ready, node()?.networkUnavailable];
     const rounds = this.#tests.map(async (test, index) => {
-      const ownSigns = [...signs, witnessed[index]?.map((peer) => peer.name)];
+      const witnessedNames = witnessed[index]?.map((peer) => peer.name);
+      const ownSigns = [...signs, witnessedNames, this.#signOfFirewall(test.family, members)];
       if (this.#isNonNode || !found.families.has(test.family)) test.suspend();
       else await test.advance(found.listed?.[test.family], members, ownSigns, requested.includes(test));
       this.#updateSelfContained(found);
@@ -248,6 +250,12 @@ export class ForwardingWatch {
     });
     await Promise.all([...rounds, this.#witness.answer(found.listed?.requested ?? [], this.#options, now())]);
     if (this.#witness.isUndecided) this.#lookAt = now();
+  }
+
+  /** A proven host keeps its VIPs from blocked ones. Their firewall may have reached this host too, since its last test. */
+  #signOfFirewall(family: Family, { peers }: Members): unknown {
+    const blocked = peers.filter(({ facts }) => lastTestOf(facts, family) === 'blocked');
+    return blocked.length > 0 && [blocked.length, this.#options.node()?.isCordoned];
   }
 
   #findTargets(witnessed: readonly Peer[]): Promise<Targets> {

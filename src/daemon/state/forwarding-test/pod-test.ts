@@ -11,6 +11,8 @@ import { type Members, type Peer, provenPeers } from './witness.ts';
 /** How long the witnesses may take to notice a request, repeat their own test, try the pods, and gossip both results. */
 const WITNESS_WAIT_MS = 8_000;
 
+const BLOCKED: Round = { kind: 'untested', result: 'blocked' };
+
 export type PodTestOptions = Network & { readonly now: () => Instant };
 
 /** Tests in one IP family whether this host reaches pods. */
@@ -68,7 +70,7 @@ export class PodTest {
     const { confirmed, isSynFiltered, ...evidence } = this.#evidence(targets, members);
     const { outcome, reached } = await prober(this.#remotePods, confirmed);
     if (outcome === 'inconclusive') return { kind: outcome };
-    if (outcome === 'blocked') return { kind: 'untested' };
+    if (outcome === 'blocked') return BLOCKED;
     if (outcome === 'accepted') {
       this.hadRoute = undefined;
       await this.#watch(reached[0]);
@@ -169,6 +171,7 @@ export class PodTest {
     if (own === 'inconclusive' || spare === 'inconclusive') return { kind: 'inconclusive' };
     if (own === 'failed' && spare !== 'accepted')
       return { kind: 'failed', fault: 'no-pods', result: 'no-pods' };
+    if (own === 'blocked' && spare !== 'accepted') return BLOCKED;
     return roundOf(spare === 'accepted', own === 'accepted');
   }
 

@@ -6,7 +6,7 @@
  *      └──────────────────── damped, if it has lost its VIPs before ◄─────────────────┘
  *
  * A round that could test nothing leads to unknown in place of proven. So does a failure for which there has been no evidence for a
- * while. Rounds repeat only while they fail.
+ * while. Rounds repeat only while they fail or are blocked.
  */
 
 import {
@@ -18,7 +18,7 @@ import {
   type TestResult,
 } from '../../../election/facts/forwarding.ts';
 import { FlapDamper } from '../../../lib/flap-damper.ts';
-import { after, type Instant, instant, NEVER } from '../../../lib/time.ts';
+import { after, earliest, type Instant, instant, NEVER } from '../../../lib/time.ts';
 import type { SavedFamily } from './saved-forwarding.ts';
 
 /** One failed round may be a lost packet. */
@@ -92,6 +92,9 @@ export class Verdict {
     if (round.kind === 'failed') this.#fail(round, now);
     else if (round.kind === 'inconclusive') this.#confirmedRounds = 0;
     else this.#recover(round.kind === 'passed' ? 'proven' : undefined, now);
+    // A change of the firewall is no sign, and no offer asks a blocked host to test. Its rounds send no packet.
+    if (round.kind === 'untested' && round.result === 'blocked')
+      this.dueAt = earliest(this.dueAt, after(now, MAX_PAUSE_MS));
   }
 
   #fail(

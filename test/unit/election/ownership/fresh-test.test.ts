@@ -89,7 +89,7 @@ for (const [move, start] of Object.entries(MOVES))
         assert.deepEqual(holdersAfter(ms), { isMoved: true, tests: 1 });
       });
 
-    for (const trait of ['test-failed', 'kube-proxy-down'] as const)
+    for (const trait of ['test-failed', 'blocked', 'kube-proxy-down'] as const)
       test(`moves no VIP if the test finds ${trait}`, () => {
         assert.equal(holdersAfter(TIMEOUTS_MS, [trait]).isMoved, false);
       });
@@ -98,6 +98,12 @@ for (const [move, start] of Object.entries(MOVES))
       assert.equal(holdersAfter(2 * REST_MS).isMoved, false);
     });
   });
+
+test('a cordon moves VIPs if the firewall blocks the test on all hosts', () => {
+  const cluster = clusterWith([['blocked', 'cordoned'], ['blocked']]);
+  cluster.run(REST_MS);
+  assert.deepEqual(holders(cluster), [1]);
+});
 
 test('explain and rebalance say why VIPs stay, and they move when the host passes again', () => {
   const cluster = healthy(2);
@@ -150,6 +156,22 @@ describe('a drain', () => {
       cluster.run(DELAY_MS);
       assert.deepEqual(holders(cluster), [2]);
     });
+
+  test('prefers a proven host to one whose firewall blocks its test', () => {
+    const cluster = healthy(3);
+    testing(cluster, 1, 5, ['blocked']);
+    testing(cluster, 2, TIMEOUTS_MS);
+    command(cluster, 0, 'drain');
+    cluster.run(DELAY_MS);
+    assert.deepEqual(holders(cluster), [2]);
+  });
+
+  test('still avoids a Node that is not ready if the firewall blocks the test on all hosts', () => {
+    const cluster = clusterWith([['blocked'], ['blocked', 'not-ready'], ['blocked']]);
+    command(cluster, 0, 'drain');
+    cluster.run(DELAY_MS);
+    assert.deepEqual(holders(cluster), [2]);
+  });
 
   test('prefers even a labelled host', () => {
     const cluster = clusterWith([[], [], ['labelled']]);

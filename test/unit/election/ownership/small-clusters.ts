@@ -34,6 +34,7 @@ export const TRAITS = {
     isAboutPods: true,
     facts: { ...UNKNOWN, lastTestV4: 'own-pods-only' },
   },
+  blocked: { group: 'test', facts: { ...UNKNOWN, lastTestV4: 'blocked' } },
   'no-pods': {
     group: 'test',
     harm: 'dead',

@@ -59,6 +59,7 @@ const HEALTHY = {
   /** iptables-legacy. */
   hidesRules: false,
   isReady: true,
+  isCordoned: false,
   networkUnavailable: false,
   hasNode: true,
   /** What all its connections return. */
@@ -148,6 +149,11 @@ export class ForwardingCluster {
     this.watch(target).freshTestOf('v4');
     await new Promise(setImmediate);
     assert.notEqual(this.watch(target).freshTestOf('v4')?.endedAt, NEVER, 'the test has ended');
+    return this.knownObjectionTo(owner, target);
+  }
+
+  /** Why the owner would not even offer `VIP` to the target. */
+  knownObjectionTo(owner: number, target: number): string | undefined {
     const rankedHost = (index: number) =>
       rankedHostOf(this.#members().find(({ name }) => name === `h${index}`) ?? assert.fail(), {
         excludedNodes: new Set(),
@@ -252,10 +258,12 @@ export class ForwardingCluster {
   }
 
   #node(index: number) {
-    const { hasNode, isReady, networkUnavailable } = this.hosts[index] ?? assert.fail();
+    const { hasNode, isReady, isCordoned, networkUnavailable } = this.hosts[index] ?? assert.fail();
     const addresses = [{ type: 'InternalIP', address: `192.0.2.${index + 1}` }];
     const node = nodeItem({ metadata: { name: `h${index}` }, status: { addresses } })?.value ?? assert.fail();
-    return hasNode ? { ...node, ready: isReady, networkUnavailable } : undefined;
+    return hasNode
+      ? { ...node, ready: isReady, networkUnavailable, ...(isCordoned && { isCordoned }) }
+      : undefined;
   }
 
   #view({ stalePods = this.pods }: HostModel, name: string) {

@@ -439,7 +439,7 @@ describe('a test for a move', () => {
     ['finds IP forwarding turned off', 2, [0, 1], { hasIpForwarding: false }, 'proxy-test-failed'],
     ['lets the move go ahead without pods', 2, [], SILENT],
     ['lets it go ahead if the target has all pods', 2, [1], SILENT],
-    ['lets it go ahead if a firewall blocks only the test', 2, [0, 1], { forcedResult: 'blocked' }],
+    ['finds a firewall that only the target has', 2, [0, 1], { forcedResult: 'blocked' }, 'test-blocked'],
   ];
   for (const [what, hosts, pods, fault, objection] of cases)
     test(what, async (t) => {

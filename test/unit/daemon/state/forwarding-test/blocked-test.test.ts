@@ -1,0 +1,53 @@
+/** A host whose own firewall drops its test connections. Host 0 owns the VIP. */
+
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import { MAX_PAUSE_MS } from '../../../../../src/daemon/state/forwarding-test/verdict.ts';
+import { ForwardingCluster } from './forwarding-cluster.ts';
+
+const BLOCKED = { forcedResult: 'blocked' } as const;
+
+async function provenPair(t: TestContext, pods = [0, 1]): Promise<ForwardingCluster> {
+  const cluster = new ForwardingCluster(t, 2);
+  cluster.addPods(pods);
+  await cluster.run(5);
+  return cluster;
+}
+
+test('a firewall that all hosts got after their last test stops no move for long', async (t) => {
+  const cluster = await provenPair(t);
+  for (const host of [0, 1]) cluster.set(host, BLOCKED);
+  assert.equal(await cluster.objectionTo(0, 1), 'test-blocked');
+  await cluster.run(3);
+  assert.equal(await cluster.objectionTo(0, 1), undefined);
+  assert.deepEqual(cluster.problems, [[], []]);
+});
+
+test('an owner that got the firewall later than the target finds it when it is cordoned', async (t) => {
+  const cluster = await provenPair(t);
+  cluster.set(1, BLOCKED);
+  await cluster.objectionTo(0, 1);
+  await cluster.run(60);
+  cluster.set(0, { ...BLOCKED, isCordoned: true });
+  await cluster.run(3);
+  assert.equal(cluster.knownObjectionTo(0, 1), undefined);
+});
+
+test('a blocked host notices without an offer that its firewall is fixed, and the other host opens no connections meanwhile', async (t) => {
+  const cluster = await provenPair(t);
+  cluster.set(1, BLOCKED);
+  await cluster.objectionTo(0, 1);
+  await cluster.run(5);
+  const connections = cluster.accepted.length;
+  await cluster.run(300);
+  assert.deepEqual([cluster.accepted.length, cluster.knownObjectionTo(0, 1)], [connections, 'test-blocked']);
+  cluster.set(1, { forcedResult: undefined });
+  await cluster.run(MAX_PAUSE_MS / 1_000 + 2);
+  assert.equal(cluster.knownObjectionTo(0, 1), undefined);
+});
+
+test('a host that has all pods is blocked if it cannot connect to its own', async (t) => {
+  const cluster = await provenPair(t, [1]);
+  cluster.set(1, BLOCKED);
+  assert.equal(await cluster.objectionTo(0, 1), 'test-blocked');
+});
