@@ -1,3 +1,4 @@
+import { isSameSet } from '../../lib/comparison.ts';
 import { FAMILY_BITS, formatPrefix, type Ip } from '../../lib/ip.ts';
 import {
   RT_TABLE_MAIN,
@@ -47,6 +48,8 @@ export type NextHop = { readonly gateway: Ip; readonly ifIndex: IfIndex };
 export class NextHops {
   readonly #gatewayByRoute = new Map<string, Ip>();
   #daemonHops = new Map<string, NextHop>();
+  /** The last notification about each static route and each daemon's next hop during a route dump, which may be older. */
+  #changesDuringDump: Map<string, { readonly route: KernelRoute; readonly exists: boolean }> | undefined;
 
   get size(): number {
     return this.#gatewayByRoute.size + this.#daemonHops.size;
@@ -62,34 +65,57 @@ export class NextHops {
     return [...this.#daemonHops.values()];
   }
 
-  /** Replaces all next hops from a route dump. Returns whether the routing daemons' next hops changed. */
+  beginDump(): void {
+    this.#changesDuringDump = new Map();
+  }
+
+  /** Replaces all next hops from a route dump. Notifications received during the dump take precedence. Returns whether they changed. */
   replace(routes: readonly KernelRoute[]): boolean {
-    const previous = this.#daemonHops;
+    const [gateways, daemonHops] = [this.all, this.#daemonHops];
+    const notifications = this.#changesDuringDump?.values() ?? [];
+    this.#changesDuringDump = undefined;
     this.#gatewayByRoute.clear();
     this.#daemonHops = new Map();
     for (const route of routes) this.applyNotification(route, true);
+    for (const { route, exists } of notifications) this.applyNotification(route, exists);
     return (
-      previous.size !== this.#daemonHops.size || previous.keys().some((key) => !this.#daemonHops.has(key))
+      !isSameSet(gateways, this.all) ||
+      !isSameSet(new Set(daemonHops.keys()), new Set(this.#daemonHops.keys()))
     );
   }
 
-  /** Applies a route notification. Returns true if a routing daemon uses a new next hop. */
+  /** Applies a route notification. Returns whether `all` or `daemonHops` changed. */
   applyNotification(route: KernelRoute, exists: boolean): boolean {
     const { destination, gateway, ifIndex, metric, protocol, table, type } = route;
     if (gateway === undefined || table !== RT_TABLE_MAIN || type !== RTN_UNICAST) return false;
     if (isVxlanPodRoute(route)) return false;
-    if (DAEMON_PROTOCOLS.has(protocol))
-      return exists && ifIndex !== undefined && this.#addDaemonHop({ gateway, ifIndex });
-    if (!STATIC_PROTOCOLS.has(protocol) || (exists && this.#gatewayByRoute.size >= MAX_NEXT_HOPS))
-      return false;
-    const key = `${formatPrefix(destination)} ${metric} ${gateway}`;
-    if (!exists) this.#gatewayByRoute.delete(key);
-    else this.#gatewayByRoute.set(key, gateway);
-    return false;
+    if (STATIC_PROTOCOLS.has(protocol)) {
+      const key = `${formatPrefix(destination)} ${metric} ${gateway}`;
+      this.#changesDuringDump?.set(key, { route, exists });
+      return exists ? this.#addStaticRoute(key, gateway) : this.#removeStaticRoute(key, gateway);
+    }
+    if (!DAEMON_PROTOCOLS.has(protocol) || !exists || ifIndex === undefined) return false;
+    const key = `${ifIndex} ${gateway}`;
+    this.#changesDuringDump?.set(key, { route, exists });
+    return this.#addDaemonHop(key, { gateway, ifIndex });
   }
 
-  #addDaemonHop(hop: NextHop): boolean {
-    const key = `${hop.ifIndex} ${hop.gateway}`;
+  #addStaticRoute(key: string, gateway: Ip): boolean {
+    if (this.#gatewayByRoute.size >= MAX_NEXT_HOPS) return false;
+    const isNew = !this.#hasGateway(gateway);
+    this.#gatewayByRoute.set(key, gateway);
+    return isNew;
+  }
+
+  #removeStaticRoute(key: string, gateway: Ip): boolean {
+    return this.#gatewayByRoute.delete(key) && !this.#hasGateway(gateway);
+  }
+
+  #hasGateway(gateway: Ip): boolean {
+    return this.#gatewayByRoute.values().some((each) => each === gateway);
+  }
+
+  #addDaemonHop(key: string, hop: NextHop): boolean {
     if (this.#daemonHops.has(key) || this.#daemonHops.size >= MAX_DAEMON_NEXT_HOPS) return false;
     this.#daemonHops.set(key, hop);
     return true;

@@ -91,11 +91,18 @@ export type KernelChanges = {
   readonly linkTransitions?: ReadonlyMap<IfIndex, number>;
   /** The changed addresses: `present` if added, changed or renewed by another program, and `gone` if removed. */
   readonly addresses: { readonly present: readonly KernelAddress[]; readonly gone: readonly KernelAddress[] };
+  /** Set if any of the routes or next hops in `KernelState` changed, other than the routes to pods. */
   readonly routesChanged: boolean;
   /** Set if another program deleted one of lbd's routes from the local table. */
   readonly hasLostLocalRoute?: true;
   /** Identifies the program that changed each link, address or route, by its netlink port ID. The kernel does not always report it. */
   readonly changedBy?: ReadonlyMap<ChangeSubject, number>;
+};
+
+export const NO_KERNEL_CHANGES: KernelChanges = {
+  links: { present: [], gone: [] },
+  addresses: { present: [], gone: [] },
+  routesChanged: false,
 };
 
 /** A complete dump of the kernel's state, which replaces the cached state. */
@@ -120,6 +127,8 @@ export class KernelStateCache implements KernelState {
   #coveringPrefixes: ReadonlySet<string> = new Set();
   #connectedRoutes: readonly KernelRoute[] = [];
   #connectedPrefixes: ReadonlySet<string> = new Set();
+  /** The `replacementKey()` of each route from the last dump that is not on lbd's dummy link. */
+  #replacementKeys: ReadonlySet<string> = new Set();
   readonly #hostRoutes = new HostRoutes<AddressKey>();
   readonly #nextHops = new NextHops();
   /** True if the routes on lbd's dummy link cannot have changed since the last dump. */
@@ -235,6 +244,7 @@ export class KernelStateCache implements KernelState {
   beginRouteDump(): void {
     this.#markRoutesFresh();
     this.#hostRoutes.beginDump();
+    this.#nextHops.beginDump();
   }
 
   /** Applies one netlink message. Ignores `ack`, `done` and `overrun`, which carry no state. */
@@ -272,6 +282,8 @@ export class KernelStateCache implements KernelState {
   #applyRoute(route: KernelRoute, exists: boolean, portId: number): void {
     if (route.table === RT_TABLE_LOCAL) return exists ? undefined : this.#onLocalRouteDeleted(route, portId);
     if (this.#podLinks.isPodRoute(route)) return this.#podLinks.applyRoute(route, exists);
+    // `ip route replace` reports only the new route, which may be of a kind that lbd does not cache.
+    if (exists && this.#replacementKeys.has(replacementKey(route))) this.#markRoutesStale(false);
     if (exists) this.#makeOrdinary(route.ifIndex);
     if (this.#nextHops.applyNotification(route, exists)) this.#routesChanged = true;
     if (this.#isHostRoute(route)) {
@@ -314,11 +326,12 @@ export class KernelStateCache implements KernelState {
   }
 
   /**
-   * Replaces the cache with a full dump, and returns what differs, except on pods' links. `allowCountdown` ignores address lifetimes
-   * that have only run down.
+   * Replaces the cache with a full dump, and returns what differs, except on pods' links and in routes that were known to be stale.
+   * `allowCountdown` ignores address lifetimes that have only run down.
    */
   replaceAll(dump: KernelDump, allowCountdown = false): ReadonlySet<ChangeSubject> {
     const differences = new Set<ChangeSubject>();
+    const wereRoutesCurrent = !this.#routesStale && this.#routesSignature !== undefined;
     const links = new Set(dump.links.map((link) => link.index));
     for (const link of [...this.#links.values()]) {
       if (links.has(link.index)) continue;
@@ -346,7 +359,7 @@ export class KernelStateCache implements KernelState {
     }
     this.#podLinks.replaceRoutes(dump.routes);
     this.#markRoutesFresh();
-    if (this.replaceRoutes(dump.routes)) differences.add('routes');
+    if (this.replaceRoutes(dump.routes) && wereRoutesCurrent) differences.add('routes');
     return differences;
   }
 
@@ -371,11 +384,12 @@ export class KernelStateCache implements KernelState {
     const hostRouteKeys = routes.filter((route) => this.#isHostRoute(route)).map(hostRouteKey);
     const haveHostRoutesChanged = this.#hostRoutes.replace(hostRouteKeys);
     if (haveHostRoutesChanged) this.#routesChanged = true;
-    const relevant = routes.filter((route) => this.#shouldCache(route));
+    const relevant = routes.filter((route) => this.#hasKnownLink(route) && this.#shouldCache(route));
     const signature = relevant.map(routeSignature).sort().join('\n');
     if (signature === this.#routesSignature) return haveHostRoutesChanged;
     const otherRoutes = relevant.filter((route) => !this.#isOnOwnLink(route));
     this.#routes = otherRoutes.filter(isDefaultOrOnLink);
+    this.#replacementKeys = new Set(otherRoutes.map(replacementKey));
     this.#coveringRoutes = otherRoutes.filter((route) => this.#coversAggregate(route));
     this.#connectedRoutes = relevant.filter((route) => this.#isConnectedRoute(route));
     this.#connectedPrefixes = new Set(
@@ -415,6 +429,11 @@ export class KernelStateCache implements KernelState {
       ...(changedBy.size === 0 ? {} : { changedBy }),
       ...(linkTransitions.size === 0 ? {} : { linkTransitions }),
     };
+  }
+
+  /** False for a dumped route whose link came or went during the dump. If that link is not a pod's, its notifications cause another dump. */
+  #hasKnownLink({ ifIndex }: KernelRoute): boolean {
+    return ifIndex === undefined || this.#links.has(ifIndex);
   }
 
   #shouldCache(route: KernelRoute): boolean {
@@ -612,6 +631,11 @@ function isDefaultOrOnLink(route: KernelRoute): boolean {
 
 function isUnicastOfMain({ table, type }: KernelRoute): boolean {
   return table === RT_TABLE_MAIN && type === RTN_UNICAST;
+}
+
+/** What a route has in common with the route that it replaces (fib_table_insert in net/ipv4/fib_trie.c). */
+function replacementKey({ table, destination, metric }: KernelRoute): string {
+  return `${table} ${formatPrefix(destination)} ${metric}`;
 }
 
 function routeSignature(route: KernelRoute): string {

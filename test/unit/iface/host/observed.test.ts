@@ -149,7 +149,7 @@ test('apply() marks the routes as stale only when a relevant one may have change
     [routeMessage(route('198.51.100.0/24')), true],
     [routeMessage(route('198.51.100.0/24', { gateway: '192.0.2.1' as Ip })), false],
     [routeMessage(route('192.0.2.10/32', { table: 255, type: 2 })), false],
-    [routeMessage(route('0.0.0.0/0', { type: 7 })), false],
+    [routeMessage(route('0.0.0.0/0', { type: 7, metric: 1 })), false],
     [addressMessage('del', address('192.0.2.10')), true],
     [addressMessage('new', address('192.0.2.12')), false],
   ];
@@ -536,4 +536,75 @@ test("a VIP has not lost its local route while kube-router's link has the addres
   const routes = [route('fd00::7/128', { table: 255, type: 2 })];
   state.apply({ ...HEADER, portId: 77, kind: 'route', event: 'del', routes });
   assert.ok(state.addresses.values().every(({ hasLostRoute }) => hasLostRoute === undefined));
+});
+
+const STATIC_ROUTE = route('172.30.0.0/24', { gateway: '192.0.2.200' as Ip, protocol: 3 });
+
+function routeDeletion(subject: KernelRoute): NetlinkMessage {
+  return { ...HEADER, kind: 'route', event: 'del', routes: [subject] };
+}
+
+test("a static route's gateway is reported when it comes and when it goes, without a route dump", () => {
+  const state = started();
+  const second = route('172.31.0.0/24', { gateway: STATIC_ROUTE.gateway, protocol: 3 });
+  const messages = [
+    routeMessage(STATIC_ROUTE),
+    routeMessage(second),
+    routeDeletion(STATIC_ROUTE),
+    routeDeletion(second),
+  ];
+  const reports = messages.map((message) => {
+    state.apply(message);
+    return state.takeChanges()?.routesChanged;
+  });
+  assert.deepEqual(reports, [true, undefined, undefined, true]);
+  assert.equal(state.routesStale, false);
+});
+
+test('a gateway is reported when a dump shows that the kernel has dropped its route silently', () => {
+  const state = started();
+  state.apply(routeMessage(STATIC_ROUTE));
+  state.takeChanges();
+  state.replaceRoutes(state.routes);
+  assert.deepEqual([state.nextHops.size, state.takeChanges()?.routesChanged], [0, true]);
+});
+
+test('notifications during a route dump decide about next hops, because the dump may be older', () => {
+  const state = started();
+  const removed = route('172.31.0.0/24', { gateway: '192.0.2.201' as Ip, protocol: 3 });
+  const ofBird = route('172.32.0.0/24', { gateway: '192.0.2.202' as Ip, protocol: 12 });
+  state.apply(routeMessage(removed));
+  state.beginRouteDump();
+  for (const message of [routeMessage(STATIC_ROUTE), routeMessage(ofBird), routeDeletion(removed)])
+    state.apply(message);
+  state.replaceRoutes([...state.routes, removed]);
+  assert.deepEqual([...state.nextHops], ['192.0.2.200']);
+  assert.deepEqual(state.daemonNextHops, [{ gateway: '192.0.2.202', ifIndex: 1 }]);
+  state.beginRouteDump();
+  state.replaceRoutes(state.routes);
+  assert.deepEqual([state.nextHops.size, state.daemonNextHops], [0, []]);
+});
+
+test('the routes are dumped again when one that lbd does not cache replaces one that it does', () => {
+  const blackhole = { ifIndex: undefined, type: 6 };
+  const isStaleAfter = (added: KernelRoute) => {
+    const state = started();
+    state.apply(routeMessage(added));
+    return state.routesStale;
+  };
+  assert.equal(isStaleAfter(route('192.0.2.0/24', { gateway: '198.51.100.1' as Ip })), true);
+  assert.equal(isStaleAfter(route('0.0.0.0/0', blackhole)), true);
+  assert.equal(isStaleAfter(route('0.0.0.0/0', { ...blackhole, metric: 9 })), false);
+  assert.equal(isStaleAfter(route('0.0.0.0/0', { ...blackhole, table: 9 })), false);
+});
+
+test('replaceAll() does not count routes as a difference while their dump is pending', () => {
+  const state = started();
+  const onLink = route('172.30.0.0/24');
+  const known = { links: [...state.links.values()], addresses: [...state.addresses.values()] };
+  const { routes } = state;
+  state.apply(routeMessage(onLink));
+  assert.deepEqual(state.replaceAll({ ...known, routes: [...routes, onLink] }), new Set());
+  assert.equal(state.takeChanges()?.routesChanged, true);
+  assert.deepEqual(state.replaceAll({ ...known, routes }), new Set(['routes']));
 });

@@ -259,3 +259,30 @@ test('a veth is a NIC if it shares an address with a subnet, or with a link of a
     host.assertOrdinary(POD);
   }
 });
+
+test("the route to a pod that stops during a route dump does not become one of the host's", () => {
+  const host = new Host();
+  host.startPod();
+  host.cache.beginRouteDump();
+  host.link(POD, 'del');
+  host.cache.replaceRoutes([...host.dump.routes, route(POD, '10.244.0.5/32')]);
+  host.assertQuiet();
+  assert.deepEqual(host.cache.replaceAll(host.dump), new Set());
+});
+
+test("the route to a pod that starts during a full dump does not become one of the host's", () => {
+  const host = new Host();
+  const routes = [...host.dump.routes, route(POD, '10.244.0.5/32')];
+  host.cache.replaceAll({ ...host.dump, routes });
+  host.startPod();
+  host.assertQuiet();
+  assert.deepEqual(host.cache.replaceAll({ ...host.dump, links: [NIC, POD], routes }), new Set());
+});
+
+test("a pod's link-local route causes no route dump, although the host's NIC has the same", () => {
+  const host = new Host();
+  host.cache.replaceRoutes([...host.dump.routes, route(NIC, 'fe80::/64')]);
+  host.cache.takeChanges();
+  host.startPod();
+  host.assertQuiet();
+});

@@ -15,7 +15,7 @@ import {
 import { FIRST_TABLE, isOwnRule, isOwnSourceRoute } from '../../../../src/iface/source-routing.ts';
 import { type KernelRoute, LBD_PROTOCOL } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
-import { defaultRoute, ETH0, ETH1 } from '../../../support/fake-host.ts';
+import { defaultRoute, ETH0, ETH1, link } from '../../../support/fake-host.ts';
 import { prefix } from '../routed-kernel.ts';
 
 const DEFAULT = defaultRoute(ETH0, '192.0.2.1' as Ip);
@@ -113,6 +113,7 @@ test('the copy of a multipath route always has the same next hop', () => {
 
 test('KernelStateCache tracks the routes that cover aggregates, and none without an aggregate', () => {
   const state = new KernelStateCache();
+  state.replaceAll({ links: [link(DEFAULT.ifIndex ?? assert.fail(), 'eth0')], addresses: [], routes: [] });
   const around = { ...DEFAULT, destination: prefix('203.0.0.0/16') };
   const inside = { ...DEFAULT, destination: prefix('203.0.113.128/25') };
   const beside = { ...DEFAULT, destination: prefix('198.51.0.0/16') };
