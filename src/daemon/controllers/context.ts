@@ -25,7 +25,7 @@ export type Changes = {
   config: [config: Config];
 
   // Changes on this host:
-  /** The kernel's links, addresses or routes changed. Not emitted for pods' links. */
+  /** The kernel's links, addresses or routes changed. Not emitted for pods' links. Emitted without changes when a link's damping ends. */
   kernel: [changes: KernelChanges];
   /** A route to a single pod on this host was added or removed. */
   'pod-routes': [];

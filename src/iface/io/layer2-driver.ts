@@ -67,6 +67,8 @@ export type Layer2DriverOptions = {
   readonly dispatch: (event: DriverEvent) => void;
   /** Called when the host's network has changed, which may affect allocation. */
   readonly onVipsChanged: () => void;
+  /** Called when `host()` has caught up with kernel changes that were held back while a link flapped. */
+  readonly onDampedUpdate?: () => void;
   /** Called just before released VIPs are removed from the kernel. */
   readonly onRemoving?: (ips: readonly Ip[]) => void;
 };
@@ -83,6 +85,7 @@ export class Layer2Driver {
   readonly #dampedLinks = new DampedLinks((bounced) => {
     this.#updateHostView();
     this.#reportBounces(bounced);
+    this.#options.onDampedUpdate?.();
   });
   #nicsInUse: readonly Nic[] = [];
   /** The NICs on which lbd has recently probed other hosts. lbd listens for replies on them, whether or not they carry VIPs. */

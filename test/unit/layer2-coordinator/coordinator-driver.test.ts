@@ -4,12 +4,13 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { mock, type TestContext, test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../src/election/types.ts';
+import { FLAPPING_TRANSITIONS } from '../../../src/iface/host/link-damping.ts';
 import { type AddressKey, addressKey, type KernelState } from '../../../src/iface/host/observed.ts';
 import type { Layer2Driver, NamedReport } from '../../../src/iface/io/layer2-driver.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';
 import type { RequestOutcome, Rtnetlink } from '../../../src/iface/io/netlink/rtnetlink.ts';
 import type { Wire } from '../../../src/iface/io/wire.ts';
-import { IFA_F_SECONDARY } from '../../../src/iface/netlink/netlink-constants.ts';
+import { IFA_F_SECONDARY, IFF_UP } from '../../../src/iface/netlink/netlink-constants.ts';
 import { ANCHOR_IP } from '../../../src/iface/programming/anchor.ts';
 import type {
   AddressRequest,
@@ -50,6 +51,7 @@ class OldKernel {
   busy: Promise<void> | undefined;
   /** Delivers frames that the event loop has not read yet. */
   readBacklog = (): void => {};
+  onDampedUpdate = (): void => {};
   failover: CoordinatorDriver;
   links: readonly Link[] = [link(ETH0, 'eth0')];
 
@@ -100,6 +102,7 @@ class OldKernel {
       logger: SILENT_LOGGER,
       onReport: (report) => void this.reports.push(report),
       onVipsChanged: () => {},
+      onDampedUpdate: () => this.onDampedUpdate(),
       onReachability: () => {},
       onAddressFree: () => {},
     });
@@ -468,4 +471,22 @@ test('a reply that needs no step still moves the timer, so that its timeout does
     set.mock.calls.map((call) => call.arguments),
     [[nextRoundAt]],
   );
+});
+
+test('the driver reports when a flapping link has settled, because no kernel change follows', async (t) => {
+  const kernel = new OldKernel(t);
+  kernel.driver.start();
+  const isUp = () => kernel.driver.host().nics[0]?.up;
+  const reported: unknown[] = [];
+  kernel.onDampedUpdate = () => void reported.push(isUp());
+  kernel.links = [{ ...link(ETH0, 'eth0'), flags: IFF_UP }];
+  kernel.driver.kernelChanged({
+    links: { present: kernel.links, gone: [] },
+    addresses: { present: [], gone: [] },
+    routesChanged: false,
+    linkTransitions: new Map([[ETH0, FLAPPING_TRANSITIONS]]),
+  });
+  assert.equal(isUp(), true);
+  await waitFor(() => isUp() === false, { describe: 'the link to settle' });
+  assert.equal(reported.at(-1), false);
 });

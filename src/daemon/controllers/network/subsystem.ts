@@ -1,3 +1,4 @@
+import { NO_KERNEL_CHANGES } from '../../../iface/host/observed.ts';
 import { ManagedAddresses } from '../../../iface/io/managed-addresses.ts';
 import { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
 import { VipWriter } from '../../../iface/io/vip-writer.ts';
@@ -56,6 +57,7 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     onAddressFree: changes.emitter('address-free'),
     onReachability: changes.emitter('host-answers'),
     onVipsChanged: changes.emitter('vips-changed'),
+    onDampedUpdate: () => changes.emit('kernel', NO_KERNEL_CHANGES),
   });
   const probeRequests: ProbeRequests = buildProbeRequests(config.host.name, wire, coordinator, {
     services: () => cluster.client.services(),
