@@ -31,14 +31,22 @@ export class ChangedServices {
     this.#allocations.update(lists.allocations);
     this.#planned.update(lists.planned);
     if (last === undefined) return undefined;
-    const vips = [...changed(last.wanted, lists.wanted), ...changed(last.claims, lists.claims)];
+    const withNewEndpoints = new Set(
+      changed(last.slices, lists.slices).flatMap(({ service }) => service ?? []),
+    );
+    const vips = new Set([
+      ...changed(last.wanted, lists.wanted).map(({ ip }) => ip),
+      ...changed(last.claims, lists.claims).map(({ ip }) => ip),
+      // Whether a shared VIP is advertised depends on the endpoints of all its Services.
+      ...withNewEndpoints.values().flatMap((service) => this.#vipsOf(service)),
+    ]);
     const planned = [
       ...changed(last.planned, lists.planned),
-      ...vips.flatMap(({ ip }) => this.#planned.get(ip)),
+      ...vips.values().flatMap((ip) => this.#planned.get(ip)),
     ];
     return new Set([
       ...changed(last.services, lists.services).map(({ key }) => key),
-      ...changed(last.slices, lists.slices).flatMap(({ service }) => service ?? []),
+      ...withNewEndpoints,
       ...changed(last.allocations, lists.allocations).map(({ service }) => service),
       ...changed(last.unserved, lists.unserved).map(({ key }) => key),
       ...planned.flatMap(({ services }) => services as readonly ServiceKey[]),
@@ -51,6 +59,12 @@ export class ChangedServices {
 
   plannedVipAt(ip: Ip): PlannedVip | undefined {
     return this.#planned.get(ip)[0];
+  }
+
+  #vipsOf(service: ServiceKey): readonly Ip[] {
+    const allocation = this.allocationOf(service);
+    if (allocation?.kind === 'settled') return allocation.addresses;
+    return allocation?.kind === 'assign' || allocation?.kind === 'probing' ? allocation.current : [];
   }
 }
 

@@ -32,3 +32,23 @@ test('a replaced item of any list marks only its Service as changed', () => {
     assert.deepEqual(changes.update(withDb(changed)), new Set(['default/web']), name);
   }
 });
+
+test('new endpoints mark all Services that share a VIP with theirs, also while it waits for another VIP', () => {
+  const ip = '192.0.2.1';
+  for (const allocation of [
+    { kind: 'settled', addresses: [ip] },
+    { kind: 'probing', addresses: ['192.0.2.3'], current: [ip] },
+  ]) {
+    const lists = {
+      ...listsOf('default/web', ip),
+      allocations: [{ service: 'default/web', ...allocation }],
+      planned: [
+        { ip, services: ['default/web', 'default/idle'] },
+        { ip: '192.0.2.2', services: ['default/db'] },
+      ],
+    } as unknown as ServiceLists;
+    const changes = new ChangedServices();
+    changes.update(lists);
+    assert.deepEqual(changes.update({ ...lists, slices: [] }), new Set(['default/web', 'default/idle']));
+  }
+});
