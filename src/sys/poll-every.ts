@@ -7,6 +7,8 @@ const MAX_EARLY_MS = 100;
 const PERIOD_SLACK_MS = 10;
 /** Added to the 1 s polling period after a shared wake-up. It lets the polls keep following gossip's 1,055 ms probe timer. */
 const SHARED_WAKE_SLACK_MS = 70;
+/** How often `pollWhilePending()` calls a callback that waits for nothing. */
+export const RECHECK_EVERY_S = 10;
 
 /** All callbacks registered with `pollEvery()`. Global to the process, so that they share one timer. */
 const polls = new Set<Poll>();
@@ -32,40 +34,30 @@ export function pollEvery(intervalS: number, callback: () => unknown): () => voi
 }
 
 export type PendingPoll = {
-  /** Resumes the calls, because something has changed. */
+  /** Requests a call at the next interval, because something has changed. */
   readonly wake: () => void;
   /** Ends the calls for good. */
   readonly stop: () => void;
 };
 
 /**
- * Like `pollEvery()`, but only while `callback` returns true, which means that it is still waiting for something. The calls begin at
- * once. Wake the poll from the notifier: a burst of changes then costs one call, and a host at rest none.
+ * Like `pollEvery()` while `callback` returns true, which means that it is still waiting for something. Otherwise it is called after
+ * `wake()`, and every `RECHECK_EVERY_S` in case a change came without one. Wake the poll from the notifier: a burst of changes then
+ * costs one call. Without a change, `callback` must be cheap and start no work.
  */
 export function pollWhilePending(intervalS: number, callback: () => boolean): PendingPoll {
-  let stopPolling: (() => void) | undefined;
-  let [isStopped, wasWoken] = [false, false];
-  const pause = (): void => {
-    stopPolling?.();
-    stopPolling = undefined;
-  };
-  const poll = (): void => {
-    wasWoken = false;
-    // The callback itself may cause a change that needs another call.
-    if (!callback() && !wasWoken) pause();
-  };
+  let isPending = true;
   const wake = (): void => {
-    wasWoken = true;
-    if (!isStopped) stopPolling ??= pollEvery(intervalS, poll);
+    isPending = true;
   };
-  wake();
-  return {
-    wake,
-    stop: () => {
-      isStopped = true;
-      pause();
-    },
-  };
+  const stop = pollEvery(intervalS, () => {
+    const isRecheckDue = tickCount % RECHECK_EVERY_S < intervalS;
+    if (!isPending && !isRecheckDue) return;
+    // Cleared first, because the callback itself may cause a change that needs another call.
+    isPending = false;
+    if (callback()) wake();
+  });
+  return { wake, stop };
 }
 
 /**

@@ -135,11 +135,18 @@ export class RoutedController implements Controller {
   }
 
   linkStatus(): RoutedLinkStatus {
-    const status = this.#driver.linkStatus();
+    const status = this.#statusWithCurrentName();
     if (!this.#hasCalico || (status.type === undefined && !this.#mayNeedLink())) return status;
     const isNamed = this.#options.config.virtual.isNamed === true;
     const warning = calicoWarning(status.interface, isNamed, status.addresses > 0);
     return warning === undefined ? status : { ...status, warning };
+  }
+
+  /** Until lbd needs the interface, its name can change without a new plan: the link of Calico's first pod causes none. */
+  #statusWithCurrentName(): RoutedLinkStatus {
+    const status = this.#driver.linkStatus();
+    const isUnused = status.type === undefined && status.obstacle === undefined;
+    return isUnused ? { ...status, interface: this.#chooseLinkName() } : status;
   }
 
   get #hasCalico(): boolean {

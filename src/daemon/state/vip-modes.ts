@@ -24,7 +24,7 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { LastResult } from '../../lib/reuse/last-result.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import { pollEvery, pollWhilePending } from '../../sys/poll-every.ts';
+import { pollWhilePending } from '../../sys/poll-every.ts';
 import type { PoolMode } from '../types.ts';
 import { AddressClassifier, type VipRoute } from './address-classifier.ts';
 import { ClassifierReadiness } from './classifier-readiness.ts';
@@ -34,8 +34,6 @@ import { SubnetRecord } from './subnet-record.ts';
 
 /** How soon after a change lbd compares the members' subnets. VIPs in a changed subnet are unserved until then. */
 const POLL_EVERY_S = 1;
-/** How often lbd saves what changes without a notification, such as details of the forwarding test, or the wall clock. */
-const SAVE_EVERY_S = 10;
 
 const CALICO_UNKNOWN_TEXT = 'it is not known yet whether Calico is in the cluster';
 const AGGREGATE_UNKNOWN_TEXT = 'it is not known yet whether an address in its aggregate is in use elsewhere';
@@ -100,7 +98,6 @@ export class VipModes {
   /** The number of gossip members when lbd last exited; undefined until the election has started. */
   #memberCount: number | undefined;
   readonly #changePoll = pollWhilePending(POLL_EVERY_S, () => this.#poll());
-  readonly #stopSaving = pollEvery(SAVE_EVERY_S, () => this.#save(bootTimeMs()));
   /** The members, subnets and drain state at the last reconciliation, serialized so that polling can detect a change. */
   #lastFingerprint = '';
   #pools: readonly PoolConfig[];
@@ -251,7 +248,6 @@ export class VipModes {
 
   close(): void {
     this.#changePoll.stop();
-    this.#stopSaving();
     // The forwarding test has some state that it saves only now. A process that failed to start has nothing new.
     if (this.#whyModeUnknown !== undefined) this.#save(bootTimeMs());
   }
@@ -287,6 +283,7 @@ export class VipModes {
     const whyNotReady = this.#whyNotReady(election, now);
     const hasChanged = this.#fingerprint(whyNotReady) !== this.#lastFingerprint;
     if (hasChanged || now >= this.#classifier.deadline()) this.#options.onChange();
+    // This also saves what changes without a notification, such as details of the forwarding test, or the wall clock.
     this.#save(now);
     return (
       hasChanged ||

@@ -61,23 +61,47 @@ test('pollWhileAwake() does the polls that are due soon, and the next ones a who
 
 test('pollWhilePending() calls while something is pending, and once after any number of wake-ups', (t) => {
   const pass = clockOf(t);
+  // Begin just after a recheck, so that none falls into the next nine seconds.
+  const rechecks = t.mock.fn(() => false);
+  t.after(pollWhilePending(1, rechecks).stop);
+  for (let left = 11; left > 0 && rechecks.mock.callCount() < 2; left--) pass(1_010);
   let pendingCalls = 3;
   const callback = t.mock.fn(() => --pendingCalls > 0);
   const poll = pollWhilePending(1, callback);
-  const callsAfter = (change: () => void): number => {
+  const callsAfter = (seconds: number, change: () => void): number => {
     change();
-    pass(10_100);
+    pass(1_010 * seconds);
     return callback.mock.callCount();
   };
   const wakeTwice = () => [poll.wake(), poll.wake()];
-  assert.deepEqual([callsAfter(() => {}), callsAfter(wakeTwice)], [3, 4]);
+  assert.deepEqual([callsAfter(4, () => {}), callsAfter(2, wakeTwice)], [3, 4]);
   callback.mock.mockImplementationOnce(() => {
     poll.wake();
     return false;
   });
-  assert.equal(callsAfter(poll.wake), 6, 'a change that the callback causes is not lost');
+  assert.equal(callsAfter(3, poll.wake), 6, 'a change that the callback causes is not lost');
   poll.stop();
-  assert.equal(callsAfter(poll.wake), 6);
+  assert.equal(callsAfter(20, poll.wake), 6);
+});
+
+test('pollWhilePending() also calls every 10 s without a wake-up, and sets no timer for that', (t) => {
+  const pass = clockOf(t);
+  t.after(pollEvery(1, () => {}));
+  const callbacks = [1, 2, 3].map((intervalS) => {
+    const callback = t.mock.fn(() => false);
+    t.after(pollWhilePending(intervalS, callback).stop);
+    return callback.mock;
+  });
+  pass(10_100);
+  for (const callback of callbacks) callback.resetCalls();
+  const timers = t.mock.method(globalThis, 'setTimeout');
+  pass(30 * 1_010);
+  assert.deepEqual(
+    callbacks.map((callback) => callback.callCount()),
+    [3, 3, 3],
+  );
+  assert.equal(timers.mock.callCount(), 30);
+  timers.mock.restore();
 });
 
 test('pollEvery() skips a poll while its previous call is still running', async (t) => {

@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import type { Report } from '../../../election/effects.ts';
 import type { Election } from '../../../election/election.ts';
 import type { ElectionOptions } from '../../../election/election-types.ts';
@@ -103,6 +104,8 @@ export class Gossip {
   #unusedSubnets: readonly OmittedSegment[] = [];
   readonly #warnedSubnets = new Set<SegmentKey>();
   #sharedConfig: SharedConfig;
+  /** The metadata that the election last got. */
+  #announced: OwnMeta;
   readonly #startedAt = bootTimeMs();
   /** The members that were probed in place of a subnet's gateway, until one replies. */
   readonly #probedPeers = new Map<SegmentKey, readonly Ip[]>();
@@ -148,10 +151,11 @@ export class Gossip {
       report: options.onReport,
       frameReceived: (ifIndex, sender) => this.#onArpOrNdp(ifIndex, sender),
     };
+    this.#announced = this.#ownMeta();
     this.election = coordinator.join(
       {
         name,
-        own: this.#ownMeta(),
+        own: this.#announced,
         settings,
         isolation,
         random,
@@ -279,7 +283,14 @@ export class Gossip {
   }
 
   announce(): void {
-    this.#options.coordinator.dispatch({ kind: 'own-meta-changed', own: this.#ownMeta() });
+    this.#announced = this.#ownMeta();
+    this.#options.coordinator.dispatch({ kind: 'own-meta-changed', own: this.#announced });
+  }
+
+  /** Gossips any change that came without a call of `hostChanged()` or `announce()`. Compares first, as the election would check each VIP. */
+  recheck(): void {
+    this.hostChanged();
+    if (!isDeepStrictEqual(this.#ownMeta(), this.#announced)) this.announce();
   }
 
   #perform(effect: MemberEffect): void {

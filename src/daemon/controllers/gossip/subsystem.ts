@@ -2,7 +2,7 @@ import type { Config, GossipConfig } from '../../../config/types.ts';
 import { checkFacts } from '../../../election/facts/health.ts';
 import { nodeFaultSubjects } from '../../../election/facts/node-faults.ts';
 import { isSameList } from '../../../lib/comparison.ts';
-import { pollWhilePending } from '../../../sys/poll-every.ts';
+import { pollEvery, pollWhilePending, RECHECK_EVERY_S } from '../../../sys/poll-every.ts';
 import { servicesUsing } from '../../plan/vip-plan.ts';
 import type { AllocationSubsystem } from '../allocation/subsystem.ts';
 import type { ChecksSubsystem } from '../checks-subsystem.ts';
@@ -26,7 +26,7 @@ export type GossipSubsystem = {
   readonly controller: Controller;
   readonly start: () => Promise<void>;
   readonly removal: HostRemoval;
-  /** Stops the periodic check for hosts to remove from the members. Called at shutdown. */
+  /** Stops the periodic checks of this host's metadata, and for hosts to remove from the members. Called at shutdown. */
   readonly quiesce: () => void;
 };
 
@@ -82,7 +82,11 @@ export function buildGossip(context: Context, sources: Sources): GossipSubsystem
         return removal.isPending;
       });
       context.changes.onAny(['members', 'own-meta'], poll.wake);
-      stopPolling = poll.stop;
+      const stopRechecks = pollEvery(RECHECK_EVERY_S, () => gossip?.recheck());
+      stopPolling = () => {
+        poll.stop();
+        stopRechecks();
+      };
       if (context.config.gossip === undefined) return;
       gossip = join(context, context.config.gossip, sources, removal, () => nodeFaults);
       await gossip.start();

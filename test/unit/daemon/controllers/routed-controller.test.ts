@@ -216,7 +216,7 @@ test('a host with gossip adds no routed VIP before it has an election and has di
   assert.ok(isLocal('203.0.113.9'), 'somebody owned it');
 });
 
-test('once the modes are known, the members are compared only after recheck()', (t) => {
+test('once the modes are known, the members are compared after recheck(), and otherwise every 10 s', (t) => {
   const clock = stopClocks(t, 'boot');
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const { places, isLocal, counts, shown } = setUp(t);
@@ -226,11 +226,18 @@ test('once the modes are known, the members are compared only after recheck()', 
   const before = counts.changes;
   shown.election = buildElection();
   learn(shown.election, { members: [{ name: 'h2' }] });
-  t.mock.timers.tick(1_010);
-  assert.equal(counts.changes, before);
   places.recheck();
   t.mock.timers.tick(1_010);
   assert.equal(counts.changes, before + 1);
+  const changesIn = (seconds: number) => {
+    counts.changes = 0;
+    for (let left = seconds; left > 0; left--) t.mock.timers.tick(1_010);
+    return counts.changes;
+  };
+  isLocal();
+  assert.equal(changesIn(20), 0);
+  learn(shown.election, { members: [{ name: 'h3' }] });
+  assert.notEqual(changesIn(10), 0);
 });
 
 test('a pool has no mode while it may be in the subnet of a host that is not known yet', (t) => {
@@ -278,6 +285,14 @@ test('the interface is named dummy-lb0 with Calico, even after a boot, with a wa
   const next = setUp(t, JSON.parse(readFileSync(file, 'utf8')));
   next.isLocal();
   assert.equal(next.service.linkStatus().interface, 'dummy-lb0');
+});
+
+test("status follows the link of Calico's first pod without a new plan", (t) => {
+  const { service, observed } = setUp(t);
+  assert.equal(service.linkStatus().interface, 'kube-lb0');
+  (observed.links as Map<IfIndex, Link>).set(7 as IfIndex, link('cali12d4a061371', 7));
+  assert.equal(service.linkStatus().interface, 'dummy-lb0');
+  assert.match(service.linkStatus().warning ?? '', /lbd named its interface dummy-lb0/);
 });
 
 test('the controller reports whether the kernel has a single VIP, while its interface is up', (t) => {

@@ -35,7 +35,10 @@ afterEach(() => {
 });
 
 /** Gossip with a `CoordinatorDriver` that only records its events. */
-function gossipOn(nics: () => readonly Nic[]): {
+function gossipOn(
+  nics: () => readonly Nic[],
+  protectedIps: () => readonly Ip[] = () => [],
+): {
   readonly gossip: Gossip;
   readonly shell: ElectionIo;
   readonly told: Event[];
@@ -66,7 +69,7 @@ function gossipOn(nics: () => readonly Nic[]): {
     meta: { node: 'n0', version: '1.0.0', weight: 1, configDigest: '0123456789abcdef', port: 7946 },
     drained: false,
     isBooting: () => false,
-    protectedIps: () => [],
+    protectedIps,
     facts: () => ({}),
     settings: PROFILES.lan,
     isolation: 'auto',
@@ -114,6 +117,26 @@ test('hostChanged() announces this host’s subnets only when they changed', () 
   const [event] = told;
   assert.equal(event?.kind === 'own-meta-changed' && event.own.segments.size, 0);
   assert.equal(told.length, 1);
+});
+
+test('recheck() announces a change that nobody has reported, once', () => {
+  let [nics, needed] = [[ETH0], [] as Ip[]];
+  const { gossip, told } = gossipOn(
+    () => nics,
+    () => [...needed],
+  );
+  const recheckTwice = () => {
+    gossip.recheck();
+    gossip.recheck();
+    return told
+      .splice(0)
+      .map((event) => event.kind === 'own-meta-changed' && [event.own.needed, event.own.segments.size]);
+  };
+  assert.deepEqual(recheckTwice(), []);
+  needed = [GATEWAY];
+  assert.deepEqual(recheckTwice(), [[[GATEWAY], 1]]);
+  nics = [{ ...ETH0, up: false }];
+  assert.deepEqual(recheckTwice(), [[[GATEWAY], 0]]);
 });
 
 test('this host announces its IPv6 subnets from the first IPv6 address that a Service has or can get', () => {
