@@ -1,5 +1,6 @@
 /** Small JSON files that pass state from one lbd process to the next across a restart. */
 
+import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { readStateFile, replaceStateFileSync } from './state-file.ts';
 
@@ -14,9 +15,9 @@ export function runtimeFile(environment: Environment, name: string): string | un
 }
 
 /** Reads and parses a small JSON file. Returns undefined if it is unreadable or invalid. */
-export function readRuntimeFile(file: string): unknown {
+export function readRuntimeFile(file: string, maxBytes = MAX_FILE_BYTES): unknown {
   try {
-    return JSON.parse(readStateFile(file, MAX_FILE_BYTES));
+    return JSON.parse(readStateFile(file, maxBytes));
   } catch {
     return undefined;
   }
@@ -26,6 +27,16 @@ export function readRuntimeFile(file: string): unknown {
 export function writeRuntimeFile(file: string, content: unknown): boolean {
   try {
     replaceStateFileSync(file, JSON.stringify(content));
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** Removes the file if it exists. Returns false if that fails. */
+export function removeRuntimeFile(file: string): boolean {
+  try {
+    rmSync(file, { force: true });
     return true;
   } catch {
     return false;

@@ -7,13 +7,14 @@ import type { Gate } from '../common/gate.ts';
 import { exemptionOf, type ServiceOutcome } from './redirects.ts';
 
 /** Why this host cannot avoid dead pods at all, and leaves every Service to kube-proxy. */
-export type HostBlocker = 'disabled' | 'ipvs' | EbpfProxy | 'outdated' | 'refused';
+export type HostBlocker = 'disabled' | 'ipvs' | EbpfProxy | 'unlisted' | 'outdated' | 'refused';
 
 const REASONS = {
   ...EBPF_BYPASS_TEXT,
   cilium: `${EBPF_BYPASS_TEXT.cilium}, and [ebpf] enabled is false`,
   disabled: '[dead_nodes] enabled is false',
   ipvs: 'kube-proxy runs in IPVS mode, or kube-router replaces it',
+  unlisted: 'lbd has not been able to list the endpoints and Nodes since it started',
   outdated: "this host's copy of the endpoints may be outdated, because it cannot watch the API server",
   refused: 'the kernel rejected the rules',
   affinity: 'the Service has sessionAffinity ClientIP',

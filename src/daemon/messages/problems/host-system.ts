@@ -71,6 +71,22 @@ export const HOST_SYSTEM_PROBLEMS = {
       'Some connections fail until Kubernetes marks the dead node NotReady. Avoiding its pods requires Linux 5.12 or later and nf_tables with NAT and `numgen`.',
     action: `${LOAD_MODULES} To disable the feature, set \`[dead_nodes] enabled = false\`.`,
   },
+  'dead-nodes-off': {
+    severity: 'warning',
+    text: {
+      unlisted:
+        'dead node avoidance is off on this host: lbd has not been able to list the endpoints and Nodes since it started',
+      partly:
+        'dead node avoidance is off on this host, except for Services that avoided {nodes} before the restart: lbd has not been able to list the endpoints and Nodes since then',
+      outdated:
+        'dead node avoidance is off on this host: lbd cannot watch the API server, and kube-proxy may have newer endpoints',
+    },
+    remedy: 'lbctl check',
+    meaning:
+      'lbd needs current endpoints to keep connections away from the pods of a dead node. Without them, kube-proxy sends those pods their share of new connections until Kubernetes marks the node NotReady, which needs a running API server. After a restart, lbd only knows the endpoints of the Services for which it was already avoiding a node. After a stop or a reboot, it knows none.',
+    action:
+      "Restore this host's access to the API server, and the warning clears. Until then, do not restart lbd on other nodes. To disable the feature, set `[dead_nodes] enabled = false`.",
+  },
   'egress-rules-rejected': {
     severity: 'warning',
     text: 'egress IPs do not work on this host: the kernel rejected the rules ({reason})',

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isProxyLink } from '../../../../iface/host/proxy-links.ts';
-import type { EndpointSlice, NodeName, Service } from '../../../../kube/types.ts';
+import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../kube/types.ts';
 import type { Steps } from '../../../../lib/steps.ts';
 import { mapInSteps } from '../../../../lib/steps.ts';
 import { KernelQueue } from '../../../../nft/io/kernel-queue.ts';
@@ -20,16 +20,20 @@ import { NodeStates, probeTargets } from '../node-states.ts';
 import type { RedirectPlan } from '../redirects.ts';
 import {
   type AffectedService,
+  exemptionOf,
   findAffectedServices,
   NO_REDIRECTS,
   planRedirects,
   type Redirect,
+  type ServiceOutcome,
 } from '../redirects.ts';
 import { RemovedPods } from '../removed-pods.ts';
+import type { SavedView, ViewToSave } from '../saved-view.ts';
 import { type DeadNodeCounts, explainDeadNodes, type HostBlocker } from '../status.ts';
 import { findSuspectNodes, type SuspectNode } from '../suspect-nodes.ts';
 import { hasProxyApplied, isCacheStale } from '../view-age.ts';
 import type { RedirectDriver } from './redirect-driver.ts';
+import type { ViewFile } from './view-file.ts';
 
 /** Interval for checking the API watches. */
 const WATCH_CHECK_EVERY_S = 5;
@@ -39,6 +43,8 @@ export type DeadNodesOptions = Pick<
   | 'currentConfig'
   | 'election'
   | 'endpointSlices'
+  | 'endpointsSynced'
+  | 'isNode'
   | 'host'
   | 'logger'
   | 'nodes'
@@ -51,6 +57,7 @@ export type DeadNodesOptions = Pick<
 > & {
   readonly gate: Gate;
   readonly driver: Pick<RedirectDriver, 'replace' | 'deleteFlows'>;
+  readonly viewFile: ViewFile;
   /** Resolves with the wall-clock time at which kube-proxy last saw a change, or undefined if its metrics are unavailable. */
   readonly readProxyChangeTime: () => Promise<number | undefined>;
 };
@@ -82,6 +89,8 @@ export class DeadNodes implements Controller {
   /** The wall-clock time at which the Service and EndpointSlice watches were last healthy. Undefined before their first lists. */
   #watchesOkAtMs: number | undefined;
   #isCacheOutdated = false;
+  /** The previous process's view of the cluster, which stands in for the watches until they have listed the endpoints and Nodes. */
+  #inheritedView: SavedView | undefined;
   #deletedFlowCount = 0;
 
   constructor(options: DeadNodesOptions) {
@@ -89,6 +98,8 @@ export class DeadNodes implements Controller {
   }
 
   start(): void {
+    this.#inheritedView = this.#options.viewFile.read();
+    this.#watchesOkAtMs = this.#inheritedView?.currentAtMs;
     this.#tables.open();
     this.#flowDeletionQueue.open();
     this.#stopChecking = pollEvery(WATCH_CHECK_EVERY_S, () => {
@@ -125,18 +136,16 @@ export class DeadNodes implements Controller {
   }
 
   explain(service: Service): ServiceDetails {
-    if (!this.#isInCluster) return {};
-    const failure = this.#isCacheOutdated
-      ? 'outdated'
-      : this.#tables.error === undefined
-        ? undefined
-        : 'refused';
-    return explainDeadNodes(
-      service,
-      this.#hostBlocker ?? failure,
-      this.#redirectPlan.outcomes.get(service.key),
-      this.#options.gate,
-    );
+    if (!this.#isInCluster && !this.#lacksLists) return {};
+    const outcome = this.#redirectPlan.outcomes.get(service.key);
+    const blocker = this.#hostBlocker ?? this.#failureOf(outcome);
+    return explainDeadNodes(service, blocker, outcome, this.#options.gate);
+  }
+
+  #failureOf(outcome: ServiceOutcome | undefined): HostBlocker | undefined {
+    if (this.#isCacheOutdated) return 'outdated';
+    if (this.#tables.error !== undefined) return 'refused';
+    return outcome === undefined && this.#lacksLists ? 'unlisted' : undefined;
   }
 
   get counts(): DeadNodeCounts {
@@ -149,12 +158,22 @@ export class DeadNodes implements Controller {
   }
 
   problems(): readonly Problem[] {
-    return this.#tables.problems();
+    return [...this.#tables.problems(), ...this.#viewProblems()];
+  }
+
+  #viewProblems(): readonly Problem[] {
+    if (!(this.#isCacheOutdated || this.#lacksLists) || !this.#isNeeded) return [];
+    if (this.#isCacheOutdated) return [problem('dead-nodes-off', { variant: 'outdated' })];
+    if (this.#avoidedNodes.size === 0) return [problem('dead-nodes-off', { variant: 'unlisted' })];
+    return [
+      problem('dead-nodes-off', { variant: 'partly', nodes: [...this.#avoidedNodes.keys()].join(', ') }),
+    ];
   }
 
   async close(): Promise<void> {
     this.#stopChecking();
     await this.#tables.close();
+    this.#options.viewFile.flush();
     this.#avoidedNodes.clear();
     await this.#flowDeletionQueue.close();
     await this.#replaceRules([]);
@@ -162,12 +181,41 @@ export class DeadNodes implements Controller {
 
   /** Whether this host is a Kubernetes node and runs gossip. It needs a node's routes to pods, and gossip to notice dead nodes. */
   get #isInCluster(): boolean {
-    const { election, nodes, currentConfig } = this.#options;
-    return election() !== undefined && nodes()?.has(currentConfig().host.node as NodeName) === true;
+    return this.#options.election() !== undefined && this.#nodes?.has(this.#ownNode) === true;
+  }
+
+  /** Whether this node has failed to list the endpoints or Nodes since lbd started. False while the first requests are pending. */
+  get #lacksLists(): boolean {
+    const { election, isNode, endpointsSynced, watches } = this.#options;
+    if (endpointsSynced() || election() === undefined || !isNode()) return false;
+    return watches().some(({ synced, error }) => !synced && error !== undefined);
+  }
+
+  /** Whether this host would avoid another host's pods for some Service, if it knew the endpoints. */
+  get #isNeeded(): boolean {
+    const { election, services } = this.#options;
+    const isCovered = (key: string) => {
+      const service = services().get(key as ServiceKey);
+      return service !== undefined && exemptionOf(service) === undefined;
+    };
+    const hasOtherHosts = (election()?.peers.others.length ?? 0) > 0;
+    return (
+      hasOtherHosts &&
+      this.#hostBlocker === undefined &&
+      this.#vips.some((vip) => vip.services.some(isCovered))
+    );
+  }
+
+  get #ownNode(): NodeName {
+    return this.#options.currentConfig().host.node as NodeName;
+  }
+
+  get #nodes(): SavedView['nodes'] | undefined {
+    return this.#inheritedView?.nodes ?? this.#options.nodes();
   }
 
   get #nodeIps() {
-    const node = this.#options.nodes()?.get(this.#options.currentConfig().host.node as NodeName);
+    const node = this.#nodes?.get(this.#ownNode);
     return node === undefined ? [] : [...node.internalIps, ...node.externalIps];
   }
 
@@ -180,7 +228,9 @@ export class DeadNodes implements Controller {
   }
 
   async #sync(): Promise<void> {
+    if (this.#options.endpointsSynced()) this.#inheritedView = undefined;
     const areWatchesOk = this.#checkWatches();
+    const currentAtMs = this.#watchesOkAtMs;
     const candidates = await this.#findAffectedServices();
     const deadNodes = this.#nodeStates.dead;
     this.#isCacheOutdated = deadNodes.size > 0 && !areWatchesOk && (await this.#isCacheBehindProxy());
@@ -192,6 +242,27 @@ export class DeadNodes implements Controller {
     this.#tables.record(failure);
     this.#redirectPlan = failure === undefined ? plan : NO_REDIRECTS;
     this.#updateAvoidedNodes(deadNodes);
+    // An inherited view stays in its file, because the next process may start before this one has probed the node.
+    if (this.#inheritedView !== undefined) return;
+    const { viewFile } = this.#options;
+    if (areWatchesOk || !isProgrammed) viewFile.update(this.#viewToSave(candidates, currentAtMs));
+    // Without the API server, the view no longer changes. So it is written at once, which also covers a crash.
+    if (!areWatchesOk) viewFile.flush();
+  }
+
+  /** What the next process would need for the current rules. */
+  #viewToSave(
+    candidates: readonly AffectedService[],
+    currentAtMs: number | undefined,
+  ): ViewToSave | undefined {
+    const { redirects, outcomes } = this.#redirectPlan;
+    const nodes = this.#nodes;
+    if (redirects.length === 0 || nodes === undefined || currentAtMs === undefined) return undefined;
+    const services = candidates.filter(({ service }) => {
+      const outcome = outcomes.get(service.key);
+      return outcome !== undefined && outcome.blocker === undefined;
+    });
+    return { currentAtMs, nodes, ownNode: this.#ownNode, services };
   }
 
   #planRedirects(
@@ -216,6 +287,7 @@ export class DeadNodes implements Controller {
 
   /** Returns whether the API watches of Services and EndpointSlices are healthy, and records the time if so. */
   #checkWatches(): boolean {
+    if (this.#inheritedView !== undefined) return false;
     const areWatchesOk = this.#options
       .watches()
       .filter(({ resource }) => resource === 'services' || resource === 'endpointslices')
@@ -231,14 +303,13 @@ export class DeadNodes implements Controller {
 
   /** Finds the Services with pods on nodes whose gossip has stopped. Also starts and stops the probes of those nodes. */
   async #findAffectedServices(): Promise<readonly AffectedService[]> {
-    const { election, host, nodes, services, endpointSlices, reachability, currentConfig, now } =
-      this.#options;
+    const { election, host, services, endpointSlices, reachability, currentConfig, now } = this.#options;
     const peers = this.#isInCluster && this.#hostBlocker === undefined ? election()?.peers : undefined;
     const suspects = peers
-      ? findSuspectNodes(peers.all, host(), nodes() ?? new Map(), this.#nodeStates.dead)
+      ? findSuspectNodes(peers.all, host(), this.#nodes ?? new Map(), this.#nodeStates.dead)
       : new Map();
     // Read the slices once. A pod that leaves them during this sync would otherwise be neither listed nor known as removed.
-    const listed = suspects.size === 0 ? [] : [...endpointSlices().values()];
+    const listed = suspects.size === 0 ? [] : (this.#inheritedView?.slices ?? [...endpointSlices().values()]);
     const find = (removed: readonly EndpointSlice[]) => {
       const view = { addresses: this.#vips, services: services(), slices: [...listed, ...removed] };
       return runInSlices(findAffectedServices(view, new Set(suspects.keys())));

@@ -1,10 +1,13 @@
 import assert from 'node:assert/strict';
+import { existsSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import type { Flow } from '../../../../../../src/daemon/features/dead-nodes/flows.ts';
 import {
   DeadNodes,
   type DeadNodesOptions,
 } from '../../../../../../src/daemon/features/dead-nodes/io/dead-nodes.ts';
+import { ViewFile } from '../../../../../../src/daemon/features/dead-nodes/io/view-file.ts';
 import type { Redirect } from '../../../../../../src/daemon/features/dead-nodes/redirects.ts';
 import {
   isCacheStale,
@@ -20,6 +23,7 @@ import { buildConfig } from '../../../../builders/config.ts';
 import { buildElection, segmentAt } from '../../../../builders/election.ts';
 import { buildGate } from '../../../../builders/gate.ts';
 import { buildVipPlan } from '../../../../builders/vip-plan.ts';
+import { temporaryDirectory } from '../../../../cli/support/fake-daemon.ts';
 import { PODS, service, slice, VIP } from '../cluster-view.ts';
 
 const OWN = '10.0.0.1' as Ip;
@@ -42,11 +46,12 @@ const FLOWS = {
 };
 
 /** A host on which gossip misses the node `dead`, which answers no probe. A test changes `world`. */
-function running(context: TestContext, gate = buildGate()) {
+function running(context: TestContext, gate = buildGate(), file?: string) {
   const world = {
+    isListed: true,
     links: [] as { readonly name: string }[],
     path: silentFor(60),
-    node: { ready: true, internalIps: [] },
+    node: { ready: true, isOutOfService: false, internalIps: [], externalIps: [] },
     pods: PODS as Record<string, string>,
     failedSweeps: 0,
     canSweep: true,
@@ -65,14 +70,19 @@ function running(context: TestContext, gate = buildGate()) {
   const nodes = new DeadNodes({
     currentConfig: () => config,
     election: () => election,
-    endpointSlices: () => new Map([['web', slice('web', world.pods, POD_PORTS)]]),
+    endpointSlices: () => new Map(world.isListed ? [['web', slice('web', world.pods, POD_PORTS)]] : []),
+    endpointsSynced: () => world.isListed,
+    isNode: () => true,
+    viewFile: new ViewFile(file),
     services: () => new Map([[WEB.key, WEB]]),
     nodes: () =>
-      new Map<string, object>([
-        ['alive', { internalIps: [], externalIps: [] }],
-        ['dead', world.node],
-      ]),
-    watches: () => [{ resource: 'services', synced: true, error: world.watchError }],
+      world.isListed
+        ? new Map<string, object>([
+            ['alive', { ...world.node, ready: true }],
+            ['dead', world.node],
+          ])
+        : undefined,
+    watches: () => [{ resource: 'services', synced: world.isListed, error: world.watchError }],
     host: () => HOST,
     observed: () => ({ links: world.links }),
     ebpfProxy: () => (gate.isInUse ? 'cilium' : undefined),
@@ -108,6 +118,8 @@ function running(context: TestContext, gate = buildGate()) {
   return { world, nodes, reason: () => nodes.explain(WEB).deadNodes?.reason ?? '' };
 }
 
+const variantsOf = (nodes: DeadNodes) =>
+  nodes.problems().map(({ code, args }) => code === 'dead-nodes-off' && args?.['variant']);
 const until = (describe: string, isTrue: () => boolean) => waitFor(isTrue, { describe, everyMs: 5 });
 
 test('UDP flows move once a stall is ruled out, and TCP connections are reset when the Node becomes NotReady', async (context) => {
@@ -188,6 +200,88 @@ test('without the API server, the rules stay until kube-proxy has newer data tha
   nodes.schedule();
   await until('no rules', () => world.rules.length === 0);
   assert.match(reason(), /may be outdated/);
+  assert.deepEqual(variantsOf(nodes), ['outdated']);
+});
+
+/** A process that starts without the API server, with what an earlier one has left in `file`. */
+function restarted(context: TestContext, file: string) {
+  const started = running(context, buildGate(), file);
+  Object.assign(started.world, { isListed: false, watchError: 'EHOSTUNREACH' });
+  return started;
+}
+
+/** Returns the file of a process that has avoided the node, and has exited before its watches failed. */
+async function leftByExit(context: TestContext): Promise<string> {
+  const file = join(temporaryDirectory(context), 'dead-nodes.json');
+  const { world, nodes } = running(context, buildGate(), file);
+  await until('rules', () => world.rules.length > 0);
+  assert.equal(existsSync(file), false);
+  await nodes.close();
+  return file;
+}
+
+test('after a crash without the API server, the next process has the same rules', async (context) => {
+  const file = join(temporaryDirectory(context), 'dead-nodes.json');
+  const first = running(context, buildGate(), file);
+  await until('rules', () => first.world.rules.length > 0);
+  first.world.watchError = 'EHOSTUNREACH';
+  first.nodes.schedule();
+  await until('the file', () => existsSync(file));
+  const { world, nodes } = restarted(context, file);
+  await until('rules', () => world.rules.length > 0);
+  assert.deepEqual(world.rules, first.world.rules);
+  assert.deepEqual([nodes.explain(WEB).deadNodes, variantsOf(nodes)], [{ nodes: ['dead'] }, ['partly']]);
+});
+
+test('inherited rules survive further restarts, and end when the node answers', async (context) => {
+  const file = await leftByExit(context);
+  await restarted(context, file).nodes.close();
+  const { world, nodes } = restarted(context, file);
+  world.path = silentFor(0);
+  await until('a reason', () => variantsOf(nodes).length > 0);
+  assert.deepEqual(world.rules, []);
+  world.path = silentFor(60);
+  nodes.schedule();
+  await until('rules', () => world.rules.length > 0);
+  world.path = { answer: 'yes', silentMs: 0, unansweredMs: 0 };
+  nodes.onReachabilityChange();
+  await until('no rules', () => world.rules.length === 0);
+});
+
+test('a restart does not make the saved endpoints any younger', async (context) => {
+  const file = await leftByExit(context);
+  const laterMs = Date.now() + 60_000;
+  context.mock.method(Date, 'now', () => laterMs);
+  const { world, nodes } = restarted(context, file);
+  await until('rules', () => world.rules.length > 0);
+  world.proxyChangedAtMs = laterMs - 30_000;
+  nodes.schedule();
+  await until('no rules', () => world.rules.length === 0);
+  assert.deepEqual(variantsOf(nodes), ['outdated']);
+});
+
+test('listed endpoints replace the saved ones, and the file is removed', async (context) => {
+  const file = await leftByExit(context);
+  const { world, nodes } = restarted(context, file);
+  await until('rules', () => world.rules.length > 0);
+  Object.assign(world, { isListed: true, watchError: undefined, pods: { '10.1.0.9': 'alive' } });
+  nodes.schedule();
+  await until('rules for the new pod', () => world.rules[0]?.targets[0]?.ips[0] === '10.1.0.9');
+  await until('no file', () => !existsSync(file));
+  assert.deepEqual(nodes.problems(), []);
+});
+
+test('without a usable file, status and explain say that the feature is off, once a list has failed', (context) => {
+  const file = join(temporaryDirectory(context), 'dead-nodes.json');
+  writeFileSync(file, '{"currentAtMs":1,"nodes":[],"slices":[{}]}');
+  const { world, nodes, reason } = restarted(context, file);
+  assert.deepEqual(variantsOf(nodes), ['unlisted']);
+  assert.match(reason(), /not been able to list/);
+  world.watchError = undefined;
+  assert.deepEqual([nodes.problems(), reason()], [[], '']);
+  world.watchError = 'EHOSTUNREACH';
+  nodes.apply(buildVipPlan({ addresses: [] }));
+  assert.deepEqual(nodes.problems(), [], 'no Service needs the feature');
 });
 
 test("without the metrics of kube-proxy, lbd's cache is stale after five minutes", () => {
