@@ -140,9 +140,10 @@ export class Player {
   }
 
   #checkBaseline(step: Step): Verdict {
-    const { services, config } = this.#world.model;
+    const { services, config, staticRouteHost } = this.#world.model;
     const removals = [
       ...[...services.keys()].map((name) => stepOf('delete', name)),
+      ...(staticRouteHost === undefined ? [] : [stepOf('delete-route', staticRouteHost)]),
       stepOf('config', '', '', Object.fromEntries(Object.keys(config).map((key) => [key, '']))),
     ];
     return this.#compareAfter(removals, step, this.#baseline, kernelOf);

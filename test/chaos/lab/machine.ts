@@ -14,7 +14,16 @@ import { startFlannel } from '../../support/stand-ins/flannel.ts';
 import { reportSync, startProxyProcess } from '../../support/stand-ins/kube-proxy-process.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
 import { unixRequest } from '../../support/unix-http.ts';
-import { dnsIp, FAMILIES, familyOf, inPodSubnet, nodeIp, podCidr, podIp } from '../plan/addresses.ts';
+import {
+  dnsIp,
+  FAMILIES,
+  familyOf,
+  inPodSubnet,
+  nodeIp,
+  podCidr,
+  podIp,
+  STATIC_ROUTE,
+} from '../plan/addresses.ts';
 import type { Model } from '../plan/model.ts';
 import { SERVICE_NAMES } from '../plan/steps.ts';
 import { type Agent, startAgent } from './agent.ts';
@@ -116,8 +125,8 @@ export class Machine {
     this.#proxyRules = rules;
   }
 
-  /** Adds or removes the routes to the pods of other nodes, as the model says. */
-  async syncPodRoutes(): Promise<void> {
+  /** Adds or removes the routes to the pods of other nodes and the static route, as the model says. */
+  async syncRoutes(): Promise<void> {
     const isLost = this.#model.hasFault('routes', this.name);
     const commands = this.#model.hosts
       .filter(({ name }) => name !== this.name)
@@ -127,6 +136,8 @@ export class Machine {
             `route ${isLost ? 'del' : 'replace'} ${podCidr(name, family)} via ${nodeIp(name, family)}\n`,
         ),
       );
+    const verb = this.#model.staticRouteHost === this.name ? 'replace' : 'del';
+    commands.push(`route ${verb} ${STATIC_ROUTE.destination} via ${STATIC_ROUTE.gateway}\n`);
     // It fails while eth0 is down. `configureNic()` then repeats it.
     await this.host.run(['ip', '-force', '-batch', '-'], { stdin: commands.join(''), mayFail: true });
   }
@@ -147,7 +158,7 @@ export class Machine {
     );
     if (nic !== 'eth0') return;
     await this.host.ipBatch(routeCommands(this.host.plan));
-    await this.syncPodRoutes();
+    await this.syncRoutes();
   }
 
   /** Another program removes lbd's objects with its own, and restores only its own. */
@@ -184,7 +195,7 @@ export class Machine {
     await this.host.writeFile('/etc/boot-id', `${this.bootId}\n`);
     await this.host.run(['mount', '--bind', '/etc/boot-id', '/proc/sys/kernel/random/boot_id']);
     await this.#startPods();
-    await this.syncPodRoutes();
+    await this.syncRoutes();
     await this.#startFirewall();
     await this.#syncProxyProcess();
   }

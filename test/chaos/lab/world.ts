@@ -104,7 +104,7 @@ export class World {
     const control = () => machine().ask('POST', verb);
     const writeNode = () => kubernetes.writeNode(target, machine().bootId);
     const syncForwarding = () =>
-      detail === 'sysctl' ? machine().syncIpForwarding() : machine().syncPodRoutes();
+      detail === 'sysctl' ? machine().syncIpForwarding() : machine().syncRoutes();
     const fault = (begin: () => Promise<unknown>, end: () => Promise<unknown>) => () => {
       // A reboot ends the fault by itself.
       this.#repairs.set(step, async () => machine().pods && end());
@@ -150,9 +150,11 @@ export class World {
       replug: async () => {
         await host().removeNic(detail);
         await host().restoreNic(detail);
-        await machine().syncPodRoutes();
+        await machine().syncRoutes();
       },
       flush: () => machine().flush(detail),
+      'add-route': () => machine().syncRoutes(),
+      'delete-route': () => machine().syncRoutes(),
       'no-forward': fault(syncForwarding, syncForwarding),
       break: () => this.#break(step),
       'delete-node': writeNode,

@@ -1,7 +1,7 @@
 /** Each Service has the VIPs that it asks for, unless lbd has a reason to refuse, and its condition `Allocated` says which. */
 
 import { addressesOf, type ServiceObject } from '../../support/lab/lab-api.ts';
-import { contains, familyOf, poolOf, rangesOf } from '../plan/addresses.ts';
+import { contains, familyOf, poolOf, rangesOf, STATIC_ROUTE } from '../plan/addresses.ts';
 import type { Model } from '../plan/model.ts';
 import type { Complaint, View } from './types.ts';
 import { conditionOf } from './view.ts';
@@ -20,6 +20,21 @@ export function* judgeAllocation(view: View): Generator<Complaint> {
     else if (service.status?.conditions?.length)
       yield { kind: 'condition', text: `${name} is not a LoadBalancer, but has conditions` };
   }
+}
+
+/** The allocator keeps the gateway of a static route from Services for as long as any host has the route (safety rule 5). */
+export function* judgeGateway({ model, statuses, vips }: View): Generator<Complaint> {
+  const { gateway } = STATIC_ROUTE;
+  const isInPool = rangesOf('lan', model.config).some((range) => contains(range, gateway));
+  // A route may lead through an existing VIP. A host that is down cannot say whether it has the route.
+  if (!isInPool || vips.some(({ ip }) => ip === gateway) || !model.isHealthy) return;
+  const allocator = statuses.find(({ kubernetes }) => kubernetes.allocator.self);
+  const isBlocked = allocator?.pools.some(({ blocked }) => blocked.some(({ ip }) => ip === gateway));
+  const host = model.staticRouteHost;
+  if (host !== undefined && isBlocked === false)
+    yield { kind: 'gateway', text: `${gateway} is a gateway of ${host}, but a Service could get it` };
+  if (host === undefined && isBlocked === true)
+    yield { kind: 'gateway', text: `${gateway} is no host's gateway, but is still blocked` };
 }
 
 export function hasRequestedVips(model: Model, service: ServiceObject): boolean {

@@ -1,6 +1,6 @@
 /** The list of the rules for a cluster at rest. */
 
-import { judgeAllocation } from './allocation.ts';
+import { judgeAllocation, judgeGateway } from './allocation.ts';
 import { judgeEgress } from './egress.ts';
 import { judgePlacement, judgeRoutes } from './placement.ts';
 import { judgeProblems } from './problems.ts';
@@ -11,6 +11,7 @@ import type { Complaint, Probes, View } from './types.ts';
 
 const RULES = [
   judgeAllocation,
+  judgeGateway,
   judgePlacement,
   judgeRoutes,
   judgeElection,

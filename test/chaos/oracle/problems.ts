@@ -1,6 +1,7 @@
 /** Each problem in `lbctl status` needs a cause in the plan. */
 
 import type { Problem } from '../../../src/daemon/types.ts';
+import { STATIC_ROUTE } from '../plan/addresses.ts';
 import type { Host } from '../plan/model.ts';
 import type { Complaint, View, Vip } from './types.ts';
 import { forService, vipsOf } from './view.ts';
@@ -52,6 +53,10 @@ function hasCause(view: View, { name, node, isDrained }: Host, { code = '', text
     'node-selector': view.vips.some(hasNoHost) || isUnusedLabel('edge') || isUnusedLabel('fast'),
     'not-advertised': config.noBgp,
     'pool-full': config.lanRange === 'low',
+    // A host that is down may have had the route.
+    'pool-skips':
+      text.includes(STATIC_ROUTE.gateway) &&
+      (model.staticRouteHost !== undefined || (!model.isHealthy && model.count(['add-route']) > 0)),
     'routed-connections-not-kept': config.keepRouted && (model.hosts.length === 1 || !model.isHealthy),
     'service-refused': model.services.has(service) && vips.length === 0,
     'service-unserved': vips.some(

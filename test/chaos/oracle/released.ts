@@ -5,7 +5,10 @@ import type { Complaint } from './types.ts';
 
 type KnownFault = (complaint: Complaint, model: Model, released: string) => boolean;
 
-const KNOWN_FAULTS: readonly KnownFault[] = [];
+const KNOWN_FAULTS: readonly KnownFault[] = [
+  // It notices a static route only at the next other change.
+  ({ kind }, model, released) => kind === 'gateway' && model.count(['add-route'], released) > 0,
+];
 
 export function withoutKnownFaults(model: Model, complaints: readonly Complaint[]): readonly Complaint[] {
   const released = model.hosts.find(({ isReleased }) => isReleased);

@@ -23,6 +23,7 @@ export type Route = {
 /** The parts of `lbctl status` that are judged. */
 export type Status = Pick<StatusDocument, 'services' | 'problems'> & {
   readonly host: Pick<StatusDocument['host'], 'name' | 'forwarding' | 'waitsFor' | 'uptimeMs'>;
+  readonly pools: readonly Pick<StatusDocument['pools'][number], 'blocked'>[];
   readonly kubernetes: { readonly allocator: { readonly self: boolean } };
   readonly election?: {
     readonly owners: readonly Pick<OwnerStatus, 'ip' | 'state' | 'owner'>[];

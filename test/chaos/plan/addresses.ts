@@ -13,6 +13,9 @@ export type Pool = (typeof POOLS)[number];
 /** Of the `[[address]]`. */
 export const STATIC_VIPS = { v4: '10.77.0.250', v6: 'fd77::250' };
 
+/** The route of `add-route`. No machine answers for its gateway, which is in most ranges of the pool `lan`. */
+export const STATIC_ROUTE = { destination: '172.30.0.0/24', gateway: '10.77.0.219' };
+
 export const SOURCE_RANGES: Readonly<Record<string, readonly string[]>> = {
   client: ['198.51.100.0/24', '2001:db8:9::/64'],
   hosts: ['10.77.0.0/24', 'fd77::/64'],

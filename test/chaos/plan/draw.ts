@@ -24,6 +24,7 @@ import {
 
 const ROUNDS_PER_RESTART = 8;
 const ROUNDS_PER_PAIR = 3;
+const ROUNDS_PER_ROUTE_CHANGE = 4;
 /** The Services that are put on one active-active VIP. Independent settings would rarely do that. */
 const SHARERS = SERVICE_NAMES.slice(-3);
 /** The Services that a pair resets, so that its operation has VIPs to move. The first is routed. */
@@ -105,6 +106,7 @@ class Rounds {
     for (let round = 1; hasTime(round); round++) {
       const hasPair = round % ROUNDS_PER_PAIR === 0 && this.#model.hosts.length > 1 && !this.#isMixed;
       yield* hasPair ? this.#pair() : this.#round();
+      if (round % ROUNDS_PER_ROUTE_CHANGE === 1) yield* this.#changeStaticRoute();
       if (round % ROUNDS_PER_RESTART === 0) yield stepOf('check-restart');
     }
     yield stepOf('check-baseline');
@@ -124,6 +126,17 @@ class Rounds {
       yield stepOf('heal');
     }
     yield stepOf('check');
+  }
+
+  /** Adds or deletes the static route in a cluster at rest. Any other event would make lbd notice the route, too. */
+  *#changeStaticRoute(): Generator<Step> {
+    const { staticRouteHost, hosts } = this.#model;
+    yield stepOf('wait', '6');
+    if (staticRouteHost !== undefined)
+      return yield* [stepOf('delete-route', staticRouteHost), stepOf('check')];
+    yield stepOf('add-route', this.#dice.pick(hosts).name);
+    // With the usual patience, a periodic check would hide a missed notification.
+    yield stepOf('check', '5');
   }
 
   /** A routine operation beside a silent fault on another host. Pods move afterwards, so that stale rules show. */

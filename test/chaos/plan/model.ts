@@ -58,6 +58,8 @@ export class Model {
   config: ConfigSettings = {};
   /** The steps that last until `heal`, other than those in `Host.state`. */
   faults: Step[] = [];
+  /** The one host whose network configuration has `STATIC_ROUTE`. */
+  staticRouteHost: string | undefined;
   #hasUncheckedChange = false;
   /** When each step of `history` began. */
   readonly #timesMs: number[] = [];
@@ -250,6 +252,14 @@ export class Model {
         return isOn && !NICS.some((nic) => this.hasFault(nic, host.name));
       case 'flush':
         return isOn && !this.hasFault(detail, host.name);
+      case 'add-route':
+        if (!isOn || this.staticRouteHost !== undefined) return false;
+        this.staticRouteHost = host.name;
+        return true;
+      case 'delete-route':
+        if (!isOn || this.staticRouteHost !== host.name) return false;
+        this.staticRouteHost = undefined;
+        return true;
       case 'show':
         return isOn;
       default:

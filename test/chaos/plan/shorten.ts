@@ -44,6 +44,7 @@ export function withFoldedHistory(plan: readonly Step[]): readonly Step[] {
       stepOf('config', '', '', model.config),
       ...model.hosts.map(({ name, node }) => stepOf('node', name, '', { edge: '', ...node })),
       ...model.hosts.filter(({ isDrained }) => isDrained).map(({ name }) => stepOf('drain', name)),
+      ...(model.staticRouteHost === undefined ? [] : [stepOf('add-route', model.staticRouteHost)]),
       ...[...model.services].map(([name, settings]) => stepOf('service', name, '', settings)),
       ...plan.slice(index),
     ];

@@ -51,6 +51,8 @@ const SYNTAX = {
   'link-down': ON_NIC,
   replug: ON_NIC,
   flush: { args: ['host', FLUSH_TARGETS] },
+  'add-route': ON_HOST,
+  'delete-route': ON_HOST,
   'no-forward': { args: ['host', FORWARDING_FAULTS] },
   break: { args: ['host', SILENT_FAULTS] },
   'delete-node': ON_HOST,

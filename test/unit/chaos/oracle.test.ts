@@ -34,6 +34,7 @@ const STATUS: Status = {
   host: { name: 'h1', uptimeMs: 0 },
   kubernetes: { allocator: { self: true } },
   services: [{ name: 'default/s1', addresses: [ip], state: 'announced', reason: undefined }],
+  pools: [{ blocked: [] }],
   problems: [],
 };
 const SEEN: Observation & Probes = {
@@ -54,6 +55,9 @@ const ADVERTISED = { routes: [{ prefix: `${ip}/32`, host: 'h1', communities: [] 
 const DRAIN_REPORTED = {
   statuses: [{ ...STATUS, problems: [{ severity: 'warning', code: 'drained', text: '' }] }],
 } as const;
+const GATEWAY_BLOCKED = {
+  statuses: [{ ...STATUS, pools: [{ blocked: [{ ip: '10.77.0.219' as Ip, reason: '' }] }] }],
+};
 const h2Damped = (nowMs: number, uptimeMs = 3_600_000): Partial<Observation> => ({
   nowMs,
   statuses: [
@@ -142,6 +146,10 @@ const CASES: readonly (readonly [
   ['a missing [[address]]', 'placement,status-map', 'config address=all'],
   ['a VIP of a deleted Service', 'stray-address,status-map', 'delete s1', { services: [] }],
   ['a VIP from the wrong pool', 'allocation', 'service s1 pool=dmz'],
+  ['a gateway that a Service could get', 'gateway', 'add-route h2'],
+  ['a blocked gateway', '', 'add-route h2', GATEWAY_BLOCKED],
+  ['a gateway outside the pool', '', 'add-route h2;config lanRange=low'],
+  ['a gateway that stays blocked', 'gateway', 'add-route h2;delete-route h2', GATEWAY_BLOCKED],
   ['a missing route', 'route', 'config advertiseLan=true'],
   ['a needed route', '', 'config advertiseLan=true', ADVERTISED],
   ['a stale route', 'route', '', ADVERTISED],
