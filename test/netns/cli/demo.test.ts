@@ -48,13 +48,15 @@ test('make demo shows the same to an ordinary user', {
   return checkDemo(t, AS_NOBODY);
 });
 
+/** Any other failure, such as of the mounts in `AS_NOBODY`, is no reason to skip: the test then fails with it. */
 function noUserNamespaces(): string | false {
   const [program = '', ...args] = AS_NOBODY;
-  const { status, stdout, stderr } = spawnSync(program, [...args, 'scripts/tests/lab-obstacle.sh'], {
+  const { status, stdout } = spawnSync(program, [...args, 'scripts/tests/lab-obstacle.sh'], {
     cwd: ROOT,
     encoding: 'utf8',
   });
-  return status !== 0 && `an ordinary user cannot run labs here: ${(stdout + stderr).split('\n')[0]}`;
+  const [cause] = /^needs root or user namespaces.*/.exec(stdout) ?? [];
+  return status === 1 && cause !== undefined && `an ordinary user ${cause}`;
 }
 
 /** `user` is the start of a command line that changes the user. */
