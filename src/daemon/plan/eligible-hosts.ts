@@ -10,6 +10,7 @@ import {
   reachOf,
   reachSets,
   type Scopes,
+  servesAsStandby,
   vipScope,
 } from '../../election/facts/routes.ts';
 import { type Doubt, doubtOf, hasDoubts } from '../../election/ownership/doubts.ts';
@@ -19,7 +20,6 @@ import {
   type Ineligibility,
   ineligibilityOf,
   type NodeRules,
-  ownIneligibilityOf,
   type RankedHost,
   rankedHostOf,
   type Standing,
@@ -27,9 +27,7 @@ import {
   TIER,
   type VipConstraints,
 } from '../../election/ownership/ineligibility.ts';
-import { objectionText } from '../../election/ownership/ineligibility-messages.ts';
-import { isSound, type Objection, objectionTo } from '../../election/ownership/move-gate.ts';
-import { excludingSelector, hasPreferences, preferenceRank } from '../../election/ownership/node-choice.ts';
+import { preferenceRank } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice } from '../../election/types.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { summarizeNames } from '../messages/endpoint-messages.ts';
@@ -49,10 +47,10 @@ export type HostsSnapshot = {
   readonly routeClasses?: ReadonlyMap<Ip, RouteClass>;
 };
 
-/** The host to which a routed VIP does not move, and why. */
-export type Refusal = { readonly host: HostState; readonly objection: Objection };
-
-/** Decides which hosts may serve each routed VIP. Evaluates a host only when a VIP depends on it. */
+/**
+ * Which hosts may serve each routed VIP, and what they gossip about it. Evaluates a host only when a VIP depends on it. What this host
+ * does about that is in `routed-decision.ts`.
+ */
 export class EligibleHosts {
   readonly snapshot: HostsSnapshot;
   readonly #hosts: readonly HostState[];
@@ -91,8 +89,8 @@ export class EligibleHosts {
 
   /** Names the VIP's hosts on which the load balancer that lbd replaces still has a BGP session; empty if there are none. */
   waitingHostsText(address: VipConstraints): string {
-    return this.#memoize(address, 'waiting', () => {
-      const hosts = this.#eligibleHosts(address).filter(
+    return this.memoize(address, 'waiting', () => {
+      const hosts = this.eligibleHosts(address).filter(
         (host) => awaitsSession(host) && this.reachOf(host, address) !== 'none',
       );
       return summarizeNames(new Set(hosts.map(({ name }) => name)));
@@ -101,7 +99,7 @@ export class EligibleHosts {
 
   /** Whether every host that would advertise the VIP still waits for a BGP session. */
   areAllWaiting(address: VipConstraints): boolean {
-    return this.#memoize(address, 'all-waiting', () =>
+    return this.memoize(address, 'all-waiting', () =>
       this.servingHosts(address).every(
         (host) => awaitsSession(host) || this.reachOf(host, address) === 'none',
       ),
@@ -124,24 +122,13 @@ export class EligibleHosts {
 
   /** Whether this host serves the VIP only temporarily, until a higher-priority host has its BGP sessions or its lbd back. */
   awaitsBetterHost(address: VipConstraints): boolean {
-    const standing = standingOf(address, this.#rankedHostOf(this.snapshot.self));
+    const standing = standingOf(address, this.rankedHostOf(this.snapshot.self));
     if (standing.tier === TIER.normal || standing.tier === TIER.checkFailing) return false;
     const willTakeOver = (host: HostState) =>
       host.isUsable &&
-      displaces(address, this.#rankedHostOf(host), standing) &&
-      (this.reachOf(host, address) === 'down' || this.#canReplace(host, this.snapshot.self, address));
-    return this.#memoize(address, 'route awaited', () => this.#someCandidate(address, willTakeOver));
-  }
-
-  /** Whether another host gossips that it serves the VIP and matches its preferred node selectors. Needs no Node labels. */
-  isServedByPreferred(address: VipConstraints): boolean {
-    const { choice } = address;
-    const { self } = this.snapshot;
-    const serves = (host: HostState) =>
-      host.isUsable &&
-      choice?.preferred.some((_, rank) => confirmsServing(host.facts, choice, rank)) === true &&
-      this.#canReplace(host, self, address);
-    return this.#memoize(address, 'preferred serves', () => this.#someCandidate(address, serves));
+      displaces(address, this.rankedHostOf(host), standing) &&
+      (this.reachOf(host, address) === 'down' || this.canReplace(host, this.snapshot.self, address));
+    return this.memoize(address, 'route awaited', () => this.#someCandidate(address, willTakeOver));
   }
 
   /** How many BGP peers would get the VIP's route from `host`: all, some or none, or `down` if its sessions or link are down. */
@@ -155,17 +142,17 @@ export class EligibleHosts {
 
   /** Whether this host may rank last for some VIPs because of doubts about its forwarding. */
   get hasDoubtsHere(): boolean {
-    return hasDoubts(this.#rankedHostOf(this.snapshot.self));
+    return hasDoubts(this.rankedHostOf(this.snapshot.self));
   }
 
   doubtOf(host: HostState, address: VipConstraints): Doubt | undefined {
-    return doubtOf(address, this.#rankedHostOf(host));
+    return doubtOf(address, this.rankedHostOf(host));
   }
 
   /** The hosts that serve a routed VIP. VIPs without constraints of their own share one array. */
   servingHosts(address: VipConstraints): readonly HostState[] {
     const serves = (host: HostState) => this.#ineligibilityOf(host, address) === undefined;
-    return this.#memoize(address, 'serving', () => this.#candidates(address).filter(serves));
+    return this.memoize(address, 'serving', () => this.candidates(address).filter(serves));
   }
 
   /** Why this host does not serve the VIP; undefined if it does. */
@@ -179,7 +166,7 @@ export class EligibleHosts {
     if (address.nodes?.size === 0) return false;
     if (others === undefined) return undefined;
     const serves = (host: HostState) => host !== self && this.#ineligibilityOf(host, address) === undefined;
-    return this.#memoize(address, 'others serve', () => this.#someCandidate(address, serves));
+    return this.memoize(address, 'others serve', () => this.#someCandidate(address, serves));
   }
 
   /**
@@ -191,120 +178,17 @@ export class EligibleHosts {
       const ineligibility = this.#ineligibilityOf(host, address);
       return host !== this.snapshot.self && (ineligibility === undefined || ineligibility === 'drained');
     };
-    return this.#memoize(address, 'receivers', () => this.#candidates(address).filter(mayReceive));
+    return this.memoize(address, 'receivers', () => this.candidates(address).filter(mayReceive));
   }
 
-  /** Whether this host could serve the VIP if node selectors were ignored. */
-  couldServeHere(address: VipConstraints): boolean {
-    const withoutSelectors = { ...address, choice: undefined };
-    return ownIneligibilityOf(withoutSelectors, this.#rankedHostOf(this.snapshot.self)) === undefined;
-  }
-
-  /** Whether other hosts match the VIP's node selectors, but none has confirmed by gossip that it serves the VIP. */
-  awaitsSuccessor(address: VipConstraints): boolean {
-    return this.#memoize(address, 'awaited', () => {
-      const { self, rules } = this.snapshot;
-      const others = this.#eligibleHosts(address).filter((host) => host !== self);
-      // Whether this node still matches the VIP's selectors. If not, the VIP moves even to a host without BGP peers, as configured.
-      const isSelected = excludingSelector(address.choice, rules.labels?.get(self.node)) === undefined;
-      const servesVip = (host: HostState) =>
-        (isSelected ? this.#canReplace(host, self, address) : this.reachOf(host, address) !== 'down') &&
-        (this.#confirmsServing(host, address) ||
-          (address.choice && confirmsServing(host.facts, address.choice, 'unranked')));
-      return others.length > 0 && !others.some(servesVip);
-    });
-  }
-
-  /** Whether the host gossips that it serves the VIPs with these node selectors. A host that gossips no such list does not. */
-  gossipsServing(host: HostState, address: VipConstraints): boolean {
-    return (
-      address.choice !== undefined &&
-      confirmsServing(host.facts, address.choice, this.#rankOf(host, address)) === true
-    );
-  }
-
-  /** The other hosts that confirm that they serve the VIP, to as many routers as this one would. They may be draining. */
-  confirmedHosts(address: VipConstraints): readonly HostState[] {
-    const { self } = this.snapshot;
-    const serves = (host: HostState) =>
-      host.isUsable && this.gossipsServing(host, address) && this.#canReplace(host, self, address);
-    return this.#memoize(address, 'confirmed', () => this.#candidates(address).filter(serves));
-  }
-
-  /** The less preferred hosts that serve the VIP in place of this one. They keep it until this host confirms that it serves it. */
-  fallbackHosts(address: VipConstraints): readonly HostState[] {
-    const { self } = this.snapshot;
-    const isFallback = (host: HostState) =>
-      this.#rankOf(host, address) > this.#rankOf(self, address) &&
-      this.#baseIneligibilityOf(host, address) === undefined &&
-      // A host that reaches more peers than this one does with its sessions up keeps the VIP in any case.
-      (self.facts.outage === 'no-router' ||
-        this.#reachNeededBy(host, address) <= this.#reachNeededBy(self, address));
-    return this.#memoize(address, 'fallbacks', () => this.confirmedHosts(address).filter(isFallback));
-  }
-
-  /** Why this host leaves the VIP to another one that serves it or is about to, and on which nothing suggests that it would fail. */
-  objectionToJoining(address: VipConstraints): Objection | undefined {
-    const { self } = this.snapshot;
-    const isBetter = (host: HostState) =>
-      host.facts !== UNKNOWN_HOST_FACTS &&
-      isSound(address, this.#rankedHostOf(host)) &&
-      this.#canReplace(host, self, address);
-    return this.#memoize(address, 'joining objection', () => {
-      const better = isSound(address, this.#rankedHostOf(self))
-        ? undefined
-        : this.servingHosts(address).find(isBetter);
-      return better && this.#objectionTo(better, self, address);
-    });
-  }
-
-  /** Why the VIP does not fail back from this host or to it; undefined if nothing is in the way. */
-  objectionToFailback(address: VipConstraints): Refusal | undefined {
-    const { self } = this.snapshot;
-    if (!hasPreferences(address.choice)) return undefined;
-    const isPreferred = (host: HostState) => this.#rankOf(host, address) < this.#rankOf(self, address);
-    return this.#memoize(address, 'failback objection', () => {
-      const [objection] = this.fallbackHosts(address).flatMap(
-        (host) => this.#objectionTo(host, self, address) ?? [],
-      );
-      return objection ? { host: self, objection } : this.#objectionToLeaving(address, isPreferred);
-    });
-  }
-
-  /** Why this host keeps the VIP although it yields because of its Node; undefined if it does not. */
-  objectionToYielding(address: VipConstraints): Refusal | undefined {
-    const isHealthy = (host: HostState) => !this.#rankedHostOf(host).hasUnhealthyNode;
-    return this.#memoize(address, 'yield objection', () => this.#objectionToLeaving(address, isHealthy));
-  }
-
-  refusalText({ host, objection }: Refusal, address: VipConstraints): string {
-    return objectionText(objection, address, this.snapshot.rules.unhealthyNodes.get(host.node));
-  }
-
-  /** One of the objections, if each eligible host that `isBetter` is worse than this one in some other way. */
-  #objectionToLeaving(address: VipConstraints, isBetter: (host: HostState) => boolean): Refusal | undefined {
-    const hosts = this.#eligibleHosts(address).filter(isBetter);
-    const refusals = hosts.flatMap((host) => {
-      const objection = this.#objectionTo(this.snapshot.self, host, address);
-      return objection === undefined ? [] : { host, objection };
-    });
-    return refusals.length === hosts.length ? refusals[0] : undefined;
-  }
-
-  #objectionTo(owner: HostState, target: HostState, address: VipConstraints): Objection | undefined {
-    return objectionTo(address, this.#rankedHostOf(owner), this.#rankedHostOf(target));
-  }
-
-  /** Whether another host matches the VIP's preferred node selectors better than this one. Dead hosts count; drained ones do not. */
-  hasPreferredHost(address: VipConstraints): boolean {
-    const { self, rules } = this.snapshot;
-    const isPreferred = (host: HostState) =>
-      !host.isDrained &&
-      this.#rankOf(host, address) < this.#rankOf(self, address) &&
-      excludingSelector(address.choice, rules.labels?.get(host.node)) === undefined;
-    return this.#memoize({ ...address, nodes: undefined }, 'has preferred', () =>
-      this.#hosts.some(isPreferred),
-    );
+  /** Whether the host gossips that it serves this VIP, which has node selectors. Undefined if it gossips no list of selectors. */
+  gossipsServing(host: HostState, address: VipConstraints): boolean | undefined {
+    const { ip, nodes, choice } = address;
+    if (choice === undefined) return undefined;
+    const rank = this.rankOf(host, address);
+    const confirms = confirmsServing(host.facts, choice, rank);
+    if (!confirms || rank === 0) return confirms;
+    return servesAsStandby(host.facts, { ip, choice, isLocal: nodes !== undefined });
   }
 
   /**
@@ -318,7 +202,7 @@ export class EligibleHosts {
     const family = familyOf(address.ip);
     const receivesTraffic = (host: HostState) =>
       outageOf(host.facts, family) === undefined && !this.advertisesToNoPeer(host, address) && serves(host);
-    return this.#memoize(
+    return this.memoize(
       address,
       family,
       () => !this.#someCandidate(address, receivesTraffic) && this.#someCandidate(address, serves),
@@ -329,7 +213,7 @@ export class EligibleHosts {
   advertisesToNoPeer(host: HostState, address: VipConstraints): boolean {
     const routeClass = this.snapshot.routeClasses?.get(address.ip);
     if (routeClass === undefined || this.reachOf(host, address) !== 'none') return false;
-    return this.#memoize({ ...address, nodes: undefined }, 'has speaker', () => {
+    return this.memoize({ ...address, nodes: undefined }, 'has speaker', () => {
       const isBlocked =
         routeClass.isBlocked === true ||
         this.#hosts.some(({ facts }) => facts.blockedRoutes?.has(routeClass.key));
@@ -346,7 +230,7 @@ export class EligibleHosts {
     if (routeClass?.peers !== 'none') return false;
     const advertisesNothing = (host: HostState) =>
       !host.isUsable || reachOf(host.facts, routeClass.scopes) === 'none';
-    return this.#memoize(
+    return this.memoize(
       { ...address, nodes: undefined, rule: undefined },
       'unadvertised',
       () =>
@@ -377,24 +261,25 @@ export class EligibleHosts {
     address: VipConstraints,
     onlyEndpointHosts = false,
   ): readonly (readonly [HostState, Ineligibility | undefined])[] {
-    const hosts = onlyEndpointHosts ? this.#candidates(address) : this.#hosts;
+    const hosts = onlyEndpointHosts ? this.candidates(address) : this.#hosts;
     return hosts.map((host) => [host, this.#ineligibilityOf(host, address)]);
   }
 
   #ineligibilityOf(host: HostState, address: VipConstraints): Ineligibility | undefined {
-    const ineligibility = this.#baseIneligibilityOf(host, address);
+    const ineligibility = this.baseIneligibilityOf(host, address);
     return ineligibility ?? (this.#isOutranked(host, address) ? 'not-preferred' : undefined);
   }
 
-  #baseIneligibilityOf(host: HostState, address: VipConstraints): Ineligibility | undefined {
+  /** Why `host` may not serve the VIP, apart from preferences. */
+  baseIneligibilityOf(host: HostState, address: VipConstraints): Ineligibility | undefined {
     const hasBetter = (standing: Standing) => {
       const { tier, doubt, beatenBy } = standing;
       // A host with a failing health check drops the VIP's traffic, so its replacement needs no minimum of BGP peers.
-      const minReach = tier === TIER.checkFailing ? 0 : this.#reachNeededBy(host, address);
+      const minReach = tier === TIER.checkFailing ? 0 : this.reachNeededBy(host, address);
       // A host that released its VIPs because its Node was deleted keeps them released, even if all other Nodes are deleted too.
       const isRetired = tier === TIER.unhealthyNode && host.facts.isRetired === true;
       const cacheKey = `${tier} ${doubt} ${beatenBy} ${minReach} ${isRetired}`;
-      return this.#memoize(address, cacheKey, () =>
+      return this.memoize(address, cacheKey, () =>
         this.#hasBetterHost(address, standing, minReach, isRetired),
       );
     };
@@ -402,15 +287,15 @@ export class EligibleHosts {
   }
 
   /** Whether `other` advertises the VIP to as many BGP peers as `host` (all, some or none), so that a move loses no routes. */
-  #canReplace(other: HostState, host: HostState, address: VipConstraints): boolean {
-    return REACHES.indexOf(this.reachOf(other, address)) >= this.#reachNeededBy(host, address);
+  canReplace(other: HostState, host: HostState, address: VipConstraints): boolean {
+    return REACHES.indexOf(this.reachOf(other, address)) >= this.reachNeededBy(host, address);
   }
 
   /**
    * The share of BGP peers (an index into `REACHES`) that a host must advertise to before it can replace `host`. This host's sessions
    * count even while briefly down, because they come up soon after a restart.
    */
-  #reachNeededBy(host: HostState, address: VipConstraints): number {
+  reachNeededBy(host: HostState, address: VipConstraints): number {
     if (outageOf(host.facts, familyOf(address.ip)) !== undefined) return 0;
     const ownReach =
       host === this.snapshot.self ? this.snapshot.routeClasses?.get(address.ip)?.peers : undefined;
@@ -424,37 +309,41 @@ export class EligibleHosts {
     return routeClass.peers !== 'none' && !scopes.some(this.#isLimitedOnOthers);
   }
 
-  #eligibleHosts(address: VipConstraints): readonly HostState[] {
-    return this.#candidates(address).filter((host) => this.#baseIneligibilityOf(host, address) === undefined);
+  /** The hosts that may serve the VIP, whether or not they are preferred. */
+  eligibleHosts(address: VipConstraints): readonly HostState[] {
+    return this.candidates(address).filter((host) => this.baseIneligibilityOf(host, address) === undefined);
   }
 
   /** Whether `host` must leave the VIP to a preferred host that serves it. False while `host` gossips that it still serves the VIP. */
   #isOutranked(host: HostState, address: VipConstraints): boolean {
-    const { choice } = address;
-    const rank = this.#rankOf(host, address);
-    if (choice === undefined || rank === 0 || confirmsServing(host.facts, choice, rank)) return false;
-    const bestRank = this.#memoize(address, `best rank ${this.#reachNeededBy(host, address)}`, () =>
-      this.#eligibleHosts(address)
-        .filter((other) => !other.isDrained && !other.isBooting && this.#confirmsServing(other, address))
-        .filter((other) => this.#canReplace(other, host, address))
-        .reduce((least, other) => Math.min(least, this.#rankOf(other, address)), Number.POSITIVE_INFINITY),
+    const rank = this.rankOf(host, address);
+    if (rank === 0 || this.gossipsServing(host, address)) return false;
+    const bestRank = this.memoize(address, `best rank ${this.reachNeededBy(host, address)}`, () =>
+      this.eligibleHosts(address)
+        .filter((other) => !other.isDrained && !other.isBooting && this.confirmsSelectors(other, address))
+        .filter((other) => this.canReplace(other, host, address))
+        .reduce((least, other) => Math.min(least, this.rankOf(other, address)), Number.POSITIVE_INFINITY),
     );
     return bestRank < rank;
   }
 
-  /** Whether `host` confirms that it serves the VIP. Without gossip, nothing shows that another node runs lbd or is alive. */
-  #confirmsServing(host: HostState, address: VipConstraints): boolean {
+  /**
+   * Whether `host` confirms the VIP's selectors: it serves the VIP, or will add it when it has to. Without gossip, nothing shows that
+   * another node runs lbd or is alive.
+   */
+  confirmsSelectors(host: HostState, address: VipConstraints): boolean {
     const { facts } = host;
     if (facts === UNKNOWN_HOST_FACTS || outageOf(facts, familyOf(address.ip)) !== undefined) return false;
-    return (address.choice && confirmsServing(facts, address.choice, this.#rankOf(host, address))) !== false;
+    return (address.choice && confirmsServing(facts, address.choice, this.rankOf(host, address))) !== false;
   }
 
-  #rankOf(host: HostState, { choice }: VipConstraints): number {
+  /** The host's rank by the VIP's preferred node selectors; 0 is best. */
+  rankOf(host: HostState, { choice }: VipConstraints): number {
     return preferenceRank(choice, this.snapshot.rules.labels?.get(host.node));
   }
 
   /** Caches a result for all VIPs with the same node selectors and BGP peers. A VIP with constraints of its own is not cached. */
-  #memoize<Result>(address: VipConstraints, queryName: string, compute: () => Result): Result {
+  memoize<Result>(address: VipConstraints, queryName: string, compute: () => Result): Result {
     if (address.nodes !== undefined || address.rule !== undefined || this.#isSelfContained(address.ip))
       return compute();
     const routeClass = this.snapshot.routeClasses?.get(address.ip);
@@ -478,20 +367,21 @@ export class EligibleHosts {
         host.isUsable &&
         displaces(
           address,
-          this.#rankedHostOf(host),
+          this.rankedHostOf(host),
           isRetired && !host.facts.isRetired ? { ...standing, tier: TIER.drained } : standing,
         ) &&
         REACHES.indexOf(this.reachOf(host, address)) >= minReach,
     );
   }
 
-  #rankedHostOf(host: HostState): RankedHost {
+  rankedHostOf(host: HostState): RankedHost {
     const rankedHost = this.#rankedHosts.get(host) ?? rankedHostOf(host, this.snapshot.rules);
     this.#rankedHosts.set(host, rankedHost);
     return rankedHost;
   }
 
-  #candidates({ nodes }: VipConstraints): readonly HostState[] {
+  /** All hosts, dead ones too, or for a `Local` Service those with an endpoint. */
+  candidates({ nodes }: VipConstraints): readonly HostState[] {
     return nodes === undefined ? this.#hosts : [...nodes].flatMap((node) => this.#byNode.get(node) ?? []);
   }
 

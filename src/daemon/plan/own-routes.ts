@@ -5,7 +5,9 @@ import {
   type Reach,
   reachFacts,
   type ScopedReach,
+  type SelectedVip,
   servingFacts,
+  standbyFacts,
   vipScope,
 } from '../../election/facts/routes.ts';
 import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
@@ -15,6 +17,7 @@ import type { Ip } from '../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import type { RoutingFault } from '../state/hosts/outage-watch.ts';
 import type { EligibleHosts, RouteClass } from './eligible-hosts.ts';
+import type { PlacedVip } from './routed-vips.ts';
 
 export type OwnRouteFacts = {
   /** Absent if there are no routed VIPs. */
@@ -34,7 +37,7 @@ const DECLINED_REACH: Partial<Record<DesiredRoutedVip['placement'], Reach>> = {
 };
 
 export function* ownRouteFacts(
-  routed: readonly DesiredRoutedVip[],
+  routed: readonly PlacedVip[],
   { snapshot: { self, rules, routeClasses } }: EligibleHosts,
   { wanted, fault, isHeld }: OwnRouteInputs,
 ): Steps<OwnRouteFacts> {
@@ -43,8 +46,10 @@ export function* ownRouteFacts(
   /** Which BGP peers get this host's routes. One entry per group of VIPs with the same BGP rules, and one per VIP that is not added. */
   const reaches = new Map<RouteClass | Ip, ScopedReach>();
   const blockedScopes = new Set<string>();
-  yield* eachInSteps(routed, ({ ip, placement, heldBack }) => {
-    const { choice, rule } = wanted.addresses.get(ip) ?? {};
+  const standbyVips: SelectedVip[] = [];
+  const labels = rules.labels?.get(self.node);
+  yield* eachInSteps(routed, ({ ip, decision, placement, heldBack }) => {
+    const { choice, rule, nodes } = wanted.addresses.get(ip) ?? {};
     // An `[[address]]` whose health check fails needs no entry here. Other hosts learn of that from the gossiped check state.
     const keptReach = rule !== undefined && placement === 'kept' ? undefined : DECLINED_REACH[placement];
     const declinedReach = heldBack === 'refused' ? 'none' : keptReach;
@@ -55,6 +60,8 @@ export function* ownRouteFacts(
     const isWanted = placement === 'here' || isKept;
     const state = isWanted && isUp ? 'served' : isWanted || declinedReach || heldBack ? 'lacking' : 'left';
     if (choice !== undefined) bySelector.set(choice, (bySelector.get(choice) ?? new Set()).add(state));
+    if (choice !== undefined && state === 'served' && preferenceRank(choice, labels) > 0)
+      standbyVips.push({ ip, choice, isLocal: nodes !== undefined || decision === 'endpoints-unknown' });
     if (routeClass === undefined) return;
     if (routeClass.isBlocked) blockedScopes.add(routeClass.key);
     const reach = routeClass.isUp ? routeClass.peers : 'down';
@@ -62,8 +69,7 @@ export function* ownRouteFacts(
     if (isWorse) reaches.set(ip, { scopes: [...routeClass.scopes, vipScope(ip)], reach: declinedReach });
     else if (!reaches.has(routeClass)) reaches.set(routeClass, { scopes: routeClass.scopes, reach });
   });
-  const labels = rules.labels?.get(self.node);
-  // Gossip a node selector as served only if this host serves all of its VIPs.
+  // Gossip a node selector as served only if this host lacks none of the VIPs that it should serve.
   const served = [...bySelector].flatMap(([choice, all]) => {
     const isSelected = rules.labels === undefined || excludingSelector(choice, labels) === undefined;
     const isServed = all.has('served') && !all.has('lacking') && isSelected;
@@ -76,6 +82,7 @@ export function* ownRouteFacts(
     bySelector.size > 0 && (rules.labels !== undefined || served.length < bySelector.size);
   const routeFacts = {
     ...(includesServing && servingFacts(served)),
+    ...standbyFacts(standbyVips),
     ...reachFacts([...reaches.values()]),
     blockedRoutes: [...blockedScopes],
     isRetired: self.facts.isRetired,

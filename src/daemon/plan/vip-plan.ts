@@ -20,11 +20,12 @@ import { DELETED } from '../state/unhealthy-nodes.ts';
 import { EligibleHosts, type HostsSnapshot, type RouteClass } from './eligible-hosts.ts';
 import { limitLayer2Vips } from './layer2-limit.ts';
 import { type OwnRouteFacts, ownRouteFacts } from './own-routes.ts';
-import { constraintsOf, placeRoutedVip, type RoutedInputs } from './routed-vips.ts';
+import type { RouteDecision } from './routed-decision.ts';
+import { constraintsOf, type PlacedVip, placeRoutedVip, type RoutedInputs } from './routed-vips.ts';
 import { isSameWantedVip, reuseUnchanged } from './unchanged-vips.ts';
 import { splitWithoutGossip } from './without-gossip.ts';
 
-export type PlannedVip = DesiredRoutedVip & {
+export type PlannedVip = PlacedVip & {
   /**
    * `local`: a layer 2 VIP, which one host owns. With gossip, the election picks the owner among the eligible hosts. `virtual`: a
    * routed VIP, which all eligible hosts hold.
@@ -43,6 +44,7 @@ const PLANNED_COMPARISON: Comparison<PlannedVip> = {
   ip: isSame,
   kind: isSame,
   placement: isSame,
+  decision: isSame,
   reason: isSame,
   isDrained: isSame,
   heldBack: isSame,
@@ -177,8 +179,8 @@ export function* planVips(input: VipPlanInput, cache = new PlanCache()): Steps<V
     !routed.some(([{ ip }]) => wanted.addresses.get(ip)?.rule === undefined && input.isHeld?.(ip) !== false);
   const hosts = hostsOf(input, classes, isRetired);
   const { isAnyAwaitingSession } = hosts;
-  const ownFacts = factsOf(input.previous?.routeFacts ?? {});
-  const inputs = { ...input, hosts, ownFacts, wanted: wanted.addresses, unready: wanted.unready };
+  const history = yield* historyOf(input.previous);
+  const inputs = { ...input, ...history, hosts, wanted: wanted.addresses, unready: wanted.unready };
   const routedVips = yield* mapInSteps(routed, ([address, routeInfo]): PlannedVip => {
     const placedVip = placeRoutedVip(address, routeInfo, inputs);
     const constraints = isAnyAwaitingSession && constraintsOf(address.ip, wanted.addresses);
@@ -227,6 +229,21 @@ export function* planVips(input: VipPlanInput, cache = new PlanCache()): Steps<V
     scaledToZero: input.scaledToZero,
     hosts,
     ...(yield* ownRouteFacts(routedVips, hosts, input)),
+  };
+}
+
+/** What the decisions about routed VIPs need from the previous plan. */
+function* historyOf(
+  previous: VipPlan | undefined,
+): Steps<Pick<RoutedInputs, 'ownFacts' | 'previousDecisions' | 'wasDrained'>> {
+  const previousDecisions = new Map<Ip, RouteDecision['kind']>();
+  yield* eachInSteps(previous ? routedVipsOf(previous) : [], ({ ip, decision }) => {
+    if (decision !== undefined) previousDecisions.set(ip, decision);
+  });
+  return {
+    ownFacts: factsOf(previous?.routeFacts ?? {}),
+    previousDecisions,
+    wasDrained: previous?.isDrained === true,
   };
 }
 

@@ -6,7 +6,9 @@ import {
 } from '../../election/ownership/ineligibility.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import { unservedStatus } from '../messages/unserved-status.ts';
-import { constraintsOf, type RoutedInputs, whyNotHere } from './routed-vips.ts';
+import { couldServeHere } from './routed-decision.ts';
+import { whyNotHere } from './routed-reasons.ts';
+import { constraintsOf, type RoutedInputs } from './routed-vips.ts';
 
 /**
  * Splits layer 2 VIPs into served and unserved on a host without gossip. An `externalTrafficPolicy: Local` VIP without an endpoint
@@ -22,9 +24,9 @@ export function splitWithoutGossip(
     target.choice !== undefined &&
     inputs.delaysWithdrawal?.(target.ip, {
       ineligibility: ineligibility === 'not-selected' ? ineligibility : undefined,
-      isHeld: inputs.isHeld?.(target.ip) === true && inputs.hosts.couldServeHere(target),
+      isHeld: inputs.isHeld?.(target.ip) === true && couldServeHere(target, inputs.hosts),
       awaitsSuccessor: rules.labels === undefined,
-      hasPreferredHost: false,
+      preferredHostCount: 0,
     }) === true;
   const local: DesiredAddress[] = [];
   const unserved: AddressStatus[] = [];

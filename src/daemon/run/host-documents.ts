@@ -35,7 +35,6 @@ import type { Reconciler } from '../controllers/reconciler.ts';
 import type { RoutedController } from '../controllers/routed-controller.ts';
 import type { LeaseController } from '../features/dhcp/io/lease-controller.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
-import { membersOfRoutedVip } from '../plan/routed-vips.ts';
 import { staticAddresses } from '../plan/static-addresses.ts';
 import { routedVipsOf } from '../plan/vip-plan.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
@@ -74,6 +73,7 @@ import {
   prefixProblems,
   withFamilyCounts,
 } from '../status/pool-status.ts';
+import { membersOfRoutedVip } from '../status/routed-members.ts';
 import { trafficOf } from '../status/service-traffic.ts';
 import { checkProblems, explainStatics, staticStatuses, withoutStaticVips } from '../status/static-status.ts';
 import {

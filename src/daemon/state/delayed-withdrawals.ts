@@ -14,13 +14,14 @@ export type WithdrawalInputs = {
   readonly isHeld: boolean;
   /** Whether the VIP's next host has yet to confirm that it serves the VIP. Also true while Node labels are unknown. */
   readonly awaitsSuccessor: boolean;
-  /** Whether another host matches the VIP's preferred node selectors better than this one. Drained hosts do not count. */
-  readonly hasPreferredHost: boolean;
+  /** How many hosts match the VIP's preferred node selectors better than this one. Dead hosts count; drained ones do not. */
+  readonly preferredHostCount: number;
 };
 
 type VipState = {
   /** This host has left the VIP to a preferred host. */
   isReleased: boolean;
+  readonly preferredHostCount: number;
   /** When that host stopped serving the VIP. This counts as a failure only once this host has added the VIP in its place. */
   readonly lostAt: Instant | undefined;
 };
@@ -35,13 +36,16 @@ export class DelayedWithdrawals {
   /** Whether this host keeps serving a VIP that it should release. Call for each VIP with node selectors, then call `finish()`. */
   keepsServing(
     ip: Ip,
-    { ineligibility, isHeld, awaitsSuccessor, hasPreferredHost }: WithdrawalInputs,
+    { ineligibility, isHeld, awaitsSuccessor, preferredHostCount }: WithdrawalInputs,
     now: Instant,
   ): boolean {
     const previous = this.#states.get(ip) ?? this.#previousStates.get(ip);
-    const lostAt = previous?.isReleased && hasPreferredHost ? now : previous?.lostAt;
+    // If there are fewer preferred hosts than before, one was drained or has lost its label. That is no failure.
+    const mayHaveFailed = previous?.isReleased === true && preferredHostCount >= previous.preferredHostCount;
+    const lostAt = mayHaveFailed ? now : previous?.lostAt;
     const state: VipState = {
       isReleased: ineligibility === 'not-preferred' && !isHeld,
+      preferredHostCount,
       lostAt: ineligibility === undefined ? lostAt : undefined,
     };
     this.#states.set(ip, state);

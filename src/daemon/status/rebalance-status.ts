@@ -2,6 +2,8 @@
 
 import { objectionText } from '../../election/ownership/ineligibility-messages.ts';
 import type { Ownership } from '../../election/ownership/ownership.ts';
+import { refusalOfFailback } from '../plan/routed-decision.ts';
+import { refusalText } from '../plan/routed-reasons.ts';
 import { constraintsOf } from '../plan/routed-vips.ts';
 import { routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';
 import type { RebalanceStatus } from '../types.ts';
@@ -30,8 +32,8 @@ export function rebalanceStatusOf(ownership: Ownership, plan: VipPlan | undefine
   if (plan !== undefined)
     for (const { ip } of routedVipsOf(plan)) {
       const vip = constraintsOf(ip, plan.wanted.addresses);
-      const refusal = plan.hosts.objectionToFailback(vip);
-      if (refusal) kept.push({ host: refusal.host.name, reason: plan.hosts.refusalText(refusal, vip) });
+      const refusal = refusalOfFailback(vip, plan.hosts);
+      if (refusal) kept.push({ host: refusal.host.name, reason: refusalText(refusal, vip, plan.hosts) });
     }
   const groups = Map.groupBy(kept, ({ host, reason }) => `${host} ${reason}`).values();
   const counted = groups.flatMap((group) =>

@@ -163,6 +163,8 @@ export const SETS = {
   /** The node selectors, of pools and of Services, whose routed VIPs the member serves. If partial, it serves all that it may. */
   servedPoolSelectors: { id: 149, max: 12, overflow: 'blank', sendsEmpty: true },
   servedServiceSelectors: { id: 150, max: 12, overflow: 'blank', sendsEmpty: true },
+  /** Which VIPs of those selectors the member serves, where it is not of the best rank (`routes.ts`). If partial, all that it may. */
+  standbyRoutes: { id: 155, max: 32, overflow: 'summary' },
   /** The scopes that the member should advertise, although none of its BGP sessions supports their address family. */
   blockedRoutes: { id: 151, max: 16 },
   /** The member names, Node names and IPs of the `lbctl forget` requests that the member relays. */

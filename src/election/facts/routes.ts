@@ -3,7 +3,7 @@
  * knows its own BGP peers, sessions and rules. A host without these facts is assumed to advertise everything.
  */
 
-import type { Family, Ip } from '../../lib/ip.ts';
+import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { NodeChoice, Outage } from '../types.ts';
 import type { FactSet } from './fact-set.ts';
 import { EXIT_WAITS_MS, type Facts, type OwnFacts, SETS } from './facts.ts';
@@ -93,4 +93,29 @@ export function servingFacts(served: readonly (readonly [NodeChoice, ServingRank
 export function confirmsServing(facts: Facts, choice: NodeChoice, rank: ServingRank): boolean | undefined {
   const served = choice.isOfService ? facts.servedServiceSelectors : facts.servedPoolSelectors;
   return served?.isPartial ? undefined : served?.has(`${rank} ${choice.key}`);
+}
+
+/** A routed VIP with node selectors. `isLocal`: only hosts with an endpoint serve it. */
+export type SelectedVip = { readonly ip: Ip; readonly choice: NodeChoice; readonly isLocal: boolean };
+
+/**
+ * Says which VIPs this host serves as a standby. Its confirmation of their selectors is not enough: a standby also confirms them if
+ * it only has the pod of one `Local` Service. `Cluster` VIPs move together, so they share an entry. `Local` VIPs do if there are too
+ * many, and other hosts then assume that this one serves all for which it has an endpoint.
+ */
+export function standbyFacts(served: readonly SelectedVip[]): OwnFacts {
+  const exact = new Set(served.map((vip) => (vip.isLocal ? vipScope(vip.ip) : groupOf(vip))));
+  return {
+    standbyRoutes: [...(exact.size <= SETS.standbyRoutes.max ? exact : new Set(served.map(groupOf)))],
+  };
+}
+
+/** Whether a standby that confirms the VIP's selectors serves this VIP. Without a list, as from lbd 0.6, it is assumed to. */
+export function servesAsStandby({ standbyRoutes }: Facts, vip: SelectedVip): boolean {
+  if (standbyRoutes === undefined || standbyRoutes.isPartial) return true;
+  return standbyRoutes.has(groupOf(vip)) || standbyRoutes.has(vipScope(vip.ip));
+}
+
+function groupOf({ ip, choice, isLocal }: SelectedVip): string {
+  return `${isLocal ? 'Local' : 'Cluster'} ${familyOf(ip)} ${choice.key}`;
 }

@@ -207,10 +207,11 @@ export class Cluster {
     if (!this.gossips)
       return { ...named, isUsable: true, isDrained: false, isBooting: false, facts: UNKNOWN_HOST_FACTS };
     const hasPeers = plan?.hosts.snapshot.routeClasses?.values().some(({ peers }) => peers !== 'none');
-    const { servedPoolSelectors, servedServiceSelectors, ...routes } = plan?.routeFacts ?? {};
+    const { servedPoolSelectors, servedServiceSelectors, standbyRoutes, ...routes } = plan?.routeFacts ?? {};
     const own = {
       servedPoolSelectors,
       servedServiceSelectors,
+      standbyRoutes,
       ...(reach && routes),
       hasBgpPeers: hasPeers,
       ...forwarding,

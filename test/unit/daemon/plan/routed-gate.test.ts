@@ -73,7 +73,7 @@ for (const [flaw, [set, reason]] of Object.entries(FLAWS))
       cluster.a.isUp = false;
       cluster.settle();
       set(cluster, true);
-      Object.assign(cluster.a, { isUp: true, isHeld: true, isUnsure: true });
+      Object.assign(cluster.a, { isUp: true, isHeld: true, isUnsure: true, plan: undefined });
       assert.deepEqual(cluster.run(5_000), ['bc']);
     });
 

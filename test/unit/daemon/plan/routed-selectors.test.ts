@@ -200,3 +200,15 @@ test('a Service that chooses nodes gets a host route under the aggregate of its 
   cluster.settle();
   assert.deepEqual(route(), ['203.0.113.9/32']);
 });
+
+test('a drain of a preferred host is no failure, also while another preferred host is down', () => {
+  const cluster = new Cluster(FAST, labelled('fast', 'a', 'b'));
+  cluster.b.isUp = false;
+  assert.equal(cluster.settle(), 'a');
+  for (let drain = 0; drain < 3; drain++) {
+    cluster.a.isDrained = true;
+    assert.equal(cluster.settle(), 'c');
+    cluster.a.isDrained = false;
+    assert.deepEqual(cluster.run(LABEL_CHANGE_DELAY_MS + 1_000), ['ac', 'a']);
+  }
+});

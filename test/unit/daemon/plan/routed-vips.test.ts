@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { membersOfRoutedVip } from '../../../../src/daemon/plan/routed-vips.ts';
 import {
   plannedLayer2Vips,
   planVips,
@@ -9,6 +8,7 @@ import {
   type VipPlanInput,
 } from '../../../../src/daemon/plan/vip-plan.ts';
 import { otherNodes } from '../../../../src/daemon/state/cluster-hosts.ts';
+import { membersOfRoutedVip } from '../../../../src/daemon/status/routed-members.ts';
 import { unplacedVips, whereIs } from '../../../../src/daemon/status/vip-location.ts';
 import { NO_FACTS } from '../../../../src/election/facts/facts.ts';
 import { checkFacts } from '../../../../src/election/facts/health.ts';
