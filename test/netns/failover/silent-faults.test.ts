@@ -82,11 +82,9 @@ describe('a silent fault on the preferred node', { skip: SKIP }, () => {
     assert.equal(moves.at(-1)?.['from'], 'h3');
     await expectOnLink(h3, []);
     await tunnel.remove();
-    await untilState(cluster, h3, 'proven');
-    // The failback delay may have grown, because a drain can be taken for a failure.
-    await cluster.lbd(h3).lbctl(['rebalance']);
     await untilOn(h3);
     await expectOnLink(h3, [ROUTE]);
+    await expectOnLink(h1, []);
   });
 
   test('moves both VIPs if it is the sysctl of their NIC', async () => {
