@@ -301,6 +301,8 @@ export type DrainStatus = {
   /** Up to 10 of the VIPs for which no other host is eligible. `homelessCount` is their total. */
   readonly homeless: readonly Ip[];
   readonly homelessCount: number;
+  /** Those of them that are routed VIPs and stay on this host, although the drain can finish: up to 10, and their total. Absent if none. */
+  readonly stayingRouted?: { readonly ips: readonly Ip[]; readonly count: number } | undefined;
   /** No other member is running, so no layer 2 VIP can move. */
   readonly isLastHost?: true | undefined;
   /** The number of other members that have stopped or died, and may return. Present only on the last running host. */

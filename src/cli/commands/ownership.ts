@@ -83,7 +83,7 @@ export async function drain(
   if (!json && !isDone() && !isDrainStuck(status, wait))
     io.err(`lbctl: ${drainText(status)}, after ${timeoutMs / 1000} s\n`);
   if (udpFlows !== undefined && udpFlows > 0) io.err(`lbctl: ${udpText(udpFlows)}\n`);
-  if (status.homelessCount > 0) io.err(`lbctl: ${unplacedText(status)}\n`);
+  for (const text of unplacedTexts(status)) io.err(`lbctl: ${text}\n`);
   if (status.staying !== undefined && !status.isLastHost) io.err(`lbctl: ${stayingText(status.staying)}\n`);
   if (status.failingHosts !== undefined) io.err(`lbctl: ${failingText(status.failingHosts)}\n`);
   if (status.connectionLoss !== undefined) io.err(`lbctl: ${status.connectionLoss}\n`);
@@ -167,8 +167,18 @@ function stayingText(count: number): string {
   return `${subject} on this host: failover needs [gossip]`;
 }
 
-function unplacedText({ homeless, homelessCount }: DrainStatus): string {
-  return `no other host is eligible for ${listNames(homeless, homeless.length, { count: homelessCount })}; see "lbctl explain"`;
+/** Names the VIPs that have no host, and the routed VIPs that only this one can serve. Neither kind changes the exit status. */
+function* unplacedTexts({ homeless, homelessCount, stayingRouted }: DrainStatus): Iterable<string> {
+  const { ips = [], count = 0 } = stayingRouted ?? {};
+  const noHostFor = (vips: readonly string[], total: number) =>
+    `no other host is eligible for ${listNames(vips, vips.length, { count: total })}`;
+  const unserved = homeless.filter((ip) => !ips.includes(ip));
+  if (homelessCount > count) yield `${noHostFor(unserved, homelessCount - count)}; see "lbctl explain"`;
+  const risk =
+    count === 1
+      ? 'this routed VIP stays on this host, and a reboot can take it down'
+      : 'these routed VIPs stay on this host, and a reboot can take them down';
+  if (count > 0) yield `warning: ${noHostFor(ips, count)}, so ${risk}; see "lbctl explain"`;
 }
 
 function paintOf(io: CliIo): typeof plainPaint {

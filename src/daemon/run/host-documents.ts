@@ -384,6 +384,10 @@ export class StatusReporter {
       left: (gossip?.left ?? 0) + routedRemaining,
       homeless: [...(gossip?.homeless ?? []), ...staying].slice(0, MAX_LISTED_UNPLACED),
       homelessCount: (gossip?.homelessCount ?? 0) + staying.size,
+      stayingRouted:
+        staying.size > 0
+          ? { ips: [...staying].slice(0, MAX_LISTED_UNPLACED), count: staying.size }
+          : undefined,
       isLastHost: gossip?.isLastHost,
       goneHosts: gossip?.goneHosts,
       failingHosts: gossip?.failingHosts,

@@ -19,8 +19,10 @@ test('the only node that may advertise keeps the route when Nodes are deleted, a
   const lab = await routedLab(context, { hosts: 2, via: ['h1'], peer: () => `${PATIENT_HOLD}\n${rule}` });
   await lab.staysDuring(() => lab.cluster.deleteNodes(lab.cluster.hosts), REACTION_MS);
   await lab.staysDuring(async () => {
-    const { code, stdout } = await lab.lbctl('h1', 'drain', '--wait', '--json');
+    const { code, stdout, stderr } = await lab.lbctl('h1', 'drain', '--wait', '--json');
     assert.deepEqual([code, JSON.parse(stdout).homeless], [0, [VIP]]);
+    assert.ok(stderr.includes('warning') && stderr.includes(VIP), stderr);
+    assert.deepEqual(JSON.parse(stdout).stayingRouted, { ips: [VIP], count: 1 });
   }, REACTION_MS);
 });
 
