@@ -18,6 +18,7 @@ import {
 } from '../../election/ownership/ineligibility.ts';
 import {
   isSound,
+  isTestBlocked,
   MAX_TEST_WAIT_MS,
   type Objection,
   objectionTo,
@@ -253,10 +254,10 @@ function objectionToJoining(vip: VipConstraints, hosts: EligibleHosts): Objectio
     isSound(vip, hosts.rankedHostOf(host)) &&
     hosts.canReplace(host, self, vip);
   return hosts.memoize(vip, 'joining objection', () => {
-    const better = isSound(vip, hosts.rankedHostOf(self))
-      ? undefined
-      : hosts.servingHosts(vip).find(isBetter);
-    return better && objectionToMove(vip, hosts, better, self);
+    const ranked = hosts.rankedHostOf(self);
+    if (isSound(vip, ranked) && !isTestBlocked(vip, ranked)) return undefined;
+    const better = hosts.servingHosts(vip).filter(isBetter);
+    return better.flatMap((host) => objectionToMove(vip, hosts, host, self) ?? [])[0];
   });
 }
 

@@ -13,6 +13,13 @@ const FLAWS: Readonly<Record<string, readonly [(cluster: Cluster, hasFlaw: boole
     ({ a }, hasFlaw) => (a.forwarding = hasFlaw ? { lastTestV4: 'own-pods-only' } : {}),
     /reached no IPv4 pod/,
   ],
+  'has a firewall that blocks its test': [
+    ({ a, b, c }, hasFlaw) => {
+      a.forwarding = b.forwarding = c.forwarding = { forwardingV4: 'proven' };
+      if (hasFlaw) a.forwarding = { lastTestV4: 'blocked' };
+    },
+    /firewall drops its IPv4 forwarding test/,
+  ],
   'has lost kube-proxy': [
     ({ a }, hasFlaw) => (a.forwarding = hasFlaw ? { kubeProxy: 'down' } : {}),
     /kube-proxy has exited/,
@@ -117,6 +124,15 @@ for (const flaw of ['is not ready', 'has lost kube-proxy'])
     FLAWS[flaw]?.[0](cluster, true);
     assert.deepEqual(cluster.run(30_000), ['a']);
   });
+
+test('a firewall that blocks the test on all hosts stops neither a failback nor a drain', () => {
+  const cluster = withoutPreferredHost();
+  for (const host of cluster.hosts) host.forwarding = { lastTestV4: 'blocked' };
+  cluster.a.isDrained = false;
+  assert.equal(cluster.settle(), 'a');
+  cluster.a.isDrained = true;
+  assert.equal(cluster.settle(), 'bc');
+});
 
 test('a preferred host that returns advertises only after its test', () => {
   const cluster = withoutPreferredHost();
