@@ -6,12 +6,18 @@ import { clusterAtRest, forSeeds, longest, mostMoves, ownedBy, seeds } from './s
 
 const PROVEN: OwnFacts = { forwardingV4: 'proven', hasServiceProxy: true };
 const FAILING: OwnFacts = { forwardingV4: 'no-pods', hasServiceProxy: true };
+const OUTDATED: OwnFacts = { forwardingV4: 'no-proxy', lastTestV4: 'no-proxy', kubeProxy: 'down' };
 const ADDRESSES = 30;
 
 /** A cluster whose hosts all own VIPs, and then gossip these facts. */
-function clusterWith(seed: number, facts: readonly OwnFacts[]) {
+function clusterWith(seed: number, facts: readonly OwnFacts[], preempt = false) {
   let current: readonly OwnFacts[] = [];
-  const host = { forwardingFacts: (index: number) => current[index] ?? {}, usesCodec: true, reference: true };
+  const host = {
+    forwardingFacts: (index: number) => current[index] ?? {},
+    usesCodec: true,
+    reference: true,
+    settings: { preempt },
+  };
   const cluster = clusterAtRest({ seed, hosts: facts.length, addresses: ADDRESSES, gateway: true, host });
   const { world } = cluster;
   const gossip = (next: readonly OwnFacts[]) => {
@@ -52,6 +58,22 @@ describe('the layer 2 VIPs of a host that cannot forward', () => {
       forSeeds(SEEDS, (seed) => {
         const { counts, before } = clusterWith(seed, facts);
         assert.ok((counts()[0] ?? 0) >= (before[0] ?? assert.fail()));
+      });
+    });
+
+  for (const preempt of [false, true])
+    test(`stay if only its old rules serve them, until they have endpoints, preempt = ${preempt}`, () => {
+      forSeeds(SEEDS, (seed) => {
+        const { cluster, world, gossip } = clusterWith(seed, [PROVEN, PROVEN, PROVEN], preempt);
+        const kept = ownedBy(cluster, world.host(0)).slice(0, 2);
+        gossip([{ ...OUTDATED, vipsWithoutEndpoints: kept }, PROVEN, PROVEN]);
+        world.run(120_000);
+        assert.deepEqual([kept.length, ownedBy(cluster, world.host(0))], [2, kept]);
+        gossip([OUTDATED, PROVEN, PROVEN]);
+        assert.deepEqual(
+          [ownedBy(cluster, world.host(0)), longest(cluster, cluster.ips, 'longestGapMs')],
+          [[], 0],
+        );
       });
     });
 

@@ -141,6 +141,8 @@ export const SETS = {
   reachedPods: { id: 171, max: 16, reserved: 4, overflow: 'sample' },
   /** The VIPs that work on the member although it reaches no pod on other nodes. */
   selfContainedVips: { id: 172, max: 48, overflow: 'sample' },
+  /** The VIPs whose Services have lost all endpoints since the member's kube-proxy went down. Only its old rules may still serve them. */
+  vipsWithoutEndpoints: { id: 200, max: 48, overflow: 'sample' },
   /** From the allocator: the Nodes whose hosts should yield, each with its fault (`node-faults.ts`). */
   nodeFaults: { id: 173, max: 16, overflow: 'sample' },
   /** The health checks whose response is overdue. */

@@ -64,6 +64,11 @@ export function isFreeOf(doubt: Doubt, vip: Vip, { facts, labels }: Host): boole
   return passes || (!isAboutPods(doubt) && facts.hasServiceProxy === true);
 }
 
+/** Whether an owner keeps a layer 2 VIP despite any doubt, because hosts with current rules would reject its traffic. Its rank stays. */
+export function hasOnlyRulesFor({ ip }: Pick<Vip, 'ip'>, { facts }: Pick<Host, 'facts'>): boolean {
+  return facts.vipsWithoutEndpoints?.has(ip) === true;
+}
+
 /** Such a host needs no pod network, and may have no way to prove one. */
 function hasAllPods({ ip }: Vip, facts: Facts): boolean {
   return lastTestOf(facts, familyOf(ip)) === 'own-pods-suffice';

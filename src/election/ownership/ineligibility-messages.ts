@@ -5,7 +5,7 @@ import { selectorMistake } from '../../lib/selector-mistakes.ts';
 import { listNames } from '../../lib/text/list-names.ts';
 import { faultText } from '../facts/forwarding.ts';
 import type { NetworkState, Outage } from '../types.ts';
-import { type Doubt, doubtOf } from './doubts.ts';
+import { type Doubt, doubtOf, hasOnlyRulesFor } from './doubts.ts';
 import {
   type HostState,
   type Ineligibility,
@@ -17,6 +17,8 @@ import {
 } from './ineligibility.ts';
 import type { Objection } from './move-gate.ts';
 import { allowsAnyNode, excludingSelector, preferenceRank } from './node-choice.ts';
+
+const OLD_RULES_TEXT = 'but the Service has no ready endpoint, so only its old rules may still reach a pod';
 
 /** The host, VIP and Node data from which `ineligibilityText()` builds its message. */
 export type IneligibilityContext = {
@@ -143,7 +145,10 @@ export function lastResortText(
   const suffix = 'but no better host is available';
   const rankedHost = rankedHostOf(host, rules);
   const [doubt, tier] = [doubtOf(address, rankedHost), tierFor(address, rankedHost)];
-  if (doubt !== undefined && tier === TIER.normal) return `${doubtText(doubt, address)}, ${suffix}`;
+  if (doubt !== undefined && tier === TIER.normal) {
+    const whyKept = hasOnlyRulesFor(address, host) ? OLD_RULES_TEXT : suffix;
+    return `${doubtText(doubt, address)}, ${whyKept}`;
+  }
   switch (tier) {
     case TIER.normal:
       return undefined;

@@ -10,7 +10,7 @@ import {
   summaryOf,
 } from '../../../election/facts/forwarding.ts';
 import type { FreshTest } from '../../../election/types.ts';
-import { BOTH_FAMILIES, FAMILY_NAMES, type Family, type Ip } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, FAMILY_NAMES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { problem } from '../../messages/problems/problem.ts';
@@ -65,6 +65,7 @@ export class ForwardingWatch {
   #tests: readonly FamilyTest[] = [];
   #isNonNode = false;
   #selfContainedVips: readonly string[] = [];
+  #vipsWithoutEndpoints: readonly Ip[] = [];
   /** The last result of `findTargets()`, and the requests that it is for. */
   #found:
     | { readonly targets: Promise<Targets>; readonly requests: string; readonly until: Instant }
@@ -100,6 +101,7 @@ export class ForwardingWatch {
     );
     this.#isNonNode = saved.isNonNode === true;
     this.#selfContainedVips = (keepsState && saved.selfContainedVips) || [];
+    this.#vipsWithoutEndpoints = (keepsState && saved.vipsWithoutEndpoints) || [];
     this.#published = this.#current();
   }
 
@@ -112,6 +114,7 @@ export class ForwardingWatch {
       ...(this.#isNonNode && { isNonNode: true }),
       ...Object.fromEntries(this.#tests.flatMap(({ family, saved }) => (saved ? [[family, saved]] : []))),
       ...(this.#selfContainedVips.length > 0 && { selfContainedVips: [...this.#selfContainedVips] }),
+      ...(this.#vipsWithoutEndpoints.length > 0 && { vipsWithoutEndpoints: [...this.#vipsWithoutEndpoints] }),
     };
   }
 
@@ -245,6 +248,7 @@ export class ForwardingWatch {
       if (this.#isNonNode || !found.families.has(test.family)) test.suspend();
       else await test.advance(found.listed?.[test.family], members, ownSigns, requested.includes(test));
       this.#updateSelfContained(found);
+      this.#updateVipsWithoutEndpoints(found);
       // A hand-over that waits for this round must see its result, while the other family's round may take seconds.
       this.#publish();
     });
@@ -275,6 +279,14 @@ export class ForwardingWatch {
     if (kept !== undefined) this.#selfContainedVips = kept.slice(0, SETS.selfContainedVips.max);
   }
 
+  #updateVipsWithoutEndpoints({ listed }: Targets): void {
+    const hasRules = (ip: Ip) =>
+      this.#tests.some(({ family, proxy }) => family === familyOf(ip) && !proxy.hasLostRules);
+    const vips = this.#outage.vipsWithoutEndpoints(listed?.endpoints)?.filter(this.#options.canKeep);
+    const kept = (vips ?? this.#vipsWithoutEndpoints).filter(hasRules);
+    this.#vipsWithoutEndpoints = kept.slice(0, SETS.vipsWithoutEndpoints.max);
+  }
+
   #current() {
     const [forwardingV4, forwardingV6] = this.#tests.map(({ verdict }) => verdict.state);
     const [lastTestV4, lastTestV6] = this.#tests.map(({ verdict }) => verdict.result);
@@ -291,6 +303,7 @@ export class ForwardingWatch {
       unreachedPods: this.#tests.flatMap(({ pods }) => pods.unreachedPods.map(subjectOf)),
       reachedPods: this.#witness.reachedPods,
       selfContainedVips: this.#selfContainedVips,
+      vipsWithoutEndpoints: this.#vipsWithoutEndpoints,
       hasPassedBootTest: hasPassed,
       hasFailedBootTest: this.#boot.hasJustTimedOut && !hasPassed,
     };

@@ -97,13 +97,11 @@ export function bootTargetsOf({ listed }: Targets): readonly ProbeTarget[] | und
 
 /** What one EndpointSlice contributes to the targets. */
 type SliceTargets = ProxiedSlice & {
-  /** The slice's Service as it was read, with a VIP or not. */
-  readonly service: Service | undefined;
   /** Undefined if the slice has no ready endpoint that matters. */
   readonly family: Family | undefined;
   /** The Service has a VIP. */
   readonly isProxied: boolean;
-  /** The Service has a VIP and the policy Cluster. */
+  /** The Service has a VIP and the policy Cluster, and the slice has a ready endpoint. */
   readonly isNeeded: boolean;
   readonly hasRemotePods: boolean;
   /** The `groupOf()` of its targets. */
@@ -163,8 +161,8 @@ function tenantsOf(services: readonly Service[]) {
 function sliceTargetsOf(slice: EndpointSlice, isPod: IsPod, view: ClusterView): SliceTargets {
   const service = slice.service && view.services.get(slice.service);
   const first = view.ownNode && slice.ready?.[0];
-  const isProxied = first !== undefined && service !== undefined && hasVip(service);
-  const isNeeded = isProxied && service.externalTrafficPolicy === 'Cluster';
+  const isProxied = view.ownNode !== undefined && service !== undefined && hasVip(service);
+  const isNeeded = isProxied && first !== undefined && service.externalTrafficPolicy === 'Cluster';
   const targets = isProxied || isSystemPod(slice) ? targetsOf(slice, service, isPod, view) : [];
   return {
     slice,

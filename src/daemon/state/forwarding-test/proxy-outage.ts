@@ -1,5 +1,7 @@
 import type { OwnFacts } from '../../../election/facts/facts.ts';
 import type { ProxyHealth } from '../../../kube/io/kube-proxy-metrics.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import { LastResult } from '../../../lib/reuse/last-result.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
 import type { ProxiedEndpoints } from './proxied-endpoints.ts';
 import type { ProxyWatch } from './proxy-watch.ts';
@@ -41,6 +43,7 @@ export class ProxyOutage {
   #lastSync: number | undefined;
   #isHealthy = false;
   #checkAt = instant(0);
+  readonly #vipsWithoutEndpoints = new LastResult<readonly Ip[]>();
 
   constructor(options: ProxyOutageOptions, kubeProxy: ProxyWatch, saved: SavedForwarding['proxyOutage']) {
     this.#options = options;
@@ -71,6 +74,14 @@ export class ProxyOutage {
   /** Whether the outage lasts, and endpoints have changed during it. */
   get hasStaleRules(): boolean {
     return this.#isStale && this.isLasting;
+  }
+
+  /** The VIPs that only the old rules can still serve. Undefined if that depends on endpoints that are not listed yet. */
+  vipsWithoutEndpoints(endpoints: ProxiedEndpoints | undefined): readonly Ip[] | undefined {
+    if (!this.isLasting) return [];
+    if (endpoints === undefined) return undefined;
+    const synced = typeof this.#syncedEndpoints === 'object' ? this.#syncedEndpoints : undefined;
+    return this.#vipsWithoutEndpoints.of([endpoints, synced], () => endpoints.vipsWithoutEndpoints(synced));
   }
 
   async check({ endpoints, isStillUsed, isUrgent }: Situation): Promise<void> {

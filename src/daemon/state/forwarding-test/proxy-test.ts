@@ -56,6 +56,11 @@ export class ProxyTest {
     else if (this.evidence !== undefined) this.result = 'present';
   }
 
+  /** Whether rules that lbd has seen here are gone. */
+  get hasLostRules(): boolean {
+    return this.evidence === 'rules' && !this.seesRules;
+  }
+
   /** Reads the kernel, and resolves with the things whose change calls for a round. */
   async look(peers: readonly Peer[], podRoute: PodRoute | undefined): Promise<readonly unknown[]> {
     const { seesProxyRules, forwardingSysctls } = this.#options;

@@ -48,6 +48,9 @@ export const SAVED_FORWARDING = z.object({
   v4: lenient(FAMILY),
   v6: lenient(FAMILY),
   selfContainedVips: lenient(z.array(z.string()).check(z.maxLength(SETS.selfContainedVips.max))),
+  vipsWithoutEndpoints: lenient(
+    z.array(withConversion(z.string(), parseIp)).check(z.maxLength(SETS.vipsWithoutEndpoints.max)),
+  ),
 });
 
 export type SavedForwarding = Readonly<z.infer<typeof SAVED_FORWARDING>>;

@@ -121,6 +121,17 @@ test('a VIP does not leave a failing host that has its pods, because others may 
   assert.equal(eligibility.objectionTo(nameOf(0), nameOf(1), vip), 'pods-are-isolated');
 });
 
+test('an owner keeps a VIP that only its old rules serve, but still ranks last for it', () => {
+  const facts = gossiped({ forwardingV4: 'no-proxy', vipsWithoutEndpoints: [IP] });
+  const eligibility = eligibilityOf([{ facts, weight: 10_000 }, PROVEN]);
+  const [kept, other] = [IP, address(2)].map((ip) => {
+    const vip = eligibility.addVip({ ip, nodes: undefined });
+    return { handOver: eligibility.provenStandby(nameOf(0), vip), failover: eligibility.standby(vip) };
+  });
+  assert.deepEqual(kept, { handOver: undefined, failover: 'host-1' });
+  assert.deepEqual(other, { handOver: 'host-1', failover: 'host-1' });
+});
+
 test('cordonStandby() names no host that ranks lower', () => {
   const standbyWith = (...others: readonly Partial<MemberMeta>[]) => {
     const eligibility = new Eligibility();

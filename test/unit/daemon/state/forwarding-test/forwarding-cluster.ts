@@ -8,18 +8,24 @@ import { findTargets } from '../../../../../src/daemon/state/forwarding-test/pro
 import type { PodRoute } from '../../../../../src/daemon/state/forwarding-test/probes.ts';
 import { SAVED_FORWARDING } from '../../../../../src/daemon/state/forwarding-test/saved-forwarding.ts';
 import { type Facts, factsOf } from '../../../../../src/election/facts/facts.ts';
+import { Eligibility } from '../../../../../src/election/ownership/eligibility.ts';
 import { rankedHostOf } from '../../../../../src/election/ownership/ineligibility.ts';
 import { objectionTo } from '../../../../../src/election/ownership/move-gate.ts';
 import { endpointSliceItem, nodeItem, serviceItem } from '../../../../../src/kube/objects.ts';
 import type { NodeName } from '../../../../../src/kube/types.ts';
-import type { Ip } from '../../../../../src/lib/ip.ts';
+import { type Ip, prefixOf } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../../src/lib/time.ts';
 import type { ConnectResult } from '../../../../../src/sys/sockets/try-connect.ts';
+import { macOf, metaOf, nameOf } from '../../../election/ownership-cluster.ts';
 
 export const VIP = '192.0.2.200' as Ip;
 const NODE_PORT = 30_000;
+const CONDITIONS = {
+  'not-ready': { ready: false, serving: false },
+  terminating: { ready: false, serving: true, terminating: true },
+};
 const TUNNEL: PodRoute = { gateway: undefined, ifIndex: undefined };
 
 /** The Service of the namespace `default` has `VIP`. That of `kube-system` is no LoadBalancer. */
@@ -32,6 +38,8 @@ export type Pod = {
   health: 'healthy' | 'crashed' | 'isolated';
   /** The host that a NetworkPolicy shuts out. */
   refuses?: number;
+  /** How its EndpointSlice lists it, if not as ready. It runs all the same. */
+  listedAs?: keyof typeof CONDITIONS | undefined;
   /** Set for an overloaded pod. Called for each SYN that arrives from this host. */
   hasRoomFor?: (host: number) => boolean;
 };
@@ -142,6 +150,24 @@ export class ForwardingCluster {
   replacePods(hosts: readonly number[]): void {
     this.pods = this.pods.filter(({ namespace }) => namespace !== 'default');
     this.addPods(hosts);
+  }
+
+  /** Changes how the EndpointSlices list these pods; undefined makes them ready. */
+  list(pods: readonly Pod[], listedAs: Pod['listedAs']): void {
+    for (const pod of pods) pod.listedAs = listedAs;
+    for (const watch of this.watches) watch.clusterChanged();
+  }
+
+  /** Whether the election would hand a layer 2 VIP of this owner to another host. */
+  handsOver(owner: number, ip: Ip): boolean {
+    const eligibility = new Eligibility();
+    for (const [index, facts] of this.#facts.entries()) {
+      const segments = [{ subnet: prefixOf(VIP, 24), ip: `192.0.2.${index + 1}` as Ip, mac: macOf(index) }];
+      eligibility.memberChanged(nameOf(index), metaOf(index, { facts, segments }), true);
+    }
+    return (
+      eligibility.provenStandby(nameOf(owner), eligibility.addVip({ ip, nodes: undefined })) !== undefined
+    );
   }
 
   /** Lets the target repeat its test, as an offer of `VIP` does. Returns why the VIP would then stay. */
@@ -280,7 +306,11 @@ export class ForwardingCluster {
     const slices = namespaces.flatMap((namespace) => {
       const metadata = { namespace, name: 'app', labels: { 'kubernetes.io/service-name': 'app' } };
       const own = pods.filter((pod) => pod.namespace === namespace);
-      const endpoints = own.map(({ ip, on }) => ({ addresses: [ip], nodeName: `h${on}` }));
+      const endpoints = own.map(({ ip, on, listedAs }) => ({
+        addresses: [ip],
+        nodeName: `h${on}`,
+        conditions: listedAs && CONDITIONS[listedAs],
+      }));
       return (
         endpointSliceItem({
           metadata,

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
 import { FORGET_PROXY_MS } from '../../../../../src/daemon/state/forwarding-test/proxy-watch.ts';
-import { ForwardingCluster, type HostModel } from './forwarding-cluster.ts';
+import { SETS } from '../../../../../src/election/facts/facts.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
+import { ForwardingCluster, type HostModel, VIP } from './forwarding-cluster.ts';
 
 const EXITED = { runsKubeProxy: false };
 const WARNING = ['kube-proxy-down'];
@@ -77,6 +79,115 @@ describe('a kube-proxy that leaves its rules behind', () => {
     cluster.replacePods([0]);
     await cluster.run(FORGET_S);
     assert.deepEqual(cluster.problems, [FAILURE]);
+  });
+});
+
+describe('beside a Service with outdated rules, the VIP of a Service whose only pod is no longer ready', () => {
+  const SOLO = '192.0.2.201' as Ip;
+  const [STAYS, MOVES] = [
+    { web: true, solo: false },
+    { web: true, solo: true },
+  ];
+  const handOvers = (cluster: ForwardingCluster) => ({
+    web: cluster.handsOver(0, VIP),
+    solo: cluster.handsOver(0, SOLO),
+  });
+
+  /** k3s stops on host 0, and Kubernetes marks its pods as not ready. */
+  async function afterAgentStop(t: TestContext, hosts: number, all?: Partial<HostModel>) {
+    const cluster = new ForwardingCluster(t, hosts, all);
+    const webOnOwner = cluster.addPods([0, 1]).slice(0, 1);
+    const solo = cluster.addPods([0], 'solo');
+    cluster.restart(0, true);
+    await cluster.run(5);
+    cluster.set(0, EXITED);
+    await cluster.run(OUTAGE_S);
+    cluster.set(0, { isReady: false });
+    cluster.list([...webOnOwner, ...solo], 'not-ready');
+    await cluster.run(DETECTION_S);
+    return cluster;
+  }
+
+  for (const hosts of [2, 3, 20])
+    test(`stays until the pod is replaced, with ${hosts} hosts`, async (t) => {
+      const cluster = await afterAgentStop(t, hosts);
+      assert.deepEqual([handOvers(cluster), cluster.problems[0]], [STAYS, FAILURE]);
+      await cluster.run(FORGET_S);
+      assert.deepEqual(handOvers(cluster), STAYS);
+      cluster.addPods([1], 'solo');
+      await cluster.run(3);
+      assert.deepEqual(handOvers(cluster), MOVES);
+    });
+
+  test('stays under iptables-legacy, whose rules lbd cannot see', async (t) => {
+    const cluster = await afterAgentStop(t, 3, { hidesRules: true });
+    assert.deepEqual(handOvers(cluster), STAYS);
+  });
+
+  test("stays when the other Service's pods are replaced on other nodes", async (t) => {
+    const cluster = await afterAgentStop(t, 3);
+    cluster.replacePods([2]);
+    await cluster.run(DETECTION_S);
+    assert.deepEqual(handOvers(cluster), STAYS);
+  });
+
+  const restarts: readonly (readonly [string, Partial<HostModel>])[] = [
+    ['restarts', {}],
+    ['crashes', { crashes: true }],
+    ['restarts without the API server', { stalePods: 'unlisted' }],
+  ];
+  for (const [when, change] of restarts)
+    test(`stays when lbd ${when}`, async (t) => {
+      const cluster = await afterAgentStop(t, 3);
+      cluster.set(0, change);
+      cluster.restart(0, true);
+      for (let second = 0; second < 30; second++, await cluster.run(1))
+        assert.deepEqual(handOvers(cluster), STAYS);
+    });
+
+  test('moves when the rules are removed too', async (t) => {
+    const cluster = await afterAgentStop(t, 3);
+    cluster.set(0, { hasRules: false });
+    await cluster.run(3);
+    assert.deepEqual(handOvers(cluster), MOVES);
+  });
+
+  test('moves when other hosts can still use a terminating pod', async (t) => {
+    const cluster = await afterAgentStop(t, 3);
+    cluster.list(cluster.addPods([1], 'solo'), 'terminating');
+    await cluster.run(3);
+    assert.deepEqual(handOvers(cluster), MOVES);
+  });
+
+  test('moves if kube-proxy has seen that change', async (t) => {
+    const cluster = await atRest(t, 3);
+    cluster.list(cluster.addPods([0], 'solo'), 'not-ready');
+    cluster.restart(0, true);
+    await cluster.run(5);
+    cluster.set(0, EXITED);
+    cluster.replacePods([1]);
+    await cluster.run(OUTAGE_S);
+    assert.deepEqual(handOvers(cluster), MOVES);
+  });
+
+  test('is no longer gossiped once kube-proxy is back', async (t) => {
+    const cluster = await afterAgentStop(t, 3);
+    assert.deepEqual(cluster.watch(0).facts.vipsWithoutEndpoints, [SOLO]);
+    cluster.set(0, { runsKubeProxy: true });
+    await cluster.run(DETECTION_S);
+    assert.deepEqual([cluster.watch(0).facts.vipsWithoutEndpoints, cluster.problems[0]], [[], []]);
+  });
+
+  test('is one of a limited number', async (t) => {
+    const cluster = await atRest(t, 2);
+    const { max } = SETS.vipsWithoutEndpoints;
+    const pods = Array.from({ length: max + 1 }, (_, index) => cluster.addPods([0], `tenant${index}`));
+    cluster.restart(0, true);
+    await cluster.run(5);
+    cluster.set(0, EXITED);
+    cluster.list(pods.flat(), 'not-ready');
+    await cluster.run(OUTAGE_S);
+    assert.equal(cluster.watch(0).facts.vipsWithoutEndpoints?.length, max);
   });
 });
 
