@@ -166,6 +166,10 @@ function ranked(
   // Neither a failback nor a cordon moves a VIP from a ready node to a NotReady one.
   const staysAwayFrom = (hosts: readonly Host[]) =>
     hosts.every(({ node }) => node.notReady) && vip.holders.some((name) => !model.host(name).node.notReady);
+  // Nor does the exclusion label, and a drain prefers a labelled node to a NotReady one.
+  const labelled = eligible.filter(({ isDrained, node }) => node.excluded && !isDrained && !node.notReady);
+  if (staysAwayFrom(bestTier) && labelled.length > 0)
+    return { allowed: names([...bestTier, ...labelled]), required: [], delayedBy: [] };
   if (staysAwayFrom(preferred) && preferred.length < bestTier.length)
     return { allowed: names(bestTier), required: [], delayedBy: [] };
   const isCordoned = ({ node }: Host) => Boolean(node.cordoned) && followsCordon(model, vip);

@@ -121,6 +121,7 @@ const CASES: readonly (readonly [
   ['a cordoned owner after failures', 'placement', `node h1 cordoned=true;${KILLS}`],
   ['a cordoned owner that waits for its delay', '', `node h1 cordoned=true;${KILLS}`, h1Waits(3, 90_000)],
   ['a cordoned owner beside a NotReady node', '', 'node h1 cordoned=true;node h2 notReady=true'],
+  ['a labelled owner beside a NotReady node', '', 'node h1 excluded=true;node h2 notReady=true'],
   ['no failback to a NotReady node', '', 'service s1 prefer=fast;node h2 fast=true notReady=true'],
   [
     'no failback between two NotReady nodes',
