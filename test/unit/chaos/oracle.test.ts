@@ -83,7 +83,7 @@ const h1Waits = (flaps: number, remainingMs: number) => ({
 });
 const PREFER = 'config prefer=lan;node h2 fast=true;';
 const KILLS = 'kill h2;kill h2;kill h2';
-const REBOOT = 'node h1 excluded=true;power-off h2;heal;';
+const REBOOT = 'drain h1;power-off h2;heal;';
 const FLAP = 'no-forward h2 routes;heal;';
 
 const modelOf = (steps: string) => modelAfter(planOf(`hosts 2;service s1 pods=h2;check;${steps}`));
