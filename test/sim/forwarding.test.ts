@@ -20,10 +20,10 @@ function clusterWith(seed: number, facts: readonly OwnFacts[], preempt = false) 
   };
   const cluster = clusterAtRest({ seed, hosts: facts.length, addresses: ADDRESSES, gateway: true, host });
   const { world } = cluster;
-  const gossip = (next: readonly OwnFacts[]) => {
+  const gossip = (next: readonly OwnFacts[], forMs = BOOT_HAND_OVER_DELAY_MS + 1_500) => {
     current = next;
     for (const each of world.hosts) each.process?.hostChanged();
-    world.run(BOOT_HAND_OVER_DELAY_MS + 1_500);
+    world.run(forMs);
   };
   const counts = () => world.hosts.map((each) => ownedBy(cluster, each).length);
   const before = counts();
@@ -69,7 +69,8 @@ describe('the layer 2 VIPs of a host that cannot forward', () => {
         gossip([{ ...OUTDATED, vipsWithoutEndpoints: kept }, PROVEN, PROVEN]);
         world.run(120_000);
         assert.deepEqual([kept.length, ownedBy(cluster, world.host(0))], [2, kept]);
-        gossip([OUTDATED, PROVEN, PROVEN]);
+        // The old rules miss the new endpoints, so the usual wait would be an outage.
+        gossip([OUTDATED, PROVEN, PROVEN], 1_000);
         assert.deepEqual(
           [ownedBy(cluster, world.host(0)), longest(cluster, cluster.ips, 'longestGapMs')],
           [[], 0],
