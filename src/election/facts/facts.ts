@@ -190,7 +190,10 @@ type FactsWith<Set> = { readonly [Name in FlagName]?: boolean | undefined } & {
   readonly [Name in ChoiceName]?: (typeof CHOICES)[Name]['values'][number] | undefined;
 } & { readonly [Name in SetName]?: Set | undefined };
 
-export type Facts = FactsWith<FactSet>;
+export type Facts = FactsWith<FactSet> & {
+  /** Not sent, but derived from the capability: the member has lbd 0.6, which does not know the test result `blocked`. */
+  readonly ignoresBlockedTests?: true;
+};
 /** The facts that a part of this host wants to gossip. Sets list their most important subjects first, and may exceed their limits. */
 export type OwnFacts = FactsWith<readonly string[]>;
 

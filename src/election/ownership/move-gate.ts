@@ -65,6 +65,8 @@ export function objectionTo(
   const flaw = ALL.find(
     ([flaw, has]) => (!isEscape || flaw in RISKY_FLAWS) && has(target, vip) && !isShared(flaw, has),
   )?.[0];
+  // Such an owner would offer the VIP to the same host for ever. As a standby, it may also seem to serve routed VIPs that it does not.
+  if (owner.facts.ignoresBlockedTests) return flaw;
   return flaw ?? (isTestBlocked(vip, target) && isProven(vip, owner) ? 'test-blocked' : undefined);
 }
 
