@@ -1,4 +1,4 @@
-import { formatEndpoint, type Ip } from '../../lib/ip.ts';
+import { FAMILY_NAMES, type Family, formatEndpoint, type Ip } from '../../lib/ip.ts';
 import { boundedRequest } from '../../sys/http-request.ts';
 import { ProxyLines } from '../proxy-lines.ts';
 
@@ -23,10 +23,7 @@ const SCRAPE_WAIT_MS = 1_000;
 
 /** Matches the time of kube-proxy's last rule sync, 0 for never. Newer versions export one line for each IP family that has synced. */
 const SYNCED_PATTERN = /^kubeproxy_sync_proxy_rules_last_timestamp_seconds(\{[^}\n]*\})? (\S+)$/gm;
-const QUEUED_PATTERN = /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(\{[^}\n]*\})? /gm;
-
-const QUEUED_AT_PATTERN =
-  /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(?:\{[^}\n]*\})? (\S+)$/gm;
+const QUEUED_PATTERN = /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(\{[^}\n]*\})? (\S+)$/gm;
 
 const ANY_METRIC_PATTERN = /^kubeproxy_/m;
 
@@ -35,6 +32,15 @@ export type ProxyRules = 'written' | 'unwritten' | 'unknown' | 'absent';
 
 /** `unhealthy`: kube-proxy has failed to write a change for a minute. `absent`: it has exited or hangs. */
 export type ProxyHealth = 'healthy' | 'unhealthy' | 'absent';
+
+/** When kube-proxy last wrote the rules of an IP family. */
+export type ProxySync = {
+  /** In seconds since 1970; 0 if this kube-proxy process never has. */
+  readonly atS: number;
+  readonly ageMs: number;
+  /** It has never written them, or has queued a change since. */
+  readonly isBehind: boolean;
+};
 
 /** Returns the mode of this host's kube-proxy, such as `nftables`. Undefined if it does not respond. Never rejects. */
 export async function fetchProxyMode(endpoints: readonly ProxyEndpoint[]): Promise<string | undefined> {
@@ -88,12 +94,11 @@ export class KubeProxyMetrics {
     return statuses.some((status) => status !== undefined) ? 'healthy' : 'absent';
   }
 
-  /** When kube-proxy last wrote its rules in any IP family, as of the last scrape. In seconds since 1970; 0 for never. */
-  get lastSyncS(): number {
-    return Math.max(
-      0,
-      ...[...this.#lines.matchAll(SYNCED_PATTERN)].map(([, , seconds]) => Number(seconds) || 0),
-    );
+  /** As of the last scrape. Before Kubernetes 1.33, both IP families share one time, so a working one can hide a broken one. */
+  lastSync(family: Family, wallClockMs = Date.now()): ProxySync {
+    const atS = timeOf(this.#lines, SYNCED_PATTERN, family);
+    const isBehind = atS === 0 || timeOf(this.#lines, QUEUED_PATTERN, family) > atS;
+    return { atS, ageMs: wallClockMs - atS * 1_000, isBehind };
   }
 
   /** Returns the wall-clock time when kube-proxy last queued a sync of its rules. If the scrape is slow, uses the previous scrape. */
@@ -102,7 +107,7 @@ export class KubeProxyMetrics {
     const timer = setTimeout(resolve, SCRAPE_WAIT_MS);
     await Promise.race([this.#scrapeIfDue(), timeout]);
     clearTimeout(timer);
-    const times = [...this.#lines.matchAll(QUEUED_AT_PATTERN)].map(([, seconds]) => Number(seconds) * 1_000);
+    const times = [...this.#lines.matchAll(QUEUED_PATTERN)].map(([, , seconds]) => Number(seconds) * 1_000);
     const latest = Math.max(0, ...times);
     return latest > 0 ? latest : undefined;
   }
@@ -118,6 +123,15 @@ export class KubeProxyMetrics {
     });
     return this.#pendingScrape;
   }
+}
+
+/** The latest time among the matching lines of this IP family; 0 if there is none. A line without a family counts for both. */
+function timeOf(lines: string, pattern: RegExp, family: Family): number {
+  const times = [...lines.matchAll(pattern)].map(([, labels = '', seconds]) => {
+    const isOfFamily = !labels.includes('ip_family=') || labels.includes(`"${FAMILY_NAMES[family]}"`);
+    return (isOfFamily && Number(seconds)) || 0;
+  });
+  return Math.max(0, ...times);
 }
 
 /** Fetches the metric lines that lbd needs. Discards an incomplete response, because it may lack the lines of one IP family. */

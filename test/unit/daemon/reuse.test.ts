@@ -65,7 +65,7 @@ test('after any changes, test targets, endpoint counts and protected addresses e
       const { families, listed } = runAllSteps(findTargets({ ...view, slices: valuesOf(slices) }, targets));
       const objects = { nodes, endpointSlices: slices, clusterIps: NO_RANGES, served: config.kubernetes };
       return {
-        targets: [families, listed?.v4, listed?.endpoints.digest, listed?.selfContainedVips()],
+        targets: [families, listed?.v4, listed?.endpoints.v4.digest, listed?.selfContainedVips()],
         counts: [...services.keys()].map((key) => counts.count(slices)(key, 'v4')),
         addresses: addresses.of({ ...objects, services: valuesOf(services), pools: config.pools }),
       };

@@ -17,7 +17,7 @@ import { LastResult } from '../../../lib/reuse/last-result.ts';
 import { ListCache } from '../../../lib/reuse/list-cache.ts';
 import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
-import { ProxiedEndpoints, type ProxiedSlice } from './proxied-endpoints.ts';
+import { type EndpointsByFamily, endpointsByFamily, type ProxiedSlice } from './proxied-endpoints.ts';
 
 /** The most pod ports or NodePorts of one namespace that are candidates for test connections. */
 export const MAX_TARGETS_PER_NAMESPACE = 64;
@@ -71,7 +71,7 @@ export type Targets = {
   readonly listed?: Readonly<Record<Family, FamilyTargets>> & {
     readonly cilium: readonly ProbeTarget[];
     readonly requested: readonly ProbeTarget[];
-    readonly endpoints: ProxiedEndpoints;
+    readonly endpoints: EndpointsByFamily;
     /** The VIPs with the policy Cluster whose endpoints this host reaches without routes to other nodes' pods, in a fair order. */
     readonly selfContainedVips: () => readonly Ip[];
   };
@@ -144,7 +144,7 @@ export function* findTargets(view: ClusterView, cache = new TargetCache()): Step
   const v6 = { ...familyTargets('v6', all, needed), hasOneTenant };
   const selfContainedVips = () => selfContainedIn(needed);
   const cilium = ciliumHealthTargets(view);
-  const endpoints = new ProxiedEndpoints(bySlice.filter(({ isProxied }) => isProxied));
+  const endpoints = endpointsByFamily(bySlice.filter(({ isProxied }) => isProxied));
   return { families, listed: { v4, v6, cilium, requested, endpoints, selfContainedVips } };
 }
 

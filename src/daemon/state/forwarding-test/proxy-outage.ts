@@ -1,11 +1,12 @@
 import type { OwnFacts } from '../../../election/facts/facts.ts';
-import type { ProxyHealth } from '../../../kube/io/kube-proxy-metrics.ts';
-import type { Ip } from '../../../lib/ip.ts';
-import { LastResult } from '../../../lib/reuse/last-result.ts';
+import type { ProxyHealth, ProxySync } from '../../../kube/io/kube-proxy-metrics.ts';
+import { fairOrder } from '../../../lib/fair-share.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
-import type { ProxiedEndpoints } from './proxied-endpoints.ts';
+import { type EndpointsByFamily, podsDigestOf } from './proxied-endpoints.ts';
 import type { ProxyWatch } from './proxy-watch.ts';
 import type { SavedForwarding } from './saved-forwarding.ts';
+import { WrittenRules } from './written-rules.ts';
 
 /** How often lbd asks a healthy kube-proxy while no endpoint changes. */
 const CHECK_EVERY_MS = 10_000;
@@ -17,48 +18,54 @@ const SCRAPE_EVERY_MS = 1_000;
 export type ProxyOutageOptions = {
   readonly now: () => Instant;
   readonly queryHealth: () => Promise<ProxyHealth>;
-  /** The time of kube-proxy's last successful sync, as of the last scrape. Only its changes matter. */
-  readonly lastProxySync: () => number;
+  /** kube-proxy's last successful sync, as of the last scrape. */
+  readonly lastProxySync: (family: Family) => ProxySync;
   /** Whether the host has the links of a proxy that can replace kube-proxy. */
   readonly hasOtherProxy: () => boolean;
 };
 
 type Situation = {
   /** A new object after each change in the cluster; undefined until the API server has listed the endpoints. */
-  readonly endpoints: ProxiedEndpoints | undefined;
+  readonly endpoints: EndpointsByFamily | undefined;
   /** Whether kube-proxy's rules are still in the kernel, or it runs on another host. Otherwise it may have been uninstalled. */
   readonly isStillUsed: boolean;
   readonly isUrgent: boolean;
 };
 
-/** Notices a kube-proxy that has exited or no longer writes its rules. The rules keep working until endpoints change. */
+/** Notices a kube-proxy that has exited or no longer writes its rules. The rules keep working until Services or endpoints change. */
 export class ProxyOutage {
   readonly #options: ProxyOutageOptions;
   readonly #kubeProxy: ProxyWatch;
+  readonly #rules: Readonly<Record<Family, WrittenRules>>;
+  readonly #saved: SavedForwarding['proxyOutage'];
   /** Set while kube-proxy is down. */
   #since: Instant | undefined;
-  #isStale = false;
-  /** The endpoints that kube-proxy has seen. After a restart of lbd, only their digest is known, and after a crash not even that. */
-  #syncedEndpoints: ProxiedEndpoints | number | undefined;
-  #lastSync: number | undefined;
   #isHealthy = false;
   #checkAt = instant(0);
-  readonly #vipsWithoutEndpoints = new LastResult<readonly Ip[]>();
+  #checkedEndpoints: EndpointsByFamily | undefined;
 
   constructor(options: ProxyOutageOptions, kubeProxy: ProxyWatch, saved: SavedForwarding['proxyOutage']) {
     this.#options = options;
     this.#kubeProxy = kubeProxy;
+    this.#saved = saved;
     this.#since = saved?.sinceMs === undefined ? undefined : instant(saved.sinceMs);
-    this.#isStale = saved?.isStale === true;
-    this.#syncedEndpoints = saved?.endpoints;
+    const rulesOf = (family: Family) =>
+      new WrittenRules(saved && (saved[family] ?? { isStale: saved.isStale }));
+    this.#rules = { v4: rulesOf('v4'), v6: rulesOf('v6') };
   }
 
   /** Endpoints change too often to save each time. So without an outage, they are saved only when lbd exits. */
   saved(isExiting: boolean): SavedForwarding['proxyOutage'] {
     if (this.#since === undefined && !(isExiting && this.#kubeProxy.hasProxy)) return undefined;
-    const synced = this.#syncedEndpoints;
-    const endpoints = typeof synced === 'object' ? synced.digest : synced;
-    return { sinceMs: this.#since && Math.round(this.#since), endpoints, isStale: this.#isStale };
+    const { v4, v6 } = this.#rules;
+    const written = v4.endpoints && v6.endpoints && { v4: v4.endpoints, v6: v6.endpoints };
+    return {
+      sinceMs: this.#since && Math.round(this.#since),
+      endpoints: written === undefined ? this.#saved?.endpoints : podsDigestOf(written),
+      isStale: v4.isStale || v6.isStale,
+      v4: v4.saved,
+      v6: v6.saved,
+    };
   }
 
   get fact(): OwnFacts['kubeProxy'] {
@@ -71,17 +78,19 @@ export class ProxyOutage {
     return this.#since !== undefined && this.#options.now() >= after(this.#since, OUTAGE_AFTER_MS);
   }
 
-  /** Whether the outage lasts, and endpoints have changed during it. */
-  get hasStaleRules(): boolean {
-    return this.#isStale && this.isLasting;
+  /** Whether the outage lasts, and the family's rules lose traffic because of a change that kube-proxy has not written. */
+  hasStaleRules(family: Family): boolean {
+    return this.#rules[family].isStale && this.isLasting;
   }
 
   /** The VIPs that only the old rules can still serve. Undefined if that depends on endpoints that are not listed yet. */
-  vipsWithoutEndpoints(endpoints: ProxiedEndpoints | undefined): readonly Ip[] | undefined {
+  vipsWithoutEndpoints(endpoints: EndpointsByFamily | undefined): readonly Ip[] | undefined {
     if (!this.isLasting) return [];
     if (endpoints === undefined) return undefined;
-    const synced = typeof this.#syncedEndpoints === 'object' ? this.#syncedEndpoints : undefined;
-    return this.#vipsWithoutEndpoints.of([endpoints, synced], () => endpoints.vipsWithoutEndpoints(synced));
+    const vips = BOTH_FAMILIES.flatMap((family) =>
+      this.#rules[family].vipsWithoutEndpoints(endpoints[family]),
+    );
+    return fairOrder(vips, familyOf);
   }
 
   async check({ endpoints, isStillUsed, isUrgent }: Situation): Promise<void> {
@@ -89,30 +98,40 @@ export class ProxyOutage {
     const wasDown = this.#since !== undefined;
     const { hasProxy } = this.#kubeProxy;
     this.#isHealthy &&= hasProxy;
+    if (this.#isHealthy && endpoints !== undefined)
+      for (const family of BOTH_FAMILIES) this.#rules[family].remember(endpoints[family], now());
     // A check right after a change shows whether kube-proxy was still there to see it.
-    const hasChanged = endpoints !== undefined && endpoints !== this.#syncedEndpoints;
+    const hasChanged = endpoints !== undefined && endpoints !== this.#checkedEndpoints;
     const isDue = isUrgent || hasChanged || now() >= this.#checkAt;
     if (!wasDown && !(hasProxy && isDue)) return;
-    this.#checkAt = after(now(), CHECK_EVERY_MS);
+    [this.#checkAt, this.#checkedEndpoints] = [after(now(), CHECK_EVERY_MS), endpoints];
     const health = await queryHealth();
-    const hasSynced = wasDown && health !== 'absent' && (await this.#hasSyncedAgain());
+    if (health === 'unhealthy' || (wasDown && health === 'healthy')) await this.#readSyncs(health, endpoints);
     // A kube-proxy that crashes again and again answers for a moment, but never writes its rules.
     this.#isHealthy = health === 'healthy' && !(wasDown && this.#kubeProxy.rules === 'unwritten');
     const isReplaced = health === 'absent' && (hasOtherProxy() || !(hasProxy || isStillUsed));
     this.#since = this.#isHealthy || isReplaced ? undefined : (this.#since ?? now());
-    if (this.#since === undefined) [this.#isStale, this.#lastSync] = [false, undefined];
-    if (endpoints === undefined) return;
-    const isAsSaved = typeof this.#syncedEndpoints === 'number' && this.#syncedEndpoints === endpoints.digest;
-    if (this.#since === undefined || hasSynced || isAsSaved) this.#syncedEndpoints = endpoints;
-    const synced = this.#syncedEndpoints;
-    this.#isStale = typeof synced !== 'object' || (synced !== endpoints && endpoints.breaksRulesFor(synced));
+    if (this.#since === undefined)
+      for (const family of BOTH_FAMILIES) this.#rules[family].assumeCurrent(endpoints?.[family]);
+    else if (endpoints !== undefined) this.#compareWith(endpoints);
   }
 
-  /** kube-proxy also calls itself unhealthy if only one IP family fails, and goes on writing the rules of the other. */
-  async #hasSyncedAgain(): Promise<boolean> {
+  async #readSyncs(health: ProxyHealth, endpoints: EndpointsByFamily | undefined): Promise<void> {
+    const { now, lastProxySync } = this.#options;
     await this.#kubeProxy.refresh(SCRAPE_EVERY_MS, false);
-    const before = this.#lastSync;
-    this.#lastSync = this.#options.lastProxySync();
-    return this.#lastSync > (before ?? this.#lastSync);
+    if (endpoints === undefined || !this.#kubeProxy.hasMetrics) return;
+    for (const family of BOTH_FAMILIES)
+      this.#rules[family].recordSync(lastProxySync(family), health === 'unhealthy', endpoints[family], now());
+  }
+
+  #compareWith(endpoints: EndpointsByFamily): void {
+    for (const family of BOTH_FAMILIES) {
+      const rules = this.#rules[family];
+      // lbd 0.6 saved one digest for both families, without ports and VIPs.
+      const hasOnlyPodsDigest = rules.endpoints === undefined && rules.saved.digest === undefined;
+      if (hasOnlyPodsDigest && this.#saved?.endpoints === podsDigestOf(endpoints))
+        rules.endpoints = endpoints[family];
+      rules.compareWith(endpoints[family]);
+    }
   }
 }

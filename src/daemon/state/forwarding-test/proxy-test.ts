@@ -71,12 +71,13 @@ export class ProxyTest {
     if (sysctls.some(([, isOn]) => isOn)) this.hadIpForwarding = true;
     else if (this.linksWithoutForwarding.length === 0) this.linksWithoutForwarding = ['all'];
     this.#isPresentElsewhere = peers.some(({ facts }) => facts.hasServiceProxy && facts.kubeProxy !== 'down');
+    const hasStaleRules = this.#outage.hasStaleRules(this.#family);
     this.#isOutageShared =
-      this.#outage.hasStaleRules &&
+      hasStaleRules &&
       !this.#isPresentElsewhere &&
       peers.some(({ facts }) => facts.hasServiceProxy || forwardingOf(facts, this.#family) === 'proven');
     const isBehind = !this.seesRules && this.result !== 'present' && this.#isPresentElsewhere;
-    const outage = [this.#outage.hasStaleRules, this.#isOutageShared];
+    const outage = [hasStaleRules, this.#isOutageShared];
     return [this.seesRules, this.#kubeProxy.isAbsent, this.linksWithoutForwarding, isBehind, outage];
   }
 
@@ -84,7 +85,7 @@ export class ProxyTest {
   async run(nodePorts: readonly ProbeTarget[], prober: Prober): Promise<Round | undefined> {
     if (this.hadIpForwarding && this.linksWithoutForwarding.length > 0 && this.evidence !== undefined)
       return this.#fail('no-ip-forwarding');
-    if (this.#outage.hasStaleRules) return this.#fail('no-proxy', !this.#isOutageShared);
+    if (this.#outage.hasStaleRules(this.#family)) return this.#fail('no-proxy', !this.#isOutageShared);
     const outcome = this.seesRules ? 'accepted' : (await prober(nodePorts)).outcome;
     if (outcome === 'inconclusive') return { kind: outcome };
     if (outcome === 'accepted') {

@@ -34,15 +34,25 @@ const FAMILY = z.object({
   proxyEvidence: lenient(z.enum(['rules', 'node-port'])),
 });
 
+/** A digest of what kube-proxy last wrote in one IP family, and whether those rules are outdated. */
+const RULES = z.object({ digest: z.optional(z.number()), isStale: z.boolean() });
+
 export const SAVED_FORWARDING = z.object({
   /** The kernel's boot ID, once the boot phase is over. */
   boot: lenient(z.string()),
   /** Set during the boot phase: the boot ID, and the uptime at which lbd first started in that boot. */
   waiting: lenient(z.object({ boot: z.string(), sinceMs: z.number() })),
   hasProxy: z.catch(z.boolean(), false),
-  /** The uptime since which kube-proxy is down, if it is, and a digest of the endpoints that it last saw. */
   proxyOutage: lenient(
-    z.object({ sinceMs: z.optional(z.number()), endpoints: z.optional(z.number()), isStale: z.boolean() }),
+    z.object({
+      /** The uptime since which kube-proxy is down, if it is. */
+      sinceMs: z.optional(z.number()),
+      /** lbd 0.6 knows only these two fields, which cover both IP families. `endpoints` is a `podsDigestOf()`. */
+      endpoints: z.optional(z.number()),
+      isStale: z.boolean(),
+      v4: lenient(RULES),
+      v6: lenient(RULES),
+    }),
   ),
   isNonNode: lenient(z.boolean()),
   v4: lenient(FAMILY),
@@ -54,4 +64,5 @@ export const SAVED_FORWARDING = z.object({
 });
 
 export type SavedForwarding = Readonly<z.infer<typeof SAVED_FORWARDING>>;
+export type SavedRules = Readonly<z.infer<typeof RULES>>;
 export type SavedFamily = Readonly<z.infer<typeof FAMILY>>;

@@ -4,7 +4,7 @@ import { MAX_BOOT_WAIT_MS } from '../../../../../src/daemon/state/forwarding-tes
 import { ForwardingWatch } from '../../../../../src/daemon/state/forwarding-test/forwarding-watch.ts';
 import type { ProbeTarget } from '../../../../../src/daemon/state/forwarding-test/probe-targets.ts';
 import { MAX_PROBES } from '../../../../../src/daemon/state/forwarding-test/probes.ts';
-import { ProxiedEndpoints } from '../../../../../src/daemon/state/forwarding-test/proxied-endpoints.ts';
+import { endpointsByFamily } from '../../../../../src/daemon/state/forwarding-test/proxied-endpoints.ts';
 import { FORGET_PROXY_MS } from '../../../../../src/daemon/state/forwarding-test/proxy-watch.ts';
 import type { SavedForwarding } from '../../../../../src/daemon/state/forwarding-test/saved-forwarding.ts';
 import type { ProxyRules } from '../../../../../src/kube/io/kube-proxy-metrics.ts';
@@ -44,7 +44,7 @@ function listedAs(targets: readonly ProbeTarget[]) {
     v6: none,
     cilium: [],
     requested: [],
-    endpoints: new ProxiedEndpoints([]),
+    endpoints: endpointsByFamily([]),
     selfContainedVips: () => [],
   };
 }

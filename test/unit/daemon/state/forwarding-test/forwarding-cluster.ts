@@ -61,7 +61,8 @@ const HEALTHY = {
   isKubeProxyStuck: false,
   /** It has just started, and has written nothing. */
   isKubeProxyNew: false,
-  lastProxySync: 1,
+  /** When a stuck kube-proxy last wrote its rules, on the clock of `nowMs`. */
+  lastProxySyncMs: 1,
   hasCilium: false,
   hasRules: true,
   /** iptables-legacy. */
@@ -81,6 +82,7 @@ export class ForwardingCluster {
   readonly hosts: HostModel[];
   readonly watches: ForwardingWatch[] = [];
   pods: Pod[] = [];
+  #servicePort = 80;
   /** Each has a Service, even without pods. */
   readonly #namespaces = new Set(['default']);
   /** The namespace of each connection that a pod has accepted. */
@@ -152,6 +154,12 @@ export class ForwardingCluster {
     this.addPods(hosts);
   }
 
+  /** Changes the port of all Services, but not that of their pods. */
+  setServicePort(port: number): void {
+    this.#servicePort = port;
+    for (const watch of this.watches) watch.clusterChanged();
+  }
+
   /** Changes how the EndpointSlices list these pods; undefined makes them ready. */
   list(pods: readonly Pod[], listedAs: Pod['listedAs']): void {
     for (const pod of pods) pod.listedAs = listedAs;
@@ -216,7 +224,11 @@ export class ForwardingCluster {
         host.runsKubeProxy ? (host.isKubeProxyNew ? 'unwritten' : 'written') : 'absent',
       queryHealth: async () =>
         host.runsKubeProxy ? (host.isKubeProxyStuck ? 'unhealthy' : 'healthy') : 'absent',
-      lastProxySync: () => host.lastProxySync,
+      lastProxySync: () => ({
+        atS: host.lastProxySyncMs / 1_000,
+        ageMs: this.#nowMs - host.lastProxySyncMs,
+        isBehind: true,
+      }),
       hasOtherProxy: () => host.hasCilium,
       proxyMode: () => 'iptables',
       seesProxyRules: async () => host.hasRules && !host.hidesRules,
@@ -298,7 +310,7 @@ export class ForwardingCluster {
     const services = namespaces.flatMap((namespace, index) => {
       const spec = {
         type: namespace === 'kube-system' ? 'ClusterIP' : 'LoadBalancer',
-        ports: [{ port: 80, nodePort: NODE_PORT }],
+        ports: [{ port: this.#servicePort, nodePort: NODE_PORT }],
       };
       const status = { loadBalancer: { ingress: [{ ip: `192.0.2.${200 + index}` }] } };
       return serviceItem({ metadata: { namespace, name: 'app' }, spec, status })?.value ?? [];

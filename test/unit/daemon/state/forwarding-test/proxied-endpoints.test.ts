@@ -1,32 +1,44 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { ProxiedEndpoints } from '../../../../../src/daemon/state/forwarding-test/proxied-endpoints.ts';
-import { endpointSliceItem, serviceItem } from '../../../../../src/kube/objects.ts';
+import { podsDigestOf } from '../../../../../src/daemon/state/forwarding-test/proxied-endpoints.ts';
+import { BOTH_FAMILIES } from '../../../../../src/lib/ip.ts';
+import { endpointsOf, V4, V6 } from './endpoints-of.ts';
 
-const [V4, V6] = ['192.0.2.200', '2001:db8::200'];
+const BEFORE = { 'solo-4': ['10.244.1.1'], 'solo-6': ['fd00::1'], 'web-4': ['10.244.1.2'] };
 
-/** Services that share `V4` and `V6`. Each list of pods is one EndpointSlice, of IPv4 unless its name ends in 6. */
-function endpointsOf(slices: Readonly<Record<string, readonly string[]>>): ProxiedEndpoints {
-  const proxied = Object.entries(slices).map(([name, pods]) => {
-    const [serviceName] = name.split('-');
-    const service = serviceItem({
-      metadata: { namespace: 'default', name: serviceName },
-      spec: { type: 'LoadBalancer', ports: [{ port: 80 }] },
-      status: { loadBalancer: { ingress: [{ ip: V4 }, { ip: V6 }] } },
+describe('breaksRulesFor()', () => {
+  const [HTTP, HTTPS] = [{ port: 80 }, { port: 443 }];
+  const OTHER = { ip: '192.0.2.201' };
+  const cases = [
+    ['a changed port', {}, { ports: [{ port: 8_000 }] }, ['v4', 'v6']],
+    ['a changed protocol', {}, { ports: [{ port: 80, protocol: 'UDP' }] }, ['v4', 'v6']],
+    ['an added port', {}, { ports: [HTTP, HTTPS] }, ['v4', 'v6']],
+    ['a changed VIP', {}, { ingress: [OTHER, { ip: V6 }] }, ['v4']],
+    ['an added VIP', { ingress: [{ ip: V4 }] }, {}, ['v6']],
+    ['a VIP that loses ipMode Proxy', { ingress: [{ ip: V4, ipMode: 'Proxy' }, { ip: V6 }] }, {}, ['v4']],
+    ['a removed port', { ports: [HTTP, HTTPS] }, {}, []],
+    ['a removed VIP', {}, { ingress: [{ ip: V4 }] }, []],
+    ['reordered ports', { ports: [HTTP, HTTPS] }, { ports: [HTTPS, HTTP] }, []],
+    ['a new name and NodePort', {}, { ports: [{ port: 80, name: 'http', nodePort: 30_001 }] }, []],
+  ] as const;
+  for (const [what, before, after, families] of cases)
+    test(`is true in [${families}] after ${what}`, () => {
+      const [earlier, now] = [endpointsOf(BEFORE, before), endpointsOf(BEFORE, after)];
+      const broken = BOTH_FAMILIES.filter((family) => now[family].breaksRulesFor(earlier[family]));
+      assert.deepEqual(broken, families);
     });
-    const slice = endpointSliceItem({
-      metadata: { namespace: 'default', name, labels: { 'kubernetes.io/service-name': serviceName } },
-      addressType: name.endsWith('6') ? 'IPv6' : 'IPv4',
-      ports: [{ port: 8080 }],
-      endpoints: pods.map((ip) => ({ addresses: [ip] })),
-    });
-    return { service: service?.value, slice: slice?.value ?? assert.fail(), onlyOn: undefined };
+
+  test('is false after a changed port of a Service without pods', () => {
+    const now = endpointsOf({ 'web-4': [] }, { ports: [HTTPS] });
+    assert.equal(now.v4.breaksRulesFor(endpointsOf(BEFORE).v4), false);
   });
-  return new ProxiedEndpoints(proxied);
-}
+});
+
+test('podsDigestOf() gives the digest that lbd 0.6.0 saves', () => {
+  assert.equal(podsDigestOf(endpointsOf(BEFORE)), 1_874_847_433);
+});
 
 describe('vipsWithoutEndpoints()', () => {
-  const BEFORE = { 'solo-4': ['10.244.1.1'], 'solo-6': ['fd00::1'], 'web-4': ['10.244.1.2'] };
   const cases = [
     ['nothing while all Services have pods', {}, []],
     ['only the VIP of the IP family without pods', { 'solo-6': [] }, [V6]],
@@ -40,12 +52,14 @@ describe('vipsWithoutEndpoints()', () => {
   ] as const;
   for (const [what, change, expected] of cases)
     test(`lists ${what}`, () => {
-      const now = endpointsOf({ ...BEFORE, ...change });
-      assert.deepEqual(now.vipsWithoutEndpoints(endpointsOf(BEFORE)), expected);
+      const [earlier, now] = [endpointsOf(BEFORE), endpointsOf({ ...BEFORE, ...change })];
+      const vips = BOTH_FAMILIES.flatMap((family) => now[family].vipsWithoutEndpoints(earlier[family]));
+      assert.deepEqual(vips, expected);
     });
 
   test('takes the rules of each Service with pods for outdated if the earlier endpoints are not known', () => {
     const now = endpointsOf({ ...BEFORE, 'solo-4': [], 'solo-6': [] });
-    assert.deepEqual(now.vipsWithoutEndpoints(undefined), [V6]);
+    const vips = BOTH_FAMILIES.flatMap((family) => now[family].vipsWithoutEndpoints(undefined));
+    assert.deepEqual(vips, [V6]);
   });
 });

@@ -61,6 +61,24 @@ describe('a kube-proxy that leaves its rules behind', () => {
     assert.deepEqual(await cluster.run(OUTAGE_S), [0]);
   });
 
+  for (const hosts of [2, 3, 20]) {
+    test(`is a failure when a Service's port changes, with ${hosts} hosts`, async (t) => {
+      const cluster = await atRest(t, hosts);
+      cluster.set(0, EXITED);
+      await cluster.run(OUTAGE_S);
+      cluster.setServicePort(8_000);
+      assert.deepEqual([await cluster.run(DETECTION_S), cluster.problems[0]], [[0], FAILURE]);
+    });
+
+    test(`is a failure if pods changed in the minute before it became unhealthy, with ${hosts} hosts`, async (t) => {
+      const cluster = await atRest(t, hosts);
+      cluster.replacePods([1]);
+      assert.deepEqual(await cluster.run(60), []);
+      cluster.set(0, { isKubeProxyStuck: true });
+      assert.deepEqual([await cluster.run(OUTAGE_S + DETECTION_S), cluster.problems[0]], [[0], FAILURE]);
+    });
+  }
+
   test('stays a failure while it crashes before it has written its rules', async (t) => {
     const cluster = await atRest(t, 3);
     cluster.set(0, { ...EXITED, isKubeProxyNew: true });
@@ -118,6 +136,18 @@ describe('beside a Service with outdated rules, the VIP of a Service whose only 
       await cluster.run(3);
       assert.deepEqual(handOvers(cluster), MOVES);
     });
+
+  test("stays when the other Service's port changes", async (t) => {
+    const cluster = await atRest(t, 3);
+    const solo = cluster.addPods([0], 'solo');
+    cluster.restart(0, true);
+    await cluster.run(5);
+    cluster.set(0, EXITED);
+    cluster.list(solo, 'not-ready');
+    cluster.setServicePort(8_000);
+    await cluster.run(OUTAGE_S);
+    assert.deepEqual(handOvers(cluster), STAYS);
+  });
 
   test('stays under iptables-legacy, whose rules lbd cannot see', async (t) => {
     const cluster = await afterAgentStop(t, 3, { hidesRules: true });
@@ -234,6 +264,14 @@ describe('no VIP moves', () => {
       assert.deepEqual([await cluster.run(120), cluster.states], [[], ['failing', 'failing', 'failing']]);
     });
 
+  test('when no host can write a change', async (t) => {
+    const cluster = await atRest(t, 3);
+    cluster.replacePods([1]);
+    await cluster.run(60);
+    for (const index of cluster.hosts.keys()) cluster.set(index, { isKubeProxyStuck: true });
+    assert.deepEqual([await cluster.run(120), cluster.states], [[], ['failing', 'failing', 'failing']]);
+  });
+
   test('when Cilium replaces it host by host', async (t) => {
     const cluster = await atRest(t, 3);
     for (const index of cluster.hosts.keys()) {
@@ -248,7 +286,7 @@ describe('no VIP moves', () => {
     cluster.set(0, { isKubeProxyStuck: true });
     await cluster.run(OUTAGE_S);
     cluster.replacePods([1]);
-    cluster.set(0, { lastProxySync: 2 });
+    cluster.set(0, { lastProxySyncMs: cluster.nowMs });
     assert.deepEqual([await cluster.run(60), cluster.problems[0]], [[], WARNING]);
   });
 });
