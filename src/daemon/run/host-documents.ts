@@ -61,7 +61,7 @@ import {
   whyNoSubnet,
 } from '../status/election-status.ts';
 import { type AddressDetails, type Client, explain, singleOwnerClientStatus } from '../status/explain.ts';
-import { failingHostsLookup } from '../status/failing-hosts.ts';
+import { failingHostsLookup, oldRulesLookup } from '../status/failing-hosts.ts';
 import { unmanagedStatus } from '../status/left-alone-status.ts';
 import type { MigrationSources } from '../status/migration-status.ts';
 import { migrationStatus } from '../status/migration-status.ts';
@@ -426,6 +426,7 @@ export class StatusReporter {
       endpoints,
       bgp: this.#bgpInputs(),
       failingHostsOf: failingHostsLookup(reconciler.vipPlan),
+      hasOldRules: oldRulesLookup(reconciler.vipPlan),
       whyNoSubnet: (ip) => this.#whyNoSubnet(ip),
       whyUnsent: reloadableVirtual.externalRouting ? undefined : (ip) => bgp.whyUnsent?.(ip),
     };

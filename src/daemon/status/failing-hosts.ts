@@ -1,4 +1,5 @@
 import { faultOf, faultText } from '../../election/facts/forwarding.ts';
+import { hasOnlyRulesFor } from '../../election/ownership/doubts.ts';
 import { noHostText } from '../../election/ownership/ineligibility-messages.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { constraintsOf } from '../plan/routed-vips.ts';
@@ -25,8 +26,18 @@ export function failingHostsLookup(plan: VipPlan | undefined): FailingHostsOf | 
     return noHostText(
       receivers.flatMap((host) => {
         const fault = faultOf(hosts.doubtOf(host, traffic));
+        // The rules are outdated for other Services. For this VIP, no host has better ones.
+        if (fault === 'no-proxy' && hasOnlyRulesFor(vip, host)) return [];
         return fault === undefined ? [] : [[host.name, faultText(fault, familyOf(ip))] as const];
       }),
     );
   };
+}
+
+/** Returns a test for whether a host has a VIP on old rules of kube-proxy, which may reach pods that are no longer ready. Pure. */
+export function oldRulesLookup(plan: VipPlan | undefined): ((ip: Ip) => boolean) | undefined {
+  if (plan === undefined) return undefined;
+  const { self, others = [] } = plan.hosts.snapshot;
+  const keeping = [self, ...others].filter(({ facts }) => facts.vipsWithoutEndpoints !== undefined);
+  return (ip) => keeping.some((host) => hasOnlyRulesFor({ ip }, host));
 }

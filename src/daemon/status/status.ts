@@ -112,7 +112,7 @@ function serviceStatus(
     const finalizer = service.deleting ? finalizerMessage(service) : undefined;
     const note = allocation.unmet?.reason ?? (isRestored ? allocation.explain : undefined);
     const remark = joinReasons([note, finalizer?.reason]);
-    const unserved = withoutEndpoints(service.key, vips, sources.endpoints);
+    const unserved = withoutEndpoints(service.key, vips, sources.endpoints, sources.hasOldRules);
     const predecessorNotes = locations.map((location) =>
       location.kind === 'served' ? location.note : undefined,
     );

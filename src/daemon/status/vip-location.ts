@@ -91,6 +91,8 @@ export type LocationSources = {
   /** Explains that no host is in the VIP's subnet; undefined unless the election has found that. */
   readonly whyNoSubnet?: (ip: Ip) => string | undefined;
   readonly failingHostsOf?: FailingHostsOf | undefined;
+  /** Whether the VIP is on a host whose kube-proxy is down, and whose rules still have the endpoints that the Service has lost. */
+  readonly hasOldRules?: ((ip: Ip) => boolean) | undefined;
   readonly predecessorAt?: PredecessorLookup | undefined;
   /** Whether a host that gossip considers down may still answer for the VIP. */
   readonly mayHaveHiddenOwner?: ((ip: Ip) => boolean) | undefined;
@@ -284,6 +286,7 @@ export function withoutEndpoints(
   service: ServiceKey,
   addresses: readonly Ip[],
   endpoints: EndpointsOf | undefined,
+  hasOldRules?: LocationSources['hasOldRules'],
 ): { readonly families: ReadonlySet<Family>; readonly text: string | undefined } {
   if (endpoints === undefined) return HAS_ENDPOINTS;
   // Fast path: every VIP has endpoints. This runs for thousands of Services.
@@ -295,6 +298,8 @@ export function withoutEndpoints(
   const unserved = families.filter((family) => endpoints(service, family)?.anywhere === 0);
   const familyPrefix =
     unserved.length === families.length ? '' : `${unserved.map((each) => FAMILY_NAMES[each]).join()} `;
-  const text = unserved.length === 0 ? undefined : `no ${familyPrefix}endpoint is ready, so connections fail`;
+  const mayWork = addresses.some((ip) => hasOldRules?.(ip));
+  const effect = mayWork ? "only kube-proxy's old rules may still reach a pod" : 'connections fail';
+  const text = unserved.length === 0 ? undefined : `no ${familyPrefix}endpoint is ready, so ${effect}`;
   return { families: new Set(unserved), text };
 }

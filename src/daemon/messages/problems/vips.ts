@@ -45,7 +45,7 @@ export const VIP_PROBLEMS = {
     groupBy: ['address'],
     scope: 'cluster',
     meaning:
-      'A host that receives traffic for the VIP fails the forwarding test, so connections may fail. The VIP moves within seconds if another eligible host passes the test, unless only the old rules of a stopped kube-proxy can still serve it.',
+      'A host that receives traffic for the VIP fails the forwarding test, so connections may fail. The VIP moves within seconds if another eligible host passes the test.',
     action: 'Run `lbctl status` on that host, and see [host-not-forwarding](#host-not-forwarding).',
   },
   'address-was-silent': {

@@ -8,7 +8,8 @@ import type { ProxyOutage } from './proxy-outage.ts';
 import { ProxyTest, type ProxyTestOptions } from './proxy-test.ts';
 import type { ProxyWatch } from './proxy-watch.ts';
 import type { SavedFamily } from './saved-forwarding.ts';
-import { Verdict } from './verdict.ts';
+import { TestWarnings } from './test-warnings.ts';
+import { type Round, Verdict } from './verdict.ts';
 import type { Members } from './witness.ts';
 
 /** How long one test serves for all VIPs that move to this host. */
@@ -22,6 +23,7 @@ export class FamilyTest {
   readonly verdict: Verdict;
   readonly proxy: ProxyTest;
   readonly pods: PodTest;
+  readonly warnings: TestWarnings;
   readonly #options: FamilyTestOptions;
   #lastSigns = '';
   #requested: FreshTest | undefined;
@@ -39,6 +41,7 @@ export class FamilyTest {
     this.verdict = new Verdict(isSameBoot ? saved : {}, options.now());
     this.proxy = new ProxyTest(family, options, kubeProxy, outage);
     this.pods = new PodTest(family, options, this.verdict);
+    this.warnings = new TestWarnings(family);
     this.proxy.evidence = saved.proxyEvidence;
     if (!isSameBoot) return;
     this.proxy.resume(saved);
@@ -79,9 +82,15 @@ export class FamilyTest {
       this.#requested = { ...this.#requested, endedAt: this.#options.now() };
   }
 
+  #record(round: Round): void {
+    const now = this.#options.now();
+    this.verdict.record(round, now);
+    this.warnings.record(round, now);
+  }
+
   /** Makes the state unknown, because the host has nothing to forward in this family. */
   suspend(): void {
-    this.verdict.record({ kind: 'untested' }, this.#options.now());
+    this.#record({ kind: 'untested' });
     this.pods.askWitnesses(false);
     [this.proxy.result, this.proxy.seesRules, this.#lastSigns] = ['unknown', false, ''];
     this.#endRequest();
@@ -111,7 +120,7 @@ export class FamilyTest {
     if (now() < verdict.dueAt && !wasRequested) return;
     const prober = proberOf(this.#options, verdict.failedRounds === 0);
     const round = (await proxy.run(nodePorts, prober)) ?? (await pods.run(targets, members, prober));
-    verdict.record(round, now());
+    this.#record(round);
     pods.askWitnesses(verdict.keepsFailing && proxy.result !== 'missing');
     if (wasRequested && round.kind !== 'inconclusive') this.#endRequest();
   }

@@ -148,11 +148,13 @@ export class ForwardingWatch {
   problems(): readonly Problem[] {
     if (this.isBooting)
       return this.#boot.indicatesFault ? [problem('host-booting', { connection: this.waitsFor ?? '' })] : [];
-    const faults = this.#tests.flatMap((test) => {
+    const { members, now } = this.#options;
+    const ofTests = this.#tests.flatMap((test) => {
       const reason = this.#faultTextOf(test);
-      return reason === undefined ? [] : problem('host-not-forwarding', { reason });
+      if (reason !== undefined) return problem('host-not-forwarding', { reason });
+      return test.warnings.problems(() => members()?.peers ?? [], now());
     });
-    return this.#outage.isLasting ? [...faults, problem('kube-proxy-down', {})] : faults;
+    return this.#outage.isLasting ? [...ofTests, problem('kube-proxy-down', {})] : ofTests;
   }
 
   /** Repeats the test, unless it has just run. Returns undefined if the test is off or has not begun after a boot. */

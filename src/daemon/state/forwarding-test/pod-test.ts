@@ -11,8 +11,6 @@ import { type Members, type Peer, provenPeers } from './witness.ts';
 /** How long the witnesses may take to notice a request, repeat their own test, try the pods, and gossip both results. */
 const WITNESS_WAIT_MS = 8_000;
 
-const BLOCKED: Round = { kind: 'untested', result: 'blocked' };
-
 export type PodTestOptions = Network & { readonly now: () => Instant };
 
 /** Tests in one IP family whether this host reaches pods. */
@@ -70,7 +68,7 @@ export class PodTest {
     const { confirmed, isSynFiltered, ...evidence } = this.#evidence(targets, members);
     const { outcome, reached } = await prober(this.#remotePods, confirmed);
     if (outcome === 'inconclusive') return { kind: outcome };
-    if (outcome === 'blocked') return BLOCKED;
+    if (outcome === 'blocked') return blockedRound(this.#remotePods);
     if (outcome === 'accepted') {
       this.hadRoute = undefined;
       await this.#watch(reached[0]);
@@ -133,6 +131,8 @@ export class PodTest {
       // A NetworkPolicy may drop TCP to a UDP pod. After a broken tunnel, a witness would reach that pod, or fail its own test.
       isSynFiltered: !failsServicePort && !isSupported && this.#hasAnsweredAndPassed(witnesses),
       hasStandby: witnesses.length + withAllPods.length > 0,
+      // Without a witness, only the pods' own node has reached them, as under any ordinary NetworkPolicy.
+      unreachedTenant: mayBePolicy && hasWitness ? confirmed[0]?.namespace : undefined,
     };
   }
 
@@ -171,7 +171,7 @@ export class PodTest {
     if (own === 'inconclusive' || spare === 'inconclusive') return { kind: 'inconclusive' };
     if (own === 'failed' && spare !== 'accepted')
       return { kind: 'failed', fault: 'no-pods', result: 'no-pods' };
-    if (own === 'blocked' && spare !== 'accepted') return BLOCKED;
+    if (own === 'blocked' && spare !== 'accepted') return blockedRound(targets.ownPods);
     return roundOf(spare === 'accepted', own === 'accepted');
   }
 
@@ -179,6 +179,10 @@ export class PodTest {
   async #tryOwnPods({ ownPods }: FamilyTargets) {
     return (await proberOf(this.#options, true)(ownPods)).outcome;
   }
+}
+
+function blockedRound(pods: readonly ProbeTarget[]): Round {
+  return { kind: 'untested', result: 'blocked', blocksNeededPods: pods.some(({ isNeeded }) => isNeeded) };
 }
 
 /** One tenant can make its pods refuse one node. That must not move the VIPs of others (safety rule 14). */

@@ -24,7 +24,7 @@ import type { SavedFamily } from './saved-forwarding.ts';
 /** One failed round may be a lost packet. */
 const ROUNDS_TO_DOUBT = 2;
 const ROUNDS_TO_FAIL = 5;
-const CONFIRMED_ROUNDS_TO_FAIL = 3;
+export const CONFIRMED_ROUNDS_TO_FAIL = 3;
 /** After a sign, this many rounds follow each other at once. Then the pause doubles from a second. */
 const QUICK_ROUNDS = 10;
 export const MAX_PAUSE_MS = 30_000;
@@ -34,7 +34,12 @@ export const KEEP_FAILURE_MS = 300_000;
 export const RECOVERY_DAMPING = { firstDelay: 60_000, factor: 2, maxDelay: 960_000, expiryMs: 3_600_000 };
 
 export type Round =
-  | { readonly kind: 'passed' | 'untested'; readonly result?: TestResult | undefined }
+  | {
+      readonly kind: 'passed' | 'untested';
+      readonly result?: TestResult | undefined;
+      /** The result is `blocked`, and a Service with the policy Cluster has pods. */
+      readonly blocksNeededPods?: boolean;
+    }
   /** The round says nothing, for example because lbd was short of CPU time. */
   | { readonly kind: 'inconclusive' }
   | {
@@ -48,6 +53,8 @@ export type Round =
       readonly isSupported?: boolean;
       /** Another host can take the VIPs, so a failure moves them. */
       readonly hasStandby?: boolean;
+      /** The namespace of the pods that witnesses reach, if the failure is unconfirmed only because that is a single tenant. */
+      readonly unreachedTenant?: string | undefined;
     };
 
 export class Verdict {

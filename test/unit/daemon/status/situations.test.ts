@@ -858,3 +858,25 @@ test('no text calls a VIP announced while a failing host has it', async (t) => {
     assert.equal(told.conditions[name]?.[ANNOUNCED]?.reason, 'HostFailing');
   }
 });
+
+test('a VIP without endpoints that a host keeps for its old rules is announced, unless that host cannot forward at all', async (t) => {
+  const withFault = (forwardingV4: 'no-proxy' | 'no-ip-forwarding') =>
+    tell(t, {
+      ...WELL,
+      endpoints: { near: [{ node: 'h2', ready: false }], far: ALL },
+      facts: { h2: { forwardingV4, kubeProxy: 'down', vipsWithoutEndpoints: [NEAR] } },
+    });
+  const reasonsOf = ({ conditions }: Told) =>
+    ['near', 'far'].map((name) => conditions[name]?.[ANNOUNCED]?.reason);
+  const told = await withFault('no-proxy');
+  assert.deepEqual(reasonsOf(told), ['Announced', 'HostFailing']);
+  assert.ok(!told.status.problems.some(({ text }) => text.includes(NEAR)));
+  assert.partialDeepStrictEqual(
+    told.status.services.find(({ name }) => name === 'default/near'),
+    {
+      state: 'announced',
+      reason: "no endpoint is ready, so only kube-proxy's old rules may still reach a pod",
+    },
+  );
+  assert.deepEqual(reasonsOf(await withFault('no-ip-forwarding')), ['HostFailing', 'HostFailing']);
+});

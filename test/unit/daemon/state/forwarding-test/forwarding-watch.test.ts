@@ -181,7 +181,12 @@ describe('no VIP moves, and no problem is raised,', () => {
     ["by one tenant's crashed pods", breakPods('crashed')],
     ['when the node with the targets dies', (cluster) => cluster.set(1, { isAlive: false })],
     ['when that node shuts down', (cluster) => cluster.set(1, { isAlive: false, diesAs: 'stopped' })],
-    ['by a firewall that blocks only the test', (cluster) => cluster.set(0, { forcedResult: 'blocked' })],
+    [
+      'by a firewall that blocks the test on all hosts',
+      (cluster) => {
+        for (const index of cluster.hosts.keys()) cluster.set(index, { forcedResult: 'blocked' });
+      },
+    ],
     ['on a host that is short of CPU time', (cluster) => cluster.set(0, { forcedResult: 'inconclusive' })],
     [
       'with verify_forwarding = false',
@@ -291,6 +296,90 @@ describe('pods that refuse one host', () => {
     await cluster.run((KEEP_FAILURE_MS + 3 * MAX_PAUSE_MS) / 1_000);
     assert.deepEqual([cluster.yielding(), cluster.states[0]], [[], 'unknown']);
   });
+});
+
+describe("a host that misses only one tenant's pods, which its witnesses reach,", () => {
+  const WARNING = ['pods-unreachable'];
+
+  /** As with k3s, host 0 has all pods of kube-system. Its only target is the pod of `shop` on host 1. */
+  async function withShop(t: TestContext, hosts: number) {
+    const cluster = new ForwardingCluster(t, hosts);
+    cluster.addPods([0]);
+    cluster.addPods([0], 'kube-system');
+    const [pod = assert.fail()] = cluster.addPods([1], 'shop');
+    await cluster.run(5);
+    return { cluster, pod };
+  }
+
+  /** Asserts each second that no VIP moves, and that no host but `failing` reports a problem. */
+  async function assertQuiet(cluster: ForwardingCluster, failing: readonly number[] = []) {
+    for (let second = 0; second < 120; second++) {
+      const yielding = await cluster.run(1);
+      const reporting = cluster.problems.flatMap((codes, index) => (codes.length > 0 ? index : []));
+      assert.deepEqual(
+        [...yielding, ...reporting].filter((index) => !failing.includes(index)),
+        [],
+      );
+    }
+  }
+
+  for (const hosts of [3, 20])
+    test(`warns until its tunnel is repaired, also after a restart of lbd, with ${hosts} hosts`, async (t) => {
+      const { cluster } = await withShop(t, hosts);
+      cluster.set(0, { isTunnelBroken: true });
+      for (let restarts = 0; restarts < 2; restarts++) {
+        cluster.restart(0);
+        await cluster.run(DETECTION_S);
+        for (let second = 0; second < 100; second++)
+          assert.deepEqual(
+            [await cluster.run(1), cluster.problems[0], cluster.problems.flat()],
+            [[], WARNING, WARNING],
+          );
+      }
+      assert.match(cluster.watch(0).problems()[0]?.text ?? '', /namespace shop over IPv4/);
+      cluster.set(0, { isTunnelBroken: false });
+      await cluster.run(MAX_PAUSE_MS / 1_000 + 1);
+      assert.deepEqual(cluster.problems.flat(), []);
+    });
+
+  test('warns of a policy that shuts it out, but only while it has no other pod to reach', async (t) => {
+    const { cluster, pod } = await withShop(t, 3);
+    pod.refuses = 0;
+    cluster.restart(0);
+    assert.deepEqual([await cluster.run(60), cluster.problems], [[], [WARNING, [], []]]);
+    cluster.addPods([2], 'kube-system');
+    await cluster.run(MAX_PAUSE_MS / 1_000 + 1);
+    await assertQuiet(cluster);
+  });
+
+  test('does not warn if it misses them for a few seconds', async (t) => {
+    const { cluster, pod } = await withShop(t, 3);
+    let missed = 0;
+    // Host 0 fails until the witness has reached the pod, and then twice more.
+    pod.hasRoomFor = (host) =>
+      host !== 0 || (cluster.watch(2).facts.reachedPods?.length === 1 && ++missed > 2) || missed > 2;
+    cluster.restart(0);
+    await assertQuiet(cluster);
+    assert.ok(missed > 2, 'a witness has reached the pod');
+  });
+
+  test("does not warn if the pods' own host is failing", async (t) => {
+    const { cluster, pod } = await withShop(t, 3);
+    cluster.set(1, { hasIpForwarding: false });
+    await cluster.run(DETECTION_S);
+    pod.refuses = 0;
+    cluster.restart(0);
+    await assertQuiet(cluster, [1]);
+  });
+
+  for (const hosts of [2, 3])
+    for (const health of ['isolated', 'crashed'] as const)
+      test(`is not a host beside ${health} pods, with ${hosts} hosts`, async (t) => {
+        const cluster = new ForwardingCluster(t, hosts);
+        cluster.addPods([0], 'kube-system');
+        for (const pod of cluster.addPods([1], 'shop')) pod.health = health;
+        await assertQuiet(cluster);
+      });
 });
 
 describe('an overloaded pod', () => {
