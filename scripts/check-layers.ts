@@ -52,6 +52,7 @@ const ELECTION_FOR_FEATURES = [
   'facts/',
   'attachments.ts',
   'segment-key.ts',
+  'wire/capability.ts',
   'wire/rank.ts',
   'ownership/claims.ts',
   'ownership/ineligibility-messages.ts',
@@ -59,7 +60,12 @@ const ELECTION_FOR_FEATURES = [
   'ownership/port-blocks.ts',
 ];
 /** These files define types that the views and `Changes` hand out. */
-const ELECTION_TYPES_FOR_FEATURES = ['effects.ts', 'ownership/eligibility.ts', 'ownership/ineligibility.ts'];
+const ELECTION_TYPES_FOR_FEATURES = [
+  'effects.ts',
+  'wire/report-frame.ts',
+  'ownership/eligibility.ts',
+  'ownership/ineligibility.ts',
+];
 
 /** The election's internals, each with the folders of the daemon that may use it. */
 const ELECTION_INTERNALS = [

@@ -3,7 +3,7 @@
 # One incident fires one alert, however many hosts report it. Alerts keep target labels such as `cluster`, and drop those
 # that differ between hosts: instance, host, hostname and node.
 #
-#   hosts    the affected hosts, by their `instance` label; LbdHostDead uses the name in `lbctl members`
+#   hosts    the affected hosts, by their `instance` label; LbdHostDead and LbdServiceProbeFailed use the name in `lbctl members`
 #   command  what to run on those hosts, or on any host if there is no `hosts`
 #   help     the section of the manual with the cause and the fix; the package installs that file on every host
 
@@ -179,6 +179,20 @@ groups:
             {{ if $index }}, {{ end }}{{ $host.Labels.instance }}{{ end }}
           command: lbctl status
           help: /usr/share/doc/lbd/reference/problems.md#host-not-forwarding
+
+      # All hosts report the same failures. lbd has already waited 40 s for each.
+      - alert: LbdServiceProbeFailed
+        expr: max without (instance, host, hostname, node) (lbd_service_probe_failures) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'VIPs of Services that do not answer through their owner {{ $labels.owner }}: {{ $value }}.'
+          description: >-
+            Probes get no answer through the host that owns a VIP, but do through another host. lbd does not move the VIP for this
+            reason, so drain the owner.
+          hosts: '{{ $labels.owner }}'
+          command: lbctl drain
+          help: /usr/share/doc/lbd/reference/problems.md#probe-failed
 
       # One alert per peer. The offset requires the same session to be down, so a rolling restart does not fire it.
       # During a migration, the old load balancer may have the session for an hour.

@@ -12,6 +12,7 @@ import {
   type ForgetStatus,
   type MembersDocument,
   type PoolsDocument,
+  type ProbeDocument,
   type ReadinessDocument,
   type ReassignDocument,
   type RebalanceStatus,
@@ -105,6 +106,12 @@ export async function fetchProbeReplies(socket: string, ip: string): Promise<Wir
   return requestDocument(socket, 'GET', `/v1/wire?address=${encodeURIComponent(ip)}`, ({ answers }) =>
     Array.isArray(answers),
   );
+}
+
+/** Makes the daemon probe a VIP's TCP ports through each eligible host. Throws if it cannot. */
+export async function fetchProbes(socket: string, ip: string, service = ''): Promise<ProbeDocument> {
+  const path = `/v1/probe?${new URLSearchParams({ address: ip, service })}`;
+  return requestDocument(socket, 'GET', path, ({ ports }) => Array.isArray(ports));
 }
 
 /** Fetches the progress of a drain. Throws if gossip is off. */

@@ -670,6 +670,36 @@ export type WireDocument = {
   readonly network?: { readonly name: string; readonly state: NetworkState };
 };
 
+/** The response to `GET /v1/probe`: how a VIP's TCP ports answered probes through each eligible host. */
+export type ProbeDocument = {
+  readonly version: typeof STATUS_VERSION;
+  readonly host: string;
+  readonly ip: Ip;
+  readonly ports: readonly PortProbeResult[];
+};
+
+export type PortProbeResult = {
+  readonly service: string;
+  readonly port: number;
+  /** Why the port was not probed at all. */
+  readonly skipped?: string;
+  readonly hosts: readonly HostProbeResult[];
+};
+
+export type HostProbeResult = {
+  readonly host: string;
+  readonly isOwner: boolean;
+  readonly sent: number;
+  /** The probes that got a SYN-ACK through this host. */
+  readonly answered: number;
+  /** The probes that got a reset. */
+  readonly refused: number;
+  /** The host that answered in its place. A host without rules for a VIP routes the probe on. */
+  readonly passedTo?: string;
+  /** Why probes cannot tell whether this host works. The counts are then 0. */
+  readonly skipped?: string;
+};
+
 export type AddressExplanation = {
   readonly ip: Ip;
   /** The pool in this host's configuration that contains the IP. */

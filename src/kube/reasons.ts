@@ -47,6 +47,8 @@ export const CONDITION_REASONS = {
       NoHost: 'No host serves a VIP for this Service. `lbctl explain` gives the reason for each host.',
       HostFailing:
         'A VIP is on a host that cannot forward its traffic to the pods. The message names the host and the fault.',
+      ProbeFailed:
+        'A VIP [does not answer probes](problems.md#probe-failed) through its owner, but does through another host. The message names the owner.',
       NoEndpoint: 'A routed VIP has no route, because the Service has no ready endpoint.',
       NoNodeName:
         'The endpoints have no `nodeName`, so `externalTrafficPolicy: Local` drops the traffic. Use `Cluster`.',
@@ -90,6 +92,7 @@ export const EVENT_REASONS = {
         '[No host may serve](../high-availability.md#which-hosts-can-own-a-vip) the VIP, or its owner has no endpoint of this Service.',
       NotAnnounced: 'A host cannot add a layer 2 VIP, for example because its NIC is down.',
       NotAdvertised: '[No host advertises](problems.md#not-advertised) the route of a routed VIP.',
+      ProbeFailed: 'The VIP [does not answer probes](problems.md#probe-failed) through its owner.',
       AddressConflict: "Another machine answers for the VIP, or the status had a host's own IP.",
       AddressLost: 'A layer 2 VIP expired before its owner renewed it. lbd probes it and adds it again.',
       AddressRepaired: 'Another program removed or changed the VIP on the NIC, and lbd restored it.',

@@ -1,14 +1,18 @@
-/** The Internet checksum (RFC 1071) of a payload and its IPv4 or IPv6 pseudo-header. */
+/** The Internet checksum (RFC 1071). `start` is a sum to include, such as that of a pseudo-header. */
+export function internetChecksum(bytes: Uint8Array, start = 0): number {
+  let sum = addWords(start, bytes);
+  while (sum > 0xffff) sum = (sum & 0xffff) + Math.floor(sum / 0x10000);
+  return ~sum & 0xffff;
+}
+
+/** The Internet checksum of a payload and its IPv4 or IPv6 pseudo-header. */
 export function transportChecksum(
   protocol: number,
   source: Uint8Array,
   destination: Uint8Array,
   payload: Uint8Array,
 ): number {
-  let sum = addWords(addWords(payload.length + protocol, source), destination);
-  sum = addWords(sum, payload);
-  while (sum > 0xffff) sum = (sum & 0xffff) + Math.floor(sum / 0x10000);
-  return ~sum & 0xffff;
+  return internetChecksum(payload, addWords(addWords(payload.length + protocol, source), destination));
 }
 
 function addWords(sum: number, bytes: Uint8Array): number {

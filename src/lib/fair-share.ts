@@ -82,6 +82,14 @@ export class FairQueue<Item> {
     this.#length += 1;
   }
 
+  /** Adds an item ahead of the tenant's others. */
+  pushFirst(tenant: string, item: Item): void {
+    const list = this.#queuesByTenant.get(tenant);
+    if (list === undefined) this.#queuesByTenant.set(tenant, [item]);
+    else list.unshift(item);
+    this.#length += 1;
+  }
+
   shift(): Item | undefined {
     const [next] = this.#queuesByTenant;
     if (next === undefined) return undefined;

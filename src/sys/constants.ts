@@ -85,6 +85,7 @@ export const ICMPV6_FILTER = 1;
 
 // linux/tcp.h
 export const TCP_MD5SIG = 14;
+export const TCP_REPAIR = 19;
 export const TCP_NOTSENT_LOWAT = 25;
 export const TCP_MD5SIG_EXT = 32;
 export const TCP_MD5SIG_MAXKEYLEN = 80;

@@ -1,7 +1,8 @@
 /** The findings of `lbctl doctor`, and their text and JSON output. Pure. */
 
 import { type Topic, topicOf } from '../../daemon/messages/problems/problem-codes.ts';
-import type { Problem, StatusDocument } from '../../daemon/types.ts';
+import type { PortProbeResult, Problem, StatusDocument } from '../../daemon/types.ts';
+import type { Ip } from '../../lib/ip.ts';
 import type { Paint, Style } from '../../lib/text/table.ts';
 import type { Remark, Section } from '../check/check-report.ts';
 import { printable } from '../render/text.ts';
@@ -19,6 +20,9 @@ export type Diagnosis =
       readonly summary: string;
       /** The section's problems, most urgent first. None has the severity `note`. */
       readonly findings: readonly Finding[];
+      /** Lines to print below the section. JSON has the `probes` that they describe. */
+      readonly rows?: readonly string[];
+      readonly probes?: readonly (PortProbeResult & { readonly ip: Ip })[];
     }
   /** A skipped section. `cause` is a problem that an earlier section reports. */
   | { readonly title: string; readonly cause: string };
@@ -106,12 +110,13 @@ export function renderDiagnoses(diagnoses: readonly Diagnosis[], paint: Paint): 
       return [`${paint('dim', SKIPPED)}${COLUMN_GAP}${printable(`${names}: ${each.cause}`)}`];
     }
     const shown = each.findings.length > 0 ? each.findings : [finding('note', each.summary)];
-    return shown.flatMap(({ severity, text, code, lines: toPaste = [], remedy }) => {
+    const findingLines = shown.flatMap(({ severity, text, code, lines: toPaste = [], remedy }) => {
       const [label, style] = LABELS[severity];
       const below = remedy === undefined ? toPaste : [...toPaste, remedy];
       const first = line(label, style, headingOf(each), code === undefined ? text : `${text} [${code}]`);
       return [first, ...below.map((row) => `${indent}${printable(row)}`)];
     });
+    return [...findingLines, ...(each.rows ?? []).map((row) => `${indent}  ${printable(row)}`)];
   });
   return `${lines.join('\n')}\n`;
 }
@@ -129,14 +134,15 @@ export function diagnosesDocument(diagnoses: readonly Diagnosis[]) {
     version: JSON_FORMAT_VERSION,
     sections: diagnoses.map((each) => {
       if ('cause' in each) return { title: each.title, state: 'not-asked', cause: each.cause };
-      const { title, summary, findings } = each;
+      const { title, summary, findings, probes } = each;
       const [first] = findings;
       return first === undefined
-        ? { title, state: 'ok', summary, findings: [] }
+        ? { title, state: 'ok', summary, findings: [], probes }
         : {
             title,
             state: JSON_STATES[first.severity],
             findings: findings.map(({ severity, ...rest }) => ({ severity: JSON_STATES[severity], ...rest })),
+            probes,
           };
     }),
   };

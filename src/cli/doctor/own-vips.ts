@@ -3,31 +3,38 @@
  * that this host serves nothing. One broken application, or a Service that does not admit this host, must not cause one.
  */
 
-import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
 import type { Explanation, StatusDocument } from '../../daemon/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { fetchExplanation } from '../control-client.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
+import { failingHosts, hostRows, probedHosts } from './host-comparison.ts';
 import { tryConnect } from './reach.ts';
-import { failingHop, type PortTest, testPorts } from './traffic.ts';
+import {
+  failingHop,
+  hostFinding,
+  type PortTest,
+  probeThroughHosts,
+  type TestedVip,
+  testPorts,
+  whyInconclusive,
+} from './traffic.ts';
 
 export const TRAFFIC_TITLE = 'Traffic';
 /** The most VIPs that doctor asks the daemon about. Some turn out to have no TCP port. */
 export const MAX_CANDIDATES = 8;
-/** The most VIPs that doctor connects to, all at once. */
+/** The most VIPs that doctor tries, all at once. */
 export const MAX_VIPS_TRIED = 4;
 
 type VipTest = {
-  readonly ip: Ip;
+  readonly vip: TestedVip;
   /** `filtered`: the connection failed, but those of clients may succeed. */
   readonly outcome: 'accepts' | 'filtered' | 'fails';
   readonly ports: readonly PortTest[];
-  readonly proxy: Explanation['proxy'];
 };
 
-/** Connects to a few of the VIPs that this host holds for Services with a TCP port and a ready endpoint. */
+/** Tries a few of the VIPs that this host holds for Services with a TCP port and a ready endpoint. */
 export async function testOwnVips(
   socket: string,
   status: StatusDocument,
@@ -36,18 +43,30 @@ export async function testOwnVips(
   const candidates = await Promise.all(candidatesOf(status).map((ip) => describeVip(socket, ip)));
   const tried = candidates.flat().slice(0, MAX_VIPS_TRIED);
   return Promise.all(
-    tried.map(async ({ ip, services, proxy }): Promise<VipTest> => {
-      const ports = await testPorts(ip, services, connect);
+    tried.map(async (vip): Promise<VipTest> => {
+      const ports = await testPorts(vip, await probeThroughHosts(socket, vip), connect);
       // Many Services list a port that their pods do not use, so one open port is enough.
-      if (ports.some(({ failure }) => failure === undefined)) return { ip, outcome: 'accepts', ports, proxy };
+      if (ports.some((test) => test.failure === undefined && !failsOnlyHere(test)))
+        return { vip, outcome: 'accepts', ports };
       const isFiltered = (test: PortTest) =>
-        services.some(
+        whyInconclusive(vip, test) !== undefined ||
+        vip.services.some(
           (service) =>
-            service.name === test.service && mayRejectOnlyNodes(service, test, proxy, status.host.nodeName),
+            service.name === test.service &&
+            mayRejectOnlyNodes(service, test, vip.proxy, status.host.nodeName),
         );
-      return { ip, outcome: ports.every(isFiltered) ? 'filtered' : 'fails', ports, proxy };
+      return {
+        vip,
+        outcome: ports.every(isFiltered) && !ports.some(failsOnlyHere) ? 'filtered' : 'fails',
+        ports,
+      };
     }),
   );
+}
+
+/** Whether no probe was answered through this host, although clearly some were through another. */
+function failsOnlyHere({ own, probes }: PortTest): boolean {
+  return own?.answered === 0 && failingHosts(probes).includes(own);
 }
 
 /** This host's VIPs, taken from each namespace in turn, so that one tenant does not fill the sample. */
@@ -70,14 +89,14 @@ function candidatesOf({ addresses, services }: StatusDocument): readonly Ip[] {
 /** The VIP with those of its Services that should accept a TCP connection. Empty if there are none. */
 async function describeVip(socket: string, ip: Ip) {
   try {
-    const { services: all, proxy } = await fetchExplanation(socket, ip);
+    const { services: all, addresses, proxy } = await fetchExplanation(socket, ip);
     const services = all.filter(
       ({ traffic }) =>
         traffic !== undefined &&
         traffic.ready > 0 &&
         traffic.ports.some(({ protocol }) => protocol === 'TCP'),
     );
-    return services.length === 0 ? [] : [{ ip, services, proxy }];
+    return services.length === 0 ? [] : [{ ...addresses[0], ip, services, proxy }];
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
     return [];
@@ -108,12 +127,19 @@ export function diagnoseOwnVips(tests: readonly VipTest[]): readonly Diagnosis[]
   const remark =
     filtered.length === 0
       ? ''
-      : `; ${filtered.map(({ ip }) => ip).join(', ')} may admit only clients, so test from outside`;
+      : `; ${filtered.map(({ vip }) => vip.ip).join(', ')} may serve only clients, so test from outside`;
   const summary = `${plural(tests.length, 'VIP')} of this host tried: ${accepts.length} accepted a TCP connection${remark}`;
-  if (filtered.length === tests.length)
-    return [{ title: TRAFFIC_TITLE, summary, findings: [finding('unseen', summary)] }];
+  const rows = tests.flatMap(({ vip, ports }) =>
+    ports.flatMap(({ port, probes }) =>
+      probedHosts(probes).length === 0 ? [] : hostRows(probes, `${vip.ip} port ${port}`),
+    ),
+  );
+  const probes = tests.flatMap(({ vip, ports }) => ports.map((test) => ({ ip: vip.ip, ...test.probes })));
+  const section = { title: TRAFFIC_TITLE, summary, rows, probes };
+  if (filtered.length === tests.length) return [{ ...section, findings: [finding('unseen', summary)] }];
   const severity = accepts.length === 0 && isFaultOfHost(fails) ? 'error' : 'warning';
-  return [{ title: TRAFFIC_TITLE, summary, findings: fails.flatMap((test) => failureOf(test, severity)) }];
+  const findings = [...fails.flatMap((test) => failureOf(test, severity)), ...accepts.flatMap(lossesOf)];
+  return [{ ...section, findings }];
 }
 
 /** A single application does not explain the failures if Services without a common pod fail, or if a VIP fails although its pods accept. */
@@ -125,10 +151,25 @@ function isFaultOfHost(failed: readonly VipTest[]): boolean {
     ofService.flatMap(({ pods = [] }) => pods.map(({ ip }) => ip)),
   );
   const hasCommonPod = podsOfServices.flat().some((ip) => podsOfServices.every((pods) => pods.includes(ip)));
-  return (podsOfServices.length > 1 && !hasCommonPod) || ports.some(hasHealthyPods);
+  return (
+    (podsOfServices.length > 1 && !hasCommonPod) || ports.some(hasHealthyPods) || ports.some(failsOnlyHere)
+  );
 }
 
-function failureOf({ ip, ports: [port], proxy }: VipTest, severity: Finding['severity']): readonly Finding[] {
-  const hop = port && failingHop(ip, port, proxyName(proxy));
-  return hop === undefined ? [] : [finding(severity, `${port?.service}: ${hop.text}`, `lbctl doctor ${ip}`)];
+function failureOf({ vip, ports }: VipTest, severity: Finding['severity']): readonly Finding[] {
+  const port = ports.find(failsOnlyHere) ?? ports[0];
+  const hop = port && (hostFinding(vip, port) ?? failingHop(vip, port));
+  return hop === undefined
+    ? []
+    : [finding(severity, `${port?.service}: ${hop.text}`, `lbctl doctor ${vip.ip}`)];
+}
+
+/** What the probes have found wrong with a VIP that works on this host, such as a standby that would not serve it. */
+function lossesOf({ vip, ports }: VipTest): readonly Finding[] {
+  const findings = ports.flatMap((port) => {
+    const found = hostFinding(vip, port);
+    if (found === undefined || found.severity === 'unseen') return [];
+    return finding('warning', `${port.service}: ${found.text}`, `lbctl doctor ${vip.ip}`);
+  });
+  return findings.slice(0, 1);
 }

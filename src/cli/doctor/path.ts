@@ -19,7 +19,7 @@ import {
   toFinding,
 } from './findings.ts';
 import { connectOnce } from './reach.ts';
-import { diagnoseTraffic, testPorts } from './traffic.ts';
+import { diagnoseTraffic, probeThroughHosts, testPorts } from './traffic.ts';
 import { probeVips, replyFindings, type VipProbe } from './wire.ts';
 
 const SERVICE_TITLES = ['Service', 'Owner', 'Wire', 'Endpoints', 'Traffic'] as const;
@@ -49,12 +49,12 @@ export async function tracePath(socket: string, subject: string): Promise<readon
   const owner = diagnoseOwner(address, explanation);
   const endpoints = diagnoseEndpoints(explanation.services);
   // The VIP has no owner. Still show the endpoints: with externalTrafficPolicy Local, their absence may be the cause.
-  if (owner.findings.some(isError))
+  if (owner.findings.some(isError) && !hasLiveOwner(address))
     return withRemainingSkipped([service, owner, endpoints], `${address.ip} has no owner`);
   const firstSections = [service, owner, await probe(socket, address), endpoints];
   if (endpoints.findings.some(isError)) return withRemainingSkipped(firstSections, 'no pod would answer');
-  const tests = await testPorts(address.ip, explanation.services);
-  const traffic = diagnoseTraffic(address.ip, tests, explanation.proxy);
+  const vip = { ...address, services: explanation.services, proxy: explanation.proxy };
+  const traffic = diagnoseTraffic(vip, await testPorts(vip, await probeThroughHosts(socket, vip)));
   const nic = explanation.proxy === 'cilium' && !isRouted(address) ? address.local?.interface : undefined;
   const deviceFindings = nic === undefined ? [] : await ciliumDeviceFindings(nic);
   return [...firstSections, { ...traffic, findings: [...traffic.findings, ...deviceFindings] }];
@@ -132,6 +132,11 @@ function sectionWith(title: string, ...findings: readonly Finding[]) {
 
 function isError({ severity }: Finding): boolean {
   return severity === 'error';
+}
+
+/** Such an owner may fail to serve the VIP. The later sections then show which hosts would do better. */
+function hasLiveOwner({ owner }: AddressExplanation): boolean {
+  return owner?.state === 'mine' || owner?.state === 'theirs';
 }
 
 function isRouted({ local, owner }: AddressExplanation): boolean {

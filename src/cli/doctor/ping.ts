@@ -2,6 +2,7 @@
 
 import { MAX_PACKET_BYTES } from '../../election/wire/message.ts';
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
+import { internetChecksum } from '../../lib/checksum.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../lib/ip.ts';
 import {
   AF_INET,
@@ -120,15 +121,6 @@ export function echoRequest(
       .finish();
   // Compute the checksum only for IPv4, where a raw socket needs it. The kernel computes that of ICMPv6.
   return build(family === 'v4' ? internetChecksum(build(0)) : 0);
-}
-
-/** The Internet checksum (RFC 1071), for an even number of bytes. */
-function internetChecksum(bytes: Uint8Array): number {
-  const reader = new ByteReader(bytes);
-  let sum = 0;
-  for (let at = 0; at < bytes.length; at += 2) sum += reader.u16();
-  while (sum > 0xffff) sum = (sum & 0xffff) + (sum >>> 16);
-  return ~sum & 0xffff;
 }
 
 /** True for an ICMP echo reply. A raw socket also receives other programs' replies and the IPv4 header, so it must pass `identifier`. */

@@ -1,25 +1,62 @@
-/** Connects to a VIP's ports. If one fails, connects to its pods, to find the hop that fails. */
+/**
+ * Tries a VIP's ports. The daemon probes them through each eligible host. Where that shows nothing, or a fault of this host, doctor
+ * connects to the VIP itself. After a failure it connects to the pods, to find the hop that fails.
+ */
 
 import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
-import type { Explanation, PodTarget } from '../../daemon/types.ts';
-import { FAMILY_NAMES, familyOf, type Ip } from '../../lib/ip.ts';
+import type {
+  AddressExplanation,
+  Explanation,
+  HostProbeResult,
+  PodTarget,
+  PortProbeResult,
+  ProbeDocument,
+} from '../../daemon/types.ts';
+import { errorText, LbdError } from '../../lib/errors.ts';
+import { FAMILY_NAMES, familyOf } from '../../lib/ip.ts';
+import { fetchProbes } from '../control-client.ts';
 import { plural } from '../render/text.ts';
-import { type Finding, finding } from './findings.ts';
+import { type Finding, finding, mostUrgentFirst } from './findings.ts';
+import { failingHosts, hostRows, probedHosts } from './host-comparison.ts';
 import { type ConnectFailure, tryConnect } from './reach.ts';
 
 const MAX_PORTS_TESTED = 8;
+/** A healthy network loses a packet now and then. */
+const MAX_TOLERATED_LOSSES = 2;
+
+type TestedService = Pick<Explanation['services'][number], 'name' | 'traffic'>;
+
+export type TestedVip = Pick<AddressExplanation, 'ip'> &
+  Partial<Pick<AddressExplanation, 'local' | 'sharing'>> & {
+    readonly services: readonly TestedService[];
+    readonly proxy?: Explanation['proxy'];
+  };
 
 export type PortTest = {
   readonly service: string;
   readonly port: number;
+  readonly probes: PortProbeResult;
+  /** The result of the probes through this host, if any were sent. */
+  readonly own: HostProbeResult | undefined;
+  /** Why this host's own connection failed. Undefined if it succeeded or was not needed. */
   readonly failure: ConnectFailure | undefined;
   /** Undefined if the pods were not tested. */
   readonly pods?: readonly (PodTarget & { readonly failure: ConnectFailure | undefined })[];
 };
 
+/** Resolves with the daemon's results, or with why it sent no probes. */
+export async function probeThroughHosts(socket: string, { ip, services }: TestedVip) {
+  try {
+    return await fetchProbes(socket, ip, services.length === 1 ? services[0]?.name : undefined);
+  } catch (error) {
+    if (!(error instanceof LbdError)) throw error;
+    return errorText(error);
+  }
+}
+
 export function testPorts(
-  vip: Ip,
-  services: readonly Pick<Explanation['services'][number], 'name' | 'traffic'>[],
+  { ip: vip, services }: TestedVip,
+  probed: ProbeDocument | string,
   connect = tryConnect,
 ): Promise<readonly PortTest[]> {
   const ports = services.flatMap(({ name, traffic }) =>
@@ -28,42 +65,117 @@ export function testPorts(
     ),
   );
   const tests = ports.slice(0, MAX_PORTS_TESTED).map(async ({ service, port, targets }) => {
-    const failure = await connect(vip, port);
-    if (failure === undefined || targets === undefined) return { service, port, failure };
+    const probes = resultOf(probed, service, port);
+    const own = probedHosts(probes).find(({ host }) => typeof probed === 'object' && host === probed.host);
+    const isServed = probes.hosts.some(({ answered }) => answered > 0) && own?.answered !== 0;
+    const test = { service, port, probes, own, failure: isServed ? undefined : await connect(vip, port) };
+    if (targets === undefined || (test.failure === undefined && !hasLosses(probes))) return test;
     const pods = targets
       .filter(({ servicePort, ip }) => servicePort === port && familyOf(ip) === familyOf(vip))
       .map(async (pod) => ({ ...pod, failure: await connect(pod.ip, pod.port) }));
-    return { service, port, failure, pods: await Promise.all(pods) };
+    return { ...test, pods: await Promise.all(pods) };
   });
   return Promise.all(tests);
 }
 
-/** Reports whether the VIP's ports accept connections. On a node, these connections go through the local proxy, not the network. */
-export function diagnoseTraffic(vip: Ip, tests: readonly PortTest[], proxy?: Explanation['proxy']) {
+function resultOf(probed: ProbeDocument | string, service: string, port: number): PortProbeResult {
+  if (typeof probed === 'string') return { service, port, hosts: [], skipped: probed };
+  const found = probed.ports.find((each) => each.service === service && each.port === port);
+  return found ?? { service, port, hosts: [], skipped: 'the VIP has too many ports' };
+}
+
+function hasLosses(probes: PortProbeResult): boolean {
+  return probes.hosts.reduce((lost, { sent, answered }) => lost + sent - answered, 0) > MAX_TOLERATED_LOSSES;
+}
+
+/** Reports whether the VIP's ports answer, and through which hosts. */
+export function diagnoseTraffic(vip: TestedVip, tests: readonly PortTest[]) {
   const title = 'Traffic';
-  const name = proxyName(proxy);
-  if (tests.length === 0) return { title, summary: 'no TCP port to test', findings: [] };
-  const findings = tests.flatMap((test) => failingHop(vip, test, name) ?? []);
-  const ports = `${plural(tests.length, 'TCP port')} of ${vip} ${tests.length === 1 ? 'accepts' : 'accept'} connections`;
+  if (tests.length === 0)
+    return { title, summary: 'no TCP port to test; a UDP server need not answer a probe', findings: [] };
+  const findings = tests.flatMap((test) => hostFinding(vip, test) ?? failingHop(vip, test) ?? []);
+  const rows = tests.flatMap(({ port, probes }) =>
+    probes.skipped === undefined
+      ? hostRows(probes, `port ${port}`)
+      : `port ${port} was not probed through each host: ${probes.skipped}`,
+  );
+  const probes = tests.map((test) => ({ ip: vip.ip, ...test.probes }));
+  return { title, summary: summaryOf(vip, tests), findings: mostUrgentFirst(findings), rows, probes };
+}
+
+function summaryOf({ ip, proxy }: TestedVip, tests: readonly PortTest[]): string {
+  const ports = `${plural(tests.length, 'TCP port')} of ${ip} ${tests.length === 1 ? 'accepts' : 'accept'} connections`;
+  if (tests.every(({ probes }) => probedHosts(probes).length > 0)) return ports;
   // Say which components the connection test covered. An eBPF proxy translates in connect(2), so its NIC programs and SNAT are untested.
   const testedScope =
     proxy === undefined
       ? 'kube-proxy and pods, not the network'
-      : `the pods, not the network or how ${name} forwards traffic from outside`;
-  return { title, summary: `${ports}; from a node, this tests ${testedScope}`, findings };
+      : `the pods, not the network or how ${proxyName(proxy)} forwards traffic from outside`;
+  return `${ports}; from a node, this tests ${testedScope}`;
 }
 
-/** Names the hop at which a connection failed; undefined if it succeeded. */
-export function failingHop(
-  vip: Ip,
-  { service, port, failure, pods }: PortTest,
-  proxy: string,
-): Finding | undefined {
-  if (failure === undefined) return undefined;
-  const [namespace, name] = service.split('/');
-  const kubectl = `kubectl -n ${namespace}`;
-  const blame = (cause: string, remedy = `${kubectl} describe service ${name}`) =>
-    finding('error', `${vip} port ${port}: ${failure.text}: ${cause}`, remedy);
+/** What the probes show that this host's own connection does not. It is an error only if clients or this host get no answer at all. */
+export function hostFinding(vip: TestedVip, test: PortTest): Finding | undefined {
+  const { service, port, probes, failure } = test;
+  const subject = `${vip.ip} port ${port}`;
+  const isLocal = vip.services.find(({ name }) => name === service)?.traffic?.isLocal === true;
+  const failing = failingHosts(probes);
+  if (failing.length > 0) {
+    const serving = failing.filter((host) => getsTraffic(vip, host));
+    const isDead = failure !== undefined || serving.some(({ answered }) => answered === 0);
+    const suspects = `kube-proxy, ${isLocal ? "the Service's pods" : 'the CNI'} and the firewall's forward chain`;
+    const advice =
+      serving.length > 0 ? '' : ', and whether the network drops replies that are not from the owner';
+    const text = `${subject} fails through ${namesOf(failing)}, but not through other hosts: check ${suspects} there${advice}`;
+    const drained = serving.length === 1 ? serving[0]?.host : undefined;
+    return finding(isDead ? 'error' : 'warning', text, drained && `ssh ${drained} lbctl drain`);
+  }
+  if (failure !== undefined || !hasLosses(probes)) return undefined;
+  if (probes.hosts.some(({ answered }) => answered > 0)) {
+    const { cause, remedy } = test.pods?.some((pod) => pod.failure)
+      ? causeOf(vip, test)
+      : { cause: 'check for dead or overloaded pods', remedy: describeCommand(service) };
+    return finding('warning', `${subject} loses probes, through no host in particular: ${cause}`, remedy);
+  }
+  const text = `${subject} accepts this host's own connection, but answers no probe through ${namesOf(probedHosts(probes))}`;
+  return isLocal
+    ? finding('unseen', `${text}: a NetworkPolicy may admit only clients, so test from outside`)
+    : finding('warning', `${text}: test from outside, and check the firewall's forward chain there`);
+}
+
+function getsTraffic({ local, sharing }: TestedVip, { host, isOwner }: HostProbeResult): boolean {
+  if (sharing === undefined) return isOwner || local?.kind === 'virtual';
+  return sharing.hosts.some(({ name, share }) => name === host && share > 0);
+}
+
+function namesOf(hosts: readonly HostProbeResult[]): string {
+  return hosts.map(({ host }) => host).join(', ');
+}
+
+/** Why this host's failed connection says nothing about those of clients. Undefined if probes or the pods confirm the failure. */
+export function whyInconclusive(vip: TestedVip, { service, probes, pods }: PortTest): string | undefined {
+  if (probedHosts(probes).length > 0 || pods?.some(({ failure }) => failure?.isRefused)) return undefined;
+  const traffic = vip.services.find(({ name }) => name === service)?.traffic;
+  if (traffic?.hasSourceRanges) return 'loadBalancerSourceRanges may exclude this host';
+  // Such a host passes the frames of clients on to nodes. Its own connections reach those only through NodePorts.
+  const isNonNodeOwner =
+    traffic?.pods === undefined && vip.sharing !== undefined && vip.local?.state === 'held';
+  return isNonNodeOwner ? 'this host is not a node' : undefined;
+}
+
+/** Names the hop at which this host's connection failed; undefined if it did not. */
+export function failingHop(vip: TestedVip, test: PortTest): Finding | undefined {
+  if (test.failure === undefined) return undefined;
+  const failed = `${vip.ip} port ${test.port}: ${test.failure.text}`;
+  const doubt = whyInconclusive(vip, test);
+  if (doubt !== undefined) return finding('unseen', `${failed}: ${doubt}, so test from outside`);
+  const { cause, remedy } = causeOf(vip, test);
+  return finding('error', `${failed}: ${cause}`, remedy);
+}
+
+function causeOf(vip: TestedVip, { service, pods }: PortTest) {
+  const proxy = proxyName(vip.proxy);
+  const blame = (cause: string, remedy = describeCommand(service)) => ({ cause, remedy });
   if (pods === undefined)
     return blame(
       `this host cannot test the pods; check ${proxy} and firewalls, and the Service's targetPort`,
@@ -71,21 +183,23 @@ export function failingHop(
   const pod = pods.find((each) => each.failure?.isRefused) ?? pods.find((each) => each.failure) ?? pods[0];
   if (pod === undefined)
     return blame(
-      `no ready ${FAMILY_NAMES[familyOf(vip)]} endpoint has this port; a targetPort that is a name must match a port of the pod`,
+      `no ready ${FAMILY_NAMES[familyOf(vip.ip)]} endpoint has this port; a targetPort that is a name must match a port of the pod`,
     );
   const subject = pod.node === undefined ? `the endpoint ${pod.ip}` : `the pod ${pod.ip} on ${pod.node}`;
   if (pod.failure === undefined)
-    return blame(
-      `${subject} accepts connections, so check ${proxy} and firewalls, and any loadBalancerSourceRanges`,
-      'lbctl doctor',
-    );
+    return blame(`${subject} accepts connections, so check ${proxy} and firewalls`, 'lbctl doctor');
   if (!pod.failure.isRefused)
     return blame(
       `this host cannot reach port ${pod.port} of ${subject} either (${pod.failure.text}); check NetworkPolicies and the CNI`,
-      `${kubectl} get networkpolicies`,
+      `kubectl -n ${service.split('/')[0]} get networkpolicies`,
     );
   const advice = pods.some((each) => each.failure === undefined)
     ? 'other pods accept them, so check that pod, and NetworkPolicies'
     : "check that it listens on the Service's targetPort, and not only on localhost";
   return blame(`${subject} refuses connections to port ${pod.port}; ${advice}`);
+}
+
+function describeCommand(service: string): string {
+  const [namespace, name] = service.split('/');
+  return `kubectl -n ${namespace} describe service ${name}`;
 }

@@ -168,7 +168,7 @@ function kubernetesKeys() {
     verify_forwarding: withDefault(
       z.boolean(),
       true,
-      'Before a planned move and after signs of trouble, test whether this host has a working Service proxy and reaches pods. If it keeps failing, its VIPs move to a host that passes. With false, lbd tests only after a boot.',
+      'Before a planned move and after signs of trouble, test whether this host has a working Service proxy and reaches pods. If it keeps failing, its VIPs move to a host that passes. Also probe Services through other hosts, and warn about a VIP that does not answer through its owner. With false, lbd tests only after a boot, and no host probes through this one.',
     ),
     config_map: optional(
       checkedText(configMapProblem),

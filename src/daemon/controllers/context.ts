@@ -2,7 +2,8 @@ import type { Config } from '../../config/types.ts';
 import type { Move } from '../../election/effects.ts';
 import type { Election } from '../../election/election.ts';
 import type { Peers } from '../../election/peers.ts';
-import type { ReportFrame } from '../../election/wire/report-frame.ts';
+import type { Endpoint } from '../../election/types.ts';
+import type { ReportFrame, ReportTopic } from '../../election/wire/report-frame.ts';
 import type { KernelChanges } from '../../iface/host/observed.ts';
 import type { NamedReport } from '../../iface/io/layer2-driver.ts';
 import type { Allocation } from '../../ipam/types.ts';
@@ -62,7 +63,7 @@ export type Changes = {
   'member-missed': [name: string | undefined];
   /** A probed host stopped or resumed replying to ARP or NDP. Emitted again for each unanswered probe shortly after it stops. */
   'host-answers': [];
-  /** Another host sent its report for the status ConfigMap, or asks for this host's. */
+  /** Another host sent a report or a request, such as for the status ConfigMap. */
   'host-report': [frame: ReportFrame];
 };
 
@@ -87,6 +88,8 @@ export type Lookups = {
   readonly election: () => Election | undefined;
   /** The hosts in gossip, as they are now. Empty on a host without gossip, and until gossip starts. */
   readonly peers: () => Peers;
+  /** Sends a member a frame for its `host-report`. Resolves with whether it confirmed that. */
+  readonly sendReport: (to: Endpoint, body: Uint8Array, topic: ReportTopic) => Promise<boolean>;
   /** A hash seed that is the same on all hosts, because it is derived from the gossip key. */
   readonly clusterSeed: () => number;
   /** Whether this host's configuration is in the minority: more hosts agree on another one. */

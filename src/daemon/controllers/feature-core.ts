@@ -29,6 +29,7 @@ export function buildFeatureHost(
     election,
     peers,
     clusterSeed,
+    sendReport: context.sendReport,
     socket: context.descriptors.socket,
     gossipMeta: changes.emitter('own-meta'),
     services: () => client.services(),

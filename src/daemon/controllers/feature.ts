@@ -14,14 +14,14 @@ import type { KnownEndpoints } from '../state/endpoint-record.ts';
 import type { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
 import type { AddressDetails, Client, ServiceDetails } from '../status/explain.ts';
 import type { Metric } from '../status/metrics-text.ts';
-import type { FlowCounts, OwnerStatus, Problem, StatusDocument } from '../types.ts';
+import type { FlowCounts, OwnerStatus, ProbeDocument, Problem, StatusDocument } from '../types.ts';
 import type { Context } from './context.ts';
 import type { Controller } from './controller.ts';
 
 /** The daemon's API for optional features, such as egress IPs. Events arrive through `changes`. Usable from `start()` on. */
 export type FeatureHost = Pick<
   Context,
-  'config' | 'currentConfig' | 'logger' | 'now' | 'changes' | 'peers' | 'clusterSeed'
+  'config' | 'currentConfig' | 'logger' | 'now' | 'changes' | 'peers' | 'clusterSeed' | 'sendReport'
 > &
   Pick<KubeCluster, 'services' | 'endpointSlices' | 'endpointsSynced' | 'pods' | 'event'> & {
     /** Which host owns each layer 2 VIP, and which may. Undefined on a host without gossip, and until gossip starts. */
@@ -92,6 +92,10 @@ export type Features = {
   /** Takes the Services without an endpoint on their VIP's host, and leaves out those that the feature serves anyway. */
   unserved(services: readonly UnservedService[], plan: VipPlan): readonly UnservedService[];
   problems(ownerOf: (ip: Ip) => string | undefined): readonly Problem[];
+  /** Whether the Service gets no answer at this VIP through its owner, although it does through another host. */
+  failsProbe(ip: Ip, service: string): boolean;
+  /** Probes the VIP's Services, or only one, through each eligible host. Rejects with `ControlRefusal`. */
+  probeVip(ip: Ip, service: string | undefined): Promise<ProbeDocument | undefined>;
   /** The feature's metrics. They are exported only on hosts with gossip. */
   metrics(): readonly Metric[];
   explainService(service: Service): ServiceDetails;
@@ -137,6 +141,8 @@ export function combineFeatures(features: readonly Feature[]): Features {
     unserved: (services, plan) =>
       features.reduce((rest, feature) => feature.unserved?.(rest, plan) ?? rest, services),
     problems: (ownerOf) => features.flatMap((feature) => feature.problems?.(ownerOf) ?? []),
+    failsProbe: (ip, service) => features.some((feature) => feature.failsProbe?.(ip, service)),
+    probeVip: async (ip, service) => firstResult((feature) => feature.probeVip?.(ip, service)),
     metrics: () => features.flatMap((feature) => feature.metrics?.() ?? []),
     explainService: (service) => mergeResults((feature) => feature.explainService?.(service)),
     moveCost: (users) => firstResult((feature) => feature.moveCost?.(users)),

@@ -169,6 +169,7 @@ function buildSubsystems({ configFile, source, fdStore, logger, reload }: Daemon
     },
     election: () => gossip.gossip()?.election,
     peers: () => context.election()?.peers ?? (context.config.gossip ? BEFORE_GOSSIP : WITHOUT_GOSSIP),
+    sendReport: async (...frame) => (await gossip.gossip()?.sendReport(...frame)) === true,
     clusterSeed: () => gossip.gossip()?.clusterSeed ?? 0,
     isOutvoted: () => gossip.gossip()?.isOutvoted() === true,
     allocations: () => reconcilerSubsystem.reconciler.allocations,

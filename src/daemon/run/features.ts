@@ -10,6 +10,7 @@ import { keepConnectionsFeature } from '../features/keep-connections/feature.ts'
 import { mtuRelayFeature } from '../features/mtu-relay/feature.ts';
 import { routedConnectionsFeature } from '../features/routed-connections/feature.ts';
 import { servicePortsOnlyFeature } from '../features/service-ports-only/feature.ts';
+import { serviceProbeFeature } from '../features/service-probe/feature.ts';
 import { spreadFeature } from '../features/spread/feature.ts';
 
 /** Builds the optional features. They start, and receive the desired state and notifications, in this order. */
@@ -29,5 +30,6 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
     routedConnectionsFeature(core, kept.probes),
     mtuRelayFeature(core),
     bgpMigrationFeature(core),
+    serviceProbeFeature(core),
   ]);
 }

@@ -427,6 +427,7 @@ export class StatusReporter {
       bgp: this.#bgpInputs(),
       failingHostsOf: failingHostsLookup(reconciler.vipPlan),
       hasOldRules: oldRulesLookup(reconciler.vipPlan),
+      failsProbe: this.#daemon.features.failsProbe,
       whyNoSubnet: (ip) => this.#whyNoSubnet(ip),
       whyUnsent: reloadableVirtual.externalRouting ? undefined : (ip) => bgp.whyUnsent?.(ip),
     };

@@ -86,10 +86,12 @@ function announcedCondition(vips: readonly LocatedVip[], current: Condition | un
     return {
       [ANNOUNCED]: condition('False', 'NoNodeName', `${nameless.ip} is not served: ${nameless.reason}`),
     };
-  const failing = unlocated.flatMap(({ kind, ip, reason }) =>
-    kind === 'failing-host' ? `${ip} is ${reason}` : [],
-  );
-  if (failing.length > 0) return { [ANNOUNCED]: condition('False', 'HostFailing', failing.join('; ')) };
+  const failing = unlocated.filter(({ kind }) => kind === 'failing-host' || kind === 'failing-probe');
+  if (failing.length > 0) {
+    const code = failing.some(({ kind }) => kind === 'failing-host') ? 'HostFailing' : 'ProbeFailed';
+    const message = failing.map(({ ip, reason }) => `${ip} is ${reason}`).join('; ');
+    return { [ANNOUNCED]: condition('False', code, message) };
+  }
   const unserved = unlocated.filter(({ kind }) => kind !== 'unknown' && kind !== 'unsent');
   const unadvertised = unlocated.filter(({ kind }) => kind === 'unsent');
   // This host does not know whether other hosts serve these VIPs, so leave the Announced condition unchanged.
@@ -132,7 +134,7 @@ export class WantedConditions {
     const locations = addresses.map((ip) => {
       const where = whereOf(ip, service);
       if (where.kind === 'served') return where.location;
-      return where.kind === 'failing-host' || where.kind === 'apart' ? where.reason : where.kind;
+      return ['failing-host', 'failing-probe', 'apart'].includes(where.kind) ? where.reason : where.kind;
     });
     if (egress !== null) locations.push(egress.message);
     const cached = this.#cache.get(service);

@@ -31,6 +31,8 @@ type UnservedKind =
   | 'idle'
   /** The VIP is announced, but by a host that fails the forwarding test. */
   | 'failing-host'
+  /** The VIP is announced, but this Service does not answer probes through its owner. */
+  | 'failing-probe'
   /** The VIP is served, but only for other Services that share it, not for this Service. */
   | 'for-others'
   /** Like `for-others`, and lasting: the Service has no node in common with the earlier ones, and the owner will not forward its ports. */
@@ -93,6 +95,7 @@ export type LocationSources = {
   readonly failingHostsOf?: FailingHostsOf | undefined;
   /** Whether the VIP is on a host whose kube-proxy is down, and whose rules still have the endpoints that the Service has lost. */
   readonly hasOldRules?: ((ip: Ip) => boolean) | undefined;
+  readonly failsProbe?: ((ip: Ip, service: ServiceKey) => boolean) | undefined;
   readonly predecessorAt?: PredecessorLookup | undefined;
   /** Whether a host that gossip considers down may still answer for the VIP. */
   readonly mayHaveHiddenOwner?: ((ip: Ip) => boolean) | undefined;
@@ -188,8 +191,10 @@ function onFailingHost(
   service: ServiceKey | undefined,
 ): VipLocation | undefined {
   const hosts = sources.failingHostsOf?.(ip, owner, service);
-  if (hosts === undefined) return undefined;
-  return { kind: 'failing-host', reason: `on a failing host: ${hosts}`, problem: 'address-not-forwarded' };
+  if (hosts !== undefined)
+    return { kind: 'failing-host', reason: `on a failing host: ${hosts}`, problem: 'address-not-forwarded' };
+  if (owner === undefined || service === undefined || !sources.failsProbe?.(ip, service)) return undefined;
+  return { kind: 'failing-probe', reason: `on ${owner}, but does not answer probes through that host` };
 }
 
 function whereIsRouted(

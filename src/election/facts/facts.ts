@@ -143,6 +143,8 @@ export const SETS = {
   selfContainedVips: { id: 172, max: 48, overflow: 'sample' },
   /** The VIPs whose Services have lost all endpoints since the member's kube-proxy went down. Only its old rules may still serve them. */
   vipsWithoutEndpoints: { id: 200, max: 48, overflow: 'sample' },
+  /** The Services that the member cannot reach at a VIP through its owner, each with that VIP and owner. Only for reports. */
+  failedProbes: { id: 210, max: 32, overflow: 'sample' },
   /** From the allocator: the Nodes whose hosts should yield, each with its fault (`node-faults.ts`). */
   nodeFaults: { id: 173, max: 16, overflow: 'sample' },
   /** The health checks whose response is overdue. */

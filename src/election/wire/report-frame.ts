@@ -8,15 +8,22 @@ import type { MemberName } from '../types.ts';
 import { CODEC_VERSION } from './codec.ts';
 import { FieldReader, writeName } from './codec-fields.ts';
 
-/** Far above the codes of the election's messages, which count up from 0. */
-const REPORT_KIND = 0x80;
+/** The kind of the first topic. It is far above the codes of the election's messages, which count up from 0. */
+const FIRST_KIND = 0x80;
+/** Whom a frame is for: the status ConfigMap, or the Service probe. Only append. */
+const TOPICS = ['status', 'probe'] as const;
 export const MAX_REPORT_BYTES = 32 * 1_024;
 
-export type ReportFrame = { readonly from: MemberName; readonly body: Uint8Array };
+export type ReportTopic = (typeof TOPICS)[number];
+export type ReportFrame = {
+  readonly from: MemberName;
+  readonly body: Uint8Array;
+  readonly topic?: ReportTopic;
+};
 
-export function encodeReportFrame({ from, body }: ReportFrame): Uint8Array {
+export function encodeReportFrame({ from, body, topic = 'status' }: ReportFrame): Uint8Array {
   const out = new ByteWriter(128 + body.length);
-  out.u8(CODEC_VERSION).u8(REPORT_KIND);
+  out.u8(CODEC_VERSION).u8(FIRST_KIND + TOPICS.indexOf(topic));
   writeName(out, from);
   out.bytes(body);
   return out.finish();
@@ -24,9 +31,10 @@ export function encodeReportFrame({ from, body }: ReportFrame): Uint8Array {
 
 /** Returns undefined for any other message, and for a malformed frame. Never throws. */
 export function decodeReportFrame(bytes: Uint8Array): ReportFrame | undefined {
-  if (bytes[0] !== CODEC_VERSION || bytes[1] !== REPORT_KIND) return undefined;
+  const topic = TOPICS[(bytes[1] ?? 0) - FIRST_KIND];
+  if (bytes[0] !== CODEC_VERSION || topic === undefined) return undefined;
   const reader = new FieldReader(bytes.subarray(2));
   const from = reader.name('name of the sender');
   if (reader.malformed !== undefined || reader.remaining > MAX_REPORT_BYTES) return undefined;
-  return { from, body: new Uint8Array(reader.view(reader.remaining)) };
+  return { from, body: new Uint8Array(reader.view(reader.remaining)), topic };
 }

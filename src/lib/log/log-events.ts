@@ -709,6 +709,11 @@ export const LOG_EVENTS = {
   // --- Services -----------------------------------------------------------------------------------------------------
   'service.allocated': { level: 'info', text: '{service} was assigned {addresses}[ from pool "{pool}"]' },
   'service.released': { level: 'info', text: '{service} released {before}' },
+  'service.probe-failed': {
+    level: 'warn',
+    text: '{service} does not answer at port {port} of {ip} through its owner {member}, but does through another host',
+    remedy: 'see [probe-failed](problems.md#probe-failed)',
+  },
   'service.restored': {
     level: 'warn',
     text: 'another program[, {manager},] changed the VIPs of {service}; lbd restored {addresses}',

@@ -376,6 +376,25 @@ const CASES = {
       },
     ],
   },
+  LbdServiceProbeFailed: {
+    firing: {
+      title: 'two hosts report the same owner',
+      series: {
+        'lbd_service_probe_failures@h1{owner="edge2"}': '2x5',
+        'lbd_service_probe_failures@h2{owner="edge2"}': '2x5',
+      },
+      atMinute: 2,
+      labels: { owner: 'edge2' },
+      says: { summary: 'VIPs of Services that do not answer through their owner edge2: 2.', hosts: 'edge2' },
+    },
+    quiet: [
+      {
+        title: 'the VIP moves within a minute',
+        series: { 'lbd_service_probe_failures@h1{owner="edge2"}': '_ 1 stale' },
+        atMinute: 4,
+      },
+    ],
+  },
   LbdHostNotForwarding: {
     firing: {
       title: 'one host has lost its routes to the pods',

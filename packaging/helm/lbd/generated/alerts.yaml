@@ -172,6 +172,20 @@ groups:
           command: lbctl status
           help: /usr/share/doc/lbd/reference/problems.md#host-not-forwarding
 
+      # All hosts report the same failures. lbd has already waited 40 s for each.
+      - alert: LbdServiceProbeFailed
+        expr: max without (instance, host, hostname, node) (lbd_service_probe_failures) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'VIPs of Services that do not answer through their owner {{ $labels.owner }}: {{ $value }}.'
+          description: >-
+            Probes get no answer through the host that owns a VIP, but do through another host. lbd does not move the VIP for this
+            reason, so drain the owner.
+          hosts: '{{ $labels.owner }}'
+          command: lbctl drain
+          help: /usr/share/doc/lbd/reference/problems.md#probe-failed
+
       # One alert per peer. The offset requires the same session to be down, so a rolling restart does not fire it.
       # During a migration, the old load balancer may have the session for an hour.
       - alert: LbdBgpSessionDown

@@ -17,6 +17,7 @@ import type {
   Segment,
   SegmentKey,
 } from '../../../election/types.ts';
+import type { ReportTopic } from '../../../election/wire/report-frame.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { IfIndex } from '../../../iface/types.ts';
 import type { ArpNdpSender } from '../../../iface/wire/arp-ndp-sender.ts';
@@ -274,8 +275,8 @@ export class Gossip {
     return this.#transport.counters();
   }
 
-  sendReport(to: Endpoint, body: Uint8Array): Promise<boolean> {
-    return this.#transport.sendReport(to, body);
+  sendReport(to: Endpoint, body: Uint8Array, topic?: ReportTopic): Promise<boolean> {
+    return this.#transport.sendReport(to, body, topic);
   }
 
   setKeys(keys: Parameters<Transport['setKeys']>[0]): void {

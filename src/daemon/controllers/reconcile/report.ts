@@ -39,7 +39,7 @@ export type ReportDeps = CommonDeps & {
   readonly hostPool: Pick<HostPool, 'whereIs'>;
   readonly hostAddresses: Pick<HostAddressWatch, 'events'>;
   readonly sourceRecords: Pick<SourceRecords, 'add'>;
-  readonly features: Pick<Features, 'egressConditions'>;
+  readonly features: Pick<Features, 'egressConditions' | 'failsProbe'>;
 };
 
 type EarlierStages = { allocation: AllocateStage; statuses: StatusStage; placement: PlacementStage };
@@ -142,6 +142,7 @@ export class ReportStage {
       unserved,
       locateHostVip: hostPool.whereIs,
       failingHostsOf: failingHostsLookup(vipPlan),
+      failsProbe: features.failsProbe,
       mayHaveHiddenOwner: this.#unseenOwnerCheck(),
     };
     const locationOf = (ip: Ip, { key }: Service) => whereIs(ip, key, locations);

@@ -1,10 +1,6 @@
-import { ByteWriter } from '../../../lib/bytes.ts';
-import { transportChecksum } from '../../../lib/checksum.ts';
-import { type Ip, ipToBytes } from '../../../lib/ip.ts';
+import type { Ip } from '../../../lib/ip.ts';
 import { ACK, SYN } from '../../../nft/fields.ts';
-import { IPPROTO_TCP } from '../../../sys/constants.ts';
-
-const TCP_HEADER_BYTES = 20;
+import { buildSegment } from './tcp-segment.ts';
 
 /** A TCP connection as its client sees it. */
 export type ClientConnection = {
@@ -23,17 +19,5 @@ export function connectionKey({ vip, port, client, clientPort }: ClientConnectio
  * no sequence numbers, which conntrack does not export. Unlike a SYN, a SYN-ACK creates no conntrack entry.
  */
 export function buildSynAck({ vip, port, client, clientPort }: ClientConnection): Uint8Array {
-  const segment = (checksum: number) =>
-    new ByteWriter(TCP_HEADER_BYTES)
-      .u16(port)
-      .u16(clientPort)
-      .u32(0)
-      .u32(0)
-      .u8((TCP_HEADER_BYTES / 4) << 4)
-      .u8(SYN | ACK)
-      .u16(0)
-      .u16(checksum)
-      .u16(0)
-      .finish();
-  return segment(transportChecksum(IPPROTO_TCP, ipToBytes(vip), ipToBytes(client), segment(0)));
+  return buildSegment({ from: { ip: vip, port }, to: { ip: client, port: clientPort }, flags: SYN | ACK });
 }

@@ -3,6 +3,7 @@ import { HOST_SYSTEM_PROBLEMS } from './host-system.ts';
 import { HOST_PROBLEMS } from './hosts.ts';
 import { KUBERNETES_PROBLEMS } from './kubernetes.ts';
 import { NIC_PROBLEMS } from './nics.ts';
+import { PROBE_PROBLEMS } from './probes.ts';
 import type { ProblemKind } from './problem-kind.ts';
 import { ROUTER_PROBLEMS } from './routers.ts';
 import { SERVICE_PROBLEMS } from './services.ts';
@@ -13,6 +14,7 @@ export const PROBLEMS_BY_TOPIC = {
   NICs: NIC_PROBLEMS,
   Hosts: HOST_PROBLEMS,
   VIPs: VIP_PROBLEMS,
+  'Service probes': PROBE_PROBLEMS,
   'Services and pools': SERVICE_PROBLEMS,
   Kubernetes: KUBERNETES_PROBLEMS,
   Configuration: CONFIGURATION_PROBLEMS,
@@ -25,6 +27,7 @@ export const PROBLEM_KINDS = {
   ...NIC_PROBLEMS,
   ...HOST_PROBLEMS,
   ...VIP_PROBLEMS,
+  ...PROBE_PROBLEMS,
   ...SERVICE_PROBLEMS,
   ...KUBERNETES_PROBLEMS,
   ...CONFIGURATION_PROBLEMS,

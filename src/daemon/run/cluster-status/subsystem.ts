@@ -56,7 +56,7 @@ export class ClusterStatusSubsystem implements Controller {
     const { client } = sources.cluster;
     const link: ReportLink = {
       peers: context.peers,
-      send: async (to, body) => (await sources.gossip.gossip()?.sendReport(to, body)) === true,
+      send: (to, body) => context.sendReport(to, body, 'status'),
       now,
       random: Math.random,
     };
@@ -73,6 +73,7 @@ export class ClusterStatusSubsystem implements Controller {
       wallNow: Date.now,
     });
     changes.on('host-report', (frame) => {
+      if (frame.topic !== 'status') return;
       if (!isRequest(frame)) return this.#collector.receive(frame);
       if (!this.#sender.isWanted) this.#schedule = new RebuildSchedule();
       this.#sender.request(frame.from);

@@ -16,6 +16,7 @@ import {
   type ForgetStatus,
   type MembersDocument,
   type PoolsDocument,
+  type ProbeDocument,
   type ReadinessDocument,
   type ReassignDocument,
   type RebalanceStatus,
@@ -57,6 +58,8 @@ export type ControlHandlers = {
   readonly events: (after: number, subject: string | undefined) => EventsDocument;
   /** Sends ARP or NDP probes for the IP and lists who replies. Rejects with `ControlRefusal`. */
   readonly probeAddress: (ip: Ip) => Promise<WireDocument>;
+  /** Probes the TCP ports of a VIP through each eligible host. Rejects with `ControlRefusal`. */
+  readonly probeVip: (ip: Ip, service: string | undefined) => Promise<ProbeDocument | undefined>;
   readonly logger: Logger;
 };
 
@@ -105,11 +108,8 @@ export function controlApi(host: ControlHandlers): ControlApi {
         if (subject !== null && subject !== '') return host.explain(subject, parseClient(query));
         throw new ControlRefusal(400, 'expected ?subject=, a VIP or the name of a Service');
       },
-      '/v1/wire': (query): Promise<WireDocument> => {
-        const ip = parseIp(query.get('address') ?? '');
-        if (ip === undefined) throw new ControlRefusal(400, 'expected ?address=, an IP address');
-        return host.probeAddress(ip);
-      },
+      '/v1/wire': (query): Promise<WireDocument> => host.probeAddress(parseAddress(query)),
+      '/v1/probe': (query) => host.probeVip(parseAddress(query), query.get('service') || undefined),
     },
     commands: {
       '/v1/drain': () => runCommand('drain'),
@@ -127,6 +127,12 @@ export function controlApi(host: ControlHandlers): ControlApi {
       },
     },
   };
+}
+
+function parseAddress(query: URLSearchParams): Ip {
+  const ip = parseIp(query.get('address') ?? '');
+  if (ip === undefined) throw new ControlRefusal(400, 'expected ?address=, an IP address');
+  return ip;
 }
 
 function parseClient(query: URLSearchParams): Client | undefined {

@@ -206,6 +206,7 @@ function controlHandlersOf(
     bgp: () => statusReporter.bgp(),
     forget: (subject) => gossip.removal.forget(subject),
     probeAddress: (ip) => network.probeRequests.probe(ip),
+    probeVip: features.probeVip,
     events: (after, subject) =>
       logger.memory.document(
         config.host.name,

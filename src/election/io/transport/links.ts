@@ -5,7 +5,12 @@ import type { Instant } from '../../../lib/time.ts';
 import type { Endpoint, MemberName, SegmentKey } from '../../types.ts';
 import { decodeMessage, encodeMessage } from '../../wire/codec.ts';
 import type { Hello, Message, StateMessage } from '../../wire/message.ts';
-import { decodeReportFrame, encodeReportFrame, type ReportFrame } from '../../wire/report-frame.ts';
+import {
+  decodeReportFrame,
+  encodeReportFrame,
+  type ReportFrame,
+  type ReportTopic,
+} from '../../wire/report-frame.ts';
 import type { Envelope } from '../crypto/envelope.ts';
 import type { StreamFailure } from '../crypto/sealed-stream.ts';
 import { type ConnectionEnd, GossipConnection } from './link.ts';
@@ -126,7 +131,7 @@ export class GossipConnections {
   }
 
   /** Sends a report frame on a connection of its own. Resolves with whether the peer confirmed it. The election learns nothing of it. */
-  sendReport(to: Endpoint, body: Uint8Array): Promise<boolean> {
+  sendReport(to: Endpoint, body: Uint8Array, topic: ReportTopic = 'status'): Promise<boolean> {
     const { promise, resolve } = Promise.withResolvers<boolean>();
     const link = this.#addConnection(to.ip, this.#openSocket(to, undefined), {
       onOpen: () => {},
@@ -139,7 +144,7 @@ export class GossipConnections {
       onEnd: () => resolve(false),
     });
     link.setTimeoutFor(REPORT_TIMEOUT_MS, 'confirmation');
-    link.send(encodeReportFrame({ from: this.#options.hello().from, body }));
+    link.send(encodeReportFrame({ from: this.#options.hello().from, body, topic }));
     return promise;
   }
 

@@ -9,7 +9,7 @@ import { segmentKey } from '../../segment-key.ts';
 import type { Endpoint, MemberName, Segment, SegmentKey } from '../../types.ts';
 import { decodeMessage, encodeMessage } from '../../wire/codec.ts';
 import { type Hello, MAX_PACKET_BYTES, type Message, type StateMessage } from '../../wire/message.ts';
-import type { ReportFrame } from '../../wire/report-frame.ts';
+import type { ReportFrame, ReportTopic } from '../../wire/report-frame.ts';
 import { Envelope } from '../crypto/envelope.ts';
 import type { GossipKey } from '../crypto/key-ring.ts';
 import type { StreamFailure } from '../crypto/sealed-stream.ts';
@@ -194,8 +194,8 @@ export class Transport {
   }
 
   /** Sends a report frame over TCP. Resolves with whether the peer confirmed it. */
-  sendReport(to: Endpoint, body: Uint8Array): Promise<boolean> {
-    return this.#tcp.sendReport(to, body);
+  sendReport(to: Endpoint, body: Uint8Array, topic?: ReportTopic): Promise<boolean> {
+    return this.#tcp.sendReport(to, body, topic);
   }
 
   /** The senders that this host rejected within the last `withinMs`, with the reasons. */

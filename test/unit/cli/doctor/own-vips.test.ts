@@ -30,6 +30,8 @@ type Case = {
   readonly traffic?: Partial<ServiceTraffic>;
   readonly state?: AddressStatus['state'];
   readonly reason?: string;
+  /** How many of 32 probes are answered through this host and through another. Default: the daemon sends none. */
+  readonly answers?: readonly [number, number];
 };
 
 async function diagnose(context: TestContext, cases: readonly Case[], proxy?: 'cilium') {
@@ -41,6 +43,18 @@ async function diagnose(context: TestContext, cases: readonly Case[], proxy?: 'c
   }));
   let requestCount = 0;
   const socket = await listen(context, ({ url = '' }, response) => {
+    if (url.startsWith('/v1/probe')) {
+      const { name, answers = [] } = all.find(({ vipIp }) => url.includes(`=${vipIp}&`)) ?? assert.fail();
+      const hosts = answers.map((answered, at) => ({
+        host: `h${at + 1}`,
+        isOwner: at === 0,
+        sent: 32,
+        answered,
+      }));
+      return void response.end(
+        JSON.stringify({ version: 1, host: 'h1', ports: [{ service: name, port: 80, hosts }] }),
+      );
+    }
     requestCount++;
     const { name, podIp, traffic, isPodHere } =
       all.find(({ vipIp }) => url.endsWith(`=${vipIp}`)) ?? assert.fail();
@@ -126,6 +140,11 @@ const CASES: readonly (readonly [string, readonly Case[], string | undefined, 'c
     'not-seen',
   ],
   ['a NetworkPolicy of Cilium rejects the node', twice(UNREACHABLE), 'not-seen', 'cilium'],
+  ['probes are answered through all hosts', [{ ...NO_RULES, answers: [32, 32] }], 'ok'],
+  ['this host drops forwarded packets, but not its own', [{ answers: [0, 32] }], 'error'],
+  ['this host fails one VIP of two', [{ answers: [0, 32] }, { answers: [32, 32] }], 'warning'],
+  ['a standby fails', [{ answers: [32, 0] }], 'warning'],
+  ['the network drops all probes', twice({ answers: [0, 0] }), 'warning'],
   ['no Service has a ready endpoint', twice({ ...NO_RULES, traffic: { ready: 0 } }), undefined],
   [
     'all ports are UDP',

@@ -80,7 +80,7 @@ test('tracePath() traces a VIP from its Service to its pods, up to the first fau
 ok Owner edge-3, for 21s
 ok ARP/NDP only 02:00:00:00:00:0e answers, a NIC of edge-3
 ok Endpoints all 2 ready
-ok Traffic no TCP port to test
+ok Traffic no TCP port to test; a UDP server need not answer a probe
 `,
   );
   assert.match(

@@ -36,8 +36,9 @@ async function diagnosis(
   { slice, isNode = true, proxy }: Situation = {},
 ) {
   const traffic = trafficOf(SERVICE, new Map([['web', { ...SLICE, ...slice }]]), isNode ? 'n1' : undefined);
-  const tests = await testPorts(VIP, [{ name: SERVICE.key, traffic }], async (to) => failures[to]);
-  const { findings, summary } = diagnoseTraffic(VIP, tests, proxy);
+  const vip = { ip: VIP, services: [{ name: SERVICE.key, traffic }], proxy };
+  const tests = await testPorts(vip, 'there is no other host', async (to) => failures[to]);
+  const { findings, summary } = diagnoseTraffic(vip, tests);
   return findings[0]?.text ?? summary;
 }
 

@@ -880,3 +880,15 @@ test('a VIP without endpoints that a host keeps for its old rules is announced, 
   );
   assert.deepEqual(reasonsOf(await withFault('no-ip-forwarding')), ['HostFailing', 'HostFailing']);
 });
+
+test('no text calls a VIP announced while it does not answer probes through its owner', async (t) => {
+  const told = await tell(t, { ...WELL, failingProbes: ['default/near'] });
+  const condition = `${NEAR} is on h2, but does not answer probes through that host`;
+  assert.partialDeepStrictEqual(answerOf(told, 'near', NEAR), {
+    states: ['allocated'],
+    condition,
+    isInDoctor: true,
+  });
+  const reasons = ['near', 'far'].map((name) => told.conditions[name]?.[ANNOUNCED]?.reason);
+  assert.deepEqual(reasons, ['ProbeFailed', 'Announced']);
+});

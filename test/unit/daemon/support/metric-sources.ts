@@ -2,6 +2,7 @@ import { deadNodeMetrics } from '../../../../src/daemon/features/dead-nodes/stat
 import { egressMetrics } from '../../../../src/daemon/features/egress/metrics.ts';
 import { keptConnectionMetrics } from '../../../../src/daemon/features/keep-connections/metrics.ts';
 import { ringMetrics } from '../../../../src/daemon/features/routed-connections/metrics.ts';
+import { probeMetrics } from '../../../../src/daemon/features/service-probe/failures.ts';
 import { spreadMetrics } from '../../../../src/daemon/features/spread/metrics.ts';
 import { GossipStatistics } from '../../../../src/daemon/state/gossip-statistics.ts';
 import type { GossipSources, MetricSources } from '../../../../src/daemon/status/metrics.ts';
@@ -172,6 +173,9 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
       ...spreadMetrics(FIGURES.shared),
       ...egressMetrics(FIGURES.egress),
       ...deadNodeMetrics({ nodeCount: 1, serviceCount: 2, deletedFlowCount: 3 }),
+      ...probeMetrics({ accepted: 9, refused: 1, silent: 2 }, [
+        { service: 'shop/web', ip: '192.0.2.10' as Ip, owner: 'h2' },
+      ]),
     ],
     ...FIGURES,
     ...change,

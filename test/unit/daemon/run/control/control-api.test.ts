@@ -26,6 +26,7 @@ function eventsAsked(query: string): readonly unknown[] {
     reload: unused,
     bgp: unused,
     forget: unused,
+    probeVip: unused,
     probeAddress: unused,
     events: (...what) => {
       asked.push(...what);

@@ -178,7 +178,9 @@ test('a report frame is confirmed, and never reaches the election', async () => 
   const body = new Uint8Array(MAX_REPORT_BYTES).fill(7);
   assert.equal(await alice.transport.sendReport(bob.endpoint, body), true);
   assert.equal(await alice.transport.sendReport(bob.endpoint, new Uint8Array(MAX_REPORT_BYTES + 1)), false);
-  assert.deepEqual([frames, alice.events, bob.events], [[{ from: 'alice', body }], [], []]);
+  assert.deepEqual([frames, alice.events, bob.events], [[{ from: 'alice', body, topic: 'status' }], [], []]);
+  assert.equal(await alice.transport.sendReport(bob.endpoint, body, 'probe'), true);
+  assert.equal(frames[1]?.topic, 'probe');
   await waitFor(() => [alice, bob].every(({ transport }) => transport.counters().connections.open === 0), {
     describe: 'no connection',
   });
