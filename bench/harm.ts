@@ -10,6 +10,7 @@ import {
   type Judged,
   judge,
   lossesText,
+  type Probing,
 } from '../test/support/harm/verdict.ts';
 import { ServiceManager } from '../test/support/stand-ins/service-manager.ts';
 import { type Figures, IS_TRIAL } from './harness.ts';
@@ -31,13 +32,16 @@ export async function run(figures: Figures): Promise<void> {
     throw new Error(`CASES matches none of ${[...CASES.map(nameOf), ...PAIRS.map(nameOfPair)].join(', ')}`);
   ServiceManager.build();
   const rows: (readonly string[])[] = [];
+  const probings: Probing[] = [];
   for (const tested of cases) {
     let problems: readonly string[];
     try {
       const comparison = await runCase(tested, TIMINGS.default);
       const findings = judge(tested, comparison);
       rows.push(...rowsOf(tested, comparison, findings));
-      problems = findings.filter(({ tradeOff }) => tradeOff === undefined).map(findingText);
+      probings.push(comparison.probing);
+      const worse = findings.filter(({ tradeOff }) => tradeOff === undefined);
+      problems = [...worse.map(findingText), ...comparison.probing.falseAlarms];
     } catch (error) {
       // One case that does not recover must not cost the results of the others.
       if (IS_TRIAL) throw error;
@@ -47,12 +51,21 @@ export async function run(figures: Figures): Promise<void> {
     record(figures, nameOf(tested), problems);
   }
   for (const pair of pairs) {
-    const problems = await runPair(pair, TIMINGS.default).catch((error) => [errorText(error)]);
+    const problems = await runPair(pair, TIMINGS.default).then(
+      ({ outages, probing }) => {
+        probings.push(probing);
+        return [...outages, ...probing.falseAlarms];
+      },
+      (error) => [errorText(error)],
+    );
     rows.push([nameOfPair(pair), '', '', '', problems.length === 0 ? 'ok' : 'FAILED']);
     record(figures, nameOfPair(pair), problems);
   }
   const header = ['CASE', 'ROLE', 'LOST WITH THE DEFAULTS', 'LOST WITH THE REACTIONS OFF', 'VERDICT'];
   process.stdout.write(`\n${renderTable(header, rows, plainPaint).join('\n')}\n\n`);
+  const sent = probings.reduce((sum, probing) => sum + probing.sent, 0);
+  const falseAlarms = probings.flatMap((probing) => probing.falseAlarms);
+  process.stdout.write(`Service probes sent: ${sent}, false alarms: ${falseAlarms.length}\n\n`);
 }
 
 function record(figures: Figures, name: string, problems: readonly string[]): void {

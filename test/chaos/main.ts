@@ -42,9 +42,10 @@ async function test(name: string, plan: Iterable<Step>, shortenMinutes: number):
   const directory = join('build/chaos', name);
   print(`${name}: the plan and the logs go to ${directory}`);
   const outcome = await runPlan(plan, directory, print);
-  const { played, complaints } = outcome;
+  const { played, complaints, probes } = outcome;
   for (const { kind, text } of complaints.slice(0, MAX_PRINTED_COMPLAINTS)) print(`FAILED ${kind}: ${text}`);
   print(`${name}: steps: ${played.length}, complaints: ${complaints.length}`);
+  print(`${name}: Service probes sent: ${probes.sent}, their warnings: ${probes.warnings}`);
   if (complaints.length === 0) return 0;
   const file =
     shortenMinutes > 0 ? await saveShortened(outcome, directory, shortenMinutes) : join(directory, 'plan');

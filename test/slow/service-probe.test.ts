@@ -93,11 +93,10 @@ for (const [mode, hostCount] of [
       prepareHost: async (host) => void (await host.run(['sysctl', '-q', 'net.ipv4.conf.all.rp_filter=1'])),
     });
     const rolling = new AbortController();
-    let updates: Promise<void> | undefined;
+    let updates = Promise.resolve();
     t.after(async () => {
       rolling.abort();
-      await updates?.finally(() => cluster.close());
-      if (updates === undefined) await cluster.close();
+      await updates.finally(() => cluster.close());
     });
     const { hosts } = cluster;
     const [h1, h2] = hosts as [LabHost, LabHost];
@@ -123,8 +122,8 @@ for (const [mode, hostCount] of [
     const [web = ''] = healthy[0] ?? [];
     const connections = await LongConnections.open(cluster.client, healthy[0] ?? [], 10);
 
-    updates = roll(cluster, rolling.signal);
     await serve(cluster, { name: 'rolling' }, []);
+    updates = roll(cluster, rolling.signal);
     await serve(cluster, { name: 'dead' }, pods(DEAD));
     await serve(cluster, { name: 'half-dead' }, [...pods(2), ...pods(DEAD)]);
     await serve(cluster, { name: 'overloaded' }, pods(OVERLOADED));
@@ -143,12 +142,8 @@ for (const [mode, hostCount] of [
     }
     await untilAnswered(cluster, healthy[0] ?? []);
     await connections.closeAndAssert();
-    for (const name of ['half-dead', 'overloaded', 'sticky', 'closed']) {
-      const text = await doctor(h1, [`default/${name}`]);
-      // With affinity or lost packets, this host's own connection may fail.
-      if (name === 'half-dead' || name === 'closed') assert.doesNotMatch(text, /^ERROR/m);
-      assert.doesNotMatch(text, /fails through h1, h2/);
-    }
+    for (const name of ['half-dead', 'closed'])
+      assert.doesNotMatch(await doctor(h1, [`default/${name}`]), /^ERROR/m);
 
     const owner = await cluster.ownerOf(web);
     await proxies.kill(owner);

@@ -6,6 +6,7 @@ import type { Cluster } from './cluster.ts';
 import type { NewService } from './lab/lab-api.ts';
 import type { LabHost } from './lab/lab-host.ts';
 import { findProblem } from './outcomes.ts';
+import { probeWarningsIn } from './probe-counter.ts';
 import { Nodes } from './stand-ins/kube-proxy.ts';
 import { reportSync, startProxyProcess } from './stand-ins/kube-proxy-process.ts';
 import { unixRequest } from './unix-http.ts';
@@ -97,7 +98,7 @@ export async function waitForWarning(
 /** The VIPs that the running daemons have ever warned about. */
 export function warnedVips(cluster: Cluster): readonly unknown[] {
   const lines = cluster.hosts.flatMap((host) => cluster.lbd(host).logs);
-  return [...new Set(lines.flatMap(({ event, ip }) => (event === 'service.probe-failed' ? [ip] : [])))];
+  return [...new Set(probeWarningsIn(lines).map(({ ip }) => ip))];
 }
 
 /** Probes the VIP's first port from `from`. The result for each host is `all`, `some`, `none`, or why probes cannot tell. */

@@ -128,21 +128,30 @@ const JSON_STATES: Readonly<Record<Remark['severity'], string>> = {
   error: 'error',
 };
 
+type SectionJson = {
+  readonly title: string;
+  readonly state: string;
+  readonly cause?: string;
+  readonly summary?: string;
+  readonly findings?: readonly (Omit<Finding, 'severity'> & { readonly severity: string })[];
+  readonly probes?: readonly PortProbeResult[];
+};
+
 /** Builds the output of `lbctl doctor --json`. A section's `state` is the severity of its most urgent finding. */
 export function diagnosesDocument(diagnoses: readonly Diagnosis[]) {
   return {
     version: JSON_FORMAT_VERSION,
-    sections: diagnoses.map((each) => {
+    sections: diagnoses.map((each): SectionJson => {
       if ('cause' in each) return { title: each.title, state: 'not-asked', cause: each.cause };
       const { title, summary, findings, probes } = each;
       const [first] = findings;
       return first === undefined
-        ? { title, state: 'ok', summary, findings: [], probes }
+        ? { title, state: 'ok', summary, findings: [], ...(probes && { probes }) }
         : {
             title,
             state: JSON_STATES[first.severity],
             findings: findings.map(({ severity, ...rest }) => ({ severity: JSON_STATES[severity], ...rest })),
-            probes,
+            ...(probes && { probes }),
           };
     }),
   };

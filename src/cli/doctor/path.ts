@@ -49,7 +49,7 @@ export async function tracePath(socket: string, subject: string): Promise<readon
   const owner = diagnoseOwner(address, explanation);
   const endpoints = diagnoseEndpoints(explanation.services);
   // The VIP has no owner. Still show the endpoints: with externalTrafficPolicy Local, their absence may be the cause.
-  if (owner.findings.some(isError) && !hasLiveOwner(address))
+  if (owner.findings.some(isError) && (!hasLiveOwner(address) || endpoints.findings.some(isError)))
     return withRemainingSkipped([service, owner, endpoints], `${address.ip} has no owner`);
   const firstSections = [service, owner, await probe(socket, address), endpoints];
   if (endpoints.findings.some(isError)) return withRemainingSkipped(firstSections, 'no pod would answer');

@@ -1,5 +1,6 @@
 /** lbd's configuration for the settings of a plan. */
 
+import { METRICS_LINES } from '../../support/probe-counter.ts';
 import { PATIENT_TIMERS } from '../../support/timers.ts';
 import { DMZ } from '../../support/vip-network-lab.ts';
 import { nodeIp, POOLS, type Pool, rangesOf, STATIC_VIPS } from '../plan/addresses.ts';
@@ -17,6 +18,7 @@ export function hostToml({ config, hosts, hasConfigMap }: Model, host: string): 
   return [
     seeds.length > 0 ? gossip + PATIENT_TIMERS : '',
     table('[firewall]', { service_ports_only: config.noFilter ? undefined : true }),
+    ['[metrics]', ...METRICS_LINES].join('\n'),
     config.keepRouted && table('[virtual]', { keep_connections: true }),
     config.sourceRouting && table('[[interface]]', { name: 'eth0', source_routing: true }),
     hasConfigMap ? table('[kubernetes]', { config_map: 'kube-system/lbd' }) : sharedToml(config),

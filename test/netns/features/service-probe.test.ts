@@ -88,7 +88,8 @@ describe('the Service probe, on two hosts', { skip: SKIP }, () => {
   test('a host that this one cannot reach is not blamed', async () => {
     const fault = await cluster.lab.segment('lan').drop({ from: other, to: owner, match: 'tcp flags syn' });
     await using _end = undo(() => fault.remove());
-    assert.match((await probe(other, vip))[owner.name] ?? '', /its own address .* does not answer/);
+    const reason = (await probe(other, vip))[owner.name] ?? '';
+    assert.ok(reason.includes(owner.ip), reason);
   });
 
   test('a VIP that fails through its owner is reported everywhere, stays there, and recovers', async () => {

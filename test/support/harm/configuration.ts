@@ -1,4 +1,5 @@
 import { hashText, rendezvousHash } from '../../../src/election/wire/rank.ts';
+import { METRICS_LINES } from '../probe-counter.ts';
 import { DEFAULT_TIMERS, PATIENT_TIMERS } from '../timers.ts';
 import { DMZ } from '../vip-network-lab.ts';
 import { type Arm, keysOf, type Network, ROLES, type Topology } from './matrix.ts';
@@ -96,6 +97,7 @@ export function tomlOf({ topology, arm, timing }: Setup, seeds: readonly string[
     ...(hasRing && arm.usesRing && { virtual: ['keep_connections = true'] }),
     ...(hasCilium && { ebpf: [`enabled = ${arm.usesEbpf}`] }),
     local: [...(arm.tables['local'] ?? []), ...local],
+    metrics: METRICS_LINES,
     gossip: [`seeds = ${JSON.stringify(seeds)}`, 'insecure = true', timing.timers],
   };
   const pools = keysOf(ROLES).flatMap((role) => {

@@ -4,6 +4,7 @@ import { ROUTER_SYSCTLS, Witness } from '../bgp/bgp-witness.ts';
 import { aliveMembers, Cluster } from '../cluster.ts';
 import type { LabHost } from '../lab/lab-host.ts';
 import type { DropOptions } from '../lab/lab-segment.ts';
+import { ProbeCounter, probeWarningsIn } from '../probe-counter.ts';
 import { confinedBinary } from '../stand-ins/cilium/helper-socket.ts';
 import { ServiceManager } from '../stand-ins/service-manager.ts';
 import { unixRequest } from '../unix-http.ts';
@@ -13,6 +14,7 @@ import { ROUTED_SUBNET, type Setup, SUBNETS, tomlOf, vipsOf } from './configurat
 import { ControlPlane } from './control-plane.ts';
 import { type Network, type Repair, ROLES, type Topology } from './matrix.ts';
 import type { Vip } from './traffic.ts';
+import type { Probing } from './verdict.ts';
 import { nodePortOf, STEADY_TCP, WorkerNode } from './worker-node.ts';
 
 /** Three nodes with lbd in one topology of the fault matrix, and the actions that faults are made of. */
@@ -59,6 +61,9 @@ export class HarmLab {
   readonly #peerNode: WorkerNode;
   readonly #controlPlane: ControlPlane;
   readonly #daemons = new Map<LabHost, ServiceManager>();
+  /** Including those that have stopped. */
+  readonly #allDaemons: ServiceManager[] = [];
+  readonly #probes = new ProbeCounter();
   #router: Witness | undefined;
 
   private constructor(cluster: Cluster, setup: Setup) {
@@ -129,20 +134,24 @@ export class HarmLab {
   }
 
   async stopLbd(): Promise<Repair> {
+    await this.#probes.read([this.victim]);
     await this.#daemons.get(this.victim)?.stop();
     return () => this.#startLbd(this.victim);
   }
 
   async restartLbd(how: 'restart' | 'kill'): Promise<undefined> {
+    await this.#probes.read([this.victim]);
     await this.#daemons.get(this.victim)?.restart(how);
   }
 
   async powerOff(): Promise<Repair> {
     const node = this.#victimNode;
+    await this.#probes.read([this.victim]);
     // Otherwise the kernel would still close the connections of the killed pod.
     await Promise.all(this.topology.nics.map((network) => this.pullCable(network)));
     await this.#controlPlane.between(() => {
       node.isRunning = false;
+      node.isOff = true;
       return this.victim.powerOff();
     });
     return async () => {
@@ -220,6 +229,15 @@ export class HarmLab {
     else for (const { ip } of this.vips) await this.#cluster.ownerOf(ip);
   }
 
+  /** What the Service probe has done so far. A warning is a false alarm unless it is about `broken`. */
+  async probing(broken: LabHost | undefined): Promise<Probing> {
+    await this.#probes.read(this.#nodes.flatMap((node) => (node.isOff ? [] : node.host)));
+    const falseAlarms = probeWarningsIn(this.#allDaemons.flatMap(({ logs }) => logs))
+      .filter(({ member }) => member !== broken?.name)
+      .map(({ service, ip, member }) => `false alarm: ${service} at ${ip} through ${member}`);
+    return { sent: this.#probes.sent, falseAlarms };
+  }
+
   [Symbol.asyncDispose](): Promise<void> {
     return this.#cluster.close();
   }
@@ -254,7 +272,9 @@ export class HarmLab {
     const seeds = this.#cluster.others(host).map(({ ip }) => ip);
     const toml = tomlOf(this.#setup, seeds, lab.host('router').ip);
     const binary = this.topology.hasCilium && (await confinedBinary(host));
-    this.#daemons.set(host, await ServiceManager.start(lab, host, toml, binary, uptimeS));
+    const daemon = await ServiceManager.start(lab, host, toml, binary, uptimeS);
+    this.#daemons.set(host, daemon);
+    this.#allDaemons.push(daemon);
   }
 
   async #untilRoutesAreBack(router: Witness): Promise<void> {

@@ -50,6 +50,8 @@ export type Fault = {
   readonly durationMs?: number;
   /** For a lasting fault: the delay of lbd's reaction, if it is longer than that of Kubernetes. */
   readonly reactionMs?: number;
+  /** The victim may keep a VIP that it cannot serve, so the Service probe may warn about it. */
+  readonly stopsForwarding?: true;
   /** Default: all topologies. */
   readonly appliesTo?: (topology: Topology) => boolean;
 };
@@ -66,12 +68,16 @@ export const FAULTS = {
     start: (lab) => lab.disconnect(['dmz']),
     appliesTo: ({ wire }) => wire === 'separate',
   },
-  'pod-nic-fails': { start: (lab) => lab.pullCable('lan'), appliesTo: ({ vips }) => vips[0] !== 'lan' },
+  'pod-nic-fails': {
+    start: (lab) => lab.pullCable('lan'),
+    stopsForwarding: true,
+    appliesTo: ({ vips }) => vips[0] !== 'lan',
+  },
   'lbd-stops': { start: (lab) => lab.stopLbd() },
   'lbd-crashes': { start: (lab) => lab.restartLbd('kill'), durationMs: 0 },
   'lbd-restarts': { start: (lab) => lab.restartLbd('restart'), durationMs: 0 },
   'api-lost': { start: (lab) => lab.blockApiServer() },
-  'pod-routes-lost': { start: (lab) => lab.deletePodRoutes(), reactionMs: 15_000 },
+  'pod-routes-lost': { start: (lab) => lab.deletePodRoutes(), reactionMs: 15_000, stopsForwarding: true },
   'node-deleted': { start: (lab) => lab.deleteNode(), reactionMs: 30_000 },
   reboot: { start: (lab) => lab.stopLbd().then(() => lab.powerOff()), durationMs: 3_000 },
   'power-loss': { start: (lab) => lab.powerOff() },

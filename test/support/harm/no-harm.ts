@@ -21,6 +21,7 @@ export function testNoHarm(samples: readonly Sample[]): void {
         const worse = judge(sample, comparison).filter(({ tradeOff }) => tradeOff === undefined);
         const report = [`lost with the defaults: ${defaults}`, `with the reactions off: ${off}`];
         assert.equal(worse.length, 0, [...report, ...worse.map(findingText)].join('\n'));
+        assert.deepEqual(comparison.probing.falseAlarms, []);
         if (!sample.isHarmless) assert.notEqual(off, 'none', 'the fault had no effect');
       });
   });
@@ -31,6 +32,9 @@ export function testPairs(pairs: readonly Pair[]): void {
   describe('an operation beside a silent fault leaves no VIP dead', { skip: NO_MATRIX }, () => {
     before(() => ServiceManager.build());
     for (const pair of pairs)
-      test(nameOfPair(pair), async () => assert.deepEqual(await runPair(pair, TIMINGS.patient), []));
+      test(nameOfPair(pair), async () => {
+        const { outages, probing } = await runPair(pair, TIMINGS.patient);
+        assert.deepEqual([...outages, ...probing.falseAlarms], []);
+      });
   });
 }

@@ -4,7 +4,7 @@ import type { Timing } from './configuration.ts';
 import { HarmLab } from './harm-lab.ts';
 import { ARMS, TOPOLOGIES } from './matrix.ts';
 import { connectionsIn, Traffic } from './traffic.ts';
-import { classText } from './verdict.ts';
+import { classText, type Probing } from './verdict.ts';
 
 /** A routine operation beside a silent fault on h2, which has no VIP and is the next choice for some. See docs/internals/fault-matrix.md. */
 
@@ -49,11 +49,11 @@ export function nameOfPair({ topology, operation, fault }: Pair): string {
   return `${topology}/${operation}+${fault}`;
 }
 
-/** Resolves with the VIPs that had an outage although nothing forced them to move. Throws if a VIP stays dead. */
+/** `outages` are those of VIPs that nothing forced to move. Throws if a VIP stays dead. */
 export async function runPair(
   { topology, operation, fault }: Pair,
   timing: Timing,
-): Promise<readonly string[]> {
+): Promise<{ readonly outages: readonly string[]; readonly probing: Probing }> {
   await using lab = await HarmLab.start({ topology: TOPOLOGIES[topology], arm: ARMS.defaults, timing });
   const traffic = await Traffic.start(lab.client, lab.vips, timing.hangMs);
   await sleep(timing.warmUpMs);
@@ -71,9 +71,11 @@ export async function runPair(
   await traffic.untilAllPodsAnswer(1);
   const losses = await traffic.losses();
   assert.ok(!(await lab.canPeerForward()), 'the fault had no effect');
+  const probing = await lab.probing(lab.peer);
   // A failover does not wait for a test, so its VIPs may be dead until the new owner has passed them on.
-  if (operation === 'failover') return [];
-  return losses
+  if (operation === 'failover') return { outages: [], probing };
+  const outages = losses
     .filter(({ failed }) => failed > connectionsIn(timing.toleranceMs))
     .map((each) => `${classText(each)}: ${each.failed} failed`);
+  return { outages, probing };
 }

@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { SKIP } from '../scenario.ts';
 import { sleep } from '../wait.ts';
@@ -6,24 +7,33 @@ import { SYNC_DELAY_MS } from './control-plane.ts';
 import { HarmLab } from './harm-lab.ts';
 import { ARMS, type Arm, type Case, FAULTS, type Fault, TOPOLOGIES } from './matrix.ts';
 import { connectionsIn, Traffic } from './traffic.ts';
-import type { Comparison, Losses } from './verdict.ts';
+import type { Comparison, Probing } from './verdict.ts';
 
 /** Why the fault matrix cannot run here, or false. */
 export const NO_MATRIX: string | false =
   SKIP || (!existsSync('/proc/sys/net/ipv4/tcp_rto_max_ms') && 'needs Linux 6.15, for tcp_rto_max_ms');
 
 /** Runs a case with the defaults and with the optional reactions off. Throws if a lab does not recover. */
-export async function runCase(tested: Case, timing: Timing): Promise<Comparison> {
+export async function runCase(tested: Case, timing: Timing): Promise<Comparison & { probing: Probing }> {
+  const defaults = await runArm(tested, ARMS.defaults, timing);
+  const off = await runArm(tested, ARMS.off, timing);
+  assert.equal(off.probing.sent, 0, 'lbd sent probes although verify_forwarding is false');
   return {
-    defaults: await runArm(tested, ARMS.defaults, timing),
-    off: await runArm(tested, ARMS.off, timing),
+    defaults: defaults.losses,
+    off: off.losses,
     toleratedFailures: connectionsIn(timing.toleranceMs),
+    probing: defaults.probing,
   };
 }
 
 /** Each run has a new lab. lbd remembers failures and delays its next reaction, which would hide harm in later cases. */
-async function runArm(tested: Case, arm: Arm, timing: Timing): Promise<readonly Losses[]> {
-  const { start, durationMs, reactionMs = timing.graceMs + SYNC_DELAY_MS }: Fault = FAULTS[tested.fault];
+async function runArm(tested: Case, arm: Arm, timing: Timing) {
+  const {
+    start,
+    durationMs,
+    stopsForwarding,
+    reactionMs = timing.graceMs + SYNC_DELAY_MS,
+  }: Fault = FAULTS[tested.fault];
   await using lab = await HarmLab.start({ topology: TOPOLOGIES[tested.topology], arm, timing });
   const traffic = await Traffic.start(lab.client, lab.vips, timing.hangMs);
   await sleep(timing.warmUpMs);
@@ -36,5 +46,5 @@ async function runArm(tested: Case, arm: Arm, timing: Timing): Promise<readonly 
   await sleep(timing.hangMs);
   await lab.recovered();
   await traffic.untilAllPodsAnswer();
-  return await traffic.losses();
+  return { losses: await traffic.losses(), probing: await lab.probing(stopsForwarding && lab.victim) };
 }

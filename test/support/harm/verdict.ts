@@ -34,6 +34,9 @@ export type Comparison = {
   readonly toleratedFailures: number;
 };
 
+/** The Service probes of one run, and its warnings without a cause. */
+export type Probing = { readonly sent: number; readonly falseAlarms: readonly string[] };
+
 /** Every class that is worse off with the defaults. A gain in one class does not offset a loss in another. */
 export function judge(tested: Case, { defaults, off, toleratedFailures }: Comparison): readonly Judged[] {
   const controls = new Map(off.map((losses) => [classText(losses), losses]));

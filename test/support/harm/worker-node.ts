@@ -38,6 +38,7 @@ export class WorkerNode {
   heardAtMs = labTimeMs();
   /** Whether kubelet and kube-proxy talk to the API server. False until `start()`, and after a power loss. */
   isRunning = false;
+  isOff = false;
   isProxyDead = false;
   /** Whether the Services have no pod here. The DNS pod stays. */
   isEvicted = false;
@@ -67,6 +68,7 @@ export class WorkerNode {
 
   /** Gives the host a boot ID of its own. Call it before lbd starts. */
   async boot(): Promise<void> {
+    this.isOff = false;
     this.bootId = randomUUID();
     this.#pods += 1;
     this.#proxied = undefined;

@@ -4,6 +4,7 @@ import type { Ip } from '../../../src/lib/ip.ts';
 import { judgeAllocation } from '../../chaos/oracle/allocation.ts';
 import { Continuity } from '../../chaos/oracle/continuity.ts';
 import { judgeCrashes } from '../../chaos/oracle/crashes.ts';
+import { judgeProbeWarning } from '../../chaos/oracle/false-alarms.ts';
 import { judge } from '../../chaos/oracle/judge.ts';
 import { judgeProblems } from '../../chaos/oracle/problems.ts';
 import { settle } from '../../chaos/oracle/settle.ts';
@@ -360,4 +361,15 @@ test('snapshots of the MTU relay differ by the hosts of a chain, but not by its 
   };
   assert.deepEqual(lines('hosts-3', '10.77.0.11'), lines('hosts-1', '10.77.0.11'));
   assert.notDeepEqual(lines('hosts-1', '10.77.0.11'), lines('hosts-1', '10.77.0.12'));
+});
+
+test('a warning of the Service probe needs a fault that keeps the owner from forwarding', () => {
+  const line = { service: 'default/s1', ip, member: 'h1' };
+  const isFalseAlarm = (steps: string, atMs = 0) =>
+    judgeProbeWarning(modelAfter(planOf(`hosts 3; check; ${steps}`)), line, atMs).length > 0;
+  for (const steps of ['drain h1', 'cable h1 eth0', 'break h2 kube-proxy'])
+    assert.ok(isFalseAlarm(steps), steps);
+  for (const steps of ['break h1 not-ready', 'break h2 tunnel', 'break h1 kube-proxy; heal'])
+    assert.ok(!isFalseAlarm(steps), steps);
+  assert.ok(isFalseAlarm('break h1 kube-proxy; heal', 60_000));
 });
