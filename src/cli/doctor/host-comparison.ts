@@ -5,12 +5,12 @@ import type { HostProbeResult, PortProbeResult } from '../../daemon/types.ts';
 /** A host is worse than the best one if chance explains the difference less often than this. A dead pod hits all hosts alike. */
 const SIGNIFICANCE = 0.001;
 
-export function probedHosts(result: PortProbeResult | undefined): readonly HostProbeResult[] {
-  return result?.hosts.filter(({ sent }) => sent > 0) ?? [];
+export function probedHosts({ hosts }: PortProbeResult): readonly HostProbeResult[] {
+  return hosts.filter(({ sent }) => sent > 0);
 }
 
 /** The hosts through which clearly fewer probes were answered than through another. */
-export function failingHosts(result: PortProbeResult | undefined): readonly HostProbeResult[] {
+export function failingHosts(result: PortProbeResult): readonly HostProbeResult[] {
   const hosts = probedHosts(result);
   return hosts.filter((host) => hosts.some((other) => chanceOfSoFew(host, other) < SIGNIFICANCE));
 }
@@ -30,9 +30,11 @@ function binomial(all: number, chosen: number): number {
   return ways;
 }
 
-/** One row per host. `prefix` tells several ports or VIPs apart. */
-export function hostRows(result: PortProbeResult | undefined, prefix: string): readonly string[] {
-  const hosts = result?.hosts ?? [];
+/** One row per host, or a single one if all have the same reason for getting no probes. `prefix` tells several ports or VIPs apart. */
+export function hostRows({ hosts, skipped }: PortProbeResult, prefix: string): readonly string[] {
+  const reasons = new Set(hosts.map((host) => host.skipped));
+  const [commonReason] = skipped === undefined && reasons.size === 1 ? reasons : [skipped];
+  if (commonReason !== undefined) return [`cannot tell for each host: ${commonReason}`];
   const width = Math.max(...hosts.map((host) => labelOf(host).length));
   return hosts.map((host) => `${prefix} through ${labelOf(host).padEnd(width)}  ${resultText(host)}`);
 }

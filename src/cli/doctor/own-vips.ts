@@ -9,7 +9,7 @@ import type { Ip } from '../../lib/ip.ts';
 import { fetchExplanation } from '../control-client.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
-import { failingHosts, hostRows, probedHosts } from './host-comparison.ts';
+import { failingHosts, hostRows } from './host-comparison.ts';
 import { tryConnect } from './reach.ts';
 import {
   failingHop,
@@ -129,12 +129,8 @@ export function diagnoseOwnVips(tests: readonly VipTest[]): readonly Diagnosis[]
       ? ''
       : `; ${filtered.map(({ vip }) => vip.ip).join(', ')} may serve only clients, so test from outside`;
   const summary = `${plural(tests.length, 'VIP')} of this host tried: ${accepts.length} accepted a TCP connection${remark}`;
-  const rows = tests.flatMap(({ vip, ports }) =>
-    ports.flatMap(({ port, probes }) =>
-      probedHosts(probes).length === 0 ? [] : hostRows(probes, `${vip.ip} port ${port}`),
-    ),
-  );
   const probes = tests.flatMap(({ vip, ports }) => ports.map((test) => ({ ip: vip.ip, ...test.probes })));
+  const rows = [...new Set(probes.flatMap((each) => hostRows(each, `${each.ip} port ${each.port}`)))];
   const section = { title: TRAFFIC_TITLE, summary, rows, probes };
   if (filtered.length === tests.length) return [{ ...section, findings: [finding('unseen', summary)] }];
   const severity = accepts.length === 0 && isFaultOfHost(fails) ? 'error' : 'warning';

@@ -94,11 +94,7 @@ export function diagnoseTraffic(vip: TestedVip, tests: readonly PortTest[]) {
   if (tests.length === 0)
     return { title, summary: 'no TCP port to test; a UDP server need not answer a probe', findings: [] };
   const findings = tests.flatMap((test) => hostFinding(vip, test) ?? failingHop(vip, test) ?? []);
-  const rows = tests.flatMap(({ port, probes }) =>
-    probes.skipped === undefined
-      ? hostRows(probes, `port ${port}`)
-      : `port ${port} was not probed through each host: ${probes.skipped}`,
-  );
+  const rows = [...new Set(tests.flatMap(({ port, probes }) => hostRows(probes, `port ${port}`)))];
   const probes = tests.map((test) => ({ ip: vip.ip, ...test.probes }));
   return { title, summary: summaryOf(vip, tests), findings: mostUrgentFirst(findings), rows, probes };
 }

@@ -107,7 +107,7 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     const before = await addresses();
     for (const args of [[], ['default/web']]) {
       const text = await doctor(h1, args);
-      assert.match(text, /^(?:ok .+\n)+$/, text);
+      assert.match(text, /^(?:ok .+\n(?: .+\n)*)+$/, text);
     }
     assert.deepEqual(await addresses(), before);
   });

@@ -37,7 +37,7 @@ export function whyNotHost({ liveness, facts }: Pick<Peer, 'liveness' | 'facts'>
   if (facts.hasCiliumProxy) return untestedWith(proxyName('cilium'));
   // The forwarding test gossips this fact, so `verify_forwarding = false` removes it.
   if (facts.kubeProxy === undefined)
-    return 'its lbd has not found kube-proxy, or has verify_forwarding = false';
+    return 'lbd has found no kube-proxy there, or verify_forwarding is false';
   return undefined;
 }
 

@@ -165,7 +165,7 @@ test('a dead VIP is reported with its Service, the failing hop and the command t
   const { text } = await diagnose(context, [NO_RULES]);
   assert.match(
     text,
-    /^ERROR +Traffic +shop\/s0: 192\.0\.2\.1 port 80: .*check kube-proxy.*\n +lbctl doctor 192\.0\.2\.1\n$/,
+    /^ERROR +Traffic +shop\/s0: 192\.0\.2\.1 port 80: .*check kube-proxy.*\n +lbctl doctor 192\.0\.2\.1\n/,
   );
 });
 

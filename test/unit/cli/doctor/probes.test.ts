@@ -119,7 +119,12 @@ const CASES: readonly (readonly [string, Situation, string, RegExp])[] = [
     'not-seen',
     /NetworkPolicy/,
   ],
-  ['the only host works', { answers: ['no other host'] }, 'ok', /from a node, this tests kube-proxy/],
+  [
+    'the only host works',
+    { answers: ['no other host'] },
+    'ok',
+    /from a node, .*\n +cannot tell for each host: no other host\n$/,
+  ],
   ['the only host has no rules', { answers: ['no other host'], failing: [VIP] }, 'error', /check kube-proxy/],
   [
     'source ranges exclude the nodes',

@@ -1,0 +1,90 @@
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { findProblem } from '../support/outcomes.ts';
+import { rolledOut } from './support/app.ts';
+import { settledOwner, usePatientTimers } from './support/lbd.ts';
+import type { Node } from './support/node.ts';
+import { allPodsAnswer, serveEverywhere } from './support/pods-everywhere.ts';
+import { RealCluster, until } from './support/real-cluster.ts';
+import { SKIP } from './support/requirements.ts';
+import { eventsOfLbd } from './support/warnings.ts';
+
+/** kubelet keeps the connection that it has, and lbd may open new ones. kube-proxy sees no more changes, and stays healthy. */
+async function cutKubeProxyOff(node: Node): Promise<void> {
+  const sockets = await node.type('ss -Htnp state established dport = :6443 | grep kube-proxy');
+  const ports = [...sockets.matchAll(/:(\d+) +\S+:6443/g)].map(([, port]) => port);
+  const rules = `table inet cut {
+    chain output {
+      type filter hook output priority 0
+      tcp dport 6443 tcp sport { ${ports} } drop
+      tcp dport 6443 tcp flags syn meta skuid != lbd drop
+    }
+  }`;
+  await node.writeFile('/root/cut.nft', rules);
+  await node.type('nft -f /root/cut.nft');
+}
+
+describe('the Service probe', { skip: SKIP }, () => {
+  let cluster: RealCluster;
+  let vip: string;
+
+  before(async () => {
+    cluster = await RealCluster.boot();
+    [vip] = await serveEverywhere(cluster, { proxyMode: 'iptables', podNetwork: 'vxlan', isDualStack: true });
+    await usePatientTimers(cluster);
+  });
+  after(() => cluster?.close());
+
+  async function replacePods(): Promise<void> {
+    await cluster.kubectl('rollout restart deployment web');
+    await rolledOut(cluster, 'web');
+  }
+
+  const warnings = async () => (await eventsOfLbd(cluster)).filter(({ reason }) => reason === 'ProbeFailed');
+  const announced = () =>
+    cluster.kubectl(
+      `get service web -o 'jsonpath={.status.conditions[?(@.type=="lbd.io/Announced")].reason}'`,
+    );
+
+  test('after a rolling update, all probes are answered through each node', async () => {
+    await replacePods();
+    await allPodsAnswer(cluster, vip);
+    for (const node of cluster.nodes) {
+      const text = await node.type('lbctl doctor default/web');
+      assert.equal(text.match(/ 32 of 32 /g)?.length, cluster.nodes.length, text);
+    }
+    assert.deepEqual(await warnings(), []);
+  });
+
+  test('other nodes warn about an owner whose kube-proxy has lost the API server, until it is drained', async () => {
+    const owner = await settledOwner(cluster, vip);
+    const others = cluster.others(owner);
+    await cutKubeProxyOff(owner);
+    await replacePods();
+    const subjects = { service: 'default/web', address: vip, host: owner.name };
+    for (const node of cluster.nodes)
+      await until(`the warning on ${node.name}`, async () =>
+        findProblem(await node.status(), 'probe-failed', subjects),
+      );
+    await owner.type('curl -sf http://127.0.0.1:10256/livez');
+    const request = await cluster.client.run(['curl', '-sf', '-m', '3', `http://${vip}/`], { mayFail: true });
+    assert.notEqual(request.code, 0, 'clients do fail');
+    await until('the condition', async () => (await announced()) === 'ProbeFailed');
+    await until('the Event', async () => (await warnings()).length > 0);
+    for (const node of others) {
+      const { code, stdout } = await node.run(['lbctl', 'doctor', 'default/web'], { mayFail: true });
+      assert.match(stdout, new RegExp(`through ${owner.name} \\(owner\\) +0 of 32 `));
+      assert.equal(code, 1);
+    }
+    assert.equal(await cluster.ownerOf(vip), owner);
+
+    await owner.type('lbctl drain --wait');
+    for (const node of cluster.nodes)
+      await until(
+        `no warning on ${node.name}`,
+        async () => !findProblem(await node.status(), 'probe-failed'),
+      );
+    await until('the condition', async () => (await announced()) === 'Announced');
+    await until('an answer', () => cluster.client.run(['curl', '-sf', '-m', '3', `http://${vip}/`]));
+  });
+});
