@@ -9,6 +9,8 @@ export type Remark = {
   readonly text: string;
   /** Lines to paste into the configuration, which are printed below the text. */
   readonly lines?: readonly string[];
+  /** What to do about a warning or an error. It is printed wherever the remark is, also where notes are left out. */
+  readonly advice?: readonly string[];
   /** Set if a running lbd judges the same thing, and knows more. Doctor then shows only lbd's view. */
   readonly isJudgedByDaemon?: true;
 };
@@ -29,6 +31,12 @@ export function warning(text: string): Remark {
 
 export function error(text: string): Remark {
   return { severity: 'error', text };
+}
+
+/** Adds advice that applies to all of the remarks, so that it is printed below the last one. */
+export function withAdvice(remarks: readonly Remark[], ...advice: readonly string[]): readonly Remark[] {
+  const last = remarks.at(-1);
+  return last === undefined ? [] : remarks.with(-1, { ...last, advice });
 }
 
 export function judgedByDaemon(remark: Remark): Remark {
@@ -70,11 +78,12 @@ export function renderReport(sections: readonly Section[], paint: Paint = plainP
   return [...blocks, [summaryLine(sections, paint)]].map((lines) => `${lines.join('\n')}\n`).join('\n');
 }
 
-function renderRemark({ severity, text, lines = [] }: Remark, paint: Paint): string {
+function renderRemark({ severity, text, lines = [], advice = [] }: Remark, paint: Paint): string {
   const style = STYLES[severity];
   const line = printable(`${LABELS[severity]}${text}`);
   const toPaste = lines.map((each) => `\n    ${printable(each)}`).join('');
-  return `  ${style === undefined ? line : paint(style, line)}${toPaste}`;
+  const toDo = advice.map((each) => `\n  ${printable(each)}`).join('');
+  return `  ${style === undefined ? line : paint(style, line)}${toPaste}${toDo}`;
 }
 
 export function countRemarks(sections: readonly Section[], severity: Remark['severity']): number {

@@ -17,7 +17,7 @@ import {
 import { type Compat, type ServedClasses, servedClasses } from '../../lib/compat.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { formatAge } from '../render/text.ts';
-import { error, note, type Remark, type Section, unseen, warning } from './check-report.ts';
+import { error, note, type Remark, type Section, unseen, warning, withAdvice } from './check-report.ts';
 
 const MAX_NODE_IPS_SHOWN = 5;
 
@@ -173,9 +173,10 @@ function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly 
     EGRESS_PERMISSIONS.includes(permission) ? 'egress' : 'basic',
   );
   const describe = (permissions: readonly Permission[], remedy: string): readonly Remark[] =>
-    permissions.length === 0
-      ? []
-      : [...permissions.map((permission) => describeMissing(permission, kubernetes)), note(remedy)];
+    withAdvice(
+      permissions.map((permission) => describeMissing(permission, kubernetes)),
+      remedy,
+    );
   return [
     responseNote,
     ...describe(basic, 'To grant them, run "lbctl kubeconfig" or apply /usr/share/lbd/kubernetes/rbac.yaml.'),

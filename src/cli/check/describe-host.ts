@@ -29,7 +29,7 @@ import {
   rangeSize,
 } from '../../lib/ip.ts';
 import { formatCount } from '../render/text.ts';
-import { error, note, type Remark, type Section, warning } from './check-report.ts';
+import { error, note, type Remark, type Section, warning, withAdvice } from './check-report.ts';
 
 /** The most unusable addresses that `lbd check` lists per pool. It only counts the rest. */
 const MAX_BLOCKED_SHOWN = 5;
@@ -185,10 +185,9 @@ export function describeProtectedIps(
     if (omittedCount === 0) return shown;
     return [...shown, warning(`${name}: ${moreAddresses(omittedCount)} used by the infrastructure.`)];
   });
-  const effect = note(
-    'lbd does not allocate these addresses. To remove them from the pool, use `exclude`. If a Service is in front of such a server, reserve the address for it in `[pool.reserve]`.',
-  );
-  return { title: 'Infrastructure addresses', remarks: remarks.length === 0 ? [] : [...remarks, effect] };
+  const advice =
+    'lbd does not allocate these addresses. To remove them from the pool, use `exclude`. If a Service is in front of such a server, reserve the address for it in `[pool.reserve]`.';
+  return { title: 'Infrastructure addresses', remarks: withAdvice(remarks, advice) };
 }
 
 const ROUTING_TEXTS = {

@@ -1,6 +1,6 @@
 import { basename } from 'node:path';
 import { formatDuration } from '../../../config/duration.ts';
-import { note, type Remark, type Section, unseen, warning } from '../check-report.ts';
+import { note, type Remark, type Section, unseen, warning, withAdvice } from '../check-report.ts';
 import type { ManagedNic } from './network-managers.ts';
 import type { KeptAddresses, NetworkSettings } from './networkd-file.ts';
 
@@ -33,19 +33,21 @@ function describeManager(managed: ManagedNic, lifetimeMs: number): readonly Rema
         ),
       ];
     case 'Antrea':
-      return [
-        warning(
-          `${nic} is a port of Antrea's bridge (enableBridgingMode). When antrea-agent starts or stops, it copies the VIPs ` +
-            'along with the NIC. The copies never expire, and lbd does not remove them.',
-        ),
-        note(
-          'To prevent that: select another NIC in [local] interfaces, or run "lbctl drain" before antrea-agent starts or stops. ' +
-            `To remove a copy: ip addr flush dev ${nic} to ADDRESS`,
-        ),
-      ];
+      return describeAntrea(nic);
     default:
       return managed satisfies never;
   }
+}
+
+function describeAntrea(nic: string): readonly Remark[] {
+  const text =
+    `${nic} is a port of Antrea's bridge (enableBridgingMode). When antrea-agent starts or stops, it copies the VIPs ` +
+    'along with the NIC. The copies never expire, and lbd does not remove them.';
+  return withAdvice(
+    [warning(text)],
+    'To prevent that: select another NIC in [local] interfaces, or run "lbctl drain" before antrea-agent starts or stops. ' +
+      `To remove a copy: ip addr flush dev ${nic} to ADDRESS`,
+  );
 }
 
 function describeNetworkd(
@@ -59,30 +61,25 @@ function describeNetworkd(
     return [unseen(`whether ${nic}, managed by systemd-networkd with ${file}, keeps VIPs: ${settings}.`)];
   const { keptAddresses, setting, hasDhcp, hasStaticAddress } = settings;
   const keeps = (kind: KeptAddresses) => keptAddresses === kind || keptAddresses === 'everything';
-  const remedy = [
-    note(`To prevent that: ${dropInCommand(file)}`),
+  const advice = [
+    `To prevent that: ${dropInCommand(file)}`,
     ...(hasDhcp && !keeps('dynamic')
-      ? [note(`With that setting, ${nic} keeps its DHCP address even after the lease expires.`)]
+      ? [`With that setting, ${nic} keeps its DHCP address even after the lease expires.`]
       : []),
   ];
   if (!keeps(lifetimeMs > 0 ? 'dynamic' : 'static')) {
     const netplanSuffix = basename(file).includes('netplan-') ? ', and at each "netplan apply"' : '';
-    return [
-      warning(
-        `${managedText}, ${describeCause(setting, keptAddresses, lifetimeMs)}. It removes VIPs when it restarts or applies a ` +
-          `changed file${netplanSuffix}, and lbd must restore them each time.`,
-      ),
-      ...remedy,
-    ];
+    const text =
+      `${managedText}, ${describeCause(setting, keptAddresses, lifetimeMs)}. It removes VIPs when it restarts or applies a ` +
+      `changed file${netplanSuffix}, and lbd must restore them each time.`;
+    return withAdvice([warning(text)], ...advice);
   }
-  if ((hasStaticAddress && !keeps('static')) || (hasDhcp && !keeps('dynamic')))
-    return [
-      warning(
-        `${managedText}, whose ${setting} keeps VIPs, but not the host's ${keeps('static') ? 'DHCP' : 'static'} address. ` +
-          'A restart of networkd can remove that address for a moment, as in systemd 252, and VIPs then move to other hosts.',
-      ),
-      ...remedy,
-    ];
+  if ((hasStaticAddress && !keeps('static')) || (hasDhcp && !keeps('dynamic'))) {
+    const text =
+      `${managedText}, whose ${setting} keeps VIPs, but not the host's ${keeps('static') ? 'DHCP' : 'static'} address. ` +
+      'A restart of networkd can remove that address for a moment, as in systemd 252, and VIPs then move to other hosts.';
+    return withAdvice([warning(text)], ...advice);
+  }
   return [note(`${managedText}. It keeps VIPs, because of ${setting}.`)];
 }
 

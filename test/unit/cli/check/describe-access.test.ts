@@ -7,6 +7,7 @@ import type { AccessReport, ApiReport } from '../../../../src/kube/io/credential
 import { nodeItem } from '../../../../src/kube/objects.ts';
 import { EGRESS_PERMISSIONS, PERMISSIONS } from '../../../../src/kube/permissions.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import { remarkLines } from '../support/remark-lines.ts';
 
 const DAY_MS = 86_400_000;
 const SERVER = 'https://10.0.0.1:6443';
@@ -24,9 +25,7 @@ const NAMES = `note: /etc/lbd/kubeconfig points to ${SERVER}.`;
 function lines(report: AccessReport, text = ''): readonly string[] {
   const parsed = parseConfig(text, 'f', { hostName: 'edge' });
   assert.ok(parsed.ok);
-  return describeAccess(parsed.value.config, report).remarks.map(
-    (remark) => `${remark.severity}: ${remark.text}`,
-  );
+  return remarkLines(describeAccess(parsed.value.config, report).remarks);
 }
 
 function answers(fields: Partial<Extract<ApiReport, { kind: 'answers' }>> = {}): ApiReport {
@@ -161,7 +160,7 @@ test('describeAccess() lists each missing permission and what lbd needs it for',
     'warning: Missing permission: create events.events.k8s.io. lbd needs it to show in "kubectl describe service" what lbd did and why.',
     'error: Missing permission: get leases.coordination.k8s.io lbd-allocator in namespace lb. lbd needs it to see which host is the allocator.',
     'warning: Missing permission: create serviceaccounts/token lbd in its own namespace. lbd needs it to renew its own token before it expires.',
-    'note: To grant them, run "lbctl kubeconfig" or apply /usr/share/lbd/kubernetes/rbac.yaml.',
+    'advice: To grant them, run "lbctl kubeconfig" or apply /usr/share/lbd/kubernetes/rbac.yaml.',
   ]);
 });
 
@@ -169,7 +168,7 @@ test('describeAccess() warns of the permissions of egress, and prints the comman
   const api = answers({ missing: EGRESS_PERMISSIONS.slice(1) });
   assert.deepEqual(lines({ kubeconfig: USABLE, api }).slice(-2), [
     'warning: Missing permission: watch pods. lbd needs it to notice when a pod gets or loses its IP.',
-    'note: To grant the egress IP permissions: kubectl apply -f /usr/share/lbd/kubernetes/rbac-egress.yaml',
+    'advice: To grant the egress IP permissions: kubectl apply -f /usr/share/lbd/kubernetes/rbac-egress.yaml',
   ]);
 });
 

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { describeManagers } from '../../../../../src/cli/check/managers/describe-managers.ts';
 import type { NetworkSettings } from '../../../../../src/cli/check/managers/networkd-file.ts';
+import { remarkLines } from '../../support/remark-lines.ts';
 
 const FILE = '/run/systemd/network/10-netplan-eth0.network';
 const WITH = `eth0 is managed by systemd-networkd with ${FILE}`;
@@ -23,12 +24,12 @@ function networkd(settings: Partial<NetworkSettings> | string, lifetimeMs = 30_0
     [{ manager: 'systemd-networkd', nic: 'eth0', file: FILE, settings: full }],
     lifetimeMs,
   );
-  return remarks.map(({ severity, text }) => `${severity}: ${text}`);
+  return remarkLines(remarks);
 }
 
 const DROP_INS = '/etc/systemd/network/10-netplan-eth0.network.d';
 const REMEDY =
-  `note: To prevent that: mkdir -p ${DROP_INS} && ` +
+  `advice: To prevent that: mkdir -p ${DROP_INS} && ` +
   `printf '[Network]\\nKeepConfiguration=yes\\n' >${DROP_INS}/lbd.conf`;
 
 test('describeManagers() says nothing on a host without a manager', () => {
@@ -56,7 +57,7 @@ test('describeManagers() explains why a value of KeepConfiguration= does not kee
 });
 
 test('describeManagers() says how the remedy affects an address from DHCP', () => {
-  const consequence = 'note: With that setting, eth0 keeps its DHCP address even after the lease expires.';
+  const consequence = 'advice: With that setting, eth0 keeps its DHCP address even after the lease expires.';
   assert.deepEqual(networkd({ hasDhcp: true }).slice(1), [REMEDY, consequence]);
 });
 
@@ -122,8 +123,8 @@ test('describeManagers() says what to do before "netplan apply" and before Antre
     ],
     30_000,
   );
-  const [, netplan, antrea, remedyOfAntrea] = remarks.map(({ severity, text }) => `${severity}: ${text}`);
+  const [, netplan, antrea, remedyOfAntrea] = remarkLines(remarks);
   assert.match(netplan ?? '', /^note: "netplan apply" removes all addresses from .* "lbctl drain" first\.$/);
   assert.match(antrea ?? '', /^warning: eth1 is a port of Antrea's bridge .* copies the VIPs/);
-  assert.match(remedyOfAntrea ?? '', /^note: .*\[local\] interfaces.*ip addr flush dev eth1 to ADDRESS$/);
+  assert.match(remedyOfAntrea ?? '', /^advice: .*\[local\] interfaces.*ip addr flush dev eth1 to ADDRESS$/);
 });
