@@ -51,8 +51,8 @@ to journald, as in a terminal or a container, lbd logs to stderr.
 - A busy host stalls briefly again and again, and the others suspect it each time. lbd logs the first \`gossip.paused\`, \`gossip.suspected\`,
   \`gossip.verdict\` and \`address.still-served\` about a host at once, and then one summary every five minutes. The lines that end such
   a suspicion are summarised too. A pause of 2 s or more counts as a normal warning.
-- A failover is logged in full. When a host dies or is isolated, or a VIP moves or expires, lbd first logs the last of each of these lines
-  from the past 10 s, with the delay in \`agoMs\`.
+- A failover is logged in full. When a host dies or is isolated, or this host loses a VIP, lbd first logs the last of each of these lines
+  from the past 10 s, with the delay in \`agoMs\`. A VIP that moves after a suspicion does the same, but without the pauses.
 - When a problem clears from \`lbctl status\`, lbd logs \`problem.ended\` with its [\`code\`](problems.md). lbd checks 2 s after a warning, then
   at least once a minute while problems remain. It does not log the end of a problem that began and cleared between two checks.
 - If the host was paused for 0.5 s or more in the last 10 s, warnings about missing responses include \`pausedMs\`. Check the host's load

@@ -3,6 +3,7 @@
 import { type Ip, prefixContains } from '../lib/ip.ts';
 import { segmentKey } from './segment-key.ts';
 import type { Member, MemberFailure, MemberMeta, Segment, SegmentKey } from './types.ts';
+import { isExit } from './wire/failure.ts';
 
 /** Whether a member's lbd runs. `ended`: it announced its exit, or its TCP connection closed. `silent`: it is unreachable. */
 export type Liveness = 'runs' | 'ended' | 'silent';
@@ -10,7 +11,7 @@ export type Liveness = 'runs' | 'ended' | 'silent';
 export function livenessOf({ state }: Member, failure: MemberFailure | undefined): Liveness {
   if (state === 'left') return 'ended';
   if (failure === undefined) return state === 'dead' ? 'silent' : 'runs';
-  return failure.why === 'process-gone' || failure.why === 'restarting' ? 'ended' : 'silent';
+  return isExit(failure.why) ? 'ended' : 'silent';
 }
 
 /** All of the member's subnets, including those in which it is isolated. */

@@ -70,7 +70,7 @@ export function isMissingRbacRule({ message }: ApiFailure): boolean {
   return message === '' || / cannot \S+ (?:resource|path) /.test(message);
 }
 
-/** Formats the request, the response and a remedy: `cannot list services: 403 … (grant verb list on services)`. */
+/** Formats the request, the response and a remedy: `cannot list services: 403 … (… grant verb list on services)`. */
 export function failureText(failure: ApiFailure, verb: string, resource: string): string {
   const attempt = `cannot ${verb} ${resource}`;
   if (failure.status === undefined) return `${attempt}: ${failure.message}`;
@@ -79,7 +79,8 @@ export function failureText(failure: ApiFailure, verb: string, resource: string)
   if (failure.status === 401) return `${summary} (the API server rejected the credentials in the kubeconfig)`;
   if (failure.status === 403 && /^.{0,200}User "system:anonymous"/.test(failure.message))
     return `${summary} (the API server ignores the credentials in the kubeconfig: use a token or a client certificate)`;
+  // An API server answers before it has loaded the RBAC rules, and its denials then look like those of a missing rule.
   if (failure.status === 403 && isMissingRbacRule(failure))
-    return `${summary} (grant verb ${verb} on ${resource})`;
+    return `${summary} (normal for a few seconds while the API server starts; if it persists, grant verb ${verb} on ${resource})`;
   return summary;
 }

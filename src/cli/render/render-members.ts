@@ -1,5 +1,6 @@
-import { downReasonText } from '../../daemon/messages/gossip-messages.ts';
+import { absenceText } from '../../daemon/messages/gossip-messages.ts';
 import type { ElectionOverview, MemberStatus, SegmentStatus } from '../../daemon/types.ts';
+import { departureOf } from '../../election/wire/failure.ts';
 import { type Cell, dispensable, type Paint, renderTable, type Style } from '../../lib/text/table.ts';
 import { formatAge, plural } from './text.ts';
 
@@ -39,11 +40,14 @@ export function renderMembers(election: ElectionOverview, paint: Paint, width?: 
 export function membersCell(election: ElectionOverview): Cell {
   const others = election.members.filter(({ isSelf, state }) => !isSelf && state !== 'left');
   const alive = others.filter(({ state }) => state === 'alive').length;
-  const stopped = election.members.filter(({ isSelf, state }) => !isSelf && state === 'left').length;
-  const aloneText = stopped === 0 ? 'no other host' : 'no other host alive';
+  const left = election.members.filter(({ isSelf, state }) => !isSelf && state === 'left');
+  const departures = Map.groupBy(left, (member) => departureOf(member, member.silence));
+  const aloneText = left.length === 0 ? 'no other host' : 'no other host alive';
   const parts = [
-    others.length === 0 ? aloneText : `${alive} of ${plural(others.length + stopped, 'other host')} alive`,
-    ...(stopped === 0 ? [] : [`${stopped} stopped`]),
+    others.length === 0
+      ? aloneText
+      : `${alive} of ${plural(others.length + left.length, 'other host')} alive`,
+    ...[...departures].map(([departure, { length }]) => `${length} ${departure}`),
     ...(election.drained
       ? [election.drainDone ? 'this host is drained' : 'this host is draining and still has VIPs']
       : []),
@@ -79,11 +83,10 @@ function memberRow(member: MemberStatus, configMap: readonly Cell[]): readonly C
 }
 
 /** Builds the REASON cell of `lbctl members`: everything that is wrong with that host. */
-function reasonText({ silence, udpLost, drift, state, isStopping }: MemberStatus): string {
+function reasonText(member: MemberStatus): string {
+  const { udpLost, drift, state, isStopping } = member;
   const reasons = [
-    state === 'left'
-      ? 'its lbd was stopped'
-      : (downReasonText(silence) ?? (isStopping && 'its lbd is stopping')),
+    absenceText(member) ?? (isStopping && 'its lbd is stopping'),
     udpLost ? 'UDP to or from it is blocked' : undefined,
     drift === undefined || state === 'left' ? undefined : `configuration differs: ${drift}`,
   ];

@@ -13,7 +13,7 @@ import type { HostsSubsystem } from './hosts-subsystem.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
 import { ReconcileScheduler } from './reconcile/scheduler.ts';
 import { Reconciler, type ReconcilerDeps } from './reconciler.ts';
-import { ReportLog } from './report-log.ts';
+import { isInHandOver, ReportLog } from './report-log.ts';
 import type { RoutedSubsystem } from './routed-subsystem.ts';
 
 export type ReconcilerSubsystem = ReturnType<typeof buildReconciler>;
@@ -90,7 +90,8 @@ export function buildReconciler(
     const { report: what, services } = vipReport;
     const conflictingMember =
       what.kind === 'rival-heard' ? network.coordinator.memberWith(what.mac) : undefined;
-    reportLog.write(vipReport, conflictingMember);
+    const isPlanned = conflictingMember !== undefined && isInHandOver(vipReport, context.election(), now());
+    if (!isPlanned) reportLog.write(vipReport, conflictingMember);
     reconciler.conditions.schedule(services as readonly ServiceKey[]);
     // Emit no Event for a conflict with another lbd host. The election resolves it in milliseconds, and hand-overs overlap on purpose.
     if (conflictingMember !== undefined) return;

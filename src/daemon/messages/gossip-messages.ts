@@ -1,5 +1,6 @@
 import type { KeyMismatch } from '../../election/types.ts';
-import { FAILURE_TEXTS } from '../../election/wire/failure.ts';
+import { DEPARTURE_TEXTS, departureOf, FAILURE_TEXTS } from '../../election/wire/failure.ts';
+import type { MemberStatus } from '../types.ts';
 
 /** The code for a member that seems down because it rejects this host's gossip key. */
 export const REFUSES_KEY = 'refuses-key' satisfies KeyMismatch;
@@ -11,6 +12,12 @@ const TEXT_BY_CODE: Readonly<Record<string, string>> = FAILURE_TEXTS;
 /** Converts the code for why a member is down to a message; undefined if the reason is unknown. */
 export function downReasonText(reasonCode: string | undefined): string | undefined {
   return reasonCode === undefined ? undefined : (TEXT_BY_CODE[reasonCode] ?? reasonCode);
+}
+
+/** Why a member is down or has left; undefined if it is up, or the reason is unknown. */
+export function absenceText(member: MemberStatus): string | undefined {
+  const { state, silence } = member;
+  return state === 'left' ? DEPARTURE_TEXTS[departureOf(member, silence)] : downReasonText(silence);
 }
 
 const OTHER_VERSION = 'uses a different gossip protocol version';

@@ -112,7 +112,8 @@ export class Daemon {
     if (isRestarting) await bgp.handOver();
     await bgp.close();
     await this.#lock?.release();
-    this.#logger.info({ addresses: vipAction }, 'daemon.stopped');
+    const remaining = vipAction === 'leave' ? all.control.statusReporter.heldCount() : 0;
+    this.#logger.info({ addresses: vipAction, remaining }, 'daemon.stopped');
   }
 
   /** Applies a new configuration, and reloads the gossip keys. */

@@ -184,20 +184,25 @@ export class StatusReporter {
 
   /** One line for `systemctl status`. */
   summary(): string {
-    const { routedVips, reconciler } = this.#daemon;
-    const layer2Counts = this.#daemon.layer2Driver.counts();
+    const { layer2Driver, reconciler } = this.#daemon;
     const unserved = reconciler.vipPlan?.unserved.length ?? 0;
     const routed = reconciler.vipPlan ? routedVipsOf(reconciler.vipPlan) : [];
-    const present = routedVips.presentVips();
-    const heldCount = layer2Counts.held + routed.filter(({ ip }) => present.has(ip)).length;
     const { reachable, hasKubeconfig } = this.#daemon.cluster;
     const apiText = reachable
       ? 'API server reachable'
       : hasKubeconfig
         ? 'API server NOT reachable'
         : 'no cluster yet';
-    const total = layer2Counts.all + unserved + routed.length;
-    return `${heldCount} of ${total} ${total === 1 ? 'VIP' : 'VIPs'} on this host; ${apiText}`;
+    const total = layer2Driver.counts().all + unserved + routed.length;
+    return `${this.heldCount()} of ${total} ${total === 1 ? 'VIP' : 'VIPs'} on this host; ${apiText}`;
+  }
+
+  /** The number of VIPs that are on this host. */
+  heldCount(): number {
+    const { layer2Driver, routedVips, reconciler } = this.#daemon;
+    const routed = reconciler.vipPlan ? routedVipsOf(reconciler.vipPlan) : [];
+    const present = routedVips.presentVips();
+    return layer2Driver.counts().held + routed.filter(({ ip }) => present.has(ip)).length;
   }
 
   addresses(): readonly AddressStatus[] {

@@ -1,6 +1,7 @@
 /** Finds the problems with gossip and its members that `lbctl status` lists. Pure. */
 
 import { isSupported, MIN_CAPABILITY, MIN_VERSION } from '../../election/wire/capability.ts';
+import { isExit } from '../../election/wire/failure.ts';
 import { MAX_SEGMENTS } from '../../election/wire/message.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import { downReasonText, REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../messages/gossip-messages.ts';
@@ -145,7 +146,10 @@ function memberProblem(member: MemberStatus): readonly Problem[] {
   // The member only seems down because one side rejects the other's gossip. That is reported as a separate problem.
   if (member.silence === REFUSED || member.silence === REFUSES_KEY) return [];
   const reason = downReasonText(member.silence);
-  if (state === 'dead') return [problem('member-dead', { host: name, reason })];
+  if (state === 'dead') {
+    const variant = isExit(member.silence) ? 'exited' : 'dead';
+    return [problem('member-dead', { variant, host: name, reason: reason ?? '' })];
+  }
   if (state === 'suspect') return [problem('member-suspected', { host: name, reason })];
   if (reason !== undefined) return [problem('member-silent', { host: name, reason })];
   return udpLost ? [problem('udp-blocked', { host: name, port: endpoint.port })] : [];

@@ -4,7 +4,7 @@ import { HOST_KEYWORD } from '../../config/defaults.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import type { Family, Ip } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
-import { downReasonText } from '../messages/gossip-messages.ts';
+import { absenceText } from '../messages/gossip-messages.ts';
 import { nodeStateLabels } from '../messages/node-states.ts';
 import { kindOf } from '../messages/problems/problem-codes.ts';
 import { withoutSymptoms } from '../messages/problems/root-causes.ts';
@@ -259,7 +259,7 @@ export class PageContent {
     }
     const hosts = election.members.map((member): PageHost => {
       const { name, state, sinceMs, version } = member;
-      const downReason = downReasonText(member.silence);
+      const downReason = absenceText(member);
       const notes = [
         ...(downReason === undefined ? [] : [downReason]),
         ...(member.drained && member.isStopping !== true ? ['drained'] : []),

@@ -13,6 +13,30 @@ export const FAILURE_TEXTS: Readonly<Record<MemberFailure['why'] | KeyMismatch, 
   refused: 'its gossip is rejected here',
 };
 
+/** Whether the reason says that the member's lbd has exited. Its host may well be up. */
+export function isExit(why: string | undefined): boolean {
+  return why === 'process-gone' || why === 'restarting';
+}
+
+export const DEPARTURE_TEXTS = {
+  stopped: 'its lbd was stopped',
+  removed: 'it became unreachable and was then removed',
+  gone: 'it has left the cluster',
+} as const;
+
+/**
+ * How a member came to the state `left`. Gossip has one state for a member that leaves and for a dead one that another host removes, so
+ * this goes by its last metadata and by `why` it failed. A member drains before it leaves, unless it runs in a terminal.
+ */
+export function departureOf(
+  { drained, isStopping }: { readonly drained: boolean; readonly isStopping?: boolean | undefined },
+  why: string | undefined,
+): keyof typeof DEPARTURE_TEXTS {
+  if (isStopping === true || isExit(why)) return 'stopped';
+  if (why === 'silent' || why === 'isolated') return 'removed';
+  return drained ? 'stopped' : 'gone';
+}
+
 /** Converts a failure report for sending: its timestamps become durations, because the receiver has another clock. */
 export function toFailureUpdate(failure: MemberFailure, now: Instant): FailureUpdate {
   const { why, lastSeenAt, lifetimeEndsAt } = failure;

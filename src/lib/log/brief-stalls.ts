@@ -3,7 +3,7 @@
  *
  * The first line of each kind about a host is written at once, so the failure of a healthy host is logged without delay. Further lines
  * are counted, with one summary per window in the format of `repeats.ts`. Only a later event shows that a stall mattered, so the last
- * counted line of each kind is kept. A failover writes those lines in front of its own, and starts the count anew.
+ * counted line of each kind is kept. A failover writes those lines in front of its own, and starts the count of suspicions anew.
  */
 
 import { after, type Instant, NEVER } from '../time.ts';
@@ -18,14 +18,16 @@ export const CAUSE_MS = 10_000;
 /** The most pairs of an event and a host that are counted. Lines about further hosts are logged every time. */
 export const MAX_COUNTS = 1_024;
 
-const FAILOVER_EVENTS: ReadonlySet<EventName> = new Set([
+const PAUSED = 'gossip.paused' satisfies EventName;
+/** The events that any stall may have caused. */
+const FAILURE_EVENTS: ReadonlySet<EventName> = new Set([
   'gossip.died',
   'gossip.isolated',
-  'gossip.claimed',
   'gossip.superseded',
-  'gossip.moved',
   'address.lost',
 ]);
+/** New Services and planned hand-overs cause these too. They are a failover only after a suspicion, and no pause of this host explains them. */
+const OWNERSHIP_EVENTS: ReadonlySet<EventName> = new Set(['gossip.claimed', 'gossip.moved']);
 
 /** The lines of one event about one host that were not written. */
 type Count = {
@@ -64,14 +66,13 @@ export class BriefStalls {
     return true;
   }
 
-  /** If the line shows that a stall mattered, returns all counted lines: the summaries, then the recent lines in full. */
-  linesBefore({ event, fields }: LogLine, now: Instant): readonly LogLine[] {
-    const endsLongSuspicion =
-      event === 'gossip.refuted' && this.#counts.get(keyOf('gossip.suspected', fields));
-    if (!endsLongSuspicion && !FAILOVER_EVENTS.has(event)) return [];
+  /** If the line shows that a stall mattered, returns the counted lines that may explain it: the summaries, then the recent lines in full. */
+  linesBefore(line: LogLine, now: Instant): readonly LogLine[] {
+    const isFailure = FAILURE_EVENTS.has(line.event);
+    if (!isFailure && !this.#followsSuspicion(line, now)) return [];
     const summaries: LogLine[] = [];
     const causes: LogLine[] = [];
-    for (const count of this.#oldestFirst()) {
+    for (const count of this.#oldestFirst().filter(({ last }) => isFailure || last.event !== PAUSED)) {
       const { total, last, lastAt, earlier } = count;
       if (now - lastAt > CAUSE_MS) {
         summaries.push(this.#summary(merged(count), total, now));
@@ -80,9 +81,20 @@ export class BriefStalls {
       if (earlier !== undefined) summaries.push(this.#summary(earlier, total - 1, now));
       causes.push({ ...last, fields: { ...last.fields, agoMs: Math.round(now - lastAt) } });
     }
-    this.#counts.clear();
+    for (const key of this.#counts.keys()) {
+      // The next pause is still only counted, because it says nothing new.
+      if (!key.startsWith(PAUSED)) this.#counts.delete(key);
+      else if (isFailure) this.#counts.set(key, undefined);
+    }
     this.#suspicionCountedAt = undefined;
     return [...summaries, ...causes];
+  }
+
+  /** Whether the line shows that a counted suspicion has lasted, or has moved a VIP. */
+  #followsSuspicion({ event, fields }: LogLine, now: Instant): boolean {
+    if (event === 'gossip.refuted') return this.#counts.get(keyOf('gossip.suspected', fields)) !== undefined;
+    const suspectedAt = this.#suspicionCountedAt;
+    return OWNERSHIP_EVENTS.has(event) && suspectedAt !== undefined && now - suspectedAt <= CAUSE_MS;
   }
 
   /** When `advance()` must be called next. */
@@ -130,7 +142,7 @@ export class BriefStalls {
 function reportsStall({ level, event, fields }: LogLine): boolean {
   // An announced restart is logged as `info`.
   if (level !== 'warn') return false;
-  if (event === 'gossip.paused') return Number(fields['forMs']) < MAX_BRIEF_MS;
+  if (event === PAUSED) return Number(fields['forMs']) < MAX_BRIEF_MS;
   // The other reasons, such as a crash or a wrong key, do not pass by themselves.
   if (event === 'gossip.verdict')
     return (fields['silence'] as { why?: string } | undefined)?.why === 'silent';

@@ -41,11 +41,7 @@ const RUN_EXPLAIN = 'run `lbctl explain` for the VIP';
 export const LOG_EVENTS = {
   // --- the daemon -------------------------------------------------------------------------------------------------
   'daemon.started': { level: 'info', text: 'lbd {version} started on {host}' },
-  'daemon.stopped': {
-    level: 'info',
-    text: 'lbd stopped; its VIPs were {addresses}',
-    valueTexts: { addresses: { leave: 'kept', remove: 'removed' } },
-  },
+  'daemon.stopped': { level: 'info', text: 'lbd stopped[ and left {remaining:VIP} on this host]' },
   'daemon.start-failed': {
     level: 'error',
     text: 'lbd cannot start: {error}',
@@ -410,7 +406,9 @@ export const LOG_EVENTS = {
     text: '{member} is {cause}',
     valueTexts: {
       cause: {
-        '': 'dead: no host can reach it',
+        '': 'considered dead: its lbd does not respond',
+        'process-gone': 'not running lbd: the process has exited',
+        restarting: 'not running lbd: it shut down and has not rejoined',
         'refuses-key': "rejecting this host's gossip key",
         refused: 'no longer a member: this host rejects its gossip',
       },

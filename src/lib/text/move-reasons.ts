@@ -41,23 +41,23 @@ export const MOVE_REASONS = {
 
 export type MoveReason = keyof typeof MOVE_REASONS;
 
-/** The texts that replace that of `yielding` if the Node's fault is known. */
+/** The texts that replace that of `yielding` if the Node's fault is known. They name the effect, because the cause may well last. */
 export const NODE_FAULT_REASONS: Readonly<Record<NodeFault, string>> = {
-  deleted: 'had a Node that was deleted',
-  'not-ready': 'had a Node that was not ready',
-  'out-of-service': 'had the Node taint node.kubernetes.io/out-of-service',
-  labelled: 'had the Node label node.kubernetes.io/exclude-from-external-load-balancers',
-  'no-network': 'had a Node without a network when lbd last reached the API server',
+  deleted: 'ranked lower because its Node was deleted',
+  'not-ready': 'ranked lower because its Node was not ready',
+  'out-of-service': 'was taken out of service by the Node taint node.kubernetes.io/out-of-service',
+  labelled: 'was excluded by the Node label node.kubernetes.io/exclude-from-external-load-balancers',
+  'no-network': 'ranked lower because its Node was without a network when lbd last reached the API server',
 };
 
 /** The texts that replace that of `not-forwarding` if the cause is known. The keys are the values of `forwardingFault` in logs and JSON. */
 export const FORWARDING_FAULT_REASONS = {
   'no-pods': 'could not reach pods on other nodes',
   'no-proxy': 'lacked current rules of kube-proxy or its replacement',
-  'no-ip-forwarding': 'had IP forwarding turned off by a sysctl',
+  'no-ip-forwarding': 'could not forward, because a sysctl turned IP forwarding off',
   'had-no-pods': 'had repeatedly failed to reach pods on other nodes',
   'had-no-proxy': 'had repeatedly failed the forwarding test of its own Service proxy',
-  'no-network': 'had the Node condition NetworkUnavailable',
+  'no-network': 'ranked lower because of the Node condition NetworkUnavailable',
   'non-node': 'was not a Kubernetes node and had no kube-proxy',
 } as const;
 

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { sentenceOf } from '../../../src/lib/log/log-sentence.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { eventually, onlyOn } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
@@ -55,5 +56,14 @@ describe('the reason for a move', { skip: SKIP }, () => {
       const row = new RegExp(`^${owner.name} +left .* - +\\d+ +its lbd was stopped$`, 'm');
       assert.match(await shows(next, 'members'), row);
     });
+
+    const stopped = await cluster.lbd(owner).waitForLog('daemon.stopped');
+    assert.equal(sentenceOf('daemon.stopped', stopped), 'lbd stopped and left 0 VIPs on this host');
+    for (const host of cluster.hosts)
+      assert.deepEqual(
+        cluster.lbd(host).logs.filter(({ event }) => event === 'address.rival-heard'),
+        [],
+        'a planned hand-over is not logged as a duplicate owner',
+      );
   });
 });

@@ -26,6 +26,7 @@ for (const hasGossip of [true, false])
     await cluster.lab.segment().carrierDown(host);
     await waitForProblem(first, 'nic-without-carrier');
     await first.stop('SIGTERM');
+    await first.waitForLog('daemon.stopped', { remaining: 2 });
     const second = await cluster.startLbd(host, { toml });
     await waitForProblem(second, 'nic-without-carrier');
     // A VIP that was removed at any time could not be added again without a carrier.

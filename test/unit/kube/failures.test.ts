@@ -15,7 +15,7 @@ describe('failureText()', () => {
     const forbidden = httpFailure(403, { message: said, reason: 'Forbidden' }, undefined);
     assert.equal(
       failureText(forbidden, 'list', 'services'),
-      `cannot list services: 403 ${said} (grant verb list on services)`,
+      `cannot list services: 403 ${said} (normal for a few seconds while the API server starts; if it persists, grant verb list on services)`,
     );
     assert.match(
       failureText(httpFailure(401, {}, undefined), 'watch', 'nodes'),

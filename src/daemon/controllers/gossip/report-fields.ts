@@ -1,10 +1,11 @@
 import type { Report } from '../../../election/effects.ts';
 import type { Election } from '../../../election/election.ts';
+import { isExit } from '../../../election/wire/failure.ts';
 import type { Instant } from '../../../lib/time.ts';
 
 type ElectionParts = Pick<Election, 'peers' | 'detector'>;
 
-/** The log fields for an election event. If a member seems dead because its gossip key differs, the fields name that cause. */
+/** The log fields for an election event. If a member seems dead because its lbd has exited or its key differs, they name that cause. */
 export function reportFields(
   report: Exclude<Report, { kind: 'moved' }>,
   election: ElectionParts,
@@ -13,14 +14,19 @@ export function reportFields(
   const { kind, ...fields } = report;
   if ('member' in report) {
     const { member } = report;
-    const keyMismatch = kind === 'died' ? election.peers.keyMismatchOf(member.name) : undefined;
-    const cause = isDueToRestart(report, election) ? 'restarting' : keyMismatch;
+    const deathCause = kind === 'died' ? deathCauseOf(member.name, election) : undefined;
+    const cause = isDueToRestart(report, election) ? 'restarting' : deathCause;
     return { member: member.name, incarnation: member.incarnation, ...(cause && { cause }) };
   }
   if (report.kind !== 'verdict') return fields;
   const { name, silence } = report;
   const why = election.peers.keyMismatchOf(name) ?? silence.why;
   return { name, silence: { why, silentMs: Math.round(now - silence.lastSeenAt) } };
+}
+
+function deathCauseOf(name: string, { peers }: ElectionParts): string | undefined {
+  const why = peers.failureOf(name)?.why;
+  return peers.keyMismatchOf(name) ?? (isExit(why) ? why : undefined);
 }
 
 const WARNING_KINDS: ReadonlySet<Report['kind']> = new Set([

@@ -1,8 +1,10 @@
 /** What hosts gossip about active-active, and what follows from it. */
 
 import { CHOICES, type Facts, type OwnFacts } from '../../../election/facts/facts.ts';
+import type { Peers } from '../../../election/peers.ts';
 import type { EbpfProxy, MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import type { Instant } from '../../../lib/time.ts';
 
 /**
  * What a host does with a packet that has no conntrack entry. `passes-on`: forwards it to the next host. `leaving`: is about to stop
@@ -81,6 +83,18 @@ export function spreadAbilityOf(
     return facts.hasSpreadFailed || ownerFacts?.hasSpreadFailed ? 'rejected' : 'blocked';
   const isVerified = facts.spreadVerifiedBy?.isPartial || facts.spreadVerifiedBy?.has(owner);
   return isVerified && facts.spreadRole === 'passes-on' ? 'able' : 'untried';
+}
+
+/** How long after it has joined a host may not have planned its VIPs yet. Until then, it does not know that an annotation asks for active-active. */
+export const FIRST_PLAN_MS = 15_000;
+
+/** Why a host does not gossip this host's settings. `unknown`: its shared configuration is the same, so it may lack the Services. */
+export type Mismatch = 'differs' | 'starting' | 'unknown';
+
+export function mismatchOf(peers: Peers, self: string, host: string, now: Instant): Mismatch {
+  const peer = peers.get(host);
+  if (peer === undefined || peer.meta.configDigest !== peers.get(self)?.meta.configDigest) return 'differs';
+  return now - peer.since < FIRST_PLAN_MS ? 'starting' : 'unknown';
 }
 
 export function isEbpfProxy(state: string | undefined): state is EbpfProxy {

@@ -4,7 +4,7 @@ import { runTestConnection } from '../common/io/test-connection.ts';
 import { isOnVipNetwork } from '../common/vip-network-vips.ts';
 import type { PeerProbes } from '../keep-connections/feature.ts';
 import { explainSpread } from './explain.ts';
-import { spreadFacts } from './facts.ts';
+import { mismatchOf, spreadFacts } from './facts.ts';
 import { TestRecord } from './io/connectivity-test-record.ts';
 import { PlainNodes } from './io/plain-nodes.ts';
 import { SpreadDriver } from './io/spread-driver.ts';
@@ -57,7 +57,9 @@ export function spreadFeature(core: FeatureHost, probes: PeerProbes): Feature {
     },
     unserved: (services, plan) => spreading.unserved(services, plan),
     problems: (ownerOf) => [
-      ...spreadProblems(spreading.spreadAddresses, ownerOf, spreading.hostsWithoutTestTarget),
+      ...spreadProblems(spreading.spreadAddresses, ownerOf, spreading.hostsWithoutTestTarget, (host) =>
+        mismatchOf(core.peers(), config.host.name, host, core.now()),
+      ),
       ...refusalProblems(spreading.refused, currentConfig()),
     ],
     metrics: () => spreadMetrics(spreading.traffic),

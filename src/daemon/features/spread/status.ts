@@ -11,7 +11,7 @@ import { problem, problemList } from '../../messages/problems/problem.ts';
 import { type Client, SINGLE_OWNER_REASON } from '../../status/explain.ts';
 import type { ClientStatus, MeasuredShares, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
 import { hostByBucketOf } from './buckets.ts';
-import { isEbpfProxy } from './facts.ts';
+import { isEbpfProxy, type Mismatch } from './facts.ts';
 import type { MeasuredConnections } from './measured-shares.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from './messages.ts';
 import { bucketOfClient } from './nft/client-bucket.ts';
@@ -35,7 +35,8 @@ export type SpreadInputs = {
 
 const BLOCKER_TEXTS: Readonly<Record<SpreadBlocker, string>> = {
   'no-node': 'it is not a node',
-  'other-settings': 'it has different settings for spread or excluded Nodes',
+  'other-settings':
+    'it has not read the Services yet, or has different settings for spread or excluded Nodes',
   untried: 'it has not yet verified that its replies reach clients',
   blocked: 'the network drops its replies to clients (docs/active-active.md)',
   rejected: "its kernel or the owner's rejects lbd's rules",
@@ -178,7 +179,7 @@ function refusalOf({ address, owner, refusal }: SpreadInputs): string | undefine
   const others = [...address.blockers].flatMap(([name, why]) => (why === 'other-settings' ? [name] : []));
   if (others.length === 0)
     return address.isLimitedToOneHost ? `the owner serves all connections: ${TOO_MANY_SETS_TEXT}` : refusal;
-  return `the owner serves all connections until ${others.sort().join(', ')} has the same settings for spread and excluded Nodes, and the same version of lbd`;
+  return `the owner serves all connections until ${others.sort().join(', ')} has read the Services, and has the same settings for spread and excluded Nodes and the same version of lbd`;
 }
 
 /** Adds to each VIP's status the number of hosts other than the owner that serve it. */
@@ -225,7 +226,8 @@ export function withMeasuredShares(
 
 /**
  * Lists the active-active problems: hosts with other settings, failed tests or an eBPF proxy, and VIPs with at most one serving host.
- * `ownerOf` returns undefined for a VIP without an owner. `unanswered` lists the hosts whose tests get no response.
+ * `ownerOf` returns undefined for a VIP without an owner. `unanswered` lists the hosts whose tests get no response. `mismatchOf` says why
+ * a host does not gossip this host's settings.
  */
 export function spreadProblems(
   spreadAddresses: ReadonlyMap<
@@ -234,6 +236,7 @@ export function spreadProblems(
   >,
   ownerOf: (ip: Ip) => string | undefined,
   unanswered: ReadonlySet<MemberName> = new Set(),
+  mismatchOf: (host: MemberName) => Mismatch = () => 'differs',
 ): readonly Problem[] {
   const unserved = spreadAddresses.values().filter(({ ip, blockers, spreadHosts }) => {
     return spreadHosts.size === 0 && blockers.get(ownerOf(ip) as MemberName) === 'no-node';
@@ -254,11 +257,15 @@ export function spreadProblems(
       problem('spread-blocked', { variant, host, address: ips[0] ?? '', addresses: listNames(ips, 1) }),
     );
   const untested = addressesByHost(spreadAddresses, 'untried').filter(([host]) => unanswered.has(host));
+  const mismatched = addressesByHost(spreadAddresses, 'other-settings').flatMap(([host, ips]) => {
+    const variant = mismatchOf(host);
+    return variant === 'starting' ? [] : { variant, host, ips };
+  });
   return [
     ...warning('no-host', unservedIps, NO_NODES_TEXT),
     ...warning('one-host', limited, TOO_MANY_SETS_TEXT),
-    ...problemList(addressesByHost(spreadAddresses, 'other-settings'), ([host, ips]) =>
-      problem('spread-differs', { host, addresses: listNames(ips, 1) }),
+    ...problemList(mismatched, ({ variant, host, ips }) =>
+      problem('spread-differs', { variant, host, addresses: listNames(ips, 1) }),
     ),
     ...blocked('dropped', addressesByHost(spreadAddresses, 'blocked')),
     ...blocked('rejected', addressesByHost(spreadAddresses, 'rejected')),

@@ -101,13 +101,18 @@ export const CONFIGURATION_PROBLEMS = {
   },
   'spread-differs': {
     severity: 'warning',
-    text: '{host} prevents active-active for {addresses}: it has different settings for spread or excluded Nodes',
+    text: {
+      differs:
+        '{host} prevents active-active for {addresses}: it has different settings for spread or excluded Nodes',
+      unknown:
+        '{host} prevents active-active for {addresses}: it has not read their Services, or differs in a setting such as allow_spread_annotation',
+    },
     remedy: 'ssh {host} cat /etc/lbd.toml | diff /etc/lbd.toml -',
     subjects: ['host'],
     meaning:
       "Active-active mode requires matching settings on every host in the subnet. Until then, each VIP's owner serves all connections. This includes `spread` in a `[[pool]]`. For an `[[address]]`, only its own `spread` matters.",
     action:
-      "During a rolling upgrade or configuration change, wait for it to finish. Otherwise, compare both hosts' files.",
+      "During a rolling upgrade or configuration change, wait for it to finish. Otherwise, compare both hosts' files. If they are the same, run `lbctl status` on that host.",
   },
   'keys-refused': {
     severity: 'error',

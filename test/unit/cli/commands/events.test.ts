@@ -184,7 +184,7 @@ test("lbctl events extends the daemon's in-memory events with the journal, in th
       .map((line) => line.slice('03:12:07.41  '.length).trimStart()),
     [
       '192.0.2.7 is announced (added)',
-      'WARNING  h2 is dead: no host can reach it',
+      'WARNING  h2 is considered dead: its lbd does not respond',
       '192.0.2.6 and 1 more moved from h2 to h3',
       'h4 has joined',
       'ERROR    lbd: /etc/lbd.toml:3: a mistake',

@@ -137,7 +137,7 @@ test('lbctl kubeconfig reports what prevents it from working', async () => {
   const cases: readonly (readonly [readonly string[], RegExp])[] = [
     [
       ['--admin-kubeconfig', nobody],
-      /^lbctl: cannot patch serviceaccounts: 403 .* \(grant verb patch on serviceaccounts\)\n$/,
+      /^lbctl: cannot patch serviceaccounts: 403 .* \(.* grant verb patch on serviceaccounts\)\n$/,
     ],
     [['--admin-kubeconfig', '/nowhere'], /^lbctl: kubeconfig \/nowhere cannot be read: ENOENT/],
     [

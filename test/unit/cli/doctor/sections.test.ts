@@ -141,7 +141,7 @@ test('diagnoseConfiguration() compares the file with the running configuration, 
   assert.match(said(diagnoseConfiguration('f', loaded, withConfigMap, [], 1)), /^ok /);
   const differs = problem('config-differs', { host: 'edge-2', difference: 'pools differ' });
   const waits = problem('restart-needed', { variant: 'files', table: 'gossip' });
-  const dead = problem('member-dead', { host: 'edge-3' });
+  const dead = problem('member-dead', { variant: 'dead', host: 'edge-3' });
   assert.equal(
     said(diagnoseConfiguration('f', loaded, running, [dead], 2)),
     'ok Configuration valid, identical on 2 hosts',
@@ -372,7 +372,7 @@ test('diagnoseMembers() includes the status problems, and reports what blocks tr
   assert.match(diagnosed([{ ...reach, largePing: 'local' }]), /the MTU towards edge-2 is too small/);
   assert.match(diagnosed([{ ...reach, largePing: 'unknown' }]), /^ok /);
   const dead = member('edge-2', { state: 'dead', silence: undefined });
-  const told = [problem('member-dead', { host: 'edge-2' })];
+  const told = [problem('member-dead', { variant: 'dead', host: 'edge-2' })];
   const asTold = 'WARNING Members edge-2 is dead [member-dead]\n ssh edge-2 systemctl status lbd';
   assert.equal(diagnosed([reach], dead, told), asTold);
   assert.equal(

@@ -91,6 +91,21 @@ test('a stopped host is shown as stopped, and as drained only if an operator dra
   assert.equal(membersCell(election), '1 of 3 other hosts alive, 2 stopped');
 });
 
+test('a member that has left is called stopped only if its lbd was stopped', () => {
+  for (const [fields, reason, departure] of [
+    [{ silence: 'silent' }, 'it became unreachable and was then removed', 'removed'],
+    [{ silence: 'silent', drained: true }, 'it became unreachable and was then removed', 'removed'],
+    [{ silence: 'silent', drained: true, isStopping: true }, 'its lbd was stopped', 'stopped'],
+    [{ silence: 'restarting' }, 'its lbd was stopped', 'stopped'],
+    [{}, 'it has left the cluster', 'gone'],
+  ] as const) {
+    const left = member('edge-2', { state: 'left', ...fields });
+    const election = overview({ members: [member('edge-1', { isSelf: true }), left] });
+    assert.match(renderMembers(election, plainPaint), new RegExp(`^edge-2 +left .* ${reason}$`, 'm'));
+    assert.equal(membersCell(election), `no other host alive, 1 ${departure}`);
+  }
+});
+
 test('equal events in a row are one line', () => {
   const noon = new Date(2026, 2, 1, 12).getTime();
   const events = ['closed', 'closed', 'closed', 'back', 'closed'].map(

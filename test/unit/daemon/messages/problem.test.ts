@@ -15,7 +15,7 @@ test('problem() gives a problem the severity and the remedy of its kind', () => 
 });
 
 test('problem() shows an optional part only with its argument, and does not interpret arguments', () => {
-  const textWith = (reason?: string) => problem('member-dead', { host: 'h2', reason }).text;
+  const textWith = (reason?: string) => problem('member-dead', { variant: 'dead', host: 'h2', reason }).text;
   assert.deepEqual([undefined, '<{host}> $&'].map(textWith), ['h2 is dead', 'h2 is dead: <{host}> $&']);
 });
 
@@ -25,11 +25,11 @@ test('problem() compiles only with the arguments of its code and variant', () =>
   // @ts-expect-error: this variant needs a time.
   problem('certificate-expiring', { variant: 'expires' });
   // @ts-expect-error: the name is misspelt.
-  problem('member-dead', { host: 'h2', raeson: 'silent' });
+  problem('member-dead', { variant: 'dead', host: 'h2', raeson: 'silent' });
 });
 
 test('problem() quotes a name from another machine as one harmless shell word', () => {
-  const remedyFor = (host: string) => problem('member-dead', { host }).remedy;
+  const remedyFor = (host: string) => problem('member-dead', { variant: 'dead', host }).remedy;
   assert.equal(remedyFor("a'; reboot"), "ssh 'a'\\''; reboot' systemctl status lbd");
   assert.equal(remedyFor('-oProxyCommand=reboot'), 'ssh HOST systemctl status lbd');
 });

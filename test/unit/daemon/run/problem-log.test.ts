@@ -5,7 +5,7 @@ import { MAX_CHECK_GAP_MS, MIN_CHECK_GAP_MS, ProblemLog } from '../../../../src/
 import type { Problem } from '../../../../src/daemon/types.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
-const dead = (host: string, reason?: string) => problem('member-dead', { host, reason });
+const dead = (host: string, reason?: string) => problem('member-dead', { variant: 'dead', host, reason });
 
 function setUp(t: TestContext) {
   t.mock.timers.enable({ apis: ['setTimeout', 'Date'] });
@@ -81,7 +81,7 @@ test('the wording of problems does not decide which of them have ended', (t) => 
   host.problems = [problem('member-suspected', { host: 'a' }), warning('x 1'), warning('x 2')];
   log.onWarning();
   pass(MIN_CHECK_GAP_MS);
-  host.problems = [problem('member-dead', { host: 'a' }), warning('x 2')];
+  host.problems = [problem('member-dead', { variant: 'dead', host: 'a' }), warning('x 2')];
   pass(MAX_CHECK_GAP_MS);
   const reworded = truncateProblems(others).map((each) => ({ ...each, text: 'reworded' }));
   log.observe([...reworded, warning('y 3')]);

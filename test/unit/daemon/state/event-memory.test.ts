@@ -49,7 +49,7 @@ test('document() has the events in their order, with their age, sentence and sub
         agoMs: 0,
         severity: 'warning',
         event: 'gossip.died',
-        text: 'h2 is dead: no host can reach it',
+        text: 'h2 is considered dead: its lbd does not respond',
         members: ['h2'],
       },
     ],

@@ -43,7 +43,10 @@ test('electionProblems() finds nothing in a healthy cluster', () => assert.deepE
 
 const CASES: readonly (readonly [Partial<ElectionProblemSources>, string])[] = [
   [membersWith({ state: 'suspect' }), 'warning: edge-2 is suspected'],
-  [membersWith({ state: 'dead', silence: 'process-gone' }), 'warning: edge-2 is dead: its lbd exited'],
+  [
+    membersWith({ state: 'dead', silence: 'process-gone' }),
+    'warning: edge-2 is not running lbd: its lbd exited',
+  ],
   [
     membersWith({ silence: 'isolated' }),
     'warning: edge-2 is not serving its VIPs: it reports that it is isolated',

@@ -699,7 +699,7 @@ test('no text says that lbd restarts on a host that may have been powered off', 
   for (const change of [{ restarting: ['h3'] }, { silent: { h3: 'restarting' } }] as const) {
     const { status, events, conditions } = await tell(t, { ...onH3, ...change });
     const texts = status.problems.map(({ text }) => text).join('\n');
-    assert.match(texts, /^h3 is (suspected|dead): its lbd shut down and has not rejoined$/m);
+    assert.match(texts, /^h3 is (suspected|not running lbd): its lbd shut down and has not rejoined$/m);
     assert.doesNotMatch(JSON.stringify([texts, events, conditions]), /restart/);
   }
 });

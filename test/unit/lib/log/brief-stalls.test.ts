@@ -125,6 +125,39 @@ for (const event of [
     assert.deepEqual(bench.take(), SUSPICION);
   });
 
+test('new VIPs and planned moves write no counted stall, and do not restart the count', () => {
+  const bench = afterOneStall();
+  bench.stall();
+  bench.log('warn', 'gossip.paused', { forMs: 55 });
+  bench.pass(CAUSE_MS + 1);
+  bench.take();
+  for (const event of ['gossip.claimed', 'gossip.moved'] as const) {
+    bench.log('warn', 'gossip.paused', { forMs: 55 });
+    bench.log('info', event, {});
+  }
+  bench.stall();
+  assert.deepEqual(
+    bench.takeLines().map(({ event }) => event),
+    ['gossip.claimed', 'gossip.moved'],
+  );
+});
+
+test("a pause is written before the loss of a VIP but not before another host's failover, and the next one is counted", () => {
+  const bench = afterOneStall();
+  const pausesBefore = (event: EventName) => {
+    bench.log('warn', 'gossip.paused', { forMs: 300 });
+    bench.suspect();
+    bench.log('warn', event, {});
+    return bench.take().filter((text) => text.includes('paused'));
+  };
+  const PAUSE = 'this host was paused for 300 ms';
+  assert.deepEqual(pausesBefore('gossip.superseded'), [PAUSE]);
+  assert.deepEqual(pausesBefore('gossip.superseded'), [PAUSE]);
+  bench.suspect();
+  assert.deepEqual(pausesBefore('gossip.claimed'), []);
+  assert.deepEqual(pausesBefore('address.lost'), [`${PAUSE} (1 more time in 1 s)`, PAUSE]);
+});
+
 test('a suspicion that lasts is written in full when it is refuted', () => {
   const bench = afterOneStall();
   bench.suspect();

@@ -171,7 +171,7 @@ test('moves from a host that could not forward are logged with their cause, each
     lines.map(({ text }) => text.split(': ').at(-1)),
     [
       'h2 could not reach pods on other nodes',
-      'h2 had IP forwarding turned off by a sysctl',
+      'h2 could not forward, because a sysctl turned IP forwarding off',
       'h2 may have been unable to forward traffic',
     ],
   );
@@ -181,6 +181,9 @@ test("a move because of a Node is logged with the Node's fault and the general r
   const { log, lines, pass } = setUp(t);
   log.add([{ ...move(1, 'h2', 'h3', 'yielding'), nodeFault: 'labelled' }]);
   pass(1_000);
-  assert.match(lines[0]?.text ?? '', /: h2 had the Node label \S+exclude-from-external-load-balancers$/);
+  assert.match(
+    lines[0]?.text ?? '',
+    /: h2 was excluded by the Node label \S+exclude-from-external-load-balancers$/,
+  );
   assert.deepEqual([lines[0]?.fields['why'], lines[0]?.fields['nodeFault']], ['yielding', 'labelled']);
 });

@@ -8,6 +8,7 @@ import type { Ip } from '../../../../../src/lib/ip.ts';
 import { sentenceOf } from '../../../../../src/lib/log/log-sentence.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { oneElection } from '../../../../support/one-election.ts';
+import { buildElection } from '../../../builders/election.ts';
 
 const NOW = instant(1_000);
 const META: MemberMeta = {
@@ -43,7 +44,7 @@ function sentences(refusal: KeyMismatch | undefined): readonly string[] {
 test('the log does not call a host dead that has another gossip key', () => {
   assert.deepEqual(sentences(undefined), [
     'h2 is not running lbd: last seen 9 ms ago',
-    'h2 is dead: no host can reach it',
+    'h2 is considered dead: its lbd does not respond',
   ]);
   assert.deepEqual(sentences('refuses-key'), [
     "h2 is rejecting this host's gossip key: last seen 9 ms ago",
@@ -76,4 +77,18 @@ test('the silence of a member that restarts is no warning until it counts as dea
   };
   assert.deepEqual(levels('restarting'), ['info', 'info', 'warn']);
   assert.deepEqual(levels('silent'), ['warn', 'warn', 'warn']);
+});
+
+test('the log does not call a host dead on which only lbd has exited', () => {
+  const sentences = (['process-gone', 'restarting', 'silent'] as const).map((why) => {
+    const failure = { why, lastSeenAt: NOW, lifetimeEndsAt: NOW };
+    const election = buildElection({ members: [{ name: 'h2', state: 'dead', failure }], now: NOW });
+    const member = election.peers.get('h2') ?? assert.fail();
+    return sentenceOf('gossip.died', reportFields({ kind: 'died', member }, election, NOW));
+  });
+  assert.deepEqual(sentences, [
+    'h2 is not running lbd: the process has exited',
+    'h2 is not running lbd: it shut down and has not rejoined',
+    'h2 is considered dead: its lbd does not respond',
+  ]);
 });

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { FIRST_PLAN_MS, mismatchOf } from '../../../../../src/daemon/features/spread/facts.ts';
 import type { SpreadAddress, SpreadBlocker } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import {
   clientStatuses,
@@ -17,8 +18,10 @@ import type { MemberName, SegmentKey } from '../../../../../src/election/types.t
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
+import { instant } from '../../../../../src/lib/time.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../../../src/sys/constants.ts';
 import { buildConfig } from '../../../builders/config.ts';
+import { buildElection } from '../../../builders/election.ts';
 import { owner } from '../../../cli/support/election-status.ts';
 
 const MEMBERS = ['h1', 'h2', 'h3', 'h4'] as MemberName[];
@@ -90,14 +93,14 @@ test('spreadStatus() names the host that prevents active-active', () => {
   const { hosts, obstacle } = spreadStatus(facts({ spreadHosts: [], obstacles: [['h2', 'other-settings']] }));
   assert.equal(
     obstacle,
-    'the owner serves all connections until h2 has the same settings for spread and excluded Nodes, and the same version of lbd',
+    'the owner serves all connections until h2 has read the Services, and has the same settings for spread and excluded Nodes and the same version of lbd',
   );
   assert.deepEqual(hosts.slice(0, 3), [
     { name: 'h1', share: 1 },
     {
       name: 'h2',
       share: 0,
-      reason: 'it has different settings for spread or excluded Nodes',
+      reason: 'it has not read the Services yet, or has different settings for spread or excluded Nodes',
     },
     { name: 'h3', share: 0, reason: 'it is drained' },
   ]);
@@ -324,4 +327,30 @@ test("each host's measured share is shown next to its planned share, even where 
     }));
   assert.deepEqual(inStatus(measured.byHost), [{ ip, measured: expected }]);
   assert.deepEqual(inStatus(new Map()), [{ ip }]);
+});
+
+test('spreadProblems() does not blame the settings of a host with the same configuration, which may be starting', () => {
+  const ip = '192.0.2.10' as Ip;
+  const blockers = new Map([['h2' as MemberName, 'other-settings' as const]]);
+  const vips = new Map([[ip, { ip, blockers, spreadHosts: new Set<MemberName>() }]]);
+  const reasonsAfter = (ms: number, configDigest: string) => {
+    const { peers } = buildElection({
+      members: [
+        { name: 'h1', meta: { configDigest: 'aaaaaaaa' } },
+        { name: 'h2', meta: { configDigest } },
+      ],
+    });
+    const problems = spreadProblems(
+      vips,
+      () => 'h1',
+      new Set(),
+      (host) => mismatchOf(peers, 'h1', host, instant(ms)),
+    );
+    return problems.map(({ text }) => text.split(': ')[1]);
+  };
+  assert.deepEqual(reasonsAfter(FIRST_PLAN_MS - 1, 'aaaaaaaa'), []);
+  assert.deepEqual(reasonsAfter(FIRST_PLAN_MS, 'aaaaaaaa'), [
+    'it has not read their Services, or differs in a setting such as allow_spread_annotation',
+  ]);
+  assert.deepEqual(reasonsAfter(0, 'bbbbbbbb'), ['it has different settings for spread or excluded Nodes']);
 });

@@ -229,6 +229,6 @@ test('the logger summarises brief suspicions, and writes the last one in front o
     written.join('\n'),
   );
   assert.equal(written.at(-4), 'h2 is not responding');
-  assert.match(written.at(-3) ?? '', /^h2 is dead/);
+  assert.match(written.at(-3) ?? '', /^h2 is considered dead/);
   assert.equal(written.at(-1), 'this host was paused for 200 ms (2 more times)');
 });

@@ -30,7 +30,7 @@ function peer(fields: Partial<BgpPeerStatus> = {}): BgpPeerStatus {
 
 test("a report has the host's own problems, and not those that every host sees", () => {
   const problems = [
-    problem('member-dead', { host: 'edge-2' }),
+    problem('member-dead', { variant: 'dead', host: 'edge-2' }),
     problem('service-refused', { reason: 'full', service: 'default/web' }),
     problem('drained', {}),
   ];

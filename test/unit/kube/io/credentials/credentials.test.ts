@@ -152,7 +152,7 @@ describe('ApiClient', () => {
   it('names the verb, the resource and the remedy for 401 and 403', async () => {
     await harness.api.createUser('nobody');
     const forbidden = await refusal(clientFor(harness.kubeconfig('nobody')));
-    assert.match(forbidden.message, /^cannot list services: 403 .*\(grant verb list on services\)$/);
+    assert.match(forbidden.message, /^cannot list services: 403 .*\(.* grant verb list on services\)$/);
     const path = harness.kubeconfig('lbd');
     harness.api.revokeTokens('lbd');
     assert.match(

@@ -135,7 +135,7 @@ describe('TokenRenewal', () => {
     await logged('kube.token.renewal-failed');
     assert.match(
       machine.status()?.error ?? '',
-      /^cannot create serviceaccounts\/token: 403 .* \(grant verb create on serviceaccounts\/token\)$/,
+      /^cannot create serviceaccounts\/token: 403 .* \(.* grant verb create on serviceaccounts\/token\)$/,
     );
     assert.equal(machine.status()?.isLate, false);
     harness.api.faults.clear();
