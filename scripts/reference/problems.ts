@@ -9,6 +9,9 @@ objects concerned, and \`omitted\` counts further problems of a truncated list. 
 Messages may change between versions, and so may \`args\`, the values in a message.
 To start from a symptom instead, see [Troubleshooting](../troubleshooting.md).
 
+If a NIC fault or an isolation leaves a host without a working subnet, that problem comes first, and the text only counts the problems that
+follow from it. \`--verbose\` and the metrics still have them. In JSON, their field \`causedBy\` has the code of the cause.
+
 Each section shows the messages, the cause and the fix. Words in capitals are placeholders. Run the commands as root on the host that
 reports the problem, and \`kubectl\` wherever you have cluster access.
 `;

@@ -65,6 +65,8 @@ export type StatusDocument = {
   };
   /** Absent if no Node is cordoned or NotReady, or lbd has not listed the Nodes. Neither is a problem of lbd. */
   readonly nodes?: NodeStates;
+  /** The sorted names of the Nodes on which no lbd runs, which may be intended. Absent if there are none, or gossip cannot tell. */
+  readonly nodesWithoutLbd?: readonly string[];
   readonly pools: readonly PoolStatus[];
   readonly services: readonly ServiceStatus[];
   /** LoadBalancer Services that lbd does not manage; absent if none. `count` is their total, and `services` may be truncated. */
@@ -448,7 +450,15 @@ export type SegmentStatus = {
   readonly neighbours: readonly string[];
 };
 
-export type MemberStatus = {
+/** What keeps a running member from serving clients, according to its own gossip. */
+export type MemberFault = {
+  /** Why the member fails the forwarding test. */
+  readonly forwardingFault?: string;
+  /** The member's kube-proxy has been down for longer than a restart takes. */
+  readonly isKubeProxyDown?: true;
+};
+
+export type MemberStatus = MemberFault & {
   readonly name: string;
   readonly state: 'alive' | 'suspect' | 'dead' | 'left';
   readonly isSelf: boolean;
@@ -863,6 +873,8 @@ export type Problem = {
   readonly args?: Readonly<Record<string, string>>;
   /** The number of further problems of this kind that are not listed. Set only on the last entry of a truncated list. */
   readonly omitted?: number;
+  /** The code of the problem from which this one probably follows, on a host that has lost its network. */
+  readonly causedBy?: string;
 };
 
 /** The names of the objects that a problem is about, by kind. The main subject comes first. */

@@ -59,6 +59,7 @@ function segmentOf(host: SimHost, link: 'data' | 'management') {
     nameConflict: undefined,
     counters: { sent: 0, sentBytes: 0, received: 0, receivedBytes: 0, refused: {} },
     drift: () => undefined,
+    faults: { of: () => ({}) },
     now: host.clock(),
   });
   const segment = overview.segments.find(({ subnet }) => subnet === SEGMENTS[link]);

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Cluster } from '../support/cluster.ts';
 import { missingPrograms } from '../support/kubernetes-programs.ts';
+import { waitForProblem } from '../support/outcomes.ts';
 import { SKIP } from '../support/scenario.ts';
 import { listPods, Nodes, podOf } from '../support/stand-ins/kube-proxy.ts';
 import { waitFor } from '../support/wait.ts';
@@ -31,6 +32,8 @@ test('a VIP stays when the real kube-proxy exits, and leaves when a pod is then 
   });
   assert.ok(!(await codes()).includes('host-not-forwarding'));
   assert.equal(await cluster.ownerOf(ip), owner);
+  const other = cluster.lbd(cluster.others(owner)[0] ?? assert.fail());
+  await waitForProblem(other, 'member-kube-proxy-down', { host: owner.name });
 
   const endpoints = [{ addresses: [podOf(ip, 1)], nodeName: 'h1' }];
   const slice = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/web';
@@ -42,4 +45,7 @@ test('a VIP stays when the real kube-proxy exits, and leaves when a pod is then 
   const isHealthy = async () =>
     !(await codes()).some((code) => code === 'kube-proxy-down' || code === 'host-not-forwarding');
   await waitFor(isHealthy, { describe: 'the recovery' });
+  await other.waitForStatus(({ problems }) => !problems.some(({ code }) => code?.startsWith('member-')), {
+    describe: 'the recovery on the other host',
+  });
 });

@@ -4,7 +4,9 @@ import { isDeepStrictEqual } from 'node:util';
 import { parseConfig } from '../../config/parse.ts';
 import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config, ConfigListing } from '../../config/types.ts';
+import { isInHeadline } from '../../daemon/messages/problems/headline.ts';
 import { type Topic, topicOf } from '../../daemon/messages/problems/problem-codes.ts';
+import { withoutSymptoms } from '../../daemon/messages/problems/root-causes.ts';
 import { loadHostConfig } from '../../daemon/run/config-map/config-source.ts';
 import type { Problem, StatusDocument } from '../../daemon/types.ts';
 import { checkAccess } from '../../kube/io/credentials/access-check.ts';
@@ -139,7 +141,10 @@ async function diagnose(socket: string, file: string, sources: DoctorSources): P
   ];
   // Dead VIPs are an effect, and a warning of the daemon may name their cause.
   const isAfterError = hasErrors(diagnoses.filter(({ title }) => title !== TRAFFIC_TITLE));
-  return [...diagnoses, ...otherProblems(notShownIn(diagnoses, status?.problems ?? []), isAfterError)];
+  return [
+    ...diagnoses,
+    ...otherProblems(notShownIn(diagnoses, withoutSymptoms(status?.problems ?? [])), isAfterError),
+  ];
 }
 
 export function notShownIn(
@@ -246,12 +251,15 @@ const SECTION_TOPICS = new Set<Topic | undefined>(['Hosts', 'Configuration', 'Ro
 /** Builds doctor's section for the remaining `lbctl status` problems. Omits warnings if an earlier error probably caused them. */
 export function otherProblems(problems: readonly Problem[], isAfterError = false): readonly Diagnosis[] {
   const others = problems.filter(
-    ({ code, severity }) => !SECTION_TOPICS.has(topicOf(code)) && (severity === 'error' || !isAfterError),
+    (each) =>
+      !SECTION_TOPICS.has(topicOf(each.code)) &&
+      (each.severity === 'error' || !isAfterError || isInHeadline(each)),
   );
   if (others.length === 0) return [];
-  const shown = others.slice(0, MAX_STATUS_PROBLEMS);
-
-  const rest = others.slice(shown.length);
+  // A problem that names a broken host is always shown.
+  const { shown = [], rest = [] } = Object.groupBy(others, (each, index) =>
+    index < MAX_STATUS_PROBLEMS || isInHeadline(each) ? 'shown' : 'rest',
+  );
   const worstSeverity = rest.some(({ severity }) => severity === 'error') ? 'error' : 'warning';
   const more = rest.length > 0 ? [finding(worstSeverity, `and ${rest.length} more`, 'lbctl status')] : [];
   return [{ title: 'Status', summary: '', findings: [...shown.map(toFinding), ...more] }];

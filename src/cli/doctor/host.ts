@@ -64,7 +64,10 @@ export function diagnoseHost(
   const faults = noIpv4 === undefined ? nicFindings : [noIpv4];
   if (faults.length > 0) {
     const cause = shortCause(downNics[0], addressProblems[0]) ?? faults[0]?.text;
-    const hasUsablePath = hasRoute && host.nics.some((nic) => nic.up && v4Subnets(nic).length > 0);
+    // The CNI's bridge is up with an address even on an unplugged node. The daemon knows better whether a network is left.
+    const hasLostNetwork = status?.problems.some(({ causedBy }) => causedBy !== undefined) === true;
+    const hasUsablePath =
+      !hasLostNetwork && hasRoute && host.nics.some((nic) => nic.up && v4Subnets(nic).length > 0);
     // Omit the findings of `lbd check`, which mostly follow from a NIC that is down or has no address.
     return build([...faults, ...lostRoutes, ...diskFindings], '', hasUsablePath ? undefined : cause);
   }

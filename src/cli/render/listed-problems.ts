@@ -25,7 +25,8 @@ export class ListedProblems {
     );
     const parts = reason.split(REASON_SEPARATOR).map((part) => {
       const problem = rowProblems.find(({ args }) => args?.['reason']?.includes(part));
-      return problem === undefined ? part : `see ${problem.severity} above`;
+      if (problem === undefined) return part;
+      return `see ${problem.causedBy === undefined ? problem.severity : 'error'} above`;
     });
     return rowProblems.length === 0 ? reason : [...new Set(parts)].join(REASON_SEPARATOR);
   }

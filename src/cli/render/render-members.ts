@@ -1,4 +1,4 @@
-import { absenceText } from '../../daemon/messages/gossip-messages.ts';
+import { absenceText, faultTexts } from '../../daemon/messages/gossip-messages.ts';
 import type { ElectionOverview, MemberStatus, SegmentStatus } from '../../daemon/types.ts';
 import { departureOf } from '../../election/wire/failure.ts';
 import { type Cell, dispensable, type Paint, renderTable, type Style } from '../../lib/text/table.ts';
@@ -87,6 +87,7 @@ function reasonText(member: MemberStatus): string {
   const { udpLost, drift, state, isStopping } = member;
   const reasons = [
     absenceText(member) ?? (isStopping && 'its lbd is stopping'),
+    ...faultTexts(member),
     udpLost ? 'UDP to or from it is blocked' : undefined,
     drift === undefined || state === 'left' ? undefined : `configuration differs: ${drift}`,
   ];

@@ -1,5 +1,6 @@
 import { migrationText } from '../../daemon/messages/migration-text.ts';
 import { nodeStateText } from '../../daemon/messages/node-states.ts';
+import { headlineOf } from '../../daemon/messages/problems/headline.ts';
 import { withoutSymptoms } from '../../daemon/messages/problems/root-causes.ts';
 import {
   isPending,
@@ -56,7 +57,11 @@ export function renderStatus(document: StatusDocument, paint: Paint, options: Re
   const { columns: width, verbose: isVerbose = false } = options;
   const height = isVerbose ? undefined : options.rows;
   const problems = isVerbose ? document.problems : withoutSymptoms(document.problems);
-  const context = { isVerbose, listedProblems: new ListedProblems(isVerbose ? [] : problems) };
+  const effects = isVerbose ? [] : document.problems.filter(({ causedBy }) => causedBy !== undefined);
+  const context = {
+    isVerbose,
+    listedProblems: new ListedProblems(isVerbose ? [] : [...problems, ...effects]),
+  };
   const tables = [
     servicesTable(document, context),
     ...(isVerbose ? [sharesTable(document.election?.owners ?? [])] : []),
@@ -68,7 +73,7 @@ export function renderStatus(document: StatusDocument, paint: Paint, options: Re
       summaryLine({ ...document, problems }, paint),
       ...renderColumns(headerRows(document, context), paint, width),
     ],
-    renderProblems(problems, paint, width),
+    [...renderProblems(problems, paint, width), ...effectLines(effects, paint, width)],
   ];
   const mustFitScreen = height !== undefined;
   const leftAlone = renderUnmanaged(document, paint, { width, isVerbose, mustFitScreen });
@@ -163,11 +168,13 @@ function summaryLine(document: StatusDocument, paint: Paint): string {
   const errors = document.problems.filter((problem) => problem.severity === 'error').length;
   const warnings = document.problems.length - errors;
   const name = paint('bold', printable(document.host.name));
+  const headline = headlineOf(document.problems);
+  const hosts = headline === undefined ? '' : `; ${printable(headline)}`;
   if (errors > 0) {
     const rest = warnings > 0 ? `, ${plural(warnings, 'warning')}` : '';
-    return `${name}: ${paint('red', plural(errors, 'error'))}${rest}`;
+    return `${name}: ${paint('red', plural(errors, 'error'))}${rest}${hosts}`;
   }
-  if (warnings > 0) return `${name}: ${paint('yellow', plural(warnings, 'warning'))}`;
+  if (warnings > 0) return `${name}: ${paint('yellow', plural(warnings, 'warning'))}${hosts}`;
   const unmanagedText = document.leftAlone === undefined ? '' : `; ${document.leftAlone.count} left alone`;
   return `${name}: ${paint('green', 'ok')}, ${countServices(document.services)}${unmanagedText}`;
 }
@@ -261,6 +268,14 @@ function renderProblems(problems: readonly Problem[], paint: Paint, width?: numb
       : [row, ['', { text: remedy, style: 'bold' }]];
   });
   return renderColumns(rows, paint, width);
+}
+
+/** Counts the problems that follow from the first one, which is a fault of this host's network. */
+function effectLines(effects: readonly Problem[], paint: Paint, width?: number): readonly string[] {
+  if (effects.length === 0) return [];
+  const count = effects.reduce((sum, { omitted = 1 }) => sum + omitted, 0);
+  const text = `The first error probably causes ${plural(count, 'more problem')}, which --verbose lists.`;
+  return renderColumns([[{ text, style: 'dim' }]], paint, width);
 }
 
 /** The sort order of Service states, unhealthy ones first. */

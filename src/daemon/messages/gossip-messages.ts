@@ -1,6 +1,6 @@
 import type { KeyMismatch } from '../../election/types.ts';
 import { DEPARTURE_TEXTS, departureOf, FAILURE_TEXTS } from '../../election/wire/failure.ts';
-import type { MemberStatus } from '../types.ts';
+import type { MemberFault, MemberStatus } from '../types.ts';
 
 /** The code for a member that seems down because it rejects this host's gossip key. */
 export const REFUSES_KEY = 'refuses-key' satisfies KeyMismatch;
@@ -18,6 +18,14 @@ export function downReasonText(reasonCode: string | undefined): string | undefin
 export function absenceText(member: MemberStatus): string | undefined {
   const { state, silence } = member;
   return state === 'left' ? DEPARTURE_TEXTS[departureOf(member, silence)] : downReasonText(silence);
+}
+
+/** Why a running member cannot serve clients, for its row in a table of hosts. */
+export function faultTexts({ forwardingFault, isKubeProxyDown }: MemberFault): readonly string[] {
+  return [
+    ...(forwardingFault === undefined ? [] : [`cannot forward traffic: ${forwardingFault}`]),
+    ...(isKubeProxyDown ? ['its kube-proxy is down'] : []),
+  ];
 }
 
 const OTHER_VERSION = 'uses a different gossip protocol version';

@@ -15,6 +15,7 @@ import { predecessorOf } from '../../lib/compat.ts';
 import type { DamperStatus } from '../../lib/flap-damper.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { Steps } from '../../lib/steps.ts';
+import { printable } from '../../lib/text/printable.ts';
 import type { Instant } from '../../lib/time.ts';
 import { ADDON_HASH, COMMIT, VERSION } from '../../lib/version.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
@@ -35,6 +36,7 @@ import type { Reconciler } from '../controllers/reconciler.ts';
 import type { RoutedController } from '../controllers/routed-controller.ts';
 import type { LeaseController } from '../features/dhcp/io/lease-controller.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
+import { headlineOf } from '../messages/problems/headline.ts';
 import { staticAddresses } from '../plan/static-addresses.ts';
 import { routedVipsOf } from '../plan/vip-plan.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
@@ -66,6 +68,7 @@ import { unmanagedStatus } from '../status/left-alone-status.ts';
 import type { MigrationSources } from '../status/migration-status.ts';
 import { migrationStatus } from '../status/migration-status.ts';
 import { nodeStates } from '../status/node-states.ts';
+import { nodesWithoutLbdField } from '../status/nodes-without-lbd.ts';
 import {
   countsByPool,
   type PoolSources,
@@ -152,6 +155,8 @@ export type StatusSources = {
   readonly features: Features;
   readonly ebpfProxy?: () => Explanation['proxy'];
   readonly forwarding?: () => ForwardingStatus;
+  /** The problems that `headlineOf()` may name. The line for systemd asks for them every few seconds, so this must be cheap. */
+  readonly headlineProblems?: () => readonly Problem[];
   readonly bootWait?: () => Pick<Explanation, 'waitsFor'>;
   /** The backoffs that currently keep a flapping VIP from moving back. */
   readonly dampersOf?: (ip: Ip, now: Instant) => readonly DamperStatus[];
@@ -194,7 +199,9 @@ export class StatusReporter {
         ? 'API server NOT reachable'
         : 'no cluster yet';
     const total = layer2Driver.counts().all + unserved + routed.length;
-    return `${this.heldCount()} of ${total} ${total === 1 ? 'VIP' : 'VIPs'} on this host; ${apiText}`;
+    const text = `${this.heldCount()} of ${total} ${total === 1 ? 'VIP' : 'VIPs'} on this host; ${apiText}`;
+    const headline = headlineOf(this.#daemon.headlineProblems?.() ?? []);
+    return headline === undefined ? text : `${printable(headline)}; ${text}`;
   }
 
   /** The number of VIPs that are on this host. */
@@ -319,6 +326,7 @@ export class StatusReporter {
       config,
       kubernetes,
       ...nodeStates(cluster.nodes().values()),
+      ...nodesWithoutLbdField(cluster.nodes().keys(), election, uptimeMs),
       pools: poolStatuses,
       services: statuses,
       ...unmanagedStatus(leftAlone, this.#daemon.config().kubernetes),

@@ -9,6 +9,7 @@ import { problem, problemIf, problemList, truncateProblems } from '../messages/p
 import { withoutReplaced } from '../messages/problems/root-causes.ts';
 import type {
   ElectionStatus,
+  MemberFault,
   MemberStatus,
   Problem,
   RejectedSender,
@@ -71,6 +72,7 @@ function gossipProblems(sources: ElectionProblemSources, election: ElectionStatu
     ...problemList(election.absent ?? [], unservedSubnetProblem),
     ...truncateProblems((election.networks ?? []).flatMap((network) => networkProblems(network, election))),
     ...truncateProblems(members.flatMap(memberProblem)),
+    ...memberFaultProblems(members.filter(({ isSelf }) => !isSelf)),
     ...truncateProblems(members.flatMap(mismatchProblem)),
     ...(overflows.length > 0 ? [problem('gossip-overflow', { lists: overflows.join(', ') })] : []),
     ...unknownAllocatorProblems(sources, election),
@@ -132,6 +134,20 @@ export function problemsOfMember(member: MemberStatus): readonly Problem[] {
   return [...memberProblem(member), ...mismatchProblem(member)];
 }
 
+/** Repeats what other members know about themselves. These are warnings, because this host works. */
+export function memberFaultProblems(
+  members: readonly (MemberFault & { readonly name: string })[],
+): readonly Problem[] {
+  const failing = members.filter(({ forwardingFault }) => forwardingFault !== undefined);
+  const withoutProxy = members.filter(({ isKubeProxyDown }) => isKubeProxyDown);
+  return [
+    ...problemList(failing, ({ name, forwardingFault = '' }) =>
+      problem('member-not-forwarding', { host: name, reason: forwardingFault }),
+    ),
+    ...problemList(withoutProxy, ({ name }) => problem('member-kube-proxy-down', { host: name })),
+  ];
+}
+
 function mismatchProblem(member: MemberStatus): readonly Problem[] {
   const { name: host, state, drift, version, capability = MIN_CAPABILITY } = member;
   if (state !== 'alive') return [];
@@ -159,8 +175,15 @@ function rejectedSenderProblem({ why, from, member = from }: RejectedSender): re
   return problemIf('sender-refused', REJECTION_TEXTS[why], { host: member });
 }
 
-function slowHostProblems({ name, healthScore, segments, refusedBy }: ElectionStatus): readonly Problem[] {
-  // A host that is isolated, or whose key is rejected, gets no replies. Its health score then says nothing about its speed.
-  const getsNoReplies = refusedBy !== undefined || segments.some(({ isolated }) => isolated);
+function slowHostProblems({
+  name,
+  healthScore,
+  segments,
+  refusedBy,
+  members,
+}: ElectionStatus): readonly Problem[] {
+  // A host that is isolated or alone, or whose key is rejected, gets no replies. Its health score then says nothing about its speed.
+  const isAlone = !members.some(({ isSelf, state }) => !isSelf && state === 'alive');
+  const getsNoReplies = isAlone || refusedBy !== undefined || segments.some(({ isolated }) => isolated);
   return healthScore < SLOW_HOST_SCORE || getsNoReplies ? [] : [problem('host-slow', { host: name })];
 }

@@ -20,6 +20,7 @@ import type { Instant } from '../../lib/time.ts';
 import { noEligibleHostText } from '../messages/endpoint-messages.ts';
 import { REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../messages/gossip-messages.ts';
 import { joinReasons } from '../messages/service-reason.ts';
+import type { MemberFaults } from '../state/member-faults.ts';
 import type {
   AddressExplanation,
   ElectionOverview,
@@ -48,6 +49,7 @@ export type ElectionInputs = {
   readonly networks?: readonly NetworkReport[];
   /** Describes how a member's configuration differs from this host's, based on the digest that the member gossips. */
   readonly drift: (memberMeta: MemberMeta) => string | undefined;
+  readonly faults: Pick<MemberFaults, 'of'>;
   readonly now: Instant;
 };
 
@@ -356,6 +358,7 @@ function memberStatus(
     isNeighbour: peers.length > 0,
     udpLost: peers.some(({ udpLost }) => udpLost),
     silence: inputs.silence,
+    ...inputs.faults.of(member, inputs.now),
     version: meta.version,
     capability: meta.capability,
     node: meta.node,

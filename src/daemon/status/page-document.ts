@@ -4,8 +4,9 @@ import { HOST_KEYWORD } from '../../config/defaults.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import type { Family, Ip } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
-import { absenceText } from '../messages/gossip-messages.ts';
+import { absenceText, faultTexts } from '../messages/gossip-messages.ts';
 import { nodeStateLabels } from '../messages/node-states.ts';
+import { headlineOf } from '../messages/problems/headline.ts';
 import { kindOf } from '../messages/problems/problem-codes.ts';
 import { withoutSymptoms } from '../messages/problems/root-causes.ts';
 import { joinReasons, poolNoteOf, reasonOf, stateOf } from '../messages/service-reason.ts';
@@ -13,6 +14,7 @@ import type { EventMemory, LatestEvent } from '../state/event-memory.ts';
 import type {
   BgpPeerStatus,
   FamilyCounts,
+  MemberStatus,
   OwnerStatus,
   PoolStatus,
   Problem,
@@ -45,6 +47,8 @@ export type PageDocument = {
   readonly uptimeMs: number;
   /** The problems of `lbctl status`, most urgent first. */
   readonly problems: TruncatedList<PageProblem>;
+  /** Names the hosts that run but fail their clients, as the first line of `lbctl status` does. */
+  readonly headline?: string;
   /** How many Services are not announced, and how many are healthy but have a note, such as "no endpoint is ready". */
   readonly services: { readonly unannounced: number; readonly remarked: number };
   readonly hosts: TruncatedList<PageHost>;
@@ -162,12 +166,15 @@ export class PageContent {
   document(terms: readonly string[]): PageDocument {
     const { host, lbd, problems, services, pools, bgp } = this.#status;
     const healthy = services.filter(isHealthy);
+    const shown = withoutSymptoms(problems);
+    const headline = headlineOf(shown);
     return {
       version: PAGE_VERSION,
       host: host.name,
       lbd: lbd.version,
       uptimeMs: host.uptimeMs,
-      problems: truncateList(withCauses(withoutSymptoms(problems)), MAX_PROBLEM_ROWS, (each) => each),
+      problems: truncateList(withCauses(shown), MAX_PROBLEM_ROWS, (each) => each),
+      ...(headline !== undefined && { headline: truncate(headline) }),
       services: {
         unannounced: services.length - healthy.length,
         remarked: healthy.filter(({ reason }) => reason !== undefined).length,
@@ -247,7 +254,7 @@ export class PageContent {
     return local.heldSinceMs === undefined ? {} : { owner: this.#status.host.name, ...since };
   }
 
-  /** The rows for the hosts, with dead and suspect hosts first. */
+  /** The rows for the hosts, with dead, suspect and failing hosts first. */
   #hostRows(): readonly PageHost[] {
     const { host, lbd, kubernetes, election, addresses, nodes } = this.#status;
     const { holder, self } = kubernetes.allocator;
@@ -257,11 +264,15 @@ export class PageContent {
       const { name, uptimeMs: sinceMs } = host;
       return [{ name, state: 'alive', sinceMs, addresses: heldCount, version: lbd.version, notes }];
     }
-    const hosts = election.members.map((member): PageHost => {
+    const needsAttention = (member: MemberStatus) =>
+      Number(member.state === 'dead' || member.state === 'suspect' || faultTexts(member).length > 0);
+    const members = election.members.toSorted((one, other) => needsAttention(other) - needsAttention(one));
+    return members.map((member): PageHost => {
       const { name, state, sinceMs, version } = member;
       const downReason = absenceText(member);
       const notes = [
         ...(downReason === undefined ? [] : [downReason]),
+        ...faultTexts(member),
         ...(member.drained && member.isStopping !== true ? ['drained'] : []),
         ...nodeStateLabels(nodes, member.node),
         ...(member.udpLost ? ['reachable over TCP only'] : []),
@@ -270,8 +281,6 @@ export class PageContent {
       ];
       return { name, state, sinceMs, addresses: member.addresses, version, notes: notes.map(truncate) };
     });
-    const isDown = ({ state }: PageHost): boolean => state === 'dead' || state === 'suspect';
-    return [...hosts.filter(isDown), ...hosts.filter((each) => !isDown(each))];
   }
 }
 

@@ -10,7 +10,8 @@ import { ALLOCATED, isRefused, type Service, type ServiceKey } from '../../kube/
 import { familyOf, type Ip, parseIp } from '../../lib/ip.ts';
 import { finalizerMessage } from '../messages/left-alone.ts';
 import { problem, problemIf, problemList } from '../messages/problems/problem.ts';
-import { withoutReplaced } from '../messages/problems/root-causes.ts';
+import { kindOf, type ProblemCode } from '../messages/problems/problem-codes.ts';
+import { withCause, withoutReplaced } from '../messages/problems/root-causes.ts';
 import { joinReasons, reasonsOf } from '../messages/service-reason.ts';
 import { OTHER_CONTROLLER_REMEDY, type UnwrittenStatus } from '../messages/unwritten-status.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
@@ -213,10 +214,22 @@ export function findProblems(sources: ProblemSources): readonly Problem[] {
     ...serviceProblems(sources),
     ...(sources.otherProblems ?? []),
   ];
-  return [
+  const sorted = [
     ...problems.filter(({ severity }) => severity === 'error'),
     ...problems.filter(({ severity }) => severity === 'warning'),
   ];
+  return withNetworkFaultFirst(sorted, election);
+}
+
+/** Leads with the fault of this host's own network, if that leaves it no working subnet. With one, other problems may have their own cause. */
+function withNetworkFaultFirst(
+  problems: readonly Problem[],
+  election: ElectionStatus | undefined,
+): readonly Problem[] {
+  const cause = problems.find(({ code }) => kindOf(code)?.effects !== undefined);
+  if (cause === undefined) return problems;
+  const remaining = withoutReplaced(cause.code as ProblemCode, problems);
+  return election?.segments.every(({ isolated }) => isolated) ? withCause(cause, remaining) : remaining;
 }
 
 function kubernetesProblems(sources: ProblemSources): readonly Problem[] {

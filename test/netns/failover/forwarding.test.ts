@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { waitForProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { listPods, Nodes } from '../../support/stand-ins/kube-proxy.ts';
 import { expectOnLink } from '../../support/virtual-lab.ts';
@@ -101,10 +102,18 @@ describe('a host that cannot forward', { skip: SKIP }, () => {
     await announcedIs('Announced');
   });
 
-  test("for lack of kube-proxy's rules gives its VIPs up", async () => {
+  test("for lack of kube-proxy's rules gives its VIPs up, and the other hosts name it", async () => {
     await h2.run(['sh', '-ec', 'nft flush table ip kube-proxy; iptables -t nat -F']);
     await stateIs(h2, 'failing', 'proven');
     await expectOnLink(h2, [ROUTE6]);
     await isOn(h1);
+    const lbd = cluster.lbd(h1);
+    await waitForProblem(lbd, 'member-not-forwarding', { host: 'h2' });
+    assert.match((await lbd.lbctl(['status'])).stdout, /^h1: .*; h2 cannot forward traffic\n/);
+    const systemdLine = () =>
+      lbd.notifications.received.findLast(({ text }) => text.startsWith('STATUS='))?.text;
+    await waitFor(() => systemdLine()?.startsWith('STATUS=h2 cannot forward traffic; '), {
+      describe: 'the line for systemd',
+    });
   });
 });

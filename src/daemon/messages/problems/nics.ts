@@ -1,7 +1,37 @@
 import type { ProblemKinds } from './problem-kind.ts';
 
+/** A host without a network sees the API server, the routers and all other hosts fail, and no host to serve the VIPs. */
+const NIC_FAULT = {
+  replaces: ['host-slow'],
+  effects: [
+    'api-unreachable',
+    'services-unknown',
+    'services-cached',
+    'lease-failed',
+    'allocator-missing',
+    'token-not-renewed',
+    'unwritten-elsewhere',
+    'member-dead',
+    'member-suspected',
+    'member-silent',
+    'member-not-forwarding',
+    'member-kube-proxy-down',
+    'host-unreachable',
+    'host-not-forwarding',
+    'address-unowned',
+    'address-moving',
+    'address-not-forwarded',
+    'address-without-subnet',
+    'service-unserved',
+    'bgp-session',
+    'not-advertised',
+    'routed-connections-not-kept',
+  ],
+} as const;
+
 export const NIC_PROBLEMS = {
   'nic-down': {
+    ...NIC_FAULT,
     severity: 'error',
     text: '{nic} is down: this host cannot serve VIPs {where}',
     remedy: 'ip link set {nic} up',
@@ -12,6 +42,7 @@ export const NIC_PROBLEMS = {
       "Bring the NIC up, and check the network manager's journal for what disabled it. The kernel removed the NIC's IPv6 addresses and default route. If they do not return, run `networkctl reconfigure NIC`, or `ifdown NIC; ifup NIC` with ifupdown.",
   },
   'nic-without-carrier': {
+    ...NIC_FAULT,
     severity: 'error',
     text: '{nic} has no carrier: this host cannot serve VIPs {where}',
     remedy: 'ip -statistics link show {nic}',
@@ -22,6 +53,7 @@ export const NIC_PROBLEMS = {
     action: 'Check the cable, the transceiver and the switch port.',
   },
   'nic-without-address': {
+    ...NIC_FAULT,
     severity: 'error',
     text: {
       lost: '{nic} lost its IP address {address}: this host cannot serve VIPs {where}',

@@ -20,6 +20,8 @@ export type ProblemKind<Code extends string = string> = {
   readonly scope?: 'cluster' | 'member' | 'varies';
   /** The problems about the same host that this one explains. Output for people omits them, while JSON and metrics keep them. */
   readonly symptoms?: readonly Code[];
+  /** The problems that follow from this one if it leaves the host without a working subnet. Output for people only counts them. */
+  readonly effects?: readonly Code[];
   /** The problems that this one makes meaningless, so that the daemon does not report them at all. */
   readonly replaces?: readonly Code[];
   /** The cause and the impact, in Markdown with links relative to docs/reference. */

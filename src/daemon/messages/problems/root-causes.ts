@@ -11,9 +11,17 @@ export function withoutReplaced(cause: ProblemCode, problems: readonly Problem[]
   return problems.filter(({ code }) => !replaced.has(code));
 }
 
-/** Omits the symptoms of other problems in the list, such as the failed probes of a host that is dead. */
+/** Puts `cause` first, and marks the problems that its definition lists as `effects`. */
+export function withCause(cause: Problem, problems: readonly Problem[]): readonly Problem[] {
+  const { code: causedBy = '' } = cause;
+  const effects = new Set<Problem['code']>(kindOf(causedBy)?.effects);
+  const others = problems.filter((each) => each !== cause);
+  return [cause, ...others.map((each) => (effects.has(each.code) ? { ...each, causedBy } : each))];
+}
+
+/** Omits the symptoms of other problems in the list, such as the failed probes of a host that is dead, and the effects of a lost network. */
 export function withoutSymptoms(problems: readonly Problem[]): readonly Problem[] {
-  return symptomFilter(problems)(problems);
+  return symptomFilter(problems)(problems).filter(({ causedBy }) => causedBy === undefined);
 }
 
 /** Returns a function that omits the symptoms of `causes` from any list. */

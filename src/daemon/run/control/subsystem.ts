@@ -141,6 +141,11 @@ function buildStatusReporter(
     features: sources.features,
     ebpfProxy: () => ebpfProxyOf(network.observed().links.values(), hostWatches.forwarding.lacksProxy),
     forwarding: () => hostWatches.forwarding.status(),
+    headlineProblems: () => [
+      ...hostWatches.forwarding.problems(),
+      ...(sources.gossip.gossip()?.memberFaultProblems() ?? []),
+      ...sources.features.problems(() => undefined),
+    ],
     bootWait: () => {
       const { waitsFor } = hostWatches.forwarding;
       return waitsFor === undefined ? {} : { waitsFor };

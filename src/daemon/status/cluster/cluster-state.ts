@@ -2,18 +2,16 @@
 
 import { memoize } from '../../../lib/memoize.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../../lib/steps.ts';
-import { REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../../messages/gossip-messages.ts';
+import { REFUSED, REFUSES_KEY } from '../../messages/gossip-messages.ts';
 import { nodeStateLabels } from '../../messages/node-states.ts';
 import { kindOf } from '../../messages/problems/problem-codes.ts';
 import type { MemberStatus, StatusDocument } from '../../types.ts';
-import { problemsOfMember } from '../election-problems.ts';
+import { memberFaultProblems, problemsOfMember } from '../election-problems.ts';
+import { knowsAllHosts, otherNodesOf } from '../nodes-without-lbd.ts';
 import { PageContent } from '../page-document.ts';
 import { downFirst, type HostReport, problemsByScope } from './host-report.ts';
 import { publicProblem, publicText, withoutDurations } from './public-text.ts';
 import type { ClusterHost, ClusterState, ClusterVip, RejectedConfig } from './types.ts';
-
-/** How long after its start a host may not have found all members yet. */
-export const DISCOVERY_MS = 10_000;
 
 /** How many characters to redact before yielding to the event loop: about 3 ms. A VIP's other fields cost as much as `ROW_LENGTH`. */
 const MAX_STEP_LENGTH = 25_000;
@@ -57,7 +55,10 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
       memberStatus === undefined
         ? []
         : problemsOfMember(memberStatus).filter(({ code }) => kindOf(code)?.scope === 'member');
-    const problems = [...(report?.problems ?? []), ...seen.map(publicProblem)];
+    // A host's own report has its faults already.
+    const own =
+      report?.problems ?? memberFaultProblems(memberStatus ? [memberStatus] : []).map(publicProblem);
+    const problems = [...own, ...seen.map(publicProblem)];
     const hasError = problems.some(({ severity }) => severity === 'error');
     return {
       name,
@@ -72,7 +73,11 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
       problems,
     };
   });
-  const { nodesWithoutLbd, unknownNodes } = otherNodesOf(sources, members);
+  const { nodesWithoutLbd, unknownNodes } = otherNodesOf(
+    nodes ?? [],
+    members,
+    knowsAllHosts(status.election, status.host.uptimeMs),
+  );
   const sumOf = (list: keyof HostReport['omitted']) =>
     reports.reduce((sum, { omitted }) => sum + omitted[list], 0);
   yield;
@@ -136,28 +141,6 @@ function membersOf({ status, configDigest }: ClusterSources): readonly Member[] 
     const mayBeAlive = isIsolated || member.silence === REFUSED || member.silence === REFUSES_KEY;
     return isDown && mayBeAlive ? { ...member, state: 'unknown' } : member;
   });
-}
-
-/** Divides the Nodes without a running or dead member. The Node of a member that has left certainly runs no lbd. */
-function otherNodesOf({ status, nodes }: ClusterSources, members: readonly Member[]) {
-  const known = new Set(members.map(({ node }) => node));
-  const claimed = new Set(members.flatMap(({ node, state }) => (state === 'left' ? [] : node)));
-  const others = [...(nodes ?? [])].filter((node) => !claimed.has(node)).sort();
-  const knowsAll = knowsAllHosts(status);
-  return {
-    nodesWithoutLbd: others.filter((node) => knowsAll || known.has(node)),
-    unknownNodes: others.filter((node) => !knowsAll && !known.has(node)),
-  };
-}
-
-/** Whether gossip would have found an lbd on any Node. Not so while this host is isolated, or another host has a different key. */
-function knowsAllHosts({ election, host }: StatusDocument): boolean {
-  if (election === undefined || host.uptimeMs < DISCOVERY_MS) return false;
-  const { segments, refusedBy = [], refusedLately = [] } = election;
-  const hasUnknownHost = [...refusedBy, ...refusedLately].some(
-    ({ why, member }) => why in REJECTION_TEXTS && member === undefined,
-  );
-  return !hasUnknownHost && !segments.some(({ isolated }) => isolated);
 }
 
 /** Merges equal rejections, because all hosts usually reject a ConfigMap for the same reasons. */

@@ -226,6 +226,15 @@ test('diagnoseHost() names a NIC that is down or without an address, and nothing
     'ERROR Host eth0 is down: this host cannot serve VIPs in 10.0.0.0/24; edge-3 owns its VIPs [nic-down]\n ip link set eth0 up',
   );
   assert.equal(down.isolationCause, 'eth0 is down');
+  const bridge = { ...nic(['10.244.0.0/24']), name: 'cni0', ifIndex: 4 as IfIndex };
+  const node = observed(nic(['10.0.0.0/24'], false));
+  const withBridge = { ...node, host: { ...node.host, nics: [...node.host.nics, bridge] } };
+  const causeWith = (...effects: readonly Problem[]) =>
+    diagnoseHost(config(POOL), withBridge, [], undefined, { ...status, problems: [isDown, ...effects] })
+      .isolationCause;
+  const dead = problem('member-dead', { variant: 'dead', host: 'edge-3' });
+  assert.equal(causeWith(dead), undefined);
+  assert.equal(causeWith({ ...dead, causedBy: 'nic-down' }), 'eth0 is down');
   const used = observed(nic(['10.9.0.0/24']));
   const leftOut = { ...nic(['10.0.0.0/24'], false), name: 'eth1', ifIndex: 3 as IfIndex };
   const both = { ...used, host: { ...used.host, nics: [...used.host.nics, leftOut] } };

@@ -1,12 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { problem } from '../../../../../src/daemon/messages/problems/problem.ts';
-import {
-  clusterStateOf,
-  DISCOVERY_MS,
-  fingerprintOf,
-} from '../../../../../src/daemon/status/cluster/cluster-state.ts';
+import { clusterStateOf, fingerprintOf } from '../../../../../src/daemon/status/cluster/cluster-state.ts';
 import { type HostReport, hostReportOf } from '../../../../../src/daemon/status/cluster/host-report.ts';
+import { DISCOVERY_MS } from '../../../../../src/daemon/status/nodes-without-lbd.ts';
 import type { StatusDocument } from '../../../../../src/daemon/types.ts';
 import type { AddressStatus } from '../../../../../src/iface/types.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';

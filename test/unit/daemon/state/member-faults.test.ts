@@ -1,0 +1,52 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { OUTAGE_AFTER_MS } from '../../../../src/daemon/state/forwarding-test/proxy-outage.ts';
+import { MemberFaults } from '../../../../src/daemon/state/member-faults.ts';
+import type { Facts } from '../../../../src/election/facts/facts.ts';
+import { instant } from '../../../../src/lib/time.ts';
+import { buildElection, type MemberFields } from '../../builders/election.ts';
+
+/** Gossips h2 with these fields at `ms`, and returns what is wrong with it then. */
+function faultOf(fields: Omit<MemberFields, 'name'>, faults = new MemberFaults(), ms = 0) {
+  const { peers } = buildElection({ members: [{ name: 'h2', ...fields }] });
+  faults.update(peers.running, instant(ms));
+  return faults.of(peers.get('h2') ?? assert.fail(), instant(ms));
+}
+
+test('a member that fails the forwarding test has a fault, with the reason for each IP family', () => {
+  assert.deepEqual(
+    faultOf({ meta: { facts: { forwardingV4: 'no-pods', forwardingV6: 'no-ip-forwarding' } } }),
+    {
+      forwardingFault:
+        'it cannot reach pods on other nodes over IPv4, and its sysctls turn IPv6 forwarding off',
+    },
+  );
+});
+
+test('a single failed round, a blocked test and a fault that is over are no fault', () => {
+  const cases: readonly Facts[] = [
+    { forwardingV4: 'proven', lastTestV4: 'no-pods' },
+    { lastTestV4: 'blocked' },
+    { forwardingV4: 'had-no-pods' },
+    { isNonNode: true },
+  ];
+  for (const facts of cases) assert.deepEqual(faultOf({ meta: { facts } }), {});
+});
+
+test('a member that boots, shuts down or is gone has no fault', () => {
+  const facts: Facts = { forwardingV4: 'no-proxy' };
+  assert.deepEqual(faultOf({ meta: { facts, isBooting: true } }), {});
+  assert.deepEqual(faultOf({ meta: { facts: { ...facts, isExiting: true } } }), {});
+  for (const state of ['dead', 'left'] as const) assert.deepEqual(faultOf({ state, meta: { facts } }), {});
+});
+
+test('a kube-proxy counts as down only after longer than a restart takes, and each restart has its own time', () => {
+  const faults = new MemberFaults();
+  const isDownAt = (ms: number, kubeProxy: Facts['kubeProxy']) =>
+    faultOf({ meta: { facts: { kubeProxy } } }, faults, ms).isKubeProxyDown === true;
+  assert.equal(isDownAt(0, 'down'), false);
+  assert.equal(isDownAt(OUTAGE_AFTER_MS - 1, 'down'), false);
+  assert.equal(isDownAt(OUTAGE_AFTER_MS, 'down'), true);
+  assert.equal(isDownAt(OUTAGE_AFTER_MS + 1, 'healthy'), false);
+  assert.equal(isDownAt(OUTAGE_AFTER_MS + 2, 'down'), false);
+});
