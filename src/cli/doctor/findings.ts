@@ -110,12 +110,14 @@ export function renderDiagnoses(diagnoses: readonly Diagnosis[], paint: Paint): 
       return [`${paint('dim', SKIPPED)}${COLUMN_GAP}${printable(`${names}: ${each.cause}`)}`];
     }
     const shown = each.findings.length > 0 ? each.findings : [finding('note', each.summary)];
-    const findingLines = shown.flatMap(({ severity, text, code, lines: toPaste = [], advice = [], remedy }) => {
-      const [label, style] = LABELS[severity];
-      const below = [...toPaste, ...advice, ...(remedy === undefined ? [] : [remedy])];
-      const first = line(label, style, headingOf(each), code === undefined ? text : `${text} [${code}]`);
-      return [first, ...below.map((row) => `${indent}${printable(row)}`)];
-    });
+    const findingLines = shown.flatMap(
+      ({ severity, text, code, lines: toPaste = [], advice = [], remedy }) => {
+        const [label, style] = LABELS[severity];
+        const below = [...toPaste, ...advice, ...(remedy === undefined ? [] : [remedy])];
+        const first = line(label, style, headingOf(each), code === undefined ? text : `${text} [${code}]`);
+        return [first, ...below.map((row) => `${indent}${printable(row)}`)];
+      },
+    );
     return [...findingLines, ...(each.rows ?? []).map((row) => `${indent}  ${printable(row)}`)];
   });
   return `${lines.join('\n')}\n`;
