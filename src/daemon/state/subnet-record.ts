@@ -74,6 +74,11 @@ export class SubnetRecord {
     this.#fileText = serialize(state, this.#times.writer(now));
     this.#stateFile.changed();
   }
+
+  /** Finishes any pending write. */
+  close(): Promise<void> {
+    return this.#stateFile.close();
+  }
 }
 
 function serialize(

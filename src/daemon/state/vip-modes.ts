@@ -246,10 +246,11 @@ export class VipModes {
     }));
   }
 
-  close(): void {
+  async close(): Promise<void> {
     this.#changePoll.stop();
     // The forwarding test has some state that it saves only now. A process that failed to start has nothing new.
     if (this.#whyModeUnknown !== undefined) this.#save(bootTimeMs());
+    await this.#subnetFile.close();
   }
 
   /** Names of the NICs that need strict ARP. Includes NICs that needed it earlier and have no IPv4 address yet. */

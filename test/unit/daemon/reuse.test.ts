@@ -22,7 +22,7 @@ import { HostHistory, ReconcilingHost } from './support/reconciling-host.ts';
 
 test('after any changes, the plan equals that of a full recomputation', async (t) => {
   const property = fc.asyncProperty(anyHistory, async ({ start, changes }) => {
-    using pair = new Pair(t);
+    await using pair = new Pair(t);
     for (const change of start) pair.change(change);
     await pair.settle();
     for (const [step, change] of changes.entries()) {
@@ -38,7 +38,7 @@ test('after any changes, the plan equals that of a full recomputation', async (t
 test('after any changes, a new allocator finds no condition to correct', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const property = fc.asyncProperty(anyHistory, async ({ start, changes }) => {
-    using pair = new Pair(t);
+    await using pair = new Pair(t);
     for (const change of start) pair.change(change);
     await pair.settleConditions();
     for (const change of changes) {
@@ -86,7 +86,7 @@ test('after any changes, test targets, endpoint counts and protected addresses e
 
 test('a change of one Service or its endpoints places only that Service again', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
-  using pair = new Pair(t, 100);
+  await using pair = new Pair(t, 100);
   const examinedAfter = async (change: Change) => {
     await pair.settleConditions();
     // Begin just after a comparison of all conditions, so that the periodic one does not interfere.
@@ -120,7 +120,7 @@ test('a change of one Service or its endpoints places only that Service again', 
 const NO_RANGES = [] as const;
 
 /** One host that keeps running, beside one that gets a new reconciler for each reconciliation. */
-class Pair implements Disposable {
+class Pair implements AsyncDisposable {
   readonly host: ReconcilingHost;
   /** For which Services the running host has computed what. */
   readonly examined = new Set<string>();
@@ -239,9 +239,9 @@ class Pair implements Disposable {
     return isComparable ? writes : [];
   }
 
-  [Symbol.dispose](): void {
+  async [Symbol.asyncDispose](): Promise<void> {
     this.host[Symbol.dispose]();
-    for (const { vipModes } of this.#histories) vipModes.close();
+    for (const { vipModes } of this.#histories) await vipModes.close();
     rmSync(this.#directory, { recursive: true, force: true });
   }
 

@@ -116,8 +116,8 @@ function setUp(
     mayRemoveUnplanned: () => false,
     ...(bypass === undefined ? {} : { bypass }),
   });
-  t.after(() => {
-    vipModes.close();
+  t.after(async () => {
+    await vipModes.close();
     service.close();
     rmSync(directory, { recursive: true, force: true });
   });
@@ -157,6 +157,14 @@ test('a VIP in a subnet from before a restart stays layer 2 for an hour, and the
   clock.advance(101);
   await waitFor(() => counts.changes > 0, { describe: 'the news that the hour is over' });
   assert.ok(!isLocal());
+});
+
+test('the record is complete when close() resolves, because lbd may then exit', async (t) => {
+  const { places, isLocal, file } = setUp(t);
+  assert.ok(!isLocal());
+  places.strictArpNicNames();
+  await places.close();
+  assert.deepEqual(JSON.parse(readFileSync(file, 'utf8')).nics, ['eth0']);
 });
 
 test("this run's subnets and NICs are recorded for the next run", async (t) => {
