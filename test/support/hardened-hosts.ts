@@ -201,8 +201,12 @@ export function describeHardenedHosts(name: keyof typeof FIREWALLS): void {
         await untilSpread(ip);
         const owner = await cluster.ownerOf(ip);
         await waitFor(
-          async () =>
-            (await explain(owner, ip)).sharing?.measured?.hosts.filter(({ share }) => share > 0).length === 3,
+          async () => {
+            // Connections go uncounted while lbd replaces the table, as it still may for another VIP. So the client keeps connecting.
+            await answering(ip);
+            const hosts = (await explain(owner, ip)).sharing?.measured?.hosts ?? [];
+            return hosts.filter(({ share }) => share > 0).length === 3;
+          },
           { describe: `measured shares of ${ip}`, everyMs: TABLE_POLL_MS },
         );
         const lbd = cluster.lbd(owner);
