@@ -14,9 +14,12 @@ async function cutKubeProxyOff(node: Node): Promise<void> {
   const sockets = await node.type('ss -Htnp state established dport = :6443 | grep kube-proxy');
   const ports = [...sockets.matchAll(/:(\d+) +\S+:6443/g)].map(([, port]) => port);
   const rules = `table inet cut {
+    chain input {
+      type filter hook input priority 0
+      tcp sport 6443 tcp dport { ${ports} } drop
+    }
     chain output {
       type filter hook output priority 0
-      tcp dport 6443 tcp sport { ${ports} } drop
       tcp dport 6443 tcp flags syn meta skuid != lbd drop
     }
   }`;
@@ -46,12 +49,13 @@ describe('the Service probe', { skip: SKIP }, () => {
       `get service web -o 'jsonpath={.status.conditions[?(@.type=="lbd.io/Announced")].reason}'`,
     );
 
-  test('after a rolling update, all probes are answered through each node', async () => {
+  test('after a rolling update, all probes are answered through each eligible node', async () => {
     await replacePods();
     await allPodsAnswer(cluster, vip);
     for (const node of cluster.nodes) {
       const text = await node.type('lbctl doctor default/web');
-      assert.equal(text.match(/ 32 of 32 /g)?.length, cluster.nodes.length, text);
+      // kubeadm gives the control plane node the exclusion label, so it is not eligible.
+      assert.equal(text.match(/ 32 of 32 /g)?.length, cluster.nodes.length - 1, text);
     }
     assert.deepEqual(await warnings(), []);
   });
