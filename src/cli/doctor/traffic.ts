@@ -55,10 +55,12 @@ export async function probeThroughHosts(socket: string, { ip, services }: Tested
 }
 
 export function testPorts(
-  { ip: vip, services }: TestedVip,
+  tested: TestedVip,
   probed: ProbeDocument | string,
   connect = tryConnect,
 ): Promise<readonly PortTest[]> {
+  const { ip: vip, services } = tested;
+  const isOwn = ({ host }: HostProbeResult) => typeof probed === 'object' && host === probed.host;
   const ports = services.flatMap(({ name, traffic }) =>
     (traffic?.ports ?? []).flatMap(({ protocol, port }) =>
       protocol === 'TCP' ? { service: name, port, targets: traffic?.pods } : [],
@@ -66,8 +68,9 @@ export function testPorts(
   );
   const tests = ports.slice(0, MAX_PORTS_TESTED).map(async ({ service, port, targets }) => {
     const probes = resultOf(probed, service, port);
-    const own = probedHosts(probes).find(({ host }) => typeof probed === 'object' && host === probed.host);
-    const isServed = probes.hosts.some(({ answered }) => answered > 0) && own?.answered !== 0;
+    const own = probedHosts(probes).find(isOwn);
+    const isInDoubt = own?.answered === 0 || untestedReceivers(tested, probes).some(isOwn);
+    const isServed = probes.hosts.some(({ answered }) => answered > 0) && !isInDoubt;
     const test = { service, port, probes, own, failure: isServed ? undefined : await connect(vip, port) };
     if (targets === undefined || (test.failure === undefined && !hasLosses(probes))) return test;
     const pods = targets
@@ -82,6 +85,11 @@ function resultOf(probed: ProbeDocument | string, service: string, port: number)
   if (typeof probed === 'string') return { service, port, hosts: [], skipped: probed };
   const found = probed.ports.find((each) => each.service === service && each.port === port);
   return found ?? { service, port, hosts: [], skipped: 'the VIP has too many ports' };
+}
+
+/** The hosts that get the VIP's traffic, but got no probes. Answers through other hosts say nothing about them. */
+function untestedReceivers(vip: TestedVip, { hosts }: PortProbeResult): readonly HostProbeResult[] {
+  return hosts.filter((host) => host.sent === 0 && getsTraffic(vip, host));
 }
 
 function hasLosses(probes: PortProbeResult): boolean {
@@ -99,9 +107,13 @@ export function diagnoseTraffic(vip: TestedVip, tests: readonly PortTest[]) {
   return { title, summary: summaryOf(vip, tests), findings: mostUrgentFirst(findings), rows, probes };
 }
 
-function summaryOf({ ip, proxy }: TestedVip, tests: readonly PortTest[]): string {
+function summaryOf(vip: TestedVip, tests: readonly PortTest[]): string {
+  const { ip, proxy } = vip;
   const ports = `${plural(tests.length, 'TCP port')} of ${ip} ${tests.length === 1 ? 'accepts' : 'accept'} connections`;
-  if (tests.every(({ probes }) => probedHosts(probes).length > 0)) return ports;
+  if (tests.every(({ probes }) => probedHosts(probes).length > 0)) {
+    const untested = namesOf(tests.flatMap(({ probes }) => untestedReceivers(vip, probes)));
+    return untested === '' ? ports : `${ports}; not tested through ${untested}, where clients arrive`;
+  }
   // Say which components the connection test covered. An eBPF proxy translates in connect(2), so its NIC programs and SNAT are untested.
   const testedScope =
     proxy === undefined
@@ -145,7 +157,7 @@ function getsTraffic({ local, sharing }: TestedVip, { host, isOwner }: HostProbe
 }
 
 function namesOf(hosts: readonly HostProbeResult[]): string {
-  return hosts.map(({ host }) => host).join(', ');
+  return [...new Set(hosts.map(({ host }) => host))].join(', ');
 }
 
 /** Why this host's failed connection says nothing about those of clients. Undefined if probes or the pods confirm the failure. */

@@ -103,6 +103,24 @@ const CASES: readonly (readonly [string, Situation, string, RegExp])[] = [
     'error',
     /h3/,
   ],
+  [
+    'this host gets traffic but no probes, and cannot connect',
+    { answers: [32, 'no kube-proxy'], failing: [VIP], vip: { sharing: shares(0.5, 0.5) } },
+    'error',
+    /check kube-proxy/,
+  ],
+  [
+    'this host gets neither traffic nor probes',
+    { answers: [32, 'it is not a node'], failing: [VIP], isNonNode: true },
+    'ok',
+    /accepts connections\n/,
+  ],
+  [
+    'only the standbys get probes',
+    { answers: ['no kube-proxy', 32, 32] },
+    'ok',
+    /accepts connections; not tested through h1, where clients arrive/,
+  ],
   ['one probe is lost', { answers: [31, 32, 32] }, 'ok', /accepts connections/],
   [
     'a pod is dead',
