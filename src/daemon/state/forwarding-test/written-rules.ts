@@ -20,6 +20,8 @@ export class WrittenRules {
   readonly #savedDigest: number | undefined;
   /** Set once kube-proxy's metrics have been read in this outage. */
   #lastSyncS: number | undefined;
+  /** kube-proxy has written these rules in this outage, and has queued no change since. */
+  #keepsUp = false;
   /** The recent versions of the endpoints, oldest first. */
   #history: readonly Version[] = [];
   readonly #vipsWithoutEndpoints = new LastResult<readonly Ip[]>();
@@ -47,13 +49,16 @@ export class WrittenRules {
     this.endpoints = endpoints ?? this.endpoints;
     this.isStale = false;
     this.#lastSyncS = undefined;
+    this.#keepsUp = false;
   }
 
   /** Follows a kube-proxy that runs during its outage. It may fail in the other IP family only, and go on writing this one. */
   recordSync(sync: ProxySync, isUnhealthy: boolean, endpoints: ProxiedEndpoints, now: Instant): void {
     const before = this.#lastSyncS;
     this.#lastSyncS = sync.atS;
-    const hasWritten = before === undefined ? !sync.isBehind : sync.atS > before;
+    // lbd may list a change only after it has seen kube-proxy's write, and no further write follows then.
+    this.#keepsUp = sync.atS > (before ?? sync.atS) || (this.#keepsUp && !sync.isBehind);
+    const hasWritten = before === undefined ? !sync.isBehind : this.#keepsUp;
     if (hasWritten) this.endpoints = endpoints;
     else if (before === undefined && isUnhealthy) this.#rewindTo(after(now, -sync.ageMs));
   }

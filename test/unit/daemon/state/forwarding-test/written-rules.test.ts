@@ -46,6 +46,16 @@ class Host {
   #endpoints = endpointsOf(this.#pods);
   #outage = this.#start(undefined);
 
+  /** lbd lists the change only after it has read from the metrics that kube-proxy wrote it. */
+  async changeUnseen(change: () => void): Promise<void> {
+    const before = this.#endpoints;
+    change();
+    const changed = this.#endpoints;
+    this.#endpoints = before;
+    await this.run(2);
+    this.#endpoints = changed;
+  }
+
   replacePods(families: readonly Family[] = BOTH_FAMILIES): void {
     const number = ++this.#podCount;
     if (families.includes('v4')) this.#pods['web-4'] = [`10.244.0.${number}`];
@@ -178,6 +188,18 @@ describe('a kube-proxy that cannot write', () => {
         assert.deepEqual(await host.run(10), [family]);
       }
     });
+
+  test('IPv6 has current IPv4 rules if it writes a change before lbd lists it', async () => {
+    const host = await atRest();
+    host.breakWrites(['v6']);
+    host.change(['v6']);
+    await host.run(SETTLED_S);
+    await host.changeUnseen(() => host.replacePods(['v4']));
+    assert.deepEqual(await host.run(10), []);
+    host.breakWrites(['v4']);
+    host.replacePods(['v4']);
+    assert.deepEqual(await host.run(10), ['v4']);
+  });
 
   test('has outdated rules if the change was followed by many harmless ones', async () => {
     const host = await atRest();
