@@ -32,6 +32,12 @@ export class CliCommand extends Command {
     return this.option('--json', 'print JSON', false).addOption(output);
   }
 
+  /** Adds an option whose value is a comma-separated list. Repeating the option extends the list. */
+  withList(flags: string, description: string): this {
+    const extend = (text: string, earlier?: string) => (earlier === undefined ? text : `${earlier},${text}`);
+    return this.option(flags, `${description}; for several, use commas or repeat the option`, extend);
+  }
+
   withNamespace(description: string): this {
     return this.option('-n, --namespace <namespace>', description, parseNamespace);
   }

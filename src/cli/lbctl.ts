@@ -86,7 +86,7 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
     )
     .option(...ADMIN_KUBECONFIG_OPTION)
     .option('--server <url>', 'the API server URL, as all hosts reach it')
-    .option('--addresses <ranges>', 'the VIP range for Services, such as 10.0.0.200-10.0.0.220')
+    .withList('--addresses <ranges>', 'the VIP ranges for Services, such as 10.0.0.200-10.0.0.220')
     .addOption(
       new Option('--import <project>', 'the load balancer in this cluster to import and replace').choices([
         ...COMPAT_PROJECTS,
