@@ -43,6 +43,12 @@ export class CliCommand extends Command {
   }
 }
 
+/** Parses an option that could be mistaken for a list. Refuses a second value, which would silently replace the first. */
+export function parseOnce(text: string, earlier: string | undefined): string {
+  if (earlier === undefined || earlier === text) return text;
+  throw new InvalidArgumentError('The option takes only one value, and was already given.');
+}
+
 function parseFormat(text: string): string {
   if (stripEqualsSign(text) === 'json') return 'json';
   throw new InvalidArgumentError('The only output format is json. Omit the option for text.');

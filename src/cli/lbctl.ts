@@ -7,7 +7,7 @@ import {
   DEFAULT_SOCKET,
 } from '../config/defaults.ts';
 import { COMPAT_PROJECTS } from '../lib/compat.ts';
-import type { CliCommand } from './cli-command.ts';
+import { type CliCommand, parseOnce } from './cli-command.ts';
 import { type CliIo, UsageError } from './cli-io.ts';
 import type { EventsOptions } from './commands/events.ts';
 import type { KubeconfigOptions } from './commands/kubeconfig.ts';
@@ -147,7 +147,7 @@ function addKubeconfigCommand(program: CliCommand, io: CliIo): void {
     )
     .example('lbctl kubeconfig --server https://10.0.0.11:6443')
     .option('--server <url>', 'the API server URL for lbd; default: the one in the admin kubeconfig')
-    .option('--ca <file>', "the API server's CA in PEM; default: the one in the admin kubeconfig")
+    .option('--ca <file>', "the API server's CA in PEM; default: the one in the admin kubeconfig", parseOnce)
     .option(...ADMIN_KUBECONFIG_OPTION)
     .option('--admin-context <name>', 'the context of the admin kubeconfig; default: the current one')
     .option('--lease-namespace <name>', 'the value of kubernetes.lease_namespace', 'kube-system')
@@ -351,7 +351,7 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
       async (input: string | undefined, { json, config, namespace }: ListOptions & { config: string }) => {
         if (input === undefined && namespace !== undefined)
           throw new UsageError('--namespace needs the name of a Service');
-        const subject = input && (await import('./commands/namespace.ts')).qualifyService(namespace, input);
+        const subject = input && (await import('./commands/subject.ts')).parseSubject(namespace, input);
         const { doctor, traceVip } = await import('./doctor/doctor.ts');
         exitWith(
           subject === undefined
@@ -369,7 +369,7 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
     .withNamespace(NAMESPACE_HELP)
     .withJson()
     .action(async (input: string, options: ListOptions & { from?: string }) => {
-      const subject = (await import('./commands/namespace.ts')).qualifyService(options.namespace, input);
+      const subject = (await import('./commands/subject.ts')).parseSubject(options.namespace, input);
       await (await import('./commands/ownership.ts')).showExplanation(socket(), subject, options, io);
     });
   program
@@ -452,7 +452,11 @@ function addAllocationCommands(program: CliCommand, io: CliIo, socket: () => str
     )
     .example('lbctl reassign web -n shop --dry-run', 'lbctl reassign --pool old --keep-old')
     .argument('[service...]', 'Services as name or namespace/name; or use --pool or --poolless')
-    .addOption(new Option('--pool <name>', 'replace all VIPs from this pool').conflicts('namespace'))
+    .addOption(
+      new Option('--pool <name>', 'replace all VIPs from this pool')
+        .argParser(parseOnce)
+        .conflicts('namespace'),
+    )
     .addOption(
       new Option('--poolless', 'replace all VIPs that are no longer in a pool').conflicts('namespace'),
     )
@@ -512,7 +516,11 @@ function addKeyCommands(program: CliCommand, io: CliIo): void {
     .about('step 1: add a key, for decryption only')
     .example('lbctl keys add')
     .argument(...file)
-    .option('--from <file>', 'read the key from this file, or - for standard input; default: generate one')
+    .option(
+      '--from <file>',
+      'read the key from this file, or - for standard input; default: generate one',
+      parseOnce,
+    )
     .action(async (path: string, { from }: { from?: string }) =>
       (await import('./commands/keys.ts')).addKeys(path, from, io),
     );

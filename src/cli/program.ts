@@ -2,7 +2,7 @@ import { type Command, CommanderError, Help, type Option } from 'commander';
 import { DEFAULT_CONFIG_FILE } from '../config/defaults.ts';
 import { closestMatch } from '../lib/text/suggest.ts';
 import { VERSION } from '../lib/version.ts';
-import { CliCommand } from './cli-command.ts';
+import { CliCommand, parseOnce } from './cli-command.ts';
 import { type CliIo, EXIT_OK, EXIT_USAGE, reportFailure, UsageError } from './cli-io.ts';
 import { printable } from './render/text.ts';
 
@@ -105,6 +105,7 @@ class ExitStatus extends Error {
 export const FILE_OPTION = [
   '-f, --file <file>',
   'check this ConfigMap manifest, or just its lbd.toml, before you apply it; - for standard input',
+  parseOnce,
 ] as const;
 
 export function addCheckCommand(program: CliCommand, io: CliIo): void {

@@ -11,7 +11,8 @@ import { asStatusDocument, fetchEvents, fetchStatus } from '../control-client.ts
 import { journalEvents, wordsOf } from '../journal-events.ts';
 import { EventLines, type ShownEvent } from '../render/render-events.ts';
 import { formatClock, formatDay, jsonText, printable } from '../render/text.ts';
-import { filterEvents, qualifyService } from './namespace.ts';
+import { filterEvents } from './namespace.ts';
+import { parseSubject } from './subject.ts';
 
 export type EventsOptions = {
   readonly json: boolean;
@@ -42,7 +43,7 @@ export async function showEvents(
   signal?: AbortSignal,
 ): Promise<void> {
   const scope: EventFilter =
-    input === undefined ? { namespace } : { subject: qualifyService(namespace, input) };
+    input === undefined ? { namespace } : { subject: parseSubject(namespace, input) };
   const sinceMs = since === undefined ? undefined : Date.now() - durationMs(since);
   const {
     events: allEvents,

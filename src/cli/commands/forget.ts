@@ -3,9 +3,11 @@ import { parseIp } from '../../lib/ip.ts';
 import type { CliIo } from '../cli-io.ts';
 import { requestForget } from '../control-client.ts';
 import { jsonText, printable } from '../render/text.ts';
+import { withBareIp } from './subject.ts';
 
-/** Implements `lbctl forget`. `subject` is the name or an IP of a removed host. */
-export async function forgetHost(socket: string, subject: string, json: boolean, io: CliIo): Promise<void> {
+/** Implements `lbctl forget`. `argument` is the name or an IP of a removed host. */
+export async function forgetHost(socket: string, argument: string, json: boolean, io: CliIo): Promise<void> {
+  const subject = withBareIp(argument);
   const status = await requestForget(
     socket,
     parseIp(subject) === undefined ? { host: subject } : { address: subject },

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { lbctlProgram } from '../../../src/cli/lbctl.ts';
+import { lbctl, lbctlProgram } from '../../../src/cli/lbctl.ts';
 import { parseAddresses } from '../../../src/cli/setup/addresses.ts';
 import { testIo } from './support/test-io.ts';
 
@@ -13,3 +13,17 @@ test('lbctl setup keeps the ranges of every --addresses', () => {
     value: ['192.0.2.10-192.0.2.15', '192.0.2.32/28', '2001:db8::/120'],
   });
 });
+
+for (const [command, option] of [
+  ['reassign', '--pool'],
+  ['check --offline /nonexistent/lbd.toml', '--file'],
+  ['config check /nonexistent/lbd.toml', '--file'],
+  ['keys add /nonexistent/gossip.keys', '--from'],
+  ['kubeconfig --admin-kubeconfig /nonexistent/admin.conf', '--ca'],
+] as const) {
+  test(`lbctl ${command} refuses a second value for ${option}`, async () => {
+    const io = testIo({ env: { LBD_SOCKET: '/nonexistent/lbd.sock' } });
+    assert.equal(await lbctl([...command.split(' '), option, 'one', option, 'two'], io), 2);
+    assert.match(io.stderr(), new RegExp(`${option} .* takes only one value`));
+  });
+}
