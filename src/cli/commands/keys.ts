@@ -4,13 +4,13 @@
  */
 
 import { existsSync, statSync } from 'node:fs';
-import { readFile } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import {
   type GossipKey,
   keyFileText,
   keyText,
   loadKeys,
+  MAX_KEY_FILE_BYTES,
   newKey,
   parseKeys,
   readKeyFile,
@@ -20,7 +20,7 @@ import { plainPaint, renderTable } from '../../lib/text/table.ts';
 import { makeDirectory } from '../../sys/files/directory.ts';
 import { replaceFile } from '../../sys/files/replace-file.ts';
 import type { CliIo } from '../cli-io.ts';
-import { readInput } from '../read-input.ts';
+import { inputName, readInput } from '../read-input.ts';
 import { printable } from '../render/text.ts';
 import { writeSecret } from './write-secret.ts';
 
@@ -86,8 +86,7 @@ export async function removeKey(file: string, id: string, io: CliIo): Promise<vo
 }
 
 async function keysFrom(from: string): Promise<readonly GossipKey[]> {
-  const text = from === '-' ? keyFileText(await readInput(from, Infinity)) : await readKeysFrom(from);
-  const parsed = parseKeys(text);
+  const parsed = parseKeys(await readKeysFrom(from));
   if (!parsed.ok) throw new LbdError('gossip.bad-keys', `${from}: ${parsed.error}`);
   return parsed.value;
 }
@@ -106,11 +105,13 @@ function rejectKeyAsPath(file: string): void {
 
 async function readKeysFrom(file: string): Promise<string> {
   rejectKeyAsPath(file);
-  try {
-    return keyFileText(await readFile(file));
-  } catch (error) {
-    throw new LbdError('cli.read-failed', `${file}: expected a file of keys, got ${errorText(error)}`);
-  }
+  const readError = (message: string) => new LbdError('cli.read-failed', `${inputName(file)}: ${message}`);
+  const bytes = await readInput(file, MAX_KEY_FILE_BYTES).catch((error: unknown) => {
+    throw readError(`expected a file of keys, got ${errorText(error)}`);
+  });
+  if (bytes.length > MAX_KEY_FILE_BYTES)
+    throw readError(`expected a file of keys with at most ${MAX_KEY_FILE_BYTES} bytes, got more`);
+  return keyFileText(bytes);
 }
 
 /** Returns the key file's lines, including comments, and the index of the line with this key ID. */

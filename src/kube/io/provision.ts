@@ -1,9 +1,9 @@
 /** Creates lbd's ServiceAccount, roles, bindings and kubeconfig. Uses server-side apply, so a second run changes only the token. */
 
-import { readFileSync } from 'node:fs';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { isLoopback } from '../../lib/ip.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';
+import { readAtMost } from '../../sys/files/read-at-most.ts';
 import {
   type AccountToken,
   grantedToken,
@@ -119,13 +119,17 @@ function clusterOf(
   return { server, caData: file === undefined ? data : Buffer.from(readCa(file)).toString('base64') };
 }
 
+const MAX_CA_BYTES = 4 << 20;
+
+/** `file` may be a pipe, such as `/dev/stdin`. */
 function readCa(file: string): string {
-  let text: string;
+  let text: string | undefined;
   try {
-    text = readFileSync(file, 'utf8');
+    text = readAtMost(file, MAX_CA_BYTES)?.toString('utf8');
   } catch (error) {
     throw failure(`cannot read the CA: ${errorText(error)}`);
   }
+  if (text === undefined) throw failure(`expected at most ${MAX_CA_BYTES} bytes in ${file}, got more`);
   if (!text.includes('-----BEGIN CERTIFICATE-----')) {
     throw failure(`expected certificates in PEM in ${file}, got none`);
   }

@@ -145,6 +145,7 @@ test('lbctl kubeconfig reports what prevents it from working', async () => {
       /^lbctl: expected https:\/\/HOST:PORT as the server, got "http:\/\/a:1"\n$/,
     ],
     [[...base, '--ca', '/nowhere'], /^lbctl: cannot read the CA: ENOENT/],
+    [[...base, '--ca', '/dev/zero'], /^lbctl: expected at most 4194304 bytes in \/dev\/zero, got more\n$/],
     [[...base, '--ca', empty], /^lbctl: expected certificates in PEM in .*\/empty, got none\n$/],
     [[...base, '--token-lifetime', '0d'], /^lbctl: --token-lifetime: expected at least 10m, got "0d"\n$/],
     [[...base, '--token-lifetime', '5m'], /^lbctl: --token-lifetime: expected at least 10m, got "5m"\n$/],
