@@ -1,11 +1,16 @@
 import { isatty } from 'node:tty';
 import { errorText, LbdError } from '../lib/errors.ts';
+import { printableWithColours } from '../lib/text/table.ts';
+import { writeStderr, writeStdout } from '../sys/standard-streams.ts';
 import { printable } from './render/text.ts';
 
 /** The output streams, environment and terminal that a CLI command uses. Tests pass a fake. */
 export type CliIo = {
+  /** `out` and `err` escape control characters, but keep line breaks. Pass a value that must stay on its line through `printable()`. */
   readonly out: (text: string) => void;
   readonly err: (text: string) => void;
+  /** Writes a frame of `Screen` to standard output, with its cursor movements. Absent if `out` does not escape them. */
+  readonly drawFrame?: (frame: string) => void;
   readonly env: Readonly<Record<string, string | undefined>>;
   readonly colour: boolean;
   /** Returns the current terminal size, or undefined if standard output is not a terminal. */
@@ -48,7 +53,7 @@ export function processIo(name: string): CliIo {
   };
   process.stdout.on('error', (error) => {
     exitOnClosedPipe(error);
-    process.stderr.write(`${name}: cannot write to standard output: ${error.message}\n`);
+    writeStderr(`${name}: cannot write to standard output: ${error.message}\n`);
     process.exit(EXIT_FAILURE);
   });
   // Ignore errors on stderr, except a closed pipe: the daemon must keep running when it cannot write its log, as on a full disk.
@@ -56,12 +61,15 @@ export function processIo(name: string): CliIo {
   const onWriteDone = (error: Error | null | undefined): void => {
     if (error) process.once('exit', () => (process.exitCode ||= EXIT_FAILURE));
   };
+  // Any non-empty NO_COLOR disables colour (https://no-color.org).
+  const colour = process.stdout.isTTY === true && !process.env['NO_COLOR'] && process.env['TERM'] !== 'dumb';
+  const writeUnescaped = (text: string): void => void process.stdout.write(text);
   return {
-    out: (text) => void process.stdout.write(text),
-    err: (text) => void process.stderr.write(text, onWriteDone),
+    out: colour ? (text) => writeUnescaped(printableWithColours(text)) : writeStdout,
+    err: (text) => writeStderr(text, onWriteDone),
+    drawFrame: writeUnescaped,
     env: process.env,
-    // Any non-empty NO_COLOR disables colour (https://no-color.org).
-    colour: process.stdout.isTTY === true && !process.env['NO_COLOR'] && process.env['TERM'] !== 'dumb',
+    colour,
     terminal: () => terminalSize(process.stdout),
     exitWithReader: async () => {
       if (!process.stdout.isTTY) (await import('./closed-output.ts')).watchOutput(exitSilently);

@@ -1,3 +1,4 @@
+import { printable } from '../lib/text/printable.ts';
 import type { ConfigProblem } from './types.ts';
 
 /** The path of a value in the TOML document, such as `['pool', 0, 'addresses', 1]`. */
@@ -20,7 +21,7 @@ export function formatProblem(problem: ConfigProblem): string {
   const column = problem.column === undefined ? '' : `:${problem.column}`;
   const location = problem.line === undefined ? problem.file : `${problem.file}:${problem.line}${column}`;
   const severity = problem.severity === 'warning' ? 'warning: ' : '';
-  return `${location}: ${severity}${problem.key === '' ? '' : `${problem.key}: `}${problem.message}`;
+  return `${printable(location)}: ${severity}${problem.key === '' ? '' : `${problem.key}: `}${problem.message}`;
 }
 
 /** Formats a path as `pool[0].addresses[1]`. Quotes keys that TOML would quote. */

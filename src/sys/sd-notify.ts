@@ -1,4 +1,5 @@
 import { LbdError } from '../lib/errors.ts';
+import { printable } from '../lib/text/printable.ts';
 import { AF_UNIX, SOCK_DGRAM } from './constants.ts';
 import { loadNative } from './native.ts';
 import { sockaddrUnix } from './sockets/sockaddr.ts';
@@ -29,7 +30,7 @@ export class ServiceNotifier {
 
   /** Sets the line that `systemctl status` shows. */
   status(text: string): void {
-    this.#notify(`STATUS=${text.replaceAll('\n', ' ')}`);
+    this.#notify(`STATUS=${printable(text)}`);
   }
 
   stopping(): void {

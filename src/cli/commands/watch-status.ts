@@ -127,7 +127,7 @@ function ttyView(io: CliIo, { all, verbose = false, intervalMs }: WatchOptions):
         ? errorFrame(poll, lastStatus, paint, viewport)
         : liveFrame(asStatusDocument(poll.status), changes, poll.atMs, paint, viewport(0));
     const footer = paint('dim', `${NO_MARK}${formatClock(poll.atMs)}, ${legend}`);
-    io.out(screen.draw([...lines.slice(0, height), footer], size));
+    (io.drawFrame ?? io.out)(screen.draw([...lines.slice(0, height), footer], size));
   };
 }
 

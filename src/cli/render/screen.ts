@@ -1,3 +1,4 @@
+import { printableWithColours } from '../../lib/text/table.ts';
 import type { TerminalSize } from '../cli-io.ts';
 
 /** Terminal control sequences: DEC's switch between truncating and wrapping long lines, and ECMA-48's erase functions. */
@@ -21,7 +22,7 @@ export class Screen {
     const shown = lines.slice(0, Math.max(1, size.rows - 1));
     this.#lastHeight = shown.length;
     this.#lastSize = size;
-    const text = shown.map((line) => `${CLEAR_LINE_END}${line}\n`).join('');
+    const text = shown.map((line) => `${CLEAR_LINE_END}${printableWithColours(line)}\n`).join('');
     return `${start}${DISABLE_WRAP}${text}${ENABLE_WRAP}${CLEAR_BELOW}`;
   }
 }

@@ -8,6 +8,7 @@ import { parseDuration } from '../../config/duration.ts';
 import { dropInDirectory, listConfig, loadConfig } from '../../config/io/load.ts';
 import type { ConfigListing } from '../../config/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
+import { printableLines } from '../../lib/text/printable.ts';
 import { SecretFilter } from '../../lib/text/secret-filter.ts';
 import type { CliIo } from '../cli-io.ts';
 import { formatVersion, ownVersion } from '../commands/version.ts';
@@ -97,14 +98,14 @@ export async function makeSupportBundle(
       unknownSecrets: unreadable,
     }),
   );
-  const archived = [{ name: 'manifest.txt', text: manifest }, ...files];
+  const archived = [{ name: 'manifest.txt', text: printableLines(manifest) }, ...files];
   const archive = tarOf(
     archived.map((file) => ({ name: `${name}/${file.name}`, content: Buffer.from(file.text) })),
     now,
   );
   const compressed = await promisify(gzip)(archive);
   ignoringSignals(() => writeNewFile(output, compressed));
-  io.out(`${output}: ${plural(archived.length, 'file')}, ${compressed.length} bytes\n`);
+  io.out(`${printable(output)}: ${plural(archived.length, 'file')}, ${compressed.length} bytes\n`);
   for (const line of missingFileLines(missing))
     io.out(`not included: ${printable(secretFilter.apply(line).text)}\n`);
   for (const secret of unreadable)
@@ -198,7 +199,8 @@ function redactFile(
   { file, origin, text: original, truncation }: CollectedFile,
   secretFilter: SecretFilter,
 ): { readonly name: string; readonly text: string; readonly entry: ManifestEntry } {
-  const { text, removed } = secretFilter.apply(original);
+  const { text: redacted, removed } = secretFilter.apply(original);
+  const text = printableLines(redacted);
   return {
     name: file,
     text,

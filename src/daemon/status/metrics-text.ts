@@ -1,5 +1,7 @@
 /** Formats metrics in the Prometheus text format 0.0.4. There is no registry: values are read at scrape time, so they match the status. */
 
+import { printableLines } from '../../lib/text/printable.ts';
+
 export type Metric = {
   readonly name: string;
   readonly help: string;
@@ -54,5 +56,7 @@ function labelText(labels: Sample['labels']): string {
 }
 
 function escapeText(text: string, special: RegExp): string {
-  return text.replace(special, (character) => (character === '\n' ? '\\n' : `\\${character}`));
+  return printableLines(text).replace(special, (character) =>
+    character === '\n' ? '\\n' : `\\${character}`,
+  );
 }

@@ -1,4 +1,4 @@
-import { PRINTABLE_ASCII, printable } from './printable.ts';
+import { PRINTABLE_ASCII, printable, printableLines } from './printable.ts';
 
 export type Style = 'bold' | 'red' | 'yellow' | 'green' | 'dim';
 
@@ -22,6 +22,15 @@ export const colourPaint: Paint = (style, text) => {
   const [start, end] = SGR_CODES[style];
   return text === '' ? text : `\u001b[${start}m${text}\u001b[${end}m`;
 };
+
+/** Matches the sequences of `colourPaint`. It captures them, so that `split()` returns them at the odd indexes. */
+const OWN_COLOURS = new RegExp(`(\u001b\\[(?:${Object.values(SGR_CODES).flat().join('|')})m)`);
+
+/** Like `printableLines()`, but keeps the colours of `colourPaint`. */
+export function printableWithColours(text: string): string {
+  const parts = text.split(OWN_COLOURS);
+  return parts.map((part, index) => (index % 2 === 1 ? part : printableLines(part))).join('');
+}
 
 export const plainPaint: Paint = (_style, text) => text;
 

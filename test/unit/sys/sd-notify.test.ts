@@ -32,13 +32,13 @@ describe('ServiceNotifier', () => {
     const notifier = new ServiceNotifier({ NOTIFY_SOCKET: path }, failTest);
     const beforeUs = process.hrtime.bigint() / 1000n;
     notifier.ready();
-    notifier.status('serving 3 addresses\nof 4');
+    notifier.status('serving 3 addresses\nof 4\u001b[2J');
     notifier.watchdog();
     notifier.reloading();
     notifier.stopping();
     const [ready, status, watchdog, reloading, stopping] = await messages(socket, 5);
     assert.equal(ready, 'READY=1');
-    assert.equal(status, 'STATUS=serving 3 addresses of 4');
+    assert.equal(status, 'STATUS=serving 3 addresses of 4\\u{1b}[2J');
     assert.equal(watchdog, 'WATCHDOG=1');
     assert.equal(stopping, 'STOPPING=1');
     assert.match(reloading ?? '', /^RELOADING=1\nMONOTONIC_USEC=\d+$/);

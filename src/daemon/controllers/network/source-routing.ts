@@ -8,6 +8,7 @@ import {
 } from '../../../iface/io/source-routing-driver.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { SocketStore } from '../../../nft/io/table-socket.ts';
+import { writeStderr, writeStdout } from '../../../sys/standard-streams.ts';
 import type { AggregateBypass } from './aggregate-bypass.ts';
 import { freeAddressTable, replyMarkTable } from './routing-tables.ts';
 import { hairpinSettings, replyMarkMask, sourceRoutingSettings } from './source-routing-settings.ts';
@@ -40,7 +41,7 @@ export function sourceRoutingOf(
 /** Removes the rules and routes of source routing from the host, and prints a line for each. */
 export async function cleanUpSourceRouting(): Promise<SourceRoutingCleanup> {
   const cleanup = await removeSourceRouting();
-  for (const text of cleanup.removed) process.stdout.write(`removed ${text}\n`);
-  for (const text of cleanup.failures) process.stderr.write(`cannot ${text}\n`);
+  for (const text of cleanup.removed) writeStdout(`removed ${text}\n`);
+  for (const text of cleanup.failures) writeStderr(`cannot ${text}\n`);
   return cleanup;
 }

@@ -9,6 +9,7 @@ import { dirname } from 'node:path';
 import { errorText, LbdError } from '../../../lib/errors.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { jsonParts } from '../../../lib/text/json-parts.ts';
+import { printableJson } from '../../../lib/text/printable.ts';
 import { makeDirectory } from '../../../sys/files/directory.ts';
 import { groupId, OPERATORS_GROUP, SERVICE_GROUP, shareWithGroup } from '../../../sys/files/group.ts';
 import { runInSlices } from '../../../sys/time-slices.ts';
@@ -185,7 +186,7 @@ function buildJson(handler: Handler, query: string | undefined, queue: ResponseQ
   function* jsonSteps(body: unknown): Generator<unknown, Buffer> {
     const chunks: Buffer[] = [];
     for (const part of jsonParts(body instanceof Iterator ? yield* body : body)) {
-      chunks.push(Buffer.from(part));
+      chunks.push(Buffer.from(printableJson(part)));
       yield;
     }
     return Buffer.concat([...chunks, Buffer.from('\n')]);
@@ -197,7 +198,7 @@ function buildJson(handler: Handler, query: string | undefined, queue: ResponseQ
 
 function respond(response: ServerResponse, code: number, body: unknown): void {
   if (response.headersSent) return;
-  const json = Buffer.isBuffer(body) ? body : Buffer.from(`${JSON.stringify(body)}\n`);
+  const json = Buffer.isBuffer(body) ? body : Buffer.from(`${printableJson(JSON.stringify(body))}\n`);
   response.writeHead(code, {
     'content-type': 'application/json',
     'content-length': json.length,

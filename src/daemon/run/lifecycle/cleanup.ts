@@ -18,6 +18,7 @@ import { familyOf, formatPrefix } from '../../../lib/ip.ts';
 import { SILENT_LOGGER } from '../../../lib/log/logger.ts';
 import { listNames } from '../../../lib/text/list-names.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
+import { writeStderr, writeStdout } from '../../../sys/standard-streams.ts';
 import { readSysctlNumber, writeSysctl } from '../../../sys/sysctl.ts';
 import { addressFilePath } from '../../controllers/network/address-record.ts';
 import { cleanUpSourceRouting } from '../../controllers/network/source-routing.ts';
@@ -43,7 +44,7 @@ export async function cleanup(options: CleanupOptions): Promise<number> {
   const pid = await hostLockHolder();
   if (pid !== undefined) {
     const shown = pid > 0 ? ` (pid ${pid})` : '';
-    process.stderr.write(`lbd is running on this host${shown} and would restore everything: stop it first\n`);
+    writeStderr(`lbd is running on this host${shown} and would restore everything: stop it first\n`);
     return 1;
   }
   const directory = stateDirectory(options.configFile);
@@ -51,7 +52,7 @@ export async function cleanup(options: CleanupOptions): Promise<number> {
   const restored = restoreSysctls(directory, options.sysctls);
   const failures = removed.failures + restored.failures;
   if (removed.found + restored.found === 0 && failures === 0)
-    process.stdout.write('nothing to clean up on this host\n');
+    writeStdout('nothing to clean up on this host\n');
   return failures === 0 ? 0 : 1;
 }
 
@@ -71,7 +72,7 @@ async function removeFromKernel(directory: string, isAfterStop: boolean): Promis
     const routing = await cleanUpSourceRouting();
     // Print the removal of the ip rules for aggregate routes only if no line about kube-lb0 has implied it.
     if (routing.bypasses > 0 && links.found === 0)
-      process.stdout.write('removed the rules and routes for aggregates\n');
+      writeStdout('removed the rules and routes for aggregates\n');
     const source = await removeSourceLink(rtnetlink, observed, addresses.found);
     const parts = [links, addresses, source, await removeStaticNeighbours()];
     if (ipvsLink !== undefined && !isAfterStop)
@@ -82,7 +83,7 @@ async function removeFromKernel(directory: string, isAfterStop: boolean): Promis
     };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
-    process.stderr.write(`cannot clean up: ${errorText(error)}\n`);
+    writeStderr(`cannot clean up: ${errorText(error)}\n`);
     return { found: 0, failures: 1 };
   } finally {
     rtnetlink.close();
@@ -106,20 +107,20 @@ async function removeLinks(
     const addresses = [...observed.addresses.values()].filter(({ ifIndex }) => ifIndex === index);
     const foreignUse = foreignUseOf({ index }, { observed, isOurs });
     if (foreignUse !== undefined) {
-      process.stdout.write(`kept ${name}: ${foreignUse} is on it and was not added by lbd\n`);
+      writeStdout(`kept ${name}: ${foreignUse} is on it and was not added by lbd\n`);
       failures += await removeRoutes(link);
       continue;
     }
     const [outcome] = await rtnetlink.apply([{ kind: 'delete-link', ifIndex: index }]);
     if (outcome?.ok !== true && outcome?.errno !== 'ENODEV') {
       failures += 1;
-      process.stderr.write(`cannot remove ${name}: ${outcome?.message ?? 'no response from the kernel'}\n`);
+      writeStderr(`cannot remove ${name}: ${outcome?.message ?? 'no response from the kernel'}\n`);
       continue;
     }
     removedLinks.add(index);
     managedAddresses.onRemoved(addresses);
     const held = addresses.filter(isOurs).map(({ ip, prefixLength }) => `${ip}/${prefixLength}`);
-    process.stdout.write(`removed ${name}, a ${kind}, with ${formatList(held)}\n`);
+    writeStdout(`removed ${name}, a ${kind}, with ${formatList(held)}\n`);
   }
   return { found: links.length, failures, removedLinks };
 }
@@ -134,10 +135,10 @@ async function removeSourceLink(
   if (link === undefined) return { found: 0, failures: 0 };
   const [outcome] = await rtnetlink.apply([{ kind: 'delete-link', ifIndex: link.index }]);
   if (outcome?.ok === false && outcome.errno !== 'ENODEV') {
-    process.stderr.write(`cannot remove ${link.name}: ${outcome.message}\n`);
+    writeStderr(`cannot remove ${link.name}: ${outcome.message}\n`);
     return { found: 1, failures: 1 };
   }
-  if (vipCount === 0) process.stdout.write(`removed ${link.name}, a ${link.kind}\n`);
+  if (vipCount === 0) writeStdout(`removed ${link.name}, a ${link.kind}\n`);
   return { found: 1, failures: 0 };
 }
 
@@ -147,8 +148,8 @@ async function removeIpvsRoutes(
 ): Promise<RemovalCounts> {
   const options = { rtnetlink, managedAddresses, logger: SILENT_LOGGER, now: bootTimeMs };
   const error = await new IpvsRouteDriver(options).removeAll();
-  if (error === undefined) process.stdout.write(`removed ${IPVS_LINK.name} and the routes for IPVS\n`);
-  else process.stderr.write(`cannot remove ${IPVS_LINK.name} and the routes for IPVS: ${error}\n`);
+  if (error === undefined) writeStdout(`removed ${IPVS_LINK.name} and the routes for IPVS\n`);
+  else writeStderr(`cannot remove ${IPVS_LINK.name} and the routes for IPVS: ${error}\n`);
   return { found: 1, failures: error === undefined ? 0 : 1 };
 }
 
@@ -156,10 +157,10 @@ async function removeIpvsRoutes(
 async function removeStaticNeighbours(): Promise<RemovalCounts> {
   const removed = await setStaticNeighbours([]);
   if (!removed.ok) {
-    process.stderr.write(`cannot remove the neighbour entries for other hosts: ${removed.error}\n`);
+    writeStderr(`cannot remove the neighbour entries for other hosts: ${removed.error}\n`);
     return { found: 0, failures: 1 };
   }
-  if (removed.value > 0) process.stdout.write('removed the neighbour entries for other hosts\n');
+  if (removed.value > 0) writeStdout('removed the neighbour entries for other hosts\n');
   return { found: removed.value, failures: 0 };
 }
 
@@ -179,10 +180,10 @@ async function removeRoutes(link: Link): Promise<number> {
     for (const outcome of await rtnetlink.apply(requests)) {
       const { destination, table } = outcome.request;
       const what = `the route ${formatPrefix(destination)} via ${link.name} from table ${table}`;
-      if (outcome.ok || outcome.errno === 'ESRCH') process.stdout.write(`removed ${what}\n`);
+      if (outcome.ok || outcome.errno === 'ESRCH') writeStdout(`removed ${what}\n`);
       else {
         failures += 1;
-        process.stderr.write(`cannot remove ${what}: ${outcome.message}\n`);
+        writeStderr(`cannot remove ${what}: ${outcome.message}\n`);
       }
     }
     return failures;
@@ -218,7 +219,7 @@ async function removeAddresses(
   for (const [nic, promotion] of promoteSecondariesByNic) {
     if (promotion.ok) promotion.restore();
     else
-      process.stderr.write(
+      writeStderr(
         `kept the VIPs on ${nic}, because removing them might also remove the host's own address: ${promotion.error}\n`,
       );
   }
@@ -227,11 +228,11 @@ async function removeAddresses(
     const what = `${address.ip}/${address.prefixLength} from ${nameOf(address)}`;
     // EADDRNOTAVAIL means that the address has expired meanwhile.
     if (outcome?.ok === true || outcome?.errno === 'EADDRNOTAVAIL') {
-      process.stdout.write(`removed ${what}\n`);
+      writeStdout(`removed ${what}\n`);
       continue;
     }
     failures += 1;
-    process.stderr.write(`cannot remove ${what}: ${outcome?.message ?? 'no response from the kernel'}\n`);
+    writeStderr(`cannot remove ${what}: ${outcome?.message ?? 'no response from the kernel'}\n`);
   }
   managedAddresses.onRemoved([...removable, ...anchors].filter((_, index) => outcomes[index]?.ok === true));
   return { found: vips.length, failures };
@@ -256,10 +257,10 @@ function restoreSysctls(directory: string, includesArp: boolean): RemovalCounts 
     const name = sysctlName(write);
     try {
       writeSysctl({ family: 'ipv4', interface: write.interface, key: write.key }, write.value);
-      process.stdout.write(`set ${name} back to ${write.value}\n`);
+      writeStdout(`set ${name} back to ${write.value}\n`);
     } catch (error) {
       failures += 1;
-      process.stderr.write(`${errorText(error)}\n`);
+      writeStderr(`${errorText(error)}\n`);
     }
   }
   return { found: writes.length, failures };

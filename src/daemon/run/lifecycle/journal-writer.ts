@@ -1,6 +1,7 @@
 import { fstatSync } from 'node:fs';
 import type { LogLevel } from '../../../lib/log/log-events.ts';
 import type { LogSubjects } from '../../../lib/log/log-subjects.ts';
+import { printableLines } from '../../../lib/text/printable.ts';
 import { AF_UNIX, SOCK_DGRAM } from '../../../sys/constants.ts';
 import { sockaddrUnix } from '../../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../sys/sockets/socket.ts';
@@ -126,5 +127,5 @@ function datagramOf({ level, event, line, json, subjects }: JournalEntry): Uint8
     // A newline in a value would start another field.
     ...subjectFields.filter((field) => !field.includes('\n')).slice(0, MAX_SUBJECT_FIELDS),
   ];
-  return Buffer.from(`${fields.join('\n')}\n`);
+  return Buffer.from(printableLines(`${fields.join('\n')}\n`));
 }

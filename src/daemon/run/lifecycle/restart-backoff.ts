@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import { errorText } from '../../../lib/errors.ts';
 import type { Environment } from '../../../sys/files/runtime-file.ts';
 import { ServiceNotifier } from '../../../sys/sd-notify.ts';
+import { writeStderr } from '../../../sys/standard-streams.ts';
 
 const POLL_EVERY_MS = 250;
 
@@ -33,7 +34,7 @@ function notifyServiceManager(status: string, environment: Environment): Service
     notify.status(status);
     return notify;
   } catch (error) {
-    process.stderr.write(`${errorText(error)}\n`);
+    writeStderr(`${errorText(error)}\n`);
     return undefined;
   }
 }

@@ -8,6 +8,7 @@ import { bootTimeMs, threadCpuMs } from '../../../sys/clock.ts';
 import { burstEndDetector, collectGarbage, returnFreeMemory } from '../../../sys/collect-garbage.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { ServiceNotifier, takeDescriptors, watchdogIntervalMs } from '../../../sys/sd-notify.ts';
+import { writeStderr } from '../../../sys/standard-streams.ts';
 import { queryStoreUsage } from '../../../sys/systemd-store.ts';
 import { tuneV8 } from '../../../sys/tune-v8.ts';
 import { VerifiedStore } from '../../controllers/verified-store.ts';
@@ -221,6 +222,6 @@ function exitOnUncaughtError(logger: DaemonLogger): void {
 function printProblems(problems: readonly ConfigProblem[]): void {
   for (const problem of problems) {
     const level = problem.severity === 'error' ? 'error' : 'warn';
-    process.stderr.write(stderrLine(level, formatProblem(problem)));
+    writeStderr(stderrLine(level, formatProblem(problem)));
   }
 }

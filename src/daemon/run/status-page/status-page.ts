@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs';
 import { getAsset, isSea } from 'node:sea';
 import { fileURLToPath } from 'node:url';
 import { parseIp } from '../../../lib/ip.ts';
-import { printableJson } from '../../../lib/text/printable.ts';
+import { printable } from '../../../lib/text/printable.ts';
 import type { EventMemory } from '../../state/event-memory.ts';
 import { PageContent } from '../../status/page-document.ts';
 import type { StatusDocument } from '../../types.ts';
@@ -89,7 +89,7 @@ export class StatusPage {
     const isOverBudget = cache.filterCount >= MAX_FILTERS || cache.filteringMs >= MAX_FILTERING_MS;
     if (terms.length > 0 && isOverBudget) return this.#jsonBody(cache, []);
     const startedAtMs = this.#nowMs();
-    const body = Buffer.from(`${printableJson(JSON.stringify(cache.content.document(terms)))}\n`);
+    const body = Buffer.from(`${JSON.stringify(cache.content.document(terms), printableValue)}\n`);
     if (terms.length > 0) {
       cache.filterCount += 1;
       cache.filteringMs += this.#nowMs() - startedAtMs;
@@ -119,6 +119,11 @@ const WRONG_HOST_RESPONSE: HttpResponse = {
   type: PLAIN_TEXT,
   body: 'open this page by an IP address of this host, as localhost, or by its host name in lbd\n',
 };
+
+/** The page shows the strings as it parses them, so JSON's own escapes would not keep control characters out of it. */
+function printableValue(_key: string, value: unknown): unknown {
+  return typeof value === 'string' ? printable(value) : value;
+}
 
 /** The words of `?filter=`, in lower case. */
 function filterOf(url: string): readonly string[] {

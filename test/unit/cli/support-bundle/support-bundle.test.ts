@@ -332,3 +332,8 @@ test('lbctl support-bundle leaves the whole file when signals come while it writ
   assert.deepEqual(await once(child, 'exit'), [0, null]);
   assert.ok(unpack(output, join(directory, 'unpacked')).has('manifest.txt'));
 });
+
+test("control characters in another program's output are escaped in a support bundle", async (context) => {
+  const { files } = await bundleOf(context, {}, { journalctl: prints('2026-12-21 denied \u001b[2J\u202e') });
+  assert.match(files.get('journal.txt') ?? '', /denied \\u001b\[2J\\u202e/);
+});

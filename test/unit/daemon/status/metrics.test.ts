@@ -65,6 +65,11 @@ test('formatMetrics() escapes special characters in labels and help', () => {
   assert.equal(formatMetrics([metric('gauge', 'x', 'None.', undefined)]).trim(), '');
 });
 
+test('formatMetrics() shows control characters in a label as text', () => {
+  const text = formatMetrics([labelledMetric('gauge', 'x', 'Help.', 'label', [['a\u001b[2J\u202e', 1]])]);
+  assert.equal(text.split('\n')[2], String.raw`x{label="a\\u001b[2J\\u202e"} 1`);
+});
+
 test('collectMetrics() follows the Prometheus naming conventions', () => {
   for (const [name, { type, samples }] of collected()) {
     assert.equal(type !== 'gauge', name.endsWith('_total'), `${name} is a ${type}`);

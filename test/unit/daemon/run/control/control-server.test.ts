@@ -470,3 +470,16 @@ test('the server passes the query to the document', async (t) => {
   const answer = await ask(path, '/v1/explain?subject=default%2Fweb&x=1');
   assert.deepEqual(JSON.parse(answer.body), { subject: 'default/web' });
 });
+
+test('responses escape control characters, and keep their value for a parser', async (t) => {
+  const text = 'a\u009b\u202e';
+  const refuse = () => {
+    throw new ControlRefusal(404, text);
+  };
+  const path = await listening(t, { '/v1/status': () => ({ error: text }), '/v1/explain': refuse });
+  for (const route of ['/v1/status', '/v1/explain']) {
+    const { body } = await ask(path, route);
+    assert.match(body, /^[ -~]+\n$/);
+    assert.equal(JSON.parse(body).error, text);
+  }
+});

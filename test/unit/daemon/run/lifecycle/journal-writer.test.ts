@@ -76,6 +76,15 @@ test('no entry has more fields than journald accepts, and no subject can add a f
   assert.equal(fields.filter((field) => field.startsWith('PRIORITY')).length, 1);
 });
 
+test('control characters in a subject are escaped', async (t) => {
+  const { path, entries, read } = journald(t);
+  const { writer } = writerTo(path);
+  read();
+  writer.write({ ...ENTRY, subjects: { members: ['h2\u001b[2J'] } });
+  await waitFor(() => entries.length > 0, { describe: 'the entry' });
+  assert.match(entries[0] ?? '', /^LBD_MEMBER=h2\\u001b\[2J$/m);
+});
+
 test('an entry goes to stderr with its priority if the socket has no listener or the entry is too large', async (t) => {
   const { path } = journald(t);
   const { writer, stderr } = writerTo(path);

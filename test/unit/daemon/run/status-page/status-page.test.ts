@@ -151,8 +151,8 @@ test('with 1,000 Services and 7 hosts, a response has at most 200 kB', async (t)
   t.diagnostic(`${bytes} bytes`);
 });
 
-test('status.json escapes control characters', async (t) => {
+test('the strings of status.json have no control characters once they are parsed', async (t) => {
   const status = statusDocument();
-  const { url } = await serving(t, () => ({ ...status, host: { ...status.host, name: 'a\u009b\u202e' } }));
-  assert.match(await (await fetch(`${url}/status.json`)).text(), /"a\\u009b\\u202e"/);
+  const { get } = await serving(t, () => ({ ...status, host: { ...status.host, name: 'a\u009b\u202e' } }));
+  assert.equal((await get()).host, 'a\\u{9b}\\u{202e}');
 });
