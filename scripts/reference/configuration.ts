@@ -66,6 +66,10 @@ a file. lbd reads it first, and merges the main file and the drop-ins over it.
 
 - **Durations** are strings in whole seconds, such as \`"30s"\`, \`"1m30s"\` or \`"2h"\`. \`[gossip.timing]\` and \`bfd\` also accept fractions and
   milliseconds, such as \`"1.5s"\` or \`"50ms"\`.
+- **Numbers** are whole, without dots, commas or leading zeros. TOML reads \`1.000\` as 1, so lbd uses 1 and warns. Write an ASN as one
+  number: 65546, not \`1.10\` (asdot).
+- **Prefixes** have a length, not a netmask: \`"10.0.0.192/27"\`.
+- **Seeds** name one host each. lbd would look up a range as a DNS name, and warns about it.
 - **Patterns** use \`*\` for any number of characters and \`?\` for one. They are case-sensitive, and are not regular expressions.
 - **Empty filter lists** do not restrict anything: \`hosts = []\` means all hosts, not none.
 - **Paths** are absolute. lbd does not expand \`~\` or variables in any value.

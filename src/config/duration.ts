@@ -7,7 +7,7 @@ export const DURATION_PATTERN = /^(?=.)(?:(\d{1,3})d)?(?:(\d{1,4})h)?(?:(\d{1,5}
 export function parseDuration(text: string): Result<number, string> {
   const match = DURATION_PATTERN.exec(text);
   if (match === null) {
-    const fraction = /ms$|\d\.\d/.test(text) ? ' in whole seconds' : '';
+    const fraction = /ms$|\d[.,]\d/.test(text) ? ' without fractions or milliseconds,' : '';
     return fail(`expected a duration${fraction} such as "30s" or "1m30s"`);
   }
   const [days = 0, hours = 0, minutes = 0, seconds = 0] = match.slice(1).map((digits) => Number(digits ?? 0));

@@ -6,6 +6,7 @@ import { formatFineDuration, parseFineDuration } from './duration.ts';
 import { type KeyPath, quote } from './problem.ts';
 import { DEFAULT_GOSSIP_PORT, TIMING_KEYS } from './schema/gossip-schema.ts';
 import type { ConfigDocument } from './schema/schema.ts';
+import { isMistypedIp } from './seed.ts';
 import { isTable } from './toml/merge.ts';
 import type { GossipConfig } from './types.ts';
 
@@ -123,6 +124,10 @@ export function gossipWarnings(gossip: GossipDocument | undefined): readonly Pro
     warnings.push({ path: ['gossip'], message });
   }
   for (const [index, seed] of gossip.seeds.entries()) {
+    if (isMistypedIp(seed)) {
+      const message = `expected one address or name, got ${quote(seed)}, which lbd looks up as a DNS name; write the address of each host as a separate element`;
+      warnings.push({ path: ['gossip', 'seeds', index], message });
+    }
     const endpoint = splitSeed(seed, gossip.port);
     if (endpoint === undefined) continue;
     const message = `expected an address or a name, got ${quote(seed)}, an address whose last part looks like a port; for port ${endpoint.port} write "[${endpoint.host}]:${endpoint.port}"`;

@@ -22,7 +22,7 @@ import { shapeProblems, valueAt } from './schema/shape.ts';
 import { configTables } from './schema/tables.ts';
 import { staticAddressProblems } from './static-addresses.ts';
 import { withoutEmptyTables } from './toml/empty-tables.ts';
-import { createLocator, type Locator } from './toml/locate.ts';
+import { createLocator, floatLiterals, type Locator } from './toml/locate.ts';
 import { type ConfigLayer, type MergedDocument, mergeLayers } from './toml/merge.ts';
 import { shippedPoolWarnings, withShippedPool } from './toml/shipped-pool.ts';
 import { parseToml, type TomlTable } from './toml/syntax.ts';
@@ -62,7 +62,7 @@ export function parseConfigFiles(
   const merged = mergeLayers(
     configMapLayer === undefined ? layers : [toConfigMapLayer(configMapLayer), ...layers.slice(1)],
   );
-  const report = createReport(merged, texts);
+  const report = createReport(merged, texts, layers);
   for (const { file, text } of texts) report.problems.push(...shippedPoolWarnings(file, text));
   if (configMapLayer !== undefined && syntaxProblems.length === 0)
     reportConfigMap(configMapLayer, merged, report);
@@ -90,7 +90,7 @@ function toLayer({ file, text: rawText }: ConfigText, problems: ConfigProblem[])
     return locator(path);
   };
   const parsed = parseToml(text);
-  if (parsed.ok) return { file, document: parsed.value, locate };
+  if (parsed.ok) return { file, document: parsed.value, locate, floats: floatLiterals(text) };
   const { line, column, message } = parsed.error;
   const position = column === undefined ? { line } : { line, column };
   problems.push({ severity: 'error', file, ...position, key: '', message });
@@ -123,11 +123,16 @@ type Report = {
   readonly key: (path: KeyPath) => string;
   readonly locationOf: (path: KeyPath) => string;
   readonly commentedAbove: KeyContext['commentedHeadersOf'];
+  readonly floatAt: WarningContext['floatAt'];
   error(path: KeyPath, message: string, expected?: string): void;
   warn(path: KeyPath, message: string): void;
 };
 
-function createReport({ document, originOf }: MergedDocument, texts: readonly ConfigText[]): Report {
+function createReport(
+  { document, originOf }: MergedDocument,
+  texts: readonly ConfigText[],
+  layers: readonly ConfigLayer[],
+): Report {
   const problems: ConfigProblem[] = [];
   const lines = new Map<number, readonly string[]>();
   const add = (
@@ -154,6 +159,10 @@ function createReport({ document, originOf }: MergedDocument, texts: readonly Co
       lines.set(layer, fileLines);
       return commentedHeadersAbove(fileLines, line);
     },
+    floatAt: (keyPath) => {
+      const { layer, path } = originOf(keyPath);
+      return layers[layer]?.floats?.get(formatKey(path));
+    },
     error: (path, message, expected) => add('error', path, message, expected),
     warn: (path, message) => add('warning', path, message),
   };
@@ -167,12 +176,13 @@ function checkDocument(
   { hasConfigMap, hasHostFile }: { readonly hasConfigMap: boolean; readonly hasHostFile: boolean },
 ): ConfigDocument | undefined {
   const parsed = configSchema().safeParse(document);
-  const { commentedAbove } = report;
+  const { commentedAbove, floatAt } = report;
   const schemaErrors = parsed.success
     ? []
     : shapeProblems(parsed.error.issues, document, {
         knownTables: knownTables(),
         commentedHeadersOf: commentedAbove,
+        floatAt,
       });
   for (const { path, message, expected } of schemaErrors) report.error(path, message, expected);
   reportConflicts(document, withoutDuplicates(report, schemaErrors));

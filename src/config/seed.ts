@@ -26,3 +26,10 @@ export function parseSeed(text: string, defaultPort: number): Seed | undefined {
   if (!DNS_NAME.test(bare) || /^[\d.]+$/.test(bare)) return undefined;
   return { host: bare, port };
 }
+
+/** Whether `parseSeed()` takes a seed for a DNS name although it is a range or a mistyped IPv4 address, such as `192.0.2.1-9`. */
+export function isMistypedIp(text: string): boolean {
+  const host = parseSeed(text, 1)?.host ?? '';
+  // No top-level domain begins with a digit.
+  return parseIp(host) === undefined && /^(?:\d+\.){3}(?:\d[^.]*(?:\.\d+)*|x+)$/i.test(host);
+}

@@ -84,7 +84,9 @@ function meantAnnotation(name: string): string | undefined {
 }
 
 const closestAnnotation = memoize(SUGGESTION_CACHE_SIZE, (shortName) => {
-  const closest = closestMatch(shortName, SHORT_NAMES);
+  // The first letter counts for more than the edit distance, by which `adress` is closer to `egress` than to `addresses`.
+  const sameInitial = SHORT_NAMES.filter((name) => name.startsWith(shortName.charAt(0).toLowerCase()));
+  const closest = closestMatch(shortName, sameInitial) ?? closestMatch(shortName, SHORT_NAMES);
   return closest && PREFIX + closest;
 });
 

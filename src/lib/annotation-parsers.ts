@@ -12,7 +12,7 @@ import { fail, ok, type Result } from './result.ts';
 import { listNames } from './text/list-names.ts';
 import { lookalikeIn } from './text/lookalikes.ts';
 import { quote } from './text/quote.ts';
-import { suggestAddress } from './text/suggest-address.ts';
+import { suggestAddress, withPrefixLengths } from './text/suggest-address.ts';
 
 /** The most VIPs per Service. A request for more is invalid, and lbd removes further entries from a Service's status. */
 export const MAX_SERVICE_VIPS = 16;
@@ -58,10 +58,12 @@ function addressesError(text: string, part: string): string {
   const range = parseRange(part);
   if (range.ok && range.value.first !== range.value.last)
     return `expected single IP addresses, got the range ${quote(part)}; to get any address of a pool, use lbd.io/pool`;
-  const entries = looseEntries(text).map((entry) => entry.replace(PREFIX_LENGTH, ''));
+  const withLengths = withPrefixLengths(text);
+  const entries = looseEntries(withLengths).map((entry) => entry.replace(PREFIX_LENGTH, ''));
   if (entries.length === 0 || entries.some((entry) => parseIp(entry) === undefined))
     return `${expected}, got ${quote(part)}${addressHint(part)}`;
   const hint = `did you mean ${listNames(entries, MAX_SERVICE_VIPS, { separator: ',' })}?`;
+  if (withLengths !== text) return `expected IP addresses without a netmask, got ${quote(text)}; ${hint}`;
   const mistake = listMistake(text);
   if (mistake !== undefined) return `${expected}, ${mistake}, got ${quote(text)}; ${hint}`;
   return PREFIX_LENGTH.test(part)

@@ -24,6 +24,9 @@ const LABEL_VALUE = /^(?:(?=.{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?)
 /** The most selectors in a pool's `prefer_nodes` list. */
 export const MAX_PREFER_SELECTORS = 16;
 
+/** The longest selector for which lbd looks for a correction, which compares all pairs of requirements. */
+const MAX_SUGGESTED_LENGTH = 1_000;
+
 const SYNTAX_ERROR =
   'expected labels as for "kubectl get -l", such as "app=web" or "tier in (front,edge),!test"';
 
@@ -90,8 +93,9 @@ export function selects(selector: LabelSelector, labels: Labels): boolean {
   });
 }
 
-/** Suggests a valid selector for an invalid one such as `app: web`, if it can. The suggestion never matches more than was meant. */
+/** Suggests a valid selector for an invalid one such as `app: web`, if it can. Suggests nothing if the meaning is unclear. */
 export function suggestSelector(text: string): string | undefined {
+  if (text.length > MAX_SUGGESTED_LENGTH) return undefined;
   const suggestion = withoutStrayCommas(text)
     .replaceAll(/["']/g, '')
     .replaceAll(/\bnot\s+in\b/gi, 'notin')
@@ -106,7 +110,35 @@ export function suggestSelector(text: string): string | undefined {
     // White space between two requirements becomes a comma.
     .replaceAll(/(?<!\b(?:in|notin))\s+(?!(?:in|notin) \()/g, ',');
   const isAmbiguous = /(?:^|,)(?:in|notin|or)(?:,|$)/.test(suggestion);
-  return suggestion !== text && !isAmbiguous && parseLabelSelector(suggestion).ok ? suggestion : undefined;
+  const parsed = parseLabelSelector(suggestion);
+  if (suggestion === text || isAmbiguous || !parsed.ok) return undefined;
+  const selector = parsed.value;
+  // The `b` of `zone=a;b` or `a;b` is more likely a second value or name than a label that must exist.
+  if (selector.slice(1).some(isBareWord)) return undefined;
+  const required = selector.filter(({ shouldMatch }) => shouldMatch);
+  const repeated = required.find(({ key }) => selector.filter((other) => other.key === key).length > 1);
+  if (repeated === undefined) return suggestion;
+  // `zone=a;zone=b` lists alternatives. Beside other requirements, it is unclear to which alternative those apply.
+  const isOneList = selector.every(
+    ({ key, values, shouldMatch }) => key === repeated.key && shouldMatch && values !== undefined,
+  );
+  return isOneList ? asAlternatives(repeated.key, selector) : undefined;
+}
+
+function isBareWord({ key, values, shouldMatch }: Requirement): boolean {
+  return shouldMatch && values === undefined && !key.includes('/');
+}
+
+/** Returns `zone in (a,b)` for requirements that exclude each other, such as `zone=a,zone=b`. Undefined if a value fits all. */
+export function asAlternatives(key: string, requirements: LabelSelector): string | undefined {
+  const values = [...new Set(requirements.flatMap((each) => each.values ?? []))];
+  return values.some((value) => selects(requirements, { [key]: value }))
+    ? undefined
+    : anyValueOf(key, values);
+}
+
+export function anyValueOf(key: string, values: readonly string[]): string {
+  return values.length === 1 ? `${key}=${values.join()}` : `${key} in (${values.join()})`;
 }
 
 /** Matches a loosely written `in` or `notin` clause, with any brackets or none. Stops before the key of the next requirement. */

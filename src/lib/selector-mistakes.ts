@@ -1,6 +1,12 @@
 /** Finds the likely cause why a valid node selector matches no node. */
 
-import { type LabelSelector, type LabelsByName, selects } from './label-selector.ts';
+import {
+  anyValueOf,
+  asAlternatives,
+  type LabelSelector,
+  type LabelsByName,
+  selects,
+} from './label-selector.ts';
 
 const HOSTNAME_LABEL = 'kubernetes.io/hostname';
 
@@ -19,9 +25,9 @@ export function selectorMistake(
 function contradiction(selector: LabelSelector): string | undefined {
   const withValues = selector.filter(({ values, shouldMatch }) => shouldMatch && values !== undefined);
   for (const [key, requirements] of Map.groupBy(withValues, (each) => each.key)) {
-    const values = [...new Set(requirements.flatMap((each) => each.values ?? []))];
-    if (!values.some((value) => selects(requirements, { [key]: value })))
-      return `a comma means "and", but a label has only one value, so write "${anyValueOf(key, values)}"`;
+    const alternatives = asAlternatives(key, requirements);
+    if (alternatives !== undefined)
+      return `a comma means "and", but a label has only one value, so write "${alternatives}"`;
   }
   return undefined;
 }
@@ -40,8 +46,4 @@ function namesInsteadOfLabels(selector: LabelSelector, nodes: LabelsByName): str
   return hostnames.length === names.length
     ? `${cause}, so write "${anyValueOf(HOSTNAME_LABEL, hostnames)}"`
     : cause;
-}
-
-function anyValueOf(key: string, values: readonly string[]): string {
-  return values.length === 1 ? `${key}=${values.join()}` : `${key} in (${values.join()})`;
 }

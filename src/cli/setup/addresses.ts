@@ -6,7 +6,7 @@ import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { formatPrefix, formatRange, type Ip, type IpRange, parseRange } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
-import { suggestAddress } from '../../lib/text/suggest-address.ts';
+import { suggestAddress, withPrefixLengths } from '../../lib/text/suggest-address.ts';
 import type { CliIo } from '../cli-io.ts';
 import { toToml } from '../render/render-config.ts';
 import { findFreeRange, primarySubnet } from './free-addresses.ts';
@@ -54,9 +54,9 @@ function poolTable(addresses: readonly string[]): string {
   return `[[pool]]\nname = ${toToml(DEFAULT_POOL)}\naddresses = ${toToml(addresses)}\n`;
 }
 
-/** Parses address ranges leniently: separated by commas or spaces, with TOML quotes, or with spaces around dashes. */
+/** Parses address ranges leniently: separated by commas or spaces, with TOML quotes, netmasks, or spaces around dashes. */
 export function parseAddresses(answer: string): Result<readonly string[], InvalidAnswer> {
-  const parts = answer
+  const parts = withPrefixLengths(answer)
     .replaceAll(/["'[\]]/g, ' ')
     .replaceAll(/\s*([-\u2010-\u2015\u2212])\s*/g, '$1')
     .split(/[\s,;]+/)

@@ -367,6 +367,6 @@ function bindProblem(value: string): string | undefined {
 function seedProblem(value: string): string | undefined {
   const seed = parseSeed(value, DEFAULT_GOSSIP_PORT);
   return seed === undefined
-    ? 'expected an address or a DNS name, with or without a port, as in "10.0.0.11", "lbd.example.com:7946" or "[2001:db8::11]:7946"'
+    ? 'expected the address or DNS name of one host, with or without a port, as in "10.0.0.11", "lbd.example.com:7946" or "[2001:db8::11]:7946"'
     : undefined;
 }

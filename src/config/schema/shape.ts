@@ -10,7 +10,7 @@ import {
   REDACTED_VALUE,
   SECRET_FILE_KEYS,
 } from '../problem.ts';
-import { correctionOf, expectedText, isAccepted, splitValues } from '../toml/correction.ts';
+import { correctionOf, expectedText, isAccepted, numberReadings, splitValues } from '../toml/correction.ts';
 import type { TomlTable } from '../toml/syntax.ts';
 import {
   commentedOutTableOf,
@@ -28,7 +28,7 @@ export type ShapeProblem = { readonly path: KeyPath; readonly message: string; r
 export function shapeProblems(
   issues: readonly core.$ZodIssue[],
   document: TomlTable,
-  context: Omit<KeyContext, 'isTable'>,
+  context: Omit<KeyContext, 'isTable'> & { readonly floatAt: (path: KeyPath) => string | undefined },
 ): readonly ShapeProblem[] {
   const isTable = (path: KeyPath) => holdsTables(valueAt(document, path));
   const keyContext = { ...context, isTable };
@@ -46,7 +46,8 @@ export function shapeProblems(
     if (issue.code === 'invalid_key')
       return { path, message: `${issue.issues[0]?.message}, got ${quote(String(path.at(-1)))}` };
     const value = valueAt(document, path);
-    const valueText = shownValue(issue, path, value);
+    const float = context.floatAt(path);
+    const valueText = shownValue(issue, path, value, float);
     const expected = expectedMessage(issue, path, value);
     const home = homeDirectoryMistake(expected, value);
     if (home !== undefined) return [{ path, message: `${expected}, ${home}`, expected }];
@@ -57,7 +58,7 @@ export function shapeProblems(
       message !== baseMessage || valueText === REDACTED_VALUE || isSecretKey(path) || index >= MAX_PROBLEMS;
     const hint =
       hintFor(path, value, keyContext) ||
-      (skipsCorrection ? '' : correctionHint(issue, path, value, baseMessage));
+      (skipsCorrection ? '' : correctionHint(issue, path, float ?? value, baseMessage));
     return [{ path, message: `${message}${hint}`, expected }];
   });
 }
@@ -72,14 +73,14 @@ function homeDirectoryMistake(expected: string, value: unknown): string | undefi
   );
 }
 
-function shownValue(issue: core.$ZodIssue, path: KeyPath, value: unknown): string {
+function shownValue(issue: core.$ZodIssue, path: KeyPath, value: unknown, float: string | undefined): string {
   if (issue.code === 'too_big' && Array.isArray(value)) return String(value.length);
   if (path.at(-1) === 'reply_mark_mask' && Number.isSafeInteger(value) && Number(value) >= 0)
     return `0x${Number(value).toString(16).padStart(8, '0')}`;
   const mayBeSecret = isSecretKey(path) && typeof value !== 'object';
   // Hide credentials in a URL, even without a scheme: `user:password@host` or `?token=…`.
   const hasPassword = typeof value === 'string' && /:.*@|[?&][\w-]+=/.test(value);
-  return mayBeSecret || hasPassword ? REDACTED_VALUE : formatValue(value);
+  return mayBeSecret || hasPassword ? REDACTED_VALUE : (float ?? formatValue(value));
 }
 
 /** Whether the key is the path of a secret file. Its value may be the secret itself, pasted by mistake. */
@@ -88,6 +89,8 @@ function isSecretKey(path: KeyPath): boolean {
 }
 
 function correctionHint(issue: core.$ZodIssue, path: KeyPath, value: unknown, message: string): string {
+  const readings = typeof value === 'string' ? numberReadings(path, value) : [];
+  if (readings.length > 0) return `; write ${readings.join(', or ')}`;
   const choices = issue.code === 'invalid_value' ? issue.values.map(String) : [];
   const correction = correctionOf(path, value, choices);
   if (correction === undefined) return '';

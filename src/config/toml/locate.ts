@@ -1,5 +1,5 @@
 import parser from 'toml/lib/parser.js';
-import type { KeyPath } from '../problem.ts';
+import { formatKey, type KeyPath } from '../problem.ts';
 
 /** Finds the 1-based line of a key, or of the nearest enclosing table or array if the document lacks the key. */
 export type Locator = (path: KeyPath) => number | undefined;
@@ -35,16 +35,43 @@ export function stringValues(text: string): StringValue[] {
   } catch {
     return [];
   }
-  const collectStrings = ({ string, keys, items }: KeyPosition, path: KeyPath): readonly StringValue[] => {
-    if (string === undefined)
-      return [...keys, ...items.entries()].flatMap(([part, inner]) => collectStrings(inner, [...path, part]));
+  const strings = scalarsOf(buildTree(nodes), []).flatMap(({ path, scalar }) => {
+    if (scalar.type !== 'String') return [];
     const literal = /"""(?:\\.|[^\\])*?"{3,5}|'''.*?'{3,5}|"(?:\\.|[^"\\])*"|'[^']*'/sy;
-    literal.lastIndex = string.offset;
+    literal.lastIndex = scalar.offset;
     literal.test(text);
-    return [{ path, value: string.value.trim(), start: string.offset, end: literal.lastIndex }];
-  };
-  return collectStrings(buildTree(nodes), []).toSorted((left, right) => left.start - right.start);
+    return { path, value: scalar.value.trim(), start: scalar.offset, end: literal.lastIndex };
+  });
+  return strings.toSorted((left, right) => left.start - right.start);
 }
+
+/** Returns the floats of valid TOML as they are written, by `formatKey()` of their path. Parsed, `1.000` is the same as `1`. */
+export function floatLiterals(text: string): ReadonlyMap<string, string> {
+  // Most files have no float, and need no second parse.
+  if (!/=[ \t]*[-+]?\d[\d_]*[.e]/i.test(text)) return new Map();
+  const scalars = scalarsOf(buildTree(parser.parse(text) as readonly TomlNode[]), []);
+  const floats = scalars.filter(({ scalar }) => scalar.type === 'Float');
+  return new Map(
+    floats.map(({ path, scalar: { offset } }) => {
+      const [literal = ''] = text.slice(offset, offset + MAX_FLOAT_LENGTH).split(/[^-+\w.]/);
+      return [formatKey(path), literal];
+    }),
+  );
+}
+
+const MAX_FLOAT_LENGTH = 80;
+
+function scalarsOf(
+  { scalar, keys, items }: KeyPosition,
+  path: KeyPath,
+): readonly { readonly path: KeyPath; readonly scalar: TomlScalar }[] {
+  if (scalar !== undefined) return [{ path, scalar }];
+  if (path.length >= MAX_PATH_LENGTH) return [];
+  return [...keys, ...items.entries()].flatMap(([part, inner]) => scalarsOf(inner, [...path, part]));
+}
+
+/** Far deeper than the schema goes. A dotted key can nest tables deeply enough to overflow the stack. */
+const MAX_PATH_LENGTH = 16;
 
 export function lineAndColumn(
   text: string,
@@ -70,17 +97,18 @@ type TomlAssignment = {
 type TomlValue =
   | { readonly type: 'Array'; readonly value: readonly TomlValue[]; readonly offset: number }
   | { readonly type: 'InlineTable'; readonly value: readonly TomlAssignment[]; readonly offset: number }
-  | TomlString
-  | { readonly type: 'Integer' | 'Float' | 'Boolean'; readonly offset: number };
+  | TomlScalar;
 
-type TomlString = { readonly type: 'String'; readonly value: string; readonly offset: number };
+type TomlScalar =
+  | { readonly type: 'String'; readonly value: string; readonly offset: number }
+  | { readonly type: 'Integer' | 'Float' | 'Boolean'; readonly offset: number };
 
 type KeyPosition = {
   /** Where the key or table starts in the text; undefined for the document's root. */
   readonly offset: number | undefined;
   readonly keys: Map<string, KeyPosition>;
   readonly items: KeyPosition[];
-  string?: TomlString;
+  scalar?: TomlScalar;
 };
 
 function newPosition(offset: number | undefined): KeyPosition {
@@ -115,7 +143,7 @@ function assign(table: KeyPosition, key: string | readonly string[], value: Toml
 }
 
 function addValuePositions(target: KeyPosition, value: TomlValue): void {
-  if (value.type === 'String') target.string = value;
+  if (value.type === 'String' || value.type === 'Float') target.scalar = value;
   if (value.type === 'Array') {
     for (const element of value.value) {
       const item = newPosition(element.offset);

@@ -12,6 +12,8 @@ export type ConfigLayer = {
   readonly file: string;
   readonly document: TomlTable;
   readonly locate: Locator;
+  /** The result of `floatLiterals()` for the file. */
+  readonly floats?: ReadonlyMap<string, string>;
   /** Serialises a table such as a `[[pool]]`, to detect duplicates. Set only for the ConfigMap: a file's copy of its table is skipped. */
   readonly identityOf?: (list: KeyPath, element: TomlTable) => string;
 };

@@ -62,9 +62,10 @@ function describeFailure(text: string, thrown: unknown): SyntaxProblem {
   const linePrefix = text.slice(text.lastIndexOf('\n', offset - 1) + 1, offset);
   const lookalike = lookalikeIn(`${code === undefined ? '' : String.fromCodePoint(code)}${linePrefix}`);
   const hint = lookalike === undefined ? '' : `; ${lookalike.replace(/^it/, 'the line')}`;
+  const restOfLine = text.slice(offset, offset + 40).replace(/\r?\n.*/s, '');
   return {
     ...lineAndColumn(text, offset),
-    message: `expected ${expected}, got ${describeFound(text, offset)}${hint || valueHint(text.slice(offset, offset + 40), linePrefix)}`,
+    message: `expected ${expected}, got ${describeFound(text, offset)}${hint || valueHint(restOfLine, linePrefix)}`,
   };
 }
 
@@ -103,11 +104,15 @@ function repetitionHint(name: string, lines: readonly string[], line: number): s
   return firstIndex < 0 ? '' : `; the first is on line ${firstIndex + 1}`;
 }
 
-/** Returns a hint for values written in the style of other formats: unquoted strings, `True` or `yes`. */
+/** Returns a hint for values written in the style of other formats: unquoted strings, `True`, `yes` or `007`. */
 function valueHint(rest: string, linePrefix: string): string {
   const word = /^(?:true|yes|on|false|no|off)\b/i.exec(rest)?.[0].toLowerCase();
   if (word !== undefined && /[=[,]\s*$/.test(linePrefix))
     return `; write ${['true', 'yes', 'on'].includes(word) ? 'true' : 'false'}`;
+  const [, number] = /^[\s\w.-]+=\s*([\d.,]+)\s*(?:#.*)?$/.exec(`${linePrefix}${rest}`) ?? [];
+  // Three groups after dots are more likely an IPv4 address.
+  if (number !== undefined && /^(?:0\d+|\d{1,3}(?:(?:,\d{3})+|(?:\.\d{3}){2}))$/.test(number))
+    return '; write a number without leading zeros or separators, and text in quotes';
   // A number followed by more characters is an unquoted string, such as an IP or `30s`.
   if (/(?:^|[=[,])\s*\d+(?:\.\d+)?$/.test(linePrefix) && /^[.:/\w-]/.test(rest)) return '; text needs quotes';
   return /(?:^|[[,])\s*$/.test(linePrefix) && /^[a-z*]/i.test(rest) ? '; text needs quotes' : '';

@@ -16,6 +16,8 @@ export type WarningContext = KeyLocator & {
   readonly hasHostFile: boolean;
   /** The document as the user wrote it, without defaults. */
   readonly rawDocument: unknown;
+  /** The value at `path` as it is written, if TOML reads it as a float. */
+  readonly floatAt: (path: KeyPath) => string | undefined;
 };
 
 /** Finds one kind of warning in a document that has passed validation. */

@@ -1,7 +1,9 @@
 import { bgpWarnings } from '../bgp-problems.ts';
 import { durationMs } from '../config.ts';
 import { gossipWarnings } from '../gossip.ts';
+import type { KeyPath } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
+import { numberReadings } from '../toml/correction.ts';
 import { BGP_RULE_CHECKS } from './bgp-rules.ts';
 import { LAYER2_POOL_CHECKS } from './layer2-pools.ts';
 import { NAME_CHECKS } from './names.ts';
@@ -18,6 +20,7 @@ export function warningsOf(document: ConfigDocument, context: WarningContext): r
 
 const CHECKS: readonly WarningCheck[] = [
   riskySettings,
+  (_, context) => floatWarnings(context.rawDocument, [], context),
   ({ gossip }) => gossipWarnings(gossip),
   ({ bgp, pool }, context) => bgpWarnings(bgp, pool, context),
   ...NO_EFFECT_CHECKS,
@@ -44,5 +47,22 @@ function riskySettings({ local, address, gossip }: ConfigDocument): readonly War
       ['local', 'lifetime'],
       'expected a lifetime, got 0: if lbd crashes, its VIPs stay active on this host until "lbd cleanup" runs',
     ),
+  ];
+}
+
+/** Finds floats such as `1.000`, which pass as whole numbers. They keep their value, so that an upgrade changes nothing. */
+function floatWarnings(value: unknown, path: KeyPath, context: WarningContext): readonly Warning[] {
+  if (typeof value === 'object' && value !== null) {
+    const entries = Array.isArray(value) ? [...value.entries()] : Object.entries(value);
+    return entries.flatMap(([part, inner]) => floatWarnings(inner, [...path, part], context));
+  }
+  const float = typeof value === 'number' ? context.floatAt(path) : undefined;
+  if (float === undefined) return [];
+  const remedies = [`${value} to keep that`, ...numberReadings(path, float)].join(', or ');
+  return [
+    {
+      path,
+      message: `expected a whole number, got ${float}, which lbd reads as ${value}; write ${remedies}`,
+    },
   ];
 }

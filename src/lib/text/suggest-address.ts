@@ -3,8 +3,7 @@ import { FAMILY_BITS, familyOf, formatPrefix, type Ip, parseIp, parseRange, pref
 /** Corrects a mistyped address, prefix or range such as `192.0.2.010` or `192.0.2.10-50`, for a "did you mean" hint. */
 export function suggestAddress(text: string): string | undefined {
   if (text.length > MAX_TEXT_LENGTH) return undefined;
-  let suggestion = text
-    .normalize('NFKC')
+  let suggestion = withPrefixLengths(text.normalize('NFKC'))
     .replace(/^\[([^\]]+)\]:\d+$/, '$1')
     .replaceAll(/[[\]]/g, '')
     .replace(/\s*(?:\.{2,}|~|\bto\b)\s*/, '-')
@@ -37,11 +36,21 @@ function suggestV4(text: string): string {
       .replace(/:\d+$/, '')
       .replace(/^(.*-.*)\/\d+$/, '$1')
       .replace(/^((?:\d+\.){3})(\d+)-(\d+)$/, '$1$2-$1$3')
-      .replace(/\/(\d+\.\d+\.\d+\.\d+)$/, (mask, bits: string) => `/${maskLength(bits) ?? mask}`)
   );
 }
 
-/** Converts a netmask such as `255.255.255.0` to its prefix length; undefined if the text is not a netmask. */
+/** Replaces each mask that follows an IPv4 address by its prefix length: `192.0.2.0 255.255.255.0` becomes `192.0.2.0/24`. */
+export function withPrefixLengths(text: string): string {
+  return text.replaceAll(MASK_AFTER_ADDRESS, (written, mask: string) => {
+    const length = maskLength(mask);
+    return length === undefined ? written : `/${length}`;
+  });
+}
+
+/** No host has an address that begins with 255 or 0, so such a word is not the next element of a list. */
+const MASK_AFTER_ADDRESS = /(?<=\.\d{1,3})[ \t/,]+(?:(?:net)?mask +)?((?:255|0)(?:\.\d+){3})/gi;
+
+/** Converts a netmask such as `255.255.255.0`, or a wildcard mask such as `0.0.0.255`, to its prefix length. */
 function maskLength(text: string): number | undefined {
   const mask = parseIp(text);
   if (mask === undefined) return undefined;
@@ -49,5 +58,6 @@ function maskLength(text: string): number | undefined {
     .split('.')
     .map((part) => Number(part).toString(2).padStart(8, '0'))
     .join('');
-  return /^1+0*$/.test(bits) ? bits.replaceAll('0', '').length : undefined;
+  const [, networkBits, wildcardNetworkBits] = /^(?:(1+)0*|(0+)1+)$/.exec(bits) ?? [];
+  return (networkBits ?? wildcardNetworkBits)?.length;
 }

@@ -28,10 +28,10 @@ test('parseDuration() refuses everything else, and says when a fraction is the m
   for (const text of ['', '30', 's', '-1s', '30 s', '1s1m', '30S', '1h1d', 'forever', '9999999s']) {
     assert.deepEqual(parseDuration(text), fail('expected a duration such as "30s" or "1m30s"'), text);
   }
-  for (const text of ['500ms', '1.5s']) {
+  for (const text of ['500ms', '1.5s', '1.5h', '1,5h']) {
     assert.deepEqual(
       parseDuration(text),
-      fail('expected a duration in whole seconds such as "30s" or "1m30s"'),
+      fail('expected a duration without fractions or milliseconds, such as "30s" or "1m30s"'),
       text,
     );
   }

@@ -150,7 +150,7 @@ test('parseConfig() refuses wrong values in [gossip] and says what it expected',
     ],
     [
       'seeds = ["a b"]',
-      'gossip.seeds[0]: expected an address or a DNS name, with or without a port, as in "10.0.0.11", "lbd.example.com:7946" or "[2001:db8::11]:7946", got "a b"; write them as separate elements: ["a", "b"]',
+      'gossip.seeds[0]: expected the address or DNS name of one host, with or without a port, as in "10.0.0.11", "lbd.example.com:7946" or "[2001:db8::11]:7946", got "a b"; write them as separate elements: ["a", "b"]',
     ],
     [
       'key_file = "/k"\ninsecure = true',

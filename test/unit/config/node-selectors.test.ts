@@ -37,7 +37,7 @@ test('node_selector and prefer_nodes take one selector or a list, and only prefe
 test('a wrong selector is refused with its line and the likely spelling', () => {
   assert.match(errorOf('node_selector = "zone: dmz"'), /^f:4: .*node_selector: expected labels.*"zone=dmz"/);
   assert.match(errorOf('node_selector = { zone = "dmz" }'), /"zone=dmz"/);
-  assert.match(errorOf('prefer_nodes = ["nic fast; rack: 7"]'), /"nic,fast,rack=7"/);
+  assert.match(errorOf('prefer_nodes = ["nic rack: 7"]'), /"nic,rack=7"/);
   assert.match(errorOf('node_selector = ""'), /expected labels/);
   assert.match(
     errorOf(`prefer_nodes = ${JSON.stringify(Array.from({ length: 17 }, () => 'a'))}`),

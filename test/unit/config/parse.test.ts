@@ -404,7 +404,10 @@ test('parseConfig() refuses a lifetime that is not a duration, too short, too lo
   const expected: readonly (readonly [string, string])[] = [
     ['"1s"', 'expected 2s to 24h, or 0 for permanent, got "1s"'],
     ['"25h"', 'expected 2s to 24h, or 0 for permanent, got "25h"'],
-    ['"500ms"', 'expected a duration in whole seconds such as "30s" or "1m30s", got "500ms"'],
+    [
+      '"500ms"',
+      'expected a duration without fractions or milliseconds, such as "30s" or "1m30s", got "500ms"',
+    ],
     ['"soon"', 'expected a duration such as "30s" or "1m30s", got "soon"'],
     ['30', 'expected a duration such as "30s", or 0 for permanent, got 30; did you mean "30s"?'],
     ['true', 'expected a duration such as "30s", or 0 for permanent, got true'],

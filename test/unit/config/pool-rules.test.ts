@@ -71,12 +71,12 @@ const PROBLEMS: readonly (readonly [string, string])[] = [
     'namespaces[1]: expected the name of a namespace, or a pattern such as "shop-*", got "Shop"; did you mean "shop"?',
   ],
   [
-    'namespace_selector = "a=b c"',
-    `namespace_selector: ${SELECTOR_EXPECTED}, got "a=b c"; did you mean "a=b,c"?`,
+    'namespace_selector = "a=b c=d"',
+    `namespace_selector: ${SELECTOR_EXPECTED}, got "a=b c=d"; did you mean "a=b,c=d"?`,
   ],
   [
-    'service_selector = ["a=b", "a=b c"]',
-    `service_selector[1]: ${SELECTOR_EXPECTED}, got "a=b c"; did you mean "a=b,c"?`,
+    'service_selector = ["a=b", "a=b c=d"]',
+    `service_selector[1]: ${SELECTOR_EXPECTED}, got "a=b c=d"; did you mean "a=b,c=d"?`,
   ],
   ['service_selector = []', 'service_selector: expected at least one selector, got an empty array'],
   [
@@ -106,10 +106,7 @@ const RESERVE: readonly (readonly [string, string])[] = [
   ['web = ["192.0.2.1"]', 'web: expected the namespace and name of a Service such as "shop/web", got "web"'],
   ['"shop/web" = "192.0.2.1"', '"shop/web": expected an array, got "192.0.2.1"; did you mean ["192.0.2.1"]?'],
   ['"shop/web" = []', '"shop/web": expected at least one address, got an empty array'],
-  [
-    '"shop/web" = ["192.0.2.1", "192.0.2.0/30"]',
-    '"shop/web"[1]: expected an address, got "192.0.2.0/30"; did you mean "192.0.2.0"?',
-  ],
+  ['"shop/web" = ["192.0.2.1", "192.0.2.0/30"]', '"shop/web"[1]: expected an address, got "192.0.2.0/30"'],
   [
     '"shop/web" = ["192.0.2.1", "192.0.3.1"]',
     '"shop/web"[1]: expected an address of this pool, got "192.0.3.1"',

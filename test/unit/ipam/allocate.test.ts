@@ -672,11 +672,11 @@ it('checks the spelling of an annotation on 1,000 Services once, and never for o
       loadBalancerClass: 'example.com/lb',
     }),
   ]).flat();
-  // Each comparison folds the text first.
+  // A check searches twice, first among the names with the same initial. Each search folds the text first.
   const { mock } = t.mock.method(String.prototype, 'replaceAll');
   run([pool('web', ['10.0.0.0/16'])], services);
   const comparisonsOf = (name: string) => mock.calls.filter((call) => String(call.this) === name).length;
-  assert.deepEqual([ours, others].map(comparisonsOf), [1, 0]);
+  assert.deepEqual([ours, others].map(comparisonsOf), [2, 0]);
 });
 
 describe('a refused Service that removes an IP family', () => {

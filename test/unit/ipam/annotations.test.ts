@@ -54,6 +54,13 @@ for (const key of Object.keys(ANNOTATIONS) as (keyof typeof ANNOTATIONS)[]) {
   });
 }
 
+test('a misspelt name that is closer to another annotation gets the one with its first letter', () => {
+  for (const name of ['lbd.io/adress', 'lbd.io/Adress', 'lbd.io/adresses', 'lbd.io/address']) {
+    const { reason } = allocateWith({ [name]: '' });
+    assert.ok(reason.endsWith('did you mean lbd.io/addresses?'), reason);
+  }
+});
+
 test('one warning names all annotations that have no effect', () => {
   const annotations = {
     'lbd.io/multi': 'yes',

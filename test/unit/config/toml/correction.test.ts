@@ -27,6 +27,7 @@ test('parseConfig() suggests the correct form of a rejected value', () => {
     ['[kubernetes]\ncompat = ', '["kubevip"]', '"kube-vip"'],
     // Durations, in the unit that the key takes.
     ['[local]\nlifetime = ', '30', '"30s"'],
+    ['[local]\nlifetime = ', '30.0', '"30s"'],
     ['[local]\nlifetime = ', '"5 sec"', '"5s"'],
     ['[gossip.timing]\nheartbeat = ', '50', '"50ms"'],
     // Addresses.

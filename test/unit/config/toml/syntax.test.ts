@@ -2,6 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseToml } from '../../../../src/config/toml/syntax.ts';
 
+const NUMBER_HINT = 'write a number without leading zeros or separators, and text in quotes';
+
 /** `line:column: message` of the failure that `text` must give. */
 function problemOf(text: string): string {
   const parsed = parseToml(text);
@@ -36,7 +38,10 @@ test('parseToml() reports where the syntax is wrong and what it expected there',
     ['= 3\n', '1:1: expected a key, a [table] or a comment, got "="'],
     ['a = 1 b = 2\n', '1:7: expected the end of the line, got "b"'],
     ['a = 192.0.2.1\n', '1:10: expected the end of the line, got ".2.1"; text needs quotes'],
-    ['a = 01\n', '1:7: expected a complete value, got the end of the line'],
+    ['a = 01\n', `1:7: expected a complete value, got the end of the line; ${NUMBER_HINT}`],
+    ['a = 1,000 # b\n', `1:6: expected the end of the line, got ","; ${NUMBER_HINT}`],
+    ['a = 1.000.000\n', `1:10: expected the end of the line, got ".000"; ${NUMBER_HINT}`],
+    ['a = 10.100.100.100\n', '1:11: expected the end of the line, got ".100.100"; text needs quotes'],
   ];
   for (const [text, problem] of cases) assert.equal(problemOf(text), problem, text);
 });

@@ -78,7 +78,7 @@ test('an invalid annotation is ignored with a warning, and the selectors of the 
       selecting('rack: 2'),
       /^lbd.io\/node-selector: expected a label selector such as "rack=2", got "rack: 2"; lbd/,
     ],
-    [selecting('rack=2;nic'), /such as "rack=2,nic"/],
+    [selecting('rack=2;nic=fast'), /such as "rack=2,nic=fast"/],
     [selecting('{"rack": 2}'), /expected labels as for "kubectl get -l"/],
     [selecting(labels(MAX_REQUIREMENTS + 1).join()), /expected at most 16 labels/],
     [selecting(`rack in (${'2,'.repeat(500)}2)`), /expected at most 1000 characters/],
