@@ -84,9 +84,12 @@ test('the CPU weight is on lbd.slice', () => {
   assert.deepEqual(valuesOf('lbd.service', 'CPUWeight'), []);
 });
 
-// A cgroup gets no more protection than its parent has.
-test('the memory protection is on lbd.slice', () => {
-  assert.deepEqual(valuesOf('lbd.slice', 'MemoryLow'), ['512M']);
+// A cgroup gets no more protection than its parent has, and inherits none once another cgroup2 mount has cleared memory_recursiveprot.
+test('the memory protection is on lbd.slice and on each service in it', () => {
+  const services = NAMES.filter((name) => valuesOf(name, 'Slice').includes('lbd.slice'));
+  assert.equal(services.length, 2);
+  for (const name of ['lbd.slice', ...services])
+    assert.deepEqual(valuesOf(name, 'MemoryLow'), ['512M'], name);
 });
 
 // With cgroup v1, systemd deletes all blkio cgroups, also those of pods, when the last unit with such a setting stops.
