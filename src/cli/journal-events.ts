@@ -52,9 +52,9 @@ export type JournalRange = {
 export type JournalResult = {
   /** Oldest first. */
   readonly events: readonly ShownEvent[];
-  /** Set if `maxEntries` was reached: the time of the oldest event read. Earlier events are missing. */
+  /** Set if a limit was reached: the time of the oldest event read. Earlier events are missing. */
   readonly completeSinceMs?: number;
-  /** Set if the newest events are missing: the time or size limit that stopped journalctl, such as "after 5 s". */
+  /** The time or size limit that stopped journalctl, if one did, such as "after 5 s". */
   readonly truncation?: string | undefined;
 };
 
@@ -70,6 +70,8 @@ export async function journalEvents(
     '--all',
     `--output-fields=${JOURNAL_FIELDS.join(',')}`,
     '--identifier=lbd',
+    // Without --reverse, journalctl before 254 applies --lines to the oldest entries after --since.
+    '--reverse',
     `--lines=${maxEntries}`,
     `--until=@${Math.ceil(untilMs / 1_000)}`,
     `--since=@${Math.floor(fromMs / 1_000)}`,
@@ -79,10 +81,10 @@ export async function journalEvents(
   // No output may mean that there is no journal, an error that --output=json hides (systemd 252). With --header, journalctl reports
   // the error, and `run` throws.
   if (text === '') await run('journalctl', ['--no-pager', '--system', '--header'], JOURNALCTL_LIMITS, env);
-  const lines = text.trimEnd().split('\n');
+  const lines = text.trimEnd().split('\n').reverse();
   const thisBoot = currentBoot();
   const events = lines.flatMap((line) => eventOf(parseJsonObject(line), thisBoot) ?? []);
-  const [first] = lines.length >= maxEntries ? events : [];
+  const [first] = lines.length >= maxEntries || truncation !== undefined ? events : [];
   return {
     events: events.filter(({ atMs }) => atMs >= fromMs && atMs <= untilMs),
     ...(first && { completeSinceMs: first.atMs }),

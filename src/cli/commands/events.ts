@@ -148,7 +148,7 @@ async function readHistory(
     const older =
       truncation === undefined
         ? olderHint
-        : `events are missing before ${timeText(startMs)}: reading the journal was stopped ${truncation}; try a shorter --since`;
+        : `events are missing before ${timeText(completeSinceMs ?? startMs)}: reading the journal was stopped ${truncation}; run journalctl -u lbd`;
     const source = document === undefined ? 'the journal' : "lbd's memory and the journal";
     return { events, completeSinceMs: completeSinceMs ?? fromMs, source, document, problem, older };
   } catch (error) {

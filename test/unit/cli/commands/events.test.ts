@@ -29,6 +29,12 @@ function ioWith(context: TestContext, journalctl = 'exit 0') {
   return testIo({ env: { PATH: writePrograms(temporaryDirectory(context), { journalctl }) } });
 }
 
+/** A journalctl that prints these entries in the order that it is asked for. They are given oldest first. */
+function journalOf(lines: readonly string[]): string {
+  const [oldestFirst, newestFirst] = [lines, lines.toReversed()].map((each) => prints(each.join('\n')));
+  return `case "$*" in *--reverse*)\n${newestFirst}\n;; *)\n${oldestFirst}\n;; esac`;
+}
+
 /** A stand-in for lbd. Its events can change, and it records the requests. */
 async function daemonWith(context: TestContext, events: readonly Event[]) {
   const state = { start: 'first', events, asked: [] as string[], reachesMs: 3_600_000 };
@@ -134,7 +140,7 @@ function entry(agoMs: number, message: object | string, fields: object = {}): st
   });
 }
 
-function journal(): string {
+function journal(): readonly string[] {
   return [
     entry(5 * HOUR_MS, {
       level: 'info',
@@ -161,7 +167,7 @@ function journal(): string {
     entry(2 * HOUR_MS, 'lbd: /etc/lbd.toml:3: a mistake', { PRIORITY: '3' }),
     // lbd remembers it as well.
     entry(HOUR_MS, { level: 'info', ip: '192.0.2.1', how: 'adopted', event: 'address.held' }),
-  ].join('\n');
+  ];
 }
 
 const ADOPTED: Event = {
@@ -173,7 +179,7 @@ const ADOPTED: Event = {
 
 test("lbctl events extends the daemon's in-memory events with the journal, in the same format", async (t) => {
   const { socket } = await daemonWith(t, [ADOPTED, DIED]);
-  const io = ioWith(t, prints(journal()));
+  const io = ioWith(t, journalOf(journal()));
   assert.equal(await lbctl(['-s', socket, 'events'], io), 0);
   assert.deepEqual(
     io
@@ -199,7 +205,7 @@ test('journal lines that differ only in their VIP are merged into one event', as
   const lines = [1, 2, 3].map((index) =>
     entry(2 * HOUR_MS, { level: 'info', ip: `192.0.2.${index}`, how: 'taken', event: 'address.held' }),
   );
-  const io = ioWith(t, prints(lines.join('\n')));
+  const io = ioWith(t, journalOf(lines));
   assert.equal(await lbctl(['-s', socket, 'events'], io), 0);
   assert.match(io.stdout(), /^[\d:.]+ +192\.0\.2\.1 is announced \(added\); the same for 2 other VIPs$/m);
   assert.equal(await lbctl(['-s', socket, 'events', '192.0.2.3'], io), 0);
@@ -208,7 +214,7 @@ test('journal lines that differ only in their VIP are merged into one event', as
 
 test('journal events of a Service are found by its name and by its former VIPs', async (t) => {
   const { socket } = await daemonWith(t, []);
-  const io = ioWith(t, prints(journal()));
+  const io = ioWith(t, journalOf(journal()));
   assert.equal(await lbctl(['-s', socket, 'events', 'default/web', '--json'], io), 0);
   assert.deepEqual(
     JSON.parse(io.stdout()).events.map(({ event }: Event) => event),
@@ -233,7 +239,7 @@ test('a sentence in the journal has the time of its event, which may be earlier 
       LBD_JSON: JSON.stringify(moved),
     }),
   ];
-  const io = ioWith(t, prints(lines.join('\n')));
+  const io = ioWith(t, journalOf(lines));
   assert.equal(await lbctl(['-s', socket, 'events'], io), 0);
   assert.match(io.stdout(), /192\.0\.2\.6 moved from h2 to h3\n(?:[\d-]+\n)?.* h2 is back\n$/);
 });
@@ -256,7 +262,7 @@ test('a sentence that lbd wrote to stderr while it stopped is found by its VIP, 
     [['h20'], [moved]],
     [['2001:db8::'], [moved]],
   ] as const) {
-    const io = ioWith(t, prints(lines.join('\n')));
+    const io = ioWith(t, journalOf(lines));
     assert.equal(await lbctl(['-s', socket, 'events', ...subject, '--json'], io), 0);
     const texts = JSON.parse(io.stdout()).events.map(({ text }: Event) => text);
     assert.deepEqual(texts, expected, subject.join(' '));
@@ -305,7 +311,7 @@ test('events of the journal are in the right order even if the clock was set sin
       { _BOOT_ID: bootId, __MONOTONIC_TIMESTAMP: String(nowUs - agoMs * 1_000) },
     ),
   );
-  const io = ioWith(t, prints(lines.join('\n')));
+  const io = ioWith(t, journalOf(lines));
   assert.equal(await lbctl(['-s', socket, 'events', '--json'], io), 0);
   const [event, another] = JSON.parse(io.stdout()).events;
   assert.equal(another, undefined);
@@ -318,12 +324,21 @@ test('lbctl events says when the journal has more than it read', async (t) => {
   const lines = Array.from({ length: 1_000 }, (_, index) =>
     entry(3 * HOUR_MS - index, { level: 'info', member: `h${index}`, event: 'gossip.joined' }),
   );
-  const io = ioWith(t, prints(lines.join('\n')));
+  const io = ioWith(t, journalOf(lines));
   assert.equal(await lbctl(['-s', socket, 'events'], io), 0);
   assert.match(io.stdout(), /h2 is dead\nto see what happened before [\d-]+ [\d:]+, add --since 24h\n$/);
-  const whole = ioWith(t, prints(lines.slice(1).join('\n')));
+  const whole = ioWith(t, journalOf(lines.slice(1)));
   assert.equal(await lbctl(['-s', socket, 'events'], whole), 0);
   assert.match(whole.stdout(), /h2 is dead\n$/);
+});
+
+test('lbctl events reads the newest entries of a full journal with systemd before 254', async (t) => {
+  const { socket } = await daemonWith(t, []);
+  const lines = Array.from({ length: 1_200 }, (_, index) => entry(3 * HOUR_MS - index, `entry ${index}`));
+  // That journalctl starts at --since, or at --until with --reverse, and stops after --lines.
+  const io = ioWith(t, `(${journalOf(lines)}) | /usr/bin/head -n 1000`);
+  assert.equal(await lbctl(['-s', socket, 'events', '--json'], io), 0);
+  assert.equal(JSON.parse(io.stdout()).events.at(-1).text, 'entry 1199');
 });
 
 test('lbctl events says so when it could not read all of the journal', async (t) => {
@@ -333,7 +348,7 @@ test('lbctl events says so when it could not read all of the journal', async (t)
   assert.equal(await lbctl(['-s', socket, 'events'], io), 0);
   assert.match(
     io.stdout(),
-    /h3 has joined\n(?:[\d-]+\n)?.*h2 is dead\nevents are missing before .*: reading the journal was stopped at \d+ bytes; try a shorter --since\n$/,
+    /h3 has joined\n(?:[\d-]+\n)?.*h2 is dead\nevents are missing before .*: reading the journal was stopped at \d+ bytes; run journalctl -u lbd\n$/,
   );
 });
 
@@ -349,7 +364,7 @@ test('lbctl events says so when nothing happened, and since when', async (t) => 
 
 test('lbctl events shows the journal when lbd is not running, and says so', async (t) => {
   const nowhere = `${temporaryDirectory(t)}/lbd.sock`;
-  const io = ioWith(t, prints(journal()));
+  const io = ioWith(t, journalOf(journal()));
   assert.equal(await lbctl(['-s', nowhere, 'events', '--since=150m'], io), 0);
   assert.match(
     io.stdout(),
