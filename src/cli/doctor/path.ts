@@ -215,7 +215,11 @@ function hostsText({ local, members }: AddressExplanation, host: string): string
 /** Reports who replied to the ARP or NDP probe. `probed` is undefined for a routed VIP, which is not probed. */
 export function diagnoseReplies(ip: Ip, probed: VipProbe | undefined) {
   const title = 'Wire';
-  if (probed === undefined) return { title, summary: 'not probed: it is a routed VIP', findings: [] };
+  if (probed === undefined) {
+    const summary =
+      "not probed: it is a routed VIP; if no client reaches it, check the router's import policy";
+    return { title, summary, findings: [] };
+  }
   const { result } = probed;
   if (typeof result === 'string')
     return sectionWith(title, finding('unseen', `cannot probe ${ip}: ${result}`));

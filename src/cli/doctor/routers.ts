@@ -22,5 +22,6 @@ export function diagnoseRouters(
 }
 
 function sessionsText(sessionCount: number): string {
-  return sessionCount === 0 ? 'no [[bgp.peer]] applies to this host' : plural(sessionCount, 'BGP session');
+  if (sessionCount === 0) return 'no [[bgp.peer]] applies to this host';
+  return `${plural(sessionCount, 'BGP session')}; lbd cannot see whether a router's import policy accepts its routes`;
 }

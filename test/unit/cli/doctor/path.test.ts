@@ -110,6 +110,10 @@ ok Traffic no TCP port to test; a UDP server need not answer a probe
     ),
     /\nok Owner routed, on edge-2; no endpoint is ready\n.*\nERROR Endpoints 0 of 2 ready\n/,
   );
+  assert.match(
+    await followed({}, { owner: undefined, members }),
+    /\nok ARP\/NDP .* router's import policy\n/,
+  );
   const foreign = { answers: [{ mac: MAC, host: 'edge-3' }, { mac: '02:00:00:00:00:99' }] };
   assert.match(
     await followed({}, {}, foreign),

@@ -443,7 +443,7 @@ test('diagnoseOthers() and portConflictFinding() name the programs that conflict
 test('diagnoseRouters() includes the BGP problems of the status, and reports an unreachable external IPAM', () => {
   const none = { title: 'Registers', remarks: [] };
   assert.equal(diagnoseRouters(undefined, [], none), undefined);
-  assert.equal(said(diagnoseRouters(1, [], none)), 'ok BGP and IPAM 1 BGP session');
+  assert.match(said(diagnoseRouters(1, [], none)), /^ok BGP and IPAM 1 BGP session; .* import policy /);
   const lost = finding('error', 'BGP: tor is not connected: connection refused', 'lbctl bgp');
   assert.equal(
     said(diagnoseRouters(1, [lost], none)),
