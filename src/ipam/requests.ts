@@ -13,7 +13,7 @@ import {
   parseAnnotation,
 } from '../lib/annotations.ts';
 import { COMPAT_PROJECTS, type Compat, DIALECTS, unsupportedAnnotations } from '../lib/compat.ts';
-import { type Family, familyOf, type Ip } from '../lib/ip.ts';
+import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../lib/ip.ts';
 import type { Refusal } from './types.ts';
 
 /** The specific addresses that a Service requests. `source` is the annotation or field that has them. */
@@ -195,6 +195,17 @@ export function requestedFamilies(service: Service): FamilyRequest {
   if (service.ipFamilyPolicy === 'SingleStack') return { families: families.slice(0, 1), familyMode: 'all' };
   if (families.length === 1) families.push(families[0] === 'v4' ? 'v6' : 'v4');
   return { families, familyMode: 'all' };
+}
+
+/** Names the IP family that a `PreferDualStack` Service with these VIPs lacks. That is no failure, so it gets no warning. */
+export function missingFamilyNote(service: Service, vips: readonly Ip[]): string | undefined {
+  if (service.ipFamilyPolicy !== 'PreferDualStack') return undefined;
+  const missing = requestedFamilies(service).families.find(
+    (family) => !vips.some((ip) => familyOf(ip) === family),
+  );
+  if (missing === undefined) return undefined;
+  const name = FAMILY_NAMES[missing];
+  return `it has no ${name} VIP: PreferDualStack adds one only if the same pool has a free ${name} address`;
 }
 
 const FAMILY_OF: Readonly<Record<IpFamily, Family>> = { IPv4: 'v4', IPv6: 'v6' };

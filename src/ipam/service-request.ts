@@ -6,6 +6,7 @@ import { quote } from '../lib/text/quote.ts';
 import { type LabelledService, poolAccessRefusal } from './pool-access.ts';
 import {
   describePool,
+  isHostPool,
   isInPool,
   isInRangeGroup,
   type LocatedVip,
@@ -238,7 +239,19 @@ function withCandidatePools(
   if (unknown !== undefined) return { kind: 'impossible', refusal: unknown };
   const candidatePools = familyPools.filter((_, index) => refusals[index] === undefined);
   if (candidatePools.length === 0) return impossible('pool-not-permitted', joinReasons(refusals));
-  return { kind: 'possible', ...draft, candidatePools };
+  // The Service's own list of pools keeps its order. So does a list with the host pool, which must not replace a VIP with a node's IP.
+  const keepsOrder = allowedPools !== undefined || candidatePools.some(isHostPool);
+  const ordered = keepsOrder ? candidatePools : withAllFamiliesFirst(candidatePools, missingFamilies);
+  return { kind: 'possible', ...draft, candidatePools: ordered };
+}
+
+/** Prefers the pools that have all of these families. Restricted pools stay ahead, because they are meant for this Service. */
+function withAllFamiliesFirst(pools: readonly Pool[], families: readonly Family[]): readonly Pool[] {
+  const isUnrestricted = ({ restriction }: Pool) => Number(restriction === undefined);
+  const lacksFamily = ({ ranges }: Pool) => Number(families.some((family) => ranges[family].length === 0));
+  return pools.toSorted(
+    (left, right) => isUnrestricted(left) - isUnrestricted(right) || lacksFamily(left) - lacksFamily(right),
+  );
 }
 
 function joinReasons(refusals: readonly (Refusal | undefined)[]): string {

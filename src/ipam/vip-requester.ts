@@ -23,6 +23,7 @@ import {
   dhcpRequest,
   type FamilyRequest,
   ignoredAnnotationsWarning,
+  missingFamilyNote,
   misspeltRequest,
   requestedAddresses,
   requestedFamilies,
@@ -387,7 +388,8 @@ export function settledAllocation(
   if (outsidePools.length > 0)
     parts.push(`${outsidePools.join(', ')} is no longer in any pool, but a Service keeps its VIP`);
   if (requester.service.deleting) parts.push('it is being deleted and keeps the VIP until then');
-  if (unmet !== undefined) parts.push(unmet.reason);
+  const remark = unmet?.reason ?? missingFamilyNote(requester.service, addresses);
+  if (remark !== undefined) parts.push(remark);
   return {
     kind: 'settled',
     service: requester.service.key,

@@ -1,5 +1,6 @@
 /** Computes the status conditions that lbd sets on a Service. Pure. */
 
+import { missingFamilyNote } from '../../ipam/requests.ts';
 import { allocatedMessage } from '../../ipam/sharing-record.ts';
 import type { Allocation, Refusal, RefusalCode } from '../../ipam/types.ts';
 import { MAX_MESSAGE_LENGTH } from '../../kube/objects.ts';
@@ -39,7 +40,7 @@ export function conditionsOfWrite(
 ): ConditionChanges {
   const { service, addresses, isRestored } = write;
   if (addresses.length === 0) return NO_CONDITIONS;
-  const conditions = { [ALLOCATED]: allocatedCondition(write, originOf(service, addresses)) };
+  const conditions = { [ALLOCATED]: allocatedCondition(service, write, originOf(service, addresses)) };
   // Restoring a cleared status does not interrupt the VIP, so keep the Announced condition in that case.
   return isRestored ? conditions : { ...conditions, [ANNOUNCED]: null };
 }
@@ -66,7 +67,7 @@ export function wantedConditions(
   const adoptedOrigin = isTakenOver(service, allocation) ? TAKEN_OVER : undefined;
   const origin = originOf(service, addresses) ?? adoptedOrigin;
   return {
-    [ALLOCATED]: allocatedCondition(allocation, origin),
+    [ALLOCATED]: allocatedCondition(service, allocation, origin),
     ...announcedCondition(locations, service.conditions?.[ANNOUNCED]),
     [EGRESS]: egress && { ...egress, message: messageOf(egress.message) },
   };
@@ -174,12 +175,14 @@ type RecordedAllocation = Pick<StatusWrite, 'addresses' | 'sharingRecord'> & {
 
 /** Builds the Allocated condition. Its message records the VIPs, and the ports that the Service was granted on them. */
 function allocatedCondition(
+  service: Service,
   { addresses, unmet, sharingRecord }: RecordedAllocation,
   origin?: VipOrigin,
 ): WantedCondition<typeof ALLOCATED> {
   const message = allocatedMessage(addresses, sharingRecord);
-  if (unmet === undefined) return condition('True', origin ?? 'Allocated', message);
-  return condition('True', origin ?? toReason(unmet), `${message}; ${unmet.reason}`);
+  if (unmet !== undefined) return condition('True', origin ?? toReason(unmet), `${message}; ${unmet.reason}`);
+  const note = missingFamilyNote(service, addresses);
+  return condition('True', origin ?? 'Allocated', note === undefined ? message : `${message}; ${note}`);
 }
 
 function condition<Status extends Condition['status'], Reason extends string>(

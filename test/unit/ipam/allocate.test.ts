@@ -481,6 +481,7 @@ describe('allocate() on Services that lbd does not serve', () => {
 describe('allocate() on families', () => {
   const both: Pick<Service, 'ipFamilies'> = { ipFamilies: ['IPv6', 'IPv4'] };
   type Case = readonly [string, ServiceChange, readonly ReturnType<typeof pool>[], string];
+  const prefers: ServiceChange = { ...both, ipFamilyPolicy: 'PreferDualStack' };
   const v4 = pool('v4', ['192.0.2.0/30']);
   const v6 = pool('v6', ['2001:db8:6::/126']);
   const cases: readonly Case[] = [
@@ -497,7 +498,38 @@ describe('allocate() on families', () => {
       [v4, v6],
       'refused family-unavailable',
     ],
-    ['what the pool has', { ...both, ipFamilyPolicy: 'PreferDualStack' }, [v4, DUAL], 'assign 192.0.2.0'],
+    ['what the first pool has', prefers, [v4, v6], 'assign 192.0.2.0'],
+    ['a later pool with both', prefers, [v4, v6, DUAL], 'assign 2001:db8:: 203.0.113.0'],
+    [
+      'one family, although a pool has both',
+      { ...prefers, ipFamilies: ['IPv4'] },
+      [v4, DUAL],
+      'assign 192.0.2.0',
+    ],
+    [
+      'a VIP from before the pool with both',
+      { ...prefers, status: ['192.0.2.3'] },
+      [v4, DUAL],
+      'settled 192.0.2.3',
+    ],
+    [
+      "the namespace's own pool before one with both",
+      prefers,
+      [DUAL, pool('own', ['192.0.2.0/30'], true, { namespaces: ['default'] })],
+      'assign 192.0.2.0',
+    ],
+    [
+      'the first requested pool before one with both',
+      { ...prefers, annotations: { 'lbd.io/pool': `v4,${DUAL.name}` } },
+      [DUAL, v4],
+      'assign 192.0.2.0',
+    ],
+    [
+      'an earlier pool before the host pool with both',
+      prefers,
+      [v4, pool('host', ['198.51.100.1/32', '2001:db8:7::1/128'], true, { isOfHost: true })],
+      'assign 192.0.2.0',
+    ],
     [
       'what the cluster has',
       { ipFamilies: ['IPv4'], ipFamilyPolicy: 'PreferDualStack' },

@@ -299,3 +299,21 @@ test('a second comparison does not start before the first has run', async (t) =>
   await nextTurn();
   assert.equal(bench.looks, 1);
 });
+
+test('Allocated and the explanation name the IP family that a PreferDualStack Service lacks', () => {
+  const described = (ipFamilies: Service['ipFamilies']) => {
+    const web = service('web', { ipFamilies, ipFamilyPolicy: 'PreferDualStack', status: ['192.0.2.1'] });
+    const allocation = allocationOf(run(POOLS, [web]), 'web');
+    assert.ok(allocation?.kind === 'settled' && allocation.unmet === undefined);
+    const allocated = new WantedConditions().of(web, allocation, () => ({
+      kind: 'served',
+      location: 'on h1',
+    }))?.[ALLOCATED];
+    const write = { service: web, addresses: allocation.addresses, kind: 'assign', pool: 'p' } as const;
+    assert.deepEqual(conditionsOfWrite(write)[ALLOCATED], allocated);
+    assert.equal(allocated?.reason, 'Allocated');
+    return [allocated.message, allocation.explain];
+  };
+  for (const text of described(['IPv4', 'IPv6'])) assert.match(text, /192\.0\.2\.1; it has no IPv6 VIP/);
+  for (const text of described(['IPv4'])) assert.match(text, /192\.0\.2\.1$/);
+});
