@@ -87,9 +87,14 @@ function birdNeighbours(text: string): readonly Neighbour[] {
     // The first match wins below, so a protocol overrides its template.
     const options = block + (templates.get(/\sfrom\s+(\w+)/.exec(head)?.[1]) ?? '');
     if (kind === 'template') templates.set(/\w+/.exec(head)?.[0] ?? '', options);
-    const router = parseIp(/\bneighbor\s+([\w.:]+)/.exec(options)?.[1] ?? '');
-    if (kind !== 'protocol' || router === undefined || /\bdisabled(?:\s+(?:on|yes))?\s*;/.test(block))
-      return [];
+    // A neighbour's IP, AS and port may each have a statement of their own.
+    const [router] = [...options.matchAll(/\bneighbor\s+([\w.:]+)/g)].flatMap(
+      ([, word = '']) => parseIp(word) ?? [],
+    );
+    const isDisabled = /\bdisabled(?:\s+(?:on|yes))?\s*;/.test(block);
+    // The VRF's name was a string, which is removed above. `vrf default;` does not match.
+    const isInVrf = /\bvrf\s*;/.test(options);
+    if (kind !== 'protocol' || router === undefined || isDisabled || isInVrf) return [];
     return neighbourOf(
       router,
       /\b(?:source\s+address|local)\s+(?!as\b|port\b|role\b)([\w.:]+)/.exec(options)?.[1],
@@ -97,8 +102,18 @@ function birdNeighbours(text: string): readonly Neighbour[] {
   });
 }
 
+/** The running BGP instances of the default VRF. Other protocols have `neighbor` lines too, and indentation is optional. */
+function frrBgpSections(text: string): readonly string[] {
+  return text
+    .split(/^[ \t]*(?=(?:router|mpls ldp|l2vpn)\s)/m)
+    .filter((section) => /^router bgp\b(?!.* vrf (?!default\s))/.test(section))
+    .filter((section) => !/^[ \t]*bgp shutdown\b/m.test(section));
+}
+
 function frrNeighbours(text: string): readonly Neighbour[] {
-  const lines = [...text.matchAll(/^[ \t]*neighbor (\S+) (\S+) ?(\S*)/gm)];
+  const bgpText = frrBgpSections(text).join('');
+  // `shutdown rtt` only takes down a peer that is slow.
+  const lines = [...bgpText.matchAll(/^[ \t]*neighbor (\S+) (?!shutdown rtt )(\S+) ?(\S*)/gm)];
   const options = new Map(lines.map(([, peer, option, value]) => [`${peer} ${option}`, value]));
   return [...new Set(lines.map(([, peer = '']) => peer))].flatMap((peer) => {
     const group = options.get(`${peer} peer-group`);

@@ -16,6 +16,8 @@ const BIRD = { name: 'bird', command: 'bird -f', file: '/etc/bird/bird.conf' };
 const CALICO = { name: 'bird', command: 'bird -R -d -c /etc/calico/bird.cfg', file: '/etc/calico/bird.cfg' };
 const FRR = { name: 'bgpd', command: 'bgpd -d -F traditional', file: '/etc/frr/frr.conf' };
 const PEER = `neighbor ${ROUTER} as 2;`;
+const BGP = 'router bgp 1\n';
+const FRR_PEER = ` neighbor ${ROUTER} remote-as 2\n`;
 
 for (const [what, { file, ...program }, text, expected] of [
   ["BIRD's peer", BIRD, `protocol bgp { local as 1; ${PEER} }`, FIRST],
@@ -30,10 +32,46 @@ for (const [what, { file, ...program }, text, expected] of [
   ['comments', BIRD, `# protocol bgp { ${PEER} }\n/*\nprotocol bgp { ${PEER} } */`, ''],
   ['a disabled peer', BIRD, `protocol bgp { disabled; ${PEER} }`, ''],
   ['a BFD neighbour', BIRD, `protocol bgp { } protocol bfd { neighbor ${ROUTER}; }`, ''],
-  ["FRR's peer", FRR, ` neighbor ${ROUTER} remote-as 2\n  neighbor ${ROUTER} activate`, FIRST],
-  ["a group's source", FRR, ` neighbor g update-source ${SECOND}\n neighbor ${ROUTER} peer-group g`, SECOND],
-  ['a NIC as the source', FRR, ` neighbor ${ROUTER} update-source lo`, ''],
-  ['a peer that is shut down', FRR, ` neighbor ${ROUTER} remote-as 2\n neighbor ${ROUTER} shutdown`, ''],
+  [
+    'an AS before the IP',
+    BIRD,
+    `protocol bgp { neighbor as 2; neighbor port 179; neighbor ${ROUTER}; }`,
+    FIRST,
+  ],
+  [
+    "a template's IP",
+    BIRD,
+    `template bgp t { neighbor ${ROUTER}; } protocol bgp from t { neighbor as 2; }`,
+    FIRST,
+  ],
+  ["BIRD's peer in a VRF", BIRD, `protocol bgp { vrf "red"; ${PEER} }`, ''],
+  ["BIRD's default VRF", BIRD, `protocol bgp { vrf default; ${PEER} }`, FIRST],
+  ["FRR's peer", FRR, `${BGP} neighbor ${ROUTER} remote-as 2\n  neighbor ${ROUTER} activate`, FIRST],
+  [
+    "a group's source",
+    FRR,
+    `${BGP} neighbor g update-source ${SECOND}\n neighbor ${ROUTER} peer-group g`,
+    SECOND,
+  ],
+  ['a NIC as the source', FRR, `${BGP} neighbor ${ROUTER} update-source lo`, ''],
+  [
+    'a peer that is shut down',
+    FRR,
+    `${BGP} neighbor ${ROUTER} remote-as 2\n neighbor ${ROUTER} shutdown`,
+    '',
+  ],
+  ['an instance that is shut down', FRR, `${BGP} bgp shutdown message later\n${FRR_PEER}`, ''],
+  ['a limit on the round-trip time', FRR, `${BGP}${FRR_PEER} neighbor ${ROUTER} shutdown rtt 100`, FIRST],
+  ['an OSPF neighbour', FRR, `${BGP}router ospf\n neighbor ${ROUTER} priority 1`, ''],
+  ['an LDP neighbour', FRR, `${BGP}mpls ldp\n neighbor ${ROUTER} password x`, ''],
+  ["FRR's peer in a VRF", FRR, `${BGP}router bgp 1 vrf red\n${FRR_PEER}`, ''],
+  ["FRR's default VRF", FRR, `router bgp 1 vrf default\n${FRR_PEER}`, FIRST],
+  [
+    'a peer that is shut down only in a VRF',
+    FRR,
+    `${BGP}${FRR_PEER}router bgp 1 vrf red\n bgp shutdown\n neighbor ${ROUTER} shutdown`,
+    FIRST,
+  ],
   ['a missing file', { ...BIRD, file: '/other' }, '', 'unseen'],
   ['an unknown program', { ...BIRD, name: 'gobgpd' }, '', 'unseen'],
 ] as const)
