@@ -1,6 +1,6 @@
 /** Warnings about settings that have no effect, given the rest of the configuration. */
 
-import { type Ip, isInRanges, parseIp, parseRange, rangeSize } from '../../lib/ip.ts';
+import { isInRanges, parseIp, parseRange, rangeSize } from '../../lib/ip.ts';
 import { matchesAny } from '../../lib/text/glob.ts';
 import { durationMs, toRange, usesDhcp } from '../config.ts';
 import { DEFAULT_CHECK_TIMEOUT, HOST_KEYWORD } from '../defaults.ts';
@@ -14,7 +14,6 @@ export const NO_EFFECT_CHECKS: readonly WarningCheck[] = [
   withoutPrerequisite,
   withoutGossip,
   poolKeysWithoutEffect,
-  reservedStaticAddresses,
   unusedIpams,
   unusedInterfaces,
   unreachableSeeds,
@@ -156,29 +155,6 @@ function unreachableLimit(
   const sizes = families.map((texts) => texts.reduce((sum, text) => sum + rangeSize(toRange(text)), 0n));
   const size = Math.max(...sizes.map(Number));
   return warnIf(limit > size, path, `has no effect, because ${limit} exceeds the size of the pool, ${size}`);
-}
-
-/** Warns if `[pool.reserve]` reserves an IP that is also a static `[[address]]` VIP, which no Service can get. */
-function reservedStaticAddresses(
-  { pool, address }: ConfigDocument,
-  { locationOf }: WarningContext,
-): readonly Warning[] {
-  const tables = new Map<Ip | undefined, number>(
-    address.flatMap(({ v4, v6 }, index) =>
-      [v4, v6].flatMap((text) => (text === undefined ? [] : [[parseIp(text), index] as const])),
-    ),
-  );
-  if (tables.size === 0) return [];
-  return pool.flatMap(({ reserve = {} }, index) =>
-    Object.entries(reserve).flatMap(([service, texts]) =>
-      texts.flatMap((text, position) => {
-        const table = tables.get(parseIp(text));
-        if (table === undefined) return [];
-        const message = `has no effect, because ${text} is the VIP of the [[address]] on ${locationOf(['address', table])}`;
-        return [{ path: ['pool', index, 'reserve', service, position], message }];
-      }),
-    ),
-  );
 }
 
 function unusedIpams({ ipam, pool }: ConfigDocument, { lacksConfigMap }: WarningContext): readonly Warning[] {

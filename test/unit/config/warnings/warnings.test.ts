@@ -110,11 +110,6 @@ describe('a setting without effect gets a warning', () => {
       `${POOL}ipam = "dhcp"`,
     ],
     [
-      `${VIP}${POOL}reserve."shop/web" = ["192.0.2.1"]`,
-      'pool[0].reserve."shop/web"[0]: has no effect…[[address]] on line 3',
-      `${VIP}${POOL}reserve."shop/web" = ["192.0.2.2"]`,
-    ],
-    [
       `${POOL}[[interface]]\nname = "eth1"\ngateways = ["10.0.0.1"]`,
       'interface[0]: has no effect without source_routing = true',
       `${POOL}${ROUTING}name = "eth1"`,
@@ -303,4 +298,8 @@ describe('settings that need gossip', () => {
     const parsed = parseConfigFiles([{ file: 'shared', text, isConfigMap: true }], { hostName: 'ci' });
     assert.deepEqual(parsed.ok && parsed.value.warnings, []);
   });
+});
+
+test('a reservation of a static VIP gets no warning, because it lets a Service share that VIP', () => {
+  assert.deepEqual(warnings(`${VIP}${POOL}reserve."ingress/traefik" = ["192.0.2.1"]`), []);
 });
