@@ -2,7 +2,9 @@
 
 import type { Config } from '../../config/types.ts';
 import { SOURCE_LINK } from '../../iface/host/helper-links.ts';
-import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
+import type { Nic } from '../../iface/host/nic.ts';
+import { type HostView, interfacesInUse, selectNic } from '../../iface/host/nic-selection.ts';
+import { avoidsAnchor } from '../../iface/programming/anchor.ts';
 import { needsSourceRoute, possibleSources } from '../../iface/programming/source-routes.ts';
 import type { Service } from '../../kube/types.ts';
 import { familyOf, type Ip, parseIp } from '../../lib/ip.ts';
@@ -29,8 +31,8 @@ export async function checkSourceRoutes(
   const section = (...remarks: readonly Remark[]) => ({ title: 'Source ranges', remarks });
   if (typeof observed === 'string') return section();
   const { host } = observed;
-  const hasSubnetPrefix = local.prefix === 'subnet' || host.isCiliumNode === true;
-  if (hasSubnetPrefix && host.vipNetworks === undefined) return section();
+  const hasSubnetPrefix = (nic: Nic) => local.prefix === 'subnet' || avoidsAnchor(nic, host);
+  if (interfacesInUse(host).every(hasSubnetPrefix) && host.vipNetworks === undefined) return section();
   const rule = findStrongHostRule(run);
   if (rule === undefined) return section();
   const subject = `The firewall rule "${rule.text}"`;
@@ -44,7 +46,7 @@ export async function checkSourceRoutes(
   const hasAnchor = (ip: Ip): boolean => {
     const selection = selectNic(ip, host);
     if (familyOf(ip) !== 'v4' || selection.kind !== 'nic') return false;
-    return !hasSubnetPrefix || selection.network !== undefined;
+    return !hasSubnetPrefix(selection.nic) || selection.network !== undefined;
   };
   const isAffected = ({ sourceRanges, ingress }: Service) =>
     sourceRanges !== undefined &&

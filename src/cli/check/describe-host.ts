@@ -8,7 +8,12 @@ import { PoolOverlaps } from '../../daemon/state/protected-addresses/pool-overla
 import type { ProtectedAddresses } from '../../daemon/state/protected-addresses/protected-addresses.ts';
 import { type Nic, toMatchable } from '../../iface/host/nic.ts';
 import { nicMatcher } from '../../iface/host/nic-rules.ts';
-import { type HostView, nicsWithDefaultRoute, strictArpNics } from '../../iface/host/nic-selection.ts';
+import {
+  type HostView,
+  interfacesInUse,
+  nicsWithDefaultRoute,
+  strictArpNics,
+} from '../../iface/host/nic-selection.ts';
 import { blockedAddresses, placeRange, type RangePart } from '../../iface/host/range-placement.ts';
 import { vipNetworksOn } from '../../iface/host/vip-networks.ts';
 import { ALL_INTERFACES, isAsExpected, type SysctlPlan, sysctlName } from '../../iface/sysctl-plan.ts';
@@ -73,6 +78,7 @@ export function describeNetwork(
         warning(`${rule} matches no usable NIC; available: ${joinWithAnd(nicNames) || 'none'}.`),
       ),
       note(`${prefixText(config.local.prefix, host)}, and ${lifetimeText(config.local.lifetimeMs)}`),
+      ...describeWirelessNics(host),
       ...checkListenAddresses(config, host),
     ],
   };
@@ -131,15 +137,18 @@ function describeSelectedNics(
       : hasDefault
         ? routeReason
         : 'this host has no default route';
-    return [
-      describeNic(
-        nic,
-        subnets,
-        families.length === 1 ? `${FAMILY_NAMES[family]} layer 2 VIPs` : 'Layer 2 VIPs',
-        reason,
-      ),
-    ];
+    const isForOneFamily = families.length === 1;
+    const vipKind = isForOneFamily ? `${FAMILY_NAMES[family]} layer 2 VIPs` : 'Layer 2 VIPs';
+    const remark = describeNic(nic, subnets, vipKind, reason);
+    // A family without a default route selects every NIC, including spare ones.
+    const isUnused = isForOneFamily && !hasVipsOf(family, config);
+    return isUnused && remark.severity === 'warning' ? [] : [remark];
   });
+}
+
+function hasVipsOf(family: Family, { pools, addresses = [] }: Config): boolean {
+  const poolIps = pools.flatMap(({ ranges }) => ranges.map(({ first }) => first));
+  return [...poolIps, ...addresses.flatMap(({ ips }) => ips)].some((ip) => familyOf(ip) === family);
 }
 
 function describeNic(nic: Nic, subnets: Nic['subnets'], vipKind: string, reason: string): Remark {
@@ -153,6 +162,17 @@ function prefixText(prefix: Config['local']['prefix'], { isCiliumNode, vipNetwor
   if (prefix === 'host' && isCiliumNode !== true) return 'They are added as /32 or /128';
   const subject = vipNetworks === undefined ? 'They' : "VIPs in this host's subnets";
   return `${subject} are added with the prefix length of their subnet${prefix === 'host' ? ' (IPv4) or as /128' : ''}`;
+}
+
+function describeWirelessNics(host: HostView): readonly Remark[] {
+  return interfacesInUse(host)
+    .filter(({ isWireless }) => isWireless)
+    .map(({ name }) =>
+      note(
+        `${name} is a Wi-Fi NIC, so IPv4 VIPs in its subnets always get the subnet's prefix length. ` +
+          `If it answers no ARP requests for some VIPs, run "ip link set ${name} promisc on".`,
+      ),
+    );
 }
 
 function lifetimeText(lifetimeMs: number): string {

@@ -193,7 +193,7 @@ function localKeys() {
     prefix: withDefault(
       z.enum(['host', 'subnet']),
       'host',
-      'The prefix length of VIPs on the interface: "host" is /32 or /128, "subnet" is that of the subnet. With "subnet", the kernel removes IPv4 VIPs together with the host\'s own address. With Cilium, IPv4 always uses "subnet".',
+      'The prefix length of VIPs on the interface: "host" is /32 or /128, "subnet" is that of the subnet. With "subnet", the kernel removes IPv4 VIPs together with the host\'s own address. With Cilium and on Wi-Fi, IPv4 always uses "subnet".',
     ),
     lifetime: withDefault(
       z.union(

@@ -32,7 +32,7 @@ import { type GuardedNics, guardedNics, ignoresV6, withoutV6 } from './guarded-n
 import { isHelperLink } from './helper-links.ts';
 import { HostSubnets } from './host-subnets.ts';
 import { isLinkUp } from './link-damping.ts';
-import { canHoldVips, type Nic, toMatchable } from './nic.ts';
+import { canHoldVips, isWirelessLink, type Nic, toMatchable } from './nic.ts';
 import { EVERY_NIC, type NicChoice, type NicRule, type NicRules, nicMatcher } from './nic-rules.ts';
 import type { PodLinkSet } from './pod-links.ts';
 import { isProxyAddress, isProxyLink } from './proxy-links.ts';
@@ -165,6 +165,7 @@ export function buildHostView(
       name: link.name,
       ...(link.altNames && { altNames: link.altNames }),
       mac: link.mac,
+      ...(isWirelessLink(link) && { isWireless: true }),
       up,
       ...(isDisabled && { isDisabled }),
       ...(keepsVips && { keepsVips }),

@@ -1,6 +1,6 @@
 import type { Prefix } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
-import type { IfIndex } from '../types.ts';
+import type { IfIndex, Link } from '../types.ts';
 import type { MatchableNic } from './nic-rules.ts';
 
 /** A NIC that may carry layer 2 VIPs, with the subnets of the host's own addresses on it. */
@@ -11,6 +11,8 @@ export type Nic = {
   readonly formerName?: string;
   readonly altNames?: readonly string[];
   readonly mac: Mac;
+  /** Set for a Wi-Fi NIC. */
+  readonly isWireless?: true;
   /** True if the NIC is administratively up and has a carrier. */
   readonly up: boolean;
   /** Set if the NIC is administratively down. */
@@ -21,6 +23,22 @@ export type Nic = {
   /** The IPv4 subnets in which another address was added before the host's own. The host's address is then secondary, and has no route. */
   readonly displacedSubnets?: readonly Prefix[];
 };
+
+/** The kernel's name for a Wi-Fi NIC, or one of udev's (systemd.net-naming-scheme(7)). */
+const WIRELESS_NAME = /^wl(?:an\d+|[Pdops]\d\w*|x[\da-f]{12})$/;
+/** Links that an operator names freely, perhaps after the Wi-Fi network that they connect by wire. */
+const WIRED_KINDS: ReadonlySet<string | undefined> = new Set([
+  'bond',
+  'bridge',
+  'macvlan',
+  'openvswitch',
+  'vlan',
+]);
+
+/** Whether the link is a Wi-Fi NIC. rtnetlink reports those as Ethernet, so only the name shows it. */
+export function isWirelessLink({ name, altNames = [], kind }: Link): boolean {
+  return !WIRED_KINDS.has(kind) && [name, ...altNames].some((each) => WIRELESS_NAME.test(each));
+}
 
 export function canHoldVips({ up, keepsVips }: Nic): boolean {
   return up || keepsVips === true;

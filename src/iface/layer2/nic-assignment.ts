@@ -10,7 +10,7 @@ import {
   stayOnNic,
   v4Subnets,
 } from '../host/nic-selection.ts';
-import { CILIUM_COVER_LENGTH } from '../programming/anchor.ts';
+import { avoidsAnchor, CILIUM_COVER_LENGTH } from '../programming/anchor.ts';
 import type { IfIndex } from '../types.ts';
 import type { NicAndPrefix } from './layer2-types.ts';
 
@@ -62,15 +62,14 @@ export class NicAssignment {
     const bestSelection = this.select(ip);
     const selection = heldOn === undefined ? bestSelection : stayOnNic(ip, this.#host, heldOn, bestSelection);
     if (selection.kind !== 'nic') return selection;
-    // With Cilium, use the subnet's prefix length. A /32 VIP needs a link-local helper address, which Cilium would use for SNAT (ADR 11).
-    const avoidsAnchor = this.#host.isCiliumNode === true && familyOf(ip) === 'v4';
+    const isV4 = familyOf(ip) === 'v4';
     if (selection.network !== undefined) {
       // The host has no address in this subnet to which the VIP could be secondary. Cilium needs SNAT only where the host has one.
-      const isBehindOwn = avoidsAnchor && v4Subnets(selection.nic).length > 0;
+      const isBehindOwn = isV4 && this.#host.isCiliumNode === true && v4Subnets(selection.nic).length > 0;
       const prefixLength = isBehindOwn ? CILIUM_COVER_LENGTH : FAMILY_BITS[familyOf(ip)];
       return { kind: 'target', target: { ifIndex: selection.nic.ifIndex, prefixLength } };
     }
-    const usesSubnetPrefix = prefix === 'subnet' || avoidsAnchor;
+    const usesSubnetPrefix = prefix === 'subnet' || (isV4 && avoidsAnchor(selection.nic, this.#host));
     if (usesSubnetPrefix && selection.nic.displacedSubnets?.includes(selection.subnet) === true) {
       const { nic, subnet } = selection;
       return {

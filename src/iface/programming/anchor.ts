@@ -8,8 +8,8 @@
  *   10.77.0.12/24 scope global                                  the host's own address
  *   10.77.0.200 peer 169.254.255.108/32 scope host secondary    a VIP
  *
- * `source-routes.ts` replaces the anchor as the source where source ranges would reject it. Cilium does not skip the anchor, so the
- * NICs of its hosts have none. ADR 11 discusses the alternatives.
+ * `source-routes.ts` replaces the anchor as the source where source ranges would reject it. Some NICs have no anchor
+ * (`avoidsAnchor()`). ADR 11 discusses the alternatives.
  *
  * With `arp_ignore=1`, the kernel answers ARP only for an address that also lies in the prefix of one of the NIC's addresses, and a
  * peer replaces that prefix (confirm_addr_indev). On a VIP network the host has no such address, so each VIP gets a cover:
@@ -21,6 +21,7 @@
  */
 
 import { FAMILY_BITS, familyOf, type Ip, prefixOf } from '../../lib/ip.ts';
+import type { Nic } from '../host/nic.ts';
 import { EMPTY_HOST, type HostView, selectNic } from '../host/nic-selection.ts';
 import { type AddressKey, addressKey } from '../host/observed.ts';
 import type { VipRequest } from '../layer2/layer2-types.ts';
@@ -48,6 +49,15 @@ const ANCHOR_LIFETIME_FACTOR = 2;
 
 type AddressWithPrefix = Pick<KernelAddress, 'ip' | 'prefixLength'>;
 type AddressId = Pick<KernelAddress, 'ifIndex' | 'ip' | 'prefixLength' | 'peer'>;
+
+/**
+ * Whether IPv4 VIPs in the NIC's subnets are secondary to the host's own address instead. Cilium would use the anchor for SNAT. The
+ * Raspberry Pi's Wi-Fi driver puts an address's peer into its firmware's ARP filter, which then drops the requests for the VIP
+ * (brcmf_inetaddr_changed in brcmfmac/core.c).
+ */
+export function avoidsAnchor({ isWireless }: Nic, { isCiliumNode }: HostView): boolean {
+  return isCiliumNode === true || isWireless === true;
+}
 
 /** The peer address to give a layer 2 VIP: `ANCHOR_IP` for an IPv4 /32, which makes the VIP secondary to it. Other VIPs need none. */
 export function peerOf({ ip, prefixLength }: AddressWithPrefix): Ip | undefined {

@@ -27,9 +27,10 @@ async function said(
   outputs: Readonly<Record<string, string>>,
   services: Result<readonly Service[], string> = web('10.0.0.0/8'),
   length: 'host' | 'subnet' = 'host',
+  host = HOST,
 ): Promise<string> {
   const sources = { run: (name: string) => ok(outputs[name] ?? ''), services: async () => services };
-  const { remarks } = await checkSourceRoutes({ local: { prefix: length } }, { host: HOST }, sources);
+  const { remarks } = await checkSourceRoutes({ local: { prefix: length } }, { host }, sources);
   return remarks.map(({ severity, text }) => `${severity}: ${text}`).join('\n');
 }
 
@@ -70,4 +71,9 @@ test('checkSourceRoutes() does not warn unless it knows a Service whose VIP gets
   assert.match(await said(nft(NFT_RULE), web('192.0.2.0/24')), /^note: /);
   assert.match(await said(nft(NFT_RULE), web('10.0.0.0/8', '198.51.100.1')), /^note: /);
   assert.match(await said(nft(NFT_RULE), fail('timeout')), /^unseen: .*: timeout\.$/);
+});
+
+test('checkSourceRoutes() reports nothing for a Wi-Fi NIC, whose VIPs need no route', async () => {
+  const host: HostView = { ...HOST, nics: [{ ...NIC, isWireless: true }] };
+  assert.equal(await said(nft(NFT_RULE), undefined, 'host', host), '');
 });

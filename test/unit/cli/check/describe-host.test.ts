@@ -129,6 +129,31 @@ test('describeNetwork() reports how lbd adds VIPs to the NICs', () => {
   );
 });
 
+test('describeNetwork() says that VIPs on a Wi-Fi NIC differ, if that NIC is in use', () => {
+  const nics = [ETH0, { ...ETH1, name: 'wlan0', isWireless: true } as const];
+  const last = (selected: number) => lines(describeNetwork(config(), hostOf(nics, [selected]), BOTH)).at(-1);
+  assert.equal(last(0), LAST);
+  assert.match(last(1) ?? '', /^note: wlan0 is a Wi-Fi NIC, .* subnet's prefix length/);
+});
+
+test('describeNetwork() warns about the NICs of an IP family only if that family has VIPs', () => {
+  const host = hostOf([ETH0, ETH1, nic(2, ['fd02::/64'], false)], [0], [0, 1, 2]);
+  const warnings = (text: string) =>
+    lines(describeNetwork(config(text), host, { v4: true, v6: false })).filter((line) =>
+      /^warning/.test(line),
+    );
+  const v4Pool = '[[pool]]\naddresses = ["10.0.0.200/30"]\n';
+  assert.deepEqual(warnings(v4Pool), []);
+  for (const v6 of [
+    '[[pool]]\nname = "six"\naddresses = ["fd00::100/120"]',
+    '[[address]]\nname = "api"\nv6 = "fd00::9"',
+  ])
+    assert.match(
+      warnings(v4Pool + v6).join(),
+      /^warning: IPv6 .* eth1 .* no subnet.*IPv6 .* eth2 .* is down/,
+    );
+});
+
 test('describeNetwork() finds addresses to listen on that the host does not have', () => {
   const host = { ...hostOf([ETH0], [0]), ownAddresses: new Map([['10.0.0.5' as Ip, 'eth0']]) };
   const said = (metrics: string, bind: string) => {
