@@ -53,12 +53,7 @@ function microseconds(ms: number): number {
 }
 
 export type BfdDecodeError =
-  | 'version'
-  | 'length'
-  | 'multiplier'
-  | 'multipoint'
-  | 'authentication'
-  | 'discriminator';
+  'version' | 'length' | 'multiplier' | 'multipoint' | 'authentication' | 'discriminator';
 
 /** Decodes a BFD control packet, or returns the name of the validity check that failed (RFC 5880 6.8.6). Never throws. */
 export function decodeBfd(bytes: Uint8Array): Result<BfdPacket, BfdDecodeError> {

@@ -41,8 +41,7 @@ export type SysctlId = { readonly interface: string; readonly key: SysctlKey };
 
 /** A sysctl's value, or the error from reading it. */
 export type SysctlReading =
-  | { readonly kind: 'value'; readonly value: number }
-  | { readonly kind: 'error'; readonly text: string };
+  { readonly kind: 'value'; readonly value: number } | { readonly kind: 'error'; readonly text: string };
 
 export type SysctlWrite = SysctlId & { readonly value: number };
 

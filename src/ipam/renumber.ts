@@ -10,9 +10,7 @@ export type Renumberings = ReadonlyMap<ServiceKey, Renumbering>;
 
 /** Selects the VIPs to replace: those in one pool, or those outside all pools. Undefined: all. */
 export type VipFilter =
-  | { readonly kind: 'pool'; readonly name: string }
-  | { readonly kind: 'poolless' }
-  | undefined;
+  { readonly kind: 'pool'; readonly name: string } | { readonly kind: 'poolless' } | undefined;
 
 /** The effect of `lbctl reassign` on one Service: the VIPs to replace, and those that stay, with the reason. */
 export type ReplaceableVips = {

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { checkSteps, steps } from '../unit/ipam/pool-model.ts';
 import { chaos } from './support/chaos.ts';
 
@@ -13,12 +13,12 @@ const SEEDS = 2 ** 31;
 const POOL_RUNS = 200;
 
 /** Returns whether the run passed. */
-function run(seed: number): boolean {
+async function run(seed: number): Promise<boolean> {
   const startedAt = performance.now();
   try {
     const { hosts, simulatedMs, trace } = chaos(seed, { hasSelectors: seed % 2 === 1 });
     const speed = (simulatedMs / (performance.now() - startedAt)).toFixed(0);
-    fc.assert(fc.property(steps, checkSteps), { seed, numRuns: POOL_RUNS });
+    await fc.assert(fc.property(steps, checkSteps), { seed, numRuns: POOL_RUNS });
     console.log(`seed ${seed}: well, ${hosts} hosts, ${speed} times real time, trace ${trace}`);
     return true;
   } catch (error) {
@@ -27,14 +27,14 @@ function run(seed: number): boolean {
   }
 }
 
-function soak(seconds: number): boolean {
+async function soak(seconds: number): Promise<boolean> {
   const endAt = performance.now() + 1_000 * seconds;
   let runs = 0;
   const failed: number[] = [];
   while (performance.now() < endAt) {
     const seed = Math.floor(Math.random() * SEEDS);
     runs += 1;
-    if (!run(seed)) failed.push(seed);
+    if (!(await run(seed))) failed.push(seed);
   }
   console.log(
     `${runs} seeds in ${seconds} s, ${failed.length} failed${failed.length > 0 ? `: ${failed}` : ''}`,
@@ -42,5 +42,5 @@ function soak(seconds: number): boolean {
   return failed.length === 0;
 }
 
-const isWell = SEED === undefined || SEED === '' ? soak(Number(SECONDS ?? 60)) : run(Number(SEED));
+const isWell = await (SEED === undefined || SEED === '' ? soak(Number(SECONDS ?? 60)) : run(Number(SEED)));
 process.exitCode = isWell ? 0 : 1;

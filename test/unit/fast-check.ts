@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { IS_TEST_ALL } from '../support/level.ts';
 
 /** The number of random inputs: `all` in `make test-all`, and a fifth of it in `make test`. */

@@ -6,8 +6,7 @@ import type { AnnouncementFrame } from './layer2-types.ts';
 
 /** Why a frame is sent: to probe an address, or to announce it. */
 type FramePurpose =
-  | { readonly kind: 'probe'; readonly ip: Ip }
-  | ({ readonly kind: 'announcement' } & AnnouncementFrame);
+  { readonly kind: 'probe'; readonly ip: Ip } | ({ readonly kind: 'announcement' } & AnnouncementFrame);
 
 type Batch = { readonly frames: Uint8Array[]; readonly purposes: FramePurpose[] };
 

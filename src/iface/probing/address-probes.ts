@@ -71,9 +71,7 @@ type AcquisitionState = {
 
 /** Whether lbd may add a VIP: yes (`free`), not known yet (`probing`), or no, because another machine replied (`answered`). */
 export type ProbeOutcome =
-  | { readonly kind: 'free' }
-  | { readonly kind: 'probing' }
-  | Extract<ProbeResult, { kind: 'answered' }>;
+  { readonly kind: 'free' } | { readonly kind: 'probing' } | Extract<ProbeResult, { kind: 'answered' }>;
 
 export type AddressProbeOutput = {
   readonly frames: readonly ProbeFrame[];

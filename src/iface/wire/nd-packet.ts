@@ -39,12 +39,7 @@ export type NdPacket = {
 };
 
 export type NdPacketProblem =
-  | 'truncated'
-  | 'not-ipv6'
-  | 'not-neighbor-discovery'
-  | 'bad-hop-limit'
-  | 'bad-checksum'
-  | 'bad-code';
+  'truncated' | 'not-ipv6' | 'not-neighbor-discovery' | 'bad-hop-limit' | 'bad-checksum' | 'bad-code';
 
 type Decoded = Result<NdPacket, FrameProblem<NdPacketProblem>>;
 

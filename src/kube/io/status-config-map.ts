@@ -12,8 +12,7 @@ const MAX_VERSION_LENGTH = 64;
 
 /** `stale`: this host is no longer the allocator, or another writer came between. `forbidden`: RBAC lacks the rule. */
 export type PublishOutcome =
-  | { readonly kind: 'written' | 'stale' }
-  | { readonly kind: 'forbidden' | 'failed'; readonly error: string };
+  { readonly kind: 'written' | 'stale' } | { readonly kind: 'forbidden' | 'failed'; readonly error: string };
 
 /**
  * Replaces the entries, and creates the ConfigMap if needed. The write carries a resourceVersion that was read while this host was the

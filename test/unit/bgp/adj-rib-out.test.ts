@@ -153,7 +153,7 @@ describe('AdjRibOut', () => {
     assert.equal(router.routes.get('203.0.113.1/32')?.nextHop, nextHop);
   });
 
-  test('the peer ends up with the wanted routes after any changes, and never gets more routes than it accepts', () => {
+  test('the peer ends up with the wanted routes after any changes, and never gets more routes than it accepts', async () => {
     const change = fc.record({
       wanted: fc.uniqueArray(fc.integer({ min: 0, max: 11 }), { maxLength: 6 }),
       coloured: fc.integer({ min: 0, max: 11 }),
@@ -161,7 +161,7 @@ describe('AdjRibOut', () => {
       isNewSession: fc.boolean(),
       nextHop: fc.constantFrom('10.0.0.2', '10.0.0.3'),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(change, { maxLength: 20 }), (changes) => {
         const adjRibOut = new AdjRibOut(6);
         let router = new BgpReceiver();

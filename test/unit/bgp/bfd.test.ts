@@ -184,7 +184,7 @@ describe('decodeBfd()', () => {
     });
   }
 
-  test('never throws', () => {
-    fc.assert(fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => void decodeBfd(bytes)));
+  test('never throws', async () => {
+    await fc.assert(fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => void decodeBfd(bytes)));
   });
 });

@@ -37,17 +37,17 @@ test('parseDuration() refuses everything else, and says when a fraction is the m
   }
 });
 
-test('formatDuration() is the inverse of parseDuration()', () => {
+test('formatDuration() is the inverse of parseDuration()', async () => {
   assert.equal(formatDuration(0), '0s');
   assert.equal(formatDuration(90_000), '1m30s');
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(9_999 * 3600), (seconds) => {
       assert.deepEqual(parseDuration(formatDuration(seconds * 1000)), ok(seconds * 1000));
     }),
   );
 });
 
-test('parseFineDuration() reads durations as Go writes them, with fractions', () => {
+test('parseFineDuration() reads durations as Go writes them, with fractions', async () => {
   const cases: readonly (readonly [string, number | undefined])[] = [
     ['50ms', 50],
     ['1.5s', 1_500],
@@ -61,7 +61,7 @@ test('parseFineDuration() reads durations as Go writes them, with fractions', ()
     ),
   ];
   for (const [text, ms] of cases) assert.equal(parseFineDuration(text), ms, text);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(9_999_999), (ms) => assert.equal(parseFineDuration(formatFineDuration(ms)), ms)),
   );
 });

@@ -67,8 +67,8 @@ const subnets = fc
     };
   });
 
-test('the hint for a subnet with a mask is the same subnet', () => {
-  fc.assert(
+test('the hint for a subnet with a mask is the same subnet', async () => {
+  await fc.assert(
     fc.property(subnets, ({ network, prefix, mask }) => {
       assertHintMeans('[[pool]]\naddresses = [@]', `"${network}${mask}"`, `"${prefix}"`);
       assertHintMeans('[[pool]]\naddresses = @', `"${network}${mask}"`, `["${prefix}"]`);
@@ -82,8 +82,8 @@ test('the hint for a subnet with a mask is the same subnet', () => {
   );
 });
 
-test('the hint for a host with a mask is that host, and a subnet is never taken for a host', () => {
-  fc.assert(
+test('the hint for a host with a mask is that host, and a subnet is never taken for a host', async () => {
+  await fc.assert(
     fc.property(subnets, ({ host, network, prefix, mask }) => {
       for (const template of [`${PEER}address = @`, `${POOL}[gossip]\nseeds = [@]`]) {
         assertHintMeans(template, `"${host}${mask}"`, `"${host}"`);
@@ -99,9 +99,9 @@ test('the hint for a host with a mask is that host, and a subnet is never taken 
   );
 });
 
-test('the hint for a range is the same range, and none proposes a range as a seed', () => {
+test('the hint for a range is the same range, and none proposes a range as a seed', async () => {
   const separators = fc.constantFrom(' to ', '..', '~');
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 200 }), separators, fc.boolean(), (first, separator, isShort) => {
       const written = `"10.0.0.${first}${separator}${isShort ? '' : '10.0.0.'}${first + 9}"`;
       assertHintMeans('[[pool]]\naddresses = [@]', written, `"10.0.0.${first}-10.0.0.${first + 9}"`);
@@ -110,14 +110,14 @@ test('the hint for a range is the same range, and none proposes a range as a see
   );
 });
 
-test('the hint for a duration is equally long', () => {
+test('the hint for a duration is equally long', async () => {
   const units = fc.constantFrom(
     ...['m', ' min', ' Minutes'].map((word) => [word, 60] as const),
     ...['h', 'H', ' hours'].map((word) => [word, 3_600] as const),
     ...['d', ' days'].map((word) => [word, 86_400] as const),
   );
   const quarters = fc.integer({ min: 1, max: 100 });
-  fc.assert(
+  await fc.assert(
     fc.property(quarters, units, fc.constantFrom('.', ','), (count, [word, seconds], point) => {
       const amount = String(count / 4).replace('.', point);
       const meant = formatDuration((count / 4) * seconds * 1_000);
@@ -138,15 +138,15 @@ test('a duration gets no hint if it is ambiguous, or would have to be rounded', 
     assert.equal(followHint(`${POOL}keep_released = @`, written), undefined, written);
 });
 
-test('the hint for an ASN in asdot notation, or for grouped digits, is the same number', () => {
+test('the hint for an ASN in asdot notation, or for grouped digits, is the same number', async () => {
   const asdot = fc.tuple(fc.integer({ min: 1_000, max: 65_534 }), fc.integer({ min: 1, max: 65_535 }));
-  fc.assert(
+  await fc.assert(
     fc.property(asdot, fc.constantFrom('@', '"@"', '"AS@"'), ([high, low], form) => {
       const written = form.replace('@', `${high}.${low}`);
       assertHintMeans(`${PEER}address = "10.0.0.1"\nasn = @`, written, String(high * 65_536 + low));
     }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.integer({ min: 1_000, max: 2_000_000_000 }),
       fc.constantFrom('.', ',', ' '),
@@ -171,10 +171,10 @@ function selectorHints(written: string): readonly (string | undefined)[] {
   ];
 }
 
-test('the hint for a selector selects the nodes that were meant', () => {
+test('the hint for a selector selects the nodes that were meant', async () => {
   const zoneLists = fc.shuffledSubarray(ZONES, { minLength: 2 });
   const separators = fc.constantFrom(';', '; ', ' ', ' and ', ' && ');
-  fc.assert(
+  await fc.assert(
     fc.property(zoneLists, separators, fc.constantFrom('=', '==', ': '), (zones, separator, equals) => {
       const each = zones.map((zone) => `zone${equals}${zone}`);
       const anyZone = `zone in (${zones.join()})`;
@@ -216,7 +216,7 @@ test('the hint for an annotation that lacks letters is that annotation', () => {
   }
 });
 
-test('whatever is written, the value that a hint proposes is not refused in turn', () => {
+test('whatever is written, the value that a hint proposes is not refused in turn', async () => {
   const templates = fc.constantFrom(
     ...['keep_released', 'node_selector', 'prefer_nodes', 'max_per_namespace'].map(
       (key) => `${POOL}${key} = @`,
@@ -238,7 +238,7 @@ test('whatever is written, the value that a hint proposes is not refused in turn
     'zone=b',
   );
   const marks = fc.constantFrom(' ', ',', '.', ';', '-', '/', ':');
-  fc.assert(
+  await fc.assert(
     fc.property(templates, words, marks, words, (template, left, mark, right) => {
       const parsed = load(template, `"${left}${mark}${right}"`);
       const proposed = parsed.ok

@@ -30,13 +30,13 @@ function checkAnswer(text: string): void {
   }
 }
 
-test('parseConfig() never throws on random text', () => {
-  fc.assert(fc.property(fc.string({ unit: anyCharacter, maxLength: 200 }), checkAnswer), {
+test('parseConfig() never throws on random text', async () => {
+  await fc.assert(fc.property(fc.string({ unit: anyCharacter, maxLength: 200 }), checkAnswer), {
     numRuns: runs(500),
   });
 });
 
-test('parseConfig() never throws on random TOML', () => {
+test('parseConfig() never throws on random TOML', async () => {
   const key = fc.constantFrom(
     ...['host', 'name', 'pool', 'addresses', 'local', 'lifetime', 'interfaces', 'log', 'level', '__proto__'],
     ...['kubernetes', 'context', 'constructor', '"a b"', "'\u202e'", 'toString'],
@@ -73,10 +73,10 @@ test('parseConfig() never throws on random TOML', () => {
     fc.tuple(key, key, value).map(([table, name, one]) => `${table}.${name} = ${one}`),
   );
   const document = fc.array(line, { maxLength: 8 }).map((lines) => lines.join('\n'));
-  fc.assert(fc.property(document, checkAnswer), { numRuns: runs(1_000) });
+  await fc.assert(fc.property(document, checkAnswer), { numRuns: runs(1_000) });
 });
 
-test('parseConfig() never throws on a valid file with some characters changed', () => {
+test('parseConfig() never throws on a valid file with some characters changed', async () => {
   const edit = fc.record({
     at: fc.nat(EXAMPLE.length),
     remove: fc.nat(12),
@@ -87,5 +87,5 @@ test('parseConfig() never throws on a valid file with some characters changed', 
     for (const { at, remove, insert } of edits) text = text.slice(0, at) + insert + text.slice(at + remove);
     return text;
   });
-  fc.assert(fc.property(edited, checkAnswer), { numRuns: runs(300) });
+  await fc.assert(fc.property(edited, checkAnswer), { numRuns: runs(300) });
 });

@@ -144,9 +144,9 @@ test('parseConfig() accepts adjacent pools', () => {
   );
 });
 
-test('parseConfig() reports an overlap exactly when two ranges share an address', () => {
+test('parseConfig() reports an overlap exactly when two ranges share an address', async () => {
   const range = fc.tuple(fc.nat(60), fc.nat(6)).map(([first, length]) => ({ first, last: first + length }));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(range, { minLength: 1, maxLength: 8 }), (ranges) => {
       const shared = ranges.some((left, index) =>
         ranges.slice(index + 1).some((right) => left.first <= right.last && right.first <= left.last),

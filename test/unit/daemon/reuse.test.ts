@@ -21,7 +21,7 @@ import { HostHistory, ReconcilingHost } from './support/reconciling-host.ts';
 /** lbd reuses results from one reconciliation to the next. They must equal those of a reconciler that has just started. */
 
 test('after any changes, the plan equals that of a full recomputation', async (t) => {
-  const property = fc.asyncProperty(anyHistory, async ({ start, changes }) => {
+  const property = fc.property(anyHistory, async ({ start, changes }) => {
     await using pair = new Pair(t);
     for (const change of start) pair.change(change);
     await pair.settle();
@@ -37,7 +37,7 @@ test('after any changes, the plan equals that of a full recomputation', async (t
 
 test('after any changes, a new allocator finds no condition to correct', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
-  const property = fc.asyncProperty(anyHistory, async ({ start, changes }) => {
+  const property = fc.property(anyHistory, async ({ start, changes }) => {
     await using pair = new Pair(t);
     for (const change of start) pair.change(change);
     await pair.settleConditions();
@@ -50,7 +50,7 @@ test('after any changes, a new allocator finds no condition to correct', async (
   await fc.assert(property, { numRuns: runs(200), endOnFailure: true });
 });
 
-test('after any changes, test targets, endpoint counts and protected addresses equal those of a full recomputation', () => {
+test('after any changes, test targets, endpoint counts and protected addresses equal those of a full recomputation', async () => {
   const property = fc.property(anyHistory, ({ start, changes }) => {
     const cluster = new ChangingCluster('');
     const newReaders = () => [new TargetCache(), new EndpointCounts('h1'), new ClusterAddresses()] as const;
@@ -81,7 +81,7 @@ test('after any changes, test targets, endpoint counts and protected addresses e
       assert.deepEqual(read(readers, cluster.slices), read(newReaders(), new Map(cluster.slices)));
     }
   });
-  fc.assert(property, { numRuns: runs(500), endOnFailure: true });
+  await fc.assert(property, { numRuns: runs(500), endOnFailure: true });
 });
 
 test('a change of one Service or its endpoints places only that Service again', async (t) => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { MAX_SERVICE_PORTS } from '../../../src/daemon/features/spread/messages.ts';
 import { endpointSliceItem, serviceItem, serviceKey } from '../../../src/kube/objects.ts';
 import { metaOf } from '../election/ownership-cluster.ts';
@@ -169,16 +169,12 @@ test('whatever one namespace writes, the plan, the kernel rules and the routes o
     routes: 3,
   });
   await fc.assert(
-    fc.asyncProperty(
-      fc.array(BATCH, { minLength: 1, maxLength: 3 }),
-      fc.boolean(),
-      async (batches, isLower) => {
-        const others = batches.map((batch, index) =>
-          objectsOf('greedy', batch, `s${index}`, (isLower ? 20 : 40) + index),
-        );
-        assert.deepEqual(await decisionsFor('shop', joined([...others, SHOP])), alone);
-      },
-    ),
+    fc.property(fc.array(BATCH, { minLength: 1, maxLength: 3 }), fc.boolean(), async (batches, isLower) => {
+      const others = batches.map((batch, index) =>
+        objectsOf('greedy', batch, `s${index}`, (isLower ? 20 : 40) + index),
+      );
+      assert.deepEqual(await decisionsFor('shop', joined([...others, SHOP])), alone);
+    }),
     { numRuns: 30, examples: EXAMPLES.map((batches) => [[...batches], true]) },
   );
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as z from 'zod/mini';
 import { numbersFrom, type Schema } from '../../../scripts/helm/json-schema.ts';
 import { splitSchema } from '../../../scripts/helm/split-schema.ts';
@@ -81,7 +81,7 @@ const SAMPLES = [
   ...['64512:100', 'large:4200000000:1:2', 'NO_EXPORT', 'route-filter-v4', 'planned shut', ' 10.0.0.1\n'],
 ];
 
-test('the chart accepts every string that lbd accepts', () => {
+test('the chart accepts every string that lbd accepts', async () => {
   const edit = fc.tuple(fc.nat(), fc.nat(2), fc.constantFrom('', ...'0159afms:./-_,=!() *'));
   const mutated = fc
     .tuple(fc.constantFrom(...SAMPLES), fc.array(edit, { minLength: 1, maxLength: 2 }))
@@ -95,7 +95,7 @@ test('the chart accepts every string that lbd accepts', () => {
         sample,
       ),
     );
-  const texts = [...SAMPLES, ...fc.sample(mutated, { numRuns: 3_000, seed: 1 })];
+  const texts = [...SAMPLES, ...(await fc.sample(mutated, { numRuns: 3_000, seed: 1 }))];
   for (const { key, chartAccepts, lbdAccepts } of STRINGS) {
     assert.ok(SAMPLES.some(lbdAccepts), `${key} has no valid sample`);
     assert.deepEqual(
@@ -188,8 +188,8 @@ test("the chart's README has a row for each value, and for nothing else", () => 
   assert.deepEqual(rows.toSorted(), [...expected, 'global.imageRegistry'].sort());
 });
 
-test('numbersFrom() matches exactly the numbers of its range', () => {
-  fc.assert(
+test('numbersFrom() matches exactly the numbers of its range', async () => {
+  await fc.assert(
     fc.property(fc.nat(1_200), fc.nat(1_200), (min, length) => {
       const pattern = new RegExp(`^${numbersFrom(min, min + length)}$`);
       for (let number = 0; number < 2_500; number++)

@@ -55,8 +55,8 @@ function nodesOfVip(cluster: TenantCluster): readonly string[] {
   return [...(addresses.get(VIP)?.nodes ?? [])];
 }
 
-test('a shared VIP follows its Services in their order of arrival, whatever their age and namespace', () => {
-  fc.assert(
+test('a shared VIP follows its Services in their order of arrival, whatever their age and namespace', async () => {
+  await fc.assert(
     fc.property(fc.shuffledSubarray(NAMES, { minLength: 2 }), (names) => {
       const cluster = arriving(...names);
       assert.deepEqual(order(cluster), names);

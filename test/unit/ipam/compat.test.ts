@@ -257,7 +257,7 @@ describe('allocate() with compat', () => {
     assert.deepEqual(given(['kube-vip'], has), { a: 'settled 192.0.2.9 !annotation-ignored' });
   });
 
-  it("gives new Services the same VIPs as with lbd's annotations", () => {
+  it("gives new Services the same VIPs as with lbd's annotations", async () => {
     const names = {
       metallb: ['metallb.io/address-pool', 'metallb.io/loadBalancerIPs', 'metallb.io/allow-shared-ip'],
       purelb: ['purelb.io/service-group', 'purelb.io/addresses', 'purelb.io/allow-shared-ip'],
@@ -268,7 +268,7 @@ describe('allocate() with compat', () => {
       key: fc.constantFrom('', 'k', 'l'),
       port: fc.constantFrom(53, 80, 443),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(wish, { maxLength: 12 }),
         fc.constantFrom('metallb', 'purelb'),

@@ -143,8 +143,8 @@ const byService = (result: AllocationResult) =>
   Object.fromEntries(result.allocations.map((each) => [each.service, each]));
 
 describe('allocate(), for any snapshot', () => {
-  it('allocate() gives no address twice without sharing, and only unblocked addresses of pools', () => {
-    fc.assert(
+  it('allocate() gives no address twice without sharing, and only unblocked addresses of pools', async () => {
+    await fc.assert(
       fc.property(snapshot, verdicts, (services, kinds) => {
         const availabilityOf = opinion(kinds);
         const result = run(POOLS, services, { availabilityOf, probeAheadCount: 2 });
@@ -156,8 +156,8 @@ describe('allocate(), for any snapshot', () => {
     );
   });
 
-  it('allocate() neither gives nor keeps the address of a host, whatever statuses and Services request', () => {
-    fc.assert(
+  it('allocate() neither gives nor keeps the address of a host, whatever statuses and Services request', async () => {
+    await fc.assert(
       fc.property(snapshot, fc.subarray(ADDRESSES), (services, hosts) => {
         const ofHosts = new Set(hosts.map(parseIp));
         const hostOf = (ip: Ip) => (ofHosts.has(ip) ? 'a host has it' : undefined);
@@ -172,17 +172,24 @@ describe('allocate(), for any snapshot', () => {
     );
   });
 
-  it('allocate() returns the same result for each Service when the input is reordered or copied', () => {
-    fc.assert(
-      fc.property(snapshot, verdicts, fc.infiniteStream(fc.nat()), (services, kinds, numbers) => {
-        const options = { availabilityOf: opinion(kinds), probeAheadCount: 2 };
-        const first = run(POOLS, services, options);
-        const ranks = new Map(services.map((each) => [each, numbers.next().value]));
-        const shuffled = services.toSorted((left, right) => (ranks.get(left) ?? 0) - (ranks.get(right) ?? 0));
-        const again = run(structuredClone(POOLS), structuredClone(shuffled), options);
-        assert.deepEqual(byService(again), byService(first));
-        assert.deepEqual([again.usage, again.probeAhead], [first.usage, first.probeAhead]);
-      }),
+  it('allocate() returns the same result for each Service when the input is reordered or copied', async () => {
+    await fc.assert(
+      fc.property(
+        snapshot,
+        verdicts,
+        fc.iterator(fc.nat(), { minLength: Infinity }),
+        (services, kinds, numbers) => {
+          const options = { availabilityOf: opinion(kinds), probeAheadCount: 2 };
+          const first = run(POOLS, services, options);
+          const ranks = new Map(services.map((each) => [each, numbers.next().value]));
+          const shuffled = services.toSorted(
+            (left, right) => (ranks.get(left) ?? 0) - (ranks.get(right) ?? 0),
+          );
+          const again = run(structuredClone(POOLS), structuredClone(shuffled), options);
+          assert.deepEqual(byService(again), byService(first));
+          assert.deepEqual([again.usage, again.probeAhead], [first.usage, first.probeAhead]);
+        },
+      ),
       { numRuns: runs(500) },
     );
   });
@@ -195,8 +202,8 @@ describe('allocate(), for any snapshot', () => {
     assert.deepEqual(byService(run(POOLS, reordered)), byService(run(POOLS, services)));
   });
 
-  it('allocate() reaches a stable state: written addresses stay, and soon there is nothing left to write', () => {
-    fc.assert(
+  it('allocate() reaches a stable state: written addresses stay, and soon there is nothing left to write', async () => {
+    await fc.assert(
       fc.property(snapshot, (before) => {
         let services = before;
         for (let round = 0; round < before.length + 2; round++) {
@@ -212,8 +219,8 @@ describe('allocate(), for any snapshot', () => {
     );
   });
 
-  it('allocate() changes no VIP of a settled Service when another Service is created', () => {
-    fc.assert(
+  it('allocate() changes no VIP of a settled Service when another Service is created', async () => {
+    await fc.assert(
       fc.property(snapshot, wishes, (services, newcomer) => {
         const before = byService(run(POOLS, services));
         const after = byService(
@@ -230,9 +237,9 @@ describe('allocate(), for any snapshot', () => {
     );
   });
 
-  it("allocate() reserves a Service's address when its status is emptied, and gives it to no other Service", () => {
-    fc.assert(
-      fc.property(snapshot, fc.infiniteStream(fc.boolean()), (services, coins) => {
+  it("allocate() reserves a Service's address when its status is emptied, and gives it to no other Service", async () => {
+    await fc.assert(
+      fc.property(snapshot, fc.iterator(fc.boolean(), { minLength: Infinity }), (services, coins) => {
         const former = new FormerAddresses();
         const before = run(POOLS, services, { former });
         former.learn(before.allocations, new Map(services.map((each) => [each.key, each])));
@@ -253,9 +260,9 @@ describe('allocate(), for any snapshot', () => {
     );
   });
 
-  it('allocate() gives recreated Services their former addresses, and no other Service loses one', () => {
-    fc.assert(
-      fc.property(snapshot, fc.infiniteStream(fc.boolean()), (services, coins) => {
+  it('allocate() gives recreated Services their former addresses, and no other Service loses one', async () => {
+    await fc.assert(
+      fc.property(snapshot, fc.iterator(fc.boolean(), { minLength: Infinity }), (services, coins) => {
         const former = new FormerAddresses();
         const settled = services.map((each) => ({ ...each, deleting: false }));
         const before = run(POOLS, settled, { former });
@@ -277,8 +284,8 @@ describe('allocate(), for any snapshot', () => {
     );
   });
 
-  it('allocate() never moves a settled Service when the pools change', () => {
-    fc.assert(
+  it('allocate() never moves a settled Service when the pools change', async () => {
+    await fc.assert(
       fc.property(snapshot, fc.subarray(POOLS), (services, fewer) => {
         const wanted = services.map((each) => ({ ...each, ipFamilyPolicy: 'SingleStack' as const }));
         const before = run(POOLS, wanted);
@@ -375,8 +382,8 @@ class Cluster {
 }
 
 describe('allocate(), in a cluster that users keep changing', () => {
-  it('allocate() does not change Services that their users did not change', () => {
-    fc.assert(
+  it('allocate() does not change Services that their users did not change', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 40 }), (actions) => {
         const cluster = new Cluster();
         for (const action of actions) {

@@ -24,12 +24,12 @@ test('formatSharingRecord() lists ports in ranges and the sharing key, and nothi
   assert.equal(grant(ports, undefined, false), undefined);
 });
 
-test("a grant can be parsed back from its message, with exactly the Service's ports", () => {
+test("a grant can be parsed back from its message, with exactly the Service's ports", async () => {
   const port = fc.record({
     protocol: fc.constantFrom('TCP', 'UDP', 'SCTP'),
     port: fc.integer({ min: 1, max: 12 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(port), fc.string({ unit: anyCharacter }), port, (ports, key, asked) => {
       const written = grant(ports, key);
       const message = `${allocatedMessage([VIP], written)}; a reason [ports TCP/1-65535]`;

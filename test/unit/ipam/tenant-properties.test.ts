@@ -124,7 +124,7 @@ function play(all: readonly Step[]): TenantCluster {
   return cluster;
 }
 
-test('no edits and restarts take a VIP from another namespace that shares it without a key', () => {
+test('no edits and restarts take a VIP from another namespace that shares it without a key', async () => {
   const requests = (...names: readonly string[]) =>
     fc
       .tuple(fc.constantFrom(...names), fc.constantFrom('192.0.2.0', '192.0.2.1'), key)
@@ -136,22 +136,22 @@ test('no edits and restarts take a VIP from another namespace that shares it wit
   const change = fc.record({ annotations, ports }, { requiredKeys: ['annotations'] });
   const conversions = fc.tuple(tenantService, change).map(([name, one]) => apply(name, one));
   const others = creations(['open'], requests('kube-vip.io/loadbalancerIPs'));
-  fc.assert(
+  await fc.assert(
     fc.property(steps([5, conversions], [2, others], [4, planning], [1, restarts]), (all) => void play(all)),
     { numRuns: runs(500) },
   );
 });
 
 for (const pools of [['host'], ['open'], ['host', 'open', 'fair', 'closed']])
-  test(`no edits and restarts take a VIP from another namespace, in the pools ${pools.join(', ')}`, () => {
+  test(`no edits and restarts take a VIP from another namespace, in the pools ${pools.join(', ')}`, async () => {
     const sequences = steps([5, edits(pools)], [2, creations(pools, key)], [4, planning], [1, restarts]);
-    fc.assert(
+    await fc.assert(
       fc.property(sequences, (all) => void play(all)),
       { numRuns: runs(1_500) },
     );
   });
 
-test('whatever one namespace does, another gets its full quota and all of its dedicated pool', () => {
+test('whatever one namespace does, another gets its full quota and all of its dedicated pool', async () => {
   const churn = fc.nat(9).map((index) =>
     step(`create and delete ${index}`, (cluster) => {
       const name = `tenant/brief${index}`;
@@ -167,7 +167,7 @@ test('whatever one namespace does, another gets its full quota and all of its de
     [4, fc.constant(settle)],
     [1, restarts],
   );
-  fc.assert(
+  await fc.assert(
     fc.property(sequences, (all) => {
       const cluster = play(all);
       const isOfFair = ({ ip: text = '' }: Service['ingress'][number]) => FAIR.includes(text);
@@ -184,7 +184,7 @@ test('whatever one namespace does, another gets its full quota and all of its de
   );
 });
 
-test('a forged status cannot take an unshared VIP while the allocator remembers its Service', () => {
+test('a forged status cannot take an unshared VIP while the allocator remembers its Service', async () => {
   const pools = ['open', 'closed'];
   const forgeries = fc.tuple(tenantService, address).map(([name, one]) =>
     step(`forge ${name} ${one}`, (cluster) => {
@@ -201,7 +201,7 @@ test('a forged status cannot take an unshared VIP while the allocator remembers 
     [2, others],
     [2, fc.constantFrom(settle, restart)],
   );
-  fc.assert(
+  await fc.assert(
     fc.property(sequences, (all) => void play(all)),
     { numRuns: runs(500) },
   );

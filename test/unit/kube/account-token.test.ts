@@ -54,11 +54,11 @@ test('parseAccountToken() returns undefined for a text that is not a ServiceAcco
   for (const text of cases) assert.equal(parseAccountToken(text), undefined, text.slice(0, 80));
 });
 
-test('parseAccountToken() never throws', () => {
-  fc.assert(
+test('parseAccountToken() never throws', async () => {
+  await fc.assert(
     fc.property(fc.string(), fc.string(), (head, body) => void parseAccountToken(`${head}.${body}.x`)),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.json(), (json) => {
       parseAccountToken(`x.${Buffer.from(json).toString('base64url')}.x`);
     }),

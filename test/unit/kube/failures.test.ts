@@ -60,8 +60,8 @@ describe('httpFailure()', () => {
 });
 
 describe('backoffMs()', () => {
-  it('grows from 0.2 s to 30 s, half of it random', () => {
-    fc.assert(
+  it('grows from 0.2 s to 30 s, half of it random', async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 1_000 }),
         fc.double({ min: 0, max: 0.999, noNaN: true }),
@@ -76,8 +76,8 @@ describe('backoffMs()', () => {
 });
 
 describe('compareResourceVersions()', () => {
-  it('orders decimal numbers of any length and nothing else', () => {
-    fc.assert(
+  it('orders decimal numbers of any length and nothing else', async () => {
+    await fc.assert(
       fc.property(
         fc.bigInt({ min: 1n, max: 2n ** 80n }),
         fc.bigInt({ min: 1n, max: 2n ** 80n }),

@@ -498,8 +498,8 @@ describe('three hosts on one Lease', () => {
     readonly inbox: { readonly at: number; readonly event: LeaseEvent }[];
   };
 
-  it('never have two holders, whatever is lost or late, and always get one when the network works', () => {
-    fc.assert(
+  it('never have two holders, whatever is lost or late, and always get one when the network works', async () => {
+    await fc.assert(
       fc.property(fc.integer(), fc.double({ min: 0, max: 0.6, noNaN: true }), (seed, loss) => {
         const random = seededRandom(seed);
         let stored: LeaseRecord | undefined;

@@ -188,7 +188,7 @@ describe('serviceItem()', () => {
     }
   });
 
-  it('never throws and never exceeds its limits, whatever the input', () => {
+  it('never throws and never exceeds its limits, whatever the input', async () => {
     const words = fc.constantFrom(
       'metadata',
       'spec',
@@ -206,7 +206,7 @@ describe('serviceItem()', () => {
         fc.dictionary(words, tie('value'), { maxKeys: 6 }),
       ),
     })).value;
-    fc.assert(
+    await fc.assert(
       fc.property(json, json, json, (metadata, spec, status) => {
         const raw = { metadata: { ...Object(metadata), name: 'a', namespace: 'b' }, spec, status };
         const item = serviceItem(raw);
@@ -347,13 +347,15 @@ describe('nodeItem()', () => {
 });
 
 describe('epochMsOf()', () => {
-  it('agrees with Date on every time that RFC 3339 in UTC can express', () => {
+  it('agrees with Date on every time that RFC 3339 in UTC can express', async () => {
     const moment = fc.date({
       min: new Date(0),
       max: new Date('9999-12-31T23:59:59.999Z'),
       noInvalidDate: true,
     });
-    fc.assert(fc.property(moment, (date) => assert.equal(epochMsOf(date.toISOString()), date.getTime())));
+    await fc.assert(
+      fc.property(moment, (date) => assert.equal(epochMsOf(date.toISOString()), date.getTime())),
+    );
     assert.equal(epochMsOf('2024-02-29T23:59:59Z'), Date.UTC(2024, 1, 29, 23, 59, 59));
   });
 

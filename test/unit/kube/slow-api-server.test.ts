@@ -139,7 +139,7 @@ for (const delayMs of [3_000, 10_000, 20_000, 30_000])
       }
     });
 
-test('no status is stored after another process began to allocate, whatever the delays, restarts and lost renewals', () => {
+test('no status is stored after another process began to allocate, whatever the delays, restarts and lost renewals', async () => {
   const delay = fc.constantFrom(0, 0, 3_900, 10_000, 15_900, 34_000);
   const phase = fc.record({
     leaseDelayMs: fc.oneof(fc.constant(0), delay),
@@ -147,7 +147,7 @@ test('no status is stored after another process began to allocate, whatever the 
     forMs: fc.nat(80_000),
     fault: fc.constantFrom('none', 'restart', 'lost renewals'),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer(), fc.array(phase, { minLength: 8 }), (seed, phases) => {
       const election = new Election(seed);
       for (const { forMs, fault, ...delays } of phases) {

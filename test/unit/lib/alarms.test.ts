@@ -37,13 +37,13 @@ test('peekDue() returns a due key, and leaves it set', () => {
   assert.deepEqual(alarms.takeDue(instant(1)), ['a']);
 });
 
-test('property: Alarms behaves like a linear search of a map, after any changes', () => {
+test('property: Alarms behaves like a linear search of a map, after any changes', async () => {
   const change = fc.record({
     key: fc.integer({ min: 0, max: 20 }),
     at: fc.option(fc.integer({ min: 0, max: 100 }), { nil: undefined }),
     until: fc.option(fc.integer({ min: 0, max: 100 }), { nil: undefined }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(change, { maxLength: 400 }), (changes) => {
       const alarms = new Alarms<number>();
       const model = new Map<number, number>();

@@ -64,13 +64,13 @@ test('ByteReader treats a negative length, and one that is no number, as an over
   }
 });
 
-test('property: ByteReader never throws nor leaves its bounds, and overruns exactly when it is asked for more than there is', () => {
+test('property: ByteReader never throws nor leaves its bounds, and overruns exactly when it is asked for more than there is', async () => {
   const step = fc.oneof(
     fc.constantFrom(...(Object.keys(READS) as NumberRead[])).map((name) => ({ name, length: READS[name] })),
     fc.nat({ max: 20 }).map((length) => ({ name: 'bytes' as const, length })),
     fc.nat({ max: 20 }).map((length) => ({ name: 'skip' as const, length })),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 64 }), fc.array(step, { maxLength: 30 }), (packet, steps) => {
       const around = new Uint8Array(packet.length + 16).fill(0xaa);
       around.set(packet, 8);
@@ -161,7 +161,7 @@ test('a patch outside the written bytes asserts, even where there is room', () =
   }
 });
 
-test('property: ByteReader reads the values that ByteWriter wrote', () => {
+test('property: ByteReader reads the values that ByteWriter wrote', async () => {
   const item = fc.oneof(
     fc.record({ name: fc.constant('u8' as const), value: fc.nat({ max: 0xff }) }),
     fc.record({ name: fc.constantFrom('u16' as const, 'u16Host' as const), value: fc.nat({ max: 0xffff }) }),
@@ -171,7 +171,7 @@ test('property: ByteReader reads the values that ByteWriter wrote', () => {
     }),
     fc.record({ name: fc.constant('i32Host' as const), value: fc.integer() }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(item), fc.nat({ max: 8 }), (items, capacity) => {
       const writer = new ByteWriter(capacity);
       for (const { name, value } of items) writer[name](value);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   FairQueue,
   fairOrder,
@@ -30,9 +30,9 @@ test('fairOrder() interleaves tenants, and keeps the order within each', () => {
   ]);
 });
 
-test('itemsOverLimit() keeps the limit, wastes no room, and refuses nothing to a tenant within its share', () => {
+test('itemsOverLimit() keeps the limit, wastes no room, and refuses nothing to a tenant within its share', async () => {
   const item = fc.record({ tenant: fc.constantFrom('a', 'b', 'c'), cost: fc.nat(20) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(item, { maxLength: 30 }), fc.nat(150), (items, limit) => {
       const refused = itemsOverLimit(
         items,

@@ -124,10 +124,10 @@ for (const [text, why] of REFUSED) {
   test(`parseIp() refuses ${JSON.stringify(text)}: ${why}`, () => assert.equal(parseIp(text), undefined));
 }
 
-test('parseIp() never throws, and its result parses to itself, for any text', () => {
+test('parseIp() never throws, and its result parses to itself, for any text', async () => {
   const alphabet = fc.constantFrom(...'0123456789abcdefABCDEF:.%/[]- \n');
   const text = fc.oneof(fc.string(), fc.string({ unit: alphabet, maxLength: 70 }));
-  fc.assert(
+  await fc.assert(
     fc.property(text, (input) => {
       const parsed = parseIp(input);
       if (parsed !== undefined) assert.equal(parseIp(parsed), parsed);
@@ -142,8 +142,8 @@ test('an IPv4-mapped address is v6, has one text form and cannot be assigned to 
   assert.match(unusableReason(ip('::ffff:192.0.2.1')) ?? '', /IPv4-mapped/);
 });
 
-test('property: ipFromNumber(ipToNumber()) and ipFromBytes(ipToBytes()) give the same address', () => {
-  fc.assert(
+test('property: ipFromNumber(ipToNumber()) and ipFromBytes(ipToBytes()) give the same address', async () => {
+  await fc.assert(
     fc.property(anyIp, (address) => {
       assert.equal(parseIp(address), address);
       assert.equal(ipFromNumber(familyOf(address), ipToNumber(address)), address);
@@ -180,10 +180,10 @@ test('ipFromBytes() gives undefined for any length but 4 and 16', () => {
   }
 });
 
-test('property: bytes and text of an address agree with its number, wherever its zeros are', () => {
+test('property: bytes and text of an address agree with its number, wherever its zeros are', async () => {
   // Use mostly zero groups, so that runs of every length and position occur.
   const group = fc.oneof({ weight: 3, arbitrary: fc.constant(0) }, fc.nat(0xffff));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(group, { minLength: 8, maxLength: 8 }), (groups) => {
       const bytes = Uint8Array.from(groups.flatMap((value) => [value >> 8, value & 0xff]));
       const number = groups.reduce((sum, value) => (sum << 16n) | BigInt(value), 0n);
@@ -202,8 +202,8 @@ test('ipFromBytes() shortens the first of the longest runs of zeros, and no sing
   }
 });
 
-test('property: compareIps() orders by number, v4 before v6', () => {
-  fc.assert(
+test('property: compareIps() orders by number, v4 before v6', async () => {
+  await fc.assert(
     fc.property(anyIp, anyIp, (left, right) => {
       const order = Math.sign(compareIps(left, right));
       assert.equal(order + Math.sign(compareIps(right, left)), 0);
@@ -240,11 +240,11 @@ test('parsePrefix() refuses lengths beyond the family, with signs, leading zeros
     assert.match(refusal(parsePrefix(text)), /^expected a prefix/, text);
 });
 
-test('property: an address is in its own prefix, and the range of a prefix holds exactly what the prefix contains', () => {
+test('property: an address is in its own prefix, and the range of a prefix holds exactly what the prefix contains', async () => {
   const ipAndLength = anyIp.chain((address) =>
     fc.tuple(fc.constant(address), fc.nat({ max: FAMILY_BITS[familyOf(address)] }), anyIp),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(ipAndLength, ([address, length, other]) => {
       const subnet = prefixOf(address, length);
       assert.ok(prefixContains(subnet, address));
@@ -317,14 +317,14 @@ test('rangeSize() is exact for sizes that a float cannot represent', () => {
   assert.equal(rangeSize(range('0.0.0.0/0')), 1n << 32n);
 });
 
-test('property: two ranges overlap exactly when an end of one is in the other', () => {
+test('property: two ranges overlap exactly when an end of one is in the other', async () => {
   const anyRange = fc
     .tuple(anyIp, anyIp)
     .filter(([left, right]) => familyOf(left) === familyOf(right))
     .map(([left, right]) => {
       return compareIps(left, right) <= 0 ? { first: left, last: right } : { first: right, last: left };
     });
-  fc.assert(
+  await fc.assert(
     fc.property(anyRange, anyRange, (left, right) => {
       const expected = rangeContains(left, right.first) || rangeContains(right, left.first);
       assert.equal(rangesOverlap(left, right), expected);
@@ -335,7 +335,7 @@ test('property: two ranges overlap exactly when an end of one is in the other', 
   );
 });
 
-test('property: overlapFinder() finds what rangesOverlap() finds in any of the ranges', () => {
+test('property: overlapFinder() finds what rangesOverlap() finds in any of the ranges', async () => {
   const end = fc.oneof(
     fc.integer({ min: 0, max: 40 }).map((low) => ipFromNumber('v4', BigInt(low))),
     fc.integer({ min: 0, max: 40 }).map((low) => ipFromNumber('v6', BigInt(low))),
@@ -346,7 +346,7 @@ test('property: overlapFinder() finds what rangesOverlap() finds in any of the r
     .map(([left, right]) =>
       compareIps(left, right) <= 0 ? { first: left, last: right } : { first: right, last: left },
     );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(range, { maxLength: 8 }), range, (ranges, wanted) => {
       assert.equal(
         overlapFinder(ranges)(wanted),

@@ -3,8 +3,8 @@ import { test } from 'node:test';
 import { seededRandom } from '../../../src/lib/prng.ts';
 import { fc } from '../fast-check.ts';
 
-test('seededRandom() gives the same sequence for the same seed, within [0, 1)', () => {
-  fc.assert(
+test('seededRandom() gives the same sequence for the same seed, within [0, 1)', async () => {
+  await fc.assert(
     fc.property(fc.integer(), (seed) => {
       const left = seededRandom(seed);
       const right = seededRandom(seed);

@@ -14,15 +14,15 @@ function without(items: readonly number[], others: readonly number[]): readonly 
   return items.filter((item) => !others.includes(item));
 }
 
-test('changesBetween() returns the items that only one list has', () => {
+test('changesBetween() returns the items that only one list has', async () => {
   const property = fc.property(list, list, (before, after) => {
     const expected = { added: without(after, before), removed: without(before, after) };
     assert.deepEqual(changesBetween(before, after), expected);
   });
-  fc.assert(property, { numRuns: 1_000 });
+  await fc.assert(property, { numRuns: 1_000 });
 });
 
-test('ListCache computes only the new items, in any order of the list', () => {
+test('ListCache computes only the new items, in any order of the list', async () => {
   const property = fc.property(versions, (lists) => {
     const cache = new ListCache<number, { item: number }>();
     for (const [index, items] of lists.entries()) {
@@ -39,10 +39,10 @@ test('ListCache computes only the new items, in any order of the list', () => {
       assert.deepEqual(computed, without(items, lists[index - 1] ?? []));
     }
   });
-  fc.assert(property);
+  await fc.assert(property);
 });
 
-test('ListIndex has the groups of the latest list', () => {
+test('ListIndex has the groups of the latest list', async () => {
   const property = fc.property(versions, (lists) => {
     const index = new ListIndex((item: number) => item % 3);
     for (const items of lists) {
@@ -51,7 +51,7 @@ test('ListIndex has the groups of the latest list', () => {
         assert.deepEqual(index.get(key).toSorted(), items.filter((item) => item % 3 === key).toSorted());
     }
   });
-  fc.assert(property);
+  await fc.assert(property);
 });
 
 test('valuesOf() returns the same array until a ListedMap changes', () => {

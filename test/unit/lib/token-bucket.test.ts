@@ -55,8 +55,8 @@ const start = fc.double({ min: 0, max: LONG_UP_MS, noNaN: true });
 const rate = fc.integer({ min: 1, max: 5_000 });
 const burst = fc.integer({ min: 1, max: 256 });
 
-test('property: in any period, a bucket gives at most the burst plus the refill', () => {
-  fc.assert(
+test('property: in any period, a bucket gives at most the burst plus the refill', async () => {
+  await fc.assert(
     fc.property(rate, burst, start, fc.array(step), (perSecond, size, from, steps) => {
       const bucket = new TokenBucket(perSecond, size);
       let now = instant(from);
@@ -70,8 +70,8 @@ test('property: in any period, a bucket gives at most the burst plus the refill'
   );
 });
 
-test('property: the tokens are available at the instant of readyAt(), also on a host with years of uptime', () => {
-  fc.assert(
+test('property: the tokens are available at the instant of readyAt(), also on a host with years of uptime', async () => {
+  await fc.assert(
     fc.property(rate, burst, start, fc.array(step), (perSecond, size, from, steps) => {
       const bucket = new TokenBucket(perSecond, size);
       let now = instant(from);

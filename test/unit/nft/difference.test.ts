@@ -51,7 +51,7 @@ function endsAsReplaced<State>(
 ): void {
   test(`after any changes, ${definition.name} is what a replacement would give`, () =>
     fc.assert(
-      fc.asyncProperty(states, async (sequence) => {
+      fc.property(states, async (sequence) => {
         const { kernel, apply } = install(definition);
         for (const state of sequence) {
           await apply(state);

@@ -46,9 +46,9 @@ test('counterOfRule() reads a counter, and whether a match precedes it', () => {
   assert.equal(passed(new Uint8Array(0)), undefined);
 });
 
-test('counterOfRule() never throws, whatever the bytes', () => {
+test('counterOfRule() never throws, whatever the bytes', async () => {
   const at = fc.integer({ min: 0, max: ALL_PACKETS.length - 1 });
-  fc.assert(
+  await fc.assert(
     fc.property(at, fc.integer({ min: 0, max: 255 }), at, (index, value, end) => {
       passed(ALL_PACKETS.with(index, value).subarray(0, end));
     }),

@@ -59,7 +59,7 @@ for (const [release, commit] of RELEASES)
           value === undefined ? [] : [[value.key, value] as const],
         ),
       );
-      fc.assert(
+      await fc.assert(
         fc.property(pools, (config) => {
           const { allocations } = run(config, read.values());
           const plan = runAllSteps(

@@ -175,7 +175,9 @@ test('Dependabot updates Node.js with its types, apart from other packages and w
   assert.equal(majors[0], majors[1]);
   for (const [name, version] of Object.entries(manifest.optionalDependencies)) {
     assert.match(name, /^node-/);
-    assert.equal(version, manifest.devDependencies.node, name);
+    // The daemon runs on Linux. The runtimes for other systems run only lbctl, and are not published for every version.
+    if (name.startsWith('node-linux-')) assert.equal(version, manifest.devDependencies.node, name);
+    else assert.equal(version.split('.')[0], majors[0], name);
   }
 });
 

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, describe, it } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { AF_UNIX, SOCK_DGRAM } from '../../../src/sys/constants.ts';
 import type { BfdHandle, SocketHandle } from '../../../src/sys/native.ts';
 import { isSystemError } from '../../../src/sys/system-error.ts';
@@ -104,7 +104,7 @@ describe('arguments of every function of the addon', () => {
     it(`${name}() rejects garbage in any argument with a TypeError or an errno`, async () => {
       await nextLoopRound();
       const before = openDescriptors();
-      fc.assert(
+      await fc.assert(
         fc.property(fc.array(nearMiss, { maxLength: 7 }), (values) => callAndTidy(name, values)),
         { numRuns: RUNS },
       );
@@ -114,7 +114,7 @@ describe('arguments of every function of the addon', () => {
     it(`${name}() refuses garbage after a good handle`, async () => {
       await nextLoopRound();
       const before = openDescriptors();
-      fc.assert(
+      await fc.assert(
         fc.property(fc.array(nearMiss, { maxLength: 6 }), (values) => {
           const handle = openUnix();
           try {
@@ -132,8 +132,8 @@ describe('arguments of every function of the addon', () => {
   }
 
   for (const name of byDescriptor) {
-    it(`${name}() rejects garbage, and descriptors that are not sockets`, () => {
-      fc.assert(
+    it(`${name}() rejects garbage, and descriptors that are not sockets`, async () => {
+      await fc.assert(
         fc.property(fc.integer({ min: 100_000 }), fc.array(nearMiss, { maxLength: 6 }), (fd, values) =>
           callAndTidy(name, [fd, ...values]),
         ),

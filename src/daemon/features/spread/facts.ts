@@ -37,13 +37,7 @@ export type SpreadState = {
 
 /** Whether a member can serve connections to another owner's VIPs (`able`), or else why not. */
 export type SpreadAbility =
-  | 'able'
-  | 'blocked'
-  | 'rejected'
-  | 'untried'
-  | 'no-node'
-  | 'other-settings'
-  | EbpfProxy;
+  'able' | 'blocked' | 'rejected' | 'untried' | 'no-node' | 'other-settings' | EbpfProxy;
 
 /** What a host needs in order to serve an active-active VIP: the same settings as other hosts, and possibly kube-proxy. */
 export type SpreadRequirements = {

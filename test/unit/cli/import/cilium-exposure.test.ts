@@ -39,7 +39,7 @@ const audience = fc.oneof(fc.constant({}), selectorOver(['tier', NAMESPACE], fal
 const services = selectorOver(['tier', 'tier', 'tier', NAMESPACE, NAME], true);
 const nodes = selectorOver(['rack', 'edge'], true);
 
-test("imported BGP routes are a subset of Cilium's, with the same communities and the highest preference", () => {
+test("imported BGP routes are a subset of Cilium's, with the same communities and the highest preference", async () => {
   const advert = fc.record({
     group: fc.constantFrom('x', 'y'),
     selector: services,
@@ -109,11 +109,11 @@ test("imported BGP routes are a subset of Cilium's, with the same communities an
       }
     },
   );
-  fc.assert(property, { numRuns: runs(750) });
+  await fc.assert(property, { numRuns: runs(750) });
   assert.ok(compared > 500, `${compared} routes were compared`);
 });
 
-test("layer 2 VIPs are announced only where Cilium's policies announce them", () => {
+test("layer 2 VIPs are announced only where Cilium's policies announce them", async () => {
   const policy = fc.record({
     nodeSelector: nodes,
     serviceSelector: services,
@@ -149,6 +149,6 @@ test("layer 2 VIPs are announced only where Cilium's policies announce them", ()
       }
     }
   });
-  fc.assert(property, { numRuns: runs(300) });
+  await fc.assert(property, { numRuns: runs(300) });
   assert.ok(compared > 500, `${compared} answers were compared`);
 });

@@ -96,7 +96,7 @@ test('interfacePatterns() selects the same usual NICs as common expressions', ()
   assert.match(converted(['^enp[0-9]+s[0-9]+$']).notes.join(), /approximation/);
 });
 
-test('interfacePatterns() gives valid patterns, which differ from the expression only with a note', () => {
+test('interfacePatterns() gives valid patterns, which differ from the expression only with a note', async () => {
   const part = fc.constantFrom(
     ...'^ $ e n eth s 0 1 . \\. \\d [0-9] [a-z] [ops] [^0] * + ? {2} (s|p) (f0)? | ( )'.split(' '),
   );
@@ -109,5 +109,5 @@ test('interfacePatterns() gives valid patterns, which differ from the expression
     if (notes.length > 0 || patterns[0] === expression) return;
     for (const nic of NICS) assert.equal(matchesAny(patterns, nic), new RegExp(expression).test(nic), nic);
   });
-  fc.assert(property, { numRuns: 2_000 });
+  await fc.assert(property, { numRuns: 2_000 });
 });

@@ -135,7 +135,7 @@ const common = (isOdd: boolean) => ({
 for (const isOdd of [false, true]) {
   const input = isOdd ? 'invalid and conflicting' : 'valid';
 
-  test(`BGP routes of ${input} advertisements are a subset of MetalLB's, with the same attributes`, () => {
+  test(`BGP routes of ${input} advertisements are a subset of MetalLB's, with the same attributes`, async () => {
     const spec = fc.record<Bgp>({
       ...common(isOdd),
       peers: fc.subarray(isOdd ? [...PEERS, 'gone'] : PEERS),
@@ -175,11 +175,11 @@ for (const isOdd of [false, true]) {
         }
       },
     );
-    fc.assert(property, { numRuns: runs(500) });
+    await fc.assert(property, { numRuns: runs(500) });
     assert.ok(compared > 1_000, `${compared} routes were compared`);
   });
 
-  test(`layer 2 VIPs of ${input} advertisements are announced only where MetalLB announces them, with its preferences`, () => {
+  test(`layer 2 VIPs of ${input} advertisements are announced only where MetalLB announces them, with its preferences`, async () => {
     const preference = fc.record({
       weight: fc.constantFrom(1, 10, 30, 35),
       preference: selectorOver(['rack', HOST_NAME], isOdd),
@@ -264,7 +264,7 @@ for (const isOdd of [false, true]) {
         }
       },
     );
-    fc.assert(property, { numRuns: runs(500) });
+    await fc.assert(property, { numRuns: runs(500) });
     assert.ok(compared > 1_000, `${compared} answers were compared`);
   });
 }

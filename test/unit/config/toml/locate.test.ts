@@ -109,9 +109,9 @@ test('createLocator() counts a line that ends in CR LF once', () => {
   assert.equal(locate(['table', 'list', 1]), lineOf('"second"'));
 });
 
-test('createLocator() finds the line of every key of a generated document', () => {
+test('createLocator() finds the line of every key of a generated document', async () => {
   const blank = fc.constantFrom('', '\n', '# comment\n', '\r\n', '   \n');
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(blank, { minLength: 1, maxLength: 30 }), (blanks) => {
       const text = blanks.map((before, index) => `${before}key${index} = [\n${before}${index}]\n`).join('');
       const locate = createLocator(text);

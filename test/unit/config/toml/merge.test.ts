@@ -163,7 +163,7 @@ test('parseConfigFiles() returns the file and line of each value', () => {
   ]);
 });
 
-test('parseConfigFiles() gives the same configuration however it is split into files', () => {
+test('parseConfigFiles() gives the same configuration however it is split into files', async () => {
   const parts = [
     '[log]\nlevel = "debug"\n',
     '[local]\nprefix = "host"\ninterfaces = ["eth*"]\n',
@@ -173,7 +173,7 @@ test('parseConfigFiles() gives the same configuration however it is split into f
   const whole = parseConfigFiles([{ file: 'f', text: parts.join('') }], DEFAULTS);
   assert.ok(whole.ok);
   const { config } = whole.value;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.subarray([1, 2, 3]), (cuts) => {
       const edges = [0, ...cuts, parts.length];
       const texts = edges.slice(1).map((end, index) => parts.slice(edges[index], end).join(''));
@@ -187,7 +187,7 @@ test('parseConfigFiles() gives the same configuration however it is split into f
   );
 });
 
-test('parseConfigFiles() never throws, whatever the files contain', () => {
+test('parseConfigFiles() never throws, whatever the files contain', async () => {
   const text = fc.oneof(
     fc.string(),
     fc.constantFrom(
@@ -199,7 +199,7 @@ test('parseConfigFiles() never throws, whatever the files contain', () => {
       'host.name.x = 1\n',
     ),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(text, { maxLength: 4 }), (texts) => {
       parseConfigFiles(
         texts.map((one, index) => ({ file: `${index}`, text: one })),

@@ -51,7 +51,7 @@ const anyClaim = fc
   .tuple(fc.nat(5), fc.constantFrom(A, B, C, undefined), fc.integer({ min: 1, max: 6 }))
   .map(([index, owner, epoch]) => claim(index, owner, epoch));
 
-test('tables and their digests are equal after the same claims in any order, repeated or not', () => {
+test('tables and their digests are equal after the same claims in any order, repeated or not', async () => {
   const input = fc
     .array(anyClaim, { maxLength: 40 })
     .chain((claims) =>
@@ -60,7 +60,7 @@ test('tables and their digests are equal after the same claims in any order, rep
         fc.shuffledSubarray([...claims, ...claims], { minLength: 2 * claims.length }),
       ),
     );
-  fc.assert(
+  await fc.assert(
     fc.property(input, ([claims, shuffled]) => {
       const [left, right] = [table(A), table(B)];
       for (const each of claims) left.merge(each, NOW);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { networkIdOf } from '../../../../src/election/attachments.ts';
 import { CHOICES, FLAGS, factsOf, type OwnFacts, SET_RULES } from '../../../../src/election/facts/facts.ts';
 import { type MemberMeta, NETWORK_STATES, type Segment } from '../../../../src/election/types.ts';

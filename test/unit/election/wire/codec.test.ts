@@ -70,8 +70,8 @@ test('encodeMessage() and decodeMessage() follow the layout in the documentation
   assert.deepEqual(decodeMessage(bytes(HEARTBEAT_HEX)), { ok: true, value: HEARTBEAT });
 });
 
-test('decodeMessage() returns the message that encodeMessage() was given', () => {
-  fc.assert(
+test('decodeMessage() returns the message that encodeMessage() was given', async () => {
+  await fc.assert(
     fc.property(message, (original) => {
       const decoded = structuredClone(decodeMessage(encodeMessage(original)));
       assert.deepEqual(decoded, { ok: true, value: structuredClone(original) });
@@ -80,9 +80,9 @@ test('decodeMessage() returns the message that encodeMessage() was given', () =>
   );
 });
 
-test('updateBytes() counts what an update adds to a packet', () => {
+test('updateBytes() counts what an update adds to a packet', async () => {
   const empty = encodeMessage({ kind: 'gossip', from: ALICE, updates: [] }).length;
-  fc.assert(
+  await fc.assert(
     fc.property(update, (one) => {
       const { length } = encodeMessage({ kind: 'gossip', from: ALICE, updates: [one] });
       assert.equal(length - empty, updateBytes(one));
@@ -213,9 +213,9 @@ test('a hand-over of 64 claims for IPv6 VIPs fits a packet', () => {
   assert.ok(length <= 1_360, `${length} bytes`);
 });
 
-test('decodeMessage() never throws on mutated messages, and accepts only the canonical form of a message', () => {
+test('decodeMessage() never throws on mutated messages, and accepts only the canonical form of a message', async () => {
   const random = seededRandom(20_260_729);
-  const samples = fc.sample(message, { numRuns: 200, seed: 7 }).map(encodeMessage);
+  const samples = (await fc.sample(message, { numRuns: 200, seed: 7 })).map(encodeMessage);
   let accepted = 0;
   for (let count = 0; count < runs(100_000); count++) {
     const sample = samples[Math.floor(random() * samples.length)] ?? new Uint8Array(0);

@@ -98,9 +98,9 @@ test('standby() returns the member of rank 0, and the ranks of all candidates ar
   }
 });
 
-test('winsTie() is a total order of any names', () => {
+test('winsTie() is a total order of any names', async () => {
   const name = fc.string({ minLength: 1, maxLength: 20 }) as fc.Arbitrary<MemberName>;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(5_000), name, name, name, (index, a, b, c) => {
       const ip = address(index);
       if (a !== b) assert.notEqual(winsTie(ip, a, b), winsTie(ip, b, a));

@@ -509,7 +509,7 @@ for (const [what, facts, same] of CHANGES) {
   });
 }
 
-test('property: the signature and all decisions are independent of the order in which the kernel reports', () => {
+test('property: the signature and all decisions are independent of the order in which the kernel reports', async () => {
   const links = [link(ETH0, 'eth0'), link(ETH1, 'eth1'), link(LO, 'lo', { flags: UP | LOOPBACK })];
   const addresses = [
     address(ETH0, '192.0.2.2/24'),
@@ -530,7 +530,7 @@ test('property: the signature and all decisions are independent of the order in 
   const asked = ['192.0.2.7', '192.0.2.9', '192.0.2.140', '198.51.100.7', '2001:db8::7', '2001:db8:1::7'];
   const shuffled = <Value>(values: readonly Value[]) =>
     fc.shuffledSubarray([...values], { minLength: values.length, maxLength: values.length });
-  fc.assert(
+  await fc.assert(
     fc.property(shuffled(links), shuffled(addresses), shuffled(routes), (l, a, r) => {
       const host = view({ links: l, addresses: a, routes: r });
       assert.equal(host.signature, expected.signature);

@@ -109,13 +109,13 @@ test('placeRange() names the bridge or bond member that has the subnet', () => {
   ]);
 });
 
-test('placeRange() agrees with selectNic() on each address and leaves none out', () => {
+test('placeRange() agrees with selectNic() on each address and leaves none out', async () => {
   const bounds = fc.tuple(fc.integer({ min: 0, max: 1023 }), fc.integer({ min: 0, max: 1023 }));
   const subnets = fc.array(fc.tuple(fc.integer({ min: 0, max: 31 }), fc.integer({ min: 24, max: 27 })), {
     maxLength: 4,
   });
   const at = (offset: number) => ipFromNumber('v4', 0x0a_00_00_00n + BigInt(offset));
-  fc.assert(
+  await fc.assert(
     fc.property(bounds, subnets, fc.integer({ min: 0, max: 15 }), ([left, right], drawn, mask) => {
       const nics = drawn.map(([block, length], index) => {
         const size = 2 ** (32 - length);

@@ -559,7 +559,7 @@ test('a v6 subnet known only by its on-link route holds addresses', () => {
   assert.equal(host.status('2001:db8::10'), 'held');
 });
 
-test('property: lbd holds only wanted addresses, adds them only after silence, and touches nothing else', () => {
+test('property: lbd holds only wanted addresses, adds them only after silence, and touches nothing else', async () => {
   const ips = ['192.0.2.10', '192.0.2.11', '192.0.2.12'];
   const action = fc.oneof(
     fc.record({ kind: fc.constant('want' as const), ips: fc.subarray(ips) }),
@@ -570,7 +570,7 @@ test('property: lbd holds only wanted addresses, adds them only after silence, a
     fc.record({ kind: fc.constant('link' as const), up: fc.boolean() }),
     fc.record({ kind: fc.constant('refuse' as const), ip: fc.constantFrom(...ips), refuse: fc.boolean() }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(action, { maxLength: 40 }), (actions) => {
       const host = new FakeHost().start().want();
       let wanted: readonly string[] = [];

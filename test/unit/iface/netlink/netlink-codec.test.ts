@@ -188,14 +188,14 @@ test('decodeDatagram() gives the offset of invalid bytes and the reason', () => 
   assert.equal(decodeDatagram(long).problems[0]?.code, 'bad-body');
 });
 
-test('decodeDatagram() never throws on a mutated vector', () => {
+test('decodeDatagram() never throws on a mutated vector', async () => {
   const samples = Object.values(vectors).map(bytes);
   const mutation = fc.record({
     sample: fc.nat(samples.length - 1),
     changes: fc.array(fc.tuple(fc.nat(4000), fc.nat(255)), { maxLength: 8 }),
     length: fc.nat(4000),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(mutation, ({ sample, changes, length }) => {
       const datagram = Uint8Array.from(samples[sample] ?? []).subarray(0, length);
       for (const [at, value] of changes) if (datagram.length > 0) datagram[at % datagram.length] = value;
@@ -206,7 +206,7 @@ test('decodeDatagram() never throws on a mutated vector', () => {
   );
 });
 
-test('writeRequests() and decodeDatagram() agree on every request', () => {
+test('writeRequests() and decodeDatagram() agree on every request', async () => {
   const seconds = fc.oneof(fc.constant(Number.POSITIVE_INFINITY), fc.integer({ min: 1, max: 0x7fff_ffff }));
   const ip = fc.oneof(fc.ipV4(), fc.constantFrom('2001:db8::1', 'fe80::1:0:0:1', '2001:db8:0:1:1:1:1:1'));
   const request = fc.record({
@@ -219,7 +219,7 @@ test('writeRequests() and decodeDatagram() agree on every request', () => {
     validSeconds: fc.constant(Number.POSITIVE_INFINITY),
     protocol: fc.nat(255),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(request, { minLength: 1, maxLength: 20 }), (drawn) => {
       const requests = drawn.map(
         (each) => ({ ...each, prefixLength: each.ip.includes(':') ? 128 : 32 }) as AddressRequest,

@@ -69,7 +69,7 @@ test('raising and deleting a link name it by its index and change nothing else',
   assert.ok(remove?.kind === 'link' && remove.event === 'del' && remove.link.index === LINK);
 });
 
-test('property: the kernel reads a requested route as lbd wrote it', () => {
+test('property: the kernel reads a requested route as lbd wrote it', async () => {
   const destination = fc.constantFrom(
     { network: '203.0.113.0' as Ip, length: 24 },
     { network: '203.0.113.7' as Ip, length: 32 },
@@ -77,7 +77,7 @@ test('property: the kernel reads a requested route as lbd wrote it', () => {
     { network: '2001:db8:1::' as Ip, length: 64 },
     { network: '2001:db8:1::5' as Ip, length: 128 },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.constantFrom('add-route' as const, 'delete-route' as const),
       destination,

@@ -761,13 +761,13 @@ test('an address on another NIC is probed on that NIC', () => {
   assert.ok(bench.takeOvers.advance(T0).frames.every(({ ifIndex }) => ifIndex === ETH1));
 });
 
-test('property: an address is never free before the earliest failover time or while its owner answers, and always soon after that', () => {
+test('property: an address is never free before the earliest failover time or while its owner answers, and always soon after that', async () => {
   const phase = fc.record({ serves: fc.boolean(), ms: fc.integer({ min: 60, max: 400 }) });
   const options = {
     lifetimeLeftMs: fc.integer({ min: 0, max: 3_000 }),
     floorMs: fc.integer({ min: 0, max: 300 }),
   };
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(phase, { maxLength: 20 }),
       fc.record(options),

@@ -241,8 +241,8 @@ class World {
   }
 }
 
-test('property: the kernel reaches the wanted state whatever others change, and what others created stays', () => {
-  fc.assert(
+test('property: the kernel reaches the wanted state whatever others change, and what others created stays', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(action, fc.nat(2), fc.nat(40_000)), { maxLength: 40 }), (story) => {
       const world = new World();
       for (const [what, turns, pauseMs] of story) {
@@ -256,8 +256,8 @@ test('property: the kernel reaches the wanted state whatever others change, and 
   );
 });
 
-test('property: lbd itself never causes a gap for an address that stays wanted', () => {
-  fc.assert(
+test('property: lbd itself never causes a gap for an address that stays wanted', async () => {
+  await fc.assert(
     fc.property(fc.array(wanted, { minLength: 2, maxLength: 20 }), (wishes) => {
       const world = new World();
       let before: readonly DesiredRoutedVip[] = [];

@@ -129,7 +129,7 @@ const mac = fc
       macFromBytes(Uint8Array.from(drawn, (byte, at) => (at === 0 ? (byte & 0xfe) | 2 : byte))) as Mac,
   );
 
-test('decodeArp() undoes encodeArp()', () => {
+test('decodeArp() undoes encodeArp()', async () => {
   const message = fc.record({
     kind: fc.constant('arp' as const),
     operation: fc.constantFrom('request' as const, 'reply' as const),
@@ -140,7 +140,7 @@ test('decodeArp() undoes encodeArp()', () => {
     targetMac: mac,
     targetIp: fc.ipV4() as fc.Arbitrary<Ip>,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(message, fc.nat(20), (drawn, paddingLength) => {
       const frame = new Uint8Array([...encodeArp(drawn), ...new Uint8Array(paddingLength)]);
       assert.deepEqual(decodeArp(frame), { ok: true, value: { ...drawn } });
@@ -148,9 +148,9 @@ test('decodeArp() undoes encodeArp()', () => {
   );
 });
 
-test('decodeArp() never throws on a mutated frame, and the encoder restores each frame that it accepts', () => {
+test('decodeArp() never throws on a mutated frame, and the encoder restores each frame that it accepts', async () => {
   const changes = fc.array(fc.tuple(fc.nat(59), fc.nat(255)), { maxLength: 6 });
-  fc.assert(
+  await fc.assert(
     fc.property(changes, fc.nat(60), (drawn, length) => {
       const frame = bytes(vectors.arpWhoHas).subarray(0, length);
       for (const [at, value] of drawn) if (at < frame.length) frame[at] = value;

@@ -129,8 +129,8 @@ const ip = fc
   .uint8Array({ minLength: 8, maxLength: 8 })
   .map((drawn) => `2001:db8:${Buffer.from(drawn).toString('hex').match(/.{4}/g)?.join(':')}:1:2` as const);
 
-test('decodeNd() undoes encodeNd()', () => {
-  fc.assert(
+test('decodeNd() undoes encodeNd()', async () => {
+  await fc.assert(
     fc.property(ip, fc.boolean(), fc.boolean(), fc.boolean(), (text, router, override, withOption) => {
       const base = decoded(encodeNaAnnouncement(ONE, IP_TWO));
       const target = decoded(encodeNsProbe(ONE, text as Ip)).target;
@@ -141,10 +141,10 @@ test('decodeNd() undoes encodeNd()', () => {
   );
 });
 
-test('decodeNd() never throws on a mutated vector', () => {
+test('decodeNd() never throws on a mutated vector', async () => {
   const samples = Object.values(vectors);
   const changes = fc.array(fc.tuple(fc.nat(90), fc.nat(255)), { maxLength: 6 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(samples.length - 1), changes, fc.nat(90), (sample, drawn, length) => {
       const frame = bytes(samples[sample] ?? '').subarray(0, length);
       for (const [at, value] of drawn) if (at < frame.length) frame[at] = value;

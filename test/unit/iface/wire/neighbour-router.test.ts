@@ -125,7 +125,7 @@ test('the router from before a restart stays the peer until another one replaces
   assert.equal(link.wait(4).state.router, TWO);
 });
 
-test('property: the number of routers is bounded, the rate limits hold, and no timer stalls', () => {
+test('property: the number of routers is bounded, the rate limits hold, and no timer stalls', async () => {
   const event = fc.oneof(
     fc.record({
       kind: fc.constant('advertised' as const),
@@ -137,7 +137,7 @@ test('property: the number of routers is bounded, the rate limits hold, and no t
   const steps = fc.array(fc.tuple(event, fc.integer({ min: 0, max: 5_000 }), fc.boolean()), {
     maxLength: 80,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(steps, fc.nat(), (drawn, seed) => {
       const link = new Link(seededRandom(seed)).ready();
       for (const [next, pauseMs, isUp] of drawn) {

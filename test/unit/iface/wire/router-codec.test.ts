@@ -131,10 +131,10 @@ test('decodeRouterMessage() skips options that it does not know', () => {
   assert.ok(message.type === 'router-advertisement' && !message.isLbd);
 });
 
-test('decodeRouterMessage() never throws on a mutated vector', () => {
+test('decodeRouterMessage() never throws on a mutated vector', async () => {
   const samples = Object.values(vectors);
   const changes = fc.array(fc.tuple(fc.nat(110), fc.nat(255)), { maxLength: 6 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(samples.length - 1), changes, fc.nat(110), (sample, drawn, length) => {
       const frame = bytes(samples[sample] ?? '').subarray(0, length);
       for (const [at, value] of drawn) if (at < frame.length) frame[at] = value;

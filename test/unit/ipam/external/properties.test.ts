@@ -163,8 +163,8 @@ function step(world: World, { kind, at }: { readonly kind: string; readonly at: 
   assert.equal(left, others.length + change, 'no record of others is changed');
 }
 
-test("a VIP is recorded before the status write and assigned once, and the records converge on the Services' VIPs", () => {
-  fc.assert(
+test("a VIP is recorded before the status write and assigned once, and the records converge on the Services' VIPs", async () => {
+  await fc.assert(
     fc.property(steps, (all) => {
       const world = new World();
       for (const each of all) {

@@ -4,22 +4,26 @@ import { LINE_TOO_LONG, LineSplitter } from '../../../../src/kube/watch/line-spl
 import { fc } from '../../fast-check.ts';
 
 describe('LineSplitter', () => {
-  it('returns the same lines however the stream is split, also inside a UTF-8 sequence', () => {
+  it('returns the same lines however the stream is split, also inside a UTF-8 sequence', async () => {
     const line = fc.string({ unit: 'grapheme', minLength: 1 }).filter((text) => !/[\n\uFEFF]/.test(text));
-    fc.assert(
-      fc.property(fc.array(line), fc.infiniteStream(fc.integer({ min: 1, max: 7 })), (lines, sizes) => {
-        const bytes = new TextEncoder().encode(lines.map((text) => `${text}\n`).join(''));
-        const splitter = new LineSplitter(10_000);
-        const seen: string[] = [];
-        for (let at = 0; at < bytes.length; ) {
-          const size = sizes.next().value ?? 1;
-          const got = splitter.push(bytes.subarray(at, at + size));
-          assert.ok(got !== LINE_TOO_LONG);
-          seen.push(...got);
-          at += size;
-        }
-        assert.deepEqual(seen, lines);
-      }),
+    await fc.assert(
+      fc.property(
+        fc.array(line),
+        fc.iterator(fc.integer({ min: 1, max: 7 }), { minLength: Infinity }),
+        (lines, sizes) => {
+          const bytes = new TextEncoder().encode(lines.map((text) => `${text}\n`).join(''));
+          const splitter = new LineSplitter(10_000);
+          const seen: string[] = [];
+          for (let at = 0; at < bytes.length; ) {
+            const size = sizes.next().value ?? 1;
+            const got = splitter.push(bytes.subarray(at, at + size));
+            assert.ok(got !== LINE_TOO_LONG);
+            seen.push(...got);
+            at += size;
+          }
+          assert.deepEqual(seen, lines);
+        },
+      ),
     );
   });
 

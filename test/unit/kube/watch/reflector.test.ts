@@ -858,8 +858,8 @@ describe('any interleaving of pages, events, 410s, drops, replays and own writes
     },
   );
 
-  it('ends with the same objects as the server', () => {
-    fc.assert(
+  it('ends with the same objects as the server', async () => {
+    await fc.assert(
       fc.property(fc.array(action, { maxLength: 120 }), fc.integer(), (actions, seed) => {
         const random = seededRandom(seed);
         const simulation = new Simulation();

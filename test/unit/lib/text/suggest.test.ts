@@ -32,9 +32,9 @@ test('editDistance() counts one for each insertion, deletion, substitution and s
   assert.equal(editDistance('ca', 'abc'), 3);
 });
 
-test('editDistance() is a symmetric measure between the difference of the lengths and the longer one', () => {
+test('editDistance() is a symmetric measure between the difference of the lengths and the longer one', async () => {
   const word = fc.string({ maxLength: 12 });
-  fc.assert(
+  await fc.assert(
     fc.property(word, word, (left, right) => {
       const distance = editDistance(left, right);
       assert.equal(distance, editDistance(right, left));

@@ -79,10 +79,10 @@ test('wrap() breaks between words, and a word that is too long by itself', () =>
   assert.deepEqual(wrap('abcd', 0), ['a', 'b', 'c', 'd']);
 });
 
-test('no line of a table is longer than the terminal is wide, as far as its cells are not', () => {
+test('no line of a table is longer than the terminal is wide, as far as its cells are not', async () => {
   const text = fc.string({ maxLength: 60 });
   const row = fc.tuple(fc.string({ maxLength: 8 }), fc.string({ maxLength: 8 }), text, text, text);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(row, { maxLength: 5 }), fc.integer({ min: 24, max: 120 }), (rows, width) => {
       for (const line of renderTable(HEADER, rows, plainPaint, width))
         assert.ok([...line].length <= width, line);

@@ -76,13 +76,13 @@ describe('sockaddr', () => {
     socket.close();
   });
 
-  it('parsers return undefined for other families, and for every shorter length', () => {
+  it('parsers return undefined for other families, and for every shorter length', async () => {
     const parsers = [parseSockaddrNetlink, parseSockaddrPacket, parseSockaddrInet6];
     const wrong = new Uint8Array(28);
     wrong[0] = AF_INET;
     for (const parse of parsers) {
       assert.equal(parse(wrong), undefined);
-      fc.assert(fc.property(fc.uint8Array({ maxLength: 11 }), (bytes) => parse(bytes) === undefined));
+      await fc.assert(fc.property(fc.uint8Array({ maxLength: 11 }), (bytes) => parse(bytes) === undefined));
     }
   });
 

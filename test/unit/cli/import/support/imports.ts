@@ -28,10 +28,10 @@ export function testImports(project: Project, cases: readonly ImportCase[]): voi
       assertParses(output.toml);
     });
   }
-  test(`lbctl import quotes strings from ${project.title}, whatever they contain`, () => {
+  test(`lbctl import quotes strings from ${project.title}, whatever they contain`, async () => {
     const documents = cases.map(({ input }) => documentsOf(input));
     const change = fc.tuple(fc.nat(), ODD_VALUE);
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.constantFrom(...documents),
         fc.array(change, { minLength: 1, maxLength: 8 }),

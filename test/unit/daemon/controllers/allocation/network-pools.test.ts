@@ -81,7 +81,7 @@ class PrefixHost {
   }
 }
 
-test('whatever prefixes hosts see and whichever allocates, Services keep their host parts, quotas hold, and all follow a common prefix', () => {
+test('whatever prefixes hosts see and whichever allocates, Services keep their host parts, quotas hold, and all follow a common prefix', async () => {
   const step = fc.record({
     own: prefixes,
     others: fc.option(prefixes, { nil: undefined }),
@@ -121,13 +121,13 @@ test('whatever prefixes hosts see and whichever allocates, Services keep their h
     for (const [first] of hosts[0].allocate(services, [common], [...stale, common]).map(ipsOf))
       assert.ok(first?.startsWith(common.prefix) !== false, `${first} is first`);
   });
-  fc.assert(property, { numRuns: runs(1_500) });
+  await fc.assert(property, { numRuns: runs(1_500) });
 });
 
 const MAX_LEASES = 4;
 const DHCP_POOLS = [pool('home', ['192.0.2.0/24'], true, { maxLeases: MAX_LEASES, maxPerNamespace: QUOTA })];
 
-test('whatever DHCP servers grant and whenever the allocator changes, Services keep their VIPs and the limits hold', () => {
+test('whatever DHCP servers grant and whenever the allocator changes, Services keep their VIPs and the limits hold', async () => {
   const step = fc.record({
     created: fc.array(creation, { maxLength: 3 }),
     /** Which lease a server answers, and with which address. It may be that of another Service. */
@@ -183,5 +183,5 @@ test('whatever DHCP servers grant and whenever the allocator changes, Services k
       }
     }
   });
-  fc.assert(property, { numRuns: runs(1_500) });
+  await fc.assert(property, { numRuns: runs(1_500) });
 });

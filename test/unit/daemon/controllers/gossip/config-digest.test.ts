@@ -77,7 +77,7 @@ test('describeDrift() names two differences', () => {
   for (const [theirs, words, text] of cases) assert.equal(drift(theirs, text), words);
 });
 
-test('describeDrift() names any one or two of many pools that differ or are missing', () => {
+test('describeDrift() names any one or two of many pools that differ or are missing', async () => {
   const names = Array.from({ length: 40 }, (_, index) => `p${index}`);
   const many = Object.fromEntries(names.map((name, index) => [name, `10.0.${index}.0/24`]));
   const own = configOf(many);
@@ -85,7 +85,7 @@ test('describeDrift() names any one or two of many pools that differ or are miss
     name: fc.constantFrom(...names),
     to: fc.option(fc.nat(255), { nil: undefined }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.uniqueArray(change, { minLength: 1, maxLength: 2, selector: ({ name }) => name }),
       (changes) => {

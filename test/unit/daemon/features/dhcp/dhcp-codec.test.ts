@@ -122,10 +122,10 @@ test('decodeDhcp() decodes permanent leases, and skips padding', () => {
   assert.equal(decoded(frame).leaseMs, Number.POSITIVE_INFINITY);
 });
 
-test('decodeDhcp() never throws on a mutated reply', () => {
+test('decodeDhcp() never throws on a mutated reply', async () => {
   const samples = CAPTURED.flatMap(([, answers]) => Object.values(answers));
   const changes = fc.array(fc.tuple(fc.nat(400), fc.nat(255)), { maxLength: 6 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(samples.length - 1), changes, fc.nat(600), (sample, drawn, length) => {
       const frame = bytes(samples[sample] ?? '').subarray(0, length);
       for (const [at, value] of drawn) if (at < frame.length) frame[at] = value;

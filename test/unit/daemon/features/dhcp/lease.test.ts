@@ -213,7 +213,7 @@ test('the renewal interval of short and permanent leases is between 5 s and an h
   }
 });
 
-test('whatever servers reply, a lease sends at most one message per event, and its deadline always advances', () => {
+test('whatever servers reply, a lease sends at most one message per event, and its deadline always advances', async () => {
   const event = fc.oneof(
     fc.constant('wait' as const),
     fc.record({
@@ -222,7 +222,7 @@ test('whatever servers reply, a lease sends at most one message per event, and i
       leaseMs: fc.constantFrom(1_000, HOUR_MS, Number.POSITIVE_INFINITY),
     }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.constantFrom(NEW, OWNER, ALLOCATOR),
       fc.array(event, { maxLength: 60 }),
@@ -291,7 +291,7 @@ test('after a restart or a failover, the status says which server may refuse the
   assert.equal(changesAt(undefined), 0);
 });
 
-test('no sequence of replies from a second server changes or voids a valid lease', () => {
+test('no sequence of replies from a second server changes or voids a valid lease', async () => {
   const answer = fc.tuple(fc.constantFrom('nak', 'offer', 'ack', 'wait'), fc.constantFrom(OWN, OTHER));
   const property = fc.property(
     fc.boolean(),
@@ -311,7 +311,7 @@ test('no sequence of replies from a second server changes or voids a valid lease
       assert.ok(!client.said.some((text) => text.includes(OTHER)));
     },
   );
-  fc.assert(property);
+  await fc.assert(property);
 });
 
 test('a lease stays protected when its server offers the VIP and then falls silent', () => {

@@ -38,10 +38,10 @@ test('map elements are decoded with their packet counts', () => {
   assert.deepEqual(messages.at(-1), { kind: 'answer', sequence: 2, errno: 0 });
 });
 
-test('the decoder never throws, whatever the bytes', () => {
+test('the decoder never throws, whatever the bytes', async () => {
   const sample = Uint8Array.of(...DUMPED, ...DONE);
   const changes = fc.array(fc.tuple(fc.nat(sample.length - 1), fc.nat(255)), { maxLength: 8 });
-  fc.assert(
+  await fc.assert(
     fc.property(changes, fc.nat(sample.length), (changed, length) => {
       const bytes = sample.slice(0, length);
       for (const [at, value] of changed) if (at < length) bytes[at] = value;

@@ -47,10 +47,10 @@ test('removing a host does not move the buckets of the others', () => {
   for (const [bucket, ip] of before.entries()) if (ip !== ipOf(3)) assert.equal(then[bucket], ip);
 });
 
-test('a search finds a connection on any host, from any other, also where hosts see different members', () => {
+test('a search finds a connection on any host, from any other, also where hosts see different members', async () => {
   const host = fc.integer({ min: 1, max: 8 });
   const missing = fc.uniqueArray(host, { maxLength: 3 });
-  fc.assert(
+  await fc.assert(
     fc.property(host, host, fc.integer({ min: 0, max: BUCKETS - 1 }), missing, (from, to, bucket, unseen) => {
       fc.pre(from !== to && !unseen.includes(to));
       const searches = new Map(
@@ -106,7 +106,7 @@ test('a host that forwards nothing is searched last, and one that never had a sh
   }
 });
 
-test('a search finds connections while only some hosts know that another one is leaving, or has ended', () => {
+test('a search finds connections while only some hosts know that another one is leaving, or has ended', async () => {
   const hosts = [1, 2, 3, 4];
   const host = fc.constantFrom(...hosts);
   const steps = fc.constantFrom<readonly [SearchRole, SearchRole]>(
@@ -115,7 +115,7 @@ test('a search finds connections while only some hosts know that another one is 
   );
   const knows = fc.array(fc.boolean(), { minLength: 5, maxLength: 5 });
   const bucket = fc.integer({ min: 0, max: BUCKETS - 1 });
-  fc.assert(
+  await fc.assert(
     fc.property(host, host, host, steps, knows, bucket, (from, to, leaver, [before, then], isTold, at) => {
       fc.pre(from !== to);
       const searchFrom = (self: number) =>
@@ -134,10 +134,10 @@ test('a search finds connections while only some hosts know that another one is 
   );
 });
 
-test('among 100 hosts, a search soon finds the host that had the bucket before hosts left and joined', () => {
+test('among 100 hosts, a search soon finds the host that had the bucket before hosts left and joined', async () => {
   const all = Array.from({ length: 100 }, (_, index) => index + 1);
   const changes = fc.uniqueArray(fc.integer({ min: 1, max: 100 }), { maxLength: 5 });
-  fc.assert(
+  await fc.assert(
     fc.property(changes, changes, fc.integer({ min: 0, max: BUCKETS - 1 }), (away, drained, bucket) => {
       const able = (without: readonly number[]) => all.filter((host) => !without.includes(host));
       const [before] = [hostByBucketOf(seenBy(0, able(away)))[bucket]];

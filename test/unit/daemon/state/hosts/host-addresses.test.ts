@@ -215,14 +215,14 @@ test('a full HostAddresses drops the address that disappeared first, and adds a 
   assert.equal(view.hosts.isFull, false);
 });
 
-test('an address stays its first host’s for a week unless another address replaces it', () => {
+test('an address stays its first host’s for a week unless another address replaces it', async () => {
   const names = ['n1', 'n2', 'n3'];
   const ips = [A, B, C];
   const step = fc.record({
     host: fc.integer({ min: 0, max: 2 }),
     what: fc.constantFrom('off', 'on', 'node-deleted', 'restart', 'service', 'api-away'),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 30 }), (steps) => {
       const view = new View();
       const off = new Set<number>();

@@ -126,14 +126,14 @@ test('a report of any size fits its frame, counts what it omits, and keeps the s
   assert.equal(report.bgpSessions[0]?.state, 'down');
 });
 
-test('decodeHostReport() ignores unknown fields, and rejects anything that is not a report', () => {
+test('decodeHostReport() ignores unknown fields, and rejects anything that is not a report', async () => {
   const report = hostReportOf(statusDocument());
   assert.deepEqual(decodeHostReport(Buffer.from(JSON.stringify({ ...report, later: 1 }))), report);
   assert.equal(
     decodeHostReport(Buffer.from(JSON.stringify({ ...report, problems: [{ text: 1 }] }))),
     undefined,
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.oneof(fc.string(), fc.json()),
       (text) => decodeHostReport(Buffer.from(text)) === undefined,
