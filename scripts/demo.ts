@@ -26,6 +26,12 @@ import { labObstacle } from './tests/lab-obstacle.ts';
 
 const BINARY = fileURLToPath(new URL('../build/lbd', import.meta.url));
 const LBCTL = BINARY.replace(/lbd$/, 'lbctl');
+const SIMULATED =
+  'lbd is real here. The machines are network namespaces, the API server is simulated, and a web server on each host stands in for pods.';
+const ANCHOR =
+  'The "peer" is not a machine. It makes the VIP a secondary address, so that kubelet does not take the VIP for the IP of the node.';
+const NEXT_STEP =
+  'Next, explore this lab with "make demo ARGS=--keep", or install lbd on a cluster: see README.md';
 const NODES = ['node1', 'node2', 'node3'];
 const ROUTER: HostOptions = {
   nics: { eth0: { addresses: ['10.77.0.1/24', 'fd77::1/64'] } },
@@ -93,6 +99,7 @@ class Stage {
 }
 
 async function show(lab: Lab, stage: Stage): Promise<void> {
+  process.stdout.write(`${SIMULATED}\n`);
   const nodes = NODES.map((name) => lab.host(name));
   const daemons = await startHosts(lab, nodes);
   const [first] = nodes;
@@ -111,6 +118,7 @@ async function show(lab: Lab, stage: Stage): Promise<void> {
 
   stage.say(`The VIP is on the NIC of ${firstOwner.name}, with a lifetime that lbd renews`);
   await stage.type(firstOwner, ['ip', '-4', 'addr', 'show', 'dev', 'eth0']);
+  process.stdout.write(`${ANCHOR}\n`);
 
   stage.say('A client in the same subnet reaches it');
   const client = lab.host('client');
@@ -288,4 +296,4 @@ const names = ['api', ...NODES, 'client', 'judge'];
 const hosts = { ...Object.fromEntries(names.map((name) => [name, {}])), router: ROUTER };
 await using lab = await createLab({ hosts });
 await show(lab, stage);
-stage.say('done');
+stage.say(NEXT_STEP);

@@ -40,6 +40,13 @@ test('make demo shows a Service that gets a VIP, a failover with its gap, and a 
   await checkDemo(t, []);
 });
 
+test('make demo ends with the next step', { skip: SKIP }, () => {
+  const options = { cwd: ROOT, encoding: 'utf8', timeout: LIMIT_MS } as const;
+  const { status, stdout, stderr } = spawnSync(process.execPath, ['scripts/demo.ts'], options);
+  assert.match(stdout, /\] Next, .*README\.md\n$/, stderr);
+  assert.equal(status, 0);
+});
+
 test('make demo shows the same to an ordinary user', {
   skip: SKIP || needsRealRoot('to be another user') || noUserNamespaces(),
 }, (t) => {
@@ -63,6 +70,8 @@ function noUserNamespaces(): string | false {
 async function checkDemo(t: TestContext, user: readonly string[]): Promise<void> {
   const demo = runDemo(t, user);
   const stdout = await demo.until(/Ctrl-C stops the lab/);
+  assert.match(stdout, /^.* the API server is simulated/);
+  assert.match(stdout, / peer 169\.254\.255\.108\/32 .*\n( .*\n)*The "peer" is not a machine/);
   const answers = [...stdout.matchAll(/^hello from (node\d), asked as (\S+)$/gm)];
   assert.equal(answers.length, existsSync(BIRD) ? 3 : 2, stdout);
   assert.equal(answers[0]?.[2], answers[1]?.[2], 'at another address');
