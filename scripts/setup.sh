@@ -296,9 +296,12 @@ install_npm_packages() {
   local stamp=node_modules/.lbd-setup want
   want=$(sha256sum <package-lock.json)
   if [[ -e $stamp && $(<"$stamp") == "$want" ]] && npm_tree_is_whole; then return 0; fi
-  say 'installing npm packages: npm ci'
   rm -f "$stamp"
-  npm_ci
+  # The user's own `npm install` leaves no stamp, but may have installed all that is needed.
+  if ! { npm_tree_is_whole && node_modules/.bin/node scripts/matches-lockfile.mjs && (tools_start) 2>/dev/null; }; then
+    say 'installing npm packages: npm ci'
+    npm_ci
+  fi
   # The runtimes for other platforms also have a command `node`. npm 10 links one of those, and removes the link with that package.
   [[ -e node_modules/.bin/node ]] || ln -sf ../node/bin/node node_modules/.bin/node
   npm_tree_is_whole || die 'npm ci ran, but node_modules/.bin/node or its headers are not there: did npm refuse to run install scripts?'

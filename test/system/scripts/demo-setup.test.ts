@@ -11,6 +11,9 @@ const ROOT = join(import.meta.dirname, '../../..');
 const RECORDED = [
   'node',
   'esbuild',
+  'tsc',
+  'biome',
+  'knip',
   'npm',
   'rm',
   'apt-get',
@@ -39,6 +42,8 @@ type Machine = {
   readonly forbidsNamespaces?: boolean;
   /** A file below /proc/sys and its content. No other sysctl exists. */
   readonly sysctl?: readonly [string, string];
+  /** Whether node_modules is from the user's own `npm install`, which leaves no stamp. */
+  readonly lacksStamp?: boolean;
   /** The expected exit status of make. */
   readonly status?: number;
 };
@@ -62,7 +67,8 @@ function make(t: TestContext, target: string, machine: Machine) {
   write('debian_version', debian);
   write('log', '');
   write('package-lock.json', '');
-  write('node_modules/.lbd-setup', execFileSync('sha256sum', { input: '', encoding: 'utf8' }));
+  if (!machine.lacksStamp)
+    write('node_modules/.lbd-setup', execFileSync('sha256sum', { input: '', encoding: 'utf8' }));
   write(`node_modules/node/node_modules/node-linux-${process.arch}/include/node/node_api.h`, '');
   // setup.sh always searches sbin, so PATH cannot hide this machine's BIRD from `command -v`.
   write('bash-env', `command() { [[ ' ${lacks.join(' ')} ' != *" $2 "* ]]; }\n${DEBIAN_VERSION}`);
@@ -181,4 +187,33 @@ test('make test-unit needs neither root, the tools of the labs nor the executabl
   assert.deepEqual(make(t, 'test-unit', { lacks, uid: 1000 }).log, [
     'node scripts/run-tests.ts --suite test/unit --',
   ]);
+});
+
+test('after npm install, make installs again only if node_modules differs from the lock file', (t) => {
+  const runsNpm = (machine: Partial<Machine>) =>
+    make(t, 'binary', { lacks: [], lacksStamp: true, ...machine }).log.some((line) =>
+      line.startsWith('npm ci'),
+    );
+  assert.equal(runsNpm({}), false);
+  assert.equal(runsNpm({ fails: '*matches-lockfile*' }), true);
+  assert.equal(runsNpm({ fails: 'biome*', status: 2 }), true);
+});
+
+test('node_modules matches the lock file if it has each required package, in the locked version', (t) => {
+  const tree = mkdtempSync(join(tmpdir(), 'lbd-lockfile-'));
+  t.after(() => rmSync(tree, { recursive: true }));
+  mkdirSync(join(tree, 'node_modules/a'), { recursive: true });
+  const write = (file: string, packages: object) =>
+    writeFileSync(join(tree, file), JSON.stringify({ packages }));
+  const matches = () =>
+    spawnSync(process.execPath, [join(ROOT, 'scripts/matches-lockfile.mjs')], { cwd: tree }).status === 0;
+  const required = { 'node_modules/a': { integrity: '1' } };
+  write('package-lock.json', { '': {}, ...required, 'node_modules/b': { integrity: '2', optional: true } });
+  assert.equal(matches(), false);
+  write('node_modules/.package-lock.json', { 'node_modules/a': { integrity: '0' } });
+  assert.equal(matches(), false);
+  write('node_modules/.package-lock.json', required);
+  assert.equal(matches(), true);
+  rmSync(join(tree, 'node_modules/a'), { recursive: true });
+  assert.equal(matches(), false);
 });
