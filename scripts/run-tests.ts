@@ -51,7 +51,8 @@ process.exit(status);
 
 function toRegExp(text: string): RegExp {
   try {
-    return new RegExp(text);
+    // Shells and editors complete a path with `./` or the root in front, but files are matched by their path in the project.
+    return new RegExp(text.replaceAll(join(ROOT, 'test/'), 'test/').replaceAll('./test/', 'test/'));
   } catch {
     process.stderr.write(`ONLY: expected a regular expression, such as test/unit/bgp, got "${text}"\n`);
     process.exit(2);
@@ -82,7 +83,8 @@ async function main(only: RegExp | undefined): Promise<number> {
     const own = filesOf.get(suite) ?? [];
     const reason = suite.obstacle?.();
     if (reason !== undefined) {
-      outcomes.push({ ...emptyOutcome(suite.directory), skips: own.map((title) => ({ title, reason })) });
+      const skips = own.map((file) => ({ title: `${file}: all its tests, counted as one`, reason }));
+      outcomes.push({ ...emptyOutcome(suite.directory), skips });
       return [];
     }
     // If the preparation fails, the tests run all the same and report what is missing.

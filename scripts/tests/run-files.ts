@@ -35,6 +35,7 @@ const LATE = /generated asynchronous activity after the test ended/;
 
 /** Runs the files that its arguments name. */
 const SHARED_PROCESS = join(import.meta.dirname, 'shared-process.ts');
+const SKIP_EACH_TEST = join(import.meta.dirname, 'skip-each-test.mjs');
 const LOW_PRIORITY = `--import=${join(import.meta.dirname, 'low-priority.mjs')}`;
 
 /**
@@ -72,7 +73,11 @@ export async function runFiles(
     files: isShared ? [SHARED_PROCESS] : files.map((file) => join(ROOT, file)),
     cwd: ROOT,
     signal: limit.signal,
-    execArgv: suite.needs === 'idle time' ? [...flags, LOW_PRIORITY] : [...flags],
+    execArgv: [
+      ...flags,
+      `--import=${SKIP_EACH_TEST}`,
+      ...(suite.needs === 'idle time' ? [LOW_PRIORITY] : []),
+    ],
     ...(isShared ? { argv: files } : {}),
     ...(names === undefined ? {} : { testNamePatterns: [names] }),
   });
@@ -180,7 +185,9 @@ function recordFailure(outcome: Outcome, data: Finished, title: string, file: st
   const error = data.details.error;
   // A parent test fails when its subtest fails. The subtest has already been counted.
   if (error !== undefined && 'failureType' in error && error.failureType === 'subtestsFailed') return;
-  const at = data.file === undefined || data.file === SHARED_PROCESS ? file : relative(ROOT, data.file);
+  // For a suite, node:test gives the place in the runner's own code that declared it.
+  const isInTests = data.file !== undefined && ![SHARED_PROCESS, SKIP_EACH_TEST].includes(data.file);
+  const place = isInTests ? `${relative(ROOT, data.file)}:${data.line ?? 1}` : `${file}:1`;
   const reason = isProcessError(error) ? undefined : (error?.cause ?? error);
-  outcome.failures.push({ title, place: `${at}:${data.line ?? 1}`, error: reason });
+  outcome.failures.push({ title, place, error: reason });
 }

@@ -22,12 +22,14 @@ function run(program: string, ...args: readonly string[]) {
   return spawnSync(program, args, { cwd: clone, env, encoding: 'utf8' });
 }
 
-test('npm run build, demo and lint run the targets of make', () => {
+test('npm run build, demo, lint and test run the targets of make', () => {
   const npmRun = (...args: readonly string[]) =>
     run('npm', 'run', '--silent', '--ignore-scripts=false', ...args).stdout;
   assert.equal(npmRun('build'), '[binary]');
   assert.equal(npmRun('demo', '--', '--keep'), '[demo][ARGS=--keep]');
   assert.equal(npmRun('lint'), '[lint]');
+  assert.equal(npmRun('test'), '[test][ONLY=]');
+  assert.equal(npmRun('test', '--', 'a.test.ts', 'b.test.ts'), '[test][ONLY=a.test.ts|b.test.ts]');
 });
 
 test('no script makes npm prepare a git URL, which breaks a global install (ADR 28)', () => {

@@ -77,8 +77,33 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
     const passes = "test('passes', () => {});";
     const files = { 'test/contract/a.test.ts': passes, 'test/netns/b.test.ts': passes };
     const { code, stdout } = await runOfTree('forbidden', files, { PATH: `${bin}:${process.env['PATH']}` });
-    assert.match(stdout, /\(forbidden\):\n {2}test\/netns\/b\.test\.ts\n\n1 passed, 0 failed, 1 skipped\n$/);
+    assert.match(
+      stdout,
+      /\(forbidden\):\n {2}test\/netns\/b\.test\.ts: all its tests, counted as one\n\n1 passed, 0 failed, 1 skipped\n$/,
+    );
     assert.equal(code, 0);
+  });
+
+  test('counts each test of a skipped suite, and runs neither them nor the hooks', async () => {
+    const content = `import { describe } from 'node:test';
+      const fail = () => { throw new Error('ran'); };
+      describe('outer', { skip: 'needs root' }, () => {
+        after(fail);
+        for (const name of ['a', 'b']) test(name, fail);
+        describe('inner', () => { test('c', { timeout: 10 }, fail); });
+      });
+      describe('other', { skip: false }, () => { test('passes', () => {}); });`;
+    const { code, stdout } = await runOfTree('skipped', { 'test/unit/a.test.ts': content });
+    assert.match(stdout, /^skipped, needs root:\n.*outer > a\n.*outer > b\n.*outer > inner > c$/m);
+    assert.match(stdout, /^1 passed, 0 failed, 3 skipped$/m);
+    assert.equal(code, 0);
+  });
+
+  test('finds a file by a path that begins with a dot or with the root', async () => {
+    const passes = "test('passes', () => {});";
+    const files = Object.fromEntries(['a', 'b', 'c'].map((name) => [`test/unit/${name}.test.ts`, passes]));
+    const only = `./test/unit/a.test.ts|${join(directory, 'paths/test/unit/b.test.ts')}`;
+    assert.match((await runOfTree('paths', files, {}, [only])).stdout, /^2 passed, 0 failed/m);
   });
 
   test('has main labs that exist, and CI runs both parts', () => {
