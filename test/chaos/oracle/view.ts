@@ -172,6 +172,9 @@ function ranked(
     return { allowed: names([...bestTier, ...labelled]), required: [], delayedBy: [] };
   if (staysAwayFrom(preferred) && preferred.length < bestTier.length)
     return { allowed: names(bestTier), required: [], delayedBy: [] };
+  // The same gate keeps a NotReady host from adding a routed VIP with preferences beside a ready one.
+  if (vip.pool === 'routed' && hasSelector(model, vip, 'prefer'))
+    best.required = names(preferred.filter((host) => !staysAwayFrom([host])));
   const isCordoned = ({ node }: Host) => Boolean(node.cordoned) && followsCordon(model, vip);
   const targets = lowest(preferred, (host) => Number(isCordoned(host)));
   const uncordoned = names(staysAwayFrom(targets) ? preferred : targets);

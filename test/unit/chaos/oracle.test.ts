@@ -51,6 +51,12 @@ const SEEN: Observation & Probes = {
   sourceOfPod: async () => undefined,
   sourceOfHost: async () => ip,
 };
+const routedIp = '192.0.2.128' as Ip;
+const ROUTED_ON_H1: Observation = {
+  ...SEEN,
+  services: [{ ...SERVICE, status: { loadBalancer: { ingress: [{ ip: routedIp }] } } }],
+  addresses: [{ ip: routedIp, host: 'h1' }],
+};
 const TIMES_OUT = { client: async () => ({ error: 'timeout' }) };
 const ADVERTISED = { routes: [{ prefix: `${ip}/32`, host: 'h1', communities: [] }] };
 const DRAIN_REPORTED = {
@@ -178,6 +184,13 @@ for (const [title, kinds, steps, changes] of CASES)
     const seen = { ...SEEN, ...changes };
     assert.equal(kindsOf(await judge(viewOf(modelOf(steps), seen), seen)), kinds);
   });
+
+test('a NotReady host must add a routed VIP only if that has no node preference', () => {
+  const required = (steps: string) =>
+    viewOf(modelOf(`service s1 pool=routed;node h2 notReady=true;${steps}`), ROUTED_ON_H1).vips[0]?.required;
+  assert.deepEqual(required('check'), ['h1', 'h2']);
+  assert.deepEqual(required('config prefer=routed'), ['h1']);
+});
 
 const MOVE = 'service s1 pods=h3';
 
