@@ -4,7 +4,7 @@ import { DEFAULT_POOL } from '../../config/defaults.ts';
 import { parseConfig } from '../../config/parse.ts';
 import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
-import { formatPrefix, formatRange, type Ip, type IpRange, parseRange } from '../../lib/ip.ts';
+import { formatPrefix, formatRange, type Ip, type IpRange, parseIp, parseRange } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import { suggestAddress, withPrefixLengths } from '../../lib/text/suggest-address.ts';
 import type { CliIo } from '../cli-io.ts';
@@ -65,7 +65,7 @@ export function parseAddresses(answer: string): Result<readonly string[], Invali
   const ranges = parts.map((part) => parseRange(part));
   const invalidPart = parts.find((_, index) => ranges[index]?.ok === false);
   if (invalidPart !== undefined) {
-    const guesses = parts.map((part, index) => (ranges[index]?.ok ? part : suggestAddress(part)));
+    const guesses = parts.map((part, index) => (ranges[index]?.ok ? part : suggestVips(part)));
     const suggestion = guesses.includes(undefined) ? undefined : guesses.join(', ');
     return invalidAnswer(`addresses such as ${EXAMPLE_RANGE}`, invalidPart, suggestion);
   }
@@ -75,4 +75,9 @@ export function parseAddresses(answer: string): Result<readonly string[], Invali
   });
   const parsed = parseConfig(poolTable(addresses), '', { hostName: 'localhost' });
   return parsed.ok ? ok(addresses) : fail({ problem: parsed.error[0]?.message ?? '' });
+}
+
+/** For `10.0.0.200/24`, proposes the VIP and not the whole subnet, which has the hosts' own addresses and the DHCP range. */
+function suggestVips(text: string): string | undefined {
+  return parseIp(text.replace(/\/\d+$/, '')) ?? suggestAddress(text);
 }

@@ -133,3 +133,8 @@ test('a command to copy has its values quoted', () => {
   assert.equal(shellQuote('/etc/kubernetes/admin.conf'), '/etc/kubernetes/admin.conf');
   assert.equal(shellQuote("/root/it's mine"), "'/root/it'\\''s mine'");
 });
+
+test('for a VIP with the prefix length of its LAN, setup proposes the VIP and not the LAN', () => {
+  const read = parseAddresses('192.0.2.200/24');
+  assert.equal(read.ok ? 'accepted' : read.error.suggestion, '192.0.2.200');
+});
