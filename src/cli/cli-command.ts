@@ -1,4 +1,6 @@
 import { Command, InvalidArgumentError, Option } from 'commander';
+import { printable } from '../lib/text/printable.ts';
+import type { CliIo } from './cli-io.ts';
 
 /** A valid Kubernetes namespace name (an RFC 1123 label). */
 const NAMESPACE_PATTERN = /^[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?$/;
@@ -43,10 +45,16 @@ export class CliCommand extends Command {
   }
 }
 
-/** Parses an option that could be mistaken for a list. Refuses a second value, which would silently replace the first. */
-export function parseOnce(text: string, earlier: string | undefined): string {
-  if (earlier === undefined || earlier === text) return text;
-  throw new InvalidArgumentError('The option takes only one value, and was already given.');
+/** Creates a single-value option that could be mistaken for a list. If it is repeated, the last value wins, with a warning. */
+export function singleValueOption(flags: string, description: string, io: Pick<CliIo, 'err'>): Option {
+  const option = new Option(flags, description);
+  return option.argParser((text: string, earlier: string | undefined) => {
+    if (earlier !== undefined && earlier !== text)
+      io.err(
+        `warning: ignoring ${option.long} "${printable(earlier)}": only the last ${option.long} counts\n`,
+      );
+    return text;
+  });
 }
 
 function parseFormat(text: string): string {

@@ -7,7 +7,7 @@ import {
   DEFAULT_SOCKET,
 } from '../config/defaults.ts';
 import { COMPAT_PROJECTS } from '../lib/compat.ts';
-import { type CliCommand, parseOnce } from './cli-command.ts';
+import { type CliCommand, singleValueOption } from './cli-command.ts';
 import { type CliIo, UsageError } from './cli-io.ts';
 import type { EventsOptions } from './commands/events.ts';
 import type { KubeconfigOptions } from './commands/kubeconfig.ts';
@@ -22,7 +22,7 @@ import {
   addCheckCommand,
   createProgram,
   exitWith,
-  FILE_OPTION,
+  fileOption,
   OTHER_COMMANDS,
   runProgram,
 } from './program.ts';
@@ -147,7 +147,13 @@ function addKubeconfigCommand(program: CliCommand, io: CliIo): void {
     )
     .example('lbctl kubeconfig --server https://10.0.0.11:6443')
     .option('--server <url>', 'the API server URL for lbd; default: the one in the admin kubeconfig')
-    .option('--ca <file>', "the API server's CA in PEM; default: the one in the admin kubeconfig", parseOnce)
+    .addOption(
+      singleValueOption(
+        '--ca <file>',
+        "the API server's CA in PEM; default: the one in the admin kubeconfig",
+        io,
+      ),
+    )
     .option(...ADMIN_KUBECONFIG_OPTION)
     .option('--admin-context <name>', 'the context of the admin kubeconfig; default: the current one')
     .option('--lease-namespace <name>', 'the value of kubernetes.lease_namespace', 'kube-system')
@@ -232,7 +238,7 @@ function addConfigCommands(program: CliCommand, io: CliIo, socket: () => string)
     )
     .example('lbctl config check lbd.toml')
     .argument('[file]', 'the configuration file', DEFAULT_CONFIG_FILE)
-    .option(...FILE_OPTION)
+    .addOption(fileOption(io))
     .action(async (file: string, { file: proposed }: { file?: string }) => {
       const { checkFile } = await import('./check/check-file.ts');
       exitWith(await checkFile(file, proposed, io));
@@ -453,9 +459,7 @@ function addAllocationCommands(program: CliCommand, io: CliIo, socket: () => str
     .example('lbctl reassign web -n shop --dry-run', 'lbctl reassign --pool old --keep-old')
     .argument('[service...]', 'Services as name or namespace/name; or use --pool or --poolless')
     .addOption(
-      new Option('--pool <name>', 'replace all VIPs from this pool')
-        .argParser(parseOnce)
-        .conflicts('namespace'),
+      singleValueOption('--pool <name>', 'replace all VIPs from this pool', io).conflicts('namespace'),
     )
     .addOption(
       new Option('--poolless', 'replace all VIPs that are no longer in a pool').conflicts('namespace'),
@@ -516,10 +520,12 @@ function addKeyCommands(program: CliCommand, io: CliIo): void {
     .about('step 1: add a key, for decryption only')
     .example('lbctl keys add')
     .argument(...file)
-    .option(
-      '--from <file>',
-      'read the key from this file, or - for standard input; default: generate one',
-      parseOnce,
+    .addOption(
+      singleValueOption(
+        '--from <file>',
+        'read the key from this file, or - for standard input; default: generate one',
+        io,
+      ),
     )
     .action(async (path: string, { from }: { from?: string }) =>
       (await import('./commands/keys.ts')).addKeys(path, from, io),

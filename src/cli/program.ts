@@ -2,7 +2,7 @@ import { type Command, CommanderError, Help, type Option } from 'commander';
 import { DEFAULT_CONFIG_FILE } from '../config/defaults.ts';
 import { closestMatch } from '../lib/text/suggest.ts';
 import { VERSION } from '../lib/version.ts';
-import { CliCommand, parseOnce } from './cli-command.ts';
+import { CliCommand, singleValueOption } from './cli-command.ts';
 import { type CliIo, EXIT_OK, EXIT_USAGE, reportFailure, UsageError } from './cli-io.ts';
 import { printable } from './render/text.ts';
 
@@ -102,11 +102,13 @@ class ExitStatus extends Error {
 }
 
 /** The `--file` option, which validates a ConfigMap before `kubectl apply`. */
-export const FILE_OPTION = [
-  '-f, --file <file>',
-  'check this ConfigMap manifest, or just its lbd.toml, before you apply it; - for standard input',
-  parseOnce,
-] as const;
+export function fileOption(io: CliIo): Option {
+  return singleValueOption(
+    '-f, --file <file>',
+    'check this ConfigMap manifest, or just its lbd.toml, before you apply it; - for standard input',
+    io,
+  );
+}
 
 export function addCheckCommand(program: CliCommand, io: CliIo): void {
   const commandLine = `${program.name()} check`;
@@ -120,7 +122,7 @@ export function addCheckCommand(program: CliCommand, io: CliIo): void {
     .argument('[file]', 'the configuration file', DEFAULT_CONFIG_FILE)
     .option('--offline', 'do not contact the API server', false)
     .option('--services', 'show which Services would keep, get or lose a VIP', false)
-    .option(...FILE_OPTION)
+    .addOption(fileOption(io))
     .action(async (file: string, options: { offline: boolean; services: boolean; file?: string }) => {
       const { check } = await import('./check/check.ts');
       exitWith(await check(file, options, io));

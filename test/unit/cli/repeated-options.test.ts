@@ -21,9 +21,22 @@ for (const [command, option] of [
   ['keys add /nonexistent/gossip.keys', '--from'],
   ['kubeconfig --admin-kubeconfig /nonexistent/admin.conf', '--ca'],
 ] as const) {
-  test(`lbctl ${command} refuses a second value for ${option}`, async () => {
-    const io = testIo({ env: { LBD_SOCKET: '/nonexistent/lbd.sock' } });
-    assert.equal(await lbctl([...command.split(' '), option, 'one', option, 'two'], io), 2);
-    assert.match(io.stderr(), new RegExp(`${option} .* takes only one value`));
+  test(`lbctl ${command} uses the last ${option}, and warns about the ignored one`, async () => {
+    const run = async (...values: readonly string[]) => {
+      const io = testIo({ env: { LBD_SOCKET: '/nonexistent/lbd.sock' } });
+      const status = await lbctl([...command.split(' '), ...values.flatMap((value) => [option, value])], io);
+      return { status, stdout: io.stdout(), stderr: io.stderr() };
+    };
+    const single = await run('two');
+    const warning = `warning: ignoring ${option} "one": only the last ${option} counts\n`;
+    assert.deepEqual(await run('one', 'two'), { ...single, stderr: warning + single.stderr });
+    assert.deepEqual(await run('two', 'two'), single);
   });
 }
+
+test('lbctl reassign gets the last --pool', () => {
+  const reassign = lbctlProgram(testIo()).commands.find((command) => command.name() === 'reassign');
+  assert.ok(reassign);
+  reassign.parseOptions(['--pool', 'one', '--pool', 'two']);
+  assert.equal(reassign.opts<{ pool: string }>().pool, 'two');
+});
