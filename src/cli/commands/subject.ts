@@ -1,6 +1,5 @@
 /** Parses the argument that names a VIP, a Service or a host. */
 
-import { LbdError } from '../../lib/errors.ts';
 import { FAMILY_BITS, familyOf, parseIp, parsePrefix } from '../../lib/ip.ts';
 import { qualifyService } from './namespace.ts';
 
@@ -18,12 +17,11 @@ export function parseSubject(namespace: string | undefined, argument: string): s
 
 /**
  * Returns the bare IP of an argument that was pasted from another tool: `192.0.2.1:80`, `http://192.0.2.1/` or `192.0.2.1/32`. Other
- * text, such as the name of a Service, is returned unchanged. Throws `LbdError` for a subnet, which is not one address.
+ * text is returned unchanged, such as the name of a Service, or a subnet, which must not stand for its first address.
  */
 export function withBareIp(argument: string): string {
   const prefix = parsePrefix(argument);
-  if (prefix.ok && prefix.value.length < FAMILY_BITS[familyOf(prefix.value.network)])
-    throw new LbdError('cli.bad-option', `expected one address, got the subnet ${argument}`);
+  if (prefix.ok && prefix.value.length < FAMILY_BITS[familyOf(prefix.value.network)]) return argument;
   const host = argument.trim().replace(BEFORE_HOST, '').replace(AFTER_PORT, '');
   const { v4, v6 } = HOST_AND_PORT.exec(host)?.groups ?? {};
   // Try the whole text first: the last group of an IPv6 address without brackets is not a port.

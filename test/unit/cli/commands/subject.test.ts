@@ -40,8 +40,7 @@ test('withBareIp() leaves names and invalid addresses unchanged', () => {
 });
 
 test('withBareIp() does not take a subnet for its first address', () => {
-  for (const subnet of ['192.0.2.0/24', '2001:db8::/64'])
-    assert.throws(() => withBareIp(subnet), { message: `expected one address, got the subnet ${subnet}` });
+  for (const subnet of ['192.0.2.0/24', '2001:db8::/64']) assert.equal(withBareIp(subnet), subnet);
 });
 
 for (const command of ['explain', 'doctor', 'events', 'forget']) {
@@ -56,3 +55,12 @@ for (const command of ['explain', 'doctor', 'events', 'forget']) {
     assert.ok(queries.includes('192.0.2.10'), queries.join(' '));
   });
 }
+
+test('lbctl events --json prints an empty list for a subnet, and exits with 0', async (context) => {
+  const socket = await listen(context, (_request, response) => {
+    response.end(JSON.stringify({ version: 1, host: 'edge-1', events: [], reachesMs: 0 }));
+  });
+  const io = testIo({ env: { LBD_SOCKET: socket, PATH: temporaryDirectory(context) } });
+  assert.equal(await lbctl(['events', '--json', '192.0.2.0/24'], io), 0);
+  assert.deepEqual(JSON.parse(io.stdout()).events, []);
+});
