@@ -34,9 +34,10 @@ export class CliCommand extends Command {
     return this.option('--json', 'print JSON', false).addOption(output);
   }
 
-  /** Adds an option whose value is a comma-separated list. Repeating the option extends the list. */
+  /** Adds an option whose value is a comma-separated list. Repeating the option adds the values that the list lacks. */
   withList(flags: string, description: string): this {
-    const extend = (text: string, earlier?: string) => (earlier === undefined ? text : `${earlier},${text}`);
+    const extend = (text: string, earlier?: string) =>
+      earlier === undefined ? text : [...new Set(`${earlier},${text}`.split(','))].join();
     return this.option(flags, `${description}; for several, use commas or repeat the option`, extend);
   }
 

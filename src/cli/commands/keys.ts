@@ -10,7 +10,6 @@ import {
   keyFileText,
   keyText,
   loadKeys,
-  MAX_KEY_FILE_BYTES,
   newKey,
   parseKeys,
   readKeyFile,
@@ -103,14 +102,17 @@ function rejectKeyAsPath(file: string): void {
   throw new LbdError('cli.key-as-file', `expected the path of a file, got a key; ${remedy}`);
 }
 
+/** Far more than a key file may have, because the comments of the input are not copied. */
+const MAX_INPUT_BYTES = 4 << 20;
+
 async function readKeysFrom(file: string): Promise<string> {
   rejectKeyAsPath(file);
   const readError = (message: string) => new LbdError('cli.read-failed', `${inputName(file)}: ${message}`);
-  const bytes = await readInput(file, MAX_KEY_FILE_BYTES).catch((error: unknown) => {
+  const bytes = await readInput(file, MAX_INPUT_BYTES).catch((error: unknown) => {
     throw readError(`expected a file of keys, got ${errorText(error)}`);
   });
-  if (bytes.length > MAX_KEY_FILE_BYTES)
-    throw readError(`expected a file of keys with at most ${MAX_KEY_FILE_BYTES} bytes, got more`);
+  if (bytes.length > MAX_INPUT_BYTES)
+    throw readError(`expected a file of keys with at most ${MAX_INPUT_BYTES} bytes, got more`);
   return keyFileText(bytes);
 }
 

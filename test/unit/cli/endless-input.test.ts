@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { lbctl } from '../../../src/cli/lbctl.ts';
-import { keyText, loadKeys, MAX_KEY_FILE_BYTES, newKey } from '../../../src/election/io/crypto/key-ring.ts';
+import { keyText, loadKeys, newKey } from '../../../src/election/io/crypto/key-ring.ts';
 import { temporaryDirectory } from './support/fake-daemon.ts';
 import { testIo } from './support/test-io.ts';
 
@@ -22,22 +22,22 @@ function withTooMuchInput(args: readonly string[]) {
 const WRITER_STOPPED = 'writer: 141\n';
 
 for (const from of ['-', '/dev/stdin']) {
-  test(`lbctl keys add --from ${from} stops reading beyond the size of a key file`, (context) => {
+  test(`lbctl keys add --from ${from} stops reading beyond its limit`, (context) => {
     const file = join(temporaryDirectory(context), 'gossip.keys');
     const text = `${keyText(newKey())}\n`;
     writeFileSync(file, text, { mode: 0o600 });
     const { stdout, stderr } = withTooMuchInput([MAIN, 'lbctl', 'keys', 'add', '--from', from, file]);
-    assert.match(stderr, /^lbctl: .*: expected a file of keys with at most 4096 bytes, got more\n$/);
+    assert.match(stderr, /^lbctl: .*: expected a file of keys with at most 4194304 bytes, got more\n$/);
     assert.equal(stdout, WRITER_STOPPED);
     assert.equal(readFileSync(file, 'utf8'), text);
   });
 }
 
-test('lbctl keys add --from accepts the largest key file', async (context) => {
+test('lbctl keys add --from accepts a key with more comments than a key file may have', async (context) => {
   const directory = temporaryDirectory(context);
   const [file, from] = [join(directory, 'gossip.keys'), join(directory, 'new.keys')];
   writeFileSync(file, `${keyText(newKey())}\n`, { mode: 0o600 });
-  writeFileSync(from, `${keyText(newKey())}\n`.padEnd(MAX_KEY_FILE_BYTES, '#'));
+  writeFileSync(from, `${keyText(newKey())}\n`.padEnd(4 << 20, '#'));
   assert.equal(await lbctl(['keys', 'add', '--from', from, file], testIo()), 0);
   assert.equal(loadKeys(file).length, 2);
 });

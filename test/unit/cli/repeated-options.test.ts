@@ -14,6 +14,16 @@ test('lbctl setup keeps the ranges of every --addresses', () => {
   });
 });
 
+test('lbctl setup accepts the same --addresses twice', () => {
+  const setup = lbctlProgram(testIo()).commands.find((command) => command.name() === 'setup');
+  assert.ok(setup);
+  setup.parseOptions(['--addresses', '192.0.2.32/28', '--addresses', '192.0.2.32/28']);
+  assert.deepEqual(parseAddresses(setup.opts<{ addresses: string }>().addresses), {
+    ok: true,
+    value: ['192.0.2.32/28'],
+  });
+});
+
 for (const [command, option] of [
   ['reassign', '--pool'],
   ['check --offline /nonexistent/lbd.toml', '--file'],

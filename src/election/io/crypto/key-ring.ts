@@ -14,13 +14,12 @@ export type GossipKey = {
 export const KEY_BYTES = 32;
 /** The most keys in a key file. A rotation needs only two, so more than this means that old keys were never removed. */
 export const MAX_KEYS = 8;
-export const MAX_KEY_FILE_BYTES = 4_096;
 
 function secretKindOf(file: string): SecretKind {
   return {
     code: 'gossip.bad-keys',
     content: 'keys',
-    maxBytes: MAX_KEY_FILE_BYTES,
+    maxBytes: 4_096,
     adviceIfAbsent: `create one with "lbctl keygen --out ${file}"`,
     adviceIfExposed: 'replace the keys if others could have read them',
   };
