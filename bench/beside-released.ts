@@ -33,6 +33,8 @@ type Options = {
   readonly bench?: string;
   /** Multiplies labs and rounds. */
   readonly repeats?: number;
+  /** The number of labs of each version, instead of `LABS`. */
+  readonly labs?: number;
 };
 
 type Version = { readonly binary: string; readonly times: Times[] };
@@ -53,10 +55,11 @@ export async function besideReleased<Subject extends Closable>(
   options: Options = {},
 ): Promise<void> {
   const versions = newVersions();
-  for (let lab = 0; lab < LABS * (options.repeats ?? 1); lab++) {
+  const labs = options.labs ?? LABS;
+  for (let lab = 0; lab < labs * (options.repeats ?? 1); lab++) {
     await withSubjects(inTurn(versions, lab), start, async (running) => {
       for (const comparison of comparisons)
-        await compare(running, { ...comparison, rounds: Math.ceil(comparison.rounds / LABS) });
+        await compare(running, { ...comparison, rounds: Math.ceil(comparison.rounds / labs) });
     });
   }
   recordRatios(figures, versions, options);

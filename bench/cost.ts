@@ -1,57 +1,146 @@
+import assert from 'node:assert/strict';
+import { compareIps, type Ip, ipFromNumber, ipToNumber } from '../src/lib/ip.ts';
 import type { Cluster } from '../test/support/cluster.ts';
 import { setEndpoints } from '../test/support/endpoints.ts';
 import { missingPrograms } from '../test/support/kubernetes-programs.ts';
 import { sleep, waitFor } from '../test/support/wait.ts';
-import { besideReleased, type Times } from './beside-released.ts';
+import { besideReleased, type Comparison, isAsked, type Times } from './beside-released.ts';
+import { callsDuring } from './call-counts.ts';
+import { countWork } from './counted-work.ts';
 import { type Figures, sized } from './harness.ts';
-import { cpuSeconds, memoryOf } from './process-figures.ts';
+import { cpuSeconds, memoryOf, sleepsOf } from './process-figures.ts';
+import { timeCreation } from './service-times.ts';
 import { startWideCluster, WIDE_POOL } from './wide-cluster.ts';
 
-/** What 1,000 new Services cost three hosts with a real API server, beside the released version: at once, just after, and at rest. */
+/**
+ * What Services cost three hosts with a real API server, beside the released version. `PARTS` (default all):
+ *
+ *   wake-ups   wake-ups a second at rest
+ *   counts     the work for each of three new Services a second
+ *   single     the time from one new Service to its first ARP reply
+ *   burst      1,000 new Services, and the minute after
+ *   rest       the same, and then CPU time and memory at rest
+ *
+ * The first two hardly depend on the machine's load, and run in one lab of each version. `LABS`: the number of labs for the others.
+ */
 
-export const LONGEST_MIN = 35;
+export const LONGEST_MIN = 40;
 
+const LABS = Number(process.env['LABS'] ?? sized(3, 1));
 const SERVICES = sized(1_000, 3);
 const MINUTE_MS = sized(60_000, 10);
 const LIMIT_MS = 300_000;
+/** Like Helm or Argo CD. */
+const STREAM = { services: sized(45, 2), everyMs: 1_000 / 3 };
+/** The work for the last Service of the stream goes on for a moment. */
+const STREAM_TAIL_MS = sized(2_000, 10);
+/** The first window does not count, because the hosts have just started. */
+const WAKE_UP_WINDOW_MS = sized(30_000, 10);
+const HEARTBEATS_PER_S = 20;
+/** After this time, the work for one Service no longer disturbs the other lab. */
+const AFTER_SINGLE_MS = sized(300, 10);
+/** As in lbd.service. */
+const ENVIRONMENT = { WATCHDOG_USEC: '10000000' };
 
 const ANNOUNCED = 'until all are announced, s';
 const BURST = 'CPU time for that, all hosts, s';
 const AFTER = 'CPU time in the minute after, all hosts, s';
 const AT_REST = 'CPU time per minute at rest, each host, ms';
 const MEMORY = 'resident memory, each host, MB';
+const WAKE_UPS = 'wake-ups a second at rest besides the heartbeat, each host';
+
+type Subject = { readonly cluster: Cluster; readonly binary: string; close(): Promise<void> };
 
 export async function run(figures: Figures): Promise<void> {
   const missing = missingPrograms('kube-apiserver', 'etcd');
   if (missing) return void process.stderr.write(`cost: ${missing}\n`);
-  const comparisons = [
-    { rounds: 1, measure: createServices },
+  const compare = async (labs: number, all: readonly (Comparison<Subject> | false)[]) => {
+    const asked = all.filter((comparison) => comparison !== false);
+    if (asked.length > 0) await besideReleased(figures, start, asked, { bench: 'cost', labs });
+  };
+  await compare(1, [
+    isAsked('wake-ups') && { skipped: 1, rounds: 1, isAtRest: true, measure: countWakeUps },
+    isAsked('counts') && { rounds: 1, measure: countStream },
+  ]);
+  await compare(LABS, [
+    isAsked('single') && { skipped: sized(5, 0), rounds: sized(30 * LABS, 1), measure: createOne },
+  ]);
+  await compare(LABS, [
+    (isAsked('burst') || isAsked('rest')) && { rounds: 1, measure: createServices },
     // The slow round of announcements for 1,000 new VIPs takes more than five minutes.
-    { skipped: sized(5, 1), rounds: 1, isAtRest: true, measure: rest },
-  ];
-  await besideReleased(figures, start, comparisons, { bench: 'cost', repeats: 0.5 });
+    isAsked('rest') && { skipped: sized(5, 1), rounds: 1, isAtRest: true, measure: rest },
+  ]);
 }
 
-function start(binary: string): Promise<Cluster> {
+async function start(binary: string): Promise<Subject> {
   const toml = '[metrics]\nlisten = "127.0.0.1:7472"';
-  return startWideCluster({ hosts: 3, binary, toml, apiServer: { isReal: true } }, async (cluster) => {
-    await cluster.createNodes();
-    await cluster.setReady(cluster.hosts, true);
-    await cluster.startAll();
-    await cluster.serve({ name: 'first' });
+  const options = { hosts: 3, binary, toml, apiServer: { isReal: true } };
+  const cluster = await startWideCluster(options, async (starting) => {
+    await starting.createNodes();
+    await starting.setReady(starting.hosts, true);
+    // The same host allocates with both versions: the API server notifies hosts in the order in which they connected.
+    for (const host of starting.hosts) {
+      const lbd = await starting.startLbd(host, { env: ENVIRONMENT });
+      await lbd.waitForStatus(({ kubernetes }) => kubernetes.allocator.holder !== undefined, {
+        describe: 'an allocator',
+      });
+    }
+    await starting.joined();
+    await starting.serve({ name: 'first' });
   });
+  return { cluster, binary, close: () => cluster.close() };
+}
+
+async function countWakeUps({ cluster: { pids } }: Subject): Promise<Times> {
+  const [before, startedMs] = [sum(pids.map(sleepsOf)), performance.now()];
+  await sleep(WAKE_UP_WINDOW_MS);
+  const seconds = (performance.now() - startedMs) / 1_000;
+  return { [WAKE_UPS]: (sum(pids.map(sleepsOf)) - before) / pids.length / seconds - HEARTBEATS_PER_S };
+}
+
+async function countStream({ cluster, binary }: Subject): Promise<Times> {
+  const daemons = cluster.hosts.map((host) => cluster.lbd(host));
+  const calls = await callsDuring(daemons, binary, async () => {
+    const startedMs = performance.now();
+    for (let index = 0; index < STREAM.services; index++) {
+      await sleep(Math.max(0, startedMs + index * STREAM.everyMs - performance.now()));
+      await createWithEndpoints(cluster, `web-${index}`);
+    }
+    await allHeld(cluster, STREAM.services + 1);
+    await sleep(STREAM_TAIL_MS);
+  });
+  return Object.fromEntries(
+    countWork(calls).map(([work, count]) => [
+      `${work} for each of three new Services a second, all hosts`,
+      count / STREAM.services,
+    ]),
+  );
+}
+
+async function createOne({ cluster }: Subject, index: number): Promise<Times> {
+  const highest = [...(await heldVips(cluster))].sort(compareIps).at(-1);
+  assert(highest !== undefined, 'no host has the VIP of the first Service');
+  const next = ipFromNumber('v4', ipToNumber(highest) + 1n);
+  const { toStatus, toAnswer } = await timeCreation(cluster.lab, { name: `single-${index}` }, next);
+  await sleep(AFTER_SINGLE_MS);
+  return {
+    'one new Service, until its status is written, ms': toStatus,
+    'one new Service, until its first ARP reply, ms': toAnswer,
+  };
+}
+
+async function createWithEndpoints({ lab: { api }, hosts }: Cluster, name: string): Promise<void> {
+  await api.createService({ name });
+  await setEndpoints(api, name, hosts);
 }
 
 /** Creates the Services one after the other, as `kubectl create` does, each with an endpoint on every host. */
-async function createServices(cluster: Cluster): Promise<Times> {
+async function createServices({ cluster }: Subject): Promise<Times> {
   const { api } = cluster.lab;
   const names = Array.from({ length: SERVICES }, (_, index) => `web-${index}`);
   const startedMs = performance.now();
   const burst = await cpuSecondsDuring(cluster, async () => {
-    for (const name of names) {
-      await api.createService({ name });
-      await setEndpoints(api, name, cluster.hosts);
-    }
+    for (const name of names) await createWithEndpoints(cluster, name);
     for (const name of names) await api.waitForAddresses(name, { timeoutMs: LIMIT_MS });
     await allHeld(cluster, SERVICES + 1);
   });
@@ -60,18 +149,20 @@ async function createServices(cluster: Cluster): Promise<Times> {
   return { [ANNOUNCED]: announcedS, [BURST]: sum(burst), [AFTER]: sum(after) };
 }
 
-/** Asks the kernels, because a status document would cost lbd CPU time. */
-async function allHeld({ hosts }: Cluster, count: number): Promise<void> {
-  const held = async () => {
-    const lists = await Promise.all(
-      hosts.map((host) => host.run(['ip', '-o', 'addr', 'show', 'to', WIDE_POOL])),
-    );
-    return new Set(lists.flatMap(({ stdout }) => stdout.match(/inet [\d.]+/g) ?? [])).size === count;
-  };
-  await waitFor(held, { describe: `${count} VIPs on NICs`, timeoutMs: LIMIT_MS, everyMs: 100 });
+async function allHeld(cluster: Cluster, count: number): Promise<void> {
+  const areHeld = async () => (await heldVips(cluster)).size === count;
+  await waitFor(areHeld, { describe: `${count} VIPs on NICs`, timeoutMs: LIMIT_MS, everyMs: 100 });
 }
 
-async function rest(cluster: Cluster): Promise<Times> {
+/** Asks the kernels, because a status document would cost lbd CPU time. */
+async function heldVips({ hosts }: Cluster): Promise<ReadonlySet<Ip>> {
+  const lists = await Promise.all(
+    hosts.map((host) => host.run(['ip', '-o', 'addr', 'show', 'to', WIDE_POOL])),
+  );
+  return new Set(lists.flatMap(({ stdout }) => (stdout.match(/(?<=inet )[\d.]+/g) ?? []) as Ip[]));
+}
+
+async function rest({ cluster }: Subject): Promise<Times> {
   const used = await cpuSecondsDuring(cluster, () => sleep(MINUTE_MS));
   return {
     [AT_REST]: (1_000 * sum(used)) / used.length,

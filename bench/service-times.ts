@@ -2,6 +2,7 @@ import { fileURLToPath } from 'node:url';
 import { Prober } from '../test/support/clients/prober.ts';
 import { Cluster } from '../test/support/cluster.ts';
 import { createLab, type Lab } from '../test/support/lab/lab.ts';
+import type { NewService } from '../test/support/lab/lab-api.ts';
 import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { type Figures, median, percentile, sized } from './harness.ts';
 
@@ -68,13 +69,18 @@ async function timed(lab: Lab, how: 'chosen' | 'named'): Promise<Times> {
 }
 
 /** Times the Service number `index` of its kind. No other Service may have an address of POOL. */
-export async function timeService(lab: Lab, how: 'chosen' | 'named', index: number): Promise<ServiceTime> {
+export function timeService(lab: Lab, how: 'chosen' | 'named', index: number): Promise<ServiceTime> {
   // Named addresses are from the other end of the pool, where lbd has not probed any in advance.
   const ip = `10.77.0.${how === 'chosen' ? LOWEST + index : HIGHEST - index}`;
-  await using prober = await Prober.start(lab.host('judge'), { addresses: [ip], intervalMs: 1 });
-  const name = `${how}-${index}`;
   const annotations = how === 'named' ? { annotations: { 'lbd.io/addresses': ip } } : {};
-  const { sentAtMs, answeredAtMs } = await lab.api.createService({ name, ...annotations });
+  return timeCreation(lab, { name: `${how}-${index}`, ...annotations }, ip);
+}
+
+/** Creates and times a Service, which must get the VIP `ip`. */
+export async function timeCreation(lab: Lab, service: NewService, ip: string): Promise<ServiceTime> {
+  await using prober = await Prober.start(lab.host('judge'), { addresses: [ip], intervalMs: 1 });
+  const { name } = service;
+  const { sentAtMs, answeredAtMs } = await lab.api.createService(service);
   const { addresses, atMs } = await lab.api.waitForAddresses(name);
   if (addresses[0] !== ip) throw new Error(`expected ${ip} for ${name}, got ${addresses[0]}`);
   const answer = await prober.firstAnswer(ip);
