@@ -93,6 +93,11 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
         'no',
       ]),
     )
+    .option(
+      '--config-map',
+      'keep the pools in the ConfigMap kube-system/lbd instead of in files; an existing ConfigMap is used as it is',
+      false,
+    )
     .option('--host-address <address>', "this host's IP, as other hosts reach it")
     .option(
       '--service-ports-only <yes|no>',
@@ -109,6 +114,7 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
         'server',
         'addresses',
         'import',
+        'configMap',
         'hostAddress',
         'servicePortsOnly',
         'dryRun',

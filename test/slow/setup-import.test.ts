@@ -70,6 +70,15 @@ describe('lbctl setup beside MetalLB', { skip: SKIP }, () => {
     await h1.host.run(['test', '!', '-e', DROP_IN]);
   });
 
+  test('--config-map plans to move the imported pools, and to leave the peers in the drop-in', async () => {
+    const { code, stdout, stderr } = await h1.lbctl([...SETUP, '--dry-run', '--config-map']);
+    assert.deepEqual([code, stderr], [0, '']);
+    const [, shared = ''] = /create configmap lbd .*\n([\s\S]*?)^END$/m.exec(stdout) ?? [];
+    assert.match(shared, /name = "lan"[\s\S]*name = "routed"/);
+    assert.doesNotMatch(shared, /bgp/);
+    assert.ok(stdout.includes(`# delete the [[pool]] tables from ${DROP_IN}\n`), stdout);
+  });
+
   test('--addresses imports nothing, but still avoids the port', async () => {
     const { code, stdout, stderr } = await h1.lbctl([...SETUP, '--dry-run', '--addresses', '10.77.0.200']);
     assert.equal(code, 0, stderr);

@@ -17,18 +17,20 @@ export class FreshHost {
   readonly host: LabHost;
   readonly #lab: Lab;
   readonly #directory: string;
+  readonly #binary: string;
   /** The lbd that was started last. */
   #lbd: Lbd | undefined;
 
-  private constructor(lab: Lab, host: LabHost) {
+  private constructor(lab: Lab, host: LabHost, binary: string) {
+    this.#binary = binary;
     this.#lab = lab;
     this.host = host;
     this.#directory = `/run/lab/hosts/${host.name}/systemctl`;
   }
 
-  static async install(lab: Lab, name: string): Promise<FreshHost> {
+  static async install(lab: Lab, name: string, binary = BINARY): Promise<FreshHost> {
     const host = lab.host(name);
-    const fresh = new FreshHost(lab, host);
+    const fresh = new FreshHost(lab, host, binary);
     const directory = fresh.#directory;
     await host.writeFile('/etc/lbd.toml', readFileSync(SHIPPED, 'utf8'), 0o644);
     // The packages' copy of that file. The mount exists only on this host.
@@ -44,7 +46,7 @@ export class FreshHost {
     ]);
     await host.run(['sh', '-c', 'cp /etc/group /etc/g && echo lbd:x:990: >>/etc/g && mv /etc/g /etc/group']);
     await host.writeFile(`${directory}/systemctl`, script(directory), 0o755);
-    const lbctl = lbdCommand('lbctl', BINARY).join(' ');
+    const lbctl = lbdCommand('lbctl', binary).join(' ');
     await fresh.putProgram('lbctl', `#!/bin/sh\nexec ${lbctl} "$@"\n`);
     await host.run(['mkfifo', `${directory}/asked`, `${directory}/answer`]);
     return fresh;
@@ -60,7 +62,7 @@ export class FreshHost {
     args: readonly string[],
     { typed, stdin = '' }: { readonly typed?: string; readonly stdin?: string } = {},
   ): Promise<RunResult> {
-    const command = [...lbdCommand('lbctl', BINARY), ...args];
+    const command = [...lbdCommand('lbctl', this.#binary), ...args];
     const onTerminal = ['script', '--quiet', '--return', '--command', command.join(' '), '/dev/null'];
     return this.host.run(typed === undefined ? command : onTerminal, {
       env: this.#env,
@@ -81,13 +83,13 @@ export class FreshHost {
 
   /** Resolves with what `lbd check` prints. */
   async check(): Promise<string> {
-    const command = [...lbdCommand('lbd', BINARY), 'check'];
+    const command = [...lbdCommand('lbd', this.#binary), 'check'];
     return (await this.host.run(command, { env: this.#env })).stdout;
   }
 
   /** Starts a command of lbctl that waits for something. */
   spawnLbctl(args: readonly string[]): Promise<LabProcess> {
-    return this.host.spawn([...lbdCommand('lbctl', BINARY), ...args], { env: this.#env });
+    return this.host.spawn([...lbdCommand('lbctl', this.#binary), ...args], { env: this.#env });
   }
 
   /** Waits for the next start or restart, carries it out, and resolves with the arguments of systemctl. */
@@ -95,7 +97,7 @@ export class FreshHost {
     const asked = await this.#asked();
     await this.#lbd?.stop();
     this.#lbd = await this.#lab.startLbd(this.host, {
-      binary: BINARY,
+      binary: this.#binary,
       toml: await this.host.readFile('/etc/lbd.toml'),
       kubeconfig: null,
     });

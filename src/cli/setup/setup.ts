@@ -19,6 +19,7 @@ import {
   withAdminApi,
 } from './access.ts';
 import { promptPool } from './addresses.ts';
+import { type ConfigMapPlan, editCommand, planConfigMap } from './config-map.ts';
 import { addTablesStep, dropInStep, type ExistingConfig, RETRY_HINT, readConfig } from './configuration.ts';
 import { refuseSecondCluster } from './existing-cluster.ts';
 import { promptFirewall } from './firewall.ts';
@@ -37,10 +38,14 @@ const NEXT_STEPS = `Next steps:
   lbctl status                                          see the VIPs and their hosts
 `;
 
+const CONFIG_MAP_TIP =
+  'The pool goes into /etc/lbd.toml. To manage it with kubectl instead, use "lbctl setup --config-map".\n';
+
 export type SetupOptions = AccessOptions &
   OfferOptions & {
     readonly hostAddress?: string;
     readonly servicePortsOnly?: string;
+    readonly configMap: boolean;
     readonly yes: boolean;
     readonly dryRun: boolean;
   };
@@ -104,8 +109,16 @@ export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
     }
   }
   if (!(await runSteps(steps, io))) return EXIT_FAILURE;
+  if (options.configMap) io.out(`\n${configMapText(existing.config)}`);
   io.out(`\n${nextStepText(migration)}`);
   return EXIT_OK;
+}
+
+/** `before` is the configuration that setup found. If it had pools, so may the files of other hosts. */
+function configMapText(before: Config): string {
+  const howToEdit = `To change the pools on all hosts, run: ${editCommand(before)}\n`;
+  if (before.pools.length === 0) return howToEdit;
+  return `Run "lbctl setup --config-map" on every other host that has pools in its files.\n${howToEdit}`;
 }
 
 function nextStepText(migration: Migration | undefined): string {
@@ -138,7 +151,25 @@ async function planSetup(run: SetupRun) {
   await refuseSecondCluster({ config, adminKubeconfig: admin?.path, createsKey }, io);
   const access = await planAccess(config, admin, ownIp, options, questions, io);
   const migration = await findMigration(run, admin?.path);
-  return { plans: [access, keys, await planConfig(run, ownIp, createsKey, migration?.imported)], migration };
+  const imported = migration?.imported;
+  const shared = options.configMap ? await planSharedPools(run, admin?.path, migration) : undefined;
+  const plans = [access, keys, await planConfig(run, ownIp, createsKey, imported)];
+  return { plans: shared ? [shared.cluster, ...plans, shared.host] : plans, migration };
+}
+
+function planSharedPools(
+  { existing, host, options, questions, io }: SetupRun,
+  adminKubeconfig: string | undefined,
+  migration: Migration | undefined,
+): Promise<ConfigMapPlan> {
+  return planConfigMap({
+    existing,
+    imported: migration?.imported && { file: IMPORT_FILE, text: migration.imported.text },
+    adminKubeconfig,
+    promptAdminKubeconfig: async () =>
+      migration?.adminKubeconfig ?? (await promptAdminKubeconfig(options, questions, io)).path,
+    promptPool: () => promptPool(existing.config, host, options.addresses, questions, io),
+  });
 }
 
 /** `knownPath` is the admin kubeconfig, if setup has already prompted for it. lbd's own kubeconfig cannot read other load balancers. */
@@ -169,13 +200,11 @@ function isNew({ pools, kubernetes }: Config): boolean {
   return pools.length === 0 && kubernetes.configMap === undefined;
 }
 
-async function planConfig(
-  { existing, host, options, questions, io }: SetupRun,
-  ownIp: Ip,
-  createsKey: boolean,
+/** Plans the pools without `--config-map`: either notes about those that exist, or the table of a new one. */
+async function planPools(
+  { existing: { config, file, dropIns }, host, options, questions, io }: SetupRun,
   imported: Imported | undefined,
-): Promise<PlannedSteps> {
-  const { config, file, dropIns } = existing;
+): Promise<{ keptNotes: string[]; tables: string[] }> {
   const keptNotes: string[] = [];
   const tables: string[] = [];
   if (config.pools.length > 0) {
@@ -187,8 +216,24 @@ async function planConfig(
       keptNotes.push('setup does not import again unless you delete that file');
   } else if (config.kubernetes.configMap !== undefined)
     keptNotes.push(`${file} gets its pools from the ConfigMap ${config.kubernetes.configMap}`);
-  else if (imported === undefined)
+  else if (imported === undefined) {
+    if (io.prompt !== undefined && !options.yes) io.out(CONFIG_MAP_TIP);
     tables.push(await promptPool(config, host, options.addresses, questions, io));
+  }
+  return { keptNotes, tables };
+}
+
+async function planConfig(
+  run: SetupRun,
+  ownIp: Ip,
+  createsKey: boolean,
+  imported: Imported | undefined,
+): Promise<PlannedSteps> {
+  const { existing, host, options, questions, io } = run;
+  const { config, file, dropIns } = existing;
+  const { keptNotes, tables } = options.configMap
+    ? { keptNotes: [], tables: [] }
+    : await planPools(run, imported);
   if (config.gossip !== undefined) keptNotes.push(`keeping [gossip] in ${file}`);
   else {
     const table = await promptGossip(host, ownIp, options.hostAddress, questions);

@@ -77,6 +77,7 @@ describe('lbctl setup', { skip: SKIP || NO_SERVICE_GROUP }, () => {
     assert.equal(code, 1, stdout);
     const [questions = '', commands = ''] = stdout.replaceAll('\r', '').split(/^These commands .*:\n\n/m);
     assert.match(questions, /outside .*DHCP/);
+    assert.match(questions, /kubectl .*"lbctl setup --config-map"/);
     const asked = [...questions.matchAll(/([^:\n]+) \[([^\]]+)\]: /g)].map(([, question = '', answer]) => [
       /kubeconfig|URL|VIP range|\bIP\b|ports/.exec(question)?.[0],
       answer,

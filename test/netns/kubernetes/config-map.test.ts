@@ -21,7 +21,7 @@ const MANUAL = blocksOf(readFileSync(new URL('../../../docs/config-map.md', impo
 const [MANIFEST = '', KUSTOMIZATION = ''] = textsOf('yaml');
 const [CONFIG_MAP = ''] = textsOf('toml');
 /** What shows the effect of the file before it is applied. */
-const [CHECK = '', CHECK_SERVICES = ''] = (textsOf('sh')[0] ?? '').split('\n');
+const [CHECK = '', CHECK_SERVICES = ''] = (textsOf('sh')[1] ?? '').split('\n');
 
 function textsOf(wanted: string): readonly string[] {
   return MANUAL.flatMap(({ language, text }) => (language === wanted ? [text] : []));
