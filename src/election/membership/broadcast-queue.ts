@@ -54,6 +54,11 @@ export class BroadcastQueue {
     this.#memberUpdates.dropWhere((update) => update.by === by && update.state !== 'alive');
   }
 
+  /** Drops the queued claims that name an owner. Releases stay, because no digest shows whether a member has them. */
+  dropOwnedClaims(): void {
+    this.#claimUpdates.dropWhere((update) => update.owner !== undefined);
+  }
+
   /** Returns up to `maxBytes` of updates for one packet to `recipients` members. An update leaves the queue after `limit` transmissions. */
   take(maxBytes: number, recipients: number, limit: number, now: Instant): readonly Update[] {
     if (this.size === 0) return NO_UPDATES;

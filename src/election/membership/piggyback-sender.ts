@@ -29,6 +29,7 @@ export class PiggybackSender {
   readonly #settings: ElectionSettings;
   readonly #membership: Membership;
   readonly #out: Effect[];
+  readonly #areAllInSync: () => boolean;
   readonly #notifyRateLimit = new KeyedRateLimit<MemberName>(NOTIFY_INTERVAL_MS, NOTIFICATIONS_PER_S);
   #nextGossipAt: Instant = NEVER;
   #lastGossipAt: Instant = instant(Number.NEGATIVE_INFINITY);
@@ -40,7 +41,9 @@ export class PiggybackSender {
     membership: Membership,
     out: Effect[],
     now: Instant,
+    areAllInSync = () => false,
   ) {
+    this.#areAllInSync = areAllInSync;
     this.#name = name;
     this.#settings = settings;
     this.#membership = membership;
@@ -76,8 +79,11 @@ export class PiggybackSender {
   advance(now: Instant): void {
     if (now < this.#nextGossipAt) return;
     const { queue } = this.#membership;
-    this.#lastGossipAt = now;
     this.#nextGossipAt = NEVER;
+    // Retransmissions guard against loss. They end early once the heartbeats of all members show that none was lost.
+    if (this.#areAllInSync()) queue.dropOwnedClaims();
+    if (queue.size === 0) return;
+    this.#lastGossipAt = now;
     let queuedCount = this.#isIsolated(now) ? 0 : queue.size;
     for (let packets = PACKETS_PER_TICK; packets > 0 && queuedCount > 0; packets--) {
       const sent = this.gossip(this.#settings.gossipFanout, now);

@@ -61,7 +61,14 @@ export class Swim {
     this.#settings = settings;
     this.#random = random;
     this.#membership = new Membership(options, this.#health);
-    this.#piggybackSender = new PiggybackSender(name, settings, this.#membership, out, now);
+    this.#piggybackSender = new PiggybackSender(
+      name,
+      settings,
+      this.#membership,
+      out,
+      now,
+      options.areAllInSync,
+    );
     this.#prober = new Prober({
       settings,
       table: this.#membership.table,
