@@ -11,8 +11,10 @@ export class KernelQueue {
   readonly #onFailure: (reason: string) => void;
   #isOpen = false;
   #isSyncDue = false;
-  /** True from when a rate-limited sync is queued until the delay after it ends. Requests made meanwhile are merged into one later sync. */
+  /** True from when a rate-limited sync begins to wait for its turn until it has ended. Requests made meanwhile are merged. */
   #isThrottled = false;
+  /** The earliest `performance.now()` for the next rate-limited sync. A timer runs only if one is requested before then. */
+  #nextSyncAtMs = Number.NEGATIVE_INFINITY;
   #isUrgentSyncQueued = false;
   #throttleTimer: NodeJS.Timeout | undefined;
   /** Resolves when all queued work is done. */
@@ -34,7 +36,10 @@ export class KernelQueue {
     this.#isSyncDue = true;
     if (this.#isThrottled || !this.#isOpen) return;
     this.#isThrottled = true;
-    setImmediate(() => void this.enqueue(() => this.#syncThenDelay()));
+    const enqueueSync = () => void this.enqueue(() => this.#syncThenDelay());
+    const remainingMs = this.#nextSyncAtMs - performance.now();
+    if (remainingMs > 0) this.#throttleTimer = setTimeout(enqueueSync, remainingMs).unref();
+    else setImmediate(enqueueSync);
   }
 
   /** Requests a sync that bypasses the rate limit. Calls made before the sync starts are coalesced. */
@@ -53,11 +58,10 @@ export class KernelQueue {
     try {
       await this.#sync();
     } finally {
-      const delayMs = Math.max(MIN_SYNC_GAP_MS, SYNC_DELAY_FACTOR * (performance.now() - startedAt));
-      this.#throttleTimer = setTimeout(() => {
-        this.#isThrottled = false;
-        if (this.#isSyncDue) this.schedule();
-      }, delayMs).unref();
+      const endedAt = performance.now();
+      this.#nextSyncAtMs = endedAt + Math.max(MIN_SYNC_GAP_MS, SYNC_DELAY_FACTOR * (endedAt - startedAt));
+      this.#isThrottled = false;
+      if (this.#isSyncDue) this.schedule();
     }
   }
 

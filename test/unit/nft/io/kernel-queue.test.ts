@@ -16,6 +16,7 @@ test('under constant change, syncs use at most a quarter of the time', async (t)
   }, assert.fail);
   const roundsAfter = async (ms: number) => {
     work.schedule();
+    clock.advance(ms);
     t.mock.timers.tick(ms);
     await turn();
     await turn();
@@ -57,5 +58,22 @@ test('simultaneous urgent changes cause one sync, and a later one causes another
     await work.enqueue(async () => {});
     assert.equal(rounds, expected);
   }
+  await work.close();
+});
+
+test('a sync leaves no timer behind, and the next one still waits for the rest of the delay', async (t) => {
+  const clock = stopClocks(t, 'performance');
+  const timers = t.mock.method(globalThis, 'setTimeout');
+  const work = new KernelQueue(async () => {}, assert.fail);
+  const delays = () => timers.mock.calls.map((call) => call.arguments[1]);
+  work.open();
+  work.schedule();
+  await turn();
+  await work.enqueue(async () => {});
+  assert.deepEqual(delays(), []);
+  clock.advance(20);
+  work.schedule();
+  work.schedule();
+  assert.deepEqual(delays(), [30]);
   await work.close();
 });
