@@ -37,6 +37,8 @@ import type { ViewFile } from './view-file.ts';
 
 /** Interval for checking the API watches. */
 const WATCH_CHECK_EVERY_S = 5;
+/** Changes cause further checks, at most this often. */
+const MIN_WATCH_CHECK_GAP_MS = 50;
 
 export type DeadNodesOptions = Pick<
   FeatureHost,
@@ -92,6 +94,8 @@ export class DeadNodes implements Controller {
   /** The previous process's view of the cluster, which stands in for the watches until they have listed the endpoints and Nodes. */
   #inheritedView: SavedView | undefined;
   #deletedFlowCount = 0;
+  /** The last sync has ended, and has left no suspect node, no rules and no saved view. */
+  #isCleanedUp = false;
 
   constructor(options: DeadNodesOptions) {
     this.#options = options;
@@ -119,7 +123,9 @@ export class DeadNodes implements Controller {
 
   /** Requests an update of the redirect rules. Call it when members, Services or endpoints may have changed. */
   schedule(): void {
-    this.#tables.schedule();
+    if (!this.#isCleanedUp || !this.#areAllHostsRunning) return this.#tables.schedule();
+    // A sync would only record that the cache is current. kube-proxy sees this change too, and must not seem to be ahead.
+    if (Math.abs(Date.now() - (this.#watchesOkAtMs ?? 0)) >= MIN_WATCH_CHECK_GAP_MS) this.#checkWatches();
   }
 
   /** Updates the redirect rules without the rate limit, because connections to a dead node's pods fail until the rules exist. */
@@ -179,6 +185,11 @@ export class DeadNodes implements Controller {
     await this.#replaceRules([]);
   }
 
+  get #areAllHostsRunning(): boolean {
+    const peers = this.#options.election()?.peers;
+    return peers === undefined || peers.running.length === peers.all.length;
+  }
+
   /** Whether this host is a Kubernetes node and runs gossip. It needs a node's routes to pods, and gossip to notice dead nodes. */
   get #isInCluster(): boolean {
     return this.#options.election() !== undefined && this.#nodes?.has(this.#ownNode) === true;
@@ -228,6 +239,7 @@ export class DeadNodes implements Controller {
   }
 
   async #sync(): Promise<void> {
+    this.#isCleanedUp = false;
     if (this.#options.endpointsSynced()) this.#inheritedView = undefined;
     const areWatchesOk = this.#checkWatches();
     const currentAtMs = this.#watchesOkAtMs;
@@ -248,6 +260,7 @@ export class DeadNodes implements Controller {
     if (areWatchesOk || !isProgrammed) viewFile.update(this.#viewToSave(candidates, currentAtMs));
     // Without the API server, the view no longer changes. So it is written at once, which also covers a crash.
     if (!areWatchesOk) viewFile.flush();
+    this.#isCleanedUp = areWatchesOk && failure === undefined && this.#suspectNodes.size === 0;
   }
 
   /** What the next process would need for the current rules. */

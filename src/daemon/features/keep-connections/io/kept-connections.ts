@@ -7,6 +7,7 @@ import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import type { KernelChanges } from '../../../../iface/host/observed.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
+import { isSameList } from '../../../../lib/comparison.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Instant } from '../../../../lib/time.ts';
@@ -66,6 +67,7 @@ export class KeptConnections implements Controller {
   readonly #formerHosts: FormerHosts;
   readonly #firewallPaths: HostPaths;
   #lastHostView: HostView | undefined;
+  #syncedInputs: readonly unknown[] = [];
   #isEnabled: boolean;
   #staticVips: StaticAddresses;
   readonly #tables = new TableLifecycle({
@@ -126,8 +128,23 @@ export class KeptConnections implements Controller {
     this.#tables.retryNow();
   }
 
+  /** The rules do not depend on the plan, but on much that causes one. Rules for previous owners also depend on probes and the time. */
   apply(): void {
-    this.schedule();
+    const hasPreviousOwners = this.#formerHosts.hostsToProbe.size > 0;
+    if (hasPreviousOwners || !isSameList(this.#inputs(), this.#syncedInputs)) this.schedule();
+  }
+
+  /** What a sync reads from outside this feature, as values that are compared by identity. */
+  #inputs(): readonly unknown[] {
+    const { election, host, observed, gate } = this.#options;
+    const { peers, ownership } = election() ?? {};
+    const gossip = [
+      peers?.all,
+      peers?.areKnown,
+      ownership?.claims().list(),
+      ownership?.adoption?.servingHosts,
+    ];
+    return [...gossip, host(), observed().routes, gate.isInUse, this.#seesPackets, this.isSpreading];
   }
 
   kernelChanged(changes: KernelChanges): void {
@@ -289,6 +306,7 @@ export class KeptConnections implements Controller {
     if (this.#isEnabled && this.#tables.isBackingOff) return;
     const { election: electionOf, host, gate } = this.#options;
     const election = electionOf();
+    this.#syncedInputs = this.#inputs();
     if (!this.#isEnabled) {
       this.#formerHosts.forgetProgrammed();
       this.#tables.record(undefined);

@@ -74,6 +74,7 @@ import {
   spreadPorts,
   spreadRefusals,
   spreadRequirements,
+  spreadStatics,
   testVipsOf,
   vipNetworkRefusals,
 } from '../spread-ports.ts';
@@ -188,6 +189,8 @@ export class Spreading implements Controller {
   /** Whether this host is not a node but can own active-active VIPs, by forwarding their traffic to nodes. Undefined until known. */
   #canOwnAsNonNode: boolean | undefined;
   #hasEarlierRules: boolean;
+  /** The last sync has ended, and has left no rules, no recent VIPs and nothing to gossip. */
+  #isCleanedUp = false;
 
   constructor(options: SpreadingOptions) {
     this.#options = options;
@@ -296,14 +299,23 @@ export class Spreading implements Controller {
 
   /** Requests a rule update, because a member's gossip may have changed whether it can serve connections or forward packets. */
   membersChanged(): void {
-    const peers = this.#options.election()?.peers;
-    const hasGossipedVips = peers !== undefined && formerVipSets(peers).length > 0;
-    if (this.#servesStaticVips || this.#recentVips.size > 0 || hasGossipedVips) this.schedule();
+    if (this.#servesStaticVips || this.#recentVips.size > 0 || this.#hasGossipedVips) this.schedule();
   }
 
   /** Requests an update of the active-active rules. Call it when members, VIP owners or this host's NICs may have changed. */
   schedule(): void {
-    this.#tables.schedule();
+    if (!this.#isCleanedUp || this.#isInUse) this.#tables.schedule();
+  }
+
+  /** Whether the configuration, a VIP or another host asks for active-active. */
+  get #isInUse(): boolean {
+    const isConfigured = isSpreadConfigured(this.#config) || spreadStatics(this.#config).length > 0;
+    return isConfigured || this.#candidates.length > 0 || this.#hasGossipedVips;
+  }
+
+  get #hasGossipedVips(): boolean {
+    const peers = this.#options.election()?.peers;
+    return peers !== undefined && formerVipSets(peers).length > 0;
   }
 
   problems(): readonly Problem[] {
@@ -422,6 +434,7 @@ export class Spreading implements Controller {
 
   async #sync(): Promise<void> {
     const { election: electionOf, services, clusterSeed, probes, nodes, isNode, driver, now } = this.#options;
+    this.#isCleanedUp = false;
     // Program the DNAT for `[[address]]` VIPs first: before this host acquires one, and before other hosts forward connections here.
     await this.#syncStaticVipDnat();
     const election = electionOf();
@@ -451,7 +464,9 @@ export class Spreading implements Controller {
       this.#hasEarlierRules = false;
       this.#canOwnAsNonNode = undefined;
       this.#gossipIfChanged();
-      return driver.remove();
+      await driver.remove();
+      this.#isCleanedUp = this.advertised === undefined;
+      return;
     }
     const entries = this.#renewEntries(now());
     // Start probing before choosing the serving hosts, so that no host is left out merely because its gossip has stopped.

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
+import { setImmediate as turn } from 'node:timers/promises';
 import type { Flow } from '../../../../../../src/daemon/features/dead-nodes/flows.ts';
 import {
   DeadNodes,
@@ -17,10 +18,12 @@ import {
 import { EMPTY_HOST } from '../../../../../../src/iface/host/nic-selection.ts';
 import { type Ip, prefixOf } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
+import { instant } from '../../../../../../src/lib/time.ts';
+import { KernelQueue } from '../../../../../../src/nft/io/kernel-queue.ts';
 import { bootTimeMs } from '../../../../../../src/sys/clock.ts';
 import { waitFor } from '../../../../../support/wait.ts';
 import { buildConfig } from '../../../../builders/config.ts';
-import { buildElection, segmentAt } from '../../../../builders/election.ts';
+import { buildElection, learn, segmentAt } from '../../../../builders/election.ts';
 import { buildGate } from '../../../../builders/gate.ts';
 import { buildVipPlan } from '../../../../builders/vip-plan.ts';
 import { temporaryDirectory } from '../../../../cli/support/fake-daemon.ts';
@@ -115,7 +118,13 @@ function running(context: TestContext, gate = buildGate(), file?: string) {
   context.after(() => nodes.close());
   nodes.start();
   nodes.apply(buildVipPlan({ addresses: [{ ip: VIP, services: [WEB.key] }] }));
-  return { world, nodes, reason: () => nodes.explain(WEB).deadNodes?.reason ?? '' };
+  const gossip = (state: 'alive' | 'dead') => {
+    const silence = { why: 'silent', lastSeenAt: instant(0), lifetimeEndsAt: instant(0) } as const;
+    const meta = { segments: [segmentAt('10.0.0.2')] };
+    learn(election, { members: [{ name: 'dead', meta, failure: state === 'dead' ? silence : undefined }] });
+    nodes.schedule();
+  };
+  return { world, nodes, gossip, reason: () => nodes.explain(WEB).deadNodes?.reason ?? '' };
 }
 
 const variantsOf = (nodes: DeadNodes) =>
@@ -342,4 +351,35 @@ test("beside Cilium, lbd chooses no local pod that it would have to masquerade, 
   nodes.schedule();
   await until('no rules', () => world.rules.length === 0);
   assert.equal(reason(), 'Envoy');
+});
+
+/** A host that has removed its rules, because the node is back. */
+async function afterRecovery(context: TestContext) {
+  const host = running(context);
+  await until('rules', () => host.world.rules.length > 0);
+  host.gossip('alive');
+  await until('no rules', () => host.nodes.counts.nodeCount === 0);
+  await turn();
+  return host;
+}
+
+test('while all hosts run, changes cause no sync, and the next failure does', async (context) => {
+  const { world, nodes, gossip } = await afterRecovery(context);
+  const syncs = context.mock.method(KernelQueue.prototype, 'schedule');
+  nodes.schedule();
+  nodes.apply(buildVipPlan({ addresses: [{ ip: VIP, services: [WEB.key] }] }));
+  assert.equal(syncs.mock.callCount(), 0);
+  gossip('dead');
+  await until('rules', () => world.rules.length > 0);
+});
+
+test('a change that causes no sync still shows that the cache is as new as that of kube-proxy', async (context) => {
+  const { world, nodes, gossip } = await afterRecovery(context);
+  const laterMs = Date.now() + 4_000;
+  context.mock.method(Date, 'now', () => laterMs);
+  world.proxyChangedAtMs = laterMs;
+  nodes.schedule();
+  world.watchError = 'EHOSTUNREACH';
+  gossip('dead');
+  await until('rules', () => world.rules.length > 0);
 });

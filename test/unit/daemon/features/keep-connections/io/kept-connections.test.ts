@@ -14,6 +14,7 @@ import { type Ip, prefixRange } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../../../src/lib/mac.ts';
 import { instant } from '../../../../../../src/lib/time.ts';
+import { KernelQueue } from '../../../../../../src/nft/io/kernel-queue.ts';
 import { FIRST_RETRY_MS } from '../../../../../../src/nft/io/table-lifecycle.ts';
 import { waitFor } from '../../../../../support/wait.ts';
 import { buildConfig } from '../../../../builders/config.ts';
@@ -476,4 +477,54 @@ test('a firewall that drops forwarded packets removes the rules and is reported,
   } finally {
     await kept.close();
   }
+});
+
+test('a plan causes a sync only if an input has changed, or if there are previous owners', async (t) => {
+  const ip = '10.0.0.7' as Ip;
+  const members = [{ name: 'h2', meta: { segments: [segmentAt('10.0.0.2')] } }];
+  const election = buildElection({ members });
+  const gate = buildGate();
+  const world = { host: EMPTY_HOST, routes: [], proxy: undefined as EbpfProxy | undefined };
+  const kept = keptWith({
+    election: () => election,
+    host: () => world.host,
+    observed: () => world,
+    ebpfProxy: () => world.proxy,
+    gate,
+  });
+  t.after(() => kept.close());
+  await kept.start();
+  const syncs = t.mock.method(KernelQueue.prototype, 'schedule', () => {});
+  /** The syncs that a plan requests before and after the next one. */
+  const requests = async () => {
+    const requestsOfPlan = () => {
+      syncs.mock.resetCalls();
+      kept.apply();
+      return syncs.mock.callCount();
+    };
+    const before = requestsOfPlan();
+    await kept.leave();
+    return [before, requestsOfPlan()];
+  };
+  assert.deepEqual(await requests(), [1, 0]);
+  const changes = {
+    claims: () => learn(election, { claims: [claimOf(ip, 'h2')] }),
+    members: () => learn(election, { members: [{ name: 'h3' }] }),
+    host: () => Object.assign(world, { host: { ...EMPTY_HOST } }),
+    routes: () => Object.assign(world, { routes: [] }),
+    proxy: () => Object.assign(world, { proxy: 'cilium' }),
+    gate: () => Object.assign(gate, { isInUse: true }),
+    spreading: () => Object.assign(kept, { isSpreading: true }),
+  };
+  for (const [input, change] of Object.entries(changes)) {
+    change();
+    assert.deepEqual(await requests(), [1, 0], input);
+  }
+  const nic = { ifIndex: 2, name: 'eth0', up: true, subnets: [segmentAt('10.0.0.1').subnet] };
+  Object.assign(world, {
+    host: { ...EMPTY_HOST, nics: [nic], selected: { v4: new Set([2]), v6: new Set() } },
+  });
+  learn(election, { claims: [claimOf(ip, 'h1', 2)] });
+  assert.deepEqual(await requests(), [1, 1]);
+  assert.equal(kept.formerHostOf(ip), 'h2');
 });

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { type TestContext, test } from 'node:test';
+import { setImmediate as turn } from 'node:timers/promises';
 import { type SpreadState, spreadFacts } from '../../../../../../src/daemon/features/spread/facts.ts';
 import { TestRecord } from '../../../../../../src/daemon/features/spread/io/connectivity-test-record.ts';
 import {
@@ -20,10 +21,11 @@ import type { ServiceKey } from '../../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../../src/lib/time.ts';
+import { KernelQueue } from '../../../../../../src/nft/io/kernel-queue.ts';
 import { StoredTimes } from '../../../../../../src/sys/files/stored-times.ts';
 import { gossiped } from '../../../../../support/gossip-meta.ts';
 import { buildConfig } from '../../../../builders/config.ts';
-import { buildElection, claimOf } from '../../../../builders/election.ts';
+import { buildElection, claimOf, learn } from '../../../../builders/election.ts';
 import { buildVipPlan } from '../../../../builders/vip-plan.ts';
 import { temporaryDirectory } from '../../../../cli/support/fake-daemon.ts';
 import { macOf, metaOf, nameOf, SUBNET, wantedOf } from '../../../../election/ownership-cluster.ts';
@@ -390,3 +392,61 @@ test('after a restart, a host gossips its formerly active-active VIPs before it 
   } as Partial<SpreadingOptions> as SpreadingOptions);
   assert.deepEqual(spreading.advertised?.formerVips, [`${IP} by client`]);
 });
+
+/** A node without active-active VIPs, after its first sync. `syncs` counts the later requests, which are not carried out. */
+async function unusedOn(t: TestContext, config = buildConfig({ gossip: {} })) {
+  const election = buildElection();
+  const world = { services: servicesWith({ 'lbd.io/spread': 'false' }) };
+  const removed = Promise.withResolvers<void>();
+  const done = async () => undefined;
+  const spreading = new Spreading({
+    config,
+    election: () => election,
+    host: () => HOST,
+    services: () => world.services,
+    isNode: () => true,
+    testRecord: tried(),
+    ebpfProxy: () => undefined,
+    gossipMeta: () => {},
+    checkStates: () => new Map(),
+    probes: { watchHosts: () => {} },
+    nodes: { unreachableIps: [], close: () => {} },
+    driver: { hasEarlierRules: false, updateServers: done, remove: removed.resolve, close: done },
+    logger: SILENT_LOGGER,
+    now: () => instant(1_000),
+  } as unknown as SpreadingOptions);
+  t.after(() => spreading.close());
+  const plan = () => spreading.apply(buildVipPlan({ addresses: [{ ip: IP, services: [KEY] }] }));
+  plan();
+  spreading.start();
+  await removed.promise;
+  await turn();
+  const { mock: syncs } = t.mock.method(KernelQueue.prototype, 'schedule', () => {});
+  return { spreading, election, world, plan, syncs };
+}
+
+test('without active-active, plans and claims cause no sync until a Service requests it', async (t) => {
+  const { spreading, world, plan, syncs } = await unusedOn(t);
+  plan();
+  spreading.schedule();
+  assert.equal(syncs.callCount(), 0);
+  world.services = servicesWith({ 'lbd.io/spread': 'true' });
+  plan();
+  assert.equal(syncs.callCount(), 1);
+});
+
+test('syncs resume when another host gossips a formerly active-active VIP', async (t) => {
+  const { spreading, election, syncs } = await unusedOn(t);
+  const facts = gossiped({ formerSpreadVips: [`${IP} by client`] });
+  learn(election, { members: [{ name: 'h2', meta: { facts } }] });
+  spreading.membersChanged();
+  assert.equal(syncs.callCount(), 1);
+});
+
+for (const spread of [true, false])
+  test(`a reload that sets spread to ${spread} causes a sync, even without active-active VIPs`, async (t) => {
+    const configWith = (isOn: boolean) => buildConfig({ local: isOn ? { spread: true } : {}, gossip: {} });
+    const { spreading, syncs } = await unusedOn(t, configWith(!spread));
+    spreading.reconfigure(configWith(spread));
+    assert.equal(syncs.callCount(), 1);
+  });
