@@ -276,6 +276,18 @@ test('a new VIP gets no slow round', () => {
   assert.equal(drain(announcing).length, ANNOUNCE_AT_MS.v4.length);
 });
 
+test('a burst of new VIPs reaches a throttling router, which may know them from a cluster that was rebuilt', () => {
+  const limiter = new FrameRateLimiter();
+  const announcing = new AnnouncementScheduler(limiter);
+  const ips = Array.from({ length: 50 }, (_, index) => ipFromNumber('v4', BigInt(0x0a00_0100 + index)));
+  for (const ip of ips) {
+    // The first probe of each VIP.
+    limiter.recordUrgent(ETH0, ip, T0);
+    announcing.startForNewVip(ip, ETH0, T0);
+  }
+  assert.equal(new Set(throttled(drain(announcing), 12).map(({ ip }) => ip)).size, ips.length);
+});
+
 const IN_SLOW_ROUND = after(T0, 10_000);
 
 /** A scheduler in which `X` waits for the slow round, behind 200 other VIPs. */
