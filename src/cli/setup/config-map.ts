@@ -115,6 +115,13 @@ function splitOrThrow({ file, text }: ConfigText) {
   throw refusal(`cannot move the pools out of ${file}: write each as a [[pool]] table, or see ${GUIDE}`);
 }
 
+/** TOML forbids a `[kubernetes]` header after dotted keys or an inline table of that name. */
+function addKeyOrThrow({ file, text }: ConfigText, name: string): string {
+  const edited = withConfigMapKey(text, name);
+  if (tablesOf(edited) !== undefined) return edited;
+  throw refusal(`cannot add config_map to ${file}: write its kubernetes settings as a [kubernetes] table`);
+}
+
 type Edit = {
   readonly file: string;
   readonly command: string;
@@ -139,7 +146,7 @@ function planFiles(
       file: mainFile,
       command: addKeyCommand(mainFile, key),
       message: `${mainFile} now points to the ${title}`,
-      apply: (text) => withConfigMapKey(text, key),
+      apply: (text) => addKeyOrThrow({ file: mainFile, text }, key),
     });
   for (const { file } of files.filter(({ text }) => poolsOf(text).length > 0 && isShared(text)))
     edits.push({

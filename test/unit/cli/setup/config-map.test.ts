@@ -111,6 +111,13 @@ test('a ConfigMap that is invalid, conflicts or lacks its entry stops setup befo
   }
 });
 
+test('dotted kubernetes keys stop setup with a message about them, and not about the pools', async (context) => {
+  const host = await startHost(context, pool('a', 1));
+  const [, state, kubeconfig] = /^(\[state\]\n.*\n)\[kubernetes\]\n(.*\n)/.exec(host.text()) ?? [];
+  writeFileSync(host.file, `kubernetes.${kubeconfig}${state}${pool('a', 1)}`);
+  await assert.rejects(host.plan(), /nothing was changed: cannot add config_map .* \[kubernetes\] table$/);
+});
+
 test('a ConfigMap that appears during the prompts is not overwritten', async (context) => {
   const host = await startHost(context, pool('a', 1));
   const [before, { run }] = [host.text(), await host.plan()];
