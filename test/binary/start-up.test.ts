@@ -49,6 +49,12 @@ test('the cache of lbd has all functions, and the bundle of short commands has n
   assert.deepEqual([...libraries('lbctl.cjs')].sort(), ['commander', 'ip-address']);
 });
 
+test('the bundle has only zod/mini, because the full zod brings all its translations into memory', () => {
+  const { sources } = JSON.parse(readFileSync(join(BUILD, 'lbd.cjs.map'), 'utf8')) as { sources: string[] };
+  assert.ok(sources.some((file) => file.includes('/zod/v4/mini/')));
+  assert.equal(sources.filter((file) => file.includes('/zod/v4/classic/')).length, 0);
+});
+
 /** Modules that commands which only print must not run. They may use tables, constants and types of these folders. */
 const NOT_NEEDED = [
   /\/io\//,

@@ -3,7 +3,7 @@
  * So for its own turn, it asks another host to send the probes, and gets their tally back.
  */
 
-import { z } from 'zod';
+import * as z from 'zod/mini';
 import type { Peer } from '../../../../election/peers.ts';
 import type { ReportFrame } from '../../../../election/wire/report-frame.ts';
 import type { ServiceKey } from '../../../../kube/types.ts';
@@ -20,13 +20,13 @@ export const MAX_SERIES = 32;
 /** A series takes two seconds at most, and lbctl waits five. */
 const RESPONSE_TIMEOUT_MS = 3_500;
 
-const count = z.int().min(0).max(MAX_SERIES);
-const text = z.string().max(256);
+const count = z.int().check(z.minimum(0), z.maximum(MAX_SERIES));
+const text = z.string().check(z.maxLength(256));
 const TALLY = z.object({
   sent: count,
   answered: count,
   foreign: count,
-  foreignMac: text.optional(),
+  foreignMac: z.optional(text),
   refused: count,
 });
 const MESSAGE = z.union([
