@@ -48,6 +48,6 @@ export function readInputs(deps: InputDeps, statusWrites: StatusWrites) {
     /** True if the Services come from the API server, false if from the disk cache. */
     isListed: cluster.synced(),
     /** Whether a Service has changed since this snapshot was taken. If so, another reconciliation follows. */
-    hasChanged: changeDetector(services, deps.scheduler),
+    hasChanged: changeDetector(() => cluster.services(), deps.scheduler),
   };
 }

@@ -1,5 +1,6 @@
 /** A reconciliation may span several event loop turns. These helpers limit its slices and detect what changed in between. */
 import type { Service, ServiceKey } from '../../../kube/types.ts';
+import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import type { Instant } from '../../../lib/time.ts';
 import type { Scheduler } from './scheduler.ts';
 
@@ -17,14 +18,17 @@ export function readBudget(now: () => Instant): () => boolean {
   };
 }
 
-/** Returns a function that reports whether a Service differs from its version in `snapshot`. */
+/** Returns a function that reports whether a Service of `services` has changed since this call. */
 export function changeDetector(
-  snapshot: readonly Service[],
+  services: () => ReadonlyMap<ServiceKey, Service>,
   scheduler: Pick<Scheduler, 'wasInterrupted'>,
 ): (service: Service) => boolean {
+  const snapshot = valuesOf(services());
   let versions: ReadonlyMap<ServiceKey, string> | undefined;
   return ({ key, resourceVersion }) => {
     if (!scheduler.wasInterrupted) return false;
+    // With thousands of Services, every allocation is interrupted, and mostly by something else than a change of one.
+    if (versions === undefined && valuesOf(services()) === snapshot) return false;
     versions ??= new Map(snapshot.map((service) => [service.key, service.resourceVersion]));
     return versions.get(key) !== resourceVersion;
   };
