@@ -17,20 +17,22 @@ import type { Service, ServiceKey } from '../../kube/types.ts';
 import { isSameSet } from '../../lib/comparison.ts';
 import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
-import { LastResult } from '../../lib/reuse/last-result.ts';
-import { valuesOf } from '../../lib/reuse/listed-map.ts';
+import { ListFilter } from '../../lib/reuse/list-filter.ts';
 import type { EndpointRecord, KnownEndpoints, NodesByVip } from './endpoint-record.ts';
+import { MatchingServices } from './matching-services.ts';
 
 /** How many members reply, so that a restart changes the metadata of only a few. */
 export const MAX_REPLYING_MEMBERS = 3;
 /** The entry of `peerEndpoints` that says that its sender reaches the API server. No Node can have this name. */
 const CURRENT = '#current';
 
+type ServicePolicy = Pick<Service, 'key' | 'externalTrafficPolicy'>;
+
 export type SavedEndpointsOptions = {
   readonly host: { readonly name: string; readonly node: string };
   readonly boot: string;
   readonly record: Pick<EndpointRecord, 'lastKnown' | 'update' | 'close'>;
-  readonly services: () => ReadonlyMap<ServiceKey, Pick<Service, 'externalTrafficPolicy'>>;
+  readonly services: () => ReadonlyMap<ServiceKey, ServicePolicy>;
   readonly aliveMembers: () => Iterable<Pick<Member, 'name' | 'meta'>>;
   /** Called when `facts` or the result of `recall()` may have changed. */
   readonly onChange: () => void;
@@ -56,7 +58,10 @@ export class SavedEndpoints {
   readonly #options: SavedEndpointsOptions;
   #plan: AppliedPlan | undefined;
   #localVips: readonly DesiredAddress[] = [];
-  readonly #lastLocalVips = new LastResult<readonly DesiredAddress[]>();
+  readonly #localServices = new MatchingServices<ServicePolicy>(
+    ({ externalTrafficPolicy }) => externalTrafficPolicy === 'Local',
+  );
+  readonly #localVipFilter = new ListFilter<DesiredAddress>();
   #facts: OwnFacts = {};
   #repliesText = '[]';
   /** Whether this node may serve each VIP, and the number of the source that says so. Outlasts the member that replied. */
@@ -148,10 +153,9 @@ export class SavedEndpoints {
   }
 
   #withLocalPolicy(addresses: readonly DesiredAddress[]): readonly DesiredAddress[] {
-    const services = this.#options.services();
-    const isLocal = (key: string) => services.get(key as ServiceKey)?.externalTrafficPolicy === 'Local';
-    return this.#lastLocalVips.of([addresses, valuesOf(services)], () =>
-      addresses.filter((address) => address.services.some(isLocal)),
+    const local = this.#localServices.keysIn(this.#options.services());
+    return this.#localVipFilter.of(addresses, [local], ({ services }) =>
+      services.some((key) => local.has(key)),
     );
   }
 

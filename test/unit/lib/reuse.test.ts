@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ListCache } from '../../../src/lib/reuse/list-cache.ts';
 import { changesBetween } from '../../../src/lib/reuse/list-changes.ts';
+import { ListFilter } from '../../../src/lib/reuse/list-filter.ts';
 import { ListIndex } from '../../../src/lib/reuse/list-index.ts';
 import { ListedMap, valuesOf } from '../../../src/lib/reuse/listed-map.ts';
 import { runAllSteps } from '../../../src/lib/steps.ts';
@@ -62,4 +63,24 @@ test('valuesOf() returns the same array until a ListedMap changes', () => {
   assert.deepEqual(valuesOf(map), [2]);
   map.clear();
   assert.deepEqual(valuesOf(map), []);
+});
+
+test('ListFilter tests only the new items, and all of them when an input changes', async () => {
+  const step = fc.record({ items: list, divisor: fc.constantFrom(2, 2, 2, 3) });
+  const property = fc.property(fc.array(step, { minLength: 2 }), (steps) => {
+    const filter = new ListFilter<number>();
+    for (const [index, { items, divisor }] of steps.entries()) {
+      const tested: number[] = [];
+      const passes = (item: number) => tested.push(item) > 0 && item % divisor === 0;
+      const passed = filter.of(items, [divisor], passes);
+      assert.deepEqual(
+        passed,
+        items.filter((item) => item % divisor === 0),
+      );
+      assert.equal(filter.of([...items], [divisor], passes), passed);
+      const last = steps[index - 1];
+      assert.deepEqual(tested, without(items, last?.divisor === divisor ? last.items : []));
+    }
+  });
+  await fc.assert(property);
 });

@@ -8,18 +8,20 @@ import {
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { familyOf, type Ip, type Prefix } from '../../../lib/ip.ts';
 import { LastResult } from '../../../lib/reuse/last-result.ts';
+import { ListFilter } from '../../../lib/reuse/list-filter.ts';
 import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import type { PlannedVip, VipPlan } from '../../plan/vip-plan.ts';
+import { MatchingServices } from '../../state/matching-services.ts';
 import type { Controller } from '../controller.ts';
 
-type Plan = Pick<VipPlan, 'areServicesListed'> & {
-  readonly addresses: readonly Pick<PlannedVip, 'ip' | 'kind' | 'services'>[];
-};
+type Vip = Pick<PlannedVip, 'ip' | 'kind' | 'services'>;
+type Plan = Pick<VipPlan, 'areServicesListed'> & { readonly addresses: readonly Vip[] };
+type ServiceRanges = Pick<Service, 'key' | 'sourceRanges'>;
 
 export type SourceRouteControllerOptions = {
   readonly driver: Pick<VipWriter, 'plan'>;
-  readonly services: () => ReadonlyMap<ServiceKey, Pick<Service, 'sourceRanges'>>;
+  readonly services: () => ReadonlyMap<ServiceKey, ServiceRanges>;
   readonly host: () => HostView;
 };
 
@@ -28,6 +30,10 @@ export class SourceRouteController implements Controller {
   readonly #options: SourceRouteControllerOptions;
   #needs: ReadonlyMap<Ip, SourceRouteNeed> = new Map();
   readonly #lastNeeds = new LastResult<ReadonlyMap<Ip, SourceRouteNeed>>();
+  readonly #restrictedServices = new MatchingServices<ServiceRanges>(
+    ({ sourceRanges }) => sourceRanges !== undefined,
+  );
+  readonly #candidates = new ListFilter<Vip>();
   #host: HostView | undefined;
   /** The last result of `sourcesInsteadOfAnchor()` for each Service's ranges, until the host changes. */
   #results = new WeakMap<readonly Prefix[], { readonly ip: Ip; readonly sources: readonly Ip[] }>();
@@ -54,7 +60,7 @@ export class SourceRouteController implements Controller {
     this.#host = host;
     const needs = new Map<Ip, SourceRouteNeed>();
     const restricted: (readonly [Ip, readonly Prefix[]])[] = [];
-    yield* eachInSteps(addresses, ({ ip, kind, services }) => {
+    yield* eachInSteps(this.#candidatesAmong(addresses), ({ ip, kind, services }) => {
       if (kind !== 'local' || familyOf(ip) !== 'v4') return;
       if (services.length === 0 && !areServicesListed) needs.set(ip, 'unknown');
       for (const key of services) {
@@ -71,6 +77,16 @@ export class SourceRouteController implements Controller {
       if (sources.length > 0) needs.set(ip, narrowed(needs.get(ip), sources));
     }
     return needs;
+  }
+
+  /** The VIPs whose Services are unknown or have source ranges. No other needs a route. */
+  #candidatesAmong(addresses: readonly Vip[]): readonly Vip[] {
+    const restricted = this.#restrictedServices.keysIn(this.#options.services());
+    return this.#candidates.of(
+      addresses,
+      [restricted],
+      ({ services }) => services.length === 0 || services.some((key) => restricted.has(key)),
+    );
   }
 }
 

@@ -6,8 +6,10 @@ import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { ANNOTATIONS, annotationValue } from '../../../lib/annotations.ts';
 import { itemsOverLimit, tenantOf } from '../../../lib/fair-share.ts';
 import { compareIps, familyOf, formatRange, type Ip, isInRanges } from '../../../lib/ip.ts';
+import { ListFilter } from '../../../lib/reuse/list-filter.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import type { PlannedVip } from '../../plan/vip-plan.ts';
+import { MatchingServices } from '../../state/matching-services.ts';
 import { isTestPort } from '../common/connectivity-test-ports.ts';
 import type { TestVip } from './connectivity-test-vips.ts';
 import type { SpreadRequirements } from './facts.ts';
@@ -37,20 +39,21 @@ type ServicesByKey = ReadonlyMap<ServiceKey, Service>;
 type SpreadConfig = Pick<Config, 'local' | 'pools' | 'addresses'>;
 
 /** Leaves out the VIPs that certainly do not request active-active. Usually few remain, and only these are examined after each change. */
-export function mayBeSpreadVips(
-  addresses: Addresses,
-  services: ServicesByKey,
-  config: SpreadConfig,
-): Addresses {
-  const staticIps = new Set(spreadStatics(config).flatMap(({ ips }) => ips));
-  return addresses.filter(({ ip, kind, services: keys }) => {
-    if (kind !== 'local') return false;
-    if (keys.length === 0 || staticIps.has(ip)) return true;
-    return keys.some((key) => {
-      const user = services.get(key as ServiceKey);
-      return user === undefined || requestsSpread(user, ip, config);
+export class SpreadCandidates {
+  readonly #annotatedServices = new MatchingServices<Service>(
+    (service) => annotationValue(service, ANNOTATIONS.spread) === true,
+  );
+  readonly #filter = new ListFilter<Addresses[number]>();
+
+  among(addresses: Addresses, services: ServicesByKey, config: SpreadConfig): Addresses {
+    const annotated = this.#annotatedServices.keysIn(services);
+    const staticIps = new Set(spreadStatics(config).flatMap(({ ips }) => ips));
+    return this.#filter.of(addresses, [annotated, config], ({ ip, kind, services: keys }) => {
+      if (kind !== 'local') return false;
+      if (keys.length === 0 || staticIps.has(ip)) return true;
+      return isSpreadByDefault(ip, config) || keys.some((key) => annotated.has(key));
     });
-  });
+  }
 }
 
 export function spreadPorts(

@@ -31,7 +31,7 @@ function cluster(vipCount = 1) {
         update: (known) => void files.set(name, known),
         close: async () => {},
       },
-      services: () => new Map([[KEY, { externalTrafficPolicy: 'Local' }]]),
+      services: () => new Map([[KEY, { key: KEY, externalTrafficPolicy: 'Local' }]]),
       aliveMembers: () =>
         Array.from(running, ([node, { facts }]) => ({
           name: node as MemberName,

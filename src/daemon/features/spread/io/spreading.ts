@@ -9,8 +9,6 @@ import { sourceAddressFor } from '../../../../iface/host/own-address.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
-import { LastResult } from '../../../../lib/reuse/last-result.ts';
-import { valuesOf } from '../../../../lib/reuse/listed-map.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
@@ -68,7 +66,7 @@ import {
   type Addresses,
   addressesOfLocalPolicy,
   isSpreadConfigured,
-  mayBeSpreadVips,
+  SpreadCandidates,
   type SpreadPort,
   serviceRefusalOf,
   spreadPorts,
@@ -168,7 +166,7 @@ export class Spreading implements Controller {
   /** Whether the kernel is set up to serve the `[[address]]` connections that other hosts forward here. */
   #servesStaticVips = false;
   #plan: VipPlan | undefined;
-  readonly #possibleVips = new LastResult<ReturnType<typeof mayBeSpreadVips>>();
+  readonly #possibleVips = new SpreadCandidates();
   /** The plan's VIPs that may request active-active, and are not on a VIP network. */
   #candidates: Addresses = [];
   #proxy: EbpfProxy | undefined;
@@ -275,9 +273,7 @@ export class Spreading implements Controller {
   apply(plan: VipPlan): void {
     this.#plan = plan;
     const { services, isNode } = this.#options;
-    const candidates = this.#possibleVips.of([plan.addresses, valuesOf(services()), this.#config], () =>
-      mayBeSpreadVips(plan.addresses, services(), this.#config),
-    );
+    const candidates = this.#possibleVips.among(plan.addresses, services(), this.#config);
     const { ordinary = [], onNetwork = [] } = Object.groupBy(candidates, ({ ip }) =>
       isOnVipNetwork(ip, this.#options.host()) ? 'onNetwork' : 'ordinary',
     );

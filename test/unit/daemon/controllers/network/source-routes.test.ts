@@ -20,7 +20,7 @@ const RANGES = {
 const SERVICES = new Map(
   Object.entries(RANGES).map(([key, ranges]) => [
     key as ServiceKey,
-    ranges === undefined ? {} : { sourceRanges: ranges.map(prefix) },
+    { key: key as ServiceKey, ...(ranges && { sourceRanges: ranges.map(prefix) }) },
   ]),
 );
 

@@ -4,7 +4,7 @@ import type { Config } from '../../../../../src/config/types.ts';
 import { MAX_PORTS, MAX_SERVICE_PORTS } from '../../../../../src/daemon/features/spread/messages.ts';
 import {
   isSpreadAddress,
-  mayBeSpreadVips,
+  SpreadCandidates,
   spreadPorts,
   spreadRefusals,
   spreadRequirements,
@@ -40,8 +40,14 @@ function service(more: Partial<Service> = {}): Service {
 
 function found(settings: Pick<Config, 'local' | 'pools'>, ...services: readonly Service[]) {
   const keys = services.map((_, index) => `default/s${index}`);
-  const known = new Map(services.map((one, index) => [keys[index] as ServiceKey, one]));
-  const candidates = mayBeSpreadVips([{ ip: IP, kind: 'local', services: keys }], known, settings);
+  const known = new Map(
+    services.map((one, index) => [keys[index] as ServiceKey, { ...one, key: keys[index] as ServiceKey }]),
+  );
+  const candidates = new SpreadCandidates().among(
+    [{ ip: IP, kind: 'local', services: keys }],
+    known,
+    settings,
+  );
   return spreadPorts(candidates, known, settings).get(IP);
 }
 
@@ -59,9 +65,9 @@ test('the annotation overrides the pool, and the pool overrides [local]', () => 
 test('an ordinary VIP is no candidate, unless it is also an active-active [[address]]', () => {
   const vips = [{ ip: IP, kind: 'local', services: ['default/web'] }] as const;
   const known = new Map([['default/web' as ServiceKey, service()]]);
-  assert.deepEqual(mayBeSpreadVips(vips, known, config(false)), []);
+  assert.deepEqual(new SpreadCandidates().among(vips, known, config(false)), []);
   const addresses = staticAddresses(true);
-  assert.deepEqual(mayBeSpreadVips(vips, known, { ...config(false), addresses }), vips);
+  assert.deepEqual(new SpreadCandidates().among(vips, known, { ...config(false), addresses }), vips);
 });
 
 test('Services that share a VIP must all request spread', () => {
