@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { FRESH_MS } from '../../../src/daemon/state/forwarding-test/family-test.ts';
 import { sleep } from '../wait.ts';
 import type { Timing } from './configuration.ts';
 import { HarmLab } from './harm-lab.ts';
@@ -60,8 +61,8 @@ export async function runPair(
   assert.ok(await lab.canPeerForward(), 'h2 cannot forward even before the fault');
   await lab.emptyPeer();
   if (operation !== 'failback') await lab.control('undrain', lab.peer);
-  // The undrain must not be what makes h2 test itself.
-  await sleep(timing.hangMs);
+  // The undrain makes h2 test itself at its next poll. That test must be over before the fault, and no longer fresh at the operation.
+  await sleep(timing.hangMs + FRESH_MS);
   await SILENT_FAULTS[fault](lab);
   await traffic.untilAllPodsAnswer(1);
   await OPERATIONS[operation](lab);
