@@ -1,11 +1,15 @@
 type Poll = { readonly intervalS: number; readonly callback: () => unknown; isRunning?: boolean };
 
 const PERIOD_MS = 1_000;
-/** Periodic callbacks may run this much early if the process is awake anyway, which saves a wake-up. */
-const MAX_EARLY_MS = 100;
+/**
+ * Periodic callbacks may run this much early if the process is awake anyway, which saves a wake-up. It is less than
+ * `SHARED_WAKE_SLACK_MS`, so that the polls return to gossip's 1 s probe timer after they have shared another wake-up. From 80 ms, they
+ * would follow the VIP verifier's 1.5 s timer instead, and share only every third wake-up.
+ */
+const MAX_EARLY_MS = 50;
 /** Added to the 1 s polling period. Any other 1 s timer then fires first, and the polls share its wake-up. */
 const PERIOD_SLACK_MS = 10;
-/** Added to the 1 s polling period after a shared wake-up. It lets the polls keep following gossip's 1,055 ms probe timer. */
+/** Added to the 1 s polling period after a shared wake-up. It lets the polls keep following a slightly slower timer, too. */
 const SHARED_WAKE_SLACK_MS = 70;
 /** How often `pollWhilePending()` calls a callback that waits for nothing. */
 export const RECHECK_EVERY_S = 10;

@@ -43,7 +43,7 @@ test('pollWhileAwake() does the polls that are due soon, and the next ones a who
   pollWhileAwake();
   await turn();
   assert.equal(polls, 0);
-  pass(200);
+  pass(250);
   pollWhileAwake();
   pollWhileAwake();
   await turn();
@@ -57,6 +57,29 @@ test('pollWhileAwake() does the polls that are due soon, and the next ones a who
   pollWhileAwake();
   await turn();
   assert.equal(polls, 2);
+});
+
+test("the polls find gossip's probe timer from any phase, and the verifier's timer does not draw them away", (t) => {
+  const pass = clockOf(t);
+  // Shared polls run in an immediate, so those that are counted had a wake-up of their own.
+  t.mock.method(globalThis, 'setImmediate', () => {});
+  for (const [probePhaseMs, verifierPhaseMs] of [
+    [500, 0],
+    [200, 990],
+    [900, 1_470],
+    [700, 650],
+    [700, 630],
+  ]) {
+    let ownWakeUps = 0;
+    const stop = pollEvery(1, () => (ownWakeUps += 1));
+    for (let ms = 10; ms <= 150_000; ms += 10) {
+      pass(10);
+      if (ms % 1_000 === probePhaseMs || ms % 1_500 === verifierPhaseMs) pollWhileAwake();
+      if (ms === 120_000) ownWakeUps = 0;
+    }
+    stop();
+    assert.equal(ownWakeUps, 0, `with the phases ${probePhaseMs} and ${verifierPhaseMs}`);
+  }
 });
 
 test('pollWhilePending() calls while something is pending, and once after any number of wake-ups', (t) => {
