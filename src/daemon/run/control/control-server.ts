@@ -23,7 +23,7 @@ const SOCKET_UMASK = 0o117;
 export type ControlLimits = {
   /** Maximum number of open connections. At the limit, a new connection evicts an old one. */
   readonly maxConnections: number;
-  /** Time allowed from connecting until the request is complete. */
+  /** Time allowed from connecting until the request is complete. It is checked at the same interval. */
   readonly requestTimeoutMs: number;
   /** Closes a connection with no traffic in either direction for this long, such as one whose client does not read the response. */
   readonly idleTimeoutMs: number;
@@ -53,8 +53,8 @@ export class ControlServer {
     this.#path = path;
     this.#logger = logger;
     const requestTimeout = limits.requestTimeoutMs;
-    // By default, Node.js checks timeouts only every 30 s. A few slow clients could block all others for that long.
-    const options = { requestTimeout, connectionsCheckingInterval: requestTimeout / 5 };
+    // Each check wakes lbd, also without any client. Slow clients cannot block others meanwhile, because new connections evict them.
+    const options = { requestTimeout, connectionsCheckingInterval: requestTimeout };
     this.#server = createServer(options, (request, response) => {
       // A client that waits for lbd is not idle. On a slow host, it must still learn the outcome of its command.
       const socket = request.socket.setTimeout(0);

@@ -19,7 +19,7 @@ export type Handler = (request: IncomingMessage) => HttpResponse | Promise<HttpR
 export type MetricsLimits = {
   /** Maximum number of open connections. At the limit, a new connection evicts an old one. */
   readonly maxConnections: number;
-  /** Time allowed for a complete request, from connecting or from the end of the previous request. */
+  /** Time allowed for a complete request, from connecting or from the end of the previous request. It is checked at the same interval. */
   readonly requestTimeoutMs: number;
   /** Closes a connection with no traffic in either direction for this long. */
   readonly idleTimeoutMs: number;
@@ -51,7 +51,8 @@ export class MetricsServer {
     const { requestTimeoutMs, maxConnections, idleTimeoutMs } = options.limits ?? DEFAULT_LIMITS;
     const serverOptions = {
       requestTimeout: requestTimeoutMs,
-      connectionsCheckingInterval: requestTimeoutMs / 5,
+      // Each check wakes lbd, also without any client.
+      connectionsCheckingInterval: requestTimeoutMs,
       keepAliveTimeout: idleTimeoutMs,
     };
     this.#server = createServer(
