@@ -34,12 +34,12 @@ const LIMIT_MS = 300_000;
 const STREAM = { services: sized(45, 2), everyMs: 1_000 / 3 };
 /** The work for the last Service of the stream goes on for a moment. */
 const STREAM_TAIL_MS = sized(2_000, 10);
-/** The first window does not count, because the hosts have just started. */
+/** The first three windows do not count: after a start, the periodic checks take that long to meet gossip's timer. */
 const WAKE_UP_WINDOW_MS = sized(30_000, 10);
 const HEARTBEATS_PER_S = 20;
 /** After this time, the work for one Service no longer disturbs the other lab. */
 const AFTER_SINGLE_MS = sized(300, 10);
-/** As in lbd.service. */
+/** systemd sets this for the `WatchdogSec=` of lbd.service. */
 const ENVIRONMENT = { WATCHDOG_USEC: '10000000' };
 
 const ANNOUNCED = 'until all are announced, s';
@@ -59,7 +59,7 @@ export async function run(figures: Figures): Promise<void> {
     if (asked.length > 0) await besideReleased(figures, start, asked, { bench: 'cost', labs });
   };
   await compare(1, [
-    isAsked('wake-ups') && { skipped: 1, rounds: 1, isAtRest: true, measure: countWakeUps },
+    isAsked('wake-ups') && { skipped: sized(3, 0), rounds: 1, isAtRest: true, measure: countWakeUps },
     isAsked('counts') && { rounds: 1, measure: countStream },
   ]);
   await compare(LABS, [
