@@ -1,7 +1,7 @@
 import { isatty } from 'node:tty';
 import { errorText, LbdError } from '../lib/errors.ts';
+import { writeStderr, writeStdout } from '../lib/standard-streams.ts';
 import { printableWithColours } from '../lib/text/table.ts';
-import { writeStderr, writeStdout } from '../sys/standard-streams.ts';
 import { printable } from './render/text.ts';
 
 /** The output streams, environment and terminal that a CLI command uses. Tests pass a fake. */

@@ -1,6 +1,6 @@
 import { createInterface } from 'node:readline';
 import { LbdError } from '../lib/errors.ts';
-import { writeStderr, writeStdout } from '../sys/standard-streams.ts';
+import { writeStderr, writeStdout } from '../lib/standard-streams.ts';
 
 /** The kernel limits a line to 4,096 bytes, but not on a terminal that another program has left in raw mode. */
 const MAX_ANSWER_BYTES = 1 << 16;

@@ -59,5 +59,5 @@ test('only the modules that escape control characters write to the standard stre
   const writers = globSync('**/*.ts', { cwd: SOURCE }).filter((file) =>
     /\bprocess\.std(?:out|err)\)?\.write\(|\bconsole\.\w+\(/.test(readFileSync(join(SOURCE, file), 'utf8')),
   );
-  assert.deepEqual(writers.sort(), ['cli/cli-io.ts', 'sys/standard-streams.ts']);
+  assert.deepEqual(writers.sort(), ['cli/cli-io.ts', 'lib/standard-streams.ts']);
 });

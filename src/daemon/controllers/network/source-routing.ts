@@ -7,8 +7,8 @@ import {
   SourceRoutingDriver,
 } from '../../../iface/io/source-routing-driver.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
+import { writeStderr, writeStdout } from '../../../lib/standard-streams.ts';
 import type { SocketStore } from '../../../nft/io/table-socket.ts';
-import { writeStderr, writeStdout } from '../../../sys/standard-streams.ts';
 import type { AggregateBypass } from './aggregate-bypass.ts';
 import { freeAddressTable, replyMarkTable } from './routing-tables.ts';
 import { hairpinSettings, replyMarkMask, sourceRoutingSettings } from './source-routing-settings.ts';

@@ -6,9 +6,9 @@
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { errorText } from '../../../lib/errors.ts';
+import { writeStderr } from '../../../lib/standard-streams.ts';
 import type { Environment } from '../../../sys/files/runtime-file.ts';
 import { ServiceNotifier } from '../../../sys/sd-notify.ts';
-import { writeStderr } from '../../../sys/standard-streams.ts';
 
 const POLL_EVERY_MS = 250;
 

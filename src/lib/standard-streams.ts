@@ -1,6 +1,6 @@
 /** Writes text to standard output and standard error. Control characters are escaped here, wherever the text came from. */
 
-import { printableLines } from '../lib/text/printable.ts';
+import { printableLines } from './text/printable.ts';
 
 export function writeStdout(text: string): void {
   process.stdout.write(printableLines(text));
