@@ -15,7 +15,7 @@ import { needsRealRoot } from '../../support/real-root.ts';
 import { BINARY, held, onNic, SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
-/** Addresses by DHCP, from dnsmasq; in `make test-all`, from each server of Debian. Short leases are in test/slow/dhcp.test.ts. */
+/** Addresses by DHCP, from dnsmasq; in `make test-all`, from each server of Debian. Short leases are in test/slow/allocation/dhcp.test.ts. */
 
 const HOUR_S = 3_600;
 const NO_SERVERS = SKIP || needsRealRoot('to run a DHCP server, which changes its group');

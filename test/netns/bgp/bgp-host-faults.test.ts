@@ -17,7 +17,7 @@ const SECOND_SOURCE = '10.77.0.99';
 /** The headers of IPv4 and of TCP with timestamps, and the message. */
 const KEEPALIVE_PACKET_BYTES = 20 + 32 + 19;
 
-/** Each suite has its own host. Faults that outlast the hold time are in test/slow/bgp-hold-time.test.ts. */
+/** Each suite has its own host. Faults that outlast the hold time are in test/slow/bgp/bgp-hold-time.test.ts. */
 describe('a fault of a router or of the host:', { skip: SKIP || NO_ROUTING }, () => {
   let net: GatewayLab;
   let lab: VirtualLab;

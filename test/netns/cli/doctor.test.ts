@@ -13,7 +13,7 @@ import { waitFor } from '../../support/wait.ts';
 /**
  * `lbctl doctor` with many faults, one after the other in one lab: its first finding names each. The order saves time: a
  * fault whose traces last comes after those that it would hide. Faults that gossip takes seconds to notice are in
- * test/slow/doctor.test.ts.
+ * test/slow/cli/doctor.test.ts.
  */
 
 const KUBECONFIG = '/etc/lbd/kubeconfig';

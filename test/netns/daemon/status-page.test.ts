@@ -10,7 +10,7 @@ import { waitFor } from '../../support/wait.ts';
 
 const METRICS = '[metrics]\nlisten = "0.0.0.0:7472"\nstatus_page = true\n';
 
-/** What lbd serves on its metrics port. test/slow/status-page.test.ts reads it with a browser and with Prometheus. */
+/** What lbd serves on its metrics port. test/slow/daemon/status-page.test.ts reads it with a browser and with Prometheus. */
 describe('the metrics port', { skip: SKIP }, () => {
   let cluster: Cluster;
   let ip: string;

@@ -9,7 +9,7 @@ import { waitFor } from '../../support/wait.ts';
 
 const NODES = '/var/lib/lbd/nodes.json';
 
-/** lbd takes 30 s to confirm a deletion. test/slow/deleted-nodes.test.ts waits for that; here the state file says so already. */
+/** lbd takes 30 s to confirm a deletion. test/slow/failover/deleted-nodes.test.ts waits for that; here the state file says so already. */
 test('a host whose Node was deleted hands over without a gap, and reports why', {
   skip: SKIP,
 }, async (context) => {

@@ -5,7 +5,7 @@ import { waitForProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { DMZ, VipNetworkLab } from '../../support/vip-network-lab.ts';
 
-/** test/sim/vip-networks.test.ts has the variations and the time bounds, and test/slow/vip-networks.test.ts the slower faults. */
+/** test/sim/vip-networks.test.ts has the variations and the time bounds, and test/slow/failover/vip-networks.test.ts the slower faults. */
 describe('hosts without an address on the network of their VIPs', { skip: SKIP }, () => {
   let lab: VipNetworkLab;
   let vips: readonly string[];

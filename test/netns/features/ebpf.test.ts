@@ -5,7 +5,7 @@ import { assertAlive, closeAll, countPackets, EbpfLab, PER_VIP } from '../../sup
 import { needsRealRoot } from '../../support/real-root.ts';
 import { SKIP } from '../../support/scenario.ts';
 
-/** The wiring of `[ebpf] enabled`. test/slow/ebpf-*.test.ts have restarts, faults and other networks. */
+/** The wiring of `[ebpf] enabled`. test/slow/features/ebpf-*.test.ts have restarts, faults and other networks. */
 
 describe('where Cilium replaces kube-proxy', { skip: SKIP || needsRealRoot('to load eBPF programs') }, () => {
   let lab: EbpfLab;

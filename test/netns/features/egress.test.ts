@@ -14,7 +14,7 @@ import { waitForEqual } from '../../support/wait-equal.ts';
 
 const TOML = '[egress]\nenabled = true\n';
 const COUNT = 15;
-/** test/slow/egress-two-nics.test.ts always uses the mode nftables. */
+/** test/slow/features/egress-two-nics.test.ts always uses the mode nftables. */
 const MODES: readonly FlannelMode[] = IS_TEST_ALL ? ['iptables', 'nftables'] : ['iptables'];
 
 /** Sends from one socket ten times a second, and prints as what the server sees it. */

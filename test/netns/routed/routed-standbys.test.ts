@@ -6,7 +6,7 @@ import { NO_ROUTING } from '../../support/routing.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
-/** test/slow/routed-standbys.test.ts has the variants, and those that take long. */
+/** test/slow/routed/routed-standbys.test.ts has the variants, and those that take long. */
 
 const skip = SKIP || NO_ROUTING;
 /** lbd acts on a change within milliseconds. No event shows that it does nothing. */

@@ -1,4 +1,4 @@
-/** What npm's commands do in a clone. test/slow/npm-install.test.ts installs the package with npm itself. */
+/** What npm's commands do in a clone. test/slow/cli/npm-install.test.ts installs the package with npm itself. */
 
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';

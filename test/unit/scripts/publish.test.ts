@@ -1,4 +1,4 @@
-/** scripts/publish.sh with stand-ins for its programs. test/slow/package-image.test.ts has it push to a real registry. */
+/** scripts/publish.sh with stand-ins for its programs. test/slow/daemon/package-image.test.ts has it push to a real registry. */
 
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';

@@ -5,7 +5,7 @@ import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import { fail, ok, type Result } from '../../../../src/lib/result.ts';
 
-/** test/slow/host-ports.test.ts has the real programs. */
+/** test/slow/kubernetes/host-ports.test.ts has the real programs. */
 
 const parsed = parseConfig('[[pool]]\nname = "a"\naddresses = ["10.0.0.200-10.0.0.250"]\n', 'lbd.toml', {
   hostName: 'h1',

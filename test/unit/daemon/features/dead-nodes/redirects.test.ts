@@ -89,7 +89,7 @@ for (const [name, left, pods] of [
     assert.deepEqual(plan([left], [slice('web', pods)]).redirects, []);
   });
 
-// test/slow/like-kube-proxy.test.ts compares these with the real kube-proxy.
+// test/slow/kubernetes/like-kube-proxy.test.ts compares these with the real kube-proxy.
 for (const [name, loadBalancerSourceRanges, expected] of [
   ['may have spaces and host bits', [' 10.2.3.4/16 ', 'fd00::/8'], ['10.2.0.0/16']],
   ['may have leading zeros', ['010.020.00.100/032'], ['10.20.0.100/32']],

@@ -1,3 +1,0 @@
-import { describeHardenedHosts } from '../support/hardened-hosts.ts';
-
-describeHardenedHosts('firewalld');

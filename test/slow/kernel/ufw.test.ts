@@ -1,0 +1,3 @@
+import { describeHardenedHosts } from '../../support/hardened-hosts.ts';
+
+describeHardenedHosts('ufw');
