@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { globSync, linkSync, readFileSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { buildPackage, built, scratchDirectory, skipWithout } from '../package/support/built.ts';
 import { minimalDebianObstacle, runIn, unpackMinimalDebian } from '../package/support/minimal-debian.ts';
@@ -13,6 +13,7 @@ import { FIRST_RELEASE, NO_RELEASED, OLDER_RELEASES, RELEASED } from '../support
 const CONFIG = '/etc/lbd.toml';
 const PROFILE = '/etc/ufw/applications.d/lbd';
 const DEFAULT = readFileSync(new URL('../../etc/lbd.toml.example', import.meta.url), 'utf8');
+const NOTES = readFileSync(new URL('../../docs/reference/upgrades.md', import.meta.url), 'utf8');
 const APPEND = `printf '[gossip]\\nseeds = ["10.0.0.11"]\\n' >>${CONFIG}`;
 
 /** What an administrator may have done to the configuration. */
@@ -88,6 +89,19 @@ describe('an upgrade', { skip: NO_RELEASED || minimalDebianObstacle() }, () => {
         assert.match(run(`cat ${PROFILE}`), /^ports=7946\n# later\n$/m);
         assertClean();
       });
+
+    test('is undone by the command in the upgrade notes, which keeps the configuration', () => {
+      const released = releasedPackage('deb', RELEASED, scratch.path);
+      boot({ ...packages, [basename(released)]: released });
+      rmSync(released);
+      const state = run(`dpkg -i /new.deb >/dev/null; ${APPEND}; ${STATE}`);
+      const [, command] = /```sh\n(apt-get .*)\n/.exec(NOTES) ?? assert.fail('the notes have no command');
+      run(`cd /; echo y | ${command}`);
+      const version = run(`dpkg-query --show --showformat '\${Version}' lbd`);
+      assert.ok(basename(released).startsWith(`lbd_${version}_`), version);
+      assert.equal(run(STATE), state);
+      assertClean();
+    });
 
     describe('of an edited configuration', () => {
       before(() => {

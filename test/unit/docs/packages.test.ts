@@ -26,11 +26,11 @@ test('the download URLs have the version of package.json', () => {
   for (const { path, version } of named) assert.equal(version, MANUAL_VERSION, path);
 });
 
-test('the upgrade notes have a section for each release after 0.4.0, and one for the way back', () => {
+test('the upgrade notes have a section for each release after 0.5.0, and one for the way back', () => {
   const released = [...textOf('CHANGELOG.md').matchAll(/^## (\S+), \d/gm)].map(([, version]) => version);
-  // The releases before 0.4.0 share their sections.
+  // The releases before 0.5.0 share their sections.
   const headings = released
-    .slice(1, released.indexOf('0.3.0'))
+    .slice(1, released.indexOf('0.4.0'))
     .flatMap((older, index) => [`Upgrade from ${older} to ${released[index]}`, `Downgrade to ${older}`]);
   assert.ok(headings.length > 0);
   const notes = textOf('docs/reference/upgrades.md');
