@@ -1,20 +1,24 @@
 /**
  * The nftables tables `ip lbd` and `ip6 lbd`. A mid-stream TCP packet without a conntrack entry belongs to a connection that began on
- * another host before the VIP moved. The rules forward it to that host's MAC before kube-proxy treats it as a new connection:
+ * another host before the VIP moved. The rules forward it to that host's MAC before kube-proxy treats it as a new connection.
  *
- *   packet from a client     to `last-host`, the most recent owner other than this host
- *   packet from a host that
- *   has no entry either      to `host-before`, the host that owned the VIP before this host
- *   packet from a client
- *   that missed a move       to `new-owner`, which treats it as a client's packet, because its `host-before` may not be updated yet
- *   packet that reaches the
- *   owner a second time      to `before-return`: the VIP has returned to this host, and the sender still uses the earlier order
+ * The TTL says how far the search has come. `dup` decrements it, so a packet arrives with one less than a rule has set. The first row
+ * applies whose map has the VIP. The numbers come from `passing-rules.ts`.
  *
- * The chain finds a connection however often its VIP has moved. The last host sends the packet back to the owner, which resets the
- * connection. If hosts disagree on the order of owners, the TTL ends the loop (`passing-rules.ts`).
+ *   TTL          the packet comes from              it goes to                                                  and arrives with
+ *   17 or more   a client that missed a move        `new-owner`, whose `host-before` may not be updated yet     16
+ *   16 or more   a client                           `last-host`, the most recent owner other than this host     14
+ *   8 to 13      a host with an outdated order      `before-return`, if the VIP has returned to this host       one less
+ *   8 or more    a host that has no entry either    `host-before`, which owned the VIP before this host         one less
+ *   7 or more    the same, and no host is left      `last-host`, which is the owner here                        6
+ *   up to 6      a search that has found nothing    no other host: the connection is reset
+ *
+ * The search finds a connection however often its VIP has moved. If hosts disagree on the order of owners, the TTL ends the loop.
  *
  * While the next host has only just become unreachable, `awaited-host` drops the packets, so that clients retransmit them. The other
  * maps already skip that host, and the kernel expires the element, so the delay ends without lbd.
+ *
+ * The comments show each IPv4 rule in nft's syntax, without `counter` and `device iif`. `former-host-table.nft` has nft's own listing.
  */
 
 import type { IfIndex } from '../../../iface/types.ts';
@@ -25,7 +29,7 @@ import { concat } from '../../../nft/operand.ts';
 import type { Batch } from '../../../nft/requests.ts';
 import { NftMap } from '../../../nft/sets.ts';
 import { accept, counter, drop, goto, rateOver, rejectWithTcpReset } from '../../../nft/statements.ts';
-import { all, FILTER, MANGLE, rule, type Statement, type Table } from '../../../nft/table.ts';
+import { all, FILTER, MANGLE, type Rule, rule, type Statement, type Table } from '../../../nft/table.ts';
 import {
   FIRST_HOP_TTL,
   foreignPackets,
@@ -83,56 +87,18 @@ export function hostMap(family: Family, name: MapName) {
   return new NftMap(name, concat(meta.iif, daddr), daddr, { flags, size: MAX_ELEMENTS, counter: true });
 }
 
+/** Matches if the map has the packet's NIC and destination. Then applies `changes`, and forwards the packet to the map's host. */
+function forwardBy(family: Family, name: MapName, ...changes: readonly Statement[]): Statement {
+  const hosts = hostMap(family, name);
+  return all(hosts.has(), ...changes, forwardTo(hosts.found));
+}
+
 function formerHostTable(family: Family, canSetTtl: boolean): Table {
   const ip = IP_FIELDS[family];
   const map = (name: MapName) => hostMap(family, name);
-  const forwardBy = (name: MapName, ...changes: readonly Statement[]) =>
-    all(map(name).has(), ...changes, forwardTo(map(name).found));
-  const [lastHost, newOwner] = [map('last-host'), map('new-owner')];
-  const hasClientTtl = ip.ttl.above(MAX_FORWARDED_TTL);
-
-  const beginSearch = [
-    rule(
-      'from a client that missed the last move',
-      ip.ttl.above(FIRST_HOP_TTL),
-      forwardBy('new-owner', ip.setTtl(FIRST_HOP_TTL + 1)),
-    ),
-    rule('from a client', hasClientTtl, forwardBy('last-host', ip.setTtl(MAX_FORWARDED_TTL))),
-  ];
-  // The TTL cannot mark a packet as forwarded here, so the host that has the VIP begins the search, and any other continues it. The owner
-  // cannot recognise a returned packet either. That packet circles until `dup` has counted its TTL down to where the other rules apply.
-  const hasVip = fib.daddrType.is(LOCAL);
-  const isAboveRate = all(rateOver(MAX_RETURNS_PER_S), counter);
-  const searchWithClientTtl = [
-    // Two hosts have the VIP during a hand-over, and all do with IPVS.
-    rule(
-      'too many returns, if its destination is in new-owner',
-      hasClientTtl,
-      hasVip,
-      newOwner.has(),
-      isAboveRate,
-      drop,
-    ),
-    rule('this host has the VIP', hasClientTtl, hasVip, forwardBy('last-host')),
-    rule('this host had the VIP', hasClientTtl, forwardBy('host-before')),
-    rule(
-      'too many returns, if its destination is in last-host',
-      hasClientTtl,
-      lastHost.has(),
-      isTcp,
-      isAboveRate,
-      rejectWithTcpReset,
-    ),
-    rule(
-      'too many returns of errors, if its destination is in last-host',
-      hasClientTtl,
-      lastHost.has(),
-      ip.isIcmp,
-      isAboveRate,
-      drop,
-    ),
-  ];
-
+  const search = canSetTtl
+    ? [...beginSearch(family), ...continueSearch(family, ip.setTtl(RETURNED_TTL + 1))]
+    : [...beginSearchInContainer(family), ...continueSearch(family)];
   return {
     sets: MAPS.map(map),
     chains: {
@@ -144,59 +110,39 @@ function formerHostTable(family: Family, canSetTtl: boolean): Table {
       ],
       'unknown-connection': [
         // On a NIC without an address, the relay below would let any machine send resets into the hosts' network.
+        //   iif . ip saddr @no-relay accept
         rule(
           'not relayed, if its source is in no-relay',
           map('no-relay').has(concat(meta.iif, ip.saddr)),
           accept,
         ),
+        // A host with a bridge sends its reset to this host instead of the client.
+        //   ct state invalid tcp flags rst iif . ip saddr @last-host dup to ip daddr drop
         rule(
           'a reset from a former owner with a bridge, if its source is in last-host',
-          relayReset(family, lastHost),
+          relayReset(family, map('last-host')),
         ),
+        // A search without the unreachable host would reset its connections.
+        //   iif . ip daddr @awaited-host drop
         rule(
           'its host may return, if its destination is in awaited-host',
           map('awaited-host').has(),
           counter,
           drop,
         ),
-        ...(canSetTtl ? beginSearch : searchWithClientTtl),
-        // A packet on its first hop is exempt: its sender may be the VIP's next owner, whose search must not skip any host.
-        rule(
-          'from a host that missed the return of the VIP',
-          ip.ttl.atLeast(MIN_FORWARDED_TTL),
-          ip.ttl.atMost(MAX_FORWARDED_TTL - 2),
-          forwardBy('before-return'),
-        ),
-        rule(
-          'from a host that does not know the connection either',
-          ip.ttl.atLeast(MIN_FORWARDED_TTL),
-          forwardBy('host-before'),
-        ),
-        // `last-host` is the owner here. The search may have bypassed the owner during a move, and it never asks the owner's Cilium.
-        rule(
-          'no previous owner knows it, so back to the owner',
-          ip.ttl.above(RETURNED_TTL),
-          forwardBy('last-host', canSetTtl ? ip.setTtl(RETURNED_TTL + 1) : []),
-        ),
-        rule(
-          'no host knows it, if its destination is in last-host',
-          ip.ttl.atMost(MAX_FORWARDED_TTL),
-          lastHost.has(),
-          isTcp,
-          counter,
-          rejectWithTcpReset,
-        ),
+        ...search,
       ],
-      // Without a route to the next hop, IPv4's `dup` sends the packet to its destination, the VIP, whose owner then resets the connection.
-      // A NIC loses its routes with its last address, until lbd restores them. Drop the packet meanwhile, so that the client retransmits.
       ...(family === 'v4' && {
         output: [
           { hook: 'output', priority: FILTER },
+          // Without a route to the next hop, IPv4's `dup` sends the packet to its destination, the VIP, whose owner resets the connection.
+          // A NIC loses its routes with its last address, until lbd restores them. Drop the packet meanwhile, so that the client retransmits.
+          //   ct state untracked ip ttl <= 15 oif . rt ip nexthop @last-host drop
           rule(
             'forwarded without a route, if its next hop is a VIP in last-host',
             ct.state.hasAny(UNTRACKED),
             ip.ttl.atMost(MAX_FORWARDED_TTL),
-            lastHost.has(concat(meta.oif, rt.ipNexthop)),
+            map('last-host').has(concat(meta.oif, rt.ipNexthop)),
             counter,
             drop,
           ),
@@ -204,6 +150,109 @@ function formerHostTable(family: Family, canSetTtl: boolean): Table {
       }),
     },
   };
+}
+
+/** The rules for a packet from a client. They lower its TTL, which marks it as forwarded. */
+function beginSearch(family: Family): readonly Rule[] {
+  const ip = IP_FIELDS[family];
+  return [
+    // The new owner is the likeliest host. With TTL 16, it treats the packet as a client's, but does not take this shortcut again.
+    //   ip ttl > 16 ip ttl set 17 dup to iif . ip daddr map @new-owner drop
+    rule(
+      'from a client that missed the last move',
+      ip.ttl.above(FIRST_HOP_TTL),
+      forwardBy(family, 'new-owner', ip.setTtl(FIRST_HOP_TTL + 1)),
+    ),
+    // The search goes from the most recent owner to the oldest.
+    //   ip ttl > 15 ip ttl set 15 dup to iif . ip daddr map @last-host drop
+    rule(
+      'from a client',
+      ip.ttl.above(MAX_FORWARDED_TTL),
+      forwardBy(family, 'last-host', ip.setTtl(MAX_FORWARDED_TTL)),
+    ),
+  ];
+}
+
+/**
+ * Replaces `beginSearch()` where no rule may set the TTL. The host that has the VIP begins the search, and any other continues it. The
+ * owner cannot recognise a returned packet, so that packet circles until `dup` has counted its TTL down to 15.
+ */
+function beginSearchInContainer(family: Family): readonly Rule[] {
+  const ip = IP_FIELDS[family];
+  const hasClientTtl = ip.ttl.above(MAX_FORWARDED_TTL);
+  const hasVip = fib.daddrType.is(LOCAL);
+  const isAboveRate = all(rateOver(MAX_RETURNS_PER_S), counter);
+  const isReturnAboveRate = (protocol: Statement) =>
+    all(hasClientTtl, hostMap(family, 'last-host').has(), protocol, isAboveRate);
+  return [
+    // Two hosts have the VIP during a hand-over, and all do with IPVS, so the next rule can also return a packet to the owner.
+    //   ip ttl > 15 fib daddr type local iif . ip daddr @new-owner limit rate over 1000/second drop
+    rule(
+      'too many returns, if its destination is in new-owner',
+      hasClientTtl,
+      hasVip,
+      hostMap(family, 'new-owner').has(),
+      isAboveRate,
+      drop,
+    ),
+    //   ip ttl > 15 fib daddr type local dup to iif . ip daddr map @last-host drop
+    rule('this host has the VIP', hasClientTtl, hasVip, forwardBy(family, 'last-host')),
+    //   ip ttl > 15 dup to iif . ip daddr map @host-before drop
+    rule('this host had the VIP', hasClientTtl, forwardBy(family, 'host-before')),
+    // No host is left, so `continueSearch()` would return the packet to the owner. Limit how many packets circle.
+    //   ip ttl > 15 iif . ip daddr @last-host meta l4proto tcp limit rate over 1000/second reject with tcp reset
+    rule(
+      'too many returns, if its destination is in last-host',
+      isReturnAboveRate(isTcp),
+      rejectWithTcpReset,
+    ),
+    //   ip ttl > 15 iif . ip daddr @last-host meta l4proto icmp limit rate over 1000/second drop
+    rule(
+      'too many returns of errors, if its destination is in last-host',
+      isReturnAboveRate(ip.isIcmp),
+      drop,
+    ),
+  ];
+}
+
+/** The rules for a packet that another host has forwarded. `markReturned` applies to a packet that goes back to the owner. */
+function continueSearch(family: Family, markReturned: Statement = []): readonly Rule[] {
+  const ip = IP_FIELDS[family];
+  return [
+    // A packet arrives from its first hop with TTL 14, and from its second with 13. The first hop is exempt, because its sender may be
+    // the VIP's next owner, whose search must not skip any host.
+    //   ip ttl 8-13 dup to iif . ip daddr map @before-return drop
+    rule(
+      'from a host that missed the return of the VIP',
+      ip.ttl.atLeast(MIN_FORWARDED_TTL),
+      ip.ttl.atMost(MAX_FORWARDED_TTL - 2),
+      forwardBy(family, 'before-return'),
+    ),
+    // The lower bound ends a loop, and leaves enough hops for the connection's host to reach a pod.
+    //   ip ttl >= 8 dup to iif . ip daddr map @host-before drop
+    rule(
+      'from a host that does not know the connection either',
+      ip.ttl.atLeast(MIN_FORWARDED_TTL),
+      forwardBy(family, 'host-before'),
+    ),
+    // `last-host` is the owner here. The search may have bypassed the owner during a move, and it never asks the owner's Cilium.
+    //   ip ttl > 6 ip ttl set 7 dup to iif . ip daddr map @last-host drop
+    rule(
+      'no previous owner knows it, so back to the owner',
+      ip.ttl.above(RETURNED_TTL),
+      forwardBy(family, 'last-host', markReturned),
+    ),
+    // A reset lets the client reconnect at once.
+    //   ip ttl <= 15 iif . ip daddr @last-host meta l4proto tcp reject with tcp reset
+    rule(
+      'no host knows it, if its destination is in last-host',
+      ip.ttl.atMost(MAX_FORWARDED_TTL),
+      hostMap(family, 'last-host').has(),
+      isTcp,
+      counter,
+      rejectWithTcpReset,
+    ),
+  ];
 }
 
 /** The batch that deletes and adds elements of one family. The kernel rejects it if one of the `removed` elements does not exist. */

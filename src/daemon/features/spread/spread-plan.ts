@@ -45,44 +45,63 @@ export type SpreadService = Pick<SpreadAddress, 'spreadHosts' | 'nodes'> & {
   readonly isLimited?: boolean;
 };
 
-export type SpreadAddress = {
+/** An active-active VIP, as this host plans it. Each part answers one question. */
+export type SpreadAddress = SpreadVip & AllowedHosts & ChosenHosts & HostsToSearch;
+
+/** What is the VIP, and where is it? */
+type SpreadVip = {
   readonly ip: Ip;
   /** The VIP's namespace. Namespaces get fair shares of lbd's size limits. */
   readonly tenant: string;
   readonly ports: readonly SpreadPort[];
+  /** The host that receives the VIP's packets from clients, and distributes them. */
   readonly owner: MemberName;
-  /** The constraints on which hosts may serve the VIP. If `nodes` is set, only those hosts have an endpoint and may serve it. */
-  readonly placement: VipPlacement;
-  /** The unhealthy Nodes from the state file, each with the reason. Used after a restart, until the API server has listed them. */
-  readonly unhealthyNodes: ReadonlyMap<string, string>;
-  /** Set if only one host serves the VIP, because its owner has reached the limit on distinct sets of serving hosts. */
-  readonly isLimitedToOneHost?: boolean;
-  /** Set if the VIP has `externalTrafficPolicy: Local` and its endpoints are unknown here. An owner in this state serves the VIP alone. */
-  readonly lacksEndpoints?: boolean;
+  /** This host's NIC in the VIP's subnet, to which the rules apply. */
   readonly nic: { readonly ifIndex: IfIndex; readonly name: string };
+  /** The size limits count the same hosts in another subnet as another set, because their IPs differ. */
   readonly subnet: SegmentKey;
   /** Whether this host programs rules to distribute the VIP's traffic: it is or just was the owner, or it has no kube-proxy. */
   readonly isDistributedHere: boolean;
-  /** The hosts that are allowed to serve the VIP. Some of them may be unable to, for example after a failed connectivity test. */
+  /** All lbd hosts in the subnet, including this one. The sets below hold only names, and the rules need IPs, MACs and weights. */
+  readonly hosts: readonly SubnetHost[];
+  /** The nodes without lbd that serve the VIP while they are up. Empty if the owner is a node. */
+  readonly nodes: readonly PlainNode[];
+};
+
+/** Which hosts could serve it? The status uses these fields to explain why a host gets no connections. */
+type AllowedHosts = {
+  /** The constraints on which hosts may serve the VIP. If its `nodes` is set, only those hosts have an endpoint and may serve it. */
+  readonly placement: VipPlacement;
+  /** The unhealthy Nodes from the state file, each with the reason. Used after a restart, until the API server has listed them. */
+  readonly unhealthyNodes: ReadonlyMap<string, string>;
+  /** Set if the VIP has `externalTrafficPolicy: Local` and its endpoints are unknown here. An owner in this state serves the VIP alone. */
+  readonly lacksEndpoints?: boolean;
+  /** The hosts that the fields above allow, even if they have a blocker. An owner that is not a node falls back on them. */
   readonly eligible: ReadonlySet<MemberName>;
-  /** The hosts that get new connections. If empty, the owner serves them all. */
+  /** The hosts in the subnet that cannot take a share of the VIP's traffic, each with the reason, such as a failed test. */
+  readonly blockers: ReadonlyMap<MemberName, SpreadBlocker>;
+  /** Hosts that get no connections only because other hosts match a preferred node selector. */
+  readonly outranked?: ReadonlySet<MemberName>;
+};
+
+/** Which hosts get its new connections? The rules in `spread-table.ts` follow from these fields. */
+type ChosenHosts = {
+  /** Normally `eligible` and the `nodes` that are up, without `blockers` and `outranked`. If empty, the owner serves all connections. */
   readonly spreadHosts: ReadonlySet<MemberName>;
+  /** Set if only one host serves the VIP, because its owner has reached the limit on distinct sets of serving hosts. */
+  readonly isLimitedToOneHost?: boolean;
   /** Set if the Services that share the VIP have their own hosts. In their order of arrival. */
   readonly services?: readonly SpreadService[];
   /** Overrides `spreadHosts` for some ports of a shared VIP, keyed by `portName()`. The owner serves a port whose set is empty. */
   readonly hostsByPort?: ReadonlyMap<string, ReadonlySet<MemberName>>;
-  /** Hosts that get no connections only because other hosts match a preferred node selector. */
-  readonly outranked?: ReadonlySet<MemberName>;
-  /** The hosts in the subnet that cannot take a share of the VIP's traffic, each with the reason, such as a failed test. */
-  readonly blockers: ReadonlyMap<MemberName, SpreadBlocker>;
-  /** All hosts in the subnet, including this one. */
-  readonly hosts: readonly SubnetHost[];
-  /** The hosts that may have connections to the VIP. A packet without a conntrack entry is forwarded to them in turn. */
+};
+
+/** Which hosts may have its existing connections? The rules in `search-table.ts` follow from these fields. */
+type HostsToSearch = {
+  /** A packet without a conntrack entry visits these hosts in turn. They include hosts that no longer get new connections. */
   readonly searchedHosts: readonly SubnetHost[];
   /** The host that last served the VIP alone. It may still have connections from any client, whatever their hash. */
   readonly lastSoleHost: MemberName;
-  /** The nodes without lbd that serve the VIP while they are up. Empty if the owner is a node. */
-  readonly nodes: readonly PlainNode[];
 };
 
 /** The hosts that get a VIP's new connections, or none if the owner serves alone. `isEligibilityKnown`: the endpoints are known. */
@@ -187,14 +206,15 @@ export function limitRules(all: readonly SpreadAddress[], self: MemberName): rea
   const searchAll = vipsOverSetLimit(narrowed, MAX_SEARCH_LISTS, ({ searchedHosts }) =>
     searchedHosts.map(({ name }) => name),
   );
-  const prepared = all.filter((address) => {
+  const standbyVips = all.filter((address) => {
     const { isDistributedHere, placement, owner, spreadHosts } = address;
+    // `limitHostSets()` has already counted the VIPs that this host distributes as their owner.
     const isCounted = owner === self && spreadHosts.size > 0;
     return (
       isDistributedHere && hasRestrictedHosts(placement) && !isCounted && forwardTargetsOf(address).size > 1
     );
   });
-  const toOneHost = vipsOverSetLimit(prepared, MAX_HOST_SETS, forwardTargetsOf);
+  const toOneHost = vipsOverSetLimit(standbyVips, MAX_HOST_SETS, forwardTargetsOf);
   if (searchAll.size + toOneHost.size === 0) return all;
   return all.map((address) => ({
     ...address,
@@ -246,38 +266,43 @@ export class SpreadPlanner {
   }
 
   add(address: SpreadAddress): void {
+    this.#addSearch(address);
+    for (const host of address.hosts) if (!isThisHost(host)) this.#macs.add(host.mac);
+    if (address.isDistributedHere) this.#addDistribution(address);
+  }
+
+  /** Plans where the VIP's packets without a conntrack entry go. */
+  #addSearch(address: SpreadAddress): void {
     const { ip, nic, hosts, searchedHosts } = address;
-    const family = familyOf(ip);
-    const keyOf = (hostSet: readonly BucketHost[]): string =>
-      `${family} ${nic.ifIndex} ${cacheKeyOf(hostSet)}`;
-    const hashBy = address.ports.every((port) => port.by === 'client') ? 'client' : 'connection';
     // Look for connections on other hosts only if one has active-active rules. Until then, packets go to the VIP's previous owner.
-    if (searchedHosts.some((host) => host.ip !== undefined && host.searchRole !== 'never')) {
-      const hasManyHosts = hosts.length > MAX_VISITED_HOSTS;
-      const orderIndex = this.searchOrders.indexOf(keyOf(searchedHosts), () => ({
-        family,
-        hasManyHosts,
-        ...searchHopsOf(searchedHosts),
-      }));
-      this.#searchedVips.push({
-        ip,
-        ifIndex: nic.ifIndex,
-        hashBy,
-        orderIndex,
-        loneHost: lastSoleHostOf(address),
-      });
-    }
-    for (const { ip: other, mac } of hosts) if (other !== undefined) this.#macs.add(mac);
-    if (!address.isDistributedHere) return;
+    if (searchedHosts.every((host) => isThisHost(host) || host.searchRole === 'never')) return;
+    const orderIndex = this.searchOrders.indexOf(cacheKeyOf(address, searchedHosts), () => ({
+      family: familyOf(ip),
+      hasManyHosts: hosts.length > MAX_VISITED_HOSTS,
+      ...searchHopsOf(searchedHosts),
+    }));
+    this.#searchedVips.push({
+      ip,
+      ifIndex: nic.ifIndex,
+      hashBy: address.ports.every((port) => port.by === 'client') ? 'client' : 'connection',
+      orderIndex,
+      loneHost: lastSoleHostOf(address),
+    });
+  }
+
+  /** Plans which hosts get the VIP's new connections. */
+  #addDistribution(address: SpreadAddress): void {
+    const { ip, nic } = address;
+    const keyOf = (targets: readonly BucketHost[]) => cacheKeyOf(address, targets);
     for (const { mac } of address.nodes) if (mac !== undefined) this.#macs.add(mac);
     this.#nics.set(nic.ifIndex, nic.name);
     const groups = portGroupsOf(address);
-    if (groups.every(({ targets }) => targets.every((host) => host.ip === undefined))) return;
+    if (groups.every(({ targets }) => targets.every(isThisHost))) return;
     const isByPort = groups.length > 1 && new Set(groups.map(({ targets }) => keyOf(targets))).size > 1;
     for (const { targets, ports } of groups) {
       if (targets.length === 0) continue;
       const mappingIndex = this.bucketMappings.indexOf(keyOf(targets), () => ({
-        family,
+        family: familyOf(ip),
         ifIndex: nic.ifIndex,
         buckets: hostByBucketOf(targets),
       }));
@@ -311,6 +336,10 @@ export class SpreadPlanner {
   }
 }
 
+function isThisHost({ ip }: BucketHost): boolean {
+  return ip === undefined;
+}
+
 type PortGroup = { readonly targets: readonly BucketHost[]; readonly ports: readonly SpreadPort[] };
 
 /** Groups a VIP's ports by the hosts that get their new connections. */
@@ -331,7 +360,7 @@ function portGroupsOf(address: SpreadAddress): readonly PortGroup[] {
  */
 function forwardTargetsOf(address: SpreadAddress): ReadonlySet<MemberName> {
   const { spreadHosts, eligible, blockers, hosts, isLimitedToOneHost } = address;
-  const self = hosts.find(({ ip }) => ip === undefined)?.name;
+  const self = hosts.find(isThisHost)?.name;
   if (spreadHosts.size > 0 || isLimitedToOneHost === true || self === undefined) return spreadHosts;
   return spreadHostsOf(eligible, blockers, self, false);
 }
@@ -342,9 +371,8 @@ function forwardTargetsOf(address: SpreadAddress): ReadonlySet<MemberName> {
  */
 function lastSoleHostOf({ hosts, lastSoleHost, owner }: SpreadAddress): Ip | undefined {
   const host = hosts.length > 2 ? hosts.find(({ name }) => name === lastSoleHost) : undefined;
-  return host?.searchRole === 'passes-on' || (host?.searchRole === 'never' && lastSoleHost === owner)
-    ? host.ip
-    : undefined;
+  const forwardsAsOwner = host?.searchRole === 'never' && lastSoleHost === owner;
+  return host?.searchRole === 'passes-on' || forwardsAsOwner ? host.ip : undefined;
 }
 
 function testPortsOf({ ip, nic, hosts, servicePorts }: OwnTestVip): readonly TestPort[] {
@@ -388,8 +416,8 @@ type NamedHost = BucketHost & Partial<SearchedHost>;
 /** Caches the string that identifies each host in a cache key, because thousands of VIPs have the same hosts. */
 const hostKeyCache = new WeakMap<NamedHost, string>();
 
-function cacheKeyOf(hosts: readonly NamedHost[]): string {
-  return hosts.map(hostKeyOf).sort().join();
+function cacheKeyOf({ ip, nic }: SpreadVip, hosts: readonly NamedHost[]): string {
+  return `${familyOf(ip)} ${nic.ifIndex} ${hosts.map(hostKeyOf).sort().join()}`;
 }
 
 function hostKeyOf(host: NamedHost): string {

@@ -21,13 +21,17 @@ import { isSpreadConfigured, portName, type SpreadPort } from './spread-ports.ts
 
 export type SpreadInputs = {
   readonly address: SpreadAddress;
+  /** The lbd hosts to list, whether or not they get connections. */
   readonly members: readonly MemberName[];
+  /** The VIP's current owner, if any. `address.owner` is the owner for which the rules are planned, which may differ. */
   readonly owner: string | undefined;
   /** Why a member may not serve the VIP, or undefined if it may. */
   readonly ineligibilityOf: (member: MemberName) => string | undefined;
   /** Why this host's kernel does not distribute connections, or undefined if it does. */
   readonly refusal: string | undefined;
+  /** The nodes without lbd, including those that `address.nodes` omits, so that the status can say why they are unused. */
   readonly nodes: readonly NodeWithoutLbd[];
+  /** The Nodes' labels, to name the node selector that excludes or prefers a node. */
   readonly labels?: LabelsByName | undefined;
   /** How many recent connections each host received. Known only on the VIP's owner. */
   readonly measured?: MeasuredConnections | undefined;
@@ -45,49 +49,53 @@ const BLOCKER_TEXTS: Readonly<Record<SpreadBlocker, string>> = {
 };
 
 export function spreadStatus(inputs: SpreadInputs): SpreadStatus {
-  const { address, members, owner, ineligibilityOf } = inputs;
-  const obstacle = address.services ? inputs.refusal : refusalOf(inputs);
+  const { address, members, owner, measured } = inputs;
+  // If Services have their own hosts, each reports its own obstacle. Only the kernel's refusal applies to all of them.
+  const obstacle = address.services ? inputs.refusal : obstacleOf(inputs);
   const buckets = obstacle === undefined ? bucketsOfVip(address) : undefined;
+  const isDistributed = buckets !== undefined;
   const planned = plannedShares(buckets ?? []);
   const services = obstacle === undefined && address.services?.map((each) => serviceStatus(address, each));
   const unused = unusedNodes(inputs);
+  const names = new Set([...members, ...address.nodes.map(({ name }) => name), ...unused.keys()]);
+  const hosts = Array.from(names, (name) => {
+    const servesAlone = !isDistributed && name === owner && address.blockers.get(name) !== 'no-node';
+    const share = servesAlone ? 1 : (planned.get(name) ?? 0);
+    if (share > 0) return { name, share };
+    return { name, share, reason: hostReason(name, inputs, unused) ?? vipReason(address, isDistributed) };
+  });
   return {
-    ...(obstacle === undefined ? {} : { obstacle }),
-    ...(inputs.measured && buckets && !services && { measured: measuredStatus(inputs.measured, planned) }),
+    ...(obstacle !== undefined && { obstacle }),
+    ...(measured && isDistributed && !services && { measured: measuredStatus(measured, planned) }),
     ...(services && { services }),
-    hosts: [...new Set([...members, ...address.nodes.map(({ name }) => name), ...unused.keys()])].map(
-      (name) => {
-        const isAlone = buckets === undefined && name === owner && address.blockers.get(name) !== 'no-node';
-        const share = isAlone ? 1 : (planned.get(name) ?? 0);
-        if (share > 0) return { name, share };
-        const node = address.nodes.find((each) => each.name === name);
-        if (address.outranked?.has(name)) {
-          // For a node without lbd, add which node selector it matches. For gossip members, the election's report already says that.
-          const preference = node && preferenceText({ node: name }, address.placement, inputs);
-          return { name, share, reason: preference ? `${OUTRANKED_TEXT}; ${preference}` : OUTRANKED_TEXT };
-        }
-        const refusal = address.blockers.get(name);
-        const nodeReason =
-          node?.isUp === false
-            ? UNREACHABLE_TEXT
-            : node?.isLastResort === true
-              ? LAST_RESORT_TEXT
-              : unused.get(name);
-        const reason = nodeReason ?? (refusal === undefined ? ineligibilityOf(name) : BLOCKER_TEXTS[refusal]);
-        return {
-          name,
-          share,
-          reason:
-            reason ??
-            (buckets === undefined
-              ? SINGLE_OWNER_REASON
-              : address.isLimitedToOneHost
-                ? TOO_MANY_SETS_TEXT
-                : PENDING_TEXT),
-        };
-      },
-    ),
+    hosts,
   };
+}
+
+/** Why a host gets no connections, if the cause lies with that host. The first reason that applies wins. */
+function hostReason(
+  name: MemberName,
+  inputs: SpreadInputs,
+  unused: ReadonlyMap<MemberName, string>,
+): string | undefined {
+  const { address, ineligibilityOf } = inputs;
+  const node = address.nodes.find((each) => each.name === name);
+  if (address.outranked?.has(name)) {
+    // For a node without lbd, add which node selector it matches. For gossip members, the election's report already says that.
+    const preference = node && preferenceText({ node: name }, address.placement, inputs);
+    return preference ? `${OUTRANKED_TEXT}; ${preference}` : OUTRANKED_TEXT;
+  }
+  if (node?.isUp === false) return UNREACHABLE_TEXT;
+  if (node?.isLastResort) return LAST_RESORT_TEXT;
+  if (unused.has(name)) return unused.get(name);
+  const blocker = address.blockers.get(name);
+  return blocker === undefined ? ineligibilityOf(name) : BLOCKER_TEXTS[blocker];
+}
+
+/** Why a host gets no connections although it could serve them. */
+function vipReason({ isLimitedToOneHost }: SpreadAddress, isDistributed: boolean): string {
+  if (!isDistributed) return SINGLE_OWNER_REASON;
+  return isLimitedToOneHost ? TOO_MANY_SETS_TEXT : PENDING_TEXT;
 }
 
 function serviceStatus(address: SpreadAddress, service: SpreadService) {
@@ -156,30 +164,27 @@ function unusedNodes(inputs: SpreadInputs): ReadonlyMap<MemberName, string> {
   if (address.blockers.get(owner as MemberName) !== 'no-node') return new Map();
   const listedNames = new Set<string>([...members, ...address.nodes.map(({ name }) => name)]);
   const others = nodes.filter(({ name }) => !listedNames.has(name));
-  return new Map(
-    others.map(({ name, isExcluded }) => {
-      const hasEndpoint = address.placement.nodes?.has(name) !== false;
-      const selector = excludingSelector(address.placement.choice, inputs.labels?.get(name));
-      const reason = selector
-        ? `it does not match ${selector.name}`
-        : hasEndpoint
-          ? OFF_LINK_TEXT
-          : NO_ENDPOINT_TEXT;
-      return [name as MemberName, isExcluded ? EXCLUDED_TEXT : reason];
-    }),
-  );
+  return new Map(others.map((node) => [node.name as MemberName, unusedNodeReason(node, inputs)]));
+}
+
+function unusedNodeReason({ name, isExcluded }: NodeWithoutLbd, { address, labels }: SpreadInputs): string {
+  if (isExcluded) return EXCLUDED_TEXT;
+  const selector = excludingSelector(address.placement.choice, labels?.get(name));
+  if (selector) return `it does not match ${selector.name}`;
+  const lacksEndpoint = address.placement.nodes?.has(name) === false;
+  return lacksEndpoint ? NO_ENDPOINT_TEXT : OFF_LINK_TEXT;
 }
 
 /** Why the VIP's traffic is not being distributed, naming any hosts that prevent it. Undefined if it is distributed. */
-function refusalOf({ address, owner, refusal }: SpreadInputs): string | undefined {
+function obstacleOf({ address, owner, refusal }: SpreadInputs): string | undefined {
   const ownerBlocker = address.blockers.get(owner as MemberName);
   if (isEbpfProxy(ownerBlocker)) return refusedSpread(ownerBlocker).obstacle;
   if (ownerBlocker === 'no-node') return address.spreadHosts.size === 0 ? NO_NODES_TEXT : refusal;
   if (address.lacksEndpoints) return NO_ENDPOINTS_KNOWN_TEXT;
-  const others = [...address.blockers].flatMap(([name, why]) => (why === 'other-settings' ? [name] : []));
-  if (others.length === 0)
-    return address.isLimitedToOneHost ? `the owner serves all connections: ${TOO_MANY_SETS_TEXT}` : refusal;
-  return `the owner serves all connections until ${others.sort().join(', ')} has read the Services, and has the same settings for spread and excluded Nodes and the same version of lbd`;
+  const mismatched = [...address.blockers].flatMap(([name, why]) => (why === 'other-settings' ? [name] : []));
+  if (mismatched.length > 0)
+    return `the owner serves all connections until ${mismatched.sort().join(', ')} has read the Services, and has the same settings for spread and excluded Nodes and the same version of lbd`;
+  return address.isLimitedToOneHost ? `the owner serves all connections: ${TOO_MANY_SETS_TEXT}` : refusal;
 }
 
 /** Adds to each VIP's status the number of hosts other than the owner that serve it. */

@@ -2,6 +2,18 @@
  * The tables `ip lbd-spread` and `ip6 lbd-spread`, which find the host that has a connection after a VIP's set of hosts has changed.
  * A packet without a conntrack entry is forwarded from host to host, in the order of its hash bucket, and the last host resets the
  * connection.
+ *
+ * The TTL says how far the search has come. `dup` decrements it, so a packet arrives with one less than a rule has set. The first row
+ * applies whose map has a host. The numbers come from `passing-rules.ts`.
+ *
+ *   TTL          the packet comes from              it goes to                                         and arrives with
+ *   17 or more   a client                           `lone-hosts`, which last served the VIP alone      16
+ *   16 or more   a client, or the row above         `first-N`, the first host in its bucket's order    14
+ *   8 to 15      a host that has no entry either    `next-N`, the host after this one in that order    one less
+ *   up to 15     a search that has found nothing    no other host: the connection is reset
+ *
+ * The comments show each IPv4 rule in nft's syntax, without `counter` and `device iif`. BUCKET stands for the client's hash
+ * (`bucket-chains.ts`), and N for the order's index. `search-table.nft` has nft's own listing.
  */
 
 import type { IfIndex } from '../../../../iface/types.ts';
@@ -95,9 +107,13 @@ function searchTable(family: Family, rules: SearchRules): Table | undefined {
       prerouting: [
         // Just before the table `lbd`, which forwards the connections of VIPs that are not active-active to their previous owner.
         { hook: 'prerouting', priority: MANGLE - 1 },
+        // An ICMP error has its own chains, because the client's address is in the packet that it quotes.
+        //   ... iif . ip daddr vmap @connections, or vmap @errors
         ...foreignPackets(family).map(({ comment, isError, match }) =>
           rule(comment, match, (isError ? errors : connections).goto()),
         ),
+        // A host with a bridge sends its reset to this host instead of the client.
+        //   ct state invalid tcp flags rst iif . ip saddr @addresses dup to ip daddr drop
         rule('a reset from a host with a bridge', relayReset(family, addresses)),
       ],
     },
@@ -129,6 +145,8 @@ function orderChains(order: SearchOrder, index: number): Table {
       bucketChains(family, index, seed).map(({ chain, isError, bucket }) => [
         chain,
         [
+          // That host may have connections of any bucket. With TTL 16, it begins the search, but does not take this shortcut again.
+          //   ip ttl > 16 ip ttl set 17 dup to iif . ip daddr map @lone-hosts drop
           rule(
             'first to the host that served the address alone',
             ip.ttl.above(FIRST_HOP_TTL),
@@ -136,6 +154,8 @@ function orderChains(order: SearchOrder, index: number): Table {
             ip.setTtl(FIRST_HOP_TTL + 1),
             forwardTo(loneHosts.found),
           ),
+          // The lower TTL marks the packet as forwarded, so that the next host continues the search instead of beginning it.
+          //   ip ttl > 15 ip ttl set 15 dup to BUCKET map @first-N drop
           rule(
             'from a client, or from the owner',
             ip.ttl.above(MAX_FORWARDED_TTL),
@@ -143,6 +163,8 @@ function orderChains(order: SearchOrder, index: number): Table {
             ip.setTtl(MAX_FORWARDED_TTL),
             forwardTo(first.found),
           ),
+          // The lower bound ends a loop, and leaves enough hops for the connection's host to reach a pod.
+          //   ip ttl 8-15 dup to BUCKET map @next-N drop
           rule(
             'from a host that does not know the connection either',
             ip.ttl.atLeast(MIN_FORWARDED_TTL),
@@ -150,7 +172,11 @@ function orderChains(order: SearchOrder, index: number): Table {
             next.has(bucket),
             forwardTo(next.found),
           ),
+          // The connection may be on a host that has only just become unreachable. Drop the packet, so that the client retransmits it.
+          //   iif . ip daddr @delayed drop
           rule('its host may return', delayedSet(family).has(), counter, drop),
+          // A reset lets the client reconnect at once. The chains for ICMP errors have no such rule.
+          //   ip ttl <= 15 meta l4proto tcp reject with tcp reset
           !isError && rule('no host knows it', isForwarded, isTcp, counter, rejectWithTcpReset),
         ],
       ]),
