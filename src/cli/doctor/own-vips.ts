@@ -10,7 +10,7 @@ import { fetchExplanation } from '../control-client.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 import { failingHosts, hostRows } from './host-comparison.ts';
-import { tryConnect } from './reach.ts';
+import { connectOnce } from './reach.ts';
 import {
   failingHop,
   hostFinding,
@@ -38,7 +38,7 @@ type VipTest = {
 export async function testOwnVips(
   socket: string,
   status: StatusDocument,
-  connect = tryConnect,
+  connect = connectOnce,
 ): Promise<readonly VipTest[]> {
   const candidates = await Promise.all(candidatesOf(status).map((ip) => describeVip(socket, ip)));
   const tried = candidates.flat().slice(0, MAX_VIPS_TRIED);

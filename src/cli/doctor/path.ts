@@ -87,7 +87,7 @@ async function traceStatic(
   if (staticVip.check === undefined)
     return [...firstSections, { title, cause: 'without a health check, no port is known' }];
   const { port } = staticVip.check;
-  const problem = await connectOnce(ip, port);
+  const problem = (await connectOnce(ip, port))?.text;
   const text = `${ip} port ${port}: ${problem}: check that the server listens on the VIP, and check firewalls`;
   const findings = problem === undefined ? [] : [finding('error', text, `ss -ltn sport = :${port}`)];
   return [...firstSections, { title, summary: `TCP port ${port} of ${ip} accepts connections`, findings }];

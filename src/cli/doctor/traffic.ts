@@ -14,11 +14,12 @@ import type {
 } from '../../daemon/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { FAMILY_NAMES, familyOf } from '../../lib/ip.ts';
+import type { ConnectFailure } from '../../sys/sockets/port-probe.ts';
 import { fetchProbes } from '../control-client.ts';
 import { plural } from '../render/text.ts';
 import { type Finding, finding, mostUrgentFirst } from './findings.ts';
 import { failingHosts, hostRows, probedHosts } from './host-comparison.ts';
-import { type ConnectFailure, tryConnect } from './reach.ts';
+import { connectOnce } from './reach.ts';
 
 const MAX_PORTS_TESTED = 8;
 /** A healthy network loses a packet now and then. */
@@ -57,7 +58,7 @@ export async function probeThroughHosts(socket: string, { ip, services }: Tested
 export function testPorts(
   tested: TestedVip,
   probed: ProbeDocument | string,
-  connect = tryConnect,
+  connect = connectOnce,
 ): Promise<readonly PortTest[]> {
   const { ip: vip, services } = tested;
   const isOwn = ({ host }: HostProbeResult) => typeof probed === 'object' && host === probed.host;

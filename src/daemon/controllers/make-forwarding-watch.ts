@@ -7,7 +7,7 @@ import { parseIp } from '../../lib/ip.ts';
 import { valuesOf } from '../../lib/reuse/listed-map.ts';
 import { KubeProxyRules } from '../../nft/io/kube-proxy-rules.ts';
 import { bootId } from '../../sys/boot-id.ts';
-import { tryConnect } from '../../sys/sockets/try-connect.ts';
+import { probeTcpPath } from '../../sys/sockets/path-probe.ts';
 import { isIpForwardingOn } from '../../sys/sysctl.ts';
 import { runInSlices } from '../../sys/time-slices.ts';
 import { ForwardingWatch } from '../state/forwarding-test/forwarding-watch.ts';
@@ -71,7 +71,7 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
           targetCache,
         ),
       ),
-    connect: tryConnect,
+    connect: probeTcpPath,
     forwardingSysctls: (family, podRoute) =>
       forwardingSysctls(family, {
         host: network.host(),

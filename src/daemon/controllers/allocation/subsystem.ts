@@ -3,7 +3,7 @@ import { BOTH_FAMILIES, type Ip } from '../../../lib/ip.ts';
 import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import { NO_STORE, TableSocket } from '../../../nft/io/table-socket.ts';
 import { pollWhilePending } from '../../../sys/poll-every.ts';
-import { isLocalPortOpen, tryConnect } from '../../../sys/sockets/port-probe.ts';
+import { isLocalPortOpen, probeTcpPort } from '../../../sys/sockets/port-probe.ts';
 import { socketsOf } from '../../../sys/sockets/socket-queries.ts';
 import { hostPoolOf } from '../../plan/host-pool.ts';
 import { otherHostNames } from '../../state/cluster-hosts.ts';
@@ -87,7 +87,7 @@ function buildApiBypass(
     isUnreachable: () => client.hasRequestFailed,
     listensOn: (port) =>
       BOTH_FAMILIES.some((family) => socketsOf({ protocol: 'tcp', family, port }).length > 0),
-    accepts: async (host, port) => (await tryConnect(host, port)) === 'accepted',
+    accepts: async (host, port) => (await probeTcpPort(host, port)) === 'accepted',
     // The nftables table that bypasses conntrack must not outlive this process, so its socket is not stored with systemd.
     socket: new TableSocket(NO_STORE),
     logger,

@@ -1,4 +1,4 @@
-import { tryConnect } from '../../../sys/sockets/port-probe.ts';
+import { probeTcpPort } from '../../../sys/sockets/port-probe.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { runTestConnection } from '../common/io/test-connection.ts';
 import { isOnVipNetwork } from '../common/vip-network-vips.ts';
@@ -20,7 +20,7 @@ export function spreadFeature(core: FeatureHost, probes: PeerProbes): Feature {
   const nodes = new PlainNodes({
     ...core,
     listNodes: () => nodesOutsideGossip(election(), { addresses: core.nodeAddresses(), nodes: core.nodes() }),
-    connect: tryConnect,
+    connect: probeTcpPort,
     onChange: () => spreading.schedule(),
   });
   const spreading: Spreading = new Spreading({

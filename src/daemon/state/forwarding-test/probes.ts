@@ -1,7 +1,7 @@
 import type { IfIndex } from '../../../iface/types.ts';
 import { fairOrder } from '../../../lib/fair-share.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import type { ConnectResult } from '../../../sys/sockets/try-connect.ts';
+import type { ConnectResult } from '../../../sys/sockets/path-probe.ts';
 import { isSystemPod, type ProbeTarget, subjectOf } from './probe-targets.ts';
 
 /** The most test connections in one round. Applications see few: the first success ends the test. */

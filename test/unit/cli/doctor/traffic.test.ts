@@ -2,10 +2,11 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
-import { type ConnectFailure, tryConnect } from '../../../../src/cli/doctor/reach.ts';
+import { connectOnce } from '../../../../src/cli/doctor/reach.ts';
 import { diagnoseTraffic, testPorts } from '../../../../src/cli/doctor/traffic.ts';
 import { trafficOf } from '../../../../src/daemon/status/service-traffic.ts';
 import type { EndpointSlice, NodeName, ServiceKey } from '../../../../src/kube/types.ts';
+import type { ConnectFailure } from '../../../../src/sys/sockets/port-probe.ts';
 import { ip } from '../support/status-document.ts';
 
 const [VIP, OWN, REMOTE] = [ip('192.0.2.10'), ip('10.244.1.2'), ip('10.244.2.2')];
@@ -70,12 +71,12 @@ test('doctor does not judge the pods of a port that works, and says what it has 
   assert.match(await diagnosis({}, { proxy: 'cilium' }), /not the network or how Cilium forwards/);
 });
 
-test('tryConnect() recognises a closed port', async () => {
+test('connectOnce() recognises a closed port', async () => {
   const server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
   const { port } = server.address() as AddressInfo;
   await once(server.close(), 'close');
-  assert.equal((await tryConnect(ip('127.0.0.1'), port))?.isRefused, true);
+  assert.equal((await connectOnce(ip('127.0.0.1'), port))?.isRefused, true);
 });
 
 test('trafficOf() says whether a Service may treat clients and nodes differently', () => {

@@ -17,7 +17,7 @@ import { type Ip, prefixOf } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../../src/lib/time.ts';
-import type { ConnectResult } from '../../../../../src/sys/sockets/try-connect.ts';
+import type { ConnectResult } from '../../../../../src/sys/sockets/path-probe.ts';
 import { macOf, metaOf, nameOf } from '../../../election/ownership-cluster.ts';
 
 export const VIP = '192.0.2.200' as Ip;

@@ -38,8 +38,8 @@ const RESULTS = new Map<number, ConnectResult>([
   [constants.errno.ECONNREFUSED, 'refused'],
 ]);
 
-/** Tests a TCP port by connecting and closing at once. */
-export async function tryConnect(ip: Ip, port: number, ttl?: number): Promise<ConnectResult> {
+/** Connects and closes at once. Unlike `tryConnect()`, it can set the TTL, and it tells a fault of this host from one of the path. */
+export async function probeTcpPath(ip: Ip, port: number, ttl?: number): Promise<ConnectResult> {
   try {
     const result = await connect(ip, port, ttl);
     return (result === 'failed' || result === 'refused') && ttl === undefined && isSynDropped(ip, port)
