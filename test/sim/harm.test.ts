@@ -138,7 +138,7 @@ function assertNoHarm(on: Losses & { readonly podOfTarget: string }, off: Losses
     on.unansweredMs <= off.unansweredMs + JITTER_MS,
     `${on.unansweredMs} ms instead of ${off.unansweredMs}`,
   );
-  // The trade-off in docs/high-availability.md: UDP flows leave a silent node without waiting for Kubernetes.
+  // The trade-off in docs/reference/failover.md: UDP flows leave a silent node without waiting for Kubernetes.
   assert.deepEqual([...on.movedUdp.difference(off.movedUdp).difference(new Set([on.podOfTarget]))], []);
 }
 

@@ -15,13 +15,13 @@ const ACROSS_THE_CUT: Partial<Record<Role, string>> = { owner: 'h2', neither: 'h
 export const TRADE_OFFS: readonly TradeOff[] = [
   {
     name: 'UDP flows leave a silent node',
-    manual: 'docs/high-availability.md#trade-offs',
+    manual: 'docs/reference/failover.md#trade-offs',
     covers: ({ harm, traffic, pod }, tested) =>
       isSilent(tested) && traffic === 'udp' && harm === 'reset' && pod === 'h1',
   },
   {
     name: "UDP flows to a failing node's own pod move with the VIP",
-    manual: 'docs/high-availability.md#trade-offs',
+    manual: 'docs/reference/failover.md#trade-offs',
     covers: ({ harm, role, traffic, pod }, { fault }) =>
       fault === 'pod-routes-lost' &&
       role === 'owner' &&
@@ -32,7 +32,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   {
     // The new owner reaches that pod from its own pod CIDR, to which the failing node has no route.
     name: "with Cilium, UDP flows to a failing node's own pod hang after the move",
-    manual: 'docs/high-availability.md#trade-offs',
+    manual: 'docs/reference/failover.md#trade-offs',
     covers: ({ harm, role, traffic, pod }, { topology, fault }) =>
       topology === 'cilium' &&
       fault === 'pod-routes-lost' &&
@@ -44,7 +44,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   {
     // The ring keeps only TCP connections.
     name: 'the router rehashes UDP flows when a failing node withdraws',
-    manual: 'docs/high-availability.md#trade-offs',
+    manual: 'docs/reference/failover.md#trade-offs',
     covers: ({ harm, service, traffic }, { topology, fault }) =>
       topology === 'ring' &&
       fault === 'pod-routes-lost' &&
@@ -55,7 +55,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   {
     // Without forwarding, the pod resets these connections if they send anything between the hand-over and the shutdown.
     name: 'Cilium sends a forwarded connection to a dead pod',
-    manual: 'docs/high-availability.md#trade-offs',
+    manual: 'docs/reference/failover.md#trade-offs',
     covers: ({ harm, role, traffic, pod }, { topology, fault }) =>
       topology === 'cilium' &&
       fault === 'reboot' &&
@@ -66,7 +66,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   },
   {
     name: 'the preferred node has all connections',
-    manual: 'docs/high-availability.md#trade-offs',
+    manual: 'docs/reference/failover.md#trade-offs',
     covers: ({ harm, role, service }, tested) =>
       tested.topology === 'routed' &&
       (isSilent(tested) ||
@@ -77,7 +77,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   },
   {
     name: 'the preferred node cannot reach a pod',
-    manual: 'docs/high-availability.md#trade-offs',
+    manual: 'docs/reference/failover.md#trade-offs',
     covers: ({ role, service, pod }, { topology, fault }) =>
       topology === 'routed' &&
       fault === 'cut' &&
@@ -88,7 +88,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   {
     // Without the preference, some flows enter through h1, which never learns that its own pod is not ready.
     name: 'all traffic leaves the pods of a NotReady node',
-    manual: 'docs/high-availability.md#trade-offs',
+    manual: 'docs/reference/failover.md#trade-offs',
     covers: ({ harm, role, service, traffic, pod }, { topology, fault }) =>
       topology === 'routed' &&
       fault === 'api-lost' &&

@@ -20,7 +20,6 @@ const EXEMPT_PAGES = [
 
 for (const [step, link] of [
   [/\/etc\/lbd\.toml|lbctl reload|restart lbd\b/, 'helm.md#configure'],
-  [/lbctl reload|restart lbd\b/, 'helm.md#apply-a-change'],
   [/(?:password|token)_file/, 'helm-secrets.md#use-secrets'],
   [/lbctl keys/, 'helm-secrets.md#manage-the-gossip-key'],
   [/packages\.md#upgrade/, 'helm.md#upgrade-and-roll-back'],
@@ -33,6 +32,13 @@ for (const [step, link] of [
       [],
     );
   });
+
+test('helm.md#configure also says how to apply a change, so other pages need only that link', () => {
+  const sections = textOf('docs/helm.md').split(/^## /m);
+  const section = sections.find((each) => each.startsWith('Configure\n')) ?? '';
+  assert.match(section, /^### Apply a change$/m);
+  assert.ok(blocksOf(section).some(({ text }) => text.startsWith('helm upgrade ')));
+});
 
 test('troubleshooting begins with commands of docs/kubectl.md', () => {
   const [first] = blocksOf(textOf('docs/troubleshooting.md'));

@@ -17,7 +17,7 @@ export const ROUTER_PROBLEMS = {
     subjects: ['peer'],
     meaning: 'The BGP session is down, so this peer does not route traffic to this host.',
     action:
-      'If the peer sent an error, the reason starts with it. Check that the ASN, address and password match on both sides. Some routers, such as Junos, reject a hold time below 20 s: increase `hold_time`. If the reason names another program, see [CNIs that speak BGP](../cni.md#cnis-that-speak-bgp).',
+      'If the peer sent an error, the reason starts with it. Check that the ASN, address and password match on both sides. Some routers, such as Junos, reject a hold time below 20 s: increase `hold_time`. If the reason names another program, see [Run beside another BGP speaker](../bgp.md#run-beside-another-bgp-speaker).',
   },
   'bgp-session-held': {
     severity: 'warning',
