@@ -108,7 +108,7 @@ test("lbd is installed as the quick start says, and no reinstall changes a Servi
     await admin.run('helm uninstall lbd -n balancer --no-hooks');
     admin.namespace = 'kube-system';
     await assert.rejects(helmInstall(), /ownership/);
-    await admin.run(manualCommands('helm-uninstall.md', 'After a failed install').flat().join('\n'));
+    await admin.run(manualCommands('helm.md', 'After a failed install').flat().join('\n'));
     assert.equal(await admin.kubectl(`get job,serviceaccount,clusterrolebinding -A ${JOB}`), '');
     await helmInstall();
     await assertServed();

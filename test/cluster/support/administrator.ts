@@ -20,7 +20,6 @@ const BUILD = join(import.meta.dirname, '../../../build');
 const ENVIRONMENT = { HOME, KUBECONFIG: `${HOME}/.kube/config`, PATH: `${INSTALLED}:${BUILD}:/usr/bin` };
 const INSTALLERS = 'app.kubernetes.io/name=lbd,app.kubernetes.io/component=installer';
 
-const PAGES = ['helm.md', 'helm-secrets.md', 'helm-uninstall.md'];
 const MANUAL = textOf('docs/helm.md');
 /** The manual's values.yaml: the image in the registry, and one pool. */
 export const MANUAL_VALUES = load(
@@ -69,7 +68,7 @@ export class Administrator {
     return (await this.run(`kubectl -n ${this.namespace} ${args}`, options)).stdout;
   }
 
-  /** Types the commands under a heading of the Helm pages that begin with `start`. Resolves with all that they print. */
+  /** Types the commands under a heading of docs/helm.md that begin with `start`. Resolves with all that they print. */
   async follow(heading: string, release: Release, start = ''): Promise<string> {
     return this.type(commandsFor(release, heading, start));
   }
@@ -150,12 +149,10 @@ export async function importImage(node: Node, release: Release): Promise<void> {
 
 /** The manual's commands, with the files of this release. */
 function commandsFor({ image, chart, tag }: Release, heading: string, start: string): readonly string[] {
-  const page = PAGES.find((name) => textOf(`docs/${name}`).includes(`# ${heading}\n`));
-  assert.ok(page, `no page about Helm has the heading "${heading}"`);
-  const commands = manualCommands(page, heading)
+  const commands = manualCommands('helm.md', heading)
     .flat()
     .filter((command) => command.startsWith(start));
-  assert.ok(commands.length > 0, `docs/${page} has no "${start}" under "${heading}"`);
+  assert.ok(commands.length > 0, `docs/helm.md has no "${start}" under "${heading}"`);
   return commands.map((command) =>
     command
       .replace(/lbd-[\d.]+-image\.tar/, image)

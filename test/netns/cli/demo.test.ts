@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { type TestContext, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { buildEnter } from '../../support/lab/lab-process.ts';
@@ -9,14 +9,14 @@ import { needsRealRoot } from '../../support/real-root.ts';
 import { BIRD } from '../../support/routing.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
+import { sectionOf } from '../../unit/docs/pages.ts';
 
 /**
- * The first command that the README gives a new reader, and what docs/demo.md lets them type afterwards. `make test` has already
+ * The first command that the README gives a new reader, and what its "Demo" lets them type afterwards. `make test` has already
  * built the binary that it runs.
  */
 
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url));
-const PAGE = fileURLToPath(new URL('../../../docs/demo.md', import.meta.url));
 /** For the whole demo, each of whose steps has the usual timeout. */
 const LIMIT_MS = 300_000;
 /**
@@ -114,9 +114,9 @@ function runDemo(t: TestContext, user: readonly string[]) {
   return { until, interrupt };
 }
 
-/** Types what the end of docs/demo.md has, in the lab that `stdout` describes. */
+/** Types the session of the README's "Demo", in the lab that `stdout` describes. */
 async function goOn(stdout: string, user: readonly string[]): Promise<void> {
-  const [, block = ''] = /^```console\n(.*?)^```/ms.exec(readFileSync(PAGE, 'utf8')) ?? [];
+  const [, block = ''] = /^```console\n(.*?)^```/ms.exec(sectionOf('README.md', 'Demo')) ?? [];
   const typed = [...block.matchAll(/^(\w+)# (.*)$/gm)].map(([, host = '', command = '']) => ({
     host,
     command,

@@ -1,7 +1,7 @@
-/** Installs lbd as docs/npm.md says, as an ordinary user with Node.js 20, and uses it in a lab. */
+/** Installs lbd with npm as docs/packages.md says, as an ordinary user with Node.js 20, and uses it in a lab. */
 
 import assert from 'node:assert/strict';
-import { existsSync, globSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs';
+import { existsSync, globSync, readlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import manifest from '../../../package.json' with { type: 'json' };
@@ -10,8 +10,9 @@ import { NEWER_NPMS, NpmUser } from '../../package/support/npm-user.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { untilAnswered } from '../../support/fresh-host.ts';
 import { waitFor } from '../../support/wait.ts';
+import { sectionOf } from '../../unit/docs/pages.ts';
 
-const PAGE = readFileSync(join(import.meta.dirname, '../../../docs/npm.md'), 'utf8');
+const PAGE = sectionOf('docs/packages.md', 'Install with npm');
 const [FROM_GIT = '', FROM_FILE = ''] = Array.from(
   PAGE.matchAll(/^```sh\n(.*?)^```$/gms),
   ([, block]) => block,

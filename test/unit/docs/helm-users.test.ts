@@ -3,25 +3,22 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { helmSteps } from '../../support/quick-start.ts';
-import { blocksOf, textOf, USER_PAGES } from './pages.ts';
+import { blocksOf, sectionOf, textOf, USER_PAGES } from './pages.ts';
 
 /** These have separate sections for Helm, or are about one way to run lbd. */
 const EXEMPT_PAGES = [
   'README.md',
   'docs/quick-start.md',
   'docs/packages.md',
-  'docs/npm.md',
   'docs/helm.md',
-  'docs/helm-secrets.md',
   'docs/migrating.md',
   'docs/monitoring.md',
-  'docs/demo.md',
 ];
 
 for (const [step, link] of [
   [/\/etc\/lbd\.toml|lbctl reload|restart lbd\b/, 'helm.md#configure'],
-  [/(?:password|token)_file/, 'helm-secrets.md#use-secrets'],
-  [/lbctl keys/, 'helm-secrets.md#manage-the-gossip-key'],
+  [/(?:password|token)_file/, 'helm.md#use-secrets'],
+  [/lbctl keys/, 'helm.md#manage-the-gossip-key'],
   [/packages\.md#upgrade/, 'helm.md#upgrade-and-roll-back'],
 ] as const)
   test(`a page with ${step} sends Helm users to ${link}`, () => {
@@ -34,8 +31,7 @@ for (const [step, link] of [
   });
 
 test('helm.md#configure also says how to apply a change, so other pages need only that link', () => {
-  const sections = textOf('docs/helm.md').split(/^## /m);
-  const section = sections.find((each) => each.startsWith('Configure\n')) ?? '';
+  const section = sectionOf('docs/helm.md', 'Configure');
   assert.match(section, /^### Apply a change$/m);
   assert.ok(blocksOf(section).some(({ text }) => text.startsWith('helm upgrade ')));
 });

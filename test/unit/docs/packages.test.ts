@@ -21,7 +21,7 @@ test('the download URLs have the version of package.json', () => {
   );
   assert.deepEqual(
     [...new Set(named.map(({ path }) => path))],
-    ['docs/helm-uninstall.md', 'docs/helm.md', 'docs/packages.md', 'docs/reference/import.md', ignition],
+    ['docs/helm.md', 'docs/packages.md', 'docs/reference/import.md', ignition],
   );
   for (const { path, version } of named) assert.equal(version, MANUAL_VERSION, path);
 });

@@ -32,6 +32,13 @@ export function textOf(path: string): string {
   return PAGES.find((page) => page.path === path)?.text ?? assert.fail(`expected the page ${path}`);
 }
 
+/** The text under a second-level heading, with its subsections. */
+export function sectionOf(path: string, heading: string): string {
+  const sections = textOf(path).split(/^## /m);
+  const section = sections.find((each) => each.startsWith(`${heading}\n`));
+  return section ?? assert.fail(`expected the heading "${heading}" in ${path}`);
+}
+
 const FENCE = /^( *)```(\w*)\n([\s\S]*?)^\1```$/gm;
 
 /** The fenced blocks of a page, without the indentation of a list. */
