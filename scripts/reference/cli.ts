@@ -8,6 +8,7 @@ import {
   usageWords,
 } from '../debian/commands.ts';
 import { PROSE } from '../debian/manual-prose.ts';
+import { STABLE_FACTS } from './stable-facts.ts';
 
 /** docs/reference/cli.md, from the same definitions as `--help` and the man pages. */
 export function cliPage(): string {
@@ -16,6 +17,7 @@ export function cliPage(): string {
     '# Command line',
     '[lbctl](#lbctl) is the tool for operators, and [lbd](#lbd) is the daemon. This page is generated from their source, as are `--help`\nand the man pages.',
     ...programBlocks(lbctl),
+    ...factBlocks(),
     ...programBlocks(lbd),
   ];
   return `${blocks.join('\n\n')}\n`;
@@ -45,6 +47,16 @@ function programBlocks({ name, pages }: Program): readonly string[] {
       `### ${title.charAt(0)}${title.slice(1).toLowerCase()} of ${name}`,
       entries.map(([term, meaning]) => wrapped(`- \`${term}\`: ${markdown(meaning)}`, '  ')).join('\n'),
     ]),
+  ];
+}
+
+function factBlocks(): readonly string[] {
+  return [
+    '### Facts of members',
+    paragraph(
+      'In the output of "lbctl members --json", "facts" has what each member gossips about itself. These entries are diagnostic, and any release may change or remove them. The exception is the following entries of 0.6.0, which stay, although they may get further values:',
+    ),
+    paragraph(`${STABLE_FACTS.map((name) => `"${name}"`).join(', ')}.`),
   ];
 }
 
