@@ -1,7 +1,8 @@
 /**
  * Speeds up the migration from another load balancer, which answers for VIPs from a cluster member's NIC while it still runs. lbd
  * sends that NIC a unicast probe (a poll) twice a second, rotating through its VIPs. When a poll times out, lbd probes all of those
- * VIPs by broadcast, as urgently as in a failover. Clients see an outage of less than a second.
+ * VIPs by broadcast. Polls normally notice within a second that the NIC has stopped answering. The caller decides how long to probe:
+ * `AnswerWatch` waits another 3 s for a slow speaker, so clients of a VIP that moves in a migration see an outage of about 4 s.
  *
  * Polls of all NICs together are capped at `POLLS_PER_S`. With the other background frames (`wire/frame-rate-limit.ts`), that leaves
  * room for a new Service under the 15 ARP frames per second that switches allow.
