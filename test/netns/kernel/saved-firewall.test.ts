@@ -117,6 +117,24 @@ describe('a firewall that was saved with all of lbd’s tables', { skip: SKIP },
     assert.deepEqual(new Set(unlisted.map(({ text }) => text)), new Set(['0x8000007c']));
   });
 
+  test('has the rules of the listings that src keeps for readers', () => {
+    // The versions of nft print expressions differently, so the rules are compared by their comments.
+    const chainsOf = (text: string) =>
+      [...text.matchAll(/chain (\S+) \{.*\n([\s\S]*?)^\t?\}/gm)].map(([, name, rules = '']) =>
+        [name, ...(rules.match(/comment "[^"]*"/g) ?? [])].join('\n'),
+      );
+    const live = chainsOf(liveTables());
+    const listed = globSync('src/**/*.nft', { cwd: ROOT }).flatMap((file) =>
+      chainsOf(readFileSync(join(ROOT, file), 'utf8')),
+    );
+    assert.notEqual(listed.length, 0);
+    // The rules for containers follow in the same chains.
+    assert.deepEqual(
+      listed.filter((chain) => !live.some((other) => other.startsWith(chain))),
+      [],
+    );
+  });
+
   test('has an element in each set, so that no kind of element escapes these tests', () => {
     const sets = run('nft', 'list', 'ruleset').match(/^\t(?:set|map) .*?^\t\}/gms) ?? assert.fail();
     assert.deepEqual(
