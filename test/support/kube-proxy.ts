@@ -142,9 +142,12 @@ export class KubeProxies {
       endpoints: [{ addresses: [pod] }],
     };
     const barrier = { apiVersion: 'v1', kind: 'List', items: [service, slice] };
-    const target = family === 'IPv4' ? `${pod}:8080` : `[${pod}]:8080`;
-    const hasRule = async (host: LabHost) =>
-      (await host.run(['sh', '-c', LIST_RULES], { mayFail: true })).stdout.includes(target);
+    // In nftables mode, kube-proxy 1.36 has the pods in a map, where nft prints address and port as a concatenation.
+    const targets = [family === 'IPv4' ? `${pod}:8080` : `[${pod}]:8080`, `${pod} . 8080`];
+    const hasRule = async (host: LabHost) => {
+      const { stdout } = await host.run(['sh', '-c', LIST_RULES], { mayFail: true });
+      return targets.some((target) => stdout.includes(target));
+    };
     await this.#kubectl(['create', '-f', '-'], barrier);
     for (const host of this.#hosts)
       await waitFor(() => hasRule(host), {
