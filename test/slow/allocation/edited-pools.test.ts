@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PATIENT_HOLD, Witness } from '../../support/bgp/bgp-witness.ts';
 import { Cluster } from '../../support/cluster.ts';
+import { reloaded } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { PATIENT_TIMERS } from '../../support/timers.ts';
@@ -68,7 +69,7 @@ withhold = true
   // A reload and a restart interrupt nothing.
   const changes = await first.monitor(['ip', '-o', 'monitor', 'address']);
   const lbd = cluster.lbd(first);
-  await lbd.reload(toml(first, AFTER));
+  await reloaded(lbd, toml(first, AFTER));
   await lab.api.createService({ name: 'new', annotations: { 'lbd.io/pool': 'dmz' } });
   assert.deepEqual((await lab.api.waitForAddresses('new')).addresses, ['10.77.1.220']);
   assert.deepEqual(router.routes.lossesSince(AGGREGATE, 0), []);
