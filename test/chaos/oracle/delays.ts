@@ -27,8 +27,7 @@ export function awaitsFailback(
   wanted: readonly string[],
 ): boolean {
   const count = (verbs: readonly Verb[]) => wanted.reduce((sum, host) => sum + model.count(verbs, host), 0);
-  const failures =
-    count([...DISRUPTIONS, 'kill']) + (vip.pool === 'routed' ? model.count(['router-restart']) : 0);
+  const failures = count([...DISRUPTIONS, 'kill']) + (vip.pool === 'routed' ? bgpOutages(model) : 0);
   const maxMs = count(['silence']) > 0 ? FAILBACK.maxMs : delayMs(FAILBACK, failures);
   const isDelayed = (holder: string) =>
     seen.failbacks.some(
@@ -41,6 +40,11 @@ export function awaitsFailback(
     );
   const others = vip.holders.filter((host) => !wanted.includes(host));
   return others.length > 0 && others.every(isDelayed);
+}
+
+/** Hosts add or remove `[bgp]` one after the other, so a preferred host can lack a session while a standby has one. */
+function bgpOutages({ history }: Model): number {
+  return history.filter(({ verb, settings }) => verb === 'router-restart' || 'noBgp' in settings).length;
 }
 
 /** Whether a doubt or a penalty may rank the host lower than its Node and its drain do. */

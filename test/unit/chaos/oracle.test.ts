@@ -192,6 +192,14 @@ test('a NotReady host must add a routed VIP only if that has no node preference'
   assert.deepEqual(required('config prefer=routed'), ['h1']);
 });
 
+test('a change of [bgp] counts as a failure of the preferred host of a routed VIP', () => {
+  const seen = { ...ROUTED_ON_H1, failbacks: [{ ip: routedIp, host: 'h1', flaps: 3, remainingMs: 90_000 }] };
+  const plan = 'service s1 pool=routed prefer=fast;node h2 fast=true;kill h2';
+  const delayedBy = (steps: string) => viewOf(modelOf(`${plan};${steps}`), seen).vips[0]?.delayedBy;
+  assert.deepEqual(delayedBy('config noBgp=true;config noBgp='), ['h1']);
+  assert.deepEqual(delayedBy('config noKeep=true;config noKeep='), []);
+});
+
 const MOVE = 'service s1 pods=h3';
 
 // Before h2 breaks, the VIP is on h1 unless the case says otherwise. Afterwards it is on h2, and dead.
