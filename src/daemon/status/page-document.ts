@@ -241,6 +241,8 @@ export class PageContent {
     local: AddressStatus | undefined,
     owner: OwnerStatus | undefined,
   ): Pick<PageAddress, 'owner' | 'otherSharers' | 'sinceMs' | 'heir' | 'isVirtual'> {
+    // The last owner's claim stays while no host can take over, but that host no longer announces the VIP.
+    if (owner?.state === 'nobody') return {};
     if (owner !== undefined)
       return {
         ...(owner.owner !== undefined && { owner: owner.owner }),

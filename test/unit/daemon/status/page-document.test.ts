@@ -69,6 +69,17 @@ test('a VIP has its Services, its owner, the age of the claim, and its standby',
   });
 });
 
+test('a VIP that no host can serve has no owner, although the last claim stays', () => {
+  const reason = 'no host is eligible now';
+  const { addresses } = page({
+    services: [service('default/web', { state: 'allocated', reason })],
+    election: electionStatus({ owners: [owner('192.0.2.10', { state: 'nobody', heir: undefined, reason })] }),
+  });
+  assert.deepEqual(addresses.rows, [
+    { ip: '192.0.2.10', services: ['default/web'], state: 'allocated', reason },
+  ]);
+});
+
 test('an address says how many hosts serve it besides its owner', () => {
   const { addresses } = page({
     services: [service('default/web', { addresses: [ip('192.0.2.10')] })],
