@@ -31,7 +31,7 @@ import { build } from 'esbuild';
 import { replaceModules } from './bundle-replacements.mjs';
 import { git } from './git.ts';
 import { buildDirectory, crossTool, nodeFor, runNode } from './packages/cross.ts';
-import { separateSegments } from './packages/segments.ts';
+import { addPadding, removePadding } from './packages/segments.ts';
 import { treeVersion } from './version.ts';
 
 const ROOT = join(import.meta.dirname, '..');
@@ -51,6 +51,7 @@ const ADDON = join(BUILD, 'native', 'lbd_sys.node');
 const ADDON_HASH = join(BUILD, 'native', 'lbd_sys.sha256');
 const STATUS_PAGE = join('src', 'daemon', 'run', 'status-page', 'page.html');
 const MAIN = join('scripts', 'sea-main.cjs');
+const SEGMENTS = join('scripts', 'packages', 'segments.ts');
 const BUNDLE = join(BUILD, 'lbd.cjs');
 const SHORT_BUNDLE = join(BUILD, 'lbctl.cjs');
 const EXECUTABLE = join(BUILD, 'lbd');
@@ -219,6 +220,7 @@ function buildExecutable(stamp) {
   execFileSync(process.execPath, ['--build-sea', config], {
     stdio: ['ignore', 'ignore', 'inherit'],
   });
+  if (options.architecture === 'arm64') removePadding(output);
   // Rename the finished file: a running lbd keeps the old one, and nobody sees an incomplete one.
   renameSync(output, EXECUTABLE);
   rmSync(SECOND_NAME, { force: true });
@@ -254,13 +256,15 @@ function writeCodeCache(file, isWhole) {
  * injected segment.
  */
 function strippedNode() {
-  const path = join('.cache', `node-${inputsHash([nodeIdentity()]).slice(0, 16)}`);
+  // The padding is part of the cached file, and must match what removePadding() takes away.
+  const inputs = [nodeIdentity(), readFileSync(SEGMENTS)];
+  const path = join('.cache', `node-${inputsHash(inputs).slice(0, 16)}`);
   if (existsSync(path)) return path;
   mkdirSync(dirname(path), { recursive: true });
   execFileSync(crossTool(options.architecture, 'strip') ?? 'strip', ['-o', `${path}.new`, NODE], {
     stdio: 'inherit',
   });
-  if (options.architecture === 'arm64') separateSegments(`${path}.new`);
+  if (options.architecture === 'arm64') addPadding(`${path}.new`);
   renameSync(`${path}.new`, path);
   return path;
 }
