@@ -20,6 +20,18 @@ export const TRADE_OFFS: readonly TradeOff[] = [
       isSilent(tested) && traffic === 'udp' && harm === 'reset' && pod === 'h1',
   },
   {
+    // Without the avoidance, kube-proxy may choose the silent pod, and the route may return before that pod gets the packet.
+    name: 'a live pod resets a connection that the router moves off a silent node',
+    manual: 'docs/reference/failover.md#trade-offs',
+    covers: ({ harm, service, traffic, pod }, { topology, fault }) =>
+      topology === 'ring' &&
+      ['outage-2s', 'outage-10s'].includes(fault) &&
+      service === 'routed Cluster' &&
+      traffic === 'tcp' &&
+      harm === 'reset' &&
+      pod === 'h1',
+  },
+  {
     name: "UDP flows to a failing node's own pod move with the VIP",
     manual: 'docs/reference/failover.md#trade-offs',
     covers: ({ harm, role, traffic, pod }, { fault }) =>
