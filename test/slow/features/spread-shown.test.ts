@@ -238,7 +238,7 @@ describe('what operators see of an active-active VIP', { skip: SKIP }, () => {
     assert.match(await lbctl('doctor'), problem);
     assert.match(
       await lbctl('explain', ip),
-      new RegExp(`^  spread +inactive +.* until ${other.name} has the same`, 'm'),
+      new RegExp(`^  spread +inactive +.* until ${other.name} .*has the same settings`, 'm'),
     );
     await cluster.lbd(other).reload(cluster.toml(other));
     await shared(ip, 3);
