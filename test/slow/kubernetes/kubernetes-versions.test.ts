@@ -135,6 +135,11 @@ function defineTests(minor: Minor): void {
   test('a Service that is no longer a LoadBalancer loses its VIP, also where the API server leaves it in the status', async () => {
     const { api } = cluster.lab;
     const { ip } = await cluster.serve({ name: 'former' });
+    // Kubernetes 1.21 answers a patch of a Service with 409 if lbd writes the status at the same time.
+    await eventually('the last write of the status', async () => {
+      const { conditions = [] } = (await api.getService('former')).status ?? {};
+      assert.equal(conditions.find(({ type }) => type === 'lbd.io/Announced')?.status, 'True');
+    });
     await api.patchService('former', { spec: { type: 'ClusterIP' } });
     await eventually('an empty status, and no host with the VIP', async () => {
       assert.deepEqual((await api.getService('former')).status, { loadBalancer: {} });
