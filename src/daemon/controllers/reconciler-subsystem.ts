@@ -11,9 +11,10 @@ import type { Context } from './context.ts';
 import type { Features } from './feature.ts';
 import type { HostsSubsystem } from './hosts-subsystem.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
+import { PlannedOverlaps } from './planned-overlaps.ts';
 import { ReconcileScheduler } from './reconcile/scheduler.ts';
 import { Reconciler, type ReconcilerDeps } from './reconciler.ts';
-import { isInHandOver, ReportLog } from './report-log.ts';
+import { ReportLog } from './report-log.ts';
 import type { RoutedSubsystem } from './routed-subsystem.ts';
 
 export type ReconcilerSubsystem = ReturnType<typeof buildReconciler>;
@@ -86,11 +87,14 @@ export function buildReconciler(
     now,
   });
   const reportLog = new ReportLog(logger);
+  const overlaps = new PlannedOverlaps();
   const report = (vipReport: NamedReport): void => {
     const { report: what, services } = vipReport;
     const conflictingMember =
       what.kind === 'rival-heard' ? network.coordinator.memberWith(what.mac) : undefined;
-    const isPlanned = conflictingMember !== undefined && isInHandOver(vipReport, context.election(), now());
+    overlaps.observe(vipReport, now());
+    const isPlanned =
+      conflictingMember !== undefined && overlaps.isExpected(what.ip, context.election(), now());
     if (!isPlanned) reportLog.write(vipReport, conflictingMember);
     reconciler.conditions.schedule(services as readonly ServiceKey[]);
     // Emit no Event for a conflict with another lbd host. The election resolves it in milliseconds, and hand-overs overlap on purpose.

@@ -3,12 +3,10 @@
  * the journal, so lines beyond a rate limit are counted by kind and summarized.
  */
 
-import type { Election } from '../../election/election.ts';
 import type { Acquisition } from '../../election/types.ts';
 import type { NamedReport } from '../../iface/io/layer2-driver.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import type { Instant } from '../../lib/time.ts';
 import { TokenBucket } from '../../lib/token-bucket.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 
@@ -58,17 +56,6 @@ export class ReportLog {
     this.#logger.warn({ counts: Object.fromEntries(this.#suppressedCounts) }, 'address.more');
     this.#suppressedCounts = new Map();
   }
-}
-
-/** Whether the VIP is in a planned hand-over from or to this host. Both hosts then answer for it on purpose. */
-export function isInHandOver(
-  { report, entry }: NamedReport,
-  election: Election | undefined,
-  now: Instant,
-): boolean {
-  return (
-    election?.ownership.isOffered(report.ip) === true || (entry?.kind === 'hand-over' && now <= entry.until)
-  );
 }
 
 /** Formats how this host acquired a VIP for the log, whose field names are released and differ from the internal ones. */

@@ -1,0 +1,34 @@
+/** In a planned hand-over, both hosts briefly answer for the VIP on purpose. The log must not present that as a duplicate owner. */
+
+import type { NamedReport } from '../../iface/io/layer2-driver.ts';
+import type { Ip } from '../../lib/ip.ts';
+import { after, type Instant } from '../../lib/time.ts';
+
+/** How long after a hand-over the new owner expects frames of the previous one. The overlap is shorter, but that host may be busy. */
+export const EXPECTED_OVERLAP_MS = 1_000;
+
+export type ElectionView = {
+  readonly ownership: { isOffered(ip: Ip): boolean };
+  grants(): ReadonlyMap<Ip, unknown>;
+};
+
+export class PlannedOverlaps {
+  /** For held VIPs that came by a hand-over. The election forgets how a VIP came as soon as this host has it. */
+  readonly #expectedUntil = new Map<Ip, Instant>();
+
+  /** Call this with each report of a VIP. */
+  observe({ report, entry }: Pick<NamedReport, 'report' | 'entry'>, now: Instant): void {
+    if (report.kind === 'held' && entry?.kind === 'hand-over')
+      this.#expectedUntil.set(report.ip, after(now, EXPECTED_OVERLAP_MS));
+    else if (report.kind === 'dropped') this.#expectedUntil.delete(report.ip);
+  }
+
+  /** Whether another member is expected to answer for the VIP. */
+  isExpected(ip: Ip, election: ElectionView | undefined, now: Instant): boolean {
+    if (election === undefined) return false;
+    const until = this.#expectedUntil.get(ip);
+    if (until !== undefined && now <= until) return true;
+    // On the previous owner, the overlap may have ended between the frame and its report.
+    return election.ownership.isOffered(ip) || !election.grants().has(ip);
+  }
+}
