@@ -5,7 +5,8 @@ import type { AllocationResult } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses, type VipRelease } from '../../../src/ipam/former-addresses.ts';
 import type { Renumberings } from '../../../src/ipam/renumber.ts';
 import type { AddressAvailability, Allocation } from '../../../src/ipam/types.ts';
-import type { NamespaceLabels, Service } from '../../../src/kube/types.ts';
+import type { NamespaceLabels, Service, ServiceKey } from '../../../src/kube/types.ts';
+import { namespaceOf } from '../../../src/lib/fair-share.ts';
 import { familyOf, type Ip, ipFromNumber, ipToNumber, rangeContains } from '../../../src/lib/ip.ts';
 import { type Labels, parseLabelSelector, selects } from '../../../src/lib/label-selector.ts';
 import { matchesAny } from '../../../src/lib/text/glob.ts';
@@ -243,7 +244,7 @@ class Cluster {
     this.#last = this.#settle(before);
     this.#renumberings = undefined;
     this.#checkSharing(this.#last);
-    for (const old of before.filter(({ type }) => type === 'LoadBalancer')) {
+    for (const old of before.filter(isLoadBalancer)) {
       const now = this.#services.find(({ key }) => key === old.key);
       if (now === undefined || now.uid !== old.uid || touched?.key === old.key) continue;
       // A Service that waits for another address, pool or family gets it as soon as there is one.
@@ -344,7 +345,8 @@ class Cluster {
 
   /** Who gave up each address, in this step or an earlier one. */
   #releases(before: readonly Service[]): Releases {
-    const gone = before.filter(({ uid }) => !this.#services.some((each) => each.uid === uid));
+    const remaining = new Set(this.#services.filter(isLoadBalancer).map(({ uid }) => uid));
+    const gone = before.filter((each) => isLoadBalancer(each) && !remaining.has(each.uid));
     return new Map(
       ALL_ADDRESSES.map((ip) => {
         const services = gone.filter((each) => addressesOf(each).includes(ip)).map(({ key }) => key);
@@ -403,7 +405,7 @@ class Cluster {
       const one = this.#serviceOf(allocation);
       for (const ip of allocation.addresses) {
         if (allocation.current.includes(ip)) continue;
-        const reason = this.#ruleAgainst(one, ip, result, releases.get(ip));
+        const reason = this.#ruleAgainst(one, ip, result, releases);
         assert.equal(reason, undefined, `${one.key} got ${ip}: ${reason}`);
       }
     }
@@ -413,7 +415,7 @@ class Cluster {
     one: Service,
     ip: Ip,
     { allocations }: AllocationResult,
-    release: VipRelease | undefined,
+    releases: Releases,
   ): string | undefined {
     const from = this.#poolOf(ip);
     if (from === undefined) return 'in no pool';
@@ -438,13 +440,7 @@ class Cluster {
     if (own.share === 'none' && sharers.length > 0) return 'shared';
     const isOwnNamespace = ({ namespace }: Service) => namespace === one.namespace;
     if (own.share === 'namespace' && !sharers.every(isOwnNamespace)) return 'shared with another namespace';
-    const isKept = release !== undefined && release.agoMs < (own.keepReleasedMs ?? 0);
-    // A Service that is back with another address needs this one no more.
-    const isBack = (key: string) =>
-      this.#services.some((each) => each.key === key && each.ingress.length > 0);
-    if (isKept && sharers.length === 0 && !release.services.includes(one.key)) {
-      if (!release.services.every(isBack)) return 'kept for another Service';
-    }
+    if (sharers.length === 0 && this.#isKeptFrom(one, ip, releases)) return 'kept for another Service';
     if (sharers.some(isOwnNamespace)) return undefined;
     const all = allocations.filter((each) => isOwnNamespace(this.#serviceOf(each))).flatMap(givenBy);
     const counted = new Set(all).values().filter((each) => {
@@ -454,6 +450,28 @@ class Cluster {
     return [...counted].length > (own.maxPerNamespace ?? RANGES.length * 4)
       ? 'too many for its namespace'
       : undefined;
+  }
+
+  /** Whether `keep_released` holds the address for another Service. */
+  #isKeptFrom(one: Service, ip: Ip, releases: Releases): boolean {
+    const from = this.#poolOf(ip);
+    const { keepReleasedMs = 0, maxPerNamespace = ALL_ADDRESSES.length } = from?.rules ?? {};
+    const release = releases.get(ip);
+    if (release === undefined || release.agoMs >= keepReleasedMs) return false;
+    if (release.services.includes(one.key)) return false;
+    // A Service that is back with another address needs this one no more.
+    const isBack = (key: string) =>
+      this.#services.some((each) => each.key === key && each.ingress.length > 0);
+    // A namespace keeps only its newest addresses, up to the quota. Among equally old ones, any may be freed.
+    const atLeastAsNew = [...releases].flatMap(([other, each]) => {
+      const isSameQuota = this.#poolOf(other) === from && familyOf(other) === familyOf(ip);
+      return isSameQuota && each !== undefined && each.agoMs <= release.agoMs
+        ? [each.services.map(namespaceOf)]
+        : [];
+    });
+    const isWithinQuota = (key: ServiceKey) =>
+      atLeastAsNew.filter((namespaces) => namespaces.includes(namespaceOf(key))).length <= maxPerNamespace;
+    return release.services.some((key) => !isBack(key) && isWithinQuota(key));
   }
 
   #poolOf(ip: Ip): PoolConfig | undefined {
@@ -491,6 +509,10 @@ function givenBy(allocation: Allocation): readonly Ip[] {
 /** What it gets, and what it has until then. */
 function heldBy(allocation: Allocation): readonly Ip[] {
   return [...givenBy(allocation), ...('current' in allocation ? allocation.current : [])];
+}
+
+function isLoadBalancer({ type }: Service): boolean {
+  return type === 'LoadBalancer';
 }
 
 function addressesOf({ ingress }: Service): readonly string[] {
