@@ -39,7 +39,12 @@ export type FormerVips = {
 };
 
 /** The last Services that had an address, and the time since the last of them released it. */
-export type VipRelease = { readonly services: readonly ServiceKey[]; readonly agoMs: number };
+export type VipRelease = {
+  readonly services: readonly ServiceKey[];
+  readonly agoMs: number;
+  /** Set if the address was shared, and one of the Services still has it. */
+  readonly isInUse?: true;
+};
 
 export type FormerLookup = Pick<FormerAddresses, 'of'> & Partial<Pick<FormerAddresses, 'addressesIn'>>;
 
@@ -109,7 +114,13 @@ export class FormerAddresses {
       return uid !== undefined && !exists(uid) ? now : (releasedAt ?? []);
     });
     if (releaseTimes.length === 0) return undefined;
-    return { services: entries.map(({ service }) => service), agoMs: now - Math.max(...releaseTimes) };
+    const release = {
+      services: entries.map(({ service }) => service),
+      agoMs: now - Math.max(...releaseTimes),
+    };
+    return entries.some(({ uid }) => uid !== undefined && exists(uid))
+      ? { ...release, isInUse: true }
+      : release;
   }
 
   /** Returns the last VIPs of all Services, least recently changed first. */
@@ -376,10 +387,12 @@ export class RestrictedAddresses {
     const released = [...new Set(former.addressesIn(namespace))].reverse().flatMap((ip) => {
       const { range } = locate(pools, ip);
       const release = range?.pool === pool && range.family === family ? this.#releaseOf(ip) : undefined;
-      return release === undefined ? [] : [{ ip, agoMs: release.agoMs }];
+      return release === undefined ? [] : [{ ip, ...release }];
     });
-    released.sort((left, right) => left.agoMs - right.agoMs);
-    const kept = new Set(released.slice(0, limit).map(({ ip }) => ip));
+    // A shared address that is still in use takes nothing from the pool, so it must not push out a free one.
+    const inUse = released.filter(({ isInUse }) => isInUse);
+    const free = released.filter(({ isInUse }) => !isInUse).sort((left, right) => left.agoMs - right.agoMs);
+    const kept = new Set([...inUse, ...free.slice(0, limit)].map(({ ip }) => ip));
     this.#heldAddressCache.set(key, kept);
     return kept;
   }

@@ -159,6 +159,17 @@ test('keep_released keeps only the last max_per_namespace VIPs of a namespace', 
   assert.deepEqual([cluster.has('shop/web'), cluster.has('crm/web')], ['192.0.2.0', '192.0.2.2']);
 });
 
+test('a shared VIP that is still in use does not push out a VIP that keep_released holds', () => {
+  const cluster = new TenantCluster([{ ...LAN, rules: { maxPerNamespace: 1, keepReleasedMs: 3_600_000 } }]);
+  cluster.apply('tenant/old', {}).settle().delete('tenant/old').settle();
+  cluster
+    .apply('tenant/web', keyed('k'))
+    .apply('tenant/dns', { ...keyed('k'), ports: tcp(53) })
+    .settle();
+  cluster.delete('tenant/dns').settle().apply('shop/web', {}).settle();
+  assert.deepEqual([cluster.has('tenant/web'), cluster.has('shop/web')], ['192.0.2.1', '192.0.2.2']);
+});
+
 test('no refusal or explanation shows a sharing key', () => {
   const cluster = new TenantCluster([LAN]).apply('shop/web', keyed('secret')).settle();
   const annotations = { 'lbd.io/sharing-key': 'guess', 'lbd.io/addresses': VIP };
