@@ -158,8 +158,8 @@ function ranked(
   const bestTier = lowest(eligible, (host) => tierOf(model, vip, host));
   const preferred = lowest(bestTier, ({ node }) => (node.fast && hasSelector(model, vip, 'prefer') ? 0 : 1));
   const best = { allowed: names(preferred), required: names(preferred) };
-  // A drained host may stop at any time, so no other host gives up its route for it.
-  if (vip.pool === 'routed' && bestTier.some(({ isDrained }) => isDrained))
+  // A drained host may stop at any time, so no other host gives up its route or its layer 2 VIP for it.
+  if (bestTier.some(({ isDrained }) => isDrained))
     return { ...best, allowed: names(bestTier), delayedBy: [] };
   if (awaitsFailback(model, seen, vip, best.allowed))
     return { allowed: names(bestTier), required: [], delayedBy: vip.holders };

@@ -200,6 +200,13 @@ test('a change of [bgp] counts as a failure of the preferred host of a routed VI
   assert.deepEqual(delayedBy('config noKeep=true;config noKeep='), []);
 });
 
+test('a layer 2 VIP need not fail back to a preferred host that is drained', () => {
+  const allowed = (steps: string) =>
+    viewOf(modelOf(`service s1 prefer=fast;node h2 fast=true;${steps}`), SEEN).vips[0]?.allowed;
+  assert.deepEqual(allowed('check'), ['h2']);
+  assert.deepEqual(allowed('drain h1;drain h2'), ['h1', 'h2']);
+});
+
 const MOVE = 'service s1 pods=h3';
 
 // Before h2 breaks, the VIP is on h1 unless the case says otherwise. Afterwards it is on h2, and dead.
