@@ -1,5 +1,6 @@
 /** In a planned hand-over, both hosts briefly answer for the VIP on purpose. The log must not present that as a duplicate owner. */
 
+import type { MemberName } from '../../election/types.ts';
 import type { NamedReport } from '../../iface/io/layer2-driver.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
@@ -14,20 +15,20 @@ export type ElectionView = {
 
 export class PlannedOverlaps {
   /** For held VIPs that came by a hand-over. The election forgets how a VIP came as soon as this host has it. */
-  readonly #expectedUntil = new Map<Ip, Instant>();
+  readonly #handOvers = new Map<Ip, { readonly from: MemberName; readonly until: Instant }>();
 
   /** Call this with each report of a VIP. */
   observe({ report, entry }: Pick<NamedReport, 'report' | 'entry'>, now: Instant): void {
     if (report.kind === 'held' && entry?.kind === 'hand-over')
-      this.#expectedUntil.set(report.ip, after(now, EXPECTED_OVERLAP_MS));
-    else if (report.kind === 'dropped') this.#expectedUntil.delete(report.ip);
+      this.#handOvers.set(report.ip, { from: entry.from, until: after(now, EXPECTED_OVERLAP_MS) });
+    else if (report.kind === 'dropped') this.#handOvers.delete(report.ip);
   }
 
-  /** Whether another member is expected to answer for the VIP. */
-  isExpected(ip: Ip, election: ElectionView | undefined, now: Instant): boolean {
+  /** Whether `member` is expected to answer for the VIP. */
+  isExpected(ip: Ip, member: MemberName, election: ElectionView | undefined, now: Instant): boolean {
     if (election === undefined) return false;
-    const until = this.#expectedUntil.get(ip);
-    if (until !== undefined && now <= until) return true;
+    const handOver = this.#handOvers.get(ip);
+    if (handOver?.from === member && now <= handOver.until) return true;
     // On the previous owner, the overlap may have ended between the frame and its report.
     return election.ownership.isOffered(ip) || !election.grants().has(ip);
   }

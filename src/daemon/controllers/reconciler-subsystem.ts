@@ -94,7 +94,8 @@ export function buildReconciler(
       what.kind === 'rival-heard' ? network.coordinator.memberWith(what.mac) : undefined;
     overlaps.observe(vipReport, now());
     const isPlanned =
-      conflictingMember !== undefined && overlaps.isExpected(what.ip, context.election(), now());
+      conflictingMember !== undefined &&
+      overlaps.isExpected(what.ip, conflictingMember, context.election(), now());
     if (!isPlanned) reportLog.write(vipReport, conflictingMember);
     reconciler.conditions.schedule(services as readonly ServiceKey[]);
     // Emit no Event for a conflict with another lbd host. The election resolves it in milliseconds, and hand-overs overlap on purpose.
