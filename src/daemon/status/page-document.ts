@@ -241,8 +241,8 @@ export class PageContent {
     local: AddressStatus | undefined,
     owner: OwnerStatus | undefined,
   ): Pick<PageAddress, 'owner' | 'otherSharers' | 'sinceMs' | 'heir' | 'isVirtual'> {
-    // The last owner's claim stays while no host can take over, but that host no longer announces the VIP.
-    if (owner?.state === 'nobody') return {};
+    // The last claim stays while no host can take over. A running owner has lost the subnet, but a silent one may still serve the VIP.
+    if (owner?.state === 'nobody' && this.#isRunning(owner.owner)) return {};
     if (owner !== undefined)
       return {
         ...(owner.owner !== undefined && { owner: owner.owner }),
@@ -254,6 +254,11 @@ export class PageContent {
     const since = local.heldSinceMs === undefined ? {} : { sinceMs: Math.round(local.heldSinceMs) };
     if (local.kind === 'virtual') return { isVirtual: true, ...since };
     return local.heldSinceMs === undefined ? {} : { owner: this.#status.host.name, ...since };
+  }
+
+  #isRunning(host: string | undefined): boolean {
+    const member = this.#status.election?.members.find(({ name }) => name === host);
+    return member?.state === 'alive' && member.silence === undefined;
   }
 
   /** The rows for the hosts, with dead, suspect and failing hosts first. */

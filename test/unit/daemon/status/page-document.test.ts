@@ -69,7 +69,7 @@ test('a VIP has its Services, its owner, the age of the claim, and its standby',
   });
 });
 
-test('a VIP that no host can serve has no owner, although the last claim stays', () => {
+test('a running host that can no longer serve a VIP is not its owner, although its claim stays', () => {
   const reason = 'no host is eligible now';
   const { addresses } = page({
     services: [service('default/web', { state: 'allocated', reason })],
@@ -78,6 +78,18 @@ test('a VIP that no host can serve has no owner, although the last claim stays',
   assert.deepEqual(addresses.rows, [
     { ip: '192.0.2.10', services: ['default/web'], state: 'allocated', reason },
   ]);
+});
+
+test('a silent owner without a standby stays listed, because its kernel may still serve the VIP', () => {
+  const owners = [owner('192.0.2.10', { state: 'nobody', heir: undefined })];
+  for (const fields of [{ state: 'dead' }, { state: 'left' }, { silence: 'process-gone' }] as const) {
+    const members = [member('edge-1', { isSelf: true }), member('edge-2', fields)];
+    const { addresses } = page({
+      services: [service('default/web', { state: 'allocated' })],
+      election: electionStatus({ owners, members }),
+    });
+    assert.equal(addresses.rows[0]?.owner, 'edge-2');
+  }
 });
 
 test('an address says how many hosts serve it besides its owner', () => {
