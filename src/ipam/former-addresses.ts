@@ -317,6 +317,19 @@ export function poolRefusalReason(
   );
 }
 
+/** Returns a function that tells whether `keep_released` holds a free address, with the pool's quota applied. */
+export function keptAddressTest(
+  pools: Pools,
+  releaseOf: (ip: Ip) => VipRelease | undefined,
+  former: FormerLookup,
+): (ip: Ip) => boolean {
+  const restricted = new RestrictedAddresses(releaseOf, undefined, { pools, former });
+  return (ip) => {
+    const vip = locate(pools, ip);
+    return isInPool(vip) && restricted.keepReleasedReason(vip, undefined) !== undefined;
+  };
+}
+
 type ReleaseHistory = { readonly pools: Pools; readonly former: FormerLookup | undefined };
 
 /** Free addresses that only certain Services may get: recently released ones (`keep_released`), and those recorded in external IPAM. */

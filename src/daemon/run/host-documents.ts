@@ -6,7 +6,8 @@ import type { SysctlGuard } from '../../iface/io/sysctl-guard.ts';
 import type { Wire } from '../../iface/io/wire.ts';
 import type { AddressAvailability } from '../../iface/layer2/layer2-types.ts';
 import type { AddressStatus } from '../../iface/types.ts';
-import { poolRefusalReason } from '../../ipam/former-addresses.ts';
+import { keptAddressTest, poolRefusalReason } from '../../ipam/former-addresses.ts';
+import { compilePools, type Pools } from '../../ipam/pools.ts';
 import { protectionReason } from '../../ipam/protection.ts';
 import { requestedAddresses } from '../../ipam/requests.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
@@ -531,6 +532,7 @@ export class StatusReporter {
       serviceDetails: features.explainService,
       routeOf: (ip) => bgp.routeOf(ip, this.#locateRule),
       releaseOf: (ip) => formerVips.releaseOf(ip),
+      isKept: this.#keptAddressTest(compilePools(config.pools)),
       isUnwritten: (service) => vipLocationInputs.unwritten?.has(service) === true,
       ownStatusOf: (ip) => statusByIp.get(ip),
       whyUnavailable: (ip) => {
@@ -666,8 +668,14 @@ export class StatusReporter {
       allocations,
       former: formerVips.addresses.all(),
       releaseOf: (ip) => formerVips.releaseOf(ip),
+      isKept: this.#keptAddressTest(ledger.pools),
       modeOf: (pool, family) => vipModes.modeOf(pool, family),
     };
+  }
+
+  #keptAddressTest(pools: Pools): (ip: Ip) => boolean {
+    const { formerVips } = this.#daemon;
+    return keptAddressTest(pools, (ip) => formerVips.releaseOf(ip), formerVips.addresses);
   }
 
   #nodeProblem(): Problem | undefined {

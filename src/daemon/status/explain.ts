@@ -49,6 +49,8 @@ export type ExplainSources = {
   readonly whyUnavailable: (ip: Ip) => string | undefined;
   /** Which Services released the address; undefined if none did recently. */
   readonly releaseOf: (ip: Ip) => VipRelease | undefined;
+  /** Whether `keep_released` holds a free address. The pool's quota may end that early. */
+  readonly isKept: (ip: Ip) => boolean;
   /** The Service's ports and endpoint counts; undefined while the endpoints are not known. */
   readonly trafficOf?: (service: Service) => ServiceTraffic | undefined;
   readonly leaseOf?: (service: Service) => ServiceLease | undefined;
@@ -199,6 +201,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
   const pool = sources.pools.find(({ ranges }) => isInRanges(ip, ranges));
   const route = sources.routeOf(ip);
   const release = sources.releaseOf(ip);
+  const keepMs = release !== undefined && sources.isKept(ip) ? pool?.rules?.keepReleasedMs : undefined;
   const users = servicesUsing(ip, sources);
   const isWaiting = users.some(({ key }) => sources.isUnwritten(key));
   const ofHost = users[0] && sources.hostOf?.(ip, users[0].key);
@@ -211,7 +214,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
     members: sources.membersOf(ip, users),
     ...(route === undefined ? {} : { route }),
     ...(users.length > 0 ? { obstacle: sources.whyUnavailable(ip) } : availabilityOf(ip, pool, sources)),
-    ...(release === undefined ? {} : { released: toReleased(release, pool?.rules?.keepReleasedMs) }),
+    ...(release === undefined || release.isInUse ? {} : { released: toReleased(release, keepMs) }),
     ...(isWaiting ? { isUnwritten: true } : {}),
     ...sources.addressDetails?.(ip),
   };

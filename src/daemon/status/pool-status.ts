@@ -41,6 +41,8 @@ export type PoolSources = {
   readonly allocations: readonly Allocation[];
   readonly former: Iterable<FormerVips>;
   readonly releaseOf: (ip: Ip) => VipRelease | undefined;
+  /** Whether `keep_released` holds a free address. The pool's quota may end that early. */
+  readonly isKept: (ip: Ip) => boolean;
   readonly modeOf: (pool: Pool, family: Family) => PoolMode | undefined;
 };
 
@@ -144,7 +146,7 @@ function listUnavailable(sources: PoolSources): readonly UnavailableAddress[] {
   for (const { uid, addresses } of sources.former) {
     for (const ip of uid === undefined ? addresses : []) {
       const release = releaseOf(ip);
-      if (release !== undefined && release.agoMs < maxKeepMs)
+      if (release !== undefined && release.agoMs < maxKeepMs && sources.isKept(ip))
         add(locate(pools, ip), (position) => releasedStatus(position, release));
     }
   }

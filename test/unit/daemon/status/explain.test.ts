@@ -38,6 +38,7 @@ function sources(change: Partial<ExplainSources> = {}): ExplainSources {
     ownStatusOf: () => undefined,
     routeOf: () => undefined,
     releaseOf: () => undefined,
+    isKept: () => true,
     whyUnavailable: () => undefined,
     ownerOf: (ip) => owner(ip),
     membersOf: () => [{ name: 'edge-2' as never, role: 'owner', rank: 0, reason: 'owns it' }],
@@ -161,6 +162,17 @@ test('explain() shows which Service released an address, when, and how long it s
   assert.deepEqual(released(), { by: services, agoMs: 600 });
   assert.deepEqual(released(500), { by: services, agoMs: 600 });
   assert.deepEqual(released(1_000), { by: services, agoMs: 600, keptForMs: 400 });
+});
+
+test('explain() shows no reservation for an address that the quota has freed, and no release for one that is in use', () => {
+  const release = { services: ['shop/old' as ServiceKey], agoMs: 600 };
+  const pools = sources().pools.map((pool) => ({ ...pool, rules: { keepReleasedMs: 1_000 } }));
+  const released = (change: Partial<ExplainSources>) =>
+    explain('192.0.2.99', sources({ pools, ...change })).addresses.map((each) => each.released);
+  assert.deepEqual(released({ releaseOf: () => release, isKept: () => false }), [
+    { by: release.services, agoMs: 600 },
+  ]);
+  assert.deepEqual(released({ releaseOf: () => ({ ...release, isInUse: true }) }), [undefined]);
 });
 
 test('with Cilium, explain says what a move does to connections', () => {

@@ -7,7 +7,7 @@ import {
   type PoolSources,
   poolsDocument,
 } from '../../../../src/daemon/status/pool-status.ts';
-import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
+import { FormerAddresses, keptAddressTest } from '../../../../src/ipam/former-addresses.ts';
 import type { AddressAvailability } from '../../../../src/ipam/types.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -65,6 +65,7 @@ function sources(services: readonly Service[], change: Partial<PoolSources> = {}
     allocations,
     former: former.all(),
     releaseOf,
+    isKept: keptAddressTest(ledger.pools, releaseOf, former),
     modeOf: () => undefined,
     ...change,
   };
@@ -148,6 +149,27 @@ test('poolsDocument() lists the addresses of one pool that are not free, and why
     { ip: '192.0.2.3', state: 'used', services: ['default/other'] },
     { ip: '2001:db8::', state: 'used', services: ['default/web'] },
   ]);
+});
+
+test('poolsDocument() does not list an address as kept that the quota has freed', () => {
+  const pools = [
+    pool('small', ['192.0.2.0/30'], true, { keepReleasedMs: 60 * MINUTE_MS, maxPerNamespace: 1 }),
+  ];
+  const former = new FormerAddresses(
+    [1, 2].map((at) => {
+      const addresses = [ip(`192.0.2.${at}`)];
+      return { service: service(`gone${at}`).key, uid: undefined, addresses, releasedAt: instant(at) };
+    }),
+  );
+  const releaseOf = (address: Ip) => former.releaseOf(address, instant(MINUTE_MS), () => true);
+  const { ledger } = run(pools, []);
+  const isKept = keptAddressTest(ledger.pools, releaseOf, former);
+  const change = { ledger, usage: [], former: former.all(), releaseOf, isKept };
+  const { addresses } = poolsDocument(sources([], change), HOST, 'small');
+  assert.deepEqual(
+    addresses?.map((each) => [each.ip, each.state]),
+    [['192.0.2.2', 'kept']],
+  );
 });
 
 test('poolsDocument() counts an address that an external IPAM assigned elsewhere as taken, unless a Service has it', () => {

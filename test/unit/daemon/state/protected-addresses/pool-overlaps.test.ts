@@ -51,6 +51,7 @@ test('the blocked addresses and the usage of a pool include its free protected a
     allocations,
     former: [],
     releaseOf: () => undefined,
+    isKept: () => false,
     modeOf: () => undefined,
   });
   const taken = [...figures.values()].map(([first]) => first && [first.used, first.taken, first.free]);
