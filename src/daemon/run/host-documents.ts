@@ -500,6 +500,7 @@ export class StatusReporter {
       return election?.ownership.rolesOf(ip, moveCost) ?? [];
     };
     const { allocator } = cluster.status();
+    const pools = hostPool?.currentPools ?? config.pools;
     const explanation = explain(subject, {
       hostName: config.host.name,
       proxy: this.#daemon.ebpfProxy?.(),
@@ -507,7 +508,7 @@ export class StatusReporter {
       services: cluster.services(),
       allocations: reconciler.allocations,
       leftAlone: reconciler.leftAlone,
-      pools: hostPool?.currentPools ?? config.pools,
+      pools,
       hostOf: hostPool && ((ip, service) => hostPool.hostOf(ip, service)),
       statusOf: (service, allocation) =>
         serviceStatuses(new Map([[service.key, service]]), [allocation], vipLocationInputs, allocator)[0],
@@ -532,7 +533,7 @@ export class StatusReporter {
       serviceDetails: features.explainService,
       routeOf: (ip) => bgp.routeOf(ip, this.#locateRule),
       releaseOf: (ip) => formerVips.releaseOf(ip),
-      isKept: this.#keptAddressTest(compilePools(config.pools)),
+      isKept: this.#keptAddressTest(compilePools(pools)),
       isUnwritten: (service) => vipLocationInputs.unwritten?.has(service) === true,
       ownStatusOf: (ip) => statusByIp.get(ip),
       whyUnavailable: (ip) => {
