@@ -778,14 +778,14 @@ function testsOf(alert: string, { firing, alsoFiring = [], quiet }: AlertCases):
   return [...fires, ...silent];
 }
 
+test('every alert has test cases', () => {
+  assert.deepEqual(new Set(RULES.map(({ alert }) => alert)), new Set(Object.keys(CASES)));
+});
+
 if (IS_TEST_ALL)
   test('every alert fires once for its incident, and stays quiet in a similar but normal situation', {
     skip: SKIP,
   }, () => {
-    assert.deepEqual(
-      RULES.map(({ alert }) => alert),
-      Object.keys(CASES),
-    );
     const { LbdHostDrained, ...others } = CASES;
     const tests = Object.entries(others).flatMap(([alert, cases]) => testsOf(alert, cases));
     assert.equal(testRules([RULES_FILE], tests), '');
