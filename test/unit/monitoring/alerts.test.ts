@@ -376,25 +376,6 @@ const CASES = {
       },
     ],
   },
-  LbdServiceProbeFailed: {
-    firing: {
-      title: 'two hosts report the same owner',
-      series: {
-        'lbd_service_probe_failures@h1{owner="edge2"}': '2x5',
-        'lbd_service_probe_failures@h2{owner="edge2"}': '2x5',
-      },
-      atMinute: 2,
-      labels: { owner: 'edge2' },
-      says: { summary: 'VIPs of Services that do not answer through their owner edge2: 2.', hosts: 'edge2' },
-    },
-    quiet: [
-      {
-        title: 'the VIP moves within a minute',
-        series: { 'lbd_service_probe_failures@h1{owner="edge2"}': '_ 1 stale' },
-        atMinute: 4,
-      },
-    ],
-  },
   LbdHostNotForwarding: {
     firing: {
       title: 'one host has lost its routes to the pods',
@@ -411,6 +392,25 @@ const CASES = {
         title: 'kube-proxy restores its rules within a minute',
         series: { 'lbd_forwarding_failing@h1{family="ipv4"}': '0 1 0x3' },
         atMinute: 2,
+      },
+    ],
+  },
+  LbdServiceProbeFailed: {
+    firing: {
+      title: 'two hosts report the same owner',
+      series: {
+        'lbd_service_probe_failures@h1{owner="edge2"}': '2x5',
+        'lbd_service_probe_failures@h2{owner="edge2"}': '2x5',
+      },
+      atMinute: 2,
+      labels: { owner: 'edge2' },
+      says: { summary: 'VIPs of Services that do not answer through their owner edge2: 2.', hosts: 'edge2' },
+    },
+    quiet: [
+      {
+        title: 'the VIP moves within a minute',
+        series: { 'lbd_service_probe_failures@h1{owner="edge2"}': '_ 1 stale' },
+        atMinute: 4,
       },
     ],
   },
@@ -779,7 +779,10 @@ function testsOf(alert: string, { firing, alsoFiring = [], quiet }: AlertCases):
 }
 
 test('every alert has test cases', () => {
-  assert.deepEqual(new Set(RULES.map(({ alert }) => alert)), new Set(Object.keys(CASES)));
+  assert.deepEqual(
+    RULES.map(({ alert }) => alert),
+    Object.keys(CASES),
+  );
 });
 
 if (IS_TEST_ALL)
