@@ -25,6 +25,9 @@ export const MEMBER_CONFLICT_VALID_MS = 2_000;
 /** A conflict with another member is reported again after this gap between its ARP or NDP frames, as gossip messages may get lost. */
 const MEMBER_CONFLICT_REPORT_MS = 200;
 
+/** A conflict without such a gap is reported once more after this time, because the log may have taken it for a planned overlap. */
+const LASTING_MEMBER_CONFLICT_MS = 2_000;
+
 /** Records that a machine outside the cluster uses a held VIP. Returns whether to send a defending announcement, and whether to log. */
 export function defendAddress(
   vip: HeldVip,
@@ -82,7 +85,9 @@ export function recordMemberConflict(vip: HeldVip, mac: Mac, now: Instant): bool
   const isOngoing =
     conflictingMember?.mac === mac && now <= after(conflictingMember.lastSeenAt, MEMBER_CONFLICT_VALID_MS);
   vip.conflictingMember = { mac, since: isOngoing ? conflictingMember.since : now, lastSeenAt: now };
-  return (
-    conflictingMember?.mac !== mac || now > after(conflictingMember.lastSeenAt, MEMBER_CONFLICT_REPORT_MS)
-  );
+  if (!isOngoing) return true;
+  const { since, lastSeenAt } = conflictingMember;
+  const lastingAt = after(since, LASTING_MEMBER_CONFLICT_MS);
+  const hasBecomeLasting = lastSeenAt < lastingAt && now >= lastingAt;
+  return hasBecomeLasting || now > after(lastSeenAt, MEMBER_CONFLICT_REPORT_MS);
 }

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { EXPECTED_OVERLAP_MS } from '../../../../src/daemon/controllers/planned-overlaps.ts';
 import { hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
 import {
   DEFEND_INTERVAL_MS,
@@ -373,6 +374,18 @@ test("a member's claim is reported even while renewals are forbidden, and again 
     host.deliver({ kind: 'sender-seen', ifIndex: ETH0, sender, member: 'runs' });
   }
   assert.equal(host.reports.filter((report) => report.kind === 'rival-heard').length, 3);
+});
+
+test("a member's claim without pauses is reported once more, when it can no longer be a planned overlap", () => {
+  const host = held(VIP);
+  const sender = { ip: VIP as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
+  const reportsAfter = (durationMs: number) => {
+    for (let elapsedMs = 0; elapsedMs < durationMs; elapsedMs += 100)
+      host.advance(100).deliver({ kind: 'sender-seen', ifIndex: ETH0, sender, member: 'runs' });
+    return host.reports.filter((report) => report.kind === 'rival-heard').length;
+  };
+  assert.equal(reportsAfter(EXPECTED_OVERLAP_MS + 200), 1);
+  assert.equal(reportsAfter(10_000), 2);
 });
 
 test('an address stays held when a member claims it; status shows the claim only while it continues', () => {
