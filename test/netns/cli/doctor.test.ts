@@ -155,6 +155,20 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     await finds(owner, /^ERROR +Traffic +default\/web: /);
   });
 
+  test('a cordoned and a NotReady Node are shown, and are no error', async () => {
+    await cluster.setReady([h3], false);
+    await cordon(h2, true);
+    await using _end = undo(async () => {
+      await Promise.all([cordon(h2, false), cluster.setConditions([h3], {})]);
+      for (const host of cluster.hosts)
+        await sees(cluster.lbd(host), 'healthy Nodes', ({ nodes }) => nodes === undefined);
+    });
+    await sees(cluster.lbd(h1), 'both Nodes', ({ nodes }) => nodes?.cordoned.length === 1);
+    await finds(h1, /^WARNING +Nodes +h3 is NotReady; h2 is cordoned$/);
+    assert.doesNotMatch(await doctor(h1), /^ERROR/m);
+  });
+
+  // lbd reports this conflict for at least 20 s after it has ended, so tests that expect no error come first.
   test('foreign machine answers', async () => {
     const { addresses } = await cluster.lab.api.waitForAddresses('web');
     const ip = addresses[0] ?? '';
@@ -185,19 +199,6 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     assert.match(services[0]?.reason ?? '', /^no endpoint .*fail/);
     assert.equal(services[0]?.state, 'announced');
     await finds(h1, /^ERROR +Endpoints +default\/web has no endpoints/, ['default/web']);
-  });
-
-  test('a cordoned and a NotReady Node are shown, and are no error', async () => {
-    await cluster.setReady([h3], false);
-    await cordon(h2, true);
-    await using _end = undo(async () => {
-      await Promise.all([cordon(h2, false), cluster.setConditions([h3], {})]);
-      for (const host of cluster.hosts)
-        await sees(cluster.lbd(host), 'healthy Nodes', ({ nodes }) => nodes === undefined);
-    });
-    await sees(cluster.lbd(h1), 'both Nodes', ({ nodes }) => nodes?.cordoned.length === 1);
-    await finds(h1, /^WARNING +Nodes +h3 is NotReady; h2 is cordoned$/);
-    assert.doesNotMatch(await doctor(h1), /^ERROR/m);
   });
 
   test('explain names the UDP port that keeps a VIP on a cordoned Node', async () => {
