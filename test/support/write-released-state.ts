@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { MemberName } from '../../src/election/types.ts';
 import type { KernelAddress } from '../../src/iface/types.ts';
+import type { NodeName, Service } from '../../src/kube/types.ts';
 import type { Ip } from '../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../src/lib/log/logger.ts';
 import { instant } from '../../src/lib/time.ts';
@@ -29,6 +30,7 @@ const isRecent = !commit.startsWith('f07af1c8');
 const hasCiliumRecord = isRecent && !commit.startsWith('4329bb10');
 const hasKnownRouters = hasCiliumRecord && !/^(402ed018|f5d1820a)/.test(commit);
 const hasRollout = hasKnownRouters && !commit.startsWith('db2e50f3');
+const hasDeadNodeView = hasRollout && !/^(360264b0|1bcce234)/.test(commit);
 
 const cluster = await Cluster.start({
   hosts: 2,
@@ -104,7 +106,7 @@ for (const name of readdirSync(host.outside('/var/lib/lbd')).filter((each) => ea
   cpSync(host.outside(`/var/lib/lbd/${name}`), join(target, name));
 
 // lbd writes these only on a kernel before 5.18, after a failed start, with kube-proxy, with Cilium, with `compat`,
-// and while a changed BGP peer is on trial.
+// while a changed BGP peer is on trial, and while a node is dead.
 const { ManagedAddresses } =
   await load<typeof import('../../src/iface/io/managed-addresses.ts')>('managed-addresses.ts');
 const address = { ifIndex: 2, ip: '10.77.0.200', prefixLength: 24 } as KernelAddress;
@@ -156,6 +158,26 @@ if (hasRollout) {
   const { SavedUnreadyVips } =
     await load<typeof import('../../src/daemon/state/saved-unready-vips.ts')>('saved-unready-vips.ts');
   new SavedUnreadyVips(join(target, 'run/unready-vips.json')).save(['10.77.0.210' as Ip]);
+}
+if (hasDeadNodeView) {
+  const { ViewFile } =
+    await load<typeof import('../../src/daemon/features/dead-nodes/io/view-file.ts')>('view-file.ts');
+  const [own, dead] = ['h1', 'h2'] as [NodeName, NodeName];
+  const nodeAt = (ip: string) => {
+    return { internalIps: [ip as Ip], externalIps: [], ready: true, isOutOfService: false, bootId: ip };
+  };
+  const ready = [own, dead].map((node, index) => ({ ip: `10.244.${index + 1}.2` as Ip, node }));
+  const ports = [{ name: 'http', protocol: 'TCP', port: 8080 }];
+  const slice = { namespace: 'default', name: 'local-1', addressType: 'IPv4', ports, ready };
+  const service = { key: 'default/local', namespace: 'default' } as Service;
+  const file = new ViewFile(join(target, 'run/dead-nodes.json'));
+  file.update({
+    currentAtMs: Date.now(),
+    nodes: new Map([own, dead].map((name, index) => [name, nodeAt(`10.77.0.1${index + 1}`)])),
+    ownNode: own,
+    services: [{ service, slices: [{ ...slice, service: service.key, endpoints: [] }] }],
+  });
+  file.flush();
 }
 
 /** The release's module with this file name, in whichever directory. */

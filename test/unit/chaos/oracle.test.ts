@@ -7,7 +7,6 @@ import { judgeCrashes } from '../../chaos/oracle/crashes.ts';
 import { judgeProbeWarning } from '../../chaos/oracle/false-alarms.ts';
 import { judge } from '../../chaos/oracle/judge.ts';
 import { judgeProblems } from '../../chaos/oracle/problems.ts';
-import { withoutKnownFaults } from '../../chaos/oracle/released.ts';
 import { settle } from '../../chaos/oracle/settle.ts';
 import { differences, kernelLines } from '../../chaos/oracle/snapshot.ts';
 import type { Complaint, Observation, Probes, Status, Vip } from '../../chaos/oracle/types.ts';
@@ -206,16 +205,6 @@ test('a layer 2 VIP need not fail back to a preferred host that is drained', () 
     viewOf(modelOf(`service s1 prefer=fast;node h2 fast=true;${steps}`), SEEN).vips[0]?.allowed;
   assert.deepEqual(allowed('check'), ['h2']);
   assert.deepEqual(allowed('drain h1;drain h2'), ['h1', 'h2']);
-});
-
-test('only the last release may be late to notice that a static route is gone', () => {
-  const text = 'h2 reports: pool "lan" skips 10.77.0.219: 10.77.0.219 is an address that the host h1 needs';
-  const complaints = [{ kind: 'problem pool-skips', host: 'h2', text }];
-  const left = (released: string) => {
-    const model = modelAfter(planOf(`hosts 2 released=${released};add-route h1;delete-route h1`));
-    return withoutKnownFaults(model, complaints);
-  };
-  assert.deepEqual([left('h1'), left('h2')], [[], complaints]);
 });
 
 const MOVE = 'service s1 pods=h3';

@@ -10,6 +10,7 @@ import { PoolHistory } from '../../../src/daemon/controllers/allocation/pool-his
 import { DrainFile } from '../../../src/daemon/controllers/gossip/drain-file.ts';
 import { isCiliumRecorded } from '../../../src/daemon/controllers/network/cilium-record.ts';
 import { loadOriginalSysctls } from '../../../src/daemon/controllers/network/sysctl-record.ts';
+import { ViewFile } from '../../../src/daemon/features/dead-nodes/io/view-file.ts';
 import { TestRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
 import { backOffAfterCrashes } from '../../../src/daemon/run/lifecycle/crash-loop.ts';
 import { backOffAfterFailure } from '../../../src/daemon/run/lifecycle/failed-start.ts';
@@ -155,6 +156,10 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
   },
   'run/bgp.json': ({ directory }) =>
     JSON.parse(formatRestartState(parseRestartState(readFileSync(join(directory, 'run/bgp.json'), 'utf8')))),
+  'run/dead-nodes.json': ({ directory }) => {
+    const view = new ViewFile(join(directory, 'run/dead-nodes.json')).read() ?? assert.fail();
+    return { ...view, nodes: Array.from(view.nodes, ([name, node]) => ({ name, ...node })) };
+  },
   'run/failed-start.json': async ({ directory, t }) => {
     t.mock.timers.enable({ apis: ['setTimeout'] });
     const paused = backOffAfterFailure('no pool', [], { RUNTIME_DIRECTORY: join(directory, 'run') });
@@ -186,6 +191,7 @@ for (const release of [
   'db2e50f3',
   '360264b0',
   '1bcce234',
+  '1328d1dc',
 ]) {
   describe(`the state of the release ${release}`, () => {
     const fixture = join(FIXTURES, `state-${release}`);
