@@ -39,7 +39,6 @@ const ADDITIONS: Readonly<Record<string, Schema>> = {
   gossip: {
     description: 'The gossip protocol, which elects one owner for each layer 2 VIP and detects failed hosts.',
   },
-  'gossip.discover': { default: 'kubernetes' },
   'metrics.listen': {
     description:
       'The address and port for GET /metrics, such as "0.0.0.0:7472". Default: port 7472 of the node\'s IP.',

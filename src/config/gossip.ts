@@ -120,7 +120,7 @@ export function gossipWarnings(gossip: GossipDocument | undefined): readonly Pro
   }
   if (gossip.seeds.length === 0 && gossip.discover === 'none') {
     const message =
-      'expected seeds or discover = "kubernetes", got neither: this host joins the cluster only if another host contacts it';
+      'expected seeds with discover = "none", got none: this host joins the cluster only if another host contacts it';
     warnings.push({ path: ['gossip'], message });
   }
   for (const [index, seed] of gossip.seeds.entries()) {

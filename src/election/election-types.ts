@@ -3,6 +3,7 @@ import type { Mac } from '../lib/mac.ts';
 import type { Random } from '../lib/prng.ts';
 import type { Instant } from '../lib/time.ts';
 import type { CloseReason, PulseUpdate } from './failure-detector/detector-types.ts';
+import type { Seed } from './membership/seeds.ts';
 import type { ElectionSettings } from './settings.ts';
 import type {
   AdoptionView,
@@ -83,7 +84,7 @@ export type ElectionEvent =
   | { readonly kind: 'rival-heard'; readonly ip: Ip; readonly mac: Mac }
   /** `AdoptionView.verdictOn()` has a new result for these VIPs. */
   | { readonly kind: 'verdicts-changed'; readonly ips: readonly Ip[] }
-  | { readonly kind: 'seeds'; readonly endpoints: readonly Endpoint[] }
+  | { readonly kind: 'seeds'; readonly endpoints: readonly Seed[]; readonly candidates?: readonly Seed[] }
   | { readonly kind: 'command'; readonly command: 'drain' | 'undrain' | 'rebalance' }
   /** Claim or release a block of egress source ports (`ownership/port-blocks.ts`). */
   | { readonly kind: 'port-block'; readonly command: 'claim' | 'release'; readonly block: number }

@@ -331,7 +331,7 @@ export class Election {
       case 'verdicts-changed':
         return this.#ownership.decideAgain(event.ips, now);
       case 'seeds':
-        return this.#swim.setSeeds([...event.endpoints, ...this.#restoredPeers], now);
+        return this.#swim.setSeeds([...event.endpoints, ...this.#restoredPeers], now, event.candidates);
       case 'command':
         return this.#onCommand(event.command, now);
       case 'port-block':

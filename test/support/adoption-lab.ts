@@ -25,7 +25,7 @@ export class AdoptionLab {
   }
 
   static async start(project: Compat[number], vips: readonly string[]): Promise<AdoptionLab> {
-    const gossip = () => 'discover = "kubernetes"\nport = 7948\nkey_file = "/etc/lbd/gossip.keys"';
+    const gossip = () => 'port = 7948\nkey_file = "/etc/lbd/gossip.keys"';
     const toml = `[kubernetes]\ncompat = ["${project}"]`;
     const lab = new AdoptionLab(await Cluster.start({ hosts: 3, pool: POOL, toml, gossip }), vips);
     await using onError = new AsyncDisposableStack();

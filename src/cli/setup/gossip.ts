@@ -30,7 +30,7 @@ export async function promptGossip(
     defaultAnswer: ownIp,
     parse: (answer) => readOwnAddress(answer, host),
   });
-  return `[gossip]\nseeds = ${toToml([ip])}\ndiscover = "kubernetes"\n`;
+  return `[gossip]\nseeds = ${toToml([ip])}\n`;
 }
 
 /** Returns the line of `[gossip]` that avoids the ports in use on this host and in `clusterPorts`. Empty if the default is free. */

@@ -29,12 +29,12 @@ export function gossipKeys() {
     seeds: withDefault(
       listOf(checkedText(seedProblem), MAX_SEEDS, 'seeds'),
       [],
-      'Hosts to contact in order to join the cluster: IP addresses or DNS names, optionally with a port. lbd keeps retrying, so they need not be up.',
+      'Hosts to contact in order to join the cluster: IP addresses or DNS names, optionally with a port. They need not be up. Seeds let hosts find each other without the API server, and if none of them is a Node.',
     ),
     discover: withDefault(
       z.enum(['none', 'kubernetes']),
-      'none',
-      'Additional discovery: "kubernetes" also contacts the InternalIP of every Node, "none" uses only the seeds.',
+      'kubernetes',
+      'How hosts find each other: "kubernetes" contacts the seeds and the InternalIP of every Node, "none" only the seeds.',
     ),
     port: withDefault(
       wholeNumber(1, 65_535),

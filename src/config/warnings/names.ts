@@ -148,7 +148,7 @@ function keywordsAsSeeds({ gossip }: ConfigDocument): readonly Warning[] {
     warnIf(
       /^(?:kubernetes|k8s|auto)$/i.test(seed),
       path,
-      `expected a host, got ${quote(seed)}, which lbd looks up in DNS; did you mean discover = "kubernetes"?`,
+      `expected a host, got ${quote(seed)}, which lbd looks up in DNS; remove it, because lbd contacts the Nodes by default`,
     ),
   );
 }

@@ -5,7 +5,7 @@ import type { ElectionSettings } from '../settings.ts';
 import type { Endpoint } from '../types.ts';
 import { KeyedRateLimit } from './keyed-rate-limit.ts';
 import type { MemberTable } from './member-table.ts';
-import { Seeds } from './seeds.ts';
+import { type Seed, Seeds } from './seeds.ts';
 
 /** How long to sync faster after a burst of updates or a dead member's return. State exchanges and pings to dead members speed up. */
 const FAST_SYNC_DURATION_MS = 3_000;
@@ -25,6 +25,8 @@ export class PushPull {
   readonly #random: Random;
   readonly #out: Effect[];
   readonly #seeds: Seeds;
+  /** Hosts that may run no lbd. They have their own schedule, so that thousands of them do not delay the contact with a seed. */
+  readonly #candidates: Seeds;
   readonly #rateLimit = new KeyedRateLimit<string>(MIN_EXCHANGE_INTERVAL_MS, EXCHANGES_PER_S);
   #nextSyncAt: Instant = NEVER;
   #fastSyncUntil: Instant = instant(Number.NEGATIVE_INFINITY);
@@ -45,19 +47,24 @@ export class PushPull {
     this.#random = random;
     this.#out = out;
     this.#seeds = new Seeds(random);
+    this.#candidates = new Seeds(random);
   }
 
-  setSeeds(endpoints: readonly Endpoint[], now: Instant): void {
-    if (!this.#isStopped) this.#seeds.replace(endpoints, now);
+  setSeeds(endpoints: readonly Seed[], now: Instant, candidates: readonly Seed[]): void {
+    if (this.#isStopped) return;
+    this.#seeds.replace(endpoints, now);
+    this.#candidates.replace(candidates, now);
   }
 
   contactSeedsSoon(now: Instant): void {
     this.#seeds.contactSoon(now);
+    this.#candidates.contactSoon(now);
   }
 
   stop(): void {
     this.#isStopped = true;
     this.#seeds.stop();
+    this.#candidates.stop();
     this.#nextSyncAt = NEVER;
   }
 
@@ -87,11 +94,12 @@ export class PushPull {
   }
 
   deadline(): Instant {
-    return earliest(this.#seeds.deadline(), this.#nextSyncAt);
+    return earliest(earliest(this.#seeds.deadline(), this.#candidates.deadline()), this.#nextSyncAt);
   }
 
   advance(now: Instant): void {
-    if (now >= this.#seeds.deadline()) this.#contactSeeds(now);
+    if (now >= this.#seeds.deadline()) this.#contact(this.#seeds, now);
+    if (now >= this.#candidates.deadline()) this.#contact(this.#candidates, now);
     if (now < this.#nextSyncAt) return;
     this.#nextSyncAt = NEVER;
     const maySkip = !this.isFastSync(now) && this.#areAllInSync();
@@ -101,15 +109,17 @@ export class PushPull {
     this.startTimer(now);
   }
 
-  #contactSeeds(now: Instant): void {
+  #contact(seeds: Seeds, now: Instant): void {
     const members = new Set<string>();
+    const nodes = new Set<string | undefined>();
     for (const { state, meta } of this.#table.all.values()) {
-      if (state === 'alive') members.add(endpointKey(meta.endpoint));
+      if (state !== 'alive') continue;
+      members.add(endpointKey(meta.endpoint));
+      nodes.add(meta.node);
     }
     const isAlone = members.size <= 1;
-    for (const endpoint of this.#seeds.takeDue(now, isAlone, (seed) => members.has(endpointKey(seed)))) {
-      this.exchangeWith(endpoint);
-    }
+    const isMember = (seed: Seed) => members.has(endpointKey(seed)) || nodes.has(seed.node);
+    for (const seed of seeds.takeDue(now, isAlone, isMember)) this.exchangeWith(seed);
   }
 
   #intervalMs(now: Instant): number {

@@ -13,11 +13,14 @@ const MAX_ALONE_RETRY_MS = 8_000;
 /** Retry interval for seeds that are not members. They may be in another partition that has never seen this one. */
 const NON_MEMBER_RETRY_MS = 10_000;
 
+/** An endpoint to contact. `node` is set if it is an IP of that Node, whose member may gossip on another one. */
+export type Seed = Endpoint & { readonly node?: string };
+
 /** Decides when to contact which seeds. A host that is alone tries often. After joining, it occasionally tries non-member seeds. */
 export class Seeds {
   readonly #random: Random;
   /** The seeds' endpoints, in the order in which they are contacted. */
-  #endpoints: readonly Endpoint[] = [];
+  #endpoints: readonly Seed[] = [];
   #nextContactAt: Instant = NEVER;
   #contactedAt: Instant | undefined;
   #backoffMs = ALONE_RETRY_MS;
@@ -26,7 +29,7 @@ export class Seeds {
     this.#random = random;
   }
 
-  replace(endpoints: readonly Endpoint[], now: Instant): void {
+  replace(endpoints: readonly Seed[], now: Instant): void {
     const order = new Map(endpoints.slice(0, MAX_SEEDS).map((endpoint) => [endpoint, this.#random()]));
     this.#endpoints = [...order.keys()].sort((one, other) => (order.get(one) ?? 0) - (order.get(other) ?? 0));
     this.#backoffMs = ALONE_RETRY_MS;
@@ -51,7 +54,7 @@ export class Seeds {
   }
 
   /** Returns the seeds to contact now. `isMember` holds for the endpoints of live members, including this host. */
-  takeDue(now: Instant, isAlone: boolean, isMember: (endpoint: Endpoint) => boolean): readonly Endpoint[] {
+  takeDue(now: Instant, isAlone: boolean, isMember: (seed: Seed) => boolean): readonly Seed[] {
     if (now < this.#nextContactAt) return [];
     this.#contactedAt = now;
     const delayMs = isAlone ? this.#backoffMs : NON_MEMBER_RETRY_MS;

@@ -27,6 +27,7 @@ import { PiggybackSender } from './piggyback-sender.ts';
 import { Prober, type ProbeStep } from './prober.ts';
 import { PushPull } from './push-pull.ts';
 import { SavedMembers } from './saved-members.ts';
+import type { Seed } from './seeds.ts';
 import type { Suspicion } from './suspicion.ts';
 
 /** The most updates from one full state exchange that are gossiped on. Other hosts get the rest from their own exchanges. */
@@ -270,9 +271,9 @@ export class Swim {
     this.#membership.table.forgetLeft(name);
   }
 
-  /** Sets the seed endpoints, which may include our own. They are contacted at once, and then periodically. */
-  setSeeds(endpoints: readonly Endpoint[], now: Instant): void {
-    this.#pushPull.setSeeds(endpoints, now);
+  /** Sets the seeds, which may include this host, and the `candidates` that may run no lbd. Both are contacted at once, and then periodically. */
+  setSeeds(endpoints: readonly Seed[], now: Instant, candidates: readonly Seed[] = []): void {
+    this.#pushPull.setSeeds(endpoints, now, candidates);
   }
 
   /** Contacts the seeds again soon. Call when an unknown host appears, which may be a seed. */

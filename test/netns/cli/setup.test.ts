@@ -101,7 +101,6 @@ cat >/etc/lbd.toml <<'END'
 
 [gossip]
 seeds = ["10.77.0.11"]
-discover = "kubernetes"
 
 [[pool]]
 name = "default"

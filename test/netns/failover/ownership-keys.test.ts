@@ -27,7 +27,7 @@ describe('hosts with keys', { skip: SKIP }, () => {
     cluster = await Cluster.start({
       hosts: 4,
       pool: [...POOL, 'fd77::200-fd77::220'],
-      gossip: () => `discover = "kubernetes"\nbind = ["${BIND}"]\nkey_file = "${KEYS}"\nallow = ${allowed()}`,
+      gossip: () => `bind = ["${BIND}"]\nkey_file = "${KEYS}"\nallow = ${allowed()}`,
       others: ['stranger'],
     });
     members = cluster.hosts.slice(0, 3);

@@ -34,7 +34,7 @@ test('parseConfig() turns gossip on only with its table, and then fills in the d
   assert.equal(load('').config.gossip, undefined);
   assert.deepEqual(gossip('[gossip]\n'), {
     seeds: [],
-    discover: 'none',
+    discover: 'kubernetes',
     port: 7946,
     bind: [],
     label: 'default',
@@ -56,7 +56,7 @@ test('parseConfig() turns gossip on only with its table, and then fills in the d
 test('parseConfig() accepts every key of [gossip]', () => {
   const text = `[gossip]
 seeds = ["192.0.2.1", "lbd.example.com", "[2001:db8::1]:7000"]
-discover = "kubernetes"
+discover = "none"
 port = 7000
 bind = ["192.0.2.9", "2001:DB8::9", "10.0.0.0/8"]
 label = "rack-1"
@@ -84,7 +84,7 @@ gossip_fanout = 3
       { host: 'lbd.example.com', port: 7000 },
       { host: '2001:db8::1', port: 7000 },
     ],
-    discover: 'kubernetes',
+    discover: 'none',
     port: 7000,
     bind: [
       { network: '192.0.2.9', length: 32 },
@@ -116,9 +116,9 @@ test('parseConfig() keeps an empty list of references', () => {
 });
 
 test('parseConfig() warns about gossip without keys, and about a host that cannot find others', () => {
-  const warnings = load('[gossip]\ninsecure = true\n').warnings.map(formatProblem);
+  const warnings = load('[gossip]\ninsecure = true\ndiscover = "none"\n').warnings.map(formatProblem);
   assert.deepEqual(warnings, [
-    'f:4: warning: gossip: expected seeds or discover = "kubernetes", got neither: this host joins the cluster only if another host contacts it',
+    'f:4: warning: gossip: expected seeds with discover = "none", got none: this host joins the cluster only if another host contacts it',
     'f:5: warning: gossip.insecure: expected keys, got insecure = true: anyone who can reach port 7946 can take over every VIP',
   ]);
   assert.equal(gossip('[gossip]\ninsecure = true\n').keyFile, undefined);

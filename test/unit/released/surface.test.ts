@@ -14,6 +14,9 @@ import { NO_RELEASED, releasedTree } from '../../support/released.ts';
 import { metricSources } from '../daemon/support/metric-sources.ts';
 import { loadReleased } from './releases.ts';
 
+/** The released defaults that this version changes. Each has an upgrade step in CHANGELOG.md. */
+const CHANGED_DEFAULTS = new Set(['gossip.discover = "none"']);
+
 /**
  * The documented interface of the released version. Later versions may add to it, but rename or drop nothing. Each release passed
  * this test against the one before it, so older releases need no check.
@@ -25,7 +28,7 @@ describe('the interface of the released version still exists', { skip: NO_RELEAS
     >('src/config/schema/json-schema.ts');
     const keys = schemaKeys(released());
     assert.ok(keys.size > 30, `only ${keys.size} keys were found`);
-    assertKept(keys, schemaKeys(configJsonSchema()));
+    assertKept(keys.difference(CHANGED_DEFAULTS), schemaKeys(configJsonSchema()));
   });
 
   test('every command, argument and option', async () => {

@@ -64,7 +64,10 @@ export type GossipOptions = {
   /** IPs to probe when no other host responds, to detect isolation. Default: the gateways. */
   readonly reference: readonly Ip[] | undefined;
   readonly restored: PersistentState | undefined;
-  readonly transport: Pick<TransportOptions, 'port' | 'label' | 'keys' | 'allow' | 'onReportFrame'>;
+  readonly transport: Pick<
+    TransportOptions,
+    'port' | 'label' | 'keys' | 'allow' | 'isSeed' | 'onReportFrame'
+  >;
   /** Gossip uses only this host's IPs in these subnets; all of them if empty. */
   readonly bind: readonly Prefix[];
   /** The VIPs and pool IPs known at startup, which decide whether IPv6 subnets are gossiped. */

@@ -124,6 +124,7 @@ function join(
     // Gossip the end of a boot only with the routes that follow from it, or a drained host would withdraw its own too early.
     isBooting: () => hostWatches.forwarding.isBooting || routed.standby.isBooting,
     nodes: () => cluster.client.nodes().values(),
+    allocator: () => cluster.client.status().allocator.holder,
     protectedIps: () => allocation.protectedAddresses.toGossip(hostWatches.prefixPool.currentPools),
     facts: () => ({
       ...checkFacts(checks.addressChecks.advertised()),

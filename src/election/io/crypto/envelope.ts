@@ -131,8 +131,8 @@ export class Envelope {
     const kind = PACKET_KINDS[first & 0x0f];
     const format = first & 0xf0;
     if (kind === undefined || (format !== FORMAT_ENCRYPTED && format !== FORMAT_PLAINTEXT)) return 'version';
-    if (format !== (this.#isEncrypted ? FORMAT_ENCRYPTED : FORMAT_PLAINTEXT)) return 'sealing';
     if (packet.readUIntBE(1, 3) !== this.#labelHash) return 'label';
+    if (format !== (this.#isEncrypted ? FORMAT_ENCRYPTED : FORMAT_PLAINTEXT)) return 'sealing';
     const check = packet.readUInt32BE(CHECKSUM_OFFSET);
     const view = viewOf(packet);
     const hasKnownKey = this.#isEncrypted

@@ -42,6 +42,8 @@ export type TransportOptions = {
   readonly hello: () => Hello;
   /** Returns all IPs of the member that has this IP. */
   readonly memberIpsOf?: (ip: Ip) => readonly Ip[];
+  /** Whether the host with this IP should belong to this cluster, as a seed does. Members always should. */
+  readonly isSeed?: (ip: Ip) => boolean;
   readonly onMessage: (message: Message, arrival: Arrival, at: Instant) => void;
   readonly onReportFrame?: ((frame: ReportFrame) => void) | undefined;
   /** The settings for pulse packets, the small liveness packets that the native addon sends; undefined disables them. */
@@ -301,12 +303,19 @@ export class Transport {
     const count = this.#countRejection(why);
     // Do not log these harmless reasons: duplicates, our own packets, and replies to challenges that an outage or stall delayed.
     if (why === 'replayed' || why === 'own' || why === 'unasked') return;
+    // Discovery contacts every Node, also those of an lbd cluster with another label, and those where another program has the port.
+    if ((why === 'label' || why === 'version') && !this.#isExpected(address as Ip)) return;
     const nowMs = this.#nowMs();
     this.#recordRejection(why, address, nowMs);
     const loggedAtMs = this.#rejectLoggedAtMs.get(why);
     if (loggedAtMs !== undefined && nowMs - loggedAtMs < REJECT_LOG_INTERVAL_MS) return;
     this.#rejectLoggedAtMs.set(why, nowMs);
     this.#options.logger.warn({ why, from: address, count }, 'gossip.packet.refused');
+  }
+
+  #isExpected(ip: Ip): boolean {
+    const { isSeed, memberIpsOf } = this.#options;
+    return isSeed?.(ip) !== false || memberIpsOf?.(ip).includes(ip) === true;
   }
 
   #recordKeyResult(by: Ip, isRefused: boolean): void {

@@ -81,7 +81,7 @@ service_ports_only = true
 enforce_sysctls = false
 [gossip]
 seeds = ["192.0.2.11:7001"]
-discover = "kubernetes"
+discover = "none"
 port = 7000
 label = "office"
 key_file = "/etc/lbd/office.keys"

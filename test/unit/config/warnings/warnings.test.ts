@@ -203,7 +203,7 @@ describe('a name that refers to nothing gets a warning', () => {
     ],
     [
       `${POOL}[gossip]\nseeds = ["kubernetes"]`,
-      'gossip.seeds[0]: …did you mean discover = "kubernetes"?',
+      'gossip.seeds[0]: …lbd contacts the Nodes by default',
       `${POOL}[gossip]\nseeds = ["kubernetes-1"]`,
     ],
     [

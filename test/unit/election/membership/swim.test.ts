@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import { PACKET_OVERHEAD_BYTES } from '../../../../src/election/io/crypto/sealer.ts';
 import { decodeMessage, encodeMessage } from '../../../../src/election/wire/codec.ts';
 import { MAX_PACKET_BYTES } from '../../../../src/election/wire/message.ts';
+import type { Ip } from '../../../../src/lib/ip.ts';
 import { IS_TEST_ALL } from '../../../support/level.ts';
 import { SwimNetwork } from '../swim-network.ts';
 
@@ -301,4 +302,30 @@ test('every packet of a cluster with faults fits the MTU with the longest names,
   assert.ok(network.runUntil(() => network.converged(), 10_000, 10) <= 10_000);
   t.diagnostic(`the longest message had ${longest} bytes`);
   assert.ok(longest <= MAX_PACKET_BYTES - PACKET_OVERHEAD_BYTES, `${longest}`);
+});
+
+test('a thousand candidates without lbd do not delay the contact with a seed', () => {
+  const network = new SwimNetwork(7);
+  const [host, seed] = [network.add('host'), network.add('seed')];
+  const candidates = Array.from({ length: 1_000 }, (_, index) => ({
+    ...seed.endpoint,
+    ip: `2001:db8::${index + 1}` as Ip,
+  }));
+  network.act(host, () => host.swim.setSeeds([seed.endpoint], network.now, candidates));
+  assert.ok(network.runUntil(() => network.converged(), 200, 5) <= 200);
+});
+
+test("hosts find each other as candidates, and then leave the other IPs of each other's Nodes alone", () => {
+  const exchangesAtRest = (hasSecondIp: boolean): number => {
+    const network = new SwimNetwork(8);
+    const [one, other] = [network.add('one'), network.add('other')];
+    const { node } = other.swim.self.meta;
+    network.act(one, () => one.swim.setSeeds([], network.now, [other.endpoint]));
+    network.runUntil(() => network.converged(), 200, 5);
+    const secondIp = { ...other.endpoint, ip: '2001:db8::2' as Ip, node };
+    network.act(one, () => one.swim.setSeeds([], network.now, [hasSecondIp ? secondIp : other.endpoint]));
+    network.run(120_000);
+    return network.exchanges;
+  };
+  assert.equal(exchangesAtRest(true), exchangesAtRest(false));
 });

@@ -594,6 +594,33 @@ test('packets under another key or label have no effect, and are logged once for
   assert.deepEqual(bob.transport.counters().sessions, { proven: 0, unproven: 0, held: 0 });
 });
 
+test('another label or another program is reported only for a seed or a member', async () => {
+  const [seedIp, memberIp, strangerIp, programIp] = [13, 14, 15, 16].map((last) => `127.0.0.${last}` as Ip);
+  assert.ok(seedIp && memberIp && strangerIp && programIp);
+  const bob = await start('bob', BOB_IP, {
+    isSeed: (ip) => ip === seedIp,
+    memberIpsOf: (ip) => (ip === memberIp ? [ip] : []),
+  });
+  for (const ip of [strangerIp, seedIp, memberIp]) await start(ip, ip, { label: 'staging', keys: undefined });
+  const program = createServer((socket) =>
+    socket.resume().end('an error message of another program'.repeat(2)),
+  );
+  closers.push(() => program.close());
+  await once(program.listen(PORT, programIp), 'listening');
+  for (const ip of [strangerIp, programIp, seedIp, memberIp])
+    bob.transport.perform({ kind: 'exchange', with: { ip, port: PORT } });
+  await bob.refusals('version');
+  await waitFor(() => bob.transport.counters().refused['label'] === 3, { describe: 'three refusals' });
+  assert.deepEqual(
+    bob.transport
+      .refusals(60_000)
+      .map(({ from }) => from)
+      .sort(),
+    [seedIp, memberIp],
+  );
+  assert.deepEqual([...bob.transport.keyRejecters], []);
+});
+
 test('an unexpected echo, as after an outage, is counted but not logged', async () => {
   const bob = await start('bob', BOB_IP);
   const sealer = () => new Sealer<undefined>(new Envelope('default', KEYS), () => 0);
