@@ -72,8 +72,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
     },
     interfaces: document.interface.map((table) => ({
       name: table.name,
-      sourceRouting: table.source_routing,
-      ...omitUndefined({ replyViaGateway: table.reply_via_gateway || undefined }),
+      ...omitUndefined({ sourceRouting: table.source_routing, replyViaGateway: table.reply_via_gateway }),
       gateways: table.gateways.map(toIp),
     })),
     virtual: {

@@ -87,7 +87,7 @@ const TABLE_SUMMARIES: Readonly<Record<string, TableSummary>> = {
     rows: ({ interfaces }, { index }) =>
       rowsOf(interfaces[index], (nic) => [
         `interface ${nic.name}`,
-        `source routing ${onOff(nic.sourceRouting)}`,
+        `source routing ${nic.sourceRouting === undefined ? 'automatic' : onOff(nic.sourceRouting)}`,
       ]),
   },
   virtual: {

@@ -86,7 +86,7 @@ function createConfigSchema() {
     interface: withDefault(
       listOf(z.strictObject(interfaceKeys()), MAX_INTERFACES, 'tables'),
       [],
-      'Routing of replies for individual network interfaces. If several tables that match an interface enable the same key, the first one applies.',
+      'Routing of replies for individual network interfaces. If several tables that match an interface set the same key, the first one with true applies.',
     ),
     virtual: section(
       'Routed VIPs: VIPs outside the subnets of the hosts. Every host accepts their traffic, and routers need a route to them, usually from BGP.',
@@ -263,15 +263,13 @@ function interfaceKeys() {
           'The network interface: a name, an alternative name, a pattern, or a CIDR prefix that contains its subnet.',
         ),
       ),
-    source_routing: withDefault(
+    source_routing: optional(
       z.boolean(),
-      false,
-      "Route replies to requests that arrive on this interface through it and its gateway, instead of the host's other routes. Includes replies from pods.",
+      "Route replies to requests that arrive on this interface through its gateway, instead of the host's other routes. With true, this applies to all requests, and to the host's own packets from the interface's subnets. Default: on for VIPs, if the interface has a gateway but not the default route.",
     ),
-    reply_via_gateway: withDefault(
+    reply_via_gateway: optional(
       z.boolean(),
-      false,
-      "Send replies to clients in this interface's own subnet through the gateway, if their requests to a VIP came through it. Needed if the router is a stateful firewall, which must see both directions.",
+      "Send replies to clients in this interface's own subnet through a router if their requests came through one, so that a stateful firewall sees both directions. With true, this applies to all VIPs, and the replies always go to the gateway. Default: on for routed VIPs.",
     ),
     gateways: withDefault(
       z.array(checkedText(ipProblem)).check(z.maxLength(2, 'expected at most two')),

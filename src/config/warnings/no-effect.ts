@@ -171,18 +171,17 @@ function unusedIpams({ ipam, pool }: ConfigDocument, { lacksConfigMap }: Warning
 
 function unusedInterfaces(
   { interface: tables, local }: ConfigDocument,
-  { locationOf, rawDocument }: WarningContext,
+  { locationOf }: WarningContext,
 ): readonly Warning[] {
   return tables.flatMap((table, index) => {
     const { name } = table;
     const path = ['interface', index];
     const keys = (['source_routing', 'reply_via_gateway'] as const).filter((key) => table[key]);
-    // An explicit `source_routing = false` stops `lbctl check` from advising it.
     if (keys.length === 0)
       return warnIfMissing(
-        !isWritten(rawDocument, [...path, 'source_routing']),
+        (table.source_routing ?? table.reply_via_gateway ?? table.gateways[0]) === undefined,
         path,
-        'source_routing = true',
+        'gateways, source_routing or reply_via_gateway',
       );
     if (table.reply_via_gateway && Number(local.reply_mark_mask) === 0)
       return warnIfMissing(

@@ -110,8 +110,10 @@ describe('a setting without effect gets a warning', () => {
       `${POOL}ipam = "dhcp"`,
     ],
     [
+      `${POOL}[[interface]]\nname = "eth1"`,
+      'interface[0]: has no effect without gateways, source_routing or reply_via_gateway',
       `${POOL}[[interface]]\nname = "eth1"\ngateways = ["10.0.0.1"]`,
-      'interface[0]: has no effect without source_routing = true',
+      `${POOL}[[interface]]\nname = "eth1"\nreply_via_gateway = false`,
       `${POOL}${ROUTING}name = "eth1"`,
       `${POOL}[[interface]]\nname = "eth1"\nsource_routing = false`,
       `${POOL}${ROUTING}name = "eth*"\n[[interface]]\nname = "eth1"\nreply_via_gateway = true`,
