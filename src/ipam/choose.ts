@@ -1,9 +1,10 @@
-/** Chooses new VIPs for one Service: the requested or reserved address, else a former VIP, a shared VIP or the lowest free address. */
+/** Chooses new VIPs for one Service: the requested or reserved address, else a former VIP, a shared VIP or the next free address. */
 
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { FAMILY_NAMES, type Family, type Ip } from '../lib/ip.ts';
 import type { FormerLookup, RestrictedAddresses } from './former-addresses.ts';
-import { type FreeAddresses, MAX_BLOCKED_SKIPS } from './free-addresses.ts';
+import type { FreeAddresses } from './free-addresses.ts';
+import { type FreeAddress, MAX_BLOCKED_SKIPS } from './free-search.ts';
 import type { Ledger } from './ledger.ts';
 import {
   describePool,
@@ -22,6 +23,7 @@ import {
 } from './pools.ts';
 import { protectionReason } from './protection.ts';
 import type { Quotas } from './quotas.ts';
+import { byReuseOrder, type LastUse } from './released-addresses.ts';
 import { type ExactAddress, isMulti, type VipDemand } from './service-request.ts';
 import { sharingRuleRefusal } from './sharing.ts';
 import type {
@@ -37,7 +39,11 @@ import type { VipRequester } from './vip-requester.ts';
 export type PossibleDemand = Extract<VipDemand, { kind: 'possible' }>;
 
 /** A VIP chosen for a Service, with the reason for `lbctl explain`. */
-export type VipPick = { readonly vip: PoolVip; readonly isUnprobed: boolean; readonly why: string };
+export type VipPick = FreeAddress & {
+  readonly why: string;
+  /** Set if the Service has no tie to this address, which is merely the next free one. */
+  readonly isNextFree?: true;
+};
 
 export type VipChoice =
   /** The chosen VIPs. `unmet` is set if the Service wanted a VIP from every range of the pool (`multi`) and one range gave none. */
@@ -228,7 +234,8 @@ function pickMissingFamilies(context: ChoiceContext): PickResult | DhcpLeaseChoi
     const { fullGroups, ...picked } = pickFromEachGroup(rangeGroups, former, context);
     const pickedFamilies = new Set(picked.picks.slice(picks.length).map(({ vip }) => vip.range.family));
     const result = { ...picked, fullGroups: wantsEachEntry ? fullGroups : [] };
-    if (pickedFamilies.size === poolFamilies.length) return result;
+    if (pickedFamilies.size === poolFamilies.length)
+      return wantsEachEntry ? result : avoidingRecentReleases(result, pool, poolFamilies, context);
     if (pickedFamilies.size > 0) partialResult ??= result;
     if (!isDhcp(pool)) continue;
     const sharedWith = context.dhcpLeaseWaiters
@@ -243,6 +250,47 @@ function pickMissingFamilies(context: ChoiceContext): PickResult | DhcpLeaseChoi
   return partialResult ?? (demand.keep.length + picks.length > 0 ? noNewPicks : undefined);
 }
 
+/**
+ * Replaces picks that include a recently released address with better ones from a later pool. Only a pool that serves the Service just
+ * as well counts, because the Service stays in it: a list in `lbd.io/pool` is the user's preference, and so is a restricted pool.
+ */
+function avoidingRecentReleases(
+  result: PickResult,
+  pool: Pool,
+  families: readonly Family[],
+  context: ChoiceContext,
+): PickResult {
+  const { demand, requester, picks } = context;
+  const { namespace } = requester.service;
+  const worstUseOf = (each: PickResult): LastUse | undefined =>
+    each.picks
+      .flatMap(({ recentUse }) => recentUse ?? [])
+      .sort((left, right) => byReuseOrder(right, left, namespace))[0];
+  let best = { result, use: worstUseOf(result) };
+  if (best.use === undefined || requester.poolRequest !== undefined) return result;
+  if (!result.picks.slice(picks.length).every(({ isNextFree }) => isNextFree)) return result;
+  for (const other of demand.candidatePools.slice(demand.candidatePools.indexOf(pool) + 1)) {
+    if (best.use === undefined) break;
+    if (!isEquivalent(other, pool) || isMulti(other, requester)) continue;
+    const groups = families.map((family) => other.ranges[family]);
+    const alternative = pickFromEachGroup(groups, [], context);
+    if (alternative.fullGroups.length > 0) continue;
+    const use = worstUseOf(alternative);
+    if (use === undefined || byReuseOrder(use, best.use, namespace) < 0) best = { result: alternative, use };
+  }
+  return best.result;
+}
+
+/** Whether a Service loses nothing in `other`. Another external IPAM could keep it waiting, and a host's IP is no VIP of its own. */
+function isEquivalent(other: Pool, pool: Pool): boolean {
+  return (
+    (other.restriction === undefined) === (pool.restriction === undefined) &&
+    other.rules?.externalIpam === pool.rules?.externalIpam &&
+    !isDhcp(other) &&
+    !isHostPool(other)
+  );
+}
+
 /** Whether two Services can share a pending DHCP lease. They must be in one namespace, so that tenants cannot delay each other. */
 function canShareDhcpLease({ service, sharingKey, ports }: VipRequester, other: VipRequester): boolean {
   return (
@@ -253,7 +301,7 @@ function canShareDhcpLease({ service, sharingKey, ports }: VipRequester, other: 
   );
 }
 
-/** Picks one VIP from each list of ranges: the Service's former VIP, else a VIP that it can share, else the lowest free address. */
+/** Picks one VIP from each list of ranges: the Service's former VIP, else a VIP that it can share, else the next free address. */
 function pickFromEachGroup(
   rangeGroups: readonly RangeGroup[],
   former: readonly VipPick[],
@@ -267,7 +315,7 @@ function pickFromEachGroup(
     const pick =
       former.find(({ vip }) => isInRangeGroup(vip, group) && refusalFor(vip, current) === undefined) ??
       pickShared(group, current) ??
-      pickLowestFree(group, current);
+      pickNextFree(group, current);
     if (pick === undefined) fullGroups.push(group);
     else picks.push(pick);
   }
@@ -294,7 +342,9 @@ function formerPicks(context: ChoiceContext): readonly VipPick[] {
   const { requester, demand, former, restricted } = context;
   const { key } = requester.service;
   const recorded = restricted.recordedFor(key);
-  const formerVips = former.of(key)?.addresses ?? [];
+  // An operator who replaces a VIP does not want the one before it back.
+  const givenUp = requester.renumbering === undefined ? former.givenUpBy?.(key) : undefined;
+  const formerVips = [...(former.of(key)?.addresses ?? []), ...(givenUp ?? [])];
   return [...recorded, ...formerVips].flatMap((ip): readonly VipPick[] => {
     const vip = locateWithCurrentPrefix(requester.pools, ip);
     if (!isInPool(vip) || !demand.candidatePools.includes(vip.range.pool)) return [];
@@ -361,17 +411,18 @@ function pickShared(group: RangeGroup, context: ChoiceContext): VipPick | undefi
   return undefined;
 }
 
-function pickLowestFree(group: RangeGroup, context: ChoiceContext): VipPick | undefined {
-  const candidate = context.freeAddresses.lowest(group);
+function pickNextFree(group: RangeGroup, context: ChoiceContext): VipPick | undefined {
+  const candidate = context.freeAddresses.next(group, context.requester.service.namespace);
   if (candidate === undefined || refusalFor(candidate.vip, context) !== undefined) return undefined;
   if (isHostPool(candidate.vip.range.pool))
     return pickHostIp(candidate.vip, "the host's own address", context);
-  return { ...candidate, why: `lowest free address of ${describeRangeGroup(group)}` };
+  const rank = candidate.lastUse === undefined ? 'lowest unused' : 'next released';
+  return { ...candidate, why: `${rank} address of ${describeRangeGroup(group)}`, isNextFree: true };
 }
 
 /** Explains why a Service that wants a VIP from each range of its pool (`multi`) gets none from this range. */
 function groupRefusal(group: RangeGroup, context: ChoiceContext): Refusal {
-  const free = context.freeAddresses.lowest(group);
+  const free = context.freeAddresses.next(group, context.requester.service.namespace);
   const objection = free && refusalFor(free.vip, context);
   const reason = `the Service should also have a VIP from ${describeRangeGroup(group)} (multi), but no address is free there`;
   return objection ?? context.freeAddresses.suspensionIn(group) ?? { code: 'pool-exhausted', reason };
@@ -397,7 +448,7 @@ function describeExhausted(pool: Pool, context: ChoiceContext): Refusal {
   const { ledger, freeAddresses, demand } = context;
   const fullFamilies: Family[] = [];
   for (const family of demand.missingFamilies) {
-    const free = freeAddresses.lowest(pool.ranges[family]);
+    const free = freeAddresses.next(pool.ranges[family], context.requester.service.namespace);
     const objection = free && refusalFor(free.vip, context);
     if (objection !== undefined) return objection;
     if (free !== undefined) continue;

@@ -74,14 +74,20 @@ export function restoreFormerVips(
 
 /**
  * Sorts Services into the order in which they choose VIPs. Services that follow a host to its new IP come first, so that they keep
- * their ports. Next come Services that request a specific address, then those whose VIPs are being replaced, then the rest by age.
+ * their ports. Next come Services that request a specific address, then those whose VIPs are being replaced, then those that return
+ * to a VIP that another Service could otherwise get first, then the rest by age.
  */
-export function byPrecedence(left: PendingService, right: PendingService): number {
-  return (
-    Number(mustFollowHostIp(right)) - Number(mustFollowHostIp(left)) ||
-    Number(requestsExactVip(right)) - Number(requestsExactVip(left)) ||
-    Number(isRenumbered(right)) - Number(isRenumbered(left)) ||
-    byAge(left.requester, right.requester)
+export function inChoiceOrder(pending: readonly PendingService[], former: FormerLookup): PendingService[] {
+  const returning = new Set(
+    pending.filter(({ current, requester }) => current.length === 0 && former.of(requester.service.key)),
+  );
+  return pending.toSorted(
+    (left, right) =>
+      Number(mustFollowHostIp(right)) - Number(mustFollowHostIp(left)) ||
+      Number(requestsExactVip(right)) - Number(requestsExactVip(left)) ||
+      Number(isRenumbered(right)) - Number(isRenumbered(left)) ||
+      Number(returning.has(right)) - Number(returning.has(left)) ||
+      byAge(left.requester, right.requester),
   );
 }
 

@@ -1,5 +1,6 @@
 /**
- * Remembers the last VIPs of each Service. `allocate()` needs them for `keep_released`, and when a status has no VIP:
+ * Remembers the last VIPs of each Service. `allocate()` needs them to give out released addresses last, for `keep_released`, and when a
+ * status has no VIP:
  *
  * - Another controller emptied or overwrote the status. The Service has the same UID, so it still owns the VIPs.
  * - The Service was recreated or restored from a backup. It gets its VIPs back if they are free.
@@ -12,18 +13,24 @@ import { isReleased, type Service, type ServiceKey } from '../kube/types.ts';
 import { itemsOverLimit, namespaceOf } from '../lib/fair-share.ts';
 import { type Ip, parseIp } from '../lib/ip.ts';
 import { runAllSteps, type Steps } from '../lib/steps.ts';
-import { type Instant, instant } from '../lib/time.ts';
+import { type Instant, instant, latest, NEVER } from '../lib/time.ts';
 import { compilePools, isDhcp, isInPool, locate, type Pools, type PoolVip, withheldReason } from './pools.ts';
+import type { LastUse } from './released-addresses.ts';
+import { type ReplacedVip, ReplacedVips } from './replaced-vips.ts';
 import { requestedPools } from './requests.ts';
 import type { Allocation, ExternalIpamLookup, SharingRecord } from './types.ts';
 
 /** The most Services whose last VIPs are remembered. At the limit, lbd forgets the oldest Service of the largest namespace. */
-export const MAX_FORMER_ENTRIES = 10_000;
-/** lbd remembers as many deleted Services as there are existing ones, and at least this many, besides those that `keep_released` needs. */
+export const MAX_FORMER_ENTRIES = 12_000;
+/** lbd remembers up to as many deleted Services as there are existing ones, and at least this many, besides those that `keep_released` needs. */
 export const MIN_DELETED_ENTRIES = 1_000;
+/** Deleted Services are forgotten early to stay below this total, so that they never push existing ones over `MAX_FORMER_ENTRIES`. */
+const TARGET_ENTRIES = 10_000;
 /** The search for surplus entries reads them all, so it runs only after this many new Services. */
 export const NEW_ENTRIES_PER_SEARCH = 100;
 const ALLOCATIONS_PER_STEP = 1_000;
+/** Stands for a release time that the state file lacks. */
+const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
 
 export type FormerVips = {
   readonly service: ServiceKey;
@@ -46,7 +53,8 @@ export type VipRelease = {
   readonly isInUse?: true;
 };
 
-export type FormerLookup = Pick<FormerAddresses, 'of'> & Partial<Pick<FormerAddresses, 'addressesIn'>>;
+export type FormerLookup = Pick<FormerAddresses, 'of'> &
+  Partial<Pick<FormerAddresses, 'addressesIn' | 'lastUseOf' | 'givenUpBy'>>;
 
 type HistoryEntry = FormerVips & {
   /** The allocator's last decision for the Service. If the next run returns the same object, nothing has changed. */
@@ -59,6 +67,7 @@ export class FormerAddresses {
   /** The Services whose VIPs are remembered, by namespace, oldest first. */
   readonly #byNamespace = new Map<string, Set<ServiceKey>>();
   readonly #servicesByVip = new Map<Ip, readonly ServiceKey[]>();
+  readonly #replaced: ReplacedVips;
   #lastAllocations: readonly Allocation[] = [];
   #generation = 0;
   #now = instant(0);
@@ -67,8 +76,9 @@ export class FormerAddresses {
   /** The entries that were added since the last search for surplus ones. */
   #newEntryCount = 0;
 
-  /** `saved` has the Services' last VIPs from before a restart, as `all()` returned them. */
-  constructor(saved: readonly FormerVips[] = []) {
+  /** Takes what `all()` and `replaced()` returned before a restart. */
+  constructor(saved: readonly FormerVips[] = [], replaced: readonly ReplacedVip[] = []) {
+    this.#replaced = new ReplacedVips(replaced);
     for (const former of saved.slice(-MAX_FORMER_ENTRIES)) this.#store({ ...former, allocation: undefined });
     this.#generation = 0;
   }
@@ -123,6 +133,30 @@ export class FormerAddresses {
       : release;
   }
 
+  /** Returns who last had an address that is free now. A Service that is recorded with it has released it since the last `learn()`. */
+  lastUseOf(ip: Ip): LastUse | undefined {
+    const services = this.#servicesByVip.get(ip);
+    const replaced = this.#replaced.of(ip);
+    if (services === undefined)
+      return replaced && { services: [replaced.service], releasedAt: replaced.releasedAt };
+    let releasedAt = replaced?.releasedAt ?? LONG_AGO;
+    for (const key of services) {
+      const entry = this.#lastVips.get(key);
+      releasedAt = latest(releasedAt, entry?.uid === undefined ? (entry?.releasedAt ?? LONG_AGO) : NEVER);
+    }
+    return { services, releasedAt };
+  }
+
+  /** Returns the VIPs that the Service had before its last ones, and that no Service has had since. Newest first. */
+  givenUpBy(service: ServiceKey): readonly Ip[] {
+    return this.#replaced.givenUpBy(service);
+  }
+
+  /** Returns the VIPs that Services gave up for other ones. */
+  replaced(): Iterable<ReplacedVip> {
+    return this.#replaced.all();
+  }
+
   /** Returns the last VIPs of all Services, least recently changed first. */
   all(): Iterable<FormerVips> {
     return this.#lastVips.values();
@@ -175,12 +209,14 @@ export class FormerAddresses {
    * that Services that are all deleted and then restored get their VIPs back. Call it after `learn()`.
    */
   forgetSurplus(pools: Pools): void {
+    this.#replaced.forgetSurplus();
     if (this.#newEntryCount < NEW_ENTRIES_PER_SEARCH) return;
     const serviceCount = this.#lastAllocations.length;
     const deleted = [...this.#lastVips.values()]
       .filter((entry) => (entry.uid ?? entry.allocation) === undefined && !this.#isKept(entry, pools))
       .sort((left, right) => (right.releasedAt ?? 0) - (left.releasedAt ?? 0));
-    const limit = Math.max(MIN_DELETED_ENTRIES, serviceCount, deleted.length - 2 * this.#newEntryCount);
+    const room = Math.min(serviceCount, TARGET_ENTRIES - serviceCount);
+    const limit = Math.max(MIN_DELETED_ENTRIES, room, deleted.length - 2 * this.#newEntryCount);
     this.#newEntryCount = 0;
     for (const { service } of itemsOverLimit(deleted, limit, (entry) => namespaceOf(entry.service))) {
       this.#removeEntry(service);
@@ -210,7 +246,10 @@ export class FormerAddresses {
     const service = services.get(allocation.service);
     if (service === undefined) return;
     if (last?.uid !== undefined && last.uid !== service.uid) this.#markReleased(last.service);
-    if (allocation.kind === 'refused') this.#forgetVips(service.key, allocation.stale);
+    if (allocation.kind === 'refused' && last !== undefined) {
+      this.#recordReplaced(last, (ip) => allocation.stale.includes(ip));
+      this.#forgetVips(service.key, allocation.stale);
+    }
     const entry = this.#lastVips.get(allocation.service);
     const addresses = ownedVipsOf(allocation).filter((ip) => hasInStatus(service, ip));
     const { uid, key } = service;
@@ -227,7 +266,9 @@ export class FormerAddresses {
       });
       return;
     }
+    if (entry !== undefined) this.#recordReplaced(entry, (ip) => !addresses.includes(ip));
     for (const ip of addresses) {
+      this.#replaced.forget(ip);
       for (const other of this.#servicesByVip.get(ip) ?? []) {
         const sharer = services.get(other);
         if (other !== key && (sharer === undefined || !hasInStatus(sharer, ip))) this.#removeVip(other, ip);
@@ -235,6 +276,13 @@ export class FormerAddresses {
     }
     if (last === undefined) this.#newEntryCount += 1;
     this.#store({ service: key, uid, addresses, allocation, pools, sharingRecord });
+  }
+
+  #recordReplaced(
+    { service, addresses, releasedAt = this.#now }: FormerVips,
+    isGone: (ip: Ip) => boolean,
+  ): void {
+    for (const ip of addresses.filter(isGone)) this.#replaced.add({ ip, service, releasedAt });
   }
 
   /** Marks a Service's VIPs as released, because the allocator no longer returns `old`. Does nothing if a newer decision replaced `old`. */

@@ -1,5 +1,7 @@
 import { familyOf, type Ip, ipToNumber, prefixRange, rangeContains } from '../lib/ip.ts';
-import type { RestrictedAddresses } from './former-addresses.ts';
+import type { Instant } from '../lib/time.ts';
+import type { FormerLookup, RestrictedAddresses } from './former-addresses.ts';
+import { type AddressChecks, type FreeAddress, FreeSearch } from './free-search.ts';
 import type { Ledger } from './ledger.ts';
 import {
   addressAt,
@@ -12,24 +14,18 @@ import {
   type RangeGroup,
 } from './pools.ts';
 import { describeProtected } from './protection.ts';
+import { byReleaseTime, type LastUse, RECENT_RELEASE_MS } from './released-addresses.ts';
 import type { AddressAvailability, ProtectionLookup, Refusal, SuspendedRange } from './types.ts';
 
-/** An address that a Service could get now, after a probe on the network if `isUnprobed`. */
-export type FreeAddress = { readonly vip: PoolVip; readonly isUnprobed: boolean };
-
-/** The search for a free address in a pool gives up after skipping this many addresses that are in use on the network. */
-export const MAX_BLOCKED_SKIPS = 4_096;
 /** The most unusable addresses that lbd's status lists per pool, such as those that another machine uses. */
 export const MAX_LISTED_BLOCKED = 64;
 
 type Blocked = { readonly ip: Ip; readonly reason: string };
 
-/**
- * Finds the lowest free address in a pool, or in one entry of its `addresses`. An allocation run never frees addresses, so each
- * search resumes where the last one stopped. The cost depends on the used and blocked addresses below the result, not on the size of
- * the pool.
- */
-export class FreeAddresses {
+type AddressHistory = { readonly former: FormerLookup; readonly now: Instant };
+
+/** Finds the next free address in a pool, or in one entry of its `addresses`, and records which addresses it had to skip. */
+export class FreeAddresses implements AddressChecks {
   readonly #ledger: Ledger;
   readonly #availabilityOf: (ip: Ip) => AddressAvailability;
   readonly #searches = new Map<RangeGroup, FreeSearch>();
@@ -38,6 +34,7 @@ export class FreeAddresses {
   readonly #skippedAsReleased = new Map<Pool, Set<Ip>>();
   readonly #skippedAsRecorded = new Map<Pool, Set<Ip>>();
   readonly #protectionOf: ProtectionLookup;
+  readonly #history: AddressHistory;
   readonly #suspended: readonly SuspendedRange[];
 
   constructor(
@@ -45,8 +42,10 @@ export class FreeAddresses {
     availabilityOf: (ip: Ip) => AddressAvailability,
     restricted: RestrictedAddresses,
     protectionOf: ProtectionLookup,
+    history: AddressHistory,
     suspended: readonly SuspendedRange[] = [],
   ) {
+    this.#history = history;
     this.#suspended = suspended;
     this.#ledger = ledger;
     this.#availabilityOf = availabilityOf;
@@ -54,53 +53,58 @@ export class FreeAddresses {
     this.#protectionOf = protectionOf;
   }
 
-  /** Returns the lowest free address in these ranges, for the next Service. Undefined if they are full or their pool uses DHCP. */
-  lowest(group: RangeGroup): FreeAddress | undefined {
+  /** Returns the address in these ranges for the next Service of the namespace. Undefined if they are full or their pool uses DHCP. */
+  next(group: RangeGroup, namespace: string): FreeAddress | undefined {
     const [first] = group;
     if (first === undefined || isDhcp(first.pool)) return undefined;
     // In a pool with `addresses = ["host"]`, all Services share the host's own IP, so that IP is always available.
     if (isHostPool(first.pool)) return { vip: addressAt(first, 0), isUnprobed: false };
-    const search = this.#searchFor(isBalanced(group) ? this.#leastUsedEntry(group) : group);
-    return search.next(search.cursor);
+    return this.#searchFor(isBalanced(group) ? this.#leastUsedEntry(group, namespace) : group).next(
+      namespace,
+    );
   }
 
   /** Returns the next `count` addresses that new Services would get, without using them up. */
   nextFree(group: RangeGroup, count: number): Ip[] {
     const [first] = group;
     if (first === undefined || isDhcp(first.pool) || isHostPool(first.pool)) return [];
-    if (!isBalanced(group)) return this.#peekFree(group, count);
+    const found = isBalanced(group) ? this.#peekEntries(group, count) : this.#searchFor(group).peek(count);
+    return found.map(({ vip }) => vip.ip);
+  }
+
+  #peekEntries(group: RangeGroup, count: number): FreeAddress[] {
     const entries = entriesOf(group).map((entry) => ({
       entry,
       utilization: this.#ledger.utilization(entry),
     }));
     const sorted = entries.toSorted((left, right) => left.utilization - right.utilization);
     const countPerEntry = Math.ceil(count / sorted.length);
-    return sorted.slice(0, count).flatMap(({ entry }) => this.#peekFree(entry, countPerEntry));
+    return sorted
+      .slice(0, count)
+      .flatMap(({ entry }) => this.#searchFor(entry).peek(countPerEntry))
+      .sort(({ recentUse: left }, { recentUse: right }) =>
+        left && right ? byReleaseTime(left, right) : Number(left !== undefined) - Number(right !== undefined),
+      );
   }
 
-  #peekFree(group: RangeGroup, count: number): Ip[] {
-    const search = this.#searchFor(group);
-    const cursor = { ...search.cursor };
-    const found: Ip[] = [];
-    while (found.length < count) {
-      const candidate = search.next(cursor);
-      if (candidate === undefined) break;
-      found.push(candidate.vip.ip);
-      cursor.offset += 1;
-    }
-    return found;
-  }
-
-  /** Returns the least used entry of the pool's `addresses` that still has a free address. */
-  #leastUsedEntry(group: RangeGroup): RangeGroup {
+  /** Returns the least used entry of the pool's `addresses` with a free address that was not released recently, or else the whole pool. */
+  #leastUsedEntry(group: RangeGroup, namespace: string): RangeGroup {
     let least: { readonly entry: RangeGroup; readonly utilization: number } | undefined;
     for (const entry of entriesOf(group)) {
       const utilization = this.#ledger.utilization(entry);
       if (least !== undefined && utilization >= least.utilization) continue;
-      const search = this.#searchFor(entry);
-      if (search.next(search.cursor) !== undefined) least = { entry, utilization };
+      const free = this.#searchFor(entry).next(namespace);
+      if (free !== undefined && free.recentUse === undefined) least = { entry, utilization };
     }
     return least?.entry ?? group;
+  }
+
+  lastUseOf(ip: Ip): LastUse | undefined {
+    return this.#history.former.lastUseOf?.(ip);
+  }
+
+  isRecent({ releasedAt }: LastUse): boolean {
+    return this.#history.now - releasedAt < RECENT_RELEASE_MS;
   }
 
   /** Returns the addresses that are reserved for Services and not yet assigned. */
@@ -181,9 +185,7 @@ export class FreeAddresses {
 
   /** Whether the search for a free address in the pool gave up, after `MAX_BLOCKED_SKIPS` addresses that are in use on the network. */
   hasSearchGivenUp(pool: Pool): boolean {
-    return this.#searches
-      .entries()
-      .some(([group, { cursor }]) => group[0]?.pool === pool && cursor.blocked >= MAX_BLOCKED_SKIPS);
+    return this.#searches.entries().some(([group, search]) => group[0]?.pool === pool && search.hasGivenUp);
   }
 
   #recordBlocked(pool: Pool, ip: Ip, reason: string): void {
@@ -213,46 +215,4 @@ function isBalanced(group: RangeGroup): boolean {
 
 function entriesOf([first]: RangeGroup): readonly RangeGroup[] {
   return first === undefined ? [] : first.pool.entries[first.family];
-}
-
-type AddressChecks = Pick<FreeAddresses, 'check' | 'isRestricted' | 'protectedUpTo'>;
-
-type SearchCursor = { range: number; offset: number; blocked: number };
-
-class FreeSearch {
-  readonly cursor: SearchCursor = { range: 0, offset: 0, blocked: 0 };
-  readonly #ranges: RangeGroup;
-  readonly #ledger: Ledger;
-  readonly #checks: AddressChecks;
-
-  constructor(ranges: RangeGroup, ledger: Ledger, check: AddressChecks) {
-    this.#ranges = ranges;
-    this.#ledger = ledger;
-    this.#checks = check;
-  }
-
-  /** Advances `cursor` to the next usable free address and returns that address. */
-  next(cursor: SearchCursor): FreeAddress | undefined {
-    for (; cursor.range < this.#ranges.length; cursor.range += 1, cursor.offset = 0) {
-      const range = this.#ranges[cursor.range];
-      if (range === undefined) return undefined;
-      for (; cursor.offset < range.count; cursor.offset += 1) {
-        cursor.offset = this.#ledger.nextFree(range, cursor.offset);
-        if (cursor.offset >= range.count) break;
-        const address = addressAt(range, cursor.offset);
-        if (address.isWithheld || this.#ledger.has(address) || this.#checks.isRestricted(address)) continue;
-        const protectedUpTo = this.#checks.protectedUpTo(address);
-        if (protectedUpTo !== undefined) {
-          cursor.offset = protectedUpTo;
-          continue;
-        }
-        if (cursor.blocked >= MAX_BLOCKED_SKIPS) return undefined;
-        const availability = this.#checks.check(address);
-        if (availability.kind !== 'blocked')
-          return { vip: address, isUnprobed: availability.kind === 'unknown' };
-        cursor.blocked += 1;
-      }
-    }
-    return undefined;
-  }
 }

@@ -36,7 +36,7 @@ export type ClusterView = ClusterReport & {
   readonly host: HostView | undefined;
   readonly links?: readonly Link[];
   /** Lookups in the state file in which lbd remembers the VIP that each Service had. */
-  readonly formerVipLookups?: Pick<AllocationInput, 'former' | 'releaseOf' | 'wantsOtherPool'>;
+  readonly formerVipLookups?: Pick<AllocationInput, 'former' | 'now' | 'releaseOf' | 'wantsOtherPool'>;
   readonly protectedIps?: ProtectedAddresses;
   /** Describes the VIPs if there is no `host`, in groups of similar remarks. */
   readonly placeWithoutHost?: (allocations: readonly Allocation[]) => readonly (readonly Remark[])[];

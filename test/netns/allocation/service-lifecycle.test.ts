@@ -57,7 +57,7 @@ describe('a Service', { skip: SKIP }, () => {
     await held(lbd, VIP);
   });
 
-  test('releases its address, with an Event, when it stops being a LoadBalancer, and can get one again', async () => {
+  test('releases its address, with an Event, when it stops being a LoadBalancer, and gets it back later', async () => {
     const { api, host } = scenario;
     const { lbd } = await scenario.startWithService();
     await announced('web');
@@ -73,11 +73,11 @@ describe('a Service', { skip: SKIP }, () => {
       (status) => serviceOf(status, 'web') === undefined && status.pools[0]?.allocated === 0,
       { describe: 'an empty pool' },
     );
-    assert.equal(await scenario.serve({ name: 'next' }), VIP);
+    assert.equal(await scenario.serve({ name: 'next' }), '10.77.0.201');
 
     await api.patchService('web', { spec: { type: 'LoadBalancer' } });
-    await held(lbd, '10.77.0.201');
-    assert.deepEqual(addressesOf(await api.getService('web')), ['10.77.0.201']);
+    await held(lbd, VIP);
+    assert.deepEqual(addressesOf(await api.getService('web')), [VIP]);
   });
 
   test('loses its address at once when it is deleted', async () => {
@@ -102,7 +102,7 @@ describe('a Service', { skip: SKIP }, () => {
     const before = await api.getService('two');
     const second = await scenario.startLbd();
     await held(second, '10.77.0.201');
-    assert.deepEqual((await api.waitForAddresses('three')).addresses, [VIP]);
+    assert.deepEqual((await api.waitForAddresses('three')).addresses, ['10.77.0.202']);
     assert.deepEqual(await api.getService('two'), before, 'its status is not even written again');
   });
 

@@ -126,7 +126,6 @@ describe('two hosts with lbd in front of nodes without it', { skip: SKIP }, () =
     await shared(owner, ip);
     const [checked = ''] = (await api.waitForAddresses('checked')).addresses;
     await api.deleteService('checked');
-    // The next Service gets the same VIP.
     await waitFor(async () => (await cluster.holders(checked)).length === 0, {
       describe: `no host with ${checked}`,
     });

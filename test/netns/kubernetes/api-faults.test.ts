@@ -173,9 +173,9 @@ describe('the API server', { skip: SKIP }, () => {
       await api.createService({ name: 'new' });
       await scenario.lab.apiServer.fault('restart', { downMs: 300, history: 'lost' });
       await scenario.lab.apiServer.fault('clear');
-      // The new Service got the address of the deleted one, which may never have left the NIC.
-      assert.deepEqual((await api.waitForAddresses('new')).addresses, [SECOND]);
-      await held(lbd, SECOND);
+      assert.deepEqual((await api.waitForAddresses('new')).addresses, ['10.77.0.202']);
+      await held(lbd, '10.77.0.202');
+      await onNic(scenario.host, SECOND, false);
       await lbd.waitForStatus(({ kubernetes }) => kubernetes.reflectors.every(({ relists }) => relists > 0), {
         describe: 'a new list of everything',
       });

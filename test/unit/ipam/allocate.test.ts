@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { type AllocationResult, MAX_PROBE_AHEAD, prepareAllocation } from '../../../src/ipam/allocate.ts';
-import { MAX_BLOCKED_SKIPS, MAX_LISTED_BLOCKED } from '../../../src/ipam/free-addresses.ts';
+import { MAX_LISTED_BLOCKED } from '../../../src/ipam/free-addresses.ts';
+import { MAX_BLOCKED_SKIPS } from '../../../src/ipam/free-search.ts';
 import type { AddressAvailability } from '../../../src/ipam/types.ts';
 import type { Service } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';

@@ -467,6 +467,13 @@ describe('FormerAddresses while Services come and go', () => {
       assert.deepEqual([had(former, 's10100'), had(former, 's13900')], [undefined, ['10.0.54.76']]);
     });
 
+  it('forgets no existing Service to make room for deleted ones', () => {
+    const lasting = numbered(0, 9_000);
+    const former = new FormerAddresses();
+    churn(former, lasting);
+    assert.equal(knows(former, lasting), lasting.length);
+  });
+
   it('keeps the Services that keep_released needs, and the few of another namespace', () => {
     const [kept, other] = [numbered(0, 1_500, 'default', '10.1'), numbered(0, 50, 'shop')];
     const former = new FormerAddresses();

@@ -292,7 +292,7 @@ class Cluster {
         this.#now = after(this.#now, action.ms);
         return undefined;
       case 'restart':
-        this.#former = new FormerAddresses([...this.#former.all()]);
+        this.#former = new FormerAddresses([...this.#former.all()], [...this.#former.replaced()]);
         return undefined;
       case 'block':
         this.#blocked = action.blocked;
@@ -366,6 +366,7 @@ class Cluster {
       this.#blocked.includes(ip) ? { kind: 'blocked', reason: 'busy' } : { kind: 'usable' };
     const result = run(this.#pools, this.#services, {
       former,
+      now,
       availabilityOf,
       namespaces: this.#namespaces,
       releaseOf: (ip, exists) => former.releaseOf(ip, now, exists),

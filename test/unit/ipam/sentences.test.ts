@@ -33,9 +33,9 @@ const ASKS = 'spec.loadBalancerIP requests';
 type Case = readonly [sentence: string, change: ServiceChange, options?: Partial<AllocationInput>];
 
 const GIVEN: readonly Case[] = [
-  ['192.0.2.2: lowest free address of pool "web"', {}],
+  ['192.0.2.2: lowest unused address of pool "web"', {}],
   [
-    '192.0.2.2: lowest free address of pool "web", being probed',
+    '192.0.2.2: lowest unused address of pool "web", being probed',
     {},
     { availabilityOf: () => ({ kind: 'unknown' }) },
   ],
@@ -79,7 +79,7 @@ const GIVEN: readonly Case[] = [
     { status: ['192.0.2.3'], type: 'ClusterIP' },
   ],
   [
-    '192.0.2.2: lowest free address of pool "web"; 192.0.2.3 is removed from the status: 192.0.2.3 is an address of the host n1',
+    '192.0.2.2: lowest unused address of pool "web"; 192.0.2.3 is removed from the status: 192.0.2.3 is an address of the host n1',
     { status: ['192.0.2.3'] },
     { hostOf: (one: Ip) => (one === '192.0.2.3' ? '192.0.2.3 is an address of the host n1' : undefined) },
   ],

@@ -79,6 +79,7 @@ export class TenantCluster {
     this.#renameDeadlines = new Map();
     this.#former = new FormerAddresses(
       [...this.#former.all()].map(({ sharingRecord: _, ...saved }) => saved),
+      [...this.#former.replaced()],
     );
     return this;
   }
@@ -114,6 +115,7 @@ export class TenantCluster {
     const { allocations, renameDeadlines } = run(this.#pools, [...services.values()], {
       ...SERVED,
       former,
+      now,
       releaseOf: (address, exists) => former.releaseOf(address, now, exists),
       wantsOtherPool: (each) => former.wantsOtherPool(each),
       protectionOf: (...asked) => needs.of(...asked),

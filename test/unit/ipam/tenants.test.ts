@@ -153,21 +153,23 @@ test('VIPs of Services that lbd does not handle count for the quota', () => {
 });
 
 test('keep_released keeps only the last max_per_namespace VIPs of a namespace', () => {
-  const cluster = new TenantCluster([{ ...LAN, rules: { maxPerNamespace: 1, keepReleasedMs: 3_600_000 } }]);
+  const rules = { maxPerNamespace: 1, keepReleasedMs: 3_600_000 };
+  const cluster = new TenantCluster([pool('lan', ['192.0.2.0/31'], true, rules)]);
   for (const name of ['tenant/a', 'tenant/b']) cluster.apply(name, {}).settle().delete(name).settle();
   cluster.apply('shop/web', {}).apply('crm/web', {}).settle();
-  assert.deepEqual([cluster.has('shop/web'), cluster.has('crm/web')], ['192.0.2.0', '192.0.2.2']);
+  assert.deepEqual([cluster.has('shop/web'), cluster.has('crm/web')], ['192.0.2.0', '']);
 });
 
 test('a shared VIP that is still in use does not push out a VIP that keep_released holds', () => {
-  const cluster = new TenantCluster([{ ...LAN, rules: { maxPerNamespace: 1, keepReleasedMs: 3_600_000 } }]);
+  const rules = { maxPerNamespace: 1, keepReleasedMs: 3_600_000 };
+  const cluster = new TenantCluster([pool('lan', ['192.0.2.0/31'], true, rules)]);
   cluster.apply('tenant/old', {}).settle().delete('tenant/old').settle();
   cluster
     .apply('tenant/web', keyed('k'))
     .apply('tenant/dns', { ...keyed('k'), ports: tcp(53) })
     .settle();
   cluster.delete('tenant/dns').settle().apply('shop/web', {}).settle();
-  assert.deepEqual([cluster.has('tenant/web'), cluster.has('shop/web')], ['192.0.2.1', '192.0.2.2']);
+  assert.deepEqual([cluster.has('tenant/web'), cluster.has('shop/web')], ['192.0.2.1', '']);
 });
 
 test('no refusal or explanation shows a sharing key', () => {

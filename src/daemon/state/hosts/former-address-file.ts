@@ -8,6 +8,7 @@ import {
   type VipRelease,
 } from '../../../ipam/former-addresses.ts';
 import type { Pools } from '../../../ipam/pools.ts';
+import type { ReplacedVip } from '../../../ipam/replaced-vips.ts';
 import type { Allocation } from '../../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
@@ -24,8 +25,10 @@ const MAX_FILE_BYTES = 16 * 1_024 * 1_024;
 /** How long to wait for another host to restore a Service's cleared status. The allocating host retries at least every ten minutes. */
 const WRITE_BACK_TIMEOUT_MS = 15 * 60_000;
 
+type SavedVips = { readonly services: readonly FormerVips[]; readonly replaced: readonly ReplacedVip[] };
+
 export class FormerAddressFile {
-  readonly #stateFile: StateRecord<readonly FormerVips[]>;
+  readonly #stateFile: StateRecord<SavedVips>;
   /** Each Service's last VIPs. Loaded on first use, so that startup does not wait for the file. */
   #formerVips: FormerAddresses | undefined;
   #writtenGeneration = 0;
@@ -45,8 +48,14 @@ export class FormerAddressFile {
       directory,
       name: 'former-addresses',
       maxBytes: MAX_FILE_BYTES,
-      read: (document) => parseFormerList(document, times.reader(document['clock'], now())),
-      text: () => serializeFormer(this.addresses.all(), times.writer(now())),
+      read: (document) => {
+        const instantOf = times.reader(document['clock'], now());
+        return {
+          services: parseFormerList(document, instantOf),
+          replaced: parseReplaced(document, instantOf),
+        };
+      },
+      text: () => serializeFormer(this.addresses.all(), times.writer(now()), this.addresses.replaced()),
       logger,
     });
   }
@@ -56,7 +65,7 @@ export class FormerAddressFile {
     if (this.#formerVips !== undefined) return this.#formerVips;
     const saved = this.#stateFile.load();
     this.#wasFileMissing = saved === undefined;
-    this.#formerVips = new FormerAddresses(saved);
+    this.#formerVips = new FormerAddresses(saved?.services, saved?.replaced);
     return this.#formerVips;
   }
 
@@ -88,11 +97,12 @@ export class FormerAddressFile {
     this.#stateFile.changed();
   }
 
-  /** The functions with which `allocate()` looks up the VIPs that Services had before. */
-  get lookups(): Pick<AllocationInput, 'former' | 'releaseOf' | 'wantsOtherPool'> {
+  /** What one run of `allocate()` needs to look up the VIPs that Services had before. */
+  get lookups(): Pick<AllocationInput, 'former' | 'now' | 'releaseOf' | 'wantsOtherPool'> {
     const { addresses: former } = this;
     return {
       former,
+      now: this.#now(),
       releaseOf: (ip, exists) => former.releaseOf(ip, this.#now(), exists),
       wantsOtherPool: (service) => former.wantsOtherPool(service),
     };
@@ -134,18 +144,22 @@ type InstantOf = ReturnType<StoredTimes['reader']>;
 
 /**
  * Serializes the former VIPs, one Service per line, oldest first. A line has the name, the UID (null after a release), the VIPs, and
- * an object with the requested pools and the time of the release.
+ * an object with the requested pools and the time of the release. A replaced VIP has the Service's name, the VIP and that time.
  */
 export function serializeFormer(
   all: Iterable<FormerVips>,
   { clock, toWallClockMs }: Writer = { toWallClockMs: (at) => at },
+  replacedVips: Iterable<ReplacedVip> = [],
 ): string {
   const lines: string[] = [];
   for (const { service, uid, addresses, pools, releasedAt } of all) {
     const details = { pools, releasedAt: releasedAt && toWallClockMs(releasedAt) };
     lines.push(JSON.stringify([service, uid ?? null, ...addresses, details]));
   }
-  const head = recordText({ clock }).trimEnd().slice(0, -1);
+  const replaced = Array.from(replacedVips, (vip) => [vip.service, vip.ip, toWallClockMs(vip.releasedAt)]);
+  const head = recordText({ clock, ...(replaced.length > 0 && { replaced }) })
+    .trimEnd()
+    .slice(0, -1);
   return `${head},"services":[\n${lines.join(',\n')}\n]}\n`;
 }
 
@@ -157,6 +171,16 @@ export function parseFormer(text: string): readonly FormerVips[] {
 function parseFormerList({ services }: StateDocument, instantOf: InstantOf = instant): readonly FormerVips[] {
   const entries: readonly unknown[] = Array.isArray(services) ? services.slice(-MAX_FORMER_ENTRIES) : [];
   return entries.flatMap((entry) => parseFormerEntry(entry, instantOf) ?? []);
+}
+
+function parseReplaced({ replaced }: StateDocument, instantOf: InstantOf): readonly ReplacedVip[] {
+  const entries: readonly unknown[] = Array.isArray(replaced) ? replaced : [];
+  return entries.flatMap((entry) => {
+    const [service, text, releasedAt]: readonly unknown[] = Array.isArray(entry) ? entry : [];
+    const ip = typeof text === 'string' ? parseIp(text) : undefined;
+    if (typeof service !== 'string' || ip === undefined || typeof releasedAt !== 'number') return [];
+    return { ip, service: service as ServiceKey, releasedAt: instantOf(releasedAt) };
+  });
 }
 
 function parseFormerEntry(entry: unknown, instantOf: InstantOf): FormerVips | undefined {

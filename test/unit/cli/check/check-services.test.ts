@@ -99,7 +99,7 @@ test('describeServices() warns about each Service that would lose its VIP or get
   };
   assert.deepEqual(lines([older, younger]), [
     'note: 1 keeps its VIP',
-    'warning: default/b would lose 192.0.2.1 (192.0.2.0: lowest free address of pool "default"; 192.0.2.1 is removed from the status: 192.0.2.1 is in use by default/a)',
+    'warning: default/b would lose 192.0.2.1 (192.0.2.0: lowest unused address of pool "default"; 192.0.2.1 is removed from the status: 192.0.2.1 is in use by default/a)',
   ]);
   const compat = `kubernetes.compat = ["metallb"]\n${POOLS}`;
   assert.deepEqual(lines([older, younger], {}, compat), ['note: 2 keep their VIPs']);

@@ -288,6 +288,10 @@ test('lbctl explain says why a VIP has no owner', async (context) => {
       },
       '  owner      none         no Service uses this address\n  last user  shop/old     released it 12m ago; it stays reserved for another 48m\n  use        unavailable  it is kept\n',
     ],
+    [
+      { services: [], addresses: [{ ...bare, released: { by: ['shop/old'], agoMs: 720_000 } }] },
+      '  owner      none      no Service uses this address\n  last user  shop/old  released it 12m ago\n  use        free      available for Services, as far as this host knows; new Services get unused addresses first\n',
+    ],
     [{ addresses: [bare] }, '  owner  none  this host knows of no owner\n'],
     [
       { gossips: false, addresses: [bare] },

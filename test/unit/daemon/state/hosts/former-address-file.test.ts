@@ -15,7 +15,7 @@ import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { StoredTimes } from '../../../../../src/sys/files/stored-times.ts';
-import { pool, run, service } from '../../../ipam/fixtures.ts';
+import { pool, run, service, summary } from '../../../ipam/fixtures.ts';
 
 const NO_POOLS = compilePools([]);
 const WEB = 'default/web' as ServiceKey;
@@ -87,6 +87,17 @@ describe('FormerAddressFile', () => {
     assert.equal(ago(), 63_000);
     clock.wall = 0;
     assert.equal(ago(), 0, 'a clock that was set back does not end it early');
+  });
+
+  it('keeps a VIP that its Service has replaced from the next Service, over a restart', async () => {
+    const pools = [pool('p', ['192.0.2.0/24'])];
+    const first = open();
+    for (const vip of ['192.0.2.0', '192.0.2.9']) {
+      const web = service('web', { status: [vip] });
+      runAllSteps(first.recordCurrentVips(run(pools, [web]).allocations, new Map([[WEB, web]]), NO_POOLS));
+    }
+    await first.close();
+    assert.deepEqual(summary(run(pools, [service('new')], open().lookups)), { new: 'assign 192.0.2.1' });
   });
 
   it('mayBeIncomplete() is true while a Service may have had an address that this host never saw', async () => {
