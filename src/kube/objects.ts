@@ -130,6 +130,7 @@ function serviceFrom(object: RawRecord, identity: Identity): Service {
     loadBalancerClass: textOf(spec['loadBalancerClass'], MAX_KEY_LENGTH),
     loadBalancerIp: textOf(spec['loadBalancerIP'], MAX_IP_LENGTH) || undefined,
     ...(externalIps.length === 0 ? {} : { externalIps }),
+    ...(spec['clusterIP'] === 'None' ? { isHeadless: true } : {}),
     externalTrafficPolicy: enumOf(spec['externalTrafficPolicy'], TRAFFIC_POLICIES) ?? 'Cluster',
     healthCheckNodePort: integerOf(spec['healthCheckNodePort'], 1, 65_535),
     ...sourceRangesOf(spec['loadBalancerSourceRanges']),

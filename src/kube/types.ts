@@ -29,6 +29,8 @@ export type Service = {
   readonly loadBalancerIp: string | undefined;
   /** spec.externalIPs, if any. kube-proxy forwards traffic for these IPs to this Service. */
   readonly externalIps?: readonly Ip[];
+  /** spec.clusterIP is None, so no proxy serves the Service. */
+  readonly isHeadless?: true;
   readonly externalTrafficPolicy: 'Cluster' | 'Local';
   readonly healthCheckNodePort: number | undefined;
   /** spec.loadBalancerSourceRanges. Absent if all clients may connect. Empty if lbd could not parse every entry. */

@@ -10,9 +10,7 @@
 #
 # Credentials come from Secrets: password_secret in bgp.peer, and token_secret and ca_secret in ipam. Each has a "name", a "key"
 # (default: password, token and ca.crt) and a "namespace" (default: the release's).
-config:
-  firewall:
-    service_ports_only: true
+config: {}
 
 image:
   # The image's name without a tag. A name that begins with "localhost/" is never pulled: import that image on each node.

@@ -154,7 +154,7 @@ function checkNodePorts(
   settings: CiliumSettings | undefined,
 ): readonly Remark[] {
   if (settings?.replacesKubeProxy === false) return [];
-  const isFiltered = config.servicePortsOnly === true;
+  const isFiltered = config.servicePortsOnly !== false;
   const filterCaveat = isFiltered ? ', despite service_ports_only' : '';
   const dummy = observed.links.find((link) => isRoutedLink(link) && link.kind === 'dummy');
   const nodePortCidrs = settings?.nodePortAddresses.ok ? settings.nodePortAddresses.value : [];
@@ -167,7 +167,7 @@ function checkNodePorts(
   });
   if (exposedCidrs.length > 0) {
     const text = `Cilium serves all NodePorts on the VIPs in ${exposedCidrs.map(formatPrefix).join(', ')}${filterCaveat}, because its nodePort.addresses includes them. Change that to ${NODE_IPS_ONLY_HINT}.`;
-    return [config.servicePortsOnly === false ? note(text) : warning(text)];
+    return [isFiltered ? warning(text) : note(text)];
   }
   if (dummy === undefined || nodePortCidrs.length > 0) return [];
   const text = `Cilium may serve NodePorts at a routed VIP on ${dummy.name}${filterCaveat}. Set type = "bridge" in [virtual], or set its nodePort.addresses to ${NODE_IPS_ONLY_HINT}.`;

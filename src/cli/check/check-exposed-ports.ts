@@ -6,7 +6,6 @@ import { socketsOf } from '../../sys/sockets/socket-queries.ts';
 import { note, type Section, warning } from './check-report.ts';
 
 const TITLE = 'Host ports on VIPs';
-const FILTER_KEY = '[firewall] service_ports_only';
 const KNOWN_PORTS: Readonly<Record<string, string>> = {
   '22/tcp': 'SSH',
   '2379/tcp': 'etcd',
@@ -16,21 +15,26 @@ const KNOWN_PORTS: Readonly<Record<string, string>> = {
   '10250/tcp': 'kubelet',
 };
 
-/** Warns about host ports, such as SSH, that are open on VIPs. With `service_ports_only = false`, the warning is only a note. */
+/** Lists the host ports, such as SSH, that are open on VIPs because the port filter is off, or the kernel rejects it with `filterError`. */
 export function checkExposedPorts(
   { pools, servicePortsOnly }: Pick<Config, 'pools' | 'servicePortsOnly'>,
+  filterError: string | undefined,
   sockets = socketsOf,
 ): Section {
   const vipPools = pools.filter(({ rules }) => rules?.isOfHost !== true);
-  if (vipPools.length === 0 || servicePortsOnly === true) return { title: TITLE, remarks: [] };
+  const isOff = servicePortsOnly === false;
+  if (vipPools.length === 0 || (!isOff && filterError === undefined)) return { title: TITLE, remarks: [] };
   const hasV4 = vipPools.some(({ ranges }) => ranges.some(({ first }) => familyOf(first) === 'v4'));
   const ports = openPorts(sockets, hasV4);
   if (ports.length === 0) return { title: TITLE, remarks: [] };
   const names = ports.map((port) => (port in KNOWN_PORTS ? `${port} (${KNOWN_PORTS[port]})` : port));
-  const text =
-    `These host ports are also reachable on the VIPs of Services, unless a firewall blocks them: ${names.join(', ')}. ` +
-    `To close them there, set ${FILTER_KEY} = true on all hosts. Older versions of lbd refuse that key.`;
-  return { title: TITLE, remarks: [servicePortsOnly === false ? note(text) : warning(text)] };
+  const text = `These host ports are also reachable on the VIPs of Services, unless a firewall blocks them: ${names.join(', ')}.`;
+  const remark = isOff
+    ? note(`${text} The port filter is off, because [firewall] has service_ports_only = false.`)
+    : warning(
+        `${text} The kernel rejected lbd's port filter (${filterError}). It needs Linux 5.12 and nf_tables with ct and fib.`,
+      );
+  return { title: TITLE, remarks: [remark] };
 }
 
 /** Lists the ports that listen on the wildcard address, as in `22/tcp`. A socket on `::` counts for both IP families. */

@@ -4,7 +4,6 @@ import { readFileSync } from 'node:fs';
 import type { Config } from '../../config/types.ts';
 import {
   closedNicOf,
-  isOutsideOwnSubnets,
   learnedAddresses,
   type NetworkInput,
   networkFilters,
@@ -12,7 +11,7 @@ import {
 import { familiesOf } from '../../iface/host/nic-selection.ts';
 import { isCalicoLink } from '../../iface/routed/link-name.ts';
 import type { Node } from '../../kube/types.ts';
-import { type Family, type IpRange, LINK_LOCAL, prefixContains } from '../../lib/ip.ts';
+import { type Family, LINK_LOCAL, prefixContains } from '../../lib/ip.ts';
 import { runningPrograms } from '../doctor/processes.ts';
 import { note, type Remark, type Section, warning } from './check-report.ts';
 import type { ObservedHost } from './observe-host.ts';
@@ -57,15 +56,13 @@ export function checkHostExposure(
   };
 }
 
-/** The configuration without the pools whose VIPs are filtered even without `service_ports_only`. */
+/** The configuration without the pools whose VIPs are filtered despite `service_ports_only = false`. */
 export function withoutClosedPools(config: Config, observed: Observed | string): Config {
-  if (typeof observed === 'string') return config;
+  if (typeof observed === 'string' || config.servicePortsOnly !== false) return config;
   const { closedRanges } = networkFilters(observed, config.pools);
-  const isFiltered = (range: IpRange): boolean =>
-    closedRanges.includes(range) ||
-    (config.servicePortsOnly !== false &&
-      [range.first, range.last].every((ip) => isOutsideOwnSubnets(ip, observed.host)));
-  const pools = config.pools.filter(({ ranges }) => ranges.length === 0 || !ranges.every(isFiltered));
+  const pools = config.pools.filter(
+    ({ ranges }) => ranges.length === 0 || !ranges.every((range) => closedRanges.includes(range)),
+  );
   return { ...config, pools };
 }
 

@@ -107,8 +107,7 @@ const CHECKS: readonly Check[] = [
   },
   { run: ({ config, observed }) => checkIpvs(config, observed) },
   {
-    run: ({ config, observed }) => checkExposedPorts(withoutClosedPools(config, observed)),
-    notInDoctor: 'it is advice on hardening, which every healthy host with SSH gets by default',
+    run: ({ config, observed }) => checkExposedPorts(withoutClosedPools(config, observed), undefined),
   },
   { run: ({ config, kubeProxyMode, firewall }) => checkHostPorts(config, kubeProxyMode, firewall) },
   { run: ({ config, observed, firewall }) => checkSourceRoutes(config, observed, firewall) },

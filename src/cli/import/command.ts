@@ -92,9 +92,9 @@ function tablesOf(
       `expected a pool or a BGP peer in resources of ${project.title} (${kindsOf(project.types)}), got none`,
     );
   }
-  if (warnings.isForHelm && DIALECTS[name].addsVipsToNics) {
-    const text = `with ${project.title}, the hosts' own ports and hostPorts also answer on VIPs. The chart closes them there, unless you set service_ports_only = false`;
-    warnings.add('config.firewall', '', text);
+  if (DIALECTS[name].addsVipsToNics) {
+    const text = `with ${project.title}, the hosts' own ports and hostPorts also answer on VIPs. lbd closes them there, unless you set service_ports_only = false`;
+    warnings.add(warnings.isForHelm ? 'config.firewall' : '[firewall]', '', text);
   }
   if (warnings.isForHelm) noteMetricsPort(usedPorts, resources, warnings);
   const host = {

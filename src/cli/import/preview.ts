@@ -145,18 +145,21 @@ function hasNode({ rules }: PoolConfig, nodes: readonly Node[]): boolean {
   return selector === undefined || nodes.some(({ labels = {} }) => matchesAnySelector(selector, labels));
 }
 
-/** Finds the Services that are reached at another Service's VIP, which lbd's port filter prevents. */
+/** Finds the Services that are reached at the VIP of another namespace, which lbd's port filter prevents. */
 function describeExternalIps({ pools }: Config, services: readonly Resource[]): readonly Remark[] {
   const vipsOf = ({ body }: Resource) => ipsAt(body, ['status', 'loadBalancer', 'ingress'], 'ip');
-  const vips = new Set(services.flatMap(vipsOf));
+  const owners = Map.groupBy(
+    services.flatMap((service) => vipsOf(service).map((ip) => ({ ip, namespace: service.namespace }))),
+    ({ ip }) => ip,
+  );
   return services.flatMap((service) =>
     fullListOf(valueAt(service.body, ['spec', 'externalIPs']))
       .flatMap((text) => parseIp(String(text)) ?? [])
-      .filter((ip) => vips.has(ip) && !vipsOf(service).includes(ip))
+      .filter((ip) => owners.get(ip)?.every(({ namespace }) => namespace !== service.namespace))
       .filter((ip) => pools.some(({ ranges }) => isInRanges(ip, ranges)))
       .map((ip) =>
         warning(
-          `${service.namespace}/${service.name} has another Service's VIP ${ip} in externalIPs. The chart and "lbctl setup" close its ports there, unless you set service_ports_only = false in [firewall]`,
+          `${service.namespace}/${service.name} has another namespace's VIP ${ip} in externalIPs. lbd closes its ports there, unless you set service_ports_only = false in [firewall]`,
         ),
       ),
   );

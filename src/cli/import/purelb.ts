@@ -301,7 +301,10 @@ function agentOf(spec: FieldReader): readonly Agent[] {
   local.ignore('sendgarp');
   local.noteIfSet('garpConfig', 'addressConfig');
   if (local.isSet('addressGuard'))
-    local.reject('addressGuard', 'this filter is not imported: see "service_ports_only" in [firewall]');
+    local.reject(
+      'addressGuard',
+      'this filter is not imported: by default, the VIPs of Services accept only their ports',
+    );
   const dummy = interfaceName(local, 'dummyInterface') ?? interfaceName(local, 'extlbint') ?? DEFAULT_DUMMY;
   const key = local.has('localInterface') ? 'localInterface' : 'localint';
   const nicPattern = local.text(key) ?? 'default';

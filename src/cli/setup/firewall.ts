@@ -1,6 +1,6 @@
 import { parseYesOrNo, type Questions } from './questions.ts';
 
-/** Asks whether to block host ports on VIPs, and returns the `[firewall]` table. "No" adds no table, since older versions reject it. */
+/** Asks whether to block host ports on VIPs, and returns the `[firewall]` table for "no". "Yes" is the default, and needs none. */
 export async function promptFirewall(
   flagValue: string | undefined,
   defaultAnswer: 'yes' | 'no',
@@ -13,5 +13,5 @@ export async function promptFirewall(
     defaultAnswer,
     parse: parseYesOrNo,
   });
-  return blocksHostPorts ? '[firewall]\nservice_ports_only = true\n' : undefined;
+  return blocksHostPorts ? undefined : '[firewall]\nservice_ports_only = false\n';
 }

@@ -240,7 +240,7 @@ async function planConfig(
     // An existing key may be a copy from other hosts, which would not find this one on another port.
     tables.unshift(createsKey || imported ? table + chooseGossipPort(imported?.usedPorts ?? [], io) : table);
   }
-  // Ask about blocking host ports on VIPs only for a new configuration or if the flag was passed, so that existing VIPs keep working.
+  // Ask about blocking host ports on VIPs only for a new configuration, or if the flag was passed.
   if (config.servicePortsOnly !== undefined) keptNotes.push(`keeping service_ports_only in ${file}`);
   else if (isNew(config) || options.servicePortsOnly !== undefined) {
     const hasOpenPorts = imported && DIALECTS[imported.name].addsVipsToNics;

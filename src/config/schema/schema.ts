@@ -328,7 +328,7 @@ function firewallKeys() {
   return {
     service_ports_only: optional(
       z.boolean(),
-      'Accept only Service ports, ICMP and established traffic on the VIP of a Service, so that SSH, kubelet and NodePorts are not reachable there. Does not apply to the "host" pool or to [[address]]. Set it on every host. While it is unset, "lbctl check" warns about exposed ports. Default: only on VIP networks.',
+      'Accept only Service ports, ICMP and established traffic on the VIP of a Service, so that SSH, kubelet and NodePorts are not reachable there. Does not apply to the "host" pool or to [[address]]. With true, "lbctl status" also warns if the kernel lacks the filter. Default: on.',
     ),
   };
 }

@@ -25,6 +25,7 @@ export class VerifiedStore implements DescriptorStore, Controller {
   readonly #queryUsage: (() => Promise<StoreUsage | undefined>) | undefined;
   /** The descriptors that systemd should have, by name. The value is undefined for one inherited from systemd, which needs no resending. */
   readonly #expectedDescriptors: Map<string, number | undefined>;
+  readonly #isOptional = new Map<string, (() => boolean) | undefined>();
   #verifyTimer: NodeJS.Timeout | undefined;
   #isClosed = false;
   #loss: ProblemArguments<'sockets-not-stored'> | undefined;
@@ -42,8 +43,9 @@ export class VerifiedStore implements DescriptorStore, Controller {
     this.#expectedDescriptors = new Map(store.descriptors.keys().map((name) => [name, undefined]));
   }
 
-  readonly keep = (name: string, fd: number): void => {
+  readonly keep = (name: string, fd: number, isOptional?: () => boolean): void => {
     this.#store.keep(name, fd);
+    this.#isOptional.set(name, isOptional);
     this.#expectedDescriptors.set(name, fd);
     this.#scheduleVerify(VERIFY_DELAY_MS);
   };
@@ -51,6 +53,7 @@ export class VerifiedStore implements DescriptorStore, Controller {
   readonly drop = (name: string): void => {
     this.#store.drop(name);
     this.#expectedDescriptors.delete(name);
+    this.#isOptional.delete(name);
     if (this.#verifyTimer !== undefined) this.#scheduleVerify(VERIFY_DELAY_MS);
   };
 
@@ -91,10 +94,19 @@ export class VerifiedStore implements DescriptorStore, Controller {
     }
     // Sockets are missing. Resend them once before warning: the first message may have found systemd's queue full.
     if (!shouldResend) return this.#scheduleVerify(0, true);
-    const loss = { count: usage.count, expected: this.#expectedDescriptors.size, cause: causeOf(usage) };
-    if (!isDeepStrictEqual(loss, this.#loss)) this.#logger.warn(loss, 'systemd.sockets-not-stored');
+    const loss = this.#lossOf(usage);
+    if (loss && !isDeepStrictEqual(loss, this.#loss)) this.#logger.warn(loss, 'systemd.sockets-not-stored');
     this.#loss = loss;
     this.#scheduleVerify(RETRY_MS, true);
+  }
+
+  /** systemd only counts its descriptors. In a full store, an optional one may have taken the place of a required one. */
+  #lossOf(usage: StoreUsage): ProblemArguments<'sockets-not-stored'> | undefined {
+    const { count, max } = usage;
+    const names = [...this.#expectedDescriptors.keys()];
+    const required = names.filter((name) => this.#isOptional.get(name)?.() !== true).length;
+    const mayLackRequired = count < required || (required > 0 && count >= max);
+    return mayLackRequired ? { count, expected: names.length, cause: causeOf(usage) } : undefined;
   }
 }
 

@@ -12,7 +12,7 @@ import type { Service } from '../types.ts';
 /** Increment this when the meaning of a field changes. A file with another version is ignored. */
 const CACHE_VERSION = 1;
 /** Increment this when lbd stores more fields of a Service, so that the first list replaces entries from older files. */
-const CACHE_FIELDS_VERSION = 9;
+const CACHE_FIELDS_VERSION = 10;
 export const MAX_CACHED_SERVICES = 10_000;
 export const MAX_CACHE_BYTES = 16 * 1_024 * 1_024;
 /** Space reserved for the file's header. */
@@ -133,6 +133,7 @@ function apiShape(service: Service): unknown {
       loadBalancerClass: service.loadBalancerClass,
       loadBalancerIP: service.loadBalancerIp,
       externalIPs: service.externalIps,
+      clusterIP: service.isHeadless && 'None',
       externalTrafficPolicy: service.externalTrafficPolicy,
       // Write an invalid entry for unparsable ranges, because an empty list would allow every client.
       loadBalancerSourceRanges:

@@ -17,7 +17,7 @@ export function hostToml({ config, hosts, hasConfigMap }: Model, host: string): 
   });
   return [
     seeds.length > 0 ? gossip + PATIENT_TIMERS : '',
-    table('[firewall]', { service_ports_only: config.noFilter ? undefined : true }),
+    table('[firewall]', { service_ports_only: config.noFilter ? false : undefined }),
     ['[metrics]', ...METRICS_LINES].join('\n'),
     config.keepRouted && table('[virtual]', { keep_connections: true }),
     config.sourceRouting && table('[[interface]]', { name: 'eth0', source_routing: true }),

@@ -95,8 +95,7 @@ async function currentWarnings(node: Node): Promise<Record<string, readonly stri
           ['warning', 'error'].includes(severity) && !SLOW_MACHINE_PROBLEMS.includes(code),
       )
       .map(({ text }) => text),
-    // A configuration of a released version has no service_ports_only.
-    check: check.match(/(WARNING|ERROR): (?!These host ports).*/g) ?? [],
+    check: check.match(/(WARNING|ERROR): .*/g) ?? [],
   };
 }
 

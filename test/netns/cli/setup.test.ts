@@ -106,9 +106,6 @@ seeds = ["10.77.0.11"]
 name = "default"
 addresses = ["10.77.0.200-10.77.0.210"]
 
-[firewall]
-service_ports_only = true
-
 [log]
 format = "text"
 END
@@ -137,7 +134,8 @@ Continue [yes]: nothing was changed
       ...Object.entries(answers).flat(),
     ]);
     assert.deepEqual([code, stderr], [0, '']);
-    assert.doesNotMatch(stdout, /\]: |\[firewall\]/);
+    assert.doesNotMatch(stdout, /\]: /);
+    assert.match(stdout, /^\[firewall\]\nservice_ports_only = false$/m);
     for (const answer of Object.values(answers)) assert.ok(stdout.includes(answer), `${answer}\n${stdout}`);
     assert.equal(await filesOf(first), before);
   });

@@ -7,6 +7,7 @@ import {
   MAX_BATCH_ELEMENTS,
 } from '../../../src/daemon/features/service-ports-only/io/filter-driver.ts';
 import { MAX_PORTS, type VipPorts } from '../../../src/daemon/features/service-ports-only/vip-ports.ts';
+import type { IfIndex } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { SocketStore } from '../../../src/nft/io/table-socket.ts';
 import { enterOwnNamespace, ipBatch, type OtherHost, run, SKIP, startOtherHost } from '../own-namespace.ts';
@@ -142,4 +143,19 @@ test('nft reads its own listing of the tables', { skip: SKIP }, async () => {
   await driver.close();
   run('nft', saved);
   assert.equal(run('nft', 'list', 'tables'), '', 'a saved copy does not outlive nft');
+});
+
+test('a rejected update leaves outdated rules only if the table exists', { skip: SKIP }, async () => {
+  const driver = new FilterDriver(NO_STORE);
+  // Without a closed NIC, the table lacks the set for this element.
+  const rejected = new Map([[VIP, { ...tcp(80), closedNic: 1 as IfIndex }]]);
+  const outcomes = [];
+  for (const wanted of [rejected, new Map([[VIP, tcp(80)]]), rejected])
+    outcomes.push([(await driver.update(wanted)) !== undefined, driver.hasOutdatedRules]);
+  assert.deepEqual(outcomes, [
+    [true, false],
+    [false, false],
+    [true, true],
+  ]);
+  await driver.remove();
 });

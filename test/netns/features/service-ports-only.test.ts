@@ -10,7 +10,7 @@ import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
 import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
 
-const KEY = '[firewall]\nservice_ports_only = true\n';
+const OFF = '[firewall]\nservice_ports_only = false\n';
 const [ROUTED, STATIC] = ['192.0.2.7', '10.77.0.100'];
 const SSHD = `require('node:http').createServer((_, answer) => answer.end('sshd')).listen(22, () => console.log('listening'))`;
 /** lbd detects kube-proxy by its metrics. */
@@ -26,7 +26,7 @@ async function answers(client: LabHost, ip: string, port: number, withinS: numbe
   );
 }
 
-test("service_ports_only closes the host's ports at the VIPs of Services", {
+test("the host's ports are closed at the VIPs of Services, unless service_ports_only is false", {
   skip: SKIP,
 }, async (context) => {
   const cluster = await Cluster.start({
@@ -74,13 +74,6 @@ test("service_ports_only closes the host's ports at the VIPs of Services", {
     for (const host of hosts) await cluster.lbd(host).reload(`${toml}${cluster.toml(host)}`);
   };
 
-  await untilOpen(vips, 22);
-  const { stdout } = await v4.owner.run([...lbdCommand('lbd', BINARY), 'check', '--offline'], {
-    mayFail: true,
-  });
-  assert.match(stdout, /WARNING: .*reachable .*VIPs .*22\/tcp \(SSH\)/);
-
-  await reload(KEY);
   await untilRules((rules) => vips.every((vip) => rules.includes(`${vip} . tcp . 80`)));
   await untilOpen(vips, 80);
   await untilOpen([STATIC, v4.owner.ip], 22);
@@ -95,16 +88,30 @@ test("service_ports_only closes the host's ports at the VIPs of Services", {
     (rules) => rules.includes(`${v4.ip} . tcp . 22`) && !rules.includes(`${v4.ip} . tcp . 80`),
   );
 
-  await reload('');
+  for (const [namespace, port, more] of [
+    ['kube-system', 23, {}],
+    ['default', 24, { clusterIP: 'None' }],
+    ['default', 25, {}],
+  ] as const) {
+    const spec = { type: 'ClusterIP', externalIPs: [v4.ip], ports: [{ port }], ...more };
+    await lab.api.createService({ namespace, name: `guest-${port}`, spec });
+  }
+  await untilRules((rules) => rules.includes(`${v4.ip} . tcp . 25`) && !/tcp \. 2[34]/.test(rules));
+
+  await reload(OFF);
   await untilRules((rules) => rules === '');
   await untilOpen([v6.ip], 22);
+  const { stdout } = await v4.owner.run([...lbdCommand('lbd', BINARY), 'check', '--offline'], {
+    mayFail: true,
+  });
+  assert.match(stdout, /reachable .*VIPs .*22\/tcp \(SSH\)/);
 });
 
 test('a stale filter is reported, and keeps host ports and NodePorts closed, also after a restart', {
   skip: SKIP || NO_FAULTS,
 }, async (context) => {
   ServiceManager.build();
-  const cluster = await Cluster.start({ hosts: 1, toml: KEY });
+  const cluster = await Cluster.start({ hosts: 1 });
   context.after(() => cluster.close());
   const { client, lab } = cluster;
   const host = lab.host('h1');

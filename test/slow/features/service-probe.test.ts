@@ -88,7 +88,7 @@ for (const [mode, hostCount] of [
     const cluster = await Cluster.start({
       hosts: hostCount,
       pool: POOL,
-      toml: '[firewall]\nservice_ports_only = true\n[egress]\n',
+      toml: '[egress]\n',
       apiServer: { isReal: true },
       prepareHost: async (host) => void (await host.run(['sysctl', '-q', 'net.ipv4.conf.all.rp_filter=1'])),
     });

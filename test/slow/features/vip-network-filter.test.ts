@@ -26,14 +26,11 @@ async function linkLocalOf(host: LabHost, nic: string): Promise<string> {
   return `${/fe80[^/]+/.exec(stdout)?.[0]}%25eth0`;
 }
 
-for (const [wire, toml] of [
-  ['separate', ''],
-  ['shared', '[firewall]\nservice_ports_only = true\n'],
-] as const)
+for (const wire of ['separate', 'shared'] as const)
   test(`VIPs on a ${wire} wire expose only Service ports, also after a failover`, {
     skip: SKIP,
   }, async () => {
-    await using lab = await VipNetworkLab.start({ hosts: 3, wire, toml });
+    await using lab = await VipNetworkLab.start({ hosts: 3, wire });
     const { hosts, cluster, remote, onLink } = lab;
     const nodes = await Nodes.start(hosts);
     for (const host of hosts)

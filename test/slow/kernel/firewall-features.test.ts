@@ -9,14 +9,13 @@ import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
 
 /** `spread` and egress beside packet filters: lbd's own, and an output chain that drops what lbd forwards. */
 
-const KEY = '[firewall]\nservice_ports_only = true\n';
 const NO_UNTRACKED =
   'table inet filter { chain output { type filter hook output priority filter; meta l4proto tcp ct state untracked drop; }; }';
 
-test('with service_ports_only, the connectivity tests for active-active pass and a drain keeps all connections', {
+test('behind the port filter, the connectivity tests for active-active pass and a drain keeps all connections', {
   skip: SKIP,
 }, async (context) => {
-  const lab = await SpreadLab.start({ toml: `${KEY}[local]\nspread = true\n` });
+  const lab = await SpreadLab.start({ toml: '[local]\nspread = true\n' });
   context.after(() => lab.close());
   await lab.cluster.startAll();
   const { ip, owner } = await lab.serve({ name: 'web' });
@@ -27,10 +26,10 @@ test('with service_ports_only, the connectivity tests for active-active pass and
   await connections.closeAndAssert();
 });
 
-test('with service_ports_only, replies reach the pods that use an egress IP', {
+test('behind the port filter, replies reach the pods that use an egress IP', {
   skip: SKIP,
 }, async (context) => {
-  const lab = await EgressLab.start({ hosts: 3, mode: 'nftables', toml: `${KEY}[egress]\nenabled = true\n` });
+  const lab = await EgressLab.start({ hosts: 3, mode: 'nftables', toml: '[egress]\nenabled = true\n' });
   context.after(() => lab.close());
   await lab.cluster.startAll();
   const { ip, owner } = await lab.serve('web');
@@ -72,7 +71,7 @@ test('the next lbd replaces the filter after a restart or a kill, and a stop rem
   skip: SKIP,
 }, async (context) => {
   ServiceManager.build();
-  const cluster = await Cluster.start({ hosts: 1, toml: KEY });
+  const cluster = await Cluster.start({ hosts: 1 });
   context.after(() => cluster.close());
   const [manager = assert.fail()] = await ServiceManager.startAll(cluster);
   const { ip, owner } = await cluster.serve({ name: 'web' });

@@ -29,7 +29,7 @@ const CONNECTIONS = 64;
 const HOST_PORT = 22;
 const ROUTED = ['203.0.113.0/26', 'fd88::/122'];
 const TOML = `[[pool]]\nname = "routed"\naddresses = ${JSON.stringify(ROUTED)}\n`;
-const FILTER = '[firewall]\nservice_ports_only = true\n';
+const NO_FILTER = '[firewall]\nservice_ports_only = false\n';
 const SERVICES = '/api/v1/namespaces/default/services';
 const SLICES = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
 
@@ -182,6 +182,15 @@ for (const [mode, seed] of [
       );
       const open = async () =>
         (await survey(others, clients.slice(0, 1))).filter(({ isComplete }) => isComplete);
+      const setFilter = async (isOn: boolean) => {
+        for (const host of cluster.hosts) {
+          await cluster.lbd(host).reload(`${isOn ? '' : NO_FILTER}${cluster.toml(host)}`);
+          await waitFor(async () => ((await listed(host, 'table ip6 lbd-ports')) !== '') === isOn, {
+            describe: `the filter on ${host.name}`,
+          });
+        }
+      };
+      await setFilter(false);
       const backends = (await open()).flatMap((result) => result.backends);
       assert.ok(backends.includes(`host:${HOST_PORT}`));
       // In nftables mode, only the node's primary address has NodePorts.
@@ -189,12 +198,7 @@ for (const [mode, seed] of [
         backends.some((backend) => !backend.startsWith('host:')),
         mode === 'iptables',
       );
-      for (const host of cluster.hosts) {
-        await cluster.lbd(host).reload(`${FILTER}${cluster.toml(host)}`);
-        await waitFor(async () => (await listed(host, 'table ip6 lbd-ports')) !== '', {
-          describe: `the filter on ${host.name}`,
-        });
-      }
+      await setFilter(true);
       assert.deepEqual((await open()).map(caseOf), []);
       await compare(isSame);
     });

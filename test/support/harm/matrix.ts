@@ -93,10 +93,10 @@ export type Arm = {
   readonly usesRing: boolean;
 };
 
-/** The two configurations that are compared. `defaults` has the port filter and the eBPF program, because `lbctl setup` proposes them. */
+/** The two configurations that are compared. `defaults` has the eBPF program, because `lbctl setup` proposes it. */
 export const ARMS = {
   defaults: {
-    tables: { firewall: ['service_ports_only = true'] },
+    tables: {},
     prefersNodes: true,
     usesEbpf: true,
     usesRing: true,
@@ -105,6 +105,7 @@ export const ARMS = {
     tables: {
       kubernetes: ['verify_forwarding = false'],
       dead_nodes: ['enabled = false'],
+      firewall: ['service_ports_only = false'],
       local: ['keep_connections = false', 'verify_vips = false'],
       virtual: ['relay_mtu_errors = false'],
     },

@@ -19,6 +19,7 @@ export const DEFAULT_SECTIONS = [
   'Layer 2 VIPs',
   'ARP sysctls',
   'Gossip and control',
+  'Port filter',
   'Connection forwarding',
 ];
 

@@ -41,16 +41,15 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     shows: ['IPVS'],
     prepare: ({ h1 }) => h1.ipBatch(['link add kube-ipvs0 type bridge']),
   },
-  'service-ports-only': { shows: ['Port filter'], toml: '[firewall]\nservice_ports_only = true' },
   "source ranges and the subnet's prefix length": {
     shows: [],
     toml: '[local]\nprefix = "subnet"',
     service: { spec: { loadBalancerSourceRanges: ['10.77.0.0/24'] } },
   },
-  'keep-connections and the ARP sysctls turned off': {
+  'keep-connections, service-ports-only and the ARP sysctls turned off': {
     shows: ['Layer 2 VIPs'],
-    lacks: ['Connection forwarding', 'ARP sysctls'],
-    toml: '[local]\nkeep_connections = false\n[arp]\nenforce_sysctls = false',
+    lacks: ['Connection forwarding', 'Port filter', 'ARP sysctls'],
+    toml: '[local]\nkeep_connections = false\n[arp]\nenforce_sysctls = false\n[firewall]\nservice_ports_only = false',
   },
   metrics: { shows: ['Metrics'], toml: '[metrics]\nlisten = "0.0.0.0:7472"' },
   'routed VIPs, mtu-relay and BFD': {
@@ -148,6 +147,7 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
   },
   "the host's own address, while the API server is unreachable": {
     shows: ['The host pool'],
+    lacks: ['Port filter'],
     pool: '[[pool]]\naddresses = ["host"]',
     service: ONLY_IPV4,
     isStandalone: true,

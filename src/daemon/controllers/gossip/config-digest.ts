@@ -25,6 +25,12 @@ const SYNDROME_COUNT = 4;
 const UNKNOWN_POOL_TEXT = 'it has a pool that is missing here (run "lbctl pools" there to see it)';
 const SEVERAL_TEXT = 'several settings differ';
 
+/**
+ * Each host decides by itself whether it filters ports, so this item is no difference. It is in the digest of a host that has
+ * `service_ports_only = true`, because lbd 0.7 expects it there.
+ */
+const PORT_FILTER_ITEM = item('firewall.service_ports_only', 'true');
+
 /** What a member gossips about its configuration. */
 export type SharedConfig = Pick<MemberMeta, 'configDigest' | 'configMap' | 'pools'>;
 
@@ -42,19 +48,31 @@ export function sharedDigest(config: Config): string {
 /** Describes how another host's shared settings differ from `config`; undefined if they match. */
 export function describeDrift(config: Config, other: SharedConfig): string | undefined {
   const items = sharedItems(config);
-  const theirSums = (other.configDigest.match(/.{4}/g) ?? []).map((digits) => Number.parseInt(digits, 16));
   const ownSums = sumsOf(items);
-  const sums = theirSums.map((sum, power) => sum ^ (ownSums[power] ?? 0));
-  if (sums.every((sum) => sum === 0)) return undefined;
-  const one = findOneDifference(sums);
-  const differences = one === undefined ? findTwoDifferences(sums, items) : [one];
+  const variants = equivalentSums(other.configDigest).map((sums) => xor(sums, ownSums));
+  if (variants.some((sums) => sums.every((sum) => sum === 0))) return undefined;
+  const [one] = variants.flatMap((sums) => findOneDifference(sums) ?? []);
+  const differences =
+    one === undefined ? variants.map((sums) => findTwoDifferences(sums, items)).find(Boolean) : [one];
   return differences === undefined ? SEVERAL_TEXT : describeDifferences(differences, items, other.pools);
 }
 
 /** Whether more live hosts share another configuration than this host's. `liveDigests` includes this host's digest. */
 export function isOutvoted(ownDigest: string, liveDigests: Iterable<string>): boolean {
-  const groups = Map.groupBy(liveDigests, (digest) => digest);
-  return groups.values().some(({ length }) => length > (groups.get(ownDigest)?.length ?? 0));
+  const keyOf = (digest: string) => equivalentSums(digest).map(String).sort().join();
+  const groups = Map.groupBy(liveDigests, keyOf);
+  const ownCount = groups.get(keyOf(ownDigest))?.length ?? 0;
+  return groups.values().some(({ length }) => length > ownCount);
+}
+
+/** A digest's sums, with and without `PORT_FILTER_ITEM`. */
+function equivalentSums(digest: string): readonly (readonly number[])[] {
+  const sums = (digest.match(/.{4}/g) ?? []).map((digits) => Number.parseInt(digits, 16));
+  return [sums, xor(sums, sumsOf([PORT_FILTER_ITEM]))];
+}
+
+function xor(sums: readonly number[], others: readonly number[]): readonly number[] {
+  return sums.map((sum, power) => sum ^ (others[power] ?? 0));
 }
 
 /** Given the XOR of two hosts' digests, finds the one setting that differs. Undefined unless exactly one does. */
@@ -134,7 +152,7 @@ function sharedItems(config: Config): readonly DigestItem[] {
     optionalItem('local.keep_connections', local.keepConnections ? '' : 'false'),
     optionalItem('local.spread', local.spread === true ? 'true' : ''),
     optionalItem('egress', egress === undefined ? '' : JSON.stringify(egress.inside)),
-    optionalItem('firewall.service_ports_only', config.servicePortsOnly === true ? 'true' : ''),
+    ...(config.servicePortsOnly === true ? [PORT_FILTER_ITEM] : []),
     optionalItem('egress.namespaces', egress?.namespaces?.join() ?? ''),
     item('kubernetes.lease_namespace', kubernetes.leaseNamespace),
     // All hosts must agree on the dummy interface and the routing table, because their routing daemons share one configuration.

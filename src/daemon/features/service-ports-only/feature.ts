@@ -7,10 +7,10 @@ import { PortFilter } from './io/port-filter.ts';
 
 /**
  * `[firewall] service_ports_only`: blocks the host's own ports, such as SSH, on the VIPs of Services. On a NIC that the host needs only
- * for VIP networks, the filter is always on, and drops all other traffic too.
+ * for VIP networks, the filter cannot be turned off, and drops all other traffic too.
  */
 export function servicePortsOnlyFeature(core: FeatureHost): Feature {
-  const driver = new FilterDriver(core.socket('service-ports'));
+  const driver = new FilterDriver(core.socket('service-ports', (): boolean => filter.isBestEffort));
   const backends = new CiliumBackends(core, driver);
   const filter = new PortFilter({ ...core, nodeIps: () => nodeIpsOf(core), driver, backends });
   core.changes.on('kube-proxy', () => filter.reconfigure());

@@ -1,7 +1,7 @@
 /** Decides what the host hides on its VIP networks. It depends only on the host and the configuration, not on who owns a VIP. */
 
 import type { PoolConfig } from '../../../config/types.ts';
-import { type HostView, longestMatch } from '../../../iface/host/nic-selection.ts';
+import type { HostView } from '../../../iface/host/nic-selection.ts';
 import { type VipNetwork, vipNetworkOf } from '../../../iface/host/vip-networks.ts';
 import type { IfIndex, KernelAddress, Link } from '../../../iface/types.ts';
 import {
@@ -125,11 +125,6 @@ export function closedNicOf(ip: Ip, host: HostView, { closedNics }: NetworkFilte
   if (closedNics.length === 0) return undefined;
   const nic = vipNetworkOf(ip, host)?.nic;
   return closedNics.find(({ ifIndex }) => ifIndex === nic?.ifIndex)?.ifIndex;
-}
-
-/** Whether `ip` is on one of this host's VIP networks, and the host has no address in its subnet. */
-export function isOutsideOwnSubnets(ip: Ip, host: HostView): boolean {
-  return vipNetworkOf(ip, host)?.nic !== undefined && longestMatch(ip, host.nics) === undefined;
 }
 
 /** The VIPs that the kernel has in the closed ranges. A previous lbd may have added one whose Service this one does not know yet. */

@@ -24,6 +24,7 @@ export type VipFilter = {
   readonly closedNic?: IfIndex | undefined;
 };
 
+/** `users`: the Services whose ports are open. */
 export type FilteredVip = VipFilter & { readonly users: readonly Service[] };
 
 export type FilterInput = {
@@ -31,8 +32,8 @@ export type FilterInput = {
   readonly addresses: readonly Pick<PlannedVip, 'ip' | 'services'>[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly statics: StaticAddresses;
-  /** Whether a Service's VIP is filtered even without a closed NIC. */
-  readonly isFiltered: (ip: Ip) => boolean;
+  /** Whether the Services' VIPs are filtered even without a closed NIC. */
+  readonly isEnabled: boolean;
   readonly closedNicOf: (ip: Ip) => IfIndex | undefined;
   /** The result of the previous `filteredVips()` call, whose unchanged port lists are reused. */
   readonly previous: ReadonlyMap<Ip, FilteredVip>;
@@ -44,10 +45,12 @@ export const PROTOCOLS: NumberByName = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP, SCT
 /** The allowed ports of every Service VIP. Includes VIPs on other hosts, so that the filter is in place before a failover. */
 export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, FilteredVip>> {
   const filtered = new Map<Ip, FilteredVip>();
+  const byExternalIp = yield* servicesByExternalIp(input.services.values());
   yield* eachInSteps(input.addresses, ({ ip, services: keys }) => {
     const closedNic = input.closedNicOf(ip);
-    if (closedNic === undefined && (input.statics.has(ip) || !input.isFiltered(ip))) return;
-    const users = keys.flatMap((key) => input.services.get(key as ServiceKey) ?? []);
+    if (closedNic === undefined && (input.statics.has(ip) || !input.isEnabled)) return;
+    const owners = keys.flatMap((key) => input.services.get(key as ServiceKey) ?? []);
+    const users = withGuests(owners, byExternalIp.get(ip));
     const previous = input.previous.get(ip);
     // An `[[address]]` exists to reach the host's own processes, and names no ports.
     const vip = input.statics.has(ip) ? STATIC_VIP : serviceVip(users, previous);
@@ -58,6 +61,28 @@ export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, Filtere
     );
   });
   return filtered;
+}
+
+/** Leaves out the Services that no proxy serves. Their ports would lead to a host process, or to another Service's NodePort. */
+function* servicesByExternalIp(services: Iterable<Service>): Steps<ReadonlyMap<Ip, readonly Service[]>> {
+  const byIp = new Map<Ip, Service[]>();
+  yield* eachInSteps(services, (service) => {
+    const { externalIps, isHeadless, type } = service;
+    if (externalIps === undefined || isHeadless || type === 'ExternalName') return;
+    for (const ip of externalIps) {
+      const listing = byIp.get(ip);
+      if (listing === undefined) byIp.set(ip, [service]);
+      else listing.push(service);
+    }
+  });
+  return byIp;
+}
+
+/** Adds the Services that list the VIP in `externalIPs`, but only from the namespaces that have the VIP (safety rule 14). */
+function withGuests(owners: readonly Service[], listing: readonly Service[] | undefined): readonly Service[] {
+  if (listing === undefined) return owners;
+  const namespaces = new Set(owners.map(({ namespace }) => namespace));
+  return [...new Set([...owners, ...listing.filter(({ namespace }) => namespaces.has(namespace))])];
 }
 
 const STATIC_VIP: FilteredVip = { users: [], ports: 'all' };

@@ -105,12 +105,9 @@ test('checkCilium() warns of IPv6 VIPs below the host’s address unless the Nod
   assert.doesNotMatch(warnings(low, { nodeIps: ['192.0.2.2', 'fd00::50'] }), /NodePorts/);
 });
 
-const FILTER = '[firewall]\nservice_ports_only = true\n';
-
 test('checkCilium() advises only settings that keep NodePorts off routed VIPs', () => {
   const routed = (kind: string) => ({
     links: [CILIUM, link(8 as IfIndex, 'kube-lb0', { kind, mac: '02:6c:62:64:00:00' as Mac })],
-    toml: FILTER,
   });
   const pool = '203.0.113.0/24';
   const found = warnings(pool, { ...routed('dummy'), settings: {} });
@@ -128,8 +125,7 @@ test('checkCilium() advises only settings that keep NodePorts off routed VIPs', 
 });
 
 test('checkCilium() warns when nodePort.addresses includes VIPs', () => {
-  const warned = (settings: Partial<CiliumSettings>) =>
-    warnings('192.0.2.2-192.0.2.99', { settings, toml: FILTER });
+  const warned = (settings: Partial<CiliumSettings>) => warnings('192.0.2.2-192.0.2.99', { settings });
   assert.match(
     warned(nodePortsOn('10.0.0.0/8', '192.0.2.0/24')),
     /on the VIPs in 192\.0\.2\.0\/24, despite service_ports_only/,

@@ -21,31 +21,32 @@ const sockets = ((query) =>
     ([, ip, port, remote]) => ({ local: { ip, port }, remote: { port: remote } }) as unknown,
   )) as typeof socketsOf;
 
-function remarks(addresses: string, more = ''): readonly string[] {
+function remarks(addresses: string, more = '', filterError?: string): readonly string[] {
   const parsed = parseConfig(`[[pool]]\naddresses = ["${addresses}"]\n${more}`, '', { hostName: 'h1' });
   assert.ok(parsed.ok);
-  return checkExposedPorts(parsed.value.config, sockets).remarks.map(
+  return checkExposedPorts(parsed.value.config, filterError, sockets).remarks.map(
     ({ severity, text }) => `${severity}: ${text}`,
   );
 }
 
-test('without service_ports_only, a warning lists the wildcard listeners and names that key', () => {
+const OFF = '[firewall]\nservice_ports_only = false';
+
+test('with the port filter off, a note lists the wildcard listeners', () => {
   assert.match(
-    remarks('192.0.2.0/28').join(),
-    /^warning: .*: 22\/tcp \(SSH\), 10250\/tcp \(kubelet\), 8472\/udp \(VXLAN pod network\)\. .*service_ports_only = true.* refuse/,
+    remarks('192.0.2.0/28', OFF).join(),
+    /^note: .*: 22\/tcp \(SSH\), 10250\/tcp \(kubelet\), 8472\/udp \(VXLAN pod network\)\. .*service_ports_only = false/,
   );
 });
 
 test('IPv4 sockets are not reachable on IPv6 VIPs', () => {
-  assert.match(remarks('2001:db8::/120').join(), /: 22\/tcp \(SSH\), 10250\/tcp \(kubelet\)\. /);
+  assert.match(remarks('2001:db8::/120', OFF).join(), /: 22\/tcp \(SSH\), 10250\/tcp \(kubelet\)\. /);
 });
 
-test('service_ports_only = true clears the warning, and false turns it into a note', () => {
-  const set = (value: boolean) => remarks('192.0.2.0/28', `[firewall]\nservice_ports_only = ${value}`).join();
-  assert.equal(set(true), '');
-  assert.match(set(false), /^note: .*22\/tcp/);
+test('by default, ports are exposed only if the kernel rejects the filter', () => {
+  assert.deepEqual(remarks('192.0.2.0/28'), []);
+  assert.match(remarks('192.0.2.0/28', '', 'ENOENT').join(), /^warning: .*22\/tcp.*rejected.*ENOENT/);
 });
 
 test('the "host" pool has no VIPs', () => {
-  assert.deepEqual(remarks('host'), []);
+  assert.deepEqual(remarks('host', OFF), []);
 });

@@ -58,14 +58,14 @@ test('checkHostExposure() warns about kubelet only without an IPv4 default route
   assert.equal(warnings({ settings: { kubeletHasNodeIp: false } }), '');
 });
 
-test('withoutClosedPools() keeps a pool only while its VIPs are unfiltered', () => {
+test('withoutClosedPools() leaves out a pool on a closed NIC if the port filter is off', () => {
   const poolCount = (given: HostCase) => {
     const { config, observed } = dmzHost(given);
     return withoutClosedPools(config, { ...observed, defaultRoutes: { v4: true, v6: true } }).pools.length;
   };
   const onEth1 = ['198.51.100.2/24'];
   const pool = `${ADDRESSLESS}[firewall]\nservice_ports_only = false\n`;
-  assert.deepEqual([{}, { pool }, { onEth1 }, { pool, onEth1 }].map(poolCount), [0, 0, 0, 1]);
+  assert.deepEqual([{}, { pool }, { pool, onEth1 }].map(poolCount), [1, 0, 1]);
 });
 
 test('readNodeIpSettings() reads the flag of kubelet and the variables of calico-node', (context) => {

@@ -163,12 +163,14 @@ test('lbctl import refuses a cluster whose peers and advertisements are deleted,
 });
 
 test('the preview covers each Service, and says what only a host can show', async (context) => {
+  const guest = service('guest', undefined, { type: 'ClusterIP', externalIPs: ['10.0.0.201'] });
   const { run } = await startCluster(context, [
     ...METALLB_OBJECTS,
     service('api', '192.0.2.1'),
     service('new', undefined),
     service('stray', '198.51.100.1'),
-    service('guest', undefined, { type: 'ClusterIP', externalIPs: ['10.0.0.201'] }),
+    guest,
+    { ...guest, metadata: { namespace: 'other', name: 'guest' } },
   ]);
   const { stderr } = await run('metallb', '--helm-values');
   for (const line of [
@@ -176,10 +178,11 @@ test('the preview covers each Service, and says what only a host can show', asyn
     /default\/api: 192\.0\.2\.1 of pool "routed" will probably be routed$/m,
     /default\/new would get a VIP/,
     /WARNING: default\/stray/,
-    /WARNING: default\/guest .* service_ports_only/,
+    /WARNING: other\/guest .* service_ports_only/,
     /not checked: their NICs.*\n.*return paths.*\n.*firewalls.* 7948/,
   ])
     assert.match(stderr, line);
+  assert.doesNotMatch(stderr, /default\/guest/);
 });
 
 test('lbctl import reads only what the running MetalLB reads', async (context) => {
@@ -210,6 +213,6 @@ test("lbctl import finds kube-vip's static pods, and warns about the control pla
   const { run } = await startCluster(context, [...INSTALLATIONS['kube-vip'], pod]);
   assert.match(
     (await run('kube-vip')).stderr,
-    /\n\nWARNING: \[kubernetes\].*\nWARNING: Pod kube-vip-node1: .* 10\.0\.0\.10 .*\n$/,
+    /\n\nWARNING: \[firewall\].*\nWARNING: \[kubernetes\].*\nWARNING: Pod kube-vip-node1: .* 10\.0\.0\.10 .*\n$/,
   );
 });

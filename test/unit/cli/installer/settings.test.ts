@@ -19,6 +19,10 @@ test('without values, a host has the name of its Node, the ConfigMap, and gossip
   assert.equal(metrics.listen, undefined);
 });
 
+test('without values, a host keeps service_ports_only = true, which is in the digest that it gossips', () => {
+  assert.equal(configOf({}).servicePortsOnly, true);
+});
+
 test('a Node name that is too long for gossip names only the Node', () => {
   const name = `${'a'.repeat(60)}.example`;
   const { host } = configOf({}, { NODE_NAME: name });
@@ -38,13 +42,13 @@ test("metrics listen on the Node's IP, unless the values name an address", () =>
 test('nested tables, lists of tables and nulls become the TOML that they mean', () => {
   const config = configOf({
     gossip: { port: 946, label: null, timing: { takeover_floor: '2s' } },
-    firewall: { service_ports_only: true },
+    firewall: { service_ports_only: false },
     interface: [{ name: 'eth0' }, { name: 'eth1' }],
     kubernetes: { compat: ['metallb'] },
     log: null,
   });
   assert.deepEqual([config.gossip?.port, config.gossip?.label], [946, 'default']);
-  assert.equal(config.servicePortsOnly, true);
+  assert.equal(config.servicePortsOnly, false);
   assert.deepEqual(config.kubernetes.compat, ['metallb']);
   assert.equal(config.interfaces?.length, 2);
 });

@@ -121,3 +121,22 @@ test('parseStoreUsage() accepts only a complete response about this process', ()
   assert.equal(parseStoreUsage(shown, 7), undefined);
   assert.equal(parseStoreUsage('MainPID=77\n', 77), undefined);
 });
+
+test('the loss of an optional socket is no problem, but that of a required one beside it is', async (t) => {
+  const { store, systemd, logged, after } = start(t);
+  const { socket } = divideDescriptorStore(store);
+  systemd.refusals = Number.POSITIVE_INFINITY;
+  socket('service-ports', () => true).keep(3);
+  assert.deepEqual([await after(VERIFY_DELAY_MS), logged, store.hasMissingSockets], ['', [], false]);
+  socket('netfilter').keep(4);
+  assert.match(await after(VERIFY_DELAY_MS), /only 0 of 2 sockets/);
+});
+
+test('an optional socket that fills the store does not hide the loss of a required one', async (t) => {
+  const { store, systemd, after } = start(t);
+  const { socket } = divideDescriptorStore(store);
+  systemd.max = 1;
+  socket('service-ports', () => true).keep(3);
+  socket('netfilter').keep(4);
+  assert.match(await after(VERIFY_DELAY_MS), /FileDescriptorStoreMax=1/);
+});

@@ -47,6 +47,17 @@ function service(name: string, extra: Record<string, unknown> = {}): Service {
 }
 
 describe('parseCache()', () => {
+  it('keeps that a Service is headless', () => {
+    const spec = { clusterIP: 'None', externalIPs: ['192.0.2.1'] };
+    const headless = serviceItem({
+      metadata: { namespace: 'shop', name: 'db', resourceVersion: '7' },
+      spec,
+    })?.value;
+    assert.ok(headless);
+    const parsed = parseCache(runAllSteps(cacheText([headless], SERVER)).text, SERVER);
+    assert.equal(parsed.ok && parsed.value.services[0]?.value?.isHeadless, true);
+  });
+
   it('returns exactly what cacheText() was given', () => {
     const services = [service('a'), service('b', { deletionTimestamp: '2026-01-02T00:00:00Z' })];
     const parsed = parseCache(runAllSteps(cacheText(services, SERVER)).text, SERVER);

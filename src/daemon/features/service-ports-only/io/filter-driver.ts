@@ -35,6 +35,7 @@ export class FilterDriver {
   #networks = NO_NETWORK_FILTERS;
   readonly #arpTable: InstalledTables<NetworkFilters>;
   #hasEarlierRules: boolean;
+  #hasOutdatedRules = false;
 
   constructor(store: SocketStore) {
     this.#hasEarlierRules = store.descriptor !== undefined;
@@ -44,6 +45,11 @@ export class FilterDriver {
 
   get hasEarlierRules(): boolean {
     return this.#hasEarlierRules;
+  }
+
+  /** Whether the kernel has rejected the last update of a table that it still has, and which may now drop new ports. */
+  get hasOutdatedRules(): boolean {
+    return this.#hasOutdatedRules;
   }
 
   /** Programs each VIP's allowed ports, comparing lists by reference. Resolves with the reason on failure. Calls must not overlap. */
@@ -63,6 +69,7 @@ export class FilterDriver {
       return undefined;
     }
     let failure: string | undefined;
+    let hasOutdatedRules = false;
     for (const family of BOTH_FAMILIES) {
       const ofFamily = new Map(wanted.entries().filter(([ip]) => familyOf(ip) === family));
       const error =
@@ -70,7 +77,9 @@ export class FilterDriver {
       if (error === undefined) this.#programmedFilters.set(family, ofFamily);
       else this.#programmedFilters.delete(family);
       failure ??= error;
+      hasOutdatedRules ||= error !== undefined && (await this.#isInKernel(family));
     }
+    this.#hasOutdatedRules = hasOutdatedRules;
     const arpFailure = await this.#updateArpTable(networks);
     return failure ?? (arpFailure && `${ARP_TABLE_ONLY}${arpFailure}`);
   }
@@ -88,6 +97,7 @@ export class FilterDriver {
 
   async remove(): Promise<void> {
     this.#hasEarlierRules = false;
+    this.#hasOutdatedRules = false;
     this.#programmedFilters.clear();
     if (this.#socket.isOpen) await this.#updateArpTable(NO_NETWORK_FILTERS);
     await this.#socket.remove(FILTER_TABLE.remove());
@@ -97,6 +107,11 @@ export class FilterDriver {
   async close(): Promise<void> {
     this.#programmedFilters.clear();
     await this.#socket.close();
+  }
+
+  async #isInKernel(family: Family): Promise<boolean> {
+    const counters = await readCounters(this.#socket, FILTER_TABLE.in(family));
+    return counters !== undefined && counters.length > 0;
   }
 
   /** Updates the table of one IP family, or removes it if it has nothing to filter. */

@@ -17,7 +17,6 @@ import type { Problem } from '../../../types.ts';
 import {
   closedNicOf,
   isEmpty,
-  isOutsideOwnSubnets,
   learnedAddresses,
   type NetworkInput,
   NO_NETWORK_FILTERS,
@@ -41,7 +40,7 @@ export type PortFilterOptions = {
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   readonly watches: () => readonly Pick<ReflectorStatus, 'resource' | 'synced' | 'error'>[];
   readonly lacksKubeProxy: () => boolean;
-  readonly driver: Pick<FilterDriver, 'hasEarlierRules' | 'update' | 'remove' | 'close'>;
+  readonly driver: Pick<FilterDriver, 'hasEarlierRules' | 'hasOutdatedRules' | 'update' | 'remove' | 'close'>;
   readonly backends?: Pick<CiliumBackends, 'update'>;
   readonly logger: Logger;
   readonly now: () => Instant;
@@ -87,7 +86,7 @@ export class PortFilter implements Controller {
   apply({ addresses }: Pick<VipPlan, 'addresses'>): void {
     this.#vips = addresses;
     const { guarded, vipNetworks } = this.#options.host();
-    if (this.#filtersPorts || (guarded ?? vipNetworks) !== undefined) this.#tables.schedule();
+    if (this.#isEnabled || (guarded ?? vipNetworks) !== undefined) this.#tables.schedule();
   }
 
   /** Follows NICs that come, go, or get or lose their address. Call it after the `HostView` may have changed. */
@@ -100,8 +99,8 @@ export class PortFilter implements Controller {
   }
 
   problems(): readonly Problem[] {
-    if (!isFiltering(this.#tables.error)) return this.#tables.problems();
-    const variant = this.#options.currentConfig().servicePortsOnly === true ? 'ports' : 'networks';
+    if (this.rejection !== undefined) return this.#tables.problems();
+    const variant = this.#isEnabled ? 'ports' : 'networks';
     return [
       ...this.#tables.problems(),
       ...(this.#isStale() ? [problem('port-filter-stale', { variant })] : []),
@@ -109,15 +108,21 @@ export class PortFilter implements Controller {
     ];
   }
 
+  /** Why the kernel has rejected the rules that filter ports. */
+  get rejection(): string | undefined {
+    return isFiltering(this.#tables.error) ? undefined : this.#tables.error;
+  }
+
+  /** Whether only the default wants the filter. Status then does not warn about a host that cannot have it. */
+  get isBestEffort(): boolean {
+    return this.#options.currentConfig().servicePortsOnly !== true && !this.#hasNetworks;
+  }
+
   #rejectionProblems(reason: string): readonly Problem[] {
     if (isFiltering(reason))
       return [problem('ports-not-filtered', { variant: 'arp', reason: reason.slice(ARP_TABLE_ONLY.length) })];
-    const isConfigured = this.#options.currentConfig().servicePortsOnly === true;
-    const hasNetworks = !isEmpty(this.#networks) || this.#filtersNetworks;
-    return [
-      ...(isConfigured ? [problem('ports-not-filtered', { variant: 'ports', reason })] : []),
-      ...(hasNetworks ? [problem('ports-not-filtered', { variant: 'networks', reason })] : []),
-    ];
+    if (this.isBestEffort && !this.#options.driver.hasOutdatedRules) return [];
+    return [problem('ports-not-filtered', { variant: this.#hasNetworks ? 'networks' : 'ports', reason })];
   }
 
   async close(): Promise<void> {
@@ -137,23 +142,21 @@ export class PortFilter implements Controller {
       .some(({ resource, synced, error }) => resource === 'nodes' && !synced && error === undefined);
   }
 
-  get #filtersPorts(): boolean {
-    const isConfigured = this.#options.currentConfig().servicePortsOnly === true;
-    return isConfigured || this.#filtersNetworks || this.#networks.closedNics.length > 0;
+  get #isEnabled(): boolean {
+    return this.#options.currentConfig().servicePortsOnly !== false;
   }
 
-  /** VIPs outside the host's subnets are often public, so they are filtered by default, also on a NIC that the host uses itself. */
-  get #filtersNetworks(): boolean {
-    const { currentConfig, host } = this.#options;
-    return (
-      currentConfig().servicePortsOnly !== false &&
-      host().vipNetworks?.some(({ nic }) => nic !== undefined) === true
-    );
+  /** Whether the filter protects the host on a VIP network, which is often public. */
+  get #hasNetworks(): boolean {
+    const { vipNetworks = [] } = this.#options.host();
+    return !isEmpty(this.#networks) || (this.#isEnabled && vipNetworks.some(({ nic }) => nic !== undefined));
   }
 
   #isStale(): boolean {
-    const { now } = this.#options;
-    if (!this.#filtersPorts) return false;
+    const { now, driver } = this.#options;
+    const hasRules =
+      this.#filteredVips.size > 0 || this.#networks.closedNics.length > 0 || driver.hasEarlierRules;
+    if (!hasRules || this.rejection !== undefined) return false;
     const watch = this.#serviceWatch;
     if (watch === undefined) return false;
     return watch.error !== undefined || (!watch.synced && now() >= this.#firstListDueAt);
@@ -175,9 +178,7 @@ export class PortFilter implements Controller {
     // The previous process knew which NIC has the Node's IP.
     if (driver.hasEarlierRules && network.host.guarded !== undefined && this.#awaitsNodes) return;
     const backends = await this.#options.backends?.update(this.#vips ?? [], networks.closedNics);
-    const filtersAll = config.servicePortsOnly === true;
-    const filtersNetworks = this.#filtersNetworks;
-    if (!filtersAll && !filtersNetworks && isEmpty(networks)) {
+    if (!this.#isEnabled && isEmpty(networks)) {
       this.#filteredVips = new Map();
       this.#tables.record(undefined);
       await driver.remove();
@@ -190,7 +191,7 @@ export class PortFilter implements Controller {
       filteredVips({
         // A VIP that is in both lists gets the ports of its later entry.
         addresses: [...present, ...(this.#vips ?? [])],
-        isFiltered: (ip) => filtersAll || (filtersNetworks && isOutsideOwnSubnets(ip, network.host)),
+        isEnabled: this.#isEnabled,
         closedNicOf: (ip) => closedNicOf(ip, network.host, networks),
         services: services(),
         statics: staticAddresses(config.addresses),

@@ -215,3 +215,17 @@ test('isOutvoted() is true when another digest is more common among live hosts',
   ];
   for (const [expected, ...living] of cases) assert.equal(isOutvoted(own, living), expected, living.join());
 });
+
+test('service_ports_only is no difference, hides none, and outvotes no host', () => {
+  const texts = ['', 'firewall.service_ports_only = true', 'firewall.service_ports_only = false'];
+  const changed = { ...POOLS, edge: '192.0.2.128/27' };
+  const twoChanged = { ...changed, six: '2001:db8:1::/64' };
+  for (const own of texts)
+    for (const theirs of texts) {
+      assert.equal(drift(POOLS, theirs, own), undefined);
+      assert.equal(drift(changed, theirs, own), drift(changed));
+      assert.equal(drift(twoChanged, theirs, own), drift(twoChanged));
+      const [one, other] = [sharedDigest(configOf(POOLS, own)), sharedDigest(configOf(POOLS, theirs))];
+      assert.equal(isOutvoted(one, [one, other, other]), false);
+    }
+});

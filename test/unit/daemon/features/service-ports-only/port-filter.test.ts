@@ -1,91 +1,134 @@
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { type TestContext, test } from 'node:test';
 import { ARP_TABLE_ONLY } from '../../../../../src/daemon/features/service-ports-only/io/filter-driver.ts';
 import {
   FIRST_LIST_GRACE_MS,
   PortFilter,
 } from '../../../../../src/daemon/features/service-ports-only/io/port-filter.ts';
+import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { EMPTY_HOST } from '../../../../../src/iface/host/nic-selection.ts';
 import { addressKey } from '../../../../../src/iface/host/observed.ts';
+import { serviceItem } from '../../../../../src/kube/objects.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { dmzHost, type HostCase } from '../../../../support/dmz-host.ts';
 import { waitFor } from '../../../../support/wait.ts';
 
-test('rules that the kernel rejects are reported, and retried without another plan', async (t) => {
-  let refusal: string | undefined = 'ENOENT';
+const VIP = '192.0.2.1';
+const WEB = serviceItem({
+  metadata: { namespace: 'a', name: 'web', resourceVersion: '1' },
+  spec: { type: 'LoadBalancer' },
+})?.value;
+
+/** A filter on a host without VIP networks. A test changes its surroundings through the result. */
+function start(t: TestContext, servicePortsOnly: boolean | undefined) {
+  assert.ok(WEB);
+  const world = {
+    refusal: undefined as string | undefined,
+    watch: { synced: true, error: undefined as string | undefined },
+    nowMs: 0,
+    /** The VIPs of the last update, or `removed`. */
+    programmed: undefined as string | undefined,
+  };
+  const driver = {
+    hasEarlierRules: false,
+    hasOutdatedRules: false,
+    update: async (vips: ReadonlyMap<Ip, unknown>) => {
+      world.programmed = [...vips.keys()].join();
+      return world.refusal;
+    },
+    remove: async () => {
+      world.programmed = 'removed';
+    },
+    close: async () => {},
+  };
   const filter = new PortFilter({
-    currentConfig: () => ({ servicePortsOnly: true, pools: [] }),
+    currentConfig: () => ({ ...(servicePortsOnly !== undefined && { servicePortsOnly }), pools: [] }),
     host: () => EMPTY_HOST,
     observed: () => ({ links: new Map(), addresses: new Map() }),
     nodeIps: () => [],
-    services: () => new Map(),
-    watches: () => [],
+    services: () => new Map([[WEB.key, WEB]]),
+    watches: () => [
+      { resource: 'nodes', synced: false, error: 'forbidden' },
+      { resource: 'services', ...world.watch },
+    ],
     lacksKubeProxy: () => false,
-    driver: {
-      hasEarlierRules: false,
-      update: async () => refusal,
-      remove: async () => {},
-      close: async () => {},
-    },
+    driver,
     logger: SILENT_LOGGER,
-    // Long ago, so that the next attempt is due at once.
-    now: () => instant(-1e9),
+    now: () => instant(world.nowMs),
   });
   t.after(() => filter.close());
   filter.start();
-  filter.apply({ addresses: [] });
-  await waitFor(() => filter.problems().length > 0, { describe: 'the problem' });
+  const plan = async (...ips: string[]) => {
+    const addresses = ips.map((ip) => ({ ip, services: [WEB.key] }));
+    filter.apply({ addresses: addresses as unknown as VipPlan['addresses'] });
+    await waitFor(() => world.programmed !== undefined, { describe: 'an update' });
+  };
+  return { filter, driver, world, plan, codes: () => filter.problems().map(({ code }) => code) };
+}
+
+test('VIPs are filtered unless service_ports_only is false', async (t) => {
+  for (const [key, expected] of [
+    [undefined, VIP],
+    [true, VIP],
+    [false, 'removed'],
+  ] as const) {
+    const { world, plan } = start(t, key);
+    await plan(VIP);
+    assert.equal(world.programmed, expected);
+  }
+});
+
+test('rules that the kernel rejects are reported, and retried without another plan', async (t) => {
+  const { filter, world, plan } = start(t, true);
+  world.refusal = 'ENOENT';
+  await plan(VIP);
   assert.match(filter.problems()[0]?.text ?? '', /^service_ports_only is not in effect: .*ENOENT/);
-  refusal = `${ARP_TABLE_ONLY}EPERM`;
+  world.refusal = `${ARP_TABLE_ONLY}EPERM`;
   await waitFor(() => filter.problems()[0]?.text.includes('EPERM'), { describe: 'the second reason' });
   assert.deepEqual(
     filter.problems().map(({ args }) => args),
     [{ variant: 'arp', reason: 'EPERM' }],
   );
-  refusal = undefined;
+  world.refusal = undefined;
   await waitFor(() => filter.problems().length === 0, { describe: 'the end of the problem' });
 });
 
-test('the filter is stale while the watch of Services fails, or its first list is overdue', (t) => {
-  const usual = { isOn: true, nowMs: 0, synced: true, error: undefined as string | undefined };
-  let state = usual;
-  const filter = new PortFilter({
-    currentConfig: () => ({ servicePortsOnly: state.isOn, pools: [] }),
-    host: () => EMPTY_HOST,
-    observed: () => ({ links: new Map(), addresses: new Map() }),
-    nodeIps: () => [],
-    services: () => new Map(),
-    watches: () => [
-      { resource: 'nodes', synced: false, error: 'forbidden' },
-      { resource: 'services', ...state },
-    ],
-    lacksKubeProxy: () => false,
-    driver: {
-      hasEarlierRules: false,
-      update: async () => undefined,
-      remove: async () => {},
-      close: async () => {},
-    },
-    logger: SILENT_LOGGER,
-    now: () => instant(state.nowMs),
-  });
-  t.after(() => filter.close());
-  filter.start();
-  for (const [change, codes] of [
-    [{ nowMs: FIRST_LIST_GRACE_MS }, []],
-    [{ synced: false, nowMs: FIRST_LIST_GRACE_MS - 1 }, []],
-    [{ synced: false, nowMs: FIRST_LIST_GRACE_MS }, ['port-filter-stale']],
-    [{ synced: false, error: 'connection refused' }, ['port-filter-stale']],
-    [{ error: 'the token has expired' }, ['port-filter-stale']],
-    [{ error: 'the token has expired', isOn: false }, []],
+test('without the key, a rejection is a problem only if outdated rules stay in the kernel', async (t) => {
+  const { filter, driver, world, plan, codes } = start(t, undefined);
+  world.refusal = 'ENOENT';
+  await plan(VIP);
+  world.watch.error = 'connection refused';
+  assert.deepEqual([codes(), filter.rejection], [[], 'ENOENT']);
+  driver.hasOutdatedRules = true;
+  assert.deepEqual(codes(), ['ports-not-filtered']);
+});
+
+test('the filter is stale while the watch of Services fails, or its first list is overdue', async (t) => {
+  const { world, plan, codes } = start(t, undefined);
+  await plan(VIP);
+  for (const [nowMs, synced, error, expected] of [
+    [FIRST_LIST_GRACE_MS, true, undefined, []],
+    [FIRST_LIST_GRACE_MS - 1, false, undefined, []],
+    [FIRST_LIST_GRACE_MS, false, undefined, ['port-filter-stale']],
+    [0, false, 'connection refused', ['port-filter-stale']],
+    [0, true, 'the token has expired', ['port-filter-stale']],
   ] as const) {
-    state = { ...usual, ...change };
-    assert.deepEqual(
-      filter.problems().map(({ code }) => code),
-      codes,
-      JSON.stringify(change),
-    );
+    Object.assign(world, { nowMs, watch: { synced, error } });
+    assert.deepEqual(codes(), expected, JSON.stringify(world));
+  }
+});
+
+test('a filter that is off or has no VIP is never stale', async (t) => {
+  for (const [key, vips] of [
+    [false, [VIP]],
+    [undefined, []],
+  ] as const) {
+    const { world, plan, codes } = start(t, key);
+    await plan(...vips);
+    world.watch.error = 'connection refused';
+    assert.deepEqual(codes(), []);
   }
 });
 
@@ -107,6 +150,7 @@ test('the log says when a NIC is closed or opened, and status names an address t
     lacksKubeProxy: () => false,
     driver: {
       hasEarlierRules: false,
+      hasOutdatedRules: false,
       update: async () => void updates++,
       remove: async () => void updates++,
       close: async () => {},

@@ -18,6 +18,7 @@ function service(key: string, ...ports: readonly (number | `${string}/${number}`
   const parts = ports.map((port) => (typeof port === 'number' ? ['TCP', port] : port.split('/')));
   return {
     key,
+    namespace: key.split('/')[0],
     labels: {},
     ports: parts.map(([protocol, port]) => ({ protocol, port: Number(port) })),
   } as unknown as Service;
@@ -40,7 +41,7 @@ function filtered(
       services: new Map(services.map((each) => [each.key, each])),
       statics,
       previous,
-      isFiltered: () => true,
+      isEnabled: true,
       closedNicOf: () => undefined,
       ...overrides,
     }),
@@ -60,6 +61,29 @@ test('a VIP accepts the ports of all Services that share it, each once', () => {
     { protocol: 132, port: 38_412 },
   ]);
   assert.deepEqual(vips.get(B)?.ports, [{ protocol: 6, port: 80 }]);
+});
+
+test('a VIP accepts the ports of Services that list it in externalIPs, but only from its own namespaces', () => {
+  const guest = (key: string, port: number, more: Partial<Service> = {}) => ({
+    ...service(key, port),
+    externalIps: [A, B],
+    ...more,
+  });
+  const users = { [A]: ['a/web'], [B]: ['a/web', 'b/dns'] };
+  const owners = [guest('a/web', 80), service('b/dns', 53)];
+  const portsWith = (...guests: Service[]) =>
+    [...filtered(users, [...owners, ...guests], filtered(users, owners)).values()].map(({ ports }) =>
+      typeof ports === 'object' ? ports.map(({ port }) => port).join(' ') : ports,
+    );
+  assert.deepEqual(portsWith(guest('a/mail', 25), guest('b/git', 22)), ['80 25', '80 53 25 22']);
+  const labels = { 'service.kubernetes.io/service-proxy-name': 'none' };
+  for (const ignored of [
+    guest('c/stranger', 22),
+    guest('c/unproxied', 22, { labels }),
+    guest('a/headless', 30_080, { isHeadless: true }),
+    guest('a/alias', 30_080, { type: 'ExternalName' }),
+  ])
+    assert.deepEqual(portsWith(ignored), ['80', '80 53'], ignored.key);
 });
 
 test('an [[address]] is never filtered, even if a Service has it too, or had it before', () => {
@@ -99,13 +123,13 @@ test('a Service that kube-proxy ignores opens no port of the host', () => {
   assert.equal(filtered({ [A]: ['a/ssh'] }, [ignored]).get(A)?.ports, 'unlisted');
 });
 
-test('a closed NIC gets all its VIPs without service_ports_only, also static and unknown ones', () => {
+test('a closed NIC gets all its VIPs with service_ports_only = false, also static and unknown ones', () => {
   const [unknown, fixed] = ['192.0.2.2', '192.0.2.3'] as [Ip, Ip];
   const users = { [A]: ['a/web'], [B]: ['a/web'], [unknown]: [], [fixed]: ['api'] };
   const statics = new Map([[fixed, {}]]) as unknown as StaticAddresses;
   const closedNicOf = (ip: Ip) => (ip === B ? undefined : (7 as IfIndex));
   const vips = filtered(users, [service('a/web', 80)], new Map(), statics, {
-    isFiltered: () => false,
+    isEnabled: false,
     closedNicOf,
   });
   assert.deepEqual(
