@@ -60,7 +60,7 @@ export async function run(figures: Figures): Promise<void> {
 async function deployApps(cluster: RealCluster): Promise<readonly App[]> {
   const [vip] = await serveEverywhere(cluster, { proxyMode: 'iptables' });
   await cluster.kubectl('label node node1 node.kubernetes.io/exclude-from-external-load-balancers-');
-  await configure(cluster, 'routed', `${await startRouter(cluster)}[virtual]\nkeep_connections = true\n`);
+  await configure(cluster, 'routed', await startRouter(cluster));
   const others = ANNOTATED_APPS.map(async (app) => ({
     ...app,
     vip: (await deploy(cluster, { ...app, nodes: cluster.nodes }))[0],

@@ -58,7 +58,7 @@ export async function run(figures: Figures): Promise<void> {
     upload = await connect(lab, h1);
     const rounds = [];
     for (let round = 0; round < ROUNDS; round++) {
-      await reloaded(cluster.lbd(h1), cluster.toml(h1).replace('keep_connections = true', ''));
+      await reloaded(cluster.lbd(h1), `${cluster.toml(h1)}[virtual]\nkeep_connections = false\n`);
       await waitFor(async () => (await listed(h1, 'table ip lbd-ring')) === '', {
         describe: 'no ring',
         everyMs: 200,

@@ -421,7 +421,7 @@ function addDrainCommands(program: CliCommand, io: CliIo, socket: () => string):
     .command('drain')
     .about(
       "move this host's VIPs to other hosts",
-      'The host stays drained until "lbctl undrain", also across restarts. With --wait, exits with 1 on a timeout. Without a duration, it does not wait on the last host of a gossip cluster.',
+      'The host stays drained until "lbctl undrain", also across restarts. With --wait, exits with 1 on a timeout, or if a routed VIP has no other host. Without a duration, it does not wait on the last host of a gossip cluster.',
     )
     .example('lbctl drain --wait', 'lbctl drain --wait=1h --connections')
     .option('--wait [duration]', 'wait until the VIPs have moved, at most this long; default: 60s')

@@ -84,7 +84,9 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
     /** The keys of `[virtual]` that a reload applies. Any change in `virtual` needs a restart. */
     reloadableVirtual: {
       externalRouting: virtual.external_routing,
-      keepConnections: virtual.keep_connections,
+      keepConnections: virtual.keep_connections ?? local.keep_connections,
+      /** The file asks for the ring, so status says where it does not work. */
+      requiresRing: virtual.keep_connections === true,
       relayMtuErrors: virtual.relay_mtu_errors,
     },
     ...omitUndefined({

@@ -305,6 +305,8 @@ export type DrainStatus = {
   readonly homelessCount: number;
   /** Those of them that are routed VIPs and stay on this host, although the drain can finish: up to 10, and their total. Absent if none. */
   readonly stayingRouted?: { readonly ips: readonly Ip[]; readonly count: number } | undefined;
+  /** The number of routed VIPs that this host still advertises, at the lowest preference, because it has no `[gossip]`. Absent if none. */
+  readonly demotedRouted?: number | undefined;
   /** No other member is running, so no layer 2 VIP can move. */
   readonly isLastHost?: true | undefined;
   /** The number of other members that have stopped or died, and may return. Present only on the last running host. */
@@ -318,7 +320,7 @@ export type DrainStatus = {
   readonly connections?: number | undefined;
   /** With `?connections`: UDP flows in this host's conntrack for VIPs that have moved. The new owner may send each to another pod. */
   readonly udpFlows?: number | undefined;
-  /** Why connections to a layer 2 VIP are reset when it moves; absent if they survive. */
+  /** Why the drain resets connections; absent if they survive. */
   readonly connectionLoss?: string | undefined;
   /** The load balancer that lbd replaces, if it still serves VIPs on this host. A drain does not move those. */
   readonly stillServedBy?: string | undefined;

@@ -3,7 +3,7 @@ import type { Ownership } from './ownership/ownership.ts';
 import type { Peers } from './peers.ts';
 
 /** Which host owns each layer 2 VIP and each range of SNAT ports. */
-export type ClaimsView = Pick<Claims, 'size' | 'get' | 'since' | 'list'>;
+export type ClaimsView = Pick<Claims, 'size' | 'get' | 'since' | 'list' | 'ownedBy'>;
 
 type OwnershipView = { claims(): ClaimsView } & Pick<
   Ownership,

@@ -37,6 +37,11 @@ export class ServiceNotifier {
     this.#notify('STOPPING=1');
   }
 
+  /** Keeps systemd from killing lbd for the next `ms`, whatever the unit's `TimeoutStopSec=` is. */
+  extendTimeout(ms: number): void {
+    this.#notify(`EXTEND_TIMEOUT_USEC=${ms * 1_000}`);
+  }
+
   /** Reports that lbd is reloading its configuration (Type=notify-reload). Call `ready()` afterwards. */
   reloading(): void {
     // hrtime is CLOCK_MONOTONIC, the clock systemd compares MONOTONIC_USEC with.

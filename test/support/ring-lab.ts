@@ -10,7 +10,7 @@ import { Nodes } from './stand-ins/kube-proxy.ts';
 export const RING_VIPS = ['203.0.113.1', '2001:db8::1'] as const;
 export type RingLab = Awaited<ReturnType<typeof startRingLab>>;
 
-/** Three nodes with `[virtual] keep_connections`, a dual-stack `Local` Service `web`, and a client behind an ECMP router. Starts no lbd. */
+/** Three nodes, a dual-stack `Local` Service `web`, and a client behind an ECMP router. Starts no lbd. */
 export async function startRingLab() {
   const hashByPorts = ['ipv4', 'ipv6'].flatMap((version) => [
     [`net.${version}.fib_multipath_hash_policy`, '3'],
@@ -22,7 +22,7 @@ export async function startRingLab() {
     others: ['router'],
     segments: { lan: {}, office: {} },
     pool: [`${RING_VIPS[0]}/32`, `${RING_VIPS[1]}/128`],
-    toml: '[metrics]\nlisten = "127.0.0.1:7472"\n[virtual]\nkeep_connections = true\n[bgp]\nasn = 64512\n[[bgp.peer]]\nasn = 64513\nhold_time = "90s"\n',
+    toml: '[metrics]\nlisten = "127.0.0.1:7472"\n[bgp]\nasn = 64512\n[[bgp.peer]]\nasn = 64513\nhold_time = "90s"\n',
     hostOptions: {
       client: { nics: { eth0: { segment: 'office' } } },
       router: {

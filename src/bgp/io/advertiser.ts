@@ -14,6 +14,9 @@ export const GRACEFUL_SHUTDOWN_MS = 5_000;
 const MIN_WEIGHT_INTERVAL_MS = 10_000;
 
 /** Decides which routes each peer gets, and with which attributes: export rules, `max_prefixes`, weights and graceful shutdown. */
+/** Some routers take the largest value, 2^32 - 1, for an unusable route. */
+const HIGHEST_MED = 0xffff_fffe;
+
 export class Advertiser {
   readonly #peerTable: PeerTable;
   readonly #vipsInKernel: () => ReadonlySet<Ip>;
@@ -142,13 +145,16 @@ export class Advertiser {
     return new Map(routesWithVip.map((route) => [formatPrefix(route.prefix), route]));
   }
 
-  /** Adds the GRACEFUL_SHUTDOWN community and LOCAL_PREF 0 (RFC 8326). Results are reused, because `AdjRibOut` caches by identity. */
+  /**
+   * Gives a route the lowest preference: the GRACEFUL_SHUTDOWN community and LOCAL_PREF 0 (RFC 8326), and for eBGP routers that ignore
+   * the community, the highest MED. Results are reused, because `AdjRibOut` caches by identity.
+   */
   #withGracefulShutdown(attributes: RouteAttributes): RouteAttributes {
     if (attributes.localPref === 0 && attributes.communities.includes(GRACEFUL_SHUTDOWN)) return attributes;
     const cached = this.#shutdownAttributeCache.get(attributes);
     if (cached !== undefined) return cached;
     const communities = [...attributes.communities, GRACEFUL_SHUTDOWN];
-    const shutdownAttributes = { ...attributes, communities, localPref: 0 };
+    const shutdownAttributes = { ...attributes, communities, localPref: 0, med: HIGHEST_MED };
     this.#shutdownAttributeCache.set(attributes, shutdownAttributes);
     return shutdownAttributes;
   }

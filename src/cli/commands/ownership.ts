@@ -61,6 +61,8 @@ export async function drain(
     throw new LbdError('cli.no-wait', '--connections: expected --wait as well, such as --wait=1h');
   const timeoutMs = wait === undefined ? 0 : parseWaitMs(wait);
   let status = await startCommand(socket, 'drain');
+  const { connectionLoss } = status;
+  if (connectionLoss !== undefined) io.err(`lbctl: ${connectionLoss}\n`);
   const deadline = performance.now() + timeoutMs;
   let hasWarned = false;
   // The first count of the UDP flows that moved to other hosts. Later ones are lower, as conntrack expires flows within minutes.
@@ -86,11 +88,14 @@ export async function drain(
   for (const text of unplacedTexts(status)) io.err(`lbctl: ${text}\n`);
   if (status.staying !== undefined && !status.isLastHost) io.err(`lbctl: ${stayingText(status.staying)}\n`);
   if (status.failingHosts !== undefined) io.err(`lbctl: ${failingText(status.failingHosts)}\n`);
-  if (status.connectionLoss !== undefined) io.err(`lbctl: ${status.connectionLoss}\n`);
-  else if (connections && status.done && status.connections === undefined)
+  if (status.demotedRouted !== undefined) io.err(`lbctl: ${demotedText(status.demotedRouted)}\n`);
+  const lastLoss = status.connectionLoss ?? connectionLoss;
+  if (lastLoss !== connectionLoss) io.err(`lbctl: ${lastLoss}\n`);
+  if (lastLoss === undefined && connections && status.done && status.connections === undefined)
     io.err('lbctl: cannot count the connections that this host still serves; a reboot resets them\n');
   if (status.problem !== undefined) io.err(`lbctl: ${status.problem}\n`);
-  return isDone() ? EXIT_OK : EXIT_FAILURE;
+  const isRebootSafe = wait === undefined || status.stayingRouted === undefined;
+  return isDone() && isRebootSafe ? EXIT_OK : EXIT_FAILURE;
 }
 
 export async function undrain(socket: string, json: boolean, io: CliIo): Promise<void> {
@@ -162,12 +167,16 @@ function udpText(count: number): string {
   return `${flows} moved to other hosts, which may choose other pods; sessions that are tied to one pod (QUIC, WireGuard, TURN) must reconnect`;
 }
 
+function demotedText(count: number): string {
+  return `without [gossip], lbd cannot see the other hosts, so it still advertises ${plural(count, 'routed VIP')} at the lowest preference; before a reboot, check that routers use another host`;
+}
+
 function stayingText(count: number): string {
   const subject = count === 1 ? '1 layer 2 VIP stays' : `${count} layer 2 VIPs stay`;
   return `${subject} on this host: failover needs [gossip]`;
 }
 
-/** Names the VIPs that have no host, and the routed VIPs that only this one can serve. Neither kind changes the exit status. */
+/** Names the VIPs that have no host, and the routed VIPs that only this one can serve. */
 function* unplacedTexts({ homeless, homelessCount, stayingRouted }: DrainStatus): Iterable<string> {
   const { ips = [], count = 0 } = stayingRouted ?? {};
   const noHostFor = (vips: readonly string[], total: number) =>
@@ -178,7 +187,7 @@ function* unplacedTexts({ homeless, homelessCount, stayingRouted }: DrainStatus)
     count === 1
       ? 'this routed VIP stays on this host, and a reboot can take it down'
       : 'these routed VIPs stay on this host, and a reboot can take them down';
-  if (count > 0) yield `warning: ${noHostFor(ips, count)}, so ${risk}; see "lbctl explain"`;
+  if (count > 0) yield `${noHostFor(ips, count)}, so ${risk}; see "lbctl explain"`;
 }
 
 function paintOf(io: CliIo): typeof plainPaint {

@@ -214,12 +214,12 @@ function localKeys() {
     keep_connections: withDefault(
       z.boolean(),
       true,
-      'Keep established TCP connections when a VIP moves: the new owner forwards their packets to the previous host, which replies directly to the client. Set false if switches or firewalls drop these replies, because connections would then hang instead of being reset.',
+      'Keep established TCP connections when a VIP moves: the new owner forwards their packets to the previous host, which replies directly to the client. lbd tests whether forwarded packets arrive. Set false if a firewall drops the replies, because connections would then hang instead of being reset.',
     ),
     hand_over_on_cordon: withDefault(
       z.boolean(),
       true,
-      "When this host's Node is cordoned, hand over the layer 2 VIPs of Services that can move without losing a connection. With false, a cordon moves no VIP from or to this host. Set false if switches filter by source address or limit ARP.",
+      "When this host's Node is cordoned, hand over the layer 2 VIPs of Services that can move without losing a connection. With false, a cordon moves no VIP from or to this host. Set false if switches limit ARP.",
     ),
     delay_resets: withDefault(
       z.boolean(),

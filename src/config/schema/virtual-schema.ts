@@ -34,10 +34,9 @@ export function virtualKeys() {
       false,
       'Set this if a routing daemon such as BIRD or FRR, or a static route, brings the traffic for routed VIPs to this host. lbd then does not warn about VIPs that it advertises to no BGP peer. A reload applies it.',
     ),
-    keep_connections: withDefault(
+    keep_connections: optional(
       z.boolean(),
-      false,
-      'Keep TCP connections to the routed VIPs of Services when routers move them to another host, as in a drain. That host forwards their packets to the one that has the connection. Requires [gossip], kube-proxy, and at most 16 hosts in a shared subnet. A reload applies it.',
+      'Keep TCP connections to the routed VIPs of Services when routers move them to another host, as in a drain. That host forwards their packets to the one that has the connection. It works with [gossip], kube-proxy, and at most 16 hosts in a shared subnet. It is on unless [local] has keep_connections = false. With true, status also warns where it does not work. A reload applies it.',
     ),
     relay_mtu_errors: withDefault(
       z.boolean(),

@@ -389,6 +389,11 @@ export class BgpController implements Controller {
     return this.#speaker?.status.lastReceivedAt() ?? instant(0);
   }
 
+  /** Whether routers have had their time to prefer other hosts since this one was drained. */
+  get hasAwaitedRouters(): boolean {
+    return this.#speaker === undefined || bootTimeMs() >= (this.#withdrawsAt ?? NEVER);
+  }
+
   /** Whether this host has BGP peers, but no established session. */
   get hasNoSession(): boolean {
     return this.#speaker?.status.areAllSessionsDown === true;

@@ -43,6 +43,10 @@ export function buildFeatureHost(
     isNode: cluster.isNode,
     host: network.host,
     observed: network.observed,
+    async routeTo(ip) {
+      const route = await network.rtnetlink.lookUp({ to: ip });
+      return route.ok ? route.value : undefined;
+    },
     isHeld: network.isHeld,
     lifetimeMs: () => network.layer2Driver.lifetimeMs(),
     reachability: network.reachability,

@@ -3,6 +3,7 @@ import type { OwnFacts } from '../../election/facts/facts.ts';
 import type { AddressCheckState, EbpfProxy, MemberName } from '../../election/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { KernelState } from '../../iface/host/observed.ts';
+import type { KernelRoute } from '../../iface/types.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { EgressCondition, Node, NodeName, ReflectorStatus, Service } from '../../kube/types.ts';
 import type { HostProbes } from '../../layer2-coordinator/io/coordinator-driver.ts';
@@ -29,6 +30,8 @@ export type FeatureHost = Pick<
     readonly socket: Context['descriptors']['socket'];
     readonly host: () => HostView;
     readonly observed: () => KernelState;
+    /** The route that the kernel would use for a packet to the IP; undefined if it has none. */
+    readonly routeTo: (ip: Ip) => Promise<KernelRoute | undefined>;
     /** Whether this host holds the layer 2 VIP. */
     readonly isHeld: (ip: Ip) => boolean;
     /** The `valid_lft` with which layer 2 VIPs are added to the kernel; 0 if they are permanent. */
@@ -64,7 +67,11 @@ export type Features = {
   readonly controllers: readonly Controller[];
   /** Starts the feature. Runs after lbd has read the kernel's links and addresses, and before gossip starts. */
   start(): void | Promise<void>;
-  /** Called at shutdown if the feature's nftables rules will be removed. Gossip is still up, so the feature can warn other hosts. */
+  /** Called before a drain or a stop moves VIPs, so that `connectionLoss()` is current. Takes 1.5 s at most. */
+  beforeDrain(): Promise<void>;
+  /** Called when the whole host shuts down, after its VIPs have left. Takes 20 s at most. */
+  beforeShutdown(): Promise<void>;
+  /** Called when lbd stops, if the feature's nftables rules will be removed. Gossip is still up, so the feature can warn other hosts. */
   leave(): Promise<void>;
   /** Whether the first BGP route to a routed VIP must wait for the feature's rules. Once false, it stays false. */
   holdsRoute(ip: Ip): boolean;
@@ -120,14 +127,15 @@ export function combineFeatures(features: readonly Feature[]): Features {
       .values()
       .map(hook)
       .find((result) => result !== undefined);
+  const inTurn = (hook: 'start' | 'beforeDrain' | 'beforeShutdown' | 'leave') => async () => {
+    for (const feature of features) await feature[hook]?.();
+  };
   return {
     controllers: features.flatMap(({ controllers }) => controllers),
-    async start() {
-      for (const feature of features) await feature.start?.();
-    },
-    async leave() {
-      for (const feature of features) await feature.leave?.();
-    },
+    start: inTurn('start'),
+    beforeDrain: inTurn('beforeDrain'),
+    beforeShutdown: inTurn('beforeShutdown'),
+    leave: inTurn('leave'),
     holdsRoute: (ip) => features.some((feature) => feature.holdsRoute?.(ip)),
     facts: () => mergeResults((feature) => feature.facts?.()),
     isSpread: (ip, users) => features.some((feature) => feature.isSpread?.(ip, users)),
@@ -149,6 +157,7 @@ export function combineFeatures(features: readonly Feature[]): Features {
     explainAddress: (...args) => mergeResults((feature) => feature.explainAddress?.(...args)),
     egressConditions: () => firstResult((feature) => feature.egressConditions?.()) ?? (() => null),
     countConnections: async () => firstResult((feature) => feature.countConnections?.()),
-    connectionLoss: () => firstResult((feature) => feature.connectionLoss?.()),
+    connectionLoss: () =>
+      features.flatMap((feature) => feature.connectionLoss?.() ?? []).join('; ') || undefined,
   };
 }

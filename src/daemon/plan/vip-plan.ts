@@ -301,7 +301,10 @@ function hostsOf(
   routeClasses: ReadonlyMap<Ip, RouteClass>,
   isRetired: boolean,
 ): EligibleHosts {
-  const { host, node, isDrained, isStopping = false, isBooting, others, wanted, checkStates = [] } = input;
+  // Without gossip, this host may have the last route. So a drain only lowers the preference of its routes, if lbd advertises them.
+  const isDrained =
+    input.isDrained && (input.hasGossip || !input.hasBgpPeers || input.hasExternalRouting === true);
+  const { host, node, isStopping = false, isBooting, others, wanted, checkStates = [] } = input;
   const {
     excludedNodes,
     nodesWithoutNetwork,

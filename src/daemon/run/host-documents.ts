@@ -151,7 +151,7 @@ export type StatusSources = {
   readonly routedVips: Pick<RoutedController, 'addresses' | 'presentVips' | 'linkStatus'>;
   readonly vipModes: Pick<VipModes, 'withoutReserved' | 'modeOf'>;
   readonly nicWatch: Pick<NicWatch, 'faultProblems'>;
-  readonly bgp: Pick<BgpController, 'peers' | 'routeOf' | 'document'> &
+  readonly bgp: Pick<BgpController, 'peers' | 'routeOf' | 'document' | 'hasAwaitedRouters'> &
     Partial<Pick<BgpController, 'whyUnsent'>>;
   readonly features: Features;
   readonly ebpfProxy?: () => Explanation['proxy'];
@@ -373,7 +373,7 @@ export class StatusReporter {
 
   /** The progress of a drain. Without gossip, no other host can take over layer 2 VIPs, so only routed VIPs move. */
   drainStatus(): DrainStatus {
-    const { drain, features, layer2Driver, routedVips } = this.#daemon;
+    const { bgp, drain, features, layer2Driver, routedVips } = this.#daemon;
     // A routed VIP stays in the kernel until its route is withdrawn, so count those that are still present.
     const present = routedVips.presentVips();
     const { vipPlan } = this.#daemon.reconciler;
@@ -381,15 +381,20 @@ export class StatusReporter {
     // VIPs count as still to move, so that the operator does not reboot this host too early.
     const isPlanFinal = vipPlan?.isDrained === true && !vipPlan.hosts.isAnotherBooting;
     const planned = isPlanFinal ? vipPlan.addresses : [];
-    const staying = new Set(
-      planned.flatMap(({ ip, kind, placement, isLeaving }) =>
-        kind === 'virtual' && placement !== 'elsewhere' && !isLeaving && present.has(ip) ? [ip] : [],
-      ),
+    const remaining = planned.filter(
+      ({ ip, kind, placement, isLeaving }) =>
+        kind === 'virtual' && placement !== 'elsewhere' && !isLeaving && present.has(ip),
     );
+    const gossip = this.#daemon.gossip()?.drainStatus();
+    // Without gossip, other Nodes may advertise these VIPs too. Routers then prefer those, once they have had time to.
+    const demoted = new Set(
+      gossip ? [] : remaining.filter(({ others }) => others === 'unknown').map(({ ip }) => ip),
+    );
+    const staying = new Set(remaining.map(({ ip }) => ip)).difference(demoted);
+    const settled = bgp.hasAwaitedRouters ? staying.union(demoted) : staying;
     const routedRemaining = routedVips
       .addresses()
-      .filter(({ ip }) => present.has(ip) && !staying.has(ip)).length;
-    const gossip = this.#daemon.gossip()?.drainStatus();
+      .filter(({ ip }) => present.has(ip) && !settled.has(ip)).length;
     const isGossipDone = gossip?.done ?? drain.isDraining;
     const held = layer2Driver.statuses().filter(({ state }) => state === 'held').length;
     return {
@@ -402,6 +407,7 @@ export class StatusReporter {
         staying.size > 0
           ? { ips: [...staying].slice(0, MAX_LISTED_UNPLACED), count: staying.size }
           : undefined,
+      demotedRouted: demoted.size > 0 ? demoted.size : undefined,
       isLastHost: gossip?.isLastHost,
       goneHosts: gossip?.goneHosts,
       failingHosts: gossip?.failingHosts,

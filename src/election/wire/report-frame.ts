@@ -10,8 +10,8 @@ import { FieldReader, writeName } from './codec-fields.ts';
 
 /** The kind of the first topic. It is far above the codes of the election's messages, which count up from 0. */
 const FIRST_KIND = 0x80;
-/** Whom a frame is for: the status ConfigMap, or the Service probe. Only append. */
-const TOPICS = ['status', 'probe'] as const;
+/** Whom a frame is for: the status ConfigMap, the Service probe, or the source filter test. Only append. */
+const TOPICS = ['status', 'probe', 'source-filter'] as const;
 export const MAX_REPORT_BYTES = 32 * 1_024;
 
 export type ReportTopic = (typeof TOPICS)[number];

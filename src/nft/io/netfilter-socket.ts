@@ -67,12 +67,16 @@ export class NetfilterSocket {
     return new NetfilterSocket(socket.release());
   }
 
-  /** Sends a request and passes each response to `onMessage`. Resolves with the first errno, if any. Rejects if a system call fails. */
+  /**
+   * Sends a request and passes each response to `onMessage`. Resolves with the first errno, if any. Rejects if a system call fails.
+   * A dump ends early once `hasEnough()` is true. The socket must then be closed, because the kernel refuses another dump on it.
+   */
   query(
     request: NetfilterRequest,
     onMessage: (message: NetfilterMessage) => void,
+    hasEnough?: () => boolean,
   ): Promise<string | undefined> {
-    return this.#enqueue((sequence) => [encodeRequest(request, sequence)], onMessage);
+    return this.#enqueue((sequence) => [encodeRequest(request, sequence)], onMessage, hasEnough);
   }
 
   /** Sends a batch of nftables changes, which the kernel applies atomically. Resolves with the first errno, if any. */
@@ -89,10 +93,13 @@ export class NetfilterSocket {
   #enqueue(
     encode: (sequence: number) => Iterable<Uint8Array>,
     onMessage: (message: NetfilterMessage) => void = () => {},
+    hasEnough: () => boolean = () => false,
   ): Promise<string | undefined> {
     this.#sequence = (this.#sequence + 2) >>> 0;
     const sequence = this.#sequence;
-    const result = this.#lastRequest.then(() => this.#exchange(encode(sequence), sequence, onMessage));
+    const result = this.#lastRequest.then(() =>
+      this.#exchange(encode(sequence), sequence, onMessage, hasEnough),
+    );
     this.#lastRequest = result.catch(() => {});
     return result;
   }
@@ -120,6 +127,7 @@ export class NetfilterSocket {
     request: Iterable<Uint8Array>,
     sequence: number,
     onMessage: (message: NetfilterMessage) => void,
+    hasEnough: () => boolean,
   ): Promise<string | undefined> {
     const parts: Uint8Array[] = [];
     for (const part of request) {
@@ -142,6 +150,7 @@ export class NetfilterSocket {
         else if (message.errno !== 0) failure ??= errnoName(message.errno);
         if (message.kind === 'answer' && isLast) return failure;
       }
+      if (hasEnough()) return failure;
     }
   }
 }

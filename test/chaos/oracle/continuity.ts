@@ -74,8 +74,10 @@ export class Continuity {
   }
 
   async #judgeConnections({ model, vips }: View, steps: readonly Step[]): Promise<readonly Complaint[]> {
+    const { keepRouted, noKeep } = model.config;
+    const hasRing = keepRouted || (!noKeep && !model.hosts.some(({ isReleased }) => isReleased));
     const targets = vips
-      .filter(({ pool }) => (pool === 'routed' ? model.config.keepRouted : !model.config.noKeep))
+      .filter(({ pool }) => (pool === 'routed' ? hasRing : !noKeep))
       .filter(() => !model.hasFault('no-forward'))
       .flatMap((vip) =>
         vip.services

@@ -74,7 +74,7 @@ export const CONFIG_SETTINGS = {
   noFilter: SWITCH,
   noEgress: RARE_SWITCH,
   noKeep: RARE_SWITCH,
-  keepRouted: oneOf('true', 'true', ''),
+  keepRouted: oneOf('true', '', ''),
   noBgp: RARE_SWITCH,
   community: oneOf('100', '200', ''),
   advertiseLan: SWITCH,

@@ -114,10 +114,10 @@ export class Node {
   }
 
   /** An orderly shutdown by systemd. */
-  async shutDown(): Promise<void> {
+  async shutDown(command: 'poweroff' | 'reboot' = 'poweroff'): Promise<void> {
     const { init } = this.#up;
     // The shutdown may kill systemctl before it has exited.
-    await this.run(['systemctl', 'poweroff'], { mayFail: true });
+    await this.run(['systemctl', command], { mayFail: true });
     await within(init.exit, CLUSTER_TIMEOUT_MS, () => `${this.name} to shut down`);
     await this.losePower();
   }

@@ -168,10 +168,10 @@ describe('connections to routed VIPs', { skip: SKIP }, () => {
     await connections.closeAndAssert();
   });
 
-  test('are reset, and do not hang, if their host removes the key', async () => {
+  test('are reset, and do not hang, if their host turns the ring off', async () => {
     const connections = await openDetoured();
     const toml = lab.cluster.toml(h1);
-    await reloaded(lab.cluster.lbd(h1), toml.replace('keep_connections = true', ''));
+    await reloaded(lab.cluster.lbd(h1), `${toml}[virtual]\nkeep_connections = false\n`);
     await connections.closeAndAssert({ ended: 40 });
     await eventually('no table', async () => assert.equal(await listed(h1, 'table ip lbd-ring'), ''));
     await reloaded(lab.cluster.lbd(h1), toml);

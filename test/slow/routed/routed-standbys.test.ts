@@ -108,7 +108,7 @@ test('a drained host leaves the route only to a host that advertises it', { skip
 
   await lab.lbd('h1').stop();
   const { code, stderr } = await lab.lbctl('h2', 'drain', '--wait');
-  assert.deepEqual([code, stderr.includes(`no other host is eligible for ${VIP}`)], [0, true]);
+  assert.deepEqual([code, stderr.includes(`no other host is eligible for ${VIP}`)], [1, true]);
   for (const name of ['h3', 'h2']) await lab.staysDuring(() => lab.lbd(name).restart('kill'), DRAIN_MS);
 
   await lab.lbd('h2').stop();

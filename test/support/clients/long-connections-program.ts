@@ -14,6 +14,8 @@ export type Question = {
   readonly ended: number;
   readonly hanging: number;
   readonly withinMs: number;
+  /** Idle connections stay silent. */
+  readonly isPassive?: boolean;
 };
 
 export type Report = {
@@ -61,10 +63,10 @@ function open(ip: string): Promise<State> {
   });
 }
 
-function answer(states: readonly State[], { id, ended, hanging, withinMs }: Question): void {
+function answer(states: readonly State[], { id, ended, hanging, withinMs, isPassive }: Question): void {
   const deadline = labTimeMs() + withinMs;
   const sentBefore = states.map(({ sent }) => sent);
-  for (const send of postponed.splice(0)) send();
+  if (!isPassive) for (const send of postponed.splice(0)) send();
   const poll = (): void => {
     const now = labTimeMs();
     const reports = states.map(

@@ -51,6 +51,12 @@ export class LongConnections {
     return outcomeOf(await this.#ask({ ended, hanging, withinMs: TIMEOUT_MS }), ({ isFresh }) => isFresh);
   }
 
+  /** Waits until `count` have ended, without sending anything on idle ones. */
+  async untilEnded(count: number): Promise<Outcome> {
+    const question = { ended: count, hanging: count, withinMs: TIMEOUT_MS, isPassive: true };
+    return outcomeOf(await this.#ask(question), () => true);
+  }
+
   /** Closes them after a `roundTrip()`. */
   async close(expected: Losses = {}): Promise<Outcome> {
     const outcome = await this.roundTrip(expected);

@@ -94,7 +94,6 @@ export function tomlOf({ topology, arm, timing }: Setup, seeds: readonly string[
   const local = networks.length > 1 ? [`interfaces = ${JSON.stringify(interfaces)}`] : [];
   const tables = {
     ...arm.tables,
-    ...(hasRing && arm.usesRing && { virtual: ['keep_connections = true'] }),
     ...(hasCilium && { ebpf: [`enabled = ${arm.usesEbpf}`] }),
     local: [...(arm.tables['local'] ?? []), ...local],
     metrics: METRICS_LINES,

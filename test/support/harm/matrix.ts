@@ -12,7 +12,7 @@ export type Topology = {
   readonly vips: readonly [Network, ...Network[]];
   /** The VIPs are outside the subnets, and BIRD learns them by BGP with BFD. */
   readonly isRouted?: true;
-  /** All nodes advertise, and `[virtual] keep_connections` is one of the reactions. */
+  /** All nodes advertise, so the router's flows depend on the ring. */
   readonly hasRing?: true;
   /** The VIPs are on a VIP network, and the client is behind a router: see `VipNetworkLab`. */
   readonly wire?: 'shared' | 'separate';
@@ -90,7 +90,6 @@ export type Arm = {
   readonly prefersNodes: boolean;
   /** `[ebpf] enabled`, where Cilium replaces kube-proxy. */
   readonly usesEbpf: boolean;
-  readonly usesRing: boolean;
 };
 
 /** The two configurations that are compared. `defaults` has the eBPF program, because `lbctl setup` proposes it. */
@@ -99,7 +98,6 @@ export const ARMS = {
     tables: {},
     prefersNodes: true,
     usesEbpf: true,
-    usesRing: true,
   },
   off: {
     tables: {
@@ -111,7 +109,6 @@ export const ARMS = {
     },
     prefersNodes: false,
     usesEbpf: false,
-    usesRing: false,
   },
 } as const satisfies Record<string, Arm>;
 

@@ -62,7 +62,7 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     shows: ['Routed connections'],
     allows: ['Routed VIPs'],
     pool: ROUTED_POOL,
-    toml: '[virtual]\nexternal_routing = true\nkeep_connections = true',
+    toml: '[virtual]\nexternal_routing = true',
     prepare: ({ h1 }) =>
       h1.run([
         'nft',

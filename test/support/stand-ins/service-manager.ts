@@ -123,6 +123,18 @@ export class ServiceManager {
     await this.host.run(['sh', '-c', 'rm -rf /run/lbd/*']);
   }
 
+  /** Stops lbd as a reboot does, with the job that systemd then has besides the unit's. */
+  async shutDown(): Promise<void> {
+    const systemctl = `/run/lab/hosts/${this.host.name}/bin/systemctl`;
+    const script = await this.host.readFile(systemctl);
+    await this.host.writeFile(
+      systemctl,
+      script.replace('exec', "echo '2 shutdown.target start waiting'; exec"),
+      0o755,
+    );
+    await this.stop();
+  }
+
   /** Runs the unit's ExecStopPost=. */
   async cleanUp(): Promise<void> {
     await this.host.run([programOf(this.host), 'cleanup', '--unless-restarting'], {

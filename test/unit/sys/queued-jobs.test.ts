@@ -3,6 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
+import { isHostShuttingDown } from '../../../src/daemon/run/lifecycle/restart-follows.ts';
 import { queuedJobs } from '../../../src/sys/systemd-jobs.ts';
 
 /** Makes the script the only systemctl. It has the number of its call in `$call`. Returns how often it was called. */
@@ -20,6 +21,14 @@ function fakeSystemctl(t: TestContext, script: string): () => number {
   });
   return () => Number(readFileSync(calls, 'utf8'));
 }
+
+test('isHostShuttingDown() tells a reboot from a stop of lbd alone', (t) => {
+  const stop = "echo '7 lbd.service stop running'";
+  fakeSystemctl(t, `${stop}; [ $call = 1 ] || echo '8 shutdown.target start waiting'`);
+  const environment = { NOTIFY_SOCKET: '/none' };
+  assert.deepEqual([isHostShuttingDown(environment), isHostShuttingDown(environment)], [false, true]);
+  assert.equal(isHostShuttingDown({}), false);
+});
 
 test('queuedJobs() retries when the SIGTERM for the whole unit has hit systemctl', (t) => {
   fakeSystemctl(t, '[ $call -gt 1 ] || kill -TERM $$; echo "7 lbd.service restart running"');

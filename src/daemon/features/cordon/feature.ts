@@ -1,32 +1,30 @@
-import type { NodeName, Service } from '../../../kube/types.ts';
+import type { Service } from '../../../kube/types.ts';
 import type { Context } from '../../controllers/context.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import type { Gate } from '../common/gate.ts';
+import type { PeerProbes } from '../keep-connections/feature.ts';
+import { OwnCordon, type OwnCordonOptions } from './own-cordon.ts';
+
+type CordonSources = Omit<OwnCordonOptions, 'keepsConnections' | 'testPaths'> & Pick<FeatureHost, 'changes'>;
 
 /**
  * Gossips this host's part in hand-overs on a cordon (`[local] hand_over_on_cordon`). Each host speaks only for its own Node, so that
  * all rank alike even if their API data or their settings differ.
  */
 export function cordonFeature(
-  core: Pick<FeatureHost, 'currentConfig' | 'nodes' | 'changes' | 'gossipMeta'>,
-  forwarding: Pick<Feature, 'connectionLoss'>,
+  core: CordonSources,
+  forwarding: Pick<Feature, 'connectionLoss'> & {
+    readonly probes: { readonly sourceFilter: Pick<PeerProbes['sourceFilter'], 'testNow'> };
+  },
   context: Pick<Context, 'isForEgress'>,
   gate: Pick<Gate, 'omittedServices'>,
 ): Feature {
-  const currentState = () => {
-    const { host, local } = core.currentConfig();
-    const nodes = core.nodes();
-    const keepsConnections = local.keepConnections && forwarding.connectionLoss?.() === undefined;
-    if (!local.handOverOnCordon || !keepsConnections || nodes === undefined) return 'exempt';
-    return nodes.get(host.node as NodeName)?.isCordoned ? 'cordoned' : 'uncordoned';
-  };
-  let state: ReturnType<typeof currentState> = 'exempt';
-  const update = (): void => {
-    const previous = state;
-    state = currentState();
-    if (state !== previous) core.gossipMeta();
-  };
-  core.changes.onAny(['claims', 'members', 'host-answers'], update);
+  const cordon = new OwnCordon({
+    ...core,
+    keepsConnections: () => forwarding.connectionLoss?.() === undefined,
+    testPaths: () => forwarding.probes.sourceFilter.testNow(),
+  });
+  core.changes.onAny(['claims', 'members', 'host-answers'], () => cordon.update());
   // UDP flows, kube-proxy's affinity records and outgoing connections do not follow a VIP.
   const costOfMove = (service: Service): string | undefined => {
     const { key, ports, isSticky } = service;
@@ -50,7 +48,7 @@ export function cordonFeature(
     followsCordon: (_ip, users) => moveCost(users) === undefined,
     moveCost,
     placementInputs: () => [gate.omittedServices],
-    controllers: [{ apply: update }],
-    facts: () => ({ isCordoned: state === 'cordoned', isCordonExempt: state === 'exempt' }),
+    controllers: [{ apply: () => cordon.update() }],
+    facts: () => ({ isCordoned: cordon.state === 'cordoned', isCordonExempt: cordon.state === 'exempt' }),
   };
 }

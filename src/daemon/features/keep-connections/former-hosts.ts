@@ -116,6 +116,11 @@ export class FormerHosts {
     return this.#unreachableHosts.union(this.#vipCountByHost);
   }
 
+  /** The members to which this host forwards packets. */
+  get receivers(): readonly Peer[] {
+    return [...new Set([...this.#vipCountByHost.keys()].flatMap((hop) => this.#memberOf(hop) ?? []))];
+  }
+
   /**
    * Updates which previous owners are unreachable. Returns true if any VIP's forwarding entries must now be recomputed. Only its lbd
    * brings a host back: after a reboot, the kernel answers probes, but drops packets or resets the connections of earlier owners.

@@ -12,7 +12,7 @@ import { ringMetrics } from './metrics.ts';
 /** `[virtual] keep_connections`: when a router's ECMP set changes, a ring of hosts brings each TCP packet to the host of its connection. */
 export function routedConnectionsFeature(
   core: FeatureHost,
-  probes: Pick<PeerProbes, 'addCountedVips'>,
+  probes: Pick<PeerProbes, 'addCountedVips' | 'sourceFilter'>,
 ): Feature {
   const controllerOf = (family: Family) =>
     new RingController({
@@ -22,6 +22,7 @@ export function routedConnectionsFeature(
       proxyRules: new KubeProxyRules(),
       hosts: new PeerHosts(core),
       testFirewall,
+      sourceFilter: probes.sourceFilter,
       sleep,
       onRoutesReleased: core.changes.emitter('plan-input'),
     });
@@ -31,7 +32,9 @@ export function routedConnectionsFeature(
     core.changes.onAny(['members', 'member-missed', 'host-answers', 'kube-proxy'], () =>
       controller.schedule(),
     );
-  probes.addCountedVips(() => new Set(controllers.flatMap(({ detouredVips }) => detouredVips)));
+  probes.addCountedVips(
+    (hasNoRoutes) => new Set(controllers.flatMap((each) => each.detouredVips(hasNoRoutes))),
+  );
   return {
     controllers,
     async start() {
@@ -43,6 +46,10 @@ export function routedConnectionsFeature(
     facts: () => ({ ringAddresses: controllers.flatMap(({ joined }) => joined) }),
     holdsRoute: (ip) => byFamily[familyOf(ip)].holdsRoutes,
     metrics: () => (core.currentConfig().reloadableVirtual.keepConnections ? ringMetrics(controllers) : []),
+    connectionLoss() {
+      const reason = byFamily.v4.resetReason ?? byFamily.v6.resetReason;
+      return reason && `connections to routed VIPs may be reset when routers choose other hosts: ${reason}`;
+    },
     explainAddress(ip) {
       const ring = byFamily[familyOf(ip)].explain(ip);
       return ring === undefined ? {} : { ring };

@@ -11,7 +11,7 @@ export function ringMetrics(families: readonly FamilyFigures[]): readonly Metric
     metric(
       'gauge',
       'lbd_ring_hosts',
-      'Hosts among which routed VIPs keep their connections, including this one, or 0. Only with `[virtual] keep_connections`.',
+      'Hosts among which routed VIPs keep their connections, including this one, or 0. Absent with `[virtual] keep_connections = false`.',
       new Set(families.flatMap(({ hosts }) => hosts)).size,
     ),
     labelledMetric(

@@ -19,9 +19,7 @@ export function serviceProbeFeature(core: FeatureHost): Feature {
   const failures = new Failures(core);
   const allFailures = () => failures.among(targets.plan?.addresses ?? []);
   core.changes.onAny(['cluster', 'claims', 'members', 'own-meta'], () => checker.onChange());
-  core.changes.on('host-report', (frame) => {
-    if (frame.topic === 'probe') void probes.receive(frame);
-  });
+  core.changes.on('host-report', (frame) => void probes.receive(frame));
   return {
     controllers: [
       {

@@ -106,9 +106,9 @@ export const HOST_SYSTEM_PROBLEMS = {
     text: 'connections to routed {family} VIPs may be reset when routes change: {reason}',
     remedy: 'lbctl doctor',
     meaning:
-      '`[virtual] keep_connections` does not cover all hosts. A host is missing from the ring if it is in another subnet, lacks the key, or reports its own reason.',
+      'This host has `[virtual] keep_connections = true`, but the ring does not cover all hosts. A host is missing from it if it is in another subnet, has turned the ring off, or reports its own reason.',
     action:
-      'Meet the [requirements](../bgp.md#keep-connections-when-routes-change) on each host, or remove the key.',
+      'Meet the [requirements](../bgp.md#keep-connections-when-routes-change) on each host. Without the key, lbd uses the ring where it works, and does not warn.',
   },
   'resets-not-delayed': {
     severity: 'warning',

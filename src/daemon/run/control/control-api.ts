@@ -85,7 +85,10 @@ export function controlApi(host: ControlHandlers): ControlApi {
       }),
       '/v1/drain': async (query): Promise<DrainStatus> => {
         const counts = query.has('connections') ? await host.countConnections() : undefined;
-        return { ...host.drainStatus(), ...counts };
+        const status = host.drainStatus();
+        // A count of 0 would suggest that the drain has cost no connection.
+        const mayHaveReset = status.connectionLoss !== undefined && counts?.connections === 0;
+        return { ...status, ...counts, ...(mayHaveReset && { connections: undefined }) };
       },
       '/v1/rebalance': () => ({ version: STATUS_VERSION, ...rebalanceStatus() }),
       '/v1/pools': (query) => host.pools(query.get('name') ?? undefined),

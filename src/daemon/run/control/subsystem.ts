@@ -190,6 +190,7 @@ function controlHandlersOf(
     explain: (subject, client) => statusReporter.explain(subject, client),
     gossip: gossip.gossip,
     drain: async (command) => {
+      if (command === 'drain') await features.beforeDrain();
       hostWatches.drain.set(command === 'drain');
       gossip.gossip()?.drainChanged();
       // Reconcile now, because the response lists the VIPs that stay on this host.

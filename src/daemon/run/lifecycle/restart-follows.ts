@@ -32,3 +32,10 @@ export function isRestart(environment: Environment, logger: Pick<Logger, 'warn'>
   if (jobs.kind === 'unknown') logger.warn({ error: jobs.reason }, 'systemd.jobs-unknown');
   return restartFollows(undefined, jobs);
 }
+
+/** Whether systemd stops lbd because the whole host shuts down. A reboot, a power-off, a halt and a kexec all start shutdown.target. */
+export function isHostShuttingDown(environment: Environment): boolean {
+  if (environment['NOTIFY_SOCKET'] === undefined) return false;
+  const jobs = queuedJobs('shutdown.target');
+  return jobs.kind === 'known' && jobs.types.includes('start');
+}

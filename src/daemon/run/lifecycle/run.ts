@@ -104,7 +104,14 @@ async function serve(
       process.env['NOTIFY_SOCKET'] ? () => queryStoreUsage(UNIT) : undefined,
       logger,
     );
-    daemon = new Daemon({ configFile: options.configFile, source, fdStore, logger, reload: reloadConfig });
+    daemon = new Daemon({
+      configFile: options.configFile,
+      source,
+      fdStore,
+      logger,
+      reload: reloadConfig,
+      extendStop: (ms) => notify.extendTimeout(ms),
+    });
   } catch (error) {
     return reportStartFailure(error, logger);
   }

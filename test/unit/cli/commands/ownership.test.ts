@@ -465,18 +465,33 @@ test('lbctl drain lists the VIPs for which no other host is eligible', async (co
   );
 });
 
-test('lbctl drain --wait succeeds with a warning that names the routed VIPs that stay', async (context) => {
+test('lbctl drain --wait fails, and names the routed VIPs that stay', async (context) => {
   const [unserved, ...ips] = [ip('192.0.2.10'), ip('203.0.113.1'), ip('203.0.113.2')] as const;
   const answer = () =>
     drained({ homeless: [unserved, ...ips], homelessCount: 13, stayingRouted: { ips, count: 12 } });
   const socket = await daemon(context, { 'POST /v1/drain': answer, 'GET /v1/drain': answer });
   const { status, io } = await run(socket, ['drain', '--wait']);
-  assert.equal(status, 0);
+  assert.equal(status, 1);
   assert.equal(
     io.stderr(),
     'lbctl: no other host is eligible for 192.0.2.10; see "lbctl explain"\n' +
-      'lbctl: warning: no other host is eligible for 203.0.113.1, 203.0.113.2 and 10 more, so these routed VIPs stay on this host, and a reboot can take them down; see "lbctl explain"\n',
+      'lbctl: no other host is eligible for 203.0.113.1, 203.0.113.2 and 10 more, so these routed VIPs stay on this host, and a reboot can take them down; see "lbctl explain"\n',
   );
+});
+
+test('lbctl drain says that it resets connections before it waits', async (context) => {
+  const answer = () => drained({ done: false, left: 1, connectionLoss: 'connections are reset' });
+  const socket = await daemon(context, { 'POST /v1/drain': answer, 'GET /v1/drain': answer });
+  const { io } = await run(socket, ['drain', '--wait=1s']);
+  assert.match(io.stderr(), /^lbctl: connections are reset\nlbctl: this host is draining: [^\n]*\n$/);
+});
+
+test('lbctl drain --wait says that a host without gossip cannot see who else advertises its routes', async (context) => {
+  const answer = () => drained({ demotedRouted: 2 });
+  const socket = await daemon(context, { 'POST /v1/drain': answer, 'GET /v1/drain': answer });
+  const { status, io } = await run(socket, ['drain', '--wait']);
+  assert.equal(status, 0);
+  assert.match(io.stderr(), /cannot see the other hosts, so it still advertises 2 routed VIPs at the lowest/);
 });
 
 test('lbctl drain says that layer 2 VIPs stay on a host without gossip', async (context) => {

@@ -110,13 +110,13 @@ spread = false                  # default
 allow_spread_annotation = true  # default
 
 [virtual]
-# interface = "kube-lb0"  # default
-type = "auto"             # default
+# interface = "kube-lb0"       # default
+type = "auto"                  # default
 # table is not set
 # protocol is not set
-external_routing = false  # default
-keep_connections = false  # default
-relay_mtu_errors = true   # default
+external_routing = false       # default
+# keep_connections is not set
+relay_mtu_errors = true        # default
 
 [egress]
 enabled = false  # default

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
-import { GRACEFUL_SHUTDOWN } from '../../../../src/bgp/constants.ts';
+import { GRACEFUL_SHUTDOWN, MULTI_EXIT_DISC } from '../../../../src/bgp/constants.ts';
 import {
   formatRestartState,
   NO_RESTART_STATE,
@@ -378,4 +378,5 @@ test('a drained host stops serving even if its deadline passes during an update,
   // lbd sends announcements before withdrawals, so the router has the last attributes by now.
   await router.has(['203.0.113.8/32']);
   assert.equal(communities(), GRACEFUL_SHUTDOWN.toString(16), 'for as long as the drain lasts');
+  assert.equal(router.routes().get('203.0.113.8/32')?.attributes.get(MULTI_EXIT_DISC), 'fffffffe');
 });

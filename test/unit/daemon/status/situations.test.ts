@@ -157,7 +157,7 @@ const TABLE: Readonly<Record<string, Row>> = {
   'all hosts are drained, there is no gossip, and routers learn of addresses by BGP': {
     situation: { ...WELL, drained: ALL, isAlone: true, toml: BGP },
     near: { hosts: [], owner: 'h1' },
-    far: { left: `this host: it is drained; ${TO_NODES}` },
+    far: { hosts: [] },
     also: [DRAINED],
   },
   'there is no gossip, and only another Node has a pod': {

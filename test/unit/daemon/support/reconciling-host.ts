@@ -7,6 +7,7 @@ import { isSpreadAddress } from '../../../../src/daemon/features/spread/spread-p
 import { EndpointCounts } from '../../../../src/daemon/state/endpoint-counts.ts';
 import { PodMoves } from '../../../../src/daemon/state/pod-moves.ts';
 import { VipModes } from '../../../../src/daemon/state/vip-modes.ts';
+import { WITHOUT_GOSSIP } from '../../../../src/election/peers.ts';
 import { ChosenNics } from '../../../../src/iface/host/chosen-nics.ts';
 import { KernelStateCache } from '../../../../src/iface/host/observed.ts';
 import type { Service } from '../../../../src/kube/types.ts';
@@ -127,9 +128,12 @@ function featuresOf(cluster: ChangingCluster) {
     nodes: () => cluster.nodes,
     changes: new Notifier() as FeatureHost['changes'],
     gossipMeta: () => {},
+    peers: () => WITHOUT_GOSSIP,
+    election: () => undefined,
   };
+  const sourceFilter = { testNow: async () => true };
   return combineFeatures([
     { controllers: [], ...egress, isSpread: (ip, users) => isSpreadAddress(ip, users, cluster.config) },
-    cordonFeature(core, {}, egress, cluster),
+    cordonFeature(core, { probes: { sourceFilter } }, egress, cluster),
   ]);
 }

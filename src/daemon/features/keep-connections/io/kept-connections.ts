@@ -3,6 +3,7 @@ import type { Config } from '../../../../config/types.ts';
 import type { Move } from '../../../../election/effects.ts';
 import type { ElectionView } from '../../../../election/election-view.ts';
 import type { OwnFacts } from '../../../../election/facts/facts.ts';
+import type { Peer } from '../../../../election/peers.ts';
 import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import type { HostView } from '../../../../iface/host/nic-selection.ts';
 import type { KernelChanges } from '../../../../iface/host/observed.ts';
@@ -23,6 +24,7 @@ import type { MapElement } from '../former-host-table.ts';
 import { FormerHosts, withServingHosts } from '../former-hosts.ts';
 import { whyProxyResets } from '../proxy-resets.ts';
 import { delaysResets } from '../reset-delay.ts';
+import { FILTER_TEXT } from '../source-filter/types.ts';
 import type { countConnections } from './count-connections.ts';
 import type { FormerHostDriver } from './former-host-driver.ts';
 import { HostPaths, type HostPathsOptions } from './host-paths.ts';
@@ -52,6 +54,8 @@ export type KeptConnectionsOptions = NextHopsOptions & {
   readonly forwardedSinceBoot: () => boolean;
   /** Called when this host's firewall starts or stops dropping forwarded packets, which changes the result of `mayForward()`. */
   readonly onPathChange: () => void;
+  /** Called with the previous owners to which this host has forwarded packets since the last call. */
+  readonly onForwarded: (receivers: readonly Peer[]) => void;
   /** Called when `facts` change. */
   readonly gossipMeta: () => void;
   readonly sleep: (ms: number) => Promise<void>;
@@ -198,7 +202,7 @@ export class KeptConnections implements Controller {
     const canMove = election?.ownership.claims().get(ip) !== undefined && election.peers.others.length > 0;
     return {
       ...(formerHost && { formerHost }),
-      ...(canMove && this.#proxy && { onMove: this.#outcomeOfMove(ip, owner) }),
+      ...(canMove && (this.#proxy || this.#isFiltered(owner)) && { onMove: this.#outcomeOfMove(ip, owner) }),
     };
   }
 
@@ -220,6 +224,11 @@ export class KeptConnections implements Controller {
     return this.#options.gate.isActive ? 'cilium' : this.#options.ebpfProxy();
   }
 
+  /** Whether the host has found that packets that are forwarded to it do not arrive. */
+  #isFiltered(name: string | undefined): boolean {
+    return this.#options.election()?.peers.get(name ?? '')?.facts.filteredSenders !== undefined;
+  }
+
   get #seesPackets(): boolean {
     return this.#proxy === undefined || this.#options.gate.isInUse;
   }
@@ -233,9 +242,9 @@ export class KeptConnections implements Controller {
     const { whyUnavailable } = this.#options.gate;
     const byProxy = this.#proxy && whyProxyResets(this.#proxy, election.peers.all, owner, whyUnavailable);
     if (byProxy !== undefined) return `${RESET_TEXT}: ${byProxy}`;
-    return this.#isEnabled
-      ? (this.#firewallPaths.problem ?? this.#nextHops.problem)?.text
-      : `${RESET_TEXT}: [local] keep_connections is false`;
+    if (!this.#isEnabled) return `${RESET_TEXT}: [local] keep_connections is false`;
+    if (this.#isFiltered(owner)) return `${RESET_TEXT}: ${FILTER_TEXT}`;
+    return (this.#firewallPaths.problem ?? this.#nextHops.problem)?.text;
   }
 
   /** The host that serves the connections to `ip` that began before the VIP moved here: its name, or its IP if it is no longer a member. */
@@ -257,6 +266,7 @@ export class KeptConnections implements Controller {
     // The gate would count connections that a new owner without the gate has reset.
     if (this.#proxy !== undefined && this.resetReason !== undefined) return undefined;
     // Without working forwarding, conntrack still lists connections that were reset. Assume that other hosts have the same firewall.
+    if (this.#isFiltered(this.#options.config.host.name)) return undefined;
     if ((!this.#isEnabled || this.#firewallPaths.problem !== undefined) && servedVips.size === 0)
       return undefined;
     // Sync before counting, so that a VIP that has just moved away, as at the end of a drain, is included.
@@ -354,7 +364,9 @@ export class KeptConnections implements Controller {
   async #readCounters(): Promise<void> {
     if (!this.#isEnabled || this.#tables.error !== undefined || !this.#formerHosts.isForwarding) return;
     const elements = await this.#driver.elements();
-    this.#forwardedPackets += this.#formerHosts.recordCounters(elements, this.#options.now());
+    const packets = this.#formerHosts.recordCounters(elements, this.#options.now());
+    this.#forwardedPackets += packets;
+    if (packets > 0) this.#options.onForwarded(this.#formerHosts.receivers);
     this.#formerHosts.invalidateAll();
     await this.#sync();
   }

@@ -1,11 +1,12 @@
 import type { ElectionView } from '../../../../election/election-view.ts';
 import type { Peer } from '../../../../election/peers.ts';
 import type { MemberName } from '../../../../election/types.ts';
-import type { HostView } from '../../../../iface/host/nic-selection.ts';
+import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
 import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
 import { type VipNetwork, vipNetworkOf } from '../../../../iface/host/vip-networks.ts';
 import type { setStaticNeighbours } from '../../../../iface/io/static-neighbours.ts';
-import type { Ip } from '../../../../lib/ip.ts';
+import { isSameList } from '../../../../lib/comparison.ts';
+import { familyOf, type Ip } from '../../../../lib/ip.ts';
 import type { Instant } from '../../../../lib/time.ts';
 import { problem } from '../../../messages/problems/problem.ts';
 import type { Problem } from '../../../types.ts';
@@ -13,6 +14,7 @@ import type { PeerHosts } from '../../common/peer-hosts.ts';
 import { type HopFinder, SUBNET_HOPS } from '../former-hosts.ts';
 import { NetworkHops } from '../network-hops.ts';
 import { hasLostConnections, RESET_DELAY_MS } from '../reset-delay.ts';
+import { isFilteredTo } from '../source-filter/types.ts';
 
 export type NextHopsOptions = {
   readonly host: () => HostView;
@@ -34,6 +36,8 @@ export class NextHops implements HopFinder {
   #routeProblem: Problem | undefined;
   /** Why the kernel rejected a static neighbour. Others may be missing too, so none is used until a retry succeeds. */
   #rejection: string | undefined;
+  /** The hosts that gossip that some forwarded packets do not reach them. Usually none. */
+  #behindFilter: readonly Peer[] = [];
   /** Whether connections wait for a previous owner that has just become unreachable. */
   delaysResets = false;
 
@@ -48,6 +52,7 @@ export class NextHops implements HopFinder {
   }
 
   isUsable(vip: Ip, hop: Ip): boolean {
+    if (this.#isFiltered(vip, hop)) return false;
     const network = this.networkOf(vip);
     if (network === undefined) return true;
     if (this.#rejection !== undefined && this.#networkHops.hostOf(hop) !== undefined) return false;
@@ -59,10 +64,18 @@ export class NextHops implements HopFinder {
     const [network, neighbour] = [this.networkOf(vip), this.#networkHops.hostOf(hop)];
     const cannotForward =
       network && neighbour && (this.#rejection !== undefined || this.#networkHops.errors.has(network));
-    if (!this.delaysResets || cannotForward || hasLostConnections(member)) return 0;
+    if (!this.delaysResets || cannotForward || this.#isFiltered(vip, hop) || hasLostConnections(member))
+      return 0;
     // This host may have only just begun to probe a member that died long ago.
     const deadMs = member.state === 'dead' ? now - member.since : 0;
     return Math.max(0, RESET_DELAY_MS - Math.max(deadMs, unansweredMs(neighbour?.probeIp ?? hop)));
+  }
+
+  #isFiltered(vip: Ip, hop: Ip): boolean {
+    const receiver = this.#behindFilter.find((peer) => this.hopTo(vip, peer) === hop);
+    if (receiver === undefined) return false;
+    const selection = selectNic(vip, this.#options.host());
+    return selection.kind === 'nic' && isFilteredTo(receiver, selection.nic, familyOf(vip));
   }
 
   nameOf(hop: Ip): MemberName | undefined {
@@ -79,10 +92,12 @@ export class NextHops implements HopFinder {
     return problem('connections-no-next-hop', { variant: 'rejected', reason: this.#rejection });
   }
 
-  /** Finds the next hops on the VIP networks again. Returns true if they have changed. */
+  /** Finds the next hops on the VIP networks, and those behind a source filter, again. Returns true if they have changed. */
   update({ peers, ownership }: ElectionView): boolean {
     const { host, observed } = this.#options;
     const [before, wasStarting] = [this.#networkHops, this.#isStarting];
+    const wereBehindFilter = this.#behindFilter;
+    this.#behindFilter = peers.others.filter(({ facts }) => facts.filteredSenders !== undefined);
     this.#networkHops = new NetworkHops(host(), observed().routes, peers.others);
     this.#isStarting = host().vipNetworks !== undefined && !peers.areKnown;
     const hasVips = (network: VipNetwork) =>
@@ -93,7 +108,11 @@ export class NextHops implements HopFinder {
     const [network, reason = ''] = this.#networkHops.errors.entries().find(([each]) => hasVips(each)) ?? [];
     this.#routeProblem =
       network && problem('connections-no-next-hop', { variant: 'route', network: network.name, reason });
-    return this.#networkHops.signature !== before.signature || this.#isStarting !== wasStarting;
+    return (
+      this.#networkHops.signature !== before.signature ||
+      this.#isStarting !== wasStarting ||
+      !isSameList(this.#behindFilter, wereBehindFilter)
+    );
   }
 
   /** Probes the hosts behind these next hops. A static neighbour answers no probes, so its host is probed in a shared subnet. */

@@ -5,10 +5,12 @@
  *   leave   gossip, wait for the other hosts, remove the rules
  */
 
-import type { Peers } from '../../../../election/peers.ts';
+import type { Peer, Peers } from '../../../../election/peers.ts';
 import type { MemberName } from '../../../../election/types.ts';
 import { mayStay } from '../../../../iface/routed/routed-diff.ts';
+import type { ServiceKey } from '../../../../kube/types.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip, prefixContains } from '../../../../lib/ip.ts';
+import { changesBetween } from '../../../../lib/reuse/list-changes.ts';
 import type { KubeProxyRules } from '../../../../nft/io/kube-proxy-rules.ts';
 import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
@@ -21,7 +23,9 @@ import type { Problem, RingStatus } from '../../../types.ts';
 import { EBPF_BYPASS_TEXT } from '../../common/ebpf-proxies.ts';
 import { addressesOf, peersByNic } from '../../common/nic-peers.ts';
 import type { PeerHosts } from '../../common/peer-hosts.ts';
+import type { PeerProbes } from '../../keep-connections/feature.ts';
 import type { testFirewall } from '../../keep-connections/io/test-firewall.ts';
+import { FILTER_TEXT, isFilteredTo } from '../../keep-connections/source-filter/types.ts';
 import { RingPresence, ringOf } from '../ring-members.ts';
 import { MAX_RING_HOSTS, type Ring, type RingRules } from '../ring-table.ts';
 import { type ServicePorts, servicePorts } from '../service-ports.ts';
@@ -52,6 +56,7 @@ export type RingOptions = Pick<
   readonly proxyRules: Pick<KubeProxyRules, 'exist' | 'close'>;
   readonly hosts: Pick<PeerHosts, 'watch' | 'isReachable'>;
   readonly testFirewall: typeof testFirewall;
+  readonly sourceFilter: Pick<PeerProbes['sourceFilter'], 'testSoon' | 'requestTests'>;
   readonly sleep: (ms: number) => Promise<void>;
   /** Called when `holdsRoutes` turns false. */
   readonly onRoutesReleased: () => void;
@@ -71,6 +76,9 @@ export class RingController implements Controller {
   #ports: ServicePorts = new Map();
   #testByNic: ReadonlyMap<string, FirewallTest> = new Map();
   #joined: readonly Ip[] = [];
+  /** The hosts that share a subnet with this one, and would be in its ring. */
+  #neighbours: readonly Peer[] = [];
+  #isFiltered = false;
   #hasTooManyHosts = false;
   #lacksProxy = false;
   #isLeaving = false;
@@ -91,14 +99,18 @@ export class RingController implements Controller {
   }
 
   reconfigure(): void {
-    this.#stopPoll?.();
-    this.#stopPoll = this.#isEnabled ? pollEvery(POLL_S, () => this.poll()) : undefined;
     this.#lifecycle.retryNow();
   }
 
   apply(plan: VipPlan): void {
+    const { family, sourceFilter } = this.#options;
+    const before = this.#vips ?? [];
+    this.#vips = routedVipsOf(plan).filter(({ ip }) => familyOf(ip) === family);
     if (!this.#isEnabled) return;
-    this.#vips = routedVipsOf(plan).filter(({ ip }) => familyOf(ip) === this.#options.family);
+    if (this.#neighbours.length > 0 && changesRoutes(before, this.#vips)) {
+      sourceFilter.testSoon(this.#neighbours, 'planned');
+      sourceFilter.requestTests(this.#neighbours, 'planned');
+    }
     if (this.#holdsRoutes && this.#vips.some(mayStay))
       this.#holdTimer ??= setTimeout(() => this.#releaseRoutes(), MAX_JOIN_MS).unref();
     this.schedule();
@@ -109,16 +121,18 @@ export class RingController implements Controller {
   }
 
   schedule(): void {
-    if (this.#isEnabled) this.#lifecycle.schedule();
+    if (this.#isEnabled && !this.#isIdle) this.#lifecycle.schedule();
   }
 
-  /** Reads the counters. The firewall can change at any time, so it is tested again while packets depend on it. */
+  /** Reads the counters. The firewall and the switches can change at any time, so they are tested again while packets depend on them. */
   poll(): Promise<void> {
     return this.#lifecycle.enqueue(async () => {
       const { forwarded } = this.packets;
       await this.#driver.readCounters();
+      const isInUse = this.packets.forwarded > forwarded;
+      if (isInUse) this.#options.sourceFilter.requestTests(this.#neighbours, 'in-use');
       const tests = [...this.#testByNic.values()];
-      for (const test of tests) test.isDue ||= test.state !== 'passed' || this.packets.forwarded > forwarded;
+      for (const test of tests) test.isDue ||= test.state !== 'passed' || isInUse;
       const isWaiting = this.#isInherited || this.#lacksProxy || this.#presence.hasAbsentPeer;
       if (isWaiting || tests.some(({ isDue }) => isDue)) await this.#sync();
     });
@@ -130,9 +144,9 @@ export class RingController implements Controller {
   }
 
   async close(): Promise<void> {
-    this.#stopPoll?.();
     clearTimeout(this.#holdTimer);
     await this.#lifecycle.close();
+    this.#stopPoll?.();
     await this.#options.socket.close();
     await this.#options.proxyRules.close();
   }
@@ -156,9 +170,24 @@ export class RingController implements Controller {
   }
 
   /** The VIPs whose connections reach this host only through the ring. */
-  get detouredVips(): readonly Ip[] {
+  detouredVips(hasNoRoutes: boolean): readonly Ip[] {
     if (this.hosts.length === 0 && !this.#isInherited) return [];
-    return this.#vips?.filter(({ placement }) => placement === 'elsewhere').map(({ ip }) => ip) ?? [];
+    const isDetoured = ({ placement, others }: PlannedVip) =>
+      placement === 'elsewhere' || (hasNoRoutes && others === 'serve');
+    return this.#vips?.filter(isDetoured).map(({ ip }) => ip) ?? [];
+  }
+
+  /** Why a drain of this host may reset connections to routed VIPs; undefined if it does not, or if routers have no other host. */
+  get resetReason(): string | undefined {
+    const { currentConfig, services } = this.#options;
+    const hasTcp = (key: string) =>
+      services()
+        .get(key as ServiceKey)
+        ?.ports.some(({ protocol }) => protocol === 'TCP');
+    if (!this.#vips?.some(({ others, services }) => others !== 'none' && services.some(hasTcp)))
+      return undefined;
+    if (!currentConfig().reloadableVirtual.keepConnections) return 'keep_connections is false';
+    return this.#isStarting ? undefined : this.#whyNotKept();
   }
 
   explain(vip: Ip): RingStatus | undefined {
@@ -169,7 +198,9 @@ export class RingController implements Controller {
     return { hosts: this.hosts, ...(reason && { reason }) };
   }
 
+  /** The ring is on by default, also where it cannot work. So status warns only an operator who has asked for it. */
   problems(): readonly Problem[] {
+    if (!this.#options.currentConfig().reloadableVirtual.requiresRing) return [];
     const reason = this.#ports.size > 0 && !this.#isStarting ? this.#whyNotKept() : undefined;
     const family = FAMILY_NAMES[this.#options.family];
     return reason === undefined ? [] : [problem('routed-connections-not-kept', { family, reason })];
@@ -186,6 +217,11 @@ export class RingController implements Controller {
   /** Whether the kernel still has the rules of the previous lbd process. */
   get #isInherited(): boolean {
     return this.#joined.length > 0 && this.#driver.installed === undefined;
+  }
+
+  /** Whether this host has no routed VIPs, and nothing to clean up. */
+  get #isIdle(): boolean {
+    return !this.#vips?.length && this.#ports.size === 0 && this.#joined.length === 0;
   }
 
   get #isStarting(): boolean {
@@ -209,7 +245,9 @@ export class RingController implements Controller {
       if (state === 'dropped') return `this host's firewall drops forwarded packets on ${nic}`;
       if (state === 'unknown') return `the kernel could not forward a test packet on ${nic}`;
     }
-    if (this.#hasTooManyHosts) return `more than ${MAX_RING_HOSTS} hosts in the subnet have keep_connections`;
+    const { facts } = this.#options.peers().get(this.#self) ?? {};
+    if (this.#isFiltered || facts?.filteredSenders !== undefined) return FILTER_TEXT;
+    if (this.#hasTooManyHosts) return `the subnet has more than ${MAX_RING_HOSTS} hosts`;
     const inside = new Set([this.#self, ...this.hosts]);
     const [first, ...others] = this.#options
       .peers()
@@ -223,6 +261,7 @@ export class RingController implements Controller {
   async #sync(): Promise<void> {
     const { services, hosts, family, sleep, lacksKubeProxy, proxyRules } = this.#options;
     const isStarting = this.#isStarting;
+    this.#updatePoll();
     // Until gossip has found the other hosts, the previous process knew better.
     if (this.#isEnabled && isStarting && this.#isInherited) return;
     const vips = (this.#isEnabled && this.#vips) || [];
@@ -230,8 +269,10 @@ export class RingController implements Controller {
     this.#lacksProxy = this.#ports.size > 0 && lacksKubeProxy() && !(await proxyRules.exist(family));
     const isWanted = this.#ports.size > 0 && this.#whyUnsupported() === undefined;
     const wanted = isWanted ? await this.#wantedRules(this.#options.peers()) : NO_RULES;
-    if (!isWanted && this.#testByNic.size > 0) {
+    if (!isWanted && this.#neighbours.length > 0) {
       this.#testByNic = new Map();
+      this.#neighbours = [];
+      this.#isFiltered = false;
       hosts.watch(`${family} ring`, new Set(), 'all');
     }
     if (this.#setJoined(this.#joined.filter((ip) => wanted.joined.includes(ip)))) await sleep(LEAVE_MS);
@@ -240,8 +281,17 @@ export class RingController implements Controller {
       this.#lifecycle.record(undefined);
     } else if (!this.#lifecycle.isBackingOff) this.#lifecycle.record(await this.#driver.set(wanted));
     this.#setJoined(this.#driver.installed?.joined ?? []);
+    this.#updatePoll();
     if (!this.#isEnabled || this.hosts.length > 0 || (!isStarting && vips.some(mayStay)))
       this.#releaseRoutes();
+  }
+
+  #updatePoll(): void {
+    if (this.#isEnabled && !this.#isIdle) this.#stopPoll ??= pollEvery(POLL_S, () => this.poll());
+    else {
+      this.#stopPoll?.();
+      this.#stopPoll = undefined;
+    }
   }
 
   async #wantedRules(members: Peers): Promise<RingRules> {
@@ -253,11 +303,20 @@ export class RingController implements Controller {
     const testByNic = new Map<string, FirewallTest>();
     const joined = new Set<Ip>();
     const rings: Ring[] = [];
+    const neighbours = new Set<Peer>();
+    let isFiltered = false;
     for (const peers of await runInSlices(peersByNic(host(), members.all, family))) {
       const nic = host().nics.find(({ ifIndex }) => ifIndex === peers.ifIndex);
       const ips = ownIps.filter((ip) => nic?.subnets.some((subnet) => prefixContains(subnet, ip)));
       const [target] = peers.ipByHost.values();
       if (nic === undefined || target === undefined || ips.length === 0) continue;
+      const onNic = [...peers.ipByHost.keys()].flatMap((name) => members.get(name) ?? []);
+      for (const peer of onNic) neighbours.add(peer);
+      // Each host of a ring must pass packets on, so one that cannot reach some neighbour stays out.
+      if (onNic.some((peer) => peer.liveness === 'runs' && isFilteredTo(peer, nic, family))) {
+        isFiltered = true;
+        continue;
+      }
       const hasJoined = ips.some((ip) => this.#joined.includes(ip));
       const test = this.#testByNic.get(nic.name) ?? new FirewallTest(testFirewall, hasJoined);
       testByNic.set(nic.name, test);
@@ -267,6 +326,8 @@ export class RingController implements Controller {
       rings.push(ringOf(peers, members, this.#self));
     }
     this.#testByNic = testByNic;
+    this.#neighbours = [...neighbours];
+    this.#isFiltered = isFiltered;
     return { ports: this.#ports, rings: this.#usableRings(rings), joined: [...joined].sort() };
   }
 
@@ -299,4 +360,11 @@ export class RingController implements Controller {
     this.#holdsRoutes = false;
     this.#options.onRoutesReleased();
   }
+}
+
+/** Whether this host starts or stops serving a VIP that already existed. Routers then send some connections to other hosts. */
+function changesRoutes(before: readonly PlannedVip[], now: readonly PlannedVip[]): boolean {
+  const { removed, added } = changesBetween(before, now);
+  const wasHere = new Map(removed.map(({ ip, placement }) => [ip, placement === 'here']));
+  return added.some(({ ip, placement }) => wasHere.get(ip) === (placement !== 'here'));
 }

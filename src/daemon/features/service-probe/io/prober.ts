@@ -24,8 +24,9 @@ import {
 import { sockaddrOf } from '../../../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../../sys/sockets/socket.ts';
 import { isSystemError } from '../../../../sys/system-error.ts';
+import { ETHER_TYPES, ETHERNET_HEADER_BYTES, encodeFrame } from '../../common/tcp-frame.ts';
 import type { TcpEnd } from '../../common/tcp-segment.ts';
-import { decodeReply, ETHER_TYPES, ETHERNET_HEADER_BYTES, encodeFrame, type Reply } from '../tcp-frame.ts';
+import { decodeReply, type Reply } from '../reply-frame.ts';
 import type { Outcome, Path } from '../types.ts';
 
 /** Shorter than the pod's first retransmission of its SYN-ACK. */

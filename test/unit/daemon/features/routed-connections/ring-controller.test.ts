@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
+import { parseConfig } from '../../../../../src/config/parse.ts';
 import {
   MAX_JOIN_MS,
   RingController,
@@ -24,6 +25,14 @@ import { buildElection, learn, type MemberFields, segmentAt } from '../../../bui
 import { prefix } from '../../../iface/routed-kernel.ts';
 import { DMZ, labelled, settled } from '../../plan/routed-cluster.ts';
 
+function parsedConfig(toml: string) {
+  const parsed = parseConfig(`${toml}[[pool]]\naddresses = ["203.0.113.0/28"]\n`, 'lbd.toml', {
+    hostName: 'h1',
+  });
+  return parsed.ok ? parsed.value.config : assert.fail();
+}
+
+const OWN_MAC = '02:00:00:00:00:01';
 const CONFIG = { host: { name: 'h1' }, gossip: {} };
 
 function member(number: number, hasJoined = true): MemberFields {
@@ -44,10 +53,10 @@ async function start(t: TestContext, overrides: Partial<RingOptions> = {}) {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const calls: string[] = [];
   const world = { nowMs: 0, answersProbes: true, error: undefined as string | undefined };
-  const config = buildConfig({ ...CONFIG, reloadableVirtual: { keepConnections: true } });
+  const config = buildConfig({ ...CONFIG, reloadableVirtual: { requiresRing: true } });
   const election = buildElection({ members: [member(1), member(2)] });
   const plan = settled(DMZ, labelled('dmz', 'a', 'b'), 'ab').a.plan ?? assert.fail();
-  const nics = [{ name: 'eth0', ifIndex: 2, subnets: [prefix('10.0.0.0/24')] }];
+  const nics = [{ name: 'eth0', ifIndex: 2, mac: OWN_MAC, subnets: [prefix('10.0.0.0/24')] }];
   const ring: RingController = new RingController({
     family: 'v4',
     currentConfig: () => config,
@@ -62,6 +71,10 @@ async function start(t: TestContext, overrides: Partial<RingOptions> = {}) {
     now: () => instant(world.nowMs),
     hosts: { watch: () => {}, isReachable: () => world.answersProbes },
     testFirewall: async () => 'passed',
+    sourceFilter: {
+      testSoon: (peers, cause) => calls.push(`test ${peers.map(({ name }) => name)}: ${cause}`),
+      requestTests: (peers, cause) => calls.push(`ask ${peers.map(({ name }) => name)}: ${cause}`),
+    },
     gossipMeta: () => calls.push(`gossip [${ring.joined}]`),
     sleep: async () => void calls.push('wait'),
     onRoutesReleased: () => calls.push('advertise'),
@@ -115,14 +128,18 @@ test('a drain counts connections while the rules of the previous process keep th
   cluster.a.isDrained = true;
   cluster.settle();
   ring.apply(cluster.a.plan ?? assert.fail());
-  assert.equal(ring.detouredVips.length, 1);
+  assert.equal(ring.detouredVips(false).length, 1);
 });
 
 const EXCLUDED: readonly (readonly [string, Partial<RingOptions>, RegExp])[] = [
-  ['without the key', { currentConfig: () => buildConfig(CONFIG) }, /^$/],
+  [
+    'with keep_connections = false',
+    { currentConfig: () => buildConfig({ ...CONFIG, reloadableVirtual: { keepConnections: false } }) },
+    /^$/,
+  ],
   [
     'without gossip',
-    { currentConfig: () => buildConfig({ reloadableVirtual: { keepConnections: true } }) },
+    { currentConfig: () => buildConfig({ reloadableVirtual: { requiresRing: true } }) },
     /\[gossip\]/,
   ],
   ['under Cilium', { ebpfProxy: () => 'cilium' }, /Cilium/],
@@ -136,6 +153,46 @@ for (const [name, overrides, reason] of EXCLUDED)
     assert.deepEqual([ring.joined, ring.holdsRoutes, calls.includes('change')], [[], false, false]);
     assert.match(problem(), reason);
   });
+
+test('where the ring cannot work by default, only a drain says so', async (t) => {
+  const { ring, problem } = await start(t, {
+    currentConfig: () => buildConfig(CONFIG),
+    ebpfProxy: () => 'cilium',
+  });
+  assert.equal(problem(), '');
+  assert.match(ring.resetReason ?? '', /Cilium/);
+});
+
+test('the ring is on by default, unless [local] has keep_connections = false', () => {
+  const isOn = (toml: string) => parsedConfig(toml).reloadableVirtual.keepConnections;
+  const off = '[local]\nkeep_connections = false\n';
+  assert.deepEqual(
+    [isOn(''), isOn(off), isOn(`${off}[virtual]\nkeep_connections = true\n`)],
+    [true, false, true],
+  );
+});
+
+test('a host whose packets a neighbour does not get leaves the ring until they pass again', async (t) => {
+  const { ring, sync } = await start(t);
+  const facts = factsOf({ ringAddresses: ['10.0.0.2'], filteredSenders: [`${OWN_MAC} v4`] });
+  assert.equal(await sync({ name: 'h2', meta: { ...member(2).meta, facts } }), '');
+  assert.deepEqual(ring.joined, []);
+  assert.match(ring.resetReason ?? '', /source address filter/);
+  assert.equal(await sync(member(2)), 'h1,h2');
+  assert.equal(ring.resetReason, undefined);
+});
+
+test('the paths are tested when this host withdraws a route, and not when it joins', async (t) => {
+  const { ring, calls } = await start(t);
+  const tests = () => calls.filter((call) => call.includes(':'));
+  const cluster = settled(DMZ, labelled('dmz', 'a', 'b'), 'ab');
+  ring.apply(cluster.a.plan ?? assert.fail());
+  assert.deepEqual(tests(), []);
+  cluster.a.isDrained = true;
+  cluster.settle();
+  ring.apply(cluster.a.plan ?? assert.fail());
+  assert.deepEqual(tests(), ['test h2: planned', 'ask h2: planned']);
+});
 
 test('a host whose kernel rejects a change leaves', async (t) => {
   const { ring, world, sync, problem } = await start(t);

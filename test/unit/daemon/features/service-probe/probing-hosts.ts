@@ -188,7 +188,7 @@ export class ProbingHosts {
   async #deliver(from: string, to: Endpoint, body: Uint8Array): Promise<boolean> {
     const name = nameAt(to.ip);
     if (this.cut.has(`${from}>${name}`)) return false;
-    void this.host(name).probes.receive({ from: from as MemberName, body });
+    void this.host(name).probes.receive({ from: from as MemberName, body, topic: 'probe' });
     return true;
   }
 

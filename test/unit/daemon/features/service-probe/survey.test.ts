@@ -78,7 +78,7 @@ test("another host's request causes only a limited series, to a Service's port a
   const cluster = serving(t);
   const request = { id: 1, service: 'default/web', ip: VIP, port: 80, count: 1 };
   const receive = (from: string, text: string) =>
-    cluster.host('h1').probes.receive({ from: from as MemberName, body: Buffer.from(text) });
+    cluster.host('h1').probes.receive({ from: from as MemberName, body: Buffer.from(text), topic: 'probe' });
   for (const change of [
     { port: 22 },
     { ip: '10.0.0.2' },

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { decodeReply, encodeFrame } from '../../../../../src/daemon/features/service-probe/tcp-frame.ts';
+import { encodeFrame } from '../../../../../src/daemon/features/common/tcp-frame.ts';
+import { decodeReply } from '../../../../../src/daemon/features/service-probe/reply-frame.ts';
 import { internetChecksum } from '../../../../../src/lib/checksum.ts';
 import { ACK, RST, SYN } from '../../../../../src/nft/fields.ts';
 import { ip } from '../../../ipam/fixtures.ts';

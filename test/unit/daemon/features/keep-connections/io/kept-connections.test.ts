@@ -8,6 +8,7 @@ import {
 } from '../../../../../../src/daemon/features/keep-connections/io/kept-connections.ts';
 import { networkIdOf } from '../../../../../../src/election/attachments.ts';
 import type { Move } from '../../../../../../src/election/effects.ts';
+import { factsOf } from '../../../../../../src/election/facts/facts.ts';
 import type { EbpfProxy, MemberFailure, MemberName } from '../../../../../../src/election/types.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import { type Ip, prefixRange } from '../../../../../../src/lib/ip.ts';
@@ -54,6 +55,7 @@ function keptWith(options: Partial<KeptConnectionsOptions>): KeptConnections {
     gate: buildGate(),
     servedVips: () => new Set(),
     onPathChange: () => {},
+    onForwarded: () => {},
     gossipMeta: () => {},
     sleep: async () => {},
     logger: SILENT_LOGGER,
@@ -133,6 +135,7 @@ test('connections() counts those to a VIP that has just moved away, or did befor
 });
 
 const IP = '10.0.0.7' as Ip;
+const OWN_MAC = '02:00:00:00:00:01';
 
 /** h2 has the address, and h3 is a member as well. `changes`: the hosts that the kernel's maps get and lose. */
 function besideOwner(
@@ -150,7 +153,7 @@ function besideOwner(
     failure,
   }));
   const election = buildElection({ members, claims: [claimOf(IP, 'h2')] });
-  const nic = { ifIndex: 2, name: 'eth0', up: true, subnets: [subnet] };
+  const nic = { ifIndex: 2, name: 'eth0', mac: OWN_MAC, up: true, subnets: [subnet] };
   const host = {
     ...EMPTY_HOST,
     nics: [nic],
@@ -237,6 +240,14 @@ for (const [when, h2, config] of [
     const sync = await afterFailover(t, h2, config);
     assert.deepEqual(await sync(), ['10.0.0.3', undefined]);
   });
+
+test("a previous owner that this NIC's packets do not reach is skipped without a delay", async (t) => {
+  const filtering = (mac: string) => ({ meta: { facts: factsOf({ filteredSenders: [`${mac} v4`] }) } });
+  const behindFilter = await afterFailover(t, filtering(OWN_MAC));
+  assert.deepEqual(await behindFilter({ isBack: true }), ['10.0.0.3', undefined]);
+  const ofAnotherHost = await afterFailover(t, filtering('02:00:00:00:00:03'));
+  assert.deepEqual(await ofAnotherHost({ isBack: true }), ['10.0.0.2', undefined]);
+});
 
 test('resets do not wait for a host that died before this host began to probe it', async (t) => {
   const sync = await afterFailover(t, { state: 'dead' });

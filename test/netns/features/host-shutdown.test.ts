@@ -1,0 +1,34 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { LongConnections } from '../../support/clients/long-connections.ts';
+import { Cluster } from '../../support/cluster.ts';
+import { untilOthersPrepared } from '../../support/former-owners.ts';
+import { SKIP } from '../../support/scenario.ts';
+import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
+import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
+import { waitFor } from '../../support/wait.ts';
+
+const COUNT = 10;
+
+test('a host that shuts down serves its connections for a while, then resets them, and no others', {
+  skip: SKIP,
+}, async (context) => {
+  ServiceManager.build();
+  const cluster = await Cluster.start({ hosts: 2, gossip: 'drain_on_stop = true' });
+  context.after(() => cluster.close());
+  const nodes = await Nodes.start(cluster.hosts);
+  const managers = await ServiceManager.startAll(cluster);
+  const { ip, owner } = await cluster.serve({ name: 'broker' });
+  await nodes.serve({ [ip]: 'Local' });
+  await untilOthersPrepared(cluster, ip, owner);
+  const manager = managers.find(({ host }) => host === owner) ?? assert.fail();
+  const idle = await LongConnections.open(cluster.client, ip, COUNT, 'idle');
+
+  const shutdown = manager.shutDown();
+  await waitFor(() => manager.output.includes('connections.finishing'), { describe: 'the wait' });
+  assert.equal((await idle.roundTrip()).alive, COUNT);
+  const throughNewOwner = await LongConnections.open(cluster.client, ip, COUNT, 'idle');
+  await shutdown;
+  assert.deepEqual((await idle.untilEnded(COUNT)).ended, COUNT);
+  await throughNewOwner.closeAndAssert();
+});
