@@ -99,10 +99,7 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
       false,
     )
     .option('--host-address <address>', "this host's IP, as other hosts reach it")
-    .option(
-      '--service-ports-only <yes|no>',
-      "block this host's own ports on VIPs; older versions of lbd reject this setting",
-    )
+    .option('--service-ports-only <yes|no>', "block this host's own ports on VIPs")
     .option('-y, --yes', 'accept the proposed answers without prompting', false)
     .option('--dry-run', 'print the equivalent commands and change nothing', false)
     .addOption(

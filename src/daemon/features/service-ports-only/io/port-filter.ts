@@ -5,6 +5,8 @@ import type { KernelState } from '../../../../iface/host/observed.ts';
 import type { ReflectorStatus, Service, ServiceKey } from '../../../../kube/types.ts';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
+import { LastResult } from '../../../../lib/reuse/last-result.ts';
+import { valuesOf } from '../../../../lib/reuse/listed-map.ts';
 import { after, type Instant, NEVER } from '../../../../lib/time.ts';
 import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
@@ -59,6 +61,7 @@ export class PortFilter implements Controller {
     problems: (reason) => this.#rejectionProblems(reason),
   });
   #vips: VipPlan['addresses'] | undefined;
+  readonly #lastPlan = new LastResult<void>();
   #filteredVips: ReadonlyMap<Ip, FilteredVip> = new Map();
   #networks = NO_NETWORK_FILTERS;
   #hostSignature = '';
@@ -86,7 +89,11 @@ export class PortFilter implements Controller {
   apply({ addresses }: Pick<VipPlan, 'addresses'>): void {
     this.#vips = addresses;
     const { guarded, vipNetworks } = this.#options.host();
-    if (this.#isEnabled || (guarded ?? vipNetworks) !== undefined) this.#tables.schedule();
+    // On a VIP network, the rules also depend on endpoints and Nodes.
+    if ((guarded ?? vipNetworks) !== undefined) return this.#tables.schedule();
+    if (!this.#isEnabled) return;
+    const inputs = [addresses, valuesOf(this.#options.services()), this.#serviceWatch?.synced];
+    this.#lastPlan.of(inputs, () => this.#tables.schedule());
   }
 
   /** Follows NICs that come, go, or get or lose their address. Call it after the `HostView` may have changed. */

@@ -9,11 +9,13 @@ import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { EMPTY_HOST } from '../../../../../src/iface/host/nic-selection.ts';
 import { addressKey } from '../../../../../src/iface/host/observed.ts';
 import { serviceItem } from '../../../../../src/kube/objects.ts';
+import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import { ListedMap } from '../../../../../src/lib/reuse/listed-map.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { dmzHost, type HostCase } from '../../../../support/dmz-host.ts';
-import { waitFor } from '../../../../support/wait.ts';
+import { sleep, waitFor } from '../../../../support/wait.ts';
 
 const VIP = '192.0.2.1';
 const WEB = serviceItem({
@@ -31,6 +33,8 @@ function start(t: TestContext, servicePortsOnly: boolean | undefined) {
     /** The VIPs of the last update, or `removed`. */
     programmed: undefined as string | undefined,
   };
+  const services = new ListedMap<ServiceKey, Service>();
+  services.set(WEB.key, WEB);
   const driver = {
     hasEarlierRules: false,
     hasOutdatedRules: false,
@@ -48,7 +52,7 @@ function start(t: TestContext, servicePortsOnly: boolean | undefined) {
     host: () => EMPTY_HOST,
     observed: () => ({ links: new Map(), addresses: new Map() }),
     nodeIps: () => [],
-    services: () => new Map([[WEB.key, WEB]]),
+    services: () => services,
     watches: () => [
       { resource: 'nodes', synced: false, error: 'forbidden' },
       { resource: 'services', ...world.watch },
@@ -65,7 +69,7 @@ function start(t: TestContext, servicePortsOnly: boolean | undefined) {
     filter.apply({ addresses: addresses as unknown as VipPlan['addresses'] });
     await waitFor(() => world.programmed !== undefined, { describe: 'an update' });
   };
-  return { filter, driver, world, plan, codes: () => filter.problems().map(({ code }) => code) };
+  return { filter, driver, services, world, plan, codes: () => filter.problems().map(({ code }) => code) };
 }
 
 test('VIPs are filtered unless service_ports_only is false', async (t) => {
@@ -78,6 +82,26 @@ test('VIPs are filtered unless service_ports_only is false', async (t) => {
     await plan(VIP);
     assert.equal(world.programmed, expected);
   }
+});
+
+test('a plan causes an update only if the VIPs, the Services or the state of their list have changed', async (t) => {
+  assert.ok(WEB);
+  const { filter, services, world } = start(t, undefined);
+  const addresses: VipPlan['addresses'] = [];
+  for (const change of [
+    () => (world.watch.synced = false),
+    () => (world.watch.synced = true),
+    () => services.set(WEB.key, { ...WEB }),
+  ]) {
+    change();
+    world.programmed = undefined;
+    filter.apply({ addresses });
+    await waitFor(() => world.programmed !== undefined, { describe: 'an update' });
+  }
+  world.programmed = undefined;
+  filter.apply({ addresses });
+  await sleep(200);
+  assert.equal(world.programmed, undefined);
 });
 
 test('rules that the kernel rejects are reported, and retried without another plan', async (t) => {
