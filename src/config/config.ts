@@ -98,8 +98,8 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
         : undefined,
     }),
     deadNodes: { enabled: document.dead_nodes.enabled, resetEarly: document.dead_nodes.reset_early },
-    /** The eBPF program has nothing to do without `[gossip]`. */
-    ebpf: { enabled: document.ebpf.enabled && gossip !== undefined },
+    /** `auto` if the key is unset. The eBPF program has nothing to do without `[gossip]`. */
+    ebpf: { enabled: gossip !== undefined && (document.ebpf.enabled ?? ('auto' as const)) },
     ...omitUndefined({ servicePortsOnly: document.firewall.service_ports_only }),
     arp: { enforceSysctls: document.arp.enforce_sysctls },
     /** Undefined without `[gossip]`: this host runs standalone and acquires every VIP that it can serve. */

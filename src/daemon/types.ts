@@ -88,7 +88,7 @@ export type StatusDocument = {
   readonly migration?: MigrationStatus;
   /** Present with `kubernetes.compat`, even if lbd sees no sign of the old load balancer. */
   readonly switchBlockers?: SwitchBlockers;
-  /** lbd's eBPF program in front of Cilium. Absent without `ebpf.enabled`, and until the helper's first answer. */
+  /** lbd's eBPF program in front of Cilium. Absent with `ebpf.enabled = false`, by default without Cilium, and until the helper's first answer. */
   readonly ebpf?: EbpfStatus;
   readonly problems: readonly Problem[];
 };
@@ -97,11 +97,14 @@ export type StatusDocument = {
 export type NodeStates = { readonly cordoned: readonly string[]; readonly notReady: readonly string[] };
 
 export type EbpfStatus = {
-  /** `detaching`: the key is off, and the program stays until the connections that depend on it have ended. */
-  readonly state: 'attached' | 'detaching' | 'unavailable';
+  /**
+   * `detaching`: the program is no longer wanted, and stays until the connections that depend on it have ended. If something prevents
+   * the program, it is `unavailable` with `ebpf.enabled = true`, and `off` without the key.
+   */
+  readonly state: 'attached' | 'detaching' | 'off' | 'unavailable';
   /** The NICs that have the program. */
   readonly nics: readonly string[];
-  /** Why the program is unavailable. */
+  /** What prevents the program. */
   readonly reason?: string;
 };
 

@@ -63,14 +63,17 @@ function offered(value: unknown, schema: Schema, removed: Set<string>, path = ''
 }
 
 describe('the configuration in the values', { skip: NO_HELM }, () => {
-  test("config.ebpf.enabled is enough for the eBPF helper, which reads only the host's files", async () => {
-    const objects = await render(
-      'config: {ebpf: {enabled: true}, pool: [{name: a, addresses: [10.0.0.8/29]}]}',
-    );
-    const text = dropInText({ ...environmentOf(find(objects, 'DaemonSet')), NODE_NAME: 'edge' });
-    const parsed = parseConfigFiles([{ file: 'drop-in', text }], { hostName: 'edge' });
-    assert.equal(parsed.ok && parsed.value.config.ebpf.enabled, true);
-  });
+  for (const [table, expected] of [
+    ['', 'auto'],
+    ['ebpf: {enabled: true}, ', true],
+    ['ebpf: {enabled: false}, ', false],
+  ] as const)
+    test(`the eBPF helper, which reads only the host's files, finds the setting ${expected}`, async () => {
+      const objects = await render(`config: {${table}pool: [{name: a, addresses: [10.0.0.8/29]}]}`);
+      const text = dropInText({ ...environmentOf(find(objects, 'DaemonSet')), NODE_NAME: 'edge' });
+      const parsed = parseConfigFiles([{ file: 'drop-in', text }], { hostName: 'edge' });
+      assert.equal(parsed.ok && parsed.value.config.ebpf.enabled, expected);
+    });
 
   test('becomes readable TOML that lbd accepts', async () => {
     const objects = await render(`

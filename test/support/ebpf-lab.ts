@@ -16,7 +16,7 @@ import { unixRequest } from './unix-http.ts';
 import { waitFor } from './wait.ts';
 import { waitForEqual } from './wait-equal.ts';
 
-/** Three nodes with the stand-in for Cilium, a pod each, and lbd under a service manager, for the labs of `[ebpf] enabled`. */
+/** Three nodes with the stand-in for Cilium, a pod each, and lbd under a service manager, for the labs of the eBPF program. */
 
 const SLICES = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
 
@@ -36,8 +36,8 @@ export type EbpfLabOptions = {
   readonly cluster?: Cluster;
   /** The host that resolves the VIPs' MACs. Default: the client. */
   readonly neighbour?: LabHost;
-  /** Default: true. */
-  readonly isEnabled?: boolean;
+  /** `[ebpf] enabled`. Default: unset. */
+  readonly enabled?: boolean;
 };
 
 type ServiceOptions = {
@@ -75,7 +75,7 @@ export class EbpfLab {
         await Nodes.startWithCilium(cluster.hosts),
         options.neighbour ?? cluster.client,
       );
-      await Promise.all(cluster.hosts.map((host) => lab.startLbd(host, options.isEnabled)));
+      await Promise.all(cluster.hosts.map((host) => lab.startLbd(host, options.enabled)));
       return lab;
     } catch (error) {
       await cluster.close();
@@ -87,13 +87,13 @@ export class EbpfLab {
     return Object.keys(this.#policies);
   }
 
-  async startLbd(host: LabHost, isEnabled = true): Promise<void> {
-    const toml = this.#toml(host, isEnabled);
+  async startLbd(host: LabHost, enabled?: boolean): Promise<void> {
+    const toml = this.#toml(host, enabled);
     this.#managers.set(
       host,
       await ServiceManager.start(this.cluster.lab, host, toml, await confinedBinary(host)),
     );
-    if (isEnabled) await this.untilState(host, 'attached');
+    if (enabled !== false) await this.untilState(host, 'attached');
   }
 
   manager(host: LabHost): ServiceManager {
@@ -104,16 +104,16 @@ export class EbpfLab {
     return host.run([...lbdCommand('lbctl', BINARY), ...args], options);
   }
 
-  async reload(host: LabHost, isEnabled: boolean): Promise<void> {
-    await host.writeFile('/etc/lbd.toml', this.#toml(host, isEnabled));
+  async reload(host: LabHost, enabled: boolean | undefined): Promise<void> {
+    await host.writeFile('/etc/lbd.toml', this.#toml(host, enabled));
     await this.lbctl(host, ['reload']);
   }
 
-  /** Sets or removes the key with a reload, and waits until status follows. */
+  /** Removes or sets `enabled = false` with a reload, and waits until status follows. */
   async setEnabled(isEnabled: boolean, hosts = this.cluster.hosts): Promise<void> {
     await Promise.all(
       hosts.map(async (host) => {
-        await this.reload(host, isEnabled);
+        await this.reload(host, isEnabled ? undefined : false);
         await this.untilStatus(
           host,
           `enabled = ${isEnabled}`,
@@ -247,8 +247,9 @@ export class EbpfLab {
     return this.cluster.close();
   }
 
-  #toml(host: LabHost, isEnabled: boolean): string {
-    return `${this.cluster.toml(host)}${isEnabled ? '[ebpf]\nenabled = true\n' : ''}`;
+  #toml(host: LabHost, enabled: boolean | undefined): string {
+    const table = enabled === undefined ? '' : `[ebpf]\nenabled = ${enabled}\n`;
+    return `${this.cluster.toml(host)}${table}`;
   }
 }
 

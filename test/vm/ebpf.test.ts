@@ -10,9 +10,7 @@ import { buildRepository } from './support/package.ts';
 import { SKIP } from './support/requirements.ts';
 import { configure, holds, serve, VIP } from './support/story.ts';
 
-const TOML = `[ebpf]
-enabled = true
-[gossip]
+const TOML = `[gossip]
 insecure = true
 [[pool]]
 name = "default"
@@ -20,7 +18,7 @@ addresses = ["${VIP}"]
 `;
 
 for (const [suite, expected] of [
-  ['bookworm', /^unavailable: it needs Linux 6\.6 or later, and this host runs 6\.1\./],
+  ['bookworm', /^off: it needs Linux 6\.6 or later, and this host runs 6\.1\./],
   ['trixie', /^attached/],
 ] as const)
   test(`status says whether the eBPF program runs on ${suite}`, {

@@ -111,7 +111,7 @@ const TABLE_SUMMARIES: Readonly<Record<string, TableSummary>> = {
   },
   ebpf: {
     coveredKeys: ['enabled'],
-    rows: ({ ebpf }, table) => rowIf(hasExplicitValue(table), 'eBPF program', onOff(ebpf.enabled)),
+    rows: ({ ebpf }, table) => rowIf(hasExplicitValue(table), 'eBPF program', onOff(ebpf.enabled !== false)),
   },
   firewall: {
     coveredKeys: ['service_ports_only'],

@@ -71,15 +71,6 @@ function readAgentSettings(resources: readonly Resource[], warnings: ImportWarni
   return data;
 }
 
-function suggestEbpf(warnings: ImportWarnings): void {
-  const advice = warnings.isForHelm ? 'set config.ebpf.enabled to true' : 'set enabled = true in [ebpf]';
-  warnings.note(
-    'Cilium',
-    '',
-    `it replaces kube-proxy: ${advice} to keep connections in a drain and avoid dead nodes`,
-  );
-}
-
 function convert(resources: readonly Resource[], warnings: ImportWarnings): Tables {
   const specsOf = (kind: string) =>
     resources
@@ -90,9 +81,6 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
     sourcePool(resource, spec, policies, warnings),
   );
   const settings = readAgentSettings(resources, warnings);
-  // Cilium's L2 announcements require its kube-proxy replacement, so a policy implies it if the input lacks the ConfigMap.
-  const replacement = settings['kube-proxy-replacement'] ?? String(policies.length > 0);
-  if (/^(?:true|strict)$/i.test(replacement)) suggestEbpf(warnings);
   const secretNamespace = settings['bgp-secrets-namespace'] || DEFAULT_NAMESPACE;
   const routing = ciliumRouters(resources, pools, secretNamespace, warnings);
   return { pool: pools.map((pool) => completePool(pool, routing, resources, warnings)), bgp: routing.bgp };

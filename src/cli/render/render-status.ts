@@ -460,8 +460,9 @@ function compareText(left: string, right: string): number {
 
 function ebpfCell({ state, nics, reason }: EbpfStatus): Cell {
   if (state === 'unavailable') return { text: `unavailable: ${reason}`, style: 'yellow' };
+  if (state === 'off') return `off: ${reason}`;
   const attached = `attached to ${nics.join(', ')}`;
   return state === 'attached'
     ? attached
-    : `off, but ${attached} until the connections that need it have closed`;
+    : `off, but ${attached} until the connections that need it have closed${reason === undefined ? '' : `: ${reason}`}`;
 }

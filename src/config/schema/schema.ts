@@ -296,10 +296,9 @@ function deadNodesKeys() {
 
 function ebpfKeys() {
   return {
-    enabled: withDefault(
+    enabled: optional(
       z.boolean(),
-      false,
-      "Attach an eBPF program in front of Cilium's, so that TCP connections survive a drain and avoid dead nodes. Requires [gossip] and Linux 6.6. Set it on every host.",
+      "Attach an eBPF program in front of Cilium's, so that TCP connections survive a drain and avoid dead nodes. Requires [gossip] and Linux 6.6. With true, the program may bypass Cilium's host firewall, and status warns if it is unavailable. Default: on where Cilium replaces kube-proxy and has no host firewall.",
     ),
   };
 }

@@ -105,7 +105,7 @@ function withoutGossip(
       'a [gossip] table: lbd detects no dead nodes',
     ),
     ...warnIfMissing(dead_nodes.reset_early, ['dead_nodes', 'reset_early'], 'a [gossip] table'),
-    ...warnIfMissing(ebpf.enabled, ['ebpf', 'enabled'], 'a [gossip] table'),
+    ...warnIfMissing(ebpf.enabled === true, ['ebpf', 'enabled'], 'a [gossip] table'),
   ];
 }
 

@@ -17,7 +17,7 @@ import { spreadFeature } from '../features/spread/feature.ts';
 export function buildFeatures(context: Context, sources: CoreSources): Features {
   const core = buildFeatureHost(context, sources);
   const ebpf = ebpfFeature(core);
-  const kept = keepConnectionsFeature(core, ebpf.gate);
+  const kept = keepConnectionsFeature({ ...core, ebpfProxy: ebpf.ebpfProxy }, ebpf.gate);
   const spread = spreadFeature(core, kept.probes);
   return combineFeatures([
     servicePortsOnlyFeature(core),

@@ -1,7 +1,5 @@
 import assert from 'node:assert/strict';
-import { release } from 'node:os';
 import { after, before, describe, test } from 'node:test';
-import { isKernelAtLeast } from '../../../src/lib/kernel-release.ts';
 import { addCiliumLink } from '../../support/cilium-lab.ts';
 import { FreshHost, untilAnswered } from '../../support/fresh-host.ts';
 import { createLab, type Lab } from '../../support/lab/lab.ts';
@@ -196,14 +194,14 @@ Continue [yes]: nothing was changed
     assert.equal(started, 'restart lbd');
   });
 
-  test('suggests the eBPF program where Cilium replaces kube-proxy, and leaves it off', async () => {
+  test('neither writes nor suggests [ebpf] where Cilium replaces kube-proxy', async () => {
     const before = await filesOf(first);
     await addCiliumLink(first.host);
     await CiliumAgent.start(first.host);
     const { code, stdout } = await first.lbctl(['setup', '--yes']);
     assert.equal(code, 0, stdout);
-    const hasTcx = isKernelAtLeast(release(), { major: 6, minor: 6 });
-    assert.equal(/^ +\[ebpf\]\n +enabled = true$/m.test(stdout), hasTcx, stdout);
+    assert.match(stdout, /eBPF program/);
+    assert.doesNotMatch(stdout, /\[ebpf\]/);
     assert.equal(await filesOf(first), before);
   });
 

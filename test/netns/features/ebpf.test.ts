@@ -5,21 +5,21 @@ import { assertAlive, closeAll, countPackets, EbpfLab, PER_VIP } from '../../sup
 import { needsRealRoot } from '../../support/real-root.ts';
 import { SKIP } from '../../support/scenario.ts';
 
-/** The wiring of `[ebpf] enabled`. test/slow/features/ebpf-*.test.ts have restarts, faults and other networks. */
+/** The wiring of the eBPF program. test/slow/features/ebpf-*.test.ts have restarts, faults and other networks. */
 
 describe('where Cilium replaces kube-proxy', { skip: SKIP || needsRealRoot('to load eBPF programs') }, () => {
   let lab: EbpfLab;
   let clusterVips: readonly string[];
 
   before(async () => {
-    lab = await EbpfLab.start({ isEnabled: false });
+    lab = await EbpfLab.start({ enabled: false });
     clusterVips = await lab.serve('cluster', 'Cluster');
     await lab.serve('local', 'Local');
     await lab.moveTo(lab.h3);
   });
   after(() => lab?.close());
 
-  test('without the key, nothing is loaded and a drain resets all connections', async () => {
+  test('with enabled = false, nothing is loaded and a drain resets all connections', async () => {
     const groups = await lab.connect();
     await lab.moveTo(lab.h1);
     await closeAll(groups, PER_VIP * lab.vips.length);
@@ -28,7 +28,7 @@ describe('where Cilium replaces kube-proxy', { skip: SKIP || needsRealRoot('to l
     await lab.untilState(lab.h1, undefined);
   });
 
-  test('with the key, connections survive three drains in a row, in both families and policies', async () => {
+  test('by default, connections survive three drains in a row, in both families and policies', async () => {
     await lab.setEnabled(true);
     const groups = [];
     for (const next of [lab.h2, lab.h3, lab.h1]) {

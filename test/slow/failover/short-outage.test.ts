@@ -35,7 +35,7 @@ test('connections to an active-active VIP survive a short outage of its owner', 
 test('with Cilium and the eBPF program, connections survive a short outage of their host', {
   skip: SKIP,
 }, async (context) => {
-  const lab = await EbpfLab.start({ isEnabled: true });
+  const lab = await EbpfLab.start();
   context.after(() => lab.close());
   await lab.serve('outage', 'Local');
   await lab.moveTo(lab.h1);

@@ -23,7 +23,7 @@ for (const [isEnabled, answer] of [
   test(`connections to Envoy ${isEnabled ? 'survive drains with' : 'are reset by a drain without'} the program`, {
     skip: SKIP,
   }, async (t) => {
-    const lab = await EbpfLab.start({ isEnabled });
+    const lab = await EbpfLab.start({ enabled: isEnabled });
     t.after(() => lab.close());
     await Promise.all(lab.cluster.hosts.map(startEnvoy));
     const vips = await lab.serve('ingress', 'Cluster', { servicePort: 443 });

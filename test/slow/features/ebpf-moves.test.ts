@@ -96,7 +96,7 @@ describe('connections to VIPs that move under Cilium', { skip: SKIP }, () => {
     const groups = await connectAroundMove();
     const { hosts } = lab.cluster;
     for (const host of hosts) await lab.nodes.cilium(host).helperSocket.stop();
-    for (const host of hosts) await lab.untilState(host, 'unavailable');
+    for (const host of hosts) await lab.untilState(host, 'off');
     await assertAlive(groups, 'the kill');
     for (const host of hosts) await lab.nodes.cilium(host).helperSocket.start();
     for (const host of hosts) {

@@ -21,12 +21,13 @@ describe("the servers' replies under Cilium, while a node is dead", { skip: SKIP
 
   before(async () => {
     const released = releasedBinary();
-    lab = await EbpfLab.start({ isEnabled: false });
+    lab = await EbpfLab.start({ enabled: false });
     await lab.moveTo(lab.h1);
     await lab.serve('web', 'Cluster');
     await lab.untilOwner(lab.h1);
     await lab.nodes.cilium(lab.h1).helperSocket.start(undefined, released);
-    await lab.setEnabled(true, [lab.h1]);
+    await lab.reload(lab.h1, true);
+    await lab.untilState(lab.h1, 'attached');
     await lab.cluster.lab.segment().disconnect(lab.h3);
     await lab.untilAnswering(lab.vips, 'h1 h2');
   });

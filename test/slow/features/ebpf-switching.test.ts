@@ -7,7 +7,7 @@ describe('turning the eBPF program on and off, with busy and idle connections', 
   let lab: EbpfLab;
 
   before(async () => {
-    lab = await EbpfLab.start({ isEnabled: false });
+    lab = await EbpfLab.start({ enabled: false });
     await lab.serve('cluster', 'Cluster');
     await lab.serve('local', 'Local');
   });
@@ -20,7 +20,7 @@ describe('turning the eBPF program on and off, with busy and idle connections', 
     }
   }
 
-  test('resets nothing, although the VIPs have a previous owner and only some hosts have the key', async () => {
+  test('resets nothing, although the VIPs have a previous owner and only some hosts have the program', async () => {
     await lab.moveTo(lab.h2);
     await lab.moveTo(lab.h1);
     const [early, late] = [await lab.connect(), await lab.connect()];
@@ -34,7 +34,7 @@ describe('turning the eBPF program on and off, with busy and idle connections', 
     await closeAll(groups);
   });
 
-  test('a host with the key keeps the connections of a host without it, but not the other way round', async () => {
+  test('a host with the program keeps the connections of a host without it, but not the other way round', async () => {
     await lab.moveTo(lab.h1);
     await lab.setEnabled(true, [lab.h2]);
     const onH1 = await lab.connect();

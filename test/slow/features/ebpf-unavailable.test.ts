@@ -23,12 +23,12 @@ describe('the eBPF program is not loaded', { skip: SKIP }, () => {
   let lab: EbpfLab;
 
   before(async () => {
-    lab = await EbpfLab.start({ isEnabled: false });
+    lab = await EbpfLab.start({ enabled: false });
     await lab.serve('web', 'Cluster');
   });
   after(() => lab?.close());
 
-  test("without the key, whoever asks on the helper's socket", async () => {
+  test("with enabled = false, whoever asks on the helper's socket", async () => {
     const client = await lab.h1.spawn([process.execPath, '--input-type=module', '-e', OTHER_CLIENT]);
     assert.match(JSON.parse(await client.waitForLine(/^\{/)).error, /\[ebpf\]/);
     assert.equal(await lab.nodes.cilium(lab.h1).otherPrograms(), 0);
@@ -36,10 +36,14 @@ describe('the eBPF program is not loaded', { skip: SKIP }, () => {
   });
 
   for (const [index, [name, detail, obstruct]] of OBSTACLES.entries())
-    test(`with ${name}: status says why, Cilium serves the VIPs, and a repair needs no restart`, async () => {
+    test(`with ${name}: status says why and warns only with enabled = true, Cilium serves the VIPs, and a repair needs no restart`, async () => {
       const host = lab.cluster.hosts[index] ?? assert.fail();
       const node = lab.nodes.cilium(host);
       await obstruct(node);
+      await lab.reload(host, undefined);
+      const byDefault = await lab.untilState(host, 'off');
+      assert.match(byDefault.ebpf?.reason ?? '', detail);
+      assert.equal(findProblem(byDefault, 'ebpf-unavailable'), undefined);
       await lab.reload(host, true);
       const status = await lab.untilState(host, 'unavailable');
       assert.ok(findProblem(status, 'ebpf-unavailable', { detail }), JSON.stringify(status.problems));

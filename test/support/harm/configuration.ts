@@ -94,7 +94,7 @@ export function tomlOf({ topology, arm, timing }: Setup, seeds: readonly string[
   const local = networks.length > 1 ? [`interfaces = ${JSON.stringify(interfaces)}`] : [];
   const tables = {
     ...arm.tables,
-    ...(hasCilium && { ebpf: [`enabled = ${arm.usesEbpf}`] }),
+    ...(hasCilium && !arm.usesEbpf && { ebpf: ['enabled = false'] }),
     local: [...(arm.tables['local'] ?? []), ...local],
     metrics: METRICS_LINES,
     gossip: [`seeds = ${JSON.stringify(seeds)}`, 'insecure = true', timing.timers],

@@ -88,11 +88,11 @@ export type Arm = {
   readonly tables: Readonly<Record<string, readonly string[]>>;
   /** Whether the pools of routed VIPs have `prefer_nodes`. Without it, all nodes advertise. */
   readonly prefersNodes: boolean;
-  /** `[ebpf] enabled`, where Cilium replaces kube-proxy. */
+  /** False sets `[ebpf] enabled = false`, where Cilium replaces kube-proxy. */
   readonly usesEbpf: boolean;
 };
 
-/** The two configurations that are compared. `defaults` has the eBPF program, because `lbctl setup` proposes it. */
+/** The two configurations that are compared. */
 export const ARMS = {
   defaults: {
     tables: {},

@@ -99,7 +99,6 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
   },
   ebpf: {
     shows: ['The eBPF program'],
-    toml: '[ebpf]\nenabled = true',
     prepare: ({ cluster }) => Promise.all(cluster.hosts.map((host) => CiliumNode.start(host))),
   },
   'spread, on a host that is not a node': {

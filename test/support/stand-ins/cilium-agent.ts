@@ -69,7 +69,9 @@ export function agentStatus(settings: AgentSettings) {
   ];
   return {
     cilium: { state: 'Ok', msg: '1.20.0 (v1.20.0-0a1b2c3d)' },
-    'host-firewall': { devices, mode: settings.hasHostFirewall ? 'Enabled' : 'Disabled' },
+    ...(settings.hasHostFirewall !== 'unknown' && {
+      'host-firewall': { devices, mode: settings.hasHostFirewall ? 'Enabled' : 'Disabled' },
+    }),
     'kube-proxy-replacement': {
       mode: replacesKubeProxy ? 'True' : 'False',
       devices,

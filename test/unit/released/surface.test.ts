@@ -15,7 +15,11 @@ import { metricSources } from '../daemon/support/metric-sources.ts';
 import { loadReleased } from './releases.ts';
 
 /** The released defaults that this version changes. Each has an upgrade step in CHANGELOG.md. */
-const CHANGED_DEFAULTS = new Set(['gossip.discover = "none"', 'virtual.keep_connections = false']);
+const CHANGED_DEFAULTS = new Set([
+  'gossip.discover = "none"',
+  'virtual.keep_connections = false',
+  'ebpf.enabled = false',
+]);
 
 /**
  * The documented interface of the released version. Later versions may add to it, but rename or drop nothing. Each release passed

@@ -12,7 +12,7 @@ const PROXY_NAMES = { cilium: 'Cilium', calico: "Calico's eBPF dataplane" } as c
 
 /** For each eBPF proxy, a message that says why moving a layer 2 VIP resets its connections, with any side effects. */
 export const EBPF_RESET_TEXT = {
-  cilium: `${EBPF_BYPASS_TEXT.cilium}. They survive with [ebpf] enabled = true, or if Cilium uses both DSR and Maglev. With DSR alone, many hang`,
+  cilium: `${EBPF_BYPASS_TEXT.cilium}, and lbd's eBPF program is off. They survive if Cilium uses both DSR and Maglev. With DSR alone, many hang`,
   calico: EBPF_BYPASS_TEXT.calico,
 } as const satisfies Readonly<Record<EbpfProxy, string>>;
 

@@ -20,7 +20,7 @@ export type AgentSettings = {
   /** Packets from local pods leave the node without passing netfilter. */
   readonly usesBpfHostRouting: boolean;
   readonly hasBpfMasquerading: boolean;
-  readonly hasHostFirewall: boolean;
+  readonly hasHostFirewall: boolean | 'unknown';
   /** `installNoConntrackIptablesRules`: netfilter's conntrack ignores the packets of pods. */
   readonly skipsConntrack: boolean;
   /** The Services that Cilium hands to Envoy, as `namespace/name`. `unknown` if it may do so, but did not list them. */
@@ -71,7 +71,9 @@ export function parseAgentSettings(healthz: unknown, config: unknown): Result<Ag
     allowsAlgorithmAnnotation: annotations.includes('service.cilium.io/lb-algorithm'),
     usesBpfHostRouting: !isOneOf(hostRouting, 'legacy'),
     hasBpfMasquerading: mayBeOn('EnableBPFMasquerade'),
-    hasHostFirewall: !isOneOf(hostFirewall, 'disabled'),
+    hasHostFirewall: isOneOf(hostFirewall, 'disabled', 'enabled')
+      ? isOneOf(hostFirewall, 'enabled')
+      : 'unknown',
     skipsConntrack: mayBeOn('InstallNoConntrackIptRules'),
     envoyServices: mayBeOn('EnableL7Proxy') && mayBeOn('EnableEnvoyConfig') ? 'unknown' : [],
   });

@@ -5,7 +5,9 @@ import { GateController } from './io/gate-controller.ts';
 import { HelperClient } from './io/helper-client.ts';
 
 /** `[ebpf]`: lets connection forwarding and dead node avoidance work where Cilium replaces kube-proxy. Start with `gate.bpf.c`. */
-export function ebpfFeature(core: FeatureHost): Feature & { readonly gate: Gate } {
+export function ebpfFeature(
+  core: FeatureHost,
+): Feature & Pick<FeatureHost, 'ebpfProxy'> & { readonly gate: Gate } {
   const gate = new GateController({
     ...core,
     helper: new HelperClient(core.socket('ebpf')),
@@ -16,6 +18,7 @@ export function ebpfFeature(core: FeatureHost): Feature & { readonly gate: Gate 
   gate.onChange(core.gossipMeta);
   return {
     gate,
+    ebpfProxy: () => (gate.isProxyReplaced ? 'cilium' : core.ebpfProxy()),
     controllers: [gate],
     start: () => gate.start(),
     facts: () => ({ hasEbpfGate: gate.isForwarding }),

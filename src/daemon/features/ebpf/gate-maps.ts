@@ -92,6 +92,8 @@ export type VipPlace = {
   readonly owner?: 'self' | 'other' | undefined;
   /** When the VIP last moved here, in seconds since the boot. `owner` misses that if it moves twice between two updates. */
   readonly arrivedAtS?: number | undefined;
+  /** The gate forwards only the connections that it is forwarding already. */
+  readonly isClosed?: boolean | undefined;
 };
 
 /** `arrivedAtS`: when the VIP last moved here from another host, or 0. */
@@ -111,10 +113,11 @@ export function decodePort(value: Uint8Array) {
  */
 export function nextPortValue(
   old: Uint8Array | undefined,
-  { isHeld, owner, arrivedAtS = 0 }: VipPlace,
+  { isHeld, owner, arrivedAtS = 0, isClosed }: VipPlace,
   nowS: number,
 ): Uint8Array {
   const port = decodePort(old ?? words(isHeld ? 0 : FORWARDS_FROM_CLIENTS, nowS, 0));
+  if (isClosed) return words(0, port.addedAtS, 0);
   const hasAcquired = (owner === 'self' && port.flags !== 0) || arrivedAtS > port.addedAtS;
   let { flags } = port;
   if (owner === 'other') flags |= FORWARDS_FROM_CLIENTS;

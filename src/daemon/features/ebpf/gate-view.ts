@@ -2,24 +2,26 @@
  * Decides where the gate should be attached, and describes where it is.
  *
  *   state         when
- *   attached      the key is on, Cilium replaces kube-proxy without XDP, and the gate is on at least one of Cilium's devices
+ *   attached      the gate is wanted, and is on at least one of Cilium's devices
  *   detaching     the gate is no longer wanted, but forwarded or redirected connections still depend on it
- *   unavailable   the key is on, and something prevents the gate
+ *   off           the key is unset, Cilium runs here, and something prevents the gate. That is not a problem
+ *   unavailable   the key is true, and something prevents the gate
  */
 
+import type { Config } from '../../../config/types.ts';
 import { hasCilium } from '../../../iface/host/ebpf-proxy.ts';
 import type { Link } from '../../../iface/types.ts';
 import { listNames } from '../../../lib/text/list-names.ts';
 import { problemIf } from '../../messages/problems/problem.ts';
 import type { EbpfStatus, Problem } from '../../types.ts';
 import { MAX_ESTABLISHED, MAX_NICS } from './gate-maps.ts';
-import { NO_CILIUM, whyUseless } from './messages.ts';
+import { NO_CILIUM, whyNotBeside } from './messages.ts';
 import type { HelperReport } from './protocol.ts';
 
 const ARPHRD_ETHER = 1;
 
 export type GateView = {
-  readonly isEnabled: boolean;
+  readonly enabled: Config['ebpf']['enabled'];
   readonly links: readonly Pick<Link, 'index' | 'name' | 'type' | 'master'>[];
   /** The helper's last report. */
   readonly report: HelperReport | undefined;
@@ -28,7 +30,12 @@ export type GateView = {
 };
 
 export function isWanted(view: GateView): boolean {
-  return view.isEnabled && obstacleOf(view) === undefined;
+  return view.enabled !== false && obstacleOf(view) === undefined;
+}
+
+/** Whether no further connection may pass the gate, even while others keep it attached. */
+export function isClosed({ enabled, report }: GateView): boolean {
+  return enabled === 'auto' && report?.agent?.hasHostFirewall !== false;
 }
 
 /** The NICs that should have the gate. Undefined leaves it where it is. */
@@ -43,18 +50,22 @@ export function wantedNics(view: GateView): readonly number[] | undefined {
   return devices.slice(0, MAX_NICS).map(({ index }) => index);
 }
 
-/** Undefined if the gate is off, or the agent's first answer is pending. */
+/** Undefined if the key is false, if it is unset on a host without Cilium, or while the agent's first answer is pending. */
 export function gateStatus(view: GateView): EbpfStatus | undefined {
-  const { isEnabled, links, report, failure } = view;
+  const { enabled, links, report, failure } = view;
   const nics = links.flatMap(({ index, name }) => (report?.nics.includes(index) ? name : []));
-  if (!isEnabled) return nics.length === 0 ? undefined : { state: 'detaching', nics };
-  const obstacle = failure ?? obstacleOf(view);
-  if (obstacle === undefined && nics.length > 0) return { state: 'attached', nics };
+  if (enabled === false) return nics.length === 0 ? undefined : { state: 'detaching', nics };
+  const obstacle = obstacleOf(view);
+  if (enabled === 'auto' && obstacle !== undefined && nics.length > 0)
+    return { state: 'detaching', nics, reason: obstacle };
+  if (enabled === 'auto' && !hasCilium(links)) return undefined;
+  if ((failure ?? obstacle) === undefined && nics.length > 0) return { state: 'attached', nics };
   const reason =
+    failure ??
     obstacle ??
     report?.error ??
     (report?.agent && "none of Cilium's devices is an Ethernet NIC of this host");
-  return reason === undefined ? undefined : { state: 'unavailable', nics, reason };
+  return reason === undefined ? undefined : { state: enabled === true ? 'unavailable' : 'off', nics, reason };
 }
 
 /** Why an attached gate leaves connections of any Service to Cilium. */
@@ -72,8 +83,9 @@ export function gateProblems(
   omitted: ReadonlySet<string>,
 ): readonly Problem[] {
   const { state, reason } = gateStatus(view) ?? {};
-  if (state !== 'attached')
-    return isNode || hasCilium(view.links) ? problemIf('ebpf-unavailable', reason, {}) : [];
+  if (state === 'unavailable' && (isNode || hasCilium(view.links)))
+    return problemIf('ebpf-unavailable', reason, {});
+  if (state !== 'attached') return [];
   const excess =
     omitted.size === 0
       ? undefined
@@ -86,6 +98,6 @@ export function gateProblems(
   return problemIf('ebpf-limited', whyLimited(view) ?? paused ?? excess ?? view.report?.error, {});
 }
 
-function obstacleOf({ links, report }: GateView): string | undefined {
-  return hasCilium(links) ? report?.agent && whyUseless(report.agent) : NO_CILIUM;
+function obstacleOf({ enabled, links, report }: GateView): string | undefined {
+  return hasCilium(links) ? report?.agent && whyNotBeside(report.agent, enabled) : NO_CILIUM;
 }

@@ -1,3 +1,4 @@
+import type { Config } from '../../../config/types.ts';
 import { isKernelAtLeast } from '../../../lib/kernel-release.ts';
 import type { AgentSettings } from './agent-settings.ts';
 
@@ -6,12 +7,15 @@ export const MIN_KERNEL = { major: 6, minor: 6 };
 
 export const NO_CILIUM = 'Cilium does not run on this host';
 
-/** Why the gate would be of no use beside this agent, if so. */
-export function whyUseless({ replacesKubeProxy, usesXdp }: AgentSettings): string | undefined {
-  if (!replacesKubeProxy) return 'Cilium does not replace kube-proxy, so the program is not needed';
-  return usesXdp
-    ? "Cilium's XDP acceleration (loadBalancer.acceleration) handles packets before the program"
-    : undefined;
+/** Why the gate must not run beside this agent, if so. Only `enabled = true` lets it bypass the host firewall. */
+export function whyNotBeside(agent: AgentSettings, enabled: Config['ebpf']['enabled']): string | undefined {
+  if (!agent.replacesKubeProxy) return 'Cilium does not replace kube-proxy, so the program is not needed';
+  if (agent.usesXdp)
+    return "Cilium's XDP acceleration (loadBalancer.acceleration) handles packets before the program";
+  if (enabled === true || agent.hasHostFirewall === false) return undefined;
+  return agent.hasHostFirewall === true
+    ? "it would bypass Cilium's host firewall"
+    : 'cilium-agent does not say whether it has a host firewall, which the program would bypass';
 }
 
 /** The version only explains a failure, because some distributions have backported tcx. */

@@ -25,6 +25,7 @@ export function requestSchema() {
     isHeld: z.boolean(),
     arrivedAtS: z.optional(integer(0, 0x7fff_ffff)),
     owner: z.optional(z.enum(['self', 'other'])),
+    isClosed: z.optional(z.boolean()),
   });
   return z.partial(
     z.object({

@@ -18,8 +18,11 @@ export function whyProxyResets(
     return whyUnavailable === undefined
       ? EBPF_RESET_TEXT[proxy]
       : `lbd's eBPF program is unavailable: ${whyUnavailable}`;
+  // A node on which kube-proxy still runs does not gossip that Cilium handles its Services.
+  const isGossiped = running.some(({ facts }) => facts.hasCiliumProxy);
   const lacking = running.filter(
-    ({ name, facts }) => name !== from && facts.hasCiliumProxy && !facts.hasEbpfGate,
+    ({ name, facts }) =>
+      name !== from && !facts.hasEbpfGate && (isGossiped ? facts.hasCiliumProxy : !facts.isNonNode),
   );
   if (lacking.length === 0) return undefined;
   return `the new owner needs lbd's eBPF program, which is not in effect on ${listNames(lacking.map(({ name }) => name))}`;

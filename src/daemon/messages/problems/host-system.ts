@@ -129,9 +129,9 @@ export const HOST_SYSTEM_PROBLEMS = {
     text: 'the eBPF program is enabled, but unavailable: {reason}',
     remedy: 'lbctl doctor',
     meaning:
-      'VIPs work as they do without `[ebpf]`. Where Cilium replaces kube-proxy, a move resets their connections, and the pods of a dead node get new connections until Kubernetes removes them.',
+      'The configuration has `[ebpf] enabled = true`. VIPs work without the program. Where Cilium replaces kube-proxy, a move resets their connections, and the pods of a dead node get new connections until Kubernetes removes them.',
     action:
-      'Meet the [requirements](../cilium.md#keep-connections-and-avoid-dead-nodes), or set `[ebpf] enabled = false`. lbd retries every 10 s.',
+      'Meet the [requirements](../cilium.md#keep-connections-and-avoid-dead-nodes), or remove the key. lbd retries by itself, at first every 10 s.',
   },
   'ebpf-limited': {
     severity: 'warning',

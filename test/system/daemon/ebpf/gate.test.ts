@@ -434,6 +434,19 @@ test('for a while after a VIP has arrived, connections that have not sent a pack
   assert.equal(counts().dependent, 0);
 });
 
+test('a closed port forwards only the connections that it has forwarded before, and only they depend on the gate', {
+  skip: NO_EBPF,
+}, (t) => {
+  const { track, send, counts } = host(t, 'v4', { owner: 'other' });
+  const arrived = { owner: 'self', arrivedAtS: START_S + 1 } as const;
+  track(arrived);
+  assert.equal(send(1, ACK), 'stack');
+  track({ ...arrived, isClosed: true });
+  assert.deepEqual([send(1, ACK), send(2, ACK), counts().dependent], ['stack', 'cilium', 1]);
+  track(arrived);
+  assert.equal(send(3, ACK), 'stack');
+});
+
 test('a drain waits for a half-closed connection while it sends packets, but not for a closed one', {
   skip: NO_EBPF,
 }, (t) => {

@@ -47,7 +47,7 @@ function helperOn(shelf: number, options: Partial<HelperOptions> = {}): Helper {
   const queryAgent = async () => ok(DEFAULT_AGENT_SETTINGS);
   return new Helper({
     shelf,
-    whyForbidden: () => undefined,
+    readEnabled: () => ok('auto'),
     queryAgent,
     kernelRelease: '6.6.0',
     nowS: () => 1,
@@ -99,14 +99,30 @@ test("the next helper replaces the program, and keeps the maps and the agent's l
   assert.deepEqual([attachedPrograms(), readShelf(shelf)?.fds], [[], []]);
 });
 
-test("without the key in the host's files, the helper neither loads a program nor queries the agent", {
+test("with enabled = false in the host's files, the helper neither loads a program nor queries the agent", {
   skip: NO_EBPF,
 }, async (t) => {
   const shelf = newShelf(t);
   const report = await serve(
-    helperOn(shelf, { whyForbidden: () => 'no key', queryAgent: () => assert.fail() }),
+    helperOn(shelf, { readEnabled: () => fail('off'), queryAgent: () => assert.fail() }),
   );
-  assert.deepEqual([report.error, attachedPrograms(), readShelf(shelf)?.fds], ['no key', [], []]);
+  assert.deepEqual([report.error, attachedPrograms(), readShelf(shelf)?.fds], ['off', [], []]);
+});
+
+test('the helper attaches beside a host firewall, or without an answer from the agent, only with enabled = true', {
+  skip: NO_EBPF,
+}, async (t) => {
+  const shelf = newShelf(t);
+  for (const answer of [
+    fail('down'),
+    ok({ ...DEFAULT_AGENT_SETTINGS, hasHostFirewall: true }),
+    ok({ ...DEFAULT_AGENT_SETTINGS, hasHostFirewall: 'unknown' as const }),
+  ]) {
+    const queryAgent = async () => answer;
+    assert.deepEqual((await serve(helperOn(shelf, { queryAgent }))).nics, []);
+    assert.deepEqual((await serve(helperOn(shelf, { queryAgent, readEnabled: () => ok(true) }))).nics, [NIC]);
+    await serve(helperOn(shelf, { queryAgent }), { nics: [] });
+  }
 });
 
 test('an upgrade from 0.4.0 keeps its eight maps, and adds the program for replies', {
@@ -162,11 +178,15 @@ test('a link that another program has detached is restored, with new maps', { sk
   assert.deepEqual([attachedPrograms().length, sizeOf(shelf, 'movedVips')], [1, 0]);
 });
 
-test('a failure is reported, and the next attempt waits', { skip: NO_EBPF }, async (t) => {
+test('a failure is reported, and each further attempt waits longer', { skip: NO_EBPF }, async (t) => {
   let nowS = 1;
   const helper = helperOn(newShelf(t), { nowS: () => nowS });
   await helper.pollAgent();
   assert.match(runAllSteps(helper.handle({ nics: [999] })).error ?? '', /ENODEV/);
+  assert.deepEqual(runAllSteps(helper.handle({ nics: [NIC] })).nics, []);
+  nowS += RETRY_AFTER_S;
+  runAllSteps(helper.handle({ nics: [999] }));
+  nowS += RETRY_AFTER_S;
   assert.deepEqual(runAllSteps(helper.handle({ nics: [NIC] })).nics, []);
   nowS += RETRY_AFTER_S;
   const { nics, error } = await serve(helper);

@@ -8,8 +8,9 @@ import { fail, ok } from '../../../../src/lib/result.ts';
 import { DEFAULT_AGENT_SETTINGS } from '../../../support/stand-ins/cilium-agent.ts';
 
 const POOL = '[[pool]]\naddresses = ["192.0.2.10"]\n';
-const OFF = `${POOL}[gossip]\nseeds = ["192.0.2.3"]\n`;
-const ON = `${OFF}[ebpf]\nenabled = true\n`;
+const DEFAULT = `${POOL}[gossip]\nseeds = ["192.0.2.3"]\n`;
+const OFF = `${DEFAULT}[ebpf]\nenabled = false\n`;
+const ON = `${DEFAULT}[ebpf]\nenabled = true\n`;
 const EMPTY = 'no errors\n';
 
 const agent = (settings: Partial<AgentSettings>) => ({
@@ -24,22 +25,12 @@ function report(toml: string, facts: Partial<EbpfFacts> = {}): string {
   ]);
 }
 
-test('checkEbpf() suggests the key and the Helm value, without a warning', () => {
-  for (const facts of [
-    {},
-    { kernelRelease: '6.12.9+deb13-amd64' },
-    { kernelRelease: '7.0-rc1' },
-    agent({ usesDsr: true }),
-    agent({ usesMaglev: true }),
-  ])
-    assert.match(
-      report(OFF, facts),
-      /config\.ebpf\.enabled=true.*\n +\[ebpf\]\n +enabled = true\n\nno errors\n$/,
-    );
-  assert.doesNotMatch(report(`${OFF}[dead_nodes]\nenabled = false\n`), /dead node/);
+test('checkEbpf() says that the program is attached by default', () => {
+  for (const facts of [{}, { kernelRelease: '6.12.9+deb13-amd64' }, { kernelRelease: '7.0-rc1' }])
+    assert.match(report(DEFAULT, facts), /will attach its eBPF program to eth0/);
 });
 
-test('checkEbpf() suggests nothing where the key would not help', () => {
+test('checkEbpf() says nothing where the program has no use, unless the key is true', () => {
   assert.equal(report(POOL), EMPTY);
   assert.equal(report(`${OFF}[dead_nodes]\nenabled = false\n[local]\nkeep_connections = false\n`), EMPTY);
   for (const facts of [
@@ -47,19 +38,25 @@ test('checkEbpf() suggests nothing where the key would not help', () => {
     { cilium: fail('no socket') },
     agent({ replacesKubeProxy: false }),
   ])
-    assert.equal(report(OFF, facts), EMPTY);
-  for (const [facts, reason] of [
-    [{ kernelRelease: '6.5.13' }, /needs Linux 6\.6, and this host runs 6\.5\.13/],
-    [agent({ usesXdp: true }), /XDP/],
-    [agent({ usesDsr: true, usesMaglev: true }), /Cilium itself keeps/],
+    assert.deepEqual([report(DEFAULT, facts), report(OFF, facts)], [EMPTY, EMPTY]);
+});
+
+test('checkEbpf() says why the program is off and what that costs, without a warning or advice', () => {
+  for (const [toml, facts, reason] of [
+    [DEFAULT, { kernelRelease: '6.5.13' }, /needs Linux 6\.6, and this host runs 6\.5\.13.*a drain breaks/s],
+    [DEFAULT, agent({ usesXdp: true }), /XDP/],
+    [DEFAULT, agent({ hasHostFirewall: true }), /host firewall/],
+    [DEFAULT, { status: { state: 'off', nics: [], reason: 'EPERM' } }, /is off: EPERM.*a drain breaks/s],
+    [OFF, {}, /a drain breaks connections, and new connections/],
+    [OFF, agent({ usesDsr: true, usesMaglev: true }), /Cilium itself keeps/],
   ] as const) {
-    assert.match(report(OFF, facts), reason);
-    assert.doesNotMatch(report(OFF, facts), /enabled|WARNING/);
+    assert.match(report(toml, facts), reason);
+    assert.doesNotMatch(report(toml, facts), /enabled|WARNING/);
   }
 });
 
 test('checkEbpf() predicts the effect of the key while lbd reports nothing', () => {
-  assert.match(report(ON), /will attach its eBPF program to eth0/);
+  assert.match(report(ON, agent({ hasHostFirewall: true })), /will attach its eBPF program to eth0/);
   assert.match(report(ON, { kernelRelease: '5.15.0' }), /WARNING: .*needs Linux 6\.6/);
   assert.match(report(ON, agent({ usesXdp: true })), /WARNING: .*XDP/);
   assert.match(report(ON, agent({ replacesKubeProxy: false })), /no effect/);

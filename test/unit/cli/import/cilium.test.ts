@@ -1,7 +1,5 @@
-import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { CILIUM } from '../../../../src/cli/import/cilium.ts';
-import { imported, testImports } from './support/imports.ts';
+import { testImports } from './support/imports.ts';
 
 testImports(CILIUM, [
   {
@@ -30,9 +28,7 @@ addresses = ["198.51.100.0/24", "203.0.113.100-203.0.113.200"]
 share = "namespace"
 layer2 = true
 `,
-    leftovers: `
-Cilium: it replaces kube-proxy: set enabled = true in [ebpf] to keep connections in a drain and avoid dead nodes
-`,
+    leftovers: '',
   },
   {
     title: 'one with everything',
@@ -192,7 +188,6 @@ withhold = true
 CiliumLoadBalancerIPPool by-name: spec.disabled: "service_selector" matches no Service, so existing Services keep their VIPs and new ones get none
 CiliumBGPPeerConfig cilium-peer: spec.timers.connectRetryTimeSeconds: lbd has no equivalent
 CiliumBGPPeerConfig cilium-peer: not imported, because lbd needs no such setting: spec.ebgpMultihop, spec.gracefulRestart.enabled, spec.gracefulRestart.restartTimeSeconds, spec.timers.keepAliveTimeSeconds
-Cilium: it replaces kube-proxy: set enabled = true in [ebpf] to keep connections in a drain and avoid dead nodes
 WARNING: CiliumL2AnnouncementPolicy policy1: spec.externalIPs: lbd does not announce these. If Services have any, keep this policy at the switch, with loadBalancerIPs set to false
 WARNING: CiliumLoadBalancerIPPool tenant: it is announced at layer 2 and by BGP: VIPs in a subnet of the hosts are layer 2 and lose their routes, and the others are routed, only on the nodes and for the Services of layer 2; to keep the routes, append a [[bgp.advertise]] rule, and set local = true in it and in all other rules
 WARNING: CiliumLoadBalancerIPPool one-service: it is announced at layer 2 and by BGP: VIPs in a subnet of the hosts are layer 2 and lose their routes, and the others are routed, only on the nodes and for the Services of layer 2; to keep the routes, append a [[bgp.advertise]] rule, and set local = true in it and in all other rules
@@ -415,11 +410,3 @@ WARNING: cilium.io/CiliumNetworkPolicy: 1 object of this kind is not imported
 `,
   },
 ]);
-
-test('lbctl import suggests [ebpf] only if Cilium replaces kube-proxy', () => {
-  const suggests = (mode: string) => {
-    const input = `{apiVersion: v1, kind: ConfigMap, metadata: {name: cilium-config}, data: {kube-proxy-replacement: "${mode}"}}`;
-    return imported(CILIUM, input).leftovers.includes('[ebpf]');
-  };
-  assert.deepEqual(['true', 'strict', 'false'].map(suggests), [true, true, false]);
-});

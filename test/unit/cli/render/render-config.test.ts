@@ -128,7 +128,7 @@ enabled = true       # default
 reset_early = false  # default
 
 [ebpf]
-enabled = false  # default
+# enabled is not set
 
 [firewall]
 # service_ports_only is not set

@@ -15,7 +15,15 @@ import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { EbpfStatus, Problem } from '../../../types.ts';
 import type { Gate } from '../../common/gate.ts';
 import type { VipPlace } from '../gate-maps.ts';
-import { type GateView, gateProblems, gateStatus, isWanted, wantedNics, whyLimited } from '../gate-view.ts';
+import {
+  type GateView,
+  gateProblems,
+  gateStatus,
+  isClosed,
+  isWanted,
+  wantedNics,
+  whyLimited,
+} from '../gate-view.ts';
 import { GUARD_TABLE } from '../guard-table.ts';
 import type { HelperReport, HelperRequest } from '../protocol.ts';
 import { isKeptByCilium, mayRedirectToLocalPods, planTracking, whyNotRedirected } from '../service-rules.ts';
@@ -92,6 +100,7 @@ export class GateController implements Controller, Gate {
     this.#failures.atMs = -RETRY_AFTER_MS;
     // An earlier count must not let the gate detach.
     this.#report &&= { ...this.#report, counts: undefined };
+    this.onOwnersChange();
     this.#schedule();
   }
 
@@ -124,8 +133,9 @@ export class GateController implements Controller, Gate {
 
   /** Whether connections survive when a VIP moves to this host. */
   get isForwarding(): boolean {
-    // After a restart, the previous process's gate works before the helper has confirmed it.
-    if (this.#status === undefined) return this.isInUse && this.#isEnabled;
+    // After a restart, the previous process's gate works before the helper has confirmed it. Only an attached gate has guard tables.
+    if (this.#status === undefined)
+      return this.isInUse && this.#options.guardTables.hasEarlierTables && this.#enabled !== false;
     return this.isActive && whyLimited(this.#view) === undefined;
   }
 
@@ -150,6 +160,11 @@ export class GateController implements Controller, Gate {
 
   get whyUnavailable(): string | undefined {
     return this.isActive ? undefined : this.#status?.reason;
+  }
+
+  /** Whether cilium-agent says that it handles Services. A kube-proxy may run beside it. */
+  get isProxyReplaced(): boolean {
+    return this.#report?.agent?.replacesKubeProxy === true;
   }
 
   get mayRedirectToLocalPods(): boolean {
@@ -211,39 +226,42 @@ export class GateController implements Controller, Gate {
     return ingress.some(({ ip = '' }) => this.#report?.unansweredVips?.some((vip) => vip === parseIp(ip)));
   }
 
-  get #isEnabled(): boolean {
+  get #enabled(): GateView['enabled'] {
     return this.#options.currentConfig().ebpf.enabled;
   }
 
   get #view(): GateView {
     const { count, reason } = this.#failures;
     return {
-      isEnabled: this.#isEnabled,
+      enabled: this.#enabled,
       links: [...this.#options.observed().links.values()],
       report: this.#report,
       failure: count < MAX_FAILURES ? this.#guardTables.problems()[0] : reason,
     };
   }
 
-  /** A host without the key does no work here. */
+  get #needsHelper(): boolean {
+    return this.#enabled !== false && hasCilium(this.#options.observed().links.values());
+  }
+
+  /** A host without Cilium does no work here, unless the key is true and status has to say so. */
   #schedule(): void {
-    if (this.#isEnabled || this.#options.helper.hasShelf || this.#status !== undefined)
-      this.#queue.scheduleNow();
+    const hasState = this.#options.helper.hasShelf || this.#status !== undefined;
+    if (this.#enabled === true || this.#needsHelper || hasState) this.#queue.scheduleNow();
   }
 
   async #sync(countedVips?: readonly Ip[]): Promise<void> {
     const { helper, now } = this.#options;
     const view = this.#view;
-    const needsHelper = view.isEnabled && hasCilium(view.links);
-    if (!needsHelper && (!this.isInUse || view.failure !== undefined)) return this.#release();
+    if (!this.#needsHelper && (!this.isInUse || view.failure !== undefined)) return this.#release();
     if (this.#failures.count >= MAX_FAILURES && now() - this.#failures.atMs < RETRY_AFTER_MS) return;
     const nics = wantedNics(view);
-    if (nics?.length) await this.#guardTables.set(true);
-    if (nics?.length && this.#guardTables.error !== undefined) return;
     const count = countedVips ?? (isWanted(view) ? undefined : []);
     // While the gate is detaching, no further connection may come to depend on it.
     const redirects = isWanted(view) ? this.#wanted.redirects : [];
     const report = await helper.request({ ...this.#wanted, nics, count, redirects });
+    // Redirects begin only once the gate is published as active, so the tables are there in time.
+    await this.#guardTables.set(report.nics.length > 0 || undefined);
     const hasAgentChanged = !isDeepStrictEqual(report.agent, this.#report?.agent);
     this.#report = report;
     this.#failures.count = 0;
@@ -256,11 +274,13 @@ export class GateController implements Controller, Gate {
     const agent = this.#report?.agent;
     if (this.#plan === undefined || agent === undefined) return;
     const { addresses, areServicesListed: isComplete } = this.#plan;
+    const view = this.#view;
+    const closed = isClosed(view) && { isClosed: true };
     const input = {
-      addresses,
+      addresses: isWanted(view) || this.isInUse ? addresses : [],
       agent,
       services: this.#options.services(),
-      placeOf: (vip: Ip) => ({ ...this.#placeOf(vip), arrivedAtS: this.#arrivals.get(vip) }),
+      placeOf: (vip: Ip) => ({ ...this.#placeOf(vip), arrivedAtS: this.#arrivals.get(vip), ...closed }),
     };
     const { services, omitted } = await runInSlices(planTracking(input));
     if (!isSameSet(omitted, this.#omitted)) this.#omitted = omitted;
@@ -301,8 +321,9 @@ export class GateController implements Controller, Gate {
     if (!isDeepStrictEqual(status, before)) {
       if (status?.state === 'attached') logger.info({ nics: status.nics.join(', ') }, 'ebpf.attached');
       else if (status?.state === 'detaching') logger.info({}, 'ebpf.detaching');
-      else if (status?.reason !== undefined) logger.warn({ reason: status.reason }, 'ebpf.unavailable');
-      else logger.info({}, 'ebpf.detached');
+      else if (status?.reason === undefined || status.state === 'off')
+        logger.info({ reason: status?.reason }, 'ebpf.detached');
+      else logger.warn({ reason: status.reason }, 'ebpf.unavailable');
     }
     const published = [status, this.isInUse, this.isForwarding, this.#report?.agent, this.#omitted];
     if (isDeepStrictEqual(published, this.#published)) return;

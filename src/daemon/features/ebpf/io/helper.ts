@@ -1,24 +1,25 @@
 import { closeSync } from 'node:fs';
-import { fail, type Result } from '../../../../lib/result.ts';
+import type { Result } from '../../../../lib/result.ts';
 import type { Steps } from '../../../../lib/steps.ts';
 import { readShelf, writeShelf } from '../../../../sys/sockets/descriptor-shelf.ts';
 import { isSystemError } from '../../../../sys/system-error.ts';
 import type { AgentSettings } from '../agent-settings.ts';
-import { loadFailureText } from '../messages.ts';
+import { loadFailureText, whyNotBeside } from '../messages.ts';
 import type { HelperReport, HelperRequest } from '../protocol.ts';
 import { Attachment } from './attachment.ts';
 import { GateState } from './gate-state.ts';
 
-/** The delay after a failure to load or attach the program. Each attempt allocates the maps. */
+/** The delay after a failure to load or attach the program. It doubles while the kernel refuses, because each attempt allocates the maps. */
 export const RETRY_AFTER_S = 10;
+const MAX_RETRY_AFTER_S = 640;
 const EXPIRE_EVERY_S = 300;
 /** The most characters in the names of Envoy's Services that the shelf keeps, whose text has a limit. */
 const MAX_ENVOY_LIST_LENGTH = 16_000;
 
 export type HelperOptions = {
   readonly shelf: number;
-  /** Why the host's own configuration does not allow the program; undefined if it does. The daemon's word is not enough. */
-  readonly whyForbidden: () => string | undefined;
+  /** `[ebpf] enabled` in the host's own configuration, or why that does not allow the program. The daemon's word is not enough. */
+  readonly readEnabled: () => Result<true | 'auto', string>;
   readonly queryAgent: () => Promise<Result<AgentSettings, string>>;
   readonly kernelRelease: string;
   /** The seconds since the boot. */
@@ -43,7 +44,7 @@ export class Helper {
   #state: GateState | undefined;
   #agent: AgentSettings | undefined;
   #agentError: string | undefined;
-  #failure: { readonly text: string; readonly atS: number } | undefined;
+  #failure: { readonly text: string; readonly atS: number; readonly delayS: number } | undefined;
   #wanted: HelperRequest = {};
   #shelved = '';
   #expiredAtS = 0;
@@ -61,9 +62,9 @@ export class Helper {
   }
 
   async pollAgent(): Promise<void> {
-    const { whyForbidden, queryAgent } = this.#options;
-    const refusal = this.#agent === undefined ? whyForbidden() : undefined;
-    const answer = refusal === undefined ? await queryAgent() : fail(refusal);
+    const { readEnabled, queryAgent } = this.#options;
+    const enabled = this.#agent === undefined ? readEnabled() : undefined;
+    const answer = enabled?.ok === false ? enabled : await queryAgent();
     if (answer.ok) this.#agent = answer.value;
     else this.#agentError = answer.error;
   }
@@ -108,10 +109,22 @@ export class Helper {
     // Maps that have missed packets no longer list all of Cilium's connections.
     if (this.#ingress.links.length === 0) this.#unload();
     if (this.#ingress.covers(nics) && this.#egress.covers(nics)) this.#failure = undefined;
-    else if (this.#failure === undefined || nowS - this.#failure.atS >= RETRY_AFTER_S) {
-      const text = this.#options.whyForbidden() ?? this.#attach(nics, nowS);
-      this.#failure = text === undefined ? undefined : { text, atS: nowS };
+    else if (this.#failure === undefined || nowS - this.#failure.atS >= this.#failure.delayS) {
+      const refusal = this.#whyForbidden();
+      const text = refusal ?? this.#attach(nics, nowS);
+      const doubledS = refusal === undefined && this.#failure ? 2 * this.#failure.delayS : RETRY_AFTER_S;
+      const delayS = Math.min(doubledS, MAX_RETRY_AFTER_S);
+      this.#failure = text === undefined ? undefined : { text, atS: nowS, delayS };
     }
+  }
+
+  #whyForbidden(): string | undefined {
+    const enabled = this.#options.readEnabled();
+    if (!enabled.ok) return enabled.error;
+    if (enabled.value === true) return undefined;
+    return this.#agent === undefined
+      ? 'cilium-agent has not answered'
+      : whyNotBeside(this.#agent, enabled.value);
   }
 
   /** Returns the reason for a failure. */

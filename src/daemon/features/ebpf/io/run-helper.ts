@@ -4,6 +4,7 @@ import { release } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { loadConfig } from '../../../../config/io/load.ts';
 import { errorText, LbdError } from '../../../../lib/errors.ts';
+import { fail, ok, type Result } from '../../../../lib/result.ts';
 import { bootTimeMs } from '../../../../sys/clock.ts';
 import { collectGarbage, returnFreeMemory } from '../../../../sys/collect-garbage.ts';
 import { receiveDescriptors } from '../../../../sys/sockets/descriptor-shelf.ts';
@@ -35,7 +36,7 @@ export async function runHelper(configFile: string): Promise<void> {
     );
   const helper = new Helper({
     shelf,
-    whyForbidden: () => whyForbidden(configFile),
+    readEnabled: () => readEnabled(configFile),
     queryAgent,
     kernelRelease: release(),
     nowS: () => Math.ceil(bootTimeMs() / 1000),
@@ -61,12 +62,13 @@ export async function runHelper(configFile: string): Promise<void> {
   }
 }
 
-function whyForbidden(configFile: string): string | undefined {
+function readEnabled(configFile: string): Result<true | 'auto', string> {
   const loaded = loadConfig(configFile);
   if (!loaded.ok) {
     // Name only the file: a problem's text may quote what the daemon must not read.
     const file = loaded.error.find(({ severity }) => severity === 'error')?.file ?? configFile;
-    return `the helper cannot load ${file}, which must be valid and readable by the group lbd`;
+    return fail(`the helper cannot load ${file}, which must be valid and readable by the group lbd`);
   }
-  return loaded.value.config.ebpf.enabled ? undefined : `[ebpf] enabled is not true in ${configFile}`;
+  const { enabled } = loaded.value.config.ebpf;
+  return enabled === false ? fail(`${configFile} has [ebpf] enabled = false, or no [gossip]`) : ok(enabled);
 }

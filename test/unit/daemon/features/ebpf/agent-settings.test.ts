@@ -45,6 +45,14 @@ test('Cilium 1.15 has host-routing, and serves Services with enable-node-port', 
   assert.deepEqual(parseAgentSettings(healthz, CONFIG), ok({ ...DEFAULT_AGENT_SETTINGS, usesDsr: true }));
 });
 
+test('the host firewall is off only if the agent says so', () => {
+  const parsed = ['Disabled', 'Enabled', 'Audit', undefined].map((mode) => {
+    const settings = parseAgentSettings({ ...STATUS, 'host-firewall': { mode } }, CONFIG);
+    return settings.ok && settings.value.hasHostFirewall;
+  });
+  assert.deepEqual(parsed, [false, true, 'unknown', 'unknown']);
+});
+
 test('values that a running agent omits fall on the cautious side', () => {
   const healthz = {
     cilium: STATUS.cilium,
@@ -58,7 +66,7 @@ test('values that a running agent omits fall on the cautious side', () => {
       usesDsr: true,
       usesBpfHostRouting: true,
       hasBpfMasquerading: true,
-      hasHostFirewall: true,
+      hasHostFirewall: 'unknown',
       skipsConntrack: true,
       envoyServices: 'unknown',
     }),

@@ -26,7 +26,7 @@ const LINKS = [
   { index: 6, name: 'cilium_host', type: 1 },
 ];
 const START = {
-  isEnabled: true,
+  enabled: true as boolean | 'auto',
   isNode: true,
   links: LINKS,
   hasShelf: false,
@@ -35,10 +35,17 @@ const START = {
   report: { agent: DEFAULT_AGENT_SETTINGS } as Partial<HelperReport>,
   /** How many of the next requests fail. */
   failures: 0,
+  hasGuard: false,
   guardError: undefined as string | undefined,
   nowMs: 0,
   requestMs: 0,
 };
+
+type Obstacle = [name: string, start: Partial<typeof START>, reason: RegExp];
+
+function withFirewall(hasHostFirewall: boolean | 'unknown'): Partial<typeof START> {
+  return { report: { agent: { ...DEFAULT_AGENT_SETTINGS, hasHostFirewall } } };
+}
 
 /** A controller whose helper answers from `world`. `change()` edits that, and lets a poll pass. */
 async function running(t: TestContext, start: Partial<typeof START> = {}) {
@@ -47,21 +54,27 @@ async function running(t: TestContext, start: Partial<typeof START> = {}) {
   t.mock.method(performance, 'now', () => world.nowMs);
   const requests: HelperRequest[] = [];
   const election = buildElection({ claims: [claimOf(VIP, 'h1')] });
-  const [on, off] = [buildConfig({ ebpf: { enabled: true } }), buildConfig()];
+  const config = buildConfig();
+  const warn = t.mock.fn();
   const gate = new GateController({
-    currentConfig: () => (world.isEnabled ? on : off),
+    currentConfig: () => ({ ...config, ebpf: { enabled: world.enabled } }),
     election: () => election,
     isHeld: () => true,
     isNode: () => world.isNode,
     lacksKubeProxy: () => true,
-    logger: SILENT_LOGGER,
+    logger: { ...SILENT_LOGGER, warn },
     now: () => instant(world.nowMs),
     observed: (() => world) as unknown as GateControllerOptions['observed'],
     services: () => new Map([[WEB.key, WEB]]),
     guardTables: {
-      hasEarlierTables: false,
-      change: async () => world.guardError,
-      remove: async () => {},
+      get hasEarlierTables() {
+        return world.hasGuard;
+      },
+      async change() {
+        world.hasGuard = world.guardError === undefined;
+        return world.guardError;
+      },
+      remove: async () => void Object.assign(world, { hasGuard: false }),
       close: async () => {},
     },
     helper: {
@@ -73,6 +86,7 @@ async function running(t: TestContext, start: Partial<typeof START> = {}) {
         world.nowMs += world.requestMs;
         if (world.failures-- > 0) throw new Error('no helper');
         Object.assign(world, { hasShelf: true, nics: request.nics ?? world.nics });
+        if (world.report.error !== undefined) world.nics = [];
         return {
           nics: world.nics,
           counts: request.count && { served: 7, dependent: world.dependent },
@@ -86,21 +100,23 @@ async function running(t: TestContext, start: Partial<typeof START> = {}) {
   t.after(() => gate.close());
   const change = async (changes: Partial<typeof START> = {}) => {
     Object.assign(world, changes);
-    if ('isEnabled' in changes) gate.reconfigure();
+    if ('enabled' in changes) gate.reconfigure();
     for (let count = 0; count < 50; count++) {
       t.mock.timers.tick(200);
       await turn();
     }
   };
+  const isForwardingAtStart = gate.isForwarding;
   gate.start();
   gate.apply(buildVipPlan({ addresses: [{ ip: VIP, services: [WEB.key] }] }));
   await change();
-  return { gate, world, requests, change, codes: () => gate.problems().map(({ code }) => code) };
+  const codes = () => gate.problems().map(({ code }) => code);
+  return { gate, world, requests, change, codes, warnings: warn.mock, isForwardingAtStart };
 }
 
-test('without the key, the helper is never started', async (t) => {
-  const { gate, requests, change } = await running(t, { isEnabled: false });
-  await change({ isEnabled: false });
+test('with enabled = false, the helper is never started', async (t) => {
+  const { gate, requests, change } = await running(t, { enabled: false });
+  await change({ enabled: false });
   await gate.setRedirects([]);
   assert.deepEqual([requests, gate.status, gate.isInUse], [[], undefined, false]);
 });
@@ -118,8 +134,7 @@ test("the gate follows Cilium's Ethernet devices, and has the ports when it is f
   assert.equal(await gate.countConnections(new Set([VIP])), 7);
 });
 
-for (const [name, start, reason] of [
-  ['without Cilium', { links: LINKS.slice(0, 1) }, /Cilium does not run/],
+const OBSTACLES = [
   [
     'beside kube-proxy',
     { report: { agent: { ...DEFAULT_AGENT_SETTINGS, replacesKubeProxy: false } } },
@@ -132,14 +147,81 @@ for (const [name, start, reason] of [
     /Ethernet/,
   ],
   ['before the agent answers', { report: { error: 'still starting' } }, /still starting/],
-  ['without the guard tables', { guardError: 'ENOENT' }, /nftables rules \(ENOENT\)/],
+  ['on an old kernel', { report: { ...START.report, error: 'it needs Linux 6.6' } }, /Linux 6/],
   ['without a helper', { failures: 99 }, /no helper/],
-] satisfies [string, Partial<typeof START>, RegExp][])
-  test(`${name}, nothing is attached and status says why`, async (t) => {
+] satisfies Obstacle[];
+
+for (const [name, start, reason] of [
+  ...OBSTACLES,
+  ['with the host firewall', withFirewall(true), /would bypass Cilium's host firewall/],
+  ['if the agent says nothing about the host firewall', withFirewall('unknown'), /does not say whether/],
+] satisfies Obstacle[])
+  test(`by default, ${name}, the gate is off with a reason, and without a warning or a table`, async (t) => {
+    const { gate, world, codes, warnings } = await running(t, { ...start, enabled: 'auto' });
+    assert.deepEqual(
+      [gate.status?.state, world.nics, world.hasGuard, gate.isForwarding],
+      ['off', [], false, false],
+    );
+    assert.deepEqual([codes(), warnings.callCount()], [[], 0]);
+    assert.match(gate.whyUnavailable ?? '', reason);
+  });
+
+test('by default, nothing runs until Cilium is installed, and the gate waits for its agent', async (t) => {
+  const { gate, world, requests, change } = await running(t, { enabled: 'auto', links: LINKS.slice(0, 1) });
+  assert.deepEqual([requests, gate.status, world.hasGuard], [[], undefined, false]);
+  await change({ links: LINKS, report: { error: 'still starting' } });
+  assert.equal(gate.status?.state, 'off');
+  await change({ report: START.report });
+  assert.deepEqual([gate.status?.state, world.hasGuard, gate.isForwarding], ['attached', true, true]);
+  await change({ links: LINKS.slice(0, 1) });
+  assert.deepEqual([gate.status, world.hasShelf, world.hasGuard], [undefined, false, false]);
+});
+
+for (const [name, before, after] of [
+  ['the host firewall is turned on', { enabled: 'auto' }, withFirewall(true)],
+  ['enabled = true is removed beside the host firewall', withFirewall(true), { enabled: 'auto' }],
+] satisfies [string, Partial<typeof START>, Partial<typeof START>][])
+  test(`when ${name}, the gate takes no further connection, and leaves after the last one`, async (t) => {
+    const { gate, world, requests, change, codes } = await running(t, before);
+    const isClosed = () => requests.at(-1)?.tracked?.services[0]?.isClosed;
+    await gate.setRedirects([{ vip: VIP, port: 80 }]);
+    assert.deepEqual([gate.status?.state, isClosed()], ['attached', undefined]);
+    await change({ ...after, dependent: 1 });
+    assert.deepEqual([gate.status?.state, gate.isForwarding, codes()], ['detaching', false, []]);
+    assert.deepEqual([isClosed(), requests.at(-1)?.redirects], [true, []]);
+    assert.match(gate.whyUnavailable ?? '', /host firewall/);
+    await change({ dependent: 0 });
+    assert.deepEqual([gate.status?.state, world.nics, world.hasGuard], ['off', [], false]);
+    await change(withFirewall(false));
+    assert.deepEqual(
+      [gate.status?.state, requests.at(-1)?.tracked?.services.length, isClosed()],
+      ['attached', 1, undefined],
+    );
+  });
+
+for (const hasGuard of [true, false])
+  test(`until the helper answers, a restarted lbd gossips ${hasGuard ? 'the' : 'no'} gate if it had ${hasGuard ? 'one' : 'none'}`, async (t) => {
+    const inherited = { hasShelf: true, hasGuard, nics: hasGuard ? [2] : [], report: {} };
+    const { isForwardingAtStart } = await running(t, { ...inherited, enabled: 'auto' });
+    assert.equal(isForwardingAtStart, hasGuard);
+  });
+
+test("the agent's word shows that Cilium handles Services, even while the gate is off", async (t) => {
+  const { gate, change } = await running(t, { ...withFirewall(true), enabled: 'auto' });
+  assert.equal(gate.isProxyReplaced, true);
+  await change({ report: { agent: { ...DEFAULT_AGENT_SETTINGS, replacesKubeProxy: false } } });
+  assert.equal(gate.isProxyReplaced, false);
+});
+
+for (const [name, start, reason] of [
+  ...OBSTACLES,
+  ['without Cilium', { links: LINKS.slice(0, 1) }, /Cilium does not run/],
+] satisfies Obstacle[])
+  test(`with enabled = true, ${name}, nothing is attached and status warns`, async (t) => {
     const { gate, world, codes, change } = await running(t, start);
     assert.deepEqual([world.nics, codes(), gate.isForwarding], [[], ['ebpf-unavailable'], false]);
     assert.match(gate.whyUnavailable ?? '', reason);
-    await change({ isEnabled: false });
+    await change({ enabled: false });
     assert.deepEqual([gate.status, world.hasShelf], [undefined, false]);
   });
 
@@ -150,11 +232,11 @@ test("a host that is not a node may share the nodes' key", async (t) => {
 
 for (const isRestart of [false, true])
   test(`turned off by a ${isRestart ? 'restart' : 'reload'}, the gate stays until no connection depends on it`, async (t) => {
-    const inherited = { isEnabled: false, hasShelf: true, nics: [2], dependent: 1 };
+    const inherited = { enabled: false, hasShelf: true, nics: [2], dependent: 1 };
     const { gate, world, requests, change } = await running(t, isRestart ? inherited : {});
     await gate.setRedirects([{ vip: VIP, port: 80 }]);
     await gate.countConnections(new Set());
-    await change({ isEnabled: false, dependent: 1 });
+    await change({ enabled: false, dependent: 1 });
     assert.deepEqual(gate.status, { state: 'detaching', nics: ['eth0'] });
     assert.deepEqual([gate.isInUse, gate.isForwarding, requests.at(-1)?.redirects], [true, false, []]);
     await change({ dependent: 0 });
@@ -215,16 +297,18 @@ test('a slow start of the helper does not delay later changes of the ports', asy
   assert.deepEqual(requests.at(-1)?.tracked?.services, []);
 });
 
-test('the gate is attached once the kernel accepts the guard tables', async (t) => {
+test('the gate is active only once the kernel accepts the guard tables', async (t) => {
   const { gate, codes, change } = await running(t, { guardError: 'ENOMEM' });
+  assert.deepEqual([gate.isActive, codes()], [false, ['ebpf-unavailable']]);
+  assert.match(gate.whyUnavailable ?? '', /nftables rules \(ENOMEM\)/);
   await change({ guardError: undefined });
   assert.deepEqual([gate.status?.state, codes()], ['attached', []]);
 });
 
 for (const isEnabled of [true, false])
-  test(`exemptionOf() ${isEnabled ? 'reads each plan only once' : 'reads no plan without the key'}`, async (t) => {
+  test(`exemptionOf() ${isEnabled ? 'reads each plan only once' : 'reads no plan with enabled = false'}`, async (t) => {
     const agent = { ...DEFAULT_AGENT_SETTINGS, usesDsr: true, usesMaglev: true };
-    const { gate } = await running(t, { isEnabled, report: { agent } });
+    const { gate } = await running(t, { enabled: isEnabled, report: { agent } });
     assert.equal(gate.exemptionOf(VIP), isEnabled ? 'maglev' : undefined);
     const plan = buildVipPlan({ addresses: [{ ip: VIP, services: [] }] });
     gate.apply(plan);
