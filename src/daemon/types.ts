@@ -90,6 +90,8 @@ export type StatusDocument = {
   readonly switchBlockers?: SwitchBlockers;
   /** lbd's eBPF program in front of Cilium. Absent with `ebpf.enabled = false`, by default without Cilium, and until the helper's first answer. */
   readonly ebpf?: EbpfStatus;
+  /** Why the kernel has rejected the port filter's rules. */
+  readonly portFilterError?: string | undefined;
   readonly problems: readonly Problem[];
 };
 

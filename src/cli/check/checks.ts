@@ -69,6 +69,7 @@ export type CheckInputs = {
   readonly mayAdvertise?: boolean;
   /** The daemon's problems that the command shows itself. */
   readonly problems?: StatusDocument['problems'];
+  readonly portFilterError?: StatusDocument['portFilterError'];
 };
 
 type Facts = ReturnType<typeof factsOf>;
@@ -107,7 +108,8 @@ const CHECKS: readonly Check[] = [
   },
   { run: ({ config, observed }) => checkIpvs(config, observed) },
   {
-    run: ({ config, observed }) => checkExposedPorts(withoutClosedPools(config, observed), undefined),
+    run: ({ config, observed, portFilterError }) =>
+      checkExposedPorts(withoutClosedPools(config, observed), portFilterError),
   },
   { run: ({ config, kubeProxyMode, firewall }) => checkHostPorts(config, kubeProxyMode, firewall) },
   { run: ({ config, observed, firewall }) => checkSourceRoutes(config, observed, firewall) },

@@ -198,6 +198,7 @@ async function diagnoseWithConfig(
     access,
     cilium,
     problems,
+    portFilterError: status?.portFilterError,
     kubeProxyMode: kubeProxy,
     daemonGid: daemon.kind !== 'dead' && mayRunAsRoot(socket) ? undefined : groupId(SERVICE_GROUP),
     isOffline: false,

@@ -93,7 +93,7 @@ export type Features = {
 
   // Hooks for status, metrics and conditions.
   /** The feature's own fields in status. */
-  status(): Pick<StatusDocument, 'ebpf'>;
+  status(): Pick<StatusDocument, 'ebpf' | 'portFilterError'>;
   /** Adds the feature's details to the VIP owners in status. */
   owners(owners: readonly OwnerStatus[]): readonly OwnerStatus[];
   /** Takes the Services without an endpoint on their VIP's host, and leaves out those that the feature serves anyway. */

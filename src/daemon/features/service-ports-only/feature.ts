@@ -15,7 +15,11 @@ export function servicePortsOnlyFeature(core: FeatureHost): Feature {
   const filter = new PortFilter({ ...core, nodeIps: () => nodeIpsOf(core), driver, backends });
   core.changes.on('kube-proxy', () => filter.reconfigure());
   core.changes.on('vips-changed', () => filter.hostChanged());
-  return { controllers: [backends, filter], start: () => filter.start() };
+  return {
+    controllers: [backends, filter],
+    start: () => filter.start(),
+    status: () => ({ portFilterError: filter.rejection }),
+  };
 }
 
 /** Until the Nodes are listed, any IPv4 address of a node may be its Node's. Closing that NIC would make its pods unreachable (safety rule 7). */
