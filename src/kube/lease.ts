@@ -109,8 +109,10 @@ export type LeaseState = {
   readonly identity: string;
   readonly phase: Phase;
   readonly attempt: number;
-  /** The last Lease that was read, and when its content was first seen. */
-  readonly observedLease: { readonly record: LeaseRecord; readonly since: Instant } | undefined;
+  /** The last Lease that was read, when its content was first seen, and when the content before that was. */
+  readonly observedLease:
+    | { readonly record: LeaseRecord; readonly since: Instant; readonly previousSince: Instant | undefined }
+    | undefined;
   /** When this host loses the Lease unless it renews. Undefined if it is not the holder. */
   readonly holdsUntil: Instant | undefined;
   readonly latency: ApiLatency;
@@ -357,7 +359,9 @@ function observe(state: LeaseState, record: LeaseRecord, now: Instant): LeaseSta
     previous.record.transitions === record.transitions;
   return {
     ...state,
-    observedLease: { record, since: isUnchanged ? previous.since : now },
+    observedLease: isUnchanged
+      ? { ...previous, record }
+      : { record, since: now, previousSince: previous?.since },
     isHolderLost: isUnchanged && state.isHolderLost,
   };
 }
@@ -540,6 +544,15 @@ function onStopped(state: LeaseState, now: Instant): LeaseStep {
   };
   if (!wasHolder || record === undefined) return { state: stopped, effects: [] };
   return { state: stopped, effects: [release(attempt, record), { kind: 'notify' }] };
+}
+
+/** Another host that holds the Lease. `aliveAfter`: it has written the Lease since then. Undefined until this host has seen a change. */
+export type OtherHolder = { readonly name: string; readonly aliveAfter: Instant | undefined };
+
+/** Returns the last known holder of the Lease, unless that is this host. */
+export function otherHolder({ observedLease, identity }: LeaseState): OtherHolder | undefined {
+  const name = observedLease?.record.holder ?? '';
+  return name === '' || name === identity ? undefined : { name, aliveAfter: observedLease?.previousSince };
 }
 
 /** Returns the last known holder of the Lease, for `lbctl status`. */

@@ -1,7 +1,7 @@
 /**
  * `Layer2Coordinator` handles every layer 2 VIP, from its first owner through each hand-over and failover. It joins
  * the election and `Layer2Vips` into one state machine, which both the daemon and the simulation run. Without an election, the host
- * holds every VIP in the plan. `daemon/controllers/layer2-controller.ts` follows a new VIP through it.
+ * holds every VIP in the plan that no other machine answers for. `daemon/controllers/layer2-controller.ts` follows a new VIP through it.
  *
  * A failover has five steps. This file is only the fourth.
  *
@@ -56,6 +56,7 @@ import { type Ip, isInRanges, type Prefix, prefixContains } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../lib/time.ts';
 import { Adoption } from './adoption/adoption.ts';
+import { allocatorFirst } from './allocator-first.ts';
 import { GrantedVips } from './granted-vips.ts';
 import { NetworkCheck, type NetworkReport } from './network-check.ts';
 import { renewalScopes, verifiedLinks } from './own-links.ts';
@@ -134,7 +135,8 @@ export class Layer2Coordinator {
   #effects: Effect[] = [];
   #haveVipsChanged = false;
 
-  constructor(settings: Layer2Settings) {
+  /** `defersToAllocator`: whether another host is the allocator, and does not gossip with this one. */
+  constructor(settings: Layer2Settings, defersToAllocator = () => false) {
     this.layer2Vips = new Layer2Vips(
       settings,
       {
@@ -148,6 +150,11 @@ export class Layer2Coordinator {
         ownerCount: () => this.election?.ownership.claims().ownerCount ?? 0,
         hostHash: () => hashText(this.#electionState?.name ?? ''),
       },
+      allocatorFirst({
+        mustDefer: defersToAllocator,
+        livenessOf: (mac) => this.election?.peers.get(this.memberWith(mac) ?? '')?.liveness,
+        ownMac: () => this.layer2Vips.host().nics[0]?.mac,
+      }),
     );
     this.#layer2DueAt = this.layer2Vips.deadline();
     this.#verifiesVips = settings.verifyVips !== false;

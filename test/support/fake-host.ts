@@ -15,6 +15,7 @@ import {
   IFA_F_NOPREFIXROUTE,
   IFA_F_SECONDARY,
 } from '../../src/iface/netlink/netlink-constants.ts';
+import type { Precedence } from '../../src/iface/probing/address-probes.ts';
 import {
   type DesiredAddress,
   type IfIndex,
@@ -75,8 +76,13 @@ export class FakeHost {
   patterns: readonly string[] = [];
   isAlone = false;
 
-  constructor(settings: Layer2Settings = { prefix: 'host', lifetimeMs: 30_000 }) {
-    this.machine = new Layer2Vips(settings, { memberOf: (mac) => this.members.get(mac) });
+  constructor(settings: Layer2Settings = { prefix: 'host', lifetimeMs: 30_000 }, precedence?: Precedence) {
+    this.machine = new Layer2Vips(
+      settings,
+      { memberOf: (mac) => this.members.get(mac) },
+      undefined,
+      precedence,
+    );
     this.putHostAddress(ETH0, '192.0.2.2' as Ip, 24);
   }
 

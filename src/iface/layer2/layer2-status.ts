@@ -49,6 +49,8 @@ type NameOf = (mac: Mac, vip: Ip) => string;
 
 const MEMBER_ADVICE = 'another load balancer may run there, and lbd takes over when it stops answering';
 
+const TURN_REASON = 'the allocator does not gossip with this host, and may take it first';
+
 /** Two members must answer for one VIP this long before status reports it. A brief overlap is normal, as in a hand-over. */
 const MIN_MEMBER_CONFLICT_MS = 500;
 
@@ -100,7 +102,11 @@ function addressStatus(
     case 'failed':
       return { ...common, state: 'failed', reason: vip.reason };
     case 'probing':
-      return { ...common, state: 'probing', reason: failoverWaitReason(vips, ip, now) };
+      return {
+        ...common,
+        state: 'probing',
+        reason: vips.awaitsTurn(ip, now) ? TURN_REASON : failoverWaitReason(vips, ip, now),
+      };
     case 'adding':
       return { ...common, state: 'adding' };
     default:

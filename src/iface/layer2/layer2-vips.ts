@@ -17,7 +17,7 @@ import { Alarms } from '../../lib/alarms.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
 import { type HostView, type NicSelection, nicOf } from '../host/nic-selection.ts';
-import { AddressProbes, NEW_VIP_ACQUISITION } from '../probing/address-probes.ts';
+import { AddressProbes, NEW_VIP_ACQUISITION, type Precedence } from '../probing/address-probes.ts';
 import type { FailoverState, SubnetKnowledge } from '../probing/failover-probes.ts';
 import { ProbeAhead } from '../probing/probe-ahead.ts';
 import { CONFLICT_RETRY_MS, probeBudget } from '../probing/probing.ts';
@@ -77,12 +77,23 @@ export class Layer2Vips {
   readonly #convergeAt = new Alarms<Ip>();
   #effects: Effect[] = [];
   readonly #heldVips: HeldAddresses;
+  readonly #precedence: Precedence | undefined;
 
-  constructor(settings: Layer2Settings, subnetInfo?: SubnetKnowledge, cluster?: ClusterVips) {
+  constructor(
+    settings: Layer2Settings,
+    subnetInfo?: SubnetKnowledge,
+    cluster?: ClusterVips,
+    precedence?: Precedence,
+  ) {
+    this.#precedence = precedence;
     this.#settings = settings;
     this.#announcer = new AnnouncementScheduler(this.#rateLimiter, cluster);
-    this.#probes = new AddressProbes(this.#probeBudget, subnetInfo, this.#rateLimiter, (ifIndex, ip) =>
-      this.#heldVips.renewals.isAllowed(ifIndex, ip),
+    this.#probes = new AddressProbes(
+      this.#probeBudget,
+      subnetInfo,
+      this.#rateLimiter,
+      (ifIndex, ip) => this.#heldVips.renewals.isAllowed(ifIndex, ip),
+      precedence,
     );
     this.#probeAhead = new ProbeAhead(
       this.#probes.probing,
@@ -213,6 +224,11 @@ export class Layer2Vips {
   /** The failover state of a VIP that is waiting for its previous owner to stop answering. */
   failoverState(ip: Ip): FailoverState | undefined {
     return this.#probes.failoverState(ip);
+  }
+
+  /** Whether the probes for the VIP wait for a host that goes first. */
+  awaitsTurn(ip: Ip, now: Instant): boolean {
+    return this.#probes.awaitsTurn(ip, now);
   }
 
   /** Whether a member's NIC answers for the VIP, and lbd polls it to notice when that stops. */
@@ -371,6 +387,7 @@ export class Layer2Vips {
         return this.#yieldToOtherMachine(ip, vip, now);
       if (member === undefined && (this.desired(ip)?.isLeaseLost === true || now < (vip.yieldsUntil ?? now)))
         return this.#yieldToOtherMachine(ip, vip, now);
+      if (this.#precedence?.yieldsTo(sender)) return this.#yieldToOtherMachine(ip, vip, now);
       const isPreviousOwner = acquisition?.kind === 'hand-over' && now <= acquisition.until;
       return this.#heldVips.onWireConflict(
         ip,
@@ -593,7 +610,7 @@ export class Layer2Vips {
     this.#restartProbing(ip, vip.target, 0, now);
   }
 
-  /** Releases a VIP to another machine, and probes it again. It replied late, has the DHCP lease, or came while the carrier was lost. */
+  /** Releases a VIP to another machine, and probes it again. That one replied late, has the DHCP lease, came while the carrier was lost, or goes first. */
   #yieldToOtherMachine(ip: Ip, { target }: Pick<HeldVip, 'target'>, now: Instant): void {
     this.#announcer.stop(ip);
     this.#kernel.remove(ip, target);

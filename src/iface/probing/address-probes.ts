@@ -6,6 +6,8 @@
  *   `hand-over`   no probe, because the owner agreed and still answers. After the owner's deadline, the same as `return`
  *   `take-over`   failover: no reply from the failed owner (`failover-probes.ts`). Once this host has held the VIP, as `return`
  *
+ * A host that must defer to others (`Precedence`) probes late, and uses no cached result, except in a hand-over or a failover.
+ *
  * A reply from any other machine is a conflict. lbd probes again with exponential backoff, or, if the reply came from a cluster
  * member's NIC, as soon as that NIC stops answering (`nic-polls.ts`).
  */
@@ -13,7 +15,7 @@
 import type { Acquisition } from '../../election/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
-import { after, earliest, exponentialBackoffMs, type Instant } from '../../lib/time.ts';
+import { after, earliest, exponentialBackoffMs, type Instant, NEVER } from '../../lib/time.ts';
 import type { IfIndex, ProbeResult } from '../types.ts';
 import type { ArpNdpSender } from '../wire/arp-ndp-sender.ts';
 import { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
@@ -53,6 +55,16 @@ const CONTESTED_ADD_WITHIN_MS = 300;
 
 export const NEW_VIP_ACQUISITION: Acquisition = { kind: 'first' };
 
+/** Decides between this host and others that want the same VIPs, where the election cannot (`layer2-coordinator/allocator-first.ts`). */
+export type Precedence = {
+  /** Whether other hosts go first. */
+  readonly mustDefer: () => boolean;
+  /** When a host that must defer may start the probes that it needs now. */
+  readonly turnAt: (ip: Ip, now: Instant) => Instant;
+  /** Whether this host must release a VIP that the frame's sender uses too. */
+  readonly yieldsTo: (sender: ArpNdpSender) => boolean;
+};
+
 type AcquisitionState = {
   readonly acquisition: Acquisition;
   /** True if lbd must probe the VIP from scratch, because its hand-over or failover is over: the VIP was held, or the deadline passed. */
@@ -67,6 +79,8 @@ type AcquisitionState = {
   yieldCount: number;
   /** When this host added the VIP, to recognise late probe replies. Set only if the VIP had no earlier owner. */
   addedAt: Instant | undefined;
+  /** When the last probe series began or begins that this host delayed for other hosts. */
+  turnAt: Instant | undefined;
 };
 
 /** Whether lbd may add a VIP: yes (`free`), not known yet (`probing`), or no, because another machine replied (`answered`). */
@@ -91,6 +105,7 @@ export class AddressProbes {
   readonly #nicPolls = new NicPolls();
   readonly #subnetInfo: SubnetKnowledge | undefined;
   readonly #rateLimiter: FrameRateLimiter;
+  readonly #precedence: Precedence | undefined;
   /** How this host acquires each VIP that it should hold, and how far probing has got. */
   readonly #acquisitions = new Map<Ip, AcquisitionState>();
 
@@ -100,7 +115,9 @@ export class AddressProbes {
     subnetInfo?: SubnetKnowledge,
     rateLimiter = new FrameRateLimiter(),
     mayAdd: AddressFilter = () => true,
+    precedence?: Precedence,
   ) {
+    this.#precedence = precedence;
     this.probing = new Probing(
       budget,
       rateLimiter,
@@ -139,6 +156,7 @@ export class AddressProbes {
       conflictCount: 0,
       yieldCount: 0,
       addedAt,
+      turnAt: undefined,
     });
     if (acquisition.kind !== 'first' && !isHeld) this.forget(ip);
     return true;
@@ -215,9 +233,12 @@ export class AddressProbes {
     const result = this.probing.resultOf(ip, now);
     const isOutdated =
       result !== undefined && this.#subnetInfo?.recentSenders?.isUsedAfter(ip, ifIndex, result.at) === true;
+    const mustDefer = state !== undefined && !isFailingOver(state) && this.#precedence?.mustDefer() === true;
     if (result?.kind === 'silent' && !isOutdated && kind !== 'take-over') {
-      if (kind === 'first') this.probing.confirm(ip, ifIndex, now);
-      if (kind === 'first' || now <= after(result.at, REACQUIRE_RESULT_VALID_MS)) return FREE;
+      const isFresh = now <= after(result.at, REACQUIRE_RESULT_VALID_MS);
+      if (kind === 'first' && !mustDefer) this.probing.confirm(ip, ifIndex, now);
+      if (mustDefer ? isFresh && result.at >= (state.turnAt ?? NEVER) : kind === 'first' || isFresh)
+        return FREE;
     }
     if (result?.kind === 'answered' && now < result.retryAt && !this.probing.isProbing(ip)) {
       if (state !== undefined && this.isMember(result.mac)) this.#nicPolls.join(ip, ifIndex, result.mac, now);
@@ -225,11 +246,27 @@ export class AddressProbes {
     }
     if (kind === 'take-over' && state?.acquisition.kind === 'take-over') {
       this.#failoverProbes.join(ip, ifIndex, state.acquisition.previousOwner, now);
+    } else if (mustDefer) {
+      this.#probeInTurn(ip, ifIndex, state, now);
     } else {
       const timing = isOutdated ? this.timingFor(ip, ifIndex, now) : SLOW_TIMING;
       this.probing.request(ip, ifIndex, now, kind === 'first' ? timing : REACQUIRE_TIMING);
     }
     return PROBING;
+  }
+
+  /** Schedules a delayed probe series, unless one is under way. Another host's announcement ends it, also before its first probe. */
+  #probeInTurn(ip: Ip, ifIndex: IfIndex, state: AcquisitionState, now: Instant): void {
+    if (state.turnAt !== undefined && this.probing.isProbing(ip)) return;
+    state.turnAt = this.#precedence?.turnAt(ip, now) ?? now;
+    state.yieldCount = 0;
+    this.probing.request(ip, ifIndex, now);
+    this.probing.restart(ip, state.turnAt, SLOW_TIMING);
+  }
+
+  /** Whether the probes for `ip` wait for a host that goes first. */
+  awaitsTurn(ip: Ip, now: Instant): boolean {
+    return now < (this.#acquisitions.get(ip)?.turnAt ?? now);
   }
 
   /** The deadline for adding `ip` to the kernel, if lbd decides now to add it. */
@@ -360,6 +397,7 @@ export class AddressProbes {
     const state = this.#acquisitions.get(ip);
     if (state === undefined || mac >= ownMac || state.yieldCount >= MAX_YIELDS || !this.probing.isProbing(ip))
       return;
+    if (this.awaitsTurn(ip, now)) return;
     state.yieldCount += 1;
     this.probing.restart(ip, after(now, COMPETING_PROBE_WAIT_MS));
   }
@@ -378,6 +416,10 @@ function effectiveKindOf(state: AcquisitionState | undefined, now: Instant): Acq
   if (acquisition.kind === 'first' || acquisition.kind === 'return') return acquisition.kind;
   if (isAcquisitionUsed || needsOwnProbes) return 'return';
   return acquisition.kind === 'hand-over' && now > acquisition.until ? 'return' : acquisition.kind;
+}
+
+function isFailingOver({ acquisition, isAcquisitionUsed }: AcquisitionState): boolean {
+  return acquisition.kind === 'take-over' && !isAcquisitionUsed;
 }
 
 /** Whether a reply from `mac` shows that a VIP's previous owner still holds it. Applies only to a VIP that lbd probes individually. */

@@ -440,6 +440,11 @@ export class KubeCluster {
     return this.mayAllocate() ? this.#lease.uid : undefined;
   }
 
+  /** Returns the last known holder of the allocator Lease, unless that is this host. */
+  otherAllocator(): ReturnType<LeaseDriver['otherHolder']> {
+    return this.#lease.otherHolder();
+  }
+
   /** Whether Services that vanished from the last list are still cached, until a second list confirms that they were deleted. */
   hasUnconfirmedDeletedServices(): boolean {
     return this.#services.status().doubt !== undefined;

@@ -14,6 +14,8 @@ import {
   leaseDeadline,
   leaseRecord,
   leaseStatus,
+  type OtherHolder,
+  otherHolder,
   REQUEST_TIMEOUT_MS,
   requestTimeoutMs,
   statusTimeoutMs,
@@ -68,6 +70,10 @@ export class LeaseDriver {
 
   status(): ReturnType<typeof leaseStatus> {
     return leaseStatus(this.#state, this.#options.now());
+  }
+
+  otherHolder(): OtherHolder | undefined {
+    return otherHolder(this.#state);
   }
 
   /** Runs a status write with the timeout that the Lease has room for, and learns from its duration. */

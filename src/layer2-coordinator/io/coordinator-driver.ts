@@ -23,6 +23,8 @@ export type ElectionIo = {
 
 export type CoordinatorDriverOptions = Omit<Layer2DriverOptions, 'machine' | 'dispatch'> & {
   readonly settings: Layer2Settings;
+  /** Whether another host is the allocator, and does not gossip with this one. Default: no. */
+  readonly defersToAllocator?: () => boolean;
   /** Called when the ARP or NDP probes for an unallocated IP got no reply, so that a Service may get it. */
   readonly onAddressFree: () => void;
   /** Called when a host that lbd probes with `reachability.watch()` stops or resumes replying. */
@@ -62,7 +64,7 @@ export class CoordinatorDriver {
 
   constructor(options: CoordinatorDriverOptions) {
     this.#options = options;
-    this.#coordinator = new Layer2Coordinator(options.settings);
+    this.#coordinator = new Layer2Coordinator(options.settings, options.defersToAllocator);
     this.layer2Driver = new Layer2Driver({
       ...options,
       machine: this.#coordinator.layer2Vips,

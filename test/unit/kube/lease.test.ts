@@ -14,6 +14,7 @@ import {
   leaseStatus,
   OUTVOTED_DEFER_MS,
   OUTVOTED_KEEP_MS,
+  otherHolder,
   stepLease,
 } from '../../../src/kube/lease.ts';
 import { seededRandom } from '../../../src/lib/prng.ts';
@@ -93,6 +94,21 @@ function holder(): Driver {
   assert.equal(driver.holds(), true);
   return driver;
 }
+
+it('otherHolder() names another holder, and says after when it has certainly written the Lease', () => {
+  assert.equal(otherHolder(holder().state), undefined);
+  const driver = new Driver();
+  assert.equal(otherHolder(driver.state), undefined);
+  const aliveAfter = (version: number) => {
+    driver.read(record('host-b', version));
+    driver.wake();
+    assert.equal(otherHolder(driver.state)?.name, 'host-b');
+    return otherHolder(driver.state)?.aliveAfter;
+  };
+  assert.deepEqual([aliveAfter(1), aliveAfter(1)], [undefined, undefined]);
+  const renewalSeenAt = driver.now;
+  assert.deepEqual([aliveAfter(2), aliveAfter(3), aliveAfter(3)], [0, renewalSeenAt, renewalSeenAt]);
+});
 
 describe('stepLease()', () => {
   it('creates a missing Lease at once', () => {

@@ -7,6 +7,7 @@ import { arpNdpSenderOf } from '../../../iface/wire/arp-ndp-sender.ts';
 import type { NodeName } from '../../../kube/types.ts';
 import { CoordinatorDriver } from '../../../layer2-coordinator/io/coordinator-driver.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import { isAllocatorOutsideGossip } from '../../plan/allocator-outside-gossip.ts';
 import { staticAddresses } from '../../plan/static-addresses.ts';
 import type { ClusterSubsystem } from '../cluster-subsystem.ts';
 import type { Context } from '../context.ts';
@@ -52,6 +53,7 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     settings: config.local,
     rules: nicRules(config),
     logger,
+    defersToAllocator: () => isAllocatorOutsideGossip(cluster.client.otherAllocator(), context.peers()),
     onReport: changes.emitter('vip-report'),
     onRemoving: changes.emitter('vips-leaving'),
     onAddressFree: changes.emitter('address-free'),
