@@ -76,7 +76,7 @@ describe('a hand-written file with a pool, gossip and BGP', { skip: SKIP || NO_R
   test('keeps all connections through a drain and an undrain', async (context) => {
     const node = await settledOwner(cluster, layer2);
     using traffic = await Traffic.start(cluster.remote, [layer2, routed], HELD);
-    assert.doesNotMatch(await node.type('lbctl drain --wait 2>&1'), /reset/);
+    assert.equal(JSON.parse(await node.type('lbctl drain --wait --json')).connectionLoss, undefined);
     await traffic.hold(HELD);
     await node.type('lbctl undrain');
     await until(`${node.name} to have the routed VIP`, () => node.has(routed));
