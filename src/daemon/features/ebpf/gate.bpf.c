@@ -294,6 +294,8 @@ inlined enum path path_of_segment(const struct packet *packet) {
     return refresh(known, packet);
   }
 
+  /* A packet that can reach no pod, such as one of the source filter test, is not evidence of a connection. */
+  if (packet->ttl <= 1) return CILIUM;
   known = map_get(TRANSIENT, &packet->flow);
   if (!belongs_to(packet, known)) return record_transient(packet, path_of_unknown(packet));
   if (known->path == FORWARDED) return can_forward(packet) ? refresh(known, packet) : record_transient(packet, CILIUM);

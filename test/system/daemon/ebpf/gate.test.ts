@@ -434,6 +434,14 @@ test('for a while after a VIP has arrived, connections that have not sent a pack
   assert.equal(counts().dependent, 0);
 });
 
+test('the packets of the source filter test do not become a connection that a drain waits for', {
+  skip: NO_EBPF,
+}, (t) => {
+  const { send, counts } = host(t, 'v4');
+  assert.deepEqual([send(9, ACK, { ttl: 1 }), send(9, ACK, { ttl: 1 })], ['cilium', 'cilium']);
+  assert.equal(counts().served, 0);
+});
+
 test('a closed port forwards only the connections that it has forwarded before, and only they depend on the gate', {
   skip: NO_EBPF,
 }, (t) => {
