@@ -98,7 +98,7 @@ export function poolKeys() {
     keep_released: withDefault(
       z.union([durationText(keepReleasedProblem), z.literal(0)], 'expected a duration such as "1h", or 0'),
       0,
-      'How long a released VIP stays reserved for a new Service with the same namespace and name, at most 720h. With 0, it is free immediately.',
+      'How long a released VIP stays reserved for a new Service with the same namespace and name, at most 720h. With 0, other Services get it when no unused address is free.',
     ),
     spread: optional(
       z.boolean(),
@@ -112,7 +112,7 @@ export function poolKeys() {
     order: withDefault(
       z.enum(['lowest', 'balanced']),
       'lowest',
-      'The allocation order: "lowest" picks the lowest free address of the pool, "balanced" picks from the least used prefix or range.',
+      'The allocation order: "lowest" picks the lowest unused address of the pool, "balanced" picks from the least used prefix or range. Released addresses go last.',
     ),
     ipam: optional(
       text(DNS_SUBDOMAIN, 'expected "dhcp" or the name of an [[ipam]]'),

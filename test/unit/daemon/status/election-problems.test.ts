@@ -152,11 +152,11 @@ const CASES: readonly (readonly [Partial<ElectionProblemSources>, string])[] = [
   ],
   [
     { allocator: { holder: 'edge-9', self: false } },
-    "warning: the allocator edge-9 is not a gossip member: until it joins, it announces the same VIPs as these hosts; compare its [gossip] table with this host's",
+    "warning: the allocator edge-9 is not a gossip member: until it joins, it competes with these hosts for VIPs; compare its [gossip] table with this host's",
   ],
   [
     { election: undefined },
-    'error: edge-2 also runs lbd for this cluster, and this host has no [gossip]: both announce the same VIPs; configure [gossip] on every host',
+    'error: edge-2 also runs lbd for this cluster, and this host has no [gossip]: VIPs fail over slowly and can get two owners; configure [gossip] on every host',
   ],
 ];
 
