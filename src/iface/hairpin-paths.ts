@@ -1,6 +1,6 @@
 /**
  * A client in a NIC's subnet reaches a routed VIP through the router, but the host would reply directly. A stateful firewall then sees
- * one direction, and drops the connection. With `reply_via_gateway`, the NIC has a hairpin path: a return path whose table has only the
+ * one direction, and drops the connection. With `reply_via_gateway = true`, the NIC has a hairpin path: a return path whose table has only the
  * gateway, for the connections whose latest request came from a router's MAC. Requests that come directly get direct replies.
  */
 

@@ -46,6 +46,8 @@ export type MarkedPath = ReturnPath & {
   readonly forcedMark: number;
   /** The packet mark that selects the path's table only instead of the default route. */
   readonly fallbackMark: number;
+  /** Only for an automatic path: the connection marks of all current and former paths, which it may replace. */
+  readonly ownMarks?: readonly number[];
 };
 
 /** For each family and connection mark, the routing table of the path that last used it. */
@@ -61,7 +63,10 @@ function connectionMarks(mask: number): readonly number[] {
   return marks;
 }
 
-/** Gives each path its marks, as far as `mask` has room. A path keeps the mark that it `used`, because open connections carry it. */
+/**
+ * Gives each path its marks, as far as `mask` has room. A path keeps the mark that it `used`, because open connections carry it.
+ * Automatic paths get what the others leave, from the top: other programs favour small numbers, and lbd's rules match their marks too.
+ */
 export function markPaths(
   paths: readonly ReturnPath[],
   mask: number,
@@ -71,15 +76,28 @@ export function markPaths(
   return [...byFamily].flatMap(([family, ofFamily]) => {
     const marks = connectionMarks(mask);
     const userOf = (mark: number) => used.get(`${family} ${mark}`);
-    const kept = ofFamily.map(({ table }) => marks.find((mark) => userOf(mark) === table));
-    const free = marks
-      .filter((mark) => !kept.includes(mark))
-      .sort((left, right) => Number(userOf(left) !== undefined) - Number(userOf(right) !== undefined));
-    return ofFamily.flatMap((path, index) => {
-      const forcedMark = kept[index] ?? free.shift();
-      if (forcedMark === undefined) return [];
-      return [{ ...path, mask, forcedMark, fallbackMark: (forcedMark | (mask & -mask)) >>> 0 }];
-    });
+    const fallbackOf = (mark: number) => (mark | (mask & -mask)) >>> 0;
+    const assign = (group: readonly ReturnPath[], allowed: readonly number[]) => {
+      const kept = group.map(({ table }) => allowed.find((mark) => userOf(mark) === table));
+      const free = allowed
+        .filter((mark) => !kept.includes(mark))
+        .sort((left, right) => Number(userOf(left) !== undefined) - Number(userOf(right) !== undefined));
+      return group.flatMap((path, index) => {
+        const forcedMark = kept[index] ?? free.shift();
+        return forcedMark === undefined
+          ? []
+          : { ...path, mask, forcedMark, fallbackMark: fallbackOf(forcedMark) };
+      });
+    };
+    const groups = Object.groupBy(ofFamily, ({ automatic }) => (automatic ? 'automatic' : 'configured'));
+    const configured = assign(groups.configured ?? [], marks);
+    const left = marks.filter((mark) => !configured.some(({ forcedMark }) => forcedMark === mark));
+    const automatic = assign(groups.automatic ?? [], left.toReversed());
+    const assigned = new Set([...configured, ...automatic].map(({ forcedMark }) => forcedMark));
+    const ownMarks = marks
+      .filter((mark) => assigned.has(mark) || userOf(mark) !== undefined)
+      .flatMap((mark) => [mark, fallbackOf(mark)]);
+    return [...configured, ...automatic.map((path) => ({ ...path, ownMarks }))];
   });
 }
 
@@ -109,6 +127,14 @@ export function markedNics(
 /** Whether the path's NIC may need `src_valid_mark`, depending on its `rp_filter`. */
 export function marksV4Requests(path: ReturnPath): boolean {
   return path.family === 'v4' && hasRoutes(path) && path.hairpin === undefined;
+}
+
+/** The mark bits that other programs' routing rules test. A rule without a mask tests all, so any bit that lbd sets would defeat it. */
+export function foreignMarkBits(rules: readonly KernelRule[]): number {
+  return rules.reduce(
+    (bits, { protocol, mark }) => bits | (protocol === LBD_PROTOCOL ? 0 : (mark?.mask ?? 0)),
+    0,
+  );
 }
 
 /** The marks that these routing rules use. */

@@ -1,5 +1,5 @@
 /**
- * Source routing makes replies leave through the NIC on which the request arrived. A return path is a NIC with `source_routing`, or
+ * Source routing makes replies leave through the NIC on which the request arrived. A return path is a NIC with `source_routing = true`, or
  * a VIP network. Each has a routing table with its gateway, and these rules for each of its subnets:
  *
  *   10785: from SUBNET to SUBNET lookup TABLE                   only for a VIP network, whose subnet is not in main
@@ -7,8 +7,8 @@
  *   10801: from SUBNET lookup TABLE                             the path's gateway
  *
  * Traffic to pods, neighbours and other specific routes is unaffected. Reverse path filtering (rp_filter) follows the same rules, also
- * for ARP. `reply-marks.ts` adds rules by connection, for replies that do not have the VIP as their source yet. lbd recognises its
- * rules and routes by protocol, priority and table.
+ * for ARP. `reply-marks.ts` adds rules by connection, for replies that do not have the VIP as their source yet. The paths of
+ * `automatic-paths.ts` have only those. lbd recognises its rules and routes by protocol, priority and table.
  */
 
 import {
@@ -37,7 +37,7 @@ import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from '.
 export const FIRST_TABLE = 108_000_000;
 /** The size of lbd's range of routing tables. */
 const TABLE_COUNT = 10_000_000;
-/** The tables of VIP networks are at the end of that range. No host has an interface index this high. */
+/** The tables of VIP networks and automatic paths are at the end of that range. No host has an interface index this high. */
 const NETWORK_TABLE_COUNT = 999_983;
 const FIRST_NETWORK_TABLE = 117_000_000;
 /** The priorities of lbd's rules. They follow other programs' early rules, and precede the kernel's default rules. */
@@ -48,7 +48,7 @@ export const TABLE_PRIORITY = 10_801;
 export const MAX_POOL_PREFIXES = 32;
 
 /**
- * Global unicast, unique local and NAT64 addresses, which replace `::/0` for a VIP network. kubelet takes every route to `::` in any
+ * Global unicast, unique local and NAT64 addresses, which replace `::/0` for a VIP network or an automatic path. kubelet takes every route to `::` in any
  * table for a default route, and might pick a VIP on its NIC as the node IP (getIPv6DefaultRoutes in k8s.io/apimachinery).
  */
 const V6_REMOTE_PREFIXES: readonly Prefix[] = [
@@ -102,6 +102,17 @@ export type ReturnPath = {
   readonly ownIps?: readonly Ip[];
   /** Only for a path of `hairpin-paths.ts`, whose `subnets` are those of its clients: the routers that forward their requests. */
   readonly hairpin?: { readonly routers: readonly Ip[]; readonly macs: readonly Mac[] };
+  /** Only for a path of `automatic-paths.ts`. Its only router is `gateway`. */
+  readonly automatic?: {
+    /** The destinations of the path's connections, sorted and without overlaps. */
+    readonly vips: readonly Prefix[];
+    /** The gateway's MAC, once it is known. */
+    readonly mac?: Mac | undefined;
+    /** Whether `rp_filter` drops the IPv4 requests that the host would answer through another NIC. */
+    readonly isStrict?: boolean;
+    /** Whether the gateway is a BGP peer without a session, and so may be dead. */
+    readonly isSuspect?: boolean;
+  };
 };
 
 export function isOwnTable(table: number): boolean {
@@ -172,8 +183,12 @@ export function ownIpsVia({ name }: Nic, family: Family, { ownAddresses }: HostV
 
 /** Derives a VIP network's table from its addresses, so that other networks and a recreated NIC do not change it. Adds it to `taken`. */
 function networkTable([first]: readonly Prefix[], taken: Set<number>): number {
-  const bytes = first === undefined ? [] : [...ipToBytes(first.network), first.length];
-  let offset = bytes.reduce((hash, byte) => (hash * 256 + byte) % NETWORK_TABLE_COUNT, 0);
+  return derivedTable(first === undefined ? [] : [...ipToBytes(first.network), first.length], taken);
+}
+
+/** A table that depends only on `identity`, unless that table is `taken`. Adds it to `taken`. */
+export function derivedTable(identity: readonly number[], taken: Set<number>): number {
+  let offset = identity.reduce((hash, byte) => (hash * 256 + byte) % NETWORK_TABLE_COUNT, 0);
   while (taken.has(FIRST_NETWORK_TABLE + offset)) offset = (offset + 1) % NETWORK_TABLE_COUNT;
   taken.add(FIRST_NETWORK_TABLE + offset);
   return FIRST_NETWORK_TABLE + offset;
@@ -209,8 +224,15 @@ export function wantedSourceRoutes(paths: readonly ReturnPath[]): SourceRoutes {
   return { rules: paths.flatMap(rulesOf), routes: paths.flatMap(routesOf) };
 }
 
-function rulesOf({ subnets, table, gateway, network, hairpin }: ReturnPath): readonly SourceRule[] {
-  if (hairpin !== undefined) return [];
+function rulesOf({
+  subnets,
+  table,
+  gateway,
+  network,
+  hairpin,
+  automatic,
+}: ReturnPath): readonly SourceRule[] {
+  if (hairpin !== undefined || automatic !== undefined) return [];
   const lookup = { table, suppressPrefixLength: undefined };
   const subnet = network?.subnet;
   return [
@@ -223,12 +245,19 @@ function rulesOf({ subnets, table, gateway, network, hairpin }: ReturnPath): rea
 }
 
 /** The route to a VIP network's subnet comes first, because the kernel needs it to accept the gateway. */
-function routesOf({ table, ifIndex, family, gateway, network }: ReturnPath): readonly SourceRoute[] {
+function routesOf({
+  table,
+  ifIndex,
+  family,
+  gateway,
+  network,
+  automatic,
+}: ReturnPath): readonly SourceRoute[] {
   const route = { table, ifIndex, gateway };
   const subnet = network?.subnet;
   const onLink = subnet === undefined ? [] : [{ ...route, gateway: undefined, destination: subnet }];
   if (gateway === undefined) return onLink;
-  if (network === undefined || family === 'v4') return [...onLink, route];
+  if ((network ?? automatic) === undefined || family === 'v4') return [...onLink, route];
   return [...onLink, ...V6_REMOTE_PREFIXES.map((destination) => ({ ...route, destination }))];
 }
 

@@ -138,6 +138,8 @@ export type Neighbour = {
   readonly mac: Mac | undefined;
   /** Whether the neighbour is a router. Always false for IPv4. */
   readonly isRouter: boolean;
+  /** Whether the kernel has confirmed a learnt MAC lately. Absent for a static entry, and while the kernel probes. */
+  readonly state?: 'reachable' | 'stale';
 };
 
 /** A policy routing rule, reduced to what lbd uses. */

@@ -11,6 +11,7 @@ export const POD_VIPS = ['203.0.113.1', '2001:db8:5::1'] as const;
 export const HOST_VIPS = ['203.0.113.2', '2001:db8:5::2'] as const;
 export const LAYER2_VIPS = ['10.77.0.200', 'fd77::200'] as const;
 export const REPLY_VIA_GATEWAY = '[[interface]]\nname = "eth0"\nreply_via_gateway = true\n';
+export const REPLY_DIRECTLY = '[[interface]]\nname = "eth0"\nreply_via_gateway = false\n';
 
 export const VIP_TABLES = [POD_VIPS, HOST_VIPS, LAYER2_VIPS]
   .map(([v4, v6], index) => `[[address]]\nname = "vip${index}"\nv4 = "${v4}"\nv6 = "${v6}"\n`)

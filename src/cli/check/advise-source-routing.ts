@@ -1,12 +1,13 @@
-/** Finds the NICs with layer 2 VIPs or a BGP peer whose replies to remote clients would leave through another NIC, and advises `source_routing`. Pure. */
+/** Finds the NICs with layer 2 VIPs or a BGP peer whose replies to remote clients leave through another NIC, because lbd cannot route them. Pure. */
 
 import type { Config } from '../../config/types.ts';
+import { automaticSettings } from '../../daemon/controllers/network/source-routing-settings.ts';
 import { type Nic, toMatchable } from '../../iface/host/nic.ts';
 import { nicMatcher } from '../../iface/host/nic-rules.ts';
 import { type HostView, longestMatch } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import type { PolicyRule } from '../../iface/io/policy-routes.ts';
-import { activeDefaultRoutes, defaultGateway } from '../../iface/source-routing.ts';
+import { activeDefaultRoutes, defaultGateway, type ReturnPath } from '../../iface/source-routing.ts';
 import type { KernelRoute } from '../../iface/types.ts';
 import {
   BOTH_FAMILIES,
@@ -31,16 +32,29 @@ export type HostRouting = {
 /** A subnet of a NIC, and the first VIP of a range whose requests arrive there: from the BGP peer `router`, if the range is routed. */
 type Placement = { readonly nic: Nic; readonly subnet: Prefix; readonly vip: Ip; readonly router?: Ip };
 
+/** The automatic return paths, and why the host cannot have them. */
+type Automatic = { readonly paths: readonly ReturnPath[]; readonly obstacle: string | undefined };
+
 /** One warning for each such NIC. It is not an error, because all clients may be in the NIC's subnet. */
 export function adviseSourceRouting(
   config: Config,
   routing: HostRouting,
   isStrict: (nic: string) => boolean,
+  { paths, obstacle }: Automatic,
 ): readonly Remark[] {
-  // An [[interface]] table shows that the operator has chosen how the NIC's replies leave.
-  const isDecided = nicMatcher(config.interfaces.map(({ name }) => name));
+  // Either key shows that the operator has chosen how the NIC's replies leave.
+  const isDecided = nicMatcher(
+    config.interfaces.flatMap((each) =>
+      (each.sourceRouting ?? each.replyViaGateway) === undefined ? [] : each.name,
+    ),
+  );
+  const hasPath = ({ nic, vip }: Placement) =>
+    obstacle === undefined &&
+    paths.some(
+      ({ ifIndex, family, hairpin }) => ifIndex === nic.ifIndex && family === familyOf(vip) && !hairpin,
+    );
   const stranded = placementsOf(config, routing.host).filter(
-    (each) => !isDecided(toMatchable(each.nic)) && leavesElsewhere(each, routing),
+    (each) => !isDecided(toMatchable(each.nic)) && !hasPath(each) && leavesElsewhere(each, routing),
   );
   return [...Map.groupBy(stranded, ({ nic }) => nic)].map(([nic, placements]) => {
     const vips = new Set(
@@ -53,25 +67,23 @@ export function adviseSourceRouting(
       ? `rp_filter = 1 on ${nic.name} drops their requests`
       : 'a router or firewall may drop them';
     const exception = vips.has('routed VIPs') ? 'that path works' : 'all clients are in that subnet';
+    const cause =
+      obstacle === undefined
+        ? 'lbd knows no gateway there'
+        : `lbd does not change that by itself, because ${obstacle}`;
     const text =
       `replies from ${[...vips].join(' and ')} to remote clients follow the default route instead of ` +
-      `${nic.name}, so ${effect}. Add these lines, or the same with source_routing = false if ${exception}.`;
-    return { ...warning(text), lines: linesFor(nic, placements, routing.routes) };
+      `${nic.name}, so ${effect}. ${cause}. Add these lines, or set source_routing = false there if ${exception}.`;
+    return { ...warning(text), lines: linesFor(nic, placements, routing.routes, obstacle !== undefined) };
   });
 }
 
 /** Source routing does not apply to the host's own addresses, so a pool of them has no placement. */
-function placementsOf(
-  { pools, addresses = [], bgp, host: { name } }: Config,
-  host: HostView,
-): readonly Placement[] {
-  const ranges = [
-    ...pools.flatMap(({ ranges, rules }) => (rules?.isOfHost ? [] : ranges)),
-    ...addresses.flatMap(({ ips }) => ips.map((ip) => ({ first: ip, last: ip }))),
-  ];
-  const routers = (bgp?.peers ?? []).flatMap(({ address: router, hosts, nodeSelector }) => {
+function placementsOf(config: Config, host: HostView): readonly Placement[] {
+  const { ranges } = automaticSettings(config, true);
+  const routers = (config.bgp?.peers ?? []).flatMap(({ address: router, hosts, nodeSelector }) => {
     // The Node's labels are not known here, so a peer with a selector may not be this host's.
-    if (router === undefined || nodeSelector !== undefined || !appliesTo(hosts, name)) return [];
+    if (router === undefined || nodeSelector !== undefined || !appliesTo(hosts, config.host.name)) return [];
     const match = longestMatch(router, host.nics);
     return match === undefined ? [] : [{ ...match, router }];
   });
@@ -106,6 +118,7 @@ function linesFor(
   nic: Nic,
   placements: readonly Placement[],
   routes: readonly KernelRoute[],
+  needsKey: boolean,
 ): readonly string[] {
   const subnets = placements.map(({ subnet }) => subnet);
   const guesses = BOTH_FAMILIES.flatMap((family) => {
@@ -118,7 +131,7 @@ function linesFor(
   return [
     '[[interface]]',
     `name = ${JSON.stringify(nic.name)}`,
-    'source_routing = true',
+    ...(needsKey ? ['source_routing = true'] : []),
     ...(guesses.length === 0 ? [] : [gateways]),
   ];
 }

@@ -2,13 +2,15 @@
 
 import type { Config } from '../../config/types.ts';
 import {
+  automaticSettings,
   hairpinSettings,
   replyMarkMask,
   sourceRoutingSettings,
 } from '../../daemon/controllers/network/source-routing-settings.ts';
+import { automaticPaths, whyNotAutomatic } from '../../iface/automatic-paths.ts';
 import { hairpinPaths } from '../../iface/hairpin-paths.ts';
 import { hasRpFilter } from '../../iface/io/rp-filter.ts';
-import { formatMark, markedNics, tooFewBitsText } from '../../iface/reply-marks.ts';
+import { foreignMarkBits, formatMark, markedNics, tooFewBitsText } from '../../iface/reply-marks.ts';
 import {
   hasRoutes,
   missingGatewayText,
@@ -22,12 +24,18 @@ import { error, judgedByDaemon, note, type Remark, type Section, warning } from 
 
 export const RETURN_PATH_TITLE = 'Return path';
 
-/** The return paths that lbd would keep on this host, in the daemon's order. */
+/** The return paths that the configuration asks for on this host, in the daemon's order. */
 export function returnPathsOf(config: Config, { host, routes }: HostRouting): readonly ReturnPath[] {
   return [
     ...hairpinPaths(hairpinSettings(config), host, routes),
     ...sourceRouting(sourceRoutingSettings(config), host, routes),
   ];
+}
+
+/** The automatic paths that this host can have once it serves its pools. */
+export function automaticPathsOf(config: Config, routing: HostRouting): readonly ReturnPath[] {
+  const { host, routes } = routing;
+  return automaticPaths(automaticSettings(config, true), host, routes, returnPathsOf(config, routing));
 }
 
 /** `isStrict` reports whether a NIC has `rp_filter` = 1, and `isOn` whether it is not 0. */
@@ -41,8 +49,26 @@ export function describeReturnPaths(
   const remarks = paths.map((path) => describePath(path, isStrict));
   const mask = replyMarkMask(config);
   const marks = describeMarks(paths, mask, markedNics(paths, mask, routing, { isStrict, isOn }));
-  const advice = adviseSourceRouting(config, routing, isStrict);
-  return { title: RETURN_PATH_TITLE, remarks: [...remarks, ...marks, ...advice] };
+  const foreignBits = foreignMarkBits(routing.policyRules?.map(({ rule }) => rule) ?? []);
+  const obstacle = whyNotAutomatic(routing.host, mask, foreignBits);
+  const automatic = automaticPathsOf(config, routing);
+  const advice = adviseSourceRouting(config, routing, isStrict, { paths: automatic, obstacle });
+  const notes = describeAutomatic(automatic, obstacle);
+  return { title: RETURN_PATH_TITLE, remarks: [...remarks, ...marks, ...notes, ...advice] };
+}
+
+function describeAutomatic(paths: readonly ReturnPath[], obstacle: string | undefined): readonly Remark[] {
+  const byNic = Map.groupBy(paths, ({ hairpin, interface: nic }) =>
+    hairpin ? `from routed VIPs to clients in the subnets of ${nic}` : `to requests for VIPs on ${nic}`,
+  );
+  return [...byNic].map(([replies, ofNic]) => {
+    const routers = ofNic.map(({ gateway }) => gateway).join(' or ');
+    return note(
+      obstacle === undefined
+        ? `Replies ${replies} return through the router that forwarded the request: ${routers}.`
+        : `Replies ${replies} follow the host's routes, because ${obstacle}.`,
+    );
+  });
 }
 
 function describePath(path: ReturnPath, isStrict: (nic: string) => boolean): Remark {

@@ -26,10 +26,10 @@ import {
   prefixRange,
   specialRoleIn,
 } from '../../lib/ip.ts';
-import { describeReturnPaths, returnPathsOf } from '../check/describe-return-paths.ts';
+import { automaticPathsOf, describeReturnPaths, returnPathsOf } from '../check/describe-return-paths.ts';
 import type { ObservedHost } from '../check/observe-host.ts';
 import { type Diagnosis, ownNetworkProblems } from './findings.ts';
-import { diagnoseReturnPaths, firewallHints, type PathTest, type RouteTest } from './return-path.ts';
+import { diagnoseReturnPaths, type PathTest, type RouteTest } from './return-path.ts';
 
 /** Addresses that stand for remote clients in route lookups. They are reserved for benchmarks (RFC 2544, RFC 5180). */
 const REMOTE_CLIENT = { v4: '198.18.0.1' as Ip, v6: '2001:2::1' as Ip };
@@ -45,26 +45,25 @@ export async function returnPathOf(
   observed: ObservedHost,
   status: StatusDocument | undefined,
 ): Promise<Diagnosis | undefined> {
-  const paths = returnPathsOf(config, observed);
   const checked = describeReturnPaths(config, observed, hasStrictRpFilter);
   const networkProblems = status === undefined ? [] : ownNetworkProblems(status);
-  const hints = status === undefined ? [] : firewallHints(status, observed, paths);
-  if (checked.remarks.length + networkProblems.length + hints.length === 0) return undefined;
-  return diagnoseReturnPaths(
-    status === undefined || paths.length === 0 ? [] : await testReturnPaths(config, observed, paths),
+  if (checked.remarks.length + networkProblems.length === 0) return undefined;
+  const diagnosis = diagnoseReturnPaths(
+    status === undefined ? [] : await testReturnPaths(config, observed),
     checked,
     [...networkProblems, ...(status?.problems ?? []).filter(({ code }) => code === 'source-routing')],
     status?.election?.networks ?? [],
-    hints,
   );
+  const isEmpty = 'summary' in diagnosis && diagnosis.summary === '' && diagnosis.findings.length === 0;
+  return isEmpty ? undefined : diagnosis;
 }
 
 /** Resolves with the results, or with the reason why the routing rules cannot be read. */
 async function testReturnPaths(
   config: Config,
   observed: ObservedHost,
-  paths: readonly ReturnPath[],
 ): Promise<readonly PathTest[] | string> {
+  const paths = returnPathsOf(config, observed);
   const kernel = new SourceRoutingKernel();
   try {
     const present = await kernel.read();
@@ -87,7 +86,11 @@ async function testReturnPaths(
         resolvesGateway(path, source).then((isGatewayResolved) => ({ ...result, isGatewayResolved })),
       );
     }
-    return await Promise.all(tests);
+    // Automatic paths are only listed. One that another program's rule overrides leaves the replies as they would be without it.
+    const automatic = automaticPathsOf(config, observed)
+      .filter(({ table }) => used.values().some((each) => each === table))
+      .map((path) => ({ path, routes: [], lacksMarkRules: false, isGatewayResolved: undefined }));
+    return [...(await Promise.all(tests)), ...automatic];
   } finally {
     kernel.close();
   }

@@ -1,9 +1,8 @@
 /** Doctor's section on whether replies leave where the request came in. Pure: `return-path-tests.ts` asks the kernel. */
 
-import type { NetworkStatus, Problem, StatusDocument } from '../../daemon/types.ts';
+import type { NetworkStatus, Problem } from '../../daemon/types.ts';
 import { hasRoutes, type ReturnPath } from '../../iface/source-routing.ts';
-import { FAMILY_BITS, FAMILY_NAMES, familyOf, formatPrefix, type Ip, prefixContains } from '../../lib/ip.ts';
-import type { HostRouting } from '../check/advise-source-routing.ts';
+import { FAMILY_NAMES, formatPrefix, type Ip } from '../../lib/ip.ts';
 import { type Section, withoutDaemonRemarks } from '../check/check-report.ts';
 import { type Diagnosis, type Finding, finding, findingsOf, mostUrgentFirst, toFinding } from './findings.ts';
 
@@ -19,10 +18,6 @@ export type RouteTest = {
   readonly route: { readonly nic: string; readonly gateway: Ip | undefined; readonly table: number } | string;
 };
 
-type RoutedVips = Pick<StatusDocument, 'bgp'> & {
-  readonly addresses: readonly Pick<StatusDocument['addresses'][number], 'ip' | 'kind'>[];
-};
-
 export type PathTest = {
   readonly path: ReturnPath;
   readonly routes: readonly RouteTest[];
@@ -34,14 +29,13 @@ export type PathTest = {
 
 /**
  * `checked` is the section of `lbctl check`, and `problems` are those of the status. Both often have the same warning. `networks` has
- * the results of the daemon's own probes. `hints` follow the summary.
+ * the results of the daemon's own probes.
  */
 export function diagnoseReturnPaths(
   tests: readonly PathTest[] | string,
   checked: Section,
   problems: readonly Problem[],
   networks: readonly NetworkStatus[],
-  hints: readonly string[] = [],
 ): Diagnosis {
   const { title } = checked;
   const isReported = problems.some(({ code }) => code === 'source-routing');
@@ -55,7 +49,7 @@ export function diagnoseReturnPaths(
       summary: '',
       findings: [...known, finding('unseen', `cannot test the return path: ${tests}`)],
     };
-  const summary = [...new Set(tests.map(({ path }) => pathSummary(path))), ...hints].join('; ');
+  const summary = [...new Set(tests.map(({ path }) => pathSummary(path)))].join('; ');
   const found = tests.flatMap((test) => {
     const findings = pathFindings(test);
     const name = test.path.network?.name;
@@ -63,33 +57,6 @@ export function diagnoseReturnPaths(
     return name === undefined || isExplained ? findings : untestedFindings(test, networks);
   });
   return { title, summary, findings: mostUrgentFirst([...known, ...found]) };
-}
-
-/**
- * A hint for each NIC on which clients would reach routed VIPs through a router in their own subnet, and get direct replies. That is
- * harmless unless the router is a stateful firewall, which a host cannot see. So it is not a warning.
- */
-export function firewallHints(
-  { addresses, bgp }: RoutedVips,
-  { host, routes }: HostRouting,
-  paths: readonly ReturnPath[],
-): readonly string[] {
-  const families = new Set(addresses.filter(({ kind }) => kind === 'virtual').map(({ ip }) => familyOf(ip)));
-  const peers = bgp?.peers.flatMap(({ address }) => address ?? []) ?? [];
-  return host.nics.flatMap(({ name, ifIndex, subnets }) => {
-    const hasPeer = peers.some((ip) => subnets.some((subnet) => prefixContains(subnet, ip)));
-    const hasDefaultRoute = routes.some((each) => each.ifIndex === ifIndex && each.destination.length === 0);
-    const hasPath = paths.some((path) => path.ifIndex === ifIndex && path.hairpin !== undefined);
-    // A point-to-point subnet has no room for clients.
-    const withClients = subnets.filter(
-      ({ network, length }) => families.has(familyOf(network)) && FAMILY_BITS[familyOf(network)] - length > 2,
-    );
-    if (hasPath || withClients.length === 0 || !(hasPeer || hasDefaultRoute)) return [];
-    return [
-      `routed VIPs reply directly to clients in ${withClients.map(formatPrefix).join(' and ')}: if only those clients fail, and the ` +
-        `router is a stateful firewall, add an [[interface]] with name = "${name}" and reply_via_gateway = true`,
-    ];
-  });
 }
 
 /** Without a VIP on a network, this host has no address to test from. The daemon's probes may still show that the gateway answers. */

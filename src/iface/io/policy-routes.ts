@@ -12,7 +12,7 @@ const MAX_TABLES = 64;
 const ANY_PROTOCOL = 0;
 const BUILT_IN_TABLES: readonly number[] = [RT_TABLE_UNSPEC, RT_TABLE_MAIN, RT_TABLE_LOCAL];
 
-/** A routing rule that is not lbd's, and the routes in its table. */
+/** A routing rule that is not lbd's, and the routes in its table, unless that is one of the kernel's. */
 export type PolicyRule = { readonly rule: KernelRule; readonly routes: readonly KernelRoute[] };
 
 /** Reads the host's own policy routing. Leaves out what it cannot read. */
@@ -26,14 +26,16 @@ export async function readPolicyRules(): Promise<readonly PolicyRule[]> {
   const rulesOf = async (family: Family) =>
     (await dump((sequence) => encodeDumpRules(sequence, family)))
       .flatMap((message) => (message.kind === 'rule' ? [message.rule] : []))
-      .filter(({ protocol, table }) => protocol !== LBD_PROTOCOL && !BUILT_IN_TABLES.includes(table));
+      .filter(({ protocol }) => protocol !== LBD_PROTOCOL);
   try {
     const found: PolicyRule[] = [];
     for (const family of BOTH_FAMILIES) {
       const byTable = Map.groupBy(await rulesOf(family), ({ table }) => table);
       for (const [table, rules] of [...byTable].slice(0, MAX_TABLES)) {
         const filter = { table, protocol: ANY_PROTOCOL };
-        const messages = await dump((sequence) => encodeDumpRoutes(sequence, family, filter));
+        const messages = BUILT_IN_TABLES.includes(table)
+          ? []
+          : await dump((sequence) => encodeDumpRoutes(sequence, family, filter));
         const routes = messages
           .flatMap((message) => (message.kind === 'route' ? message.routes : []))
           .filter((route) => route.table === table);

@@ -1,23 +1,28 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
+import type { Instant } from '../../lib/time.ts';
+import { bootTimeMs } from '../../sys/clock.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
-import { encodeNeighbourQuery, encodeNeighbourUse } from '../netlink/netlink-neighbours.ts';
+import { encodeNeighbourCheck, encodeNeighbourQuery } from '../netlink/netlink-neighbours.ts';
 import type { ReturnPath } from '../source-routing.ts';
-import type { IfIndex } from '../types.ts';
+import type { IfIndex, Neighbour } from '../types.ts';
 import { RequestSocket } from './netlink/request-socket.ts';
 
 /** lbd polls its few routers, because notifications would report every change of every neighbour. */
 const POLL_S = 1;
+/** A router that the kernel cannot resolve for this long is dead. An entry that was only flushed is back sooner. */
+const FORGET_AFTER_MS = 2_000;
 
-type Router = { readonly ifIndex: IfIndex; readonly ip: Ip };
+type Router = { readonly ifIndex: IfIndex; readonly ip: Ip; readonly isSuspect?: boolean | undefined };
+type KnownMac = { readonly mac: Mac; readonly missingSince?: Instant };
 
-/** Follows the MACs of the hairpin paths' routers in the kernel's neighbour table. Idle without such paths. */
+/** Follows the MACs of the routers of hairpin paths and automatic paths in the kernel's neighbour table. Idle without such paths. */
 export class RouterMacs {
   readonly #onChange: () => void;
   readonly #socket = new RequestSocket();
   #routers: readonly Router[] = [];
-  /** The last known MAC of each router in `#routers`. It outlasts the kernel's entry, which expires when unused. */
-  #macs: ReadonlyMap<string, Mac> = new Map();
+  /** The last known MAC of each router in `#routers`. */
+  #macs: ReadonlyMap<string, KnownMac> = new Map();
   #lastRead: Promise<unknown> = Promise.resolve();
   #stopPolling: (() => void) | undefined;
 
@@ -35,7 +40,9 @@ export class RouterMacs {
     this.#stopPolling ??= pollEvery(POLL_S, () => void this.#poll());
     await this.#read();
     return paths.map((path) => {
-      const macs = new Set(routersOf(path).flatMap((router) => this.#macs.get(keyOf(router)) ?? []));
+      const macs = new Set(routersOf(path).flatMap((router) => this.#macs.get(keyOf(router))?.mac ?? []));
+      if (path.automatic !== undefined)
+        return { ...path, automatic: { ...path.automatic, mac: [...macs][0] } };
       return path.hairpin === undefined ? path : { ...path, hairpin: { ...path.hairpin, macs: [...macs] } };
     });
   }
@@ -59,35 +66,48 @@ export class RouterMacs {
   #read(): Promise<boolean> {
     const read = this.#lastRead.then(async () => {
       const before = this.#macs;
-      const macs = new Map<string, Mac>();
+      const macs = new Map<string, KnownMac>();
       for (const router of this.#routers) {
-        const mac = (await this.#query(router)) ?? before.get(keyOf(router));
-        if (mac === undefined) await this.#resolve(router);
-        else macs.set(keyOf(router), mac);
+        const known = await this.#update(router, before.get(keyOf(router)));
+        if (known !== undefined) macs.set(keyOf(router), known);
       }
       this.#macs = macs;
-      return [...macs].some(([key, mac]) => before.get(key) !== mac);
+      return macs.size !== before.size || [...macs].some(([key, { mac }]) => before.get(key)?.mac !== mac);
     });
     this.#lastRead = read;
     return read;
   }
 
-  /** Replies go directly while the router's MAC is unknown, so nothing else may ever make the kernel resolve it. */
-  async #resolve({ ifIndex, ip }: Router): Promise<void> {
-    const sequence = this.#socket.takeSequences(1);
-    await this.#socket.exchange(encodeNeighbourUse(sequence, ifIndex, ip), sequence, sequence);
+  /** Replies go directly while the router's MAC is unknown or outdated, so nothing else may ever make the kernel check it. */
+  async #update(router: Router, before: KnownMac | undefined): Promise<KnownMac | undefined> {
+    const { mac, state } = (await this.#query(router)) ?? {};
+    if (mac !== undefined) {
+      if (state === 'stale' || (state === 'reachable' && router.isSuspect))
+        await this.#check('probe', router);
+      return { mac };
+    }
+    await this.#check('resolve', router);
+    const missingSince = before?.missingSince ?? bootTimeMs();
+    return before && bootTimeMs() - missingSince < FORGET_AFTER_MS ? { ...before, missingSince } : undefined;
   }
 
-  async #query({ ifIndex, ip }: Router): Promise<Mac | undefined> {
+  async #check(kind: 'resolve' | 'probe', { ifIndex, ip }: Router): Promise<void> {
+    const sequence = this.#socket.takeSequences(1);
+    await this.#socket.exchange(encodeNeighbourCheck(sequence, kind, ifIndex, ip), sequence, sequence);
+  }
+
+  async #query({ ifIndex, ip }: Router): Promise<Neighbour | undefined> {
     const sequence = this.#socket.takeSequences(1);
     const bytes = encodeNeighbourQuery(sequence, ifIndex, ip);
     const exchange = await this.#socket.exchange(bytes, sequence, sequence);
     const [response] = exchange.kind === 'answered' ? exchange.messages : [];
-    return response?.kind === 'neighbour' ? response.neighbour.mac : undefined;
+    return response?.kind === 'neighbour' ? response.neighbour : undefined;
   }
 }
 
-function routersOf({ ifIndex, hairpin }: ReturnPath): readonly Router[] {
+function routersOf({ ifIndex, gateway, hairpin, automatic }: ReturnPath): readonly Router[] {
+  if (automatic !== undefined && gateway !== undefined)
+    return [{ ifIndex, ip: gateway, isSuspect: automatic.isSuspect }];
   return (hairpin?.routers ?? []).map((ip) => ({ ifIndex, ip }));
 }
 

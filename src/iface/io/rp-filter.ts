@@ -1,5 +1,6 @@
+import { accessSync, constants } from 'node:fs';
 import { LbdError } from '../../lib/errors.ts';
-import { readSysctlNumber } from '../../sys/sysctl.ts';
+import { readSysctlNumber, sysctlPath } from '../../sys/sysctl.ts';
 import { ALL_INTERFACES } from '../sysctl-plan.ts';
 
 const OFF = 0;
@@ -15,8 +16,23 @@ export function hasRpFilter(nic: string): boolean {
   return modeOf(nic) !== OFF;
 }
 
-function modeOf(nic: string): number | undefined {
-  const read = (name: string) => readSysctlNumber({ family: 'ipv4', interface: name, key: 'rp_filter' });
+/** Whether the NIC's reverse path filter sees packet marks. */
+export function hasSrcValidMark(nic: string): boolean {
+  return modeOf(nic, 'src_valid_mark') === 1;
+}
+
+/** False in a container whose /proc/sys is read-only. */
+export function canSetSrcValidMark(nic: string): boolean {
+  try {
+    accessSync(sysctlPath({ family: 'ipv4', interface: nic, key: 'src_valid_mark' }), constants.W_OK);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+function modeOf(nic: string, key = 'rp_filter'): number | undefined {
+  const read = (name: string) => readSysctlNumber({ family: 'ipv4', interface: name, key });
   try {
     return Math.max(read(ALL_INTERFACES), read(nic));
   } catch (error) {

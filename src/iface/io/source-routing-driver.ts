@@ -4,6 +4,7 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { netlinkProcess } from '../../sys/sockets/netlink-process.ts';
+import { onePathPerRouter, whyNotAutomatic } from '../automatic-paths.ts';
 import { ciliumRules } from '../cilium-rules.ts';
 import { type HairpinSettings, hairpinPaths } from '../hairpin-paths.ts';
 import { type HostView, hasLbdTag } from '../host/nic-selection.ts';
@@ -22,9 +23,11 @@ import {
 } from '../reply-marks.ts';
 import { BYPASS_TABLE, type Bypass, type FreeAddressDrops, isAggregateRule } from '../routed/bypass.ts';
 import {
+  hasRoutes,
   missingGatewayText,
   type ReturnPath,
   type SourceRequest,
+  type SourceRoutes,
   type SourceRoutingSettings,
   type SourceRule,
   sourceRequests,
@@ -34,7 +37,7 @@ import {
 } from '../source-routing.ts';
 import type { KernelAddress, KernelRoute } from '../types.ts';
 import { RouterMacs } from './router-macs.ts';
-import { hasRpFilter, hasStrictRpFilter } from './rp-filter.ts';
+import { hasRpFilter, hasSrcValidMark, hasStrictRpFilter } from './rp-filter.ts';
 import { describeSourceRequest, describeTarget, SourceRoutingKernel } from './source-routing-kernel.ts';
 
 /** The nftables tables for a state. Undefined removes them. */
@@ -47,6 +50,8 @@ type NftTables<State> = {
 export type SourceRoutingDriverOptions = {
   readonly settings: () => readonly SourceRoutingSettings[];
   readonly hairpinSettings?: () => readonly HairpinSettings[];
+  /** The paths that nobody has asked for. The driver reports no failure that concerns only these. */
+  readonly automaticPaths?: (configured: readonly ReturnPath[]) => readonly ReturnPath[];
   readonly host: () => HostView;
   /** The host's own routes in the main table. */
   readonly routes: () => readonly KernelRoute[];
@@ -59,6 +64,7 @@ export type SourceRoutingDriverOptions = {
   readonly logger: Logger;
   /** Replaces the kernel, for tests. */
   readonly kernel?: Pick<SourceRoutingKernel, 'subscribe' | 'read' | 'apply' | 'close'>;
+  readonly routerMacs?: Pick<RouterMacs, 'follow' | 'close'>;
 };
 
 /** The delay before lbd retries after failing to write its routing rules or routes. */
@@ -69,6 +75,7 @@ const DEBOUNCE_MS = 10;
 
 type DesiredState = {
   readonly paths: readonly ReturnPath[];
+  readonly automatic: readonly ReturnPath[];
   readonly markMask: number;
   readonly hasCilium?: boolean;
   /** The routing rules that keep other machines inside an advertised VIP prefix reachable. Undefined leaves the existing rules alone. */
@@ -81,10 +88,13 @@ const NO_BYPASS: Bypass = { rules: [], routes: [] };
 export class SourceRoutingDriver {
   readonly #options: SourceRoutingDriverOptions;
   readonly #kernel: NonNullable<SourceRoutingDriverOptions['kernel']>;
-  readonly #routerMacs = new RouterMacs(() => this.#scheduleSync());
+  readonly #routerMacs: NonNullable<SourceRoutingDriverOptions['routerMacs']>;
+  #onSynced: () => void = () => {};
   /** The desired routing state at the last sync attempt, as JSON; undefined before the first attempt. */
   #attemptedJson: string | undefined;
-  #desired: DesiredState = { paths: [], markMask: 0, bypass: NO_BYPASS };
+  #desired: DesiredState = { paths: [], automatic: [], markMask: 0, bypass: NO_BYPASS };
+  /** The automatic paths that have marks and a known router. Undefined before the first sync. */
+  #automaticInUse: readonly ReturnPath[] | undefined;
   /** The marks of current and former paths. A NIC that flaps gets its mark back, which its connections still carry. */
   #usedMarks: PathMarks = new Map();
   /** The desired routing state at the last successful sync, as JSON. It shows whether a sync is an update or a repair. */
@@ -108,6 +118,12 @@ export class SourceRoutingDriver {
   constructor(options: SourceRoutingDriverOptions) {
     this.#options = options;
     this.#kernel = options.kernel ?? new SourceRoutingKernel();
+    this.#routerMacs = options.routerMacs ?? new RouterMacs(() => this.#scheduleSync());
+  }
+
+  /** Sets the listener that is called when `automaticMarkedNics()` may have changed. */
+  onSynced(listener: () => void): void {
+    this.#onSynced = listener;
   }
 
   /** Call when the host or the configuration may have changed. Syncs only if the desired state has changed. */
@@ -119,7 +135,7 @@ export class SourceRoutingDriver {
 
   /** Restores the routes that the kernel removes without a notification: when a NIC goes down, or loses its last IPv4 address. */
   kernelChanged({ links, addresses }: KernelChanges): void {
-    const nics = new Set(this.#desired.paths.map(({ ifIndex }) => ifIndex));
+    const nics = new Set([...this.#desired.paths, ...this.#desired.automatic].map(({ ifIndex }) => ifIndex));
     // An address that is present may have been gone in between. VIPs come and go too often, and never outlast their anchor.
     const hasLostAddress = [...addresses.gone, ...addresses.present].some(
       (address) => nics.has(address.ifIndex) && familyOf(address.ip) === 'v4' && isAnchorOrOwn(address),
@@ -135,9 +151,17 @@ export class SourceRoutingDriver {
     return markedNics(paths, markMask, routing, { isStrict: hasStrictRpFilter, isOn: hasRpFilter });
   }
 
-  /** Whether `markedNics()` may change with `rp_filter`. */
+  /** The NICs on which automatic paths need `src_valid_mark`. Until the first sync, these keep what the previous process has set. */
+  automaticMarkedNics(): readonly string[] {
+    const paths =
+      this.#automaticInUse ??
+      this.#desiredPaths().automatic.filter((path) => hasSrcValidMark(path.interface));
+    return paths.filter(({ automatic }) => automatic?.isStrict).map((path) => path.interface);
+  }
+
+  /** Whether the marked NICs or the paths may change with `rp_filter`. */
   get followsRpFilter(): boolean {
-    return this.#desired.paths.some(marksV4Requests);
+    return [...this.#desired.paths, ...this.#desired.automatic].some(marksV4Requests);
   }
 
   /** Updates the kernel's rules and routes if the desired state has changed, and resolves when done. Undefined if nothing is to do. */
@@ -179,7 +203,7 @@ export class SourceRoutingDriver {
       this.#syncError,
       bypass?.limitError,
       ...(freeAddresses?.problems() ?? []),
-      ...(marks?.table.problems() ?? []),
+      ...(paths.some(hasRoutes) ? (marks?.table.problems() ?? []) : []),
       tooFewBitsText(paths, markMask),
     ].filter((text) => text !== undefined);
     const gateways = [
@@ -213,15 +237,18 @@ export class SourceRoutingDriver {
   }
 
   #desiredPaths(): Omit<DesiredState, 'bypass'> {
-    const { settings, hairpinSettings, host, routes, marks } = this.#options;
+    const { settings, hairpinSettings, automaticPaths, host, routes, marks } = this.#options;
     const markMask = marks?.mask() ?? 0;
-    if (this.#isRemovingAll) return { paths: [], markMask };
+    if (this.#isRemovingAll) return { paths: [], automatic: [], markMask };
     // Hairpin paths come first, because the other paths of their NIC would match their requests, too.
     const hairpins = hairpinPaths(hairpinSettings?.() ?? [], host(), routes());
     const paths = [...hairpins, ...sourceRouting(settings(), host(), routes())];
-    return { paths, markMask, hasCilium: host().isCiliumNode === true };
+    const isPossible = whyNotAutomatic(host(), markMask, 0) === undefined;
+    const automatic = (isPossible ? (automaticPaths?.(paths) ?? []) : []).map(withRpFilter);
+    return { paths, automatic, markMask, hasCilium: host().isCiliumNode === true };
   }
 
+  /** Whether the configuration or an aggregate needs routing rules. */
   get #needsRules(): boolean {
     const { paths, bypass } = this.#desired;
     return paths.length > 0 || (bypass !== undefined && bypass.rules.length > 0);
@@ -238,13 +265,14 @@ export class SourceRoutingDriver {
         if (failure !== this.#syncError && failure !== undefined)
           this.#options.logger.warn({ error: failure }, 'source-routing.failed');
         this.#syncError = failure;
+        this.#onSynced();
       }
     } finally {
       // Clear `#runningSync` here, with no `await` since the loop's last check, so that a later `#scheduleSync()` starts a new run.
       this.#runningSync = undefined;
     }
     if (this.#isStopped || this.#isRemovingAll) return;
-    if (!this.#needsRules && this.#syncError === undefined) return;
+    if (!this.#needsRules && this.#desired.automatic.length === 0 && this.#syncError === undefined) return;
     const recheckMs = this.#syncError === undefined ? RESYNC_INTERVAL_MS : RETRY_MS;
     const repairMs = Math.max(1, Math.ceil(this.#nextRepairAt - bootTimeMs()));
     this.#resyncTimer = setTimeout(() => this.#scheduleSync(), Math.min(recheckMs, repairMs));
@@ -257,32 +285,35 @@ export class SourceRoutingDriver {
     const expectsLostRoutes = this.#expectsLostRoutes;
     this.#expectsLostRoutes = false;
     try {
-      if (this.#needsRules) this.#kernel.subscribe((removerPort) => this.#onNotification(removerPort));
+      if (this.#needsRules || this.#desired.automatic.length > 0)
+        this.#kernel.subscribe((removerPort) => this.#onNotification(removerPort));
     } catch (error) {
-      return `subscribe to rules: ${errorText(error)}`;
+      if (this.#needsRules) return `subscribe to rules: ${errorText(error)}`;
     }
     const present = await this.#kernel.read();
     if (!present.ok) return `read rules and routes: ${present.error}`;
-    const { paths, bypass } = this.#desired;
+    const { bypass } = this.#desired;
     const drops = bypass?.drops;
     const hasDrops = drops && drops.aggregates.length > 0 && drops.routerNics.length > 0;
     // Install the nftables drop rules first. Otherwise the routing rules would send packets for unallocated IPs back to the router.
     if (bypass !== undefined) await this.#options.freeAddresses?.set(hasDrops ? drops : undefined);
-    const byMark = await this.#updateMarks(present.value.rules);
-    const bySource = wantedSourceRoutes(paths);
+    const marked = await this.#updateMarks(present.value.rules, present.value.foreignBits);
     const forAggregates = bypass ?? {
       rules: present.value.rules.filter(isAggregateRule),
       routes: present.value.routes.filter(({ table }) => table === BYPASS_TABLE),
     };
-    const wanted = {
-      rules: [...byMark, ...bySource.rules, ...forAggregates.rules],
-      routes: [...bySource.routes, ...forAggregates.routes],
-    };
-    const requests = sourceRequests(wanted, present.value);
+    const requestsFor = (paths: readonly MarkedPath[]) =>
+      sourceRequests(this.#wanted(paths, forAggregates), present.value);
+    const requests = requestsFor(marked);
+    const required = new Set(
+      requestsFor(marked.filter(({ automatic }) => !automatic)).map(describeSourceRequest),
+    );
+    // Automatic paths also come and go with their routers' MACs and other programs' rules.
+    const stateJson = JSON.stringify([this.#attemptedJson, this.#automaticInUse?.map(({ table }) => table)]);
     const isRoutesOnly = requests.every(({ kind }) => kind === 'replace-source-route');
     const isExpected =
       this.#isRemovingAll || (isRoutesOnly && (expectsLostRoutes || this.#expectsLostRoutes));
-    const isRepair = this.#syncedJson === this.#attemptedJson && !isExpected;
+    const isRepair = this.#syncedJson === stateJson && !isExpected;
     const { due, nextAt } = isRepair
       ? this.#repairBackoff.due(requests, describeSourceRequest, bootTimeMs())
       : { due: requests, nextAt: NEVER };
@@ -294,23 +325,40 @@ export class SourceRoutingDriver {
       const error = await this.#kernel.apply(request);
       if (error === undefined) applied.push(request);
       else if (request.kind === 'add-rule' && isAggregateRule(request.rule)) refused.push(request.rule.to);
-      failure ??= error;
+      if (required.has(describeSourceRequest(request))) failure ??= error;
     }
     this.#refusedPrefixes = refused;
-    this.#syncedJson = failure === undefined ? this.#attemptedJson : undefined;
+    this.#syncedJson = applied.length === due.length ? stateJson : undefined;
     if (applied.length > 0) this.#report(applied, isRepair);
     if (requests.length === 0) this.#removerPort = undefined;
     return failure;
   }
 
-  /** Updates the nftables rules that set marks, and returns the routing rules for those marks. A mark without its rules has no effect. */
-  async #updateMarks(present: readonly SourceRule[]): Promise<readonly SourceRule[]> {
-    const { paths, markMask, hasCilium } = this.#desired;
+  /** Updates the nftables rules that set marks, and returns the paths that need routing rules. A mark without its rules has no effect. */
+  async #updateMarks(present: readonly SourceRule[], foreignBits: number): Promise<readonly MarkedPath[]> {
+    const { paths, automatic, markMask } = this.#desired;
+    const { host, marks } = this.#options;
+    const areBitsFree = whyNotAutomatic(host(), markMask, foreignBits) === undefined;
+    const withMacs = await this.#routerMacs.follow([...paths, ...(areBitsFree ? automatic : [])]);
+    const usable = [...withMacs.filter((path) => !path.automatic), ...onePathPerRouter(withMacs)];
     const used = new Map([...usedMarks(present), ...this.#usedMarks]);
-    const marked = markPaths(await this.#routerMacs.follow(paths), markMask, used);
+    const marked = markPaths(usable, markMask, used);
     this.#usedMarks = new Map([...used, ...usedMarks(markRules(marked))]);
-    await this.#options.marks?.table.set(marked.length === 0 ? undefined : marked);
-    return [...markRules(marked), ...(hasCilium === true ? ciliumRules(marked) : [])];
+    await marks?.table.set(marked.length === 0 ? undefined : marked);
+    const hasTable = marks?.table.problems().length === 0;
+    const inUse = marked.filter((path) => hasTable || !path.automatic);
+    this.#automaticInUse = inUse.filter((path) => path.automatic);
+    return inUse;
+  }
+
+  #wanted(marked: readonly MarkedPath[], forAggregates: SourceRoutes): SourceRoutes {
+    const { paths, hasCilium } = this.#desired;
+    const bySource = wantedSourceRoutes([...paths, ...marked.filter(({ automatic }) => automatic)]);
+    const byMark = [...markRules(marked), ...(hasCilium === true ? ciliumRules(marked) : [])];
+    return {
+      rules: [...byMark, ...bySource.rules, ...forAggregates.rules],
+      routes: [...bySource.routes, ...forAggregates.routes],
+    };
   }
 
   #report(applied: readonly SourceRequest[], isRepair: boolean): void {
@@ -323,6 +371,11 @@ export class SourceRoutingDriver {
     this.#removerPort = undefined;
     logger.warn({ changes, ...by }, 'source-routing.repaired');
   }
+}
+
+function withRpFilter(path: ReturnPath): ReturnPath {
+  if (path.automatic === undefined || !marksV4Requests(path)) return path;
+  return { ...path, automatic: { ...path.automatic, isStrict: hasStrictRpFilter(path.interface) } };
 }
 
 function isAnchorOrOwn(address: KernelAddress): boolean {

@@ -7,7 +7,7 @@ import { decodeDatagram, type NetlinkMessage } from '../netlink/netlink-codec.ts
 import { errnoName, RT_TABLE_UNSPEC } from '../netlink/netlink-constants.ts';
 import { encodeDumpRoutes } from '../netlink/netlink-requests.ts';
 import { encodeDumpRules, encodeSourceRequest, type RouteQuery } from '../netlink/netlink-rule-requests.ts';
-import { formatMark, isMarkRule } from '../reply-marks.ts';
+import { foreignMarkBits, formatMark, isMarkRule } from '../reply-marks.ts';
 import { isBypassRoute, isBypassRule } from '../routed/bypass.ts';
 import {
   isOwnRule,
@@ -52,8 +52,9 @@ export class SourceRoutingKernel {
     });
   }
 
-  async read(): Promise<Result<SourceRoutes, string>> {
-    const rules: SourceRule[] = [];
+  /** Reads lbd's rules and routes, and the `foreignMarkBits()` of all rules. */
+  async read(): Promise<Result<SourceRoutes & { readonly foreignBits: number }, string>> {
+    const rules: KernelRule[] = [];
     const routes: SourceRoute[] = [];
     const filter = { table: RT_TABLE_UNSPEC, protocol: LBD_PROTOCOL };
     for (const family of BOTH_FAMILIES) {
@@ -64,12 +65,12 @@ export class SourceRoutingKernel {
         const messages = await this.#dump(what, encode);
         if (!messages.ok) return messages;
         for (const message of messages.value) {
-          if (message.kind === 'rule' && isOurs(message.rule)) rules.push(message.rule);
+          if (message.kind === 'rule') rules.push(message.rule);
           if (message.kind === 'route') routes.push(...message.routes.flatMap(toOwnRoutes));
         }
       }
     }
-    return ok({ rules, routes });
+    return ok({ rules: rules.filter(isOurs), routes, foreignBits: foreignMarkBits(rules) });
   }
 
   /** Sends one request, and returns any error. Adding an existing object or deleting a missing one counts as success. */

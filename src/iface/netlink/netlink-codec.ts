@@ -349,11 +349,14 @@ function decodeRoute(event: 'new' | 'del', header: Header, reader: ByteReader): 
   return { ...header, kind: 'route', event, routes };
 }
 
+/** NUD_REACHABLE and NUD_STALE (linux/neighbour.h). */
+const NEIGHBOUR_STATES: Readonly<Record<number, Neighbour['state']>> = { 2: 'reachable', 4: 'stale' };
+
 function decodeNeighbour(event: 'new' | 'del', header: Header, reader: ByteReader): DecodedBody {
   const family = reader.u8();
   reader.skip(3);
   const ifIndex = reader.u32Host() as IfIndex;
-  reader.skip(2);
+  const state = NEIGHBOUR_STATES[reader.u16Host()];
   const flags = reader.u8();
   reader.skip(1);
   if (reader.overrun) return 'bad-body';
@@ -367,7 +370,13 @@ function decodeNeighbour(event: 'new' | 'del', header: Header, reader: ByteReade
   }
   if (attributes.malformed || ip === undefined) return 'bad-attribute';
   if ((familyOf(ip) === 'v4') !== (family === AF_INET)) return 'bad-body';
-  const neighbour: Neighbour = { ifIndex, ip, mac, isRouter: (flags & NTF_ROUTER) !== 0 };
+  const neighbour: Neighbour = {
+    ifIndex,
+    ip,
+    mac,
+    isRouter: (flags & NTF_ROUTER) !== 0,
+    ...(state && { state }),
+  };
   return { ...header, kind: 'neighbour', event, neighbour };
 }
 

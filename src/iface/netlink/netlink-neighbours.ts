@@ -32,6 +32,7 @@ import { beginMessage, endMessage, wireFamily, writeAttribute } from './netlink-
 
 export type StaticNeighbour = { readonly ifIndex: IfIndex; readonly ip: Ip; readonly mac: Mac };
 
+const NUD_PROBE = 0x10;
 const NUD_PERMANENT = 0x80;
 const NTF_USE = 0x01;
 /** The IPs of static neighbours. IPv4's are reserved (RFC 1112), and have room for the last 27 bits of a MAC. IPv6's are link-local. */
@@ -65,16 +66,21 @@ export function encodeNeighbourQuery(sequence: number, ifIndex: IfIndex, ip: Ip)
   return endMessage(writer, start).finish();
 }
 
-/** Encodes the request that makes the kernel resolve a neighbour, as a packet to it would. */
-export function encodeNeighbourUse(sequence: number, ifIndex: IfIndex, ip: Ip): Uint8Array {
+/** Encodes the request that makes the kernel resolve a neighbour as a packet to it would, or probe the MAC that it has learnt. */
+export function encodeNeighbourCheck(
+  sequence: number,
+  kind: 'resolve' | 'probe',
+  ifIndex: IfIndex,
+  ip: Ip,
+): Uint8Array {
   const writer = new ByteWriter(64);
   const start = beginMessage(writer, RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REQUEST | NLM_F_ACK, sequence);
   writer
     .u8(wireFamily(familyOf(ip)))
     .zeros(3)
     .u32Host(ifIndex)
-    .zeros(2)
-    .u8(NTF_USE)
+    .u16Host(kind === 'probe' ? NUD_PROBE : 0)
+    .u8(kind === 'resolve' ? NTF_USE : 0)
     .zeros(1);
   writeAttribute(writer, NDA_DST, ipToBytes(ip));
   return endMessage(writer, start).finish();

@@ -24,10 +24,20 @@ const LINGERING = [
   /^(24\d\.|fe80::6c62:)/,
 ];
 
+/** The automatic return paths, which come with the link of routed VIPs. */
+const WITH_ROUTED_LINK = [
+  /^nft \w+ lbd-replies/,
+  /^v\d rule 10785: .* fwmark 0x7/,
+  / via \S+ dev eth0 table 117\d{6} /,
+];
+
 export function* differences(kind: string, before: Snapshot, after: Snapshot): Generator<Complaint> {
-  const compared = (lines: readonly string[] = []) =>
-    new Set(lines.filter((line) => !LINGERING.some((pattern) => pattern.test(line))));
+  const hasRoutedLink = (lines: readonly string[] = []) => lines.includes('link kube-lb0');
   for (const [host, lines] of before) {
+    const isLinkSame = hasRoutedLink(lines) === hasRoutedLink(after.get(host));
+    const ignored = isLinkSame ? LINGERING : [...LINGERING, ...WITH_ROUTED_LINK];
+    const compared = (all: readonly string[] = []) =>
+      new Set(all.filter((line) => !ignored.some((pattern) => pattern.test(line))));
     const [old, current] = [compared(lines), compared(after.get(host))];
     for (const line of old.difference(current)) yield { kind, text: `${host} has lost: ${line}` };
     for (const line of current.difference(old)) yield { kind, text: `${host} has gained: ${line}` };

@@ -7,25 +7,25 @@ import {
   HOST_VIPS,
   LAYER2_VIPS,
   POD_VIPS,
-  REPLY_VIA_GATEWAY,
+  REPLY_DIRECTLY,
   routesVia,
   VIP_TABLES,
 } from '../../support/firewall-lab.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
-test('with reply_via_gateway, replies pass a stateful firewall exactly if the requests did', {
+test('replies from routed VIPs pass a stateful firewall exactly if the requests did', {
   skip: SKIP,
 }, async () => {
   await using lab = await firewallLab();
   const { cluster, h1, h2, client, firewall } = lab;
-  const lbd = await cluster.startLbd(h1, { toml: VIP_TABLES });
+  const lbd = await cluster.startLbd(h1, { toml: `${VIP_TABLES}${REPLY_DIRECTLY}` });
   await answers(firewall, [...POD_VIPS, ...HOST_VIPS]);
   assert.deepEqual(await Promise.all(POD_VIPS.map((vip) => get(client, vip))), ['', '']);
 
   // As after a boot: the firewall still knows the host's MAC, and the host has no reason to ask for the firewall's.
   await h1.ipBatch(['neighbour flush dev eth0']);
-  await lbd.reload(`${VIP_TABLES}${REPLY_VIA_GATEWAY}`);
+  await lbd.reload(VIP_TABLES);
   await answers(client, POD_VIPS, ['h1', 'h2']);
   await answers(client, HOST_VIPS);
   await lab.serve('Local');
@@ -41,8 +41,8 @@ test('with reply_via_gateway, replies pass a stateful firewall exactly if the re
 
   const state = async () =>
     (await h1.run(['sh', '-c', 'ip rule; ip -6 rule; ip route show table all; nft list tables'])).stdout;
-  const traces = /10785:|table 113\d{6}|lbd-replies/g;
-  assert.equal((await state()).match(traces)?.length, 6);
-  await lbd.reload(VIP_TABLES);
+  const traces = /10785:|table 117\d{6}|lbd-replies/g;
+  assert.equal((await state()).match(traces)?.length, 8);
+  await lbd.reload(`${VIP_TABLES}${REPLY_DIRECTLY}`);
   await waitFor(async () => (await state()).match(traces) === null, { describe: 'no rule, route or table' });
 });

@@ -11,20 +11,21 @@ import { waitFor } from '../../support/wait.ts';
 
 const POOL = `[[pool]]\nname = "outside"\naddresses = ["203.0.113.1-203.0.113.9", "2001:db8:5::1-2001:db8:5::9"]\n`;
 const LAYER2 = `${POOL}layer2 = true\n${REPLY_VIA_GATEWAY}`;
-const ROUTED = `${POOL}[virtual]\nkeep_connections = true\n${REPLY_VIA_GATEWAY}`;
+const ROUTED = `${POOL}[virtual]\nkeep_connections = true\n`;
 const ON_LINK = ['route replace 203.0.113.0/24 dev eth0', 'route replace 2001:db8:5::/64 dev eth0'];
 
 before(() => ServiceManager.build());
 
 for (const [name, toml] of [
-  ['layer 2 VIPs', LAYER2],
-  ['layer 2 VIPs with source_routing', `${LAYER2}source_routing = true\n`],
+  ['layer 2 VIPs with reply_via_gateway', LAYER2],
+  ['layer 2 VIPs with both keys', `${LAYER2}source_routing = true\n`],
   ['routed VIPs', ROUTED],
+  ['routed VIPs with reply_via_gateway', `${ROUTED}${REPLY_VIA_GATEWAY}`],
 ])
-  test(`with reply_via_gateway, connections to ${name} survive a drain and a restart`, {
+  test(`behind a stateful firewall, connections to ${name} survive a drain and a restart`, {
     skip: SKIP,
   }, async () => {
-    const isRouted = toml === ROUTED;
+    const isRouted = toml?.startsWith(ROUTED);
     await using lab = await firewallLab();
     const { cluster, h1, h2, client, firewall } = lab;
     if (!isRouted) await firewall.ipBatch(ON_LINK);

@@ -18,6 +18,7 @@ const ON_ETH1 = `[[pool]]\nname = "dmz"\n${ADDRESSES}\ninterfaces = ["eth1"]\n`;
 const SOURCE_ROUTING = `${ON_ETH1}[[interface]]\nname = "eth1"\nsource_routing = true\ngateways = ["${DMZ.v4.gateway}", "${DMZ.v6.gateway}"]\n`;
 const OWN_ADDRESSES = ['addr add 203.0.113.11/27 dev eth1', 'addr add 2001:db8:5::111/64 dev eth1 nodad'];
 const MARK_SYSCTL = 'cat /proc/sys/net/ipv4/conf/eth1/src_valid_mark';
+const CURL_REFUSED = 7;
 
 /** The table that the manual of lbd 0.2.0 told users to write. */
 const HAND_WRITTEN = `table inet source-routing {
@@ -233,11 +234,123 @@ test('source_routing covers pods, also on the same NIC, and gives src_valid_mark
   await lab.answers(['h1', 'h2'], [lab.network.remote, lab.network.onLink]);
   assert.deepEqual(await lab.leaks(), []);
 
-  await lab.lbd.reload(ON_ETH1);
+  await lab.lbd.reload(`${ON_ETH1}[[interface]]\nname = "eth1"\nsource_routing = false\n`);
   await waitFor(async () => (await lab.sh(MARK_SYSCTL)) === '0', {
     describe: 'src_valid_mark to be restored',
   });
 });
+
+/** A lab whose h1 has addresses on eth1, and default routes with a higher metric through that NIC's router. */
+async function secondNicLab(): Promise<ReturnPathLab> {
+  const lab = await ReturnPathLab.start();
+  const routes = [DMZ.v4, DMZ.v6].map(({ gateway }) => `route add default via ${gateway} metric 2000`);
+  await lab.h1.ipBatch([...OWN_ADDRESSES, ...routes]);
+  return lab;
+}
+
+/** Makes the on-link client a second router, which forwards the first one's requests for the VIPs to h1. */
+async function detourRequests({ network: { router, onLink } }: ReturnPathLab): Promise<void> {
+  const sysctls =
+    'cd /proc/sys/net; echo 1 | tee ipv4/ip_forward ipv6/conf/all/forwarding; echo 0 | tee ipv4/conf/*/send_redirects';
+  await onLink.run(['sh', '-c', sysctls]);
+  await onLink.run([
+    'nft',
+    'table ip6 quiet { chain output { type filter hook output priority 0; icmpv6 type nd-redirect drop; }; }',
+  ]);
+  await router.ipBatch([DMZ.v4, DMZ.v6].map((each) => `route add ${each.vip} via ${each.onLink}`));
+}
+
+test(
+  'a pool on a second NIC with a gateway answers without any key, under a strict rp_filter',
+  OPTIONS,
+  async () => {
+    await using lab = await secondNicLab();
+    const { remote } = lab.network;
+    await lab.startLbd(ON_ETH1);
+    await lab.serve('Cluster');
+    await lab.answers(['h1', 'h2']);
+    assert.doesNotMatch(
+      await lab.sh(both('rule')),
+      /^1080[01]:/m,
+      "the host's own packets keep their routes",
+    );
+
+    const echo = await connect(remote);
+    await echo();
+    await lab.lbd.stop('SIGKILL');
+    await lab.startLbd(ON_ETH1);
+    await echo();
+    assert.doesNotMatch(lab.lbd.process.stdout + lab.lbd.process.stderr, /src_valid_mark|source-routing\./);
+
+    // As lbd resets a connection that no host knows.
+    await lab.nft(
+      'table inet early { chain reset-81 { type filter hook prerouting priority mangle; tcp dport 81 reject with tcp reset; }; }',
+    );
+    for (const url of [`${DMZ.v4.vip}:81`, `[${DMZ.v6.vip}]:81`])
+      assert.equal(
+        (await remote.run(['curl', '-gs', '-m', '20', url], { mayFail: true })).code,
+        CURL_REFUSED,
+      );
+
+    // A VRRP pair and the owner of an active-active VIP forward from another MAC than the gateway's.
+    await detourRequests(lab);
+    await waitFor(async () => (await lab.network.get(DMZ.v4.vip)) !== '', { describe: 'an answer' });
+  },
+);
+
+test(
+  "under a loose rp_filter, only the requests of a second NIC's gateway are answered through it",
+  OPTIONS,
+  async () => {
+    await using lab = await secondNicLab();
+    const { router, remote } = lab.network;
+    await lab.sh('echo 2 >/proc/sys/net/ipv4/conf/eth1/rp_filter; nft delete table inet firewalld');
+    await lab.startLbd(ON_ETH1);
+    await lab.serve('Cluster');
+    await lab.answers(['h1', 'h2']);
+    assert.equal(await lab.sh(MARK_SYSCTL), '0');
+
+    // From here on, replies reach the client only by the asymmetric path through eth0.
+    await detourRequests(lab);
+    await router.run([
+      'sh',
+      '-c',
+      'echo 2 >/proc/sys/net/ipv4/conf/all/rp_filter; nft delete table ip6 anti_spoofing',
+    ]);
+    await router.run([
+      'nft',
+      'table inet one-way { chain forward { type filter hook forward priority 0; iifname eth2 drop; }; }',
+    ]);
+    await lab.answers(['h1', 'h2'], [remote]);
+  },
+);
+
+test(
+  "the host's own rules for a second NIC keep their gateway, and a sysctl that lbd may not set is no problem",
+  OPTIONS,
+  async () => {
+    await using lab = await secondNicLab();
+    await lab.h1.ipBatch([
+      `route add default via ${DMZ.v4.onLink} table 7`,
+      `route add ${DMZ.v4.subnet} dev eth1 table 7`,
+      `rule add pref 20000 from ${DMZ.v4.subnet} lookup 7`,
+    ]);
+    await detourRequests(lab);
+    const ownMac = await lab.sh('cat /sys/class/net/eth1/address');
+    const drop = `table inet one-way { chain forward { type filter hook forward priority 0; ether saddr ${ownMac} drop; }; }`;
+    await lab.network.router.run(['nft', drop]);
+    await lab.network.cluster.startWebServers([lab.h1]);
+    await lab.startLbd(ON_ETH1);
+    await waitFor(async () => (await lab.sh(MARK_SYSCTL)) === '1', { describe: 'the automatic path' });
+    await lab.network.answer(DMZ.v4.vip);
+
+    await lab.lbd.reload(`[arp]\nenforce_sysctls = false\n${ON_ETH1}`);
+    await waitFor(async () => (await lab.sh(MARK_SYSCTL)) === '0', {
+      describe: 'src_valid_mark to be restored',
+    });
+    assert.doesNotMatch(JSON.stringify((await lab.lbd.status()).problems), /src_valid_mark|source-routing/);
+  },
+);
 
 test(
   "with source_routing, the host's own addresses keep their routes, and specific routes win for its servers",
@@ -387,7 +500,7 @@ test('doctor tests the return path', OPTIONS, async () => {
 });
 
 test(
-  "doctor advises source_routing for a second NIC, unless the host's own rules route the replies",
+  "doctor asks for the gateway of a second NIC, unless the host's own rules route the replies",
   OPTIONS,
   async () => {
     await using lab = await ReturnPathLab.start();
@@ -395,7 +508,7 @@ test(
     await lab.startLbd(ON_ETH1);
     assert.match(
       await doctor(lab.h1),
-      /^WARNING +Return path .*\n +\[\[interface]]\n +name = "eth1"\n +source_routing = true$/m,
+      /^WARNING +Return path .*\n +\[\[interface]]\n +name = "eth1"\n +gateways = /m,
     );
     for (const { gateway, subnet } of [DMZ.v4, DMZ.v6]) {
       const ip = gateway.includes(':') ? 'ip -6' : 'ip';

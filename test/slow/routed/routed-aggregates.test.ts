@@ -333,7 +333,9 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
     const first = await lab.startLbd(h1, toml);
     await lab.serve('web', ['10.79.2.3', 'fd99:2::3']);
     await expectOnLink(h1, ['10.79.2.3/24', 'fd99:2::3/64']);
-    await waitFor(async () => (await rulesOf(h1)).length === 4, { describe: 'four rules' });
+    await waitFor(async () => (await rulesOf(h1)).length === 6, {
+      describe: 'two rules for each aggregate, and one for replies in each family',
+    });
     for (const ip of [MACHINE, MACHINE6, '10.79.2.3', 'fd99:2::3']) await expectPing(h1, ip);
     const before = await rulesOf(h1);
     const monitor = await h1.monitor(['ip', 'monitor', 'rule', 'route']);

@@ -21,6 +21,7 @@ const SECOND_SUBNET = '[[pool]]\naddresses = ["192.0.2.2-192.0.2.9", "fd55::2-fd
 const BGP = `[bgp]\nasn = 64512\n[[bgp.peer]]\nasn = 64513\n${PATIENT_HOLD}`;
 const ONLY_IPV4 = { spec: { ipFamilyPolicy: 'SingleStack', ipFamilies: ['IPv4'] } };
 const SHARED = { annotations: { 'lbd.io/sharing-key': 'one' } };
+const ROUTED = ['Routed VIPs', 'Automatic return paths', 'Return paths'];
 const VIP_NETWORK = ['VIP networks', 'Return paths'];
 
 export const SITUATIONS: Readonly<Record<string, Situation>> = {
@@ -53,14 +54,15 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
   },
   metrics: { shows: ['Metrics'], toml: '[metrics]\nlisten = "0.0.0.0:7472"' },
   'routed VIPs, mtu-relay and BFD': {
-    shows: ['Routed VIPs', 'BGP and BFD'],
+    shows: ['Routed VIPs', 'Automatic return paths', 'BGP and BFD'],
+    allows: ROUTED,
     pool: ROUTED_POOL,
     toml: `${BGP}\nbfd = "3s"\n[[bgp.peer]]\naddress = "198.51.100.1"\nbfd = "3s"`,
     prepare: ({ router }) => Witness.start('bird', router),
   },
   'routed-connections': {
     shows: ['Routed connections'],
-    allows: ['Routed VIPs'],
+    allows: ROUTED,
     pool: ROUTED_POOL,
     toml: '[virtual]\nexternal_routing = true',
     prepare: ({ h1 }) =>
@@ -73,7 +75,7 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
   },
   'aggregates beside a return path': {
     shows: ['Aggregates'],
-    allows: ['Routed VIPs', 'Return paths', 'Source routing'],
+    allows: [...ROUTED, 'Source routing'],
     pool: `${ROUTED_POOL}\naggregate = { v4 = 24, v6 = 64 }`,
     toml: '[virtual]\nexternal_routing = true\n[[interface]]\nname = "eth1"\nsource_routing = true\ngateways = ["203.0.113.1"]',
     prepare: addSecondSubnet,
@@ -82,6 +84,17 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     shows: ['Source routing', 'Return paths'],
     toml: '[[interface]]\nname = "eth1"\nsource_routing = true\nreply_via_gateway = true\ngateways = ["203.0.113.1"]',
     prepare: addSecondSubnet,
+  },
+  'a pool on a second NIC': {
+    shows: ['Automatic return paths'],
+    allows: ['Return paths'],
+    pool: '[[pool]]\naddresses = ["203.0.113.2/32"]\ninterfaces = ["eth1"]',
+    service: ONLY_IPV4,
+    prepare: async (hosts) => {
+      await addSecondSubnet(hosts);
+      await hosts.h1.ipBatch(['route add default via 203.0.113.1 metric 2000']);
+    },
+    isStandalone: true,
   },
   'a VIP network': { shows: VIP_NETWORK, pool: dmzPool({ wire: 'separate' }) },
   'a VIP network beside Cilium': {
@@ -129,7 +142,7 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
   },
   'bgp-migration, during a migration': {
     shows: ['Migration of BGP sessions'],
-    allows: ['Routed VIPs'],
+    allows: ROUTED,
     pool: ROUTED_POOL,
     toml: `[kubernetes]\ncompat = ["metallb"]\n${BGP}`,
     isStandalone: true,

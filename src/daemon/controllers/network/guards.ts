@@ -1,4 +1,5 @@
 import { NeighbourTables } from '../../../iface/io/neighbour-tables.ts';
+import { canSetSrcValidMark } from '../../../iface/io/rp-filter.ts';
 import { SysctlGuard } from '../../../iface/io/sysctl-guard.ts';
 import { sysctlNeeds } from '../../../iface/sysctl-plan.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
@@ -17,7 +18,7 @@ export type GuardsSubsystem = ReturnType<typeof buildGuards>;
 
 /** Builds the controllers that enforce ARP sysctls, source routing and the routes for IPVS, and that monitor NICs and neighbour tables. */
 export function buildGuards(
-  { config, logger, now, changes }: Context,
+  { config, currentConfig, logger, now, changes }: Context,
   { network, routed }: { readonly network: NetworkSubsystem; readonly routed: RoutedSubsystem },
 ) {
   const { vipModes, sourceRouting } = routed;
@@ -38,14 +39,23 @@ export function buildGuards(
   });
   const watchSysctls = (markedNics: readonly string[]): void =>
     sysctls.watch(vipModes.strictArpNicNames(), sysctlNeeds(network.host(), markedNics));
+  // Nobody has asked for an automatic path, so a sysctl that lbd may not write for one is no problem.
+  const markedNics = () => [
+    ...sourceRouting.markedNics(),
+    ...sourceRouting
+      .automaticMarkedNics()
+      .filter((nic) => currentConfig().arp.enforceSysctls && canSetSrcValidMark(nic)),
+  ];
   const applyToNics = (): void => {
-    watchSysctls(sourceRouting.markedNics());
+    watchSysctls(markedNics());
     sourceRouting.hostChanged();
   };
+  const followRpFilter = (): void => {
+    if (sourceRouting.followsRpFilter) applyToNics();
+  };
+  sourceRouting.onSynced(followRpFilter);
   changes.on('vip-networks', applyToNics);
-  const stopPolling = pollEvery(RP_FILTER_POLL_S, () => {
-    if (sourceRouting.followsRpFilter) watchSysctls(sourceRouting.markedNics());
-  });
+  const stopPolling = pollEvery(RP_FILTER_POLL_S, followRpFilter);
   const nicListener: Controller = {
     close: stopPolling,
     reconfigure: ({ arp }) => {

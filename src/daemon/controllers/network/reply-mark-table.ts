@@ -6,12 +6,16 @@
  *   request   IPv4, from afar to a pod behind the same NIC  none, or FALLBACK if rp_filter would drop it
  *             otherwise                                     FORCED     reverse path filters find the NIC
  *   reply     to an on-link client of a VIP network         FORCED
- *             from the host, with `source_routing`          FALLBACK   specific routes win, as in the rules by source
+ *             from the host, with `source_routing = true`   FALLBACK   specific routes win, as in the rules by source
  *             from a pod behind the same NIC                FALLBACK   it is not taken for a request
  *             the host's route already uses the NIC         none, or FALLBACK if the default route has another gateway
  *             otherwise                                     FORCED
  *
  * A hairpin path marks no request, and each reply FORCED. A connection has its mark only while the requests come through a router.
+ *
+ * An automatic path has only the connections that began after its rules, because a firewall may drop replies that appear in the
+ * middle of one. They begin with FALLBACK as their connection mark, which has no effect, and have FORCED while their requests come from
+ * the path's router. Under a strict `rp_filter`, a second NIC's path also takes the requests that the filter would drop.
  *
  * The packet mark is removed after routing, or else a tunnel's outer packet would follow it. A packet in which another program has
  * set one of the mask's bits is left alone.
@@ -20,9 +24,24 @@
 import type { MarkedPath } from '../../../iface/reply-marks.ts';
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
 import { TableDefinition } from '../../../nft/definition.ts';
-import { ct, ether, fib, IP_FIELDS, LOCAL, meta, ORIGINAL, RELATED, REPLY } from '../../../nft/fields.ts';
+import {
+  ct,
+  ether,
+  fib,
+  INVALID,
+  IP_FIELDS,
+  LOCAL,
+  meta,
+  NEW,
+  ORIGINAL,
+  RELATED,
+  REPLY,
+  RST,
+  tcp,
+} from '../../../nft/fields.ts';
+import { boundsOf } from '../../../nft/intervals.ts';
 import { NftSet } from '../../../nft/sets.ts';
-import { accept, goto } from '../../../nft/statements.ts';
+import { accept, goto, jump } from '../../../nft/statements.ts';
 import {
   all,
   type Chain,
@@ -37,6 +56,9 @@ import {
 
 /** Hosts forward packets to each other with at most this TTL. A client in the subnet sends with 64 or more. */
 const MAX_DETOUR_TTL = 48;
+
+/** Hand-written firewall rules use small numbers as marks, and compare all bits. Automatic paths leave their packets alone. */
+const SMALL_MARKS = 0xff;
 
 const HOOKS = {
   /** After DNAT, but before firewalld's reverse path filter for IPv6, which needs the mark of a request. */
@@ -55,18 +77,26 @@ export const REPLY_MARK_TABLE = new TableDefinition('lbd-replies', BOTH_FAMILIES
 function replyMarkTable(family: Family, allPaths: readonly MarkedPath[]): Table | undefined {
   const paths = allPaths.filter((path) => path.family === family);
   if (paths.length === 0) return undefined;
-  const goToChainOf = ({ mask, table }: MarkedPath, base: keyof typeof HOOKS) =>
-    all(meta.mark.and(mask).is(0), goto(`${base}-${table}`));
+  const { automatic = [], configured = [] } = Object.groupBy(paths, (path) =>
+    path.automatic ? 'automatic' : 'configured',
+  );
+  const [first] = automatic;
   const unmarkAll = paths.flatMap((path) => [
     rule(unmark(path, path.forcedMark)),
     rule(unmark(path, path.fallbackMark)),
   ]);
   return {
-    sets: paths.flatMap((path) => (path.ownIps ? ownIpSet(path).with(path.ownIps, (key) => ({ key })) : [])),
+    sets: [
+      ...paths.flatMap((path) => (path.ownIps ? ownIpSet(path).with(path.ownIps, (key) => ({ key })) : [])),
+      ...automatic.map((path) => vipSet(path).with(boundsOf(path.automatic?.vips ?? []), (bound) => bound)),
+      ...(first ? [ownMarkSet(first).with([0, ...(first.ownMarks ?? [])], (key) => ({ key }))] : []),
+    ],
     chains: {
       requests: [
         HOOKS.requests,
-        ...paths.flatMap((path) => [
+        first !== undefined &&
+          rule(ct.direction.is(ORIGINAL), isUnmarked(first), ownMarkSet(first).has(), jump('automatic')),
+        ...configured.flatMap((path) => [
           ...(path.hairpin ? hairpinMatches : requestMatches)(path).map((match) =>
             rule(match, goToChainOf(path, 'requests')),
           ),
@@ -84,7 +114,9 @@ function replyMarkTable(family: Family, allPaths: readonly MarkedPath[]): Table 
           // With fwmark_reflect, an ICMP error for a pod copies the mark of the pod's reply.
           rule(ct.direction.is(ORIGINAL), unmark(path, path.forcedMark)),
         ]),
+        ...automatic.flatMap(resetRules),
       ],
+      ...(first && { automatic: automaticRules(automatic) }),
       input: [HOOKS.input, ...unmarkAll],
       postrouting: [HOOKS.postrouting, ...unmarkAll],
       ...Object.fromEntries(
@@ -96,6 +128,72 @@ function replyMarkTable(family: Family, allPaths: readonly MarkedPath[]): Table 
       ),
     },
   };
+}
+
+function goToChainOf(path: MarkedPath, base: keyof typeof HOOKS): Statement {
+  return all(isUnmarked(path), goto(`${base}-${path.table}`));
+}
+
+function isUnmarked(path: MarkedPath): Statement {
+  return meta.mark.hasNone(guardedBits(path));
+}
+
+/** The bits in which another program's mark keeps a packet or a connection off this path. */
+function guardedBits({ mask, automatic }: MarkedPath): number {
+  return automatic ? (mask | SMALL_MARKS) >>> 0 : mask;
+}
+
+function ownMarkSet(path: MarkedPath): NftSet<number> {
+  return new NftSet('own-marks', ct.mark.and(guardedBits(path)));
+}
+
+function vipSet({ family, table }: MarkedPath): NftSet<Ip> {
+  return new NftSet(`vips-${table}`, IP_FIELDS[family].originalDaddr, { flags: ['interval'] });
+}
+
+/** Moves a connection to the automatic path on which its request has arrived, or off the path that it has left. */
+function automaticRules(paths: readonly MarkedPath[]): Chain {
+  const take = (path: MarkedPath) => goto(`requests-${path.table}`);
+  const suspend = ({ mask, fallbackMark }: MarkedPath) => ct.mark.setBits(mask, fallbackMark);
+  const forRequests = (path: MarkedPath, before: Statement, after: Statement) =>
+    automaticMatches(path).map((match) => rule(before, match, after));
+  return [
+    ...paths.flatMap((path) =>
+      forRequests(path, all(ct.state.hasAny(NEW), ct.mark.hasNone(path.mask)), suspend(path)),
+    ),
+    ...paths.flatMap((path) => {
+      const mac = path.automatic?.mac;
+      if (mac === undefined) return [];
+      // An ICMP error, such as a redirect, says nothing about the client's route.
+      const isFromRouter = all(ether.saddr.is(mac), ct.state.hasNone(RELATED), ct.mark.hasAny(path.mask));
+      return forRequests(path, isFromRouter, take(path));
+    }),
+    ...paths.flatMap((path) => [
+      // On a second NIC, another MAC is that of a host that forwards the request. Its reverse path check needs the mark, too.
+      ...(path.hairpin ? keepRules(path) : [rule(isOfPath(path), arrivesOn(path), take(path))]),
+      rule(isOfPath(path), suspend(path)),
+    ]),
+    ...paths.flatMap((path) => (path.automatic?.isStrict ? forRequests(path, [], take(path)) : [])),
+  ];
+}
+
+/** The requests whose replies the host's routes would not send through the path's router. */
+function automaticMatches(path: MarkedPath): readonly Statement[] {
+  const clients = path.hairpin
+    ? path.subnets.map((subnet) => IP_FIELDS[path.family].saddr.inPrefix(subnet))
+    : [fib.saddrOifname.isNot(path.interface)];
+  return clients.map((match) => all(meta.iifname.is(path.interface), vipSet(path).has(), match));
+}
+
+/** lbd resets a connection that no host knows before its packet gets a mark. The reset for a layer 2 VIP belongs on that VIP's NIC. */
+function resetRules(path: MarkedPath): Chain {
+  const { saddr } = IP_FIELDS[path.family];
+  const isStray = all(tcp.flags.hasAny(RST), vipSet(path).has(saddr), meta.oifname.isNot(path.interface));
+  return (path.hairpin ? [] : path.subnets).flatMap((subnet) =>
+    [ct.state.hasAny(INVALID), ct.isUnconfirmed].map((isUnknown) =>
+      rule(isStray, saddr.inPrefix(subnet), isUnknown, isUnmarked(path), routeBy(path, 'forcedMark')),
+    ),
+  );
 }
 
 function ownIpSet({ family, table }: MarkedPath): NftSet<Ip> {
@@ -148,19 +246,24 @@ function hairpinRules(path: MarkedPath): Chain {
   return [
     ...routers.map((router) => rule(IP_FIELDS[path.family].saddr.is(router), accept)),
     skipOwnIps(path),
-    rule(ct.mark.setBits(path.mask, path.forcedMark)),
+    // After a jump, the rules of configured paths would follow.
+    rule(ct.mark.setBits(path.mask, path.forcedMark), path.automatic !== undefined && accept),
   ];
 }
 
 /** After an ICMP redirect, a client sends the rest of a connection directly, and the firewall would drop the replies. */
 function directRequestRules(path: MarkedPath): Chain {
+  return [...keepRules(path), rule(isOfPath(path), arrivesOn(path), ct.mark.setBits(path.mask, 0))];
+}
+
+/** The requests that do not take a connection off its hairpin path, although they do not come from a router. */
+function keepRules(path: MarkedPath): Chain {
   const isRequest = all(isOfPath(path), arrivesOn(path));
   return [
     // An ICMP error says nothing about the client's route. Later paths must not mark the connection because of it.
     rule(isRequest, ct.state.hasAny(RELATED), accept),
     // Nor does a request that another host has forwarded, as after a drain: it has that host's MAC.
     rule(isRequest, IP_FIELDS[path.family].ttl.atMost(MAX_DETOUR_TTL), accept),
-    rule(isRequest, ct.mark.setBits(path.mask, 0)),
   ];
 }
 
@@ -172,7 +275,7 @@ function skipOwnIps(path: MarkedPath): Rule | false {
 function replyRules(path: MarkedPath, from: 'pod' | 'host'): Chain {
   const [forced, fallback] = [routeBy(path, 'forcedMark'), routeBy(path, 'fallbackMark')];
   if (path.hairpin !== undefined) return [rule(forced)];
-  if (from === 'host' && path.network === undefined) return [rule(fallback)];
+  if (from === 'host' && (path.network ?? path.automatic) === undefined) return [rule(fallback)];
   const subnet = path.network?.subnet;
   const nicWithoutMark = from === 'host' ? meta.oifname : fib.daddrOifname;
   return [

@@ -1,3 +1,4 @@
+import type { MarkedPath } from '../../../iface/reply-marks.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { SimpleTable } from '../../../nft/io/simple-table.ts';
 import { type SocketStore, TableSocket } from '../../../nft/io/table-socket.ts';
@@ -19,13 +20,21 @@ export function freeAddressTable(store: SocketStore, logger: Logger) {
   });
 }
 
-/** Marks the connections of return paths. If the kernel rejects the rules, the routing rules by source address still work. */
+/**
+ * Marks the connections of return paths. If the kernel rejects the rules, the routing rules by source address still work. That is no
+ * cause for a warning if all paths are automatic.
+ */
 export function replyMarkTable(store: SocketStore, logger: Logger) {
-  return new SimpleTable({
+  const table: SimpleTable<readonly MarkedPath[], string> = new SimpleTable({
     socket: new TableSocket(store),
     definition: REPLY_MARK_TABLE,
-    log: (error) =>
-      logger.warn({ error: `mark connections with nftables: ${error}` }, 'source-routing.failed'),
+    log: (reason) => {
+      const error = `mark connections with nftables: ${reason}`;
+      if (table.wanted?.every(({ automatic }) => automatic))
+        logger.info({ error }, 'source-routing.unavailable');
+      else logger.warn({ error }, 'source-routing.failed');
+    },
     problems: (error) => [`mark connections, so replies from pods use the host's routes: ${error}`],
   });
+  return table;
 }

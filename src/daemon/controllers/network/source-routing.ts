@@ -10,6 +10,7 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { writeStderr, writeStdout } from '../../../lib/standard-streams.ts';
 import type { SocketStore } from '../../../nft/io/table-socket.ts';
 import type { AggregateBypass } from './aggregate-bypass.ts';
+import type { AutomaticRouting } from './automatic-routing.ts';
 import { freeAddressTable, replyMarkTable } from './routing-tables.ts';
 import { hairpinSettings, replyMarkMask, sourceRoutingSettings } from './source-routing-settings.ts';
 
@@ -20,12 +21,14 @@ export function sourceRoutingOf(
   rtnetlink: Rtnetlink,
   host: () => HostView,
   bypass: Pick<AggregateBypass, 'wanted' | 'limitError'>,
+  automatic: Pick<AutomaticRouting, 'paths'>,
   socket: (name: string) => SocketStore,
   logger: Logger,
 ): SourceRouting {
   return new SourceRoutingDriver({
     settings: () => sourceRoutingSettings(config()),
     hairpinSettings: () => hairpinSettings(config()),
+    automaticPaths: (configured) => automatic.paths(configured),
     host,
     routes: () => rtnetlink.observed().routes,
     bypass,

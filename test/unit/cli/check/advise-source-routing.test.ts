@@ -13,6 +13,7 @@ import { configOf } from '../../../support/network-host.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
 
 const POOL = '[[pool]]\naddresses = ["10.1.0.200-10.1.0.220"]\ninterfaces = ["eth1"]\n';
+const NO_MARKS = '[local]\nreply_mark_mask = 0\n';
 const VIA_ETH0 = defaultRoute(ETH0, '192.0.2.1' as Ip);
 const VIA_ETH1 = defaultRoute(ETH1, '10.1.0.254' as Ip);
 
@@ -44,7 +45,7 @@ function ruleFrom(from: string, route = VIA_ETH1): PolicyRule {
   return { rule, routes: [{ ...route, table: 7 }] };
 }
 
-test('a pool on a second NIC gets a warning in check and doctor, with lines that end it', () => {
+test('a pool on a second NIC without a gateway gets a warning in check and doctor, with lines that end it', () => {
   const section = sectionOf(POOL);
   const diagnosis = { title: section.title, summary: '', findings: findingsOf([section]) };
   assert.match(
@@ -55,8 +56,9 @@ test('a pool on a second NIC gets a warning in check and doctor, with lines that
     const pasted = text.match(/^ {4}.*/gm)?.join('\n');
     assert.match(
       renderReport([sectionOf(`${POOL}${pasted}`)]),
-      /routed via 10\.1\.0\.1 on eth1[\s\S]*no errors\n$/,
+      /VIPs on eth1 return [\s\S]* 10\.1\.0\.1\.[\s\S]*no errors\n$/,
     );
+    assert.doesNotMatch(pasted ?? '', /source_routing/);
   }
   assert.match(
     adviceOf(POOL, { isStrict: true })[0]?.text ?? '',
@@ -72,25 +74,37 @@ test('a static VIP and IPv6 get the advice too, once for the NIC', () => {
   assert.match(advice[0]?.lines?.at(-1) ?? '', /^gateways = \["10\.1\.0\.1", "2001:db8::1"\]/);
 });
 
-test('routed VIPs get the advice if a BGP peer is on a second NIC, with that peer as the gateway', () => {
+test('routed VIPs behind a BGP peer on a second NIC get the advice only if lbd cannot use marks', () => {
   const withPeer = (address: string, range = '203.0.113.0/24') =>
     `[[pool]]\naddresses = ["${range}"]\n[bgp]\nasn = 65000\n[[bgp.peer]]\naddress = "${address}"\nasn = 65001\n`;
-  const toml = withPeer('10.1.0.254');
+  assert.deepEqual(adviceOf(withPeer('10.1.0.254')), []);
+  const toml = NO_MARKS + withPeer('10.1.0.254');
   const [advice, ...others] = adviceOf(toml);
   assert.deepEqual(others, []);
-  assert.match(advice?.text ?? '', /^replies from routed VIPs .* instead of eth1/);
+  assert.match(advice?.text ?? '', /^replies from routed VIPs .* instead of eth1.* reply_mark_mask = 0/);
   assert.match(advice?.lines?.at(-1) ?? '', /^gateways = \["10\.1\.0\.254"/);
   assert.deepEqual(adviceOf(`${toml}${advice?.lines?.join('\n')}`), []);
   assert.deepEqual(adviceOf(toml, { routes: [VIA_ETH0, VIA_ETH1] }), []);
   assert.deepEqual(adviceOf(toml, { policyRules: [ruleFrom('203.0.113.0/24')] }), []);
   assert.deepEqual(adviceOf(`${toml}node_selector = "rack=b"`), []);
-  for (const peer of ['192.0.2.1', '198.51.100.1']) assert.deepEqual(adviceOf(withPeer(peer)), []);
-  assert.deepEqual(adviceOf(withPeer('10.1.0.254', '192.0.2.200/32')), []);
+  for (const peer of ['192.0.2.1', '198.51.100.1']) assert.deepEqual(adviceOf(NO_MARKS + withPeer(peer)), []);
+  assert.deepEqual(adviceOf(NO_MARKS + withPeer('10.1.0.254', '192.0.2.200/32')), []);
 });
 
-test('a standby default route on the NIC carries no replies, but supplies the gateway', () => {
+test("a second NIC with a gateway gets only a note, unless another program's rule tests lbd's mark bits", () => {
   const routes = [VIA_ETH0, { ...VIA_ETH1, metric: 200 }, defaultRoute(ETH1, 'fe80::1' as Ip)];
-  const [advice] = adviceOf(POOL, { routes });
+  assert.deepEqual(
+    sectionOf(POOL, { routes }).remarks.map(({ text }) => text),
+    [
+      'Replies to requests for VIPs on eth1 return through the router that forwarded the request: 10.1.0.254.',
+    ],
+  );
+  const marked = {
+    rule: { ...ruleFrom('0.0.0.0/0').rule, mark: { value: 1, mask: 0xffff_ffff } },
+    routes: [],
+  };
+  const [advice] = adviceOf(POOL, { routes, policyRules: [marked] });
+  assert.match(advice?.text ?? '', /another program's routing rule tests the mark bits 0x7c/);
   assert.deepEqual(advice?.lines, ['[[interface]]', 'name = "eth1"', 'source_routing = true']);
 });
 

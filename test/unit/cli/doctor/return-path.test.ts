@@ -2,15 +2,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { judgedByDaemon, warning } from '../../../../src/cli/check/check-report.ts';
 import { ownNetworkProblems, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
-import { diagnoseReturnPaths, firewallHints, type PathTest } from '../../../../src/cli/doctor/return-path.ts';
+import { diagnoseReturnPaths, type PathTest } from '../../../../src/cli/doctor/return-path.ts';
 import { problem } from '../../../../src/daemon/messages/problems/problem.ts';
 import { networkProblems } from '../../../../src/daemon/status/network-status.ts';
 import type { NetworkStatus } from '../../../../src/daemon/types.ts';
-import { hairpinPaths } from '../../../../src/iface/hairpin-paths.ts';
-import { buildHostView, hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
 import { sourceRouting } from '../../../../src/iface/source-routing.ts';
 import { plainPaint } from '../../../../src/lib/text/table.ts';
-import { defaultRoute, ETH0, kernelAddress, link } from '../../../support/fake-host.ts';
 import { configOf, DMZ_POOL, hostViewOf } from '../../../support/network-host.ts';
 import { electionStatus } from '../support/election-status.ts';
 import { ip, statusDocument } from '../support/status-document.ts';
@@ -90,24 +87,4 @@ test('diagnoseReturnPaths() shows a fault once, even if lbd words it differently
     ['no gateway', 'advice'],
     [reported.text, 'advice'],
   ]);
-});
-
-test('firewallHints() names the key only if routed VIPs may have clients in the subnet, and it is not set', () => {
-  const hintsOf = ({ kind = 'virtual' as 'virtual' | 'local', length = 24, name = 'eth9' }) => {
-    const routes = [defaultRoute(ETH0, ip('192.0.2.1'))];
-    const addresses = [kernelAddress(ETH0, ip('192.0.2.2'), length, undefined, Number.POSITIVE_INFINITY)];
-    const host = buildHostView(
-      { links: [link(ETH0, 'eth0')], addresses, routes },
-      { interfaces: [] },
-      hasLbdTag,
-    );
-    const paths = hairpinPaths([{ name, gateways: [], peers: [] }], host, routes);
-    return firewallHints({ addresses: [{ ip: ip('203.0.113.1'), kind }] }, { host, routes }, paths).join();
-  };
-  assert.match(
-    hintsOf({}),
-    /192\.0\.2\.0\/24: .* stateful firewall, .* "eth0" and reply_via_gateway = true$/,
-  );
-  for (const options of [{ kind: 'local' as const }, { length: 30 }, { name: 'eth0' }])
-    assert.equal(hintsOf(options), '');
 });

@@ -7,6 +7,7 @@ import {
   replyMarkTable,
 } from '../../../../src/daemon/controllers/network/routing-tables.ts';
 import { buildHostView, hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
+import { NO_KERNEL_CHANGES } from '../../../../src/iface/host/observed.ts';
 import {
   SourceRoutingDriver,
   type SourceRoutingDriverOptions,
@@ -15,6 +16,7 @@ import { wantedBypass } from '../../../../src/iface/routed/bypass.ts';
 import type { SourceRequest, SourceRoute, SourceRule } from '../../../../src/iface/source-routing.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { type Logger, SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
+import type { Mac } from '../../../../src/lib/mac.ts';
 import { ok } from '../../../../src/lib/result.ts';
 import { defaultRoute, ETH1, kernelAddress, link } from '../../../support/fake-host.ts';
 import { sleep, waitFor } from '../../../support/wait.ts';
@@ -35,7 +37,7 @@ class Kernel {
   subscribe(): void {}
 
   async read() {
-    return ok({ rules: this.rules, routes: this.routes });
+    return ok({ rules: this.rules, routes: this.routes, foreignBits: 0 });
   }
 
   async apply(request: SourceRequest): Promise<string | undefined> {
@@ -81,6 +83,7 @@ function start(
   bypass?: SourceRoutingDriverOptions['bypass'],
   freeAddresses?: SourceRoutingDriverOptions['freeAddresses'],
   marks?: SourceRoutingDriverOptions['marks'],
+  more: Partial<SourceRoutingDriverOptions> = {},
 ) {
   const kernel = new Kernel();
   const warnings: unknown[] = [];
@@ -101,6 +104,7 @@ function start(
     ...(bypass === undefined ? {} : { bypass }),
     ...(freeAddresses === undefined ? {} : { freeAddresses }),
     ...(marks === undefined ? {} : { marks }),
+    ...more,
   });
   const want = (is: boolean) => {
     isWanted = is;
@@ -209,4 +213,62 @@ test('without nftables, the rules by source address are added, and status says w
   assert.ok(kernel.rules.some(({ priority }) => priority === 10_801));
   assert.match(driver.faults().errors.join(), /^mark connections, so replies from pods .*: .*ENOTSOCK/);
   driver.close();
+});
+
+/** A driver that has only an automatic path, whose router's MAC is known while `router.mac` is set. */
+function startAutomatic(tableProblems: readonly string[] = [], host = HOST) {
+  const router: { mac: Mac | undefined } = { mac: '02:00:00:00:00:01' as Mac };
+  const table = { set: async () => {}, problems: () => tableProblems, close: async () => {} };
+  const path = {
+    interface: 'eth1',
+    ifIndex: ETH1,
+    family: 'v6',
+    subnets: [],
+    gateway: 'fe80::1' as Ip,
+  } as const;
+  const started = start(
+    undefined,
+    undefined,
+    { mask: () => 0x7c, table },
+    {
+      settings: () => [],
+      host: () => host,
+      automaticPaths: () => [
+        { ...path, table: 117_000_001, sharesDefaultRoute: false, automatic: { vips: [] } },
+      ],
+      routerMacs: {
+        follow: async (paths) => paths.map((each) => ({ ...each, automatic: { vips: [], mac: router.mac } })),
+        close: () => {},
+      },
+    },
+  );
+  return { ...started, router };
+}
+
+test('an automatic path that cannot work gets no rule, and causes no problem and no warning', async () => {
+  const refused = startAutomatic();
+  refused.kernel.refused = { kind: 'add-rule', errno: 'EOPNOTSUPP' };
+  const withoutNftables = startAutomatic(['mark connections: EOPNOTSUPP']);
+  const withCilium = startAutomatic([], { ...HOST, isCiliumNode: true });
+  for (const { driver, kernel, warnings } of [refused, withoutNftables, withCilium]) {
+    await driver.syncNow();
+    driver.close();
+    assert.deepEqual([kernel.rules, driver.faults(), warnings], [[], { gateways: [], errors: [] }, []]);
+  }
+  assert.ok(refused.kernel.asked.includes('add-rule'));
+});
+
+test("an automatic path gets its rules when its router's MAC is known, which is no repair", async () => {
+  const { driver, kernel, router, warnings } = startAutomatic();
+  const { mac } = router;
+  router.mac = undefined;
+  await driver.syncNow();
+  assert.deepEqual(kernel.asked, []);
+  router.mac = mac;
+  const links = { present: [link(ETH1, 'eth1')], gone: [] };
+  driver.kernelChanged({ ...NO_KERNEL_CHANGES, links });
+  await driver.syncNow();
+  driver.close();
+  assert.equal(kernel.rules.length, 5);
+  assert.deepEqual([driver.repairs, warnings], [0, []]);
 });
