@@ -327,7 +327,7 @@ function firewallKeys() {
   return {
     service_ports_only: optional(
       z.boolean(),
-      'Accept only Service ports, ICMP and established traffic on the VIP of a Service, so that SSH, kubelet and NodePorts are not reachable there. Does not apply to the "host" pool or to [[address]]. With true, "lbctl status" also warns if the kernel lacks the filter. Default: on.',
+      'Accept only Service ports, ICMP and established traffic on the VIP of a Service, so that SSH, kubelet and NodePorts are not reachable there. Does not apply to the "host" pool or to [[address]]. With true, "lbctl status" also warns if the filter is missing or stale. Default: on.',
     ),
   };
 }

@@ -111,7 +111,7 @@ test('a stale filter is reported, and keeps host ports and NodePorts closed, als
   skip: SKIP || NO_FAULTS,
 }, async (context) => {
   ServiceManager.build();
-  const cluster = await Cluster.start({ hosts: 1 });
+  const cluster = await Cluster.start({ hosts: 1, toml: '[firewall]\nservice_ports_only = true\n' });
   context.after(() => cluster.close());
   const { client, lab } = cluster;
   const host = lab.host('h1');

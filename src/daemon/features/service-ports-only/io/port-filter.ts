@@ -110,7 +110,8 @@ export class PortFilter implements Controller {
     const variant = this.#isEnabled ? 'ports' : 'networks';
     return [
       ...this.#tables.problems(),
-      ...(this.#isStale() ? [problem('port-filter-stale', { variant })] : []),
+      // Status already has the API server's error, and in most outages nobody can add a port.
+      ...(this.#isStale() && !this.isBestEffort ? [problem('port-filter-stale', { variant })] : []),
       ...truncateProblems(learnedAddresses(this.#options.host(), this.#networks)),
     ];
   }
@@ -120,7 +121,7 @@ export class PortFilter implements Controller {
     return isFiltering(this.#tables.error) ? undefined : this.#tables.error;
   }
 
-  /** Whether only the default wants the filter. Status then does not warn about a host that cannot have it. */
+  /** Whether only the default wants the filter. Status then does not warn while it is missing or stale. */
   get isBestEffort(): boolean {
     return this.#options.currentConfig().servicePortsOnly !== true && !this.#hasNetworks;
   }

@@ -130,7 +130,7 @@ test('without the key, a rejection is a problem only if outdated rules stay in t
 });
 
 test('the filter is stale while the watch of Services fails, or its first list is overdue', async (t) => {
-  const { world, plan, codes } = start(t, undefined);
+  const { world, plan, codes } = start(t, true);
   await plan(VIP);
   for (const [nowMs, synced, error, expected] of [
     [FIRST_LIST_GRACE_MS, true, undefined, []],
@@ -144,10 +144,11 @@ test('the filter is stale while the watch of Services fails, or its first list i
   }
 });
 
-test('a filter that is off or has no VIP is never stale', async (t) => {
+test('status does not call a filter stale that is off, has no VIP, or is only on by default', async (t) => {
   for (const [key, vips] of [
     [false, [VIP]],
-    [undefined, []],
+    [true, []],
+    [undefined, [VIP]],
   ] as const) {
     const { world, plan, codes } = start(t, key);
     await plan(...vips);
