@@ -27,6 +27,8 @@ import { blocksOf, PAGES, ROOT } from '../unit/docs/pages.ts';
 
 type Table = Record<string, unknown>;
 
+const DEFAULTS = { firewall: { service_ports_only: true } };
+
 function plain(text: string): Table {
   return JSON.parse(JSON.stringify(parse(text)));
 }
@@ -153,7 +155,7 @@ hosts = []
       /[\x7f-\x9f\u2028\ufeff\uffff]/g,
       (one) => `\\u${one.charCodeAt(0).toString(16).padStart(4, '0')}`,
     );
-    assert.deepEqual(configOf(await render(yaml)), config);
+    assert.deepEqual(configOf(await render(yaml)), { ...DEFAULTS, ...config });
   });
 
   test('can come from --set, and from a file with a BOM and CRLF', async () => {
@@ -187,7 +189,7 @@ hosts = []
         ...tables,
         ...(tables['bgp'] !== undefined && { bgp: { asn: 64_512, ...tables['bgp'] } }),
       };
-      assert.deepEqual(configOf(await render({ config })), config, text);
+      assert.deepEqual(configOf(await render({ config })), { ...DEFAULTS, ...config }, text);
     }
     const kubernetes = ['config_map', 'context', 'kubeconfig', 'lease_namespace'].map(
       (key) => `kubernetes.${key}`,

@@ -10,7 +10,10 @@
 #
 # Credentials come from Secrets: password_secret in bgp.peer, and token_secret and ca_secret in ipam. Each has a "name", a "key"
 # (default: password, token and ca.crt) and a "namespace" (default: the release's).
-config: {}
+config:
+  firewall:
+    # false turns the port filter off.
+    service_ports_only: true
 
 image:
   # The image's name without a tag. A name that begins with "localhost/" is never pulled: import that image on each node.

@@ -39,8 +39,6 @@ export function dropInText(env: Environment): string {
     host: { name: node.length <= MAX_MEMBER_NAME_LENGTH ? node : undefined, node },
     kubernetes: { ...recordOf(given['kubernetes']), config_map: DEFAULT_CONFIG_MAP },
     gossip: { discover: 'kubernetes', ...recordOf(given['gossip']) },
-    // lbd 0.7 reports a differing configuration if a host loses this key, which its chart sets.
-    firewall: { service_ports_only: true, ...recordOf(given['firewall']) },
     ...(given['metrics'] !== undefined && {
       metrics: { listen: metricsAddressOf(env), ...recordOf(given['metrics']) },
     }),

@@ -19,10 +19,6 @@ test('without values, a host has the name of its Node, the ConfigMap, and gossip
   assert.equal(metrics.listen, undefined);
 });
 
-test('without values, a host keeps service_ports_only = true, which is in the digest that it gossips', () => {
-  assert.equal(configOf({}).servicePortsOnly, true);
-});
-
 test('a Node name that is too long for gossip names only the Node', () => {
   const name = `${'a'.repeat(60)}.example`;
   const { host } = configOf({}, { NODE_NAME: name });
