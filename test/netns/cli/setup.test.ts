@@ -200,8 +200,7 @@ Continue [yes]: nothing was changed
     await CiliumAgent.start(first.host);
     const { code, stdout } = await first.lbctl(['setup', '--yes']);
     assert.equal(code, 0, stdout);
-    assert.match(stdout, /eBPF program/);
-    assert.doesNotMatch(stdout, /\[ebpf\]/);
+    assert.doesNotMatch(stdout, /ebpf/i);
     assert.equal(await filesOf(first), before);
   });
 
