@@ -14,7 +14,6 @@ import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import { problem, truncateProblems } from '../../../messages/problems/problem.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
-import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
 import {
   closedNicOf,
@@ -26,7 +25,7 @@ import {
   presentVips,
   whyOpen,
 } from '../network-filters.ts';
-import { type FilteredVip, filteredVips } from '../vip-ports.ts';
+import { type FilteredVip, type FilterInput, filteredVips } from '../vip-ports.ts';
 import type { CiliumBackends } from './cilium-backends.ts';
 import { ARP_TABLE_ONLY, type FilterDriver } from './filter-driver.ts';
 
@@ -60,7 +59,7 @@ export class PortFilter implements Controller {
     log: (reason) => this.#options.logger.warn({ reason }, 'ports.not-filtered'),
     problems: (reason) => this.#rejectionProblems(reason),
   });
-  #vips: VipPlan['addresses'] | undefined;
+  #vips: FilterInput['addresses'] | undefined;
   readonly #lastPlan = new LastResult<void>();
   #filteredVips: ReadonlyMap<Ip, FilteredVip> = new Map();
   #networks = NO_NETWORK_FILTERS;
@@ -86,7 +85,7 @@ export class PortFilter implements Controller {
     this.#tables.schedule();
   }
 
-  apply({ addresses }: Pick<VipPlan, 'addresses'>): void {
+  apply({ addresses }: Pick<FilterInput, 'addresses'>): void {
     this.#vips = addresses;
     const { guarded, vipNetworks } = this.#options.host();
     // On a VIP network, the rules also depend on endpoints and Nodes.

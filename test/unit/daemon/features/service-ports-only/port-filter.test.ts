@@ -65,8 +65,7 @@ function start(t: TestContext, servicePortsOnly: boolean | undefined) {
   t.after(() => filter.close());
   filter.start();
   const plan = async (...ips: string[]) => {
-    const addresses = ips.map((ip) => ({ ip, services: [WEB.key] }));
-    filter.apply({ addresses: addresses as unknown as VipPlan['addresses'] });
+    filter.apply({ addresses: ips.map((ip) => ({ ip: ip as Ip, services: [WEB.key] })) });
     await waitFor(() => world.programmed !== undefined, { describe: 'an update' });
   };
   return { filter, driver, services, world, plan, codes: () => filter.problems().map(({ code }) => code) };
