@@ -252,13 +252,13 @@ describe('a pool whose only free address was released', () => {
   });
 });
 
-it('allocate() gives each Service the address that a plain list of releases predicts', () => {
+it('allocate() gives each Service the address that a plain list of releases predicts', async () => {
   const ALL = ['192.0.2.1', '192.0.2.2', '198.51.100.1', '198.51.100.2', '198.51.100.3'];
   const layouts = [[pool('lan', ALL)], [pool('a', ALL.slice(0, 2)), pool('b', ALL.slice(2))]];
   const keys = fc.constantFrom(
     ...['a', 'b', 'c'].flatMap((tenant) => [1, 2, 3].map((n) => `${tenant}/${n}`)),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(...layouts), fc.array(keys, { size: 'medium' }), (pools, toggled) => {
       const cluster = new Cluster(pools);
       /** The last Service of each address, in the order of release. */
