@@ -17,7 +17,9 @@ import { spreadFeature } from '../features/spread/feature.ts';
 export function buildFeatures(context: Context, sources: CoreSources): Features {
   const core = buildFeatureHost(context, sources);
   const ebpf = ebpfFeature(core);
-  const kept = keepConnectionsFeature({ ...core, ebpfProxy: ebpf.ebpfProxy }, ebpf.gate);
+  // Cilium's agent knows better than the host's links whether it has replaced kube-proxy.
+  const withAgentsView = { ...core, ebpfProxy: ebpf.ebpfProxy };
+  const kept = keepConnectionsFeature(withAgentsView, ebpf.gate);
   const spread = spreadFeature(core, kept.probes);
   return combineFeatures([
     servicePortsOnlyFeature(core),
@@ -27,7 +29,7 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
     egressFeature(core, kept.probes),
     cordonFeature(core, kept, context, ebpf.gate),
     deadNodesFeature(core, ebpf.gate),
-    routedConnectionsFeature(core, kept.probes),
+    routedConnectionsFeature(withAgentsView, kept.probes),
     mtuRelayFeature(core),
     bgpMigrationFeature(core),
     serviceProbeFeature(core),

@@ -24,7 +24,7 @@ export const DEFAULT_SECTIONS = [
 ];
 
 /** What exists for moments only, so that a snapshot may or may not have it. */
-const BRIEF = /lbd-trial|promote_secondaries/;
+const BRIEF = /lbd-trial|lbd-closing|promote_secondaries/;
 /** No snapshot is quick enough for the sysctl. systemd creates the socket, and `lbctl invite` the port. */
 const UNOBSERVABLE = /promote_secondaries|lbd-ebpf\.sock|TCP 7947/;
 

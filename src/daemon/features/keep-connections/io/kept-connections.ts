@@ -219,9 +219,8 @@ export class KeptConnections implements Controller {
     };
   }
 
-  /** The agent's own word counts even if kube-proxy runs too. */
   get #proxy(): EbpfProxy | undefined {
-    return this.#options.gate.isActive ? 'cilium' : this.#options.ebpfProxy();
+    return this.#options.ebpfProxy();
   }
 
   /** Whether the host has found that packets that are forwarded to it do not arrive. */
