@@ -17,7 +17,7 @@ import { type Instant, instant, latest, NEVER } from '../lib/time.ts';
 import { compilePools, isDhcp, isInPool, locate, type Pools, type PoolVip, withheldReason } from './pools.ts';
 import type { LastUse } from './released-addresses.ts';
 import { type ReplacedVip, ReplacedVips } from './replaced-vips.ts';
-import { requestedPools } from './requests.ts';
+import { requestedPoolsText } from './requests.ts';
 import type { Allocation, ExternalIpamLookup, SharingRecord } from './types.ts';
 
 /** The most Services whose last VIPs are remembered. At the limit, lbd forgets the oldest Service of the largest namespace. */
@@ -254,7 +254,10 @@ export class FormerAddresses {
     const addresses = ownedVipsOf(allocation).filter((ip) => hasInStatus(service, ip));
     const { uid, key } = service;
     const isSettled = allocation.kind === 'settled' && allocation.isInOtherPool !== true;
-    const pools = isSettled ? requestedPoolsText(service) : (entry?.pools ?? requestedPoolsText(service));
+    // The Service may have been edited since the allocation, which has not granted that request.
+    const requested =
+      allocation.kind === 'settled' ? (allocation.requestedPools ?? '') : requestedPoolsText(service);
+    const pools = isSettled ? requested : (entry?.pools ?? requested);
     const sharingRecord = allocation.kind === 'settled' ? allocation.sharingRecord : entry?.sharingRecord;
     if (addresses.length === 0 || (entry?.uid === uid && areSameIps(entry.addresses, addresses))) {
       if (entry === undefined) return;
@@ -463,11 +466,6 @@ export class RestrictedAddresses {
 function ownedVipsOf(allocation: Exclude<Allocation, { kind: 'release' }>): readonly Ip[] {
   if (allocation.kind === 'refused') return [];
   return allocation.kind === 'settled' ? allocation.addresses : allocation.current;
-}
-
-/** Returns the pool names in `lbd.io/pool` as text. Pool annotations of other load balancers are left out: they never move a VIP. */
-function requestedPoolsText(service: Service): string {
-  return requestedPools(service)?.names.join() ?? '';
 }
 
 function hasInStatus({ ingress }: Service, ip: Ip): boolean {

@@ -209,3 +209,8 @@ export function missingFamilyNote(service: Service, vips: readonly Ip[]): string
 }
 
 const FAMILY_OF: Readonly<Record<IpFamily, Family>> = { IPv4: 'v4', IPv6: 'v6' };
+
+/** Returns the pool names in `lbd.io/pool` as text. Pool annotations of other load balancers are left out: they never move a VIP. */
+export function requestedPoolsText(service: Service): string {
+  return requestedPools(service)?.names.join() ?? '';
+}

@@ -15,6 +15,8 @@ export type Allocation =
       readonly unmet: Refusal | undefined;
       /** A VIP is in a pool that the Service does not request. */
       readonly isInOtherPool?: true;
+      /** The names in the Service's `lbd.io/pool` at the time of this decision, separated by commas. Absent if there were none. */
+      readonly requestedPools?: string;
       readonly sharingRecord?: SharingRecord;
       readonly explain: string;
     }

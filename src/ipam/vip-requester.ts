@@ -28,6 +28,7 @@ import {
   requestedAddresses,
   requestedFamilies,
   requestedPools,
+  requestedPoolsText,
   type ServiceRequests,
   sharedWithoutKey,
 } from './requests.ts';
@@ -390,6 +391,7 @@ export function settledAllocation(
   if (requester.service.deleting) parts.push('it is being deleted and keeps the VIP until then');
   const remark = unmet?.reason ?? missingFamilyNote(requester.service, addresses);
   if (remark !== undefined) parts.push(remark);
+  const poolsText = requestedPoolsText(requester.service);
   return {
     kind: 'settled',
     service: requester.service.key,
@@ -397,6 +399,7 @@ export function settledAllocation(
     foreign: [...outsidePools, ...requester.hostnames],
     unmet,
     ...(isInOtherPool(requester, current) ? { isInOtherPool: true } : {}),
+    ...(poolsText !== '' && { requestedPools: poolsText }),
     ...sharingRecordFor(requester, current),
     explain: parts.join('; '),
   };

@@ -418,6 +418,13 @@ describe('a Service that requests a pool', () => {
     assert.equal(next(new FormerAddresses([...former.all()]), web, split), 'assign 192.0.2.0');
   });
 
+  it('gets a new VIP if it requests another pool between an allocation and its recording', () => {
+    const former = new FormerAddresses();
+    const asks = { ...web, annotations: { 'lbd.io/pool': 'spare' } };
+    former.learn(run(whole, [plain]).allocations, new Map([[asks.key, asks]]));
+    assert.equal(next(former, asks, whole), 'assign 198.51.100.0');
+  });
+
   it('keeps waiting while the requested pool is full', () => {
     const former = new FormerAddresses();
     next(former, plain, split);
