@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { errorText } from '../../lib/errors.ts';
 import { familyOf, type Prefix } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
@@ -89,7 +90,7 @@ export class SourceRoutingDriver {
   readonly #options: SourceRoutingDriverOptions;
   readonly #kernel: NonNullable<SourceRoutingDriverOptions['kernel']>;
   readonly #routerMacs: NonNullable<SourceRoutingDriverOptions['routerMacs']>;
-  #onSynced: () => void = () => {};
+  #onAutomaticChanged: () => void = () => {};
   /** The desired routing state at the last sync attempt, as JSON; undefined before the first attempt. */
   #attemptedJson: string | undefined;
   #desired: DesiredState = { paths: [], automatic: [], markMask: 0, bypass: NO_BYPASS };
@@ -122,8 +123,8 @@ export class SourceRoutingDriver {
   }
 
   /** Sets the listener that is called when `automaticMarkedNics()` may have changed. */
-  onSynced(listener: () => void): void {
-    this.#onSynced = listener;
+  onAutomaticChanged(listener: () => void): void {
+    this.#onAutomaticChanged = listener;
   }
 
   /** Call when the host or the configuration may have changed. Syncs only if the desired state has changed. */
@@ -265,7 +266,6 @@ export class SourceRoutingDriver {
         if (failure !== this.#syncError && failure !== undefined)
           this.#options.logger.warn({ error: failure }, 'source-routing.failed');
         this.#syncError = failure;
-        this.#onSynced();
       }
     } finally {
       // Clear `#runningSync` here, with no `await` since the loop's last check, so that a later `#scheduleSync()` starts a new run.
@@ -347,7 +347,9 @@ export class SourceRoutingDriver {
     await marks?.table.set(marked.length === 0 ? undefined : marked);
     const hasTable = marks?.table.problems().length === 0;
     const inUse = marked.filter((path) => hasTable || !path.automatic);
+    const before = this.#automaticInUse ?? [];
     this.#automaticInUse = inUse.filter((path) => path.automatic);
+    if (!isDeepStrictEqual(before, this.#automaticInUse)) this.#onAutomaticChanged();
     return inUse;
   }
 

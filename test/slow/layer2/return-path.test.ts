@@ -295,6 +295,11 @@ test(
     // A VRRP pair and the owner of an active-active VIP forward from another MAC than the gateway's.
     await detourRequests(lab);
     await waitFor(async () => (await lab.network.get(DMZ.v4.vip)) !== '', { describe: 'an answer' });
+
+    await lab.lbd.reload(`${ON_ETH1}[[interface]]\nname = "eth1"\nsource_routing = false\n`);
+    const isRestored = async () =>
+      (await lab.sh(MARK_SYSCTL)) === '0' && !/proto 108/.test(await lab.sh(both('rule')));
+    await waitFor(isRestored, { describe: 'no rule, and src_valid_mark to be restored' });
   },
 );
 

@@ -50,12 +50,11 @@ export function buildGuards(
     watchSysctls(markedNics());
     sourceRouting.hostChanged();
   };
-  const followRpFilter = (): void => {
-    if (sourceRouting.followsRpFilter) applyToNics();
-  };
-  sourceRouting.onSynced(followRpFilter);
+  sourceRouting.onAutomaticChanged(() => watchSysctls(markedNics()));
   changes.on('vip-networks', applyToNics);
-  const stopPolling = pollEvery(RP_FILTER_POLL_S, followRpFilter);
+  const stopPolling = pollEvery(RP_FILTER_POLL_S, () => {
+    if (sourceRouting.followsRpFilter) applyToNics();
+  });
   const nicListener: Controller = {
     close: stopPolling,
     reconfigure: ({ arp }) => {
