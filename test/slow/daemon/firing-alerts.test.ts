@@ -114,7 +114,8 @@ for (const gossips of [true, false]) {
     await assertFiring(hosts, []);
 
     await cluster.drain(drained);
-    await reports([drained], 'lbd_addresses{state="held"} 0');
+    // Without gossip, a drained host keeps the VIP at the lowest preference.
+    await reports([drained], `lbd_addresses{state="held"} ${gossips ? 0 : 1}`);
     await reports([drained], 'lbd_drained 1');
     await assertFiring(hosts, []);
 
