@@ -19,6 +19,8 @@ const CHANGED_DEFAULTS = new Set([
   'gossip.discover = "none"',
   'virtual.keep_connections = false',
   'ebpf.enabled = false',
+  'interface.source_routing = false',
+  'interface.reply_via_gateway = false',
 ]);
 
 /**

@@ -272,3 +272,16 @@ test("an automatic path gets its rules when its router's MAC is known, which is 
   assert.equal(kernel.rules.length, 5);
   assert.deepEqual([driver.repairs, warnings], [0, []]);
 });
+
+test('the listener learns when an automatic path comes into use, and when the last one is gone', async () => {
+  const { driver } = startAutomatic();
+  let calls = 0;
+  driver.onAutomaticChanged(() => {
+    calls += 1;
+  });
+  await driver.syncNow();
+  assert.equal(calls, 1);
+  await driver.removeAll();
+  driver.close();
+  assert.equal(calls, 2);
+});
