@@ -160,6 +160,11 @@ export class EligibleHosts {
     return this.#ineligibilityOf(this.snapshot.self, address);
   }
 
+  /** False for a `Local` Service whose endpoints are all on this host's node. Needs no knowledge of the other hosts. */
+  allowsOtherNodes({ nodes }: VipConstraints): boolean {
+    return nodes?.values().some((node) => node !== this.snapshot.self.node) ?? true;
+  }
+
   /** Whether another host serves the VIP; undefined while the other hosts are not known. */
   isServedByOthers(address: VipConstraints): boolean | undefined {
     const { self, others } = this.snapshot;
@@ -357,10 +362,9 @@ export class EligibleHosts {
 
   /** Whether a host that displaces one of this standing can take the VIP. That host must advertise to enough BGP peers (`minReach`). */
   #hasBetterHost(address: VipConstraints, standing: Standing, minReach: number, isRetired: boolean): boolean {
-    const { self, others } = this.snapshot;
     // The other hosts are not known yet. A booting or drained host then assumes that another host can take the VIP.
-    if (others === undefined && standing.tier >= TIER.drained)
-      return address.nodes?.values().some((node) => node !== self.node) ?? true;
+    if (this.snapshot.others === undefined && standing.tier >= TIER.drained)
+      return this.allowsOtherNodes(address);
     return this.#someCandidate(
       address,
       (host) =>

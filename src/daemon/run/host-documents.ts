@@ -38,8 +38,9 @@ import type { RoutedController } from '../controllers/routed-controller.ts';
 import type { LeaseController } from '../features/dhcp/io/lease-controller.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
 import { headlineOf } from '../messages/problems/headline.ts';
+import { constraintsOf } from '../plan/routed-vips.ts';
 import { staticAddresses } from '../plan/static-addresses.ts';
-import { routedVipsOf } from '../plan/vip-plan.ts';
+import { type PlannedVip, routedVipsOf } from '../plan/vip-plan.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
 import type { FormerAddressFile } from '../state/hosts/former-address-file.ts';
 import type { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
@@ -387,9 +388,9 @@ export class StatusReporter {
     );
     const gossip = this.#daemon.gossip()?.drainStatus();
     // Without gossip, other Nodes may advertise these VIPs too. Routers then prefer those, once they have had time to.
-    const demoted = new Set(
-      gossip ? [] : remaining.filter(({ others }) => others === 'unknown').map(({ ip }) => ip),
-    );
+    const mayBeElsewhere = ({ ip, others }: PlannedVip) =>
+      others === 'unknown' && vipPlan?.hosts.allowsOtherNodes(constraintsOf(ip, vipPlan.wanted.addresses));
+    const demoted = new Set(gossip ? [] : remaining.filter(mayBeElsewhere).map(({ ip }) => ip));
     const staying = new Set(remaining.map(({ ip }) => ip)).difference(demoted);
     const settled = bgp.hasAwaitedRouters ? staying.union(demoted) : staying;
     const routedRemaining = routedVips

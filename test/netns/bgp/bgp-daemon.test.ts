@@ -114,10 +114,10 @@ describe('three hosts with lbd and BIRD as their gateway', { skip: SKIP || NO_RO
     await lab.setEndpoints('only', [h3]);
     await lab.serve('only', ['203.0.113.8'], { externalTrafficPolicy: 'Local' });
     await learn('203.0.113.8', [h3]);
-    const { stdout, stderr } = await lab.command(h3, 'lbctl', ['drain', '--wait', '--json']);
-    const { drained, done, connections, homeless } = JSON.parse(stdout);
-    assert.deepEqual([drained, done, connections, homeless], [true, true, 0, ['203.0.113.8']]);
-    assert.match(stderr, /^lbctl: .*203\.0\.113\.8.*"lbctl explain"/);
+    const { code, stdout, stderr } = await lab.command(h3, 'lbctl', ['drain', '--wait', '--json']);
+    const { drained, done, homeless } = JSON.parse(stdout);
+    assert.deepEqual([code, drained, done, homeless], [1, true, true, ['203.0.113.8']]);
+    assert.match(stderr, /^lbctl: .*203\.0\.113\.8.*a reboot can take it down.*"lbctl explain"/m);
     await learn('203.0.113.8', [h3]);
     await learn('203.0.113.0/24', [h1, hosts[1]]);
     await lab.setEndpoints('only', [h1, h3]);

@@ -183,10 +183,11 @@ ${POOL}`;
   test('lbctl lists what stays during a drain without [gossip]: layer 2 VIPs, and routes to the only endpoint', async () => {
     await lab.serve('local', [LOCAL]);
     await onNic(host, LOCAL);
-    const { stdout, stderr } = await lbd.lbctl(['drain', '--wait', '--json']);
+    const { code, stdout, stderr } = await lbd.lbctl(['drain', '--wait', '--json'], { mayFail: true });
+    assert.equal(code, 1, 'a reboot would take the routed VIPs down');
     const { drained, done, connections, homeless, staying } = JSON.parse(stdout);
     assert.deepEqual([drained, done, connections, homeless, staying], [true, true, undefined, WEB, 1]);
-    assert.match(stderr, new RegExp(`^lbctl: .*${WEB.join(', ')}.*\nlbctl: 1 .*\\[gossip\\]\n$`));
+    assert.match(stderr, new RegExp(`^lbctl: .*${WEB.join(', ')}.*\nlbctl: 1 .*\\[gossip\\]$`, 'm'));
     await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
     await onNic(host, LOCAL);
     await lbd.lbctl(['undrain']);

@@ -9,11 +9,9 @@ import { labTimeMs } from '../../support/lab/lab-time.ts';
 import { NO_ROUTING } from '../../support/routing.ts';
 import { BINARY, SKIP } from '../../support/scenario.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
-import { textsOnLink, VirtualLab } from '../../support/virtual-lab.ts';
+import { VirtualLab } from '../../support/virtual-lab.ts';
 import { waitFor } from '../../support/wait.ts';
 
-/** How long a drained host continues to serve. */
-const LEAVING_MS = 5_000;
 const REQUESTS_PER_SECOND = 20;
 
 /**
@@ -177,24 +175,22 @@ describe('routers of a host whose lbd', { skip: SKIP || NO_ROUTING, concurrency:
   }
 
   async function drained(host: LabHost, lbd: ServiceManager): Promise<void> {
-    // Without another host that can serve it, the route would stay.
+    // Without gossip, lbd cannot see whether the other Node serves the VIPs.
     await lab.setEndpoints(host.name, [host, lab.host('client')]);
     const lbctl = (...args: readonly string[]) => host.run([...lbdCommand('lbctl', BINARY), ...args]);
     const fromMs = labTimeMs();
-    const [{ stdout }, withdrawnAtMs] = await Promise.all([
-      lbctl('drain', '--wait', '--json'),
-      learn(host, lbd, false).then(labTimeMs),
-    ]);
-    const { drained, done, connections } = JSON.parse(stdout);
-    assert.deepEqual([drained, done, connections], [true, true, undefined]);
-    assert.deepEqual(await textsOnLink(host), []);
-    assert.ok(withdrawnAtMs - fromMs >= LEAVING_MS, `withdrawn after ${withdrawnAtMs - fromMs} ms`);
+    const { drained, done, demotedRouted } = JSON.parse((await lbctl('drain', '--wait', '--json')).stdout);
+    assert.deepEqual([drained, done, demotedRouted], [true, true, 2]);
     // A router receives the preference only from a host in its own AS.
     const preference = host.name === 'steady-bfd' ? 'localpref 0, ' : '';
     await first.logged(new RegExp(` ${host.ip}\\b.*community graceful-shutdown`));
     await second.logged(new RegExp(` ${host.ip}\\b.*${preference}community graceful-shutdown`));
     await lbctl('undrain');
     await learn(host, lbd);
+    const lost = [first, second].flatMap(({ routes }) =>
+      addressesOf(host).flatMap((ip) => routes.lossesSince(ip, fromMs)),
+    );
+    assert.deepEqual(lost, []);
   }
 
   async function stopped(host: LabHost, lbd: ServiceManager): Promise<void> {
@@ -219,10 +215,10 @@ describe('routers of a host whose lbd', { skip: SKIP || NO_ROUTING, concurrency:
       if (name === 'steady') {
         test('keep the routes when an lbd that opened its sessions itself is killed', () =>
           killed(host, lbd));
-        test('are asked to prefer other hosts, and then lose the routes, when it is drained', () =>
+        test('are asked to prefer other hosts, and keep the routes, when it is drained', () =>
           drained(host, lbd));
       } else {
-        test('are asked to prefer other hosts, and then lose the routes, when the next lbd is drained', async () => {
+        test('are asked to prefer other hosts, and keep the routes, when the next lbd is drained', async () => {
           await lbd.restart();
           await drained(host, lbd);
         });

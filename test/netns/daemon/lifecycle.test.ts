@@ -310,7 +310,8 @@ describe('lbd', { skip: SKIP }, () => {
     await lbd.waitForLog('config.reloaded');
     const told = () => lbd.notifications.received.slice(before).map(({ text }) => text);
     await waitFor(() => told().includes('READY=1'), { describe: 'READY=1' });
-    const order = told().filter((text) => !text.startsWith('STATUS='));
+    // The port filter stores its socket when it has the first VIP, which may be after the Service is served.
+    const order = told().filter((text) => !/^(STATUS=|FD)/.test(text));
     assert.equal(order[0], 'RELOADING=1');
     assert.match(order[1] ?? '', /^MONOTONIC_USEC=\d+$/);
     assert.equal(order.at(-1), 'READY=1');

@@ -79,7 +79,8 @@ test('a waiting host drops stray packets at first, and resets their connections 
   await (await Nodes.start(cluster.hosts)).serve({ [VIP]: 'Local' });
   await Promise.all(cluster.hosts.map((host) => lab.startOld(host)));
   await router.routes.until(VIP, cluster.hosts);
-  await Promise.all(cluster.hosts.map((host) => lab.startLbd(host)));
+  // The ring would pass the stray packets on to their host.
+  await Promise.all(cluster.hosts.map((host) => lab.startLbd(host, '[virtual]\nkeep_connections = false')));
   await Promise.all(cluster.hosts.map(lab.untilWaiting));
   await waitFor(() => hasDelay(h2), { describe: 'the rules on h2' });
   const via = ({ ip }: LabHost) => `ip route replace ${VIP} via ${ip}`;

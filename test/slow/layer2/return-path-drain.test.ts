@@ -11,7 +11,6 @@ import { waitFor } from '../../support/wait.ts';
 
 const POOL = `[[pool]]\nname = "outside"\naddresses = ["203.0.113.1-203.0.113.9", "2001:db8:5::1-2001:db8:5::9"]\n`;
 const LAYER2 = `${POOL}layer2 = true\n${REPLY_VIA_GATEWAY}`;
-const ROUTED = `${POOL}[virtual]\nkeep_connections = true\n`;
 const ON_LINK = ['route replace 203.0.113.0/24 dev eth0', 'route replace 2001:db8:5::/64 dev eth0'];
 
 before(() => ServiceManager.build());
@@ -19,13 +18,13 @@ before(() => ServiceManager.build());
 for (const [name, toml] of [
   ['layer 2 VIPs with reply_via_gateway', LAYER2],
   ['layer 2 VIPs with both keys', `${LAYER2}source_routing = true\n`],
-  ['routed VIPs', ROUTED],
-  ['routed VIPs with reply_via_gateway', `${ROUTED}${REPLY_VIA_GATEWAY}`],
+  ['routed VIPs', POOL],
+  ['routed VIPs with reply_via_gateway', `${POOL}${REPLY_VIA_GATEWAY}`],
 ])
   test(`behind a stateful firewall, connections to ${name} survive a drain and a restart`, {
     skip: SKIP,
   }, async () => {
-    const isRouted = toml?.startsWith(ROUTED);
+    const isRouted = !toml?.startsWith(LAYER2);
     await using lab = await firewallLab();
     const { cluster, h1, h2, client, firewall } = lab;
     if (!isRouted) await firewall.ipBatch(ON_LINK);
