@@ -2,11 +2,12 @@
  * Checks rules that tsc and biome cannot check: allowed imports between folders (docs/architecture.md), and what a pure core may
  * use. `node scripts/check-layers.ts` prints one finding per line; the exit status is 1 if there are any.
  *
- *   main > cli > daemon > layer2-coordinator nft > config kube ipam iface election bgp health-checks > sys > lib     imports only go down
+ *   main > cli > daemon > layer2-coordinator nft > config kube ipam iface election bgp health-checks > placement > sys > lib
  *   a feature imports of another feature only its types.ts
  *   no cycle of files in src, bench or scripts, not even of types
- *   a feature, the layer2-coordinator and nft outside their io/ are pure cores: no node:* module, no sys, no clock, no randomness, no timer
+ *   placement, a feature, the layer2-coordinator and nft outside their io/ are pure cores: no node:* module, no sys, no clock, no randomness, no timer
  *   in the daemon: run > features > controllers > status > plan > state > messages > types.ts; plan and status are pure cores, too
+ *   of the daemon's evidence, the forwarding test follows the rules of state, and the Service probe those of an optional feature
  *   only src/nft knows the kernel's registers and expressions; tables use its rule language
  *   an optional feature (daemon/features) is pure outside its io/ and feature.ts, and only run/features.ts imports it
  *   the daemon asks `Peers` about the hosts, and an optional feature imports only the listed files of the election
@@ -26,6 +27,7 @@ const FEATURES = ['config', 'kube', 'ipam', 'iface', 'election', 'bgp', 'health-
 const LAYERS: readonly (readonly string[])[] = [
   ['lib'],
   ['sys'],
+  ['placement'],
   FEATURES,
   ['layer2-coordinator', 'nft'],
   ['daemon'],
@@ -36,6 +38,12 @@ const LAYERS: readonly (readonly string[])[] = [
 /** The folders of the daemon, lowest first. */
 const DAEMON = ['types.ts', 'messages', 'state', 'plan', 'status', 'controllers', 'features', 'run'];
 const DAEMON_CORES: ReadonlySet<string> = new Set(['plan', 'status']);
+
+/** The sources of evidence about a host, each with the folder of the daemon whose rules it follows. */
+const EVIDENCE: Readonly<Record<string, string>> = {
+  'forwarding-test': 'state',
+  'service-probe': 'features',
+};
 
 const FEATURE_LIST = 'src/daemon/run/features.ts';
 /** The folders of daemon/features that the others build on. */
@@ -49,23 +57,14 @@ const ELECTION_FOR_FEATURES = [
   'types.ts',
   'peers.ts',
   'election-view.ts',
-  'facts/',
   'attachments.ts',
   'segment-key.ts',
   'wire/capability.ts',
-  'wire/rank.ts',
   'ownership/claims.ts',
-  'ownership/ineligibility-messages.ts',
-  'ownership/node-choice.ts',
   'ownership/port-blocks.ts',
 ];
 /** These files define types that the views and `Changes` hand out. */
-const ELECTION_TYPES_FOR_FEATURES = [
-  'effects.ts',
-  'wire/report-frame.ts',
-  'ownership/eligibility.ts',
-  'ownership/ineligibility.ts',
-];
+const ELECTION_TYPES_FOR_FEATURES = ['effects.ts', 'wire/report-frame.ts', 'ownership/eligibility.ts'];
 
 /** The election's internals, each with the folders of the daemon that may use it. */
 const ELECTION_INTERNALS = [
@@ -74,7 +73,7 @@ const ELECTION_INTERNALS = [
 ];
 
 /** Pure outside of their `io/` folders. */
-const CORES: ReadonlySet<string> = new Set([...FEATURES, 'layer2-coordinator', 'nft']);
+const CORES: ReadonlySet<string> = new Set(['placement', ...FEATURES, 'layer2-coordinator', 'nft']);
 
 /** Where a package may be imported; one that is not here, anywhere above the cores. */
 const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
@@ -170,7 +169,7 @@ function relativeProblem(path: string, target: string, typeOnly: boolean): strin
   const from = partOf(path);
   const to = partOf(target);
   if (from === 'daemon' && to === 'daemon') {
-    const [own = '', other = ''] = [path, target].map((each) => each.split('/')[2]);
+    const [own, other] = [folderOf(path), folderOf(target)];
     if (!DAEMON.includes(own)) return `is in no known folder of the daemon (${DAEMON.join(', ')})`;
     if (DAEMON.indexOf(other) > DAEMON.indexOf(own))
       return `imports ${target}: in the daemon, ${own} is below ${other}, and imports only go down`;
@@ -180,7 +179,7 @@ function relativeProblem(path: string, target: string, typeOnly: boolean): strin
   if (from !== 'nft' && NFT_INTERNALS.includes(target))
     return `imports ${target}: outside src/nft, write rules with its fields, statements and sets`;
 
-  if (path.startsWith('src/daemon/features/') && to === 'election') {
+  if (from === 'daemon' && folderOf(path) === 'features' && to === 'election') {
     const allowed = [...ELECTION_FOR_FEATURES, ...(typeOnly ? ELECTION_TYPES_FOR_FEATURES : [])];
     if (!isListed(target, 'src/election/', allowed))
       return `imports ${target}: an optional feature sees the election only through Peers and ElectionView`;
@@ -206,10 +205,10 @@ function relativeProblem(path: string, target: string, typeOnly: boolean): strin
 
 /** Keeps each folder of daemon/features removable. `path` is in the daemon. */
 function optionalFeatureProblem(path: string, target: string): string | undefined {
-  const [, , folder, own] = path.split('/');
+  const own = path.split('/')[3];
   const feature = target.split('/')[3] ?? '';
   const isAllowed =
-    folder === 'features'
+    folderOf(path) === 'features'
       ? own === feature || SHARED_BY_FEATURES.includes(feature)
       : path === FEATURE_LIST || feature === 'dhcp';
   return isAllowed
@@ -239,6 +238,12 @@ function partOf(path: string): string {
   return path.split('/')[1] ?? '';
 }
 
+/** The entry of `DAEMON` whose rules apply to a file of the daemon. */
+function folderOf(path: string): string {
+  const [, , folder = '', subfolder = ''] = path.split('/');
+  return folder === 'evidence' ? (EVIDENCE[subfolder] ?? folder) : folder;
+}
+
 function layerOf(part: string): number {
   return LAYERS.findIndex((parts) => parts.includes(part));
 }
@@ -246,7 +251,7 @@ function layerOf(part: string): number {
 function isCore(path: string): boolean {
   const [top, part, next] = path.split('/');
   if (top !== 'src' || part === undefined || next === undefined) return false;
-  if (part === 'daemon' && next === 'features')
+  if (part === 'daemon' && folderOf(path) === 'features')
     return !path.includes('/io/') && !path.endsWith('/feature.ts');
   return part === 'daemon' ? DAEMON_CORES.has(next) : CORES.has(part) && next !== 'io';
 }

@@ -1,4 +1,4 @@
-import type { Facts } from '../../src/election/facts/facts.ts';
+import type { Facts } from '../../src/placement/facts/facts.ts';
 
 /** The entries of `facts` in `lbctl members --json` that 0.6.0 released. Later ones are diagnostic, so this list does not grow. */
 export const STABLE_FACTS: readonly (keyof Facts)[] = [

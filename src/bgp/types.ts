@@ -32,14 +32,6 @@ export type Session = {
   readonly holdTimeMs: number;
 };
 
-/** Which share of the configured peers would get a route from this host. `isUp` is true if one of them can receive it now. */
-export type PeerReach = {
-  readonly peers: 'all' | 'some' | 'none';
-  readonly isUp: boolean;
-  /** Set if `peers` is `none` only because no session can carry the route's address family. */
-  readonly isBlocked?: true;
-};
-
 /** Why an allowed route is not advertised to any established peer. `isOverLimit` is true if the cause is `max_prefixes`. */
 export type UnsentReason = { readonly reason: string; readonly isOverLimit: boolean };
 

@@ -5,9 +5,10 @@
 
 import type { Ip } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
+import { hashText } from '../placement/rendezvous.ts';
+import type { NetworkId, NetworkScope } from '../placement/types.ts';
 import { segmentKey } from './segment-key.ts';
-import type { MemberMeta, NetworkId, NetworkLink, NetworkScope, NetworkState, SegmentKey } from './types.ts';
-import { hashText } from './wire/rank.ts';
+import type { MemberMeta, NetworkLink, NetworkState, SegmentKey } from './types.ts';
 
 /** A member's NIC in one subnet or VIP network. `ip` answers probes there while the member is up. */
 export type Attachment = { readonly key: SegmentKey; readonly ip: Ip; readonly mac: Mac };

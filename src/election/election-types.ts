@@ -2,6 +2,7 @@ import type { Ip } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Random } from '../lib/prng.ts';
 import type { Instant } from '../lib/time.ts';
+import type { NetworkScope } from '../placement/types.ts';
 import type { CloseReason, PulseUpdate } from './failure-detector/detector-types.ts';
 import type { Seed } from './membership/seeds.ts';
 import type { ElectionSettings } from './settings.ts';
@@ -13,7 +14,6 @@ import type {
   Member,
   MemberMeta,
   MemberName,
-  NetworkScope,
   PersistentState,
   PulseKey,
   SegmentKey,

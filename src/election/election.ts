@@ -1,5 +1,6 @@
 import type { Ip } from '../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
+import type { NetworkId } from '../placement/types.ts';
 import { AntiEntropy } from './anti-entropy.ts';
 import { isUsableLink, linkOf, livenessSegmentsOf, networkKey } from './attachments.ts';
 import { DuplicateOwners } from './duplicate-owners.ts';
@@ -21,7 +22,6 @@ import type {
   Member,
   MemberMeta,
   MemberName,
-  NetworkId,
   NetworkLink,
   PersistentState,
   ReplyEvidence,

@@ -1,10 +1,11 @@
 /** The shared types of the election: members, claims, and its interface to the rest of lbd. */
 
-import type { Family, Ip, IpRange, Prefix } from '../lib/ip.ts';
-import type { LabelSelector, LabelsByName } from '../lib/label-selector.ts';
+import type { Family, Ip, Prefix } from '../lib/ip.ts';
+import type { LabelsByName } from '../lib/label-selector.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Instant } from '../lib/time.ts';
-import type { Facts } from './facts/facts.ts';
+import type { Facts } from '../placement/facts/facts.ts';
+import type { HostRule, NetworkId, NodeChoice } from '../placement/types.ts';
 
 /** A host's name in gossip, 1 to 63 characters. Duplicate names are logged. */
 export type MemberName = string & { readonly __brand: 'MemberName' };
@@ -17,9 +18,6 @@ export type Segment = {
   /** The NIC's MAC. An ARP or NDP reply from it shows that this member still serves a VIP. */
   readonly mac: Mac;
 };
-
-/** A hash that identifies a VIP network: a layer 2 network on which hosts serve VIPs without an address in their subnet. */
-export type NetworkId = number & { readonly __brand: 'NetworkId' };
 
 /**
  * What a member reaches on a VIP network (`layer2-coordinator/network-check.ts`): the `gateway`, only other `members`, or nothing (`silent`). It
@@ -42,15 +40,16 @@ export type NetworkLink = {
 /** The VIPs that an isolated host serves on a VIP network (`layer2-coordinator/network-isolation.ts`). */
 export type IsolatedService = { readonly vips: 'none' | 'own' | 'all'; readonly except: ReadonlySet<Ip> };
 
-/** The addresses of a VIP network, from this host's configuration. */
-export type NetworkScope = {
-  readonly id: NetworkId;
-  readonly name: string;
-  readonly ranges: readonly IpRange[];
-};
-
 /** A segment's subnet in CIDR notation, or the `networkKey()` of a VIP network. Used as a map key. */
 export type SegmentKey = string & { readonly __brand: 'SegmentKey' };
+
+/** The VIPs in one subnet for which an owner does not answer ARP or NDP: all of its VIPs if `isAll`, otherwise `ips`. */
+export type SilenceReport = {
+  readonly owner: MemberName;
+  readonly segment: SegmentKey;
+  readonly isAll: boolean;
+  readonly ips: ReadonlySet<Ip>;
+};
 
 /** The key that signs a process's pulse (liveness) packets: 32 hex digits, chosen at startup and sent to its neighbours. */
 export type PulseKey = string & { readonly __brand: 'PulseKey' };
@@ -188,50 +187,14 @@ export type AdoptionView = {
     | undefined;
 };
 
-/** The label selectors that say which nodes may serve a VIP, and which are preferred. */
-export type NodeChoice = {
-  /** Identifies this set of selectors. Equal sets have equal keys, on all hosts. */
-  readonly key: string;
-  /** A node must match all of these selectors. */
-  readonly required: readonly NodeSelector[];
-  /** Selectors for the nodes that should serve the VIP if they can, the most preferred first. */
-  readonly preferred: readonly NodeSelector[];
-  /** Whether a Service annotation contributes selectors, so that other VIPs of the same pool may be on other nodes. */
-  readonly isOfService: boolean;
-};
-
-/** Matches a node if any selector in `anyOf` does. `name` is its text and where it was configured, for messages. */
-export type NodeSelector = {
-  readonly name: string;
-  readonly anyOf: readonly LabelSelector[];
-  /** The selector comes from a Service's annotation. */
-  readonly isOfService?: true;
-};
-
-/** Decides which hosts may serve the VIP of an [[address]], in place of Nodes and endpoints. */
-export type HostRule = {
-  /** Whether the `hosts` list of the [[address]] includes this host name. */
-  readonly allows: (host: string) => boolean;
-  /** The name of the [[address]]. */
-  readonly name: string;
-};
-
 /** A repetition of this host's forwarding test. `endedAt` is NEVER until its result is in the host's facts. */
 export type FreshTest = { readonly startedAt: Instant; readonly endedAt: Instant };
 
 /** Returns the test that is under way or has just ended in this IP family, or starts one. Undefined if the host does not test. */
 export type FreshTestOf = (family: Family) => FreshTest | undefined;
 
-export type Outage = NonNullable<Facts['outage']>;
-
 /** A CNI whose eBPF programs replace kube-proxy. They handle packets before nf_tables sees them. */
 export type EbpfProxy = 'cilium' | 'calico';
-
-/**
- * A host's health check state for an [[address]]. `able`: passing, or there is no check. `keeps`: a response is overdue, so the host
- * keeps its VIPs but acquires none. `late`: timed out. `unable`: failing outright.
- */
-export type AddressCheckState = 'able' | 'keeps' | 'unable' | 'late';
 
 /** The desired state that the election works from: the VIPs in use and the Nodes. Always a full snapshot, never a delta. */
 export type Wanted = {

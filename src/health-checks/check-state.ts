@@ -11,9 +11,9 @@
  * timeout.
  */
 
-import type { AddressCheckState } from '../election/types.ts';
 import { type DamperStatus, FlapDamper } from '../lib/flap-damper.ts';
 import { after, type Instant, instant, latest, NEVER } from '../lib/time.ts';
+import type { AddressCheckState } from '../placement/types.ts';
 
 /** How many health checks in a row must pass before a host may acquire the VIP. */
 export const REQUIRED_PASSES = 3;

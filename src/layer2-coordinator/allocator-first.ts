@@ -12,11 +12,11 @@
  */
 
 import type { Liveness } from '../election/member-segments.ts';
-import { hashText } from '../election/wire/rank.ts';
 import type { Precedence } from '../iface/probing/address-probes.ts';
 import type { ArpNdpSender } from '../iface/wire/arp-ndp-sender.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after } from '../lib/time.ts';
+import { hashText } from '../placement/rendezvous.ts';
 
 /** In a burst of new Services, hosts reconcile twice a second. So the allocator may see a VIP this much later than another host. */
 export const ALLOCATOR_HEAD_START_MS = 500;

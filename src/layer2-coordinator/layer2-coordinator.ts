@@ -29,12 +29,9 @@
 import { macsOf, networkKey } from '../election/attachments.ts';
 import { Election } from '../election/election.ts';
 import type { ElectionEvent } from '../election/election-types.ts';
-import { factsOf, type OwnFacts, SETS, sameFacts } from '../election/facts/facts.ts';
-import type { SilenceReport } from '../election/facts/silence.ts';
 import { livenessOf } from '../election/member-segments.ts';
 import { verifyIntervalMs } from '../election/ownership/silent-vips.ts';
-import type { MemberName, ReplyEvidence, SegmentKey } from '../election/types.ts';
-import { hashText } from '../election/wire/rank.ts';
+import type { MemberName, ReplyEvidence, SegmentKey, SilenceReport } from '../election/types.ts';
 import type {
   DriverEvent,
   Frame,
@@ -55,6 +52,8 @@ import { isSameList } from '../lib/comparison.ts';
 import { type Ip, isInRanges, type Prefix, prefixContains } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../lib/time.ts';
+import { factsOf, type OwnFacts, SETS, sameFacts } from '../placement/facts/facts.ts';
+import { hashText } from '../placement/rendezvous.ts';
 import { Adoption } from './adoption/adoption.ts';
 import { allocatorFirst } from './allocator-first.ts';
 import { GrantedVips } from './granted-vips.ts';

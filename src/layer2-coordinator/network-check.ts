@@ -10,7 +10,7 @@
 import { isUsableLink, linkAttachment, macsOf, REACH, witnessIpOf } from '../election/attachments.ts';
 import type { Election } from '../election/election.ts';
 import { livenessOf } from '../election/member-segments.ts';
-import type { MemberName, NetworkId, NetworkLink, NetworkState } from '../election/types.ts';
+import type { MemberName, NetworkLink, NetworkState } from '../election/types.ts';
 import type { Frame } from '../iface/layer2/layer2-types.ts';
 import { MAX_VM_FREEZE_MS } from '../iface/probing/path-check.ts';
 import type { Machine, Reachability, Target } from '../iface/probing/reachability.ts';
@@ -20,6 +20,7 @@ import { type Ip, isInRanges } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../lib/time.ts';
 import { TokenBucket } from '../lib/token-bucket.ts';
+import type { NetworkId } from '../placement/types.ts';
 import { type Answer, NetworkIsolation } from './network-isolation.ts';
 import { type NetworkPeer, peersOn, ringNeighbours } from './network-peers.ts';
 import { initialState, isOnNetwork, linksOf, type OwnNetwork } from './own-networks.ts';

@@ -1,7 +1,8 @@
 /** The other members on a VIP network, and the ones that this host probes there. Pure. */
 
 import { linkOf } from '../election/attachments.ts';
-import type { Member, MemberName, NetworkId, NetworkLink } from '../election/types.ts';
+import type { Member, MemberName, NetworkLink } from '../election/types.ts';
+import type { NetworkId } from '../placement/types.ts';
 
 export type NetworkPeer = { readonly name: MemberName; readonly link: NetworkLink };
 

@@ -1,8 +1,8 @@
-import { factsOf, type OwnFacts } from '../election/facts/facts.ts';
 import type { MemberMeta, SegmentKey } from '../election/types.ts';
 import { CAPABILITY } from '../election/wire/capability.ts';
 import { fitMeta } from '../election/wire/fit-meta.ts';
 import { familyOf } from '../lib/ip.ts';
+import { factsOf, type OwnFacts } from '../placement/facts/facts.ts';
 import type { OwnNetwork } from './own-networks.ts';
 import type { OwnSegment } from './own-segments.ts';
 

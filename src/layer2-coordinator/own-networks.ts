@@ -1,17 +1,11 @@
 import { networkIdOf } from '../election/attachments.ts';
-import type {
-  IsolatedService,
-  NetworkId,
-  NetworkLink,
-  NetworkScope,
-  NetworkState,
-  SegmentKey,
-} from '../election/types.ts';
+import type { IsolatedService, NetworkLink, NetworkState, SegmentKey } from '../election/types.ts';
 import { canHoldVips } from '../iface/host/nic.ts';
 import type { HostView } from '../iface/host/nic-selection.ts';
 import { containsNetwork, type VipNetwork } from '../iface/host/vip-networks.ts';
 import type { ArpNdpSender } from '../iface/wire/arp-ndp-sender.ts';
 import { familyOf, type Ip, isInRanges, prefixContains } from '../lib/ip.ts';
+import type { NetworkId, NetworkScope } from '../placement/types.ts';
 import type { OwnSegment } from './own-segments.ts';
 
 /** A VIP network of this host's configuration. `ip` is the host's gossiped address on the same NIC, if it has one. */

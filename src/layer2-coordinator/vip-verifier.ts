@@ -7,13 +7,13 @@
 
 import { attachmentOf } from '../election/attachments.ts';
 import type { Election } from '../election/election.ts';
-import type { OwnFacts } from '../election/facts/facts.ts';
-import { type SilenceReport, silenceFacts } from '../election/facts/silence.ts';
-import type { MemberName, SegmentKey } from '../election/types.ts';
+import type { MemberName, SegmentKey, SilenceReport } from '../election/types.ts';
 import type { Reachability, Target } from '../iface/probing/reachability.ts';
 import type { IfIndex } from '../iface/types.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import { after, type Instant, NEVER } from '../lib/time.ts';
+import type { OwnFacts } from '../placement/facts/facts.ts';
+import { silenceFacts } from '../placement/facts/silence.ts';
 
 export const VERIFIER_USER = 'verification';
 /** The most VIPs per owner that this host reports as not answering ARP or NDP. It reports further VIPs after these have moved. */

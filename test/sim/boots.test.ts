@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { viewAddress } from '../../src/election/explain.ts';
-import { SETS } from '../../src/election/facts/facts.ts';
 import { BOOT_HAND_OVER_DELAY_MS } from '../../src/election/ownership/failback.ts';
 import type { MemberName } from '../../src/election/types.ts';
+import { SETS } from '../../src/placement/facts/facts.ts';
 import type { SimHost } from './support/host.ts';
 import {
   clusterAtRest,

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { explainAddress } from '../../src/election/explain.ts';
-import type { OwnFacts } from '../../src/election/facts/facts.ts';
 import { FAILBACK_WAIT_MS } from '../../src/election/ownership/failback.ts';
+import type { OwnFacts } from '../../src/placement/facts/facts.ts';
 import { poolChoice } from './support/node-labels.ts';
 import {
   type Cluster,

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import type { OwnFacts } from '../../src/election/facts/facts.ts';
 import { LABEL_CHANGE_DELAY_MS } from '../../src/election/ownership/failback.ts';
-import { MAX_TEST_WAIT_MS } from '../../src/election/ownership/move-gate.ts';
+import type { OwnFacts } from '../../src/placement/facts/facts.ts';
+import { MAX_TEST_WAIT_MS } from '../../src/placement/move-gate.ts';
 import { ForwardingTests } from './support/forwarding-tests.ts';
 import type { SimHost } from './support/host.ts';
 import { poolChoice } from './support/node-labels.ts';

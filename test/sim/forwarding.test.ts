@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import type { OwnFacts } from '../../src/election/facts/facts.ts';
 import { BOOT_HAND_OVER_DELAY_MS } from '../../src/election/ownership/failback.ts';
+import type { OwnFacts } from '../../src/placement/facts/facts.ts';
 import { clusterAtRest, forSeeds, longest, mostMoves, ownedBy, seeds } from './support/scenario.ts';
 
 const PROVEN: OwnFacts = { forwardingV4: 'proven', hasServiceProxy: true };

@@ -3,7 +3,7 @@ import { describe, test } from 'node:test';
 import type { Move } from '../../src/election/effects.ts';
 import { explainAddress, viewAddress } from '../../src/election/explain.ts';
 import { FAILBACK_WAIT_MS, LABEL_CHANGE_DELAY_MS } from '../../src/election/ownership/failback.ts';
-import type { NodeChoice } from '../../src/election/types.ts';
+import type { NodeChoice } from '../../src/placement/types.ts';
 import type { SimHost } from './support/host.ts';
 import { STRICT } from './support/invariants.ts';
 import { GATEWAY_MAC } from './support/lan-plan.ts';

@@ -1,4 +1,3 @@
-import { type Facts, factsOf, NO_FACTS, type OwnFacts } from '../../src/election/facts/facts.ts';
 import type { MemberMeta } from '../../src/election/types.ts';
 import { CAPABILITY } from '../../src/election/wire/capability.ts';
 import { FieldReader } from '../../src/election/wire/codec-fields.ts';
@@ -6,6 +5,7 @@ import { encodeMeta, readMeta } from '../../src/election/wire/codec-meta.ts';
 import { fitMeta } from '../../src/election/wire/fit-meta.ts';
 import { encodeFrame } from '../../src/election/wire/meta-frame.ts';
 import type { Ip } from '../../src/lib/ip.ts';
+import { type Facts, factsOf, NO_FACTS, type OwnFacts } from '../../src/placement/facts/facts.ts';
 
 /** A member's metadata with plain defaults. */
 export function metaWith(fields: Partial<MemberMeta> = {}): MemberMeta {

@@ -2,7 +2,6 @@
 
 import { MAX_VIP_NETWORKS } from '../../config/defaults.ts';
 import type { Config } from '../../config/types.ts';
-import { summarizeNames } from '../../daemon/messages/endpoint-messages.ts';
 import { type ClusterNetwork, subnetConflicts } from '../../daemon/state/subnet-conflicts.ts';
 import type { ElectionOverview } from '../../daemon/types.ts';
 import type { Nic } from '../../iface/host/nic.ts';
@@ -10,6 +9,7 @@ import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { VipNetwork } from '../../iface/host/vip-networks.ts';
 import type { Node } from '../../kube/types.ts';
 import { FAMILY_NAMES, isSamePrefix, overlapFinder, parsePrefix } from '../../lib/ip.ts';
+import { summarizeNames } from '../../lib/text/list-names.ts';
 import { error, judgedByDaemon, note, type Remark, type Section, warning } from './check-report.ts';
 import type { ObservedHost } from './observe-host.ts';
 

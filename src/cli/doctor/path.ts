@@ -1,12 +1,12 @@
 /** `lbctl doctor SERVICE|ADDRESS`: traces one VIP from its Service to its pods. */
 
-import { summarizeNames } from '../../daemon/messages/endpoint-messages.ts';
 import { whyUnserved } from '../../daemon/messages/service-reason.ts';
 import { checkFailure, checkSummary } from '../../daemon/status/check-status.ts';
 import { unadvertisedText } from '../../daemon/status/unadvertised.ts';
 import type { AddressExplanation, Explanation, ServiceTraffic, WireDocument } from '../../daemon/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
+import { summarizeNames } from '../../lib/text/list-names.ts';
 import { asStatusDocument, fetchExplanation, fetchStatus } from '../control-client.ts';
 import { formatAge, plural } from '../render/text.ts';
 import { ciliumDeviceFindings } from './cilium-device.ts';

@@ -1,6 +1,5 @@
 import type { CheckConfig, Config, StaticAddressConfig } from '../../config/types.ts';
 import type { Move } from '../../election/effects.ts';
-import type { AddressCheckState } from '../../election/types.ts';
 import { expiryText, missingIps, type ServerCertificate } from '../../health-checks/certificate.ts';
 import { CheckState, checkIntervalMs } from '../../health-checks/check-state.ts';
 import type { GetCredentials } from '../../health-checks/io/attempt.ts';
@@ -11,6 +10,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
+import type { AddressCheckState } from '../../placement/types.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { readRuntimeFile, writeRuntimeFile } from '../../sys/files/runtime-file.ts';
 import { problem, problemIf } from '../messages/problems/problem.ts';

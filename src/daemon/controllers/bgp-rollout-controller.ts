@@ -14,11 +14,11 @@ import {
 } from '../../bgp/rollout/rollout.ts';
 import { readRollout, rolloutDocument } from '../../bgp/rollout/saved-rollout.ts';
 import type { BgpConfig } from '../../config/types.ts';
-import type { OwnFacts } from '../../election/facts/facts.ts';
+import { summarizeNames } from '../../lib/text/list-names.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
+import type { OwnFacts } from '../../placement/facts/facts.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { recordText, StateRecord } from '../../sys/files/state-record.ts';
-import { summarizeNames } from '../messages/endpoint-messages.ts';
 import { problem } from '../messages/problems/problem.ts';
 import { routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';

@@ -1,6 +1,5 @@
 import type { ElectionView } from '../../election/election-view.ts';
-import type { OwnFacts } from '../../election/facts/facts.ts';
-import type { AddressCheckState, EbpfProxy, MemberName } from '../../election/types.ts';
+import type { EbpfProxy, MemberName } from '../../election/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import type { KernelState } from '../../iface/host/observed.ts';
 import type { KernelRoute } from '../../iface/types.ts';
@@ -9,6 +8,8 @@ import type { EgressCondition, Node, NodeName, ReflectorStatus, Service } from '
 import type { HostProbes } from '../../layer2-coordinator/io/coordinator-driver.ts';
 import type { Event } from '../../layer2-coordinator/types.ts';
 import type { Ip } from '../../lib/ip.ts';
+import type { OwnFacts } from '../../placement/facts/facts.ts';
+import type { AddressCheckState } from '../../placement/types.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 import type { KnownEndpoints } from '../state/endpoint-record.ts';

@@ -1,6 +1,6 @@
-import { hostTierOf } from '../../election/ownership/ineligibility.ts';
 import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
 import { BOTH_FAMILIES, familyOf } from '../../lib/ip.ts';
+import { hostTierOf } from '../../placement/ineligibility.ts';
 import { takenOverSince, type VipPlan } from '../plan/vip-plan.ts';
 import { networksOfOthers } from '../state/cluster-hosts.ts';
 import { HostAddressWatch } from '../state/hosts/host-address-watch.ts';

@@ -1,9 +1,8 @@
 /** Messages that explain why a host does not serve a VIP with externalTrafficPolicy Local. */
 
-import { listNames } from '../../lib/text/list-names.ts';
+import { summarizeNames } from '../../lib/text/list-names.ts';
 
 const LOCAL_POLICY_PREFIX = 'its externalTrafficPolicy is Local, and';
-const MAX_NAMED = 3;
 
 /** The message for endpoints without a nodeName. Cilium's Gateway and Ingress Services have those when kube-proxy runs too. */
 export const WITHOUT_NODE_NAME = `${LOCAL_POLICY_PREFIX} its ready endpoints have no nodeName, so kube-proxy drops its traffic on every node; set nodeName in the EndpointSlice, or use externalTrafficPolicy: Cluster`;
@@ -27,9 +26,4 @@ export function sharedVipMismatchText(
 ): string {
   const keys = summarizeNames(new Set(earlier.keys));
   return `${LOCAL_POLICY_PREFIX} its endpoints are on ${summarizeNames(endpointNodes)}, but earlier Services that share the VIP have endpoints on ${summarizeNames(earlier.nodes)} (${keys})`;
-}
-
-/** Lists the first few names in sorted order, and counts the rest: `a, b, c and 2 more`. */
-export function summarizeNames(names: ReadonlySet<string>): string {
-  return listNames([...names].sort(), MAX_NAMED);
 }

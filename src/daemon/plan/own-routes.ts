@@ -1,6 +1,10 @@
 /** Computes what this host gossips about its routed VIPs: which it serves, and to which BGP peers. Pure. */
 
-import type { OwnFacts } from '../../election/facts/facts.ts';
+import type { Wanted } from '../../election/types.ts';
+import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
+import type { Ip } from '../../lib/ip.ts';
+import { eachInSteps, type Steps } from '../../lib/steps.ts';
+import type { OwnFacts } from '../../placement/facts/facts.ts';
 import {
   type Reach,
   reachFacts,
@@ -9,14 +13,11 @@ import {
   servingFacts,
   standbyFacts,
   vipScope,
-} from '../../election/facts/routes.ts';
-import { excludingSelector, preferenceRank } from '../../election/ownership/node-choice.ts';
-import type { NodeChoice, Wanted } from '../../election/types.ts';
-import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
-import type { Ip } from '../../lib/ip.ts';
-import { eachInSteps, type Steps } from '../../lib/steps.ts';
+} from '../../placement/facts/routes.ts';
+import { excludingSelector, preferenceRank } from '../../placement/node-choice.ts';
+import type { EligibleHosts, RouteClass } from '../../placement/routed/eligible-hosts.ts';
+import type { NodeChoice } from '../../placement/types.ts';
 import type { RoutingFault } from '../state/hosts/outage-watch.ts';
-import type { EligibleHosts, RouteClass } from './eligible-hosts.ts';
 import type { PlacedVip } from './routed-vips.ts';
 
 export type OwnRouteFacts = {

@@ -2,16 +2,16 @@
 
 import type { RuleInput } from '../../bgp/rules.ts';
 import { matchesAnySelector } from '../../bgp/selectors.ts';
-import type { PeerReach } from '../../bgp/types.ts';
 import type { BgpRuleConfig } from '../../config/types.ts';
-import { familyScope } from '../../election/facts/routes.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import { decidingServices } from '../../ipam/deciding-services.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { namespaceOf } from '../../lib/fair-share.ts';
 import { FAMILY_BITS, familyOf, type Ip } from '../../lib/ip.ts';
 import type { Labels } from '../../lib/label-selector.ts';
-import type { RouteClass } from './eligible-hosts.ts';
+import { familyScope } from '../../placement/facts/routes.ts';
+import type { RouteClass } from '../../placement/routed/eligible-hosts.ts';
+import type { PeerReach } from '../../placement/types.ts';
 
 export type ClassSources = {
   readonly rules: readonly Pick<BgpRuleConfig, 'serviceSelector'>[];

@@ -1,7 +1,9 @@
 /** Words the decisions about routed VIPs for people. Pure. */
 
-import { outageOf } from '../../election/facts/routes.ts';
-import type { HostState, Ineligibility, VipConstraints } from '../../election/ownership/ineligibility.ts';
+import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
+import { familyOf, type Ip } from '../../lib/ip.ts';
+import { outageOf } from '../../placement/facts/routes.ts';
+import type { Ineligibility } from '../../placement/ineligibility.ts';
 import {
   ineligibilityText,
   lastResortText,
@@ -9,12 +11,11 @@ import {
   noSelectedHostText,
   OUTAGE_TEXTS,
   objectionText,
-} from '../../election/ownership/ineligibility-messages.ts';
-import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
-import { familyOf, type Ip } from '../../lib/ip.ts';
+} from '../../placement/ineligibility-messages.ts';
+import type { EligibleHosts } from '../../placement/routed/eligible-hosts.ts';
+import type { Refusal, RouteDecision } from '../../placement/routed/routed-decision.ts';
+import type { HostState, VipConstraints } from '../../placement/types.ts';
 import { noEligibleHostText, noLocalEndpointText } from '../messages/endpoint-messages.ts';
-import type { EligibleHosts } from './eligible-hosts.ts';
-import type { Refusal, RouteDecision } from './routed-decision.ts';
 
 type TextInputs = {
   readonly hosts: EligibleHosts;

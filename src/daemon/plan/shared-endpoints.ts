@@ -3,10 +3,10 @@
  * but a Service without endpoints must not take the VIP away from the others. Pure.
  */
 
-import { isUnready } from '../../election/facts/health.ts';
 import type { Member, NodesByService } from '../../election/types.ts';
 import { isSameSet } from '../../lib/comparison.ts';
 import { type Ip, prefixContains } from '../../lib/ip.ts';
+import { isUnready } from '../../placement/facts/health.ts';
 import {
   noEligibleHostText,
   noLocalEndpointText,

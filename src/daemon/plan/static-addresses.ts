@@ -1,8 +1,8 @@
 import type { StaticAddressConfig } from '../../config/types.ts';
-import type { HostRule } from '../../election/types.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { nameMatcher } from '../../lib/text/glob.ts';
+import type { HostRule } from '../../placement/types.ts';
 
 /** A static VIP, which comes from `[[address]]` in the configuration instead of from a Service. `rule`: which hosts may serve it. */
 export type StaticAddress = { readonly name: string; readonly rule: HostRule };

@@ -1,6 +1,6 @@
-import { SETS } from '../../election/facts/facts.ts';
 import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
+import { SETS } from '../../placement/facts/facts.ts';
 
 /** How many VIPs a host can list in gossip as not ready in kube-proxy, even if its metadata is short of room. */
 export const MAX_UNREADY_VIPS = SETS.unreadyVips.reserved;

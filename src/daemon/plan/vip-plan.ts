@@ -1,10 +1,7 @@
 /** The desired state of all VIPs: whether this host serves each one, and why. Every controller applies this plan. Pure. */
 
 import type { Election } from '../../election/election.ts';
-import { factsOf, type OwnFacts } from '../../election/facts/facts.ts';
-import { checkFacts } from '../../election/facts/health.ts';
-import type { HostState } from '../../election/ownership/ineligibility.ts';
-import type { AddressCheckState, Outage, Wanted } from '../../election/types.ts';
+import type { Wanted } from '../../election/types.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { AddressStatus, DesiredAddress, ProbeCandidate } from '../../iface/types.ts';
 import { type Comparison, isSame, isSameList } from '../../lib/comparison.ts';
@@ -14,13 +11,16 @@ import { ListCache } from '../../lib/reuse/list-cache.ts';
 import { changesBetween } from '../../lib/reuse/list-changes.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
+import { factsOf, type OwnFacts } from '../../placement/facts/facts.ts';
+import { checkFacts } from '../../placement/facts/health.ts';
+import { EligibleHosts, type HostsSnapshot, type RouteClass } from '../../placement/routed/eligible-hosts.ts';
+import type { RouteDecision } from '../../placement/routed/routed-decision.ts';
+import type { AddressCheckState, HostState, Outage } from '../../placement/types.ts';
 import type { VipRoute } from '../state/address-classifier.ts';
 import type { RoutingFault } from '../state/hosts/outage-watch.ts';
 import { DELETED } from '../state/unhealthy-nodes.ts';
-import { EligibleHosts, type HostsSnapshot, type RouteClass } from './eligible-hosts.ts';
 import { limitLayer2Vips } from './layer2-limit.ts';
 import { type OwnRouteFacts, ownRouteFacts } from './own-routes.ts';
-import type { RouteDecision } from './routed-decision.ts';
 import { constraintsOf, type PlacedVip, placeRoutedVip, type RoutedInputs } from './routed-vips.ts';
 import { isSameWantedVip, reuseUnchanged } from './unchanged-vips.ts';
 import { splitWithoutGossip } from './without-gossip.ts';

@@ -1,12 +1,8 @@
-import {
-  type Ineligibility,
-  ownIneligibilityOf,
-  rankedHostOf,
-  type VipConstraints,
-} from '../../election/ownership/ineligibility.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
+import { type Ineligibility, ownIneligibilityOf, rankedHostOf } from '../../placement/ineligibility.ts';
+import { couldServeHere } from '../../placement/routed/routed-decision.ts';
+import type { VipConstraints } from '../../placement/types.ts';
 import { unservedStatus } from '../messages/unserved-status.ts';
-import { couldServeHere } from './routed-decision.ts';
 import { whyNotHere } from './routed-reasons.ts';
 import { constraintsOf, type RoutedInputs } from './routed-vips.ts';
 

@@ -13,12 +13,12 @@
  *   exited           no                not at all
  */
 
-import type { Facts } from '../../election/facts/facts.ts';
-import type { ExitKind, ExitWaits } from '../../election/facts/routes.ts';
-import type { HostState } from '../../election/ownership/ineligibility.ts';
 import type { MemberFailure } from '../../election/types.ts';
 import type { PathState } from '../../iface/probing/path-check.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
+import type { Facts } from '../../placement/facts/facts.ts';
+import type { ExitKind, ExitWaits } from '../../placement/facts/routes.ts';
+import type { HostState } from '../../placement/types.ts';
 
 /** How long a host may be unreachable before its routed VIPs move. Waiting longer would cost clients a second SYN retransmission. */
 export const FAILOVER_DELAY_MS = 1_000;

@@ -1,11 +1,11 @@
 import { whyGone } from '../../election/explain.ts';
-import type { Facts } from '../../election/facts/facts.ts';
-import { isStopping, UNKNOWN_HOST_FACTS } from '../../election/facts/health.ts';
-import type { HostState } from '../../election/ownership/ineligibility.ts';
 import type { Peer, Peers } from '../../election/peers.ts';
 import type { Node, NodeName } from '../../kube/types.ts';
 import { networkOf } from '../../lib/host-part.ts';
 import { familyOf, type Prefix } from '../../lib/ip.ts';
+import type { Facts } from '../../placement/facts/facts.ts';
+import { isStopping, UNKNOWN_HOST_FACTS } from '../../placement/facts/health.ts';
+import type { HostState } from '../../placement/types.ts';
 
 /** A snapshot of the other gossip members, except those that have left. */
 export function otherMembers(peers: Peers): readonly HostState[] {

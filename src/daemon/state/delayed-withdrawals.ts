@@ -7,16 +7,7 @@ import { Failback } from '../../election/ownership/failback.ts';
 import type { DamperStatus } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { earliest, type Instant, NEVER } from '../../lib/time.ts';
-
-export type WithdrawalInputs = {
-  /** Why this host should release the VIP. `reluctant` means a lower priority, as in a drain; that release is not delayed. */
-  readonly ineligibility: 'not-selected' | 'not-preferred' | 'reluctant' | undefined;
-  readonly isHeld: boolean;
-  /** Whether the VIP's next host has yet to confirm that it serves the VIP. Also true while Node labels are unknown. */
-  readonly awaitsSuccessor: boolean;
-  /** How many hosts match the VIP's preferred node selectors better than this one. Dead hosts count; drained ones do not. */
-  readonly preferredHostCount: number;
-};
+import type { WithdrawalInputs } from '../../placement/types.ts';
 
 type VipState = {
   /** This host has left the VIP to a preferred host. */

@@ -1,11 +1,11 @@
 /** Which members cannot forward traffic or have lost their kube-proxy, according to what they gossip. */
 
-import { faultOf, faultText, forwardingOf } from '../../election/facts/forwarding.ts';
 import type { Peer } from '../../election/peers.ts';
 import { BOTH_FAMILIES } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
+import { faultOf, faultText, forwardingOf } from '../../placement/facts/forwarding.ts';
+import { OUTAGE_AFTER_MS } from '../evidence/forwarding-test/proxy-outage.ts';
 import type { MemberFault } from '../types.ts';
-import { OUTAGE_AFTER_MS } from './forwarding-test/proxy-outage.ts';
 
 export class MemberFaults {
   /** A member gossips even a restart of its kube-proxy, but not how long that has been down. At most one entry for each member. */

@@ -10,7 +10,6 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import { type OwnFacts, SETS } from '../../election/facts/facts.ts';
 import type { Member, NodesByService, Wanted } from '../../election/types.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
@@ -18,6 +17,7 @@ import { isSameSet } from '../../lib/comparison.ts';
 import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { ListFilter } from '../../lib/reuse/list-filter.ts';
+import { type OwnFacts, SETS } from '../../placement/facts/facts.ts';
 import type { EndpointRecord, KnownEndpoints, NodesByVip } from './endpoint-record.ts';
 import { MatchingServices } from './matching-services.ts';
 

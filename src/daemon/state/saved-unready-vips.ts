@@ -1,7 +1,7 @@
-import { SETS } from '../../election/facts/facts.ts';
 import { isSameList } from '../../lib/comparison.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { ipSchema, validItems } from '../../lib/state-schemas.ts';
+import { SETS } from '../../placement/facts/facts.ts';
 import { readRuntimeFile, writeRuntimeFile } from '../../sys/files/runtime-file.ts';
 
 /** One more than fits into gossip. As there, a list that has overflowed stands for all VIPs. */

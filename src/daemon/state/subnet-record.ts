@@ -12,7 +12,7 @@ import { ipSchema, validItems, withConversion } from '../../lib/state-schemas.ts
 import type { Instant } from '../../lib/time.ts';
 import { recordText, type StateDocument, StateRecord } from '../../sys/files/state-record.ts';
 import { StoredTimes } from '../../sys/files/stored-times.ts';
-import { SAVED_FORWARDING, type SavedForwarding } from './forwarding-test/saved-forwarding.ts';
+import { SAVED_FORWARDING, type SavedForwarding } from '../evidence/forwarding-test/saved-forwarding.ts';
 
 export type SavedNetwork = {
   readonly subnets: readonly RememberedSubnet[];

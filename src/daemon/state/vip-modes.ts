@@ -1,7 +1,6 @@
 import { type PoolsConfig, servingPools } from '../../config/serving-pools.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
-import { factsDigest, type OwnFacts } from '../../election/facts/facts.ts';
 import type { Peer, Peers } from '../../election/peers.ts';
 import type { ChosenNics } from '../../iface/host/chosen-nics.ts';
 import { type HostView, strictArpNics, v4Subnets } from '../../iface/host/nic-selection.ts';
@@ -23,13 +22,14 @@ import {
 import type { Logger } from '../../lib/log/logger.ts';
 import { LastResult } from '../../lib/reuse/last-result.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
+import { factsDigest, type OwnFacts } from '../../placement/facts/facts.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { pollWhilePending } from '../../sys/poll-every.ts';
+import type { ForwardingWatch } from '../evidence/forwarding-test/forwarding-watch.ts';
 import type { PoolMode } from '../types.ts';
 import { AddressClassifier, type VipRoute } from './address-classifier.ts';
 import { ClassifierReadiness } from './classifier-readiness.ts';
 import { otherMembers } from './cluster-hosts.ts';
-import type { ForwardingWatch } from './forwarding-test/forwarding-watch.ts';
 import { SubnetRecord } from './subnet-record.ts';
 
 /** How soon after a change lbd compares the members' subnets. VIPs in a changed subnet are unserved until then. */

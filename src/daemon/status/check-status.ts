@@ -1,6 +1,6 @@
 /** Describes the health check of an [[address]], for `lbctl status`, `explain` and `doctor`. Pure. */
 
-import { summarizeNames } from '../messages/endpoint-messages.ts';
+import { summarizeNames } from '../../lib/text/list-names.ts';
 import type { CheckStatus } from '../types.ts';
 
 /** Builds a text such as "tcp://:53 passes on edge-1; does not pass on edge-3". Gossip does not say if edge-3 fails the check or lacks it. */

@@ -1,7 +1,7 @@
-import { faultOf, faultText } from '../../election/facts/forwarding.ts';
-import { hasOnlyRulesFor } from '../../election/ownership/doubts.ts';
-import { noHostText } from '../../election/ownership/ineligibility-messages.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
+import { hasOnlyRulesFor } from '../../placement/doubts.ts';
+import { faultOf, faultText } from '../../placement/facts/forwarding.ts';
+import { noHostText } from '../../placement/ineligibility-messages.ts';
 import { constraintsOf } from '../plan/routed-vips.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 

@@ -1,7 +1,7 @@
 import type { Election } from '../../election/election.ts';
-import { FactSet } from '../../election/facts/fact-set.ts';
-import { SET_RULES } from '../../election/facts/facts.ts';
-import { hashText } from '../../election/wire/rank.ts';
+import { FactSet } from '../../placement/facts/fact-set.ts';
+import { SET_RULES } from '../../placement/facts/facts.ts';
+import { hashText } from '../../placement/rendezvous.ts';
 import type { ElectionOverview } from '../types.ts';
 
 /** Adds the facts that each member gossips. Entries of sets are hashed, so they get their names from what this host knows. Pure. */

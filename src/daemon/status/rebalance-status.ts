@@ -1,8 +1,8 @@
 /** What `lbctl rebalance` reports: the VIPs that are still to move, and those that the gate keeps where they are. Pure. */
 
-import { objectionText } from '../../election/ownership/ineligibility-messages.ts';
 import type { Ownership } from '../../election/ownership/ownership.ts';
-import { refusalOfFailback } from '../plan/routed-decision.ts';
+import { objectionText } from '../../placement/ineligibility-messages.ts';
+import { refusalOfFailback } from '../../placement/routed/routed-decision.ts';
 import { refusalText } from '../plan/routed-reasons.ts';
 import { constraintsOf } from '../plan/routed-vips.ts';
 import { routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';

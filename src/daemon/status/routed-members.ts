@@ -1,12 +1,12 @@
 /** Which hosts serve a routed VIP, for `lbctl explain`. Pure. */
 
 import type { MemberView } from '../../election/explain.ts';
-import { failsCheck } from '../../election/ownership/ineligibility.ts';
-import { lastResortText, preferenceText } from '../../election/ownership/ineligibility-messages.ts';
 import type { MemberName, Wanted } from '../../election/types.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { Ip } from '../../lib/ip.ts';
-import type { EligibleHosts } from '../plan/eligible-hosts.ts';
+import { failsCheck } from '../../placement/ineligibility.ts';
+import { lastResortText, preferenceText } from '../../placement/ineligibility-messages.ts';
+import type { EligibleHosts } from '../../placement/routed/eligible-hosts.ts';
 import { ineligibilityTextOf, outageText } from '../plan/routed-reasons.ts';
 import { constraintsOf } from '../plan/routed-vips.ts';
 

@@ -3,11 +3,11 @@
 import type { StaticAddressConfig } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
 import type { MemberView } from '../../election/explain.ts';
-import { checkStateOf } from '../../election/facts/health.ts';
 import type { PoolUsage } from '../../ipam/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
+import { checkStateOf } from '../../placement/facts/health.ts';
 import { problem, truncateProblems } from '../messages/problems/problem.ts';
 import { joinReasons, reasonsOf } from '../messages/service-reason.ts';
 import type { CheckStatus, Explanation, Problem, ServiceStatus } from '../types.ts';

@@ -1,5 +1,5 @@
 import type { Ip } from '../../lib/ip.ts';
-import { summarizeNames } from '../messages/endpoint-messages.ts';
+import { summarizeNames } from '../../lib/text/list-names.ts';
 import { problem } from '../messages/problems/problem.ts';
 import { routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';

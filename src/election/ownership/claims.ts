@@ -9,8 +9,8 @@
 
 import type { Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
+import { hashText, mix, winsTie } from '../../placement/rendezvous.ts';
 import type { Claim, MemberName } from '../types.ts';
-import { hashText, mix, winsTie } from '../wire/rank.ts';
 
 /** The size of the VIP claim table. When it is full, the oldest sixteenth is evicted, unused VIPs first. Our own claims stay. */
 export const MAX_CLAIMS = 65_536;

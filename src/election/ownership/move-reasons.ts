@@ -9,11 +9,11 @@
 import type { MoveReason } from '../../lib/text/move-reasons.ts';
 import { nodeFaultOf } from '../../lib/text/node-faults.ts';
 import { after } from '../../lib/time.ts';
+import { isStopping } from '../../placement/facts/health.ts';
+import type { Ineligibility } from '../../placement/ineligibility.ts';
 import type { Move } from '../effects.ts';
-import { isStopping } from '../facts/health.ts';
 import type { KeyMismatch, Member, MemberMeta, MemberName } from '../types.ts';
 import type { Eligibility, VipPlacement } from './eligibility.ts';
-import type { Ineligibility } from './ineligibility.ts';
 import type { OwnerHealth } from './owner-health.ts';
 import type { SelfState } from './self-state.ts';
 import type { SilentVips } from './silent-vips.ts';

@@ -1,5 +1,6 @@
 import { prefixContains } from '../../lib/ip.ts';
 import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
+import { sameFacts } from '../../placement/facts/facts.ts';
 import {
   type Attachment,
   attachmentsOf,
@@ -9,7 +10,6 @@ import {
   REACH,
   witnessIpOf,
 } from '../attachments.ts';
-import { sameFacts } from '../facts/facts.ts';
 import { livenessOf } from '../member-segments.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { ElectionSettings } from '../settings.ts';

@@ -7,9 +7,10 @@
  */
 
 import type { Ip } from '../../lib/ip.ts';
+import type { NetworkId } from '../../placement/types.ts';
 import { linkOf, livenessSegmentsOf, networkKey } from '../attachments.ts';
 import { segmentKey } from '../segment-key.ts';
-import type { IsolatedService, MemberMeta, MemberName, NetworkId, SegmentKey } from '../types.ts';
+import type { IsolatedService, MemberMeta, MemberName, SegmentKey } from '../types.ts';
 import type { VipPlacement } from './eligibility.ts';
 
 export class SelfState {

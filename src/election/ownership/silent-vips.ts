@@ -9,8 +9,8 @@
 import { type DamperPolicy, type DamperStatus, FlapDamper } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
+import { canVerify, reportsVip } from '../../placement/facts/silence.ts';
 import { attachmentOf } from '../attachments.ts';
-import { canVerify, reportsVip } from '../facts/silence.ts';
 import { detectionMs } from '../failure-detector/detector-timing.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';

@@ -1,7 +1,7 @@
 /** Shortens this host's metadata to what gossip can carry. The host works with the result too, so all hosts have the same view of it. */
 
-import { FactSet } from '../facts/fact-set.ts';
-import { FACTS_WHEN_FULL, type Facts, SET_RULES, type SetName } from '../facts/facts.ts';
+import { FactSet } from '../../placement/facts/fact-set.ts';
+import { FACTS_WHEN_FULL, type Facts, SET_RULES, type SetName } from '../../placement/facts/facts.ts';
 import type { MemberMeta } from '../types.ts';
 import { tryEncodeMeta } from './codec-meta.ts';
 import { MAX_SEGMENTS } from './message.ts';

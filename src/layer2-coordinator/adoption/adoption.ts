@@ -12,7 +12,6 @@
  */
 
 import type { Election } from '../../election/election.ts';
-import type { OwnFacts } from '../../election/facts/facts.ts';
 import type { OwnershipState } from '../../election/ownership/ownership-state.ts';
 import type { AdoptionView, MemberName, Sighting, Wanted } from '../../election/types.ts';
 import { nicOf } from '../../iface/host/nic-selection.ts';
@@ -26,6 +25,7 @@ import type { Ip } from '../../lib/ip.ts';
 import { familyOf } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import type { OwnFacts } from '../../placement/facts/facts.ts';
 import { AnswerWatch, SILENCE_MS } from './answer-watch.ts';
 import { ReportedSightings, sightingFacts } from './sightings.ts';
 import { SpeakerHosts } from './speaker-hosts.ts';

@@ -1,9 +1,9 @@
 /** Where the hosts hear the predecessor, as they gossip it. A host cannot hear a speaker on its own node, so it depends on the others. */
 
-import { FactSet } from '../../election/facts/fact-set.ts';
-import { type OwnFacts, SETS } from '../../election/facts/facts.ts';
 import type { Member, MemberName, Sighting } from '../../election/types.ts';
 import type { Ip } from '../../lib/ip.ts';
+import { FactSet } from '../../placement/facts/fact-set.ts';
+import { type OwnFacts, SETS } from '../../placement/facts/facts.ts';
 
 /** Encodes this host's sightings, most important first, and the members on which it has heard a speaker. */
 export function sightingFacts(

@@ -13,3 +13,8 @@ export function listNames(
   const listed = names.slice(0, max).join(separator ?? ', ');
   return count > max ? `${listed}${separator ?? ' '}and ${count - max} more` : listed;
 }
+
+/** Lists the first few names in sorted order, and counts the rest: `a, b, c and 2 more`. */
+export function summarizeNames(names: ReadonlySet<string>): string {
+  return listNames([...names].sort());
+}

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { LABEL_CHANGE_DELAY_MS } from '../../../src/election/ownership/failback.ts';
-import { excludingSelector } from '../../../src/election/ownership/node-choice.ts';
 import type { MemberName } from '../../../src/election/types.ts';
 import { FAILURE_TOLERANCE_MS } from '../../../src/election/wire/failure.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
+import { excludingSelector } from '../../../src/placement/node-choice.ts';
 import type { CheckOptions } from './check.ts';
 import type { SimHost } from './host.ts';
 import { STRICT } from './invariants.ts';

@@ -1,7 +1,7 @@
 import type { Move } from '../../../src/election/effects.ts';
-import type { AddressCheckState, HostRule } from '../../../src/election/types.ts';
 import { type CheckResult, CheckState, checkIntervalMs } from '../../../src/health-checks/check-state.ts';
 import { type Instant, NEVER } from '../../../src/lib/time.ts';
+import type { AddressCheckState, HostRule } from '../../../src/placement/types.ts';
 import type { ApiServer } from './api-server.ts';
 import type { SimHost } from './host.ts';
 

@@ -1,7 +1,7 @@
-import { FRESH_MS } from '../../../src/daemon/state/forwarding-test/family-test.ts';
-import type { OwnFacts } from '../../../src/election/facts/facts.ts';
+import { FRESH_MS } from '../../../src/daemon/evidence/forwarding-test/family-test.ts';
 import type { FreshTest } from '../../../src/election/types.ts';
 import { after, NEVER } from '../../../src/lib/time.ts';
+import type { OwnFacts } from '../../../src/placement/facts/facts.ts';
 import type { SimHost } from './host.ts';
 
 const PROVEN: OwnFacts = { forwardingV4: 'proven', hasServiceProxy: true };

@@ -1,6 +1,6 @@
 import { nodeChoice } from '../../../src/daemon/plan/node-choices.ts';
-import type { NodeChoice } from '../../../src/election/types.ts';
 import type { LabelsByName } from '../../../src/lib/label-selector.ts';
+import type { NodeChoice } from '../../../src/placement/types.ts';
 
 /** The labels of all Nodes at one version of the API server. A host never goes back to an earlier one. */
 export type LabelCopy = { readonly labels: LabelsByName | undefined; readonly version: number };

@@ -1,5 +1,5 @@
-import { excludingSelector } from '../../../src/election/ownership/node-choice.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
+import { excludingSelector } from '../../../src/placement/node-choice.ts';
 import type { Client } from './client.ts';
 import type { SimHost } from './host.ts';
 import type { World } from './world.ts';

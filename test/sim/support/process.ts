@@ -2,7 +2,6 @@ import { type EgressState, egressFacts } from '../../../src/daemon/features/egre
 import { type SpreadState, spreadFacts } from '../../../src/daemon/features/spread/facts.ts';
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
 import type { Election } from '../../../src/election/election.ts';
-import { checkFacts } from '../../../src/election/facts/health.ts';
 import { restartingPeersIn } from '../../../src/election/restarting-peers.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import type {
@@ -38,6 +37,7 @@ import type { Compat } from '../../../src/lib/compat.ts';
 import { type Ip, prefixRange } from '../../../src/lib/ip.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { earliest, type Instant, NEVER } from '../../../src/lib/time.ts';
+import { checkFacts } from '../../../src/placement/facts/health.ts';
 import { type PulseBeat, PulseModel } from '../../support/pulse-model.ts';
 import { type CheckOptions, SimCheck } from './check.ts';
 import type { SimHost } from './host.ts';

@@ -1,10 +1,11 @@
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
-import type { HostRule, NodeChoice, Wanted } from '../../../src/election/types.ts';
+import type { Wanted } from '../../../src/election/types.ts';
 import type { Report as LocalReport } from '../../../src/iface/layer2/layer2-types.ts';
 import type { DesiredAddress, ProbeCandidate } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
+import type { HostRule, NodeChoice } from '../../../src/placement/types.ts';
 import { RULE } from './check.ts';
 import { Client } from './client.ts';
 import { Connections } from './connections.ts';

@@ -1,7 +1,5 @@
 import { Election } from '../../../src/election/election.ts';
 import type { ElectionEvent } from '../../../src/election/election-types.ts';
-import { FactSet } from '../../../src/election/facts/fact-set.ts';
-import { CHOICES, FLAGS, NO_FACTS, SET_RULES } from '../../../src/election/facts/facts.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type {
   Claim,
@@ -21,6 +19,8 @@ import { type Ip, ipFromNumber } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { type Instant, instant } from '../../../src/lib/time.ts';
+import { FactSet } from '../../../src/placement/facts/fact-set.ts';
+import { CHOICES, FLAGS, NO_FACTS, SET_RULES } from '../../../src/placement/facts/facts.ts';
 import { mutated } from './mutation.ts';
 
 /**

@@ -1,4 +1,4 @@
-import { hashText, rendezvousHash } from '../../../src/election/wire/rank.ts';
+import { hashText, rendezvousHash } from '../../../src/placement/rendezvous.ts';
 import { METRICS_LINES } from '../probe-counter.ts';
 import { DEFAULT_TIMERS, PATIENT_TIMERS } from '../timers.ts';
 import { DMZ } from '../vip-network-lab.ts';

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { FRESH_MS } from '../../../src/daemon/state/forwarding-test/family-test.ts';
+import { FRESH_MS } from '../../../src/daemon/evidence/forwarding-test/family-test.ts';
 import { sleep } from '../wait.ts';
 import type { Timing } from './configuration.ts';
 import { HarmLab } from './harm-lab.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { checkFacts } from '../../../src/election/facts/health.ts';
-import type { AddressCheckState, HostRule } from '../../../src/election/types.ts';
+import { checkFacts } from '../../../src/placement/facts/health.ts';
+import type { AddressCheckState, HostRule } from '../../../src/placement/types.ts';
 import { gossiped } from '../../support/gossip-meta.ts';
 import { address, Cluster, SETTINGS } from './ownership-cluster.ts';
 

@@ -1,12 +1,9 @@
-import { FactSet } from '../../../src/election/facts/fact-set.ts';
-import { CHOICES, FLAGS, factsOf, SET_RULES, SETS } from '../../../src/election/facts/facts.ts';
 import {
   type Claim,
   type Endpoint,
   type MemberMeta,
   type MemberName,
   NETWORK_STATES,
-  type NetworkId,
   type PulseKey,
   type SegmentKey,
 } from '../../../src/election/types.ts';
@@ -31,6 +28,9 @@ import {
   prefixOf,
 } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
+import { FactSet } from '../../../src/placement/facts/fact-set.ts';
+import { CHOICES, FLAGS, factsOf, SET_RULES, SETS } from '../../../src/placement/facts/facts.ts';
+import type { NetworkId } from '../../../src/placement/types.ts';
 import { fc } from '../fast-check.ts';
 
 /** Arbitrary messages. Each field covers its whole range. */

@@ -2,7 +2,6 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { renderExplanation } from '../../../src/cli/render/render-explain.ts';
 import type { Explanation } from '../../../src/daemon/types.ts';
-import { silenceFacts } from '../../../src/election/facts/silence.ts';
 import { Failback } from '../../../src/election/ownership/failback.ts';
 import { SilentVips } from '../../../src/election/ownership/silent-vips.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
@@ -14,6 +13,7 @@ import type { DamperStatus } from '../../../src/lib/flap-damper.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { plainPaint } from '../../../src/lib/text/table.ts';
 import { instant } from '../../../src/lib/time.ts';
+import { silenceFacts } from '../../../src/placement/facts/silence.ts';
 import { gossiped } from '../../support/gossip-meta.ts';
 import { metaOf } from './ownership-cluster.ts';
 

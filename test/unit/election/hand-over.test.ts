@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Effect } from '../../../src/election/effects.ts';
-import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import {
   MAX_NORMAL_HAND_OVERS,
   MAX_URGENT_HAND_OVERS,
@@ -9,6 +8,7 @@ import {
 import type { MemberName, Wanted } from '../../../src/election/types.ts';
 import { MAX_HANDOVER_CLAIMS } from '../../../src/election/wire/message.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
+import { NO_FACTS } from '../../../src/placement/facts/facts.ts';
 import { gossiped } from '../../support/gossip-meta.ts';
 import {
   ALL_UNREADY,

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import { IsolationPolicy } from '../../../src/election/isolation-policy.ts';
 import type { Member, MemberMeta, MemberName, MemberState } from '../../../src/election/types.ts';
 import { CAPABILITY } from '../../../src/election/wire/capability.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { instant } from '../../../src/lib/time.ts';
+import { NO_FACTS } from '../../../src/placement/facts/facts.ts';
 
 const META: MemberMeta = {
   endpoint: { ip: '10.0.0.1' as Ip, port: 7946 },

@@ -1,7 +1,5 @@
 import assert from 'node:assert/strict';
 import type { Effect, Report } from '../../../src/election/effects.ts';
-import { FactSet } from '../../../src/election/facts/fact-set.ts';
-import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import { Ownership } from '../../../src/election/ownership/ownership.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import type {
@@ -22,6 +20,8 @@ import { type Ip, ipFromNumber, type Prefix } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { after, type Instant, instant, NEVER } from '../../../src/lib/time.ts';
+import { FactSet } from '../../../src/placement/facts/fact-set.ts';
+import { NO_FACTS } from '../../../src/placement/facts/facts.ts';
 
 /**
  * Some `Ownership` machines on one clock, with a minimal environment: the test sets the members, gossip reaches

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { silenceFacts } from '../../../src/election/facts/silence.ts';
 import { SilentVips } from '../../../src/election/ownership/silent-vips.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { MemberName, SegmentKey } from '../../../src/election/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { instant } from '../../../src/lib/time.ts';
+import { silenceFacts } from '../../../src/placement/facts/silence.ts';
 import { gossiped } from '../../support/gossip-meta.ts';
 import { metaOf } from './ownership-cluster.ts';
 

@@ -1,5 +1,4 @@
 import type { Effect, Report } from '../../../src/election/effects.ts';
-import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import { Swim } from '../../../src/election/membership/swim.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import type {
@@ -14,6 +13,7 @@ import type { Message } from '../../../src/election/wire/message.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { after, type Instant, instant, NEVER } from '../../../src/lib/time.ts';
+import { NO_FACTS } from '../../../src/placement/facts/facts.ts';
 import { EventQueue } from '../../sim/support/event-queue.ts';
 
 /** Some `Swim`s on one virtual clock, and a network that delays, loses and blocks packets. */

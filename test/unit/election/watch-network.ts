@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import type { Effect, Report } from '../../../src/election/effects.ts';
-import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import type { CloseReason, DetectorEvent } from '../../../src/election/failure-detector/detector-types.ts';
 import { FailureDetector } from '../../../src/election/failure-detector/failure-detector.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
@@ -18,6 +17,7 @@ import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { type Instant, instant } from '../../../src/lib/time.ts';
+import { NO_FACTS } from '../../../src/placement/facts/facts.ts';
 import { EventQueue } from '../../sim/support/event-queue.ts';
 import { type PulseBeat, PulseModel } from '../../support/pulse-model.ts';
 

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { factsOf, NO_FACTS } from '../../../src/election/facts/facts.ts';
 import { fallbackEndpoints } from '../../../src/election/member-addresses.ts';
 import type { MemberMeta, MemberName } from '../../../src/election/types.ts';
 import { CAPABILITY } from '../../../src/election/wire/capability.ts';
@@ -15,6 +14,7 @@ import type { OwnSegment } from '../../../src/layer2-coordinator/own-segments.ts
 import { type Ip, parsePrefix } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { instant } from '../../../src/lib/time.ts';
+import { factsOf, NO_FACTS } from '../../../src/placement/facts/facts.ts';
 
 function prefix(text: string) {
   const parsed = parsePrefix(text);

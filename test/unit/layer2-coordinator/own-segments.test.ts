@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NO_FACTS } from '../../../src/election/facts/facts.ts';
 import type { MemberMeta } from '../../../src/election/types.ts';
 import { CAPABILITY } from '../../../src/election/wire/capability.ts';
 import { tryEncodeMeta } from '../../../src/election/wire/codec-meta.ts';
@@ -11,6 +10,7 @@ import type { IfIndex } from '../../../src/iface/types.ts';
 import { chooseSegments } from '../../../src/layer2-coordinator/own-segments.ts';
 import { type Ip, type Prefix, parseIp, parsePrefix } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
+import { NO_FACTS } from '../../../src/placement/facts/facts.ts';
 
 const V4 = ['10.0.0.7/24'];
 

@@ -41,6 +41,18 @@ describe('import layers', () => {
       "import { bind } from '../sys/socket.ts';",
       /^1: imports src\/sys\/socket\.ts: lib is below sys/,
     ],
+    [
+      'src/placement/x.ts',
+      "import type { Member } from '../election/types.ts';",
+      /placement is below election/,
+    ],
+    ['src/placement/x.ts', "import { now } from '../sys/clock.ts';", /clock\.ts in a pure core/],
+    [
+      'src/daemon/evidence/forwarding-test/x.ts',
+      "import { y } from '../../plan/y.ts';",
+      /state is below plan/,
+    ],
+    ['src/daemon/plan/x.ts', "import { y } from '../evidence/service-probe/y.ts';", /plan is below features/],
     ['src/sys/x.ts', "import type { Pool } from '../ipam/types.ts';", /sys is below ipam/],
     ['src/kube/x.ts', "import { plan } from '../daemon/plan.ts';", /kube is below daemon/],
     ['src/daemon/state/x.ts', "import { y } from '../plan/y.ts';", /in the daemon, state is below plan/],

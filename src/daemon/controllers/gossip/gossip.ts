@@ -2,7 +2,6 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Report } from '../../../election/effects.ts';
 import type { Election } from '../../../election/election.ts';
 import type { ElectionOptions } from '../../../election/election-types.ts';
-import type { OwnFacts } from '../../../election/facts/facts.ts';
 import { pulseTiming } from '../../../election/failure-detector/detector-timing.ts';
 import { newPulseKey } from '../../../election/io/transport/pulses.ts';
 import { Transport, type TransportOptions } from '../../../election/io/transport/transport.ts';
@@ -34,6 +33,7 @@ import type { JoinOptions, MemberEffect } from '../../../layer2-coordinator/type
 import { LbdError } from '../../../lib/errors.ts';
 import { familyOf, formatPrefix, type Ip, LINK_LOCAL, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
+import type { OwnFacts } from '../../../placement/facts/facts.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import { refusalOf } from '../../status/election-status.ts';
 import type { UnusedSubnet } from '../../types.ts';

@@ -1,11 +1,11 @@
 import type { HostConfig } from '../../../config/types.ts';
-import { SETS } from '../../../election/facts/facts.ts';
 import { MAX_MEMBERS } from '../../../election/membership/member-table.ts';
 import type { Peer, Peers } from '../../../election/peers.ts';
 import type { MemberName } from '../../../election/types.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant } from '../../../lib/time.ts';
+import { SETS } from '../../../placement/facts/facts.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
 import { isActiveHost, type KnownHosts, namesToForget } from '../../plan/forgotten-hosts.ts';
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';

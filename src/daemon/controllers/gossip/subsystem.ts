@@ -1,7 +1,7 @@
 import type { Config, GossipConfig } from '../../../config/types.ts';
-import { checkFacts } from '../../../election/facts/health.ts';
-import { nodeFaultSubjects } from '../../../election/facts/node-faults.ts';
 import { isSameList } from '../../../lib/comparison.ts';
+import { checkFacts } from '../../../placement/facts/health.ts';
+import { nodeFaultSubjects } from '../../../placement/facts/node-faults.ts';
 import { pollEvery, pollWhilePending, RECHECK_EVERY_S } from '../../../sys/poll-every.ts';
 import { servicesUsing } from '../../plan/vip-plan.ts';
 import type { AllocationSubsystem } from '../allocation/subsystem.ts';

@@ -1,11 +1,11 @@
 /** Stage 6: the allocator reports, in conditions and Events on the Services, where each VIP is served or why it is not. */
 
-import { allowsAnyNode } from '../../../election/ownership/node-choice.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { Service } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import { earliest, type Instant, NEVER } from '../../../lib/time.ts';
+import { allowsAnyNode } from '../../../placement/node-choice.ts';
 import { possiblyServingNodes } from '../../state/cluster-hosts.ts';
 import type { EndpointState, EndpointsOf } from '../../state/endpoint-counts.ts';
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';

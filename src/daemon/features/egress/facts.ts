@@ -1,7 +1,7 @@
 /** What hosts gossip about egress. Long lists name whole namespaces, so that one tenant cannot crowd out the others (safety rule 14). */
 
-import { type Facts, type OwnFacts, SETS } from '../../../election/facts/facts.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
+import { type Facts, type OwnFacts, SETS } from '../../../placement/facts/facts.ts';
 import type { PlannedVip } from '../../plan/vip-plan.ts';
 
 type VipWithServices = Pick<PlannedVip, 'ip' | 'services'>;

@@ -18,10 +18,10 @@
 import type { ClaimsView } from '../../../election/election-view.ts';
 import { claimIpOf, PORT_BLOCKS } from '../../../election/ownership/port-blocks.ts';
 import type { Claim, MemberName } from '../../../election/types.ts';
-import { hashText, rendezvousHash } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
 import { after, type Instant } from '../../../lib/time.ts';
+import { hashText, rendezvousHash } from '../../../placement/rendezvous.ts';
 import { isTestPort } from '../common/connectivity-test-ports.ts';
 import type { PortUsage } from './io/egress-conntrack.ts';
 

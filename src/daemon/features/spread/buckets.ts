@@ -6,8 +6,8 @@
  */
 
 import type { MemberName } from '../../../election/types.ts';
-import { hashText, ranksBefore, rendezvousHash } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import { hashText, ranksBefore, rendezvousHash } from '../../../placement/rendezvous.ts';
 import type { SearchRole } from './facts.ts';
 import { BUCKETS } from './nft/bucket-chains.ts';
 

@@ -1,10 +1,10 @@
 /** What hosts gossip about active-active, and what follows from it. */
 
-import { CHOICES, type Facts, type OwnFacts } from '../../../election/facts/facts.ts';
 import type { Peers } from '../../../election/peers.ts';
 import type { EbpfProxy, MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Instant } from '../../../lib/time.ts';
+import { CHOICES, type Facts, type OwnFacts } from '../../../placement/facts/facts.ts';
 
 /**
  * What a host does with a packet that has no conntrack entry. `passes-on`: forwards it to the next host. `leaving`: is about to stop

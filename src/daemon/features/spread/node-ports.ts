@@ -1,7 +1,7 @@
 import type { MemberName } from '../../../election/types.ts';
-import { hashText } from '../../../election/wire/rank.ts';
 import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
 import { sourceAddressFor } from '../../../iface/host/own-address.ts';
+import { hashText } from '../../../placement/rendezvous.ts';
 import type { NodePort } from './nft/node-port-table.ts';
 import { bucketHostsOf, type SpreadAddress } from './spread-plan.ts';
 import { portName } from './spread-ports.ts';

@@ -1,10 +1,10 @@
 /** Finds the nodes on which lbd is not running. Their kube-proxy serves VIPs too, so an owner that is not a node can forward to them. */
 
 import type { ElectionView } from '../../../election/election-view.ts';
-import type { NodeRules } from '../../../election/ownership/ineligibility.ts';
 import type { Peer } from '../../../election/peers.ts';
 import type { Node, NodeName } from '../../../kube/types.ts';
 import { compareIps, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
+import type { NodeRules } from '../../../placement/types.ts';
 
 export type NodeWithoutLbd = {
   readonly name: string;

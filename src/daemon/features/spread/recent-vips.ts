@@ -7,11 +7,11 @@
  * that others gossip. It neither saves nor repeats the latter, or hosts would keep each other's entries from expiring.
  */
 
-import { FactSet } from '../../../election/facts/fact-set.ts';
 import type { Peers } from '../../../election/peers.ts';
 import { fairOrder, tenantOf } from '../../../lib/fair-share.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
+import { FactSet } from '../../../placement/facts/fact-set.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 import { OWNER_EXPIRY_MS } from '../keep-connections/owner-history.ts';
 import type { Addresses, SpreadPort } from './spread-ports.ts';

@@ -6,9 +6,9 @@
 
 import type { ElectionView } from '../../../election/election-view.ts';
 import type { VipPlacement } from '../../../election/ownership/eligibility.ts';
-import { excludingSelector, preferenceRank } from '../../../election/ownership/node-choice.ts';
 import type { MemberName } from '../../../election/types.ts';
-import { summarizeNames } from '../../messages/endpoint-messages.ts';
+import { summarizeNames } from '../../../lib/text/list-names.ts';
+import { excludingSelector, preferenceRank } from '../../../placement/node-choice.ts';
 import { isEbpfProxy, type SpreadRequirements, spreadAbilityOf } from './facts.ts';
 import { SPREAD_REFUSALS } from './messages.ts';
 import {

@@ -2,11 +2,11 @@
 
 import type { VipPlacement } from '../../../election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../election/types.ts';
-import { hashText } from '../../../election/wire/rank.ts';
 import type { IfIndex } from '../../../iface/types.ts';
 import { itemsOverKeyLimit } from '../../../lib/fair-share.ts';
 import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
+import { hashText } from '../../../placement/rendezvous.ts';
 import { assignTestPorts } from '../common/connectivity-test-ports.ts';
 import { type BucketHost, hostByBucketOf, type SearchedHost, searchHopsOf } from './buckets.ts';
 import type { TestVip } from './connectivity-test-vips.ts';

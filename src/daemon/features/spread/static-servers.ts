@@ -1,11 +1,12 @@
 /** Chooses the server to which this host sends the connections of each active-active `[[address]]`. */
 
 import type { StaticAddressConfig } from '../../../config/types.ts';
-import type { AddressCheckState, MemberName } from '../../../election/types.ts';
-import { hashText } from '../../../election/wire/rank.ts';
+import type { MemberName } from '../../../election/types.ts';
 import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
 import { sourceAddressFor } from '../../../iface/host/own-address.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import { hashText } from '../../../placement/rendezvous.ts';
+import type { AddressCheckState } from '../../../placement/types.ts';
 import type { ServedAddress } from './nft/server-table.ts';
 import type { SpreadAddress } from './spread-plan.ts';
 import { spreadStatics } from './spread-ports.ts';

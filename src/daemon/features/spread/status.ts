@@ -1,12 +1,12 @@
 /** Reports which host serves which connections to an active-active VIP (`[local] spread`). */
 
 import type { Config } from '../../../config/types.ts';
-import { preferenceText } from '../../../election/ownership/ineligibility-messages.ts';
-import { excludingSelector } from '../../../election/ownership/node-choice.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { LabelsByName } from '../../../lib/label-selector.ts';
 import { listNames } from '../../../lib/text/list-names.ts';
+import { preferenceText } from '../../../placement/ineligibility-messages.ts';
+import { excludingSelector } from '../../../placement/node-choice.ts';
 import { problem, problemList } from '../../messages/problems/problem.ts';
 import { type Client, SINGLE_OWNER_REASON } from '../../status/explain.ts';
 import type { ClientStatus, MeasuredShares, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';

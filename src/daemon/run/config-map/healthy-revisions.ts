@@ -1,8 +1,8 @@
 import type { StaticAddressConfig } from '../../../config/types.ts';
 import type { Election } from '../../../election/election.ts';
-import { checkStateOf } from '../../../election/facts/health.ts';
-import type { AddressCheckState } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import { checkStateOf } from '../../../placement/facts/health.ts';
+import type { AddressCheckState } from '../../../placement/types.ts';
 
 export type VipView = {
   readonly election: Election | undefined;

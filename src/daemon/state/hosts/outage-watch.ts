@@ -1,5 +1,5 @@
-import type { Outage } from '../../../election/types.ts';
 import { after, type Instant } from '../../../lib/time.ts';
+import type { Outage } from '../../../placement/types.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 
 /** How long kube-lb0 or all BGP sessions must be down before this host gossips an outage. It gives new sessions time to connect. */

@@ -11,10 +11,10 @@ import {
 import { readRollout, rolloutDocument } from '../../../../src/bgp/rollout/saved-rollout.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { BgpConfig, BgpPeerConfig } from '../../../../src/config/types.ts';
-import { type Facts, factsOf } from '../../../../src/election/facts/facts.ts';
 import { fitMeta } from '../../../../src/election/wire/fit-meta.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { after, type Instant, instant } from '../../../../src/lib/time.ts';
+import { type Facts, factsOf } from '../../../../src/placement/facts/facts.ts';
 import { metaWith } from '../../../support/gossip-meta.ts';
 
 const [A, B, C] = ['address = "10.0.0.1"', 'address = "10.0.0.2"', 'address = "10.0.0.3"'];

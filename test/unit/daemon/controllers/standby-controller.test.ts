@@ -3,10 +3,10 @@ import { type TestContext, test } from 'node:test';
 import { retentionOf } from '../../../../src/bgp/retention.ts';
 import { StandbyController } from '../../../../src/daemon/controllers/standby-controller.ts';
 import type { VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
-import { factsOf } from '../../../../src/election/facts/facts.ts';
-import { familyScope, reachOf } from '../../../../src/election/facts/routes.ts';
 import { UNKNOWN } from '../../../../src/iface/probing/path-check.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import { factsOf } from '../../../../src/placement/facts/facts.ts';
+import { familyScope, reachOf } from '../../../../src/placement/facts/routes.ts';
 import { buildVipPlan } from '../../builders/vip-plan.ts';
 
 function standby(context: TestContext, onFacts = () => {}) {

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { nodeChoice } from '../../../../src/daemon/plan/node-choices.ts';
-import { excludingSelector, preferenceRank } from '../../../../src/election/ownership/node-choice.ts';
-import type { NodeChoice } from '../../../../src/election/types.ts';
 import { ignoredAnnotationsWarning } from '../../../../src/ipam/requests.ts';
 import { MAX_REQUIREMENTS } from '../../../../src/lib/annotation-parsers.ts';
 import type { Labels } from '../../../../src/lib/label-selector.ts';
+import { excludingSelector, preferenceRank } from '../../../../src/placement/node-choice.ts';
+import type { NodeChoice } from '../../../../src/placement/types.ts';
 import { service } from '../../ipam/fixtures.ts';
 
 const DMZ = { name: 'dmz', rules: { nodeSelector: ['zone=dmz'], preferNodes: ['nic=fast', 'nic'] } };

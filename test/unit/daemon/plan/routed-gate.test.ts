@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { takenOverSince } from '../../../../src/daemon/plan/vip-plan.ts';
-import { MAX_TEST_WAIT_MS } from '../../../../src/election/ownership/move-gate.ts';
+import { MAX_TEST_WAIT_MS } from '../../../../src/placement/move-gate.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { slice } from '../features/dead-nodes/cluster-view.ts';
 import { Cluster, FAST, labelled, TEST_MS } from './routed-cluster.ts';

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RuleInput } from '../../../../src/bgp/rules.ts';
-import type { PeerReach } from '../../../../src/bgp/types.ts';
 import type { SelectorPool } from '../../../../src/daemon/plan/node-choices.ts';
 import { DELETED } from '../../../../src/daemon/state/unhealthy-nodes.ts';
+import type { PeerReach } from '../../../../src/placement/types.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { Cluster, FAST, labelled } from './routed-cluster.ts';
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { membersOfRoutedVip } from '../../../../src/daemon/status/routed-members.ts';
-import { SETS } from '../../../../src/election/facts/facts.ts';
+import { SETS } from '../../../../src/placement/facts/facts.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
 import { NO_RELEASED } from '../../../support/released.ts';
 import { CURRENT, RoutedCluster, releasedVersion, type Version } from './small-routed-clusters.ts';

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SETS } from '../../../../src/election/facts/facts.ts';
 import { FAILBACK_WAIT_MS, LABEL_CHANGE_DELAY_MS } from '../../../../src/election/ownership/failback.ts';
 import { formatPrefix } from '../../../../src/lib/ip.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
+import { SETS } from '../../../../src/placement/facts/facts.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { Cluster, DMZ, FAST, labelled, settled } from './routed-cluster.ts';

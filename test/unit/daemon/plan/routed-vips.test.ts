@@ -10,13 +10,13 @@ import {
 import { otherNodes } from '../../../../src/daemon/state/cluster-hosts.ts';
 import { membersOfRoutedVip } from '../../../../src/daemon/status/routed-members.ts';
 import { unplacedVips, whereIs } from '../../../../src/daemon/status/vip-location.ts';
-import { NO_FACTS } from '../../../../src/election/facts/facts.ts';
-import { checkFacts } from '../../../../src/election/facts/health.ts';
-import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
-import type { AddressCheckState, Wanted } from '../../../../src/election/types.ts';
+import type { Wanted } from '../../../../src/election/types.ts';
 import type { NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import { formatPrefix, type Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
+import { NO_FACTS } from '../../../../src/placement/facts/facts.ts';
+import { checkFacts } from '../../../../src/placement/facts/health.ts';
+import type { AddressCheckState, HostState } from '../../../../src/placement/types.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
 import { service } from '../../ipam/fixtures.ts';
 

@@ -1,17 +1,17 @@
 /** Small clusters with one routed pool, in which each host runs `planVips()` in virtual time and hears the others a round later. */
 
 import assert from 'node:assert/strict';
-import type { RouteClass } from '../../../../src/daemon/plan/eligible-hosts.ts';
 import { nodeChoice } from '../../../../src/daemon/plan/node-choices.ts';
 import { planVips, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { DelayedWithdrawals } from '../../../../src/daemon/state/delayed-withdrawals.ts';
-import type { Facts, OwnFacts } from '../../../../src/election/facts/facts.ts';
-import { familyScope } from '../../../../src/election/facts/routes.ts';
-import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import { hostPrefixOf, type Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
+import type { Facts, OwnFacts } from '../../../../src/placement/facts/facts.ts';
+import { familyScope } from '../../../../src/placement/facts/routes.ts';
+import type { RouteClass } from '../../../../src/placement/routed/eligible-hosts.ts';
+import type { HostState } from '../../../../src/placement/types.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { loadReleased } from '../../released/releases.ts';

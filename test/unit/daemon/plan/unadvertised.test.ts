@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { PeerReach } from '../../../../src/bgp/types.ts';
 import { EventReporter, UNADVERTISED_AFTER_MS } from '../../../../src/daemon/controllers/event-reporter.ts';
 import { wantedConditions } from '../../../../src/daemon/status/conditions.ts';
 import { unadvertisedIn, unadvertisedProblems } from '../../../../src/daemon/status/unadvertised.ts';
@@ -8,6 +7,7 @@ import { whereIs } from '../../../../src/daemon/status/vip-location.ts';
 import { ANNOUNCED, type Condition } from '../../../../src/kube/types.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
+import type { PeerReach } from '../../../../src/placement/types.ts';
 import { Cluster } from './routed-cluster.ts';
 
 /** What hosts say of a routed VIP whose route no router gets. */

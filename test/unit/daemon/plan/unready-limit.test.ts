@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { limitUnready } from '../../../../src/daemon/plan/unready-limit.ts';
-import { factsOf } from '../../../../src/election/facts/facts.ts';
-import { isUnready } from '../../../../src/election/facts/health.ts';
 import { fitMeta } from '../../../../src/election/wire/fit-meta.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import { factsOf } from '../../../../src/placement/facts/facts.ts';
+import { isUnready } from '../../../../src/placement/facts/health.ts';
 import { metaOf } from '../../election/ownership-cluster.ts';
 import { segmentsOf } from '../../election/wire/any-own-meta.ts';
 

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { EligibleHosts } from '../../../../src/daemon/plan/eligible-hosts.ts';
 import { staticAddresses } from '../../../../src/daemon/plan/static-addresses.ts';
 import { splitWithoutGossip } from '../../../../src/daemon/plan/without-gossip.ts';
-import { factsOf } from '../../../../src/election/facts/facts.ts';
 import type { WantedVip } from '../../../../src/election/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import { factsOf } from '../../../../src/placement/facts/facts.ts';
+import { EligibleHosts } from '../../../../src/placement/routed/eligible-hosts.ts';
 
 const IP = '10.0.0.9' as Ip;
 const DESIRED = [{ ip: IP, services: ['default/web'] }];

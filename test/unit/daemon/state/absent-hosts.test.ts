@@ -7,11 +7,11 @@ import {
   type LivenessEvidence,
   MAX_DEFAULT_WAIT_MS,
 } from '../../../../src/daemon/state/absent-hosts.ts';
-import type { OwnFacts } from '../../../../src/election/facts/facts.ts';
-import { type ExitWaits, waitFacts } from '../../../../src/election/facts/routes.ts';
-import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
 import type { MemberFailure } from '../../../../src/election/types.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import type { OwnFacts } from '../../../../src/placement/facts/facts.ts';
+import { type ExitWaits, waitFacts } from '../../../../src/placement/facts/routes.ts';
+import type { HostState } from '../../../../src/placement/types.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
 
 const WAITS: ExitWaits = { restart: 7_000, crash: 2_000, silence: 4_000 };

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { OUTAGE_AFTER_MS } from '../../../../src/daemon/state/forwarding-test/proxy-outage.ts';
+import { OUTAGE_AFTER_MS } from '../../../../src/daemon/evidence/forwarding-test/proxy-outage.ts';
 import { MemberFaults } from '../../../../src/daemon/state/member-faults.ts';
-import type { Facts } from '../../../../src/election/facts/facts.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import type { Facts } from '../../../../src/placement/facts/facts.ts';
 import { buildElection, type MemberFields } from '../../builders/election.ts';
 
 /** Gossips h2 with these fields at `ms`, and returns what is wrong with it then. */

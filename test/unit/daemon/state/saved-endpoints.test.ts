@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { KnownEndpoints } from '../../../../src/daemon/state/endpoint-record.ts';
 import { MAX_REPLYING_MEMBERS, SavedEndpoints } from '../../../../src/daemon/state/saved-endpoints.ts';
-import { SETS } from '../../../../src/election/facts/facts.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import { SETS } from '../../../../src/placement/facts/facts.ts';
 import { gossiped, metaWith } from '../../../support/gossip-meta.ts';
 
 const KEY = 'default/web' as ServiceKey;

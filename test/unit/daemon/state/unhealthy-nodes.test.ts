@@ -7,11 +7,10 @@ import {
   UNHEALTHY_AFTER_MS,
   UnhealthyNodes,
 } from '../../../../src/daemon/state/unhealthy-nodes.ts';
-import { nodeFaultSubjects, reportedNodeFault } from '../../../../src/election/facts/node-faults.ts';
 import type { Node, NodeName } from '../../../../src/kube/types.ts';
 import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';
+import { nodeFaultSubjects, reportedNodeFault } from '../../../../src/placement/facts/node-faults.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
-import { metaOf } from '../../election/ownership-cluster.ts';
 
 const HOSTS = ['h1', 'h2', 'h3', 'h4'];
 
@@ -230,7 +229,7 @@ test('a host without the API server adopts the fault that the allocator gossips 
   const facts = gossiped({
     nodeFaults: nodeFaultSubjects(allocator.yielding.confirmed(), [{ node: 'h2', isUsable: true }]),
   });
-  const own = { node: 'h2', reportedFault: () => reportedNodeFault('h2', [{ meta: metaOf(0, { facts }) }]) };
+  const own = { node: 'h2', reportedFault: () => reportedNodeFault('h2', [{ facts }]) };
   stale.view = { syncedSince: undefined, own };
   assert.deepEqual(stale.look(), expected);
   stale.view = { syncedSince: undefined };

@@ -1,8 +1,8 @@
+import { probeMetrics } from '../../../../src/daemon/evidence/service-probe/failures.ts';
 import { deadNodeMetrics } from '../../../../src/daemon/features/dead-nodes/status.ts';
 import { egressMetrics } from '../../../../src/daemon/features/egress/metrics.ts';
 import { keptConnectionMetrics } from '../../../../src/daemon/features/keep-connections/metrics.ts';
 import { ringMetrics } from '../../../../src/daemon/features/routed-connections/metrics.ts';
-import { probeMetrics } from '../../../../src/daemon/features/service-probe/failures.ts';
 import { spreadMetrics } from '../../../../src/daemon/features/spread/metrics.ts';
 import { GossipStatistics } from '../../../../src/daemon/state/gossip-statistics.ts';
 import type { GossipSources, MetricSources } from '../../../../src/daemon/status/metrics.ts';

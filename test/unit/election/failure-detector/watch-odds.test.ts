@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Effect } from '../../../../src/election/effects.ts';
-import { NO_FACTS } from '../../../../src/election/facts/facts.ts';
 import {
   detectorTiming,
   ISOLATION_PROBES,
@@ -16,6 +15,7 @@ import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 import { type Instant, instant } from '../../../../src/lib/time.ts';
+import { NO_FACTS } from '../../../../src/placement/facts/facts.ts';
 import { IS_TEST_ALL } from '../../../support/level.ts';
 
 /** One host, and healthy peers that answer without delay over a network that loses packets. */

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Claims, MAX_CLAIMS, MAX_EPOCH, MAX_WANTED_VIPS } from '../../../../src/election/ownership/claims.ts';
 import type { Claim, MemberName } from '../../../../src/election/types.ts';
-import { winsTie } from '../../../../src/election/wire/rank.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import { winsTie } from '../../../../src/placement/rendezvous.ts';
 import { fc } from '../../fast-check.ts';
 import { address } from '../ownership-cluster.ts';
 

@@ -2,9 +2,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { networkIdOf } from '../../../../src/election/attachments.ts';
 import { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
-import type { MemberMeta, NetworkScope, NetworkState } from '../../../../src/election/types.ts';
+import type { MemberMeta, NetworkState } from '../../../../src/election/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
+import type { NetworkScope } from '../../../../src/placement/types.ts';
 import { metaOf, nameOf } from '../ownership-cluster.ts';
 
 const VIP = '203.0.113.2' as Ip;

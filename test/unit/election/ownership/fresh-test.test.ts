@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { FRESH_MS } from '../../../../src/daemon/state/forwarding-test/family-test.ts';
+import { FRESH_MS } from '../../../../src/daemon/evidence/forwarding-test/family-test.ts';
 import { rebalanceStatusOf } from '../../../../src/daemon/status/rebalance-status.ts';
 import { explainAddress } from '../../../../src/election/explain.ts';
-import { MAX_TEST_WAIT_MS } from '../../../../src/election/ownership/move-gate.ts';
 import type { FreshTest } from '../../../../src/election/types.ts';
 import { after, NEVER } from '../../../../src/lib/time.ts';
+import { MAX_TEST_WAIT_MS } from '../../../../src/placement/move-gate.ts';
 import { type Cluster, nameOf, wantedOf } from '../ownership-cluster.ts';
 import { clusterWith, metaWith, nodeRulesOf, type Traits, VIPS } from './small-clusters.ts';
 

@@ -1,8 +1,8 @@
 /** Enumerates clusters of two and three hosts, each with some traits, and runs the real election on them. */
 
-import type { OwnFacts } from '../../../../src/election/facts/facts.ts';
-import type { NodeRules } from '../../../../src/election/ownership/ineligibility.ts';
 import type { MemberMeta, WantedVip } from '../../../../src/election/types.ts';
+import type { OwnFacts } from '../../../../src/placement/facts/facts.ts';
+import type { NodeRules } from '../../../../src/placement/types.ts';
 import { poolChoice } from '../../../sim/support/node-labels.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
 import { address, Cluster } from '../ownership-cluster.ts';

@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { networkIdOf } from '../../../../src/election/attachments.ts';
-import { CHOICES, FLAGS, factsOf, type OwnFacts, SET_RULES } from '../../../../src/election/facts/facts.ts';
 import { type MemberMeta, NETWORK_STATES, type Segment } from '../../../../src/election/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
+import { CHOICES, FLAGS, factsOf, type OwnFacts, SET_RULES } from '../../../../src/placement/facts/facts.ts';
 import { metaWith } from '../../../support/gossip-meta.ts';
 
 export const macOf = (index: number) => `02:00:00:00:00:${index.toString(16).padStart(2, '0')}` as Mac;

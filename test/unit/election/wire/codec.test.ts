@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { factsOf, NO_FACTS } from '../../../../src/election/facts/facts.ts';
 import type { Claim, MemberMeta, MemberName, SegmentKey } from '../../../../src/election/types.ts';
 import { CAPABILITY } from '../../../../src/election/wire/capability.ts';
 import {
@@ -20,6 +19,7 @@ import {
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
+import { factsOf, NO_FACTS } from '../../../../src/placement/facts/facts.ts';
 import { metaWith } from '../../../support/gossip-meta.ts';
 import { fc, runs } from '../../fast-check.ts';
 import { message, update } from '../codec-messages.ts';

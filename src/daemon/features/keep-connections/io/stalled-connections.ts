@@ -1,9 +1,9 @@
-import { faultOf, forwardingOf } from '../../../../election/facts/forwarding.ts';
 import type { Peer, Peers } from '../../../../election/peers.ts';
 import { BOTH_FAMILIES, type Family } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { TableWriter } from '../../../../nft/io/installed-tables.ts';
 import { SimpleTable } from '../../../../nft/io/simple-table.ts';
+import { faultOf, forwardingOf } from '../../../../placement/facts/forwarding.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import { STALLED_TABLE } from '../stalled-table.ts';
 

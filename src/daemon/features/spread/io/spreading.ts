@@ -2,7 +2,7 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 import type { Config } from '../../../../config/types.ts';
 import type { ElectionView } from '../../../../election/election-view.ts';
 import { segmentKey } from '../../../../election/segment-key.ts';
-import type { AddressCheckState, EbpfProxy, MemberName } from '../../../../election/types.ts';
+import type { EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
 import type { KernelChanges, KernelState } from '../../../../iface/host/observed.ts';
 import { sourceAddressFor } from '../../../../iface/host/own-address.ts';
@@ -11,6 +11,7 @@ import { type Ip, type Prefix, prefixContains } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
+import type { AddressCheckState } from '../../../../placement/types.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/controller.ts';

@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { HostRemoval, REQUEST_TTL_MS } from '../../../../../src/daemon/controllers/gossip/host-removal.ts';
 import { type AddressSource, HostAddresses } from '../../../../../src/daemon/state/hosts/host-addresses.ts';
-import { SETS } from '../../../../../src/election/facts/facts.ts';
 import { WITHOUT_GOSSIP } from '../../../../../src/election/peers.ts';
 import type { Member, MemberName, MemberState } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../src/lib/time.ts';
+import { SETS } from '../../../../../src/placement/facts/facts.ts';
 import { gossiped, metaWith } from '../../../../support/gossip-meta.ts';
 import { peersOver } from '../../../builders/peers.ts';
 

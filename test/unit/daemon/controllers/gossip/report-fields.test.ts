@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { reportFields, reportLevel } from '../../../../../src/daemon/controllers/gossip/report-fields.ts';
-import { NO_FACTS } from '../../../../../src/election/facts/facts.ts';
 import type { KeyMismatch, MemberMeta, MemberName } from '../../../../../src/election/types.ts';
 import { CAPABILITY } from '../../../../../src/election/wire/capability.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { sentenceOf } from '../../../../../src/lib/log/log-sentence.ts';
 import { instant } from '../../../../../src/lib/time.ts';
+import { NO_FACTS } from '../../../../../src/placement/facts/facts.ts';
 import { oneElection } from '../../../../support/one-election.ts';
 import { buildElection } from '../../../builders/election.ts';
 

@@ -5,12 +5,12 @@ import {
   LINGER_MS,
   StrayPackets,
 } from '../../../../../src/daemon/features/bgp-migration/io/stray-packets.ts';
-import { EligibleHosts } from '../../../../../src/daemon/plan/eligible-hosts.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { NFT_MSG_DELSETELEM, NFTA_SET_ELEM_LIST_SET } from '../../../../../src/nft/constants.ts';
 import { FIRST_RETRY_MS } from '../../../../../src/nft/io/table-lifecycle.ts';
 import type { NetfilterRequest } from '../../../../../src/nft/message.ts';
+import { EligibleHosts } from '../../../../../src/placement/routed/eligible-hosts.ts';
 import { buildVipPlan } from '../../../builders/vip-plan.ts';
 
 function setUp(t: TestContext, kernelError?: string) {

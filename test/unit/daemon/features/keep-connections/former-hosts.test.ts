@@ -9,12 +9,12 @@ import {
   MAX_OWNERS,
   OWNER_EXPIRY_MS,
 } from '../../../../../src/daemon/features/keep-connections/owner-history.ts';
-import { type Facts, factsOf } from '../../../../../src/election/facts/facts.ts';
 import type { Claim, Member, MemberName } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
 import { instant } from '../../../../../src/lib/time.ts';
+import { type Facts, factsOf } from '../../../../../src/placement/facts/facts.ts';
 import { peersOver } from '../../../builders/peers.ts';
 
 const VIP = '10.0.0.200' as Ip;

@@ -7,16 +7,16 @@ import {
   receivedVips,
   relayGroups,
 } from '../../../../../src/daemon/features/mtu-relay/relay-groups.ts';
-import { EligibleHosts } from '../../../../../src/daemon/plan/eligible-hosts.ts';
 import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
-import { NO_FACTS } from '../../../../../src/election/facts/facts.ts';
-import type { HostState } from '../../../../../src/election/ownership/ineligibility.ts';
 import type { Peer } from '../../../../../src/election/peers.ts';
 import type { WantedVip } from '../../../../../src/election/types.ts';
 import type { Nic } from '../../../../../src/iface/host/nic.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Family, Ip } from '../../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
+import { NO_FACTS } from '../../../../../src/placement/facts/facts.ts';
+import { EligibleHosts } from '../../../../../src/placement/routed/eligible-hosts.ts';
+import type { HostState } from '../../../../../src/placement/types.ts';
 import { prefix } from '../../../iface/routed-kernel.ts';
 import { DMZ, labelled, settled } from '../../plan/routed-cluster.ts';
 

@@ -13,13 +13,13 @@ import {
   MAX_RING_PORTS,
   servicePorts,
 } from '../../../../../src/daemon/features/routed-connections/service-ports.ts';
-import { factsOf } from '../../../../../src/election/facts/facts.ts';
 import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { instant } from '../../../../../src/lib/time.ts';
+import { factsOf } from '../../../../../src/placement/facts/facts.ts';
 import { buildConfig } from '../../../builders/config.ts';
 import { buildElection, learn, type MemberFields, segmentAt } from '../../../builders/election.ts';
 import { prefix } from '../../../iface/routed-kernel.ts';

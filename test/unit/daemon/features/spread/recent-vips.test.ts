@@ -9,10 +9,10 @@ import {
   type RecentVips,
   withGossipedVips,
 } from '../../../../../src/daemon/features/spread/recent-vips.ts';
-import { SETS } from '../../../../../src/election/facts/facts.ts';
 import type { MemberState } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { instant } from '../../../../../src/lib/time.ts';
+import { SETS } from '../../../../../src/placement/facts/facts.ts';
 import { IPPROTO_TCP } from '../../../../../src/sys/constants.ts';
 import { gossiped } from '../../../../support/gossip-meta.ts';
 import { buildElection } from '../../../builders/election.ts';

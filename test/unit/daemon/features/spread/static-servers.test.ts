@@ -3,12 +3,13 @@ import { test } from 'node:test';
 import type { CheckConfig, StaticAddressConfig } from '../../../../../src/config/types.ts';
 import type { SubnetHost } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import { serversOf } from '../../../../../src/daemon/features/spread/static-servers.ts';
-import type { AddressCheckState, MemberName } from '../../../../../src/election/types.ts';
+import type { MemberName } from '../../../../../src/election/types.ts';
 import type { Nic } from '../../../../../src/iface/host/nic.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
+import type { AddressCheckState } from '../../../../../src/placement/types.ts';
 
 const IP = '10.0.0.100' as Ip;
 const OWN = '10.0.0.11' as Ip;

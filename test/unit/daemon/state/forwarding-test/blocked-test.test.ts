@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
-import { WARN_OF_BLOCK_AFTER_MS } from '../../../../../src/daemon/state/forwarding-test/test-warnings.ts';
-import { MAX_PAUSE_MS } from '../../../../../src/daemon/state/forwarding-test/verdict.ts';
+import { WARN_OF_BLOCK_AFTER_MS } from '../../../../../src/daemon/evidence/forwarding-test/test-warnings.ts';
+import { MAX_PAUSE_MS } from '../../../../../src/daemon/evidence/forwarding-test/verdict.ts';
 import { ForwardingCluster } from './forwarding-cluster.ts';
 
 const BLOCKED = { forcedResult: 'blocked' } as const;

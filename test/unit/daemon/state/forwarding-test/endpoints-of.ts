@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import {
   type EndpointsByFamily,
   endpointsByFamily,
-} from '../../../../../src/daemon/state/forwarding-test/proxied-endpoints.ts';
+} from '../../../../../src/daemon/evidence/forwarding-test/proxied-endpoints.ts';
 import { endpointSliceItem, serviceItem } from '../../../../../src/kube/objects.ts';
 
 export const [V4, V6] = ['192.0.2.200', '2001:db8::200'];

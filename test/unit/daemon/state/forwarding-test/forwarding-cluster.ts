@@ -2,21 +2,21 @@
 
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
-import { EligibleHosts } from '../../../../../src/daemon/plan/eligible-hosts.ts';
-import { ForwardingWatch } from '../../../../../src/daemon/state/forwarding-test/forwarding-watch.ts';
-import { findTargets } from '../../../../../src/daemon/state/forwarding-test/probe-targets.ts';
-import type { PodRoute } from '../../../../../src/daemon/state/forwarding-test/probes.ts';
-import { SAVED_FORWARDING } from '../../../../../src/daemon/state/forwarding-test/saved-forwarding.ts';
-import { type Facts, factsOf } from '../../../../../src/election/facts/facts.ts';
+import { ForwardingWatch } from '../../../../../src/daemon/evidence/forwarding-test/forwarding-watch.ts';
+import { findTargets } from '../../../../../src/daemon/evidence/forwarding-test/probe-targets.ts';
+import type { PodRoute } from '../../../../../src/daemon/evidence/forwarding-test/probes.ts';
+import { SAVED_FORWARDING } from '../../../../../src/daemon/evidence/forwarding-test/saved-forwarding.ts';
 import { Eligibility } from '../../../../../src/election/ownership/eligibility.ts';
-import { rankedHostOf } from '../../../../../src/election/ownership/ineligibility.ts';
-import { objectionTo } from '../../../../../src/election/ownership/move-gate.ts';
 import { endpointSliceItem, nodeItem, serviceItem } from '../../../../../src/kube/objects.ts';
 import type { NodeName } from '../../../../../src/kube/types.ts';
 import { type Ip, prefixOf } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../../src/lib/time.ts';
+import { type Facts, factsOf } from '../../../../../src/placement/facts/facts.ts';
+import { rankedHostOf } from '../../../../../src/placement/ineligibility.ts';
+import { objectionTo } from '../../../../../src/placement/move-gate.ts';
+import { EligibleHosts } from '../../../../../src/placement/routed/eligible-hosts.ts';
 import type { ConnectResult } from '../../../../../src/sys/sockets/path-probe.ts';
 import { macOf, metaOf, nameOf } from '../../../election/ownership-cluster.ts';
 

@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
-import { MAX_BOOT_WAIT_MS } from '../../../../../src/daemon/state/forwarding-test/boot-phase.ts';
-import { FRESH_MS } from '../../../../../src/daemon/state/forwarding-test/family-test.ts';
-import { SAVED_FORWARDING } from '../../../../../src/daemon/state/forwarding-test/saved-forwarding.ts';
+import { MAX_BOOT_WAIT_MS } from '../../../../../src/daemon/evidence/forwarding-test/boot-phase.ts';
+import { FRESH_MS } from '../../../../../src/daemon/evidence/forwarding-test/family-test.ts';
+import { SAVED_FORWARDING } from '../../../../../src/daemon/evidence/forwarding-test/saved-forwarding.ts';
 import {
   KEEP_FAILURE_MS,
   MAX_PAUSE_MS,
   RECOVERY_DAMPING,
-} from '../../../../../src/daemon/state/forwarding-test/verdict.ts';
+} from '../../../../../src/daemon/evidence/forwarding-test/verdict.ts';
 import {
   CONNECTIONS_TO_REACH,
   MAX_WITNESSES,
-} from '../../../../../src/daemon/state/forwarding-test/witness.ts';
+} from '../../../../../src/daemon/evidence/forwarding-test/witness.ts';
 import { ForwardingCluster, type HostModel } from './forwarding-cluster.ts';
 
 /** In virtual time. A layer 2 VIP moves 5 s later. */

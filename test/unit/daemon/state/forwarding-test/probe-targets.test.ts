@@ -6,7 +6,7 @@ import {
   findTargets,
   MAX_TARGETS,
   MAX_TARGETS_PER_NAMESPACE,
-} from '../../../../../src/daemon/state/forwarding-test/probe-targets.ts';
+} from '../../../../../src/daemon/evidence/forwarding-test/probe-targets.ts';
 import { endpointSliceItem, nodeItem, serviceItem } from '../../../../../src/kube/objects.ts';
 import { formatEndpoint, type Ip, prefixOf } from '../../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
-import { FORGET_PROXY_MS } from '../../../../../src/daemon/state/forwarding-test/proxy-watch.ts';
-import { SETS } from '../../../../../src/election/facts/facts.ts';
+import { FORGET_PROXY_MS } from '../../../../../src/daemon/evidence/forwarding-test/proxy-watch.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
+import { SETS } from '../../../../../src/placement/facts/facts.ts';
 import { ForwardingCluster, type HostModel, VIP } from './forwarding-cluster.ts';
 
 const EXITED = { runsKubeProxy: false };

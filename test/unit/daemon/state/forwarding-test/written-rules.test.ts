@@ -2,17 +2,17 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { ProxyOutage } from '../../../../../src/daemon/state/forwarding-test/proxy-outage.ts';
-import { ProxyWatch } from '../../../../../src/daemon/state/forwarding-test/proxy-watch.ts';
+import { ProxyOutage } from '../../../../../src/daemon/evidence/forwarding-test/proxy-outage.ts';
+import { ProxyWatch } from '../../../../../src/daemon/evidence/forwarding-test/proxy-watch.ts';
 import {
   SAVED_FORWARDING,
   type SavedForwarding,
-} from '../../../../../src/daemon/state/forwarding-test/saved-forwarding.ts';
+} from '../../../../../src/daemon/evidence/forwarding-test/saved-forwarding.ts';
 import {
   HISTORY_STEP_MS,
   MAX_HISTORY_MS,
   WrittenRules,
-} from '../../../../../src/daemon/state/forwarding-test/written-rules.ts';
+} from '../../../../../src/daemon/evidence/forwarding-test/written-rules.ts';
 import { BOTH_FAMILIES, type Family } from '../../../../../src/lib/ip.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { endpointsOf, type Frontends, V4 } from './endpoints-of.ts';

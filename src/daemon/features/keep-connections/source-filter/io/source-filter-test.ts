@@ -12,7 +12,6 @@
 
 import { randomInt } from 'node:crypto';
 import * as z from 'zod/mini';
-import type { OwnFacts } from '../../../../../election/facts/facts.ts';
 import type { Peer } from '../../../../../election/peers.ts';
 import type { ReportFrame } from '../../../../../election/wire/report-frame.ts';
 import type { Nic } from '../../../../../iface/host/nic.ts';
@@ -21,6 +20,7 @@ import { familyOf, type Ip, prefixContains } from '../../../../../lib/ip.ts';
 import type { Mac } from '../../../../../lib/mac.ts';
 import { ipSchema } from '../../../../../lib/state-schemas.ts';
 import { after, type Instant, NEVER } from '../../../../../lib/time.ts';
+import type { OwnFacts } from '../../../../../placement/facts/facts.ts';
 import { DeadlineTimer } from '../../../../../sys/deadline-timer.ts';
 import type { FeatureHost } from '../../../../controllers/feature.ts';
 import { PeerRequests } from '../../../common/io/peer-requests.ts';

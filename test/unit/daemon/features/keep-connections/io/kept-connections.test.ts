@@ -8,7 +8,6 @@ import {
 } from '../../../../../../src/daemon/features/keep-connections/io/kept-connections.ts';
 import { networkIdOf } from '../../../../../../src/election/attachments.ts';
 import type { Move } from '../../../../../../src/election/effects.ts';
-import { factsOf } from '../../../../../../src/election/facts/facts.ts';
 import type { EbpfProxy, MemberFailure, MemberName } from '../../../../../../src/election/types.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import { type Ip, prefixRange } from '../../../../../../src/lib/ip.ts';
@@ -17,6 +16,7 @@ import type { Mac } from '../../../../../../src/lib/mac.ts';
 import { instant } from '../../../../../../src/lib/time.ts';
 import { KernelQueue } from '../../../../../../src/nft/io/kernel-queue.ts';
 import { FIRST_RETRY_MS } from '../../../../../../src/nft/io/table-lifecycle.ts';
+import { factsOf } from '../../../../../../src/placement/facts/facts.ts';
 import { waitFor } from '../../../../../support/wait.ts';
 import { buildConfig } from '../../../../builders/config.ts';
 import {

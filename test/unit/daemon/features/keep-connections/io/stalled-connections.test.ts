@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { failingFamilies } from '../../../../../../src/daemon/features/keep-connections/io/stalled-connections.ts';
-import type { Facts } from '../../../../../../src/election/facts/facts.ts';
+import type { Facts } from '../../../../../../src/placement/facts/facts.ts';
 import { buildElection, type MemberFields } from '../../../../builders/election.ts';
 
 function familiesOf(facts: Facts, other: Omit<MemberFields, 'name'> = {}) {

@@ -1,0 +1,46 @@
+import type { MemberName } from '../../../election/types.ts';
+import type { Nic } from '../../../iface/host/nic.ts';
+import type { Service, ServiceKey } from '../../../kube/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { Mac } from '../../../lib/mac.ts';
+import type { Result } from '../../../lib/result.ts';
+import type { NetworkId } from '../../../placement/types.ts';
+import type { TcpEnd } from '../../features/common/tcp-segment.ts';
+
+/** A TCP port of a Service at one of its VIPs. */
+export type ServicePortAt = TcpEnd & { readonly service: ServiceKey };
+
+export type ProbedVip = {
+  readonly ip: Ip;
+  readonly kind: 'layer2' | 'active-active' | 'routed';
+  readonly services: readonly string[];
+  readonly owner: MemberName | undefined;
+  /** Set if the VIP is on a VIP network. */
+  readonly network: NetworkId | undefined;
+};
+
+/** A port that probes can judge, with all that decides through which hosts they may go. */
+export type Target = {
+  readonly vip: ProbedVip;
+  readonly service: Service;
+  readonly port: number;
+  /** The nodes with a ready endpoint for the port. */
+  readonly nodes: ReadonlySet<string | undefined>;
+};
+
+/** How this host sends a frame to another one. `gossip` is that host's own gossip port on the same NIC. */
+export type Path = { readonly nic: Nic; readonly source: Ip; readonly mac: Mac; readonly gossip: TcpEnd };
+
+/** What became of some probes through one host. The rest of `sent` got no reply. */
+export type Tally = {
+  readonly sent: number;
+  /** SYN-ACKs from the host's MAC. */
+  readonly answered: number;
+  /** SYN-ACKs from another MAC, such as `foreignMac`. A host without rules for the VIP routes the probe to its owner, which answers. */
+  readonly foreign: number;
+  readonly foreignMac?: string | undefined;
+  readonly refused: number;
+};
+
+/** A tally, or why probes through the host say nothing about the Service. */
+export type Outcome = Result<Tally, string>;

@@ -1,0 +1,126 @@
+/** The inputs of placement: hosts, their Nodes, and the constraints of a VIP. */
+
+import type { Ip, IpRange } from '../lib/ip.ts';
+import type { LabelSelector, Labels, LabelsByName } from '../lib/label-selector.ts';
+import type { Facts } from './facts/facts.ts';
+
+/** A hash that identifies a VIP network: a layer 2 network on which hosts serve VIPs without an address in their subnet. */
+export type NetworkId = number & { readonly __brand: 'NetworkId' };
+
+/** The addresses of a VIP network, from this host's configuration. */
+export type NetworkScope = {
+  readonly id: NetworkId;
+  readonly name: string;
+  readonly ranges: readonly IpRange[];
+};
+
+/** The label selectors that say which nodes may serve a VIP, and which are preferred. */
+export type NodeChoice = {
+  /** Identifies this set of selectors. Equal sets have equal keys, on all hosts. */
+  readonly key: string;
+  /** A node must match all of these selectors. */
+  readonly required: readonly NodeSelector[];
+  /** Selectors for the nodes that should serve the VIP if they can, the most preferred first. */
+  readonly preferred: readonly NodeSelector[];
+  /** Whether a Service annotation contributes selectors, so that other VIPs of the same pool may be on other nodes. */
+  readonly isOfService: boolean;
+};
+
+/** Matches a node if any selector in `anyOf` does. `name` is its text and where it was configured, for messages. */
+export type NodeSelector = {
+  readonly name: string;
+  readonly anyOf: readonly LabelSelector[];
+  /** The selector comes from a Service's annotation. */
+  readonly isOfService?: true;
+};
+
+/** Decides which hosts may serve the VIP of an [[address]], in place of Nodes and endpoints. */
+export type HostRule = {
+  /** Whether the `hosts` list of the [[address]] includes this host name. */
+  readonly allows: (host: string) => boolean;
+  /** The name of the [[address]]. */
+  readonly name: string;
+};
+
+export type Outage = NonNullable<Facts['outage']>;
+
+/**
+ * A host's health check state for an [[address]]. `able`: passing, or there is no check. `keeps`: a response is overdue, so the host
+ * keeps its VIPs but acquires none. `late`: timed out. `unable`: failing outright.
+ */
+export type AddressCheckState = 'able' | 'keeps' | 'unable' | 'late';
+
+export type HostState = {
+  readonly name: string;
+  readonly node: string;
+  readonly isUsable: boolean;
+  /** The host's lbd is down or starting, but routers still have its routes. Routed VIPs then use the host's last gossiped state. */
+  readonly isAbsent?: boolean;
+  /** Why the host is not usable, as text for people. */
+  readonly whyGone?: string;
+  readonly isDrained: boolean;
+  /** The host is drained only because its lbd is stopping. */
+  readonly isStopping?: boolean;
+  readonly isBooting: boolean;
+  readonly facts: Facts;
+  /** The VIP networks on which another member reaches more than this host. */
+  readonly unreachableOn?: readonly NetworkId[] | undefined;
+};
+
+export type VipConstraints = {
+  readonly ip: Ip;
+  /** For `externalTrafficPolicy: Local`, the nodes with a usable endpoint; undefined allows any node. */
+  readonly nodes: ReadonlySet<string> | undefined;
+  /** The Services with the policy `Cluster`, if they share the VIP with a `Local` one. */
+  readonly clusterServices?: readonly string[] | undefined;
+  /** Active-active VIP: a host that is not a node may forward connections to the eligible nodes. */
+  readonly isSpread?: boolean | undefined;
+  /** Which hosts may serve the VIP of an [[address]]. If set, Nodes and endpoints are ignored. */
+  readonly rule?: HostRule | undefined;
+  readonly choice?: NodeChoice | undefined;
+  readonly network?: NetworkScope | undefined;
+};
+
+/** A live host, with the fields that rank it for a VIP. `tier` is its priority tier for the VIPs of Services. */
+export type RankedHost = Pick<
+  HostState,
+  'name' | 'node' | 'isDrained' | 'isBooting' | 'facts' | 'unreachableOn'
+> & {
+  readonly isExcluded: boolean;
+  readonly hasUnhealthyNode: boolean;
+  readonly isNotReady: boolean;
+  readonly lacksNetwork: boolean;
+  /** The labels of the host's Node; undefined if it has no Node, or the Nodes are not known yet. */
+  readonly labels: Labels | undefined;
+  readonly tier: number;
+};
+
+export type NodeRules = {
+  readonly excludedNodes: ReadonlySet<string>;
+  /** Unhealthy Nodes, whose hosts own VIPs only as a last resort, each with the reason. */
+  readonly unhealthyNodes: ReadonlyMap<string, string>;
+  /** The Nodes that are `NetworkUnavailable`, but not excluded for it. */
+  readonly nodesWithoutNetwork?: ReadonlySet<string> | undefined;
+  /** The Nodes that are not ready. They rank as usual, because hosts learn of this at different times, but get no working VIP. */
+  readonly notReadyNodes?: ReadonlySet<string> | undefined;
+  /** The labels of each Node; undefined until they are known. */
+  readonly labels?: LabelsByName | undefined;
+};
+
+/** Which share of the configured peers would get a route from this host. `isUp` is true if one of them can receive it now. */
+export type PeerReach = {
+  readonly peers: 'all' | 'some' | 'none';
+  readonly isUp: boolean;
+  /** Set if `peers` is `none` only because no session can carry the route's address family. */
+  readonly isBlocked?: true;
+};
+
+export type WithdrawalInputs = {
+  /** Why this host should release the VIP. `reluctant` means a lower priority, as in a drain; that release is not delayed. */
+  readonly ineligibility: 'not-selected' | 'not-preferred' | 'reluctant' | undefined;
+  readonly isHeld: boolean;
+  /** Whether the VIP's next host has yet to confirm that it serves the VIP. Also true while Node labels are unknown. */
+  readonly awaitsSuccessor: boolean;
+  /** How many hosts match the VIP's preferred node selectors better than this one. Dead hosts count; drained ones do not. */
+  readonly preferredHostCount: number;
+};

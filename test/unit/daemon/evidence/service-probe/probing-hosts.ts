@@ -1,0 +1,245 @@
+/** Hosts with the Service probe's real logic, on a model of the wire. They share one view of the cluster, and the clock is the test's. */
+
+import assert from 'node:assert/strict';
+import type { TestContext } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
+import { Failures } from '../../../../../src/daemon/evidence/service-probe/failures.ts';
+import { Checker } from '../../../../../src/daemon/evidence/service-probe/io/checker.ts';
+import { HostProbes } from '../../../../../src/daemon/evidence/service-probe/io/host-probes.ts';
+import { survey } from '../../../../../src/daemon/evidence/service-probe/io/survey.ts';
+import { Targets } from '../../../../../src/daemon/evidence/service-probe/targets.ts';
+import type { Outcome, Path } from '../../../../../src/daemon/evidence/service-probe/types.ts';
+import type { EbpfProxy, Endpoint, MemberName, MemberState } from '../../../../../src/election/types.ts';
+import { CAPABILITY } from '../../../../../src/election/wire/capability.ts';
+import { EMPTY_HOST, type HostView } from '../../../../../src/iface/host/nic-selection.ts';
+import type { IfIndex } from '../../../../../src/iface/types.ts';
+import type {
+  EndpointSlice,
+  EventNote,
+  NodeName,
+  Service,
+  ServiceKey,
+} from '../../../../../src/kube/types.ts';
+import { type Ip, prefixOf } from '../../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import type { Mac } from '../../../../../src/lib/mac.ts';
+import { fail, ok } from '../../../../../src/lib/result.ts';
+import { factsOf, type OwnFacts } from '../../../../../src/placement/facts/facts.ts';
+import { bootTimeMs } from '../../../../../src/sys/clock.ts';
+import { buildConfig } from '../../../builders/config.ts';
+import { buildElection, claimOf, learn } from '../../../builders/election.ts';
+import { buildVipPlan } from '../../../builders/vip-plan.ts';
+import { ip, type ServiceChange, service } from '../../../ipam/fixtures.ts';
+import { stopClocks } from '../../../stop-clocks.ts';
+
+export const VIP = ip('10.0.0.200');
+const STEP_MS = 250;
+
+export type HostState = {
+  state?: MemberState;
+  capability?: number;
+  /** Default: a healthy kube-proxy. */
+  facts?: OwnFacts;
+  subnet?: string;
+};
+
+export class ProbingHosts {
+  readonly services = new Map<ServiceKey, Service>();
+  readonly slices = new Map<string, EndpointSlice>();
+  readonly events: EventNote[] = [];
+  /** Each series of probes, as `sender>host`. */
+  readonly series: string[] = [];
+  /** The hosts through which no probe is answered, and those whose answers come from another MAC. */
+  readonly broken = new Set<string>();
+  readonly foreignMacs = new Map<string, Mac>();
+  /** The series that a broken link loses, as `sender>host`. */
+  readonly cut = new Set<string>();
+  readonly hosts = new Map<string, ReturnType<ProbingHosts['build']>>();
+  readonly settings: {
+    view?: Partial<HostView>;
+    ebpfProxy?: EbpfProxy;
+    keepConnections?: boolean;
+    isSpread?: boolean;
+    isFresh?: boolean;
+  } = {};
+  /** How often the hosts have looked a Service up. */
+  lookups = 0;
+  readonly #states: Map<string, HostState>;
+  readonly #owners = new Map<Ip, ReturnType<typeof claimOf>>();
+  readonly #context: TestContext;
+  readonly #clock: ReturnType<typeof stopClocks>;
+  #plan = buildVipPlan();
+
+  constructor(context: TestContext, states: Readonly<Record<string, HostState>>) {
+    this.#context = context;
+    this.#clock = stopClocks(context, 'boot');
+    context.mock.timers.enable({ apis: ['setTimeout'] });
+    this.#states = new Map(Object.entries(states));
+    for (const name of this.#states.keys()) this.hosts.set(name, this.build(name));
+    context.after(() => this.hosts.forEach(({ checker }) => void checker.close()));
+  }
+
+  host(name: string) {
+    return this.hosts.get(name) ?? assert.fail(name);
+  }
+
+  /** Adds or changes a Service whose VIP h1 owns. Call `publish()` afterwards. */
+  serve(
+    name: string,
+    change: ServiceChange = {},
+    podsOn: readonly string[] = [...this.#states.keys()],
+  ): void {
+    const [vip = VIP] = change.status ?? [];
+    const added = service(name, { ...change, status: [vip] });
+    const { key, namespace, ports } = added;
+    this.services.set(key, added);
+    const ready = podsOn.map((node) => ({ ip: ip('10.244.0.2'), node: node as NodeName }));
+    this.slices.set(key, { namespace, name, service: key, addressType: 'IPv4', endpoints: [], ready, ports });
+    if (!this.#owners.has(ip(vip))) this.move(ip(vip), 'h1');
+  }
+
+  move(vip: Ip, owner: string): void {
+    this.#owners.set(vip, claimOf(vip, owner, (this.#owners.get(vip)?.epoch ?? 0) + 1));
+  }
+
+  setHost(name: string, state: HostState): void {
+    this.#states.set(name, state);
+    this.publish();
+  }
+
+  /** Replaces the host's lbd with one that remembers nothing. */
+  restart(name: string): void {
+    this.host(name).checker.close();
+    this.hosts.set(name, this.build(name));
+    this.publish();
+  }
+
+  /** Tells all hosts about the changes so far. */
+  publish(): void {
+    const { isSpread = false, isFresh = true } = this.settings;
+    const byVip = Map.groupBy(this.services.values(), ({ ingress }) => ingress[0]?.ip as Ip);
+    const addresses = new Map(byVip.keys().map((vip) => [vip, { ip: vip, nodes: undefined, isSpread }]));
+    const wanted = { addresses, excludedNodes: new Set<string>(), isFresh };
+    const known = new Map(this.#plan.addresses.map((each) => [`${each.ip} ${each.services}`, each]));
+    const planned = buildVipPlan({
+      addresses: Array.from(byVip, ([vip, users]) => ({ ip: vip, services: users.map(({ key }) => key) })),
+    }).addresses.map((each) => known.get(`${each.ip} ${each.services}`) ?? each);
+    this.#plan = { ...this.#plan, wanted, addresses: planned };
+    const members = [...this.#states.keys()].map((name) => this.#member(name));
+    for (const { election, targets, checker } of this.hosts.values()) {
+      learn(election, { members, claims: this.#owners.values() });
+      election.ownership.planChanged(wanted, bootTimeMs());
+      targets.plan = this.#plan;
+      checker.onChange();
+    }
+  }
+
+  async run(ms: number): Promise<void> {
+    for (let passedMs = 0; passedMs < ms; passedMs += STEP_MS) {
+      this.#clock.advance(STEP_MS);
+      this.#context.mock.timers.tick(STEP_MS);
+      await setImmediate();
+      await setImmediate();
+    }
+  }
+
+  /** The failures that a host knows, as `service on owner`. */
+  failuresOn(name: string): readonly string[] {
+    const failures = this.host(name).failures.among(this.#plan.addresses);
+    return failures.map((each) => `${each.service} on ${each.owner}`);
+  }
+
+  build(name: string) {
+    const election = buildElection({ name, members: [this.#member(name, false)] });
+    const { settings, services } = this;
+    const core = {
+      config: buildConfig({ host: { name } }),
+      currentConfig: () => buildConfig({ local: { keepConnections: settings.keepConnections ?? true } }),
+      services: () => {
+        this.lookups += 1;
+        return services;
+      },
+      endpointSlices: () => this.slices,
+      election: () => election,
+      peers: () => election.peers,
+      host: () => ({ ...this.#viewOf(name), ...settings.view }),
+      ebpfProxy: () => settings.ebpfProxy,
+      gossipMeta: () => this.publish(),
+      event: (note: object) => void this.events.push(note as EventNote),
+      logger: SILENT_LOGGER,
+      now: bootTimeMs,
+      sendReport: (to: Endpoint, body: Uint8Array) => this.#deliver(name, to, body),
+    };
+    const targets = new Targets(core);
+    const prober = {
+      series: async (path: Path, _: unknown, count: number) => this.#probe(name, path, count),
+    };
+    const probes = new HostProbes({ ...core, targets, prober });
+    return {
+      election,
+      targets,
+      probes,
+      checker: new Checker({ ...core, targets, probes }),
+      failures: new Failures(core),
+      survey: (vip = VIP) => survey({ ...core, targets, probes }, vip, undefined),
+    };
+  }
+
+  async #deliver(from: string, to: Endpoint, body: Uint8Array): Promise<boolean> {
+    const name = nameAt(to.ip);
+    if (this.cut.has(`${from}>${name}`)) return false;
+    void this.host(name).probes.receive({ from: from as MemberName, body, topic: 'probe' });
+    return true;
+  }
+
+  #probe(from: string, { gossip }: Path, sent: number): Outcome {
+    const through = nameAt(gossip.ip);
+    this.series.push(`${from}>${through}`);
+    if (this.cut.has(`${from}>${through}`)) return fail('the link is broken');
+    const answers = this.broken.has(through) ? 0 : sent;
+    const foreignMac = this.foreignMacs.get(through);
+    const foreign = foreignMac === undefined ? 0 : answers;
+    return ok({ sent, answered: answers - foreign, foreign, foreignMac, refused: 0 });
+  }
+
+  #segmentOf(name: string) {
+    const own = ip(`${this.#states.get(name)?.subnet ?? '10.0.0'}.${name.slice(1)}`);
+    return { ip: own, subnet: prefixOf(own, 24), mac: macOf(name) };
+  }
+
+  #member(name: string, hasChecker = true) {
+    const {
+      state = 'alive',
+      capability = CAPABILITY,
+      facts = { kubeProxy: 'healthy' },
+    } = this.#states.get(name) ?? {};
+    const segment = this.#segmentOf(name);
+    const allFacts = factsOf({ ...facts, ...(hasChecker && this.host(name).checker.facts) });
+    const meta = {
+      capability,
+      facts: allFacts,
+      segments: [segment],
+      endpoint: { ip: segment.ip, port: 7946 },
+    };
+    return { name, state, meta };
+  }
+
+  #viewOf(name: string): HostView {
+    const { ip: own, subnet, mac } = this.#segmentOf(name);
+    const ifIndex = 2 as IfIndex;
+    return {
+      ...EMPTY_HOST,
+      nics: [{ ifIndex, name: 'eth0', mac, up: true, subnets: [subnet] }],
+      selected: { v4: new Set([ifIndex]), v6: new Set() },
+      ownAddresses: new Map([[own, 'eth0']]),
+    };
+  }
+}
+
+export function macOf(name: string): Mac {
+  return `02:00:00:00:00:${name.slice(1).padStart(2, '0')}` as Mac;
+}
+
+function nameAt(address: Ip): string {
+  return `h${address.split('.')[3]}`;
+}
