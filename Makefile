@@ -10,7 +10,7 @@
 #   make sim-full [ONLY=file]  the simulation with as many seeds as its figures ask for: an hour or two
 #   make check                 types, lint and format, import layers and style, dead code and vocabulary
 #   make lint                  only lint and format
-#   make soak [SECONDS=60] [SEED=n]   the simulation and edits of pools with random seeds, or with one again
+#   make soak [SECONDS=60] [SEED=n] [EQUAL_TO=commit]   the simulation, edits of pools and comparisons with the last release, with random seeds or one again
 #   make chaos [SEED=n] [MINUTES=10] [PLAN=file]   random events against real daemons, or a saved plan again (root)
 #   make fuzz [PACKETS=10000000]      mutated packets of BGP, BFD and gossip through the decoders and into what is behind them: minutes
 #   make bench [ONLY=name]     every benchmark, or one

@@ -10,7 +10,7 @@ export type SourceTree = { readonly code: string; readonly docs: string };
 /** The chart contains its README, so pages in packaging/ count as code. */
 const DOCUMENTATION = /^(?:docs\/|[^/]+\.md$)/;
 /** Environment variables that change what tests do. */
-const SETTING = /^(?:LBD_|KUBE_|FUZZ_|ETCD$|SEED$)/;
+const SETTING = /^(?:LBD_|KUBE_|FUZZ_|ETCD$|SEED$|EQUAL_TO$)/;
 
 /** Hashes all files that git does not ignore, as they are on disk, and the tests' settings. Undefined outside of a clone. */
 export function hashSourceTree(): SourceTree | undefined {

@@ -1,16 +1,21 @@
 import * as fc from 'fast-check';
 import { checkSteps, steps } from '../unit/ipam/pool-model.ts';
+import { compare } from '../unit/released/comparisons/comparison.ts';
+import { MODELS } from '../unit/released/comparisons/models.ts';
 import { chaos } from './support/chaos.ts';
 
 /**
- * Random clusters with random faults, and random edits of pools, for as long as you like: `make soak SECONDS=60`. It prints each
- * seed, and for a seed that fails the log of all faults or edits. `make soak SEED=7` repeats exactly the run of that seed.
+ * Random clusters with random faults, random edits of pools, and random comparisons with the last release, for as long as you like:
+ * `make soak SECONDS=60`. It prints each seed, and for a seed that fails the log of all faults or edits, or the scenario.
+ * `make soak SEED=7` repeats exactly the run of that seed.
  */
 
 const { SECONDS, SEED } = process.env;
 const SEEDS = 2 ** 31;
 /** Sequences of edits for each seed: about as much work as the cluster. */
 const POOL_RUNS = 200;
+/** The share of the scenarios of `make test` that each seed compares. */
+const COMPARED_SHARE = 0.1;
 
 /** Returns whether the run passed. */
 async function run(seed: number): Promise<boolean> {
@@ -19,6 +24,7 @@ async function run(seed: number): Promise<boolean> {
     const { hosts, simulatedMs, trace } = chaos(seed, { hasSelectors: seed % 2 === 1 });
     const speed = (simulatedMs / (performance.now() - startedAt)).toFixed(0);
     await fc.assert(fc.property(steps, checkSteps), { seed, numRuns: POOL_RUNS });
+    for (const [model, runs] of MODELS) await compare(model, seed, Math.ceil(runs * COMPARED_SHARE));
     console.log(`seed ${seed}: well, ${hosts} hosts, ${speed} times real time, trace ${trace}`);
     return true;
   } catch (error) {

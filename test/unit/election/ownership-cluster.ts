@@ -22,6 +22,7 @@ import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { after, type Instant, instant, NEVER } from '../../../src/lib/time.ts';
 import { FactSet } from '../../../src/placement/facts/fact-set.ts';
 import { NO_FACTS } from '../../../src/placement/facts/facts.ts';
+import type { NetworkScope } from '../../../src/placement/types.ts';
 
 /**
  * Some `Ownership` machines on one clock, with a minimal environment: the test sets the members, gossip reaches
@@ -99,14 +100,15 @@ export class Host {
   constructor(cluster: Cluster, index: number, restored: readonly Claim[] = []) {
     this.index = index;
     this.name = nameOf(index);
-    this.meta = metaOf(index);
+    this.meta = metaOf(index, cluster.options.metaOf?.(index));
     this.ownership = Host.machine(cluster, this, restored);
   }
 
   /** A machine that starts now, with the claims from before its restart. */
   static machine(cluster: Cluster, host: Host, restoredClaims: readonly Claim[]): Ownership {
     const startedAt = cluster.now;
-    return new Ownership({
+    const Machine = cluster.options.ownershipOf?.(host.index) ?? Ownership;
+    return new Machine({
       name: host.name,
       settings: cluster.settings,
       random: cluster.random,
@@ -117,6 +119,7 @@ export class Host {
       broadcast: (update) => cluster.gossip(host, update),
       freshTestOf: (family) => host.freshTestOf(family),
       meta: host.meta,
+      networks: cluster.options.networks,
       restoredClaims,
       startedAt,
     });
@@ -137,9 +140,15 @@ export type ClusterOptions = {
   readonly gossipMs?: number;
   /** The share of packets between two hosts that is lost. */
   readonly loss?: number;
+  readonly networks?: readonly NetworkScope[];
+  /** How a host's first metadata differs from the default. */
+  readonly metaOf?: (index: number) => Partial<MemberMeta>;
+  /** The code that a host runs, if not today's. */
+  readonly ownershipOf?: (index: number) => typeof Ownership;
 };
 
 export class Cluster {
+  readonly options: ClusterOptions;
   readonly hosts: Host[] = [];
   readonly random: Random;
   readonly settings: ElectionSettings;
@@ -154,6 +163,8 @@ export class Cluster {
   /** Whether packets from one host to another are dropped. Undefined: none are. */
   blocked: ((from: Host, to: Host) => boolean) | undefined;
   refuses: ((host: Host, ip: Ip) => boolean) | undefined;
+  /** Called when the hosts that answer for an address may have changed. */
+  onServingChange: ((ip: Ip) => void) | undefined;
   /** Hosts with a failed switch port: none of their packets arrive. */
   readonly unplugged = new Set<Host>();
   readonly #gossipMs: number;
@@ -162,7 +173,9 @@ export class Cluster {
   readonly #doubles = new Map<Ip, Instant>();
   readonly #gaps = new Map<Ip, Instant>();
 
-  constructor({ hosts, seed = 1, settings = {}, gossipMs = 60, loss = 0 }: ClusterOptions) {
+  constructor(options: ClusterOptions) {
+    const { hosts, seed = 1, settings = {}, gossipMs = 60, loss = 0 } = options;
+    this.options = options;
     this.random = seededRandom(seed);
     this.settings = { ...SETTINGS, ...settings };
     this.#gossipMs = gossipMs;
@@ -271,7 +284,7 @@ export class Cluster {
 
   setMeta(host: Host, changes: Partial<MemberMeta>): void {
     host.meta = { ...host.meta, ...changes };
-    this.do(host, () => host.ownership.ownMetaChanged(host.meta, this.now));
+    this.do(host, () => host.ownership.ownMetaChanged(host.meta, this.now, this.options.networks));
     this.tellAll(host, { meta: host.meta });
   }
 
@@ -292,6 +305,15 @@ export class Cluster {
         if (!host.lives) this.tell(to, host, { state: 'suspect' }, silence);
       });
     }
+  }
+
+  /** A killed host starts again without saved claims, and exchanges its state with the others. */
+  revive(host: Host): void {
+    host.lives = true;
+    host.taking.clear();
+    host.ownership = Host.machine(this, host, []);
+    this.tellAll(host, { state: 'alive', meta: host.meta });
+    for (const other of this.hosts) if (other !== host) this.exchange(host, other);
   }
 
   // --- results ----------------------------------------------------------------------------------------------------
@@ -404,6 +426,7 @@ export class Cluster {
   }
 
   #count(ip: Ip): void {
+    this.onServingChange?.(ip);
     const count = this.serving(ip).length;
     const gapSince = this.#gaps.get(ip);
     if (count === 0) this.#gaps.set(ip, this.now);

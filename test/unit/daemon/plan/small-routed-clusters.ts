@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { nodeChoice } from '../../../../src/daemon/plan/node-choices.ts';
-import { planVips, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
+import { planVips, type VipPlan, type VipPlanInput } from '../../../../src/daemon/plan/vip-plan.ts';
 import { DelayedWithdrawals } from '../../../../src/daemon/state/delayed-withdrawals.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import { hostPrefixOf, type Ip } from '../../../../src/lib/ip.ts';
@@ -46,7 +46,12 @@ const LINGER_MS = 200;
 const MAX_ROUNDS = 200;
 
 const CHOICE = nodeChoice({ name: 'routed', rules: { preferNodes: ['rank=0', 'rank=1'] } });
-const ROUTE_CLASS: RouteClass = { key: 'all', scopes: [familyScope('v4'), 'all'], peers: 'all', isUp: true };
+export const ROUTE_CLASS: RouteClass = {
+  key: 'all',
+  scopes: [familyScope('v4'), 'all'],
+  peers: 'all',
+  isUp: true,
+};
 const decodedFacts = new Map<string, Facts>();
 
 export class Host {
@@ -59,6 +64,11 @@ export class Host {
   /** It has failed its test often enough to count as failing. */
   isFailing = false;
   isDrained = false;
+  isBooting = false;
+  /** What it gossips in addition, or instead. */
+  moreFacts: OwnFacts = {};
+  /** Replaces inputs of its plans. */
+  moreInputs: Partial<VipPlanInput> = {};
   /** Whether lbd runs. If not, routers have dropped the host's routes, but its kernel still has the VIPs. */
   isUp = true;
   hasSession = true;
@@ -77,7 +87,7 @@ export class Host {
     this.withdrawals = new version.DelayedWithdrawals();
   }
 
-  advertises({ ip }: Vip): boolean {
+  advertises({ ip }: Pick<Vip, 'ip'>): boolean {
     return this.isUp && this.hasSession && this.routes.has(ip);
   }
 
@@ -91,6 +101,7 @@ export class Host {
       forwardingV4: this.isFailing ? 'no-pods' : 'proven',
       lastTestV4: this.isFailing || this.flaws.has('test-failed') ? 'own-pods-only' : undefined,
       kubeProxy: this.flaws.has('kube-proxy-down') ? 'down' : 'healthy',
+      ...this.moreFacts,
     };
   }
 }
@@ -104,7 +115,7 @@ export class RoutedCluster {
 
   /** Hosts a, b and so on, with these ranks of `prefer_nodes`. */
   constructor(ranks: readonly number[], versions: readonly Version[] = []) {
-    this.hosts = ranks.map((rank, index) => new Host('abc'.charAt(index), rank, versions[index] ?? CURRENT));
+    this.hosts = ranks.map((rank, index) => new Host('abcd'.charAt(index), rank, versions[index] ?? CURRENT));
     for (const host of this.hosts) this.#gossip(host);
   }
 
@@ -138,6 +149,12 @@ export class RoutedCluster {
     }
   }
 
+  /** Lets time pass, whether or not the hosts come to rest. */
+  run(ms: number): void {
+    const until = this.now + ms;
+    while (this.now < until) this.now = Math.min(until, this.#runRound());
+  }
+
   /** Returns when the next round is due. */
   #runRound(): number {
     const before = this.hosts.map((host) => ({ host, routes: new Set(host.routes) }));
@@ -156,23 +173,16 @@ export class RoutedCluster {
   #plan(host: Host): number {
     const { now } = this;
     const isStarting = now < host.startedAt + START_MS;
-    const whyModeUnknown = isStarting ? 'too early' : undefined;
     let isTesting = false;
     if (host.hasSilentFault && now >= host.testedAt && now < host.testedAt + FRESH_MS)
       host.flaws.add('test-failed');
     const planning = host.version.planVips({
-      ...this.#clusterInputs(),
-      host: host.name,
-      node: host.name,
+      ...this.inputsOf(host),
       // The first plan after a start precedes all gossip.
       others:
         now === host.startedAt
           ? []
           : this.hosts.flatMap((other) => (other === host ? [] : (other.heard ?? []))),
-      isDrained: host.isDrained,
-      forwardingFacts: host.forwardingFacts,
-      whyModeUnknown: { v4: whyModeUnknown, v6: whyModeUnknown },
-      classOf: () => (host.hasSession ? ROUTE_CLASS : { ...ROUTE_CLASS, isUp: false }),
       isHeld: (ip) => host.routes.has(ip) || now < (host.lingersUntil.get(ip) ?? 0),
       isTested: () => {
         if (now >= host.testedAt + FRESH_MS) host.testedAt = now + TEST_MS;
@@ -197,8 +207,10 @@ export class RoutedCluster {
     return isBusy ? now : deadline;
   }
 
-  #clusterInputs() {
+  /** The inputs of a host's plan that depend neither on gossip nor on its earlier plans. */
+  inputsOf(host: Host): Omit<VipPlanInput, 'others'> {
     const { hosts, vips } = this;
+    const whyModeUnknown = this.now < host.startedAt + START_MS ? 'too early' : undefined;
     const wanted = {
       addresses: new Map(
         vips.map(({ ip, pods }) => [
@@ -227,13 +239,20 @@ export class RoutedCluster {
       areServicesListed: true,
       hasGossip: true,
       isAllocator: false,
-      isBooting: false,
+      host: host.name,
+      node: host.name,
+      isDrained: host.isDrained,
+      isBooting: host.isBooting,
+      forwardingFacts: host.forwardingFacts,
+      whyModeUnknown: { v4: whyModeUnknown, v6: whyModeUnknown },
+      classOf: () => (host.hasSession ? ROUTE_CLASS : { ...ROUTE_CLASS, isUp: false }),
+      ...host.moreInputs,
     };
   }
 
   /** Tells the other hosts about this one. Returns whether they learn anything. They wait for an lbd that restarts. */
   #gossip(host: Host): boolean {
-    const { name, isUp, isDrained, heard } = host;
+    const { name, isUp, isDrained, isBooting, heard } = host;
     const isAbsent = isUp && heard?.isUsable === true && this.now < host.startedAt + START_MS;
     const own = { ...host.plan?.routeFacts, ...host.forwardingFacts };
     const key = JSON.stringify(own);
@@ -241,12 +260,13 @@ export class RoutedCluster {
     decodedFacts.set(key, current);
     const facts = isAbsent ? heard.facts : current;
     const isUsable = isAbsent || (isUp && this.now >= host.startedAt + START_MS);
-    host.heard = { name, node: name, isUsable, isAbsent, isDrained, isBooting: false, facts };
+    host.heard = { name, node: name, isUsable, isAbsent, isDrained, isBooting, facts };
     return (
       heard?.facts !== facts ||
       heard.isUsable !== isUsable ||
       heard.isAbsent !== isAbsent ||
-      heard.isDrained !== isDrained
+      heard.isDrained !== isDrained ||
+      heard.isBooting !== isBooting
     );
   }
 }

@@ -1,20 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
-import type { MemberName, WantedVip } from '../../../../src/election/types.ts';
+import type { WantedVip } from '../../../../src/election/types.ts';
 import { IS_TEST_ALL } from '../../../support/level.ts';
-import { NO_RELEASED } from '../../../support/released.ts';
-import { loadReleased } from '../../released/releases.ts';
-import { type Cluster, metaOf, nameOf } from '../ownership-cluster.ts';
-import {
-  clustersOf,
-  clusterWith,
-  harmsOf,
-  metaWith,
-  nodeRulesOf,
-  type Traits,
-  VIPS,
-} from './small-clusters.ts';
+import { type Cluster, nameOf } from '../ownership-cluster.ts';
+import { clustersOf, clusterWith, harmsOf, type Traits, VIPS } from './small-clusters.ts';
 
 /** Longer than a failback or a hand-over by a host in doubt, and one more move. */
 const REST_MS = 13_000;
@@ -79,26 +68,3 @@ for (const mode of ['a rebalance', 'preempt'] as const)
         assert.equal(cluster.takes.get(vip.ip), takes.get(vip.ip), `${nameOfCase(hosts, vip)} keeps moving`);
     }
   });
-
-test('the order of hosts in a failover is that of the released version', { skip: NO_RELEASED }, async () => {
-  const released = await loadReleased<{ Eligibility: typeof Eligibility }>(
-    'src/election/ownership/eligibility.ts',
-  );
-  const shared = VIPS.map((vip) => (vip.nodes ? { ...vip, clusterServices: ['default/web'] } : vip));
-  const ordersOf = (eligibility: Eligibility, hosts: readonly Traits[]) => {
-    for (const [index, traits] of hosts.entries())
-      eligibility.memberChanged(nameOf(index), metaOf(index, metaWith(traits)), true);
-    eligibility.nodesChanged(nodeRulesOf(hosts));
-    return shared.map((wanted) => {
-      const [vip, order] = [eligibility.addVip(wanted), new Set<MemberName>()];
-      for (let next = eligibility.standby(vip); next; next = eligibility.standby(vip, order)) order.add(next);
-      return [[...order], [...order].map((name) => eligibility.rankOf(name, vip, 1) === 0)];
-    });
-  };
-  for (const hosts of CLUSTERS)
-    assert.deepEqual(
-      ordersOf(new Eligibility(), hosts),
-      ordersOf(new released.Eligibility(), hosts),
-      JSON.stringify(hosts),
-    );
-});

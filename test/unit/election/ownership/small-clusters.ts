@@ -11,7 +11,7 @@ import { address, Cluster } from '../ownership-cluster.ts';
  * How a host differs from a healthy, proven one. Traits of one `group` exclude each other. The rest says what the trait means for a
  * VIP, and is the oracle of the tests: `dead` VIPs do not work there, and `risky` ones may not.
  */
-type Trait = {
+export type Trait = {
   readonly group: string;
   readonly meta?: Partial<MemberMeta>;
   readonly facts?: OwnFacts;

@@ -10,7 +10,7 @@ import { Eligibility } from '../../../../../src/election/ownership/eligibility.t
 import { endpointSliceItem, nodeItem, serviceItem } from '../../../../../src/kube/objects.ts';
 import type { NodeName } from '../../../../../src/kube/types.ts';
 import { type Ip, prefixOf } from '../../../../../src/lib/ip.ts';
-import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
+import { type Logger, SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../../src/lib/time.ts';
 import { type Facts, factsOf } from '../../../../../src/placement/facts/facts.ts';
@@ -44,7 +44,17 @@ export type Pod = {
   hasRoomFor?: (host: number) => boolean;
 };
 
+/** The code that a host runs. */
+export type ForwardingVersion = {
+  readonly ForwardingWatch: typeof ForwardingWatch;
+  readonly findTargets: typeof findTargets;
+  readonly SAVED_FORWARDING: typeof SAVED_FORWARDING;
+};
+
 const HEALTHY = {
+  /** A change takes effect at lbd's next start, as do those of `logger` and `boot`. */
+  version: { ForwardingWatch, findTargets, SAVED_FORWARDING } as ForwardingVersion,
+  logger: SILENT_LOGGER as Logger,
   boot: 'first',
   isEnabled: true,
   isAlive: true,
@@ -63,6 +73,8 @@ const HEALTHY = {
   isKubeProxyNew: false,
   /** When a stuck kube-proxy last wrote its rules, on the clock of `nowMs`. */
   lastProxySyncMs: 1,
+  /** It has queued a change since then. */
+  isKubeProxyBehind: true,
   hasCilium: false,
   hasRules: true,
   /** iptables-legacy. */
@@ -78,6 +90,10 @@ const HEALTHY = {
 };
 export type HostModel = typeof HEALTHY;
 
+type Context = Pick<TestContext, 'mock'> & { readonly after: (end: () => void) => void };
+type Member = Record<'name' | 'node', string> &
+  Record<'isBooting' | 'isUsable' | 'isDrained', boolean> & { readonly facts: Facts };
+
 export class ForwardingCluster {
   readonly hosts: HostModel[];
   readonly watches: ForwardingWatch[] = [];
@@ -88,12 +104,15 @@ export class ForwardingCluster {
   /** The namespace of each connection that a pod has accepted. */
   readonly accepted: string[] = [];
   readonly counts = { attempts: 0, gossipUpdates: 0 };
+  /** If set, hosts hear of each other only once a second, so the order in which their promises settle has no effect. */
+  delaysGossip = false;
+  #heardMembers: readonly Member[] | undefined;
   readonly #facts: Facts[] = [];
-  readonly #t: TestContext;
+  readonly #t: Context;
   #nowMs = 1_000_000;
   #podCount = 0;
 
-  constructor(t: TestContext, hostCount: number, all: Partial<HostModel> = {}) {
+  constructor(t: Context, hostCount: number, all: Partial<HostModel> = {}) {
     this.#t = t;
     t.mock.timers.enable({ apis: ['setTimeout'] });
     this.hosts = Array.from({ length: hostCount }, () => ({ ...HEALTHY, ...all }));
@@ -131,12 +150,23 @@ export class ForwardingCluster {
   async run(seconds: number): Promise<readonly number[]> {
     const seen = new Set<number>();
     for (let second = 0; second < seconds; second++) {
-      this.#nowMs += 1_010;
-      this.#t.mock.timers.tick(1_010);
-      await new Promise(setImmediate);
+      await this.tick();
       for (const index of this.yielding()) seen.add(index);
     }
     return [...seen];
+  }
+
+  /** Lets one polling period pass. */
+  async tick(): Promise<void> {
+    if (this.delaysGossip) this.#heardMembers = this.#members();
+    this.#nowMs += 1_010;
+    this.#t.mock.timers.tick(1_010);
+    await new Promise(setImmediate);
+  }
+
+  /** What the host gossips. */
+  factsOf(index: number): Facts {
+    return this.#facts[index] ?? assert.fail();
   }
 
   get states(): readonly string[] {
@@ -215,7 +245,8 @@ export class ForwardingCluster {
   /** Starts lbd on the host, with the state that its previous process saved. */
   restart(index: number, isHeld = false): void {
     const [host, name, previous] = [this.hosts[index] ?? assert.fail(), `h${index}`, this.watches[index]];
-    const watch = new ForwardingWatch({
+    const { version } = host;
+    const watch = new version.ForwardingWatch({
       name,
       boot: host.boot,
       isEnabled: host.isEnabled,
@@ -227,7 +258,7 @@ export class ForwardingCluster {
       lastProxySync: () => ({
         atS: host.lastProxySyncMs / 1_000,
         ageMs: this.#nowMs - host.lastProxySyncMs,
-        isBehind: true,
+        isBehind: host.isKubeProxyBehind,
       }),
       hasOtherProxy: () => host.hasCilium,
       proxyMode: () => 'iptables',
@@ -240,17 +271,17 @@ export class ForwardingCluster {
       lacksNode: () => (host.stalePods === 'unlisted' ? undefined : !host.hasNode),
       isApiServerLost: () => host.stalePods !== undefined,
       members: () => ({
-        peers: this.#members().filter((peer) => peer.name !== name),
+        peers: (this.#heardMembers ?? this.#members()).filter((peer) => peer.name !== name),
         goneNodes: new Map(
           this.hosts.flatMap((each, at) => (each.runsLbd && !each.isAlive ? [[`h${at}`, each.diesAs]] : [])),
         ),
       }),
       findTargets: async (isRequested) =>
-        runAllSteps(findTargets({ ...this.#view(host, name), isRequested })),
+        runAllSteps(version.findTargets({ ...this.#view(host, name), isRequested })),
       connect: async (ip, port, ttl) => (ttl === undefined ? this.#connect(host, ip, port) : 'failed'),
       canKeep: () => isHeld,
       forwardingSysctls: () => new Map([['all', host.hasIpForwarding]]),
-      logger: SILENT_LOGGER,
+      logger: host.logger,
       onChange: () => {
         this.counts.gossipUpdates += 1;
         this.#facts[index] = factsOf(watch.facts);
@@ -258,14 +289,27 @@ export class ForwardingCluster {
       onProxyChange: () => {},
     });
     if (!host.crashes) previous?.close();
-    if (previous) watch.restore(SAVED_FORWARDING.parse(JSON.parse(JSON.stringify(previous.savedState()))));
+    if (previous)
+      watch.restore(version.SAVED_FORWARDING.parse(JSON.parse(JSON.stringify(previous.savedState()))));
     previous?.close();
     [this.watches[index], this.#facts[index]] = [watch, factsOf(watch.facts)];
     this.#t.after(() => watch.close());
     watch.start();
   }
 
-  #members() {
+  reaches(host: HostModel, { on, health, refuses = -1 }: Pod): boolean {
+    if (this.hosts[on] === host) return health !== 'crashed';
+    return (
+      health === 'healthy' &&
+      this.hosts[refuses] !== host &&
+      this.hosts[on]?.isAlive === true &&
+      host.hasRoutes &&
+      !host.isTunnelBroken &&
+      !this.hosts[on].isTunnelBroken
+    );
+  }
+
+  #members(): readonly Member[] {
     return this.hosts.flatMap(({ isAlive, runsLbd }, index) => {
       const [name, facts, { isBooting }] = [`h${index}`, this.#facts[index] ?? {}, this.watch(index)];
       return isAlive && runsLbd
@@ -277,17 +321,8 @@ export class ForwardingCluster {
   #connect(host: HostModel, ip: string, port: number): ConnectResult {
     this.counts.attempts += 1;
     if (host.forcedResult !== undefined) return host.forcedResult;
-    const isReachable = ({ on, health, refuses = -1 }: Pod) =>
-      this.hosts[on] === host
-        ? health !== 'crashed'
-        : health === 'healthy' &&
-          this.hosts[refuses] !== host &&
-          this.hosts[on]?.isAlive &&
-          host.hasRoutes &&
-          !host.isTunnelBroken &&
-          !this.hosts[on].isTunnelBroken;
     const pod = this.pods.find(
-      (each) => (port === NODE_PORT ? host.hasRules : each.ip === ip) && isReachable(each),
+      (each) => (port === NODE_PORT ? host.hasRules : each.ip === ip) && this.reaches(host, each),
     );
     if (pod === undefined || pod.hasRoomFor?.(this.hosts.indexOf(host)) === false) return 'failed';
     if (pod.protocol === 'UDP') return 'refused';

@@ -1,0 +1,12 @@
+import type { Model } from './comparison.ts';
+import { FORWARDING } from './forwarding.ts';
+import { LAYER2, LAYER2_ORDER } from './layer2.ts';
+import { ROUTED } from './routed.ts';
+
+/** Each model, with the number of scenarios that `make test` runs. */
+export const MODELS = [
+  [LAYER2_ORDER, 300],
+  [LAYER2, 100],
+  [ROUTED, 100],
+  [FORWARDING, 50],
+] as readonly (readonly [Model<unknown>, number])[];
