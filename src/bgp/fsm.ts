@@ -11,7 +11,7 @@
 import { unreachable } from '../lib/assert.ts';
 import type { Family } from '../lib/ip.ts';
 import type { Random } from '../lib/prng.ts';
-import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
+import { after, earliest, exponentialBackoffMs, type Instant, NEVER } from '../lib/time.ts';
 import {
   AFI_IPV4,
   AFI_IPV6,
@@ -481,7 +481,7 @@ function endSession(
   const retainedUntil = routesKeptUntil(state, context);
   // While the router may still retain our routes (graceful restart), retry every second. Back off only after that.
   const failures = now < retainedUntil ? 0 : state.failures + 1;
-  const backoffMs = Math.min(MAX_RETRY_MS, MIN_RETRY_MS * 2 ** Math.min(failures, 10));
+  const backoffMs = exponentialBackoffMs(failures + 1, MIN_RETRY_MS, MAX_RETRY_MS);
   const retryMs = context.settings.isTakingOver && newCause === undefined ? TAKE_OVER_RETRY_MS : backoffMs;
   const prefixBackoffMs = newPrefixBackoffMs ?? (wasUp ? 0 : (state.lastEnd?.prefixBackoffMs ?? 0));
   const retryAt = after(now, (newPrefixBackoffMs ?? retryMs) * (1 - RETRY_JITTER * random()));

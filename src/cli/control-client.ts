@@ -23,12 +23,14 @@ import {
 } from '../daemon/types.ts';
 import { errorText, LbdError } from '../lib/errors.ts';
 import { IS_FROM_NPM } from '../lib/version.ts';
-import { RequestTimeout, request } from './control-request.ts';
+import { boundedRequest, HttpTimeoutError } from '../sys/http-request.ts';
 
 const REQUEST_TIMEOUT_MS = 5_000;
 /** For commands and their progress. lbd carries a command out even after lbctl has given up, so lbctl waits for a slow host. */
 const COMMAND_TIMEOUT_MS = 60_000;
 
+/** The status for 10,000 Services is about 5 MB. */
+const MAX_RESPONSE_BYTES = 64 << 20;
 const MAX_ERROR_LENGTH = 1_000;
 
 export const STATUS_HINT = 'see "systemctl status lbd"';
@@ -235,12 +237,13 @@ async function send(
   // Reject an empty socket path, with which node:http would connect to port 80 of this host.
   if (socket === '')
     throw new LbdError('control.no-socket', '--socket: expected the path of a socket, got ""');
-  const response = await request(socket, method, path, timeoutMs).catch((thrown: unknown) => {
-    throw thrown instanceof RequestTimeout
+  const request = { socketPath: socket, method, timeoutMs, maxBytes: MAX_RESPONSE_BYTES };
+  const response = await boundedRequest(`http://localhost${path}`, request).catch((thrown: unknown) => {
+    throw thrown instanceof HttpTimeoutError
       ? timeoutError(socket, method, timeoutMs)
       : toControlError(thrown, socket);
   });
-  const { status, body } = response;
+  const { status, text: body } = response;
   if (status === 200) return body;
   throw rejectionOf(status, path, body) ?? toControlError(httpError(status, body), socket);
 }

@@ -18,7 +18,7 @@ import {
   parsePrefix,
   parseRange,
 } from '../lib/ip.ts';
-import { withPlainDashes } from '../lib/text/lookalikes.ts';
+import { withPlainDashes } from '../lib/text/non-ascii.ts';
 import { parseCheckUrl } from './check-url.ts';
 import { parseCommunity } from './community.ts';
 import { DEFAULT_MAX_LEASES, DEFAULT_ROUTES, DHCP, HOST_KEYWORD } from './defaults.ts';

@@ -1,7 +1,7 @@
 import { listMistake } from '../lib/annotation-parsers.ts';
 import { ANNOTATIONS } from '../lib/annotations.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip, unusableReason } from '../lib/ip.ts';
-import { lookalikeIn } from '../lib/text/lookalikes.ts';
+import { nonAsciiIn } from '../lib/text/non-ascii.ts';
 import { quote } from '../lib/text/quote.ts';
 import { type LabelledService, poolAccessRefusal } from './pool-access.ts';
 import {
@@ -285,7 +285,7 @@ function unknownPoolsReason({ source, names, lengthError }: PoolRequest, pools: 
   const what = unknown.length === 1 ? 'which is not a pool' : 'which are not pools';
   const mistake = listMistake(unknown.join());
   const cause =
-    lookalikeIn(unknown.join(' ')) ?? (mistake && `expected names separated by commas, ${mistake}`);
+    nonAsciiIn(unknown.join(' ')) ?? (mistake && `expected names separated by commas, ${mistake}`);
   const hint = cause === undefined ? '' : `; ${cause}`;
   return `${source} names ${unknown.map(quote).join(' and ')}, ${what}${hint}; ${describeKnownPools(pools)}`;
 }

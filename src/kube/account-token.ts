@@ -70,8 +70,7 @@ function boundObject(claims: Readonly<Record<string, unknown>>): BoundObject | u
 
 function decodePart(part: string): unknown {
   try {
-    const bytes = atob(part.replaceAll('-', '+').replaceAll('_', '/'));
-    return JSON.parse(new TextDecoder().decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0))));
+    return JSON.parse(new TextDecoder().decode(Uint8Array.fromBase64(part, { alphabet: 'base64url' })));
   } catch {
     return undefined;
   }

@@ -10,7 +10,7 @@ import {
 import { memoize } from './memoize.ts';
 import { fail, ok, type Result } from './result.ts';
 import { listNames } from './text/list-names.ts';
-import { lookalikeIn } from './text/lookalikes.ts';
+import { nonAsciiIn } from './text/non-ascii.ts';
 import { quote } from './text/quote.ts';
 import { suggestAddress, withPrefixLengths } from './text/suggest-address.ts';
 
@@ -53,8 +53,8 @@ export function parseAddresses(text: string): Result<readonly Ip[], string> {
  */
 function addressesError(text: string, part: string): string {
   const expected = 'expected IP addresses separated by commas';
-  const lookalike = lookalikeIn(part);
-  if (lookalike !== undefined) return `${expected}, got ${quote(part)}; ${lookalike}`;
+  const nonAscii = nonAsciiIn(part);
+  if (nonAscii !== undefined) return `${expected}, got ${quote(part)}; ${nonAscii}`;
   const range = parseRange(part);
   if (range.ok && range.value.first !== range.value.last)
     return `expected single IP addresses, got the range ${quote(part)}; to get any address of a pool, use lbd.io/pool`;

@@ -1,7 +1,7 @@
 import { Address6 } from 'ip-address';
 import { assert } from './assert.ts';
 import { fail, ok, type Result } from './result.ts';
-import { withPlainDashes } from './text/lookalikes.ts';
+import { withPlainDashes } from './text/non-ascii.ts';
 
 /** An IP address as canonical text (dotted decimal, or RFC 5952), so it can be a map key, a JSON value and a log field. */
 export type Ip = string & { readonly __brand: 'Ip' };

@@ -1,5 +1,5 @@
 import type { core } from 'zod/mini';
-import { lookalikeIn } from '../../lib/text/lookalikes.ts';
+import { nonAsciiIn } from '../../lib/text/non-ascii.ts';
 import { DHCP } from '../defaults.ts';
 import {
   DHCP_HINT,
@@ -98,10 +98,10 @@ function correctionHint(issue: core.$ZodIssue, path: KeyPath, value: unknown, me
   return message.includes(`as in ${correction.replaceAll('"', '')},`) ? '' : `; did you mean ${correction}?`;
 }
 
-/** Returns a suffix for an error message that points out a subtle mistake, such as a Unicode lookalike or a commented-out header. */
+/** Returns a suffix for an error message that points out a subtle mistake, such as a non-ASCII character or a commented-out header. */
 function hintFor(path: KeyPath, value: unknown, context: KeyContext): string {
-  const lookalike = typeof value === 'string' ? lookalikeIn(value) : undefined;
-  if (lookalike !== undefined) return `; ${lookalike}`;
+  const nonAscii = typeof value === 'string' ? nonAsciiIn(value) : undefined;
+  if (nonAscii !== undefined) return `; ${nonAscii}`;
   const [key, table] = [path.at(-1), path.slice(0, -1)];
   if (tableName(path) === 'pool.addresses' && typeof value === 'string' && value.toLowerCase() === DHCP)
     return `; ${DHCP_HINT}`;

@@ -1,6 +1,6 @@
 import { parse } from 'toml';
 import { fail, ok, type Result } from '../../lib/result.ts';
-import { lookalikeIn } from '../../lib/text/lookalikes.ts';
+import { nonAsciiIn } from '../../lib/text/non-ascii.ts';
 import { quote, REDACTED_VALUE } from '../problem.ts';
 import { configTables } from '../schema/tables.ts';
 import { lineAndColumn } from './locate.ts';
@@ -57,11 +57,11 @@ function describeFailure(text: string, thrown: unknown): SyntaxProblem {
     return { line: error.line, column: error.column, message: describeSemanticError(error, text) };
   const { offset } = error.location.start;
   const expected = describeExpectations(error.expected, text, offset);
-  // Search the line for Unicode lookalikes. The parser reports a typographic closing quote only at the end of the line.
+  // Search the line for non-ASCII characters. The parser reports a typographic closing quote only at the end of the line.
   const code = text.codePointAt(offset);
   const linePrefix = text.slice(text.lastIndexOf('\n', offset - 1) + 1, offset);
-  const lookalike = lookalikeIn(`${code === undefined ? '' : String.fromCodePoint(code)}${linePrefix}`);
-  const hint = lookalike === undefined ? '' : `; ${lookalike.replace(/^it/, 'the line')}`;
+  const nonAscii = nonAsciiIn(`${code === undefined ? '' : String.fromCodePoint(code)}${linePrefix}`);
+  const hint = nonAscii === undefined ? '' : `; ${nonAscii.replace(/^it/, 'the line')}`;
   const restOfLine = text.slice(offset, offset + 40).replace(/\r?\n.*/s, '');
   return {
     ...lineAndColumn(text, offset),

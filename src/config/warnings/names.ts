@@ -2,7 +2,7 @@
 
 import { parseIp, parseRange } from '../../lib/ip.ts';
 import { appliesTo, matchesAny } from '../../lib/text/glob.ts';
-import { lookalikeIn } from '../../lib/text/lookalikes.ts';
+import { nonAsciiIn } from '../../lib/text/non-ascii.ts';
 import { type KeyPath, quote } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 import { separatorHint } from '../schema/shape.ts';
@@ -12,7 +12,7 @@ export const NAME_CHECKS: readonly WarningCheck[] = [
   interfaceNames,
   hostNames,
   nodeNames,
-  lookalikes,
+  pastedCharacters,
   kubectlNotation,
   keywordsAsSeeds,
 ];
@@ -114,7 +114,9 @@ function isOtherSpelling(name: string, hostName: string): boolean {
   return appliesTo([written], actual) || actual.startsWith(`${written}.`) || written.startsWith(`${actual}.`);
 }
 
-function lookalikes(document: ConfigDocument): readonly Warning[] {
+const PROPER_WORDS = /\p{Script=Latin}|\p{M}|(?<![\p{L}\d])[\p{L}--\p{Script=Latin}]+(?![\p{L}\d])/gv;
+
+function pastedCharacters(document: ConfigDocument): readonly Warning[] {
   const { kubernetes, state, gossip, bgp, ipam } = document;
   const names: readonly (readonly [KeyPath, string | undefined])[] = [
     ...interfacesOf(document),
@@ -129,8 +131,9 @@ function lookalikes(document: ConfigDocument): readonly Warning[] {
     ]),
   ];
   return names.flatMap(([path, name = '']) => {
-    const lookalike = lookalikeIn(name);
-    return warnIf(lookalike !== undefined, path, `expected another name, got ${quote(name)}; ${lookalike}`);
+    // A word that is entirely in another alphabet, or has accents, is meant that way.
+    const nonAscii = nonAsciiIn(name.replaceAll(PROPER_WORDS, ''));
+    return warnIf(nonAscii !== undefined, path, `expected another name, got ${quote(name)}; ${nonAscii}`);
   });
 }
 

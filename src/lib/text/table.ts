@@ -1,3 +1,4 @@
+import { styleText } from 'node:util';
 import { PRINTABLE_ASCII, printable, printableLines } from './printable.ts';
 
 export type Style = 'bold' | 'red' | 'yellow' | 'green' | 'dim';
@@ -9,22 +10,14 @@ export type Cell = string | { readonly text: string; readonly style: Style };
 
 type Rows<Item = Cell> = readonly (readonly Item[])[];
 
-const SGR_CODES: Readonly<Record<Style, readonly [number, number]>> = {
-  bold: [1, 22],
-  dim: [2, 22],
-  red: [31, 39],
-  green: [32, 39],
-  yellow: [33, 39],
-};
+/** Colours text with ANSI escape sequences. The caller has decided that the output takes them. */
+export const colourPaint: Paint = (style, text) =>
+  text === '' ? text : styleText(style, text, { validateStream: false });
 
-/** Colours text with ANSI escape sequences (ECMA-48 SGR), and ends each style with its own reset. */
-export const colourPaint: Paint = (style, text) => {
-  const [start, end] = SGR_CODES[style];
-  return text === '' ? text : `\u001b[${start}m${text}\u001b[${end}m`;
-};
-
+/** The SGR codes (ECMA-48) that start and end the styles. */
+const STYLE_CODES = [1, 2, 22, 31, 32, 33, 39];
 /** Matches the sequences of `colourPaint`. It captures them, so that `split()` returns them at the odd indexes. */
-const OWN_COLOURS = new RegExp(`(\u001b\\[(?:${Object.values(SGR_CODES).flat().join('|')})m)`);
+const OWN_COLOURS = new RegExp(`(\u001b\\[(?:${STYLE_CODES.join('|')})m)`);
 
 /** Like `printableLines()`, but keeps the colours of `colourPaint`. */
 export function printableWithColours(text: string): string {

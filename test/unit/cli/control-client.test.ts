@@ -92,10 +92,7 @@ test('fetchStatus() reports a truncated response', async (context) => {
   });
   const { code, message } = await failureOf(fetchStatus(socket));
   assert.equal(code, 'control.failed');
-  assert.match(
-    message,
-    /^cannot query lbd on .*: lbd closed the connection before its response was complete; see "systemctl status lbd"$/,
-  );
+  assert.match(message, /^cannot query lbd on .*: aborted; see "systemctl status lbd"$/);
 });
 
 test('fetchStatus() passes on the reason when the daemon refuses the request', async (context) => {
@@ -133,14 +130,14 @@ test('fetchStatus() reports a server that does not speak HTTP', async (context) 
   context.after(() => server.close());
   assert.deepEqual(await failureOf(fetchStatus(socket)), {
     code: 'control.failed',
-    message: `cannot query lbd on ${socket}: the response is not HTTP; ${LOOK}`,
+    message: `cannot query lbd on ${socket}: Parse Error: Expected HTTP/, RTSP/ or ICE/; ${LOOK}`,
   });
 });
 
 test('fetchStatus() reports a connection that is closed without a response', async (context) => {
   const socket = await listen(context, (_request, response) => response.destroy());
   const { message } = await failureOf(fetchStatus(socket));
-  assert.match(message, /: lbd closed the connection before its response was complete;/);
+  assert.match(message, /: socket hang up;/);
 });
 
 test('fetchStatus() refuses a response of more than 64 MiB', async (context) => {

@@ -122,7 +122,7 @@ describe('a mistake in [bgp] is reported with its line and a correction', () => 
       /set interface = "eth0" instead of address, got "fe80::1%eth0"$/,
     ],
     [`${BGP}[[bgp.peer]]\nhosts = ["a,b"]\n`, /got "a,b"; write them as separate elements: \["a", "b"\]$/],
-    [`${BGP}[[bgp.peer]]\nhosts = ["rack1\u2013*"]\n`, /it has U\+2013 EN DASH in place of "-"$/],
+    [`${BGP}[[bgp.peer]]\nhosts = ["rack1\u2013*"]\n`, /it has the non-ASCII character U\+2013$/],
     [
       `${BGP}[[bgp.peer]]\npassword_file = "hunter2"\n`,
       /expected an absolute path, got something else, not shown/,

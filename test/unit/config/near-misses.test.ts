@@ -49,7 +49,10 @@ describe('a wrong value gets one error with the right spelling', () =>
     ['[[pool]]\naddresses = ["dhcp"]', DHCP],
     ['[[pool]]\naddresses = ["0.0.0.0"]', DHCP],
     ['[[pool]]\naddresses = ["hosts"]', 'did you mean "host"?'],
-    ['[gossip]\nlabel = "Zürich 1"', 'ASCII characters, without spaces, got "Zürich 1"'],
+    [
+      '[gossip]\nlabel = "Zürich 1"',
+      'ASCII characters, without spaces, got "Zürich 1"; it has the non-ASCII character U+00FC',
+    ],
     ['[gossip]\ndiscover = "k8s"', 'did you mean "kubernetes"?'],
     ['[gossip]\ndiscover = true', 'did you mean "kubernetes"?'],
     [

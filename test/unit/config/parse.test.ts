@@ -322,28 +322,28 @@ test('parseConfig() refuses names, paths and patterns that cannot work', () => {
   for (const [text, message] of cases) assert.deepEqual(refusal(text), [message], text);
 });
 
-test('parseConfig() names look-alike characters and the correct ones', () => {
+test('parseConfig() points out non-ASCII characters', () => {
   const cases: readonly (readonly [string, string])[] = [
     [
       '[host]\nname\u00a0= "a"\n',
-      '2:5: expected "=" and a value after the key, got "\\u00a0"; the line has U+00A0 NO-BREAK SPACE in place of " "',
+      '2:5: expected "=" and a value after the key, got "\\u00a0"; the line has the non-ASCII character U+00A0',
     ],
     [
       '[host]\nname = \u201ca\u201d\n',
-      `2:8: expected a value (text needs quotes), got "\u201c"; the line has U+201C LEFT DOUBLE QUOTATION MARK in place of '"'`,
+      `2:8: expected a value (text needs quotes), got "\u201c"; the line has the non-ASCII character U+201C`,
     ],
     [
       '[host]\nname = "a\u201d\n',
-      `2:11: expected the closing quote of the text before, got the end of the line; the line has U+201D RIGHT DOUBLE QUOTATION MARK in place of '"'`,
+      `2:11: expected the closing quote of the text before, got the end of the line; the line has the non-ASCII character U+201D`,
     ],
     [
       '[host]\nname = "\u200ba"\n',
-      '2: host.name: expected letters, digits, "-", "_" and ".", got "\\u200ba"; it has U+200B ZERO WIDTH SPACE, which is invisible: delete it',
+      '2: host.name: expected letters, digits, "-", "_" and ".", got "\\u200ba"; it has the non-ASCII character U+200B',
     ],
   ];
   for (const [text, message] of cases) assert.deepEqual(refusal(text), [message], text);
   assert.deepEqual(accepted(`${POOL}[local]\ninterfaces = ["\u0435th0"]\n`).warnings, [
-    'f:5: warning: local.interfaces[0]: expected another name, got "\u0435th0"; it has U+0435 CYRILLIC SMALL LETTER IE in place of "e"',
+    'f:5: warning: local.interfaces[0]: expected another name, got "\u0435th0"; it has the non-ASCII character U+0435',
   ]);
   assert.deepEqual(
     accepted(`${POOL}[state]\ndirectory = "/srv/\u043e\u0431\u043b\u0430\u043a\u043e"\n`).warnings,

@@ -234,13 +234,13 @@ describe('allocate() on requests of a Service', () => {
       'an address with an invisible character',
       { annotations: { 'lbd.io/addresses': '192.0.2.4\u200b' } },
       'refused address-invalid',
-      /U\+200B ZERO WIDTH SPACE, which is invisible/,
+      /the non-ASCII character U\+200B/,
     ],
     [
       'a pool with an invisible character',
       { annotations: { 'lbd.io/pool': 'spare\u200b' } },
       'refused unknown-pool',
-      /U\+200B ZERO WIDTH SPACE, which is invisible/,
+      /the non-ASCII character U\+200B/,
     ],
     [
       'an address in an annotation of MetalLB, without compat',

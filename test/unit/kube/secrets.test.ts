@@ -77,7 +77,7 @@ describe('messages about files that hold secrets', () => {
     'a token that reads as an alias': [KUBECONFIG.replace('token: ', 'token: *'), /line 10, .*needs quotes/],
     'a no-break space after a colon': [
       KUBECONFIG.replace('token: ', 'token:\u00a0').replace(`${SECRET}\n`, `${SECRET}\n    x: 1\n`),
-      /has U\+00A0 NO-BREAK SPACE/,
+      /has the non-ASCII character U\+00A0/,
     ],
     'a token that reads as a tag': [KUBECONFIG.replace('token: ', 'token: !'), /line 10, .*needs quotes/],
     'a token without its closing quote': [KUBECONFIG.replace('token: ', 'token: "'), /line 11, column 1/],

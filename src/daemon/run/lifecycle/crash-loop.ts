@@ -7,6 +7,7 @@
  */
 
 import { rmSync } from 'node:fs';
+import { exponentialBackoffMs } from '../../../lib/time.ts';
 import {
   type Environment,
   readRuntimeFile,
@@ -70,7 +71,7 @@ export function recordCleanExit(environment: Environment): void {
 export function crashBackoffMs(crashes: number, lifetimeMs: number): number {
   if (crashes < IMMEDIATE_STARTS) return 0;
   const maxMs = lifetimeMs > 0 ? Math.min(MAX_BACKOFF_MS, lifetimeMs / 3) : MAX_BACKOFF_MS;
-  return Math.min(MIN_BACKOFF_MS * 2 ** (crashes - IMMEDIATE_STARTS), maxMs);
+  return exponentialBackoffMs(crashes - IMMEDIATE_STARTS + 1, MIN_BACKOFF_MS, maxMs);
 }
 
 function startsFile(environment: Environment): string | undefined {

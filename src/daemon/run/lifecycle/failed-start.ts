@@ -7,6 +7,7 @@
 
 import { createHash } from 'node:crypto';
 import { rmSync } from 'node:fs';
+import { exponentialBackoffMs } from '../../../lib/time.ts';
 import {
   type Environment,
   readRuntimeFile,
@@ -56,7 +57,7 @@ export function forgetFailedStarts(environment: Environment): void {
 
 /** The delay in ms after the same failure has occurred this many times in a row. */
 export function failureBackoffMs(times: number): number {
-  return times <= 1 ? 0 : Math.min(MIN_BACKOFF_MS * 2 ** (times - 2), MAX_BACKOFF_MS);
+  return times <= 1 ? 0 : exponentialBackoffMs(times - 1, MIN_BACKOFF_MS, MAX_BACKOFF_MS);
 }
 
 function failureFile(environment: Environment): string | undefined {

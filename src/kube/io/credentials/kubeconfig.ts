@@ -6,7 +6,7 @@ import { KubeConfig } from '@kubernetes/client-node/dist/config.js';
 import { newClusters, newContexts, newUsers } from '@kubernetes/client-node/dist/config_types.js';
 import { errorText, LbdError } from '../../../lib/errors.ts';
 import { decodeText } from '../../../lib/text/decode-text.ts';
-import { lookalikeIn } from '../../../lib/text/lookalikes.ts';
+import { nonAsciiIn } from '../../../lib/text/non-ascii.ts';
 import { closestMatch } from '../../../lib/text/suggest.ts';
 import { listOf, type RawRecord, recordOf, shortTextOf } from '../../raw.ts';
 import { type ExecPlugin, execPluginOf } from './exec-plugin.ts';
@@ -166,8 +166,8 @@ function tokenProblem(token: string): string | undefined {
   if (/^(?:\$\{?\w+\}?|<.*>|\{\{.*\}\})$/.test(token))
     return 'the token of the kubeconfig is a variable name or another placeholder: replace it with the token itself';
   if (/^[\x21-\x7e]*$/.test(token)) return undefined;
-  const lookalike = lookalikeIn(token.replaceAll(/[\x21-\x7e]/g, ''));
-  return `the token of the kubeconfig contains an invalid character${lookalike === undefined ? '' : `: ${lookalike}`}`;
+  const nonAscii = nonAsciiIn(token);
+  return `the token of the kubeconfig contains an invalid character${nonAscii === undefined ? '' : `: ${nonAscii}`}`;
 }
 
 function entryNamed(entries: readonly unknown[], name: unknown): RawRecord {

@@ -1,6 +1,6 @@
 import { load, loadAll, YAMLException } from 'js-yaml';
 import { fail, ok, type Result } from '../../../lib/result.ts';
-import { lookalikeIn } from '../../../lib/text/lookalikes.ts';
+import { nonAsciiIn } from '../../../lib/text/non-ascii.ts';
 
 /** Maps js-yaml's syntax errors to fixed messages. js-yaml's own messages quote the input, which may contain secrets. */
 const ERROR_MESSAGES: readonly (readonly [RegExp, string])[] = [
@@ -48,9 +48,9 @@ export function yamlProblem(error: unknown, text: string): string {
   if (/input is empty/.test(reason)) return 'expected a document, but the input is empty';
   const found = ERROR_MESSAGES.find(([pattern]) => pattern.test(reason))?.[1] ?? GENERIC_MESSAGE;
   if (mark === undefined) return `got ${found}`;
-  // Also search the previous line for Unicode lookalike characters. js-yaml reports a broken key one line too late.
+  // Also search the previous line for non-ASCII characters. js-yaml reports a broken key one line too late.
   const lines = text.split('\n').slice(Math.max(0, mark.line - 1), mark.line + 1);
-  const lookalike = lookalikeIn(lines.join('\n'))?.replace(/^it/, 'that line or the one before');
-  const hint = lookalike === undefined ? '' : `; ${lookalike}`;
+  const nonAscii = nonAsciiIn(lines.join('\n'))?.replace(/^it/, 'that line or the one before');
+  const hint = nonAscii === undefined ? '' : `; ${nonAscii}`;
   return `line ${mark.line + 1}, column ${mark.column + 1}: got ${found}${hint}`;
 }

@@ -26,11 +26,11 @@ const CONFIGURATIONS: Readonly<Record<string, readonly [text: string, said: RegE
   'a range with an en dash': [POOL.replace('10-', '10\u2013'), GOOD],
   'a no-break space after a key': [
     POOL.replace('name ', 'name\u00a0'),
-    /has U\+00A0 NO-BREAK SPACE in place of " "$/,
+    /has the non-ASCII character U\+00A0$/,
   ],
   'a zero-width space before an address': [
     POOL.replace('["', '["\u200b'),
-    /it has U\+200B ZERO WIDTH SPACE, which is invisible: delete it$/,
+    /it has the non-ASCII character U\+200B$/,
   ],
   'an aggregate before its pool': [
     `[pool.aggregate]\nv4 = 24\n${POOL}`,

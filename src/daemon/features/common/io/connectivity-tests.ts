@@ -10,7 +10,7 @@
 import type { MemberName } from '../../../../election/types.ts';
 import { errorText } from '../../../../lib/errors.ts';
 import type { Ip } from '../../../../lib/ip.ts';
-import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
+import { after, earliest, exponentialBackoffMs, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import type { ConnectivityState, TestedOwner } from '../connectivity-test-owners.ts';
 import type { TestConnection } from '../connectivity-test-table.ts';
@@ -168,7 +168,7 @@ export class ConnectivityTests {
     const delayMs =
       failure === undefined
         ? RETEST_INTERVAL_MS
-        : Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** path.failureCount);
+        : exponentialBackoffMs(path.failureCount + 1, MIN_BACKOFF_MS, MAX_BACKOFF_MS);
     const now = this.#options.now();
     path.nextTestAt = after(now, delayMs);
     path.minRetestAt = after(now, MIN_RETEST_GAP_MS);
