@@ -135,7 +135,7 @@ uninstall_lbd() {
         sh ./preun 0
         postun=$(cat postun)
         paths files.sha256 | while read -r path; do rm -f "/$path"; done
-        # Subdirectories come first. lbd 0.2.0 did not write this list.
+        # Subdirectories come first.
         created=$(sort -ru directories 2>/dev/null) || true
         cd /
         rm -rf /usr/share/lbd /usr/share/doc/lbd /usr/share/licenses/lbd

@@ -88,7 +88,7 @@ individual tables and lists are given below.
 function section({ header, schema, keys }: SchemaTable): string {
   const { required = [] } = schema.items ?? schema;
   const rows = keys.map(([key, value]) => {
-    // The schema allows a [[pool]] without any key, which older versions shipped.
+    // The schema allows a [[pool]] without any key, as the packaged file has.
     const isRequired = required.includes(key) || (header === '[[pool]]' && key === 'addresses');
     const [meaning = '', derived] = (value.description ?? '').split(' Default: ');
     const fallback = isRequired ? 'required' : markdown(derived?.replace(/\.$/, '') ?? 'none');

@@ -17,7 +17,7 @@ export type PeerRestartState = {
   readonly key: string;
   readonly own: OwnOpen;
   readonly peer: PeerOpen;
-  /** The file of the password in use, which may be older than the configuration. Null without a password; undefined before 0.5.0. */
+  /** The file of the password in use, which may be older than the configuration. Null without a password. May be absent. */
   readonly passwordFile?: string | null | undefined;
   /** Milliseconds since the session came up, at the time of writing. */
   readonly upMs: number;

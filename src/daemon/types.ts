@@ -1,4 +1,4 @@
-/** The JSON documents that lbd's control socket returns to lbctl. Their fields and values are a public API: never rename them. */
+/** The JSON documents that lbd's control socket returns to lbctl. The fields and values that the manual shows are a public API. */
 
 import type { EbpfProxy, NetworkState } from '../election/types.ts';
 import type { RoutedLinkStatus } from '../iface/routed/routed-types.ts';
@@ -10,7 +10,7 @@ import type { ReflectorStatus } from '../kube/types.ts';
 import type { DamperStatus } from '../lib/flap-damper.ts';
 import type { Family, Ip } from '../lib/ip.ts';
 
-/** The version of these JSON documents. Increases when a field changes its meaning or is removed, not when one is added. */
+/** The version of these JSON documents. Increases when a documented field changes its meaning or is removed. */
 export const STATUS_VERSION = 1;
 
 /** `GET /v1/status`: the state of this host. Durations are relative, in milliseconds, so that a reader needs no shared clock. */
@@ -20,7 +20,7 @@ export type StatusDocument = {
     readonly version: string;
     readonly commit: string;
     /** The first digits of the SHA-256 of the native addon. */
-    readonly addon?: string;
+    readonly addon: string;
     readonly node: string;
     readonly pid: number;
   };
@@ -75,9 +75,9 @@ export type StatusDocument = {
     readonly services: readonly (UnmanagedStatus & { readonly name: string })[];
   };
   readonly addresses: readonly AddressStatus[];
-  /** The dummy interface that holds routed VIPs. Older versions omit it. */
-  readonly virtual?: RoutedLinkStatus;
-  /** How long one round of conflict probes for all held VIPs takes. Absent if under 10 s, and in older versions. */
+  /** The dummy interface that holds routed VIPs. */
+  readonly virtual: RoutedLinkStatus;
+  /** How long one round of conflict probes for all held VIPs takes. Absent if under 10 s. */
   readonly conflictCheckMs?: number;
   readonly sysctls: readonly SysctlState[];
   /** The state of the BGP sessions; absent without `[bgp]`. */
@@ -190,8 +190,8 @@ export type ServiceStatus = {
   readonly outsidePools?: readonly Ip[];
 };
 
-/** A pool's usage, with counts per IP family. Older versions of lbd omit `families`. */
-export type PoolStatus = PoolUsage & { readonly families?: readonly FamilyCounts[] };
+/** A pool's usage, with counts per IP family. */
+export type PoolStatus = PoolUsage & { readonly families: readonly FamilyCounts[] };
 
 /**
  * A pool's IPs of one family, counted by state. `size` also counts the IPs that the pool's rules exclude. `size` and `free` are
@@ -294,8 +294,8 @@ export type MembersDocument = {
 export type ReadinessDocument = {
   readonly version: typeof STATUS_VERSION;
   readonly reasons: readonly string[];
-  /** Why lbd does not use the ConfigMap's latest revision. The host stays ready with the previous one. Absent before 0.4.0. */
-  readonly configErrors?: readonly string[];
+  /** Why lbd does not use the ConfigMap's latest revision. The host stays ready with the previous one. */
+  readonly configErrors: readonly string[];
 };
 
 /** The response to `GET /v1/drain`, `POST /v1/drain` and `POST /v1/undrain`. */
@@ -335,7 +335,7 @@ export type DrainStatus = {
   readonly problem?: string | undefined;
 };
 
-/** The response to `GET /v1/rebalance`. `POST /v1/rebalance` adds these fields to a `DrainStatus`, since 0.6.0. */
+/** The response to `GET /v1/rebalance`. `POST /v1/rebalance` adds these fields to a `DrainStatus`. */
 export type RebalanceStatus = {
   /** The number of layer 2 VIPs that are still to move from or to this host. */
   readonly moving: number;
@@ -346,7 +346,7 @@ export type RebalanceStatus = {
 /** The fields of `DrainStatus` that come from conntrack. */
 export type FlowCounts = { readonly connections: number; readonly udpFlows?: number };
 
-/** The response to `POST /v1/forget?address=…` or `?host=…`. Versions before 0.3.0 send only `version` and `ip`. */
+/** The response to `POST /v1/forget?address=…` or `?host=…`. */
 export type ForgetStatus = {
   readonly version: typeof STATUS_VERSION;
   /** The IP that was passed to `lbctl forget`. If a host name was passed, the first of that host's freed IPs. */
@@ -385,8 +385,8 @@ export type ElectionOverview = {
   /** The VIP networks of the configuration; absent if there are none. */
   readonly networks?: readonly NetworkStatus[];
   readonly members: readonly MemberStatus[];
-  /** The sets in this host's gossip that have more entries than fit. lbd 0.3 omits the field. */
-  readonly overflows?: readonly string[];
+  /** The sets in this host's gossip that have more entries than fit. */
+  readonly overflows: readonly string[];
   /** The members that this host removed within the last day, by `lbctl forget` or a deleted Node; absent if there are none. */
   readonly removed?: readonly string[];
   /** The gossip endpoints of two hosts that use the same name; undefined without a recent conflict. */
@@ -479,8 +479,8 @@ export type MemberStatus = MemberFault & {
   readonly udpLost: boolean;
   readonly silence: string | undefined;
   readonly version: string;
-  /** What the member's version understands (`election/wire/capability.ts`); 0 if it does not say. lbd 0.3 omits it. */
-  readonly capability?: number;
+  /** What the member's version understands (`election/wire/capability.ts`); 0 if it does not say. */
+  readonly capability: number;
   /** What the member gossips about its state. Only in the response to `/v1/members`. */
   readonly facts?: Readonly<Record<string, unknown>>;
   readonly node: string;
@@ -589,7 +589,7 @@ export type Explanation = {
     readonly leftAlone?: UnmanagedStatus;
     /** Advice on a finalizer that another load balancer left on the Service, if there is one. */
     readonly finalizer?: Advice;
-    /** The Service's ports and endpoints. Absent until the endpoints are listed, and in older versions. */
+    /** The Service's ports and endpoints. Absent until the endpoints are listed. */
     readonly traffic?: ServiceTraffic;
     /** The health check's results. Only for an `[[address]]` that has one. */
     readonly check?: CheckStatus;
@@ -866,7 +866,7 @@ export type BgpExportStatus = {
   readonly reason: string | undefined;
 };
 
-/** Something that an operator should look at. Older versions omit `code` and `remedy`. */
+/** Something that an operator should look at. */
 export type Problem = {
   readonly severity: 'error' | 'warning';
   readonly text: string;
@@ -876,7 +876,7 @@ export type Problem = {
   readonly remedy?: string;
   /** What the problem is about. Absent if it concerns the whole host. */
   readonly subjects?: Subjects;
-  /** The values from which the text was built. Their names may change between versions. lbd 0.3 omits them. */
+  /** The values from which the text was built. Their names may change between versions. */
   readonly args?: Readonly<Record<string, string>>;
   /** The number of further problems of this kind that are not listed. Set only on the last entry of a truncated list. */
   readonly omitted?: number;

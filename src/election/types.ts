@@ -277,7 +277,7 @@ export type PersistentState = {
   readonly memberCount: number;
   /** Members' gossip endpoints, so that lbd can rejoin after a restart when no seed is reachable. */
   readonly peers: readonly Endpoint[];
-  /** The other members, including dead ones. Absent in the files of lbd 0.4 and older. */
+  /** The other members, including dead ones. May be absent from the file. */
   readonly members?: readonly Member[];
   readonly failbacks?: readonly SavedFailback[];
   /** The last known owner of each VIP. A restored claim of a dead member does not block a failover. */

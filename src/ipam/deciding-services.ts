@@ -13,7 +13,7 @@ export function inOrderOfArrival(services: readonly Service[], family: Family): 
   const sorted = byTurn(services, family);
   const first = sorted.find((service) => !arrivalOf(service, family).isJoined);
   if (first === undefined || first.namespace === sorted[0]?.namespace) return sorted;
-  // The first Service has left, or the records are from lbd 0.5, which wrote no turns.
+  // The first Service has left, or the records have no turns.
   const isGuest = ({ namespace }: Service) => Number(namespace !== first.namespace);
   return sorted.toSorted((left, right) => isGuest(left) - isGuest(right));
 }

@@ -5,8 +5,7 @@
  *   The Service has 192.0.2.1 [ports TCP/80,443,8000-8010 UDP/53; sharing key dns]
  *
  * `(turn 2)` and `(joined)` after the ports record the Service's `Arrival`. If that differs on its IPv6 VIP, a marker such as
- * `(IPv6: turn 1, joined)` precedes them. An older lbd overwrites this message. It would leave a
- * separate condition stale, so the record is not one.
+ * `(IPv6: turn 1, joined)` precedes them.
  */
 
 import { ALLOCATED, type Condition, type Service, type ServicePort } from '../kube/types.ts';
@@ -56,7 +55,6 @@ function arrivalMarkers(addresses: readonly Ip[], arrivalFor: (family: Family) =
   return [
     isAlike ? '' : ` (IPv6: turn ${v6.turn}${v6.isJoined ? ', joined' : ''})`,
     main.turn > 1 ? ` (turn ${main.turn})` : '',
-    // lbd 0.5 finds this marker only directly before the terms.
     main.isJoined ? JOINED_MARKER : '',
   ].join('');
 }

@@ -75,12 +75,10 @@ describe("the chart's installers", { skip: NO_HELM }, () => {
         'lbd-installer create serviceaccounts/token kube-system/lbd',
         'lbd-installer get secrets 123/tor',
         'lbd-installer get secrets kube-system/lbd-generated-key',
-        'lbd-installer get secrets kube-system/lbd-gossip',
         'lbd-installer get secrets own/netbox',
         'lbd-installer get secrets own/tor',
         'lbd-installer patch secrets kube-system/lbd-generated-key',
         'lbd-uninstall delete secrets kube-system/lbd-generated-key',
-        'lbd-uninstall delete secrets kube-system/lbd-gossip',
       ],
     );
   });

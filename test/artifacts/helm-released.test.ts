@@ -7,7 +7,7 @@ import { describe, test } from 'node:test';
 import { CHART_DIRECTORY } from '../../scripts/helm/generated-files.ts';
 import type { Schema } from '../../scripts/helm/json-schema.ts';
 import { CHART, HOME, NO_HELM, ONE_POOL, render, sharedTextOf } from '../support/helm.ts';
-import { NO_RELEASED, OLDER_RELEASES, RELEASED, releasedTree } from '../support/released.ts';
+import { NO_RELEASED, releasedTree } from '../support/released.ts';
 
 const EVERY_VALUE = {
   config: {
@@ -86,18 +86,16 @@ describe('the values of the released chart', { skip: NO_HELM || NO_RELEASED }, (
     );
   });
 
-  test('render the same with the defaults of each release, which "helm upgrade --reuse-values" keeps', async () => {
+  test('render the same with the released defaults, which "helm upgrade --reuse-values" keeps', async () => {
     const reused = join(HOME, 'reused');
     cpSync(CHART, reused, { recursive: true });
-    for (const commit of [RELEASED, OLDER_RELEASES.db2e50f3, OLDER_RELEASES.f5d1820a]) {
-      cpSync(join(releasedTree(commit), CHART_DIRECTORY, 'values.yaml'), join(reused, 'values.yaml'));
-      for (const values of [
-        { config: ONE_POOL },
-        { config: ONE_POOL, grafana: { dashboard: { enabled: true } } },
-        EVERY_VALUE,
-        { ...EVERY_VALUE, uninstall: true },
-      ])
-        assert.deepEqual(await render(values, [], reused), await render(values));
-    }
+    cpSync(join(released(), 'values.yaml'), join(reused, 'values.yaml'));
+    for (const values of [
+      { config: ONE_POOL },
+      { config: ONE_POOL, grafana: { dashboard: { enabled: true } } },
+      EVERY_VALUE,
+      { ...EVERY_VALUE, uninstall: true },
+    ])
+      assert.deepEqual(await render(values, [], reused), await render(values));
   });
 });

@@ -1,4 +1,4 @@
-/** Upgrades from the real packages of all releases, in a minimal Debian in a directory. No operator is there to answer a prompt. */
+/** Upgrades from the real packages of the last release, in a minimal Debian in a directory. No operator is there to answer a prompt. */
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -8,7 +8,7 @@ import { after, before, describe, test } from 'node:test';
 import { buildPackage, built, scratchDirectory, skipWithout } from '../package/support/built.ts';
 import { minimalDebianObstacle, runIn, unpackMinimalDebian } from '../package/support/minimal-debian.ts';
 import { releasedPackage } from '../package/support/released-package.ts';
-import { FIRST_RELEASE, NO_RELEASED, OLDER_RELEASES, RELEASED } from '../support/released.ts';
+import { NO_RELEASED } from '../support/released.ts';
 
 const CONFIG = '/etc/lbd.toml';
 const PROFILE = '/etc/ufw/applications.d/lbd';
@@ -65,33 +65,31 @@ describe('an upgrade', { skip: NO_RELEASED || minimalDebianObstacle() }, () => {
       packages['broken.deb'] = variant('broken.deb', 'echo "exit 1" >>DEBIAN/preinst');
     });
 
-    const releases = { 'the latest release': RELEASED, ...OLDER_RELEASES, '04aa40e': FIRST_RELEASE };
-    for (const [release, commit] of Object.entries(releases))
-      test(`from ${release} and onward refreshes an untouched configuration, and keeps any other`, () => {
-        const old = releasedPackage('deb', commit, scratch.path);
-        boot({ ...packages, 'old.deb': old });
-        rmSync(old);
-        for (const [what, change] of Object.entries({ ...CHANGES, deleted: `rm ${CONFIG}` })) {
-          run(`dpkg -i /old.deb; ${change}; mkdir -p /etc/ufw/applications.d; echo ports=7000 >${PROFILE}`);
-          const state = run(`${STATE}; cat ${PROFILE}`);
-          for (const next of ['new', 'later']) {
-            install(next);
-            assert.equal(run(`${STATE}; cat ${PROFILE}`), state, `${what}, ${next}`);
-            assertClean();
-          }
-          purge();
+    test('from the last release and onward refreshes an untouched configuration, and keeps any other', () => {
+      const old = releasedPackage('deb', scratch.path);
+      boot({ ...packages, 'old.deb': old });
+      rmSync(old);
+      for (const [what, change] of Object.entries({ ...CHANGES, deleted: `rm ${CONFIG}` })) {
+        run(`dpkg -i /old.deb; ${change}; mkdir -p /etc/ufw/applications.d; echo ports=7000 >${PROFILE}`);
+        const state = run(`${STATE}; cat ${PROFILE}`);
+        for (const next of ['new', 'later']) {
+          install(next);
+          assert.equal(run(`${STATE}; cat ${PROFILE}`), state, `${what}, ${next}`);
+          assertClean();
         }
-        run(`dpkg -i /old.deb; chmod 640 ${CONFIG}`);
-        install('new');
-        assert.equal(run(`cat ${CONFIG}`), DEFAULT);
-        install('later');
-        assert.equal(run(`cat ${CONFIG}; stat -c %a ${CONFIG}`), `${DEFAULT}# later\n640\n`);
-        assert.match(run(`cat ${PROFILE}`), /^ports=7946\n# later\n$/m);
-        assertClean();
-      });
+        purge();
+      }
+      run(`dpkg -i /old.deb; chmod 640 ${CONFIG}`);
+      install('new');
+      assert.equal(run(`cat ${CONFIG}`), DEFAULT);
+      install('later');
+      assert.equal(run(`cat ${CONFIG}; stat -c %a ${CONFIG}`), `${DEFAULT}# later\n640\n`);
+      assert.match(run(`cat ${PROFILE}`), /^ports=7946\n# later\n$/m);
+      assertClean();
+    });
 
     test('is undone by the command in the upgrade notes, which keeps the configuration', () => {
-      const released = releasedPackage('deb', RELEASED, scratch.path);
+      const released = releasedPackage('deb', scratch.path);
       boot({ ...packages, [basename(released)]: released });
       rmSync(released);
       const state = run(`dpkg -i /new.deb >/dev/null; ${APPEND}; ${STATE}`);
@@ -105,20 +103,16 @@ describe('an upgrade', { skip: NO_RELEASED || minimalDebianObstacle() }, () => {
 
     describe('of an edited configuration', () => {
       before(() => {
-        // The last release in which the configuration was a conffile.
-        packages['old.deb'] = releasedPackage('deb', OLDER_RELEASES['402ed018'], scratch.path);
-        packages['older.deb'] = releasedPackage('deb', FIRST_RELEASE, scratch.path);
+        packages['old.deb'] = releasedPackage('deb', scratch.path);
       });
 
       for (const [what, first, steps] of [
-        ['after a prompt that nobody answered', 'older', 'dpkg -i /old.deb 2>&1 | grep "conffile prompt"'],
         ['after a removal of the release', 'old', 'dpkg -r lbd'],
         ['after an upgrade and a removal', 'old', 'dpkg -i /new.deb; dpkg -r lbd'],
         ['after a removal of this version', 'new', 'dpkg -r lbd'],
         ['after an aborted upgrade', 'old', 'dpkg -i /broken.deb 2>&1 | grep pre-installation'],
         ['after a reboot between unpacking and configuring', 'old', 'dpkg --unpack /new.deb; rm /run/lbd-*'],
         ['after a downgrade', 'old', 'dpkg -i /new.deb; dpkg -i /old.deb'],
-        ['after a downgrade that prompted', 'new', 'dpkg -i /old.deb 2>&1 | grep "conffile prompt"'],
       ] as const)
         test(`keeps it ${what}`, () => {
           boot(packages);
@@ -134,12 +128,12 @@ describe('an upgrade', { skip: NO_RELEASED || minimalDebianObstacle() }, () => {
 
       test('is not skipped by unattended-upgrades', () => {
         boot(packages, ['unattended-upgrades']);
-        run(`dpkg -i /older.deb; ${APPEND}`);
+        run(`dpkg -i /old.deb; ${APPEND}`);
         const said = run(`python3 -c '
 import runpy
 prompts = runpy.run_path("/usr/bin/unattended-upgrade")["conffile_prompt"]
-print(prompts("/old.deb"), prompts("/new.deb"))'`);
-        assert.match(said, /^True False$/m);
+print(prompts("/later.deb"))'`);
+        assert.match(said, /^False$/m);
       });
     });
 
@@ -172,30 +166,22 @@ print(prompts("/old.deb"), prompts("/new.deb"))'`);
       ]);
     });
 
-    // Earlier releases had no RPM package.
-    for (const [release, commit] of Object.entries({
-      'the latest release': RELEASED,
-      db2e50f3: OLDER_RELEASES.db2e50f3,
-      f5d1820a: OLDER_RELEASES.f5d1820a,
-      '402ed018': OLDER_RELEASES['402ed018'],
-      '4329bb10': OLDER_RELEASES['4329bb10'],
-    }))
-      test(`from ${release} keeps a changed configuration, and installs the default otherwise`, () => {
-        const old = releasedPackage('rpm', commit, scratch.path);
-        for (const [what, change] of Object.entries(CHANGES)) {
-          boot({});
-          rpm('-i', old);
-          const state = run(`${change}; ${STATE}`);
-          rpm('-U', current);
-          assert.equal(run(STATE), state, what);
-        }
-        for (const change of ['true', `rm ${CONFIG}`]) {
-          boot({});
-          rpm('-i', old);
-          run(change);
-          rpm('-U', current);
-          assert.equal(run(`cat ${CONFIG}`), DEFAULT);
-        }
-      });
+    test('from the last release keeps a changed configuration, and installs the default otherwise', () => {
+      const old = releasedPackage('rpm', scratch.path);
+      for (const [what, change] of Object.entries(CHANGES)) {
+        boot({});
+        rpm('-i', old);
+        const state = run(`${change}; ${STATE}`);
+        rpm('-U', current);
+        assert.equal(run(STATE), state, what);
+      }
+      for (const change of ['true', `rm ${CONFIG}`]) {
+        boot({});
+        rpm('-i', old);
+        run(change);
+        rpm('-U', current);
+        assert.equal(run(`cat ${CONFIG}`), DEFAULT);
+      }
+    });
   });
 });

@@ -2,7 +2,6 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { NO_RELEASED } from '../support/released.ts';
 import { PATIENT_TIMERS } from '../support/timers.ts';
 import { deploy } from './support/app.ts';
 import { cpuSlice, installPackage, joined, settledOwner, uploadPackage } from './support/lbd.ts';
@@ -104,25 +103,6 @@ describe('three control plane nodes behind a VIP', { skip: SKIP }, () => {
     await former.powerOn();
     await joined(cluster);
     await writes(former, 'returned');
-  });
-
-  test('a downgrade and an upgrade move the running lbd between slices', {
-    skip: NO_RELEASED,
-  }, async () => {
-    const owner = await settledOwner(cluster, VIP);
-    for (const [which, slice] of [
-      ['4329bb10', 'system.slice'],
-      ['current', 'lbd.slice'],
-    ] as const) {
-      await uploadPackage([owner], which);
-      // Only the older package asks, about the configuration and the ufw profile. N keeps each.
-      await owner.type('dpkg -i ./build/lbd_*.deb', { stdin: which === 'current' ? '' : 'N\nN\n' });
-      assert.equal((await cpuSlice(owner)).slice, slice);
-    }
-    // The older release is outside the support window, so the host rejoins only now.
-    await joined(cluster);
-    await settledOwner(cluster, VIP);
-    assert.deepEqual(await cpuSlice(owner), IN_OWN_SLICE);
   });
 
   test('a removal hands the VIP over, and stops the slice', async () => {

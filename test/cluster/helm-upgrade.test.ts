@@ -46,11 +46,10 @@ test('a cluster with the released chart is upgraded under load', { skip: SKIP_HE
 
   await context.test('the installers have no permission to create a Secret', async () => {
     const account = 'system:serviceaccount:kube-system:lbd-installer';
-    for (const name of ['lbd-gossip', 'lbd-generated-key'])
-      assert.equal(
-        await admin.kubectl(`auth can-i create secret/${name} --as ${account}`, { mayFail: true }),
-        'no\n',
-      );
+    assert.equal(
+      await admin.kubectl(`auth can-i create secret/lbd-generated-key --as ${account}`, { mayFail: true }),
+      'no\n',
+    );
   });
 
   await context.test('a rollback keeps the key and fails no connection', (step) =>

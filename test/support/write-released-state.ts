@@ -25,12 +25,6 @@ const ROUTER = fileURLToPath(new URL('./bgp/bgp-router.ts', import.meta.url));
 const ROUTERS: readonly MadeUpRouter[] = [{ port: 179, asn: 65_000, routerId: '10.0.0.1', holdTimeS: 90 }];
 /** lbd writes a file up to a second after a change, and has no event for it. */
 const WRITTEN_MS = 5_000;
-/** f07af1c8 has no ConfigMap, DHCP or `spread`. */
-const isRecent = !commit.startsWith('f07af1c8');
-const hasCiliumRecord = isRecent && !commit.startsWith('4329bb10');
-const hasKnownRouters = hasCiliumRecord && !/^(402ed018|f5d1820a)/.test(commit);
-const hasRollout = hasKnownRouters && !commit.startsWith('db2e50f3');
-const hasDeadNodeView = hasRollout && !/^(360264b0|1bcce234)/.test(commit);
 
 const cluster = await Cluster.start({
   hosts: 2,
@@ -55,7 +49,10 @@ await api.expect('POST', '/api/v1/namespaces/kube-system/configmaps', {
       '[[pool]]\nname = "dhcp"\naddresses = ["10.77.0.150-10.77.0.169"]\nipam = "dhcp"\nauto_assign = false\n',
   },
 });
-const more = `${isRecent ? '[kubernetes]\nconfig_map = "kube-system/lbd"\n[local]\nspread = true' : ''}
+const more = `[kubernetes]
+config_map = "kube-system/lbd"
+[local]
+spread = true
 [bgp]
 asn = 64512
 [[bgp.peer]]
@@ -85,12 +82,10 @@ await cluster.serve({
 await api.expect('DELETE', '/api/v1/namespaces/default/services/deleted');
 await api.createService({ name: 'routed', annotations: { 'lbd.io/addresses': '203.0.113.1' } });
 await cluster.setEndpoints('routed', cluster.hosts);
-if (isRecent) {
-  await cluster.serve({ name: 'leased', annotations: { 'lbd.io/pool': 'dhcp' } });
-  const annotations = { 'lbd.io/addresses': '10.77.0.210' };
-  await api.createService({ name: 'spread', annotations, spec: { externalTrafficPolicy: 'Local' } });
-  await cluster.setEndpoints('spread', cluster.hosts);
-}
+await cluster.serve({ name: 'leased', annotations: { 'lbd.io/pool': 'dhcp' } });
+const annotations = { 'lbd.io/addresses': '10.77.0.210' };
+await api.createService({ name: 'spread', annotations, spec: { externalTrafficPolicy: 'Local' } });
+await cluster.setEndpoints('spread', cluster.hosts);
 await bgpRouter.waitForLine(/"up"/);
 await sleep(2 * WRITTEN_MS);
 rmSync(target, { recursive: true, force: true });
@@ -118,67 +113,57 @@ new ManagedAddresses({
 const { backOffAfterFailure } =
   await load<typeof import('../../src/daemon/run/lifecycle/failed-start.ts')>('failed-start.ts');
 await backOffAfterFailure('no pool', [], { RUNTIME_DIRECTORY: join(target, 'run') });
-if (isRecent) {
-  const { TestRecord } = await load<
-    typeof import('../../src/daemon/features/spread/io/connectivity-test-record.ts')
-  >('connectivity-test-record.ts');
-  const trials = new TestRecord(target, SILENT_LOGGER);
-  trials.save(['h2' as MemberName]);
-  await trials.close();
-}
-if (hasCiliumRecord) {
-  const { CiliumRecord } =
-    await load<typeof import('../../src/daemon/controllers/network/cilium-record.ts')>('cilium-record.ts');
-  const links = () => [{ name: 'cilium_host' }];
-  new CiliumRecord({ directory: target, links, now: () => instant(0), logger: SILENT_LOGGER }).start();
-}
-if (hasKnownRouters) {
-  const { KnownRouters } = await load<typeof import('../../src/bgp/io/known-routers.ts')>('known-routers.ts');
-  const routers = new KnownRouters(target, SILENT_LOGGER);
-  routers.add({ address: router.ip as Ip, nic: undefined });
-  routers.add({ address: 'fe80::1' as Ip, nic: 'eth0' });
-  await routers.close();
-}
-if (hasRollout) {
-  const { parseConfig } = await load<typeof import('../../src/config/parse.ts')>('config/parse.ts');
-  const { rolloutDocument } =
-    await load<typeof import('../../src/bgp/rollout/saved-rollout.ts')>('saved-rollout.ts');
-  const { recordText } = await load<typeof import('../../src/sys/files/state-record.ts')>('state-record.ts');
-  const parsed = parseConfig(`${more}${cluster.toml(host)}`, 'lbd.toml', { hostName: host.name });
-  const [peer = assert.fail('no BGP peer')] = (parsed.ok && parsed.value.config.bgp?.peers) || [];
-  const since = instant(0);
-  const document = rolloutDocument({
-    revision: '1a2b3c4d',
-    peers: [peer],
-    waits: [{ from: [peer], to: [{ ...peer, asn: 65_001 }], since }],
-    trials: [{ peer, sessionCount: 1, keepsConnection: false, since }],
-    isOnlyRoute: true,
-  });
-  writeFileSync(join(target, 'bgp-rollout.json'), recordText(document));
-  const { SavedUnreadyVips } =
-    await load<typeof import('../../src/daemon/state/saved-unready-vips.ts')>('saved-unready-vips.ts');
-  new SavedUnreadyVips(join(target, 'run/unready-vips.json')).save(['10.77.0.210' as Ip]);
-}
-if (hasDeadNodeView) {
-  const { ViewFile } =
-    await load<typeof import('../../src/daemon/features/dead-nodes/io/view-file.ts')>('view-file.ts');
-  const [own, dead] = ['h1', 'h2'] as [NodeName, NodeName];
-  const nodeAt = (ip: string) => {
-    return { internalIps: [ip as Ip], externalIps: [], ready: true, isOutOfService: false, bootId: ip };
-  };
-  const ready = [own, dead].map((node, index) => ({ ip: `10.244.${index + 1}.2` as Ip, node }));
-  const ports = [{ name: 'http', protocol: 'TCP', port: 8080 }];
-  const slice = { namespace: 'default', name: 'local-1', addressType: 'IPv4', ports, ready };
-  const service = { key: 'default/local', namespace: 'default' } as Service;
-  const file = new ViewFile(join(target, 'run/dead-nodes.json'));
-  file.update({
-    currentAtMs: Date.now(),
-    nodes: new Map([own, dead].map((name, index) => [name, nodeAt(`10.77.0.1${index + 1}`)])),
-    ownNode: own,
-    services: [{ service, slices: [{ ...slice, service: service.key, endpoints: [] }] }],
-  });
-  file.flush();
-}
+const { TestRecord } = await load<
+  typeof import('../../src/daemon/features/spread/io/connectivity-test-record.ts')
+>('connectivity-test-record.ts');
+const trials = new TestRecord(target, SILENT_LOGGER);
+trials.save(['h2' as MemberName]);
+await trials.close();
+const { CiliumRecord } =
+  await load<typeof import('../../src/daemon/controllers/network/cilium-record.ts')>('cilium-record.ts');
+const links = () => [{ name: 'cilium_host' }];
+new CiliumRecord({ directory: target, links, now: () => instant(0), logger: SILENT_LOGGER }).start();
+const { KnownRouters } = await load<typeof import('../../src/bgp/io/known-routers.ts')>('known-routers.ts');
+const routers = new KnownRouters(target, SILENT_LOGGER);
+routers.add({ address: router.ip as Ip, nic: undefined });
+routers.add({ address: 'fe80::1' as Ip, nic: 'eth0' });
+await routers.close();
+const { parseConfig } = await load<typeof import('../../src/config/parse.ts')>('config/parse.ts');
+const { rolloutDocument } =
+  await load<typeof import('../../src/bgp/rollout/saved-rollout.ts')>('saved-rollout.ts');
+const { recordText } = await load<typeof import('../../src/sys/files/state-record.ts')>('state-record.ts');
+const parsed = parseConfig(`${more}${cluster.toml(host)}`, 'lbd.toml', { hostName: host.name });
+const [peer = assert.fail('no BGP peer')] = (parsed.ok && parsed.value.config.bgp?.peers) || [];
+const since = instant(0);
+const document = rolloutDocument({
+  revision: '1a2b3c4d',
+  peers: [peer],
+  waits: [{ from: [peer], to: [{ ...peer, asn: 65_001 }], since }],
+  trials: [{ peer, sessionCount: 1, keepsConnection: false, since }],
+  isOnlyRoute: true,
+});
+writeFileSync(join(target, 'bgp-rollout.json'), recordText(document));
+const { SavedUnreadyVips } =
+  await load<typeof import('../../src/daemon/state/saved-unready-vips.ts')>('saved-unready-vips.ts');
+new SavedUnreadyVips(join(target, 'run/unready-vips.json')).save(['10.77.0.210' as Ip]);
+const { ViewFile } =
+  await load<typeof import('../../src/daemon/features/dead-nodes/io/view-file.ts')>('view-file.ts');
+const [own, dead] = ['h1', 'h2'] as [NodeName, NodeName];
+const nodeAt = (ip: string) => {
+  return { internalIps: [ip as Ip], externalIps: [], ready: true, isOutOfService: false, bootId: ip };
+};
+const ready = [own, dead].map((node, index) => ({ ip: `10.244.${index + 1}.2` as Ip, node }));
+const ports = [{ name: 'http', protocol: 'TCP', port: 8080 }];
+const slice = { namespace: 'default', name: 'local-1', addressType: 'IPv4', ports, ready };
+const service = { key: 'default/local', namespace: 'default' } as Service;
+const file = new ViewFile(join(target, 'run/dead-nodes.json'));
+file.update({
+  currentAtMs: Date.now(),
+  nodes: new Map([own, dead].map((name, index) => [name, nodeAt(`10.77.0.1${index + 1}`)])),
+  ownNode: own,
+  services: [{ service, slices: [{ ...slice, service: service.key, endpoints: [] }] }],
+});
+file.flush();
 
 /** The release's module with this file name, in whichever directory. */
 function load<Module>(name: string): Promise<Module> {

@@ -8,8 +8,8 @@ import type { PeerTarget } from '../peers.ts';
 export const MAX_KNOWN_ROUTERS = 1_024;
 const MAX_FILE_BYTES = MAX_KNOWN_ROUTERS * 512;
 /**
- * 0.5.0 also reserved sessions for programs that the router refuses. Its reservations end this long after the start, unless the program has
- * had the session by then. That is enough for a CNI to start if the upgrade came with a reboot.
+ * A stored reservation that is not `verified` may be for a program that the router refuses. It ends this long after the start, unless the
+ * program has had the session by then. That is enough for a CNI to start after a reboot.
  */
 export const UNVERIFIED_RESERVATION_MS = 5 * 60_000;
 
@@ -18,7 +18,7 @@ type Router = Pick<PeerTarget, 'address' | 'nic'>;
 const STORED = z.object({
   routers: z.array(z.string()),
   reserved: z.optional(z.record(z.string(), z.string())),
-  /** The keys of `reserved` whose program has had the session. 0.5.0 ignores this field, and does not write it. */
+  /** The keys of `reserved` whose program has had the session. May be absent. */
   verified: z.optional(z.array(z.string())),
 });
 

@@ -167,7 +167,7 @@ function waitFor(change: PeerChange, state: Rollout, inputs: RolloutInputs): Wai
   const { now, others, isReadable } = inputs;
   const { from, to } = change;
   const known = state.waits.find((wait) => to.every((peer) => includesPeer(wait.to, peer)));
-  // Going in turns makes a router without graceful restart rehash twice. A wait that 0.5.0 saved goes on, because its trial may have failed.
+  // Going in turns makes a router without graceful restart rehash twice. A saved wait goes on, because its trial may have failed.
   if (known === undefined && !mayBeRefused(change)) return undefined;
   const isFromFiles = known === undefined && inputs.revision === state.revision;
   // The chart's installers bring a new password file to one host at a time, and test it there.

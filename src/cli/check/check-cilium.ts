@@ -201,7 +201,7 @@ function configuredRanges({ pools, addresses = [] }: Config): readonly IpRange[]
   ];
 }
 
-/** Warns if a NIC's first IPv4 address is from lbd, such as an older version's link-local /32. Cilium may use it as its SNAT source. */
+/** Warns if a NIC's first IPv4 address is from lbd. Cilium may use it as its SNAT source. */
 function checkV4SnatSource({ host, addresses }: ObservedNetwork, { ifIndex, name }: Nic): readonly Remark[] {
   const first = addresses.find((address) => address.ifIndex === ifIndex && !isV6(address.ip));
   if (first === undefined || host.ownAddresses.has(first.ip)) return [];

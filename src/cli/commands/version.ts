@@ -8,8 +8,8 @@ export type VersionInfo = {
   readonly version: string;
   readonly commit: string;
   readonly node: string;
-  /** The native addon's version; older daemons do not report it. */
-  readonly addon?: string | undefined;
+  /** The native addon's version. */
+  readonly addon: string;
 };
 
 /** The timeout for querying the daemon's version. It is short because the version is not worth waiting for a busy daemon. */
@@ -20,8 +20,7 @@ export function ownVersion(): VersionInfo {
 }
 
 export function formatVersion(info: VersionInfo): string {
-  const addon = info.addon === undefined ? '' : `, addon ${info.addon}`;
-  return printable(`${info.version} (${info.commit}), Node ${info.node}${addon}`);
+  return printable(`${info.version} (${info.commit}), Node ${info.node}, addon ${info.addon}`);
 }
 
 /** Prints the versions of lbctl and of the daemon, which differ after an upgrade until the daemon restarts. */

@@ -51,7 +51,7 @@ async function findObstacle(socket: string): Promise<string | undefined> {
   if (status.switchBlockers === undefined)
     throw new LbdError(
       'cli.no-migration',
-      '--wait-for-switch: expected a running lbd of version 0.5 or later, with "compat" in [kubernetes]',
+      '--wait-for-switch: expected a running lbd with "compat" in [kubernetes]',
     );
   const missing = [...status.switchBlockers.here, ...status.switchBlockers.elsewhere];
   return missing.length === 0 ? undefined : readinessText(missing);

@@ -46,7 +46,7 @@ export async function probe(
 /** `reasons` make the pod unready. `errors` belong in its log, and are undefined while they are unknown, as during a restart. */
 async function hostHealth(socket: string) {
   try {
-    const { reasons, configErrors = [] } = await fetchReadiness(socket);
+    const { reasons, configErrors } = await fetchReadiness(socket);
     return { reasons, errors: configErrors };
   } catch (error) {
     const { noResponseText, readServiceFailure } = await import('./service-failure.ts');

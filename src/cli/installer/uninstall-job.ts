@@ -10,7 +10,7 @@ import type { CliIo } from '../cli-io.ts';
 import { uninstall } from '../commands/uninstall.ts';
 import { printable } from '../render/text.ts';
 import { givenServer } from './api-server.ts';
-import { KEY_SECRETS, type KeySources } from './gossip-key.ts';
+import { GENERATED, type KeySources } from './gossip-key.ts';
 import { mayBeInstalled, type NodeRecord, type NodeRecords, RECORDS, readRecords } from './node-records.ts';
 import { findOwnRelease, type JobIdentity, type OwnRelease } from './own-release.ts';
 import { LBD_NAMESPACE } from './permissions.ts';
@@ -67,9 +67,9 @@ export async function uninstallRelease(job: UninstallJob, polling = HOST_POLLING
   ]);
   const cause =
     remaining.size > 0 ? `lbd remains on ${[...remaining].join(', ')}` : await tryCleanCluster(job, release);
-  const secrets = KEY_SECRETS.filter(
-    ({ namespace, name }) => namespace !== existingSecret?.namespace || name !== existingSecret?.name,
-  );
+  const isUsersOwn =
+    existingSecret?.namespace === GENERATED.namespace && existingSecret?.name === GENERATED.name;
+  const secrets = isUsersOwn ? [] : [GENERATED];
   // The records go last, because a second run needs them.
   for (const object of cause === undefined ? [CONFIG_MAP, ...secrets, RECORDS] : [RECORDS]) {
     await release.confirm();

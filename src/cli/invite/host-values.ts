@@ -26,8 +26,8 @@ export type OwnAddress = {
 
 export type HostPair = {
   readonly inviterName: string;
-  /** Maps each IP of the inviting host to its NIC. Undefined if that host runs lbd 0.2.0 or older. */
-  readonly inviterNics: Readonly<Record<string, string>> | undefined;
+  /** Maps each IP of the inviting host to its NIC. */
+  readonly inviterNics: Readonly<Record<string, string>>;
   readonly ownName: string;
   /** This host's addresses, the most stable first. */
   readonly ownAddresses: readonly OwnAddress[];
@@ -74,7 +74,7 @@ function replacementOf(
   const ip = listen?.ip ?? singleAddress(entry.value);
   if (ip === undefined || hosts.ownAddresses.some((choice) => choice.ip === ip)) return undefined;
   // Replace an IP only if it belongs to the inviting host. Always replace the BGP router ID, which must be unique.
-  const isInviterIp = !isAnyOrLoopback(ip) && (hosts.inviterNics === undefined || ip in hosts.inviterNics);
+  const isInviterIp = !isAnyOrLoopback(ip) && ip in hosts.inviterNics;
   if (key !== 'bgp.router_id' && !isInviterIp) return undefined;
   if (key === 'bgp.peer.source' && !appliesTo(siblingValues(entry, 'hosts', values), hosts.ownName))
     return undefined;
@@ -93,7 +93,7 @@ function counterpartOf(ip: Ip, { inviterNics, ownAddresses }: HostPair): Replace
   if (inSubnet !== undefined)
     return { ip: inSubnet.ip, reason: "this host's address in that subnet", isGuess: false };
   const onNic = ownAddresses.find(
-    (each) => each.nic === inviterNics?.[ip] && familyOf(each.ip) === familyOf(ip),
+    (each) => each.nic === inviterNics[ip] && familyOf(each.ip) === familyOf(ip),
   );
   return onNic && { ip: onNic.ip, reason: `this host's address on ${onNic.nic}`, isGuess: false };
 }

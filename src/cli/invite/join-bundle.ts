@@ -21,8 +21,8 @@ export type JoinBundle = {
   readonly files: readonly BundledFile[];
   /** Files outside /etc/lbd that the configuration refers to. They must be copied by hand. */
   readonly left: readonly string[];
-  /** Maps each IP of the inviting host to its NIC. Absent if that host runs lbd 0.2.0 or older. */
-  readonly addresses?: Readonly<Record<string, string>>;
+  /** Maps each IP of the inviting host to its NIC. */
+  readonly addresses: Readonly<Record<string, string>>;
 };
 
 export type BundledFile = { readonly path: string; readonly text: string };
@@ -119,9 +119,10 @@ function tryParseBundle(text: string): JoinBundle | undefined {
       typeof from === 'string' &&
       typeof version === 'string' &&
       isListOf(files, isFile) &&
-      isListOf(left, (path) => typeof path === 'string');
-    const optionalFields = typeof addresses === 'object' && addresses !== null ? { addresses } : {};
-    return isValid ? ({ format, from, version, files, left, ...optionalFields } as JoinBundle) : undefined;
+      isListOf(left, (path) => typeof path === 'string') &&
+      typeof addresses === 'object' &&
+      addresses !== null;
+    return isValid ? ({ format, from, version, files, left, addresses } as JoinBundle) : undefined;
   } catch {
     return undefined;
   }

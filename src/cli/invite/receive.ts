@@ -76,7 +76,7 @@ function adaptAndCompare({ path, text: receivedText }: BundledFile, hosts: HostP
   const file = { path, ...(isConfigPath(path) ? withOwnValues(copy, hosts) : { text: copy, changes: [] }) };
   if (oldText === undefined) return { ...file, state: 'new' };
   if (oldText === file.text) return { ...file, state: 'same' };
-  // Replace only a default configuration, a file that lbctl generated, or an unadapted copy (made by hand or by an older version).
+  // Replace only a default configuration, a file that lbctl generated, or an unadapted copy that was made by hand.
   const isReplaceable =
     oldText === copy || (isConfigPath(path) ? isDefaultConfig(oldText) : oldText.startsWith(MADE_BY_LBCTL));
   return { ...file, state: isReplaceable ? 'new' : 'conflict' };

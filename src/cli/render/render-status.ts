@@ -153,7 +153,6 @@ function conflictCheckRows(intervalMs: number | undefined): readonly (readonly C
 
 /** The row for the interface that carries routed VIPs (kube-lb0 by default). Shown only if the host has it or needs it. */
 function routedLinkRows(virtual: StatusDocument['virtual']): readonly (readonly Cell[])[] {
-  if (virtual === undefined) return [];
   const { interface: name, type, addresses, obstacle, note } = virtual;
   if (type === undefined) {
     return obstacle === undefined ? [] : [[`  ${name}`, { text: obstacle, style: 'red' }]];
@@ -409,9 +408,9 @@ function poolsTable(pools: readonly PoolStatus[], { isVerbose }: RenderContext):
   };
 }
 
-/** A pool's usage by IP family. Falls back to the totals for an older lbd, or for a pool without addresses. */
+/** A pool's usage by IP family. Falls back to the totals for a pool without addresses. */
 function usageOf(pool: PoolStatus): readonly FamilyUsage[] {
-  const { families = [], size, allocated: used, withheld = '0' } = pool;
+  const { families, size, allocated: used, withheld = '0' } = pool;
   if (families.length > 0) return families;
   const taken = blockedCount(pool);
   const free = BigInt(size) - BigInt(used) - BigInt(withheld) - BigInt(taken);

@@ -1,6 +1,6 @@
 /**
- * Treats the packaged lbd.toml's commented-out `[[pool]]` header as present if the keys below it are uncommented. The header is a
- * comment because lbd's first release rejects an empty pool. Users and scripts often uncomment only the keys, as with other releases.
+ * Treats a commented-out `[[pool]]` header as present if the keys below it are uncommented. Earlier packages shipped the header that way,
+ * and an upgrade never changes an edited lbd.toml.
  */
 
 import type { ConfigProblem } from '../types.ts';
@@ -14,8 +14,7 @@ export function withShippedPool(text: string): string {
 
 export function shippedPoolWarnings(file: string, text: string): readonly ConfigProblem[] {
   const line = commentedHeaderLine(text);
-  const message =
-    'expected [[pool]] before its keys, got #[[pool]]: remove the "#", or older versions of lbd refuse this file';
+  const message = 'expected [[pool]] before its keys, got #[[pool]]: remove the "#"';
   return line === undefined ? [] : [{ severity: 'warning', file, line, key: '', message }];
 }
 

@@ -24,7 +24,7 @@ import { after, earliest, exponentialBackoffMs, type Instant, instant, NEVER } f
 import { runInSlices } from '../../sys/time-slices.ts';
 import type { WriteOutcome } from './allocation/status-writes.ts';
 
-/** The most condition writes in flight at once. Low, so that thousands of new Services do not overload the API server or older hosts. */
+/** The most condition writes in flight at once. Low, so that thousands of new Services do not overload the API server. */
 const MAX_CONCURRENT_WRITES = 8;
 /** The minimum interval between two comparisons of conditions. With thousands of Services, one takes milliseconds. */
 const MIN_COMPARE_GAP_MS = 200;

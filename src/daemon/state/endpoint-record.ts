@@ -17,7 +17,7 @@ export type KnownEndpoints = {
   readonly scaledToZero?: ReadonlySet<Ip>;
   /** The unhealthy or excluded Nodes, which should get no active-active traffic, each with the reason. */
   readonly yielding: ReadonlyMap<string, string>;
-  /** The ID of the boot in which this was known. Absent in the files of lbd 0.4 and older. */
+  /** The ID of the boot in which this was known. May be absent. */
   readonly boot?: string;
 };
 

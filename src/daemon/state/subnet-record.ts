@@ -18,7 +18,7 @@ export type SavedNetwork = {
   readonly subnets: readonly RememberedSubnet[];
   /** The names of the NICs that carried VIPs. */
   readonly nics: readonly string[];
-  /** The NICs that were selected for VIPs because they have the default route; absent in the file of an older lbd. */
+  /** The NICs that were selected for VIPs because they have the default route. May be absent. */
   readonly chosen?: NicChoice;
   /** The results of the forwarding tests, and whether this host has kube-proxy. */
   readonly forwarding?: SavedForwarding;

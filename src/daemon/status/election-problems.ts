@@ -1,6 +1,6 @@
 /** Finds the problems with gossip and its members that `lbctl status` lists. Pure. */
 
-import { isSupported, MIN_CAPABILITY, MIN_VERSION } from '../../election/wire/capability.ts';
+import { isSupported, MIN_VERSION } from '../../election/wire/capability.ts';
 import { isExit } from '../../election/wire/failure.ts';
 import { MAX_SEGMENTS } from '../../election/wire/message.ts';
 import type { AddressStatus } from '../../iface/types.ts';
@@ -50,7 +50,7 @@ function withPauseAsCause(
 }
 
 function gossipProblems(sources: ElectionProblemSources, election: ElectionStatus): readonly Problem[] {
-  const { name: host, segments, conflictingName, overflows = [] } = election;
+  const { name: host, segments, conflictingName, overflows } = election;
   // Skip a member whose name two hosts use: its gossip record alternates between them and is unreliable.
   const members = election.members.filter(({ name }) => name !== conflictingName);
   const isolated = segments.filter((each) => each.isolated);
@@ -149,7 +149,7 @@ export function memberFaultProblems(
 }
 
 function mismatchProblem(member: MemberStatus): readonly Problem[] {
-  const { name: host, state, drift, version, capability = MIN_CAPABILITY } = member;
+  const { name: host, state, drift, version, capability } = member;
   if (state !== 'alive') return [];
   if (!isSupported({ capability }))
     return [problem('member-unsupported', { host, version, minVersion: MIN_VERSION })];

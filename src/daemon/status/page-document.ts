@@ -350,7 +350,9 @@ function searchText(row: PageAddress, { services }: VipEntry): string {
 /** Full pools come first, so that the limit on rows does not hide them. */
 function poolEntriesOf(pools: readonly PoolStatus[]): readonly PoolEntry[] {
   const entries = pools.flatMap((pool): readonly PoolEntry[] =>
-    pool.families?.length ? pool.families.map((counts) => ({ pool, counts })) : [{ pool, counts: undefined }],
+    pool.families.length > 0
+      ? pool.families.map((counts) => ({ pool, counts }))
+      : [{ pool, counts: undefined }],
   );
   const hasFree = ({ counts }: PoolEntry): number => Number(BigInt(counts?.free ?? 0) > 0n);
   return entries.sort((one, other) => hasFree(one) - hasFree(other));

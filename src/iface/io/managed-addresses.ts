@@ -167,7 +167,7 @@ export class ManagedAddresses {
   }
 }
 
-/** An address's key in the state file. It omits a VIP's peer, which lbd 0.1.0 did not set. Covers differ only in their peer. */
+/** An address's key in the state file. It omits a VIP's peer, which a stored entry may lack. Covers differ only in their peer. */
 function keyOf({ ifIndex, ip, prefixLength, peer }: AddressId): AddressKey {
   return addressKey({ ifIndex, ip, prefixLength, peer: isAnchor({ ip }) ? peer : undefined });
 }

@@ -64,7 +64,7 @@ export function peerOf({ ip, prefixLength }: AddressWithPrefix): Ip | undefined 
   return isV4HostPrefix({ ip, prefixLength }) ? ANCHOR_IP : undefined;
 }
 
-/** Whether an address has the peer that lbd gives to a layer 2 VIP. The helper address and lbd 0.1.0's /32 VIPs have none. */
+/** Whether an address has the peer that lbd gives to a layer 2 VIP. The helper address has none. */
 export function hasExpectedPeer(address: KernelAddress): boolean {
   return address.peer === peerOf(address);
 }

@@ -20,7 +20,7 @@ const HEADER_BYTES = 1_024;
 
 export type CachedServices = {
   readonly services: readonly Item<Service>[];
-  /** False for a file from an old lbd version that did not save Nodes. */
+  /** False for a file without saved Nodes. */
   readonly hasSavedNodes: boolean;
   /** The cluster from which the Services were saved. */
   readonly cluster: ClusterIdentity;

@@ -293,7 +293,7 @@ export class Adoption implements AdoptionView {
   }
 
   /**
-   * Whether this host cannot add its VIP, and may have claimed it without asking who answers: in an abandoned migration, as lbd 0.3, or
+   * Whether this host cannot add its VIP, and may have claimed it without asking who answers: in an abandoned migration, or
    * just before it learnt of a speaker.
    */
   #isBlocked(ip: Ip): boolean {

@@ -4,7 +4,7 @@ import { join, relative } from 'node:path';
 import { buildPackage, scratchDirectory } from '../../package/support/built.ts';
 import { aliveMembers } from '../../support/cluster.ts';
 import { furtherHost } from '../../support/quick-start.ts';
-import { OLDER_RELEASES, releasedBinary, releasedTree } from '../../support/released.ts';
+import { releasedBinary, releasedTree } from '../../support/released.ts';
 import { PATIENT_TIMERS } from '../../support/timers.ts';
 import { CLUSTER_TIMEOUT_MS, type Node } from './node.ts';
 import { type RealCluster, until } from './real-cluster.ts';
@@ -14,13 +14,11 @@ import { type RealCluster, until } from './real-cluster.ts';
 /** Where `make deb` leaves the package, in root's home. */
 const BUILD = '/root/build';
 
-type Release = 'released' | keyof typeof OLDER_RELEASES;
-
-/** Puts the package into `build` on each node, in the place of any other. Those of releases have a lower version. */
-export async function uploadPackage(nodes: readonly Node[], which: 'current' | Release): Promise<void> {
+/** Puts the package into `build` on each node, in the place of any other. The released one has a lower version. */
+export async function uploadPackage(nodes: readonly Node[], which: 'current' | 'released'): Promise<void> {
   const scratch = scratchDirectory();
   try {
-    const file = which === 'current' ? buildPackage(scratch.path) : buildReleasedPackage(scratch.path, which);
+    const file = which === 'current' ? buildPackage(scratch.path) : buildReleasedPackage(scratch.path);
     for (const node of nodes) {
       await node.run(['rm', '-rf', BUILD]);
       await node.upload(file, BUILD);
@@ -30,11 +28,10 @@ export async function uploadPackage(nodes: readonly Node[], which: 'current' | R
   }
 }
 
-function buildReleasedPackage(output: string, release: Release): string {
-  const commit = release === 'released' ? undefined : OLDER_RELEASES[release];
-  releasedBinary(commit);
+function buildReleasedPackage(output: string): string {
+  releasedBinary();
   const args = ['--output', output, '--compression', 'gzip', '--level', '1', '--version', '0.2.0~0'];
-  const script = join(releasedTree(commit), 'scripts/build-deb.ts');
+  const script = join(releasedTree(), 'scripts/build-deb.ts');
   return execFileSync(process.execPath, [script, ...args], { encoding: 'utf8' }).trim();
 }
 

@@ -4,14 +4,10 @@ import { releasedBinary, releasedTree } from '../../support/released.ts';
 
 const QUICKLY = { deb: ['--compression', 'none', '--level', '0'], rpm: ['--payload', 'w.ufdio'] } as const;
 
-/** The package of a release, built by that release's own scripts. Returns its path. `commit`: undefined for the latest release. */
-export function releasedPackage(
-  format: keyof typeof QUICKLY,
-  commit: string | undefined,
-  output: string,
-): string {
-  releasedBinary(commit);
-  const script = join(releasedTree(commit), `scripts/build-${format}.ts`);
+/** The package of the last release, built by that release's own scripts. Returns its path. */
+export function releasedPackage(format: keyof typeof QUICKLY, output: string): string {
+  releasedBinary();
+  const script = join(releasedTree(), `scripts/build-${format}.ts`);
   return execFileSync(process.execPath, [script, '--output', output, ...QUICKLY[format]], {
     encoding: 'utf8',
     // The release's tree has no git history of its own.

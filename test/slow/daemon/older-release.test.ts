@@ -1,17 +1,19 @@
 import { test } from 'node:test';
+import { at } from '../../support/apiserver/json.ts';
 import { Cluster } from '../../support/cluster.ts';
-import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../../support/released.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { writeStatus } from '../../support/stand-ins/cloud-controller.ts';
-import { waitFor } from '../../support/wait.ts';
 
 /** In no pool of lbd. */
 const ELSEWHERE = '10.77.0.240';
 
-const binary = () => releasedBinary(OLDER_RELEASES.f07af1c8);
+/** `former-addresses.json` as in the fixture `state-f07af1c8`, whose release also recorded the VIPs of other controllers. */
+function recordOf(uid: unknown): string {
+  return JSON.stringify({ format: 1, services: [['default/theirs', uid, ELSEWHERE, { pools: '' }]] });
+}
 
-test('after an upgrade, all hosts leave an address alone that lbd 0.1.0 recorded while another machine has it', {
-  skip: SKIP || NO_RELEASED,
+test('after an upgrade, all hosts leave an address alone that their state files record while another machine has it', {
+  skip: SKIP,
 }, async (context) => {
   const cluster = await Cluster.start({ hosts: 3 });
   context.after(() => cluster.close());
@@ -19,22 +21,12 @@ test('after an upgrade, all hosts leave an address alone that lbd 0.1.0 recorded
   await lab.host('judge').ipBatch([`addr add ${ELSEWHERE}/32 dev eth0`]);
   await lab.api.createService({ name: 'theirs' });
   await writeStatus(lab.api, 'theirs', ELSEWHERE);
-  const old = await Promise.all(hosts.map((host) => cluster.startLbd(host, { binary: binary() })));
-  await cluster.joined();
-  const isFound = async () =>
-    (await Promise.all(old.map((lbd) => lbd.status()))).some(
-      ({ addresses }) => addresses[0]?.state === 'conflict',
-    );
-  await waitFor(isFound, { describe: 'the conflict on the owner' });
-  for (const host of hosts) {
-    await waitFor(
-      async () => (await host.readFile('/var/lib/lbd/former-addresses.json')).includes('theirs'),
-      {
-        describe: `the record on ${host.name}`,
-      },
-    );
-  }
-  await Promise.all(old.map((lbd) => lbd.stop()));
+  const uid = at(
+    await lab.api.expect('GET', '/api/v1/namespaces/default/services/theirs'),
+    'metadata',
+    'uid',
+  );
+  for (const host of hosts) await host.writeFile('/var/lib/lbd/former-addresses.json', recordOf(uid));
   await cluster.startAll();
   await cluster.serve({ name: 'ours' });
   for (const host of hosts) {

@@ -4,7 +4,7 @@ import { doctor } from '../../support/doctor-lab.ts';
 import { missingPrograms } from '../../support/kubernetes-programs.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { lbdCommand } from '../../support/lab/lab-lbd.ts';
-import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../../support/released.ts';
+import { NO_RELEASED, releasedBinary } from '../../support/released.ts';
 import { ReturnPathLab, VIPS } from '../../support/return-path-lab.ts';
 import { BINARY, SKIP } from '../../support/scenario.ts';
 import { DMZ, dmzPool } from '../../support/vip-network-lab.ts';
@@ -20,7 +20,7 @@ const OWN_ADDRESSES = ['addr add 203.0.113.11/27 dev eth1', 'addr add 2001:db8:5
 const MARK_SYSCTL = 'cat /proc/sys/net/ipv4/conf/eth1/src_valid_mark';
 const CURL_REFUSED = 7;
 
-/** The table that the manual of lbd 0.2.0 told users to write. */
+/** An administrator's own table for source routing. */
 const HAND_WRITTEN = `table inet source-routing {
   chain prerouting {
     type filter hook prerouting priority mangle;
@@ -438,14 +438,14 @@ test('hand-written rules keep working through an upgrade and a downgrade', {
   const table = 108_000_000 + Number(await lab.sh('ip -o link show eth1 | cut -d: -f1'));
   await lab.sh(both('rule add pref 10800 fwmark 0x01000000/0x01000000 lookup main suppress_prefixlength 0'));
   await lab.sh(both(`rule add pref 10801 fwmark 0x01000000/0x01000000 lookup ${table}`));
-  await lab.startLbd(SOURCE_ROUTING, releasedBinary(OLDER_RELEASES['402ed018']));
+  await lab.startLbd(SOURCE_ROUTING, releasedBinary());
   await lab.serve('Cluster');
   const echo = await connect(lab.network.remote);
   for (const [toml, binary] of [
     [SOURCE_ROUTING, BINARY],
     [`[local]\nreply_mark_mask = 0\n${SOURCE_ROUTING}`, BINARY],
     [SOURCE_ROUTING, BINARY],
-    [SOURCE_ROUTING, releasedBinary(OLDER_RELEASES['402ed018'])],
+    [SOURCE_ROUTING, releasedBinary()],
   ] as const) {
     await echo();
     await lab.lbd.stop('SIGKILL');

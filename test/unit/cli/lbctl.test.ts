@@ -121,7 +121,7 @@ test('lbctl version shows the versions of lbctl and the daemon', async (context)
   assert.equal(await lbctl(['-s', socket, 'version'], text), 0);
   assert.match(
     text.stdout(),
-    /^lbctl {2}0\.8\.0-dev \(source\), Node v\d+.*\nlbd {4}0\.1\.0 \(abc1234\), Node v26\.10\.0\n$/,
+    /^lbctl {2}0\.8\.0-dev \(source\), Node v\d+.*\nlbd {4}0\.1\.0 \(abc1234\), Node v26\.10\.0, addon source\n$/,
   );
   assert.equal(await lbctl(['-s', socket, 'version', '--json'], json), 0);
   assert.deepEqual(JSON.parse(json.stdout()).lbd, statusDocument().lbd);

@@ -26,12 +26,12 @@ const KEYS: readonly Key[] = TABLES.flatMap((table) =>
   table.keys.map(([name, schema]) => ({ table, name, schema })),
 );
 
-/** Some release does not know them, and would refuse the file after a downgrade. */
-const NEWER_TABLES: ReadonlySet<string> = new Set(['[egress]', '[dead_nodes]', '[ebpf]', '[firewall]']);
+/** Tables of rarely used settings. */
+const COMMENTED_TABLES: ReadonlySet<string> = new Set(['[egress]', '[dead_nodes]', '[ebpf]', '[firewall]']);
 
-/** The header as the example has it: commented out if the table is newer, or has an effect. */
+/** The header as the example has it: commented out if the table is rarely used, or has an effect even without keys. */
 function headerOf({ header, isOptional }: SchemaTable): string {
-  return NEWER_TABLES.has(header) || isOptional ? `#${header}` : header;
+  return COMMENTED_TABLES.has(header) || (isOptional && header !== '[[pool]]') ? `#${header}` : header;
 }
 
 /** The prose directly above the first line that starts with `start`, below the header of its table, as one line. */
@@ -66,8 +66,8 @@ test("the example with the '#' taken off the lines of a pool has that pool", () 
     ['name', 'addresses'],
     ['name', 'addresses', 'auto_assign', 'interfaces'],
   ]) {
-    // With three keys or more, the header is uncommented, too.
-    const start = keys.length > 2 ? EXAMPLE.replace('#[[pool]]', '[[pool]]') : EXAMPLE;
+    // Files from earlier packages have the header as a comment.
+    const start = keys.length > 2 ? EXAMPLE : EXAMPLE.replace('\n[[pool]]', '\n#[[pool]]');
     const text = keys.reduce((edited, key) => {
       const from = edited.indexOf('[[pool]]');
       return edited.slice(0, from) + edited.slice(from).replace(`#${key} =`, `${key} =`);
@@ -87,7 +87,7 @@ test('the example with [bgp], its ASN and a peer uncommented peers with the gate
   const lines = ['[bgp]', 'asn = 64512', '[[bgp.peer]]'];
   const text = lines.reduce(
     (edited, line) => edited.replace(`\n#${line}\n`, `\n${line}\n`),
-    EXAMPLE.replace('#[[pool]]', '[[pool]]').replace('#addresses', 'addresses'),
+    EXAMPLE.replace('#addresses', 'addresses'),
   );
   const parsed = parseConfig(text, 'f', { hostName: 'edge' });
   assert.ok(parsed.ok, parsed.ok ? '' : parsed.error.map(formatProblem).join('\n'));

@@ -26,18 +26,9 @@ test('the download URLs have the version of package.json', () => {
   for (const { path, version } of named) assert.equal(version, MANUAL_VERSION, path);
 });
 
-test('the upgrade notes have a section for each release after 0.5.0, and one for the way back', () => {
-  const released = [...textOf('CHANGELOG.md').matchAll(/^## (\S+), \d/gm)].map(([, version]) => version);
-  // The releases before 0.5.0 share their sections.
-  const headings = released
-    .slice(1, released.indexOf('0.4.0'))
-    .flatMap((older, index) => [`Upgrade from ${older} to ${released[index]}`, `Downgrade to ${older}`]);
-  assert.ok(headings.length > 0);
-  const notes = textOf('docs/reference/upgrades.md');
-  assert.deepEqual(
-    headings.filter((heading) => !notes.includes(`\n## ${heading}\n`)),
-    [],
-  );
+test('the upgrade notes have the downgrade to the previous release', () => {
+  const [, previous] = [...textOf('CHANGELOG.md').matchAll(/^## (\S+), /gm)].map(([, version]) => version);
+  assert.ok(textOf('docs/reference/upgrades.md').includes(`\n## Downgrade to ${previous}\n`), previous);
 });
 
 test('docs/reference/host-setup.md says which package enables lbd, as their scripts do it', () => {

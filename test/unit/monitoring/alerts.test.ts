@@ -69,31 +69,23 @@ function unserved(count: number, title: string, series: Series): AlertCases['fir
   return { title, series, atMinute: 2, says: { summary } };
 }
 
-/** A host with lbd 0.2.0, which only counts its members. */
-function releasedObserver(host: string, alive: number, dead: number): Series {
+/** The target `h1` is the member `edge1`. */
+function observer(host: string, alive: number, dead: readonly string[]): Series {
   return {
     [`up@${host}`]: '1x20',
     [`process_start_time_seconds@${host}`]: '5x20',
     [`lbd_members@${host}{state="alive"}`]: `${alive}x20`,
-    [`lbd_members@${host}{state="dead"}`]: `${dead}x20`,
-  };
-}
-
-/** The target `h1` is the member `edge1`. */
-function observer(host: string, alive: number, dead: readonly string[]): Series {
-  return {
-    ...releasedObserver(host, alive, dead.length),
+    [`lbd_members@${host}{state="dead"}`]: `${dead.length}x20`,
     [`lbd_host_info@${host}{member="${host.replace('h', 'edge')}"}`]: '1x20',
     ...Object.fromEntries(dead.map((name) => [`lbd_member_dead@${host}{member="${name}"}`, '1x20'])),
   };
 }
 
-/** Without `member`, it ran lbd 0.2.0. */
-function downTarget(host: string, member?: string): Series {
+function downTarget(host: string, member: string): Series {
   return {
     [`up@${host}`]: '1 1 0x18',
     [`lbd_build_info@${host}{version="1"}`]: '1 1 stale',
-    ...(member !== undefined && { [`lbd_host_info@${host}{member="${member}"}`]: '1 1 stale' }),
+    [`lbd_host_info@${host}{member="${member}"}`]: '1 1 stale',
   };
 }
 
@@ -312,24 +304,6 @@ const CASES = {
         'lbd_member_removed@h1{member="edge2"}': '_ 1 0x18',
         ...downTarget('h2', 'edge2'),
       }),
-      deadHosts(['edge3'], 'during an upgrade, the dead host and one observer are 0.2.0', {
-        ...observer('h1', 2, ['edge3']),
-        ...releasedObserver('h2', 2, 1),
-        ...downTarget('h3'),
-      }),
-      deadHosts(['h3', 'h4'], 'all hosts are 0.2.0, and a target that never was lbd is down, too', {
-        ...releasedObserver('h1', 2, 2),
-        ...releasedObserver('h2', 2, 2),
-        ...downTarget('h3'),
-        ...downTarget('h4'),
-        'up@other': '0x20',
-      }),
-      {
-        title: 'all hosts are 0.2.0, and one is isolated but still scraped',
-        series: { ...releasedObserver('h1', 2, 1), ...releasedObserver('h3', 1, 2) },
-        atMinute: 6,
-        says: { summary: 'Hosts that are down or not running lbd: 1.', hosts: '' },
-      },
     ],
     quiet: [
       {
@@ -466,13 +440,6 @@ const CASES = {
       'lbd_pending_services@h2': '2x9',
       'lbd_services@h2{allocation="refused"}': '2x9',
     }),
-    alsoFiring: [
-      pending(3, 'hosts with 0.2.0 have no allocator, and no pool matches one Service', {
-        'lbd_services@h1{allocation="settled"}': '7x9',
-        'lbd_services@h1{allocation="assign"}': '2x9',
-        'lbd_services@h1{allocation="refused"}': '1x9',
-      }),
-    ],
     quiet: [
       { title: 'a DHCP server is slow', series: { 'lbd_pending_services@h1': '0 1 1 0x9' }, atMinute: 9 },
       {

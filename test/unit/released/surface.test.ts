@@ -23,9 +23,11 @@ const CHANGED_DEFAULTS = new Set([
   'interface.reply_via_gateway = false',
 ]);
 
+/** The documented names that this version drops. Each has an upgrade step in CHANGELOG.md. */
+const REMOVED_NAMES = new Set(['host-lock.name-taken']);
+
 /**
- * The documented interface of the released version. Later versions may add to it, but rename or drop nothing. Each release passed
- * this test against the one before it, so older releases need no check.
+ * What the last release's manual shows keeps working, unless CHANGELOG.md gives the upgrade step. The lists above have those exceptions.
  */
 describe('the interface of the released version still exists', { skip: NO_RELEASED }, () => {
   test('every key of lbd.toml, with its default', async () => {
@@ -45,7 +47,7 @@ describe('the interface of the released version still exists', { skip: NO_RELEAS
     assertKept(commandWords(lbctl.lbctlProgram(io)), commandWords(lbctlProgram(io)));
   });
 
-  test('every field of the JSON documents', (t) => {
+  test('every documented field of the JSON documents', (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'lbd-fields-'));
     t.after(() => rmSync(directory, { recursive: true }));
     const file = join(directory, 'fields.ts');
@@ -80,16 +82,19 @@ describe('the interface of the released version still exists', { skip: NO_RELEAS
   for (const [what, pattern] of [
     ['metric', /\blbd_[a-z][a-z_]+\b/g],
     ['annotation and label', /\blbd\.io\/[a-z-]+\b/g],
-    ['control route', /'\/v1\/[a-z-]+'/g],
     ['log event', /(?<=logger\.(?:debug|info|warn|error)\([^;]{0,400}?)'[a-z-]+(?:\.[a-z-]+)+'(?=\))/g],
     ['Event reason', /(?<=reason: (?:[^,;]{0,80}\? )?)'[A-Z][A-Za-z]+'/g],
   ] as const) {
-    test(`every ${what}`, () => {
-      const words = new Set(sourceOf(releasedTree()).match(pattern));
-      assert.ok(words.size > 0, 'none was found');
+    test(`every documented ${what}`, () => {
+      const manual = manualOf(releasedTree());
+      const words = [...new Set(sourceOf(releasedTree()).match(pattern))].filter((word) => {
+        const name = word.replaceAll("'", '');
+        return manual.includes(name) && !REMOVED_NAMES.has(name);
+      });
+      assert.ok(words.length > 0, 'none was found');
       const today = sourceOf(ROOT);
       assert.deepEqual(
-        [...words].filter((word) => !today.includes(word) && !isMadeByWriter(word, today)),
+        words.filter((word) => !today.includes(word) && !isMadeByWriter(word, today)),
         [],
       );
     });
@@ -118,20 +123,22 @@ const TSC_OPTIONS = [
   join(ROOT, 'node_modules/@types'),
 ];
 
-/** A program with an error for each document that lacks a field of the released one. */
+/** A program with an error for each document that lacks a field that the released manual names. */
 function fieldComparison(released: string, today: string): string {
+  const words = new Set(manualOf(released).match(/\w+/g));
   const comparisons = DOCUMENTS.map(
     (name) => `
-declare const missingIn${name}: Exclude<Fields<Released.${name}>, Fields<Today.${name}>>;
+declare const missingIn${name}: Exclude<Fields<Released.${name}, Shown>, Fields<Today.${name}, string>>;
 export const of${name}: never = missingIn${name};`,
   );
   return `
 import type * as Released from '${released}/src/daemon/types.ts';
 import type * as Today from '${today}/src/daemon/types.ts';
 type Value = string | number | boolean | null | undefined;
-type Fields<T> = T extends Value ? never
-  : T extends readonly (infer Item)[] ? Fields<Item>
-  : { [Key in keyof T & string]-?: Key | \`\${Key}.\${Fields<T[Key]>}\` }[keyof T & string];
+type Shown = ${[...words].map((word) => `'${word}'`).join(' | ')};
+type Fields<T, Names> = T extends Value ? never
+  : T extends readonly (infer Item)[] ? Fields<Item, Names>
+  : { [Key in keyof T & string]-?: Key extends Names ? Key | \`\${Key}.\${Fields<T[Key], Names>}\` : never }[keyof T & string];
 ${comparisons.join('')}`;
 }
 
@@ -199,6 +206,12 @@ function isMadeByWriter(word: string, source: string): boolean {
   return [name && `event: '${name}'`, record && `name: '${record}'`].some(
     (text) => text && source.includes(text),
   );
+}
+
+/** The pages for users, without the ADRs and the internals. */
+function manualOf(root: string): string {
+  const files = globSync(['README.md', 'docs/*.md', 'docs/reference/*.md'], { cwd: root });
+  return files.map((file) => readFileSync(join(root, file), 'utf8')).join('\n');
 }
 
 function sourceOf(root: string): string {

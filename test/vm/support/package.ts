@@ -9,7 +9,7 @@ import { promisify } from 'node:util';
 import { MANUAL_VERSION, manualCommands } from '../../package/support/manual.ts';
 import type { Lab } from '../../support/lab/lab.ts';
 import type { RunResult } from '../../support/lab/lab-process.ts';
-import { OLDER_RELEASES } from '../../support/released.ts';
+import { RELEASED } from '../../support/released.ts';
 
 /** The package under test, built from this source tree, in a signed repository on a host of the lab. */
 
@@ -61,8 +61,8 @@ async function repositoryWith(file: string, name: string): Promise<Repository> {
   return { directory, hash };
 }
 
-/** The oldest release whose VIPs an upgrade adopts from the kernel. Its package gets a lower version than any that the tests build. */
-export const OLDER = { commit: OLDER_RELEASES['402ed018'], version: '0.0.9' } as const;
+/** The last release. Its package gets a lower version than any that the tests build. */
+export const OLDER = { commit: RELEASED, version: '0.0.9' } as const;
 
 /** The reason why the older lbd cannot be built, or false. A shallow clone lacks the history. */
 export function olderObstacle(): string | false {

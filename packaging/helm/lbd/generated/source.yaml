@@ -21,7 +21,6 @@ rules:
     - {"apiGroups":[""],"resources":["nodes"],"verbs":["get"]}
     - {"apiGroups":["coordination.k8s.io"],"resources":["leases"],"verbs":["get"],"resourceNames":["lbd-allocator"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["secrets"],"verbs":["get","patch"],"resourceNames":["lbd-generated-key"],"namespace":"kube-system"}
-    - {"apiGroups":[""],"resources":["secrets"],"verbs":["get"],"resourceNames":["lbd-gossip"],"namespace":"kube-system"}
     - {"apiGroups":["discovery.k8s.io"],"resources":["endpointslices"],"verbs":["get"],"resourceNames":["kubernetes"],"namespace":"default"}
   installerWithSecret:
     - {"apiGroups":[""],"resources":["serviceaccounts/token"],"verbs":["create"],"resourceNames":["lbd"],"namespace":"kube-system"}
@@ -46,4 +45,4 @@ rules:
     - {"apiGroups":[""],"resources":["serviceaccounts"],"verbs":["get","delete"],"resourceNames":["lbd"],"namespace":"kube-system"}
     - {"apiGroups":["coordination.k8s.io"],"resources":["leases"],"verbs":["get","delete"],"resourceNames":["lbd-allocator"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["configmaps"],"verbs":["get","delete"],"resourceNames":["lbd","lbd-status","lbd-installer"],"namespace":"kube-system"}
-    - {"apiGroups":[""],"resources":["secrets"],"verbs":["delete"],"resourceNames":["lbd-generated-key","lbd-gossip"],"namespace":"kube-system"}
+    - {"apiGroups":[""],"resources":["secrets"],"verbs":["delete"],"resourceNames":["lbd-generated-key"],"namespace":"kube-system"}

@@ -166,12 +166,12 @@ function sharedItems(config: Config): readonly DigestItem[] {
   ];
   if (gossip === undefined) return items;
   const { excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady } = gossip;
-  // The default of `exclude_labelled_nodes` is "last" now and `true` in older versions. Hash both alike, so that digests match.
+  // The last release hashes "last" like `true`, and hosts compare their digests during an upgrade.
   const exclusions = [excludeLabelledNodes !== false, excludeNetworkUnavailable !== false];
   return [
     ...items,
     item('gossip.timing', JSON.stringify({ ...PROFILES[gossip.profile], ...gossip.timing })),
-    // Older versions lack `exclude_not_ready`. Omit it while it is off, so that the digests match.
+    // Like the last release, omit `exclude_not_ready` while it is off.
     item(
       'which Nodes gossip excludes',
       JSON.stringify(excludeNotReady ? [...exclusions, excludeNotReady] : exclusions),
@@ -188,7 +188,7 @@ function sharedIpam({ name, type, url, owner, vrf, tenant, tags }: ExternalIpamC
   return [name, type, url, owner, vrf, tenant, tags];
 }
 
-/** Older versions lack pool rules and `layer2`. Omit them while a pool has none, so that the digests match. */
+/** Like the last release, omits the rules and `layer2` while a pool has none. */
 function sharedPool({ ranges, autoAssign, aggregate, rules, layer2 }: PoolConfig): readonly unknown[] {
   const networks =
     layer2 === undefined ? [] : [[...layer2.subnets.map(formatPrefix), ...layer2.gateways].sort()];
@@ -206,7 +206,7 @@ function item(name: string, content: string): DigestItem {
   return { name, locator: hash16(name), value: hash16(content) };
 }
 
-/** A digest item for a setting that older versions lack. An unset one does not change the digest, so that all versions agree. */
+/** A digest item that counts only while it is set, so that a release can add it without changing the digest. */
 function optionalItem(name: string, content: string): DigestItem {
   return content === '' ? { ...item(name, content), value: 0 } : item(name, content);
 }

@@ -35,7 +35,7 @@ export function hostAddressRecord(options: HostAddressRecordOptions): StateRecor
     read: (document) => {
       const addressSchema = schemaOf(times.reader(document['clock'], now()));
       const addresses = validItems(addressSchema, MAX_HOST_ADDRESSES, document['addresses']);
-      // Older versions of lbd do not write `nodesAnswered`. If their file has a Node's address, the API server had listed the Nodes.
+      // `nodesAnswered` may be absent. If such a file has a Node's address, the API server had listed the Nodes.
       const hasNodes = addresses.some(({ kind }) => kind === 'node');
       return { addresses, nodesAnswered: hasNodes || document['nodesAnswered'] === true };
     },

@@ -125,14 +125,14 @@ test('the helper attaches beside a host firewall, or without an answer from the 
   }
 });
 
-test('an upgrade from 0.4.0 keeps its eight maps, and adds the program for replies', {
+test('a helper keeps the maps on the shelf, and adds the maps and programs that are missing', {
   skip: NO_EBPF,
 }, async (t) => {
   const shelf = newShelf(t);
   await serve(helperOn(shelf));
   withShelved(shelf, (link, maps) => {
     EbpfMap.adopt(MAP_SPECS.established, maps[6] ?? -1)?.set(new Uint8Array(40), new Uint8Array(12));
-    writeShelf(shelf, { text: '{"linkCount":1}', fds: [link, ...maps.slice(0, 8)] });
+    writeShelf(shelf, { text: '{"linkCount":1,"egressLinkCount":0}', fds: [link, ...maps.slice(0, 8)] });
   });
   assert.deepEqual(attachedPrograms(BPF_TCX_EGRESS), []);
   for (const step of ['upgrade', 'restart']) {
@@ -162,7 +162,10 @@ test('maps with another layout are replaced', { skip: NO_EBPF }, async (t) => {
   await serve(helperOn(shelf));
   const other = EbpfMap.create({ ...MAP_SPECS.clocks, valueBytes: 64 });
   withShelved(shelf, (link, maps) =>
-    writeShelf(shelf, { text: '{"linkCount":1}', fds: [link, ...maps.with(0, other.fd)] }),
+    writeShelf(shelf, {
+      text: '{"linkCount":1,"egressLinkCount":0}',
+      fds: [link, ...maps.with(0, other.fd)],
+    }),
   );
   closeSync(other.fd);
   await serve(helperOn(shelf));

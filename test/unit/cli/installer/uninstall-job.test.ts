@@ -9,11 +9,7 @@ import { FakePodApi } from './fake-pod-api.ts';
 const DAEMON_SET = 'DaemonSet lbd/lbd-installer';
 const RECORDS = 'ConfigMap kube-system/lbd-installer';
 const STATUS = 'ConfigMap kube-system/lbd-status';
-const SHARED = [
-  'ConfigMap kube-system/lbd',
-  'Secret kube-system/lbd-generated-key',
-  'Secret kube-system/lbd-gossip',
-];
+const SHARED = ['ConfigMap kube-system/lbd', 'Secret kube-system/lbd-generated-key'];
 
 const atSecond = (second: number) => `2030-01-01T00:00:0${second}Z`;
 const jobBy = (manager: string) => ({
@@ -165,8 +161,8 @@ test('the log names the nodes that the Job still waits for', async () => {
 
 test('an existingSecret stays, even with the name of a generated one', async () => {
   const { run, left } = release();
-  await run({ existingSecret: { namespace: 'kube-system', name: 'lbd-gossip' } });
-  assert.deepEqual(left(), ['Secret kube-system/lbd-gossip']);
+  await run({ existingSecret: { namespace: 'kube-system', name: 'lbd-generated-key' } });
+  assert.deepEqual(left(), ['Secret kube-system/lbd-generated-key']);
 });
 
 test("a host that is not the chart's keeps the objects, whether it runs or not", async () => {

@@ -55,7 +55,6 @@ test("a joining host gets its own address in the subnet of each of the other hos
   assertAdapted(`[bgp]\nrouter_id = "«10.0.0.11|10.0.0.12»"\n${PEER}source = "«10.1.0.11|10.1.0.12»"\n`);
   const source = 'source = "«10.0.0.11|10.0.0.12»"\n';
   assertAdapted(`${PEER}${source}${PEER}port = 1179\n${source}`);
-  assertAdapted('metrics.listen = "«10.0.0.11|10.0.0.12»:7472"', { ...HOSTS, inviterNics: undefined });
 });
 
 test('values are adapted in every notation', () => {
@@ -88,18 +87,17 @@ test('a router ID is never copied', () => {
 });
 
 test('values that suit every host, or are meant for another one, stay', () => {
-  for (const hosts of [HOSTS, { ...HOSTS, inviterNics: undefined }])
-    for (const text of [
-      ...['0.0.0.0', '[::]', '127.0.0.1', '[::1]', '10.0.0.12'].map((ip) => `metrics.listen = "${ip}:7472"`),
-      'gossip = { bind = ["10.0.0.0/24"], seeds = ["10.0.0.11"], allow = ["10.0.0.11/32"] }',
-      'gossip.bind = ["10.0.0.11", "10.0.0.12", "10.0.0.13"]',
-      '[[bgp.peer]]\naddress = "10.0.0.11"\nsource = "10.0.0.0/24"',
-      `${PEER}source = "10.0.0.11"\nhosts = ["h1"]`,
-      `${PEER}source = "10.0.0.11"\nnode_selector = "a"\n${PEER}source = "10.0.0.12"\nnode_selector = "b"`,
-      'metrics.listen = 7472',
-      'metrics.listen = "10.0.0.11:7472',
-    ])
-      assertAdapted(text, hosts);
+  for (const text of [
+    ...['0.0.0.0', '[::]', '127.0.0.1', '[::1]', '10.0.0.12'].map((ip) => `metrics.listen = "${ip}:7472"`),
+    'gossip = { bind = ["10.0.0.0/24"], seeds = ["10.0.0.11"], allow = ["10.0.0.11/32"] }',
+    'gossip.bind = ["10.0.0.11", "10.0.0.12", "10.0.0.13"]',
+    '[[bgp.peer]]\naddress = "10.0.0.11"\nsource = "10.0.0.0/24"',
+    `${PEER}source = "10.0.0.11"\nhosts = ["h1"]`,
+    `${PEER}source = "10.0.0.11"\nnode_selector = "a"\n${PEER}source = "10.0.0.12"\nnode_selector = "b"`,
+    'metrics.listen = 7472',
+    'metrics.listen = "10.0.0.11:7472',
+  ])
+    assertAdapted(text, HOSTS);
   assertAdapted('gossip.bind = ["«10.0.0.11|10.0.0.12»", "10.0.0.13"]');
   assertAdapted(`${PEER}source = "«10.0.0.11|10.0.0.12»"\nhosts = ["h*"]`);
 });

@@ -46,7 +46,7 @@ test('only a configuration that sets nothing may be replaced', () => {
 
 test('a joining host accepts only files that belong to lbd', () => {
   const handover = (path: string): JoinBundle => {
-    return { format: 1, from: 'h1', version: '1', files: [{ path, text: '' }], left: [] };
+    return { format: 1, from: 'h1', version: '1', files: [{ path, text: '' }], left: [], addresses: {} };
   };
   const read = (path: string) => parseJoinBundle(serializeBundle(handover(path)));
   for (const path of [

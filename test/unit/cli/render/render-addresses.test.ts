@@ -30,6 +30,7 @@ test('renderAddresses() gives one line for each address, in numeric order', () =
         size: '18446744073709551627',
         allocated: 3,
         blocked: [],
+        families: [],
       },
     ],
     addresses: [
@@ -88,7 +89,17 @@ test('listAddresses() gives the family and pool of each address, also of those o
     reason: undefined,
   } as const;
   const document = statusDocument({
-    pools: [{ name: 'a', addresses: ['192.0.2.0/24'], family: 'v4', size: '256', allocated: 1, blocked: [] }],
+    pools: [
+      {
+        name: 'a',
+        addresses: ['192.0.2.0/24'],
+        family: 'v4',
+        size: '256',
+        allocated: 1,
+        blocked: [],
+        families: [],
+      },
+    ],
     services: [{ name: 'a/web', addresses: [away.ip], state: 'announced', reason: undefined }],
     election: { owners: [away] } as unknown as NonNullable<StatusDocument['election']>,
   });

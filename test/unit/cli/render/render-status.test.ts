@@ -197,7 +197,15 @@ test('renderStatus() shows the use of each pool and its skipped addresses', () =
   const counts = { used: 0, reserved: 0, kept: 0, taken: 0 };
   const document = statusDocument({
     pools: [
-      { name: 'default', addresses: ['192.0.2.0/28'], family: 'v4', size: '16', allocated: 10, blocked },
+      {
+        name: 'default',
+        addresses: ['192.0.2.0/28'],
+        family: 'v4',
+        size: '16',
+        allocated: 10,
+        blocked,
+        families: [{ ...counts, family: 'v4', size: '16', used: 10, taken: 6, free: '0' }],
+      },
       {
         name: 'six',
         addresses: ['2001:db8::/64'],
@@ -205,6 +213,9 @@ test('renderStatus() shows the use of each pool and its skipped addresses', () =
         size: String(1n << 64n),
         allocated: 3,
         blocked: [],
+        families: [
+          { ...counts, family: 'v6', size: String(1n << 64n), used: 3, free: String((1n << 64n) - 3n) },
+        ],
       },
       {
         name: 'both',
@@ -226,16 +237,17 @@ test('renderStatus() shows the use of each pool and its skipped addresses', () =
         allocated: 2,
         withheld: '14',
         blocked: [],
+        families: [{ ...counts, family: 'v4', size: '16', used: 2, free: '0' }],
       },
     ],
   });
   assert.deepEqual(verboseLines(document).slice(6), [
     'POOL     FAMILY  USED  FREE      RESERVED  TAKEN  ADDRESSES',
-    'default  -       10    0 (full)  -         6      192.0.2.0/28',
-    'six      -       3     2^64      -         -      2001:db8::/64',
+    'default  v4      10    0 (full)  -         6      192.0.2.0/28',
+    'six      v6      3     2^64      -         -      2001:db8::/64',
     'both     v4      2     0 (full)  -         -      192.0.2.32/31, 2001:db8:1::/64',
     '         v6      0     2^64      -         -',
-    'rest     -       2     0 (full)  -         -      192.0.2.16/28',
+    'rest     v4      2     0 (full)  -         -      192.0.2.16/28',
     '  192.0.2.1 of default is taken: somebody answers for it',
     '  192.0.2.2 of default is taken: somebody answers for it',
     '  192.0.2.3 of default is taken: somebody answers for it',
@@ -437,7 +449,15 @@ test('renderStatus() fits a healthy host into 80 columns and 24 lines, and has t
     election: electionStatus({ owners: ips.map((each) => owner(each)) }),
     bgp: { peers: [{ ...peer, state: 'established', told: { v4: 1, v6: 0 } }] },
     pools: [
-      { name: 'default', addresses: ['192.0.2.200/29'], family: 'v4', size: '8', allocated: 5, blocked: [] },
+      {
+        name: 'default',
+        addresses: ['192.0.2.200/29'],
+        family: 'v4',
+        size: '8',
+        allocated: 5,
+        blocked: [],
+        families: [],
+      },
     ],
     virtual: {
       interface: 'kube-lb0',
@@ -474,6 +494,7 @@ test('renderStatus() prints no problem twice', () => {
         name: 'p',
         addresses: ['192.0.2.1'],
         family: 'v4',
+        families: [],
         size: '1',
         allocated: 0,
         blocked: [{ ip: ip('192.0.2.1'), reason: printer }],

@@ -4,6 +4,7 @@ import type {
   MemberStatus,
   OwnerStatus,
 } from '../../../../src/daemon/types.ts';
+import { CAPABILITY } from '../../../../src/election/wire/capability.ts';
 import { ip } from './status-document.ts';
 
 /** Election status for tests: healthy, changed by `fields`. */
@@ -21,6 +22,7 @@ export function member(name: string, fields: Partial<MemberStatus> = {}): Member
     udpLost: false,
     silence: undefined,
     version: '0.1.0',
+    capability: CAPABILITY,
     node: name,
     endpoint: { ip: ip('192.0.2.1'), port: 7946 },
     segments: ['192.0.2.0/24'],
@@ -55,6 +57,7 @@ export function overview(fields: Partial<ElectionOverview> = {}): ElectionOvervi
       },
     ],
     members: [member('edge-1', { isSelf: true, rttMs: undefined }), member('edge-2'), member('edge-3')],
+    overflows: [],
     nameConflict: undefined,
     traffic: { sent: 0, sentBytes: 0, received: 0, receivedBytes: 0, refused: {} },
     ...fields,

@@ -12,7 +12,7 @@ export function ip(text: string): Ip {
 export function statusDocument(fields: Partial<StatusDocument> = {}): StatusDocument {
   return {
     version: 1,
-    lbd: { version: '0.1.0', commit: 'abc1234', node: 'v26.10.0', pid: 4242 },
+    lbd: { version: '0.1.0', commit: 'abc1234', addon: 'source', node: 'v26.10.0', pid: 4242 },
     host: { name: 'edge-1', nodeName: 'edge-1', uptimeMs: 3 * 86_400_000 + 4 * 3_600_000 },
     config: {
       file: '/etc/lbd.toml',
@@ -33,6 +33,14 @@ export function statusDocument(fields: Partial<StatusDocument> = {}): StatusDocu
     pools: [],
     services: [],
     addresses: [],
+    virtual: {
+      interface: 'kube-lb0',
+      type: undefined,
+      addresses: 0,
+      repairs: 0,
+      obstacle: undefined,
+      note: undefined,
+    },
     sysctls: [],
     problems: [],
     ...fields,

@@ -132,7 +132,15 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
     allocations: [],
     pendingServiceCount: 2,
     pools: [
-      { name: 'a', addresses: [], family: 'v6', size: String(2n ** 64n), allocated: 1, blocked: [] },
+      {
+        name: 'a',
+        addresses: [],
+        family: 'v6',
+        size: String(2n ** 64n),
+        allocated: 1,
+        blocked: [],
+        families: [],
+      },
       {
         name: 'b',
         addresses: [],

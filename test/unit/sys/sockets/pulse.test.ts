@@ -113,7 +113,7 @@ test('a heartbeat packet has a header, a growing number, and the SipHash-2-4 of 
   assert.ok(first && second);
   assert.equal(first.length, 20);
   assert.deepEqual(first.subarray(0, 4), Buffer.from(HEADER));
-  // The beat is above the last beat received from the receiver. There is none yet, so this exceeds any number of an older lbd.
+  // The packet acknowledges nothing, because the receiver has sent no beat yet.
   const number = first.readBigUInt64BE(4);
   assert.equal(number, (1n << 63n) | (((number & ~(1n << 63n)) >> 25n) << 25n));
   assert.equal(second.readBigUInt64BE(4), number + (1n << 25n));
@@ -127,8 +127,13 @@ test('Pulse reports a silent peer once, and once more when the peer recovers', a
   const silentMs = 200;
   const [one, other] = [new Process(1, { silentMs }), udpSocket()];
   const key = new Uint8Array(16).fill(7);
-  const beat = (number: bigint) => other.send(signed(number, key), one.socket.localAddress());
+  const heard = datagramsOf(other);
+  const beat = (count: bigint) => {
+    const answered = ((heard.at(-1)?.readBigUInt64BE(4) ?? 0n) >> 25n) & 0xff_ffffn;
+    other.send(signed((1n << 63n) | (count << 25n) | (1n << 24n) | answered, key), one.socket.localAddress());
+  };
   one.pulse.setPeers([{ socket: one.socket, address: other.localAddress(), subnet: 0, key }]);
+  await until(() => heard.length > 0);
   beat(1n);
   await until(() => one.news > 0);
   const silent = one.pulse.peer(0);

@@ -26,13 +26,10 @@ export type HelperOptions = {
   readonly nowS: () => number;
 };
 
-/**
- * The text on the shelf, whose descriptors are the ingress links, the maps and the egress links. Other versions must be able to read it:
- * 0.4.0 puts its ingress program into the first `linkCount` descriptors.
- */
+/** The text on the shelf, whose descriptors are the ingress links, the maps and the egress links. An upgrade must be able to read it. */
 type ShelfLabel = {
   readonly linkCount: number;
-  readonly egressLinkCount?: number;
+  readonly egressLinkCount: number;
   readonly agent?: AgentSettings | undefined;
 };
 
@@ -51,8 +48,8 @@ export class Helper {
 
   constructor(options: HelperOptions) {
     this.#options = options;
-    const { text = '{"linkCount":0}', fds = [] } = readShelf(options.shelf) ?? {};
-    const { linkCount, egressLinkCount = 0, agent } = JSON.parse(text) as ShelfLabel;
+    const { text = '{"linkCount":0,"egressLinkCount":0}', fds = [] } = readShelf(options.shelf) ?? {};
+    const { linkCount, egressLinkCount, agent } = JSON.parse(text) as ShelfLabel;
     this.#agent = agent;
     const maps = fds.slice(linkCount, fds.length - egressLinkCount);
     this.#ingress = new Attachment('ingress', fds.slice(0, linkCount));

@@ -10,7 +10,7 @@ import { type HostState, macOf, ProbingHosts, VIP } from './probing-hosts.ts';
 const WARNING_MS = 60_000;
 const THREE = { h1: {}, h2: {}, h3: {} };
 const FAILS = ['default/web on h1'];
-const OLD = { capability: MIN_CAPABILITY };
+const OLD = { capability: MIN_CAPABILITY - 1 };
 
 /** h1 owns the VIP of `web`, and has passed its first check. */
 async function settled(t: TestContext, states: Readonly<Record<string, HostState>> = THREE) {

@@ -43,7 +43,7 @@ test('answers from another MAC count only for the owner', async (t) => {
 });
 
 test('a row says why probes cannot tell', async (t) => {
-  const old = { capability: MIN_CAPABILITY };
+  const old = { capability: MIN_CAPABILITY - 1 };
   const cluster = serving(t, {
     h1: { facts: { isNonNode: true } },
     h2: {},
