@@ -19,8 +19,9 @@ import type { Version } from './versions.ts';
 
 export type ForwardingSetup = {
   readonly hostCount: number;
-  /** The hosts of the Service's pods and of those in kube-system, modulo `hostCount`. */
+  /** The hosts of the Service's pods, of another Service's, and of those in kube-system, modulo `hostCount`. */
   readonly pods: readonly number[];
+  readonly otherPods: readonly number[];
   readonly systemPods: readonly number[];
   readonly protocol: 'TCP' | 'UDP';
   readonly hidesRules: boolean;
@@ -32,13 +33,16 @@ const VIPS = [{ name: 'layer 2', ip: VIP }];
 /** Host 0 nearly always ranks first, so that it has the VIP at the start. */
 const FIRST_WEIGHT = 1_000;
 /** How often the election runs in each second, so that it sees the result of a test that it has asked for. */
-const MAX_SLICES = 5;
+const SLICES = 5;
+const FLAP_EVERY_S = 15;
 
 export class ForwardingRun {
   readonly nodes: ForwardingCluster;
   readonly election: Cluster;
   readonly proxies: readonly KubeProxyModel[];
   readonly setup: ForwardingSetup;
+  /** The hosts whose routes to pods come and go. */
+  readonly flapping = new Set<number>();
   endpoints: Endpoints = { port: 80, pods: [] };
   readonly #own: Version;
   readonly #outcome: Outcome;
@@ -61,6 +65,7 @@ export class ForwardingRun {
     const logger = { ...SILENT_LOGGER, info: log, warn: log };
     this.nodes = new ForwardingCluster(context, hostCount, {
       hidesRules,
+      holdsVips: true,
       logger,
       version: isUpgrade ? old : own,
     });
@@ -83,15 +88,10 @@ export class ForwardingRun {
       ...elected,
       { name: 'active-active', isShared: true, hosts: () => this.#spreadHosts(), lossOn },
     ];
-    this.nodes.addPods(
-      setup.pods.map((on) => on % hostCount),
-      'default',
-      setup.protocol,
-    );
-    this.nodes.addPods(
-      setup.systemPods.map((on) => on % hostCount),
-      'kube-system',
-    );
+    const hostsOf = (pods: readonly number[]) => pods.map((on) => on % hostCount);
+    this.nodes.addPods(hostsOf(setup.pods), 'default', setup.protocol);
+    this.nodes.addPods(hostsOf(setup.otherPods), 'other');
+    this.nodes.addPods(hostsOf(setup.systemPods), 'kube-system');
     this.endpointsChanged();
   }
 
@@ -120,7 +120,7 @@ export class ForwardingRun {
   startLbd(index: number, crashes: boolean): void {
     this.nodes.set(index, { isAlive: true, runsLbd: true, crashes, version: this.#own });
     this.proxy(index).advance(this.endpoints, this.nodes.nowMs);
-    this.nodes.restart(index, true);
+    this.nodes.restart(index);
     const host = this.election.host(index);
     if (!host.lives) this.election.revive(host);
   }
@@ -138,13 +138,15 @@ export class ForwardingRun {
     this.#gossip();
     election.want(this.#wanted());
     for (let second = 0; second < seconds; second++) {
+      if (second % FLAP_EVERY_S === 0)
+        for (const index of this.flapping) nodes.set(index, { hasRoutes: !this.host(index).hasRoutes });
       for (const proxy of this.proxies) proxy.advance(this.endpoints, nodes.nowMs);
       for (const vip of this.#observed) this.#outcome.observe(vip, election.now);
       const fromMs = nodes.nowMs;
       await nodes.tick();
       this.#gossip();
-      for (let slice = 0; slice < MAX_SLICES; slice++) {
-        election.run((nodes.nowMs - fromMs) / MAX_SLICES);
+      for (let slice = 0; slice < SLICES; slice++) {
+        election.run((nodes.nowMs - fromMs) / SLICES);
         if (!this.#hasAskedForTest) continue;
         this.#hasAskedForTest = false;
         await new Promise(setImmediate);

@@ -46,81 +46,133 @@ function reboot(run: ForwardingRun, host: number): void {
   run.startLbd(host, true);
 }
 
-/** Each event with its weight. */
-const EVENTS = {
-  'nothing happens': [1, () => {}],
-  'a test is due': [3, (run, host) => void run.nodes.watch(host).freshTestOf('v4')],
+const toggleFirewall: Action = (run, host) =>
+  run.nodes.set(host, { forcedResult: run.host(host).forcedResult ? undefined : 'blocked' });
+
+const toggleApiServer: Action = (run, host) =>
+  run.nodes.set(host, { stalePods: run.host(host).stalePods ? undefined : run.nodes.pods });
+
+const toggleFlapping: Action = ({ flapping }, host) => void (flapping.delete(host) || flapping.add(host));
+
+const toggleDrain: Action = ({ election }, index) => {
+  const host = election.host(index);
+  if (host.lives) election.setMeta(host, { drained: !host.meta.drained });
+};
+
+const rebalance: Action = ({ election }, index) => {
+  const host = election.host(index);
+  election.do(host, () => host.ownership.command('rebalance', election.now));
+};
+
+type Events = Readonly<Record<string, readonly [weight: number, Action]>>;
+
+const NETWORK_FAULTS = {
   'the tunnel breaks or heals': [4, toggle('isTunnelBroken')],
-  'the routes go or return': [4, toggle('hasRoutes')],
-  'IP forwarding is toggled': [2, toggle('hasIpForwarding')],
-  'the firewall is toggled': [
-    2,
-    (run, host) => run.nodes.set(host, { forcedResult: run.host(host).forcedResult ? undefined : 'blocked' }),
-  ],
-  'kube-proxy is healthy': [4, proxyIs('healthy')],
+  'the routes go or return': [5, toggle('hasRoutes')],
+  'the routes begin or cease to flap': [2, toggleFlapping],
+  'IP forwarding is toggled': [1, toggle('hasIpForwarding')],
+  'the firewall is toggled': [2, toggleFirewall],
+} satisfies Events;
+
+const PROXY_FAULTS = {
   'kube-proxy exits': [5, proxyIs('exited')],
   'kube-proxy is unhealthy': [2, proxyIs('unhealthy')],
-  'kube-proxy is stuck': [2, proxyIs('stuck')],
+  'kube-proxy is stuck': [3, proxyIs('stuck')],
   'kube-proxy fails in IPv6': [2, proxyIs('unhealthy in IPv6 only')],
   'kube-proxy is in a crash loop': [2, proxyIs('in a crash loop')],
   'Cilium replaces kube-proxy': [2, proxyIs('replaced by Cilium')],
-  'kube-proxy is uninstalled': [2, proxyIs('uninstalled')],
+  'kube-proxy is uninstalled': [1, proxyIs('uninstalled')],
   'kube-proxy exits everywhere': [1, onAllHosts(proxyIs('exited'))],
-  'kube-proxy is healthy everywhere': [1, onAllHosts(proxyIs('healthy'))],
-  'one new pod replaces all': [7, (run, host) => setPods(run, [], [host])],
-  'a pod is added': [2, (run, host) => setPods(run, run.servicePods, [host])],
+} satisfies Events;
+
+const PROXY_CHANGES = {
+  'kube-proxy is healthy': [3, proxyIs('healthy')],
+  'one new pod replaces all': [6, (run, host) => setPods(run, [], [host])],
+  'the oldest pod is replaced': [6, (run, host) => setPods(run, run.servicePods.slice(1), [host])],
   'all pods are deleted': [1, (run) => setPods(run, [], [])],
   'the port changes': [1, (run) => run.endpointsChanged(run.endpoints.port + 1)],
-  'no pod is ready': [2, podsAre({ listedAs: 'not-ready' })],
+  'no pod is ready': [4, podsAre({ listedAs: 'not-ready' })],
   'all pods terminate': [1, podsAre({ listedAs: 'terminating' })],
+  'all pods are ready': [1, podsAre({ listedAs: undefined })],
+} satisfies Events;
+
+const NETWORK_CHANGES = {
+  'a test is due everywhere': [4, onAllHosts((run, host) => void run.nodes.watch(host).freshTestOf('v4'))],
+  'all pods move here': [4, (run, host) => setPods(run, [], [host])],
+  'a pod is added': [1, (run, host) => setPods(run, run.servicePods, [host])],
   'all pods crash': [1, podsAre({ health: 'crashed' })],
   'a NetworkPolicy isolates all pods': [1, podsAre({ health: 'isolated' })],
-  'all pods recover': [1, podsAre({ health: 'healthy', listedAs: undefined })],
-  'lbd restarts': [5, (run, host) => run.startLbd(host, false)],
-  'lbd crashes and restarts': [3, (run, host) => run.startLbd(host, true)],
+  'all pods recover': [1, podsAre({ health: 'healthy' })],
+  'NetworkUnavailable is toggled': [1, toggle('networkUnavailable')],
+} satisfies Events;
+
+const OPERATIONS = {
+  'lbd restarts': [4, (run, host) => run.startLbd(host, false)],
+  'lbd crashes and restarts': [2, (run, host) => run.startLbd(host, true)],
   'lbd stops': [1, (run, host) => run.stopLbd(host, { runsLbd: false })],
   'the host dies': [1, (run, host) => run.stopLbd(host, { isAlive: false })],
-  'the host reboots': [2, reboot],
-  'the API server goes or returns': [
-    2,
-    (run, host) => run.nodes.set(host, { stalePods: run.host(host).stalePods ? undefined : run.nodes.pods }),
-  ],
+  'the host reboots': [1, reboot],
+  'the API server goes or returns': [1, toggleApiServer],
   'Ready is toggled': [1, toggle('isReady')],
-  'NetworkUnavailable is toggled': [1, toggle('networkUnavailable')],
   'the Node goes or returns': [1, toggle('hasNode')],
   'the cordon is toggled': [3, toggle('isCordoned')],
-  'the drain is toggled': [
-    2,
-    ({ election }, index) => {
-      const host = election.host(index);
-      if (host.lives) election.setMeta(host, { drained: !host.meta.drained });
-    },
-  ],
-  'lbctl rebalance': [
-    2,
-    onAllHosts(({ election }, index) => {
-      const host = election.host(index);
-      election.do(host, () => host.ownership.command('rebalance', election.now));
-    }),
-  ],
-} satisfies Record<string, readonly [weight: number, Action]>;
+  'the drain is toggled': [2, toggleDrain],
+  'lbctl rebalance': [1, onAllHosts(rebalance)],
+} satisfies Events;
+
+const EVENTS = { ...NETWORK_FAULTS, ...NETWORK_CHANGES, ...PROXY_FAULTS, ...PROXY_CHANGES, ...OPERATIONS };
 
 type EventName = keyof typeof EVENTS;
 type Step = { readonly event: EventName; readonly host: number; readonly seconds: number };
 type Scenario = { readonly setup: ForwardingSetup; readonly steps: readonly Step[] };
 
 const WARM_UP_S = 8;
-const MAX_STEPS = 10;
+const MAX_LATER_STEPS = 5;
 
 const HOSTS = fc.array(fc.nat(3), { minLength: 1, maxLength: 2 });
-const WEIGHTS = Object.fromEntries(Object.entries(EVENTS).map(([name, [weight]]) => [name, weight]));
-const STEP = fc.record({
-  event: weighted(WEIGHTS as Record<EventName, number>),
-  // Most faults show only together with another event on the same host.
-  host: fc.constantFrom(0, 0, 0, 0, 1, 1, 2, 3),
-  // The longer waits outlast the boot phase, and the time for which lbd remembers a failure or a kube-proxy.
-  seconds: weighted({ 1: 8, 5: 8, 15: 12, 40: 24, 75: 8, 130: 3, 620: 1 }).map(Number),
-});
+
+/** The longer waits outlast the boot phase, and the time for which lbd remembers a failure or a kube-proxy. */
+const SECONDS = weighted({ 1: 16, 5: 16, 15: 24, 40: 44, 75: 12, 130: 4, 620: 1 }).map(Number);
+
+function stepOf(events: Partial<typeof EVENTS>, seconds = SECONDS): fc.Arbitrary<Step> {
+  const weights = Object.fromEntries(Object.entries(events).map(([name, [weight]]) => [name, weight]));
+  // Host 0 has the VIP at first.
+  const host = fc.constantFrom(0, 0, 0, 0, 0, 1, 1, 2);
+  return fc.record({ event: weighted(weights as Record<EventName, number>), host, seconds });
+}
+
+/** Begins with a fault and a change that makes it matter. Among all events, such a pair would be rare. */
+function stepsOf(
+  faults: Partial<typeof EVENTS>,
+  changes: Partial<typeof EVENTS>,
+): fc.Arbitrary<readonly Step[]> {
+  const [fault, change] = [
+    stepOf(faults, fc.constantFrom(1, 15, 40)),
+    stepOf(changes, fc.constantFrom(5, 40, 40, 110)),
+  ];
+  const later = fc.oneof(
+    stepOf(faults),
+    stepOf(changes),
+    stepOf(OPERATIONS),
+    stepOf(OPERATIONS),
+    stepOf(EVENTS),
+  );
+  const optional = (step: fc.Arbitrary<Step>) => fc.option(step, { nil: undefined, freq: 20 });
+  return fc
+    .tuple(optional(fault), optional(change), fc.array(later, { maxLength: MAX_LATER_STEPS }))
+    .map((steps) => steps.flat().filter((step) => step !== undefined));
+}
+
+const only = (...names: readonly EventName[]) =>
+  Object.fromEntries(names.map((name) => [name, EVENTS[name]]));
+
+const STEPS = fc.oneof(
+  { weight: 4, arbitrary: stepsOf(PROXY_FAULTS, PROXY_CHANGES) },
+  { weight: 4, arbitrary: stepsOf(NETWORK_FAULTS, NETWORK_CHANGES) },
+  stepsOf(only('kube-proxy is stuck'), only('one new pod replaces all', 'the port changes')),
+  stepsOf(PROXY_FAULTS, only('no pod is ready')),
+  stepsOf({ ...PROXY_FAULTS, ...NETWORK_FAULTS }, only('the host reboots')),
+);
 
 export const FORWARDING: Model<Scenario> = {
   name: 'the forwarding test',
@@ -128,12 +180,13 @@ export const FORWARDING: Model<Scenario> = {
     setup: fc.record({
       hostCount: fc.constantFrom(2, 2, 3, 3, 4),
       pods: HOSTS,
+      otherPods: fc.array(fc.nat(3), { maxLength: 1 }),
       systemPods: HOSTS,
       protocol: fc.constantFrom('TCP', 'TCP', 'UDP'),
       hidesRules: fc.constantFrom(false, false, false, true),
       isUpgrade: fc.constantFrom(false, false, false, true),
     }),
-    steps: fc.array(STEP, { maxLength: MAX_STEPS, size: 'max' }),
+    steps: STEPS,
   }),
   toleranceMs: 2_100,
   describe: ({ setup, steps }) => [

@@ -8,5 +8,5 @@ export const MODELS = [
   [LAYER2_ORDER, 300],
   [LAYER2, 100],
   [ROUTED, 100],
-  [FORWARDING, 50],
+  [FORWARDING, 120],
 ] as readonly (readonly [Model<unknown>, number])[];

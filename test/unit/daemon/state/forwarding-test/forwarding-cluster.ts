@@ -83,6 +83,7 @@ const HEALTHY = {
   isCordoned: false,
   networkUnavailable: false,
   hasNode: true,
+  holdsVips: false,
   /** What all its connections return. */
   forcedResult: undefined as ConnectResult | undefined,
   /** Set while it has no API server: the pods that it last saw. */
@@ -279,7 +280,7 @@ export class ForwardingCluster {
       findTargets: async (isRequested) =>
         runAllSteps(version.findTargets({ ...this.#view(host, name), isRequested })),
       connect: async (ip, port, ttl) => (ttl === undefined ? this.#connect(host, ip, port) : 'failed'),
-      canKeep: () => isHeld,
+      canKeep: () => isHeld || host.holdsVips,
       forwardingSysctls: () => new Map([['all', host.hasIpForwarding]]),
       logger: host.logger,
       onChange: () => {
