@@ -35,6 +35,19 @@ const FIRST_WEIGHT = 1_000;
 /** How often the election runs in each second, so that it sees the result of a test that it has asked for. */
 const SLICES = 5;
 const FLAP_EVERY_S = 15;
+/** The facts of the test that other hosts act on. */
+const FACTS = [
+  'forwardingV4',
+  'lastTestV4',
+  'kubeProxy',
+  'hasServiceProxy',
+  'isNonNode',
+  'hasFailedBootTest',
+  'unreachedPods',
+  'reachedPods',
+  'selfContainedVips',
+  'vipsWithoutEndpoints',
+] as const;
 
 export class ForwardingRun {
   readonly nodes: ForwardingCluster;
@@ -215,7 +228,13 @@ export class ForwardingRun {
     const { nodes, election } = this;
     for (const { index, lives } of election.hosts) {
       const watch = nodes.watch(index);
-      const read = () => [watch.status(), watch.waitsFor, watch.lacksProxy, watch.problems(), watch.facts];
+      const read = () => [
+        watch.status(),
+        watch.waitsFor,
+        watch.lacksProxy,
+        watch.problems(),
+        ...FACTS.map((name) => watch.facts[name]),
+      ];
       if (lives) this.#outcome.note(election.now, `status and gossip of host ${index}`, read);
     }
     this.#outcome.note(election.now, 'test connections', () => nodes.counts.attempts);

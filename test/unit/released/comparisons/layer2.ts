@@ -23,7 +23,19 @@ const FRESH_MS = 3_000;
 
 const SCENARIOS = traitScenarios(
   LAYER2_TRAITS,
-  ['drained', 'drained', 'cordoned', 'labelled', 'damped', 'preferred', 'down', 'booting', 'no-pods'],
+  [
+    'drained',
+    'drained',
+    'cordoned',
+    'cordoned',
+    'labelled',
+    'labelled',
+    'damped',
+    'preferred',
+    'down',
+    'booting',
+    'no-pods',
+  ],
   [undefined, undefined, 'lbctl rebalance'],
 );
 

@@ -5,8 +5,8 @@ import { ROUTED } from './routed.ts';
 
 /** Each model, with the number of scenarios that `make test` runs. */
 export const MODELS = [
-  [LAYER2_ORDER, 300],
-  [LAYER2, 100],
-  [ROUTED, 100],
+  [LAYER2_ORDER, 250],
+  [LAYER2, 160],
+  [ROUTED, 120],
   [FORWARDING, 120],
 ] as readonly (readonly [Model<unknown>, number])[];

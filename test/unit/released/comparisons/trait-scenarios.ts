@@ -22,7 +22,22 @@ export type TraitScenario<Command> = {
   readonly steps: readonly TraitStep<Command>[];
 };
 
-const MAX_STEPS = 16;
+const MAX_EPISODES = 10;
+/** Longer than the first delay of a failback. */
+const LONG_MS = 20_000;
+
+/** The traits that only the gate for optional moves looks at, or that it treats in a way of their own. */
+const FLAW = fc.constantFrom<TraitName>(
+  'not-ready',
+  'kube-proxy-down',
+  'proxy-test-failed',
+  'test-failed',
+  'reached-no-pod',
+  'boot-test-failed',
+  'fails-next-test',
+  'blocked',
+  'self-contained',
+);
 
 /** `movers` are the traits that make a working VIP move. Most rules apply only then, so these traits are frequent. */
 export function traitScenarios<Command extends string>(
@@ -45,13 +60,27 @@ export function traitScenarios<Command extends string>(
     host: fc.nat(11),
     traits,
     command: fc.constantFrom(undefined, ...commands),
-    waitMs: fc.constantFrom(20_000, 20_000, 20_000, 70_000, 4_000, 600, 100, 0),
+    waitMs: fc.constantFrom(LONG_MS, LONG_MS, LONG_MS, 70_000, 4_000, 600, 100, 0),
   });
+  // The gate decides only when a VIP should move to a host with a flaw: from a mover, or back after the host itself was one.
+  const flaw = fc.oneof({ weight: 3, arbitrary: FLAW }, any);
+  const gated = fc.tuple(step, mover, flaw, fc.nat(2)).map(([last, moving, flawed, offset]) => {
+    const stepWith = (host: number, trait: TraitName, waitMs: number) => ({
+      ...last,
+      host,
+      traits: [trait],
+      waitMs,
+    });
+    return offset === 0
+      ? [stepWith(last.host, moving, LONG_MS), stepWith(last.host, flawed, LONG_MS)]
+      : [stepWith(last.host + offset, flawed, last.waitMs), stepWith(last.host, moving, LONG_MS), last];
+  });
+  const episode = fc.oneof({ weight: 2, arbitrary: fc.tuple(step) }, gated);
   return fc.record({
     ranks: fc.constantFrom([0, 1], [0, 1], [0, 0], [0, 1, 1], [0, 0, 1], [0, 1, 2], [0, 1, 1, 2]),
     oldHost: fc.oneof({ withCrossShrink: true }, { weight: 4, arbitrary: fc.constant(undefined) }, fc.nat(1)),
     warmUpMs: fc.constantFrom(5_000, 5_000, 0),
-    steps: fc.array(step, { maxLength: MAX_STEPS, size: 'max' }),
+    steps: fc.array(episode, { maxLength: MAX_EPISODES }).map((episodes) => episodes.flat()),
   });
 }
 
