@@ -64,7 +64,12 @@ const ELECTION_FOR_FEATURES = [
   'ownership/port-blocks.ts',
 ];
 /** These files define types that the views and `Changes` hand out. */
-const ELECTION_TYPES_FOR_FEATURES = ['effects.ts', 'wire/report-frame.ts', 'ownership/eligibility.ts'];
+const ELECTION_TYPES_FOR_FEATURES = [
+  'effects.ts',
+  'wire/report-frame.ts',
+  'ownership/eligibility.ts',
+  'ownership/subnet-index.ts',
+];
 
 /** The election's internals, each with the folders of the daemon that may use it. */
 const ELECTION_INTERNALS = [

@@ -2,6 +2,7 @@ import { cliPage } from './cli.ts';
 import { configurationPage } from './configuration.ts';
 import { logEventsPage } from './log-events.ts';
 import { metricsPage } from './metrics.ts';
+import { placementPage } from './placement.ts';
 import { problemsPage } from './problems.ts';
 import { reasonsPage } from './reasons.ts';
 
@@ -12,6 +13,7 @@ const GENERATORS = {
   configuration: configurationPage,
   'log-events': logEventsPage,
   metrics: metricsPage,
+  placement: placementPage,
   problems: problemsPage,
   reasons: reasonsPage,
 };

@@ -79,10 +79,29 @@ export type VipConstraints = {
   readonly rule?: HostRule | undefined;
   readonly choice?: NodeChoice | undefined;
   readonly network?: NetworkScope | undefined;
+  /** Connection forwarding covers all of the VIP's traffic, so it avoids cordoned nodes. */
+  readonly followsCordon?: boolean | undefined;
+  /** The subnets or the VIP network of a layer 2 VIP. */
+  readonly groups?: readonly { readonly key: string }[];
 };
 
-/** A live host, with the fields that rank it for a VIP. `tier` is its priority tier for the VIPs of Services. */
-export type RankedHost = Pick<
+/** What the sentence of a condition may mention. */
+export type TextContext = {
+  readonly host: {
+    readonly node?: string | undefined;
+    readonly isStopping?: boolean | undefined;
+    readonly whyGone?: string | undefined;
+  };
+  readonly vip: Pick<VipConstraints, 'ip' | 'choice' | 'network'>;
+  readonly rules: Pick<NodeRules, 'labels'>;
+  /** The entry of the host's Node in `unhealthyNodes`. */
+  readonly nodeFault?: string | undefined;
+  /** The host serves the VIP despite the condition. */
+  readonly isServing?: boolean;
+};
+
+/** What the conditions read of a live host and its Node. */
+export type HostTraits = Pick<
   HostState,
   'name' | 'node' | 'isDrained' | 'isBooting' | 'facts' | 'unreachableOn'
 > & {
@@ -92,7 +111,6 @@ export type RankedHost = Pick<
   readonly lacksNetwork: boolean;
   /** The labels of the host's Node; undefined if it has no Node, or the Nodes are not known yet. */
   readonly labels: Labels | undefined;
-  readonly tier: number;
 };
 
 export type NodeRules = {

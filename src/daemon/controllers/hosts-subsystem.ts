@@ -1,6 +1,5 @@
 import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
 import { BOTH_FAMILIES, familyOf } from '../../lib/ip.ts';
-import { hostTierOf } from '../../placement/ineligibility.ts';
 import { takenOverSince, type VipPlan } from '../plan/vip-plan.ts';
 import { networksOfOthers } from '../state/cluster-hosts.ts';
 import { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
@@ -66,6 +65,6 @@ export function buildHosts(
   };
 }
 
-function ownTierIn({ hosts: { snapshot } }: VipPlan): number {
-  return hostTierOf(snapshot.self, snapshot.rules);
+function ownTierIn({ hosts }: VipPlan): number {
+  return hosts.tierHere;
 }

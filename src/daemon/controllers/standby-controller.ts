@@ -5,9 +5,9 @@ import type { Target } from '../../iface/probing/reachability.ts';
 import type { HostProbes } from '../../layer2-coordinator/io/coordinator-driver.ts';
 import { prefixContains } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
+import { TIER } from '../../placement/conditions.ts';
 import type { OwnFacts } from '../../placement/facts/facts.ts';
 import { type ExitWaits, familyScope, waitFacts } from '../../placement/facts/routes.ts';
-import { hostTierOf, TIER } from '../../placement/ineligibility.ts';
 import { hasPreferences } from '../../placement/node-choice.ts';
 import type { HostState } from '../../placement/types.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
@@ -192,11 +192,10 @@ export class StandbyController implements Controller {
 
 /** Whether this host is a standby for some routed VIP. Only standbys probe an unreachable host: there may be a thousand hosts. */
 function isStandby(plan: VipPlan): boolean {
-  const { self, rules } = plan.hosts.snapshot;
   const routed = routedVipsOf(plan);
   const prefersNodes = ({ ip }: PlannedVip) => hasPreferences(plan.wanted.addresses.get(ip)?.choice);
   return (
     routed.length > 0 &&
-    (hostTierOf(self, rules) !== TIER.normal || plan.hosts.hasDoubtsHere || routed.some(prefersNodes))
+    (plan.hosts.tierHere !== TIER.normal || plan.hosts.hasDoubtsHere || routed.some(prefersNodes))
   );
 }

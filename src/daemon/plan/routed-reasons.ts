@@ -2,8 +2,8 @@
 
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
+import type { ConditionName } from '../../placement/conditions.ts';
 import { outageOf } from '../../placement/facts/routes.ts';
-import type { Ineligibility } from '../../placement/ineligibility.ts';
 import {
   ineligibilityText,
   lastResortText,
@@ -13,7 +13,8 @@ import {
   objectionText,
 } from '../../placement/ineligibility-messages.ts';
 import type { EligibleHosts } from '../../placement/routed/eligible-hosts.ts';
-import type { Refusal, RouteDecision } from '../../placement/routed/routed-decision.ts';
+import type { Refusal } from '../../placement/routed/route-gate.ts';
+import type { RouteDecision } from '../../placement/routed/route-types.ts';
 import type { HostState, VipConstraints } from '../../placement/types.ts';
 import { noEligibleHostText, noLocalEndpointText } from '../messages/endpoint-messages.ts';
 
@@ -83,15 +84,16 @@ export function refusalText({ host, objection }: Refusal, vip: VipConstraints, h
 
 /** Explains why this host does not serve a VIP, with details such as the endpoints' nodes or kube-proxy's response. */
 export function whyNotHere(
-  ineligibility: Ineligibility,
+  ineligibility: ConditionName,
   target: VipConstraints,
   { hosts, unready }: Pick<TextInputs, 'hosts' | 'unready'>,
 ): string {
   const { ip, nodes } = target;
   if (ineligibility === 'no-endpoint' && nodes !== undefined) return noLocalEndpointText(nodes);
-  const proxyResponse = ineligibility === 'not-ready' ? unready?.get(ip) : undefined;
+  const proxyResponse = ineligibility === 'proxy-unready' ? unready?.get(ip) : undefined;
   return (
-    proxyResponse ?? `this host: ${ineligibilityTextOf(ineligibility, hosts.snapshot.self, target, hosts)}`
+    proxyResponse ??
+    `this host: ${ineligibilityText(ineligibility, hosts.snapshot.self, target, hosts.snapshot.rules)}`
   );
 }
 
@@ -102,7 +104,7 @@ function whyUnplaced(target: VipConstraints, hosts: EligibleHosts): string {
     const hostReasons = hosts.ineligibilities(target, true).flatMap(([host, ineligibility]) => {
       return ineligibility === undefined
         ? []
-        : [{ ...host, text: ineligibilityTextOf(ineligibility, host, target, hosts) }];
+        : [{ ...host, text: ineligibilityText(ineligibility, host, target, hosts.snapshot.rules) }];
     });
     const why = [
       nodes && noEligibleHostText(nodes),
@@ -154,18 +156,3 @@ const textCache = new WeakMap<
   EligibleHosts,
   Map<VipConstraints['rule' | 'nodes' | 'choice'], Record<string, string>>
 >();
-
-export function ineligibilityTextOf(
-  ineligibility: Ineligibility,
-  host: HostState,
-  address: VipConstraints,
-  hosts: EligibleHosts,
-): string {
-  return ineligibilityText(ineligibility, {
-    host,
-    address,
-    rules: hosts.snapshot.rules,
-    whyGone: host.whyGone,
-    doubt: hosts.doubtOf(host, address),
-  });
-}

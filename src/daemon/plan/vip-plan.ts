@@ -14,7 +14,7 @@ import { withoutKind } from '../../lib/text/without-kind.ts';
 import { factsOf, type OwnFacts } from '../../placement/facts/facts.ts';
 import { checkFacts } from '../../placement/facts/health.ts';
 import { EligibleHosts, type HostsSnapshot, type RouteClass } from '../../placement/routed/eligible-hosts.ts';
-import type { RouteDecision } from '../../placement/routed/routed-decision.ts';
+import type { RouteDecision } from '../../placement/routed/route-types.ts';
 import type { AddressCheckState, HostState, Outage } from '../../placement/types.ts';
 import type { VipRoute } from '../state/address-classifier.ts';
 import type { RoutingFault } from '../state/hosts/outage-watch.ts';

@@ -1,6 +1,7 @@
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
-import { type Ineligibility, ownIneligibilityOf, rankedHostOf } from '../../placement/ineligibility.ts';
-import { couldServeHere } from '../../placement/routed/routed-decision.ts';
+import type { ConditionName } from '../../placement/conditions.ts';
+import { exclusionOf, rankedHostOf } from '../../placement/ranked-host.ts';
+import { couldServeHere } from '../../placement/routed/route-departure.ts';
 import type { VipConstraints } from '../../placement/types.ts';
 import { unservedStatus } from '../messages/unserved-status.ts';
 import { whyNotHere } from './routed-reasons.ts';
@@ -15,8 +16,8 @@ export function splitWithoutGossip(
   inputs: Pick<RoutedInputs, 'hosts' | 'wanted' | 'unready' | 'isHeld' | 'delaysWithdrawal'>,
 ): { readonly local: readonly DesiredAddress[]; readonly unserved: readonly AddressStatus[] } {
   const { self, rules } = inputs.hosts.snapshot;
-  const thisHost = { ...rankedHostOf(self, rules), isExcluded: false };
-  const isKept = (target: VipConstraints, ineligibility: Ineligibility | undefined): boolean =>
+  const thisHost = rankedHostOf(self, { ...rules, excludedNodes: new Set() });
+  const isKept = (target: VipConstraints, ineligibility: ConditionName | undefined): boolean =>
     target.choice !== undefined &&
     inputs.delaysWithdrawal?.(target.ip, {
       ineligibility: ineligibility === 'not-selected' ? ineligibility : undefined,
@@ -28,7 +29,7 @@ export function splitWithoutGossip(
   const unserved: AddressStatus[] = [];
   for (const address of desired) {
     const target = constraintsOf(address.ip, inputs.wanted);
-    const ineligibility = ownIneligibilityOf(target, thisHost);
+    const ineligibility = exclusionOf(target, thisHost);
     if (isKept(target, ineligibility) || ineligibility === undefined) local.push(address);
     else unserved.push(unservedStatus(address, whyNotHere(ineligibility, target, inputs)));
   }

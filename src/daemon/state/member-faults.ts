@@ -4,7 +4,7 @@ import type { Peer } from '../../election/peers.ts';
 import { BOTH_FAMILIES } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import { faultOf, faultText, forwardingOf } from '../../placement/facts/forwarding.ts';
-import { OUTAGE_AFTER_MS } from '../evidence/forwarding-test/proxy-outage.ts';
+import { OUTAGE_AFTER_MS } from '../evidence/forwarding-test/proxy-state.ts';
 import type { MemberFault } from '../types.ts';
 
 export class MemberFaults {

@@ -4,9 +4,9 @@ import { type AddressView, explainNoEligibleHost, viewAddress } from '../../elec
 import type { PeerView } from '../../election/failure-detector/detector-types.ts';
 import { addressesOf } from '../../election/member-addresses.ts';
 import { isIsolatedIn } from '../../election/member-segments.ts';
-import type { VipPlacement } from '../../election/ownership/eligibility.ts';
 import type { OwnershipState } from '../../election/ownership/ownership-state.ts';
 import { countBlocks } from '../../election/ownership/port-blocks.ts';
+import type { VipPlacement } from '../../election/ownership/subnet-index.ts';
 import type { Peer } from '../../election/peers.ts';
 import { segmentKey } from '../../election/segment-key.ts';
 import type { KeyMismatch, Member, MemberMeta, MemberName } from '../../election/types.ts';

@@ -1,6 +1,5 @@
 import { familyOf, type Ip } from '../../lib/ip.ts';
-import { hasOnlyRulesFor } from '../../placement/doubts.ts';
-import { faultOf, faultText } from '../../placement/facts/forwarding.ts';
+import { faultOf, faultText, hasOnlyRulesFor } from '../../placement/facts/forwarding.ts';
 import { noHostText } from '../../placement/ineligibility-messages.ts';
 import { constraintsOf } from '../plan/routed-vips.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';

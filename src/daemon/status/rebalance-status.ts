@@ -2,7 +2,7 @@
 
 import type { Ownership } from '../../election/ownership/ownership.ts';
 import { objectionText } from '../../placement/ineligibility-messages.ts';
-import { refusalOfFailback } from '../../placement/routed/routed-decision.ts';
+import { refusalOfFailback } from '../../placement/routed/route-gate.ts';
 import { refusalText } from '../plan/routed-reasons.ts';
 import { constraintsOf } from '../plan/routed-vips.ts';
 import { routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';

@@ -4,10 +4,11 @@ import type { MemberView } from '../../election/explain.ts';
 import type { MemberName, Wanted } from '../../election/types.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { Ip } from '../../lib/ip.ts';
-import { failsCheck } from '../../placement/ineligibility.ts';
-import { lastResortText, preferenceText } from '../../placement/ineligibility-messages.ts';
+import { failsCheck } from '../../placement/facts/health.ts';
+import { ineligibilityText, lastResortText } from '../../placement/ineligibility-messages.ts';
+import { preferenceText } from '../../placement/node-choice.ts';
 import type { EligibleHosts } from '../../placement/routed/eligible-hosts.ts';
-import { ineligibilityTextOf, outageText } from '../plan/routed-reasons.ts';
+import { outageText } from '../plan/routed-reasons.ts';
 import { constraintsOf } from '../plan/routed-vips.ts';
 
 /** The part of a `VipPlan` that explains its routed VIPs. */
@@ -45,7 +46,7 @@ export function membersOfRoutedVip(
       };
     const name = host.name as MemberName;
     const why =
-      ineligibility === undefined ? undefined : ineligibilityTextOf(ineligibility, host, target, plan.hosts);
+      ineligibility === undefined ? undefined : ineligibilityText(ineligibility, host, target, rules);
     const reason = why ?? (host === self ? declineReason : undefined);
     if (reason !== undefined) return { name, role: 'ineligible', rank: undefined, reason };
     const failing = failsCheck(target, host) && { isFailing: true as const };

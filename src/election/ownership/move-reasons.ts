@@ -9,14 +9,16 @@
 import type { MoveReason } from '../../lib/text/move-reasons.ts';
 import { nodeFaultOf } from '../../lib/text/node-faults.ts';
 import { after } from '../../lib/time.ts';
+import type { Condition, ConditionName } from '../../placement/conditions.ts';
+import { CONDITIONS } from '../../placement/conditions.ts';
 import { isStopping } from '../../placement/facts/health.ts';
-import type { Ineligibility } from '../../placement/ineligibility.ts';
 import type { Move } from '../effects.ts';
 import type { KeyMismatch, Member, MemberMeta, MemberName } from '../types.ts';
-import type { Eligibility, VipPlacement } from './eligibility.ts';
+import type { Eligibility } from './eligibility.ts';
 import type { OwnerHealth } from './owner-health.ts';
 import type { SelfState } from './self-state.ts';
 import type { SilentVips } from './silent-vips.ts';
+import type { VipPlacement } from './subnet-index.ts';
 
 /** A VIP move is not taken as planned if either owner became reachable within this time. A partition may have caused the move. */
 const PARTITION_CATCH_UP_MS = 1_000;
@@ -89,20 +91,11 @@ export class MoveReasons {
     return this.goneReasonOf(name) ?? this.reasonFor(ineligibility, name, vip);
   }
 
-  reasonFor(ineligibility: Ineligibility, name: MemberName, vip: VipPlacement | undefined): MoveReason {
-    switch (ineligibility) {
-      case 'gone':
-        // A host that is no longer in the member table died long ago.
-        return 'died';
-      case 'drained':
-        return this.#drainReasonOf(name);
-      case 'yields':
-        return 'yielding';
-      case 'check-fails':
-        return (vip && this.#sources.eligibility.checkFailure(name, vip)) ?? ineligibility;
-      default:
-        return ineligibility;
-    }
+  reasonFor(ineligibility: ConditionName, name: MemberName, vip: VipPlacement | undefined): MoveReason {
+    if (ineligibility === 'drained') return this.#drainReasonOf(name);
+    const checkFailure =
+      ineligibility === 'check-fails' && vip && this.#sources.eligibility.checkFailure(name, vip);
+    return checkFailure || ((CONDITIONS[ineligibility] as Condition).logged ?? 'unknown');
   }
 
   /** Why a member hands VIPs over to its `provenStandby()`. */

@@ -2,8 +2,8 @@ import type { Ip } from '../../lib/ip.ts';
 import type { MoveReason } from '../../lib/text/move-reasons.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { Move } from '../effects.ts';
-import type { VipPlacement } from './eligibility.ts';
 import type { MoveReasons, ObservedMove } from './move-reasons.ts';
+import type { VipPlacement } from './subnet-index.ts';
 
 /** How long the report of a VIP's move waits for a reason. The new claim may arrive before its cause, such as a drain. */
 export const REASON_TIMEOUT_MS = 1_000;

@@ -16,7 +16,7 @@ import type { ElectionSettings } from '../settings.ts';
 import type { Member, MemberFailure, MemberMeta, MemberName, PreviousOwner, SegmentKey } from '../types.ts';
 import { isSameFailure } from '../wire/failure.ts';
 import { maxRemovalDelayMs } from '../wire/lifetime.ts';
-import type { VipPlacement } from './eligibility.ts';
+import type { VipPlacement } from './subnet-index.ts';
 
 /** Whether a member serves its VIPs, and what its standbys need to know if it does not. */
 export type MemberHealth = {

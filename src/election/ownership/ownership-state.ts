@@ -1,12 +1,13 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { AdoptionView, KeyMismatch, Member, MemberMeta, MemberName, SegmentKey } from '../types.ts';
 import type { VipElectionState } from './address-rules.ts';
-import type { Eligibility, VipPlacement } from './eligibility.ts';
+import type { Eligibility } from './eligibility.ts';
 import type { OutgoingHandOvers } from './hand-over-out.ts';
 import type { HoldDown } from './hold-down.ts';
 import type { OwnClaims } from './own-claims.ts';
 import type { OwnerHealth } from './owner-health.ts';
 import type { SilentVips } from './silent-vips.ts';
+import type { VipPlacement } from './subnet-index.ts';
 
 /** The live state of `Ownership`, read-only, for `explain.ts`. */
 export type OwnershipState = {

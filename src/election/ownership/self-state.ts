@@ -11,7 +11,7 @@ import type { NetworkId } from '../../placement/types.ts';
 import { linkOf, livenessSegmentsOf, networkKey } from '../attachments.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { IsolatedService, MemberMeta, MemberName, SegmentKey } from '../types.ts';
-import type { VipPlacement } from './eligibility.ts';
+import type { VipPlacement } from './subnet-index.ts';
 
 export class SelfState {
   readonly name: MemberName;

@@ -1,6 +1,6 @@
 /**
  * The facts that a member gossips about itself, each a typed field of its metadata. To add one, give it a row with an unused `id`, and
- * see docs/internals/gossip-format.md. An `id` never changes its meaning, and lists of `values` only grow at their end.
+ * see docs/internals/gossip-format.md. An `id` never changes its meaning (18 is retired), and lists of `values` only grow at their end.
  */
 
 import { hashText } from '../rendezvous.ts';
@@ -12,8 +12,6 @@ export const FLAGS = {
   isStopping: 16,
   /** The member no longer counts as booting only because the time limit of its boot test has passed. */
   hasFailedBootTest: 17,
-  /** The member's forwarding is proven in some IP family. No host reads this, but `lbctl members --json` prints it. */
-  hasPassedBootTest: 18,
   /** Cilium replaces kube-proxy, so endpoints without a `nodeName` count as local. */
   hasCiliumProxy: 19,
   /** The member has the rules of kube-proxy or of a replacement. */
@@ -194,10 +192,7 @@ type FactsWith<Set> = { readonly [Name in FlagName]?: boolean | undefined } & {
   readonly [Name in ChoiceName]?: (typeof CHOICES)[Name]['values'][number] | undefined;
 } & { readonly [Name in SetName]?: Set | undefined };
 
-export type Facts = FactsWith<FactSet> & {
-  /** Not sent, but derived from the capability: the member has lbd 0.6, which does not know the test result `blocked`. */
-  readonly ignoresBlockedTests?: true;
-};
+export type Facts = FactsWith<FactSet>;
 /** The facts that a part of this host wants to gossip. Sets list their most important subjects first, and may exceed their limits. */
 export type OwnFacts = FactsWith<readonly string[]>;
 

@@ -1,6 +1,6 @@
 /** What a member's facts say about its ability to forward the traffic of Services (docs/internals/forwarding.md). */
 
-import { FAMILY_NAMES, type Family } from '../../lib/ip.ts';
+import { FAMILY_NAMES, type Family, type Ip } from '../../lib/ip.ts';
 import type { Facts, FORWARDING_STATES, TEST_RESULTS } from './facts.ts';
 
 /** A member's state in one IP family. A member without one is unknown. */
@@ -62,6 +62,11 @@ export function isDamped(state: string | undefined): boolean {
 /** Whether the state concerns only the routes to pods on other nodes. */
 export function isAboutPods(state: string | undefined): boolean {
   return state === 'no-pods' || state === 'had-no-pods';
+}
+
+/** Whether an owner keeps a layer 2 VIP despite any doubt, because hosts with current rules would reject its traffic. Its rank stays. */
+export function hasOnlyRulesFor({ ip }: { readonly ip: Ip }, { facts }: { readonly facts: Facts }): boolean {
+  return facts.vipsWithoutEndpoints?.has(ip) === true;
 }
 
 /** The state as status and metrics name it. */

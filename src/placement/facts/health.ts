@@ -1,7 +1,7 @@
 /** What a member's facts say about its health: its kube-proxy, the checks of its `[[address]]` entries, and its lbd. */
 
 import type { Ip } from '../../lib/ip.ts';
-import type { AddressCheckState } from '../types.ts';
+import type { AddressCheckState, VipConstraints } from '../types.ts';
 import { FactSet } from './fact-set.ts';
 import type { Facts, OwnFacts } from './facts.ts';
 
@@ -32,6 +32,12 @@ export function checkStateOf(
   const isAble = passingChecks?.isPartial ? !failingChecks?.has(name) : passingChecks?.has(name);
   if (lateChecks?.has(name)) return isAble ? 'keeps' : 'late';
   return isAble ? 'able' : 'unable';
+}
+
+/** Whether the VIP belongs to an [[address]] whose health check fails on the host. */
+export function failsCheck({ rule }: Pick<VipConstraints, 'rule'>, host: { readonly facts: Facts }): boolean {
+  const state = rule && checkStateOf(host.facts, rule.name);
+  return state === 'unable' || state === 'late';
 }
 
 /** Whether the member hands its VIPs over because its lbd is stopping, and not because an operator drained it. */

@@ -1,6 +1,6 @@
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { summarizeNames } from '../../lib/text/list-names.ts';
-import { type Doubt, doubtOf, hasDoubts } from '../doubts.ts';
+import { type ConditionName, TIER } from '../conditions.ts';
 import { FactSet } from '../facts/fact-set.ts';
 import type { Facts } from '../facts/facts.ts';
 import { UNKNOWN_HOST_FACTS } from '../facts/health.ts';
@@ -15,17 +15,11 @@ import {
   servesAsStandby,
   vipScope,
 } from '../facts/routes.ts';
-import {
-  displaces,
-  type Ineligibility,
-  ineligibilityOf,
-  rankedHostOf,
-  type Standing,
-  standingOf,
-  TIER,
-} from '../ineligibility.ts';
+import { displaces, ineligibilityOf, type Standing, standingOf } from '../ineligibility.ts';
 import { preferenceRank } from '../node-choice.ts';
-import type { HostState, NodeChoice, NodeRules, PeerReach, RankedHost, VipConstraints } from '../types.ts';
+import type { RankedHost } from '../ranked-host.ts';
+import { type Doubt, doubtOf, hostTierOf, rankedHostOf } from '../ranked-host.ts';
+import type { HostState, NodeChoice, NodeRules, PeerReach, VipConstraints } from '../types.ts';
 
 /** A group of routed VIPs that are advertised to the same BGP peers, and whether that is all, some or none of this host's peers. */
 export type RouteClass = PeerReach & { readonly key: string; readonly scopes: Scopes };
@@ -137,7 +131,12 @@ export class EligibleHosts {
 
   /** Whether this host may rank last for some VIPs because of doubts about its forwarding. */
   get hasDoubtsHere(): boolean {
-    return hasDoubts(this.rankedHostOf(this.snapshot.self));
+    return this.rankedHostOf(this.snapshot.self).doubts.length > 0;
+  }
+
+  /** This host's priority tier for the VIPs of Services. */
+  get tierHere(): number {
+    return hostTierOf(this.rankedHostOf(this.snapshot.self));
   }
 
   doubtOf(host: HostState, address: VipConstraints): Doubt | undefined {
@@ -151,7 +150,7 @@ export class EligibleHosts {
   }
 
   /** Why this host does not serve the VIP; undefined if it does. */
-  ineligibilityHere(address: VipConstraints): Ineligibility | undefined {
+  ineligibilityHere(address: VipConstraints): ConditionName | undefined {
     return this.#ineligibilityOf(this.snapshot.self, address);
   }
 
@@ -260,18 +259,18 @@ export class EligibleHosts {
   ineligibilities(
     address: VipConstraints,
     onlyEndpointHosts = false,
-  ): readonly (readonly [HostState, Ineligibility | undefined])[] {
+  ): readonly (readonly [HostState, ConditionName | undefined])[] {
     const hosts = onlyEndpointHosts ? this.candidates(address) : this.#hosts;
     return hosts.map((host) => [host, this.#ineligibilityOf(host, address)]);
   }
 
-  #ineligibilityOf(host: HostState, address: VipConstraints): Ineligibility | undefined {
+  #ineligibilityOf(host: HostState, address: VipConstraints): ConditionName | undefined {
     const ineligibility = this.baseIneligibilityOf(host, address);
     return ineligibility ?? (this.#isOutranked(host, address) ? 'not-preferred' : undefined);
   }
 
   /** Why `host` may not serve the VIP, apart from preferences. */
-  baseIneligibilityOf(host: HostState, address: VipConstraints): Ineligibility | undefined {
+  baseIneligibilityOf(host: HostState, address: VipConstraints): ConditionName | undefined {
     const hasBetter = (standing: Standing) => {
       const { tier, doubt, beatenBy } = standing;
       // A host with a failing health check drops the VIP's traffic, so its replacement needs no minimum of BGP peers.
@@ -283,7 +282,7 @@ export class EligibleHosts {
         this.#hasBetterHost(address, standing, minReach, isRetired),
       );
     };
-    return ineligibilityOf(host, address, this.snapshot.rules, true, hasBetter);
+    return host.isUsable ? ineligibilityOf(address, this.rankedHostOf(host), hasBetter) : 'gone';
   }
 
   /** Whether `other` advertises the VIP to as many BGP peers as `host` (all, some or none), so that a move loses no routes. */

@@ -9,7 +9,7 @@ import {
   SpreadPlanner,
 } from '../../../src/daemon/features/spread/spread-plan.ts';
 import { spreadPorts } from '../../../src/daemon/features/spread/spread-ports.ts';
-import type { VipPlacement } from '../../../src/election/ownership/eligibility.ts';
+import type { VipPlacement } from '../../../src/election/ownership/subnet-index.ts';
 import type { MemberName, SegmentKey } from '../../../src/election/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';

@@ -306,7 +306,6 @@ export class ForwardingWatch {
       reachedPods: this.#witness.reachedPods,
       selfContainedVips: this.#selfContainedVips,
       vipsWithoutEndpoints: this.#vipsWithoutEndpoints,
-      hasPassedBootTest: hasPassed,
       hasFailedBootTest: this.#boot.hasJustTimedOut && !hasPassed,
     };
     return { isBooting: !this.#boot.isOver, lacksProxy: this.#kubeProxy.lacksProxy, facts };

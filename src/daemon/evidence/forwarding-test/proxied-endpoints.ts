@@ -22,11 +22,6 @@ export function endpointsByFamily(slices: readonly ProxiedSlice[]): EndpointsByF
   return { v4: of('v4'), v6: of('v6') };
 }
 
-/** The digest that lbd 0.6 saves and reads. It must not change, or VIPs would move in an upgrade. */
-export function podsDigestOf({ v4, v6 }: EndpointsByFamily): number {
-  return addHashes(v4.podsDigest, v6.podsDigest);
-}
-
 /**
  * What this host's Service proxy should do in one IP family: the VIPs and ports of each Service, and the endpoints to which their
  * traffic goes. They are listed only during an outage. Pure.
@@ -35,23 +30,16 @@ export class ProxiedEndpoints {
   readonly #slices: readonly ProxiedSlice[];
   /** By `keyOf()`. Omits the Services without a ready endpoint. */
   #byService: ReadonlyMap<string, Listed> | undefined;
-  #podsDigest: number | undefined;
   #digest: number | undefined;
 
   constructor(slices: readonly ProxiedSlice[]) {
     this.#slices = slices;
   }
 
-  /** Covers the endpoints, in any order. */
-  get podsDigest(): number {
-    this.#podsDigest ??= this.#digestOf(({ endpoints }) => endpoints);
-    return this.#podsDigest;
-  }
-
-  /** Covers the VIPs and ports too. */
+  /** Covers the endpoints, VIPs and ports, in any order. It is saved, so it must not change. */
   get digest(): number {
     this.#digest ??= addHashes(
-      this.podsDigest,
+      this.#digestOf(({ endpoints }) => endpoints),
       this.#digestOf(({ proxied }) => frontendsOf(proxied)),
     );
     return this.#digest;

@@ -3,15 +3,15 @@ import { fairOrder } from '../../../lib/fair-share.ts';
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
 import type { OwnFacts } from '../../../placement/facts/facts.ts';
-import { type EndpointsByFamily, podsDigestOf } from './proxied-endpoints.ts';
+import type { EndpointsByFamily } from './proxied-endpoints.ts';
+import type { ProxyState } from './proxy-state.ts';
+import { isLastingOutage, nextProxyState } from './proxy-state.ts';
 import type { ProxyWatch } from './proxy-watch.ts';
 import type { SavedForwarding } from './saved-forwarding.ts';
 import { WrittenRules } from './written-rules.ts';
 
 /** How often lbd asks a healthy kube-proxy while no endpoint changes. */
 const CHECK_EVERY_MS = 10_000;
-/** A restart of kube-proxy or k3s takes less. Together with the time to notice it, an outage counts after about 30 s. */
-export const OUTAGE_AFTER_MS = 25_000;
 /** How often lbd reads the metrics of a kube-proxy that runs during an outage. */
 const SCRAPE_EVERY_MS = 1_000;
 
@@ -37,18 +37,15 @@ export class ProxyOutage {
   readonly #options: ProxyOutageOptions;
   readonly #kubeProxy: ProxyWatch;
   readonly #rules: Readonly<Record<Family, WrittenRules>>;
-  readonly #saved: SavedForwarding['proxyOutage'];
-  /** Set while kube-proxy is down. */
-  #since: Instant | undefined;
-  #isHealthy = false;
+  #state: ProxyState;
   #checkAt = instant(0);
   #checkedEndpoints: EndpointsByFamily | undefined;
 
   constructor(options: ProxyOutageOptions, kubeProxy: ProxyWatch, saved: SavedForwarding['proxyOutage']) {
     this.#options = options;
     this.#kubeProxy = kubeProxy;
-    this.#saved = saved;
-    this.#since = saved?.sinceMs === undefined ? undefined : instant(saved.sinceMs);
+    this.#state =
+      saved?.sinceMs === undefined ? { kind: 'absent' } : { kind: 'down', since: instant(saved.sinceMs) };
     const rulesOf = (family: Family) =>
       new WrittenRules(saved && (saved[family] ?? { isStale: saved.isStale }));
     this.#rules = { v4: rulesOf('v4'), v6: rulesOf('v6') };
@@ -56,12 +53,11 @@ export class ProxyOutage {
 
   /** Endpoints change too often to save each time. So without an outage, they are saved only when lbd exits. */
   saved(isExiting: boolean): SavedForwarding['proxyOutage'] {
-    if (this.#since === undefined && !(isExiting && this.#kubeProxy.hasProxy)) return undefined;
+    const state = this.#state;
+    if (state.kind !== 'down' && !(isExiting && this.#kubeProxy.hasProxy)) return undefined;
     const { v4, v6 } = this.#rules;
-    const written = v4.endpoints && v6.endpoints && { v4: v4.endpoints, v6: v6.endpoints };
     return {
-      sinceMs: this.#since && Math.round(this.#since),
-      endpoints: written === undefined ? this.#saved?.endpoints : podsDigestOf(written),
+      sinceMs: state.kind === 'down' ? Math.round(state.since) : undefined,
       isStale: v4.isStale || v6.isStale,
       v4: v4.saved,
       v6: v6.saved,
@@ -69,13 +65,12 @@ export class ProxyOutage {
   }
 
   get fact(): OwnFacts['kubeProxy'] {
-    if (this.#since !== undefined) return 'down';
-    return this.#isHealthy ? 'healthy' : undefined;
+    return this.#state.kind === 'absent' ? undefined : this.#state.kind;
   }
 
   /** Whether kube-proxy has been down for longer than a restart takes. */
   get isLasting(): boolean {
-    return this.#since !== undefined && this.#options.now() >= after(this.#since, OUTAGE_AFTER_MS);
+    return isLastingOutage(this.#state, this.#options.now());
   }
 
   /** Whether the outage lasts, and the family's rules lose traffic because of a change that kube-proxy has not written. */
@@ -95,10 +90,10 @@ export class ProxyOutage {
 
   async check({ endpoints, isStillUsed, isUrgent }: Situation): Promise<void> {
     const { now, queryHealth, hasOtherProxy } = this.#options;
-    const wasDown = this.#since !== undefined;
+    const wasDown = this.#state.kind === 'down';
     const { hasProxy } = this.#kubeProxy;
-    this.#isHealthy &&= hasProxy;
-    if (this.#isHealthy && endpoints !== undefined)
+    if (!wasDown && !hasProxy) this.#state = { kind: 'absent' };
+    if (this.#state.kind === 'healthy' && endpoints !== undefined)
       for (const family of BOTH_FAMILIES) this.#rules[family].remember(endpoints[family], now());
     // A check right after a change shows whether kube-proxy was still there to see it.
     const hasChanged = endpoints !== undefined && endpoints !== this.#checkedEndpoints;
@@ -107,13 +102,12 @@ export class ProxyOutage {
     [this.#checkAt, this.#checkedEndpoints] = [after(now(), CHECK_EVERY_MS), endpoints];
     const health = await queryHealth();
     if (health === 'unhealthy' || (wasDown && health === 'healthy')) await this.#readSyncs(health, endpoints);
-    // A kube-proxy that crashes again and again answers for a moment, but never writes its rules.
-    this.#isHealthy = health === 'healthy' && !(wasDown && this.#kubeProxy.rules === 'unwritten');
-    const isReplaced = health === 'absent' && (hasOtherProxy() || !(hasProxy || isStillUsed));
-    this.#since = this.#isHealthy || isReplaced ? undefined : (this.#since ?? now());
-    if (this.#since === undefined)
-      for (const family of BOTH_FAMILIES) this.#rules[family].assumeCurrent(endpoints?.[family]);
-    else if (endpoints !== undefined) this.#compareWith(endpoints);
+    const isReplaced = () => hasOtherProxy() || !(hasProxy || isStillUsed);
+    this.#state = nextProxyState(this.#state, { health, rules: this.#kubeProxy.rules, isReplaced }, now());
+    for (const family of BOTH_FAMILIES) {
+      if (this.#state.kind !== 'down') this.#rules[family].assumeCurrent(endpoints?.[family]);
+      else if (endpoints !== undefined) this.#rules[family].compareWith(endpoints[family]);
+    }
   }
 
   async #readSyncs(health: ProxyHealth, endpoints: EndpointsByFamily | undefined): Promise<void> {
@@ -122,16 +116,5 @@ export class ProxyOutage {
     if (endpoints === undefined || !this.#kubeProxy.hasMetrics) return;
     for (const family of BOTH_FAMILIES)
       this.#rules[family].recordSync(lastProxySync(family), health === 'unhealthy', endpoints[family], now());
-  }
-
-  #compareWith(endpoints: EndpointsByFamily): void {
-    for (const family of BOTH_FAMILIES) {
-      const rules = this.#rules[family];
-      // lbd 0.6 saved one digest for both families, without ports and VIPs.
-      const hasOnlyPodsDigest = rules.endpoints === undefined && rules.saved.digest === undefined;
-      if (hasOnlyPodsDigest && this.#saved?.endpoints === podsDigestOf(endpoints))
-        rules.endpoints = endpoints[family];
-      rules.compareWith(endpoints[family]);
-    }
   }
 }

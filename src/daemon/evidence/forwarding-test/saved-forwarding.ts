@@ -47,8 +47,7 @@ export const SAVED_FORWARDING = z.object({
     z.object({
       /** The uptime since which kube-proxy is down, if it is. */
       sinceMs: z.optional(z.number()),
-      /** lbd 0.6 knows only these two fields, which cover both IP families. `endpoints` is a `podsDigestOf()`. */
-      endpoints: z.optional(z.number()),
+      /** For an IP family that is absent. */
       isStale: z.boolean(),
       v4: lenient(RULES),
       v6: lenient(RULES),

@@ -18,10 +18,8 @@ export class WrittenRules {
   /** After a restart of lbd, only their digest is known, and after a crash not even that. */
   endpoints: ProxiedEndpoints | undefined;
   readonly #savedDigest: number | undefined;
-  /** Set once kube-proxy's metrics have been read in this outage. */
-  #lastSyncS: number | undefined;
-  /** kube-proxy has written these rules in this outage, and has queued no change since. */
-  #keepsUp = false;
+  /** Set once kube-proxy's metrics have been read in this outage. `keepsUp`: it has written these rules since, and queued no change. */
+  #sync: { readonly atS: number; readonly keepsUp: boolean } | undefined;
   /** The recent versions of the endpoints, oldest first. */
   #history: readonly Version[] = [];
   readonly #vipsWithoutEndpoints = new LastResult<readonly Ip[]>();
@@ -48,17 +46,16 @@ export class WrittenRules {
   assumeCurrent(endpoints: ProxiedEndpoints | undefined): void {
     this.endpoints = endpoints ?? this.endpoints;
     this.isStale = false;
-    this.#lastSyncS = undefined;
-    this.#keepsUp = false;
+    this.#sync = undefined;
   }
 
   /** Follows a kube-proxy that runs during its outage. It may fail in the other IP family only, and go on writing this one. */
   recordSync(sync: ProxySync, isUnhealthy: boolean, endpoints: ProxiedEndpoints, now: Instant): void {
-    const before = this.#lastSyncS;
-    this.#lastSyncS = sync.atS;
+    const before = this.#sync;
     // lbd may list a change only after it has seen kube-proxy's write, and no further write follows then.
-    this.#keepsUp = sync.atS > (before ?? sync.atS) || (this.#keepsUp && !sync.isBehind);
-    const hasWritten = before === undefined ? !sync.isBehind : this.#keepsUp;
+    const keepsUp = before !== undefined && (sync.atS > before.atS || (before.keepsUp && !sync.isBehind));
+    this.#sync = { atS: sync.atS, keepsUp };
+    const hasWritten = before === undefined ? !sync.isBehind : keepsUp;
     if (hasWritten) this.endpoints = endpoints;
     else if (before === undefined && isUnhealthy) this.#rewindTo(after(now, -sync.ageMs));
   }

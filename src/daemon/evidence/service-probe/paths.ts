@@ -3,7 +3,6 @@
 import { linkOf } from '../../../election/attachments.ts';
 import type { Peer } from '../../../election/peers.ts';
 import type { Segment } from '../../../election/types.ts';
-import { SERVICE_PROBE_CAPABILITY } from '../../../election/wire/capability.ts';
 import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
 import { sourceAddressFor } from '../../../iface/host/own-address.ts';
 import { familyOf, isSamePrefix, prefixContains } from '../../../lib/ip.ts';
@@ -40,12 +39,7 @@ export function pathTo(peer: Peer, vip: ProbedVip, host: HostView): Result<Path,
 export function probersOf(peer: Peer, vip: ProbedVip, hosts: readonly Peer[]): readonly Peer[] {
   const segments = segmentsFor(vip, peer);
   const isShared = ({ subnet }: Segment) => segments.some((segment) => isSamePrefix(segment.subnet, subnet));
-  return hosts.filter(
-    (host) =>
-      host.name !== peer.name &&
-      host.meta.capability >= SERVICE_PROBE_CAPABILITY &&
-      segmentsFor(vip, host).some(isShared),
-  );
+  return hosts.filter((host) => host.name !== peer.name && segmentsFor(vip, host).some(isShared));
 }
 
 /** The one of `hosts` that checks the VIP through its owner. All hosts choose alike, and share the VIPs evenly. */

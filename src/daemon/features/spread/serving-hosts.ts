@@ -5,7 +5,7 @@
  */
 
 import type { ElectionView } from '../../../election/election-view.ts';
-import type { VipPlacement } from '../../../election/ownership/eligibility.ts';
+import type { VipPlacement } from '../../../election/ownership/subnet-index.ts';
 import type { MemberName } from '../../../election/types.ts';
 import { summarizeNames } from '../../../lib/text/list-names.ts';
 import { excludingSelector, preferenceRank } from '../../../placement/node-choice.ts';

@@ -1,6 +1,6 @@
 /** Plans the rules for active-active VIPs: which host gets each new connection, and where packets without a conntrack entry go. */
 
-import type { VipPlacement } from '../../../election/ownership/eligibility.ts';
+import type { VipPlacement } from '../../../election/ownership/subnet-index.ts';
 import type { MemberName, SegmentKey } from '../../../election/types.ts';
 import type { IfIndex } from '../../../iface/types.ts';
 import { itemsOverKeyLimit } from '../../../lib/fair-share.ts';

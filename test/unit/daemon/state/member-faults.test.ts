@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { OUTAGE_AFTER_MS } from '../../../../src/daemon/evidence/forwarding-test/proxy-outage.ts';
+import { OUTAGE_AFTER_MS } from '../../../../src/daemon/evidence/forwarding-test/proxy-state.ts';
 import { MemberFaults } from '../../../../src/daemon/state/member-faults.ts';
 import { instant } from '../../../../src/lib/time.ts';
 import type { Facts } from '../../../../src/placement/facts/facts.ts';

@@ -14,7 +14,7 @@ import {
   withPlainNodes,
 } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import { nodeChoice } from '../../../../../src/daemon/plan/node-choices.ts';
-import type { VipPlacement } from '../../../../../src/election/ownership/eligibility.ts';
+import type { VipPlacement } from '../../../../../src/election/ownership/subnet-index.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';

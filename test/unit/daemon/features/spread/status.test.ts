@@ -13,7 +13,7 @@ import {
 } from '../../../../../src/daemon/features/spread/status.ts';
 import { singleOwnerClientStatus } from '../../../../../src/daemon/status/explain.ts';
 import type { OwnerStatus } from '../../../../../src/daemon/types.ts';
-import type { VipPlacement } from '../../../../../src/election/ownership/eligibility.ts';
+import type { VipPlacement } from '../../../../../src/election/ownership/subnet-index.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';

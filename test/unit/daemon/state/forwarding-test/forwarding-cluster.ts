@@ -14,8 +14,8 @@ import { type Logger, SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../../src/lib/time.ts';
 import { type Facts, factsOf } from '../../../../../src/placement/facts/facts.ts';
-import { rankedHostOf } from '../../../../../src/placement/ineligibility.ts';
 import { objectionTo } from '../../../../../src/placement/move-gate.ts';
+import { rankedHostOf } from '../../../../../src/placement/ranked-host.ts';
 import { EligibleHosts } from '../../../../../src/placement/routed/eligible-hosts.ts';
 import type { ConnectResult } from '../../../../../src/sys/sockets/path-probe.ts';
 import { macOf, metaOf, nameOf } from '../../../election/ownership-cluster.ts';

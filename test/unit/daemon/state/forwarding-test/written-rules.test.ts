@@ -238,24 +238,30 @@ describe('a kube-proxy that cannot write', () => {
 
 describe('after a restart of lbd, the rules of a kube-proxy that has exited', () => {
   const NEW_PORT = { ports: [{ port: 8_000 }] };
-  const asRelease06 = (saved: Saved) => saved && { ...saved, v4: undefined, v6: undefined };
   const cases = [
-    ['are current if nothing has changed', () => {}, [], []],
-    ['are outdated if a port has changed', (host: Host) => host.change([], NEW_PORT), BOTH_FAMILIES, []],
-    ['are outdated if a pod has changed', (host: Host) => host.replacePods(['v6']), ['v6'], BOTH_FAMILIES],
+    ['are current if nothing has changed', () => {}, []],
+    ['are outdated if a port has changed', (host: Host) => host.change([], NEW_PORT), BOTH_FAMILIES],
+    ['are outdated if a pod has changed', (host: Host) => host.replacePods(['v6']), ['v6']],
   ] as const;
-  for (const [what, change, stale, staleAfterUpgrade] of cases)
-    for (const isUpgrade of [false, true])
-      test(isUpgrade ? `${what}, as far as the state of 0.6 shows` : what, async () => {
-        const host = await atRest();
-        host.runsKubeProxy = false;
-        await host.run(SETTLED_S);
-        host.restartLbd(isUpgrade ? asRelease06 : undefined);
-        // A process that exits before it has listed the endpoints passes the digests on.
-        host.restartLbd();
-        change(host);
-        assert.deepEqual(await host.run(10), isUpgrade ? staleAfterUpgrade : stale);
-      });
+  for (const [what, change, stale] of cases)
+    test(what, async () => {
+      const host = await atRest();
+      host.runsKubeProxy = false;
+      await host.run(SETTLED_S);
+      host.restartLbd();
+      // A process that exits before it has listed the endpoints passes the digests on.
+      host.restartLbd();
+      change(host);
+      assert.deepEqual(await host.run(10), stale);
+    });
+
+  test('are outdated if the saved state has no digest', async () => {
+    const host = await atRest();
+    host.runsKubeProxy = false;
+    await host.run(SETTLED_S);
+    host.restartLbd((saved) => saved && { ...saved, v4: undefined, v6: undefined });
+    assert.deepEqual(await host.run(10), BOTH_FAMILIES);
+  });
 });
 
 test('the history has a limited number of versions, however often the endpoints change', () => {
