@@ -23,6 +23,7 @@ const VIPS: Readonly<Record<Condition['vips'], string>> = {
   service: 'Services',
   cluster: '`Cluster` Services',
   local: '`Local` Services',
+  selected: 'with node selectors',
 };
 
 const FLAWS: Readonly<Record<NonNullable<Condition['flaw']>, string>> = {

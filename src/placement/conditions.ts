@@ -39,8 +39,8 @@ export const TIER = {
 type Test = (host: HostTraits, vip: VipConstraints) => boolean;
 
 export type Condition = {
-  /** `cluster`: a VIP with a Service whose traffic may go to pods on other nodes. `local`: one with a `Local` Service. */
-  readonly vips: 'all' | 'address' | 'service' | 'cluster' | 'local';
+  /** Of the VIPs of Services, `cluster` ones may need pods on other nodes, `local` ones have a `Local` Service, and `selected` ones selectors. */
+  readonly vips: 'all' | 'address' | 'service' | 'cluster' | 'local' | 'selected';
   /** The test has two parts, and both must hold. This one runs once for each host, so that ranking skips most rows. */
   readonly host?: (host: HostTraits) => boolean;
   readonly vip?: Test;
@@ -130,7 +130,7 @@ export const CONDITIONS = {
     text: (context) => `${itsNode(context)} is excluded from load balancing`,
   },
   'not-selected': {
-    vips: 'service',
+    vips: 'selected',
     vip: (host, vip) => excludingSelector(vip.choice, host.labels) !== undefined && !ownsForNodes(host, vip),
     excludes: true,
     logged: 'not-selected',
@@ -145,7 +145,7 @@ export const CONDITIONS = {
   },
   /** Only for routed VIPs. For layer 2 VIPs, preferred labels rank hosts within a tier. */
   'not-preferred': {
-    vips: 'service',
+    vips: 'selected',
     isFoundByCaller: true,
     excludes: true,
     logged: 'not-preferred',

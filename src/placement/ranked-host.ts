@@ -3,34 +3,47 @@
 import { CONDITIONS, type Condition, type ConditionName, type ConditionWith, TIER } from './conditions.ts';
 import type { HostState, HostTraits, NodeRules, VipConstraints } from './types.ts';
 
-export type Row<Name extends ConditionName = ConditionName> = Condition & { readonly name: Name };
+const KINDS = { all: 1, address: 2, service: 4, cluster: 8, local: 16, selected: 32 } as const;
+
+/** `kind` is the bit for the row's `vips`. */
+export type Row<Name extends ConditionName = ConditionName> = Condition & {
+  readonly name: Name;
+  readonly kind: number;
+};
 export type Doubt = ConditionWith<'doubt'>;
 
-/** A live host, with the rows of each effect whose test of the host holds. A healthy host has few, which keeps ranking fast. */
-export type RankedHost = HostTraits & {
-  readonly exclusions: readonly Row[];
-  readonly doubts: readonly Row<Doubt>[];
-  /** The worst tier first. */
-  readonly tiers: readonly Row[];
-  readonly tieBreakers: readonly Row[];
-  readonly flaws: readonly Row[];
+/** Rows, and the kinds of VIP that any of them concerns. */
+type RowList<Name extends ConditionName = ConditionName> = {
+  readonly rows: readonly Row<Name>[];
+  readonly kinds: number;
 };
 
-export const ROWS = Object.entries(CONDITIONS).map(([name, row]) => ({ name, ...row })) as readonly Row[];
+/** The rows of each effect whose test of the host holds. For a healthy host and most VIPs none is left, which keeps ranking fast. */
+type HostRows = {
+  readonly exclusions: RowList;
+  readonly doubts: RowList<Doubt>;
+  /** The worst tier first. */
+  readonly tiers: RowList;
+  readonly tieBreakers: RowList;
+  readonly flaws: RowList;
+  /** The kinds of VIP that any of these rows concerns. */
+  readonly kinds: number;
+};
 
-function rowsWith<Field extends keyof Condition>(field: Field) {
-  return ROWS.filter((row) => field in row && !row.isFoundByCaller) as Row<ConditionWith<Field>>[];
-}
+export type RankedHost = HostTraits & { readonly conditions: HostRows };
 
-const EXCLUSIONS = rowsWith('excludes');
-const DOUBTS = rowsWith('doubt');
-const TIERS = rowsWith('tier').sort((left, right) => (right.tier ?? 0) - (left.tier ?? 0));
-const TIE_BREAKERS = rowsWith('breaksTies');
-const FLAWS = rowsWith('flaw');
+export const ROWS = Object.entries(CONDITIONS).map(([name, row]) => ({
+  name,
+  kind: KINDS[row.vips],
+  ...row,
+})) as readonly Row[];
+
+const HOST_TESTS = ROWS.flatMap(({ host }) => host ?? []);
+const HEALTHY = hostRowsOf(() => false);
 
 export function rankedHostOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules): RankedHost {
   const { name, node, isDrained, isBooting, facts, unreachableOn } = host;
-  const traits: HostTraits = {
+  const ranked = {
     name,
     node,
     isDrained,
@@ -42,57 +55,82 @@ export function rankedHostOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules
     isNotReady: rules.notReadyNodes?.has(node) === true,
     lacksNetwork: rules.nodesWithoutNetwork?.has(node) === true,
     labels: rules.labels?.get(node),
+    conditions: HEALTHY,
   };
-  const mayHold = (row: Row) => row.host?.(traits) !== false;
-  return Object.assign(traits, {
-    exclusions: EXCLUSIONS.filter(mayHold),
-    doubts: DOUBTS.filter(mayHold),
-    tiers: TIERS.filter(mayHold),
-    tieBreakers: TIE_BREAKERS.filter(mayHold),
-    flaws: FLAWS.filter(mayHold),
-  });
+  if (HOST_TESTS.some((test) => test(ranked))) ranked.conditions = hostRowsOf((test) => test(ranked));
+  return ranked;
+}
+
+function hostRowsOf(passes: (test: NonNullable<Condition['host']>) => boolean): HostRows {
+  const possible = ROWS.filter(
+    ({ host, isFoundByCaller }) => !isFoundByCaller && (host === undefined || passes(host)),
+  );
+  const listOf = <Field extends keyof Condition>(field: Field, from = possible) => {
+    const rows = from.filter((row) => field in row) as Row<ConditionWith<Field>>[];
+    return { rows, kinds: rows.reduce((kinds, { kind }) => kinds | kind, 0) };
+  };
+  return {
+    exclusions: listOf('excludes'),
+    doubts: listOf('doubt'),
+    tiers: listOf(
+      'tier',
+      possible.toSorted((left, right) => (right.tier ?? 0) - (left.tier ?? 0)),
+    ),
+    tieBreakers: listOf('breaksTies'),
+    flaws: listOf('flaw'),
+    kinds: listOf('vips').kinds,
+  };
 }
 
 /** Whether the condition holds for the host and the VIP. */
 export function has(name: ConditionName, vip: VipConstraints, host: HostTraits): boolean {
   const row: Condition = CONDITIONS[name];
-  return row.host?.(host) !== false && holds(row, vip, host, usesPodNetwork(vip));
+  return (
+    row.host?.(host) !== false && (KINDS[row.vips] & kindsOf(vip)) !== 0 && row.vip?.(host, vip) !== false
+  );
+}
+
+/** Whether no row can hold for either host. This is the usual case. */
+export function areUnaffected(vip: VipConstraints, left: RankedHost, right: RankedHost): boolean {
+  return ((left.conditions.kinds | right.conditions.kinds) & kindsOf(vip)) === 0;
 }
 
 /** Why a live host may not serve the VIP, whatever the state of the other hosts. */
 export function exclusionOf(vip: VipConstraints, host: RankedHost): ConditionName | undefined {
-  return firstRow(host.exclusions, vip, host)?.name;
+  return firstRow(host.conditions.exclusions, vip, host)?.name;
 }
 
 /** Why the host may be unable to forward the VIP's traffic. */
 export function doubtOf(vip: VipConstraints, host: RankedHost, needsPodNetwork?: boolean): Doubt | undefined {
-  return firstRow(host.doubts, vip, host, needsPodNetwork)?.name;
+  return firstRow(host.conditions.doubts, vip, host, needsPodNetwork)?.name;
 }
 
 export function tierFor(vip: VipConstraints, host: RankedHost): number {
-  return tierOf(firstRow(host.tiers, vip, host), host);
+  return tierOf(firstRow(host.conditions.tiers, vip, host), host);
 }
 
 /** The condition that explains the host's tier; undefined in the normal tier. */
 export function tierReasonOf(vip: VipConstraints, host: RankedHost): ConditionName | undefined {
-  const row = firstRow(host.tiers, vip, host);
+  const row = firstRow(host.conditions.tiers, vip, host);
   return host.isDrained && row?.tierIfDrained !== undefined ? 'drained' : row?.name;
 }
 
 /** The host's tier for all VIPs of Services. It can be worse for some of them. */
 export function hostTierOf(host: RankedHost): number {
   return tierOf(
-    host.tiers.find((row) => row.vip === undefined),
+    host.conditions.tiers.rows.find((row) => row.vip === undefined),
     host,
   );
 }
 
 export function losesTies(vip: VipConstraints, host: RankedHost): boolean {
-  return firstRow(host.tieBreakers, vip, host) !== undefined;
+  return firstRow(host.conditions.tieBreakers, vip, host) !== undefined;
 }
 
 export function flawsOf(vip: VipConstraints, host: RankedHost): readonly Row[] {
-  return host.flaws.filter((row) => holds(row, vip, host, usesPodNetwork(vip)));
+  const { rows, kinds } = host.conditions.flaws;
+  const ofVip = kindsOf(vip);
+  return (kinds & ofVip) === 0 ? [] : rows.filter((row) => holds(row, ofVip, vip, host));
 }
 
 function tierOf(row: Row | undefined, { isDrained }: HostTraits): number {
@@ -100,28 +138,41 @@ function tierOf(row: Row | undefined, { isDrained }: HostTraits): number {
 }
 
 function firstRow<Name extends ConditionName>(
-  rows: readonly Row<Name>[],
+  { rows, kinds }: RowList<Name>,
   vip: VipConstraints,
   host: HostTraits,
-  needsPodNetwork = usesPodNetwork(vip),
+  needsPodNetwork?: boolean,
 ): Row<Name> | undefined {
-  for (const row of rows) if (holds(row, vip, host, needsPodNetwork)) return row;
+  if (kinds === 0) return undefined;
+  const ofVip = kindsOf(vip, needsPodNetwork);
+  return (kinds & ofVip) === 0 ? undefined : findRow(rows, ofVip, vip, host);
+}
+
+/** Apart from `firstRow()`, so that V8 inlines that. */
+function findRow<Name extends ConditionName>(
+  rows: readonly Row<Name>[],
+  kinds: number,
+  vip: VipConstraints,
+  host: HostTraits,
+): Row<Name> | undefined {
+  for (const row of rows) if (holds(row, kinds, vip, host)) return row;
   return undefined;
 }
 
-function holds(row: Condition, vip: VipConstraints, host: HostTraits, needsPodNetwork: boolean): boolean {
-  return concerns(row, vip, needsPodNetwork) && row.vip?.(host, vip) !== false;
+function holds(row: Row, kinds: number, vip: VipConstraints, host: HostTraits): boolean {
+  return (row.kind & kinds) !== 0 && row.vip?.(host, vip) !== false;
 }
 
-function concerns({ vips }: Condition, { rule, nodes }: VipConstraints, needsPodNetwork: boolean): boolean {
-  if (vips === 'all') return true;
-  if (rule !== undefined) return vips === 'address';
+function kindsOf(
+  { rule, nodes, clusterServices, choice }: VipConstraints,
+  needsPodNetwork = nodes === undefined || clusterServices !== undefined,
+): number {
+  if (rule !== undefined) return KINDS.all | KINDS.address;
   return (
-    vips === 'service' || (vips === 'cluster' ? needsPodNetwork : vips === 'local' && nodes !== undefined)
+    KINDS.all |
+    KINDS.service |
+    (needsPodNetwork ? KINDS.cluster : 0) |
+    (nodes === undefined ? 0 : KINDS.local) |
+    (choice === undefined ? 0 : KINDS.selected)
   );
-}
-
-/** Whether a host may have to send some of a Service's traffic to pods on other nodes. */
-function usesPodNetwork({ nodes, clusterServices }: VipConstraints): boolean {
-  return nodes === undefined || clusterServices !== undefined;
 }

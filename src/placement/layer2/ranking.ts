@@ -5,7 +5,7 @@
 
 import { displaces, mayAcquire, type Standing, severityOf } from '../ineligibility.ts';
 import { preferenceRank } from '../node-choice.ts';
-import { doubtOf, losesTies, type RankedHost, tierFor } from '../ranked-host.ts';
+import { areUnaffected, doubtOf, losesTies, type RankedHost, tierFor } from '../ranked-host.ts';
 import { ranksBefore, rendezvousHash } from '../rendezvous.ts';
 import type { VipConstraints } from '../types.ts';
 
@@ -82,8 +82,12 @@ export function compareMerits(vip: VipConstraints, left: RankedHost, right: Rank
     severityOf(doubtOf(vip, left, needsPodNetwork), leftTier) -
       severityOf(doubtOf(vip, right, needsPodNetwork), rightTier) ||
     leftTier - rightTier ||
-    preferenceRank(vip.choice, left.labels) - preferenceRank(vip.choice, right.labels)
+    comparePreferences(vip, left, right)
   );
+}
+
+function comparePreferences({ choice }: VipConstraints, left: RankedHost, right: RankedHost): number {
+  return preferenceRank(choice, left.labels) - preferenceRank(choice, right.labels);
 }
 
 function comesBefore(
@@ -93,7 +97,8 @@ function comesBefore(
   right: Candidate,
   rightHash: number,
 ): boolean {
-  const difference =
-    compareMerits(vip, left, right) || Number(losesTies(vip, left)) - Number(losesTies(vip, right));
+  const difference = areUnaffected(vip, left, right)
+    ? comparePreferences(vip, left, right)
+    : compareMerits(vip, left, right) || Number(losesTies(vip, left)) - Number(losesTies(vip, right));
   return difference === 0 ? ranksBefore(left, leftHash, right, rightHash) : difference < 0;
 }

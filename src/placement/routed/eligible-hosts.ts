@@ -131,7 +131,7 @@ export class EligibleHosts {
 
   /** Whether this host may rank last for some VIPs because of doubts about its forwarding. */
   get hasDoubtsHere(): boolean {
-    return this.rankedHostOf(this.snapshot.self).doubts.length > 0;
+    return this.rankedHostOf(this.snapshot.self).conditions.doubts.rows.length > 0;
   }
 
   /** This host's priority tier for the VIPs of Services. */

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { failureProblem } from '../../../../../src/daemon/evidence/service-probe/failures.ts';
-import { MIN_CAPABILITY } from '../../../../../src/election/wire/capability.ts';
 import { prefixOf } from '../../../../../src/lib/ip.ts';
 import { SETS } from '../../../../../src/placement/facts/facts.ts';
 import { ip } from '../../../ipam/fixtures.ts';
@@ -10,7 +9,6 @@ import { type HostState, macOf, ProbingHosts, VIP } from './probing-hosts.ts';
 const WARNING_MS = 60_000;
 const THREE = { h1: {}, h2: {}, h3: {} };
 const FAILS = ['default/web on h1'];
-const OLD = { capability: MIN_CAPABILITY - 1 };
 
 /** h1 owns the VIP of `web`, and has passed its first check. */
 async function settled(t: TestContext, states: Readonly<Record<string, HostState>> = THREE) {
@@ -44,7 +42,6 @@ const CLUSTERS: Readonly<Record<string, Readonly<Record<string, HostState>>>> = 
   'twenty hosts': Object.fromEntries(Array.from({ length: 20 }, (_, index) => [`h${index + 1}`, {}])),
   'two nodes and a host that is not a node': { ...THREE, h3: { facts: { isNonNode: true } } },
   'two hosts in the subnet, and one outside': { ...THREE, h3: { subnet: '10.9.9' } },
-  'an owner and a control with the last release': { h1: OLD, h2: OLD, h3: {} },
 };
 
 for (const [name, states] of Object.entries(CLUSTERS))

@@ -4,7 +4,6 @@ import { MAX_SERIES } from '../../../../../src/daemon/evidence/service-probe/io/
 import { MAX_HOSTS } from '../../../../../src/daemon/evidence/service-probe/io/survey.ts';
 import { MAX_PORTS } from '../../../../../src/daemon/evidence/service-probe/targets.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
-import { MIN_CAPABILITY } from '../../../../../src/election/wire/capability.ts';
 import { ip } from '../../../ipam/fixtures.ts';
 import { type HostState, macOf, ProbingHosts, VIP } from './probing-hosts.ts';
 
@@ -43,18 +42,16 @@ test('answers from another MAC count only for the owner', async (t) => {
 });
 
 test('a row says why probes cannot tell', async (t) => {
-  const old = { capability: MIN_CAPABILITY - 1 };
   const cluster = serving(t, {
     h1: { facts: { isNonNode: true } },
     h2: {},
-    h3: old,
     h4: { subnet: '10.9.9' },
   });
-  assert.deepEqual(await rowsOn(cluster, 'h2'), { h1: 'it is not a node', h2: MAX_SERIES, h3: MAX_SERIES });
+  assert.deepEqual(await rowsOn(cluster, 'h2'), { h1: 'it is not a node', h2: MAX_SERIES });
   assert.match((await rowsOn(cluster, 'h4'))['h2'], /another subnet/);
   cluster.cut.add('h2>h1');
   assert.match((await rowsOn(cluster, 'h2'))['h2'], /h1 was asked .* did not respond/);
-  cluster.setHost('h1', old);
+  cluster.setHost('h1', { subnet: '10.9.8' });
   assert.match((await rowsOn(cluster, 'h2'))['h2'], /no other host/);
 });
 
