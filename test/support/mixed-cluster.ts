@@ -129,7 +129,8 @@ export function testMixedCluster(options: MixedClusterOptions): void {
       await learnOwners();
     });
     assert.deepEqual(losses, []);
-    for (const host of cluster.hosts) await cluster.undrain(host);
+    // The owner goes first. Otherwise it would begin a hand-over, which may last into the next test.
+    for (const host of [upgraded, ...cluster.others(upgraded)]) await cluster.undrain(host);
   });
 
   if (options.withFailovers) {

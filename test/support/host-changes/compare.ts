@@ -24,9 +24,9 @@ export const DEFAULT_SECTIONS = [
 ];
 
 /** What exists for moments only, so that a snapshot may or may not have it. */
-const BRIEF = /lbd-trial|lbd-closing|promote_secondaries/;
-/** No snapshot is quick enough for the sysctl. systemd creates the socket, and `lbctl invite` the port. */
-const UNOBSERVABLE = /promote_secondaries|lbd-ebpf\.sock|TCP 7947/;
+const BRIEF = /lbd-trial|promote_secondaries/;
+/** No snapshot is quick enough for the sysctl. systemd creates the socket, and `lbctl invite` the port, and only a shutdown the table. */
+const UNOBSERVABLE = /promote_secondaries|lbd-ebpf\.sock|TCP 7947|lbd-closing/;
 
 const LAYER2_POOL = '[[pool]]\naddresses = ["10.77.0.200-10.77.0.220", "fd77::200-fd77::220"]';
 
