@@ -1,6 +1,6 @@
 import { createReadStream } from 'node:fs';
 import { errorText, LbdError } from '../lib/errors.ts';
-import { decodeText } from '../lib/text/decode-text.ts';
+import { decodeText, encodingProblem } from '../lib/text/decode-text.ts';
 
 const STANDARD_INPUT = '-';
 
@@ -31,6 +31,7 @@ export async function readInputText(file: string, maxBytes: number, code: string
   }
   if (bytes.length > maxBytes) throw inputError(`expected at most ${maxBytes} bytes, got more`);
   const text = decodeText(bytes);
-  if (text === undefined) throw inputError('expected text in UTF-8, got another encoding');
+  const problem = encodingProblem(text);
+  if (problem !== undefined) throw inputError(problem);
   return text;
 }

@@ -1,6 +1,6 @@
 /** Reads a session's TCP MD5 password (RFC 2385) from a one-line secret file. */
 
-import { decodeText } from '../../lib/text/decode-text.ts';
+import { decodeText, encodingProblem } from '../../lib/text/decode-text.ts';
 import { TCP_MD5SIG_MAXKEYLEN } from '../../sys/constants.ts';
 import { readSecretFile, type SecretKind, secretFileError } from '../../sys/files/secret-file.ts';
 
@@ -16,18 +16,17 @@ const PASSWORD_FILE: SecretKind = {
 
 /** Returns the trimmed password. Throws LbdError `bgp.bad-password`, with `errno` `EACCES` if this user may not read the file. */
 export function readPassword(file: string): Uint8Array {
-  const password = decodeText(readSecretFile(file, PASSWORD_FILE))?.trim();
-  const problem = problemOf(password);
-  if (password === undefined || problem !== undefined)
-    throw secretFileError(file, PASSWORD_FILE, problem ?? '');
+  const password = decodeText(readSecretFile(file, PASSWORD_FILE)).trim();
+  const problem = encodingProblem(password) ?? problemOf(password);
+  if (problem !== undefined) throw secretFileError(file, PASSWORD_FILE, problem);
   return new TextEncoder().encode(password);
 }
 
-function problemOf(password: string | undefined): string | undefined {
+function problemOf(password: string): string | undefined {
   if (password === '') return 'expected a password, got an empty file';
-  if (password?.includes('\n')) return 'expected one password, got several lines';
+  if (password.includes('\n')) return 'expected one password, got several lines';
   // Reject non-ASCII passwords: the router may encode them differently, and the session would fail without an error message.
-  if (password === undefined || !/^[\x20-\x7e]+$/.test(password))
+  if (!/^[\x20-\x7e]+$/.test(password))
     return 'expected a password of ASCII characters, got non-ASCII characters';
   if (password.length > TCP_MD5SIG_MAXKEYLEN)
     return `expected a password of at most ${TCP_MD5SIG_MAXKEYLEN} characters, got ${password.length}`;

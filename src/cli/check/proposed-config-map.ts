@@ -116,7 +116,7 @@ export function explainManifest(
 ): readonly ConfigProblem[] {
   // Detect a TOML syntax error: only those have a column. Such an error also proves that the file is readable.
   const hasSyntaxError = problems.some((problem) => problem.file === file && problem.column !== undefined);
-  const text = hasSyntaxError ? (decodeText(readFileSync(file)) ?? '') : '';
+  const text = hasSyntaxError ? decodeText(readFileSync(file)) : '';
   if (!isManifest(text) || !text.includes('ConfigMap')) return problems;
   const message = `expected TOML, got a Kubernetes manifest; to check a ConfigMap, run "${command} -f ${file}"`;
   return [{ severity: 'error', file, line: undefined, key: '', message }];

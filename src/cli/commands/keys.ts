@@ -7,7 +7,6 @@ import { existsSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import {
   type GossipKey,
-  keyFileText,
   keyText,
   loadKeys,
   newKey,
@@ -15,6 +14,7 @@ import {
   readKeyFile,
 } from '../../election/io/crypto/key-ring.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
+import { decodeText } from '../../lib/text/decode-text.ts';
 import { plainPaint, renderTable } from '../../lib/text/table.ts';
 import { makeDirectory } from '../../sys/files/directory.ts';
 import { replaceFile } from '../../sys/files/replace-file.ts';
@@ -113,7 +113,7 @@ async function readKeysFrom(file: string): Promise<string> {
   });
   if (bytes.length > MAX_INPUT_BYTES)
     throw readError(`expected a file of keys with at most ${MAX_INPUT_BYTES} bytes, got more`);
-  return keyFileText(bytes);
+  return decodeText(bytes);
 }
 
 /** Returns the key file's lines, including comments, and the index of the line with this key ID. */

@@ -1,7 +1,7 @@
 /** Reads the input files of `lbctl import`. */
 
 import { errorText, LbdError } from '../../lib/errors.ts';
-import { decodeText } from '../../lib/text/decode-text.ts';
+import { decodeText, encodingProblem } from '../../lib/text/decode-text.ts';
 import { inputName, readInput } from '../read-input.ts';
 import { lastOfEach, MAX_INPUT_BYTES, MAX_OBJECTS, parseDocuments, resourcesIn } from './read.ts';
 import type { Resource } from './types.ts';
@@ -42,8 +42,8 @@ async function readResources(file: string, maxBytes: number): Promise<Buffer> {
 
 function documentsOf(bytes: Buffer, name: string): readonly unknown[] {
   const text = decodeText(bytes);
-  if (text === undefined)
-    throw importError(`${name}: expected text in UTF-8 or UTF-16, got another encoding`);
+  const problem = encodingProblem(text);
+  if (problem !== undefined) throw importError(`${name}: ${problem}`);
   const documents = parseDocuments(text);
   if (documents.ok) return documents.value;
   throw importError(`${name}: ${documents.error}`);

@@ -101,12 +101,10 @@ function sharedText(path: string): string {
 
 function textOf(path: string): string {
   try {
-    const text = decodeText(readFileSync(path));
-    if (text !== undefined) return text;
+    return decodeText(readFileSync(path));
   } catch (error) {
     throw new LbdError('invite.unread', `cannot read ${path}`, { cause: error });
   }
-  throw new LbdError('invite.unread', `cannot read ${path}: expected text in UTF-8`);
 }
 
 function tryParseBundle(text: string): JoinBundle | undefined {

@@ -107,8 +107,7 @@ class SecretCollector {
       descriptor = openSync(file, constants.O_RDONLY | constants.O_NONBLOCK);
       const stat = fstatSync(descriptor);
       if (!stat.isFile() || stat.size > MAX_FILE_BYTES) throw new Error('expected a small file');
-      const bytes = readFileSync(descriptor);
-      return decodeText(bytes) ?? bytes.toString('latin1');
+      return decodeText(readFileSync(descriptor));
     } catch (error) {
       const { code, message } = error as NodeJS.ErrnoException;
       const isAbsent = code === 'ENOENT' || code === 'ENOTDIR';

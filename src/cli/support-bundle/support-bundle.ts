@@ -3,6 +3,7 @@ import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
+import { createTar } from 'nanotar';
 import { DEFAULT_CONFIG_FILE } from '../../config/defaults.ts';
 import { parseDuration } from '../../config/duration.ts';
 import { dropInDirectory, listConfig, loadConfig } from '../../config/io/load.ts';
@@ -18,7 +19,6 @@ import { wholeLines } from './bounded-program.ts';
 import { type ManifestEntry, type MissingFile, missingFileLines, renderManifest } from './manifest.ts';
 import { findOwnSecrets, type OwnSecrets } from './own-secrets.ts';
 import { type BundleSource, DAEMON_SOURCES, HOST_SOURCES, type SourceContext } from './sources.ts';
-import { tarOf } from './tar.ts';
 
 export type BundleOptions = {
   readonly output?: string;
@@ -99,11 +99,12 @@ export async function makeSupportBundle(
     }),
   );
   const archived = [{ name: 'manifest.txt', text: printableLines(manifest) }, ...files];
-  const archive = tarOf(
-    archived.map((file) => ({ name: `${name}/${file.name}`, content: Buffer.from(file.text) })),
-    now,
+  const archive = createTar(
+    archived.map((file) => ({ name: `${name}/${file.name}`, data: Buffer.from(file.text) })),
+    { attrs: { mode: '600', uid: 0, gid: 0, mtime: now } },
   );
-  const compressed = await promisify(gzip)(archive);
+  // nanotar only pads to a whole record, which may leave out the two empty blocks that end an archive.
+  const compressed = await promisify(gzip)(Buffer.concat([archive, Buffer.alloc(1_024)]));
   ignoringSignals(() => writeNewFile(output, compressed));
   io.out(`${printable(output)}: ${plural(archived.length, 'file')}, ${compressed.length} bytes\n`);
   for (const line of missingFileLines(missing))

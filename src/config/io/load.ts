@@ -4,7 +4,7 @@ import { hostname, networkInterfaces } from 'node:os';
 import { basename, join } from 'node:path';
 import { type Prefix, parseIp, prefixOf } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
-import { decodeText } from '../../lib/text/decode-text.ts';
+import { decodeText, encodingProblem } from '../../lib/text/decode-text.ts';
 import { configMapTitle } from '../config-map.ts';
 import { type ConfigText, parseConfigFiles } from '../parse.ts';
 import { quote } from '../problem.ts';
@@ -200,8 +200,8 @@ function readText(file: string): Result<{ readonly text: string; readonly bytes:
   const bytes = readBounded(file);
   if (!bytes.ok) return bytes;
   const text = decodeText(bytes.value);
-  if (text !== undefined) return ok({ text, bytes: bytes.value });
-  return fail('expected UTF-8 text, as TOML requires, got other bytes; save it as UTF-8');
+  const problem = encodingProblem(text);
+  return problem === undefined ? ok({ text, bytes: bytes.value }) : fail(problem);
 }
 
 function fileProblem(file: string, message: string): ConfigProblem {

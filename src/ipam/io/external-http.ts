@@ -6,7 +6,7 @@ import { Agent as HttpsAgent } from 'node:https';
 import type { ExternalIpamConfig } from '../../config/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { memoize } from '../../lib/memoize.ts';
-import { decodeText } from '../../lib/text/decode-text.ts';
+import { decodeText, encodingProblem } from '../../lib/text/decode-text.ts';
 import { parseInSteps } from '../../lib/text/parse-in-steps.ts';
 import { SecretFilter } from '../../lib/text/secret-filter.ts';
 import { readSecretFile, type SecretKind, secretFileError } from '../../sys/files/secret-file.ts';
@@ -110,13 +110,13 @@ export class IpamHttp {
 
 /** Throws an LbdError `register.bad-token` if the file does not contain a valid token. */
 export function readToken(file: string): string {
-  const token = decodeText(readSecretFile(file, TOKEN_SECRET))?.trim();
+  const token = decodeText(readSecretFile(file, TOKEN_SECRET)).trim();
   if (token === '') throw secretFileError(file, TOKEN_SECRET, 'expected a token, got an empty file');
-  if (token === undefined || !/^[\x21-\x7e]+$/.test(token))
+  if (!/^[\x21-\x7e]+$/.test(token))
     throw secretFileError(
       file,
       TOKEN_SECRET,
-      'expected one token of ASCII characters without spaces, got something else',
+      encodingProblem(token) ?? 'expected one token of ASCII characters without spaces, got something else',
     );
   return token;
 }

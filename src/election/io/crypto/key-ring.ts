@@ -2,7 +2,7 @@
 
 import { createHash, randomBytes } from 'node:crypto';
 import { fail, ok, type Result } from '../../../lib/result.ts';
-import { decodeText } from '../../../lib/text/decode-text.ts';
+import { decodeText, encodingProblem } from '../../../lib/text/decode-text.ts';
 import { readSecretFile, type SecretKind, secretFileError } from '../../../sys/files/secret-file.ts';
 
 export type GossipKey = {
@@ -39,6 +39,8 @@ export function keyText(key: GossipKey): string {
 
 /** Parses a key file, or says which line is invalid and why. The error never reveals a key. */
 export function parseKeys(text: string): Result<readonly GossipKey[], string> {
+  const problem = encodingProblem(text);
+  if (problem !== undefined) return fail(problem);
   const keys: GossipKey[] = [];
   for (const [index, line] of text.split('\n').entries()) {
     const content = line.replace(/#.*/, '').trim();
@@ -68,12 +70,7 @@ export function loadKeys(file: string): readonly GossipKey[] {
   return parsed.value;
 }
 
-/** Decodes a key file. Unknown encodings such as Latin-1 are read as UTF-8. Keys are ASCII, so only comments can be garbled. */
-export function keyFileText(bytes: Buffer): string {
-  return decodeText(bytes) ?? bytes.toString('utf8');
-}
-
 /** Returns the key file's text without validating the keys. Throws `gossip.bad-keys` if the file cannot be read. */
 export function readKeyFile(file: string): string {
-  return keyFileText(readSecretFile(file, secretKindOf(file)));
+  return decodeText(readSecretFile(file, secretKindOf(file)));
 }

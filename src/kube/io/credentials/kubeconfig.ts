@@ -5,7 +5,7 @@ import { dirname, resolve } from 'node:path';
 import { KubeConfig } from '@kubernetes/client-node/dist/config.js';
 import { newClusters, newContexts, newUsers } from '@kubernetes/client-node/dist/config_types.js';
 import { errorText, LbdError } from '../../../lib/errors.ts';
-import { decodeText } from '../../../lib/text/decode-text.ts';
+import { decodeText, encodingProblem } from '../../../lib/text/decode-text.ts';
 import { nonAsciiIn } from '../../../lib/text/non-ascii.ts';
 import { closestMatch } from '../../../lib/text/suggest.ts';
 import { listOf, type RawRecord, recordOf, shortTextOf } from '../../raw.ts';
@@ -201,15 +201,15 @@ function readKubeconfigFile(path: string, mayBeExposed: boolean): { text: string
   if (stat.size > MAX_FILE_BYTES)
     throw kubeconfigError('invalid', path, `has ${stat.size} bytes, expected at most ${MAX_FILE_BYTES}`);
   try {
-    const bytes = readFileSync(path);
-    // Fall back to UTF-8: in an unknown encoding, only comments and names can be garbled.
-    return { text: decodeText(bytes) ?? bytes.toString('utf8'), modifiedMs: stat.mtimeMs };
+    return { text: decodeText(readFileSync(path)), modifiedMs: stat.mtimeMs };
   } catch (error) {
     throw kubeconfigError('missing', path, `cannot be read: ${errorText(error)}`, error);
   }
 }
 
 function parseDocument(path: string, text: string): RawRecord {
+  const problem = encodingProblem(text);
+  if (problem !== undefined) throw kubeconfigError('invalid', path, `cannot be read: ${problem}`);
   const yaml = parseSecretYaml(text);
   if (!yaml.ok) throw kubeconfigError('invalid', path, `is not valid YAML: ${yaml.error}`);
   const document = yaml.value;

@@ -123,7 +123,7 @@ test('lbctl import fails with one line for a file that it cannot read, and print
   const cases: readonly (readonly [string, string | Buffer | undefined, RegExp])[] = [
     [join(directory, 'missing'), undefined, /missing: expected a file of resources, got ENOENT/],
     [directory, undefined, /: expected a file of resources, got EISDIR/],
-    [file, Buffer.from('a: caf\xe9', 'latin1'), /: expected text in UTF-8 or UTF-16, got another encoding$/],
+    [file, Buffer.from('a: caf\xe9', 'latin1'), /: expected text in UTF-8, .* got another encoding/],
     [file, 'a: [', /pools\.yaml: line \d+, column \d+: got an unclosed "\[" or "\{"/],
     [file, `# ${'a'.repeat(MAX_INPUT_BYTES)}`, /: expected at most 16 MiB in all files, got more$/],
     [

@@ -58,7 +58,7 @@ test('loadConfig() refuses a file over 1 MiB without reading it', () => {
 test('loadConfig() accepts a file saved by Windows editors', () => {
   const windows = `\ufeff${POOL.replaceAll('\n', '\r\n')}`;
   const swapped = Buffer.from(windows, 'utf16le').swap16();
-  for (const content of [windows, Buffer.from(windows, 'utf16le'), swapped, swapped.subarray(2)]) {
+  for (const content of [windows, Buffer.from(windows, 'utf16le'), swapped]) {
     const loaded = loadConfig(write('windows.toml', content));
     assert.ok(loaded.ok);
     assert.equal(loaded.value.config.host.name, 'edge');
@@ -67,11 +67,23 @@ test('loadConfig() accepts a file saved by Windows editors', () => {
   assert.match(refusal(write('windows.toml', wrong)).join(), /:8: log\.level: /);
 });
 
-test('loadConfig() refuses a file that is not UTF-8', () => {
-  const file = write('latin1.toml', Buffer.from('# caf\xe9\n', 'latin1'));
-  assert.deepEqual(refusal(file), [
-    `${file}: expected UTF-8 text, as TOML requires, got other bytes; save it as UTF-8`,
-  ]);
+test('loadConfig() names the encoding as the cause for Latin-1, UTF-32, and UTF-16 without a byte order mark', () => {
+  const utf32 = Buffer.from(Uint32Array.from(`\ufeff${POOL}`, (char) => char.charCodeAt(0)).buffer);
+  for (const content of [
+    Buffer.from(`${POOL}[state]\ndirectory = "/srv/caf\xe9"\n`, 'latin1'),
+    Buffer.from(`# pools\n${POOL}`, 'utf16le'),
+    Buffer.from(POOL, 'utf16le').swap16(),
+    utf32,
+  ]) {
+    const file = write('encoded.toml', content);
+    assert.deepEqual(refusal(file), [
+      `${file}: expected text in UTF-8, or in UTF-16 with a byte order mark, got another encoding; save it as UTF-8`,
+    ]);
+  }
+});
+
+test('loadConfig() accepts comments in Latin-1', () => {
+  assert.ok(loadConfig(write('latin1.toml', Buffer.from(`# caf\xe9\n${POOL}`, 'latin1'))).ok);
 });
 
 test('loadConfig() says what to do when this user may not read the file', () => {
