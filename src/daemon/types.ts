@@ -305,9 +305,9 @@ export type DrainStatus = {
   readonly done: boolean;
   /** The number of VIPs that are still on this host. */
   readonly left: number;
-  /** Up to 10 of the VIPs for which no other host is eligible. `homelessCount` is their total. */
-  readonly homeless: readonly Ip[];
-  readonly homelessCount: number;
+  /** Up to 10 of the VIPs for which no other host is eligible. `unplacedCount` is their total. */
+  readonly unplaced: readonly Ip[];
+  readonly unplacedCount: number;
   /** Those of them that are routed VIPs and stay on this host, although the drain can finish: up to 10, and their total. Absent if none. */
   readonly stayingRouted?: { readonly ips: readonly Ip[]; readonly count: number } | undefined;
   /** The number of routed VIPs that this host still advertises, at the lowest preference, because it has no `[gossip]`. Absent if none. */
@@ -522,7 +522,7 @@ export type OwnerStatus = {
   readonly isDefended?: true;
   readonly predecessor?: PredecessorStatus;
   /** For an active-active VIP (`[local] spread`): how many hosts besides the owner serve its connections. */
-  readonly otherSharers?: number;
+  readonly otherActiveHosts?: number;
   /** How an active-active VIP's recent connections were distributed over the hosts. Only its owner reports this. */
   readonly measured?: MeasuredShares;
 };
@@ -825,7 +825,7 @@ export type BgpPeerStatus = {
   /** How many sessions were established since lbd started. */
   readonly sessions: number;
   /** The number of routes advertised to this peer. */
-  readonly told: { readonly v4: number; readonly v6: number };
+  readonly advertised: { readonly v4: number; readonly v6: number };
   /** The state of the BFD session; absent if BFD is not configured. */
   readonly bfd?:
     | {
@@ -855,7 +855,7 @@ export type BgpRouteStatus = {
 
 export type BgpExportStatus = {
   readonly name: string;
-  readonly told: boolean;
+  readonly advertised: boolean;
   /** The route's attributes as text, such as `64512:100`, `med 7` or `weight 3`. */
   readonly attributes: readonly string[];
   /** The selector of the BGP rule that decided whether this peer gets the route: `matches node_selector "edge" (/etc/lbd.toml:12)`. */

@@ -292,7 +292,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode and a VXLAN pod 
       until(`both workers to serve ${shared}`, async () => {
         const owner = await settledOwner(cluster, shared);
         const { election } = await owner.status();
-        return election?.owners.find(({ ip }) => ip === shared)?.otherSharers === 1 && owner;
+        return election?.owners.find(({ ip }) => ip === shared)?.otherActiveHosts === 1 && owner;
       });
 
     before(async () => {

@@ -181,7 +181,7 @@ describe('planned changes in a kubeadm cluster', { skip: SKIP }, () => {
         await unlabel('node3', FAST);
         await until(`both workers to serve ${vip}`, async () => {
           const { election } = await cluster.node('node3').status();
-          return election?.owners.find(({ ip }) => ip === vip)?.otherSharers === 1;
+          return election?.owners.find(({ ip }) => ip === vip)?.otherActiveHosts === 1;
         });
         using shared = await Traffic.start(cluster.client, vip, 4 * HELD);
         await unlabel('node3', ZONE);

@@ -36,7 +36,7 @@ describe('a rolling reboot with a VXLAN pod network', { skip: SKIP }, () => {
   const shared = () =>
     until('both workers to serve the active-active VIPs', async () => {
       const { election } = await cluster.node('node2').status();
-      return spread.every((vip) => election?.owners.find(({ ip }) => ip === vip)?.otherSharers === 1);
+      return spread.every((vip) => election?.owners.find(({ ip }) => ip === vip)?.otherActiveHosts === 1);
     });
 
   /** Resolves when kube-proxy has written its rules, with a function that starts the pod network. */

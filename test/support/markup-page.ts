@@ -57,7 +57,7 @@ const status = statusDocument({
         state: 'idle',
         sinceMs: undefined,
         sessions: 0,
-        told: { v4: 0, v6: 0 },
+        advertised: { v4: 0, v6: 0 },
         reason: `${markup}refusal`,
       },
     ],

@@ -177,12 +177,12 @@ function stayingText(count: number): string {
 }
 
 /** Names the VIPs that have no host, and the routed VIPs that only this one can serve. */
-function* unplacedTexts({ homeless, homelessCount, stayingRouted }: DrainStatus): Iterable<string> {
+function* unplacedTexts({ unplaced, unplacedCount, stayingRouted }: DrainStatus): Iterable<string> {
   const { ips = [], count = 0 } = stayingRouted ?? {};
   const noHostFor = (vips: readonly string[], total: number) =>
     `no other host is eligible for ${listNames(vips, vips.length, { count: total })}`;
-  const unserved = homeless.filter((ip) => !ips.includes(ip));
-  if (homelessCount > count) yield `${noHostFor(unserved, homelessCount - count)}; see "lbctl explain"`;
+  const unserved = unplaced.filter((ip) => !ips.includes(ip));
+  if (unplacedCount > count) yield `${noHostFor(unserved, unplacedCount - count)}; see "lbctl explain"`;
   const risk =
     count === 1
       ? 'this routed VIP stays on this host, and a reboot can take it down'

@@ -32,7 +32,7 @@ export function renderRoutes({ routes }: BgpDocument, paint: Paint, width?: numb
 export function bgpCell(peers: readonly BgpPeerStatus[]): Cell {
   if (peers.length === 0) return 'no [[bgp.peer]] applies to this host';
   const established = peers.filter(({ state }) => state === 'established');
-  const advertised = Math.max(0, ...established.map((peer) => peer.told.v4 + peer.told.v6));
+  const advertised = Math.max(0, ...established.map((peer) => peer.advertised.v4 + peer.advertised.v6));
   const holders = peers.flatMap(({ heldBy }) => heldBy ?? []);
   const heldText = holders.length === 0 ? '' : `; ${holders[0]} has ${plural(holders.length, 'session')}`;
   const text = `${established.length} of ${plural(peers.length, 'peer')} established, ${plural(advertised, 'route')} advertised${heldText}`;
@@ -43,7 +43,7 @@ export function bgpCell(peers: readonly BgpPeerStatus[]): Cell {
 export function routeText(route: BgpRouteStatus): string {
   const { obstacle, peers } = route;
   if (obstacle !== undefined) return `not advertised: ${obstacle}`;
-  const advertised = peers.filter((peer) => peer.told).map(({ name }) => name);
+  const advertised = peers.filter((peer) => peer.advertised).map(({ name }) => name);
   const recipients = advertised.length === 0 ? 'not advertised' : `advertised to ${advertised.join(', ')}`;
   return [recipients, ...reasonsOf(route)].join('; ');
 }
@@ -55,14 +55,14 @@ const STATE_STYLES: Readonly<Record<BgpPeerStatus['state'], Style>> = {
 };
 
 function peerRow(peer: BgpPeerStatus): readonly Cell[] {
-  const { name, address, asn, state, sinceMs, told, bfd, heldBy, reason } = peer;
+  const { name, address, asn, state, sinceMs, advertised, bfd, heldBy, reason } = peer;
   return [
     name,
     address ?? '–',
     asn === undefined ? '–' : String(asn),
     heldBy !== undefined ? 'waiting' : { text: state, style: STATE_STYLES[state] },
     sinceMs === undefined ? '–' : formatAge(sinceMs),
-    state === 'established' ? `${told.v4} v4, ${told.v6} v6` : '–',
+    state === 'established' ? `${advertised.v4} v4, ${advertised.v6} v6` : '–',
     bfdCell(heldBy === undefined ? bfd : undefined),
     reason ?? bfd?.problem ?? '',
   ];
@@ -80,7 +80,7 @@ function bfdCell(bfd: BgpPeerStatus['bfd']): Cell {
 
 function routeRow(route: BgpRouteStatus): readonly Cell[] {
   const { prefix, services, obstacle, note, peers } = route;
-  const advertised = peers.filter((peer) => peer.told);
+  const advertised = peers.filter((peer) => peer.advertised);
   const attributes = new Set(
     advertised.map((peer) => peer.attributes.join(' ')).filter((text) => text !== ''),
   );
@@ -97,7 +97,7 @@ function routeRow(route: BgpRouteStatus): readonly Cell[] {
 
 /** Returns the distinct reasons why BGP peers do not get the route, followed by the label selectors that decided this. */
 function reasonsOf({ peers }: BgpRouteStatus): readonly string[] {
-  const excluded = peers.filter(({ told, reason }) => !told && reason !== undefined);
+  const excluded = peers.filter(({ advertised, reason }) => !advertised && reason !== undefined);
   const selectors = new Set(peers.flatMap(({ selector }) => selector ?? []));
   const reasons = [...Map.groupBy(excluded, ({ reason }) => reason)].map(([reason, group]) => {
     const names = group.map(({ name }) => name).join(', ');

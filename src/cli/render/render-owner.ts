@@ -23,11 +23,11 @@ export const BRIEF_OWNER_COLUMNS: OwnerColumns = {
   cells: (owner) => (owner === undefined ? ['-', '-'] : [ownerCell(owner), owner.heir ?? '-']),
 };
 
-function ownerCell({ state, owner, otherSharers }: OwnerStatus): Cell {
+function ownerCell({ state, owner, otherActiveHosts }: OwnerStatus): Cell {
   switch (state) {
     case 'mine':
     case 'theirs':
-      return otherSharers === undefined ? (owner ?? '-') : `${owner} and ${otherSharers} more`;
+      return otherActiveHosts === undefined ? (owner ?? '-') : `${owner} and ${otherActiveHosts} more`;
     case 'orphaned':
       return { text: `${owner} (gone)`, style: 'yellow' };
     case 'free':

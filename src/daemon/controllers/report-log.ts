@@ -61,6 +61,5 @@ export class ReportLog {
 /** Formats how this host acquired a VIP for the log, whose field names are released and differ from the internal ones. */
 function loggedAcquisition(acquisition: Acquisition): object {
   if (acquisition.kind !== 'take-over') return acquisition;
-  const { minDelayMs, ...owner } = acquisition.previousOwner;
-  return { kind: acquisition.kind, predecessor: { ...owner, floorMs: minDelayMs } };
+  return { kind: acquisition.kind, predecessor: acquisition.previousOwner };
 }

@@ -402,8 +402,8 @@ export class StatusReporter {
       drained: drain.isDraining,
       done: isGossipDone && routedRemaining === 0,
       left: (gossip?.left ?? 0) + routedRemaining,
-      homeless: [...(gossip?.homeless ?? []), ...staying].slice(0, MAX_LISTED_UNPLACED),
-      homelessCount: (gossip?.homelessCount ?? 0) + staying.size,
+      unplaced: [...(gossip?.unplaced ?? []), ...staying].slice(0, MAX_LISTED_UNPLACED),
+      unplacedCount: (gossip?.unplacedCount ?? 0) + staying.size,
       stayingRouted:
         staying.size > 0
           ? { ips: [...staying].slice(0, MAX_LISTED_UNPLACED), count: staying.size }

@@ -28,7 +28,7 @@ export function peerStatus(view: PeerView, now: Instant, locationOf?: SettingLoc
     state: isUp ? 'established' : state.status === 'idle' ? 'idle' : 'connecting',
     sinceMs: Math.round(now - state.since),
     sessions: view.establishedCount,
-    told: advertised,
+    advertised,
     ...(bfd === undefined ? {} : { bfd }),
     reason: isUp
       ? view.missingRouteReasons.join('; ') || undefined
@@ -76,7 +76,7 @@ function unreachablePeer({ name, problem }: PeerProblem): BgpPeerStatus {
     state: 'idle',
     sinceMs: undefined,
     sessions: 0,
-    told: { v4: 0, v6: 0 },
+    advertised: { v4: 0, v6: 0 },
     reason: problem,
   };
 }
@@ -105,7 +105,13 @@ function exportStatus(
   const attributes = decision.kind === 'advertise' ? attributeTexts(decision.attributes) : [];
   const reason = whyNotExported(decision, locationOf) ?? blocker;
   const withheldBy = decision.kind === 'withhold' && decision.rule !== undefined && locationOf(decision.rule);
-  const status = { name: peer, told: isAdvertised, attributes, reason, ...(withheldBy && { withheldBy }) };
+  const status = {
+    name: peer,
+    advertised: isAdvertised,
+    attributes,
+    reason,
+    ...(withheldBy && { withheldBy }),
+  };
   if (selector === undefined) return status;
   const { isMatch, text, rule } = selector;
   return { ...status, selector: `${isMatch ? 'matches' : 'does not match'} ${text} (${locationOf(rule)})` };
@@ -135,7 +141,7 @@ export function excludedExports(
 ): readonly BgpExportStatus[] {
   return excluded
     .filter(({ name }) => !applicable.some((peer) => peer.name === name))
-    .map(({ name, reason }) => ({ name, told: false, attributes: [], reason }));
+    .map(({ name, reason }) => ({ name, advertised: false, attributes: [], reason }));
 }
 
 function attributeTexts(attributes: RouteAttributes): readonly string[] {

@@ -393,9 +393,9 @@ function bgpMetrics(peers: readonly BgpPeerStatus[]): readonly Metric[] {
       name: 'lbd_bgp_told_routes',
       help: 'Routes that this host advertises, by peer and IP family.',
       type: 'gauge',
-      samples: peers.flatMap(({ name: peer, told }) => [
-        { labels: { peer, family: 'ipv4' }, value: told.v4 },
-        { labels: { peer, family: 'ipv6' }, value: told.v6 },
+      samples: peers.flatMap(({ name: peer, advertised }) => [
+        { labels: { peer, family: 'ipv4' }, value: advertised.v4 },
+        { labels: { peer, family: 'ipv6' }, value: advertised.v6 },
       ]),
     },
     gaugeBy('lbd_bfd_session_up', 'Whether the BFD session is up, by peer.', 'peer', bfdStates),

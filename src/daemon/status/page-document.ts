@@ -105,7 +105,7 @@ export type PageAddress = {
   /** The host that announces the VIP. Absent while there is none, and for a routed VIP, which several hosts serve. */
   readonly owner?: string;
   /** The number of other hosts that also serve this active-active VIP. */
-  readonly otherSharers?: number;
+  readonly otherActiveHosts?: number;
   readonly isVirtual?: true;
   readonly sinceMs?: number;
   readonly heir?: string;
@@ -240,13 +240,13 @@ export class PageContent {
   #ownerFields(
     local: AddressStatus | undefined,
     owner: OwnerStatus | undefined,
-  ): Pick<PageAddress, 'owner' | 'otherSharers' | 'sinceMs' | 'heir' | 'isVirtual'> {
+  ): Pick<PageAddress, 'owner' | 'otherActiveHosts' | 'sinceMs' | 'heir' | 'isVirtual'> {
     // The last claim stays while no host can take over. A running owner has lost the subnet, but a silent one may still serve the VIP.
     if (owner?.state === 'nobody' && this.#isRunning(owner.owner)) return {};
     if (owner !== undefined)
       return {
         ...(owner.owner !== undefined && { owner: owner.owner }),
-        ...(owner.otherSharers !== undefined && { otherSharers: owner.otherSharers }),
+        ...(owner.otherActiveHosts !== undefined && { otherActiveHosts: owner.otherActiveHosts }),
         ...(owner.sinceMs !== undefined && { sinceMs: owner.sinceMs }),
         ...(owner.heir !== undefined && { heir: owner.heir }),
       };
@@ -376,12 +376,12 @@ function toPool({ pool, counts }: PoolEntry): PagePool {
   };
 }
 
-function toPeer({ name, state, sinceMs, told, heldBy, reason }: BgpPeerStatus): PagePeer {
+function toPeer({ name, state, sinceMs, advertised, heldBy, reason }: BgpPeerStatus): PagePeer {
   return {
     name: truncate(name),
     state,
     ...(sinceMs !== undefined && { sinceMs: Math.round(sinceMs) }),
-    routes: told.v4 + told.v6,
+    routes: advertised.v4 + advertised.v6,
     ...(heldBy !== undefined && { heldBy }),
     ...(reason !== undefined && { reason: truncate(reason) }),
   };

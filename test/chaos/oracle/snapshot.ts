@@ -107,7 +107,7 @@ export function statusLines({
     ...lines('pool', pools),
     ...lines('address', addresses, ['ip', 'kind', 'state', 'prefixLength', 'reason']),
     ...lines('owner', election?.owners, ['ip', 'state', 'owner', 'heir', 'reason']),
-    ...lines('peer', bgp?.peers, ['state', 'told', 'v4', 'v6', 'bfd']),
+    ...lines('peer', bgp?.peers, ['state', 'advertised', 'v4', 'v6', 'bfd']),
     ...problems.map(
       ({ code, text }) => `problem ${code} ${code === 'service-refused' ? text.split(':')[0] : text}`,
     ),

@@ -256,7 +256,8 @@ protocol bgp uplink { connect delay time 1; local ${host.ip} as 64512; neighbor 
       const cut = await lab.lab.segment().drop({ from: host, match: 'tcp dport 6443' });
       await service.restart('kill');
       await waitFor(
-        async () => (await peersOf(host)).filter((each) => isUp(each) && each.told.v4 === 1).length === 3,
+        async () =>
+          (await peersOf(host)).filter((each) => isUp(each) && each.advertised.v4 === 1).length === 3,
         {
           describe: 'the route in all sessions',
         },

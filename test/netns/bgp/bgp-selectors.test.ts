@@ -122,7 +122,7 @@ describe('BGP peers and rules with selectors', { skip: SKIP || NO_ROUTING }, () 
     await waitFor(async () => (await peersOf(h1)).length === 1, {
       describe: 'h1 to end its session with tor',
     });
-    const { sessions } = await waitForPeer(h1, 'isp', ({ told }) => told.v4 === 0);
+    const { sessions } = await waitForPeer(h1, 'isp', ({ advertised }) => advertised.v4 === 0);
     assert.equal(sessions, 1);
     await waitFor(() => loads.every(({ requests }) => requests.some(({ at }) => at > movedAt)), {
       describe: 'later requests',
@@ -153,6 +153,6 @@ describe('BGP peers and rules with selectors', { skip: SKIP || NO_ROUTING }, () 
     await Promise.all([tor.routes.until(AGGREGATE, []), isp.routes.until(WEB, [])]);
     await ServiceManager.start(lab.lab, h2, toml(tor.host, isp.host));
     await Promise.all([tor.routes.until(AGGREGATE, [h2]), isp.routes.until(WEB, [h2])]);
-    assert.equal((await waitForPeer(h2, 'isp', isUp)).told.v4, 1);
+    assert.equal((await waitForPeer(h2, 'isp', isUp)).advertised.v4, 1);
   });
 });

@@ -20,7 +20,7 @@ test('the only node that may advertise keeps the route when Nodes are deleted, a
   await lab.staysDuring(() => lab.cluster.deleteNodes(lab.cluster.hosts), REACTION_MS);
   await lab.staysDuring(async () => {
     const { code, stdout, stderr } = await lab.lbctl('h1', 'drain', '--wait', '--json');
-    assert.deepEqual([code, JSON.parse(stdout).homeless], [1, [VIP]]);
+    assert.deepEqual([code, JSON.parse(stdout).unplaced], [1, [VIP]]);
     assert.ok(stderr.includes('reboot') && stderr.includes(VIP), stderr);
     assert.deepEqual(JSON.parse(stdout).stayingRouted, { ips: [VIP], count: 1 });
   }, REACTION_MS);

@@ -71,7 +71,7 @@ export async function switchLab(hosts: number, kind: RouterKind = 'bird') {
             { describe: `${host.name} to wait for the old speaker` },
           ),
       untilEstablished: (host: LabHost) =>
-        cluster.lbd(host).waitForStatus(({ bgp }) => bgp?.peers[0]?.told.v4 === 1, {
+        cluster.lbd(host).waitForStatus(({ bgp }) => bgp?.peers[0]?.advertised.v4 === 1, {
           describe: `lbd on ${host.name} to advertise the VIP`,
         }),
       [Symbol.asyncDispose]: () => cluster.close(),

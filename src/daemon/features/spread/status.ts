@@ -199,8 +199,8 @@ export function withSpreadHosts(
       (all, each) => all.union(each.spreadHosts),
       address.spreadHosts,
     );
-    const otherSharers = spreadHosts.size - Number(spreadHosts.has(owner.owner as MemberName));
-    return otherSharers === 0 ? owner : { ...owner, otherSharers };
+    const otherActiveHosts = spreadHosts.size - Number(spreadHosts.has(owner.owner as MemberName));
+    return otherActiveHosts === 0 ? owner : { ...owner, otherActiveHosts };
   });
 }
 

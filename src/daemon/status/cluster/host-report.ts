@@ -105,7 +105,7 @@ function sessionOf({
   address,
   asn,
   state,
-  told,
+  advertised,
   bfd,
   heldBy,
   reason,
@@ -116,7 +116,7 @@ function sessionOf({
     ...(asn !== undefined && { asn }),
     // A session that is down alternates between `idle` and `connecting`, which is not a change.
     state: state === 'established' ? state : 'down',
-    routes: told.v4 + told.v6,
+    routes: advertised.v4 + advertised.v6,
     ...(bfd !== undefined && { bfd: bfd.state }),
     ...(heldBy !== undefined && { heldBy }),
     ...(reason !== undefined && { reason: publicText(reason) }),

@@ -35,7 +35,7 @@ async function run(
 }
 
 function drained(fields: Partial<DrainStatus> = {}): DrainStatus {
-  return { drained: true, done: true, left: 0, homeless: [], homelessCount: 0, ...fields };
+  return { drained: true, done: true, left: 0, unplaced: [], unplacedCount: 0, ...fields };
 }
 
 test('lbctl members lists the members with their problems', async (context) => {
@@ -453,9 +453,9 @@ test('lbctl drain --wait fails on a timeout, and when the host is undrained mean
 });
 
 test('lbctl drain lists the VIPs for which no other host is eligible', async (context) => {
-  const homeless = [ip('192.0.2.10'), ip('192.0.2.11')];
+  const unplaced = [ip('192.0.2.10'), ip('192.0.2.11')];
   const socket = await daemon(context, {
-    'POST /v1/drain': () => drained({ homeless, homelessCount: 12 }),
+    'POST /v1/drain': () => drained({ unplaced, unplacedCount: 12 }),
   });
   const { status, io } = await run(socket, ['drain']);
   assert.equal(status, 0);
@@ -468,7 +468,7 @@ test('lbctl drain lists the VIPs for which no other host is eligible', async (co
 test('lbctl drain --wait fails, and names the routed VIPs that stay', async (context) => {
   const [unserved, ...ips] = [ip('192.0.2.10'), ip('203.0.113.1'), ip('203.0.113.2')] as const;
   const answer = () =>
-    drained({ homeless: [unserved, ...ips], homelessCount: 13, stayingRouted: { ips, count: 12 } });
+    drained({ unplaced: [unserved, ...ips], unplacedCount: 13, stayingRouted: { ips, count: 12 } });
   const socket = await daemon(context, { 'POST /v1/drain': answer, 'GET /v1/drain': answer });
   const { status, io } = await run(socket, ['drain', '--wait']);
   assert.equal(status, 1);

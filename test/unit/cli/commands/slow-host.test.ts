@@ -7,7 +7,7 @@ import { testIo } from '../support/test-io.ts';
 /** A response that suits every command. */
 const RESPONSE = {
   version: 1,
-  ...{ drained: true, done: true, left: 0, homeless: [], homelessCount: 0, kept: [] },
+  ...{ drained: true, done: true, left: 0, unplaced: [], unplacedCount: 0, kept: [] },
   ...{ outcome: 'applied', digest: 'abcd', problems: [], warnings: [], restartNeededFor: [] },
   ...{ host: 'edge-2', services: [] },
 };

@@ -109,7 +109,7 @@ test('listAddresses() gives the family and pool of each address, also of those o
 });
 
 test('renderAddresses() says how many hosts serve an address besides its owner', () => {
-  const [mine, shared] = [owner('192.0.2.10'), owner('192.0.2.11', { otherSharers: 2 })];
+  const [mine, shared] = [owner('192.0.2.10'), owner('192.0.2.11', { otherActiveHosts: 2 })];
   const text = renderAddresses(
     statusDocument({ election: electionStatus({ owners: [mine, shared] }) }),
     plainPaint,

@@ -12,7 +12,7 @@ function peer(change: Partial<BgpPeerStatus> & { readonly name: string }): BgpPe
     state: 'established',
     sinceMs: 25_000,
     sessions: 1,
-    told: { v4: 12, v6: 4 },
+    advertised: { v4: 12, v6: 4 },
     reason: undefined,
     ...change,
   };
@@ -21,7 +21,7 @@ function peer(change: Partial<BgpPeerStatus> & { readonly name: string }): BgpPe
 function route(prefix: string, change: Partial<BgpRouteStatus> = {}): BgpRouteStatus {
   const both = ['tor', 'core'].map((name) => ({
     name,
-    told: true,
+    advertised: true,
     attributes: ['64512:100'],
     reason: undefined,
   }));
@@ -38,7 +38,7 @@ function route(prefix: string, change: Partial<BgpRouteStatus> = {}): BgpRouteSt
 
 const withheld = {
   name: 'core',
-  told: false,
+  advertised: false,
   attributes: [],
   reason: 'in any words',
   withheldBy: '/etc/lbd.toml:31',

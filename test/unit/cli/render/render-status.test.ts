@@ -447,7 +447,7 @@ test('renderStatus() fits a healthy host into 80 columns and 24 lines, and has t
     })),
     addresses: ips.map((each) => address(each)),
     election: electionStatus({ owners: ips.map((each) => owner(each)) }),
-    bgp: { peers: [{ ...peer, state: 'established', told: { v4: 1, v6: 0 } }] },
+    bgp: { peers: [{ ...peer, state: 'established', advertised: { v4: 1, v6: 0 } }] },
     pools: [
       {
         name: 'default',

@@ -159,7 +159,7 @@ test('a router that reads nothing delays the removal of a VIP by a second, and k
   await waitFor(
     () => {
       const before = told;
-      told = bgp.peers()[0]?.told.v6 ?? 0;
+      told = bgp.peers()[0]?.advertised.v6 ?? 0;
       return told > 0 && told === before;
     },
     { describe: 'the connection to take no more' },
@@ -185,7 +185,7 @@ test('the route of a layer 2 VIP is withdrawn in the event loop turn in which it
   await router.has(['203.0.113.9/32']);
   // The part that removes the address gets this plan next, in the same turn of the event loop.
   bgp.apply(planOf([]));
-  assert.equal(bgp.peers()[0]?.told.v4, 0);
+  assert.equal(bgp.peers()[0]?.advertised.v4, 0);
   await router.has([]);
 });
 
@@ -201,7 +201,7 @@ test('the route of a new VIP is advertised in the event loop turn in which the k
   const present = [{ ip: added } as KernelAddress];
   const links = { present: [], gone: [] };
   bgp.kernelChanged({ links, addresses: { present, gone: [] }, routesChanged: false });
-  assert.equal(bgp.peers()[0]?.told.v4, 2);
+  assert.equal(bgp.peers()[0]?.advertised.v4, 2);
   await router.has(['203.0.113.10/32', '203.0.113.9/32']);
 });
 
@@ -278,17 +278,17 @@ test('with a damaged state file, routers get nothing until the endpoints are kno
     bgp.start();
     await waitFor(() => bgp.peers()[0]?.state === 'established', { describe: 'the session' });
     bgp.apply(planOf([planned(IP)], { endpointsSynced: false }));
-    assert.deepEqual([bgp.peers()[0]?.told.v4, bgp.mayRemove(IP)], [0, false]);
+    assert.deepEqual([bgp.peers()[0]?.advertised.v4, bgp.mayRemove(IP)], [0, false]);
     return { bgp, shown };
   };
   const [{ bgp: informed, shown }, { bgp: uninformed }] = await Promise.all([start(), start()]);
   const before = shown.removable;
   informed.apply(planOf([planned(IP)]));
-  assert.equal(informed.peers()[0]?.told.v4, 1);
+  assert.equal(informed.peers()[0]?.advertised.v4, 1);
   assert.ok(shown.removable > before, 'addresses that waited may go now');
-  assert.equal(uninformed.peers()[0]?.told.v4, 0);
+  assert.equal(uninformed.peers()[0]?.advertised.v4, 0);
   clock.advance(5_000);
-  await waitFor(() => uninformed.peers()[0]?.told.v4 === 1, { describe: 'the route' });
+  await waitFor(() => uninformed.peers()[0]?.advertised.v4 === 1, { describe: 'the route' });
 });
 
 test('a restart during the wait after a damaged state file waits again, and one after the wait does not', async (t) => {
@@ -311,12 +311,12 @@ test('a restart during the wait after a damaged state file waits again, and one 
   const second = await restart(first.service);
   // Any UPDATE would come with End-of-RIB.
   second.apply(planOf([planned(IP)], { areServicesListed: false }));
-  assert.deepEqual([second.peers()[0]?.told.v4, second.mayRemove(IP)], [0, false]);
+  assert.deepEqual([second.peers()[0]?.advertised.v4, second.mayRemove(IP)], [0, false]);
   second.apply(planOf([planned(IP)]));
   await router.has(['203.0.113.9/32']);
   const third = await restart(second);
   third.apply(planOf([planned(IP)], { areServicesListed: false }));
-  await waitFor(() => third.peers()[0]?.told.v4 === 1, { describe: 'the route' });
+  await waitFor(() => third.peers()[0]?.advertised.v4 === 1, { describe: 'the route' });
 });
 
 test('a reload that removes [bgp] closes the sessions, and one that adds it again opens new ones', async (t) => {

@@ -273,7 +273,7 @@ describe('node_selector of a rule', () => {
     clock.advance(GRACEFUL_SHUTDOWN_MS - 1);
     node.label({ other: '' });
     node.serve(WEB, DB);
-    assert.equal(node.bgp.peers()[0]?.told.v4, 1);
+    assert.equal(node.bgp.peers()[0]?.advertised.v4, 1);
     clock.advance(1);
     node.reload();
     await router.has([]);
@@ -319,7 +319,7 @@ describe('while the labels of the node are unknown', () => {
       await router.has([]);
       const node = new Node(t, toml, undefined, before.directory).serve(WEB, DB);
       await router.has([route(1)]);
-      assert.equal(node.bgp.peers()[0]?.told.v4, 1);
+      assert.equal(node.bgp.peers()[0]?.advertised.v4, 1);
       node.label({ edge: '' });
       await router.has([route(1), route(2)]);
       assert.deepEqual(node.sessions(), ['tor: 1']);
@@ -394,7 +394,7 @@ describe('service_selector', () => {
     const node = new Node(t, peer('isp', isp), {}).serve(exposed, hidden);
     await isp.has([AGGREGATE]);
     node.reload(peer('isp', isp) + ONLY_PUBLIC);
-    assert.equal(node.bgp.peers()[0]?.told.v4, 1);
+    assert.equal(node.bgp.peers()[0]?.advertised.v4, 1);
     await isp.has([route(1)]);
     node.reload(peer('isp', isp));
     await isp.has([AGGREGATE]);

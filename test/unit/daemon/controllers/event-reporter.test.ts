@@ -280,10 +280,10 @@ test('unplacedVipNotes() and noTrafficNotes() give each Service the reason why i
   const [a, b] = [...services.keys()];
   assert.ok(a !== undefined && b !== undefined);
   const desired = [{ ip: X, services: [a, b] }];
-  const homeless = unplacedVipNotes([{ ip: X, reason: 'all are drained' }], desired, services);
-  const names = (found: typeof homeless) =>
+  const unplaced = unplacedVipNotes([{ ip: X, reason: 'all are drained' }], desired, services);
+  const names = (found: typeof unplaced) =>
     found.map((one) => [one.note, one.services.map(({ key }) => key)]);
-  assert.deepEqual(names(homeless), [[`no host announces ${X}: all are drained`, [a, b]]]);
+  assert.deepEqual(names(unplaced), [[`no host announces ${X}: all are drained`, [a, b]]]);
   const passedOver = noTrafficNotes([{ ip: X, key: b, reason: 'no endpoint' }], services);
   assert.deepEqual(names(passedOver), [[`${X} does not serve this Service: no endpoint`, [b]]]);
 });

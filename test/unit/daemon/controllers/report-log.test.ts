@@ -41,7 +41,7 @@ test('write() logs a failover with the released field names', () => {
   };
   const entry = { kind: 'take-over', previousOwner: { ...owner, minDelayMs: 220 } } as const;
   log.write({ ...HELD, entry }, undefined);
-  const logged = { kind: 'take-over', predecessor: { ...owner, floorMs: 220 } };
+  const logged = { kind: 'take-over', predecessor: { ...owner, minDelayMs: 220 } };
   assert.deepEqual(lines, [{ ...ABOUT, how: 'taken', entry: logged, ...NAMED }]);
 });
 

@@ -283,9 +283,9 @@ test('planVips() does not add a VIP that this host depends on, and keeps it wher
 
 test('a VIP that its only host depends on is unplaced, unless the host already holds it', () => {
   const plan = input({ protectedPeerAt: () => 'it is a router', others: [] });
-  const homeless = (...present: readonly Ip[]) =>
+  const unplaced = (...present: readonly Ip[]) =>
     unplacedVips(plan, { presentVips: () => new Set(present) }, undefined).map(({ ip }) => ip);
-  assert.deepEqual([homeless(), homeless(IP)], [[IP], []]);
+  assert.deepEqual([unplaced(), unplaced(IP)], [[IP], []]);
 });
 
 function placeOf(plan: ReturnType<typeof input>, key: ServiceKey): string | undefined {

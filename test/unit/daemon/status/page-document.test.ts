@@ -95,10 +95,10 @@ test('a silent owner without a standby stays listed, because its kernel may stil
 test('an address says how many hosts serve it besides its owner', () => {
   const { addresses } = page({
     services: [service('default/web', { addresses: [ip('192.0.2.10')] })],
-    election: electionStatus({ owners: [owner('192.0.2.10', { otherSharers: 2 })] }),
+    election: electionStatus({ owners: [owner('192.0.2.10', { otherActiveHosts: 2 })] }),
   });
   assert.deepEqual(
-    addresses.rows.map(({ owner: host, otherSharers }) => [host, otherSharers]),
+    addresses.rows.map(({ owner: host, otherActiveHosts }) => [host, otherActiveHosts]),
     [['edge-2', 2]],
   );
 });
@@ -330,7 +330,7 @@ test('BGP peers are listed only with [bgp]', () => {
     state: 'established' as const,
     sinceMs: 5_000.4,
     sessions: 1,
-    told: { v4: 2, v6: 1 },
+    advertised: { v4: 2, v6: 1 },
     reason: undefined,
   };
   assert.deepEqual(page({ bgp: { peers: [peer] } }).peers, [

@@ -305,7 +305,7 @@ for (const [name, row] of Object.entries(TABLE))
     assert.deepEqual(answerOf(told, 'near', NEAR), expected(row.near, NEAR, 'on '));
     assert.deepEqual(answerOf(told, 'far', FAR), expected(row.far, FAR, 'by routing'));
     const nobodys = [row.near, row.far].filter((answer) => 'nobody' in answer).length;
-    assert.equal(told.homeless, row.situation.isAlone ? undefined : nobodys);
+    assert.equal(told.unplaced, row.situation.isAlone ? undefined : nobodys);
     assert.deepEqual(told.unready, [], '/readyz is about this host');
     const problems = told.status.problems.map(({ severity, text }) => `${severity.toUpperCase()} ${text}`);
     const ofHosts = problems.filter((text) => !text.includes(NEAR) && !text.includes(FAR));
@@ -476,7 +476,7 @@ test('a Service that is scaled to zero is no problem, with BGP or without', asyn
     assert.deepEqual(page.services, { unannounced: 0, remarked: 2 });
     const alarming = page.addresses.rows.filter(({ state, isIdle }) => state !== 'announced' && !isIdle);
     assert.deepEqual(alarming, []);
-    assert.deepEqual([told.status.problems, told.events, told.homeless], [[], [], 0]);
+    assert.deepEqual([told.status.problems, told.events, told.unplaced], [[], [], 0]);
     const { status, reason } = told.conditions['far']?.[ANNOUNCED] ?? {};
     assert.deepEqual([status, reason], toml === BGP ? ['False', 'NoEndpoint'] : ['True', 'Announced']);
   }
@@ -487,7 +487,7 @@ test('a Local Service that is scaled to zero is a warning that fires no alert, b
     const told = await tell(t, { services: LOCAL, endpoints: { near: pods, far: pods }, ...more });
     const problems = new Set(told.status.problems.map(({ severity, code }) => `${severity} ${code}`));
     const unserved = /^lbd_addresses\{state="unserved"\} (\d+)$/m.exec(told.metrics())?.[1];
-    return [[...problems][0], told.homeless ?? Number(unserved)];
+    return [[...problems][0], told.unplaced ?? Number(unserved)];
   };
   const unready = [{ node: 'h1', ready: false }] as const;
   for (const more of [{}, { toml: BGP }, { isAlone: true, isOnlyNode: true }] as const) {

@@ -189,7 +189,7 @@ test('withSpreadHosts() counts the hosts that serve a VIP besides its owner', ()
   ]);
   const owners = [one, two, alone].map((each) => ({ ...each, owner: 'edge-2' }));
   assert.deepEqual(
-    withSpreadHosts(owners, shared).map(({ otherSharers }) => otherSharers),
+    withSpreadHosts(owners, shared).map(({ otherActiveHosts }) => otherActiveHosts),
     [2, 1, undefined],
   );
 });

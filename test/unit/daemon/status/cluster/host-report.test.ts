@@ -14,7 +14,7 @@ import { fc } from '../../../fast-check.ts';
 const { config } = statusDocument();
 
 function peer(fields: Partial<BgpPeerStatus> = {}): BgpPeerStatus {
-  const told = { v4: 2, v6: 1 };
+  const advertised = { v4: 2, v6: 1 };
   return {
     name: 'tor',
     address: ip('192.0.2.1'),
@@ -22,7 +22,7 @@ function peer(fields: Partial<BgpPeerStatus> = {}): BgpPeerStatus {
     state: 'established',
     sinceMs: 5,
     sessions: 1,
-    told,
+    advertised,
     reason: undefined,
     ...fields,
   };
