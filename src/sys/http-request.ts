@@ -1,5 +1,5 @@
 import { request as requestHttp } from 'node:http';
-import { type RequestOptions, request as requestHttps } from 'node:https';
+import type { RequestOptions } from 'node:https';
 
 export type HttpRequest = Pick<RequestOptions, 'method' | 'headers' | 'agent' | 'ca' | 'socketPath'> & {
   readonly body?: string | undefined;
@@ -24,7 +24,10 @@ export function boundedRequest(url: string | URL, request: HttpRequest): Promise
     reject(error);
     clientRequest.destroy();
   };
-  const send = String(url).startsWith('https:') ? requestHttps : requestHttp;
+  // Loading TLS takes about 7 ms, which the short commands of lbctl should not pay.
+  const send = String(url).startsWith('https:')
+    ? process.getBuiltinModule('node:https').request
+    : requestHttp;
   const clientRequest = send(url, { agent: false, ...options }, (response) => {
     const status = response.statusCode ?? 0;
     response.on('error', abort);

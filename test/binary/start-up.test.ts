@@ -46,7 +46,12 @@ test('the cache of lbd has all functions, and the bundle of short commands has n
   assert.ok(read('lbd.cjs.cache').length > read('lbd.cjs').length);
   const libraries = (bundle: string) => new Set(read(bundle).match(/(?<=node_modules\/)[\w@-]+/g));
   assert.ok(libraries('lbd.cjs').has('zod'));
-  assert.deepEqual([...libraries('lbctl.cjs')].sort(), ['commander', 'ip-address']);
+  assert.deepEqual([...libraries('lbctl.cjs')].sort(), [
+    '@exodus',
+    'commander',
+    'fastest-levenshtein',
+    'ip-address',
+  ]);
 });
 
 test('the bundle has only zod/mini, because the full zod brings all its translations into memory', () => {
@@ -58,10 +63,10 @@ test('the bundle has only zod/mini, because the full zod brings all its translat
 /** Modules that commands which only print must not run. They may use tables, constants and types of these folders. */
 const NOT_NEEDED = [
   /\/io\//,
-  /^src\/(kube|ipam|iface|bgp|sys)\//,
+  /^src\/(kube|ipam|iface|bgp|sys)\/(?!http-request\.ts)/,
   /^src\/config\/(?!defaults\.ts)/,
   /^src\/daemon\/(?!types\.ts|messages\/(?:gossip-messages|migration-text|node-states|problems\/.*|service-reason)\.ts|status\/blocked-count\.ts)/,
-  /^node_modules\/(?!commander\/)/,
+  /^node_modules\/(?!commander\/|fastest-levenshtein\/)/,
 ];
 const PRINTING: readonly (readonly [args: string, own: string])[] = [
   ['lbctl --help', 'src/cli/lbctl.ts'],

@@ -107,7 +107,9 @@ function packTests(output: string): void {
     mkdirSync(dirname(target), { recursive: true });
     writeFileSync(target, asJs(stripTypeScriptTypes(readFileSync(join(ROOT, file), 'utf8'))));
   }
-  const packages = ['fast-check', 'pure-rand', 'ip-address'].map((name) => `node_modules/${name}`);
+  const packages = ['fast-check', 'pure-rand', 'ip-address', 'fastest-levenshtein', '@exodus/bytes'].map(
+    (name) => `node_modules/${name}`,
+  );
   const node = nodeFor('arm64');
   const moved = ['--transform', 's|^build/arm64/|build/|', '--transform', `s|^${node.slice(1)}$|node|`];
   const files = [

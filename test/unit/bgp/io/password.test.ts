@@ -34,11 +34,7 @@ describe('readPassword() refuses', () => {
     ['an empty file', /expected a password, got an empty file/, ' \n'],
     ['two lines', /expected one password, got several lines/, 'one\ntwo\n'],
     ['a character outside of ASCII', /expected a password of ASCII characters/, 'h\u00fcnter2'],
-    [
-      'bytes that are no UTF-8',
-      /expected a password of ASCII characters/,
-      Buffer.from('h\xfcnter2', 'latin1'),
-    ],
+    ['bytes that are no UTF-8', /got another encoding/, Buffer.from('h\xfcnter2', 'latin1')],
     ['a password of more than 80 characters', /at most 80 characters, got 81/, 'x'.repeat(81)],
     ['a file of more than 1024 bytes', /at most 1024 bytes, got 1025/, 'x'.repeat(1_025)],
     [

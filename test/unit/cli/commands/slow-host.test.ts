@@ -14,14 +14,12 @@ const RESPONSE = {
 
 /** Runs lbctl against a daemon that needs `delayMs` of virtual time for each response. A drain or rebalance takes one more request. */
 async function runOnSlowHost(context: TestContext, delayMs: number, args: readonly string[]) {
-  let request = { timeoutMs: 0, controller: new AbortController() };
-  context.mock.method(AbortSignal, 'timeout', (timeoutMs: number) => {
-    request = { timeoutMs, controller: new AbortController() };
-    return request.controller.signal;
-  });
+  const timers = context.mock.method(globalThis, 'setTimeout');
   const socket = await listen(context, ({ method }, response) => {
     const progress = method === 'POST' ? { done: false, left: 1, moving: 1 } : { moving: 0 };
-    if (request.timeoutMs <= delayMs) request.controller.abort();
+    // The newest timer is the time limit of this request.
+    const [expire, timeoutMs = 0] = timers.mock.calls.at(-1)?.arguments ?? assert.fail('no time limit');
+    if (timeoutMs <= delayMs) expire?.();
     else response.end(JSON.stringify({ ...RESPONSE, ...progress }));
   });
   const io = testIo();
