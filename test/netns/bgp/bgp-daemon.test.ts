@@ -115,8 +115,8 @@ describe('three hosts with lbd and BIRD as their gateway', { skip: SKIP || NO_RO
     await lab.serve('only', ['203.0.113.8'], { externalTrafficPolicy: 'Local' });
     await learn('203.0.113.8', [h3]);
     const { code, stdout, stderr } = await lab.command(h3, 'lbctl', ['drain', '--wait', '--json']);
-    const { drained, done, homeless } = JSON.parse(stdout);
-    assert.deepEqual([code, drained, done, homeless], [1, true, true, ['203.0.113.8']]);
+    const { drained, done, unplaced } = JSON.parse(stdout);
+    assert.deepEqual([code, drained, done, unplaced], [1, true, true, ['203.0.113.8']]);
     assert.match(stderr, /^lbctl: .*203\.0\.113\.8.*a reboot can take it down.*"lbctl explain"/m);
     await learn('203.0.113.8', [h3]);
     await learn('203.0.113.0/24', [h1, hosts[1]]);
