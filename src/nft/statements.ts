@@ -4,7 +4,7 @@ import { wireFamily } from '../iface/netlink/netlink-message.ts';
 import type { IfIndex } from '../iface/types.ts';
 import { type Family, familyOf, type Ip } from '../lib/ip.ts';
 import * as k from './constants.ts';
-import { encode, IP, MARK, NIC_INDEX, NIC_INDEX_XOR, PORT } from './data-types.ts';
+import { encode, IP, MARK, NIC_INDEX, NIC_INDEX_XOR, PORT, U16 } from './data-types.ts';
 import {
   bitwise,
   expression,
@@ -42,6 +42,24 @@ export const masquerade: Statement = [
 /** `limit rate over`, with a burst of one second's packets. */
 export function rateOver(packetsPerS: number): Statement {
   return [[k.NFTA_LIST_ELEM, limitBody(packetsPerS, k.NFT_LIMIT_F_INV)]];
+}
+
+/** The kind of the TCP option, and where it has its value (RFC 9293 3.2). */
+const MSS_OPTION = { kind: 2, valueAt: 2 } as const;
+
+/** `tcp option maxseg size set`. The kernel never raises the value. */
+export function clampMss(bytes: number): Statement {
+  return [
+    ...constant(U16, bytes).load(VALUE_REGISTER),
+    expression(
+      'exthdr',
+      [k.NFTA_EXTHDR_SREG, VALUE_REGISTER],
+      [k.NFTA_EXTHDR_TYPE, Uint8Array.of(MSS_OPTION.kind)],
+      [k.NFTA_EXTHDR_OFFSET, MSS_OPTION.valueAt],
+      [k.NFTA_EXTHDR_LEN, U16.bytes],
+      [k.NFTA_EXTHDR_OP, k.NFT_EXTHDR_OP_TCPOPT],
+    ),
+  ];
 }
 
 function loadAddress(address: Ip | Operand<Ip>, register: number): Statement {

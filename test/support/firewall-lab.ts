@@ -28,7 +28,8 @@ export function routesVia({ ip, ip6 }: LabHost): readonly string[] {
   return [`route replace 203.0.113.0/24 via ${ip}`, `route replace 2001:db8:5::/64 via ${ip6}`];
 }
 
-export async function firewallLab() {
+/** `eth0` has options for the NIC of the nodes and of the client. */
+export async function firewallLab(eth0: { readonly mtu?: number } = {}) {
   const node = { sysctls: { 'net.ipv4.conf.all.rp_filter': '1', 'net.ipv4.conf.all.src_valid_mark': '1' } };
   const router = {
     sysctls: ROUTER_SYSCTLS,
@@ -36,7 +37,8 @@ export async function firewallLab() {
     nics: { eth0: { addresses: ['10.77.0.1/24', 'fd77::1/64'] } },
   };
   const hostOptions = { h1: node, h2: node, router };
-  const cluster = await Cluster.start({ hosts: 2, gateway: false, others: ['router'], hostOptions });
+  const nics = { eth0 };
+  const cluster = await Cluster.start({ hosts: 2, gateway: false, others: ['router'], nics, hostOptions });
   try {
     const [h1, h2] = cluster.hosts as [LabHost, LabHost];
     const firewall = cluster.lab.host('router');

@@ -14,6 +14,11 @@ import {
 import { SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
+const FILE_BYTES = 50_000;
+const FILE_SERVER = `require('node:http')
+  .createServer((request, response) => response.end('x'.repeat(${FILE_BYTES})))
+  .listen({ port: 81, host: '::' }, () => console.log('listening'))`;
+
 test('replies from routed VIPs pass a stateful firewall exactly if the requests did', {
   skip: SKIP,
 }, async () => {
@@ -45,4 +50,21 @@ test('replies from routed VIPs pass a stateful firewall exactly if the requests 
   assert.equal((await state()).match(traces)?.length, 8);
   await lbd.reload(`${VIP_TABLES}${REPLY_DIRECTLY}`);
   await waitFor(async () => (await state()).match(traces) === null, { describe: 'no rule, route or table' });
+});
+
+test('large replies reach a client with jumbo frames through a router without them', {
+  skip: SKIP,
+}, async () => {
+  await using lab = await firewallLab({ mtu: 9_000 });
+  const { cluster, h1, client } = lab;
+  // A lab's links do not check the size of a packet that is yet to be segmented.
+  await h1.ipBatch(['link set eth0 gso_max_segs 1']);
+  const server = await h1.spawn([process.execPath, '-e', FILE_SERVER]);
+  await server.waitForLine(/listening/);
+  await cluster.startLbd(h1, { toml: VIP_TABLES });
+  await answers(client, HOST_VIPS);
+  for (const vip of [HOST_VIPS[0], `[${HOST_VIPS[1]}]`]) {
+    const { stdout } = await client.run(['curl', '-gsS', '-m', '20', `http://${vip}:81/`]);
+    assert.equal(stdout.length, FILE_BYTES);
+  }
 });

@@ -37,11 +37,12 @@ import {
   RELATED,
   REPLY,
   RST,
+  SYN,
   tcp,
 } from '../../../nft/fields.ts';
 import { boundsOf } from '../../../nft/intervals.ts';
 import { NftSet } from '../../../nft/sets.ts';
-import { accept, goto, jump } from '../../../nft/statements.ts';
+import { accept, clampMss, goto, jump } from '../../../nft/statements.ts';
 import {
   all,
   type Chain,
@@ -59,6 +60,9 @@ const MAX_DETOUR_TTL = 48;
 
 /** Hand-written firewall rules use small numbers as marks, and compare all bits. Automatic paths leave their packets alone. */
 const SMALL_MARKS = 0xff;
+
+/** The MSS for an MTU of 1,500. A host and its neighbour may agree on jumbo frames, which their router would drop silently. */
+const ROUTER_MSS = { v4: 1_460, v6: 1_440 } as const;
 
 const HOOKS = {
   /** After DNAT, but before firewalld's reverse path filter for IPv6, which needs the mark of a request. */
@@ -246,6 +250,7 @@ function hairpinRules(path: MarkedPath): Chain {
   return [
     ...routers.map((router) => rule(IP_FIELDS[path.family].saddr.is(router), accept)),
     skipOwnIps(path),
+    path.automatic !== undefined && rule(tcp.flags.hasAny(SYN), clampMss(ROUTER_MSS[path.family])),
     // After a jump, the rules of configured paths would follow.
     rule(ct.mark.setBits(path.mask, path.forcedMark), path.automatic !== undefined && accept),
   ];
