@@ -13,13 +13,14 @@ export const GRACEFUL_SHUTDOWN_MS = 5_000;
 /** The minimum time between changes of a route's ECMP weight (link bandwidth). Each change moves connections to other hosts. */
 const MIN_WEIGHT_INTERVAL_MS = 10_000;
 
-/** Decides which routes each peer gets, and with which attributes: export rules, `max_prefixes`, weights and graceful shutdown. */
 /** Some routers take the largest value, 2^32 - 1, for an unusable route. */
 const HIGHEST_MED = 0xffff_fffe;
 
+/** Decides which routes each peer gets, and with which attributes: export rules, `max_prefixes`, weights and graceful shutdown. */
 export class Advertiser {
   readonly #peerTable: PeerTable;
   readonly #vipsInKernel: () => ReadonlySet<Ip>;
+  readonly #leavingPrepend: number;
   readonly #ecmpWeights = new Map<string, { readonly endpoints: number; readonly changedAt: Instant }>();
   readonly #weightChangeTimer = new DeadlineTimer(() => this.refresh());
   readonly #withdrawalTimer = new DeadlineTimer(() => this.refresh());
@@ -28,8 +29,9 @@ export class Advertiser {
   #isLeaving = false;
   #keepsInheritedRoutes = false;
 
-  constructor(table: PeerTable, vipsInKernel: () => ReadonlySet<Ip>) {
+  constructor(table: PeerTable, vipsInKernel: () => ReadonlySet<Ip>, leavingPrepend = 0) {
     this.#peerTable = table;
+    this.#leavingPrepend = leavingPrepend;
     this.#vipsInKernel = vipsInKernel;
   }
 
@@ -154,7 +156,8 @@ export class Advertiser {
     const cached = this.#shutdownAttributeCache.get(attributes);
     if (cached !== undefined) return cached;
     const communities = [...attributes.communities, GRACEFUL_SHUTDOWN];
-    const shutdownAttributes = { ...attributes, communities, localPref: 0, med: HIGHEST_MED };
+    const prepend = Math.max(attributes.prepend, this.#leavingPrepend);
+    const shutdownAttributes = { ...attributes, communities, localPref: 0, med: HIGHEST_MED, prepend };
     this.#shutdownAttributeCache.set(attributes, shutdownAttributes);
     return shutdownAttributes;
   }

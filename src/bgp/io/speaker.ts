@@ -63,6 +63,8 @@ export type SpeakerOptions = {
   readonly onSessionReplaced?: (() => void) | undefined;
   /** Returns the VIPs that are currently in this host's kernel. */
   readonly vipsInKernel: () => ReadonlySet<Ip>;
+  /** The least `prepend` of routes at the lowest preference. Routers compare MEDs only among hosts of one AS. Default: 0. */
+  readonly leavingPrepend?: number;
   /** The state from before a restart of lbd. `descriptors` has the inherited connections, by `connectionName()`. */
   readonly restartState: RestartState;
   readonly descriptors: ReadonlyMap<string, number>;
@@ -109,7 +111,7 @@ export class Speaker {
       sessionKeyOf: (target) => this.#sessionKey(target),
       onTimeout: () => this.#updateAgain(),
     });
-    this.#advertiser = new Advertiser(this.#table, options.vipsInKernel);
+    this.#advertiser = new Advertiser(this.#table, options.vipsInKernel, options.leavingPrepend);
     this.#peerBfd = new PeerBfd(this.#table, restartState.bfd, options);
     this.status = new SpeakerStatus(
       this.#table,

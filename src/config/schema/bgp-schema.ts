@@ -24,6 +24,7 @@ export function bgpSchema() {
 
 export const MAX_PEERS = 100;
 export const BGP_PORT = 179;
+export const MAX_PREPEND = 10;
 const MAX_RULES = 200;
 const MAX_COMMUNITIES = 32;
 /** The highest usable AS number: the one above it is reserved (RFC 7300). */
@@ -155,7 +156,7 @@ function advertiseKeys() {
       'LOCAL_PREF, for iBGP peers only. Routers prefer the highest value.',
     ),
     prepend: withDefault(
-      wholeNumber(0, 10),
+      wholeNumber(0, MAX_PREPEND),
       0,
       "How many extra times to prepend this host's ASN to the AS path, for eBGP peers only. Routers prefer shorter paths.",
     ),

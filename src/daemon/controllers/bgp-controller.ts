@@ -21,6 +21,7 @@ import {
 } from '../../bgp/routes.ts';
 import type { OwnLabels } from '../../bgp/selectors.ts';
 import type { UnsentReason } from '../../bgp/types.ts';
+import { MAX_PREPEND } from '../../config/schema/bgp-schema.ts';
 import { servingPools } from '../../config/serving-pools.ts';
 import type { BgpConfig, Config } from '../../config/types.ts';
 import type { KernelChanges } from '../../iface/host/observed.ts';
@@ -531,6 +532,8 @@ export class BgpController implements Controller {
       },
       onSessionReplaced: this.#options.onSessionReplaced,
       vipsInKernel: this.#options.heldVips,
+      // With gossip, a drain ends in a withdrawal, and a router's filter for long AS paths could drop a route that has to stay.
+      leavingPrepend: config.gossip === undefined ? MAX_PREPEND + 1 : 0,
       restartState,
       descriptors,
       otherPrograms: {
