@@ -9,6 +9,11 @@ import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
 import { waitFor } from '../../support/wait.ts';
 
 const COUNT = 10;
+const RECONNECTING_CLIENT = `const connect = (name) => {
+    const socket = require('node:net').connect(80, process.argv[1], () => socket.write('x'));
+    return socket.on('data', () => console.log(name + ': echo')).on('error', ({ code }) => console.log(name + ': ' + code));
+  };
+  connect('first').on('error', () => connect('second'))`;
 
 test('a host that shuts down serves its connections for a while, then resets them, and no others', {
   skip: SKIP,
@@ -31,4 +36,21 @@ test('a host that shuts down serves its connections for a while, then resets the
   await shutdown;
   assert.deepEqual((await idle.untilEnded(COUNT)).ended, COUNT);
   await throughNewOwner.closeAndAssert();
+});
+
+test('a client that reconnects after the reset is not reset again by a host that has kept the VIP', {
+  skip: SKIP,
+}, async (context) => {
+  ServiceManager.build();
+  const cluster = await Cluster.start({ hosts: 2, gossip: 'drain_on_stop = false' });
+  context.after(() => cluster.close());
+  const nodes = await Nodes.start(cluster.hosts);
+  const managers = await ServiceManager.startAll(cluster);
+  const { ip, owner } = await cluster.serve({ name: 'broker' });
+  await nodes.serve({ [ip]: 'Local' });
+  const client = await cluster.client.spawn([process.execPath, '-e', RECONNECTING_CLIENT, ip]);
+  await client.waitForLine(/^first: echo/);
+
+  await managers.find(({ host }) => host === owner)?.shutDown();
+  assert.equal(await client.waitForLine(/^second/), 'second: echo');
 });

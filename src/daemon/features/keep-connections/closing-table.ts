@@ -5,9 +5,9 @@
 
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
 import { TableDefinition } from '../../../nft/definition.ts';
-import { ct, ESTABLISHED, IP_FIELDS, isTcp } from '../../../nft/fields.ts';
+import { ct, ESTABLISHED, IP_FIELDS, isTcp, NEW, SYN, tcp } from '../../../nft/fields.ts';
 import { NftSet } from '../../../nft/sets.ts';
-import { rejectWithTcpReset } from '../../../nft/statements.ts';
+import { drop, rejectWithTcpReset } from '../../../nft/statements.ts';
 import { MANGLE, rule, type Table } from '../../../nft/table.ts';
 
 export const CLOSING_TABLE = new TableDefinition('lbd-closing', BOTH_FAMILIES, closingTable);
@@ -22,6 +22,8 @@ function closingTable(family: Family, all: readonly Ip[]): Table | undefined {
       prerouting: [
         { hook: 'prerouting', priority: MANGLE },
         rule(ct.state.hasAny(ESTABLISHED), vips.has(), isTcp, rejectWithTcpReset),
+        // A new connection would be reset too. Its client repeats the SYN, and then reaches the VIP's next owner.
+        rule(ct.state.hasAny(NEW), vips.has(), tcp.flags.hasAny(SYN), drop),
       ],
     },
   };
