@@ -40,6 +40,17 @@ function setPods(run: ForwardingRun, kept: readonly Pod[], newOn: readonly numbe
   run.endpointsChanged();
 }
 
+function replaceOtherPods({ nodes }: ForwardingRun, host: number): void {
+  nodes.pods = nodes.pods.filter(({ namespace }) => namespace !== 'other');
+  nodes.addPods([host], 'other');
+}
+
+/** Only old rules still reach the Service's pods, but they are stale for the other Service. */
+function outdateOtherRules(run: ForwardingRun, host: number): void {
+  replaceOtherPods(run, host);
+  podsAre({ listedAs: 'not-ready' })(run, host);
+}
+
 function reboot(run: ForwardingRun, host: number): void {
   run.host(host).boot += '+';
   run.proxy(host).written = undefined;
@@ -91,7 +102,9 @@ const PROXY_CHANGES = {
   'the oldest pod is replaced': [6, (run, host) => setPods(run, run.servicePods.slice(1), [host])],
   'all pods are deleted': [1, (run) => setPods(run, [], [])],
   'the port changes': [1, (run) => run.endpointsChanged(run.endpoints.port + 1)],
-  'no pod is ready': [4, podsAre({ listedAs: 'not-ready' })],
+  'no pod is ready': [2, podsAre({ listedAs: 'not-ready' })],
+  'the other Service gets a new pod': [3, replaceOtherPods],
+  'only the other Service has a ready pod': [2, outdateOtherRules],
   'all pods terminate': [1, podsAre({ listedAs: 'terminating' })],
   'all pods are ready': [1, podsAre({ listedAs: undefined })],
 } satisfies Events;
@@ -170,7 +183,7 @@ const STEPS = fc.oneof(
   { weight: 4, arbitrary: stepsOf(PROXY_FAULTS, PROXY_CHANGES) },
   { weight: 4, arbitrary: stepsOf(NETWORK_FAULTS, NETWORK_CHANGES) },
   stepsOf(only('kube-proxy is stuck'), only('one new pod replaces all', 'the port changes')),
-  stepsOf(PROXY_FAULTS, only('no pod is ready')),
+  stepsOf(PROXY_FAULTS, only('only the other Service has a ready pod', 'the other Service gets a new pod')),
   stepsOf({ ...PROXY_FAULTS, ...NETWORK_FAULTS }, only('the host reboots')),
 );
 

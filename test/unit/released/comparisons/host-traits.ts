@@ -30,6 +30,12 @@ const COMMON = {
   booting: BASIC.booting,
   'boot-test-failed': BASIC['boot-test-failed'],
   unknown: BASIC.unknown,
+  'proxy-unknown': { group: 'test', facts: { ...BASIC.unknown.facts, hasServiceProxy: false } },
+  'maybe-non-node': {
+    group: 'test',
+    harm: 'risky',
+    facts: { ...BASIC.unknown.facts, hasServiceProxy: false },
+  },
   'test-failed': BASIC['test-failed'],
   'reached-no-pod': { ...BASIC['test-failed'], facts: afterTest('no-pods') },
   'proxy-test-failed': { group: 'test', harm: 'risky', facts: afterTest('no-proxy') },
@@ -162,7 +168,7 @@ export function wantedOf(hosts: readonly HostTraits[], vips: readonly Vip[]) {
   const nodesWith = (name: TraitName) => hosts.flatMap((host) => (host.has(name) ? host.node : []));
   const labelsOf = (host: HostTraits) =>
     host.has('unselected') ? {} : { edge: '', rank: String(host.has('preferred') ? 0 : host.rank) };
-  const nodes = hosts.filter((host) => !host.has('non-node', 'owns-for-nodes', 'deleted'));
+  const nodes = hosts.filter((host) => !host.has('non-node', 'owns-for-nodes', 'maybe-non-node', 'deleted'));
   const withPods = hosts.filter((host) => !host.has('non-node', 'owns-for-nodes', 'no-endpoint'));
   return {
     addresses: wantedVipsOf(vips, new Set(withPods.map(({ node }) => node))),

@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import type { FreshTest, MemberMeta, MemberName } from '../../../../src/election/types.ts';
+import type { FreshTest, MemberMeta } from '../../../../src/election/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { NEVER } from '../../../../src/lib/time.ts';
 import { factsOf } from '../../../../src/placement/facts/facts.ts';
-import { Cluster, type Host, macOf, metaOf, nameOf } from '../../election/ownership-cluster.ts';
+import { Cluster, type Host, macOf, metaOf } from '../../election/ownership-cluster.ts';
 import type { Model, Versions } from './comparison.ts';
 import { electedVips, noteElection } from './elected-vips.ts';
 import { HostTraits, LAYER2_TRAITS, type TraitName, wantedOf } from './host-traits.ts';
@@ -55,27 +55,7 @@ export const LAYER2: Model<Scenario> = {
   },
 };
 
-/** The ranking alone. It needs no election, so it covers many more combinations of traits in the same time. */
-export const LAYER2_ORDER: Model<TraitScenario<string>> = {
-  name: 'the order of layer 2 hosts',
-  scenarios: SCENARIOS,
-  toleranceMs: 0,
-  describe: describeTraits,
-  play({ ranks, steps }, { own }, outcome) {
-    const hosts = healthyHosts(ranks);
-    for (const [number, step] of steps.entries()) {
-      const index = step.host % ranks.length;
-      hosts[index] = new HostTraits(`node-${index}`, ranks[index] ?? 0, step.traits);
-      outcome.orders.push(...ordersOf(own, hosts).map((order) => `after step ${number + 1}, ${order}`));
-    }
-  },
-};
-
-function healthyHosts(ranks: readonly number[]): HostTraits[] {
-  return ranks.map((rank, index) => new HostTraits(`node-${index}`, rank));
-}
-
-function metaWith(index: number, traits: HostTraits): MemberMeta {
+export function metaWith(index: number, traits: HostTraits): MemberMeta {
   const [{ segments }, mac] = [metaOf(index), macOf(index)];
   const second = { subnet: SECOND_SUBNET, ip: `10.1.0.${index + 1}` as Ip, mac };
   const state = traits.has('network-down')
@@ -91,27 +71,6 @@ function metaWith(index: number, traits: HostTraits): MemberMeta {
   });
 }
 
-function ordersOf({ Eligibility }: Version, hosts: readonly HostTraits[]): readonly string[] {
-  const [eligibility, wanted] = [new Eligibility(), wantedOf(hosts, VIPS)];
-  eligibility.networksChanged([NETWORK]);
-  eligibility.nodesChanged(wanted);
-  for (const [index, traits] of hosts.entries())
-    eligibility.memberChanged(nameOf(index), metaWith(index, traits), !traits.has('down'));
-  const names = hosts.map((_, index) => nameOf(index));
-  return VIPS.map(({ name, ip }) => {
-    const [vip, order] = [
-      eligibility.addVip(wanted.addresses.get(ip) ?? assert.fail()),
-      new Set<MemberName>(),
-    ];
-    for (let next = eligibility.standby(vip); next; next = eligibility.standby(vip, order)) order.add(next);
-    const ranks = names.map(
-      (host) => eligibility.rankOf(host, vip) ?? (eligibility.isCandidate(host, vip) ? 'keeps' : '-'),
-    );
-    const sharing = vip.isSpread ? `, shared by ${[...eligibility.spreadHosts(vip)].sort()}` : '';
-    return `"${name}": standbys ${[...order]}, ranks ${ranks}${sharing}`;
-  });
-}
-
 class Layer2Run {
   readonly #cluster: Cluster;
   readonly #hosts: HostTraits[];
@@ -120,7 +79,7 @@ class Layer2Run {
   readonly #observed: readonly ObservedVip[];
 
   constructor({ ranks, oldHost, preempt }: Scenario, { own, old }: Versions, outcome: Outcome) {
-    this.#hosts = healthyHosts(ranks);
+    this.#hosts = ranks.map((rank, index) => new HostTraits(`node-${index}`, rank));
     this.#versionOf = (index) => (index === oldHost ? old : own);
     this.#outcome = outcome;
     this.#cluster = new Cluster({

@@ -55,7 +55,7 @@ export function traitScenarios<Command extends string>(
       { weight: 2, arbitrary: fc.tuple(any, mover) },
       { weight: 1, arbitrary: fc.array(any, { minLength: 2, maxLength: 3 }) },
     )
-    .map((all: readonly TraitName[]) => [...new Map(all.map((name) => [groupOf(name), name])).values()]);
+    .map(withoutConflicts);
   const step = fc.record({
     host: fc.nat(11),
     traits,
@@ -82,6 +82,11 @@ export function traitScenarios<Command extends string>(
     warmUpMs: fc.constantFrom(5_000, 5_000, 0),
     steps: fc.array(episode, { maxLength: MAX_EPISODES }).map((episodes) => episodes.flat()),
   });
+}
+
+/** Of traits that exclude each other, the last one counts. */
+export function withoutConflicts(names: readonly TraitName[]): readonly TraitName[] {
+  return [...new Map(names.map((name) => [groupOf(name), name])).values()];
 }
 
 export function describeTraits({
