@@ -37,7 +37,7 @@ type ClusterKnowledge = {
 /**
  * Chooses where the list of VIPs comes from. lbd adds no VIP before it knows the Nodes: a status may contain the IP of a powered-off
  * Node (k3s ServiceLB writes those). The Nodes saved by an earlier run suffice, so Services work after a reboot without the API
- * server. Older versions saved no Nodes, so lbd does not wait after an upgrade from one.
+ * server. If the state has Services but no Nodes, lbd does not wait.
  */
 export function vipSourceOf({
   areServicesListed,

@@ -1,7 +1,6 @@
 /**
  * Port blocks: ranges of SNAT source ports for egress, each named by its first port. A host claims a range like a VIP, so that all
- * hosts agree on its owner. The claim's address is the discard prefix 100::/64 (RFC 6666) plus the first port. Older versions just
- * gossip it on.
+ * hosts agree on its owner. The claim's address is the discard prefix 100::/64 (RFC 6666) plus the first port.
  */
 
 import { assert } from '../../lib/assert.ts';

@@ -110,7 +110,7 @@ export function standbyFacts(served: readonly SelectedVip[]): OwnFacts {
   };
 }
 
-/** Whether a standby that confirms the VIP's selectors serves this VIP. Without a list, as from lbd 0.6, it is assumed to. */
+/** Whether a standby that confirms the VIP's selectors serves this VIP. Without a whole list, it is assumed to. */
 export function servesAsStandby({ standbyRoutes }: Facts, vip: SelectedVip): boolean {
   if (standbyRoutes === undefined || standbyRoutes.isPartial) return true;
   return standbyRoutes.has(groupOf(vip)) || standbyRoutes.has(vipScope(vip.ip));

@@ -18,7 +18,7 @@ test('each feature has a lab that compares the kernel with the reference', () =>
   assert.deepEqual(
     readdirSync(`${ROOT}/src/daemon/features`).filter((folder) => !names.includes(folder)),
     // These change nothing in the kernel by themselves.
-    ['common', 'cordon', 'service-probe'],
+    ['common', 'cordon'],
   );
 });
 
