@@ -42,7 +42,7 @@ export function lastTestOf(
   return family === 'v4' ? facts.lastTestV4 : facts.lastTestV6;
 }
 
-export function isFailure(result: TestResult | undefined): boolean {
+function isFailure(result: TestResult | undefined): boolean {
   return result !== undefined && result !== 'own-pods-suffice' && result !== 'blocked';
 }
 

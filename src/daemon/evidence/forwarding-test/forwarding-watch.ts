@@ -285,7 +285,8 @@ export class ForwardingWatch {
     const hasRules = (ip: Ip) =>
       this.#tests.some(({ family, proxy }) => family === familyOf(ip) && !proxy.hasLostRules);
     const vips = this.#outage.vipsWithoutEndpoints(listed?.endpoints)?.filter(this.#options.canKeep);
-    const kept = (vips ?? this.#vipsWithoutEndpoints).filter(hasRules);
+    // Without the API server, this host would not learn that a Service has a pod again.
+    const kept = this.#options.isApiServerLost() ? [] : (vips ?? this.#vipsWithoutEndpoints).filter(hasRules);
     this.#vipsWithoutEndpoints = kept.slice(0, SETS.vipsWithoutEndpoints.max);
   }
 

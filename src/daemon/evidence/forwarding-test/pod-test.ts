@@ -1,15 +1,12 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Family } from '../../../lib/ip.ts';
-import { after, type Instant, NEVER } from '../../../lib/time.ts';
-import { faultOf, forwardingOf, isFailure, lastTestOf } from '../../../placement/facts/forwarding.ts';
+import { after, type Instant } from '../../../lib/time.ts';
+import { faultOf, forwardingOf, lastTestOf } from '../../../placement/facts/forwarding.ts';
 import { type FamilyTargets, isSystemPod, type ProbeTarget, subjectOf } from './probe-targets.ts';
 import { MAX_PROBES, type Network, type PodRoute, type Prober, proberOf, sampleOf } from './probes.ts';
 import type { SavedFamily } from './saved-forwarding.ts';
 import { KEEP_FAILURE_MS, type Round, type Verdict } from './verdict.ts';
 import { type Members, type Peer, provenPeers } from './witness.ts';
-
-/** How long the witnesses may take to notice a request, repeat their own test, try the pods, and gossip both results. */
-const WITNESS_WAIT_MS = 8_000;
 
 export type PodTestOptions = Network & { readonly now: () => Instant };
 
@@ -25,8 +22,6 @@ export class PodTest {
   hadRoute: true | undefined;
   /** The pods that this host asks its witnesses to try. They change only when one is gone, because each change is gossiped. */
   unreachedPods: readonly ProbeTarget[] = [];
-  /** When the witnesses should have tried `unreachedPods`. */
-  #answersDueAt = NEVER;
   /** The targets on other nodes that are not dead. */
   #remotePods: readonly ProbeTarget[] = [];
   /** When a round last failed while another host could take the VIPs. Cleared when the route changes. */
@@ -65,7 +60,7 @@ export class PodTest {
   }
 
   async run(targets: FamilyTargets | undefined, members: Members, prober: Prober): Promise<Round> {
-    const { confirmed, isSynFiltered, ...evidence } = this.#evidence(targets, members);
+    const { confirmed, ...evidence } = this.#evidence(targets, members);
     const { outcome, reached } = await prober(this.#remotePods, confirmed);
     if (outcome === 'inconclusive') return { kind: outcome };
     if (outcome === 'blocked') return blockedRound(this.#remotePods);
@@ -77,11 +72,6 @@ export class PodTest {
     if (outcome === 'none' || this.#isOthersFault(members)) return this.#runWithoutNeed(targets, prober);
     if (evidence.hasStandby) this.#failedAt = this.#options.now();
     const own = targets && (await this.#tryOwnPods(targets));
-    if (isSynFiltered && own === 'accepted') {
-      if (this.#verdict.state === 'no-pods') return { kind: 'untested' };
-      // Without a result, the round stops no move. It still counts as failed, so that the witnesses keep trying the pods.
-      return { kind: 'failed', fault: 'no-pods' };
-    }
     const result = own === 'failed' || own === 'none' ? 'no-pods' : 'own-pods-only';
     return { kind: 'failed', fault: 'no-pods', result, ...evidence };
   }
@@ -92,7 +82,6 @@ export class PodTest {
     const current = this.#currentRequests(pods);
     const isUnchanged = current.length >= Math.min(MAX_PROBES, pods.length);
     this.unreachedPods = isUnchanged ? current : sampleOf(pods);
-    if (!isUnchanged) this.#answersDueAt = after(this.#options.now(), WITNESS_WAIT_MS);
   }
 
   #currentRequests(pods: readonly ProbeTarget[]): readonly ProbeTarget[] {
@@ -123,24 +112,14 @@ export class PodTest {
     // A CNI also removes the route to a node that has shut down.
     const hasLostRoute = this.hadRoute === true && !this.route && !goneNodes.has(this.watchedPod?.node ?? '');
     const mayBePolicy = !hasLostRoute && targets?.hasOneTenant !== true && areOfOneTenant(confirmed);
-    const isSupported = confirmed.length > 0 || hasLostRoute;
     return {
       confirmed,
       isConfirmed: confirmed.length > 0 ? !mayBePolicy : hasLostRoute && !hasWitness,
-      isSupported,
-      // A NetworkPolicy may drop TCP to a UDP pod. After a broken tunnel, a witness would reach that pod, or fail its own test.
-      isSynFiltered: !failsServicePort && !isSupported && this.#hasAnsweredAndPassed(witnesses),
+      isSupported: confirmed.length > 0 || hasLostRoute,
       hasStandby: witnesses.length + withAllPods.length > 0,
       // Without a witness, only the pods' own node has reached them, as under any ordinary NetworkPolicy.
       unreachedTenant: mayBePolicy && hasWitness ? confirmed[0]?.namespace : undefined,
     };
-  }
-
-  /** Whether the witnesses have had time to try the pods, and one of them still passes its own test. */
-  #hasAnsweredAndPassed(witnesses: readonly Peer[]): boolean {
-    const isAsking = this.#currentRequests(this.#remotePods).length > 0;
-    if (!isAsking || this.#options.now() < this.#answersDueAt) return false;
-    return witnesses.some(({ facts }) => !isFailure(lastTestOf(facts, this.#family)));
   }
 
   /** A broken tunnel fails in both directions, so the pods of a failing host say nothing about this one. */

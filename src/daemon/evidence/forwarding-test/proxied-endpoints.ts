@@ -51,26 +51,23 @@ export class ProxiedEndpoints {
    */
   breaksRulesFor(earlier: ProxiedEndpoints): boolean {
     return this.#listed()
-      .keys()
-      .some((key) => this.#isOutdated(key, earlier));
+      .entries()
+      .some(([key, current]) => this.#isOutdated(current, earlier.#listed().get(key)));
   }
 
   /**
    * The VIPs of the Services that have lost all of their `earlier` endpoints, in a fair order. Current rules reject their traffic,
-   * while the old ones may still reach pods. Omits a VIP that is shared with a Service whose rules are outdated. If `earlier` is not
+   * while the old ones may still reach pods. Omits a VIP that is shared with a Service that has an endpoint. If `earlier` is not
    * known, any Service may have had endpoints.
    */
   vipsWithoutEndpoints(earlier: ProxiedEndpoints | undefined): readonly Ip[] {
     const usable = new Set(this.#slices.filter(({ slice }) => slice.endpoints.some(isUsable)).map(keyOf));
     const hadEndpoints = (key: string) => earlier === undefined || earlier.#listed().has(key);
     const emptied = this.#vipsWhere((key) => !usable.has(key) && hadEndpoints(key));
-    return [...emptied.difference(this.#vipsWhere((key) => this.#isOutdated(key, earlier)))];
+    return [...emptied.difference(this.#vipsWhere((key) => usable.has(key)))];
   }
 
-  #isOutdated(key: string, earlier: ProxiedEndpoints | undefined): boolean {
-    const current = this.#listed().get(key);
-    if (current === undefined) return false;
-    const before = earlier === undefined ? undefined : earlier.#listed().get(key);
+  #isOutdated(current: Listed, before: Listed | undefined): boolean {
     if (before === undefined || !before.endpoints.isSubsetOf(current.endpoints)) return true;
     const isSameService = current.proxied.service === before.proxied.service;
     return !isSameService && !frontendsOf(current.proxied).isSubsetOf(frontendsOf(before.proxied));

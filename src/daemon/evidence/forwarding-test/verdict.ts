@@ -45,8 +45,7 @@ export type Round =
   | {
       readonly kind: 'failed';
       readonly fault: Fault;
-      /** Absent if the targets are not expected to answer. */
-      readonly result?: TestResult;
+      readonly result: TestResult;
       /** Other evidence shows that this host is at fault, and not the targets. */
       readonly isConfirmed?: boolean;
       /** There is enough such evidence for a failing host to stay so. */

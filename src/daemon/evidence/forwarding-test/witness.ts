@@ -43,8 +43,8 @@ export function witnessedPeers(self: string, peers: readonly Peer[], family: Fam
   });
 }
 
-/** `successes` counts the connections that the pod has accepted in a row. */
-type PodResult = { readonly successes: number; readonly expiresAt: Instant };
+/** `successes` counts the connections that the pod has accepted in a row, and `failures` the others since it was last reached. */
+type PodResult = { readonly successes: number; readonly failures: number; readonly expiresAt: Instant };
 
 /** This host's work as a witness. It keeps one result for each pod, however many hosts ask for it. */
 export class Witness {
@@ -60,7 +60,7 @@ export class Witness {
 
   /** Whether some pod needs another connection, so that `answer()` should be called at the next poll. */
   get isUndecided(): boolean {
-    return this.#results.values().some(({ successes }) => needsRepeat(successes));
+    return this.#results.values().some(needsRepeat);
   }
 
   async answer(requested: readonly ProbeTarget[], network: Network, now: Instant): Promise<void> {
@@ -71,13 +71,16 @@ export class Witness {
     const { reached } = await probe(pods, network);
     for (const pod of pods) {
       const subject = subjectOf(pod);
-      const successes = reached.includes(pod) ? (this.#results.get(subject)?.successes ?? 0) + 1 : 0;
-      const expiresAt = after(now, needsRepeat(successes) ? REPEAT_AFTER_MS : MAX_PAUSE_MS);
-      this.#results.set(subject, { successes, expiresAt });
+      const before = this.#results.get(subject) ?? { successes: 0, failures: 0 };
+      const successes = reached.includes(pod) ? before.successes + 1 : 0;
+      const failures = successes >= CONNECTIONS_TO_REACH ? 0 : before.failures + Number(successes === 0);
+      const expiresAt = after(now, needsRepeat({ successes, failures }) ? REPEAT_AFTER_MS : MAX_PAUSE_MS);
+      this.#results.set(subject, { successes, failures, expiresAt });
     }
   }
 }
 
-function needsRepeat(successes: number): boolean {
-  return successes > 0 && successes < CONNECTIONS_TO_REACH;
+/** One failure may be a lost packet. After that, long pauses give an overloaded pod few chances to pass by luck. */
+function needsRepeat({ successes, failures }: Omit<PodResult, 'expiresAt'>): boolean {
+  return successes < CONNECTIONS_TO_REACH && (successes > 0 || failures === 1);
 }

@@ -382,6 +382,16 @@ describe("a host that misses only one tenant's pods, which its witnesses reach,"
       });
 });
 
+for (let lost = 1; lost <= CONNECTIONS_TO_REACH; lost++)
+  test(`a broken tunnel is found in time if the witness loses its connection number ${lost}`, async (t) => {
+    const cluster = await atRest(t, 3, [1]);
+    let syns = 0;
+    // The witness begins with its own test.
+    for (const pod of cluster.pods) pod.hasRoomFor = (host) => host !== 2 || syns++ !== lost;
+    cluster.set(0, { isTunnelBroken: true, isReady: false });
+    assert.deepEqual(await cluster.run(DETECTION_S + CONNECTIONS_TO_REACH), [0]);
+  });
+
 describe('an overloaded pod', () => {
   /** Host 0 has the pod of kube-system, so its only target is the overloaded pod. The last host is its witness. */
   async function overloaded(t: TestContext, hosts: number, hasRoomFor: (host: number) => boolean) {
@@ -431,89 +441,39 @@ describe('an overloaded pod', () => {
   });
 });
 
-describe('a NetworkPolicy that admits only UDP to a UDP pod', () => {
-  /** In virtual time: until the witnesses have had their say. */
-  const SETTLED_S = 15;
-
-  /** Host 0 has all pods but the UDP pod, which is therefore its only target. */
-  async function withUdpPod(t: TestContext, hosts: number, hasPolicy = true) {
+describe('a host whose only target is a UDP pod', () => {
+  /** Host 0 has all other pods. */
+  async function withUdpPod(t: TestContext, hosts: number) {
     const cluster = new ForwardingCluster(t, hosts);
     cluster.addPods([0]);
     cluster.addPods([0], 'kube-system');
     const [pod = assert.fail()] = cluster.addPods([1], 'game', 'UDP');
     await cluster.run(5);
-    if (hasPolicy) pod.health = 'isolated';
-    return cluster;
+    return { cluster, pod };
   }
 
-  /** Asserts each second that a move from host 1 to host 0 meets this objection. */
-  async function assertObjection(cluster: ForwardingCluster, seconds: number, objection: string | undefined) {
-    for (let second = 0; second < seconds; second++, await cluster.run(1))
-      assert.equal(await cluster.objectionTo(1, 0), objection, `after ${second} s`);
-  }
-
-  for (const hosts of [2, 3, 20]) {
-    test(`stops no move to a healthy host, also after a restart of lbd, with ${hosts} hosts`, async (t) => {
-      const cluster = await withUdpPod(t, hosts);
-      for (const start of [() => cluster.objectionTo(1, 0), () => cluster.restart(0)]) {
-        await start();
-        assert.deepEqual(await cluster.run(SETTLED_S), []);
-        assert.deepEqual([cluster.watch(0).facts.lastTestV4, cluster.problems.flat()], [undefined, []]);
-        await assertObjection(cluster, 70, undefined);
+  for (const hosts of [2, 3, 20])
+    test(`is not failing if that pod drops its test, but gets no optional move, with ${hosts} hosts`, async (t) => {
+      const { cluster, pod } = await withUdpPod(t, hosts);
+      pod.health = 'isolated';
+      for (let second = 0; second < 70; second++) {
+        const objection = await cluster.objectionTo(1, 0);
+        assert.deepEqual(
+          [objection, await cluster.run(1), cluster.problems.flat()],
+          ['pod-test-failed', [], []],
+        );
       }
     });
 
-    test(`is not assumed of a host with a broken tunnel, with ${hosts} hosts`, async (t) => {
-      const cluster = await withUdpPod(t, hosts, false);
-      cluster.set(0, { isTunnelBroken: true });
-      await assertObjection(cluster, DETECTION_S / 2, 'pod-test-failed');
-      for (let second = 0; second < 70; second++, await cluster.run(1))
-        assert.equal(cluster.watch(0).facts.lastTestV4, 'own-pods-only');
-    });
-
-    test(`does not hide lost routes, nor their return, with ${hosts} hosts`, async (t) => {
-      const cluster = await withUdpPod(t, hosts);
-      await cluster.objectionTo(1, 0);
-      await cluster.run(SETTLED_S);
-      cluster.set(0, { hasRoutes: false });
-      await cluster.run(DETECTION_S);
-      assert.equal(cluster.watch(0).facts.lastTestV4, 'own-pods-only');
-      cluster.set(0, { hasRoutes: true });
-      await cluster.run(2 * SETTLED_S);
-      assert.deepEqual([cluster.states[0], await cluster.objectionTo(1, 0)], ['unknown', undefined]);
-    });
-  }
-
-  for (const hosts of [2, 3])
-    test(`does not hide a tunnel that is broken when the test begins, with ${hosts} hosts`, async (t) => {
-      const cluster = await withUdpPod(t, hosts);
-      cluster.set(0, { isTunnelBroken: true });
-      await assertObjection(cluster, 70, 'pod-test-failed');
-    });
-
-  test("does not excuse a Service's TCP pod that only its own node reaches", async (t) => {
-    const cluster = await withUdpPod(t, 3);
-    for (const pod of cluster.addPods([1], 'shop')) pod.health = 'isolated';
-    await assertObjection(cluster, 70, 'pod-test-failed');
-  });
-
-  test('stops no move beside a third host with a broken tunnel', async (t) => {
-    const cluster = await withUdpPod(t, 3);
-    cluster.set(2, { isTunnelBroken: true });
-    await cluster.objectionTo(1, 0);
-    await cluster.run(SETTLED_S);
-    await assertObjection(cluster, 70, undefined);
-    assert.notEqual(await cluster.objectionTo(1, 2), undefined);
-  });
-
-  test('is not assumed of a new pod that the witnesses have not tried yet', async (t) => {
-    const cluster = await withUdpPod(t, 3, false);
+  test('stays failing while lbd restarts on its witness', async (t) => {
+    const { cluster } = await withUdpPod(t, 3);
+    cluster.pods = cluster.pods.filter(({ namespace }) => namespace !== 'default');
+    cluster.addPods([1], 'default', 'UDP');
     cluster.set(0, { isTunnelBroken: true, isReady: false });
-    await cluster.run(60);
-    cluster.pods = cluster.pods.filter(({ protocol }) => protocol === 'TCP');
-    cluster.addPods([1], 'game', 'UDP');
+    await cluster.run(3 * DETECTION_S);
+    cluster.restart(2);
     for (let second = 0; second < 70; second++, await cluster.run(1))
-      assert.equal(cluster.watch(0).facts.lastTestV4, 'own-pods-only');
+      assert.equal(cluster.states[0], 'failing', `after ${second} s`);
   });
 });
 

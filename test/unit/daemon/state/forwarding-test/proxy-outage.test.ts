@@ -164,7 +164,6 @@ describe('beside a Service with outdated rules, the VIP of a Service whose only 
   const restarts: readonly (readonly [string, Partial<HostModel>])[] = [
     ['restarts', {}],
     ['crashes', { crashes: true }],
-    ['restarts without the API server', { stalePods: 'unlisted' }],
   ];
   for (const [when, change] of restarts)
     test(`stays when lbd ${when}`, async (t) => {
@@ -173,6 +172,16 @@ describe('beside a Service with outdated rules, the VIP of a Service whose only 
       cluster.restart(0, true);
       for (let second = 0; second < 30; second++, await cluster.run(1))
         assert.deepEqual(handOvers(cluster), STAYS);
+    });
+
+  for (const restarts of [false, true])
+    test(`moves when lbd ${restarts ? 'restarts without' : 'loses'} the API server, and misses a new pod`, async (t) => {
+      const cluster = await afterAgentStop(t, 3);
+      cluster.set(0, { stalePods: restarts ? 'unlisted' : cluster.pods });
+      if (restarts) cluster.restart(0, true);
+      cluster.addPods([1], 'solo');
+      await cluster.run(3);
+      assert.deepEqual(handOvers(cluster), MOVES);
     });
 
   test('moves when the rules are removed too', async (t) => {
