@@ -21,6 +21,7 @@ const LINGERING = [
   /^nft \w+ lbd-datagrams(?! set addresses has)/,
   /^nft \w+ lbd-egress(?! map pods has)/,
   /^nft \w+ lbd-node-ports(?! map)/,
+  /^nft \w+ lbd-replies set own-marks/,
   /^(24\d\.|fe80::6c62:)/,
 ];
 
