@@ -2,7 +2,7 @@ import type { Ip } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Random } from '../lib/prng.ts';
 import type { Instant } from '../lib/time.ts';
-import type { NetworkScope } from '../placement/types.ts';
+import type { NetworkScope, Proof } from '../placement/types.ts';
 import type { CloseReason, PulseUpdate } from './failure-detector/detector-types.ts';
 import type { Seed } from './membership/seeds.ts';
 import type { ElectionSettings } from './settings.ts';
@@ -43,6 +43,8 @@ export type ElectionOptions = {
   readonly lacksNftRules?: ((ip: Ip) => boolean) | undefined;
   /** This host repeats its forwarding test before it accepts a hand-over. */
   readonly freshTestOf?: FreshTestOf | undefined;
+  /** Asked again and again while an optional move of the VIP to this host waits for it. */
+  readonly proofOf?: ((ip: Ip) => Proof) | undefined;
   /** Set with `kubernetes.compat`. */
   readonly adoption?: AdoptionView | undefined;
   readonly now: Instant;

@@ -102,6 +102,7 @@ export class Election {
       keyMismatchOf: options.keyMismatchOf,
       lacksRules: options.lacksNftRules,
       freshTestOf: options.freshTestOf,
+      proofOf: options.proofOf,
       adoption: options.adoption,
       wasSeenDirectly: (member) => lastSeenAt(member) !== undefined,
       broadcast: (update) => this.#swim.broadcast(update, this.#stepTime),

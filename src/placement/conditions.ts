@@ -163,6 +163,16 @@ export const CONDITIONS = {
     },
     text: () => 'it is not a Kubernetes node and has no kube-proxy',
   },
+  'probe-failed': {
+    ...DOUBT,
+    vips: 'service',
+    host: ({ facts }) => (facts.unservedVips ?? facts.failsProbesV4 ?? facts.failsProbesV6) !== undefined,
+    vip: ({ facts }, { ip }) =>
+      (facts.unservedVips?.has(ip) || (familyOf(ip) === 'v4' ? facts.failsProbesV4 : facts.failsProbesV6)) ===
+      true,
+    doubt: { severity: 3, isFree: hasWorkingProxy },
+    text: () => 'Services do not answer probes through it, but do through another host',
+  },
   'no-proxy': { ...DOUBT, ...proxyDoubt('no-proxy', 3), text: textOf('no-proxy') },
   'no-ip-forwarding': { ...DOUBT, ...proxyDoubt('no-ip-forwarding', 3), text: textOf('no-ip-forwarding') },
   'no-pods': { ...DOUBT, ...podDoubt('no-pods', 3), text: textOf('no-pods') },
@@ -267,6 +277,13 @@ export const CONDITIONS = {
     isSharedBy: lastTestIs('no-pods').vip,
     text: ({ vip }) => `its last forwarding test reached no ${familyName(vip)} pod on another node`,
   },
+  'no-proof': {
+    vips: 'service',
+    host: ({ facts }) => facts.unprovenVips !== undefined,
+    vip: ({ facts }, { ip }) => facts.unprovenVips?.has(ip) === true,
+    flaw: 'risky',
+    text: () => 'a probe for this move was answered through another host, but not through it',
+  },
   'boot-test-failed': {
     vips: 'service',
     host: ({ facts }) => facts.hasFailedBootTest === true,
@@ -324,7 +341,7 @@ function proxyDoubt(state: ForwardingState, severity: number) {
     vips: 'service',
     host: hasState(state),
     vip: (host, vip) => isInState(state, host, vip),
-    doubt: { severity, isFree: (host, vip) => passesTest(host, vip) || host.facts.hasServiceProxy === true },
+    doubt: { severity, isFree: hasWorkingProxy },
   } satisfies Partial<Condition>;
 }
 
@@ -356,6 +373,10 @@ function isInState(
   { ip }: VipConstraints,
 ): boolean {
   return !facts.isNonNode && forwardingOf(facts, familyOf(ip)) === state;
+}
+
+function hasWorkingProxy(host: HostTraits, vip: VipConstraints): boolean {
+  return passesTest(host, vip) || host.facts.hasServiceProxy === true;
 }
 
 function passesTest(host: HostTraits, vip: VipConstraints): boolean {

@@ -142,3 +142,9 @@ export type WithdrawalInputs = {
   /** How many hosts match the VIP's preferred node selectors better than this one. Dead hosts count; drained ones do not. */
   readonly preferredHostCount: number;
 };
+
+/**
+ * What the Service probe has found for an optional move to this host. `failed`: only another host gets answers. `unknown`: probes cannot
+ * tell, so the forwarding test decides.
+ */
+export type Proof = 'pending' | 'answered' | 'failed' | 'unknown';

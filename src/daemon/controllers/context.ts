@@ -89,7 +89,12 @@ export type Lookups = {
   /** The hosts in gossip, as they are now. Empty on a host without gossip, and until gossip starts. */
   readonly peers: () => Peers;
   /** Sends a member a frame for its `host-report`. Resolves with whether it confirmed that. */
-  readonly sendReport: (to: Endpoint, body: Uint8Array, topic: ReportTopic) => Promise<boolean>;
+  readonly sendReport: (
+    to: Endpoint,
+    body: Uint8Array,
+    topic: ReportTopic,
+    isDatagram?: boolean,
+  ) => Promise<boolean>;
   /** A hash seed that is the same on all hosts, because it is derived from the gossip key. */
   readonly clusterSeed: () => number;
   /** Whether this host's configuration is in the minority: more hosts agree on another one. */

@@ -52,6 +52,7 @@ export function buildFeatureHost(
     reachability: network.reachability,
     dispatch: (event) => network.coordinator.dispatch(event),
     nodeAddresses: () => hostWatches.addresses.nodeAddresses(),
+    probeVerdict: hostWatches.forwarding.probeFacts,
     forwardedSinceBoot: () => hostWatches.forwarding.couldForward,
     ebpfProxy: () => ebpfProxyOf(network.observed().links.values(), hostWatches.forwarding.lacksProxy),
     lacksKubeProxy: () => hostWatches.forwarding.lacksProxy,

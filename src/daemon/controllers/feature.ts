@@ -9,7 +9,8 @@ import type { HostProbes } from '../../layer2-coordinator/io/coordinator-driver.
 import type { Event } from '../../layer2-coordinator/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { OwnFacts } from '../../placement/facts/facts.ts';
-import type { AddressCheckState } from '../../placement/types.ts';
+import type { AddressCheckState, Proof } from '../../placement/types.ts';
+import type { ProbeFacts } from '../evidence/forwarding-test/probe-facts.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 import type { KnownEndpoints } from '../state/endpoint-record.ts';
@@ -40,6 +41,7 @@ export type FeatureHost = Pick<
     readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
     /** Whether a previous lbd process has verified, since the last boot, that this host can forward traffic to pods. */
     readonly forwardedSinceBoot: () => boolean;
+    readonly probeVerdict: Pick<ProbeFacts, 'get' | 'set' | 'setUnproven'>;
     /** The state of each `[[address]]` health check on this host. */
     readonly checkStates: () => ReadonlyMap<string, AddressCheckState>;
     /** The cluster's Nodes; undefined until the API server has listed them. */
@@ -91,6 +93,8 @@ export type Features = {
   needsDeadMember(member: MemberName): boolean;
   /** Whether this host must not acquire the VIP yet, because the feature's nftables rules for it are missing. */
   lacksRules(ip: Ip): boolean;
+  /** Whether the VIP answers through this host, for an optional move. Begins to probe unless a result is fresh. */
+  proofOf(ip: Ip): Proof;
 
   // Hooks for status, metrics and conditions.
   /** The feature's own fields in status. */
@@ -144,6 +148,7 @@ export function combineFeatures(features: readonly Feature[]): Features {
     followsCordon: (ip, users) => features.some((feature) => feature.followsCordon?.(ip, users)),
     placementInputs: () => features.flatMap((feature) => feature.placementInputs?.() ?? []),
     needsDeadMember: (member) => features.some((feature) => feature.needsDeadMember?.(member)),
+    proofOf: (ip) => features.find((feature) => feature.proofOf)?.proofOf?.(ip) ?? 'unknown',
     lacksRules: (ip) => features.some((feature) => feature.lacksRules?.(ip)),
     status: () => mergeResults((feature) => feature.status?.()),
     owners: (owners) => features.reduce((known, feature) => feature.owners?.(known) ?? known, owners),

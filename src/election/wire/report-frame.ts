@@ -1,6 +1,6 @@
 /**
  * The frame of a host report: version, kind, sender's name, then a body that gossip does not read. It travels on a TCP connection of
- * its own and never reaches the election. A version that does not know the kind closes that connection, and nothing else happens.
+ * its own or in a datagram, and never reaches the election. A version that does not know the kind closes that connection.
  */
 
 import { ByteWriter } from '../../lib/bytes.ts';

@@ -53,6 +53,9 @@ export const FLAGS = {
   isCordoned: 49,
   /** A cordon moves no VIP from or to the member: that is turned off, it cannot keep connections, or it has not listed the Nodes. */
   isCordonExempt: 50,
+  /** No Service of the IP family answers probes through the member, while they do through another host. */
+  failsProbesV4: 55,
+  failsProbesV6: 56,
 } as const;
 
 /** How long others may wait for a host's lbd to return. The longest covers a watchdog restart. */
@@ -143,7 +146,11 @@ export const SETS = {
   selfContainedVips: { id: 172, max: 48, overflow: 'sample' },
   /** The VIPs whose Services have lost all endpoints since the member's kube-proxy went down. Only its old rules may still serve them. */
   vipsWithoutEndpoints: { id: 200, max: 48, overflow: 'sample' },
-  /** The Services that the member cannot reach at a VIP through its owner, each with that VIP and owner. Only for reports. */
+  /** The VIPs that do not work through the member, according to the Service probe (`service-probe/host-verdict.ts`). */
+  unservedVips: { id: 212, max: 48, reserved: 8, overflow: 'sample' },
+  /** The VIPs that were about to move to the member, but did not answer a probe through it. */
+  unprovenVips: { id: 213, max: 32, overflow: 'sample' },
+  /** The Services that get no answer through a host, each with the VIP and that host. Only for reports. */
   failedProbes: { id: 210, max: 32, overflow: 'sample' },
   /** From the allocator: the Nodes whose hosts should yield, each with its fault (`node-faults.ts`). */
   nodeFaults: { id: 173, max: 16, overflow: 'sample' },

@@ -50,8 +50,8 @@ export class EligibleHosts {
   readonly #hasOutage: boolean;
   /** Whether any other host's routes for this group of VIPs fail to reach all its BGP peers. */
   readonly #isLimitedOnOthers: (scope: string) => boolean;
-  /** Whether some host gossips that the VIP works there despite its fault. */
-  readonly #isSelfContained: (ip: Ip) => boolean;
+  /** Whether some host gossips how this very VIP fares there, so that results for other VIPs do not hold for it. */
+  readonly #hasOwnFacts: (ip: Ip) => boolean;
   #withoutAbsent: EligibleHosts | undefined;
 
   constructor(snapshot: HostsSnapshot) {
@@ -60,7 +60,11 @@ export class EligibleHosts {
     this.#byNode = Map.groupBy(this.#hosts, ({ node }) => node);
     const limits = snapshot.others?.flatMap(({ facts }) => reachSets(facts)) ?? [];
     this.#isLimitedOnOthers = FactSet.union(limits.filter((set) => set !== undefined));
-    this.#isSelfContained = FactSet.union(this.#hosts.flatMap(({ facts }) => facts.selfContainedVips ?? []));
+    this.#hasOwnFacts = FactSet.union(
+      this.#hosts.flatMap(({ facts }) =>
+        [facts.selfContainedVips, facts.unservedVips, facts.unprovenVips].flatMap((set) => set ?? []),
+      ),
+    );
     // Whether any host cannot receive traffic for routed VIPs. The IPv6 query also covers all IPv4 outages.
     this.#hasOutage = this.#hosts.some(({ facts }) => outageOf(facts, 'v6') !== undefined);
   }
@@ -343,7 +347,7 @@ export class EligibleHosts {
 
   /** Caches a result for all VIPs with the same node selectors and BGP peers. A VIP with constraints of its own is not cached. */
   memoize<Result>(address: VipConstraints, queryName: string, compute: () => Result): Result {
-    if (address.nodes !== undefined || address.rule !== undefined || this.#isSelfContained(address.ip))
+    if (address.nodes !== undefined || address.rule !== undefined || this.#hasOwnFacts(address.ip))
       return compute();
     const routeClass = this.snapshot.routeClasses?.get(address.ip);
     if (routeClass !== undefined && this.#isLimitedOnOthers(vipScope(address.ip))) return compute();

@@ -57,6 +57,7 @@ export type GossipOptions = {
   readonly needsDeadMember?: ElectionOptions['isForwardedTo'];
   readonly lacksRules?: ElectionOptions['lacksNftRules'];
   readonly freshTestOf?: ElectionOptions['freshTestOf'];
+  readonly proofOf?: ElectionOptions['proofOf'];
   readonly compat?: JoinOptions['compat'];
   readonly settings: ElectionOptions['settings'];
   readonly isolation: ElectionOptions['isolation'];
@@ -170,6 +171,7 @@ export class Gossip {
         isForwardedTo: options.needsDeadMember,
         lacksNftRules: options.lacksRules,
         freshTestOf: options.freshTestOf,
+        proofOf: options.proofOf,
         compat: options.compat,
       },
       electionIo,
@@ -278,8 +280,8 @@ export class Gossip {
     return this.#transport.counters();
   }
 
-  sendReport(to: Endpoint, body: Uint8Array, topic?: ReportTopic): Promise<boolean> {
-    return this.#transport.sendReport(to, body, topic);
+  sendReport(to: Endpoint, body: Uint8Array, topic?: ReportTopic, isDatagram?: boolean): Promise<boolean> {
+    return this.#transport.sendReport(to, body, topic, isDatagram);
   }
 
   setKeys(keys: Parameters<Transport['setKeys']>[0]): void {

@@ -147,6 +147,7 @@ function join(
     removedMembers: () => removal.removed,
     needsDeadMember: features.needsDeadMember,
     lacksRules: features.lacksRules,
+    proofOf: features.proofOf,
     freshTestOf: (family) => hostWatches.forwarding.freshTestOf(family),
     servicesOf: (ips) => servicesUsing(ips, reconcilerSubsystem.reconciler.vipPlan),
     onRestored: (members) => sources.layer2.restoreMembers(members),

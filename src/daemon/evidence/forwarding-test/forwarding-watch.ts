@@ -17,6 +17,7 @@ import { problem } from '../../messages/problems/problem.ts';
 import type { ForwardingStatus, Problem } from '../../types.ts';
 import { BootPhase, type BootPhaseOptions } from './boot-phase.ts';
 import { FamilyTest, type FamilyTestOptions } from './family-test.ts';
+import { ProbeFacts } from './probe-facts.ts';
 import { bootTargetsOf, subjectOf, type Targets } from './probe-targets.ts';
 import { ProxyOutage, type ProxyOutageOptions } from './proxy-outage.ts';
 import { ProxyWatch, type ProxyWatchOptions } from './proxy-watch.ts';
@@ -57,6 +58,7 @@ export type ForwardingWatchOptions = BootPhaseOptions &
 
 /** Finds out whether this host can forward the traffic of Services, and gossips the result. See docs/internals/forwarding.md. */
 export class ForwardingWatch {
+  readonly probeFacts = new ProbeFacts(() => this.#publish());
   readonly #options: ForwardingWatchOptions;
   readonly #kubeProxy: ProxyWatch;
   readonly #witness = new Witness();
@@ -100,6 +102,7 @@ export class ForwardingWatch {
         new FamilyTest(family, this.#options, this.#kubeProxy, this.#outage, saved[family] ?? {}, keepsState),
     );
     this.#isNonNode = saved.isNonNode === true;
+    this.probeFacts.restore(keepsState ? saved.probeVerdict : undefined);
     this.#selfContainedVips = (keepsState && saved.selfContainedVips) || [];
     this.#vipsWithoutEndpoints = (keepsState && saved.vipsWithoutEndpoints) || [];
     this.#published = this.#current();
@@ -109,6 +112,7 @@ export class ForwardingWatch {
     const proxyOutage = this.#outage.saved(this.#stopPolling === undefined);
     return {
       ...this.#boot.saved,
+      ...this.probeFacts.saved,
       hasProxy: this.#kubeProxy.hasProxy,
       ...(proxyOutage && { proxyOutage }),
       ...(this.#isNonNode && { isNonNode: true }),
@@ -296,6 +300,7 @@ export class ForwardingWatch {
     const proxies = this.#tests.map(({ proxy }) => proxy.result);
     const hasPassed = this.#tests.some(({ verdict }) => verdict.hasPassed);
     const facts: OwnFacts = {
+      ...this.probeFacts.facts,
       forwardingV4,
       forwardingV6,
       lastTestV4,

@@ -2,7 +2,7 @@
 
 import * as z from 'zod/mini';
 import type { NodeName } from '../../../kube/types.ts';
-import { parseIp } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, parseIp } from '../../../lib/ip.ts';
 import { withConversion } from '../../../lib/state-schemas.ts';
 import { FORWARDING_STATES, SETS, TEST_RESULTS } from '../../../placement/facts/facts.ts';
 import type { ProbeTarget } from './probe-targets.ts';
@@ -37,6 +37,12 @@ const FAMILY = z.object({
 /** A digest of what kube-proxy last wrote in one IP family, and whether those rules are outdated. */
 const RULES = z.object({ digest: z.optional(z.number()), isStale: z.boolean() });
 
+/** The VIPs, and the whole IP families, that do not work through this host according to the Service probe. */
+const PROBE_VERDICT = z.object({
+  vips: z.array(withConversion(z.string(), parseIp)).check(z.maxLength(SETS.unservedVips.max)),
+  families: z.array(z.enum(BOTH_FAMILIES)),
+});
+
 export const SAVED_FORWARDING = z.object({
   /** The kernel's boot ID, once the boot phase is over. */
   boot: lenient(z.string()),
@@ -53,6 +59,7 @@ export const SAVED_FORWARDING = z.object({
       v6: lenient(RULES),
     }),
   ),
+  probeVerdict: lenient(PROBE_VERDICT),
   isNonNode: lenient(z.boolean()),
   v4: lenient(FAMILY),
   v6: lenient(FAMILY),
@@ -63,5 +70,6 @@ export const SAVED_FORWARDING = z.object({
 });
 
 export type SavedForwarding = Readonly<z.infer<typeof SAVED_FORWARDING>>;
+export type ProbeVerdict = Readonly<z.infer<typeof PROBE_VERDICT>>;
 export type SavedRules = Readonly<z.infer<typeof RULES>>;
 export type SavedFamily = Readonly<z.infer<typeof FAMILY>>;

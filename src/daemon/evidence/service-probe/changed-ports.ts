@@ -1,6 +1,5 @@
 /** Finds the ports that this host has to check, by comparing lists with those of the last call. An unchanged item costs a comparison. */
 
-import type { Peer } from '../../../election/peers.ts';
 import type { Claim } from '../../../election/types.ts';
 import type { EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
@@ -8,30 +7,25 @@ import { changesBetween } from '../../../lib/reuse/list-changes.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import type { PlannedVip } from '../../plan/vip-plan.ts';
 import { statusAddresses } from '../../status/status.ts';
-import type { CheckedPort } from './checks.ts';
-import { isChecked } from './exclusions.ts';
-import { checkerOf } from './paths.ts';
 import { probedPortsOf } from './targets.ts';
-import type { ProbedVip } from './types.ts';
+import type { ProbedVip, ServicePortAt } from './types.ts';
 
 export type Lists = {
   readonly services: readonly Service[];
   readonly slices: readonly EndpointSlice[];
   readonly planned: readonly Pick<PlannedVip, 'ip'>[];
   readonly claims: readonly Claim[];
-  /** The hosts that send and get probes. */
-  readonly hosts: readonly Peer[];
 };
 
 export type ChangedPortsOptions = {
   readonly vipAt: (ip: Ip) => ProbedVip | undefined;
   readonly serviceOf: (key: ServiceKey) => Service | undefined;
-  readonly request: (port: CheckedPort) => void;
+  readonly request: (port: ServicePortAt) => void;
 };
 
 export class ChangedPorts {
   readonly #options: ChangedPortsOptions;
-  #last: Lists = { services: [], slices: [], planned: [], claims: [], hosts: [] };
+  #last: Lists = { services: [], slices: [], planned: [], claims: [] };
 
   constructor(options: ChangedPortsOptions) {
     this.#options = options;
@@ -42,18 +36,15 @@ export class ChangedPorts {
     const last = this.#last;
     this.#last = lists;
     const { vipAt, serviceOf } = this.#options;
-    const isOwn = (vip: ProbedVip | undefined, hosts = lists.hosts): vip is ProbedVip =>
-      vip !== undefined && isChecked(vip) && checkerOf(vip, hosts)?.isSelf === true;
+    const isOwn = (vip: ProbedVip | undefined): vip is ProbedVip => vip?.isServedHere === true;
 
     const vips = new Set(changesBetween(last.planned, lists.planned).added.map(({ ip }) => ip));
     yield;
     for (const { ip } of changesBetween(last.claims, lists.claims).added) vips.add(ip);
     yield;
-    const hasOtherHosts = positionsOf(last.hosts) !== positionsOf(lists.hosts);
-    for (const ip of hasOtherHosts ? lists.planned.map((each) => each.ip) : vips) {
+    for (const ip of vips) {
       const vip = vipAt(ip);
-      if (isOwn(vip) && (vips.has(ip) || !isOwn(vip, last.hosts)))
-        for (const key of vip.services) this.#request(serviceOf(key as ServiceKey), vip);
+      if (isOwn(vip)) for (const key of vip.services) this.#request(serviceOf(key as ServiceKey), vip);
       yield;
     }
     for (const key of yield* changedServices(last, lists)) {
@@ -64,15 +55,10 @@ export class ChangedPorts {
     }
   }
 
-  #request(service: Service | undefined, { ip, owner }: ProbedVip): void {
-    if (service === undefined || owner === undefined) return;
-    for (const port of probedPortsOf(service, ip)) this.#options.request({ ...port, owner });
+  #request(service: Service | undefined, { ip }: ProbedVip): void {
+    if (service === undefined) return;
+    for (const port of probedPortsOf(service, ip)) this.#options.request(port);
   }
-}
-
-/** What decides which host checks which VIP. */
-function positionsOf(hosts: readonly Peer[]): string {
-  return JSON.stringify(hosts.map(({ name, meta }) => [name, meta.capability, meta.segments, meta.networks]));
 }
 
 /** The Services for which kube-proxy has to write other rules. */

@@ -10,7 +10,7 @@ import { hasProxyMode, isIgnoredByKubeProxy } from '../../../kube/proxy-labels.t
 import type { Service } from '../../../kube/types.ts';
 import { type Ip, prefixContains } from '../../../lib/ip.ts';
 import { proxyName } from '../../features/common/ebpf-proxies.ts';
-import type { ProbedVip, Target } from './types.ts';
+import type { Target } from './types.ts';
 
 /** The probe is tested with kube-proxy in the modes iptables and nftables. This host's dataplane stands for that of the cluster. */
 export function whyNotInCluster(
@@ -58,11 +58,6 @@ export function whyNotThrough(
 export function whyNotFrom(source: Ip, { sourceRanges }: Service): string | undefined {
   const isAdmitted = sourceRanges?.some((range) => prefixContains(range, source)) ?? true;
   return isAdmitted ? undefined : `loadBalancerSourceRanges exclude ${source}`;
-}
-
-/** The daemon checks only VIPs that depend on one host. With several, a broken one causes partial losses, which are for doctor. */
-export function isChecked({ kind }: ProbedVip): boolean {
-  return kind === 'layer2';
 }
 
 function untestedWith(proxy: string): string {

@@ -1,5 +1,6 @@
-/** What every host derives from the gossiped results of the checks. A result names the owner, so it ends when the VIP moves. Pure. */
+/** What every host derives from the gossiped results of the checks. Pure. */
 
+import type { Peer } from '../../../election/peers.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { LastResult } from '../../../lib/reuse/last-result.ts';
 import { FactSet } from '../../../placement/facts/fact-set.ts';
@@ -9,15 +10,15 @@ import type { PlannedVip } from '../../plan/vip-plan.ts';
 import { labelledMetric, type Metric } from '../../status/metrics-text.ts';
 import type { Problem } from '../../types.ts';
 
-/** A Service that gets no answer at a VIP through the VIP's owner, but does through another host. */
-export type Failure = { readonly service: string; readonly ip: Ip; readonly owner: string };
+/** A Service that gets no answer at a VIP through a host, but does through another one. */
+export type Failure = { readonly service: string; readonly ip: Ip; readonly host: string };
 
-export function subjectOf({ service, ip, owner }: Failure): string {
-  return `${service} at ${ip} on ${owner}`;
+export function subjectOf({ service, ip, host }: Failure): string {
+  return `${service} at ${ip} on ${host}`;
 }
 
-export function failureProblem({ service, ip, owner }: Failure): Problem {
-  return problem('probe-failed', { service, address: ip, host: owner });
+export function failureProblem({ service, ip, host }: Failure): Problem {
+  return problem('probe-failed', { service, address: ip, host });
 }
 
 export class Failures {
@@ -28,15 +29,30 @@ export class Failures {
     this.#sources = sources;
   }
 
-  at(ip: Ip, service: string): Failure | undefined {
+  /** Whether the Service fails through the owner of its VIP. */
+  failsOnOwner(ip: Ip, service: string): boolean {
     const isReported = this.#reports();
-    const owner = isReported && this.#sources.election()?.ownership.claims().get(ip)?.owner;
-    return owner && isReported({ service, ip, owner }) ? { service, ip, owner } : undefined;
+    const host = isReported && this.#ownerOf(ip);
+    return host !== undefined && isReported?.({ service, ip, host }) === true;
   }
 
+  /** A host stays listed after the VIP has left it. */
   among(vips: readonly Pick<PlannedVip, 'ip' | 'services'>[]): readonly Failure[] {
-    if (this.#reports() === undefined) return [];
-    return vips.flatMap(({ ip, services }) => services.flatMap((service) => this.at(ip, service) ?? []));
+    const isReported = this.#reports();
+    if (isReported === undefined) return [];
+    const reporters = this.#sources
+      .peers()
+      .running.filter(hasReports)
+      .map(({ name }) => name);
+    return vips.flatMap(({ ip, services }) => {
+      // A member with the last release reports on the owner instead of itself.
+      const hosts = [...new Set([...reporters, this.#ownerOf(ip) ?? ''])];
+      return services.flatMap((service) => hosts.map((host) => ({ service, ip, host })).filter(isReported));
+    });
+  }
+
+  #ownerOf(ip: Ip): string | undefined {
+    return this.#sources.election()?.ownership.claims().get(ip)?.owner;
   }
 
   /** Undefined if no host reports a failure. The report of a host that is down does not count, because nothing would end it. */
@@ -48,6 +64,10 @@ export class Failures {
     });
     return has && ((failure) => has(subjectOf(failure)));
   }
+}
+
+function hasReports({ facts }: Peer): boolean {
+  return facts.failedProbes !== undefined;
 }
 
 export function probeMetrics(
@@ -65,11 +85,11 @@ export function probeMetrics(
     labelledMetric(
       'gauge',
       'lbd_service_probe_failures',
-      "Services' VIPs that do not answer probes through this owner, but do through another host. Absent if there are none.",
+      "Services' VIPs that do not answer probes through the host in `owner`, but do through another host. Absent if there are none.",
       'owner',
-      Map.groupBy(failures, ({ owner }) => owner)
+      Map.groupBy(failures, ({ host }) => host)
         .entries()
-        .map(([owner, ofOwner]) => [owner, ofOwner.length] as const),
+        .map(([host, ofHost]) => [host, ofHost.length] as const),
     ),
   ];
 }

@@ -1,4 +1,4 @@
-/** Which hosts can send each other probes for a VIP, and which of them checks its owner. Pure. */
+/** Which hosts can send each other probes for a VIP. Pure. */
 
 import { linkOf } from '../../../election/attachments.ts';
 import type { Peer } from '../../../election/peers.ts';
@@ -7,7 +7,6 @@ import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
 import { sourceAddressFor } from '../../../iface/host/own-address.ts';
 import { familyOf, isSamePrefix, prefixContains } from '../../../lib/ip.ts';
 import { fail, ok, type Result } from '../../../lib/result.ts';
-import { hashText, rendezvousHash } from '../../../placement/rendezvous.ts';
 import type { Path, ProbedVip } from './types.ts';
 
 /** The host's own addresses on the NICs on which it would receive the VIP's traffic. */
@@ -40,14 +39,4 @@ export function probersOf(peer: Peer, vip: ProbedVip, hosts: readonly Peer[]): r
   const segments = segmentsFor(vip, peer);
   const isShared = ({ subnet }: Segment) => segments.some((segment) => isSamePrefix(segment.subnet, subnet));
   return hosts.filter((host) => host.name !== peer.name && segmentsFor(vip, host).some(isShared));
-}
-
-/** The one of `hosts` that checks the VIP through its owner. All hosts choose alike, and share the VIPs evenly. */
-export function checkerOf(vip: ProbedVip, hosts: readonly Peer[]): Peer | undefined {
-  const owner = hosts.find(({ name }) => name === vip.owner);
-  if (owner === undefined) return undefined;
-  const vipHash = hashText(vip.ip);
-  const rankOf = ({ name }: Peer) => rendezvousHash(vipHash, hashText(name));
-  const [first, ...others] = probersOf(owner, vip, hosts);
-  return first && others.reduce((best, each) => (rankOf(each) > rankOf(best) ? each : best), first);
 }

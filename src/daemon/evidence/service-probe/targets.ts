@@ -1,24 +1,28 @@
 /** Looks up, in the daemon's current state, what a probe needs to know about a VIP, a Service and the hosts. */
 
 import type { Peer } from '../../../election/peers.ts';
-import type { Service } from '../../../kube/types.ts';
+import { SELF_PROBE_CAPABILITY } from '../../../election/wire/capability.ts';
+import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { slicesByService } from '../../../kube/watch/slices-by-service.ts';
-import { FAMILY_NAMES, familyOf, type Ip } from '../../../lib/ip.ts';
+import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import { ListIndex } from '../../../lib/reuse/list-index.ts';
+import { hashText } from '../../../placement/rendezvous.ts';
 import type { FeatureHost } from '../../controllers/feature.ts';
 import { constraintsOf } from '../../plan/routed-vips.ts';
 import type { PlannedVip, VipPlan } from '../../plan/vip-plan.ts';
 import { whyNotFrom, whyNotHost, whyNotInCluster, whyNotService, whyNotThrough } from './exclusions.ts';
-import { pathTo } from './paths.ts';
-import type { Path, ProbedVip, ServicePortAt, Target } from './types.ts';
+import { pathTo, probersOf } from './paths.ts';
+import type { Comparison, Path, ProbedVip, ServicePortAt, Target } from './types.ts';
 
 /** Only a Service's first TCP ports are probed. */
 export const MAX_PORTS = 8;
+/** How many VIPs lbd looks at to find the next port for a check. */
+const MAX_VIPS_PER_TURN = 256;
 
 export type TargetSources = Pick<
   FeatureHost,
-  'services' | 'endpointSlices' | 'election' | 'peers' | 'host' | 'ebpfProxy' | 'currentConfig'
+  'config' | 'services' | 'endpointSlices' | 'election' | 'peers' | 'host' | 'ebpfProxy' | 'currentConfig'
 >;
 
 export function probedPortsOf({ key, ports }: Service, ip: Ip): readonly ServicePortAt[] {
@@ -30,9 +34,21 @@ export class Targets {
   plan: VipPlan | undefined;
   readonly #sources: TargetSources;
   readonly #plannedVips = new ListIndex(({ ip }: PlannedVip) => ip);
+  /** Hosts begin at different VIPs and with different senders. */
+  readonly #offset: number;
+  #turn: number;
 
   constructor(sources: TargetSources) {
     this.#sources = sources;
+    this.#offset = hashText(sources.config.host.name);
+    this.#turn = this.#offset;
+  }
+
+  /** Whether this host can be probed at all. */
+  get takesPart(): boolean {
+    const { host, ebpfProxy } = this.#sources;
+    const self = this.#self();
+    return self !== undefined && (whyNotHost(self) ?? whyNotInCluster(host(), ebpfProxy())) === undefined;
   }
 
   /** Undefined if `ip` is not a VIP that hosts with gossip serve. */
@@ -44,11 +60,16 @@ export class Targets {
     if (planned === undefined) return undefined;
     const placement = ownership.placementOf(ip);
     const layer2Kind = placement?.isSpread ? 'active-active' : 'layer2';
+    const isRouted = planned.kind === 'virtual';
+    const owner = isRouted ? undefined : ownership.claims().get(ip)?.owner;
     return {
       ip,
-      kind: planned.kind === 'virtual' ? 'routed' : layer2Kind,
+      kind: isRouted ? 'routed' : layer2Kind,
       services: planned.services,
-      owner: planned.kind === 'virtual' ? undefined : ownership.claims().get(ip)?.owner,
+      owner,
+      isServedHere: isRouted
+        ? planned.placement === 'here'
+        : placement?.isSpread === true || owner === this.#sources.config.host.name,
       network: placement?.network?.id,
     };
   }
@@ -86,11 +107,82 @@ export class Targets {
     return exclusion === undefined ? path : fail(exclusion);
   }
 
-  /** The hosts to compare the owner with. They need not be eligible: a drained host's rules work too. */
-  controlsOf(target: Target): readonly Peer[] {
-    const isUsable = (peer: Peer) =>
-      peer.isSelf ? this.whyNotThrough(peer, target) === undefined : this.pathThrough(peer, target).ok;
-    return this.#sources.peers().running.filter((peer) => peer.name !== target.vip.owner && isUsable(peer));
+  /**
+   * Chooses the hosts for one round; undefined if this host cannot be probed, or has no control. The hosts take turns, so that one
+   * broken host decides nothing. A control need not be eligible: a drained host's rules work too.
+   */
+  comparisonFor(target: Target, turn: number): Comparison | undefined {
+    const self = this.#self();
+    if (self === undefined || this.whyNotThrough(self, target) !== undefined) return undefined;
+    const { running } = this.#sources.peers();
+    const inTurn = (isFit: (peer: Peer) => boolean) => {
+      for (const index of running.keys()) {
+        const peer = running[(this.#offset + turn + index) % running.length];
+        if (peer !== undefined && !peer.isSelf && isFit(peer)) return peer;
+      }
+      return undefined;
+    };
+    const control = inTurn((peer) => this.pathThrough(peer, target).ok);
+    if (control === undefined) return undefined;
+    if (target.service.externalTrafficPolicy !== 'Local')
+      return { target, self, control, sender: control, controlSender: self, isFair: true };
+    // The pods of a Local Service see the sender, and a NetworkPolicy may admit only some nodes. So a third host sends both series.
+    const third = inTurn(
+      (peer) =>
+        peer !== control &&
+        peer.meta.capability >= SELF_PROBE_CAPABILITY &&
+        whyNotHost(peer) === undefined &&
+        probersOf(self, target.vip, [peer]).length > 0,
+    );
+    return {
+      target,
+      self,
+      control,
+      sender: third ?? control,
+      controlSender: third ?? self,
+      isFair: third !== undefined,
+    };
+  }
+
+  /** The VIP's ports on which this host can get a verdict. */
+  judgedPortsAt(ip: Ip): readonly ServicePortAt[] {
+    return this.#portsAt(ip)
+      .flat()
+      .filter((port) => this.#comparisonAt(port)?.isFair);
+  }
+
+  /** For each of the VIP's Services, the first port that can be probed through this host. */
+  firstPortsAt(ip: Ip): readonly ServicePortAt[] {
+    return this.#portsAt(ip).flatMap((ports) => ports.find((port) => this.#comparisonAt(port)) ?? []);
+  }
+
+  /** Goes on through the VIPs where the last caller has stopped, with one judged port of each. Each pass takes another port. */
+  *portsInTurn(family?: Family): Generator<ServicePortAt, undefined> {
+    const vips = this.takesPart ? (this.plan?.addresses ?? []) : [];
+    for (let step = 0; step < Math.min(vips.length, MAX_VIPS_PER_TURN); step++) {
+      const ip = vips[++this.#turn % vips.length]?.ip;
+      if (ip === undefined || familyOf(ip) !== (family ?? familyOf(ip))) continue;
+      const ports = this.judgedPortsAt(ip);
+      const port = ports[Math.floor(this.#turn / vips.length) % ports.length];
+      if (port !== undefined) yield port;
+    }
+  }
+
+  #portsAt(ip: Ip): readonly (readonly ServicePortAt[])[] {
+    const services = this.vipAt(ip)?.services.flatMap(
+      (key) => this.#sources.services().get(key as ServiceKey) ?? [],
+    );
+    return services?.map((service) => probedPortsOf(service, ip)) ?? [];
+  }
+
+  #comparisonAt(port: ServicePortAt): Comparison | undefined {
+    const target = this.targetOf(port);
+    return target.ok ? this.comparisonFor(target.value, 0) : undefined;
+  }
+
+  #self(): Peer | undefined {
+    const { peers, config } = this.#sources;
+    return peers().get(config.host.name);
   }
 
   /** The hosts that serve a routed VIP. For a layer 2 VIP, its owner and then the other eligible hosts, in the order of a failover. */

@@ -1,3 +1,4 @@
+import type { Peer } from '../../../election/peers.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Nic } from '../../../iface/host/nic.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
@@ -15,6 +16,8 @@ export type ProbedVip = {
   readonly kind: 'layer2' | 'active-active' | 'routed';
   readonly services: readonly string[];
   readonly owner: MemberName | undefined;
+  /** Whether this host may get the VIP's traffic. */
+  readonly isServedHere: boolean;
   /** Set if the VIP is on a VIP network. */
   readonly network: NetworkId | undefined;
 };
@@ -30,6 +33,19 @@ export type Target = {
 
 /** How this host sends a frame to another one. `gossip` is that host's own gossip port on the same NIC. */
 export type Path = { readonly nic: Nic; readonly source: Ip; readonly mac: Mac; readonly gossip: TcpEnd };
+
+/** Who takes part in one round of probes through this host and through the control. */
+export type Comparison = {
+  readonly target: Target;
+  readonly self: Peer;
+  readonly control: Peer;
+  /** The host that sends the probes through this one. */
+  readonly sender: Peer;
+  /** This host, or `sender`. */
+  readonly controlSender: Peer;
+  /** Whether a difference can only be due to the two hosts, and not to the senders. */
+  readonly isFair: boolean;
+};
 
 /** What became of some probes through one host. The rest of `sent` got no reply. */
 export type Tally = {

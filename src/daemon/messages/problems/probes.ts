@@ -3,14 +3,14 @@ import type { ProblemKinds } from './problem-kind.ts';
 export const PROBE_PROBLEMS = {
   'probe-failed': {
     severity: 'warning',
-    text: '{service} does not answer at {address} through its owner {host}, but does through another host; run "lbctl drain" on {host} to move its VIPs',
-    remedy: 'ssh {host} lbctl drain',
+    text: '{service} does not answer at {address} through {host}, but does through another host',
+    remedy: 'lbctl doctor {service}',
     subjects: ['service', 'address', 'host'],
     groupBy: ['service', 'address'],
     scope: 'cluster',
     meaning:
-      'For 40 s or more, no [probe](../troubleshooting.md#try-a-service-through-each-host) of a TCP port got an answer through the host that owns the VIP. Clients probably cannot connect. lbd does not move the VIP for this reason. The warning ends when the owner answers, or the VIP moves.',
+      'For 10 s or more, no [probe](../troubleshooting.md#try-a-service-through-each-host) of a TCP port got an answer through this host. So the VIP leaves it if another host can serve the VIP. The warning ends when the host answers again.',
     action:
-      "Run `lbctl doctor NAMESPACE/NAME` to see which hosts work, and drain the owner. Then check its kube-proxy, which may have outdated rules although it calls itself healthy, its CNI, and its firewall's forward chain.",
+      "Run `lbctl doctor NAMESPACE/NAME` to see which hosts work. On the broken one, check the firewall's forward chain, the CNI, and kube-proxy, which may have outdated rules although it calls itself healthy. A NetworkPolicy that refuses this node has the same effect.",
   },
 } as const satisfies ProblemKinds;

@@ -10,6 +10,7 @@ import type { Endpoint, MemberName, Segment, SegmentKey } from '../../types.ts';
 import { decodeMessage, encodeMessage } from '../../wire/codec.ts';
 import { type Hello, MAX_PACKET_BYTES, type Message, type StateMessage } from '../../wire/message.ts';
 import type { ReportFrame, ReportTopic } from '../../wire/report-frame.ts';
+import { decodeReportFrame, encodeReportFrame } from '../../wire/report-frame.ts';
 import { Envelope } from '../crypto/envelope.ts';
 import type { GossipKey } from '../crypto/key-ring.ts';
 import type { StreamFailure } from '../crypto/sealed-stream.ts';
@@ -195,9 +196,20 @@ export class Transport {
     }
   }
 
-  /** Sends a report frame over TCP. Resolves with whether the peer confirmed it. */
-  sendReport(to: Endpoint, body: Uint8Array, topic?: ReportTopic): Promise<boolean> {
-    return this.#tcp.sendReport(to, body, topic);
+  /** Sends a report frame over TCP, and resolves with whether the peer confirmed it. A datagram must be small, and counts as confirmed. */
+  async sendReport(
+    to: Endpoint,
+    body: Uint8Array,
+    topic: ReportTopic = 'status',
+    isDatagram = false,
+  ): Promise<boolean> {
+    if (!isDatagram) return await this.#tcp.sendReport(to, body, topic);
+    this.#sendPacket(
+      this.#sealer.seal(encodeReportFrame({ from: this.#options.hello().from, body, topic })),
+      to,
+      undefined,
+    );
+    return true;
   }
 
   /** The senders that this host rejected within the last `withinMs`, with the reasons. */
@@ -277,6 +289,8 @@ export class Transport {
   }
 
   #deliver(body: Uint8Array, { ip, port, localIp, at }: Origin): void {
+    const report = decodeReportFrame(body);
+    if (report !== undefined) return this.#options.onReportFrame?.(report);
     const decoded = decodeMessage(body);
     if (!decoded.ok) return this.#reject(`malformed-${decoded.error.code}`, ip);
     // The sender now has a valid key. Clear the wrong-key warning for all its IPs, because it rarely sends from some of them.

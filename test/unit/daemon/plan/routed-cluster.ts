@@ -178,7 +178,7 @@ export class Cluster {
       isBooting: host.isBooting,
       isDrained: host.isDrained,
       forwardingFacts: host.forwarding ?? {},
-      isTested: (_family, maxWaitMs) => {
+      isTested: (_ip, maxWaitMs) => {
         host.askedForTestAt = this.now;
         return this.now >= (host.testingSince ?? -Infinity) + Math.min(maxWaitMs, TEST_MS);
       },

@@ -182,7 +182,7 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
       ...egressMetrics(FIGURES.egress),
       ...deadNodeMetrics({ nodeCount: 1, serviceCount: 2, deletedFlowCount: 3 }),
       ...probeMetrics({ accepted: 9, refused: 1, silent: 2 }, [
-        { service: 'shop/web', ip: '192.0.2.10' as Ip, owner: 'h2' },
+        { service: 'shop/web', ip: '192.0.2.10' as Ip, host: 'h2' },
       ]),
     ],
     ...FIGURES,

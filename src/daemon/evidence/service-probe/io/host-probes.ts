@@ -13,7 +13,7 @@ import type { FeatureHost } from '../../../controllers/feature.ts';
 import { PeerRequests } from '../../../features/common/io/peer-requests.ts';
 import { probersOf } from '../paths.ts';
 import type { Targets } from '../targets.ts';
-import type { Outcome, Target } from '../types.ts';
+import type { Comparison, Outcome, Target } from '../types.ts';
 import type { Prober } from './prober.ts';
 
 /** The most probes in one series. */
@@ -28,7 +28,7 @@ const TALLY = z.object({
   foreignMac: z.optional(text),
   refused: count,
 });
-const REQUEST = z.object({ service: text, ip: ipSchema, port: z.int(), count });
+const REQUEST = z.object({ service: text, ip: ipSchema, port: z.int(), count, through: z.optional(text) });
 const OUTCOME = z.union([
   z.object({ ok: z.literal(true), value: TALLY }),
   z.object({ ok: z.literal(false), error: text }),
@@ -49,12 +49,15 @@ export class HostProbes {
     this.#requests = new PeerRequests({
       ...options,
       topic: 'probe',
+      usesDatagrams: true,
       request: REQUEST,
       outcome: OUTCOME,
-      // A request can only make this host probe a Service's port through its sender.
-      serve: async ({ service, ip, port, count }, from) => {
+      // A request can only make this host probe a Service's port through a member, by default its sender.
+      serve: async ({ service, ip, port, count, through }, from) => {
+        const peer = through === undefined ? from : options.peers().get(through);
+        if (peer === undefined || peer.isSelf) return fail('the host to probe is not known here');
         const target = options.targets.targetOf({ service: service as ServiceKey, ip, port });
-        return target.ok ? await this.through(from, target.value, count) : target;
+        return target.ok ? await this.through(peer, target.value, count) : target;
       },
     });
   }
@@ -65,6 +68,26 @@ export class HostProbes {
     if (peer.isSelf) return await this.#throughSelf(peer, target, count);
     const path = targets.pathThrough(peer, target);
     return path.ok ? await prober.series(path.value, { ip: target.vip.ip, port: target.port }, count) : path;
+  }
+
+  /** Sends `count` probes through this host, and as many through the control if `hasControl`. Never rejects. */
+  async compare(comparison: Comparison, count: number, hasControl: boolean) {
+    const { target, self, control, sender, controlSender } = comparison;
+    const [own, ofControl] = await Promise.all([
+      this.#ask(sender, self, target, count),
+      hasControl ? this.#ask(controlSender, control, target, count) : undefined,
+    ]);
+    if (!own.ok) return { isAnswered: false, controlAnswers: 0 };
+    const { sent, answered, foreign, foreignMac } = own.value;
+    // Any other MAC may be this host's own, on a second NIC.
+    const isOfOther = (peer: Peer) => !peer.isSelf && peer.addresses.some(({ mac }) => mac === foreignMac);
+    const isPassedOn = foreign > 0 && this.#options.peers().all.some(isOfOther);
+    // The owner of an active-active VIP passes most connections on. Only those that it loses count against it.
+    const lost = target.vip.kind === 'active-active' ? sent - foreign : sent;
+    return {
+      isAnswered: answered > 0 || (foreign > 0 && !isPassedOn),
+      controlAnswers: Math.min(lost, ofControl?.ok ? ofControl.value.answered : 0),
+    };
   }
 
   receive(frame: ReportFrame): Promise<void> {
@@ -78,8 +101,16 @@ export class HostProbes {
     const helpers = probersOf(self, target.vip, peers().running);
     const helper = helpers[++this.#turn % helpers.length];
     if (helper === undefined) return fail('no other host in its subnet can send it probes');
+    return await this.#ask(helper, self, target, count);
+  }
+
+  async #ask(sender: Peer, through: Peer, target: Target, count: number): Promise<Outcome> {
+    if (sender.isSelf) return await this.through(through, target, count);
     const request = { service: target.service.key, ip: target.vip.ip, port: target.port, count };
-    const outcome = await this.#requests.ask(helper, request);
-    return outcome ?? fail(`${helper.name} was asked to send the probes, and did not respond`);
+    const outcome = await this.#requests.ask(
+      sender,
+      through.isSelf ? request : { ...request, through: through.name },
+    );
+    return outcome ?? fail(`${sender.name} was asked to send the probes, and did not respond`);
   }
 }

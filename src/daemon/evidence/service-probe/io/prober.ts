@@ -7,7 +7,7 @@ import { randomInt } from 'node:crypto';
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import { DROP_OTHER_HOST, type FrameProtocol, FrameSockets } from '../../../../iface/io/frame-sockets.ts';
 import { ByteReader } from '../../../../lib/bytes.ts';
-import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
+import { type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import { fail, ok } from '../../../../lib/result.ts';
 import { IP_HEADER, RST, SYN } from '../../../../nft/fields.ts';
@@ -52,7 +52,7 @@ export class Prober {
   #serial = 0;
   /** By the acknowledgment number of the reply. */
   readonly #pending = new Map<number, PendingProbe>();
-  #sockets: FrameSockets<Reply> | undefined;
+  readonly #sockets = new Map<Family, FrameSockets<Reply>>();
   #closeTimer: NodeJS.Timeout | undefined;
   #isClosed = false;
 
@@ -90,7 +90,7 @@ export class Prober {
     const isFull = this.#pending.size >= MAX_PENDING_PROBES;
     const reserved = this.#isClosed || isFull ? undefined : reservePort(source, to);
     if (reserved === undefined) return { kind: 'unsent' };
-    const sockets = this.#openSockets();
+    const sockets = this.#openSockets(familyOf(to.ip));
     sockets.watch(nic.ifIndex, nic.mac);
     const from = { ip: source, port: reserved.port };
     const send = (flags: number, sequence: number) => {
@@ -120,24 +120,27 @@ export class Prober {
     return result;
   }
 
-  #openSockets(): FrameSockets<Reply> {
+  #openSockets(family: Family): FrameSockets<Reply> {
     clearTimeout(this.#closeTimer);
-    this.#sockets ??= new FrameSockets({
-      logger: this.#logger,
-      protocols: BOTH_FAMILIES.map((family) => replyProtocol(family, this.#tag)),
-      onFrame: (_, reply) => {
-        const probe = this.#pending.get(reply.acknowledged);
-        const { ip, port } = reply.from;
-        if (probe?.fromPort === reply.toPort && probe.to.ip === ip && probe.to.port === port)
-          probe.end(reply);
-      },
-    });
-    return this.#sockets;
+    const sockets =
+      this.#sockets.get(family) ??
+      new FrameSockets<Reply>({
+        logger: this.#logger,
+        protocols: [replyProtocol(family, this.#tag)],
+        onFrame: (_, reply) => {
+          const probe = this.#pending.get(reply.acknowledged);
+          const { ip, port } = reply.from;
+          if (probe?.fromPort === reply.toPort && probe.to.ip === ip && probe.to.port === port)
+            probe.end(reply);
+        },
+      });
+    this.#sockets.set(family, sockets);
+    return sockets;
   }
 
   #closeSockets(): void {
-    this.#sockets?.close();
-    this.#sockets = undefined;
+    for (const sockets of this.#sockets.values()) sockets.close();
+    this.#sockets.clear();
   }
 }
 

@@ -2,6 +2,7 @@
 
 import * as z from 'zod/mini';
 import type { Peer } from '../../../../election/peers.ts';
+import { SELF_PROBE_CAPABILITY } from '../../../../election/wire/capability.ts';
 import type { ReportFrame, ReportTopic } from '../../../../election/wire/report-frame.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
 
@@ -11,6 +12,8 @@ const ENVELOPE = z.object({ id: z.int(), outcome: z.optional(z.unknown()) });
 
 export type PeerRequestsOptions<Request, Outcome> = Pick<FeatureHost, 'peers' | 'sendReport'> & {
   readonly topic: ReportTopic;
+  /** A TCP connection costs about ten packets. The caller must then cope with lost requests. */
+  readonly usesDatagrams?: true;
   readonly request: z.ZodMiniType<Request>;
   readonly outcome: z.ZodMiniType<Outcome>;
   readonly serve: (request: Request, from: Peer) => Promise<Outcome>;
@@ -57,8 +60,9 @@ export class PeerRequests<Request extends object, Outcome> {
   }
 
   #send({ meta }: Peer, message: object): Promise<boolean> {
-    const { sendReport, topic } = this.#options;
-    return sendReport(meta.endpoint, Buffer.from(JSON.stringify(message)), topic);
+    const { sendReport, topic, usesDatagrams = false } = this.#options;
+    const isDatagram = usesDatagrams && meta.capability >= SELF_PROBE_CAPABILITY;
+    return sendReport(meta.endpoint, Buffer.from(JSON.stringify(message)), topic, isDatagram);
   }
 }
 

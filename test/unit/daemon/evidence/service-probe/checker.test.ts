@@ -1,12 +1,18 @@
 import assert from 'node:assert/strict';
-import { type TestContext, test } from 'node:test';
+import { describe, type TestContext, test } from 'node:test';
 import { failureProblem } from '../../../../../src/daemon/evidence/service-probe/failures.ts';
+import { INHERITED_MS, TURN_MS } from '../../../../../src/daemon/evidence/service-probe/io/checker.ts';
+import { MIN_CAPABILITY } from '../../../../../src/election/wire/capability.ts';
 import { prefixOf } from '../../../../../src/lib/ip.ts';
 import { SETS } from '../../../../../src/placement/facts/facts.ts';
 import { ip } from '../../../ipam/fixtures.ts';
 import { type HostState, macOf, ProbingHosts, VIP } from './probing-hosts.ts';
 
+/** The goal for a fault that begins at rest, and a step of the clock. */
+const VERDICT_MS = 16_000;
 const WARNING_MS = 60_000;
+const UDP = { ports: [{ protocol: 'UDP', port: 53 }] } as const;
+const vip = (last: number) => ip(`10.0.0.${last}`);
 const THREE = { h1: {}, h2: {}, h3: {} };
 const FAILS = ['default/web on h1'];
 
@@ -27,13 +33,18 @@ async function afterFault(cluster: ProbingHosts, ...change: [object?, (readonly 
   await cluster.run(WARNING_MS);
 }
 
-test('one other host checks a new VIP with one probe, and then sends nothing and has no timer', async (t) => {
-  const cluster = await settled(t);
-  assert.match(cluster.series.join(), /^h[23]>h1$/);
-  const lookups = cluster.lookups;
-  const timers = t.mock.method(globalThis, 'setTimeout');
-  await cluster.run(WARNING_MS);
-  assert.deepEqual([cluster.series.length, cluster.lookups, timers.mock.callCount()], [1, lookups, 0]);
+test('at rest, each host has itself probed once in a turn, however many VIPs there are', async (t) => {
+  const cluster = new ProbingHosts(t, THREE);
+  for (let index = 0; index < 50; index++) cluster.serve(`s${index}`, { status: [vip(20 + index)] });
+  cluster.publish();
+  await cluster.run(6.5 * TURN_MS);
+  cluster.series.length = 0;
+  await cluster.run(10 * TURN_MS);
+  const counts = Object.keys(THREE).map(
+    (name) => cluster.series.filter((each) => each.endsWith(name)).length,
+  );
+  // The clock's steps make each turn a little longer.
+  assert.deepEqual(counts, [9, 9, 9]);
 });
 
 const CLUSTERS: Readonly<Record<string, Readonly<Record<string, HostState>>>> = {
@@ -41,96 +52,174 @@ const CLUSTERS: Readonly<Record<string, Readonly<Record<string, HostState>>>> = 
   'three hosts': THREE,
   'twenty hosts': Object.fromEntries(Array.from({ length: 20 }, (_, index) => [`h${index + 1}`, {}])),
   'two nodes and a host that is not a node': { ...THREE, h3: { facts: { isNonNode: true } } },
+  'other hosts of the last release': { h1: {}, h2: { capability: MIN_CAPABILITY } },
   'two hosts in the subnet, and one outside': { ...THREE, h3: { subnet: '10.9.9' } },
 };
 
 for (const [name, states] of Object.entries(CLUSTERS))
-  test(`with ${name}, all hosts learn of a broken owner, and of its repair`, async (t) => {
+  test(`with ${name}, all hosts learn of a host that breaks at rest, and of its repair`, async (t) => {
     const cluster = await settled(t, states);
-    await afterFault(cluster);
+    cluster.broken.add('h1');
+    await cluster.run(VERDICT_MS);
+    assert.deepEqual(cluster.doubtsAbout('h1'), [VIP]);
     for (const host of cluster.hosts.keys()) assert.deepEqual(cluster.failuresOn(host), FAILS, host);
-    const { text, remedy } = failureProblem({ service: 'default/web', ip: VIP, owner: 'h1' });
+    const { text } = failureProblem({ service: 'default/web', ip: VIP, host: 'h1' });
     assert.deepEqual(
       cluster.events.map(({ reason, note }) => [reason, note]),
       [['ProbeFailed', text]],
     );
-    assert.equal(remedy, 'ssh h1 lbctl drain');
     cluster.broken.clear();
     await cluster.run(5_000);
-    assert.deepEqual(cluster.failuresOn('h1'), []);
+    assert.deepEqual([cluster.failuresOn('h1'), cluster.doubtsAbout('h1')], [[], []]);
   });
 
-test('a move ends the warning at once, and the new owner is checked', async (t) => {
+test('a host stays listed after its VIP has left', async (t) => {
   const cluster = await settled(t);
   await afterFault(cluster);
   cluster.move(VIP, 'h2');
   cluster.publish();
-  assert.deepEqual(cluster.failuresOn('h3'), []);
-  cluster.broken.add('h2');
-  await cluster.run(2 * WARNING_MS);
-  assert.deepEqual(cluster.failuresOn('h3'), ['default/web on h2']);
+  await cluster.run(WARNING_MS);
+  assert.deepEqual([cluster.failuresOn('h3'), cluster.doubtsAbout('h1')], [FAILS, [VIP]]);
+  assert.equal(cluster.host('h3').failures.failsOnOwner(VIP, 'default/web'), false);
 });
 
-test('a new port starts a check, and a new annotation does not', async (t) => {
-  const cluster = await settled(t);
-  const [web = assert.fail()] = cluster.services.values();
-  const seriesAfter = async (change: object) => {
-    cluster.services.set(web.key, { ...web, ...change });
+test('among many VIPs, a new port is checked at once, and a new annotation is not', async (t) => {
+  const cluster = new ProbingHosts(t, THREE);
+  for (let index = 0; index < 200; index++) cluster.serve(`s${index}`, { status: [vip(20 + index)] });
+  cluster.publish();
+  await cluster.run(30_000 + TURN_MS / 2);
+  const [first = assert.fail()] = cluster.services.values();
+  const extraSeriesAfter = async (change: object) => {
+    cluster.services.set(first.key, { ...first, ...change });
+    [cluster.series.length, cluster.lookups] = [0, 0];
     cluster.publish();
-    await cluster.run(10_000);
-    return cluster.series.length;
+    await cluster.run(TURN_MS);
+    assert.ok(cluster.lookups < 40, `${cluster.lookups}`);
+    return cluster.series.length - cluster.hosts.size;
   };
-  assert.equal(await seriesAfter({ annotations: { a: 'b' } }), 1);
-  assert.equal(await seriesAfter({ ports: [{ protocol: 'TCP', port: 81 }] }), 2);
+  assert.equal(await extraSeriesAfter({ annotations: { a: 'b' } }), 0);
+  assert.equal(await extraSeriesAfter({ ports: [{ protocol: 'TCP', port: 81 }] }), 1);
 });
 
-test('the warning returns after the checking host has restarted or left', async (t) => {
+test('the verdict outlasts a restart without a gap, and ends after a repair in the meantime', async (t) => {
   const cluster = await settled(t);
-  const checker = cluster.series[0]?.slice(0, 2) ?? '';
   await afterFault(cluster);
-  cluster.restart(checker);
-  await cluster.run(WARNING_MS);
-  assert.deepEqual(cluster.failuresOn('h1'), FAILS);
-  cluster.host(checker).checker.close();
-  cluster.setHost(checker, { state: 'left' });
-  assert.deepEqual(cluster.failuresOn('h1'), []);
-  await cluster.run(WARNING_MS);
-  assert.deepEqual(cluster.failuresOn('h1'), FAILS);
+  cluster.restart('h1');
+  for (let ms = 0; ms < 2 * INHERITED_MS; ms += 1_000) {
+    await cluster.run(1_000);
+    assert.deepEqual(cluster.doubtsAbout('h1'), [VIP]);
+  }
+  cluster.broken.clear();
+  cluster.restart('h1');
+  await cluster.run(TURN_MS + 1_000);
+  assert.deepEqual(cluster.doubtsAbout('h1'), []);
 });
 
-test("the warning outlasts a restart of the owner's lbd", async (t) => {
-  const cluster = await settled(t);
+test("the verdict outlasts a restart of the control's lbd", async (t) => {
+  const cluster = await settled(t, { h2: {}, h1: {} });
   await afterFault(cluster);
-  cluster.setHost('h1', { facts: {} });
+  cluster.setHost('h2', { facts: {} });
   await cluster.run(10_000);
-  assert.deepEqual(cluster.failuresOn('h2'), FAILS);
+  assert.deepEqual(cluster.doubtsAbout('h1'), [VIP]);
+});
+
+describe('with TCP Services of three namespaces and a UDP Service, h1 is in doubt', () => {
+  const cases = [
+    ['for one VIP if one Service fails', ['h1 10.0.0.20'], [20]],
+    ["only for a namespace's own VIPs if all its Services fail", ['h1 10.0.0.20', 'h1 10.0.0.21'], [20, 21]],
+    ['also for the UDP VIP if two namespaces fail', ['h1 10.0.0.20', 'h1 10.0.0.22'], [20, 22, 24]],
+    ['for all VIPs if no Service answers', ['h1'], [20, 21, 22, 23, 24]],
+  ] as const;
+  for (const [what, broken, expected] of cases)
+    test(what, async (t) => {
+      const cluster = new ProbingHosts(t, THREE);
+      for (const [index, namespace] of ['a', 'a', 'b', 'c'].entries())
+        cluster.serve(`s${index}`, { namespace, status: [vip(20 + index)] });
+      cluster.serve('dns', { ...UDP, namespace: 'c', status: [vip(24)] });
+      cluster.publish();
+      await cluster.run(10_000);
+      for (const each of broken) cluster.broken.add(each);
+      await cluster.run(WARNING_MS);
+      assert.deepEqual(cluster.doubtsAbout('h1'), expected.map(vip));
+    });
+});
+
+test('a broken host is soon in doubt for more VIPs than gossip can list, also if they have one namespace', async (t) => {
+  const cluster = new ProbingHosts(t, THREE);
+  for (let index = 0; index < 200; index++) cluster.serve(`s${index}`, { status: [vip(20 + index)] });
+  cluster.publish();
+  await cluster.run(30_000);
+  cluster.broken.add('h1');
+  await cluster.run(VERDICT_MS);
+  assert.equal(cluster.doubtsAbout('h1').length, 200);
+});
+
+describe('a Local Service', () => {
+  const LOCAL = { externalTrafficPolicy: 'Local' } as const;
+
+  for (const states of [{ h1: {}, h2: {} }, THREE])
+    test(`whose NetworkPolicy admits only the owner causes no verdict among ${Object.keys(states)}`, async (t) => {
+      const cluster = new ProbingHosts(t, states);
+      cluster.refusedSenders.add('h2').add('h3');
+      cluster.serve('web', LOCAL);
+      cluster.publish();
+      await cluster.run(WARNING_MS);
+      assert.deepEqual(cluster.events, []);
+    });
+
+  test('gets a verdict from the probes of a third host, which needs no pod', async (t) => {
+    const cluster = new ProbingHosts(t, THREE);
+    await afterFault(cluster, LOCAL, ['h1', 'h2']);
+    assert.deepEqual(cluster.doubtsAbout('h1'), [VIP]);
+    assert.deepEqual(new Set(cluster.series), new Set(['h3>h1', 'h3>h2']));
+  });
+});
+
+describe('a host that passes all probes on to another member', () => {
+  for (const isSpread of [false, true])
+    test(isSpread ? 'is sound for an active-active VIP' : 'lacks the rules for any other VIP', async (t) => {
+      const cluster = await settled(t);
+      cluster.settings.isSpread = isSpread;
+      cluster.foreignMacs.set('h1', macOf('h2'));
+      cluster.publish();
+      await cluster.run(WARNING_MS);
+      assert.deepEqual(cluster.doubtsAbout('h1'), isSpread ? [] : [VIP]);
+    });
+});
+
+test('a host that loses the connections of an active-active VIP is in doubt', async (t) => {
+  const cluster = await settled(t);
+  cluster.settings.isSpread = true;
+  cluster.broken.add('h2');
+  cluster.publish();
+  await cluster.run(VERDICT_MS);
+  assert.deepEqual(cluster.doubtsAbout('h2'), [VIP]);
 });
 
 const HARMLESS: Readonly<Record<string, (cluster: ProbingHosts) => unknown>> = {
   'all hosts fail alike': ({ broken }) => broken.add('h2').add('h3'),
-  'the checking host cannot reach the owner': ({ cut }) => cut.add('h2>h1').add('h3>h1'),
+  'no other host can reach it': ({ cut }) => cut.add('h2>h1').add('h3>h1'),
   'the other hosts only route probes on': ({ foreignMacs }) =>
     foreignMacs.set('h2', macOf('h1')).set('h3', macOf('h1')),
-  'the checking host has lost the API server': ({ settings }) => Object.assign(settings, { isFresh: false }),
 };
 
 for (const [name, prepare] of Object.entries(HARMLESS))
-  test(`no warning if ${name}`, async (t) => {
+  test(`a host gets no verdict if ${name}`, async (t) => {
     const cluster = await settled(t);
     prepare(cluster);
     await afterFault(cluster);
     await cluster.run(WARNING_MS);
     assert.ok(cluster.series.length > 1);
-    assert.deepEqual(cluster.events, []);
+    assert.deepEqual(cluster.doubtsAbout('h1'), []);
   });
 
-test("the owner's answer counts from any MAC, such as that of another NIC", async (t) => {
+test("a host's answer counts from any MAC, such as that of another NIC", async (t) => {
   const cluster = new ProbingHosts(t, THREE);
   cluster.foreignMacs.set('h1', macOf('h9'));
   cluster.serve('web');
   cluster.publish();
   await cluster.run(WARNING_MS);
-  assert.equal(cluster.series.length, 1);
+  assert.deepEqual(cluster.events, []);
 });
 
 type Exclusion = {
@@ -141,7 +230,7 @@ type Exclusion = {
 };
 
 const EXCLUDED: Readonly<Record<string, Exclusion>> = {
-  'a UDP port': { service: { ports: [{ protocol: 'UDP', port: 53 }] } },
+  'a UDP port': { service: UDP },
   sessionAffinity: { service: { isSticky: true } },
   'source ranges without the nodes': { service: { sourceRanges: [prefixOf(ip('192.0.2.0'), 24)] } },
   'a Service of another proxy': { service: { labels: { 'service.kubernetes.io/service-proxy-name': 'x' } } },
@@ -154,7 +243,6 @@ const EXCLUDED: Readonly<Record<string, Exclusion>> = {
     service: { externalTrafficPolicy: 'Local' },
     podsOn: ['h2', 'h3'],
   },
-  'an active-active VIP': { settings: { isSpread: true } },
   Cilium: { settings: { view: { isCiliumNode: true } } },
   "Calico's eBPF dataplane": { settings: { ebpfProxy: 'calico' } },
   IPVS: { settings: { view: { hasIpvs: true } } },
@@ -164,33 +252,19 @@ const EXCLUDED: Readonly<Record<string, Exclusion>> = {
 };
 
 for (const [name, { service = {}, podsOn, settings, owner = {} }] of Object.entries(EXCLUDED))
-  test(`the daemon sends no probe for ${name}`, async (t) => {
+  test(`no probe goes through the owner for ${name}`, async (t) => {
     const cluster = new ProbingHosts(t, { ...THREE, h1: owner });
     Object.assign(cluster.settings, settings);
     await afterFault(cluster, service, podsOn);
-    assert.deepEqual(cluster.series, []);
+    assert.deepEqual(
+      cluster.series.filter((each) => each.endsWith('h1')),
+      [],
+    );
   });
 
-test('a host with verify_forwarding = false leaves the checks to the others', async (t) => {
-  const cluster = new ProbingHosts(t, { ...THREE, h2: { facts: {} } });
-  for (let index = 0; index < 10; index++) cluster.serve(`s${index}`, { status: [`10.0.0.${200 + index}`] });
-  cluster.publish();
-  await cluster.run(10_000);
-  assert.deepEqual(cluster.series, Array(10).fill('h3>h1'));
-});
-
-test('among many Services, the work follows the change', async (t) => {
-  const cluster = new ProbingHosts(t, THREE);
-  for (let index = 0; index < 200; index++) cluster.serve(`s${index}`, { status: [`10.0.0.${20 + index}`] });
-  cluster.publish();
-  await cluster.run(30_000);
-  assert.equal(cluster.series.length, 200);
-  cluster.lookups = 0;
-  cluster.serve('s7', { status: ['10.0.0.27'] });
-  cluster.publish();
-  await cluster.run(10_000);
-  assert.equal(cluster.series.length, 201);
-  assert.ok(cluster.lookups < 10, `${cluster.lookups}`);
+test('a host with verify_forwarding = false neither sends nor gets probes', async (t) => {
+  const cluster = await settled(t, { ...THREE, h2: { facts: {} } });
+  assert.deepEqual(new Set(cluster.series), new Set(['h3>h1', 'h1>h3']));
 });
 
 test('a host reports a limited number of failures, of all namespaces', async (t) => {

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  type CheckedPort,
   Checks,
   MAX_DUE_CHECKS,
   MAX_ROUNDS_PER_S,
@@ -10,7 +9,7 @@ import {
   ROUND_DELAY_MS,
   type Round,
 } from '../../../../../src/daemon/evidence/service-probe/checks.ts';
-import type { MemberName } from '../../../../../src/election/types.ts';
+import type { ServicePortAt } from '../../../../../src/daemon/evidence/service-probe/types.ts';
 import type { ServiceKey } from '../../../../../src/kube/types.ts';
 import { seededRandom } from '../../../../../src/lib/prng.ts';
 import { after, earliest, instant, latest, NEVER } from '../../../../../src/lib/time.ts';
@@ -18,8 +17,8 @@ import { ip } from '../../../ipam/fixtures.ts';
 
 const MINUTE_MS = 60_000;
 
-function portOf(service: string): CheckedPort {
-  return { service: service as ServiceKey, ip: ip('10.0.0.200'), port: 80, owner: 'h1' as MemberName };
+function portOf(service: string): ServicePortAt {
+  return { service: service as ServiceKey, ip: ip('10.0.0.200'), port: 80 };
 }
 
 const WEB = portOf('shop/web');
@@ -35,14 +34,14 @@ class Bench {
   now = instant(0);
   owner = 1;
   control = 1;
-  mayWarn = true;
 
-  constructor(
-    ports: readonly CheckedPort[],
-    shares: Partial<Pick<Bench, 'owner' | 'control' | 'mayWarn'>> = {},
-  ) {
+  constructor(ports: readonly ServicePortAt[], shares: Partial<Pick<Bench, 'owner' | 'control'>> = {}) {
     Object.assign(this, shares);
     for (const port of ports) this.checks.request(port, this.now);
+  }
+
+  get failing(): readonly ServicePortAt[] {
+    return this.checks.failing.map(({ since, ...port }) => port);
   }
 
   run(ms: number): this {
@@ -59,7 +58,7 @@ class Bench {
     const answers = (share: number) =>
       Array.from({ length: round.probes }).filter(() => this.#random() < share).length;
     const controlAnswers = round.number === 0 ? 0 : answers(this.control);
-    const unanswered = { kind: 'unanswered', controlAnswers, mayWarn: this.mayWarn } as const;
+    const unanswered = { kind: 'unanswered', controlAnswers } as const;
     this.rounds.push({ ...round, at: this.now });
     this.checks.finishRound(round, answers(this.owner) > 0 ? { kind: 'passed' } : unanswered, this.now);
     for (const { service } of this.checks.failing) this.warned.add(service);
@@ -77,11 +76,11 @@ test('one answered probe ends a check, a few seconds after the change', () => {
 
 test('a port fails if only the control answers for long enough, until the owner answers again', () => {
   const bench = new Bench([WEB], { owner: 0 }).run(PATIENCE_MS);
-  assert.deepEqual(bench.checks.failing, []);
-  assert.deepEqual(bench.run(15_000).checks.failing, [WEB]);
-  assert.deepEqual(bench.run(60 * MINUTE_MS).checks.failing, [WEB]);
+  assert.deepEqual(bench.failing, []);
+  assert.deepEqual(bench.run(15_000).failing, [WEB]);
+  assert.deepEqual(bench.run(60 * MINUTE_MS).failing, [WEB]);
   bench.owner = 1;
-  assert.deepEqual(bench.run(ROUND_DELAY_MS).checks.failing, []);
+  assert.deepEqual(bench.run(ROUND_DELAY_MS).failing, []);
   assert.equal(bench.checks.deadline(), NEVER);
 });
 
@@ -95,13 +94,13 @@ test("the owner's rules may lag behind the control's, however late those were", 
 test('dead pods cause no warning, and only a few probes', () => {
   const { rounds, warned, checks } = new Bench([WEB], { owner: 0, control: 0 }).run(10 * MINUTE_MS);
   assert.deepEqual([warned.size, rounds.length, checks.deadline()], [0, MAX_SILENT_ROUNDS, NEVER]);
-  assert.ok(rounds.every(({ probes }) => probes === 1));
+  assert.equal(rounds.filter(({ probes }) => probes > 1).length, 1);
 });
 
 test('a warning ends when no host answers any more', () => {
   const bench = new Bench([WEB], { owner: 0 }).run(MINUTE_MS);
   bench.control = 0;
-  assert.deepEqual([bench.warned.size, bench.run(MINUTE_MS).checks.failing], [1, []]);
+  assert.deepEqual([bench.warned.size, bench.run(MINUTE_MS).failing], [1, []]);
 });
 
 test('overloaded pods cause no warning, whichever share of the probes they drop', () => {
@@ -117,8 +116,8 @@ test('a broken owner is found although half of the pods are dead', () => {
 
 test('endpoints that change every second do not delay the warning', () => {
   const bench = new Bench([], { owner: 0 });
-  for (let second = 0; second < 55; second++) bench.run(1_000).checks.request(WEB, bench.now);
-  assert.deepEqual(bench.checks.failing, [WEB]);
+  for (let second = 0; second < 15; second++) bench.run(1_000).checks.request(WEB, bench.now);
+  assert.deepEqual(bench.failing, [WEB]);
 });
 
 test('an answer does not end the check of a change that came just before it', () => {
@@ -126,14 +125,22 @@ test('an answer does not end the check of a change that came just before it', ()
   bench.checks.request(WEB, bench.now);
   bench.run(200).owner = 0;
   assert.equal(bench.rounds.length, 1);
-  assert.deepEqual(bench.run(MINUTE_MS).checks.failing, [WEB]);
+  assert.deepEqual(bench.run(MINUTE_MS).failing, [WEB]);
 });
 
-test('a host with an outdated view warns only once it is current again', () => {
-  const bench = new Bench([WEB], { owner: 0, mayWarn: false }).run(5 * MINUTE_MS);
-  assert.equal(bench.warned.size, 0);
-  bench.mayWarn = true;
-  assert.equal(bench.run(ROUND_DELAY_MS).warned.size, 1);
+test('a port that has recovered takes a minute longer to fail again', () => {
+  const bench = new Bench([WEB], { owner: 0 }).run(MINUTE_MS);
+  bench.owner = 1;
+  bench.run(MINUTE_MS).owner = 0;
+  bench.checks.begin(WEB);
+  assert.deepEqual(bench.run(MINUTE_MS).failing, []);
+  assert.deepEqual(bench.run(PATIENCE_MS + ROUND_DELAY_MS).failing, [WEB]);
+});
+
+test('a check at rest ends with the second round if the control is silent too', () => {
+  const bench = new Bench([], { owner: 0, control: 0 });
+  bench.checks.begin(WEB);
+  assert.equal(bench.run(MINUTE_MS).rounds.length, 2);
 });
 
 test("a burst is rate limited, and does not delay another namespace's check", () => {

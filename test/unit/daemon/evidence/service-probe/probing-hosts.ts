@@ -3,9 +3,11 @@
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
+import { ProbeFacts } from '../../../../../src/daemon/evidence/forwarding-test/probe-facts.ts';
 import { Failures } from '../../../../../src/daemon/evidence/service-probe/failures.ts';
 import { Checker } from '../../../../../src/daemon/evidence/service-probe/io/checker.ts';
 import { HostProbes } from '../../../../../src/daemon/evidence/service-probe/io/host-probes.ts';
+import { Proofs } from '../../../../../src/daemon/evidence/service-probe/io/proofs.ts';
 import { survey } from '../../../../../src/daemon/evidence/service-probe/io/survey.ts';
 import { Targets } from '../../../../../src/daemon/evidence/service-probe/targets.ts';
 import type { Outcome, Path } from '../../../../../src/daemon/evidence/service-probe/types.ts';
@@ -25,6 +27,7 @@ import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
 import { fail, ok } from '../../../../../src/lib/result.ts';
 import { factsOf, type OwnFacts } from '../../../../../src/placement/facts/facts.ts';
+import { doubtOf, rankedHostOf } from '../../../../../src/placement/ranked-host.ts';
 import { bootTimeMs } from '../../../../../src/sys/clock.ts';
 import { buildConfig } from '../../../builders/config.ts';
 import { buildElection, claimOf, learn } from '../../../builders/election.ts';
@@ -49,9 +52,11 @@ export class ProbingHosts {
   readonly events: EventNote[] = [];
   /** Each series of probes, as `sender>host`. */
   readonly series: string[] = [];
-  /** The hosts through which no probe is answered, and those whose answers come from another MAC. */
+  /** The hosts through which no probe is answered, as `host` or `host VIP`, and those whose answers come from another MAC. */
   readonly broken = new Set<string>();
   readonly foreignMacs = new Map<string, Mac>();
+  /** The senders that a NetworkPolicy refuses. */
+  readonly refusedSenders = new Set<string>();
   /** The series that a broken link loses, as `sender>host`. */
   readonly cut = new Set<string>();
   readonly hosts = new Map<string, ReturnType<ProbingHosts['build']>>();
@@ -60,12 +65,13 @@ export class ProbingHosts {
     ebpfProxy?: EbpfProxy;
     keepConnections?: boolean;
     isSpread?: boolean;
-    isFresh?: boolean;
   } = {};
   /** How often the hosts have looked a Service up. */
   lookups = 0;
   readonly #states: Map<string, HostState>;
   readonly #owners = new Map<Ip, ReturnType<typeof claimOf>>();
+  /** What outlasts a restart of a host's lbd. */
+  readonly #probeFacts = new Map<string, ProbeFacts>();
   readonly #context: TestContext;
   readonly #clock: ReturnType<typeof stopClocks>;
   #plan = buildVipPlan();
@@ -76,7 +82,7 @@ export class ProbingHosts {
     context.mock.timers.enable({ apis: ['setTimeout'] });
     this.#states = new Map(Object.entries(states));
     for (const name of this.#states.keys()) this.hosts.set(name, this.build(name));
-    context.after(() => this.hosts.forEach(({ checker }) => void checker.close()));
+    context.after(() => [...this.hosts.keys()].map((name) => this.stop(name)));
   }
 
   host(name: string) {
@@ -107,19 +113,24 @@ export class ProbingHosts {
     this.publish();
   }
 
-  /** Replaces the host's lbd with one that remembers nothing. */
-  restart(name: string): void {
+  stop(name: string): void {
     this.host(name).checker.close();
+    this.host(name).proofs.close();
+  }
+
+  /** Replaces the host's lbd with one that remembers only its verdict. */
+  restart(name: string): void {
+    this.stop(name);
     this.hosts.set(name, this.build(name));
     this.publish();
   }
 
   /** Tells all hosts about the changes so far. */
   publish(): void {
-    const { isSpread = false, isFresh = true } = this.settings;
+    const { isSpread = false } = this.settings;
     const byVip = Map.groupBy(this.services.values(), ({ ingress }) => ingress[0]?.ip as Ip);
     const addresses = new Map(byVip.keys().map((vip) => [vip, { ip: vip, nodes: undefined, isSpread }]));
-    const wanted = { addresses, excludedNodes: new Set<string>(), isFresh };
+    const wanted = { addresses, excludedNodes: new Set<string>(), isFresh: true };
     const known = new Map(this.#plan.addresses.map((each) => [`${each.ip} ${each.services}`, each]));
     const planned = buildVipPlan({
       addresses: Array.from(byVip, ([vip, users]) => ({ ip: vip, services: users.map(({ key }) => key) })),
@@ -146,13 +157,27 @@ export class ProbingHosts {
   /** The failures that a host knows, as `service on owner`. */
   failuresOn(name: string): readonly string[] {
     const failures = this.host(name).failures.among(this.#plan.addresses);
-    return failures.map((each) => `${each.service} on ${each.owner}`);
+    return failures.map((each) => `${each.service} on ${each.host}`);
+  }
+
+  /** The VIPs for which the last host knows that `name` is in doubt. */
+  doubtsAbout(name: string): readonly Ip[] {
+    const { peers } = [...this.hosts.values()].at(-1)?.election ?? assert.fail();
+    const { facts } = peers.get(name) ?? assert.fail(name);
+    const rules = { excludedNodes: new Set<string>(), unhealthyNodes: new Map() };
+    const host = rankedHostOf({ name, node: name, isDrained: false, isBooting: false, facts }, rules);
+    return this.#plan.addresses
+      .map(({ ip }) => ip)
+      .filter((ip) => doubtOf({ ip, nodes: undefined }, host) === 'probe-failed');
   }
 
   build(name: string) {
     const election = buildElection({ name, members: [this.#member(name, false)] });
     const { settings, services } = this;
+    const probeVerdict = this.#probeFacts.get(name) ?? new ProbeFacts(() => this.publish());
+    this.#probeFacts.set(name, probeVerdict);
     const core = {
+      probeVerdict,
       config: buildConfig({ host: { name } }),
       currentConfig: () => buildConfig({ local: { keepConnections: settings.keepConnections ?? true } }),
       services: () => {
@@ -172,14 +197,18 @@ export class ProbingHosts {
     };
     const targets = new Targets(core);
     const prober = {
-      series: async (path: Path, _: unknown, count: number) => this.#probe(name, path, count),
+      series: async (path: Path, to: { ip: Ip }, count: number) => this.#probe(name, path, to.ip, count),
     };
     const probes = new HostProbes({ ...core, targets, prober });
+    const checker = new Checker({ ...core, targets, probes });
+    const onChange = (vips: readonly Ip[]) => probeVerdict.setUnproven(vips);
     return {
+      probeVerdict,
+      proofs: new Proofs({ ...core, targets, probes, onChange, onFailure: (port) => checker.check(port) }),
       election,
       targets,
       probes,
-      checker: new Checker({ ...core, targets, probes }),
+      checker,
       failures: new Failures(core),
       survey: (vip = VIP) => survey({ ...core, targets, probes }, vip, undefined),
     };
@@ -192,11 +221,13 @@ export class ProbingHosts {
     return true;
   }
 
-  #probe(from: string, { gossip }: Path, sent: number): Outcome {
+  #probe(from: string, { gossip }: Path, vip: Ip, sent: number): Outcome {
     const through = nameAt(gossip.ip);
     this.series.push(`${from}>${through}`);
     if (this.cut.has(`${from}>${through}`)) return fail('the link is broken');
-    const answers = this.broken.has(through) ? 0 : sent;
+    const isLost =
+      this.broken.has(through) || this.broken.has(`${through} ${vip}`) || this.refusedSenders.has(from);
+    const answers = isLost ? 0 : sent;
     const foreignMac = this.foreignMacs.get(through);
     const foreign = foreignMac === undefined ? 0 : answers;
     return ok({ sent, answered: answers - foreign, foreign, foreignMac, refused: 0 });
@@ -214,7 +245,10 @@ export class ProbingHosts {
       facts = { kubeProxy: 'healthy' },
     } = this.#states.get(name) ?? {};
     const segment = this.#segmentOf(name);
-    const allFacts = factsOf({ ...facts, ...(hasChecker && this.host(name).checker.facts) });
+    const allFacts = factsOf({
+      ...facts,
+      ...(hasChecker && { ...this.host(name).checker.facts, ...this.host(name).probeVerdict.facts }),
+    });
     const meta = {
       capability,
       facts: allFacts,

@@ -1,0 +1,101 @@
+/**
+ * Obtains the proof that an optional move needs: an answered probe of each of the VIP's Services through this host. The answer to a
+ * probe at rest is no proof, because it may be older than a fault.
+ */
+
+import { isSameList } from '../../../../lib/comparison.ts';
+import { familyOf, type Ip } from '../../../../lib/ip.ts';
+import { after, type Instant } from '../../../../lib/time.ts';
+import { SETS } from '../../../../placement/facts/facts.ts';
+import type { Proof } from '../../../../placement/types.ts';
+import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
+import { PROBES_PER_COMPARISON } from '../checks.ts';
+import { MAX_PORTS, type Targets } from '../targets.ts';
+import type { ServicePortAt } from '../types.ts';
+import type { HostProbes } from './host-probes.ts';
+
+/** How long a result serves the move that has asked for it. */
+export const PROOF_LASTS_MS = 3_000;
+/** How long other hosts offer this one no VIP whose proof has failed. */
+export const RETRY_PROOF_AFTER_MS = 30_000;
+export const MAX_RUNNING_PROOFS = 64;
+
+export type ProofsOptions = {
+  readonly now: () => Instant;
+  readonly targets: Pick<Targets, 'firstPortsAt' | 'portsInTurn' | 'targetOf' | 'comparisonFor'>;
+  readonly probes: Pick<HostProbes, 'compare'>;
+  /** Called for a port that has answered only through the control. */
+  readonly onFailure: (port: ServicePortAt) => void;
+  /** Called when the VIPs whose proof has failed have changed. */
+  readonly onChange: (unproven: readonly Ip[]) => void;
+};
+
+export class Proofs {
+  readonly #options: ProofsOptions;
+  /** At most one for each VIP. */
+  readonly #results = new Map<Ip, { readonly proof: Proof; readonly until: Instant }>();
+  readonly #running = new Set<Ip>();
+  readonly #timer = new DeadlineTimer(() => this.#update());
+  #unproven: readonly Ip[] = [];
+
+  constructor(options: ProofsOptions) {
+    this.#options = options;
+  }
+
+  /** Begins to probe unless a result is fresh. The caller asks again while the proof is `pending`. */
+  of(ip: Ip): Proof {
+    const { now, targets } = this.#options;
+    const result = this.#results.get(ip);
+    if (result !== undefined && now() < result.until) return result.proof;
+    if (this.#running.has(ip) || this.#running.size >= MAX_RUNNING_PROOFS) return 'pending';
+    const own = targets.firstPortsAt(ip).slice(0, MAX_PORTS);
+    // The forwarding test bypasses the forward chain. So any other Service must answer for a VIP that cannot be probed.
+    const ports = own.length > 0 ? own : [...targets.portsInTurn(familyOf(ip)).take(1)];
+    if (ports.length === 0) return 'unknown';
+    void this.#run(ip, ports, own.length > 0);
+    return 'pending';
+  }
+
+  close(): void {
+    this.#timer.close();
+  }
+
+  async #run(ip: Ip, ports: readonly ServicePortAt[], areOwn: boolean): Promise<void> {
+    this.#running.add(ip);
+    const proofs = await Promise.all(ports.map((port) => this.#prove(port)));
+    this.#running.delete(ip);
+    const hasFailed = proofs.includes('failed');
+    const isAnswered = areOwn && proofs.every((proof) => proof === 'answered');
+    const until = after(this.#options.now(), hasFailed ? RETRY_PROOF_AFTER_MS : PROOF_LASTS_MS);
+    this.#results.set(ip, { proof: hasFailed ? 'failed' : isAnswered ? 'answered' : 'unknown', until });
+    this.#update();
+  }
+
+  async #prove(port: ServicePortAt): Promise<Proof> {
+    const { targets, probes, onFailure } = this.#options;
+    for (const [turn, count] of [1, PROBES_PER_COMPARISON].entries()) {
+      const target = targets.targetOf(port);
+      const comparison = target.ok ? targets.comparisonFor(target.value, turn) : undefined;
+      if (comparison === undefined) return 'unknown';
+      const { isAnswered, controlAnswers } = await probes.compare(comparison, count, turn > 0);
+      if (isAnswered) return 'answered';
+      if (controlAnswers === 0) continue;
+      onFailure(port);
+      return 'failed';
+    }
+    // The Service does not work through the control either, or it refuses probes.
+    return 'unknown';
+  }
+
+  #update(): void {
+    const now = this.#options.now();
+    for (const [ip, { until }] of this.#results) if (now >= until) this.#results.delete(ip);
+    const failed = [...this.#results].filter(([, { proof }]) => proof === 'failed');
+    const [next] = failed.length > 0 ? failed : this.#results;
+    if (next !== undefined) this.#timer.set(next[1].until);
+    const unproven = failed.slice(0, SETS.unprovenVips.max).map(([ip]) => ip);
+    if (isSameList(unproven, this.#unproven)) return;
+    this.#unproven = unproven;
+    this.#options.onChange(unproven);
+  }
+}
