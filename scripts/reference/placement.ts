@@ -12,7 +12,8 @@ These conditions decide whether a host may serve a VIP. \`lbctl explain\` prints
 Hosts rank by doubt, then by tier, preferred labels, cordon and hash. Higher numbers are worse, and a healthy host has 0. A host in a worse
 tier leaves a VIP to any eligible host in a better one. A host in doubt leaves it only to a host that is known to do better.
 
-An optional move, such as for a cordon, a failback or a rebalance, does not go to a host with a flaw that the owner lacks.
+An optional move, such as for a cordon, a failback or a rebalance, does not go to a host with a flaw that the owner lacks. Nor does
+it take a working VIP to a host with [no proof](forwarding-test.md#planned-moves-test-the-target), whatever flaws the owner has.
 
 | Condition | VIPs | Effect | Logged reason | Sentence |
 |---|---|---|---|---|`;
@@ -30,7 +31,7 @@ const FLAWS: Readonly<Record<NonNullable<Condition['flaw']>, string>> = {
   forcing: 'flaw',
   risky: 'flaw',
   harmless: 'flaw',
-  'beside-proven': "flaw, if the owner's test has passed",
+  'beside-proven': 'flaw',
   pinning: 'on the owner, blocks all optional moves',
 };
 
@@ -54,7 +55,7 @@ export function placementPage(): string {
   return [INTRODUCTION, ...rows, ''].join('\n');
 }
 
-function effectsOf({ excludes, doubt, tier, tierIfDrained, breaksTies, flaw }: Row): string {
+function effectsOf({ excludes, doubt, tier, tierIfDrained, breaksTies, flaw, lacksProof }: Row): string {
   const effects = [
     excludes && 'excludes the host',
     doubt && `doubt ${doubt.severity}`,
@@ -62,7 +63,7 @@ function effectsOf({ excludes, doubt, tier, tierIfDrained, breaksTies, flaw }: R
       `tier ${tier}${tierIfDrained === undefined ? '' : `, or ${tierIfDrained} if drained`}`,
     tier === TIER.checkFailing && 'the host keeps the VIP, but cannot acquire it',
     breaksTies && 'ranks below equal hosts',
-    flaw && FLAWS[flaw],
+    lacksProof ? 'no proof' : flaw && FLAWS[flaw],
   ];
   return effects.filter(Boolean).join('; ');
 }

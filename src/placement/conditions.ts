@@ -74,14 +74,14 @@ export type Condition = {
    *   forcing        the host cannot serve the VIP, or must give it up
    *   risky          the VIP may not work there
    *   harmless       the VIP works there, but should be on another host
-   *   beside-proven  counts only against an owner whose test has passed, because all hosts may have it
+   *   beside-proven  the VIP may well work there, so a forced move avoids the host only if another one has passed its test
    *   pinning        the other way round: an owner with this flaw keeps the VIP
    */
   readonly flaw?: 'forcing' | 'risky' | 'harmless' | 'beside-proven' | 'pinning';
   /** The gate treats the rows of a group as one flaw, with this sentence. */
   readonly flawGroup?: FlawGroup;
-  /** Whether the owner has the flaw too, where that is not the row's own test. */
-  readonly isSharedBy?: Test;
+  /** The host has no proof that the VIP works there. That stops the move of a working VIP, whatever flaws its owner has. */
+  readonly lacksProof?: true;
 };
 
 type FlawGroup = { readonly text: string };
@@ -267,14 +267,14 @@ export const CONDITIONS = {
     vips: 'service',
     ...lastTestIs('no-proxy'),
     flaw: 'risky',
+    lacksProof: true,
     text: ({ vip }) => `its last forwarding test found no working ${familyName(vip)} Service proxy`,
   },
   'pod-test-failed': {
     vips: 'cluster',
     ...lastTestIs('no-pods', 'own-pods-only'),
     flaw: 'risky',
-    // A broken tunnel fails the test at both ends. The VIP may still work on the owner, unless that reaches not even its own pods.
-    isSharedBy: lastTestIs('no-pods').vip,
+    lacksProof: true,
     text: ({ vip }) => `its last forwarding test reached no ${familyName(vip)} pod on another node`,
   },
   'no-proof': {
@@ -288,6 +288,7 @@ export const CONDITIONS = {
     vips: 'service',
     host: ({ facts }) => facts.hasFailedBootTest === true,
     flaw: 'risky',
+    lacksProof: true,
     text: () => 'its forwarding test failed after its boot',
   },
 
@@ -315,8 +316,9 @@ export const CONDITIONS = {
     vips: 'cluster',
     ...lastTestIs('blocked'),
     flaw: 'beside-proven',
+    lacksProof: true,
     text: ({ vip }) =>
-      `its own firewall drops its ${familyName(vip)} forwarding test, which passes on another host`,
+      `its own firewall drops its ${familyName(vip)} forwarding test, and no probe has answered in its place`,
   },
   /** The owner reaches no pod on other nodes, and the VIP needs none. Its sentence is about the target. */
   'pods-are-isolated': {

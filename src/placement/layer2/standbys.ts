@@ -12,7 +12,7 @@
 import { TIER } from '../conditions.ts';
 import { hasOnlyRulesFor, isDamped } from '../facts/forwarding.ts';
 import { displaces } from '../ineligibility.ts';
-import { isProven, isSound, isWorseThanProven, objectionTo } from '../move-gate.ts';
+import { isDeadOn, isProven, isSound, isWorseThanProven, objectionTo } from '../move-gate.ts';
 import { doubtOf, has } from '../ranked-host.ts';
 import { type Candidate, compareMerits, firstOf, type HostFilter, type Layer2Vip } from './ranking.ts';
 
@@ -60,12 +60,15 @@ export function cordonStandby<Host extends Candidate>(vip: Layer2Vip<Host>, owne
   });
 }
 
-/** The result may be the owner itself. */
+/** Without `isBetter`, the result may be the owner itself. A blocked host that can be probed is offered the VIP, and decides itself. */
 export function gatedStandby<Host extends Candidate>(
   vip: Layer2Vip<Host>,
   owner: Host | undefined,
-  accepts?: HostFilter<Host>,
+  isBetter?: HostFilter<Host>,
 ): Host | undefined {
-  const isNoWorse = (host: Host) => owner === undefined || !objectionTo(vip, owner, host);
-  return firstOf(vip, (host) => accepts?.(host) !== false && isNoWorse(host));
+  if (owner === undefined) return firstOf(vip, isBetter);
+  const passes = (host: Host) =>
+    isBetter?.(host) !== false && !objectionTo(vip, owner, host, host.facts.kubeProxy !== undefined);
+  const isLeaving = isBetter !== undefined || isDeadOn(vip, owner);
+  return (isLeaving ? soundStandby(vip, passes) : undefined) ?? firstOf(vip, passes);
 }

@@ -250,7 +250,9 @@ export class ForwardingWatch {
     const signs = [isApiServerLost(), node()?.ready, node()?.networkUnavailable];
     const rounds = this.#tests.map(async (test, index) => {
       const witnessedNames = witnessed[index]?.map((peer) => peer.name);
-      const ownSigns = [...signs, witnessedNames, this.#signOfFirewall(test.family, members)];
+      // The firewall of a blocked host may have reached this one too, since its last test.
+      const blocked = members.peers.filter(({ facts }) => lastTestOf(facts, test.family) === 'blocked');
+      const ownSigns = [...signs, witnessedNames, blocked.length];
       if (this.#isNonNode || !found.families.has(test.family)) test.suspend();
       else await test.advance(found.listed?.[test.family], members, ownSigns, requested.includes(test));
       this.#updateSelfContained(found);
@@ -260,12 +262,6 @@ export class ForwardingWatch {
     });
     await Promise.all([...rounds, this.#witness.answer(found.listed?.requested ?? [], this.#options, now())]);
     if (this.#witness.isUndecided) this.#lookAt = now();
-  }
-
-  /** A proven host keeps its VIPs from blocked ones. Their firewall may have reached this host too, since its last test. */
-  #signOfFirewall(family: Family, { peers }: Members): unknown {
-    const blocked = peers.filter(({ facts }) => lastTestOf(facts, family) === 'blocked');
-    return blocked.length > 0 && [blocked.length, this.#options.node()?.isCordoned];
   }
 
   #findTargets(witnessed: readonly Peer[]): Promise<Targets> {

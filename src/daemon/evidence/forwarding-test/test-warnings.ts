@@ -35,7 +35,7 @@ export class TestWarnings {
     const [family, namespace] = [FAMILY_NAMES[this.#family], this.#unreachedTenant];
     if (namespace !== undefined && this.#tenantRounds >= CONFIRMED_ROUNDS_TO_FAIL)
       return [problem('pods-unreachable', { namespace, family })];
-    // A firewall that all hosts have stops no move, and is most likely meant to be there.
+    // A firewall that all hosts have is most likely meant to be there.
     const isOnlyHere = now >= this.#warnsOfBlockAt && provenPeers(peers(), this.#family).length > 0;
     return isOnlyHere ? [problem('forwarding-test-blocked', { family })] : [];
   }

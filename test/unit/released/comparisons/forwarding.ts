@@ -60,8 +60,11 @@ function reboot(run: ForwardingRun, host: number): void {
 const toggleFirewall: Action = (run, host) =>
   run.nodes.set(host, { forcedResult: run.host(host).forcedResult ? undefined : 'blocked' });
 
-const toggleApiServer: Action = (run, host) =>
-  run.nodes.set(host, { stalePods: run.host(host).stalePods ? undefined : run.nodes.pods });
+/** Not while the Service has no ready pod. Unlike the last release, a host without the API server then gives up what its old rules serve. */
+const toggleApiServer: Action = (run, host) => {
+  const isLost = run.host(host).stalePods === undefined && run.endpoints.pods.length > 0;
+  run.nodes.set(host, { stalePods: isLost ? structuredClone(run.nodes.pods) : undefined });
+};
 
 const toggleFlapping: Action = ({ flapping }, host) => void (flapping.delete(host) || flapping.add(host));
 

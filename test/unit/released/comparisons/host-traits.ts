@@ -37,10 +37,10 @@ const COMMON = {
     facts: { ...BASIC.unknown.facts, hasServiceProxy: false },
   },
   'test-failed': BASIC['test-failed'],
-  'reached-no-pod': { ...BASIC['test-failed'], facts: afterTest('no-pods') },
   'proxy-test-failed': { group: 'test', harm: 'risky', facts: afterTest('no-proxy') },
   'has-all-pods': { group: 'test', facts: afterTest('own-pods-suffice') },
-  blocked: BASIC.blocked,
+  // The firewall drops its clients' packets too. If it did not, the last release would gain by moves that have no proof.
+  blocked: { ...BASIC['no-pods'], facts: afterTest('blocked') },
   'fails-next-test': { group: 'test', harm: 'dead', isAboutPods: true },
   'no-pods': BASIC['no-pods'],
   'no-pods-v6': {
@@ -58,7 +58,10 @@ const COMMON = {
   },
   damped: BASIC.damped,
   'damped-pods': { ...BASIC.damped, facts: { forwardingV4: 'had-no-pods' } },
-  'damped-blocked': { ...BASIC.damped, facts: { forwardingV4: 'had-no-pods', lastTestV4: 'blocked' } },
+  'damped-blocked': {
+    ...BASIC['no-pods'],
+    facts: { forwardingV4: 'had-no-pods', lastTestV4: 'blocked' },
+  },
   'non-node': BASIC['non-node'],
   'no-network': { ...BASIC['no-network'], group: 'condition' },
   'kube-proxy-down': BASIC['kube-proxy-down'],

@@ -32,7 +32,6 @@ const FLAW = fc.constantFrom<TraitName>(
   'kube-proxy-down',
   'proxy-test-failed',
   'test-failed',
-  'reached-no-pod',
   'boot-test-failed',
   'fails-next-test',
   'blocked',

@@ -17,23 +17,15 @@ async function provenPair(t: TestContext, pods = [0, 1]): Promise<ForwardingClus
   return cluster;
 }
 
-test('a firewall that all hosts got after their last test stops no move for long', async (t) => {
+test('a blocked test is no proof even if all hosts have that firewall', async (t) => {
   const cluster = await provenPair(t);
   for (const host of [0, 1]) cluster.set(host, BLOCKED);
-  assert.equal(await cluster.objectionTo(0, 1), 'test-blocked');
-  await cluster.run(3);
-  assert.equal(await cluster.objectionTo(0, 1), undefined);
-  assert.deepEqual(cluster.problems, [[], []]);
-});
-
-test('an owner that got the firewall later than the target finds it when it is cordoned', async (t) => {
-  const cluster = await provenPair(t);
-  cluster.set(1, BLOCKED);
   await cluster.objectionTo(0, 1);
-  await cluster.run(60);
-  cluster.set(0, { ...BLOCKED, isCordoned: true });
   await cluster.run(3);
-  assert.equal(cluster.knownObjectionTo(0, 1), undefined);
+  assert.deepEqual(
+    [cluster.factsOf(0).lastTestV4, await cluster.objectionTo(0, 1)],
+    ['blocked', 'test-blocked'],
+  );
 });
 
 test('a blocked host notices without an offer that its firewall is fixed, and the other host opens no connections meanwhile', async (t) => {

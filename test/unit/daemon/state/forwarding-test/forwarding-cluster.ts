@@ -224,7 +224,7 @@ export class ForwardingCluster {
         excludedNodes: new Set(),
         unhealthyNodes: new Map(),
       });
-    return objectionTo({ ip: VIP, nodes: undefined }, rankedHost(owner), rankedHost(target));
+    return objectionTo({ ip: VIP, nodes: undefined }, rankedHost(owner), rankedHost(target), false);
   }
 
   /** The live hosts that leave `VIP` to others now. */

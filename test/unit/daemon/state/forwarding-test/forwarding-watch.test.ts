@@ -506,11 +506,11 @@ describe('a test for a move', () => {
     assert.deepEqual([await cluster.objectionTo(0, 1), cluster.counts.attempts], [undefined, 0]);
   });
 
-  test('lets the move go ahead if no host reaches any pod', async (t) => {
+  test('stops the move even if no host reaches any pod', async (t) => {
     const cluster = new ForwardingCluster(t, 2);
     for (const pod of cluster.addPods([0, 1])) pod.health = 'crashed';
     await cluster.run(5);
-    assert.equal(await cluster.objectionTo(0, 1), undefined);
+    assert.equal(await cluster.objectionTo(0, 1), 'pod-test-failed');
   });
 
   test('serves all VIPs for some seconds', async (t) => {
