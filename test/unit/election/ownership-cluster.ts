@@ -22,7 +22,7 @@ import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { after, type Instant, instant, NEVER } from '../../../src/lib/time.ts';
 import { FactSet } from '../../../src/placement/facts/fact-set.ts';
 import { NO_FACTS } from '../../../src/placement/facts/facts.ts';
-import type { NetworkScope } from '../../../src/placement/types.ts';
+import type { NetworkScope, Proof } from '../../../src/placement/types.ts';
 
 /**
  * Some `Ownership` machines on one clock, with a minimal environment: the test sets the members, gossip reaches
@@ -96,6 +96,8 @@ export class Host {
   diedAt: Instant = NEVER;
   /** By default, the host does not test its forwarding. */
   freshTestOf: FreshTestOf = () => undefined;
+  /** What the Service probe finds for a move to this host. */
+  proof: Proof = 'unknown';
 
   constructor(cluster: Cluster, index: number, restored: readonly Claim[] = []) {
     this.index = index;
@@ -118,6 +120,7 @@ export class Host {
       wasSeenDirectly: (name) => cluster.hostNamed(name).diedAt >= startedAt,
       broadcast: (update) => cluster.gossip(host, update),
       freshTestOf: (family) => host.freshTestOf(family),
+      proofOf: () => host.proof,
       meta: host.meta,
       networks: cluster.options.networks,
       restoredClaims,

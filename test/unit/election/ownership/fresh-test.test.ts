@@ -94,13 +94,27 @@ for (const [move, start] of Object.entries(MOVES))
         assert.equal(holdersAfter(TIMEOUTS_MS, [trait]).isMoved, false);
       });
 
+    for (const proof of ['answered', 'unknown', 'failed'] as const)
+      test(`${proof === 'answered' ? 'moves VIPs' : 'moves no VIP'} to a blocked host if the probe is ${proof}`, () => {
+        const cluster = healthy(2, move === 'preempt');
+        const target = cluster.host(1);
+        target.proof = proof;
+        cluster.setMeta(target, { facts: { ...metaWith(['blocked']).facts, kubeProxy: 'healthy' } });
+        start(cluster);
+        cluster.run(3 * REST_MS);
+        assert.deepEqual([holders(cluster).includes(1), cluster.longestGapMs], [proof === 'answered', 0]);
+      });
+
     test('moves no VIP while the test does not end', () => {
       assert.equal(holdersAfter(2 * REST_MS).isMoved, false);
     });
   });
 
-test('a cordon moves VIPs if the firewall blocks the test on all hosts', () => {
+test('a cordon moves no VIP without a probe if the firewall blocks the test on all hosts, but a drain does', () => {
   const cluster = clusterWith([['blocked', 'cordoned'], ['blocked']]);
+  cluster.run(REST_MS);
+  assert.deepEqual(holders(cluster), [0]);
+  command(cluster, 0, 'drain');
   cluster.run(REST_MS);
   assert.deepEqual(holders(cluster), [1]);
 });
