@@ -64,7 +64,8 @@ export function faultOf(today: Outcome, other: Outcome, toleranceMs: number): st
     const before = other.tallies.get(name) ?? { deadMs: 0, moves: 0 };
     if (deadMs > before.deadMs + toleranceMs)
       return `the VIP "${name}" is dead for ${Math.round(deadMs)} ms instead of ${Math.round(before.deadMs)} ms`;
-    if (moves > before.moves)
+    // A dead VIP's moves do not count, so a version that keeps it working may make more.
+    if (moves > before.moves && deadMs >= before.deadMs - toleranceMs)
       return `the working VIP "${name}" moves ${moves} times instead of ${before.moves}`;
   }
   return undefined;
