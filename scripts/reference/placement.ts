@@ -38,7 +38,7 @@ const SELECTOR = { name: 'zone=a', anyOf: [] };
 const EXAMPLE: TextContext = {
   host: { node: 'node1' },
   vip: {
-    ip: '192.0.2.1' as Ip,
+    ip: '10.0.0.200' as Ip,
     choice: { key: '', required: [SELECTOR], preferred: [SELECTOR], isOfService: false },
   },
   rules: { labels: new Map([['node1', {}]]) },
