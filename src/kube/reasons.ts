@@ -92,7 +92,8 @@ export const EVENT_REASONS = {
         '[No host may serve](../high-availability.md#which-hosts-can-own-a-vip) the VIP, or its owner has no endpoint of this Service.',
       NotAnnounced: 'A host cannot add a layer 2 VIP, for example because its NIC is down.',
       NotAdvertised: '[No host advertises](problems.md#not-advertised) the route of a routed VIP.',
-      ProbeFailed: 'The VIP [does not answer probes](problems.md#probe-failed) through its owner.',
+      ProbeFailed:
+        'The VIP [does not answer probes](problems.md#probe-failed) through the host that the message names.',
       AddressConflict: "Another machine answers for the VIP, or the status had a host's own IP.",
       AddressLost: 'A layer 2 VIP expired before its owner renewed it. lbd probes it and adds it again.',
       AddressRepaired: 'Another program removed or changed the VIP on the NIC, and lbd restored it.',

@@ -11,6 +11,7 @@ import type { MoveReason } from '../lib/text/move-reasons.ts';
 import {
   type Fault,
   type ForwardingState,
+  failsAllProbes,
   faultText,
   forwardingOf,
   isDamped,
@@ -167,9 +168,7 @@ export const CONDITIONS = {
     ...DOUBT,
     vips: 'service',
     host: ({ facts }) => (facts.unservedVips ?? facts.failsProbesV4 ?? facts.failsProbesV6) !== undefined,
-    vip: ({ facts }, { ip }) =>
-      (facts.unservedVips?.has(ip) || (familyOf(ip) === 'v4' ? facts.failsProbesV4 : facts.failsProbesV6)) ===
-      true,
+    vip: ({ facts }, { ip }) => facts.unservedVips?.has(ip) === true || failsAllProbes(facts, familyOf(ip)),
     doubt: { severity: 3, isFree: hasWorkingProxy },
     text: () => 'Services do not answer probes through it, but do through another host',
   },

@@ -60,9 +60,8 @@ describe('the Service probe', { skip: SKIP }, () => {
     assert.deepEqual(await warnings(), []);
   });
 
-  test('other nodes warn about an owner whose kube-proxy has lost the API server, until it is drained', async () => {
+  test('the VIP leaves an owner whose kube-proxy has lost the API server, and all nodes say why', async () => {
     const owner = await settledOwner(cluster, vip);
-    const others = cluster.others(owner);
     await cutKubeProxyOff(owner);
     await replacePods();
     const subjects = { service: 'default/web', address: vip, host: owner.name };
@@ -71,24 +70,9 @@ describe('the Service probe', { skip: SKIP }, () => {
         findProblem(await node.status(), 'probe-failed', subjects),
       );
     await owner.type('curl -sf http://127.0.0.1:10256/livez');
-    const request = await cluster.client.run(['curl', '-sf', '-m', '3', `http://${vip}/`], { mayFail: true });
-    assert.notEqual(request.code, 0, 'clients do fail');
-    await until('the condition', async () => (await announced()) === 'ProbeFailed');
-    await until('the Event', async () => (await warnings()).length > 0);
-    for (const node of others) {
-      const { code, stdout } = await node.run(['lbctl', 'doctor', 'default/web'], { mayFail: true });
-      assert.match(stdout, new RegExp(`through ${owner.name} \\(owner\\) +0 of 32 `));
-      assert.equal(code, 1);
-    }
-    assert.equal(await cluster.ownerOf(vip), owner);
-
-    await owner.type('lbctl drain --wait');
-    for (const node of cluster.nodes)
-      await until(
-        `no warning on ${node.name}`,
-        async () => !findProblem(await node.status(), 'probe-failed'),
-      );
-    await until('the condition', async () => (await announced()) === 'Announced');
     await until('an answer', () => cluster.client.run(['curl', '-sf', '-m', '3', `http://${vip}/`]));
+    await until('the Event', async () => (await warnings()).length > 0);
+    await until('the condition', async () => (await announced()) === 'Announced');
+    assert.notEqual(await cluster.ownerOf(vip), owner);
   });
 });

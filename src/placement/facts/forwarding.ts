@@ -51,6 +51,11 @@ export function failsLastTest({ kubeProxy, lastTestV4, lastTestV6 }: Facts): boo
   return kubeProxy === 'down' || isFailure(lastTestV4) || isFailure(lastTestV6);
 }
 
+/** Whether no Service of the IP family answers probes through the member. */
+export function failsAllProbes({ failsProbesV4, failsProbesV6 }: Facts, family: Family): boolean {
+  return (family === 'v4' ? failsProbesV4 : failsProbesV6) === true;
+}
+
 export function faultOf(state: string | undefined): Fault | undefined {
   return state === 'no-pods' || state === 'no-proxy' || state === 'no-ip-forwarding' ? state : undefined;
 }

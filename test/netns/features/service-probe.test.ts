@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
+import { movedFrom } from '../../support/cluster-waits.ts';
 import { doctor, undo } from '../../support/doctor-lab.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { waitForNoProblem } from '../../support/outcomes.ts';
@@ -10,7 +11,6 @@ import {
   podIps,
   probe,
   serve,
-  setPods,
   startNodes,
   untilAnswered,
   waitForWarning,
@@ -92,7 +92,7 @@ describe('the Service probe, on two hosts', { skip: SKIP }, () => {
     assert.ok(reason.includes(owner.ip), reason);
   });
 
-  test('a VIP that fails through its owner is reported everywhere, stays there, and recovers', async () => {
+  test('a VIP that fails through its owner moves, and its former owner is reported everywhere until it recovers', async () => {
     const { api } = cluster.lab;
     const untilAnnounced = (reason: string) =>
       waitFor(
@@ -103,20 +103,35 @@ describe('the Service probe, on two hosts', { skip: SKIP }, () => {
         { describe: `the reason ${reason}` },
       );
     const repair = await breakVip(owner, vip);
-    await setPods(cluster, 'web', [{ host: other }]);
     await waitForWarning(cluster, { address: vip, host: owner.name });
-    await untilAnnounced('ProbeFailed');
+    await movedFrom(cluster, vip, owner);
+    await untilAnnounced('Announced');
     await waitFor(async () => (await api.eventsOf('web')).some((text) => text.startsWith('ProbeFailed')), {
       describe: 'the Event',
     });
     for (const metrics of await onAll(() => ['curl', '-sf', 'http://127.0.0.1:7472/metrics']))
       assert.ok(metrics.includes(`\nlbd_service_probe_failures{owner="${owner.name}"} 1\n`));
-    assert.notEqual((await cluster.lbd(owner).status()).services[0]?.state, 'announced');
-    assert.match(await doctor(other, ['default/web']), /\(owner\) +0 of 32/);
-    assert.deepEqual([await cluster.ownerOf(vip), warnedVips(cluster)], [owner, [vip]]);
+    assert.match(
+      (await cluster.lbd(other).lbctl(['explain', vip])).stdout,
+      /do not answer probes through it/,
+    );
+    assert.deepEqual(warnedVips(cluster), [vip]);
 
     await repair();
     for (const host of cluster.hosts) await waitForNoProblem(cluster.lbd(host), 'probe-failed');
-    await untilAnnounced('Announced');
+    assert.equal(await cluster.ownerOf(vip), other);
+  });
+
+  test('a failback waits for a host that drops the packets of the VIP, and explain says why', async () => {
+    await using _end = undo(await breakVip(owner, vip));
+    await cluster.labelNode(owner, { edge: 'yes' });
+    await cluster.lab.api.patchService('web', {
+      metadata: { annotations: { 'lbd.io/prefer-nodes': 'edge=yes' } },
+    });
+    await waitFor(
+      async () => /a probe for this move/.test((await cluster.lbd(other).lbctl(['explain', vip])).stdout),
+      { describe: 'the failed proof' },
+    );
+    assert.equal(await cluster.ownerOf(vip), other);
   });
 });

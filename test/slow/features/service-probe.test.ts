@@ -203,19 +203,22 @@ test('a host without rules gets no credit for the answers of the owner', { skip:
   assert.match(await doctor(from, ['default/web']), expected);
 });
 
-test('an owner with the last release is checked, and ignores the report', { skip: SKIP }, async (t) => {
+test('a host with the last release sends probes for a newer one, and takes its broken VIP', {
+  skip: SKIP,
+}, async (t) => {
   const binary = releasedBinary();
-  const cluster = await Cluster.start({ hosts: 3, pool: POOL });
+  const cluster = await Cluster.start({ hosts: 2, pool: POOL });
   t.after(() => cluster.close());
-  const [h1, ...upgraded] = cluster.hosts as [LabHost, LabHost, LabHost];
+  const [h1, h2] = cluster.hosts as [LabHost, LabHost];
   const nodes = await startNodes(cluster);
-  const old = await cluster.startLbd(h1, { binary });
+  await cluster.startLbd(h1);
   const vips = await serve(cluster, { name: 'web' });
+  const [vip = ''] = vips;
   await nodes.serve(Object.fromEntries(vips.map((ip) => [ip, 'Cluster'])));
-  await waitFor(async () => (await cluster.ownerOf(vips[0] ?? '')) === h1, { describe: 'the VIP on h1' });
-  for (const host of upgraded) await cluster.startLbd(host);
+  await waitFor(async () => (await cluster.ownerOf(vip)) === h1, { describe: 'the VIP on h1' });
+  const old = await cluster.startLbd(h2, { binary });
   await cluster.joined();
-  await assertOnlyWarning(cluster, 'web', vips[0] ?? '', upgraded);
-  assert.equal(await cluster.ownerOf(vips[0] ?? ''), h1);
+  await assertOnlyWarning(cluster, 'web', vip, [h1]);
+  await waitFor(async () => (await cluster.ownerOf(vip)) === h2, { describe: 'the VIP on h2' });
   assert.ok(!old.logs.some(({ event }) => event === 'gossip.packet.refused'));
 });

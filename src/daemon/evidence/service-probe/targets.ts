@@ -109,9 +109,10 @@ export class Targets {
 
   /**
    * Chooses the hosts for one round; undefined if this host cannot be probed, or has no control. The hosts take turns, so that one
-   * broken host decides nothing. A control need not be eligible: a drained host's rules work too.
+   * broken host decides nothing. A control need not be eligible: a drained host's rules work too. `prefersOwner`: whether the owner
+   * of a layer 2 VIP is the first choice, or the last.
    */
-  comparisonFor(target: Target, turn: number): Comparison | undefined {
+  comparisonFor(target: Target, turn: number, prefersOwner = false): Comparison | undefined {
     const self = this.#self();
     if (self === undefined || this.whyNotThrough(self, target) !== undefined) return undefined;
     const { running } = this.#sources.peers();
@@ -122,7 +123,9 @@ export class Targets {
       }
       return undefined;
     };
-    const control = inTurn((peer) => this.pathThrough(peer, target).ok);
+    const isControl = (peer: Peer) => this.pathThrough(peer, target).ok;
+    const isPreferred = ({ name }: Peer) => (name === target.vip.owner) === prefersOwner;
+    const control = inTurn((peer) => isPreferred(peer) && isControl(peer)) ?? inTurn(isControl);
     if (control === undefined) return undefined;
     if (target.service.externalTrafficPolicy !== 'Local')
       return { target, self, control, sender: control, controlSender: self, isFair: true };

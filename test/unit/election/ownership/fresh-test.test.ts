@@ -5,6 +5,8 @@ import { rebalanceStatusOf } from '../../../../src/daemon/status/rebalance-statu
 import { explainAddress } from '../../../../src/election/explain.ts';
 import type { FreshTest } from '../../../../src/election/types.ts';
 import { after, NEVER } from '../../../../src/lib/time.ts';
+import type { OwnFacts } from '../../../../src/placement/facts/facts.ts';
+import { factsOf } from '../../../../src/placement/facts/facts.ts';
 import { MAX_TEST_WAIT_MS } from '../../../../src/placement/move-gate.ts';
 import { type Cluster, nameOf, wantedOf } from '../ownership-cluster.ts';
 import { clusterWith, metaWith, nodeRulesOf, type Traits, VIPS } from './small-clusters.ts';
@@ -105,6 +107,15 @@ for (const [move, start] of Object.entries(MOVES))
         assert.deepEqual([holders(cluster).includes(1), cluster.longestGapMs], [proof === 'answered', 0]);
       });
 
+    for (const proof of ['answered', 'failed', 'pending'] as const)
+      test(`moves ${proof === 'answered' ? 'VIPs' : 'no VIP'} if the test passes, and the probe is ${proof}`, () => {
+        const cluster = healthy(2, move === 'preempt');
+        cluster.host(1).proof = proof;
+        start(cluster);
+        cluster.run(REST_MS);
+        assert.equal(holders(cluster).includes(1), proof === 'answered');
+      });
+
     test('moves no VIP while the test does not end', () => {
       assert.equal(holdersAfter(2 * REST_MS).isMoved, false);
     });
@@ -116,6 +127,32 @@ test('a cordon moves no VIP without a probe if the firewall blocks the test on a
   assert.deepEqual(holders(cluster), [0]);
   command(cluster, 0, 'drain');
   cluster.run(REST_MS);
+  assert.deepEqual(holders(cluster), [1]);
+});
+
+test('a drain needs no proof', () => {
+  const cluster = healthy(2);
+  cluster.host(1).proof = 'failed';
+  command(cluster, 0, 'drain');
+  cluster.run(1_000);
+  assert.deepEqual(holders(cluster), [1]);
+});
+
+test('a VIP that fails its probes moves alone after a delay, and all move at once if no Service answers', () => {
+  const cluster = healthy(2);
+  const [first = assert.fail(), ...others] = IPS;
+  const found = (facts: OwnFacts) =>
+    cluster.setMeta(cluster.host(0), { facts: factsOf({ forwardingV4: 'proven', ...facts }) });
+  found({ unservedVips: [first] });
+  cluster.run(1_000);
+  assert.deepEqual(holders(cluster), [0]);
+  cluster.run(REST_MS);
+  assert.deepEqual(
+    IPS.flatMap((ip) => cluster.serving(ip)),
+    [nameOf(1), ...others.map(() => nameOf(0))],
+  );
+  found({ failsProbesV4: true });
+  cluster.run(1_000);
   assert.deepEqual(holders(cluster), [1]);
 });
 

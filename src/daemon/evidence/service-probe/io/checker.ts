@@ -167,7 +167,11 @@ export class Checker {
     const comparison = targets.comparisonFor(target.value, number);
     // A suspicion outlasts a restart of the control's lbd.
     if (!comparison?.isFair) return isSuspect ? { kind: 'unanswered', controlAnswers: 0 } : PASSED;
-    const { isAnswered, controlAnswers } = await probes.compare(comparison, count, number > 0);
+    // Some switches drop replies from a VIP unless they come from its owner. So the owner's answers begin no suspicion of a standby.
+    const { kind, owner } = target.value.vip;
+    const isAlike = kind !== 'layer2' || comparison.control.name !== owner;
+    const hasControl = isAlike || isSuspect || this.#inherited?.vips.includes(port.ip) === true;
+    const { isAnswered, controlAnswers } = await probes.compare(comparison, count, number > 0 && hasControl);
     if (!isAnswered) return { kind: 'unanswered', controlAnswers };
     this.#recordAnswer(port.ip);
     return PASSED;

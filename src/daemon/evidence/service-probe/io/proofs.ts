@@ -75,7 +75,7 @@ export class Proofs {
     const { targets, probes, onFailure } = this.#options;
     for (const [turn, count] of [1, PROBES_PER_COMPARISON].entries()) {
       const target = targets.targetOf(port);
-      const comparison = target.ok ? targets.comparisonFor(target.value, turn) : undefined;
+      const comparison = target.ok ? targets.comparisonFor(target.value, turn, true) : undefined;
       if (comparison === undefined) return 'unknown';
       const { isAnswered, controlAnswers } = await probes.compare(comparison, count, turn > 0);
       if (isAnswered) return 'answered';

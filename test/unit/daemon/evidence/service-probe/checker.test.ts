@@ -73,14 +73,14 @@ for (const [name, states] of Object.entries(CLUSTERS))
     assert.deepEqual([cluster.failuresOn('h1'), cluster.doubtsAbout('h1')], [[], []]);
   });
 
-test('a host stays listed after its VIP has left', async (t) => {
-  const cluster = await settled(t);
+test('a host stays listed after its VIP has left, also if the new owner is its only control', async (t) => {
+  const cluster = await settled(t, { h1: {}, h2: {} });
   await afterFault(cluster);
   cluster.move(VIP, 'h2');
   cluster.publish();
   await cluster.run(WARNING_MS);
-  assert.deepEqual([cluster.failuresOn('h3'), cluster.doubtsAbout('h1')], [FAILS, [VIP]]);
-  assert.equal(cluster.host('h3').failures.failsOnOwner(VIP, 'default/web'), false);
+  assert.deepEqual([cluster.failuresOn('h2'), cluster.doubtsAbout('h1')], [FAILS, [VIP]]);
+  assert.equal(cluster.host('h2').failures.failsOnOwner(VIP, 'default/web'), false);
 });
 
 test('among many VIPs, a new port is checked at once, and a new annotation is not', async (t) => {
@@ -192,6 +192,21 @@ test('a host that loses the connections of an active-active VIP is in doubt', as
   cluster.settings.isSpread = true;
   cluster.broken.add('h2');
   cluster.publish();
+  await cluster.run(VERDICT_MS);
+  assert.deepEqual(cluster.doubtsAbout('h2'), [VIP]);
+});
+
+for (const states of [{ h1: {}, h2: {} }, THREE])
+  test(`a switch that drops the replies of standbys causes no verdict among ${Object.keys(states)}`, async (t) => {
+    const cluster = await settled(t, states);
+    cluster.broken.add('h2').add('h3');
+    await cluster.run(WARNING_MS);
+    assert.deepEqual(cluster.events, []);
+  });
+
+test('a standby gets a verdict if another standby answers', async (t) => {
+  const cluster = await settled(t);
+  cluster.broken.add('h2');
   await cluster.run(VERDICT_MS);
   assert.deepEqual(cluster.doubtsAbout('h2'), [VIP]);
 });

@@ -186,6 +186,16 @@ test('a report frame is confirmed, and never reaches the election', async () => 
   });
 });
 
+test('a report frame in a datagram needs no connection, and never reaches the election', async () => {
+  const frames: ReportFrame[] = [];
+  const { alice, bob } = await both({ onReportFrame: (frame) => frames.push(frame) });
+  const body = new Uint8Array(100).fill(7);
+  await alice.transport.sendReport(bob.endpoint, body, 'probe', true);
+  await waitFor(() => frames.length > 0, { describe: 'the frame' });
+  assert.deepEqual([frames, bob.events], [[{ from: 'alice', body, topic: 'probe' }], []]);
+  assert.ok(bob.transport.counters().received > 0);
+});
+
 test('a report frame fails without the key, or without a listener', async () => {
   const frames: ReportFrame[] = [];
   const alice = await start('alice', ALICE_IP, { keys: [newKey()] });
