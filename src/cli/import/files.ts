@@ -42,11 +42,10 @@ async function readResources(file: string, maxBytes: number): Promise<Buffer> {
 
 function documentsOf(bytes: Buffer, name: string): readonly unknown[] {
   const text = decodeText(bytes);
-  const problem = encodingProblem(text);
-  if (problem !== undefined) throw importError(`${name}: ${problem}`);
   const documents = parseDocuments(text);
+  // Objects from a cluster may have U+FFFD in any annotation, so the encoding matters only if they do not parse.
   if (documents.ok) return documents.value;
-  throw importError(`${name}: ${documents.error}`);
+  throw importError(`${name}: ${encodingProblem(text) ?? documents.error}`);
 }
 
 export function importError(message: string): LbdError {

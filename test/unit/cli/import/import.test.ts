@@ -116,6 +116,14 @@ test('lbctl import accepts files in the encodings that editors save', async (con
   }
 });
 
+test('lbctl import accepts an object with a garbled annotation, as the API server stores it', async (context) => {
+  const file = join(temporaryDirectory(context), 'pools.yaml');
+  const io = testIo();
+  writeFileSync(file, POOL.replace('name: first', 'name: first, annotations: {note: caf\ufffd}'));
+  assert.equal(await lbctl(['import', 'metallb', file], io), 0);
+  assert.equal(io.stdout(), TOML);
+});
+
 test('lbctl import fails with one line for a file that it cannot read, and prints no TOML', async (context) => {
   const directory = temporaryDirectory(context);
   const file = join(directory, 'pools.yaml');
@@ -123,7 +131,7 @@ test('lbctl import fails with one line for a file that it cannot read, and print
   const cases: readonly (readonly [string, string | Buffer | undefined, RegExp])[] = [
     [join(directory, 'missing'), undefined, /missing: expected a file of resources, got ENOENT/],
     [directory, undefined, /: expected a file of resources, got EISDIR/],
-    [file, Buffer.from('a: caf\xe9', 'latin1'), /: expected text in UTF-8, .* got another encoding/],
+    [file, Buffer.from(POOL, 'utf16le'), /: expected text in UTF-8, .* got another encoding/],
     [file, 'a: [', /pools\.yaml: line \d+, column \d+: got an unclosed "\[" or "\{"/],
     [file, `# ${'a'.repeat(MAX_INPUT_BYTES)}`, /: expected at most 16 MiB in all files, got more$/],
     [
