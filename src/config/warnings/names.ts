@@ -114,7 +114,9 @@ function isOtherSpelling(name: string, hostName: string): boolean {
   return appliesTo([written], actual) || actual.startsWith(`${written}.`) || written.startsWith(`${actual}.`);
 }
 
-const PROPER_WORDS = /\p{Script=Latin}|\p{M}|(?<![\p{L}\d])[\p{L}--\p{Script=Latin}]+(?![\p{L}\d])/gv;
+/** Letters are meant as written, except Greek and Cyrillic ones in a word with others, where they pass for Latin. */
+const PROPER_LETTERS =
+  /[\p{L}--\p{sc=Greek}--\p{sc=Cyrillic}]|\p{M}|(?<![\p{L}\d])[\p{sc=Greek}\p{sc=Cyrillic}]+(?![\p{L}\d])/gv;
 
 function pastedCharacters(document: ConfigDocument): readonly Warning[] {
   const { kubernetes, state, gossip, bgp, ipam } = document;
@@ -131,8 +133,7 @@ function pastedCharacters(document: ConfigDocument): readonly Warning[] {
     ]),
   ];
   return names.flatMap(([path, name = '']) => {
-    // A word that is entirely in another alphabet, or has accents, is meant that way.
-    const nonAscii = nonAsciiIn(name.replaceAll(PROPER_WORDS, ''));
+    const nonAscii = nonAsciiIn(name.replaceAll(PROPER_LETTERS, ''));
     return warnIf(nonAscii !== undefined, path, `expected another name, got ${quote(name)}; ${nonAscii}`);
   });
 }

@@ -345,10 +345,8 @@ test('parseConfig() points out non-ASCII characters', () => {
   assert.deepEqual(accepted(`${POOL}[local]\ninterfaces = ["\u0435th0"]\n`).warnings, [
     'f:5: warning: local.interfaces[0]: expected another name, got "\u0435th0"; it has the non-ASCII character U+0435',
   ]);
-  assert.deepEqual(
-    accepted(`${POOL}[state]\ndirectory = "/srv/\u043e\u0431\u043b\u0430\u043a\u043e"\n`).warnings,
-    [],
-  );
+  for (const name of ['\u043e\u0431\u043b\u0430\u043a\u043e', 'donn\u00e9es', 'k8s\u96c6\u7fa41'])
+    assert.deepEqual(accepted(`${POOL}[state]\ndirectory = "/srv/${name}"\n`).warnings, [], name);
 });
 
 test('parseConfig() asks for one name per element of a list', () => {
