@@ -13,6 +13,8 @@
 
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
+import { MAX_TEST_WAIT_MS } from '../../placement/move-gate.ts';
+import type { VipConstraints } from '../../placement/types.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Claim, Endpoint, MemberName } from '../types.ts';
 import type { HandOver } from '../wire/message.ts';
@@ -30,6 +32,14 @@ const MAX_UNACCEPTED_OFFERS = 256;
 const EXPIRY_SHARE = 0.8;
 /** The share of the owner's timeout within which a test must end. A VIP that is accepted later might expire before it is added. */
 export const TEST_SHARE = 0.6;
+
+/** How long a forced move of a `Local` Service's VIP waits for the target's test. Its pod on the owner may be about to exit. */
+const MAX_LOCAL_TEST_WAIT_MS = 250;
+
+/** How long the target of a forced move waits for its forwarding test. The owner waits no longer for a target that does not reply. */
+export function forcedTestWaitMs(vip: Pick<VipConstraints, 'nodes'> | undefined): number {
+  return vip?.nodes === undefined ? MAX_TEST_WAIT_MS : MAX_LOCAL_TEST_WAIT_MS;
+}
 
 /** A claim confirms that this host owns the VIP already. */
 export type OfferDecision = 'accept' | 'decline' | 'wait' | Claim;

@@ -253,6 +253,16 @@ describe('a drain', () => {
   });
 });
 
+test('the VIP of a Local Service soon goes to a host with a flaw if the only sound one gets no offer', () => {
+  const cluster = clusterWith([[], [], ['kube-proxy-down']]);
+  const local = VIPS.find(({ nodes }) => nodes !== undefined) ?? assert.fail();
+  cluster.blocked = (from, to) => from.index === 0 && to.index === 1;
+  const moved = { ...local, nodes: new Set(['node-1', 'node-2']) };
+  cluster.want({ ...wantedOf([]), addresses: new Map([[moved.ip, moved]]) });
+  cluster.run(1_500);
+  assert.deepEqual(cluster.serving(moved.ip), [nameOf(2)]);
+});
+
 test('a failover does not wait for a test', () => {
   const cluster = healthy(2);
   const counts = testing(cluster, 1, REST_MS);
