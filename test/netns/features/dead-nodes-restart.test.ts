@@ -6,6 +6,7 @@ import type { LabHost } from '../../support/lab/lab-host.ts';
 import { findProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
+import { reportSync, startProxyProcess } from '../../support/stand-ins/kube-proxy-process.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
 import { unixRequest } from '../../support/unix-http.ts';
 import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
@@ -50,6 +51,8 @@ describe('a dead node that had a pod and the only API server', { skip: SKIP }, (
     await cluster.createNodes();
     await cluster.setReady(hosts, true);
     const nodes = await Nodes.start(hosts);
+    await startProxyProcess(h1);
+    await reportSync(h1, Date.now() - 1_000, Date.now());
     owner = (await ServiceManager.startAll(cluster))[0] ?? assert.fail();
     await waitFor(async () => (await status()).election?.members.length === 3, { describe: 'three members' });
     for (const host of cluster.others(h1)) await cluster.drain(host);

@@ -1,6 +1,6 @@
 /**
  * The part of the cluster that the next lbd process needs to go on avoiding a dead node, which may have had the only API server. It has
- * inputs, not rules: that process probes the node again, and judges their age as it does that of its own cache (`view-age.ts`).
+ * inputs, not rules: that process probes the node again, and uses them only while kube-proxy's metrics show no newer change.
  */
 
 import * as z from 'zod/mini';

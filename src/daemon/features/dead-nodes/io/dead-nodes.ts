@@ -311,7 +311,10 @@ export class DeadNodes implements Controller {
 
   async #isCacheBehindProxy(): Promise<boolean> {
     if (this.#watchesOkAtMs === undefined) return true;
-    return isCacheStale(this.#watchesOkAtMs, await this.#options.readProxyChangeTime(), Date.now());
+    const proxyChangedAtMs = await this.#options.readProxyChangeTime();
+    // A restart has ended the previous process's rules. Only kube-proxy can show that the same ones are still right.
+    if (proxyChangedAtMs === undefined && this.#inheritedView !== undefined) return true;
+    return isCacheStale(this.#watchesOkAtMs, proxyChangedAtMs, Date.now());
   }
 
   /** Finds the Services with pods on nodes whose gossip has stopped. Also starts and stops the probes of those nodes. */

@@ -59,7 +59,7 @@ function running(context: TestContext, gate = buildGate(), file?: string) {
     failedSweeps: 0,
     canSweep: true,
     watchError: undefined as string | undefined,
-    proxyChangedAtMs: 1,
+    proxyChangedAtMs: 1 as number | undefined,
     proxyQuestions: 0,
     onProxyQuestion: () => {},
     refusal: undefined as string | undefined,
@@ -264,6 +264,15 @@ test('a restart does not make the saved endpoints any younger', async (context) 
   const { world, nodes } = restarted(context, file);
   await until('rules', () => world.rules.length > 0);
   world.proxyChangedAtMs = laterMs - 30_000;
+  nodes.schedule();
+  await until('no rules', () => world.rules.length === 0);
+  assert.deepEqual(variantsOf(nodes), ['outdated']);
+});
+
+test("saved endpoints are used only while kube-proxy's metrics confirm them", async (context) => {
+  const { world, nodes } = restarted(context, await leftByExit(context));
+  await until('rules', () => world.rules.length > 0);
+  world.proxyChangedAtMs = undefined;
   nodes.schedule();
   await until('no rules', () => world.rules.length === 0);
   assert.deepEqual(variantsOf(nodes), ['outdated']);
