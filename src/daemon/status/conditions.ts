@@ -22,6 +22,7 @@ import { isSameList } from '../../lib/comparison.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { printable } from '../../lib/text/printable.ts';
 import type { StatusWrite } from '../plan/allocation-plan.ts';
+import { unadvertisedText } from './unadvertised.ts';
 import { BY_ROUTING, type VipLocation } from './vip-location.ts';
 
 /** Removes all of lbd's conditions, for a Service that lbd does not manage. */
@@ -62,7 +63,9 @@ export function wantedConditions(
   const locations = addresses.map((ip): LocatedVip => {
     const where = whereOf(ip, service);
     // Without gossip, this host cannot learn whether other hosts serve the VIP. Assume so, or `kubectl wait` would never return.
-    return where.kind === 'left-to-others' ? { ip, kind: 'served', location: BY_ROUTING } : { ip, ...where };
+    return where.kind === 'left-to-others'
+      ? { ...where, ip, kind: 'served', location: BY_ROUTING }
+      : { ip, ...where };
   });
   const adoptedOrigin = isTakenOver(service, allocation) ? TAKEN_OVER : undefined;
   const origin = originOf(service, addresses) ?? adoptedOrigin;
@@ -76,6 +79,9 @@ export function wantedConditions(
 type LocatedVip = VipLocation & { readonly ip: Ip };
 
 function announcedCondition(vips: readonly LocatedVip[], current: Condition | undefined): ConditionChanges {
+  const routeless = vips.flatMap(({ ip, isUnadvertised }) => (isUnadvertised ? ip : []));
+  if (routeless.length > 0)
+    return { [ANNOUNCED]: condition('False', 'NoRoute', unadvertisedText(routeless)) };
   if (vips.every((vip) => vip.kind === 'served')) {
     const message = vips.map(({ ip, location }) => `${ip} ${location}`).join(', ');
     return { [ANNOUNCED]: condition('True', 'Announced', message) };
@@ -134,6 +140,7 @@ export class WantedConditions {
     const addresses = allocation?.kind === 'settled' ? allocation.addresses : [];
     const locations = addresses.map((ip) => {
       const where = whereOf(ip, service);
+      if (where.isUnadvertised) return 'unadvertised';
       if (where.kind === 'served') return where.location;
       return ['failing-host', 'failing-probe', 'apart'].includes(where.kind) ? where.reason : where.kind;
     });

@@ -14,7 +14,12 @@ import { awaitsPredecessor, predecessorPlace, predecessorText } from './predeces
  * `doctor` all use this. Kubernetes Events and metrics must agree with it on which VIPs are unserved (`unplacedVips()`). Metrics omit
  * those of Services that are scaled to zero, which must not fire an alert.
  */
-export type VipLocation =
+export type VipLocation = HostLocation & {
+  /** Whatever the hosts do with this routed VIP, nothing brings its traffic to them. */
+  readonly isUnadvertised?: true;
+};
+
+type HostLocation =
   /** `note` says that the load balancer which lbd replaces serves the VIP. */
   | { readonly kind: 'served'; readonly location: string; readonly note?: string }
   | {
@@ -147,7 +152,10 @@ function whereIsAddress(ip: Ip, sources: LocationSources, service?: ServiceKey):
   const localStatus = sources.addresses.get(ip);
   const owner = sources.owners?.get(ip);
   const problem = problemOf(planned, localStatus, owner);
-  if (planned?.kind === 'virtual') return whereIsRouted(planned, problem, sources, service);
+  if (planned?.kind === 'virtual') {
+    const location = whereIsRouted(planned, problem, sources, service);
+    return planned.isUnadvertised ? { ...location, isUnadvertised: true } : location;
+  }
   const predecessor = sources.predecessorAt?.(ip);
   if (predecessor !== undefined && awaitsPredecessor(predecessor)) {
     const note = predecessorText(predecessor);

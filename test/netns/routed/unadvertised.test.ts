@@ -32,10 +32,11 @@ test('a pool outside the subnet is a warning until one host has external_routing
     assert.match((await cluster.lbd(h1).lbctl(command)).stdout, /WARNING.*no BGP peer/);
   const general = await cluster.lbd(h1).lbctl(['doctor'], { mayFail: true });
   assert.equal(general.stdout.match(/WARNING.*not advertised: 10\.78\.0\.200/g)?.length, 1, general.stdout);
-  await eventually('Announced', async () => assert.equal(await announced(cluster), 'True'));
+  await eventually('not Announced', async () => assert.equal(await announced(cluster), 'False'));
 
   await reloaded(cluster.lbd(h2), `${cluster.toml(h2)}[virtual]\nexternal_routing = true\n`);
   for (const host of hosts) await waitForNoProblem(cluster.lbd(host), 'not-advertised');
+  await eventually('Announced', async () => assert.equal(await announced(cluster), 'True'));
 
   const diagnosis = async () => (await cluster.lbd(h1).lbctl(['doctor', 'web'], { mayFail: true })).stdout;
   assert.match(await diagnosis(), /Endpoints +all 2 ready/);

@@ -72,6 +72,38 @@ test('a route that no session can carry is an outage, also for hosts without BGP
     );
 });
 
+test('Announced is False for a VIP that nothing advertises, and True once a host has external routing', () => {
+  for (const gossips of [true, false]) {
+    const announced = (hasExternalRouting: boolean) => {
+      const { a, service } = planned((cluster) => {
+        Object.assign(cluster, { gossips });
+        Object.assign(cluster.a, { hasExternalRouting });
+      });
+      const address = a.plan?.addresses[0] ?? assert.fail();
+      const { ip } = address;
+      const where = whereIs(ip, service.key, {
+        host: 'a',
+        planned: new Map([[ip, address]]),
+        addresses: new Map([[ip, { state: 'held', reason: undefined } as const]]),
+        owners: gossips ? new Map() : undefined,
+        unserved: [],
+      });
+      const settled = {
+        kind: 'settled',
+        service: service.key,
+        addresses: [ip],
+        foreign: [],
+        unmet: undefined,
+        explain: '',
+      } as const;
+      const known = { ...service, ingress: [{ ip, hostname: undefined, ipMode: undefined }] };
+      const condition = wantedConditions(known, settled, () => where)?.[ANNOUNCED];
+      return `${condition?.status} ${condition?.reason}`;
+    };
+    assert.deepEqual([announced(false), announced(true)], ['False NoRoute', 'True Announced']);
+  }
+});
+
 test('Announced does not stay True for a route that the allocator cannot send', () => {
   const { a, service } = planned((cluster) => Object.assign(cluster.a, { reach: PEER }));
   const address = a.plan?.addresses[0] ?? assert.fail();
