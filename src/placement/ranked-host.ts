@@ -133,6 +133,11 @@ export function flawsOf(vip: VipConstraints, host: RankedHost): readonly Row[] {
   return (kinds & ofVip) === 0 ? [] : rows.filter((row) => holds(row, ofVip, vip, host));
 }
 
+/** Whether the host has no flaw of its own, whatever the VIP. */
+export function isFlawless({ conditions }: RankedHost): boolean {
+  return conditions.flaws.rows.every((row) => row.host === undefined);
+}
+
 function tierOf(row: Row | undefined, { isDrained }: HostTraits): number {
   return (isDrained ? row?.tierIfDrained : undefined) ?? row?.tier ?? TIER.normal;
 }

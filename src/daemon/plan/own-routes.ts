@@ -47,7 +47,7 @@ export function* ownRouteFacts(
   /** Which BGP peers get this host's routes. One entry per group of VIPs with the same BGP rules, and one per VIP that is not added. */
   const reaches = new Map<RouteClass | Ip, ScopedReach>();
   const blockedScopes = new Set<string>();
-  const standbyVips: SelectedVip[] = [];
+  const standbyVips = { served: [] as SelectedVip[], left: [] as SelectedVip[] };
   const labels = rules.labels?.get(self.node);
   yield* eachInSteps(routed, ({ ip, decision, placement, heldBack }) => {
     const { choice, rule, nodes } = wanted.addresses.get(ip) ?? {};
@@ -61,8 +61,12 @@ export function* ownRouteFacts(
     const isWanted = placement === 'here' || isKept;
     const state = isWanted && isUp ? 'served' : isWanted || declinedReach || heldBack ? 'lacking' : 'left';
     if (choice !== undefined) bySelector.set(choice, (bySelector.get(choice) ?? new Set()).add(state));
-    if (choice !== undefined && state === 'served' && preferenceRank(choice, labels) > 0)
-      standbyVips.push({ ip, choice, isLocal: nodes !== undefined || decision === 'endpoints-unknown' });
+    if (choice !== undefined && state !== 'lacking' && preferenceRank(choice, labels) > 0)
+      standbyVips[state].push({
+        ip,
+        choice,
+        isLocal: nodes !== undefined || decision === 'endpoints-unknown',
+      });
     if (routeClass === undefined) return;
     if (routeClass.isBlocked) blockedScopes.add(routeClass.key);
     const reach = routeClass.isUp ? routeClass.peers : 'down';
@@ -83,7 +87,7 @@ export function* ownRouteFacts(
     bySelector.size > 0 && (rules.labels !== undefined || served.length < bySelector.size);
   const routeFacts = {
     ...(includesServing && servingFacts(served)),
-    ...standbyFacts(standbyVips),
+    ...standbyFacts(standbyVips.served, standbyVips.left),
     ...reachFacts([...reaches.values()]),
     blockedRoutes: [...blockedScopes],
     isRetired: self.facts.isRetired,

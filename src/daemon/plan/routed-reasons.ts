@@ -42,6 +42,7 @@ export function decisionText(
   switch (decision.kind) {
     case 'eligible':
     case 'on-trial':
+    case 'returned':
     case 'check-fails': {
       const note = lastResortText(hosts.snapshot.self, vip, hosts.snapshot.rules);
       return note === undefined ? inputs.routeRemark : `this host: ${note}`;

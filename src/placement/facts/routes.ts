@@ -100,11 +100,14 @@ export type SelectedVip = { readonly ip: Ip; readonly choice: NodeChoice; readon
 
 /**
  * Says which VIPs this host serves as a standby. Its confirmation of their selectors is not enough: a standby also confirms them if
- * it only has the pod of one `Local` Service. `Cluster` VIPs move together, so they share an entry. `Local` VIPs do if there are too
- * many, and other hosts then assume that this one serves all for which it has an endpoint.
+ * it only has the pod of one `Local` Service. `Cluster` VIPs share an entry, unless one of them is `left` to other hosts. All VIPs
+ * do if there are too many, and other hosts then assume that this one serves all that it could.
  */
-export function standbyFacts(served: readonly SelectedVip[]): OwnFacts {
-  const exact = new Set(served.map((vip) => (vip.isLocal ? vipScope(vip.ip) : groupOf(vip))));
+export function standbyFacts(served: readonly SelectedVip[], left: readonly SelectedVip[]): OwnFacts {
+  const split = new Set(left.map(groupOf));
+  const exact = new Set(
+    served.map((vip) => (vip.isLocal || split.has(groupOf(vip)) ? vipScope(vip.ip) : groupOf(vip))),
+  );
   return {
     standbyRoutes: [...(exact.size <= SETS.standbyRoutes.max ? exact : new Set(served.map(groupOf)))],
   };

@@ -4,6 +4,7 @@ import type { ConditionName } from '../conditions.ts';
 import { UNKNOWN_HOST_FACTS } from '../facts/health.ts';
 import { isSound, isWorseThanProven, objectionTo } from '../move-gate.ts';
 import { hasPreferences } from '../node-choice.ts';
+import { has } from '../ranked-host.ts';
 import type { HostState, VipConstraints } from '../types.ts';
 import type { EligibleHosts } from './eligible-hosts.ts';
 
@@ -51,13 +52,16 @@ function refusalOfAll(
   return refusals.length === targets.length ? refusals[0] : undefined;
 }
 
-/** Why this host leaves the VIP to another one that serves it or is about to, and on which nothing suggests that it would fail. */
+/** Why this host leaves the VIP to another one that serves it or is about to, and on which it is less likely to fail. */
 export function objectionToJoining(vip: VipConstraints, hosts: EligibleHosts): ConditionName | undefined {
   const { self } = hosts.snapshot;
+  const isSafer = (host: HostState) =>
+    isSound(vip, hosts.rankedHostOf(host)) ||
+    (failsTest(vip, hosts, self) &&
+      !failsTest(vip, hosts, host) &&
+      hosts.rankOf(host, vip) < hosts.rankOf(self, vip));
   const isBetter = (host: HostState) =>
-    host.facts !== UNKNOWN_HOST_FACTS &&
-    isSound(vip, hosts.rankedHostOf(host)) &&
-    hosts.canReplace(host, self, vip);
+    host.facts !== UNKNOWN_HOST_FACTS && isSafer(host) && hosts.canReplace(host, self, vip);
   return hosts.memoize(vip, 'joining objection', () => {
     const ranked = hosts.rankedHostOf(self);
     if (isSound(vip, ranked) && !isWorseThanProven(vip, ranked)) return undefined;
@@ -73,6 +77,13 @@ function objectionToMove(
   to: HostState,
 ): ConditionName | undefined {
   return objectionTo(vip, hosts.rankedHostOf(from), hosts.rankedHostOf(to));
+}
+
+/** Whether the host's last forwarding test failed in a way that concerns the VIP. */
+export function failsTest(vip: VipConstraints, hosts: EligibleHosts, host: HostState): boolean {
+  const ranked = hosts.rankedHostOf(host);
+  const lacksPods = has('pod-test-failed', vip, ranked) && !has('pods-are-isolated', vip, ranked);
+  return lacksPods || has('proxy-test-failed', vip, ranked);
 }
 
 /** The other hosts that gossip that they serve the VIP, to as many routers as this one would. They may be draining. */

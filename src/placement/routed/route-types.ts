@@ -29,6 +29,8 @@ export type RouteDecision =
   | { readonly kind: 'eligible'; readonly awaitsBetterHost: boolean }
   /** It serves a VIP with preferred nodes that has just come to it. The gate applies until it has repeated its forwarding test. */
   | { readonly kind: 'on-trial'; readonly awaitsBetterHost: boolean; readonly maxTestWaitMs?: number }
+  /** It has passed that test, and the standbys still serve the VIP for their failback delay. */
+  | { readonly kind: 'returned'; readonly awaitsBetterHost: boolean }
   /** It keeps the VIP, because the hosts that rank higher do not pass the gate. */
   | { readonly kind: 'target-refused'; readonly refusal: Refusal }
   /** It gives the VIP up: once another host serves it, after the delay of a label change or failback, or now. */
@@ -47,6 +49,7 @@ export type RouteDecision =
 export const PLACEMENTS = {
   eligible: 'here',
   'on-trial': 'here',
+  returned: 'here',
   'target-refused': 'here',
   'awaits-successor': 'here',
   delayed: 'here',

@@ -11,6 +11,7 @@
  *                with the same selectors
  *   arriving     comes to this host, or is on trial                 forbidden, joining, uninformed, flawed, test
  *   failback     is served by less preferred hosts                  forbidden, failback, joining, uninformed, test
+ *   returned     has passed that test, and they still serve it      forbidden, failed test, uninformed
  *
  * Routers use a route as soon as they get it, so the gate (`route-gate.ts`) applies before a VIP comes. A flaw that an established host
  * gets later moves nothing, unless it makes the host ineligible.
@@ -20,10 +21,17 @@ import { failsCheck } from '../facts/health.ts';
 import { confirmsServing } from '../facts/routes.ts';
 import { isSound, MAX_TEST_WAIT_MS } from '../move-gate.ts';
 import { hasPreferences } from '../node-choice.ts';
+import { isFlawless } from '../ranked-host.ts';
 import type { HostState, VipConstraints } from '../types.ts';
 import type { EligibleHosts } from './eligible-hosts.ts';
 import { decideDeparture, successorsIn } from './route-departure.ts';
-import { advertisingHosts, fallbackHosts, objectionToJoining, refusalOfFailback } from './route-gate.ts';
+import {
+  advertisingHosts,
+  failsTest,
+  fallbackHosts,
+  objectionToJoining,
+  refusalOfFailback,
+} from './route-gate.ts';
 import type { RouteDecision, RouteSituation } from './route-types.ts';
 
 const UNTIL_TEST_ENDS = Number.POSITIVE_INFINITY;
@@ -35,7 +43,15 @@ const CHECKS = {
   established: [holdBackForbidden, holdBackUninformed],
   resumed: [holdBackForbidden, holdBackJoining, holdBackUninformed],
   arriving: [holdBackForbidden, holdBackJoining, holdBackUninformed, tryWhileFlawed, tryUntilTested],
-  failback: [holdBackForbidden, holdBackFailback, holdBackJoining, holdBackUninformed, tryUntilTested],
+  failback: [
+    holdBackForbidden,
+    holdBackFailback,
+    holdBackJoining,
+    holdBackUninformed,
+    tryUntilTested,
+    awaitStandbys,
+  ],
+  returned: [holdBackForbidden, holdBackFailedTest, holdBackUninformed, awaitStandbys],
 } satisfies Record<string, readonly Check[]>;
 
 export function decideRoute(situation: RouteSituation): RouteDecision {
@@ -54,10 +70,11 @@ export function decideRoute(situation: RouteSituation): RouteDecision {
 
 function stateOf({ vip, hosts, hasRoute, previous, confirmsSelectors }: RouteSituation): keyof typeof CHECKS {
   if (vip.rule !== undefined) return 'address';
-  if (!hasPreferences(vip.choice) || (hasRoute && previous === 'eligible' && confirmsSelectors))
-    return 'established';
-  if (fallbackHosts(vip, hosts).length > 0) return 'failback';
-  if (hasRoute || previous === 'eligible') return previous === 'on-trial' ? 'arriving' : 'resumed';
+  const hasPassed = previous === 'eligible' || previous === 'returned';
+  const isSettled = hasRoute && hasPassed && confirmsSelectors;
+  if (!hasPreferences(vip.choice) || (isSettled && previous === 'eligible')) return 'established';
+  if (fallbackHosts(vip, hosts).length > 0) return isSettled ? 'returned' : 'failback';
+  if (hasRoute || hasPassed) return previous === 'on-trial' ? 'arriving' : 'resumed';
   return previous === undefined && confirmsSelectors ? 'resumed' : 'arriving';
 }
 
@@ -100,6 +117,18 @@ function holdBackFailback({ vip, hosts, hasRoute }: RouteSituation): RouteDecisi
   // Through a short failure, a router may retain the route (graceful restart). A new session without the route would withdraw it.
   const isDown = hasRoute ? self.facts.outage === 'no-router' : hosts.reachOf(self, vip) === 'down';
   return isDown ? { kind: 'no-router' } : undefined;
+}
+
+/** The standby may have no flaw for any VIP, because the others with the same selectors follow this one. */
+function holdBackFailedTest(situation: RouteSituation): RouteDecision | undefined {
+  const { vip, hosts } = situation;
+  if (!failsTest(vip, hosts, hosts.snapshot.self)) return undefined;
+  const hasStandby = fallbackHosts(vip, hosts).some((host) => isFlawless(hosts.rankedHostOf(host)));
+  return hasStandby ? holdBackFailback(situation) : undefined;
+}
+
+function awaitStandbys({ vip, hosts }: RouteSituation): RouteDecision {
+  return { kind: 'returned', awaitsBetterHost: hosts.awaitsBetterHost(vip) };
 }
 
 /** Why this host does not add the VIP beside other hosts or in place of them; undefined if it does, or has the VIP already. */

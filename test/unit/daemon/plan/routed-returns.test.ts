@@ -49,16 +49,52 @@ for (const version of ['this', 'the released'])
     });
   });
 
-test('a flaw of the preferred host during the failback delay moves nothing', () => {
-  const { cluster, web, a, moves } = clusterWith([]);
-  a.isDrained = true;
-  cluster.settle();
-  a.isDrained = false;
-  cluster.settle(() => cluster.nextHops(web) === 'ab');
-  a.flaws.add('test-failed');
-  cluster.settle();
-  assert.deepEqual(moves, ['ab', 'b', 'ab']);
+test('during the failback delay, the preferred host withdraws after a failed test, but for no other flaw', () => {
+  for (const [flaw, expected] of [
+    ['not-ready', []],
+    ['kube-proxy-down', []],
+    ['test-failed', ['b']],
+  ] as const) {
+    const { cluster, web, a, moves } = clusterWith([]);
+    a.isDrained = true;
+    cluster.settle();
+    a.isDrained = false;
+    cluster.settle(() => cluster.nextHops(web) === 'ab');
+    a.flaws.add(flaw);
+    cluster.settle();
+    assert.deepEqual(moves, ['ab', 'b', 'ab', ...expected], flaw);
+  }
 });
+
+test('a standby whose test has failed does not keep a VIP from a preferred host that is only NotReady', () => {
+  const cluster = new RoutedCluster([0, 1, 2]);
+  const web = cluster.addVip();
+  cluster.settle();
+  cluster.host('b').flaws.add('not-ready');
+  cluster.host('c').flaws.add('test-failed');
+  cluster.settle();
+  cluster.host('a').hasSession = false;
+  cluster.settle();
+  assert.equal(cluster.nextHops(web), 'b');
+});
+
+for (const version of ['this', 'the released'])
+  test(`a failing preferred host of ${version} version keeps the VIP of its own pods through a restart`, {
+    skip: version !== 'this' && NO_RELEASED,
+  }, async () => {
+    const cluster = new RoutedCluster([0, 1], [version === 'this' ? CURRENT : await releasedVersion()]);
+    const [web, own, a] = [cluster.addVip(), cluster.addVip(), cluster.host('a')];
+    const nextHops = () => {
+      cluster.settle();
+      return [web, own].map((vip) => cluster.nextHops(vip));
+    };
+    assert.deepEqual(nextHops(), ['a', 'a']);
+    a.isFailing = true;
+    a.moreFacts = { selfContainedVips: [own.ip] };
+    assert.deepEqual(nextHops(), ['b', 'a']);
+    a.start(cluster.now);
+    assert.deepEqual(nextHops(), ['b', 'a']);
+  });
 
 test('a standby does not advertise a VIP again that is only still in its kernel', () => {
   const { cluster, web, a, moves } = clusterWith([]);

@@ -35,7 +35,13 @@ export class Outcome {
     const left = before.filter((host) => !hosts.includes(host));
     if (hasJoined || left.length > 0) this.note(nowMs, `hosts of ${vip.name}`, () => hosts);
     const disturbed = vip.isShared && hasJoined ? before : left;
-    if (disturbed.some((host) => vip.lossOn(host) < 1)) tally.moves += 1;
+    // Clients gain if one of several next hops withdraws, and each that stays loses less of their traffic.
+    const isGain = (host: number) =>
+      vip.isShared &&
+      !hasJoined &&
+      hosts.length > 0 &&
+      hosts.every((other) => vip.lossOn(other) < vip.lossOn(host));
+    if (disturbed.some((host) => vip.lossOn(host) < 1 && !isGain(host))) tally.moves += 1;
     tally.deadMs += tally.loss * (nowMs - tally.sinceMs);
     const lossSum = hosts.reduce((sum, host) => sum + vip.lossOn(host), 0);
     tally.loss = hosts.length === 0 ? (vip.lossWithoutHost ?? 1) : lossSum / hosts.length;
