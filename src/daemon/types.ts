@@ -329,7 +329,7 @@ export type DrainStatus = {
   readonly connectionLoss?: string | undefined;
   /** The load balancer that lbd replaces, if it still serves VIPs on this host. A drain does not move those. */
   readonly stillServedBy?: string | undefined;
-  /** Up to 10 other hosts that have layer 2 VIPs although their last forwarding test failed. Present only once the drain is done. */
+  /** Up to 10 other hosts that fail probes, or have layer 2 VIPs although their last forwarding test failed. Present only once the drain is done. */
   readonly failingHosts?: readonly string[] | undefined;
   /** Why the drain would not survive a restart of lbd; absent if it would. */
   readonly problem?: string | undefined;
@@ -463,6 +463,10 @@ export type MemberFault = {
   readonly forwardingFault?: string;
   /** The member's kube-proxy has been down for longer than a restart takes. */
   readonly isKubeProxyDown?: true;
+  /** Services get no answer to probes through the member, but do through another host. */
+  readonly failsProbes?: true;
+  /** The member cannot reach the pods of one namespace, which other hosts can. */
+  readonly missesPods?: true;
 };
 
 export type MemberStatus = MemberFault & {

@@ -48,7 +48,7 @@ export const CONDITION_REASONS = {
       HostFailing:
         'A VIP is on a host that cannot forward its traffic to the pods. The message names the host and the fault.',
       ProbeFailed:
-        'A VIP [does not answer probes](problems.md#probe-failed) through its owner, but does through another host. The message names the owner.',
+        'A VIP [does not answer probes](problems.md#probe-failed) through a host that gets its traffic, but does through another one. The message names that host.',
       NoRoute:
         '[No host advertises](problems.md#not-advertised) a routed VIP, and none has `[virtual] external_routing = true`.',
       NoEndpoint: 'A routed VIP has no route, because the Service has no ready endpoint.',

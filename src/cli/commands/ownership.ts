@@ -159,7 +159,7 @@ function connectionsText(count: number): string {
 }
 
 function failingText(hosts: readonly string[]): string {
-  return `VIPs may not work on ${hosts.join(', ')}, where the last forwarding test failed or kube-proxy is down; check "lbctl status" there before a reboot`;
+  return `VIPs may not work on ${hosts.join(', ')}, where the last forwarding test failed, Services do not answer probes, or kube-proxy is down; check "lbctl status" there before a reboot`;
 }
 
 function udpText(count: number): string {

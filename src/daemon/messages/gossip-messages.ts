@@ -21,10 +21,17 @@ export function absenceText(member: MemberStatus): string | undefined {
 }
 
 /** Why a running member cannot serve clients, for its row in a table of hosts. */
-export function faultTexts({ forwardingFault, isKubeProxyDown }: MemberFault): readonly string[] {
+export function faultTexts({
+  forwardingFault,
+  isKubeProxyDown,
+  failsProbes,
+  missesPods,
+}: MemberFault): readonly string[] {
   return [
     ...(forwardingFault === undefined ? [] : [`cannot forward traffic: ${forwardingFault}`]),
     ...(isKubeProxyDown ? ['its kube-proxy is down'] : []),
+    ...(failsProbes ? ['Services do not answer probes through it'] : []),
+    ...(missesPods ? ['cannot reach some pods'] : []),
   ];
 }
 

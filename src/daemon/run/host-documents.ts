@@ -657,9 +657,12 @@ export class StatusReporter {
 
   readiness(): ReadinessSources {
     const gossip = this.#daemon.gossip();
+    const failingHostsOf = failingHostsLookup(this.#daemon.reconciler.vipPlan);
+    const { name } = this.#daemon.config().host;
     return {
       hasPlan: this.#daemon.reconciler.vipPlan !== undefined,
       addresses: this.addresses(),
+      failsHere: failingHostsOf && ((ip) => failingHostsOf(ip, name) !== undefined),
       isolatedSubnets: gossip === undefined ? [] : unusableSubnets(gossip.election),
     };
   }

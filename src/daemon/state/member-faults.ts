@@ -1,9 +1,9 @@
-/** Which members cannot forward traffic or have lost their kube-proxy, according to what they gossip. */
+/** Which members cannot forward traffic, fail probes or have lost their kube-proxy, according to what they gossip. */
 
 import type { Peer } from '../../election/peers.ts';
 import { BOTH_FAMILIES } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
-import { faultOf, faultText, forwardingOf } from '../../placement/facts/forwarding.ts';
+import { failsProbes, faultOf, faultText, forwardingOf } from '../../placement/facts/forwarding.ts';
 import { OUTAGE_AFTER_MS } from '../evidence/forwarding-test/proxy-state.ts';
 import type { MemberFault } from '../types.ts';
 
@@ -17,7 +17,7 @@ export class MemberFaults {
     this.#proxyDownSince = new Map(down.map(({ name }) => [name, this.#proxyDownSince.get(name) ?? now]));
   }
 
-  /** Empty for a member that boots or shuts down, when both faults are normal, and for one whose facts are no longer current. */
+  /** Empty for a member that boots or shuts down, when such faults are normal, and for one whose facts are no longer current. */
   of({ name, facts, meta, liveness }: Peer, now: Instant): MemberFault {
     if (liveness !== 'runs' || meta.isBooting === true || facts.isExiting === true) return {};
     const faults = BOTH_FAMILIES.flatMap((family) => {
@@ -28,6 +28,8 @@ export class MemberFaults {
     return {
       ...(faults.length > 0 && { forwardingFault: faults.join(', and ') }),
       ...(downMs >= OUTAGE_AFTER_MS && { isKubeProxyDown: true }),
+      ...(failsProbes(facts) && { failsProbes: true }),
+      ...(facts.missesTenantPods && { missesPods: true }),
     };
   }
 }

@@ -134,17 +134,19 @@ export function problemsOfMember(member: MemberStatus): readonly Problem[] {
   return [...memberProblem(member), ...mismatchProblem(member)];
 }
 
-/** Repeats what other members know about themselves. These are warnings, because this host works. */
+/** Repeats what other members know about themselves. These are warnings, because this host works. The probe reports its own. */
 export function memberFaultProblems(
   members: readonly (MemberFault & { readonly name: string })[],
 ): readonly Problem[] {
   const failing = members.filter(({ forwardingFault }) => forwardingFault !== undefined);
   const withoutProxy = members.filter(({ isKubeProxyDown }) => isKubeProxyDown);
+  const withoutPods = members.filter(({ missesPods }) => missesPods);
   return [
     ...problemList(failing, ({ name, forwardingFault = '' }) =>
       problem('member-not-forwarding', { host: name, reason: forwardingFault }),
     ),
     ...problemList(withoutProxy, ({ name }) => problem('member-kube-proxy-down', { host: name })),
+    ...problemList(withoutPods, ({ name }) => problem('member-pods-unreachable', { host: name })),
   ];
 }
 

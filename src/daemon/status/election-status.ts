@@ -15,7 +15,7 @@ import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import { listNames } from '../../lib/text/list-names.ts';
 import type { Instant } from '../../lib/time.ts';
 import { overflowsOf } from '../../placement/facts/facts.ts';
-import { failsLastTest } from '../../placement/facts/forwarding.ts';
+import { failsLastTest, failsProbes } from '../../placement/facts/forwarding.ts';
 import { isStopping } from '../../placement/facts/health.ts';
 import { noEligibleHostText } from '../messages/endpoint-messages.ts';
 import { REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../messages/gossip-messages.ts';
@@ -238,12 +238,15 @@ function unplacedReasons(state: OwnershipState): (ip: Ip) => string | undefined 
   };
 }
 
-/** The members that own VIPs although their last forwarding test failed. Empty if this host's failed too, as the fault is then shared. */
+/**
+ * The other members that fail probes, or own VIPs although their last forwarding test failed. A failed test does not count if this
+ * host's failed too, as the fault is then shared.
+ */
 export function failingOwners(election: Election): readonly MemberName[] {
-  if (failsLastTest(election.swim.self.meta.facts)) return [];
+  const isShared = failsLastTest(election.swim.self.meta.facts);
   const ownsVips = (name: MemberName) => election.ownership.claims().ownedBy(name).size > 0;
-  return election.peers.running.flatMap(({ name, facts }) =>
-    failsLastTest(facts) && ownsVips(name) ? name : [],
+  return election.peers.running.flatMap(({ name, facts, isSelf }) =>
+    !isSelf && (failsProbes(facts) || (!isShared && failsLastTest(facts) && ownsVips(name))) ? name : [],
   );
 }
 

@@ -36,7 +36,7 @@ type UnservedKind =
   | 'idle'
   /** The VIP is announced, but by a host that fails the forwarding test. */
   | 'failing-host'
-  /** The VIP is announced, but this Service does not answer probes through its owner. */
+  /** The VIP is announced, but fails probes through a host that gets its traffic. */
   | 'failing-probe'
   /** The VIP is served, but only for other Services that share it, not for this Service. */
   | 'for-others'
@@ -199,8 +199,10 @@ function onFailingHost(
   service: ServiceKey | undefined,
 ): VipLocation | undefined {
   const hosts = sources.failingHostsOf?.(ip, owner, service);
-  if (hosts !== undefined)
-    return { kind: 'failing-host', reason: `on a failing host: ${hosts}`, problem: 'address-not-forwarded' };
+  if (hosts !== undefined) {
+    const kind = hosts.isByProbe ? 'failing-probe' : 'failing-host';
+    return { kind, reason: `on a failing host: ${hosts.text}`, problem: 'address-not-forwarded' };
+  }
   if (owner === undefined || service === undefined || !sources.failsProbe?.(ip, service)) return undefined;
   return { kind: 'failing-probe', reason: `on ${owner}, but does not answer probes through that host` };
 }

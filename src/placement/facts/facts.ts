@@ -56,6 +56,8 @@ export const FLAGS = {
   /** No Service of the IP family answers probes through the member, while they do through another host. */
   failsProbesV4: 55,
   failsProbesV6: 56,
+  /** The member has the warning `pods-unreachable`. Only for reports. */
+  missesTenantPods: 60,
 } as const;
 
 /** How long others may wait for a host's lbd to return. The longest covers a watchdog restart. */

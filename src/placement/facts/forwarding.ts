@@ -56,6 +56,11 @@ export function failsAllProbes({ failsProbesV4, failsProbesV6 }: Facts, family: 
   return (family === 'v4' ? failsProbesV4 : failsProbesV6) === true;
 }
 
+/** Whether any Service gets no answer to probes through the member, although it does through another host. */
+export function failsProbes({ unservedVips, failsProbesV4, failsProbesV6 }: Facts): boolean {
+  return (unservedVips ?? failsProbesV4 ?? failsProbesV6) !== undefined;
+}
+
 export function faultOf(state: string | undefined): Fault | undefined {
   return state === 'no-pods' || state === 'no-proxy' || state === 'no-ip-forwarding' ? state : undefined;
 }

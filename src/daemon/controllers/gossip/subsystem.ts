@@ -142,6 +142,7 @@ function join(
       isStopping: hostWatches.drain.isForStop,
       isExiting: hostWatches.drain.isExiting,
       ...hostWatches.forwarding.facts,
+      missesTenantPods: hostWatches.forwarding.problems().some(({ code }) => code === 'pods-unreachable'),
       hasCiliumProxy: hostWatches.ciliumNodes().has(currentConfig().host.node),
     }),
     removedMembers: () => removal.removed,

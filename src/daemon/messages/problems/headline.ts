@@ -10,13 +10,16 @@ type Phrase = (hosts: string) => string;
 
 const cannotForward: Phrase = (hosts) => `${hosts} cannot forward traffic`;
 const lacksProxy: Phrase = (hosts) => `kube-proxy is down on ${hosts}`;
+const missesPods: Phrase = (hosts) => `${hosts} cannot reach some pods`;
 const failsVip: Phrase = (hosts) => `a VIP fails on ${hosts}`;
 
 const PHRASES: { readonly [Code in ProblemCode]?: Phrase } = {
   'host-not-forwarding': cannotForward,
   'kube-proxy-down': lacksProxy,
+  'pods-unreachable': missesPods,
   'member-not-forwarding': cannotForward,
   'member-kube-proxy-down': lacksProxy,
+  'member-pods-unreachable': missesPods,
 };
 
 /** A problem of the cluster is about a Service or a VIP. If it names a host as well, that host is at fault. */

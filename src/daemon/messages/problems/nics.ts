@@ -16,6 +16,7 @@ const NIC_FAULT = {
     'member-silent',
     'member-not-forwarding',
     'member-kube-proxy-down',
+    'member-pods-unreachable',
     'host-unreachable',
     'host-not-forwarding',
     'address-unowned',

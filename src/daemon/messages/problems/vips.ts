@@ -45,8 +45,9 @@ export const VIP_PROBLEMS = {
     groupBy: ['address'],
     scope: 'cluster',
     meaning:
-      'A host that receives traffic for the VIP fails the forwarding test, so connections may fail. The VIP moves within seconds if another eligible host passes the test.',
-    action: 'Run `lbctl status` on that host, and see [host-not-forwarding](#host-not-forwarding).',
+      'A host that receives traffic for the VIP fails the forwarding test or the probes of its Services, so connections may fail. The VIP moves within seconds if another eligible host works.',
+    action:
+      'Run `lbctl status` on that host, and see [host-not-forwarding](#host-not-forwarding) or [probe-failed](#probe-failed).',
   },
   'address-was-silent': {
     severity: 'warning',

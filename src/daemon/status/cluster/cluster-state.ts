@@ -2,8 +2,9 @@
 
 import { memoize } from '../../../lib/memoize.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../../lib/steps.ts';
-import { REFUSED, REFUSES_KEY } from '../../messages/gossip-messages.ts';
+import { faultTexts, REFUSED, REFUSES_KEY } from '../../messages/gossip-messages.ts';
 import { nodeStateLabels } from '../../messages/node-states.ts';
+import { isInHeadline } from '../../messages/problems/headline.ts';
 import { kindOf } from '../../messages/problems/problem-codes.ts';
 import type { MemberStatus, StatusDocument } from '../../types.ts';
 import { memberFaultProblems, problemsOfMember } from '../election-problems.ts';
@@ -43,6 +44,8 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
   const reportOf = new Map(reports.map((report) => [report.name, report]));
   // `status.problems` has only the first few of each kind.
   const statusOf = new Map(status.election?.members.map((member) => [member.name, member]));
+  const clusterProblems = problemsByScope(status).cluster;
+  const blamed = new Set(clusterProblems.filter(isInHeadline).map(({ subjects }) => subjects?.host));
   const nodeStatesOf = (node: string): Pick<ClusterHost, 'nodeStates'> => {
     const nodeStates = nodeStateLabels(status.nodes, node);
     return nodeStates.length === 0 ? {} : { nodeStates };
@@ -60,6 +63,9 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
       report?.problems ?? memberFaultProblems(memberStatus ? [memberStatus] : []).map(publicProblem);
     const problems = [...own, ...seen.map(publicProblem)];
     const hasError = problems.some(({ severity }) => severity === 'error');
+    const gossiped = memberStatus ? faultTexts(memberStatus) : [];
+    const faults = gossiped.length === 0 && blamed.has(name) ? ['a VIP fails on it'] : gossiped;
+    const hasWarning = problems.length + faults.length > 0;
     return {
       name,
       ...(nodes?.has(node) !== false && { node }),
@@ -69,7 +75,8 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
       version,
       configDigest,
       ...(configMap !== undefined && { configMapRevision: configMap }),
-      health: report === undefined ? 'unknown' : hasError ? 'error' : problems.length > 0 ? 'warning' : 'ok',
+      ...(faults.length > 0 && { faults }),
+      health: report === undefined ? 'unknown' : hasError ? 'error' : hasWarning ? 'warning' : 'ok',
       problems,
     };
   });
@@ -84,7 +91,7 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
   return {
     allocator: status.host.name,
     ...(status.migration && { migration: status.migration }),
-    problems: problemsByScope(status).cluster.map(publicProblem),
+    problems: clusterProblems.map(publicProblem),
     hosts: [
       ...hosts,
       ...unknownNodes.map(

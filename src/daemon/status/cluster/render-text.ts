@@ -63,7 +63,7 @@ function withRootCauses(hosts: readonly ClusterHost[]): readonly ClusterHost[] {
   const shownOf = symptomFilter(hosts.flatMap(({ problems }) => problems));
   return hosts.map((host) => {
     const problems = shownOf(host.problems);
-    const health = host.health === 'warning' && problems.length === 0 ? 'ok' : host.health;
+    const health = host.health === 'warning' && problems.length === 0 && !host.faults ? 'ok' : host.health;
     return { ...host, problems, health };
   });
 }

@@ -63,7 +63,9 @@ export type ClusterHost = {
   readonly configDigest?: string;
   /** The revision of the configuration's ConfigMap that the host uses, if any. */
   readonly configMapRevision?: string;
-  /** The worst severity of `problems`. `unknown`: the host sends no report, as when it is down. */
+  /** Why the host runs but fails clients, as in `lbctl members`. Absent if it does not. */
+  readonly faults?: readonly string[];
+  /** The worst severity of `problems`, and at least `warning` with `faults`. `unknown`: the host sends no report, as when it is down. */
   readonly health: 'ok' | Problem['severity'] | 'unknown';
   readonly problems: readonly ClusterProblem[];
 };

@@ -2,8 +2,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { OUTAGE_AFTER_MS } from '../../../../src/daemon/evidence/forwarding-test/proxy-state.ts';
 import { MemberFaults } from '../../../../src/daemon/state/member-faults.ts';
+import { failingOwners } from '../../../../src/daemon/status/election-status.ts';
 import { instant } from '../../../../src/lib/time.ts';
-import type { Facts } from '../../../../src/placement/facts/facts.ts';
+import { type Facts, factsOf } from '../../../../src/placement/facts/facts.ts';
 import { buildElection, type MemberFields } from '../../builders/election.ts';
 
 /** Gossips h2 with these fields at `ms`, and returns what is wrong with it then. */
@@ -20,6 +21,24 @@ test('a member that fails the forwarding test has a fault, with the reason for e
       forwardingFault:
         'it cannot reach pods on other nodes over IPv4, and its sysctls turn IPv6 forwarding off',
     },
+  );
+});
+
+test('a member that fails probes or misses pods has a fault that does not blame kube-proxy', () => {
+  const cases: readonly Facts[] = [
+    { failsProbesV4: true },
+    { failsProbesV6: true },
+    factsOf({ unservedVips: ['192.0.2.1'] }),
+  ];
+  for (const facts of cases) assert.deepEqual(faultOf({ meta: { facts } }), { failsProbes: true });
+  assert.deepEqual(faultOf({ meta: { facts: { missesTenantPods: true } } }), { missesPods: true });
+});
+
+test('a drain names another host that fails probes, although that has no VIP', () => {
+  const facts: Facts = { failsProbesV4: true };
+  assert.deepEqual(
+    failingOwners(buildElection({ members: [{ name: 'h2', meta: { facts } }, { name: 'h3' }] })),
+    ['h2'],
   );
 });
 

@@ -13,6 +13,7 @@ import { MAX_LISTED, problem, problemList } from '../../../../src/daemon/message
 import { kindOf } from '../../../../src/daemon/messages/problems/problem-codes.ts';
 import { clusterStateOf } from '../../../../src/daemon/status/cluster/cluster-state.ts';
 import { hostReportOf } from '../../../../src/daemon/status/cluster/host-report.ts';
+import { renderClusterStatus } from '../../../../src/daemon/status/cluster/render-text.ts';
 import { DISCOVERY_MS, nodesWithoutLbdField } from '../../../../src/daemon/status/nodes-without-lbd.ts';
 import { PageContent } from '../../../../src/daemon/status/page-document.ts';
 import { findProblems, type ProblemSources } from '../../../../src/daemon/status/status.ts';
@@ -102,6 +103,36 @@ test("the status ConfigMap lists a member's fault once, with or without that mem
   const healthy = { 'edge-1': status, 'edge-2': status };
   assert.deepEqual(hostLines({ ...healthy, 'edge-3': own }), ['ok', 'ok', 'error host-not-forwarding']);
   assert.deepEqual(hostLines(healthy), ['ok', 'ok', 'unknown member-not-forwarding']);
+});
+
+test('a host that fails probes is never ok, although it reports no problem of its own', () => {
+  const failure = problem('probe-failed', { service: 'default/web', address: '192.0.2.10', host: 'edge-3' });
+  const members = [SELF, member('edge-2', { failsProbes: true }), member('edge-3')];
+  const status = statusOf({ members }, { otherProblems: [failure] });
+  const reports = new Map(members.map(({ name }) => [name, hostReportOf(status)]));
+  const state = runAllSteps(clusterStateOf({ status, configDigest: 'abcd', nodes: undefined, reports }));
+  assert.deepEqual(
+    state.hosts.map(({ health }) => health),
+    ['ok', 'warning', 'warning'],
+  );
+  const text = renderClusterStatus({ ...state, version: 1, updatedAt: '', staleAt: '' });
+  assert.equal(text.match(/^edge-[23] +alive +warning /gm)?.length, 2);
+  const note = 'Services do not answer probes through it';
+  assert.partialDeepStrictEqual(pageOf(status).hosts.rows[0], { name: 'edge-2', notes: [note] });
+  assert.match(
+    renderMembers(status.election ?? assert.fail(), plainPaint),
+    new RegExp(`^edge-2 .* ${note}`, 'm'),
+  );
+});
+
+test('every host names the one that cannot reach the pods of a namespace', () => {
+  assert.equal(
+    firstLine(statusBeside(member('edge-2', { missesPods: true }))),
+    'edge-1: 1 warning; edge-2 cannot reach some pods',
+  );
+  const own = problem('pods-unreachable', { namespace: 'shop', family: 'IPv4' });
+  const status = statusOf({ members: [{ ...SELF, missesPods: true }] }, { otherProblems: [own] });
+  assert.equal(firstLine(status), 'edge-1: 1 warning; this host cannot reach some pods');
 });
 
 test("a VIP's problem that names a host is in the summary, and in doctor even behind errors", (t) => {

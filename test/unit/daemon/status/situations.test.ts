@@ -881,6 +881,28 @@ test('a VIP without endpoints that a host keeps for its old rules is announced, 
   assert.deepEqual(reasonsOf(await withFault('no-ip-forwarding')), ['HostFailing', 'HostFailing']);
 });
 
+test('no text calls a VIP announced on a host that fails probes, and the forwarding test names the cause if it can', async (t) => {
+  for (const [facts, reason, why] of [
+    [{}, 'ProbeFailed', 'Services do not answer probes through it, but do through another host'],
+    [{ forwardingV4: 'no-pods' }, 'HostFailing', 'it cannot reach pods on other nodes over IPv4'],
+  ] as const) {
+    const told = await tell(t, { ...WELL, facts: { h2: { ...facts, failsProbesV4: true } } });
+    for (const [name, ip] of [
+      ['near', NEAR],
+      ['far', FAR],
+    ] as const) {
+      const condition = `${ip} is on a failing host: h2: ${why}`;
+      assert.partialDeepStrictEqual(answerOf(told, name, ip), {
+        states: ['allocated'],
+        condition,
+        isInDoctor: true,
+        isInProblem: true,
+      });
+      assert.equal(told.conditions[name]?.[ANNOUNCED]?.reason, reason);
+    }
+  }
+});
+
 test('no text calls a VIP announced while it does not answer probes through its owner', async (t) => {
   const told = await tell(t, { ...WELL, failingProbes: ['default/near'] });
   const condition = `${NEAR} is on h2, but does not answer probes through that host`;

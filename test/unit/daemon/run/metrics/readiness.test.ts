@@ -37,6 +37,13 @@ test('GET /readyz is 503 with a line for each reason, and names one VIP per stat
   ]);
 });
 
+test("a VIP that this host has but does not forward makes /readyz 503, and leaves the installer's pod ready", () => {
+  const addresses = [address('192.0.2.10', 'held'), address('203.0.113.1', 'elsewhere')];
+  const sources = { hasPlan: true, addresses, isolatedSubnets: [], failsHere: () => true };
+  assert.deepEqual(ready(sources), [503, '192.0.2.10: not forwarded\n']);
+  assert.deepEqual(unhealthyReasons(sources), []);
+});
+
 test('GET /readyz is 503 until lbd knows which VIPs this host should have', () => {
   const [status, body] = ready({ hasPlan: false });
   assert.equal(status, 503);
