@@ -12,7 +12,7 @@ import { reportSync, startProxyProcess } from './stand-ins/kube-proxy-process.ts
 import { unixRequest } from './unix-http.ts';
 import { waitFor } from './wait.ts';
 
-/** The warning takes about 50 s. */
+/** The warning takes 15 s, and 5 s more for each other VIP if the fault begins at rest. */
 const WARNING_TIMEOUT_MS = 180_000;
 const SLICES = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
 const MERGE = 'application/merge-patch+json';
