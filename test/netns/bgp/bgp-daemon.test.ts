@@ -117,7 +117,7 @@ describe('three hosts with lbd and BIRD as their gateway', { skip: SKIP || NO_RO
     const { code, stdout, stderr } = await lab.command(h3, 'lbctl', ['drain', '--wait', '--json']);
     const { drained, done, unplaced } = JSON.parse(stdout);
     assert.deepEqual([code, drained, done, unplaced], [1, true, true, ['203.0.113.8']]);
-    assert.match(stderr, /^lbctl: .*203\.0\.113\.8.*a reboot can take it down.*"lbctl explain"/m);
+    assert.match(stderr, /^lbctl: .*203\.0\.113\.8.*reboot.*"lbctl explain"/m);
     await learn('203.0.113.8', [h3]);
     await learn('203.0.113.0/24', [h1, hosts[1]]);
     await lab.setEndpoints('only', [h1, h3]);

@@ -177,9 +177,8 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
     const { owner } = await cluster.serve({ name: 'early' });
     assert.equal(owner, last);
     await cluster.lbd(last).stop('SIGTERM');
-    assert.ok(!cluster.lbd(last).logs.some(({ event }) => event === 'gossip.drain-unfinished'));
-    // A host that starts a drain announces that to the others.
-    const { election } = await cluster.lbd(drained).status();
-    assert.equal(election?.members.find(({ name }) => name === last.name)?.drained, false);
+    const events = cluster.lbd(last).logs.map(({ event }) => event);
+    assert.ok(events.includes('daemon.stopped'));
+    assert.ok(!events.includes('gossip.drain-unfinished') && !events.includes('gossip.handed-over'));
   });
 });

@@ -42,7 +42,7 @@ const BAD_KUBECONFIGS = [
   {
     title: 'is garbage',
     prepare: 'umask 077; head -c 4096 /dev/urandom >kubeconfig',
-    expected: /kubeconfig \/etc\/lbd\/kubeconfig is not /,
+    expected: /kubeconfig \/etc\/lbd\/kubeconfig .*UTF-8/,
   },
   {
     title: 'is empty',

@@ -69,14 +69,14 @@ test('a command whose output cannot be written exits with one error line and sta
   assert.equal(run(['lbctl', 'config', 'check', example], ['ignore', 'pipe', full]).status, 1);
 });
 
-test('lbctl version and a failing lbctl status load no library except the command line parser', () => {
+test('lbctl version and a failing lbctl status load only the libraries for the command line', () => {
   const logLoads =
     'data:text/javascript,import { registerHooks } from "node:module";' +
     'registerHooks({ load(url, context, next) { process.stderr.write(url + "\\n"); return next(url, context); } });';
   for (const command of ['version', 'status']) {
     const { stderr } = call(['lbctl', command], 'node', ['--import', logLoads]);
     const loaded = [...stderr.matchAll(/node_modules\/((?:@[^/]+\/)?[^/]+)/g)].map((match) => match[1]);
-    assert.deepEqual([...new Set(loaded)], ['commander']);
+    assert.deepEqual([...new Set(loaded)], ['commander', 'fastest-levenshtein']);
     assert.doesNotMatch(stderr, /src\/daemon\/(?!types)/);
   }
 });

@@ -250,7 +250,7 @@ describe('optional features', () => {
   it("import the election's views and stateless functions, but not its machines", () => {
     const fromElection = (file: string, how = 'import') =>
       problems('src/daemon/features/egress/x.ts', `${how} { x } from '../../../election/${file}';`).join();
-    for (const file of ['peers.ts', 'election-view.ts', 'facts/health.ts'])
+    for (const file of ['peers.ts', 'election-view.ts', 'attachments.ts'])
       assert.equal(fromElection(file), '');
     assert.equal(fromElection('ownership/eligibility.ts', 'import type'), '');
     assert.match(fromElection('ownership/eligibility.ts'), /only through Peers/);
