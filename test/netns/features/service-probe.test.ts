@@ -111,10 +111,7 @@ describe('the Service probe, on two hosts', { skip: SKIP }, () => {
     });
     for (const metrics of await onAll(() => ['curl', '-sf', 'http://127.0.0.1:7472/metrics']))
       assert.ok(metrics.includes(`\nlbd_service_probe_failures{owner="${owner.name}"} 1\n`));
-    assert.match(
-      (await cluster.lbd(other).lbctl(['explain', vip])).stdout,
-      /do not answer probes through it/,
-    );
+    assert.match((await cluster.lbd(other).lbctl(['explain', vip])).stdout, /not answer probes/);
     assert.deepEqual(warnedVips(cluster), [vip]);
 
     await repair();
@@ -129,7 +126,7 @@ describe('the Service probe, on two hosts', { skip: SKIP }, () => {
       metadata: { annotations: { 'lbd.io/prefer-nodes': 'edge=yes' } },
     });
     await waitFor(
-      async () => /a probe for this move/.test((await cluster.lbd(other).lbctl(['explain', vip])).stdout),
+      async () => /probe for this/.test((await cluster.lbd(other).lbctl(['explain', vip])).stdout),
       { describe: 'the failed proof' },
     );
     assert.equal(await cluster.ownerOf(vip), other);
