@@ -46,6 +46,9 @@ export class CliCommand extends Command {
   }
 }
 
+export type JsonOption = { readonly json: boolean };
+export type ListOptions = JsonOption & { readonly namespace?: string };
+
 /** Creates a single-value option that could be mistaken for a list. If it is repeated, the last value wins, with a warning. */
 export function singleValueOption(flags: string, description: string, io: Pick<CliIo, 'err'>): Option {
   const option = new Option(flags, description);

@@ -2,19 +2,19 @@ import { Argument, InvalidArgumentError, Option } from 'commander';
 import {
   DEFAULT_CONFIG_FILE,
   DEFAULT_INVITE_PORT,
-  DEFAULT_KEY_FILE,
   DEFAULT_KUBECONFIG,
   DEFAULT_SOCKET,
 } from '../config/defaults.ts';
 import { COMPAT_PROJECTS } from '../lib/compat.ts';
-import { type CliCommand, singleValueOption } from './cli-command.ts';
+import { type CliCommand, type JsonOption, type ListOptions, singleValueOption } from './cli-command.ts';
 import { type CliIo, UsageError } from './cli-io.ts';
 import type { EventsOptions } from './commands/events.ts';
 import type { KubeconfigOptions } from './commands/kubeconfig.ts';
 import type { NameKind } from './commands/names.ts';
-import type { ReassignOptions } from './commands/reassign.ts';
 import type { StatusOptions } from './commands/show.ts';
 import type { UninstallOptions } from './commands/uninstall.ts';
+import { addKeyCommands } from './definitions/keys.ts';
+import { addAllocationCommands, addDrainCommands } from './definitions/maintenance.ts';
 import type { ImportOptions } from './import/command.ts';
 import type { ProjectName } from './import/projects.ts';
 import type { InviteOptions } from './invite/invite.ts';
@@ -28,9 +28,6 @@ import {
 } from './program.ts';
 import type { SetupOptions } from './setup/setup.ts';
 import type { BundleOptions } from './support-bundle/support-bundle.ts';
-
-type JsonOption = { readonly json: boolean };
-type ListOptions = JsonOption & { readonly namespace?: string };
 
 /** Registers a group of lbctl commands. `socket` returns the path of the control socket once the command line is parsed. */
 type AddCommands = (program: CliCommand, io: CliIo, socket: () => string) => void;
@@ -411,142 +408,6 @@ function addSupportCommand(program: CliCommand, io: CliIo, socket: () => string)
       const command: typeof lbctl = (args, commandIo) => lbctl(['--socket', socket(), ...args], commandIo);
       await makeSupportBundle(socket(), options, command, io);
     });
-}
-
-function addDrainCommands(program: CliCommand, io: CliIo, socket: () => string): void {
-  program
-    .command('drain')
-    .about(
-      "move this host's VIPs to other hosts",
-      'The host stays drained until "lbctl undrain", also across restarts. With --wait, exits with 1 on a timeout, or if a routed VIP has no other host. Without a duration, it does not wait on the last host of a gossip cluster.',
-    )
-    .example('lbctl drain --wait', 'lbctl drain --wait=1h --connections')
-    .option('--wait [duration]', 'wait until the VIPs have moved, at most this long; default: 60s')
-    .option(
-      '--connections',
-      'with --wait, also wait until the TCP connections through this host are closed',
-      false,
-    )
-    .withJson()
-    .action(async ({ json, ...options }: JsonOption & { wait?: string | true; connections: boolean }) =>
-      exitWith(await (await import('./commands/ownership.ts')).drain(socket(), options, json, io)),
-    );
-  program
-    .command('undrain')
-    .about('let this host own VIPs again')
-    .example('lbctl undrain')
-    .withJson()
-    .action(async ({ json }: JsonOption) =>
-      (await import('./commands/ownership.ts')).undrain(socket(), json, io),
-    );
-  program
-    .command('rebalance')
-    .about(
-      'move VIPs to their preferred hosts',
-      'Moves VIPs to and from this host, a few at a time. Waits up to 4 s, and lists the VIPs that stay because they might not work on the other host.',
-    )
-    .example('lbctl rebalance')
-    .withJson()
-    .action(async ({ json }: JsonOption) =>
-      (await import('./commands/ownership.ts')).rebalance(socket(), json, io),
-    );
-}
-
-function addAllocationCommands(program: CliCommand, io: CliIo, socket: () => string): void {
-  program
-    .command('reassign')
-    .about(
-      'give Services new VIPs from the pools',
-      'Run it on the allocator, which "lbctl status" shows. Exits with 1 if a Service is refused a new VIP or still waits for it.',
-    )
-    .example('lbctl reassign web -n shop --dry-run', 'lbctl reassign --pool old --keep-old')
-    .argument('[service...]', 'Services as name or namespace/name; or use --pool or --poolless')
-    .addOption(
-      singleValueOption('--pool <name>', 'replace all VIPs from this pool', io).conflicts('namespace'),
-    )
-    .addOption(
-      new Option('--poolless', 'replace all VIPs that are no longer in a pool').conflicts('namespace'),
-    )
-    .option('--dry-run', 'show the new VIPs and change nothing')
-    .option('--keep-old', 'keep the old VIPs alongside the new ones until --finish')
-    .addOption(new Option('--finish', 'remove the old VIPs that --keep-old kept').conflicts('keepOld'))
-    .withNamespace('the namespace of the named Services')
-    .withJson()
-    .action(async (input: readonly string[], options: ReassignOptions & ListOptions) => {
-      const { qualifyService } = await import('./commands/namespace.ts');
-      const services = input.map((name) => qualifyService(options.namespace, name));
-      const { reassignServices } = await import('./commands/reassign.ts');
-      exitWith(await reassignServices(socket(), services, options, io));
-    });
-  program
-    .command('forget')
-    .about(
-      'remove a dead host, and release its IPs',
-      'Run it on one host: gossip passes it on to the others. IPs that a Node still lists stay reserved.',
-    )
-    .example('lbctl forget edge-3', 'lbctl forget 10.0.0.13')
-    .argument('<address>', 'an IP of the removed host, or its name')
-    .withJson()
-    .action(async (subject: string, { json }: JsonOption) =>
-      (await import('./commands/forget.ts')).forgetHost(socket(), subject, json, io),
-    );
-}
-
-/** Registers the gossip key commands, which work on files and do not need the daemon. */
-function addKeyCommands(program: CliCommand, io: CliIo): void {
-  program
-    .command('keygen')
-    .about('generate a gossip key', 'All hosts need the same key.')
-    .example(`lbctl keygen --out ${DEFAULT_KEY_FILE}`)
-    .option('-o, --out <file>', 'write the key to this new file instead of standard output')
-    .action(async ({ out }: { out?: string }) => (await import('./commands/keys.ts')).generateKey(out, io));
-  const keys = program
-    .command('keys')
-    .about(
-      'list and rotate the gossip keys',
-      'A rotation has three steps. After each, copy the key file to every host and run "lbctl reload" there.',
-    )
-    .example('lbctl keys list');
-  const file = ['[file]', 'the key file', DEFAULT_KEY_FILE] as const;
-  const key = ['<key>', 'the key ID from "lbctl keys list"'] as const;
-  keys
-    .command('list')
-    .about('list the keys and show which one encrypts')
-    .example('lbctl keys list')
-    .argument(...file)
-    .withJson()
-    .action(async (path: string, { json }: JsonOption) =>
-      (await import('./commands/keys.ts')).listKeys(path, json, io),
-    );
-  keys
-    .command('add')
-    .about('step 1: add a key, for decryption only')
-    .example('lbctl keys add')
-    .argument(...file)
-    .addOption(
-      singleValueOption(
-        '--from <file>',
-        'read the key from this file, or - for standard input; default: generate one',
-        io,
-      ),
-    )
-    .action(async (path: string, { from }: { from?: string }) =>
-      (await import('./commands/keys.ts')).addKeys(path, from, io),
-    );
-  keys
-    .command('use')
-    .about('step 2: encrypt with the new key')
-    .example('lbctl keys use 5e6f7a8b')
-    .argument(...key)
-    .argument(...file)
-    .action(async (id: string, path: string) => (await import('./commands/keys.ts')).useKey(path, id, io));
-  keys
-    .command('remove')
-    .about('step 3: remove the old key', 'Do this only when no host encrypts with it any more.')
-    .example('lbctl keys remove 1a2b3c4d')
-    .argument(...key)
-    .argument(...file)
-    .action(async (id: string, path: string) => (await import('./commands/keys.ts')).removeKey(path, id, io));
 }
 
 function addOtherCommands(program: CliCommand, io: CliIo, socket: () => string): void {
