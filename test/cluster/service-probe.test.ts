@@ -1,12 +1,13 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { findProblem } from '../support/outcomes.ts';
-import { rolledOut } from './support/app.ts';
+import { deploy, rolledOut } from './support/app.ts';
 import { settledOwner, usePatientTimers } from './support/lbd.ts';
 import type { Node } from './support/node.ts';
 import { allPodsAnswer, serveEverywhere } from './support/pods-everywhere.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
+import { Traffic } from './support/traffic.ts';
 import { eventsOfLbd } from './support/warnings.ts';
 
 /** kubelet keeps the connection that it has, and lbd may open new ones. kube-proxy sees no more changes, and stays healthy. */
@@ -27,13 +28,24 @@ async function cutKubeProxyOff(node: Node): Promise<void> {
   await node.type('nft -f /root/cut.nft');
 }
 
+/** The node's own connections still reach all pods, so its forwarding test passes. */
+async function blockForwarding(node: Node): Promise<AsyncDisposable> {
+  await node.type(
+    "nft 'table inet blocked { chain forward { type filter hook forward priority 0; drop; }; }'",
+  );
+  return { [Symbol.asyncDispose]: async () => void (await node.type('nft delete table inet blocked')) };
+}
+
 describe('the Service probe', { skip: SKIP }, () => {
   let cluster: RealCluster;
   let vip: string;
+  /** Its only pod is on the control plane, so it works whichever worker is broken. */
+  let remoteVip: string;
 
   before(async () => {
     cluster = await RealCluster.boot();
     [vip] = await serveEverywhere(cluster, { proxyMode: 'iptables', podNetwork: 'vxlan', isDualStack: true });
+    [remoteVip] = await deploy(cluster, { name: 'remote', nodes: [cluster.first] });
     await usePatientTimers(cluster);
   });
   after(() => cluster?.close());
@@ -43,7 +55,16 @@ describe('the Service probe', { skip: SKIP }, () => {
     await rolledOut(cluster, 'web');
   }
 
+  async function untilNoProbeFails(): Promise<void> {
+    for (const node of cluster.nodes)
+      await until(
+        `no warning on ${node.name}`,
+        async () => !findProblem(await node.status(), 'probe-failed'),
+      );
+  }
+
   const warnings = async () => (await eventsOfLbd(cluster)).filter(({ reason }) => reason === 'ProbeFailed');
+  const answers = (ip: string) => cluster.client.run(['curl', '-sf', '-m', '3', `http://${ip}/`]);
   const announced = () =>
     cluster.kubectl(
       `get service web -o 'jsonpath={.status.conditions[?(@.type=="lbd.io/Announced")].reason}'`,
@@ -60,7 +81,34 @@ describe('the Service probe', { skip: SKIP }, () => {
     assert.deepEqual(await warnings(), []);
   });
 
+  test('a cordon moves no VIP to a node whose forward chain has just been blocked', async (context) => {
+    const owner = await settledOwner(cluster, remoteVip);
+    const [standby] = cluster.others(cluster.first, owner);
+    assert.ok(standby);
+    using traffic = await Traffic.start(cluster.client, remoteVip, 5);
+    await using _ = await blockForwarding(standby);
+    await cluster.kubectl(`cordon ${owner.name}`);
+    await until('the reason', async () => (await owner.type(`lbctl explain ${remoteVip}`)).includes('probe'));
+    await until('the verdict', async () =>
+      findProblem(await owner.status(), 'probe-failed', { host: standby.name }),
+    );
+    await traffic.assertNoFailure(context);
+    assert.equal(await cluster.ownerOf(remoteVip), owner);
+    await cluster.kubectl(`uncordon ${owner.name}`);
+  });
+
+  test('the VIP leaves an owner whose forward chain is blocked', async (context) => {
+    await untilNoProbeFails();
+    const owner = await settledOwner(cluster, remoteVip);
+    await using _ = await blockForwarding(owner);
+    const blockedAtMs = performance.now();
+    await until('an answer', () => answers(remoteVip));
+    context.diagnostic(`served again after ${Math.round(performance.now() - blockedAtMs)} ms`);
+    assert.notEqual(await cluster.ownerOf(remoteVip), owner);
+  });
+
   test('the VIP leaves an owner whose kube-proxy has lost the API server, and all nodes say why', async () => {
+    await untilNoProbeFails();
     const owner = await settledOwner(cluster, vip);
     await cutKubeProxyOff(owner);
     await replacePods();
@@ -70,7 +118,7 @@ describe('the Service probe', { skip: SKIP }, () => {
         findProblem(await node.status(), 'probe-failed', subjects),
       );
     await owner.type('curl -sf http://127.0.0.1:10256/livez');
-    await until('an answer', () => cluster.client.run(['curl', '-sf', '-m', '3', `http://${vip}/`]));
+    await until('an answer', () => answers(vip));
     await until('the Event', async () => (await warnings()).length > 0);
     await until('the condition', async () => (await announced()) === 'Announced');
     assert.notEqual(await cluster.ownerOf(vip), owner);
