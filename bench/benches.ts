@@ -46,4 +46,5 @@ export const BENCHES: Readonly<Record<string, () => Promise<Bench>>> = {
   'spread-faults': () => import('./spread-faults.ts'),
   'spread-packets': () => import('./spread-packets.ts'),
   turns: () => import('./turns.ts'),
+  workstation: () => import('./workstation.ts'),
 };

@@ -1,4 +1,4 @@
-// Builds the single executable: build/lbd, and build/lbctl, which is the same file under its other name.
+// Builds the single executable: build/lbd, and its other names build/lbctl and build/kubectl-lbd.
 //
 //   scripts/sea-main.cjs ───────────────────── --node --build-sea--> build/lbd
 //   src/main.ts --esbuild--> build/lbd.cjs, V8's code cache for it ──┤ (assets)
@@ -55,7 +55,7 @@ const SEGMENTS = join('scripts', 'packages', 'segments.ts');
 const BUNDLE = join(BUILD, 'lbd.cjs');
 const SHORT_BUNDLE = join(BUILD, 'lbctl.cjs');
 const EXECUTABLE = join(BUILD, 'lbd');
-const SECOND_NAME = join(BUILD, 'lbctl');
+const OTHER_NAMES = ['lbctl', 'kubectl-lbd'].map((name) => join(BUILD, name));
 const STAMP = join(BUILD, 'lbd.stamp');
 
 // V8 lets its heap grow to a multiple of the live data, which suits a server with a machine of its own. Anonymous memory
@@ -71,7 +71,7 @@ const NODE = nodeFor(options.architecture);
 
 /** Commands that need the configuration, the cluster or programs of the host: build/lbctl.cjs is without them. */
 const LONG_COMMANDS =
-  /^\.\/(cli\/lbd|commands\/(kubeconfig|show-config|uninstall)|(check|doctor|import|invite|setup|support-bundle)\/[\w-]+)\.ts$/;
+  /^\.\/(cli\/lbd|commands\/(kubeconfig|show-config|uninstall)|(check|doctor|import|invite|setup|support-bundle|workstation)\/[\w-]+)\.ts$/;
 const withoutLongCommands = {
   name: 'without-long-commands',
   setup(build) {
@@ -175,7 +175,7 @@ function nodeIdentity() {
 function isBuilt(stamp) {
   return (
     existsSync(EXECUTABLE) &&
-    existsSync(SECOND_NAME) &&
+    OTHER_NAMES.every((path) => existsSync(path)) &&
     existsSync(STAMP) &&
     readFileSync(STAMP, 'utf8') === stamp
   );
@@ -223,8 +223,10 @@ function buildExecutable(stamp) {
   if (options.architecture === 'arm64') removePadding(output);
   // Rename the finished file: a running lbd keeps the old one, and nobody sees an incomplete one.
   renameSync(output, EXECUTABLE);
-  rmSync(SECOND_NAME, { force: true });
-  symlinkSync('lbd', SECOND_NAME);
+  for (const path of OTHER_NAMES) {
+    rmSync(path, { force: true });
+    symlinkSync('lbd', path);
+  }
   writeFileSync(STAMP, stamp);
   process.stderr.write(`build-sea: ${EXECUTABLE}, ${(statSync(EXECUTABLE).size / 1e6).toFixed(1)} MB\n`);
 }

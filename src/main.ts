@@ -1,5 +1,5 @@
 /**
- * The entry point of both `lbd` and `lbctl`. From source, pass the name first: `node src/main.ts lbctl status`.
+ * The entry point of `lbd`, `lbctl` and `kubectl-lbd`. From source, pass the name first: `node src/main.ts lbctl status`.
  *
  * New to lbd? `daemon/controllers/reconciler.ts` is the control loop, and follows a Service to its VIP. docs/architecture.md maps the
  * code. Comments cite "safety rule N" from docs/internals/safety-rules.md, and "ADR N" from docs/adr.
@@ -12,6 +12,7 @@ async function main(): Promise<number> {
   const [name, args] = chooseProgram(basename(process.argv0), process.argv.slice(2));
   const io = processIo(name ?? 'lbd');
   if (name === 'lbctl') return (await import('./cli/lbctl.ts')).lbctl(args, io);
+  if (name === 'kubectl-lbd') return (await import('./cli/lbctl.ts')).kubectlLbd(args, io);
   if (name === 'lbd') return (await import('./cli/lbd.ts')).lbd(args, io);
   io.err('lbd: expected to be called as lbd or lbctl, or with one of them as the first argument\n');
   return EXIT_USAGE;
@@ -22,7 +23,7 @@ function chooseProgram(
   calledAs: string,
   args: readonly string[],
 ): readonly [string | undefined, readonly string[]] {
-  const programName = /^(lbctl|lbd)(?:[^a-z]|$)/.exec(calledAs)?.[1];
+  const programName = /^(lbctl|lbd|kubectl-lbd)(?:[^a-z]|$)/.exec(calledAs)?.[1];
   return programName === undefined ? [args[0], args.slice(1)] : [programName, args];
 }
 

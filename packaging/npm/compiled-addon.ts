@@ -26,7 +26,7 @@ let compilerFailure: LbdError | undefined;
 /** Returns the addon's bytes. Throws LbdError `native.not-built`, which says what is missing. */
 export function compiledAddon(): Uint8Array {
   if (process.platform !== 'linux')
-    throw notBuilt('which needs Linux. Here, use "lbctl import" and "lbctl config check"');
+    throw notBuilt('which needs Linux. Here, use "kubectl lbd", "lbctl import" and "lbctl config check"');
   const sources = readdirSync(NATIVE)
     .filter((name) => /\.[ch]$/.test(name))
     .map((name) => join(NATIVE, name));

@@ -9,8 +9,8 @@ import manifest from '../../package.json' with { type: 'json' };
 process.removeAllListeners('warning');
 process.title = process.argv[2] ?? 'lbd';
 
-// lbctl.js forwards signals, but cannot forward SIGKILL.
-if (process.argv[2] === 'lbctl') {
+// launch.js forwards signals, but cannot forward SIGKILL.
+if (process.argv[2] !== 'lbd') {
   const launcher = process.ppid;
   setInterval(() => process.ppid === launcher || process.kill(process.pid, 'SIGKILL'), 1_000).unref();
 }

@@ -110,7 +110,7 @@ install_lbd() {
     paths files.sha256 | missing_directories >>$kept/directories
     paths files.sha256 | while read -r path; do
         case $path in
-            usr/bin/lbctl) ln -sfn lbd /usr/bin/lbctl ;;
+            usr/bin/lbctl | usr/bin/kubectl-lbd) ln -sfn lbd "/$path" ;;
             usr/bin/*)
                 # Under its name it is always whole, and a running lbd keeps the old one.
                 put "root/$path" "/$path.new" 755

@@ -72,6 +72,7 @@ export const PROSE: Readonly<Record<string, Prose>> = {
     purpose: 'set up, inspect and maintain the lbd load balancer',
     description: [
       'lbctl talks to the lbd on this host through its control socket, which root and members of the group lbctl can use.',
+      'As "kubectl lbd", or where lbd is not installed, it reads the status of the cluster with your kubeconfig.',
       'Run "lbctl setup" on the first host. To add a host, run "lbctl invite" on an existing one and "lbctl setup --join HOST" on the new one.',
       'As in kubectl, "-o json" selects JSON output and "-n NAMESPACE" selects a namespace. Without -n, lists cover all namespaces, and a Service name needs no namespace if it is unique. For the commands kubeconfig, keygen and support-bundle, -o names the output file.',
       'The commands explain, doctor, events and forget also accept an IP with a port, with a prefix length, or in a URL. They use only the IP.',

@@ -42,7 +42,7 @@ export function putFiles(stage: string, product: Product, distribution: Distribu
     chmodSync(join(stage, path), mode);
   };
   copy(product.executable, 'usr/bin/lbd', 0o755);
-  symlinkSync('lbd', join(stage, 'usr/bin/lbctl'));
+  for (const name of ['lbctl', 'kubectl-lbd']) symlinkSync('lbd', join(stage, 'usr/bin', name));
   for (const unit of globSync('packaging/systemd/*.{service,slice,socket}').sort())
     copy(unit, unit.replace('packaging/systemd', 'usr/lib/systemd/system'));
   copy('packaging/systemd/modules-load.conf', 'usr/lib/modules-load.d/lbd.conf');
@@ -65,6 +65,7 @@ export function putFiles(stage: string, product: Product, distribution: Distribu
   const when = { date: new Date(product.epoch * 1000).toISOString().slice(0, 10), version: product.version };
   put('usr/share/man/man8/lbd.8.gz', gzip(commandManual(lbd, 8, when)));
   put('usr/share/man/man1/lbctl.1.gz', gzip(commandManual(lbctl, 1, when)));
+  put('usr/share/man/man1/kubectl-lbd.1.gz', gzip('.so man1/lbctl.1\n'));
   put('usr/share/man/man5/lbd.toml.5.gz', gzip(configManual(when)));
   const zsh = distribution === 'debian' ? 'vendor-completions' : 'site-functions';
   for (const program of [lbd, lbctl]) {

@@ -3,7 +3,6 @@ import {
   DEFAULT_CONFIG_FILE,
   DEFAULT_INVITE_PORT,
   DEFAULT_KUBECONFIG,
-  DEFAULT_SOCKET,
 } from '../config/defaults.ts';
 import { COMPAT_PROJECTS } from '../lib/compat.ts';
 import { type CliCommand, type JsonOption, type ListOptions, singleValueOption } from './cli-command.ts';
@@ -27,14 +26,15 @@ import {
   runProgram,
 } from './program.ts';
 import type { SetupOptions } from './setup/setup.ts';
+import { AS_LBCTL, type ClusterOptions, NeedsHost, Source, withClusterOptions, withSshLine } from './source.ts';
 import type { BundleOptions } from './support-bundle/support-bundle.ts';
 
 /** Registers a group of lbctl commands. `socket` returns the path of the control socket once the command line is parsed. */
-type AddCommands = (program: CliCommand, io: CliIo, socket: () => string) => void;
+type AddCommands = (program: CliCommand, io: CliIo, socket: () => string, source: Source) => void;
 
 const COMMAND_GROUPS: Readonly<Record<string, readonly AddCommands[]>> = {
   'Set up hosts:': [addSetupCommands, addKubeconfigCommand, addImportCommand, addUninstallCommand],
-  'Change the configuration:': [addCheckCommand, addConfigCommands],
+  'Change the configuration:': [(program, io, _socket, source) => addCheckCommand(program, io, source), addConfigCommands],
   'Show the current state:': [addStatusCommands, addClusterCommands],
   'Troubleshoot:': [addTroubleshootingCommands, addSupportCommand],
   'Maintain hosts and VIPs:': [addDrainCommands, addAllocationCommands],
@@ -42,22 +42,29 @@ const COMMAND_GROUPS: Readonly<Record<string, readonly AddCommands[]>> = {
   [OTHER_COMMANDS]: [addOtherCommands],
 };
 
-export function lbctl(args: readonly string[], io: CliIo): Promise<number> {
-  return runProgram(lbctlProgram(io), args, io);
+export function lbctl(args: readonly string[], io: CliIo, invocation = AS_LBCTL): Promise<number> {
+  const program = lbctlProgram(io, invocation);
+  const source = new Source(program, io.env, invocation);
+  return runProgram(program, args, io, (thrown) => withSshLine(thrown, args, source));
+}
+
+export function kubectlLbd(args: readonly string[], io: CliIo): Promise<number> {
+  return lbctl(args, io, { ...AS_LBCTL, isPlugin: true });
 }
 
 /** Defines lbctl's commands, from which its man page is also generated. Most query the daemon's control socket. */
-export function lbctlProgram(io: CliIo): CliCommand {
+export function lbctlProgram(io: CliIo, invocation = AS_LBCTL): CliCommand {
   const program = createProgram(
     'lbctl',
     'Set up, inspect and maintain the lbd load balancer on this host.',
     io,
   );
-  program.option('-s, --socket <path>', 'the control socket', io.env['LBD_SOCKET'] || DEFAULT_SOCKET);
+  program.option('-s, --socket <path>', 'the control socket', io.env['LBD_SOCKET'] || invocation.defaultSocket);
   const socket = (): string => program.opts<{ socket: string }>().socket;
+  const source = new Source(program, io.env, invocation);
   for (const [heading, adders] of Object.entries(COMMAND_GROUPS)) {
     program.commandsGroup(heading);
-    for (const add of adders) add(program, io, socket);
+    for (const add of adders) add(program, io, socket, source);
   }
   return program;
 }
@@ -256,12 +263,18 @@ function addConfigCommands(program: CliCommand, io: CliIo, socket: () => string)
     });
 }
 
-type StatusFlags = StatusOptions & { readonly watch?: number | true; readonly waitForSwitch?: string | true };
+const workstation = () => import('./workstation/commands.ts');
 
-function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string): void {
-  program
-    .command('status')
-    .about('show Services, their VIPs and any problems')
+const ALL_NAMESPACES = ['-A, --all-namespaces', "ignore the namespace of the kubeconfig's context"] as const;
+
+type StatusFlags = StatusOptions & ClusterOptions & { readonly watch?: number | true; readonly waitForSwitch?: string | true };
+
+function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string, source: Source): void {
+  withClusterOptions(program.command('status'))
+    .about(
+      'show Services, their VIPs and any problems',
+      'As "kubectl lbd", or where lbd is not installed, it shows the view of the allocator, and exits with 1 if that is stale.',
+    )
     .example('lbctl status', 'lbctl status -n shop --watch', 'lbctl status -o json')
     .option(
       '-w, --watch [seconds]',
@@ -275,29 +288,30 @@ function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string)
     .option('-a, --all', 'on a terminal, also show healthy rows that do not fit the screen', false)
     .option('-v, --verbose', 'also show details such as sysctls', false)
     .withNamespace('list only Services in this namespace; pools and problems are not filtered')
+    .option(...ALL_NAMESPACES)
     .withJson()
     .action(async ({ watch, waitForSwitch, ...options }: StatusFlags) => {
+      const intervalMs = watch && (watch === true ? WATCH_INTERVAL_S : watch) * 1000;
+      if (source.isCluster(options)) {
+        if (waitForSwitch !== undefined) throw new NeedsHost('--wait-for-switch');
+        return (await workstation()).showStatus(options, intervalMs, io);
+      }
       if (waitForSwitch !== undefined)
         await (await import('./commands/wait-for-switch.ts')).waitForSwitch(socket(), waitForSwitch, io);
-      if (watch === undefined) return (await import('./commands/show.ts')).showStatus(socket(), options, io);
-      const intervalMs = (watch === true ? WATCH_INTERVAL_S : watch) * 1000;
-      await (await import('./commands/watch-status.ts')).watchStatus(
-        socket(),
-        { ...options, intervalMs },
-        io,
-      );
+      if (intervalMs === undefined) return (await import('./commands/show.ts')).showStatus(socket(), options, io);
+      const { watchStatus } = await import('./commands/watch-status.ts');
+      await watchStatus(socket(), { ...options, intervalMs }, io);
     });
-  program
-    .command('addresses')
+  withClusterOptions(program.command('addresses'))
     .about('list the VIPs with their state and owner')
     .example('lbctl addresses -n shop')
     .withNamespace('list only the VIPs of Services in this namespace')
+    .option(...ALL_NAMESPACES)
     .withJson()
-    .action(async (options: ListOptions) =>
-      (await import('./commands/show.ts')).showAddresses(socket(), options, io),
+    .action(async (options: ListOptions & ClusterOptions) =>
+      source.isCluster(options) ? (await workstation()).showAddresses(options, io) : (await import('./commands/show.ts')).showAddresses(socket(), options, io),
     );
-  program
-    .command('pools')
+  withClusterOptions(program.command('pools'))
     .about(
       'show the usage of the IP pools',
       'With a name, lists the addresses of that pool that are not free.',
@@ -305,27 +319,25 @@ function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string)
     .example('lbctl pools', 'lbctl pools default')
     .argument('[name]', 'the pool')
     .withJson()
-    .action(async (name: string | undefined, { json }: JsonOption) =>
-      (await import('./commands/pools.ts')).showPools(socket(), name, json, io),
+    .action(async (name: string | undefined, options: JsonOption & ClusterOptions) =>
+      source.isCluster(options) ? (await workstation()).showPools(name, options, io) : (await import('./commands/pools.ts')).showPools(socket(), name, options.json, io),
     );
 }
 
-function addClusterCommands(program: CliCommand, io: CliIo, socket: () => string): void {
-  program
-    .command('members')
+function addClusterCommands(program: CliCommand, io: CliIo, socket: () => string, source: Source): void {
+  withClusterOptions(program.command('members'))
     .about('list the gossip members, as this host sees them')
     .example('lbctl members -o json')
     .withJson()
-    .action(async ({ json }: JsonOption) =>
-      (await import('./commands/ownership.ts')).showMembers(socket(), json, io),
+    .action(async (options: JsonOption & ClusterOptions) =>
+      source.isCluster(options) ? (await workstation()).showMembers(options, io) : (await import('./commands/ownership.ts')).showMembers(socket(), options.json, io),
     );
-  const bgp = program
-    .command('bgp')
+  const bgp = withClusterOptions(program.command('bgp'))
     .about('show the BGP sessions')
     .example('lbctl bgp')
     .withJson()
-    .action(async ({ json }: JsonOption) =>
-      (await import('./commands/bgp.ts')).showBgp('peers', socket(), json, io),
+    .action(async (options: JsonOption & ClusterOptions) =>
+      source.isCluster(options) ? (await workstation()).showBgp(options, io) : (await import('./commands/bgp.ts')).showBgp('peers', socket(), options.json, io),
     );
   bgp
     .command('routes')
@@ -333,14 +345,15 @@ function addClusterCommands(program: CliCommand, io: CliIo, socket: () => string
     .example('lbctl bgp routes')
     .withJson()
     .action(async (_options: JsonOption, command: CliCommand) => {
-      const { json } = command.optsWithGlobals<JsonOption>();
+      const { json, ...options } = command.optsWithGlobals<JsonOption & ClusterOptions>();
+      if (source.isCluster(options)) throw new NeedsHost();
       await (await import('./commands/bgp.ts')).showBgp('routes', socket(), json, io);
     });
 }
 
 const NAMESPACE_HELP = 'the namespace of the Service';
 
-function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () => string): void {
+function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () => string, source: Source): void {
   program
     .command('doctor')
     .about(
@@ -357,6 +370,7 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
       async (input: string | undefined, { json, config, namespace }: ListOptions & { config: string }) => {
         if (input === undefined && namespace !== undefined)
           throw new UsageError('--namespace needs the name of a Service');
+        if (source.isWorkstation && config === DEFAULT_CONFIG_FILE) throw new NeedsHost();
         const subject = input && (await import('./commands/subject.ts')).parseSubject(namespace, input);
         const { doctor, traceVip } = await import('./doctor/doctor.ts');
         exitWith(
@@ -366,16 +380,19 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
         );
       },
     );
-  program
-    .command('explain')
+  withClusterOptions(program.command('explain'))
     .about('explain why a Service has its VIP and owner')
     .example('lbctl explain web -n shop', 'lbctl explain 10.0.0.200')
     .argument('<subject>', 'a VIP, or a Service as name or namespace/name')
     .option('--from <client>', 'also show which host serves this client, such as 198.51.100.7:40000')
     .withNamespace(NAMESPACE_HELP)
     .withJson()
-    .action(async (input: string, options: ListOptions & { from?: string }) => {
+    .action(async (input: string, options: ListOptions & ClusterOptions & { from?: string }) => {
       const subject = (await import('./commands/subject.ts')).parseSubject(options.namespace, input);
+      if (source.isCluster(options)) {
+        if (options.from !== undefined) throw new NeedsHost('--from');
+        return (await workstation()).showExplanation(subject, options, io);
+      }
       await (await import('./commands/ownership.ts')).showExplanation(socket(), subject, options, io);
     });
   program
@@ -392,7 +409,7 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
     );
 }
 
-function addSupportCommand(program: CliCommand, io: CliIo, socket: () => string): void {
+function addSupportCommand(program: CliCommand, io: CliIo, socket: () => string, source: Source): void {
   program
     .command('support-bundle')
     .about(
@@ -404,6 +421,7 @@ function addSupportCommand(program: CliCommand, io: CliIo, socket: () => string)
     .option('--since <duration>', 'how much of the log to include', '24h')
     .option('-c, --config <file>', 'the configuration file; default: that of the running lbd')
     .action(async (options: BundleOptions) => {
+      if (source.isWorkstation && options.config === undefined) throw new NeedsHost();
       const { makeSupportBundle } = await import('./support-bundle/support-bundle.ts');
       const command: typeof lbctl = (args, commandIo) => lbctl(['--socket', socket(), ...args], commandIo);
       await makeSupportBundle(socket(), options, command, io);

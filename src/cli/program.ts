@@ -5,6 +5,7 @@ import { VERSION } from '../lib/version.ts';
 import { CliCommand, singleValueOption } from './cli-command.ts';
 import { type CliIo, EXIT_OK, EXIT_USAGE, reportFailure, UsageError } from './cli-io.ts';
 import { printable } from './render/text.ts';
+import { type ClusterOptions, NeedsHost, namesCluster, type Source, withClusterOptions } from './source.ts';
 
 /** The heading of the last group in `--help`, which contains the `help` command. */
 export const OTHER_COMMANDS = 'Other:';
@@ -36,7 +37,12 @@ function optionDescription(option: Option): string {
 }
 
 /** Runs a program with the given arguments and returns the exit status: 0 for success, 1 for failure, 2 for a usage error. */
-export async function runProgram(program: Command, args: readonly string[], io: CliIo): Promise<number> {
+export async function runProgram(
+  program: Command,
+  args: readonly string[],
+  io: CliIo,
+  explain = (thrown: unknown): unknown => thrown,
+): Promise<number> {
   addHelpHints(program, program.name());
   // Rewrite `help bgp routes` to `bgp routes --help`, because commander's help command takes only one word.
   const [first, ...rest] = args;
@@ -49,17 +55,17 @@ export async function runProgram(program: Command, args: readonly string[], io: 
   } catch (thrown) {
     if (thrown instanceof ExitStatus) return thrown.status;
     if (thrown instanceof CommanderError) return thrown.exitCode === 0 ? EXIT_OK : EXIT_USAGE;
-    if (!(thrown instanceof UsageError)) return reportFailure(program.name(), thrown, io);
+    if (!(thrown instanceof UsageError)) return reportFailure(program.name(), explain(thrown), io);
     io.err(`error: ${printable(thrown.message)}\n`);
     return EXIT_USAGE;
   }
 }
 
-/** Moves a leading `-n shop` or `-o json` to the end. kubectl accepts them before the subcommand, but commander does not. */
+/** Moves a leading `-n shop`, `-o json` or `--context prod` to the end. kubectl accepts them before the subcommand, but commander does not. */
 function withKubectlOptionsLast(program: Command, args: readonly string[]): readonly string[] {
-  const index = args.findIndex((word) => /^(?:-[no]|--(?:namespace|output)(?:=|$))/.test(word));
+  const index = args.findIndex((word) => /^(?:-[no]|--(?:namespace|output|kubeconfig|context)(?:=|$))/.test(word));
   if (index < 0 || program.parseOptions(args.slice(0, index)).operands.length > 0) return args;
-  const length = /^(?:-[no]|--namespace|--output)$/.test(args[index] ?? '') ? 2 : 1;
+  const length = /^(?:-[no]|--[a-z]+)$/.test(args[index] ?? '') ? 2 : 1;
   return [
     ...withKubectlOptionsLast(program, args.toSpliced(index, length)),
     ...args.slice(index, index + length),
@@ -110,9 +116,12 @@ export function fileOption(io: CliIo): Option {
   );
 }
 
-export function addCheckCommand(program: CliCommand, io: CliIo): void {
+type CheckOptions = ClusterOptions & { readonly offline: boolean; readonly services: boolean; readonly file?: string };
+
+/** With `source`, the command also works on a workstation. */
+export function addCheckCommand(program: CliCommand, io: CliIo, source?: Source): void {
   const commandLine = `${program.name()} check`;
-  program
+  const command = program
     .command('check')
     .about(
       'check the configuration, the host and API access',
@@ -122,9 +131,16 @@ export function addCheckCommand(program: CliCommand, io: CliIo): void {
     .argument('[file]', 'the configuration file', DEFAULT_CONFIG_FILE)
     .option('--offline', 'do not contact the API server', false)
     .option('--services', 'show which Services would keep, get or lose a VIP', false)
-    .addOption(fileOption(io))
-    .action(async (file: string, options: { offline: boolean; services: boolean; file?: string }) => {
-      const { check } = await import('./check/check.ts');
-      exitWith(await check(file, options, io));
-    });
+    .addOption(fileOption(io));
+  if (source !== undefined) withClusterOptions(command);
+  command.action(async (file: string, options: CheckOptions) => {
+    const isHostFile = command.args.length > 0;
+    if (source?.isCluster(options) === true && (namesCluster(options) || !isHostFile)) {
+      if (options.file === undefined && !isHostFile) throw new NeedsHost('"check" without --file');
+      const { checkInCluster } = await import('./workstation/check.ts');
+      return exitWith(await checkInCluster(isHostFile ? file : undefined, options, io));
+    }
+    const { check } = await import('./check/check.ts');
+    exitWith(await check(file, options, io));
+  });
 }

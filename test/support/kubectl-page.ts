@@ -14,9 +14,12 @@ export function commandsUnder(heading: string): readonly (readonly string[])[] {
   return manualCommands('kubectl.md', heading);
 }
 
+/** The shell blocks with `jq` in the reference of the status ConfigMap. */
+export const QUERIES = manualCommands('reference/status-config-map.md', 'Query the status');
+
 /** Runs commands of the page as the cluster's admin, with `node` in place of node1. Resolves with their output. */
 export async function typed(lab: Lab, commands: readonly string[], node?: LabHost): Promise<string> {
-  const [helper = []] = commandsUnder('Query the status');
+  const [helper = []] = QUERIES;
   const script = [...helper, ...commands].join('\n').replaceAll('node1', node?.name ?? 'node1');
   const env = { KUBECONFIG: '/run/lab/apiserver/admin.kubeconfig' };
   const { stdout } = await lab.apiServer.host.run(['bash', '-eo', 'pipefail', '-c', script], { env });

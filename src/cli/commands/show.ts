@@ -1,6 +1,7 @@
 import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import type { CliIo } from '../cli-io.ts';
 import { type AnyVersionStatus, asStatusDocument, fetchStatus } from '../control-client.ts';
+import type { RenderOptions } from '../render/render-status.ts';
 import { jsonText } from '../render/text.ts';
 
 type ListOptions = { readonly json: boolean; readonly namespace?: string };
@@ -13,16 +14,18 @@ export type StatusOptions = ListOptions & {
 
 /** Implements `lbctl status`. With `--json` and no namespace, prints the daemon's JSON unchanged, even from another version of lbd. */
 export async function showStatus(socket: string, options: StatusOptions, io: CliIo): Promise<void> {
-  const { json, all, verbose = false, namespace } = options;
+  const { json, namespace } = options;
   const status = await fetchStatusIn(socket, namespace);
   if (json) return io.out(jsonText(status));
   const { renderStatus } = await import('../render/render-status.ts');
+  io.out(renderStatus(asStatusDocument(status), io.colour ? colourPaint : plainPaint, renderOptionsOf(options, io)));
+}
+
+export function renderOptionsOf({ all, verbose = false }: Pick<StatusOptions, 'all' | 'verbose'>, io: CliIo): RenderOptions {
   const size = io.terminal?.();
   // Leave the last line for the shell prompt.
   const viewport = size && (all ? { columns: size.columns } : { columns: size.columns, rows: size.rows - 1 });
-  io.out(
-    renderStatus(asStatusDocument(status), io.colour ? colourPaint : plainPaint, { ...viewport, verbose }),
-  );
+  return { ...viewport, verbose };
 }
 
 export async function showAddresses(

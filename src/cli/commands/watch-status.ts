@@ -1,33 +1,49 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { StatusDocument } from '../../daemon/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { colourPaint, type Paint, plainPaint, wrap } from '../../lib/text/table.ts';
 import type { CliIo, TerminalSize } from '../cli-io.ts';
-import { type AnyVersionStatus, asStatusDocument } from '../control-client.ts';
-import { renderStatus, type ScreenSize } from '../render/render-status.ts';
+import { asStatusDocument } from '../control-client.ts';
+import { type RenderOptions, renderStatus, type ScreenSize } from '../render/render-status.ts';
 import { Screen } from '../render/screen.ts';
 import { formatAge, formatClock, formatDay, jsonText, printable } from '../render/text.ts';
 import { fetchStatusIn, type StatusOptions } from './show.ts';
 
 export type WatchOptions = StatusOptions & { readonly intervalMs: number };
 
+/** A host's or the cluster's status. `render` throws an LbdError for a version that it cannot show. */
+export type Snapshot = {
+  readonly document: unknown;
+  readonly render: (paint: Paint, options: RenderOptions) => string;
+};
+
 /** The result of one status request. `atMs` is wall-clock time. */
 type Poll =
-  | { readonly kind: 'status'; readonly atMs: number; readonly status: AnyVersionStatus }
+  | { readonly kind: 'status'; readonly atMs: number; readonly status: Snapshot }
   /** A failed request. `sinceMs` is the time of the last successful response, or else of the first request. */
   | { readonly kind: 'error'; readonly atMs: number; readonly sinceMs: number; readonly error: LbdError };
 
 /** Wait at least this multiple of the last response time between polls: building a large status blocks the daemon. */
 const POLL_BACKOFF_FACTOR = 4;
 
-/** Implements `lbctl status --watch`: redraws a terminal, or else prints changes. Polls until aborted, even while lbd is down. */
-export async function watchStatus(
-  socket: string,
+const DENIALS: readonly string[] = ['control.denied', 'cli.cluster-denied'];
+
+/** Implements `lbctl status --watch` on a host. */
+export function watchStatus(socket: string, options: WatchOptions, io: CliIo, signal?: AbortSignal): Promise<void> {
+  const fetchSnapshot = async (): Promise<Snapshot> => {
+    const document = await fetchStatusIn(socket, options.namespace);
+    return { document, render: (paint, size) => renderStatus(asStatusDocument(document), paint, size) };
+  };
+  return watchSnapshots(fetchSnapshot, options, io, signal);
+}
+
+/** Redraws a terminal, or else prints changes. Polls until aborted, even while the source is down. */
+export async function watchSnapshots(
+  fetchSnapshot: () => Promise<Snapshot>,
   options: WatchOptions,
   io: CliIo,
   signal?: AbortSignal,
 ): Promise<void> {
-  const { json, intervalMs, namespace, verbose = false } = options;
+  const { json, intervalMs, verbose = false } = options;
   const showPoll = json
     ? jsonView(io)
     : io.terminal?.() === undefined
@@ -38,10 +54,10 @@ export async function watchStatus(
   let hasResponded = false;
   while (signal?.aborted !== true) {
     const requestedAt = performance.now();
-    const poll = await pollStatus(socket, namespace, lastResponseMs);
+    const poll = await pollStatus(fetchSnapshot, lastResponseMs);
     const tookMs = poll.kind === 'status' ? performance.now() - requestedAt : 0;
-    // Exit if this user may not use the control socket. After a successful poll, retry instead: a restart may briefly deny access.
-    if (poll.kind === 'error' && poll.error.code === 'control.denied' && !hasResponded) throw poll.error;
+    // Exit if this user may not read the status. After a successful poll, retry instead: a restart may briefly deny access.
+    if (poll.kind === 'error' && DENIALS.includes(poll.error.code) && !hasResponded) throw poll.error;
     if (poll.kind === 'status') {
       lastResponseMs = poll.atMs;
       hasResponded = true;
@@ -53,9 +69,9 @@ export async function watchStatus(
   }
 }
 
-async function pollStatus(socket: string, namespace: string | undefined, sinceMs: number): Promise<Poll> {
+async function pollStatus(fetchSnapshot: () => Promise<Snapshot>, sinceMs: number): Promise<Poll> {
   try {
-    const status = await fetchStatusIn(socket, namespace);
+    const status = await fetchSnapshot();
     return { kind: 'status', atMs: Date.now(), status };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
@@ -70,17 +86,17 @@ function jsonView(io: CliIo): (poll: Poll) => void {
     if (text === lastChangeKey) return;
     lastChangeKey = text;
     if (poll.kind === 'error') io.err(`lbctl: ${noResponseText(poll)}\n`);
-    else io.out(jsonText(poll.status, 0));
+    else io.out(jsonText(poll.status.document, 0));
   };
 }
 
 /** Returns a string to compare for detecting status changes. It is the status text without durations, or the raw JSON as a fallback. */
-function changeKeyOf(status: AnyVersionStatus): string {
+function changeKeyOf(status: Snapshot): string {
   try {
-    return maskDurations(renderStatus(asStatusDocument(status), plainPaint, { verbose: true }));
+    return maskDurations(status.render(plainPaint, { verbose: true }));
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
-    return JSON.stringify(status);
+    return JSON.stringify(status.document);
   }
 }
 
@@ -90,7 +106,7 @@ function logView(io: CliIo, verbose: boolean): (poll: Poll) => void {
     const text =
       poll.kind === 'error'
         ? poll.error.code
-        : renderStatus(asStatusDocument(poll.status), plainPaint, { verbose });
+        : poll.status.render(plainPaint, { verbose });
     const key = maskDurations(text);
     if (key === lastChangeKey) return;
     const separator = lastChangeKey === undefined ? '' : '\n';
@@ -110,7 +126,7 @@ function ttyView(io: CliIo, { all, verbose = false, intervalMs }: WatchOptions):
   const changes = new LineChanges();
   const paint = io.colour ? colourPaint : plainPaint;
   const legend = `every ${intervalMs / 1000}s; * changed in the last ${formatAge(CHANGE_MARK_MS)}`;
-  let lastStatus: StatusDocument | undefined;
+  let lastStatus: Snapshot | undefined;
   return (poll) => {
     const size = io.terminal?.() ?? FALLBACK_SIZE;
     // Reserve two lines for the footer and the cursor.
@@ -121,11 +137,11 @@ function ttyView(io: CliIo, { all, verbose = false, intervalMs }: WatchOptions):
       verbose,
       ...(!all && { rows: height - usedRows }),
     });
-    if (poll.kind === 'status') lastStatus = asStatusDocument(poll.status);
+    if (poll.kind === 'status') lastStatus = poll.status;
     const lines =
       poll.kind === 'error'
         ? errorFrame(poll, lastStatus, paint, viewport)
-        : liveFrame(asStatusDocument(poll.status), changes, poll.atMs, paint, viewport(0));
+        : liveFrame(poll.status, changes, poll.atMs, paint, viewport(0));
     const footer = paint('dim', `${NO_MARK}${formatClock(poll.atMs)}, ${legend}`);
     (io.drawFrame ?? io.out)(screen.draw([...lines.slice(0, height), footer], size));
   };
@@ -135,7 +151,7 @@ function ttyView(io: CliIo, { all, verbose = false, intervalMs }: WatchOptions):
 const FALLBACK_SIZE: TerminalSize = { columns: 80, rows: 24 };
 
 function liveFrame(
-  document: StatusDocument,
+  status: Snapshot,
   changes: LineChanges,
   nowMs: number,
   paint: Paint,
@@ -143,9 +159,9 @@ function liveFrame(
 ): readonly string[] {
   // Compare the full status, not only the visible rows. Otherwise a row that comes back on screen would be marked as changed.
   const { rows: _, ...fullViewport } = viewport;
-  changes.update(linesOf(renderStatus(document, plainPaint, fullViewport)), nowMs);
-  const plainLines = linesOf(renderStatus(document, plainPaint, viewport));
-  return linesOf(renderStatus(document, paint, viewport)).map((line, index) =>
+  changes.update(linesOf(status.render(plainPaint, fullViewport)), nowMs);
+  const plainLines = linesOf(status.render(plainPaint, viewport));
+  return linesOf(status.render(paint, viewport)).map((line, index) =>
     changes.isRecentlyChanged(plainLines[index] ?? '', nowMs)
       ? `${paint('yellow', CHANGE_MARK)}${line}`
       : `${NO_MARK}${line}`,
@@ -155,7 +171,7 @@ function liveFrame(
 /** Renders the frame for an unresponsive daemon. The last known status is dimmed, so that it does not look current. */
 function errorFrame(
   poll: Extract<Poll, { kind: 'error' }>,
-  lastStatus: StatusDocument | undefined,
+  lastStatus: Snapshot | undefined,
   paint: Paint,
   viewport: (usedRows: number) => Viewport,
 ): readonly string[] {
@@ -164,7 +180,7 @@ function errorFrame(
   );
   if (lastStatus === undefined) return errorLines;
   const header = [...errorLines, '', `${NO_MARK}Last known status, from ${formatClock(poll.sinceMs)}:`, ''];
-  const staleLines = linesOf(renderStatus(lastStatus, plainPaint, viewport(header.length)));
+  const staleLines = linesOf(lastStatus.render(plainPaint, viewport(header.length)));
   return [...header, ...staleLines.map((line) => paint('dim', `${NO_MARK}${line}`))];
 }
 

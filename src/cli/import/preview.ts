@@ -2,20 +2,16 @@
 
 import { matchesAnySelector } from '../../bgp/selectors.ts';
 import { parseConfig } from '../../config/parse.ts';
-import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
-import { findProtectedAddresses } from '../../daemon/state/protected-addresses/find-protected-addresses.ts';
 import type { Allocation } from '../../ipam/types.ts';
-import { ClusterIps } from '../../kube/cluster-ips.ts';
-import { listedService } from '../../kube/io/credentials/access-check.ts';
-import { nodeItem } from '../../kube/objects.ts';
 import { fullListOf } from '../../kube/raw.ts';
 import type { Node } from '../../kube/types.ts';
 import { type Ip, isInRanges, parseIp } from '../../lib/ip.ts';
 import { note, type Remark, type Section, unseen, warning } from '../check/check-report.ts';
-import { describeServices, truncateRemarks } from '../check/describe-services.ts';
+import { truncateRemarks } from '../check/describe-services.ts';
 import { likelySubnetOf } from '../likely-subnet.ts';
-import { ApiReader, type Client } from './api-reader.ts';
+import { describeWithoutHost } from '../workstation/describe-without-host.ts';
+import type { Client } from './api-reader.ts';
 import { ipsAt, likelySubnets } from './layer2.ts';
 import { renderTable, renderTables } from './toml.ts';
 import type { Resource, Tables } from './types.ts';
@@ -42,35 +38,11 @@ export async function previewOf(
       { title: 'Services', remarks: parsed.error.map(({ key, message }) => unseen(`${key}: ${message}`)) },
     ];
   const { config } = parsed.value;
-  const nodes = ofType('Node').flatMap(({ body }) => nodeItem(body)?.value ?? []);
-  const services = ofType('Service').flatMap(({ body }) => listedService(body) ?? []);
-  const namespaces = selectsNamespaces(config.pools)
-    ? await new ApiReader(client).list('Namespace')
-    : undefined;
-  const clusterIps = new ClusterIps();
-  for (const { body } of ofType('Service')) clusterIps.observeService(body);
-  const protectedIps = await findProtectedAddresses({
-    config,
-    server,
-    proxyUrl: undefined,
-    services: services.flatMap(({ service }) => service ?? []),
-    clusterIps: clusterIps.ranges,
-    nodes,
-    serverEndpoints: undefined,
-    isOffline: true,
-  });
   return [
-    describeServices(config, {
-      services,
-      namespaces: namespaces && new Map(namespaces.map(({ name, labels }) => [name, labels])),
-      nodes,
-      host: undefined,
-      protectedIps,
-      placeWithoutHost: (allocations) => [
-        ...describeKeptVips(config, allocations, nodes),
-        describeAbandonedVips(config, allocations, ofType('Service')),
-      ],
-    }),
+    await describeWithoutHost(config, resources, { client, server }, (allocations, nodes) => [
+      ...describeKeptVips(config, allocations, nodes),
+      describeAbandonedVips(config, allocations, ofType('Service')),
+    ]),
     { title: 'Ports', remarks: truncateRemarks(describeExternalIps(config, ofType('Service'))) },
     {
       title: HOSTS_TITLE,

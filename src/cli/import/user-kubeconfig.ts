@@ -14,6 +14,7 @@ export type KubeconfigOptions = { readonly kubeconfig?: string; readonly context
 export function openUserCredentials(
   { kubeconfig, context }: KubeconfigOptions,
   env: CliIo['env'],
+  remedyForNone = 'use --kubeconfig, or name files with the resources',
 ): Credentials {
   const list = env['KUBECONFIG'];
   // Windows has USERPROFILE, and separates the list with semicolons.
@@ -24,8 +25,8 @@ export function openUserCredentials(
     : candidates.filter((file) => !isMissingOrEmpty(file));
   if (path === undefined) {
     const place = list ? `KUBECONFIG (${list})` : (candidates[0] ?? '~/.kube/config');
-    const message = `expected a kubeconfig in ${place}, got none: use --kubeconfig, or name files with the resources`;
-    throw new LbdError('cli.import-failed', message);
+    const message = `expected a kubeconfig in ${place}, got none: ${remedyForNone}`;
+    throw new LbdError('cli.no-kubeconfig', message);
   }
   try {
     return new Credentials({

@@ -30,8 +30,9 @@ import { renderUnmanaged } from './render-left-alone.ts';
 import { membersCell } from './render-members.ts';
 import { networkRows } from './render-networks.ts';
 import { BRIEF_OWNER_COLUMNS, OWNER_COLUMNS, type OwnerColumns } from './render-owner.ts';
+import { problemCountText, renderProblems } from './render-problems.ts';
 import { RepeatedReasons, type RowReason } from './repeated-reasons.ts';
-import { fitHeight, omittedText, renderStatusTable, type StatusTable } from './status-table.ts';
+import { renderPage, type StatusTable } from './status-table.ts';
 import { formatAge, formatShare, plural, printable } from './text.ts';
 
 /** The most pool addresses listed as taken by hosts or other machines, per pool. `--json` lists them all. */
@@ -77,17 +78,7 @@ export function renderStatus(document: StatusDocument, paint: Paint, options: Re
   ];
   const mustFitScreen = height !== undefined;
   const leftAlone = renderUnmanaged(document, paint, { width, isVerbose, mustFitScreen });
-  const textOf = (shown: readonly StatusTable[]): string =>
-    joinBlocks([...topBlocks, ...shown.map((table) => renderStatusTable(table, paint, width)), leftAlone]);
-  if (height === undefined) return textOf(tables);
-  const shown = fitHeight(tables, (some) => textOf(some).split('\n').length - 1, height);
-  const footer = omittedText(tables, shown);
-  return footer === undefined ? textOf(shown) : `${textOf(shown)}\n${paint('dim', footer)}\n`;
-}
-
-function joinBlocks(blocks: readonly (readonly string[])[]): string {
-  const lines = blocks.filter((block) => block.length > 0).flatMap((block) => [...block, '']);
-  return lines.join('\n');
+  return renderPage({ top: topBlocks, tables, bottom: leftAlone }, paint, width, height);
 }
 
 function headerRows(document: StatusDocument, context: RenderContext): readonly (readonly Cell[])[] {
@@ -164,16 +155,11 @@ function routedLinkRows(virtual: StatusDocument['virtual']): readonly (readonly 
 }
 
 function summaryLine(document: StatusDocument, paint: Paint): string {
-  const errors = document.problems.filter((problem) => problem.severity === 'error').length;
-  const warnings = document.problems.length - errors;
   const name = paint('bold', printable(document.host.name));
   const headline = headlineOf(document.problems);
   const hosts = headline === undefined ? '' : `; ${printable(headline)}`;
-  if (errors > 0) {
-    const rest = warnings > 0 ? `, ${plural(warnings, 'warning')}` : '';
-    return `${name}: ${paint('red', plural(errors, 'error'))}${rest}${hosts}`;
-  }
-  if (warnings > 0) return `${name}: ${paint('yellow', plural(warnings, 'warning'))}${hosts}`;
+  const count = problemCountText(document.problems, paint);
+  if (count !== undefined) return `${name}: ${count}${hosts}`;
   const unmanagedText = document.leftAlone === undefined ? '' : `; ${document.leftAlone.count} left alone`;
   return `${name}: ${paint('green', 'ok')}, ${countServices(document.services)}${unmanagedText}`;
 }
@@ -252,21 +238,6 @@ function allocatorCell({ allocator }: Kubernetes, { listedProblems }: RenderCont
   if (allocator.self) return 'this host';
   if (allocator.holder === undefined) return { text: 'none: new Services get no VIP', style: 'yellow' };
   return allocator.holder;
-}
-
-function renderProblems(problems: readonly Problem[], paint: Paint, width?: number): readonly string[] {
-  if (problems.length === 0) return [];
-  const rows = problems.flatMap(({ severity, text, code, remedy, omitted }, index): (readonly Cell[])[] => {
-    const mark: Cell = { text: severity.toUpperCase(), style: severity === 'error' ? 'red' : 'yellow' };
-    if (code === undefined || omitted !== undefined) return [[mark, text]];
-    const row = [mark, `${text} [${code}]`];
-    // Problems of one kind often have the same command, such as the errors in one file. It then follows the last of them.
-    const next = problems[index + 1];
-    return remedy === undefined || (next?.code === code && next.remedy === remedy)
-      ? [row]
-      : [row, ['', { text: remedy, style: 'bold' }]];
-  });
-  return renderColumns(rows, paint, width);
 }
 
 /** Counts the problems that follow from the first one, which is a fault of this host's network. */

@@ -12,7 +12,28 @@ export type StatusTable = {
 
 type RowGroup = { readonly rows: readonly (readonly Cell[])[]; readonly isHealthy: boolean };
 
-export function renderStatusTable(
+type Page = {
+  readonly top: readonly (readonly string[])[];
+  readonly tables: readonly StatusTable[];
+  readonly bottom: readonly string[];
+};
+
+/** Renders blocks of lines and tables. With `height`, healthy rows that do not fit are left out. */
+export function renderPage({ top, tables, bottom }: Page, paint: Paint, width?: number, height?: number): string {
+  const textOf = (shown: readonly StatusTable[]): string =>
+    joinBlocks([...top, ...shown.map((table) => renderStatusTable(table, paint, width)), bottom]);
+  if (height === undefined) return textOf(tables);
+  const shown = fitHeight(tables, (some) => textOf(some).split('\n').length - 1, height);
+  const footer = omittedText(tables, shown);
+  return footer === undefined ? textOf(shown) : `${textOf(shown)}\n${paint('dim', footer)}\n`;
+}
+
+function joinBlocks(blocks: readonly (readonly string[])[]): string {
+  const lines = blocks.filter((block) => block.length > 0).flatMap((block) => [...block, '']);
+  return lines.join('\n');
+}
+
+function renderStatusTable(
   { header, groups, notes = [] }: StatusTable,
   paint: Paint,
   width: number | undefined,
@@ -26,7 +47,7 @@ export function renderStatusTable(
  * Fits the tables of `lbctl status` and a footer into `height` lines, by dropping healthy Services, pools and sysctls from the bottom
  * up. Unhealthy ones always stay. `lineCountOf` returns the height of the rendered tables.
  */
-export function fitHeight(
+function fitHeight(
   tables: readonly StatusTable[],
   lineCountOf: (tables: readonly StatusTable[]) => number,
   height: number,
@@ -50,7 +71,7 @@ export function fitHeight(
 const FOOTER_LINES = 2;
 
 /** Returns the footer `Healthy and not shown: 38 Services, 1 pool`; undefined if no rows were omitted. */
-export function omittedText(
+function omittedText(
   tables: readonly StatusTable[],
   shown: readonly StatusTable[],
 ): string | undefined {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
-import { commandsUnder, typed } from '../../support/kubectl-page.ts';
+import { commandsUnder, QUERIES, typed } from '../../support/kubectl-page.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { NO_ROUTING, RoutingDaemon, routerConfig } from '../../support/routing.ts';
 import { SKIP } from '../../support/scenario.ts';
@@ -15,7 +15,7 @@ const POLL_MS = 500;
 
 /** The command below the comment that begins with this question. */
 function query(question: string): string {
-  const lines = commandsUnder('Query the status').flat();
+  const lines = QUERIES.flat();
   const index = lines.findIndex((line) => line.startsWith(`# ${question}`));
   assert.ok(index >= 0, `the page has no question "${question}"`);
   return lines[index + 1] ?? '';
@@ -95,7 +95,8 @@ describe('the commands of docs/kubectl.md', { skip: SKIP || NO_ROUTING }, () => 
   });
 
   test('show that a labelled node has no VIPs left', async () => {
-    const [label = [], check = [], unlabel = []] = commandsUnder('Drain a node');
+    const [label = [], unlabel = []] = commandsUnder('Drain a node');
+    const check = QUERIES.at(-1) ?? [];
     const { ip, owner } = await cluster.serve({ name: 'moving' });
     await prints(check, new RegExp(`"vips":\\[.*"${ip}".*"routes":1`), owner);
     await typed(cluster.lab, label, owner);

@@ -1,7 +1,7 @@
 /** Installs lbd with npm as docs/packages.md says, as an ordinary user with Node.js 20, and uses it in a lab. */
 
 import assert from 'node:assert/strict';
-import { existsSync, globSync, readlinkSync, writeFileSync } from 'node:fs';
+import { copyFileSync, existsSync, globSync, readlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import manifest from '../../../package.json' with { type: 'json' };
@@ -9,6 +9,8 @@ import { scratchDirectory } from '../../package/support/built.ts';
 import { NEWER_NPMS, NpmUser } from '../../package/support/npm-user.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { untilAnswered } from '../../support/fresh-host.ts';
+import { INSTALLED, missingPrograms } from '../../support/kubernetes-programs.ts';
+import { EMPTY_STATE, statusConfigMap } from '../../support/published-status.ts';
 import { waitFor } from '../../support/wait.ts';
 import { sectionOf } from '../../unit/docs/pages.ts';
 
@@ -61,9 +63,9 @@ for (const [way, install] of Object.entries(WAYS))
     });
     after(() => cluster.close());
 
-    test('has both commands, and only what they need', async () => {
+    test('has its commands, and only what they need', async () => {
       assert.match((await asUser(['node', '--version'])).stdout, /^v20\./);
-      for (const program of ['lbd', 'lbctl']) {
+      for (const program of ['lbd', 'lbctl', 'kubectl-lbd']) {
         const { stdout, stderr } = await asUser([program, '--version']);
         assert.deepEqual([stdout, stderr], [`${manifest.version}\n`, '']);
       }
@@ -95,6 +97,17 @@ for (const [way, install] of Object.entries(WAYS))
       writeFileSync(toml, imported.stdout);
       const checked = await lbctl('config', 'check', toml);
       assert.match(checked.stdout, /lbd\.toml: valid/, checked.stderr);
+    });
+
+    test('is a plugin of kubectl, without a compiler', { skip: missingPrograms('kube-apiserver') }, async () => {
+      const { api, apiServer } = cluster.lab;
+      await api.expect('POST', '/api/v1/namespaces/kube-system/configmaps', statusConfigMap(EMPTY_STATE));
+      const kubeconfig = join(prefix, 'kubeconfig');
+      writeFileSync(kubeconfig, await apiServer.kubeconfig('admin'));
+      copyFileSync(join(INSTALLED, 'kubectl'), join(user.tools, 'kubectl'));
+      const env = { ...user.environment(prefix), ...NO_COMPILER, KUBECONFIG: kubeconfig };
+      const { stdout } = await cluster.client.run(user.runs(['kubectl', 'lbd', 'status']), { env });
+      assert.match(stdout, /: ok, no VIPs.*^node2 +alive/ms);
     });
 
     test("reads a low file descriptor, as zsh's process substitution gives it", async () => {

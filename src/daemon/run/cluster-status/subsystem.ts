@@ -168,8 +168,10 @@ export class ClusterStatusSubsystem implements Controller {
     const report = hostReportOf(status);
     if (allocatorSince === undefined) return this.#sender.offer(report);
     const nodes = this.#sources.cluster.nodes();
+    const { loadBalancerClass, compat = [] } = this.#context.currentConfig().kubernetes;
     const state = yield* clusterStateOf({
       status,
+      kubernetes: { ...(loadBalancerClass !== undefined && { loadBalancerClass }), compat },
       configDigest: status.election === undefined ? sharedDigest(this.#context.currentConfig()) : '',
       nodes: nodes && new Set(nodes.keys()),
       reports: (yield* this.#collector.reports()).set(status.host.name, report),

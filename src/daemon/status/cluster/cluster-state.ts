@@ -11,8 +11,9 @@ import { memberFaultProblems, problemsOfMember } from '../election-problems.ts';
 import { knowsAllHosts, otherNodesOf } from '../nodes-without-lbd.ts';
 import { PageContent } from '../page-document.ts';
 import { downFirst, type HostReport, problemsByScope } from './host-report.ts';
+import { withHostNames } from './host-names.ts';
 import { publicProblem, publicText, withoutDurations } from './public-text.ts';
-import type { ClusterHost, ClusterState, ClusterVip, RejectedConfig } from './types.ts';
+import type { ClusterHost, ClusterState, ClusterVip, PendingService, RejectedConfig } from './types.ts';
 
 /** How many characters to redact before yielding to the event loop: about 3 ms. A VIP's other fields cost as much as `ROW_LENGTH`. */
 const MAX_STEP_LENGTH = 25_000;
@@ -22,6 +23,7 @@ export type ClusterSources = {
   readonly status: StatusDocument;
   /** The digest of this host's shared settings. */
   readonly configDigest: string;
+  readonly kubernetes?: ClusterState['kubernetes'];
   /** The names of the Nodes; undefined if lbd may not list them. */
   readonly nodes: ReadonlySet<string> | undefined;
   /** The current reports by host name, including this host's. */
@@ -35,7 +37,7 @@ type Member = Pick<
   Pick<ClusterHost, 'state'>;
 
 export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
-  const { status, nodes } = sources;
+  const { status, nodes, kubernetes } = sources;
   const members = membersOf(sources);
   const reports = members.flatMap(({ name, state }) => {
     const report = state === 'alive' ? sources.reports.get(name) : undefined;
@@ -88,8 +90,9 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
   const sumOf = (list: keyof HostReport['omitted']) =>
     reports.reduce((sum, { omitted }) => sum + omitted[list], 0);
   yield;
-  return {
+  return yield* withHostNames<ClusterState>({
     allocator: status.host.name,
+    ...(kubernetes && { kubernetes }),
     ...(status.migration && { migration: status.migration }),
     problems: clusterProblems.map(publicProblem),
     hosts: [
@@ -117,9 +120,9 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
         bgpSessions.map((session) => ({ host: name, ...session })),
       )).flat(),
     ),
-    vips: yield* vipsOf(status),
+    ...(yield* vipsOf(status)),
     omitted: { hostProblems: sumOf('problems'), bgpSessions: sumOf('bgpSessions') },
-  };
+  });
 }
 
 /** Returns a text that is equal for two states unless something happened. */
@@ -167,15 +170,16 @@ function* rejectedConfigsOf(
 }
 
 /** The status page's rows, in which the VIPs that need attention come first. */
-function* vipsOf(status: StatusDocument): Steps<readonly ClusterVip[]> {
+function* vipsOf(status: StatusDocument): Steps<Pick<ClusterState, 'pending' | 'vips'>> {
   yield;
-  const page = new PageContent(status, { latest: () => [] });
+  const page = new PageContent(withoutOwnAbsence(status), { latest: () => [] });
   yield;
   const layer2Vips = new Set(status.election?.owners.map(({ ip }) => ip));
   for (const { ip, kind } of status.addresses) if (kind === 'local') layer2Vips.add(ip);
   // Thousands of VIPs may have the same reason.
   const publicReason = memoize(1, publicText);
   const vips: ClusterVip[] = [];
+  const pending: PendingService[] = [];
   let stepLength = 0;
   for (const { ip, services, moreServices, state, isVirtual, owner, heir, reason } of page.allAddresses()) {
     stepLength += ROW_LENGTH + (reason?.length ?? 0);
@@ -183,7 +187,11 @@ function* vipsOf(status: StatusDocument): Steps<readonly ClusterVip[]> {
       stepLength = 0;
       yield;
     }
-    if (ip === undefined) continue;
+    const note = reason !== undefined && { reason: publicReason(reason) };
+    if (ip === undefined) {
+      pending.push({ service: services[0] ?? '', state: state === 'refused' ? state : 'pending', ...note });
+      continue;
+    }
     vips.push({
       ip,
       services,
@@ -192,8 +200,16 @@ function* vipsOf(status: StatusDocument): Steps<readonly ClusterVip[]> {
       state,
       ...(owner !== undefined && { owner }),
       ...(heir !== undefined && { standby: heir }),
-      ...(reason !== undefined && { reason: publicReason(reason) }),
+      ...note,
     });
   }
-  return vips;
+  return { pending, vips };
+}
+
+/** Why the allocator does not have a routed VIP is not a remark on the VIP. If no other host serves it, its Service has the reason. */
+function withoutOwnAbsence(status: StatusDocument): StatusDocument {
+  const addresses = status.addresses.map((address) =>
+    address.kind === 'virtual' && address.state !== 'held' ? { ...address, reason: undefined } : address,
+  );
+  return { ...status, addresses };
 }

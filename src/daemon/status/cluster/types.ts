@@ -1,5 +1,6 @@
 /** The entry `status.json` of the status ConfigMap. Its fields and values are a public API: never rename them. */
 
+import type { Compat } from '../../../lib/compat.ts';
 import type { Family, Ip } from '../../../lib/ip.ts';
 import type { BgpPeerStatus, MemberStatus, MigrationStatus, Problem } from '../../types.ts';
 
@@ -21,6 +22,8 @@ export type ClusterStatus = ClusterState & {
 export type ClusterState = {
   /** The host that holds the Lease and wrote this document. */
   readonly allocator: string;
+  /** The allocator's settings that select Services and their annotations. Absent before 0.8.0. */
+  readonly kubernetes?: { readonly loadBalancerClass?: string; readonly compat: Compat };
   /** Set while lbd runs beside the load balancer that it replaces. */
   readonly migration?: MigrationStatus;
   /** The problems of Services, VIPs and pools. Those of a host are in its entry of `hosts`. */
@@ -31,6 +34,8 @@ export type ClusterState = {
   readonly rejectedConfigs: readonly RejectedConfig[];
   readonly pools: readonly ClusterPool[];
   readonly bgpSessions: readonly ClusterBgpSession[];
+  /** The Services that have no VIP. Absent before 0.8.0. */
+  readonly pending?: readonly PendingService[];
   readonly vips: readonly ClusterVip[];
   /** Absent from a complete document. */
   readonly omitted?: OmittedCounts;
@@ -46,6 +51,7 @@ export type OmittedCounts = {
     | 'rejectedConfigs'
     | 'pools'
     | 'bgpSessions'
+    | 'pending'
     | 'vips']?: number;
 };
 
@@ -108,6 +114,13 @@ export type ClusterBgpSession = {
   readonly bfd?: NonNullable<BgpPeerStatus['bfd']>['state'];
   /** The load balancer that lbd replaces, while it has the session. `down` is then not a fault. */
   readonly heldBy?: string;
+  readonly reason?: string;
+};
+
+export type PendingService = {
+  /** As `namespace/name`. */
+  readonly service: string;
+  readonly state: 'pending' | 'refused';
   readonly reason?: string;
 };
 

@@ -102,6 +102,11 @@ export class Credentials {
     return this.#kubeconfig.kubeConfig.getCurrentContext();
   }
 
+  /** The context's namespace, if it has one. */
+  get namespace(): string | undefined {
+    return this.#kubeconfig.kubeConfig.getContextObject(this.context)?.namespace || undefined;
+  }
+
   get server(): string {
     return this.#kubeconfig.server;
   }

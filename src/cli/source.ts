@@ -1,0 +1,95 @@
+/** Decides whether a command asks the lbd on this host, or reads the cluster with the user's kubeconfig, as on a workstation. */
+
+import { existsSync } from 'node:fs';
+import { dirname } from 'node:path';
+import { DEFAULT_CONFIG_FILE, DEFAULT_SOCKET } from '../config/defaults.ts';
+import { LbdError } from '../lib/errors.ts';
+import type { CliCommand } from './cli-command.ts';
+import { type CliIo, UsageError } from './cli-io.ts';
+import type { KubeconfigOptions } from './import/user-kubeconfig.ts';
+import { shellQuote } from './setup/steps.ts';
+
+/** Each is also there while lbd is down, and visible to all users. */
+const TRACES_OF_LBD = [DEFAULT_CONFIG_FILE, dirname(DEFAULT_SOCKET), '/usr/lib/systemd/system/lbd.service'];
+
+export type ClusterOptions = KubeconfigOptions & { readonly leaseNamespace?: string };
+
+export type Invocation = {
+  /** The command was called as `kubectl lbd`. */
+  readonly isPlugin: boolean;
+  readonly defaultSocket: string;
+  readonly isLbdInstalled: () => boolean;
+};
+
+export const AS_LBCTL: Invocation = {
+  isPlugin: false,
+  defaultSocket: DEFAULT_SOCKET,
+  isLbdInstalled: () => TRACES_OF_LBD.some((path) => existsSync(path)),
+};
+
+/** Adds the options of a command that also works on a workstation. */
+export function withClusterOptions(command: CliCommand): CliCommand {
+  return command
+    .option('--kubeconfig <file>', 'read the cluster with this kubeconfig; default: $KUBECONFIG, or ~/.kube/config')
+    .option('--context <name>', 'read the cluster of this context; default: the current one')
+    .option('--lease-namespace <name>', 'the namespace of the ConfigMap lbd-status; default: kube-system');
+}
+
+export function namesCluster({ kubeconfig, context, leaseNamespace }: ClusterOptions): boolean {
+  return (kubeconfig ?? context ?? leaseNamespace) !== undefined;
+}
+
+export class Source {
+  readonly #program: CliCommand;
+  readonly #env: CliIo['env'];
+  readonly #invocation: Invocation;
+
+  constructor(program: CliCommand, env: CliIo['env'], invocation: Invocation) {
+    this.#program = program;
+    this.#env = env;
+    this.#invocation = invocation;
+  }
+
+  /** Whether lbd is not installed on this machine, and the user names no socket. */
+  get isWorkstation(): boolean {
+    return !this.#namesSocket && !this.#invocation.isLbdInstalled();
+  }
+
+  /** Never depends on whether the local lbd responds: the cluster's view would hide that it is down. */
+  isCluster(options: ClusterOptions): boolean {
+    if (!namesCluster(options))
+      return this.#invocation.isPlugin ? !this.#namesSocket : this.isWorkstation;
+    if (this.#hasSocketOption)
+      throw new UsageError('--socket selects a host, and cannot be used with options that select a cluster');
+    return true;
+  }
+
+  get #hasSocketOption(): boolean {
+    return this.#program.getOptionValueSource('socket') === 'cli';
+  }
+
+  get #namesSocket(): boolean {
+    return this.#hasSocketOption || Boolean(this.#env['LBD_SOCKET']);
+  }
+}
+
+/** The command needs a host. `withSshLine()` completes the message. */
+export class NeedsHost extends LbdError {
+  constructor(what = 'this command') {
+    super('cli.needs-host', `${what} needs a host that runs lbd`);
+  }
+}
+
+const CLUSTER_OPTION = /^--(?:kubeconfig|context|lease-namespace)(?:=|$)/;
+
+/** Adds the `ssh` line to the error of a command that needs a host. Returns other errors unchanged. */
+export function withSshLine(thrown: unknown, args: readonly string[], source: Source): unknown {
+  const lacksSocket = thrown instanceof LbdError && thrown.code === 'control.no-socket' && source.isWorkstation;
+  const error = lacksSocket ? new NeedsHost() : thrown;
+  if (!(error instanceof NeedsHost)) return thrown;
+  const isValue = (before = '') => CLUSTER_OPTION.test(before) && !before.includes('=');
+  const kept = args.filter((word, index) => !CLUSTER_OPTION.test(word) && !isValue(args[index - 1]));
+  // Quote twice, because ssh passes the words to another shell.
+  const line = ['ssh -t HOST sudo lbctl', ...kept.map((word) => shellQuote(shellQuote(word)))].join(' ');
+  return new LbdError(error.code, `${error.message}; choose one from "kubectl lbd members", and run: ${line}`);
+}
