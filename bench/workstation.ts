@@ -47,5 +47,12 @@ export async function run(figures: Figures): Promise<void> {
 
 function vipOf(_: unknown, index: number): ClusterVip {
   const ip = `10.77.${64 + (index >> 8)}.${index & 255}` as Ip;
-  return { ip, services: [`default/web-${index}`], mode: 'layer2', state: 'announced', owner: 'node1', standby: 'node2' };
+  return {
+    ip,
+    services: [`default/web-${index}`],
+    mode: 'layer2',
+    state: 'announced',
+    owner: 'node1',
+    standby: 'node2',
+  };
 }

@@ -1,9 +1,5 @@
 import { Argument, InvalidArgumentError, Option } from 'commander';
-import {
-  DEFAULT_CONFIG_FILE,
-  DEFAULT_INVITE_PORT,
-  DEFAULT_KUBECONFIG,
-} from '../config/defaults.ts';
+import { DEFAULT_CONFIG_FILE, DEFAULT_INVITE_PORT, DEFAULT_KUBECONFIG } from '../config/defaults.ts';
 import { COMPAT_PROJECTS } from '../lib/compat.ts';
 import { type CliCommand, type JsonOption, type ListOptions, singleValueOption } from './cli-command.ts';
 import { type CliIo, UsageError } from './cli-io.ts';
@@ -26,7 +22,14 @@ import {
   runProgram,
 } from './program.ts';
 import type { SetupOptions } from './setup/setup.ts';
-import { AS_LBCTL, type ClusterOptions, NeedsHost, Source, withClusterOptions, withSshLine } from './source.ts';
+import {
+  AS_LBCTL,
+  type ClusterOptions,
+  NeedsHost,
+  Source,
+  withClusterOptions,
+  withSshLine,
+} from './source.ts';
 import type { BundleOptions } from './support-bundle/support-bundle.ts';
 
 /** Registers a group of lbctl commands. `socket` returns the path of the control socket once the command line is parsed. */
@@ -34,7 +37,10 @@ type AddCommands = (program: CliCommand, io: CliIo, socket: () => string, source
 
 const COMMAND_GROUPS: Readonly<Record<string, readonly AddCommands[]>> = {
   'Set up hosts:': [addSetupCommands, addKubeconfigCommand, addImportCommand, addUninstallCommand],
-  'Change the configuration:': [(program, io, _socket, source) => addCheckCommand(program, io, source), addConfigCommands],
+  'Change the configuration:': [
+    (program, io, _socket, source) => addCheckCommand(program, io, source),
+    addConfigCommands,
+  ],
   'Show the current state:': [addStatusCommands, addClusterCommands],
   'Troubleshoot:': [addTroubleshootingCommands, addSupportCommand],
   'Maintain hosts and VIPs:': [addDrainCommands, addAllocationCommands],
@@ -59,7 +65,11 @@ export function lbctlProgram(io: CliIo, invocation = AS_LBCTL): CliCommand {
     'Set up, inspect and maintain the lbd load balancer on this host.',
     io,
   );
-  program.option('-s, --socket <path>', 'the control socket', io.env['LBD_SOCKET'] || invocation.defaultSocket);
+  program.option(
+    '-s, --socket <path>',
+    'the control socket',
+    io.env['LBD_SOCKET'] || invocation.defaultSocket,
+  );
   const socket = (): string => program.opts<{ socket: string }>().socket;
   const source = new Source(program, io.env, invocation);
   for (const [heading, adders] of Object.entries(COMMAND_GROUPS)) {
@@ -267,7 +277,8 @@ const workstation = () => import('./workstation/commands.ts');
 
 const ALL_NAMESPACES = ['-A, --all-namespaces', "ignore the namespace of the kubeconfig's context"] as const;
 
-type StatusFlags = StatusOptions & ClusterOptions & { readonly watch?: number | true; readonly waitForSwitch?: string | true };
+type StatusFlags = StatusOptions &
+  ClusterOptions & { readonly watch?: number | true; readonly waitForSwitch?: string | true };
 
 function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string, source: Source): void {
   withClusterOptions(program.command('status'))
@@ -298,7 +309,8 @@ function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string,
       }
       if (waitForSwitch !== undefined)
         await (await import('./commands/wait-for-switch.ts')).waitForSwitch(socket(), waitForSwitch, io);
-      if (intervalMs === undefined) return (await import('./commands/show.ts')).showStatus(socket(), options, io);
+      if (intervalMs === undefined)
+        return (await import('./commands/show.ts')).showStatus(socket(), options, io);
       const { watchStatus } = await import('./commands/watch-status.ts');
       await watchStatus(socket(), { ...options, intervalMs }, io);
     });
@@ -309,7 +321,9 @@ function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string,
     .option(...ALL_NAMESPACES)
     .withJson()
     .action(async (options: ListOptions & ClusterOptions) =>
-      source.isCluster(options) ? (await workstation()).showAddresses(options, io) : (await import('./commands/show.ts')).showAddresses(socket(), options, io),
+      source.isCluster(options)
+        ? (await workstation()).showAddresses(options, io)
+        : (await import('./commands/show.ts')).showAddresses(socket(), options, io),
     );
   withClusterOptions(program.command('pools'))
     .about(
@@ -320,7 +334,9 @@ function addStatusCommands(program: CliCommand, io: CliIo, socket: () => string,
     .argument('[name]', 'the pool')
     .withJson()
     .action(async (name: string | undefined, options: JsonOption & ClusterOptions) =>
-      source.isCluster(options) ? (await workstation()).showPools(name, options, io) : (await import('./commands/pools.ts')).showPools(socket(), name, options.json, io),
+      source.isCluster(options)
+        ? (await workstation()).showPools(name, options, io)
+        : (await import('./commands/pools.ts')).showPools(socket(), name, options.json, io),
     );
 }
 
@@ -330,14 +346,18 @@ function addClusterCommands(program: CliCommand, io: CliIo, socket: () => string
     .example('lbctl members -o json')
     .withJson()
     .action(async (options: JsonOption & ClusterOptions) =>
-      source.isCluster(options) ? (await workstation()).showMembers(options, io) : (await import('./commands/ownership.ts')).showMembers(socket(), options.json, io),
+      source.isCluster(options)
+        ? (await workstation()).showMembers(options, io)
+        : (await import('./commands/ownership.ts')).showMembers(socket(), options.json, io),
     );
   const bgp = withClusterOptions(program.command('bgp'))
     .about('show the BGP sessions')
     .example('lbctl bgp')
     .withJson()
     .action(async (options: JsonOption & ClusterOptions) =>
-      source.isCluster(options) ? (await workstation()).showBgp(options, io) : (await import('./commands/bgp.ts')).showBgp('peers', socket(), options.json, io),
+      source.isCluster(options)
+        ? (await workstation()).showBgp(options, io)
+        : (await import('./commands/bgp.ts')).showBgp('peers', socket(), options.json, io),
     );
   bgp
     .command('routes')
@@ -353,7 +373,12 @@ function addClusterCommands(program: CliCommand, io: CliIo, socket: () => string
 
 const NAMESPACE_HELP = 'the namespace of the Service';
 
-function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () => string, source: Source): void {
+function addTroubleshootingCommands(
+  program: CliCommand,
+  io: CliIo,
+  socket: () => string,
+  source: Source,
+): void {
   program
     .command('doctor')
     .about(

@@ -63,7 +63,9 @@ export async function runProgram(
 
 /** Moves a leading `-n shop`, `-o json` or `--context prod` to the end. kubectl accepts them before the subcommand, but commander does not. */
 function withKubectlOptionsLast(program: Command, args: readonly string[]): readonly string[] {
-  const index = args.findIndex((word) => /^(?:-[no]|--(?:namespace|output|kubeconfig|context)(?:=|$))/.test(word));
+  const index = args.findIndex((word) =>
+    /^(?:-[no]|--(?:namespace|output|kubeconfig|context)(?:=|$))/.test(word),
+  );
   if (index < 0 || program.parseOptions(args.slice(0, index)).operands.length > 0) return args;
   const length = /^(?:-[no]|--[a-z]+)$/.test(args[index] ?? '') ? 2 : 1;
   return [
@@ -116,7 +118,11 @@ export function fileOption(io: CliIo): Option {
   );
 }
 
-type CheckOptions = ClusterOptions & { readonly offline: boolean; readonly services: boolean; readonly file?: string };
+type CheckOptions = ClusterOptions & {
+  readonly offline: boolean;
+  readonly services: boolean;
+  readonly file?: string;
+};
 
 /** With `source`, the command also works on a workstation. */
 export function addCheckCommand(program: CliCommand, io: CliIo, source?: Source): void {

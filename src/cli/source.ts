@@ -30,7 +30,10 @@ export const AS_LBCTL: Invocation = {
 /** Adds the options of a command that also works on a workstation. */
 export function withClusterOptions(command: CliCommand): CliCommand {
   return command
-    .option('--kubeconfig <file>', 'read the cluster with this kubeconfig; default: $KUBECONFIG, or ~/.kube/config')
+    .option(
+      '--kubeconfig <file>',
+      'read the cluster with this kubeconfig; default: $KUBECONFIG, or ~/.kube/config',
+    )
     .option('--context <name>', 'read the cluster of this context; default: the current one')
     .option('--lease-namespace <name>', 'the namespace of the ConfigMap lbd-status; default: kube-system');
 }
@@ -57,8 +60,7 @@ export class Source {
 
   /** Never depends on whether the local lbd responds: the cluster's view would hide that it is down. */
   isCluster(options: ClusterOptions): boolean {
-    if (!namesCluster(options))
-      return this.#invocation.isPlugin ? !this.#namesSocket : this.isWorkstation;
+    if (!namesCluster(options)) return this.#invocation.isPlugin ? !this.#namesSocket : this.isWorkstation;
     if (this.#hasSocketOption)
       throw new UsageError('--socket selects a host, and cannot be used with options that select a cluster');
     return true;
@@ -84,12 +86,16 @@ const CLUSTER_OPTION = /^--(?:kubeconfig|context|lease-namespace)(?:=|$)/;
 
 /** Adds the `ssh` line to the error of a command that needs a host. Returns other errors unchanged. */
 export function withSshLine(thrown: unknown, args: readonly string[], source: Source): unknown {
-  const lacksSocket = thrown instanceof LbdError && thrown.code === 'control.no-socket' && source.isWorkstation;
+  const lacksSocket =
+    thrown instanceof LbdError && thrown.code === 'control.no-socket' && source.isWorkstation;
   const error = lacksSocket ? new NeedsHost() : thrown;
   if (!(error instanceof NeedsHost)) return thrown;
   const isValue = (before = '') => CLUSTER_OPTION.test(before) && !before.includes('=');
   const kept = args.filter((word, index) => !CLUSTER_OPTION.test(word) && !isValue(args[index - 1]));
   // Quote twice, because ssh passes the words to another shell.
   const line = ['ssh -t HOST sudo lbctl', ...kept.map((word) => shellQuote(shellQuote(word)))].join(' ');
-  return new LbdError(error.code, `${error.message}; choose one from "kubectl lbd members", and run: ${line}`);
+  return new LbdError(
+    error.code,
+    `${error.message}; choose one from "kubectl lbd members", and run: ${line}`,
+  );
 }

@@ -19,6 +19,8 @@ export const EMPTY_STATE: ClusterState = {
 
 export function statusConfigMap(state: ClusterState, { ageMs = 0, namespace = 'kube-system' } = {}) {
   const timeIn = (ms: number) => new Date(Date.now() + ms).toISOString().replace(/\.\d+/, '');
-  const data = runAllSteps(entriesOf(state, { updatedAt: timeIn(-ageMs), staleAt: timeIn(LIFETIME_MS - ageMs) }));
+  const data = runAllSteps(
+    entriesOf(state, { updatedAt: timeIn(-ageMs), staleAt: timeIn(LIFETIME_MS - ageMs) }),
+  );
   return { apiVersion: 'v1', kind: 'ConfigMap', metadata: { namespace, name: 'lbd-status' }, data };
 }

@@ -18,10 +18,19 @@ export async function showStatus(socket: string, options: StatusOptions, io: Cli
   const status = await fetchStatusIn(socket, namespace);
   if (json) return io.out(jsonText(status));
   const { renderStatus } = await import('../render/render-status.ts');
-  io.out(renderStatus(asStatusDocument(status), io.colour ? colourPaint : plainPaint, renderOptionsOf(options, io)));
+  io.out(
+    renderStatus(
+      asStatusDocument(status),
+      io.colour ? colourPaint : plainPaint,
+      renderOptionsOf(options, io),
+    ),
+  );
 }
 
-export function renderOptionsOf({ all, verbose = false }: Pick<StatusOptions, 'all' | 'verbose'>, io: CliIo): RenderOptions {
+export function renderOptionsOf(
+  { all, verbose = false }: Pick<StatusOptions, 'all' | 'verbose'>,
+  io: CliIo,
+): RenderOptions {
   const size = io.terminal?.();
   // Leave the last line for the shell prompt.
   const viewport = size && (all ? { columns: size.columns } : { columns: size.columns, rows: size.rows - 1 });

@@ -28,7 +28,12 @@ const POLL_BACKOFF_FACTOR = 4;
 const DENIALS: readonly string[] = ['control.denied', 'cli.cluster-denied'];
 
 /** Implements `lbctl status --watch` on a host. */
-export function watchStatus(socket: string, options: WatchOptions, io: CliIo, signal?: AbortSignal): Promise<void> {
+export function watchStatus(
+  socket: string,
+  options: WatchOptions,
+  io: CliIo,
+  signal?: AbortSignal,
+): Promise<void> {
   const fetchSnapshot = async (): Promise<Snapshot> => {
     const document = await fetchStatusIn(socket, options.namespace);
     return { document, render: (paint, size) => renderStatus(asStatusDocument(document), paint, size) };
@@ -103,10 +108,7 @@ function changeKeyOf(status: Snapshot): string {
 function logView(io: CliIo, verbose: boolean): (poll: Poll) => void {
   let lastChangeKey: string | undefined;
   return (poll) => {
-    const text =
-      poll.kind === 'error'
-        ? poll.error.code
-        : poll.status.render(plainPaint, { verbose });
+    const text = poll.kind === 'error' ? poll.error.code : poll.status.render(plainPaint, { verbose });
     const key = maskDurations(text);
     if (key === lastChangeKey) return;
     const separator = lastChangeKey === undefined ? '' : '\n';

@@ -10,7 +10,11 @@ export function problemCountText(problems: readonly Problem[], paint: Paint): st
   return `${paint('red', plural(errors, 'error'))}${warnings > 0 ? `, ${plural(warnings, 'warning')}` : ''}`;
 }
 
-export function renderProblems(problems: readonly Problem[], paint: Paint, width?: number): readonly string[] {
+export function renderProblems(
+  problems: readonly Problem[],
+  paint: Paint,
+  width?: number,
+): readonly string[] {
   if (problems.length === 0) return [];
   const rows = problems.flatMap(({ severity, text, code, remedy, omitted }, index): (readonly Cell[])[] => {
     const mark: Cell = { text: severity.toUpperCase(), style: severity === 'error' ? 'red' : 'yellow' };

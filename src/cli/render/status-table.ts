@@ -19,7 +19,12 @@ type Page = {
 };
 
 /** Renders blocks of lines and tables. With `height`, healthy rows that do not fit are left out. */
-export function renderPage({ top, tables, bottom }: Page, paint: Paint, width?: number, height?: number): string {
+export function renderPage(
+  { top, tables, bottom }: Page,
+  paint: Paint,
+  width?: number,
+  height?: number,
+): string {
   const textOf = (shown: readonly StatusTable[]): string =>
     joinBlocks([...top, ...shown.map((table) => renderStatusTable(table, paint, width)), bottom]);
   if (height === undefined) return textOf(tables);
@@ -71,10 +76,7 @@ function fitHeight(
 const FOOTER_LINES = 2;
 
 /** Returns the footer `Healthy and not shown: 38 Services, 1 pool`; undefined if no rows were omitted. */
-function omittedText(
-  tables: readonly StatusTable[],
-  shown: readonly StatusTable[],
-): string | undefined {
+function omittedText(tables: readonly StatusTable[], shown: readonly StatusTable[]): string | undefined {
   const counts = tables.flatMap(({ groups, groupNoun }, index) => {
     const count = groups.length - (shown[index]?.groups.length ?? 0);
     return count === 0 ? [] : [plural(count, groupNoun)];

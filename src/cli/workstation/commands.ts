@@ -11,7 +11,15 @@ import type { Snapshot } from '../commands/watch-status.ts';
 import { exitWith } from '../program.ts';
 import { jsonText } from '../render/text.ts';
 import type { ClusterOptions } from '../source.ts';
-import { addressesContent, bgpContent, type Content, membersContent, poolsContent, renderView, statusContent } from './render-cluster.ts';
+import {
+  addressesContent,
+  bgpContent,
+  type Content,
+  membersContent,
+  poolsContent,
+  renderView,
+  statusContent,
+} from './render-cluster.ts';
 import { type Published, UserCluster } from './user-cluster.ts';
 
 type Options = ClusterOptions & JsonOption & Partial<Pick<StatusOptions, 'all' | 'verbose'>>;
@@ -27,7 +35,12 @@ type Selection = {
 type Select = (published: Published, cluster: UserCluster) => Selection | Promise<Selection>;
 
 /** With `intervalMs`, watches the status. */
-export async function showStatus(options: StatusOptions & Options & NamespaceOptions, intervalMs: number | undefined, io: CliIo, signal?: AbortSignal): Promise<void> {
+export async function showStatus(
+  options: StatusOptions & Options & NamespaceOptions,
+  intervalMs: number | undefined,
+  io: CliIo,
+  signal?: AbortSignal,
+): Promise<void> {
   const select = (all: Published, cluster: UserCluster): Selection => {
     const published = inNamespace(all, options, cluster);
     return { published, fields: published.status, content: () => statusContent(published.status) };
@@ -35,7 +48,12 @@ export async function showStatus(options: StatusOptions & Options & NamespaceOpt
   if (intervalMs === undefined) return show(options, io, select);
   const { watchSnapshots } = await import('../commands/watch-status.ts');
   await UserCluster.use(options, io, (cluster) =>
-    watchSnapshots(async () => snapshotOf(select(await cluster.published(), cluster)), { ...options, intervalMs }, io, signal),
+    watchSnapshots(
+      async () => snapshotOf(select(await cluster.published(), cluster)),
+      { ...options, intervalMs },
+      io,
+      signal,
+    ),
   );
 }
 
@@ -57,15 +75,23 @@ export function showAddresses(options: Options & NamespaceOptions, io: CliIo): P
 export function showPools(name: string | undefined, options: Options, io: CliIo): Promise<void> {
   return show(options, io, async (published) => {
     const { status } = published;
-    if (name === undefined) return { published, fields: { pools: status.pools }, content: () => poolsContent(status) };
+    if (name === undefined)
+      return { published, fields: { pools: status.pools }, content: () => poolsContent(status) };
     const pools = status.pools.filter((pool) => pool.name === name);
     if (pools.length === 0) {
       const listed = namesOf(status.pools.map((pool) => pool.name)) || 'none';
-      throw new LbdError('cli.no-pool', `expected a pool that ${status.allocator} lists (${listed}), got "${name}"`);
+      throw new LbdError(
+        'cli.no-pool',
+        `expected a pool that ${status.allocator} lists (${listed}), got "${name}"`,
+      );
     }
     const { poolOf } = await import('./explain.ts');
-    const vips = status.vips.filter(({ ip }) => poolOf(ip, { pools }) === name).sort((left, right) => compareIps(left.ip, right.ip));
-    const notes = [`For reserved and taken addresses, run: ssh -t ${status.allocator} sudo lbctl pools ${name}`];
+    const vips = status.vips
+      .filter(({ ip }) => poolOf(ip, { pools }) === name)
+      .sort((left, right) => compareIps(left.ip, right.ip));
+    const notes = [
+      `For reserved and taken addresses, run: ssh -t ${status.allocator} sudo lbctl pools ${name}`,
+    ];
     return { published, fields: { pools, vips }, content: () => ({ ...addressesContent({ vips }), notes }) };
   });
 }
@@ -81,12 +107,18 @@ export async function showExplanation(subject: string, options: Options, io: Cli
   const { explain, explanationContent } = await import('./explain.ts');
   await show(options, io, async (published, cluster) => {
     const fields = await explain(subject, published.status, cluster);
-    return { published, fields, content: (paint, width) => explanationContent(fields, published.status, paint, width) };
+    return {
+      published,
+      fields,
+      content: (paint, width) => explanationContent(fields, published.status, paint, width),
+    };
   });
 }
 
 async function show(options: Options, io: CliIo, select: Select): Promise<void> {
-  const selection = await UserCluster.use(options, io, async (cluster) => select(await cluster.published(), cluster));
+  const selection = await UserCluster.use(options, io, async (cluster) =>
+    select(await cluster.published(), cluster),
+  );
   const { document, render } = snapshotOf(selection);
   // Only `status` has `--all`, and omits rows without it.
   const size = renderOptionsOf({ all: true, ...options }, io);
@@ -109,7 +141,9 @@ function inNamespace(published: Published, options: NamespaceOptions, cluster: U
   const { view, status } = published;
   const isSelected = (key: string): boolean => key.startsWith(`${namespace}/`);
   // The Services that a VIP does not list may be in the namespace.
-  const vips = status.vips.filter(({ services, moreServices }) => moreServices !== undefined || services.some(isSelected));
+  const vips = status.vips.filter(
+    ({ services, moreServices }) => moreServices !== undefined || services.some(isSelected),
+  );
   const pending = status.pending?.filter(({ service }) => isSelected(service));
   return { view: { ...view, namespace }, status: { ...status, vips, ...(pending && { pending }) } };
 }

@@ -23,10 +23,13 @@ export async function describeWithoutHost(
   { client, server }: { readonly client: Client; readonly server: string },
   place: Placer = () => [],
 ): Promise<Section> {
-  const bodiesOf = (wanted: string) => resources.filter(({ type }) => type === wanted).map(({ body }) => body);
+  const bodiesOf = (wanted: string) =>
+    resources.filter(({ type }) => type === wanted).map(({ body }) => body);
   const nodes = bodiesOf('Node').flatMap((body) => nodeItem(body)?.value ?? []);
   const services = bodiesOf('Service').flatMap((body) => listedService(body) ?? []);
-  const namespaces = selectsNamespaces(config.pools) ? await new ApiReader(client).list('Namespace') : undefined;
+  const namespaces = selectsNamespaces(config.pools)
+    ? await new ApiReader(client).list('Namespace')
+    : undefined;
   const clusterIps = new ClusterIps();
   for (const body of bodiesOf('Service')) clusterIps.observeService(body);
   const protectedIps = await findProtectedAddresses({

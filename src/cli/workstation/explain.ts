@@ -11,7 +11,11 @@ import { printable } from '../render/text.ts';
 import type { Content } from './render-cluster.ts';
 import type { UserCluster } from './user-cluster.ts';
 
-type ExplainedService = { readonly name: string; readonly addresses: readonly Ip[]; readonly conditions: Conditions };
+type ExplainedService = {
+  readonly name: string;
+  readonly addresses: readonly Ip[];
+  readonly conditions: Conditions;
+};
 
 /** An address that the document does not list has only `ip` and `pool`. */
 type ExplainedVip = Partial<ClusterVip> & { readonly ip: Ip; readonly pool: string | undefined };
@@ -22,19 +26,35 @@ export type ClusterExplanation = Pick<ClusterStatus, 'pending'> & {
 };
 
 /** `subject` is an IP, the name of an `[[address]]`, or a Service. Rejects with an LbdError if there is no such Service. */
-export async function explain(subject: string, status: ClusterStatus, cluster: UserCluster): Promise<ClusterExplanation> {
-  const explainVip = (ip: Ip): ExplainedVip => ({ ip, ...status.vips.find((vip) => vip.ip === ip), pool: poolOf(ip, status) });
+export async function explain(
+  subject: string,
+  status: ClusterStatus,
+  cluster: UserCluster,
+): Promise<ClusterExplanation> {
+  const explainVip = (ip: Ip): ExplainedVip => ({
+    ip,
+    ...status.vips.find((vip) => vip.ip === ip),
+    pool: poolOf(ip, status),
+  });
   const ip = parseIp(subject);
   if (ip !== undefined) return { services: [], vips: [explainVip(ip)] };
-  const statics = subject.includes('/') ? [] : status.vips.filter(({ services }) => services.includes(subject));
+  const statics = subject.includes('/')
+    ? []
+    : status.vips.filter(({ services }) => services.includes(subject));
   if (statics.length > 0) return { services: [], vips: statics.map((vip) => explainVip(vip.ip)) };
   const key = keyOf(subject, status, cluster.credentials.namespace);
   const [, namespace, name] = /^([a-z0-9-]+)\/([a-z0-9-]+)$/.exec(key) ?? [];
   if (namespace === undefined || name === undefined)
-    throw new LbdError('cli.no-service', `expected a VIP, or a Service as name or namespace/name, got "${subject}"`);
+    throw new LbdError(
+      'cli.no-service',
+      `expected a VIP, or a Service as name or namespace/name, got "${subject}"`,
+    );
   const service = serviceItem(await cluster.service(namespace, name))?.value;
   if (service?.type !== 'LoadBalancer')
-    throw new LbdError('cli.no-service', `the namespace ${namespace} has no Service "${name}" of type LoadBalancer`);
+    throw new LbdError(
+      'cli.no-service',
+      `the namespace ${namespace} has no Service "${name}" of type LoadBalancer`,
+    );
   const addresses = service.ingress.flatMap((entry) => parseIp(entry.ip ?? '') ?? []);
   return {
     services: [{ name: key, addresses, conditions: service.conditions ?? {} }],
@@ -44,8 +64,15 @@ export async function explain(subject: string, status: ClusterStatus, cluster: U
 }
 
 /** A bare name is in the context's namespace. If the context has none, the name may be unique in the cluster, as on a host. */
-function keyOf(subject: string, { vips, pending = [] }: ClusterStatus, namespace: string | undefined): string {
-  const keys = new Set([...vips.flatMap(({ services }) => services), ...pending.map(({ service }) => service)]);
+function keyOf(
+  subject: string,
+  { vips, pending = [] }: ClusterStatus,
+  namespace: string | undefined,
+): string {
+  const keys = new Set([
+    ...vips.flatMap(({ services }) => services),
+    ...pending.map(({ service }) => service),
+  ]);
   const name = keys.has(subject) ? subject : withoutKind(subject);
   if (name.includes('/')) return name;
   const [only, another] = [...keys].filter((key) => key.endsWith(`/${name}`));
@@ -61,7 +88,12 @@ export function poolOf(ip: Ip, { pools }: Pick<ClusterStatus, 'pools'>): string 
   return pools.find(({ addresses }) => addresses.some(hasIp))?.name;
 }
 
-export function explanationContent({ services, pending = [], vips }: ClusterExplanation, status: ClusterStatus, paint: Paint, width?: number): Content {
+export function explanationContent(
+  { services, pending = [], vips }: ClusterExplanation,
+  status: ClusterStatus,
+  paint: Paint,
+  width?: number,
+): Content {
   const block = (title: string, rows: readonly (readonly Cell[])[]) => [
     paint('bold', printable(title)),
     ...renderColumns(rows, paint, width),
@@ -70,7 +102,9 @@ export function explanationContent({ services, pending = [], vips }: ClusterExpl
   return {
     blocks: [
       ...services.map((service) => block(service.name, serviceRows(service, pending[0]?.reason))),
-      ...vips.map((vip) => block(vip.pool === undefined ? vip.ip : `${vip.ip}, in pool "${vip.pool}"`, vipRows(vip, status))),
+      ...vips.map((vip) =>
+        block(vip.pool === undefined ? vip.ip : `${vip.ip}, in pool "${vip.pool}"`, vipRows(vip, status)),
+      ),
     ],
     notes: [`For each host's role, run: ssh -t ${status.allocator} sudo lbctl explain ${subject}`],
   };
@@ -81,14 +115,20 @@ function serviceRows({ addresses, conditions }: ExplainedService, whyPending: st
     const text = `${status} (${reason}): ${message}`;
     return [`  ${type}`, status === 'True' ? text : { text, style: 'yellow' }];
   });
-  const note = whyPending ?? 'lbd has set no conditions: it does not manage this Service, or has not seen it yet';
+  const note =
+    whyPending ?? 'lbd has set no conditions: it does not manage this Service, or has not seen it yet';
   return [['  VIPs', addresses.join(', ') || 'none'], ...(rows.length > 0 ? rows : [['  note', note]])];
 }
 
 function vipRows(vip: ExplainedVip, { omitted }: ClusterStatus): Cell[][] {
   const { state, services = [], moreServices, mode, owner, standby, reason } = vip;
   if (state === undefined)
-    return [['  state', omitted?.vips ? 'unknown: it may be among the omitted VIPs' : 'the allocator lists no such VIP']];
+    return [
+      [
+        '  state',
+        omitted?.vips ? 'unknown: it may be among the omitted VIPs' : 'the allocator lists no such VIP',
+      ],
+    ];
   return [
     ['  state', reason === undefined ? state : `${state}: ${reason}`],
     ['  Services', [...services, ...(moreServices ? [`${moreServices} more`] : [])].join(', ')],

@@ -1,7 +1,20 @@
 /** Renders the cluster's status on a workstation. Each page begins with whose view it is, and with what limits that view. */
 
 import { migrationText } from '../../daemon/messages/migration-text.ts';
-import { allProblems, errorsFirst, hostTable, namesOf, nodeLines, omittedList, poolTable, rejectionLines, sessionTable, type Table, type VipRow, vipTable } from '../../daemon/status/cluster/tables.ts';
+import {
+  allProblems,
+  errorsFirst,
+  hostTable,
+  namesOf,
+  nodeLines,
+  omittedList,
+  poolTable,
+  rejectionLines,
+  sessionTable,
+  type Table,
+  type VipRow,
+  vipTable,
+} from '../../daemon/status/cluster/tables.ts';
 import type { ClusterProblem, ClusterStatus } from '../../daemon/status/cluster/types.ts';
 import { STATUS_CONFIG_MAP } from '../../kube/permissions.ts';
 import { dispensable, type Paint, plainPaint, renderColumns } from '../../lib/text/table.ts';
@@ -23,12 +36,19 @@ export type Content = {
   readonly summary?: string;
 };
 
-export function renderView(published: Published, content: Content, paint: Paint, options: RenderOptions): string {
+export function renderView(
+  published: Published,
+  content: Content,
+  paint: Paint,
+  options: RenderOptions,
+): string {
   const { view } = published;
   const { columns: width, rows, verbose } = options;
   const { blocks = [], tables = [], notes = [], summary } = content;
   const problems = errorsFirst([...viewProblems(published), ...(content.problems ?? [])]);
-  const verdict = view.isStale ? paint('red', 'stale') : (problemCountText(problems, paint) ?? `${paint('green', 'ok')}, ${summary}`);
+  const verdict = view.isStale
+    ? paint('red', 'stale')
+    : (problemCountText(problems, paint) ?? `${paint('green', 'ok')}, ${summary}`);
   const age = view.ageMs < -MAX_CLOCK_LEAD_MS ? 'of unknown age' : `written ${formatAge(view.ageMs)} ago`;
   const header = [
     ['  view', `of ${view.allocator}, the allocator, ${age}`],
@@ -43,7 +63,12 @@ export function renderView(published: Published, content: Content, paint: Paint,
   ];
   // Green would suggest that an old state still holds.
   const tablePaint = view.isStale ? plainPaint : paint;
-  return renderPage({ top, tables, bottom: notes.map(printable) }, tablePaint, width, verbose ? undefined : rows);
+  return renderPage(
+    { top, tables, bottom: notes.map(printable) },
+    tablePaint,
+    width,
+    verbose ? undefined : rows,
+  );
 }
 
 function viewProblems({ view, status: { omitted } }: Published): readonly ClusterProblem[] {
@@ -66,7 +91,9 @@ function viewProblems({ view, status: { omitted } }: Published): readonly Cluste
 export function statusContent(status: ClusterStatus): Content {
   const { migration, pending } = status;
   const vips = vipTable(status);
-  const states = [...Map.groupBy(status.vips, ({ state }) => state)].map(([state, { length }]) => `${length} ${state}`);
+  const states = [...Map.groupBy(status.vips, ({ state }) => state)].map(
+    ([state, { length }]) => `${length} ${state}`,
+  );
   const unknown = status.hosts.filter(({ state }) => state === 'unknown').map(({ name }) => name);
   const summary = [
     states.length === 0 ? 'no VIPs' : `${plural(status.vips.length, 'VIP')}: ${states.join(', ')}`,
@@ -83,7 +110,9 @@ export function statusContent(status: ClusterStatus): Content {
     tables: [hostsOf(status), vipsOf(vips), poolsOf(status), sessionsOf(status)],
     notes: [
       ...nodeLines(status),
-      ...(pending === undefined ? [`The lbd on ${status.allocator} does not list the Services that have no VIP.`] : []),
+      ...(pending === undefined
+        ? [`The lbd on ${status.allocator} does not list the Services that have no VIP.`]
+        : []),
     ],
   };
 }
@@ -103,7 +132,10 @@ export function addressesContent({ vips }: Pick<ClusterStatus, 'vips'>): Content
 export function poolsContent(status: ClusterStatus): Content {
   const empty = status.pools.filter(({ families }) => families.length === 0).map(({ name }) => name);
   const notes = status.pools.length === 0 ? ['No pool is configured: add a [[pool]] with addresses.'] : [];
-  return { tables: [poolsOf(status)], notes: empty.length === 0 ? notes : [`Pools without addresses: ${namesOf(empty)}`] };
+  return {
+    tables: [poolsOf(status)],
+    notes: empty.length === 0 ? notes : [`Pools without addresses: ${namesOf(empty)}`],
+  };
 }
 
 export function bgpContent(status: ClusterStatus): Content {
@@ -119,14 +151,21 @@ export function bgpContent(status: ClusterStatus): Content {
 /** Warns of running hosts that may be unhealthy although the document lists no problem of theirs. */
 function silentHosts({ hosts }: ClusterStatus): readonly ClusterProblem[] {
   return hosts.flatMap(({ name, state, health, faults, problems }) => {
-    const unreported = health === 'unknown' ? 'its health is unknown: the allocator has no report from it' : undefined;
+    const unreported =
+      health === 'unknown' ? 'its health is unknown: the allocator has no report from it' : undefined;
     const text = faults?.join('; ') ?? unreported;
-    return state !== 'alive' || problems.length > 0 || text === undefined ? [] : { severity: 'warning', text: `${name}: ${text}` };
+    return state !== 'alive' || problems.length > 0 || text === undefined
+      ? []
+      : { severity: 'warning', text: `${name}: ${text}` };
   });
 }
 
 function hostsOf(status: ClusterStatus): StatusTable {
-  return grouped(hostTable(status), 'host', ({ health, drained, nodeStates }) => health === 'ok' && !drained && !nodeStates);
+  return grouped(
+    hostTable(status),
+    'host',
+    ({ health, drained, nodeStates }) => health === 'ok' && !drained && !nodeStates,
+  );
 }
 
 function vipsOf(table: Table<VipRow>): StatusTable {
@@ -150,6 +189,14 @@ function sessionsOf(status: ClusterStatus): StatusTable {
   return grouped(sessionTable(status), 'BGP session', ({ state }) => state === 'established');
 }
 
-function grouped<Item>({ header, items, cellsOf }: Table<Item>, groupNoun: string, isHealthy: (item: Item) => boolean): StatusTable {
-  return { header, groupNoun, groups: items.map((item) => ({ rows: [cellsOf(item)], isHealthy: isHealthy(item) })) };
+function grouped<Item>(
+  { header, items, cellsOf }: Table<Item>,
+  groupNoun: string,
+  isHealthy: (item: Item) => boolean,
+): StatusTable {
+  return {
+    header,
+    groupNoun,
+    groups: items.map((item) => ({ rows: [cellsOf(item)], isHealthy: isHealthy(item) })),
+  };
 }

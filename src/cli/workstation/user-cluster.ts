@@ -43,7 +43,11 @@ export class UserCluster {
   }
 
   /** Runs `work`, and then closes the connections. Rejects with an LbdError if there is no usable kubeconfig. */
-  static async use<T>(options: ClusterOptions, io: CliIo, work: (cluster: UserCluster) => Promise<T>): Promise<T> {
+  static async use<T>(
+    options: ClusterOptions,
+    io: CliIo,
+    work: (cluster: UserCluster) => Promise<T>,
+  ): Promise<T> {
     const cluster = new UserCluster(options, io.env);
     try {
       return await work(cluster);
@@ -109,5 +113,8 @@ export class UserCluster {
 export function withGrant(error: unknown, grant: string): unknown {
   if (!(error instanceof ApiError) || error.failure.status !== 403 || !isMissingRbacRule(error.failure))
     return error;
-  return new LbdError('cli.cluster-denied', `permission denied: ${error.failure.message}; an admin can ${grant}`);
+  return new LbdError(
+    'cli.cluster-denied',
+    `permission denied: ${error.failure.message}; an admin can ${grant}`,
+  );
 }

@@ -15,5 +15,8 @@ export async function tryFromWorkstation(cluster: RealCluster): Promise<void> {
   assert.match(status, /^ +view +of \S+, the allocator, written \w+ ago$/m);
   assert.match(status, new RegExp(`^${ip} +${service}`, 'm'));
   for (const { name } of cluster.nodes) assert.match(status, new RegExp(`\\b${name}\\b`));
-  assert.match(await lbd(`explain ${service}`), new RegExp(`lbd.io/Allocated +True.*^${ip}.*^ +owner +\\S+$`, 'ms'));
+  assert.match(
+    await lbd(`explain ${service}`),
+    new RegExp(`lbd.io/Allocated +True.*^${ip}.*^ +owner +\\S+$`, 'ms'),
+  );
 }

@@ -99,7 +99,9 @@ for (const [way, install] of Object.entries(WAYS))
       assert.match(checked.stdout, /lbd\.toml: valid/, checked.stderr);
     });
 
-    test('is a plugin of kubectl, without a compiler', { skip: missingPrograms('kube-apiserver') }, async () => {
+    test('is a plugin of kubectl, without a compiler', {
+      skip: missingPrograms('kube-apiserver'),
+    }, async () => {
       const { api, apiServer } = cluster.lab;
       await api.expect('POST', '/api/v1/namespaces/kube-system/configmaps', statusConfigMap(EMPTY_STATE));
       const kubeconfig = join(prefix, 'kubeconfig');

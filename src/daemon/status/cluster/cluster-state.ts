@@ -10,8 +10,8 @@ import type { MemberStatus, StatusDocument } from '../../types.ts';
 import { memberFaultProblems, problemsOfMember } from '../election-problems.ts';
 import { knowsAllHosts, otherNodesOf } from '../nodes-without-lbd.ts';
 import { PageContent } from '../page-document.ts';
-import { downFirst, type HostReport, problemsByScope } from './host-report.ts';
 import { withHostNames } from './host-names.ts';
+import { downFirst, type HostReport, problemsByScope } from './host-report.ts';
 import { publicProblem, publicText, withoutDurations } from './public-text.ts';
 import type { ClusterHost, ClusterState, ClusterVip, PendingService, RejectedConfig } from './types.ts';
 

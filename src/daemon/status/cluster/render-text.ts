@@ -3,7 +3,17 @@
 import { printable } from '../../../lib/text/printable.ts';
 import { plainPaint, renderTable } from '../../../lib/text/table.ts';
 import { migrationText } from '../../messages/migration-text.ts';
-import { allProblems, hostTable, nodeLines, omittedList, poolTable, rejectionLines, sessionTable, type Table, vipTable } from './tables.ts';
+import {
+  allProblems,
+  hostTable,
+  nodeLines,
+  omittedList,
+  poolTable,
+  rejectionLines,
+  sessionTable,
+  type Table,
+  vipTable,
+} from './tables.ts';
 import { type ClusterStatus, JSON_ENTRY } from './types.ts';
 
 export const MAX_SECTION_ROWS = 20;

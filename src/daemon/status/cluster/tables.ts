@@ -74,7 +74,16 @@ export function vipTable({ vips, pending = [] }: Pick<ClusterState, 'vips' | 'pe
   return {
     header: ['VIP', 'SERVICE', 'STATE', 'OWNER', dispensable('STANDBY'), 'REASON'],
     items: [...pending.map(({ service, ...rest }) => ({ services: [service], ...rest })), ...vips],
-    cellsOf: ({ ip = '-', services, moreServices = 0, state, mode, owner = '-', standby = '-', reason = '' }) => [
+    cellsOf: ({
+      ip = '-',
+      services,
+      moreServices = 0,
+      state,
+      mode,
+      owner = '-',
+      standby = '-',
+      reason = '',
+    }) => [
       ip,
       `${services[0]}${services.length > 1 ? ` +${services.length - 1 + moreServices}` : ''}`,
       { text: state, style: state === 'announced' ? 'green' : 'yellow' },
@@ -112,10 +121,14 @@ export function allProblems({
 }
 
 export function errorsFirst(problems: readonly ClusterProblem[]): readonly ClusterProblem[] {
-  return problems.toSorted((one, other) => Number(other.severity === 'error') - Number(one.severity === 'error'));
+  return problems.toSorted(
+    (one, other) => Number(other.severity === 'error') - Number(one.severity === 'error'),
+  );
 }
 
-export function rejectionLines({ rejectedConfigs }: Pick<ClusterState, 'rejectedConfigs'>): readonly string[] {
+export function rejectionLines({
+  rejectedConfigs,
+}: Pick<ClusterState, 'rejectedConfigs'>): readonly string[] {
   return rejectedConfigs.flatMap(({ hosts, source, configMapRevision = 'without lbd.toml', errors }) => [
     `Rejected configuration on ${namesOf(hosts)} (${source === 'files' ? 'files' : `ConfigMap revision ${configMapRevision}`}):`,
     ...errors.map((error) => `  ${error}`),

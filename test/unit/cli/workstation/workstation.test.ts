@@ -13,23 +13,38 @@ import { temporaryDirectory } from '../support/fake-daemon.ts';
 import { ip } from '../support/status-document.ts';
 import { testIo } from '../support/test-io.ts';
 
-const WORKSTATION: Invocation = { isPlugin: false, defaultSocket: '/nonexistent/lbd.sock', isLbdInstalled: () => false };
+const WORKSTATION: Invocation = {
+  isPlugin: false,
+  defaultSocket: '/nonexistent/lbd.sock',
+  isLbdInstalled: () => false,
+};
 const HOST: Invocation = { ...WORKSTATION, isLbdInstalled: () => true };
 
 const STATE: ClusterState = {
   ...EMPTY_STATE,
   kubernetes: { compat: [] },
-  pools: [{ name: 'lan', addresses: ['192.0.2.8/29'], families: [{ family: 'v4', size: '8', used: 2, free: '6' }] }],
+  pools: [
+    { name: 'lan', addresses: ['192.0.2.8/29'], families: [{ family: 'v4', size: '8', used: 2, free: '6' }] },
+  ],
   bgpSessions: [{ host: 'node2', peer: 'tor', state: 'established', routes: 1 }],
   pending: [{ service: 'shop/new', state: 'pending', reason: 'waiting for a DHCP lease' }],
   vips: [
-    { ip: ip('192.0.2.9'), services: ['shop/web'], mode: 'layer2', state: 'announced', owner: 'node2', standby: 'node1' },
+    {
+      ip: ip('192.0.2.9'),
+      services: ['shop/web'],
+      mode: 'layer2',
+      state: 'announced',
+      owner: 'node2',
+      standby: 'node1',
+    },
     { ip: ip('192.0.2.8'), services: ['default/web'], mode: 'routed', state: 'announced' },
   ],
 };
 
 function service(namespace: string, vip: string, spec = {}) {
-  const conditions = [{ type: 'lbd.io/Announced', status: 'True', reason: 'Announced', message: `${vip} on node2` }];
+  const conditions = [
+    { type: 'lbd.io/Announced', status: 'True', reason: 'Announced', message: `${vip} on node2` },
+  ];
   return {
     apiVersion: 'v1',
     kind: 'Service',
@@ -62,13 +77,25 @@ test('each command shows its part of the cluster, whose view it is, and how old'
   const { run, store } = await workstation(context, { form: 'exec' });
   store(statusConfigMap(STATE, { ageMs: 70_000 }));
   for (const [line, pattern, field] of [
-    ['status', /: ok, 2 VIPs: 2 announced; 1 Service without a VIP\n.*\n- +shop\/new +pending .*DHCP/s, 'pools'],
+    [
+      'status',
+      /: ok, 2 VIPs: 2 announced; 1 Service without a VIP\n.*\n- +shop\/new +pending .*DHCP/s,
+      'pools',
+    ],
     ['members', /^node2 +alive +ok/m, 'hosts'],
-    ['addresses', /^192.0.2.8 +default\/web +announced +\(routed\).*\n192.0.2.9 +shop\/web +announced +node2 +node1/m, 'vips'],
+    [
+      'addresses',
+      /^192.0.2.8 +default\/web +announced +\(routed\).*\n192.0.2.9 +shop\/web +announced +node2 +node1/m,
+      'vips',
+    ],
     ['pools', /^lan +v4 +2 +6 +192.0.2.8\/29/m, 'pools'],
     ['pools lan', /^192.0.2.9 +shop\/web/m, 'vips'],
     ['bgp', /^tor +node2 +established +1/m, 'bgpSessions'],
-    ['explain svc/web -n shop', /Announced +True.*192.0.2.9, in pool "lan".*owner +node2\n +standby +node1/s, 'services'],
+    [
+      'explain svc/web -n shop',
+      /Announced +True.*192.0.2.9, in pool "lan".*owner +node2\n +standby +node1/s,
+      'services',
+    ],
     ['explain 192.0.2.8', /default\/web\n.*routed VIP/, 'vips'],
   ] as const) {
     const { code, out, err } = await run(line);
@@ -76,14 +103,20 @@ test('each command shows its part of the cluster, whose view it is, and how old'
     assert.match(out, /^ +view +of node1, the allocator, written 1m\d+s ago$/m, line);
     assert.match(out, pattern);
     const json = JSON.parse((await run(`${line} -o json`)).out);
-    assert.deepEqual([json.view.allocator, json.view.isStale, json[field].length > 0], ['node1', false, true], line);
+    assert.deepEqual(
+      [json.view.allocator, json.view.isStale, json[field].length > 0],
+      ['node1', false, true],
+      line,
+    );
   }
 });
 
 test("the context's namespace applies unless -n or -A overrides it", async (context) => {
   const { run } = await workstation(context, { namespace: 'shop' });
   const servicesOf = async (line: string) =>
-    JSON.parse((await run(`${line} --json`)).out).vips.flatMap(({ services }: { services: string[] }) => services);
+    JSON.parse((await run(`${line} --json`)).out).vips.flatMap(
+      ({ services }: { services: string[] }) => services,
+    );
   assert.deepEqual(await servicesOf('status'), ['shop/web']);
   assert.deepEqual(await servicesOf('explain web'), ['shop/web']);
   assert.deepEqual(await servicesOf('-n default addresses'), ['default/web']);
@@ -134,7 +167,8 @@ test('a missing or damaged document is one line of error', async (context) => {
   store(statusConfigMap(STATE, { namespace: 'lb' }));
   assert.equal((await run('status --lease-namespace lb')).code, 0);
   const valid = statusConfigMap(STATE);
-  const edited = (fields: object) => JSON.stringify({ ...JSON.parse(valid.data['status.json'] ?? ''), ...fields });
+  const edited = (fields: object) =>
+    JSON.stringify({ ...JSON.parse(valid.data['status.json'] ?? ''), ...fields });
   for (const [json, pattern] of [
     ['{', /is not valid JSON\n$/],
     [edited({ version: 2 }), /has version 2, expected 1/],
@@ -153,12 +187,20 @@ test('a missing permission names the role, and that role is enough', async (cont
   await api.createUser('guest');
   const guest = write('guest', api.kubeconfigFor('guest'));
   for (const line of ['status', 'status --watch'])
-    assert.match((await run(`--kubeconfig ${guest} ${line}`)).err, /create role lbd-status-reader --verb=get --resource=configmaps --resource-name=lbd-status;/);
-  const rules = [{ apiGroups: [''], resources: ['configmaps'], verbs: ['get'], resourceNames: ['lbd-status'] }];
+    assert.match(
+      (await run(`--kubeconfig ${guest} ${line}`)).err,
+      /create role lbd-status-reader --verb=get --resource=configmaps --resource-name=lbd-status;/,
+    );
+  const rules = [
+    { apiGroups: [''], resources: ['configmaps'], verbs: ['get'], resourceNames: ['lbd-status'] },
+  ];
   await api.createUser('reader', { rules });
   const reader = write('reader', api.kubeconfigFor('reader'));
   assert.equal((await run(`status --kubeconfig ${reader}`)).code, 0);
-  assert.match((await run(`explain shop/web --kubeconfig ${reader}`)).err, /-n shop create rolebinding .*=view/);
+  assert.match(
+    (await run(`explain shop/web --kubeconfig ${reader}`)).err,
+    /-n shop create rolebinding .*=view/,
+  );
 });
 
 test('on a host whose lbd is down, lbctl status fails although the cluster is readable', async (context) => {
@@ -175,12 +217,23 @@ test('on a host whose lbd is down, lbctl status fails although the cluster is re
 
 test('a command that needs a host prints the ssh line', async (context) => {
   const { run } = await workstation(context);
-  for (const line of ['drain', 'reload', 'doctor', 'support-bundle', 'check', 'bgp routes', 'status --wait-for-switch']) {
+  for (const line of [
+    'drain',
+    'reload',
+    'doctor',
+    'support-bundle',
+    'check',
+    'bgp routes',
+    'status --wait-for-switch',
+  ]) {
     const { code, err } = await run(line);
     assert.equal(code, 1);
     assert.ok(err.endsWith(`: ssh -t HOST sudo lbctl ${line}\n`), err);
   }
-  assert.match((await run('explain web --context prod --from 192.0.2.1')).err, /lbctl explain web --from 192.0.2.1\n$/);
+  assert.match(
+    (await run('explain web --context prod --from 192.0.2.1')).err,
+    /lbctl explain web --from 192.0.2.1\n$/,
+  );
 });
 
 test('status --watch prints a status again when it becomes stale', async (context) => {

@@ -161,15 +161,20 @@ test("a conflict or failed check is the host's own problem only if it occurs on 
 test('a healthy routed VIP has no remark on why the allocator does not serve it', () => {
   const vip = ip('198.51.100.1');
   const reason = 'this host: its node edge-1 has the label';
-  const addresses = [{ ip: vip, kind: 'virtual', state: 'elsewhere', services: ['a/web'], reason } as unknown as AddressStatus];
+  const addresses = [
+    { ip: vip, kind: 'virtual', state: 'elsewhere', services: ['a/web'], reason } as unknown as AddressStatus,
+  ];
   const vipsOf = (state: 'announced' | 'allocated', why?: string) =>
     stateOf({ addresses, services: [{ name: 'a/web', addresses: [vip], state, reason: why }] }).vips;
-  assert.deepEqual(vipsOf('announced'), [{ ip: vip, services: ['a/web'], mode: 'routed', state: 'announced' }]);
+  assert.deepEqual(vipsOf('announced'), [
+    { ip: vip, services: ['a/web'], mode: 'routed', state: 'announced' },
+  ]);
   assert.equal(vipsOf('allocated', reason)[0]?.reason, 'edge-1: its node edge-1 has the label');
 });
 
 test('each text names the host that wrote it, and keeps the names of Services', () => {
-  const reportOf = (text: string) => hostReportOf(statusDocument({ problems: [{ severity: 'warning', text }] }));
+  const reportOf = (text: string) =>
+    hostReportOf(statusDocument({ problems: [{ severity: 'warning', text }] }));
   const { hosts, pending } = stateOf(
     {
       election: electionStatus({ members: [SELF, member('edge-2')] }),
