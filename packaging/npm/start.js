@@ -4,6 +4,7 @@
 import { readFileSync } from 'node:fs';
 import { registerHooks, stripTypeScriptTypes } from 'node:module';
 import manifest from '../../package.json' with { type: 'json' };
+import { KUBE_CONFIG, REPLACEMENTS } from './replacements.js';
 
 // stripTypeScriptTypes() warns that it is experimental, which would end up in each command's output and in the log.
 process.removeAllListeners('warning');
@@ -21,6 +22,22 @@ registerHooks({
     if (!url.endsWith('.ts')) return nextLoad(url, context);
     const source = stripTypeScriptTypes(readFileSync(new URL(url), 'utf8'));
     return { format: 'module', source, shortCircuit: true };
+  },
+});
+
+// Loading all that client-node imports would take most of the time of `kubectl lbd status`.
+const REPLACES = `${KUBE_CONFIG}?replaces=`;
+const REQUIRE = "const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);";
+registerHooks({
+  resolve(specifier, context, nextResolve) {
+    const { parentURL = '' } = context;
+    if (!parentURL.endsWith(KUBE_CONFIG) || !(specifier in REPLACEMENTS)) return nextResolve(specifier, context);
+    return { url: `${parentURL}?replaces=${specifier}`, shortCircuit: true };
+  },
+  load(url, context, nextLoad) {
+    const [, specifier] = url.split(REPLACES);
+    if (specifier === undefined) return nextLoad(url, context);
+    return { format: 'module', source: `${REQUIRE}\n${REPLACEMENTS[specifier]}`, shortCircuit: true };
   },
 });
 
