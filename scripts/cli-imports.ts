@@ -9,6 +9,7 @@ export const DAEMON_FOR_CLI: readonly string[] = [
   'status/blocked-count.ts',
   'status/check-status.ts',
   'status/cluster/host-names.ts',
+  'status/cluster/parse.ts',
   'status/cluster/public-text.ts',
   'status/cluster/tables.ts',
   'status/cluster/types.ts',

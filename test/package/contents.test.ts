@@ -54,8 +54,8 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
     }
   });
 
-  test('contains the executable under both names', () => {
-    for (const name of ['lbd', 'lbctl']) {
+  test('contains the executable under all its names', () => {
+    for (const name of ['lbd', 'lbctl', 'kubectl-lbd']) {
       assert.equal(ranAlone(join(tree, 'usr/bin', name), ['--version']), `${treeVersion()}\n`);
     }
   });

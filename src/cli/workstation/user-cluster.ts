@@ -1,6 +1,7 @@
 /** Reads lbd's status ConfigMap and Services with the user's own kubeconfig. */
 
 import { withHostNames } from '../../daemon/status/cluster/host-names.ts';
+import { parseClusterStatus } from '../../daemon/status/cluster/parse.ts';
 import { type ClusterStatus, JSON_ENTRY } from '../../daemon/status/cluster/types.ts';
 import { isMissingRbacRule } from '../../kube/api-failure.ts';
 import { ApiClient, ApiError, type ApiRequest } from '../../kube/io/api-client.ts';
@@ -13,7 +14,6 @@ import { runAllSteps } from '../../lib/steps.ts';
 import type { CliIo } from '../cli-io.ts';
 import { openUserCredentials } from '../import/user-kubeconfig.ts';
 import type { ClusterOptions } from '../source.ts';
-import { parseClusterStatus } from './status-schema.ts';
 
 /** Whose view a document is, and how old. `--json` prints it as `view`. */
 export type View = Pick<ClusterStatus, 'allocator' | 'updatedAt' | 'staleAt'> & {

@@ -3,6 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
 import { commandsUnder, QUERIES, typed } from '../../support/kubectl-page.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { lbdCommand } from '../../support/lab/lab-lbd.ts';
 import { NO_ROUTING, RoutingDaemon, routerConfig } from '../../support/routing.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { ROUTED_RANGE, vipFrom } from '../../support/selector-lab.ts';
@@ -84,6 +85,9 @@ describe('the commands of docs/kubectl.md', { skip: SKIP || NO_ROUTING }, () => 
       [query('Which versions')],
       /^({"name":"h\d","version":"\d[^"]+","configDigest":"\w+"}\n){3}$/,
     );
+    const plugin = `${lbdCommand('lbctl').join(' ')} --context "$(kubectl config current-context)"`;
+    await prints([`${plugin} status`], new RegExp(`^${ip} +default/web +announced +${owner.name}`, 'm'));
+    await prints([`${plugin} explain web`], new RegExp(`Announced +True.*owner +${owner.name}`, 's'));
     await prints([query('Which Nodes')], /^\["bare"\]\n$/);
     await prints([query('How full')], /"name":"routed".*"size":"16","used":1,"free":"15"/);
     await prints(

@@ -34,6 +34,7 @@ function call(args: readonly string[], calledAs = 'node', nodeArgs: readonly str
 test('main chooses the program by the name it is called by', () => {
   assert.match(call(['version'], '/usr/bin/lbctl').stdout, /^lbctl {2}0/);
   assert.match(call(['version'], 'lbd').stdout, /^lbd 0/);
+  assert.match(call(['version'], '/usr/bin/kubectl-lbd').stdout, /^lbctl {2}0/);
   assert.match(call(['version'], 'lbctl-1.2.3').stdout, /^lbctl {2}0/);
 });
 

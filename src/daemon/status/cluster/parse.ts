@@ -1,10 +1,10 @@
 /** Parses the entry `status.json`, which another version of lbd may have written, or a person may have edited. */
 
 import * as z from 'zod/mini';
-import { CLUSTER_STATUS_VERSION, type ClusterStatus } from '../../daemon/status/cluster/types.ts';
-import { recordOf } from '../../kube/raw.ts';
-import { fail, ok, type Result } from '../../lib/result.ts';
-import { ipSchema } from '../../lib/state-schemas.ts';
+import { recordOf } from '../../../kube/raw.ts';
+import { fail, ok, type Result } from '../../../lib/result.ts';
+import { ipSchema } from '../../../lib/state-schemas.ts';
+import { CLUSTER_STATUS_VERSION, type ClusterStatus } from './types.ts';
 
 const text = z.string();
 const texts = z.array(text);
