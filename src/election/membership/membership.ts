@@ -209,7 +209,8 @@ export class Membership {
     this.suspicions.delete(name);
     this.table.clearFailure(name);
     this.queue.dropMember(name);
-    this.#storeMember(name, current.incarnation, 'alive', current.meta, now);
+    const member = this.#storeMember(name, current.incarnation, 'alive', current.meta, now);
+    if (member !== undefined) this.#report('refuted', member);
   }
 
   /** Gossips that a dead member has left for good. All lbd versions accept this update. A member that is still alive refutes it. */

@@ -8,7 +8,7 @@
 
 import { after, type Instant, NEVER } from '../time.ts';
 import type { EventName } from './log-events.ts';
-import { type LogLine, withMaxDurations } from './repeats.ts';
+import { type LogLine, warningsEndedBy, withMaxDurations } from './repeats.ts';
 
 export const STALL_WINDOW_MS = 300_000;
 /** A pause of this length, or a suspicion that is refuted only after this time, is not brief. */
@@ -90,9 +90,11 @@ export class BriefStalls {
     return [...summaries, ...causes];
   }
 
-  /** Whether the line shows that a counted suspicion has lasted, or has moved a VIP. */
+  /** Whether the line shows that a counted suspicion has lasted, has ended, or has moved a VIP. */
   #followsSuspicion({ event, fields }: LogLine, now: Instant): boolean {
-    if (event === 'gossip.refuted') return this.#counts.get(keyOf('gossip.suspected', fields)) !== undefined;
+    // A summary of the warnings that this line ends would otherwise follow it, as if they still applied.
+    if (warningsEndedBy(event).some((warning) => this.#counts.get(keyOf(warning, fields)) !== undefined))
+      return true;
     const suspectedAt = this.#suspicionCountedAt;
     return OWNERSHIP_EVENTS.has(event) && suspectedAt !== undefined && now - suspectedAt <= CAUSE_MS;
   }
@@ -149,7 +151,7 @@ function reportsStall({ level, event, fields }: LogLine): boolean {
   return event === 'gossip.suspected' || event === 'address.still-served';
 }
 
-function keyOf(event: EventName, { member, name, by }: LogLine['fields']): string {
+function keyOf(event: string, { member, name, by }: LogLine['fields']): string {
   return `${event} ${member ?? name ?? by ?? ''}`;
 }
 

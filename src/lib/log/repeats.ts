@@ -108,7 +108,7 @@ function dueAt({ suppressed, windowStart, lastAt }: RepeatedWarning): Instant {
   return after(suppressed > 0 ? windowStart : (Math.max(windowStart, lastAt) as Instant), WINDOW_MS);
 }
 
-function warningsEndedBy(event: EventName): readonly string[] {
+export function warningsEndedBy(event: EventName): readonly string[] {
   if (event.endsWith('.recovered')) return [event.replace(/recovered$/, 'failed')];
   const definition: LogEvent | undefined = LOG_EVENTS[event];
   return definition?.ends ?? [];

@@ -498,6 +498,13 @@ test('vouch() retracts a suspicion that only this host raised, and notifies the 
   bench.swim.recordProofOfLife(name(1), T0);
   assert.equal(bench.stateOf(1), 'alive');
   assert.equal(bench.swim.failure(name(1)), undefined);
+  assert.deepEqual(
+    bench
+      .reports()
+      .slice(-2)
+      .map(({ kind }) => kind),
+    ['suspected', 'refuted'],
+  );
   bench.hear(2, said(1, 'suspect', 1, 0));
   assert.equal(bench.stateOf(1), 'alive', 'our own word comes back to us');
 

@@ -166,6 +166,24 @@ test('a suspicion that lasts is written in full when it is refuted', () => {
   assert.deepEqual(bench.take(), [...SUSPICION, 'h2 is responding again']);
 });
 
+for (const event of [
+  'gossip.refuted',
+  'gossip.returned',
+  'gossip.joined',
+  'gossip.left',
+  'gossip.removed',
+] as const)
+  test(`no summary calls a host unreachable after ${event}`, () => {
+    const bench = afterOneStall();
+    bench.log('warn', 'gossip.verdict', { name: 'h2', silence: { why: 'silent', silentMs: 200 } });
+    bench.log('info', event, { member: 'h2' });
+    bench.pass(STALL_WINDOW_MS);
+    assert.deepEqual(
+      bench.takeLines().map((line) => line.event),
+      ['gossip.verdict', event],
+    );
+  });
+
 test("one host's stalls do not hide another host, a crash, a restart, a long pause or a removed VIP", () => {
   const bench = afterOneStall();
   bench.log('warn', 'gossip.paused', { forMs: 100 });
