@@ -311,8 +311,19 @@ export function configMapItem(raw: unknown): Item<ConfigMap> | undefined {
       uid,
       text: typeof text === 'string' ? text : undefined,
       ...(ignored.length > 0 && { ignored }),
+      ...helmOwnerOf(recordOf(object['metadata'])),
     },
   };
+}
+
+/** The names end up in a suggested shell command, so only valid ones are kept. */
+function helmOwnerOf(metadata: Readonly<Record<string, unknown>>): Pick<ConfigMap, 'helm'> {
+  if (recordOf(metadata['labels'])['app.kubernetes.io/managed-by'] !== 'Helm') return {};
+  const nameIn = (annotation: string) => {
+    const value = recordOf(metadata['annotations'])[`meta.helm.sh/${annotation}`];
+    return typeof value === 'string' && /^[a-z\d][a-z\d.-]{0,62}$/.test(value) ? value : undefined;
+  };
+  return { helm: { release: nameIn('release-name'), namespace: nameIn('release-namespace') } };
 }
 
 /** Parses an EndpointSlice. Endpoints with the same node and conditions are merged and counted. Pod IPs are kept only for `node`. */

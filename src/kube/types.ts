@@ -151,6 +151,8 @@ export type ConfigMap = {
   readonly text: string | undefined;
   /** The first few ConfigMap keys other than `lbd.toml`, which lbd ignores. Absent if there are none. */
   readonly ignored?: readonly string[];
+  /** Present if it comes from a Helm chart. The output of `helm template` names no release. */
+  readonly helm?: { readonly release: string | undefined; readonly namespace: string | undefined };
 };
 
 export type Namespace = { readonly name: string; readonly labels: Labels };

@@ -11,6 +11,7 @@ import { type ConfigText, parseConfigFiles } from '../../config/parse.ts';
 import { formatProblem } from '../../config/problem.ts';
 import type { TomlTable } from '../../config/toml/syntax.ts';
 import type { Config, ConfigProblem } from '../../config/types.ts';
+import { helmRemedyOf } from '../../daemon/messages/helm-remedy.ts';
 import { savedConfigMapOf } from '../../daemon/run/config-map/config-source.ts';
 import { missingEntryText } from '../../daemon/run/config-map/entries.ts';
 import { ApiError } from '../../kube/io/api-client.ts';
@@ -18,6 +19,7 @@ import { getOnce } from '../../kube/io/get-once.ts';
 import { CONFIG_KEY, configMapItem } from '../../kube/objects.ts';
 import { DEFAULT_CONFIG_MAP, updateRolesCommand } from '../../kube/permissions.ts';
 import { resourcePath } from '../../kube/resource-paths.ts';
+import type { ConfigMap } from '../../kube/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
 import { tablesOf } from '../invite/host-table.ts';
@@ -44,7 +46,11 @@ export type ConfigMapInputs = {
 };
 
 /** `cluster` runs before setup's other steps, so that a denied request leaves no files behind. `host` runs after them. */
-export type ConfigMapPlan = { readonly cluster: PlannedSteps; readonly host: PlannedSteps };
+export type ConfigMapPlan = {
+  readonly cluster: PlannedSteps;
+  readonly host: PlannedSteps;
+  readonly editCommand: string;
+};
 
 /** Throws `LbdError` if the ConfigMap cannot be read, or would be invalid together with this host's files. */
 export async function planConfigMap(inputs: ConfigMapInputs): Promise<ConfigMapPlan> {
@@ -53,25 +59,26 @@ export async function planConfigMap(inputs: ConfigMapInputs): Promise<ConfigMapP
   const { title } = configMapOf(config);
   const files = [existing.file, ...existing.dropIns].map((file) => ({ file, text: readOrEmpty(file) }));
   if (imported !== undefined) files.push(imported);
-  const storedText = await readConfigMap(config, adminKubeconfig);
+  const stored = await readConfigMap(config, adminKubeconfig);
+  const [storedText, editCommand] = [stored?.text, editCommandOf(config, stored)];
   // Hosts keep using a ConfigMap that was deleted. A new one with other content would replace their pools and BGP peers.
   const savedText = savedConfigMapOf(config)?.text;
   const text = storedText ?? savedText ?? (joinPools(files) || (await inputs.promptPool()));
-  const host = planFiles(existing, files, text);
+  const host = planFiles(existing, files, text, editCommand);
   if (storedText === undefined) {
     const step = createStep(config, text, adminKubeconfig ?? (await inputs.promptAdminKubeconfig()));
     const existingNotes =
       savedText === undefined ? [] : [`the ${title} is missing: using this host's saved copy`];
-    return { cluster: { existingNotes, steps: [step] }, host };
+    return { cluster: { existingNotes, steps: [step] }, host, editCommand };
   }
   const pools = poolsOf(text).map(({ name, addresses = [] }) => `${name} (${[addresses].flat().join(', ')})`);
   const note = `keeping the existing ${title} and using it, with the pools: ${pools.join(', ') || 'none'}`;
-  return { cluster: { existingNotes: [note], steps: [] }, host };
+  return { cluster: { existingNotes: [note], steps: [] }, host, editCommand };
 }
 
-export function editCommand(config: Config): string {
+function editCommandOf(config: Config, stored: ConfigMap | undefined): string {
   const { namespace, name } = configMapOf(config);
-  return `kubectl -n ${namespace} edit configmap ${name}`;
+  return helmRemedyOf(stored) ?? `kubectl -n ${namespace} edit configmap ${name}`;
 }
 
 function configMapOf({ kubernetes: { configMap: key = DEFAULT_CONFIG_MAP } }: Config) {
@@ -79,11 +86,11 @@ function configMapOf({ kubernetes: { configMap: key = DEFAULT_CONFIG_MAP } }: Co
   return { key, namespace, name, title: configMapTitle(key) };
 }
 
-/** Resolves with the ConfigMap's TOML text, or undefined if it does not exist. Using lbd's own kubeconfig proves that lbd may read it. */
+/** Resolves with the ConfigMap, which has a TOML text, or undefined if it does not exist. Using lbd's own kubeconfig proves that lbd may read it. */
 async function readConfigMap(
   config: Config,
   adminKubeconfig: string | undefined,
-): Promise<string | undefined> {
+): Promise<ConfigMap | undefined> {
   const { title, ...object } = configMapOf(config);
   const access =
     adminKubeconfig === undefined
@@ -96,9 +103,9 @@ async function readConfigMap(
     const reason = `cannot read the ${title} with ${access.path}: ${found.error}`;
     throw refusal(adminKubeconfig === undefined ? `${reason}${remedy}` : reason);
   }
-  if (found.value === undefined || found.value.text !== undefined) return found.value?.text;
+  if (found.value === undefined || found.value.text !== undefined) return found.value;
   throw refusal(
-    `${title}: ${missingEntryText(found.value.ignored ?? [])}. To fix it, run: ${editCommand(config)}`,
+    `${title}: ${missingEntryText(found.value.ignored ?? [])}. To fix it, run: ${editCommandOf(config, found.value)}`,
   );
 }
 
@@ -134,6 +141,7 @@ function planFiles(
   { file: mainFile, config }: ConfigMapInputs['existing'],
   files: readonly ConfigText[],
   sharedText: string,
+  editCommand: string,
 ): PlannedSteps {
   const { key, title } = configMapOf(config);
   const poolIdentity = (pool: TomlTable) => identityOf(['pool'], pool);
@@ -167,7 +175,7 @@ function planFiles(
   const shared: ConfigText = { file: title, text: sharedText, isConfigMap: true };
   for (const texts of [[shared, ...files], editedFiles]) {
     const parsed = parseConfigFiles(texts, { hostName: hostname() });
-    if (!parsed.ok) throw invalidResult(parsed.error, config);
+    if (!parsed.ok) throw invalidResult(parsed.error, editCommand);
   }
   return { existingNotes, steps: edits.map(editStep) };
 }
@@ -222,9 +230,9 @@ function createStep(config: Config, text: string, adminKubeconfig: string): Step
   return { command: `${kubectl} ${create} <<'END'\n${text.trimEnd()}\nEND`, run };
 }
 
-function invalidResult(problems: readonly ConfigProblem[], config: Config): LbdError {
+function invalidResult(problems: readonly ConfigProblem[], editCommand: string): LbdError {
   const errors = problems.filter(({ severity }) => severity === 'error').map(formatProblem);
-  return refusal(`${errors.join('; ')}. Fix this in the files, or with: ${editCommand(config)}`);
+  return refusal(`${errors.join('; ')}. Fix this in the files, or with: ${editCommand}`);
 }
 
 function changedMeanwhile(subject: string): never {

@@ -19,7 +19,7 @@ import {
   withAdminApi,
 } from './access.ts';
 import { promptPool } from './addresses.ts';
-import { type ConfigMapPlan, editCommand, planConfigMap } from './config-map.ts';
+import { type ConfigMapPlan, planConfigMap } from './config-map.ts';
 import { addTablesStep, dropInStep, type ExistingConfig, RETRY_HINT, readConfig } from './configuration.ts';
 import { refuseSecondCluster } from './existing-cluster.ts';
 import { promptFirewall } from './firewall.ts';
@@ -80,7 +80,7 @@ export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
   if (existing === undefined) return EXIT_FAILURE;
   const host = await readHostView(existing.config);
   const questions = new Questions(io, options.yes);
-  const { plans, migration } = await planSetup({ existing, host, options, questions, io });
+  const { plans, migration, editCommand } = await planSetup({ existing, host, options, questions, io });
   const changes = plans.flatMap(({ steps }) => steps);
   const service = await planService(existing, changes.length > 0);
   for (const note of [...plans, service].flatMap((each) => each.existingNotes))
@@ -109,14 +109,14 @@ export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
     }
   }
   if (!(await runSteps(steps, io))) return EXIT_FAILURE;
-  if (options.configMap) io.out(`\n${configMapText(existing.config)}`);
+  if (editCommand !== undefined) io.out(`\n${configMapText(existing.config, editCommand)}`);
   io.out(`\n${nextStepText(migration)}`);
   return EXIT_OK;
 }
 
 /** `before` is the configuration that setup found. If it had pools, so may the files of other hosts. */
-function configMapText(before: Config): string {
-  const howToEdit = `To change the pools on all hosts, run: ${editCommand(before)}\n`;
+function configMapText(before: Config, editCommand: string): string {
+  const howToEdit = `To change the pools on all hosts, run: ${editCommand}\n`;
   if (before.pools.length === 0) return howToEdit;
   return `Run "lbctl setup --config-map" on every other host that has pools in its files.\n${howToEdit}`;
 }
@@ -154,7 +154,11 @@ async function planSetup(run: SetupRun) {
   const imported = migration?.imported;
   const shared = options.configMap ? await planSharedPools(run, admin?.path, migration) : undefined;
   const plans = [access, keys, await planConfig(run, ownIp, createsKey, imported)];
-  return { plans: shared ? [shared.cluster, ...plans, shared.host] : plans, migration };
+  return {
+    plans: shared ? [shared.cluster, ...plans, shared.host] : plans,
+    migration,
+    editCommand: shared?.editCommand,
+  };
 }
 
 function planSharedPools(

@@ -10,6 +10,7 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { listNames } from '../../../lib/text/list-names.ts';
 import type { StateFileWriter } from '../../../sys/files/state-file-writer.ts';
 import type { Controller } from '../../controllers/controller.ts';
+import { helmRemedyOf } from '../../messages/helm-remedy.ts';
 import { problem, problemList } from '../../messages/problems/problem.ts';
 import { publicConfigText } from '../../status/cluster/public-text.ts';
 import type { ConfigMapStatus, Problem } from '../../types.ts';
@@ -59,6 +60,8 @@ export class ConfigMapController implements Controller {
   /** The ConfigMap text whose rejection was last reported. Null if none. */
   #rejectedText: Refusal['text'] | null = null;
   #isConfigMapMissing = false;
+  /** Remembered, because a rollback is reported while the ConfigMap cannot be read. */
+  #helmRemedy: string | undefined;
   /** The unsent Kubernetes Event about a rejected ConfigMap. This host writes it if it later acquires the allocator Lease. */
   #pendingRejectionEvent: AnyEventNote | undefined;
 
@@ -83,6 +86,7 @@ export class ConfigMapController implements Controller {
     if (isMissing && !this.#isConfigMapMissing) logger.warn({ name }, 'config-map.missing');
     this.#isConfigMapMissing = isMissing;
     if (watched?.kind !== 'there') return;
+    this.#helmRemedy = helmRemedyOf(watched.configMap);
     const { text } = watched.configMap;
     const isCurrent = text !== undefined && text === source.loaded.configMap?.text;
     const isSkipped = this.#lockoutGuard.shouldSkip(text);
@@ -144,15 +148,19 @@ export class ConfigMapController implements Controller {
     return { namespace, name, source };
   }
 
+  #withRemedy(found: Problem): Problem {
+    return this.#helmRemedy === undefined ? found : { ...found, remedy: this.#helmRemedy };
+  }
+
   #lockoutProblems(): readonly Problem[] {
     const { state, unconfirmedRisk: risk } = this.#lockoutGuard;
     const revision = state.skipped ?? this.#options.source.revision ?? '';
     const args = { ...this.#problemArguments, revision, time: `${ROLLBACK_AFTER_S} s` };
     if (state.skipped !== undefined)
-      return [problem('config-map-rolled-back', { ...args, address: state.vip ?? '' })];
+      return [this.#withRemedy(problem('config-map-rolled-back', { ...args, address: state.vip ?? '' }))];
     if (risk === undefined) return [];
     const variant = risk.table === undefined ? 'removes' : 'changes';
-    return [problem('config-map-unconfirmed', { ...args, variant, address: risk.vip })];
+    return [this.#withRemedy(problem('config-map-unconfirmed', { ...args, variant, address: risk.vip }))];
   }
 
   #loadProblems(): readonly Problem[] {
@@ -167,11 +175,13 @@ export class ConfigMapController implements Controller {
     }
     const errors = (source.refusal?.problems ?? []).filter(({ severity }) => severity === 'error');
     return problemList(errors, (error) =>
-      problem('config-map-refused', {
-        ...args,
-        reason: formatProblem(error),
-        publicReason: publicConfigText(error),
-      }),
+      this.#withRemedy(
+        problem('config-map-refused', {
+          ...args,
+          reason: formatProblem(error),
+          publicReason: publicConfigText(error),
+        }),
+      ),
     );
   }
 

@@ -54,8 +54,8 @@ async function startHost(context: TestContext, toml = '', verbs = ['get', 'creat
     dropIn,
     plan,
     text: () => readFileSync(file, 'utf8'),
-    store: (data: Record<string, string>) =>
-      api.load([{ apiVersion: 'v1', kind: 'ConfigMap', metadata: METADATA, data }]),
+    store: (data: Record<string, string>, labels = {}) =>
+      api.load([{ apiVersion: 'v1', kind: 'ConfigMap', metadata: { ...METADATA, labels }, data }]),
     stored: async () =>
       configMapItem(await withAdminApi(kubeconfig, ({ client }) => client.request(request)))?.value?.text,
   };
@@ -141,4 +141,10 @@ test('missing permissions leave the files alone', async (context) => {
   const before = reader.text();
   await assert.rejects((await reader.plan()).run(), /cannot create the ConfigMap kube-system\/lbd .*create/);
   assert.equal(reader.text(), before);
+});
+
+test('setup does not suggest editing a ConfigMap of the chart', async (context) => {
+  const host = await startHost(context);
+  host.store({ 'lbd.toml': '[[pool]\n' }, { 'app.kubernetes.io/managed-by': 'Helm' });
+  await assert.rejects(host.plan(), /or with: helm upgrade /);
 });

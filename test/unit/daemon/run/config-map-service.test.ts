@@ -51,8 +51,11 @@ async function serviceOn(context: TestContext) {
     everySecond: () => assert.fail(),
     logger: SILENT_LOGGER,
   });
-  const offer = (text: string | undefined, others = {}) => {
-    const configMap = configMapItem({ metadata: SUBJECT, data: { 'lbd.toml': text, ...others } })?.value;
+  const offer = (text: string | undefined, others = {}, metadata = {}) => {
+    const configMap = configMapItem({
+      metadata: { ...SUBJECT, ...metadata },
+      data: { 'lbd.toml': text, ...others },
+    })?.value;
     assert.ok(configMap !== undefined);
     cluster.found = { kind: 'there', configMap };
     service.check();
@@ -211,5 +214,17 @@ test('the refusal of a ConfigMap with a misnamed entry names that entry', async 
   );
   for (const text of [service.configProblems()[0]?.text, cluster.notes[0]?.note])
     assert.match(text ?? '', /expected an entry "lbd\.toml" in its data, got "config\.toml"; rename it$/);
+  await service.close();
+});
+
+test('the remedy for a ConfigMap of the chart is a Helm upgrade', async (context) => {
+  const { service, offer } = await serviceOn(context);
+  const remedyFor = (release: string) => {
+    const annotations = { 'meta.helm.sh/release-name': release, 'meta.helm.sh/release-namespace': 'net' };
+    offer('[[pool]', {}, { labels: { 'app.kubernetes.io/managed-by': 'Helm' }, annotations });
+    return service.configProblems()[0]?.remedy;
+  };
+  assert.equal(remedyFor('edge'), 'helm upgrade edge CHART --namespace net --values FILE');
+  assert.equal(remedyFor('two words'), 'helm upgrade RELEASE CHART --namespace net --values FILE');
   await service.close();
 });
