@@ -4,6 +4,7 @@
  */
 
 import type { ConfigListing } from '../config/types.ts';
+import type { RebalanceDocument } from '../daemon/messages/rebalance-document.ts';
 import {
   type BgpDocument,
   type DrainStatus,
@@ -15,7 +16,6 @@ import {
   type ProbeDocument,
   type ReadinessDocument,
   type ReassignDocument,
-  type RebalanceStatus,
   type ReloadDocument,
   STATUS_VERSION,
   type StatusDocument,
@@ -126,22 +126,14 @@ export async function fetchDrain(
   return asDrainStatus(socket, await send(socket, 'GET', `/v1/drain${query}`, COMMAND_TIMEOUT_MS));
 }
 
-/** Starts a drain, undrain or rebalance, and resolves once it has begun. Throws if gossip is off. */
-export async function startCommand(
-  socket: string,
-  name: 'drain' | 'undrain' | 'rebalance',
-): Promise<DrainStatus & Partial<RebalanceStatus>> {
+/** Starts a drain or undrain, and resolves once it has begun. */
+export async function startCommand(socket: string, name: 'drain' | 'undrain'): Promise<DrainStatus> {
   return asDrainStatus(socket, await send(socket, 'POST', `/v1/${name}`, COMMAND_TIMEOUT_MS));
 }
 
-export function fetchRebalance(socket: string): Promise<RebalanceStatus> {
-  return requestDocument(
-    socket,
-    'GET',
-    '/v1/rebalance',
-    ({ kept }) => Array.isArray(kept),
-    COMMAND_TIMEOUT_MS,
-  );
+/** Rebalances the cluster, and resolves with the result. Throws if gossip is off. */
+export function requestRebalance(socket: string): Promise<RebalanceDocument> {
+  return requestDocument(socket, 'POST', '/v1/rebalance', ({ moved }) => Array.isArray(moved));
 }
 
 /** Makes the daemon forget a host that was removed from the cluster, and release its IPs. Throws if the daemon refuses. */
@@ -153,7 +145,7 @@ export async function requestForget(
   return requestDocument(socket, 'POST', path, ({ ip, host }) => typeof (ip ?? host) === 'string');
 }
 
-/** Asks the daemon to give Services new VIPs. Throws if this host does not hold the allocator Lease, or if a name is unknown. */
+/** Asks the daemon to give Services new VIPs. Throws if the allocator cannot be asked, or if a name is unknown. */
 export async function requestReassign(socket: string, query: URLSearchParams): Promise<ReassignDocument> {
   return requestDocument(socket, 'POST', `/v1/reassign?${query}`, ({ services }) => Array.isArray(services));
 }

@@ -87,7 +87,12 @@ export type ElectionEvent =
   /** `AdoptionView.verdictOn()` has a new result for these VIPs. */
   | { readonly kind: 'verdicts-changed'; readonly ips: readonly Ip[] }
   | { readonly kind: 'seeds'; readonly endpoints: readonly Seed[]; readonly candidates?: readonly Seed[] }
-  | { readonly kind: 'command'; readonly command: 'drain' | 'undrain' | 'rebalance' }
+  /** `isRelayed`: the operator ran the command on another host. */
+  | {
+      readonly kind: 'command';
+      readonly command: 'drain' | 'undrain' | 'rebalance';
+      readonly isRelayed?: boolean;
+    }
   /** Claim or release a block of egress source ports (`ownership/port-blocks.ts`). */
   | { readonly kind: 'port-block'; readonly command: 'claim' | 'release'; readonly block: number }
   /** Permanently remove a member that is dead or has left. */

@@ -328,7 +328,8 @@ export class Layer2Coordinator {
       case 'port-block':
         return this.#stepElection(event satisfies MemberEvent, arrivedAt);
       case 'command':
-        if (event.command !== 'drain') this.#electionState?.history.clear();
+        // Only a command on this very host says that the operator has repaired it.
+        if (event.command !== 'drain' && !event.isRelayed) this.#electionState?.history.clear();
         this.#silenceChanged();
         this.#advertiseSilence();
         this.#drainElectionInbox();

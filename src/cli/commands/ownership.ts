@@ -1,4 +1,4 @@
-/** Implements `lbctl members`, `explain`, `drain`, `undrain` and `rebalance` (see docs/maintenance.md). */
+/** Implements `lbctl members`, `explain`, `drain` and `undrain` (see docs/maintenance.md). */
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseDuration } from '../../config/duration.ts';
@@ -7,13 +7,7 @@ import { LbdError } from '../../lib/errors.ts';
 import { listNames } from '../../lib/text/list-names.ts';
 import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
-import {
-  fetchDrain,
-  fetchExplanation,
-  fetchMembers,
-  fetchRebalance,
-  startCommand,
-} from '../control-client.ts';
+import { fetchDrain, fetchExplanation, fetchMembers, startCommand } from '../control-client.ts';
 import { renderExplanation } from '../render/render-explain.ts';
 import { renderMembers } from '../render/render-members.ts';
 import { jsonText, plural } from '../render/text.ts';
@@ -23,9 +17,6 @@ const DRAIN_POLL_MS = 50;
 const CONNECTION_POLL_MS = 2_000;
 /** The default timeout of `lbctl drain --wait`. It is enough for many VIPs, since each batch of them moves in about 100 ms. */
 const DEFAULT_WAIT = '60s';
-/** How long `lbctl rebalance` waits for the other hosts' forwarding tests, so that it can say which VIPs stay. */
-const REBALANCE_WAIT_MS = 4_000;
-const REBALANCE_POLL_MS = 200;
 
 export async function showMembers(socket: string, json: boolean, io: CliIo): Promise<void> {
   const document = await fetchMembers(socket);
@@ -104,21 +95,6 @@ export async function undrain(socket: string, json: boolean, io: CliIo): Promise
     'this host can own VIPs again; layer 2 VIPs stay with their current owners ("lbctl rebalance" moves them)\n';
   io.out(json ? jsonText(status) : text);
   if (status.problem !== undefined) io.err(`lbctl: ${status.problem}\n`);
-}
-
-export async function rebalance(socket: string, json: boolean, io: CliIo): Promise<void> {
-  let status = await startCommand(socket, 'rebalance');
-  const deadline = performance.now() + REBALANCE_WAIT_MS;
-  while ((status.moving ?? 0) > 0 && performance.now() < deadline) {
-    await sleep(REBALANCE_POLL_MS);
-    const { moving, kept } = await fetchRebalance(socket);
-    status = { ...status, moving, kept };
-  }
-  const text =
-    'moving VIPs to their preferred hosts, a few at a time; to rebalance the whole cluster, run this on every host\n';
-  io.out(json ? jsonText(status) : text);
-  for (const { host, reason, count } of status.kept ?? [])
-    io.err(`lbctl: ${count === 1 ? '1 VIP does' : `${count} VIPs do`} not move to ${host}: ${reason}\n`);
 }
 
 /** True if a drain should stop waiting because no other host is running. `--wait=DURATION` keeps waiting for a stopped host to return. */

@@ -34,12 +34,12 @@ export function addDrainCommands(program: CliCommand, io: CliIo, socket: () => s
     .command('rebalance')
     .about(
       'move VIPs to their preferred hosts',
-      'Moves VIPs to and from this host, a few at a time. Waits up to 4 s, and lists the VIPs that stay because they might not work on the other host.',
+      'Run it on one host: it rebalances the whole cluster, a few VIPs at a time. Waits up to 25 s, and lists the VIPs that moved, those that stay because they might not work on the other host, and the hosts that it could not ask.',
     )
     .example('lbctl rebalance')
     .withJson()
     .action(async ({ json }: JsonOption) =>
-      (await import('../commands/ownership.ts')).rebalance(socket(), json, io),
+      (await import('../commands/rebalance.ts')).rebalance(socket(), json, io),
     );
 }
 
@@ -48,7 +48,7 @@ export function addAllocationCommands(program: CliCommand, io: CliIo, socket: ()
     .command('reassign')
     .about(
       'give Services new VIPs from the pools',
-      'Run it on the allocator, which "lbctl status" shows. Exits with 1 if a Service is refused a new VIP or still waits for it.',
+      'Run it on any host: gossip passes it on to the allocator. Exits with 1 if a Service is refused a new VIP or still waits for it.',
     )
     .example('lbctl reassign web -n shop --dry-run', 'lbctl reassign --pool old --keep-old')
     .argument('[service...]', 'Services as name or namespace/name; or use --pool or --poolless')

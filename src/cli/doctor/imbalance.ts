@@ -14,7 +14,7 @@ export function imbalanceFindings(
   const now = busiestOf(owned.map(({ owner }) => owner));
   const after = busiestOf(owned.map(({ owner, rebalanceTo }) => rebalanceTo ?? owner));
   if (now.count - after.count < Math.max(MIN_RELIEF_VIPS, now.count * MIN_RELIEF_SHARE)) return [];
-  const text = `${now.host} has ${now.count} of ${owned.length} layer 2 VIPs: after a rebalance on every host, none would have more than ${after.count}`;
+  const text = `${now.host} has ${now.count} of ${owned.length} layer 2 VIPs: after a rebalance, none would have more than ${after.count}`;
   return [finding('warning', text, 'lbctl rebalance')];
 }
 

@@ -10,8 +10,8 @@ import { FieldReader, writeName } from './codec-fields.ts';
 
 /** The kind of the first topic. It is far above the codes of the election's messages, which count up from 0. */
 const FIRST_KIND = 0x80;
-/** Whom a frame is for: the status ConfigMap, the Service probe, or the source filter test. Only append. */
-const TOPICS = ['status', 'probe', 'source-filter'] as const;
+/** Whom a frame is for: the status ConfigMap, the Service probe, the source filter test, or a command of lbctl. Only append. */
+const TOPICS = ['status', 'probe', 'source-filter', 'command'] as const;
 export const MAX_REPORT_BYTES = 32 * 1_024;
 
 export type ReportTopic = (typeof TOPICS)[number];
@@ -35,6 +35,8 @@ export function decodeReportFrame(bytes: Uint8Array): ReportFrame | undefined {
   if (bytes[0] !== CODEC_VERSION || topic === undefined) return undefined;
   const reader = new FieldReader(bytes.subarray(2));
   const from = reader.name('name of the sender');
-  if (reader.malformed !== undefined || reader.remaining > MAX_REPORT_BYTES) return undefined;
+  // The result of a command may list every Service, so only the stream limits it.
+  const isTooLong = topic !== 'command' && reader.remaining > MAX_REPORT_BYTES;
+  if (reader.malformed !== undefined || isTooLong) return undefined;
   return { from, body: new Uint8Array(reader.view(reader.remaining)), topic };
 }

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import type { RebalanceResult } from '../../../src/daemon/messages/rebalance-document.ts';
 import type { Explanation, MembersDocument, StatusDocument } from '../../../src/daemon/types.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { eventually, hasEvent, movedFrom, onlyOn } from '../../support/cluster-waits.ts';
@@ -38,7 +39,7 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     return JSON.parse(await shows(host, 'explain', subject, '--json'));
   }
 
-  test('lbctl reassign names the host that allocates VIPs', async () => {
+  test('without a gossip key, lbctl reassign names the host that allocates VIPs', async () => {
     for (const host of cluster.hosts) {
       const { kubernetes } = await cluster
         .lbd(host)
@@ -161,7 +162,10 @@ describe('commands among three hosts', { skip: SKIP }, () => {
       .waitForStatus(({ election }) => election?.members.every(({ drained }) => !drained), {
         describe: `${other.name} to know of the undrain`,
       });
-    await shows(owner, 'rebalance');
+    const bystander = cluster.others(owner).find((host) => host !== other) ?? assert.fail();
+    const { moved, skipped }: RebalanceResult = JSON.parse(await shows(bystander, 'rebalance', '--json'));
+    assert.partialDeepStrictEqual(moved, [{ ip, from: other.name, to: owner.name }]);
+    assert.deepEqual(skipped, []);
     await onlyOn(cluster, ip, owner);
     const events = await waitFor(
       async () => {

@@ -46,6 +46,6 @@ export function notAllocatorError(holder: string | undefined): ControlRefusal {
   const message =
     holder === undefined
       ? 'no host is the allocator now: try again in a few seconds, or see "lbctl status"'
-      : `${holder} is the allocator: run this command there`;
+      : `${holder} is the allocator now: run the command again`;
   return new ControlRefusal(409, message);
 }

@@ -113,7 +113,12 @@ export class Reassignments {
     for (const [key, { target, finish }] of this.#pending) {
       const outcome = mayAllocate
         ? outcomeOf(target, services.get(key), byService.get(key))
-        : resultRow(target, 'refused', target.before, 'another host is the allocator now: run lbctl there');
+        : resultRow(
+            target,
+            'refused',
+            target.before,
+            'another host is the allocator now: run the command again',
+          );
       if (outcome === undefined) continue;
       this.#pending.delete(key);
       finish(outcome);

@@ -13,6 +13,8 @@ export type DiscoveryInput = {
   readonly nodes: Iterable<Pick<Node, 'name' | 'internalIps'>>;
   /** The name of the host that holds the allocator's Lease, which by default is that of its Node. */
   readonly allocator: string | undefined;
+  /** This host's IPs. It gossips only some of them, so the election cannot tell that the others lead back to it. */
+  readonly ownIps: Pick<ReadonlySet<Ip>, 'has'>;
 };
 
 export type Contacts = {
@@ -23,14 +25,16 @@ export type Contacts = {
 };
 
 /** The allocator's Node counts as a seed, so that a few hosts among thousands of Nodes find each other at once. */
-export function contactsOf({ config, configured, nodes, allocator }: DiscoveryInput): Contacts {
+export function contactsOf(input: DiscoveryInput): Contacts {
+  const { config, nodes, allocator, ownIps } = input;
   const { discover, port, allow } = config;
+  const configured = input.configured.filter((seed) => seed.port !== port || !ownIps.has(seed.ip));
   if (discover === 'none') return { endpoints: configured, candidates: [] };
   const configuredIps = new Set(configured.flatMap((seed) => (seed.port === port ? seed.ip : [])));
   const isAllowed = (ip: Ip) => allow.length === 0 || allow.some((prefix) => prefixContains(prefix, ip));
   const discovered = [...nodes].flatMap(({ name, internalIps }) =>
     internalIps
-      .filter((ip) => isAllowed(ip) && !configuredIps.has(ip))
+      .filter((ip) => isAllowed(ip) && !configuredIps.has(ip) && !ownIps.has(ip))
       .map((ip) => ({ ip, port, node: name })),
   );
   return {

@@ -1,11 +1,11 @@
 import { parseSeed } from '../../../config/seed.ts';
 import type { ConfigListing } from '../../../config/types.ts';
-import type { Election } from '../../../election/election.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import type { GossipController } from '../../controllers/gossip/gossip-controller.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
+import type { RebalanceDocument, RebalanceResult } from '../../messages/rebalance-document.ts';
 import type { Client } from '../../status/explain.ts';
 import {
   type BgpDocument,
@@ -19,7 +19,6 @@ import {
   type ProbeDocument,
   type ReadinessDocument,
   type ReassignDocument,
-  type RebalanceStatus,
   type ReloadDocument,
   STATUS_VERSION,
   type StatusDocument,
@@ -38,15 +37,14 @@ export type ControlHandlers = {
   readonly gossip: () => GossipController | undefined;
   /** Drains or undrains this host. Resolves after saving the new state to disk. `drainStatus()` reports a failed save. */
   readonly drain: (command: 'drain' | 'undrain') => Promise<void>;
-  /** Leaves routed VIPs to their preferred hosts without the failback delay, and repeats the forwarding test, in case it was repaired. */
-  readonly prepareRebalance: () => void;
-  readonly rebalanceStatus: (election: Election) => RebalanceStatus;
+  /** Rebalances the whole cluster, and resolves when the VIPs have moved. */
+  readonly rebalance: () => Promise<RebalanceResult>;
   readonly drainStatus: () => DrainStatus;
   /** Counts the connections that this host serves for VIPs of other hosts. */
   readonly countConnections: () => Promise<FlowCounts | undefined>;
   /** Lists all pools, or the named pool with its addresses. Throws `ControlRefusal` for an unknown name. */
   readonly pools: (name: string | undefined) => PoolsDocument;
-  /** Gives Services new VIPs. Throws `ControlRefusal` if this host does not hold the allocator Lease. */
+  /** Gives Services new VIPs. Throws `ControlRefusal` if the allocator refuses, or cannot be asked. */
   readonly reassign: (query: URLSearchParams) => Promise<ReassignDocument>;
   /** Reloads the configuration. Rejects with `ControlRefusal` while lbd is stopping. */
   readonly reload: () => Promise<ReloadDocument>;
@@ -64,16 +62,12 @@ export type ControlHandlers = {
 };
 
 export function controlApi(host: ControlHandlers): ControlApi {
-  const runCommand = async (name: 'drain' | 'undrain' | 'rebalance'): Promise<DrainStatus> => {
-    if (name === 'rebalance') {
-      gossipOf(host).rebalance();
-      host.prepareRebalance();
-    } else await host.drain(name);
+  const runCommand = async (name: 'drain' | 'undrain'): Promise<DrainStatus> => {
+    await host.drain(name);
     const status = host.drainStatus();
     host.logger.info({ command: name, ...status }, 'control.command');
     return status;
   };
-  const rebalanceStatus = () => host.rebalanceStatus(gossipOf(host).election);
   return {
     documents: {
       '/v1/status': () => host.status(),
@@ -90,7 +84,6 @@ export function controlApi(host: ControlHandlers): ControlApi {
         const mayHaveReset = status.connectionLoss !== undefined && counts?.connections === 0;
         return { ...status, ...counts, ...(mayHaveReset && { connections: undefined }) };
       },
-      '/v1/rebalance': () => ({ version: STATUS_VERSION, ...rebalanceStatus() }),
       '/v1/pools': (query) => host.pools(query.get('name') ?? undefined),
       *'/v1/bgp'(): Steps<BgpDocument> {
         const document = yield* host.bgp();
@@ -117,7 +110,10 @@ export function controlApi(host: ControlHandlers): ControlApi {
     commands: {
       '/v1/drain': () => runCommand('drain'),
       '/v1/undrain': () => runCommand('undrain'),
-      '/v1/rebalance': async () => ({ ...(await runCommand('rebalance')), ...rebalanceStatus() }),
+      '/v1/rebalance': async (): Promise<RebalanceDocument> => {
+        const result = await host.rebalance();
+        return { version: STATUS_VERSION, ...host.drainStatus(), ...result };
+      },
       '/v1/reload': () => host.reload(),
       '/v1/reassign': (query) => host.reassign(query),
       '/v1/forget': (query): ForgetStatus => {
@@ -147,7 +143,7 @@ function parseClient(query: URLSearchParams): Client | undefined {
   throw new ControlRefusal(400, `expected a client, as in 198.51.100.7:40000, got "${from}"`);
 }
 
-function gossipOf({ gossip }: ControlHandlers): GossipController {
+export function gossipOf({ gossip }: Pick<ControlHandlers, 'gossip'>): GossipController {
   const controller = gossip();
   if (controller !== undefined) return controller;
   throw new ControlRefusal(

@@ -14,7 +14,6 @@ import type { NetworkSubsystem } from '../../controllers/network/subsystem.ts';
 import type { ReconcilerSubsystem } from '../../controllers/reconciler-subsystem.ts';
 import type { RoutedSubsystem } from '../../controllers/routed-subsystem.ts';
 import { searchTermsOf } from '../../plan/vip-plan.ts';
-import { rebalanceStatusOf } from '../../status/rebalance-status.ts';
 import type { Configuration } from '../configuration.ts';
 import { StatusReporter, type StatusSources } from '../host-documents.ts';
 import type { DaemonLogger } from '../lifecycle/logger.ts';
@@ -23,8 +22,10 @@ import { unhealthyReasons } from '../metrics/readiness.ts';
 import { ProblemLog } from '../problem-log.ts';
 import { StatusCache } from '../shared-status.ts';
 import { StatusPage } from '../status-page/status-page.ts';
-import { type ControlHandlers, controlApi } from './control-api.ts';
+import { ClusterCommands } from './cluster-commands.ts';
+import { type ControlHandlers, controlApi, gossipOf } from './control-api.ts';
 import { ControlServer } from './control-server.ts';
+import { rebalanceHost } from './host-rebalance.ts';
 import { ReloadRequests } from './reload-requests.ts';
 
 type ControlContext = Context & { readonly logger: DaemonLogger };
@@ -70,7 +71,9 @@ export function buildControl(
     origin: sources.configuration.origin,
     keys: () => (config.gossip?.keyFile === undefined ? undefined : sources.gossip.gossip()),
   });
-  const api = controlApi(controlHandlersOf(context, sources, statusReporter, status, reloads));
+  const commands = buildCommands(context, sources);
+  changes.on('host-report', (frame) => void commands.receive(frame));
+  const api = controlApi(controlHandlersOf(context, sources, statusReporter, status, reloads, commands));
   const server = new ControlServer(config.control.socket, api, logger);
   const { listen, statusPage } = config.metrics;
   const names = [config.host.name, config.host.node];
@@ -162,21 +165,46 @@ function buildStatusReporter(
   });
 }
 
+function buildCommands(
+  { config, logger, now, peers, sendReport }: Context,
+  { cluster, hostWatches, routed, allocation, reconcilerSubsystem, gossip }: Subsystems,
+): ClusterCommands {
+  return new ClusterCommands({
+    peers,
+    sendReport,
+    logger,
+    isAuthenticated: config.gossip?.keyFile !== undefined,
+    otherAllocator: () => {
+      const { holder } = cluster.client.status().allocator;
+      return holder === config.host.name ? undefined : holder;
+    },
+    reassign: (query) => allocation.reassignments.handleRequest(query),
+    rebalance: async (isRelayed) => {
+      const controller = gossipOf(gossip);
+      if (!isRelayed) logger.info({ command: 'rebalance' }, 'control.command');
+      return await rebalanceHost({
+        ownership: controller.election.ownership,
+        plan: () => reconcilerSubsystem.reconciler.vipPlan,
+        now,
+        start: () => {
+          controller.rebalance(isRelayed);
+          // Repeat the forwarding test, in case the host was repaired.
+          hostWatches.forwarding.testSoon(BOTH_FAMILIES);
+          routed.selectors.delayedWithdrawals.skipFailbackDelays(now());
+          reconcilerSubsystem.reconcileNow();
+        },
+      });
+    },
+  });
+}
+
 function controlHandlersOf(
-  { config, logger, now }: ControlContext,
-  {
-    configuration,
-    network,
-    hostWatches,
-    routed,
-    allocation,
-    features,
-    reconcilerSubsystem,
-    gossip,
-  }: Subsystems,
+  { config, logger }: ControlContext,
+  { configuration, network, hostWatches, features, reconcilerSubsystem, gossip }: Subsystems,
   statusReporter: StatusReporter,
   status: StatusCache,
   reloads: ReloadRequests,
+  commands: ClusterCommands,
 ): ControlHandlers {
   return {
     status: () => status.now(),
@@ -197,17 +225,11 @@ function controlHandlersOf(
       reconcilerSubsystem.reconcileNow();
       await hostWatches.drain.save();
     },
-    rebalanceStatus: (election) =>
-      rebalanceStatusOf(election.ownership, reconcilerSubsystem.reconciler.vipPlan),
-    prepareRebalance: () => {
-      hostWatches.forwarding.testSoon(BOTH_FAMILIES);
-      routed.selectors.delayedWithdrawals.skipFailbackDelays(now());
-      reconcilerSubsystem.reconcileNow();
-    },
+    rebalance: () => commands.rebalance(),
     drainStatus: () => statusReporter.drainStatus(),
     countConnections: features.countConnections,
     pools: (name) => statusReporter.pools(name),
-    reassign: (query) => allocation.reassignments.handleRequest(query),
+    reassign: (query) => commands.reassign(query),
     reload: () => reloads.handle(),
     bgp: () => statusReporter.bgp(),
     forget: (subject) => gossip.removal.forget(subject),

@@ -515,13 +515,11 @@ test('lbctl drain and undrain warn when a restart would undo them', async (conte
   }
 });
 
-test('lbctl undrain and rebalance report what they started', async (context) => {
+test('lbctl undrain reports what it started', async (context) => {
   const socket = await daemon(context, {
     'POST /v1/undrain': () => drained({ drained: false, done: false }),
-    'POST /v1/rebalance': () => drained({ drained: false, done: false }),
   });
   assert.match((await run(socket, ['undrain'])).io.stdout(), /^this host can own VIPs again; /);
-  assert.match((await run(socket, ['rebalance'])).io.stdout(), /^moving VIPs /);
   const json = await run(socket, ['undrain', '--json']);
   assert.equal(JSON.parse(json.io.stdout()).drained, false);
 });
@@ -533,15 +531,32 @@ test('lbctl drain warns if the VIPs went to a host that fails its test', async (
   assert.match(io.stderr(), /^lbctl: VIPs may not work on h2, where the last forwarding test failed/);
 });
 
-test('lbctl rebalance waits for the tests of other hosts, and says why VIPs stay', async (context) => {
+test('lbctl rebalance says what moved, what stayed and why, and which hosts it could not ask', async (context) => {
+  const outputOf = async (result: object) => {
+    const document = { version: 1, moved: [], moving: 0, kept: [], skipped: [], ...result };
+    const socket = await daemon(context, { 'POST /v1/rebalance': () => document });
+    const { status, io } = await run(socket, ['rebalance']);
+    assert.equal(status, 0);
+    assert.deepEqual(JSON.parse((await run(socket, ['rebalance', '--json'])).io.stdout()), document);
+    return (io.stdout() + io.stderr()).trimEnd().split('\n');
+  };
+  assert.deepEqual(await outputOf({}), ['no VIP moved: the cluster is balanced']);
+  const moved = [
+    { ip: '192.0.2.9', from: 'h2' },
+    ...['192.0.2.1', '192.0.2.2'].map((ip) => ({ ip, from: 'h1', to: 'h2' })),
+  ];
+  assert.deepEqual(await outputOf({ moved, moving: 3 }), [
+    'moved 2 VIPs from h1 to h2: 192.0.2.1, 192.0.2.2',
+    'moved 1 VIP from h2 to preferred hosts: 192.0.2.9',
+    '3 VIPs are still moving',
+  ]);
   const kept = [{ host: 'h3', reason: 'its Node is not ready', count: 4 }];
-  const socket = await daemon(context, {
-    'POST /v1/rebalance': () => ({ ...drained({ drained: false, done: false }), moving: 4, kept: [] }),
-    'GET /v1/rebalance': () => ({ version: 1, moving: 0, kept }),
-  });
-  const { status, io } = await run(socket, ['rebalance']);
-  assert.deepEqual([status, io.stderr()], [0, 'lbctl: 4 VIPs do not move to h3: its Node is not ready\n']);
-  assert.deepEqual(JSON.parse((await run(socket, ['rebalance', '--json'])).io.stdout()).kept, kept);
+  assert.deepEqual(await outputOf({ kept, skipped: [{ host: 'h4' }, { host: 'h5', version: '0.7.0' }] }), [
+    'no VIP moved',
+    'lbctl: 4 VIPs do not move to h3: its Node is not ready',
+    'lbctl: could not reach h4; see "lbctl members"',
+    'lbctl: lbd 0.7.0 on h5 cannot receive the request; run this command there too',
+  ]);
 });
 
 test('commands print the daemon’s refusal, and recognise an older lbd', async (context) => {

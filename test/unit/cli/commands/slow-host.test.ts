@@ -7,16 +7,16 @@ import { testIo } from '../support/test-io.ts';
 /** A response that suits every command. */
 const RESPONSE = {
   version: 1,
-  ...{ drained: true, done: true, left: 0, unplaced: [], unplacedCount: 0, kept: [] },
+  ...{ drained: true, done: true, left: 0, unplaced: [], unplacedCount: 0, kept: [], moved: [], skipped: [] },
   ...{ outcome: 'applied', digest: 'abcd', problems: [], warnings: [], restartNeededFor: [] },
   ...{ host: 'edge-2', services: [] },
 };
 
-/** Runs lbctl against a daemon that needs `delayMs` of virtual time for each response. A drain or rebalance takes one more request. */
+/** Runs lbctl against a daemon that needs `delayMs` of virtual time for each response. A drain takes one more request. */
 async function runOnSlowHost(context: TestContext, delayMs: number, args: readonly string[]) {
   const timers = context.mock.method(globalThis, 'setTimeout');
   const socket = await listen(context, ({ method }, response) => {
-    const progress = method === 'POST' ? { done: false, left: 1, moving: 1 } : { moving: 0 };
+    const progress = method === 'POST' ? { done: false, left: 1 } : {};
     // The newest timer is the time limit of this request.
     const [expire, timeoutMs = 0] = timers.mock.calls.at(-1)?.arguments ?? assert.fail('no time limit');
     if (timeoutMs <= delayMs) expire?.();

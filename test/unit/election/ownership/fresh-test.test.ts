@@ -1,8 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { FRESH_MS } from '../../../../src/daemon/evidence/forwarding-test/family-test.ts';
-import { rebalanceStatusOf } from '../../../../src/daemon/status/rebalance-status.ts';
+import {
+  hostRebalanceOf,
+  locationsOf,
+  mergeRebalances,
+} from '../../../../src/daemon/status/rebalance-status.ts';
 import { explainAddress } from '../../../../src/election/explain.ts';
+import type { Ownership } from '../../../../src/election/ownership/ownership.ts';
 import type { FreshTest } from '../../../../src/election/types.ts';
 import { after, NEVER } from '../../../../src/lib/time.ts';
 import type { OwnFacts } from '../../../../src/placement/facts/facts.ts';
@@ -49,6 +54,11 @@ function holders(cluster: Cluster): readonly number[] {
   return [...new Set(IPS.flatMap((ip) => cluster.serving(ip)))]
     .map((name) => cluster.hostNamed(name).index)
     .sort();
+}
+
+function statusOf(ownership: Ownership) {
+  const state = ownership.inspect();
+  return mergeRebalances([hostRebalanceOf(state, undefined, locationsOf(state, undefined))]);
 }
 
 function command(cluster: Cluster, index: number, name: 'drain' | 'rebalance'): void {
@@ -168,7 +178,7 @@ test('explain and rebalance say why VIPs stay, and they move when the host passe
       explainAddress(ownership.inspect(), ip)[1]?.reason ?? '',
       new RegExp(`only a failover .*: ${reason}`),
     );
-    assert.partialDeepStrictEqual(rebalanceStatusOf(ownership, undefined), {
+    assert.partialDeepStrictEqual(statusOf(ownership), {
       moving: 0,
       kept: [{ host: nameOf(1), reason }],
     });
@@ -179,11 +189,32 @@ test('explain and rebalance say why VIPs stay, and they move when the host passe
   assert.deepEqual(cluster.serving(ip), [nameOf(1)]);
 });
 
+test('a rebalance on all hosts reports each move once, and a second one reports nothing', () => {
+  const cluster = healthy(3);
+  const rebalanceAll = () => {
+    const hosts = cluster.hosts.map(({ ownership }) => ({
+      ownership,
+      before: locationsOf(ownership.inspect(), undefined),
+    }));
+    for (const { index } of cluster.hosts) command(cluster, index, 'rebalance');
+    const wasBusy = hosts.some(({ ownership }) => ownership.isRebalancing(cluster.now));
+    cluster.run(1_000);
+    assert.ok(hosts.every(({ ownership }) => !ownership.isRebalancing(cluster.now)));
+    const results = hosts.map(({ ownership, before }) =>
+      hostRebalanceOf(ownership.inspect(), undefined, before),
+    );
+    return { wasBusy, ...mergeRebalances(results) };
+  };
+  const { moved, ...rest } = rebalanceAll();
+  const expected = VIPS.map(({ ip }) => ({ ip, from: nameOf(0), to: cluster.serving(ip)[0] }));
+  assert.deepEqual(new Set(moved), new Set(expected.filter(({ from, to }) => from !== to)));
+  assert.deepEqual(rest, { wasBusy: true, moving: 0, kept: [] });
+  assert.deepEqual(rebalanceAll(), { wasBusy: false, moved: [], moving: 0, kept: [] });
+});
+
 test('rebalance says why a failing host gets no VIP, and explain announces no move from it', () => {
   const { ownership } = clusterWith([[], ['no-proxy']]).host(1);
-  assert.partialDeepStrictEqual(rebalanceStatusOf(ownership, undefined).kept, [
-    { host: nameOf(1), count: VIPS.length },
-  ]);
+  assert.partialDeepStrictEqual(statusOf(ownership).kept, [{ host: nameOf(1), count: VIPS.length }]);
   assert.doesNotMatch(
     explainAddress(ownership.inspect(), IPS[0] ?? assert.fail())[1]?.reason ?? assert.fail(),
     /will move/,

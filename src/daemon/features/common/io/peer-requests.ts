@@ -6,7 +6,7 @@ import { SELF_PROBE_CAPABILITY } from '../../../../election/wire/capability.ts';
 import type { ReportFrame, ReportTopic } from '../../../../election/wire/report-frame.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
 
-/** The work for a request takes two seconds at most, and lbctl waits five. */
+/** The default. The work for a probe takes two seconds at most, and lbctl waits five. */
 const RESPONSE_TIMEOUT_MS = 3_500;
 const ENVELOPE = z.object({ id: z.int(), outcome: z.optional(z.unknown()) });
 
@@ -14,6 +14,7 @@ export type PeerRequestsOptions<Request, Outcome> = Pick<FeatureHost, 'peers' | 
   readonly topic: ReportTopic;
   /** A TCP connection costs about ten packets. The caller must then cope with lost requests. */
   readonly usesDatagrams?: true;
+  readonly timeoutMs?: number;
   readonly request: z.ZodMiniType<Request>;
   readonly outcome: z.ZodMiniType<Outcome>;
   readonly serve: (request: Request, from: Peer) => Promise<Outcome>;
@@ -33,7 +34,8 @@ export class PeerRequests<Request extends object, Outcome> {
   async ask(peer: Peer, request: Request): Promise<Outcome | undefined> {
     const id = ++this.#lastId;
     const { promise, resolve } = Promise.withResolvers<Outcome | undefined>();
-    const timer = setTimeout(() => resolve(undefined), RESPONSE_TIMEOUT_MS).unref();
+    const { timeoutMs = RESPONSE_TIMEOUT_MS } = this.#options;
+    const timer = setTimeout(() => resolve(undefined), timeoutMs).unref();
     this.#pending.set(id, { to: peer.name, end: resolve });
     void this.#send(peer, { id, ...request }).then((isConfirmed) => isConfirmed || resolve(undefined));
     const outcome = await promise;

@@ -162,6 +162,6 @@ test('readReassignRequest() rejects unknown names, and says what to do', () => {
   ];
   for (const [query, message] of refusals) assert.throws(() => read(query), { message });
   assert.ok(notAllocatorError('h2') instanceof ControlRefusal);
-  assert.equal(notAllocatorError('h2').message, 'h2 is the allocator: run this command there');
+  assert.equal(notAllocatorError('h2').message, 'h2 is the allocator now: run the command again');
   assert.match(notAllocatorError(undefined).message, /no host is the allocator now/);
 });

@@ -181,6 +181,7 @@ test('a report frame is confirmed, and never reaches the election', async () => 
   assert.deepEqual([frames, alice.events, bob.events], [[{ from: 'alice', body, topic: 'status' }], [], []]);
   assert.equal(await alice.transport.sendReport(bob.endpoint, body, 'probe'), true);
   assert.equal(frames[1]?.topic, 'probe');
+  assert.equal(await alice.transport.sendReport(bob.endpoint, new Uint8Array(2 << 20), 'command'), true);
   await waitFor(() => [alice, bob].every(({ transport }) => transport.counters().connections.open === 0), {
     describe: 'no connection',
   });

@@ -1,0 +1,35 @@
+import type { RebalanceResult } from '../../daemon/messages/rebalance-document.ts';
+import { listNames } from '../../lib/text/list-names.ts';
+import type { CliIo } from '../cli-io.ts';
+import { requestRebalance } from '../control-client.ts';
+import { jsonText, plural, printable } from '../render/text.ts';
+
+const MAX_LISTED_HOSTS = 20;
+
+/** Implements `lbctl rebalance`. */
+export async function rebalance(socket: string, json: boolean, io: CliIo): Promise<void> {
+  const document = await requestRebalance(socket);
+  if (json) io.out(jsonText(document));
+  else for (const line of moveLines(document)) io.out(`${printable(line)}\n`);
+  for (const line of warningsOf(document)) io.err(`lbctl: ${printable(line)}\n`);
+}
+
+function* moveLines({ moved, moving, kept, skipped }: RebalanceResult): Iterable<string> {
+  const routes = Map.groupBy(moved, ({ from, to = 'preferred hosts' }) => `from ${from} to ${to}`);
+  for (const [route, moves] of [...routes].sort(([left], [right]) => (left < right ? -1 : 1)))
+    yield `moved ${plural(moves.length, 'VIP')} ${route}: ${listNames(moves.map(({ ip }) => ip))}`;
+  if (moving > 0) yield `${moving === 1 ? '1 VIP is' : `${moving} VIPs are`} still moving`;
+  else if (moved.length === 0)
+    yield kept.length + skipped.length === 0 ? 'no VIP moved: the cluster is balanced' : 'no VIP moved';
+}
+
+function* warningsOf({ kept, skipped }: RebalanceResult): Iterable<string> {
+  for (const { host, reason, count } of kept)
+    yield `${count === 1 ? '1 VIP does' : `${count} VIPs do`} not move to ${host}: ${reason}`;
+  for (const [version, hosts] of Map.groupBy(skipped, ({ version }) => version)) {
+    const names = listNames(hosts.map(({ host }) => host).sort(), MAX_LISTED_HOSTS);
+    yield version === undefined
+      ? `could not reach ${names}; see "lbctl members"`
+      : `lbd ${version} on ${names} cannot receive the request; run this command there too`;
+  }
+}

@@ -1,0 +1,12 @@
+import type { DrainStatus, RebalanceStatus, STATUS_VERSION } from '../types.ts';
+
+/** What a rebalance did in the whole cluster. */
+export type RebalanceResult = RebalanceStatus & {
+  /** The VIPs that moved. A routed VIP has no `to`: `from` has left it to its preferred hosts. */
+  readonly moved: readonly { readonly ip: string; readonly from: string; readonly to?: string | undefined }[];
+  /** The hosts that did not report a result. `version` is set if that version of lbd cannot receive the request. */
+  readonly skipped: readonly { readonly host: string; readonly version?: string }[];
+};
+
+/** The response to `POST /v1/rebalance`. */
+export type RebalanceDocument = DrainStatus & RebalanceResult & { readonly version: typeof STATUS_VERSION };
