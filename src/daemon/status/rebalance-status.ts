@@ -1,7 +1,7 @@
 /** What `lbctl rebalance` reports: the VIPs that moved, those that are still to move, and those that stay. Pure. */
 
 import * as z from 'zod/mini';
-import type { OwnershipState } from '../../election/ownership/ownership-state.ts';
+import type { Ownership } from '../../election/ownership/ownership.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { objectionText } from '../../placement/ineligibility-messages.ts';
 import { refusalOfFailback } from '../../placement/routed/route-gate.ts';
@@ -28,10 +28,8 @@ export type VipLocations = {
   readonly routed: ReadonlySet<Ip>;
 };
 
-export function locationsOf(
-  { vipStates, ownClaims }: OwnershipState,
-  plan: VipPlan | undefined,
-): VipLocations {
+export function locationsOf(ownership: Ownership, plan: VipPlan | undefined): VipLocations {
+  const { vipStates, ownClaims } = ownership.inspect();
   const routed = plan === undefined ? [] : routedVipsOf(plan);
   return {
     owners: new Map(vipStates.keys().map((ip) => [ip, ownClaims.claims.get(ip)?.owner])),
@@ -50,10 +48,11 @@ export function leavingCountOf(plan: VipPlan | undefined, before: VipLocations):
 }
 
 export function hostRebalanceOf(
-  state: OwnershipState,
+  ownership: Ownership,
   plan: VipPlan | undefined,
   before: VipLocations,
 ): HostRebalance {
+  const state = ownership.inspect();
   const { eligibility, name: self } = state;
   const result: HostRebalance = { moving: leavingCountOf(plan, before), moved: [], kept: [] };
   for (const [ip, { vip }] of state.vipStates) {

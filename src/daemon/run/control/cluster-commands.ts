@@ -12,7 +12,7 @@ import { errorText } from '../../../lib/errors.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Lookups } from '../../controllers/context.ts';
-import { PeerRequests } from '../../features/common/io/peer-requests.ts';
+import { PeerRequests } from '../../controllers/gossip/peer-requests.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
 import type { RebalanceResult } from '../../messages/rebalance-document.ts';
 import { HOST_REBALANCE, type HostRebalance, mergeRebalances } from '../../status/rebalance-status.ts';

@@ -22,11 +22,11 @@ type Host = {
 
 /** Moves the VIPs from and to this host, and resolves when its hand-overs have ended. */
 export async function rebalanceHost({ ownership, plan, now, start }: Host): Promise<HostRebalance> {
-  const before = locationsOf(ownership.inspect(), plan());
+  const before = locationsOf(ownership, plan());
   const deadline = after(now(), MAX_REBALANCE_WAIT_MS);
   const isBusy = () => ownership.isRebalancing(now()) || leavingCountOf(plan(), before) > 0;
   start();
   do await sleep(POLL_MS, undefined, { ref: false });
   while (isBusy() && now() < deadline);
-  return hostRebalanceOf(ownership.inspect(), plan(), before);
+  return hostRebalanceOf(ownership, plan(), before);
 }

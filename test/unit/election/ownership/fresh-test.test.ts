@@ -57,8 +57,7 @@ function holders(cluster: Cluster): readonly number[] {
 }
 
 function statusOf(ownership: Ownership) {
-  const state = ownership.inspect();
-  return mergeRebalances([hostRebalanceOf(state, undefined, locationsOf(state, undefined))]);
+  return mergeRebalances([hostRebalanceOf(ownership, undefined, locationsOf(ownership, undefined))]);
 }
 
 function command(cluster: Cluster, index: number, name: 'drain' | 'rebalance'): void {
@@ -194,15 +193,13 @@ test('a rebalance on all hosts reports each move once, and a second one reports 
   const rebalanceAll = () => {
     const hosts = cluster.hosts.map(({ ownership }) => ({
       ownership,
-      before: locationsOf(ownership.inspect(), undefined),
+      before: locationsOf(ownership, undefined),
     }));
     for (const { index } of cluster.hosts) command(cluster, index, 'rebalance');
     const wasBusy = hosts.some(({ ownership }) => ownership.isRebalancing(cluster.now));
     cluster.run(1_000);
     assert.ok(hosts.every(({ ownership }) => !ownership.isRebalancing(cluster.now)));
-    const results = hosts.map(({ ownership, before }) =>
-      hostRebalanceOf(ownership.inspect(), undefined, before),
-    );
+    const results = hosts.map(({ ownership, before }) => hostRebalanceOf(ownership, undefined, before));
     return { wasBusy, ...mergeRebalances(results) };
   };
   const { moved, ...rest } = rebalanceAll();

@@ -11,11 +11,12 @@ import type { MemberName } from '../../../../../src/election/types.ts';
 import { CAPABILITY, MIN_CAPABILITY } from '../../../../../src/election/wire/capability.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
-import { buildElection, learn } from '../../../builders/election.ts';
+import { buildElection } from '../../../builders/election.ts';
 
 const NAMES = ['h1', 'h2', 'old', 'dead', 'left', 'filtered'];
 const MEMBERS = NAMES.map((name, index) => ({
   name,
+  state: (['dead', 'left'] as const).find((state) => state === name) ?? ('alive' as const),
   meta: {
     endpoint: { ip: '10.0.0.1' as Ip, port: index + 1 },
     ...(name === 'old' ? { capability: MIN_CAPABILITY, version: '0.7.0' } : { capability: CAPABILITY }),
@@ -28,7 +29,6 @@ function connect(...overrides: readonly Partial<ClusterCommandsOptions>[]) {
   const contacted = new Set<string | undefined>();
   const hosts: readonly ClusterCommands[] = ['h1', 'h2'].map((name, index) => {
     const election = buildElection({ name, members: MEMBERS });
-    for (const state of ['dead', 'left'] as const) learn(election, { members: [{ name: state, state }] });
     return new ClusterCommands({
       peers: () => election.peers,
       sendReport: async ({ port }, body, topic) => {

@@ -23,7 +23,7 @@ import { after, type Instant, NEVER } from '../../../../../lib/time.ts';
 import type { OwnFacts } from '../../../../../placement/facts/facts.ts';
 import { DeadlineTimer } from '../../../../../sys/deadline-timer.ts';
 import type { FeatureHost } from '../../../../controllers/feature.ts';
-import { PeerRequests } from '../../../common/io/peer-requests.ts';
+import { PeerRequests } from '../../../../controllers/gossip/peer-requests.ts';
 import { addressesOf } from '../../../common/nic-peers.ts';
 import { type Cause, type Sample, senderSubject } from '../types.ts';
 import type { TestPackets } from './test-packets.ts';
