@@ -83,8 +83,9 @@ export class ReconcileTriggers {
 
   /** Schedules a reconciliation for when the allocation expires, for example when `keep_released` ends. Call once per allocation. */
   reconcileOnExpiry({ usageAndProbes }: Reconciliation): void {
-    const { scheduler, hostPool } = this.#deps;
-    scheduler.reconcileWithin(Math.min(usageAndProbes().validForMs, hostPool.validForMs));
+    const { scheduler, hostPool, now } = this.#deps;
+    const fullRunInMs = Math.max(0, this.#allocation.fullRunAt - now());
+    scheduler.reconcileWithin(Math.min(usageAndProbes().validForMs, hostPool.validForMs, fullRunInMs));
   }
 
   /** Schedules a reconciliation at `at`, when delayed Kubernetes Events are due. */
