@@ -9,10 +9,10 @@ import { needsRealRoot } from '../../support/real-root.ts';
 import { BIRD } from '../../support/routing.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
-import { sectionOf } from '../../unit/docs/pages.ts';
+import { textOf } from '../../unit/docs/pages.ts';
 
 /**
- * The first command that the README gives a new reader, and what its "Demo" lets them type afterwards. `make test` has already
+ * The first command that the README gives a new reader, and what docs/demo.md lets them type afterwards. `make test` has already
  * built the binary that it runs.
  */
 
@@ -114,9 +114,9 @@ function runDemo(t: TestContext, user: readonly string[]) {
   return { until, interrupt };
 }
 
-/** Types the session of the README's "Demo", in the lab that `stdout` describes. */
+/** Types the session of docs/demo.md, in the lab that `stdout` describes. */
 async function goOn(stdout: string, user: readonly string[]): Promise<void> {
-  const [, block = ''] = /^```console\n(.*?)^```/ms.exec(sectionOf('README.md', 'Demo')) ?? [];
+  const [, block = ''] = /^```console\n(.*?)^```/ms.exec(textOf('docs/demo.md')) ?? [];
   const typed = [...block.matchAll(/^(\w+)# (.*)$/gm)].map(([, host = '', command = '']) => ({
     host,
     command,

@@ -4,11 +4,11 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { parseConfig } from '../../../src/config/parse.ts';
 import { formatProblem } from '../../../src/config/problem.ts';
-import { PAGES, type Page, ROOT, sectionOf, USER_PAGES } from './pages.ts';
+import { PAGES, type Page, ROOT, USER_PAGES } from './pages.ts';
 
 /** Everything from which an operator copies examples. The demo's lab has a subnet of its own. */
 const EXAMPLES: readonly Page[] = [
-  ...USER_PAGES.map(({ path, text }) => ({ path, text: text.replace(sectionOf('README.md', 'Demo'), '') })),
+  ...USER_PAGES.filter(({ path }) => path !== 'docs/demo.md'),
   ...PAGES.filter(({ path }) => path.startsWith('docs/reference/')),
   ...globSync(['packaging/{helm,examples}/**', 'docs/images/*.svg', 'etc/*'], { cwd: ROOT })
     .filter((path) => statSync(join(ROOT, path)).isFile())

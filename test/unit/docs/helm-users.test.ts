@@ -8,6 +8,7 @@ import { blocksOf, sectionOf, textOf, USER_PAGES } from './pages.ts';
 /** These have separate sections for Helm, or are about one way to run lbd. */
 const EXEMPT_PAGES = [
   'README.md',
+  'docs/demo.md',
   'docs/quick-start.md',
   'docs/packages.md',
   'docs/helm.md',
