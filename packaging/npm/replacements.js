@@ -35,8 +35,6 @@ export const REPLACEMENTS = {
     ${unavailable('ServerConfiguration', 'makeApiClient')}
     export function createConfiguration() { return new ServerConfiguration(); }`,
   undici: `${unavailable('Agent', 'createDispatcher')}\n${unavailable('ProxyAgent', 'createDispatcher')}`,
-  './azure_auth.js': lazyAuthenticator('AzureAuth', 'azure', './azure_auth.js'),
-  './gcp_auth.js': lazyAuthenticator('GoogleCloudPlatformAuth', 'gcp', './gcp_auth.js'),
   './oidc_auth.js': lazyAuthenticator('OpenIDConnectAuth', 'oidc', './oidc_auth.js'),
   'socks-proxy-agent': lazyClass('SocksProxyAgent', 'socks-proxy-agent'),
   socks: `export const SocksClient = { createConnection(...args) { return require('socks').SocksClient.createConnection(...args); } };`,
