@@ -31,7 +31,8 @@ const REQUIRE = "const require = process.getBuiltinModule('node:module').createR
 registerHooks({
   resolve(specifier, context, nextResolve) {
     const { parentURL = '' } = context;
-    if (!parentURL.endsWith(KUBE_CONFIG) || !(specifier in REPLACEMENTS)) return nextResolve(specifier, context);
+    if (!parentURL.endsWith(KUBE_CONFIG) || !(specifier in REPLACEMENTS))
+      return nextResolve(specifier, context);
     return { url: `${parentURL}?replaces=${specifier}`, shortCircuit: true };
   },
   load(url, context, nextLoad) {

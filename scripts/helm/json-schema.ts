@@ -48,7 +48,7 @@ export function whole(source: string): string {
 /** A regular expression for the decimal numbers from `min` to `max`, without leading zeros. */
 export function numbersFrom(min: number, max: number): string {
   const parts: string[] = [];
-  for (let next = min; next <= max; ) {
+  for (let next = min; next <= max;) {
     let size = 1;
     while (next > 0 && next % (size * 10) === 0 && next + size * 10 - 1 <= max) size *= 10;
     const digit = (next / size) % 10;

@@ -38,7 +38,7 @@ export class ProxyLines {
 
   /** Keeps the needed metrics from `lines`, which starts and ends with a newline. Searches the bytes, as decoding is much slower. */
   #scan(lines: Buffer): void {
-    for (let from = 0; this.#lines.length < MAX_LINES; ) {
+    for (let from = 0; this.#lines.length < MAX_LINES;) {
       const start = lines.indexOf(this.#lines.length === 0 ? ANY_METRIC_PREFIX : SYNC_METRIC_PREFIX, from);
       if (start < 0) return;
       from = lines.indexOf(NEWLINE, start + 1);

@@ -148,7 +148,7 @@ export function prefixesOf({ first, last }: IpRange): readonly Prefix[] {
   const family = familyOf(first);
   const end = ipToNumber(last);
   const prefixes: Prefix[] = [];
-  for (let next = ipToNumber(first); next <= end; ) {
+  for (let next = ipToNumber(first); next <= end;) {
     let size = 1n;
     while (next % (size * 2n) === 0n && next + size * 2n - 1n <= end) size *= 2n;
     prefixes.push({

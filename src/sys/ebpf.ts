@@ -121,7 +121,7 @@ export class EbpfMap {
   *entries(): Generator<MapEntry, undefined> {
     const { keyBytes, valueBytes } = this.#spec;
     let position: Uint8Array | undefined;
-    for (let hasMore = true; hasMore; ) {
+    for (let hasMore = true; hasMore;) {
       const next = new Uint8Array(Math.max(keyBytes, 4));
       const keys = new Uint8Array(ENTRIES_PER_BATCH * keyBytes);
       const values = new Uint8Array(ENTRIES_PER_BATCH * valueBytes);

@@ -72,7 +72,7 @@ describe('a VIP with a health check', () => {
       let count = 0;
       forSeeds(runs, (seed) => {
         const { cluster, servers, random, rules } = start(seed, hosts);
-        for (let left = minutes * 60_000; left > 0; ) {
+        for (let left = minutes * 60_000; left > 0;) {
           const owner = cluster.world.client.judge.record(cluster.first).last;
           const server = random() < 0.3 ? servers[owner ?? 0] : anyOf(servers, random);
           server?.set(anyOf(STATES, random));

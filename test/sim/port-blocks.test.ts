@@ -166,7 +166,7 @@ class Users {
   }
 
   run(ms: number, lookMs = LOOK_MS): void {
-    for (const end = this.#world.now + ms; this.#world.now < end; ) {
+    for (const end = this.#world.now + ms; this.#world.now < end;) {
       this.#world.run(lookMs);
       for (const user of this.all) user.look();
       this.#judge(lookMs);

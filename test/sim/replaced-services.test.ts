@@ -74,7 +74,7 @@ class ServiceCluster {
   }
 
   async run(ms: number, stepMs = 1): Promise<void> {
-    for (const endAt = this.world.now + ms; this.world.now < endAt; ) {
+    for (const endAt = this.world.now + ms; this.world.now < endAt;) {
       this.world.run(stepMs);
       mock.timers.tick(stepMs);
       // Everything that waits for a settled promise comes before this.

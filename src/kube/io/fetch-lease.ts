@@ -22,7 +22,7 @@ export async function awaitRenewal(
   { renewTime }: LeaseRecord,
   { watchMs, everyMs }: { readonly watchMs: number; readonly everyMs: number },
 ): Promise<Result<string | undefined, string>> {
-  for (const deadline = performance.now() + watchMs; performance.now() < deadline; ) {
+  for (const deadline = performance.now() + watchMs; performance.now() < deadline;) {
     await sleep(everyMs);
     const next = await fetchLease(reader, namespace);
     if (!next.ok) return next;

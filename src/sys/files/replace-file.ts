@@ -36,7 +36,7 @@ export async function replaceFile(
 }
 
 function* chunksOf(text: string): Generator<string> {
-  for (let at = 0; at < text.length; ) {
+  for (let at = 0; at < text.length;) {
     const end = at + CHUNK_LENGTH;
     // Do not split a UTF-16 surrogate pair.
     const next = (text.codePointAt(end - 1) ?? 0) > 0xffff ? end + 1 : end;

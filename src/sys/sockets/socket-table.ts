@@ -175,7 +175,7 @@ function encodeIpCondition(code: number, ip: Ip): Uint8Array {
 /** Decodes the sockets listed in one datagram of a sock_diag reply. */
 export function decodeSockets(datagram: Uint8Array): readonly SocketRow[] {
   const rows: SocketRow[] = [];
-  for (let at = 0; at + HEADER_BYTES <= datagram.length; ) {
+  for (let at = 0; at + HEADER_BYTES <= datagram.length;) {
     const header = new ByteReader(datagram.subarray(at));
     const length = header.u32Host();
     const type = header.u16Host();
@@ -221,7 +221,7 @@ function decodeRow(bytes: Uint8Array): readonly SocketRow[] {
 
 function decodeAttributes(bytes: Uint8Array): Pick<SocketRow, 'cgroupId' | 'sent' | 'receivedSegments'> {
   const values = new Map<number, Uint8Array>();
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const header = new ByteReader(bytes.subarray(at));
     const [length, type] = [header.u16Host(), header.u16Host()];
     if (header.overrun || length < ATTRIBUTE_HEADER_BYTES) break;

@@ -206,7 +206,7 @@ class Rounds {
   /** Most events of a round have the same focus, because unrelated events rarely reveal anything. */
   *#burst(focus: Focus, isOffline: boolean): Generator<Step> {
     const dice = this.#dice;
-    for (let left = dice.pick([1, 2, 3, 4, 5]); left > 0; ) {
+    for (let left = dice.pick([1, 2, 3, 4, 5]); left > 0;) {
       const events = this.#events(dice.chance(0.6) ? focus : this.#focus());
       const draw = dice.pick(events.flatMap(([weight, each]) => Array.from({ length: weight }, () => each)));
       const steps = [draw()].flat();

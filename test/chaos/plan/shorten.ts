@@ -62,7 +62,7 @@ async function minimise<Part>(
   let size = kept.length;
   do {
     size = Math.ceil(Math.min(size, kept.length) / 2);
-    for (let at = 0; at < kept.length && trials.hasTime(); ) {
+    for (let at = 0; at < kept.length && trials.hasTime();) {
       const fewer = kept.toSpliced(at, size);
       if (await trials.fails(planOf(fewer))) kept = fewer;
       else at += size;

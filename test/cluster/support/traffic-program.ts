@@ -44,7 +44,7 @@ async function open(turn: number, onHeld?: (name: string) => void): Promise<Conn
     const [, node, client] = /^node=(\S+) client=(\S+)$/.exec(await ask(socket)) ?? [];
     answered = { node, client, answeredAfterMs: labTimeMs() - startedMs };
     onHeld?.(`${vip} ${socket.localPort}`);
-    for (let isLast = onHeld === undefined; !isLast; ) {
+    for (let isLast = onHeld === undefined; !isLast;) {
       answered = { ...answered, port: socket.localPort, lastAnswerMs: labTimeMs() };
       isLast = isEnding;
       if (!isLast) await sleep(HELD_REQUEST_EVERY_MS);
@@ -83,7 +83,7 @@ for await (const line of createInterface(process.stdin)) {
   );
   console.log(`${line},${names.filter((name) => name !== undefined).join()}`);
 }
-for (const enough = opened.length + LAST_CONNECTIONS; opened.length < enough; ) await sleep(NEW_EVERY_MS);
+for (const enough = opened.length + LAST_CONNECTIONS; opened.length < enough;) await sleep(NEW_EVERY_MS);
 clearInterval(timer);
 const judged = opened.filter(({ atMs }) => atMs >= sinceMs);
 const results = await Promise.all(judged.map(({ result }) => result));

@@ -203,7 +203,7 @@ class Pair implements AsyncDisposable {
 
   /** Lets time pass until no condition waits for the rate limit of one write per second. */
   async settleConditions(): Promise<void> {
-    for (let writeCount = -1; writeCount !== this.#writeCount; ) {
+    for (let writeCount = -1; writeCount !== this.#writeCount;) {
       writeCount = this.#writeCount;
       for (const ms of [200, 1_000]) {
         await this.settle();

@@ -53,7 +53,7 @@ class Neighbour {
   /** Returns all messages that the host sent meanwhile. */
   live(ms: number, ...heard: readonly MemberName[]): readonly Message[] {
     const said: Message[] = [];
-    for (const end = after(this.now, ms); this.now < end; ) {
+    for (const end = after(this.now, ms); this.now < end;) {
       this.now = after(this.now, heartbeatMs);
       this.#seq += 1;
       for (const from of heard) said.push(...this.hear(beat(from, this.#seq, this.#ackSeq)));

@@ -56,7 +56,7 @@ function virtualTime(t: TestContext) {
   t.mock.timers.enable({ apis: ['setTimeout', 'setInterval'] });
   let now = instant(0);
   const pass = async (ms: number, isDone: () => boolean): Promise<void> => {
-    for (const endAt = now + ms; now < endAt && !isDone(); ) {
+    for (const endAt = now + ms; now < endAt && !isDone();) {
       now = instant(now + STEP_MS);
       t.mock.timers.tick(STEP_MS);
       const until = performance.now() + LEAST_STEP_MS;

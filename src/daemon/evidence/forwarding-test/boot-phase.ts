@@ -72,7 +72,7 @@ export class BootPhase {
     const { now, isNode } = this.#options;
     let wait = this.#nextWait(targets);
     // If test connections end one wait, test the next one immediately instead of in the next round.
-    for (let probed: string | undefined; wait !== undefined && wait.text !== probed; ) {
+    for (let probed: string | undefined; wait !== undefined && wait.text !== probed;) {
       probed = wait.text;
       this.#reachedTargets.push(...(await probe(sampleOf(wait.targets), this.#options)).reached);
       wait = this.#nextWait(targets);

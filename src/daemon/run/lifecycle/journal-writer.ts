@@ -86,7 +86,7 @@ export class JournalWriter {
     const entries = this.#queue.splice(0, ENTRIES_PER_TURN);
     this.#sendHandle = this.#queue.length > 0 ? setImmediate(() => this.#sendBatch()) : undefined;
     const datagrams = entries.map((entry) => ({ bytes: datagramOf(entry), address: this.#address }));
-    for (let next = 0; next < entries.length; ) {
+    for (let next = 0; next < entries.length;) {
       const { sent, failure } = this.#trySend(datagrams.slice(next));
       next += sent;
       // EMSGSIZE affects only the oversized entry. The socket still accepts those after it.

@@ -29,7 +29,7 @@ export class StderrWriter {
   /** Writes the buffered lines synchronously, with a short timeout. Call it last, before the process exits. */
   flush(): void {
     let rest = this.#drainBuffer();
-    for (let tries = 0; rest.length > 0 && tries < FLUSH_RETRIES; ) {
+    for (let tries = 0; rest.length > 0 && tries < FLUSH_RETRIES;) {
       try {
         rest = rest.subarray(writeSync(STDERR, rest));
       } catch (error) {

@@ -88,7 +88,7 @@ class Bench {
   }
 
   #answer(): void {
-    for (this.#answered = Math.min(this.#answered, this.out.length); this.#answered < this.out.length; ) {
+    for (this.#answered = Math.min(this.#answered, this.out.length); this.#answered < this.out.length;) {
       const effect = this.out[this.#answered++];
       if (effect?.kind !== 'send' || effect.message.kind !== 'ping') continue;
       const { target, seq } = effect.message;
@@ -274,7 +274,7 @@ test('a host exchanges its whole state with another now and then, and less often
     bench.live(10_000);
     const pauseMs = LAN.pushPullMs * times;
     const exchangedAt: Instant[] = [];
-    for (const end = after(bench.now, 20 * pauseMs); bench.now < end; ) {
+    for (const end = after(bench.now, 20 * pauseMs); bench.now < end;) {
       bench.clear();
       bench.live(100);
       if (bench.out.some(({ kind }) => kind === 'exchange')) exchangedAt.push(bench.now);

@@ -19,7 +19,7 @@ type Sent = Announcement & { readonly at: number };
 /** Runs from deadline to deadline until no announcement is left. Times are relative to `T0`. */
 function drain(announcing: AnnouncementScheduler, from: Instant = T0): readonly Sent[] {
   const sent: Sent[] = [];
-  for (let now = from; now !== NEVER; ) {
+  for (let now = from; now !== NEVER;) {
     const announcements = announcing.advance(now);
     for (const announcement of announcements) sent.push({ at: now - T0, ...announcement });
     const next = announcing.deadline();

@@ -259,7 +259,7 @@ test('writeRequests() never sets a broadcast address', () => {
   writeRequests(writer, 1, [{ ...VIP, prefixLength: 24 }], 32_768);
   const datagram = writer.finish();
   const types: number[] = [];
-  for (let at = 24; at < datagram.length; ) {
+  for (let at = 24; at < datagram.length;) {
     const length = datagram[at] ?? 4;
     types.push(datagram[at + 2] ?? 0);
     at += (length + 3) & ~3;

@@ -40,7 +40,7 @@ function takeOver(ips: readonly Ip[], endOf: (ip: Ip) => Instant): ReadonlyMap<I
     questions.setAcquisition(ip, { kind: 'take-over', previousOwner: PREVIOUS_OWNER }, false);
     ask(ip, T0);
   }
-  for (let now = T0; taken.size < ips.length && now < after(T0, 20_000); ) {
+  for (let now = T0; taken.size < ips.length && now < after(T0, 20_000);) {
     while ((answers[0]?.at ?? NEVER) <= now) {
       const { ip } = answers.shift() ?? { ip: PREVIOUS_OWNER.ip };
       const claim = { kind: 'has', ip, mac: OLD, isReply: true } as const;

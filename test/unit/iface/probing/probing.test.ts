@@ -28,7 +28,7 @@ type Round = {
 /** Runs `probing` from deadline to deadline until it waits for nothing; times are relative to `from`. */
 function drain(probing: Probing, from: Instant): readonly Round[] {
   const rounds: Round[] = [];
-  for (let now = from; now !== NEVER; ) {
+  for (let now = from; now !== NEVER;) {
     const { frames, concluded } = probing.advance(now);
     const probes = frames.map(({ ip, ifIndex }) => `${ip} on ${ifIndex}`);
     if (probes.length + concluded.length > 0) rounds.push({ at: now - from, probes, concluded });

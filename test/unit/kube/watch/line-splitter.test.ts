@@ -14,7 +14,7 @@ describe('LineSplitter', () => {
           const bytes = new TextEncoder().encode(lines.map((text) => `${text}\n`).join(''));
           const splitter = new LineSplitter(10_000);
           const seen: string[] = [];
-          for (let at = 0; at < bytes.length; ) {
+          for (let at = 0; at < bytes.length;) {
             const size = sizes.next().value ?? 1;
             const got = splitter.push(bytes.subarray(at, at + size));
             assert.ok(got !== LINE_TOO_LONG);

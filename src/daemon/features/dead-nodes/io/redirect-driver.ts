@@ -28,7 +28,7 @@ export class RedirectDriver {
   async deleteFlows(shouldDelete: (flow: Flow) => boolean): Promise<number> {
     const socket = NetfilterSocket.open();
     try {
-      for (let deleted = 0; ; ) {
+      for (let deleted = 0; ;) {
         const matches: Flow[] = [];
         const failure = await socket.query(DUMP_ALL_ENTRIES, (message) => {
           const flow = decodeFlow(message);

@@ -30,7 +30,7 @@ for (const keys of [KEYS, undefined]) {
     const stream = Buffer.concat(sent.map((text) => client.seal(Buffer.from(text))));
     const random = seededRandom(3);
     const got: string[] = [];
-    for (let at = 0; at < stream.length; ) {
+    for (let at = 0; at < stream.length;) {
       const size = 1 + Math.floor(random() * 40_000);
       const messages = texts(server.push(stream.subarray(at, at + size)));
       assert.ok(typeof messages !== 'string');
