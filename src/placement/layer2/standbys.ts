@@ -60,15 +60,25 @@ export function cordonStandby<Host extends Candidate>(vip: Layer2Vip<Host>, owne
   });
 }
 
-/** Without `isBetter`, the result may be the owner itself. A blocked host that can be probed is offered the VIP, and decides itself. */
+/**
+ * Without `isBetter`, the result may be the owner itself. A blocked host with kube-proxy decides by a probe, and declines a VIP that no
+ * probe can try. So it is offered the VIP only if no other host would get it.
+ */
 export function gatedStandby<Host extends Candidate>(
   vip: Layer2Vip<Host>,
   owner: Host | undefined,
   isBetter?: HostFilter<Host>,
 ): Host | undefined {
   if (owner === undefined) return firstOf(vip, isBetter);
-  const passes = (host: Host) =>
-    isBetter?.(host) !== false && !objectionTo(vip, owner, host, host.facts.kubeProxy !== undefined);
   const isLeaving = isBetter !== undefined || isDeadOn(vip, owner);
-  return (isLeaving ? soundStandby(vip, passes) : undefined) ?? firstOf(vip, passes);
+  const choose = (mayProbe: boolean) => {
+    const passes = (host: Host) =>
+      isBetter?.(host) !== false &&
+      !objectionTo(vip, owner, host, mayProbe && host.facts.kubeProxy !== undefined);
+    return (isLeaving ? soundStandby(vip, passes) : undefined) ?? firstOf(vip, passes);
+  };
+  const first = choose(true);
+  if (first === undefined || !has('test-blocked', vip, first)) return first;
+  const tested = choose(false);
+  return tested === undefined || tested.name === owner.name ? first : tested;
 }
