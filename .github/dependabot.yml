@@ -11,20 +11,17 @@ updates:
     versioning-strategy: increase
     commit-message:
       prefix: deps
-    # The package `node` is the runtime in lbd's executable, and `node-*` are those of the npm package. They get a pull request
-    # of their own, with their types.
+    # The package `node` is the runtime in lbd's executable. It gets a pull request of its own, with its types.
     # A new major version can need a newer glibc on every host, so a maintainer decides on that.
     ignore:
       - dependency-name: node
         update-types: ['version-update:semver-major']
       - dependency-name: '@types/node'
         update-types: ['version-update:semver-major']
-      - dependency-name: node-*
-        update-types: ['version-update:semver-major']
     # A package belongs to the first group that matches. The libraries that lbd ships are updated one by one.
     groups:
       node:
-        patterns: [node, '@types/node', node-*]
+        patterns: [node, '@types/node']
       tools:
         dependency-type: development
         exclude-patterns: [node, '@types/node']

@@ -302,8 +302,6 @@ install_npm_packages() {
     say 'installing npm packages: npm ci'
     npm_ci
   fi
-  # The runtimes for other platforms also have a command `node`. npm 10 links one of those, and removes the link with that package.
-  [[ -e node_modules/.bin/node ]] || ln -sf ../node/bin/node node_modules/.bin/node
   npm_tree_is_whole || die 'npm ci ran, but node_modules/.bin/node or its headers are not there: did npm refuse to run install scripts?'
   tools_start
   echo "$want" >"$stamp"

@@ -4,4 +4,4 @@
 
 import { launch } from './launch.js';
 
-launch('kubectl-lbd');
+await launch('kubectl-lbd');

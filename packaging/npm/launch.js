@@ -1,33 +1,30 @@
 // @ts-check
-// Starts lbctl on the package's runtime. This file runs on the user's Node.js, also on Windows.
+// Checks what the commands of the npm package need. npm only warns about an old Node.js, so this file must load on any version.
 
-import { spawn } from 'node:child_process';
-import { existsSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { requireRuntime } from './runtime.js';
 
-/** @type {readonly NodeJS.Signals[]} */
-const FORWARDED_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'];
+const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
-/** @param {'lbctl' | 'kubectl-lbd'} program */
-export function launch(program) {
-  const start = fileURLToPath(new URL('start.js', import.meta.url));
-  const args = process.argv.slice(2);
-  // Node.js closes low descriptors in its children, and zsh uses those for `<(command)`.
-  const namedFds = args.flatMap((arg) => {
-    const [path, fd] = /\/(?:dev|proc\/self)\/fd\/(\d+)$/.exec(arg) ?? [];
-    return path !== undefined && existsSync(path) ? Number(fd) : [];
-  });
-  const stdio = Array.from({ length: Math.max(2, ...namedFds) + 1 }, (_, fd) =>
-    fd <= 2 || namedFds.includes(fd) ? 'inherit' : 'ignore',
-  );
-  const child = spawn(requireRuntime(program), [start, program, ...args], { stdio });
-  for (const signal of FORWARDED_SIGNALS) process.on(signal, () => child.kill(signal));
-  child.on('exit', (status, signal) => {
-    process.exitCode = status ?? 1;
-    if (signal === null) return;
-    // A shell stops a script after Ctrl-C only if the command dies of the signal.
-    process.removeAllListeners(signal);
-    process.kill(process.pid, signal);
-  });
+/** @param {'lbd' | 'lbctl' | 'kubectl-lbd'} program */
+export async function launch(program) {
+  const obstacle = findObstacle();
+  if (obstacle !== undefined) {
+    console.error(`${program}: ${obstacle}`);
+    process.exit(1);
+  }
+  process.argv.splice(2, 0, program);
+  await import('./start.js');
+}
+
+function findObstacle() {
+  const { engines } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'));
+  const minMajor = Number(engines.node.replace('>=', ''));
+  if (Number.parseInt(process.versions.node, 10) < minMajor)
+    return `needs Node.js ${minMajor} or later, but ${process.execPath} is ${process.versions.node}`;
+  // `npx .` and `npm link` run the commands in a clone without installing anything. The npm package has no Makefile.
+  if (existsSync(join(ROOT, 'Makefile')) && !existsSync(join(ROOT, 'node_modules/commander')))
+    return `this clone has no dependencies yet. Run "npm install" in ${ROOT}`;
+  return undefined;
 }

@@ -4,4 +4,4 @@
 
 import { launch } from './launch.js';
 
-launch('lbctl');
+await launch('lbctl');

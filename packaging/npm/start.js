@@ -1,5 +1,5 @@
 // @ts-check
-// Runs lbd or lbctl from the sources in the npm package, on the package's runtime (ADR 28). The first argument is the program's name.
+// Runs lbd or lbctl from the sources in the npm package (ADR 28). The first argument is the program's name.
 
 import { readFileSync } from 'node:fs';
 import { registerHooks, stripTypeScriptTypes } from 'node:module';
@@ -9,12 +9,6 @@ import { KUBE_CONFIG, REPLACEMENTS } from './replacements.js';
 // stripTypeScriptTypes() warns that it is experimental, which would end up in each command's output and in the log.
 process.removeAllListeners('warning');
 process.title = process.argv[2] ?? 'lbd';
-
-// launch.js forwards signals, but cannot forward SIGKILL.
-if (process.argv[2] !== 'lbd') {
-  const launcher = process.ppid;
-  setInterval(() => process.ppid === launcher || process.kill(process.pid, 'SIGKILL'), 1_000).unref();
-}
 
 // Node.js itself refuses to strip types below node_modules.
 registerHooks({

@@ -1,4 +1,4 @@
-/** An ordinary user with an empty home directory, who has only Node.js 20 and its npm, and installs lbd with them. */
+/** An ordinary user with an empty home directory, who has only Node.js and npm, and installs lbd with them. */
 
 import { execFile } from 'node:child_process';
 import { chmodSync, cpSync, existsSync, mkdirSync } from 'node:fs';
@@ -7,12 +7,9 @@ import { promisify } from 'node:util';
 import { git } from '../../../scripts/git.ts';
 
 const ROOT = join(import.meta.dirname, '../../..');
-const NODE_20 = [`node-linux-${process.arch}@20.20.2`, 'npm@10.8.2'];
-/** Each has other rules for git URLs. npm 12 does not support Node.js 20. */
-export const NEWER_NPMS = {
-  'npm 11': [`node-linux-${process.arch}@20.20.2`, 'npm@11.21.3'],
-  'npm 12': [`node-linux-${process.arch}@${process.versions.node}`, 'npm@12.2.3'],
-};
+const NODE = `node-linux-${process.arch}@${process.versions.node}`;
+/** The npm that comes with Node.js 26, and the newest one, which has other rules for git URLs. */
+export const NPMS = { 11: 'npm@11.21.3', 12: 'npm@12.2.3' };
 const NOBODY = 65_534;
 const SYSTEM_PATH = '/usr/sbin:/usr/bin:/sbin:/bin';
 
@@ -31,15 +28,15 @@ export class NpmUser {
     this.tools = join(directory, 'tools/node_modules/.bin');
   }
 
-  /** `directory` is empty. `tools` are the npm packages of Node.js and npm. Needs root and an npm registry. */
-  static async create(directory: string, tools: readonly string[] = NODE_20): Promise<NpmUser> {
+  /** `directory` is empty. Needs root and an npm registry. */
+  static async create(directory: string, npm = NPMS[11]): Promise<NpmUser> {
     const user = new NpmUser(directory);
     chmodSync(directory, 0o755);
     mkdirSync(user.home);
     const files = git(['ls-files', '-z', '--cached', '--others', '--exclude-standard']) ?? '';
     for (const file of files.split('\0'))
       if (file !== '' && existsSync(join(ROOT, file))) cpSync(join(ROOT, file), join(user.clone, file));
-    await run('npm', ['install', '--prefix', join(directory, 'tools'), ...tools], { cwd: directory });
+    await run('npm', ['install', '--prefix', join(directory, 'tools'), NODE, npm], { cwd: directory });
     await run('chown', ['-R', `${NOBODY}:${NOBODY}`, user.home, user.clone]);
     await user.type(
       'git init -q && git add -A && git -c user.name=user -c user.email=user@example.org commit -qm lbd',

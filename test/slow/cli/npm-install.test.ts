@@ -1,17 +1,16 @@
-/** Installs lbd with npm as docs/packages.md says, as an ordinary user with Node.js 20, and uses it in a lab. */
+/** Installs lbd with npm as docs/packages.md says, as an ordinary user, and uses it in a lab. */
 
 import assert from 'node:assert/strict';
-import { copyFileSync, existsSync, globSync, readlinkSync, writeFileSync } from 'node:fs';
+import { copyFileSync, existsSync, globSync, readlinkSync, realpathSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import manifest from '../../../package.json' with { type: 'json' };
 import { scratchDirectory } from '../../package/support/built.ts';
-import { NEWER_NPMS, NpmUser } from '../../package/support/npm-user.ts';
+import { NPMS, NpmUser } from '../../package/support/npm-user.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { untilAnswered } from '../../support/fresh-host.ts';
 import { INSTALLED, missingPrograms } from '../../support/kubernetes-programs.ts';
 import { EMPTY_STATE, statusConfigMap } from '../../support/published-status.ts';
-import { waitFor } from '../../support/wait.ts';
 import { sectionOf } from '../../unit/docs/pages.ts';
 
 const PAGE = sectionOf('docs/packages.md', 'Install with npm');
@@ -37,22 +36,21 @@ const WAYS = {
   'the file of npm pack': (prefix: string) => user.type(FROM_FILE, { cwd: user.clone, prefix }),
 };
 
-for (const [name, tools] of Object.entries(NEWER_NPMS))
-  test(`the command for a git URL also works with ${name}`, async (t) => {
-    const directory = scratchDirectory();
-    t.after(directory.remove);
-    const other = await NpmUser.create(directory.path, tools);
-    assert.equal(`npm ${Number.parseInt(await other.type('npm --version'), 10)}`, name);
-    await other.type(FROM_GIT.replace(/git\+\S+/, `git+file://${other.clone}`));
-    assert.equal(await other.type('"$HOME/bin/lbctl" --version'), `${manifest.version}\n`);
-  });
+test('the command for a git URL also works with npm 12', async (t) => {
+  const directory = scratchDirectory();
+  t.after(directory.remove);
+  const other = await NpmUser.create(directory.path, NPMS[12]);
+  assert.match(await other.type('npm --version'), /^12\./);
+  await other.type(FROM_GIT.replace(/git\+\S+/, `git+file://${other.clone}`));
+  assert.equal(await other.type('"$HOME/bin/lbctl" --version'), `${manifest.version}\n`);
+});
 
 for (const [way, install] of Object.entries(WAYS))
   describe(`lbd, installed from ${way},`, () => {
     let prefix: string;
     let cluster: Cluster;
     const installed = () => join(prefix, 'lib/node_modules/lbd');
-    const runtime = () => join(installed(), `node_modules/node-linux-${process.arch}/bin/node`);
+    const runtime = () => realpathSync(join(user.tools, 'node'));
     const asUser = (command: readonly string[]) =>
       cluster.client.run(user.runs(command), { env: user.environment(prefix) });
 
@@ -64,7 +62,6 @@ for (const [way, install] of Object.entries(WAYS))
     after(() => cluster.close());
 
     test('has its commands, and only what they need', async () => {
-      assert.match((await asUser(['node', '--version'])).stdout, /^v20\./);
       for (const program of ['lbd', 'lbctl', 'kubectl-lbd']) {
         const { stdout, stderr } = await asUser([program, '--version']);
         assert.deepEqual([stdout, stderr], [`${manifest.version}\n`, '']);
@@ -110,30 +107,6 @@ for (const [way, install] of Object.entries(WAYS))
       const env = { ...user.environment(prefix), ...NO_COMPILER, KUBECONFIG: kubeconfig };
       const { stdout } = await cluster.client.run(user.runs(['kubectl', 'lbd', 'status']), { env });
       assert.match(stdout, /: ok, no VIPs.*^node2 +alive/ms);
-    });
-
-    test("reads a low file descriptor, as zsh's process substitution gives it", async () => {
-      const pool =
-        '{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {name: lan}, spec: {addresses: [10.77.0.80/29]}}';
-      const command = `echo '${pool}' | lbctl import metallb /dev/fd/11 11<&0 </dev/null`;
-      assert.match((await asUser(['bash', '-c', command])).stdout, /10\.77\.0\.80\/29/);
-    });
-
-    test('says what it needs if its runtime does not start', async () => {
-      const broken = [
-        'unshare',
-        '--mount',
-        'sh',
-        '-c',
-        'mount --bind /bin/false "$0" && exec "$@"',
-        runtime(),
-      ];
-      for (const program of ['lbd', 'lbctl']) {
-        const options = { env: user.environment(prefix), mayFail: true };
-        const { code, stderr } = await cluster.client.run([...broken, program, '--version'], options);
-        assert.match(stderr, new RegExp(`^${program}: needs Node.js \\d+ or later.*libatomic.*\n$`));
-        assert.equal(code, 1);
-      }
     });
 
     test('says what other commands need', async () => {
@@ -194,11 +167,6 @@ for (const [way, install] of Object.entries(WAYS))
       );
       const bundle = await host.run(['lbctl', 'support-bundle', '--output', '/run/bundle.tar.gz'], { env });
       assert.match(bundle.stdout, /bundle\.tar\.gz: \d+ files/);
-      const watch = await host.spawn(['lbctl', 'status', '--watch'], { env });
-      await watch.waitForLine(/default\/web/);
-      watch.kill('SIGKILL');
-      const findLbctl = () => host.run(['pgrep', '--exact', '--runstates=R,S', 'lbctl'], { mayFail: true });
-      await waitFor(async () => (await findLbctl()).code === 1, { describe: 'the killed lbctl to be gone' });
       await lbd.stop();
       assert.deepEqual(await cluster.holders(ip), []);
     });

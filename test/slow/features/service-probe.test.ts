@@ -5,6 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { PATIENCE_MS } from '../../../src/daemon/evidence/service-probe/checks.ts';
 import { LongConnections } from '../../support/clients/long-connections.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { doctor } from '../../support/doctor-lab.ts';
@@ -148,7 +149,8 @@ for (const [mode, hostCount] of [
     const owner = await cluster.ownerOf(web);
     await proxies.kill(owner);
     await serve(cluster, { name: 'late' });
-    await sleep(10_000);
+    // Without kube-proxy, `rolling` is really dead on this host. After the whole patience, a warning would be right.
+    await sleep(PATIENCE_MS / 2);
     await proxies.start(owner, mode);
     await assertOnlyWarning(cluster, 'web', web);
   });

@@ -37,10 +37,17 @@ test('no script makes npm prepare a git URL, which breaks a global install (ADR 
     assert.equal(scripts[name] ?? '', '', name);
 });
 
-test('in a fresh clone, both commands advise npm install', () => {
+test('in a fresh clone, each command advises npm install', () => {
   for (const command of Object.values(manifest.bin)) {
     const { status, stderr } = run(join(clone, command), '--help');
-    assert.match(stderr, /^lb\w+: this clone has no dependencies yet\. Run "npm install" in .*\n$/);
+    assert.match(stderr, /^[\w-]+: this clone has no dependencies yet\. Run "npm install" in .*\n$/);
     assert.equal(status, 1);
   }
+});
+
+test('on an older Node.js, a command names the version that it needs', () => {
+  const older = "data:text/javascript,Object.defineProperty(process.versions, 'node', { value: '24.1.0' })";
+  const { status, stderr } = run(process.execPath, '--import', older, manifest.bin.lbctl, '--help');
+  assert.match(stderr, /^lbctl: needs Node\.js 26 or later, but .* is 24\.1\.0\n$/);
+  assert.equal(status, 1);
 });

@@ -163,22 +163,16 @@ test('Dependabot updates Node.js with its types, apart from other packages and w
   const { updates } = load(read('.github/dependabot.yml')) as { readonly updates: readonly Update[] };
   const npm = updates.find((update) => update['package-ecosystem'] === 'npm');
   const names = ['node', '@types/node'] as const;
-  const updated = [...names, 'node-*'];
-  assert.deepEqual(Object.values(npm?.groups ?? {})[0], { patterns: updated });
+  assert.deepEqual(Object.values(npm?.groups ?? {})[0], { patterns: names });
   assert.deepEqual(
     npm?.ignore,
-    updated.map((name) => ({ 'dependency-name': name, 'update-types': ['version-update:semver-major'] })),
+    names.map((name) => ({ 'dependency-name': name, 'update-types': ['version-update:semver-major'] })),
   );
   // scripts/claim-pinned-node.cjs reads the version, so it cannot be a range.
   const majors = names.map((name) => /^(\d+)\.\d+\.\d+$/.exec(manifest.devDependencies[name])?.[1]);
   assert.ok(majors[0] !== undefined);
   assert.equal(majors[0], majors[1]);
-  for (const [name, version] of Object.entries(manifest.optionalDependencies)) {
-    assert.match(name, /^node-/);
-    // The daemon runs on Linux. The runtimes for other systems run only lbctl, and are not published for every version.
-    if (name.startsWith('node-linux-')) assert.equal(version, manifest.devDependencies.node, name);
-    else assert.equal(version.split('.')[0], majors[0], name);
-  }
+  assert.equal(manifest.engines.node, `>=${majors[0]}`);
 });
 
 test('the bug form requires a support bundle, in a field that takes attachments', () => {
