@@ -28,6 +28,8 @@ export type Link = {
   readonly master: IfIndex | undefined;
   /** IFLA_INFO_KIND: `bridge`, `bond`, `veth`, `dummy`; undefined for a physical NIC. */
   readonly kind: string | undefined;
+  /** Whether sysfs calls the link a Wi-Fi NIC. Unset for a virtual link, and if sysfs does not show the link. */
+  readonly isWireless?: boolean;
 };
 
 /** An address as rtnetlink reports it (RTM_NEWADDR). */

@@ -25,7 +25,7 @@ export type Nic = {
 };
 
 /** The kernel's name for a Wi-Fi NIC, or one of udev's (systemd.net-naming-scheme(7)). */
-const WIRELESS_NAME = /^wl(?:an\d+|[Pdops]\d\w*|x[\da-f]{12})$/;
+const WIRELESS_NAME = /^wl(?:an\d+|[Pdopsu]\d\w*|x[\da-f]{12})$/;
 /** Links that an operator names freely, perhaps after the Wi-Fi network that they connect by wire. */
 const WIRED_KINDS: ReadonlySet<string | undefined> = new Set([
   'bond',
@@ -35,8 +35,9 @@ const WIRED_KINDS: ReadonlySet<string | undefined> = new Set([
   'vlan',
 ]);
 
-/** Whether the link is a Wi-Fi NIC. rtnetlink reports those as Ethernet, so only the name shows it. */
-export function isWirelessLink({ name, altNames = [], kind }: Link): boolean {
+/** Whether the link is a Wi-Fi NIC. The name decides only if the kernel has not told. */
+export function isWirelessLink({ name, altNames = [], kind, isWireless }: Link): boolean {
+  if (isWireless !== undefined) return isWireless;
   return !WIRED_KINDS.has(kind) && [name, ...altNames].some((each) => WIRELESS_NAME.test(each));
 }
 

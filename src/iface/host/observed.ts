@@ -653,6 +653,7 @@ function sameLink(left: Link, right: Link): boolean {
     left.mac === right.mac &&
     left.hasLostMac === right.hasLostMac &&
     left.master === right.master &&
+    left.isWireless === right.isWireless &&
     left.kind === right.kind
   );
 }

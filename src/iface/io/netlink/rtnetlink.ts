@@ -38,6 +38,7 @@ import {
 } from '../../netlink/netlink-requests.ts';
 import type { RouteQuery } from '../../netlink/netlink-rule-requests.ts';
 import type { AddressRequest, KernelRequest, KernelRoute, Link } from '../../types.ts';
+import { withLinkType } from './link-type.ts';
 import { lookUpRoute } from './look-up-route.ts';
 import { describeRequest, groupDump, readDump } from './netlink-responses.ts';
 import { dropQuietEchoes, isFromKernel, openNotificationSocket, QUIET_SEQUENCE } from './netlink-socket.ts';
@@ -412,7 +413,7 @@ export class Rtnetlink {
         this.#logger.warn({ length, problem: problems[0]?.code ?? 'truncated' }, 'netlink.unreadable');
         this.#resyncSoon('a notification could not be read');
       }
-      for (const message of messages) this.#onNotification(message);
+      for (const message of messages) this.#onNotification(withLinkType(message));
     }
     this.#scheduleRouteDump();
     this.#reportChangesSoon();
@@ -518,7 +519,10 @@ export class Rtnetlink {
       const failed = [...dumps, routes].find((result) => !result.ok);
       if (failed?.ok === false) return failed.error;
       const messages = dumps.flatMap((result) => (result.ok ? result.value : []));
-      const dump = groupDump(messages, routes.ok ? routes.value : []);
+      const dump = groupDump(
+        messages.map((each) => withLinkType(each)),
+        routes.ok ? routes.value : [],
+      );
       this.#unreportedAddresses.onFullDump();
       const differing = this.#cache.replaceAll(dump, onCompared !== undefined);
       onCompared?.(differing);

@@ -18,9 +18,23 @@ const places = (host: FakeHost) =>
   [...host.kernel.values()].filter(hasLbdTag).map(({ ip, prefixLength }) => `${ip}/${prefixLength}`);
 
 test('on a Wi-Fi NIC, IPv4 VIPs get the prefix length of the subnet, and IPv6 VIPs do not', () => {
-  const names = ['wlan0', 'wlp3s0', 'wlp0s20f3', 'wlP1p1s0', 'wlo1', 'wls1', 'wld0', 'wlx00e04c680001'];
+  const names = [
+    'wlan0',
+    'wlp3s0',
+    'wlp0s20f3',
+    'wlP1p1s0',
+    'wlo1',
+    'wls1',
+    'wld0',
+    'wlu1u2',
+    'wlx00e04c680001',
+  ];
   const renamed = link(ETH0, 'uplink', { altNames: ['wlp3s0'] });
-  for (const nic of [...names.map((name) => link(ETH0, name)), renamed]) {
+  for (const nic of [
+    ...names.map((name) => link(ETH0, name)),
+    renamed,
+    link(ETH0, 'radio', { isWireless: true }),
+  ]) {
     const host = hostWith(nic);
     host.putHostAddress(ETH0, '2001:db8::2' as Ip, 64);
     host.start().want(VIP, V6).advance(500);
@@ -33,6 +47,7 @@ test('a wired NIC keeps /32 VIPs, also beside a Wi-Fi NIC or with a similar name
     link(ETH0, 'eth0'),
     link(ETH0, 'wlan-guests'),
     link(ETH0, 'wlc0'),
+    link(ETH0, 'wlan2', { isWireless: false }),
     link(ETH0, 'wlan20', { kind: 'vlan' }),
     link(ETH0, 'wlan1', { kind: 'bridge' }),
   ]) {
