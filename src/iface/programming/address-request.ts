@@ -25,7 +25,8 @@ const REQUEST_KINDS = { add: 'add', renew: 'replace', remove: 'delete' } as cons
  * probed. The preferred lifetime is 0, so that the host never uses a VIP as a source (RFC 6724 5, rule 3).
  *
  * IPv4: the VIP is secondary (`anchor.ts`), so it is never a source. Scope `host` keeps that true even if the VIP is promoted. With
- * the subnet's prefix length, the VIP is secondary to the host's own address and must have the same scope (or EINVAL).
+ * the subnet's prefix length, the VIP is secondary to the host's own address and must have the same scope (or EINVAL). It is then
+ * deprecated, or Avahi would publish it under the host's name (avahi_interface_address_is_relevant in avahi-core/iface.c).
  */
 export function toAddressRequest(operation: VipRequest): AddressRequest {
   const { ip, ifIndex, prefixLength } = operation;
@@ -36,13 +37,13 @@ export function toAddressRequest(operation: VipRequest): AddressRequest {
   const validSeconds =
     operation.lifetimeMs === 0 ? Number.POSITIVE_INFINITY : Math.ceil(operation.lifetimeMs / 1000);
   const v6 = familyOf(ip) === 'v6';
-  const isSecondary = !v6 && prefixLength < FAMILY_BITS.v4;
+  const isGlobal = v6 || prefixLength < FAMILY_BITS.v4;
   return {
     kind,
     ...identity,
-    scope: v6 || isSecondary ? RT_SCOPE_UNIVERSE : RT_SCOPE_HOST,
+    scope: isGlobal ? RT_SCOPE_UNIVERSE : RT_SCOPE_HOST,
     flags: IFA_F_NOPREFIXROUTE | (v6 ? IFA_F_NODAD : 0),
-    preferredSeconds: v6 ? 0 : validSeconds,
+    preferredSeconds: isGlobal ? 0 : validSeconds,
     validSeconds,
     protocol: LBD_PROTOCOL,
   };

@@ -94,8 +94,12 @@ export function anchorsFor(
       anchorLifetimesMs.set(ifIndex, Math.max(lifetimeMs, anchorLifetimesMs.get(ifIndex) ?? 0));
     const cover = isOnVipNetwork(operation.ip, host) ? coverOf(operation) : undefined;
     if (cover === undefined) continue;
-    const scope = cover.ip === ANCHOR_IP ? RT_SCOPE_HOST : RT_SCOPE_UNIVERSE;
-    covers.set(addressKey(cover), { ...anchorRequest(ifIndex, anchorSeconds(lifetimeMs)), ...cover, scope });
+    covers.set(addressKey(cover), {
+      ...anchorRequest(ifIndex, anchorSeconds(lifetimeMs)),
+      ...cover,
+      // Deprecated like every global address of lbd, so that Avahi does not publish it.
+      ...(cover.ip === CILIUM_COVER_IP && { scope: RT_SCOPE_UNIVERSE, preferredSeconds: 0 }),
+    });
   }
   const anchors = [...anchorLifetimesMs].map(([ifIndex, lifetimeMs]) =>
     anchorRequest(ifIndex, anchorSeconds(lifetimeMs)),

@@ -34,6 +34,18 @@ test("a v4 VIP with the subnet's prefix length has the scope of the host's own a
   assert.equal(request.kind === 'add' && request.scope, 0);
 });
 
+test('a v4 VIP with global scope is deprecated, so that Avahi does not publish it as an address of the host', () => {
+  for (const [op, lifetimeMs] of [
+    ['add', 30_000],
+    ['renew', 30_000],
+    ['add', 0],
+  ] as const) {
+    const request = toAddressRequest({ ...program(op, '192.0.2.10', lifetimeMs), prefixLength: 24 });
+    assert.ok(request.kind !== 'delete');
+    assert.deepEqual([request.preferredSeconds, request.validSeconds], [0, lifetimeMs / 1000 || Infinity]);
+  }
+});
+
 test('a v6 VIP is added without DAD and as deprecated, so that it is never a source address', () => {
   const request = toAddressRequest(program('add', '2001:db8::10'));
   assert.ok(request.kind === 'add');
