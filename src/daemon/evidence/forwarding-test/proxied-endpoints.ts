@@ -3,6 +3,9 @@ import { fairOrder } from '../../../lib/fair-share.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip, parseIp } from '../../../lib/ip.ts';
 import { hashText } from '../../../placement/rendezvous.ts';
 
+/** Bounds the text that is built for each endpoint. `frontendsOf()` still has all ports of the Service. */
+const MAX_PORTS_PER_ENDPOINT = 100;
+
 export type ProxiedSlice = {
   readonly slice: EndpointSlice;
   /** The slice's Service as it was read, with a VIP or not. */
@@ -95,7 +98,10 @@ export class ProxiedEndpoints {
     for (const each of this.#slices) {
       const { slice, onlyOn } = each;
       const key = keyOf(each);
-      const ports = slice.ports?.map(({ port }) => port).join();
+      const ports = slice.ports
+        ?.slice(0, MAX_PORTS_PER_ENDPOINT)
+        .map(({ port }) => port)
+        .join();
       const endpoints = byService.get(key)?.endpoints ?? new Set<string>();
       for (const { ip, node } of slice.ready ?? [])
         if (onlyOn === undefined || node === onlyOn) endpoints.add(`${ip} ${ports}`);
