@@ -6,6 +6,10 @@
  *   no ready endpoint ──one is ready──► arriving ──200, port closed, or timeout──► forwards
  *
  * A node does not wait if no other node could serve meanwhile. Each host probes for itself, so gossip is not involved.
+ *
+ * When a Service becomes `Local`, a node with the old rules would still masquerade, and conntrack would keep that for as long as a UDP
+ * client sends. So an owner without a pod stays eligible until a node with pods has opened the port. No other host waits, and the
+ * owner excludes no node while it stays, so a failover or a drain is not delayed.
  */
 
 import type { ServiceKey } from '../../kube/types.ts';
@@ -57,6 +61,10 @@ export type LocalPolicyVip = {
   /** Whether the VIP is shared and active-active, so that even a host without an endpoint may forward the Service's ports. */
   readonly isByPort?: boolean;
   readonly isDualStack?: boolean;
+  /** Whether this host has the VIP as a layer 2 VIP. */
+  readonly isOwned?: boolean;
+  /** Whether the Service had a UDP port and the policy `Cluster` in the last reconciliation, and was not active-active. */
+  readonly hadMasqueradedUdp?: () => boolean;
   /** Whether lbd on `node` declines the VIP because kube-proxy's health check fails there (`health_check_node_ports`). */
   readonly isRefusedBy: (node: string) => boolean;
 };
@@ -71,6 +79,8 @@ type PendingNode = {
   readonly since: Instant;
   /** How long the node still waits after its kube-proxy has reported that it is ready. */
   readonly settleMs: number;
+  /** The Service has just become `Local`. kube-proxy opens the port once it has the new rules, so any reply ends the wait. */
+  readonly isPortNew: boolean;
   endsAt: Instant;
   /** When to send the next probe; NEVER while a probe is in flight, and after a 200. */
   probeAt: Instant;
@@ -82,6 +92,8 @@ type TrackedVip = {
   /** Whether there are both ready and terminating endpoints. */
   readonly isMoving: boolean;
   readonly arriving: ReadonlyMap<string, Probe>;
+  /** The nodes with pods that may still have the rules of the policy `Cluster`. */
+  readonly masquerading: readonly Probe[];
   /** For each node with new endpoints: until when the old nodes may keep the VIP. NEVER while the new kube-proxy is not ready. */
   readonly overlapEnds: ReadonlyMap<string, Instant>;
   /** Whether the current reconciliation has asked about the VIP. */
@@ -127,9 +139,14 @@ export class PodMoves {
     const readyNodes = waiting.size === 0 ? ready : ready.difference(waiting);
     const nodes = keepsOldNodes ? readyNodes.union(terminating) : readyNodes;
     const isMoving = ready.size > 0 && terminating.size > 0;
-    const tracked = { nodes, isMoving, arriving, overlapEnds, isUsed: true, isDropped: false };
+    const masquerading = this.#masqueradingNodes(vip, ready, previous, now);
+    const tracked = { nodes, isMoving, arriving, masquerading, overlapEnds, isUsed: true, isDropped: false };
     this.#trackedVips.set(key, tracked);
     const isEarly = vip.isByPort && arriving.has(this.#self) && !terminating.has(this.#self);
+    if (masquerading.length > 0) {
+      const switched = ready.difference(new Set(masquerading.map(({ node }) => node)));
+      return { nodes: switched.size > 0 ? switched : new Set([...ready, this.#self]), isLastResort: false };
+    }
     return {
       nodes,
       isLastResort: keepsOldNodes && !ready.has(this.#self),
@@ -150,7 +167,8 @@ export class PodMoves {
       tracked.isDropped = !tracked.isUsed;
       tracked.isUsed = false;
       if (tracked.isDropped) this.#trackedVips.delete(key);
-      else if (this.#pendingNodes.size > 0) for (const probe of tracked.arriving.values()) awaited.add(probe);
+      else if (this.#pendingNodes.size > 0)
+        for (const probe of [...tracked.arriving.values(), ...tracked.masquerading]) awaited.add(probe);
     });
     for (const probe of this.#pendingNodes.keys()) if (!awaited.has(probe)) this.#pendingNodes.delete(probe);
   }
@@ -177,7 +195,9 @@ export class PodMoves {
     const pendingNode = this.#pendingNodes.get(probe);
     if (pendingNode === undefined) return;
     pendingNode.probeAt = result === 'ready' ? NEVER : after(now, PROBE_EVERY_MS);
-    if (result === 'not-ready') pendingNode.endsAt = after(pendingNode.since, MAX_NOT_READY_MS);
+    if (pendingNode.isPortNew) {
+      if (result === 'ready' || result === 'not-ready') pendingNode.endsAt = now;
+    } else if (result === 'not-ready') pendingNode.endsAt = after(pendingNode.since, MAX_NOT_READY_MS);
     else if (result === 'ready') pendingNode.endsAt = after(now, pendingNode.settleMs);
     else if (result === 'closed') pendingNode.endsAt = now;
   }
@@ -212,10 +232,24 @@ export class PodMoves {
     return arriving;
   }
 
+  #masqueradingNodes(
+    vip: LocalPolicyVip,
+    ready: ReadonlySet<string>,
+    previous: TrackedVip | undefined,
+    now: Instant,
+  ): readonly Probe[] {
+    if (!vip.isOwned || ready.has(this.#self)) return [];
+    if (previous !== undefined)
+      return previous.masquerading.filter((probe) => ready.has(probe.node) && this.#pendingNodes.has(probe));
+    if (!vip.hadMasqueradedUdp?.() || ready.size > MAX_PROBED_NODES) return [];
+    return [...ready].flatMap((node) => this.#startProbing(vip, node, now, true) ?? []);
+  }
+
   #startProbing(
     { ip, service, port, isByPort, isDualStack }: LocalPolicyVip,
     node: string,
     now: Instant,
+    isPortNew = false,
   ): Probe | undefined {
     if (port === undefined || this.#pendingNodes.size >= MAX_PENDING_NODES) return undefined;
     const namespace = service.slice(0, service.indexOf('/'));
@@ -226,6 +260,7 @@ export class PodMoves {
       namespace,
       since: now,
       settleMs: isByPort && isDualStack ? OTHER_FAMILY_MS : 0,
+      isPortNew,
       endsAt: after(now, MAX_UNANSWERED_MS),
       probeAt: now,
     });

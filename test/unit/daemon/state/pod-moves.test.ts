@@ -81,6 +81,43 @@ test('the old node keeps the VIP until kube-proxy on the new one is ready, and a
   assert.equal(host.moves.deadline(), NEVER);
 });
 
+const BECAME_LOCAL = { isOwned: true, hadMasqueradedUdp: () => true };
+
+test('when a UDP Service becomes Local, its owner stays until kube-proxy beside the pod opens the port', () => {
+  for (const reply of ['ready', 'not-ready'] as const) {
+    const host = new Host('a', BECAME_LOCAL).endpoints('b').pass(1_000, 'closed').plan();
+    assert.deepEqual([host.nodes, host.isLastResort], ['ab', false]);
+    assert.equal(host.pass(PROBE_EVERY_MS, reply).nodes, 'b');
+    assert.equal(host.moves.deadline(), NEVER);
+  }
+});
+
+test('the owner of a Service that became Local does not wait long for a port that stays closed or blocked', () => {
+  for (const result of ['closed', 'unanswered'] as const) {
+    const host = new Host('a', BECAME_LOCAL).endpoints('b');
+    assert.equal(host.pass(MAX_UNANSWERED_MS - 1, result).nodes, 'ab');
+    assert.equal(host.pass(1, result).nodes, 'b');
+  }
+});
+
+test('the VIP of a Service that became Local goes to the first node that has the new rules', () => {
+  const host = new Host('a', BECAME_LOCAL).endpoints('bc');
+  for (const probe of host.moves.advance(instant(0)).probes)
+    host.moves.recordResult(probe, probe.node === 'c' ? 'ready' : 'closed', instant(0));
+  assert.equal(host.pass(0, 'closed').nodes, 'c');
+});
+
+test('only an owner without a pod waits for the rules of the policy Local, so no failover does', () => {
+  for (const host of [
+    new Host('c', { ...BECAME_LOCAL, isOwned: false }),
+    new Host('b', BECAME_LOCAL),
+    new Host('a', { ...BECAME_LOCAL, hadMasqueradedUdp: () => false }),
+  ]) {
+    assert.equal(host.endpoints('b').nodes, 'b');
+    assert.equal(host.moves.deadline(), NEVER);
+  }
+});
+
 test('a host that forwards the ports of a shared VIP waits for the new kube-proxy, also for its own', () => {
   const third = moving('c', { isByPort: true }).pass(3_000, 'not-ready');
   assert.equal(third.nodes, 'a');
