@@ -10,6 +10,7 @@ import {
 import { type AddressRequest, type IfIndex, LBD_PROTOCOL } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { ETH0, ETH1, kernelAddress } from '../../../support/fake-host.ts';
+import { configOf, DMZ_POOL, hostViewOf, TWO_NICS } from '../../../support/network-host.ts';
 
 const X = '192.0.2.10' as Ip;
 const Y = '192.0.2.11' as Ip;
@@ -42,6 +43,13 @@ test('anchorsFor() requests no anchor for removals, v6 addresses and addresses w
     program({ prefixLength: 24 }),
   ];
   assert.deepEqual(anchorsFor(programs), []);
+});
+
+test('anchorsFor() deprecates a cover with global scope, so that Avahi does not publish it', () => {
+  const host = hostViewOf(configOf(DMZ_POOL), TWO_NICS);
+  const [cover] = anchorsFor([program({ ip: '203.0.113.2' as Ip, ifIndex: ETH1, prefixLength: 31 })], host);
+  assert.ok(cover?.kind === 'replace');
+  assert.deepEqual([cover.scope, cover.preferredSeconds, cover.validSeconds], [0, 0, 60]);
 });
 
 test('unusedAnchorRemovals() removes the anchor with its last VIP', () => {
