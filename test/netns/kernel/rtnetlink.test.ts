@@ -114,6 +114,15 @@ test(
   },
 );
 
+test('a link without a kind gets its device type from sysfs', OPTIONS, async (t) => {
+  const { rtnetlink } = await open(t);
+  const loopback = rtnetlink
+    .observed()
+    .links.values()
+    .find(({ name }) => name === 'lo');
+  assert.equal(loopback?.isWireless, false);
+});
+
 test('apply() has sent its requests when it returns, if no others are in progress', OPTIONS, async (t) => {
   const nic = makeNic(t);
   const { rtnetlink } = await open(t);
