@@ -169,7 +169,7 @@ check_configuration() {
     cp -aH /etc/lbd /etc/lbd.d "$stage/etc"
     each_file copy_staged "$stage"
     # shellcheck disable=SC2016 # the inner shell expands them
-    script='for each in /etc/lbd /etc/lbd.d; do mount --bind "$1$each" $each || exit; done; exec "$2" check'
+    script='for each in /etc/lbd /etc/lbd.d; do mount --bind "$1$each" $each || exit; done; exec "$2" check --as-start'
     report=$(LD_LIBRARY_PATH=$release/lib unshare --mount sh -c "$script" sh "$stage" "$program" 2>&1) ||
         die "$report
 \"lbd check\" found errors, so lbd was not started or upgraded$(printf '%s\n' "$report" | sed -n 's/^  ERROR:/:/p' | head -n 1)"

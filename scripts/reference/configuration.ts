@@ -33,11 +33,24 @@ lbctl config show        # print the running configuration, with the file and li
 \`\`\`
 
 Every message names the file, line and key. An **error**, such as an unknown key, rejects the whole configuration, and lbd keeps running
-with the previous one. A **warning** marks a setting that is risky or has no effect, and does not block the reload.
+with the previous one. A **warning** marks a setting that is risky or has no effect, but may be meant. It does not block the reload.
 
 Changes to these tables take effect only after \`systemctl restart lbd\`. Until then, \`lbctl status\` and \`lbctl config show\` report them:
 ${headers(RESTART_ONLY_TABLES)}. A reload does apply these of their keys:
 ${RELOADABLE_KEYS.map((key) => `\`${key}\``).join(', ')}.
+
+## Errors that lbd starts with
+
+Some text is valid, but cannot mean what lbd would do: a BGP rule for a pool that does not exist, an \`exclude\` outside its pool, or a
+drop-in that lbd does not read. The checks, a reload and a new ConfigMap revision refuse it like any error. A start does not, so that VIPs
+stay up. \`lbctl status\` then shows [\`config-misread\`](problems.md#config-misread) until you fix it, and:
+
+- Pools that the text may have been meant to restrict are suspended. They allocate no VIPs, so new Services wait or use another pool.
+- Of these pools, the host advertises only the Services that had a VIP at that start. A new host advertises none.
+- A reload still applies gossip keys and changes to other files, but exits with 1.
+
+**Apply changes with a reload, or check them before a restart.** A restart with a mistyped \`withhold\` rule advertises existing VIPs that
+the correct rule withheld.
 
 ## Drop-ins
 
@@ -48,8 +61,9 @@ directory is named after the main file: \`edge.toml\` uses \`edge.d\`.
 - Arrays of tables are appended: a \`[[pool]]\` in a drop-in adds a pool. \`pool = []\` removes all earlier pools.
 - Other arrays, such as \`interfaces\`, are replaced as a whole.
 
-lbd does not read files with another extension, such as \`10-site.conf\`, or a directory such as \`/etc/lbd.toml.d\`, and warns about them.
-It silently ignores backups and disabled files, such as \`*~\`, \`*.bak\`, \`*.disabled\` and \`*.dpkg-old\`.
+lbd does not read files with another extension, such as \`10-site.conf\`, or a directory such as \`/etc/lbd.toml.d\`. That is an error,
+or a warning for what is probably a note or a credential. lbd silently ignores backups and disabled files, such as \`*~\`, \`*.bak\`,
+\`*.disabled\` and \`*.dpkg-old\`.
 
 Messages count tables per file: the first pool of a drop-in is its \`pool[0]\`. The digest in \`lbctl check\` and \`lbctl status\` covers the main
 file and all drop-ins, so hosts with the same digest have identical files.
@@ -66,10 +80,10 @@ a file. lbd reads it first, and merges the main file and the drop-ins over it.
 
 - **Durations** are strings in whole seconds, such as \`"30s"\`, \`"1m30s"\` or \`"2h"\`. \`[gossip.timing]\` and \`bfd\` also accept fractions and
   milliseconds, such as \`"1.5s"\` or \`"50ms"\`.
-- **Numbers** are whole, without dots, commas or leading zeros. TOML reads \`1.000\` as 1, so lbd uses 1 and warns. Write an ASN as one
+- **Numbers** are whole, without dots, commas or leading zeros. TOML reads \`1.000\` as 1, so that is an error. Write an ASN as one
   number: 65546, not \`1.10\` (asdot).
 - **Prefixes** have a length, not a netmask: \`"10.0.0.192/27"\`.
-- **Seeds** name one host each. lbd would look up a range as a DNS name, and warns about it.
+- **Seeds** name one host each. A range is an error.
 - **Patterns** use \`*\` for any number of characters and \`?\` for one. They are case-sensitive, and are not regular expressions.
 - **Empty filter lists** do not restrict anything: \`hosts = []\` means all hosts, not none.
 - **Paths** are absolute. lbd does not expand \`~\` or variables in any value.
@@ -78,8 +92,8 @@ a file. lbd reads it first, and merges the main file and the drop-ins over it.
 
 ## Limits
 
-A file can have up to ${MAX_CONFIG_BYTES >> 20} MiB, and there can be up to ${MAX_DROP_INS} drop-ins. lbd reports up to ${MAX_PROBLEMS} problems at a time. The limits of
-individual tables and lists are given below.
+A file or ConfigMap can have up to ${MAX_CONFIG_BYTES >> 20} MiB, and there can be up to ${MAX_DROP_INS} drop-ins. lbd reports up to ${MAX_PROBLEMS} problems at a time.
+The limits of individual tables and lists are given below.
 
 ## Tables
 `;

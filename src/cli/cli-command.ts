@@ -1,6 +1,6 @@
-import { Command, InvalidArgumentError, Option } from 'commander';
+import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 import { printable } from '../lib/text/printable.ts';
-import type { CliIo } from './cli-io.ts';
+import { type CliIo, EXIT_USAGE } from './cli-io.ts';
 
 /** A valid Kubernetes namespace name (an RFC 1123 label). */
 const NAMESPACE_PATTERN = /^[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?$/;
@@ -49,15 +49,14 @@ export class CliCommand extends Command {
 export type JsonOption = { readonly json: boolean };
 export type ListOptions = JsonOption & { readonly namespace?: string };
 
-/** Creates a single-value option that could be mistaken for a list. If it is repeated, the last value wins, with a warning. */
+/** Creates a single-value option that could be mistaken for a list. A second value is a usage error. */
 export function singleValueOption(flags: string, description: string, io: Pick<CliIo, 'err'>): Option {
   const option = new Option(flags, description);
   return option.argParser((text: string, earlier: string | undefined) => {
-    if (earlier !== undefined && earlier !== text)
-      io.err(
-        `warning: ignoring ${option.long} "${printable(earlier)}": only the last ${option.long} counts\n`,
-      );
-    return text;
+    if (earlier === undefined || earlier === text) return text;
+    const message = `error: expected one ${option.long}, got "${printable(earlier)}" and "${printable(text)}"`;
+    io.err(`${message}\n`);
+    throw new CommanderError(EXIT_USAGE, 'lbd.repeatedOption', message);
   });
 }
 

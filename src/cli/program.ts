@@ -1,4 +1,4 @@
-import { type Command, CommanderError, Help, type Option } from 'commander';
+import { type Command, CommanderError, Help, Option } from 'commander';
 import { DEFAULT_CONFIG_FILE } from '../config/defaults.ts';
 import { closestMatch } from '../lib/text/suggest.ts';
 import { VERSION } from '../lib/version.ts';
@@ -123,6 +123,8 @@ export function addCheckCommand(program: CliCommand, io: CliIo): void {
     .option('--offline', 'do not contact the API server', false)
     .option('--services', 'show which Services would keep, get or lose a VIP', false)
     .addOption(fileOption(io))
+    // Hidden, because only the Helm chart's installer needs it: a configuration that the last release accepted must not stop an upgrade.
+    .addOption(new Option('--as-start').hideHelp())
     .action(async (file: string, options: { offline: boolean; services: boolean; file?: string }) => {
       const { check } = await import('./check/check.ts');
       exitWith(await check(file, options, io));

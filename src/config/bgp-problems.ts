@@ -1,14 +1,15 @@
 /** Finds errors and likely mistakes in `[bgp]` that involve more than one value. */
 
 import { parseIp } from '../lib/ip.ts';
-import { isPattern, nameMatcher } from '../lib/text/glob.ts';
+import { appliesTo, isPattern, nameMatcher } from '../lib/text/glob.ts';
 import { closestMatch } from '../lib/text/suggest.ts';
 import { addressBeforePort } from '../lib/text/suggest-address.ts';
 import { poolsUnderAggregates, sharedAggregates } from './aggregates.ts';
+import { ALL_POOLS, NO_POOLS } from './misreadings.ts';
 import type { KeyLocator } from './pools.ts';
 import { type KeyPath, MAX_PROBLEMS, quote } from './problem.ts';
 import { BGP_PORT, type BgpDocument, MAX_PEERS, peerSchema } from './schema/bgp-schema.ts';
-import type { WarningContext } from './warnings/types.ts';
+import type { Warning, WarningContext } from './warnings/types.ts';
 
 type PeerDocument = BgpDocument['peer'][number];
 type RuleDocument = BgpDocument['advertise'][number];
@@ -50,8 +51,8 @@ function validPeersOf(bgpTable: unknown): readonly Peer[] {
 export function bgpWarnings(
   bgp: BgpDocument | undefined,
   pools: readonly PoolDocument[],
-  locations: KeyLocator & Pick<WarningContext, 'lacksConfigMap'>,
-): readonly Problem[] {
+  context: WarningContext,
+): readonly Warning[] {
   if (bgp === undefined) return [];
   const { advertise: rules } = bgp;
   if (bgp.peer.length === 0) {
@@ -61,15 +62,29 @@ export function bgpWarnings(
   const hostFilters = bgp.peer.map(hostFilter);
   const poolNames = pools.map(({ name }) => name);
   const peerNames = bgp.peer.map(peerName).filter((name) => name !== undefined);
+  const { lacksConfigMap } = context;
   return [
-    ...(locations.lacksConfigMap ? [] : unknownNames('pools', rules, poolNames)),
+    ...(lacksConfigMap ? [] : unknownNames('pools', bgp, poolNames, context)),
     // Report unknown peer names in rules only if every peer has a name now. A default gateway gets its name, its IP, at run time.
-    ...(peerNames.length < bgp.peer.length ? [] : unknownNames('peers', rules, peerNames, bgp.peer)),
-    ...rules.flatMap((rule, index) => localPrefOverEbgp(rule, index, bgp, hostFilters, locations)),
-    ...sharedAggregateWarnings(rules, pools, locations),
-    ...splitAggregateWarnings(rules, pools, locations),
+    ...(lacksConfigMap || peerNames.length < bgp.peer.length
+      ? []
+      : unknownNames('peers', bgp, peerNames, context)),
+    ...rules.flatMap((rule, index) => localPrefOverEbgp(rule, index, bgp, hostFilters, context)),
+    ...sharedAggregateWarnings(rules, pools, context),
+    ...splitAggregateWarnings(rules, pools, context),
     ...bgp.peer.flatMap(portInAddress),
   ];
+}
+
+/** Whether the rule limits where routes go. A community such as no-export does. */
+function isRestriction({ withhold, communities }: RuleDocument): boolean {
+  return withhold || communities.length > 0;
+}
+
+/** The pools that may be advertised too widely if the rule does not apply. */
+export function poolsRestrictedBy(rule: RuleDocument): readonly string[] {
+  if (!isRestriction(rule)) return NO_POOLS;
+  return rule.pools.length === 0 ? ALL_POOLS : rule.pools;
 }
 
 /** Returns the name that rules and messages use for a peer. Undefined for the default gateway, which is named by its IP. */
@@ -160,30 +175,30 @@ function hostFilter({ hosts, node_selector }: Pick<PeerDocument, 'hosts' | 'node
 
 function unknownNames(
   key: 'pools' | 'peers',
-  rules: readonly RuleDocument[],
+  { advertise: rules, peer: peers }: BgpDocument,
   names: readonly string[],
-  peers: readonly PeerDocument[] = [],
-): readonly Problem[] {
+  { hostName, hasHostFile }: WarningContext,
+): readonly Warning[] {
   // Treat the known names as patterns: a peer without `name` is named after its `interface`, which may be `eth*`.
   const isKnown = nameMatcher(names);
   const unknownEntries = rules.flatMap((rule, index) =>
     rule[key].flatMap((name, position) => {
       if (isKnown(name) || (isPattern(name) && names.some(nameMatcher([name])))) return [];
-      return [{ path: ['bgp', 'advertise', index, key, position], name }];
+      return [{ path: ['bgp', 'advertise', index, key, position], name, rule }];
     }),
   );
-  return unknownEntries.map(({ path, name }, count) => {
+  return unknownEntries.map(({ path, name, rule }, count) => {
     const expectedKind = key === 'pools' ? 'a pool' : 'a peer';
+    const byAddress = key === 'peers' ? peers.find(({ address }) => address === name)?.name : undefined;
     // Searching for a similar name is slow, so skip it for problems that will not be shown.
-    const suggestion =
-      count < MAX_PROBLEMS
-        ? (peers.find(({ address }) => address === name)?.name ?? closestMatch(name, names))
-        : undefined;
+    const suggestion = count < MAX_PROBLEMS ? (byAddress ?? closestMatch(name, names)) : undefined;
     const hint = suggestion === undefined ? '' : `; did you mean ${quote(suggestion)}?`;
-    return {
-      path,
-      message: `expected the name of ${expectedKind}, or a pattern that matches one, got ${quote(name)}${hint}`,
-    };
+    const message = `expected the name of ${expectedKind}, or a pattern that matches one, got ${quote(name)}${hint}`;
+    // A rule that is only for some hosts may name a peer in their files. A ConfigMap that is checked alone lacks all those files.
+    const isForSomeHosts = rule.node_selector !== undefined || !appliesTo(rule.hosts, hostName);
+    const mayBeElsewhere = hasHostFile ? key === 'peers' && isForSomeHosts : suggestion === undefined;
+    if (mayBeElsewhere) return { path, message };
+    return { path, message, suspends: poolsRestrictedBy(key === 'pools' ? { ...rule, pools: [] } : rule) };
   });
 }
 
@@ -198,21 +213,29 @@ function localPrefOverEbgp(
   rule: RuleDocument,
   index: number,
   { asn, peer: peers }: BgpDocument,
-  poolMatchers: readonly HostFilter[],
-  { locationOf }: KeyLocator,
-): readonly Problem[] {
+  hostFilters: readonly HostFilter[],
+  { locationOf, hasHostFile, lacksConfigMap }: WarningContext,
+): readonly Warning[] {
   if (rule.local_pref === undefined) return [];
   const matches = nameFilter(rule.peers);
   const filter = hostFilter(rule);
+  const isEbgp = (peer: PeerDocument) => peer.asn !== undefined && peer.asn !== (peer.local_asn ?? asn);
+  const mayReachIbgp = peers.some((peer) => !isEbgp(peer) && mayBeNamed(peer, rule.peers));
+  const suspends = mayReachIbgp || lacksConfigMap || !hasHostFile ? undefined : NO_POOLS;
   return peers.flatMap((peer, position) => {
-    const isEbgp = peer.asn !== undefined && peer.asn !== (peer.local_asn ?? asn);
-    if (!isEbgp || !matches(peerName(peer)) || !matchSameHost(filter, poolMatchers[position] ?? filter))
+    if (!isEbgp(peer) || !matches(peerName(peer)) || !matchSameHost(filter, hostFilters[position] ?? filter))
       return [];
     const name = quote(peerName(peer) ?? 'the default gateway');
     const location = locationOf(['bgp', 'peer', position, 'asn']);
     const message = `expected peers of the same ASN, got ${name} of AS ${peer.asn} on ${location}, and LOCAL_PREF is not sent over eBGP: use med or prepend`;
-    return [{ path: ['bgp', 'advertise', index, 'local_pref'], message }];
+    return [{ path: ['bgp', 'advertise', index, 'local_pref'], message, suspends }];
   });
+}
+
+/** Whether a rule's `peers` may match the peer. A default gateway and an `interface` pattern get their names only at run time. */
+export function mayBeNamed(peer: PeerDocument, names: readonly string[]): boolean {
+  const name = peerName(peer);
+  return name === undefined || isPattern(name) || appliesTo(names, name);
 }
 
 /** Warns when pools that share an aggregate route match different rules, since only one pool's rules can apply to the route. */
@@ -220,16 +243,19 @@ function sharedAggregateWarnings(
   rules: readonly RuleDocument[],
   pools: readonly PoolDocument[],
   { locationOf }: KeyLocator,
-): readonly Problem[] {
+): readonly Warning[] {
   const poolMatchers = rules.map((rule) => nameFilter(rule.pools));
   return sharedAggregates(pools).flatMap(({ earlier, later, inner }) => {
-    const rule = poolMatchers.findIndex((matches) => matches(earlier.name) !== matches(later.name));
+    const separates = poolMatchers.map((matches) => matches(earlier.name) !== matches(later.name));
+    const restriction = rules.findIndex((each, index) => separates[index] && isRestriction(each));
+    const rule = restriction < 0 ? separates.indexOf(true) : restriction;
     if (rule < 0) return [];
+    const suspends = restriction < 0 ? undefined : [earlier.name, later.name];
     const [first, second] = [earlier, later].map(
       ({ name, pool }) => `${quote(name)} on ${locationOf(['pool', pool])}`,
     );
     const message = `expected one rule for all pools of an aggregate, got one that matches only one of ${first} and ${second}, which share a route for ${inner.family}`;
-    return [{ path: ['bgp', 'advertise', rule, 'pools'], message }];
+    return [{ path: ['bgp', 'advertise', rule, 'pools'], message, suspends }];
   });
 }
 

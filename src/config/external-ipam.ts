@@ -17,7 +17,7 @@ export function ipamProblems(tables: unknown, pools: unknown, locations: KeyLoca
       ...typeProblems(table, index),
     ]),
     ...(Array.isArray(pools) ? pools : []).flatMap((pool: unknown, index) =>
-      usesDhcp(field(pool, 'ipam'), names) ? dhcpProblems(pool, index) : nonDhcpProblems(pool, index, names),
+      usesDhcp(field(pool, 'ipam'), names) ? dhcpProblems(pool, index) : unknownIpamName(pool, index, names),
     ),
   ];
 }
@@ -92,14 +92,6 @@ function dhcpProblems(pool: unknown, index: number): readonly PoolProblem[] {
           ),
         ]),
   ];
-}
-
-function nonDhcpProblems(pool: unknown, index: number, names: readonly unknown[]): readonly PoolProblem[] {
-  const message = 'has no effect without ipam = "dhcp" in the same pool';
-  const nameProblems = unknownIpamName(pool, index, names);
-  // An unknown `ipam` name may be a misspelt "dhcp", so do not also warn about `max_leases`.
-  if (nameProblems.length > 0 || field(pool, 'max_leases') === undefined) return nameProblems;
-  return [{ severity: 'warning', path: ['pool', index, 'max_leases'], message }];
 }
 
 function unknownIpamName(pool: unknown, index: number, names: readonly unknown[]): readonly PoolProblem[] {

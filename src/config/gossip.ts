@@ -3,12 +3,14 @@
 import type { Ip } from '../lib/ip.ts';
 import { addressBeforePort } from '../lib/text/suggest-address.ts';
 import { formatFineDuration, parseFineDuration } from './duration.ts';
+import { NO_POOLS } from './misreadings.ts';
 import { type KeyPath, quote } from './problem.ts';
 import { DEFAULT_GOSSIP_PORT, TIMING_KEYS } from './schema/gossip-schema.ts';
 import type { ConfigDocument } from './schema/schema.ts';
 import { isMistypedIp } from './seed.ts';
 import { isTable } from './toml/merge.ts';
 import type { GossipConfig } from './types.ts';
+import type { Warning } from './warnings/types.ts';
 
 /** The maximum length of a gossip member's name. Hosts without gossip may have longer names. */
 export const MAX_MEMBER_NAME_LENGTH = 63;
@@ -111,9 +113,9 @@ const TIMER_CONSTRAINTS: readonly (readonly [TimingKey, TimingKey, number, strin
   ['inquiry_every', 'inquiry', 0, 'so that an inquiry sends at least one probe'],
 ];
 
-export function gossipWarnings(gossip: GossipDocument | undefined): readonly Problem[] {
+export function gossipWarnings(gossip: GossipDocument | undefined): readonly Warning[] {
   if (gossip === undefined) return [];
-  const warnings: Problem[] = [];
+  const warnings: Warning[] = [];
   if (gossip.insecure) {
     const message = `expected keys, got insecure = true: anyone who can reach port ${gossip.port} can take over every VIP`;
     warnings.push({ path: ['gossip', 'insecure'], message });
@@ -126,7 +128,7 @@ export function gossipWarnings(gossip: GossipDocument | undefined): readonly Pro
   for (const [index, seed] of gossip.seeds.entries()) {
     if (isMistypedIp(seed)) {
       const message = `expected one address or name, got ${quote(seed)}, which lbd looks up as a DNS name; write the address of each host as a separate element`;
-      warnings.push({ path: ['gossip', 'seeds', index], message });
+      warnings.push({ path: ['gossip', 'seeds', index], message, suspends: NO_POOLS });
     }
     const endpoint = splitSeed(seed, gossip.port);
     if (endpoint === undefined) continue;

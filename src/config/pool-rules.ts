@@ -13,7 +13,7 @@ export function poolContains({ ranges, rules }: PoolConfig, ip: Ip): boolean {
   return isInRanges(ip, ranges) && !isInRanges(ip, rules?.exclude ?? []);
 }
 
-/** Checks `confine`, `multi`, `exclude` and `reserve` against the rest of their pool. Skips values of the wrong type. */
+/** Checks `confine`, `multi` and `reserve` against the rest of their pool. Skips values of the wrong type. */
 export function ruleProblems(pools: unknown): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   return pools.flatMap((pool: unknown, index) => {
@@ -21,11 +21,7 @@ export function ruleProblems(pools: unknown): readonly PoolProblem[] {
     const addresses = parsedRanges(field(pool, 'addresses')).map(({ range }) => range);
     if (addresses.length === 0) return keyProblems;
     const overlapsPool = overlapFinder(addresses);
-    return [
-      ...keyProblems,
-      ...uselessExclusions(pool, index, overlapsPool),
-      ...reservationsOutsidePool(pool, index, overlapsPool),
-    ];
+    return [...keyProblems, ...reservationsOutsidePool(pool, index, overlapsPool)];
   });
 }
 
@@ -52,18 +48,6 @@ function multiProblems(pool: unknown, index: number): readonly PoolProblem[] {
   if (field(pool, 'order') === 'balanced')
     report('order', 'expected "lowest" with multi, which allocates a VIP from each entry, got "balanced"');
   return problems;
-}
-
-function uselessExclusions(
-  pool: unknown,
-  index: number,
-  overlapsPool: (range: IpRange) => boolean,
-): readonly PoolProblem[] {
-  return parsedRanges(field(pool, 'exclude')).flatMap(({ text, range, position }) => {
-    if (overlapsPool(range)) return [];
-    const message = `expected addresses of this pool, got ${quote(text)}, which is outside the pool and has no effect`;
-    return [{ severity: 'warning', path: ['pool', index, 'exclude', position], message }];
-  });
 }
 
 function reservationsOutsidePool(

@@ -5,6 +5,8 @@ import type { toConfig } from './config.ts';
 export interface Config extends DeepReadonly<ReturnType<typeof toConfig>> {
   /** Ranges that were removed from a pool but still contain VIPs (`ipam/former-ranges.ts`). Only the daemon sets this. */
   readonly formerRanges?: readonly NamedRange[];
+  /** The pools that a misreading may have been meant to restrict, by name (`misreadings.ts`). Absent if there are none. */
+  readonly suspendedPools?: readonly string[];
 }
 
 export type NamedRange = IpRange & { readonly pool: string };
@@ -49,10 +51,13 @@ export type ConfigProblem = {
   readonly message: string;
   /** The parts of `message` that show the rejected value. If absent, any quoted text may. */
   readonly rejected?: readonly string[];
+  /** Set for a misreading (`misreadings.ts`): the names or patterns of the pools that the text may have been meant to restrict. */
+  readonly suspends?: readonly string[];
 };
 
 export type LoadedConfig = {
   readonly config: Config;
+  /** The problems that lbd can start with: warnings, and misreadings, which have the severity `error`. */
   readonly warnings: readonly ConfigProblem[];
   /** Lists every value with its source file and line, in schema order. Computed on demand. */
   readonly values: () => readonly ConfigValue[];

@@ -254,7 +254,7 @@ export type ReloadDocument = {
   readonly outcome: 'applied' | 'unchanged' | 'refused';
   /** The digest of the configuration in use after the reload. */
   readonly digest: string;
-  /** Why the reload was refused. */
+  /** Why the reload was refused, or else the errors that lbd has started with and that are still there. */
   readonly problems: readonly string[];
   readonly warnings: readonly string[];
   /** Changed TOML tables that take effect only after a restart. */

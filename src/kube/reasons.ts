@@ -8,7 +8,8 @@ export const REFUSAL_REASONS = {
   PoolExhausted: 'The pools that the Service may use have no free address. Extend one.',
   NoPool: 'No pool is configured, or the Service requests none and every pool has `auto_assign = false`.',
   UnknownPool: 'The requested pool does not exist.',
-  PoolSuspended: 'The pool allocates no addresses for now, because its subnet overlaps another network.',
+  PoolSuspended:
+    'The pool allocates no addresses for now, because its subnet overlaps another network, or the configuration has an error.',
   PoolNotPermitted: 'The [restrictions](allocation.md#pool-selection) of the pools exclude this Service.',
   NamespaceUnknown: "A pool has a `namespace_selector`, and lbd does not know the namespace's labels yet.",
   QuotaReached: "The namespace has reached the pool's [`max_per_namespace`](allocation.md#quotas).",

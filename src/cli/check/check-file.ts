@@ -9,6 +9,7 @@ import {
   revisionOf,
   withConfigMap,
 } from '../../config/io/load.ts';
+import { misreadingsOf } from '../../config/misreadings.ts';
 import { formatProblem } from '../../config/problem.ts';
 import type { Config, ConfigProblem } from '../../config/types.ts';
 import { fail, type Result } from '../../lib/result.ts';
@@ -18,6 +19,8 @@ import { inputName } from '../read-input.ts';
 import { plural } from '../render/text.ts';
 import { countRemarks, renderReport } from './check-report.ts';
 import { describeConfig } from './describe-config.ts';
+
+type LoadResult = Result<ParsedFiles, readonly ConfigProblem[]>;
 
 /** Implements `lbctl config check`: validates a configuration file merged with its ConfigMap (the saved copy, or the file `proposed`). */
 export async function checkFile(file: string, proposed: string | undefined, io: CliIo): Promise<number> {
@@ -51,47 +54,52 @@ export async function checkFile(file: string, proposed: string | undefined, io: 
 /**
  * Loads a configuration file, merges its ConfigMap and prints the problems. Resolves with undefined if the result is invalid.
  * `proposed` is a ConfigMap file to use instead of calling `findConfigMap`. `command` is the CLI command that hints quote.
+ * A misreading makes the result invalid, unless `asStart` asks whether lbd would start.
  */
 export async function loadAndReport(
   {
     file,
     proposed,
     command,
-  }: { readonly file: string; readonly proposed: string | undefined; readonly command: string },
+    asStart = false,
+  }: {
+    readonly file: string;
+    readonly proposed: string | undefined;
+    readonly command: string;
+    readonly asStart?: boolean | undefined;
+  },
   io: CliIo,
   findConfigMap: (config: Config) => Promise<ConfigMapText | undefined>,
 ): Promise<LoadedFiles | undefined> {
+  const report = (subject: string, loaded: LoadResult) =>
+    reportResult(subject, asStart ? loaded : refusingMisreadings(loaded), io);
   const isConfigMapOnly = proposed !== undefined && file === DEFAULT_CONFIG_FILE && !existsSync(file);
   const files = isConfigMapOnly ? undefined : loadConfig(file);
   if (files?.ok === false) {
     const { explainManifest } = await import('./proposed-config-map.ts');
-    return reportResult(file, fail(explainManifest(file, files.error, command)), io);
+    return report(file, fail(explainManifest(file, files.error, command)));
   }
   const fileSuffix = isConfigMapOnly ? '' : ` with ${file}`;
   if (proposed !== undefined) {
     const { loadProposedConfigMap } = await import('./proposed-config-map.ts');
     const loaded = await loadProposedConfigMap(proposed, files?.value, command);
     const text = loaded.ok ? loaded.value.configMap : undefined;
-    return reportResult(
-      text === undefined ? inputName(proposed) : `${titleOf(text)}${fileSuffix}`,
-      loaded,
-      io,
-    );
+    return report(text === undefined ? inputName(proposed) : `${titleOf(text)}${fileSuffix}`, loaded);
   }
   const text = files && (await findConfigMap(files.value.config));
-  if (files === undefined || text === undefined) return files && reportResult(file, files, io);
-  return reportResult(`${titleOf(text)}${fileSuffix}`, withConfigMap(files.value, text), io);
+  if (files === undefined || text === undefined) return files && report(file, files);
+  return report(`${titleOf(text)}${fileSuffix}`, withConfigMap(files.value, text));
+}
+
+function refusingMisreadings(loaded: LoadResult): LoadResult {
+  return loaded.ok && misreadingsOf(loaded.value).length > 0 ? fail(loaded.value.warnings) : loaded;
 }
 
 function titleOf(text: ConfigMapText): string {
   return `${configMapTitle(text.name)} (revision ${revisionOf(text)})`;
 }
 
-function reportResult(
-  subject: string,
-  loaded: Result<ParsedFiles, readonly ConfigProblem[]>,
-  io: CliIo,
-): ParsedFiles | undefined {
+function reportResult(subject: string, loaded: LoadResult, io: CliIo): ParsedFiles | undefined {
   const problems = loaded.ok ? loaded.value.warnings : loaded.error;
   for (const problem of problems) io.err(`${formatProblem(problem)}\n`);
   if (!loaded.ok) {
@@ -103,7 +111,8 @@ function reportResult(
   const [, ...dropIns] = files;
   const dropInSuffix = dropIns.length === 0 ? '' : ` with ${dropIns.join(', ')}`;
   const digestSuffix = files.length === 0 ? '' : ` (digest ${digest})`;
-  io.out(`${subject}${dropInSuffix}: valid${countSuffix}${digestSuffix}\n`);
+  const verdict = misreadingsOf(loaded.value).length === 0 ? 'valid' : 'lbd can start';
+  io.out(`${subject}${dropInSuffix}: ${verdict}${countSuffix}${digestSuffix}\n`);
   return loaded.value;
 }
 

@@ -3,7 +3,7 @@ import { type ConfigMapText, revisionOf } from '../../config/io/load.ts';
 import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config } from '../../config/types.ts';
 import { savedConfigMapOf } from '../../daemon/run/config-map/config-source.ts';
-import { ignoredEntryText, missingEntryText } from '../../daemon/run/config-map/entries.ts';
+import { missingEntryText } from '../../daemon/run/config-map/entries.ts';
 import { checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { fetchConfigMap } from '../../kube/io/fetch-config-map.ts';
 import { fetchProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
@@ -33,10 +33,12 @@ export async function check(
     readonly services: boolean;
     readonly file?: string;
     readonly isBrief?: boolean;
+    /** Passes a configuration with a misreading, as a start does. */
+    readonly asStart?: boolean;
   },
   io: CliIo,
 ): Promise<number> {
-  const request = { file, proposed: options.file, command: 'lbctl check' };
+  const request = { file, proposed: options.file, command: 'lbctl check', asStart: options.asStart };
   const loaded = await loadAndReport(request, io, (base) => loadConfigMap(base, options.offline, io));
   if (loaded === undefined) return EXIT_FAILURE;
   const { config: configured } = loaded;
@@ -81,10 +83,7 @@ async function loadConfigMap(
     : await fetchConfigMap(config.kubernetes, config.state.directory, CONFIG_MAP_TIMEOUT_MS);
   const warn = (message: string) => io.err(`${configMapTitle(name)}: warning: ${message}\n`);
   const { text, ignored = [] } = fetched.ok ? fetched.value : {};
-  if (text !== undefined) {
-    for (const entry of ignored) warn(ignoredEntryText(entry));
-    return { name, text };
-  }
+  if (text !== undefined) return { name, text, ignored };
   const saved = savedConfigMapOf(config);
   const fallbackText =
     saved === undefined ? 'checked without it' : `checked with the saved revision ${revisionOf(saved)}`;

@@ -1,9 +1,10 @@
 /** Finds lbd's ConfigMap in a YAML manifest, and reports mistakes that would keep the hosts from reading it. Pure. */
 
 import { quote } from '../../config/problem.ts';
+import { skippedEntry } from '../../config/skipped-files.ts';
 import { parseToml } from '../../config/toml/syntax.ts';
 import type { ConfigProblem } from '../../config/types.ts';
-import { ignoredEntryText, missingEntryText } from '../../daemon/run/config-map/entries.ts';
+import { missingEntryText } from '../../daemon/run/config-map/entries.ts';
 import { CONFIG_KEY } from '../../kube/objects.ts';
 import { DEFAULT_CONFIG_MAP } from '../../kube/permissions.ts';
 import { closestMatch } from '../../lib/text/suggest.ts';
@@ -131,7 +132,7 @@ function checkFields(object: YamlNode, report: ProblemCollector): void {
     const suggestion = key === 'stringData' ? 'data' : closestMatch(key, CONFIG_MAP_FIELDS);
     const remedy =
       suggestion === undefined ? 'entries must be indented under "data"' : `did you mean "${suggestion}"?`;
-    report.add('warning', childOf(object, key), '', `a ConfigMap has no field ${quote(key)}; ${remedy}`);
+    report.add('error', childOf(object, key), '', `a ConfigMap has no field ${quote(key)}; ${remedy}`);
   }
 }
 
@@ -183,7 +184,10 @@ function checkEntries(
     report.add('error', extras[0]?.node ?? data, '', missingEntryText(extras.map(({ key }) => key)));
     return undefined;
   }
-  for (const { key, node } of extras) report.add('warning', node, '', ignoredEntryText(key));
+  for (const { key, node } of extras) {
+    const { severity, message } = skippedEntry('', key);
+    report.add(severity, node, '', message);
+  }
   const entry = childOf(data, CONFIG_KEY);
   const { value: text, location } = entry;
   if (typeof text !== 'string') {
@@ -196,10 +200,10 @@ function checkEntries(
     return undefined;
   }
   if (location.isFolded === undefined) return { text, location };
-  // YAML has joined the TOML into one line. If that still parses, warn anyway: a `#` comment would hide everything after it.
+  // YAML has joined the TOML into one line. That may still parse, but a `#` comment then hides everything after it.
   const isInvalidToml = !parseToml(text).ok;
   const cause = 'YAML joins the lines of this entry, because it uses ">", quotes or no block indicator';
   const message = `${cause}; ${BLOCK_HINT} to keep the line breaks`;
-  report.add(isInvalidToml ? 'error' : 'warning', entry, CONFIG_KEY, message);
+  report.add(isInvalidToml || text.includes('#') ? 'error' : 'warning', entry, CONFIG_KEY, message);
   return isInvalidToml ? undefined : { text, location };
 }

@@ -10,7 +10,12 @@ import { type Diagnosis, type Finding, finding, statusFindings } from './finding
 /** `lbctl doctor` prints at most this many configuration errors, and the number of the others. `lbd check` prints all. */
 const MAX_ERRORS_SHOWN = 3;
 /** The daemon's problems that describe the files. After an edit, doctor's own findings replace them. */
-const FILE_CODES = new Set<Problem['code']>(['reload-refused', 'config-warning', 'restart-needed']);
+const FILE_CODES = new Set<Problem['code']>([
+  'reload-refused',
+  'config-misread',
+  'config-warning',
+  'restart-needed',
+]);
 
 /** Builds doctor's Configuration section: compares the file on disk with the running configuration, and adds the daemon's problems. */
 export function diagnoseConfiguration(
@@ -85,7 +90,7 @@ function errorFindings(
 
 function changeFindings(loaded: LoadedFiles, runningConfig: ConfigListing | undefined): readonly Finding[] {
   const warnings = loaded.warnings.map((problem) =>
-    finding('warning', formatProblem({ ...problem, severity: 'error' })),
+    finding(problem.severity, formatProblem({ ...problem, severity: 'error' })),
   );
   if (runningConfig === undefined) return warnings;
   const text = `${loaded.files.join(', ')} changed since lbd loaded it`;

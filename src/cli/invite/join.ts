@@ -35,7 +35,8 @@ export async function join(target: string, io: CliIo): Promise<number> {
   const joinedConfig = readConfig(DEFAULT_CONFIG_FILE, io, CONTINUE_HINT);
   if (joinedConfig === undefined) return EXIT_FAILURE;
   const service = await planService(joinedConfig, isChanged);
-  if (!(await runSteps([checkStep(io, CONTINUE_HINT), ...service.steps], io))) return EXIT_FAILURE;
+  if (!(await runSteps([checkStep(io, CONTINUE_HINT, false, { asStart: true }), ...service.steps], io)))
+    return EXIT_FAILURE;
   io.out(`${printable(await waitForMembers(joinedConfig.config))}\n`);
   return EXIT_OK;
 }

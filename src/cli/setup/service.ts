@@ -30,13 +30,18 @@ export async function requireUnit(io: CliIo, isDryRun = false): Promise<void> {
 
 /**
  * Returns the step that runs `lbctl check`. `nextStep` is the advice to print if it finds errors. With `services`, for a migration,
- * it prints the whole report, which shows what happens to each Service.
+ * it prints the whole report, which shows what happens to each Service. `asStart` is for a host that joins, and must accept the
+ * configuration that the other hosts run with.
  */
-export function checkStep(io: CliIo, nextStep: string, services = false): Step {
+export function checkStep(io: CliIo, nextStep: string, services = false, { asStart = false } = {}): Step {
   return {
     command: services ? 'lbctl check --services' : 'lbctl check',
     run: async () => {
-      const status = await check(DEFAULT_CONFIG_FILE, { offline: false, services, isBrief: !services }, io);
+      const status = await check(
+        DEFAULT_CONFIG_FILE,
+        { offline: false, services, isBrief: !services, asStart },
+        io,
+      );
       if (status === EXIT_OK) return '';
       io.err(`lbd was not started: fix the errors above, then ${nextStep}\n`);
       return undefined;

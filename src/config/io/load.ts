@@ -8,6 +8,7 @@ import { decodeText, encodingProblem } from '../../lib/text/decode-text.ts';
 import { configMapTitle } from '../config-map.ts';
 import { type ConfigText, parseConfigFiles } from '../parse.ts';
 import { quote } from '../problem.ts';
+import { BACKUP_FILE_NAME, mayHaveSettings, skippedEntry, skippedFile } from '../skipped-files.ts';
 import type { ConfigListing, ConfigProblem, LoadedConfig } from '../types.ts';
 
 /** The size limit of a configuration file, far above any real one. */
@@ -15,9 +16,6 @@ export const MAX_CONFIG_BYTES = 1 << 20;
 /** The limit on the number of drop-in files (/etc/lbd.d/*.toml), far more than anyone maintains by hand. */
 export const MAX_DROP_INS = 100;
 const MAX_IGNORED_FILE_WARNINGS = 10;
-/** Matches backups, temporary files, and files that an administrator disabled by renaming them. */
-const BACKUP_FILE_NAME =
-  /^[.#]|^readme|~$|\.(?:bak|old|orig|save|sw[a-p]|tmp|off|disabled|example|sample|(?:dpkg|ucf)-\w+|rpm\w+|\d+)$/i;
 
 export type LoadedFiles = LoadedConfig & {
   /** The first 12 hex digits of a SHA-256 over the main file, its drop-ins (names and contents) and the ConfigMap, if any. */
@@ -37,6 +35,8 @@ export type ParsedFiles = LoadedFiles & { readonly texts: readonly ConfigText[] 
 export type ConfigMapText = {
   readonly name: string;
   readonly text: string;
+  /** The names of the ConfigMap's other entries. */
+  readonly ignored?: readonly string[];
   /** Where the text starts in a YAML manifest, if it came from one. Messages then cite the manifest's line numbers. */
   readonly source?: { readonly file: string; readonly linesBefore: number };
 };
@@ -75,6 +75,8 @@ export function withConfigMap(
   { digest, files, texts }: Pick<ParsedFiles, 'digest' | 'files' | 'texts'>,
   configMap: ConfigMapText,
 ): Result<ParsedFiles, readonly ConfigProblem[]> {
+  const size = Buffer.byteLength(configMap.text);
+  if (size > MAX_CONFIG_BYTES) return fail([fileProblem(toConfigText(configMap).file, tooLargeText(size))]);
   const combinedDigest = createHash('sha256')
     .update(`${digest}\0${configMap.text}`)
     .digest('hex')
@@ -96,11 +98,14 @@ function parseLoaded(
 ): Result<ParsedFiles, readonly ConfigProblem[]> {
   const { texts, configMap } = sources;
   const configMapTexts = configMap === undefined ? [] : [toConfigText(configMap)];
-  const parsed = parseConfigFiles([...configMapTexts, ...texts], { hostName: hostname(), hostSubnets });
-  if (!parsed.ok) return parsed;
   const [main] = sources.files;
-  const warnings = [...parsed.value.warnings, ...(main === undefined ? [] : ignoredDropIns(main))];
-  return ok({ ...parsed.value, ...sources, warnings });
+  const skipped = [
+    ...(configMap?.ignored ?? []).map((entry) => skippedEntry(configMapTitle(configMap?.name ?? ''), entry)),
+    ...(main === undefined ? [] : skippedDropIns(main, texts)),
+  ];
+  const host = { hostName: hostname(), hostSubnets };
+  const parsed = parseConfigFiles([...configMapTexts, ...texts], host, skipped);
+  return parsed.ok ? ok({ ...parsed.value, ...sources }) : parsed;
 }
 
 function hostSubnets(): readonly Prefix[] {
@@ -117,27 +122,30 @@ function hostSubnets(): readonly Prefix[] {
   }
 }
 
-/** Warns about files that look like drop-ins but are not read because of their name or directory. */
-function ignoredDropIns(file: string): readonly ConfigProblem[] {
+/** Finds files that look like drop-ins but are not read because of their name or directory. `texts` are those that are read. */
+function skippedDropIns(file: string, texts: readonly ConfigText[]): readonly ConfigProblem[] {
   const directory = dropInDirectory(file);
   const misnamed = namesIn(directory).flatMap((name) => {
     if (isDropIn(name)) return [];
-    if (isDirectory(join(directory, name)))
-      return [
-        fileWarning(
-          join(directory, name),
-          'expected a file named *.toml, got a directory, which is not read',
-        ),
-      ];
+    const path = join(directory, name);
+    // The configuration may name a file here, such as a `password_file`.
+    const isNamed = texts.some(({ text }) => text.includes(`"${path}"`) || text.includes(`'${path}'`));
+    const hasSettings = mayHaveSettings(name) && !isNamed;
+    if (isDirectory(path)) {
+      const message = 'expected a file named *.toml, got a directory, which is not read';
+      return skippedFile(path, message, hasSettings && namesIn(path).some(isDropIn));
+    }
     const suggestion = `${name.replace(/(.)(?:\.toml)?\.[a-z]*$/i, '$1')}.toml`;
     const message = `expected a file named *.toml, got ${quote(name)}, which is not read; did you mean ${quote(suggestion)}?`;
-    return [fileWarning(join(directory, name), message)];
+    return skippedFile(path, message, hasSettings);
   });
   const misplaced = [`${file}.d`, `${file.replace(/\.toml$/, '')}.conf.d`].flatMap((other) => {
-    if (other === directory || namesIn(other).length === 0) return [];
-    return [fileWarning(other, `expected drop-ins in ${directory}, got files here, which are not read`)];
+    const names = other === directory ? [] : namesIn(other);
+    const message = `expected drop-ins in ${directory}, got files here, which are not read`;
+    return names.length === 0 ? [] : skippedFile(other, message, names.some(mayHaveSettings));
   });
-  return [...misnamed.slice(0, MAX_IGNORED_FILE_WARNINGS), ...misplaced];
+  const { error = [], warning = [] } = Object.groupBy(misnamed, ({ severity }) => severity);
+  return [...[...error, ...warning].slice(0, MAX_IGNORED_FILE_WARNINGS), ...misplaced];
 }
 
 function namesIn(directory: string): readonly string[] {
@@ -208,10 +216,6 @@ function fileProblem(file: string, message: string): ConfigProblem {
   return { severity: 'error', file, line: undefined, key: '', message };
 }
 
-function fileWarning(file: string, message: string): ConfigProblem {
-  return { ...fileProblem(file, message), severity: 'warning' };
-}
-
 function readBounded(file: string): Result<Uint8Array, string> {
   let descriptor: number | undefined;
   try {
@@ -222,14 +226,16 @@ function readBounded(file: string): Result<Uint8Array, string> {
       return fail(`expected a file, got ${stats.isDirectory() ? 'a directory' : 'something else'}`);
     const bytes = stats.size > MAX_CONFIG_BYTES ? undefined : readFileSync(descriptor);
     if (bytes !== undefined && bytes.length <= MAX_CONFIG_BYTES) return ok(bytes);
-    return fail(
-      `expected a configuration of at most ${MAX_CONFIG_BYTES} bytes, got ${bytes?.length ?? stats.size}`,
-    );
+    return fail(tooLargeText(bytes?.length ?? stats.size));
   } catch (thrown) {
     return fail(describeError(thrown as NodeJS.ErrnoException));
   } finally {
     if (descriptor !== undefined) closeSync(descriptor);
   }
+}
+
+function tooLargeText(size: number): string {
+  return `expected a configuration of at most ${MAX_CONFIG_BYTES} bytes, got ${size}`;
 }
 
 function describeError(error: NodeJS.ErrnoException): string {

@@ -88,7 +88,7 @@ function guessSelectors(path: KeyPath, value: unknown): readonly unknown[] {
 
 /** Whether a hint may propose `value` for the key. */
 export function isAccepted(path: KeyPath, value: unknown): boolean {
-  // The schema lets these seeds pass as DNS names, and they only get a warning.
+  // The schema lets these seeds pass as DNS names, and a later check reports them.
   if (path.includes('seeds') && [value].flat().some((seed) => typeof seed === 'string' && isMistypedIp(seed)))
     return false;
   const schema = value === undefined ? undefined : schemaAt(path);

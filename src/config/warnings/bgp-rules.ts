@@ -1,13 +1,16 @@
 /** Warnings about [[bgp.advertise]] rules and peer keys that have no effect. `src/bgp/rules.ts` applies the rules. */
 
+import { isDeepStrictEqual } from 'node:util';
 import { FAMILY_NAMES } from '../../lib/ip.ts';
 import { isPattern, nameMatcher } from '../../lib/text/glob.ts';
-import { peerName } from '../bgp-problems.ts';
+import { mayBeNamed, poolsRestrictedBy } from '../bgp-problems.ts';
+import { isLayer2Pool } from '../config.ts';
 import { HOST_KEYWORD } from '../defaults.ts';
+import { NO_POOLS } from '../misreadings.ts';
 import { type KeyPath, quote } from '../problem.ts';
 import type { BgpDocument } from '../schema/bgp-schema.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
-import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
+import { misreadIf, type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
 
 export const BGP_RULE_CHECKS: readonly WarningCheck[] = [
   attributesOfWithheld,
@@ -21,6 +24,7 @@ export const BGP_RULE_CHECKS: readonly WarningCheck[] = [
 type Rule = BgpDocument['advertise'][number];
 
 const ATTRIBUTE_KEYS = ['communities', 'med', 'local_pref', 'prepend', 'weight'] as const;
+const OUTCOME_KEYS = [...ATTRIBUTE_KEYS, 'withhold'] as const;
 const FILTER_KEYS = ['service_selector', 'node_selector', 'pools', 'peers', 'hosts', 'family'] as const;
 
 function isSet(rule: Rule, key: (typeof ATTRIBUTE_KEYS | typeof FILTER_KEYS)[number]): boolean {
@@ -57,7 +61,10 @@ function shadowedRules({ bgp }: ConfigDocument, { locationOf }: WarningContext):
       .findIndex(({ withhold, covers }) => !(withhold && allowsOverride) && covers(rule));
     if (shadowingIndex < 0) return [];
     const message = `has no effect, because the rule on ${locationOf(rulePath(shadowingIndex))} matches all its routes first; merge the two, or put the more specific rule first`;
-    return [{ path: rulePath(index), message }];
+    const isRepetition = OUTCOME_KEYS.every((key) =>
+      isDeepStrictEqual(rule[key], rules[shadowingIndex]?.[key]),
+    );
+    return [{ path: rulePath(index), message, suspends: isRepetition ? undefined : poolsRestrictedBy(rule) }];
   });
 }
 
@@ -84,7 +91,7 @@ function coverageTestOf(earlier: Rule): (later: Rule) => boolean {
 }
 
 /** Warns if the last rule sets no attributes. MetalLB users mean it as an allowlist, but lbd advertises unmatched routed VIPs too. */
-function lastRuleWithoutEffect({ bgp }: ConfigDocument): readonly Warning[] {
+function lastRuleWithoutEffect({ bgp, pool: pools }: ConfigDocument): readonly Warning[] {
   const rules = bgp?.advertise ?? [];
   const rule = rules.at(-1);
   if (rule === undefined || rule.withhold || rule.local || ATTRIBUTE_KEYS.some((key) => isSet(rule, key)))
@@ -99,7 +106,19 @@ function lastRuleWithoutEffect({ bgp }: ConfigDocument): readonly Warning[] {
     ];
   const message =
     'expected a rule with withhold = true after this one, got none: a routed VIP that matches no rule is advertised as well';
-  return [{ path: rulePath(rules.length - 1, filter), message }];
+  const isListed = nameMatcher(
+    rules.flatMap((each) =>
+      FILTER_KEYS.some((key) => key !== 'pools' && isSet(each, key)) ? [] : each.pools,
+    ),
+  );
+  const unlisted = pools.flatMap((pool) => (isLayer2Pool(pool) || isListed(pool.name) ? [] : pool.name));
+  return [
+    {
+      path: rulePath(rules.length - 1, filter),
+      message,
+      suspends: unlisted.length > 0 ? unlisted : undefined,
+    },
+  ];
 }
 
 function familiesWithoutPool(
@@ -107,29 +126,34 @@ function familiesWithoutPool(
   { lacksConfigMap }: WarningContext,
 ): readonly Warning[] {
   if (lacksConfigMap) return [];
-  return (bgp?.advertise ?? []).flatMap(({ family, pools: names }, index) => {
+  return (bgp?.advertise ?? []).flatMap((rule, index) => {
+    const { family, pools: names } = rule;
     if (family === undefined || names.length === 0) return [];
     const matches = nameMatcher(names);
     const texts = pools.flatMap(({ name, addresses = [] }) => (matches(name) ? addresses : []));
     const isAbsent = texts.every((text) => text !== HOST_KEYWORD && text.includes(':') !== (family === 'v6'));
     const message = `the rule matches no route, because its pools have no ${FAMILY_NAMES[family]} addresses`;
-    return warnIf(texts.length > 0 && isAbsent, rulePath(index, 'family'), message);
+    return misreadIf(
+      texts.length > 0 && isAbsent,
+      rulePath(index, 'family'),
+      message,
+      poolsRestrictedBy(rule),
+    );
   });
 }
 
-function prependOverIbgp({ bgp }: ConfigDocument, { lacksConfigMap }: WarningContext): readonly Warning[] {
+function prependOverIbgp(
+  { bgp }: ConfigDocument,
+  { lacksConfigMap, hasHostFile }: WarningContext,
+): readonly Warning[] {
   if (bgp === undefined || lacksConfigMap) return [];
   return bgp.advertise.flatMap(({ prepend, withhold, peers: names }, index) => {
     if (prepend === 0 || withhold) return [];
-    const matches = nameMatcher(names);
-    const peers = bgp.peer.filter((peer) => {
-      const name = peerName(peer);
-      // Assume that the rule applies to a peer whose name is known only at run time: a default gateway or an `interface` pattern.
-      return names.length === 0 || name === undefined || isPattern(name) || matches(name);
-    });
+    const peers = bgp.peer.filter((peer) => mayBeNamed(peer, names));
     const areAllIbgp = peers.every(({ asn, local_asn = bgp.asn }) => asn === local_asn);
     const message = 'has no effect, because all peers of this rule use iBGP: use local_pref';
-    return warnIf(peers.length > 0 && areAllIbgp, rulePath(index, 'prepend'), message);
+    const suspends = hasHostFile ? NO_POOLS : undefined;
+    return peers.length > 0 && areAllIbgp ? [{ path: rulePath(index, 'prepend'), message, suspends }] : [];
   });
 }
 
@@ -139,6 +163,6 @@ function sourcesOfOtherFamily({ bgp }: ConfigDocument): readonly Warning[] {
       return [];
     const family = FAMILY_NAMES[address.includes(':') ? 'v6' : 'v4'];
     const message = `expected an ${family} source for the peer ${address}, got ${quote(source)}`;
-    return [{ path: ['bgp', 'peer', index, 'source'], message }];
+    return [{ path: ['bgp', 'peer', index, 'source'], message, suspends: NO_POOLS }];
   });
 }

@@ -16,7 +16,7 @@ import { isLayer2Pool } from '../config.ts';
 import { parsedRanges } from '../pools.ts';
 import { quote } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
-import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
+import { misreadIf, type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
 
 export const LAYER2_POOL_CHECKS: readonly WarningCheck[] = [
   edgesOfBlocks,
@@ -85,7 +85,7 @@ function rulesWithoutRoutes(
     if (local || withhold || names.length === 0) return [];
     const matches = nameMatcher(names);
     const matching = pools.filter(({ name }) => matches(name));
-    return warnIf(
+    return misreadIf(
       matching.length > 0 && matching.every(isLayer2Pool),
       ['bgp', 'advertise', index, 'pools'],
       'the rule matches no route, because its pools are layer 2; set local = true to advertise their VIPs as well',

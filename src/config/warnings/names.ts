@@ -3,10 +3,12 @@
 import { parseIp, parseRange } from '../../lib/ip.ts';
 import { appliesTo, matchesAny } from '../../lib/text/glob.ts';
 import { nonAsciiIn } from '../../lib/text/non-ascii.ts';
+import { poolsRestrictedBy } from '../bgp-problems.ts';
+import { ALL_POOLS, NO_POOLS } from '../misreadings.ts';
 import { type KeyPath, quote } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 import { separatorHint } from '../schema/shape.ts';
-import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
+import { misreadIf, type Warning, type WarningCheck, type WarningContext } from './types.ts';
 
 export const NAME_CHECKS: readonly WarningCheck[] = [
   interfaceNames,
@@ -39,8 +41,18 @@ function interfacesOf({ local, pool, interface: tables }: ConfigDocument): reado
 function interfaceNames(document: ConfigDocument): readonly Warning[] {
   return interfacesOf(document).flatMap(([path, name]) => {
     const hint = interfaceHint(name);
-    return warnIf(hint !== '', path, `expected the name of one network interface, got ${quote(name)}${hint}`);
+    const message =
+      hint === ''
+        ? pastedCharacterText(name)
+        : `expected the name of one network interface, got ${quote(name)}${hint}`;
+    return message === undefined ? [] : { path, message, suspends: poolsOnInterface(path, document) };
   });
+}
+
+/** The pools that an interface name was meant to keep on layer 2. If it matches no NIC, their VIPs may be advertised as routed VIPs. */
+function poolsOnInterface([table, index]: KeyPath, { pool }: ConfigDocument): readonly string[] {
+  if (table === 'local') return ALL_POOLS;
+  return table === 'pool' ? pool.filter((_, each) => each === index).map(({ name }) => name) : NO_POOLS;
 }
 
 function interfaceHint(name: string): string {
@@ -57,16 +69,28 @@ function interfaceHint(name: string): string {
   return /[\^$[\]|+()\\]/.test(name) ? '; patterns support only * and ?, not regular expressions' : '';
 }
 
-function hostNames({ host, address, bgp }: ConfigDocument, { hostName }: WarningContext): readonly Warning[] {
+function hostNames(
+  { host, address, bgp }: ConfigDocument,
+  { hostName, hasHostFile }: WarningContext,
+): readonly Warning[] {
   const lists = [
-    ...address.map(({ hosts }, index) => ({ hosts, table: ['address', index] })),
-    ...(['peer', 'advertise'] as const).flatMap((key) =>
-      (bgp?.[key] ?? []).map(({ hosts }, index) => ({ hosts, table: ['bgp', key, index] })),
-    ),
+    ...address.map(({ hosts }, index) => ({ hosts, table: ['address', index], pools: NO_POOLS })),
+    ...(bgp?.peer ?? []).map(({ hosts }, index) => ({
+      hosts,
+      table: ['bgp', 'peer', index],
+      pools: NO_POOLS,
+    })),
+    ...(bgp?.advertise ?? []).map((rule, index) => ({
+      hosts: rule.hosts,
+      table: ['bgp', 'advertise', index],
+      pools: poolsRestrictedBy(rule),
+    })),
   ];
   // If this host is itself named by an IP, as in some clusters, IPs in `hosts` are no mistake.
   const isNamedByAddress = parseIp(hostName) !== undefined;
-  return lists.flatMap(({ hosts, table }) => {
+  return lists.flatMap(({ hosts, table, pools }) => {
+    // A ConfigMap that is checked alone is not on a host, so this machine's name proves nothing.
+    const suspends = hasHostFile ? pools : undefined;
     const isListed = appliesTo(hosts, hostName);
     return entriesOf([...table, 'hosts'], hosts).flatMap(([path, name]) => {
       const baseMessage = `expected a value of host.name, got ${quote(name)}`;
@@ -75,29 +99,32 @@ function hostNames({ host, address, bgp }: ConfigDocument, { hostName }: Warning
           {
             path,
             message: `${baseMessage}, which looks like an IP address; this host's name is ${quote(hostName)}`,
+            suspends,
           },
         ];
       const isLikelyTypo = !isListed && (name === host.node || isOtherSpelling(name, hostName));
-      return warnIf(
-        isLikelyTypo,
-        path,
-        `${baseMessage}, which does not match this host; did you mean ${quote(hostName)}?`,
-      );
+      const message = `${baseMessage}, which does not match this host; did you mean ${quote(hostName)}?`;
+      return isLikelyTypo ? [{ path, message, suspends }] : [];
     });
   });
 }
 
-/** Warns about a key of `[pool.node_interfaces]` that is probably meant for this host, but is not the name of its Node. */
-function nodeNames({ host, pool }: ConfigDocument, { hostName }: WarningContext): readonly Warning[] {
+/** Finds a key of `[pool.node_interfaces]` that is probably meant for this host, but is not the name of its Node. */
+function nodeNames(
+  { host, pool }: ConfigDocument,
+  { hostName, hasHostFile }: WarningContext,
+): readonly Warning[] {
+  if (!hasHostFile) return [];
   const node = host.node ?? hostName.toLowerCase();
-  return pool.flatMap(({ node_interfaces: byNode = {} }, index) => {
+  return pool.flatMap(({ name, node_interfaces: byNode = {} }, index) => {
     const keys = Object.keys(byNode);
     if (keys.some((key) => matchesAny([key.toLowerCase()], node))) return [];
     return keys.flatMap((key) =>
-      warnIf(
+      misreadIf(
         key === hostName || isOtherSpelling(key, node),
         ['pool', index, 'node_interfaces', key],
         `expected the name of a Node, got ${quote(key)}, which does not match this host; did you mean ${quote(node)}?`,
+        [name],
       ),
     );
   });
@@ -118,10 +145,15 @@ function isOtherSpelling(name: string, hostName: string): boolean {
 const PROPER_LETTERS =
   /[\p{L}--\p{sc=Greek}--\p{sc=Cyrillic}]|\p{M}|(?<![\p{L}\d])[\p{sc=Greek}\p{sc=Cyrillic}]+(?![\p{L}\d])/gv;
 
+function pastedCharacterText(name: string): string | undefined {
+  const nonAscii = nonAsciiIn(name.replaceAll(PROPER_LETTERS, ''));
+  return nonAscii === undefined ? undefined : `expected another name, got ${quote(name)}; ${nonAscii}`;
+}
+
+/** A file or context may really have such a name. If it does not, reading it fails. */
 function pastedCharacters(document: ConfigDocument): readonly Warning[] {
   const { kubernetes, state, gossip, bgp, ipam } = document;
   const names: readonly (readonly [KeyPath, string | undefined])[] = [
-    ...interfacesOf(document),
     [['kubernetes', 'kubeconfig'], kubernetes.kubeconfig],
     [['kubernetes', 'context'], kubernetes.context],
     [['state', 'directory'], state.directory],
@@ -133,23 +165,27 @@ function pastedCharacters(document: ConfigDocument): readonly Warning[] {
     ]),
   ];
   return names.flatMap(([path, name = '']) => {
-    const nonAscii = nonAsciiIn(name.replaceAll(PROPER_LETTERS, ''));
-    return warnIf(nonAscii !== undefined, path, `expected another name, got ${quote(name)}; ${nonAscii}`);
+    const message = pastedCharacterText(name);
+    return message === undefined ? [] : { path, message };
   });
 }
 
-function kubectlNotation({ kubernetes: { config_map: written = '' } }: ConfigDocument): readonly Warning[] {
+function kubectlNotation(
+  { kubernetes: { config_map: written = '' } }: ConfigDocument,
+  { lacksConfigMap }: WarningContext,
+): readonly Warning[] {
   const [, kind, name] = /^(configmaps?|cm)\/(.*)/.exec(written) ?? [];
   if (kind === undefined) return [];
   const message =
     `expected "namespace/name", got ${quote(written)}, which is kubectl's "kind/name" notation: lbd looks in the namespace ` +
     `${quote(kind)}; did you mean ${quote(`kube-system/${name}`)}?`;
-  return [{ path: ['kubernetes', 'config_map'], message }];
+  // If the ConfigMap has been read, the namespace really has that name.
+  return [{ path: ['kubernetes', 'config_map'], message, suspends: lacksConfigMap ? ALL_POOLS : undefined }];
 }
 
 function keywordsAsSeeds({ gossip }: ConfigDocument): readonly Warning[] {
   return entriesOf(['gossip', 'seeds'], gossip?.seeds ?? []).flatMap(([path, seed]) =>
-    warnIf(
+    misreadIf(
       /^(?:kubernetes|k8s|auto)$/i.test(seed),
       path,
       `expected a host, got ${quote(seed)}, which lbd looks up in DNS; remove it, because lbd contacts the Nodes by default`,

@@ -1,19 +1,23 @@
 /** Warnings about settings that have no effect, given the rest of the configuration. */
 
-import { isInRanges, parseIp, parseRange, rangeSize } from '../../lib/ip.ts';
+import { isInRanges, overlapFinder, parseIp, parseRange, rangeSize } from '../../lib/ip.ts';
 import { matchesAny } from '../../lib/text/glob.ts';
 import { durationMs, toRange, usesDhcp } from '../config.ts';
 import { DEFAULT_CHECK_TIMEOUT, HOST_KEYWORD } from '../defaults.ts';
+import { NO_POOLS } from '../misreadings.ts';
+import { parsedRanges } from '../pools.ts';
 import { type KeyPath, quote } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 import { parseSeed } from '../seed.ts';
 import { isWritten } from '../values.ts';
-import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
+import { misreadIf, type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
 
 export const NO_EFFECT_CHECKS: readonly WarningCheck[] = [
   withoutPrerequisite,
   withoutGossip,
   poolKeysWithoutEffect,
+  uselessExclusions,
+  leasesWithoutDhcp,
   unusedIpams,
   unusedInterfaces,
   unreachableSeeds,
@@ -25,6 +29,15 @@ function warnIfMissing(isMissing: boolean, path: KeyPath, prerequisite: string):
   return warnIf(isMissing, path, `has no effect without ${prerequisite}`);
 }
 
+function misreadIfMissing(
+  isMissing: boolean,
+  path: KeyPath,
+  prerequisite: string,
+  suspends = NO_POOLS,
+): readonly Warning[] {
+  return warnIfMissing(isMissing, path, prerequisite).map((warning) => ({ ...warning, suspends }));
+}
+
 function withoutPrerequisite({
   local,
   metrics,
@@ -34,7 +47,7 @@ function withoutPrerequisite({
   dead_nodes,
 }: ConfigDocument): readonly Warning[] {
   return [
-    ...warnIfMissing(
+    ...misreadIfMissing(
       metrics.status_page && metrics.listen === undefined,
       ['metrics', 'status_page'],
       '"listen" in [metrics]',
@@ -55,7 +68,11 @@ function withoutPrerequisite({
       ),
     ),
     ...ipam.flatMap(({ ca_file, url }, index) =>
-      warnIfMissing(ca_file !== undefined && /^http:/i.test(url), ['ipam', index, 'ca_file'], 'an https URL'),
+      misreadIfMissing(
+        ca_file !== undefined && /^http:/i.test(url),
+        ['ipam', index, 'ca_file'],
+        'an https URL',
+      ),
     ),
   ];
 }
@@ -145,6 +162,35 @@ function poolKeysWithoutEffect({ pool: pools, ipam }: ConfigDocument): readonly 
   });
 }
 
+function uselessExclusions({ pool: pools }: ConfigDocument): readonly Warning[] {
+  return pools.flatMap(({ name, addresses, exclude }, index) => {
+    const ranges = exclude.length === 0 ? [] : parsedRanges(addresses).map(({ range }) => range);
+    if (ranges.length === 0) return [];
+    const overlapsPool = overlapFinder(ranges);
+    return parsedRanges(exclude).flatMap(({ text, range, position }) =>
+      misreadIf(
+        !overlapsPool(range),
+        ['pool', index, 'exclude', position],
+        `expected addresses of this pool, got ${quote(text)}, which is outside the pool and has no effect`,
+        [name],
+      ),
+    );
+  });
+}
+
+/** Without `ipam = "dhcp"`, lbd would allocate addresses that the DHCP server leases to other machines. */
+function leasesWithoutDhcp({ pool: pools, ipam }: ConfigDocument): readonly Warning[] {
+  const ipams = ipam.map(({ name }) => name);
+  return pools.flatMap((pool, index) =>
+    misreadIfMissing(
+      pool.max_leases !== undefined && !usesDhcp(pool.ipam, ipams),
+      ['pool', index, 'max_leases'],
+      'ipam = "dhcp" in the same pool',
+      [pool.name],
+    ),
+  );
+}
+
 /** Warns about a limit above the pool's size. `families` has the pool's ranges for each IP family that the limit covers. */
 function unreachableLimit(
   limit: number | undefined,
@@ -184,7 +230,7 @@ function unusedInterfaces(
         'gateways, source_routing or reply_via_gateway',
       );
     if (table.reply_via_gateway && Number(local.reply_mark_mask) === 0)
-      return warnIfMissing(
+      return misreadIfMissing(
         true,
         [...path, 'reply_via_gateway'],
         'marks: remove reply_mark_mask = 0 from [local]',
@@ -196,7 +242,7 @@ function unusedInterfaces(
     );
     if (first >= index) return [];
     const message = `has no effect, because the [[interface]] on ${locationOf(['interface', first])} matches ${quote(name)} first`;
-    return [{ path, message }];
+    return [{ path, message, suspends: table.gateways.length > 0 ? NO_POOLS : undefined }];
   });
 }
 
@@ -205,7 +251,7 @@ function unreachableSeeds({ gossip }: ConfigDocument): readonly Warning[] {
   const allowed = gossip.allow.map(parseRange).flatMap((range) => (range.ok ? [range.value] : []));
   return gossip.seeds.flatMap((text, index) => {
     const ip = parseIp(parseSeed(text, gossip.port)?.host ?? '');
-    return warnIf(
+    return misreadIf(
       ip !== undefined && !isInRanges(ip, allowed),
       ['gossip', 'seeds', index],
       `has no effect, because ${ip} is not in gossip.allow, so lbd drops its packets`,

@@ -1,9 +1,15 @@
 import type { Prefix } from '../../lib/ip.ts';
+import { NO_POOLS } from '../misreadings.ts';
 import type { KeyLocator } from '../pools.ts';
 import type { KeyPath } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 
-export type Warning = { readonly path: KeyPath; readonly message: string };
+export type Warning = {
+  readonly path: KeyPath;
+  readonly message: string;
+  /** Makes this a misreading, which is an error (`misreadings.ts`): the pools that the text may have been meant to restrict. */
+  readonly suspends?: readonly string[] | undefined;
+};
 
 export type WarningContext = KeyLocator & {
   /** `host.name`, or the system's host name. */
@@ -25,4 +31,13 @@ export type WarningCheck = (document: ConfigDocument, context: WarningContext) =
 
 export function warnIf(condition: boolean, path: KeyPath, message: string): readonly Warning[] {
   return condition ? [{ path, message }] : [];
+}
+
+export function misreadIf(
+  condition: boolean,
+  path: KeyPath,
+  message: string,
+  suspends = NO_POOLS,
+): readonly Warning[] {
+  return condition ? [{ path, message, suspends }] : [];
 }

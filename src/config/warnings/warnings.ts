@@ -1,6 +1,7 @@
 import { bgpWarnings } from '../bgp-problems.ts';
 import { durationMs } from '../config.ts';
 import { gossipWarnings } from '../gossip.ts';
+import { NO_POOLS } from '../misreadings.ts';
 import type { KeyPath } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 import { numberReadings } from '../toml/correction.ts';
@@ -11,8 +12,8 @@ import { NO_EFFECT_CHECKS } from './no-effect.ts';
 import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
 
 /**
- * Finds settings that are valid but probably mistakes. They cannot become errors, because released versions accept them. A default
- * value never causes a warning, so the output of `lbctl config show` is clean.
+ * Finds settings that are valid but probably mistakes. Text that cannot mean what lbd would do is a misreading (`misreadings.ts`). Text
+ * that is harmless or may be meant gets a warning. A default value causes neither, so the output of `lbctl config show` is clean.
  */
 export function warningsOf(document: ConfigDocument, context: WarningContext): readonly Warning[] {
   return CHECKS.flatMap((check) => check(document, context));
@@ -50,7 +51,7 @@ function riskySettings({ local, address, gossip }: ConfigDocument): readonly War
   ];
 }
 
-/** Finds floats such as `1.000`, which pass as whole numbers. They keep their value, so that an upgrade changes nothing. */
+/** Finds floats such as `1.000`, which pass as whole numbers. One that may also mean another number is a misreading. */
 function floatWarnings(value: unknown, path: KeyPath, context: WarningContext): readonly Warning[] {
   if (typeof value === 'object' && value !== null) {
     const entries = Array.isArray(value) ? [...value.entries()] : Object.entries(value);
@@ -58,11 +59,14 @@ function floatWarnings(value: unknown, path: KeyPath, context: WarningContext): 
   }
   const float = typeof value === 'number' ? context.floatAt(path) : undefined;
   if (float === undefined) return [];
-  const remedies = [`${value} to keep that`, ...numberReadings(path, float)].join(', or ');
+  const readings = numberReadings(path, float);
+  const remedies = [`${value} to keep that`, ...readings].join(', or ');
   return [
     {
       path,
       message: `expected a whole number, got ${float}, which lbd reads as ${value}; write ${remedies}`,
+      // The digits that are lost make a limit lower, so lbd already has the stricter reading.
+      suspends: readings.length > 0 ? NO_POOLS : undefined,
     },
   ];
 }

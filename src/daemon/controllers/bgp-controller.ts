@@ -49,6 +49,7 @@ import {
 import { routeClasses } from '../plan/route-classes.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
+import { SuspendedRoutes } from '../state/suspended-routes.ts';
 import {
   excludedExports,
   peerStatus,
@@ -130,6 +131,7 @@ export class BgpController implements Controller {
   readonly #holdsRoute: BgpControllerOptions['holdsRoute'];
   readonly #stateFile: StateFileWriter | undefined;
   readonly #knownRouters: KnownRouters;
+  readonly #suspendedRoutes: SuspendedRoutes;
   readonly #withdrawalTimer = new DeadlineTimer(() => this.#updateWithBackoff());
   /** Limits the wait for Services and endpoints after a restart. */
   readonly #resumeTimer = new DeadlineTimer(() => this.#updateRoutes());
@@ -190,6 +192,13 @@ export class BgpController implements Controller {
     const path = runtimeFile(environment, 'bgp.json');
     const restartState = path === undefined ? NO_RESTART_STATE : readRestartState(path, logger);
     this.#restartState = restartState ?? NO_RESTART_STATE;
+    const hasOldRoutes = this.#restartState.peers.some(({ told }) => told.length > 0);
+    this.#suspendedRoutes = new SuspendedRoutes({
+      config,
+      savedServices: options.services(),
+      hasOldRoutes,
+      logger,
+    });
     this.#awaitsServices = restartState === undefined || restartState.isIncomplete === true;
     this.#holdsRoute = restartState?.peers.length === 0 ? options.holdsRoute : undefined;
     this.hadNoSession = restartState !== NO_RESTART_STATE && restartState?.peers.length === 0;
@@ -212,6 +221,7 @@ export class BgpController implements Controller {
   /** Resumes the BGP sessions of the previous lbd process, and connects to the other peers. */
   start(): void {
     const { descriptors, drop } = this.#options.store;
+    this.#suspendedRoutes.start();
     this.#setConfig(this.#config);
     this.#updateSpeaker();
     // Remove the BGP sockets from systemd's descriptor store. Otherwise their sessions would stay open if this process crashed.
@@ -226,6 +236,7 @@ export class BgpController implements Controller {
   }
 
   reconfigure(config: Config): void {
+    this.#suspendedRoutes.reconfigure(config);
     this.#setConfig(config.bgp);
     this.#policy = policyOf(config);
     this.#lastHostJson = '';
@@ -457,6 +468,7 @@ export class BgpController implements Controller {
     this.#stopUpdates();
     await this.#stateFile?.close();
     await this.#knownRouters.close();
+    await this.#suspendedRoutes.close();
   }
 
   #updateSpeaker(): void {
@@ -596,6 +608,7 @@ export class BgpController implements Controller {
       isHeld: ({ ip, kind }) =>
         kind === 'virtual' ? routedIps.has(ip) && !this.#holdsRoute?.(ip) : held.has(ip),
       poolOf,
+      isSuspended: (pool, sharers) => this.#suspendedRoutes.withholds(pool, sharers),
       advertisesLayer2: this.#config?.rules.some(({ local }) => local) === true,
       isLeaving,
       policy: this.#policy,

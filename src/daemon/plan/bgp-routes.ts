@@ -22,6 +22,8 @@ export type RoutingInputs = {
   /** Whether the VIP is configured on this host. */
   readonly isHeld: (address: PlannedVip) => boolean;
   readonly poolOf: (ip: Ip) => string | undefined;
+  /** Whether an error in the configuration forbids the route to a VIP of these Services. Changes only with `policy`. */
+  readonly isSuspended?: (pool: string | undefined, services: readonly Service[]) => boolean;
   readonly advertisesLayer2: boolean;
   /** This host is drained, but advertises its routes until routers have had time to prefer other hosts. */
   readonly isLeaving: boolean;
@@ -36,6 +38,8 @@ export type RoutingPolicy = {
 
 /** The rank of a route whose Services are unknown: last, so that a peer's `max_prefixes` drops it first. */
 const UNRANKED = Number.MAX_SAFE_INTEGER;
+
+const SUSPENDED_TEXT = 'its pool is suspended, because the configuration has an error';
 
 const ROUTED_COMPARISON: Comparison<RoutedAddress> = {
   ip: isSame,
@@ -203,13 +207,14 @@ function routedAddress(address: PlannedVip, inputs: RoutingInputs, minRank: numb
   const isKnown = endpointsOf !== undefined && services.length > 0;
   const isStatic = keys.some((key) => namespaceOf(key) === '');
   const oldest = services.reduce((first, { createdAt }) => Math.min(first, createdAt), UNRANKED);
+  const pool = inputs.poolOf(ip);
   return {
     ip,
     services: address.services,
     route,
-    pool: inputs.poolOf(ip),
+    pool,
     isLayer2: kind === 'local',
-    absenceReason: absenceReasonOf(address, inputs),
+    absenceReason: inputs.isSuspended?.(pool, services) ? SUSPENDED_TEXT : absenceReasonOf(address, inputs),
     isInKernel: inputs.isHeld(address),
     localEndpointCount:
       isKnown && localServices.length > 0

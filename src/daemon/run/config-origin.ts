@@ -1,12 +1,15 @@
 import { configMapTitle } from '../../config/config-map.ts';
 import { type LoadedFiles, listConfig } from '../../config/io/load.ts';
-import { formatProblem } from '../../config/problem.ts';
+import { formatProblem, quote } from '../../config/problem.ts';
 import type { ConfigListing, ConfigProblem } from '../../config/types.ts';
+import { listNames } from '../../lib/text/list-names.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { problem } from '../messages/problems/problem.ts';
 import { publicConfigText } from '../status/cluster/public-text.ts';
 import type { Problem, StatusDocument } from '../types.ts';
 import type { ConfigMapController } from './config-map/config-map-controller.ts';
+
+const MAX_POOLS_SHOWN = 5;
 
 export type ConfigInfo = {
   readonly digest: string;
@@ -113,9 +116,16 @@ function isFromConfigMap(table: string, info: ConfigInfo): boolean {
 }
 
 function warningsOf({ warnings }: ConfigInfo): readonly Problem[] {
-  // Format each warning as an error, which omits the "warning" label. The problem code already says that it is a warning.
   return warnings.map((warning) => {
+    // Format each warning as an error, which omits the "warning" label. The problem code already says that it is a warning.
     const reason = formatProblem({ ...warning, severity: 'error' });
-    return problem('config-warning', { variant: 'setting', reason, publicReason: publicConfigText(warning) });
+    const args = { reason, publicReason: publicConfigText(warning) };
+    if (warning.severity === 'warning') return problem('config-warning', { variant: 'setting', ...args });
+    const { suspends = [] } = warning;
+    if (suspends.length === 0) return problem('config-misread', { variant: 'setting', ...args });
+    const pools = suspends.includes('*')
+      ? 'any pool'
+      : `${suspends.length === 1 ? 'pool' : 'the pools'} ${listNames(suspends.map(quote), MAX_POOLS_SHOWN)}`;
+    return problem('config-misread', { variant: 'suspends', ...args, pools });
   });
 }

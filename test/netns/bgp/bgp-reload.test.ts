@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import type { BgpDocument } from '../../../src/daemon/types.ts';
 import { PATIENT_HOLD, ROUTER_SYSCTLS, SECOND_KIND, Witness } from '../../support/bgp/bgp-witness.ts';
 import { waitForRecord } from '../../support/bgp/daemon-peers.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { type Lbd, lbdCommand } from '../../support/lab/lab-lbd.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
-import { waitForProblem } from '../../support/outcomes.ts';
+import { waitForNoProblem, waitForProblem, waitForRefusal } from '../../support/outcomes.ts';
 import { NO_ROUTING } from '../../support/routing.ts';
 import { BINARY, onNic, SKIP } from '../../support/scenario.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
@@ -178,6 +179,42 @@ ${POOL}`;
     for (const router of [bird, inside]) await router.logged(/"\[bgp\] was removed from the configuration"/);
     await lbd.reload(toml({}));
     await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
+  });
+
+  test('a reload refuses a rule that names no pool, and a start with it keeps the old routes and adds none', async () => {
+    const misread = toml({ rules: ['pools = ["defualt"]\nwithhold = true'] });
+    await lbd.reload(misread);
+    await waitForProblem(lbd, 'reload-refused');
+    await lbd.stop();
+    await learn(bird, []);
+    lbd = await lab.startLbd(host, misread);
+    await waitForProblem(lbd, 'config-misread');
+    await learn(bird, WEB);
+
+    const { api } = lab.lab;
+    const ip = '203.0.113.9';
+    await lab.setEndpoints('new', [host]);
+    await api.createService({ name: 'new' });
+    await waitForRefusal(api, 'new', 'PoolSuspended');
+    // As from an allocator that does not have this host's file.
+    const status = { loadBalancer: { ingress: [{ ip }] } };
+    await api.expect(
+      'PATCH',
+      '/api/v1/namespaces/default/services/new/status',
+      { status },
+      'application/merge-patch+json',
+    );
+    const isWithheld = async () => {
+      const { routes }: BgpDocument = JSON.parse((await lbd.lbctl(['bgp', 'routes', '--json'])).stdout);
+      return /suspended/.test(JSON.stringify(routes.find(({ prefix }) => prefix === `${ip}/32`) ?? {}));
+    };
+    await waitFor(isWithheld, { describe: `the route to ${ip} to be withheld` });
+
+    await lbd.reload(toml({}));
+    await waitForNoProblem(lbd, 'config-misread');
+    await bird.routes.until(ip, [host]);
+    await api.deleteService('new');
+    await bird.routes.until(ip, []);
   });
 
   test('lbctl lists what stays during a drain without [gossip]: layer 2 VIPs, and routes to the only endpoint', async () => {

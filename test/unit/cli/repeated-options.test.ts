@@ -31,22 +31,15 @@ for (const [command, option] of [
   ['keys add /nonexistent/gossip.keys', '--from'],
   ['kubeconfig --admin-kubeconfig /nonexistent/admin.conf', '--ca'],
 ] as const) {
-  test(`lbctl ${command} uses the last ${option}, and warns about the ignored one`, async () => {
+  test(`lbctl ${command} refuses a second value of ${option}`, async () => {
     const run = async (...values: readonly string[]) => {
       const io = testIo({ env: { LBD_SOCKET: '/nonexistent/lbd.sock' } });
       const status = await lbctl([...command.split(' '), ...values.flatMap((value) => [option, value])], io);
       return { status, stdout: io.stdout(), stderr: io.stderr() };
     };
     const single = await run('two');
-    const warning = `warning: ignoring ${option} "one": only the last ${option} counts\n`;
-    assert.deepEqual(await run('one', 'two'), { ...single, stderr: warning + single.stderr });
+    const stderr = `error: expected one ${option}, got "one" and "two"\n`;
+    assert.deepEqual(await run('one', 'two'), { status: 2, stdout: '', stderr });
     assert.deepEqual(await run('two', 'two'), single);
   });
 }
-
-test('lbctl reassign gets the last --pool', () => {
-  const reassign = lbctlProgram(testIo()).commands.find((command) => command.name() === 'reassign');
-  assert.ok(reassign);
-  reassign.parseOptions(['--pool', 'one', '--pool', 'two']);
-  assert.equal(reassign.opts<{ pool: string }>().pool, 'two');
-});

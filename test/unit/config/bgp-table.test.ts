@@ -129,7 +129,7 @@ describe('a mistake in [bgp] is reported with its line and a correction', () => 
     ],
     [
       `${BGP}[[bgp.peer]]\n[[bgp.advertise]]\npools = ["Default"]\nmed = 1\n`,
-      'a:7: warning: bgp.advertise[0].pools[0]: expected the name of a pool, or a pattern that matches one, got "Default"; did you mean "default"?',
+      'a:7: bgp.advertise[0].pools[0]: expected the name of a pool, or a pattern that matches one, got "Default"; did you mean "default"?',
     ],
     // Both mistakes are reported together, so that the user edits the file only once.
     [

@@ -7,7 +7,15 @@ import { formatKey } from '../../../src/config/problem.ts';
 import { bgpSchema } from '../../../src/config/schema/bgp-schema.ts';
 import { parseToml } from '../../../src/config/toml/syntax.ts';
 
-const PLACES = { key: formatKey, locationOf: formatKey, lacksConfigMap: false };
+const PLACES = {
+  key: formatKey,
+  locationOf: formatKey,
+  lacksConfigMap: false,
+  hasHostFile: true,
+  hostName: 'h1',
+  rawDocument: {},
+  floatAt: () => undefined,
+};
 const POOLS = [{ name: 'public', addresses: ['203.0.113.0/25'], aggregate: { v4: 24 } }];
 
 /** The parsed table, or the problems of its values. */

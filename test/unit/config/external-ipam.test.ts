@@ -86,7 +86,7 @@ const DHCP_CASES: typeof CASES = [
   ],
   [
     `${POOL}max_leases = 4\n`,
-    'f:3: warning: pool[0].max_leases: has no effect without ipam = "dhcp" in the same pool',
+    'f:3: pool[0].max_leases: has no effect without ipam = "dhcp" in the same pool',
   ],
 ];
 

@@ -1,4 +1,4 @@
-/** Values that pass the schema with a meaning that the user may not intend. They must keep loading, with a warning. */
+/** Values that pass the schema with a meaning that the user may not intend. They must keep loading, with a warning or an error. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -18,17 +18,17 @@ function load(...texts: readonly (string | ConfigText)[]) {
   return { config: parsed.ok ? parsed.value.config : undefined, messages: problems.map(formatProblem) };
 }
 
-test('a float that equals a whole number keeps that value, and gets a warning with each other meaning', () => {
+test('a float that equals a whole number keeps that value, and is an error if it has another meaning', () => {
   for (const [text, same, message] of [
     [
       bgp('64512', 'med = 1.000'),
       bgp('64512', 'med = 1'),
-      'f0:8: warning: bgp.advertise[0].med: expected a whole number, got 1.000, which lbd reads as 1; write 1 to keep that, or 1000 if the digits are grouped in thousands',
+      'f0:8: bgp.advertise[0].med: expected a whole number, got 1.000, which lbd reads as 1; write 1 to keep that, or 1000 if the digits are grouped in thousands',
     ],
     [
       bgp('65000.0'),
       bgp('65000'),
-      'f0:4: warning: bgp.asn: expected a whole number, got 65000.0, which lbd reads as 65000; write 65000 to keep that, or 4259840000 if it is in asdot notation',
+      'f0:4: bgp.asn: expected a whole number, got 65000.0, which lbd reads as 65000; write 65000 to keep that, or 4259840000 if it is in asdot notation',
     ],
     [
       bgp('64512', 'med=1e3 # slow'),
@@ -49,7 +49,7 @@ test('a float is reported where it is written, unless a later file overrides it'
   assert.equal(config?.pools.length, 2);
   assert.deepEqual(
     messages.map((message) => message.replace(/: expected.*/, '')),
-    ['map:4: warning: bgp.asn', 'f2:1: warning: pool[0].max_per_namespace'],
+    ['map:4: bgp.asn', 'f2:1: warning: pool[0].max_per_namespace'],
   );
   assert.deepEqual(load(bgp('1.0'), '[bgp]\nasn = 64512\n').messages, []);
 });
@@ -81,7 +81,7 @@ test('a float below a deeply nested key does not overflow the stack', () => {
   assert.equal(load(`${'a.'.repeat(20_000)}a = 1.0\n`).config, undefined);
 });
 
-test('a range or a mistyped IP in seeds gets a warning, and a DNS name does not', () => {
+test('a range or a mistyped IP in seeds is an error, and a DNS name is not', () => {
   const withSeed = (seed: string) => load(`[gossip]\nseeds = ["192.0.2.1", "${seed}"]\n${POOL}`);
   for (const seed of [
     '192.0.2.11-192.0.2.13',
@@ -93,7 +93,7 @@ test('a range or a mistyped IP in seeds gets a warning, and a DNS name does not'
     const { config, messages } = withSeed(seed);
     assert.equal(config?.gossip?.seeds.length, 2, seed);
     assert.deepEqual(messages, [
-      `f0:2: warning: gossip.seeds[1]: expected one address or name, got "${seed}", which lbd looks up as a DNS name; write the address of each host as a separate element`,
+      `f0:2: gossip.seeds[1]: expected one address or name, got "${seed}", which lbd looks up as a DNS name; write the address of each host as a separate element`,
     ]);
   }
   for (const seed of ['192.0.2.11:7000', '192-0-2-11', 'node1-3', '192.0.2.11-a.example.com', '1.2.3.lan'])

@@ -343,7 +343,7 @@ test('parseConfig() points out non-ASCII characters', () => {
   ];
   for (const [text, message] of cases) assert.deepEqual(refusal(text), [message], text);
   assert.deepEqual(accepted(`${POOL}[local]\ninterfaces = ["\u0435th0"]\n`).warnings, [
-    'f:5: warning: local.interfaces[0]: expected another name, got "\u0435th0"; it has the non-ASCII character U+0435',
+    'f:5: local.interfaces[0]: expected another name, got "\u0435th0"; it has the non-ASCII character U+0435',
   ]);
   for (const name of ['\u043e\u0431\u043b\u0430\u043a\u043e', 'donn\u00e9es', 'k8s\u96c6\u7fa41'])
     assert.deepEqual(accepted(`${POOL}[state]\ndirectory = "/srv/${name}"\n`).warnings, [], name);
@@ -352,14 +352,14 @@ test('parseConfig() points out non-ASCII characters', () => {
 test('parseConfig() asks for one name per element of a list', () => {
   const each = 'write them as separate elements: ["eth0", "eth1"]';
   assert.deepEqual(accepted(`${POOL}[local]\ninterfaces = ["eth0,eth1"]\n`).warnings, [
-    `f:5: warning: local.interfaces[0]: expected the name of one network interface, got "eth0,eth1"; ${each}`,
+    `f:5: local.interfaces[0]: expected the name of one network interface, got "eth0,eth1"; ${each}`,
   ]);
   for (const [name, hint] of [
     ['eth0@if3', 'write "eth0"'],
     ['192.0.2.1', 'to select an interface by its subnet, write a prefix such as "10.0.0.0/24"'],
   ]) {
     assert.deepEqual(accepted(`${POOL}[[interface]]\nname = "${name}"\nsource_routing = true\n`).warnings, [
-      `f:5: warning: interface[0].name: expected the name of one network interface, got "${name}"; ${hint}`,
+      `f:5: interface[0].name: expected the name of one network interface, got "${name}"; ${hint}`,
     ]);
   }
   assert.match(
@@ -485,9 +485,9 @@ test('parseConfig() limits the number of problems that it lists', () => {
   assert.equal(messages.at(-1), ' 4900 more problems are not shown');
 });
 
-test('parseConfig() warns about a status page without a port', () => {
+test('parseConfig() reports a status page without a port', () => {
   const { warnings } = accepted('metrics.status_page = true\n');
-  const expected = 'f:1: warning: metrics.status_page: has no effect without "listen" in [metrics]';
+  const expected = 'f:1: metrics.status_page: has no effect without "listen" in [metrics]';
   assert.ok(warnings.includes(expected), warnings.join('\n'));
 });
 

@@ -124,12 +124,16 @@ test('parseConfig() limits the subnets of all pools', () => {
   assertOneProblem([[pools(MAX_VIP_NETWORKS + 1), '100: pool[24].subnets[0]: expected at most 24 subnets']]);
 });
 
-test('parseConfig() warns about settings without effect in a layer 2 pool', () => {
+test('parseConfig() reports settings without effect in a layer 2 pool', () => {
   assertOneProblem([
     [`${V4}[pool.aggregate]\nv4 = 29`, '4: warning: pool[0].aggregate: has no effect in a layer 2 pool'],
-    [`${V4}${BGP}`, '8: warning: bgp.advertise[0].pools: the rule matches no route', 'local = true'],
-    [`${V4}[pool.node_interfaces]\n"edge.example.com" = ["eth1"]`, '5: warning', 'did you mean "edge"?'],
-    [`${V4}[pool.node_interfaces]\nh2 = ["eth1.50@eth1"]`, '5: warning', 'write "eth1.50"'],
+    [`${V4}${BGP}`, '8: bgp.advertise[0].pools: the rule matches no route', 'local = true'],
+    [
+      `${V4}[pool.node_interfaces]\n"edge.example.com" = ["eth1"]`,
+      '5: pool[0].node_interfaces',
+      'did you mean "edge"?',
+    ],
+    [`${V4}[pool.node_interfaces]\nh2 = ["eth1.50@eth1"]`, '5: pool[0].node_interfaces', 'write "eth1.50"'],
   ]);
 });
 

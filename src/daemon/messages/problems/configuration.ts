@@ -6,14 +6,25 @@ export const CONFIGURATION_PROBLEMS = {
     text: 'the last reload was refused: {reason}',
     remedy: 'lbctl check',
     meaning:
-      'The configuration on disk is invalid. lbd keeps running with the previous configuration, but would fail to start after a restart.',
+      'The configuration on disk is invalid. lbd keeps running with the previous configuration, but after a restart it would fail to start, or report `config-misread`.',
     action: 'Fix the error, run `lbctl check`, and then `lbctl reload`.',
+  },
+  'config-misread': {
+    severity: 'error',
+    text: {
+      setting: '{reason}',
+      suspends: '{reason}. Until this is fixed, new Services get no VIP and no route from {pools}',
+    },
+    remedy: 'lbctl check',
+    meaning:
+      'A setting cannot mean what lbd would do with it, or lbd skips a file with settings. lbd has started anyway, and Services keep their VIPs. Pools that the setting may have been meant to restrict are suspended.',
+    action:
+      'Fix the file or ConfigMap named in the message. After you have fixed a file, run `lbctl reload`.',
   },
   'config-warning': {
     severity: 'warning',
     text: {
       setting: '{reason}',
-      entry: '{source}: {reason}',
       'no-host': 'no host serves {addresses}: {reason}',
       'one-host': 'only one host serves {addresses}: {reason}',
       'only-owner': 'the owner of {addresses} serves all connections: {reason}',

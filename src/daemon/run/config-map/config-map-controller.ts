@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { configMapTitle } from '../../../config/config-map.ts';
 import { type LoadedFiles, revisionOf } from '../../../config/io/load.ts';
 import { formatProblem } from '../../../config/problem.ts';
@@ -14,7 +15,6 @@ import { problem, problemList } from '../../messages/problems/problem.ts';
 import { publicConfigText } from '../../status/cluster/public-text.ts';
 import type { ConfigMapStatus, Problem } from '../../types.ts';
 import type { Refusal } from './config-source.ts';
-import { ignoredEntryText } from './entries.ts';
 import { LockoutGuard, type LockoutGuardOptions, ROLLBACK_AFTER_S } from './lockout-guard.ts';
 
 /** The most configuration errors quoted in one Kubernetes Event, whose note has a size limit. */
@@ -82,9 +82,12 @@ export class ConfigMapController implements Controller {
     const isMissing = watched?.kind === 'missing';
     if (isMissing && !this.#isConfigMapMissing) logger.warn({ name }, 'config-map.missing');
     this.#isConfigMapMissing = isMissing;
+    if (isMissing) source.markMissing();
     if (watched?.kind !== 'there') return;
-    const { text } = watched.configMap;
-    const isCurrent = text !== undefined && text === source.loaded.configMap?.text;
+    const { text, ignored = [] } = watched.configMap;
+    const inUse = source.loaded.configMap;
+    const isCurrent =
+      text !== undefined && text === inUse?.text && isDeepStrictEqual(ignored, inUse.ignored ?? []);
     const isSkipped = this.#lockoutGuard.shouldSkip(text);
     if (!isSkipped && (!isCurrent || source.refusal !== undefined)) this.#tryApply(watched.configMap);
     this.#saveState();
@@ -127,7 +130,7 @@ export class ConfigMapController implements Controller {
   }
 
   configProblems(): readonly Problem[] {
-    return [...this.#lockoutProblems(), ...this.#loadProblems(), ...this.#entryProblems()];
+    return [...this.#lockoutProblems(), ...this.#loadProblems()];
   }
 
   close(): Promise<void> {
@@ -171,20 +174,6 @@ export class ConfigMapController implements Controller {
         ...args,
         reason: formatProblem(error),
         publicReason: publicConfigText(error),
-      }),
-    );
-  }
-
-  /** Warns about entries other than `lbd.toml`. If `lbd.toml` is missing, the rejection already lists them. */
-  #entryProblems(): readonly Problem[] {
-    const { name, cluster } = this.#options;
-    const watched = cluster().configMap();
-    if (watched?.kind !== 'there' || watched.configMap.text === undefined) return [];
-    return (watched.configMap.ignored ?? []).map((entry) =>
-      problem('config-warning', {
-        variant: 'entry',
-        source: configMapTitle(name),
-        reason: ignoredEntryText(entry),
       }),
     );
   }

@@ -4,6 +4,9 @@
  *
  * Each ConfigMap text is validated together with the files, and accepted or rejected as a whole. After a rejection the last good text
  * stays in use. A reload retries the rejected text, because changed files may make it valid.
+ *
+ * A change must not bring a misreading (`config/misreadings.ts`), or leave one in the text that it edits. A misreading in another text
+ * does not block it. So keys can still be rotated, and the files and the ConfigMap can be fixed one after the other.
  */
 
 import { configMapTitle } from '../../../config/config-map.ts';
@@ -15,6 +18,7 @@ import {
   revisionOf,
   withConfigMap,
 } from '../../../config/io/load.ts';
+import { misreadingsOf } from '../../../config/misreadings.ts';
 import type { Config, ConfigProblem } from '../../../config/types.ts';
 import { type SavedState, savedConfigMap, savedState } from '../../../kube/io/config-map-file.ts';
 import { fetchConfigMap } from '../../../kube/io/fetch-config-map.ts';
@@ -29,6 +33,8 @@ type LoadResult = Result<ParsedFiles, readonly ConfigProblem[]>;
 export type Refusal = {
   /** The rejected ConfigMap text; undefined if the ConfigMap has no `lbd.toml` entry. */
   readonly text: string | undefined;
+  /** The names of the ConfigMap's other entries. */
+  readonly ignored: readonly string[];
   readonly problems: readonly ConfigProblem[];
 };
 
@@ -74,6 +80,8 @@ export class ConfigSource {
   /** The configuration before the latest revision, cached so that `preview()` need not parse it again. */
   #previousConfig: ParsedFiles | undefined;
   #refusal: Refusal | undefined;
+  /** Whether the next ConfigMap text may be the one that the other hosts already run with, so that it counts as part of the start. */
+  #awaitsFirstText = true;
 
   /** `files` is the parsed content of `file` and its drop-ins. */
   constructor(file: string, files: ParsedFiles, saved: SavedState = {}) {
@@ -102,12 +110,19 @@ export class ConfigSource {
   reload(): LoadResult {
     const files = loadConfig(this.#configPath);
     if (!files.ok) return files;
-    const rejectedText = this.#refusal?.text;
-    const retried = rejectedText === undefined ? undefined : this.#merge(files.value, rejectedText);
-    const merged = retried?.ok === true ? retried : this.#merge(files.value, this.#loaded.configMap?.text);
+    const [refusal, current] = [this.#refusal, this.#loaded.configMap];
+    const retried =
+      refusal?.text === undefined
+        ? undefined
+        : this.#asChange(this.#merge(files.value, refusal.text, refusal.ignored));
+    const merged =
+      retried?.ok === true
+        ? retried
+        : this.#asChange(this.#merge(files.value, current?.text, current?.ignored));
     if (!merged.ok) return merged;
     if (retried?.ok === true) this.#refusal = undefined;
-    else if (retried !== undefined) this.#refusal = { text: rejectedText, problems: retried.error };
+    else if (refusal !== undefined && retried !== undefined)
+      this.#refusal = { ...refusal, problems: retried.error };
     this.#parsedFiles = files.value;
     this.#previousConfig = undefined;
     this.#loaded = merged.value;
@@ -116,11 +131,23 @@ export class ConfigSource {
 
   /** Applies the ConfigMap's `lbd.toml` (`text`) if it is valid together with the files. `ignored` names the ConfigMap's other entries. */
   tryApply(text: string | undefined, ignored: readonly string[] = []): LoadResult {
-    const merged =
-      text === undefined ? fail([this.#missingEntryProblem(ignored)]) : this.#merge(this.#parsedFiles, text);
-    this.#refusal = merged.ok ? undefined : { text, problems: merged.error };
-    if (merged.ok) [this.#previousConfig, this.#loaded] = [this.#loaded, merged.value];
+    const parsed =
+      text === undefined
+        ? fail([this.#missingEntryProblem(ignored)])
+        : this.#merge(this.#parsedFiles, text, ignored);
+    // The saved text lacks the other entries, so a start learns of those only now.
+    const isStart = this.#awaitsFirstText || text === this.#loaded.configMap?.text;
+    const merged = isStart ? parsed : this.#asChange(parsed);
+    this.#refusal = merged.ok ? undefined : { text, ignored, problems: merged.error };
+    if (!merged.ok) return merged;
+    this.#awaitsFirstText = false;
+    [this.#previousConfig, this.#loaded] = [this.#loaded, merged.value];
     return merged;
+  }
+
+  /** Call when the ConfigMap does not exist. Its first text is then a change like any other. */
+  markMissing(): void {
+    this.#awaitsFirstText = false;
   }
 
   /** Returns the configuration that a ConfigMap text would produce, without applying it. Pass undefined for the local files alone. */
@@ -140,8 +167,25 @@ export class ConfigSource {
     return { severity: 'error', file, line: undefined, key: '', message: missingEntryText(ignored) };
   }
 
-  #merge(files: ParsedFiles, text: string | undefined): LoadResult {
+  #merge(files: ParsedFiles, text: string | undefined, ignored: readonly string[] = []): LoadResult {
     if (this.configMap === undefined || text === undefined) return ok(files);
-    return withConfigMap(files, { name: this.configMap, text });
+    return withConfigMap(files, { name: this.configMap, text, ignored });
   }
+
+  /** Rejects a configuration with a misreading, unless lbd already runs with that one and its text is unchanged. */
+  #asChange(next: LoadResult): LoadResult {
+    if (!next.ok) return next;
+    const running = misreadingsOf(this.#loaded);
+    const isInUse = ({ file, key }: ConfigProblem) =>
+      running.some((each) => each.file === file && each.key === key) &&
+      textOf(next.value, file) === textOf(this.#loaded, file);
+    const refused = misreadingsOf(next.value).filter((misreading) => !isInUse(misreading));
+    return refused.length === 0 ? next : fail(refused);
+  }
+}
+
+/** The text that problems cite as `file`. Undefined for a file that lbd does not read. */
+function textOf({ configMap, texts }: ParsedFiles, file: string): string | undefined {
+  if (configMap !== undefined && file === configMapTitle(configMap.name)) return configMap.text;
+  return texts.find((each) => each.file === file)?.text;
 }

@@ -10,8 +10,3 @@ export function missingEntryText(others: readonly string[]): string {
   const remedy = others.length === 1 ? 'rename it' : 'merge them into one entry with that name';
   return `${expected}, got ${others.map(quote).join(', ')}; ${remedy}`;
 }
-
-/** The warning for a ConfigMap entry other than `lbd.toml`. */
-export function ignoredEntryText(entry: string): string {
-  return `the entry ${quote(entry)} has no effect: lbd reads only "${CONFIG_KEY}"; move its settings there, or remove it`;
-}

@@ -1,6 +1,8 @@
 import { ControlRefusal } from '../../messages/control-refusal.ts';
-import { type ReloadDocument, STATUS_VERSION } from '../../types.ts';
+import { type Problem, type ReloadDocument, STATUS_VERSION } from '../../types.ts';
 import type { ConfigOrigin } from '../config-origin.ts';
+
+const textsOf = (problems: readonly Problem[]) => problems.map(({ text }) => text);
 
 export type ReloadSources = {
   /** Reloads the configuration, as SIGHUP does. */
@@ -42,12 +44,16 @@ export class ReloadRequests {
     const isRefused = problems.length > 0;
     const isSame = digest === before.digest && configMap?.revision === before.configMap?.revision;
     const keys = isRefused ? undefined : this.#sources.keys();
+    const misreadings = origin.warnings.filter(({ code }) => code === 'config-misread');
+    const others = origin.warnings.filter(
+      ({ code }) => code !== 'config-misread' && code !== 'restart-needed',
+    );
     return {
       version: STATUS_VERSION,
       outcome: isRefused ? 'refused' : isSame ? 'unchanged' : 'applied',
       digest,
-      problems,
-      warnings: origin.warnings.filter(({ code }) => code !== 'restart-needed').map(({ text }) => text),
+      problems: isRefused ? problems : textsOf(misreadings),
+      warnings: textsOf(others),
       restartNeededFor: origin.listing().waiting,
       areKeysReloaded: keys !== undefined && keys.keyProblem === undefined,
       keyProblem: keys?.keyProblem,

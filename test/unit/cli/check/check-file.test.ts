@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import { loadAndReport } from '../../../../src/cli/check/check-file.ts';
 import { lbctl } from '../../../../src/cli/lbctl.ts';
 import { lbd } from '../../../../src/cli/lbd.ts';
 import { temporaryDirectory } from '../support/fake-daemon.ts';
@@ -115,4 +116,21 @@ test('lbctl config check, lbd check and lbd check --offline give the same result
     assert.match(said[0]?.problems ?? '', expected);
     assert.deepEqual(said.slice(1), [said[0], said[0]]);
   }
+});
+
+test('the checks refuse a misreading, unless they ask whether lbd would start', async (context) => {
+  const file = join(temporaryDirectory(context), 'lbd.toml');
+  writeFileSync(file, '[[pool]]\naddresses = ["192.0.2.0/25"]\nexclude = ["203.0.113.1"]\n');
+  for (const command of [
+    ['config', 'check'],
+    ['check', '--offline'],
+  ]) {
+    const io = testIo();
+    assert.equal(await lbctl([...command, file], io), 1);
+    assert.match(io.stderr(), /:3: pool\[0\]\.exclude.*\n.*: refused: 1 error\n$/);
+  }
+  const io = testIo();
+  const request = { file, proposed: undefined, command: 'lbd check', asStart: true };
+  assert.ok(await loadAndReport(request, io, async () => undefined));
+  assert.match(io.stdout(), /: lbd can start, 1 error/);
 });

@@ -71,17 +71,9 @@ for (const [what, given] of Object.entries(ACCEPTED)) {
 }
 
 const WARNED: Readonly<Record<string, readonly [given: string, warning: RegExp, own?: string]>> = {
-  'a second entry': [
-    `${GOOD}  bgp.toml: |\n    [bgp]\n`,
-    /^given:11: warning: the entry "bgp\.toml" has no effect/,
-  ],
   'a binary entry': [
     `${GOOD}binaryData:\n  more: eA==\n`,
     /^given:12: warning: the entry "binaryData\.more" has no/,
-  ],
-  'an entry outside of data': [
-    `${GOOD}bgp.toml: x\n`,
-    /^given:11: warning: a ConfigMap has no field "bgp\.toml"/,
   ],
   'no namespace': [
     GOOD.replace('  namespace: lb\n', ''),
@@ -90,10 +82,6 @@ const WARNED: Readonly<Record<string, readonly [given: string, warning: RegExp, 
   "a second ConfigMap with lbd's entry": [
     `${GOOD}---\n${GOOD.replace('all', 'staging')}`,
     /^given:12: warning: lb\/staging is not checked/,
-  ],
-  'a comment that swallows the folded lines after it': [
-    manifest('[[pool]]\n\naddresses = ["192.0.2.0/25"]\n\n# spare\nauto_assign = false\n').replace('|', '>'),
-    /^given:7: warning: lbd\.toml: YAML joins the lines/,
   ],
   'a host that reads no ConfigMap': [
     GOOD.replace('namespace: lb', 'namespace: kube-system').replace('name: all', 'name: lbd'),
@@ -132,9 +120,12 @@ const REFUSED: Readonly<Record<string, readonly [given: string, error: RegExp]>>
     GOOD.replace('lbd.toml', 'config.toml'),
     /^given:7: .*"lbd\.toml".*, got "config\.toml"; rename/,
   ],
-  'stringData for data': [
-    GOOD.replace('data:\n  lbd', 'stringData:\n  lbd'),
-    /^given:6: .*did you mean "data"\?/m,
+  'stringData beside data': [`${GOOD}stringData:\n  bgp.toml: x\n`, /^given:11: .*did you mean "data"\?/m],
+  'a second entry': [`${GOOD}  bgp.toml: |\n    [bgp]\n`, /^given:11: the entry "bgp\.toml" has no effect/],
+  'an entry outside of data': [`${GOOD}bgp.toml: x\n`, /^given:11: a ConfigMap has no field "bgp\.toml"/],
+  'a comment that swallows the folded lines after it': [
+    manifest('[[pool]]\n\naddresses = ["192.0.2.0/25"]\n\n# spare\nauto_assign = false\n').replace('|', '>'),
+    /^given:7: lbd\.toml: YAML joins the lines/,
   ],
   'a folded block': [
     GOOD.replace('|', '>'),

@@ -4,7 +4,7 @@ import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
-import { dropInDirectory, loadConfig } from '../../../../src/config/io/load.ts';
+import { dropInDirectory, loadConfig, MAX_CONFIG_BYTES, withConfigMap } from '../../../../src/config/io/load.ts';
 import { formatProblem } from '../../../../src/config/problem.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'lbd-config-'));
@@ -158,7 +158,7 @@ test('loadConfig() refuses the whole configuration when a drop-in is wrong, and 
   assert.deepEqual(refusal(file), [`${directory}/parts.d/60.toml: expected a file, got a directory`]);
 });
 
-test('loadConfig() warns about files that look like drop-ins but are not read', () => {
+test('loadConfig() reports files that look like drop-ins but are not read', () => {
   const file = write('unread.toml', POOL);
   for (const name of ['unread.d', 'unread.d/rack', 'unread.toml.d']) mkdirSync(join(directory, name));
   for (const name of ['10-site.conf', '20-SITE.TOML', '25-site.toml.txt', 'rack/30.toml', 'site'])
@@ -173,19 +173,49 @@ test('loadConfig() warns about files that look like drop-ins but are not read', 
     return loaded.value.warnings.map((problem) => formatProblem(problem).replaceAll(`${directory}/`, ''));
   };
   const unread = (name: string, meant: string) =>
-    `unread.d/${name}: warning: expected a file named *.toml, got "${name}", which is not read; did you mean "${meant}"?`;
+    `unread.d/${name}: expected a file named *.toml, got "${name}", which is not read; did you mean "${meant}"?`;
   const expected = [
     unread('10-site.conf', '10-site.toml'),
     unread('20-SITE.TOML', '20-SITE.toml'),
     unread('25-site.toml.txt', '25-site.toml'),
-    'unread.d/rack: warning: expected a file named *.toml, got a directory, which is not read',
+    'unread.d/rack: expected a file named *.toml, got a directory, which is not read',
     unread('site', 'site.toml'),
   ];
   assert.deepEqual(warnings(), expected);
   write('unread.toml.d/10.toml', '[log]\nlevel = "warn"\n');
   assert.deepEqual(warnings(), [
     ...expected,
-    'unread.toml.d: warning: expected drop-ins in unread.d, got files here, which are not read',
+    'unread.toml.d: expected drop-ins in unread.d, got files here, which are not read',
+  ]);
+});
+
+test('a skipped file suspends all pools, unless it is probably a backup, a note or a credential', () => {
+  const settings = ['gold.conf', 'backup.yaml', 'pools', 'pools.toml.txt'];
+  const others = ['pools.toml.backup', 'pools.toml-2026-05', 'pools.toml.bak2', 'notes.md', 'ca.pem', 'key'];
+  for (const [index, name] of [...settings, ...others].entries()) {
+    const keyFile = join(directory, `skipped${index}.d`, 'key');
+    const file = write(`skipped${index}.toml`, `${POOL}[gossip]\nkey_file = "${keyFile}"\n`);
+    mkdirSync(join(directory, `skipped${index}.d`));
+    write(`skipped${index}.d/${name}`, 'x');
+    const loaded = loadConfig(file);
+    assert.ok(loaded.ok);
+    const found = [
+      loaded.value.warnings.map(({ severity }) => severity),
+      loaded.value.config.suspendedPools?.length,
+    ];
+    assert.deepEqual(found, settings.includes(name) ? [['error'], 1] : [['warning'], undefined], name);
+  }
+});
+
+test('withConfigMap() has the size limit of a file, in bytes', () => {
+  const withBytes = (size: number) => {
+    const text = `${POOL.replace(/\[host.*/s, '')}# é`.padEnd(size - 1, 'x');
+    return withConfigMap({ digest: '', files: [], texts: [] }, { name: 'kube-system/lbd', text });
+  };
+  assert.ok(withBytes(MAX_CONFIG_BYTES).ok);
+  const above = withBytes(MAX_CONFIG_BYTES + 1);
+  assert.deepEqual(above.ok || above.error.map(formatProblem), [
+    'ConfigMap kube-system/lbd: expected a configuration of at most 1048576 bytes, got 1048577',
   ]);
 });
 

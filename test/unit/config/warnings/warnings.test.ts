@@ -40,7 +40,7 @@ function check(cases: readonly Case[]): void {
     });
 }
 
-describe('a setting without effect gets a warning', () => {
+describe('a setting without effect is reported', () => {
   const two = '[[pool]]\naddresses = ["192.0.2.0/29", "198.51.100.0/29"]\n';
   const dual = '[[pool]]\naddresses = ["192.0.2.0/29", "2001:db8::/120"]\n';
   check([
@@ -167,7 +167,7 @@ describe('a setting without effect gets a warning', () => {
   });
 });
 
-describe('a name that refers to nothing gets a warning', () => {
+describe('a name that refers to nothing is reported', () => {
   const nic = (name: string) => `${POOL}[local]\ninterfaces = ['${name}']`;
   const address = 'which looks like an IP address; this host\'s name is "edge-1.example.com"';
   const meant = 'did you mean "edge-1.example.com"?';
@@ -220,7 +220,7 @@ describe('a name that refers to nothing gets a warning', () => {
   });
 });
 
-describe('a BGP setting that changes no route gets a warning', () => {
+describe('a BGP setting that changes no route is reported', () => {
   const rules = (...bodies: readonly string[]) => PEER + bodies.map((body) => `${RULE}${body}\n`).join('');
   const [ofPool, withhold] = ['pools = ["default"]\nmed = 1', 'withhold = true'];
   const closing = 'expected a rule with withhold = true after this one';

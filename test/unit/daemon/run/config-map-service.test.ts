@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
+import { formatProblem } from '../../../../src/config/problem.ts';
 import { ConfigMapController } from '../../../../src/daemon/run/config-map/config-map-controller.ts';
 import { openConfig } from '../../../../src/daemon/run/config-map/config-source.ts';
 import { NO_CLUSTER } from '../../../../src/kube/cluster-identity.ts';
@@ -62,7 +63,7 @@ async function serviceOn(context: TestContext) {
     assert.ok(opened.value.reload().ok);
     service.reconfigure();
   };
-  return { service, cluster, taken, offer, addToFile, directory };
+  return { service, cluster, taken, offer, addToFile, directory, source: opened.value };
 }
 
 test('a revision is applied once, saved to disk, and reported only by the allocator', async (context) => {
@@ -189,18 +190,6 @@ test('a ConfigMap without lbd.toml is rejected, and reported once, on a host tha
   await service.close();
 });
 
-test('an entry that lbd ignores is a warning until it is removed', async (context) => {
-  const { service, taken, offer } = await serviceOn(context);
-  offer(POOL);
-  offer(POOL, { 'bgp.toml': '[bgp]' });
-  const [trouble, ...rest] = service.configProblems();
-  assert.deepEqual([trouble?.code, rest, service.isRefused], ['config-warning', [], false]);
-  assert.match(trouble?.text ?? '', /^ConfigMap kube-system\/lbd: the entry "bgp\.toml" has no effect/);
-  offer(POOL);
-  assert.deepEqual([taken, service.configProblems()], [['shop,own'], []]);
-  await service.close();
-});
-
 test('the refusal of a ConfigMap with a misnamed entry names that entry', async (context) => {
   const { service, cluster, offer } = await serviceOn(context);
   cluster.isHolder = true;
@@ -211,5 +200,27 @@ test('the refusal of a ConfigMap with a misnamed entry names that entry', async 
   );
   for (const text of [service.configProblems()[0]?.text, cluster.notes[0]?.note])
     assert.match(text ?? '', /expected an entry "lbd\.toml" in its data, got "config\.toml"; rename it$/);
+  await service.close();
+});
+
+test('an entry that lbd ignores is a warning, or with settings an error, until it is removed', async (context) => {
+  const { service, offer, source } = await serviceOn(context);
+  offer(POOL);
+  offer(POOL, { owner: 'network team' });
+  const [warning] = source.loaded.warnings.map(formatProblem);
+  assert.match(warning ?? '', /^ConfigMap kube-system\/lbd: warning: the entry "owner" has no effect/);
+  offer(POOL, { 'rules.toml': '' });
+  assert.deepEqual(source.loaded.config.suspendedPools, ['shop', 'own']);
+  offer(POOL);
+  assert.deepEqual(source.loaded.warnings, []);
+  await service.close();
+});
+
+test('a ConfigMap that is created with a misreading is refused', async (context) => {
+  const { service, cluster, taken, offer } = await serviceOn(context);
+  cluster.found = { kind: 'missing' };
+  service.check();
+  offer(`${POOL}exclude = ["203.0.113.1"]\n`);
+  assert.deepEqual([taken, service.isRefused], [[], true]);
   await service.close();
 });

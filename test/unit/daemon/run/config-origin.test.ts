@@ -31,3 +31,10 @@ test('ConfigOrigin gives only errors as reasons for a refused reload', () => {
   assert.deepEqual(origin.status([]).reloadProblems, reasons);
   assert.equal(origin.isReloaded, false);
 });
+
+test('ConfigOrigin reports a misreading as an error, with the pools that it suspends', () => {
+  const { warnings } = originWith([[], ['a', 'b'], ['*']].map((suspends) => ({ ...ERROR, suspends })));
+  assert.ok(warnings.every(({ code, severity }) => code === 'config-misread' && severity === 'error'));
+  const endings = warnings.map(({ text }) => text.replace(/.*(?: from|:) /, ''));
+  assert.deepEqual(endings, ['no', 'the pools "a", "b"', 'any pool']);
+});

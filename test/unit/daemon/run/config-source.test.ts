@@ -157,3 +157,52 @@ test('the digest covers the ConfigMap, in the daemon and in commands that read t
   source.reload();
   assert.equal(source.loaded.digest, first);
 });
+
+const MISREAD = 'exclude = ["203.0.113.1"]\n';
+const OWN_POOL = pool('own', '198.51.100.0/25');
+
+test('a host starts with a misreading in its files and in the saved ConfigMap, and suspends their pools', async (context) => {
+  const { directory, file, write } = host(context);
+  write(OWN_POOL + MISREAD + pool('sound', '198.51.100.128/25'));
+  await save(directory, pool('shop') + MISREAD);
+  assert.deepEqual((await opened(file)).loaded.config.suspendedPools, ['shop', 'own']);
+});
+
+test('a reload and a revision that bring a misreading are refused', async (context) => {
+  const { directory, file, write } = host(context);
+  await save(directory, pool('shop'));
+  const source = await opened(file);
+  assert.equal(source.tryApply(pool('shop') + MISREAD).ok, false);
+  assert.ok(source.reload().ok);
+  assert.equal(source.tryApply(`${pool('shop')}# new\n`, ['rules.toml']).ok, false);
+  assert.ok(source.reload().ok);
+  assert.equal(source.loaded.configMap?.text, pool('shop'));
+  write(OWN_POOL + MISREAD);
+  assert.equal(source.reload().ok, false);
+  assert.deepEqual(poolsOf(source), ['shop']);
+});
+
+test('a misreading that lbd has started with blocks only an edit that leaves it in its text', async (context) => {
+  const { directory, file, write } = host(context);
+  write(OWN_POOL + MISREAD);
+  await save(directory, pool('shop') + MISREAD);
+  const source = await opened(file);
+  assert.ok(source.reload().ok, 'as for a key rotation');
+  assert.equal(source.tryApply(`${pool('shop')}${MISREAD}# edited\n`).ok, false);
+  write(`${OWN_POOL}${MISREAD}# edited\n`);
+  assert.equal(source.reload().ok, false);
+  assert.ok(source.tryApply(pool('shop')).ok);
+  assert.deepEqual(source.loaded.config.suspendedPools, ['own']);
+  write(OWN_POOL);
+  assert.ok(source.reload().ok);
+  assert.equal(source.loaded.config.suspendedPools, undefined);
+});
+
+test('a new host applies the first ConfigMap despite a misreading, unless it has seen that there was none', async (context) => {
+  const { file } = host(context);
+  const [joining, waiting] = [await opened(file), await opened(file)];
+  assert.ok(joining.tryApply(pool('shop') + MISREAD).ok);
+  assert.deepEqual(joining.loaded.config.suspendedPools, ['shop']);
+  waiting.markMissing();
+  assert.equal(waiting.tryApply(pool('shop') + MISREAD).ok, false);
+});

@@ -1,0 +1,102 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { misreadingsOf } from '../../../src/config/misreadings.ts';
+import { type ConfigText, parseConfigFiles } from '../../../src/config/parse.ts';
+import { MAX_PROBLEMS } from '../../../src/config/problem.ts';
+
+/** Keys that follow belong to the pool "private". */
+const POOLS =
+  '[[pool]]\nname = "public"\naddresses = ["192.0.2.0/29"]\n[[pool]]\nname = "private"\naddresses = ["198.51.100.0/29"]\n';
+const BGP = '[bgp]\nasn = 64512\n[[bgp.peer]]\nname = "isp"\naddress = "10.0.0.1"\n';
+const CONFIG_MAP = '[kubernetes]\nconfig_map = "kube-system/lbd"\n';
+const WITHHOLD = 'withhold = true\n';
+const OF_PRIVATE = 'pools = ["private"]\n';
+const BOTH = ['public', 'private'];
+
+const rules = (...bodies: readonly string[]) => bodies.map((body) => `[[bgp.advertise]]\n${body}\n`).join('');
+
+/** The suspended pools if there is a misreading, or else whether there is a warning. */
+function verdictOf(...texts: readonly ConfigText[]) {
+  const parsed = parseConfigFiles(texts, { hostName: 'edge-1' });
+  assert.ok(parsed.ok, JSON.stringify(parsed));
+  const { config, warnings } = parsed.value;
+  if (misreadingsOf(parsed.value).length > 0) return config.suspendedPools ?? [];
+  assert.equal(config.suspendedPools, undefined);
+  return warnings.length > 0 ? 'warning' : 'clean';
+}
+
+const file = (text: string) => ({ file: 'f', text });
+const configMap = (text: string) => ({ file: 'map', text, isConfigMap: true }) as const;
+
+for (const [name, text, verdict] of [
+  ['a number that may be in thousands', BGP + rules('med = 1.000'), []],
+  ['a float with one meaning', BGP + rules('med = 5.0'), 'warning'],
+  ['a range as a seed', '[gossip]\nseeds = ["10.0.0.11-10.0.0.13"]', []],
+  ['a keyword as a seed', '[gossip]\nseeds = ["kubernetes"]', []],
+  ['a seed that is not allowed', '[gossip]\nseeds = ["10.0.0.1"]\nallow = ["10.0.1.0/24"]', []],
+  ['an exclusion outside the pool', 'exclude = ["198.51.101.1"]', ['private']],
+  ['max_leases without DHCP', 'max_leases = 4', ['private']],
+  ['a list in the name of a NIC', '[local]\ninterfaces = ["eth0,eth1"]', BOTH],
+  ["a pasted letter in a pool's NIC", 'layer2 = true\ninterfaces = ["\u0435th0"]', ['private']],
+  ['a pasted letter in a path', '[state]\ndirectory = "/srv/\u0435dge"', 'warning'],
+  ['a misspelt Node', 'layer2 = true\nnode_interfaces."edge-1.lan" = ["eth1"]', ['private']],
+  ['a withheld pool that does not exist', BGP + rules(`${WITHHOLD}pools = ["privat"]`), BOTH],
+  ['a community for such a pool', BGP + rules('communities = ["no-export"]\npools = ["privat"]'), BOTH],
+  ['a MED for such a pool', BGP + rules('med = 1\npools = ["privat"]'), []],
+  ['a peer that does not exist', BGP + rules(`${WITHHOLD}${OF_PRIVATE}peers = ["ips"]`), ['private']],
+  ['a peer of other hosts', BGP + rules(`${WITHHOLD}peers = ["tor"]\nhosts = ["core-*"]`), 'warning'],
+  ['an IP as a host', BGP + rules(`${WITHHOLD}${OF_PRIVATE}hosts = ["10.0.0.11"]`), ['private']],
+  ['a misspelt host', BGP + rules(`${WITHHOLD}${OF_PRIVATE}hosts = ["Edge-1"]`), ['private']],
+  [
+    'a rule for a family that its pool lacks',
+    BGP + rules(`${WITHHOLD}${OF_PRIVATE}family = "v6"`),
+    ['private'],
+  ],
+  ['a rule that is never reached', BGP + rules('med = 1', WITHHOLD + OF_PRIVATE), ['private']],
+  ['a rule that repeats an earlier one', BGP + rules('med = 1', `${OF_PRIVATE}med = 1`), 'warning'],
+  ['an allowlist without its end', BGP + rules('pools = ["public"]'), ['private']],
+  ['such an allowlist of Services', BGP + rules('service_selector = "public"'), BOTH],
+  ['an allowlist of all pools', BGP + rules('pools = ["public"]', OF_PRIVATE), 'warning'],
+  ['attributes of a withheld route', BGP + rules(`${WITHHOLD}med = 1`), 'warning'],
+  ['a rule for a layer 2 pool', `layer2 = true\n${BGP}${rules(`${OF_PRIVATE}med = 1`)}`, []],
+  ['local_pref for eBGP alone', `${BGP}asn = 64513\n${rules('local_pref = 5')}`, []],
+  [
+    'local_pref for iBGP too',
+    `${BGP}asn = 64513\n[[bgp.peer]]\naddress = "10.0.0.2"\nasn = 64512\n${rules('local_pref = 5')}`,
+    'warning',
+  ],
+  ['prepend for iBGP alone', `${BGP}asn = 64512\n${rules('prepend = 2')}`, []],
+  ['a source of the other family', `${BGP}source = "2001:db8::1"`, []],
+  ["kubectl's name of the ConfigMap", CONFIG_MAP.replace('kube-system', 'cm'), BOTH],
+  ['a key that repeats its default', 'namespaces = []', 'warning'],
+] as const) {
+  const outcome =
+    verdict === 'warning' ? 'a warning' : `an error that suspends ${verdict.join(' and ') || 'no pool'}`;
+  test(`${name} is ${outcome}`, () => assert.deepEqual(verdictOf(file(POOLS + text)), verdict));
+}
+
+test('withholding one of two pools that share an aggregate suspends both', () => {
+  const pools = POOLS.replace('198.51.100.0', '192.0.2.8').replaceAll(
+    '/29"]\n',
+    '/29"]\naggregate.v4 = 24\n',
+  );
+  assert.deepEqual(verdictOf(file(pools + BGP + rules(WITHHOLD + OF_PRIVATE))), BOTH);
+  assert.equal(verdictOf(file(pools + BGP + rules(`${OF_PRIVATE}med = 1`))), 'warning');
+});
+
+test('a name is no error while the text that may define it is not read', () => {
+  const rule = rules(`${WITHHOLD}pools = ["office"]\npeers = ["tor"]`);
+  assert.equal(verdictOf(file(CONFIG_MAP + BGP + rule)), 'clean');
+  assert.equal(verdictOf(configMap(POOLS + BGP + rule)), 'warning');
+  assert.deepEqual(verdictOf(configMap(POOLS + BGP + rule), file(CONFIG_MAP)), BOTH);
+});
+
+test('a ConfigMap that is checked alone is refused for a typo, but not for the name of the machine that checks it', () => {
+  assert.deepEqual(verdictOf(configMap(POOLS + BGP + rules(`${WITHHOLD}pools = ["privat"]`))), BOTH);
+  assert.equal(verdictOf(configMap(POOLS + BGP + rules(`${WITHHOLD}hosts = ["10.0.0.11"]`))), 'warning');
+});
+
+test('a misreading counts even if there are too many problems to show it', () => {
+  const repeated = `namespaces = [${'"shop",'.repeat(MAX_PROBLEMS + 2)}]\n`;
+  assert.deepEqual(verdictOf(file(`${POOLS}${repeated}exclude = ["203.0.113.1"]`)), ['private']);
+});
