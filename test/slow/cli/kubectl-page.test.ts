@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
-import { commandsUnder, typed } from '../../support/kubectl-page.ts';
+import { commandsUnder, QUERIES, typed } from '../../support/kubectl-page.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { lbdCommand } from '../../support/lab/lab-lbd.ts';
 import { NO_ROUTING, RoutingDaemon, routerConfig } from '../../support/routing.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { ROUTED_RANGE, vipFrom } from '../../support/selector-lab.ts';
@@ -15,7 +16,7 @@ const POLL_MS = 500;
 
 /** The command below the comment that begins with this question. */
 function query(question: string): string {
-  const lines = commandsUnder('Query the status').flat();
+  const lines = QUERIES.flat();
   const index = lines.findIndex((line) => line.startsWith(`# ${question}`));
   assert.ok(index >= 0, `the page has no question "${question}"`);
   return lines[index + 1] ?? '';
@@ -84,6 +85,9 @@ describe('the commands of docs/kubectl.md', { skip: SKIP || NO_ROUTING }, () => 
       [query('Which versions')],
       /^({"name":"h\d","version":"\d[^"]+","configDigest":"\w+"}\n){3}$/,
     );
+    const plugin = `${lbdCommand('lbctl').join(' ')} --context "$(kubectl config current-context)"`;
+    await prints([`${plugin} status`], new RegExp(`^${ip} +default/web +announced +${owner.name}`, 'm'));
+    await prints([`${plugin} explain web`], new RegExp(`Announced +True.*owner +${owner.name}`, 's'));
     await prints([query('Which Nodes')], /^\["bare"\]\n$/);
     await prints([query('How full')], /"name":"routed".*"size":"16","used":1,"free":"15"/);
     await prints(
@@ -95,7 +99,8 @@ describe('the commands of docs/kubectl.md', { skip: SKIP || NO_ROUTING }, () => 
   });
 
   test('show that a labelled node has no VIPs left', async () => {
-    const [label = [], check = [], unlabel = []] = commandsUnder('Drain a node');
+    const [label = [], unlabel = []] = commandsUnder('Drain a node');
+    const check = QUERIES.at(-1) ?? [];
     const { ip, owner } = await cluster.serve({ name: 'moving' });
     await prints(check, new RegExp(`"vips":\\[.*"${ip}".*"routes":1`), owner);
     await typed(cluster.lab, label, owner);

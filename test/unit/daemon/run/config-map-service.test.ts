@@ -52,8 +52,11 @@ async function serviceOn(context: TestContext) {
     everySecond: () => assert.fail(),
     logger: SILENT_LOGGER,
   });
-  const offer = (text: string | undefined, others = {}) => {
-    const configMap = configMapItem({ metadata: SUBJECT, data: { 'lbd.toml': text, ...others } })?.value;
+  const offer = (text: string | undefined, others = {}, metadata = {}) => {
+    const configMap = configMapItem({
+      metadata: { ...SUBJECT, ...metadata },
+      data: { 'lbd.toml': text, ...others },
+    })?.value;
     assert.ok(configMap !== undefined);
     cluster.found = { kind: 'there', configMap };
     service.check();
@@ -222,5 +225,17 @@ test('a ConfigMap that is created with a misreading is refused', async (context)
   service.check();
   offer(`${POOL}exclude = ["203.0.113.1"]\n`);
   assert.deepEqual([taken, service.isRefused], [[], true]);
+  await service.close();
+});
+
+test('the remedy for a ConfigMap of the chart is a Helm upgrade', async (context) => {
+  const { service, offer } = await serviceOn(context);
+  const remedyFor = (release: string) => {
+    const annotations = { 'meta.helm.sh/release-name': release, 'meta.helm.sh/release-namespace': 'net' };
+    offer('[[pool]', {}, { labels: { 'app.kubernetes.io/managed-by': 'Helm' }, annotations });
+    return service.configProblems()[0]?.remedy;
+  };
+  assert.equal(remedyFor('edge'), 'helm upgrade edge CHART --namespace net --values FILE');
+  assert.equal(remedyFor('two words'), 'helm upgrade RELEASE CHART --namespace net --values FILE');
   await service.close();
 });
