@@ -47,7 +47,7 @@ function withoutPrerequisite({
   dead_nodes,
 }: ConfigDocument): readonly Warning[] {
   return [
-    ...misreadIfMissing(
+    ...warnIfMissing(
       metrics.status_page && metrics.listen === undefined,
       ['metrics', 'status_page'],
       '"listen" in [metrics]',

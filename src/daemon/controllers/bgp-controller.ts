@@ -195,7 +195,7 @@ export class BgpController implements Controller {
     const hasOldRoutes = this.#restartState.peers.some(({ told }) => told.length > 0);
     this.#suspendedRoutes = new SuspendedRoutes({
       config,
-      savedServices: options.services(),
+      services: options.services,
       hasOldRoutes,
       logger,
     });

@@ -11,8 +11,8 @@ const MAX_FILE_BYTES = 16 * 1_024 * 1_024;
 
 export type SuspendedRoutesOptions = {
   readonly config: Pick<Config, 'suspendedPools' | 'state'>;
-  /** The Services that this host has saved before the start. A new host has none. */
-  readonly savedServices: ReadonlyMap<unknown, Pick<Service, 'uid' | 'ingress'>>;
+  /** At the start, these are the Services that this host has saved. A new host has none. */
+  readonly services: () => ReadonlyMap<unknown, Pick<Service, 'uid' | 'ingress'>>;
   /** Whether routers still have routes of the previous process. */
   readonly hasOldRoutes: boolean;
   readonly logger: Logger;
@@ -29,8 +29,14 @@ export class SuspendedRoutes {
   /** The UIDs of the Services that stay advertised. Undefined while no route is withheld. */
   #olderServices: ReadonlySet<string> | undefined;
   #isSaveDue: boolean;
+  readonly #options: SuspendedRoutesOptions;
+  /** The UIDs that the previous process saved. Kept, because an error in the ConfigMap's entries shows only after the start. */
+  #savedUids: readonly string[] | undefined;
+  readonly #hasSavedServices: boolean;
 
-  constructor({ config, savedServices, hasOldRoutes, logger }: SuspendedRoutesOptions) {
+  constructor(options: SuspendedRoutesOptions) {
+    const { config, services, logger } = options;
+    this.#options = options;
     this.#stateFile = new StateRecord({
       directory: config.state.directory,
       name: 'older-services',
@@ -40,16 +46,11 @@ export class SuspendedRoutes {
       isWrittenAtOnce: true,
       logger,
     });
-    const saved = this.#stateFile.load();
+    this.#savedUids = this.#stateFile.load();
+    this.#hasSavedServices = services().size > 0;
     this.#pools = config.suspendedPools ?? [];
-    // If the saved Services were lost, lbd cannot tell which routes are new, and must not withdraw the old ones.
-    const areLost = hasOldRoutes && saved === undefined && savedServices.size === 0;
-    const isSuspended = this.#pools.length > 0 && !areLost;
-    if (isSuspended)
-      this.#olderServices = new Set(
-        saved ?? [...savedServices.values()].flatMap(({ uid, ingress }) => (ingress.length > 0 ? uid : [])),
-      );
-    this.#isSaveDue = isSuspended !== (saved !== undefined);
+    if (this.#pools.length > 0) this.#olderServices = this.#findOlderServices();
+    this.#isSaveDue = (this.#olderServices === undefined) !== (this.#savedUids === undefined);
   }
 
   /** Call this only once the state directory exists and is locked. */
@@ -62,9 +63,17 @@ export class SuspendedRoutes {
     const [wasSuspended, isSuspended] = [this.#pools.length > 0, suspendedPools.length > 0];
     this.#pools = suspendedPools;
     if (isSuspended === wasSuspended) return;
-    // A running host gets a misreading only with the first ConfigMap that it reads, when it has not advertised those pools yet.
-    this.#olderServices = isSuspended ? new Set() : undefined;
+    this.#olderServices = isSuspended ? this.#findOlderServices() : undefined;
+    this.#savedUids = undefined;
     this.#stateFile.changed();
+  }
+
+  #findOlderServices(): ReadonlySet<string> | undefined {
+    const { services, hasOldRoutes } = this.#options;
+    if (this.#savedUids !== undefined) return new Set(this.#savedUids);
+    // If the saved Services were lost, lbd cannot tell which routes are new, and must not withdraw the old ones.
+    if (!this.#hasSavedServices) return hasOldRoutes ? undefined : new Set();
+    return new Set([...services().values()].flatMap(({ uid, ingress }) => (ingress.length > 0 ? uid : [])));
   }
 
   /** Whether to withhold the route to a VIP of these Services. A static VIP has none, and is advertised. */

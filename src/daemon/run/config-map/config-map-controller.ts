@@ -85,7 +85,7 @@ export class ConfigMapController implements Controller {
     const isMissing = watched?.kind === 'missing';
     if (isMissing && !this.#isConfigMapMissing) logger.warn({ name }, 'config-map.missing');
     this.#isConfigMapMissing = isMissing;
-    if (isMissing) source.markMissing();
+    if (isMissing) source.endStart();
     if (watched?.kind !== 'there') return;
     this.#helmRemedy = helmRemedyOf(watched.configMap);
     const { text, ignored = [] } = watched.configMap;
@@ -94,6 +94,7 @@ export class ConfigMapController implements Controller {
       text !== undefined && text === inUse?.text && isDeepStrictEqual(ignored, inUse.ignored ?? []);
     const isSkipped = this.#lockoutGuard.shouldSkip(text);
     if (!isSkipped && (!isCurrent || source.refusal !== undefined)) this.#tryApply(watched.configMap);
+    source.endStart();
     this.#saveState();
   }
 

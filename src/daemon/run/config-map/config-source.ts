@@ -80,8 +80,8 @@ export class ConfigSource {
   /** The configuration before the latest revision, cached so that `preview()` need not parse it again. */
   #previousConfig: ParsedFiles | undefined;
   #refusal: Refusal | undefined;
-  /** Whether the next ConfigMap text may be the one that the other hosts already run with, so that it counts as part of the start. */
-  #awaitsFirstText = true;
+  /** True until the ConfigMap watch first reports. What it finds may be what the hosts already run with, and is then not a change. */
+  #isStarting = true;
 
   /** `files` is the parsed content of `file` and its drop-ins. */
   constructor(file: string, files: ParsedFiles, saved: SavedState = {}) {
@@ -135,19 +135,17 @@ export class ConfigSource {
       text === undefined
         ? fail([this.#missingEntryProblem(ignored)])
         : this.#merge(this.#parsedFiles, text, ignored);
-    // The saved text lacks the other entries, so a start learns of those only now.
-    const isStart = this.#awaitsFirstText || text === this.#loaded.configMap?.text;
+    // A new host has no text yet. A saved text lacks the other entries, so a start learns of those only now.
+    const isStart = this.#isStarting && text === (this.#loaded.configMap?.text ?? text);
     const merged = isStart ? parsed : this.#asChange(parsed);
     this.#refusal = merged.ok ? undefined : { text, ignored, problems: merged.error };
-    if (!merged.ok) return merged;
-    this.#awaitsFirstText = false;
-    [this.#previousConfig, this.#loaded] = [this.#loaded, merged.value];
+    if (merged.ok) [this.#previousConfig, this.#loaded] = [this.#loaded, merged.value];
     return merged;
   }
 
-  /** Call when the ConfigMap does not exist. Its first text is then a change like any other. */
-  markMissing(): void {
-    this.#awaitsFirstText = false;
+  /** Call once the watch has found the ConfigMap, or that there is none. Whatever follows is a change. */
+  endStart(): void {
+    this.#isStarting = false;
   }
 
   /** Returns the configuration that a ConfigMap text would produce, without applying it. Pass undefined for the local files alone. */
@@ -176,9 +174,11 @@ export class ConfigSource {
   #asChange(next: LoadResult): LoadResult {
     if (!next.ok) return next;
     const running = misreadingsOf(this.#loaded);
-    const isInUse = ({ file, key }: ConfigProblem) =>
-      running.some((each) => each.file === file && each.key === key) &&
-      textOf(next.value, file) === textOf(this.#loaded, file);
+    // A skipped file or entry has no key, so only the message identifies it.
+    const isInUse = ({ file, key, message }: ConfigProblem) =>
+      running.some(
+        (each) => each.file === file && each.key === key && (key !== '' || each.message === message),
+      ) && textOf(next.value, file) === textOf(this.#loaded, file);
     const refused = misreadingsOf(next.value).filter((misreading) => !isInUse(misreading));
     return refused.length === 0 ? next : fail(refused);
   }

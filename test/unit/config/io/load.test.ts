@@ -4,7 +4,12 @@ import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
-import { dropInDirectory, loadConfig, MAX_CONFIG_BYTES, withConfigMap } from '../../../../src/config/io/load.ts';
+import {
+  dropInDirectory,
+  loadConfig,
+  MAX_CONFIG_BYTES,
+  withConfigMap,
+} from '../../../../src/config/io/load.ts';
 import { formatProblem } from '../../../../src/config/problem.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'lbd-config-'));

@@ -206,16 +206,26 @@ test('the refusal of a ConfigMap with a misnamed entry names that entry', async 
   await service.close();
 });
 
-test('an entry that lbd ignores is a warning, or with settings an error, until it is removed', async (context) => {
+test('an entry that lbd ignores is a warning until it is removed, and a new one with settings is refused', async (context) => {
   const { service, offer, source } = await serviceOn(context);
   offer(POOL);
   offer(POOL, { owner: 'network team' });
   const [warning] = source.loaded.warnings.map(formatProblem);
   assert.match(warning ?? '', /^ConfigMap kube-system\/lbd: warning: the entry "owner" has no effect/);
   offer(POOL, { 'rules.toml': '' });
-  assert.deepEqual(source.loaded.config.suspendedPools, ['shop', 'own']);
+  assert.deepEqual([service.isRefused, source.loaded.config.suspendedPools], [true, undefined]);
   offer(POOL);
-  assert.deepEqual(source.loaded.warnings, []);
+  assert.deepEqual([service.isRefused, source.loaded.warnings], [false, []]);
+  await service.close();
+});
+
+test('an entry with settings that a start finds next to the saved text suspends all pools', async (context) => {
+  const { service, offer, source } = await serviceOn(context);
+  source.tryApply(POOL);
+  offer(POOL, { 'rules.toml': '' });
+  assert.deepEqual([service.isRefused, source.loaded.config.suspendedPools], [false, ['shop', 'own']]);
+  offer(POOL, { 'more.toml': '', 'rules.toml': '' });
+  assert.equal(service.isRefused, true);
   await service.close();
 });
 

@@ -203,6 +203,6 @@ test('a new host applies the first ConfigMap despite a misreading, unless it has
   const [joining, waiting] = [await opened(file), await opened(file)];
   assert.ok(joining.tryApply(pool('shop') + MISREAD).ok);
   assert.deepEqual(joining.loaded.config.suspendedPools, ['shop']);
-  waiting.markMissing();
+  waiting.endStart();
   assert.equal(waiting.tryApply(pool('shop') + MISREAD).ok, false);
 });

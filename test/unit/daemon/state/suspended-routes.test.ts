@@ -15,7 +15,7 @@ function host(context: TestContext) {
   const start = (suspendedPools: readonly string[], saved: typeof ALL, hasOldRoutes = false) => {
     const routes = new SuspendedRoutes({
       config: { suspendedPools, state: { directory } },
-      savedServices: new Map(saved.map((each) => [each.uid, each])),
+      services: () => new Map(saved.map((each) => [each.uid, each])),
       hasOldRoutes,
       logger: SILENT_LOGGER,
     });
@@ -35,6 +35,15 @@ test('a suspended pool advertises only the Services that had a VIP at the first 
   const { start } = host(t);
   assert.deepEqual(await withheldBy(start(['private'], [OLD, PENDING])), ['pending', 'new']);
   assert.deepEqual(await withheldBy(start(['private'], ALL)), ['pending', 'new']);
+});
+
+test('an error that shows only after the start keeps the routes of the older Services', async (t) => {
+  const { start } = host(t);
+  for (const services of [[OLD, PENDING], ALL]) {
+    const routes = start([], services);
+    routes.reconfigure({ suspendedPools: ['private'] });
+    assert.deepEqual(await withheldBy(routes), ['pending', 'new']);
+  }
 });
 
 test('other pools, static VIPs and VIPs that an older Service shares are advertised', async (t) => {
