@@ -47,10 +47,8 @@ stay up. \`lbctl status\` then shows [\`config-misread\`](problems.md#config-mis
 
 - Pools that the text may have been meant to restrict are suspended. They allocate no VIPs, so new Services wait or use another pool.
 - Of these pools, the host advertises only the Services that had a VIP at that start. A new host advertises none.
+- The host's last BGP rules without such an error come first for these pools, so a route that was withheld stays withheld.
 - A reload still applies gossip keys and changes to other files, but exits with 1.
-
-**Apply changes with a reload, or check them before a restart.** A restart with a mistyped \`withhold\` rule advertises existing VIPs that
-the correct rule withheld.
 
 ## Drop-ins
 

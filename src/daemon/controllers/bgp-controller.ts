@@ -49,6 +49,7 @@ import {
 import { routeClasses } from '../plan/route-classes.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
+import { FormerRules } from '../state/former-rules.ts';
 import { SuspendedRoutes } from '../state/suspended-routes.ts';
 import {
   excludedExports,
@@ -132,6 +133,7 @@ export class BgpController implements Controller {
   readonly #stateFile: StateFileWriter | undefined;
   readonly #knownRouters: KnownRouters;
   readonly #suspendedRoutes: SuspendedRoutes;
+  readonly #formerRules: FormerRules;
   readonly #withdrawalTimer = new DeadlineTimer(() => this.#updateWithBackoff());
   /** Limits the wait for Services and endpoints after a restart. */
   readonly #resumeTimer = new DeadlineTimer(() => this.#updateRoutes());
@@ -184,7 +186,9 @@ export class BgpController implements Controller {
 
   constructor(options: BgpControllerOptions) {
     this.#options = options;
-    const { config, environment, store, logger } = options;
+    const { environment, store, logger } = options;
+    this.#formerRules = new FormerRules(options.config.state.directory, logger);
+    const config = this.#formerRules.apply(options.config);
     this.#config = config.bgp;
     this.#policy = policyOf(config);
     this.#inheritedSockets = store.descriptors;
@@ -222,6 +226,7 @@ export class BgpController implements Controller {
   start(): void {
     const { descriptors, drop } = this.#options.store;
     this.#suspendedRoutes.start();
+    this.#formerRules.save();
     this.#setConfig(this.#config);
     this.#updateSpeaker();
     // Remove the BGP sockets from systemd's descriptor store. Otherwise their sessions would stay open if this process crashed.
@@ -235,7 +240,9 @@ export class BgpController implements Controller {
     this.#config = wanted && (this.#options.inUse?.(wanted) ?? wanted);
   }
 
-  reconfigure(config: Config): void {
+  reconfigure(loaded: Config): void {
+    const config = this.#formerRules.apply(loaded);
+    this.#formerRules.save();
     this.#suspendedRoutes.reconfigure(config);
     this.#setConfig(config.bgp);
     this.#policy = policyOf(config);
@@ -329,7 +336,7 @@ export class BgpController implements Controller {
       peers: this.peers(locationOfSetting),
       ...(speaker.excluded().length === 0 ? {} : { excluded: speaker.excluded() }),
       routes: yield* mapInSteps(this.#routes.values(), (route) =>
-        routeStatus(route, speaker.status.routeExports(route), locationOf),
+        routeStatus(route, speaker.status.routeExports(route), this.#formerRules.locator(locationOf)),
       ),
     };
   }
@@ -345,7 +352,7 @@ export class BgpController implements Controller {
     const exports = speaker.status
       .routeExports(route)
       .map((own, peer) => (own.decision.kind === 'covered' && aggregateExports?.[peer]) || own);
-    const status = routeStatus(route, exports, locationOf);
+    const status = routeStatus(route, exports, this.#formerRules.locator(locationOf));
     return { ...status, peers: [...status.peers, ...excludedExports(speaker.excluded(), status.peers)] };
   }
 
@@ -469,6 +476,7 @@ export class BgpController implements Controller {
     await this.#stateFile?.close();
     await this.#knownRouters.close();
     await this.#suspendedRoutes.close();
+    await this.#formerRules.close();
   }
 
   #updateSpeaker(): void {

@@ -182,7 +182,10 @@ ${POOL}`;
   });
 
   test('a reload refuses a rule that names no pool, and a start with it keeps the old routes and adds none', async () => {
-    const misread = toml({ rules: ['pools = ["defualt"]\nwithhold = true'] });
+    const sound = toml({ rules: ['pools = ["default"]\npeers = ["inside"]\nwithhold = true'] });
+    const misread = sound.replace('["default"]', '["defualt"]');
+    await lbd.reload(sound);
+    await learn(inside, []);
     await lbd.reload(misread);
     await waitForProblem(lbd, 'reload-refused');
     await lbd.stop();
@@ -209,10 +212,12 @@ ${POOL}`;
       return /suspended/.test(JSON.stringify(routes.find(({ prefix }) => prefix === `${ip}/32`) ?? {}));
     };
     await waitFor(isWithheld, { describe: `the route to ${ip} to be withheld` });
+    assert.match((await lbd.lbctl(['explain', WEB[0], '--json'])).stdout, /"withheldBy"/);
+    await learn(inside, []);
 
     await lbd.reload(toml({}));
     await waitForNoProblem(lbd, 'config-misread');
-    await bird.routes.until(ip, [host]);
+    await Promise.all([bird.routes.until(ip, [host]), learn(inside, WEB)]);
     await api.deleteService('new');
     await bird.routes.until(ip, []);
   });

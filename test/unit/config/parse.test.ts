@@ -485,9 +485,9 @@ test('parseConfig() limits the number of problems that it lists', () => {
   assert.equal(messages.at(-1), ' 4900 more problems are not shown');
 });
 
-test('parseConfig() reports a status page without a port', () => {
+test('parseConfig() warns about a status page without a port', () => {
   const { warnings } = accepted('metrics.status_page = true\n');
-  const expected = 'f:1: metrics.status_page: has no effect without "listen" in [metrics]';
+  const expected = 'f:1: warning: metrics.status_page: has no effect without "listen" in [metrics]';
   assert.ok(warnings.includes(expected), warnings.join('\n'));
 });
 
