@@ -22,6 +22,8 @@ import { LockoutGuard, type LockoutGuardOptions, ROLLBACK_AFTER_S } from './lock
 const MAX_EVENT_PROBLEMS = 3;
 /** Matches a pool's `ipam` key. It names an `[[ipam]]` table in each host's own files, so an error in it may affect only this host. */
 const POOL_IPAM_KEY = /^pool\[\d+\]\.ipam$/;
+/** Matches the names of hosts and peers. A misreading in them depends on this host's name or files. */
+const HOST_DEPENDENT_KEY = /\.(?:hosts|peers|node_interfaces)\b/;
 
 export type ConfigMapControllerOptions = Omit<LockoutGuardOptions, 'cluster'> & {
   /** The ConfigMap, as `namespace/name`. */
@@ -251,7 +253,10 @@ export class ConfigMapController implements Controller {
     const revision = text === undefined ? undefined : revisionOf({ text });
     logger.error({ name, revision, problems }, 'config-map.refused');
     const isClusterWide = errors.every(
-      ({ file, key }) => file === configMapTitle(name) && !POOL_IPAM_KEY.test(key),
+      ({ file, key, suspends }) =>
+        file === configMapTitle(name) &&
+        !POOL_IPAM_KEY.test(key) &&
+        !(suspends !== undefined && HOST_DEPENDENT_KEY.test(key)),
     );
     this.#reportRefused(configMap, problems, isClusterWide);
   }

@@ -129,6 +129,15 @@ test('a host without the [[ipam]] of a pool reports that itself, and only for it
   }
 });
 
+test('a host that lacks the peer of a rule reports that itself', async (context) => {
+  const { service, cluster, offer } = await serviceOn(context);
+  const bgp = '[bgp]\nasn = 64512\n[[bgp.peer]]\naddress = "10.0.0.1"\n';
+  offer(POOL + bgp);
+  offer(`${POOL}${bgp}[[bgp.advertise]]\npeers = ["tor"]\nwithhold = true\n`);
+  assert.match(cluster.notes[0]?.note ?? '', /^refused by edge-1: .*bgp\.advertise\[0\]\.peers\[0\]: /);
+  await service.close();
+});
+
 test('a new allocator does not report a rejection that a change of its files has resolved', async (context) => {
   const { service, cluster, offer, addToFile } = await serviceOn(context);
   offer('[[bgp.peer]]\naddress = "192.0.2.1"\nasn = 64513\n');
