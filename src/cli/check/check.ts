@@ -7,6 +7,7 @@ import { missingEntryText } from '../../daemon/run/config-map/entries.ts';
 import { checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { fetchConfigMap } from '../../kube/io/fetch-config-map.ts';
 import { fetchProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
+import { LbdError } from '../../lib/errors.ts';
 import { fail } from '../../lib/result.ts';
 import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
@@ -39,7 +40,7 @@ export async function check(
   io: CliIo,
 ): Promise<number> {
   const request = { file, proposed: options.file, command: 'lbctl check', asStart: options.asStart };
-  const loaded = await loadAndReport(request, io, (base) => loadConfigMap(base, options.offline, io));
+  const loaded = await loadAndReport(request, io, (base) => loadConfigMap(base, options, io));
   if (loaded === undefined) return EXIT_FAILURE;
   const { config: configured } = loaded;
   const access = await checkAccess({
@@ -70,10 +71,13 @@ export async function check(
   return countRemarks(sections, 'error') > 0 ? EXIT_FAILURE : EXIT_OK;
 }
 
-/** Fetches the ConfigMap. If that fails, falls back to this host's saved copy, as the daemon does at startup. */
+/**
+ * Fetches the ConfigMap. If that fails, falls back to this host's saved copy, as the daemon does at startup. Rejects if the ConfigMap
+ * has its settings in an entry that lbd does not read.
+ */
 async function loadConfigMap(
   config: Config,
-  isOffline: boolean,
+  { offline: isOffline, asStart = false }: { readonly offline: boolean; readonly asStart?: boolean },
   io: CliIo,
 ): Promise<ConfigMapText | undefined> {
   const name = config.kubernetes.configMap;
@@ -84,6 +88,8 @@ async function loadConfigMap(
   const warn = (message: string) => io.err(`${configMapTitle(name)}: warning: ${message}\n`);
   const { text, ignored = [] } = fetched.ok ? fetched.value : {};
   if (text !== undefined) return { name, text, ignored };
+  if (ignored.length > 0 && !asStart)
+    throw new LbdError('cli.bad-config-map', `${configMapTitle(name)}: ${missingEntryText(ignored)}`);
   const saved = savedConfigMapOf(config);
   const fallbackText =
     saved === undefined ? 'checked without it' : `checked with the saved revision ${revisionOf(saved)}`;

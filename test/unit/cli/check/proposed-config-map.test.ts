@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { lbctl } from '../../../../src/cli/lbctl.ts';
 import { lbd } from '../../../../src/cli/lbd.ts';
+import { startApiServer } from '../../../support/apiserver/server.ts';
 import { temporaryDirectory } from '../support/fake-daemon.ts';
 import { testIo } from '../support/test-io.ts';
 
@@ -218,4 +219,17 @@ test('without -f, both checks say when this host has no saved ConfigMap', async 
   assert.match(config.err, /^ConfigMap lb\/all: not checked: this host has no saved copy/);
   const { err } = await run(context, '', READS, 'check --offline host');
   assert.match(err, /^ConfigMap lb\/all: warning: checked without it: --offline skips the API server\n/);
+});
+
+test("check refuses the cluster's ConfigMap if its settings are in another entry", async (context) => {
+  const api = await startApiServer();
+  context.after(() => api.close());
+  const metadata = { namespace: 'kube-system', name: 'lbd' };
+  api.load([{ apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { 'config.toml': POOL } }]);
+  const kubeconfig = join(temporaryDirectory(context), 'kubeconfig');
+  writeFileSync(kubeconfig, api.kubeconfigFor('admin'), { mode: 0o600 });
+  const own = `[kubernetes]\nconfig_map = "kube-system/lbd"\nkubeconfig = "${kubeconfig}"\n`;
+  const { status, out, err } = await run(context, '', own, 'check host');
+  assert.deepEqual([status, out], [1, '']);
+  assert.match(err, /ConfigMap kube-system\/lbd: .*got "config\.toml"; rename it/);
 });
