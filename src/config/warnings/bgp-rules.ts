@@ -1,6 +1,5 @@
 /** Warnings about [[bgp.advertise]] rules and peer keys that have no effect. `src/bgp/rules.ts` applies the rules. */
 
-import { isDeepStrictEqual } from 'node:util';
 import { FAMILY_NAMES } from '../../lib/ip.ts';
 import { isPattern, nameMatcher } from '../../lib/text/glob.ts';
 import { mayBeNamed, poolsRestrictedBy } from '../bgp-problems.ts';
@@ -61,8 +60,8 @@ function shadowedRules({ bgp }: ConfigDocument, { locationOf }: WarningContext):
       .findIndex(({ withhold, covers }) => !(withhold && allowsOverride) && covers(rule));
     if (shadowingIndex < 0) return [];
     const message = `has no effect, because the rule on ${locationOf(rulePath(shadowingIndex))} matches all its routes first; merge the two, or put the more specific rule first`;
-    const isRepetition = OUTCOME_KEYS.every((key) =>
-      isDeepStrictEqual(rule[key], rules[shadowingIndex]?.[key]),
+    const isRepetition = OUTCOME_KEYS.every(
+      (key) => String(rule[key]) === String(rules[shadowingIndex]?.[key]),
     );
     return [{ path: rulePath(index), message, suspends: isRepetition ? undefined : poolsRestrictedBy(rule) }];
   });
