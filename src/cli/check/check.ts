@@ -3,10 +3,11 @@ import { type ConfigMapText, revisionOf } from '../../config/io/load.ts';
 import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config } from '../../config/types.ts';
 import { savedConfigMapOf } from '../../daemon/run/config-map/config-source.ts';
-import { ignoredEntryText, missingEntryText } from '../../daemon/run/config-map/entries.ts';
+import { missingEntryText } from '../../daemon/run/config-map/entries.ts';
 import { checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { fetchConfigMap } from '../../kube/io/fetch-config-map.ts';
 import { fetchProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
+import { LbdError } from '../../lib/errors.ts';
 import { fail } from '../../lib/result.ts';
 import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
@@ -33,11 +34,13 @@ export async function check(
     readonly services: boolean;
     readonly file?: string;
     readonly isBrief?: boolean;
+    /** Passes a configuration with a misreading, as a start does. */
+    readonly asStart?: boolean;
   },
   io: CliIo,
 ): Promise<number> {
-  const request = { file, proposed: options.file, command: 'lbctl check' };
-  const loaded = await loadAndReport(request, io, (base) => loadConfigMap(base, options.offline, io));
+  const request = { file, proposed: options.file, command: 'lbctl check', asStart: options.asStart };
+  const loaded = await loadAndReport(request, io, (base) => loadConfigMap(base, options, io));
   if (loaded === undefined) return EXIT_FAILURE;
   const { config: configured } = loaded;
   const access = await checkAccess({
@@ -68,10 +71,13 @@ export async function check(
   return countRemarks(sections, 'error') > 0 ? EXIT_FAILURE : EXIT_OK;
 }
 
-/** Fetches the ConfigMap. If that fails, falls back to this host's saved copy, as the daemon does at startup. */
+/**
+ * Fetches the ConfigMap. If that fails, falls back to this host's saved copy, as the daemon does at startup. Rejects if the ConfigMap
+ * has its settings in an entry that lbd does not read.
+ */
 async function loadConfigMap(
   config: Config,
-  isOffline: boolean,
+  { offline: isOffline, asStart = false }: { readonly offline: boolean; readonly asStart?: boolean },
   io: CliIo,
 ): Promise<ConfigMapText | undefined> {
   const name = config.kubernetes.configMap;
@@ -81,10 +87,9 @@ async function loadConfigMap(
     : await fetchConfigMap(config.kubernetes, config.state.directory, CONFIG_MAP_TIMEOUT_MS);
   const warn = (message: string) => io.err(`${configMapTitle(name)}: warning: ${message}\n`);
   const { text, ignored = [] } = fetched.ok ? fetched.value : {};
-  if (text !== undefined) {
-    for (const entry of ignored) warn(ignoredEntryText(entry));
-    return { name, text };
-  }
+  if (text !== undefined) return { name, text, ignored };
+  if (ignored.length > 0 && !asStart)
+    throw new LbdError('cli.bad-config-map', `${configMapTitle(name)}: ${missingEntryText(ignored)}`);
   const saved = savedConfigMapOf(config);
   const fallbackText =
     saved === undefined ? 'checked without it' : `checked with the saved revision ${revisionOf(saved)}`;

@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { configMapTitle } from '../../../config/config-map.ts';
 import { type LoadedFiles, revisionOf } from '../../../config/io/load.ts';
 import { formatProblem } from '../../../config/problem.ts';
@@ -15,13 +16,14 @@ import { problem, problemList } from '../../messages/problems/problem.ts';
 import { publicConfigText } from '../../status/cluster/public-text.ts';
 import type { ConfigMapStatus, Problem } from '../../types.ts';
 import type { Refusal } from './config-source.ts';
-import { ignoredEntryText } from './entries.ts';
 import { LockoutGuard, type LockoutGuardOptions, ROLLBACK_AFTER_S } from './lockout-guard.ts';
 
 /** The most configuration errors quoted in one Kubernetes Event, whose note has a size limit. */
 const MAX_EVENT_PROBLEMS = 3;
 /** Matches a pool's `ipam` key. It names an `[[ipam]]` table in each host's own files, so an error in it may affect only this host. */
 const POOL_IPAM_KEY = /^pool\[\d+\]\.ipam$/;
+/** Matches the names of hosts and peers. A misreading in them depends on this host's name or files. */
+const HOST_DEPENDENT_KEY = /\.(?:hosts|peers|node_interfaces)\b/;
 
 export type ConfigMapControllerOptions = Omit<LockoutGuardOptions, 'cluster'> & {
   /** The ConfigMap, as `namespace/name`. */
@@ -85,12 +87,16 @@ export class ConfigMapController implements Controller {
     const isMissing = watched?.kind === 'missing';
     if (isMissing && !this.#isConfigMapMissing) logger.warn({ name }, 'config-map.missing');
     this.#isConfigMapMissing = isMissing;
+    if (isMissing) source.endStart();
     if (watched?.kind !== 'there') return;
     this.#helmRemedy = helmRemedyOf(watched.configMap);
-    const { text } = watched.configMap;
-    const isCurrent = text !== undefined && text === source.loaded.configMap?.text;
+    const { text, ignored = [] } = watched.configMap;
+    const inUse = source.loaded.configMap;
+    const isCurrent =
+      text !== undefined && text === inUse?.text && isDeepStrictEqual(ignored, inUse.ignored ?? []);
     const isSkipped = this.#lockoutGuard.shouldSkip(text);
     if (!isSkipped && (!isCurrent || source.refusal !== undefined)) this.#tryApply(watched.configMap);
+    source.endStart();
     this.#saveState();
   }
 
@@ -131,7 +137,7 @@ export class ConfigMapController implements Controller {
   }
 
   configProblems(): readonly Problem[] {
-    return [...this.#lockoutProblems(), ...this.#loadProblems(), ...this.#entryProblems()];
+    return [...this.#lockoutProblems(), ...this.#loadProblems()];
   }
 
   close(): Promise<void> {
@@ -182,20 +188,6 @@ export class ConfigMapController implements Controller {
           publicReason: publicConfigText(error),
         }),
       ),
-    );
-  }
-
-  /** Warns about entries other than `lbd.toml`. If `lbd.toml` is missing, the rejection already lists them. */
-  #entryProblems(): readonly Problem[] {
-    const { name, cluster } = this.#options;
-    const watched = cluster().configMap();
-    if (watched?.kind !== 'there' || watched.configMap.text === undefined) return [];
-    return (watched.configMap.ignored ?? []).map((entry) =>
-      problem('config-warning', {
-        variant: 'entry',
-        source: configMapTitle(name),
-        reason: ignoredEntryText(entry),
-      }),
     );
   }
 
@@ -261,7 +253,10 @@ export class ConfigMapController implements Controller {
     const revision = text === undefined ? undefined : revisionOf({ text });
     logger.error({ name, revision, problems }, 'config-map.refused');
     const isClusterWide = errors.every(
-      ({ file, key }) => file === configMapTitle(name) && !POOL_IPAM_KEY.test(key),
+      ({ file, key, suspends }) =>
+        file === configMapTitle(name) &&
+        !POOL_IPAM_KEY.test(key) &&
+        !(suspends !== undefined && HOST_DEPENDENT_KEY.test(key)),
     );
     this.#reportRefused(configMap, problems, isClusterWide);
   }

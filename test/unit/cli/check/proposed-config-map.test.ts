@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { lbctl } from '../../../../src/cli/lbctl.ts';
 import { lbd } from '../../../../src/cli/lbd.ts';
+import { startApiServer } from '../../../support/apiserver/server.ts';
 import { temporaryDirectory } from '../support/fake-daemon.ts';
 import { testIo } from '../support/test-io.ts';
 
@@ -71,17 +72,9 @@ for (const [what, given] of Object.entries(ACCEPTED)) {
 }
 
 const WARNED: Readonly<Record<string, readonly [given: string, warning: RegExp, own?: string]>> = {
-  'a second entry': [
-    `${GOOD}  bgp.toml: |\n    [bgp]\n`,
-    /^given:11: warning: the entry "bgp\.toml" has no effect/,
-  ],
   'a binary entry': [
     `${GOOD}binaryData:\n  more: eA==\n`,
     /^given:12: warning: the entry "binaryData\.more" has no/,
-  ],
-  'an entry outside of data': [
-    `${GOOD}bgp.toml: x\n`,
-    /^given:11: warning: a ConfigMap has no field "bgp\.toml"/,
   ],
   'no namespace': [
     GOOD.replace('  namespace: lb\n', ''),
@@ -90,10 +83,6 @@ const WARNED: Readonly<Record<string, readonly [given: string, warning: RegExp, 
   "a second ConfigMap with lbd's entry": [
     `${GOOD}---\n${GOOD.replace('all', 'staging')}`,
     /^given:12: warning: lb\/staging is not checked/,
-  ],
-  'a comment that swallows the folded lines after it': [
-    manifest('[[pool]]\n\naddresses = ["192.0.2.0/25"]\n\n# spare\nauto_assign = false\n').replace('|', '>'),
-    /^given:7: warning: lbd\.toml: YAML joins the lines/,
   ],
   'a host that reads no ConfigMap': [
     GOOD.replace('namespace: lb', 'namespace: kube-system').replace('name: all', 'name: lbd'),
@@ -132,9 +121,12 @@ const REFUSED: Readonly<Record<string, readonly [given: string, error: RegExp]>>
     GOOD.replace('lbd.toml', 'config.toml'),
     /^given:7: .*"lbd\.toml".*, got "config\.toml"; rename/,
   ],
-  'stringData for data': [
-    GOOD.replace('data:\n  lbd', 'stringData:\n  lbd'),
-    /^given:6: .*did you mean "data"\?/m,
+  'stringData beside data': [`${GOOD}stringData:\n  bgp.toml: x\n`, /^given:11: .*did you mean "data"\?/m],
+  'a second entry': [`${GOOD}  bgp.toml: |\n    [bgp]\n`, /^given:11: the entry "bgp\.toml" has no effect/],
+  'an entry outside of data': [`${GOOD}bgp.toml: x\n`, /^given:11: a ConfigMap has no field "bgp\.toml"/],
+  'a comment that swallows the folded lines after it': [
+    manifest('[[pool]]\n\naddresses = ["192.0.2.0/25"]\n\n# spare\nauto_assign = false\n').replace('|', '>'),
+    /^given:7: lbd\.toml: YAML joins the lines/,
   ],
   'a folded block': [
     GOOD.replace('|', '>'),
@@ -227,4 +219,17 @@ test('without -f, both checks say when this host has no saved ConfigMap', async 
   assert.match(config.err, /^ConfigMap lb\/all: not checked: this host has no saved copy/);
   const { err } = await run(context, '', READS, 'check --offline host');
   assert.match(err, /^ConfigMap lb\/all: warning: checked without it: --offline skips the API server\n/);
+});
+
+test("check refuses the cluster's ConfigMap if its settings are in another entry", async (context) => {
+  const api = await startApiServer();
+  context.after(() => api.close());
+  const metadata = { namespace: 'kube-system', name: 'lbd' };
+  api.load([{ apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { 'config.toml': POOL } }]);
+  const kubeconfig = join(temporaryDirectory(context), 'kubeconfig');
+  writeFileSync(kubeconfig, api.kubeconfigFor('admin'), { mode: 0o600 });
+  const own = `[kubernetes]\nconfig_map = "kube-system/lbd"\nkubeconfig = "${kubeconfig}"\n`;
+  const { status, out, err } = await run(context, '', own, 'check host');
+  assert.deepEqual([status, out], [1, '']);
+  assert.match(err, /ConfigMap kube-system\/lbd: .*got "config\.toml"; rename it/);
 });

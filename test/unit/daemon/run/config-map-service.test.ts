@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
+import { formatProblem } from '../../../../src/config/problem.ts';
 import { ConfigMapController } from '../../../../src/daemon/run/config-map/config-map-controller.ts';
 import { openConfig } from '../../../../src/daemon/run/config-map/config-source.ts';
 import { NO_CLUSTER } from '../../../../src/kube/cluster-identity.ts';
@@ -65,7 +66,7 @@ async function serviceOn(context: TestContext) {
     assert.ok(opened.value.reload().ok);
     service.reconfigure();
   };
-  return { service, cluster, taken, offer, addToFile, directory };
+  return { service, cluster, taken, offer, addToFile, directory, source: opened.value };
 }
 
 test('a revision is applied once, saved to disk, and reported only by the allocator', async (context) => {
@@ -126,6 +127,15 @@ test('a host without the [[ipam]] of a pool reports that itself, and only for it
     assert.match(cluster.notes[0]?.note ?? '', /^refused by edge-1: .*:4: pool\[0\]\.ipam: /);
     await service.close();
   }
+});
+
+test('a host that lacks the peer of a rule reports that itself', async (context) => {
+  const { service, cluster, offer } = await serviceOn(context);
+  const bgp = '[bgp]\nasn = 64512\n[[bgp.peer]]\naddress = "10.0.0.1"\n';
+  offer(POOL + bgp);
+  offer(`${POOL}${bgp}[[bgp.advertise]]\npeers = ["tor"]\nwithhold = true\n`);
+  assert.match(cluster.notes[0]?.note ?? '', /^refused by edge-1: .*bgp\.advertise\[0\]\.peers\[0\]: /);
+  await service.close();
 });
 
 test('a new allocator does not report a rejection that a change of its files has resolved', async (context) => {
@@ -192,18 +202,6 @@ test('a ConfigMap without lbd.toml is rejected, and reported once, on a host tha
   await service.close();
 });
 
-test('an entry that lbd ignores is a warning until it is removed', async (context) => {
-  const { service, taken, offer } = await serviceOn(context);
-  offer(POOL);
-  offer(POOL, { 'bgp.toml': '[bgp]' });
-  const [trouble, ...rest] = service.configProblems();
-  assert.deepEqual([trouble?.code, rest, service.isRefused], ['config-warning', [], false]);
-  assert.match(trouble?.text ?? '', /^ConfigMap kube-system\/lbd: the entry "bgp\.toml" has no effect/);
-  offer(POOL);
-  assert.deepEqual([taken, service.configProblems()], [['shop,own'], []]);
-  await service.close();
-});
-
 test('the refusal of a ConfigMap with a misnamed entry names that entry', async (context) => {
   const { service, cluster, offer } = await serviceOn(context);
   cluster.isHolder = true;
@@ -214,6 +212,38 @@ test('the refusal of a ConfigMap with a misnamed entry names that entry', async 
   );
   for (const text of [service.configProblems()[0]?.text, cluster.notes[0]?.note])
     assert.match(text ?? '', /expected an entry "lbd\.toml" in its data, got "config\.toml"; rename it$/);
+  await service.close();
+});
+
+test('an entry that lbd ignores is a warning until it is removed, and a new one with settings is refused', async (context) => {
+  const { service, offer, source } = await serviceOn(context);
+  offer(POOL);
+  offer(POOL, { owner: 'network team' });
+  const [warning] = source.loaded.warnings.map(formatProblem);
+  assert.match(warning ?? '', /^ConfigMap kube-system\/lbd: warning: the entry "owner" has no effect/);
+  offer(POOL, { 'rules.toml': '' });
+  assert.deepEqual([service.isRefused, source.loaded.config.suspendedPools], [true, undefined]);
+  offer(POOL);
+  assert.deepEqual([service.isRefused, source.loaded.warnings], [false, []]);
+  await service.close();
+});
+
+test('an entry with settings that a start finds next to the saved text suspends all pools', async (context) => {
+  const { service, offer, source } = await serviceOn(context);
+  source.tryApply(POOL);
+  offer(POOL, { 'rules.toml': '' });
+  assert.deepEqual([service.isRefused, source.loaded.config.suspendedPools], [false, ['shop', 'own']]);
+  offer(POOL, { 'more.toml': '', 'rules.toml': '' });
+  assert.equal(service.isRefused, true);
+  await service.close();
+});
+
+test('a ConfigMap that is created with a misreading is refused', async (context) => {
+  const { service, cluster, taken, offer } = await serviceOn(context);
+  cluster.found = { kind: 'missing' };
+  service.check();
+  offer(`${POOL}exclude = ["203.0.113.1"]\n`);
+  assert.deepEqual([taken, service.isRefused], [[], true]);
   await service.close();
 });
 
