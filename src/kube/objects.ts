@@ -66,7 +66,6 @@ const MAX_PORTS = 3 * 65_535;
 const MAX_INGRESS = 64;
 const MAX_EXTERNAL_IPS = 64;
 const MAX_ENDPOINTS = 1_000;
-const MAX_SLICE_PORTS = 100;
 const MAX_SOURCE_RANGES = 256;
 const MAX_MANAGER_LENGTH = 128;
 export const MAX_MESSAGE_LENGTH = 1_024;
@@ -369,7 +368,7 @@ function isCiliumPlaceholder(slice: RawRecord): boolean {
 function proxiedEndpointsOf(slice: RawRecord): Pick<EndpointSlice, 'ready' | 'ports'> {
   const labels = recordOf(recordOf(slice['metadata'])['labels']);
   if (enumOf(slice['addressType'], IP_FAMILIES) === undefined || isIgnoredByKubeProxy(labels)) return {};
-  const ports = portsOf(listOf(slice['ports'], MAX_SLICE_PORTS));
+  const ports = portsOf(slice['ports']);
   const ready = listOf(slice['endpoints'], MAX_ENDPOINTS).flatMap((entry) => {
     const { node, ready: isReady } = endpointOf(recordOf(entry));
     return isReady ? addressesOfEndpoints([entry]).map((ip) => ({ ip, node })) : [];

@@ -367,6 +367,17 @@ describe('epochMsOf()', () => {
 });
 
 describe('the targets of an EndpointSlice', () => {
+  it('have all ports, because the API server accepts more than the 100 that it documents', () => {
+    const ports = Array.from({ length: 1_200 }, (_, index) => ({ protocol: 'TCP', port: index + 1 }));
+    const slice = endpointSliceItem({
+      metadata: { namespace: 'shop', name: 'ftp-1' },
+      addressType: 'IPv4',
+      ports,
+      endpoints: [{ addresses: ['10.1.0.1'] }],
+    });
+    assert.deepEqual(slice?.value?.ports, ports);
+  });
+
   it('are only those that kube-proxy would use', () => {
     const readyIn = (addressType: string, labels: object = {}) =>
       endpointSliceItem({
