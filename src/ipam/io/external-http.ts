@@ -25,6 +25,12 @@ export const MAX_CONCURRENT_REQUESTS = 16;
 /** Short enough that lbd closes an idle connection before the web server does. */
 const IDLE_TIMEOUT_MS = 4_000;
 const MAX_DETAIL_LENGTH = 300;
+const BAD_TOKEN = ', so the token is wrong or lacks a permission';
+const STATUS_MEANINGS: Readonly<Record<number, string>> = {
+  401: BAD_TOKEN,
+  403: BAD_TOKEN,
+  404: ', so check the path in "url"',
+};
 
 const TOKEN_SECRET: SecretKind = {
   code: 'register.bad-token',
@@ -94,7 +100,7 @@ export class IpamHttp {
     if (isSuccess && text !== '' && parsed === undefined)
       throw requestError('expected JSON, got something else');
     if (isSuccess || expected.includes(status)) return { status, body: parsed, detail };
-    const meaning = status === 401 || status === 403 ? ', so the token is wrong or lacks a permission' : '';
+    const meaning = STATUS_MEANINGS[status] ?? '';
     throw requestError(`${method} ${path.split('?')[0]} returned ${status}${meaning}: ${detail}`, status);
   }
 

@@ -52,7 +52,9 @@ export class NetBox implements IpamClient {
   constructor(config: ExternalIpamConfig, tag: OwnerTag) {
     this.#config = config;
     this.#tag = tag;
-    this.#http = new IpamHttp(config, (token) =>
+    // NetBox's REST API page shows the URL with /api, which the paths here already have.
+    const url = config.url.replace(/(?<!\/)\/api$/, '');
+    this.#http = new IpamHttp({ ...config, url }, (token) =>
       token.startsWith('nbt_') ? `Bearer ${token}` : `Token ${token}`,
     );
   }

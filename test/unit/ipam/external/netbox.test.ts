@@ -28,13 +28,14 @@ function netboxTest(
   name: string,
   body: (setup: Setup) => Promise<void>,
   config: Partial<ExternalIpamConfig> = {},
+  path = '',
 ): void {
   test(name, async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'lbd-netbox-'));
     const tokenFile = join(directory, 'token');
     writeFileSync(tokenFile, `${TOKEN}\n`, { mode: 0o600 });
     const server = new NetBoxServer();
-    const url = await server.listen();
+    const url = `${await server.listen()}${path}`;
     const netbox = new NetBox(
       { name: 'netbox', type: 'netbox', url, owner: 'edge-1', tokenFile, ...config },
       MARK,
@@ -47,6 +48,27 @@ function netboxTest(
     await body({ server, netbox, tokenFile });
   });
 }
+
+netboxTest(
+  'read() reaches NetBox when the URL ends with /api',
+  async ({ server, netbox }) => {
+    server.add({ address: '192.0.2.1/24' });
+    const { records } = await netbox.read(POOLS);
+    assert.deepEqual(
+      records.map((record) => record.ip),
+      ['192.0.2.1'],
+    );
+  },
+  {},
+  '/api',
+);
+
+netboxTest(
+  'read() blames the URL when NetBox does not know the path',
+  ({ netbox }) => assert.rejects(netbox.read(POOLS), /returned 404, so check the path in "url"/),
+  {},
+  '/ipam/prefixes',
+);
 
 netboxTest('read() follows all pages and knows our records by their mark', async ({ server, netbox }) => {
   server.largestPage = 7;
