@@ -79,27 +79,48 @@ export function readSpeakerConfig(
   return undefined;
 }
 
+/** What a BGP protocol or template of BIRD sets. Another one can inherit it with `from`. */
+type BirdOptions = {
+  readonly router: Ip | undefined;
+  readonly source: string | undefined;
+  readonly isDisabled: boolean;
+  readonly isInVrf: boolean;
+};
+
 function birdNeighbours(text: string): readonly Neighbour[] {
-  const templates = new Map<string | undefined, string>();
-  const blocks = text.replaceAll(/"[^"\n]*"|#.*|\/\*[\s\S]*?\*\//g, '').split(/\b(?=protocol\s|template\s)/);
+  const optionsByName = new Map<string | undefined, BirdOptions>();
+  const blocks = text
+    .replaceAll(/"[^"\n]*"|#.*|\/\*[\s\S]*?(?:\*\/|$)/g, '')
+    .split(/\b(?=protocol\s|template\s)/);
   return blocks.flatMap((block) => {
     const [, kind, head = ''] = /^(protocol|template)\s+bgp\b([^{]*)/.exec(block) ?? [];
-    // The first match wins below, so a protocol overrides its template.
-    const options = block + (templates.get(/\sfrom\s+(\w+)/.exec(head)?.[1]) ?? '');
-    if (kind === 'template') templates.set(/\w+/.exec(head)?.[0] ?? '', options);
-    // A neighbour's IP, AS and port may each have a statement of their own.
-    const [router] = [...options.matchAll(/\bneighbor\s+([\w.:]+)/g)].flatMap(
-      ([, word = '']) => parseIp(word) ?? [],
-    );
-    const isDisabled = /\bdisabled(?:\s+(?:on|yes))?\s*;/.test(block);
-    // The VRF's name was a string, which is removed above. `vrf default;` does not match.
-    const isInVrf = /\bvrf\s*;/.test(options);
-    if (kind !== 'protocol' || router === undefined || isDisabled || isInVrf) return [];
-    return neighbourOf(
-      router,
-      /\b(?:source\s+address|local)\s+(?!as\b|port\b|role\b)([\w.:]+)/.exec(options)?.[1],
-    );
+    if (kind === undefined) return [];
+    const options = birdOptions(block, optionsByName.get(/\sfrom\s+(\w+)/.exec(head)?.[1]));
+    optionsByName.set(/\w+/.exec(head)?.[0] ?? '', options);
+    const { router, source, isDisabled, isInVrf } = options;
+    return kind !== 'protocol' || router === undefined || isDisabled || isInVrf
+      ? []
+      : neighbourOf(router, source);
   });
+}
+
+function birdOptions(block: string, inherited: BirdOptions | undefined): BirdOptions {
+  // A neighbour's IP, AS and port may each have a statement of their own.
+  const [router = inherited?.router] = [...block.matchAll(/\bneighbor\s+([\w.:]+)/g)].flatMap(
+    ([, word = '']) => parseIp(word) ?? [],
+  );
+  const [, source = inherited?.source] =
+    /\b(?:source\s+address|local)\s+(?!as\b|port\b|role\b)([\w.:]+)/.exec(block) ?? [];
+  const [, disabled] = /\bdisabled(\s*|\s+\w+\s*);/.exec(block) ?? [];
+  // The VRF's name was a string, which is removed by now.
+  const [, vrf] = /\bvrf\b(\s*|\s+default\s*);/.exec(block) ?? [];
+  return {
+    router,
+    source,
+    isDisabled:
+      disabled === undefined ? inherited?.isDisabled === true : /^(?:|on|yes|1)$/.test(disabled.trim()),
+    isInVrf: vrf === undefined ? inherited?.isInVrf === true : vrf.trim() === '',
+  };
 }
 
 /** The running BGP instances of the default VRF. Other protocols have `neighbor` lines too, and indentation is optional. */

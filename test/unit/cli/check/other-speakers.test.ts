@@ -31,6 +31,31 @@ for (const [what, { file, ...program }, text, expected] of [
   ['a node mesh', CALICO, 'protocol bgp mesh { neighbor 10.0.0.12 as 1; }', ''],
   ['comments', BIRD, `# protocol bgp { ${PEER} }\n/*\nprotocol bgp { ${PEER} } */`, ''],
   ['a disabled peer', BIRD, `protocol bgp { disabled; ${PEER} }`, ''],
+  ['a disabled template', BIRD, `template bgp t { disabled; ${PEER} } protocol bgp from t { }`, ''],
+  [
+    "a template's disabled template",
+    BIRD,
+    `template bgp t { disabled yes; } template bgp u from t { } protocol bgp from u { ${PEER} }`,
+    '',
+  ],
+  [
+    'a peer that overrides its disabled template',
+    BIRD,
+    `template bgp t { disabled; ${PEER} } protocol bgp from t { disabled no; }`,
+    FIRST,
+  ],
+  [
+    'a copy of a disabled protocol',
+    BIRD,
+    `protocol bgp a { disabled; } protocol bgp b from a { ${PEER} }`,
+    '',
+  ],
+  [
+    "a peer that leaves its template's VRF",
+    BIRD,
+    `template bgp t { vrf "red"; ${PEER} } protocol bgp from t { vrf default; }`,
+    FIRST,
+  ],
   ['a BFD neighbour', BIRD, `protocol bgp { } protocol bfd { neighbor ${ROUTER}; }`, ''],
   [
     'an AS before the IP',
