@@ -22,7 +22,7 @@ const MAX_CAUSES = 8;
 
 /** Formats any thrown value and its causes as one line. */
 export function errorText(thrown: unknown): string {
-  return textWithCauses(thrown, MAX_CAUSES).replace(/\s*[\r\n]\s*/g, ' ');
+  return textWithCauses(thrown, MAX_CAUSES).replace(/(?<!\s)\s*[\r\n]\s*/g, ' ');
 }
 
 function textWithCauses(thrown: unknown, causesLeft: number): string {

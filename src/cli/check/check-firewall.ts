@@ -122,7 +122,7 @@ function zoneOpensPort(zoneListing: string, { number, protocols, firewalldServic
   const ranges = field('ports').split(' ');
   return (
     field('target') === 'ACCEPT' ||
-    /^\s*rule /m.test(zoneListing) ||
+    /^[ \t]*rule /m.test(zoneListing) ||
     (firewalldService !== undefined && field('services').split(' ').includes(firewalldService)) ||
     protocols.every((protocol) =>
       ranges.some((range) => {

@@ -34,12 +34,13 @@ export function parseDocuments(text: string): Result<readonly unknown[], string>
 
 /** Inserts `---` between concatenated JSON documents, so that the YAML parser accepts them. */
 export function separateJsonDocuments(text: string): string {
-  return text.trimStart().startsWith('{') ? text.replaceAll(/\}(\s*\n)\s*\{/g, '}$1--- {') : text;
+  return text.trimStart().startsWith('{') ? text.replaceAll(/\}(\s*\n)[ \t]*\{/g, '}$1--- {') : text;
 }
 
 function hintFor(text: string): string {
-  if (/\{\{.*\}\}/.test(text)) return '; is this a template? Use the output of "helm template"';
-  if (/^\s*```/m.test(text)) return '; delete the lines with "```", which are not YAML';
+  if (/\{\{(?:(?!\{\{).){0,1000}\}\}/.test(text))
+    return '; is this a template? Use the output of "helm template"';
+  if (/^[ \t]*```/m.test(text)) return '; delete the lines with "```", which are not YAML';
   const nbspAt = text.split('\n').findIndex((line) => /^ *(?:- +)?(?:[\w./-]+:)?\u00a0/.test(line));
   if (nbspAt >= 0) return `; line ${nbspAt + 1} has a no-break space (U+00A0): replace it with a space`;
   const [objects, separators] = [/^apiVersion:/gm, /^---/gm].map((line) => text.match(line)?.length ?? 0);

@@ -37,7 +37,7 @@ export function serverIn(root: string, files: readonly string[] = KUBELET_KUBECO
     .sort((a, b) => b.modifiedMs - a.modifiedMs);
   // Do not load the file as a kubeconfig: it names credentials that the installer has no use for.
   const text = newest === undefined ? '' : readFileSync(newest.path, 'utf8');
-  return /^[^#\n]*\bserver"?:\s*["']?(https:\/\/[^\s"',]*[^\s"',/])/m.exec(text)?.[1];
+  return /^[^#\r\n]*\bserver"?:\s*["']?(https:\/\/[^\s"',]*[^\s"',/])/m.exec(text)?.[1];
 }
 
 /** Picks one API server from the EndpointSlice `default/kubernetes`: the host's `current` one while it is listed. */

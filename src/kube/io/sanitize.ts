@@ -14,7 +14,7 @@ const MAX_ALNUM_LENGTH = 4;
 const MIN_SECRET_LENGTH = 4;
 /** Matches the text after `password=`, `"token": `, `Bearer ` and similar. */
 const NAMED_SECRET =
-  /((?:passw\w*|secret\w*|token|\w*key|credential\w*|authorization)["']?\s*[:=]\s*|bearer\s+)\S.*$/i;
+  /((?:passw\w*|secret\w*|token|key|credential\w*|authorization)["']?\s*[:=]\s*|bearer\s+)\S.*$/i;
 
 /**
  * Returns up to 200 characters of the last line with letters. Redacts the values in `secrets` and anything that may be a secret:

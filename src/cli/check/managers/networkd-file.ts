@@ -91,7 +91,7 @@ function parseAssignments(text: string): readonly Assignment[] {
     if (continuedLine !== '') continue;
     const header = /^\[(.*)\]$/.exec(line)?.[1];
     if (header !== undefined) section = header;
-    const [, key, value] = /^([^=[]+?)\s*=\s*(.*)$/.exec(line) ?? [];
+    const [, key, value] = /^([^=[]*[^=[\s])\s*=\s*(.*)$/.exec(line) ?? [];
     if (key !== undefined && value !== undefined) assignments.push({ section, key, value, line: startLine });
   }
   return assignments;

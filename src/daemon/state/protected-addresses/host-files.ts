@@ -37,26 +37,28 @@ export const HOST_FILES: readonly HostFile[] = [
 
 /** Parses resolv.conf(5). */
 function parseDnsServers(text: string, path: string): readonly ProtectedHost[] {
-  const servers = text.matchAll(/^\s*nameserver\s+([^\s%]+)/gm);
+  const servers = text.matchAll(/^[ \t]*nameserver[ \t]+([^\s%]+)/gm);
   return [...servers].flatMap(([, host = '']) => hostIfIp(host, `a DNS server in ${path}`));
 }
 
 /** Parses timesyncd.conf(5), chrony.conf(5) and ntp.conf(5). Skips DNS names: most are public servers whose addresses keep changing. */
 function parseNtpServers(text: string, path: string): readonly ProtectedHost[] {
-  const matches = text.matchAll(/^\s*(?:(?:Fallback)?NTP\s*=|(?:server|peer|pool)\s)\s*(.*)$/gm);
+  const matches = text.matchAll(/^[ \t]*(?:(?:Fallback)?NTP[ \t]*=|(?:server|peer|pool)[ \t])(.*)$/gm);
   const hosts = [...matches].flatMap(([, rest = '']) => rest.split(/\s+/));
   return hosts.flatMap((host) => hostIfIp(host, `a time server in ${path}`));
 }
 
 /** Finds the DHCP server in a lease file of systemd-networkd, NetworkManager or dhclient. Uses the last lease in the file. */
 function parseDhcpServer(text: string): readonly ProtectedHost[] {
-  const matches = [...text.matchAll(/^(?:SERVER_ADDRESS=|\s*option dhcp-server-identifier )([\d.]+)/gm)];
+  const matches = [...text.matchAll(/^(?:SERVER_ADDRESS=|[ \t]*option dhcp-server-identifier )([\d.]+)/gm)];
   return hostIfIp(matches.at(-1)?.[1] ?? '', "the DHCP server of this host's address");
 }
 
 /** Parses environment(5): `https_proxy=http://proxy.example:3128`. */
 function parseProxies(text: string, path: string): readonly ProtectedHost[] {
-  const matches = text.matchAll(/^\s*(?:export\s+)?(?:https?|all|ftp)_proxy\s*=\s*["']?([^\s"']+)/gim);
+  const matches = text.matchAll(
+    /^[ \t]*(?:export[ \t]+)?(?:https?|all|ftp)_proxy[ \t]*=[ \t]*["']?([^\s"']+)/gim,
+  );
   return [...matches].flatMap(([, url = '']) =>
     hostOfUrl(url.includes('://') ? url : `http://${url}`, `a proxy in ${path}`),
   );
@@ -64,7 +66,7 @@ function parseProxies(text: string, path: string): readonly ProtectedHost[] {
 
 /** Finds the container runtime's image registries that are given by IP address. Skips DNS names. */
 function parseRegistries(text: string, path: string): readonly ProtectedHost[] {
-  const urls = text.matchAll(/^[^#\n]*?(https?:\/\/(?:\[[^\]\s]*\])?[^\s"'\],]*)/gm);
+  const urls = text.matchAll(/^[^#\r\n]*?(https?:\/\/(?:\[[^\]\s]*\])?[^\s"'\],]*)/gm);
   const hosts = [...urls].flatMap(([, url]) => hostOfUrl(url, ''));
   return hosts.flatMap(({ host }) => hostIfIp(host, `an image registry in ${path}`));
 }
@@ -72,7 +74,7 @@ function parseRegistries(text: string, path: string): readonly ProtectedHost[] {
 /** Parses rsyslog.conf(5): `*.* @192.0.2.1:514`, `@@` for TCP, and `target="192.0.2.1"`. */
 function parseLogServers(text: string, path: string): readonly ProtectedHost[] {
   const matches = text.matchAll(
-    /^[^#\n]*?(?:\s@@?(?:\([^)]*\))?|\btarget\s*=\s*")(?:\[([^\]]+)\]|([\d.]+|[\da-f:]+(?=")))/gim,
+    /^[^#\r\n]*?(?:\s@@?(?:\([^)]*\))?|\btarget\s*=\s*")(?:\[([^\]]+)\]|([\d.]+|[\da-f:]+(?=")))/gim,
   );
   return [...matches].flatMap(([, v6, other = '']) => hostIfIp(v6 ?? other, `a log server in ${path}`));
 }
