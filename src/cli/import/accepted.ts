@@ -2,6 +2,7 @@ import { parseConfig } from '../../config/parse.ts';
 import type { ConfigProblem } from '../../config/types.ts';
 import type { Prefix } from '../../lib/ip.ts';
 import { WITHHOLD_ALL_RULE } from './bgp-rules.ts';
+import { withoutDeadEntries, withoutDeadRules } from './dead-entries.ts';
 import { disablePool } from './serving.ts';
 import { renderTables } from './toml.ts';
 import type { Tables } from './types.ts';
@@ -11,6 +12,10 @@ import type { ImportWarnings } from './warnings.ts';
 const MAX_POOLS = 1_000;
 export const MAX_CONFIG_BYTES = 1 << 20;
 const WIDEST_PROJECT_TITLE = 'kube-vip';
+/** No real host name resembles this one, so the parser suspects no typo. */
+const HOST_NAME = 'lbctl-import';
+/** Stands in for the pools of another file, without which the parser does not finish its checks. */
+const OTHER_POOL = '[[pool]]\naddresses = ["192.0.2.1"]\n';
 
 /** Validates the imported configuration with lbd's parser. Warns about each TOML table that it rejects, and drops or restricts it. */
 export function validateTables(
@@ -23,14 +28,20 @@ export function validateTables(
   let validTables: Tables = { ...tables, pool: tables.pool.slice(0, MAX_POOLS) };
   // Drop rejected tables and parse again until none is rejected, because the parser reports only a limited number of errors at a time.
   for (;;) {
+    validTables = withoutDeadEntries(validTables);
     const text = renderTables(WIDEST_PROJECT_TITLE, validTables);
     if (Buffer.byteLength(text) > MAX_CONFIG_BYTES) {
       validTables = shrinkTables(validTables, warnings);
       continue;
     }
-    const parsed = parseConfig(text, 'import', { hostName: 'host', hostSubnets: () => nodeSubnets });
-    const errors = parsed.ok ? [] : parsed.error.filter(({ severity }) => severity === 'error');
-    const reducedTables = withoutRejected(validTables, errors, warnings);
+    const wholeText = validTables.pool.length > 0 ? text : text + OTHER_POOL;
+    const parsed = parseConfig(wholeText, 'import', { hostName: HOST_NAME, hostSubnets: () => nodeSubnets });
+    // lbd starts with some errors, but `lbctl check` and a reload refuse those too.
+    const problems = parsed.ok ? parsed.value.warnings : parsed.error;
+    const errors = problems.filter(({ severity }) => severity === 'error');
+    const reducedTables =
+      (parsed.ok ? withoutDeadRules(validTables, problems) : undefined) ??
+      withoutRejected(validTables, errors, warnings);
     if (reducedTables === undefined) {
       if (parsed.ok) passOnWarnings(validTables, parsed.value.warnings, warnings);
       return validTables;

@@ -19,21 +19,13 @@ import {
   unusableReason,
 } from '../../lib/ip.ts';
 import type { NumberRange } from '../../lib/number-ranges.ts';
-import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Aggregate, PoolTable } from './types.ts';
 import type { FieldReader, ImportWarnings } from './warnings.ts';
 
-/**
- * Validates a pool's CIDR, range or IP. Clears the host bits of a CIDR such as 192.0.2.10/24, which other projects accept but lbd does not.
- */
-function normalizeEntry(text: string): Result<string, string> {
+/** Clears the host bits of a CIDR such as 192.0.2.10/24, as other projects do. */
+function withoutHostBits(text: string): string {
   const prefix = parseCidr(text);
-  const entry = prefix === undefined ? text : formatPrefix(prefixOf(prefix.ip, prefix.length));
-  const range = parseRange(entry);
-  if (!range.ok) return range;
-  const reason = unusableReason(range.value.first);
-  if (reason === undefined || reason !== unusableReason(range.value.last)) return ok(entry);
-  return fail(`expected an address that can be a VIP; ${reason}`);
+  return prefix === undefined ? text : formatPrefix(prefixOf(prefix.ip, prefix.length));
 }
 
 function parseCidr(text: string): { readonly ip: Ip; readonly length: number } | undefined {
@@ -42,14 +34,14 @@ function parseCidr(text: string): { readonly ip: Ip; readonly length: number } |
   return ip !== undefined && length <= FAMILY_BITS[familyOf(ip)] ? { ip, length } : undefined;
 }
 
-/** Returns a warning for a CIDR with host bits set. Its author may have meant a single IP, or a range that starts there. */
-function hostBitsNote(text: string): string | undefined {
+/** Returns the error for a CIDR with host bits set. Its author may have meant a single IP, or a range that starts there. */
+function hostBitsProblem(text: string): string | undefined {
   const cidr = parseCidr(text);
   if (cidr === undefined) return undefined;
   const prefix = prefixOf(cidr.ip, cidr.length);
   if (prefix.network === cidr.ip) return undefined;
   const range = formatRange({ first: cidr.ip, last: prefixRange(prefix).last });
-  return `${text} has host bits set, and is imported as all of ${formatPrefix(prefix)}; for fewer addresses, write a range such as ${range}`;
+  return `${text} has host bits set: write ${formatPrefix(prefix)} for the whole prefix, or a range such as ${range}`;
 }
 
 /** Makes a pool's address ranges disjoint, by removing from each the addresses that an earlier one already has. */
@@ -58,15 +50,24 @@ export function disjointRanges(entries: readonly string[]): readonly string[] {
   return entries.flatMap((entry) => seenAddresses.add(entry));
 }
 
-/** Returns the valid CIDRs, ranges and IPs among `texts`. Each invalid one produces a warning about the source field `key`. */
+/** Returns the CIDRs, ranges and IPs among `texts` that can be VIPs. Reports the others as problems of the source field `key`. */
 export function validRangesOf(fields: FieldReader, key: string, texts: readonly string[]): readonly string[] {
   return texts.flatMap((text) => {
-    const entry = normalizeEntry(text);
-    const note = entry.ok ? hostBitsNote(text) : undefined;
-    if (note !== undefined) fields.warn(key, note);
-    if (entry.ok) return [entry.value];
-    fields.warn(key, text === '' ? 'expected addresses, got none' : `${text}: ${entry.error}`);
-    return [];
+    const entry = withoutHostBits(text);
+    const range = parseRange(entry);
+    if (!range.ok) {
+      if (text === '') fields.warn(key, 'expected addresses, got none');
+      else fields.error(key, `${text}: ${range.error}`);
+      return [];
+    }
+    const reason = unusableReason(range.value.first);
+    if (reason !== undefined && reason === unusableReason(range.value.last)) {
+      fields.warn(key, `${text}: expected an address that can be a VIP; ${reason}`);
+      return [];
+    }
+    const problem = hostBitsProblem(text);
+    if (problem !== undefined) fields.error(key, problem);
+    return [entry];
   });
 }
 
@@ -118,7 +119,7 @@ export function removePoolOverlaps(
   const trimmedPools = new Map<PoolTable, PoolTable>();
   for (const pool of pools.toSorted((left, right) => precedenceOf(left) - precedenceOf(right))) {
     if (names.has(pool.name)) {
-      warnings.add(pool.origin, '', `left out, because another pool is also named "${pool.name}"`);
+      warnings.error(pool.origin, '', `another pool is also named "${pool.name}"`);
       continue;
     }
     const ownRanges = disjointRanges(pool.addresses);

@@ -26,11 +26,13 @@ export function routerAddress(fields: FieldReader, key: string): string | undefi
   const text = fields.text(key);
   if (text === undefined) return undefined;
   const ip = parseIp(text.replace(/\/(?:32|128)$/, ''));
-  if (ip !== undefined && !/^fe[89ab]/.test(ip)) return ip;
-  fields.warn(
-    key,
-    `expected an address that is unique beyond its link, got ${text}; for a link-local router, add a [[bgp.peer]] with "interface"`,
-  );
+  if (/^fe[89ab][\da-f]:/i.test(text))
+    fields.warn(
+      key,
+      `expected an address that is unique beyond its link, got ${text}; for a link-local router, add a [[bgp.peer]] with "interface"`,
+    );
+  else if (ip === undefined) fields.error(key, `expected an IP address, got ${text}`);
+  else return ip;
   return undefined;
 }
 
@@ -47,10 +49,12 @@ export function toPeerName(text: string, usedNames: Set<string>): string {
 /** Reads `hold_time` from a number of seconds or a Go duration. */
 export function holdTime(fields: FieldReader, key: string): string | undefined {
   const text = fields.text(key);
-  const ms = text === undefined ? undefined : durationMs(text);
-  if (text === undefined || (ms !== undefined && ms >= MIN_HOLD_MS && ms <= MAX_HOLD_MS))
-    return ms === undefined ? undefined : formatFineDuration(Math.floor(ms / 1_000) * 1_000);
-  fields.note(key, 'expected 3 to 65535 seconds; in lbd 9s apply');
+  if (text === undefined) return undefined;
+  const ms = durationMs(text);
+  if (ms === undefined) fields.error(key, 'expected a duration such as 90s');
+  else if (ms < MIN_HOLD_MS || ms > MAX_HOLD_MS)
+    fields.note(key, 'expected 3 to 65535 seconds; in lbd 9s apply');
+  else return formatFineDuration(Math.floor(ms / 1_000) * 1_000);
   return undefined;
 }
 
@@ -65,13 +69,23 @@ function durationMs(text: string): number | undefined {
   return parseFineDuration(/^\d+$/.test(text) ? `${text}s` : text);
 }
 
-/** Converts BGP communities to lbd's notation. An invalid one blocks the advertisement, because it may be an alias for no-export. */
-export function communitiesOf(fields: FieldReader, key: string, texts: readonly string[]): readonly string[] {
+/**
+ * Converts BGP communities to lbd's notation. An invalid one is an error. With `areWellKnown`, it may be a name that only lbd lacks,
+ * and blocks the advertisement instead.
+ */
+export function communitiesOf(
+  fields: FieldReader,
+  key: string,
+  texts: readonly string[],
+  areWellKnown = false,
+): readonly string[] {
   const communities = texts.flatMap((text) => {
     const number = /^\d{1,10}$/.test(text) && Number(text) <= MAX_U32 ? Number(text) : undefined;
     const community = number ?? parseCommunity(text);
     if (community !== undefined) return [formatCommunity(community)];
-    fields.reject(key, `expected a community such as 64512:100, got ${text}`);
+    const problem = `expected a community such as 64512:100, got ${text}`;
+    if (areWellKnown) fields.reject(key, problem);
+    else fields.rejectInvalid(key, problem);
     return [];
   });
   return [...new Set(communities)];

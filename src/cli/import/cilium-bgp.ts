@@ -192,7 +192,7 @@ function clusterRouters(
       configRef.markRead('group', 'kind');
       const config = peerConfigs.get(configRef.text('name') ?? '');
       if (config === undefined && configRef.has('name'))
-        configRef.warn('name', 'the CiliumBGPPeerConfig is not imported, so this peer gets no routes');
+        configRef.error('name', 'the input has no such CiliumBGPPeerConfig');
       const name = toPeerName(peer.text('name') ?? '', peerNames);
       const address = routerAddress(peer, 'peerAddress');
       const discovery = peer.table('autoDiscovery');
@@ -303,7 +303,9 @@ function advertOf(fields: FieldReader): readonly Advert[] {
 
 function listedCommunities(fields: FieldReader): readonly string[] {
   const keys = ['standard', 'wellKnown', 'large'];
-  return [...new Set(keys.flatMap((key) => communitiesOf(fields, key, fields.texts(key))))];
+  return [
+    ...new Set(keys.flatMap((key) => communitiesOf(fields, key, fields.texts(key), key === 'wellKnown'))),
+  ];
 }
 
 function policyRouters(

@@ -13,7 +13,7 @@ import { MAX_CONFIG_BYTES } from './accepted.ts';
 import { type ClusterResources, freeGossipPort, readCluster, usedPortsOf } from './cluster.ts';
 import { importError, readFiles } from './files.ts';
 import { noteMetricsPort, renderHelmValues } from './helm-values.ts';
-import { convert, renderWarnings } from './import.ts';
+import { convert, refuseMistakes, renderWarnings } from './import.ts';
 import { previewOf } from './preview.ts';
 import { reportHostTables } from './programs.ts';
 import type { Project } from './project.ts';
@@ -80,12 +80,13 @@ async function importCluster(run: ImportRun): Promise<void> {
   }
 }
 
-/** Converts the resources, and adds what lbd needs to run beside the old load balancer. Throws if there is nothing to import. */
+/** Converts the resources, and adds what lbd needs to run beside the old load balancer. Throws if they have mistakes or nothing to import. */
 function tablesOf(
   { name, project, warnings, io }: ImportRun,
   { resources, usedPorts }: ClusterResources,
 ): Tables {
   const tables = convert(project, resources, warnings);
+  refuseMistakes(warnings, io);
   if (tables.pool.length === 0 && tables.bgp === undefined) {
     io.err(renderWarnings(warnings.all()));
     throw importError(

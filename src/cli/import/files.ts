@@ -3,9 +3,16 @@
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { decodeText, encodingProblem } from '../../lib/text/decode-text.ts';
 import { inputName, readInput } from '../read-input.ts';
-import { lastOfEach, MAX_INPUT_BYTES, MAX_OBJECTS, parseDocuments, resourcesIn } from './read.ts';
+import {
+  lastOfEach,
+  MAX_INPUT_BYTES,
+  MAX_OBJECTS,
+  parseDocuments,
+  reportRepeated,
+  resourcesIn,
+} from './read.ts';
 import type { Resource } from './types.ts';
-import { type ImportWarnings, titleOf } from './warnings.ts';
+import type { ImportWarnings } from './warnings.ts';
 
 /** Returns each object once. Rejects with an LbdError if a file cannot be read or parsed. */
 export async function readFiles(
@@ -21,10 +28,8 @@ export async function readFiles(
   }
   if (resources.length > MAX_OBJECTS)
     throw importError(`expected at most ${MAX_OBJECTS} objects, got ${resources.length}`);
-  const uniqueResources = new Set(lastOfEach(resources));
-  for (const resource of resources.filter((each) => !uniqueResources.has(each)))
-    warnings.add(titleOf(resource), '', 'appears more than once in the input; only the last one is imported');
-  return [...uniqueResources];
+  reportRepeated(resources, warnings);
+  return lastOfEach(resources);
 }
 
 async function readResources(file: string, maxBytes: number): Promise<Buffer> {

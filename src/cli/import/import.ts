@@ -1,6 +1,8 @@
+import type { CliIo } from '../cli-io.ts';
 import { plural, printable } from '../render/text.ts';
 import { validateTables } from './accepted.ts';
 import { removePoolOverlaps } from './addresses.ts';
+import { importError } from './files.ts';
 import { reportK3sNodes } from './k3s.ts';
 import { likelySubnets } from './layer2.ts';
 import { placementOf, reportHostTables, reportSettings } from './programs.ts';
@@ -40,16 +42,35 @@ export function convert(project: Project, resources: readonly Resource[], warnin
   return { ...validateTables({ ...tables, pool }, nodeSubnets, warnings), host, placement };
 }
 
+/** Prints the mistakes in the input and throws an LbdError, if there are any. Call it before the converted tables are used. */
+export function refuseMistakes(warnings: ImportWarnings, io: Pick<CliIo, 'err'>): void {
+  const errors = warnings.errors();
+  if (errors.length === 0) return;
+  io.err(renderWarnings(errors));
+  throw importError(
+    `nothing is imported, because the input has ${plural(errors.length, 'error')}. Correct the resources, or a copy of them in a file`,
+  );
+}
+
 /** The most severe come last. */
 export function renderWarnings(warnings: readonly ImportWarning[]): string {
-  const { note = [], warning = [], alert = [] } = Object.groupBy(warnings, ({ severity }) => severity);
+  const {
+    note = [],
+    warning = [],
+    alert = [],
+    error = [],
+  } = Object.groupBy(warnings, ({ severity }) => severity);
   const lineOf = ({ resource, field, text }: ImportWarning) =>
     printable([resource, ...(field === '' ? [] : [field]), text].join(': '));
   const limited = (all: readonly ImportWarning[]) => [
     ...all.slice(0, MAX_WARNINGS).map(lineOf),
     ...(all.length > MAX_WARNINGS ? [`${all.length - MAX_WARNINGS} more are not shown`] : []),
   ];
-  return [...limited(note), ...[...limited(warning), ...alert.map(lineOf)].map((line) => `WARNING: ${line}`)]
+  return [
+    ...limited(note),
+    ...[...limited(warning), ...alert.map(lineOf)].map((line) => `WARNING: ${line}`),
+    ...limited(error).map((line) => `ERROR: ${line}`),
+  ]
     .map((line) => `${line}\n`)
     .join('');
 }

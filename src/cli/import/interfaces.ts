@@ -118,17 +118,17 @@ export function interfacePatterns(
 export function interfaceName(fields: FieldReader, key: string): string | undefined {
   const name = fields.text(key);
   if (name === undefined || INTERFACE_NAME.test(name)) return name;
-  fields.reject(key, 'expected the name of a network interface, at most 15 characters');
+  fields.rejectInvalid(key, 'expected the name of a network interface, at most 15 characters');
   return undefined;
 }
 
 /** Reads the distinct, valid interface names in `fields[key]`. Returns undefined if the field is absent. */
 export function interfaceNames(fields: FieldReader, key: string): readonly string[] | undefined {
   const names = [...new Set(fields.texts(key))];
-  const valid = names.filter((name) => INTERFACE_NAME.test(name)).slice(0, MAX_INTERFACES);
-  if (valid.length < names.length) {
-    const text = `expected up to ${MAX_INTERFACES} names of network interfaces, at most 15 characters each; the others are left out`;
-    fields.warn(key, text);
-  }
-  return fields.has(key) ? valid : undefined;
+  const valid = names.filter((name) => INTERFACE_NAME.test(name));
+  if (valid.length < names.length)
+    fields.error(key, 'expected names of network interfaces, at most 15 characters each');
+  if (valid.length > MAX_INTERFACES)
+    fields.warn(key, `lbd accepts at most ${MAX_INTERFACES} network interfaces; the others are left out`);
+  return fields.has(key) ? valid.slice(0, MAX_INTERFACES) : undefined;
 }

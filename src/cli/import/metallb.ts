@@ -113,10 +113,11 @@ function convert(input: readonly Resource[], warnings: ImportWarnings): Tables {
     ...legacyConfigs.flatMap((config) => legacyObjects(config, 'bfdProfiles')),
   ]);
   const peerNames = new Set<string>();
-  const peers = [
+  const peerObjects = [
     ...objectsOf('BGPPeer'),
     ...legacyConfigs.flatMap((config) => legacyObjects(config, 'peers')),
-  ].flatMap((item) => peerOf(item, profiles, peerNames, ownNamespace));
+  ];
+  const peers = peerObjects.flatMap((item) => peerOf(item, profiles, peerNames, ownNamespace));
   const aliases = new Map([
     ...objectsOf('Community').flatMap(({ fields }) =>
       fields.tables('communities').map((one) => [one.text('name') ?? '', one.text('value') ?? ''] as const),
@@ -129,7 +130,7 @@ function convert(input: readonly Resource[], warnings: ImportWarnings): Tables {
       pools: poolsOf(item.fields, objects, EVERYTHING),
     })),
     ...legacyPools.flatMap(legacyAdverts),
-  ].map((item) => advertisementOf(item, aliases, peers));
+  ].map((item) => advertisementOf(item, aliases, peers, peerObjects));
   const tables = pools.map(({ table }) => table);
   const routing = routingOf(
     peers.map(({ neighbour }) => neighbour),
@@ -179,7 +180,7 @@ function sourcePool(
   l2Adverts: readonly L2Advert[],
 ): readonly SourcePool[] {
   const addresses = validRangesOf(fields, 'addresses', fields.texts('addresses'));
-  if (!fields.has('addresses')) fields.warn('addresses', 'expected addresses, got none');
+  if (!fields.has('addresses')) fields.error('addresses', 'expected addresses, got none');
   const allocation = fields.table('serviceAllocation');
   const namespaces = allocation.texts('namespaces');
   const namespaceSelection = selectorsIn(allocation, 'namespaceSelectors');
@@ -245,10 +246,10 @@ function reportMissing(
   fields: FieldReader,
   key: string,
   names: readonly string[],
-  imported: readonly { readonly name: string }[],
+  objects: readonly SourceObject[],
 ): void {
-  const missing = names.filter((wanted) => !imported.some(({ name }) => name === wanted));
-  if (missing.length > 0) fields.warn(key, `refers to objects that are not imported: ${missing.join(', ')}`);
+  const missing = names.filter((wanted) => !objects.some(({ name }) => name === wanted));
+  if (missing.length > 0) fields.error(key, `refers to objects that the input lacks: ${missing.join(', ')}`);
 }
 
 function announcementOf({ origin, fields }: SourceObject, pools: readonly string[]): L2Advert {
@@ -269,7 +270,7 @@ function announcementOf({ origin, fields }: SourceObject, pools: readonly string
     interfaces: interfaceNames(fields, 'interfaces'),
     preferences: fields.tables('preferredNodeSelectors').flatMap((preference) => {
       const [weight, nodes] = [preference.number('weight', 1, 100), selectorIn(preference, 'preference')];
-      if (!preference.has('weight')) preference.reject('weight', 'expected a number from 1 to 100');
+      if (!preference.has('weight')) preference.rejectInvalid('weight', 'expected a number from 1 to 100');
       return weight === undefined ? [] : [{ weight, nodes }];
     }),
   };
@@ -296,9 +297,10 @@ function advertisementOf(
   { origin, fields, pools }: AdvertObject,
   aliases: ReadonlyMap<string, string>,
   peers: readonly Peer[],
+  peerObjects: readonly SourceObject[],
 ): Advertisement {
   const names = fields.texts('peers');
-  reportMissing(fields, 'peers', names, peers);
+  reportMissing(fields, 'peers', names, peerObjects);
   const selectedPeers = peers.filter(({ name }) => names.length === 0 || names.includes(name));
   const communities = fields.texts('communities').map((text) => aliases.get(text) ?? text);
   return {
@@ -418,9 +420,9 @@ function bfdOf(fields: FieldReader, profiles: ReadonlyMap<string, string>): stri
       'if the router runs BIRD, set "error wait time 1, 10;" in its BGP protocols before the switch, or it can refuse nodes for a minute. BFD stays off until MetalLB is uninstalled',
     );
   const interval = name === undefined ? undefined : profiles.get(name);
-  if (name === undefined || interval !== undefined) return interval;
-  fields.warn('bfdProfile', `the BFDProfile is not imported, so ${DEFAULT_BFD_MS}ms apply`);
-  return `${DEFAULT_BFD_MS}ms`;
+  if (name !== undefined && interval === undefined)
+    fields.error('bfdProfile', 'the input has no such BFDProfile');
+  return interval;
 }
 
 function bfdProfiles(objects: readonly SourceObject[]): ReadonlyMap<string, string> {
@@ -450,7 +452,7 @@ function legacyConfigOf(resource: Resource, warnings: ImportWarnings): readonly 
   const origin = `ConfigMap ${name}`;
   const parsed = parseDocuments(text);
   if (parsed.ok) return parsed.value.map((config) => warnings.fieldsOf(config, origin, '', kebabCase));
-  warnings.add(origin, 'data.config', parsed.error);
+  warnings.error(origin, 'data.config', parsed.error);
   return [];
 }
 

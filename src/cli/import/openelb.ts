@@ -101,7 +101,7 @@ function sourcePool({ resource, spec }: SourceObject): readonly SourcePool[] {
   spec.noteIfSet('usingKnownIPs');
   const protocol = spec.text('protocol') ?? 'bgp';
   const isLayer2 = protocol === 'layer2' || protocol === 'vip';
-  if (!isLayer2 && protocol !== 'bgp') spec.reject('protocol', 'expected bgp, layer2 or vip');
+  if (!isLayer2 && protocol !== 'bgp') spec.rejectInvalid('protocol', 'expected bgp, layer2 or vip');
   const addresses = validRangesOf(spec, 'address', [spec.text('address') ?? '']);
   if (!isLayer2) spec.ignore('interface');
   const interfaces = isLayer2 ? interfacesOf(spec, addresses) : undefined;
@@ -132,7 +132,7 @@ function interfacesOf(spec: FieldReader, addresses: readonly string[]): readonly
   }
   const ip = parseIp(target);
   if (ip === undefined) {
-    spec.reject('interface', 'expected an address after "can_reach:"');
+    spec.rejectInvalid('interface', 'expected an address after "can_reach:"');
     return undefined;
   }
   const site = prefixOf(ip, SITE_PREFIX_LENGTH[familyOf(ip)]);

@@ -1,10 +1,19 @@
 /** Reads Kubernetes manifests as kubectl does: YAML or JSON, multiple documents, and List objects. */
 
-import { CORE_SCHEMA, loadAll, mergeTag } from 'js-yaml';
+import { isDeepStrictEqual } from 'node:util';
+import {
+  CORE_SCHEMA,
+  defineScalarTag,
+  floatCoreTag,
+  intCoreTag,
+  loadAll,
+  mergeTag,
+  NOT_RESOLVED,
+} from 'js-yaml';
 import { yamlProblem } from '../../kube/io/credentials/secret-yaml.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Resource } from './types.ts';
-import { type ImportWarnings, isMapping, labelsOf } from './warnings.ts';
+import { type ImportWarnings, isMapping, labelsOf, titleOf, valueAt } from './warnings.ts';
 
 /** The input limit of `lbctl import`: enough for a configuration plus several hundred Nodes, and small enough to parse in seconds. */
 export const MAX_INPUT_BYTES = 16 << 20;
@@ -17,7 +26,17 @@ export const MAX_OBJECTS = 10_000;
 export const HELM_ADVICE =
   'for Helm values, import the output of "helm template", or name no files to read the cluster';
 
-const YAML_SCHEMA = CORE_SCHEMA.withTags(mergeTag);
+/** A number that would lose digits, such as the label value `1.10` or the ASN `65000.000`, stays the text that was written. */
+const EXACT_NUMBER_TAGS = [intCoreTag, floatCoreTag].map((tag) =>
+  defineScalarTag(tag.tagName, {
+    ...tag,
+    resolve: (source, isExplicit, tagName) => {
+      const value = tag.resolve(source, isExplicit, tagName);
+      return isExplicit || String(value) === source ? value : NOT_RESOLVED;
+    },
+  }),
+);
+const YAML_SCHEMA = CORE_SCHEMA.withTags(mergeTag, ...EXACT_NUMBER_TAGS);
 
 /** Parses all non-empty YAML documents. An error gives the problem and its line, but quotes no input, which may be secret. */
 export function parseDocuments(text: string): Result<readonly unknown[], string> {
@@ -59,7 +78,7 @@ function countValues(value: unknown, max: number, depth: number): number {
   return count;
 }
 
-/** Extracts the Kubernetes objects from a file's documents, unwrapping lists. Warns about anything else. */
+/** Extracts the Kubernetes objects from a file's documents, unwrapping lists. Anything else is an error, except a Kustomization. */
 export function resourcesIn(
   documents: readonly unknown[],
   file: string,
@@ -71,7 +90,9 @@ export function resourcesIn(
     if (resources.length < objects.length) {
       const text = 'expected Kubernetes objects, each with "kind" and "metadata.name"';
       const mayBeValues = isMapping(document) && document['apiVersion'] === undefined;
-      warnings.add(file, `document ${index + 1}`, mayBeValues ? `${text}; ${HELM_ADVICE}` : text);
+      const field = `document ${index + 1}`;
+      if (isMapping(document) && document['kind'] === 'Kustomization') warnings.add(file, field, text);
+      else warnings.error(file, field, mayBeValues ? `${text}; ${HELM_ADVICE}` : text);
     }
     return resources;
   });
@@ -107,9 +128,25 @@ export function toResource(object: unknown): Resource | undefined {
 
 /** Deduplicates objects. The last one wins, as with `kubectl apply`. */
 export function lastOfEach(resources: readonly Resource[]): readonly Resource[] {
-  const keyedResources = resources.map((resource) => {
-    const { type, namespace, name } = resource;
-    return [`${type} ${namespace}/${name}`, resource] as const;
-  });
-  return [...new Map(keyedResources).values()];
+  return [...new Map(resources.map((resource) => [identityOf(resource), resource])).values()];
+}
+
+/** Reports the objects that `lastOfEach()` drops. That is an error if their settings are lost. */
+export function reportRepeated(resources: readonly Resource[], warnings: ImportWarnings): void {
+  const settingsOf = ({ labels, body }: Resource) => [
+    labels,
+    valueAt(body, ['spec']),
+    valueAt(body, ['data']),
+  ];
+  for (const [first, ...others] of Map.groupBy(resources, identityOf).values()) {
+    if (first === undefined || others.length === 0) continue;
+    const text = 'appears more than once in the input';
+    if (others.every((other) => isDeepStrictEqual(settingsOf(other), settingsOf(first))))
+      warnings.add(titleOf(first), '', `${text}; only the last one is imported`);
+    else warnings.error(titleOf(first), '', `${text}, with different settings: rename or delete one`);
+  }
+}
+
+function identityOf({ type, namespace, name }: Resource): string {
+  return `${type} ${namespace}/${name}`;
 }

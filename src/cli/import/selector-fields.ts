@@ -1,4 +1,4 @@
-/** Reads label selectors from imported resources. An invalid one produces a warning and by default matches nothing, to be safe. */
+/** Reads label selectors from imported resources. An invalid one is an error. One with an unknown field by default matches nothing, to be safe. */
 
 import { parseLabelSelector } from '../../lib/label-selector.ts';
 import {
@@ -52,11 +52,11 @@ function expressionOf(fields: FieldReader): Selector {
   if (operator === 'NotIn' && values.join() === 'never-used-value') return [];
   if (operator === 'In' || operator === 'NotIn') {
     if (values.length > 0) return validateRequirement(fields, 'key', { key, operator, values });
-    fields.reject('values', `expected at least one value for ${operator}`);
+    fields.rejectInvalid('values', `expected at least one value for ${operator}`);
   } else if (operator === 'Exists' || operator === 'DoesNotExist') {
     if (values.length === 0) return validateRequirement(fields, 'key', { key, operator, values });
-    fields.reject('values', `expected no value for ${operator}`);
-  } else fields.reject('operator', 'expected In, NotIn, Exists or DoesNotExist');
+    fields.rejectInvalid('values', `expected no value for ${operator}`);
+  } else fields.rejectInvalid('operator', 'expected In, NotIn, Exists or DoesNotExist');
   return [];
 }
 
@@ -65,7 +65,7 @@ function validateRequirement(fields: FieldReader, field: string, requirement: Re
   // Reject characters of the selector syntax: a value such as "a,b" would parse below, but as two values.
   const isPlain = [key, ...values].every((text) => /^[-\w./]*$/.test(text));
   if (isPlain && parseLabelSelector(`${key} in (${values.join(',')})`).ok) return [requirement];
-  fields.reject(field, 'expected a valid label with valid values');
+  fields.rejectInvalid(field, 'expected a valid label with valid values');
   return [];
 }
 
@@ -87,7 +87,8 @@ export function nodeKeys(selection: Selection, nodes: readonly Resource[]): Node
   const canUseHosts =
     hosts.length > 0 &&
     hosts.length <= MAX_NAMES &&
-    !hosts.includes('') &&
+    // lbd refuses an IP in `hosts` on a host that has another kind of name.
+    hosts.every((host) => host !== '' && !/^\d+\.\d+\./.test(host)) &&
     nodes.every(({ name, labels }) => (labels[HOST_NAME_LABEL] ?? name) === name);
   return canUseHosts ? { hosts } : { node_selector: selectionText(selection) };
 }

@@ -8,8 +8,11 @@ export type ImportWarning = {
   /** The field's path in the resource; empty if the warning is about the whole resource. */
   readonly field: string;
   readonly text: string;
-  /** A `note` cannot cost traffic. A `warning` may. An `alert` is a warning about the whole cluster, which no limit hides. */
-  readonly severity: 'note' | 'warning' | 'alert';
+  /**
+   * A `note` cannot cost traffic. A `warning` may. An `alert` is a warning about the whole cluster, which no limit hides. An `error` is
+   * text that cannot mean what the import would make of it, so nothing is imported.
+   */
+  readonly severity: 'note' | 'warning' | 'alert' | 'error';
 };
 
 const NO_EQUIVALENT = 'lbd has no equivalent';
@@ -44,6 +47,15 @@ export class ImportWarnings {
   /** Records a warning about an outage of the whole cluster. */
   alert(resource: string, field: string, text: string): void {
     this.#record({ resource, field, text, severity: 'alert' });
+  }
+
+  /** Records a mistake in the input. The conversion goes on, so that one run finds all of them. */
+  error(resource: string, field: string, text: string): void {
+    this.#record({ resource, field, text, severity: 'error' });
+  }
+
+  errors(): readonly ImportWarning[] {
+    return [...this.#warnings.values()].filter(({ severity }) => severity === 'error');
   }
 
   #record(warning: ImportWarning): void {
@@ -120,8 +132,8 @@ type FieldLocation = {
 };
 
 /**
- * Reads one YAML mapping of an imported resource, and tracks which fields were read. A value of the wrong type produces a warning, is
- * treated as absent, and makes `isSafeToImport()` false. Warnings quote no values but IPs and numbers, since others may be secrets.
+ * Reads one YAML mapping of an imported resource, and tracks which fields were read. A value of the wrong type is an error, is
+ * treated as absent, and makes `isSafeToImport()` false. Messages quote no values but IPs and numbers, since others may be secrets.
  */
 export class FieldReader {
   readonly #mapping: Readonly<Record<string, unknown>>;
@@ -137,7 +149,7 @@ export class FieldReader {
     this.#location = location;
     if (isMapping(value) || value === undefined) return;
     this.#hasRejectedField = true;
-    location.warnings.add(location.resource, location.path, 'expected a mapping');
+    location.warnings.error(location.resource, location.path, 'expected a mapping');
   }
 
   get resource(): string {
@@ -193,7 +205,7 @@ export class FieldReader {
   texts(key: string): readonly string[] {
     return this.#list(key).flatMap((value, index) => {
       if (typeof value !== 'object') return [String(value).trim()];
-      this.reject(`${key}[${index}]`, 'expected a string');
+      this.rejectInvalid(`${key}[${index}]`, 'expected a string');
       return [];
     });
   }
@@ -249,6 +261,18 @@ export class FieldReader {
   /** Warns about a field that is unsafe to ignore. The import then disables the pool, peer or advertisement that has the field. */
   reject(key: string, text: string): void {
     this.warn(key, text);
+    this.#hasRejectedField = true;
+  }
+
+  /** Reports a mistake in a field, which fails the import. */
+  error(key: string, text: string): void {
+    this.#readField(key);
+    this.#location.warnings.error(this.resource, this.#pathOf(this.#spelledKey(key)), text);
+  }
+
+  /** Like `error()`, for a field whose value is unusable. The rest of the conversion then does not rely on the mapping. */
+  rejectInvalid(key: string, text: string): void {
+    this.error(key, text);
     this.#hasRejectedField = true;
   }
 
@@ -329,7 +353,7 @@ export class FieldReader {
   }
 
   #rejectType(key: string, expected: string): undefined {
-    this.reject(key, `expected ${expected}`);
+    this.rejectInvalid(key, `expected ${expected}`);
     return undefined;
   }
 

@@ -16,17 +16,16 @@ const POOLS = [
 ] as const;
 
 for (const [project, apiVersion, kind, body] of POOLS) {
-  test(`lbctl import notes a prefix of ${project.title} that has host bits`, () => {
+  test(`lbctl import refuses a prefix of ${project.title} that has host bits`, () => {
     const convert = (cidr: string) =>
       imported(
         project,
         `apiVersion: ${apiVersion}\nkind: ${kind}\nmetadata: {name: a}\n${body.replaceAll('CIDR', cidr)}\n`,
       );
     const [host, network] = [convert('192.0.2.240/24'), convert('192.0.2.0/24')];
-    assert.equal(host.toml, network.toml);
     assert.match(
       host.leftovers,
-      /: 192\.0\.2\.240\/24 has host bits set, and is imported as all of 192\.0\.2\.0\/24; .* 192\.0\.2\.240-192\.0\.2\.255$/m,
+      /^ERROR: .*: 192\.0\.2\.240\/24 has host bits set: write 192\.0\.2\.0\/24 .* 192\.0\.2\.240-192\.0\.2\.255$/m,
     );
     for (const { leftovers } of [network, convert('192.0.2.240/32'), convert('2001:DB8:0::/64')])
       assert.doesNotMatch(leftovers, /host bits/);

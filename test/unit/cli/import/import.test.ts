@@ -78,21 +78,14 @@ test('lbctl import --config-map prints a manifest for kubectl apply that lbctl c
   }
 });
 
-test('lbctl import reads several files as one configuration', async (context) => {
+test('lbctl import reads several files as one configuration, and warns about an object that both have', async (context) => {
   const directory = temporaryDirectory(context);
-  const files = ['pools.yaml', 'interfaces.yaml'].map((name) => join(directory, name));
+  const files = ['all.yaml', 'advertisement.yaml'].map((name) => join(directory, name));
   const io = testIo();
   writeFileSync(files[0] ?? '', POOL);
-  const announcement = { interfaces: ['eth1'] };
-  writeFileSync(
-    files[1] ?? '',
-    JSON.stringify({
-      ...{ apiVersion: 'metallb.io/v1beta1', kind: 'L2Advertisement', metadata: { name: 'a' } },
-      spec: announcement,
-    }),
-  );
+  writeFileSync(files[1] ?? '', POOL.split('---')[1] ?? '');
   assert.equal(await lbctl(['import', 'metallb', ...files], io), 0);
-  assert.equal(io.stdout(), `# ${io.stderr()}${TOML}interfaces = ["eth1"]\n`);
+  assert.equal(io.stdout(), `# ${io.stderr()}${TOML}`);
   assert.match(io.stderr(), /^WARNING: L2Advertisement a: appears more than once in the input/);
 });
 

@@ -59,7 +59,7 @@ kind: ConfigMap
 metadata: {name: kubevip, namespace: kube-system}
 data:
   cidr-global: 192.0.2.0/24,2001:db8::10/124,
-  cidr-shop: 192.0.2.210/29,192.0.2.208/30
+  cidr-shop: 192.0.2.208/29,192.0.2.208/30
   range-shop: 10.0.0.1-10.0.0.2
   range-crm: 198.51.100.10-198.51.100.20
   cidr-lab: 0.0.0.0/32
@@ -105,7 +105,6 @@ interfaces = ["eth0"]
 ConfigMap kubevip: data.range-shop: kube-vip did not allocate these addresses, because cidr-shop takes precedence
 ConfigMap kubevip: data.range-crm: kube-vip did not allocate these addresses, because cidr-global takes precedence; neither does lbd
 ConfigMap kubevip: data.search-order: lbd has no equivalent
-WARNING: ConfigMap kubevip: data.cidr-shop: 192.0.2.210/29 has host bits set, and is imported as all of 192.0.2.208/29; for fewer addresses, write a range such as 192.0.2.210-192.0.2.215
 WARNING: ConfigMap kubevip: data.cidr-lab: these addresses come from DHCP: add a [[pool]] with the range of the DHCP server and ipam = "dhcp". lbd requests leases with other MACs, so the VIPs may change
 WARNING: ConfigMap kubevip: data.interface-wiki: in lbd an interface belongs to a pool, and this namespace has none of its own: it gets no new VIPs
 WARNING: ConfigMap kubevip: data.allow-share-global: in lbd, Services share a VIP when they have the same annotation lbd.io/sharing-key: add it to those that share one before you start lbd
@@ -125,7 +124,7 @@ data:
   allow-share-plunder: false
   allow-share-default: true
   cidr-default: 192.0.2.200/29
-  cidr-plunder: 192.0.2.210/29
+  cidr-plunder: 192.0.2.208/29
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -150,7 +149,6 @@ confine = true
 layer2 = true
 `,
     leftovers: `
-WARNING: ConfigMap kube-vip: data.cidr-plunder: 192.0.2.210/29 has host bits set, and is imported as all of 192.0.2.208/29; for fewer addresses, write a range such as 192.0.2.210-192.0.2.215
 WARNING: ConfigMap kube-vip: data.allow-share-default: in lbd, Services share a VIP when they have the same annotation lbd.io/sharing-key: add it to those that share one before you start lbd
 WARNING: ConfigMap kube-vip, cidr-default: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2" and "interfaces", and add [bgp] with a peer
 WARNING: ConfigMap kube-vip, cidr-plunder: the input has no DaemonSet or pod that shows the mode of kube-vip, so ARP is assumed: for BGP, delete "layer2" and "interfaces", and add [bgp] with a peer

@@ -44,7 +44,7 @@ items:
   kind: IPAddressPool
   metadata: {name: last, labels: {tier: public}}
   spec:
-    addresses: [198.51.100.10/24, "2001:db8::/64"]
+    addresses: [198.51.100.0/24, "2001:db8::/64"]
     autoAssign: true
     avoidBuggyIPs: true
 - apiVersion: metallb.io/v1beta1
@@ -126,7 +126,7 @@ items:
 - apiVersion: metallb.io/v1beta2
   kind: BGPPeer
   metadata: {name: unnumbered}
-  spec: {myASN: 64600, dynamicASN: external, interface: eth3, passwordSecret: {name: bgp}, bfdProfile: none}
+  spec: {myASN: 64600, dynamicASN: external, interface: eth3, passwordSecret: {name: bgp}}
 - apiVersion: v1
   kind: Node
   metadata: {name: edge-1, labels: {rack: r1, kubernetes.io/hostname: edge-1}}
@@ -186,7 +186,6 @@ node_selector = "rack=r1"
 name = "unnumbered"
 interface = "eth3"
 password_file = "/etc/lbd/unnumbered.password"
-bfd = "300ms"
 local_asn = 64600
 
 # BGPAdvertisement public + BGPAdvertisement second-of-public
@@ -211,12 +210,9 @@ BGPPeer tor: spec.routerID: lbd chooses one for each host; to set it, write "bgp
 BGPPeer tor: spec.keepaliveTime: lbd sends three keepalives per "hold_time"
 BGPPeer tor: not imported, because lbd needs no such setting: spec.enableGracefulRestart
 apps/Deployment: 1 object of this kind is not imported
-WARNING: IPAddressPool last: spec.addresses: 198.51.100.10/24 has host bits set, and is imported as all of 198.51.100.0/24; for fewer addresses, write a range such as 198.51.100.10-198.51.100.255
 WARNING: BGPPeer tor: spec.password: before you start lbd, write the password to /etc/lbd/tor.password on every host, for root and the group lbd (mode 0640)
 WARNING: BGPPeer tor: spec.bfdProfile: ${BFD_WARNING}
 WARNING: BGPPeer unnumbered: spec.passwordSecret: before you start lbd, write the password to /etc/lbd/unnumbered.password on every host, for root and the group lbd (mode 0640)
-WARNING: BGPPeer unnumbered: spec.bfdProfile: ${BFD_WARNING}
-WARNING: BGPPeer unnumbered: spec.bfdProfile: the BFDProfile is not imported, so 300ms apply
 `,
   },
   {
@@ -439,15 +435,15 @@ spec: {peerIP: 10.0.0.1, asNumber: 64512}
 
 `,
     leftovers: `
-WARNING: IPAddressPool wrong: spec.addresses: 192.0.2.9-192.0.2.1: expected the lower address first, as in 192.0.2.1-192.0.2.9
 WARNING: IPAddressPool wrong: spec.addresses: 127.0.0.1/32: expected an address that can be a VIP; it is a loopback address (RFC 1122 3.2.1.3)
-WARNING: IPAddressPool wrong: spec.addresses: example.com: expected a prefix such as 10.0.0.0/24 or 2001:db8::/64
 WARNING: BGPPeer nowhere: spec.peerAddress: expected an address that is unique beyond its link, got fe80::1; for a link-local router, add a [[bgp.peer]] with "interface"
 WARNING: BGPPeer nowhere: spec.peerAddress: without an address or an interface this peer is left out
-WARNING: BGPAdvertisement of-nothing: spec.ipAddressPools: refers to objects that are not imported: missing
-WARNING: BGPAdvertisement of-nothing: spec.peers: refers to objects that are not imported: missing
 WARNING: BGPAdvertisement of-nothing: left out, because no peer is imported
 WARNING: crd.projectcalico.org/BGPPeer: 1 object of this kind is not imported
+ERROR: IPAddressPool wrong: spec.addresses: 192.0.2.9-192.0.2.1: expected the lower address first, as in 192.0.2.1-192.0.2.9
+ERROR: IPAddressPool wrong: spec.addresses: example.com: expected a prefix such as 10.0.0.0/24 or 2001:db8::/64
+ERROR: BGPAdvertisement of-nothing: spec.ipAddressPools: refers to objects that the input lacks: missing
+ERROR: BGPAdvertisement of-nothing: spec.peers: refers to objects that the input lacks: missing
 `,
   },
 ]);

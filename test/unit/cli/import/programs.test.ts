@@ -137,14 +137,15 @@ test('Helm values refer to the old Secrets, and never contain a password', async
 test('text from the cluster stays text in Helm values', async (context) => {
   const odd = '"\nuninstall: true\u2028\u0085\u001b #';
   const container = { env: env({ cp_enable: 'true', svc_enable: 'true', address: odd }) };
-  const daemonSet = workload('DaemonSet', odd, container, { nodeSelector: { [odd]: odd } });
+  const affinity = { nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: { [odd]: odd } } };
+  const daemonSet = workload('DaemonSet', odd, container, { affinity });
   const { stdout, stderr } = await importFile(
     context,
     [...INSTALLATIONS['kube-vip'], daemonSet],
     'kube-vip',
     '--helm-values',
   );
-  assert.deepEqual([at(stdout, 'nodeSelector'), at(stdout, 'uninstall')], [{ [odd]: odd }, undefined]);
+  assert.deepEqual([at(stdout, 'affinity'), at(stdout, 'uninstall')], [affinity, undefined]);
   assert.doesNotMatch((stdout + stderr).replaceAll('\n', ''), /[\p{Cc}\p{Zl}]/u);
 });
 

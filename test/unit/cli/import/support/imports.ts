@@ -142,5 +142,8 @@ export function convertDocuments(project: Project, documents: readonly unknown[]
 export function assertParses(toml: string): void {
   const whole = /^\[\[pool\]\]$/m.test(toml) ? toml : `${toml}\n[[pool]]\naddresses = ["192.0.2.0/24"]`;
   const parsed = parseConfig(whole, 'lbd.toml', { hostName: 'edge-1' });
-  assert.deepEqual(parsed.ok ? [] : parsed.error, [], toml);
+  const errors = parsed.ok
+    ? parsed.value.warnings.filter(({ severity }) => severity === 'error')
+    : parsed.error;
+  assert.deepEqual(errors, [], toml);
 }
