@@ -31,7 +31,7 @@ async function runImport(context: TestContext, project: ProjectName, texts: read
 
 const POOLS = {
   metallb: 'IPAddressPool web {addresses: [192.0.2.0/24]}',
-  cilium: 'CiliumLoadBalancerIPPool web {blocks: [{cidr: 192.0.2.0/24}]}',
+  cilium: 'CiliumLoadBalancerIPPool web {allowFirstLastIPs: "No", blocks: [{cidr: 192.0.2.0/24}]}',
   openelb: 'Eip web {address: 192.0.2.0/24}',
 };
 const peer = (more = '', address = '10.0.0.1', name = 'tor') =>
