@@ -41,6 +41,7 @@ export function validateTables(
     const errors = problems.filter(({ severity }) => severity === 'error');
     const reducedTables =
       (parsed.ok ? withoutDeadRules(validTables, problems) : undefined) ??
+      withoutSharedAggregates(validTables, errors, warnings) ??
       withoutRejected(validTables, errors, warnings);
     if (reducedTables === undefined) {
       if (parsed.ok) passOnWarnings(validTables, parsed.value.warnings, warnings);
@@ -83,6 +84,34 @@ function shrinkTables(tables: Tables, warnings: ImportWarnings): Tables {
   const droppedTables = pool.length > 0 ? pool.slice(keptCount) : (bgp?.peer ?? []);
   for (const { origin } of droppedTables) warnings.add(origin, '', `left out, ${reason}`);
   return pool.length > 0 ? { ...tables, pool: pool.slice(0, keptCount) } : { pool };
+}
+
+/** lbd refuses a rule that restricts only some pools of one aggregate. Host routes for its pools keep the restriction. */
+function withoutSharedAggregates(
+  tables: Tables,
+  errors: readonly ConfigProblem[],
+  warnings: ImportWarnings,
+): Tables | undefined {
+  const keys = new Set(errors.map(({ key }) => key));
+  const names = new Set(
+    tables.bgp?.advertise.flatMap(({ pools = [] }, index) =>
+      keys.has(`bgp.advertise[${index}].pools`) ? pools : [],
+    ),
+  );
+  const sharing = new Set(
+    tables.pool.filter(({ name, aggregate }) => names.has(name) && aggregate !== undefined),
+  );
+  if (sharing.size === 0) return undefined;
+  for (const { origin } of sharing)
+    warnings.add(
+      origin,
+      '',
+      'pools with different advertisements share an aggregate, so lbd advertises each VIP of this pool instead',
+    );
+  return {
+    ...tables,
+    pool: tables.pool.map((pool) => (sharing.has(pool) ? { ...pool, aggregate: undefined } : pool)),
+  };
 }
 
 /** Removes the TOML tables that lbd's parser rejected. Returns undefined if no error concerns a table. */

@@ -69,10 +69,7 @@ export function advertiseTables(
   list = withoutRedundant(list).map((rule) => limitCommunities(rule, warnings));
   const withholdRules =
     sizeOf([...withheld, ...list]) <= MAX_RULES ? withheld : [mergeWithholding(withheld, base, warnings)];
-  const tables = [...withholdRules, ...list].flatMap((rule) => tablesOf(rule, imported));
-  // The last rule matches all routes. Drop it if it sets nothing, since lbd advertises unmatched routes anyway.
-  const { origin: _, ...lastTable } = tables.at(-1) ?? WITHHOLD_ALL_RULE;
-  return Object.values(lastTable).every((value) => value === undefined) ? tables.slice(0, -1) : tables;
+  return [...withholdRules, ...list].flatMap((rule) => tablesOf(rule, imported));
 }
 
 /**

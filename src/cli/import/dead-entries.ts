@@ -23,8 +23,16 @@ export function withoutDeadEntries(tables: Tables): Tables {
   return {
     ...tables,
     pool: pool.map(withoutDeadExclusions),
-    bgp: bgp && { ...bgp, advertise: bgp.advertise.flatMap(prune) },
+    bgp: bgp && { ...bgp, advertise: withoutDeadEnd(bgp.advertise.flatMap(prune)) },
   };
+}
+
+/** Removes the last rules while they set nothing, since lbd advertises unmatched routes anyway. */
+function withoutDeadEnd(rules: readonly AdvertiseTable[]): readonly AdvertiseTable[] {
+  const last = rules.findLastIndex(
+    (rule) => (rule.withhold ?? rule.communities ?? rule.local_pref) !== undefined,
+  );
+  return rules.slice(0, last + 1);
 }
 
 function withoutDeadExclusions(pool: PoolTable): PoolTable {

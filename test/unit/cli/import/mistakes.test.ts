@@ -6,6 +6,7 @@ import { lbctl } from '../../../../src/cli/lbctl.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { temporaryDirectory } from '../support/fake-daemon.ts';
 import { testIo } from '../support/test-io.ts';
+import { assertParses } from './support/imports.ts';
 
 const GROUPS = {
   metallb: 'metallb.io/v1beta1',
@@ -164,6 +165,11 @@ for (const [what, texts, expected, project = 'metallb'] of [
     /^pools = \["b"\]$/m,
   ],
   [
+    'rules that set nothing for an eBGP peer',
+    [peer(), SECOND_POOL, toPools('a', 'web', 'localPref: 200'), toPools('b', 'web, b')],
+    /asn = 64513\n$/,
+  ],
+  [
     'Nodes that are named by their IPs',
     [peer('nodeSelectors: [{matchLabels: {kubernetes.io/hostname: 10.0.0.11}}]'), toPools('a', 'web')],
     /^node_selector = "kubernetes.io\/hostname=10.0.0.11"$/m,
@@ -184,3 +190,15 @@ for (const [what, texts, expected, project = 'metallb'] of [
     const parsed = parseConfig(stdout, 'lbd.toml', { hostName: 'edge-1' });
     assert.deepEqual(parsed.ok ? parsed.value.warnings : parsed.error, []);
   });
+
+test('lbctl import keeps the routes of pools that share an aggregate but not their communities', async (context) => {
+  const { stdout } = await runImport(context, 'metallb', [
+    peer(),
+    'IPAddressPool a {addresses: [192.0.2.0/28]}',
+    'IPAddressPool b {addresses: [192.0.2.16/28]}',
+    toPools('a', 'a', `aggregationLength: 24, ${NO_EXPORT}`),
+    toPools('b', 'b', 'aggregationLength: 24'),
+  ]);
+  assertParses(stdout);
+  assert.match(stdout, /^communities = \["no-export"\]$/m);
+});
