@@ -79,7 +79,7 @@ function shownValue(issue: core.$ZodIssue, path: KeyPath, value: unknown, float:
     return `0x${Number(value).toString(16).padStart(8, '0')}`;
   const mayBeSecret = isSecretKey(path) && typeof value !== 'object';
   // Hide credentials in a URL, even without a scheme: `user:password@host` or `?token=…`.
-  const hasPassword = typeof value === 'string' && /:.*@|[?&][\w-]+=/.test(value);
+  const hasPassword = typeof value === 'string' && /:[^:\n]*@|[?&][\w-]+=/.test(value);
   return mayBeSecret || hasPassword ? REDACTED_VALUE : (float ?? formatValue(value));
 }
 

@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { parseDocuments } from '../../../../src/cli/import/read.ts';
 import { splitPools } from '../../../../src/cli/setup/config-edits.ts';
+import { parseConfig } from '../../../../src/config/parse.ts';
 import { HOST_FILES } from '../../../../src/daemon/state/protected-addresses/host-files.ts';
 import { errorText } from '../../../../src/lib/errors.ts';
 
@@ -27,6 +28,11 @@ test("the readers of the host's files skip long runs of white space", () => {
 test('a long run of spaces in a line of TOML or in an error is kept', () => {
   assert.match(splitPools(`${SPACES}[[pool]]\naddresses = ["192.0.2.1"]\n`)?.pools ?? '', /addresses/);
   assert.equal(errorText(new Error(`a${SPACES}b \n c`)), `a${SPACES}b c`);
+});
+
+test('parseConfig() refuses a long value of colons', () => {
+  const text = `[log]\nlevel = "${':'.repeat(COUNT)}"\n`;
+  assert.equal(parseConfig(text, 'lbd.toml', { hostName: 'edge-1' }).ok, false);
 });
 
 test('no multiline pattern in src skips white space from the start of a line across line breaks', () => {
