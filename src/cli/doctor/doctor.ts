@@ -238,6 +238,7 @@ async function diagnoseWithConfig(
       kubeProxy,
       status,
       cilium?.ok ? cilium.value : undefined,
+      config.kubernetes,
     ),
     fromDaemon('Wire', () => diagnoseWire(vipProbes, observedHost?.host.hasIpvs === true)),
     ...(isolationCause === undefined ? diagnoseOwnVips(vipTests) : []),

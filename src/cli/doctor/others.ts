@@ -7,10 +7,13 @@ import { migrationText } from '../../daemon/messages/migration-text.ts';
 import type { StatusDocument } from '../../daemon/types.ts';
 import { ebpfProxyOf, hasCilium } from '../../iface/host/ebpf-proxy.ts';
 import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';
+import type { ServedClasses } from '../../lib/compat.ts';
 import { ebpfStatusText } from '../check/check-ebpf.ts';
 import { portConflicts } from '../check/check-ports.ts';
+import { COMPETITION_TEXT, competesWithLbd, variablesOf } from '../import/kube-vip-programs.ts';
+import { flagsIn } from '../import/workloads.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
-import type { Listener, Program } from './processes.ts';
+import { KUBE_VIP, type Listener, type Program } from './processes.ts';
 
 type Links = readonly { readonly name: string }[];
 type KnownProgram = {
@@ -32,7 +35,6 @@ const KNOWN_PROGRAMS: readonly KnownProgram[] = [
     matches: ({ name }) => /^openelb-(?:speaker|manager)/.test(name),
     servesServices: true,
   },
-  { title: 'kube-vip', matches: ({ name }) => name === 'kube-vip', servesServices: false },
   { title: 'keepalived', matches: ({ name }) => name === 'keepalived', servesServices: false },
   { title: 'ucarp', matches: ({ name }) => name === 'ucarp', servesServices: false },
 ];
@@ -51,7 +53,16 @@ export function diagnoseOthers(
   kubeProxy?: string,
   { migration, ebpf }: Pick<StatusDocument, 'migration' | 'ebpf'> = {},
   cilium?: Pick<AgentSettings, 'replacesKubeProxy'>,
+  served: ServedClasses = { loadBalancerClass: undefined },
 ): Diagnosis {
+  // A host may run one kube-vip for the control plane, and another for Services.
+  const kubeVips = programs.filter(({ name }) => name === KUBE_VIP).map(withSettings);
+  const isReplacingKubeVip = migration !== undefined && served.compat?.includes('kube-vip') === true;
+  const kubeVipFindings = kubeVips
+    .filter((kubeVip) => !isReplacingKubeVip && competesWithLbd(kubeVip, served))
+    .map(({ pid }) => finding('warning', `kube-vip on this host (pid ${pid}) ${COMPETITION_TEXT}`));
+  const isUnclear =
+    !isReplacingKubeVip && kubeVips.some((each) => variablesOf(each).svc_enable === undefined);
   const runningKnown = KNOWN_PROGRAMS.flatMap((kind) => {
     const program = programs.find(kind.matches);
     return program === undefined ? [] : [{ ...kind, pid: program.pid }];
@@ -69,12 +80,24 @@ export function diagnoseOthers(
     .map(({ title }) => `${title} is also running`);
   const summary = [
     migration === undefined ? 'no other load balancer' : migrationText(migration),
+    ...(kubeVips.length === 0
+      ? []
+      : [`kube-vip is also running${isUnclear ? ', and must not have svc_enable' : ''}`]),
     ...otherVipManagers,
     proxyText(programs, links, kubeProxy, cilium?.replacesKubeProxy),
     // An unavailable program is among the problems of the status, which doctor shows as findings.
     ...(ebpf === undefined || ebpf.state === 'unavailable' ? [] : [ebpfStatusText(ebpf)]),
   ];
-  return { title: 'Others', summary: summary.join('; '), findings };
+  return { title: 'Others', summary: summary.join('; '), findings: [...findings, ...kubeVipFindings] };
+}
+
+/** Adds a program's variables and flags, in the form of a container's. */
+function withSettings({ pid, command, environment = [] }: Program) {
+  const variables = environment.map((entry) => {
+    const [name = '', ...value] = entry.split('=');
+    return [name, value.join('=')] as const;
+  });
+  return { pid, settings: new Map([...variables, ...flagsIn(command.split(' '))]) };
 }
 
 function proxyText(

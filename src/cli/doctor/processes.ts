@@ -5,7 +5,15 @@ import { join } from 'node:path';
 import { BOTH_FAMILIES, type Ip } from '../../lib/ip.ts';
 import { readProcSockets } from '../../sys/sockets/proc-sockets.ts';
 
-export type Program = { readonly pid: number; readonly name: string; readonly command: string };
+export type Program = {
+  readonly pid: number;
+  readonly name: string;
+  readonly command: string;
+  /** Entries such as `NAME=value`. Only for kube-vip, which keeps its settings there, and empty if this user may not read them. */
+  readonly environment?: readonly string[];
+};
+
+export const KUBE_VIP = 'kube-vip';
 
 /** The most processes that doctor reads from /proc: far more than a host normally runs. */
 const MAX_PROCESSES = 50_000;
@@ -17,7 +25,12 @@ export function runningPrograms(root = '/proc'): readonly Program[] {
     const command = readText(join(root, pid, 'cmdline'))
       .replaceAll('\0', ' ')
       .trim();
-    return name === '' ? [] : [{ pid: Number(pid), name, command }];
+    const environment =
+      name === KUBE_VIP &&
+      readText(join(root, pid, 'environ'))
+        .split('\0')
+        .filter(Boolean);
+    return name === '' ? [] : [{ pid: Number(pid), name, command, ...(environment && { environment }) }];
   });
 }
 

@@ -1,6 +1,6 @@
 /** Reads the flags and environment of kube-vip and of its allocator, kube-vip-cloud-provider. */
 
-import { DIALECTS } from '../../lib/compat.ts';
+import { DIALECTS, type ServedClasses, servedClasses } from '../../lib/compat.ts';
 import { SECOND_SESSION_ADVICE } from './bgp.ts';
 import type { ObjectName } from './project.ts';
 import type { HostTables, Resource } from './types.ts';
@@ -40,7 +40,22 @@ export function servesServices(container: Container): boolean {
   return isKubeVip(container) && isTrue(variablesOf(container).svc_enable);
 }
 
-export function variablesOf({ settings }: Container): Variables {
+/** Whether a kube-vip with these settings announces the VIPs of Services that lbd serves. */
+export function competesWithLbd(kubeVip: Pick<Container, 'settings'>, served: ServedClasses): boolean {
+  const variables = variablesOf(kubeVip);
+  const classes = [classOf(variables), ...(isTrue(variables.lb_class_only) ? [] : [undefined])];
+  return isTrue(variables.svc_enable) && servedClasses(served).some((name) => classes.includes(name));
+}
+
+/** Follows the name of a kube-vip for which `competesWithLbd()` is true. */
+export const COMPETITION_TEXT =
+  "has svc_enable (--services), so it also announces the VIPs of lbd's Services, and their connections can fail: set svc_enable to false";
+
+function classOf({ lb_class_name }: Variables): string | undefined {
+  return lb_class_name || DIALECTS['kube-vip'].classes?.[0];
+}
+
+export function variablesOf({ settings }: Pick<Container, 'settings'>): Variables {
   // In "--arp manager", the second word is kube-vip's command.
   const flagValue = (flag: string) => settings.get(flag)?.replace(/^manager$/, 'true');
   return Object.fromEntries(
@@ -79,8 +94,7 @@ export function hostTablesOf(resources: readonly Resource[]): HostTables {
     .filter(servesServices)
     .map(variablesOf)
     .find(({ lb_class_only }) => isTrue(lb_class_only));
-  const name = restricted && (restricted.lb_class_name || DIALECTS['kube-vip'].classes?.[0]);
-  return { kubernetes: { load_balancer_class: name } };
+  return { kubernetes: { load_balancer_class: restricted && classOf(restricted) } };
 }
 
 /** Warns about each kube-vip that holds the control plane VIP, or may do so by settings that the input does not show. */

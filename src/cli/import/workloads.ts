@@ -51,7 +51,7 @@ export function isTrue(value: string | undefined): boolean {
 }
 
 /** Go programs accept one or two dashes, and the value after "=" or as the next word. */
-function flagsIn(args: readonly unknown[]): readonly (readonly [string, string])[] {
+export function flagsIn(args: readonly unknown[]): readonly (readonly [string, string])[] {
   const words = args.map((word) => scalarText(word) ?? '');
   return words.flatMap((word, index) => {
     const [, name, value] = /^--?(\w[-\w.]*)(?:=(.*))?$/s.exec(word) ?? [];

@@ -8,10 +8,12 @@ import { renderReport } from '../check/check-report.ts';
 import type { CliIo } from '../cli-io.ts';
 import { projectsWithPools, readCluster } from '../import/cluster.ts';
 import { convert, renderWarnings } from '../import/import.ts';
+import { COMPETITION_TEXT, competesWithLbd, isKubeVip } from '../import/kube-vip-programs.ts';
 import { HOSTS_TITLE, previewOf } from '../import/preview.ts';
 import { PROJECTS, type ProjectName } from '../import/projects.ts';
 import { renderTable, renderTables } from '../import/toml.ts';
-import { ImportWarnings } from '../import/warnings.ts';
+import { ImportWarnings, titleOf } from '../import/warnings.ts';
+import { containersOf } from '../import/workloads.ts';
 import { printable } from '../render/text.ts';
 import type { AdminApi } from './access.ts';
 import { invalidAnswer, parseYesOrNo, type Questions } from './questions.ts';
@@ -39,24 +41,36 @@ export async function offerImport(
 ): Promise<Imported | undefined> {
   const warn = (text: string) => io.err(`warning: ${printable(text)}\n`);
   let candidates: readonly Candidate[] = [];
+  let kubeVips: readonly string[] = [];
   try {
     candidates = await Promise.all(
       (await projectsWithPools(api.client)).map((name) => readCandidate(api, name)),
     );
+    kubeVips = await competingKubeVips(api, config);
   } catch (thrown) {
     if (!(thrown instanceof LbdError) || options.import !== undefined) throw thrown;
     warn(`cannot look for another load balancer: ${errorText(thrown)}`);
   }
-  if (candidates.length === 0 && options.import === undefined) return undefined;
   for (const { name } of candidates) io.out(`${PROJECT_NAMES[name]} has address pools in this cluster.\n`);
   // With --addresses, ask nothing: scripts pass a flag for each question that they know.
-  const chosen =
-    options.addresses === undefined ? await choose(candidates, options.import, questions) : undefined;
+  const isAsked = options.addresses === undefined && (candidates.length > 0 || options.import !== undefined);
+  const chosen = isAsked ? await choose(candidates, options.import, questions) : undefined;
   for (const { name } of candidates.filter((each) => each !== chosen && each.isCompeting))
     warn(
       `${PROJECT_NAMES[name]} is not imported, and may compete with lbd for Services unless one of them has a class; see ${MIGRATION_GUIDE}`,
     );
+  if (chosen?.name !== 'kube-vip')
+    for (const title of kubeVips) warn(`kube-vip (${title}) ${COMPETITION_TEXT}`);
   return chosen && showImport(chosen, api, config, io);
+}
+
+/** kube-vip needs no pool to compete: it announces whichever VIP a Service has. */
+async function competingKubeVips({ client }: AdminApi, { kubernetes }: Config): Promise<readonly string[]> {
+  const { resources } = await readCluster(client, PROJECTS['kube-vip'], new ImportWarnings());
+  return resources
+    .flatMap(containersOf)
+    .filter((container) => isKubeVip(container) && competesWithLbd(container, kubernetes))
+    .map(({ resource }) => titleOf(resource));
 }
 
 async function readCandidate({ client }: AdminApi, name: ProjectName) {

@@ -470,3 +470,29 @@ test('isUnitMissing() is true only if systemd or the unit is certainly missing',
   ] as const)
     assert.equal(await isUnitMissing(async () => result), isMissing, JSON.stringify(result));
 });
+
+test("diagnoseOthers() names svc_enable of a kube-vip that announces the VIPs of lbd's Services", () => {
+  const kubeVip = (flags: string, ...environment: string[]) => ({
+    pid: 14,
+    name: 'kube-vip',
+    command: `/kube-vip manager ${flags}`,
+    environment,
+  });
+  const [forApi, forServices] = [kubeVip('', 'svc_enable=false'), kubeVip('', 'svc_enable=true')];
+  for (const programs of [[forApi, forServices], [kubeVip('--services --arp')]])
+    assert.match(said(diagnoseOthers(programs, [])), /^WARNING .*\(pid 14\) has svc_enable/);
+  for (const program of [forApi, kubeVip('--services', 'lb_class_only=true')])
+    assert.match(said(diagnoseOthers([program], [])), /^ok .*kube-vip is also running;/);
+  assert.match(said(diagnoseOthers([kubeVip('')], [])), /^ok .*must not have svc_enable/);
+  const migration = { from: 'kube-vip', hosts: [], isReady: true, missing: [] };
+  const during = (loadBalancerClass: string | undefined, project: 'metallb' | 'kube-vip') =>
+    said(
+      diagnoseOthers([forServices], [], undefined, { migration }, undefined, {
+        loadBalancerClass,
+        compat: [project],
+      }),
+    );
+  assert.match(during(undefined, 'kube-vip'), /^ok/);
+  assert.match(during(undefined, 'metallb'), /^WARNING/);
+  assert.match(during('lbd.io/lbd', 'metallb'), /^ok/);
+});

@@ -61,6 +61,18 @@ test('Cilium as a CNI and kube-vip for the control plane are not mentioned', asy
   assert.deepEqual(await offer(clusterOf(...INSTALLATIONS.cilium.slice(0, 2), kubeVip)), { output: '' });
 });
 
+test('a kube-vip with svc_enable gets a warning, unless it is imported or has its own class', async () => {
+  const kubeVip = (settings = {}) =>
+    workload('DaemonSet', 'edge/vip', { image: 'kube-vip', env: env({ svc_enable: 'true', ...settings }) });
+  const outputWith = async (...objects: ApiObject[]) =>
+    (await offer(clusterOf(...objects), { yes: true })).output;
+  const warning = /warning: kube-vip \(DaemonSet vip\) has svc_enable/;
+  assert.match(await outputWith(kubeVip()), warning);
+  assert.match(await outputWith(kubeVip(), ...METALLB_OBJECTS), warning);
+  assert.doesNotMatch(await outputWith(kubeVip(), ...INSTALLATIONS['kube-vip']), warning);
+  assert.equal(await outputWith(kubeVip({ lb_class_only: 'true' })), '');
+});
+
 test('Enter, yes and the name accept the offer; no and --addresses give a warning', async () => {
   for (const typed of ['', 'y', 'MetalLB']) assert.equal((await offer(METALLB, { typed })).name, 'metallb');
   for (const options of [{ typed: 'n' }, { addresses: '10.0.0.5' }]) {
