@@ -2,6 +2,7 @@
 
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { FAMILY_NAMES, type Family, type Ip } from '../lib/ip.ts';
+import { conventionRefusal, mayColocate } from './conventions.ts';
 import type { FormerLookup, RestrictedAddresses } from './former-addresses.ts';
 import type { FreeAddresses } from './free-addresses.ts';
 import { type FreeAddress, MAX_BLOCKED_SKIPS } from './free-search.ts';
@@ -67,6 +68,7 @@ export type VipSupply = {
   /** The Services that wait for a DHCP lease, by pool. Each list has at most the pool's `max_leases` entries. */
   readonly dhcpLeaseWaiters: Map<Pool, readonly VipRequester[]>;
   readonly hostVips: HostAddressLookup | undefined;
+  readonly outdatedHost: string | undefined;
 };
 
 type ChoiceContext = VipSupply & {
@@ -122,7 +124,10 @@ function refusalFor(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
     ledger.refusalFor(vip, requester) ??
     (isHostPool(pool)
       ? hostRefusal(vip, context)
-      : (ipamRefusal(vip, context) ?? protectionRefusal(vip, context) ?? excessLeaseRefusal(vip, context)));
+      : (conventionRefusal(vip.ip, requester, ledger.holders(vip), context.outdatedHost) ??
+        ipamRefusal(vip, context) ??
+        protectionRefusal(vip, context) ??
+        excessLeaseRefusal(vip, context)));
   if (inUseRefusal !== undefined || pool.reservedFor.get(vip.ip)?.includes(key)) return inUseRefusal;
   const reason =
     withheldReason(vip, key) ??
@@ -240,7 +245,7 @@ function pickMissingFamilies(context: ChoiceContext): PickResult | DhcpLeaseChoi
     if (!isDhcp(pool)) continue;
     const sharedWith = context.dhcpLeaseWaiters
       .get(pool)
-      ?.find((other) => canShareDhcpLease(requester, other))?.service.key;
+      ?.find((other) => canShareDhcpLease(requester, other) && mayColocate(requester, [other]))?.service.key;
     if (sharedWith !== undefined)
       return { kind: 'leasing', pool, lease: { ip: undefined, isExact: false, sharedWith } };
     if (leaseRefusal(pool, context) !== undefined) continue;
@@ -405,7 +410,7 @@ function pickShared(group: RangeGroup, context: ChoiceContext): VipPick | undefi
   const { requester, ledger } = context;
   for (const vip of ledger.shareable(requester)) {
     if (!isInRangeGroup(vip, group) || isHostPool(vip.range.pool)) continue;
-    if (refusalFor(vip, context) !== undefined) continue;
+    if (refusalFor(vip, context) !== undefined || !mayColocate(requester, ledger.holders(vip))) continue;
     return { vip, isUnprobed: ledger.isUnprobed(vip.ip), why: 'shared under its sharing key' };
   }
   return undefined;

@@ -3,11 +3,14 @@ import { type Family, familyOf, type Ip } from '../lib/ip.ts';
 import { quote } from '../lib/text/quote.ts';
 import { decideArrival } from './arrival.ts';
 import { chooseVips, type VipPick as PoolPick, type VipChoice, type VipSupply } from './choose.ts';
+import { preferredRequests } from './conventions.ts';
+import { foreignAnnotationWarnings } from './foreign-annotations.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import type { FormerRangeSharing } from './former-range-sharing.ts';
 import { warningWith } from './initial-requests.ts';
 import { describeUnmanaged, type Ledger, type VipConflict } from './ledger.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
+import type { ServiceRequests } from './requests.ts';
 import { demandOf, type VipDemand } from './service-request.ts';
 import type { Allocation, HostIpReasons, Refusal } from './types.ts';
 import { byAge, settledAllocation, sharingRecordFor, type VipRequester } from './vip-requester.ts';
@@ -75,18 +78,20 @@ export function restoreFormerVips(
 /**
  * Sorts Services into the order in which they choose VIPs. Services that follow a host to its new IP come first, so that they keep
  * their ports. Next come Services that request a specific address, then those whose VIPs are being replaced, then those that return
- * to a VIP that another Service could otherwise get first, then the rest by age.
+ * to a VIP that another Service could otherwise get first, then those that prefer an address or a pool, then the rest by age.
  */
 export function inChoiceOrder(pending: readonly PendingService[], former: FormerLookup): PendingService[] {
   const returning = new Set(
     pending.filter(({ current, requester }) => current.length === 0 && former.of(requester.service.key)),
   );
+  const preferring = new Set(pending.filter((each) => preferencesOf(each).length > 0));
   return pending.toSorted(
     (left, right) =>
       Number(mustFollowHostIp(right)) - Number(mustFollowHostIp(left)) ||
       Number(requestsExactVip(right)) - Number(requestsExactVip(left)) ||
       Number(isRenumbered(right)) - Number(isRenumbered(left)) ||
       Number(returning.has(right)) - Number(returning.has(left)) ||
+      Number(preferring.has(right)) - Number(preferring.has(left)) ||
       byAge(left.requester, right.requester),
   );
 }
@@ -109,6 +114,26 @@ function requestsExactVip(pending: PendingService): boolean {
 
 /** Decides one Service's allocation and records new VIPs in the ledger. Undefined if the Service is being deleted and has no VIP. */
 export function decideAllocation(
+  pending: PendingService,
+  supply: VipSupply,
+  formerRangeSharing: FormerRangeSharing,
+): Allocation | undefined {
+  for (const requests of preferencesOf(pending)) {
+    const requester = { ...pending.requester, ...requests };
+    const demand = demandOf(requester, [], requester.pools);
+    const allocation = decideDemand({ ...pending, requester, demand }, supply, formerRangeSharing);
+    // The labels of a namespace arrive in a moment, but another VIP would stay for good.
+    if (allocation?.kind !== 'refused' || allocation.code === 'namespace-unknown') return allocation;
+  }
+  return decideDemand(pending, supply, formerRangeSharing);
+}
+
+function preferencesOf({ requester, current }: PendingService): readonly ServiceRequests[] {
+  return current.length === 0 ? preferredRequests(requester) : [];
+}
+
+/** A refusal leaves `supply` unchanged. */
+function decideDemand(
   pending: PendingService,
   supply: VipSupply,
   formerRangeSharing: FormerRangeSharing,
@@ -183,8 +208,10 @@ function warningFor(pending: PendingService, vips: readonly LocatedVip[]): Refus
 }
 
 /** Builds the allocation for a request that cannot be met. The Service keeps its VIPs, unless it has removed their IP family. */
-function refuse(pending: PendingService, refusal: Refusal): Allocation {
+function refuse(pending: PendingService, { code, reason }: Refusal): Allocation {
   const { requester, current } = pending;
+  // An ignored annotation may be the cause, such as another load balancer's sharing key.
+  const refusal = { code, reason: [reason, ...foreignAnnotationWarnings(requester, current)].join('; ') };
   // kube-proxy has no rules for such a VIP, and DNS records from the status would still send clients there.
   const kept = current.filter(({ ip }) => requester.families.families.includes(familyOf(ip)));
   if (kept.length > 0) return keepVips(pending, kept, refusal);

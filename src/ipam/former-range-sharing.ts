@@ -1,5 +1,6 @@
 import { familyOf, type Ip } from '../lib/ip.ts';
 import type { VipSupply } from './choose.ts';
+import { conventionRefusal, mayColocate } from './conventions.ts';
 import { poolAccessRefusal } from './pool-access.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pool } from './pools.ts';
 import { isMulti } from './service-request.ts';
@@ -77,7 +78,7 @@ export class FormerRangeSharing {
     joining: VipRequester,
     holder: VipRequester,
     vip: LocatedVip,
-    { ledger, replacedVips, quotas }: VipSupply,
+    { ledger, replacedVips, quotas, outdatedHost }: VipSupply,
   ): boolean {
     const pool = this.#poolOf(vip);
     if (pool === undefined || isHostPool(pool) || vip.isWithheld || replacedVips.has(vip.ip)) return false;
@@ -88,7 +89,9 @@ export class FormerRangeSharing {
     return (
       isEligible &&
       holders.includes(holder) &&
+      (joining.addressRequest.kind === 'exact' || mayColocate(joining, holders)) &&
       (ledger.refusalFor(vip, joining) ??
+        conventionRefusal(vip.ip, joining, holders, outdatedHost) ??
         poolAccessRefusal(pool, joining, joining.pools) ??
         sharingRuleRefusal(pool, joining, holders) ??
         quotas.refusalFor({ ip: vip.ip, range: { pool, family: familyOf(vip.ip) } }, joining, [], [])) ===

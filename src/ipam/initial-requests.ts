@@ -3,31 +3,29 @@
  * VIP (safety rule 6). Users of those load balancers expect that an edit does, so the Service reports a request that it does not match.
  */
 
-import type { Service } from '../kube/types.ts';
 import { ANNOTATIONS } from '../lib/annotations.ts';
 import { type Ip, parseIp } from '../lib/ip.ts';
 import { listNames } from '../lib/text/list-names.ts';
 import { quote } from '../lib/text/quote.ts';
-import { isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
+import { type AnnotatedRequester, foreignAnnotationWarnings } from './foreign-annotations.ts';
+import { isInPool, type LocatedVip, locate } from './pools.ts';
 import { type ServiceRequests, withoutInitialRequests } from './requests.ts';
 import type { Refusal } from './types.ts';
 
 const MAX_NAMED = 4;
 
-type Requester = ServiceRequests & {
-  readonly service: Pick<Service, 'key' | 'loadBalancerIp'>;
-  readonly pools: Pools;
-  readonly sharingKey: string | undefined;
-  readonly sharedWithoutKey: readonly Ip[];
-  readonly warning: Refusal | undefined;
-};
+type Requester = ServiceRequests &
+  AnnotatedRequester & {
+    readonly sharedWithoutKey: readonly Ip[];
+    readonly warning: Refusal | undefined;
+  };
 
 /** Returns the warning about ignored annotations for a Service that has `vips` after this allocation. */
 export function warningWith(requester: Requester, vips: readonly LocatedVip[]): Refusal | undefined {
   const { warning } = requester;
-  const reason = whyIgnored(requester, vips);
-  if (reason === undefined) return warning;
-  return { code: 'annotation-ignored', reason: warning ? `${warning.reason}; ${reason}` : reason };
+  const reasons = [whyIgnored(requester, vips) ?? [], foreignAnnotationWarnings(requester, vips)].flat();
+  if (reasons.length === 0) return warning;
+  return { code: 'annotation-ignored', reason: [warning?.reason ?? [], reasons].flat().join('; ') };
 }
 
 function whyIgnored(requests: Requester, vips: readonly LocatedVip[]): string | undefined {

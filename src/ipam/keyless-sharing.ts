@@ -45,9 +45,11 @@ function mayKeepSharing({
   hasUnrecordedEdit,
   addressRequest,
   sharingKey,
+  hasConventionalKey,
   servedClasses,
 }: VipRequester): boolean {
-  if (!hasUnrecordedEdit || (addressRequest.kind === 'none' && sharingKey === undefined)) return false;
+  const hasKey = sharingKey !== undefined && !hasConventionalKey;
+  if (!hasUnrecordedEdit || (addressRequest.kind === 'none' && !hasKey)) return false;
   return servedClasses.compat?.some((project) => DIALECTS[project].sharesRequestedVips) === true;
 }
 
@@ -57,11 +59,12 @@ function isIgnoredEdit({ addressRequest: request }: VipRequester, ip: Ip): boole
   return request.kind === 'invalid' || !request.addresses.includes(ip);
 }
 
-/** The VIPs with several Services that do not all have one sharing key. */
+/** The VIPs with several Services that do not all have one sharing key. A key that a chart happens to write does not count. */
 function* vipsWithoutCommonKey(managed: readonly VipRequester[]): Steps<ReadonlySet<Ip>> {
   const firstKeys = new Map<Ip, string | undefined>();
   const vips = new Set<Ip>();
-  yield* eachInSteps(managed, ({ current, sharingKey }) => {
+  yield* eachInSteps(managed, ({ current, sharingKey: anyKey, hasConventionalKey }) => {
+    const sharingKey = hasConventionalKey ? undefined : anyKey;
     for (const { ip } of current) {
       if (!firstKeys.has(ip)) firstKeys.set(ip, sharingKey);
       else if (sharingKey === undefined || sharingKey !== firstKeys.get(ip)) vips.add(ip);

@@ -12,7 +12,7 @@ import {
   lengthError,
   parseAnnotation,
 } from '../lib/annotations.ts';
-import { COMPAT_PROJECTS, type Compat, DIALECTS, unsupportedAnnotations } from '../lib/compat.ts';
+import { type Compat, DIALECTS, unsupportedAnnotations } from '../lib/compat.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../lib/ip.ts';
 import type { Refusal } from './types.ts';
 
@@ -86,7 +86,7 @@ export function requestedAddresses(
   return { kind: 'invalid', refusal: { code: 'address-invalid', reason }, ...initial };
 }
 
-export function misspeltRequest(reason: string): AddressRequest {
+function misspeltRequest(reason: string): AddressRequest {
   return { kind: 'invalid', refusal: { code: 'annotation-misspelt', reason } };
 }
 
@@ -163,24 +163,10 @@ export function ignoredAnnotationsWarning(
   const warnings = [
     ...annotationWarnings(service, compat),
     unknownAnnotation(service),
-    ignoredAddressAlias(service, compat),
     unsupportedAnnotations(service.annotations),
     ...otherWarnings,
   ].filter((warning) => warning !== undefined);
   return warnings.length === 0 ? undefined : { code: 'annotation-ignored', reason: warnings.join('; ') };
-}
-
-/** Warns if the Service requests other VIPs through another load balancer's annotation that lbd ignores (see the `compat` setting). */
-function ignoredAddressAlias(service: Service, compat: Compat): string | undefined {
-  if (service.loadBalancerIp || findAnnotation(service, ANNOTATIONS.addresses, compat)) return undefined;
-  for (const project of COMPAT_PROJECTS) {
-    const addresses = annotationValue(service, ANNOTATIONS.addresses, [project]) ?? NO_ADDRESSES;
-    if (addresses.every((address) => service.ingress.some(({ ip }) => ip === address))) continue;
-    const source = findAnnotation(service, ANNOTATIONS.addresses, [project])?.source;
-    const remedy = `use ${ANNOTATIONS.addresses.name}, or set compat = ["${project}"] in [kubernetes]`;
-    return `lbd ignores ${source}, which requests ${addresses.join(', ')}: ${remedy}`;
-  }
-  return undefined;
 }
 
 /** Applies `ipFamilyPolicy` to `ipFamilies` (default: IPv4), which the API server has already limited to the cluster's families. */

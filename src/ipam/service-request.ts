@@ -3,6 +3,7 @@ import { ANNOTATIONS } from '../lib/annotations.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip, unusableReason } from '../lib/ip.ts';
 import { nonAsciiIn } from '../lib/text/non-ascii.ts';
 import { quote } from '../lib/text/quote.ts';
+import { closestMatch } from '../lib/text/suggest.ts';
 import { type LabelledService, poolAccessRefusal } from './pool-access.ts';
 import {
   describePool,
@@ -296,6 +297,27 @@ export function unknownPoolWarning(wanted: PoolRequest | undefined, pools: Pools
   if (wanted === undefined || wanted.lengthError !== undefined) return undefined;
   if (wanted.names.every((name) => pools.byName.has(name))) return undefined;
   return unknownPoolsReason(wanted, pools);
+}
+
+/**
+ * Refuses a list of pools with a name that is a typo of another pool's, because the Service would get its VIP from the wrong one. A name
+ * that resembles no pool may be meant for another cluster. A Service that already has a VIP from the list needs no decision.
+ */
+export function misspeltPoolRefusal(
+  wanted: PoolRequest | undefined,
+  current: readonly LocatedVip[],
+  pools: Pools,
+): Refusal | undefined {
+  if (wanted === undefined || wanted.lengthError !== undefined) return undefined;
+  const namedPools = wanted.names.flatMap((name) => pools.byName.get(name) ?? []);
+  if (namedPools.length === 0 || current.some((vip) => mayStay(vip, namedPools))) return undefined;
+  const unknown = wanted.names.filter((name) => !pools.byName.has(name)).slice(0, MAX_LISTED_POOLS);
+  if (unknown.length === 0) return undefined;
+  const unnamed = pools.list.filter((pool) => !namedPools.includes(pool)).map(({ name }) => name);
+  const isMistake = (name: string) => (listMistake(name) ?? closestMatch(name, unnamed)) !== undefined;
+  return unknown.some(isMistake)
+    ? { code: 'unknown-pool', reason: unknownPoolsReason(wanted, pools) }
+    : undefined;
 }
 
 const MAX_LISTED_POOLS = 8;

@@ -126,7 +126,7 @@ export type RefusalCode =
   | 'address-of-host'
   /** The requested value is not a list of IP addresses. */
   | 'address-invalid'
-  /** An annotation's name looks like a typo of a known one. The Service gets no VIP until it is corrected. */
+  /** An annotation's name looks like a typo of a known one, or its value is invalid. The Service gets no VIP until it is corrected. */
   | 'annotation-misspelt'
   /** An annotation is unknown, unsupported or invalid, or a request came after the first allocation. The Service still gets its VIP. */
   | 'annotation-ignored'

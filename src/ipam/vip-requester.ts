@@ -1,8 +1,8 @@
 import { ALLOCATED, hasHostAddress, isReleased, type NamespaceLabels, type Service } from '../kube/types.ts';
-import { misplacedAnnotation } from '../lib/annotation-names.ts';
+import { type MisplacedAnnotation, misplacedAnnotation } from '../lib/annotation-names.ts';
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
-import { ANNOTATIONS, annotationValue } from '../lib/annotations.ts';
-import { type Compat, isServed, type ServedClasses } from '../lib/compat.ts';
+import { ANNOTATIONS, annotationError, annotationValue } from '../lib/annotations.ts';
+import { CONVENTION, type Compat, isServed, type ServedClasses } from '../lib/compat.ts';
 import { hostPartOf, isHostPart, isUniqueLocal, withPrefix } from '../lib/host-part.ts';
 import { type Family, familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
@@ -24,7 +24,6 @@ import {
   type FamilyRequest,
   ignoredAnnotationsWarning,
   missingFamilyNote,
-  misspeltRequest,
   requestedAddresses,
   requestedFamilies,
   requestedPools,
@@ -32,7 +31,13 @@ import {
   type ServiceRequests,
   sharedWithoutKey,
 } from './requests.ts';
-import { demandOf, effectiveRequests, unknownPoolWarning, type VipDemand } from './service-request.ts';
+import {
+  demandOf,
+  effectiveRequests,
+  misspeltPoolRefusal,
+  unknownPoolWarning,
+  type VipDemand,
+} from './service-request.ts';
 import { arrivalOf, formatSharingRecord, sharingRecordOf } from './sharing-record.ts';
 import type { Allocation, Refusal, SharingRecord } from './types.ts';
 
@@ -55,6 +60,8 @@ export type VipRequester = ServiceRequests & {
   readonly keepsAnyPool?: true;
   readonly renumbering?: Renumbering;
   readonly sharingKey: string | undefined;
+  /** `sharingKey` is from MetalLB's annotation, although `compat` does not list MetalLB (conventions.ts). */
+  readonly hasConventionalKey: boolean;
   /** The Service waits for others to follow its rename, and `sharingKey` is its old key (key-renames.ts). */
   readonly isRenamingKey?: true;
   /** The Service's ports, such as `TCP/80`. */
@@ -177,22 +184,28 @@ function parseRequester(
   const misplaced = isManaged
     ? misplacedAnnotation(service, compat, (label) => selectsByLabel(pools.list, label))
     : undefined;
+  // Do not parse the requests of Services that lbd does not manage: they are unused, and checking annotations for typos is slow.
+  const written = isManaged ? requestsOf(service, compat, pools, status.current) : NO_REQUESTS;
+  const mistake =
+    isManaged && written.addressRequest.kind !== 'invalid'
+      ? (firstVipRefusal(service, misplaced, status.current) ??
+        misspeltPoolRefusal(effectiveRequests(status.current, written).poolRequest, status.current, pools))
+      : undefined;
   const requests = {
     service,
     namespaceLabels,
     families: requestedFamilies(service),
-    // Do not parse the requests of Services that lbd does not manage: they are unused, and checking annotations for typos is slow.
-    ...(isManaged ? requestsOf(service, compat, pools, status.current) : NO_REQUESTS),
-    // Only the first allocation is blocked. The Service may have had this label for years, and its VIP must still be able to follow
-    // a host, a DHCP lease or a prefix.
-    ...(misplaced?.blocksFirstVip &&
-      status.current.length === 0 && { addressRequest: misspeltRequest(misplaced.message) }),
+    ...written,
+    ...(mistake && { addressRequest: { kind: 'invalid', refusal: mistake } as const }),
   };
   const current = isManaged ? status.current : status.current.filter(isInPool);
   const role =
     isManaged && !(service.deleting && current.length === 0) ? 'managed' : fallbackRole(isManaged, current);
+  const explicitKey = annotationValue(service, ANNOTATIONS.sharingKey, compat);
+  const sharingKey = explicitKey ?? annotationValue(service, ANNOTATIONS.sharingKey, CONVENTION);
   const sharing = {
-    sharingKey: annotationValue(service, ANNOTATIONS.sharingKey, compat),
+    sharingKey,
+    hasConventionalKey: sharingKey !== explicitKey,
     sharedWithoutKey: sharedWithoutKey(requests.addressRequest, compat),
   };
   const draft = {
@@ -219,6 +232,20 @@ function parseRequester(
     servedClasses,
   } as const;
   return { ...draft, settledResult: allocationIfUnchanged(draft) };
+}
+
+/**
+ * These mistakes block only the first allocation. A Service may have had one for years, and its VIP must still be able to follow a host,
+ * a DHCP lease or a prefix.
+ */
+function firstVipRefusal(
+  service: Service,
+  misplaced: MisplacedAnnotation | undefined,
+  current: readonly LocatedVip[],
+): Refusal | undefined {
+  if (current.length > 0) return undefined;
+  const reason = misplaced?.blocksFirstVip ? misplaced.message : annotationError(service);
+  return reason === undefined ? undefined : { code: 'annotation-misspelt', reason };
 }
 
 function requestsOf(

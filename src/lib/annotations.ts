@@ -21,7 +21,7 @@ export type Annotation<Value> = {
   readonly maxLength?: number;
   /** Other load balancers' names for the annotation, newest first. lbd reads them if `kubernetes.compat` lists that load balancer. */
   readonly aliases?: Readonly<Partial<Record<Compat[number], readonly string[]>>>;
-  /** If true, a Service with an invalid value gets no VIPs allocated. By default, lbd ignores an invalid value and warns. */
+  /** If true, an invalid value blocks every allocation for the Service. By default it blocks only the first, and is then a warning. */
   readonly blocksIfInvalid?: true;
 };
 
@@ -71,7 +71,7 @@ export const ANNOTATIONS = {
   preferNodes: { name: 'lbd.io/prefer-nodes', parse: parseSelectors, maxLength: MAX_SELECTOR_LENGTH },
 } as const satisfies Record<string, Annotation<unknown>>;
 
-const ALL_ANNOTATIONS: readonly Annotation<unknown>[] = Object.values(ANNOTATIONS);
+export const ALL_ANNOTATIONS: readonly Annotation<unknown>[] = Object.values(ANNOTATIONS);
 export const ANNOTATION_NAMES = ALL_ANNOTATIONS.map(({ name }) => name);
 
 /** All annotation names that lbd reads. Every alias is included, so lbd need not list the Services again when `compat` changes. */
@@ -136,6 +136,16 @@ export function lengthError(
 ): string | undefined {
   const length = annotationLengths?.[source];
   return length === undefined ? undefined : `expected at most ${maxLength} characters, got ${length}`;
+}
+
+/** Returns the error of the first invalid value under one of lbd's own names. Another load balancer may accept more under its names. */
+export function annotationError(service: AnnotatedObject): string | undefined {
+  for (const annotation of ALL_ANNOTATIONS) {
+    const found = annotation.blocksIfInvalid ? undefined : findAnnotation(service, annotation);
+    const parsed = found && parseAnnotation(service, annotation, found);
+    if (parsed?.ok === false) return `${annotation.name}: ${parsed.error}`;
+  }
+  return undefined;
 }
 
 /** Returns a warning for each value that lbd ignores, in whole or in part. */

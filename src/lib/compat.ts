@@ -5,6 +5,9 @@ export const COMPAT_PROJECTS = ['metallb', 'purelb', 'openelb', 'kube-vip', 'cil
 /** The value of `kubernetes.compat`: other load balancers whose annotations lbd honours, in order of precedence. */
 export type Compat = readonly (typeof COMPAT_PROJECTS)[number][];
 
+/** The load balancer whose annotations are the field's convention. lbd honours them without `compat` too (`ipam/conventions.ts`). */
+export const CONVENTION: Compat = ['metallb'];
+
 /** The behaviour of another load balancer that lbd imitates or must know about. Its annotation names are in `annotations.ts`. */
 type Dialect = {
   /** True if Services that request the same IP share it even without a sharing key, as they do with this load balancer. */

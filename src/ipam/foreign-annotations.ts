@@ -1,0 +1,81 @@
+/** Says which annotations of other load balancers have no effect on a Service. One that asks for what the Service has is not reported. */
+
+import { mixedSpellings } from '../lib/annotation-names.ts';
+import {
+  ALL_ANNOTATIONS,
+  ANNOTATIONS,
+  type Annotation,
+  annotationValue,
+  findAnnotation,
+} from '../lib/annotations.ts';
+import { COMPAT_PROJECTS, CONVENTION, type Compat, ignoringAnnotation } from '../lib/compat.ts';
+import { listNames } from '../lib/text/list-names.ts';
+import { quote } from '../lib/text/quote.ts';
+import { isInPool, type LocatedVip, locate } from './pools.ts';
+import type { VipRequester } from './vip-requester.ts';
+
+const MAX_NAMED = 4;
+
+export type AnnotatedRequester = Pick<
+  VipRequester,
+  'service' | 'servedClasses' | 'pools' | 'addressRequest' | 'sharingKey'
+>;
+
+/** Returns the warnings for a Service that has `vips` after this allocation. */
+export function foreignAnnotationWarnings(
+  requester: AnnotatedRequester,
+  vips: readonly LocatedVip[],
+): readonly string[] {
+  const { service, servedClasses } = requester;
+  if (Object.keys(service.annotations).length === 0) return [];
+  const { compat = [] } = servedClasses;
+  const warnings = COMPAT_PROJECTS.filter((project) => !compat.includes(project)).flatMap((project) => {
+    const setCompat = `set compat = ["${project}"] in [kubernetes]`;
+    const aliasWarnings = ALL_ANNOTATIONS.flatMap((annotation) => {
+      const source = findAnnotation(service, annotation, [project])?.source;
+      if (source === undefined || findAnnotation(service, annotation, compat) !== undefined) return [];
+      const wish = unmetWish(requester, annotation, [project], vips);
+      if (wish === undefined) return [];
+      const remedy = CONVENTION.includes(project)
+        ? `it is only a preference for the first allocation, so remove it or use ${annotation.name}`
+        : `use ${annotation.name}, or ${setCompat}`;
+      return `lbd ignores ${source}${wish}: ${remedy}`;
+    });
+    const optOut = ignoringAnnotation(service, { ...servedClasses, compat: [project] });
+    return optOut === undefined ? aliasWarnings : [...aliasWarnings, `lbd ignores ${optOut}: ${setCompat}`];
+  });
+  return [...warnings, ...mixedSpellings(service)];
+}
+
+/** Returns the words that follow the annotation's name, which may be none. Undefined if the Service lacks nothing that it asks for. */
+function unmetWish(
+  { service, pools, addressRequest, sharingKey }: AnnotatedRequester,
+  annotation: Annotation<unknown>,
+  project: Compat,
+  vips: readonly LocatedVip[],
+): string | undefined {
+  if (annotation === ANNOTATIONS.addresses) {
+    const addresses = annotationValue(service, ANNOTATIONS.addresses, project);
+    if (addresses === undefined) return ', which is not a list of IP addresses';
+    const granted = [
+      ...vips.map(({ ip }) => ip),
+      ...(addressRequest.kind === 'exact' ? addressRequest.addresses : []),
+    ];
+    const missing = addresses.filter((ip) => !granted.includes(ip));
+    if (missing.length === 0) return undefined;
+    const cause = missing.some((ip) => isInPool(locate(pools, ip))) ? '' : ' (not in any pool)';
+    return `, which requests ${listNames(missing, MAX_NAMED)}${cause}`;
+  }
+  if (annotation === ANNOTATIONS.pool) {
+    const names = annotationValue(service, ANNOTATIONS.pool, project);
+    if (names === undefined) return ', which names no pool';
+    const isOverridden = findAnnotation(service, ANNOTATIONS.addresses) !== undefined;
+    if (isOverridden || vips.some((vip) => isInPool(vip) && names.includes(vip.range.pool.name)))
+      return undefined;
+    const cause = names.some((name) => pools.byName.has(name)) ? '' : ' (no such pool)';
+    return `, which requests pool ${listNames(names.map(quote), MAX_NAMED)}${cause}`;
+  }
+  // A sharing key is a secret, so the warning has no value.
+  const inEffect = annotation === ANNOTATIONS.sharingKey ? sharingKey : false;
+  return annotationValue(service, annotation, project) === inEffect ? undefined : '';
+}
