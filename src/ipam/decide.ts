@@ -10,7 +10,6 @@ import type { FormerRangeSharing } from './former-range-sharing.ts';
 import { warningWith } from './initial-requests.ts';
 import { describeUnmanaged, type Ledger, type VipConflict } from './ledger.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
-import type { ServiceRequests } from './requests.ts';
 import { demandOf, type VipDemand } from './service-request.ts';
 import type { Allocation, HostIpReasons, Refusal } from './types.ts';
 import { byAge, settledAllocation, sharingRecordFor, type VipRequester } from './vip-requester.ts';
@@ -78,13 +77,13 @@ export function restoreFormerVips(
 /**
  * Sorts Services into the order in which they choose VIPs. Services that follow a host to its new IP come first, so that they keep
  * their ports. Next come Services that request a specific address, then those whose VIPs are being replaced, then those that return
- * to a VIP that another Service could otherwise get first, then those that prefer an address or a pool, then the rest by age.
+ * to a VIP that another Service could otherwise get first, then those that prefer an address, then the rest by age.
  */
 export function inChoiceOrder(pending: readonly PendingService[], former: FormerLookup): PendingService[] {
   const returning = new Set(
     pending.filter(({ current, requester }) => current.length === 0 && former.of(requester.service.key)),
   );
-  const preferring = new Set(pending.filter((each) => preferencesOf(each).length > 0));
+  const preferring = new Set(pending.filter(prefersExactVip));
   return pending.toSorted(
     (left, right) =>
       Number(mustFollowHostIp(right)) - Number(mustFollowHostIp(left)) ||
@@ -108,6 +107,10 @@ function isRenumbered({ requester, lost }: PendingService): boolean {
   return requester.renumbering !== undefined && lost.size === 0;
 }
 
+function prefersExactVip(pending: PendingService): boolean {
+  return preferencesOf(pending).some(requestsExactVip);
+}
+
 function requestsExactVip(pending: PendingService): boolean {
   return pending.demand.kind === 'possible' && pending.demand.exact.length > 0;
 }
@@ -118,18 +121,21 @@ export function decideAllocation(
   supply: VipSupply,
   formerRangeSharing: FormerRangeSharing,
 ): Allocation | undefined {
-  for (const requests of preferencesOf(pending)) {
-    const requester = { ...pending.requester, ...requests };
-    const demand = demandOf(requester, [], requester.pools);
-    const allocation = decideDemand({ ...pending, requester, demand }, supply, formerRangeSharing);
+  for (const preference of preferencesOf(pending)) {
+    const allocation = decideDemand(preference, supply, formerRangeSharing);
     // The labels of a namespace arrive in a moment, but another VIP would stay for good.
     if (allocation?.kind !== 'refused' || allocation.code === 'namespace-unknown') return allocation;
   }
   return decideDemand(pending, supply, formerRangeSharing);
 }
 
-function preferencesOf({ requester, current }: PendingService): readonly ServiceRequests[] {
-  return current.length === 0 ? preferredRequests(requester) : [];
+/** Returns a copy of the Service for each of its preferences, in which it requests what it prefers. */
+function preferencesOf(pending: PendingService): readonly PendingService[] {
+  if (pending.current.length > 0) return [];
+  return preferredRequests(pending.requester).map((requests) => {
+    const requester = { ...pending.requester, ...requests };
+    return { ...pending, requester, demand: demandOf(requester, [], requester.pools) };
+  });
 }
 
 /** A refusal leaves `supply` unchanged. */

@@ -54,7 +54,8 @@ export function mixedSpellings(service: Metadata): readonly string[] {
 const unmixedName = memoize(SUGGESTION_CACHE_SIZE, (name) => {
   const prefix = prefixOf(name);
   if (!KNOWN_PREFIXES.has(prefix)) return undefined;
-  const names = SPELLINGS.find((each) => each.some((known) => wordOf(known) === wordOf(name)));
+  const word = wordOf(name);
+  const names = SPELLINGS.find((each) => each.some((known) => wordOf(known) === word));
   return names?.find((known) => prefixOf(known) === prefix) ?? names?.[0];
 });
 

@@ -245,13 +245,9 @@ describe('allocate() on requests of a Service', () => {
     [
       'an address in an annotation of MetalLB, without compat',
       { annotations: { 'metallb.io/loadBalancerIPs': '192.0.2.4' } },
-      'assign 192.0.2.0 !annotation-ignored',
+      'assign 192.0.2.4',
     ],
-    [
-      'neither true nor false',
-      { annotations: { 'lbd.io/multi': 'yes' } },
-      'assign 192.0.2.0 !annotation-ignored',
-    ],
+    ['neither true nor false', { annotations: { 'lbd.io/multi': 'yes' } }, 'refused annotation-misspelt'],
     ['the wrong family', { loadBalancerIp: '2001:db8::1' }, 'refused family-unavailable', /IPv4 only/],
   ];
   for (const [name, change, expected, reason] of cases) {
@@ -705,11 +701,11 @@ it('checks the spelling of an annotation on 1,000 Services once, and never for o
       loadBalancerClass: 'example.com/lb',
     }),
   ]).flat();
-  // A check searches twice, first among the names with the same initial. Each search folds the text first.
+  // A check searches three times: among all projects' words, the names with the same initial, and all names. Each search folds the text first.
   const { mock } = t.mock.method(String.prototype, 'replaceAll');
   run([pool('web', ['10.0.0.0/16'])], services);
   const comparisonsOf = (name: string) => mock.calls.filter((call) => String(call.this) === name).length;
-  assert.deepEqual([ours, others].map(comparisonsOf), [2, 0]);
+  assert.deepEqual([ours, others].map(comparisonsOf), [3, 0]);
 });
 
 describe('a refused Service that removes an IP family', () => {

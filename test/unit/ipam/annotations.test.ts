@@ -16,8 +16,8 @@ const INVALID_VALUES: Readonly<Record<keyof typeof ANNOTATIONS, string | null>> 
   preferNodes: 'rack=1; rack: 2',
 };
 
-function allocateWith(annotations: Readonly<Record<string, string>>) {
-  const services = [service('web', { annotations })];
+function allocateWith(annotations: Readonly<Record<string, string>>, status: readonly string[] = []) {
+  const services = [service('web', { annotations, status })];
   const result = run([pool('lan', ['192.0.2.1-192.0.2.9'])], services, { compat: COMPAT_PROJECTS });
   const allocation = allocationOf(result, 'web');
   const refusal = 'unmet' in allocation ? allocation.unmet : undefined;
@@ -39,10 +39,10 @@ for (const key of Object.keys(ANNOTATIONS) as (keyof typeof ANNOTATIONS)[]) {
         continue;
       }
       assert.equal(parsed, undefined);
-      assert.equal(
-        outcome,
-        key === 'addresses' ? 'refused address-invalid' : 'assign 192.0.2.1 !annotation-ignored',
-      );
+      const expected =
+        name === annotation.name ? 'refused annotation-misspelt' : 'assign 192.0.2.1 !annotation-ignored';
+      assert.equal(outcome, key === 'addresses' ? 'refused address-invalid' : expected);
+      assert.match(allocateWith(annotations, ['192.0.2.5']).outcome, /^settled 192\.0\.2\.5 !/);
       assert.ok(reason.startsWith(`${name}: expected `) && reason.includes(`, got "${value}"`), reason);
     }
   });
@@ -70,7 +70,7 @@ test('one warning names all annotations that have no effect', () => {
     'kube-vip.io/egress-source-ports': '80',
     'lbd.io/pool': 'lan,wan',
   };
-  const { reason } = allocateWith(annotations);
+  const { reason } = allocateWith(annotations, ['192.0.2.5']);
   for (const part of ['multi: ', 'egress: ', 'node-selector: ', 'weather', 'egress-source-ports', '"wan"'])
     assert.ok(reason.includes(part), `expected ${part} in ${reason}`);
 });

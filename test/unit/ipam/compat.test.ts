@@ -22,6 +22,8 @@ function annotated(name: string, annotations: Readonly<Record<string, string>>, 
 /** On another port than the Services that `service()` makes. */
 const TLS = { createdAt: 1, ports: [{ protocol: 'TCP', port: 443 }] } as const;
 
+const IGNORED = 'assign 192.0.2.0 !annotation-ignored';
+
 type Annotation = readonly [Compat[number], string];
 
 const POOL_NAMES: readonly Annotation[] = [
@@ -52,7 +54,7 @@ describe('allocate() with compat', () => {
     it(`reads the pool from ${name}, and reports a pool that does not exist`, () => {
       const one = annotated('a', { [name]: 'public' });
       assert.deepEqual(given([project], one), { a: 'assign 198.51.100.0' });
-      assert.deepEqual(given([], one), { a: 'assign 192.0.2.0' });
+      assert.deepEqual(given([], one), { a: project === 'metallb' ? 'assign 198.51.100.0' : IGNORED });
       const refused = allocationOf(run(POOLS, [annotated('a', { [name]: 'x' })], { compat: [project] }), 'a');
       assert.ok(refused.kind === 'refused');
       assert.ok(refused.reason.startsWith(`${name} names "x", which is not a pool`), refused.reason);
@@ -62,7 +64,7 @@ describe('allocate() with compat', () => {
     it(`reads the address from ${name}, and reports one that is unavailable`, () => {
       const one = annotated('a', { [name]: '192.0.2.7' });
       assert.deepEqual(given([project], one), { a: 'assign 192.0.2.7' });
-      assert.deepEqual(given([], one), { a: 'assign 192.0.2.0 !annotation-ignored' });
+      assert.deepEqual(given([], one), { a: project === 'metallb' ? 'assign 192.0.2.7' : IGNORED });
       const holder = service('b', { status: ['192.0.2.7'] });
       const refused = allocationOf(run(POOLS, [one, holder], { compat: [project] }), 'a');
       assert.ok(refused.kind === 'refused');
@@ -73,7 +75,10 @@ describe('allocate() with compat', () => {
     it(`reads the sharing key from ${name} as lbd.io/sharing-key`, () => {
       const services = [annotated('a', { [name]: 'k' }), annotated('b', { 'lbd.io/sharing-key': 'k' }, TLS)];
       assert.deepEqual(given([project], ...services), { a: 'assign 192.0.2.0', b: 'assign 192.0.2.0' });
-      assert.deepEqual(given([], ...services), { a: 'assign 192.0.2.0', b: 'assign 192.0.2.1' });
+      assert.deepEqual(
+        given([], ...services),
+        project === 'metallb' ? given([project], ...services) : { a: IGNORED, b: 'assign 192.0.2.1' },
+      );
     });
 
   it('reads purelb.io/multi-pool as lbd.io/multi', () => {
@@ -207,7 +212,7 @@ describe('allocate() with compat', () => {
       return allocation.unmet;
     };
     const annotations = {
-      'kube-vip.io/egress': 'true',
+      'lbd.io/egress': 'true',
       'kube-vip.io/egress-allowed-networks': '10.1.0.0/16',
       'kube-vip.io/egress-denied-networks': '10.2.0.0/16',
       'kube-vip.io/egress-destination-ports': 'tcp:25',

@@ -4,7 +4,7 @@ import { planAllocation } from '../../../src/daemon/plan/allocation-plan.ts';
 import { ClusterAddresses } from '../../../src/daemon/state/protected-addresses/cluster-addresses.ts';
 import { ProtectedAddresses } from '../../../src/daemon/state/protected-addresses/protected-addresses.ts';
 import { conditionsOfWrite, type OriginOf, wantedConditions } from '../../../src/daemon/status/conditions.ts';
-import type { AllocationInput } from '../../../src/ipam/allocate.ts';
+import { type AllocationInput, allocate } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
 import type { RenameDeadlines } from '../../../src/ipam/key-renames.ts';
 import type { Allocation } from '../../../src/ipam/types.ts';
@@ -18,7 +18,7 @@ import {
 import type { Ip } from '../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../src/lib/steps.ts';
 import { instant } from '../../../src/lib/time.ts';
-import { ip, pool, run, type ServiceChange, service, usable } from './fixtures.ts';
+import { ip, pool, type ServiceChange, service, usable } from './fixtures.ts';
 
 export const OWN = ip('203.0.113.7');
 export const HOST_POOL = pool('host', [OWN], true, { isOfHost: true });
@@ -36,6 +36,8 @@ export class TenantCluster {
   allocations: readonly Allocation[] = [];
   /** Replaces parts of the input of `allocate()`. */
   input: Partial<AllocationInput> = {};
+  /** Another release's function makes that release the allocator. */
+  allocate = allocate;
   readonly #pools: readonly PoolConfig[];
   #former = new FormerAddresses();
   #clock = 0;
@@ -112,7 +114,11 @@ export class TenantCluster {
     const needs = new ProtectedAddresses(
       new ClusterAddresses().of({ ...facts, services: [...services.values()], served: SERVED }),
     );
-    const { allocations, renameDeadlines } = run(this.#pools, [...services.values()], {
+    const { allocations, renameDeadlines } = this.allocate({
+      pools: this.#pools,
+      services: [...services.values()],
+      availabilityOf: usable,
+      probeAheadCount: 0,
       ...SERVED,
       former,
       now,

@@ -58,7 +58,7 @@ test('a wrong prefix, or a label that would choose the VIP, blocks the first all
       ...[meant, `${meant}x`, ...misspelt].map((name) => ({
         metadata: { labels: { [name]: 'manual' } },
         message: `"${name}" is a label: did you mean the annotation ${meant}?`,
-        blocks: ['lbd.io/pool', 'lbd.io/addresses'].includes(meant),
+        blocks: ['lbd.io/pool', 'lbd.io/addresses', 'lbd.io/sharing-key', 'lbd.io/multi'].includes(meant),
       })),
     ];
     for (const { metadata, message, blocks } of cases) {
@@ -213,4 +213,41 @@ test('the messages are the same after a restart from the Service cache', () => {
   const cached = parseCache(runAllSteps(cacheText([service], cluster)).text, cluster);
   assert.ok(cached.ok);
   assert.deepEqual(cached.value.services[0]?.value, service);
+});
+
+test("lbd's prefix with another project's word blocks the first allocation", () => {
+  for (const [name, meant] of [
+    ['lbd.io/loadBalancerIPs', 'lbd.io/addresses'],
+    ['lbd.io/allow-shared-ip', 'lbd.io/sharing-key'],
+    ['lbd.io/address-pool', 'lbd.io/pool'],
+  ] as const) {
+    const metadata = { annotations: { [name]: 'x' } };
+    assert.deepEqual(outcome(typed(metadata)), [
+      'refused annotation-misspelt',
+      `unknown annotation "${name}": did you mean ${meant}?`,
+    ]);
+    assert.equal(outcome(typed(metadata, VIP))[0], `settled ${VIP} !annotation-ignored`);
+  }
+});
+
+test("another project's prefix with the wrong word is a warning, and that project's own records are not", () => {
+  for (const [name, meant] of [
+    ['metallb.io/sharing-key', 'metallb.io/allow-shared-ip'],
+    ['metallb.universe.tf/loadbalancerIPs', 'metallb.universe.tf/loadBalancerIPs'],
+    ['kube-vip.io/allow-shared-ip', 'lbd.io/sharing-key'],
+  ] as const)
+    assert.deepEqual(outcome(annotated(name, 'x')), [
+      'assign 10.0.0.200 !annotation-ignored',
+      `lbd ignores the unknown annotation "${name}": did you mean ${meant}?`,
+    ]);
+  assert.deepEqual(outcome(annotated('metallb.io/ip-allocated-from-pool', 'x')), ['assign 10.0.0.200', '']);
+});
+
+test('a misspelt pool in a list keeps a Service from getting a VIP of the next pool', () => {
+  const listing = (first: string, vip?: string) =>
+    outcome(typed({ annotations: { 'lbd.io/pool': `${first},default` } }, vip))[0];
+  assert.equal(listing('manul'), 'refused unknown-pool');
+  assert.equal(listing('manul', '10.0.0.49'), 'settled 10.0.0.49 !unknown-pool');
+  assert.equal(listing('manul', '10.0.0.201'), 'settled 10.0.0.201 !annotation-ignored');
+  assert.equal(listing('elsewhere'), 'assign 10.0.0.200 !annotation-ignored');
 });

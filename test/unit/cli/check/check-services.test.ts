@@ -91,7 +91,7 @@ test('describeServices() names Services that another controller left behind, as 
 });
 
 test('describeServices() warns about each Service that would lose its VIP or get none', () => {
-  const older = service('a', { status: ['192.0.2.1'], annotations: { 'metallb.io/allow-shared-ip': 'k' } });
+  const older = service('a', { status: ['192.0.2.1'], annotations: { 'purelb.io/allow-shared-ip': 'k' } });
   const younger = {
     ...service('b', { ...older, createdAt: 1, ports: [{ protocol: 'TCP', port: 443 }] }),
     uid: 'b',
@@ -101,7 +101,7 @@ test('describeServices() warns about each Service that would lose its VIP or get
     'note: 1 keeps its VIP',
     'warning: default/b would lose 192.0.2.1 (192.0.2.0: lowest unused address of pool "default"; 192.0.2.1 is removed from the status: 192.0.2.1 is in use by default/a)',
   ]);
-  const compat = `kubernetes.compat = ["metallb"]\n${POOLS}`;
+  const compat = `kubernetes.compat = ["purelb"]\n${POOLS}`;
   assert.deepEqual(lines([older, younger], {}, compat), ['note: 2 keep their VIPs']);
   const [lost] = lines([service('c', { annotations: { 'lbd.io/pool': 'x' } })]);
   assert.match(

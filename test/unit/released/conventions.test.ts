@@ -1,0 +1,103 @@
+import assert from 'node:assert/strict';
+import { describe, test } from 'node:test';
+import { allocate } from '../../../src/ipam/allocate.ts';
+import { NO_RELEASED } from '../../support/released.ts';
+import { fc, runs } from '../fast-check.ts';
+import { pool, type ServiceChange } from '../ipam/fixtures.ts';
+import { TenantCluster, tcp } from '../ipam/tenant-cluster.ts';
+import { loadReleased } from './releases.ts';
+
+const POOLS = [pool('lan', ['192.0.2.1-192.0.2.30']), pool('dmz', ['198.51.100.1'], false)];
+
+const chart = fc
+  .record({
+    address: fc.constantFrom(
+      '',
+      '',
+      '192.0.2.1',
+      '192.0.2.29',
+      '198.51.100.1',
+      '10.9.9.9',
+      '2001:db8::1',
+      'x',
+    ),
+    pool: fc.constantFrom('', 'lan', 'dmz', 'gone', ','),
+    key: fc.constantFrom('', 'k', 'k', 'l'),
+    ownKey: fc.constantFrom('', '', '', 'k'),
+    loadBalancerIp: fc.constantFrom(undefined, '192.0.2.30'),
+    externalTrafficPolicy: fc.constantFrom('Cluster', 'Local'),
+    port: fc.constantFrom(53, 80, 443),
+  })
+  .map(
+    ({ address, pool: from, key, ownKey, port, ...spec }): ServiceChange => ({
+      ...spec,
+      ports: tcp(port),
+      annotations: {
+        'metallb.io/loadBalancerIPs': address,
+        'metallb.io/address-pool': from,
+        'metallb.universe.tf/allow-shared-ip': key,
+        'lbd.io/sharing-key': ownKey,
+      },
+    }),
+  );
+const edits = fc.array(fc.tuple(fc.constantFrom('a/1', 'a/2', 'a/3', 'a/4', 'b/1', 'b/2'), chart), {
+  maxLength: 10,
+  size: 'max',
+});
+const compats = fc.constantFrom([] as const, ['kube-vip'] as const);
+
+function vipsOf(cluster: TenantCluster): ReadonlyMap<string, string> {
+  return new Map(
+    cluster.services.keys().flatMap((key) => (cluster.has(key) ? [[key, cluster.has(key)] as const] : [])),
+  );
+}
+
+function settleKeepingVips(cluster: TenantCluster): void {
+  const before = vipsOf(cluster);
+  cluster.pass(60_000).pass(60_000);
+  for (const [key, vip] of before) assert.equal(cluster.has(key), vip, key);
+}
+
+describe("MetalLB's annotations without compat, and the released allocator", { skip: NO_RELEASED }, () => {
+  const released = () => loadReleased<{ allocate: typeof allocate }>('src/ipam/allocate.ts');
+
+  test('no Service changes its VIP while the allocator alternates, or when the last host is upgraded', async () => {
+    const allocators = [(await released()).allocate, allocate] as const;
+    fc.assert(
+      fc.property(edits, fc.nat(1_023), compats, (changes, turns, compat) => {
+        const cluster = Object.assign(new TenantCluster(POOLS), { input: { compat, outdatedHost: 'old' } });
+        for (const [index, [key, change]] of changes.entries()) {
+          const isOurs = ((turns >> index) & 1) === 1;
+          cluster.apply(key, change).pass(60_000).pass(60_000);
+          cluster.allocate = allocators[isOurs ? 1 : 0];
+          settleKeepingVips(cluster.newAllocator());
+        }
+        settleKeepingVips(Object.assign(cluster, { allocate, input: { compat } }));
+      }),
+      { numRuns: runs(200) },
+    );
+  });
+
+  test('a Service that has a VIP gets one when it is created again after the upgrade', async () => {
+    const old = await released();
+    fc.assert(
+      fc.property(edits, fc.boolean(), (changes, isForgotten) => {
+        const cluster = Object.assign(new TenantCluster(POOLS), {
+          allocate: old.allocate,
+          input: { compat: [] },
+        });
+        // Without the Services that wait for an address: they would take it as soon as it is free.
+        for (const [key, change] of new Map(changes))
+          if (cluster.apply(key, change).settle().has(key) === '') cluster.delete(key);
+        cluster.allocate = allocate;
+        for (const [key, change] of new Map(changes)) {
+          if (cluster.has(key) === '') continue;
+          cluster.delete(key).settle();
+          if (isForgotten) cluster.newAllocator();
+          assert.notEqual(cluster.apply(key, change).settle().has(key), '', cluster.message(key));
+        }
+      }),
+      { numRuns: runs(200) },
+    );
+  });
+});
