@@ -102,14 +102,17 @@ describe('pools that choose nodes by label', { skip: SKIP }, () => {
     const outside = await both('outside', { 'lbd.io/node-selector': 'rack=3' });
     const narrowed = await both('narrowed', { 'lbd.io/node-selector': 'rack in (2, 3)' });
     const preferring = await both('preferring', { 'lbd.io/prefer-nodes': 'rack=3; rack=2' });
-    const invalid = await create('invalid', 'dmz', { 'lbd.io/node-selector': 'rack: 2' });
+    const invalid = await create('invalid', 'dmz');
+    await cluster.lab.api.patchService('invalid', {
+      metadata: { annotations: { 'lbd.io/node-selector': 'rack: 2' } },
+    });
     await servedBy(cluster, [...narrowed, ...preferring], [h2]);
     await servedBy(cluster, [invalid], [h1]);
     await servedBy(cluster, outside, []);
     assertHas(await lbctl('explain', 'outside-dmz'), 'h1 does not match "rack=3" (lbd.io/node-selector)');
     const ignored = /lbd\.io\/node-selector: .*"rack: 2"/;
-    assert.match(await lbctl('status'), ignored);
     assert.match(await hasEvent(cluster.lab.api, 'invalid', 'AnnotationIgnored'), ignored);
+    assert.match(await lbctl('status'), ignored);
     for (const name of ['outside', 'narrowed', 'preferring'])
       for (const pool of ['dmz', 'routed']) await cluster.lab.api.deleteService(`${name}-${pool}`);
     await cluster.lab.api.deleteService('invalid');

@@ -23,27 +23,30 @@ const chart = fc
     ),
     pool: fc.constantFrom('', 'lan', 'dmz', 'gone', ','),
     key: fc.constantFrom('', 'k', 'k', 'l'),
-    ownKey: fc.constantFrom('', '', '', 'k'),
     loadBalancerIp: fc.constantFrom(undefined, '192.0.2.30'),
     externalTrafficPolicy: fc.constantFrom('Cluster', 'Local'),
     port: fc.constantFrom(53, 80, 443),
   })
   .map(
-    ({ address, pool: from, key, ownKey, port, ...spec }): ServiceChange => ({
+    ({ address, pool: from, key, port, loadBalancerIp, ...spec }): ServiceChange => ({
       ...spec,
+      ...(loadBalancerIp && { loadBalancerIp }),
       ports: tcp(port),
       annotations: {
         'metallb.io/loadBalancerIPs': address,
         'metallb.io/address-pool': from,
         'metallb.universe.tf/allow-shared-ip': key,
-        'lbd.io/sharing-key': ownKey,
       },
     }),
   );
-const edits = fc.array(fc.tuple(fc.constantFrom('a/1', 'a/2', 'a/3', 'a/4', 'b/1', 'b/2'), chart), {
-  maxLength: 10,
-  size: 'max',
-});
+/** A Service never loses lbd's own key or `loadBalancerIP`, because such an edit ends its sharing in the released version. */
+const edit = fc
+  .tuple(fc.constantFrom('a/1', 'a/2', 'a/3', 'a/keyed', 'b/1', 'b/keyed'), chart)
+  .map(([key, change]): [string, ServiceChange] => {
+    const ownKey = key.endsWith('keyed') ? 'k' : '';
+    return [key, { ...change, annotations: { ...change.annotations, 'lbd.io/sharing-key': ownKey } }];
+  });
+const edits = fc.array(edit, { maxLength: 10, size: 'max' });
 const compats = fc.constantFrom([] as const, ['kube-vip'] as const);
 
 function vipsOf(cluster: TenantCluster): ReadonlyMap<string, string> {
@@ -63,7 +66,7 @@ describe("MetalLB's annotations without compat, and the released allocator", { s
 
   test('no Service changes its VIP while the allocator alternates, or when the last host is upgraded', async () => {
     const allocators = [(await released()).allocate, allocate] as const;
-    fc.assert(
+    await fc.assert(
       fc.property(edits, fc.nat(1_023), compats, (changes, turns, compat) => {
         const cluster = Object.assign(new TenantCluster(POOLS), { input: { compat, outdatedHost: 'old' } });
         for (const [index, [key, change]] of changes.entries()) {
@@ -80,7 +83,7 @@ describe("MetalLB's annotations without compat, and the released allocator", { s
 
   test('a Service that has a VIP gets one when it is created again after the upgrade', async () => {
     const old = await released();
-    fc.assert(
+    await fc.assert(
       fc.property(edits, fc.boolean(), (changes, isForgotten) => {
         const cluster = Object.assign(new TenantCluster(POOLS), {
           allocate: old.allocate,
