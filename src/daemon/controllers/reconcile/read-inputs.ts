@@ -24,7 +24,7 @@ export type InputDeps = CommonDeps & {
 export type Inputs = NonNullable<ReturnType<typeof readInputs>>;
 
 /** Returns the snapshot, or undefined if its time slice ran out. Parsed Services are cached, so the next call continues from there. */
-export function readInputs(deps: InputDeps, statusWrites: StatusWrites) {
+export function readInputs(deps: InputDeps, statusWrites: Pick<StatusWrites, 'withPendingWrites'>) {
   const { cluster, externalIpam, prefixPool, hostPool } = deps;
   const protectedAddresses = deps.protectedAddresses.list();
   const { pools: configuredPools, kubernetes } = deps.config();

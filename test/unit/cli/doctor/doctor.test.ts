@@ -68,6 +68,19 @@ test('listeners() and ownerOf() find the program that has a port', (context) => 
   assert.equal(ownerOf('4243', programs, proc), undefined);
 });
 
+test('runningPrograms() reads the environment of kube-vip, and of no other program', (context) => {
+  const proc = temporaryDirectory(context);
+  for (const [pid, name] of Object.entries({ 12: 'kube-vip', 13: 'sshd' })) {
+    mkdirSync(join(proc, pid));
+    writeFileSync(join(proc, pid, 'comm'), `${name}\n`);
+    writeFileSync(join(proc, pid, 'environ'), 'svc_enable=true\0');
+  }
+  assert.deepEqual(
+    runningPrograms(proc).map(({ environment }) => environment),
+    [['svc_enable=true'], undefined],
+  );
+});
+
 test("doctor shows a problem's code in text and JSON", () => {
   const problem = { severity: 'error', text: 'down', code: 'nic-down', subjects: { nic: 'eth0' } } as const;
   const diagnoses = otherProblems([problem]);
