@@ -98,7 +98,7 @@ test('describeServices() warns about each Service that would lose its VIP or get
     key: 'default/b' as never,
   };
   assert.deepEqual(lines([older, younger]), [
-    'note: 1 keeps its VIP',
+    'warning: default/a keeps 192.0.2.1, but: lbd ignores purelb.io/allow-shared-ip: use lbd.io/sharing-key, or set compat = ["purelb"] in [kubernetes]',
     'warning: default/b would lose 192.0.2.1 (192.0.2.0: lowest unused address of pool "default"; 192.0.2.1 is removed from the status: 192.0.2.1 is in use by default/a)',
   ]);
   const compat = `kubernetes.compat = ["purelb"]\n${POOLS}`;
