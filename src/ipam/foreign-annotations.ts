@@ -1,5 +1,6 @@
 /** Says which annotations of other load balancers have no effect on a Service. One that asks for what the Service has is not reported. */
 
+import type { Service } from '../kube/types.ts';
 import { mixedSpellings } from '../lib/annotation-names.ts';
 import {
   ALL_ANNOTATIONS,
@@ -8,18 +9,27 @@ import {
   annotationValue,
   findAnnotation,
 } from '../lib/annotations.ts';
-import { COMPAT_PROJECTS, CONVENTION, type Compat, ignoringAnnotation } from '../lib/compat.ts';
+import {
+  COMPAT_PROJECTS,
+  CONVENTION,
+  type Compat,
+  ignoringAnnotation,
+  type ServedClasses,
+} from '../lib/compat.ts';
 import { listNames } from '../lib/text/list-names.ts';
 import { quote } from '../lib/text/quote.ts';
-import { isInPool, type LocatedVip, locate } from './pools.ts';
-import type { VipRequester } from './vip-requester.ts';
+import { isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
+import type { AddressRequest } from './requests.ts';
 
 const MAX_NAMED = 4;
 
-export type AnnotatedRequester = Pick<
-  VipRequester,
-  'service' | 'servedClasses' | 'pools' | 'addressRequest' | 'sharingKey'
->;
+export type AnnotatedRequester = {
+  readonly service: Service;
+  readonly servedClasses: ServedClasses;
+  readonly pools: Pools;
+  readonly addressRequest: AddressRequest;
+  readonly sharingKey: string | undefined;
+};
 
 /** Returns the warnings for a Service that has `vips` after this allocation. */
 export function foreignAnnotationWarnings(
