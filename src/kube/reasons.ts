@@ -27,7 +27,7 @@ export const REFUSAL_REASONS = {
     'The Service keeps its VIP while it waits for the others on it to [get its new sharing key](../services.md#share-a-vip-between-services), or shares it [only because of `compat`](../migrating.md#keep-the-old-annotations). This causes no Event.',
   AddressOfHost: "The IP in the Service's status belongs to a host, so it cannot be a VIP.",
   AnnotationMisspelt:
-    "An annotation's name looks like a typo, or the annotation was set as a label. The message has the right spelling.",
+    "An annotation's name looks like a typo, its value is invalid, or it was set as a label. The message says what lbd expects.",
   AnnotationIgnored:
     'An annotation is unknown, unsupported or invalid, a preference matches no node, or a request that [applies only to the first allocation](allocation.md#annotations-of-other-load-balancers) names another VIP or pool. The Service still gets its VIP.',
 } as const;

@@ -70,7 +70,7 @@ const UNSUPPORTED_ANNOTATIONS: Readonly<Record<string, string>> = {
 /** Returns one warning that names all unsupported kube-vip annotations of a Service, if it has any. */
 export function unsupportedAnnotations(annotations: Readonly<Record<string, string>>): string | undefined {
   const present = Object.entries(annotations).filter(
-    ([name, value]) => Object.hasOwn(UNSUPPORTED_ANNOTATIONS, name) && !/^\s*(false)?\s*$/i.test(value),
+    ([name, value]) => Object.hasOwn(UNSUPPORTED_ANNOTATIONS, name) && !/^(?:false)?$/i.test(value.trim()),
   );
   if (present.length === 0) return undefined;
   const names = present.map(([name]) => name).sort();

@@ -7,7 +7,7 @@ import { ok } from '../../lib/result.ts';
 import { renderReport } from '../check/check-report.ts';
 import type { CliIo } from '../cli-io.ts';
 import { projectsWithPools, readCluster } from '../import/cluster.ts';
-import { convert, renderWarnings } from '../import/import.ts';
+import { convert, refuseMistakes, renderWarnings } from '../import/import.ts';
 import { COMPETITION_TEXT, competesWithLbd, isKubeVip } from '../import/kube-vip-programs.ts';
 import { HOSTS_TITLE, previewOf } from '../import/preview.ts';
 import { PROJECTS, type ProjectName } from '../import/projects.ts';
@@ -114,6 +114,7 @@ async function showImport(
   config: Config,
   io: CliIo,
 ): Promise<Imported> {
+  refuseMistakes(warnings, io);
   const compat = [...new Set([...config.kubernetes.compat, name])];
   const host = { ...tables.host, kubernetes: { ...tables.host?.kubernetes, compat } };
   const hostBlocks = Object.entries(host).flatMap(([table, keys]) => renderTable(`[${table}]`, keys));

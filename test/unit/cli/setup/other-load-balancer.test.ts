@@ -104,6 +104,15 @@ test('a cluster that cannot be read is a warning, unless an import was requested
   await assert.rejects(offer(client, { import: 'metallb' }), /forbidden/);
 });
 
+test('resources with a mistake are not imported, and can be declined', async () => {
+  const pool = object('metallb.io/v1beta1', 'IPAddressPool', 'metallb-system/wide', {
+    spec: { addresses: ['198.51.100.240/24'] },
+  });
+  const cluster = clusterOf(...METALLB_OBJECTS, pool);
+  await assert.rejects(offer(cluster, { yes: true }), { code: 'cli.import-failed' });
+  assert.equal((await offer(cluster, { import: 'no' })).name, undefined);
+});
+
 test('allocatorRemedies() names only the Deployment that allocates', async () => {
   const images = {
     metallb: 'quay.io/metallb/controller:v1',
