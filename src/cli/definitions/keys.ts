@@ -1,9 +1,11 @@
 import { DEFAULT_KEY_FILE } from '../../config/defaults.ts';
 import { type CliCommand, type JsonOption, singleValueOption } from '../cli-command.ts';
 import type { CliIo } from '../cli-io.ts';
+import { exitWith } from '../program.ts';
+import type { Source } from '../source.ts';
 
-/** Registers the gossip key commands, which work on files and do not need the daemon. */
-export function addKeyCommands(program: CliCommand, io: CliIo): void {
+/** Registers the gossip key commands. All but `rotate` work on files, and do not need the daemon. */
+export function addKeyCommands(program: CliCommand, io: CliIo, socket: () => string, source: Source): void {
   program
     .command('keygen')
     .about('generate a gossip key', 'All hosts need the same key.')
@@ -14,9 +16,21 @@ export function addKeyCommands(program: CliCommand, io: CliIo): void {
     .command('keys')
     .about(
       'list and rotate the gossip keys',
-      'A rotation has three steps. After each, copy the key file to every host and run "lbctl reload" there.',
+      '"rotate" runs the three steps of a rotation on all hosts. If you run them yourself, copy the key file to every host after each, and run "lbctl reload" there.',
     )
-    .example('lbctl keys list');
+    .example('lbctl keys rotate');
+  keys
+    .command('rotate')
+    .about(
+      'replace the key on all hosts',
+      'Logs in to each member with your ssh, by its name or IP, and uses sudo unless you are root. Changes nothing while a host is down. After an interruption, run it again on any host.',
+    )
+    .example('lbctl keys rotate', 'lbctl keys rotate admin@edge-2 lb3')
+    .argument('[destination...]', 'ssh destinations for the hosts that need another user or name')
+    .action(async (destinations: readonly string[]) => {
+      const { rotateKey } = await import('../key-rotation/command.ts');
+      exitWith(await rotateKey(destinations, { socket: socket(), isWorkstation: source.isWorkstation }, io));
+    });
   const file = ['[file]', 'the key file', DEFAULT_KEY_FILE] as const;
   const key = ['<key>', 'the key ID from "lbctl keys list"'] as const;
   keys
