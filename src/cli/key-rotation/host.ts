@@ -17,9 +17,13 @@ const MEMBERS = z.object({
         state: z.string(),
         isSelf: z.boolean(),
         endpoint: z.object({ ip: z.string() }),
+        // Facts are diagnostic, so a host of another release may lack this one.
+        facts: z.catch(
+          z.optional(z.object({ forgetRequests: z.object({ entries: z.array(z.string()) }) })),
+          undefined,
+        ),
       }),
     ),
-    removed: z.optional(z.array(z.string())),
   }),
 });
 const CONFIG = z.object({
@@ -46,6 +50,8 @@ export type Member = {
   readonly ip: string;
   readonly isSelf: boolean;
   readonly isDown: boolean;
+  /** `lbctl forget` has removed it. lbd still lists such a member while Services have endpoints on its Node. */
+  readonly isForgotten: boolean;
 };
 
 /** A host's keys, and the members that it knows. */
@@ -175,16 +181,20 @@ class Lbctl {
   }
 }
 
-/** Omits the members that were removed from the cluster, which stay in the list for a while. */
 async function membersOf(lbctl: Lbctl): Promise<readonly Member[]> {
-  const { members, removed = [] } = (await lbctl.read(MEMBERS, 'members')).election;
-  return members
-    .map(({ state, endpoint, ...names }) => ({
-      ...names,
-      ip: endpoint.ip,
-      isDown: state === 'dead' || state === 'left',
-    }))
-    .filter(({ name, isDown }) => !(isDown && removed.includes(name)));
+  const { members } = (await lbctl.read(MEMBERS, 'members')).election;
+  const isDown = (state: string) => state === 'dead' || state === 'left';
+  const requests = members.flatMap(({ state, facts }) =>
+    isDown(state) ? [] : (facts?.forgetRequests.entries ?? []),
+  );
+  return members.map(({ name, node, isSelf, state, endpoint }) => ({
+    name,
+    node,
+    isSelf,
+    ip: endpoint.ip,
+    isDown: isDown(state),
+    isForgotten: isDown(state) && requests.includes(name),
+  }));
 }
 
 function gossipSetting({ values }: z.infer<typeof CONFIG>, key: string): unknown {

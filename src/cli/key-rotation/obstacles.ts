@@ -38,14 +38,19 @@ export function missingMembers(
   names: ReadonlySet<string>,
 ): readonly string[] {
   const lines = new Map<string, string>();
+  const forgotten = new Set(
+    views.flatMap(({ members }) => members.flatMap(({ name, isForgotten }) => (isForgotten ? name : []))),
+  );
   for (const { name: witness, members } of views)
     for (const { name, isDown } of members) {
+      if (isDown && forgotten.has(name)) continue;
       if (isDown)
         lines.getOrInsert(
           name,
           `${name} is down, according to ${witness}: start its lbd. To go on without it, run "lbctl forget ${name}" on ${witness}, and give ${name} the new key file before its lbd starts again`,
         );
-      else if (!names.has(name)) lines.getOrInsert(name, `${name} has just joined ${witness}`);
+      else if (!names.has(name))
+        lines.getOrInsert(name, `${witness} has the new member ${name}: run the command again`);
     }
   return [...lines.values()];
 }

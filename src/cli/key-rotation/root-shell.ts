@@ -88,7 +88,7 @@ export class RootShell implements Disposable {
       this.#stderr = '';
       const answer = await password(isRetry);
       isRetry = true;
-      if (answer === undefined) this.#fail('sudo needs a password');
+      if (answer === undefined) this.#fail('sudo needs a password, so run the command in a terminal');
       else this.#send(answer);
     }
     this.#stderr = '';
