@@ -87,7 +87,15 @@ const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
   'ip-address': ['src/lib/'],
   pino: ['src/daemon/'],
   toml: ['src/config/'],
-  zod: ['src/config/', 'src/lib/', 'src/bgp/', 'src/election/io/', 'src/iface/io/', 'src/daemon/'],
+  zod: [
+    'src/config/',
+    'src/lib/',
+    'src/bgp/',
+    'src/election/io/',
+    'src/iface/io/',
+    'src/daemon/',
+    'src/cli/key-rotation/',
+  ],
 };
 
 /** Numbers under their kernel names: the only pure part of sys. */

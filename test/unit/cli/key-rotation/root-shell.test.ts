@@ -42,7 +42,10 @@ test('a shell fails with the last words of sudo', async (context) => {
 
 test('a shell fails if ssh is not installed', async (context) => {
   const launch = { program: 'ssh', args: [], options: { env: { PATH: temporaryDirectory(context) } } };
-  await assert.rejects(RootShell.open(launch, assert.fail), /cannot run ssh/);
+  await assert.rejects(
+    RootShell.open(launch, async () => undefined),
+    /cannot run ssh/,
+  );
 });
 
 test('scripts fail once the connection is lost', async (context) => {
