@@ -63,13 +63,13 @@ describe('maintenance from one place', { skip: SKIP }, () => {
         assert.doesNotMatch(await node.type('ls /etc/lbd'), /rotation/);
         const status = await node.status();
         assert.equal(aliveMembers(status).length, nodes.length);
-        assert.deepEqual(status.election?.refusedLately, []);
+        assert.equal(status.election?.refusedLately, undefined);
       }
     }
 
     /** Starts a rotation as the administrator, and types the password for sudo. */
-    async function startRotation(node: Node, args = '') {
-      const terminal = await node.terminal(asAdmin(`lbctl keys rotate ${args}`));
+    async function startRotation(node: Node, args = '', lbctl = 'lbctl') {
+      const terminal = await node.terminal(asAdmin(`${lbctl} keys rotate ${args}`));
       await until('the question', async () => terminal.stdout.includes('Password for sudo'));
       terminal.write(`${SUDO_PASSWORD}\n`);
       return terminal;
@@ -104,9 +104,7 @@ describe('maintenance from one place', { skip: SKIP }, () => {
       await first.exit;
       const former = await allKeys();
       assert.ok(former.length > cluster.nodes.length);
-      const second = await node2.terminal(asAdmin('sudo lbctl keys rotate alias-of-node3'));
-      await until('the question', async () => second.stdout.includes('Password for sudo'));
-      second.write(`${SUDO_PASSWORD}\n`);
+      const second = await startRotation(node2, 'alias-of-node3', 'sudo lbctl');
       assert.equal((await second.exit).code, 0, second.stdout);
       await assertRotated(former);
       await traffic.assertNoFailure(context);

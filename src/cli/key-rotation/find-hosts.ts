@@ -57,7 +57,7 @@ async function reach<Reached extends Found>(member: Member, connect: Connect<Rea
   }
   throw new Obstacles([
     ...new Set(reasons),
-    'if you log in there with another name or user, pass that: lbctl keys rotate USER@HOST',
+    'start the host if it is down, or pass the name and user with which you log in: lbctl keys rotate USER@HOST',
   ]);
 }
 

@@ -176,7 +176,7 @@ class Lbctl {
     try {
       return schema.parse(JSON.parse(stdout));
     } catch {
-      throw failure(lastLine(stderr) || `cannot read the output of "lbctl ${args.join(' ')}"`);
+      throw failure(lastLine(stderr) || `unexpected output of ${this.line(...args)}`);
     }
   }
 }
