@@ -14,10 +14,11 @@ const NAME = 'any-host';
  */
 export async function tryFromAnyHost(cluster: RealCluster): Promise<void> {
   const [old] = await deploy(cluster, { name: NAME, nodes: cluster.nodes });
-  const holder = await until(
-    'an allocator',
-    async () => (await cluster.first.status()).kubernetes.allocator.holder,
-  );
+  // Other hosts name the previous allocator until they read the Lease again.
+  const holder = await until('an allocator', async () => {
+    const statuses = await Promise.all(cluster.nodes.map((node) => node.status()));
+    return statuses.find(({ kubernetes }) => kubernetes.allocator.self)?.host.name;
+  });
   const [follower = assert.fail()] = cluster.others(cluster.node(holder));
   const { host, services }: ReassignDocument = JSON.parse(
     await follower.type(`lbctl reassign ${NAME} -n default --json`),
