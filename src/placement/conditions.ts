@@ -168,7 +168,9 @@ export const CONDITIONS = {
     ...DOUBT,
     vips: 'service',
     host: ({ facts }) => (facts.unservedVips ?? facts.failsProbesV4 ?? facts.failsProbesV6) !== undefined,
-    vip: ({ facts }, { ip }) => facts.unservedVips?.has(ip) === true || failsAllProbes(facts, familyOf(ip)),
+    vip: (host, vip) =>
+      host.facts.unservedVips?.has(vip.ip) === true ||
+      (failsAllProbes(host.facts, familyOf(vip.ip)) && !isSelfContained(host, vip)),
     doubt: { severity: 3, isFree: hasWorkingProxy },
     text: () => 'Services do not answer probes through it, but do through another host',
   },

@@ -295,8 +295,10 @@ export class ForwardingWatch {
     const [lastTestV4, lastTestV6] = this.#tests.map(({ verdict }) => verdict.result);
     const proxies = this.#tests.map(({ proxy }) => proxy.result);
     const hasPassed = this.#tests.some(({ verdict }) => verdict.hasPassed);
+    const ofProbe = this.probeFacts.facts;
+    const selfContainedVips = new Set([...(ofProbe.selfContainedVips ?? []), ...this.#selfContainedVips]);
     const facts: OwnFacts = {
-      ...this.probeFacts.facts,
+      ...ofProbe,
       forwardingV4,
       forwardingV6,
       lastTestV4,
@@ -306,7 +308,7 @@ export class ForwardingWatch {
       isNonNode: this.#isNonNode,
       unreachedPods: this.#tests.flatMap(({ pods }) => pods.unreachedPods.map(subjectOf)),
       reachedPods: this.#witness.reachedPods,
-      selfContainedVips: this.#selfContainedVips,
+      selfContainedVips: [...selfContainedVips].slice(0, SETS.selfContainedVips.max),
       vipsWithoutEndpoints: this.#vipsWithoutEndpoints,
       hasFailedBootTest: this.#boot.hasJustTimedOut && !hasPassed,
     };

@@ -3,7 +3,7 @@ import type { Ip } from '../../../lib/ip.ts';
 import type { OwnFacts } from '../../../placement/facts/facts.ts';
 import type { ProbeVerdict } from './saved-forwarding.ts';
 
-const NO_VERDICT: ProbeVerdict = { vips: [], families: [] };
+const NO_VERDICT: ProbeVerdict = { vips: [], families: [], sparedVips: [] };
 
 /** What the Service probe has found about this host. It is gossiped and saved together with the results of the forwarding test. */
 export class ProbeFacts {
@@ -16,11 +16,12 @@ export class ProbeFacts {
   }
 
   get facts(): OwnFacts {
-    const { vips, families } = this.#verdict;
+    const { vips, families, sparedVips } = this.#verdict;
     return {
       ...(vips.length > 0 && { unservedVips: vips }),
       ...(families.includes('v4') && { failsProbesV4: true }),
       ...(families.includes('v6') && { failsProbesV6: true }),
+      ...(sparedVips.length > 0 && { selfContainedVips: sparedVips }),
       ...(this.#unprovenVips.length > 0 && { unprovenVips: this.#unprovenVips }),
     };
   }

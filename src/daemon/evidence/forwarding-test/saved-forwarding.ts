@@ -41,6 +41,11 @@ const RULES = z.object({ digest: z.optional(z.number()), isStale: z.boolean() })
 const PROBE_VERDICT = z.object({
   vips: z.array(withConversion(z.string(), parseIp)).check(z.maxLength(SETS.unservedVips.max)),
   families: z.array(z.enum(BOTH_FAMILIES)),
+  /** The VIPs of those families that stay, because all their pods are on this host. */
+  sparedVips: z.catch(
+    z.array(withConversion(z.string(), parseIp)).check(z.maxLength(SETS.selfContainedVips.max)),
+    [],
+  ),
 });
 
 export const SAVED_FORWARDING = z.object({

@@ -45,10 +45,11 @@ export type Round = {
 
 export type RoundResult =
   /** This host has answered, or there is no longer anything to check. */
-  { readonly kind: 'passed' } | { readonly kind: 'unanswered'; readonly controlAnswers: number };
+  | { readonly kind: 'passed' }
+  | { readonly kind: 'unanswered'; readonly controlAnswers: number; readonly isConclusive?: boolean };
 
-/** `since`: from then on, only the control has answered. */
-export type FailingPort = ServicePortAt & { readonly since: Instant };
+/** `since`: from then on, only the control has answered. `isConclusive`: as in `Comparison`, for any control that has answered. */
+export type FailingPort = ServicePortAt & { readonly since: Instant; readonly isConclusive: boolean };
 
 type Check = {
   readonly port: ServicePortAt;
@@ -59,6 +60,7 @@ type Check = {
   rounds: number;
   silentRounds: number;
   controlAnswers: number;
+  isConclusive: boolean;
   suspectSince: Instant;
 };
 
@@ -77,9 +79,10 @@ export class Checks {
 
   /** The ports that fail through this host, the oldest failure first. The same array until they change. */
   get failing(): readonly FailingPort[] {
-    this.#failingList ??= Array.from(this.#failing, ({ port, suspectSince }) => ({
+    this.#failingList ??= Array.from(this.#failing, ({ port, suspectSince, isConclusive }) => ({
       ...port,
       since: suspectSince,
+      isConclusive,
     }));
     return this.#failingList;
   }
@@ -136,6 +139,10 @@ export class Checks {
     const isHopeless = check.changedAt === undefined && check.controlAnswers === 0 && number > 0;
     if (isHopeless || check.silentRounds >= MAX_SILENT_ROUNDS) return this.#end(check);
     if (result.controlAnswers > 0) {
+      if (result.isConclusive && !check.isConclusive) {
+        check.isConclusive = true;
+        if (this.#failing.has(check)) this.#failingList = undefined;
+      }
       // The first round has no control, so the second one speaks for it.
       check.suspectSince = earliest(
         check.suspectSince,
@@ -176,7 +183,7 @@ export class Checks {
 
   #add(port: ServicePortAt, changedAt: Instant | undefined): Check {
     const times = { changedAt, firstRoundAt: NEVER, roundStartedAt: NEVER, suspectSince: NEVER };
-    const check = { port, ...times, rounds: 0, silentRounds: 0, controlAnswers: 0 };
+    const check = { port, ...times, rounds: 0, silentRounds: 0, controlAnswers: 0, isConclusive: false };
     this.#checks.set(keyOf(port), check);
     return check;
   }

@@ -8,9 +8,12 @@
  *   and no port has answered since
  *
  * One tenant can make its own pods refuse a node. That must not move the VIPs of others (safety rule 14).
+ *
+ * A broken tunnel fails ports at both of its ends. So the last two rows count only conclusive failures, and spare the VIPs whose pods
+ * are all on this host: those may work nowhere else.
  */
 
-import { fairOrder, namespaceOf } from '../../../lib/fair-share.ts';
+import { fairOrder, namespaceOf, tenantOf } from '../../../lib/fair-share.ts';
 import { type Family, familyOf, type Ip } from '../../../lib/ip.ts';
 import type { Instant } from '../../../lib/time.ts';
 import { SETS } from '../../../placement/facts/facts.ts';
@@ -23,6 +26,7 @@ export type VerdictInputs = {
   readonly answeredAt: Readonly<Record<Family, Instant>>;
   readonly vips: readonly { readonly ip: Ip; readonly services: readonly string[] }[];
   readonly canJudge: (ip: Ip) => boolean;
+  readonly hasAllPods: (ip: Ip) => boolean;
   /** Whether the VIP would get traffic here without a doubt. Such VIPs come first, because gossip has room for only a few. */
   readonly needsDoubt: (ip: Ip) => boolean;
 };
@@ -32,11 +36,13 @@ export function hostVerdict({
   answeredAt,
   vips,
   canJudge,
+  hasAllPods,
   needsDoubt,
 }: VerdictInputs): ProbeVerdict {
   const unserved = new Set(fairOrder(failing, ({ service }) => namespaceOf(service)).map(({ ip }) => ip));
   const families: Family[] = [];
-  for (const [family, ports] of Map.groupBy(failing, ({ ip }) => familyOf(ip))) {
+  const conclusive = failing.filter(({ isConclusive }) => isConclusive);
+  for (const [family, ports] of Map.groupBy(conclusive, ({ ip }) => familyOf(ip))) {
     const tenants = new Set(ports.map(({ service }) => namespaceOf(service)));
     // An [[address]] has no namespace.
     const ofServices = vips.filter(
@@ -48,8 +54,19 @@ export function hostVerdict({
       );
     if (ports.some(({ since }) => since > answeredAt[family]) && (tenants.size > 1 || isOnlyTenant()))
       families.push(family);
-    else if (tenants.size > 1) for (const { ip } of ofServices) if (!canJudge(ip)) unserved.add(ip);
+    else if (tenants.size > 1)
+      for (const { ip } of ofServices) if (!canJudge(ip) && !hasAllPods(ip)) unserved.add(ip);
   }
   const { true: urgent = [], false: others = [] } = Object.groupBy(unserved, (ip) => `${needsDoubt(ip)}`);
-  return { vips: [...urgent, ...others].slice(0, SETS.unservedVips.max), families };
+  const isSpared = (ip: Ip) =>
+    families.includes(familyOf(ip)) && !unserved.has(ip) && needsDoubt(ip) && hasAllPods(ip);
+  const spared = fairOrder(
+    vips.filter(({ ip }) => isSpared(ip)),
+    ({ services }) => tenantOf(services),
+  );
+  return {
+    vips: [...urgent, ...others].slice(0, SETS.unservedVips.max),
+    families,
+    sparedVips: spared.slice(0, SETS.selfContainedVips.max).map(({ ip }) => ip),
+  };
 }

@@ -127,8 +127,12 @@ export class Targets {
     const isPreferred = ({ name }: Peer) => (name === target.vip.owner) === prefersOwner;
     const control = inTurn((peer) => isPreferred(peer) && isControl(peer)) ?? inTurn(isControl);
     if (control === undefined) return undefined;
-    if (target.service.externalTrafficPolicy !== 'Local')
-      return { target, self, control, sender: control, controlSender: self, isFair: true };
+    if (target.service.externalTrafficPolicy !== 'Local') {
+      const needsNoPodNetwork = target.nodes.values().every((node) => node === control.node);
+      const isConclusive =
+        !needsNoPodNetwork || inTurn((peer) => peer !== control && isControl(peer)) === undefined;
+      return { target, self, control, sender: control, controlSender: self, isFair: true, isConclusive };
+    }
     // The pods of a Local Service see the sender, and a NetworkPolicy may admit only some nodes. So a third host sends both series.
     const third = inTurn(
       (peer) =>
@@ -144,6 +148,7 @@ export class Targets {
       sender: third ?? control,
       controlSender: third ?? self,
       isFair: third !== undefined,
+      isConclusive: true,
     };
   }
 
@@ -152,6 +157,15 @@ export class Targets {
     return this.#portsAt(ip)
       .flat()
       .filter((port) => this.#comparisonAt(port)?.isFair);
+  }
+
+  /** Whether the VIP has ready pods, and all are on this host's node. */
+  hasAllPods(ip: Ip): boolean {
+    const slicesOf = slicesByService(this.#sources.endpointSlices());
+    const slices = this.vipAt(ip)?.services.flatMap((key) => slicesOf(key as ServiceKey)) ?? [];
+    const family = FAMILY_NAMES[familyOf(ip)];
+    const pods = slices.flatMap(({ addressType, ready = [] }) => (addressType === family ? ready : []));
+    return pods.length > 0 && pods.every(({ node }) => node === this.#self()?.node);
   }
 
   /** For each of the VIP's Services, the first port that can be probed through this host. */

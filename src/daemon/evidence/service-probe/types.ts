@@ -45,6 +45,8 @@ export type Comparison = {
   readonly controlSender: Peer;
   /** Whether a difference can only be due to the two hosts, and not to the senders. */
   readonly isFair: boolean;
+  /** False if the control has all the pods, and a third host can tell which of the two has lost the pod network. */
+  readonly isConclusive: boolean;
 };
 
 /** What became of some probes through one host. The rest of `sent` got no reply. */

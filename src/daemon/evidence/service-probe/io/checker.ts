@@ -172,7 +172,7 @@ export class Checker {
     const isAlike = kind !== 'layer2' || comparison.control.name !== owner;
     const hasControl = isAlike || isSuspect || this.#inherited?.vips.includes(port.ip) === true;
     const { isAnswered, controlAnswers } = await probes.compare(comparison, count, number > 0 && hasControl);
-    if (!isAnswered) return { kind: 'unanswered', controlAnswers };
+    if (!isAnswered) return { kind: 'unanswered', controlAnswers, isConclusive: comparison.isConclusive };
     this.#recordAnswer(port.ip);
     return PASSED;
   }
@@ -197,15 +197,20 @@ export class Checker {
       answeredAt: this.#answeredAt,
       vips: targets.plan?.addresses ?? [],
       canJudge: (ip) => targets.judgedPortsAt(ip).length > 0,
+      hasAllPods: (ip) => targets.hasAllPods(ip),
       needsDoubt: (ip) => {
         const vip = targets.vipAt(ip);
         return vip?.kind !== 'layer2' || vip.isServedHere;
       },
     });
-    const { vips = [], families = [] } = this.#inherited ?? {};
+    const { vips = [], families = [], sparedVips = [] } = this.#inherited ?? {};
     probeVerdict.set({
       vips: [...new Set([...own.vips, ...vips])].slice(0, SETS.unservedVips.max),
       families: [...new Set([...own.families, ...families])],
+      sparedVips: [...new Set([...own.sparedVips, ...(families.length > 0 ? sparedVips : [])])].slice(
+        0,
+        SETS.selfContainedVips.max,
+      ),
     });
   }
 

@@ -144,6 +144,47 @@ describe('with TCP Services of three namespaces and a UDP Service, h1 is in doub
     });
 });
 
+describe('a UDP VIP whose pods are all on h1 stays there, also after a restart,', () => {
+  const cases = [
+    ['if two namespaces fail', ['h1 10.0.0.20', 'h1 10.0.0.21'], [20, 21, 24]],
+    ['if no Service answers', ['h1'], [20, 21, 22, 24]],
+  ] as const;
+  for (const [what, broken, expected] of cases)
+    test(what, async (t) => {
+      const cluster = new ProbingHosts(t, THREE);
+      for (const [index, namespace] of ['a', 'b', 'c'].entries())
+        cluster.serve(`s${index}`, { namespace, status: [vip(20 + index)] }, ['h2', 'h3']);
+      cluster.serve('game', { ...UDP, status: [vip(23)] }, ['h1']);
+      cluster.serve('dns', { ...UDP, status: [vip(24)] }, ['h1', 'h2']);
+      for (const each of broken) cluster.broken.add(each);
+      cluster.publish();
+      await cluster.run(WARNING_MS);
+      assert.deepEqual(cluster.doubtsAbout('h1'), expected.map(vip));
+      cluster.restart('h1');
+      await cluster.run(TURN_MS + 1_000);
+      assert.deepEqual(cluster.doubtsAbout('h1'), expected.map(vip));
+    });
+});
+
+describe('if Services of two namespaces have all their pods on h2 and fail through h1, the UDP VIP', () => {
+  const cases = [
+    ['stays if they fail through h3 too', THREE, ['h1', 'h3'], [20, 21]],
+    ['follows if they answer through h3', THREE, ['h1'], [20, 21, 22]],
+    ['follows if there is no third host', { h1: {}, h2: {} }, ['h1'], [20, 21, 22]],
+  ] as const;
+  for (const [what, states, broken, expected] of cases)
+    test(what, async (t) => {
+      const cluster = new ProbingHosts(t, states);
+      for (const [index, namespace] of ['a', 'b'].entries())
+        cluster.serve(`s${index}`, { namespace, status: [vip(20 + index)] }, ['h2']);
+      cluster.serve('dns', { ...UDP, status: [vip(22)] });
+      for (const each of broken) cluster.broken.add(each);
+      cluster.publish();
+      await cluster.run(WARNING_MS);
+      assert.deepEqual(cluster.doubtsAbout('h1'), expected.map(vip));
+    });
+});
+
 test('a broken host is soon in doubt for more VIPs than gossip can list, also if they have one namespace', async (t) => {
   const cluster = new ProbingHosts(t, THREE);
   for (let index = 0; index < 200; index++) cluster.serve(`s${index}`, { status: [vip(20 + index)] });

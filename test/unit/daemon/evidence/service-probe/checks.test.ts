@@ -41,7 +41,7 @@ class Bench {
   }
 
   get failing(): readonly ServicePortAt[] {
-    return this.checks.failing.map(({ since, ...port }) => port);
+    return this.checks.failing.map(({ since, isConclusive, ...port }) => port);
   }
 
   run(ms: number): this {
