@@ -4,6 +4,7 @@
  */
 
 import { isSameList } from '../../../../lib/comparison.ts';
+import { fairOrder, namespaceOf } from '../../../../lib/fair-share.ts';
 import { familyOf, type Ip } from '../../../../lib/ip.ts';
 import { after, type Instant } from '../../../../lib/time.ts';
 import { SETS } from '../../../../placement/facts/facts.ts';
@@ -19,6 +20,8 @@ export const PROOF_LASTS_MS = 3_000;
 /** How long other hosts offer this one no VIP whose proof has failed. */
 export const RETRY_PROOF_AFTER_MS = 30_000;
 export const MAX_RUNNING_PROOFS = 64;
+/** Among how many ports lbd looks for those of two namespaces. */
+const MAX_OTHER_PORTS = 16;
 
 export type ProofsOptions = {
   readonly now: () => Instant;
@@ -49,8 +52,7 @@ export class Proofs {
     if (result !== undefined && now() < result.until) return result.proof;
     if (this.#running.has(ip) || this.#running.size >= MAX_RUNNING_PROOFS) return 'pending';
     const own = targets.firstPortsAt(ip).slice(0, MAX_PORTS);
-    // The forwarding test bypasses the forward chain. So any other Service must answer for a VIP that cannot be probed.
-    const ports = own.length > 0 ? own : [...targets.portsInTurn(familyOf(ip)).take(1)];
+    const ports = own.length > 0 ? own : this.#otherPortsFor(ip);
     if (ports.length === 0) return 'unknown';
     void this.#run(ip, ports, own.length > 0);
     return 'pending';
@@ -60,11 +62,20 @@ export class Proofs {
     this.#timer.close();
   }
 
+  /**
+   * The forwarding test bypasses the forward chain, so other Services speak for a VIP that cannot be probed. One answer is enough, and
+   * they are of two namespaces if possible, because one tenant's pods may refuse this node (safety rule 14).
+   */
+  #otherPortsFor(ip: Ip): readonly ServicePortAt[] {
+    const ports = this.#options.targets.portsInTurn(familyOf(ip)).take(MAX_OTHER_PORTS);
+    return fairOrder(ports, ({ service }) => namespaceOf(service)).slice(0, 2);
+  }
+
   async #run(ip: Ip, ports: readonly ServicePortAt[], areOwn: boolean): Promise<void> {
     this.#running.add(ip);
     const proofs = await Promise.all(ports.map((port) => this.#prove(port)));
     this.#running.delete(ip);
-    const hasFailed = proofs.includes('failed');
+    const hasFailed = proofs.includes('failed') && (areOwn || !proofs.includes('answered'));
     const isAnswered = areOwn && proofs.every((proof) => proof === 'answered');
     const until = after(this.#options.now(), hasFailed ? RETRY_PROOF_AFTER_MS : PROOF_LASTS_MS);
     this.#results.set(ip, { proof: hasFailed ? 'failed' : isAnswered ? 'answered' : 'unknown', until });

@@ -74,6 +74,19 @@ test('another Service can keep a UDP VIP from a host, but proves nothing for it'
   assert.equal(await proofOnH2(cluster, UDP_VIP), 'failed');
 });
 
+test("one tenant's Services that refuse a host keep no UDP VIP from it", async (t) => {
+  const cluster = await atRest(t);
+  for (const vip of ['10.0.0.20', '10.0.0.21', '10.0.0.22']) {
+    cluster.serve(`at-${vip}`, { namespace: 'picky', status: [vip] });
+    cluster.broken.add(`h2 ${vip}`);
+  }
+  cluster.publish();
+  for (let move = 0; move < 4; move++) {
+    assert.equal(await proofOnH2(cluster, UDP_VIP), 'unknown');
+    await cluster.run(PROOF_LASTS_MS);
+  }
+});
+
 test('nothing waits where the probe is not used', async (t) => {
   const cluster = await atRest(t);
   cluster.settings.view = { isCiliumNode: true };
