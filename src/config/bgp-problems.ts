@@ -175,29 +175,36 @@ function hostFilter({ hosts, node_selector }: Pick<PeerDocument, 'hosts' | 'node
 
 function unknownNames(
   key: 'pools' | 'peers',
-  { advertise: rules, peer: peers }: BgpDocument,
+  bgp: BgpDocument,
   names: readonly string[],
-  { hostName, hasHostFile }: WarningContext,
+  context: WarningContext,
 ): readonly Warning[] {
+  const { advertise: rules, peer: peers } = bgp;
   // Treat the known names as patterns: a peer without `name` is named after its `interface`, which may be `eth*`.
   const isKnown = nameMatcher(names);
   const unknownEntries = rules.flatMap((rule, index) =>
     rule[key].flatMap((name, position) => {
       if (isKnown(name) || (isPattern(name) && names.some(nameMatcher([name])))) return [];
-      return [{ path: ['bgp', 'advertise', index, key, position], name, rule }];
+      return [{ path: ['bgp', 'advertise', index, key, position], name, rule, index }];
     }),
   );
-  return unknownEntries.map(({ path, name, rule }, count) => {
+  return unknownEntries.map(({ path, name, rule, index }, count) => {
     const expectedKind = key === 'pools' ? 'a pool' : 'a peer';
     const byAddress = key === 'peers' ? peers.find(({ address }) => address === name)?.name : undefined;
     // Searching for a similar name is slow, so skip it for problems that will not be shown.
     const suggestion = count < MAX_PROBLEMS ? (byAddress ?? closestMatch(name, names)) : undefined;
     const hint = suggestion === undefined ? '' : `; did you mean ${quote(suggestion)}?`;
     const message = `expected the name of ${expectedKind}, or a pattern that matches one, got ${quote(name)}${hint}`;
-    // A rule that is only for some hosts may name a peer in their files. A ConfigMap that is checked alone lacks all those files.
-    const isForSomeHosts = rule.node_selector !== undefined || !appliesTo(rule.hosts, hostName);
-    const mayBeElsewhere = hasHostFile ? key === 'peers' && isForSomeHosts : suggestion === undefined;
-    if (mayBeElsewhere) return { path, message };
+    // A ConfigMap that is checked alone lacks the hosts' files, which may define the name.
+    const mayBeElsewhere = context.hasHostFile
+      ? key === 'peers' && byAddress === undefined && mayHaveOtherPeers(bgp, index, context)
+      : suggestion === undefined;
+    const mayComeLater =
+      key === 'pools' &&
+      count < MAX_PROBLEMS &&
+      suggestion === undefined &&
+      isPatternForNewNames(name, names);
+    if (mayBeElsewhere || mayComeLater) return { path, message };
     return { path, message, suspends: poolsRestrictedBy(key === 'pools' ? { ...rule, pools: [] } : rule) };
   });
 }
@@ -212,16 +219,19 @@ function portInAddress({ address = '', port }: PeerDocument, index: number): rea
 function localPrefOverEbgp(
   rule: RuleDocument,
   index: number,
-  { asn, peer: peers }: BgpDocument,
+  bgp: BgpDocument,
   hostFilters: readonly HostFilter[],
-  { locationOf, hasHostFile, lacksConfigMap }: WarningContext,
+  context: WarningContext,
 ): readonly Warning[] {
   if (rule.local_pref === undefined) return [];
+  const { asn, peer: peers } = bgp;
+  const { locationOf, hasHostFile, lacksConfigMap } = context;
   const matches = nameFilter(rule.peers);
   const filter = hostFilter(rule);
   const isEbgp = (peer: PeerDocument) => peer.asn !== undefined && peer.asn !== (peer.local_asn ?? asn);
   const mayReachIbgp = peers.some((peer) => !isEbgp(peer) && mayBeNamed(peer, rule.peers));
-  const suspends = mayReachIbgp || lacksConfigMap || !hasHostFile ? undefined : NO_POOLS;
+  const knowsAllPeers = hasHostFile && !lacksConfigMap && !mayHaveOtherPeers(bgp, index, context);
+  const suspends = mayReachIbgp || !knowsAllPeers ? undefined : NO_POOLS;
   return peers.flatMap((peer, position) => {
     if (!isEbgp(peer) || !matches(peerName(peer)) || !matchSameHost(filter, hostFilters[position] ?? filter))
       return [];
@@ -230,6 +240,25 @@ function localPrefOverEbgp(
     const message = `expected peers of the same ASN, got ${name} of AS ${peer.asn} on ${location}, and LOCAL_PREF is not sent over eBGP: use med or prepend`;
     return [{ path: ['bgp', 'advertise', index, 'local_pref'], message, suspends }];
   });
+}
+
+/** Whether the pattern may be for names that do not exist yet, because its fixed start resembles that of none. */
+function isPatternForNewNames(pattern: string, names: readonly string[]): boolean {
+  const [start = ''] = pattern.split(/[*?]/);
+  const starts = names.flatMap((name) => [-1, 0, 1].map((extra) => name.slice(0, start.length + extra)));
+  return isPattern(pattern) && (start === '' || closestMatch(start, starts) === undefined);
+}
+
+/** Whether other hosts may apply the rule to peers that this host lacks: it is only for some hosts, or a peer is in another file. */
+export function mayHaveOtherPeers(
+  { advertise: rules, peer: peers }: BgpDocument,
+  index: number,
+  { hostName, fileOf }: WarningContext,
+): boolean {
+  const { hosts = [], node_selector: nodeSelector } = rules[index] ?? {};
+  if (nodeSelector !== undefined || !appliesTo(hosts, hostName)) return true;
+  const file = fileOf(['bgp', 'advertise', index]);
+  return peers.some((_, position) => fileOf(['bgp', 'peer', position]) !== file);
 }
 
 /** Whether a rule's `peers` may match the peer. A default gateway and an `interface` pattern get their names only at run time. */

@@ -8,7 +8,13 @@ import { decodeText, encodingProblem } from '../../lib/text/decode-text.ts';
 import { configMapTitle } from '../config-map.ts';
 import { type ConfigText, parseConfigFiles } from '../parse.ts';
 import { quote } from '../problem.ts';
-import { BACKUP_FILE_NAME, mayHaveSettings, skippedEntry, skippedFile } from '../skipped-files.ts';
+import {
+  BACKUP_FILE_NAME,
+  isBackupName,
+  mayHaveSettings,
+  skippedEntry,
+  skippedFile,
+} from '../skipped-files.ts';
 import type { ConfigListing, ConfigProblem, LoadedConfig } from '../types.ts';
 
 /** The size limit of a configuration file, far above any real one. */
@@ -130,14 +136,13 @@ function skippedDropIns(file: string, texts: readonly ConfigText[]): readonly Co
     const path = join(directory, name);
     // The configuration may name a file here, such as a `password_file`.
     const isNamed = texts.some(({ text }) => text.includes(`"${path}"`) || text.includes(`'${path}'`));
-    const hasSettings = mayHaveSettings(name) && !isNamed;
     if (isDirectory(path)) {
       const message = 'expected a file named *.toml, got a directory, which is not read';
-      return skippedFile(path, message, hasSettings && namesIn(path).some(isDropIn));
+      return skippedFile(path, message, !isBackupName(name) && namesIn(path).some(isDropIn));
     }
     const suggestion = `${name.replace(/(.)(?:\.toml)?\.[a-z]*$/i, '$1')}.toml`;
     const message = `expected a file named *.toml, got ${quote(name)}, which is not read; did you mean ${quote(suggestion)}?`;
-    return skippedFile(path, message, hasSettings);
+    return skippedFile(path, message, mayHaveSettings(name) && !isNamed);
   });
   const misplaced = [`${file}.d`, `${file.replace(/\.toml$/, '')}.conf.d`].flatMap((other) => {
     const names = other === directory ? [] : namesIn(other);

@@ -2,14 +2,14 @@
 
 import { FAMILY_NAMES } from '../../lib/ip.ts';
 import { isPattern, nameMatcher } from '../../lib/text/glob.ts';
-import { mayBeNamed, poolsRestrictedBy } from '../bgp-problems.ts';
-import { isLayer2Pool } from '../config.ts';
+import { mayBeNamed, mayHaveOtherPeers, poolsRestrictedBy } from '../bgp-problems.ts';
 import { HOST_KEYWORD } from '../defaults.ts';
 import { NO_POOLS } from '../misreadings.ts';
 import { type KeyPath, quote } from '../problem.ts';
 import type { BgpDocument } from '../schema/bgp-schema.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
-import { misreadIf, type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
+import { routedPoolNames } from './layer2-pools.ts';
+import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
 
 export const BGP_RULE_CHECKS: readonly WarningCheck[] = [
   attributesOfWithheld,
@@ -63,7 +63,15 @@ function shadowedRules({ bgp }: ConfigDocument, { locationOf }: WarningContext):
     const isRepetition = OUTCOME_KEYS.every(
       (key) => String(rule[key]) === String(rules[shadowingIndex]?.[key]),
     );
-    return [{ path: rulePath(index), message, suspends: isRepetition ? undefined : poolsRestrictedBy(rule) }];
+    // Attributes may wait behind a `withhold` rule that is only temporary.
+    const isPaused = rules[shadowingIndex]?.withhold && ATTRIBUTE_KEYS.some((key) => isSet(rule, key));
+    return [
+      {
+        path: rulePath(index),
+        message,
+        suspends: isRepetition || isPaused ? undefined : poolsRestrictedBy(rule),
+      },
+    ];
   });
 }
 
@@ -90,7 +98,10 @@ function coverageTestOf(earlier: Rule): (later: Rule) => boolean {
 }
 
 /** Warns if the last rule sets no attributes. MetalLB users mean it as an allowlist, but lbd advertises unmatched routed VIPs too. */
-function lastRuleWithoutEffect({ bgp, pool: pools }: ConfigDocument): readonly Warning[] {
+function lastRuleWithoutEffect(
+  { bgp, pool: pools }: ConfigDocument,
+  context: WarningContext,
+): readonly Warning[] {
   const rules = bgp?.advertise ?? [];
   const rule = rules.at(-1);
   if (rule === undefined || rule.withhold || rule.local || ATTRIBUTE_KEYS.some((key) => isSet(rule, key)))
@@ -110,7 +121,7 @@ function lastRuleWithoutEffect({ bgp, pool: pools }: ConfigDocument): readonly W
       FILTER_KEYS.some((key) => key !== 'pools' && isSet(each, key)) ? [] : each.pools,
     ),
   );
-  const unlisted = pools.flatMap((pool) => (isLayer2Pool(pool) || isListed(pool.name) ? [] : pool.name));
+  const unlisted = routedPoolNames(pools, context).filter((name) => !isListed(name));
   return [
     {
       path: rulePath(rules.length - 1, filter),
@@ -125,33 +136,34 @@ function familiesWithoutPool(
   { lacksConfigMap }: WarningContext,
 ): readonly Warning[] {
   if (lacksConfigMap) return [];
-  return (bgp?.advertise ?? []).flatMap((rule, index) => {
+  const rules = bgp?.advertise ?? [];
+  return rules.flatMap((rule, index) => {
     const { family, pools: names } = rule;
     if (family === undefined || names.length === 0) return [];
     const matches = nameMatcher(names);
     const texts = pools.flatMap(({ name, addresses = [] }) => (matches(name) ? addresses : []));
     const isAbsent = texts.every((text) => text !== HOST_KEYWORD && text.includes(':') !== (family === 'v6'));
     const message = `the rule matches no route, because its pools have no ${FAMILY_NAMES[family]} addresses`;
-    return misreadIf(
-      texts.length > 0 && isAbsent,
-      rulePath(index, 'family'),
-      message,
-      poolsRestrictedBy(rule),
+    if (texts.length === 0 || !isAbsent) return [];
+    // A pair of rules, one for each family, is ready for pools that become dual-stack.
+    const hasTwin = rules.some(
+      (other) =>
+        other.family !== undefined && other.family !== family && String(other.pools) === String(names),
     );
+    return [
+      { path: rulePath(index, 'family'), message, suspends: hasTwin ? undefined : poolsRestrictedBy(rule) },
+    ];
   });
 }
 
-function prependOverIbgp(
-  { bgp }: ConfigDocument,
-  { lacksConfigMap, hasHostFile }: WarningContext,
-): readonly Warning[] {
-  if (bgp === undefined || lacksConfigMap) return [];
+function prependOverIbgp({ bgp }: ConfigDocument, context: WarningContext): readonly Warning[] {
+  if (bgp === undefined || context.lacksConfigMap) return [];
   return bgp.advertise.flatMap(({ prepend, withhold, peers: names }, index) => {
     if (prepend === 0 || withhold) return [];
     const peers = bgp.peer.filter((peer) => mayBeNamed(peer, names));
     const areAllIbgp = peers.every(({ asn, local_asn = bgp.asn }) => asn === local_asn);
     const message = 'has no effect, because all peers of this rule use iBGP: use local_pref';
-    const suspends = hasHostFile ? NO_POOLS : undefined;
+    const suspends = context.hasHostFile && !mayHaveOtherPeers(bgp, index, context) ? NO_POOLS : undefined;
     return peers.length > 0 && areAllIbgp ? [{ path: rulePath(index, 'prepend'), message, suspends }] : [];
   });
 }

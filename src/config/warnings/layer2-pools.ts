@@ -3,6 +3,7 @@
 import { isHostPart } from '../../lib/host-part.ts';
 import {
   broadcastOf,
+  FAMILY_BITS,
   familyOf,
   type Ip,
   type Prefix,
@@ -56,6 +57,25 @@ function edgesOfBlocks({ pool: pools }: ConfigDocument, context: WarningContext)
         `answer if that is a whole subnet; add exclude = [${edges.map(quote).join(', ')}], or write the usable addresses as a range`,
     ),
   );
+}
+
+/** The pools whose VIPs may be routed: all but the layer 2 pools, and those within the host's subnets. */
+export function routedPoolNames(pools: ConfigDocument['pool'], context: WarningContext): readonly string[] {
+  // A routed VIP is an address of the host too, with the length of a host route or of its aggregate.
+  const subnets = (context.hostSubnets?.() ?? []).filter(
+    ({ network, length }) => length < FAMILY_BITS[familyOf(network)],
+  );
+  const isInSubnets = ({ addresses, aggregate }: ConfigDocument['pool'][number]) => {
+    const ranges = parsedRanges(addresses);
+    return (
+      (aggregate?.v4 ?? aggregate?.v6) === undefined &&
+      ranges.length > 0 &&
+      ranges.every(({ range }) =>
+        subnets.some((subnet) => prefixContains(subnet, range.first) && prefixContains(subnet, range.last)),
+      )
+    );
+  };
+  return pools.flatMap((pool) => (isLayer2Pool(pool) || isInSubnets(pool) ? [] : pool.name));
 }
 
 function edgesOf(block: Prefix): readonly Ip[] {

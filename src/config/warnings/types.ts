@@ -20,6 +20,7 @@ export type WarningContext = KeyLocator & {
   readonly lacksConfigMap: boolean;
   /** False when a ConfigMap is checked without a host's files, so that host-only tables such as `[gossip]` are always absent. */
   readonly hasHostFile: boolean;
+  readonly fileOf: (path: KeyPath) => string;
   /** The document as the user wrote it, without defaults. */
   readonly rawDocument: unknown;
   /** The value at `path` as it is written, if TOML reads it as a float. */

@@ -1,3 +1,4 @@
+import { nameMatcher } from '../../lib/text/glob.ts';
 import { bgpWarnings } from '../bgp-problems.ts';
 import { durationMs } from '../config.ts';
 import { gossipWarnings } from '../gossip.ts';
@@ -6,7 +7,7 @@ import type { KeyPath } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 import { numberReadings } from '../toml/correction.ts';
 import { BGP_RULE_CHECKS } from './bgp-rules.ts';
-import { LAYER2_POOL_CHECKS } from './layer2-pools.ts';
+import { LAYER2_POOL_CHECKS, routedPoolNames } from './layer2-pools.ts';
 import { NAME_CHECKS } from './names.ts';
 import { NO_EFFECT_CHECKS } from './no-effect.ts';
 import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
@@ -16,7 +17,25 @@ import { type Warning, type WarningCheck, type WarningContext, warnIf } from './
  * that is harmless or may be meant gets a warning. A default value causes neither, so the output of `lbctl config show` is clean.
  */
 export function warningsOf(document: ConfigDocument, context: WarningContext): readonly Warning[] {
-  return CHECKS.flatMap((check) => check(document, context));
+  const warnings = CHECKS.flatMap((check) => check(document, context));
+  return sparingLayer2Pools(warnings, document, context);
+}
+
+/** Only a rule with `local = true` concerns layer 2 VIPs. Without one, a mistake in `[bgp]` suspends only the other pools. */
+function sparingLayer2Pools(
+  warnings: readonly Warning[],
+  { bgp, pool: pools }: ConfigDocument,
+  context: WarningContext,
+): readonly Warning[] {
+  const suspendsForBgp = ({ path, suspends = NO_POOLS }: Warning) => path[0] === 'bgp' && suspends.length > 0;
+  if (!warnings.some(suspendsForBgp) || bgp?.advertise.some(({ local }) => local)) return warnings;
+  const routed = routedPoolNames(pools, context);
+  if (routed.length === pools.length) return warnings;
+  return warnings.map((warning) =>
+    suspendsForBgp(warning)
+      ? { ...warning, suspends: routed.filter(nameMatcher(warning.suspends ?? NO_POOLS)) }
+      : warning,
+  );
 }
 
 const CHECKS: readonly WarningCheck[] = [
@@ -66,7 +85,8 @@ function floatWarnings(value: unknown, path: KeyPath, context: WarningContext): 
       path,
       message: `expected a whole number, got ${float}, which lbd reads as ${value}; write ${remedies}`,
       // The digits that are lost make a limit lower, so lbd already has the stricter reading.
-      suspends: readings.length > 0 ? NO_POOLS : undefined,
+      // Templates print whole numbers with ".0", as Helm's toToml does.
+      suspends: readings.length > 0 && !float.endsWith('.0') ? NO_POOLS : undefined,
     },
   ];
 }

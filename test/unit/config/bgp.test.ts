@@ -10,6 +10,7 @@ import { parseToml } from '../../../src/config/toml/syntax.ts';
 const PLACES = {
   key: formatKey,
   locationOf: formatKey,
+  fileOf: () => 'lbd.toml',
   lacksConfigMap: false,
   hasHostFile: true,
   hostName: 'h1',

@@ -28,7 +28,7 @@ test('a float that equals a whole number keeps that value, and is an error if it
     [
       bgp('65000.0'),
       bgp('65000'),
-      'f0:4: bgp.asn: expected a whole number, got 65000.0, which lbd reads as 65000; write 65000 to keep that, or 4259840000 if it is in asdot notation',
+      'f0:4: warning: bgp.asn: expected a whole number, got 65000.0, which lbd reads as 65000; write 65000 to keep that, or 4259840000 if it is in asdot notation',
     ],
     [
       bgp('64512', 'med=1e3 # slow'),
@@ -49,7 +49,7 @@ test('a float is reported where it is written, unless a later file overrides it'
   assert.equal(config?.pools.length, 2);
   assert.deepEqual(
     messages.map((message) => message.replace(/: expected.*/, '')),
-    ['map:4: bgp.asn', 'f2:1: warning: pool[0].max_per_namespace'],
+    ['map:4: warning: bgp.asn', 'f2:1: warning: pool[0].max_per_namespace'],
   );
   assert.deepEqual(load(bgp('1.0'), '[bgp]\nasn = 64512\n').messages, []);
 });

@@ -3,6 +3,8 @@ import { test } from 'node:test';
 import { misreadingsOf } from '../../../src/config/misreadings.ts';
 import { type ConfigText, parseConfigFiles } from '../../../src/config/parse.ts';
 import { MAX_PROBLEMS } from '../../../src/config/problem.ts';
+import { prefixOf } from '../../../src/lib/ip.ts';
+import { ip } from '../ipam/fixtures.ts';
 
 /** Keys that follow belong to the pool "private". */
 const POOLS =
@@ -11,13 +13,15 @@ const BGP = '[bgp]\nasn = 64512\n[[bgp.peer]]\nname = "isp"\naddress = "10.0.0.1
 const CONFIG_MAP = '[kubernetes]\nconfig_map = "kube-system/lbd"\n';
 const WITHHOLD = 'withhold = true\n';
 const OF_PRIVATE = 'pools = ["private"]\n';
+const HOST_SUBNETS = [prefixOf(ip('10.0.0.0'), 24), prefixOf(ip('203.0.113.1'), 32)];
 const BOTH = ['public', 'private'];
 
+const poolAt = (address: string) => `[[pool]]\nname = "third"\naddresses = ["${address}"]\n`;
 const rules = (...bodies: readonly string[]) => bodies.map((body) => `[[bgp.advertise]]\n${body}\n`).join('');
 
 /** The suspended pools if there is a misreading, or else whether there is a warning. */
 function verdictOf(...texts: readonly ConfigText[]) {
-  const parsed = parseConfigFiles(texts, { hostName: 'edge-1' });
+  const parsed = parseConfigFiles(texts, { hostName: 'edge-1', hostSubnets: () => HOST_SUBNETS });
   assert.ok(parsed.ok, JSON.stringify(parsed));
   const { config, warnings } = parsed.value;
   if (misreadingsOf(parsed.value).length > 0) return config.suspendedPools ?? [];
@@ -68,6 +72,32 @@ for (const [name, text, verdict] of [
   ['prepend for iBGP alone', `${BGP}asn = 64512\n${rules('prepend = 2')}`, []],
   ['a source of the other family', `${BGP}source = "2001:db8::1"`, []],
   ["kubectl's name of the ConfigMap", CONFIG_MAP.replace('kube-system', 'cm'), BOTH],
+  ['a pattern for pools to come', BGP + rules(`${WITHHOLD}pools = ["tenant-*"]`), 'warning'],
+  ['a misspelt pattern', BGP + rules(`${WITHHOLD}pools = ["prvi*"]`), BOTH],
+  [
+    'a rule for each family',
+    BGP + rules(`${WITHHOLD}${OF_PRIVATE}family = "v4"`, `${WITHHOLD}${OF_PRIVATE}family = "v6"`),
+    'warning',
+  ],
+  [
+    'an exclusion that all pools repeat',
+    `exclude = ["10.0.0.8"]\n${poolAt('10.0.0.8/29')}exclude = ["10.0.0.8"]`,
+    'warning',
+  ],
+  ['a pool that is withheld for now', BGP + rules(WITHHOLD + OF_PRIVATE, `${OF_PRIVATE}med = 1`), 'warning'],
+  ['an allowlist after its end', BGP + rules(WITHHOLD, 'pools = ["public"]'), ['private']],
+  ['an allowlist of the routed pools', poolAt('10.0.0.200') + BGP + rules('pools = ["p*"]'), 'warning'],
+  [
+    'an allowlist without a routed VIP of the host',
+    poolAt('203.0.113.1') + BGP + rules('pools = ["p*"]'),
+    ['third'],
+  ],
+  ['a typo beside a layer 2 pool', poolAt('10.0.0.200') + BGP + rules(`${WITHHOLD}pools = ["privat"]`), BOTH],
+  [
+    'a typo beside a layer 2 pool that is advertised',
+    poolAt('10.0.0.200') + BGP + rules(`${WITHHOLD}pools = ["privat"]`, 'local = true'),
+    [...BOTH, 'third'],
+  ],
   ['a key that repeats its default', 'namespaces = []', 'warning'],
 ] as const) {
   const outcome =
@@ -89,6 +119,18 @@ test('a name is no error while the text that may define it is not read', () => {
   assert.equal(verdictOf(file(CONFIG_MAP + BGP + rule)), 'clean');
   assert.equal(verdictOf(configMap(POOLS + BGP + rule)), 'warning');
   assert.deepEqual(verdictOf(configMap(POOLS + BGP + rule), file(CONFIG_MAP)), BOTH);
+});
+
+test('a shared rule may be for the peers of other hosts, if each host defines its own', () => {
+  for (const [asn, rule] of [
+    [64_513, `${WITHHOLD}peers = ["isp2"]`],
+    [64_513, 'local_pref = 5'],
+    [64_512, 'prepend = 2'],
+  ] as const) {
+    const [shared, own] = [POOLS + rules(rule), `${BGP}asn = ${asn}\n`];
+    assert.equal(verdictOf(configMap(shared), file(CONFIG_MAP + own)), 'warning', rule);
+    assert.equal(verdictOf(file(shared), { file: 'drop-in', text: own }), 'warning', rule);
+  }
 });
 
 test('a ConfigMap that is checked alone is refused for a typo, but not for the name of the machine that checks it', () => {

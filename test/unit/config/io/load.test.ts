@@ -195,8 +195,9 @@ test('loadConfig() reports files that look like drop-ins but are not read', () =
 });
 
 test('a skipped file suspends all pools, unless it is probably a backup, a note or a credential', () => {
-  const settings = ['gold.conf', 'backup.yaml', 'pools', 'pools.toml.txt'];
-  const others = ['pools.toml.backup', 'pools.toml-2026-05', 'pools.toml.bak2', 'notes.md', 'ca.pem', 'key'];
+  const settings = ['gold.conf', 'backup.yaml', 'pools', 'pools.toml.txt', 'pools.tmol'];
+  const copies = ['.backup', '-2026-05', '.bak2', '.pacnew', '.j2', '.prev'].map((end) => `pools.toml${end}`);
+  const others = [...copies, 'notes.md', 'notes.txt', 'ca.pem', 'netbox.token', 'key'];
   for (const [index, name] of [...settings, ...others].entries()) {
     const keyFile = join(directory, `skipped${index}.d`, 'key');
     const file = write(`skipped${index}.toml`, `${POOL}[gossip]\nkey_file = "${keyFile}"\n`);
