@@ -1,4 +1,5 @@
 import { BOTH_FAMILIES, type Family } from '../../lib/ip.ts';
+import { closestMatch } from '../../lib/text/suggest.ts';
 import { familiesOf, validRangesOf } from './addresses.ts';
 import {
   bfdInterval,
@@ -249,7 +250,14 @@ function reportMissing(
   objects: readonly SourceObject[],
 ): void {
   const missing = names.filter((wanted) => !objects.some(({ name }) => name === wanted));
-  if (missing.length > 0) fields.error(key, `refers to objects that the input lacks: ${missing.join(', ')}`);
+  if (missing.length === 0) return;
+  const text = `refers to objects that the input lacks: ${missing.join(', ')}`;
+  // MetalLB skips the name of a deleted object, so lists keep such names.
+  const unlisted = objects.flatMap(({ name }) => (names.includes(name) ? [] : name));
+  const isLeftover =
+    missing.length < names.length && missing.every((name) => closestMatch(name, unlisted) === undefined);
+  if (isLeftover) fields.warn(key, text);
+  else fields.error(key, text);
 }
 
 function announcementOf({ origin, fields }: SourceObject, pools: readonly string[]): L2Advert {
@@ -452,7 +460,9 @@ function legacyConfigOf(resource: Resource, warnings: ImportWarnings): readonly 
   const origin = `ConfigMap ${name}`;
   const parsed = parseDocuments(text);
   if (parsed.ok) return parsed.value.map((config) => warnings.fieldsOf(config, origin, '', kebabCase));
-  warnings.error(origin, 'data.config', parsed.error);
+  // Other programs have an entry `config` too.
+  if (/^config$|metallb/.test(name)) warnings.error(origin, 'data.config', parsed.error);
+  else warnings.add(origin, 'data.config', parsed.error);
   return [];
 }
 

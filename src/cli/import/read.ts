@@ -78,7 +78,7 @@ function countValues(value: unknown, max: number, depth: number): number {
   return count;
 }
 
-/** Extracts the Kubernetes objects from a file's documents, unwrapping lists. Anything else is an error, except a Kustomization. */
+/** Extracts the Kubernetes objects from a file's documents, unwrapping lists. Anything else is an error if it may be a resource to import. */
 export function resourcesIn(
   documents: readonly unknown[],
   file: string,
@@ -91,11 +91,22 @@ export function resourcesIn(
       const text = 'expected Kubernetes objects, each with "kind" and "metadata.name"';
       const mayBeValues = isMapping(document) && document['apiVersion'] === undefined;
       const field = `document ${index + 1}`;
-      if (isMapping(document) && document['kind'] === 'Kustomization') warnings.add(file, field, text);
-      else warnings.error(file, field, mayBeValues ? `${text}; ${HELM_ADVICE}` : text);
+      const message = mayBeValues ? `${text}; ${HELM_ADVICE}` : text;
+      if (objects.every((object) => toResource(object) !== undefined || isForOtherTool(object)))
+        warnings.add(file, field, message);
+      else warnings.error(file, field, message);
     }
     return resources;
   });
+}
+
+/** Whether this is what lies beside the resources in a repository: Helm values, a Kustomization or a hook without a fixed name. */
+function isForOtherTool(object: unknown): boolean {
+  if (!isMapping(object)) return false;
+  const { kind, spec } = object;
+  return kind === undefined
+    ? spec === undefined
+    : ['Kustomization', 'Component', 'Job'].includes(String(kind));
 }
 
 /** The fields that items inherit from a typed list such as IPAddressPoolList. */

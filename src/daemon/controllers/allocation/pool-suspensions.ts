@@ -1,5 +1,4 @@
 import { servingPools } from '../../../config/serving-pools.ts';
-import type { Config, PoolConfig } from '../../../config/types.ts';
 import type { SuspendedRange } from '../../../ipam/types.ts';
 import { problem, problemList } from '../../messages/problems/problem.ts';
 import { subnetConflicts } from '../../state/subnet-conflicts.ts';
@@ -46,15 +45,4 @@ export function trackSuspensions(
       ),
     };
   };
-}
-
-/** The ranges of the pools that a misreading suspends. Tenants see the reason, so it does not quote the configuration. */
-export function misreadRanges(
-  pools: readonly PoolConfig[],
-  { suspendedPools = [] }: Config,
-): readonly SuspendedRange[] {
-  const reason = 'the configuration has an error, which "lbctl status" shows';
-  return pools.flatMap(({ name, ranges }) =>
-    suspendedPools.includes(name) ? ranges.map((range) => ({ range, reason })) : [],
-  );
 }

@@ -1,5 +1,4 @@
 import { selectsNamespaces } from '../../../config/pool-rules.ts';
-import type { PoolConfig } from '../../../config/types.ts';
 import { BOTH_FAMILIES, type Ip } from '../../../lib/ip.ts';
 import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import { NO_STORE, TableSocket } from '../../../nft/io/table-socket.ts';
@@ -20,7 +19,7 @@ import { ApiServerBypass } from './api-server-bypass.ts';
 import { type DhcpLeases, ExternalIpamController } from './external-ipam-controller.ts';
 import { HostPool } from './host-pool.ts';
 import { HostPorts } from './host-ports.ts';
-import { misreadRanges, trackSuspensions } from './pool-suspensions.ts';
+import { trackSuspensions } from './pool-suspensions.ts';
 import { Reassignments } from './reassignments.ts';
 
 export type AllocationSubsystem = ReturnType<typeof buildAllocation>;
@@ -58,10 +57,7 @@ export function buildAllocation(context: Context, sources: Sources) {
     hostPool,
     externalIpam,
     protectedAddresses,
-    suspendedRanges: (pools: readonly PoolConfig[]) => [
-      ...misreadRanges(pools, context.currentConfig()),
-      ...suspensions().ranges,
-    ],
+    suspendedRanges: () => suspensions().ranges,
     reassignments: new Reassignments({ host: config.host.name, cluster, onChange, logger }),
     controllers: [externalIpam, hostPoolController, { problems: () => suspensions().problems }],
     start(): void {

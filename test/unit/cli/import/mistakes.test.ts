@@ -106,6 +106,10 @@ for (const [what, texts, project = 'metallb'] of [
   ['a VRF', [peer('vrf: red')]],
   ['a link-local peer that an advertisement names', [peer('', 'fe80::1%eth0'), TO_NAMED_PEER]],
   ['a hold time below the limit', [peer('holdTime: 0s')]],
+  ['the name of a deleted pool in a list', ['L2Advertisement a {ipAddressPools: [web, staging]}']],
+  ['Helm values beside the resources', ['{speaker: {frr: {enabled: false}}}']],
+  ['a hook', ['{kind: Job, metadata: {generateName: wait-}, spec: {}}']],
+  ["another program's ConfigMap", [legacy('a: b: c').replace('name: config', 'name: proxy')]],
   ['a Kustomization', ['{kind: Kustomization, resources: [old.yaml]}']],
   [
     'a well-known community that lbd lacks',
@@ -201,4 +205,12 @@ test('lbctl import keeps the routes of pools that share an aggregate but not the
   ]);
   assertParses(stdout);
   assert.match(stdout, /^communities = \["no-export"\]$/m);
+});
+
+test('lbctl import refuses a misspelt pool in a list that has a correct one too', async (context) => {
+  const texts = [
+    'IPAddressPool private {addresses: [198.51.100.0/24]}',
+    'L2Advertisement a {ipAddressPools: [web, privat]}',
+  ];
+  assert.equal((await runImport(context, 'metallb', [POOLS.metallb, ...texts])).code, 1);
 });
