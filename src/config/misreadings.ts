@@ -6,7 +6,7 @@
  *   a reload, a revision   refuses it, unless lbd already runs with it and its file is unchanged (`ConfigSource`)
  *   a start                accepts it, reports it, and suspends the pools that the text may have been meant to restrict
  *
- * A suspended pool allocates no VIP (`pool-suspensions.ts`), and only its older Services are advertised (`SuspendedRoutes`). The
+ * A suspended pool allocates no VIP (`ipam/choose.ts`), and only its older Services are advertised (`SuspendedRoutes`). The
  * last sound BGP rules still apply to it (`FormerRules`).
  */
 

@@ -69,6 +69,7 @@ export type VipSupply = {
   readonly dhcpLeaseWaiters: Map<Pool, readonly VipRequester[]>;
   readonly hostVips: HostAddressLookup | undefined;
   readonly outdatedHost: string | undefined;
+  readonly suspendedPools: ReadonlySet<string>;
 };
 
 type ChoiceContext = VipSupply & {
@@ -120,6 +121,7 @@ function refusalFor(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
   if (replacedVips.has(vip.ip))
     return { code: 'address-taken', reason: `${vip.ip} is being replaced (lbctl reassign)` };
   const inUseRefusal =
+    misreadRefusal(pool, context) ??
     context.freeAddresses.suspensionOf(vip) ??
     ledger.refusalFor(vip, requester) ??
     (isHostPool(pool)
@@ -136,6 +138,17 @@ function refusalFor(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
   if (reason !== undefined) return { code: 'address-withheld', reason };
   const pickedVips = picks.map((pick) => pick.vip);
   return quotas.refusalFor(vip, requester, releasedVips, pickedVips);
+}
+
+/**
+ * Refuses a pool that a misreading suspends. A VIP may still follow its host, DHCP lease or prefix, or it would go down. Tenants see the
+ * reason, so it does not quote the configuration.
+ */
+function misreadRefusal({ name }: Pool, { suspendedPools, requester }: ChoiceContext): Refusal | undefined {
+  const { renumbering } = requester;
+  if (!suspendedPools.has(name) || (renumbering !== undefined && !renumbering.isRequested)) return undefined;
+  const reason = `pool "${name}" is suspended: the configuration has an error, which "lbctl status" shows`;
+  return { code: 'pool-suspended', reason };
 }
 
 function hostAvailability({ ip }: PoolVip, { requester, hostVips }: ChoiceContext): AddressAvailability {
@@ -231,6 +244,8 @@ function pickMissingFamilies(context: ChoiceContext): PickResult | DhcpLeaseChoi
   const former = formerPicks(context);
   let partialResult: PickResult | undefined;
   for (const pool of orderPools(former, context)) {
+    // Wait for the fix. A VIP from the next pool would stay for good, and may be public.
+    if (misreadRefusal(pool, context) !== undefined) break;
     const poolFamilies = demand.missingFamilies.filter((family) => pool.ranges[family].length > 0);
     const wantsEachEntry = isMulti(pool, requester);
     const rangeGroups = poolFamilies.flatMap((family) =>
@@ -334,7 +349,7 @@ function orderPools(former: readonly VipPick[], context: ChoiceContext): readonl
   const formerPools = demand.candidatePools.filter(
     (pool) =>
       former.some(({ vip }) => vip.range.pool === pool) ||
-      (isDhcp(pool) && formerVipIn(pool, context) !== undefined),
+      ((isDhcp(pool) || context.suspendedPools.has(pool.name)) && formerVipIn(pool, context) !== undefined),
   );
   if (requester.sharingKey === undefined && formerPools.length === 0) return demand.candidatePools;
   const canJoin = (pool: Pool) =>
@@ -437,6 +452,8 @@ const MAX_DESCRIBED_POOLS = 4;
 
 function exhaustedRefusal(context: ChoiceContext): Refusal {
   const { candidatePools } = context.demand;
+  const [awaited] = candidatePools.flatMap((pool) => misreadRefusal(pool, context) ?? []);
+  if (awaited !== undefined) return awaited;
   const refusals = candidatePools
     .slice(0, MAX_DESCRIBED_POOLS)
     .map((pool) => describeExhausted(pool, context));

@@ -4,7 +4,7 @@
  * allocation, and a sharing key never makes a Service move.
  */
 
-import { ALLOCATED } from '../kube/types.ts';
+import { ALLOCATED, type Service } from '../kube/types.ts';
 import { ANNOTATIONS, findAnnotation, parseAnnotation } from '../lib/annotations.ts';
 import { CONVENTION } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
@@ -63,11 +63,14 @@ function hasSettledForLess({ service, current, renumbering }: VipRequester): boo
 
 /**
  * Whether lbd may choose the VIP of `holders` for a Service that does not request it. A chart may write the same key in all its
- * releases, and `Local` Services can share a VIP only if their pods have a node in common.
+ * releases, and Services can share a VIP only if their pods, under the policy `Local`, and their node selectors have a node in common.
  */
 export function mayColocate(joining: VipRequester, holders: readonly VipRequester[]): boolean {
+  const selectorOf = ({ annotations }: Service) => annotations[ANNOTATIONS.nodeSelector.name];
   const isCompatible = ({ service }: VipRequester) =>
-    service.namespace === joining.service.namespace && service.externalTrafficPolicy === 'Cluster';
+    service.namespace === joining.service.namespace &&
+    service.externalTrafficPolicy === 'Cluster' &&
+    selectorOf(service) === selectorOf(joining.service);
   return !sharesByConvention(joining, holders) || [joining, ...holders].every(isCompatible);
 }
 

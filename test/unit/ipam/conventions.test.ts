@@ -47,6 +47,15 @@ test("without a request, only Cluster Services of one namespace share under Meta
   ]);
 });
 
+test("Services that select other nodes get VIPs of their own despite MetalLB's key", () => {
+  const site = cluster();
+  for (const port of [1, 2, 3]) {
+    const annotations = { [KEY]: 'logs', 'lbd.io/node-selector': `rack=${port % 2}` };
+    site.apply(`a/s${port}`, { annotations, ports: tcp(port) }).settle();
+  }
+  assert.deepEqual(vipsOf(site), ['192.0.2.1', '192.0.2.2', '192.0.2.1']);
+});
+
 test('a host that does not read the key delays new sharing, but ends none', () => {
   const site = withPair(cluster({ outdatedHost: 'h2' }), { loadBalancerIp: '192.0.2.7' });
   assert.deepEqual(vipsOf(site), ['192.0.2.7', '']);

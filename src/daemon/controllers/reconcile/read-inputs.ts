@@ -27,7 +27,7 @@ export type Inputs = NonNullable<ReturnType<typeof readInputs>>;
 export function readInputs(deps: InputDeps, statusWrites: Pick<StatusWrites, 'withPendingWrites'>) {
   const { cluster, externalIpam, prefixPool, hostPool } = deps;
   const protectedAddresses = deps.protectedAddresses.list();
-  const { pools: configuredPools, kubernetes } = deps.config();
+  const { pools: configuredPools, kubernetes, suspendedPools } = deps.config();
   const stored = cluster.services();
   const mayAllocate = cluster.mayAllocate();
   const poolsWithPrefixes = prefixPool.pools(externalIpam.pools());
@@ -39,6 +39,7 @@ export function readInputs(deps: InputDeps, statusWrites: Pick<StatusWrites, 'wi
     loadBalancerClass: kubernetes.loadBalancerClass,
     compat: kubernetes.compat,
     namespaces: cluster.namespaceLabels(selectsNamespaces(configuredPools)),
+    suspendedPools,
     // A host that is down counts too, because it may return as it was.
     outdatedHost: deps.peers().others.find(({ meta }) => meta.capability < CONVENTIONS_CAPABILITY)?.name,
   };
