@@ -45,10 +45,13 @@ Some text is valid, but cannot mean what lbd would do: a BGP rule for a pool tha
 drop-in that lbd does not read. The checks, a reload and a new ConfigMap revision refuse it like any error. A start does not, so that VIPs
 stay up. \`lbctl status\` then shows [\`config-misread\`](problems.md#config-misread) until you fix it, and:
 
-- Pools that the text may have been meant to restrict are suspended. They allocate no VIPs, so new Services wait or use another pool.
+- Pools that the text may have been meant to restrict are suspended. A new Service waits instead of getting a VIP from such a pool.
 - Of these pools, the host advertises only the Services that had a VIP at that start. A new host advertises none.
 - The host's last BGP rules without such an error come first for these pools, so a route that was withheld stays withheld.
 - A reload still applies gossip keys and changes to other files, but exits with 1.
+
+A pattern for pools that do not exist yet is only a warning. So is a rule for another host's peer, if the rule has \`hosts\` or
+\`node_selector\`, or if this host's peers are in another file. A mistake in \`[bgp]\` suspends layer 2 pools only if a rule has \`local\`.
 
 ## Drop-ins
 
@@ -60,8 +63,8 @@ directory is named after the main file: \`edge.toml\` uses \`edge.d\`.
 - Other arrays, such as \`interfaces\`, are replaced as a whole.
 
 lbd does not read files with another extension, such as \`10-site.conf\`, or a directory such as \`/etc/lbd.toml.d\`. That is an error,
-or a warning for what is probably a note or a credential. lbd silently ignores backups and disabled files, such as \`*~\`, \`*.bak\`,
-\`*.disabled\` and \`*.dpkg-old\`.
+or a warning for a copy such as \`*.toml.prev\`, and for an extension that settings do not have. lbd silently ignores backups and
+disabled files, such as \`*~\`, \`*.bak\`, \`*.disabled\` and \`*.dpkg-old\`.
 
 Messages count tables per file: the first pool of a drop-in is its \`pool[0]\`. The digest in \`lbctl check\` and \`lbctl status\` covers the main
 file and all drop-ins, so hosts with the same digest have identical files.
