@@ -50,6 +50,9 @@ export function conventionRefusal(
     code: 'address-taken',
     reason: `${ip} is in use by ${holder.service.key}, and MetalLB's allow-shared-ip ${obstacle}: set ${ANNOTATIONS.sharingKey.name} on these Services`,
   });
+  // Between namespaces a key is a secret, but anyone can read the one that a chart writes.
+  if (!holders.some(({ service }) => service.namespace === joining.service.namespace))
+    return refusal('does not apply between namespaces');
   if (hasSettledForLess(joining)) return refusal('does not move a Service that has another VIP');
   return outdatedHost === undefined ? undefined : refusal(`has no effect until ${outdatedHost} is upgraded`);
 }

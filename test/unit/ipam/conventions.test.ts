@@ -47,6 +47,12 @@ test("without a request, only Cluster Services of one namespace share under Meta
   ]);
 });
 
+test("a chart's key, which anyone can read, lets no other namespace join a VIP", () => {
+  const site = withPair(cluster(), { loadBalancerIp: '192.0.2.7' }, 'b/two');
+  assert.deepEqual(vipsOf(site), ['192.0.2.7', '']);
+  assert.match(site.message('b/two'), /between namespaces: set lbd\.io\/sharing-key/);
+});
+
 test("Services that select other nodes get VIPs of their own despite MetalLB's key", () => {
   const site = cluster();
   for (const port of [1, 2, 3]) {
