@@ -4,8 +4,9 @@ import { mapInSteps, type Steps } from '../../../lib/steps.ts';
 import { kindOf } from '../../messages/problems/problem-codes.ts';
 import type { ClusterHost, ClusterProblem, ClusterState } from './types.ts';
 
-/** Matches only whole words of a sentence, so not the Service `default/here` or the pool `"here"`. */
-const OWN_HOST = /(?<=^|[ (])[Tt]his (?:host|node)(?![\w-])|(?<=[a-z] )here(?=$|[ :;,)])/g;
+/** Matches only whole words of a sentence, so not the Service `default/here`. It skips a quotation, which may be a user's text. */
+const OWN_HOST =
+  /("(?:[^"\\]|\\.)*")|(?<=^|[ (])[Tt]his (?:host|node)(?![\w-])|(?<=[a-z] )here(?=$|[ :;,)])/g;
 
 export function* withHostNames<State extends ClusterState>(state: State): Steps<State> {
   const { allocator, migration, problems, hosts, rejectedConfigs, bgpSessions, pending, vips } = state;
@@ -38,7 +39,10 @@ function hostWithNames(host: ClusterHost, allocator: string): ClusterHost {
 
 /** Replaces "this host" and "here" in a text that `host` wrote. */
 function withHostName(text: string, host: string): string {
-  return text.replaceAll(OWN_HOST, (words) => (words === 'here' ? `on ${host}` : host));
+  return text.replaceAll(
+    OWN_HOST,
+    (words, quotation?: string) => quotation ?? (words === 'here' ? `on ${host}` : host),
+  );
 }
 
 function problemWithHostName(problem: ClusterProblem, host: string): ClusterProblem {

@@ -172,7 +172,7 @@ test('a healthy routed VIP has no remark on why the allocator does not serve it'
   assert.equal(vipsOf('allocated', reason)[0]?.reason, 'edge-1: its node edge-1 has the label');
 });
 
-test('each text names the host that wrote it, and keeps the names of Services', () => {
+test('each text names the host that wrote it, and keeps the names of Services and quotations', () => {
   const reportOf = (text: string) =>
     hostReportOf(statusDocument({ problems: [{ severity: 'warning', text }] }));
   const { hosts, pending } = stateOf(
@@ -180,8 +180,8 @@ test('each text names the host that wrote it, and keeps the names of Services', 
       election: electionStatus({ members: [SELF, member('edge-2')] }),
       services: [{ name: 'a/here', addresses: [], state: 'refused', reason: "a/here wants this host's IP" }],
     },
-    { 'edge-2': reportOf('it is not announced here: this host is drained') },
+    { 'edge-2': reportOf('"not here now" is not announced here: this host is "drained"') },
   );
-  assert.equal(hosts[1]?.problems[0]?.text, 'it is not announced on edge-2: edge-2 is drained');
+  assert.equal(hosts[1]?.problems[0]?.text, '"not here now" is not announced on edge-2: edge-2 is "drained"');
   assert.deepEqual(pending, [{ service: 'a/here', state: 'refused', reason: "a/here wants edge-1's IP" }]);
 });
