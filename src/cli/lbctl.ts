@@ -70,8 +70,8 @@ export function lbctlProgram(io: CliIo, invocation = AS_LBCTL): CliCommand {
     'the control socket',
     io.env['LBD_SOCKET'] || invocation.defaultSocket,
   );
-  const socket = (): string => program.opts<{ socket: string }>().socket;
   const source = new Source(program, io.env, invocation);
+  const socket = (): string => source.hostSocket();
   for (const [heading, adders] of Object.entries(COMMAND_GROUPS)) {
     program.commandsGroup(heading);
     for (const add of adders) add(program, io, socket, source);
@@ -453,20 +453,20 @@ function addSupportCommand(program: CliCommand, io: CliIo, socket: () => string,
     });
 }
 
-function addOtherCommands(program: CliCommand, io: CliIo, socket: () => string): void {
+function addOtherCommands(program: CliCommand, io: CliIo, _socket: unknown, source: Source): void {
   program
     .command('version')
     .about('print the versions of lbctl and the running lbd')
     .example('lbctl version')
     .withJson()
     .action(async ({ json }: JsonOption) =>
-      (await import('./commands/version.ts')).showVersion(socket(), json, io),
+      (await import('./commands/version.ts')).showVersion(source.socketPath, json, io),
     );
   program
     .command('names', { hidden: true })
     .addArgument(new Argument('<kind...>').choices(['services', 'namespaces', 'addresses', 'pools', 'hosts']))
     .action(async (kinds: readonly NameKind[]) =>
-      (await import('./commands/names.ts')).showNames(socket(), kinds, io),
+      (await import('./commands/names.ts')).showNames(source.socketPath, kinds, io),
     );
 }
 

@@ -53,14 +53,24 @@ export class Source {
     this.#invocation = invocation;
   }
 
-  /** Whether lbd is not installed on this machine, and the user names no socket. */
+  /** Whether the user names no socket, and either runs `kubectl lbd` or has no lbd on this machine. */
   get isWorkstation(): boolean {
-    return !this.#namesSocket && !this.#invocation.isLbdInstalled();
+    return !this.#namesSocket && (this.#invocation.isPlugin || !this.#invocation.isLbdInstalled());
+  }
+
+  get socketPath(): string {
+    return this.#program.opts<{ socket: string }>().socket;
+  }
+
+  /** The socket of a command that needs a host. `kubectl lbd` has none, because the local lbd may not be in the context's cluster. */
+  hostSocket(): string {
+    if (this.#invocation.isPlugin && !this.#namesSocket) throw new NeedsHost();
+    return this.socketPath;
   }
 
   /** Never depends on whether the local lbd responds: the cluster's view would hide that it is down. */
   isCluster(options: ClusterOptions): boolean {
-    if (!namesCluster(options)) return this.#invocation.isPlugin ? !this.#namesSocket : this.isWorkstation;
+    if (!namesCluster(options)) return this.isWorkstation;
     if (this.#hasSocketOption)
       throw new UsageError('--socket selects a host, and cannot be used with options that select a cluster');
     return true;

@@ -5,7 +5,7 @@ import { exitWith } from '../program.ts';
 import type { Source } from '../source.ts';
 
 /** Registers the gossip key commands. All but `rotate` work on files, and do not need the daemon. */
-export function addKeyCommands(program: CliCommand, io: CliIo, socket: () => string, source: Source): void {
+export function addKeyCommands(program: CliCommand, io: CliIo, _socket: unknown, source: Source): void {
   program
     .command('keygen')
     .about('generate a gossip key', 'All hosts need the same key.')
@@ -29,7 +29,9 @@ export function addKeyCommands(program: CliCommand, io: CliIo, socket: () => str
     .argument('[destination...]', 'ssh destinations for the hosts that need another user or name')
     .action(async (destinations: readonly string[]) => {
       const { rotateKey } = await import('../key-rotation/command.ts');
-      exitWith(await rotateKey(destinations, { socket: socket(), isWorkstation: source.isWorkstation }, io));
+      exitWith(
+        await rotateKey(destinations, { socket: source.socketPath, isWorkstation: source.isWorkstation }, io),
+      );
     });
   const file = ['[file]', 'the key file', DEFAULT_KEY_FILE] as const;
   const key = ['<key>', 'the key ID from "lbctl keys list"'] as const;

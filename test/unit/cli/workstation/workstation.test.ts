@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { lbctl } from '../../../../src/cli/lbctl.ts';
@@ -215,20 +217,41 @@ test('on a host whose lbd is down, lbctl status fails although the cluster is re
   assert.match((await run('status --context prod')).err, /"prod"/);
 });
 
+test('kubectl lbd sends no command to the local lbd, which may be in another cluster', async (context) => {
+  const { run } = await workstation(context);
+  const requests: string[] = [];
+  const defaultSocket = join(temporaryDirectory(context), 'lbd.sock');
+  const daemon = createServer(({ url = '' }, response) => {
+    requests.push(url);
+    response.end();
+  }).listen(defaultSocket);
+  context.after(() => daemon.close());
+  await once(daemon, 'listening');
+  const plugin = { ...HOST, isPlugin: true, defaultSocket };
+  for (const line of ['drain', 'rebalance', 'reassign web']) assert.equal((await run(line, plugin)).code, 1);
+  assert.deepEqual(requests, []);
+  await run(`-s ${defaultSocket} rebalance`, plugin);
+  assert.deepEqual(requests, ['/v1/rebalance']);
+  assert.equal((await run('version', plugin)).code, 0);
+});
+
 test('a command that needs a host prints the ssh line', async (context) => {
   const { run } = await workstation(context);
   for (const line of [
     'drain',
     'reload',
+    'keys rotate',
     'doctor',
     'support-bundle',
     'check',
     'bgp routes',
     'status --wait-for-switch',
   ]) {
-    const { code, err } = await run(line);
-    assert.equal(code, 1);
-    assert.ok(err.endsWith(`: ssh -t HOST sudo lbctl ${line}\n`), err);
+    for (const invocation of [WORKSTATION, { ...HOST, isPlugin: true }]) {
+      const { code, err } = await run(line, invocation);
+      assert.equal(code, 1);
+      assert.ok(err.endsWith(`: ssh -t HOST sudo lbctl ${line}\n`), err);
+    }
   }
   assert.match(
     (await run('explain web --context prod --from 192.0.2.1')).err,
