@@ -55,7 +55,7 @@ export async function runImport(
 
 async function importCluster(run: ImportRun): Promise<void> {
   const { name, project, options, warnings, io } = run;
-  const credentials = openUserCredentials(options, io.env);
+  const credentials = openUserCredentials(options, io);
   const { server, context } = credentials;
   io.err(`${printable(`Reading ${project.title} from ${server} (context "${context}").`)}\n\n`);
   try {

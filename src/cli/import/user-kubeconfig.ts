@@ -13,7 +13,7 @@ export type KubeconfigOptions = { readonly kubeconfig?: string; readonly context
 /** Throws an LbdError if there is no usable kubeconfig. The caller closes the result. */
 export function openUserCredentials(
   { kubeconfig, context }: KubeconfigOptions,
-  env: CliIo['env'],
+  { env, prompt }: Pick<CliIo, 'env' | 'prompt'>,
   remedyForNone = 'use --kubeconfig, or name files with the resources',
 ): Credentials {
   const list = env['KUBECONFIG'];
@@ -34,6 +34,7 @@ export function openUserCredentials(
       laterPaths,
       context: context || undefined,
       mayBeExposed: true,
+      hasTerminal: prompt !== undefined,
       logger: SILENT_LOGGER,
       now,
     });

@@ -35,9 +35,9 @@ export class UserCluster {
   readonly credentials: Credentials;
   readonly #leaseNamespace: string;
 
-  private constructor(options: ClusterOptions, env: CliIo['env']) {
+  private constructor(options: ClusterOptions, io: CliIo) {
     const remedy = 'use --kubeconfig, or run this command on a host that has lbd';
-    this.credentials = openUserCredentials(options, env, remedy);
+    this.credentials = openUserCredentials(options, io, remedy);
     this.client = new ApiClient(this.credentials, now);
     this.#leaseNamespace = options.leaseNamespace ?? DEFAULT_ACCESS.leaseNamespace;
   }
@@ -48,7 +48,7 @@ export class UserCluster {
     io: CliIo,
     work: (cluster: UserCluster) => Promise<T>,
   ): Promise<T> {
-    const cluster = new UserCluster(options, io.env);
+    const cluster = new UserCluster(options, io);
     try {
       return await work(cluster);
     } finally {

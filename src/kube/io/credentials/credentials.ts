@@ -49,6 +49,8 @@ export type CredentialsOptions = {
   readonly mayBeExposed?: boolean;
   /** Start without a usable kubeconfig instead of throwing. `pollKubeconfig()` loads it later. */
   readonly mayBeMissing?: boolean;
+  /** A user is at the terminal, and can log in through an exec plugin. */
+  readonly hasTerminal?: boolean;
 };
 
 export class Credentials {
@@ -263,7 +265,8 @@ export class Credentials {
     const options: RequestOptions = { headers: {} };
     try {
       await withTimeout(loaded.kubeConfig.applyToHTTPSOptions(options));
-      if (loaded.exec !== undefined) Object.assign(options, await runPlugin(loaded.exec));
+      if (loaded.exec !== undefined)
+        Object.assign(options, await runPlugin(loaded.exec, this.#options.hasTerminal));
     } catch (error) {
       throw new LbdError(
         'kube.credentials',
@@ -402,8 +405,8 @@ function readToken(file: NamedFile): string {
   throw new LbdError('kube.credentials', `${file.path}, the tokenFile of the kubeconfig, contains no token`);
 }
 
-async function runPlugin(plugin: ExecPlugin): Promise<RequestOptions> {
-  const { token, certificate, key } = await plugin.credential();
+async function runPlugin(plugin: ExecPlugin, hasTerminal?: boolean): Promise<RequestOptions> {
+  const { token, certificate, key } = await plugin.credential(hasTerminal);
   return {
     ...(token === undefined ? {} : { headers: { authorization: `Bearer ${token}` } }),
     ...(certificate === undefined ? {} : { cert: certificate, key }),

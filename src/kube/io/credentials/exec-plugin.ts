@@ -1,9 +1,8 @@
 /** Runs a kubeconfig's `exec` credential plugin, as client-go does (kubernetes.io/docs/reference/access-authn-authz/authentication). */
 
-import { type ChildProcess, type ChildProcessByStdio, spawn } from 'node:child_process';
+import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
 import { accessSync, constants, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import type { Readable } from 'node:stream';
 import { LbdError } from '../../../lib/errors.ts';
 import { listOf, type RawRecord, recordOf, shortTextOf } from '../../raw.ts';
 import { sanitizeOutput } from '../sanitize.ts';
@@ -29,6 +28,8 @@ export type ExecPluginOptions = {
   readonly env: Readonly<Record<string, string>>;
   /** Returns the cluster information for the plugin. Undefined unless the kubeconfig sets `provideClusterInfo`. */
   readonly cluster: (() => ExecCluster) | undefined;
+  /** The kubeconfig's `interactiveMode` is `Never`. */
+  readonly isNeverInteractive?: boolean;
   readonly timeoutMs?: number;
 };
 
@@ -78,6 +79,7 @@ export function execPluginOf(source: ExecSource): ExecPlugin | undefined {
     args: listOf(exec['args'], MAX_ARGUMENTS).map(String),
     env: Object.fromEntries(env.map(({ name, value }) => [String(name), String(value)])),
     cluster: exec['provideClusterInfo'] === true ? () => execClusterOf(source) : undefined,
+    isNeverInteractive: exec['interactiveMode'] === 'Never',
   });
 }
 
@@ -104,10 +106,13 @@ export class ExecPlugin {
     this.#options = options;
   }
 
-  /** Returns the cached credential, or runs the plugin if that has expired. Rejects with an LbdError `kube.credentials`. */
-  async credential(): Promise<ExecCredential> {
+  /**
+   * Returns the cached credential, or runs the plugin if that has expired. Rejects with an LbdError `kube.credentials`.
+   * `hasTerminal`: the plugin may show a login URL or ask for a password, so it gets the user's terminal and has no timeout.
+   */
+  async credential(hasTerminal = false): Promise<ExecCredential> {
     if (this.#lastResult === undefined || this.#lastResult.expiresAtMs <= Date.now())
-      this.#lastResult = parseCredential(await this.#run());
+      this.#lastResult = parseCredential(await this.#run(hasTerminal));
     return this.#lastResult.credential;
   }
 
@@ -127,28 +132,36 @@ export class ExecPlugin {
   }
 
   /** Runs the plugin and resolves with its stdout. */
-  #run(): Promise<string> {
+  #run(hasTerminal: boolean): Promise<string> {
     const { command, args, env, apiVersion, cluster, timeoutMs = PLUGIN_TIMEOUT_MS } = this.#options;
-    const spec = { interactive: false, ...(cluster === undefined ? {} : { cluster: cluster() }) };
+    const interactive = hasTerminal && !this.#options.isNeverInteractive;
+    const spec = { interactive, ...(cluster === undefined ? {} : { cluster: cluster() }) };
     const info = JSON.stringify({ kind: 'ExecCredential', apiVersion, spec });
-    const child = startPlugin(command, args, { ...process.env, ...env, KUBERNETES_EXEC_INFO: info });
+    const child = startPlugin(command, args, {
+      env: { ...process.env, ...env, KUBERNETES_EXEC_INFO: info },
+      // In its own process group, its children can be killed with it, but it has no terminal.
+      detached: !hasTerminal,
+      stdio: [interactive ? 'inherit' : 'ignore', 'pipe', hasTerminal ? 'inherit' : 'pipe'],
+    });
     this.#child = child;
     return new Promise((resolve, reject) => {
       const abort = (problem: string): void => {
         killGroup(child);
         reject(failure(problem));
       };
-      const timer = setTimeout(() => abort(`did not respond within ${timeoutMs / 1_000} s`), timeoutMs);
+      const timer = hasTerminal
+        ? undefined
+        : setTimeout(() => abort(`did not respond within ${timeoutMs / 1_000} s`), timeoutMs);
       const stdoutChunks: Buffer[] = [];
       let stdoutBytes = 0;
       let stderr = '';
       let isTruncated = false;
-      child.stdout.on('data', (chunk: Buffer) => {
+      child.stdout?.on('data', (chunk: Buffer) => {
         stdoutBytes += chunk.length;
         if (stdoutBytes <= MAX_OUTPUT_BYTES) stdoutChunks.push(chunk);
         else abort(`wrote more than ${MAX_OUTPUT_BYTES} bytes`);
       });
-      child.stderr.setEncoding('utf8').on('data', (text: string) => {
+      child.stderr?.setEncoding('utf8').on('data', (text: string) => {
         stderr += text;
         if (stderr.length <= MAX_STDERR_LENGTH) return;
         stderr = stderr.slice(-MAX_STDERR_LENGTH);
@@ -172,14 +185,9 @@ export class ExecPlugin {
   }
 }
 
-type PluginProcess = ChildProcessByStdio<null, Readable, Readable>;
-
-/** Starts the plugin in its own process group, so that its children can be killed with it. */
-function startPlugin(command: string, args: readonly string[], env: NodeJS.ProcessEnv): PluginProcess {
+function startPlugin(command: string, args: readonly string[], options: SpawnOptions): ChildProcess {
   try {
-    return withoutOomScore(() =>
-      spawn(command, args, { env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] }),
-    );
+    return withoutOomScore(() => spawn(command, args, options));
   } catch (error) {
     // Report only the error code, because the message may quote a secret argument.
     throw cannotRunError((error as NodeJS.ErrnoException).code);
@@ -216,7 +224,7 @@ function killGroup(child: ChildProcess): void {
   try {
     process.kill(-child.pid, 'SIGKILL');
   } catch {
-    // The process group has already exited, or the system has no groups.
+    // The process group has already exited, the plugin has none, or the system has no groups.
     child.kill('SIGKILL');
   }
 }

@@ -92,7 +92,7 @@ for (const [name, objects] of Object.entries(INSTALLATIONS)) {
     assert.match(stderr, /default\/web: 10\.0\.0\.201 of pool "\w+" will (probably )?be layer 2/);
     assert.doesNotMatch(stderr, /of this kind/);
     assert.doesNotMatch([...requests].join(), /secrets/);
-    const credentials = openUserCredentials({}, { HOME });
+    const credentials = openUserCredentials({}, { env: { HOME } });
     context.after(() => credentials.close());
     assert.deepEqual(await projectsWithPools(new ApiClient(credentials, now)), [name]);
   });

@@ -40,6 +40,25 @@ function scratchFile(t: TestContext): string {
   return join(directory, 'file');
 }
 
+test("an exec plugin shares a user's terminal, and may wait there for a login", async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const shared = [
+    '[ /proc/$$/fd/0 -ef /proc/$PPID/fd/0 ] && echo stdin',
+    '[ /proc/$$/fd/2 -ef /proc/$PPID/fd/2 ] && echo stderr',
+    '[ "$(cut -d" " -f5 /proc/$$/stat)" = $$ ] || echo group',
+    'echo "$KUBERNETES_EXEC_INFO" | grep -q interactive.:true && echo interactive',
+  ];
+  const sharedWith = async (options: Partial<ExecPluginOptions>) => {
+    const login = plugin(`found=$(${shared.join('; ')}); ${answering('$(echo $found)')}`, options).credential(
+      true,
+    );
+    t.mock.timers.tick(600_000);
+    return (await login).token;
+  };
+  assert.equal(await sharedWith({}), 'stdin stderr group interactive');
+  assert.match((await sharedWith({ isNeverInteractive: true })) ?? '', /stderr group$/);
+});
+
 function runs(pid: string): boolean {
   try {
     // A zombie has ended, but its parent has not yet collected its exit status.
