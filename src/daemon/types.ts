@@ -335,9 +335,9 @@ export type DrainStatus = {
   readonly problem?: string | undefined;
 };
 
-/** The response to `GET /v1/rebalance`. `POST /v1/rebalance` adds these fields to a `DrainStatus`. */
+/** The VIPs that a rebalance has not moved. */
 export type RebalanceStatus = {
-  /** The number of layer 2 VIPs that are still to move from or to this host. */
+  /** The number of VIPs that are still moving. */
   readonly moving: number;
   /** The VIPs that stay where they are, because they might not work on the `host` that ranks higher. */
   readonly kept: readonly { readonly host: string; readonly reason: string; readonly count: number }[];

@@ -14,22 +14,30 @@ export async function rebalance(socket: string, json: boolean, io: CliIo): Promi
   for (const line of warningsOf(document)) io.err(`lbctl: ${printable(line)}\n`);
 }
 
-function* moveLines({ moved, moving, kept, skipped }: RebalanceResult): Iterable<string> {
+function* moveLines({ moved, moving, kept, passedOver, skipped }: RebalanceResult): Iterable<string> {
   const routes = Map.groupBy(moved, ({ from, to = 'preferred hosts' }) => `from ${from} to ${to}`);
   for (const [route, moves] of [...routes].sort(([left], [right]) => (left < right ? -1 : 1)))
     yield `moved ${plural(moves.length, 'VIP')} ${route}: ${listNames(moves.map(({ ip }) => ip))}`;
   if (moving > 0) yield `${moving === 1 ? '1 VIP is' : `${moving} VIPs are`} still moving`;
   else if (moved.length === 0)
-    yield kept.length + skipped.length === 0 ? 'no VIP moved: the cluster is balanced' : 'no VIP moved';
+    yield kept.length + passedOver.length + skipped.length === 0
+      ? 'no VIP moved: the cluster is balanced'
+      : 'no VIP moved';
 }
 
-function* warningsOf({ kept, skipped }: RebalanceResult): Iterable<string> {
+function* warningsOf({ kept, passedOver, skipped }: RebalanceResult): Iterable<string> {
   for (const { host, reason, count } of kept)
     yield `${count === 1 ? '1 VIP does' : `${count} VIPs do`} not move to ${host}: ${reason}`;
+  for (const [reason, hosts] of Map.groupBy(passedOver, ({ reason }) => reason))
+    yield `passed over ${namesOf(hosts)}: ${reason}`;
   for (const [version, hosts] of Map.groupBy(skipped, ({ version }) => version)) {
-    const names = listNames(hosts.map(({ host }) => host).sort(), MAX_LISTED_HOSTS);
+    const names = namesOf(hosts);
     yield version === undefined
       ? `could not reach ${names}; see "lbctl members"`
       : `lbd ${version} on ${names} cannot receive the request; run this command there too`;
   }
+}
+
+function namesOf(hosts: readonly { readonly host: string }[]): string {
+  return listNames(hosts.map(({ host }) => host).sort(), MAX_LISTED_HOSTS);
 }

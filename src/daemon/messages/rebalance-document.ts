@@ -4,6 +4,8 @@ import type { DrainStatus, RebalanceStatus, STATUS_VERSION } from '../types.ts';
 export type RebalanceResult = RebalanceStatus & {
   /** The VIPs that moved. A routed VIP has no `to`: `from` has left it to its preferred hosts. */
   readonly moved: readonly { readonly ip: string; readonly from: string; readonly to?: string | undefined }[];
+  /** The hosts that do not get their share of the layer 2 VIPs, as after a drain or a cordon. */
+  readonly passedOver: readonly { readonly host: string; readonly reason: string }[];
   /** The hosts that did not report a result. `version` is set if that version of lbd cannot receive the request. */
   readonly skipped: readonly { readonly host: string; readonly version?: string }[];
 };

@@ -3,7 +3,8 @@
 import * as z from 'zod/mini';
 import type { Ownership } from '../../election/ownership/ownership.ts';
 import type { Ip } from '../../lib/ip.ts';
-import { objectionText } from '../../placement/ineligibility-messages.ts';
+import { conditionText, objectionText } from '../../placement/ineligibility-messages.ts';
+import { ROWS } from '../../placement/ranked-host.ts';
 import { refusalOfFailback } from '../../placement/routed/route-gate.ts';
 import type { RebalanceResult } from '../messages/rebalance-document.ts';
 import { refusalText } from '../plan/routed-reasons.ts';
@@ -14,11 +15,15 @@ import { routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';
 const MAX_KEPT_GROUPS = 10;
 const NOT_HANDED_OVER = 'the hand-over did not take place; see "lbctl explain"';
 
+/** The conditions that make a host rank below others, whatever its hash. `kept` has the doubts. */
+const HANDICAPS = ROWS.flatMap(({ name, tier, breaksTies }) => ((tier ?? breaksTies) ? name : []));
+
 /** One host's part of a rebalance: the VIPs that it had or got, and those that it should get. */
 export const HOST_REBALANCE = z.object({
   moving: z.int(),
   moved: z.array(z.object({ ip: z.string(), from: z.string(), to: z.optional(z.string()) })),
   kept: z.array(z.object({ ip: z.string(), host: z.string(), reason: z.optional(z.string()) })),
+  passedOver: z.optional(z.object({ host: z.string(), reason: z.string() })),
 });
 export type HostRebalance = z.infer<typeof HOST_REBALANCE>;
 
@@ -60,6 +65,14 @@ export function hostRebalanceOf(
     if (owner === undefined) continue;
     if (from !== undefined && from !== owner && (from === self || owner === self))
       result.moved.push({ ip, from, to: owner });
+    const handicap = HANDICAPS.find(
+      (name) => eligibility.has(name, self, vip) && !eligibility.has(name, owner, vip),
+    );
+    if (handicap !== undefined)
+      result.passedOver ??= {
+        host: self,
+        reason: conditionText(handicap, vip, eligibility.nodeFaultOf(self)),
+      };
     if (state.outgoing.moveOf(ip) !== undefined) {
       result.moving += 1;
       continue;
@@ -99,5 +112,6 @@ export function mergeRebalances(hosts: readonly HostRebalance[]): Omit<Rebalance
     moved: [...moved.values()],
     moving: hosts.reduce((sum, { moving }) => sum + moving, 0),
     kept: [...counted].sort((left, right) => right.count - left.count).slice(0, MAX_KEPT_GROUPS),
+    passedOver: hosts.flatMap(({ passedOver }) => passedOver ?? []),
   };
 }

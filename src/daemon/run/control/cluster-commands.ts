@@ -78,7 +78,7 @@ export class ClusterCommands {
   }
 
   async rebalance(): Promise<RebalanceResult> {
-    const hosts = this.#options.peers().others.filter(({ state }) => state !== 'left');
+    const hosts = this.#options.peers().others;
     const ask = async (host: Peer, index: number) => {
       if (host.isConfirmedDown || !takesCommands(host)) return undefined;
       await sleep(index * REQUEST_GAP_MS);

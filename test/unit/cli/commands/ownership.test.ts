@@ -533,7 +533,7 @@ test('lbctl drain warns if the VIPs went to a host that fails its test', async (
 
 test('lbctl rebalance says what moved, what stayed and why, and which hosts it could not ask', async (context) => {
   const outputOf = async (result: object) => {
-    const document = { version: 1, moved: [], moving: 0, kept: [], skipped: [], ...result };
+    const document = { version: 1, moved: [], moving: 0, kept: [], passedOver: [], skipped: [], ...result };
     const socket = await daemon(context, { 'POST /v1/rebalance': () => document });
     const { status, io } = await run(socket, ['rebalance']);
     assert.equal(status, 0);
@@ -541,6 +541,10 @@ test('lbctl rebalance says what moved, what stayed and why, and which hosts it c
     return (io.stdout() + io.stderr()).trimEnd().split('\n');
   };
   assert.deepEqual(await outputOf({}), ['no VIP moved: the cluster is balanced']);
+  assert.deepEqual(await outputOf({ passedOver: [{ host: 'h2', reason: 'it is drained' }] }), [
+    'no VIP moved',
+    'lbctl: passed over h2: it is drained',
+  ]);
   const moved = [
     { ip: '192.0.2.9', from: 'h2' },
     ...['192.0.2.1', '192.0.2.2'].map((ip) => ({ ip, from: 'h1', to: 'h2' })),

@@ -8,6 +8,7 @@ import { testIo } from '../support/test-io.ts';
 const RESPONSE = {
   version: 1,
   ...{ drained: true, done: true, left: 0, unplaced: [], unplacedCount: 0, kept: [], moved: [], skipped: [] },
+  passedOver: [],
   ...{ outcome: 'applied', digest: 'abcd', problems: [], warnings: [], restartNeededFor: [] },
   ...{ host: 'edge-2', services: [] },
 };

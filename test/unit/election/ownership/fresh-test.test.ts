@@ -205,9 +205,17 @@ test('a rebalance on all hosts reports each move once, and a second one reports 
   const { moved, ...rest } = rebalanceAll();
   const expected = VIPS.map(({ ip }) => ({ ip, from: nameOf(0), to: cluster.serving(ip)[0] }));
   assert.deepEqual(new Set(moved), new Set(expected.filter(({ from, to }) => from !== to)));
-  assert.deepEqual(rest, { wasBusy: true, moving: 0, kept: [] });
-  assert.deepEqual(rebalanceAll(), { wasBusy: false, moved: [], moving: 0, kept: [] });
+  assert.deepEqual(rest, { wasBusy: true, moving: 0, kept: [], passedOver: [] });
+  assert.deepEqual(rebalanceAll(), { wasBusy: false, moved: [], moving: 0, kept: [], passedOver: [] });
 });
+
+for (const trait of ['drained', 'cordoned', 'labelled', 'booting', 'was-silent'] as const)
+  test(`rebalance says that it passes over a ${trait} host, unless the owner is so too`, () => {
+    const passedOver = (owner: Traits) =>
+      statusOf(clusterWith([owner, [trait]]).host(1).ownership).passedOver;
+    assert.partialDeepStrictEqual(passedOver([]), [{ host: nameOf(1) }]);
+    assert.deepEqual(passedOver([trait]), []);
+  });
 
 test('rebalance says why a failing host gets no VIP, and explain announces no move from it', () => {
   const { ownership } = clusterWith([[], ['no-proxy']]).host(1);

@@ -49,19 +49,21 @@ function connect(...overrides: readonly Partial<ClusterCommandsOptions>[]) {
 
 test('a rebalance merges the results of all hosts, names the others, and sends nothing to an older version', async () => {
   const move = { ip: '192.0.2.1', from: 'h1', to: 'h2' };
+  const passedOver = { host: 'h2', reason: 'it is drained' };
   const stays = { ip: '192.0.2.2', host: 'h2' };
   const host = (expectsRelayed: boolean, result: HostRebalance) => ({
     rebalance: async (isRelayed: boolean) => (isRelayed === expectsRelayed ? result : assert.fail()),
   });
   const { h1, contacted } = connect(
     host(false, { moving: 1, moved: [move], kept: [stays] }),
-    host(true, { moving: 2, moved: [move], kept: [{ ...stays, reason: 'it is cordoned' }] }),
+    host(true, { moving: 2, moved: [move], kept: [{ ...stays, reason: 'it is cordoned' }], passedOver }),
   );
   assert.deepEqual(await h1.rebalance(), {
     moved: [move],
     moving: 3,
     kept: [{ host: 'h2', reason: 'it is cordoned', count: 1 }],
-    skipped: [{ host: 'old', version: '0.7.0' }, { host: 'dead' }, { host: 'filtered' }],
+    passedOver: [passedOver],
+    skipped: [{ host: 'old', version: '0.7.0' }, { host: 'dead' }, { host: 'left' }, { host: 'filtered' }],
   });
   assert.deepEqual(contacted, new Set(['h1', 'h2', 'filtered']));
 });
