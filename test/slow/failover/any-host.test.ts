@@ -64,7 +64,9 @@ test('reassign and rebalance work from any host, and name a released host withou
   assert.deepEqual((await run(h2, 'reassign', '--pool', 'default', '--finish')).services[0].after, after);
 
   const { election } = await cluster.lbd(released).status();
-  assert.partialDeepStrictEqual(election?.traffic, { connections: { malformed: 0 } });
+  const reasons = Object.keys(election?.traffic.refused ?? assert.fail());
+  // Healthy gossip has these too.
+  assert.deepEqual(new Set(reasons).difference(new Set(['replayed', 'own', 'unasked'])), new Set());
   assert.deepEqual(
     cluster.lbd(released).logs.filter(({ event }) => /refused|crashed/.test(event ?? '')),
     [],
