@@ -3,7 +3,7 @@
  * has three steps, each finished on all hosts before the next: add the new key, use it, remove the old one.
  */
 
-import { existsSync, statSync } from 'node:fs';
+import { existsSync, realpathSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import {
   type GossipKey,
@@ -143,13 +143,13 @@ function printResult(file: string, result: string, nextStep: string | undefined,
   io.out(`${printable(file)}: ${result}; ${RELOAD_HINT}${nextStep === undefined ? '' : `, ${nextStep}`}\n`);
 }
 
-/** Validates the new text, then replaces the key file, keeping its mode and owner. */
+/** Validates the new text, then replaces the key file, keeping its mode, its owner and any symbolic link to it. */
 async function rewriteKeyFile(file: string, text: string): Promise<void> {
   const parsed = parseKeys(text);
   if (!parsed.ok) throw new LbdError('gossip.bad-keys', `${file}: ${parsed.error}; nothing was changed`);
   const { mode, uid, gid } = statSync(file);
   const isRoot = process.geteuid?.() === 0;
-  await write(resolve(file), text, mode & 0o777, isRoot ? { uid, gid } : undefined);
+  await write(realpathSync(file), text, mode & 0o777, isRoot ? { uid, gid } : undefined);
 }
 
 async function write(

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
@@ -77,6 +77,15 @@ test('lbctl keys adds, uses and removes a key, and names the next step each time
 
   await done('keys', 'remove', old, file);
   assert.deepEqual(idsOf(file), [fresh]);
+});
+
+test('lbctl keys edits the target of a symbolic link', async () => {
+  const [file, link] = [newFile(), newFile()];
+  await done('keygen', '-o', file);
+  symlinkSync(file, link);
+  await done('keys', 'add', link);
+  assert.equal(idsOf(file).length, 2);
+  assert.deepEqual(idsOf(link), idsOf(file));
 });
 
 test('lbctl keys list shows ids and never keys', async () => {
