@@ -42,11 +42,13 @@ export function* judgeAnnounced(view: View): Generator<Complaint> {
     const isServed =
       isHeld && vips.every(({ sharers, allowed }) => sharers === undefined || allowed.length > 0);
     const where = `${name} has [${vips.map(({ ip, holders }) => `${ip} on ${named(holders)}`)}]`;
-    const { status, message = '' } = conditionOf(service, 'Announced') ?? {};
+    const { status, reason: cause, message = '' } = conditionOf(service, 'Announced') ?? {};
+    const lacksRoute = view.model.config.noBgp && vips.some(({ pool }) => pool === 'routed');
     const namesOwners = vips.every(
       ({ pool, holders }) => pool === 'routed' || message.includes(named(holders)),
     );
-    if (status === 'True' ? !isServed || !namesOwners : isServed)
+    const isWrong = status === 'True' ? !isServed || !namesOwners : isServed;
+    if (cause === 'NoRoute' ? !lacksRoute : isWrong)
       yield { kind: 'condition', text: `${where}, but Announced is ${status} (${message})` };
     const kind = hasRequestedVips(view.model, service) ? 'status' : 'request-status';
     for (const { host, services } of view.statuses) {
