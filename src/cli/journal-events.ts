@@ -1,4 +1,4 @@
-/** Reads lbd's events from the systemd journal, including plain text lines and entries from versions that set no journal fields. */
+/** Reads lbd's events from the systemd journal, including plain text lines and entries without lbd's journal fields. */
 
 import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';

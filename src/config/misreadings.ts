@@ -1,6 +1,6 @@
 /**
  * A misreading is valid text that cannot mean what lbd would do with it, such as a rule for a pool that does not exist. It is an
- * error, but released versions accepted it, and a start must not take VIPs down. So the configuration loads, and its user decides:
+ * error, but a start with such a file must not take VIPs down. So the configuration loads, and its user decides:
  *
  *   a check                refuses it
  *   a reload, a revision   refuses it, unless lbd already runs with it and its file is unchanged (`ConfigSource`)

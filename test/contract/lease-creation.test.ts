@@ -1,4 +1,4 @@
-/** lbd's own code creates the allocator's Lease, with the present role and with that of 0.3.0. */
+/** lbd's own code creates the allocator's Lease, with the packaged role and with one that may create any Lease. */
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';

@@ -57,7 +57,7 @@ function forgetAndReturn(seed: number, { leave, comeBack }: Absence, hasRemember
   const [observer, absent, peer] = [world.host(0), world.host(2), world.host(3)];
   const unused = vips(LASTING_COUNT + OLD_COUNT + BATCH_COUNT * BATCH_SIZE).slice(LASTING_COUNT);
   const old = unused.splice(0, OLD_COUNT);
-  // Without current API data a host forgets nothing. It sends all releases in each state exchange, as 0.5.0 does for a day.
+  // Without current API data a host forgets nothing. It sends all releases in each state exchange.
   if (hasRememberingPeer) peer.setApi(false);
   serve(world, [...lasting, ...old]);
   absent.setApi(false);

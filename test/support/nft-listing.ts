@@ -3,8 +3,8 @@ import type { LabHost } from './lab/lab-host.ts';
 /** `nft list table` cannot name lbd's tables (ADR 21), so tests cut them out of `nft list ruleset`. */
 
 /**
- * What `nft list` would print for `what`, such as `table netdev lbd` or `set ip lbd-egress inside`; empty when there is no such object. Also
- * finds the tables of older versions.
+ * What `nft list` would print for `what`, such as `table netdev lbd` or `set ip lbd-egress inside`; empty when there is no such object. The
+ * table's name may or may not end with a space.
  */
 export function cutOut(ruleset: string, what: string): string {
   const [kind, family, name, member] = what.split(' ');

@@ -1,5 +1,5 @@
 /**
- * Treats a commented-out `[[pool]]` header as present if the keys below it are uncommented. Earlier packages shipped the header that way,
+ * Treats a commented-out `[[pool]]` header as present if the keys below it are uncommented. lbd 0.7 ships the header that way,
  * and an upgrade never changes an edited lbd.toml.
  */
 

@@ -24,7 +24,7 @@ export function divideDescriptorStore(store: DescriptorStore): Descriptors {
   const bgpDescriptors = new Map(store.descriptors);
   return {
     socket: (name, isOptional) => {
-      // The suffix is part of the released names.
+      // Keep the suffix: in an upgrade, the previous process has stored its sockets under these names.
       const storedName = `${name}-2`;
       bgpDescriptors.delete(storedName);
       return {

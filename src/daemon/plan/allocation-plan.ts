@@ -30,7 +30,7 @@ type VipSource = 'list' | 'cache' | 'none';
 type ClusterKnowledge = {
   readonly areServicesListed: boolean;
   readonly hasCachedServices: boolean;
-  /** lbd need not wait for the Node list. This run or an earlier one got it or was denied it, or an older version wrote the Service cache. */
+  /** lbd need not wait for the Node list. This run or an earlier one got it or was denied it, or the Service cache has no Nodes. */
   readonly areNodesKnown: boolean;
 };
 

@@ -388,7 +388,7 @@ export class KubeCluster {
     return this.#services.synced;
   }
 
-  /** Whether the Services come from a cache file of an older lbd that saved no Nodes. lbd then serves their VIPs without Node data. */
+  /** Whether the Services come from a cache file without Nodes. lbd then serves their VIPs without Node data. */
   isLegacyServiceCache(): boolean {
     return !this.#cacheHasSavedNodes && !this.synced();
   }

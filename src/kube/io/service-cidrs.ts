@@ -22,7 +22,7 @@ export type ServiceCidrsOptions = {
   readonly onChange: () => void;
 };
 
-/** Polls the ServiceCIDR objects. API servers before 1.33 do not have them, and older lbd roles may not read them. */
+/** Polls the ServiceCIDR objects. API servers before 1.33 do not have them, and lbd's role may lack the permission. */
 export class ServiceCidrs {
   readonly #options: ServiceCidrsOptions;
   /** The API server has returned the ranges, denied access or responded with 404. */

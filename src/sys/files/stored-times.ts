@@ -42,7 +42,7 @@ export class StoredTimes {
     return { clock: { boot: this.#bootId, zeroAt }, toWallClockMs: (at) => Math.round(at + zeroAt) };
   }
 
-  /** Returns a function that converts a state file's wall-clock times to `Instant`s. `clock` is the file's field, absent in old files. */
+  /** Returns a function that converts a state file's wall-clock times to `Instant`s. `clock` is the file's field, which may be absent. */
   reader(clock: unknown, now: Instant): (wallMs: number) => Instant {
     const { boot, zeroAt } = (clock ?? {}) as Readonly<Record<string, unknown>>;
     if (boot === this.#bootId && boot !== '' && typeof zeroAt === 'number')

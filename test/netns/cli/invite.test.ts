@@ -180,7 +180,7 @@ describe('lbctl invite', { skip: SKIP || NO_SERVICE_GROUP }, () => {
     const text = (ip: string) => `[metrics]\nlisten = "${ip}:7472"\n[gossip]\nbind = ["${ip}"]\n`;
     await h1.host.writeFile(file, text('10.77.0.11'), 0o644);
     const { stdout: stdin } = await h1.lbctl(['invite', '--print']);
-    // As the join of an older version left it.
+    // The joining host already has the file, with the inviting host's IP.
     await h3.host.writeFile(file, text('10.77.0.11'), 0o644);
     const [joined] = await Promise.all([h3.lbctl(['setup', '--join', '-'], { stdin }), h3.serveStart()]);
     assert.equal(joined.code, 0, joined.stdout + joined.stderr);

@@ -180,7 +180,7 @@ export class Chaos {
     const some = this.#pick([2, 3, 3, 4, 5, 5, 6, 7, 8, 10, 10, 15]);
     const hosts = this.#extra.hosts ?? some;
     const gateway = this.#random() < 0.5;
-    // As in a cluster with hosts of an older version, or of a kernel that lacks support for the pulse.
+    // As in a cluster in which some kernels lack support for the pulse.
     const pulses = this.#random() < 0.7 ? 1 : 0.5;
     const hasPulse = Array.from({ length: hosts }, () => this.#random() < pulses);
     const management = this.#pick([undefined, undefined, undefined, 'segment', 'gossip'] as const);

@@ -57,7 +57,7 @@ export type SimProcessOptions = {
   readonly freshTestOf?: (host: SimHost) => FreshTest;
   /** Whether metadata is encoded and decoded on its way, which is slower. */
   readonly usesCodec?: boolean;
-  /** Whether the host knows neither labels nor selectors, as versions up to 4329bb10. */
+  /** Whether the host knows neither labels nor selectors. */
   readonly ignoresSelectors?: (index: number) => boolean;
   readonly lifetimeMs?: number;
   readonly compat?: Compat;

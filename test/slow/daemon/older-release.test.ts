@@ -7,7 +7,7 @@ import { writeStatus } from '../../support/stand-ins/cloud-controller.ts';
 /** In no pool of lbd. */
 const ELSEWHERE = '10.77.0.240';
 
-/** `former-addresses.json` as in the fixture `state-f07af1c8`, whose release also recorded the VIPs of other controllers. */
+/** `former-addresses.json` as in the fixture `state-f07af1c8`, which also has the VIPs of other controllers. */
 function recordOf(uid: unknown): string {
   return JSON.stringify({ format: 1, services: [['default/theirs', uid, ELSEWHERE, { pools: '' }]] });
 }

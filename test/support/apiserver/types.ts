@@ -56,7 +56,7 @@ export const LBD_RULES: readonly Rule[] = accessRules(DEFAULT_ACCESS, [
   ...EGRESS_PERMISSIONS,
 ]);
 
-/** The roles up to 0.3.0 have this rule, because those versions create the Lease with a POST. */
+/** Allows creating any Lease with a POST. lbd does not need this rule, but an installed role may have it. */
 export const CREATE_ANY_LEASE: Rule = {
   apiGroups: ['coordination.k8s.io'],
   resources: ['leases'],

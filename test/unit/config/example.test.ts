@@ -66,7 +66,7 @@ test("the example with the '#' taken off the lines of a pool has that pool", () 
     ['name', 'addresses'],
     ['name', 'addresses', 'auto_assign', 'interfaces'],
   ]) {
-    // Files from earlier packages have the header as a comment.
+    // A file from the package of lbd 0.7 has the header as a comment.
     const start = keys.length > 2 ? EXAMPLE : EXAMPLE.replace('\n[[pool]]', '\n#[[pool]]');
     const text = keys.reduce((edited, key) => {
       const from = edited.indexOf('[[pool]]');

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { CONDITION_REASONS, EVENT_REASONS, REFUSAL_REASONS } from '../../../src/kube/reasons.ts';
 
-/** The reasons that lbd 0.2.0 writes. */
+/** Released reasons, on which users' alerts and scripts may depend. */
 const RELEASED = {
   Service: `Allocated Released Announced OwnershipChanged LeftAlone AllocationFailed AnnotationIgnored StatusOverwritten DeletionBlocked
     NoEligibleHost NotAnnounced AddressConflict AddressLost AddressRepaired FewPorts`,

@@ -6,7 +6,7 @@ import { spreadRequirements } from '../../../src/daemon/features/spread/spread-p
 
 const BASE = '[gossip]\n[[pool]]\nname = "p"\naddresses = ["192.0.2.0/28"]\n';
 
-/** What lbd 0.5.0 computes for each switch: its configuration digest, and the text whose hash active-active gossips. */
+/** What released versions compute for each switch: its configuration digest, and the text whose hash active-active gossips. */
 const RELEASED = [
   ['', 'a500a8a479c11bdf', 'false  last,true,false'],
   ['kubernetes.verify_forwarding = false', 'a500a8a479c11bdf', 'false  last,true,false'],

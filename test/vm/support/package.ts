@@ -72,7 +72,7 @@ export function olderObstacle(): string | false {
     : `git knows no commit ${OLDER.commit.slice(0, 12)} here: a clone without history?`;
 }
 
-/** A signed repository with the older lbd, built from the history by the scripts of that day; kept by its commit. */
+/** A signed repository with the older lbd, built from its commit with its own scripts; kept by its commit. */
 export async function buildOlderRepository(): Promise<Repository> {
   const name = `older-${OLDER.commit.slice(0, 12)}`;
   const kept = join(ROOT, '.cache/vm', `${name}.deb`);

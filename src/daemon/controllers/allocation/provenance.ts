@@ -8,8 +8,8 @@ import type { Ip } from '../../../lib/ip.ts';
  * (safety rule 6). lbd does not touch a Service with another controller's VIP (rule 5).
  *
  * A VIP is lbd's if lbd wrote the status, or if `lbd.io/Allocated` has the reason `TakenOver`. That reason marks a VIP in one of
- * lbd's pools that another program wrote, as before a migration. lbd's state file is weaker proof, because older versions also
- * recorded other controllers' VIPs there. It no longer counts once another machine answers ARP or NDP for the VIP.
+ * lbd's pools that another program wrote, as before a migration. lbd's state file is weaker proof, because it may also
+ * contain other controllers' VIPs. It no longer counts once another machine answers ARP or NDP for the VIP.
  */
 export class Provenance {
   readonly #formerAddresses: () => Pick<FormerAddresses, 'of' | 'disown'>;

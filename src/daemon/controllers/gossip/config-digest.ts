@@ -194,7 +194,7 @@ function sharedPool({ ranges, autoAssign, aggregate, rules, layer2 }: PoolConfig
     layer2 === undefined ? [] : [[...layer2.subnets.map(formatPrefix), ...layer2.gateways].sort()];
   const baseFields = [ranges.map(formatRange).sort(), autoAssign, aggregate.v4, aggregate.v6, ...networks];
   if (rules === undefined) return baseFields;
-  // Hash `externalIpam` under its old name "register", and keep the order of the keys, so that digests match released versions.
+  // Hash `externalIpam` as "register", and keep the order of the keys, so that digests match those of lbd 0.7.
   const entries = Object.entries(rules).map(([key, value]) => [
     key === 'externalIpam' ? 'register' : key,
     value,

@@ -22,7 +22,7 @@ export type ClusterStatus = ClusterState & {
 export type ClusterState = {
   /** The host that holds the Lease and wrote this document. */
   readonly allocator: string;
-  /** The allocator's settings that select Services and their annotations. Absent before 0.8.0. */
+  /** The allocator's settings that select Services and their annotations. May be absent. */
   readonly kubernetes?: { readonly loadBalancerClass?: string; readonly compat: Compat };
   /** Set while lbd runs beside the load balancer that it replaces. */
   readonly migration?: MigrationStatus;
@@ -34,7 +34,7 @@ export type ClusterState = {
   readonly rejectedConfigs: readonly RejectedConfig[];
   readonly pools: readonly ClusterPool[];
   readonly bgpSessions: readonly ClusterBgpSession[];
-  /** The Services that have no VIP. Absent before 0.8.0. */
+  /** The Services that have no VIP. May be absent. */
   readonly pending?: readonly PendingService[];
   readonly vips: readonly ClusterVip[];
   /** Absent from a complete document. */

@@ -36,7 +36,7 @@ const FORMAT_PLAINTEXT = 0x20;
 
 /** The type of a gossip packet. `pulse` is a small liveness packet with its own header and signature (native/pulse.c). */
 export type PacketKind = 'data' | 'challenge' | 'echo' | 'stream' | 'pulse';
-/** Packet kinds, indexed by the low nibble of the first byte. Append only. Index 4 is unused; no release has sent it. */
+/** Packet kinds, indexed by the low nibble of the first byte. Append only. Index 4 is unused. */
 const PACKET_KINDS: readonly (PacketKind | undefined)[] = [
   'data',
   'challenge',

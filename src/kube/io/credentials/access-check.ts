@@ -105,7 +105,7 @@ export type ApiReport =
       readonly responseInfo?: ResponseInfo;
       readonly checkedCount: number;
       readonly missing: readonly Permission[];
-      /** lbd may not write the status ConfigMap. Older roles lack that permission, so it is in neither `missing` nor `checkedCount`. */
+      /** lbd may not write the status ConfigMap. That permission is optional, so it is in neither `missing` nor `checkedCount`. */
       readonly isStatusForbidden?: true;
       /** All Nodes of the cluster. Set only if no Node has this host's name. */
       readonly nodesIfHostUnknown?: readonly Node[] | undefined;
@@ -323,7 +323,7 @@ async function readServerEndpoints(client: ApiClient, timeoutMs: number): Promis
   }
 }
 
-/** Reads the clusterIP ranges. Ignores errors: API servers before 1.33 have no ServiceCIDRs, and older lbd roles may not read them. */
+/** Reads the clusterIP ranges. Ignores errors: API servers before 1.33 have no ServiceCIDRs, and lbd's role may not allow it. */
 async function readServiceCidrs(client: ApiClient, clusterIps: ClusterIps, timeoutMs: number): Promise<void> {
   try {
     clusterIps.setServiceCidrs(await client.request({ ...SERVICE_CIDRS_REQUEST, timeoutMs }));

@@ -85,7 +85,7 @@ test('a subnet in which the host has a gateway is no extra one', () => {
 });
 
 test('an address that is removed from a working NIC leaves nothing behind', () => {
-  // As 0.3.0 gossips it, and as it looks on a VLAN, which has the MAC of its parent.
+  // As it looks on a VLAN, which has the MAC of its parent.
   assert.deepEqual(hasNetwork({ member: { segments: [MAIN, inPool()] } }, {}), [false, true]);
   const onEth1 = { member: { segments: [MAIN, inPool(ETH1)] } };
   assert.deepEqual(hasNetwork(onEth1, { member: { networks: ON_NETWORK } }), [false, true]);

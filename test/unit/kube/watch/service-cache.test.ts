@@ -81,7 +81,7 @@ describe('parseCache()', () => {
   it('lets the first list add the fields that an older cache file lacks', () => {
     const annotations = { 'metallb.io/allow-shared-ip': 'k' };
     const [now, known] = [service('a', { annotations }), service('b')];
-    // An earlier lbd dropped this annotation, and the Service has not changed since.
+    // The cache file lacks this annotation, and the Service has not changed since.
     const { text } = runAllSteps(cacheText([{ ...now, annotations: {} }, known], SERVER));
     const parsed = parseCache(text.replace(/"fields":\d+,/, ''), SERVER);
     assert.ok(parsed.ok);

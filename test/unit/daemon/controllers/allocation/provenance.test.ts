@@ -21,7 +21,7 @@ const ALLOCATED_BY_LBD = {
   message: `The Service has ${ELSEWHERE}`,
 } as const;
 
-/** What lbd decides about a Service. `recorded`: an older lbd had its address in the record of this host. */
+/** What lbd decides about a Service. `recorded`: its address is in the record of this host. */
 function decide(
   one: Service,
   { recorded = false, answered = false }: { readonly recorded?: boolean; readonly answered?: boolean } = {},

@@ -35,7 +35,7 @@ test('sharedDigest() has sixteen digits and is equal for configurations that mea
   assert.equal(drift({ ...POOLS, default: '192.0.2.0-192.0.2.127' }), undefined);
   // These settings may differ from host to host.
   assert.equal(drift(POOLS, 'host.name = "other"\nlog.level = "debug"\nlocal.lifetime = "10s"'), undefined);
-  // Each rack may have its own routers, and hosts with an earlier version have no [bgp].
+  // Each rack may have its own routers.
   assert.equal(drift(POOLS, 'bgp = { asn = 64512, peer = [{}] }'), undefined);
 });
 

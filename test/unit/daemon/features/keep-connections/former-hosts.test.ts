@@ -100,7 +100,7 @@ class Cluster {
     for (const each of this.hosts.keys()) if (!missed.includes(each)) this.look(each);
   }
 
-  /** Removes a host's lbd with its rules. It leaves as 0.5.0 does, without a warning. */
+  /** Removes a host's lbd with its rules. It leaves without a warning. */
   stop(name: MemberName): void {
     this.hosts.delete(name);
     this.elements.set(name, new Map());
