@@ -88,6 +88,7 @@ a file. lbd reads it first, and merges the main file and the drop-ins over it.
 - **Patterns** use \`*\` for any number of characters and \`?\` for one. They are case-sensitive, and are not regular expressions.
 - **Empty filter lists** do not restrict anything: \`hosts = []\` means all hosts, not none.
 - **Paths** are absolute. lbd does not expand \`~\` or variables in any value.
+- **Files** are in UTF-8, or in UTF-16 with a byte order mark. That also applies to kubeconfigs, keys, passwords and tokens.
 
 [IP pools](../pools.md) has examples for the keys of \`[[pool]]\`, and [Services](../services.md) describes the annotations.
 
@@ -137,7 +138,7 @@ function typeOf(schema: JsonSchema): string {
 
 /** What a description quotes, and its tables, wildcards, keys and annotations. */
 const LITERAL =
-  /\[{1,2}"?[\w.]*"?\]{1,2}|"[^"]+"|(?<= )[*?](?=[ .])|\blbd\.io\/[\w-]+|\b[a-z]+(?:_[a-z]+)+(?:=\d)?|\bhost\.name\b/g;
+  /\[{1,2}"?[\w.]*"?\]{1,2}|"[^"]+"|(?<= )[*?](?=[ .,])|\blbd\.io\/[\w-]+|\b[a-z]+(?:_[a-z]+)+(?:=\d)?|\bhost\.name\b/g;
 
 /** Descriptions are plain text, because the shipped file, the manual page and editors show them too. */
 function markdown(description: string): string {

@@ -26,7 +26,7 @@ export function addKeyCommands(program: CliCommand, io: CliIo, _socket: unknown,
       'Logs in to each member with your ssh, by its name or IP, and uses sudo unless you are root. Changes nothing while a host is down. After an interruption, run it again on any host.',
     )
     .example('lbctl keys rotate', 'lbctl keys rotate admin@edge-2 lb3')
-    .argument('[destination...]', 'ssh destinations for the hosts that need another user or name')
+    .argument('[destination...]', 'the ssh destinations of hosts that need another user or name')
     .action(async (destinations: readonly string[]) => {
       const { rotateKey } = await import('../key-rotation/command.ts');
       exitWith(

@@ -153,7 +153,7 @@ function kubernetesKeys() {
     compat: withDefault(
       z.array(z.enum(COMPAT_PROJECTS)),
       [],
-      'Also accept the Service annotations and classes of these load balancers: metallb, purelb, openelb, kube-vip, cilium. Earlier entries take precedence.',
+      'For a migration: adopt the VIPs of these load balancers, and accept their Service annotations and classes: metallb, purelb, openelb, kube-vip, cilium. Earlier entries take precedence. The annotations of MetalLB also work without this key, with some restrictions.',
     ),
     lease_namespace: withDefault(
       text(DNS_LABEL, 'expected the name of a namespace'),
@@ -168,7 +168,7 @@ function kubernetesKeys() {
     verify_forwarding: withDefault(
       z.boolean(),
       true,
-      'Before a planned move and after signs of trouble, test whether this host has a working Service proxy and reaches pods. If it keeps failing, its VIPs move to a host that passes. Also probe Services through other hosts, and warn about a VIP that does not answer through its owner. With false, lbd tests only after a boot, and no host probes through this one.',
+      'Before a planned move and after signs of trouble, test whether this host has a working Service proxy and reaches pods. Also have other hosts probe Services through this one, every 5 s and before a planned move. If the test or the probes keep failing, the VIPs move to a host that passes. With false, lbd tests only after a boot, and no host probes through this one.',
     ),
     config_map: optional(
       checkedText(configMapProblem),
@@ -214,7 +214,7 @@ function localKeys() {
     keep_connections: withDefault(
       z.boolean(),
       true,
-      'Keep established TCP connections when a VIP moves: the new owner forwards their packets to the previous host, which replies directly to the client. lbd tests whether forwarded packets arrive. Set false if a firewall drops the replies, because connections would then hang instead of being reset.',
+      'Keep established TCP connections when a VIP moves: the new owner forwards their packets to the previous host, which replies directly to the client. lbd tests whether forwarded packets arrive. Set false if a firewall drops the replies, because connections would then hang instead of being reset. That also turns off keep_connections in [virtual], unless that key is set.',
     ),
     hand_over_on_cordon: withDefault(
       z.boolean(),

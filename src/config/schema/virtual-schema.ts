@@ -36,7 +36,7 @@ export function virtualKeys() {
     ),
     keep_connections: optional(
       z.boolean(),
-      'Keep TCP connections to the routed VIPs of Services when routers move them to another host, as in a drain. That host forwards their packets to the one that has the connection. It works with [gossip], kube-proxy, and at most 16 hosts in a shared subnet. It is on unless [local] has keep_connections = false. With true, status also warns where it does not work. A reload applies it.',
+      'Keep TCP connections to the routed VIPs of Services when routers move them to another host, as in a drain. That host forwards their packets to the one that has the connection. It works with [gossip], kube-proxy, and at most 16 hosts in a shared subnet. With true, status also warns where it does not work. A reload applies it. Default: on, unless [local] has keep_connections = false.',
     ),
     relay_mtu_errors: withDefault(
       z.boolean(),

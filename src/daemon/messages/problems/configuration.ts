@@ -86,7 +86,7 @@ export const CONFIGURATION_PROBLEMS = {
       'kubectl --namespace {namespace} create role lbd-config --verb=get,list,watch --resource=configmaps --resource-name={name} && kubectl --namespace {namespace} create rolebinding lbd-config --role=lbd-config --user={user}',
     subjects: ['namespace', 'name', 'user'],
     meaning:
-      'lbd does not have permission to read the ConfigMap named by `config_map`. This is typical of hosts that were set up before the ConfigMap was introduced.',
+      'lbd does not have permission to read the ConfigMap named by `config_map`. Its roles allow only the ConfigMap that `lbctl kubeconfig` was given with `--config-map`, by default `kube-system/lbd`.',
     action: 'Grant read access to this ConfigMap. lbd retries within 30 s.',
   },
   'restart-needed': {

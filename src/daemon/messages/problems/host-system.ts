@@ -51,7 +51,7 @@ export const HOST_SYSTEM_PROBLEMS = {
     text: 'systemd stored only {count} of {expected} sockets, so a restart of lbd interrupts its nftables rules: {cause}',
     remedy: 'systemctl show --property=NFileDescriptorStore,FileDescriptorStoreMax lbd',
     meaning:
-      "lbd's nftables tables outlive a restart only if systemd holds their sockets. Without them, a restart or an upgrade can reset forwarded, active-active and egress connections, and briefly opens ports that `service_ports_only` closes. VIPs stay up.",
+      "lbd's nftables tables outlive a restart only if systemd holds their sockets. Without them, a restart or an upgrade can reset forwarded, active-active and egress connections, and briefly opens the ports that the port filter closes. VIPs stay up.",
     action:
       'A custom unit needs `FileDescriptorStoreMax=128`. The stock SELinux policy of RHEL, Rocky Linux and Fedora does not let systemd hold these sockets, so the problem is permanent there until you [add a rule](../compatibility.md#selinux). lbd retries every 5 minutes.',
   },
