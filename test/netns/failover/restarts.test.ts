@@ -70,6 +70,10 @@ test('a `Local` Service that is scaled to zero stays a warning after a restart w
   await cluster.setEndpoints('web', []);
   await cluster.lab.api.createService({ name: 'web', spec: { externalTrafficPolicy: 'Local' } });
   await untilWarning();
+  // Status shows a plan before its last controller has saved it, and a stop does not wait for that.
+  await waitFor(async () => (await host.readFile('/var/lib/lbd/endpoints.json')).includes('scaledToZero'), {
+    describe: 'the Service without pods in the state directory',
+  });
   await cluster.lbd(host).stop();
   await cluster.lab.apiServer.fault('refuseConnections');
   await cluster.startLbd(host);
