@@ -1,5 +1,5 @@
 /**
- * The tables `ip lbd-stalled` and `ip6 lbd-stalled`, which exist only while this host fails its forwarding test. Other hosts go on
+ * The tables `ip lbd-stalled` and `ip6 lbd-stalled`, which exist only while this host is known not to forward. Other hosts go on
  * sending it the packets of its connections, which hang if it cannot reach their pods. These rules reset exactly those connections:
  *
  *   the client sends data                        the connection enters the sets `unanswered` and `recent`

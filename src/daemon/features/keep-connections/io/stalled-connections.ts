@@ -3,7 +3,7 @@ import { BOTH_FAMILIES, type Family } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { TableWriter } from '../../../../nft/io/installed-tables.ts';
 import { SimpleTable } from '../../../../nft/io/simple-table.ts';
-import { faultOf, forwardingOf } from '../../../../placement/facts/forwarding.ts';
+import { failsAllProbes, faultOf, forwardingOf } from '../../../../placement/facts/forwarding.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import { STALLED_TABLE } from '../stalled-table.ts';
 
@@ -15,7 +15,7 @@ type Options = {
   readonly logger: Logger;
 };
 
-/** While this host fails its forwarding test, resets the connections that other hosts forward here in vain. */
+/** While this host fails its forwarding test or all its Service probes, resets the connections that other hosts forward here in vain. */
 export class StalledConnections implements Controller {
   readonly #options: Options;
   readonly #tables: SimpleTable<readonly Family[], never>;
@@ -45,7 +45,8 @@ export class StalledConnections implements Controller {
 export function failingFamilies({ all, running }: Peers): readonly Family[] {
   const self = all.find(({ isSelf }) => isSelf);
   return BOTH_FAMILIES.filter((family) => {
-    const isFailing = ({ facts }: Peer) => faultOf(forwardingOf(facts, family)) !== undefined;
+    const isFailing = ({ facts }: Peer) =>
+      faultOf(forwardingOf(facts, family)) !== undefined || failsAllProbes(facts, family);
     return self && isFailing(self) && running.some((peer) => !peer.facts.isNonNode && !isFailing(peer));
   });
 }

@@ -15,6 +15,7 @@ function familiesOf(facts: Facts, other: Omit<MemberFields, 'name'> = {}) {
 test('a host watches for stalled connections only in the IP families in which it is failing', () => {
   for (const fault of ['no-pods', 'no-proxy', 'no-ip-forwarding'] as const)
     assert.deepEqual(familiesOf({ forwardingV4: 'proven', forwardingV6: fault }), ['v6']);
+  assert.deepEqual(familiesOf({ forwardingV4: 'proven', failsProbesV4: true }), ['v4']);
   for (const state of [undefined, 'proven', 'had-no-pods', 'had-no-proxy'] as const)
     assert.deepEqual(familiesOf({ forwardingV4: state }), []);
 });
@@ -23,6 +24,7 @@ test('a failing host resets nothing if no other host could serve a new connectio
   const facts = { forwardingV4: 'no-pods' } as const;
   for (const other of [
     { meta: { facts } },
+    { meta: { facts: { failsProbesV4: true } } },
     { meta: { facts: { isNonNode: true } } },
     { state: 'dead' },
   ] as const)
