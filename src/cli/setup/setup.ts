@@ -3,7 +3,7 @@ import { DEFAULT_CONFIG_FILE } from '../../config/defaults.ts';
 import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { sourceAddressFor } from '../../iface/host/own-address.ts';
-import { type Compat, DIALECTS, predecessorOf } from '../../lib/compat.ts';
+import { type Compat, predecessorOf } from '../../lib/compat.ts';
 import { LbdError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
@@ -247,8 +247,7 @@ async function planConfig(
   // Ask about blocking host ports on VIPs only for a new configuration, or if the flag was passed.
   if (config.servicePortsOnly !== undefined) keptNotes.push(`keeping service_ports_only in ${file}`);
   else if (isNew(config) || options.servicePortsOnly !== undefined) {
-    const hasOpenPorts = imported && DIALECTS[imported.name].addsVipsToNics;
-    const firewall = await promptFirewall(options.servicePortsOnly, hasOpenPorts ? 'no' : 'yes', questions);
+    const firewall = await promptFirewall(options.servicePortsOnly, questions);
     if (firewall !== undefined) tables.push(firewall);
   }
   // Without a kubeconfig, lbd has not served the pools that were written by hand.

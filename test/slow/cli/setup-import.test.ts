@@ -125,3 +125,19 @@ describe('lbctl setup beside MetalLB', { skip: SKIP }, () => {
     assert.match((await h2.lbctl(['setup', '--yes', '--dry-run'])).stderr, /whether MetalLB still allocates/);
   });
 });
+
+test('lbctl setup keeps the port filter on after an import from kube-vip', { skip: SKIP }, async () => {
+  await using lab = await createLab({ hosts: { h1: {} } });
+  const args = ['--listen', '0.0.0.0:6443', '--certificate-host', lab.host('h1').ip];
+  const server = await lab.startApiServer('h1', { args });
+  const h1 = await FreshHost.install(lab, 'h1');
+  await h1.host.writeFile('/root/admin.conf', await server.kubeconfig('admin'));
+  await lab.api.expect('POST', '/api/v1/namespaces/kube-system/configmaps', {
+    metadata: { name: 'kubevip' },
+    data: { 'cidr-global': '10.77.0.200/29' },
+  });
+  const { code, stdout, stderr } = await h1.lbctl([...SETUP, '--dry-run', '--import', 'kube-vip']);
+  assert.equal(code, 0, stderr);
+  assert.match(stdout, /compat = \["kube-vip"\]/);
+  assert.doesNotMatch(stdout, /^service_ports_only/m);
+});
