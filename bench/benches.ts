@@ -34,6 +34,7 @@ export const BENCHES: Readonly<Record<string, () => Promise<Bench>>> = {
   'ownership-silent': async () => ({ run: (await import('./ownership.ts')).runSilent }),
   'ownership-vip-networks': () => import('./ownership-vip-networks.ts'),
   package: () => import('./package.ts'),
+  packets: () => import('./packets.ts'),
   'patch-day': () => import('./patch-day.ts'),
   'real-cluster': () => import('./real-cluster.ts'),
   released: () => import('./released.ts'),

@@ -1,4 +1,6 @@
-import type { Cluster } from '../test/support/cluster.ts';
+import { Cluster } from '../test/support/cluster.ts';
+import { serve, startNodes } from '../test/support/probe-lab.ts';
+import { DEFAULT_TIMERS } from '../test/support/timers.ts';
 import { sleep, waitFor } from '../test/support/wait.ts';
 import { atRestBesideReleased, isAsked, type Times } from './beside-released.ts';
 import { RoutedCluster } from './bgp-service.ts';
@@ -15,7 +17,7 @@ const WINDOW_MS = sized(10_000, 10);
 /** The first six minutes do not count, because the slow round of announcements for 1,000 VIPs takes almost as long. */
 const WINDOWS = { skipped: sized(36, 0), rounds: Number(process.env['ROUNDS'] ?? sized(15, 1)) };
 
-export const LONGEST_MIN = 40;
+export const LONGEST_MIN = 50;
 
 /** A lab, and the processes whose figures are added. */
 type Hosts = { readonly pids: readonly number[]; close(): Promise<void> };
@@ -24,6 +26,7 @@ type Hosts = { readonly pids: readonly number[]; close(): Promise<void> };
 const SUBJECTS: Readonly<Record<string, (binary: string) => Promise<Hosts>>> = {
   [`three idle hosts, ${SERVICES} Services`]: (binary) => startServingCluster(3, SERVICES, binary),
   [`one idle host, ${SERVICES} Services`]: startSingleHost,
+  'three idle nodes that probe each other': startProbingCluster,
   'an idle host with BGP and BFD': startRoutedHost,
 };
 
@@ -66,6 +69,22 @@ async function measureSpread(cluster: Cluster, index: number): Promise<Times> {
     [`${name}: number of nftables rules`]: rulesets.match(/[^{] # handle/g)?.length ?? 0,
     [`${name}: number of set elements`]: sets.flatMap((set) => set.split(',')).length,
   };
+}
+
+/** The other labs have no kube-proxy, so their hosts send no Service probes. */
+async function startProbingCluster(binary: string): Promise<Cluster> {
+  await using starting = new AsyncDisposableStack();
+  const pool = ['10.77.0.200-10.77.0.210', 'fd77::200-fd77::210'];
+  const cluster = starting.adopt(
+    await Cluster.start({ timers: DEFAULT_TIMERS, hosts: 3, binary, pool }),
+    (each) => each.close(),
+  );
+  const nodes = await startNodes(cluster);
+  await cluster.startAll();
+  const vips = await Promise.all(['a', 'b', 'c', 'd'].map((name) => serve(cluster, { name })));
+  await nodes.serve(Object.fromEntries(vips.flat().map((ip) => [ip, 'Cluster'])));
+  starting.move();
+  return cluster;
 }
 
 async function startSingleHost(binary: string): Promise<Hosts> {

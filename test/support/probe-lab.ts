@@ -44,6 +44,7 @@ export async function setPods(
   { lab: { api } }: Cluster,
   service: string,
   pods: readonly Pod[],
+  protocol: 'TCP' | 'UDP' = 'TCP',
 ): Promise<void> {
   for (const [index, addressType] of ['IPv4', 'IPv6'].entries()) {
     const name = `${service}-${addressType.toLowerCase()}`;
@@ -57,7 +58,7 @@ export async function setPods(
       addressType,
       endpoints,
     };
-    await api.expect('POST', SLICES, { ...slice, ports: [{ port: 8080 }] });
+    await api.expect('POST', SLICES, { ...slice, ports: [{ port: 8080, protocol }] });
   }
 }
 
