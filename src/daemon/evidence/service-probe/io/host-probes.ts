@@ -10,7 +10,7 @@ import type { ServiceKey } from '../../../../kube/types.ts';
 import { fail } from '../../../../lib/result.ts';
 import { ipSchema } from '../../../../lib/state-schemas.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
-import { PeerRequests } from '../../../features/common/io/peer-requests.ts';
+import { PeerRequests } from '../../../controllers/gossip/peer-requests.ts';
 import { probersOf } from '../paths.ts';
 import type { Targets } from '../targets.ts';
 import type { Comparison, Outcome, Target } from '../types.ts';

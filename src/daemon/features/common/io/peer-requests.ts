@@ -1,1 +1,0 @@
-export { PeerRequests } from '../../../controllers/gossip/peer-requests.ts';
