@@ -8,6 +8,7 @@ import { parseDocuments } from '../../../../src/cli/import/read.ts';
 import { splitPools } from '../../../../src/cli/setup/config-edits.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { HOST_FILES } from '../../../../src/daemon/state/protected-addresses/host-files.ts';
+import { unsupportedAnnotations } from '../../../../src/lib/compat.ts';
 import { errorText } from '../../../../src/lib/errors.ts';
 
 const COUNT = 1_000_000;
@@ -28,6 +29,12 @@ test("the readers of the host's files skip long runs of white space", () => {
 test('a long run of spaces in a line of TOML or in an error is kept', () => {
   assert.match(splitPools(`${SPACES}[[pool]]\naddresses = ["192.0.2.1"]\n`)?.pools ?? '', /addresses/);
   assert.equal(errorText(new Error(`a${SPACES}b \n c`)), `a${SPACES}b c`);
+});
+
+test("a long run of spaces in another load balancer's annotation is skipped", () => {
+  const name = 'kube-vip.io/serviceInterface';
+  assert.equal(unsupportedAnnotations({ [name]: `${SPACES}false` }), undefined);
+  assert.match(unsupportedAnnotations({ [name]: `${SPACES}eth1` }) ?? '', /^lbd ignores/);
 });
 
 test('parseConfig() refuses a long value of colons', () => {
