@@ -760,30 +760,3 @@ describe('a preferred host that flaps', () => {
       },
     );
 });
-
-describe('a host that ignores selectors', () => {
-  const setup = { choice: SELECT, labels: { dmz: [0, 1] }, hosts: 4, addresses: 12 };
-
-  for (const preempt of [false, true]) {
-    const host = { ignoresSelectors: (index: number) => index === 2, settings: { preempt } };
-    scenario(
-      `may own VIPs, but leaves one owner each, until it is drained, preempt = ${preempt}`,
-      { ...setup, host },
-      (cluster) => {
-        const { world, ips } = cluster;
-        assertOn(cluster, [0, 1, 2], 2 * LABEL_CHANGE_DELAY_MS);
-        world.measure();
-        world.host(0).powerOff();
-        assertOn(cluster, [1, 2], 4 * LABEL_CHANGE_DELAY_MS);
-        assert.ok(mostMoves(cluster, ips) <= 2);
-        const kept = ips.find((ip) => world.client.judge.holder(ip) === 2);
-        assert.ok(kept !== undefined);
-        assert.match(viewAddress(stateOf(cluster, 1), kept)?.reason ?? '', /^h2: its node h2 does not match/);
-        world.measure();
-        world.host(2).process?.command('drain');
-        assertOn(cluster, [1], MOVE_MS);
-        assertPlanned(cluster, 1);
-      },
-    );
-  }
-});

@@ -163,7 +163,7 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
     assert.equal(await link(), '');
   });
 
-  test('startup removes a route that no Service needs, as 0.3.0 added them, and keeps open connections', async () => {
+  test('startup removes a route that no Service needs, and keeps open connections', async () => {
     const { host, api } = scenario;
     const { lbd } = await scenario.startWithService({}, RESTRICTED);
     await waitForEqual(source, host.ip, "the host's address as the source");

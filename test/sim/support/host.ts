@@ -271,12 +271,7 @@ export class SimHost {
   view(): Plan {
     const { electionInput } = this.plan;
     const isFresh = electionInput.isFresh && this.#hasApi;
-    if (this.#options.ignoresSelectors?.(this.index) !== true)
-      return { ...this.plan, electionInput: { ...electionInput, isFresh, labels: this.#labels.labels } };
-    const addresses = new Map(
-      [...electionInput.addresses].map(([ip, one]) => [ip, { ...one, choice: undefined }]),
-    );
-    return { ...this.plan, electionInput: { ...electionInput, isFresh, addresses } };
+    return { ...this.plan, electionInput: { ...electionInput, isFresh, labels: this.#labels.labels } };
   }
 
   #viewChanged(): void {

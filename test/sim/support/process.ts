@@ -57,8 +57,6 @@ export type SimProcessOptions = {
   readonly freshTestOf?: (host: SimHost) => FreshTest;
   /** Whether metadata is encoded and decoded on its way, which is slower. */
   readonly usesCodec?: boolean;
-  /** Whether the host knows neither labels nor selectors. */
-  readonly ignoresSelectors?: (index: number) => boolean;
   readonly lifetimeMs?: number;
   readonly compat?: Compat;
   /** The addresses that another program has added to the host's NIC. Call `hostChanged()` when they change. */

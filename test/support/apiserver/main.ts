@@ -12,7 +12,7 @@ import { parseArgs } from 'node:util';
 import { startAdmin } from './admin.ts';
 import { startRealApiServer } from './real.ts';
 import { startApiServer } from './server.ts';
-import { CREATE_ANY_LEASE, type CredentialForm, LBD_RULES } from './types.ts';
+import { type CredentialForm, LBD_RULES } from './types.ts';
 
 const { values } = parseArgs({
   options: {
@@ -51,8 +51,7 @@ const standIn = process.env['KUBE_APISERVER']
   ? undefined
   : await startApiServer({ ...common, bookmarkIntervalMs: Number(values['bookmark-interval-ms']) });
 const api = standIn ?? (await startRealApiServer(common));
-// Labs also run released versions as this user.
-await api.createUser('lbd', { rules: [...LBD_RULES, CREATE_ANY_LEASE] });
+await api.createUser('lbd', { rules: LBD_RULES });
 
 const secret = { mode: 0o600 };
 writeFileSync(join(directory, 'ca.crt'), api.caPem);

@@ -66,12 +66,12 @@ test('a shared VIP follows its Services in their order of arrival, whatever thei
   );
 });
 
-test('Services that arrive in the order of their age have the records of lbd 0.5', () => {
+test('Services that arrive in the order of their age have records without a turn', () => {
   const cluster = arriving(...NAMES);
   for (const name of NAMES) assert.doesNotMatch(cluster.message(name), /turn/);
 });
 
-test('an older Service that joined under lbd 0.5 comes after the namespace that was first', () => {
+test('an older Service whose record has no turn comes after the namespace that was first', () => {
   const cluster = arriving('shop/mail', 'shop/web', 'other/old');
   const message = `The Service has ${VIP} [ports TCP/1 (joined); sharing key k]`;
   cluster.apply('other/old', {

@@ -26,7 +26,7 @@ const RELEASED = [
 ] as const;
 
 for (const [line, digest, spreadSettings] of RELEASED)
-  test(`hosts gossip the same hashes as lbd 0.5.0 with ${line || 'the defaults'}`, () => {
+  test(`hosts gossip the same hashes as the last release with ${line || 'the defaults'}`, () => {
     const parsed = parseConfig(`${line}\n${BASE}`, 'lbd.toml', { hostName: 'h1' });
     assert.ok(parsed.ok);
     const { config } = parsed.value;

@@ -36,7 +36,7 @@ test('KnownRouters replaces a damaged file, and the next process knows the newes
   );
 });
 
-test('a reservation of 0.5.0 expires for good, unless its program gets the session', async (t) => {
+test('an unverified reservation expires for good, unless its program gets the session', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const directory = mkdtempSync(join(tmpdir(), 'lbd-routers-'));
   t.after(() => rmSync(directory, { recursive: true }));

@@ -178,7 +178,7 @@ for (const [what, before, next] of [
     assert.deepEqual([lab.run(4), lab.run(4)], ['h1', ALL]);
   });
 
-test('a wait that 0.5.0 began for a safe change ends with the proof of a host that did not wait', () => {
+test('a saved wait for a safe change ends with the proof of a host that did not wait', () => {
   const lab = cluster(A);
   lab.edit([withHold(90)]);
   for (const host of [lab.h2, lab.h3]) {
