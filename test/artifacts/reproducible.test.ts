@@ -11,7 +11,7 @@ import { built, ranAlone, roomyDirectory, scratchDirectory, skipWithout } from '
 
 const ROOT = join(import.meta.dirname, '../..');
 /** The sources that the build reads, and the prebuilt parts: dependencies, Node's headers, and Node without its symbols. */
-const SOURCES = ['package.json', 'CHANGELOG.md', 'tsconfig.json', 'native', 'scripts', 'src'];
+const SOURCES = ['package.json', 'CHANGELOG.md', 'tsconfig.json', 'native', 'packaging', 'scripts', 'src'];
 const SHARED = ['node_modules', '.cache', 'build/node-headers'];
 
 test('a build of the same tree in another directory, time zone and umask gives the same bytes', (context) => {
