@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { after, before, beforeEach, describe, test } from 'node:test';
+import { MANUAL_VERSION } from '../package/support/manual.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
+import { NO_RELEASED, RELEASED } from '../support/released.ts';
 import type { Machine } from './support/machine.ts';
 import { MachineLab } from './support/machine-lab.ts';
 import {
-  buildOlderRepository,
+  buildReleasedRepository,
   buildRepository,
   INSTALL_COMMANDS,
-  OLDER,
-  olderObstacle,
   type Repository,
   serveRepository,
 } from './support/package.ts';
@@ -29,7 +29,7 @@ import {
   VIP,
 } from './support/story.ts';
 
-const NO_OLDER = SKIP || olderObstacle();
+const NO_OLDER = SKIP || NO_RELEASED;
 const APT_TIMEOUT_MS = 300_000;
 
 /** The remains of a removed package: the configuration, lbd's state, its users and groups, and dpkg's records. */
@@ -53,8 +53,8 @@ describe('the package', { skip: SKIP }, () => {
   let untouched: ReadonlySet<string>;
 
   before(async () => {
-    current = await buildRepository('0.1.0');
-    const first = NO_OLDER === false ? await buildOlderRepository() : current;
+    current = await buildRepository(MANUAL_VERSION);
+    const first = NO_OLDER === false ? await buildReleasedRepository() : current;
     const lab = await MachineLab.start();
     try {
       machine = lab.machine();
@@ -89,11 +89,10 @@ describe('the package', { skip: SKIP }, () => {
     return survey(machine);
   }
 
-  test('upgrades from an older build under traffic without a lost request, and uses the saved state while the API server is down', {
+  test('upgrades from the last release under traffic without a lost request, and uses the saved state while the API server is down', {
     skip: NO_OLDER,
   }, async (t) => {
-    assert.match(await machine.output('lbd version'), new RegExp(OLDER.commit.slice(0, 12)));
-    assert.equal(await installedVersion(), OLDER.version);
+    assert.match(await machine.output('lbd version'), new RegExp(RELEASED.slice(0, 12)));
     await machine.waitFor('cat /var/lib/lbd/services.json', {
       describe: 'the Service among those that the older lbd remembers',
       predicate: (text) => text.includes(VIP),
@@ -117,8 +116,8 @@ describe('the package', { skip: SKIP }, () => {
     t.diagnostic(`longest time without an ARP answer: ${await session.neverGone()} ms`);
     await away.remove();
     assert.deepEqual(lost, []);
-    assert.equal(await installedVersion(), '0.1.0');
-    assert.doesNotMatch(await machine.output('lbd version'), new RegExp(OLDER.commit.slice(0, 12)));
+    assert.equal(await installedVersion(), MANUAL_VERSION);
+    assert.doesNotMatch(await machine.output('lbd version'), new RegExp(RELEASED.slice(0, 12)));
     assert.equal(await machine.output('cat /etc/lbd.toml'), CONFIG.trimEnd());
   });
 

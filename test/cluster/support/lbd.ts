@@ -1,10 +1,9 @@
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
 import { join, relative } from 'node:path';
 import { buildPackage, scratchDirectory } from '../../package/support/built.ts';
+import { releasedPackage } from '../../package/support/released-package.ts';
 import { aliveMembers } from '../../support/cluster.ts';
 import { furtherHost } from '../../support/quick-start.ts';
-import { releasedBinary, releasedTree } from '../../support/released.ts';
 import { PATIENT_TIMERS } from '../../support/timers.ts';
 import { CLUSTER_TIMEOUT_MS, type Node } from './node.ts';
 import { type RealCluster, until } from './real-cluster.ts';
@@ -18,7 +17,7 @@ const BUILD = '/root/build';
 export async function uploadPackage(nodes: readonly Node[], which: 'current' | 'released'): Promise<void> {
   const scratch = scratchDirectory();
   try {
-    const file = which === 'current' ? buildPackage(scratch.path) : buildReleasedPackage(scratch.path);
+    const file = which === 'current' ? buildPackage(scratch.path) : releasedPackage('deb', scratch.path);
     for (const node of nodes) {
       await node.run(['rm', '-rf', BUILD]);
       await node.upload(file, BUILD);
@@ -26,13 +25,6 @@ export async function uploadPackage(nodes: readonly Node[], which: 'current' | '
   } finally {
     scratch.remove();
   }
-}
-
-function buildReleasedPackage(output: string): string {
-  releasedBinary();
-  const args = ['--output', output, '--compression', 'gzip', '--level', '1', '--version', '0.2.0~0'];
-  const script = join(releasedTree(), 'scripts/build-deb.ts');
-  return execFileSync(process.execPath, [script, ...args], { encoding: 'utf8' }).trim();
 }
 
 export async function installPackage(node: Node): Promise<void> {

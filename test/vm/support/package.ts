@@ -1,15 +1,15 @@
-import { execFile, spawnSync } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
-import { mkdir, mkdtemp, readdir, readFile, rename, rm, stat } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { basename, dirname, join, resolve } from 'node:path';
+import { mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises';
+import { dirname, join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
+import { scratchDirectory } from '../../package/support/built.ts';
 import { MANUAL_VERSION, manualCommands } from '../../package/support/manual.ts';
+import { releasedPackage } from '../../package/support/released-package.ts';
 import type { Lab } from '../../support/lab/lab.ts';
 import type { RunResult } from '../../support/lab/lab-process.ts';
-import { RELEASED } from '../../support/released.ts';
 
 /** The package under test, built from this source tree, in a signed repository on a host of the lab. */
 
@@ -61,51 +61,14 @@ async function repositoryWith(file: string, name: string): Promise<Repository> {
   return { directory, hash };
 }
 
-/** The last release. Its package gets a lower version than any that the tests build. */
-export const OLDER = { commit: RELEASED, version: '0.0.9' } as const;
-
-/** The reason why the older lbd cannot be built, or false. A shallow clone lacks the history. */
-export function olderObstacle(): string | false {
-  const { status } = spawnSync('git', ['cat-file', '-e', `${OLDER.commit}^{commit}`], { cwd: ROOT });
-  return status === 0
-    ? false
-    : `git knows no commit ${OLDER.commit.slice(0, 12)} here: a clone without history?`;
-}
-
-/** A signed repository with the older lbd, built from its commit with its own scripts; kept by its commit. */
-export async function buildOlderRepository(): Promise<Repository> {
-  const name = `older-${OLDER.commit.slice(0, 12)}`;
-  const kept = join(ROOT, '.cache/vm', `${name}.deb`);
-  if (!existsSync(kept)) {
-    const tree = await mkdtemp(join(tmpdir(), `lbd-${name}-`));
-    try {
-      await rename(await buildInside(tree), kept);
-    } finally {
-      await rm(tree, { recursive: true });
-    }
+/** A signed repository with the package of the last release. */
+export async function buildReleasedRepository(): Promise<Repository> {
+  const scratch = scratchDirectory();
+  try {
+    return await repositoryWith(releasedPackage('deb', scratch.path), 'released');
+  } finally {
+    scratch.remove();
   }
-  return repositoryWith(kept, name);
-}
-
-/** Extracts the older source tree and builds its package; resolves with the package's path. */
-async function buildInside(tree: string): Promise<string> {
-  const { commit, version } = OLDER;
-  const [date = ''] = (await shell(`git log -1 --format=%ct ${commit}`)).split('\n');
-  await shell(
-    `git archive ${commit} | tar -x -C ${tree} && ln -s "$(realpath node_modules)" ${tree}/node_modules`,
-  );
-  const env = { ...process.env, LBD_COMMIT: commit.slice(0, 12), SOURCE_DATE_EPOCH: date };
-  const pack = `scripts/build-deb.ts --version ${version} --output ${tree} ${PACKED_QUICKLY.join(' ')}`;
-  for (const step of ['scripts/build-native.mjs', 'scripts/build-sea.mjs', pack])
-    await promisify(execFile)('bash', ['-c', `nice -n 10 '${process.execPath}' ${step}`], { cwd: tree, env });
-  // A file cannot be renamed to another file system.
-  const beside = join(ROOT, '.cache/vm', `.${basename(tree)}`);
-  await shell(`mkdir -p .cache/vm && cp ${tree}/lbd_${version}_*.deb ${beside}`);
-  return beside;
-}
-
-async function shell(command: string): Promise<string> {
-  return (await promisify(execFile)('bash', ['-o', 'pipefail', '-c', command], { cwd: ROOT })).stdout;
 }
 
 /** Deletes repositories of much older builds, which no test uses any more. */
