@@ -5,6 +5,7 @@ import { Cluster } from '../../support/cluster.ts';
 import { NO_FAULTS } from '../../support/lab/lab-api-server.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { lbdCommand } from '../../support/lab/lab-lbd.ts';
+import { listed } from '../../support/nft-listing.ts';
 import { BINARY, POOL, SKIP } from '../../support/scenario.ts';
 import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
@@ -105,6 +106,26 @@ test("the host's ports are closed at the VIPs of Services, unless service_ports_
     mayFail: true,
   });
   assert.match(stdout, /reachable .*VIPs .*22\/tcp \(SSH\)/);
+});
+
+test('a VIP is not filtered while another program has it on the NIC, as kube-vip has a control plane VIP', {
+  skip: SKIP,
+}, async (context) => {
+  const cluster = await Cluster.start({ hosts: 2, toml: '[kubernetes]\ncompat = ["kube-vip"]\n' });
+  context.after(() => cluster.close());
+  await cluster.startAll();
+  const { ip, owner } = await cluster.serve({ name: 'web' });
+  const [host = assert.fail()] = cluster.others(owner);
+  await (await host.spawn([process.execPath, '-e', SSHD])).waitForLine(/listening/);
+  const untilFiltered = () =>
+    waitFor(async () => (await listed(host, 'table ip lbd-ports')).includes(ip), { describe: 'the filter' });
+  await untilFiltered();
+
+  await host.ipBatch([`addr add ${ip}/32 dev eth0`]);
+  await cluster.client.ipBatch([`route add ${ip} via ${host.ip}`]);
+  await waitFor(() => answers(cluster.client, ip, 22, 1), { describe: "the host's own server" });
+  await host.ipBatch([`addr del ${ip}/32 dev eth0`]);
+  await untilFiltered();
 });
 
 test('a stale filter is reported, and keeps host ports and NodePorts closed, also after a restart', {

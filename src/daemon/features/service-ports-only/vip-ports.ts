@@ -30,6 +30,8 @@ export type FilteredVip = VipFilter & { readonly users: readonly Service[] };
 export type FilterInput = {
   /** The VIPs that lbd manages. The hosts' own IPs, which Services get from the "host" pool, are never among them. */
   readonly addresses: readonly Pick<PlannedVip, 'ip' | 'services'>[];
+  /** The addresses that lbd has not added. Another program may need any port there, as kube-vip does on a shared control plane VIP. */
+  readonly hostAddresses: Pick<ReadonlySet<Ip>, 'has'>;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly statics: StaticAddresses;
   /** Whether the Services' VIPs are filtered even without a closed NIC. */
@@ -48,7 +50,8 @@ export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, Filtere
   const byExternalIp = yield* servicesByExternalIp(input.services.values());
   yield* eachInSteps(input.addresses, ({ ip, services: keys }) => {
     const closedNic = input.closedNicOf(ip);
-    if (closedNic === undefined && (input.statics.has(ip) || !input.isEnabled)) return;
+    const isOpen = input.statics.has(ip) || input.hostAddresses.has(ip) || !input.isEnabled;
+    if (closedNic === undefined && isOpen) return;
     const owners = keys.flatMap((key) => input.services.get(key as ServiceKey) ?? []);
     const users = withGuests(owners, byExternalIp.get(ip));
     const previous = input.previous.get(ip);

@@ -95,12 +95,13 @@ export class PortFilter implements Controller {
     this.#lastPlan.of(inputs, () => this.#tables.schedule());
   }
 
-  /** Follows NICs that come, go, or get or lose their address. Call it after the `HostView` may have changed. */
+  /** Follows NICs that come, go, or get or lose an address. Call it after the `HostView` may have changed. */
   hostChanged(): void {
     const { signature, vipNetworks, guarded } = this.#options.host();
     if (signature === this.#hostSignature) return;
     this.#hostSignature = signature;
-    if ((vipNetworks ?? guarded) !== undefined || !isEmpty(this.#networks) || this.#filteredVips.size > 0)
+    const mayFilter = this.#filteredVips.size > 0 || (this.#isEnabled && Boolean(this.#vips?.length));
+    if ((vipNetworks ?? guarded) !== undefined || !isEmpty(this.#networks) || mayFilter)
       this.#tables.schedule();
   }
 
@@ -198,6 +199,7 @@ export class PortFilter implements Controller {
       filteredVips({
         // A VIP that is in both lists gets the ports of its later entry.
         addresses: [...present, ...(this.#vips ?? [])],
+        hostAddresses: network.host.ownAddresses,
         isEnabled: this.#isEnabled,
         closedNicOf: (ip) => closedNicOf(ip, network.host, networks),
         services: services(),

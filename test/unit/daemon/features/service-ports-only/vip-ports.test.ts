@@ -38,6 +38,7 @@ function filtered(
   return runAllSteps(
     filteredVips({
       addresses,
+      hostAddresses: new Set(),
       services: new Map(services.map((each) => [each.key, each])),
       statics,
       previous,
