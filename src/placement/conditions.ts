@@ -159,11 +159,12 @@ export const CONDITIONS = {
     host: ({ facts }) => facts.isNonNode === true,
     vip: (_, { isSpread }) => !isSpread,
     doubt: {
-      severity: 4,
+      severity: 5,
       isFree: ({ labels, facts }) => labels !== undefined || facts.hasServiceProxy === true,
     },
     text: () => 'it is not a Kubernetes node and has no kube-proxy',
   },
+  /** Less severe than the faults below, because a firewall that drops only the packets of nodes looks the same. */
   'probe-failed': {
     ...DOUBT,
     vips: 'service',
@@ -174,9 +175,9 @@ export const CONDITIONS = {
     doubt: { severity: 3, isFree: hasWorkingProxy },
     text: () => 'Services do not answer probes through it, but do through another host',
   },
-  'no-proxy': { ...DOUBT, ...proxyDoubt('no-proxy', 3), text: textOf('no-proxy') },
-  'no-ip-forwarding': { ...DOUBT, ...proxyDoubt('no-ip-forwarding', 3), text: textOf('no-ip-forwarding') },
-  'no-pods': { ...DOUBT, ...podDoubt('no-pods', 3), text: textOf('no-pods') },
+  'no-proxy': { ...DOUBT, ...proxyDoubt('no-proxy', 4), text: textOf('no-proxy') },
+  'no-ip-forwarding': { ...DOUBT, ...proxyDoubt('no-ip-forwarding', 4), text: textOf('no-ip-forwarding') },
+  'no-pods': { ...DOUBT, ...podDoubt('no-pods', 4), text: textOf('no-pods') },
   'no-network': {
     ...DOUBT,
     vips: 'cluster',

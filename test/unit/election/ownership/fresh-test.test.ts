@@ -165,6 +165,20 @@ test('a VIP that fails its probes moves alone after a delay, and all move at onc
   assert.deepEqual(holders(cluster), [1]);
 });
 
+test('a host that fails its forwarding test leaves its VIPs to one that fails only probes, and not the other way round', () => {
+  const failsProbes: OwnFacts = { forwardingV4: 'proven', hasServiceProxy: true, failsProbesV4: true };
+  for (const forwardingV4 of ['no-pods', 'no-proxy', 'no-ip-forwarding'] as const)
+    for (const probed of [0, 1]) {
+      const cluster = healthy(2);
+      for (const index of [1, 0])
+        cluster.setMeta(cluster.host(index), {
+          facts: factsOf(index === probed ? failsProbes : { forwardingV4 }),
+        });
+      cluster.run(REST_MS);
+      assert.deepEqual(holders(cluster), [probed], forwardingV4);
+    }
+});
+
 test('explain and rebalance say why VIPs stay, and they move when the host passes again', () => {
   const cluster = healthy(2);
   testing(cluster, 1, TIMEOUTS_MS, ['test-failed']);

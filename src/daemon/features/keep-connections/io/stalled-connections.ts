@@ -1,8 +1,9 @@
-import type { Peer, Peers } from '../../../../election/peers.ts';
+import type { Peers } from '../../../../election/peers.ts';
 import { BOTH_FAMILIES, type Family } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { TableWriter } from '../../../../nft/io/installed-tables.ts';
 import { SimpleTable } from '../../../../nft/io/simple-table.ts';
+import type { Facts } from '../../../../placement/facts/facts.ts';
 import { failsAllProbes, faultOf, forwardingOf } from '../../../../placement/facts/forwarding.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import { STALLED_TABLE } from '../stalled-table.ts';
@@ -41,12 +42,20 @@ export class StalledConnections implements Controller {
   }
 }
 
-/** The IP families in which this host is failing and another is not. If all hosts fail, a client gains nothing from a new connection. */
+const TESTS: readonly ((facts: Facts, family: Family) => boolean)[] = [
+  (facts, family) => faultOf(forwardingOf(facts, family)) !== undefined,
+  failsAllProbes,
+];
+
+/** The IP families in which this host fails a test that another passes. If all hosts fail, a client gains nothing from a new connection. */
 export function failingFamilies({ all, running }: Peers): readonly Family[] {
   const self = all.find(({ isSelf }) => isSelf);
-  return BOTH_FAMILIES.filter((family) => {
-    const isFailing = ({ facts }: Peer) =>
-      faultOf(forwardingOf(facts, family)) !== undefined || failsAllProbes(facts, family);
-    return self && isFailing(self) && running.some((peer) => !peer.facts.isNonNode && !isFailing(peer));
-  });
+  return BOTH_FAMILIES.filter((family) =>
+    TESTS.some(
+      (fails) =>
+        self &&
+        fails(self.facts, family) &&
+        running.some(({ facts }) => !facts.isNonNode && !fails(facts, family)),
+    ),
+  );
 }

@@ -24,9 +24,14 @@ test('a failing host resets nothing if no other host could serve a new connectio
   const facts = { forwardingV4: 'no-pods' } as const;
   for (const other of [
     { meta: { facts } },
-    { meta: { facts: { failsProbesV4: true } } },
     { meta: { facts: { isNonNode: true } } },
     { state: 'dead' },
   ] as const)
     assert.deepEqual(familiesOf(facts, other), []);
+});
+
+test('a host that fails only probes does not keep a failing host from resetting, unless both fail the probes', () => {
+  const other = { meta: { facts: { failsProbesV4: true } } } as const;
+  assert.deepEqual(familiesOf({ forwardingV4: 'no-pods' }, other), ['v4']);
+  assert.deepEqual(familiesOf({ failsProbesV4: true }, other), []);
 });
