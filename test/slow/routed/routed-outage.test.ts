@@ -80,7 +80,8 @@ test('a routed VIP is not announced while no traffic reaches the only host with 
   );
   assert.equal(later.state, 'allocated');
 
-  await manager.upgrade(cluster.toml(unrouted));
+  // Without BGP, something else must route the VIPs.
+  await manager.upgrade(`${cluster.toml(unrouted)}[virtual]\nexternal_routing = true\n`);
   await linkless.ipBatch(['link del kube-lb0']);
   for (const [{ name }] of causes) await condition(name, 'True');
 });
