@@ -378,7 +378,7 @@ const CASES = {
       },
       atMinute: 2,
       labels: { owner: 'edge2' },
-      says: { summary: 'VIPs of Services that do not answer through their owner edge2: 2.', hosts: 'edge2' },
+      says: { summary: 'VIPs of Services that do not answer through edge2: 2.', hosts: 'edge2' },
     },
     quiet: [
       {

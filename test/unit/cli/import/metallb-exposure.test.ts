@@ -218,7 +218,7 @@ for (const isOdd of [false, true]) {
           listed.every((each) => each === node || each[HOST_NAME] !== node[HOST_NAME]),
         );
         const isExact =
-          !/left out|partly|would also announce/.test(notes) &&
+          !/left out|expected names|partly|would also announce/.test(notes) &&
           (listed.length === 3 || !notes.includes('node_interfaces'));
         for (const [node, service, nic] of nodes.flatMap((one) =>
           SERVICES.flatMap((other) => NICS.map((each) => [one, other, each] as const)),
