@@ -47,6 +47,9 @@ describe('a client behind a router, and VIPs on a network without node addresses
       vips.push(...ips.map((ip) => ({ ip, policy })));
     }
     await settled();
+    // The VIPs of the `Local` Service have gone to the worker whose pod was ready first, which may have all the others too.
+    await cluster.first.type('lbctl rebalance');
+    await settled();
   });
   after(() => cluster?.close());
 
