@@ -107,6 +107,8 @@ export class RoutingDaemon {
             ...['-A', '127.0.0.1', '-P', '0'],
             ...['-i', `${directory}/${name}.pid`, '-f', `${directory}/${name}.conf`],
             ...['-z', `${directory}/zserv.api`, '--vty_socket', directory],
+            // Otherwise FRR 8 changes an IPv6 route by deleting and adding it in one batch, which looks like a withdrawal.
+            ...(name === 'zebra' ? ['--v6-rr-semantics'] : []),
           ]),
         ),
       );
