@@ -120,8 +120,11 @@ export class Player {
     if (config.excludeNotReady && hosts.some(({ node }) => node.notReady)) await sleep(NOT_READY_MS);
     const complaints = await this.#check(step);
     if (complaints.length > 0) return complaints;
-    const delays = this.#delays;
+    const [delays, holders] = [this.#delays, this.#holders];
     await sleep(QUIET_MS);
+    // An optional move may come after the check, and its rules linger too.
+    await this.#view();
+    if (this.#holders !== holders) await sleep(QUIET_MS);
     const before = await this.#snapshot(kernelAndStatusOf);
     const restarts = this.#world.running.map(({ name }) => stepOf('restart', name));
     return this.#compareAfter(restarts, step, before, kernelAndStatusOf, async () => {
@@ -130,6 +133,11 @@ export class Player {
       if (hasEnded) this.#print('a delay has ended, so the state before the restarts is not compared');
       return hasEnded;
     });
+  }
+
+  /** Where the VIPs were at the last look, as text. */
+  get #holders(): string {
+    return this.#checkedVips.map(({ ip, holders }) => `${ip} ${holders}`).join('\n');
   }
 
   /** The VIPs that a delay kept from their place at the last look, as text. */
