@@ -182,9 +182,11 @@ describe('routers of a host whose lbd', { skip: SKIP || NO_ROUTING, concurrency:
     const { drained, done, demotedRouted } = JSON.parse((await lbctl('drain', '--wait', '--json')).stdout);
     assert.deepEqual([drained, done, demotedRouted], [true, true, 2]);
     // A router receives the preference only from a host in its own AS.
-    const preference = host.name === 'steady-bfd' ? 'localpref 0, .*' : '';
+    const preference = host.name === 'steady-bfd' ? 'localpref 0, ' : '';
+    // Only FRR logs the MED.
+    const med = second.kind === 'frr' ? 'metric 4294967294, ' : '';
     await first.logged(new RegExp(` ${host.ip}\\b.*community graceful-shutdown`));
-    await second.logged(new RegExp(` ${host.ip}\\b.*${preference}community graceful-shutdown`));
+    await second.logged(new RegExp(` ${host.ip}\\b.*${preference}${med}community graceful-shutdown`));
     await lbctl('undrain');
     await learn(host, lbd);
     const lost = [first, second].flatMap(({ routes }) =>
