@@ -27,7 +27,7 @@ export type ElectionOptions = {
   readonly meta: MemberMeta;
   readonly networks?: readonly NetworkScope[] | undefined;
   readonly settings: ElectionSettings;
-  /** What an isolated host does with its VIPs. `auto` releases them if the cluster ever had three members or more. */
+  /** What an isolated host does with its VIPs. `auto` releases them if the cluster has three members or more, counting dead ones. */
   readonly isolation: 'release' | 'hold' | 'auto';
   readonly random: Random;
   readonly restored: PersistentState | undefined;

@@ -79,7 +79,7 @@ export function gossipKeys() {
     isolation: withDefault(
       z.enum(['auto', 'release', 'hold']),
       'auto',
-      'What an isolated host does with its VIPs: "release" or "hold" them. "auto" releases them if the cluster has ever had three or more hosts.',
+      'What an isolated host does with its VIPs: "release" or "hold" them. "auto" releases them if the cluster has three or more hosts, counting dead ones but not those that have left.',
     ),
     reference: optional(
       listOf(ipText(), MAX_ADDRESSES, 'addresses'),
