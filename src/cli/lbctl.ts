@@ -26,6 +26,7 @@ import {
   AS_LBCTL,
   type ClusterOptions,
   NeedsHost,
+  onlyOnHost,
   Source,
   withClusterOptions,
   withSshLine,
@@ -231,8 +232,7 @@ function addUninstallCommand(program: CliCommand, io: CliIo): void {
 }
 
 function addConfigCommands(program: CliCommand, io: CliIo, socket: () => string): void {
-  program
-    .command('reload')
+  onlyOnHost(program.command('reload'))
     .about(
       'apply the configuration files to the running lbd',
       'Also reloads the gossip keys, and frees BGP sessions that are reserved for a program that is not connected. Reports whether the configuration was applied, unchanged or refused, and which changes need a restart.',
@@ -260,8 +260,7 @@ function addConfigCommands(program: CliCommand, io: CliIo, socket: () => string)
       const { checkFile } = await import('./check/check-file.ts');
       exitWith(await checkFile(file, proposed, io));
     });
-  config
-    .command('show')
+  onlyOnHost(config.command('show'))
     .about('print the running configuration', 'Prints TOML, with the source line of each value.')
     .example('lbctl config show', 'lbctl config show --file lbd.toml')
     .option('-f, --file [file]', `read a file instead of querying lbd; default: ${DEFAULT_CONFIG_FILE}`)
@@ -379,8 +378,7 @@ function addTroubleshootingCommands(
   socket: () => string,
   source: Source,
 ): void {
-  program
-    .command('doctor')
+  onlyOnHost(program.command('doctor'))
     .about(
       'diagnose this host, or the path to one VIP',
       'Checks the host and its network, and connects to a few of its VIPs. With a subject, follows the path from the VIP to its pods.',
@@ -420,8 +418,7 @@ function addTroubleshootingCommands(
       }
       await (await import('./commands/ownership.ts')).showExplanation(socket(), subject, options, io);
     });
-  program
-    .command('events')
+  onlyOnHost(program.command('events'))
     .about('show recent events, such as failovers', 'Older events come from the journal.')
     .example('lbctl events --since 10m', 'lbctl events -n shop --follow', 'lbctl events 10.0.0.200')
     .argument('[subject]', 'a VIP, a host, or a Service as name or namespace/name')
@@ -435,8 +432,7 @@ function addTroubleshootingCommands(
 }
 
 function addSupportCommand(program: CliCommand, io: CliIo, socket: () => string, source: Source): void {
-  program
-    .command('support-bundle')
+  onlyOnHost(program.command('support-bundle'))
     .about(
       'collect diagnostics for a bug report',
       'Writes status, logs and configuration to one archive, with secrets removed. Also works when lbd is not running.',

@@ -2,6 +2,7 @@
 
 import { existsSync } from 'node:fs';
 import { dirname } from 'node:path';
+import { Option } from 'commander';
 import { DEFAULT_CONFIG_FILE, DEFAULT_SOCKET } from '../config/defaults.ts';
 import { LbdError } from '../lib/errors.ts';
 import type { CliCommand } from './cli-command.ts';
@@ -11,6 +12,8 @@ import { shellQuote } from './setup/steps.ts';
 
 /** Each is also there while lbd is down, and visible to all users. */
 const TRACES_OF_LBD = [DEFAULT_CONFIG_FILE, dirname(DEFAULT_SOCKET), '/usr/lib/systemd/system/lbd.service'];
+
+const CLUSTER_OPTIONS = ['kubeconfig', 'context', 'lease-namespace'];
 
 export type ClusterOptions = KubeconfigOptions & { readonly leaseNamespace?: string };
 
@@ -36,6 +39,16 @@ export function withClusterOptions(command: CliCommand): CliCommand {
     )
     .option('--context <name>', 'read the cluster of this context; default: the current one')
     .option('--lease-namespace <name>', 'the namespace of the ConfigMap lbd-status; default: kube-system');
+}
+
+/** Marks a command that needs a host. An option that selects a cluster then gives the `ssh` line instead of a usage error. */
+export function onlyOnHost(command: CliCommand): CliCommand {
+  const refuse = (): never => {
+    throw new NeedsHost();
+  };
+  for (const name of CLUSTER_OPTIONS)
+    command.addOption(new Option(`--${name} <value>`).hideHelp().argParser(refuse));
+  return command;
 }
 
 export function namesCluster({ kubeconfig, context, leaseNamespace }: ClusterOptions): boolean {
@@ -92,7 +105,7 @@ export class NeedsHost extends LbdError {
   }
 }
 
-const CLUSTER_OPTION = /^--(?:kubeconfig|context|lease-namespace)(?:=|$)/;
+const CLUSTER_OPTION = new RegExp(`^--(?:${CLUSTER_OPTIONS.join('|')})(?:=|$)`);
 
 /** Adds the `ssh` line to the error of a command that needs a host. Returns other errors unchanged. */
 export function withSshLine(thrown: unknown, args: readonly string[], source: Source): unknown {

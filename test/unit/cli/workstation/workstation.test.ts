@@ -259,6 +259,20 @@ test('a command that needs a host prints the ssh line', async (context) => {
   );
 });
 
+test('a command that needs a host prints the ssh line also with an option that selects a cluster', async (context) => {
+  const { run } = await workstation(context);
+  const commands = ['drain --wait', 'undrain', 'rebalance', 'reassign web', 'forget edge-3', 'reload'];
+  for (const line of [...commands, 'config show', 'doctor', 'events', 'support-bundle', 'keys rotate']) {
+    for (const words of [`${line} --context prod`, `--kubeconfig=prod.yaml ${line}`]) {
+      for (const invocation of [HOST, { ...HOST, isPlugin: true }]) {
+        const { code, err } = await run(words, invocation);
+        assert.equal(code, 1, err);
+        assert.ok(err.endsWith(`: ssh -t HOST sudo lbctl ${line}\n`), err);
+      }
+    }
+  }
+});
+
 test('status --watch prints a status again when it becomes stale', async (context) => {
   const { env, store } = await workstation(context);
   const stop = new AbortController();
