@@ -43,12 +43,10 @@ export function withClusterOptions(command: CliCommand): CliCommand {
 
 /** Marks a command that needs a host. An option that selects a cluster then gives the `ssh` line instead of a usage error. */
 export function onlyOnHost(command: CliCommand): CliCommand {
-  const refuse = (): never => {
-    throw new NeedsHost();
-  };
-  for (const name of CLUSTER_OPTIONS)
-    command.addOption(new Option(`--${name} <value>`).hideHelp().argParser(refuse));
-  return command;
+  for (const name of CLUSTER_OPTIONS) command.addOption(new Option(`--${name} <value>`).hideHelp());
+  return command.hook('preAction', () => {
+    if (namesCluster(command.opts())) throw new NeedsHost();
+  });
 }
 
 export function namesCluster({ kubeconfig, context, leaseNamespace }: ClusterOptions): boolean {

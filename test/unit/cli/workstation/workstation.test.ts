@@ -273,6 +273,13 @@ test('a command that needs a host prints the ssh line also with an option that s
   }
 });
 
+test('a command that needs a host shows its help also with an option that selects a cluster', async (context) => {
+  const { run } = await workstation(context);
+  const { code, out } = await run('drain --context prod --help');
+  assert.equal(code, 0);
+  assert.match(out, /^Usage: lbctl drain /);
+});
+
 test('status --watch prints a status again when it becomes stale', async (context) => {
   const { env, store } = await workstation(context);
   const stop = new AbortController();
