@@ -146,6 +146,21 @@ test('segment.disconnect() drops all frames of a host but keeps its carrier, unt
   await ping(client, h1.ip);
 });
 
+test('segment.disconnect() outlasts a change of the carrier, in both directions', async () => {
+  await using lab = await createLab({ hosts: { h1: {}, client: {} } });
+  const [h1, client] = [lab.host('h1'), lab.host('client')];
+  await lab.segment().disconnect(h1);
+  await lab.segment().carrierDown(h1);
+  await lab.segment().carrierUp(h1);
+  await waitFor(async () => (await carrier(h1)) === '1\n', { describe: 'a carrier' });
+  await noPing(client, h1.ip);
+  assert.equal((await h1.run(['ip', 'neigh', 'show', client.ip])).stdout, '', 'h1 got an ARP request');
+  await noPing(h1, client.ip);
+  assert.doesNotMatch((await client.run(['ip', 'neigh', 'show', h1.ip])).stdout, /lladdr/);
+  await lab.segment().connect(h1);
+  await ping(client, h1.ip);
+});
+
 test('segment.carrierDown() removes the carrier, until carrierUp()', async () => {
   await using lab = await createLab({ hosts: { h1: {}, client: {} } });
   const [h1, client] = [lab.host('h1'), lab.host('client')];

@@ -39,8 +39,13 @@ for call in /proc/sys/net/bridge/bridge-nf-call-*; do
   [ ! -e "$call" ] || echo 0 >"$call"
 done
 # Priority 100, because br_netfilter has 0 and makes frames bypass other hooks of the same priority.
-nft add table bridge faults
-nft add chain bridge faults forward '{ type filter hook forward priority 100; policy accept; }'
+# Ports in group 1 are disconnected. Their frames are dropped before the bridge learns a MAC address from them.
+nft -f - <<'RULES'
+table bridge faults {
+  chain prerouting { type filter hook prerouting priority 100; policy accept; iifgroup 1 drop; }
+  chain forward { type filter hook forward priority 100; policy accept; oifgroup 1 drop; }
+}
+RULES
 
 read -r pid _ <$lab/proc/self/stat
 echo "up switch $pid"

@@ -32,13 +32,18 @@ export class LabSegment {
     this.#allPorts = hosts.flatMap((host) => portsOn(host, segment));
   }
 
-  /** Blocks all frames between `host` and the others. Its NIC keeps its carrier. */
+  /**
+   * Blocks all frames between `host` and the others. Its NIC keeps its carrier.
+   *
+   * The switch drops the frames of ports in group 1 (`lab-init.sh`). Disabling the bridge port would not last: the kernel enables
+   * it again at the next link event, and it delivers those asynchronously.
+   */
   async disconnect(host: LabHost): Promise<void> {
-    await this.#eachPort(host, (port) => ['bridge', 'link', 'set', 'dev', port, 'state', '0']);
+    await this.#eachPort(host, (port) => ['ip', 'link', 'set', port, 'group', '1']);
   }
 
   async connect(host: LabHost): Promise<void> {
-    await this.#eachPort(host, (port) => ['bridge', 'link', 'set', 'dev', port, 'state', '3']);
+    await this.#eachPort(host, (port) => ['ip', 'link', 'set', port, 'group', '0']);
   }
 
   /** Pulls the cable: the NIC of `host` loses its carrier. */
