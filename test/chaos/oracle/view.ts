@@ -159,8 +159,12 @@ function ranked(
   const preferred = lowest(bestTier, ({ node }) => (node.fast && hasSelector(model, vip, 'prefer') ? 0 : 1));
   const best = { allowed: names(preferred), required: names(preferred) };
   // A drained host may stop at any time, so no other host gives up its route or its layer 2 VIP for it.
-  if (bestTier.some(({ isDrained }) => isDrained))
-    return { ...best, allowed: names(bestTier), delayedBy: [] };
+  if (bestTier.some(({ isDrained }) => isDrained)) {
+    // Active-active traffic fails back only together with the VIP.
+    const others = names(bestTier).filter((name) => !best.allowed.includes(name));
+    const staysOnOthers = vip.pool !== 'routed' && vip.holders.some((name) => others.includes(name));
+    return { allowed: names(bestTier), required: staysOnOthers ? others : best.required, delayedBy: [] };
+  }
   if (awaitsFailback(model, seen, vip, best.allowed))
     return { allowed: names(bestTier), required: [], delayedBy: vip.holders };
   // Neither a failback nor a cordon moves a VIP from a ready node to a NotReady one.

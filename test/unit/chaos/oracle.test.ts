@@ -207,6 +207,15 @@ test('a layer 2 VIP need not fail back to a preferred host that is drained', () 
   assert.deepEqual(allowed('drain h1;drain h2'), ['h1', 'h2']);
 });
 
+test('while all hosts are drained, active-active traffic stays with the hosts that rank like the owner', () => {
+  const required = (steps: string, seen: Observation = SEEN) =>
+    viewOf(modelOf(`service s1 prefer=fast spread=true;drain h1;drain h2;${steps}`), seen).vips[0]?.required;
+  assert.deepEqual(required('node h2 fast=true'), ['h1']);
+  assert.deepEqual(required('node h1 fast=true'), ['h1']);
+  assert.deepEqual(required('check'), ['h1', 'h2']);
+  assert.deepEqual(required('service s1 pool=routed;node h2 fast=true', ROUTED_ON_H1), ['h2']);
+});
+
 const MOVE = 'service s1 pods=h3';
 
 // Before h2 breaks, the VIP is on h1 unless the case says otherwise. Afterwards it is on h2, and dead.
