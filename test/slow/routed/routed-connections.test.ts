@@ -83,7 +83,8 @@ describe('connections to routed VIPs', { skip: SKIP }, () => {
   });
 
   test('stay on their host if conntrack forgets them', async () => {
-    const connections = await open();
+    // If the pod sends first after the flush, its packet creates an entry without DNAT. That ends the connection, also without lbd.
+    const connections = await LongConnections.open(lab.cluster.client, RING_VIPS, 20, 'idle');
     for (const host of [h1, h2, h3]) await host.run(['conntrack', '-F']);
     await connections.closeAndAssert();
   });
