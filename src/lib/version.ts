@@ -3,7 +3,7 @@ declare const __LBD_VERSION__: string | undefined;
 declare const __LBD_COMMIT__: string | undefined;
 declare const __LBD_ADDON__: string | undefined;
 
-export const VERSION = typeof __LBD_VERSION__ === 'string' ? __LBD_VERSION__ : '0.8.0-dev';
+export const VERSION = typeof __LBD_VERSION__ === 'string' ? __LBD_VERSION__ : '0.9.0-dev';
 
 /** The short hash of the commit that was built; `source` when lbd runs from the sources. */
 export const COMMIT = typeof __LBD_COMMIT__ === 'string' ? __LBD_COMMIT__ : 'source';

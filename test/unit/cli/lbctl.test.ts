@@ -121,7 +121,7 @@ test('lbctl version shows the versions of lbctl and the daemon', async (context)
   assert.equal(await lbctl(['-s', socket, 'version'], text), 0);
   assert.match(
     text.stdout(),
-    /^lbctl {2}0\.8\.0-dev \(source\), Node v\d+.*\nlbd {4}0\.1\.0 \(abc1234\), Node v26\.10\.0, addon source\n$/,
+    /^lbctl {2}0\.9\.0-dev \(source\), Node v\d+.*\nlbd {4}0\.1\.0 \(abc1234\), Node v26\.10\.0, addon source\n$/,
   );
   assert.equal(await lbctl(['-s', socket, 'version', '--json'], json), 0);
   assert.deepEqual(JSON.parse(json.stdout()).lbd, statusDocument().lbd);
@@ -234,5 +234,5 @@ test('lbctl --help and --version exit with status 0', async () => {
   for (const command of ['status', 'addresses', 'version', 'config'])
     assert.match(help.stdout(), new RegExp(`^  ${command}`, 'm'));
   assert.equal(await lbctl(['--version'], version), 0);
-  assert.equal(version.stdout(), '0.8.0-dev\n');
+  assert.equal(version.stdout(), '0.9.0-dev\n');
 });

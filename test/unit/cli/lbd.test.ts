@@ -57,7 +57,7 @@ test('lbd schema prints a JSON Schema', async () => {
 test('lbd version prints the version', async () => {
   const io = testIo();
   assert.equal(await lbd(['version'], io), 0);
-  assert.match(io.stdout(), /^lbd 0\.8\.0-dev \(source\), Node v\d+\.\d+\.\d+, addon source\n$/);
+  assert.match(io.stdout(), /^lbd 0\.9\.0-dev \(source\), Node v\d+\.\d+\.\d+, addon source\n$/);
 });
 
 test('lbd exits with status 2 on a usage error', async () => {
