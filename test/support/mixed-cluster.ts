@@ -87,11 +87,6 @@ export function testMixedCluster(options: MixedClusterOptions): void {
     await cluster.settled();
     const before = await documentsOf(host);
     await movesNothing(() => restart(host));
-    await eventually(`${watched} behind the host's own address`, async () => {
-      const { stdout } = await host.run(['ip', '-4', '-o', 'addr', 'show', 'dev', 'eth0']);
-      assert.ok(stdout.indexOf(` ${host.ip}/`) < stdout.indexOf(` ${watched} `), stdout);
-      assert.doesNotMatch(stdout, new RegExp(` ${watched}/32 `), 'its former place');
-    });
     assertReadsAll(host);
     await eventually('all former fields', async () => {
       const after = await documentsOf(host);

@@ -56,8 +56,17 @@ spread = true
 [bgp]
 asn = 64512
 [[bgp.peer]]
+name = "router"
 address = "${router.ip}"
 bfd = "1s"
+[[bgp.advertise]]
+pools = ["default"]
+peers = ["router"]
+hosts = ["h*"]
+family = "v6"
+node_selector = "edge"
+service_selector = "app=internal"
+withhold = true
 [[bgp.advertise]]
 communities = ["65000:1", "65000:2:3"]
 med = 7
@@ -101,7 +110,7 @@ for (const name of readdirSync(host.outside('/var/lib/lbd')).filter((each) => ea
   cpSync(host.outside(`/var/lib/lbd/${name}`), join(target, name));
 
 // lbd writes these only on a kernel before 5.18, after a failed start, with kube-proxy, with Cilium, with `compat`,
-// while a changed BGP peer is on trial, and while a node is dead.
+// while a changed BGP peer is on trial, while a node is dead, and while a pool is suspended.
 const { ManagedAddresses } =
   await load<typeof import('../../src/iface/io/managed-addresses.ts')>('managed-addresses.ts');
 const address = { ifIndex: 2, ip: '10.77.0.200', prefixLength: 24 } as KernelAddress;
@@ -164,6 +173,17 @@ file.update({
   services: [{ service, slices: [{ ...slice, service: service.key, endpoints: [] }] }],
 });
 file.flush();
+const { SuspendedRoutes } =
+  await load<typeof import('../../src/daemon/state/suspended-routes.ts')>('suspended-routes.ts');
+const ingress = [{ ip: '203.0.113.1' as Ip, hostname: undefined, ipMode: undefined }];
+const suspended = new SuspendedRoutes({
+  config: { suspendedPools: ['default'], state: { directory: target } },
+  services: () => new Map([['default/routed', { uid: 'ce28ca46-15d9-4599-91d6-87aa9bfedfc4', ingress }]]),
+  hasOldRoutes: true,
+  logger: SILENT_LOGGER,
+});
+suspended.start();
+await suspended.close();
 
 /** The release's module with this file name, in whichever directory. */
 function load<Module>(name: string): Promise<Module> {

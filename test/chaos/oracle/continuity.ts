@@ -75,7 +75,7 @@ export class Continuity {
 
   async #judgeConnections({ model, vips }: View, steps: readonly Step[]): Promise<readonly Complaint[]> {
     const { keepRouted, noKeep } = model.config;
-    const hasRing = keepRouted || (!noKeep && !model.hosts.some(({ isReleased }) => isReleased));
+    const hasRing = keepRouted || !noKeep;
     const targets = vips
       .filter(({ pool }) => (pool === 'routed' ? hasRing : !noKeep))
       .filter(() => !model.hasFault('no-forward'))

@@ -81,8 +81,6 @@ async function judgePortFilter(model: Model, vip: Vip, probes: Probes): Finding 
   const isStatic = services.length === 0;
   if (isStatic ? allowed.length === 0 : !services.some((name) => mustAnswer(model, vip, name))) return false;
   const isOpen = isStatic || (model.config.noFilter && pool !== 'dmz');
-  // By default, lbd 0.7 filters only on VIP networks.
-  if (!isOpen && pool !== 'dmz' && model.hosts.some(({ isReleased }) => isReleased)) return false;
   const { error } = await probes.client({
     kind: 'connect',
     protocol: 'TCP',

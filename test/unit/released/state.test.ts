@@ -5,7 +5,8 @@ import { describe, type TestContext, test } from 'node:test';
 import { KnownRouters } from '../../../src/bgp/io/known-routers.ts';
 import { formatRestartState, parseRestartState } from '../../../src/bgp/restart-state.ts';
 import { readRollout, rolloutDocument } from '../../../src/bgp/rollout/saved-rollout.ts';
-import type { NamedRange } from '../../../src/config/types.ts';
+import { parseConfig } from '../../../src/config/parse.ts';
+import type { Config, NamedRange } from '../../../src/config/types.ts';
 import { PoolHistory } from '../../../src/daemon/controllers/allocation/pool-history.ts';
 import { DrainFile } from '../../../src/daemon/controllers/gossip/drain-file.ts';
 import { isCiliumRecorded } from '../../../src/daemon/controllers/network/cilium-record.ts';
@@ -15,11 +16,13 @@ import { TestRecord } from '../../../src/daemon/features/spread/io/connectivity-
 import { backOffAfterCrashes } from '../../../src/daemon/run/lifecycle/crash-loop.ts';
 import { backOffAfterFailure } from '../../../src/daemon/run/lifecycle/failed-start.ts';
 import { EndpointRecord } from '../../../src/daemon/state/endpoint-record.ts';
+import { FormerRules } from '../../../src/daemon/state/former-rules.ts';
 import { FormerAddressFile, serializeFormer } from '../../../src/daemon/state/hosts/former-address-file.ts';
 import { hostAddressRecord } from '../../../src/daemon/state/hosts/host-address-record.ts';
 import { nodeRecord } from '../../../src/daemon/state/hosts/node-watch.ts';
 import { SavedUnreadyVips } from '../../../src/daemon/state/saved-unready-vips.ts';
 import { SubnetRecord } from '../../../src/daemon/state/subnet-record.ts';
+import { SuspendedRoutes } from '../../../src/daemon/state/suspended-routes.ts';
 import { gossipStateFile, stateText } from '../../../src/election/io/state-file.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';
 import type { KernelAddress } from '../../../src/iface/types.ts';
@@ -73,6 +76,30 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
     return { routers };
   },
   'bgp-rollout.json': ({ stored }) => rolloutDocument(readRollout(stored, NOW) ?? assert.fail()),
+  'bgp-rules.json': ({ directory, stored }) => {
+    // All pools and peers have new names, so a rule finds them only by their saved ranges and targets.
+    const pools = stored['pools'] as Config['pools'];
+    const peers = stored['peers'] as readonly { name: string; target: string }[];
+    const renamed = (name: string) => `new-${name}`;
+    const tables = peers.map(
+      ({ name, target }) => `[[bgp.peer]]\nname = "${renamed(name)}"\naddress = "${target}"`,
+    );
+    const parsed = parseConfig(['[bgp]', 'asn = 64512', ...tables].join('\n'), 'lbd.toml', {
+      hostName: 'h1',
+    });
+    assert.ok(parsed.ok);
+    const { rules } =
+      new FormerRules(directory, logger).apply({
+        ...parsed.value.config,
+        pools: pools.map((pool) => ({ ...pool, name: renamed(pool.name) })),
+        suspendedPools: pools.map(({ name }) => renamed(name)),
+      }).bgp ?? assert.fail();
+    return {
+      rules: rules.map((rule) => ({ ...rule, pools: rule.pools.map((name) => name.replace(/^new-/, '')) })),
+      pools: pools.filter(({ name }) => rules.some((rule) => rule.pools.includes(renamed(name)))),
+      peers: peers.filter(({ name }) => rules.some((rule) => rule.peers.includes(renamed(name)))),
+    };
+  },
   'config-map.json': ({ directory, stored: { server, authorities, cluster } }) => {
     const saved = savedConfigMap(directory, 'kube-system/lbd', { path: '/nonexistent', context: undefined });
     return { server, authorities, cluster, ...saved };
@@ -107,6 +134,17 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
       nodeRecord({ directory, cluster: unused, nodes: unused, logger }).load() ?? assert.fail();
     const entries = nodes.map(({ name, isDeleted }) => [name, isDeleted ? 'deleted' : 'there']);
     return { ...identityFields(cluster), nodes: Object.fromEntries(entries) };
+  },
+  'older-services.json': ({ directory, stored }) => {
+    // A host without saved Services or old routes advertises only those in the file.
+    const routes = new SuspendedRoutes({
+      config: { suspendedPools: ['default'], state: { directory } },
+      services: () => new Map(),
+      hasOldRoutes: false,
+      logger,
+    });
+    const uids = stored['uids'] as readonly string[];
+    return { uids: uids.filter((uid) => !routes.withholds('default', [{ uid }])) };
   },
   'pool-ranges.json': async ({ directory, stored }) => {
     // Without pools, the file's current ranges become former ones, and adjacent ones merge.
@@ -192,6 +230,7 @@ for (const release of [
   '360264b0',
   '1bcce234',
   '1328d1dc',
+  'c60e63a4',
 ]) {
   describe(`the state of the release ${release}`, () => {
     const fixture = join(FIXTURES, `state-${release}`);

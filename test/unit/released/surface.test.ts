@@ -15,16 +15,10 @@ import { metricSources } from '../daemon/support/metric-sources.ts';
 import { loadReleased } from './releases.ts';
 
 /** The released defaults that this version changes. Each has an upgrade step in CHANGELOG.md. */
-const CHANGED_DEFAULTS = new Set([
-  'gossip.discover = "none"',
-  'virtual.keep_connections = false',
-  'ebpf.enabled = false',
-  'interface.source_routing = false',
-  'interface.reply_via_gateway = false',
-]);
+const CHANGED_DEFAULTS = new Set<string>();
 
 /** The documented names that this version drops. Each has an upgrade step in CHANGELOG.md. */
-const REMOVED_NAMES = new Set(['host-lock.name-taken']);
+const REMOVED_NAMES = new Set<string>();
 
 /**
  * What the last release's manual shows keeps working, unless CHANGELOG.md gives the upgrade step. The lists above have those exceptions.

@@ -80,13 +80,6 @@ function gossip(): GossipSources {
   };
 }
 
-/** Of the optional features, under the names by which the released `collectMetrics()` reads them. */
-const FIGURES = {
-  passedPackets: 9,
-  shared: new Map([['edge-2', { connections: 8, bytes: 4_000 }]]),
-  egress: { podCount: 2, portUse: { total: 5, peak: 3 }, portCount: 8_192 },
-};
-
 /** A host with a value for every metric. */
 export function metricSources(change: Partial<MetricSources> = {}): MetricSources {
   const { lbd, kubernetes } = statusDocument();
@@ -176,16 +169,15 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
     lifetimeMs: 30_000,
     gossip: gossip(),
     features: [
-      ...keptConnectionMetrics(FIGURES.passedPackets),
+      ...keptConnectionMetrics(9),
       ...ringMetrics([]),
-      ...spreadMetrics(FIGURES.shared),
-      ...egressMetrics(FIGURES.egress),
+      ...spreadMetrics(new Map([['edge-2', { connections: 8, bytes: 4_000 }]])),
+      ...egressMetrics({ podCount: 2, portUse: { total: 5, peak: 3 }, portCount: 8_192 }),
       ...deadNodeMetrics({ nodeCount: 1, serviceCount: 2, deletedFlowCount: 3 }),
       ...probeMetrics({ accepted: 9, refused: 1, silent: 2 }, [
         { service: 'shop/web', ip: '192.0.2.10' as Ip, host: 'h2' },
       ]),
     ],
-    ...FIGURES,
     ...change,
   };
 }

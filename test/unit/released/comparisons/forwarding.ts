@@ -60,9 +60,8 @@ function reboot(run: ForwardingRun, host: number): void {
 const toggleFirewall: Action = (run, host) =>
   run.nodes.set(host, { forcedResult: run.host(host).forcedResult ? undefined : 'blocked' });
 
-/** Not while the Service has no ready pod. Unlike the last release, a host without the API server then gives up what its old rules serve. */
 const toggleApiServer: Action = (run, host) => {
-  const isLost = run.host(host).stalePods === undefined && run.endpoints.pods.length > 0;
+  const isLost = run.host(host).stalePods === undefined;
   run.nodes.set(host, { stalePods: isLost ? structuredClone(run.nodes.pods) : undefined });
 };
 

@@ -39,7 +39,7 @@ const COMMON = {
   'test-failed': BASIC['test-failed'],
   'proxy-test-failed': { group: 'test', harm: 'risky', facts: afterTest('no-proxy') },
   'has-all-pods': { group: 'test', facts: afterTest('own-pods-suffice') },
-  // The firewall drops its clients' packets too. If it did not, the last release would gain by moves that have no proof.
+  // The firewall drops its clients' packets too.
   blocked: { ...BASIC['no-pods'], facts: afterTest('blocked') },
   'fails-next-test': { group: 'test', harm: 'dead', isAboutPods: true },
   'no-pods': BASIC['no-pods'],

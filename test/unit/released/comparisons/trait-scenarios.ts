@@ -75,29 +75,11 @@ export function traitScenarios<Command extends string>(
       : [stepWith(last.host + offset, flawed, last.waitMs), stepWith(last.host, moving, LONG_MS), last];
   });
   const episode = fc.oneof({ weight: 2, arbitrary: fc.tuple(step) }, gated);
-  const scenarios = fc.record({
+  return fc.record({
     ranks: fc.constantFrom([0, 1], [0, 1], [0, 0], [0, 1, 1], [0, 0, 1], [0, 1, 2], [0, 1, 1, 2]),
     oldHost: fc.oneof({ withCrossShrink: true }, { weight: 4, arbitrary: fc.constant(undefined) }, fc.nat(1)),
     warmUpMs: fc.constantFrom(5_000, 5_000, 0),
     steps: fc.array(episode, { maxLength: MAX_EPISODES }).map((episodes) => episodes.flat()),
-  });
-  return scenarios.filter((scenario) => !sharesFailedTest(scenario));
-}
-
-/** Between hosts with such a pair of traits, only one of the versions makes optional moves. Luck decides which of them then does better. */
-const FAILING_ALIKE: readonly (readonly [TraitName, TraitName])[] = [
-  ['proxy-test-failed', 'proxy-test-failed'],
-  ['boot-test-failed', 'boot-test-failed'],
-  ['no-pods', 'test-failed'],
-];
-
-function sharesFailedTest({ ranks, steps }: TraitScenario<string>): boolean {
-  const hosts = ranks.map((): readonly TraitName[] => []);
-  const hasPair = ([one, other]: (typeof FAILING_ALIKE)[number]) =>
-    hosts.some((left, at) => left.includes(one) && hosts.toSpliced(at, 1).flat().includes(other));
-  return steps.some(({ host, traits }) => {
-    hosts[host % ranks.length] = traits;
-    return FAILING_ALIKE.some(hasPair);
   });
 }
 

@@ -20,9 +20,6 @@ export type Version = RoutedVersion &
     readonly membersOfRoutedVip: typeof membersOfRoutedVip;
   };
 
-const inForwardingTest = (file: string) =>
-  ['daemon/evidence', 'daemon/state'].map((folder) => `${folder}/forwarding-test/${file}`);
-
 /** The file in `src/` that exports each entry point: today's, and then the last release's if it has moved since. */
 const PATHS: Readonly<Record<keyof Version, readonly string[]>> = {
   Ownership: ['election/ownership/ownership.ts'],
@@ -32,9 +29,9 @@ const PATHS: Readonly<Record<keyof Version, readonly string[]>> = {
   planVips: ['daemon/plan/vip-plan.ts'],
   DelayedWithdrawals: ['daemon/state/delayed-withdrawals.ts'],
   membersOfRoutedVip: ['daemon/status/routed-members.ts'],
-  ForwardingWatch: inForwardingTest('forwarding-watch.ts'),
-  findTargets: inForwardingTest('probe-targets.ts'),
-  SAVED_FORWARDING: inForwardingTest('saved-forwarding.ts'),
+  ForwardingWatch: ['daemon/evidence/forwarding-test/forwarding-watch.ts'],
+  findTargets: ['daemon/evidence/forwarding-test/probe-targets.ts'],
+  SAVED_FORWARDING: ['daemon/evidence/forwarding-test/saved-forwarding.ts'],
 };
 
 export const loadToday = (): Promise<Version> => load(join(import.meta.dirname, '../../../..'));

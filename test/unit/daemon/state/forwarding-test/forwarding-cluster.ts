@@ -252,8 +252,6 @@ export class ForwardingCluster {
         host.runsKubeProxy ? (host.isKubeProxyNew ? 'unwritten' : 'written') : 'absent',
       queryHealth: async () =>
         host.runsKubeProxy ? (host.isKubeProxyStuck ? 'unhealthy' : 'healthy') : 'absent',
-      // The last release asks for this. It then assumes that an unhealthy kube-proxy has written what it saw while healthy.
-      ...{ lastProxySync: () => ({ atS: 1, ageMs: 0, isBehind: true }) },
       hasOtherProxy: () => host.hasCilium,
       proxyMode: () => 'iptables',
       seesProxyRules: async () => host.hasRules && !host.hidesRules,
