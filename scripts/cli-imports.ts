@@ -8,7 +8,6 @@ export const DAEMON_FOR_CLI: readonly string[] = [
   'messages/',
   'status/blocked-count.ts',
   'status/check-status.ts',
-  'status/cluster/host-names.ts',
   'status/cluster/parse.ts',
   'status/cluster/public-text.ts',
   'status/cluster/tables.ts',

@@ -24,7 +24,6 @@ import {
 import { errorText, LbdError } from '../lib/errors.ts';
 import { IS_FROM_NPM } from '../lib/version.ts';
 import { boundedRequest, HttpTimeoutError } from '../sys/http-request.ts';
-import { withNewFieldNames } from './renamed-fields.ts';
 
 const REQUEST_TIMEOUT_MS = 5_000;
 /** For commands and their progress. lbd carries a command out even after lbctl has given up, so lbctl waits for a slow host. */
@@ -237,8 +236,7 @@ async function send(
       : toControlError(thrown, socket);
   });
   const { status, text: body } = response;
-  // In the configuration, names may be the user's own.
-  if (status === 200) return path === '/v1/config' ? body : withNewFieldNames(body);
+  if (status === 200) return body;
   throw rejectionOf(status, path, body) ?? toControlError(httpError(status, body), socket);
 }
 

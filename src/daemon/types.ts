@@ -354,11 +354,11 @@ export type ForgetStatus = {
   /** The name of the host that lbd forgot; absent if the IP did not belong to a removed host. */
   readonly host?: string | undefined;
   /** The IPs that Services may use again. */
-  readonly released?: readonly Ip[];
+  readonly released: readonly Ip[];
   /** Why each remaining IP of the forgotten host is still not available to Services. */
-  readonly reserved?: readonly string[];
+  readonly reserved: readonly string[];
   /** The hosts on which the operator must repeat `lbctl forget`, because gossip cannot pass the request to them. */
-  readonly repeatOn?: readonly string[] | 'all';
+  readonly repeatOn: readonly string[] | 'all';
 };
 
 /** The gossip members and the owner of each layer 2 VIP, as this host sees them. */

@@ -68,7 +68,6 @@ export type VipSupply = {
   /** The Services that wait for a DHCP lease, by pool. Each list has at most the pool's `max_leases` entries. */
   readonly dhcpLeaseWaiters: Map<Pool, readonly VipRequester[]>;
   readonly hostVips: HostAddressLookup | undefined;
-  readonly outdatedHost: string | undefined;
   readonly suspendedPools: ReadonlySet<string>;
 };
 
@@ -126,7 +125,7 @@ function refusalFor(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
     ledger.refusalFor(vip, requester) ??
     (isHostPool(pool)
       ? hostRefusal(vip, context)
-      : (conventionRefusal(vip.ip, requester, ledger.holders(vip), context.outdatedHost) ??
+      : (conventionRefusal(vip.ip, requester, ledger.holders(vip)) ??
         ipamRefusal(vip, context) ??
         protectionRefusal(vip, context) ??
         excessLeaseRefusal(vip, context)));

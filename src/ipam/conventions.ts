@@ -33,15 +33,11 @@ export function preferredRequests({
   return preferences;
 }
 
-/**
- * Returns why `joining` must not start to share a VIP with `holders`, although their keys are equal. `outdatedHost` does not read
- * MetalLB's key: it would serve only one of the Services, and as the allocator it would take the VIP from the others.
- */
+/** Returns why `joining` must not start to share a VIP with `holders`, although their keys are equal. */
 export function conventionRefusal(
   ip: Ip,
   joining: VipRequester,
   holders: readonly VipRequester[],
-  outdatedHost: string | undefined,
 ): Refusal | undefined {
   const [holder] = holders;
   if (holder === undefined || !sharesByConvention(joining, holders)) return undefined;
@@ -53,8 +49,7 @@ export function conventionRefusal(
   // Between namespaces a key is a secret, but anyone can read the one that a chart writes.
   if (!holders.some(({ service }) => service.namespace === joining.service.namespace))
     return refusal('does not apply between namespaces');
-  if (hasSettledForLess(joining)) return refusal('does not move a Service that has another VIP');
-  return outdatedHost === undefined ? undefined : refusal(`has no effect until ${outdatedHost} is upgraded`);
+  return hasSettledForLess(joining) ? refusal('does not move a Service that has another VIP') : undefined;
 }
 
 /** Whether the Service has a VIP despite an earlier refusal. Its clients use that VIP, however old the refused request is. */

@@ -78,7 +78,7 @@ export class FormerRangeSharing {
     joining: VipRequester,
     holder: VipRequester,
     vip: LocatedVip,
-    { ledger, replacedVips, quotas, outdatedHost }: VipSupply,
+    { ledger, replacedVips, quotas }: VipSupply,
   ): boolean {
     const pool = this.#poolOf(vip);
     if (pool === undefined || isHostPool(pool) || vip.isWithheld || replacedVips.has(vip.ip)) return false;
@@ -91,7 +91,7 @@ export class FormerRangeSharing {
       holders.includes(holder) &&
       (joining.addressRequest.kind === 'exact' || mayColocate(joining, holders)) &&
       (ledger.refusalFor(vip, joining) ??
-        conventionRefusal(vip.ip, joining, holders, outdatedHost) ??
+        conventionRefusal(vip.ip, joining, holders) ??
         poolAccessRefusal(pool, joining, joining.pools) ??
         sharingRuleRefusal(pool, joining, holders) ??
         quotas.refusalFor({ ip: vip.ip, range: { pool, family: familyOf(vip.ip) } }, joining, [], [])) ===

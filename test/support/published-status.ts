@@ -8,12 +8,14 @@ const LIFETIME_MS = 180_000;
 
 export const EMPTY_STATE: ClusterState = {
   allocator: 'node1',
+  kubernetes: { compat: [] },
   problems: [],
   hosts: ['node1', 'node2'].map((name) => ({ name, node: name, state: 'alive', health: 'ok', problems: [] })),
   nodesWithoutLbd: [],
   rejectedConfigs: [],
   pools: [],
   bgpSessions: [],
+  pending: [],
   vips: [],
 };
 

@@ -16,8 +16,7 @@ export async function forgetHost(socket: string, argument: string, json: boolean
   for (const line of linesOf(status)) io.out(`${printable(line)}\n`);
 }
 
-function* linesOf(status: ForgetStatus): Iterable<string> {
-  const { host, ip, released = ip === undefined ? [] : [ip], reserved = [], repeatOn = 'all' } = status;
+function* linesOf({ host, released, reserved, repeatOn }: ForgetStatus): Iterable<string> {
   if (host !== undefined) yield `${host} is removed`;
   if (released.length > 0) yield `Services may use ${released.join(', ')} again`;
   for (const reason of reserved) yield `still reserved: ${reason}`;

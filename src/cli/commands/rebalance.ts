@@ -30,12 +30,7 @@ function* warningsOf({ kept, passedOver, skipped }: RebalanceResult): Iterable<s
     yield `${count === 1 ? '1 VIP does' : `${count} VIPs do`} not move to ${host}: ${reason}`;
   for (const [reason, hosts] of Map.groupBy(passedOver, ({ reason }) => reason))
     yield `passed over ${namesOf(hosts)}: ${reason}`;
-  for (const [version, hosts] of Map.groupBy(skipped, ({ version }) => version)) {
-    const names = namesOf(hosts);
-    yield version === undefined
-      ? `could not reach ${names}; see "lbctl members"`
-      : `lbd ${version} on ${names} cannot receive the request; run this command there too`;
-  }
+  if (skipped.length > 0) yield `could not reach ${namesOf(skipped)}; see "lbctl members"`;
 }
 
 function namesOf(hosts: readonly { readonly host: string }[]): string {

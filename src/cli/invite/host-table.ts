@@ -2,7 +2,6 @@
 
 import { hasNoValues } from '../../config/config-map.ts';
 import { withoutEmptyTables } from '../../config/toml/empty-tables.ts';
-import { withShippedPool } from '../../config/toml/shipped-pool.ts';
 import { parseToml, type TomlTable } from '../../config/toml/syntax.ts';
 import { toToml } from '../render/render-config.ts';
 
@@ -42,6 +41,6 @@ export function isDefaultConfig(text: string): boolean {
 
 /** Parses a configuration file as lbd does. Undefined if it is not valid TOML. */
 export function tablesOf(text: string): TomlTable | undefined {
-  const parsed = parseToml(withoutEmptyTables(withShippedPool(text)));
+  const parsed = parseToml(withoutEmptyTables(text));
   return parsed.ok ? parsed.value : undefined;
 }

@@ -1,4 +1,4 @@
-/** One host of a rotation. It is inspected and changed only through commands of its own lbctl, which lbd 0.7 has too. */
+/** One host of a rotation. It is inspected and changed only through commands of its own lbctl, which the last release must have too. */
 
 import { basename, dirname } from 'node:path';
 import * as z from 'zod/mini';

@@ -107,7 +107,7 @@ function withHostSettings(
             `whether the hosts' own files have the pools that this file lacks: ${namesOf(missing)}. The preview takes them as removed.`,
           ),
         ];
-  if (status?.kubernetes === undefined) {
+  if (status === undefined) {
     const text = `load_balancer_class and compat, which the cluster does not publish. If the hosts set them, name a copy of their lbd.toml, and add --context.`;
     return { config, remarks: [...remarks, unseen(text)] };
   }

@@ -144,6 +144,6 @@ function inNamespace(published: Published, options: NamespaceOptions, cluster: U
   const vips = status.vips.filter(
     ({ services, moreServices }) => moreServices !== undefined || services.some(isSelected),
   );
-  const pending = status.pending?.filter(({ service }) => isSelected(service));
-  return { view: { ...view, namespace }, status: { ...status, vips, ...(pending && { pending }) } };
+  const pending = status.pending.filter(({ service }) => isSelected(service));
+  return { view: { ...view, namespace }, status: { ...status, vips, pending } };
 }

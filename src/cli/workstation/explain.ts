@@ -20,7 +20,7 @@ type ExplainedService = {
 /** An address that the document does not list has only `ip` and `pool`. */
 type ExplainedVip = Partial<ClusterVip> & { readonly ip: Ip; readonly pool: string | undefined };
 
-export type ClusterExplanation = Pick<ClusterStatus, 'pending'> & {
+export type ClusterExplanation = Partial<Pick<ClusterStatus, 'pending'>> & {
   readonly services: readonly ExplainedService[];
   readonly vips: readonly ExplainedVip[];
 };
@@ -58,17 +58,13 @@ export async function explain(
   const addresses = service.ingress.flatMap((entry) => parseIp(entry.ip ?? '') ?? []);
   return {
     services: [{ name: key, addresses, conditions: service.conditions ?? {} }],
-    pending: status.pending?.filter((each) => each.service === key) ?? [],
+    pending: status.pending.filter((each) => each.service === key),
     vips: addresses.map(explainVip),
   };
 }
 
 /** A bare name is in the context's namespace. If the context has none, the name may be unique in the cluster, as on a host. */
-function keyOf(
-  subject: string,
-  { vips, pending = [] }: ClusterStatus,
-  namespace: string | undefined,
-): string {
+function keyOf(subject: string, { vips, pending }: ClusterStatus, namespace: string | undefined): string {
   const keys = new Set([
     ...vips.flatMap(({ services }) => services),
     ...pending.map(({ service }) => service),

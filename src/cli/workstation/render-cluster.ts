@@ -97,7 +97,7 @@ export function statusContent(status: ClusterStatus): Content {
   const unknown = status.hosts.filter(({ state }) => state === 'unknown').map(({ name }) => name);
   const summary = [
     states.length === 0 ? 'no VIPs' : `${plural(status.vips.length, 'VIP')}: ${states.join(', ')}`,
-    ...(pending?.length ? [`${plural(pending.length, 'Service')} without a VIP`] : []),
+    ...(pending.length > 0 ? [`${plural(pending.length, 'Service')} without a VIP`] : []),
     ...(unknown.length > 0 ? [`nothing is known of ${namesOf(unknown)}`] : []),
   ];
   return {
@@ -108,12 +108,7 @@ export function statusContent(status: ClusterStatus): Content {
       rejectionLines(status).map(printable),
     ],
     tables: [hostsOf(status), vipsOf(vips), poolsOf(status), sessionsOf(status)],
-    notes: [
-      ...nodeLines(status),
-      ...(pending === undefined
-        ? [`The lbd on ${status.allocator} does not list the Services that have no VIP.`]
-        : []),
-    ],
+    notes: nodeLines(status),
   };
 }
 

@@ -1,6 +1,5 @@
 /** Reads lbd's status ConfigMap and Services with the user's own kubeconfig. */
 
-import { withHostNames } from '../../daemon/status/cluster/host-names.ts';
 import { parseClusterStatus } from '../../daemon/status/cluster/parse.ts';
 import { type ClusterStatus, JSON_ENTRY } from '../../daemon/status/cluster/types.ts';
 import { isMissingRbacRule } from '../../kube/api-failure.ts';
@@ -10,7 +9,6 @@ import { now } from '../../kube/io/get-once.ts';
 import { DEFAULT_ACCESS, STATUS_CONFIG_MAP } from '../../kube/permissions.ts';
 import { recordOf } from '../../kube/raw.ts';
 import { LbdError } from '../../lib/errors.ts';
-import { runAllSteps } from '../../lib/steps.ts';
 import type { CliIo } from '../cli-io.ts';
 import { openUserCredentials } from '../import/user-kubeconfig.ts';
 import type { ClusterOptions } from '../source.ts';
@@ -81,8 +79,7 @@ export class UserCluster {
     const isStale = nowMs > Date.parse(staleAt);
     return {
       view: { context, allocator, updatedAt, staleAt, ageMs, isStale, isTruncated: omitted !== undefined },
-      // Not every writer of this format names the hosts.
-      status: runAllSteps(withHostNames(parsed.value)),
+      status: parsed.value,
     };
   }
 

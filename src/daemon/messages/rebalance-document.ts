@@ -6,8 +6,8 @@ export type RebalanceResult = RebalanceStatus & {
   readonly moved: readonly { readonly ip: string; readonly from: string; readonly to?: string | undefined }[];
   /** The hosts that do not get their share of the layer 2 VIPs, as after a drain or a cordon. */
   readonly passedOver: readonly { readonly host: string; readonly reason: string }[];
-  /** The hosts that did not report a result. `version` is set if that version of lbd cannot receive the request. */
-  readonly skipped: readonly { readonly host: string; readonly version?: string }[];
+  /** The hosts that did not report a result. */
+  readonly skipped: readonly { readonly host: string }[];
 };
 
 /** The response to `POST /v1/rebalance`. */

@@ -9,7 +9,7 @@ import { SKIP } from '../../support/scenario.ts';
 
 const KEYS = '/etc/lbd/gossip.keys';
 
-test('reassign and rebalance work from any host, and name a released host without disturbing it', {
+test('reassign and rebalance work from any host, also with a released one', {
   skip: SKIP || NO_RELEASED,
 }, async (context) => {
   const binary = releasedBinary();
@@ -40,15 +40,11 @@ test('reassign and rebalance work from any host, and name a released host withou
   await cluster.settled();
 
   const { moved, kept, skipped }: RebalanceResult = await run(h2, 'rebalance');
-  assert.deepEqual(kept, []);
-  assert.deepEqual(
-    skipped.map(({ host, version }) => [host, typeof version]),
-    [[released.name, 'string']],
-  );
+  assert.deepEqual({ kept, skipped }, { kept: [], skipped: [] });
   assert.deepEqual(new Set(moved.map(({ to }) => to)), new Set([h2.name, h3.name, released.name]));
   await cluster.settled();
   for (const { ip, to } of moved) assert.equal((await cluster.ownerOf(ip)).name, to);
-  assert.deepEqual((await run(h3, 'rebalance')).moved, []);
+  assert.deepEqual((await run(released, 'rebalance')).moved, []);
 
   const planned: ReassignDocument = await run(h2, 'reassign', 'web-0', '--dry-run');
   const { before = [], after = [] } = planned.services[0] ?? {};
@@ -57,7 +53,7 @@ test('reassign and rebalance work from any host, and name a released host withou
     isDryRun: true,
     services: [{ state: 'planned' }],
   });
-  assert.deepEqual((await run(h3, 'reassign', 'web-0', '--keep-old')).services[0].after, [
+  assert.deepEqual((await run(released, 'reassign', 'web-0', '--keep-old')).services[0].after, [
     ...after,
     ...before,
   ]);

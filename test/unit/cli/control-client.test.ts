@@ -3,7 +3,7 @@ import { chmodSync, writeFileSync } from 'node:fs';
 import { createServer, Socket } from 'node:net';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { asStatusDocument, fetchDrain, fetchStatus } from '../../../src/cli/control-client.ts';
+import { asStatusDocument, fetchStatus } from '../../../src/cli/control-client.ts';
 import { LbdError } from '../../../src/lib/errors.ts';
 import { TIMEOUT_MS } from '../../support/wait.ts';
 import { fakeDaemon, listen, temporaryDirectory } from './support/fake-daemon.ts';
@@ -27,24 +27,6 @@ test('fetchStatus() returns the daemon’s status document', async (context) => 
   const socket = await fakeDaemon(context, document);
   const answer = asStatusDocument(await fetchStatus(socket));
   assert.deepEqual(answer, JSON.parse(JSON.stringify(document)));
-});
-
-test('the fields of a daemon of the last release get their new names, but no text changes', async (context) => {
-  const text = 'it said {"told": 1}';
-  const socket = await listen(context, ({ url }, response) => {
-    const status = { ...statusDocument(), text, peers: [{ told: { v4: 1 } }], owners: [{ otherSharers: 2 }] };
-    const drain = { done: true, left: 0, homeless: ['192.0.2.1'], homelessCount: 1 };
-    response.end(JSON.stringify(url === '/v1/drain' ? drain : status, undefined, 2));
-  });
-  assert.partialDeepStrictEqual(await fetchStatus(socket), {
-    text,
-    peers: [{ advertised: { v4: 1 } }],
-    owners: [{ otherActiveHosts: 2 }],
-  });
-  assert.partialDeepStrictEqual(await fetchDrain(socket, 'addresses only'), {
-    unplaced: ['192.0.2.1'],
-    unplacedCount: 1,
-  });
 });
 
 test('fetchStatus() says that lbd is not running when there is no socket', async () => {

@@ -66,21 +66,26 @@ test("the example with the '#' taken off the lines of a pool has that pool", () 
     ['name', 'addresses'],
     ['name', 'addresses', 'auto_assign', 'interfaces'],
   ]) {
-    // A file from the package of lbd 0.7 has the header as a comment.
-    const start = keys.length > 2 ? EXAMPLE : EXAMPLE.replace('\n[[pool]]', '\n#[[pool]]');
     const text = keys.reduce((edited, key) => {
       const from = edited.indexOf('[[pool]]');
       return edited.slice(0, from) + edited.slice(from).replace(`#${key} =`, `${key} =`);
-    }, start);
+    }, EXAMPLE);
     const parsed = parseConfig(text, 'f', { hostName: 'edge' });
     assert.ok(parsed.ok, parsed.ok ? '' : parsed.error.map(formatProblem).join('\n'));
-    const warned = parsed.value.warnings.map(({ line = 0 }) => text.split('\n')[line - 1]);
-    assert.deepEqual(warned, keys.length > 2 ? [] : ['#[[pool]]']);
+    assert.deepEqual(parsed.value.warnings, []);
     assert.deepEqual(
       parsed.value.config.pools.map(({ name, ranges }) => [name, ranges.length]),
       [['default', 2]],
     );
   }
+});
+
+test('the example with the keys of a pool below a commented header is refused, and the error names that line', () => {
+  const text = EXAMPLE.replace('\n[[pool]]', '\n#[[pool]]').replace('#addresses', 'addresses');
+  const parsed = parseConfig(text, 'f', { hostName: 'edge' });
+  assert.ok(!parsed.ok);
+  const line = text.split('\n').indexOf('#[[pool]]') + 1;
+  assert.match(parsed.error.map(formatProblem).join(), new RegExp(`whose line ${line} is still a comment`));
 });
 
 test('the example with [bgp], its ASN and a peer uncommented peers with the gateway', () => {

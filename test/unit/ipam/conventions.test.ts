@@ -62,16 +62,6 @@ test("Services that select other nodes get VIPs of their own despite MetalLB's k
   assert.deepEqual(vipsOf(site), ['192.0.2.1', '192.0.2.2', '192.0.2.1']);
 });
 
-test('a host that does not read the key delays new sharing, but ends none', () => {
-  const site = withPair(cluster({ outdatedHost: 'h2' }), { loadBalancerIp: '192.0.2.7' });
-  assert.deepEqual(vipsOf(site), ['192.0.2.7', '']);
-  assert.match(site.message('a/two'), /until h2 is upgraded: set lbd\.io\/sharing-key/);
-  for (const outdatedHost of [undefined, 'h2']) {
-    site.input = { compat: [], outdatedHost };
-    assert.deepEqual(vipsOf(site.settle()), ['192.0.2.7', '192.0.2.7']);
-  }
-});
-
 test('Services that share under the key follow an edit of their request together', () => {
   const site = withPair(cluster(), { loadBalancerIp: '192.0.2.7' });
   for (const key of ['a/one', 'a/two']) site.apply(key, { loadBalancerIp: '192.0.2.8' }).settle();

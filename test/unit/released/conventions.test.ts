@@ -39,7 +39,7 @@ const chart = fc
       },
     }),
   );
-/** A Service never loses lbd's own key or `loadBalancerIP`, because such an edit ends its sharing in the released version. */
+/** A Service never loses lbd's own key or `loadBalancerIP`, because such an edit may end its sharing. */
 const edit = fc
   .tuple(fc.constantFrom('a/1', 'a/2', 'a/3', 'a/keyed', 'b/1', 'b/keyed'), chart)
   .map(([key, change]): [string, ServiceChange] => {
@@ -64,18 +64,17 @@ function settleKeepingVips(cluster: TenantCluster): void {
 describe("MetalLB's annotations without compat, and the released allocator", { skip: NO_RELEASED }, () => {
   const released = () => loadReleased<{ allocate: typeof allocate }>('src/ipam/allocate.ts');
 
-  test('no Service changes its VIP while the allocator alternates, or when the last host is upgraded', async () => {
+  test('no Service changes its VIP while the allocator alternates', async () => {
     const allocators = [(await released()).allocate, allocate] as const;
     await fc.assert(
       fc.property(edits, fc.nat(1_023), compats, (changes, turns, compat) => {
-        const cluster = Object.assign(new TenantCluster(POOLS), { input: { compat, outdatedHost: 'old' } });
+        const cluster = Object.assign(new TenantCluster(POOLS), { input: { compat } });
         for (const [index, [key, change]] of changes.entries()) {
           const isOurs = ((turns >> index) & 1) === 1;
           cluster.apply(key, change).pass(60_000).pass(60_000);
           cluster.allocate = allocators[isOurs ? 1 : 0];
           settleKeepingVips(cluster.newAllocator());
         }
-        settleKeepingVips(Object.assign(cluster, { allocate, input: { compat } }));
       }),
       { numRuns: runs(200) },
     );

@@ -6,7 +6,7 @@ import { KnownRouters } from '../../../src/bgp/io/known-routers.ts';
 import { formatRestartState, parseRestartState } from '../../../src/bgp/restart-state.ts';
 import { readRollout, rolloutDocument } from '../../../src/bgp/rollout/saved-rollout.ts';
 import { parseConfig } from '../../../src/config/parse.ts';
-import type { Config, NamedRange } from '../../../src/config/types.ts';
+import type { NamedRange, PoolConfig } from '../../../src/config/types.ts';
 import { PoolHistory } from '../../../src/daemon/controllers/allocation/pool-history.ts';
 import { DrainFile } from '../../../src/daemon/controllers/gossip/drain-file.ts';
 import { isCiliumRecorded } from '../../../src/daemon/controllers/network/cilium-record.ts';
@@ -78,7 +78,7 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
   'bgp-rollout.json': ({ stored }) => rolloutDocument(readRollout(stored, NOW) ?? assert.fail()),
   'bgp-rules.json': ({ directory, stored }) => {
     // All pools and peers have new names, so a rule finds them only by their saved ranges and targets.
-    const pools = stored['pools'] as Config['pools'];
+    const pools = stored['pools'] as readonly PoolConfig[];
     const peers = stored['peers'] as readonly { name: string; target: string }[];
     const renamed = (name: string) => `new-${name}`;
     const tables = peers.map(

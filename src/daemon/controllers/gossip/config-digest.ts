@@ -27,7 +27,7 @@ const SEVERAL_TEXT = 'several settings differ';
 
 /**
  * Each host decides by itself whether it filters ports, so this item is no difference. It is in the digest of a host that has
- * `service_ports_only = true`, because lbd 0.7 expects it there.
+ * `service_ports_only = true`, as in the last release.
  */
 const PORT_FILTER_ITEM = item('firewall.service_ports_only', 'true');
 
@@ -194,7 +194,7 @@ function sharedPool({ ranges, autoAssign, aggregate, rules, layer2 }: PoolConfig
     layer2 === undefined ? [] : [[...layer2.subnets.map(formatPrefix), ...layer2.gateways].sort()];
   const baseFields = [ranges.map(formatRange).sort(), autoAssign, aggregate.v4, aggregate.v6, ...networks];
   if (rules === undefined) return baseFields;
-  // Hash `externalIpam` as "register", and keep the order of the keys, so that digests match those of lbd 0.7.
+  // Hash `externalIpam` as "register", and keep the order of the keys, so that digests match those of the last release.
   const entries = Object.entries(rules).map(([key, value]) => [
     key === 'externalIpam' ? 'register' : key,
     value,

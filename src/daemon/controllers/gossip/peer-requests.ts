@@ -2,7 +2,6 @@
 
 import * as z from 'zod/mini';
 import type { Peer } from '../../../election/peers.ts';
-import { SELF_PROBE_CAPABILITY } from '../../../election/wire/capability.ts';
 import type { ReportFrame, ReportTopic } from '../../../election/wire/report-frame.ts';
 import type { Lookups } from '../context.ts';
 
@@ -63,8 +62,7 @@ export class PeerRequests<Request extends object, Outcome> {
 
   #send({ meta }: Peer, message: object): Promise<boolean> {
     const { sendReport, topic, usesDatagrams = false } = this.#options;
-    const isDatagram = usesDatagrams && meta.capability >= SELF_PROBE_CAPABILITY;
-    return sendReport(meta.endpoint, Buffer.from(JSON.stringify(message)), topic, isDatagram);
+    return sendReport(meta.endpoint, Buffer.from(JSON.stringify(message)), topic, usesDatagrams);
   }
 }
 

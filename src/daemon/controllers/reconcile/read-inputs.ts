@@ -1,7 +1,6 @@
 /** Stage 1: takes a snapshot of the Services and pools, and parses what each Service requests. */
 
 import { selectsNamespaces } from '../../../config/pool-rules.ts';
-import { CONVENTIONS_CAPABILITY } from '../../../election/wire/capability.ts';
 import { prepareAllocation } from '../../../ipam/allocate.ts';
 import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import type { ProtectedAddressWatch } from '../../state/protected-addresses/protected-address-watch.ts';
@@ -40,8 +39,6 @@ export function readInputs(deps: InputDeps, statusWrites: Pick<StatusWrites, 'wi
     compat: kubernetes.compat,
     namespaces: cluster.namespaceLabels(selectsNamespaces(configuredPools)),
     suspendedPools,
-    // A host that is down counts too, because it may return as it was.
-    outdatedHost: deps.peers().others.find(({ meta }) => meta.capability < CONVENTIONS_CAPABILITY)?.name,
   };
   if (!prepareAllocation(snapshot, readBudget(deps.now))) return undefined;
   return {

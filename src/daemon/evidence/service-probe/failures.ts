@@ -44,11 +44,9 @@ export class Failures {
       .peers()
       .running.filter(hasReports)
       .map(({ name }) => name);
-    return vips.flatMap(({ ip, services }) => {
-      // A member with the last release reports on the owner instead of itself.
-      const hosts = [...new Set([...reporters, this.#ownerOf(ip) ?? ''])];
-      return services.flatMap((service) => hosts.map((host) => ({ service, ip, host })).filter(isReported));
-    });
+    return vips.flatMap(({ ip, services }) =>
+      services.flatMap((service) => reporters.map((host) => ({ service, ip, host })).filter(isReported)),
+    );
   }
 
   #ownerOf(ip: Ip): string | undefined {

@@ -1,7 +1,6 @@
 /** Looks up, in the daemon's current state, what a probe needs to know about a VIP, a Service and the hosts. */
 
 import type { Peer } from '../../../election/peers.ts';
-import { SELF_PROBE_CAPABILITY } from '../../../election/wire/capability.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { slicesByService } from '../../../kube/watch/slices-by-service.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
@@ -136,10 +135,7 @@ export class Targets {
     // The pods of a Local Service see the sender, and a NetworkPolicy may admit only some nodes. So a third host sends both series.
     const third = inTurn(
       (peer) =>
-        peer !== control &&
-        peer.meta.capability >= SELF_PROBE_CAPABILITY &&
-        whyNotHost(peer) === undefined &&
-        probersOf(self, target.vip, [peer]).length > 0,
+        peer !== control && whyNotHost(peer) === undefined && probersOf(self, target.vip, [peer]).length > 0,
     );
     return {
       target,

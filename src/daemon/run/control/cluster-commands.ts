@@ -6,7 +6,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as z from 'zod/mini';
 import type { Peer } from '../../../election/peers.ts';
-import { COMMANDS_CAPABILITY } from '../../../election/wire/capability.ts';
 import type { ReportFrame } from '../../../election/wire/report-frame.ts';
 import { errorText } from '../../../lib/errors.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
@@ -80,17 +79,12 @@ export class ClusterCommands {
   async rebalance(): Promise<RebalanceResult> {
     const hosts = this.#options.peers().others;
     const ask = async (host: Peer, index: number) => {
-      if (host.isConfirmedDown || !takesCommands(host)) return undefined;
+      if (host.isConfirmedDown) return undefined;
       await sleep(index * REQUEST_GAP_MS);
       return (await this.#requests.ask(host, { command: 'rebalance' }))?.rebalanced;
     };
     const [own, ...others] = await Promise.all([this.#options.rebalance(false), ...hosts.map(ask)]);
-    const skipped = hosts
-      .filter((_, index) => others[index] === undefined)
-      .map((host) => {
-        const isTooOld = !host.isConfirmedDown && !takesCommands(host);
-        return { host: host.name, ...(isTooOld && { version: host.meta.version }) };
-      });
+    const skipped = hosts.flatMap(({ name }, index) => (others[index] === undefined ? { host: name } : []));
     return { ...mergeRebalances([own, ...others.filter((result) => result !== undefined)]), skipped };
   }
 
@@ -102,7 +96,6 @@ export class ClusterCommands {
     const allocator = peers().get(name);
     if (allocator === undefined || allocator.isConfirmedDown)
       throw runThere(name, 'this host does not reach it by gossip');
-    if (!takesCommands(allocator)) throw runThere(name, `runs lbd ${allocator.meta.version}`);
     if (!isAuthenticated) throw runThere(name, 'gossip has no key');
     const outcome = await this.#requests.ask(allocator, { command: 'reassign', query: String(query) });
     if (outcome?.reassigned) return { version: STATUS_VERSION, host: name, ...outcome.reassigned };
@@ -125,10 +118,6 @@ export class ClusterCommands {
     this.#options.logger.error({ error: errorText(error) }, 'control.request-failed');
     return {};
   }
-}
-
-function takesCommands({ meta }: Peer): boolean {
-  return meta.capability >= COMMANDS_CAPABILITY;
 }
 
 function runThere(allocator: string, obstacle: string): ControlRefusal {

@@ -23,7 +23,7 @@ export type ClusterSources = {
   readonly status: StatusDocument;
   /** The digest of this host's shared settings. */
   readonly configDigest: string;
-  readonly kubernetes?: ClusterState['kubernetes'];
+  readonly kubernetes: ClusterState['kubernetes'];
   /** The names of the Nodes; undefined if lbd may not list them. */
   readonly nodes: ReadonlySet<string> | undefined;
   /** The current reports by host name, including this host's. */
@@ -90,9 +90,9 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
   const sumOf = (list: keyof HostReport['omitted']) =>
     reports.reduce((sum, { omitted }) => sum + omitted[list], 0);
   yield;
-  return yield* withHostNames<ClusterState>({
+  return yield* withHostNames({
     allocator: status.host.name,
-    ...(kubernetes && { kubernetes }),
+    kubernetes,
     ...(status.migration && { migration: status.migration }),
     problems: clusterProblems.map(publicProblem),
     hosts: [

@@ -39,14 +39,14 @@ export function* entriesOf(
   const pools = yield* budget.fit('pools', state.pools);
   const nodesWithoutLbd = yield* budget.fit('nodesWithoutLbd', state.nodesWithoutLbd);
   const bgpSessions = yield* budget.fit('bgpSessions', state.bgpSessions);
-  const pending = yield* budget.fit('pending', state.pending ?? []);
+  const pending = yield* budget.fit('pending', state.pending);
   const vips = yield* budget.fit('vips', state.vips, 1);
   const { omitted } = budget;
   const document: ClusterStatus = {
     version: CLUSTER_STATUS_VERSION,
     ...times,
     allocator: state.allocator,
-    ...(state.kubernetes && { kubernetes: state.kubernetes }),
+    kubernetes: state.kubernetes,
     ...(state.migration && { migration: state.migration }),
     ...(omitted && { omitted }),
     problems,
@@ -55,7 +55,7 @@ export function* entriesOf(
     rejectedConfigs,
     pools,
     bgpSessions,
-    ...(state.pending && { pending }),
+    pending,
     vips,
   };
   yield;

@@ -8,7 +8,7 @@ import type { ClusterHost, ClusterProblem, ClusterState } from './types.ts';
 const OWN_HOST =
   /("(?:[^"\\]|\\.)*")|(?<=^|[ (])[Tt]his (?:host|node)(?![\w-])|(?<=[a-z] )here(?=$|[ :;,)])/g;
 
-export function* withHostNames<State extends ClusterState>(state: State): Steps<State> {
+export function* withHostNames(state: ClusterState): Steps<ClusterState> {
   const { allocator, migration, problems, hosts, rejectedConfigs, bgpSessions, pending, vips } = state;
   const ofAllocator = (text: string) => withHostName(text, allocator);
   return {
@@ -21,7 +21,7 @@ export function* withHostNames<State extends ClusterState>(state: State): Steps<
       errors: rejected.errors.map((text) => withHostName(text, 'the host')),
     })),
     bgpSessions: yield* mapInSteps(bgpSessions, (session) => reasonWithHostName(session, session.host)),
-    ...(pending && { pending: yield* mapInSteps(pending, (each) => reasonWithHostName(each, allocator)) }),
+    pending: yield* mapInSteps(pending, (each) => reasonWithHostName(each, allocator)),
     vips: yield* mapInSteps(vips, (vip) => reasonWithHostName(vip, allocator)),
   };
 }

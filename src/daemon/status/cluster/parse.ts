@@ -25,7 +25,7 @@ const schema = z.looseObject({
   updatedAt: time,
   staleAt: time,
   allocator: text,
-  kubernetes: z.optional(z.looseObject({ loadBalancerClass: optionalText, compat: texts })),
+  kubernetes: z.looseObject({ loadBalancerClass: optionalText, compat: texts }),
   migration: z.optional(z.looseObject({ from: text, hosts: texts, missing: texts })),
   omitted: z.optional(z.record(text, z.number())),
   problems,
@@ -48,7 +48,7 @@ const schema = z.looseObject({
     families: listOf({ family: text, used: z.number(), free: text }),
   }),
   bgpSessions: listOf({ host: text, peer: text, state: text, routes: z.number(), reason: optionalText }),
-  pending: z.optional(listOf({ service: text, state: text, reason: optionalText })),
+  pending: listOf({ service: text, state: text, reason: optionalText }),
   vips: listOf({
     ip: ipSchema,
     services: texts,

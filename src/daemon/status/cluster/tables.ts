@@ -70,7 +70,10 @@ export function sessionTable({
 /** A Service without a VIP has a row too. */
 export type VipRow = Pick<ClusterVip, 'services' | 'state'> & Partial<ClusterVip>;
 
-export function vipTable({ vips, pending = [] }: Pick<ClusterState, 'vips' | 'pending'>): Table<VipRow> {
+export function vipTable({
+  vips,
+  pending = [],
+}: Pick<ClusterState, 'vips'> & Partial<ClusterState>): Table<VipRow> {
   return {
     header: ['VIP', 'SERVICE', 'STATE', 'OWNER', dispensable('STANDBY'), 'REASON'],
     items: [...pending.map(({ service, ...rest }) => ({ services: [service], ...rest })), ...vips],

@@ -22,8 +22,8 @@ export type ClusterStatus = ClusterState & {
 export type ClusterState = {
   /** The host that holds the Lease and wrote this document. */
   readonly allocator: string;
-  /** The allocator's settings that select Services and their annotations. May be absent. */
-  readonly kubernetes?: { readonly loadBalancerClass?: string; readonly compat: Compat };
+  /** The allocator's settings that select Services and their annotations. */
+  readonly kubernetes: { readonly loadBalancerClass?: string; readonly compat: Compat };
   /** Set while lbd runs beside the load balancer that it replaces. */
   readonly migration?: MigrationStatus;
   /** The problems of Services, VIPs and pools. Those of a host are in its entry of `hosts`. */
@@ -34,8 +34,8 @@ export type ClusterState = {
   readonly rejectedConfigs: readonly RejectedConfig[];
   readonly pools: readonly ClusterPool[];
   readonly bgpSessions: readonly ClusterBgpSession[];
-  /** The Services that have no VIP. May be absent. */
-  readonly pending?: readonly PendingService[];
+  /** The Services that have no VIP. */
+  readonly pending: readonly PendingService[];
   readonly vips: readonly ClusterVip[];
   /** Absent from a complete document. */
   readonly omitted?: OmittedCounts;

@@ -555,11 +555,10 @@ test('lbctl rebalance says what moved, what stayed and why, and which hosts it c
     '3 VIPs are still moving',
   ]);
   const kept = [{ host: 'h3', reason: 'its Node is not ready', count: 4 }];
-  assert.deepEqual(await outputOf({ kept, skipped: [{ host: 'h4' }, { host: 'h5', version: '0.7.0' }] }), [
+  assert.deepEqual(await outputOf({ kept, skipped: [{ host: 'h4' }, { host: 'h5' }] }), [
     'no VIP moved',
     'lbctl: 4 VIPs do not move to h3: its Node is not ready',
-    'lbctl: could not reach h4; see "lbctl members"',
-    'lbctl: lbd 0.7.0 on h5 cannot receive the request; run this command there too',
+    'lbctl: could not reach h4, h5; see "lbctl members"',
   ]);
 });
 
@@ -634,11 +633,11 @@ test('lbctl reassign shows each Service with its old and new VIPs', async (conte
   }
 });
 
-test('lbctl forget frees an IP with a daemon of a released version, or prints why lbd refuses', async (context) => {
+test('lbctl forget frees an IP, or prints why lbd refuses', async (context) => {
   const answers = {
     'POST /v1/forget': (query: URLSearchParams) =>
       query.get('address') === '10.0.0.11'
-        ? { version: 1, ip: '10.0.0.11' }
+        ? { version: 1, ip: '10.0.0.11', released: ['10.0.0.11'], reserved: [], repeatOn: 'all' }
         : { error: '10.0.0.12 is an address of the host n2, which has it now' },
   };
   const socket = await daemon(context, answers);

@@ -10,7 +10,7 @@ const RESPONSE = {
   ...{ drained: true, done: true, left: 0, unplaced: [], unplacedCount: 0, kept: [], moved: [], skipped: [] },
   passedOver: [],
   ...{ outcome: 'applied', digest: 'abcd', problems: [], warnings: [], restartNeededFor: [] },
-  ...{ host: 'edge-2', services: [] },
+  ...{ host: 'edge-2', services: [], released: [], reserved: [], repeatOn: [] },
 };
 
 /** Runs lbctl against a daemon that needs `delayMs` of virtual time for each response. A drain takes one more request. */

@@ -24,7 +24,6 @@ const HOST: Invocation = { ...WORKSTATION, isLbdInstalled: () => true };
 
 const STATE: ClusterState = {
   ...EMPTY_STATE,
-  kubernetes: { compat: [] },
   pools: [
     { name: 'lan', addresses: ['192.0.2.8/29'], families: [{ family: 'v4', size: '8', used: 2, free: '6' }] },
   ],
@@ -152,15 +151,6 @@ test('a truncated status, a host without a report and a time in the future are n
   }
   assert.match((await run('explain 192.0.2.10')).out, /state +unknown/);
   assert.deepEqual(JSON.parse((await run('addresses --json')).out).omitted, { vips: 7 });
-});
-
-test('the document of 0.7.0 opens, and "this host" in it gets a name', async (context) => {
-  const { run, store } = await workstation(context);
-  const vips = STATE.vips.map((vip) => ({ ...vip, reason: 'this host does not know its owner yet' }));
-  store(statusConfigMap({ ...EMPTY_STATE, vips }));
-  const { code, out } = await run('status');
-  assert.equal(code, 0);
-  assert.match(out, /node1 does not know its owner yet.*does not list the Services that have no VIP/s);
 });
 
 test('a missing or damaged document is one line of error', async (context) => {

@@ -48,7 +48,7 @@ test('no host warns if one of them may advertise the VIP', () => {
   const changes: Readonly<Record<string, (cluster: Cluster) => void>> = {
     'it has a peer': ({ c }) => Object.assign(c, { reach: PEER }),
     'it runs a routing daemon': ({ c }) => Object.assign(c, { hasExternalRouting: true }),
-    'it runs a released lbd': ({ c }) => Object.assign(c, { reach: undefined }),
+    'it does not say': ({ c }) => Object.assign(c, { reach: undefined }),
     'it has just started': ({ c }) => Object.assign(c, { isUnsure: true }),
     'without gossip, the peers are for other Nodes': (cluster) =>
       Object.assign(cluster, { gossips: false, hasBgpPeers: true }),

@@ -96,7 +96,9 @@ test("the status ConfigMap lists a member's fault once, with or without that mem
   const own = statusDocument({ problems: [problem('host-not-forwarding', { reason: 'it reaches no pod' })] });
   const hostLines = (reporting: Readonly<Record<string, StatusDocument>>) => {
     const reports = new Map(Object.entries(reporting).map(([name, each]) => [name, hostReportOf(each)]));
-    const state = runAllSteps(clusterStateOf({ status, configDigest: 'abcd', nodes: undefined, reports }));
+    const state = runAllSteps(
+      clusterStateOf({ status, configDigest: 'abcd', kubernetes: { compat: [] }, nodes: undefined, reports }),
+    );
     assert.deepEqual(state.problems, []);
     return state.hosts.map(({ health, problems }) => [health, ...problems.map(({ code }) => code)].join(' '));
   };
@@ -110,7 +112,9 @@ test('a host that fails probes is never ok, although it reports no problem of it
   const members = [SELF, member('edge-2', { failsProbes: true }), member('edge-3')];
   const status = statusOf({ members }, { otherProblems: [failure] });
   const reports = new Map(members.map(({ name }) => [name, hostReportOf(status)]));
-  const state = runAllSteps(clusterStateOf({ status, configDigest: 'abcd', nodes: undefined, reports }));
+  const state = runAllSteps(
+    clusterStateOf({ status, configDigest: 'abcd', kubernetes: { compat: [] }, nodes: undefined, reports }),
+  );
   assert.deepEqual(
     state.hosts.map(({ health }) => health),
     ['ok', 'warning', 'warning'],

@@ -42,7 +42,9 @@ function published(status: StatusDocument) {
   const report = decodeHostReport(encodeHostReport(hostReportOf(status)));
   assert.ok(report);
   const reports = new Map(['edge-1', 'edge-2'].map((name) => [name, report]));
-  const state = runAllSteps(clusterStateOf({ status, configDigest: 'abcd', nodes: undefined, reports }));
+  const state = runAllSteps(
+    clusterStateOf({ status, configDigest: 'abcd', kubernetes: { compat: [] }, nodes: undefined, reports }),
+  );
   return { ...state, text: renderClusterStatus({ ...state, version: 1, updatedAt: '', staleAt: '' }) };
 }
 

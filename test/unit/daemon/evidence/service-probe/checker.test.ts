@@ -2,7 +2,6 @@ import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
 import { failureProblem } from '../../../../../src/daemon/evidence/service-probe/failures.ts';
 import { INHERITED_MS, TURN_MS } from '../../../../../src/daemon/evidence/service-probe/io/checker.ts';
-import { MIN_CAPABILITY } from '../../../../../src/election/wire/capability.ts';
 import { prefixOf } from '../../../../../src/lib/ip.ts';
 import { SETS } from '../../../../../src/placement/facts/facts.ts';
 import { ip } from '../../../ipam/fixtures.ts';
@@ -52,7 +51,6 @@ const CLUSTERS: Readonly<Record<string, Readonly<Record<string, HostState>>>> = 
   'three hosts': THREE,
   'twenty hosts': Object.fromEntries(Array.from({ length: 20 }, (_, index) => [`h${index + 1}`, {}])),
   'two nodes and a host that is not a node': { ...THREE, h3: { facts: { isNonNode: true } } },
-  'other hosts of the last release': { h1: {}, h2: { capability: MIN_CAPABILITY } },
   'two hosts in the subnet, and one outside': { ...THREE, h3: { subnet: '10.9.9' } },
 };
 

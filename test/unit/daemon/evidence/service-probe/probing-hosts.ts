@@ -12,7 +12,6 @@ import { survey } from '../../../../../src/daemon/evidence/service-probe/io/surv
 import { Targets } from '../../../../../src/daemon/evidence/service-probe/targets.ts';
 import type { Outcome, Path } from '../../../../../src/daemon/evidence/service-probe/types.ts';
 import type { EbpfProxy, Endpoint, MemberName, MemberState } from '../../../../../src/election/types.ts';
-import { CAPABILITY } from '../../../../../src/election/wire/capability.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type {
@@ -40,7 +39,6 @@ const STEP_MS = 250;
 
 export type HostState = {
   state?: MemberState;
-  capability?: number;
   /** Default: a healthy kube-proxy. */
   facts?: OwnFacts;
   subnet?: string;
@@ -239,18 +237,13 @@ export class ProbingHosts {
   }
 
   #member(name: string, hasChecker = true) {
-    const {
-      state = 'alive',
-      capability = CAPABILITY,
-      facts = { kubeProxy: 'healthy' },
-    } = this.#states.get(name) ?? {};
+    const { state = 'alive', facts = { kubeProxy: 'healthy' } } = this.#states.get(name) ?? {};
     const segment = this.#segmentOf(name);
     const allFacts = factsOf({
       ...facts,
       ...(hasChecker && { ...this.host(name).checker.facts, ...this.host(name).probeVerdict.facts }),
     });
     const meta = {
-      capability,
       facts: allFacts,
       segments: [segment],
       endpoint: { ip: segment.ip, port: 7946 },

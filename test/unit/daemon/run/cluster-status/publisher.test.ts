@@ -21,12 +21,14 @@ import { instant } from '../../../../../src/lib/time.ts';
 
 const STATE: ClusterState = {
   allocator: 'h1',
+  kubernetes: { compat: [] },
   problems: [],
   hosts: [],
   nodesWithoutLbd: [],
   rejectedConfigs: [],
   pools: [],
   bgpSessions: [],
+  pending: [],
   vips: [],
 };
 

@@ -8,19 +8,15 @@ import {
 import type { HostRebalance } from '../../../../../src/daemon/status/rebalance-status.ts';
 import type { ReassignDocument } from '../../../../../src/daemon/types.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
-import { CAPABILITY, MIN_CAPABILITY } from '../../../../../src/election/wire/capability.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { buildElection } from '../../../builders/election.ts';
 
-const NAMES = ['h1', 'h2', 'old', 'dead', 'left', 'filtered'];
+const NAMES = ['h1', 'h2', 'dead', 'left', 'filtered'];
 const MEMBERS = NAMES.map((name, index) => ({
   name,
   state: (['dead', 'left'] as const).find((state) => state === name) ?? ('alive' as const),
-  meta: {
-    endpoint: { ip: '10.0.0.1' as Ip, port: index + 1 },
-    ...(name === 'old' ? { capability: MIN_CAPABILITY, version: '0.7.0' } : { capability: CAPABILITY }),
-  },
+  meta: { endpoint: { ip: '10.0.0.1' as Ip, port: index + 1 } },
 }));
 const QUERY = new URLSearchParams('service=a/b&service=c&keep-old=&dry-run=');
 
@@ -47,7 +43,7 @@ function connect(...overrides: readonly Partial<ClusterCommandsOptions>[]) {
   return { h1: hosts[0] ?? assert.fail(), contacted };
 }
 
-test('a rebalance merges the results of all hosts, names the others, and sends nothing to an older version', async () => {
+test('a rebalance merges the results of all hosts, and names the others', async () => {
   const move = { ip: '192.0.2.1', from: 'h1', to: 'h2' };
   const passedOver = { host: 'h2', reason: 'it is drained' };
   const stays = { ip: '192.0.2.2', host: 'h2' };
@@ -63,7 +59,7 @@ test('a rebalance merges the results of all hosts, names the others, and sends n
     moving: 3,
     kept: [{ host: 'h2', reason: 'it is cordoned', count: 1 }],
     passedOver: [passedOver],
-    skipped: [{ host: 'old', version: '0.7.0' }, { host: 'dead' }, { host: 'left' }, { host: 'filtered' }],
+    skipped: [{ host: 'dead' }, { host: 'left' }, { host: 'filtered' }],
   });
   assert.deepEqual(contacted, new Set(['h1', 'h2', 'filtered']));
 });
@@ -86,7 +82,6 @@ test("the allocator's refusal comes back", async () => {
 
 test('a reassignment says why the allocator cannot be asked', async () => {
   for (const [allocator, message] of [
-    ['old', /^old is the allocator, and runs lbd 0\.7\.0: run this command there/],
     ['dead', /does not reach it by gossip/],
     ['stranger', /does not reach it by gossip/],
     ['filtered', /did not respond: it may have carried out/],

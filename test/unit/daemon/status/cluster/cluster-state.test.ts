@@ -16,7 +16,9 @@ const SELF = member('edge-1', { isSelf: true });
 function stateOf(fields: Partial<StatusDocument>, others: Readonly<Record<string, HostReport>> = {}) {
   const status = statusDocument(fields);
   const reports = new Map(Object.entries({ 'edge-1': hostReportOf(status), ...others }));
-  return runAllSteps(clusterStateOf({ status, configDigest: 'abcd', nodes: NODES, reports }));
+  return runAllSteps(
+    clusterStateOf({ status, configDigest: 'abcd', kubernetes: { compat: [] }, nodes: NODES, reports }),
+  );
 }
 
 function hostLines(fields: Partial<StatusDocument>, others?: Readonly<Record<string, HostReport>>) {
@@ -112,6 +114,7 @@ test('long reasons, which tenants can cause, make the steps shorter', () => {
       ...clusterStateOf({
         status: statusDocument({ services }),
         configDigest: '',
+        kubernetes: { compat: [] },
         nodes: NODES,
         reports: new Map(),
       }),

@@ -16,12 +16,14 @@ import { blocksOf } from '../../../docs/pages.ts';
 const TIMES = { updatedAt: '2027-01-05T09:30:00Z', staleAt: '2027-01-05T09:33:00Z' };
 const EMPTY: ClusterState = {
   allocator: 'h0',
+  kubernetes: { compat: [] },
   problems: [],
   hosts: [],
   nodesWithoutLbd: [],
   rejectedConfigs: [],
   pools: [],
   bgpSessions: [],
+  pending: [],
   vips: [],
 };
 const POOL = { name: 'default', addresses: ['10.0.0.0/16'], families: [] };
