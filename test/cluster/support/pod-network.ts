@@ -1,4 +1,4 @@
-import { iptablesRules } from '../../support/stand-ins/flannel.ts';
+import { iptablesRules, tunnelCommands, VXLAN_MTU } from '../../support/stand-ins/flannel.ts';
 import type { Node } from './node.ts';
 
 /**
@@ -14,9 +14,6 @@ export type PodNetwork = 'host-routes' | 'vxlan';
 export type PodSubnets = { readonly node: Node; readonly subnets: readonly string[] };
 
 export const POD_SUBNETS = { v4: '10.244.0.0/16', v6: 'fd00:244::/56' } as const;
-
-/** flannel subtracts IPv4's overhead for both families. The kernel lowers the IPv6 tunnel to 1430, so TCP needs path MTU discovery there. */
-const VXLAN_MTU = 1_450;
 
 const SCRIPT = '/usr/local/sbin/pod-network';
 const UNIT = `[Unit]
@@ -59,8 +56,8 @@ export function podNetworkFiles(
 
 function familyOf(subnet: string) {
   return subnet.includes(':')
-    ? ({ allPods: POD_SUBNETS.v6, iptables: 'ip6tables', tunnel: 'flannel-v6.1', nodeIp: 'ip6' } as const)
-    : ({ allPods: POD_SUBNETS.v4, iptables: 'iptables', tunnel: 'flannel.1', nodeIp: 'ip' } as const);
+    ? ({ allPods: POD_SUBNETS.v6, iptables: 'ip6tables', nodeIp: 'ip6' } as const)
+    : ({ allPods: POD_SUBNETS.v4, iptables: 'iptables', nodeIp: 'ip' } as const);
 }
 
 function hostRoutes({ node, subnets }: PodSubnets): readonly string[] {
@@ -74,26 +71,11 @@ function masquerade(subnet: string): string {
   return `${iptables} -t nat -A POSTROUTING -s ${allPods} ! -d ${allPods} -j MASQUERADE`;
 }
 
-/** The tunnel's only address is the first of the node's subnet. Nothing is learned: each other node has three static entries. */
 function flannelCommands(own: Node, subnet: string, others: readonly PodSubnets[]): readonly string[] {
-  const { allPods, iptables, tunnel, nodeIp } = familyOf(subnet);
-  const firstIp = (prefix: string) => prefix.replace(/\/.*/, '');
-  // flannel keeps a tunnel's MAC over a reboot, in an annotation of the Node.
-  const macOf = ({ ip }: Node) => `02:f1:00:00:0${nodeIp === 'ip' ? 4 : 6}:${ip.split('.').at(-1)}`;
-  const vxlan = `vxlan id 1 local ${own.host[nodeIp]} dev eth0 dstport 8472 nolearning`;
+  const { allPods, iptables } = familyOf(subnet);
+  const peers = others.map(({ node, subnets }) => ({ host: node.host, subnets }));
   return [
-    `ip link add ${tunnel} address ${macOf(own)} mtu ${VXLAN_MTU} type ${vxlan}`,
-    `ip address add ${firstIp(subnet)} dev ${tunnel}`,
-    `ip link set ${tunnel} up`,
     `${iptables}-restore --noflush <<END\n${iptablesRules({ cluster: allPods, node: subnet })}END`,
-    ...others.flatMap(({ node, subnets }) =>
-      subnets
-        .filter((remote) => familyOf(remote).tunnel === tunnel)
-        .flatMap((remote) => [
-          `ip neighbour add ${firstIp(remote)} lladdr ${macOf(node)} dev ${tunnel} nud permanent`,
-          `bridge fdb add ${macOf(node)} dst ${node.host[nodeIp]} dev ${tunnel} self permanent`,
-          `ip route add ${remote} via ${firstIp(remote)} dev ${tunnel} onlink`,
-        ]),
-    ),
+    ...tunnelCommands(own.host, subnet, peers),
   ];
 }

@@ -15,6 +15,9 @@ export type PodNetworks = {
   readonly node: string;
 };
 
+/** flannel subtracts IPv4's overhead for both families. The kernel lowers the IPv6 tunnel to 1430, so TCP needs path MTU discovery there. */
+export const VXLAN_MTU = 1_450;
+
 export async function startFlannel(
   host: LabHost,
   mode: FlannelMode,
@@ -72,4 +75,36 @@ function nftablesRules(ip: 'ip' | 'ip6', { cluster, node }: PodNetworks): string
     }
   }
   `;
+}
+
+/**
+ * Shell commands for the VXLAN tunnel in the family of `subnet`, which has the pods of `own`. The tunnel's only address is the first of that
+ * subnet. Nothing is learned: each other node has three static entries.
+ */
+export function tunnelCommands(
+  own: LabHost,
+  subnet: string,
+  others: readonly { readonly host: LabHost; readonly subnets: readonly string[] }[],
+): readonly string[] {
+  const isV6 = subnet.includes(':');
+  const tunnel = isV6 ? 'flannel-v6.1' : 'flannel.1';
+  const nodeIp = (host: LabHost) => (isV6 ? host.ip6 : host.ip);
+  const firstIp = (prefix: string) => prefix.replace(/\/.*/, '');
+  // flannel keeps a tunnel's MAC over a reboot, in an annotation of the Node.
+  const macOf = ({ ip }: LabHost) => `02:f1:00:00:0${isV6 ? 6 : 4}:${ip.split('.').at(-1)}`;
+  const vxlan = `vxlan id 1 local ${nodeIp(own)} dev eth0 dstport 8472 nolearning`;
+  return [
+    `ip link add ${tunnel} address ${macOf(own)} mtu ${VXLAN_MTU} type ${vxlan}`,
+    `ip address add ${firstIp(subnet)} dev ${tunnel}`,
+    `ip link set ${tunnel} up`,
+    ...others.flatMap(({ host, subnets }) =>
+      subnets
+        .filter((remote) => remote.includes(':') === isV6)
+        .flatMap((remote) => [
+          `ip neighbour add ${firstIp(remote)} lladdr ${macOf(host)} dev ${tunnel} nud permanent`,
+          `bridge fdb add ${macOf(host)} dst ${nodeIp(host)} dev ${tunnel} self permanent`,
+          `ip route add ${remote} via ${firstIp(remote)} dev ${tunnel} onlink`,
+        ]),
+    ),
+  ];
 }
