@@ -20,7 +20,7 @@ import { type Figures, IS_TRIAL } from './harness.ts';
  * `topology/fault`, and pairs by `topology/operation+fault`.
  */
 
-export const LONGEST_MIN = 155;
+export const LONGEST_MIN = 180;
 
 const SELECTED = new RegExp(process.env['CASES'] ?? (IS_TRIAL ? '^one-nic/lbd-restarts$' : ''));
 
@@ -39,9 +39,10 @@ export async function run(figures: Figures): Promise<void> {
       const comparison = await runCase(tested, TIMINGS.default);
       const findings = judge(tested, comparison);
       rows.push(...rowsOf(tested, comparison, findings));
+      if (comparison.slowRecoveries.length > 0) rows.push([nameOf(tested), '', '', '', 'SLOW RECOVERY']);
       probings.push(comparison.probing);
       const worse = findings.filter(({ tradeOff }) => tradeOff === undefined);
-      problems = [...worse.map(findingText), ...comparison.probing.falseAlarms];
+      problems = [...worse.map(findingText), ...comparison.slowRecoveries, ...comparison.probing.falseAlarms];
     } catch (error) {
       // One case that does not recover must not cost the results of the others.
       if (IS_TRIAL) throw error;

@@ -22,6 +22,8 @@ export type Timing = {
   readonly hangMs: number;
   /** With the defaults, new connections to a VIP may fail for this much longer before that counts as worse. */
   readonly toleranceMs: number;
+  /** With the defaults, no new connection may fail that begins later after a lasting fault. It is shorter than `graceMs`. */
+  readonly recoveryMs: number;
 };
 
 export const TIMINGS = {
@@ -33,6 +35,7 @@ export const TIMINGS = {
     marginMs: 4_000,
     hangMs: 3_000,
     toleranceMs: 1_000,
+    recoveryMs: 4_000,
   },
   patient: {
     timers: PATIENT_TIMERS,
@@ -42,6 +45,7 @@ export const TIMINGS = {
     marginMs: 8_000,
     hangMs: 5_000,
     toleranceMs: 4_000,
+    recoveryMs: 10_000,
   },
 } as const satisfies Record<string, Timing>;
 

@@ -25,7 +25,6 @@ type NodeRecord = {
   readonly isReady: boolean;
   readonly bootId: string;
   readonly podIp: string;
-  readonly isEvicted: boolean;
 };
 
 export class ControlPlane {
@@ -102,9 +101,7 @@ export class ControlPlane {
   /** Waits until exactly the running nodes are ready, and each working kube-proxy has their pods. */
   async settled(): Promise<void> {
     const running = this.#nodes.filter(({ isRunning }) => isRunning);
-    const all = running.flatMap(({ host, podIp, isEvicted }) =>
-      isEvicted ? [] : { node: host.name, ip: podIp },
-    );
+    const all = running.map(({ host, podIp }) => ({ node: host.name, ip: podIp }));
     const isSettled = () => running.every((node) => node.isProxyDead || node.hasSynced(all));
     await waitFor(() => this.#queue.then(isSettled), { describe: 'every kube-proxy to have all pods' });
   }
@@ -147,16 +144,15 @@ export class ControlPlane {
       const record = this.#records.get(node);
       return record === undefined ? [] : [{ ...record, node: node.host.name, dnsIp: node.dnsIp }];
     });
-    const pods = records.filter(({ isEvicted }) => !isEvicted);
     if (!isDeepStrictEqual(records, this.#published.records)) {
-      const endpoints = pods.map((record) => endpointOf(record.podIp, record));
+      const endpoints = records.map((record) => endpointOf(record.podIp, record));
       for (const vip of this.#vips)
         await this.#lab.api.expect('PATCH', `${SLICES}/${nameOf(vip)}`, { endpoints }, MERGE);
       const dns = records.map((record) => endpointOf(record.dnsIp, record));
       await this.#lab.api.expect('PATCH', `${DNS_SLICES}/kube-dns`, { endpoints: dns }, MERGE);
       this.#published = { records, atMs: Date.now() };
     }
-    return pods.filter(({ isReady }) => isReady).map(({ node, podIp }) => ({ node, ip: podIp }));
+    return records.filter(({ isReady }) => isReady).map(({ node, podIp }) => ({ node, ip: podIp }));
   }
 
   async #createSlice(path: string, name: string): Promise<void> {
@@ -187,8 +183,8 @@ export class ControlPlane {
   }
 }
 
-function healthy({ bootId, podIp, isEvicted }: WorkerNode): NodeRecord {
-  return { isReady: true, bootId, podIp, isEvicted };
+function healthy({ bootId, podIp }: WorkerNode): NodeRecord {
+  return { isReady: true, bootId, podIp };
 }
 
 function endpointOf(ip: string, { node, isReady }: NodeRecord & { readonly node: string }) {

@@ -4,6 +4,7 @@ import { ROUTER_SYSCTLS, Witness } from '../bgp/bgp-witness.ts';
 import { aliveMembers, Cluster } from '../cluster.ts';
 import type { LabHost } from '../lab/lab-host.ts';
 import type { DropOptions } from '../lab/lab-segment.ts';
+import { type Repair, refuseInPods } from '../node-faults.ts';
 import { ProbeCounter, probeWarningsIn } from '../probe-counter.ts';
 import { confinedBinary } from '../stand-ins/cilium/helper-socket.ts';
 import { ServiceManager } from '../stand-ins/service-manager.ts';
@@ -12,7 +13,7 @@ import { VipNetworkLab } from '../vip-network-lab.ts';
 import { sleep, waitFor } from '../wait.ts';
 import { ROUTED_SUBNET, type Setup, SUBNETS, tomlOf, vipsOf } from './configuration.ts';
 import { ControlPlane } from './control-plane.ts';
-import { type Network, type Repair, ROLES, type Topology } from './matrix.ts';
+import { type Network, ROLES, type Topology } from './matrix.ts';
 import type { Vip } from './traffic.ts';
 import type { Probing } from './verdict.ts';
 import { nodePortOf, STEADY_TCP, WorkerNode } from './worker-node.ts';
@@ -185,12 +186,14 @@ export class HarmLab {
     await this.#controlPlane.cordon(this.#victimNode);
   }
 
-  /** The peer keeps its routes. The Services' pod leaves it first, because otherwise no `Cluster` VIP would work. */
-  async dropPeerTunnel(): Promise<void> {
-    this.#peerNode.isEvicted = true;
-    await this.#controlPlane.settled();
+  /** The host keeps its routes, and its pod stays ready. */
+  dropTunnel(host: LabHost): Promise<Repair> {
     const match = 'ip daddr 10.244.0.0/16';
-    await this.drop({ from: this.peer, match }, { to: this.peer, match });
+    return this.drop({ from: host, match }, { to: host, match });
+  }
+
+  refuseInPod(): Promise<Repair> {
+    return refuseInPods(this.victim, this.#victimNode.inPod);
   }
 
   killPeerProxy(): Promise<void> {

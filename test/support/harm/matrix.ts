@@ -1,3 +1,4 @@
+import { blockForwardChain, type Repair, setPodBridgeDown } from '../node-faults.ts';
 import type { HarmLab } from './harm-lab.ts';
 
 /** The fault matrix, which tests safety rule 15. docs/internals/fault-matrix.md explains it. To extend it, add a row. */
@@ -41,8 +42,6 @@ export const ROLES = {
   neither: ['h2', 'h3', 'h1'],
 } as const;
 
-export type Repair = () => Promise<unknown>;
-
 export type Fault = {
   /** Starts the fault, and resolves with the function that ends it. */
   readonly start: (lab: HarmLab) => Promise<Repair | undefined>;
@@ -50,11 +49,21 @@ export type Fault = {
   readonly durationMs?: number;
   /** For a lasting fault: the delay of lbd's reaction, if it is longer than that of Kubernetes. */
   readonly reactionMs?: number;
+  /** How much longer new connections may fail if they enter on the victim, because only the Service probe finds the fault. */
+  readonly verdictMs?: number;
+  /** The victim stays a member, but some pods do not answer some other nodes, or its pods answer no node at all. */
+  readonly silencesPods?: 'between-nodes' | 'everywhere';
   /** The victim may keep a VIP that it cannot serve, so the Service probe may warn about it. */
   readonly stopsForwarding?: true;
   /** Default: all topologies. */
   readonly appliesTo?: (topology: Topology) => boolean;
 };
+
+/** The Service probe needs up to 5 s to begin, 10 s for its verdict, and 5 s until a VIP leaves. */
+const PROBE_VERDICT_MS = 20_000;
+
+/** For faults inside a node, which do not depend on its NICs. */
+const isPlain = ({ nics, wire, hasCilium }: Topology) => nics.length === 1 && !wire && !hasCilium;
 
 export const FAULTS = {
   'outage-0.5s': { start: (lab) => lab.disconnect(), durationMs: 500 },
@@ -62,7 +71,10 @@ export const FAULTS = {
   'outage-10s': { start: (lab) => lab.disconnect(), durationMs: 10_000 },
   'cannot-send': { start: (lab) => lab.drop({ from: lab.victim }) },
   'cannot-receive': { start: (lab) => lab.drop({ to: lab.victim }) },
-  cut: { start: (lab) => lab.drop({ from: lab.victim, to: lab.peer }, { from: lab.peer, to: lab.victim }) },
+  cut: {
+    start: (lab) => lab.drop({ from: lab.victim, to: lab.peer }, { from: lab.peer, to: lab.victim }),
+    silencesPods: 'between-nodes',
+  },
   'nic-fails': { start: (lab) => lab.pullCable(lab.topology.vips[0]) },
   'vip-network-fails': {
     start: (lab) => lab.disconnect(['dmz']),
@@ -77,7 +89,41 @@ export const FAULTS = {
   'lbd-crashes': { start: (lab) => lab.restartLbd('kill'), durationMs: 0 },
   'lbd-restarts': { start: (lab) => lab.restartLbd('restart'), durationMs: 0 },
   'api-lost': { start: (lab) => lab.blockApiServer() },
-  'pod-routes-lost': { start: (lab) => lab.deletePodRoutes(), reactionMs: 15_000, stopsForwarding: true },
+  'pod-routes-lost': {
+    start: (lab) => lab.deletePodRoutes(),
+    reactionMs: 15_000,
+    silencesPods: 'between-nodes',
+    stopsForwarding: true,
+  },
+  'tunnel-fails': {
+    start: (lab) => lab.dropTunnel(lab.victim),
+    reactionMs: PROBE_VERDICT_MS,
+    silencesPods: 'between-nodes',
+    stopsForwarding: true,
+    appliesTo: isPlain,
+  },
+  'pod-bridge-fails': {
+    start: (lab) => setPodBridgeDown(lab.victim),
+    reactionMs: PROBE_VERDICT_MS,
+    silencesPods: 'everywhere',
+    stopsForwarding: true,
+    appliesTo: isPlain,
+  },
+  'pods-refuse': {
+    start: (lab) => lab.refuseInPod(),
+    reactionMs: PROBE_VERDICT_MS,
+    silencesPods: 'everywhere',
+    stopsForwarding: true,
+    appliesTo: isPlain,
+  },
+  'forward-chain-blocked': {
+    start: (lab) => blockForwardChain(lab.victim),
+    reactionMs: PROBE_VERDICT_MS + 5_000,
+    verdictMs: PROBE_VERDICT_MS,
+    silencesPods: 'between-nodes',
+    stopsForwarding: true,
+    appliesTo: isPlain,
+  },
   'node-deleted': { start: (lab) => lab.deleteNode(), reactionMs: 30_000 },
   reboot: { start: (lab) => lab.stopLbd().then(() => lab.powerOff()), durationMs: 3_000 },
   'power-loss': { start: (lab) => lab.powerOff() },

@@ -12,7 +12,9 @@ type Sample = Case & { readonly isHarmless?: true };
 
 /** Defines a test for each case of the fault matrix, with patient timers. */
 export function testNoHarm(samples: readonly Sample[]): void {
-  describe('the defaults leave clients no worse off', { skip: NO_MATRIX }, () => {
+  describe('the defaults leave clients no worse off, and end the failures of new connections', {
+    skip: NO_MATRIX,
+  }, () => {
     before(() => ServiceManager.build());
     for (const sample of samples)
       test(`${sample.topology}/${sample.fault}`, async () => {
@@ -21,7 +23,7 @@ export function testNoHarm(samples: readonly Sample[]): void {
         const worse = judge(sample, comparison).filter(({ tradeOff }) => tradeOff === undefined);
         const report = [`lost with the defaults: ${defaults}`, `with the reactions off: ${off}`];
         assert.equal(worse.length, 0, [...report, ...worse.map(findingText)].join('\n'));
-        assert.deepEqual(comparison.probing.falseAlarms, []);
+        assert.deepEqual([...comparison.slowRecoveries, ...comparison.probing.falseAlarms], []);
         if (!sample.isHarmless) assert.notEqual(off, 'none', 'the fault had no effect');
       });
   });

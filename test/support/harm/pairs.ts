@@ -25,7 +25,7 @@ const OPERATIONS = {
 } as const satisfies Record<string, Action>;
 
 const SILENT_FAULTS = {
-  'dropped-tunnel': (lab) => lab.dropPeerTunnel(),
+  'dropped-tunnel': (lab) => lab.dropTunnel(lab.peer),
   'dead-kube-proxy': (lab) => lab.killPeerProxy(),
   'not-ready': (lab) => lab.makePeerNotReady(),
 } as const satisfies Record<string, Action>;

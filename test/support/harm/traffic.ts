@@ -5,6 +5,7 @@ import { labTimeMs } from '../lab/lab-time.ts';
 import type { Policy } from '../stand-ins/kube-proxy.ts';
 import { waitFor } from '../wait.ts';
 import type { Role } from './matrix.ts';
+import type { LastFailure } from './recovery.ts';
 import { classText, type Harm, type Losses, type TrafficClass } from './verdict.ts';
 
 /** The clients of the fault matrix: established TCP connections and UDP flows to each VIP, and a steady rate of new connections. */
@@ -97,6 +98,18 @@ export class Traffic {
     const { atMs, flows } = await this.#snapshot();
     for (const [index, flow] of flows.entries())
       if (isWaiting(flow, atMs - this.#hangMs)) this.#hanging.add(index);
+  }
+
+  /** For a fault that began at `sinceMs` and still lasts. It leaves out the connections that still wait for an answer. */
+  async lastFailures(sinceMs: number): Promise<readonly LastFailure[]> {
+    const { failures } = await this.#snapshot();
+    return this.#vips.map((vip) => ({
+      vip,
+      afterMs: Math.max(
+        0,
+        ...failures.flatMap((each) => (each.vip === vip.ip ? each.startedMs - sinceMs : [])),
+      ),
+    }));
   }
 
   /** Call this when all has recovered. It waits until the fate of each connection is known. */

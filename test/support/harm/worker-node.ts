@@ -40,14 +40,13 @@ export class WorkerNode {
   isRunning = false;
   isOff = false;
   isProxyDead = false;
-  /** Whether the Services have no pod here. The DNS pod stays. */
-  isEvicted = false;
+  /** Enters the pod's network namespace. */
+  inPod: readonly string[] = [];
   /** The pod of kube-system, which shares the namespace and the server of the Services' pod. */
   readonly dnsIp: string;
   readonly #podNet: string;
   /** Counts the boots and the replacements of the pod. */
   #pods = 0;
-  #inPod: readonly string[] = [];
   #proxy: LabProcess | undefined;
   #cilium: CiliumNode | undefined;
   /** The endpoints in kube-proxy's rules. */
@@ -99,7 +98,7 @@ export class WorkerNode {
   /** Gives the pod a new address, and resolves with the function that removes the old one. */
   async replacePod(): Promise<() => Promise<unknown>> {
     const change = (verb: string, number: number) =>
-      this.host.run([...this.#inPod, 'ip', 'addr', verb, `${this.#podNet}.${number}/24`, 'dev', 'eth0']);
+      this.host.run([...this.inPod, 'ip', 'addr', verb, `${this.#podNet}.${number}/24`, 'dev', 'eth0']);
     const old = 1 + this.#pods;
     await change('add', old + 1);
     this.#pods += 1;
@@ -153,7 +152,7 @@ export class WorkerNode {
   async #startPod(others: readonly WorkerNode[]): Promise<void> {
     const pod = `pod-${this.host.name}-${this.#pods}`;
     const inPod = ['ip', 'netns', 'exec', pod];
-    this.#inPod = inPod;
+    this.inPod = inPod;
     await this.host.ipBatch([
       `netns add ${pod}`,
       `link add pod0 type veth peer name eth0 netns ${pod}`,
