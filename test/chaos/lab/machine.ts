@@ -62,6 +62,11 @@ export class Machine {
     return this.#allDaemons.flatMap(({ logs }) => logs);
   }
 
+  /** Enters the network namespace of the pods. */
+  get inPods(): readonly string[] {
+    return ['ip', 'netns', 'exec', `pods-${this.bootId}`];
+  }
+
   /** A request to lbd's control socket. */
   async ask<Answer>(method: string, path: string): Promise<Answer> {
     const { code, text } = await unixRequest(this.host.outside('/run/lbd/lbd.sock'), method, `/v1/${path}`);
@@ -201,8 +206,8 @@ export class Machine {
   }
 
   async #startPods(): Promise<void> {
-    const namespace = `pods-${this.bootId}`;
-    const enter = ['ip', 'netns', 'exec', namespace];
+    const enter = this.inPods;
+    const namespace = enter.at(-1);
     const gateways = FAMILIES.map((family) => inPodSubnet(this.name, family, '1'));
     const pods = FAMILIES.flatMap((family) => [
       ...SERVICE_NAMES.map((service) => podIp(this.name, service, family)),

@@ -3,6 +3,7 @@
 import { Witness } from '../../support/bgp/bgp-witness.ts';
 import type { Lab } from '../../support/lab/lab.ts';
 import type { ServiceObject } from '../../support/lab/lab-api.ts';
+import { blockForwardChain, type Repair, refuseInPods, setPodBridgeDown } from '../../support/node-faults.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
 import { VipNetworkLab } from '../../support/vip-network-lab.ts';
 import { sleep } from '../../support/wait.ts';
@@ -28,7 +29,7 @@ export class World {
   readonly agents: Agents;
   readonly kubernetes: Kubernetes;
   readonly #bird: Witness;
-  readonly #repairs = new Map<Step, () => Promise<unknown>>();
+  readonly #repairs = new Map<Step, Repair>();
 
   private constructor(model: Model, lab: Lab, bird: Witness, agents: Agents) {
     this.model = model;
@@ -103,8 +104,6 @@ export class World {
     const segment = lab.segment(detail === 'eth1' ? 'dmz' : 'lan');
     const control = () => machine().ask('POST', verb);
     const writeNode = () => kubernetes.writeNode(target, machine().bootId);
-    const syncForwarding = () =>
-      detail === 'sysctl' ? machine().syncIpForwarding() : machine().syncRoutes();
     const fault = (begin: () => Promise<unknown>, end: () => Promise<unknown>) => () => {
       // A reboot ends the fault by itself.
       this.#repairs.set(step, async () => machine().pods && end());
@@ -155,7 +154,7 @@ export class World {
       flush: () => machine().flush(detail),
       'add-route': () => machine().syncRoutes(),
       'delete-route': () => machine().syncRoutes(),
-      'no-forward': fault(syncForwarding, syncForwarding),
+      'no-forward': () => this.#stopForwarding(step),
       break: () => this.#break(step),
       'delete-node': writeNode,
       'api-cut': async () => {
@@ -168,6 +167,20 @@ export class World {
       wait: () => this.syncProxies().then(() => sleep(1_000 * Number(target))),
       churn: () => churn(lab.api, model.hosts.length, Number(target)),
     };
+  }
+
+  async #stopForwarding(step: Step): Promise<void> {
+    const machine = this.machine(step.target);
+    const { host, inPods, bootId } = machine;
+    const sync = () => (step.detail === 'sysctl' ? machine.syncIpForwarding() : machine.syncRoutes());
+    const starts: Readonly<Record<string, () => Promise<Repair>>> = {
+      chain: () => blockForwardChain(host),
+      bridge: () => setPodBridgeDown(host),
+      refuse: () => refuseInPods(host, inPods),
+    };
+    const repair = await (starts[step.detail]?.() ?? sync().then(() => sync));
+    // A reboot ends the fault by itself.
+    this.#repairs.set(step, async () => machine.pods && machine.bootId === bootId && repair());
   }
 
   /** `Machine.syncProxy()` has the effects on kube-proxy. */

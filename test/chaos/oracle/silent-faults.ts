@@ -2,6 +2,7 @@
 
 import type { Model } from '../plan/model.ts';
 import type { Step } from '../plan/steps.ts';
+import { avoidsSilentPods, survivesSilentPods } from './silent-pods.ts';
 import type { Vip } from './types.ts';
 import { forService } from './view.ts';
 
@@ -10,15 +11,19 @@ export function survivesSilentFault(model: Model, vip: Vip, service: string): bo
   const fault = model.silentFault;
   if (fault === undefined || !affects(model, fault, service)) return true;
   const broken = fault.target;
+  const isTunnel = fault.detail === 'tunnel';
+  if (isTunnel && !survivesSilentPods(model, service, broken)) return false;
+  // Wherever the VIP is, its host has a pod to choose that answers it.
+  const hasOwnPod = model.pods(service).some(({ host, state }) => host === broken && state === 'ready');
+  if (isTunnel && hasOwnPod && avoidsSilentPods(model, service)) return true;
   const others = vip.eligible.filter((host) => host !== broken);
   if (others.length === 0 || vip.before === undefined) return false;
   // lbd notices a dead kube-proxy by itself, wherever the VIP is.
   if (fault.detail === 'kube-proxy') return true;
   const { holders, allowed, isSpread } = forService(vip.before, service);
   const former = isSpread ? [...holders, ...allowed] : holders;
-  const isTunnel = fault.detail === 'tunnel';
   // Such a VIP stopped working with the fault, and not with the operation.
-  if (former.includes(broken) || (isTunnel && model.backends(service).includes(broken))) return false;
+  if (former.includes(broken)) return false;
   const joins =
     (isSpread || vip.pool === 'routed') &&
     model.stepsAfter(fault).some(({ verb, target }) => verb === 'undrain' && target === broken) &&

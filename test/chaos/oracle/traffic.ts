@@ -5,6 +5,7 @@ import { contains, familyOf, hostAt, podIp, SOURCE_RANGES } from '../plan/addres
 import type { Model } from '../plan/model.ts';
 import { listOf } from '../plan/settings.ts';
 import { survivesSilentFault } from './silent-faults.ts';
+import { survivesSilentPods } from './silent-pods.ts';
 import type { Complaint, Probes, Vip } from './types.ts';
 import { forService, named } from './view.ts';
 
@@ -57,12 +58,22 @@ function admitsClient(model: Model, service: string): boolean {
 function survivesForwardingFault(model: Model, vip: Vip, service: string): boolean {
   const fault = model.faults.find(({ verb }) => verb === 'no-forward');
   if (fault === undefined) return true;
-  const { policy, protocols } = model.service(service);
-  if (fault.detail === 'routes' && policy) return true;
-  if (vip.allowed.every((host) => host === fault.target)) return false;
-  // Other nodes go on using the pods of a node without IP forwarding.
-  if (fault.detail === 'sysctl') return Boolean(policy) || !model.backends(service).includes(fault.target);
-  if (fault.detail === 'proxy') return true;
+  const { target: broken, detail } = fault;
+  const { policy, protocols, ranges } = model.service(service);
+  const reachesPods = Boolean(policy) || survivesSilentPods(model, service, broken);
+  const entersThere = vip.holders.includes(broken) || (vip.isSpread && vip.allowed.includes(broken));
+  // The node still forwards, so it keeps its VIPs.
+  if (detail === 'bridge' || detail === 'refuse') return policy ? !entersThere : reachesPods;
+  if (detail === 'routes' && policy) return true;
+  if (vip.allowed.every((host) => host === broken)) return false;
+  if (detail === 'sysctl') return reachesPods;
+  if (detail === 'proxy') return true;
+  if (detail === 'chain') {
+    // Only the Service probe finds this fault. docs/internals/service-probe.md says where it has no verdict.
+    const hasControl = !model.config.noKeep && (!policy || model.hosts.length > 2);
+    const canBeProbed = protocols !== 'UDP' && vip.pool !== 'dmz' && (!ranges || ranges.includes('hosts'));
+    return reachesPods && (!entersThere || (hasControl && canBeProbed));
+  }
   // lbd notices lost routes only by TCP connections to ready pods.
   return protocols !== 'UDP' && model.pods(service).some(({ state }) => state === 'ready');
 }
@@ -122,8 +133,8 @@ async function judgeService(model: Model, vip: Vip, service: string, probes: Pro
   if (!mustAnswer(model, vip, service)) return false;
   // Active-active sends all UDP flows of one client to the same host.
   const spread = calls.filter(({ protocol }) => isSpread && protocol === 'TCP');
-  // A few connections could miss the broken one of several next hops.
-  const count = model.silentFault !== undefined && holders.length > 1 ? SPREAD_CONNECTIONS : CONNECTIONS;
+  // A few connections could miss the broken one of several next hops or pods.
+  const count = model.isHealthy ? CONNECTIONS : SPREAD_CONNECTIONS;
   const all = calls.flatMap((call) => {
     const share = spread.includes(call) ? SPREAD_CONNECTIONS / spread.length : count / calls.length;
     return Array.from({ length: Math.ceil(share) }, () => call);

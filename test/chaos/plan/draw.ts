@@ -25,6 +25,9 @@ import {
 const ROUNDS_PER_RESTART = 8;
 const ROUNDS_PER_PAIR = 3;
 const ROUNDS_PER_ROUTE_CHANGE = 4;
+const ROUNDS_PER_NODE_FAULT = 2;
+/** How long new connections may fail after a fault of one node, and how long if its VIPs must leave. */
+const RECOVERY_S = { pods: '10', vips: '30' };
 /** The Services that are put on one active-active VIP. Independent settings would rarely do that. */
 const SHARERS = SERVICE_NAMES.slice(-3);
 /** The Services that a pair resets, so that its operation has VIPs to move. The first is routed. */
@@ -107,6 +110,7 @@ class Rounds {
       const hasPair = round % ROUNDS_PER_PAIR === 0 && this.#model.hosts.length > 1 && !this.#isMixed;
       yield* hasPair ? this.#pair() : this.#round();
       if (round % ROUNDS_PER_ROUTE_CHANGE === 1) yield* this.#changeStaticRoute();
+      if (round % ROUNDS_PER_NODE_FAULT === 0 && this.#model.hosts.length > 1) yield* this.#breakNode();
       if (round % ROUNDS_PER_RESTART === 0) yield stepOf('check-restart');
     }
     yield stepOf('check-baseline');
@@ -139,6 +143,20 @@ class Rounds {
     yield stepOf('check', '5');
   }
 
+  /** One lasting fault in a cluster at rest, so that the check can be short. Some Services have a pod on every node. */
+  *#breakNode(): Generator<Step> {
+    const dice = this.#dice;
+    const names = this.#model.hosts.map(({ name }) => name);
+    const fault = dice.pick([...FORWARDING_FAULTS, 'tunnel']);
+    for (const name of MOVERS)
+      if (this.#model.services.has(name)) yield stepOf('service', name, '', { pods: names.join() });
+    yield stepOf('check');
+    yield stepOf(fault === 'tunnel' ? 'break' : 'no-forward', dice.pick(names), fault);
+    yield stepOf('check', RECOVERY_S[['tunnel', 'bridge', 'refuse'].includes(fault) ? 'pods' : 'vips']);
+    yield stepOf('heal');
+    yield stepOf('check');
+  }
+
   /** A routine operation beside a silent fault on another host. Pods move afterwards, so that stale rules show. */
   *#pair(): Generator<Step> {
     const dice = this.#dice;
@@ -147,7 +165,7 @@ class Rounds {
     const owner = dice.pick(names.filter((name) => name !== broken));
     const [operation, operate] = dice.pick(Object.entries(OPERATIONS));
     const fault = dice.pick(SILENT_FAULTS);
-    yield* this.#gatherVips(owner, operation === 'failback' ? broken : undefined);
+    yield* this.#gatherVips(owner, broken, operation === 'failback' ? broken : undefined);
     const spare = names.filter((name) => name !== owner && name !== broken);
     // This makes the broken host the next choice for every VIP. Otherwise the hash decides.
     if (dice.chance(0.5)) for (const name of spare) yield stepOf('node', name, '', { cordoned: 'true' });
@@ -158,7 +176,8 @@ class Rounds {
     yield operate(owner, broken);
     // Otherwise the check could pass before a failback has begun.
     yield stepOf('wait', '10');
-    const pods = dice.pick(spare.length > 0 ? spare : [fault === 'tunnel' ? owner : broken]);
+    const others = spare.length > 0 ? [dice.pick(spare)] : fault === 'tunnel' ? [owner] : [];
+    const pods = [...others, broken].join();
     for (const name of MOVERS) yield stepOf('service', name, '', { pods });
     yield stepOf('check', '90');
     yield stepOf('heal');
@@ -166,7 +185,7 @@ class Rounds {
   }
 
   /** Makes the Nodes equal, and moves the VIPs to `owner`. The host `preferred` stays drained, so that an undrain starts a failback. */
-  *#gatherVips(owner: string, preferred: string | undefined): Generator<Step> {
+  *#gatherVips(owner: string, broken: string, preferred: string | undefined): Generator<Step> {
     const { hosts, config } = this.#model;
     // With these settings, a cordon or a rebalance would move nothing.
     for (const key of ['prefer', 'noKeep'] as const)
@@ -179,7 +198,7 @@ class Rounds {
     for (const name of MOVERS) {
       const isRouted = name === MOVERS[0];
       const wanted = {
-        pods: owner,
+        pods: [owner, broken].join(),
         pool: isRouted ? 'routed' : 'lan',
         spread: 'false',
         prefer: isRouted || preferred !== undefined ? 'fast' : '',

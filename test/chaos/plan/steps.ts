@@ -14,7 +14,7 @@ export const MAX_HOSTS = 4;
 export const SERVICE_NAMES = numbered('s', 14);
 export const NICS = ['eth0', 'eth1'];
 export const FLUSH_TARGETS = ['firewall', 'rules', 'kube-lb0', ...NICS];
-export const FORWARDING_FAULTS = ['routes', 'proxy', 'sysctl'];
+export const FORWARDING_FAULTS = ['routes', 'proxy', 'sysctl', 'chain', 'bridge', 'refuse'];
 /** Faults that leave a host's routes and kube-proxy's rules in place. */
 export const SILENT_FAULTS = ['tunnel', 'kube-proxy', 'not-ready'];
 

@@ -56,3 +56,22 @@ test('Services that share a VIP pass the chaos test before and after an upgrade,
   const { complaints } = await runPlan(parsePlan(SHARED_PLAN, 'plan'), temporaryDirectory(context));
   assert.deepEqual(complaints, []);
 });
+
+const SILENT_PODS_PLAN = `hosts 3
+  service s1 pods=h1,h2,h3 pool=lan dual=true protocols=TCP,UDP
+  service s2 pods=h1,h2,h3 pool=routed
+  service s3 pods=h1,h2,h3 pool=lan spread=true
+  check
+  no-forward h1 refuse
+  check
+  heal
+  check
+  break h2 tunnel
+  check`;
+
+test('the chaos test finds no failed connection beside a broken node with pods', {
+  skip: SKIP,
+}, async (context) => {
+  const { complaints } = await runPlan(parsePlan(SILENT_PODS_PLAN, 'plan'), temporaryDirectory(context));
+  assert.deepEqual(complaints, []);
+});

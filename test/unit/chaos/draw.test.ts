@@ -10,7 +10,14 @@ import {
   SERVICE_SETTINGS,
   type SettingTable,
 } from '../../chaos/plan/settings.ts';
-import { formatPlan, formatStep, parsePlan, SILENT_FAULTS } from '../../chaos/plan/steps.ts';
+import {
+  FORWARDING_FAULTS,
+  formatPlan,
+  formatStep,
+  parsePlan,
+  SILENT_FAULTS,
+  type Step,
+} from '../../chaos/plan/steps.ts';
 import { modelAfter, planOf } from './plans.ts';
 
 const drawn = (seed: number, rounds = 20) => [...drawPlan(seed, (round) => round <= rounds)];
@@ -77,11 +84,29 @@ test('a new setting is not drawn while a host runs the last release', () => {
   }
 });
 
+const startsPair = (plan: readonly Step[], at: number) =>
+  plan[at]?.verb === 'break' && plan[at + 1]?.verb === 'wait';
+
+test('each fault of a node is drawn alone, with pods on that node and a short check', () => {
+  const faults = PLANS.flatMap((plan) =>
+    plan.flatMap(({ verb, target, detail }, at) => {
+      const next = plan[at + 1];
+      if (!['no-forward', 'break'].includes(verb) || next?.verb !== 'check' || next.target === '') return [];
+      const model = modelAfter(plan.slice(0, at));
+      assert.ok(
+        [...model.services.keys()].some((name) => model.pods(name).some(({ host }) => host === target)),
+      );
+      return detail;
+    }),
+  );
+  assert.deepEqual(new Set(faults), new Set([...FORWARDING_FAULTS, 'tunnel']));
+});
+
 test('every routine operation is drawn beside every silent fault, and a check judges each pair', () => {
   const pairs = new Set<string>();
   for (const plan of Array.from({ length: 64 }, (_, seed) => drawn(seed)))
-    for (const [index, { verb, target, detail }] of plan.entries()) {
-      if (verb !== 'break') continue;
+    for (const [index, { target, detail }] of plan.entries()) {
+      if (!startsPair(plan, index)) continue;
       const operation = plan.slice(index + 1).find((step) => step.verb !== 'wait') ?? assert.fail();
       pairs.add(
         `${formatStep(operation).replace(target, 'broken').replace(/h\d/, 'other')} beside ${detail}`,
@@ -107,9 +132,9 @@ test('twelve rounds have four pairs, except with a single host or the last relea
   for (const seed of PLANS.keys()) {
     const plan = drawn(seed, 12);
     const model = modelAfter(plan);
-    if (model.hosts.length === 1 || model.hosts.some(({ isReleased }) => isReleased))
-      assert.equal(model.count(['break']), 0);
-    else if (model.count(['upgrade']) === 0) assert.equal(model.count(['break']), 4);
+    const pairs = plan.filter((_, at) => startsPair(plan, at)).length;
+    if (model.hosts.length === 1 || model.hosts.some(({ isReleased }) => isReleased)) assert.equal(pairs, 0);
+    else if (model.count(['upgrade']) === 0) assert.equal(pairs, 4);
   }
 });
 

@@ -167,6 +167,22 @@ const CASES: readonly (readonly [
   ['two ARP replies', 'duplicate-owners', '', { answering: async () => ['h1', 'h2'] }],
   ['an outage without the API server', 'traffic', 'api-cut', TIMES_OUT],
   ['an outage on a node that cannot forward', 'traffic', 'no-forward h1 routes', TIMES_OUT],
+  ...['sysctl', 'chain', 'bridge', 'refuse'].flatMap((fault): typeof CASES => [
+    [
+      `an outage beside "${fault}" on one of two nodes with pods`,
+      'traffic',
+      `service s1 pods=h1,h2;no-forward h2 ${fault}`,
+      TIMES_OUT,
+    ],
+    [`an outage beside "${fault}" on the node with the only pod`, '', `no-forward h2 ${fault}`, TIMES_OUT],
+  ]),
+  ['an outage on an owner with a blocked forward chain', 'traffic', 'no-forward h1 chain', TIMES_OUT],
+  [
+    'an outage of a Local Service whose owner has no pod that answers',
+    '',
+    'service s1 pods=h1,h2 policy=Local;no-forward h1 refuse',
+    TIMES_OUT,
+  ],
   ['an outage without a live pod', '', 'power-off h2', TIMES_OUT],
   [
     'an ignored source range',
@@ -244,7 +260,14 @@ for (const [title, isReported, steps, { hosts = 3, setup = '', was = 'h1' }] of 
   ['that was there before the tunnel dropped', false, 'tunnel;restart h1', { was: 'h2' }],
   ['that was there before kube-proxy exited', true, `kube-proxy;${MOVE}`, { was: 'h2' }],
   ['whose rules are not stale', true, 'not-ready', { was: 'h2' }],
-  ['whose pod is behind the tunnel', false, 'tunnel', { setup: 'service s1 pods=h1,h2' }],
+  ['with a pod at each end of the tunnel', true, 'tunnel', { setup: 'service s1 pods=h1,h2', was: 'h2' }],
+  [
+    'with only UDP and a pod behind the tunnel',
+    false,
+    'tunnel',
+    { setup: 'service s1 pods=h1,h2 protocols=UDP' },
+  ],
+  ['whose only pod is behind the tunnel', false, 'tunnel', { setup: 'service s1 pods=h2' }],
   ['that needs no tunnel', true, 'tunnel', { setup: 'service s1 pods=h2 policy=Local', was: 'h2' }],
 ] satisfies [string, boolean, string, { hosts?: number; setup?: string; was?: string }][])
   test(`beside a silent fault, the oracle ${isReported ? 'reports' : 'accepts'} a dead VIP ${title}`, async () => {
