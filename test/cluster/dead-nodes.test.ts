@@ -1,9 +1,19 @@
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before, describe, type TestContext, test } from 'node:test';
+import { lastFailureMs, NewConnections } from '../support/clients/new-connections.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
+import {
+  addFaultRule,
+  blockForwardChain,
+  dropVxlan,
+  type Repair,
+  refuseInPods,
+  setPodBridgeDown,
+} from '../support/node-faults.ts';
 import { sleep } from '../support/wait.ts';
 import { joined, settledOwner, usePatientTimers } from './support/lbd.ts';
-import type { Node } from './support/node.ts';
+import { CLUSTER_TIMEOUT_MS, type Node } from './support/node.ts';
+import { POD_SUBNETS, type PodNetwork } from './support/pod-network.ts';
 import { allPodsAnswer, serveEverywhere } from './support/pods-everywhere.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
@@ -14,12 +24,40 @@ const HELD = 40;
 /** How much later than lbd kube-proxy learns that the pod is gone. */
 const LATE_SYNC_MS = 3_000;
 
+const CONTROLLER_MANAGER = '/etc/kubernetes/manifests/kube-controller-manager.yaml';
+
 const PROXY_RULES = { iptables: 'iptables-save -t nat', nftables: 'nft list table ip kube-proxy' } as const;
 
 const CLUSTERS = [
   { proxyMode: 'iptables', podNetwork: 'vxlan' },
   { proxyMode: 'nftables', podNetwork: 'host-routes' },
 ] as const;
+
+function cutPodNetwork(node: Node, podNetwork: PodNetwork): Promise<Repair> {
+  if (podNetwork === 'vxlan') return dropVxlan(node);
+  const rules = `iif eth0 ip daddr ${POD_SUBNETS.v4} drop; iif eth0 ip6 daddr ${POD_SUBNETS.v6} drop`;
+  return addFaultRule(node, 'prerouting', rules);
+}
+
+async function refuseInPod(node: Node): Promise<Repair> {
+  const pid = await node.type('pgrep --oldest nginx');
+  return refuseInPods(node, ['nsenter', '--net', '--target', pid.trim()]);
+}
+
+/** Each leaves the node alive, and its pod ready. */
+const SILENT_FAULTS = {
+  'the tunnel of another node breaks': { on: 'other', start: cutPodNetwork },
+  'the pod bridge of another node goes down': {
+    on: 'other',
+    start: (node) => setPodBridgeDown(node, 'cni0'),
+  },
+  'the pod of another node refuses connections': { on: 'other', start: refuseInPod },
+  'another node drops forwarded packets': { on: 'other', start: blockForwardChain },
+  'the owner drops forwarded packets': { on: 'owner', start: blockForwardChain },
+} satisfies Record<
+  string,
+  { on: 'owner' | 'other'; start(node: Node, podNetwork: PodNetwork): Promise<Repair> }
+>;
 
 for (const { proxyMode, podNetwork } of CLUSTERS)
   describe(`a dead node, with kube-proxy in ${proxyMode} mode and the pod network ${podNetwork}`, {
@@ -37,6 +75,17 @@ for (const { proxyMode, podNetwork } of CLUSTERS)
     after(() => cluster?.close());
 
     const hasRules = async (node: Node) => (await node.type('nft list tables')).includes('lbd-dead-nodes');
+
+    /** Shows that the fault is still there. */
+    async function assertOnlyOthersAnswer(broken: Node): Promise<void> {
+      using traffic = await Traffic.start(cluster.client, vips[0]);
+      const { opened } = await traffic.stop();
+      assert.deepEqual(failed(opened), []);
+      assert.deepEqual(
+        distinct(opened, 'node'),
+        cluster.others(broken).map(({ name }) => name),
+      );
+    }
 
     async function assertAvoided(dead: Node): Promise<void> {
       const living = cluster.others(dead);
@@ -102,9 +151,60 @@ for (const { proxyMode, podNetwork } of CLUSTERS)
         await until(`no rules on ${node.name}`, async () => !(await hasRules(node)));
     });
 
+    describe('while Kubernetes removes no pod', () => {
+      before(async () => {
+        await cluster.first.type(`mv ${CONTROLLER_MANAGER} /root`);
+        await until('the controller manager to exit', () =>
+          cluster.first.type('! pgrep kube-controller && echo gone'),
+        );
+      });
+      after(() => cluster.first.type(`mv /root/kube-controller-manager.yaml ${CONTROLLER_MANAGER}`));
+
+      /** Resolves with the result of `start`, when new connections to all VIPs succeed again. */
+      async function untilFailuresEnd<T>(
+        context: TestContext,
+        broken: Node,
+        start: () => Promise<T>,
+      ): Promise<T> {
+        const targets = vips.map((ip) => ({ ip, port: 80, protocol: 'TCP' }) as const);
+        await using connections = await NewConnections.start(cluster.client, { targets, idle: 5 });
+        await connections.untilNoneFails(labTimeMs());
+        const isOwner = await Promise.all(vips.map((vip) => broken.has(vip)));
+        const startMs = labTimeMs();
+        const result = await start();
+        await connections.untilNoneFails(labTimeMs(), { timeoutMs: CLUSTER_TIMEOUT_MS });
+        const attempts = await connections.between(startMs, labTimeMs());
+        const seconds = vips.map((vip, index) => {
+          const own = attempts.filter(({ target }) => target === index);
+          return `${(lastFailureMs(own, startMs) / 1_000).toFixed(1)} s at ${vip}${isOwner[index] ? ', which was on that node' : ''}`;
+        });
+        context.diagnostic(`${context.name}: the last one failed after ${seconds.join(' and ')}`);
+        return result;
+      }
+
+      for (const [title, { on, start }] of Object.entries(SILENT_FAULTS))
+        test(`new connections stop failing when ${title}`, async (context) => {
+          const owner = await settledOwner(cluster, vips[0]);
+          const [other = assert.fail()] = cluster.others(cluster.first, owner);
+          const broken = on === 'owner' ? owner : other;
+          const repair = await untilFailuresEnd(context, broken, () => start(broken, podNetwork));
+          await assertOnlyOthersAnswer(broken);
+          await repair();
+          for (const vip of vips) await allPodsAnswer(cluster, vip);
+        });
+
+      test('new connections stop failing when the owner reboots without a drain', async (context) => {
+        const owner = await settledOwner(cluster, vips[0]);
+        await untilFailuresEnd(context, owner, () => owner.shutDown('reboot'));
+        await assertAvoided(owner);
+        await owner.powerOn();
+      });
+    });
+
     test('when the owner loses power, the next owner avoids its pod', async () => {
+      for (const vip of vips) await allPodsAnswer(cluster, vip);
       // Kubernetes never removes the pods of a dead node now, so only lbd can make the remaining tests pass.
-      await cluster.first.type('mv /etc/kubernetes/manifests/kube-controller-manager.yaml /root');
+      await cluster.first.type(`mv ${CONTROLLER_MANAGER} /root`);
       poweredOff = await settledOwner(cluster, vips[0]);
       await poweredOff.losePower();
       await assertAvoided(poweredOff);

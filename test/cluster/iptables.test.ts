@@ -3,7 +3,7 @@ import { after, before, describe, test } from 'node:test';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { podsOnControlPlane, quickStart } from '../support/quick-start.ts';
 import { readmeCommands } from '../vm/support/readme.ts';
-import { deploy, forwards, rolledOut } from './support/app.ts';
+import { deploy, rolledOut } from './support/app.ts';
 import {
   answer,
   inviteOthers,
@@ -14,6 +14,7 @@ import {
 } from './support/lbd.ts';
 import { machineState } from './support/machine-state.ts';
 import type { Node } from './support/node.ts';
+import { allPodsAnswer } from './support/pods-everywhere.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
 import { distinct, failed, Traffic } from './support/traffic.ts';
@@ -105,16 +106,32 @@ describe('a kubeadm cluster with kube-proxy in iptables mode', { skip: SKIP }, (
       await owner.type('lbctl undrain');
     });
 
+    test('a shutdown of the owner fails no connection', async (context) => {
+      const former = await settledOwner(cluster, vip);
+      using traffic = await Traffic.start(cluster.client, vip);
+      await former.shutDown();
+      await cluster.ownerOf(vip, former);
+      await traffic.assertNoFailure(context);
+      await former.powerOn();
+      await joined(cluster);
+    });
+  });
+
+  describe('with a pod on every node', () => {
+    let vip: string;
+
+    before(async () => {
+      [vip] = await deploy(cluster, { name: 'everywhere', nodes: cluster.nodes });
+    });
+    after(() => cluster.kubectl('delete service/everywhere deployment/everywhere'));
+
     const FAULTS: readonly {
       readonly name: string;
-      /** The node hands its VIPs over first. */
-      readonly isOrderly?: true;
       readonly begin: (node: Node) => Promise<void>;
       readonly end: (node: Node) => Promise<void>;
     }[] = [
       {
         name: 'is shut down',
-        isOrderly: true,
         begin: (node) => node.shutDown(),
         end: (node) => node.powerOn(),
       },
@@ -125,13 +142,13 @@ describe('a kubeadm cluster with kube-proxy in iptables mode', { skip: SKIP }, (
         end: (node) => cluster.lab.segment().carrierUp(node.host),
       },
     ];
-    for (const { name, isOrderly, begin, end } of FAULTS) {
+    for (const { name, begin, end } of FAULTS) {
       test(`when the owner ${name}, another node answers all new connections, and keeps them when it returns`, async (context) => {
         const former = await settledOwner(cluster, vip);
         using during = await Traffic.start(cluster.client, vip);
         await begin(former);
-        // Connections that were on their way through a failed owner are lost with it.
-        const sinceMs = isOrderly ? 0 : labTimeMs();
+        // Connections that were on their way through a failed owner, or to its pod, are lost with it.
+        const sinceMs = labTimeMs();
         const owner = await cluster.ownerOf(vip, former);
         await during.assertNoFailure(context, sinceMs);
 
@@ -139,7 +156,7 @@ describe('a kubeadm cluster with kube-proxy in iptables mode', { skip: SKIP }, (
         await end(former);
         await joined(cluster);
         assert.equal((await settledOwner(cluster, vip)).name, owner.name);
-        await forwards([former], vip);
+        await allPodsAnswer(cluster, vip);
         await afterwards.assertNoFailure(context);
       });
     }

@@ -118,15 +118,18 @@ describe('a dual-stack cluster with kube-proxy in nftables mode and a VXLAN pod 
     await Promise.all([overV4, overV6].map((traffic) => traffic.assertNoFailure(context)));
   });
 
-  test('when the owner of the IPv6 VIP loses its cable, another node answers all new connections', async (context) => {
-    const former = await settledOwner(cluster, v6);
-    using traffic = await Traffic.start(cluster.client, v6);
+  test('when the owner of an IPv6 VIP loses its cable, another node answers all new connections', async (context) => {
+    const spec = { ipFamilies: ['IPv6'] };
+    const [vip] = await deploy(cluster, { name: 'everywhere', nodes: cluster.nodes, spec });
+    const former = await settledOwner(cluster, vip);
+    using traffic = await Traffic.start(cluster.client, vip);
     await cluster.lab.segment().carrierDown(former.host);
     const sinceMs = labTimeMs();
-    await cluster.ownerOf(v6, former);
+    await cluster.ownerOf(vip, former);
     await traffic.assertNoFailure(context, sinceMs);
     await cluster.lab.segment().carrierUp(former.host);
     await joined(cluster);
+    await cluster.kubectl('delete service/everywhere deployment/everywhere');
   });
 
   test('the Service of docs/ingress.md admits only the listed clients, and its pod sees their source IP', async () => {

@@ -59,7 +59,7 @@ describe('planned changes in a kubeadm cluster', { skip: SKIP }, () => {
       { name: 'http', port: 80 },
       { name: 'quic', port: 443, protocol: 'UDP' },
     ];
-    [steady] = await deploy(cluster, { name: 'steady', nodes: [cluster.first], spec: { ports } });
+    [steady] = await deploy(cluster, { name: 'steady', nodes: cluster.nodes, spec: { ports } });
   });
   after(() => cluster?.close());
 
@@ -203,7 +203,7 @@ describe('planned changes in a kubeadm cluster', { skip: SKIP }, () => {
       });
 
       test('a preferred node gets its layer 2 VIP back after a power failure, and that fails no connection', async (context) => {
-        const vip = await deployOnNode2('dmz', { nodes: [cluster.first] });
+        const vip = await deployOnNode2('dmz', { nodes: cluster.nodes });
         const preferred = cluster.node('node3');
         await label(preferred.name, `${ZONE} ${FAST}`);
         await ownedBy(vip, preferred.name);

@@ -1,9 +1,13 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { lastFailureMs, NewConnections } from '../support/clients/new-connections.ts';
+import { undo } from '../support/doctor-lab.ts';
+import { labTimeMs } from '../support/lab/lab-time.ts';
+import { blockForwardChain } from '../support/node-faults.ts';
 import { findProblem } from '../support/outcomes.ts';
-import { deploy, rolledOut } from './support/app.ts';
+import { rolledOut } from './support/app.ts';
 import { settledOwner, usePatientTimers } from './support/lbd.ts';
-import type { Node } from './support/node.ts';
+import { CLUSTER_TIMEOUT_MS, type Node } from './support/node.ts';
 import { allPodsAnswer, serveEverywhere } from './support/pods-everywhere.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
@@ -28,24 +32,17 @@ async function cutKubeProxyOff(node: Node): Promise<void> {
   await node.type('nft -f /root/cut.nft');
 }
 
-/** The node's own connections still reach all pods, so its forwarding test passes. */
 async function blockForwarding(node: Node): Promise<AsyncDisposable> {
-  await node.type(
-    "nft 'table inet blocked { chain forward { type filter hook forward priority 0; drop; }; }'",
-  );
-  return { [Symbol.asyncDispose]: async () => void (await node.type('nft delete table inet blocked')) };
+  return undo(await blockForwardChain(node));
 }
 
 describe('the Service probe', { skip: SKIP }, () => {
   let cluster: RealCluster;
   let vip: string;
-  /** Its only pod is on the control plane, so it works whichever worker is broken. */
-  let remoteVip: string;
 
   before(async () => {
     cluster = await RealCluster.boot();
     [vip] = await serveEverywhere(cluster, { proxyMode: 'iptables', podNetwork: 'vxlan', isDualStack: true });
-    [remoteVip] = await deploy(cluster, { name: 'remote', nodes: [cluster.first] });
     await usePatientTimers(cluster);
   });
   after(() => cluster?.close());
@@ -82,29 +79,34 @@ describe('the Service probe', { skip: SKIP }, () => {
   });
 
   test('a cordon moves no VIP to a node whose forward chain has just been blocked', async (context) => {
-    const owner = await settledOwner(cluster, remoteVip);
+    const owner = await settledOwner(cluster, vip);
     const [standby] = cluster.others(cluster.first, owner);
     assert.ok(standby);
-    using traffic = await Traffic.start(cluster.client, remoteVip, 5);
     await using _ = await blockForwarding(standby);
+    using traffic = await Traffic.start(cluster.client, vip, 5);
     await cluster.kubectl(`cordon ${owner.name}`);
-    await until('the reason', async () => (await owner.type(`lbctl explain ${remoteVip}`)).includes('probe'));
+    await until('the reason', async () => (await owner.type(`lbctl explain ${vip}`)).includes('probe'));
     await until('the verdict', async () =>
       findProblem(await owner.status(), 'probe-failed', { host: standby.name }),
     );
     await traffic.assertNoFailure(context);
-    assert.equal(await cluster.ownerOf(remoteVip), owner);
+    assert.equal(await cluster.ownerOf(vip), owner);
     await cluster.kubectl(`uncordon ${owner.name}`);
   });
 
   test('the VIP leaves an owner whose forward chain is blocked', async (context) => {
     await untilNoProbeFails();
-    const owner = await settledOwner(cluster, remoteVip);
+    const owner = await settledOwner(cluster, vip);
+    await using connections = await NewConnections.start(cluster.client, {
+      targets: [{ ip: vip, port: 80, protocol: 'TCP' }],
+    });
     await using _ = await blockForwarding(owner);
-    const blockedAtMs = performance.now();
-    await until('an answer', () => answers(remoteVip));
-    context.diagnostic(`served again after ${Math.round(performance.now() - blockedAtMs)} ms`);
-    assert.notEqual(await cluster.ownerOf(remoteVip), owner);
+    const blockedAtMs = labTimeMs();
+    const attempts = await connections.untilNoneFails(blockedAtMs, { timeoutMs: CLUSTER_TIMEOUT_MS });
+    context.diagnostic(
+      `the last connection failed after ${Math.round(lastFailureMs(attempts, blockedAtMs))} ms`,
+    );
+    assert.notEqual(await cluster.ownerOf(vip), owner);
   });
 
   test('the VIP leaves an owner whose kube-proxy has lost the API server, and all nodes say why', async () => {

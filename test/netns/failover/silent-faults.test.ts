@@ -17,10 +17,10 @@ function untilState(cluster: Cluster, host: LabHost, state: string) {
   return cluster.lbd(host).waitForStatus((status) => status.host.forwarding?.v4 === state, { describe });
 }
 
-/** Both VIPs prefer h3, and their only pod is on h2. */
+/** Both VIPs prefer h3, and have a pod on every node. */
 describe('a silent fault on the preferred node', { skip: SKIP }, () => {
   let cluster: Cluster;
-  let [h1, h2, h3] = [] as unknown as [LabHost, LabHost, LabHost];
+  let [h1, h3] = [] as unknown as [LabHost, LabHost];
 
   const owner = () => cluster.ownerOf(VIPS.near);
   const untilOn = (host: LabHost) =>
@@ -34,7 +34,7 @@ describe('a silent fault on the preferred node', { skip: SKIP }, () => {
 
   before(async () => {
     cluster = await Cluster.start({ hosts: 3, pool: ['10.77.0.200-10.77.0.220', '203.0.113.0/28'] });
-    [h1, h2, h3] = cluster.hosts as [LabHost, LabHost, LabHost];
+    [h1, , h3] = cluster.hosts as [LabHost, LabHost, LabHost];
     const nodes = await Nodes.start(cluster.hosts);
     await nodes.serve({ [VIPS.near]: 'Cluster', [VIPS.far]: 'Cluster' });
     await cluster.createNodes();
@@ -49,7 +49,7 @@ describe('a silent fault on the preferred node', { skip: SKIP }, () => {
         kind: 'EndpointSlice',
         metadata: { name, labels: { 'kubernetes.io/service-name': name } },
         addressType: 'IPv4',
-        endpoints: [{ addresses: [podOf(ip, 2)], nodeName: h2.name }],
+        endpoints: cluster.hosts.map((host, at) => ({ addresses: [podOf(ip, at + 1)], nodeName: host.name })),
         ports: [UDP_PORT],
       });
     }
