@@ -18,7 +18,7 @@ export type Fault = {
   /** The owner of the layer 2 VIPs, or another node. Both advertise the routed VIPs, and serve the active-active ones. */
   readonly on: 'owner' | 'other';
   readonly start: (host: LabHost, site: Site) => Promise<Repair>;
-  /** Whether lbd has no way to help the Service's clients, so that its figure has no goal. */
+  /** Whether lbd cannot choose a better pod for the Service's clients, so that its figure has no goal. */
   readonly isBeyondLbd?: (service: Service) => boolean;
 };
 

@@ -22,8 +22,9 @@ export function testNoHarm(samples: readonly Sample[]): void {
         const [defaults, off] = [comparison.defaults, comparison.off].map(lossesText);
         const worse = judge(sample, comparison).filter(({ tradeOff }) => tradeOff === undefined);
         const report = [`lost with the defaults: ${defaults}`, `with the reactions off: ${off}`];
-        assert.equal(worse.length, 0, [...report, ...worse.map(findingText)].join('\n'));
-        assert.deepEqual([...comparison.slowRecoveries, ...comparison.probing.falseAlarms], []);
+        const { slowRecoveries, probing } = comparison;
+        const problems = [...worse.map(findingText), ...slowRecoveries, ...probing.falseAlarms];
+        assert.equal(problems.length, 0, [...report, ...problems].join('\n'));
         if (!sample.isHarmless) assert.notEqual(off, 'none', 'the fault had no effect');
       });
   });
