@@ -20,6 +20,7 @@ import {
   CTA_PROTOINFO_TCP,
   CTA_PROTOINFO_TCP_STATE,
   CTA_STATUS,
+  CTA_STATUS_MASK,
   CTA_TIMEOUT,
   CTA_TUPLE_IP,
   CTA_TUPLE_ORIG,
@@ -112,6 +113,15 @@ export const DUMP_ALL_ENTRIES: NetfilterRequest = {
   flags: NLM_F_DUMP,
   family: AF_UNSPEC,
   attributes: [],
+};
+
+/** Dumps the entries without a reply, which are few. Linux before 5.15 ignores the filter. */
+export const DUMP_UNANSWERED_ENTRIES: NetfilterRequest = {
+  ...DUMP_ALL_ENTRIES,
+  attributes: [
+    [CTA_STATUS, 0],
+    [CTA_STATUS_MASK, IPS_SEEN_REPLY],
+  ],
 };
 
 const DUMP_FILTERS = {

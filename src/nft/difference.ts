@@ -18,28 +18,32 @@ export function* difference(
   const { sets = [], chains } = wanted;
   const changed = Object.entries(chains).filter(([name, chain]) => !isSame(chain, installed.chains[name]));
   const gone = Object.keys(installed.chains).filter((name) => !(name in chains));
+  const names = new Set(sets.map(({ name }) => name));
+  const newSets = sets.filter(({ name }) => !oldSets.has(name));
+  const goneSets = installed.sets?.filter(({ name }) => !names.has(name)) ?? [];
   const canEdit =
     (installed.parts ?? wanted.parts) === undefined &&
-    sets.length === oldSets.size &&
-    sets.every((set) => isSame(declarationOf(set), declarationOf(oldSets.get(set.name)))) &&
-    (wanted.isEditedInPlace || changed.length + gone.length === 0);
+    sets.every((set) => isSame(declarationOf(set), declarationOf(oldSets.get(set.name) ?? set))) &&
+    (wanted.isEditedInPlace || changed.length + gone.length + newSets.length + goneSets.length === 0);
   if (!canEdit) return [requests.replace(wanted)];
 
-  // A chain must exist for as long as a rule or an element refers to it.
-  const parts: Batch[] = changed.map(([name, chain]) => [
-    name in installed.chains ? requests.flushChain(name) : requests.createChain(name, chain),
-  ]);
+  // A chain or a set must exist for as long as a rule or an element refers to it.
+  const parts: Batch[] = newSets.map((set) => [requests.createSet(set)]);
+  for (const [name, chain] of changed)
+    parts.push([name in installed.chains ? requests.flushChain(name) : requests.createChain(name, chain)]);
   for (const [name, chain] of changed) parts.push(requests.addRules(name, chain));
-  for (const set of sets) parts.push(...(yield* setDifference(requests, oldSets.get(set.name) ?? set, set)));
+  for (const set of sets) {
+    const old = oldSets.get(set.name);
+    parts.push(...(old ? yield* setDifference(requests, old, set) : [requests.addElements(set)]));
+  }
   for (const name of gone) parts.push([requests.flushChain(name)]);
+  for (const set of goneSets) parts.push([requests.deleteSet(set)]);
   for (const name of gone) parts.push([requests.deleteChain(name)]);
   return parts;
 }
 
-function declarationOf(set: FilledSet | undefined) {
-  const { revision: _, ...options } = set?.options ?? {};
-  const value = typeof set?.valueType === 'object' ? set.valueType.id : set?.valueType;
-  return [set?.keyType.id, value, options];
+function declarationOf({ keyType, valueType, options: { revision: _, ...options } }: FilledSet) {
+  return [keyType.id, typeof valueType === 'object' ? valueType.id : valueType, options];
 }
 
 function* setDifference(

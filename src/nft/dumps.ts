@@ -14,6 +14,8 @@ export type DumpedElement<Key, Value> = {
   readonly isEnd: boolean;
   /** 0 if the element has no counter. */
   readonly packets: number;
+  /** The time since a rule added or updated the element; 0 if its set has no timeout. */
+  readonly ageMs: number;
 };
 
 export type RuleCounter = {
@@ -26,7 +28,7 @@ export type RuleCounter = {
 
 /** The elements in one message of a dump. Those that do not have the set's types are left out. */
 export function elementsOfDump<Key, Value>(
-  { keyType, valueType }: FilledSet<Key, Value>,
+  { keyType, valueType, options }: FilledSet<Key, Value>,
   message: NetfilterMessage,
 ): readonly DumpedElement<Key, Value>[] {
   return listAt(message, k.NFTA_SET_ELEM_LIST_ELEMENTS).flatMap((element) => {
@@ -38,7 +40,8 @@ export function elementsOfDump<Key, Value>(
     if (key === undefined || (hasValue && value === undefined)) return [];
     const flags = attributeAt(element, k.NFTA_SET_ELEM_FLAGS)?.at(-1) ?? 0;
     const packets = countAt(element, k.NFTA_SET_ELEM_EXPR, k.NFTA_EXPR_DATA, k.NFTA_COUNTER_PACKETS);
-    return { key, value: value as Value, isEnd: (flags & k.NFT_SET_ELEM_INTERVAL_END) !== 0, packets };
+    const ageMs = options.timeoutMs ? options.timeoutMs - countAt(element, k.NFTA_SET_ELEM_EXPIRATION) : 0;
+    return { key, value: value as Value, isEnd: (flags & k.NFT_SET_ELEM_INTERVAL_END) !== 0, packets, ageMs };
   });
 }
 

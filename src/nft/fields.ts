@@ -1,7 +1,7 @@
 /** The fields of packets and connections under nft's names: `ct state` is `ct.state`, and `tcp dport` is `tcp.dport`. */
 
 import type { Family, Ip } from '../lib/ip.ts';
-import { IPPROTO_ICMP, IPPROTO_ICMPV6, IPPROTO_TCP } from '../sys/constants.ts';
+import { IPPROTO_ICMP, IPPROTO_ICMPV6, IPPROTO_TCP, IPPROTO_UDP } from '../sys/constants.ts';
 import * as k from './constants.ts';
 import {
   type DataType,
@@ -47,7 +47,7 @@ export const SYN = 0x02;
 export const RST = 0x04;
 export const PSH = 0x08;
 export const ACK = 0x10;
-/** The value of `fib.daddrType` for an address of this host (RTN_LOCAL). */
+/** The value of `fib.daddrType` and `fib.saddrType` for an address of this host (RTN_LOCAL). */
 export const LOCAL = 2;
 
 /** The size of the IP header without options, and the offsets of its fields. */
@@ -109,6 +109,10 @@ export const ct = {
   isDnat: ctField(k.NFT_CT_STATUS, MARK).hasAny(k.IPS_DST_NAT),
   /** `ct status ! confirmed`: the first packet that conntrack sees of a connection. */
   isUnconfirmed: ctField(k.NFT_CT_STATUS, MARK).hasNone(k.IPS_CONFIRMED),
+  /** The connection has had DNAT, and is not assured yet. For TCP, that is its handshake without the final ACK. */
+  isDnatHandshake: ctField(k.NFT_CT_STATUS, MARK)
+    .and(k.IPS_DST_NAT | k.IPS_ASSURED)
+    .is(k.IPS_DST_NAT),
   direction: ctField(k.NFT_CT_DIRECTION, U8),
   mark: ctField(k.NFT_CT_MARK, MARK),
   zone: ctField(k.NFT_CT_ZONE, HOST_U16),
@@ -121,6 +125,7 @@ function fibField<Value>(result: number, flags: number, type: DataType<Value>): 
 }
 
 export const fib = {
+  saddrType: fibField(k.NFT_FIB_RESULT_ADDRTYPE, k.NFTA_FIB_F_SADDR, MARK),
   daddrType: fibField(k.NFT_FIB_RESULT_ADDRTYPE, k.NFTA_FIB_F_DADDR, MARK),
   /** `fib daddr . iif type`: only an address of the input NIC is local. */
   daddrTypeOnIif: fibField(k.NFT_FIB_RESULT_ADDRTYPE, k.NFTA_FIB_F_DADDR | k.NFTA_FIB_F_IIF, MARK),
@@ -169,6 +174,9 @@ export const tcp = {
   /** `ct original proto-dst` */
   originalDport: ctOriginal(k.NFT_CT_PROTO_DST, PORT).implying(isTcp),
 };
+
+export const isUdp = meta.l4proto.is(IPPROTO_UDP);
+export const udp = { originalDport: ctOriginal(k.NFT_CT_PROTO_DST, PORT).implying(isUdp) };
 
 function addressField(offset: number, type: DataType<Ip>, checksums: Checksums): SettableOperand<Ip> {
   return new SettableOperand(

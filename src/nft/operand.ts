@@ -151,7 +151,7 @@ export function concat<const Values extends readonly unknown[]>(
   );
 }
 
-/** `jhash input mod modulus seed seed`, as a key of its own. It cannot be part of a concatenation. */
+/** `jhash input mod modulus seed seed`, as a key. In a concatenation it must come first, because it overwrites the later parts. */
 export function jhash<Value>(input: Operand<Value>, modulus: number, seed: number): Operand<number> {
   const hash = (register: number) =>
     expression(

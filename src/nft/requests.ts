@@ -72,7 +72,7 @@ export class TableRequests {
   /** Each part may refer to the parts before it, and the rest to all of them. */
   *#create({ parts = [], sets = [], chains }: Table): Batch {
     for (const part of parts) yield* this.#create(part);
-    for (const set of sets) yield this.#createSet(set);
+    for (const set of sets) yield this.createSet(set);
     for (const [name, chain] of Object.entries(chains)) yield this.createChain(name, chain);
     for (const set of sets) yield* this.addElements(set);
     for (const [name, chain] of Object.entries(chains)) yield* this.addRules(name, chain);
@@ -117,6 +117,11 @@ export class TableRequests {
     return this.#request(k.NFT_MSG_DELCHAIN, [[k.NFTA_CHAIN_NAME, name]]);
   }
 
+  /** The kernel rejects this while a rule refers to the set. */
+  deleteSet({ name }: FilledSet): NetfilterRequest {
+    return this.#request(k.NFT_MSG_DELSET, [[k.NFTA_SET_NAME, name]]);
+  }
+
   addElements(set: FilledSet, elements = set.elements()): Batch {
     return this.#elementRequests(k.NFT_MSG_NEWSETELEM, set, elements);
   }
@@ -146,7 +151,8 @@ export class TableRequests {
     return this.#request(type, attributes.slice(1), flags);
   }
 
-  #createSet({ name, keyType, valueType, options }: FilledSet): NetfilterRequest {
+  /** Creates a set without its elements, which may refer to chains that do not exist yet. */
+  createSet({ name, keyType, valueType, options }: FilledSet): NetfilterRequest {
     const { flags = [], size, timeoutMs, counter, limitPerS } = options;
     const value = valueType === 'verdict' ? { id: k.NFT_DATA_VERDICT, bytes: undefined } : valueType;
     return this.#request(k.NFT_MSG_NEWSET, [
@@ -197,6 +203,10 @@ export class TableRequests {
 /** The name of the table that a request is for. */
 export function tableNameOf({ attributes }: NetfilterRequest): string {
   return String(attributes[0]?.[1]).slice(0, -NAME_SUFFIX.length);
+}
+
+export function isElementDump({ subsystem, type }: NetfilterRequest): boolean {
+  return subsystem === k.NFNL_SUBSYS_NFTABLES && type === k.NFT_MSG_GETSETELEM;
 }
 
 function encodeElement({ keyType, valueType }: FilledSet, element: Element<unknown, unknown>): Attribute {

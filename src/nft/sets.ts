@@ -86,6 +86,11 @@ export class NftSet<Key, Value = never> implements FilledSet<Key, Value> {
     return this.#change(k.NFT_DYNSET_OP_UPDATE, key);
   }
 
+  /** `add @set { key }`: adds the key, and leaves the timeout of an existing one alone. */
+  add(key: Operand<Key> = this.#key): Statement {
+    return this.#change(k.NFT_DYNSET_OP_ADD, key);
+  }
+
   /** `add @set { key counter }` */
   count(key: Operand<Key> = this.#key): Statement {
     return this.#change(k.NFT_DYNSET_OP_ADD, key, [k.NFTA_DYNSET_EXPR, expressionBody('counter')]);

@@ -15,7 +15,7 @@ export type Table = {
   readonly chains: Readonly<Record<string, Chain>>;
   /** More sets and chains, built one part at a time so that the event loop is not blocked. A table with parts is always replaced. */
   readonly parts?: Iterable<Table>;
-  /** Changed chains are rewritten, so that the other chains keep their counters and elements their rates. Otherwise the table is replaced. */
+  /** Changed chains are rewritten, and sets come and go, so that the other chains keep their counters and elements their rates. Otherwise the table is replaced. */
   readonly isEditedInPlace?: true;
 };
 

@@ -71,6 +71,8 @@ export class NftModel {
           `set ${at(k.NFTA_SET_NAME)}`,
           attributes.filter(([each]) => each !== k.NFTA_SET_ID),
         );
+      case k.NFT_MSG_DELSET:
+        return assert.ok(table.delete(`set ${at(k.NFTA_SET_NAME)}`));
       case k.NFT_MSG_NEWSETELEM:
         for (const { key, text } of elements) {
           assert.equal(set().get(key) ?? text, text, 'the key has another value');

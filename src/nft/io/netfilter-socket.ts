@@ -1,4 +1,4 @@
-import { close, read, write } from 'node:fs';
+import { close, read, readSync, write, writeSync } from 'node:fs';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { errnoName } from '../../iface/netlink/netlink-constants.ts';
@@ -23,10 +23,11 @@ import {
   type NetfilterMessage,
   type NetfilterRequest,
 } from '../message.ts';
+import { isElementDump } from '../requests.ts';
 
 /** The receive buffer size. The kernel sends at most 32 KiB per datagram. */
 const DATAGRAM_BYTES = 65_536;
-/** lbd yields to the event loop after encoding a message of at least this size. */
+/** lbd yields to the event loop after encoding a message of at least this size. The kernel's parts of a dump may be half as large. */
 const YIELD_AFTER_BYTES = 4_096;
 /** The send buffer must hold a whole nftables transaction, including all elements of all maps. */
 const SEND_BUFFER_BYTES = 16 * 1024 * 1024;
@@ -34,9 +35,16 @@ const SEND_BUFFER_BYTES = 16 * 1024 * 1024;
 const writeFd = promisify(write);
 const readFd = promisify(read);
 
+/** The system calls of one exchange. `read` gives the number of bytes. */
+type Calls = {
+  write(datagram: Uint8Array): unknown;
+  read(buffer: Uint8Array): number | Promise<number>;
+};
+
 /**
  * A netlink socket for netfilter. Its system calls block while kube-proxy writes the rules for thousands of Services, so they run in
- * libuv's thread pool, like file I/O, and do not stall the event loop.
+ * libuv's thread pool, like file I/O, and do not stall the event loop. Only a dump of elements runs at once: it takes no lock, and an
+ * idle host, which reads some sets every second, would spend most of that time on waking the threads.
  */
 export class NetfilterSocket {
   readonly fd: number;
@@ -45,6 +53,16 @@ export class NetfilterSocket {
   /** The netlink sequence number of the last request. It advances by two, because a batch uses two numbers. */
   #sequence = 0;
   #isUnprivileged = false;
+  /** Exchanges do not overlap, and `onMessage` copies what it keeps. */
+  readonly #buffer = new Uint8Array(DATAGRAM_BYTES);
+  readonly #inThreadPool: Calls = {
+    write: (datagram) => this.#send(datagram),
+    read: async (buffer) => (await readFd(this.fd, buffer, 0, buffer.length, null)).bytesRead,
+  };
+  readonly #atOnce: Calls = {
+    write: (datagram) => writeSync(this.fd, datagram),
+    read: (buffer) => readSync(this.fd, buffer),
+  };
 
   /** Discards unread responses first, because `fd` may be inherited from a process that exited before reading them. */
   constructor(fd: number) {
@@ -76,12 +94,13 @@ export class NetfilterSocket {
     onMessage: (message: NetfilterMessage) => void,
     hasEnough?: () => boolean,
   ): Promise<string | undefined> {
-    return this.#enqueue((sequence) => [encodeRequest(request, sequence)], onMessage, hasEnough);
+    const calls = isElementDump(request) ? this.#atOnce : this.#inThreadPool;
+    return this.#enqueue(calls, (sequence) => [encodeRequest(request, sequence)], onMessage, hasEnough);
   }
 
   /** Sends a batch of nftables changes, which the kernel applies atomically. Resolves with the first errno, if any. */
   async change(requests: Iterable<NetfilterRequest>): Promise<string | undefined> {
-    const errno = await this.#enqueue((sequence) => encodeBatch(requests, sequence));
+    const errno = await this.#enqueue(this.#inThreadPool, (sequence) => encodeBatch(requests, sequence));
     return errno === 'EPERM' && this.#isUnprivileged ? REWRITING_REFUSED : errno;
   }
 
@@ -91,6 +110,7 @@ export class NetfilterSocket {
   }
 
   #enqueue(
+    calls: Calls,
     encode: (sequence: number) => Iterable<Uint8Array>,
     onMessage: (message: NetfilterMessage) => void = () => {},
     hasEnough: () => boolean = () => false,
@@ -98,7 +118,7 @@ export class NetfilterSocket {
     this.#sequence = (this.#sequence + 2) >>> 0;
     const sequence = this.#sequence;
     const result = this.#lastRequest.then(() =>
-      this.#exchange(encode(sequence), sequence, onMessage, hasEnough),
+      this.#exchange(calls, encode(sequence), sequence, onMessage, hasEnough),
     );
     this.#lastRequest = result.catch(() => {});
     return result;
@@ -106,8 +126,7 @@ export class NetfilterSocket {
 
   /** Reads and discards all unread responses. The socket is non-blocking, so this ends by rejecting with EAGAIN. */
   async #discardResponses(): Promise<never> {
-    const buffer = new Uint8Array(DATAGRAM_BYTES);
-    for (;;) await readFd(this.fd, buffer, 0, buffer.length, null);
+    for (;;) await this.#inThreadPool.read(this.#buffer);
   }
 
   async #send(datagram: Uint8Array): Promise<void> {
@@ -124,6 +143,7 @@ export class NetfilterSocket {
   }
 
   async #exchange(
+    calls: Calls,
     request: Iterable<Uint8Array>,
     sequence: number,
     onMessage: (message: NetfilterMessage) => void,
@@ -135,12 +155,11 @@ export class NetfilterSocket {
       // Yield to the event loop, because encoding thousands of elements takes a long time.
       if (part.length >= YIELD_AFTER_BYTES) await nextTurn();
     }
-    await this.#send(Buffer.concat(parts));
-    const buffer = new Uint8Array(DATAGRAM_BYTES);
+    await calls.write(Buffer.concat(parts));
     let failure: string | undefined;
     for (;;) {
-      const { bytesRead } = await readFd(this.fd, buffer, 0, buffer.length, null);
-      const messages = decodeMessages(buffer.subarray(0, bytesRead));
+      const bytesRead = await calls.read(this.#buffer);
+      const messages = decodeMessages(this.#buffer.subarray(0, bytesRead));
       if (messages === undefined) return 'EPROTO';
       for (const message of messages) {
         const isLast = message.sequence === sequence;
@@ -151,6 +170,7 @@ export class NetfilterSocket {
         if (message.kind === 'answer' && isLast) return failure;
       }
       if (hasEnough()) return failure;
+      if (calls === this.#atOnce && bytesRead >= YIELD_AFTER_BYTES / 2) await nextTurn();
     }
   }
 }

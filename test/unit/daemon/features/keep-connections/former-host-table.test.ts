@@ -33,7 +33,7 @@ test('map elements are decoded with their packet counts', () => {
   const messages = decodeMessages(Uint8Array.of(...DUMPED, ...DONE)) ?? [];
   assert.deepEqual(
     messages.flatMap((message) => elementsOfDump(hostMap('v6', 'last-host'), message)),
-    [{ key: [ELEMENT.ifIndex, ELEMENT.ip], value: ELEMENT.host, isEnd: false, packets: 7 }],
+    [{ key: [ELEMENT.ifIndex, ELEMENT.ip], value: ELEMENT.host, isEnd: false, packets: 7, ageMs: 0 }],
   );
   assert.deepEqual(messages.at(-1), { kind: 'answer', sequence: 2, errno: 0 });
 });
