@@ -603,6 +603,8 @@ export type Explanation = {
     readonly egress?: ServiceEgress;
     /** The Service's pods on dead nodes, and whether this host steers connections away from them. Absent if there are none. */
     readonly deadNodes?: ServiceDeadNodes;
+    /** Absent if this host avoids none. */
+    readonly silentPods?: ServiceSilentPods;
     /** Why routers may break the Service's `sessionAffinity: ClientIP`; absent if they cannot. */
     readonly affinity?: string;
   }[];
@@ -637,6 +639,20 @@ export type ServiceDeadNodes = {
   readonly nodes: readonly string[];
   /** Why connections still go to pods on the dead nodes; absent if they avoid them. */
   readonly reason?: string;
+};
+
+/** The ports of a Service's ready pods that accept no connection from this host, so that new connections through it avoid them. */
+export type ServiceSilentPods = {
+  readonly count: number;
+  /** The first ones. */
+  readonly pods: readonly {
+    readonly name?: string;
+    readonly ip: string;
+    readonly port: number;
+    readonly node?: string;
+  }[];
+  /** The node of all of them, if they share one. */
+  readonly node?: string;
 };
 
 /** The nodes whose pods should use the Service's VIP as their egress IP (`lbd.io/egress`). */

@@ -371,7 +371,11 @@ function proxiedEndpointsOf(slice: RawRecord): Pick<EndpointSlice, 'ready' | 'po
   const ports = portsOf(slice['ports']);
   const ready = listOf(slice['endpoints'], MAX_ENDPOINTS).flatMap((entry) => {
     const { node, ready: isReady } = endpointOf(recordOf(entry));
-    return isReady ? addressesOfEndpoints([entry]).map((ip) => ({ ip, node })) : [];
+    if (!isReady) return [];
+    const name = shortTextOf(recordOf(recordOf(entry)['targetRef'])['name'], MAX_NAME_LENGTH);
+    return addressesOfEndpoints([entry]).map((ip) =>
+      name === undefined ? { ip, node } : { ip, node, name },
+    );
   });
   return ports.length === 0 || ready.length === 0 ? {} : { ready, ports };
 }

@@ -97,6 +97,8 @@ export const EVENT_REASONS = {
       NotAdvertised: '[No host advertises](problems.md#not-advertised) the route of a routed VIP.',
       ProbeFailed:
         'The VIP [does not answer probes](problems.md#probe-failed) through the host that the message names.',
+      PodsAvoided:
+        'Ready pods [accept no connection](problems.md#pods-avoided) from a host, so it sends new ones to other pods. The message names the pods.',
       AddressConflict: "Another machine answers for the VIP, or the status had a host's own IP.",
       AddressLost: 'A layer 2 VIP expired before its owner renewed it. lbd probes it and adds it again.',
       AddressRepaired: 'Another program removed or changed the VIP on the NIC, and lbd restored it.',

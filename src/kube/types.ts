@@ -180,9 +180,12 @@ export type EndpointSlice = {
   /** The pod IPs on this node, ready or not. Absent if there are none, or the EndpointSlice controller does not manage the slice. */
   readonly pods?: readonly Ip[];
   /** The ready endpoints that kube-proxy uses. Absent, like `ports`, if the slice has no ready endpoint or no port. */
-  readonly ready?: readonly { readonly ip: Ip; readonly node: NodeName | undefined }[];
+  readonly ready?: readonly ReadyPod[];
   readonly ports?: readonly ServicePort[];
 };
+
+/** `name` is absent if the endpoint has no `targetRef`. */
+export type ReadyPod = { readonly ip: Ip; readonly node: NodeName | undefined; readonly name?: string };
 
 export type Endpoint = {
   readonly node: NodeName | undefined;

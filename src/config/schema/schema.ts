@@ -284,7 +284,7 @@ function deadNodesKeys() {
     enabled: withDefault(
       z.boolean(),
       true,
-      'Send new connections to a VIP only to pods on live nodes. TCP connections to pods on a failed node are reset when Kubernetes marks it not ready, or when it reboots. Requires [gossip].',
+      'Send new connections to a VIP only to pods that answer. With [gossip], also avoid the pods of a node that is dead or shuts down. TCP connections to pods on a dead node are reset when Kubernetes marks it not ready, or when it reboots.',
     ),
     reset_early: withDefault(
       z.boolean(),

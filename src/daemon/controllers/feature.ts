@@ -108,7 +108,6 @@ export type Features = {
   failsProbe(ip: Ip, service: string): boolean;
   /** Probes the VIP's Services, or only one, through each eligible host. Rejects with `ControlRefusal`. */
   probeVip(ip: Ip, service: string | undefined): Promise<ProbeDocument | undefined>;
-  /** The feature's metrics. They are exported only on hosts with gossip. */
   metrics(): readonly Metric[];
   explainService(service: Service): ServiceDetails;
   /** What a move of these Services' VIP would cost, if `followsCordon()` is false for them. */

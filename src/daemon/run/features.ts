@@ -9,6 +9,7 @@ import { ebpfFeature } from '../features/ebpf/feature.ts';
 import { egressFeature } from '../features/egress/feature.ts';
 import { keepConnectionsFeature } from '../features/keep-connections/feature.ts';
 import { mtuRelayFeature } from '../features/mtu-relay/feature.ts';
+import { observerFeature } from '../features/observer/feature.ts';
 import { routedConnectionsFeature } from '../features/routed-connections/feature.ts';
 import { servicePortsOnlyFeature } from '../features/service-ports-only/feature.ts';
 import { spreadFeature } from '../features/spread/feature.ts';
@@ -21,6 +22,7 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
   const withAgentsView = { ...core, ebpfProxy: ebpf.ebpfProxy };
   const kept = keepConnectionsFeature(withAgentsView, ebpf.gate);
   const spread = spreadFeature(core, kept.probes);
+  const observing = observerFeature(core);
   return combineFeatures([
     servicePortsOnlyFeature(core),
     ebpf,
@@ -28,7 +30,8 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
     spread,
     egressFeature(core, kept.probes),
     cordonFeature(core, kept, context, ebpf.gate),
-    deadNodesFeature(core, ebpf.gate),
+    observing,
+    deadNodesFeature(core, ebpf.gate, observing.observer),
     routedConnectionsFeature(withAgentsView, kept.probes),
     mtuRelayFeature(core),
     bgpMigrationFeature(core),

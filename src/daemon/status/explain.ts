@@ -67,7 +67,7 @@ export type ExplainSources = {
 };
 
 /** The fields that optional features add to the explanation of a Service. */
-export type ServiceDetails = Pick<Explanation['services'][number], 'deadNodes' | 'egress'>;
+export type ServiceDetails = Pick<Explanation['services'][number], 'deadNodes' | 'silentPods' | 'egress'>;
 export type AddressDetails = Pick<
   AddressExplanation,
   'lastMove' | 'dampers' | 'formerHost' | 'onMove' | 'ring' | 'sharing' | 'client'

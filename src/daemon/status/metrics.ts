@@ -91,9 +91,9 @@ export function metricsByTopic(sources: MetricSources): Readonly<Record<string, 
     ...(gossip && {
       Members: memberMetrics(gossip),
       'Ownership and failover': ownershipMetrics(gossip),
-      'Optional features': sources.features,
       'Gossip traffic': trafficMetrics(gossip.counters),
     }),
+    'Optional features': sources.features,
   };
 }
 

@@ -58,6 +58,8 @@ export const FLAGS = {
   failsProbesV6: 56,
   /** The member has the warning `pods-unreachable`. Only for reports. */
   missesTenantPods: 60,
+  /** The member's whole host shuts down, so its pods are about to end. */
+  isShuttingDown: 61,
 } as const;
 
 /** How long others may wait for a host's lbd to return. The longest covers a watchdog restart. */

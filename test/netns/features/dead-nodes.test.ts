@@ -167,12 +167,12 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
 
   test('lbctl explain says which Services avoid them, and why others do not', async () => {
     assert.deepEqual(await explain('v4'), { nodes: ['h3'] });
-    assert.match((await explain('sticky'))?.reason ?? '', /sessionAffinity/);
+    assert.deepEqual(await explain('sticky'), { nodes: ['h3'] });
     const lonely = await explain('lonely');
     assert.deepEqual(lonely?.nodes, ['h3']);
     assert.match(lonely?.reason ?? '', /no ready pod/);
     const stdout = await listed(h1, 'set ip lbd-dead-nodes vips');
-    const expected = [vips.v4, vips.spread, vips.routed, vips.guarded];
+    const expected = [vips.v4, vips.spread, vips.routed, vips.guarded, vips.sticky];
     assert.deepEqual(stdout.match(/\d+(\.\d+){3}/g)?.sort(), expected.sort());
   });
 

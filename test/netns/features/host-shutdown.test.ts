@@ -3,8 +3,9 @@ import { test } from 'node:test';
 import { LongConnections } from '../../support/clients/long-connections.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { untilOthersPrepared } from '../../support/former-owners.ts';
+import { listed } from '../../support/nft-listing.ts';
 import { SKIP } from '../../support/scenario.ts';
-import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
+import { listPods, Nodes } from '../../support/stand-ins/kube-proxy.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
 import { waitFor } from '../../support/wait.ts';
 
@@ -53,4 +54,28 @@ test('a client that reconnects after the reset is not reset again by a host that
 
   await managers.find(({ host }) => host === owner)?.shutDown();
   assert.equal(await client.waitForLine(/^second/), 'second: echo');
+});
+
+test('the pods of a host are avoided from the beginning of its shutdown, but not after a restart or a stop', {
+  skip: SKIP,
+}, async (context) => {
+  ServiceManager.build();
+  const cluster = await Cluster.start({ hosts: 3, gossip: 'drain_on_stop = true' });
+  context.after(() => cluster.close());
+  await cluster.createNodes();
+  const nodes = await Nodes.start(cluster.hosts);
+  const managers = await ServiceManager.startAll(cluster);
+  const { ip, owner } = await cluster.serve({ name: 'web' });
+  await listPods(cluster.lab, 'web', ip, cluster.hosts);
+  await nodes.serve({ [ip]: 'Cluster' });
+  const [stopped = assert.fail(), leaving = assert.fail()] = managers.filter(({ host }) => host !== owner);
+  const output = () => managers.find(({ host }) => host === owner)?.output ?? '';
+  await leaving.upgrade(cluster.toml(leaving.host));
+  await stopped.stop();
+  assert.doesNotMatch(output(), /dead-nodes\.avoided/);
+
+  await leaving.shutDown();
+  await waitFor(() => output().includes('dead-nodes.avoided'), { describe: 'the avoidance' });
+  const targets = (await listed(owner, 'map ip lbd-dead-nodes pods')).match(/(?<=10\.244\.)\d/g) ?? [];
+  assert.deepEqual(targets.map((node) => `h${node}`).sort(), [owner.name, stopped.host.name].sort());
 });

@@ -21,6 +21,7 @@ export const DEFAULT_SECTIONS = [
   'Gossip and control',
   'Port filter',
   'Connection forwarding',
+  'Observing clients',
 ];
 
 /** What exists for moments only, so that a snapshot may or may not have it. */

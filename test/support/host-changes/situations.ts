@@ -25,8 +25,8 @@ const ROUTED = ['Routed VIPs', 'Automatic return paths', 'Return paths'];
 const VIP_NETWORK = ['VIP networks', 'Return paths'];
 
 export const SITUATIONS: Readonly<Record<string, Situation>> = {
-  'dead-nodes': {
-    shows: ['While a node is dead'],
+  'observer and dead-nodes': {
+    shows: ['Observing clients', 'While pods are avoided'],
     act: ({ h2 }) => h2.powerOff(),
   },
   'no Service proxy': {

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MIGRATION_TABLE } from '../../../src/daemon/features/bgp-migration/migration-table.ts';
+import { REDIRECT_TABLE } from '../../../src/daemon/features/dead-nodes/redirect-table.ts';
+import type { Redirect } from '../../../src/daemon/features/dead-nodes/types.ts';
 import { EGRESS_TABLE } from '../../../src/daemon/features/egress/egress-table.ts';
 import {
   type NamedGroups,
@@ -89,6 +91,17 @@ function egressOf([blocks = [], pods = [], networks = []]: readonly (readonly nu
   };
 }
 
+/** The Service on port 2 has the policy Local, and those on the ports above have session affinity. */
+function redirectsOf([ports = [], pods = []]: readonly (readonly number[])[]): readonly Redirect[] {
+  return ports.map((port) => ({
+    ...{ vip: v4(200), protocol: 6, port, sources: undefined, deadPods: [[{ ip: v4(99), node: undefined }]] },
+    targets: [{ ips: [v4(100), ...pods.map(v4)], port }],
+    ...(port === 2 && { isLocal: true }),
+    ...(port > 2 && { isSticky: true }),
+  }));
+}
+
+endsAsReplaced(REDIRECT_TABLE, fc.array(fc.tuple(some, some).map(redirectsOf)));
 endsAsReplaced(RING_TABLE.only('v4'), fc.array(fc.tuple(some, some).map((each) => ringOf(...each))));
 endsAsReplaced(EGRESS_TABLE, fc.array(fc.tuple(some, some, some).map(egressOf)));
 endsAsReplaced(
@@ -171,4 +184,13 @@ test('a NAT table stays when its last element goes, and is replaced after a reje
   await apply(SERVED);
   kernel.error = undefined;
   assert.ok((await apply(SERVED)).includes(k.NFT_MSG_DELTABLE));
+});
+
+test("a change of one Service's pods leaves the chains and the noted clients of another alone", async () => {
+  const { apply } = install(REDIRECT_TABLE);
+  const sticky = redirectsOf([[3], [1]]);
+  await apply([...redirectsOf([[1], [1]]), ...sticky]);
+  const sent = await apply([...redirectsOf([[1], [1, 2]]), ...sticky]);
+  const others = sent.filter((type) => type !== k.NFT_MSG_NEWSETELEM && type !== k.NFT_MSG_DELSETELEM);
+  assert.deepEqual(others, [k.NFT_MSG_NEWCHAIN, k.NFT_MSG_NEWRULE, k.NFT_MSG_DELRULE, k.NFT_MSG_DELCHAIN]);
 });

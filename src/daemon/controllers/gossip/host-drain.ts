@@ -7,6 +7,8 @@ export class HostDrain {
   #isDraining: boolean;
   #isExiting = false;
   #isForStop = false;
+  /** lbd stops because the whole host shuts down, whether or not it drains. */
+  isShuttingDown = false;
 
   constructor(stateDirectory: string, logger: Logger) {
     this.#file = new DrainFile(stateDirectory, logger);

@@ -141,6 +141,7 @@ function join(
       forgetRequests: removal.requests,
       isStopping: hostWatches.drain.isForStop,
       isExiting: hostWatches.drain.isExiting,
+      isShuttingDown: hostWatches.drain.isShuttingDown,
       ...hostWatches.forwarding.facts,
       missesTenantPods: hostWatches.forwarding.problems().some(({ code }) => code === 'pods-unreachable'),
       hasCiliumProxy: hostWatches.ciliumNodes().has(currentConfig().host.node),

@@ -4,8 +4,8 @@ import type { NodeName } from '../../../kube/types.ts';
 import { familyOf, type Ip } from '../../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../../lib/steps.ts';
 import type { Gate } from '../common/gate.ts';
-import type { Redirect } from './redirects.ts';
-import { type AffectedService, planRedirects, type RedirectPlan } from './redirects.ts';
+import { planRedirects } from './redirects.ts';
+import type { AffectedService, Redirect, RedirectPlan } from './types.ts';
 
 /** Plans redirects of TCP ports only, and only to pods that see the same source as they would through Cilium. */
 export function* planRedirectsBehindGate(
@@ -20,7 +20,7 @@ export function* planRedirectsBehindGate(
   const isUsable = (node: string | undefined) =>
     node !== undefined && (node !== ownNode || gate.mayRedirectToLocalPods);
   yield* eachInSteps(candidates, ({ service, vips, slices }) => {
-    if (gate.whyNotRedirected(service) !== undefined) return;
+    if (service.isSticky || gate.whyNotRedirected(service) !== undefined) return;
     for (const { ip, node } of slices.flatMap(({ ready = [] }) => ready))
       if (node === ownNode) ownPods.add(ip);
     const admitsClients = (vip: Ip) =>

@@ -1,19 +1,23 @@
 import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../../kube/io/kube-proxy-metrics.ts';
 import { runtimeFile } from '../../../sys/files/runtime-file.ts';
+import { probeTcpPath } from '../../../sys/sockets/path-probe.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import type { Gate } from '../common/gate.ts';
+import type { Observer } from '../common/observer.ts';
 import { DeadNodes } from './io/dead-nodes.ts';
 import { RedirectDriver } from './io/redirect-driver.ts';
 import { ViewFile } from './io/view-file.ts';
 import { deadNodeMetrics } from './status.ts';
 
-/** `[dead_nodes]`: steers connections to a VIP away from the pods of a dead node, before Kubernetes marks the Node NotReady. */
-export function deadNodesFeature(core: FeatureHost, gate: Gate): Feature {
+/** `[dead_nodes]`: steers connections to a VIP away from pods that Kubernetes calls ready, but that are silent or on a dead node. */
+export function deadNodesFeature(core: FeatureHost, gate: Gate, observer: Observer): Feature {
   const { changes, peers } = core;
   const kubeProxy = new KubeProxyMetrics(KUBE_PROXY_METRICS);
   const nodes = new DeadNodes({
     ...core,
     gate,
+    observer,
+    connect: probeTcpPath,
     driver: new RedirectDriver(),
     viewFile: new ViewFile(runtimeFile(process.env, 'dead-nodes.json')),
     readProxyChangeTime: () => kubeProxy.lastSyncQueuedAtMs(),
@@ -26,7 +30,7 @@ export function deadNodesFeature(core: FeatureHost, gate: Gate): Feature {
     controllers: [nodes],
     start: () => nodes.start(),
     needsDeadMember: (member) => nodes.isAvoided(peers().get(member)?.node),
-    metrics: () => deadNodeMetrics(nodes.counts),
+    metrics: () => [...deadNodeMetrics(nodes.counts), nodes.silentPodMetric],
     explainService: (service) => nodes.explain(service),
   };
 }

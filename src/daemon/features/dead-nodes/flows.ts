@@ -1,6 +1,5 @@
-/** Selects the conntrack entries that still point to pods on dead nodes. */
+/** Selects the conntrack entries that still point to avoided pods. */
 
-import type { NodeName } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import {
   type ConntrackKey,
@@ -13,7 +12,7 @@ import {
 } from '../../../nft/conntrack-codec.ts';
 import type { NetfilterMessage } from '../../../nft/message.ts';
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
-import type { Redirect } from './redirects.ts';
+import type { AvoidedPod, Redirect } from './types.ts';
 
 export type Flow = Pick<Redirect, 'vip' | 'protocol' | 'port'> & {
   readonly pod: Ip;
@@ -24,21 +23,21 @@ export type Flow = Pick<Redirect, 'vip' | 'protocol' | 'port'> & {
 };
 
 /**
- * Which conntrack entries of a dead node's pods are deleted. `unanswered`: TCP connections that got no reply, so that the next SYN
+ * Which conntrack entries of an avoided pod are deleted. `unanswered`: TCP connections that got no reply, so that the next SYN
  * reaches another pod. `udp`: also UDP flows, which never expire while the client sends. `all`: also established TCP connections.
  */
 export type FlowDeletionLevel = 'unanswered' | 'udp' | 'all';
 
 export function flowDeletionFilter(
   redirects: readonly Redirect[],
-  deletionLevelOf: (node: NodeName) => FlowDeletionLevel | undefined,
+  deletionLevelOf: (pod: AvoidedPod) => FlowDeletionLevel | undefined,
 ): (flow: Flow) => boolean {
-  const nodeByTarget = new Map<string, NodeName>();
+  const podByTarget = new Map<string, AvoidedPod>();
   for (const { vip, protocol, port, deadPods } of redirects)
-    for (const { ip, node } of deadPods.flat()) nodeByTarget.set(`${vip} ${protocol} ${port} ${ip}`, node);
+    for (const pod of deadPods.flat()) podByTarget.set(`${vip} ${protocol} ${port} ${pod.ip}`, pod);
   return ({ vip, protocol, port, pod, hasReply }) => {
-    const node = nodeByTarget.get(`${vip} ${protocol} ${port} ${pod}`);
-    const level = node && deletionLevelOf(node);
+    const avoided = podByTarget.get(`${vip} ${protocol} ${port} ${pod}`);
+    const level = avoided && deletionLevelOf(avoided);
     if (level === undefined) return false;
     return protocol === IPPROTO_TCP ? level === 'all' || !hasReply : level !== 'unanswered';
   };

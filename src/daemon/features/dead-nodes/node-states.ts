@@ -4,6 +4,7 @@
  *   it answers no ARP or NDP probe, but another machine does   new connections avoid its pods; undone at once if it returns
  *   that has lasted for MAX_VM_FREEZE_MS                       UDP flows move to other pods
  *   its Node becomes NotReady, or it reboots                   TCP connections are reset
+ *   it gossips that it shuts down                              the first two at once, because its pods are about to end
  *
  * A Node that was already NotReady may only lack its kubelet, so its silence must last for NODE_GRACE_MS. A node normally recovers
  * when its gossip resumes. If only its kernel replies again, it has probably rebooted and lost its pods, which Kubernetes may not
@@ -33,13 +34,15 @@ type DeadNode = {
 export class NodeStates {
   /** The nodes that lbd currently treats as dead. Bounded by the number of gossip members. */
   readonly #deadNodes = new Map<NodeName, DeadNode>();
+  shuttingDown: ReadonlySet<NodeName> = new Set();
 
   get dead(): ReadonlySet<NodeName> {
-    return new Set(this.#deadNodes.keys());
+    return this.shuttingDown.union(this.#deadNodes);
   }
 
   deletionLevelOf(node: NodeName): FlowDeletionLevel | undefined {
-    return this.#deadNodes.get(node)?.deletion;
+    const level = this.#deadNodes.get(node)?.deletion;
+    return level !== 'all' && this.shuttingDown.has(node) ? 'udp' : level;
   }
 
   /** Decides from probe results (`probeResultOf`) which `suspects` are dead. `resetEarly` is the setting `[dead_nodes] reset_early`. */

@@ -1,88 +1,57 @@
-/** Plans the DNAT rules that override kube-proxy while a node is dead, so that connections to a VIP go only to live pods. */
+/** Plans the DNAT rules that override kube-proxy, so that connections to a VIP avoid silent pods and those on dead nodes. */
 
-import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
-import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../kube/types.ts';
-import { fairOrder } from '../../../lib/fair-share.ts';
-import { familyOf, formatPrefix, type Ip, type Prefix, parseIp, prefixContains } from '../../../lib/ip.ts';
+import { hasProxyMode, isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
+import type { EndpointSlice, NodeName, ReadyPod, Service, ServiceKey } from '../../../kube/types.ts';
+import { type Family, familyOf, type Ip, parseIp, prefixContains } from '../../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
+import { hashText, rendezvousHash } from '../../../placement/rendezvous.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
+import { candidatePods } from './port-pods.ts';
+import { type ServiceRedirects, servicesThatFit } from './redirect-limits.ts';
+import { silentPodKey } from './silent-pods.ts';
+import type {
+  AffectedService,
+  AvoidedPod,
+  ClusterView,
+  Redirect,
+  RedirectPlan,
+  ServiceOutcome,
+  SilentPod,
+  SilentPorts,
+} from './types.ts';
 
-/**
- * Maximum number of (VIP, port, live pod) entries in the redirect table. Namespaces share this limit fairly. If a namespace exceeds
- * its share, lbd does not redirect its largest Services.
- */
-export const MAX_TARGETS = 32_768;
-export const MAX_RULES = 256;
-/** Maximum number of (VIP, port, dead pod) combinations whose conntrack entries lbd deletes. Namespaces share this limit fairly. */
-export const MAX_DEAD_TARGETS = 32_768;
+/** With session affinity, the hash of a client's IP has this many values. */
+export const STICKY_BUCKETS = 64;
 
 const PROTOCOLS: Readonly<Record<string, number>> = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP };
 
-type Pod = { readonly ip: Ip; readonly node: NodeName };
-
-/** One port of a VIP that has ready pods on both dead and live nodes. */
-export type Redirect = {
-  readonly vip: Ip;
-  readonly protocol: number;
-  readonly port: number;
-  /** The Service's `loadBalancerSourceRanges`, or undefined if any client may connect. kube-proxy drops the other clients. */
-  readonly sources: readonly Prefix[] | undefined;
-  /** Set if the VIP itself is an allowed source IP, because its owner connects from it. kube-proxy allows it if the node's IP is allowed. */
-  readonly allowsVipSource?: true;
-  /** The live pods, grouped by EndpointSlice, because a named port can have a different number in each. */
-  readonly targets: readonly { readonly ips: readonly Ip[]; readonly port: number }[];
-  readonly deadPods: readonly (readonly Pod[])[];
-  /** The targets that see the client's IP. Only beside Cilium, which does not masquerade connections to the node's own pods. */
-  readonly localPods?: readonly Ip[];
-};
-
-/** The result for one Service: the dead `nodes` that have its ready pods, and whether new connections avoid those pods. */
-export type ServiceOutcome = {
-  readonly nodes: readonly NodeName[];
-  /** Why the dead pods cannot be avoided. Absent if new connections avoid them. */
-  readonly blocker?: 'no-other-pods' | 'too-large';
-};
-
-export type RedirectPlan = {
-  readonly redirects: readonly Redirect[];
-  readonly outcomes: ReadonlyMap<ServiceKey, ServiceOutcome>;
-};
-
 export const NO_REDIRECTS: RedirectPlan = { redirects: [], outcomes: new Map() };
+export const NO_SILENT_PORTS: SilentPorts = new Map();
 
-export type AffectedService = {
-  readonly service: Service;
-  readonly vips: Ip[];
-  readonly slices: EndpointSlice[];
+/** What the plan needs to know about this host. Like kube-proxy, lbd checks the first of `nodeIps` in each family against source ranges. */
+export type OwnView = {
+  readonly node?: NodeName;
+  readonly nodeIps?: readonly Ip[];
+  readonly silent?: SilentPorts;
 };
 
-export type ClusterView = {
-  /** The VIPs that lbd manages, each with its Services. Any other address in a Service's status is ignored. */
-  readonly addresses: readonly { readonly ip: Ip; readonly services: readonly string[] }[];
-  readonly services: ReadonlyMap<ServiceKey, Service>;
-  readonly slices: Iterable<EndpointSlice>;
-};
-
-/** Why lbd never redirects this Service's connections away from dead nodes. Undefined if it may. */
-export function exemptionOf(service: Service): 'local' | 'affinity' | 'other-proxy' | undefined {
-  if (service.externalTrafficPolicy === 'Local') return 'local';
-  if (service.isSticky) return 'affinity';
-  return isIgnoredByKubeProxy(service.labels) ? 'other-proxy' : undefined;
+/** Whether this host sends the Service's connections to the pods of other nodes, and so has to avoid those of a dead one. */
+export function usesOtherNodes(service: Service): boolean {
+  return service.externalTrafficPolicy !== 'Local' && !isIgnoredByKubeProxy(service.labels);
 }
 
-/** Finds the Services with ready pods on the `suspects` nodes, and which of those nodes have such pods. */
+/** Finds the Services with silent pods or with ready pods on the `suspects` nodes, and which of those nodes have such pods. */
 export function* findAffectedServices(
   { addresses, services, slices }: ClusterView,
   suspects: ReadonlySet<NodeName>,
+  silent: SilentPorts = NO_SILENT_PORTS,
 ): Steps<{ readonly candidates: readonly AffectedService[]; readonly nodes: ReadonlySet<NodeName> }> {
   const all = new Map<ServiceKey, AffectedService>();
   yield* eachInSteps(addresses, ({ ip, services: keys }) => {
     for (const key of keys) {
       const service = services.get(key as ServiceKey);
-      if (service === undefined || exemptionOf(service) !== undefined) continue;
-      const candidate = all.get(service.key) ?? { service, vips: [], slices: [] };
-      all.set(service.key, candidate);
-      candidate.vips.push(ip);
+      if (service === undefined || isIgnoredByKubeProxy(service.labels)) continue;
+      all.getOrInsert(service.key, { service, vips: [], slices: [] }).vips.push(ip);
     }
   });
   const [candidates, nodes] = [new Set<AffectedService>(), new Set<NodeName>()];
@@ -90,7 +59,9 @@ export function* findAffectedServices(
     const candidate = slice.service && all.get(slice.service);
     if (candidate === undefined) return;
     candidate.slices.push(slice);
-    for (const { node, ready } of slice.endpoints) {
+    if (silent.size > 0 && slice.ready?.some(({ ip }) => silent.has(silentPodKey(slice.namespace, ip))))
+      candidates.add(candidate);
+    for (const { node, ready } of usesOtherNodes(candidate.service) ? slice.endpoints : []) {
       if (!ready || node === undefined || !suspects.has(node)) continue;
       candidates.add(candidate);
       nodes.add(node);
@@ -99,167 +70,128 @@ export function* findAffectedServices(
   return { candidates: [...candidates], nodes };
 }
 
-/** The redirects of one Service, and how many live pods, dead pods and rules they add to the size-limited table. */
-type TableUsage = {
-  readonly service: Service;
-  readonly nodes: readonly NodeName[];
-  readonly redirects: readonly Redirect[];
-  readonly liveTargetCount: number;
-  readonly deadTargetCount: number;
-  /** The number of rules in each nftables chain that the Service needs, by `chainKey()`. Other Services may share these chains. */
-  readonly ruleCountByChain: ReadonlyMap<string, number>;
-};
-
-/**
- * Plans the DNAT rules that avoid the pods on `deadNodes`, within the table's limits. `nodeIps` are this node's IPs. Like kube-proxy,
- * lbd checks the first IP of each family against a Service's source ranges.
- */
+/** Plans the DNAT rules that avoid the pods on `deadNodes` and the silent ones, within the table's limits. */
 export function* planRedirects(
   candidates: readonly AffectedService[],
   deadNodes: ReadonlySet<NodeName>,
-  nodeIps: readonly Ip[] = [],
+  own: OwnView = {},
 ): Steps<RedirectPlan> {
   const outcomes = new Map<ServiceKey, ServiceOutcome>();
-  const usages: TableUsage[] = [];
-  const usedKeys = new Set<string>();
+  const wanted: ServiceRedirects[] = [];
   for (const candidate of candidates) {
     const { service } = candidate;
-    const { nodes, redirects } = yield* redirectsOf(candidate, deadNodes, nodeIps);
-    const usage = yield* tableUsageOf(service, nodes, redirects);
-    const isTooLarge =
-      fractionOfLimits(usage, new Set()) > 1 || (nodes.length > 0 && service.sourceRanges?.length === 0);
-    if (isTooLarge) outcomes.set(service.key, { nodes, blocker: 'too-large' });
-    else if (redirects.length > 0) usages.push(usage);
-    else if (nodes.length > 0) outcomes.set(service.key, { nodes, blocker: 'no-other-pods' });
+    const { nodes, redirects } = yield* redirectsOf(candidate, deadNodes, own);
+    if (nodes.length + redirects.length === 0) continue;
+    const hasUnknownSources = service.sourceRanges?.length === 0;
+    const blocker = redirects.length > 0 || hasUnknownSources ? 'too-large' : 'no-other-pods';
+    const silentPods = silentPodsOf(redirects);
+    outcomes.set(service.key, { nodes, ...(silentPods.length > 0 && { silentPods }), blocker });
+    if (redirects.length > 0 && !hasUnknownSources) wanted.push({ service, redirects });
   }
-  const accepted: Redirect[] = [];
-  const chains = new Set<string>();
-  const used = { targets: 0, deadPods: 0, rules: 0 };
-  yield* eachInSteps(inFairOrder(usages), (usage) => {
-    const { service, nodes, redirects } = usage;
-    const targets = used.targets + usage.liveTargetCount;
-    const deadPods = used.deadPods + usage.deadTargetCount;
-    const rules = used.rules + newRuleCount(usage, chains);
-    const fits = targets <= MAX_TARGETS && deadPods <= MAX_DEAD_TARGETS && rules <= MAX_RULES;
-    outcomes.set(service.key, fits ? { nodes } : { nodes, blocker: 'too-large' });
-    if (!fits) return;
-    Object.assign(used, { targets, deadPods, rules });
-    for (const chain of usage.ruleCountByChain.keys()) chains.add(chain);
-    for (const redirect of redirects) {
-      // Skip a duplicate VIP and port, which Services that share a VIP may list: the kernel would reject the whole table.
-      const key = `${redirect.vip} ${redirect.protocol} ${redirect.port}`;
-      if (!usedKeys.has(key)) accepted.push(redirect);
-      usedKeys.add(key);
-    }
+  // Services that share a VIP may list a port twice, and the kernel would reject the whole table.
+  const byPort = new Map<string, Redirect>();
+  yield* eachInSteps(yield* servicesThatFit(wanted), ({ service, redirects }) => {
+    const { blocker: _, ...outcome } = outcomes.get(service.key) ?? { nodes: [] };
+    outcomes.set(service.key, outcome);
+    for (const each of redirects) byPort.getOrInsert(`${each.vip} ${each.protocol} ${each.port}`, each);
   });
-  return { redirects: accepted, outcomes };
+  return { redirects: [...byPort.values()], outcomes };
 }
 
-function* tableUsageOf(
-  service: Service,
-  nodes: readonly NodeName[],
-  redirects: readonly Redirect[],
-): Steps<TableUsage> {
-  const ruleCountByChain = new Map<string, number>();
-  let [liveTargetCount, deadTargetCount] = [0, 0];
-  yield* eachInSteps(redirects, (redirect) => {
-    liveTargetCount += targetCount(redirect);
-    deadTargetCount += redirect.deadPods.reduce((sum, pods) => sum + pods.length, 0);
-    ruleCountByChain.set(
-      chainKey(redirect),
-      (redirect.sources?.length ?? 1) + (redirect.allowsVipSource ? 1 : 0),
-    );
-  });
-  return { service, nodes, redirects, liveTargetCount, deadTargetCount, ruleCountByChain };
+function silentPodsOf(redirects: readonly Redirect[]): readonly SilentPod[] {
+  const lists = new Set(redirects.flatMap(({ deadPods }) => deadPods));
+  const silent = [...lists].flat().filter((pod): pod is SilentPod => pod.silentPort !== undefined);
+  return [...new Map(silent.map((pod) => [`${pod.ip} ${pod.silentPort}`, pod])).values()];
 }
 
-/** Orders Services for table space. Namespaces take turns, smallest Service first. A shared chain counts once per namespace. */
-function inFairOrder(usages: readonly TableUsage[]): readonly TableUsage[] {
-  const none = new Set<string>();
-  const sized = usages.map((usage) => ({ usage, size: fractionOfLimits(usage, none) }));
-  const sorted = sized.sort((left, right) => left.size - right.size).map(({ usage }) => usage);
-  const chargedChains = new Map<string, Set<string>>();
-  return fairOrder(
-    sorted,
-    ({ service }) => service.namespace,
-    (usage) => {
-      const chains = chargedChains.get(usage.service.namespace) ?? new Set();
-      chargedChains.set(usage.service.namespace, chains);
-      const share = fractionOfLimits(usage, chains);
-      for (const chain of usage.ruleCountByChain.keys()) chains.add(chain);
-      return share;
-    },
-  );
-}
-
-/** The share of the redirect table that a Service needs: the largest of its fractions of the three limits. Existing chains are free. */
-function fractionOfLimits(usage: TableUsage, existingChains: ReadonlySet<string>): number {
-  return Math.max(
-    usage.liveTargetCount / MAX_TARGETS,
-    usage.deadTargetCount / MAX_DEAD_TARGETS,
-    newRuleCount(usage, existingChains) / MAX_RULES,
-  );
-}
-
-function newRuleCount({ ruleCountByChain }: TableUsage, existingChains: ReadonlySet<string>): number {
-  return ruleCountByChain
-    .entries()
-    .reduce((sum, [chain, rules]) => sum + (existingChains.has(chain) ? 0 : rules), 0);
-}
-
-export function targetCount({ targets }: Redirect): number {
-  return targets.reduce((sum, { ips }) => sum + ips.length, 0);
-}
-
-/** Identifies the nftables chain that a redirect needs. Redirects with the same family, pod count and allowed sources share one. */
-export function chainKey(redirect: Redirect): string {
-  const { vip, sources } = redirect;
-  if (sources !== undefined && !sourceRangeTexts.has(sources))
-    sourceRangeTexts.set(sources, sources.map(formatPrefix).join());
-  return `${familyOf(vip)} ${targetCount(redirect)} ${redirect.allowsVipSource} ${sources && sourceRangeTexts.get(sources)}`;
-}
-
-/** Caches formatted source ranges, because all ports of a VIP share one list, which may be long. */
-const sourceRangeTexts = new WeakMap<readonly Prefix[], string>();
+/** The pods of one port in one EndpointSlice. `silent` are among `live`. */
+type SlicePods = {
+  readonly port: number;
+  readonly live: readonly Ip[];
+  readonly dead: readonly AvoidedPod[];
+  readonly silent: readonly SilentPod[];
+};
 
 function* redirectsOf(
   { service, vips, slices }: AffectedService,
   deadNodes: ReadonlySet<NodeName>,
-  nodeIps: readonly Ip[],
+  { node: ownNode, nodeIps = [], silent = NO_SILENT_PORTS }: OwnView,
 ): Steps<{ readonly nodes: readonly NodeName[]; readonly redirects: readonly Redirect[] }> {
   const nodes = new Set<NodeName>();
-  const ports = new Map<string, { targets: Redirect['targets'][number][]; deadPods: (readonly Pod[])[] }>();
-  for (const { addressType, ready = [], ports: slicePorts = [] } of slices) {
+  const ports = new Map<string, SlicePods[]>();
+  const isLocal = service.externalTrafficPolicy === 'Local';
+  const isDead = ({ node }: ReadyPod) => !isLocal && node !== undefined && deadNodes.has(node);
+  for (const slice of slices) {
     yield;
-    const family = addressType === 'IPv6' ? 'v6' : 'v4';
-    const [ips, deadPods]: [Ip[], Pod[]] = [[], []];
-    for (const { ip, node } of ready.filter((pod) => familyOf(pod.ip) === family)) {
-      if (node !== undefined && deadNodes.has(node)) deadPods.push({ ip, node });
-      else ips.push(ip);
-    }
-    for (const { node } of deadPods) nodes.add(node);
-    for (const { name = '', protocol, port } of slicePorts) {
-      const key = `${family} ${protocol} ${name}`;
-      const backends = ports.get(key) ?? { targets: [], deadPods: [] };
-      ports.set(key, backends);
-      if (ips.length > 0) backends.targets.push({ ips, port });
-      if (deadPods.length > 0) backends.deadPods.push(deadPods);
-    }
+    const family: Family = slice.addressType === 'IPv6' ? 'v6' : 'v4';
+    const pods = candidatePods(service, slice, ownNode).filter(({ ip }) => familyOf(ip) === family);
+    const [dead, others] = [pods.filter(isDead), pods.filter((pod) => !isDead(pod))];
+    for (const { node } of dead) if (node !== undefined) nodes.add(node);
+    const live = others.map(({ ip }) => ip);
+    const silentAt = silentLookup(slice, others, silent);
+    for (const { name = '', protocol, port } of slice.ports ?? [])
+      ports
+        .getOrInsert(`${family} ${protocol} ${name}`, [])
+        .push({ port, live, dead, silent: silentAt(protocol, port) });
   }
   const redirects: Redirect[] = [];
   for (const vip of vips) {
     // kube-proxy has no rules for a VIP with `ipMode: Proxy`.
-    if (!service.ingress.some(({ ip = '', ipMode }) => parseIp(ip) === vip && ipMode !== 'Proxy')) continue;
-    const family = familyOf(vip);
-    const clients = allowedClientsOf(service, vip, nodeIps);
-    yield* eachInSteps(service.ports, ({ name = '', protocol: protocolName, port }) => {
-      const [protocol, backends] = [PROTOCOLS[protocolName], ports.get(`${family} ${protocolName} ${name}`)];
-      if (protocol === undefined || backends === undefined) return;
-      if (backends.targets.length > 0 && backends.deadPods.length > 0)
-        redirects.push({ vip, protocol, port, ...clients, ...backends });
-    });
+    if (!service.ingress.some(({ ip = '' }) => parseIp(ip) === vip) || hasProxyMode(service, vip)) continue;
+    const common = { vip, ...allowedClientsOf(service, vip, nodeIps), ...(isLocal && { isLocal }) };
+    for (const { name = '', protocol: protocolName, port } of service.ports) {
+      yield;
+      const protocol = PROTOCOLS[protocolName];
+      const { targets, deadPods } = split(ports.get(`${familyOf(vip)} ${protocolName} ${name}`) ?? []);
+      if (protocol === undefined || targets.length === 0 || deadPods.length === 0) continue;
+      const choice = service.isSticky
+        ? { isSticky: service.isSticky, targets: yield* bucketsOf(targets) }
+        : { targets };
+      redirects.push({ ...common, protocol, port, ...choice, deadPods });
+    }
   }
   return { nodes: [...nodes].sort(), redirects };
+}
+
+/** Returns a function that finds the silent ones among `pods` for a port. UDP has no handshake, so it follows any TCP port of the pod. */
+function silentLookup({ namespace }: EndpointSlice, pods: readonly ReadyPod[], silent: SilentPorts) {
+  const withPorts = (silent.size === 0 ? [] : pods).flatMap((pod) => {
+    const ports = silent.get(silentPodKey(namespace, pod.ip));
+    return ports === undefined ? [] : { pod, ports };
+  });
+  return (protocol: string, port: number): readonly SilentPod[] =>
+    withPorts.flatMap(({ pod, ports }) => {
+      const [silentPort] = protocol === 'TCP' ? (ports.has(port) ? [port] : []) : ports;
+      return silentPort === undefined ? [] : { ...pod, silentPort };
+    });
+}
+
+/** If only silent pods are left, they get the connections: unlike those on a dead node, they may recover at any moment. */
+function split(slices: readonly SlicePods[]): Pick<Redirect, 'targets' | 'deadPods'> {
+  const avoidsSilent = slices.some(({ live, silent }) => live.length > silent.length);
+  const targets = slices.map(({ port, live, silent }) => {
+    if (!avoidsSilent || silent.length === 0) return { ips: live, port };
+    const silentIps = new Set(silent.map(({ ip }) => ip));
+    return { ips: live.filter((ip) => !silentIps.has(ip)), port };
+  });
+  const deadPods = slices.flatMap(({ dead, silent }) => (avoidsSilent ? [dead, silent] : [dead]));
+  return {
+    targets: targets.filter(({ ips }) => ips.length > 0),
+    deadPods: deadPods.filter((pods) => pods.length > 0),
+  };
+}
+
+/** Gives each bucket a pod by rendezvous hashing. So all hosts agree, and the loss of a pod moves only its own clients. */
+function* bucketsOf(targets: Redirect['targets']): Steps<Redirect['targets']> {
+  const pods = targets.flatMap(({ ips, port }) => ips.map((ip) => ({ ips: [ip], port, hash: hashText(ip) })));
+  const buckets: Redirect['targets'][number][] = [];
+  for (let bucket = 0; bucket < STICKY_BUCKETS; bucket++) {
+    const scoreOf = (pod: { readonly hash: number }) => rendezvousHash(bucket, pod.hash);
+    const { ips, port } = pods.reduce((best, pod) => (scoreOf(pod) > scoreOf(best) ? pod : best));
+    buckets.push({ ips, port });
+    yield;
+  }
+  return buckets;
 }
 
 /** The clients that kube-proxy allows for a VIP: the Service's source ranges of that IP family, or all clients if it has none. */

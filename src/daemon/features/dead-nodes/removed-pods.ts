@@ -1,18 +1,20 @@
-/** Remembers dead pods after they leave their EndpointSlices: kube-proxy uses them until it syncs, and their flows may need a reset. */
+/** Remembers avoided pods after they leave their EndpointSlices: kube-proxy uses them until it syncs, and their flows may need a reset. */
 
-import type { EndpointSlice, NodeName } from '../../../kube/types.ts';
+import type { EndpointSlice, NodeName, ReadyPod } from '../../../kube/types.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
-import type { AffectedService } from './redirects.ts';
+import type { AffectedService } from './types.ts';
 
-/** A pod on a dead node. `slice` is a copy of its EndpointSlice with only this pod. `removedAtMs`: wall-clock time of its removal. */
-type DeadPod = { readonly node: NodeName; readonly slice: EndpointSlice; removedAtMs?: number };
+/** `slice` is a copy of the pod's EndpointSlice with only this pod. `removedAtMs`: wall-clock time of its removal. */
+type DeadPod = { readonly pod: ReadyPod; readonly slice: EndpointSlice; removedAtMs?: number };
 
 export class RemovedPods {
   /** The dead pods, keyed by EndpointSlice and pod IP, because Kubernetes removes pods and updates slices one at a time. */
   readonly #deadPods = new Map<string, DeadPod>();
 
   get nodes(): ReadonlySet<NodeName> {
-    return new Set(this.#deadPods.values().map(({ node }) => node));
+    return new Set(
+      this.#deadPods.values().flatMap(({ pod: { node } }) => (node === undefined ? [] : [node])),
+    );
   }
 
   get hasNoRemovedPods(): boolean {
@@ -22,18 +24,18 @@ export class RemovedPods {
   /** Returns EndpointSlices for the dead pods that Kubernetes has removed but kube-proxy may still use. `isApplied`: kube-proxy synced. */
   *update(
     candidates: readonly AffectedService[],
-    dead: ReadonlySet<NodeName>,
+    isAvoided: (pod: ReadyPod, namespace: string) => boolean,
     isApplied: (removedAtMs: number) => boolean,
     nowMs: number,
   ): Steps<readonly EndpointSlice[]> {
     const listedKeys = new Set<string>();
     const slices = candidates.values().flatMap((candidate) => candidate.slices);
     yield* eachInSteps(slices, (slice) => {
-      for (const { ip, node } of slice.ready ?? []) {
-        if (node === undefined || !dead.has(node)) continue;
-        const key = `${slice.namespace}/${slice.name} ${ip}`;
-        const endpoint = { node, ready: true, serving: true, terminating: false };
-        this.#deadPods.set(key, { node, slice: { ...slice, endpoints: [endpoint], ready: [{ ip, node }] } });
+      for (const pod of slice.ready ?? []) {
+        if (!isAvoided(pod, slice.namespace)) continue;
+        const key = `${slice.namespace}/${slice.name} ${pod.ip}`;
+        const endpoint = { node: pod.node, ready: true, serving: true, terminating: false };
+        this.#deadPods.set(key, { pod, slice: { ...slice, endpoints: [endpoint], ready: [pod] } });
         listedKeys.add(key);
       }
     });
@@ -41,7 +43,8 @@ export class RemovedPods {
     yield* eachInSteps(this.#deadPods, ([key, entry]) => {
       if (listedKeys.has(key)) return;
       entry.removedAtMs ??= nowMs;
-      if (isApplied(entry.removedAtMs) || !dead.has(entry.node)) this.#deadPods.delete(key);
+      if (isApplied(entry.removedAtMs) || !isAvoided(entry.pod, entry.slice.namespace))
+        this.#deadPods.delete(key);
       else removed.push(entry.slice);
     });
     return removed;

@@ -7,7 +7,7 @@ import * as z from 'zod/mini';
 import type { EndpointSlice, Node, NodeName, ServiceKey } from '../../../kube/types.ts';
 import { itemsOverLimit } from '../../../lib/fair-share.ts';
 import { ipSchema, orUndefined } from '../../../lib/state-schemas.ts';
-import type { AffectedService } from './redirects.ts';
+import type { AffectedService } from './types.ts';
 
 /** The room for EndpointSlices, which is enough for about 20,000 pods. Namespaces share it fairly. */
 export const MAX_SAVED_SLICE_BYTES = 1 << 20;
@@ -75,7 +75,8 @@ export function encodeView({ currentAtMs, nodes, ownNode, services }: ViewToSave
 function slicesThatFit(services: ViewToSave['services']) {
   const entries = services.map(({ service, slices }) => {
     const stored = slices.map(({ namespace, name, addressType, ports = [], ready = [] }) => {
-      return { namespace, name, service: service.key, addressType, ports, ready };
+      const pods = ready.map(({ ip, node }) => ({ ip, node }));
+      return { namespace, name, service: service.key, addressType, ports, ready: pods };
     });
     return { namespace: service.namespace, stored, bytes: Buffer.byteLength(JSON.stringify(stored)) };
   });

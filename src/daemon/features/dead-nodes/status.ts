@@ -1,10 +1,11 @@
 import type { EbpfProxy } from '../../../election/types.ts';
+import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { Service } from '../../../kube/types.ts';
 import type { ServiceDetails } from '../../status/explain.ts';
 import { type Metric, metric } from '../../status/metrics-text.ts';
 import { EBPF_BYPASS_TEXT } from '../common/ebpf-proxies.ts';
 import type { Gate } from '../common/gate.ts';
-import { exemptionOf, type ServiceOutcome } from './redirects.ts';
+import type { ServiceOutcome } from './types.ts';
 
 /** Why this host cannot avoid dead pods at all, and leaves every Service to kube-proxy. */
 export type HostBlocker = 'disabled' | 'ipvs' | EbpfProxy | 'unlisted' | 'outdated' | 'refused';
@@ -17,7 +18,7 @@ const REASONS = {
   unlisted: 'lbd has not been able to list the endpoints and Nodes since it started',
   outdated: "this host's copy of the endpoints may be outdated, because it cannot watch the API server",
   refused: 'the kernel rejected the rules',
-  affinity: 'the Service has sessionAffinity ClientIP',
+  affinity: 'beside Cilium, lbd chooses no pods for a Service with sessionAffinity',
   'other-proxy': 'a proxy other than kube-proxy handles the Service',
   'no-other-pods': 'the Service has no ready pod on another node for a TCP or UDP port that clients may use',
   'too-large': "the Service's pods, ports and source ranges exceed the limits of the rules",
@@ -29,9 +30,10 @@ export function explainDeadNodes(
   outcome: ServiceOutcome | undefined,
   gate: Gate,
 ): ServiceDetails {
-  const exemption = exemptionOf(service);
-  // With `externalTrafficPolicy: Local`, no node sends connections to another node's pods.
-  if (exemption === 'local') return {};
+  // No node sends these connections to another node's pods.
+  if (service.externalTrafficPolicy === 'Local') return {};
+  const affinity = service.isSticky && gate.isActive ? 'affinity' : undefined;
+  const exemption = isIgnoredByKubeProxy(service.labels) ? 'other-proxy' : affinity;
   const blocker = hostBlocker ?? exemption ?? outcome?.blocker;
   const nodes = outcome?.nodes ?? [];
   const reason = gateReason(service, blocker, gate) ?? (blocker && REASONS[blocker]);

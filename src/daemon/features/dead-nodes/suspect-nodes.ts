@@ -3,6 +3,10 @@ import { type HostView, longestMatch } from '../../../iface/host/nic-selection.t
 import type { Machine } from '../../../iface/probing/reachability.ts';
 import type { Node, NodeName } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import { after, type Instant } from '../../../lib/time.ts';
+
+/** A host may return without lbd, so its last word must expire. systemd gives a service this long to stop. */
+export const MAX_SHUTDOWN_MS = 90_000;
 
 export type SuspectNode = {
   /** The node's IPs to probe, one for each local NIC that shares a subnet with it. Pod traffic may use any of them. */
@@ -45,4 +49,14 @@ export function findSuspectNodes(
   // A renamed host appears twice in the member list. If one of the two entries is running, its node is not a suspect.
   for (const name of running) suspects.delete(name);
   return suspects;
+}
+
+/** The nodes whose hosts have said that they shut down, which may include this one. */
+export function findShuttingDownNodes(peers: readonly Peer[], now: Instant): ReadonlySet<NodeName> {
+  const isLeaving = ({ facts, liveness, since }: Peer) =>
+    facts.isShuttingDown === true && (liveness === 'runs' || now < after(since, MAX_SHUTDOWN_MS));
+  const nodesOf = (isIncluded: (peer: Peer) => boolean) =>
+    new Set(peers.filter(isIncluded).map(({ node }) => node as NodeName));
+  // A host that has come back under another name is listed twice.
+  return nodesOf(isLeaving).difference(nodesOf((peer) => peer.liveness === 'runs' && !isLeaving(peer)));
 }

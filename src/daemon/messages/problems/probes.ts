@@ -13,4 +13,22 @@ export const PROBE_PROBLEMS = {
     action:
       "Run `lbctl doctor NAMESPACE/NAME` to see which hosts work. On the broken one, check the firewall's forward chain, the CNI, and kube-proxy, which may have outdated rules although it calls itself healthy. A NetworkPolicy that refuses this node has the same effect.",
   },
+  'pods-avoided': {
+    severity: 'warning',
+    text: 'new connections to {service} through {host} avoid {pods}< on {node}>: ready, but accepting none on port {ports}',
+    remedy: 'lbctl explain {service}',
+    subjects: ['service', 'host'],
+    groupBy: ['service', 'pods', 'ports'],
+    meaning:
+      "These pods have left a client's SYN and a test connection of this host unanswered, or refused them, while another pod answers. So lbd [sends new connections to the others](../high-availability.md#pods-that-do-not-answer), and the Service has less capacity. The warning ends when a test succeeds.",
+    action:
+      "If the message names a node, and other Services do too, check that node's CNI, tunnel and forward chain. If only this host warns, check its own path to that node. Otherwise check the pods, whose readiness probe misses the fault, and their NetworkPolicies.",
+  },
+  'clients-not-observed': {
+    severity: 'warning',
+    text: 'this host cannot notice clients that get no answer: the kernel rejected the rules ({reason})',
+    remedy: 'modprobe --all nf_tables nft_ct nft_chain_nat nft_fib_ipv4 nft_fib_ipv6',
+    meaning: 'Ready pods that accept no connection keep their share of new ones.',
+    action: 'Load the modules that the remedy names. lbd needs Linux 5.12 or later.',
+  },
 } as const satisfies ProblemKinds;

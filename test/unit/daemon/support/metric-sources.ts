@@ -1,4 +1,5 @@
 import { probeMetrics } from '../../../../src/daemon/evidence/service-probe/failures.ts';
+import { silentPodMetric } from '../../../../src/daemon/features/dead-nodes/silent-reports.ts';
 import { deadNodeMetrics } from '../../../../src/daemon/features/dead-nodes/status.ts';
 import { egressMetrics } from '../../../../src/daemon/features/egress/metrics.ts';
 import { keptConnectionMetrics } from '../../../../src/daemon/features/keep-connections/metrics.ts';
@@ -7,6 +8,7 @@ import { spreadMetrics } from '../../../../src/daemon/features/spread/metrics.ts
 import { GossipStatistics } from '../../../../src/daemon/state/gossip-statistics.ts';
 import type { GossipSources, MetricSources } from '../../../../src/daemon/status/metrics.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
+import type { ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { member, overview } from '../../cli/support/election-status.ts';
 import { statusDocument } from '../../cli/support/status-document.ts';
@@ -174,6 +176,9 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
       ...spreadMetrics(new Map([['edge-2', { connections: 8, bytes: 4_000 }]])),
       ...egressMetrics({ podCount: 2, portUse: { total: 5, peak: 3 }, portCount: 8_192 }),
       ...deadNodeMetrics({ nodeCount: 1, serviceCount: 2, deletedFlowCount: 3 }),
+      silentPodMetric(
+        new Map([['shop/web' as ServiceKey, [{ ip: '10.1.0.2' as Ip, node: undefined, silentPort: 8080 }]]]),
+      ),
       ...probeMetrics({ accepted: 9, refused: 1, silent: 2 }, [
         { service: 'shop/web', ip: '192.0.2.10' as Ip, host: 'h2' },
       ]),

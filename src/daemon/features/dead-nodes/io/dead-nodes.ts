@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isProxyLink } from '../../../../iface/host/proxy-links.ts';
-import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../kube/types.ts';
+import type { EndpointSlice, NodeName, ReadyPod, Service, ServiceKey } from '../../../../kube/types.ts';
 import type { Steps } from '../../../../lib/steps.ts';
 import { mapInSteps } from '../../../../lib/steps.ts';
 import { KernelQueue } from '../../../../nft/io/kernel-queue.ts';
@@ -12,27 +12,36 @@ import type { FeatureHost } from '../../../controllers/feature.ts';
 import { problem } from '../../../messages/problems/problem.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { ServiceDetails } from '../../../status/explain.ts';
+import type { Metric } from '../../../status/metrics-text.ts';
 import type { Problem } from '../../../types.ts';
 import type { Gate } from '../../common/gate.ts';
 import { gatePortsOf, planRedirectsBehindGate } from '../behind-gate.ts';
 import { type FlowDeletionLevel, flowDeletionFilter } from '../flows.ts';
 import { NodeStates, probeTargets } from '../node-states.ts';
-import type { RedirectPlan } from '../redirects.ts';
 import {
-  type AffectedService,
-  exemptionOf,
   findAffectedServices,
   NO_REDIRECTS,
+  NO_SILENT_PORTS,
   planRedirects,
-  type Redirect,
-  type ServiceOutcome,
+  usesOtherNodes,
 } from '../redirects.ts';
 import { RemovedPods } from '../removed-pods.ts';
 import type { SavedView, ViewToSave } from '../saved-view.ts';
+import { silentPodKey } from '../silent-pods.ts';
 import { type DeadNodeCounts, explainDeadNodes, type HostBlocker } from '../status.ts';
-import { findSuspectNodes, type SuspectNode } from '../suspect-nodes.ts';
+import { findShuttingDownNodes, findSuspectNodes, type SuspectNode } from '../suspect-nodes.ts';
+import type {
+  AffectedService,
+  AvoidedPod,
+  Redirect,
+  RedirectPlan,
+  ServiceOutcome,
+  SilentPorts,
+} from '../types.ts';
 import { hasProxyApplied, isCacheStale } from '../view-age.ts';
 import type { RedirectDriver } from './redirect-driver.ts';
+import { SilentPodReporter } from './silent-pod-reporter.ts';
+import { SilentPodWatch, type SilentPodWatchOptions } from './silent-pod-watch.ts';
 import type { ViewFile } from './view-file.ts';
 
 /** Interval for checking the API watches. */
@@ -46,6 +55,7 @@ export type DeadNodesOptions = Pick<
   | 'election'
   | 'endpointSlices'
   | 'endpointsSynced'
+  | 'event'
   | 'isNode'
   | 'host'
   | 'logger'
@@ -56,18 +66,19 @@ export type DeadNodesOptions = Pick<
   | 'reachability'
   | 'services'
   | 'watches'
-> & {
-  readonly gate: Gate;
-  readonly driver: Pick<RedirectDriver, 'replace' | 'deleteFlows'>;
-  readonly viewFile: ViewFile;
-  /** Resolves with the wall-clock time at which kube-proxy last saw a change, or undefined if its metrics are unavailable. */
-  readonly readProxyChangeTime: () => Promise<number | undefined>;
-};
+> &
+  Pick<SilentPodWatchOptions, 'observer' | 'connect'> & {
+    readonly gate: Gate;
+    readonly driver: Pick<RedirectDriver, 'apply' | 'deleteFlows'>;
+    readonly viewFile: ViewFile;
+    /** Resolves with the wall-clock time at which kube-proxy last saw a change, or undefined if its metrics are unavailable. */
+    readonly readProxyChangeTime: () => Promise<number | undefined>;
+  };
 
 /** A dead node whose pods get no new connections. `deletedLevel`: which of its flows have already been deleted from conntrack. */
 type AvoidedNode = { deletedLevel?: FlowDeletionLevel };
 
-/** Keeps connections away from the pods of dead nodes: probes the nodes, programs DNAT rules, then deletes conntrack entries. */
+/** Keeps connections away from silent pods and those of dead nodes: finds them, programs DNAT rules, then deletes conntrack entries. */
 export class DeadNodes implements Controller {
   readonly #options: DeadNodesOptions;
   readonly #nodeStates = new NodeStates();
@@ -82,6 +93,10 @@ export class DeadNodes implements Controller {
     () => this.#deleteDeadFlows(),
     (reason) => this.#options.logger.warn({ reason }, 'dead-nodes.not-reset'),
   );
+  readonly #silentPods: SilentPodWatch;
+  readonly #reporter: SilentPodReporter;
+  /** A silent pod is newly avoided, and the SYNs that wait for it have not been deleted from conntrack yet. */
+  #hasWaitingSyns = false;
   #stopChecking: () => void = () => {};
   #vips: VipPlan['addresses'] = [];
   /** The nodes whose gossip has stopped and that lbd therefore probes. */
@@ -94,11 +109,18 @@ export class DeadNodes implements Controller {
   /** The previous process's view of the cluster, which stands in for the watches until they have listed the endpoints and Nodes. */
   #inheritedView: SavedView | undefined;
   #deletedFlowCount = 0;
-  /** The last sync has ended, and has left no suspect node, no rules and no saved view. */
+  /** The last sync has ended, and has left no suspect node, no silent pod, no rules and no saved view. */
   #isCleanedUp = false;
 
   constructor(options: DeadNodesOptions) {
     this.#options = options;
+    this.#reporter = new SilentPodReporter(options);
+    this.#silentPods = new SilentPodWatch({
+      ...options,
+      vips: () => (this.#mayWatchPods ? this.#vips : []),
+      isOnDeadNode: ({ node }) => this.isAvoided(node),
+      onChange: () => this.scheduleNow(),
+    });
   }
 
   start(): void {
@@ -106,9 +128,10 @@ export class DeadNodes implements Controller {
     this.#watchesOkAtMs = this.#inheritedView?.currentAtMs;
     this.#tables.open();
     this.#flowDeletionQueue.open();
+    this.#silentPods.start();
     this.#stopChecking = pollEvery(WATCH_CHECK_EVERY_S, () => {
       this.#checkWatches();
-      if (this.#suspectNodes.size > 0) this.schedule();
+      if (this.#suspectNodes.size + this.#nodeStates.dead.size > 0) this.schedule();
     });
   }
 
@@ -142,10 +165,11 @@ export class DeadNodes implements Controller {
   }
 
   explain(service: Service): ServiceDetails {
-    if (!this.#isInCluster && !this.#lacksLists) return {};
+    const silent = this.#reporter.explain(service);
+    if (!this.#isInCluster && !this.#lacksLists) return silent;
     const outcome = this.#redirectPlan.outcomes.get(service.key);
     const blocker = this.#hostBlocker ?? this.#failureOf(outcome);
-    return explainDeadNodes(service, blocker, outcome, this.#options.gate);
+    return { ...explainDeadNodes(service, blocker, outcome, this.#options.gate), ...silent };
   }
 
   #failureOf(outcome: ServiceOutcome | undefined): HostBlocker | undefined {
@@ -155,7 +179,7 @@ export class DeadNodes implements Controller {
   }
 
   get counts(): DeadNodeCounts {
-    const services = [...this.#redirectPlan.outcomes.values()].filter(({ blocker }) => blocker === undefined);
+    const services = [...this.#redirectPlan.outcomes.values()].filter(avoidsNodes);
     return {
       nodeCount: this.#avoidedNodes.size,
       serviceCount: services.length,
@@ -163,8 +187,12 @@ export class DeadNodes implements Controller {
     };
   }
 
+  get silentPodMetric(): Metric {
+    return this.#reporter.metric();
+  }
+
   problems(): readonly Problem[] {
-    return [...this.#tables.problems(), ...this.#viewProblems()];
+    return [...this.#tables.problems(), ...this.#viewProblems(), ...this.#reporter.problems()];
   }
 
   #viewProblems(): readonly Problem[] {
@@ -178,16 +206,24 @@ export class DeadNodes implements Controller {
 
   async close(): Promise<void> {
     this.#stopChecking();
+    await this.#silentPods.close();
     await this.#tables.close();
     this.#options.viewFile.flush();
     this.#avoidedNodes.clear();
     await this.#flowDeletionQueue.close();
-    await this.#replaceRules([]);
+    await this.#applyRules([]);
   }
 
   get #areAllHostsRunning(): boolean {
     const peers = this.#options.election()?.peers;
-    return peers === undefined || peers.running.length === peers.all.length;
+    if (peers === undefined) return true;
+    return peers.running.length === peers.all.length && !peers.all.some(({ facts }) => facts.isShuttingDown);
+  }
+
+  /** The observer needs kube-proxy's DNAT, but no gossip. Beside Cilium, it would not see which pod is chosen. */
+  get #mayWatchPods(): boolean {
+    const isNode = this.#nodes?.has(this.#ownNode) === true;
+    return isNode && this.#hostBlocker === undefined && !this.#options.gate.isActive;
   }
 
   /** Whether this host is a Kubernetes node and runs gossip. It needs a node's routes to pods, and gossip to notice dead nodes. */
@@ -207,7 +243,7 @@ export class DeadNodes implements Controller {
     const { election, services } = this.#options;
     const isCovered = (key: string) => {
       const service = services().get(key as ServiceKey);
-      return service !== undefined && exemptionOf(service) === undefined;
+      return service !== undefined && usesOtherNodes(service);
     };
     const hasOtherHosts = (election()?.peers.others.length ?? 0) > 0;
     return (
@@ -215,6 +251,11 @@ export class DeadNodes implements Controller {
       this.#hostBlocker === undefined &&
       this.#vips.some((vip) => vip.services.some(isCovered))
     );
+  }
+
+  /** Empty from the moment at which the feature is turned off. */
+  get #silentPorts(): SilentPorts {
+    return this.#mayWatchPods ? this.#silentPods.ports : NO_SILENT_PORTS;
   }
 
   get #ownNode(): NodeName {
@@ -245,22 +286,26 @@ export class DeadNodes implements Controller {
     const currentAtMs = this.#watchesOkAtMs;
     const candidates = await this.#findAffectedServices();
     const deadNodes = this.#nodeStates.dead;
-    this.#isCacheOutdated = deadNodes.size > 0 && !areWatchesOk && (await this.#isCacheBehindProxy());
-    const isIdle = deadNodes.size === 0 || this.#isCacheOutdated;
+    const hasPodsToAvoid = deadNodes.size + this.#silentPorts.size > 0;
+    this.#isCacheOutdated = hasPodsToAvoid && !areWatchesOk && (await this.#isCacheBehindProxy());
+    const isIdle = !hasPodsToAvoid || this.#isCacheOutdated;
     const plan = isIdle ? NO_REDIRECTS : await runInSlices(this.#planRedirects(candidates, deadNodes));
     if (plan.redirects.length > 0 && this.#tables.isBackingOff) return;
     const isProgrammed = await areRedirectsEqual(plan.redirects, this.#redirectPlan.redirects);
-    const failure = isProgrammed ? undefined : await this.#replaceRules(plan.redirects);
+    const failure = isProgrammed ? undefined : await this.#applyRules(plan.redirects);
     this.#tables.record(failure);
     this.#redirectPlan = failure === undefined ? plan : NO_REDIRECTS;
     this.#updateAvoidedNodes(deadNodes);
+    if (this.#reporter.update(this.#redirectPlan)) this.#hasWaitingSyns = true;
+    if (this.#avoidedNodes.size > 0 || this.#hasWaitingSyns) this.#flowDeletionQueue.schedule();
     // An inherited view stays in its file, because the next process may start before this one has probed the node.
     if (this.#inheritedView !== undefined) return;
     const { viewFile } = this.#options;
     if (areWatchesOk || !isProgrammed) viewFile.update(this.#viewToSave(candidates, currentAtMs));
     // Without the API server, the view no longer changes. So it is written at once, which also covers a crash.
     if (!areWatchesOk) viewFile.flush();
-    this.#isCleanedUp = areWatchesOk && failure === undefined && this.#suspectNodes.size === 0;
+    this.#isCleanedUp =
+      areWatchesOk && failure === undefined && this.#suspectNodes.size === 0 && !hasPodsToAvoid;
   }
 
   /** What the next process would need for the current rules. */
@@ -268,12 +313,12 @@ export class DeadNodes implements Controller {
     candidates: readonly AffectedService[],
     currentAtMs: number | undefined,
   ): ViewToSave | undefined {
-    const { redirects, outcomes } = this.#redirectPlan;
+    const { outcomes } = this.#redirectPlan;
     const nodes = this.#nodes;
-    if (redirects.length === 0 || nodes === undefined || currentAtMs === undefined) return undefined;
+    if (this.#avoidedNodes.size === 0 || nodes === undefined || currentAtMs === undefined) return undefined;
     const services = candidates.filter(({ service }) => {
       const outcome = outcomes.get(service.key);
-      return outcome !== undefined && outcome.blocker === undefined;
+      return outcome !== undefined && avoidsNodes(outcome);
     });
     return { currentAtMs, nodes, ownNode: this.#ownNode, services };
   }
@@ -282,18 +327,18 @@ export class DeadNodes implements Controller {
     candidates: readonly AffectedService[],
     deadNodes: ReadonlySet<NodeName>,
   ): Steps<RedirectPlan> {
-    const { gate, currentConfig } = this.#options;
+    const [{ gate }, node] = [this.#options, this.#ownNode];
     return gate.isActive
-      ? planRedirectsBehindGate(candidates, deadNodes, currentConfig().host.node, gate)
-      : planRedirects(candidates, deadNodes, this.#nodeIps);
+      ? planRedirectsBehindGate(candidates, deadNodes, node, gate)
+      : planRedirects(candidates, deadNodes, { node, nodeIps: this.#nodeIps, silent: this.#silentPorts });
   }
 
   /** The gate may send only such ports to the table as have rules. So it drops ports before the table does, and adds them after. */
-  async #replaceRules(redirects: readonly Redirect[]): Promise<string | undefined> {
+  async #applyRules(redirects: readonly Redirect[]): Promise<string | undefined> {
     const { gate, driver } = this.#options;
     const [before, after] = [gatePortsOf(this.#redirectPlan.redirects), gatePortsOf(redirects)];
     await gate.setRedirects([...before].flatMap(([key, port]) => (after.has(key) ? port : [])));
-    const failure = await driver.replace(redirects);
+    const failure = await driver.apply(redirects);
     await gate.setRedirects(failure === undefined ? [...after.values()] : []);
     return failure;
   }
@@ -317,20 +362,21 @@ export class DeadNodes implements Controller {
     return isCacheStale(this.#watchesOkAtMs, proxyChangedAtMs, Date.now());
   }
 
-  /** Finds the Services with pods on nodes whose gossip has stopped. Also starts and stops the probes of those nodes. */
+  /** Finds the Services with pods that may have to be avoided. Also starts and stops the probes of nodes whose gossip has stopped. */
   async #findAffectedServices(): Promise<readonly AffectedService[]> {
     const { election, host, services, endpointSlices, reachability, currentConfig, now } = this.#options;
-    const peers = this.#isInCluster && this.#hostBlocker === undefined ? election()?.peers : undefined;
-    const suspects = peers
-      ? findSuspectNodes(peers.all, host(), this.#nodes ?? new Map(), this.#nodeStates.dead)
-      : new Map();
+    const peers = (this.#isInCluster && this.#hostBlocker === undefined && election()?.peers.all) || [];
+    const suspects = findSuspectNodes(peers, host(), this.#nodes ?? new Map(), this.#nodeStates.dead);
+    this.#nodeStates.shuttingDown = findShuttingDownNodes(peers, now());
+    const [nodes, silent] = [this.#nodeStates.shuttingDown.union(suspects), this.#silentPorts];
+    const isIdle = nodes.size + silent.size === 0;
     // Read the slices once. A pod that leaves them during this sync would otherwise be neither listed nor known as removed.
-    const listed = suspects.size === 0 ? [] : (this.#inheritedView?.slices ?? [...endpointSlices().values()]);
+    const listed = isIdle ? [] : (this.#inheritedView?.slices ?? [...endpointSlices().values()]);
     const find = (removed: readonly EndpointSlice[]) => {
       const view = { addresses: this.#vips, services: services(), slices: [...listed, ...removed] };
-      return runInSlices(findAffectedServices(view, new Set(suspects.keys())));
+      return runInSlices(findAffectedServices(view, nodes, silent));
     };
-    const { candidates = [], nodes: withPods = new Set() } = suspects.size === 0 ? {} : await find([]);
+    const { candidates = [], nodes: withPods = new Set() } = isIdle ? {} : await find([]);
     const relevant = this.#removedPods.nodes.union(withPods);
     this.#suspectNodes = new Map([...suspects].filter(([node]) => relevant.has(node)));
     reachability.watch('dead nodes', probeTargets(this.#suspectNodes));
@@ -339,9 +385,10 @@ export class DeadNodes implements Controller {
       ? undefined
       : await this.#options.readProxyChangeTime();
     const isGone = (removedAtMs: number) => hasProxyApplied(removedAtMs, proxyChangedAtMs, Date.now());
-    const removed = await runInSlices(
-      this.#removedPods.update(candidates, this.#nodeStates.dead, isGone, Date.now()),
-    );
+    const { dead } = this.#nodeStates;
+    const isAvoided = ({ ip, node }: ReadyPod, namespace: string) =>
+      (node !== undefined && dead.has(node)) || silent.has(silentPodKey(namespace, ip));
+    const removed = await runInSlices(this.#removedPods.update(candidates, isAvoided, isGone, Date.now()));
     return removed.length === 0 ? candidates : (await find(removed)).candidates;
   }
 
@@ -359,9 +406,9 @@ export class DeadNodes implements Controller {
       const services = byNode.get(node)?.length;
       if (services === undefined || this.#avoidedNodes.has(node)) continue;
       this.#avoidedNodes.set(node, {});
-      logger.info({ node, services }, 'dead-nodes.avoided');
+      const cause = this.#nodeStates.shuttingDown.has(node) ? 'shutdown' : 'silence';
+      logger.info({ node, services, cause }, 'dead-nodes.avoided');
     }
-    if (this.#avoidedNodes.size > 0) this.#flowDeletionQueue.schedule();
   }
 
   async #deleteDeadFlows(): Promise<void> {
@@ -371,15 +418,27 @@ export class DeadNodes implements Controller {
       const level = this.#nodeStates.deletionLevelOf(node);
       if (level !== undefined && level !== state.deletedLevel) deletions.set(node, { state, level });
     }
-    if (deletions.size === 0) return;
+    const hasWaitingSyns = this.#hasWaitingSyns;
+    this.#hasWaitingSyns = false;
+    if (deletions.size === 0 && !hasWaitingSyns) return;
     // Check again for each flow that its node is still dead, because the node may recover during the conntrack dump.
-    const levelOf = (node: NodeName) =>
-      this.#avoidedNodes.has(node) ? deletions.get(node)?.level : undefined;
-    const flows = await driver.deleteFlows(flowDeletionFilter(this.#redirectPlan.redirects, levelOf));
+    const levelOf = ({ node, silentPort }: AvoidedPod) => {
+      if (silentPort !== undefined) return 'unanswered';
+      return node !== undefined && this.#avoidedNodes.has(node) ? deletions.get(node)?.level : undefined;
+    };
+    const flows = await driver.deleteFlows(
+      flowDeletionFilter(this.#redirectPlan.redirects, levelOf),
+      deletions.values().every(({ level }) => level === 'unanswered'),
+    );
     for (const { state, level } of deletions.values()) state.deletedLevel = level;
+    if (deletions.size === 0) return;
     this.#deletedFlowCount += flows;
     if (flows > 0) logger.info({ nodes: [...deletions.keys()].join(', '), flows }, 'dead-nodes.reset');
   }
+}
+
+function avoidsNodes({ nodes, blocker }: ServiceOutcome): boolean {
+  return nodes.length > 0 && blocker === undefined;
 }
 
 async function areRedirectsEqual(left: readonly Redirect[], right: readonly Redirect[]): Promise<boolean> {

@@ -1,36 +1,40 @@
 import { familyOf, type Ip } from '../../../../lib/ip.ts';
-import { DUMP_ALL_ENTRIES, deleteEntry } from '../../../../nft/conntrack-codec.ts';
+import { DUMP_ALL_ENTRIES, DUMP_UNANSWERED_ENTRIES, deleteEntry } from '../../../../nft/conntrack-codec.ts';
+import { InstalledTables } from '../../../../nft/io/installed-tables.ts';
 import { NetfilterSocket } from '../../../../nft/io/netfilter-socket.ts';
 import { NO_STORE, TableSocket } from '../../../../nft/io/table-socket.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { SynAckSender } from '../../common/io/syn-ack-sender.ts';
 import { decodeFlow, type Flow } from '../flows.ts';
 import { REDIRECT_TABLE } from '../redirect-table.ts';
-import type { Redirect } from '../redirects.ts';
+import type { Redirect } from '../types.ts';
 
 /** Maximum number of flows to collect for deletion from one conntrack dump. If there are more, lbd dumps conntrack again. */
 const MAX_FLOWS_PER_DUMP = 16_384;
 
 /** Programs the nftables tables that redirect connections away from dead pods, and deletes the conntrack entries of those pods. */
 export class RedirectDriver {
-  /** The socket that owns the rules. systemd must not keep it after lbd exits, or traffic would follow a stale list of pods. */
-  readonly #socket = new TableSocket(NO_STORE);
+  /** systemd must not keep the socket after lbd exits, or traffic would follow a stale list of pods. */
+  readonly #tables = new InstalledTables(new TableSocket(NO_STORE), REDIRECT_TABLE);
 
-  /** Replaces all rules. If the kernel rejects them, removes the tables and resolves with the reason. Calls must not overlap. */
-  async replace(redirects: readonly Redirect[]): Promise<string | undefined> {
-    const failure =
-      redirects.length === 0 ? undefined : await this.#socket.change(REDIRECT_TABLE.replace(redirects));
-    if (redirects.length === 0 || failure !== undefined) await this.#socket.remove(REDIRECT_TABLE.remove());
+  /** Changes the rules in place. If the kernel rejects them, removes the tables and resolves with the reason. Calls must not overlap. */
+  async apply(redirects: readonly Redirect[]): Promise<string | undefined> {
+    const failure = redirects.length === 0 ? undefined : await this.#tables.apply(redirects);
+    if (redirects.length === 0 || failure !== undefined) await this.#tables.remove();
     return failure;
   }
 
-  /** Deletes the matching conntrack entries, and resolves with their number. Rejects if conntrack cannot be read. */
-  async deleteFlows(shouldDelete: (flow: Flow) => boolean): Promise<number> {
+  /**
+   * Deletes the matching conntrack entries, and resolves with their number. Rejects if conntrack cannot be read. `onlyUnanswered` spares
+   * lbd the decoding of all others.
+   */
+  async deleteFlows(shouldDelete: (flow: Flow) => boolean, onlyUnanswered: boolean): Promise<number> {
+    const dump = onlyUnanswered ? DUMP_UNANSWERED_ENTRIES : DUMP_ALL_ENTRIES;
     const socket = NetfilterSocket.open();
     try {
       for (let deleted = 0; ;) {
         const matches: Flow[] = [];
-        const failure = await socket.query(DUMP_ALL_ENTRIES, (message) => {
+        const failure = await socket.query(dump, (message) => {
           const flow = decodeFlow(message);
           if (flow !== undefined && matches.length < MAX_FLOWS_PER_DUMP && shouldDelete(flow))
             matches.push(flow);

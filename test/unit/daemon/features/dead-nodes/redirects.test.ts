@@ -1,12 +1,17 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  findAffectedServices,
   MAX_DEAD_TARGETS,
   MAX_RULES,
   MAX_TARGETS,
+} from '../../../../../src/daemon/features/dead-nodes/redirect-limits.ts';
+import {
+  findAffectedServices,
   planRedirects,
+  STICKY_BUCKETS,
 } from '../../../../../src/daemon/features/dead-nodes/redirects.ts';
+import { silentPodKey } from '../../../../../src/daemon/features/dead-nodes/silent-pods.ts';
+import type { Redirect } from '../../../../../src/daemon/features/dead-nodes/types.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import { formatPrefix, type Ip } from '../../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
@@ -15,11 +20,22 @@ import { PODS, service, slice, VIP } from './cluster-view.ts';
 const NODE_IPS = ['fd00::7', '10.7.0.1', '10.8.0.1'] as Ip[];
 const DEAD = new Set(['dead' as NodeName]);
 
-function plan(services: readonly Service[], slices: readonly EndpointSlice[], vips: readonly Ip[] = [VIP]) {
+/** `silentIps` are pods whose TCP port 8080 is silent. */
+function plan(
+  services: readonly Service[],
+  slices: readonly EndpointSlice[],
+  vips: readonly Ip[] = [VIP],
+  silentIps: readonly string[] = [],
+) {
+  const silent = new Map(silentIps.map((ip) => [silentPodKey('default', ip as Ip), new Set([8080])]));
   const addresses = vips.map((ip) => ({ ip, services: services.map(({ key }) => key) }));
   const view = { addresses, services: new Map(services.map((each) => [each.key, each])), slices };
   const { redirects, outcomes } = runAllSteps(
-    planRedirects(runAllSteps(findAffectedServices(view, DEAD)).candidates, DEAD, NODE_IPS),
+    planRedirects(runAllSteps(findAffectedServices(view, DEAD, silent)).candidates, DEAD, {
+      node: 'alive' as NodeName,
+      nodeIps: NODE_IPS,
+      silent,
+    }),
   );
   return {
     redirects,
@@ -66,7 +82,6 @@ for (const [name, left, pods] of [
   ['has no pod on the dead node', service('web'), { '10.1.0.1': 'alive' }],
   ['has no ready pod elsewhere', service('web'), { '10.1.0.2': 'dead', '10.1.0.3': 'unready' }],
   ['has the policy Local', service('web', { externalTrafficPolicy: 'Local' }), PODS],
-  ['has session affinity', service('web', { sessionAffinity: 'ClientIP' }), PODS],
   ['has its VIP in the mode Proxy', service('web', {}, [{ ip: VIP, ipMode: 'Proxy' }]), PODS],
   ['has an address that is not in the plan', service('web', {}, [{ ip: '192.0.2.9' }]), PODS],
   [
@@ -187,4 +202,48 @@ test('a port that two Services on one VIP both list is redirected once', () => {
     plan([service('one'), service('two')], [slice('one', PODS), slice('two', PODS)]).redirects.length,
     1,
   );
+});
+
+const THREE = { '10.1.0.1': 'alive', '10.1.0.2': 'alive', '10.1.0.3': 'other' };
+const podsOf = ({ targets }: Redirect) => targets.flatMap(({ ips }) => ips);
+
+test("a silent TCP port takes the pod's UDP ports with it, but no other TCP port", () => {
+  const ports = [
+    { name: 'web', port: 8080 },
+    { name: 'admin', port: 9090 },
+    { name: 'quic', port: 443, protocol: 'UDP' },
+  ];
+  const { redirects } = plan([service('web', { ports })], [slice('web', THREE, ports)], [VIP], ['10.1.0.2']);
+  assert.deepEqual(
+    redirects.map((each) => `${each.port} ${podsOf(each)}`),
+    ['8080 10.1.0.1,10.1.0.3', '443 10.1.0.1,10.1.0.3'],
+  );
+});
+
+test("with the policy Local, only this node's other pods are targets", () => {
+  const local = service('web', { externalTrafficPolicy: 'Local' });
+  const targets = (...silent: string[]) =>
+    plan([local], [slice('web', THREE)], [VIP], silent).redirects.map((each) => [
+      each.isLocal,
+      ...podsOf(each),
+    ]);
+  assert.deepEqual(targets('10.1.0.2'), [[true, '10.1.0.1']]);
+  assert.deepEqual([targets('10.1.0.3'), targets('10.1.0.1', '10.1.0.2')], [[], []]);
+});
+
+test('if only silent pods are left beside a dead node, they still get its connections', () => {
+  const { redirects } = plan([service('web')], [slice('web', PODS)], [VIP], ['10.1.0.1']);
+  assert.deepEqual(redirects.map(podsOf), [['10.1.0.1']]);
+});
+
+test('with session affinity, the loss of a further pod moves only the buckets that it had', () => {
+  const sticky = service('web', { sessionAffinity: 'ClientIP' });
+  const bucketsWithout = (...silent: string[]) =>
+    plan([sticky], [slice('web', { ...THREE, '10.1.0.4': 'dead' })], [VIP], silent).redirects.flatMap(podsOf);
+  const [before, after] = [bucketsWithout(), bucketsWithout('10.1.0.2')];
+  assert.deepEqual(
+    [before.length, new Set(before), new Set(after).size],
+    [STICKY_BUCKETS, new Set(Object.keys(THREE)), 2],
+  );
+  assert.ok(before.every((pod, bucket) => (pod === '10.1.0.2') === (pod !== after[bucket])));
 });

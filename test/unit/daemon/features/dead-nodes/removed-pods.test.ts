@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { AffectedService } from '../../../../../src/daemon/features/dead-nodes/redirects.ts';
 import { RemovedPods } from '../../../../../src/daemon/features/dead-nodes/removed-pods.ts';
-import type { NodeName } from '../../../../../src/kube/types.ts';
+import type { AffectedService } from '../../../../../src/daemon/features/dead-nodes/types.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { service, slice } from './cluster-view.ts';
 
@@ -17,7 +16,9 @@ function watch() {
     const slices = pods.map((each, at) => ({ ...slice('web', each), name: `web-${at}` }));
     const candidates: AffectedService[] = [{ service: service('web'), vips: [], slices }];
     const isApplied = (atMs: number) => nowMs >= atMs + LINGER_MS;
-    const remembered = runAllSteps(removed.update(candidates, new Set(dead as NodeName[]), isApplied, nowMs));
+    const remembered = runAllSteps(
+      removed.update(candidates, ({ node = '' }) => dead.includes(node), isApplied, nowMs),
+    );
     return remembered.flatMap(({ ready = [] }) => ready.map(({ ip }) => ip));
   };
 }

@@ -1,8 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { findSuspectNodes } from '../../../../../src/daemon/features/dead-nodes/suspect-nodes.ts';
+import {
+  findShuttingDownNodes,
+  findSuspectNodes,
+  MAX_SHUTDOWN_MS,
+} from '../../../../../src/daemon/features/dead-nodes/suspect-nodes.ts';
 import { EMPTY_HOST } from '../../../../../src/iface/host/nic-selection.ts';
 import { type Ip, prefixOf } from '../../../../../src/lib/ip.ts';
+import { instant } from '../../../../../src/lib/time.ts';
 
 const OWN = ['10.0.0.1', '10.1.0.1', '172.17.0.1'] as Ip[];
 const HOST = {
@@ -58,4 +63,14 @@ test('a node that boots or was deleted is probed only if it was dead before', ()
 
 test('a node that runs under a new host name is not suspect', () => {
   assert.deepEqual(probed(['left', 'alive'].map((state) => ({ state, ips: ['10.0.0.5'] }))), []);
+});
+
+test("a host's word that it shuts down expires, and ends when its node runs lbd under another name", () => {
+  const leaving = { node: 'n', liveness: 'ended', since: 0, facts: { isShuttingDown: true } };
+  const nodesAt = (nowMs: number, ...peers: readonly object[]) => [
+    ...findShuttingDownNodes(peers as Parameters<typeof findShuttingDownNodes>[0], instant(nowMs)),
+  ];
+  assert.deepEqual([nodesAt(MAX_SHUTDOWN_MS - 1, leaving), nodesAt(MAX_SHUTDOWN_MS, leaving)], [['n'], []]);
+  assert.deepEqual(nodesAt(0, leaving, { node: 'n', liveness: 'runs', facts: {} }), []);
+  assert.deepEqual(nodesAt(0, { ...leaving, facts: { isExiting: true } }), []);
 });

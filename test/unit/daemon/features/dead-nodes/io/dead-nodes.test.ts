@@ -9,7 +9,7 @@ import {
   type DeadNodesOptions,
 } from '../../../../../../src/daemon/features/dead-nodes/io/dead-nodes.ts';
 import { ViewFile } from '../../../../../../src/daemon/features/dead-nodes/io/view-file.ts';
-import type { Redirect } from '../../../../../../src/daemon/features/dead-nodes/redirects.ts';
+import type { Redirect } from '../../../../../../src/daemon/features/dead-nodes/types.ts';
 import {
   isCacheStale,
   MAX_UNVERIFIED_MS,
@@ -90,6 +90,7 @@ function running(context: TestContext, gate = buildGate(), file?: string) {
     observed: () => ({ links: world.links }),
     ebpfProxy: () => (gate.isInUse ? 'cilium' : undefined),
     gate,
+    observer: { watchPods: () => {} },
     logger: SILENT_LOGGER,
     now: bootTimeMs,
     reachability: { watch: () => {}, of: () => world.path },
@@ -99,7 +100,7 @@ function running(context: TestContext, gate = buildGate(), file?: string) {
       return world.proxyChangedAtMs;
     },
     driver: {
-      replace: async (redirects: readonly Redirect[]) => {
+      apply: async (redirects: readonly Redirect[]) => {
         const refusal = redirects.length === 0 ? undefined : world.refusal;
         world.rules = refusal === undefined ? redirects : [];
         return refusal;
@@ -124,7 +125,7 @@ function running(context: TestContext, gate = buildGate(), file?: string) {
     learn(election, { members: [{ name: 'dead', meta, failure: state === 'dead' ? silence : undefined }] });
     nodes.schedule();
   };
-  return { world, nodes, gossip, reason: () => nodes.explain(WEB).deadNodes?.reason ?? '' };
+  return { world, nodes, election, gossip, reason: () => nodes.explain(WEB).deadNodes?.reason ?? '' };
 }
 
 const variantsOf = (nodes: DeadNodes) =>
@@ -391,4 +392,21 @@ test('a change that causes no sync still shows that the cache is as new as that 
   world.watchError = 'EHOSTUNREACH';
   gossip('dead');
   await until('rules', () => world.rules.length > 0);
+});
+
+test('a node that shuts down is avoided at once, while it still answers, and only its UDP flows move', async (context) => {
+  const { world, nodes, election, gossip } = running(context);
+  world.path = { answer: 'yes', silentMs: 0, unansweredMs: 0 };
+  gossip('alive');
+  const say = (isShuttingDown: boolean) => {
+    learn(election, {
+      members: [{ name: 'dead', meta: { segments: [segmentAt('10.0.0.2')], facts: { isShuttingDown } } }],
+    });
+    nodes.schedule();
+  };
+  say(true);
+  await until('the sweep', () => world.deleted.length > 0);
+  assert.deepEqual([world.rules.length, world.deleted], [2, ['connecting', 'udp']]);
+  say(false);
+  await until('no rules', () => world.rules.length === 0);
 });
