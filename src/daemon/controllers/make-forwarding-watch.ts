@@ -33,6 +33,7 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
     now,
     queryRules: (onlyPresence) => kubeProxy.rules(onlyPresence),
     queryHealth: () => kubeProxy.health(),
+    lastProxySync: (family) => kubeProxy.lastSync(family),
     hasOtherProxy: () =>
       ebpfProxyOf(links(), true) !== undefined || links().some(({ name }) => name === KUBE_ROUTER_LINK),
     proxyMode: () => kubeProxy.lastMode,

@@ -1,4 +1,4 @@
-import { formatEndpoint, type Ip } from '../../lib/ip.ts';
+import { FAMILY_NAMES, type Family, formatEndpoint, type Ip } from '../../lib/ip.ts';
 import { boundedRequest } from '../../sys/http-request.ts';
 import { ProxyLines } from '../proxy-lines.ts';
 
@@ -32,6 +32,15 @@ export type ProxyRules = 'written' | 'unwritten' | 'unknown' | 'absent';
 
 /** `unhealthy`: kube-proxy has failed to write a change for a minute. `absent`: it has exited or hangs. */
 export type ProxyHealth = 'healthy' | 'unhealthy' | 'absent';
+
+/** When kube-proxy last wrote the rules of an IP family. */
+export type ProxySync = {
+  /** In seconds since 1970; 0 if this kube-proxy process never has. */
+  readonly atS: number;
+  readonly ageMs: number;
+  /** It has never written them, or has queued a change since. */
+  readonly isBehind: boolean;
+};
 
 /** Returns the mode of this host's kube-proxy, such as `nftables`. Undefined if it does not respond. Never rejects. */
 export async function fetchProxyMode(endpoints: readonly ProxyEndpoint[]): Promise<string | undefined> {
@@ -85,6 +94,13 @@ export class KubeProxyMetrics {
     return statuses.some((status) => status !== undefined) ? 'healthy' : 'absent';
   }
 
+  /** As of the last scrape. Before Kubernetes 1.33, both IP families share one time, so a working one can hide a broken one. */
+  lastSync(family: Family, wallClockMs = Date.now()): ProxySync {
+    const atS = timeOf(this.#lines, SYNCED_PATTERN, family);
+    const isBehind = atS === 0 || timeOf(this.#lines, QUEUED_PATTERN, family) > atS;
+    return { atS, ageMs: wallClockMs - atS * 1_000, isBehind };
+  }
+
   /** Returns the wall-clock time when kube-proxy last queued a sync of its rules. If the scrape is slow, uses the previous scrape. */
   async lastSyncQueuedAtMs(): Promise<number | undefined> {
     const { promise: timeout, resolve } = Promise.withResolvers<void>();
@@ -107,6 +123,15 @@ export class KubeProxyMetrics {
     });
     return this.#pendingScrape;
   }
+}
+
+/** The latest time among the matching lines of this IP family; 0 if there is none. A line without a family counts for both. */
+function timeOf(lines: string, pattern: RegExp, family: Family): number {
+  const times = [...lines.matchAll(pattern)].map(([, labels = '', seconds]) => {
+    const isOfFamily = !labels.includes('ip_family=') || labels.includes(`"${FAMILY_NAMES[family]}"`);
+    return (isOfFamily && Number(seconds)) || 0;
+  });
+  return Math.max(0, ...times);
 }
 
 /** Fetches the metric lines that lbd needs. Discards an incomplete response, because it may lack the lines of one IP family. */

@@ -1,4 +1,4 @@
-import type { ProxyHealth } from '../../../kube/io/kube-proxy-metrics.ts';
+import type { ProxyHealth, ProxySync } from '../../../kube/io/kube-proxy-metrics.ts';
 import { fairOrder } from '../../../lib/fair-share.ts';
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
@@ -18,6 +18,8 @@ const SCRAPE_EVERY_MS = 1_000;
 export type ProxyOutageOptions = {
   readonly now: () => Instant;
   readonly queryHealth: () => Promise<ProxyHealth>;
+  /** kube-proxy's last successful sync, as of the last scrape. */
+  readonly lastProxySync: (family: Family) => ProxySync;
   /** Whether the host has the links of a proxy that can replace kube-proxy. */
   readonly hasOtherProxy: () => boolean;
 };
@@ -91,18 +93,28 @@ export class ProxyOutage {
     const wasDown = this.#state.kind === 'down';
     const { hasProxy } = this.#kubeProxy;
     if (!wasDown && !hasProxy) this.#state = { kind: 'absent' };
+    if (this.#state.kind === 'healthy' && endpoints !== undefined)
+      for (const family of BOTH_FAMILIES) this.#rules[family].remember(endpoints[family], now());
     // A check right after a change shows whether kube-proxy was still there to see it.
     const hasChanged = endpoints !== undefined && endpoints !== this.#checkedEndpoints;
     const isDue = isUrgent || hasChanged || now() >= this.#checkAt;
     if (!wasDown && !(hasProxy && isDue)) return;
     [this.#checkAt, this.#checkedEndpoints] = [after(now(), CHECK_EVERY_MS), endpoints];
     const health = await queryHealth();
-    if (wasDown && health === 'healthy') await this.#kubeProxy.refresh(SCRAPE_EVERY_MS, false);
+    if (health === 'unhealthy' || (wasDown && health === 'healthy')) await this.#readSyncs(health, endpoints);
     const isReplaced = () => hasOtherProxy() || !(hasProxy || isStillUsed);
     this.#state = nextProxyState(this.#state, { health, rules: this.#kubeProxy.rules, isReplaced }, now());
     for (const family of BOTH_FAMILIES) {
       if (this.#state.kind !== 'down') this.#rules[family].assumeCurrent(endpoints?.[family]);
       else if (endpoints !== undefined) this.#rules[family].compareWith(endpoints[family]);
     }
+  }
+
+  async #readSyncs(health: ProxyHealth, endpoints: EndpointsByFamily | undefined): Promise<void> {
+    const { now, lastProxySync } = this.#options;
+    await this.#kubeProxy.refresh(SCRAPE_EVERY_MS, false);
+    if (endpoints === undefined || !this.#kubeProxy.hasMetrics) return;
+    for (const family of BOTH_FAMILIES)
+      this.#rules[family].recordSync(lastProxySync(family), health === 'unhealthy', endpoints[family], now());
   }
 }

@@ -30,6 +30,11 @@ export class ProxyWatch {
     return this.rules === 'absent';
   }
 
+  /** Whether the last query has read kube-proxy's metrics. */
+  get hasMetrics(): boolean {
+    return this.rules === 'written' || this.rules === 'unwritten';
+  }
+
   /** Whether the host has no kube-proxy, and perhaps a replacement such as Cilium. False until that is known. */
   get lacksProxy(): boolean {
     return this.isAbsent && !this.hasProxy;

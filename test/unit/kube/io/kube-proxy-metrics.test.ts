@@ -86,6 +86,28 @@ test('changedAtMs() gives the latest change of both families', async (t) => {
   assert.equal(await new KubeProxyMetrics([other]).lastSyncQueuedAtMs(), undefined);
 });
 
+const [WRITTEN, BEHIND] = [
+  { atS: 1.782e9, ageMs: 5_000, isBehind: false },
+  { atS: 1.78e9, ageMs: 2_000_005_000, isBehind: true },
+];
+const NEVER_WRITTEN = { atS: 0, ageMs: 1.782e12 + 5_000, isBehind: true };
+for (const [what, metrics, expected] of [
+  [
+    'tells a broken IP family from a working one',
+    `${BOTH_QUEUED}${V4} 1.78e+09\n${V6} 1.782e+09\n`,
+    [BEHIND, WRITTEN],
+  ],
+  ['knows a family that was never written', `${BOTH_QUEUED}${V4} 1.782e+09\n`, [WRITTEN, NEVER_WRITTEN]],
+  ['applies a time without a family to both', `${QUEUED} 1.781e+09\n${NAME} 1.78e+09\n`, [BEHIND, BEHIND]],
+  ['is behind before the first change is queued', `${QUEUED} 0\n${NAME} 0\n`, [NEVER_WRITTEN, NEVER_WRITTEN]],
+] as const)
+  test(`lastSync() ${what}`, async (t) => {
+    const proxy = new KubeProxyMetrics([await serveOn(t, '::1', (_, response) => response.end(metrics))]);
+    await proxy.rules();
+    const wallClockMs = 1.782e12 + 5_000;
+    assert.deepEqual([proxy.lastSync('v4', wallClockMs), proxy.lastSync('v6', wallClockMs)], expected);
+  });
+
 const MIB_OF_OTHERS = `${'apiserver_request_duration_seconds_bucket{le="1"} 7'.padEnd(63)}\n`.repeat(2 ** 14);
 
 /** As k3s answers: the metrics are sorted by name, so the API server's come first. */

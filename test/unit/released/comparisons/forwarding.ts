@@ -40,9 +40,11 @@ function setPods(run: ForwardingRun, kept: readonly Pod[], newOn: readonly numbe
   run.endpointsChanged();
 }
 
-function replaceOtherPods({ nodes }: ForwardingRun, host: number): void {
+function replaceOtherPods(run: ForwardingRun, host: number): void {
+  const { nodes } = run;
   nodes.pods = nodes.pods.filter(({ namespace }) => namespace !== 'other');
   nodes.addPods([host], 'other');
+  run.endpointsChanged();
 }
 
 /** Only old rules still reach the Service's pods, but they are stale for the other Service. */
@@ -90,6 +92,8 @@ const NETWORK_FAULTS = {
 const PROXY_FAULTS = {
   'kube-proxy exits': [5, proxyIs('exited')],
   'kube-proxy is unhealthy': [2, proxyIs('unhealthy')],
+  'kube-proxy is stuck': [3, proxyIs('stuck')],
+  'kube-proxy fails in IPv6': [2, proxyIs('unhealthy in IPv6 only')],
   'kube-proxy is in a crash loop': [2, proxyIs('in a crash loop')],
   'Cilium replaces kube-proxy': [2, proxyIs('replaced by Cilium')],
   'kube-proxy is uninstalled': [1, proxyIs('uninstalled')],
@@ -182,7 +186,7 @@ const only = (...names: readonly EventName[]) =>
 const STEPS = fc.oneof(
   { weight: 4, arbitrary: stepsOf(PROXY_FAULTS, PROXY_CHANGES) },
   { weight: 4, arbitrary: stepsOf(NETWORK_FAULTS, NETWORK_CHANGES) },
-  stepsOf(only('kube-proxy is unhealthy'), only('one new pod replaces all', 'the port changes')),
+  stepsOf(only('kube-proxy is stuck'), only('one new pod replaces all', 'the port changes')),
   stepsOf(PROXY_FAULTS, only('only the other Service has a ready pod', 'the other Service gets a new pod')),
   stepsOf({ ...PROXY_FAULTS, ...NETWORK_FAULTS }, only('the host reboots')),
 );

@@ -80,6 +80,7 @@ async function start(t: TestContext, known: SavedForwarding | undefined, given: 
     routeTo: () => assert.fail(),
     forwardingSysctls: () => assert.fail(),
     queryHealth: () => assert.fail(),
+    lastProxySync: () => assert.fail(),
     hasOtherProxy: () => assert.fail(),
     canKeep: () => assert.fail(),
     logger: { ...SILENT_LOGGER, info: log, warn: log },

@@ -71,6 +71,10 @@ const HEALTHY = {
   isKubeProxyStuck: false,
   /** It has just started, and has written nothing. */
   isKubeProxyNew: false,
+  /** When a stuck kube-proxy last wrote its rules, on the clock of `nowMs`. */
+  lastProxySyncMs: 1,
+  /** It has queued a change since then. */
+  isKubeProxyBehind: true,
   hasCilium: false,
   hasRules: true,
   /** iptables-legacy. */
@@ -252,6 +256,11 @@ export class ForwardingCluster {
         host.runsKubeProxy ? (host.isKubeProxyNew ? 'unwritten' : 'written') : 'absent',
       queryHealth: async () =>
         host.runsKubeProxy ? (host.isKubeProxyStuck ? 'unhealthy' : 'healthy') : 'absent',
+      lastProxySync: () => ({
+        atS: host.lastProxySyncMs / 1_000,
+        ageMs: this.#nowMs - host.lastProxySyncMs,
+        isBehind: host.isKubeProxyBehind,
+      }),
       hasOtherProxy: () => host.hasCilium,
       proxyMode: () => 'iptables',
       seesProxyRules: async () => host.hasRules && !host.hidesRules,

@@ -69,6 +69,14 @@ describe('a kube-proxy that leaves its rules behind', () => {
       cluster.setServicePort(8_000);
       assert.deepEqual([await cluster.run(DETECTION_S), cluster.problems[0]], [[0], FAILURE]);
     });
+
+    test(`is a failure if pods changed in the minute before it became unhealthy, with ${hosts} hosts`, async (t) => {
+      const cluster = await atRest(t, hosts);
+      cluster.replacePods([1]);
+      assert.deepEqual(await cluster.run(60), []);
+      cluster.set(0, { isKubeProxyStuck: true });
+      assert.deepEqual([await cluster.run(OUTAGE_S + DETECTION_S), cluster.problems[0]], [[0], FAILURE]);
+    });
   }
 
   test('stays a failure while it crashes before it has written its rules', async (t) => {
@@ -265,18 +273,11 @@ describe('no VIP moves', () => {
       assert.deepEqual([await cluster.run(120), cluster.states], [[], ['failing', 'failing', 'failing']]);
     });
 
-  test('because of a change from before it became unhealthy, which is left to the Service probe', async (t) => {
+  test('when no host can write a change', async (t) => {
     const cluster = await atRest(t, 3);
     cluster.replacePods([1]);
     await cluster.run(60);
-    cluster.set(0, { isKubeProxyStuck: true });
-    assert.deepEqual([await cluster.run(120), cluster.problems[0]], [[], WARNING]);
-  });
-
-  test('when no host can write a change', async (t) => {
-    const cluster = await atRest(t, 3);
     for (const index of cluster.hosts.keys()) cluster.set(index, { isKubeProxyStuck: true });
-    cluster.replacePods([1]);
     assert.deepEqual([await cluster.run(120), cluster.states], [[], ['failing', 'failing', 'failing']]);
   });
 
@@ -287,5 +288,14 @@ describe('no VIP moves', () => {
       cluster.replacePods([1]);
       assert.deepEqual([await cluster.run(120), cluster.problems.flat()], [[], []]);
     }
+  });
+
+  test('when it is unhealthy because of one IP family, but writes the changes of the other', async (t) => {
+    const cluster = await atRest(t, 3);
+    cluster.set(0, { isKubeProxyStuck: true });
+    await cluster.run(OUTAGE_S);
+    cluster.replacePods([1]);
+    cluster.set(0, { lastProxySyncMs: cluster.nowMs });
+    assert.deepEqual([await cluster.run(60), cluster.problems[0]], [[], WARNING]);
   });
 });
