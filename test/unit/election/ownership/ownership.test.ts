@@ -6,6 +6,7 @@ import { encodeMessage } from '../../../../src/election/wire/codec.ts';
 import { MAX_PACKET_BYTES } from '../../../../src/election/wire/message.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { after } from '../../../../src/lib/time.ts';
+import { factsOf, type OwnFacts } from '../../../../src/placement/facts/facts.ts';
 import { address, Cluster, Host, SEGMENT, SETTINGS, wantedOf } from '../ownership-cluster.ts';
 
 const IPS = Array.from({ length: 40 }, (_, index) => address(index));
@@ -35,6 +36,25 @@ test('free VIPs have one owner each after a cold start, spread over the hosts', 
   assert.equal(cluster.longestDoubleMs, 0);
   for (const host of cluster.hosts) assert.ok(host.held.size > 0, `${host.name} has none`);
   assert.deepEqual(new Set(cluster.takes.values()), new Set([1]));
+});
+
+test('a failing owner keeps its share of an active-active VIP only while no other host has rules for it', () => {
+  const ip = address(0);
+  const cluster = settled(2, [ip]);
+  const owner = cluster.hostNamed(cluster.serving(ip)[0]);
+  const ownerShares = (vipsWithoutEndpoints: readonly Ip[]) => {
+    for (const host of cluster.hosts) {
+      const facts: OwnFacts =
+        host === owner ? { forwardingV4: 'no-proxy', vipsWithoutEndpoints } : { forwardingV4: 'proven' };
+      cluster.setMeta(host, { facts: factsOf(facts) });
+    }
+    cluster.run(500);
+    return cluster.hosts.map(({ ownership }) =>
+      ownership.spreadHosts(ownership.placementOf(ip) ?? assert.fail()).has(owner.name),
+    );
+  };
+  assert.deepEqual(ownerShares([ip]), [true, true]);
+  assert.deepEqual(ownerShares([]), [false, false]);
 });
 
 test('no VIP moves when a host joins', () => {
