@@ -254,7 +254,8 @@ export class Layer2Coordinator {
   /** When `step()` needs the next `time-passed` event. */
   deadline(): Instant {
     const electionState = this.#electionState;
-    if (electionState === undefined || electionState.hasLeft) return this.#layer2DueAt;
+    if (electionState === undefined) return earliest(this.reachability.deadline(), this.#layer2DueAt);
+    if (electionState.hasLeft) return this.#layer2DueAt;
     return earliest(
       this.#electionDeadline(),
       electionState.verifier.deadline(),
@@ -366,7 +367,9 @@ export class Layer2Coordinator {
 
   #advanceProbes(readSince: Instant): void {
     const electionState = this.#electionState;
-    if (electionState === undefined || electionState.hasLeft) return;
+    if (electionState === undefined)
+      return void this.#frames.push(...this.reachability.advance(readSince, this.#now));
+    if (electionState.hasLeft) return;
     if (electionState.verifier.deadline() <= readSince) {
       // Dating the round at `readSince` makes its probes due in this step, which saves a wake-up.
       electionState.verifier.advance(this.#verifiesVips, readSince);

@@ -76,3 +76,12 @@ export async function answers(
     await waitFor(hasAll, { describe: `answers of ${servers} at ${ip} to ${from.name}` });
   }
 }
+
+/** Waits until the host has this many rules for replies through a router, in both families together. */
+export function untilHairpinRules(host: LabHost, count: number): Promise<unknown> {
+  const rules = async () =>
+    (await host.run(['sh', '-c', 'ip rule; ip -6 rule'])).stdout.match(/^10785:/gm) ?? [];
+  return waitFor(async () => (await rules()).length === count, {
+    describe: `${count} rules with priority 10785`,
+  });
+}

@@ -66,6 +66,7 @@ export async function untilRing(hosts: readonly LabHost[]): Promise<void> {
     for (const family of ['ip', 'ip6'])
       await eventually(`the ring on ${host.name}`, async () => {
         const rules = await listed(host, `chain ${family} lbd-ring stray`);
-        assert.equal(rules.match(/goto forwarded/g)?.length, hosts.length - 1);
+        assert.notEqual(rules, '');
+        assert.equal(rules.match(/goto forwarded/g)?.length ?? 0, hosts.length - 1);
       });
 }

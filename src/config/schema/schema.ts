@@ -224,7 +224,7 @@ function localKeys() {
     delay_resets: withDefault(
       z.boolean(),
       true,
-      'Wait about 5 s for an unreachable previous owner of a VIP before its TCP connections are reset, so that they survive a short outage. With false, or with reset_early in [dead_nodes], clients of a dead host are reset after about a second. The VIP moves equally fast.',
+      'Wait about 5 s for an unreachable previous owner of a VIP before its TCP connections are reset, so that they survive a short outage. The ring of routed VIPs waits 9 s. With false, or with reset_early in [dead_nodes], clients of a dead host are reset after about a second. The VIP moves equally fast.',
     ),
     verify_vips: withDefault(
       z.boolean(),

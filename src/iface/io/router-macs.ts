@@ -4,6 +4,9 @@ import type { Instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
 import { encodeNeighbourCheck, encodeNeighbourQuery } from '../netlink/netlink-neighbours.ts';
+import type { PathState } from '../probing/path-check.ts';
+import type { Target } from '../probing/reachability.ts';
+import { SilentRouters, type TrafficByPath } from '../silent-routers.ts';
 import type { ReturnPath } from '../source-routing.ts';
 import type { IfIndex, Neighbour } from '../types.ts';
 import { RequestSocket } from './netlink/request-socket.ts';
@@ -16,29 +19,51 @@ const FORGET_AFTER_MS = 2_000;
 type Router = { readonly ifIndex: IfIndex; readonly ip: Ip; readonly isSuspect?: boolean | undefined };
 type KnownMac = { readonly mac: Mac; readonly missingSince?: Instant };
 
+/** What shows whether the router of an automatic path is alive. */
+export type RouterEvidence = {
+  readTraffic(): Promise<TrafficByPath>;
+  /** Sets the routers that get ARP or NDP probes. These are lbd's own, because a failed probe of the kernel cuts off the host's traffic. */
+  probe(targets: readonly Target[]): void;
+  readonly probed: (ip: Ip) => PathState;
+};
+
 /** Follows the MACs of the routers of hairpin paths and automatic paths in the kernel's neighbour table. Idle without such paths. */
 export class RouterMacs {
   readonly #onChange: () => void;
   readonly #socket = new RequestSocket();
+  readonly #evidence: RouterEvidence | undefined;
+  #silent = new SilentRouters();
+  #paths: readonly ReturnPath[] = [];
   #routers: readonly Router[] = [];
   /** The last known MAC of each router in `#routers`. */
   #macs: ReadonlyMap<string, KnownMac> = new Map();
   #lastRead: Promise<unknown> = Promise.resolve();
   #stopPolling: (() => void) | undefined;
 
-  constructor(onChange: () => void) {
+  constructor(onChange: () => void, evidence?: RouterEvidence) {
     this.#onChange = onChange;
+    this.#evidence = evidence;
   }
 
-  /** Returns the paths with the MACs of their routers, and calls `onChange` when one of these changes later. */
+  /** Returns the paths with the MACs of their routers, and calls `onChange` when one of these or `isSilent()` changes later. */
   async follow(paths: readonly ReturnPath[]): Promise<readonly ReturnPath[]> {
+    this.#paths = paths;
     this.#routers = paths.flatMap(routersOf);
     if (this.#routers.length === 0) {
       this.#stop();
       return paths;
     }
-    this.#stopPolling ??= pollEvery(POLL_S, () => void this.#poll());
+    this.#stopPolling ??= pollEvery(POLL_S, () => this.#poll());
     await this.#read();
+    return this.#withMacs(paths);
+  }
+
+  /** Takes a path that `follow()` has returned. */
+  isSilent(path: ReturnPath): boolean {
+    return this.#silent.isSilent(path);
+  }
+
+  #withMacs(paths: readonly ReturnPath[]): readonly ReturnPath[] {
     return paths.map((path) => {
       const macs = new Set(routersOf(path).flatMap((router) => this.#macs.get(keyOf(router))?.mac ?? []));
       if (path.automatic !== undefined)
@@ -48,6 +73,7 @@ export class RouterMacs {
   }
 
   close(): void {
+    this.#paths = [];
     this.#routers = [];
     this.#stop();
     this.#socket.close();
@@ -56,10 +82,25 @@ export class RouterMacs {
   #stop(): void {
     this.#stopPolling?.();
     this.#stopPolling = undefined;
+    this.#silent = new SilentRouters();
+    this.#evidence?.probe([]);
   }
 
   async #poll(): Promise<void> {
-    if (await this.#read()) this.#onChange();
+    const hasNewMac = await this.#read();
+    if ((await this.#judgeSilence()) || hasNewMac) this.#onChange();
+  }
+
+  /** Resolves with whether a router has gone silent or has returned. */
+  async #judgeSilence(): Promise<boolean> {
+    if (this.#evidence === undefined) return false;
+    const traffic = await this.#evidence.readTraffic();
+    const paths = this.#withMacs(this.#paths);
+    const verdicts = () => paths.map((path) => this.#silent.isSilent(path)).join();
+    const before = verdicts();
+    this.#silent.update(paths, traffic, this.#evidence.probed, bootTimeMs());
+    this.#evidence.probe(this.#silent.targets);
+    return verdicts() !== before;
   }
 
   /** Resolves with whether a MAC has changed. Reads take turns, because the socket has one request at a time. */

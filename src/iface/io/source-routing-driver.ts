@@ -37,7 +37,7 @@ import {
   wantedSourceRoutes,
 } from '../source-routing.ts';
 import type { KernelAddress, KernelRoute } from '../types.ts';
-import { RouterMacs } from './router-macs.ts';
+import { type RouterEvidence, RouterMacs } from './router-macs.ts';
 import { hasRpFilter, hasSrcValidMark, hasStrictRpFilter } from './rp-filter.ts';
 import { describeSourceRequest, describeTarget, SourceRoutingKernel } from './source-routing-kernel.ts';
 
@@ -62,10 +62,11 @@ export type SourceRoutingDriverOptions = {
   readonly freeAddresses?: NftTables<FreeAddressDrops>;
   /** Marks the packets of connections that arrive on a return path, within the bits of `mask()`. */
   readonly marks?: { mask(): number; readonly table: NftTables<readonly MarkedPath[]> };
+  readonly routerEvidence?: RouterEvidence;
   readonly logger: Logger;
   /** Replaces the kernel, for tests. */
   readonly kernel?: Pick<SourceRoutingKernel, 'subscribe' | 'read' | 'apply' | 'close'>;
-  readonly routerMacs?: Pick<RouterMacs, 'follow' | 'close'>;
+  readonly routerMacs?: Pick<RouterMacs, 'follow' | 'isSilent' | 'close'>;
 };
 
 /** The delay before lbd retries after failing to write its routing rules or routes. */
@@ -94,7 +95,7 @@ export class SourceRoutingDriver {
   /** The desired routing state at the last sync attempt, as JSON; undefined before the first attempt. */
   #attemptedJson: string | undefined;
   #desired: DesiredState = { paths: [], automatic: [], markMask: 0, bypass: NO_BYPASS };
-  /** The automatic paths that have marks and a known router. Undefined before the first sync. */
+  /** The automatic paths that have marks and a known router that is not silent. Undefined before the first sync. */
   #automaticInUse: readonly ReturnPath[] | undefined;
   /** The marks of current and former paths. A NIC that flaps gets its mark back, which its connections still carry. */
   #usedMarks: PathMarks = new Map();
@@ -119,7 +120,8 @@ export class SourceRoutingDriver {
   constructor(options: SourceRoutingDriverOptions) {
     this.#options = options;
     this.#kernel = options.kernel ?? new SourceRoutingKernel();
-    this.#routerMacs = options.routerMacs ?? new RouterMacs(() => this.#scheduleSync());
+    this.#routerMacs =
+      options.routerMacs ?? new RouterMacs(() => this.#scheduleSync(), options.routerEvidence);
   }
 
   /** Sets the listener that is called when `automaticMarkedNics()` may have changed. */
@@ -346,7 +348,8 @@ export class SourceRoutingDriver {
     this.#usedMarks = new Map([...used, ...usedMarks(markRules(marked))]);
     await marks?.table.set(marked.length === 0 ? undefined : marked);
     const hasTable = marks?.table.problems().length === 0;
-    const inUse = marked.filter((path) => hasTable || !path.automatic);
+    // The path of a silent router keeps its nftables rules, whose counter shows when that router forwards again.
+    const inUse = marked.filter((path) => !path.automatic || (hasTable && !this.#routerMacs.isSilent(path)));
     const before = this.#automaticInUse ?? [];
     this.#automaticInUse = inUse.filter((path) => path.automatic);
     if (!isDeepStrictEqual(before, this.#automaticInUse)) this.#onAutomaticChanged();

@@ -32,7 +32,7 @@ export type CoordinatorDriverOptions = Omit<Layer2DriverOptions, 'machine' | 'di
   readonly onReport: (report: NamedReport) => void;
 };
 
-/** ARP and NDP probing of other hosts, for the rest of the daemon. It works only on a host that gossips. */
+/** ARP and NDP probing of other hosts and of routers, for the rest of the daemon. */
 export type HostProbes = Pick<Reachability, 'of' | 'silent'> & {
   /** Sets the IPs to probe on behalf of one caller, replacing its earlier list. `user` names the caller. */
   readonly watch: (user: string, targets: readonly Target[]) => void;

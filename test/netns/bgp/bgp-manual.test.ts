@@ -58,11 +58,11 @@ describe('a router with the configuration of the manual', { skip: SKIP || NO_ROU
   });
   after(() => lab?.close());
 
-  /** Two hosts, the second with BFD; resolves when the router has their routes in its kernel. */
+  /** Two hosts, of which only the second keeps the manual's BFD; resolves when the router has their routes in its kernel. */
   async function expectRoutes(protocol: RouteProtocol, ownAsn = 64_512): Promise<void> {
     const toml = (await bgpTables()).replace('asn = 64512', `asn = ${ownAsn}`);
-    await lab.startLbd(hosts[0], toml + POOL);
-    await lab.startLbd(hosts[1], `${toml}bfd = "1s"\n${POOL}`);
+    await lab.startLbd(hosts[0], toml.replace(/^bfd .*\n/m, '') + POOL);
+    await lab.startLbd(hosts[1], toml + POOL);
     await lab.setEndpoints('web', [hosts[0]]);
     await lab.serve('web', ['203.0.113.1', 'fd55::1']);
     await lab.setEndpoints('local', [hosts[1]]);

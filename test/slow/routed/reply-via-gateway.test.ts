@@ -11,6 +11,7 @@ import {
   REPLY_DIRECTLY,
   REPLY_VIA_GATEWAY,
   routesVia,
+  untilHairpinRules,
   VIP_TABLES,
 } from '../../support/firewall-lab.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
@@ -18,15 +19,6 @@ import { SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
 const OPTIONS = { skip: SKIP };
-
-/** Waits until the host has this many rules for replies through a router, in both families together. */
-function untilHairpinRules(host: LabHost, count: number): Promise<unknown> {
-  const rules = async () =>
-    (await host.run(['sh', '-c', 'ip rule; ip -6 rule'])).stdout.match(/^10785:/gm) ?? [];
-  return waitFor(async () => (await rules()).length === count, {
-    describe: `${count} rules with priority 10785`,
-  });
-}
 
 /** Opens a connection to each VIP of the pods. The result sends a line on both, and waits for the echoes. */
 async function connect(client: LabHost) {

@@ -74,6 +74,7 @@ function ringOf(ports: readonly number[], peers: readonly number[]) {
       },
     ],
     joined: [v4(100)],
+    delays: [],
   };
 }
 
@@ -132,7 +133,7 @@ test('a new peer of the ring rewrites only its three chains, so the counters and
   const sent = await apply(ringOf([80], [2, 1]));
   assert.deepEqual(
     sent.filter((type) => type !== k.NFT_MSG_NEWRULE),
-    Array(3).fill(k.NFT_MSG_DELRULE),
+    [...Array(3).fill(k.NFT_MSG_DELRULE), k.NFT_MSG_NEWSETELEM],
   );
 });
 

@@ -17,11 +17,14 @@
  * middle of one. They begin with FALLBACK as their connection mark, which has no effect, and have FORCED while their requests come from
  * the path's router. Under a strict `rp_filter`, a second NIC's path also takes the requests that the filter would drop.
  *
+ * Each automatic path counts its replies and all requests from its router, for `silent-routers.ts`.
+ *
  * The packet mark is removed after routing, or else a tunnel's outer packet would follow it. A packet in which another program has
  * set one of the mask's bits is left alone.
  */
 
 import type { MarkedPath } from '../../../iface/reply-marks.ts';
+import type { PathTraffic } from '../../../iface/silent-routers.ts';
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
 import { TableDefinition } from '../../../nft/definition.ts';
 import {
@@ -94,6 +97,7 @@ function replyMarkTable(family: Family, allPaths: readonly MarkedPath[]): Table 
       ...paths.flatMap((path) => (path.ownIps ? ownIpSet(path).with(path.ownIps, (key) => ({ key })) : [])),
       ...automatic.map((path) => vipSet(path).with(boundsOf(path.automatic?.vips ?? []), (bound) => bound)),
       ...(first ? [ownMarkSet(first).with([0, ...(first.ownMarks ?? [])], (key) => ({ key }))] : []),
+      ...automatic.flatMap((path) => Object.values(trafficSets(path))),
     ],
     chains: {
       requests: [
@@ -126,12 +130,18 @@ function replyMarkTable(family: Family, allPaths: readonly MarkedPath[]): Table 
       ...Object.fromEntries(
         paths.flatMap((path) => [
           [`requests-${path.table}`, path.hairpin ? hairpinRules(path) : requestRules(path)],
-          [`replies-${path.table}`, replyRules(path, 'pod')],
-          [`local-replies-${path.table}`, replyRules(path, 'host')],
+          [`replies-${path.table}`, [countReplies(path), ...replyRules(path, 'pod')]],
+          [`local-replies-${path.table}`, [countReplies(path), ...replyRules(path, 'host')]],
         ]),
       ),
     },
   };
+}
+
+/** An automatic path counts packets in these sets, by IP protocol. Unlike a rule's counter, an element is read without a wake-up. */
+export function trafficSets({ table }: MarkedPath): Record<keyof PathTraffic, NftSet<number>> {
+  const counting = (name: string) => new NftSet(`${name}-${table}`, meta.l4proto, { flags: ['dynamic'] });
+  return { replies: counting('replied'), fromRouter: counting('heard') };
 }
 
 function goToChainOf(path: MarkedPath, base: keyof typeof HOOKS): Statement {
@@ -162,6 +172,15 @@ function automaticRules(paths: readonly MarkedPath[]): Chain {
   const forRequests = (path: MarkedPath, before: Statement, after: Statement) =>
     automaticMatches(path).map((match) => rule(before, match, after));
   return [
+    ...paths.flatMap((path) =>
+      path.automatic?.mac
+        ? rule(
+            ether.saddr.is(path.automatic.mac),
+            meta.iifname.is(path.interface),
+            trafficSets(path).fromRouter.count(),
+          )
+        : [],
+    ),
     ...paths.flatMap((path) =>
       forRequests(path, all(ct.state.hasAny(NEW), ct.mark.hasNone(path.mask)), suspend(path)),
     ),
@@ -275,6 +294,10 @@ function keepRules(path: MarkedPath): Chain {
 /** Other nodes and their pods use the host's own addresses, and the gateway may have no route back to them. */
 function skipOwnIps(path: MarkedPath): Rule | false {
   return path.ownIps !== undefined && rule(ownIpSet(path).has(), accept);
+}
+
+function countReplies(path: MarkedPath): Rule | false {
+  return path.automatic !== undefined && rule(trafficSets(path).replies.count());
 }
 
 function replyRules(path: MarkedPath, from: 'pod' | 'host'): Chain {

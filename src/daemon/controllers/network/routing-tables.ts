@@ -1,9 +1,12 @@
 import type { MarkedPath } from '../../../iface/reply-marks.ts';
+import type { PathTraffic, TrafficByPath } from '../../../iface/silent-routers.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
+import { readElements } from '../../../nft/io/read-table.ts';
 import { SimpleTable } from '../../../nft/io/simple-table.ts';
 import { type SocketStore, TableSocket } from '../../../nft/io/table-socket.ts';
+import type { NftSet } from '../../../nft/sets.ts';
 import { FREE_ADDRESS_TABLE } from './free-address-table.ts';
-import { REPLY_MARK_TABLE } from './reply-mark-table.ts';
+import { REPLY_MARK_TABLE, trafficSets } from './reply-mark-table.ts';
 
 /**
  * Drops packets to unallocated IPs in an advertised prefix. If the kernel rejects the rules, the packets loop between host and router,
@@ -25,8 +28,9 @@ export function freeAddressTable(store: SocketStore, logger: Logger) {
  * cause for a warning if all paths are automatic.
  */
 export function replyMarkTable(store: SocketStore, logger: Logger) {
+  const socket = new TableSocket(store);
   const table: SimpleTable<readonly MarkedPath[], string> = new SimpleTable({
-    socket: new TableSocket(store),
+    socket,
     definition: REPLY_MARK_TABLE,
     log: (reason) => {
       const error = `mark connections with nftables: ${reason}`;
@@ -36,5 +40,20 @@ export function replyMarkTable(store: SocketStore, logger: Logger) {
     },
     problems: (error) => [`mark connections, so replies from pods use the host's routes: ${error}`],
   });
-  return table;
+  const readTraffic = async (): Promise<TrafficByPath> => {
+    const paths = table.wanted?.filter(({ automatic }) => automatic) ?? [];
+    const traffic = new Map<number, PathTraffic>();
+    await table.enqueue(async () => {
+      for (const path of paths) {
+        const count = async (set: NftSet<number>) => {
+          const elements = (await readElements(socket, REPLY_MARK_TABLE.in(path.family), set)) ?? [];
+          return elements.reduce((sum, { packets }) => sum + packets, 0);
+        };
+        const { replies, fromRouter } = trafficSets(path);
+        traffic.set(path.table, { replies: await count(replies), fromRouter: await count(fromRouter) });
+      }
+    });
+    return traffic;
+  };
+  return { table, readTraffic };
 }

@@ -42,6 +42,11 @@ export class PeerHosts {
     const { silentMs, unansweredMs } = this.#core.reachability.of(host);
     return silentMs < MAX_VM_FREEZE_MS && unansweredMs < MAX_UNANSWERED_MS;
   }
+
+  /** Whether the host has missed its latest probes, whoever is at fault. This holds before `isReachable()` turns false. */
+  missesProbes(host: Ip): boolean {
+    return this.#core.reachability.of(host).unansweredMs > 0;
+  }
 }
 
 function indexAddresses({ all }: Peers): ReadonlyMap<Ip, PeerAddress> {

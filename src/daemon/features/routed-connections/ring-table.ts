@@ -10,11 +10,15 @@
  *   any other    from a client: it gets 160 plus the number of hosts
  *
  * Only packets that return count as a flood, so the rate limit never slows a real connection.
+ *
+ * While a NIC is in the set `delayed`, packets that kube-proxy would get in the end are dropped (`ring-delays.ts`). The element has a
+ * timeout, so that the delay ends without lbd.
  */
 
 import type { IfIndex } from '../../../iface/types.ts';
 import { BOTH_FAMILIES, type Family, type Ip } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
+import type { Instant } from '../../../lib/time.ts';
 import { TableDefinition } from '../../../nft/definition.ts';
 import {
   ct,
@@ -31,9 +35,19 @@ import {
 } from '../../../nft/fields.ts';
 import { concat } from '../../../nft/operand.ts';
 import { NftSet } from '../../../nft/sets.ts';
-import { accept, counter, goto, jump, rejectWithTcpReset, returnFromChain } from '../../../nft/statements.ts';
+import {
+  accept,
+  counter,
+  drop,
+  goto,
+  jump,
+  rejectWithTcpReset,
+  returnFromChain,
+} from '../../../nft/statements.ts';
 import { all, MANGLE, rule, type Table } from '../../../nft/table.ts';
+import { IPPROTO_TCP } from '../../../sys/constants.ts';
 import { DELIVERED_TTL, foreignPackets, forwardTo, MIN_FORWARDED_TTL } from '../common/passing-rules.ts';
+import { elementTimeoutMs } from '../keep-connections/reset-delay.ts';
 import type { ServicePorts, VipPort } from './service-ports.ts';
 
 export const MAX_RING_HOSTS = 16;
@@ -54,18 +68,28 @@ export type Ring = {
   readonly peers: readonly { readonly name: string; readonly ip: Ip; readonly mac: Mac }[];
 };
 
+/** The ring of this NIC resets no connection before `until`. */
+export type Delay = { readonly ifIndex: IfIndex; readonly until: Instant };
+
 export type RingRules = {
   readonly ports: ServicePorts;
   readonly rings: readonly Ring[];
   /** This host's addresses at which it accepts the ring's packets. */
   readonly joined: readonly Ip[];
+  readonly delays: readonly (Delay & { readonly remainingMs: number })[];
 };
 
 export const RING_TABLE = new TableDefinition('lbd-ring', BOTH_FAMILIES, ringTable);
 
-/** No rule reads this set. It tells the next lbd process what to gossip. */
-export function joinedSet(family: Family): NftSet<Ip> {
-  return new NftSet('joined', IP_FIELDS[family].daddr);
+/** No rule reads these sets. They tell the next lbd process what to gossip, who was in the rings, and when their delays end. */
+export function recordSets(family: Family) {
+  const { daddr } = IP_FIELDS[family];
+  return {
+    joined: new NftSet('joined', daddr),
+    peers: new NftSet('peers', concat(meta.iif, daddr)),
+    /** In seconds since the boot, because the key has 32 bits. */
+    delayEnds: new NftSet('delay-ends', concat(meta.iif, meta.mark)),
+  };
 }
 
 function ringTable(family: Family, wanted: RingRules): Table {
@@ -77,6 +101,9 @@ function ringTable(family: Family, wanted: RingRules): Table {
     flags: ['dynamic', 'timeout'],
     timeoutMs: FLOOD_PAUSE_MS,
   });
+  // nft prints a NIC index that is a key by itself in the wrong byte order, and cannot reload a saved ruleset then.
+  const delayed = new NftSet('delayed', concat(meta.iif, meta.l4proto), { flags: ['timeout'] });
+  const records = recordSets(family);
   const servicePorts = [
     { items: wanted.ports, toElement: (each: VipPort) => ({ key: [each.ip, each.port] as const }) },
   ];
@@ -91,7 +118,17 @@ function ringTable(family: Family, wanted: RingRules): Table {
       ports.withKeyed(servicePorts),
       rates.withKeyed(servicePorts),
       flooded,
-      joinedSet(family).with(wanted.joined, (key) => ({ key })),
+      delayed.with(wanted.delays, (each) => ({
+        key: [each.ifIndex, IPPROTO_TCP],
+        timeoutMs: elementTimeoutMs(each.remainingMs),
+      })),
+      records.joined.with(wanted.joined, (key) => ({ key })),
+      records.peers.with(wanted.rings, ({ ifIndex, peers }) =>
+        peers.map((peer) => ({ key: [ifIndex, peer.ip] })),
+      ),
+      records.delayEnds.with(wanted.delays, ({ ifIndex, until }) => ({
+        key: [ifIndex, Math.ceil(until / 1_000)],
+      })),
     ],
     chains: {
       prerouting: [
@@ -106,13 +143,17 @@ function ringTable(family: Family, wanted: RingRules): Table {
         ),
       ],
       'no-entry': foreignPackets(family).map(({ isError, match }) => !isError && rule(match, goto('stray'))),
-      stray: rings.flatMap(({ isOnNic, peers }) => [
-        // A peer's packet is forwarded whatever its destination, because this host may not know the Service yet.
-        ...peers
-          .toReversed()
-          .map(({ mac }) => rule(isOnNic, isOnItsWay, ll.saddr.is(mac), goto('forwarded'))),
-        rule(isOnNic, ports.has(), goto('service')),
-      ]),
+      stray: [
+        ...rings.flatMap(({ isOnNic, peers }) => [
+          // A peer's packet is forwarded whatever its destination, because this host may not know the Service yet.
+          ...peers
+            .toReversed()
+            .map(({ mac }) => rule(isOnNic, isOnItsWay, ll.saddr.is(mac), goto('forwarded'))),
+          rule(isOnNic, ports.has(), goto('service')),
+        ]),
+        // A ring that has lost all its peers has no rule above.
+        rule(delayed.has(), ports.has(), drop),
+      ],
       service: [
         rule(ip.ttl.atMost(MIN_FORWARDED_TTL), accept),
         rule(ttlIn(BELOW_RING_TTL, HOME_TTL), goto('unknown')),
@@ -133,11 +174,13 @@ function ringTable(family: Family, wanted: RingRules): Table {
         rule(counter),
         rule(ip.setTtl(MIN_FORWARDED_TTL)),
         rule(jump('flood')),
+        rule(delayed.has(), drop),
         // If hosts disagree on the ring, a round can end on a host without an endpoint, whose kube-proxy would drop the packet silently.
         rule(ct.state.hasAny(NEW), fib.daddrType.isNot(LOCAL), isTcp, rejectWithTcpReset),
       ],
       flood: [rule(rates.has(), returnFromChain), rule(flooded.update())],
-      limited: [rule(counter)],
+      // The retransmissions of a busy host's clients look like a flood.
+      limited: [rule(counter), rule(delayed.has(), drop)],
     },
   };
 }

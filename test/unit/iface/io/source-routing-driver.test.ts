@@ -207,8 +207,8 @@ test('status reports that packets for unallocated addresses loop back when the k
 
 test('without nftables, the rules by source address are added, and status says what is missing', async (t) => {
   const descriptor = openSync(join(temporaryDirectory(t), 'socket'), 'w');
-  const marks = replyMarkTable({ descriptor, keep: () => {}, drop: () => {} }, SILENT_LOGGER);
-  const { driver, kernel } = start(undefined, undefined, { mask: () => 0x7c, table: marks });
+  const { table } = replyMarkTable({ descriptor, keep: () => {}, drop: () => {} }, SILENT_LOGGER);
+  const { driver, kernel } = start(undefined, undefined, { mask: () => 0x7c, table });
   await driver.syncNow();
   assert.ok(kernel.rules.some(({ priority }) => priority === 10_801));
   assert.match(driver.faults().errors.join(), /^mark connections, so replies from pods .*: .*ENOTSOCK/);
@@ -238,6 +238,7 @@ function startAutomatic(tableProblems: readonly string[] = [], host = HOST) {
       ],
       routerMacs: {
         follow: async (paths) => paths.map((each) => ({ ...each, automatic: { vips: [], mac: router.mac } })),
+        isSilent: () => false,
         close: () => {},
       },
     },

@@ -25,7 +25,9 @@ import { addressesOf, peersByNic } from '../../common/nic-peers.ts';
 import type { PeerHosts } from '../../common/peer-hosts.ts';
 import type { PeerProbes } from '../../keep-connections/feature.ts';
 import type { testFirewall } from '../../keep-connections/io/test-firewall.ts';
+import { delaysResets } from '../../keep-connections/reset-delay.ts';
 import { FILTER_TEXT, isFilteredTo } from '../../keep-connections/source-filter/types.ts';
+import { RingDelays } from '../ring-delays.ts';
 import { RingPresence, ringOf } from '../ring-members.ts';
 import { MAX_RING_HOSTS, type Ring, type RingRules } from '../ring-table.ts';
 import { type ServicePorts, servicePorts } from '../service-ports.ts';
@@ -37,7 +39,7 @@ const LEAVE_MS = 1_000;
 /** How long the first routes wait for the ring. */
 export const MAX_JOIN_MS = 5_000;
 const POLL_S = 2;
-const NO_RULES: RingRules = { ports: new Map(), rings: [], joined: [] };
+const NO_RULES: RingRules = { ports: new Map(), rings: [], joined: [], delays: [] };
 
 export type RingOptions = Pick<
   FeatureHost,
@@ -54,7 +56,7 @@ export type RingOptions = Pick<
   readonly family: Family;
   readonly socket: RingSocket;
   readonly proxyRules: Pick<KubeProxyRules, 'exist' | 'close'>;
-  readonly hosts: Pick<PeerHosts, 'watch' | 'isReachable'>;
+  readonly hosts: Pick<PeerHosts, 'watch' | 'isReachable' | 'missesProbes'>;
   readonly testFirewall: typeof testFirewall;
   readonly sourceFilter: Pick<PeerProbes['sourceFilter'], 'testSoon' | 'requestTests'>;
   readonly sleep: (ms: number) => Promise<void>;
@@ -76,6 +78,7 @@ export class RingController implements Controller {
   #ports: ServicePorts = new Map();
   #testByNic: ReadonlyMap<string, FirewallTest> = new Map();
   #joined: readonly Ip[] = [];
+  #delays = new RingDelays();
   /** The hosts that share a subnet with this one, and would be in its ring. */
   #neighbours: readonly Peer[] = [];
   #isFiltered = false;
@@ -93,6 +96,7 @@ export class RingController implements Controller {
 
   async start(): Promise<void> {
     this.#joined = await this.#driver.readJoined().catch(() => []);
+    this.#delays = new RingDelays(await this.#driver.readEarlierRings().catch(() => undefined));
     this.#holdsRoutes = this.#isEnabled && this.#joined.length === 0;
     this.#lifecycle.open();
     this.reconfigure();
@@ -133,7 +137,8 @@ export class RingController implements Controller {
       if (isInUse) this.#options.sourceFilter.requestTests(this.#neighbours, 'in-use');
       const tests = [...this.#testByNic.values()];
       for (const test of tests) test.isDue ||= test.state !== 'passed' || isInUse;
-      const isWaiting = this.#isInherited || this.#lacksProxy || this.#presence.hasAbsentPeer;
+      const isDelaying = Boolean(this.#driver.installed?.delays.length);
+      const isWaiting = this.#isInherited || this.#lacksProxy || this.#presence.hasAbsentPeer || isDelaying;
       if (isWaiting || tests.some(({ isDue }) => isDue)) await this.#sync();
     });
   }
@@ -276,7 +281,8 @@ export class RingController implements Controller {
       hosts.watch(`${family} ring`, new Set(), 'all');
     }
     if (this.#setJoined(this.#joined.filter((ip) => wanted.joined.includes(ip)))) await sleep(LEAVE_MS);
-    if (wanted.joined.length === 0) {
+    // A host that restarts while its only peer is silent knows no ring, but must still delay its resets.
+    if (wanted.joined.length === 0 && wanted.delays.length === 0) {
       await this.#driver.remove();
       this.#lifecycle.record(undefined);
     } else if (!this.#lifecycle.isBackingOff) this.#lifecycle.record(await this.#driver.set(wanted));
@@ -328,7 +334,16 @@ export class RingController implements Controller {
     this.#testByNic = testByNic;
     this.#neighbours = [...neighbours];
     this.#isFiltered = isFiltered;
-    return { ports: this.#ports, rings: this.#usableRings(rings), joined: [...joined].sort() };
+    const usable = this.#usableRings(rings);
+    return { ports: this.#ports, rings: usable, joined: [...joined].sort(), delays: this.#delaysOf(usable) };
+  }
+
+  #delaysOf(rings: readonly Ring[]): RingRules['delays'] {
+    const { hosts, currentConfig } = this.#options;
+    const now = this.#options.now();
+    const delays = this.#delays.update(rings, (ip) => hosts.missesProbes(ip), now);
+    if (!delaysResets(currentConfig())) return [];
+    return delays.map((delay) => ({ ...delay, remainingMs: delay.until - now }));
   }
 
   /** The hosts of a ring that is too large stay joined. Otherwise it would shrink, and they would all join again. */

@@ -1,8 +1,11 @@
 import type { Family, Ip } from '../../../../lib/ip.ts';
+import { instant } from '../../../../lib/time.ts';
 import { InstalledTables, type TableWriter } from '../../../../nft/io/installed-tables.ts';
 import { readCounters, readElements } from '../../../../nft/io/read-table.ts';
 import type { TableSocket } from '../../../../nft/io/table-socket.ts';
-import { joinedSet, OUTCOMES, type Outcome, RING_TABLE, type RingRules } from '../ring-table.ts';
+import type { NftSet } from '../../../../nft/sets.ts';
+import type { EarlierRings } from '../ring-delays.ts';
+import { OUTCOMES, type Outcome, RING_TABLE, type RingRules, recordSets } from '../ring-table.ts';
 
 export type RingSocket = TableWriter & Pick<TableSocket, 'query'>;
 
@@ -27,8 +30,23 @@ export class RingDriver {
   }
 
   /** The addresses at which the previous lbd process was in a ring, if its table is still there. */
-  async readJoined(): Promise<readonly Ip[]> {
-    const elements = await readElements(this.#socket, RING_TABLE.in(this.#family), joinedSet(this.#family));
+  readJoined(): Promise<readonly Ip[]> {
+    return this.#readKeys(recordSets(this.#family).joined);
+  }
+
+  async readEarlierRings(): Promise<EarlierRings> {
+    const { peers, delayEnds } = recordSets(this.#family);
+    return {
+      peers: (await this.#readKeys(peers)).map(([ifIndex, ip]) => ({ ifIndex, ip })),
+      delays: (await this.#readKeys(delayEnds)).map(([ifIndex, endS]) => ({
+        ifIndex,
+        until: instant(endS * 1_000),
+      })),
+    };
+  }
+
+  async #readKeys<Key>(set: NftSet<Key>): Promise<readonly Key[]> {
+    const elements = await readElements(this.#socket, RING_TABLE.in(this.#family), set);
     return elements?.map(({ key }) => key) ?? [];
   }
 

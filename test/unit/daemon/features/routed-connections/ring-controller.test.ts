@@ -7,6 +7,7 @@ import {
   type RingOptions,
 } from '../../../../../src/daemon/features/routed-connections/io/ring-controller.ts';
 import { RingDriver } from '../../../../../src/daemon/features/routed-connections/io/ring-driver.ts';
+import { RING_DELAY_MS } from '../../../../../src/daemon/features/routed-connections/ring-delays.ts';
 import { MAX_ABSENCE_MS } from '../../../../../src/daemon/features/routed-connections/ring-members.ts';
 import { MAX_RING_HOSTS } from '../../../../../src/daemon/features/routed-connections/ring-table.ts';
 import {
@@ -14,6 +15,7 @@ import {
   servicePorts,
 } from '../../../../../src/daemon/features/routed-connections/service-ports.ts';
 import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
+import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
@@ -52,7 +54,13 @@ function serviceOf(key: string, count: number, protocol = 'TCP'): [ServiceKey, S
 async function start(t: TestContext, overrides: Partial<RingOptions> = {}) {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const calls: string[] = [];
-  const world = { nowMs: 0, answersProbes: true, error: undefined as string | undefined };
+  const set = t.mock.method(RingDriver.prototype, 'set');
+  const world = {
+    nowMs: 0,
+    answersProbes: true,
+    missesProbes: false,
+    error: undefined as string | undefined,
+  };
   const config = buildConfig({ ...CONFIG, reloadableVirtual: { requiresRing: true } });
   const election = buildElection({ members: [member(1), member(2)] });
   const plan = settled(DMZ, labelled('dmz', 'a', 'b'), 'ab').a.plan ?? assert.fail();
@@ -69,7 +77,11 @@ async function start(t: TestContext, overrides: Partial<RingOptions> = {}) {
     proxyRules: { exist: async () => false, close: async () => {} },
     logger: SILENT_LOGGER,
     now: () => instant(world.nowMs),
-    hosts: { watch: () => {}, isReachable: () => world.answersProbes },
+    hosts: {
+      watch: () => {},
+      isReachable: () => world.answersProbes,
+      missesProbes: () => world.missesProbes || !world.answersProbes,
+    },
     testFirewall: async () => 'passed',
     sourceFilter: {
       testSoon: (peers, cause) => calls.push(`test ${peers.map(({ name }) => name)}: ${cause}`),
@@ -102,7 +114,24 @@ async function start(t: TestContext, overrides: Partial<RingOptions> = {}) {
   calls.length = 0;
   ring.apply(plan);
   await sync();
-  return { ring, calls, world, sync, problem: () => ring.problems()[0]?.text ?? '' };
+  /** The remaining delays of the rules that were last sent. */
+  const delays = () => set.mock.calls.at(-1)?.arguments[0].delays.map(({ remainingMs }) => remainingMs);
+  return { ring, calls, world, sync, delays, problem: () => ring.problems()[0]?.text ?? '' };
+}
+
+/** Leaves the table of a previous process, whose ring had one peer. */
+function inherit(t: TestContext, peer: number, delayEndsMs: readonly number[]): void {
+  const ifIndex = 2 as IfIndex;
+  t.mock.method(RingDriver.prototype, 'readJoined', async () => ['10.0.0.1']);
+  t.mock.method(RingDriver.prototype, 'readEarlierRings', async () => ({
+    peers: [{ ifIndex, ip: `10.0.0.${peer}` as Ip }],
+    delays: delayEndsMs.map((ms) => ({ ifIndex, until: instant(ms) })),
+  }));
+}
+
+function peersOf(...members: readonly MemberFields[]): RingOptions['peers'] {
+  const election = buildElection({ members });
+  return () => election.peers;
 }
 
 test('a host has the rules before it gossips or advertises, and keeps them until the others know that it leaves', async (t) => {
@@ -230,6 +259,76 @@ test('a rebooted host returns with its lbd, not with its kernel', async (t) => {
   world.answersProbes = true;
   assert.equal(await sync(), '');
   assert.equal(await sync(member(2)), 'h1,h2');
+});
+
+test('the ring skips a silent host and delays its resets, and the delay outlasts the outage', async (t) => {
+  const { world, sync, delays } = await start(t);
+  assert.deepEqual(delays(), []);
+  world.answersProbes = false;
+  assert.equal(await sync(), '');
+  assert.deepEqual(delays(), [RING_DELAY_MS]);
+  Object.assign(world, { answersProbes: true, nowMs: 2_000 });
+  assert.equal(await sync(), 'h1,h2');
+  assert.deepEqual(delays(), [RING_DELAY_MS - 2_000]);
+});
+
+test('the delay begins before the skip, because another host may skip sooner, and ends although the host stays silent', async (t) => {
+  const { world, sync, delays } = await start(t);
+  world.missesProbes = true;
+  assert.equal(await sync(), 'h1,h2');
+  assert.deepEqual(delays(), [RING_DELAY_MS]);
+  Object.assign(world, { answersProbes: false, nowMs: 700 });
+  await sync();
+  world.nowMs += RING_DELAY_MS - 1;
+  await sync();
+  assert.deepEqual(delays(), [1]);
+  world.nowMs += 1;
+  await sync();
+  assert.deepEqual(delays(), []);
+});
+
+test('a host that leaves the ring, or whose lbd stays away, delays no resets', async (t) => {
+  const { world, sync, delays } = await start(t);
+  await sync(member(3));
+  assert.equal(await sync(member(3, false), { ...member(2), state: 'left' }), 'h1,h2');
+  world.nowMs = MAX_ABSENCE_MS;
+  assert.equal(await sync(), '');
+  assert.deepEqual(delays(), []);
+});
+
+for (const [key, settings] of [
+  ['reset_early', { deadNodes: { resetEarly: true } }],
+  ['delay_resets', { local: { delayResets: false } }],
+] as const)
+  test(`${key} turns the delay off, also one that has begun`, async (t) => {
+    let config = buildConfig(CONFIG);
+    const { world, sync, delays } = await start(t, { currentConfig: () => config });
+    world.answersProbes = false;
+    await sync();
+    assert.deepEqual(delays(), [RING_DELAY_MS]);
+    config = buildConfig({ ...CONFIG, ...settings });
+    await sync();
+    assert.deepEqual(delays(), []);
+  });
+
+for (const [what, peer, endsAtMs, expected] of [
+  ['begins no delay', 2, [], []],
+  ['keeps the rest of a delay', 2, [4_000], [4_000]],
+  ['delays resets for a host that has vanished meanwhile', 3, [], [RING_DELAY_MS]],
+] as const)
+  test(`a restart ${what}`, async (t) => {
+    inherit(t, peer, endsAtMs);
+    const { delays } = await start(t, { peers: peersOf(member(1), member(2)) });
+    assert.deepEqual(delays(), expected);
+  });
+
+test('a host that restarts while its only peer is silent keeps its table until the delay ends', async (t) => {
+  inherit(t, 2, []);
+  const { ring, calls, world, delays } = await start(t, { peers: peersOf(member(1)) });
+  assert.deepEqual([delays(), calls.includes('remove')], [[RING_DELAY_MS], false]);
+  world.nowMs = RING_DELAY_MS;
+  await ring.poll();
+  assert.equal(calls.at(-1), 'remove');
 });
 
 test('the ring has only TCP ports, and one namespace cannot use them all up', () => {
