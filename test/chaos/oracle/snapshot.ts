@@ -15,6 +15,8 @@ const LINGERING = [
   /^(link|multicast .*) kube-lb0/,
   /^problem (settings-undone|address-was-silent)/,
   /^nft \w+ lbd-(dead-nodes|.*trial)/,
+  // What recent clients have caused.
+  /^nft \w+ lbd-observer set \w+-pods has/,
   // Rules and next hops for old connections. The sets and maps that steer new connections are compared.
   /^nft ip6? lbd(-spread\S*|-served\S*)?( |$)/,
   /^nft netdev lbd(?! set addresses-v\d has)/,
