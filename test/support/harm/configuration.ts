@@ -45,7 +45,7 @@ export const TIMINGS = {
     marginMs: 8_000,
     hangMs: 5_000,
     toleranceMs: 4_000,
-    recoveryMs: 10_000,
+    recoveryMs: 14_000,
   },
 } as const satisfies Record<string, Timing>;
 

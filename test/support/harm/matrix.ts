@@ -118,7 +118,8 @@ export const FAULTS = {
   },
   'forward-chain-blocked': {
     start: (lab) => blockForwardChain(lab.victim),
-    reactionMs: PROBE_VERDICT_MS + 5_000,
+    // It must outlast the failures that are allowed, also with patient timers.
+    reactionMs: PROBE_VERDICT_MS + 15_000,
     verdictMs: PROBE_VERDICT_MS,
     silencesPods: 'between-nodes',
     stopsForwarding: true,

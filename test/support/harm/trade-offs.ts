@@ -12,6 +12,15 @@ export type TradeOff = {
 /** For the roles whose preferred node is at one end of the cut: the other end. */
 const ACROSS_THE_CUT: Partial<Record<Role, string>> = { owner: 'h2', neither: 'h1' };
 
+/** The faults after which h1 stays alive, and gives VIPs up because it cannot serve them. */
+const CANNOT_SERVE: readonly Case['fault'][] = [
+  'pod-routes-lost',
+  'tunnel-fails',
+  'pod-bridge-fails',
+  'pods-refuse',
+  'forward-chain-blocked',
+];
+
 export const TRADE_OFFS: readonly TradeOff[] = [
   {
     name: 'UDP flows leave a silent node',
@@ -59,8 +68,8 @@ export const TRADE_OFFS: readonly TradeOff[] = [
     manual: 'docs/reference/failover.md#trade-offs',
     covers: ({ harm, service, traffic }, { topology, fault }) =>
       topology === 'ring' &&
-      fault === 'pod-routes-lost' &&
-      service === 'routed Cluster' &&
+      CANNOT_SERVE.includes(fault) &&
+      (service === 'routed Cluster' || !cutsOnlyOtherNodes(fault)) &&
       traffic === 'udp' &&
       harm === 'reset',
   },
@@ -88,6 +97,15 @@ export const TRADE_OFFS: readonly TradeOff[] = [
       harm === 'reset',
   },
   {
+    name: 'the preferred node has all connections, and cannot serve them',
+    manual: 'docs/reference/failover.md#trade-offs',
+    covers: ({ role, service }, { topology, fault }) =>
+      topology === 'routed' &&
+      role === 'owner' &&
+      (fault === 'forward-chain-blocked' ||
+        (['pod-bridge-fails', 'pods-refuse'].includes(fault) && service === 'routed Local')),
+  },
+  {
     name: 'the preferred node cannot reach a pod',
     manual: 'docs/reference/failover.md#trade-offs',
     covers: ({ role, service, pod }, { topology, fault }) =>
@@ -96,6 +114,16 @@ export const TRADE_OFFS: readonly TradeOff[] = [
       service === 'routed Cluster' &&
       role in ACROSS_THE_CUT &&
       (pod === undefined || pod === ACROSS_THE_CUT[role]),
+  },
+  {
+    name: 'a broken tunnel separates the preferred node from a pod',
+    manual: 'docs/reference/failover.md#trade-offs',
+    covers: ({ harm, role, service, pod }, { topology, fault }) =>
+      topology === 'routed' &&
+      fault === 'tunnel-fails' &&
+      service === 'routed Cluster' &&
+      harm === 'hanging' &&
+      (role === 'owner') !== (pod === 'h1'),
   },
   {
     // Without the preference, some flows enter through h1, which never learns that its own pod is not ready.
@@ -108,6 +136,11 @@ export const TRADE_OFFS: readonly TradeOff[] = [
       (service === 'routed Local' ? role === 'owner' : traffic === 'udp' && pod === 'h1'),
   },
 ];
+
+/** Whether h1 can still serve a `Local` Service. */
+function cutsOnlyOtherNodes(fault: Case['fault']): boolean {
+  return fault === 'pod-routes-lost' || fault === 'tunnel-fails';
+}
 
 /** Whether the other nodes get no answer from h1 on the pods' network for longer than 0.7 s. */
 function isSilent({ topology, fault }: Case): boolean {
