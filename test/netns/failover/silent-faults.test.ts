@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before, describe, type TestContext, test } from 'node:test';
+import { answeringPods } from '../../support/clients/answering-pods.ts';
 import { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { SKIP } from '../../support/scenario.ts';
@@ -114,10 +115,11 @@ describe('a node with a silent fault tests itself', { skip: SKIP }, () => {
     assert.deepEqual(JSON.parse(stdout).failingHosts, ['h1']);
   });
 
-  test('after a failover to it, and passes the VIP on', async (context) => {
+  /** The VIP fails over from h1 to h3, whose tunnel is broken. The Service has a pod on each host with one of these numbers. */
+  async function failOverToBrokenNode(context: TestContext, pods: readonly number[]): Promise<Cluster> {
     const cluster = await Cluster.start({ hosts: 3 });
     context.after(() => cluster.close());
-    const [h1, h2, h3] = cluster.hosts as [LabHost, LabHost, LabHost];
+    const [h1, , h3] = cluster.hosts as [LabHost, LabHost, LabHost];
     await (await Nodes.start(cluster.hosts)).serve({ [VIPS.near]: 'Cluster' });
     await cluster.createNodes();
     await cluster.labelNode(h1, { first: 'yes' });
@@ -130,14 +132,27 @@ describe('a node with a silent fault tests itself', { skip: SKIP }, () => {
       kind: 'EndpointSlice',
       metadata: { name: 'web', labels: { 'kubernetes.io/service-name': 'web' } },
       addressType: 'IPv4',
-      endpoints: [{ addresses: [podOf(VIPS.near, 2)], nodeName: h2.name }],
+      endpoints: pods.map((number) => ({ addresses: [podOf(VIPS.near, number)], nodeName: `h${number}` })),
       ports: [{ port: 8080 }],
     });
     await untilState(cluster, h3, 'proven');
     await waitFor(async () => (await cluster.ownerOf(VIPS.near)) === h1, { describe: 'the VIP on h1' });
     await cluster.lab.segment().drop({ from: h3, match: 'ip daddr 10.244.0.0/16' });
     await h1.powerOff();
-    const move = await cluster.lbd(h2).waitForLog('gossip.moved', { to: 'h2' });
+    return cluster;
+  }
+
+  test('after a failover to it, and passes the VIP on if it has no pod', async (context) => {
+    const cluster = await failOverToBrokenNode(context, [2]);
+    const move = await cluster.lbd(cluster.lab.host('h2')).waitForLog('gossip.moved', { to: 'h2' });
     assert.deepEqual([move['from'], move['why']], ['h3', 'not-forwarding']);
+  });
+
+  // Each of the two remaining hosts reaches only its own pod, so neither is at fault.
+  test('after a failover to it, and serves all clients with its own pod', async (context) => {
+    const cluster = await failOverToBrokenNode(context, [1, 2, 3]);
+    await waitFor(async () => (await answeringPods(cluster.client, VIPS.near, 5_000)) === 'h3', {
+      describe: 'all connections to reach the pod on h3',
+    });
   });
 });
