@@ -125,7 +125,7 @@ function outcomesOf(service: Service, rounds: readonly Round[]): readonly Outcom
 
 function textOf(outcomes: readonly Outcome[]): string {
   const texts = outcomes.map(({ seconds, share }) =>
-    share === 0 ? `${seconds.toFixed(1)} s` : `never (${Math.round(100 * share)} % fail)`,
+    share === 0 ? `${seconds.toFixed(1)} s` : `no end (${Math.round(100 * share)} % fail)`,
   );
   return texts.map((text, index) => `${FAMILIES[index]} ${text}`).join(', ');
 }
