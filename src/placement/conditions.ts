@@ -11,6 +11,7 @@ import type { MoveReason } from '../lib/text/move-reasons.ts';
 import {
   type Fault,
   type ForwardingState,
+  FULL_CONNTRACK_TEXT,
   failsAllProbes,
   faultText,
   forwardingOf,
@@ -99,6 +100,7 @@ const DOUBT = {
   flaw: 'forcing',
   flawGroup: IN_DOUBT,
 } as const;
+const PROBE_DOUBT = { severity: 3, isFree: hasWorkingProxy };
 const DAMPED_DOUBT = { ...DOUBT, flaw: 'harmless', flawGroup: DAMPED, text: () => DAMPED.text } as const;
 
 export const CONDITIONS = {
@@ -164,6 +166,15 @@ export const CONDITIONS = {
     },
     text: () => 'it is not a Kubernetes node and has no kube-proxy',
   },
+  /** A case of the next row, which it only names more exactly. */
+  'conntrack-full': {
+    ...DOUBT,
+    vips: 'service',
+    host: ({ facts }) => facts.hasFullConntrack === true,
+    vip: (host, vip) => failsAllProbes(host.facts, familyOf(vip.ip)) && !isSelfContained(host, vip),
+    doubt: PROBE_DOUBT,
+    text: () => FULL_CONNTRACK_TEXT,
+  },
   /** Less severe than the faults below, because a firewall that drops only the packets of nodes looks the same. */
   'probe-failed': {
     ...DOUBT,
@@ -172,7 +183,7 @@ export const CONDITIONS = {
     vip: (host, vip) =>
       host.facts.unservedVips?.has(vip.ip) === true ||
       (failsAllProbes(host.facts, familyOf(vip.ip)) && !isSelfContained(host, vip)),
-    doubt: { severity: 3, isFree: hasWorkingProxy },
+    doubt: PROBE_DOUBT,
     text: () => 'Services do not answer probes through it, but do through another host',
   },
   'no-proxy': { ...DOUBT, ...proxyDoubt('no-proxy', 4), text: textOf('no-proxy') },
@@ -264,6 +275,14 @@ export const CONDITIONS = {
     host: ({ facts }) => facts.kubeProxy === 'down',
     flaw: 'risky',
     text: () => 'its kube-proxy has exited or is unhealthy',
+  },
+  /** This also holds for a host that keeps its VIPs. */
+  'no-new-flows': {
+    vips: 'service',
+    host: ({ facts }) => facts.hasFullConntrack === true,
+    flaw: 'risky',
+    lacksProof: true,
+    text: () => 'its conntrack table has no room for new connections',
   },
   'proxy-test-failed': {
     vips: 'service',

@@ -7,6 +7,7 @@ import { parseIp } from '../../lib/ip.ts';
 import { valuesOf } from '../../lib/reuse/listed-map.ts';
 import { KubeProxyRules } from '../../nft/io/kube-proxy-rules.ts';
 import { bootId } from '../../sys/boot-id.ts';
+import { isNewFlowRefused, readConntrackUsage } from '../../sys/conntrack-table.ts';
 import { probeTcpPath } from '../../sys/sockets/path-probe.ts';
 import { isIpForwardingOn } from '../../sys/sysctl.ts';
 import { runInSlices } from '../../sys/time-slices.ts';
@@ -72,6 +73,8 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
         ),
       ),
     connect: probeTcpPath,
+    readConntrackUsage,
+    isNewFlowRefused,
     forwardingSysctls: (family, podRoute) =>
       forwardingSysctls(family, {
         host: network.host(),

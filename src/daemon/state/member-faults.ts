@@ -3,7 +3,13 @@
 import type { Peer } from '../../election/peers.ts';
 import { BOTH_FAMILIES } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
-import { failsProbes, faultOf, faultText, forwardingOf } from '../../placement/facts/forwarding.ts';
+import {
+  FULL_CONNTRACK_TEXT,
+  failsProbes,
+  faultOf,
+  faultText,
+  forwardingOf,
+} from '../../placement/facts/forwarding.ts';
 import { OUTAGE_AFTER_MS } from '../evidence/forwarding-test/proxy-state.ts';
 import type { MemberFault } from '../types.ts';
 
@@ -24,11 +30,12 @@ export class MemberFaults {
       const fault = faultOf(forwardingOf(facts, family));
       return fault === undefined ? [] : faultText(fault, family);
     });
+    if (facts.hasFullConntrack) faults.push(FULL_CONNTRACK_TEXT);
     const downMs = now - (this.#proxyDownSince.get(name) ?? now);
     return {
       ...(faults.length > 0 && { forwardingFault: faults.join(', and ') }),
       ...(downMs >= OUTAGE_AFTER_MS && { isKubeProxyDown: true }),
-      ...(failsProbes(facts) && { failsProbes: true }),
+      ...(failsProbes(facts) && !facts.hasFullConntrack && { failsProbes: true }),
       ...(facts.missesTenantPods && { missesPods: true }),
     };
   }

@@ -1,6 +1,7 @@
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { CONDITIONS } from '../../placement/conditions.ts';
 import {
+  FULL_CONNTRACK_TEXT,
   failsProbes,
   faultOf,
   faultText,
@@ -35,7 +36,11 @@ export function failingHostsLookup(plan: VipPlan | undefined): FailingHostsOf | 
   const { hosts, wanted } = plan;
   const { self, others = [] } = hosts.snapshot;
   const failing = [self, ...others].filter(
-    ({ facts }) => faultOf(facts.forwardingV4) ?? faultOf(facts.forwardingV6) ?? failsProbes(facts),
+    ({ facts }) =>
+      facts.hasFullConntrack ??
+      faultOf(facts.forwardingV4) ??
+      faultOf(facts.forwardingV6) ??
+      failsProbes(facts),
   );
   if (failing.length === 0) return undefined;
   return (ip, owner, service) => {
@@ -61,6 +66,7 @@ function faultOn(host: HostTraits, vip: VipConstraints): string | undefined {
   // The rules are outdated for other Services. For this VIP, no host has better ones.
   const hasBestRules = fault === 'no-proxy' && hasOnlyRulesFor(vip, host);
   if (fault !== undefined && has(fault, vip, host) && !hasBestRules) return faultText(fault, family);
+  if (has('no-new-flows', vip, host)) return FULL_CONNTRACK_TEXT;
   return has('probe-failed', vip, host) ? PROBE_FAULT : undefined;
 }
 

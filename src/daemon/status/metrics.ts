@@ -135,7 +135,7 @@ function processMetrics(sources: MetricSources): readonly Metric[] {
     gauge('lbd_drained', 'Whether this host is drained.', isDrained),
     gaugeBy(
       'lbd_forwarding_failing',
-      'Whether this host keeps failing the forwarding test, by IP family.',
+      'Whether this host keeps failing the forwarding test or has a full conntrack table, by IP family.',
       'family',
       BOTH_FAMILIES.map((family) => [`ip${family}`, Number(sources.forwarding?.[family] === 'failing')]),
     ),

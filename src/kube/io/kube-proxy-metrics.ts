@@ -82,8 +82,11 @@ export class KubeProxyMetrics {
     return hasMode && rules === 'absent' ? 'unknown' : rules;
   }
 
-  /** Asks kube-proxy's health endpoint, on the IPs of its metrics. If that is turned off or elsewhere, any response for metrics will do. */
-  async health(port = HEALTH_PORT): Promise<ProxyHealth> {
+  /**
+   * Asks kube-proxy's health endpoint, on the IPs of its metrics. If that is turned off or elsewhere, any response for metrics will do.
+   * `silent`: not even the kernel has answered with a reset, so kube-proxy hangs or this host drops the connections.
+   */
+  async health(port = HEALTH_PORT): Promise<ProxyHealth | 'silent'> {
     for (const { ip } of this.#endpoints) {
       // /healthz also fails while the Node is being deleted. /livez does not, and exists since Kubernetes 1.28.
       const liveStatus = await statusOf({ ip, port }, '/livez');
@@ -91,7 +94,8 @@ export class KubeProxyMetrics {
       if (status === 200 || status === 503) return status === 200 ? 'healthy' : 'unhealthy';
     }
     const statuses = await Promise.all(this.#endpoints.map((each) => statusOf(each, MODE_REQUEST.path)));
-    return statuses.some((status) => status !== undefined) ? 'healthy' : 'absent';
+    if (statuses.some((status) => typeof status === 'number')) return 'healthy';
+    return statuses.includes('reset') ? 'absent' : 'silent';
   }
 
   /** As of the last scrape. Before Kubernetes 1.33, both IP families share one time, so a working one can hide a broken one. */
@@ -145,12 +149,13 @@ async function scrape(endpoint: ProxyEndpoint): Promise<{ readonly lines: string
   return { lines: isComplete ? filter.end() : '', bytes };
 }
 
-/** Resolves with the status code of a request, or with undefined if there is no response. */
-function statusOf({ ip, port }: ProxyEndpoint, path: string): Promise<number | undefined> {
+/** Resolves with the status code of a request, or with undefined if nothing at all comes back. */
+function statusOf({ ip, port }: ProxyEndpoint, path: string): Promise<number | 'reset' | undefined> {
   const request = { timeoutMs: MODE_REQUEST.timeoutMs, maxBytes: 0, shouldReadBody: () => false };
   return boundedRequest(`http://${formatEndpoint(ip, port)}${path}`, request).then(
     ({ status }) => status,
-    () => undefined,
+    (error: NodeJS.ErrnoException) =>
+      error.code === 'ECONNREFUSED' || error.code === 'ECONNRESET' ? 'reset' : undefined,
   );
 }
 

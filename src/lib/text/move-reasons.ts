@@ -53,6 +53,7 @@ export const NODE_FAULT_REASONS: Readonly<Record<NodeFault, string>> = {
 /** The texts that replace that of `not-forwarding` if the cause is known. The keys are the values of `forwardingFault` in logs and JSON. */
 export const FORWARDING_FAULT_REASONS = {
   'probe-failed': 'did not pass Service probes on, although another host did',
+  'conntrack-full': 'had a full conntrack table',
   'no-pods': 'could not reach pods on other nodes',
   'no-proxy': 'lacked current rules of kube-proxy or its replacement',
   'no-ip-forwarding': 'could not forward, because a sysctl turned IP forwarding off',

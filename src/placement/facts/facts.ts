@@ -60,6 +60,8 @@ export const FLAGS = {
   missesTenantPods: 60,
   /** The member's whole host shuts down, so its pods are about to end. */
   isShuttingDown: 61,
+  /** The member's conntrack table admits no new flow. If it gives its VIPs up for that, it also sets `failsProbesV4` and `failsProbesV6`. */
+  hasFullConntrack: 62,
 } as const;
 
 /** How long others may wait for a host's lbd to return. The longest covers a watchdog restart. */

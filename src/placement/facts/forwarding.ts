@@ -85,6 +85,8 @@ export function summaryOf(state: ForwardingState | undefined): 'proven' | 'unkno
   return faultOf(state) === undefined ? 'unknown' : 'failing';
 }
 
+export const FULL_CONNTRACK_TEXT = 'its conntrack table is full';
+
 /** Describes a fault for people. "It" is the host. */
 export function faultText(fault: Fault, family: Family): string {
   if (fault === 'no-ip-forwarding') return `its sysctls turn ${FAMILY_NAMES[family]} forwarding off`;

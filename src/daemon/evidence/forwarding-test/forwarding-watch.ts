@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { FreshTest } from '../../../election/types.ts';
+import type { ProxyHealth, ProxyRules } from '../../../kube/io/kube-proxy-metrics.ts';
 import { BOTH_FAMILIES, FAMILY_NAMES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
 import { FactSet } from '../../../placement/facts/fact-set.ts';
@@ -16,13 +17,14 @@ import { pollEvery } from '../../../sys/poll-every.ts';
 import { problem } from '../../messages/problems/problem.ts';
 import type { ForwardingStatus, Problem } from '../../types.ts';
 import { BootPhase, type BootPhaseOptions } from './boot-phase.ts';
+import { ConntrackWatch, type ConntrackWatchOptions } from './conntrack-watch.ts';
 import { FamilyTest, type FamilyTestOptions } from './family-test.ts';
 import { ProbeFacts } from './probe-facts.ts';
 import { bootTargetsOf, subjectOf, type Targets } from './probe-targets.ts';
 import { ProxyOutage, type ProxyOutageOptions } from './proxy-outage.ts';
 import { ProxyWatch, type ProxyWatchOptions } from './proxy-watch.ts';
 import type { SavedForwarding } from './saved-forwarding.ts';
-import { type Members, type Peer, Witness, witnessedPeers } from './witness.ts';
+import { type Peer, Witness, witnessedPeers } from './witness.ts';
 
 /** How often a host at rest looks for signs. That takes a few netlink requests, and sends no packet. */
 const LOOK_EVERY_MS = 1_900;
@@ -35,8 +37,9 @@ const BOOT_OVERLAP_MS = 20_000;
 const NOTHING_SAVED: SavedForwarding = { hasProxy: false };
 
 export type ForwardingWatchOptions = BootPhaseOptions &
+  ConntrackWatchOptions &
   FamilyTestOptions &
-  ProxyOutageOptions &
+  Omit<ProxyOutageOptions, 'queryHealth'> &
   ProxyWatchOptions & {
     readonly name: string;
     /** `verify_forwarding`. If false, the state is unknown after the boot phase. */
@@ -44,8 +47,7 @@ export type ForwardingWatchOptions = BootPhaseOptions &
     /** Whether the cluster has Nodes, but none for this host. Undefined while that is not known. */
     readonly lacksNode: () => boolean | undefined;
     readonly isApiServerLost: () => boolean;
-    /** The other members. Undefined while lbd has just started and may not know them all. */
-    readonly members: () => Members | undefined;
+    readonly queryHealth: () => Promise<ProxyHealth | 'silent'>;
     /** Finds targets for test connections, and the pods that other hosts ask about. */
     readonly findTargets: (isRequested?: (subject: string) => boolean) => Promise<Targets>;
     /** Whether this host can keep the VIP and give up others: it holds it on layer 2, or the VIP has a route of its own. */
@@ -61,6 +63,7 @@ export class ForwardingWatch {
   readonly probeFacts = new ProbeFacts(() => this.#publish());
   readonly #options: ForwardingWatchOptions;
   readonly #kubeProxy: ProxyWatch;
+  readonly #conntrack: ConntrackWatch;
   readonly #witness = new Witness();
   #boot: BootPhase;
   #outage: ProxyOutage;
@@ -81,9 +84,13 @@ export class ForwardingWatch {
 
   constructor(options: ForwardingWatchOptions) {
     this.#options = options;
-    this.#kubeProxy = new ProxyWatch(options);
+    this.#kubeProxy = new ProxyWatch({
+      ...options,
+      queryRules: (onlyPresence) => this.#queryRules(onlyPresence),
+    });
+    this.#conntrack = new ConntrackWatch(options, () => this.#kubeProxy.hasProxy || !options.hasOtherProxy());
     this.#boot = new BootPhase(options, this.#kubeProxy, NOTHING_SAVED);
-    this.#outage = new ProxyOutage(options, this.#kubeProxy, undefined);
+    this.#outage = this.#newOutage(undefined);
     this.restore(NOTHING_SAVED);
   }
 
@@ -92,11 +99,8 @@ export class ForwardingWatch {
     this.#kubeProxy.hasProxy = saved.hasProxy;
     this.#boot = new BootPhase(this.#options, this.#kubeProxy, saved);
     const keepsState = this.#boot.wasOver && this.#options.isEnabled;
-    this.#outage = new ProxyOutage(
-      this.#options,
-      this.#kubeProxy,
-      keepsState ? saved.proxyOutage : undefined,
-    );
+    this.#outage = this.#newOutage(keepsState ? saved.proxyOutage : undefined);
+    this.#conntrack.restore(saved.conntrack, keepsState);
     this.#tests = BOTH_FAMILIES.map(
       (family) =>
         new FamilyTest(family, this.#options, this.#kubeProxy, this.#outage, saved[family] ?? {}, keepsState),
@@ -113,6 +117,7 @@ export class ForwardingWatch {
     return {
       ...this.#boot.saved,
       ...this.probeFacts.saved,
+      ...this.#conntrack.saved,
       hasProxy: this.#kubeProxy.hasProxy,
       ...(proxyOutage && { proxyOutage }),
       ...(this.#isNonNode && { isNonNode: true }),
@@ -146,16 +151,23 @@ export class ForwardingWatch {
   }
 
   status(): ForwardingStatus {
+    if (this.facts.hasFullConntrack) return { v4: 'failing', v6: 'failing' };
     return { v4: summaryOf(this.facts.forwardingV4), v6: summaryOf(this.facts.forwardingV6) };
   }
 
   problems(): readonly Problem[] {
+    return [...this.#conntrack.problems(), ...this.#problemsOfTests()];
+  }
+
+  #problemsOfTests(): readonly Problem[] {
     if (this.isBooting)
       return this.#boot.indicatesFault ? [problem('host-booting', { connection: this.waitsFor ?? '' })] : [];
     const { members, now } = this.#options;
     const ofTests = this.#tests.flatMap((test) => {
       const reason = this.#faultTextOf(test);
       if (reason !== undefined) return problem('host-not-forwarding', { reason });
+      // A full conntrack table blocks the test like a firewall.
+      if (this.#conntrack.explainsFailures || this.#conntrack.blocksClients) return [];
       return test.warnings.problems(() => members()?.peers ?? [], now());
     });
     return this.#outage.isLasting ? [...ofTests, problem('kube-proxy-down', {})] : ofTests;
@@ -186,13 +198,28 @@ export class ForwardingWatch {
   }
 
   start(): void {
-    this.#stopPolling = pollEvery(1, () => this.#isPollDue() && void this.#poll());
+    this.#stopPolling = pollEvery(1, () => {
+      // This must not wait for a poll, whose queries take seconds while the table is full.
+      if (this.#conntrack.poll()) this.#publish();
+      if (this.#isPollDue()) void this.#poll();
+    });
     void this.#poll();
   }
 
   close(): void {
     this.#stopPolling?.();
     this.#stopPolling = undefined;
+  }
+
+  #newOutage(saved: SavedForwarding['proxyOutage']): ProxyOutage {
+    const queryHealth = async () => this.#conntrack.judge(await this.#options.queryHealth());
+    return new ProxyOutage({ ...this.#options, queryHealth }, this.#kubeProxy, saved);
+  }
+
+  async #queryRules(onlyPresence: boolean): Promise<ProxyRules> {
+    const rules = await this.#options.queryRules(onlyPresence);
+    const mayStillRun = this.#kubeProxy.hasProxy && this.#conntrack.explainsFailures;
+    return rules === 'absent' && mayStillRun ? 'unknown' : rules;
   }
 
   #isPollDue(): boolean {
@@ -244,7 +271,7 @@ export class ForwardingWatch {
       isStillUsed:
         this.#tests.some(({ proxy }) => proxy.seesRules) ||
         members.peers.some(({ facts }) => facts.kubeProxy === 'healthy'),
-      isUrgent: requested.length > 0,
+      isUrgent: requested.length > 0 || this.#conntrack.explainsFailures,
     });
     this.#publish();
     const signs = [isApiServerLost(), node()?.ready, node()?.networkUnavailable];
@@ -311,6 +338,7 @@ export class ForwardingWatch {
       selfContainedVips: [...selfContainedVips].slice(0, SETS.selfContainedVips.max),
       vipsWithoutEndpoints: this.#vipsWithoutEndpoints,
       hasFailedBootTest: this.#boot.hasJustTimedOut && !hasPassed,
+      ...this.#conntrack.facts,
     };
     return { isBooting: !this.#boot.isOver, lacksProxy: this.#kubeProxy.lacksProxy, facts };
   }

@@ -4,7 +4,7 @@ import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../lib/ip.t
 import { after, type Instant, instant } from '../../../lib/time.ts';
 import type { OwnFacts } from '../../../placement/facts/facts.ts';
 import type { EndpointsByFamily } from './proxied-endpoints.ts';
-import type { ProxyState } from './proxy-state.ts';
+import type { ProxyFinding, ProxyState } from './proxy-state.ts';
 import { isLastingOutage, nextProxyState } from './proxy-state.ts';
 import type { ProxyWatch } from './proxy-watch.ts';
 import type { SavedForwarding } from './saved-forwarding.ts';
@@ -17,7 +17,7 @@ const SCRAPE_EVERY_MS = 1_000;
 
 export type ProxyOutageOptions = {
   readonly now: () => Instant;
-  readonly queryHealth: () => Promise<ProxyHealth>;
+  readonly queryHealth: () => Promise<ProxyFinding['health']>;
   /** kube-proxy's last successful sync, as of the last scrape. */
   readonly lastProxySync: (family: Family) => ProxySync;
   /** Whether the host has the links of a proxy that can replace kube-proxy. */
@@ -104,6 +104,7 @@ export class ProxyOutage {
     if (health === 'unhealthy' || (wasDown && health === 'healthy')) await this.#readSyncs(health, endpoints);
     const isReplaced = () => hasOtherProxy() || !(hasProxy || isStillUsed);
     this.#state = nextProxyState(this.#state, { health, rules: this.#kubeProxy.rules, isReplaced }, now());
+    if (health === 'unknown' && this.#state.kind !== 'down') return;
     for (const family of BOTH_FAMILIES) {
       if (this.#state.kind !== 'down') this.#rules[family].assumeCurrent(endpoints?.[family]);
       else if (endpoints !== undefined) this.#rules[family].compareWith(endpoints[family]);

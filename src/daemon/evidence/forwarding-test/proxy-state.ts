@@ -1,10 +1,10 @@
 /**
  * The state of kube-proxy on this host. Each check asks for its health, and gets one of these findings. Pure.
  *
- *   state     writes its rules   is replaced   anything else
- *   absent    healthy            absent        down
- *   healthy   healthy            absent        down
- *   down      healthy            absent        down, since the same time
+ *   state     writes its rules   is replaced   unknown                             anything else
+ *   absent    healthy            absent        absent                              down
+ *   healthy   healthy            absent        healthy                             down
+ *   down      healthy            absent        healthy, unless the outage counts   down, since the same time
  *
  * A host is `absent` without kube-proxy, and until the first check. An outage counts once it has lasted for OUTAGE_AFTER_MS.
  */
@@ -19,7 +19,8 @@ export type ProxyState =
   { readonly kind: 'absent' | 'healthy' } | { readonly kind: 'down'; readonly since: Instant };
 
 export type ProxyFinding = {
-  readonly health: ProxyHealth;
+  /** `unknown`: this host cannot open connections. That may also have caused the last few findings. */
+  readonly health: ProxyHealth | 'unknown';
   readonly rules: ProxyRules | undefined;
   /** Whether another proxy has taken its place, or it was uninstalled. Asked only if it does not answer. */
   readonly isReplaced: () => boolean;
@@ -30,6 +31,8 @@ export function nextProxyState(
   { health, rules, isReplaced }: ProxyFinding,
   now: Instant,
 ): ProxyState {
+  if (health === 'unknown')
+    return state.kind === 'down' && !isLastingOutage(state, now) ? { kind: 'healthy' } : state;
   // A kube-proxy that crashes again and again answers for a moment, but never writes its rules.
   if (health === 'healthy' && !(state.kind === 'down' && rules === 'unwritten')) return { kind: 'healthy' };
   if (health === 'absent' && isReplaced()) return { kind: 'absent' };

@@ -65,6 +65,8 @@ export const SAVED_FORWARDING = z.object({
     }),
   ),
   probeVerdict: lenient(PROBE_VERDICT),
+  /** The state of `ConntrackWatch`, or that only its hold-down runs. */
+  conntrack: lenient(z.enum(['yields', 'keeps', 'held-down'])),
   isNonNode: lenient(z.boolean()),
   v4: lenient(FAMILY),
   v6: lenient(FAMILY),

@@ -15,6 +15,7 @@ const failsVip: Phrase = (hosts) => `a VIP fails on ${hosts}`;
 
 const PHRASES: { readonly [Code in ProblemCode]?: Phrase } = {
   'host-not-forwarding': cannotForward,
+  'conntrack-full': cannotForward,
   'kube-proxy-down': lacksProxy,
   'pods-unreachable': missesPods,
   'member-not-forwarding': cannotForward,

@@ -3,6 +3,10 @@ import type { ProblemKinds } from './problem-kind.ts';
 const LOAD_MODULES =
   'Load the kernel modules. `modprobe` reports any that are missing, and lbd retries within 30 s. If the message names a container, modules do not help: see [LXC](../compatibility.md#lxc).';
 
+const CONNTRACK_SYSCTLS = 'sysctl net.netfilter.nf_conntrack_count net.netfilter.nf_conntrack_max';
+const RAISE_CONNTRACK_MAX =
+  "Look in `conntrack -L` for a pod or client that leaks connections. Otherwise raise the limit with `sysctl -w`, and also `conntrack.maxPerCore` in kube-proxy's configuration, because kube-proxy sets the limit when it starts.";
+
 export const HOST_SYSTEM_PROBLEMS = {
   // Only alerts use this code. The text is what `lbctl` shows elsewhere in that case.
   'lbd-down': {
@@ -45,6 +49,22 @@ export const HOST_SYSTEM_PROBLEMS = {
       "The kernel's neighbour (ARP or NDP) table is full. The VIPs are up, but the host cannot reply to new clients.",
     action:
       'Double the sysctl named in the message with `sysctl -w`, and persist the value in `/etc/sysctl.d`.',
+  },
+  'conntrack-nearly-full': {
+    severity: 'warning',
+    text: "the kernel's conntrack table is nearly full; raise net.netfilter.nf_conntrack_max (now {max})",
+    remedy: CONNTRACK_SYSCTLS,
+    meaning:
+      'The table has reached 80% of its limit. Once it is [full](#conntrack-full), this host drops new connections. The warning ends below 70%.',
+    action: RAISE_CONNTRACK_MAX,
+  },
+  'conntrack-full': {
+    severity: 'error',
+    text: "the kernel's conntrack table is full, so this host drops new connections; raise net.netfilter.nf_conntrack_max (now {max})",
+    remedy: CONNTRACK_SYSCTLS,
+    meaning:
+      'The host has been unable to open any new flow for 10 s, even over loopback. Open connections go on. It [gives its VIPs up](forwarding-test.md#when-the-conntrack-table-is-full), unless a table was full within the last hour. If the count is far below the limit, a firewall drops all new outgoing flows instead.',
+    action: `${RAISE_CONNTRACK_MAX} The error ends a minute later. Run \`lbctl rebalance\` to bring layer 2 VIPs back.`,
   },
   'sockets-not-stored': {
     severity: 'warning',

@@ -47,7 +47,7 @@ export const VIP_PROBLEMS = {
     meaning:
       'A host that receives traffic for the VIP fails the forwarding test or the probes of its Services, so connections may fail. The VIP moves within seconds if another eligible host works.',
     action:
-      'Run `lbctl status` on that host, and see [host-not-forwarding](#host-not-forwarding) or [probe-failed](#probe-failed).',
+      'Run `lbctl status` on that host, and see [host-not-forwarding](#host-not-forwarding), [conntrack-full](#conntrack-full) or [probe-failed](#probe-failed).',
   },
   'address-was-silent': {
     severity: 'warning',

@@ -34,6 +34,13 @@ test('a member that fails probes or misses pods has a fault that does not blame 
   assert.deepEqual(faultOf({ meta: { facts: { missesTenantPods: true } } }), { missesPods: true });
 });
 
+test('a member with a full conntrack table has only that fault, whether or not it gives its VIPs up', () => {
+  for (const failsProbesV4 of [true, false])
+    assert.deepEqual(faultOf({ meta: { facts: { hasFullConntrack: true, failsProbesV4 } } }), {
+      forwardingFault: 'its conntrack table is full',
+    });
+});
+
 test('a drain names another host that fails probes, although that has no VIP', () => {
   const facts: Facts = { failsProbesV4: true };
   assert.deepEqual(

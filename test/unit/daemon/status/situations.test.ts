@@ -885,6 +885,7 @@ test('no text calls a VIP announced on a host that fails probes, and the forward
   for (const [facts, reason, why] of [
     [{}, 'ProbeFailed', 'Services do not answer probes through it, but do through another host'],
     [{ forwardingV4: 'no-pods' }, 'HostFailing', 'it cannot reach pods on other nodes over IPv4'],
+    [{ hasFullConntrack: true }, 'HostFailing', 'its conntrack table is full'],
   ] as const) {
     const told = await tell(t, { ...WELL, facts: { h2: { ...facts, failsProbesV4: true } } });
     for (const [name, ip] of [

@@ -68,6 +68,11 @@ test('health() is absent without any response', async (t) => {
   assert.equal(await new KubeProxyMetrics([broken]).health(broken.port), 'absent');
 });
 
+test('health() is silent if not even a reset comes back', async (t) => {
+  const hanging = await serveOn(t, '127.0.0.1', () => {});
+  assert.equal(await new KubeProxyMetrics([hanging]).health(hanging.port), 'silent');
+});
+
 test('rules() uses the endpoint on which kube-proxy listens', async (t) => {
   const serve = (ip: string, answer: RequestListener) => serveOn(t, ip, answer);
   const proxy = await serve('::1', (_, response) => response.end(`${NAME} 7\n`));

@@ -22,6 +22,8 @@ const isLocal = (vip: Vip) => vip.isLocal === true;
 const isAddress = ({ rule }: Vip) => rule !== undefined;
 const isV6 = ({ ip }: Vip) => familyOf(ip) === 'v6';
 const afterTest = (lastTestV4: OwnFacts['lastTestV4']) => ({ forwardingV4: undefined, lastTestV4 });
+const FULL_CONNTRACK = { group: 'conntrack', harm: 'dead', harms: (vip: Vip) => !isAddress(vip) } as const;
+const FAILS_PROBES = { failsProbesV4: true, failsProbesV6: true };
 
 const COMMON = {
   drained: BASIC.drained,
@@ -65,6 +67,8 @@ const COMMON = {
   'non-node': BASIC['non-node'],
   'no-network': { ...BASIC['no-network'], group: 'condition' },
   'kube-proxy-down': BASIC['kube-proxy-down'],
+  'conntrack-full': { ...FULL_CONNTRACK, facts: { hasFullConntrack: true, ...FAILS_PROBES } },
+  'no-new-flows': { ...FULL_CONNTRACK, facts: { hasFullConntrack: true } },
   'proxy-unready': { group: 'ready', harm: 'risky', harms: isLocal, facts: { unreadyVips: IPS } },
   'no-endpoint': { group: 'pods', harm: 'dead', harms: isLocal },
   'not-ready': { ...BASIC['not-ready'], group: 'readiness' },

@@ -76,6 +76,12 @@ const HEALTHY = {
   /** It has queued a change since then. */
   isKubeProxyBehind: true,
   hasCilium: false,
+  /** How much of its conntrack table is in use, from 0 to 1. */
+  conntrackShare: 0.1,
+  /** Called for each flow that it opens. */
+  refusesFlow: (): boolean => false,
+  /** Its firewall drops UDP on loopback. */
+  dropsTestFlows: false,
   hasRules: true,
   /** iptables-legacy. */
   hidesRules: false,
@@ -104,7 +110,7 @@ export class ForwardingCluster {
   readonly #namespaces = new Set(['default']);
   /** The namespace of each connection that a pod has accepted. */
   readonly accepted: string[] = [];
-  readonly counts = { attempts: 0, gossipUpdates: 0 };
+  readonly counts = { attempts: 0, gossipUpdates: 0, testFlows: 0 };
   /** If set, hosts hear of each other only once a second, so the order in which their promises settle has no effect. */
   delaysGossip = false;
   #heardMembers: readonly Member[] | undefined;
@@ -253,9 +259,20 @@ export class ForwardingCluster {
       isEnabled: host.isEnabled,
       now: () => instant(this.#nowMs),
       queryRules: async () =>
-        host.runsKubeProxy ? (host.isKubeProxyNew ? 'unwritten' : 'written') : 'absent',
-      queryHealth: async () =>
-        host.runsKubeProxy ? (host.isKubeProxyStuck ? 'unhealthy' : 'healthy') : 'absent',
+        host.runsKubeProxy && !host.refusesFlow()
+          ? host.isKubeProxyNew
+            ? 'unwritten'
+            : 'written'
+          : 'absent',
+      queryHealth: async () => {
+        if (host.refusesFlow()) return 'silent';
+        return host.runsKubeProxy ? (host.isKubeProxyStuck ? 'unhealthy' : 'healthy') : 'absent';
+      },
+      readConntrackUsage: () => ({ count: host.conntrackShare * 1_000, max: 1_000 }),
+      isNewFlowRefused: () => {
+        this.counts.testFlows += 1;
+        return host.dropsTestFlows || host.refusesFlow();
+      },
       lastProxySync: () => ({
         atS: host.lastProxySyncMs / 1_000,
         ageMs: this.#nowMs - host.lastProxySyncMs,
@@ -322,6 +339,7 @@ export class ForwardingCluster {
   #connect(host: HostModel, ip: string, port: number): ConnectResult {
     this.counts.attempts += 1;
     if (host.forcedResult !== undefined) return host.forcedResult;
+    if (host.refusesFlow()) return 'blocked';
     const pod = this.pods.find(
       (each) => (port === NODE_PORT ? host.hasRules : each.ip === ip) && this.reaches(host, each),
     );

@@ -1,0 +1,54 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { followOwner } from '../../support/clients/follow-owner.ts';
+import { LongConnections } from '../../support/clients/long-connections.ts';
+import { Cluster } from '../../support/cluster.ts';
+import { untilOthersPrepared } from '../../support/former-owners.ts';
+import type { LabHost } from '../../support/lab/lab-host.ts';
+import { findProblem, waitForProblem } from '../../support/outcomes.ts';
+import { serve, startNodes } from '../../support/probe-lab.ts';
+import { POOL, SKIP } from '../../support/scenario.ts';
+
+const COUNT = 10;
+
+/** A network namespace cannot have a small table of its own. So a rule right after conntrack drops what a full one would. */
+function fillConntrack(host: LabHost): Promise<unknown> {
+  const chains = ['prerouting', 'output'].map(
+    (hook) => `chain ${hook} { type filter hook ${hook} priority -199; ct state new drop; };`,
+  );
+  return host.run(['nft', `table inet full { ${chains.join(' ')} }`]);
+}
+
+test('a VIP leaves a host with a full conntrack table, with its connections, but not the next such host', {
+  skip: SKIP,
+}, async (context) => {
+  const cluster = await Cluster.start({ hosts: 3, pool: [...POOL, 'fd77::200-fd77::220'] });
+  context.after(() => cluster.close());
+  const nodes = await startNodes(cluster);
+  await cluster.startAll();
+  const [ip = ''] = await serve(cluster, { name: 'web' });
+  await nodes.serve({ [ip]: 'Cluster' });
+  const first = await cluster.ownerOf(ip);
+  await untilOthersPrepared(cluster, ip, first);
+  const open = await LongConnections.open(cluster.client, ip, COUNT);
+
+  await fillConntrack(first);
+  await waitForProblem(cluster.lbd(first), 'conntrack-full');
+  const second = await followOwner(cluster, ip, first);
+  await waitForProblem(cluster.lbd(second), 'member-not-forwarding', {
+    host: first.name,
+    detail: /conntrack/,
+  });
+  await (await LongConnections.open(cluster.client, ip, COUNT)).closeAndAssert();
+  await open.closeAndAssert();
+
+  await fillConntrack(second);
+  assert.partialDeepStrictEqual(await cluster.lbd(second).waitForLog('conntrack.full'), { vips: 'keeps' });
+  await waitForProblem(cluster.lbd(second), 'address-not-forwarded', { address: ip, detail: /conntrack/ });
+  assert.deepEqual(await cluster.holders(ip), [second]);
+  for (const host of cluster.hosts) {
+    const status = await cluster.lbd(host).status();
+    for (const code of ['kube-proxy-down', 'member-kube-proxy-down', 'forwarding-test-blocked'] as const)
+      assert.equal(findProblem(status, code), undefined);
+  }
+});
