@@ -7,7 +7,9 @@ import { untilOthersPrepared } from '../../support/former-owners.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { findProblem, waitForProblem } from '../../support/outcomes.ts';
 import { serve, startNodes } from '../../support/probe-lab.ts';
+import { RING_VIPS, startRingLab, untilRing } from '../../support/ring-lab.ts';
 import { POOL, SKIP } from '../../support/scenario.ts';
+import { reportSync, startProxyProcess } from '../../support/stand-ins/kube-proxy-process.ts';
 
 const COUNT = 10;
 
@@ -51,4 +53,30 @@ test('a VIP leaves a host with a full conntrack table, with its connections, but
     for (const code of ['kube-proxy-down', 'member-kube-proxy-down', 'forwarding-test-blocked'] as const)
       assert.equal(findProblem(status, code), undefined);
   }
+});
+
+test("a host with a full conntrack table withdraws its routes, and still passes on other hosts' connections", {
+  skip: SKIP,
+}, async (context) => {
+  const { cluster, setPods, routedTo } = await startRingLab();
+  context.after(() => cluster.close());
+  const [h1, h2, h3] = [cluster.lab.host('h1'), cluster.lab.host('h2'), cluster.lab.host('h3')];
+  for (const host of cluster.hosts) {
+    await startProxyProcess(host);
+    await reportSync(host, Date.now(), Date.now());
+  }
+  await cluster.startAll();
+  await untilRing(cluster.hosts);
+  const serveOn = (...hosts: readonly LabHost[]) => setPods(hosts).then(() => routedTo(hosts));
+  const openOn = (host: LabHost) =>
+    serveOn(host).then(() => LongConnections.open(cluster.client, RING_VIPS, COUNT, 'idle'));
+  const open = [await openOn(h1), await openOn(h2)];
+  await serveOn(h1, h3);
+
+  await fillConntrack(h1);
+  await waitForProblem(cluster.lbd(h1), 'conntrack-full');
+  // From h3, the ring leads through h1 to h2.
+  await routedTo([h3]);
+  for (const connections of open) await connections.roundTrip();
+  for (const connections of open) await connections.closeAndAssert();
 });

@@ -13,6 +13,7 @@ import { setEndpoints } from '../endpoints.ts';
 import type { LabHost } from '../lab/lab-host.ts';
 import { CiliumNode } from '../stand-ins/cilium/cilium-node.ts';
 import { startPodServer } from '../stand-ins/kube-proxy.ts';
+import { startProxyProcess } from '../stand-ins/kube-proxy-process.ts';
 import { dmzPool } from '../vip-network-lab.ts';
 import type { Hosts, Situation } from './compare.ts';
 
@@ -23,6 +24,9 @@ const ONLY_IPV4 = { spec: { ipFamilyPolicy: 'SingleStack', ipFamilies: ['IPv4'] 
 const SHARED = { annotations: { 'lbd.io/sharing-key': 'one' } };
 const ROUTED = ['Routed VIPs', 'Automatic return paths', 'Return paths'];
 const VIP_NETWORK = ['VIP networks', 'Return paths'];
+const KUBE_PROXY_TABLES = ['ip', 'ip6']
+  .map((family) => `table ${family} kube-proxy { chain nat-prerouting { counter; }; };`)
+  .join('');
 
 export const SITUATIONS: Readonly<Record<string, Situation>> = {
   'observer and dead-nodes': {
@@ -65,13 +69,19 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
     allows: ROUTED,
     pool: ROUTED_POOL,
     toml: '[virtual]\nexternal_routing = true',
-    prepare: ({ h1 }) =>
-      h1.run([
-        'nft',
-        ['ip', 'ip6']
-          .map((family) => `table ${family} kube-proxy { chain nat-prerouting { counter; }; };`)
-          .join(''),
-      ]),
+    prepare: ({ h1 }) => h1.run(['nft', KUBE_PROXY_TABLES]),
+  },
+  'a full conntrack table in a ring': {
+    shows: ['While the conntrack table is full'],
+    allows: [...ROUTED, 'Routed connections', 'While this host cannot forward'],
+    pool: ROUTED_POOL,
+    toml: '[virtual]\nexternal_routing = true',
+    prepare: async ({ h1, h2 }) => {
+      for (const host of [h1, h2]) await host.run(['nft', KUBE_PROXY_TABLES]);
+      await startProxyProcess(h1);
+      await h1.run(['nft', 'table inet full { chain output { type filter hook output priority 0; }; }']);
+    },
+    act: ({ h1 }) => h1.run(['nft', 'add rule inet full output oif lo ct state new drop']),
   },
   'aggregates beside a return path': {
     shows: ['Aggregates'],

@@ -1,12 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type Family, familyOf } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf } from '../../../lib/ip.ts';
 import { KubeProxyRules } from '../../../nft/io/kube-proxy-rules.ts';
-import { TableSocket } from '../../../nft/io/table-socket.ts';
+import { NO_STORE, TableSocket } from '../../../nft/io/table-socket.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { PeerHosts } from '../common/peer-hosts.ts';
 import type { PeerProbes } from '../keep-connections/feature.ts';
 import { testFirewall } from '../keep-connections/io/test-firewall.ts';
 import { RingController } from './io/ring-controller.ts';
+import { RingTransit } from './io/ring-transit.ts';
 import { ringMetrics } from './metrics.ts';
 
 /** `[virtual] keep_connections`: when a router's ECMP set changes, a ring of hosts brings each TCP packet to the host of its connection. */
@@ -35,8 +36,17 @@ export function routedConnectionsFeature(
   probes.addCountedVips(
     (hasNoRoutes) => new Set(controllers.flatMap((each) => each.detouredVips(hasNoRoutes))),
   );
+  const transits = BOTH_FAMILIES.map(
+    (family) =>
+      new RingTransit({
+        ...core,
+        family,
+        socket: new TableSocket(NO_STORE),
+        ringHosts: () => byFamily[family].hosts,
+      }),
+  );
   return {
-    controllers,
+    controllers: [...controllers, ...transits],
     async start() {
       await Promise.all(controllers.map((controller) => controller.start()));
     },
