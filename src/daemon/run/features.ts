@@ -22,6 +22,7 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
   const withAgentsView = { ...core, ebpfProxy: ebpf.ebpfProxy };
   const kept = keepConnectionsFeature(withAgentsView, ebpf.gate);
   const spread = spreadFeature(core, kept.probes);
+  const ring = routedConnectionsFeature(withAgentsView, kept.probes);
   const observing = observerFeature(core);
   return combineFeatures([
     servicePortsOnlyFeature(core),
@@ -31,8 +32,8 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
     egressFeature(core, kept.probes),
     cordonFeature(core, kept, context, ebpf.gate),
     observing,
-    deadNodesFeature(core, ebpf.gate, observing.observer),
-    routedConnectionsFeature(withAgentsView, kept.probes),
+    deadNodesFeature(core, ebpf.gate, observing.observer, ring.resetDelayMs),
+    ring,
     mtuRelayFeature(core),
     bgpMigrationFeature(core),
     serviceProbeFeature(core),

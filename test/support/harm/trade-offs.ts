@@ -34,7 +34,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
     manual: 'docs/reference/failover.md#trade-offs',
     covers: ({ harm, service, traffic, pod }, { topology, fault }) =>
       topology === 'ring' &&
-      ['outage-2s', 'outage-10s'].includes(fault) &&
+      fault === 'outage-10s' &&
       service === 'routed Cluster' &&
       traffic === 'tcp' &&
       harm === 'reset' &&

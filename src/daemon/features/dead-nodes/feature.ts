@@ -3,14 +3,21 @@ import { runtimeFile } from '../../../sys/files/runtime-file.ts';
 import { probeTcpPath } from '../../../sys/sockets/path-probe.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import type { Gate } from '../common/gate.ts';
+import { wakeClients } from '../common/io/wake-clients.ts';
 import type { Observer } from '../common/observer.ts';
 import { DeadNodes } from './io/dead-nodes.ts';
+import { type ResetDelay, wakingAfterDelay } from './io/idle-clients.ts';
 import { RedirectDriver } from './io/redirect-driver.ts';
 import { ViewFile } from './io/view-file.ts';
 import { deadNodeMetrics } from './status.ts';
 
 /** `[dead_nodes]`: steers connections to a VIP away from pods that Kubernetes calls ready, but that are silent or on a dead node. */
-export function deadNodesFeature(core: FeatureHost, gate: Gate, observer: Observer): Feature {
+export function deadNodesFeature(
+  core: FeatureHost,
+  gate: Gate,
+  observer: Observer,
+  resetDelayMs: ResetDelay,
+): Feature {
   const { changes, peers } = core;
   const kubeProxy = new KubeProxyMetrics(KUBE_PROXY_METRICS);
   const nodes = new DeadNodes({
@@ -18,7 +25,7 @@ export function deadNodesFeature(core: FeatureHost, gate: Gate, observer: Observ
     gate,
     observer,
     connect: probeTcpPath,
-    driver: new RedirectDriver(),
+    driver: new RedirectDriver(wakingAfterDelay(resetDelayMs, wakeClients)),
     viewFile: new ViewFile(runtimeFile(process.env, 'dead-nodes.json')),
     readProxyChangeTime: () => kubeProxy.lastSyncQueuedAtMs(),
   });

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { BOTH_FAMILIES, type Family, familyOf } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
 import { KubeProxyRules } from '../../../nft/io/kube-proxy-rules.ts';
 import { NO_STORE, TableSocket } from '../../../nft/io/table-socket.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
@@ -14,7 +14,7 @@ import { ringMetrics } from './metrics.ts';
 export function routedConnectionsFeature(
   core: FeatureHost,
   probes: Pick<PeerProbes, 'addCountedVips' | 'sourceFilter'>,
-): Feature {
+): Feature & { readonly resetDelayMs: (vip: Ip) => number } {
   const controllerOf = (family: Family) =>
     new RingController({
       ...core,
@@ -54,6 +54,7 @@ export function routedConnectionsFeature(
       await Promise.all(controllers.map((controller) => controller.leave()));
     },
     facts: () => ({ ringAddresses: controllers.flatMap(({ joined }) => joined) }),
+    resetDelayMs: (ip) => byFamily[familyOf(ip)].resetDelayMs(ip),
     holdsRoute: (ip) => byFamily[familyOf(ip)].holdsRoutes,
     metrics: () => (core.currentConfig().reloadableVirtual.keepConnections ? ringMetrics(controllers) : []),
     connectionLoss() {

@@ -4,10 +4,10 @@ import { InstalledTables } from '../../../../nft/io/installed-tables.ts';
 import { NetfilterSocket } from '../../../../nft/io/netfilter-socket.ts';
 import { NO_STORE, TableSocket } from '../../../../nft/io/table-socket.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
-import { SynAckSender } from '../../common/io/syn-ack-sender.ts';
 import { decodeFlow, type Flow } from '../flows.ts';
 import { REDIRECT_TABLE } from '../redirect-table.ts';
 import type { Redirect } from '../types.ts';
+import type { WakeClients } from './idle-clients.ts';
 
 /** Maximum number of flows to collect for deletion from one conntrack dump. If there are more, lbd dumps conntrack again. */
 const MAX_FLOWS_PER_DUMP = 16_384;
@@ -16,6 +16,11 @@ const MAX_FLOWS_PER_DUMP = 16_384;
 export class RedirectDriver {
   /** systemd must not keep the socket after lbd exits, or traffic would follow a stale list of pods. */
   readonly #tables = new InstalledTables(new TableSocket(NO_STORE), REDIRECT_TABLE);
+  readonly #wakeClients: WakeClients;
+
+  constructor(wakeClients: WakeClients) {
+    this.#wakeClients = wakeClients;
+  }
 
   /** Changes the rules in place. If the kernel rejects them, removes the tables and resolves with the reason. Calls must not overlap. */
   async apply(redirects: readonly Redirect[]): Promise<string | undefined> {
@@ -42,27 +47,27 @@ export class RedirectDriver {
         if (failure !== undefined) throw new Error(`conntrack: ${failure}`);
         const deletedBefore = deleted;
         for (const [vip, flows] of Map.groupBy(matches, (flow) => flow.vip))
-          deleted += await deleteVipFlows(socket, vip, flows.values().filter(shouldDelete));
+          deleted += await this.#deleteVipFlows(socket, vip, flows.values().filter(shouldDelete));
         if (matches.length < MAX_FLOWS_PER_DUMP || deleted === deletedBefore) return deleted;
       }
     } finally {
       await socket.close();
     }
   }
-}
 
-/** Deletes one VIP's flows from conntrack. The next packet then reaches a live pod, which continues a UDP flow and resets TCP. */
-async function deleteVipFlows(socket: NetfilterSocket, vip: Ip, flows: Iterable<Flow>): Promise<number> {
-  const synAckSender = new SynAckSender(vip);
-  let deleted = 0;
-  try {
-    for (const flow of flows) {
-      if ((await socket.query(deleteEntry(familyOf(vip), flow.key), () => {})) !== undefined) continue;
-      deleted += 1;
-      if (flow.protocol === IPPROTO_TCP && flow.hasReply) synAckSender.sendSynAck(flow);
+  /** Deletes one VIP's flows from conntrack. The next packet then reaches a live pod, which continues a UDP flow and resets TCP. */
+  async #deleteVipFlows(socket: NetfilterSocket, vip: Ip, flows: Iterable<Flow>): Promise<number> {
+    const deleted: Flow[] = [];
+    try {
+      for (const flow of flows)
+        if ((await socket.query(deleteEntry(familyOf(vip), flow.key), () => {})) === undefined)
+          deleted.push(flow);
+      return deleted.length;
+    } finally {
+      this.#wakeClients(
+        vip,
+        deleted.filter(({ protocol, hasReply }) => protocol === IPPROTO_TCP && hasReply),
+      );
     }
-    return deleted;
-  } finally {
-    synAckSender.close();
   }
 }

@@ -24,14 +24,12 @@ import {
 import { sockaddrPacket } from '../../../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../../sys/sockets/socket.ts';
 import { isSystemError } from '../../../../sys/system-error.ts';
-import { SynAckSender } from '../../common/io/syn-ack-sender.ts';
+import { wakeClients } from '../../common/io/wake-clients.ts';
 import { type ClientConnection, connectionKey } from '../../common/syn-ack.ts';
 
 const ANSWER_TIMEOUT_MS = 500;
 const RECEIVE_BUFFER_BYTES = 1 << 20;
 const ALL_NICS = 0;
-/** A socket's send buffer holds about 250 packets, and the kernel drops those that do not fit. */
-const BURST_PACKETS = 128;
 /** A reset has no IP options or extension headers. */
 const HEADERS = {
   v4: { etherType: ETH_P_IP, protocolAt: 9, tcpAt: 20 },
@@ -63,25 +61,6 @@ export async function probeClients(connections: readonly ClientConnection[]): Pr
     for (const socket of listeners) socket.close();
   }
   return resets;
-}
-
-/** Sends each client a SYN-ACK, which it answers with an ACK or a reset. Skips the VIPs for which lbd cannot open a socket. */
-export async function wakeClients(connections: readonly ClientConnection[]): Promise<void> {
-  let sent = 0;
-  for (const [vip, group] of Map.groupBy(connections, (each) => each.vip)) {
-    let sender: SynAckSender | undefined;
-    try {
-      sender = new SynAckSender(vip);
-      for (const connection of group) {
-        sender.sendSynAck(connection);
-        if (++sent % BURST_PACKETS === 0) await sleep(1);
-      }
-    } catch (thrown) {
-      if (!isSystemError(thrown)) throw thrown;
-    } finally {
-      sender?.close();
-    }
-  }
 }
 
 /** An answer's sequence number is the probe's acknowledgment number, 0. */

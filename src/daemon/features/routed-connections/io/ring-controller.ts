@@ -195,6 +195,13 @@ export class RingController implements Controller {
     return this.#isStarting ? undefined : this.#whyNotKept();
   }
 
+  /** For how long this host still drops the VIP's packets that no host knows. */
+  resetDelayMs(vip: Ip): number {
+    const now = this.#options.now();
+    const delays = this.#vips?.some(({ ip }) => ip === vip) ? this.#driver.installed?.delays : undefined;
+    return Math.max(0, ...(delays ?? []).map(({ until }) => until - now));
+  }
+
   explain(vip: Ip): RingStatus | undefined {
     if (!this.#isEnabled || !this.#vips?.some(({ ip }) => ip === vip)) return undefined;
     if (!this.#ports.values().some(({ ip }) => ip === vip))
