@@ -3,7 +3,8 @@ import { promisify } from 'node:util';
 import type { Cluster } from '../test/support/cluster.ts';
 import type { LabHost } from '../test/support/lab/lab-host.ts';
 import { listed } from '../test/support/nft-listing.ts';
-import { listPods, Nodes, podOf } from '../test/support/stand-ins/kube-proxy.ts';
+import { startNodes } from '../test/support/probe-lab.ts';
+import { listPods, podOf } from '../test/support/stand-ins/kube-proxy.ts';
 import { waitFor } from '../test/support/wait.ts';
 import { type Figures, sized } from './harness.ts';
 import { startWideCluster } from './wide-cluster.ts';
@@ -16,7 +17,7 @@ import { startWideCluster } from './wide-cluster.ts';
 
 const SERVICES = sized(1_000, 1);
 const ROUNDS = sized(3_000, 3);
-const WITHOUT_OBSERVER = '[dead_nodes]\nenabled = false\n';
+const WITHOUT_OBSERVER = '[dead_nodes]\nenabled = false\n[kubernetes]\nverify_forwarding = false\n';
 /** The most that the observer may add, in percent. */
 const GOALS = { 'round trip': 1, connection: 3 };
 const SPEC = { ports: [{ port: 443 }] };
@@ -61,17 +62,17 @@ export async function run(figures: Figures): Promise<void> {
   try {
     const { lab, hosts, client } = cluster;
     const [usual, unobserved, plain] = [lab.host('h1'), lab.host('h2'), lab.host('h3')];
-    await cluster.createNodes();
-    const nodes = await Nodes.start(hosts);
+    const nodes = await startNodes(cluster);
     await cluster.startLbd(usual);
     await cluster.startLbd(unobserved, { toml: WITHOUT_OBSERVER + cluster.toml(unobserved) });
     await cluster.joined([usual, unobserved]);
     for (let index = 1; index < SERVICES; index++)
       await lab.api.createService({ name: `web-${index}`, spec: SPEC });
     const [observedVip, unobservedVip] = [await serveOn(cluster, usual), await serveOn(cluster, unobserved)];
-    await waitFor(async () => (await usual.run(['nft', 'list', 'ruleset'])).stdout.includes('lbd-observer'), {
-      describe: 'the observer',
-    });
+    for (const set of ['ports', 'pod-vips'])
+      await waitFor(async () => (await listed(usual, `set ip lbd-observer ${set}`)).includes(observedVip), {
+        describe: 'the observer',
+      });
     await nodes.serve({ [observedVip]: 'Local', [unobservedVip]: 'Local', [PLAIN_VIP]: 'Local' });
     await plain.ipBatch([`addr add ${PLAIN_VIP}/32 dev eth0`]);
     const paths = {

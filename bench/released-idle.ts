@@ -26,7 +26,7 @@ type Hosts = { readonly pids: readonly number[]; close(): Promise<void> };
 const SUBJECTS: Readonly<Record<string, (binary: string) => Promise<Hosts>>> = {
   [`three idle hosts, ${SERVICES} Services`]: (binary) => startServingCluster(3, SERVICES, binary),
   [`one idle host, ${SERVICES} Services`]: startSingleHost,
-  'three idle nodes that probe each other': startProbingCluster,
+  'three idle nodes with kube-proxy and pods': startNodeCluster,
   'an idle host with BGP and BFD': startRoutedHost,
 };
 
@@ -71,8 +71,8 @@ async function measureSpread(cluster: Cluster, index: number): Promise<Times> {
   };
 }
 
-/** The other labs have no kube-proxy, so their hosts send no Service probes. */
-async function startProbingCluster(binary: string): Promise<Cluster> {
+/** The other labs have no kube-proxy, so their hosts observe no clients. */
+async function startNodeCluster(binary: string): Promise<Cluster> {
   await using starting = new AsyncDisposableStack();
   const pool = ['10.77.0.200-10.77.0.210', 'fd77::200-fd77::210'];
   const cluster = starting.adopt(

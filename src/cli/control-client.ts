@@ -113,7 +113,7 @@ export async function fetchProbeReplies(socket: string, ip: string): Promise<Wir
 /** Makes the daemon probe a VIP's TCP ports through each eligible host. Throws if it cannot. */
 export async function fetchProbes(socket: string, ip: string, service = ''): Promise<ProbeDocument> {
   const path = `/v1/probe?${new URLSearchParams({ address: ip, service })}`;
-  return requestDocument(socket, 'GET', path, ({ ports }) => Array.isArray(ports));
+  return requestDocument(socket, 'GET', path, ({ ports }) => Array.isArray(ports), COMMAND_TIMEOUT_MS);
 }
 
 /** Fetches the progress of a drain. Throws if gossip is off. */

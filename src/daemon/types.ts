@@ -733,6 +733,8 @@ export type HostProbeResult = {
   readonly refused: number;
   /** The host that answered in its place. A host without rules for a VIP routes the probe on. */
   readonly passedTo?: string;
+  /** If it has lost all probes: whether it answers clients all the same. Absent if it has no clients, or cannot tell. */
+  readonly clients?: 'answered' | 'failing';
   /** Why probes cannot tell whether this host works. The counts are then 0. */
   readonly skipped?: string;
 };

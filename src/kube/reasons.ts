@@ -50,6 +50,8 @@ export const CONDITION_REASONS = {
         'A VIP is on a host that cannot forward its traffic to the pods. The message names the host and the fault.',
       ProbeFailed:
         'A VIP [does not answer probes](problems.md#probe-failed) through a host that gets its traffic, but does through another one. The message names that host.',
+      Unanswered:
+        'Clients of a VIP [get no answer through any host](problems.md#service-unanswered), although the Service has ready pods.',
       NoRoute:
         '[No host advertises](problems.md#not-advertised) a routed VIP, and none has `[virtual] external_routing = true`.',
       NoEndpoint: 'A routed VIP has no route, because the Service has no ready endpoint.',
@@ -97,6 +99,7 @@ export const EVENT_REASONS = {
       NotAdvertised: '[No host advertises](problems.md#not-advertised) the route of a routed VIP.',
       ProbeFailed:
         'The VIP [does not answer probes](problems.md#probe-failed) through the host that the message names.',
+      Unanswered: 'Clients [get no answer through any host](problems.md#service-unanswered).',
       PodsAvoided:
         'Ready pods [accept no connection](problems.md#pods-avoided) from a host, so it sends new ones to other pods. The message names the pods.',
       AddressConflict: "Another machine answers for the VIP, or the status had a host's own IP.",

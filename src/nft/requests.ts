@@ -7,7 +7,7 @@
  * rule.
  */
 
-import { NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP } from '../iface/netlink/netlink-constants.ts';
+import { NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP } from '../iface/netlink/netlink-constants.ts';
 import { AF_INET, AF_INET6 } from '../sys/constants.ts';
 import * as k from './constants.ts';
 import { encode, MARK } from './data-types.ts';
@@ -144,6 +144,14 @@ export class TableRequests {
 
   dumpElements({ name }: FilledSet): NetfilterRequest {
     return this.#request(k.NFT_MSG_GETSETELEM, [[k.NFTA_SET_ELEM_LIST_SET, name]], NLM_F_DUMP);
+  }
+
+  getElement(set: FilledSet, key: unknown): NetfilterRequest {
+    const attributes: readonly Attribute[] = [
+      [k.NFTA_SET_ELEM_LIST_SET, set.name],
+      [k.NFTA_SET_ELEM_LIST_ELEMENTS, [encodeElement(set, { key })]],
+    ];
+    return this.#request(k.NFT_MSG_GETSETELEM, attributes, NLM_F_ACK);
   }
 
   /** Turns a request of another table into the same request for this one. */

@@ -5,9 +5,11 @@ import { undo } from '../support/doctor-lab.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { blockForwardChain } from '../support/node-faults.ts';
 import { findProblem } from '../support/outcomes.ts';
+import { sleep } from '../support/wait.ts';
 import { rolledOut } from './support/app.ts';
 import { settledOwner, usePatientTimers } from './support/lbd.ts';
 import { CLUSTER_TIMEOUT_MS, type Node } from './support/node.ts';
+import { POD_SUBNETS } from './support/pod-network.ts';
 import { allPodsAnswer, serveEverywhere } from './support/pods-everywhere.ts';
 import { RealCluster, until } from './support/real-cluster.ts';
 import { SKIP } from './support/requirements.ts';
@@ -31,6 +33,20 @@ async function cutKubeProxyOff(node: Node): Promise<void> {
   await node.writeFile('/root/cut.nft', rules);
   await node.type('nft -f /root/cut.nft');
 }
+
+/** Counts what lbd sends to pods, and what the node forwards to them for a Service. */
+const COUNT_PACKETS = `table ip counted {
+  counter packets {}
+  chain output {
+    type filter hook output priority 0
+    meta skuid lbd ip daddr ${POD_SUBNETS.v4} counter name packets
+  }
+  chain forward {
+    type filter hook forward priority 0
+    ct status dnat ct original ip daddr 10.0.0.0/24 ip daddr ${POD_SUBNETS.v4} counter name packets
+  }
+}`;
+const IDLE_MS = 30_000;
 
 async function blockForwarding(node: Node): Promise<AsyncDisposable> {
   return undo(await blockForwardChain(node));
@@ -60,12 +76,30 @@ describe('the Service probe', { skip: SKIP }, () => {
       );
   }
 
+  const startClients = () =>
+    NewConnections.start(cluster.client, { targets: [{ ip: vip, port: 80, protocol: 'TCP' }] });
   const warnings = async () => (await eventsOfLbd(cluster)).filter(({ reason }) => reason === 'ProbeFailed');
   const answers = (ip: string) => cluster.client.run(['curl', '-sf', '-m', '3', `http://${ip}/`]);
   const announced = () =>
     cluster.kubectl(
       `get service web -o 'jsonpath={.status.conditions[?(@.type=="lbd.io/Announced")].reason}'`,
     );
+
+  test('an idle cluster sends no packet to any pod, not even after a rolling update', async () => {
+    await settledOwner(cluster, vip);
+    for (const node of cluster.nodes) await node.run(['nft', '-f', '-'], { stdin: COUNT_PACKETS });
+    const counted = async () => {
+      const listings = await Promise.all(
+        cluster.nodes.map((node) => node.type('nft list counter ip counted packets')),
+      );
+      return listings.reduce((sum, text) => sum + Number(/packets (\d+)/.exec(text)?.[1]), 0);
+    };
+    await replacePods();
+    await sleep(IDLE_MS);
+    assert.equal(await counted(), 0);
+    await until('an answer', () => answers(vip));
+    assert.notEqual(await counted(), 0);
+  });
 
   test('after a rolling update, all probes are answered through each eligible node', async () => {
     await replacePods();
@@ -97,9 +131,8 @@ describe('the Service probe', { skip: SKIP }, () => {
   test('the VIP leaves an owner whose forward chain is blocked', async (context) => {
     await untilNoProbeFails();
     const owner = await settledOwner(cluster, vip);
-    await using connections = await NewConnections.start(cluster.client, {
-      targets: [{ ip: vip, port: 80, protocol: 'TCP' }],
-    });
+    await using connections = await startClients();
+    await connections.untilNoneFails(labTimeMs(), { timeoutMs: CLUSTER_TIMEOUT_MS });
     await using _ = await blockForwarding(owner);
     const blockedAtMs = labTimeMs();
     const attempts = await connections.untilNoneFails(blockedAtMs, { timeoutMs: CLUSTER_TIMEOUT_MS });
@@ -109,9 +142,32 @@ describe('the Service probe', { skip: SKIP }, () => {
     assert.notEqual(await cluster.ownerOf(vip), owner);
   });
 
+  test('a blocked forward chain on all nodes is an error on each, and moves nothing', async () => {
+    await untilNoProbeFails();
+    const owner = await settledOwner(cluster, vip);
+    await using connections = await startClients();
+    await connections.untilNoneFails(labTimeMs(), { timeoutMs: CLUSTER_TIMEOUT_MS });
+    const untilErrorIs = async (isReported: boolean) => {
+      for (const node of cluster.nodes)
+        await until(
+          `the error on ${node.name}: ${isReported}`,
+          async () =>
+            Boolean(findProblem(await node.status(), 'service-unanswered', { address: vip })) === isReported,
+        );
+    };
+    {
+      await using faults = new AsyncDisposableStack();
+      for (const fault of await Promise.all(cluster.nodes.map(blockForwarding))) faults.use(fault);
+      await untilErrorIs(true);
+      assert.equal(await cluster.ownerOf(vip), owner);
+    }
+    await untilErrorIs(false);
+  });
+
   test('the VIP leaves an owner whose kube-proxy has lost the API server, and all nodes say why', async () => {
     await untilNoProbeFails();
     const owner = await settledOwner(cluster, vip);
+    await using _ = await startClients();
     await cutKubeProxyOff(owner);
     await replacePods();
     const subjects = { service: 'default/web', address: vip, host: owner.name };

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import type { ProbeDocument } from '../../src/daemon/types.ts';
+import { NewConnections } from './clients/new-connections.ts';
 import type { Cluster } from './cluster.ts';
 import type { NewService } from './lab/lab-api.ts';
 import type { LabHost } from './lab/lab-host.ts';
@@ -12,8 +13,6 @@ import { reportSync, startProxyProcess } from './stand-ins/kube-proxy-process.ts
 import { unixRequest } from './unix-http.ts';
 import { waitFor } from './wait.ts';
 
-/** The warning takes 15 s, and 5 s more for each other VIP if the fault begins at rest. */
-const WARNING_TIMEOUT_MS = 180_000;
 const SLICES = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
 const MERGE = 'application/merge-patch+json';
 
@@ -83,15 +82,20 @@ export async function breakVip(host: LabHost, vip: string): Promise<() => Promis
   return () => host.run(['nft', 'delete table inet broken']);
 }
 
+/** A client that keeps connecting to port 80 of these VIPs. lbd checks only ports that have one. */
+export function knock(from: LabHost, vips: readonly string[]): Promise<NewConnections> {
+  return NewConnections.start(from, { targets: vips.map((ip) => ({ ip, port: 80, protocol: 'TCP' })) });
+}
+
 export async function waitForWarning(
   cluster: Cluster,
   subjects: { readonly address: string; readonly host: string },
   hosts = cluster.hosts,
 ): Promise<void> {
+  await using _client = await knock(cluster.client, [subjects.address]);
   for (const host of hosts)
     await cluster.lbd(host).waitForStatus((status) => findProblem(status, 'probe-failed', subjects), {
       describe: `the warning on ${host.name}`,
-      timeoutMs: WARNING_TIMEOUT_MS,
       everyMs: 1_000,
     });
 }

@@ -9,9 +9,15 @@ export function probedHosts({ hosts }: PortProbeResult): readonly HostProbeResul
   return hosts.filter(({ sent }) => sent > 0);
 }
 
+/** Whether a host answers clients but no probes, and none fails both. Probes are then no evidence for this port. */
+export function refusesOnlyProbes({ hosts }: PortProbeResult): boolean {
+  const results = new Set(hosts.map(({ clients }) => clients));
+  return results.has('answered') && !results.has('failing');
+}
+
 /** The hosts through which clearly fewer probes were answered than through another. */
 export function failingHosts(result: PortProbeResult): readonly HostProbeResult[] {
-  const hosts = probedHosts(result);
+  const hosts = refusesOnlyProbes(result) ? [] : probedHosts(result);
   return hosts.filter((host) => hosts.some((other) => chanceOfSoFew(host, other) < SIGNIFICANCE));
 }
 
@@ -43,10 +49,11 @@ function labelOf({ host, isOwner }: HostProbeResult): string {
   return isOwner ? `${host} (owner)` : host;
 }
 
-function resultText({ sent, answered, refused, passedTo, skipped }: HostProbeResult): string {
+function resultText({ sent, answered, refused, passedTo, clients, skipped }: HostProbeResult): string {
   if (skipped !== undefined) return `cannot tell: ${skipped}`;
   const parts = [
     `${answered} of ${sent} probes answered`,
+    clients === 'answered' && 'but it answers clients, so a NetworkPolicy may refuse the nodes',
     refused > 0 && `${refused} refused`,
     passedTo !== undefined && `it has no rules, and routes probes on to ${passedTo}`,
   ];

@@ -1,6 +1,6 @@
 /**
- * Doctor's section on whether this host's VIPs accept connections. It tries a few, as `lbctl doctor SERVICE` tries one. An error means
- * that this host serves nothing. One broken application, or a Service that does not admit this host, must not cause one.
+ * Doctor's section on whether this host's VIPs accept connections. It tries a few, as `lbctl doctor SERVICE` tries one. A Service that does
+ * not admit this host, or has a port that its pods do not use, must not cause an error.
  */
 
 import type { Explanation, StatusDocument } from '../../daemon/types.ts';
@@ -8,17 +8,17 @@ import { LbdError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { fetchExplanation } from '../control-client.ts';
 import { plural } from '../render/text.ts';
-import { type Diagnosis, type Finding, finding } from './findings.ts';
-import { failingHosts, hostRows } from './host-comparison.ts';
+import { type Diagnosis, type Finding, finding, mostUrgentFirst } from './findings.ts';
+import { hostRows } from './host-comparison.ts';
 import { connectOnce } from './reach.ts';
 import {
   failingHop,
   hostFinding,
+  isAnswered,
   type PortTest,
   probeThroughHosts,
   type TestedVip,
   testPorts,
-  whyInconclusive,
 } from './traffic.ts';
 
 export const TRAFFIC_TITLE = 'Traffic';
@@ -27,11 +27,13 @@ export const MAX_CANDIDATES = 8;
 /** The most VIPs that doctor tries, all at once. */
 export const MAX_VIPS_TRIED = 4;
 
+type ExplainedService = Explanation['services'][number];
+
 type VipTest = {
   readonly vip: TestedVip;
-  /** `filtered`: the connection failed, but those of clients may succeed. */
-  readonly outcome: 'accepts' | 'filtered' | 'fails';
   readonly ports: readonly PortTest[];
+  /** The most urgent one of each Service. `unseen`: the connection failed, but those of clients may succeed. */
+  readonly findings: readonly Finding[];
 };
 
 /** Tries a few of the VIPs that this host holds for Services with a TCP port and a ready endpoint. */
@@ -45,28 +47,32 @@ export async function testOwnVips(
   return Promise.all(
     tried.map(async (vip): Promise<VipTest> => {
       const ports = await testPorts(vip, await probeThroughHosts(socket, vip), connect);
-      // Many Services list a port that their pods do not use, so one open port is enough.
-      if (ports.some((test) => test.failure === undefined && !failsOnlyHere(test)))
-        return { vip, outcome: 'accepts', ports };
-      const isFiltered = (test: PortTest) =>
-        whyInconclusive(vip, test) !== undefined ||
-        vip.services.some(
-          (service) =>
-            service.name === test.service &&
-            mayRejectOnlyNodes(service, test, vip.proxy, status.host.nodeName),
-        );
-      return {
-        vip,
-        outcome: ports.every(isFiltered) && !ports.some(failsOnlyHere) ? 'filtered' : 'fails',
-        ports,
-      };
+      const findings = vip.services.flatMap(
+        (service) => findingOf(vip, service, ports, status.host.nodeName) ?? [],
+      );
+      return { vip, ports, findings };
     }),
   );
 }
 
-/** Whether no probe was answered through this host, although clearly some were through another. */
-function failsOnlyHere({ own, probes }: PortTest): boolean {
-  return own?.answered === 0 && failingHosts(probes).includes(own);
+function findingOf(vip: TestedVip, service: ExplainedService, all: readonly PortTest[], ownNode: string) {
+  const ports = all.filter((test) => test.service === service.name);
+  const results = ports.map((test) => ({ test, found: hostFinding(vip, test) ?? failingHop(vip, test) }));
+  // Many Services list a port that their pods do not use. So beside a port that works, one that nothing answers does not count.
+  const open = results.filter(({ test, found }) => found === undefined || isAnswered(test.probes));
+  const findings = (open.length > 0 ? open : results).flatMap(({ test, found }) => {
+    if (found === undefined) return [];
+    const isFiltered =
+      test.failure !== undefined &&
+      test.probes.hosts.every(({ answered, clients }) => answered === 0 && clients !== 'failing') &&
+      mayRejectOnlyNodes(service, test, vip.proxy, ownNode);
+    return finding(
+      isFiltered ? 'unseen' : found.severity,
+      `${service.name}: ${found.text}`,
+      `lbctl doctor ${vip.ip}`,
+    );
+  });
+  return mostUrgentFirst(findings)[0];
 }
 
 /** This host's VIPs, taken from each namespace in turn, so that one tenant does not fill the sample. */
@@ -105,7 +111,7 @@ async function describeVip(socket: string, ip: Ip) {
 
 /** Whether a failed connection from this host is no evidence that the Service is broken. */
 function mayRejectOnlyNodes(
-  { traffic, egress }: Explanation['services'][number],
+  { traffic, egress }: ExplainedService,
   { pods }: PortTest,
   proxy: Explanation['proxy'],
   ownNode: string,
@@ -123,49 +129,18 @@ function mayRejectOnlyNodes(
 /** Builds the section. There is none if no VIP could be tried. Pure. */
 export function diagnoseOwnVips(tests: readonly VipTest[]): readonly Diagnosis[] {
   if (tests.length === 0) return [];
-  const { accepts = [], filtered = [], fails = [] } = Object.groupBy(tests, ({ outcome }) => outcome);
+  const has = (severity: Finding['severity']) => (test: VipTest) =>
+    test.findings.some((each) => each.severity === severity);
+  const filtered = tests.filter(has('unseen'));
+  const accepting = tests.filter((test) => !has('unseen')(test) && !has('error')(test));
   const remark =
     filtered.length === 0
       ? ''
       : `; ${filtered.map(({ vip }) => vip.ip).join(', ')} may serve only clients, so test from outside`;
-  const summary = `${plural(tests.length, 'VIP')} of this host tried: ${accepts.length} accepted a TCP connection${remark}`;
+  const summary = `${plural(tests.length, 'VIP')} of this host tried: ${accepting.length} accepted a TCP connection${remark}`;
   const probes = tests.flatMap(({ vip, ports }) => ports.map((test) => ({ ip: vip.ip, ...test.probes })));
   const rows = [...new Set(probes.flatMap((each) => hostRows(each, `${each.ip} port ${each.port}`)))];
-  const section = { title: TRAFFIC_TITLE, summary, rows, probes };
-  if (filtered.length === tests.length) return [{ ...section, findings: [finding('unseen', summary)] }];
-  const severity = accepts.length === 0 && isFaultOfHost(fails) ? 'error' : 'warning';
-  const findings = [...fails.flatMap((test) => failureOf(test, severity)), ...accepts.flatMap(lossesOf)];
-  return [{ ...section, findings }];
-}
-
-/** A single application does not explain the failures if Services without a common pod fail, or if a VIP fails although its pods accept. */
-function isFaultOfHost(failed: readonly VipTest[]): boolean {
-  const ports = failed.flatMap((test) => test.ports);
-  const hasHealthyPods = ({ pods = [] }: PortTest) =>
-    pods.length > 0 && pods.every(({ failure }) => failure === undefined);
-  const podsOfServices = [...Map.groupBy(ports, ({ service }) => service).values()].map((ofService) =>
-    ofService.flatMap(({ pods = [] }) => pods.map(({ ip }) => ip)),
-  );
-  const hasCommonPod = podsOfServices.flat().some((ip) => podsOfServices.every((pods) => pods.includes(ip)));
-  return (
-    (podsOfServices.length > 1 && !hasCommonPod) || ports.some(hasHealthyPods) || ports.some(failsOnlyHere)
-  );
-}
-
-function failureOf({ vip, ports }: VipTest, severity: Finding['severity']): readonly Finding[] {
-  const port = ports.find(failsOnlyHere) ?? ports[0];
-  const hop = port && (hostFinding(vip, port) ?? failingHop(vip, port));
-  return hop === undefined
-    ? []
-    : [finding(severity, `${port?.service}: ${hop.text}`, `lbctl doctor ${vip.ip}`)];
-}
-
-/** What the probes have found wrong with a VIP that works on this host, such as a standby that would not serve it. */
-function lossesOf({ vip, ports }: VipTest): readonly Finding[] {
-  const findings = ports.flatMap((port) => {
-    const found = hostFinding(vip, port);
-    if (found === undefined || found.severity === 'unseen') return [];
-    return finding('warning', `${port.service}: ${found.text}`, `lbctl doctor ${vip.ip}`);
-  });
-  return findings.slice(0, 1);
+  const seen = tests.flatMap(({ findings }) => findings.filter(({ severity }) => severity !== 'unseen'));
+  const findings = seen.length === 0 && accepting.length === 0 ? [finding('unseen', summary)] : seen;
+  return [{ title: TRAFFIC_TITLE, summary, rows, probes, findings: mostUrgentFirst(findings) }];
 }

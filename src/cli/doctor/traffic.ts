@@ -18,7 +18,7 @@ import type { ConnectFailure } from '../../sys/sockets/port-probe.ts';
 import { fetchProbes } from '../control-client.ts';
 import { plural } from '../render/text.ts';
 import { type Finding, finding, mostUrgentFirst } from './findings.ts';
-import { failingHosts, hostRows, probedHosts } from './host-comparison.ts';
+import { failingHosts, hostRows, probedHosts, refusesOnlyProbes } from './host-comparison.ts';
 import { connectOnce } from './reach.ts';
 
 const MAX_PORTS_TESTED = 8;
@@ -71,7 +71,7 @@ export function testPorts(
     const probes = resultOf(probed, service, port);
     const own = probedHosts(probes).find(isOwn);
     const isInDoubt = own?.answered === 0 || untestedReceivers(tested, probes).some(isOwn);
-    const isServed = probes.hosts.some(({ answered }) => answered > 0) && !isInDoubt;
+    const isServed = refusesOnlyProbes(probes) || (isAnswered(probes) && !isInDoubt);
     const test = { service, port, probes, own, failure: isServed ? undefined : await connect(vip, port) };
     if (targets === undefined || (test.failure === undefined && !hasLosses(probes))) return test;
     const pods = targets
@@ -93,8 +93,22 @@ function untestedReceivers(vip: TestedVip, { hosts }: PortProbeResult): readonly
   return hosts.filter((host) => host.sent === 0 && getsTraffic(vip, host));
 }
 
+export function isAnswered({ hosts }: PortProbeResult): boolean {
+  return hosts.some(({ answered }) => answered > 0);
+}
+
+function losesTooMany({ sent, answered }: HostProbeResult): boolean {
+  return sent - answered > MAX_TOLERATED_LOSSES;
+}
+
 function hasLosses(probes: PortProbeResult): boolean {
-  return probes.hosts.reduce((lost, { sent, answered }) => lost + sent - answered, 0) > MAX_TOLERATED_LOSSES;
+  return probes.hosts.some(losesTooMany) && !refusesOnlyProbes(probes);
+}
+
+/** Whether each host that gets the VIP's clients has answered its probes. */
+function servesClients(vip: TestedVip, { hosts }: PortProbeResult): boolean {
+  const serving = hosts.filter((host) => getsTraffic(vip, host));
+  return serving.length > 0 && serving.every((host) => host.sent > 0 && !losesTooMany(host));
 }
 
 /** Reports whether the VIP's ports answer, and through which hosts. */
@@ -123,33 +137,33 @@ function summaryOf(vip: TestedVip, tests: readonly PortTest[]): string {
   return `${ports}; from a node, this tests ${testedScope}`;
 }
 
-/** What the probes show that this host's own connection does not. It is an error only if clients or this host get no answer at all. */
+/** What the probes show that this host's own connection does not. It is an error unless all clients are served. */
 export function hostFinding(vip: TestedVip, test: PortTest): Finding | undefined {
   const { service, port, probes, failure } = test;
   const subject = `${vip.ip} port ${port}`;
   const isLocal = vip.services.find(({ name }) => name === service)?.traffic?.isLocal === true;
+  const severity = servesClients(vip, probes) ? 'warning' : 'error';
   const failing = failingHosts(probes);
   if (failing.length > 0) {
     const serving = failing.filter((host) => getsTraffic(vip, host));
-    const isDead = failure !== undefined || serving.some(({ answered }) => answered === 0);
     const suspects = `kube-proxy, ${isLocal ? "the Service's pods" : 'the CNI'} and the firewall's forward chain`;
     const advice =
       serving.length > 0 ? '' : ', and whether the network drops replies that are not from the owner';
     const text = `${subject} fails through ${namesOf(failing)}, but not through other hosts: check ${suspects} there${advice}`;
     const drained = serving.length === 1 ? serving[0]?.host : undefined;
-    return finding(isDead ? 'error' : 'warning', text, drained && `ssh ${drained} lbctl drain`);
+    return finding(severity, text, drained && `ssh ${drained} lbctl drain`);
   }
   if (failure !== undefined || !hasLosses(probes)) return undefined;
-  if (probes.hosts.some(({ answered }) => answered > 0)) {
+  if (isAnswered(probes)) {
     const { cause, remedy } = test.pods?.some((pod) => pod.failure)
       ? causeOf(vip, test)
       : { cause: 'check for dead or overloaded pods', remedy: describeCommand(service) };
-    return finding('warning', `${subject} loses probes, through no host in particular: ${cause}`, remedy);
+    return finding(severity, `${subject} loses probes, through no host in particular: ${cause}`, remedy);
   }
   const text = `${subject} accepts this host's own connection, but answers no probe through ${namesOf(probedHosts(probes))}`;
-  return isLocal
+  return isLocal && probes.hosts.every(({ clients }) => clients !== 'failing')
     ? finding('unseen', `${text}: a NetworkPolicy may admit only clients, so test from outside`)
-    : finding('warning', `${text}: test from outside, and check the firewall's forward chain there`);
+    : finding('error', `${text}: check the firewall's forward chain there`);
 }
 
 function getsTraffic({ local, sharing }: TestedVip, { host, isOwner }: HostProbeResult): boolean {

@@ -168,7 +168,7 @@ function kubernetesKeys() {
     verify_forwarding: withDefault(
       z.boolean(),
       true,
-      'Before a planned move and after signs of trouble, test whether this host has a working Service proxy and reaches pods. Also have other hosts probe Services through this one, every 5 s and before a planned move. If the test or the probes keep failing, the VIPs move to a host that passes. With false, lbd tests only after a boot, and no host probes through this one.',
+      'Before a planned move and after signs of trouble, test whether this host has a working Service proxy and reaches pods. Also have other hosts probe Services through this one, when clients get no answer and before a planned move. If the test or the probes keep failing, the VIPs move to a host that passes. With false, lbd tests only after a boot, and no host probes through this one.',
     ),
     config_map: optional(
       checkedText(configMapProblem),

@@ -17,6 +17,7 @@ import type { KnownEndpoints } from '../state/endpoint-record.ts';
 import type { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
 import type { AddressDetails, Client, ServiceDetails } from '../status/explain.ts';
 import type { Metric } from '../status/metrics-text.ts';
+import type { ProbeFault } from '../status/vip-location.ts';
 import type { FlowCounts, OwnerStatus, ProbeDocument, Problem, StatusDocument } from '../types.ts';
 import type { Context } from './context.ts';
 import type { Controller } from './controller.ts';
@@ -104,8 +105,7 @@ export type Features = {
   /** Takes the Services without an endpoint on their VIP's host, and leaves out those that the feature serves anyway. */
   unserved(services: readonly UnservedService[], plan: VipPlan): readonly UnservedService[];
   problems(ownerOf: (ip: Ip) => string | undefined): readonly Problem[];
-  /** Whether the Service gets no answer at this VIP through its owner, although it does through another host. */
-  failsProbe(ip: Ip, service: string): boolean;
+  failsProbe(ip: Ip, service: string): ProbeFault | undefined;
   /** Probes the VIP's Services, or only one, through each eligible host. Rejects with `ControlRefusal`. */
   probeVip(ip: Ip, service: string | undefined): Promise<ProbeDocument | undefined>;
   metrics(): readonly Metric[];
@@ -154,7 +154,7 @@ export function combineFeatures(features: readonly Feature[]): Features {
     unserved: (services, plan) =>
       features.reduce((rest, feature) => feature.unserved?.(rest, plan) ?? rest, services),
     problems: (ownerOf) => features.flatMap((feature) => feature.problems?.(ownerOf) ?? []),
-    failsProbe: (ip, service) => features.some((feature) => feature.failsProbe?.(ip, service)),
+    failsProbe: (ip, service) => firstResult((feature) => feature.failsProbe?.(ip, service)),
     probeVip: async (ip, service) => firstResult((feature) => feature.probeVip?.(ip, service)),
     metrics: () => features.flatMap((feature) => feature.metrics?.() ?? []),
     explainService: (service) => mergeResults((feature) => feature.explainService?.(service)),

@@ -22,6 +22,7 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
   const withAgentsView = { ...core, ebpfProxy: ebpf.ebpfProxy };
   const kept = keepConnectionsFeature(withAgentsView, ebpf.gate);
   const spread = spreadFeature(core, kept.probes);
+  const cordon = cordonFeature(core, kept, context, ebpf.gate);
   const ring = routedConnectionsFeature(withAgentsView, kept.probes);
   const observing = observerFeature(core);
   return combineFeatures([
@@ -30,12 +31,17 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
     kept,
     spread,
     egressFeature(core, kept.probes),
-    cordonFeature(core, kept, context, ebpf.gate),
+    cordon,
     observing,
     deadNodesFeature(core, ebpf.gate, observing.observer, ring.resetDelayMs),
     ring,
     mtuRelayFeature(core),
     bgpMigrationFeature(core),
-    serviceProbeFeature(core),
+    serviceProbeFeature(
+      core,
+      observing.observer,
+      ({ kind }, users) =>
+        (cordon.moveCost?.(users) ?? (kind === 'routed' ? ring : kept).connectionLoss?.()) === undefined,
+    ),
   ]);
 }

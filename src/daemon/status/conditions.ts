@@ -78,6 +78,13 @@ export function wantedConditions(
 
 type LocatedVip = VipLocation & { readonly ip: Ip };
 
+/** The reasons for a VIP that is announced, but does not work. The first one that applies to any VIP of the Service counts. */
+const FAILURE_REASONS = {
+  'failing-host': 'HostFailing',
+  'failing-probe': 'ProbeFailed',
+  unanswered: 'Unanswered',
+} as const;
+
 function announcedCondition(vips: readonly LocatedVip[], current: Condition | undefined): ConditionChanges {
   const routeless = vips.flatMap(({ ip, isUnadvertised }) => (isUnadvertised ? ip : []));
   if (routeless.length > 0)
@@ -93,11 +100,12 @@ function announcedCondition(vips: readonly LocatedVip[], current: Condition | un
     return {
       [ANNOUNCED]: condition('False', 'NoNodeName', `${nameless.ip} is not served: ${nameless.reason}`),
     };
-  const failing = unlocated.filter(({ kind }) => kind === 'failing-host' || kind === 'failing-probe');
-  if (failing.length > 0) {
-    const code = failing.some(({ kind }) => kind === 'failing-host') ? 'HostFailing' : 'ProbeFailed';
+  const failing = unlocated.filter(({ kind }) => kind in FAILURE_REASONS);
+  const [, failure] =
+    Object.entries(FAILURE_REASONS).find(([kind]) => failing.some((vip) => vip.kind === kind)) ?? [];
+  if (failure !== undefined) {
     const message = failing.map(({ ip, reason }) => `${ip} is ${reason}`).join('; ');
-    return { [ANNOUNCED]: condition('False', code, message) };
+    return { [ANNOUNCED]: condition('False', failure, message) };
   }
   const unserved = unlocated.filter(({ kind }) => kind !== 'unknown' && kind !== 'unsent');
   const unadvertised = unlocated.filter(({ kind }) => kind === 'unsent');
@@ -142,7 +150,7 @@ export class WantedConditions {
       const where = whereOf(ip, service);
       if (where.isUnadvertised) return 'unadvertised';
       if (where.kind === 'served') return where.location;
-      return ['failing-host', 'failing-probe', 'apart'].includes(where.kind) ? where.reason : where.kind;
+      return where.kind in FAILURE_REASONS || where.kind === 'apart' ? where.reason : where.kind;
     });
     if (egress !== null) locations.push(egress.message);
     const cached = this.#cache.get(service);

@@ -38,6 +38,8 @@ type UnservedKind =
   | 'failing-host'
   /** The VIP is announced, but fails probes through a host that gets its traffic. */
   | 'failing-probe'
+  /** The VIP is announced, but the Service answers neither clients nor probes through any host. */
+  | 'unanswered'
   /** The VIP is served, but only for other Services that share it, not for this Service. */
   | 'for-others'
   /** Like `for-others`, and lasting: the Service has no node in common with the earlier ones, and the owner will not forward its ports. */
@@ -52,6 +54,9 @@ type UncertainKind =
   | 'unsent'
   /** This host leaves the VIP to other hosts and cannot see whether they serve it. Without gossip, this is normal and permanent. */
   | 'left-to-others';
+
+/** A Service gets no answer at a VIP through its `owner`, although it does through another host, or it gets none through any. */
+export type ProbeFault = 'owner' | 'everywhere';
 
 export const BY_ROUTING = 'by routing';
 const UNVERIFIED_TEXT = 'other Nodes should serve it, but lbd cannot verify that without [gossip]';
@@ -100,7 +105,7 @@ export type LocationSources = {
   readonly failingHostsOf?: FailingHostsOf | undefined;
   /** Whether the VIP is on a host whose kube-proxy is down, and whose rules still have the endpoints that the Service has lost. */
   readonly hasOldRules?: ((ip: Ip) => boolean) | undefined;
-  readonly failsProbe?: ((ip: Ip, service: ServiceKey) => boolean) | undefined;
+  readonly failsProbe?: ((ip: Ip, service: ServiceKey) => ProbeFault | undefined) | undefined;
   readonly predecessorAt?: PredecessorLookup | undefined;
   /** Whether a host that gossip considers down may still answer for the VIP. */
   readonly mayHaveHiddenOwner?: ((ip: Ip) => boolean) | undefined;
@@ -203,7 +208,13 @@ function onFailingHost(
     const kind = hosts.isByProbe ? 'failing-probe' : 'failing-host';
     return { kind, reason: `on a failing host: ${hosts.text}`, problem: 'address-not-forwarded' };
   }
-  if (owner === undefined || service === undefined || !sources.failsProbe?.(ip, service)) return undefined;
+  const fault = service && sources.failsProbe?.(ip, service);
+  if (fault === 'everywhere')
+    return {
+      kind: 'unanswered',
+      reason: 'announced, but gets no answer from the ready pods through any host',
+    };
+  if (owner === undefined || fault === undefined) return undefined;
   return { kind: 'failing-probe', reason: `on ${owner}, but does not answer probes through that host` };
 }
 

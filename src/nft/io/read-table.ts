@@ -19,6 +19,17 @@ export async function readElements<Key, Value>(
   return failure === undefined ? elements : undefined;
 }
 
+export async function readElement<Key, Value>(
+  socket: Socket,
+  table: TableRequests,
+  set: FilledSet<Key, Value>,
+  key: Key,
+): Promise<DumpedElement<Key, Value> | undefined> {
+  const elements: DumpedElement<Key, Value>[] = [];
+  await socket.query(table.getElement(set, key), (part) => elements.push(...elementsOfDump(set, part)));
+  return elements[0];
+}
+
 export async function readCounters(
   socket: Socket,
   table: TableRequests,

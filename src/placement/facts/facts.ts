@@ -158,6 +158,8 @@ export const SETS = {
   unprovenVips: { id: 213, max: 32, overflow: 'sample' },
   /** The Services that get no answer through a host, each with the VIP and that host. Only for reports. */
   failedProbes: { id: 210, max: 32, overflow: 'sample' },
+  /** The Services that get no answer through any host, each with the VIP. Only for reports. */
+  unansweredServices: { id: 214, max: 32, overflow: 'sample' },
   /** From the allocator: the Nodes whose hosts should yield, each with its fault (`node-faults.ts`). */
   nodeFaults: { id: 173, max: 16, overflow: 'sample' },
   /** The health checks whose response is overdue. */

@@ -56,9 +56,9 @@ export function failsAllProbes({ failsProbesV4, failsProbesV6 }: Facts, family: 
   return (family === 'v4' ? failsProbesV4 : failsProbesV6) === true;
 }
 
-/** Whether any Service gets no answer to probes through the member, although it does through another host. */
-export function failsProbes({ unservedVips, failsProbesV4, failsProbesV6 }: Facts): boolean {
-  return (unservedVips ?? failsProbesV4 ?? failsProbesV6) !== undefined;
+/** Whether any Service gets no answer to probes through the member, although it does through another host. An early verdict is no warning. */
+export function failsProbes({ failedProbes, failsProbesV4, failsProbesV6 }: Facts): boolean {
+  return (failedProbes ?? failsProbesV4 ?? failsProbesV6) !== undefined;
 }
 
 export function faultOf(state: string | undefined): Fault | undefined {

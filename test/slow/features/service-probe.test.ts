@@ -14,6 +14,7 @@ import type { LabHost } from '../../support/lab/lab-host.ts';
 import {
   breakVip,
   inPod,
+  knock,
   type Pod,
   podIps,
   probe,
@@ -123,32 +124,33 @@ for (const [mode, hostCount] of [
     const [web = ''] = healthy[0] ?? [];
     const connections = await LongConnections.open(cluster.client, healthy[0] ?? [], 10);
 
-    await serve(cluster, { name: 'rolling' }, []);
+    const rolled = await serve(cluster, { name: 'rolling' }, []);
     updates = roll(cluster, rolling.signal);
-    await serve(cluster, { name: 'dead' }, pods(DEAD));
-    await serve(cluster, { name: 'half-dead' }, [...pods(2), ...pods(DEAD)]);
-    await serve(cluster, { name: 'overloaded' }, pods(OVERLOADED));
-    await serve(cluster, { name: 'policy', spec: LOCAL }, pods(GUARDED));
-    await serve(cluster, { name: 'sticky', spec: { sessionAffinity: 'ClientIP' } }, [
-      ...pods(2),
-      ...pods(DEAD),
-    ]);
-    await serve(cluster, {
-      name: 'closed',
-      spec: { loadBalancerSourceRanges: ['192.0.2.0/24', '2001:db8::/32'] },
-    });
+    const halfDead = [...pods(2), ...pods(DEAD)];
+    const unwell = [
+      await serve(cluster, { name: 'dead' }, pods(DEAD)),
+      await serve(cluster, { name: 'half-dead' }, halfDead),
+      await serve(cluster, { name: 'overloaded' }, pods(OVERLOADED)),
+      await serve(cluster, { name: 'policy', spec: LOCAL }, pods(GUARDED)),
+      await serve(cluster, { name: 'sticky', spec: { sessionAffinity: 'ClientIP' } }, halfDead),
+      await serve(cluster, {
+        name: 'closed',
+        spec: { loadBalancerSourceRanges: ['192.0.2.0/24', '2001:db8::/32'] },
+      }),
+    ];
+    await using _clients = await knock(cluster.client, [...rolled, ...unwell.flat()]);
     for (const host of [h1, h2]) {
       await cluster.drain(host);
       await cluster.undrain(host);
     }
     await untilAnswered(cluster, healthy[0] ?? []);
     await connections.closeAndAssert();
-    for (const name of ['half-dead', 'closed'])
+    for (const name of ['policy', 'closed'])
       assert.doesNotMatch(await doctor(h1, [`default/${name}`]), /^ERROR/m);
 
     const owner = await cluster.ownerOf(web);
     await proxies.kill(owner);
-    await serve(cluster, { name: 'late' });
+    await using _late = await knock(cluster.client, await serve(cluster, { name: 'late' }));
     // Without kube-proxy, `rolling` is really dead on this host. After the whole patience, a warning would be right.
     await sleep(PATIENCE_MS / 2);
     await proxies.start(owner, mode);

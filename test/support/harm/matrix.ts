@@ -59,8 +59,10 @@ export type Fault = {
   readonly appliesTo?: (topology: Topology) => boolean;
 };
 
-/** The Service probe needs up to 5 s to begin, 10 s for its verdict, and 5 s until a VIP leaves. */
-const PROBE_VERDICT_MS = 20_000;
+/** The VIPs have UDP ports, so they leave only after the Service probe's full verdict. */
+const PROBE_VERDICT_MS = 12_000;
+/** A fault inside a node lasts so long that the Service probe would have judged it. */
+const NODE_FAULT_MS = 20_000;
 
 /** For faults inside a node, which do not depend on its NICs. */
 const isPlain = ({ nics, wire, hasCilium }: Topology) => nics.length === 1 && !wire && !hasCilium;
@@ -97,21 +99,21 @@ export const FAULTS = {
   },
   'tunnel-fails': {
     start: (lab) => lab.dropTunnel(lab.victim),
-    reactionMs: PROBE_VERDICT_MS,
+    reactionMs: NODE_FAULT_MS,
     silencesPods: 'between-nodes',
     stopsForwarding: true,
     appliesTo: isPlain,
   },
   'pod-bridge-fails': {
     start: (lab) => setPodBridgeDown(lab.victim),
-    reactionMs: PROBE_VERDICT_MS,
+    reactionMs: NODE_FAULT_MS,
     silencesPods: 'everywhere',
     stopsForwarding: true,
     appliesTo: isPlain,
   },
   'pods-refuse': {
     start: (lab) => lab.refuseInPod(),
-    reactionMs: PROBE_VERDICT_MS,
+    reactionMs: NODE_FAULT_MS,
     silencesPods: 'everywhere',
     stopsForwarding: true,
     appliesTo: isPlain,
@@ -119,7 +121,7 @@ export const FAULTS = {
   'forward-chain-blocked': {
     start: (lab) => blockForwardChain(lab.victim),
     // It must outlast the failures that are allowed, also with patient timers.
-    reactionMs: PROBE_VERDICT_MS + 15_000,
+    reactionMs: NODE_FAULT_MS + 15_000,
     verdictMs: PROBE_VERDICT_MS,
     silencesPods: 'between-nodes',
     stopsForwarding: true,

@@ -388,6 +388,25 @@ const CASES = {
       },
     ],
   },
+  LbdServiceUnanswered: {
+    firing: {
+      title: 'two hosts report the same Service',
+      series: {
+        'lbd_service_unanswered@h1{name="shop/web"}': '1x5',
+        'lbd_service_unanswered@h2{name="shop/web"}': '1x5',
+      },
+      atMinute: 2,
+      labels: { name: 'shop/web' },
+      says: { summary: 'Clients of shop/web get no answer through any host.' },
+    },
+    quiet: [
+      {
+        title: 'the Service recovers within a minute',
+        series: { 'lbd_service_unanswered@h1{name="shop/web"}': '_ 1 stale' },
+        atMinute: 4,
+      },
+    ],
+  },
   LbdBgpSessionDown: {
     firing: {
       title: 'three hosts lose one of their two peers, and one host is drained',

@@ -46,6 +46,12 @@ const PROBE_VERDICT = z.object({
     z.array(withConversion(z.string(), parseIp)).check(z.maxLength(SETS.selfContainedVips.max)),
     [],
   ),
+  /** The TCP ports that answered through no host. A new process has not seen that they once did. */
+  outages: lenient(
+    z
+      .array(z.object({ ip: withConversion(z.string(), parseIp), port: z.int() }))
+      .check(z.maxLength(SETS.unansweredServices.max)),
+  ),
 });
 
 export const SAVED_FORWARDING = z.object({

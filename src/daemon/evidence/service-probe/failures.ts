@@ -1,6 +1,5 @@
 /** What every host derives from the gossiped results of the checks. Pure. */
 
-import type { Peer } from '../../../election/peers.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { LastResult } from '../../../lib/reuse/last-result.ts';
 import { FactSet } from '../../../placement/facts/fact-set.ts';
@@ -8,17 +7,20 @@ import type { FeatureHost } from '../../controllers/feature.ts';
 import { problem } from '../../messages/problems/problem.ts';
 import type { PlannedVip } from '../../plan/vip-plan.ts';
 import { labelledMetric, type Metric } from '../../status/metrics-text.ts';
+import type { ProbeFault } from '../../status/vip-location.ts';
 import type { Problem } from '../../types.ts';
 
-/** A Service that gets no answer at a VIP through a host, but does through another one. */
-export type Failure = { readonly service: string; readonly ip: Ip; readonly host: string };
+/** A Service that gets no answer at a VIP through a host, but does through another one. Without `host`, it gets none through any. */
+export type Failure = { readonly service: string; readonly ip: Ip; readonly host?: string };
 
 export function subjectOf({ service, ip, host }: Failure): string {
-  return `${service} at ${ip} on ${host}`;
+  return host === undefined ? `${service} at ${ip}` : `${service} at ${ip} on ${host}`;
 }
 
-export function failureProblem({ service, ip, host }: Failure): Problem {
-  return problem('probe-failed', { service, address: ip, host });
+export function failureProblem({ service, ip: address, host }: Failure): Problem {
+  return host === undefined
+    ? problem('service-unanswered', { service, address })
+    : problem('probe-failed', { service, address, host });
 }
 
 export class Failures {
@@ -29,23 +31,22 @@ export class Failures {
     this.#sources = sources;
   }
 
-  /** Whether the Service fails through the owner of its VIP. */
-  failsOnOwner(ip: Ip, service: string): boolean {
+  /** Through which hosts the Service fails, if that concerns its clients. */
+  faultAt(ip: Ip, service: string): ProbeFault | undefined {
     const isReported = this.#reports();
+    if (isReported?.({ service, ip })) return 'everywhere';
     const host = isReported && this.#ownerOf(ip);
-    return host !== undefined && isReported?.({ service, ip, host }) === true;
+    return host !== undefined && isReported?.({ service, ip, host }) ? 'owner' : undefined;
   }
 
   /** A host stays listed after the VIP has left it. */
   among(vips: readonly Pick<PlannedVip, 'ip' | 'services'>[]): readonly Failure[] {
     const isReported = this.#reports();
     if (isReported === undefined) return [];
-    const reporters = this.#sources
-      .peers()
-      .running.filter(hasReports)
-      .map(({ name }) => name);
+    const reporters = this.#sources.peers().running.filter(({ facts }) => facts.failedProbes !== undefined);
+    const places = [{}, ...reporters.map(({ name }) => ({ host: name }))];
     return vips.flatMap(({ ip, services }) =>
-      services.flatMap((service) => reporters.map((host) => ({ service, ip, host })).filter(isReported)),
+      services.flatMap((service) => places.map((place) => ({ service, ip, ...place })).filter(isReported)),
     );
   }
 
@@ -57,21 +58,20 @@ export class Failures {
   #reports(): ((failure: Failure) => boolean) | undefined {
     const { running } = this.#sources.peers();
     const has = this.#isReported.of([running], () => {
-      const sets = running.flatMap(({ facts }) => facts.failedProbes ?? []);
+      const sets = running.flatMap(({ facts }) =>
+        [facts.failedProbes ?? [], facts.unansweredServices ?? []].flat(),
+      );
       return sets.length === 0 ? undefined : FactSet.union(sets);
     });
     return has && ((failure) => has(subjectOf(failure)));
   }
 }
 
-function hasReports({ facts }: Peer): boolean {
-  return facts.failedProbes !== undefined;
-}
-
 export function probeMetrics(
   counts: Readonly<Record<string, number>>,
   failures: readonly Failure[],
 ): readonly Metric[] {
+  const byHost = Map.groupBy(failures, ({ host }) => host);
   return [
     labelledMetric(
       'counter',
@@ -85,9 +85,16 @@ export function probeMetrics(
       'lbd_service_probe_failures',
       "Services' VIPs that do not answer probes through the host in `owner`, but do through another host. Absent if there are none.",
       'owner',
-      Map.groupBy(failures, ({ host }) => host)
+      [...byHost].flatMap(([host, ofHost]) => (host === undefined ? [] : [[host, ofHost.length] as const])),
+    ),
+    labelledMetric(
+      'gauge',
+      'lbd_service_unanswered',
+      'VIPs of the Service in `name` at which clients get no answer through any host, although it has ready pods. Absent if there are none.',
+      'name',
+      Map.groupBy(byHost.get(undefined) ?? [], ({ service }) => service)
         .entries()
-        .map(([host, ofHost]) => [host, ofHost.length] as const),
+        .map(([service, vips]) => [service, vips.length] as const),
     ),
   ];
 }

@@ -10,7 +10,7 @@
  * One tenant can make its own pods refuse a node. That must not move the VIPs of others (safety rule 14).
  *
  * A broken tunnel fails ports at both of its ends. So the last two rows count only conclusive failures, and spare the VIPs whose pods
- * are all on this host: those may work nowhere else.
+ * are all on this host: those may work nowhere else. They also spare those whose clients are answered.
  */
 
 import { fairOrder, namespaceOf, tenantOf } from '../../../lib/fair-share.ts';
@@ -26,7 +26,8 @@ export type VerdictInputs = {
   readonly answeredAt: Readonly<Record<Family, Instant>>;
   readonly vips: readonly { readonly ip: Ip; readonly services: readonly string[] }[];
   readonly canJudge: (ip: Ip) => boolean;
-  readonly hasAllPods: (ip: Ip) => boolean;
+  /** Whether all of the VIP's pods are on this host, or its clients have been answered since the failures began. */
+  readonly isSpared: (ip: Ip) => boolean;
   /** Whether the VIP would get traffic here without a doubt. Such VIPs come first, because gossip has room for only a few. */
   readonly needsDoubt: (ip: Ip) => boolean;
 };
@@ -36,7 +37,7 @@ export function hostVerdict({
   answeredAt,
   vips,
   canJudge,
-  hasAllPods,
+  isSpared,
   needsDoubt,
 }: VerdictInputs): ProbeVerdict {
   const unserved = new Set(fairOrder(failing, ({ service }) => namespaceOf(service)).map(({ ip }) => ip));
@@ -55,13 +56,13 @@ export function hostVerdict({
     if (ports.some(({ since }) => since > answeredAt[family]) && (tenants.size > 1 || isOnlyTenant()))
       families.push(family);
     else if (tenants.size > 1)
-      for (const { ip } of ofServices) if (!canJudge(ip) && !hasAllPods(ip)) unserved.add(ip);
+      for (const { ip } of ofServices) if (!canJudge(ip) && !isSpared(ip)) unserved.add(ip);
   }
   const { true: urgent = [], false: others = [] } = Object.groupBy(unserved, (ip) => `${needsDoubt(ip)}`);
-  const isSpared = (ip: Ip) =>
-    families.includes(familyOf(ip)) && !unserved.has(ip) && needsDoubt(ip) && hasAllPods(ip);
+  const staysHere = (ip: Ip) =>
+    families.includes(familyOf(ip)) && !unserved.has(ip) && needsDoubt(ip) && isSpared(ip);
   const spared = fairOrder(
-    vips.filter(({ ip }) => isSpared(ip)),
+    vips.filter(({ ip }) => staysHere(ip)),
     ({ services }) => tenantOf(services),
   );
   return {

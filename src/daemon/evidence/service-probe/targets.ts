@@ -83,11 +83,21 @@ export class Targets {
     const exclusion = whyNotInCluster(host(), ebpfProxy()) ?? whyNotService(service, ip);
     if (exclusion !== undefined) return fail(exclusion);
     const family = FAMILY_NAMES[familyOf(ip)];
-    const endpoints = slicesByService(endpointSlices())(key).flatMap(({ addressType, ports, ready = [] }) =>
-      addressType === family && ports?.some(({ name }) => name === servicePort.name) ? ready : [],
+    const pods = slicesByService(endpointSlices())(key).flatMap(({ addressType, ports, ready = [] }) => {
+      const podPort =
+        addressType === family ? ports?.find(({ name }) => name === servicePort.name) : undefined;
+      return podPort === undefined ? [] : ready.map((pod) => ({ ...pod, port: podPort.port }));
+    });
+    if (pods.length === 0) return fail(`no ready ${family} endpoint has this port`);
+    return ok({ vip, service, port, pods, nodes: new Set(pods.map(({ node }) => node)) });
+  }
+
+  /** Whether the Service has a ready pod in the VIP's family. Without one, its clients fail on every host. */
+  hasPods({ service, ip }: ServicePortAt): boolean {
+    const slices = slicesByService(this.#sources.endpointSlices())(service);
+    return slices.some(
+      ({ addressType, ready }) => addressType === FAMILY_NAMES[familyOf(ip)] && ready !== undefined,
     );
-    if (endpoints.length === 0) return fail(`no ready ${family} endpoint has this port`);
-    return ok({ vip, service, port, nodes: new Set(endpoints.map(({ node }) => node)) });
   }
 
   /** Why no host sends probes of the target through `peer`. */
@@ -152,7 +162,7 @@ export class Targets {
   judgedPortsAt(ip: Ip): readonly ServicePortAt[] {
     return this.#portsAt(ip)
       .flat()
-      .filter((port) => this.#comparisonAt(port)?.isFair);
+      .filter((port) => this.comparisonAt(port)?.isFair);
   }
 
   /** Whether the VIP has ready pods, and all are on this host's node. */
@@ -166,7 +176,7 @@ export class Targets {
 
   /** For each of the VIP's Services, the first port that can be probed through this host. */
   firstPortsAt(ip: Ip): readonly ServicePortAt[] {
-    return this.#portsAt(ip).flatMap((ports) => ports.find((port) => this.#comparisonAt(port)) ?? []);
+    return this.#portsAt(ip).flatMap((ports) => ports.find((port) => this.comparisonAt(port)) ?? []);
   }
 
   /** Goes on through the VIPs where the last caller has stopped, with one judged port of each. Each pass takes another port. */
@@ -188,7 +198,7 @@ export class Targets {
     return services?.map((service) => probedPortsOf(service, ip)) ?? [];
   }
 
-  #comparisonAt(port: ServicePortAt): Comparison | undefined {
+  comparisonAt(port: ServicePortAt): Comparison | undefined {
     const target = this.targetOf(port);
     return target.ok ? this.comparisonFor(target.value, 0) : undefined;
   }

@@ -1,7 +1,7 @@
 import type { Peer } from '../../../election/peers.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Nic } from '../../../iface/host/nic.ts';
-import type { Service, ServiceKey } from '../../../kube/types.ts';
+import type { ReadyPod, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
 import type { Result } from '../../../lib/result.ts';
@@ -29,6 +29,7 @@ export type Target = {
   readonly port: number;
   /** The nodes with a ready endpoint for the port. */
   readonly nodes: ReadonlySet<string | undefined>;
+  readonly pods: readonly (ReadyPod & { readonly port: number })[];
 };
 
 /** How this host sends a frame to another one. `gossip` is that host's own gossip port on the same NIC. */

@@ -49,17 +49,21 @@ function filterTable(family: Family, { hasKubeProxy, networks }: FilterRules): T
   const closed = closedNicRules(family, networks, all(vips.has(), goto('to-vip')));
   // Filter only packets for this host. One that it merely routes or bridges may be for another machine that uses the same address.
   const isForThisHost = fib.daddrType.is(LOCAL);
+  // First in each hook, so that most packets need no lookup.
+  const established = rule('established traffic', ct.state.hasAny(ESTABLISHED | RELATED), accept);
   return {
     sets: [vips, manyPorts, servicePorts, ...(closed.sets ?? [])],
     chains: {
       prerouting: [
         // After lbd's other tables have forwarded the packets of other hosts. A forwarded reply is established traffic on its final host.
         { hook: 'prerouting', priority: DSTNAT - 30 },
+        established,
         rule(vips.has(), isForThisHost, goto('to-vip')),
       ],
       input: [
         // IPVS takes its packets just before the priority of SNAT (net/netfilter/ipvs/ip_vs_core.c).
         { hook: 'input', priority: SRCNAT + 10 },
+        established,
         // Cilium passes a Service's packets to Envoy without DNAT, so only their mark tells them from packets for a host process.
         networks.hasCilium === true &&
           rule(
@@ -72,7 +76,6 @@ function filterTable(family: Family, { hasKubeProxy, networks }: FilterRules): T
         hasKubeProxy && rule(ct.state.hasAny(NEW), servicePorts.has(), goto('not-proxied')),
       ],
       'to-vip': [
-        rule('established traffic', ct.state.hasAny(ESTABLISHED | RELATED), accept),
         rule('a port of a Service', servicePorts.has(), accept),
         rule('ICMP', IP_FIELDS[family].isIcmp, accept),
         rule('from this host', meta.iifIsLoopback, accept),

@@ -26,12 +26,12 @@ type Case = {
   readonly vip?: typeof REFUSED;
   readonly pod?: typeof REFUSED;
   readonly isPodHere?: true;
-  readonly podIp?: string;
   readonly traffic?: Partial<ServiceTraffic>;
   readonly state?: AddressStatus['state'];
   readonly reason?: string;
   /** How many of 32 probes are answered through this host and through another. Default: the daemon sends none. */
   readonly answers?: readonly [number, number];
+  readonly clients?: 'answered' | 'failing';
 };
 
 async function diagnose(context: TestContext, cases: readonly Case[], proxy?: 'cilium') {
@@ -39,17 +39,22 @@ async function diagnose(context: TestContext, cases: readonly Case[], proxy?: 'c
     name: `shop/s${index}`,
     ...each,
     vipIp: ip(`192.0.2.${index + 1}`),
-    podIp: ip(each.podIp ?? `10.244.2.${index + 1}`),
+    podIp: ip(`10.244.2.${index + 1}`),
   }));
   let requestCount = 0;
   const socket = await listen(context, ({ url = '' }, response) => {
     if (url.startsWith('/v1/probe')) {
-      const { name, answers = [] } = all.find(({ vipIp }) => url.includes(`=${vipIp}&`)) ?? assert.fail();
+      const {
+        name,
+        answers = [],
+        clients,
+      } = all.find(({ vipIp }) => url.includes(`=${vipIp}&`)) ?? assert.fail();
       const hosts = answers.map((answered, at) => ({
         host: `h${at + 1}`,
         isOwner: at === 0,
         sent: 32,
         answered,
+        ...(at === 0 && { clients }),
       }));
       return void response.end(
         JSON.stringify({ version: 1, host: 'h1', ports: [{ service: name, port: 80, hosts }] }),
@@ -115,18 +120,11 @@ const CASES: readonly (readonly [string, readonly Case[], string | undefined, 'c
     [...many({ reason: 'no endpoint', traffic: { ready: 0 } }), NO_RULES],
     'error',
   ],
-  ['two applications are broken beside a working one', [...twice(BROKEN_APP), WORKS], 'warning'],
-  ['all applications of one namespace are broken', [...many(BROKEN_APP), { name: 'mail/smtp' }], 'warning'],
-  ['the only application is broken', [BROKEN_APP], 'warning'],
+  ['an application is broken beside a working one', [BROKEN_APP, WORKS], 'error'],
   [
-    'the only application is broken on both of its VIPs',
-    twice({ ...BROKEN_APP, name: 'shop/web' }),
-    'warning',
-  ],
-  [
-    'the only application is broken behind two Services',
-    twice({ ...BROKEN_APP, podIp: '10.244.2.9' }),
-    'warning',
+    'one namespace has many VIPs, and another a broken one',
+    [...many(WORKS), { ...BROKEN_APP, name: 'mail/smtp' }],
+    'error',
   ],
   ['one port of a Service is unused', [{ traffic: { ports: [UNUSED_PORT, HTTP] } }], 'ok'],
   [
@@ -142,9 +140,20 @@ const CASES: readonly (readonly [string, readonly Case[], string | undefined, 'c
   ['a NetworkPolicy of Cilium rejects the node', twice(UNREACHABLE), 'not-seen', 'cilium'],
   ['probes are answered through all hosts', [{ ...NO_RULES, answers: [32, 32] }], 'ok'],
   ['this host drops forwarded packets, but not its own', [{ answers: [0, 32] }], 'error'],
-  ['this host fails one VIP of two', [{ answers: [0, 32] }, { answers: [32, 32] }], 'warning'],
+  ['this host fails one VIP of two', [{ answers: [0, 32] }, { answers: [32, 32] }], 'error'],
+  ['a pod of two is dead', [{ answers: [15, 17] }], 'error'],
+  [
+    'this host answers clients, but no probe',
+    [{ ...UNREACHABLE, answers: [0, 32], clients: 'answered' }],
+    'ok',
+  ],
+  [
+    'the clients of a Local Service fail',
+    [{ ...UNREACHABLE, answers: [0, 0], clients: 'failing', traffic: { isLocal: true } }],
+    'error',
+  ],
   ['a standby fails', [{ answers: [32, 0] }], 'warning'],
-  ['the network drops all probes', twice({ answers: [0, 0] }), 'warning'],
+  ['all hosts drop forwarded packets', twice({ answers: [0, 0] }), 'error'],
   ['no Service has a ready endpoint', twice({ ...NO_RULES, traffic: { ready: 0 } }), undefined],
   [
     'all ports are UDP',

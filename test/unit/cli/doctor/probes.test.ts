@@ -21,13 +21,16 @@ type Situation = {
   readonly traffic?: Partial<ServiceTraffic>;
   readonly vip?: Partial<TestedVip>;
   readonly isNonNode?: true;
+  /** What the clients of h1, h2, … get. */
+  readonly clients?: readonly ('answered' | 'failing')[];
 };
 
-async function diagnose({ answers, failing = [], traffic, vip: more, isNonNode }: Situation) {
+async function diagnose({ answers, failing = [], traffic, vip: more, isNonNode, clients = [] }: Situation) {
   const hosts = answers.map((answer, index) => ({
     host: `h${index + 1}`,
     isOwner: index === 0,
     refused: 0,
+    ...(clients[index] !== undefined && { clients: clients[index] }),
     ...(typeof answer === 'number'
       ? { sent: 32, answered: answer }
       : { sent: 0, answered: 0, skipped: answer }),
@@ -76,13 +79,13 @@ const NAMES_SUSPECTS =
 const CASES: readonly (readonly [string, Situation, string, RegExp])[] = [
   ['the owner answers no probe', { answers: [0, 32, 32] }, 'error', NAMES_SUSPECTS],
   ['the owner answers none, and its pod is lost to all', { answers: [0, 16, 14] }, 'error', NAMES_SUSPECTS],
-  ['the owner has one stale pod of two', { answers: [17, 32, 32] }, 'warning', NAMES_SUSPECTS],
+  ['the owner has one stale pod of two', { answers: [17, 32, 32] }, 'error', NAMES_SUSPECTS],
   ['a standby answers no probe', { answers: [32, 32, 0] }, 'warning', /through h3, but .*not from the owner/],
   ['only the owner may send from the VIP', { answers: [32, 0, 0] }, 'warning', /through h2, h3, but/],
   [
     'this standby cannot connect either',
     { answers: [32, 0, 32], failing: [VIP] },
-    'error',
+    'warning',
     /through h2, but/,
   ],
   [
@@ -125,12 +128,42 @@ const CASES: readonly (readonly [string, Situation, string, RegExp])[] = [
   [
     'a pod is dead',
     { answers: [17, 25, 21], failing: [POD] },
-    'warning',
+    'error',
     /no host in particular: the pod 10\.244\.1\.2/,
   ],
-  ['the pods are overloaded', { answers: [0, 4, 6] }, 'warning', /no host in particular: .*overloaded/],
+  ['the pods are overloaded', { answers: [0, 4, 6] }, 'error', /no host in particular: .*overloaded/],
   ['no pod listens', { answers: [0, 0, 0], failing: [VIP, POD] }, 'error', /targetPort/],
-  ['all hosts drop forwarded packets', { answers: [0, 0, 0] }, 'warning', /own connection.*forward chain/],
+  ['all hosts drop forwarded packets', { answers: [0, 0, 0] }, 'error', /own connection.*forward chain/],
+  [
+    'they drop those of a Local Service, whose clients fail',
+    { answers: [0, 0, 0], clients: ['failing'], traffic: { isLocal: true } },
+    'error',
+    /own connection.*forward chain/,
+  ],
+  ['the owner avoids a dead pod', { answers: [32, 25, 26] }, 'warning', /no host in particular/],
+  [
+    'the owner answers clients, but no probe',
+    { answers: [0, 32, 32], clients: ['answered'] },
+    'ok',
+    /answers clients/,
+  ],
+  [
+    'a policy refuses all nodes, and one host of a routed VIP has clients',
+    {
+      answers: [0, 0, 0],
+      clients: ['answered'],
+      failing: [VIP],
+      vip: { local: { ...HELD, kind: 'virtual' } },
+    },
+    'ok',
+    /answers clients/,
+  ],
+  [
+    'the clients of another host fail',
+    { answers: [0, 0, 0], clients: ['answered', 'failing'], vip: { local: { ...HELD, kind: 'virtual' } } },
+    'error',
+    /forward chain/,
+  ],
   [
     'a policy of a Local Service rejects nodes',
     { answers: [0, 0, 0], traffic: { isLocal: true } },

@@ -905,7 +905,7 @@ test('no text calls a VIP announced on a host that fails probes, and the forward
 });
 
 test('no text calls a VIP announced while it does not answer probes through its owner', async (t) => {
-  const told = await tell(t, { ...WELL, failingProbes: ['default/near'] });
+  const told = await tell(t, { ...WELL, failingProbes: { 'default/near': 'owner' } });
   const condition = `${NEAR} is on h2, but does not answer probes through that host`;
   assert.partialDeepStrictEqual(answerOf(told, 'near', NEAR), {
     states: ['allocated'],
@@ -914,4 +914,14 @@ test('no text calls a VIP announced while it does not answer probes through its 
   });
   const reasons = ['near', 'far'].map((name) => told.conditions[name]?.[ANNOUNCED]?.reason);
   assert.deepEqual(reasons, ['ProbeFailed', 'Announced']);
+});
+
+test('a Service that answers through no host is not called announced, whether its VIP is layer 2 or routed', async (t) => {
+  const told = await tell(t, {
+    ...WELL,
+    failingProbes: { 'default/near': 'everywhere', 'default/far': 'everywhere' },
+  });
+  assert.partialDeepStrictEqual(answerOf(told, 'near', NEAR), { states: ['allocated'], isInDoctor: true });
+  const reasons = ['near', 'far'].map((name) => told.conditions[name]?.[ANNOUNCED]?.reason);
+  assert.deepEqual(reasons, ['Unanswered', 'Unanswered']);
 });

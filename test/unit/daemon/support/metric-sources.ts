@@ -181,6 +181,7 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
       ),
       ...probeMetrics({ accepted: 9, refused: 1, silent: 2 }, [
         { service: 'shop/web', ip: '192.0.2.10' as Ip, host: 'h2' },
+        { service: 'shop/api', ip: '192.0.2.11' as Ip },
       ]),
     ],
     ...change,

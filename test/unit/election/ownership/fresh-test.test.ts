@@ -147,19 +147,19 @@ test('a drain needs no proof', () => {
   assert.deepEqual(holders(cluster), [1]);
 });
 
-test('a VIP that fails its probes moves alone after a delay, and all move at once if no Service answers', () => {
+test('a VIP that fails its probes moves alone at once, and all move if no Service answers', () => {
   const cluster = healthy(2);
   const [first = assert.fail(), ...others] = IPS;
   const found = (facts: OwnFacts) =>
     cluster.setMeta(cluster.host(0), { facts: factsOf({ forwardingV4: 'proven', ...facts }) });
   found({ unservedVips: [first] });
-  cluster.run(1_000);
-  assert.deepEqual(holders(cluster), [0]);
-  cluster.run(REST_MS);
-  assert.deepEqual(
-    IPS.flatMap((ip) => cluster.serving(ip)),
-    [nameOf(1), ...others.map(() => nameOf(0))],
-  );
+  for (const ms of [1_000, REST_MS]) {
+    cluster.run(ms);
+    assert.deepEqual(
+      IPS.flatMap((ip) => cluster.serving(ip)),
+      [nameOf(1), ...others.map(() => nameOf(0))],
+    );
+  }
   found({ failsProbesV4: true });
   cluster.run(1_000);
   assert.deepEqual(holders(cluster), [1]);

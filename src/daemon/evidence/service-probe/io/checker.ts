@@ -1,26 +1,20 @@
-/** Runs this host's checks of itself, after a change and at rest, and passes their verdict on to placement. */
+/** Runs this host's checks of itself, and passes their verdict on to placement. */
 
-import { isSameList } from '../../../../lib/comparison.ts';
 import { fairOrder, namespaceOf } from '../../../../lib/fair-share.ts';
-import { type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
-import { valuesOf } from '../../../../lib/reuse/listed-map.ts';
-import { after, earliest, type Instant, instant, NEVER } from '../../../../lib/time.ts';
+import { type Family, familyOf } from '../../../../lib/ip.ts';
+import { after, earliest, instant, latest, NEVER } from '../../../../lib/time.ts';
 import { type OwnFacts, SETS } from '../../../../placement/facts/facts.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
-import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
 import type { ProbeVerdict } from '../../forwarding-test/saved-forwarding.ts';
-import { ChangedPorts } from '../changed-ports.ts';
-import { Checks, type FailingPort, type Round, type RoundResult } from '../checks.ts';
-import { type Failure, failureProblem, subjectOf } from '../failures.ts';
+import { Checks, type FailingClients, type Round, type Verdicts } from '../checks.ts';
 import { hostVerdict } from '../host-verdict.ts';
-import type { Targets } from '../targets.ts';
+import { tcpPortOf } from '../port-records.ts';
 import type { ServicePortAt } from '../types.ts';
-import type { HostProbes } from './host-probes.ts';
+import { Reports, type ReportsOptions } from './reports.ts';
+import { type RoundOptions, runRound } from './round.ts';
 
-/** Changes are collected for this long, so that a burst costs one comparison, and a failover none. */
-const COLLECT_MS = 1_000;
-/** At rest, one port has its turn in this time. */
+/** While the host is in doubt for a whole IP family, one port has its turn in this time. */
 export const TURN_MS = 5_000;
 /** A suspicion gives this many other ports their turn, to tell a broken host from a broken Service. */
 const SWEEP_PORTS = 16;
@@ -28,68 +22,74 @@ const SWEEP_PORTS = 16;
 const SWEEP_EVERY_MS = 8_000;
 /** How long the previous process's verdict stands without an answer. By then, this one has its own. */
 export const INHERITED_MS = 30_000;
-const PASSED: RoundResult = { kind: 'passed' };
 
-export type CheckerOptions = Pick<
-  FeatureHost,
-  | 'config'
-  | 'services'
-  | 'endpointSlices'
-  | 'election'
-  | 'probeVerdict'
-  | 'gossipMeta'
-  | 'event'
-  | 'logger'
-  | 'now'
-> & { readonly targets: Targets; readonly probes: Pick<HostProbes, 'compare'> };
+export type CheckerOptions = Pick<FeatureHost, 'election' | 'probeVerdict'> & ReportsOptions & RoundOptions;
 
 export class Checker {
   readonly #options: CheckerOptions;
   readonly #checks = new Checks();
-  readonly #changedPorts: ChangedPorts;
+  readonly #reports: Reports;
   readonly #timer = new DeadlineTimer(() => this.#onTimer());
-  #compareAt = NEVER;
-  #comparedAt = NEVER;
-  #isComparing = false;
-  /** NEVER until this host has gossip. */
+  #hasStarted = false;
+  /** NEVER while this host has no verdict. */
   #turnAt = NEVER;
   #sweepAt = instant(0);
-  readonly #answeredAt: Record<Family, Instant> = { v4: instant(0), v6: instant(0) };
+  #sampleAt = instant(0);
   /** Without it, a routed VIP would return to a broken host at each restart of lbd. */
-  #inherited: (ProbeVerdict & { readonly until: Instant }) | undefined;
-  #failing: readonly FailingPort[] = [];
-  /** The gossiped failures, by their subject. */
-  #reported: ReadonlyMap<string, ServicePortAt & Failure> = new Map();
+  #inherited: ProbeVerdict | undefined;
+  #inheritedUntil = NEVER;
+  #verdicts: Verdicts = this.#checks.verdicts;
   #isClosed = false;
 
   constructor(options: CheckerOptions) {
     this.#options = options;
-    this.#changedPorts = new ChangedPorts({
-      vipAt: (ip) => options.targets.vipAt(ip),
-      serviceOf: (key) => options.services().get(key),
-      request: (port) => this.#checks.request(port, this.#comparedAt),
-    });
+    this.#reports = new Reports(options);
   }
 
   get facts(): OwnFacts {
-    return { failedProbes: [...this.#reported.keys()] };
+    return this.#reports.facts;
   }
 
-  /** Call this when Services, endpoints, owners or hosts may have changed. */
-  onChange(): void {
+  /** Call this when this host may have got gossip. */
+  start(): void {
     const { election, now, probeVerdict } = this.#options;
-    if (this.#compareAt !== NEVER || election() === undefined) return;
-    this.#compareAt = after(now(), COLLECT_MS);
-    if (this.#turnAt === NEVER) {
-      this.#turnAt = after(now(), TURN_MS);
-      this.#inherited = { ...probeVerdict.get(), until: after(now(), INHERITED_MS) };
-    }
+    if (this.#hasStarted || election() === undefined) return;
+    this.#hasStarted = true;
+    [this.#inherited, this.#inheritedUntil] = [probeVerdict.get(), after(now(), INHERITED_MS)];
+    this.#turnAt = after(now(), TURN_MS);
     this.#armTimer();
+  }
+
+  /** Whether probes of this port can blame this host. Two hosts can compare a Local Service only if its pods are known to admit them. */
+  canJudge(port: ServicePortAt): boolean {
+    const { targets, records } = this.#options;
+    const [probes, comparison] = [records.probesAt(tcpPortOf(port)), targets.comparisonAt(port)];
+    return comparison !== undefined && probes !== 'refused' && (comparison.isFair || probes === 'work');
   }
 
   check(port: ServicePortAt): void {
     this.#checks.begin(port);
     this.#armTimer();
+  }
+
+  /** Call this whenever further clients have got no answer on the port. */
+  hurry(port: ServicePortAt, clients: FailingClients): void {
+    this.#checks.hurry(port, clients, this.#options.now());
+    this.#armTimer();
+  }
+
+  /** Lets ports of two namespaces speak for one that probes cannot judge, if possible from `preferred`. A suspicion brings in the others. */
+  sample(family: Family, preferred: readonly ServicePortAt[]): void {
+    const now = this.#options.now();
+    if (now < this.#sampleAt) return;
+    this.#sampleAt = after(now, TURN_MS);
+    const known = preferred
+      .values()
+      .filter((port) => this.canJudge(port))
+      .take(SWEEP_PORTS)
+      .toArray();
+    const ports = known.length > 0 ? known : this.#portsInTurn(family).take(SWEEP_PORTS);
+    for (const port of fairOrder(ports, ({ service }) => namespaceOf(service)).slice(0, 2)) this.check(port);
   }
 
   close(): void {
@@ -98,88 +98,62 @@ export class Checker {
   }
 
   #armTimer(): void {
-    this.#timer.set(
-      earliest(this.#isComparing ? NEVER : this.#compareAt, this.#turnAt, this.#checks.deadline()),
-    );
+    this.#timer.set(earliest(this.#turnAt, this.#checks.deadline()));
   }
 
   #onTimer(): void {
-    const now = this.#options.now();
-    if (now >= this.#compareAt && !this.#isComparing) void this.#compare();
-    if (now >= this.#turnAt) this.#takeTurn(now);
-    for (const round of this.#checks.startRounds(now)) void this.#run(round);
+    if (this.#options.now() >= this.#turnAt) this.#takeTurn();
+    for (const round of this.#checks.startRounds(this.#options.now())) void this.#run(round);
     this.#armTimer();
   }
 
-  #takeTurn(now: Instant): void {
-    this.#turnAt = after(now, TURN_MS);
-    if (this.#inherited !== undefined && now >= this.#inherited.until) this.#inherited = undefined;
+  #takeTurn(): void {
+    const { now, targets, records, probeVerdict } = this.#options;
+    this.#turnAt = NEVER;
+    if (now() >= this.#inheritedUntil) this.#inherited = undefined;
     for (const ip of this.#inherited?.vips ?? [])
-      for (const port of this.#options.targets.judgedPortsAt(ip)) this.#checks.begin(port);
+      for (const port of targets.judgedPortsAt(ip)) this.#checks.begin(port);
+    for (const port of this.#inherited?.outages ?? []) records.setProbes(tcpPortOf(port), 'work', now());
     // Failing ports are probed all the time, so more of them would only add load.
-    if (this.#failing.length < SETS.unservedVips.max) this.#beginNext(1);
+    if (this.#verdicts.failing.length < SETS.unservedVips.max)
+      for (const family of probeVerdict.get().families) this.#beginNext(1, family);
     // VIPs come and go while the same ports fail.
     this.#judge();
   }
 
-  #beginNext(count: number, family?: Family): void {
-    const idle = this.#options.targets.portsInTurn(family).filter((port) => !this.#checks.has(port));
+  #portsInTurn(family: Family): IteratorObject<ServicePortAt> {
+    const { targets, records } = this.#options;
+    return targets.portsInTurn(family).filter((port) => records.probesAt(tcpPortOf(port)) !== 'refused');
+  }
+
+  #beginNext(count: number, family: Family): void {
+    const idle = this.#portsInTurn(family).filter((port) => !this.#checks.has(port));
     for (const port of idle.take(count)) this.#checks.begin(port);
   }
 
-  async #compare(): Promise<void> {
-    const { services, endpointSlices, election, targets } = this.#options;
-    this.#compareAt = NEVER;
-    // A host that takes no part need not follow the changes. If it ever does, it compares with the last lists that it saw.
-    if (!targets.takesPart) return;
-    this.#isComparing = true;
-    this.#comparedAt = this.#options.now();
-    await runInSlices(
-      this.#changedPorts.update({
-        services: valuesOf(services()),
-        slices: valuesOf(endpointSlices()),
-        planned: targets.plan?.addresses ?? [],
-        claims: election()?.ownership.claims().list() ?? [],
-      }),
-    );
-    this.#isComparing = false;
-    this.#armTimer();
-  }
-
   async #run(round: Round): Promise<void> {
-    const result = await this.#probe(round);
+    const { port } = round;
+    const wasSuspect = round.isSuspect || this.#inherited?.vips.includes(port.ip) === true;
+    const result = await runRound(this.#options, round, wasSuspect);
     if (this.#isClosed) return;
     const now = this.#options.now();
     this.#checks.finishRound(round, result, now);
+    if (result.kind === 'passed' && result.isAnswered) this.#recordAnswer(port);
     const isNewSuspicion = result.kind === 'unanswered' && result.controlAnswers > 0 && round.probes > 1;
     if (isNewSuspicion && now >= this.#sweepAt) {
       this.#sweepAt = after(now, SWEEP_EVERY_MS);
-      this.#beginNext(SWEEP_PORTS, familyOf(round.port.ip));
+      this.#beginNext(SWEEP_PORTS, familyOf(port.ip));
     }
-    if (this.#checks.failing !== this.#failing) this.#report();
+    if (this.#checks.verdicts !== this.#verdicts) {
+      this.#verdicts = this.#checks.verdicts;
+      this.#judge();
+      this.#reports.update(this.#verdicts);
+    }
     this.#armTimer();
   }
 
-  async #probe({ port, number, isSuspect, probes: count }: Round): Promise<RoundResult> {
-    const { targets, probes } = this.#options;
-    const target = targets.targetOf(port);
-    if (!target.ok) return PASSED;
-    const comparison = targets.comparisonFor(target.value, number);
-    // A suspicion outlasts a restart of the control's lbd.
-    if (!comparison?.isFair) return isSuspect ? { kind: 'unanswered', controlAnswers: 0 } : PASSED;
-    // Some switches drop replies from a VIP unless they come from its owner. So the owner's answers begin no suspicion of a standby.
-    const { kind, owner } = target.value.vip;
-    const isAlike = kind !== 'layer2' || comparison.control.name !== owner;
-    const hasControl = isAlike || isSuspect || this.#inherited?.vips.includes(port.ip) === true;
-    const { isAnswered, controlAnswers } = await probes.compare(comparison, count, number > 0 && hasControl);
-    if (!isAnswered) return { kind: 'unanswered', controlAnswers, isConclusive: comparison.isConclusive };
-    this.#recordAnswer(port.ip);
-    return PASSED;
-  }
-
-  #recordAnswer(ip: Ip): void {
+  #recordAnswer({ ip }: ServicePortAt): void {
     const family = familyOf(ip);
-    this.#answeredAt[family] = this.#options.now();
     this.#inherited &&= {
       ...this.#inherited,
       vips: this.#inherited.vips.filter((each) => each !== ip),
@@ -190,57 +164,31 @@ export class Checker {
   }
 
   #judge(): void {
-    if (this.#isClosed) return;
-    const { targets, probeVerdict } = this.#options;
+    const { targets, records, probeVerdict, now } = this.#options;
+    const { failing, outages } = this.#verdicts;
+    const failedAt = failing.reduce((last, { since }) => latest(last, since), instant(0));
+    const answered = failing.length === 0 ? undefined : records.vipsAnsweredSince(failedAt);
     const own = hostVerdict({
-      failing: this.#failing,
-      answeredAt: this.#answeredAt,
+      failing,
+      answeredAt: records.answeredAt,
       vips: targets.plan?.addresses ?? [],
-      canJudge: (ip) => targets.judgedPortsAt(ip).length > 0,
-      hasAllPods: (ip) => targets.hasAllPods(ip),
+      canJudge: (ip) => targets.judgedPortsAt(ip).some((port) => this.canJudge(port)),
+      isSpared: (ip) => answered?.has(ip) === true || targets.hasAllPods(ip),
       needsDoubt: (ip) => {
         const vip = targets.vipAt(ip);
         return vip?.kind !== 'layer2' || vip.isServedHere;
       },
     });
     const { vips = [], families = [], sparedVips = [] } = this.#inherited ?? {};
-    probeVerdict.set({
+    const spared = [...own.sparedVips, ...(families.length > 0 ? sparedVips : [])];
+    const verdict = {
       vips: [...new Set([...own.vips, ...vips])].slice(0, SETS.unservedVips.max),
       families: [...new Set([...own.families, ...families])],
-      sparedVips: [...new Set([...own.sparedVips, ...(families.length > 0 ? sparedVips : [])])].slice(
-        0,
-        SETS.selfContainedVips.max,
-      ),
-    });
-  }
-
-  #report(): void {
-    const previous = this.#reported;
-    this.#failing = this.#checks.failing;
-    this.#judge();
-    const failures = this.#failing.map((port) => ({ ...port, host: this.#options.config.host.name }));
-    const ofServices = new Map(failures.map((failure) => [subjectOf(failure), failure]));
-    const inTurn = fairOrder(ofServices, ([, { service }]) => namespaceOf(service));
-    this.#reported = new Map(inTurn.slice(0, SETS.failedProbes.max));
-    if (isSameList([...previous.keys()], [...this.#reported.keys()])) return;
-    for (const [subject, port] of this.#reported) if (!previous.has(subject)) this.#announce(port);
-    this.#options.gossipMeta();
-  }
-
-  #announce(failure: ServicePortAt & Failure): void {
-    const { services, event, logger } = this.#options;
-    const { service: key, ip, port, host } = failure;
-    logger.warn({ service: key, ip, port, member: host }, 'service.probe-failed');
-    const service = services().get(key);
-    if (service === undefined) return;
-    const { namespace, name, uid } = service;
-    const note = failureProblem(failure).text;
-    event({
-      service: { namespace, name, uid },
-      type: 'Warning',
-      reason: 'ProbeFailed',
-      action: 'Announce',
-      note,
-    });
+      sparedVips: [...new Set(spared)].slice(0, SETS.selfContainedVips.max),
+    };
+    const saved = outages.slice(0, SETS.unansweredServices.max).map(({ ip, port }) => ({ ip, port }));
+    probeVerdict.set(saved.length === 0 ? verdict : { ...verdict, outages: saved });
+    if (verdict.vips.length + verdict.families.length > 0)
+      this.#turnAt = earliest(this.#turnAt, after(now(), TURN_MS));
   }
 }

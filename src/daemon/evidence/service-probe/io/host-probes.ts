@@ -3,6 +3,7 @@
  * So for its own turn, it asks another host to send the probes, and gets their tally back.
  */
 
+import { setTimeout as sleep } from 'node:timers/promises';
 import * as z from 'zod/mini';
 import type { Peer } from '../../../../election/peers.ts';
 import type { ReportFrame } from '../../../../election/wire/report-frame.ts';
@@ -18,6 +19,12 @@ import type { Prober } from './prober.ts';
 
 /** The most probes in one series. */
 export const MAX_SERIES = 32;
+/** The time that a short series needs to show an answer through this host. */
+const HEAD_START_MS = 100;
+
+/** What became of the probes through this host. `passed-on`: only another member has answered. */
+export type OwnResult = 'answered' | 'passed-on' | 'lost' | 'unsent';
+export type Compared = { readonly own: OwnResult; readonly controlAnswers: number };
 
 const count = z.int().check(z.minimum(0), z.maximum(MAX_SERIES));
 const text = z.string().check(z.maxLength(256));
@@ -70,24 +77,64 @@ export class HostProbes {
     return path.ok ? await prober.series(path.value, { ip: target.vip.ip, port: target.port }, count) : path;
   }
 
+  /** Sends `count` probes through this host alone. Never rejects. */
+  async throughOwn(target: Target, count: number): Promise<OwnResult> {
+    const self = this.#options.peers().running.find(({ isSelf }) => isSelf);
+    return self === undefined ? 'unsent' : this.#resultOf(await this.through(self, target, count));
+  }
+
   /** Sends `count` probes through this host, and as many through the control if `hasControl`. Never rejects. */
-  async compare(comparison: Comparison, count: number, hasControl: boolean) {
+  async compare(comparison: Comparison, count: number, hasControl: boolean): Promise<Compared> {
     const { target, self, control, sender, controlSender } = comparison;
     const [own, ofControl] = await Promise.all([
       this.#ask(sender, self, target, count),
       hasControl ? this.#ask(controlSender, control, target, count) : undefined,
     ]);
-    if (!own.ok) return { isAnswered: false, controlAnswers: 0 };
-    const { sent, answered, foreign, foreignMac } = own.value;
+    return this.#compared(target, own, ofControl?.ok ? ofControl.value.answered : 0);
+  }
+
+  /**
+   * Like `compare()`, but adds a long series as soon as the control answers and this host seems not to. It does not wait for timeouts,
+   * and costs little if the Service is dead or overloaded everywhere. `hasAnswered` asks this host's own kernel.
+   */
+  async compareQuickly(
+    comparison: Comparison,
+    count: number,
+    hasAnswered: () => Promise<boolean>,
+  ): Promise<Compared> {
+    const { target, self, control, sender, controlSender } = comparison;
+    const own = this.#ask(sender, self, target, count);
+    const singles = Array.from({ length: count }, async () => {
+      const outcome = await this.#ask(controlSender, control, target, 1);
+      return outcome.ok && outcome.value.answered > 0;
+    });
+    const doesControlAnswer = Promise.any(
+      singles.map(async (isAnswered) => (await isAnswered) || Promise.reject()),
+    );
+    const [isWorthIt] = await Promise.all([doesControlAnswer.catch(() => false), sleep(HEAD_START_MS)]);
+    const long =
+      isWorthIt && !(await hasAnswered()) ? await this.compare(comparison, MAX_SERIES, true) : undefined;
+    const first = this.#compared(target, await own, (await Promise.all(singles)).filter(Boolean).length);
+    if (long === undefined || first.own === 'answered') return first;
+    return { own: long.own, controlAnswers: first.controlAnswers + long.controlAnswers };
+  }
+
+  #compared(target: Target, own: Outcome, controlAnswers: number): Compared {
+    if (!own.ok) return { own: 'unsent', controlAnswers: 0 };
+    const { sent, foreign } = own.value;
+    // The owner of an active-active VIP passes most connections on. Only those that it loses count against it.
+    const lost = target.vip.kind === 'active-active' ? sent - foreign : sent;
+    return { own: this.#resultOf(own), controlAnswers: Math.min(lost, controlAnswers) };
+  }
+
+  #resultOf(own: Outcome): OwnResult {
+    if (!own.ok) return 'unsent';
+    const { answered, foreign, foreignMac } = own.value;
     // Any other MAC may be this host's own, on a second NIC.
     const isOfOther = (peer: Peer) => !peer.isSelf && peer.addresses.some(({ mac }) => mac === foreignMac);
     const isPassedOn = foreign > 0 && this.#options.peers().all.some(isOfOther);
-    // The owner of an active-active VIP passes most connections on. Only those that it loses count against it.
-    const lost = target.vip.kind === 'active-active' ? sent - foreign : sent;
-    return {
-      isAnswered: answered > 0 || (foreign > 0 && !isPassedOn),
-      controlAnswers: Math.min(lost, ofControl?.ok ? ofControl.value.answered : 0),
-    };
+    if (answered > 0 || (foreign > 0 && !isPassedOn)) return 'answered';
+    return isPassedOn ? 'passed-on' : 'lost';
   }
 
   receive(frame: ReportFrame): Promise<void> {

@@ -1,6 +1,6 @@
 /**
- * Obtains the proof that an optional move needs: an answered probe of each of the VIP's Services through this host. The answer to a
- * probe at rest is no proof, because it may be older than a fault.
+ * Obtains the proof that an optional move needs: an answered probe of each of the VIP's Services through this host. An earlier
+ * answer is no proof, because it may be older than a fault.
  */
 
 import { isSameList } from '../../../../lib/comparison.ts';
@@ -27,8 +27,6 @@ export type ProofsOptions = {
   readonly now: () => Instant;
   readonly targets: Pick<Targets, 'firstPortsAt' | 'portsInTurn' | 'targetOf' | 'comparisonFor'>;
   readonly probes: Pick<HostProbes, 'compare'>;
-  /** Called for a port that has answered only through the control. */
-  readonly onFailure: (port: ServicePortAt) => void;
   /** Called when the VIPs whose proof has failed have changed. */
   readonly onChange: (unproven: readonly Ip[]) => void;
 };
@@ -83,16 +81,14 @@ export class Proofs {
   }
 
   async #prove(port: ServicePortAt): Promise<Proof> {
-    const { targets, probes, onFailure } = this.#options;
+    const { targets, probes } = this.#options;
     for (const [turn, count] of [1, PROBES_PER_COMPARISON].entries()) {
       const target = targets.targetOf(port);
       const comparison = target.ok ? targets.comparisonFor(target.value, turn, true) : undefined;
       if (comparison === undefined) return 'unknown';
-      const { isAnswered, controlAnswers } = await probes.compare(comparison, count, turn > 0);
-      if (isAnswered) return 'answered';
-      if (controlAnswers === 0) continue;
-      onFailure(port);
-      return 'failed';
+      const { own, controlAnswers } = await probes.compare(comparison, count, turn > 0);
+      if (own === 'answered') return 'answered';
+      if (controlAnswers > 0) return 'failed';
     }
     // The Service does not work through the control either, or it refuses probes.
     return 'unknown';

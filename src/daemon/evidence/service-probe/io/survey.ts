@@ -9,6 +9,7 @@ import { type HostProbeResult, type ProbeDocument, STATUS_VERSION } from '../../
 import { MAX_PORTS, probedPortsOf, type Targets } from '../targets.ts';
 import type { Outcome, ProbedVip, ServicePortAt } from '../types.ts';
 import { type HostProbes, MAX_SERIES } from './host-probes.ts';
+import type { Witness } from './witness.ts';
 
 export const MAX_HOSTS = 32;
 /** The probes of one request are shared between its ports and hosts, but each gets enough to tell none from all. */
@@ -18,6 +19,7 @@ const MIN_SERIES = 8;
 export type SurveyOptions = Pick<FeatureHost, 'services' | 'peers' | 'election' | 'config'> & {
   readonly targets: Pick<Targets, 'vipAt' | 'targetOf' | 'eligibleHosts'>;
   readonly probes: Pick<HostProbes, 'through'>;
+  readonly witness: Pick<Witness, 'ask'>;
 };
 
 /** Probes the ports of all Services on the VIP, or of only one. Rejects with `ControlRefusal` if none can be probed. */
@@ -26,7 +28,7 @@ export async function survey(
   ip: Ip,
   only: string | undefined,
 ): Promise<ProbeDocument> {
-  const { targets, probes, services, peers, election, config } = options;
+  const { targets, probes, witness, services, peers, election, config } = options;
   if (election() === undefined) throw new ControlRefusal(409, 'without [gossip], lbd knows no other host');
   const vip = targets.vipAt(ip);
   if (vip === undefined) throw new ControlRefusal(404, `${ip} is not a layer 2 or routed VIP`);
@@ -42,9 +44,13 @@ export async function survey(
     const { service, port } = at;
     const target = targets.targetOf(at);
     if (!target.ok) return { service, port, skipped: target.error, hosts: [] };
-    const results = hosts.map(async (host) =>
-      resultOf(host, vip, await probes.through(host, target.value, count), peers().all),
-    );
+    const results = hosts.map(async (host) => {
+      const result = resultOf(host, vip, await probes.through(host, target.value, count), peers().all);
+      const hasLostAll = result.sent > 0 && result.answered + result.refused === 0;
+      const hasClients = result.isOwner || vip.kind !== 'layer2';
+      const clients = hasLostAll && hasClients ? await witness.ask(host, at) : undefined;
+      return clients === undefined ? result : { ...result, clients };
+    });
     return { service, port, hosts: await Promise.all(results) };
   };
   return {

@@ -2,20 +2,22 @@ import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
 import { failureProblem } from '../../../../../src/daemon/evidence/service-probe/failures.ts';
 import { INHERITED_MS, TURN_MS } from '../../../../../src/daemon/evidence/service-probe/io/checker.ts';
+import type { ServiceKey } from '../../../../../src/kube/types.ts';
 import { prefixOf } from '../../../../../src/lib/ip.ts';
 import { SETS } from '../../../../../src/placement/facts/facts.ts';
 import { ip } from '../../../ipam/fixtures.ts';
 import { type HostState, macOf, ProbingHosts, VIP } from './probing-hosts.ts';
 
-/** The goal for a fault that begins at rest, and a step of the clock. */
-const VERDICT_MS = 16_000;
+/** The goal for a full verdict. */
+const VERDICT_MS = 15_000;
 const WARNING_MS = 60_000;
 const UDP = { ports: [{ protocol: 'UDP', port: 53 }] } as const;
 const vip = (last: number) => ip(`10.0.0.${last}`);
 const THREE = { h1: {}, h2: {}, h3: {} };
+const WEB = { service: 'default/web' as ServiceKey, ip: VIP, port: 80 };
 const FAILS = ['default/web on h1'];
 
-/** h1 owns the VIP of `web`, and has passed its first check. */
+/** h1 owns the VIP of `web`, and its clients have been answered for a while. */
 async function settled(t: TestContext, states: Readonly<Record<string, HostState>> = THREE) {
   const cluster = new ProbingHosts(t, states);
   cluster.serve('web');
@@ -32,20 +34,6 @@ async function afterFault(cluster: ProbingHosts, ...change: [object?, (readonly 
   await cluster.run(WARNING_MS);
 }
 
-test('at rest, each host has itself probed once in a turn, however many VIPs there are', async (t) => {
-  const cluster = new ProbingHosts(t, THREE);
-  for (let index = 0; index < 50; index++) cluster.serve(`s${index}`, { status: [vip(20 + index)] });
-  cluster.publish();
-  await cluster.run(6.5 * TURN_MS);
-  cluster.series.length = 0;
-  await cluster.run(10 * TURN_MS);
-  const counts = Object.keys(THREE).map(
-    (name) => cluster.series.filter((each) => each.endsWith(name)).length,
-  );
-  // The clock's steps make each turn a little longer.
-  assert.deepEqual(counts, [9, 9, 9]);
-});
-
 const CLUSTERS: Readonly<Record<string, Readonly<Record<string, HostState>>>> = {
   'two hosts': { h1: {}, h2: {} },
   'three hosts': THREE,
@@ -55,7 +43,7 @@ const CLUSTERS: Readonly<Record<string, Readonly<Record<string, HostState>>>> = 
 };
 
 for (const [name, states] of Object.entries(CLUSTERS))
-  test(`with ${name}, all hosts learn of a host that breaks at rest, and of its repair`, async (t) => {
+  test(`with ${name}, all hosts learn of a host that breaks, and of its repair`, async (t) => {
     const cluster = await settled(t, states);
     cluster.broken.add('h1');
     await cluster.run(VERDICT_MS);
@@ -78,25 +66,7 @@ test('a host stays listed after its VIP has left, also if the new owner is its o
   cluster.publish();
   await cluster.run(WARNING_MS);
   assert.deepEqual([cluster.failuresOn('h2'), cluster.doubtsAbout('h1')], [FAILS, [VIP]]);
-  assert.equal(cluster.host('h2').failures.failsOnOwner(VIP, 'default/web'), false);
-});
-
-test('among many VIPs, a new port is checked at once, and a new annotation is not', async (t) => {
-  const cluster = new ProbingHosts(t, THREE);
-  for (let index = 0; index < 200; index++) cluster.serve(`s${index}`, { status: [vip(20 + index)] });
-  cluster.publish();
-  await cluster.run(30_000 + TURN_MS / 2);
-  const [first = assert.fail()] = cluster.services.values();
-  const extraSeriesAfter = async (change: object) => {
-    cluster.services.set(first.key, { ...first, ...change });
-    [cluster.series.length, cluster.lookups] = [0, 0];
-    cluster.publish();
-    await cluster.run(TURN_MS);
-    assert.ok(cluster.lookups < 40, `${cluster.lookups}`);
-    return cluster.series.length - cluster.hosts.size;
-  };
-  assert.equal(await extraSeriesAfter({ annotations: { a: 'b' } }), 0);
-  assert.equal(await extraSeriesAfter({ ports: [{ protocol: 'TCP', port: 81 }] }), 1);
+  assert.equal(cluster.host('h2').failures.faultAt(VIP, 'default/web'), undefined);
 });
 
 test('the verdict outlasts a restart without a gap, and ends after a repair in the meantime', async (t) => {
@@ -137,6 +107,7 @@ describe('with TCP Services of three namespaces and a UDP Service, h1 is in doub
       cluster.publish();
       await cluster.run(10_000);
       for (const each of broken) cluster.broken.add(each);
+      cluster.idle.add(vip(24));
       await cluster.run(WARNING_MS);
       assert.deepEqual(cluster.doubtsAbout('h1'), expected.map(vip));
     });
@@ -155,6 +126,7 @@ describe('a UDP VIP whose pods are all on h1 stays there, also after a restart,'
       cluster.serve('game', { ...UDP, status: [vip(23)] }, ['h1']);
       cluster.serve('dns', { ...UDP, status: [vip(24)] }, ['h1', 'h2']);
       for (const each of broken) cluster.broken.add(each);
+      cluster.idle.add(vip(23)).add(vip(24));
       cluster.publish();
       await cluster.run(WARNING_MS);
       assert.deepEqual(cluster.doubtsAbout('h1'), expected.map(vip));
@@ -201,6 +173,8 @@ describe('a Local Service', () => {
       const cluster = new ProbingHosts(t, states);
       cluster.refusedSenders.add('h2').add('h3');
       cluster.serve('web', LOCAL);
+      cluster.idle.add(VIP);
+      cluster.strangers.add(VIP);
       cluster.publish();
       await cluster.run(WARNING_MS);
       assert.deepEqual(cluster.events, []);
@@ -220,6 +194,8 @@ describe('a host that passes all probes on to another member', () => {
       const cluster = await settled(t);
       cluster.settings.isSpread = isSpread;
       cluster.foreignMacs.set('h1', macOf('h2'));
+      cluster.idle.add(VIP);
+      cluster.strangers.add(VIP);
       cluster.publish();
       await cluster.run(WARNING_MS);
       assert.deepEqual(cluster.doubtsAbout('h1'), isSpread ? [] : [VIP]);
@@ -239,13 +215,15 @@ for (const states of [{ h1: {}, h2: {} }, THREE])
   test(`a switch that drops the replies of standbys causes no verdict among ${Object.keys(states)}`, async (t) => {
     const cluster = await settled(t, states);
     cluster.broken.add('h2').add('h3');
+    cluster.host('h2').checker.check(WEB);
     await cluster.run(WARNING_MS);
     assert.deepEqual(cluster.events, []);
   });
 
-test('a standby gets a verdict if another standby answers', async (t) => {
+test('a standby gets a verdict if it is checked, and another standby answers', async (t) => {
   const cluster = await settled(t);
   cluster.broken.add('h2');
+  cluster.host('h2').checker.check(WEB);
   await cluster.run(VERDICT_MS);
   assert.deepEqual(cluster.doubtsAbout('h2'), [VIP]);
 });
@@ -271,8 +249,11 @@ test("a host's answer counts from any MAC, such as that of another NIC", async (
   const cluster = new ProbingHosts(t, THREE);
   cluster.foreignMacs.set('h1', macOf('h9'));
   cluster.serve('web');
+  cluster.idle.add(VIP);
+  cluster.strangers.add(VIP);
   cluster.publish();
   await cluster.run(WARNING_MS);
+  assert.ok(cluster.series.length > 0);
   assert.deepEqual(cluster.events, []);
 });
 
@@ -318,6 +299,7 @@ for (const [name, { service = {}, podsOn, settings, owner = {} }] of Object.entr
 
 test('a host with verify_forwarding = false neither sends nor gets probes', async (t) => {
   const cluster = await settled(t, { ...THREE, h2: { facts: {} } });
+  await afterFault(cluster);
   assert.deepEqual(new Set(cluster.series), new Set(['h3>h1', 'h1>h3']));
 });
 

@@ -2,9 +2,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   Checks,
+  CLIENTS_LAST_MS,
+  EARLY_AGAIN_AFTER_MS,
+  EARLY_PATIENCE_MS,
   MAX_DUE_CHECKS,
   MAX_ROUNDS_PER_S,
-  MAX_SILENT_ROUNDS,
   PATIENCE_MS,
   ROUND_DELAY_MS,
   type Round,
@@ -37,11 +39,27 @@ class Bench {
 
   constructor(ports: readonly ServicePortAt[], shares: Partial<Pick<Bench, 'owner' | 'control'>> = {}) {
     Object.assign(this, shares);
-    for (const port of ports) this.checks.request(port, this.now);
+    for (const port of ports) this.checks.begin(port);
   }
 
   get failing(): readonly ServicePortAt[] {
-    return this.checks.failing.map(({ since, isConclusive, ...port }) => port);
+    return this.checks.verdicts.failing.map(({ since, isConclusive, isEarly, ...port }) => port);
+  }
+
+  /** Clients fail on `WEB` until it has a verdict, which may be an early one. Returns the seconds that this takes. */
+  secondsOfFailingClients(mayLeaveEarly = true): number {
+    const since = this.now;
+    this.owner = 0;
+    while (this.failing.length === 0) {
+      this.checks.hurry(WEB, { since: this.now, mayLeaveEarly }, this.now);
+      this.run(100);
+    }
+    return Math.floor((this.now - since) / 1_000);
+  }
+
+  recover(): this {
+    this.owner = 1;
+    return this.run(ROUND_DELAY_MS + CLIENTS_LAST_MS);
   }
 
   run(ms: number): this {
@@ -57,25 +75,29 @@ class Bench {
   #finish(round: Round): void {
     const answers = (share: number) =>
       Array.from({ length: round.probes }).filter(() => this.#random() < share).length;
-    const controlAnswers = round.number === 0 ? 0 : answers(this.control);
+    const controlAnswers = round.hasControl ? answers(this.control) : 0;
     const unanswered = { kind: 'unanswered', controlAnswers } as const;
     this.rounds.push({ ...round, at: this.now });
-    this.checks.finishRound(round, answers(this.owner) > 0 ? { kind: 'passed' } : unanswered, this.now);
-    for (const { service } of this.checks.failing) this.warned.add(service);
+    this.checks.finishRound(
+      round,
+      answers(this.owner) > 0 ? { kind: 'passed', isAnswered: true } : unanswered,
+      this.now,
+    );
+    for (const { service } of this.checks.verdicts.failing) this.warned.add(service);
   }
 }
 
-test('one answered probe ends a check, a few seconds after the change', () => {
+test('one answered probe ends a check', () => {
   const { rounds, checks } = new Bench([WEB, WEB]).run(MINUTE_MS);
   assert.deepEqual(
     rounds.map(({ at, probes }) => [at, probes]),
-    [[ROUND_DELAY_MS, 1]],
+    [[1, 1]],
   );
   assert.equal(checks.deadline(), NEVER);
 });
 
 test('a port fails if only the control answers for long enough, until the owner answers again', () => {
-  const bench = new Bench([WEB], { owner: 0 }).run(PATIENCE_MS);
+  const bench = new Bench([WEB], { owner: 0 }).run(PATIENCE_MS - 1);
   assert.deepEqual(bench.failing, []);
   assert.deepEqual(bench.run(15_000).failing, [WEB]);
   assert.deepEqual(bench.run(60 * MINUTE_MS).failing, [WEB]);
@@ -85,16 +107,18 @@ test('a port fails if only the control answers for long enough, until the owner 
 });
 
 test("the owner's rules may lag behind the control's, however late those were", () => {
-  const bench = new Bench([WEB], { owner: 0, control: 0 }).run(20_000);
-  bench.control = 1;
-  bench.run(PATIENCE_MS - 1_000).owner = 1;
-  assert.equal(bench.run(MINUTE_MS).warned.size, 0);
+  const bench = new Bench([], { owner: 0, control: 0 });
+  for (let second = 0; second < 28; second++) {
+    bench.control = Number(second >= 20);
+    bench.checks.hurry(WEB, { since: bench.now, mayLeaveEarly: false }, bench.now);
+    bench.run(1_000);
+  }
+  assert.equal(bench.recover().warned.size, 0);
 });
 
-test('dead pods cause no warning, and only a few probes', () => {
+test('dead pods cause no warning, and only a few probes, through several controls', () => {
   const { rounds, warned, checks } = new Bench([WEB], { owner: 0, control: 0 }).run(10 * MINUTE_MS);
-  assert.deepEqual([warned.size, rounds.length, checks.deadline()], [0, MAX_SILENT_ROUNDS, NEVER]);
-  assert.equal(rounds.filter(({ probes }) => probes > 1).length, 1);
+  assert.deepEqual([warned.size, rounds.length, checks.deadline()], [0, 4, NEVER]);
 });
 
 test('a warning ends when no host answers any more', () => {
@@ -114,18 +138,28 @@ test('a broken owner is found although half of the pods are dead', () => {
   assert.equal(new Bench([WEB], { owner: 0, control: 0.5 }).run(2 * MINUTE_MS).warned.size, 1);
 });
 
-test('endpoints that change every second do not delay the warning', () => {
-  const bench = new Bench([], { owner: 0 });
-  for (let second = 0; second < 15; second++) bench.run(1_000).checks.request(WEB, bench.now);
-  assert.deepEqual(bench.failing, [WEB]);
+test('after a hiccup, the next verdict is a full one for a minute, but no later than usual', () => {
+  const bench = new Bench([]);
+  assert.equal(bench.secondsOfFailingClients(), EARLY_PATIENCE_MS / 1_000);
+  bench.recover().run(EARLY_AGAIN_AFTER_MS);
+  assert.equal(bench.secondsOfFailingClients(), EARLY_PATIENCE_MS / 1_000);
+  assert.equal(bench.recover().secondsOfFailingClients(), PATIENCE_MS / 1_000);
 });
 
-test('an answer does not end the check of a change that came just before it', () => {
-  const bench = new Bench([WEB]).run(ROUND_DELAY_MS - 100);
-  bench.checks.request(WEB, bench.now);
-  bench.run(200).owner = 0;
-  assert.equal(bench.rounds.length, 1);
-  assert.deepEqual(bench.run(MINUTE_MS).failing, [WEB]);
+test('failing clients wait longer only from the third full verdict within an hour', () => {
+  const bench = new Bench([]);
+  const seconds = [1, 2, 3].map(() => bench.recover().secondsOfFailingClients(false));
+  assert.deepEqual(seconds.slice(0, 2), [10, 10]);
+  assert.ok((seconds[2] ?? 0) >= 70, `${seconds}`);
+});
+
+test('a stranger who knocks all the time causes one check in five seconds', () => {
+  const bench = new Bench([]);
+  for (let second = 0; second < 60; second++) {
+    bench.checks.hurry(WEB, { since: bench.now, mayLeaveEarly: true }, bench.now);
+    bench.run(1_000);
+  }
+  assert.equal(bench.rounds.length, 10);
 });
 
 test('a port that has recovered takes a minute longer to fail again', () => {
@@ -137,14 +171,8 @@ test('a port that has recovered takes a minute longer to fail again', () => {
   assert.deepEqual(bench.run(PATIENCE_MS + ROUND_DELAY_MS).failing, [WEB]);
 });
 
-test('a check at rest ends with the second round if the control is silent too', () => {
-  const bench = new Bench([], { owner: 0, control: 0 });
-  bench.checks.begin(WEB);
-  assert.equal(bench.run(MINUTE_MS).rounds.length, 2);
-});
-
 test("a burst is rate limited, and does not delay another namespace's check", () => {
-  const { rounds } = new Bench([...many('busy', 1_000), WEB]).run(ROUND_DELAY_MS + 10_000);
+  const { rounds } = new Bench([...many('busy', 1_000), WEB]).run(10_000);
   assert.ok(rounds.length <= 11 * MAX_ROUNDS_PER_S, `${rounds.length}`);
   assert.equal(rounds[1]?.port, WEB);
 });

@@ -1,16 +1,22 @@
 /** Hosts with the Service probe's real logic, on a model of the wire. They share one view of the cluster, and the clock is the test's. */
 
 import assert from 'node:assert/strict';
+import { syncBuiltinESMExports } from 'node:module';
 import type { TestContext } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { ProbeFacts } from '../../../../../src/daemon/evidence/forwarding-test/probe-facts.ts';
 import { Failures } from '../../../../../src/daemon/evidence/service-probe/failures.ts';
 import { Checker } from '../../../../../src/daemon/evidence/service-probe/io/checker.ts';
+import { ClientWatch } from '../../../../../src/daemon/evidence/service-probe/io/client-watch.ts';
 import { HostProbes } from '../../../../../src/daemon/evidence/service-probe/io/host-probes.ts';
+import type { SecondOpinion } from '../../../../../src/daemon/evidence/service-probe/io/own-tests.ts';
 import { Proofs } from '../../../../../src/daemon/evidence/service-probe/io/proofs.ts';
 import { survey } from '../../../../../src/daemon/evidence/service-probe/io/survey.ts';
+import { Witness } from '../../../../../src/daemon/evidence/service-probe/io/witness.ts';
+import { PortRecords } from '../../../../../src/daemon/evidence/service-probe/port-records.ts';
 import { Targets } from '../../../../../src/daemon/evidence/service-probe/targets.ts';
 import type { Outcome, Path } from '../../../../../src/daemon/evidence/service-probe/types.ts';
+import type { TcpEnd } from '../../../../../src/daemon/features/common/tcp-segment.ts';
 import type { EbpfProxy, Endpoint, MemberName, MemberState } from '../../../../../src/election/types.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
@@ -28,11 +34,13 @@ import { fail, ok } from '../../../../../src/lib/result.ts';
 import { factsOf, type OwnFacts } from '../../../../../src/placement/facts/facts.ts';
 import { doubtOf, rankedHostOf } from '../../../../../src/placement/ranked-host.ts';
 import { bootTimeMs } from '../../../../../src/sys/clock.ts';
+import { IPPROTO_TCP, IPPROTO_UDP } from '../../../../../src/sys/constants.ts';
 import { buildConfig } from '../../../builders/config.ts';
 import { buildElection, claimOf, learn } from '../../../builders/election.ts';
 import { buildVipPlan } from '../../../builders/vip-plan.ts';
 import { ip, type ServiceChange, service } from '../../../ipam/fixtures.ts';
 import { stopClocks } from '../../../stop-clocks.ts';
+import { ModelObserver } from './model-observer.ts';
 
 export const VIP = ip('10.0.0.200');
 const STEP_MS = 250;
@@ -50,7 +58,13 @@ export class ProbingHosts {
   readonly events: EventNote[] = [];
   /** Each series of probes, as `sender>host`. */
   readonly series: string[] = [];
-  /** The hosts through which no probe is answered, as `host` or `host VIP`, and those whose answers come from another MAC. */
+  probeCount = 0;
+  /** A client tries each port of each VIP in every step, except those of `idle`. Nobody ever answers the `strangers`. */
+  readonly idle = new Set<Ip>();
+  readonly strangers = new Set<Ip>();
+  /** The hosts through which only probes are lost. */
+  readonly losesProbes = new Set<string>();
+  /** The hosts through which nobody is answered, as `host` or `host VIP`, and those whose answers come from another MAC. */
   readonly broken = new Set<string>();
   readonly foreignMacs = new Map<string, Mac>();
   /** The senders that a NetworkPolicy refuses. */
@@ -63,9 +77,9 @@ export class ProbingHosts {
     ebpfProxy?: EbpfProxy;
     keepConnections?: boolean;
     isSpread?: boolean;
+    isMoveCostly?: boolean;
+    secondOpinion?: SecondOpinion;
   } = {};
-  /** How often the hosts have looked a Service up. */
-  lookups = 0;
   readonly #states: Map<string, HostState>;
   readonly #owners = new Map<Ip, ReturnType<typeof claimOf>>();
   /** What outlasts a restart of a host's lbd. */
@@ -76,11 +90,16 @@ export class ProbingHosts {
 
   constructor(context: TestContext, states: Readonly<Record<string, HostState>>) {
     this.#context = context;
-    this.#clock = stopClocks(context, 'boot');
+    this.#clock = stopClocks(context, 'boot', 'performance');
     context.mock.timers.enable({ apis: ['setTimeout'] });
+    syncBuiltinESMExports();
     this.#states = new Map(Object.entries(states));
     for (const name of this.#states.keys()) this.hosts.set(name, this.build(name));
-    context.after(() => [...this.hosts.keys()].map((name) => this.stop(name)));
+    context.after(() => {
+      for (const name of this.hosts.keys()) this.stop(name);
+      context.mock.timers.reset();
+      syncBuiltinESMExports();
+    });
   }
 
   host(name: string) {
@@ -114,6 +133,7 @@ export class ProbingHosts {
   stop(name: string): void {
     this.host(name).checker.close();
     this.host(name).proofs.close();
+    void this.host(name).clients.close();
   }
 
   /** Replaces the host's lbd with one that remembers only its verdict. */
@@ -139,23 +159,23 @@ export class ProbingHosts {
       learn(election, { members, claims: this.#owners.values() });
       election.ownership.planChanged(wanted, bootTimeMs());
       targets.plan = this.#plan;
-      checker.onChange();
+      checker.start();
     }
   }
 
   async run(ms: number): Promise<void> {
     for (let passedMs = 0; passedMs < ms; passedMs += STEP_MS) {
+      this.#sendClients();
       this.#clock.advance(STEP_MS);
       this.#context.mock.timers.tick(STEP_MS);
-      await setImmediate();
-      await setImmediate();
+      for (let turn = 0; turn < 4; turn++) await setImmediate();
     }
   }
 
   /** The failures that a host knows, as `service on owner`. */
   failuresOn(name: string): readonly string[] {
     const failures = this.host(name).failures.among(this.#plan.addresses);
-    return failures.map((each) => `${each.service} on ${each.host}`);
+    return failures.map((each) => `${each.service} on ${each.host ?? 'no host'}`);
   }
 
   /** The VIPs for which the last host knows that `name` is in doubt. */
@@ -178,10 +198,7 @@ export class ProbingHosts {
       probeVerdict,
       config: buildConfig({ host: { name } }),
       currentConfig: () => buildConfig({ local: { keepConnections: settings.keepConnections ?? true } }),
-      services: () => {
-        this.lookups += 1;
-        return services;
-      },
+      services: () => services,
       endpointSlices: () => this.slices,
       election: () => election,
       peers: () => election.peers,
@@ -195,37 +212,75 @@ export class ProbingHosts {
     };
     const targets = new Targets(core);
     const prober = {
-      series: async (path: Path, to: { ip: Ip }, count: number) => this.#probe(name, path, to.ip, count),
+      series: async (path: Path, to: TcpEnd, count: number) => this.#probe(name, path, to, count),
     };
     const probes = new HostProbes({ ...core, targets, prober });
-    const checker = new Checker({ ...core, targets, probes });
+    const [records, observer] = [new PortRecords(), new ModelObserver()];
+    const shared = { ...core, targets, probes, records, observer };
+    const checker = new Checker({ ...shared, secondOpinion: async () => settings.secondOpinion });
+    const clients = new ClientWatch({
+      ...shared,
+      checker,
+      movesAtNoCost: () => settings.isMoveCostly !== true,
+    });
+    clients.start();
+    const witness = new Witness(shared);
     const onChange = (vips: readonly Ip[]) => probeVerdict.setUnproven(vips);
     return {
       probeVerdict,
-      proofs: new Proofs({ ...core, targets, probes, onChange, onFailure: (port) => checker.check(port) }),
+      proofs: new Proofs({ ...core, targets, probes, onChange }),
+      clients,
+      observer,
       election,
       targets,
       probes,
       checker,
+      witness,
       failures: new Failures(core),
-      survey: (vip = VIP) => survey({ ...core, targets, probes }, vip, undefined),
+      survey: (vip = VIP) => survey({ ...shared, witness }, vip, undefined),
     };
   }
 
   async #deliver(from: string, to: Endpoint, body: Uint8Array): Promise<boolean> {
     const name = nameAt(to.ip);
     if (this.cut.has(`${from}>${name}`)) return false;
-    void this.host(name).probes.receive({ from: from as MemberName, body, topic: 'probe' });
+    const { probes, witness } = this.host(name);
+    for (const each of [probes, witness])
+      void each.receive({ from: from as MemberName, body, topic: 'probe' });
     return true;
   }
 
-  #probe(from: string, { gossip }: Path, vip: Ip, sent: number): Outcome {
+  /** The clients of an active-active VIP reach all hosts. */
+  #sendClients(): void {
+    for (const { ingress, ports } of this.services.values()) {
+      const vip = ingress[0]?.ip as Ip;
+      const hosts = this.settings.isSpread ? [...this.hosts.keys()] : [this.#owners.get(vip)?.owner ?? ''];
+      for (const name of hosts.filter((each) => this.hosts.has(each)))
+        for (const { protocol, port: number } of ports) {
+          const port = { ip: vip, protocol: protocol === 'UDP' ? IPPROTO_UDP : IPPROTO_TCP, port: number };
+          const { observer } = this.host(name);
+          if (this.strangers.has(vip)) observer.attempt(port);
+          if (this.idle.has(vip)) continue;
+          if (this.#isBroken(name, vip)) observer.attempt(port);
+          else observer.answer(port);
+        }
+    }
+  }
+
+  #isBroken(name: string, vip: Ip): boolean {
+    return this.broken.has(name) || this.broken.has(`${name} ${vip}`);
+  }
+
+  #probe(from: string, { gossip }: Path, to: TcpEnd, sent: number): Outcome {
     const through = nameAt(gossip.ip);
     this.series.push(`${from}>${through}`);
+    this.probeCount += sent;
     if (this.cut.has(`${from}>${through}`)) return fail('the link is broken');
     const isLost =
-      this.broken.has(through) || this.broken.has(`${through} ${vip}`) || this.refusedSenders.has(from);
+      this.#isBroken(through, to.ip) || this.losesProbes.has(through) || this.refusedSenders.has(from);
     const answers = isLost ? 0 : sent;
+    if (!isLost && !this.foreignMacs.has(through))
+      this.host(through).observer.answer({ ...to, protocol: IPPROTO_TCP });
     const foreignMac = this.foreignMacs.get(through);
     const foreign = foreignMac === undefined ? 0 : answers;
     return ok({ sent, answered: answers - foreign, foreign, foreignMac, refused: 0 });

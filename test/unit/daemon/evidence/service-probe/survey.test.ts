@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { MAX_SERIES } from '../../../../../src/daemon/evidence/service-probe/io/host-probes.ts';
 import { MAX_HOSTS } from '../../../../../src/daemon/evidence/service-probe/io/survey.ts';
+import { WITNESS_MS } from '../../../../../src/daemon/evidence/service-probe/io/witness.ts';
 import { MAX_PORTS } from '../../../../../src/daemon/evidence/service-probe/targets.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import { ip } from '../../../ipam/fixtures.ts';
@@ -16,8 +17,14 @@ function serving(t: TestContext, states: Readonly<Record<string, HostState>> = T
   return cluster;
 }
 
+async function resultsOn(cluster: ProbingHosts, name: string) {
+  const surveyed = cluster.host(name).survey();
+  await cluster.run(WITNESS_MS + 500);
+  return (await surveyed).ports[0]?.hosts ?? assert.fail();
+}
+
 async function rowsOn(cluster: ProbingHosts, name: string) {
-  const [{ hosts } = assert.fail()] = (await cluster.host(name).survey()).ports;
+  const hosts = await resultsOn(cluster, name);
   const entries = hosts.map(({ host, skipped, answered, passedTo }) => [
     host,
     skipped ?? passedTo ?? answered,
@@ -31,6 +38,24 @@ test('each host gets the same rows, because another one sends the probes through
   for (const name of cluster.hosts.keys())
     assert.deepEqual(await rowsOn(cluster, name), { h1: 0, h2: MAX_SERIES, h3: MAX_SERIES });
   assert.ok(cluster.series.every((series) => series.slice(0, 2) !== series.slice(3)));
+});
+
+test('an owner that loses all probes says what its clients get', async (t) => {
+  const cluster = serving(t);
+  const clients = async (on: string) => (await resultsOn(cluster, on)).map((host) => host.clients);
+  cluster.losesProbes.add('h1').add('h3');
+  for (const name of ['h1', 'h2']) assert.equal((await clients(name)).join(), 'answered,,');
+  cluster.broken.add('h1');
+  assert.equal((await clients('h2'))[0], 'failing');
+});
+
+test('an answer to an earlier probe does not pass for one to a client', async (t) => {
+  const cluster = serving(t);
+  cluster.idle.add(VIP);
+  await cluster.run(2_000);
+  assert.equal((await rowsOn(cluster, 'h2'))['h1'], MAX_SERIES);
+  cluster.broken.add('h1');
+  assert.notEqual((await resultsOn(cluster, 'h2'))[0]?.clients, 'answered');
 });
 
 test('answers from another MAC count only for the owner', async (t) => {
