@@ -13,6 +13,7 @@ import type {
   AffectedService,
   AvoidedPod,
   ClusterView,
+  Faults,
   Redirect,
   RedirectPlan,
   ServiceOutcome,
@@ -33,6 +34,8 @@ export type OwnView = {
   readonly node?: NodeName;
   readonly nodeIps?: readonly Ip[];
   readonly silent?: SilentPorts;
+  /** What Services with session affinity avoid. Default: the same as others. */
+  readonly lasting?: Faults;
 };
 
 /** Whether this host sends the Service's connections to the pods of other nodes, and so has to avoid those of a dead one. */
@@ -59,7 +62,7 @@ export function* findAffectedServices(
     const candidate = slice.service && all.get(slice.service);
     if (candidate === undefined) return;
     candidate.slices.push(slice);
-    if (silent.size > 0 && slice.ready?.some(({ ip }) => silent.has(silentPodKey(slice.namespace, ip))))
+    if (silent.size > 0 && slice.ready?.some((pod) => silent.has(silentPodKey(slice.namespace, pod))))
       candidates.add(candidate);
     for (const { node, ready } of usesOtherNodes(candidate.service) ? slice.endpoints : []) {
       if (!ready || node === undefined || !suspects.has(node)) continue;
@@ -78,9 +81,14 @@ export function* planRedirects(
 ): Steps<RedirectPlan> {
   const outcomes = new Map<ServiceKey, ServiceOutcome>();
   const wanted: ServiceRedirects[] = [];
+  const faults = { deadNodes, silent: own.silent ?? NO_SILENT_PORTS };
   for (const candidate of candidates) {
     const { service } = candidate;
-    const { nodes, redirects } = yield* redirectsOf(candidate, deadNodes, own);
+    const { nodes, redirects } = yield* redirectsOf(
+      candidate,
+      (service.isSticky && own.lasting) || faults,
+      own,
+    );
     if (nodes.length + redirects.length === 0) continue;
     const hasUnknownSources = service.sourceRanges?.length === 0;
     const blocker = redirects.length > 0 || hasUnknownSources ? 'too-large' : 'no-other-pods';
@@ -104,7 +112,7 @@ function silentPodsOf(redirects: readonly Redirect[]): readonly SilentPod[] {
   return [...new Map(silent.map((pod) => [`${pod.ip} ${pod.silentPort}`, pod])).values()];
 }
 
-/** The pods of one port in one EndpointSlice. `silent` are among `live`. */
+/** The pods of one port in one EndpointSlice. `silent` are among `live`, unless they have been removed. */
 type SlicePods = {
   readonly port: number;
   readonly live: readonly Ip[];
@@ -114,8 +122,8 @@ type SlicePods = {
 
 function* redirectsOf(
   { service, vips, slices }: AffectedService,
-  deadNodes: ReadonlySet<NodeName>,
-  { node: ownNode, nodeIps = [], silent = NO_SILENT_PORTS }: OwnView,
+  { deadNodes, silent }: Faults,
+  { node: ownNode, nodeIps = [] }: OwnView,
 ): Steps<{ readonly nodes: readonly NodeName[]; readonly redirects: readonly Redirect[] }> {
   const nodes = new Set<NodeName>();
   const ports = new Map<string, SlicePods[]>();
@@ -127,7 +135,7 @@ function* redirectsOf(
     const pods = candidatePods(service, slice, ownNode).filter(({ ip }) => familyOf(ip) === family);
     const [dead, others] = [pods.filter(isDead), pods.filter((pod) => !isDead(pod))];
     for (const { node } of dead) if (node !== undefined) nodes.add(node);
-    const live = others.map(({ ip }) => ip);
+    const live = slice.isRemoved ? [] : others.map(({ ip }) => ip);
     const silentAt = silentLookup(slice, others, silent);
     for (const { name = '', protocol, port } of slice.ports ?? [])
       ports
@@ -153,15 +161,20 @@ function* redirectsOf(
   return { nodes: [...nodes].sort(), redirects };
 }
 
-/** Returns a function that finds the silent ones among `pods` for a port. UDP has no handshake, so it follows any TCP port of the pod. */
+/**
+ * Returns a function that finds the silent ones among `pods` for a port. UDP has no handshake, so it follows the pod's TCP port with the
+ * same number, or any that loses packets. Another one that refuses may only lack a server, as where just a leader listens.
+ */
 function silentLookup({ namespace }: EndpointSlice, pods: readonly ReadyPod[], silent: SilentPorts) {
   const withPorts = (silent.size === 0 ? [] : pods).flatMap((pod) => {
-    const ports = silent.get(silentPodKey(namespace, pod.ip));
+    const ports = silent.get(silentPodKey(namespace, pod));
     return ports === undefined ? [] : { pod, ports };
   });
   return (protocol: string, port: number): readonly SilentPod[] =>
     withPorts.flatMap(({ pod, ports }) => {
-      const [silentPort] = protocol === 'TCP' ? (ports.has(port) ? [port] : []) : ports;
+      const isFollowed = (each: number) =>
+        each === port || (protocol !== 'TCP' && ports.get(each) === 'lost');
+      const silentPort = ports.keys().find(isFollowed);
       return silentPort === undefined ? [] : { ...pod, silentPort };
     });
 }

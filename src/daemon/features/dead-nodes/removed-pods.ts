@@ -1,11 +1,11 @@
 /** Remembers avoided pods after they leave their EndpointSlices: kube-proxy uses them until it syncs, and their flows may need a reset. */
 
-import type { EndpointSlice, NodeName, ReadyPod } from '../../../kube/types.ts';
+import type { NodeName, ReadyPod } from '../../../kube/types.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
-import type { AffectedService } from './types.ts';
+import type { AffectedService, KnownSlice } from './types.ts';
 
 /** `slice` is a copy of the pod's EndpointSlice with only this pod. `removedAtMs`: wall-clock time of its removal. */
-type DeadPod = { readonly pod: ReadyPod; readonly slice: EndpointSlice; removedAtMs?: number };
+type DeadPod = { readonly pod: ReadyPod; readonly slice: KnownSlice; removedAtMs?: number };
 
 export class RemovedPods {
   /** The dead pods, keyed by EndpointSlice and pod IP, because Kubernetes removes pods and updates slices one at a time. */
@@ -27,7 +27,7 @@ export class RemovedPods {
     isAvoided: (pod: ReadyPod, namespace: string) => boolean,
     isApplied: (removedAtMs: number) => boolean,
     nowMs: number,
-  ): Steps<readonly EndpointSlice[]> {
+  ): Steps<readonly KnownSlice[]> {
     const listedKeys = new Set<string>();
     const slices = candidates.values().flatMap((candidate) => candidate.slices);
     yield* eachInSteps(slices, (slice) => {
@@ -35,11 +35,14 @@ export class RemovedPods {
         if (!isAvoided(pod, slice.namespace)) continue;
         const key = `${slice.namespace}/${slice.name} ${pod.ip}`;
         const endpoint = { node: pod.node, ready: true, serving: true, terminating: false };
-        this.#deadPods.set(key, { pod, slice: { ...slice, endpoints: [endpoint], ready: [pod] } });
+        this.#deadPods.set(key, {
+          pod,
+          slice: { ...slice, endpoints: [endpoint], ready: [pod], isRemoved: true },
+        });
         listedKeys.add(key);
       }
     });
-    const removed: EndpointSlice[] = [];
+    const removed: KnownSlice[] = [];
     yield* eachInSteps(this.#deadPods, ([key, entry]) => {
       if (listedKeys.has(key)) return;
       entry.removedAtMs ??= nowMs;

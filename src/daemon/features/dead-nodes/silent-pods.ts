@@ -12,6 +12,7 @@
  * tests each time. Holding it back instead would overload the others.
  */
 
+import type { ReadyPod } from '../../../kube/types.ts';
 import { fairOrder } from '../../../lib/fair-share.ts';
 import { FlapDamper } from '../../../lib/flap-damper.ts';
 import type { Ip } from '../../../lib/ip.ts';
@@ -19,7 +20,7 @@ import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import type { PodSighting } from '../common/observer.ts';
 import { type PodPort, type PortPods, podPortKey } from './port-pods.ts';
-import type { SilentPorts } from './types.ts';
+import type { SilentPorts, TestFailure } from './types.ts';
 
 /** With a test's timeout of 0.9 s, a verdict comes before the client's second retransmission. */
 export const MIN_WAIT_MS = 900;
@@ -35,12 +36,13 @@ const DAMPING = { firstDelay: 1, factor: 2, maxDelay: 8, expiryMs: 60_000 };
 export const MAX_TESTS = 512;
 export const MAX_TESTS_PER_NAMESPACE = 128;
 
-export function silentPodKey(namespace: string, ip: Ip): string {
-  return `${namespace} ${ip}`;
+/** Pods on the host network share their IP, so the name belongs to the key. */
+export function silentPodKey(namespace: string, { ip, name }: Pick<ReadyPod, 'ip' | 'name'>): string {
+  return `${namespace} ${ip}${name === undefined ? '' : ` ${name}`}`;
 }
 
 /** `unknown`: this host's firewall has stopped the test, or lbd was short of CPU time. */
-export type TestResult = 'accepted' | 'failed' | 'unknown';
+export type TestResult = 'accepted' | TestFailure | 'unknown';
 export type PodTest = { readonly pod: PodPort; readonly finish: (result: TestResult, now: Instant) => void };
 
 export type Observation = {
@@ -60,6 +62,7 @@ type Suspect = {
   testedAt: Instant | undefined;
   isTesting: boolean;
   failures: number;
+  lastFailure: TestFailure;
   silentAt: Instant | undefined;
   removedAt: Instant | undefined;
 };
@@ -97,11 +100,11 @@ export class SilentPods {
   }
 
   get avoided(): SilentPorts {
-    const avoided = new Map<string, Set<number>>();
+    const avoided = new Map<string, Map<number, TestFailure>>();
     for (const { namespace, suspects, hasAlternative } of this.#ports.values())
-      for (const { pod, silentAt } of hasAlternative ? suspects.values() : [])
+      for (const { pod, silentAt, lastFailure } of hasAlternative ? suspects.values() : [])
         if (silentAt !== undefined)
-          avoided.getOrInsert(silentPodKey(namespace, pod.ip), new Set()).add(pod.port);
+          avoided.getOrInsert(silentPodKey(namespace, pod), new Map()).set(pod.port, lastFailure);
     return avoided;
   }
 
@@ -231,7 +234,8 @@ export class SilentPods {
       finish: (result, finishedAt) => {
         suspect.isTesting = false;
         if (result === 'accepted') this.#noteAnswer(podPortKey(suspect.pod), finishedAt);
-        if (result !== 'failed') return;
+        if (result === 'accepted' || result === 'unknown') return;
+        suspect.lastFailure = result;
         suspect.failures += 1;
         this.#hasNewFailure = true;
       },
@@ -246,6 +250,7 @@ function suspectOf(pod: PodPort, since: Instant): Suspect {
     testedAt: undefined,
     isTesting: false,
     failures: 0,
+    lastFailure: 'lost',
     silentAt: undefined,
     removedAt: undefined,
   };

@@ -6,7 +6,14 @@ export type AvoidedPod = ReadyPod & { readonly silentPort?: number };
 export type SilentPod = ReadyPod & { readonly silentPort: number };
 
 /** The silent TCP ports that new connections avoid, by `silentPodKey()`. */
-export type SilentPorts = ReadonlyMap<string, ReadonlySet<number>>;
+export type SilentPorts = ReadonlyMap<string, ReadonlyMap<number, TestFailure>>;
+/** `refused`: the pod has answered, so only this port is known to fail. */
+export type TestFailure = 'lost' | 'refused';
+
+export type Faults = { readonly deadNodes: ReadonlySet<NodeName>; readonly silent: SilentPorts };
+
+/** `isRemoved`: Kubernetes no longer lists the slice's pods as ready, but kube-proxy may still choose them. */
+export type KnownSlice = EndpointSlice & { readonly isRemoved?: true };
 
 /** One port of a VIP that has both ready pods to avoid and others. */
 export type Redirect = {
@@ -45,12 +52,12 @@ export type RedirectPlan = {
 export type AffectedService = {
   readonly service: Service;
   readonly vips: Ip[];
-  readonly slices: EndpointSlice[];
+  readonly slices: KnownSlice[];
 };
 
 export type ClusterView = {
   /** The VIPs that lbd manages, each with its Services. Any other address in a Service's status is ignored. */
   readonly addresses: readonly { readonly ip: Ip; readonly services: readonly string[] }[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
-  readonly slices: Iterable<EndpointSlice>;
+  readonly slices: Iterable<KnownSlice>;
 };

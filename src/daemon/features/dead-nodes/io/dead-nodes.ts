@@ -5,6 +5,7 @@ import type { Steps } from '../../../../lib/steps.ts';
 import { mapInSteps } from '../../../../lib/steps.ts';
 import { KernelQueue } from '../../../../nft/io/kernel-queue.ts';
 import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
+import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';
@@ -17,6 +18,7 @@ import type { Problem } from '../../../types.ts';
 import type { Gate } from '../../common/gate.ts';
 import { gatePortsOf, planRedirectsBehindGate } from '../behind-gate.ts';
 import { type FlowDeletionLevel, flowDeletionFilter } from '../flows.ts';
+import { LastingFaults } from '../lasting-faults.ts';
 import { NodeStates, probeTargets } from '../node-states.ts';
 import {
   findAffectedServices,
@@ -33,6 +35,8 @@ import { findShuttingDownNodes, findSuspectNodes, type SuspectNode } from '../su
 import type {
   AffectedService,
   AvoidedPod,
+  Faults,
+  KnownSlice,
   Redirect,
   RedirectPlan,
   ServiceOutcome,
@@ -83,6 +87,8 @@ export class DeadNodes implements Controller {
   readonly #options: DeadNodesOptions;
   readonly #nodeStates = new NodeStates();
   readonly #removedPods = new RemovedPods();
+  readonly #lastingFaults = new LastingFaults();
+  readonly #lastingTimer = new DeadlineTimer(() => this.scheduleNow());
   readonly #tables = new TableLifecycle({
     sync: () => this.#sync(),
     log: (reason) => this.#options.logger.warn({ reason }, 'dead-nodes.refused'),
@@ -206,6 +212,7 @@ export class DeadNodes implements Controller {
 
   async close(): Promise<void> {
     this.#stopChecking();
+    this.#lastingTimer.close();
     await this.#silentPods.close();
     await this.#tables.close();
     this.#options.viewFile.flush();
@@ -289,13 +296,20 @@ export class DeadNodes implements Controller {
     const hasPodsToAvoid = deadNodes.size + this.#silentPorts.size > 0;
     this.#isCacheOutdated = hasPodsToAvoid && !areWatchesOk && (await this.#isCacheBehindProxy());
     const isIdle = !hasPodsToAvoid || this.#isCacheOutdated;
-    const plan = isIdle ? NO_REDIRECTS : await runInSlices(this.#planRedirects(candidates, deadNodes));
+    const lasting = this.#lastingFaults.update({ deadNodes, silent: this.#silentPorts }, this.#options.now());
+    this.#lastingTimer.set(this.#lastingFaults.deadline);
+    const plan = isIdle
+      ? NO_REDIRECTS
+      : await runInSlices(this.#planRedirects(candidates, deadNodes, lasting));
     if (plan.redirects.length > 0 && this.#tables.isBackingOff) return;
     const isProgrammed = await areRedirectsEqual(plan.redirects, this.#redirectPlan.redirects);
     const failure = isProgrammed ? undefined : await this.#applyRules(plan.redirects);
     this.#tables.record(failure);
     this.#redirectPlan = failure === undefined ? plan : NO_REDIRECTS;
     this.#updateAvoidedNodes(deadNodes);
+    // The flows of Services with session affinity were left out of the earlier deletions.
+    if (this.#lastingFaults.hasGrown && !isProgrammed)
+      for (const node of this.#avoidedNodes.keys()) this.#avoidedNodes.set(node, {});
     if (this.#reporter.update(this.#redirectPlan)) this.#hasWaitingSyns = true;
     if (this.#avoidedNodes.size > 0 || this.#hasWaitingSyns) this.#flowDeletionQueue.schedule();
     // An inherited view stays in its file, because the next process may start before this one has probed the node.
@@ -320,17 +334,26 @@ export class DeadNodes implements Controller {
       const outcome = outcomes.get(service.key);
       return outcome !== undefined && avoidsNodes(outcome);
     });
-    return { currentAtMs, nodes, ownNode: this.#ownNode, services };
+    // The next process knows no silent pods, and would take a removed one for a target.
+    const isKept = ({ isRemoved, ready }: KnownSlice) => !isRemoved || this.isAvoided(ready?.[0]?.node);
+    const saved = services.map((each) => ({ ...each, slices: each.slices.filter(isKept) }));
+    return { currentAtMs, nodes, ownNode: this.#ownNode, services: saved };
   }
 
   #planRedirects(
     candidates: readonly AffectedService[],
     deadNodes: ReadonlySet<NodeName>,
+    lasting: Faults,
   ): Steps<RedirectPlan> {
     const [{ gate }, node] = [this.#options, this.#ownNode];
     return gate.isActive
       ? planRedirectsBehindGate(candidates, deadNodes, node, gate)
-      : planRedirects(candidates, deadNodes, { node, nodeIps: this.#nodeIps, silent: this.#silentPorts });
+      : planRedirects(candidates, deadNodes, {
+          node,
+          nodeIps: this.#nodeIps,
+          silent: this.#silentPorts,
+          lasting,
+        });
   }
 
   /** The gate may send only such ports to the table as have rules. So it drops ports before the table does, and adds them after. */
@@ -386,8 +409,8 @@ export class DeadNodes implements Controller {
       : await this.#options.readProxyChangeTime();
     const isGone = (removedAtMs: number) => hasProxyApplied(removedAtMs, proxyChangedAtMs, Date.now());
     const { dead } = this.#nodeStates;
-    const isAvoided = ({ ip, node }: ReadyPod, namespace: string) =>
-      (node !== undefined && dead.has(node)) || silent.has(silentPodKey(namespace, ip));
+    const isAvoided = (pod: ReadyPod, namespace: string) =>
+      (pod.node !== undefined && dead.has(pod.node)) || silent.has(silentPodKey(namespace, pod));
     const removed = await runInSlices(this.#removedPods.update(candidates, isAvoided, isGone, Date.now()));
     return removed.length === 0 ? candidates : (await find(removed)).candidates;
   }

@@ -19,8 +19,8 @@ import type { ClusterView, SilentPorts } from '../types.ts';
 
 const RESULTS: Readonly<Record<ConnectResult, TestResult>> = {
   accepted: 'accepted',
-  refused: 'failed',
-  failed: 'failed',
+  refused: 'refused',
+  failed: 'lost',
   blocked: 'unknown',
   inconclusive: 'unknown',
 };

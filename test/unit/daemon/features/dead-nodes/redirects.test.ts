@@ -11,7 +11,7 @@ import {
   STICKY_BUCKETS,
 } from '../../../../../src/daemon/features/dead-nodes/redirects.ts';
 import { silentPodKey } from '../../../../../src/daemon/features/dead-nodes/silent-pods.ts';
-import type { Redirect } from '../../../../../src/daemon/features/dead-nodes/types.ts';
+import type { Faults, Redirect, TestFailure } from '../../../../../src/daemon/features/dead-nodes/types.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import { formatPrefix, type Ip } from '../../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
@@ -26,8 +26,10 @@ function plan(
   slices: readonly EndpointSlice[],
   vips: readonly Ip[] = [VIP],
   silentIps: readonly string[] = [],
+  { failure = 'lost', name, lasting }: { failure?: TestFailure; name?: string; lasting?: Faults } = {},
 ) {
-  const silent = new Map(silentIps.map((ip) => [silentPodKey('default', ip as Ip), new Set([8080])]));
+  const keyOf = (ip: string) => silentPodKey('default', { ip: ip as Ip, ...(name && { name }) });
+  const silent = new Map(silentIps.map((ip) => [keyOf(ip), new Map([[8080, failure]])]));
   const addresses = vips.map((ip) => ({ ip, services: services.map(({ key }) => key) }));
   const view = { addresses, services: new Map(services.map((each) => [each.key, each])), slices };
   const { redirects, outcomes } = runAllSteps(
@@ -35,6 +37,7 @@ function plan(
       node: 'alive' as NodeName,
       nodeIps: NODE_IPS,
       silent,
+      ...(lasting && { lasting }),
     }),
   );
   return {
@@ -246,4 +249,45 @@ test('with session affinity, the loss of a further pod moves only the buckets th
     [STICKY_BUCKETS, new Set(Object.keys(THREE)), 2],
   );
   assert.ok(before.every((pod, bucket) => (pod === '10.1.0.2') === (pod !== after[bucket])));
+});
+
+test('a refused TCP port takes only the UDP port with its number along', () => {
+  const ports = [8080, 443].map((port) => ({ name: `udp-${port}`, port, protocol: 'UDP' }));
+  const { redirects } = plan([service('web', { ports })], [slice('web', THREE, ports)], [VIP], ['10.1.0.2'], {
+    failure: 'refused',
+  });
+  assert.deepEqual(
+    redirects.map(({ port }) => port),
+    [8080],
+  );
+});
+
+test('a silent pod on the host network says nothing about another pod with its IP', () => {
+  const ports = [{ port: 53, protocol: 'UDP' }];
+  const listed = slice('dns', THREE, ports);
+  const named = { ...listed, ready: listed.ready?.map((pod) => ({ ...pod, name: 'dns' })) ?? [] };
+  const avoidedWith = (name: string) =>
+    plan([service('dns', { ports })], [named], [VIP], ['10.1.0.2'], { name }).redirects.length;
+  assert.deepEqual([avoidedWith('ingress'), avoidedWith('dns')], [0, 1]);
+});
+
+test('a removed pod is no target, not even of a port at which it was not silent', () => {
+  const ports = [8080, 8443].map((port) => ({ name: `tcp-${port}`, port }));
+  const removed = { ...slice('web', { '10.1.0.9': 'alive' }, ports), isRemoved: true };
+  const { redirects } = plan(
+    [service('web', { ports })],
+    [slice('web', PODS, ports), removed],
+    [VIP],
+    ['10.1.0.9'],
+  );
+  assert.deepEqual(redirects.map(podsOf), [['10.1.0.1'], ['10.1.0.1']]);
+});
+
+test('a fault that has not lasted leaves only a Service with session affinity alone', () => {
+  const lasting = { deadNodes: new Set<NodeName>(), silent: new Map() };
+  const redirectsWith = (spec: object) =>
+    plan([service('web', spec)], [slice('web', { ...THREE, '10.1.0.4': 'dead' })], [VIP], ['10.1.0.2'], {
+      lasting,
+    }).redirects.length;
+  assert.deepEqual([redirectsWith({}), redirectsWith({ sessionAffinity: 'ClientIP' })], [1, 0]);
 });

@@ -51,7 +51,7 @@ function host(services: Record<string, readonly string[]>) {
     return tested;
   };
   const fail = (...ips: readonly string[]) => {
-    world.results = Object.fromEntries(ips.map((ip) => [ip, 'failed'] as const));
+    world.results = Object.fromEntries(ips.map((ip) => [ip, 'lost'] as const));
   };
   return { machine, world, seen, step, second, fail, avoided: () => [...machine.avoided.keys()].sort() };
 }
