@@ -49,7 +49,11 @@ type PortRecord = {
   triedAt?: Instant | undefined;
   /** When it was lost. */
   lostAt?: Instant | undefined;
+  /** When the observer last showed that the port's datagrams leave for a pod. */
+  forwardedAt?: Instant;
   detours?: FlapDamper;
+  /** For datagrams that this host no longer forwards. A server that never answers does not use these up. */
+  dropDetours?: FlapDamper;
 };
 
 export class PortRecords {
@@ -57,6 +61,7 @@ export class PortRecords {
   readonly #records = new Map<string, PortRecord>();
   /** The unanswered ports of the last read, as they were last passed on. */
   #unanswered = new Map<string, PortSighting | undefined>();
+  #forwardedReadAt = instant(0);
   /** When any TCP port last answered through this host. */
   readonly answeredAt: Record<Family, Instant> = { v4: instant(0), v6: instant(0) };
   /** When to read the unanswered ports again, because some have not waited long enough. */
@@ -97,6 +102,11 @@ export class PortRecords {
       .values()
       .filter((record) => record.busyReads > 0 && hasFallenSilent(record, now));
     return { untested, silent: Array.from(silent, ({ port }) => port) };
+  }
+
+  readForwarded(ports: readonly VipPort[], now: Instant): void {
+    this.#forwardedReadAt = now;
+    for (const port of ports) this.#recordOf(port).forwardedAt = now;
   }
 
   noteAnswer(port: VipPort, at: Instant): void {
@@ -149,9 +159,12 @@ export class PortRecords {
   takeDetour({ since, ...port }: FailingPortSighting, now: Instant): boolean {
     if (this.answeredAt[familyOf(port.ip)] > earliest(since, after(now, -RECENT_MS))) return false;
     const record = this.#recordOf(port);
-    record.detours ??= new FlapDamper(DETOUR_DAMPING);
-    const { detours, answeredAt = 0 } = record;
-    if (answeredAt > detours.stableSince) detours.resetIfExpired(now);
+    const { forwardedAt = NEVER, answeredAt = 0 } = record;
+    const isDropped = forwardedAt < this.#forwardedReadAt;
+    const kind = isDropped ? 'dropDetours' : 'detours';
+    const detours = record[kind] ?? new FlapDamper(DETOUR_DAMPING);
+    record[kind] = detours;
+    if ((isDropped ? forwardedAt : answeredAt) > detours.stableSince) detours.resetIfExpired(now);
     if (detours.flaps > 0 && now < after(detours.stableSince, detours.delay)) return false;
     detours.recordFlap();
     detours.stableSince = now;

@@ -30,6 +30,8 @@ export type Observer = {
   answeredPorts(): Promise<readonly PortSighting[]>;
   /** The same for one port. */
   answeredAt(port: VipPort): Promise<Instant | undefined>;
+  /** The UDP ports of which this host has just forwarded a datagram to a pod. */
+  forwardedPorts(): Promise<readonly VipPort[]>;
   /** Whether a probe of the port has just come as far as the proxy. A NetworkPolicy can drop it only after that. */
   wasProbed(port: VipPort): Promise<boolean>;
 };

@@ -7,6 +7,7 @@
  *   accepting-pods   answered        an answer                its timeout
  *   quiet-pods       quiet           an answer                a short timeout, until which the packets change no set
  *                    probed          a probe that reaches NAT its timeout
+ *                    forwarded       a datagram to a pod      its timeout
  *
  * An attempt is a SYN, or for a port also a datagram. An answer is a SYN-ACK, or a datagram in reply.
  *
@@ -46,7 +47,13 @@ export type Watched = {
 };
 
 const POD_TIMEOUTS_MS = { 'waiting-pods': 2_500, 'accepting-pods': 5_000, 'quiet-pods': 200 };
-const PORT_TIMEOUTS_MS = { unanswered: 10_000, answered: 70_000, quiet: 200, probed: 5_000 };
+const PORT_TIMEOUTS_MS = {
+  unanswered: 10_000,
+  answered: 70_000,
+  quiet: 200,
+  probed: 5_000,
+  forwarded: 3_000,
+};
 
 const flags = tcp.flags.and(SYN | ACK);
 /** In its upper half, the header's length. Clients send TCP options, but lbd's probes and most scanners do not. */
@@ -88,8 +95,7 @@ function observerTable(family: Family, watched: Watched): Table | undefined {
       postrouting: [
         // Before SNAT gives a reply the VIP back, so packets of both directions have the pod's address.
         { hook: 'postrouting', priority: SRCNAT - 10 },
-        ports?.chains['udp-answer'] !== undefined &&
-          rule(isUdp, ct.direction.is(REPLY), ct.isDnat, goto('udp-answer')),
+        ports?.chains['datagram'] !== undefined && rule(isUdp, ct.isDnat, goto('datagram')),
         rule(ct.isDnatHandshake, goto('handshake')),
       ],
     },
@@ -141,6 +147,8 @@ function portRules(family: Family, watched: Watched): Table | undefined {
   const answered = portSet(family, 'answered');
   const quiet = portSet(family, 'quiet');
   const probed = portSet(family, 'probed');
+  const forwarded = portSet(family, 'forwarded');
+  const udpPort = concat(ip.originalDaddr, meta.l4proto, udp.originalDport);
   const hasUdp = items.values().some(({ protocol }) => protocol === IPPROTO_UDP);
   const noteAnswer = (originalPort: Operand<number>) => {
     const port = concat(ip.originalDaddr, meta.l4proto, originalPort);
@@ -156,7 +164,7 @@ function portRules(family: Family, watched: Watched): Table | undefined {
     ];
   };
   return {
-    sets: [ports, nics, unanswered, answered, quiet, probed],
+    sets: [ports, nics, unanswered, answered, quiet, probed, forwarded],
     chains: {
       attempt: [rule(quiet.has(), accept), rule(ports.has(), nics.has(), unanswered.count())],
       prerouting: [
@@ -170,7 +178,13 @@ function portRules(family: Family, watched: Watched): Table | undefined {
         rule(flags.is(SYN), dataOffset.atMost(WITHOUT_OPTIONS), ports.has(), probed.update()),
       ],
       'tcp-answer': noteAnswer(tcp.originalDport),
-      ...(hasUdp && { 'udp-answer': noteAnswer(udp.originalDport) }),
+      ...(hasUdp && {
+        datagram: [
+          rule(ct.direction.is(REPLY), goto('udp-answer')),
+          rule(ports.has(udpPort), forwarded.update(udpPort)),
+        ],
+        'udp-answer': noteAnswer(udp.originalDport),
+      }),
     },
   };
 }

@@ -28,8 +28,10 @@ test('a member that fails probes or misses pods has a fault that does not blame 
   const cases: readonly Facts[] = [
     { failsProbesV4: true },
     { failsProbesV6: true },
-    factsOf({ unservedVips: ['192.0.2.1'] }),
+    factsOf({ failedProbes: ['default/web 192.0.2.1 h1'] }),
   ];
+  // Such a doubt alone may be an early verdict, which is no warning.
+  assert.deepEqual(faultOf({ meta: { facts: factsOf({ unservedVips: ['192.0.2.1'] }) } }), {});
   for (const facts of cases) assert.deepEqual(faultOf({ meta: { facts } }), { failsProbes: true });
   assert.deepEqual(faultOf({ meta: { facts: { missesTenantPods: true } } }), { missesPods: true });
 });

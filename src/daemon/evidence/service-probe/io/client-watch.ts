@@ -32,7 +32,7 @@ export type ClientWatchOptions = Pick<
   FeatureHost,
   'services' | 'host' | 'peers' | 'currentConfig' | 'logger' | 'now'
 > & {
-  readonly observer: Pick<Observer, 'watchPorts' | 'unansweredPorts' | 'answeredPorts'>;
+  readonly observer: Pick<Observer, 'watchPorts' | 'unansweredPorts' | 'answeredPorts' | 'forwardedPorts'>;
   readonly records: PortRecords;
   readonly targets: Targets;
   readonly probes: Pick<HostProbes, 'throughOwn'>;
@@ -88,6 +88,8 @@ export class ClientWatch {
     if (now() >= this.#readAnswersAt) await this.#readAnswers();
     const failing = records.readUnanswered(unanswered, now());
     this.#timer.set(records.deadline);
+    if (failing.some(({ protocol }) => protocol !== IPPROTO_TCP))
+      records.readForwarded(await observer.forwardedPorts(), now());
     if (failing.length > 0) await runInSlices(eachInSteps(failing, (port) => this.#onFailingClients(port)));
   }
 

@@ -57,6 +57,10 @@ export class TableObserver implements Observer, Controller {
     return this.#readPorts('answered');
   }
 
+  forwardedPorts(): Promise<readonly VipPort[]> {
+    return this.#readPorts('forwarded');
+  }
+
   async answeredAt(port: VipPort): Promise<Instant | undefined> {
     const element = await this.#readPort('answered', port);
     return element && after(this.#now(), -element.ageMs);
@@ -93,7 +97,7 @@ export class TableObserver implements Observer, Controller {
     ] as const);
   }
 
-  #readPorts(name: 'unanswered' | 'answered'): Promise<readonly PortSighting[]> {
+  #readPorts(name: 'unanswered' | 'answered' | 'forwarded'): Promise<readonly PortSighting[]> {
     const setOf = (family: Family) => portSet(family, name);
     return this.#read(this.#portFamilies, setOf, ([ip, protocol, port], at, attempts) => ({
       ip,

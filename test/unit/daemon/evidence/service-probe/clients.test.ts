@@ -212,6 +212,19 @@ test('a server that never answers causes ever fewer probes, and none while TCP c
   assert.ok(cluster.series.length <= 5, `${cluster.series}`);
 });
 
+test('a server that never answers leaves a host that stops forwarding, however long it has had clients', async (t) => {
+  const cluster = new ProbingHosts(t, THREE);
+  cluster.serve('web');
+  cluster.serve('syslog', { ...UDP, status: [OTHER] });
+  for (const vip of [VIP, OTHER]) cluster.idle.add(vip);
+  cluster.strangers.add(OTHER);
+  cluster.publish();
+  await cluster.run(10 * MINUTE_MS);
+  cluster.broken.add('h1');
+  await cluster.run(20_000);
+  assert.deepEqual(cluster.doubtsAbout('h1'), [VIP, OTHER]);
+});
+
 test('a wider doubt spares a UDP VIP whose clients are answered', async (t) => {
   const cluster = new ProbingHosts(t, THREE);
   cluster.serve('web');

@@ -12,6 +12,7 @@ export class ModelObserver {
   #watched: ReadonlyMap<string, VipPort> = new Map();
   readonly #unanswered = new Map<string, PortSighting>();
   readonly #answered = new Map<string, PortSighting>();
+  readonly #forwarded = new Map<string, PortSighting>();
 
   get watchedCount(): number {
     return this.#watched.size;
@@ -27,6 +28,14 @@ export class ModelObserver {
     const key = vipPortKey(port);
     this.#unanswered.delete(key);
     if (this.#watched.has(key)) this.#answered.set(key, { ...port, at: bootTimeMs(), attempts: 0 });
+  }
+
+  forward(port: VipPort): void {
+    this.#forwarded.set(vipPortKey(port), { ...port, at: bootTimeMs(), attempts: 0 });
+  }
+
+  async forwardedPorts(): Promise<readonly VipPort[]> {
+    return [...alive(this.#forwarded, 3_000).values()];
   }
 
   watchPorts(ports: ReadonlyMap<string, VipPort>): void {

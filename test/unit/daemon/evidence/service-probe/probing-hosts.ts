@@ -260,6 +260,7 @@ export class ProbingHosts {
           const port = { ip: vip, protocol: protocol === 'UDP' ? IPPROTO_UDP : IPPROTO_TCP, port: number };
           const { observer } = this.host(name);
           if (this.strangers.has(vip)) observer.attempt(port);
+          if (protocol === 'UDP' && !this.#isBroken(name, vip)) observer.forward(port);
           if (this.idle.has(vip)) continue;
           if (this.#isBroken(name, vip)) observer.attempt(port);
           else observer.answer(port);
