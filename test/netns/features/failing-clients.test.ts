@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { PATIENCE_MS } from '../../../src/daemon/evidence/service-probe/checks.ts';
+import { NewConnections } from '../../support/clients/new-connections.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { movedFrom } from '../../support/cluster-waits.ts';
 import { undo } from '../../support/doctor-lab.ts';
@@ -12,6 +13,7 @@ import { waitForNoProblem, waitForProblem } from '../../support/outcomes.ts';
 import { ProbeCounter } from '../../support/probe-counter.ts';
 import { inPod, knock, serve, startNodes, warnedVips } from '../../support/probe-lab.ts';
 import { SKIP } from '../../support/scenario.ts';
+import type { Nodes } from '../../support/stand-ins/kube-proxy.ts';
 import { sleep, waitFor } from '../../support/wait.ts';
 
 const METRICS = 'http://127.0.0.1:7472';
@@ -19,6 +21,7 @@ const OCCUPY_TABLE = join(import.meta.dirname, '../../support/occupy-table.ts');
 
 describe('clients as the evidence, on two hosts', { skip: SKIP }, () => {
   let cluster: Cluster;
+  let nodes: Nodes;
   let h1: LabHost;
   let h2: LabHost;
   /** h1 owns all. `single` has its only pod there. */
@@ -41,7 +44,7 @@ describe('clients as the evidence, on two hosts', { skip: SKIP }, () => {
       toml: '[metrics]\nlisten = "127.0.0.1:7472"\n',
     });
     [h1, h2] = [cluster.lab.host('h1'), cluster.lab.host('h2')];
-    const nodes = await startNodes(cluster);
+    nodes = await startNodes(cluster);
     await cluster.startAll();
     await cluster.drain(h2);
     const [, web = ''] = await serve(cluster, { name: 'web' });
@@ -71,15 +74,6 @@ describe('clients as the evidence, on two hosts', { skip: SKIP }, () => {
     await waitFor(async () => (await probeCount()) >= 3, { describe: 'the probes', everyMs: 500 });
     await sleep(3_000);
     assert.equal(await probeCount(), 3);
-  });
-
-  test('a policy that refuses a stranger and the nodes moves nothing, while other clients are served', async () => {
-    const policy = `oifname pod0 ct state new ct original ip daddr ${vips.single} ip saddr != ${cluster.client.ip} drop`;
-    await using _policy = undo(await addFaultRule(h1, 'forward', policy));
-    await using _clients = await knock(cluster.client, [vips.local]);
-    await using _stranger = await knock(cluster.lab.host('stranger'), [vips.single]);
-    await sleep(PATIENCE_MS + 3_000);
-    assert.deepEqual([await ownersOf(vips.single), warnedVips(cluster)], [['h1'], []]);
   });
 
   test('a Local Service whose pod is overloaded stays', async () => {
@@ -123,6 +117,16 @@ describe('clients as the evidence, on two hosts', { skip: SKIP }, () => {
     for (const host of cluster.hosts) await waitForNoProblem(cluster.lbd(host), 'service-unanswered');
   });
 
+  // `single` has been idle for a while. If its steady clients had just lost their answers, that would be a fault.
+  test('a policy that refuses a stranger and the nodes moves nothing, while other clients are served', async () => {
+    const policy = `oifname pod0 ct state new ct original ip daddr ${vips.single} ip saddr != ${cluster.client.ip} drop`;
+    await using _policy = undo(await addFaultRule(h1, 'forward', policy));
+    await using _clients = await knock(cluster.client, [vips.local]);
+    await using _stranger = await knock(cluster.lab.host('stranger'), [vips.single]);
+    await sleep(PATIENCE_MS + 3_000);
+    assert.deepEqual([await ownersOf(vips.single), warnedVips(cluster)], [['h1'], []]);
+  });
+
   test('the VIPs with failing clients leave a host that stops forwarding, before any warning', async () => {
     await using _clients = await knock(cluster.client, [vips.web, vips.local]);
     await using _fault = undo(await blockForwardChain(h1));
@@ -131,6 +135,25 @@ describe('clients as the evidence, on two hosts', { skip: SKIP }, () => {
     const events = cluster.lbd(h1).logs.flatMap(({ event, ip }) => (ip === vips.web ? event : []));
     assert.ok(events.lastIndexOf('address.dropped') < events.indexOf('service.probe-failed'), `${events}`);
     assert.ok(events.includes('address.dropped'), `${events}`);
+  });
+
+  test('the observer notes the datagrams that leave for a pod, and not those that are dropped', async () => {
+    const [vip = ''] = await serve(cluster, {
+      name: 'syslog',
+      spec: { ports: [{ port: 80, protocol: 'UDP' }] },
+    });
+    await nodes.serve({ [vip]: 'Cluster' });
+    const owner = await cluster.ownerOf(vip);
+    await using _clients = await NewConnections.start(cluster.client, {
+      targets: [{ ip: vip, port: 80, protocol: 'UDP' }],
+    });
+    const untilNoted = (is: boolean) =>
+      waitFor(async () => (await listed(owner, 'set ip lbd-observer forwarded')).includes(vip) === is, {
+        describe: `noted: ${is}`,
+      });
+    await untilNoted(true);
+    await using _fault = undo(await blockForwardChain(owner));
+    await untilNoted(false);
   });
 
   test("status says so if the kernel rejects the observer's table", async () => {

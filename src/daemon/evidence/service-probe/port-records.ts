@@ -9,14 +9,16 @@ import { after, earliest, type Instant, instant, latest, NEVER } from '../../../
 import { IPPROTO_TCP } from '../../../sys/constants.ts';
 import { type PortSighting, type VipPort, vipPortKey } from '../../features/common/observer.ts';
 
-/** One attempt may be waiting for its answer. */
-const MIN_ATTEMPTS = 2;
+/** A single attempt may be waiting for a slow server. But a rejected client does not repeat it, and the next one may come much later. */
+const SINGLE_WAIT_MS = 2_000;
 /** A check that begins after this time has its first long series of probes done when an early verdict is due. */
 export const MIN_WAIT_MS = 800;
 /** Older attempts may be those of a stranger, long before a fault. The observer is read about this often. */
 const MAX_WAIT_MS = 1_100;
 /** A port is busy if this many reads have each shown a new answer. */
 const BUSY_READS = 3;
+/** The check of a busy port begins within this time of its last answer, even if only its silence is noticed. */
+const BUSY_GAP_MS = 6_000;
 /** How long a busy port must be silent for a check: the first and the second time within an hour. After that, silence says nothing. */
 export const SILENCES_MS = [3_000, 12_000];
 export const FORGIVE_AFTER_MS = 3_600_000;
@@ -42,6 +44,8 @@ type PortRecord = {
   readonly port: VipPort;
   answeredAt?: Instant;
   busyReads: number;
+  /** The last answer that came while the port was busy. */
+  busyAt?: Instant;
   silences?: { readonly count: number; readonly lastAt: Instant };
   /** `work`: a probe has been answered. A time: probes were lost then, although the port worked. */
   probes?: 'work' | Instant | undefined;
@@ -77,11 +81,11 @@ export class PortRecords {
     [this.#unanswered, this.deadline] = [new Map(), NEVER];
     return sightings.flatMap((sighting) => {
       const { attempts, at, ...port } = sighting;
-      if (attempts < MIN_ATTEMPTS) return [];
       const key = vipPortKey(port);
       const last = before.get(key);
-      const isDue = now >= after(at, MIN_WAIT_MS);
-      if (!isDue) this.deadline = earliest(this.deadline, after(at, MIN_WAIT_MS));
+      const dueAt = after(at, attempts > 1 ? MIN_WAIT_MS : SINGLE_WAIT_MS);
+      const isDue = now >= dueAt;
+      if (!isDue) this.deadline = earliest(this.deadline, dueAt);
       this.#unanswered.set(key, isDue ? sighting : last);
       const isNews = last === undefined || attempts !== last.attempts || at > after(last.at, MIN_WAIT_MS);
       return isDue && isNews ? { ...port, since: latest(at, after(now, -MAX_WAIT_MS)) } : [];
@@ -95,6 +99,7 @@ export class PortRecords {
       const record = this.#recordOf({ ip, protocol, port });
       // The same answer's time differs by a few milliseconds between two reads.
       if (at > after(record.answeredAt ?? instant(0), 100)) record.busyReads += 1;
+      if (record.busyReads >= BUSY_READS) record.busyAt = at;
       this.noteAnswer(record.port, at);
       if (protocol === IPPROTO_TCP && needsFirstProbe(record, at)) untested.push(record.port);
     }
@@ -114,6 +119,12 @@ export class PortRecords {
     record.answeredAt = latest(record.answeredAt ?? at, at);
     const family = familyOf(port.ip);
     if (port.protocol === IPPROTO_TCP) this.answeredAt[family] = latest(this.answeredAt[family], at);
+  }
+
+  /** Whether the port kept answering until shortly before this time. */
+  wasBusyUntil(port: VipPort, at: Instant): boolean {
+    const busyAt = this.#records.get(vipPortKey(port))?.busyAt;
+    return busyAt !== undefined && at <= after(busyAt, BUSY_GAP_MS);
   }
 
   /** The VIPs that have answered a client or a probe after this time. */

@@ -57,8 +57,9 @@ export async function runRound(
     : await options.secondOpinion(target.value, comparison.self.node);
   if (opinion === 'overloaded') return EXCUSED;
   const isAmbiguous = opinion === 'ambiguous' && (await options.observer.wasProbed(port));
-  if (isAmbiguous && records.answeredAt[familyOf(port.ip)] > round.since) {
-    // The host forwards the packets of other ports, so the cause is this Service's policy.
+  const forwardsOthers = records.answeredAt[familyOf(port.ip)] > round.since;
+  // A policy against strangers and nodes would not have ended the answers to the port's steady clients.
+  if (isAmbiguous && forwardsOthers && !(round.hasClients && records.wasBusyUntil(port, round.since))) {
     records.setProbes(port, 'refused', now());
     return EXCUSED;
   }

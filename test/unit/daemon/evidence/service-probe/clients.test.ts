@@ -120,12 +120,25 @@ describe('where a policy refuses probes', () => {
       cluster.serve('other', { status: [OTHER] });
       cluster.publish();
       cluster.settings.secondOpinion = 'ambiguous';
+      cluster.idle.add(VIP);
+      await cluster.run(MINUTE_MS);
+      cluster.strangers.add(VIP);
       cluster.broken.add(areOthersServed ? `h1 ${VIP}` : 'h1');
       await cluster.run(9_000);
       assert.deepEqual(cluster.doubtsAbout('h1'), []);
       await cluster.run(MINUTE_MS);
       assert.equal(cluster.doubtsAbout('h1').includes(VIP), !areOthersServed);
     });
+
+  test('it cannot explain that the steady clients of a port have lost their answers too', async (t) => {
+    const cluster = await serving(t);
+    cluster.serve('other', { status: [OTHER] });
+    cluster.publish();
+    cluster.settings.secondOpinion = 'ambiguous';
+    cluster.broken.add(`h1 ${VIP}`);
+    await cluster.run(FULL_MS);
+    assert.deepEqual(cluster.doubtsAbout('h1'), [VIP]);
+  });
 
   test('it cannot explain probes that are lost before they reach the proxy', async (t) => {
     const cluster = await serving(t);
@@ -150,6 +163,16 @@ test("a fault that begins just after a port's only client is not taken for a pol
   await cluster.run(10_000);
   cluster.idle.clear();
   await cluster.run(EARLY_MS);
+  assert.deepEqual(cluster.doubtsAbout('h1'), [VIP]);
+});
+
+test('a single rejected client begins a check', async (t) => {
+  const cluster = await serving(t);
+  cluster.idle.add(VIP);
+  await cluster.run(MINUTE_MS);
+  cluster.broken.add('h1');
+  cluster.host('h1').observer.attempt({ ip: VIP, protocol: 6, port: 80 });
+  await cluster.run(2 * EARLY_MS);
   assert.deepEqual(cluster.doubtsAbout('h1'), [VIP]);
 });
 
