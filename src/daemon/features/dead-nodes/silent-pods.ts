@@ -4,7 +4,7 @@
  *
  *   a client's SYN has waited for MIN_WAIT_MS     suspect: this host tests the port, about once per second
  *   a test fails                                  silent; the Service's other pods on that node become suspects
- *   another pod of the port answers               its silent pods are avoided. If no client shows that, another pod is tested
+ *   another pod of the port accepts a test        its silent pods are avoided. That pod is the control
  *   the pod accepts a test or a client            forgotten
  *   all pods of the port are silent               none is avoided, and they are forgotten once no client waits
  *
@@ -59,6 +59,8 @@ type Suspect = {
   readonly pod: PodPort;
   /** The pod has accepted nobody since then. */
   readonly since: Instant;
+  /** Tested only to learn whether tests work on this port. */
+  isControl?: true;
   testedAt: Instant | undefined;
   isTesting: boolean;
   failures: number;
@@ -73,14 +75,15 @@ type Port = {
   readonly namespace: string;
   readonly suspects: Map<string, Suspect>;
   waitedAt: Instant;
-  /** Some pod has answered since another one fell silent. */
+  /** Some pod has accepted a test since another one fell silent. */
   hasAlternative: boolean;
 };
 
 export class SilentPods {
-  /** By `PortPods.id`. The limit on the watched VIPs bounds these three. */
+  /** By `PortPods.id`. The limit on the watched VIPs bounds these four. */
   readonly #ports = new Map<string, Port>();
   readonly #answeredAt = new Map<string, Instant>();
+  readonly #passedTestAt = new Map<string, Instant>();
   readonly #dampers = new Map<string, FlapDamper>();
   #hasNewFailure = false;
   #deadline = NEVER;
@@ -126,7 +129,8 @@ export class SilentPods {
   }
 
   #forgetOld(now: Instant): void {
-    for (const [key, at] of this.#answeredAt) if (now > after(at, MEMORY_MS)) this.#answeredAt.delete(key);
+    for (const times of [this.#answeredAt, this.#passedTestAt])
+      for (const [key, at] of times) if (now > after(at, MEMORY_MS)) times.delete(key);
     for (const [key, damper] of this.#dampers) if (damper.hasExpired(now)) this.#dampers.delete(key);
   }
 
@@ -136,6 +140,11 @@ export class SilentPods {
 
   #hasAnswered(key: string, since: Instant): boolean {
     const at = this.#answeredAt.get(key);
+    return at !== undefined && at >= since;
+  }
+
+  #hasPassedTest(key: string, since: Instant): boolean {
+    const at = this.#passedTestAt.get(key);
     return at !== undefined && at >= since;
   }
 
@@ -165,9 +174,16 @@ export class SilentPods {
       suspect.removedAt = pods.has(key) ? undefined : (suspect.removedAt ?? now);
       const isGone =
         suspect.removedAt !== undefined && (!isAvoided || now >= after(suspect.removedAt, PROXY_LAG_MS));
-      if (this.#hasAnswered(key, suspect.since)) this.#acquit(port, key, now);
+      const hasAnswered = this.#hasAnswered(key, suspect.since);
+      const awaitsTest =
+        suspect.isControl &&
+        !suspect.silentAt &&
+        !port.hasAlternative &&
+        !this.#hasPassedTest(key, suspect.since);
+      const hasFailed = !hasAnswered && suspect.failures >= (this.#dampers.get(key)?.delay ?? 1);
+      if (hasAnswered && !awaitsTest) this.#acquit(port, key, now);
       else if (isGone || !(isAvoided || isWanted)) suspects.delete(key);
-      else if (suspect.silentAt === undefined && suspect.failures >= (this.#dampers.get(key)?.delay ?? 1)) {
+      else if (suspect.silentAt === undefined && hasFailed) {
         suspect.silentAt = now;
         newlySilent.push(suspect);
       }
@@ -197,13 +213,15 @@ export class SilentPods {
     if (silent.length === 0 || port.hasAlternative) return;
     const since = silent.reduce((first, each) => earliest(first, each.since), NEVER);
     const others = [...pods].filter(([key]) => !suspects.has(key));
-    port.hasAlternative = others.some(([key]) => this.#hasAnswered(key, since));
+    port.hasAlternative = others.some(([key]) => this.#hasPassedTest(key, since));
     if (port.hasAlternative) return;
     // As many controls as there are silent pods, so the search doubles while it fails. Pods on a suspect's node do not count.
     const nodes = new Set(silent.map(({ pod }) => pod.node));
     const controls = suspects.values().filter(({ pod, silentAt }) => !silentAt && !nodes.has(pod.node));
     const missing = Math.max(0, nodes.size - [...controls].length);
-    for (const [key, pod] of others.slice(0, missing)) suspects.set(key, suspectOf(pod, since));
+    const rank = ([key]: readonly [string, PodPort]) => Number(!this.#hasAnswered(key, since));
+    for (const [key, pod] of others.sort((left, right) => rank(left) - rank(right)).slice(0, missing))
+      suspects.set(key, { ...suspectOf(pod, since), isControl: true });
   }
 
   /** New suspects come first, then those whose last test is the oldest. */
@@ -233,7 +251,10 @@ export class SilentPods {
       pod: suspect.pod,
       finish: (result, finishedAt) => {
         suspect.isTesting = false;
-        if (result === 'accepted') this.#noteAnswer(podPortKey(suspect.pod), finishedAt);
+        if (result === 'accepted') {
+          this.#noteAnswer(podPortKey(suspect.pod), finishedAt);
+          this.#passedTestAt.set(podPortKey(suspect.pod), finishedAt);
+        }
         if (result === 'accepted' || result === 'unknown') return;
         suspect.lastFailure = result;
         suspect.failures += 1;

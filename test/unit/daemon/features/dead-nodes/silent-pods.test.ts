@@ -64,7 +64,7 @@ test('a pod is tested only after a SYN has waited, and avoided from a failed tes
   world.nowMs += MIN_WAIT_MS;
   assert.deepEqual(step(seen('web', ['b1'], MIN_WAIT_MS - 100)), []);
   assert.equal(machine.deadline, world.nowMs + 100);
-  assert.deepEqual(second(['b1'], ['a1']), ['b1']);
+  assert.deepEqual(second(['b1'], ['a1']), ['b1', 'a1'], 'a1 is the control');
   assert.deepEqual(avoided(), ['web b1']);
   for (let seconds = 0; seconds < 60; seconds++) assert.deepEqual(second(), ['b1']);
   assert.deepEqual(avoided(), ['web b1']);
@@ -97,11 +97,11 @@ test('a SYN causes one test if that succeeds, and no verdict if this host blocks
 test("a silent pod's neighbours on its node are tested without a client, unless they accept some", () => {
   const { second, fail, avoided } = host({ web: ['a1', 'a2', 'b1', 'b2', 'b3', 'b4'] });
   fail('b1', 'b2', 'b4');
-  assert.deepEqual(second(['b1'], ['a1', 'b4']), ['b1', 'b2', 'b3']);
+  assert.deepEqual(second(['b1'], ['a1', 'b4']), ['b1', 'b2', 'b3', 'a1']);
   assert.deepEqual(avoided(), ['web b1', 'web b2']);
 });
 
-test('without a client that shows an answering pod, another pod is tested', () => {
+test('the search for a control widens while its tests fail', () => {
   const { second, fail, avoided } = host({ web: ['a1', 'b1', 'c1', 'd1'] });
   fail('a1', 'd1');
   assert.deepEqual(second(['d1']), ['d1', 'a1', 'b1', 'c1']);
@@ -186,4 +186,15 @@ test('namespaces with thousands of silent pods leave room for the test of anothe
   world.nowMs += 1_000;
   const tested = step(waitingIn(large));
   assert.deepEqual([tested.length, tested.includes('b1'), tested.includes('p0')], [MAX_TESTS, true, false]);
+});
+
+test('a stranger takes no pod out where all pods accept their clients, but refuse tests', () => {
+  const { second, fail, avoided } = host({ web: ['a1', 'b1', 'c1'] });
+  fail('a1', 'b1', 'c1');
+  assert.deepEqual(second(['b1'], ['c1']), ['b1', 'c1']);
+  for (let seconds = 0; seconds < 10; seconds++) {
+    assert.deepEqual(avoided(), []);
+    assert.ok(second([], ['c1']).length <= 2);
+  }
+  assert.deepEqual(second([], ['c1']), []);
 });
