@@ -17,6 +17,7 @@ const LINGERING = [
   /^nft \w+ lbd-(dead-nodes|.*trial)/,
   // What recent clients have caused.
   /^nft \w+ lbd-observer set (?!ports|nics|pod-vips)\S+ has/,
+  /^nft \w+ lbd-replies set (heard|replied)-\d+ has/,
   // Rules and next hops for old connections. The sets and maps that steer new connections are compared.
   /^nft ip6? lbd(-spread\S*|-served\S*)?( |$)/,
   /^nft netdev lbd(?! set addresses-v\d has)/,
