@@ -91,10 +91,13 @@ export class ConntrackWatch {
     return this.#options.now() < this.#explainsUntil;
   }
 
-  /** A host yields as one does through which no Service answers, because all versions rank that alike. No VIP is spared. */
-  get facts(): OwnFacts {
+  /**
+   * A host yields as one does through which no Service answers, because all versions rank that alike. It spares only
+   * `selfContainedVips`, whose pods are all here: their flows would need a new entry in this table through any other host.
+   */
+  facts(selfContainedVips: readonly string[]): OwnFacts {
     if (!this.blocksClients) return {};
-    const doubt = { failsProbesV4: true, failsProbesV6: true, selfContainedVips: [] };
+    const doubt = { failsProbesV4: true, failsProbesV6: true, selfContainedVips };
     return { hasFullConntrack: true, ...(this.#state === 'yields' && doubt) };
   }
 

@@ -167,7 +167,7 @@ export class ForwardingWatch {
       const reason = this.#faultTextOf(test);
       if (reason !== undefined) return problem('host-not-forwarding', { reason });
       // A full conntrack table blocks the test like a firewall.
-      if (this.#conntrack.explainsFailures || this.#conntrack.blocksClients) return [];
+      if (this.#isShortOfEntries) return [];
       return test.warnings.problems(() => members()?.peers ?? [], now());
     });
     return this.#outage.isLasting ? [...ofTests, problem('kube-proxy-down', {})] : ofTests;
@@ -200,7 +200,9 @@ export class ForwardingWatch {
   start(): void {
     this.#stopPolling = pollEvery(1, () => {
       // This must not wait for a poll, whose queries take seconds while the table is full.
-      if (this.#conntrack.poll()) this.#publish();
+      const hasChanged = this.#conntrack.poll();
+      if (hasChanged) this.#publish();
+      if (hasChanged || this.#isShortOfEntries) void this.#listSelfContained();
       if (this.#isPollDue()) void this.#poll();
     });
     void this.#poll();
@@ -302,9 +304,20 @@ export class ForwardingWatch {
     return this.#found.targets;
   }
 
+  get #isShortOfEntries(): boolean {
+    return this.#conntrack.explainsFailures || this.#conntrack.blocksClients;
+  }
+
+  /** The list must be ready when a full conntrack table makes this host yield. */
+  async #listSelfContained(): Promise<void> {
+    this.#updateSelfContained(await this.#findTargets([]));
+    this.#publish();
+  }
+
   #updateSelfContained({ listed }: Targets): void {
     const lacksPods = this.#tests.some(({ verdict }) => isAboutPods(verdict.state));
-    const kept = lacksPods ? listed?.selfContainedVips().filter(this.#options.canKeep) : [];
+    const kept =
+      lacksPods || this.#isShortOfEntries ? listed?.selfContainedVips().filter(this.#options.canKeep) : [];
     if (kept !== undefined) this.#selfContainedVips = kept.slice(0, SETS.selfContainedVips.max);
   }
 
@@ -338,7 +351,7 @@ export class ForwardingWatch {
       selfContainedVips: [...selfContainedVips].slice(0, SETS.selfContainedVips.max),
       vipsWithoutEndpoints: this.#vipsWithoutEndpoints,
       hasFailedBootTest: this.#boot.hasJustTimedOut && !hasPassed,
-      ...this.#conntrack.facts,
+      ...this.#conntrack.facts(this.#selfContainedVips),
     };
     return { isBooting: !this.#boot.isOver, lacksProxy: this.#kubeProxy.lacksProxy, facts };
   }

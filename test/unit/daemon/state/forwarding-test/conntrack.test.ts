@@ -42,6 +42,18 @@ describe('a host whose conntrack table is full', () => {
       assert.deepEqual([cluster.yielding(), cluster.problems[0], cluster.states[0]], [[], [], 'proven']);
     });
 
+  test('keeps a VIP whose pods are all on it, because a move would only end its UDP flows', async (t) => {
+    const cluster = new ForwardingCluster(t, 3);
+    cluster.addPods([0]);
+    await cluster.run(5);
+    cluster.set(0, { ...FULL, holdsVips: true });
+    for (let second = 0; second < 60; second++) {
+      await cluster.run(1);
+      assert.equal(cluster.handsOver(0, VIP), false, `after ${second} s`);
+    }
+    assert.equal(cluster.states[0], 'failing');
+  });
+
   test('keeps its VIPs if it is alone', async (t) => {
     const cluster = await atRest(t, 1);
     cluster.set(0, FULL);
