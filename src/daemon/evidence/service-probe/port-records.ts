@@ -31,8 +31,10 @@ const DETOUR_DAMPING = {
   maxDelay: Number.POSITIVE_INFINITY,
   expiryMs: FORGIVE_AFTER_MS,
 };
-/** A TCP answer this recent shows that the host forwards, or that its clients will soon begin a check of their own. */
+/** A TCP answer this recent shows that the host forwards, or that its clients will soon begin a check. Its pod may be local, though. */
 const RECENT_MS = 3_000;
+/** Clients that fail within this time of a port's last answer are probably no strangers. */
+const STOPPED_MS = 60_000;
 
 export type FailingPortSighting = VipPort & { readonly since: Instant };
 
@@ -166,9 +168,15 @@ export class PortRecords {
     this.#recordOf(port).triedAt = now;
   }
 
+  hasStoppedAnswering(port: FailingPortSighting): boolean {
+    const answeredAt = this.#records.get(vipPortKey(port))?.answeredAt;
+    return answeredAt !== undefined && port.since <= after(answeredAt, STOPPED_MS);
+  }
+
   /** Whether the failing clients of a port that probes cannot judge may have other ports probed now. Counts that if so. */
-  takeDetour({ since, ...port }: FailingPortSighting, now: Instant): boolean {
-    if (this.answeredAt[familyOf(port.ip)] > earliest(since, after(now, -RECENT_MS))) return false;
+  takeDetour(port: FailingPortSighting, now: Instant): boolean {
+    const forwardsOthers = this.answeredAt[familyOf(port.ip)] > earliest(port.since, after(now, -RECENT_MS));
+    if (forwardsOthers && !this.hasStoppedAnswering(port)) return false;
     const record = this.#recordOf(port);
     const { forwardedAt = NEVER, answeredAt = 0 } = record;
     const isDropped = forwardedAt < this.#forwardedReadAt;

@@ -118,10 +118,14 @@ export class Targets {
 
   /**
    * Chooses the hosts for one round; undefined if this host cannot be probed, or has no control. The hosts take turns, so that one
-   * broken host decides nothing. A control need not be eligible: a drained host's rules work too. `prefersOwner`: whether the owner
-   * of a layer 2 VIP is the first choice, or the last.
+   * broken host decides nothing. A control need not be eligible: a drained host's rules work too. `owner`: whether the owner
+   * of a layer 2 VIP is the first choice, the last, or takes its turn.
    */
-  comparisonFor(target: Target, turn: number, prefersOwner = false): Comparison | undefined {
+  comparisonFor(
+    target: Target,
+    turn: number,
+    owner: 'first' | 'last' | 'in-turn' = 'last',
+  ): Comparison | undefined {
     const self = this.#self();
     if (self === undefined || this.whyNotThrough(self, target) !== undefined) return undefined;
     const { running } = this.#sources.peers();
@@ -133,7 +137,8 @@ export class Targets {
       return undefined;
     };
     const isControl = (peer: Peer) => this.pathThrough(peer, target).ok;
-    const isPreferred = ({ name }: Peer) => (name === target.vip.owner) === prefersOwner;
+    const isPreferred = ({ name }: Peer) =>
+      owner === 'in-turn' || (name === target.vip.owner) === (owner === 'first');
     const control = inTurn((peer) => isPreferred(peer) && isControl(peer)) ?? inTurn(isControl);
     if (control === undefined) return undefined;
     if (target.service.externalTrafficPolicy !== 'Local') {
@@ -172,6 +177,12 @@ export class Targets {
     const family = FAMILY_NAMES[familyOf(ip)];
     const pods = slices.flatMap(({ addressType, ready = [] }) => (addressType === family ? ready : []));
     return pods.length > 0 && pods.every(({ node }) => node === this.#self()?.node);
+  }
+
+  /** Whether an answer on the port shows that this host reaches the pods of other nodes. */
+  hasOnlyRemotePods(port: ServicePortAt): boolean {
+    const target = this.targetOf(port);
+    return target.ok && !target.value.nodes.has(this.#self()?.node);
   }
 
   /** For each of the VIP's Services, the first port that can be probed through this host. */

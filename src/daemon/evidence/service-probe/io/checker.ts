@@ -78,17 +78,24 @@ export class Checker {
     this.#armTimer();
   }
 
-  /** Lets ports of two namespaces speak for one that probes cannot judge, if possible from `preferred`. A suspicion brings in the others. */
-  sample(family: Family, preferred: readonly ServicePortAt[]): void {
+  /**
+   * Lets ports of two namespaces speak for one that probes cannot judge. A suspicion brings in the others. Ports without a pod on this host
+   * come first, because only they show a broken tunnel. Others than `preferred` may wake an application, so they are the last resort.
+   */
+  sample(family: Family, preferred: readonly ServicePortAt[], needsRemotePods: boolean): void {
     const now = this.#options.now();
     if (now < this.#sampleAt) return;
     this.#sampleAt = after(now, TURN_MS);
-    const known = preferred
-      .values()
-      .filter((port) => this.canJudge(port))
-      .take(SWEEP_PORTS)
-      .toArray();
-    const ports = known.length > 0 ? known : this.#portsInTurn(family).take(SWEEP_PORTS);
+    const isRemote = (port: ServicePortAt) => this.#options.targets.hasOnlyRemotePods(port);
+    const judged = () => preferred.values().filter((port) => this.canJudge(port));
+    const choices = [
+      judged().filter(isRemote),
+      ...(needsRemotePods ? [this.#portsInTurn(family).filter(isRemote)] : []),
+      judged(),
+      this.#portsInTurn(family),
+    ];
+    const lists = choices.values().map((choice) => choice.take(SWEEP_PORTS).toArray());
+    const ports = lists.find((list) => list.length > 0) ?? [];
     for (const port of fairOrder(ports, ({ service }) => namespaceOf(service)).slice(0, 2)) this.check(port);
   }
 

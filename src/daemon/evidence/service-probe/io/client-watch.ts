@@ -121,7 +121,7 @@ export class ClientWatch {
       return;
     const family = familyOf(port.ip);
     const recent = records.recentPorts(family).flatMap((each) => this.#watched.get(vipPortKey(each)) ?? []);
-    checker.sample(family, recent.map(portAt));
+    checker.sample(family, recent.map(portAt), records.hasStoppedAnswering(failing));
   }
 
   /** A probe is evidence only where probes work. So each port gets one while it is known to answer clients. */

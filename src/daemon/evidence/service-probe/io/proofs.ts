@@ -84,7 +84,7 @@ export class Proofs {
     const { targets, probes } = this.#options;
     for (const [turn, count] of [1, PROBES_PER_COMPARISON].entries()) {
       const target = targets.targetOf(port);
-      const comparison = target.ok ? targets.comparisonFor(target.value, turn, true) : undefined;
+      const comparison = target.ok ? targets.comparisonFor(target.value, turn, 'first') : undefined;
       if (comparison === undefined) return 'unknown';
       const { own, controlAnswers } = await probes.compare(comparison, count, turn > 0);
       if (own === 'answered') return 'answered';

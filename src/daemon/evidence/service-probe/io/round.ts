@@ -32,7 +32,8 @@ export async function runRound(
   const target = targets.targetOf(round.port);
   if (!target.ok) return EXCUSED;
   const doProbesWork = records.probesAt(port) === 'work';
-  const offered = targets.comparisonFor(target.value, round.number);
+  // The only other control may have all the pods, which is not conclusive.
+  const offered = targets.comparisonFor(target.value, round.number, round.isSuspect ? 'in-turn' : 'last');
   const comparison = offered?.isFair || doProbesWork ? offered : undefined;
   if (comparison === undefined && !(round.hasClients && doProbesWork))
     // A suspicion outlasts a restart of the control's lbd.

@@ -21,7 +21,7 @@ type Port = Pick<VipPort, 'ip' | 'port'>;
 
 export type WitnessOptions = Pick<FeatureHost, 'peers' | 'sendReport' | 'now'> & {
   readonly observer: Pick<Observer, 'answeredAt' | 'unansweredPorts'>;
-  readonly records: Pick<PortRecords, 'probesAt'>;
+  readonly records: Pick<PortRecords, 'probesAt' | 'setProbes'>;
 };
 
 export class Witness {
@@ -55,10 +55,17 @@ export class Witness {
     const { observer, records, now } = this.#options;
     const [port, since] = [tcpPortOf(at), now()];
     await sleep(WITNESS_MS);
-    if (((await observer.answeredAt(port)) ?? 0) > since) return 'answered';
+    const answeredAt = await observer.answeredAt(port);
+    if (answeredAt !== undefined && answeredAt > since) {
+      // A policy may have come after the port's one probe.
+      if (records.probesAt(port) === 'work') records.setProbes(port, 'unknown', now());
+      return 'answered';
+    }
     if ((await observer.unansweredPorts()).some((each) => vipPortKey(each) === vipPortKey(port)))
       return 'failing';
-    // Without a client now, what the last ones got decides.
-    return ({ refused: 'answered', work: 'failing', unknown: 'unknown' } as const)[records.probesAt(port)];
+    // Without a client now, what the last ones got decides. A recent answer may have come after such a policy, or before a fault.
+    const probes = records.probesAt(port);
+    if (probes === 'refused') return 'answered';
+    return probes === 'work' && answeredAt === undefined ? 'failing' : 'unknown';
   }
 }

@@ -222,6 +222,35 @@ for (const [name, change] of Object.entries({
   });
 }
 
+test('with a broken tunnel, the answers of a local pod do not keep a dead UDP VIP', async (t) => {
+  const cluster = await serving(t, THREE, {}, ['h1']);
+  const idle = [ip('10.0.0.202'), ip('10.0.0.203')];
+  cluster.serve('dns', { ...UDP, status: [OTHER] }, ['h2', 'h3']);
+  for (const [index, vip] of idle.entries()) {
+    cluster.serve('idle', { namespace: `tenant-${index}`, status: [vip] }, ['h2', 'h3']);
+    cluster.idle.add(vip);
+  }
+  cluster.publish();
+  await cluster.run(10_000);
+  for (const vip of [OTHER, ...idle]) cluster.broken.add(`h1 ${vip}`);
+  await cluster.run(FULL_MS);
+  assert.deepEqual(cluster.doubtsAbout('h1'), [OTHER, ...idle]);
+});
+
+test('a host that has lost some VIPs loses its UDP VIP too, although only their new owner makes that conclusive', async (t) => {
+  const cluster = new ProbingHosts(t, THREE);
+  const shop = ip('10.0.0.202');
+  cluster.serve('web', {}, ['h2']);
+  cluster.serve('shop', { namespace: 'other', status: [shop] }, ['h2']);
+  cluster.serve('dns', { ...UDP, status: [OTHER] }, ['h2']);
+  for (const vip of [VIP, shop]) cluster.move(vip, 'h3');
+  cluster.publish();
+  await cluster.run(10_000);
+  cluster.broken.add('h1');
+  await cluster.run(FULL_MS);
+  assert.ok(cluster.doubtsAbout('h1').includes(OTHER));
+});
+
 test('a server that never answers causes ever fewer probes, and none while TCP clients are answered', async (t) => {
   const cluster = await serving(t);
   cluster.serve('syslog', { ...UDP, status: [OTHER] });

@@ -51,7 +51,7 @@ export class ModelObserver {
   }
 
   async answeredAt(port: VipPort): Promise<Instant | undefined> {
-    return this.#answered.get(vipPortKey(port))?.at;
+    return alive(this.#answered, 70_000).get(vipPortKey(port))?.at;
   }
 
   async wasProbed(): Promise<boolean> {

@@ -49,6 +49,16 @@ test('an owner that loses all probes says what its clients get', async (t) => {
   assert.equal((await clients('h2'))[0], 'failing');
 });
 
+test('an owner does not blame itself between two clients that it answers', async (t) => {
+  const cluster = serving(t);
+  await cluster.run(10_000);
+  cluster.losesProbes.add('h1');
+  cluster.idle.add(VIP);
+  assert.equal((await resultsOn(cluster, 'h2'))[0]?.clients, undefined);
+  await cluster.run(90_000);
+  assert.equal((await resultsOn(cluster, 'h2'))[0]?.clients, 'failing');
+});
+
 test('an answer to an earlier probe does not pass for one to a client', async (t) => {
   const cluster = serving(t);
   cluster.idle.add(VIP);
