@@ -51,6 +51,8 @@ type PortRecord = {
   silences?: { readonly count: number; readonly lastAt: Instant };
   /** `work`: a probe has been answered. A time: probes were lost then, although the port worked. */
   probes?: 'work' | Instant | undefined;
+  /** Whether a client was answered between two lost probes. Otherwise their refusal is only an assumption. */
+  isRefusalSeen?: boolean;
   /** When the port's one probe was last tried. */
   triedAt?: Instant | undefined;
   /** When it was lost. */
@@ -154,14 +156,23 @@ export class PortRecords {
   setProbes(port: VipPort, result: ReturnType<PortRecords['probesAt']>, now: Instant): void {
     const record = this.#recordOf(port);
     record.probes = { work: 'work' as const, refused: now, unknown: undefined }[result];
-    [record.triedAt, record.lostAt] = [undefined, undefined];
+    [record.triedAt, record.lostAt, record.isRefusalSeen] = [undefined, undefined, false];
+  }
+
+  /** Whether the port is known to answer clients while it loses probes. */
+  refusesOnlyProbes(port: VipPort): boolean {
+    const { probes, answeredAt = 0, isRefusalSeen = false } = this.#records.get(vipPortKey(port)) ?? {};
+    return typeof probes === 'number' && (isRefusalSeen || answeredAt > probes);
   }
 
   /** A fault may have begun just after the client's answer. So the port refuses probes only if that repeats after a further answer. */
   noteLostProbe(port: VipPort, now: Instant): void {
     const record = this.#recordOf(port);
-    if (record.lostAt !== undefined) this.setProbes(port, 'refused', now);
-    else [record.triedAt, record.lostAt] = [undefined, now];
+    if (record.lostAt === undefined) [record.triedAt, record.lostAt] = [undefined, now];
+    else {
+      this.setProbes(port, 'refused', now);
+      record.isRefusalSeen = true;
+    }
   }
 
   noteFirstProbe(port: VipPort, now: Instant): void {

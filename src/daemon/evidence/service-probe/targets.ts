@@ -50,6 +50,10 @@ export class Targets {
     return self !== undefined && (whyNotHost(self) ?? whyNotInCluster(host(), ebpfProxy())) === undefined;
   }
 
+  get ownNode(): string | undefined {
+    return this.#self()?.node;
+  }
+
   /** Undefined if `ip` is not a VIP that hosts with gossip serve. */
   vipAt(ip: Ip): ProbedVip | undefined {
     const ownership = this.#sources.election()?.ownership;

@@ -15,11 +15,12 @@ const KERNEL_TIMEOUT_MS = 200;
 const MAX_PODS = 3;
 
 /**
- * `overloaded`: the pods of a Local Service are reachable, but accept nothing from their own host either. `ambiguous`: all pods of a
+ * `overloaded`: the pods of a Local Service are reachable, but accept nothing from their own host either. `accepting`: one
+ * of them does. `ambiguous`: all pods of a
  * Cluster Service are here, and the VIP works for this host. They see the sender of a probe through this host, but not of one through the
  * control, which masquerades it. So a policy against the nodes looks like a fault.
  */
-export type SecondOpinion = 'overloaded' | 'ambiguous' | undefined;
+export type SecondOpinion = 'overloaded' | 'accepting' | 'ambiguous' | undefined;
 
 export async function secondOpinion(
   { vip, service, port, pods }: Target,
@@ -30,12 +31,13 @@ export async function secondOpinion(
     return own.length === pods.length && (await probeTcpPath(vip.ip, port)) === 'accepted'
       ? 'ambiguous'
       : undefined;
-  const areStalled = await Promise.all(
+  const results = await Promise.all(
     own
       .slice(0, MAX_PODS)
-      .map(async (pod) => (await isReachable(pod.ip)) && (await probeTcpPath(pod.ip, pod.port)) === 'failed'),
+      .map(async (pod) => ((await isReachable(pod.ip)) ? probeTcpPath(pod.ip, pod.port) : undefined)),
   );
-  return areStalled.length > 0 && areStalled.every(Boolean) ? 'overloaded' : undefined;
+  if (results.includes('accepted')) return 'accepting';
+  return results.length > 0 && results.every((result) => result === 'failed') ? 'overloaded' : undefined;
 }
 
 /** Whether the pod's kernel rejects a datagram, which it does however busy the application is. */

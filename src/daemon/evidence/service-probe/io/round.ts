@@ -50,8 +50,11 @@ export async function runRound(
     records.setProbes(port, 'unknown', now());
     return ANSWERED;
   }
-  if (comparison === undefined || controlAnswers === 0)
-    return { kind: 'unanswered', controlAnswers: 0, showsOutage: doProbesWork && own === 'lost' };
+  if (comparison === undefined || controlAnswers === 0) {
+    const showsOutage =
+      doProbesWork && own === 'lost' && !(await mayBeStrangers(options, round, target.value));
+    return { kind: 'unanswered', controlAnswers: 0, showsOutage };
+  }
 
   const opinion = round.isFailing
     ? undefined
@@ -65,6 +68,18 @@ export async function runRound(
     return EXCUSED;
   }
   return { kind: 'unanswered', controlAnswers, isConclusive: comparison.isConclusive, isAmbiguous };
+}
+
+/** The pods of a Local Service see who sends. So a policy that came after the port's one probe may refuse all probes and a stranger. */
+async function mayBeStrangers(options: RoundOptions, round: Round, target: Target): Promise<boolean> {
+  const { records, targets, secondOpinion } = options;
+  const node = targets.ownNode;
+  if (!round.hasClients || node === undefined || target.service.externalTrafficPolicy !== 'Local')
+    return false;
+  return (
+    !records.wasBusyUntil(tcpPortOf(round.port), round.since) &&
+    (await secondOpinion(target, node)) === 'accepting'
+  );
 }
 
 /** Without a control, the probes can still show an outage. */

@@ -21,7 +21,7 @@ type Port = Pick<VipPort, 'ip' | 'port'>;
 
 export type WitnessOptions = Pick<FeatureHost, 'peers' | 'sendReport' | 'now'> & {
   readonly observer: Pick<Observer, 'answeredAt' | 'unansweredPorts'>;
-  readonly records: Pick<PortRecords, 'probesAt' | 'setProbes'>;
+  readonly records: Pick<PortRecords, 'probesAt' | 'setProbes' | 'refusesOnlyProbes'>;
 };
 
 export class Witness {
@@ -64,8 +64,7 @@ export class Witness {
     if ((await observer.unansweredPorts()).some((each) => vipPortKey(each) === vipPortKey(port)))
       return 'failing';
     // Without a client now, what the last ones got decides. A recent answer may have come after such a policy, or before a fault.
-    const probes = records.probesAt(port);
-    if (probes === 'refused') return 'answered';
-    return probes === 'work' && answeredAt === undefined ? 'failing' : 'unknown';
+    if (records.refusesOnlyProbes(port)) return 'answered';
+    return records.probesAt(port) === 'work' && answeredAt === undefined ? 'failing' : 'unknown';
   }
 }

@@ -140,6 +140,18 @@ describe('where a policy refuses probes', () => {
     assert.deepEqual(cluster.doubtsAbout('h1'), [VIP]);
   });
 
+  for (const wasBusy of [false, true])
+    test(`later, a Local Service whose pod accepts its own host has ${wasBusy ? 'an outage if it was busy' : 'no outage for a stranger'}`, async (t) => {
+      const cluster = await serving(t, THREE, LOCAL);
+      cluster.settings.secondOpinion = 'accepting';
+      if (!wasBusy) cluster.idle.add(VIP);
+      await cluster.run(MINUTE_MS);
+      cluster.strangers.add(VIP);
+      for (const name of cluster.hosts.keys()) cluster.broken.add(name);
+      await cluster.run(FULL_MS);
+      assert.deepEqual(cluster.failuresOn('h2'), wasBusy ? ['default/web on no host'] : []);
+    });
+
   test('it cannot explain probes that are lost before they reach the proxy', async (t) => {
     const cluster = await serving(t);
     cluster.serve('other', { status: [OTHER] });

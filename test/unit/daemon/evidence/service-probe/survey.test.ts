@@ -59,6 +59,18 @@ test('an owner does not blame itself between two clients that it answers', async
   assert.equal((await resultsOn(cluster, 'h2'))[0]?.clients, 'failing');
 });
 
+test('an owner that only assumes a policy does not claim that it answers clients', async (t) => {
+  const cluster = serving(t);
+  cluster.serve('other', { status: [ip('10.0.0.201')] });
+  cluster.publish();
+  cluster.settings.secondOpinion = 'ambiguous';
+  cluster.broken.add(`h1 ${VIP}`);
+  await cluster.run(20_000);
+  cluster.idle.add(VIP);
+  await cluster.run(20_000);
+  assert.equal((await resultsOn(cluster, 'h2'))[0]?.clients, undefined);
+});
+
 test('an answer to an earlier probe does not pass for one to a client', async (t) => {
   const cluster = serving(t);
   cluster.idle.add(VIP);
