@@ -6,7 +6,7 @@ import { Cluster } from '../../support/cluster.ts';
 import { eventually } from '../../support/cluster-waits.ts';
 import { untilOthersPrepared } from '../../support/former-owners.ts';
 import { listed } from '../../support/nft-listing.ts';
-import { serve, startNodes, untilAnswered } from '../../support/probe-lab.ts';
+import { knock, serve, startNodes, untilAnswered } from '../../support/probe-lab.ts';
 import { POOL, SKIP } from '../../support/scenario.ts';
 import { listPods, Nodes, podOf } from '../../support/stand-ins/kube-proxy.ts';
 
@@ -78,7 +78,11 @@ test('a previous owner whose firewall drops forwarded packets resets the connect
 
   // The forwarding test bypasses this chain, so only the Service probe finds the fault.
   await owner.run(['nft', 'table ip docker { chain c { type filter hook forward priority 0; drop; }; }']);
-  await followOwner(cluster, ip, owner);
+  {
+    // It needs a new client that gets no answer.
+    await using _client = await knock(cluster.client, [ip]);
+    await followOwner(cluster, ip, owner);
+  }
   await busy.closeAndAssert({ ended: COUNT });
 
   await owner.run(['nft', 'delete table ip docker']);
