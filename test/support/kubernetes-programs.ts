@@ -18,7 +18,8 @@ const VARIABLES: Partial<Record<KubernetesProgram, string>> = {
   'kube-proxy': 'KUBE_PROXY',
 };
 
-export type KubernetesProgram = 'kube-apiserver' | 'kube-proxy' | 'etcd' | 'traefik' | 'actionlint';
+export type KubernetesProgram =
+  'kubectl' | 'kube-apiserver' | 'kube-proxy' | 'etcd' | 'traefik' | 'actionlint';
 
 export function kubernetesProgram(name: KubernetesProgram, minor: Minor = NEWEST_MINOR): string {
   if (minor !== NEWEST_MINOR && name.startsWith('kube-'))

@@ -31,7 +31,7 @@ export function openUserCredentials(
   try {
     return new Credentials({
       path,
-      laterPaths,
+      asKubectl: { laterPaths, env, pipedTexts: new Map() },
       context: context || undefined,
       mayBeExposed: true,
       hasTerminal: prompt !== undefined,

@@ -6,6 +6,7 @@ import { isIP } from 'node:net';
 import { checkServerIdentity, createSecureContext, type PeerCertificate } from 'node:tls';
 import { KubeConfig } from '@kubernetes/client-node/dist/config.js';
 import { LbdError } from '../../../lib/errors.ts';
+import { isProxyUrl, NOT_A_PROXY_URL } from './proxy-variables.ts';
 import type { TlsMaterial } from './tls-material.ts';
 
 /** TCP keepalive detects a dead idle connection after this time plus 10 probes at 1 s (libuv's defaults). */
@@ -79,12 +80,8 @@ function contextOf({ ca, cert, key }: TlsMaterial) {
 
 /** Creates a proxy agent with @kubernetes/client-node, which supports all proxy types. A fresh KubeConfig avoids its agent cache. */
 async function proxyAgent(options: AgentOptions, proxyUrl: string): Promise<HttpAgent> {
-  if (!URL.canParse(proxyUrl) || !/^(?:https?|socks\w*):$/.test(new URL(proxyUrl).protocol)) {
-    throw new LbdError(
-      'kube.credentials',
-      'the proxy-url of the kubeconfig is not a proxy URL: expected http://, https:// or socks5://HOST:PORT',
-    );
-  }
+  if (!isProxyUrl(proxyUrl))
+    throw new LbdError('kube.credentials', `the proxy-url of the kubeconfig ${NOT_A_PROXY_URL}`);
   const { server, tls, skipsVerification, serverName } = options;
   const base64 = (pem = '') => Buffer.from(pem).toString('base64');
   const kubeConfig = new KubeConfig();

@@ -12,7 +12,7 @@ import type { Instant } from '../../../lib/time.ts';
 import { supersedes } from '../../account-token.ts';
 import { type AgentOptions, makeAgent } from './agents.ts';
 import type { ExecPlugin } from './exec-plugin.ts';
-import { type LoadedKubeconfig, loadKubeconfig } from './kubeconfig.ts';
+import { type AsKubectl, type LoadedKubeconfig, loadKubeconfig } from './kubeconfig.ts';
 import {
   authorityDigests,
   type CertificateStatus,
@@ -32,14 +32,13 @@ const IN_CLUSTER_NAME = 'kubernetes.default.svc';
 
 export type Connection = {
   readonly server: URL;
-  readonly headers: Readonly<Record<string, string>>;
+  readonly headers: Readonly<Record<string, string | string[]> & { authorization?: string }>;
   readonly agent: Agent;
 };
 
 export type CredentialsOptions = {
   readonly path: string;
-  /** More files to merge, as from KUBECONFIG. */
-  readonly laterPaths?: readonly string[];
+  readonly asKubectl?: AsKubectl;
   readonly context: string | undefined;
   readonly logger: Logger;
   readonly now: () => Instant;
@@ -96,8 +95,8 @@ export class Credentials {
   }
 
   #load(): LoadedKubeconfig {
-    const { path, context, mayBeExposed, laterPaths } = this.#options;
-    return loadKubeconfig(path, context, mayBeExposed, laterPaths);
+    const { path, context, mayBeExposed, asKubectl } = this.#options;
+    return loadKubeconfig(path, context, mayBeExposed, asKubectl);
   }
 
   get context(): string {
@@ -120,7 +119,7 @@ export class Credentials {
 
   /** Redacts the request credentials from responses that echo them. */
   get filter(): SecretFilter {
-    const header = this.#connection?.headers['authorization'] ?? '';
+    const header = this.#connection?.headers.authorization ?? '';
     if (this.#cachedFilter?.header !== header) {
       const value = header.replace(/^\S+\s+/, '');
       // Basic authentication encodes the password in base64, so redact the decoded password too.
@@ -201,7 +200,7 @@ export class Credentials {
   /** Returns the client certificate's validity. Undefined if lbd has a token, or a plugin that renews its own certificate. */
   certificate(wallNowMs: number): CertificateStatus | undefined {
     const isCertificateOnly =
-      this.#kubeconfig.exec === undefined && this.#connection?.headers['authorization'] === undefined;
+      this.#kubeconfig.exec === undefined && this.#connection?.headers.authorization === undefined;
     return this.#clientCertPem === undefined || !isCertificateOnly
       ? undefined
       : certificateStatus(this.#clientCertPem, wallNowMs);
@@ -231,13 +230,11 @@ export class Credentials {
       this.#reload();
       this.#checkedAt = Number.NEGATIVE_INFINITY;
       // A rejected renewed token may be from another cluster with the same account name. Fall back to the kubeconfig's token.
-      if (connection.headers['authorization'] === `Bearer ${this.#renewedToken}`)
-        this.#renewedToken = undefined;
+      if (connection.headers.authorization === `Bearer ${this.#renewedToken}`) this.#renewedToken = undefined;
     }
     const renewed = await this.current();
     return (
-      renewed.headers['authorization'] !== connection.headers['authorization'] ||
-      renewed.agent !== connection.agent
+      renewed.headers.authorization !== connection.headers.authorization || renewed.agent !== connection.agent
     );
   }
 
@@ -274,10 +271,10 @@ export class Credentials {
       );
     }
     this.#pluginTls = options;
-    const headers = this.#buildHeaders(options, loaded.tokenFile);
+    const headers = { ...loaded.impersonation, ...this.#buildHeaders(options, loaded.tokenFile) };
     const agent = await this.#currentAgent(loaded, options);
     const previous = this.#connection;
-    const same = previous?.agent === agent && previous.headers['authorization'] === headers['authorization'];
+    const same = previous?.agent === agent && previous.headers.authorization === headers.authorization;
     if (previous === undefined || !same || previous.server.href !== new URL(loaded.server).href) {
       this.#connection = { server: new URL(loaded.server), headers, agent };
       if (previous !== undefined && previous.agent !== agent) closeIdleSockets(previous.agent);
@@ -286,7 +283,7 @@ export class Credentials {
     return this.#connection ?? { server: new URL(loaded.server), headers, agent };
   }
 
-  #buildHeaders(options: RequestOptions, tokenFile: NamedFile | undefined): Readonly<Record<string, string>> {
+  #buildHeaders(options: RequestOptions, tokenFile: NamedFile | undefined): Connection['headers'] {
     const headers: Record<string, string> = {};
     for (const [name, value] of Object.entries(options.headers ?? {})) {
       if (typeof value === 'string') headers[name.toLowerCase()] = value.trim();
@@ -306,7 +303,7 @@ export class Credentials {
     } catch (error) {
       this.#reportProblem(errorText(error));
     }
-    const last = this.#connection?.headers['authorization']?.replace(/^Bearer /, '');
+    const last = this.#connection?.headers.authorization?.replace(/^Bearer /, '');
     return last ?? this.#kubeconfig.kubeConfig.getCurrentUser()?.token;
   }
 
@@ -391,6 +388,7 @@ function noKubeconfig(): LoadedKubeconfig {
     kubeConfig: new KubeConfig(),
     server: '',
     proxyUrl: undefined,
+    impersonation: {},
     tls: { 'certificate-authority': NO_SOURCE, 'client-certificate': NO_SOURCE, 'client-key': NO_SOURCE },
     tokenFile: undefined,
     exec: undefined,

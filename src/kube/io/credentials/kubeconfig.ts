@@ -1,16 +1,18 @@
 /** Loads and validates a kubeconfig. lbd reads the token, CA and key files itself, as @kubernetes/client-node reads them only once. */
 
-import { readFileSync, statSync } from 'node:fs';
+import { statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { KubeConfig } from '@kubernetes/client-node/dist/config.js';
-import { newClusters, newContexts, newUsers } from '@kubernetes/client-node/dist/config_types.js';
+import { newUsers } from '@kubernetes/client-node/dist/config_types.js';
 import { errorText, LbdError } from '../../../lib/errors.ts';
 import { decodeText, encodingProblem } from '../../../lib/text/decode-text.ts';
 import { nonAsciiIn } from '../../../lib/text/non-ascii.ts';
 import { closestMatch } from '../../../lib/text/suggest.ts';
-import { listOf, type RawRecord, recordOf, shortTextOf } from '../../raw.ts';
+import { readAtMost } from '../../../sys/files/read-at-most.ts';
+import { fullListOf, type RawRecord, recordOf, shortTextOf } from '../../raw.ts';
 import { type ExecPlugin, execPluginOf } from './exec-plugin.ts';
-import { parseSecretYaml } from './secret-yaml.ts';
+import { type Environment, proxyFromEnvironment } from './proxy-variables.ts';
+import { parseKubectlYaml, parseSecretYaml } from './secret-yaml.ts';
 import {
   isRedacted,
   type NamedFile,
@@ -27,6 +29,7 @@ export type LoadedKubeconfig = {
   readonly server: string;
   /** The URL of the proxy to the API server. It may contain a password. */
   readonly proxyUrl: string | undefined;
+  readonly impersonation: Readonly<Record<string, string[]>>;
   readonly tls: TlsSources;
   /** The user entry's token file, if any. It is reread on each credential refresh. */
   readonly tokenFile: NamedFile | undefined;
@@ -37,8 +40,32 @@ export type LoadedKubeconfig = {
   readonly modifiedMs: number;
 };
 
+/** Reads a person's kubeconfig by kubectl's rules, which are more lenient than the daemon's. */
+export type AsKubectl = {
+  /** More files to merge, as from KUBECONFIG. */
+  readonly laterPaths: readonly string[];
+  /** Has the proxy variables. */
+  readonly env: Environment;
+  /** Keeps the text of each pipe for the next load, because a pipe can be read only once. */
+  readonly pipedTexts: Map<string, string>;
+};
+
+type KubeconfigFile = {
+  readonly document: RawRecord;
+  readonly directory: string;
+  readonly modifiedMs: number;
+};
+
+/** A cluster, context or user. A relative path in it belongs to `directory`, that of its file. */
+type Entry = {
+  readonly name: unknown;
+  readonly raw: unknown;
+  readonly fields: RawRecord;
+  readonly directory: string;
+};
+
 const MAX_FILE_BYTES = 4 * 1_024 * 1_024;
-const MAX_ENTRIES = 1_000;
+const NO_USER: Entry = { name: '', raw: undefined, fields: {}, directory: '' };
 
 /** Throws an LbdError (`kube.kubeconfig-…`) if the file is missing, world-readable or not YAML, or lacks the context or server. */
 export function checkKubeconfig(path: string, context: string | undefined): void {
@@ -47,42 +74,56 @@ export function checkKubeconfig(path: string, context: string | undefined): void
 
 /**
  * Loads a kubeconfig, or throws an LbdError if it is unusable. `mayBeExposed` accepts a world-readable file, such as a person's own.
- * `laterPaths` are merged as by kubectl: the first entry with a name wins, and a relative path belongs to the file of its entry.
+ * Only the context in use, its cluster and its user must be valid.
  */
 export function loadKubeconfig(
   firstPath: string,
   context: string | undefined,
   mayBeExposed = false,
-  laterPaths: readonly string[] = [],
+  asKubectl?: AsKubectl,
 ): LoadedKubeconfig {
-  const read = (file: string) => {
-    const { text, modifiedMs } = readKubeconfigFile(file, mayBeExposed);
-    return { document: parseDocument(file, text), directory: dirname(resolve(file)), modifiedMs };
+  const read = (file: string): KubeconfigFile => {
+    const { text, modifiedMs } = readKubeconfigFile(file, mayBeExposed, asKubectl?.pipedTexts);
+    const document = parseDocument(file, text, asKubectl ? parseKubectlYaml : parseSecretYaml);
+    return { document, directory: dirname(resolve(file)), modifiedMs };
   };
+  const laterPaths = asKubectl?.laterPaths ?? [];
   const first = read(firstPath);
   const files = [first, ...laterPaths.map(read)];
   const path = [firstPath, ...laterPaths].join(':');
-  const entriesOf = (key: string) => files.flatMap(({ document }) => listOf(document[key], MAX_ENTRIES));
-  const directoryOf = (key: string, entry: RawRecord) =>
-    (files.find(({ document }) => listOf(document[key], MAX_ENTRIES).includes(entry)) ?? first).directory;
-  const [clusters, users] = [entriesOf('clusters'), entriesOf('users')];
-  const kubeConfig = new KubeConfig();
-  try {
-    kubeConfig.loadFromOptions({
-      clusters: newClusters(clusters.map(preparedCluster)),
-      contexts: newContexts(entriesOf('contexts')),
-      users: newUsers(users.map(preparedUser)),
-      currentContext: files.map(({ document }) => document['current-context']).find(Boolean),
-    });
-  } catch (error) {
-    throw kubeconfigError('invalid', path, `is not a usable kubeconfig: ${shapeProblem(error)}`);
+  const { name: contextName, fields: selected } = selectContext(files, path, context);
+  const entryOf = (kind: 'cluster' | 'user'): Entry => {
+    const entry = entriesOf(files, kind).find(({ name }) => name === selected[kind]);
+    if (entry !== undefined) return entry;
+    const title = `context ${JSON.stringify(contextName)}`;
+    const problem = selected[kind]
+      ? `has no ${kind} ${JSON.stringify(selected[kind])}, which ${title} refers to`
+      : `names no ${kind} in ${title}`;
+    throw kubeconfigError('invalid', path, problem);
+  };
+  const { fields: cluster, directory: clusterDirectory } = entryOf('cluster');
+  const server = serverOf(cluster, path, asKubectl !== undefined);
+  const isUnencrypted = server.startsWith('http:') && cluster['insecure-skip-tls-verify'] !== true;
+  if (isUnencrypted && asKubectl === undefined) {
+    const problem = `names ${server}, which is not encrypted: expected https://, or insecure-skip-tls-verify: true to allow it`;
+    throw kubeconfigError('invalid', path, problem);
   }
-  selectContext(kubeConfig, path, context);
-  const server = serverOf(kubeConfig, path);
-  const clusterEntry = entryNamed(clusters, kubeConfig.getCurrentCluster()?.name);
-  const cluster = recordOf(clusterEntry['cluster']);
-  const userName = kubeConfig.getCurrentUser()?.name;
-  const user = recordOf(entryNamed(users, userName)['user']);
+  // kubectl sends no credentials without TLS. The usual such server is `kubectl proxy`, which adds its own.
+  const { name: userName, raw: rawUser, fields: user, directory } = isUnencrypted ? NO_USER : entryOf('user');
+  const kubeConfig = new KubeConfig();
+  kubeConfig.loadFromOptions({
+    clusters: [
+      {
+        name: 'cluster',
+        server,
+        skipTLSVerify: isUnencrypted || cluster['insecure-skip-tls-verify'] === true,
+        tlsServerName: cluster['tls-server-name'],
+      },
+    ],
+    users: newUsers([{ name: 'user', user: preparedUser(user) }]),
+    contexts: [{ name: contextName, cluster: 'cluster', user: 'user', namespace: selected['namespace'] }],
+    currentContext: contextName,
+  });
   const tokenFile = tokenFileOf(user);
   const providerProblem = tokenFile === undefined ? removedProviderProblem(user) : undefined;
   if (providerProblem !== undefined)
@@ -91,24 +132,22 @@ export function loadKubeconfig(
       path,
       `gives user ${JSON.stringify(userName)} the auth-provider ${providerProblem}`,
     );
-  const directory = directoryOf('users', entryNamed(users, userName));
   const tls = {
-    'certificate-authority': sourceOf(
-      cluster,
-      'certificate-authority',
-      directoryOf('clusters', clusterEntry),
-    ),
+    'certificate-authority': sourceOf(cluster, 'certificate-authority', clusterDirectory),
     'client-certificate': sourceOf(user, 'client-certificate', directory),
     'client-key': sourceOf(user, 'client-key', directory),
   };
   return {
     kubeConfig,
     server,
-    proxyUrl: shortTextOf(cluster['proxy-url'], 4_096),
+    proxyUrl:
+      shortTextOf(cluster['proxy-url'], 4_096) ??
+      (asKubectl && proxyFromEnvironment(new URL(server), asKubectl.env)),
+    impersonation: asKubectl ? impersonationOf(user) : {},
     tls,
     tokenFile: tokenFile === undefined ? undefined : namedFile(tokenFile, directory),
     exec: execPluginOf({ user, directory, cluster, server, authority: tls['certificate-authority'] }),
-    anonymousReason: anonymousReasonOf(entryNamed(users, userName)['user'], userName),
+    anonymousReason: anonymousReasonOf(rawUser, userName),
     modifiedMs: first.modifiedMs,
   };
 }
@@ -137,7 +176,7 @@ function removedProviderProblem(user: RawRecord): string | undefined {
 }
 
 /** Returns why the raw user entry provides no usable credentials, or undefined if it does. */
-function anonymousReasonOf(rawUser: unknown, name: string | undefined): string | undefined {
+function anonymousReasonOf(rawUser: unknown, name: unknown): string | undefined {
   const user = recordOf(rawUser);
   const token = user['token'];
   if (typeof token === 'string' && token !== '') {
@@ -170,8 +209,25 @@ function tokenProblem(token: string): string | undefined {
   return `the token of the kubeconfig contains an invalid character${nonAscii === undefined ? '' : `: ${nonAscii}`}`;
 }
 
-function entryNamed(entries: readonly unknown[], name: unknown): RawRecord {
-  return recordOf(entries.find((entry) => recordOf(entry)['name'] === name));
+/** The named entries of all files, in order, so that the first with a name wins. */
+function entriesOf(files: readonly KubeconfigFile[], kind: 'cluster' | 'context' | 'user'): readonly Entry[] {
+  return files.flatMap(({ document, directory }) =>
+    fullListOf(document[`${kind}s`]).flatMap((entry) => {
+      const { name, [kind]: raw } = recordOf(entry);
+      return name ? { name, raw, fields: recordOf(raw), directory } : [];
+    }),
+  );
+}
+
+/** The headers that @kubernetes/client-node does not send with the user of `as`. */
+function impersonationOf(user: RawRecord): LoadedKubeconfig['impersonation'] {
+  const extras = Object.entries(recordOf(user['as-user-extra']));
+  const headers: readonly (readonly [string, readonly unknown[]])[] = [
+    ['uid', user['as-uid'] ? [user['as-uid']] : []],
+    ['group', fullListOf(user['as-groups'])],
+    ...extras.map(([key, values]) => [`extra-${encodeURIComponent(key)}`, fullListOf(values)] as const),
+  ];
+  return Object.fromEntries(headers.map(([name, values]) => [`impersonate-${name}`, values.map(String)]));
 }
 
 function sourceOf(record: RawRecord, key: TlsKey, directory: string): TlsSource {
@@ -182,14 +238,20 @@ function sourceOf(record: RawRecord, key: TlsKey, directory: string): TlsSource 
   };
 }
 
-function readKubeconfigFile(path: string, mayBeExposed: boolean): { text: string; modifiedMs: number } {
+function readKubeconfigFile(
+  path: string,
+  mayBeExposed: boolean,
+  pipedTexts: Map<string, string> | undefined,
+): { text: string; modifiedMs: number } {
   let stat: ReturnType<typeof statSync>;
   try {
     stat = statSync(path);
   } catch (error) {
     throw kubeconfigError('missing', path, `cannot be read: ${errorText(error)}`, error);
   }
-  if (!stat.isFile()) throw kubeconfigError('invalid', path, 'is not a regular file');
+  // The daemon must not wait for the writer of a pipe.
+  if (!stat.isFile() && pipedTexts === undefined)
+    throw kubeconfigError('invalid', path, 'is not a regular file');
   if ((stat.mode & 0o007) !== 0 && !mayBeExposed) {
     const mode = (stat.mode & 0o777).toString(8).padStart(4, '0');
     throw kubeconfigError(
@@ -200,17 +262,26 @@ function readKubeconfigFile(path: string, mayBeExposed: boolean): { text: string
   }
   if (stat.size > MAX_FILE_BYTES)
     throw kubeconfigError('invalid', path, `has ${stat.size} bytes, expected at most ${MAX_FILE_BYTES}`);
+  const text = pipedTexts?.get(path) ?? readText(path);
+  if (!stat.isFile()) pipedTexts?.set(path, text);
+  return { text, modifiedMs: stat.mtimeMs };
+}
+
+function readText(path: string): string {
+  let bytes: Buffer | undefined;
   try {
-    return { text: decodeText(readFileSync(path)), modifiedMs: stat.mtimeMs };
+    bytes = readAtMost(path, MAX_FILE_BYTES);
   } catch (error) {
     throw kubeconfigError('missing', path, `cannot be read: ${errorText(error)}`, error);
   }
+  if (bytes === undefined) throw kubeconfigError('invalid', path, `has more than ${MAX_FILE_BYTES} bytes`);
+  return decodeText(bytes);
 }
 
-function parseDocument(path: string, text: string): RawRecord {
+function parseDocument(path: string, text: string, parse: typeof parseSecretYaml): RawRecord {
   const problem = encodingProblem(text);
   if (problem !== undefined) throw kubeconfigError('invalid', path, `cannot be read: ${problem}`);
-  const yaml = parseSecretYaml(text);
+  const yaml = parse(text);
   if (!yaml.ok) throw kubeconfigError('invalid', path, `is not valid YAML: ${yaml.error}`);
   const document = yaml.value;
   if (typeof document !== 'object' || document === null || Array.isArray(document)) {
@@ -223,28 +294,8 @@ function parseDocument(path: string, text: string): RawRecord {
   return document as RawRecord;
 }
 
-/** Prepares a cluster entry for @kubernetes/client-node: removes the settings that lbd reads itself, and lowercases the URL scheme. */
-function preparedCluster(entry: unknown): unknown {
-  const record = recordOf(entry);
-  if (record['cluster'] === undefined) return record;
-  const {
-    'certificate-authority': _file,
-    'certificate-authority-data': _data,
-    'proxy-url': _proxy,
-    ...kept
-  } = recordOf(record['cluster']);
-  const server = kept['server'];
-  const normalized =
-    typeof server === 'string'
-      ? server.trim().replace(/^\w+(?=:)/, (scheme) => scheme.toLowerCase())
-      : server;
-  return { ...record, cluster: { ...kept, server: normalized } };
-}
-
 /** Prepares a user entry for @kubernetes/client-node: removes the exec plugin and credential files, which lbd handles itself. */
-function preparedUser(entry: unknown): unknown {
-  const record = recordOf(entry);
-  const user = recordOf(record['user']);
+function preparedUser(user: RawRecord): RawRecord {
   const {
     tokenFile: _tokenFile,
     'token-file': _legacyTokenFile,
@@ -257,7 +308,7 @@ function preparedUser(entry: unknown): unknown {
     ...kept
   } = user;
   const otherProvider = tokenFileOf(user) === undefined ? { 'auth-provider': provider } : {};
-  return { ...record, user: { ...kept, ...otherProvider } };
+  return { ...kept, ...otherProvider };
 }
 
 function tokenFileOf(user: RawRecord): string | undefined {
@@ -265,9 +316,10 @@ function tokenFileOf(user: RawRecord): string | undefined {
   return shortTextOf(user['tokenFile'] ?? user['token-file'] ?? provider['tokenFile'], 4_096);
 }
 
-function selectContext(kubeConfig: KubeConfig, path: string, context: string | undefined): void {
-  const names = kubeConfig.getContexts().map((entry) => entry.name);
-  const wanted = context ?? kubeConfig.getCurrentContext();
+function selectContext(files: readonly KubeconfigFile[], path: string, context: string | undefined) {
+  const contexts = entriesOf(files, 'context');
+  const names = contexts.map(({ name }) => name);
+  const wanted = context ?? files.map(({ document }) => document['current-context']).find(Boolean);
   const contextList = names.length === 0 ? 'it has none' : `it has ${names.join(', ')}`;
   if (typeof wanted !== 'string' || wanted === '') {
     throw kubeconfigError(
@@ -276,39 +328,22 @@ function selectContext(kubeConfig: KubeConfig, path: string, context: string | u
       `has no current-context: set kubernetes.context to one of its contexts (${contextList})`,
     );
   }
-  if (!names.includes(wanted))
+  const entry = contexts.find(({ name }) => name === wanted);
+  if (entry === undefined)
     throw kubeconfigError('no-context', path, `has no context ${JSON.stringify(wanted)}: ${contextList}`);
-  kubeConfig.setCurrentContext(wanted);
+  return { name: wanted, fields: entry.fields };
 }
 
-function serverOf(kubeConfig: KubeConfig, path: string): string {
-  const context = kubeConfig.getCurrentContext();
-  const cluster = kubeConfig.getCurrentCluster();
-  const contextEntry = kubeConfig.getContextObject(context);
-  const missing = (kind: 'cluster' | 'user') => {
-    const name = JSON.stringify(contextEntry?.[kind] ?? '');
-    return kubeconfigError(
-      'invalid',
-      path,
-      `has no ${kind} ${name}, which context ${JSON.stringify(context)} refers to`,
-    );
-  };
-  if (cluster === null) throw missing('cluster');
-  if (kubeConfig.getCurrentUser() === null) throw missing('user');
-  const url = URL.canParse(cluster.server) ? new URL(cluster.server) : undefined;
-  if (url === undefined || (url.protocol !== 'https:' && url.protocol !== 'http:')) {
+function serverOf({ server }: RawRecord, path: string, mayLackScheme: boolean): string {
+  const written = typeof server === 'string' ? server.trim() : '';
+  const text = mayLackScheme && !written.includes('://') ? `http://${written}` : written;
+  if (!/^https?:$/.test(URL.parse(text)?.protocol ?? ''))
     throw kubeconfigError('invalid', path, 'has a server that is not a URL: expected https://HOST:PORT');
-  }
   // Strip any user and password from the URL, because they are unused and `lbctl status` shows the URL.
-  const server = cluster.server.replace(/^(\w+:\/\/)[^/?#]*@/, '$1').replace(/\/+$/, '');
-  if (url.protocol === 'http:' && !cluster.skipTLSVerify) {
-    throw kubeconfigError(
-      'invalid',
-      path,
-      `names ${server}, which is not encrypted: expected https://, or insecure-skip-tls-verify: true to allow it`,
-    );
-  }
-  return server;
+  return text
+    .replace(/^\w+(?=:)/, (scheme) => scheme.toLowerCase())
+    .replace(/^(\w+:\/\/)[^/?#]*@/, '$1')
+    .replace(/\/+$/, '');
 }
 
 function kubeconfigError(code: string, path: string, problem: string, cause?: unknown): LbdError {
@@ -316,10 +351,4 @@ function kubeconfigError(code: string, path: string, problem: string, cause?: un
     fields: { path },
     cause,
   });
-}
-
-/** Describes a malformed kubeconfig. The library's error messages may quote secrets, so only those about a missing key are used. */
-function shapeProblem(error: unknown): string {
-  const missing = /^\w+\[\d+\][.\w]* is missing$/.exec(errorText(error));
-  return missing?.[0] ?? 'a value in clusters, users or contexts has the wrong type';
 }

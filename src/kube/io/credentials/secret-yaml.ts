@@ -1,4 +1,4 @@
-import { load, loadAll, YAMLException } from 'js-yaml';
+import { boolYaml11Tag, CORE_SCHEMA, load, loadAll, mergeTag, YAMLException } from 'js-yaml';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import { nonAsciiIn } from '../../../lib/text/non-ascii.ts';
 
@@ -26,6 +26,16 @@ export function parseSecretYaml(text: string): Result<unknown, string> {
   } catch (error) {
     const only = onlyDocument(text);
     return only === undefined ? fail(yamlProblem(error, text)) : ok(only);
+  }
+}
+
+/** Like `parseSecretYaml()`, but as lenient as kubectl: the first document and the last of equal keys count, `yes` is true, and `<<` merges. */
+export function parseKubectlYaml(text: string): Result<unknown, string> {
+  try {
+    const documents = loadAll(text, { json: true, schema: CORE_SCHEMA.withTags(mergeTag, boolYaml11Tag) });
+    return ok(documents.find((document) => document != null) ?? {});
+  } catch (error) {
+    return fail(yamlProblem(error, text));
   }
 }
 

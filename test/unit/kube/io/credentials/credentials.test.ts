@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import { createServer as createSecureServer, request } from 'node:https';
-import { type AddressInfo, connect, createServer, type Server } from 'node:net';
+import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, it } from 'node:test';
 import { httpFailure } from '../../../../../src/kube/api-failure.ts';
@@ -14,6 +14,7 @@ import { recordOf } from '../../../../../src/kube/raw.ts';
 import { LbdError } from '../../../../../src/lib/errors.ts';
 import { CertificateAuthority } from '../../../../support/apiserver/certificates.ts';
 import type { CredentialForm } from '../../../../support/apiserver/types.ts';
+import { connectProxy } from '../../../../support/connect-proxy.ts';
 import { Harness, now } from '../../harness.ts';
 
 let harness: Harness;
@@ -447,7 +448,15 @@ describe('checkKubeconfig()', () => {
     assert.match(refused(write('')).message, /not valid YAML: .*empty/);
     assert.match(refused(write('- 1')).message, /expected a YAML mapping/);
     assert.match(refused(write('{}')).message, /no current-context/);
-    assert.match(refused(write('clusters: [{name: a}]')).message, /clusters\[0\]\.cluster is missing/);
+  });
+
+  it('refuses a half-made entry only if it is in use', () => {
+    const text = readFileSync(harness.kubeconfig(), 'utf8')
+      .replace('clusters:\n', '$&- name: bare\n- cluster: {}\n')
+      .replace('contexts:\n', '$&- name: typo\n- {name: bare, context: {cluster: bare}}\n');
+    checkKubeconfig(write(text), undefined);
+    assert.match(refused(write(text), 'typo').message, /names no cluster in context "typo"/);
+    assert.match(refused(write(text), 'bare').message, /server that is not a URL/);
   });
 
   it('refuses a context that does not exist, and lists those that do', () => {
@@ -494,41 +503,6 @@ describe('checkKubeconfig()', () => {
 function caOf(kubeconfig: string): string {
   const data = /certificate-authority-data: (.*)/.exec(readFileSync(kubeconfig, 'utf8'))?.[1] ?? '';
   return Buffer.from(data, 'base64').toString();
-}
-
-/** The part of a proxy that handles CONNECT. */
-async function connectProxy(): Promise<{ port: number; tunnels: () => number; close: () => Promise<void> }> {
-  let tunnels = 0;
-  const sockets = new Set<{ destroy(): void }>();
-  const server: Server = createServer((socket) => {
-    sockets.add(socket);
-    socket.on('error', () => socket.destroy());
-    socket.once('data', (head) => {
-      const target = /^CONNECT ([^:]+):(\d+) /.exec(head.toString('latin1'));
-      if (target === null) return socket.destroy();
-      tunnels++;
-      const upstream = connect(Number(target[2]), target[1]);
-      sockets.add(upstream);
-      upstream.on('error', () => socket.destroy());
-      upstream.on('connect', () => {
-        socket.write('HTTP/1.1 200 OK\r\n\r\n');
-        socket.pipe(upstream).pipe(socket);
-      });
-      return undefined;
-    });
-  });
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-  const address = server.address();
-  assert.ok(address !== null && typeof address === 'object');
-  return {
-    port: address.port,
-    tunnels: () => tunnels,
-    close: () =>
-      new Promise((resolve) => {
-        for (const socket of sockets) socket.destroy();
-        server.close(() => resolve());
-      }),
-  };
 }
 
 describe('Credentials that may be missing', () => {
