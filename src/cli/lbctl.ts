@@ -26,7 +26,6 @@ import {
   AS_LBCTL,
   type ClusterOptions,
   NeedsHost,
-  onlyOnHost,
   Source,
   withClusterOptions,
   withSshLine,
@@ -51,7 +50,7 @@ const COMMAND_GROUPS: Readonly<Record<string, readonly AddCommands[]>> = {
 
 export function lbctl(args: readonly string[], io: CliIo, invocation = AS_LBCTL): Promise<number> {
   const program = lbctlProgram(io, invocation);
-  const source = new Source(program, io.env, invocation);
+  const source = new Source(program, io, invocation);
   return runProgram(program, args, io, (thrown) => withSshLine(thrown, args, source));
 }
 
@@ -71,7 +70,7 @@ export function lbctlProgram(io: CliIo, invocation = AS_LBCTL): CliCommand {
     'the control socket',
     io.env['LBD_SOCKET'] || invocation.defaultSocket,
   );
-  const source = new Source(program, io.env, invocation);
+  const source = new Source(program, io, invocation);
   const socket = (): string => source.hostSocket();
   for (const [heading, adders] of Object.entries(COMMAND_GROUPS)) {
     program.commandsGroup(heading);
@@ -231,8 +230,9 @@ function addUninstallCommand(program: CliCommand, io: CliIo): void {
     );
 }
 
-function addConfigCommands(program: CliCommand, io: CliIo, socket: () => string): void {
-  onlyOnHost(program.command('reload'))
+function addConfigCommands(program: CliCommand, io: CliIo, socket: () => string, source: Source): void {
+  source
+    .onlyOnHost(program.command('reload'))
     .about(
       'apply the configuration files to the running lbd',
       'Also reloads the gossip keys, and frees BGP sessions that are reserved for a program that is not connected. Reports whether the configuration was applied, unchanged or refused, and which changes need a restart.',
@@ -260,15 +260,16 @@ function addConfigCommands(program: CliCommand, io: CliIo, socket: () => string)
       const { checkFile } = await import('./check/check-file.ts');
       exitWith(await checkFile(file, proposed, io));
     });
-  onlyOnHost(config.command('show'))
+  source
+    .onlyOnHost(config.command('show'))
     .about('print the running configuration', 'Prints TOML, with the source line of each value.')
     .example('lbctl config show', 'lbctl config show --file lbd.toml')
     .option('-f, --file [file]', `read a file instead of querying lbd; default: ${DEFAULT_CONFIG_FILE}`)
     .withJson()
     .action(async ({ json, file }: JsonOption & { file?: string | true }) => {
       const { showConfig } = await import('./commands/show-config.ts');
-      const source = file === true ? DEFAULT_CONFIG_FILE : file;
-      exitWith(await showConfig(source === undefined ? { socket: socket() } : { file: source }, json, io));
+      const path = file === true ? DEFAULT_CONFIG_FILE : file;
+      exitWith(await showConfig(path === undefined ? { socket: socket() } : { file: path }, json, io));
     });
 }
 
@@ -358,8 +359,8 @@ function addClusterCommands(program: CliCommand, io: CliIo, socket: () => string
         ? (await workstation()).showBgp(options, io)
         : (await import('./commands/bgp.ts')).showBgp('peers', socket(), options.json, io),
     );
-  bgp
-    .command('routes')
+  source
+    .onlyOnHost(bgp.command('routes'))
     .about('show which routes are advertised to which peers', 'Gives the reason for each route that is not.')
     .example('lbctl bgp routes')
     .withJson()
@@ -378,7 +379,8 @@ function addTroubleshootingCommands(
   socket: () => string,
   source: Source,
 ): void {
-  onlyOnHost(program.command('doctor'))
+  source
+    .onlyOnHost(program.command('doctor'))
     .about(
       'diagnose this host, or the path to one VIP',
       'Checks the host and its network, and connects to a few of its VIPs. With a subject, follows the path from the VIP to its pods.',
@@ -418,7 +420,8 @@ function addTroubleshootingCommands(
       }
       await (await import('./commands/ownership.ts')).showExplanation(socket(), subject, options, io);
     });
-  onlyOnHost(program.command('events'))
+  source
+    .onlyOnHost(program.command('events'))
     .about('show recent events, such as failovers', 'Older events come from the journal.')
     .example('lbctl events --since 10m', 'lbctl events -n shop --follow', 'lbctl events 10.0.0.200')
     .argument('[subject]', 'a VIP, a host, or a Service as name or namespace/name')
@@ -432,7 +435,8 @@ function addTroubleshootingCommands(
 }
 
 function addSupportCommand(program: CliCommand, io: CliIo, socket: () => string, source: Source): void {
-  onlyOnHost(program.command('support-bundle'))
+  source
+    .onlyOnHost(program.command('support-bundle'))
     .about(
       'collect diagnostics for a bug report',
       'Writes status, logs and configuration to one archive, with secrets removed. Also works when lbd is not running.',

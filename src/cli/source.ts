@@ -8,7 +8,8 @@ import { LbdError } from '../lib/errors.ts';
 import type { CliCommand } from './cli-command.ts';
 import { type CliIo, UsageError } from './cli-io.ts';
 import type { KubeconfigOptions } from './import/user-kubeconfig.ts';
-import { shellQuote } from './setup/steps.ts';
+import { type NodeArgument, nodeArgumentOf, withoutNode } from './node-argument.ts';
+import { sshLine } from './ssh-line.ts';
 
 /** Each is also there while lbd is down, and visible to all users. */
 const TRACES_OF_LBD = [DEFAULT_CONFIG_FILE, dirname(DEFAULT_SOCKET), '/usr/lib/systemd/system/lbd.service'];
@@ -41,26 +42,18 @@ export function withClusterOptions(command: CliCommand): CliCommand {
     .option('--lease-namespace <name>', 'the namespace of the ConfigMap lbd-status; default: kube-system');
 }
 
-/** Marks a command that needs a host. An option that selects a cluster then gives the `ssh` line instead of a usage error. */
-export function onlyOnHost(command: CliCommand): CliCommand {
-  for (const name of CLUSTER_OPTIONS) command.addOption(new Option(`--${name} <value>`).hideHelp());
-  return command.hook('preAction', () => {
-    if (namesCluster(command.opts())) throw new NeedsHost();
-  });
-}
-
 export function namesCluster({ kubeconfig, context, leaseNamespace }: ClusterOptions): boolean {
   return (kubeconfig ?? context ?? leaseNamespace) !== undefined;
 }
 
 export class Source {
   readonly #program: CliCommand;
-  readonly #env: CliIo['env'];
+  readonly #io: CliIo;
   readonly #invocation: Invocation;
 
-  constructor(program: CliCommand, env: CliIo['env'], invocation: Invocation) {
+  constructor(program: CliCommand, io: CliIo, invocation: Invocation) {
     this.#program = program;
-    this.#env = env;
+    this.#io = io;
     this.#invocation = invocation;
   }
 
@@ -87,19 +80,36 @@ export class Source {
     return true;
   }
 
+  /**
+   * Marks a command that needs a host. On a workstation, it takes a node's name as its last argument. That name, or an option that
+   * selects a cluster, gives the `ssh` line instead of a usage error.
+   */
+  onlyOnHost(command: CliCommand): CliCommand {
+    for (const name of CLUSTER_OPTIONS) command.addOption(new Option(`--${name} <value>`).hideHelp());
+    return command.allowExcessArguments().hook('preAction', async () => {
+      const options = command.optsWithGlobals<ClusterOptions>();
+      const isRemote = namesCluster(options) || this.isWorkstation;
+      const target = await nodeArgumentOf(command, isRemote, this.#io);
+      if (target !== undefined || namesCluster(options)) throw new NeedsHost(undefined, target);
+    });
+  }
+
   get #hasSocketOption(): boolean {
     return this.#program.getOptionValueSource('socket') === 'cli';
   }
 
   get #namesSocket(): boolean {
-    return this.#hasSocketOption || Boolean(this.#env['LBD_SOCKET']);
+    return this.#hasSocketOption || Boolean(this.#io.env['LBD_SOCKET']);
   }
 }
 
 /** The command needs a host. `withSshLine()` completes the message. */
 export class NeedsHost extends LbdError {
-  constructor(what = 'this command') {
+  readonly target: NodeArgument | undefined;
+
+  constructor(what = 'this command', target?: NodeArgument) {
     super('cli.needs-host', `${what} needs a host that runs lbd`);
+    this.target = target;
   }
 }
 
@@ -113,10 +123,10 @@ export function withSshLine(thrown: unknown, args: readonly string[], source: So
   if (!(error instanceof NeedsHost)) return thrown;
   const isValue = (before = '') => CLUSTER_OPTION.test(before) && !before.includes('=');
   const kept = args.filter((word, index) => !CLUSTER_OPTION.test(word) && !isValue(args[index - 1]));
-  // Quote twice, because ssh passes the words to another shell.
-  const line = ['ssh -t HOST sudo lbctl', ...kept.map((word) => shellQuote(shellQuote(word)))].join(' ');
-  return new LbdError(
-    error.code,
-    `${error.message}; choose one from "kubectl lbd members", and run: ${line}`,
-  );
+  const { target } = error;
+  const advice =
+    target === undefined
+      ? `choose one from "kubectl lbd members", and run: ${sshLine('HOST', kept)}`
+      : `run: ${sshLine(target.node, withoutNode(kept, target))}`;
+  return new LbdError(error.code, `${error.message}; ${advice}`);
 }

@@ -2,7 +2,7 @@ import { DEFAULT_KEY_FILE } from '../../config/defaults.ts';
 import { type CliCommand, type JsonOption, singleValueOption } from '../cli-command.ts';
 import type { CliIo } from '../cli-io.ts';
 import { exitWith } from '../program.ts';
-import { onlyOnHost, type Source } from '../source.ts';
+import type { Source } from '../source.ts';
 
 /** Registers the gossip key commands. All but `rotate` work on files, and do not need the daemon. */
 export function addKeyCommands(program: CliCommand, io: CliIo, _socket: unknown, source: Source): void {
@@ -19,7 +19,8 @@ export function addKeyCommands(program: CliCommand, io: CliIo, _socket: unknown,
       '"rotate" runs the three steps of a rotation on all hosts. If you run them yourself, copy the key file to every host after each, and run "lbctl reload" there.',
     )
     .example('lbctl keys rotate');
-  onlyOnHost(keys.command('rotate'))
+  source
+    .onlyOnHost(keys.command('rotate'))
     .about(
       'replace the key on all hosts',
       'Logs in to each member with your ssh, by its name or IP, and uses sudo unless you are root. Changes nothing while a host is down. After an interruption, run it again on any host.',

@@ -3,10 +3,11 @@ import { type CliCommand, type JsonOption, type ListOptions, singleValueOption }
 import type { CliIo } from '../cli-io.ts';
 import type { ReassignOptions } from '../commands/reassign.ts';
 import { exitWith } from '../program.ts';
-import { onlyOnHost } from '../source.ts';
+import type { Source } from '../source.ts';
 
-export function addDrainCommands(program: CliCommand, io: CliIo, socket: () => string): void {
-  onlyOnHost(program.command('drain'))
+export function addDrainCommands(program: CliCommand, io: CliIo, socket: () => string, source: Source): void {
+  source
+    .onlyOnHost(program.command('drain'))
     .about(
       "move this host's VIPs to other hosts",
       'The host stays drained until "lbctl undrain", also across restarts. With --wait, exits with 1 on a timeout, or if a routed VIP has no other host. Without a duration, it does not wait on the last host of a gossip cluster.',
@@ -22,14 +23,16 @@ export function addDrainCommands(program: CliCommand, io: CliIo, socket: () => s
     .action(async ({ json, ...options }: JsonOption & { wait?: string | true; connections: boolean }) =>
       exitWith(await (await import('../commands/ownership.ts')).drain(socket(), options, json, io)),
     );
-  onlyOnHost(program.command('undrain'))
+  source
+    .onlyOnHost(program.command('undrain'))
     .about('let this host own VIPs again')
     .example('lbctl undrain')
     .withJson()
     .action(async ({ json }: JsonOption) =>
       (await import('../commands/ownership.ts')).undrain(socket(), json, io),
     );
-  onlyOnHost(program.command('rebalance'))
+  source
+    .onlyOnHost(program.command('rebalance'))
     .about(
       'move VIPs to their preferred hosts',
       'Run it on one host: it rebalances the whole cluster, a few VIPs at a time. Waits up to 25 s, and lists the VIPs that moved, those that stay because they might not work on the other host, and the hosts that it could not ask.',
@@ -41,8 +44,14 @@ export function addDrainCommands(program: CliCommand, io: CliIo, socket: () => s
     );
 }
 
-export function addAllocationCommands(program: CliCommand, io: CliIo, socket: () => string): void {
-  onlyOnHost(program.command('reassign'))
+export function addAllocationCommands(
+  program: CliCommand,
+  io: CliIo,
+  socket: () => string,
+  source: Source,
+): void {
+  source
+    .onlyOnHost(program.command('reassign'))
     .about(
       'give Services new VIPs from the pools',
       'Run it on any host: gossip passes it on to the allocator. Exits with 1 if a Service is refused a new VIP or still waits for it.',
@@ -66,7 +75,8 @@ export function addAllocationCommands(program: CliCommand, io: CliIo, socket: ()
       const { reassignServices } = await import('../commands/reassign.ts');
       exitWith(await reassignServices(socket(), services, options, io));
     });
-  onlyOnHost(program.command('forget'))
+  source
+    .onlyOnHost(program.command('forget'))
     .about(
       'remove a dead host, and release its IPs',
       'Run it on one host: gossip passes it on to the others. IPs that a Node still lists stay reserved.',

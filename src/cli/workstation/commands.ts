@@ -11,6 +11,7 @@ import type { Snapshot } from '../commands/watch-status.ts';
 import { exitWith } from '../program.ts';
 import { jsonText } from '../render/text.ts';
 import type { ClusterOptions } from '../source.ts';
+import { sshLine } from '../ssh-line.ts';
 import {
   addressesContent,
   bgpContent,
@@ -89,9 +90,7 @@ export function showPools(name: string | undefined, options: Options, io: CliIo)
     const vips = status.vips
       .filter(({ ip }) => poolOf(ip, { pools }) === name)
       .sort((left, right) => compareIps(left.ip, right.ip));
-    const notes = [
-      `For reserved and taken addresses, run: ssh -t ${status.allocator} sudo lbctl pools ${name}`,
-    ];
+    const notes = [`For reserved and taken addresses, run: ${sshLine(status.allocator, ['pools', name])}`];
     return { published, fields: { pools, vips }, content: () => ({ ...addressesContent({ vips }), notes }) };
   });
 }

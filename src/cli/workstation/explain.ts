@@ -8,6 +8,7 @@ import { type Ip, parseIp, parseRange, rangeContains } from '../../lib/ip.ts';
 import { type Cell, type Paint, renderColumns } from '../../lib/text/table.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import { printable } from '../render/text.ts';
+import { sshLine } from '../ssh-line.ts';
 import type { Content } from './render-cluster.ts';
 import type { UserCluster } from './user-cluster.ts';
 
@@ -43,7 +44,7 @@ export async function explain(
     : status.vips.filter(({ services }) => services.includes(subject));
   if (statics.length > 0) return { services: [], vips: statics.map((vip) => explainVip(vip.ip)) };
   const key = keyOf(subject, status, cluster.credentials.namespace);
-  const [, namespace, name] = /^([a-z0-9-]+)\/([a-z0-9-]+)$/.exec(key) ?? [];
+  const [, namespace, name] = /^([a-z0-9][a-z0-9-]*)\/([a-z0-9-]+)$/.exec(key) ?? [];
   if (namespace === undefined || name === undefined)
     throw new LbdError(
       'cli.no-service',
@@ -94,7 +95,7 @@ export function explanationContent(
     paint('bold', printable(title)),
     ...renderColumns(rows, paint, width),
   ];
-  const subject = services[0]?.name ?? vips[0]?.ip;
+  const subject = services[0]?.name ?? vips[0]?.ip ?? '';
   return {
     blocks: [
       ...services.map((service) => block(service.name, serviceRows(service, pending[0]?.reason))),
@@ -102,7 +103,7 @@ export function explanationContent(
         block(vip.pool === undefined ? vip.ip : `${vip.ip}, in pool "${vip.pool}"`, vipRows(vip, status)),
       ),
     ],
-    notes: [`For each host's role, run: ssh -t ${status.allocator} sudo lbctl explain ${subject}`],
+    notes: [`For each host's role, run: ${sshLine(status.allocator, ['explain', subject])}`],
   };
 }
 

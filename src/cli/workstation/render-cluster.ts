@@ -22,6 +22,7 @@ import { problemCountText, renderProblems } from '../render/render-problems.ts';
 import type { RenderOptions } from '../render/render-status.ts';
 import { renderPage, type StatusTable } from '../render/status-table.ts';
 import { formatAge, plural, printable } from '../render/text.ts';
+import { sshLine } from '../ssh-line.ts';
 import type { Published } from './user-cluster.ts';
 
 /** How far the allocator's clock may be ahead before the document's age counts as unknown. */
@@ -75,7 +76,7 @@ function viewProblems({ view, status: { omitted } }: Published): readonly Cluste
   const problems: ClusterProblem[] = [];
   if (view.isStale) {
     const text = `${STATUS_CONFIG_MAP} is stale: no host is the allocator, or its writes fail`;
-    problems.push({ severity: 'error', text: `${text}; run: ssh -t ${view.allocator} sudo lbctl status` });
+    problems.push({ severity: 'error', text: `${text}; run: ${sshLine(view.allocator, ['status'])}` });
   }
   if (view.ageMs < -MAX_CLOCK_LEAD_MS) {
     const text = `the clock of ${view.allocator} is ahead of the API server's, so ${STATUS_CONFIG_MAP} may be stale`;

@@ -2,6 +2,7 @@ import { join } from 'node:path';
 import * as z from 'zod/mini';
 import type { Logger } from '../../lib/log/logger.ts';
 import { ipSchema, validItems, withConversion } from '../../lib/state-schemas.ts';
+import { isPlainName } from '../../lib/text/plain-name.ts';
 import type { Instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { PersistedFile } from '../../sys/files/persisted-file.ts';
@@ -107,7 +108,7 @@ function parseMembers(rows: unknown, toInstant: (wallMs: number) => Instant): re
 }
 
 const COUNT = z.int().check(z.gte(0));
-const NAME = z.string().check(z.regex(new RegExp(`^[!-~]{1,${MAX_NAME_BYTES}}$`)));
+const NAME = z.string().check(z.maxLength(MAX_NAME_BYTES), z.refine(isPlainName));
 // A saved member's IP and port. This tuple and `CLAIM` accept extra elements, which a later version may add.
 const PEER = z.tuple([ipSchema, z.int().check(z.gte(1), z.lte(65_535))], z.unknown());
 const CLAIM = z.tuple([ipSchema, z.nullable(NAME), z.int().check(z.gte(1))], z.unknown());

@@ -4,6 +4,7 @@ import { assert } from '../../lib/assert.ts';
 import { ByteReader, type ByteWriter } from '../../lib/bytes.ts';
 import { type Ip, ipFromBytes, ipToBytes, type Prefix } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
+import { isPlainName } from '../../lib/text/plain-name.ts';
 import type { Endpoint, MemberName } from '../types.ts';
 
 /** Why bytes are not a valid message. `offset` counts from the first byte of the message. */
@@ -153,7 +154,15 @@ export class FieldReader {
   }
 
   name(fieldName: string): MemberName {
-    return this.text(1, MAX_NAME_BYTES, fieldName) as MemberName;
+    return this.plainName(1, MAX_NAME_BYTES, fieldName) as MemberName;
+  }
+
+  /** Reads the name of a host, Node or pool. These end up in commands that an admin pastes, so other text is rejected. */
+  plainName(min: number, max: number, fieldName: string): string {
+    const text = this.text(min, max, fieldName);
+    if (text === '' || isPlainName(text)) return text;
+    this.reject('value', `${fieldName}, expected a letter or digit, and then also "-", "_" and "."`);
+    return '';
   }
 
   ip(isIpv6: boolean): Ip {

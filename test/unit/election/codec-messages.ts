@@ -41,7 +41,7 @@ function text(minLength: number, maxLength: number): fc.Arbitrary<string> {
   return fc.string({ unit: fc.constantFrom(...visible), minLength, maxLength });
 }
 
-const name = text(1, 63) as fc.Arbitrary<MemberName>;
+const name = fc.stringMatching(/^[A-Za-z0-9][\w.-]{0,62}$/, { size: 'max' }) as fc.Arbitrary<MemberName>;
 const counter = fc.oneof(fc.nat(300), fc.nat(2 ** 48 - 1));
 const ms = fc.oneof(fc.nat(10_000), fc.nat(0xffff_fffe));
 const lease = fc.option(ms, { nil: undefined });
@@ -78,7 +78,7 @@ const digits = u32.map((value) => value.toString(16).padStart(8, '0'));
 
 const wholeMeta = fc.record({
   endpoint,
-  node: text(0, 63),
+  node: fc.oneof(fc.constant(''), name),
   // What follows the version begins with one of these characters.
   version: text(0, 20).filter((version) => !/[@=#]/.test(version)),
   segments: fc.array(segment, { maxLength: 8 }),

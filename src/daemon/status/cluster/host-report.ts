@@ -3,6 +3,7 @@
 import * as z from 'zod/mini';
 import { MAX_REPORT_BYTES } from '../../../election/wire/report-frame.ts';
 import { ipSchema } from '../../../lib/state-schemas.ts';
+import { withKnownRemedy } from '../../messages/problems/known-remedy.ts';
 import { kindOf, type ProblemCode } from '../../messages/problems/problem-codes.ts';
 import type { BgpPeerStatus, Problem, StatusDocument } from '../../types.ts';
 import { MAX_TEXT_LENGTH, publicProblem, publicText } from './public-text.ts';
@@ -130,14 +131,16 @@ const listOf = <Item extends z.ZodMiniType>(item: Item) => z.array(item).check(z
 /** Ignores unknown fields, so that a later version can add some. */
 const reportSchema = z.object({
   problems: listOf(
-    z.object({
-      severity: z.enum(['error', 'warning']),
-      code: z.exactOptional(textSchema),
-      text: textSchema,
-      remedy: z.exactOptional(textSchema),
-      subjects: z.exactOptional(z.object({ host: textSchema })),
-      omitted: z.exactOptional(countSchema),
-    }),
+    z
+      .object({
+        severity: z.enum(['error', 'warning']),
+        code: z.exactOptional(textSchema),
+        text: textSchema,
+        remedy: z.exactOptional(textSchema),
+        subjects: z.exactOptional(z.object({ host: textSchema })),
+        omitted: z.exactOptional(countSchema),
+      })
+      .check(z.overwrite(withKnownRemedy)),
   ),
   rejectedConfigs: listOf(
     z.object({

@@ -13,12 +13,10 @@ export type Table<Item> = {
   readonly cellsOf: (item: Item) => readonly Cell[];
 };
 
-const HEALTH_STYLES: Readonly<Record<ClusterHost['health'], Style>> = {
-  ok: 'green',
-  warning: 'yellow',
-  error: 'red',
-  unknown: 'yellow',
-};
+const HEALTH_STYLES = new Map<ClusterHost['health'], Style>([
+  ['ok', 'green'],
+  ['error', 'red'],
+]);
 
 /** Hosts that need attention come first. */
 export function hostTable({ hosts }: Pick<ClusterState, 'hosts'>): Table<ClusterHost> {
@@ -28,7 +26,7 @@ export function hostTable({ hosts }: Pick<ClusterState, 'hosts'>): Table<Cluster
     cellsOf: (host) => [
       host.name,
       [host.state, ...(host.drained ? ['drained'] : []), ...(host.nodeStates ?? [])].join(', '),
-      { text: host.health, style: HEALTH_STYLES[host.health] ?? 'yellow' },
+      { text: host.health, style: HEALTH_STYLES.get(host.health) ?? 'yellow' },
       host.version ?? '-',
       host.configDigest?.slice(0, 8) ?? '-',
       host.configMapRevision ?? '-',
@@ -41,7 +39,9 @@ type Pool = ClusterState['pools'][number];
 export function poolTable({ pools }: Pick<ClusterState, 'pools'>): Table<Pool & Pool['families'][number]> {
   return {
     header: ['POOL', 'FAMILY', 'USED', 'FREE'],
-    items: pools.flatMap((pool) => pool.families.map((counts) => ({ ...pool, ...counts }))),
+    items: pools.flatMap((pool) =>
+      pool.families.map(({ family, size, used, free }) => ({ ...pool, family, size, used, free })),
+    ),
     cellsOf: ({ name, family, used, free }) => [
       name,
       family,
@@ -76,7 +76,14 @@ export function vipTable({
 }: Pick<ClusterState, 'vips'> & Partial<ClusterState>): Table<VipRow> {
   return {
     header: ['VIP', 'SERVICE', 'STATE', 'OWNER', dispensable('STANDBY'), 'REASON'],
-    items: [...pending.map(({ service, ...rest }) => ({ services: [service], ...rest })), ...vips],
+    items: [
+      ...pending.map(({ service, state, reason }) => ({
+        services: [service],
+        state,
+        ...(reason && { reason }),
+      })),
+      ...vips,
+    ],
     cellsOf: ({
       ip = '-',
       services,

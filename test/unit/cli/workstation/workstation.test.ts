@@ -166,6 +166,7 @@ test('a missing or damaged document is one line of error', async (context) => {
     [edited({ version: 2 }), /has version 2, expected 1/],
     [edited({ staleAt: 'never' }), /has an invalid staleAt\n$/],
     [edited({ hosts: [null] }), /has an invalid hosts.0\n$/],
+    [edited({ allocator: 'node1;id' }), /has an invalid allocator\n$/],
   ] as const) {
     store({ ...valid, data: { 'status.json': json } });
     const { code, out, err } = await run('status');
@@ -261,6 +262,38 @@ test('a command that needs a host prints the ssh line also with an option that s
       }
     }
   }
+});
+
+test("a command that needs a host takes a node's name, and prints the line for that node", async (context) => {
+  const { run } = await workstation(context);
+  const commands = ['drain', 'undrain', 'rebalance', 'reload', 'config show', 'bgp routes', 'support-bundle'];
+  const withSubject = ['doctor', 'doctor web', 'events', 'events web -n shop', 'forget edge-3'];
+  for (const [typed, line] of [
+    ...[...commands, ...withSubject].map((each) => [`${each} node2`, each] as const),
+    ['drain node/node2 --wait', 'drain --wait'],
+    ['drain --wait node2', 'drain --wait'],
+    ['drain --wait 5m node2 --connections', 'drain --wait 5m --connections'],
+    ['--context node2 drain node2', 'drain'],
+    ['support-bundle node2 -o node2', 'support-bundle -o node2'],
+  ] as const) {
+    for (const invocation of [WORKSTATION, { ...HOST, isPlugin: true }]) {
+      const { code, err } = await run(typed, invocation);
+      assert.equal(code, 1, err);
+      assert.ok(err.endsWith(`; run: ssh -t node2 sudo lbctl ${line}\n`), `${typed}: ${err}`);
+    }
+  }
+  for (const line of ['doctor web', 'doctor node2 -n shop', 'forget node2', 'drain --wait 5m'])
+    assert.ok((await run(line)).err.endsWith(`: ssh -t HOST sudo lbctl ${line}\n`), line);
+  assert.match((await run('doctor node2 --lease-namespace none')).err, /HOST sudo lbctl doctor node2\n$/);
+  for (const line of ['drain node1 node2', 'drain node1;id', 'drain -- -oProxyCommand=id'])
+    assert.equal((await run(line)).code, 2, line);
+});
+
+test("on a host, another node's name is a usage error, and drains nothing", async (context) => {
+  const { run } = await workstation(context);
+  const { code, err } = await run('drain node2', HOST);
+  assert.equal(code, 2);
+  assert.match(err, /too many arguments/);
 });
 
 test('a command that needs a host shows its help also with an option that selects a cluster', async (context) => {

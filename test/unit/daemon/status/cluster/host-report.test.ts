@@ -140,3 +140,13 @@ test('decodeHostReport() ignores unknown fields, and rejects anything that is no
     ),
   );
 });
+
+test("a host's report keeps only the remedies that lbd suggests", () => {
+  const own = problem('member-dead', { host: 'node3' });
+  const report = hostReportOf(statusDocument());
+  const problems = [own, { ...own, remedy: `${own.remedy}; id` }];
+  assert.deepEqual(
+    decodeHostReport(encodeHostReport({ ...report, problems }))?.problems.map(({ remedy }) => remedy),
+    ['ssh node3 systemctl status lbd', undefined],
+  );
+});
