@@ -22,15 +22,9 @@ import {
   runProgram,
 } from './program.ts';
 import type { SetupOptions } from './setup/setup.ts';
-import {
-  AS_LBCTL,
-  type ClusterOptions,
-  NeedsHost,
-  Source,
-  withClusterOptions,
-  withSshLine,
-} from './source.ts';
+import { AS_LBCTL, NeedsHost, Source, withClusterOptions, withSshLine } from './source.ts';
 import type { BundleOptions } from './support-bundle/support-bundle.ts';
+import type { ClusterOptions } from './workstation/user-cluster.ts';
 
 /** Registers a group of lbctl commands. `socket` returns the path of the control socket once the command line is parsed. */
 type AddCommands = (program: CliCommand, io: CliIo, socket: () => string, source: Source) => void;

@@ -5,7 +5,8 @@ import { VERSION } from '../lib/version.ts';
 import { CliCommand, singleValueOption } from './cli-command.ts';
 import { type CliIo, EXIT_OK, EXIT_USAGE, reportFailure, UsageError } from './cli-io.ts';
 import { printable } from './render/text.ts';
-import { type ClusterOptions, NeedsHost, namesCluster, type Source, withClusterOptions } from './source.ts';
+import { NeedsHost, namesCluster, type Source, withClusterOptions } from './source.ts';
+import type { ClusterOptions } from './workstation/user-cluster.ts';
 
 /** The heading of the last group in `--help`, which contains the `help` command. */
 export const OTHER_COMMANDS = 'Other:';

@@ -7,16 +7,14 @@ import { DEFAULT_CONFIG_FILE, DEFAULT_SOCKET } from '../config/defaults.ts';
 import { LbdError } from '../lib/errors.ts';
 import type { CliCommand } from './cli-command.ts';
 import { type CliIo, UsageError } from './cli-io.ts';
-import type { KubeconfigOptions } from './import/user-kubeconfig.ts';
 import { type NodeArgument, nodeArgumentOf, withoutNode } from './node-argument.ts';
 import { sshLine } from './ssh-line.ts';
+import type { ClusterOptions } from './workstation/user-cluster.ts';
 
 /** Each is also there while lbd is down, and visible to all users. */
 const TRACES_OF_LBD = [DEFAULT_CONFIG_FILE, dirname(DEFAULT_SOCKET), '/usr/lib/systemd/system/lbd.service'];
 
 const CLUSTER_OPTIONS = ['kubeconfig', 'context', 'lease-namespace'];
-
-export type ClusterOptions = KubeconfigOptions & { readonly leaseNamespace?: string };
 
 export type Invocation = {
   /** The command was called as `kubectl lbd`. */

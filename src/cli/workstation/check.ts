@@ -18,9 +18,8 @@ import {
 } from '../check/check-report.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { ApiReader } from '../import/api-reader.ts';
-import type { ClusterOptions } from '../source.ts';
 import { describeWithoutHost } from './describe-without-host.ts';
-import { UserCluster, withGrant } from './user-cluster.ts';
+import { type ClusterOptions, UserCluster, withGrant } from './user-cluster.ts';
 
 type CheckOptions = ClusterOptions & {
   readonly offline: boolean;

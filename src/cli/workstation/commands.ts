@@ -10,7 +10,6 @@ import { renderOptionsOf, type StatusOptions } from '../commands/show.ts';
 import type { Snapshot } from '../commands/watch-status.ts';
 import { exitWith } from '../program.ts';
 import { jsonText } from '../render/text.ts';
-import type { ClusterOptions } from '../source.ts';
 import { sshLine } from '../ssh-line.ts';
 import {
   addressesContent,
@@ -21,7 +20,7 @@ import {
   renderView,
   statusContent,
 } from './render-cluster.ts';
-import { type Published, UserCluster } from './user-cluster.ts';
+import { type ClusterOptions, type Published, UserCluster } from './user-cluster.ts';
 
 type Options = ClusterOptions & JsonOption & Partial<Pick<StatusOptions, 'all' | 'verbose'>>;
 type NamespaceOptions = ListOptions & { readonly allNamespaces?: boolean };

@@ -10,8 +10,9 @@ import { DEFAULT_ACCESS, STATUS_CONFIG_MAP } from '../../kube/permissions.ts';
 import { recordOf } from '../../kube/raw.ts';
 import { LbdError } from '../../lib/errors.ts';
 import type { CliIo } from '../cli-io.ts';
-import { openUserCredentials } from '../import/user-kubeconfig.ts';
-import type { ClusterOptions } from '../source.ts';
+import { type KubeconfigOptions, openUserCredentials } from '../import/user-kubeconfig.ts';
+
+export type ClusterOptions = KubeconfigOptions & { readonly leaseNamespace?: string };
 
 /** Whose view a document is, and how old. `--json` prints it as `view`. */
 export type View = Pick<ClusterStatus, 'allocator' | 'updatedAt' | 'staleAt'> & {

@@ -21,7 +21,10 @@ const MAX_BODY_BYTES = 64 * 1_024;
 const HEADERS = { accept: '*/*', 'user-agent': 'lbd' };
 
 /** lbd's Kubernetes credentials for a health check. The HTTPS agent connects only to an API server of the same cluster. */
-export type ApiCredentials = { readonly headers: Readonly<Record<string, string>>; readonly agent: Agent };
+export type ApiCredentials = {
+  readonly headers: Readonly<Record<string, string | string[]>>;
+  readonly agent: Agent;
+};
 /** Returns lbd's credentials, or why it has none. */
 export type GetCredentials = () => Promise<Result<ApiCredentials, string>>;
 

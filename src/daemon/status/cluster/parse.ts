@@ -113,7 +113,7 @@ export function parseClusterStatus(entry: unknown): Result<ClusterStatus, string
       `has version ${version}, expected ${CLUSTER_STATUS_VERSION}; use the lbctl of the hosts' release`,
     );
   const { data, error } = schema.safeParse(document);
-  if (error === undefined) return ok(data as ClusterStatus);
+  if (error === undefined) return ok(data as object as ClusterStatus);
   const path = error.issues[0]?.path.join('.').slice(0, MAX_LABEL_LENGTH);
   return fail(path ? `has an invalid ${path}` : 'is not an object');
 }

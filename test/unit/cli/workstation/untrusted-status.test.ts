@@ -108,7 +108,7 @@ test('a valid document keeps all its fields, also unknown ones', () => {
 
 test('no value in any field crashes a page, controls the terminal or begins a line', () => {
   const texts = ['\u001b[31m\r\u009b\u202e\nforged', 'constructor', '', 'x'.repeat(10_000)];
-  const others = [null, 7, [], [[]], {}, { toString: null }];
+  const others: unknown[] = [null, 7, [], [[]], {}, { toString: null }];
   for (const junk of [...texts, ...others]) {
     for (const [document, path] of withEachReplaced(DOCUMENT, junk)) {
       const result = parseClusterStatus(JSON.stringify(document));

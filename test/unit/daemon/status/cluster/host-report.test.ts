@@ -6,6 +6,7 @@ import {
   encodeHostReport,
   hostReportOf,
 } from '../../../../../src/daemon/status/cluster/host-report.ts';
+import { publicProblem } from '../../../../../src/daemon/status/cluster/public-text.ts';
 import type { BgpPeerStatus } from '../../../../../src/daemon/types.ts';
 import { MAX_REPORT_BYTES } from '../../../../../src/election/wire/report-frame.ts';
 import { ip, statusDocument } from '../../../cli/support/status-document.ts';
@@ -142,7 +143,7 @@ test('decodeHostReport() ignores unknown fields, and rejects anything that is no
 });
 
 test("a host's report keeps only the remedies that lbd suggests", () => {
-  const own = problem('member-dead', { host: 'node3' });
+  const own = publicProblem(problem('member-dead', { variant: 'dead', host: 'node3' }));
   const report = hostReportOf(statusDocument());
   const problems = [own, { ...own, remedy: `${own.remedy}; id` }];
   assert.deepEqual(
