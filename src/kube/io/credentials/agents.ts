@@ -2,8 +2,8 @@
 
 import { Agent as HttpAgent } from 'node:http';
 import { Agent as HttpsAgent, type RequestOptions } from 'node:https';
-import { isIP } from 'node:net';
-import { checkServerIdentity, createSecureContext, type PeerCertificate } from 'node:tls';
+import { isIP, type Socket } from 'node:net';
+import { checkServerIdentity, createSecureContext, type PeerCertificate, TLSSocket } from 'node:tls';
 import { KubeConfig } from '@kubernetes/client-node/dist/config.js';
 import { LbdError } from '../../../lib/errors.ts';
 import { isProxyUrl, NOT_A_PROXY_URL } from './proxy-variables.ts';
@@ -91,12 +91,39 @@ async function proxyAgent(options: AgentOptions, proxyUrl: string): Promise<Http
   );
   const requestOptions: RequestOptions = {};
   await kubeConfig.applyToHTTPSOptions(requestOptions);
-  const agent = requestOptions.agent as HttpAgent & { readonly options: object };
+  const agent = requestOptions.agent as HttpAgent & SocketFactory & { readonly options: object };
   Object.assign(agent.options, nameOptions(serverName));
+  allowEarlyHandshake(agent);
   // Enable keep-alive, which @kubernetes/client-node drops. Otherwise each request would need a TLS handshake.
   return Object.assign(agent, {
     keepAlive: true,
     keepAliveMsecs: KEEPALIVE_MS,
     maxFreeSockets: MAX_IDLE_SOCKETS,
   });
+}
+
+/** The method by which an agent gets a new connection. Node.js does not document it. */
+export type SocketFactory = {
+  createSocket: (
+    request: unknown,
+    options: unknown,
+    done: (error: Error | null, socket?: Socket) => void,
+  ) => void;
+};
+
+/**
+ * Node.js 26.15 fails a request with "socket hang up" if its socket has unread bytes, which it takes for a stale response. In a tunnel,
+ * the TLS handshake starts before that check, so a fast server's part of it counts too. This suspends the check for the handshake.
+ */
+function allowEarlyHandshake(agent: SocketFactory): void {
+  const createSocket = agent.createSocket.bind(agent);
+  agent.createSocket = (request, options, done) =>
+    createSocket(request, options, (error, socket) => {
+      if (socket instanceof TLSSocket) {
+        const handle: object = Reflect.get(socket, '_handle') ?? {};
+        Reflect.set(handle, 'hasPendingRead', () => false);
+        socket.once('secureConnect', () => Reflect.deleteProperty(handle, 'hasPendingRead'));
+      }
+      done(error, socket);
+    });
 }
