@@ -1,6 +1,6 @@
 /** Finds errors and likely mistakes in `[bgp]` that involve more than one value. */
 
-import { parseIp } from '../lib/ip.ts';
+import { familyOf, parseIp } from '../lib/ip.ts';
 import { appliesTo, isPattern, nameMatcher } from '../lib/text/glob.ts';
 import { closestMatch } from '../lib/text/suggest.ts';
 import { addressBeforePort } from '../lib/text/suggest-address.ts';
@@ -65,10 +65,7 @@ export function bgpWarnings(
   const { lacksConfigMap } = context;
   return [
     ...(lacksConfigMap ? [] : unknownNames('pools', bgp, poolNames, context)),
-    // Report unknown peer names in rules only if every peer has a name now. A default gateway gets its name, its IP, at run time.
-    ...(lacksConfigMap || peerNames.length < bgp.peer.length
-      ? []
-      : unknownNames('peers', bgp, peerNames, context)),
+    ...(lacksConfigMap ? [] : unknownNames('peers', bgp, peerNames, context)),
     ...rules.flatMap((rule, index) => localPrefOverEbgp(rule, index, bgp, hostFilters, context)),
     ...sharedAggregateWarnings(rules, pools, context),
     ...splitAggregateWarnings(rules, pools, context),
@@ -77,7 +74,7 @@ export function bgpWarnings(
 }
 
 /** Whether the rule limits where routes go. A community such as no-export does. */
-function isRestriction({ withhold, communities }: RuleDocument): boolean {
+export function isRestriction({ withhold, communities }: RuleDocument): boolean {
   return withhold || communities.length > 0;
 }
 
@@ -182,9 +179,11 @@ function unknownNames(
   const { advertise: rules, peer: peers } = bgp;
   // Treat the known names as patterns: a peer without `name` is named after its `interface`, which may be `eth*`.
   const isKnown = nameMatcher(names);
+  const gateways = key === 'peers' ? peers.filter((peer) => peerName(peer) === undefined) : [];
   const unknownEntries = rules.flatMap((rule, index) =>
     rule[key].flatMap((name, position) => {
       if (isKnown(name) || (isPattern(name) && names.some(nameMatcher([name])))) return [];
+      if (gateways.some((peer) => mayNameGateway(name, peer))) return [];
       return [{ path: ['bgp', 'advertise', index, key, position], name, rule, index }];
     }),
   );
@@ -193,7 +192,11 @@ function unknownNames(
     const byAddress = key === 'peers' ? peers.find(({ address }) => address === name)?.name : undefined;
     // Searching for a similar name is slow, so skip it for problems that will not be shown.
     const suggestion = count < MAX_PROBLEMS ? (byAddress ?? closestMatch(name, names)) : undefined;
-    const hint = suggestion === undefined ? '' : `; did you mean ${quote(suggestion)}?`;
+    const gatewayHint =
+      gateways.length === 0
+        ? ''
+        : '; the default gateway is named by its IP, unless its [[bgp.peer]] has a name';
+    const hint = suggestion === undefined ? gatewayHint : `; did you mean ${quote(suggestion)}?`;
     const message = `expected the name of ${expectedKind}, or a pattern that matches one, got ${quote(name)}${hint}`;
     // A ConfigMap that is checked alone lacks the hosts' files, which may define the name.
     const mayBeElsewhere = context.hasHostFile
@@ -204,9 +207,22 @@ function unknownNames(
       count < MAX_PROBLEMS &&
       suggestion === undefined &&
       isPatternForNewNames(name, names);
-    if (mayBeElsewhere || mayComeLater) return { path, message };
+    // A gateway on a NIC with an unusual name may match after all, so this is an error only if routes could leak.
+    const mayBeHarmless = gateways.length > 0 && !isRestriction(rule);
+    if (mayBeElsewhere || mayComeLater || mayBeHarmless) return { path, message };
     return { path, message, suspends: poolsRestrictedBy(key === 'pools' ? { ...rule, pools: [] } : rule) };
   });
+}
+
+/** Matches the start of the names that Linux, udev and common tools give to NICs, and of patterns for them. */
+const USUAL_NIC_NAME = /^(?:enx|(?:eth|en[a-zA-Z]?|em|wl[a-z]*|ib[a-z]?|bond|team|br|vmbr|vlan|swp)[\d*?])/;
+
+/** Whether a name or pattern can match a default gateway on any host. Its name is its IP or, if that is link-local, its NIC. */
+function mayNameGateway(name: string, { gateway }: PeerDocument): boolean {
+  if (gateway !== 'v4' && USUAL_NIC_NAME.test(name)) return true;
+  if (isPattern(name)) return /^[\da-f.:*?]+$/.test(name);
+  const ip = parseIp(name);
+  return ip === name && (gateway === undefined || gateway === familyOf(ip));
 }
 
 function portInAddress({ address = '', port }: PeerDocument, index: number): readonly Problem[] {

@@ -1,4 +1,4 @@
-/** Finds the likely cause why a valid node selector matches no node. */
+/** Finds the likely cause why a valid selector matches nothing. */
 
 import {
   anyValueOf,
@@ -21,15 +21,27 @@ export function selectorMistake(
     .find((mistake) => mistake !== undefined);
 }
 
-/** Detects `zone=a,zone=b`, where the comma was meant as "or". */
-function contradiction(selector: LabelSelector): string | undefined {
+/** Says why no labels can ever match the selector, if that is so. The comma in `zone=a,zone=b` was meant as "or". */
+export function contradiction(selector: LabelSelector): string | undefined {
   const withValues = selector.filter(({ values, shouldMatch }) => shouldMatch && values !== undefined);
   for (const [key, requirements] of Map.groupBy(withValues, (each) => each.key)) {
     const alternatives = asAlternatives(key, requirements);
     if (alternatives !== undefined)
       return `a comma means "and", but a label has only one value, so write "${alternatives}"`;
   }
+  for (const [key, requirements] of Map.groupBy(selector, (each) => each.key))
+    if (!canAllHold(key, requirements)) return `its requirements for the label "${key}" exclude each other`;
   return undefined;
+}
+
+/** Not a valid label value, so it stands for every value that a selector does not name. */
+const OTHER_VALUE = '*';
+
+function canAllHold(key: string, requirements: LabelSelector): boolean {
+  const values = new Set([OTHER_VALUE, ...requirements.flatMap((each) => each.values ?? [])]);
+  return (
+    selects(requirements, {}) || values.values().some((value) => selects(requirements, { [key]: value }))
+  );
 }
 
 /** Detects `node1` and `name=node1`. A selector sees only a node's labels. */

@@ -1,8 +1,10 @@
 /** Warnings about [[bgp.advertise]] rules and peer keys that have no effect. `src/bgp/rules.ts` applies the rules. */
 
 import { FAMILY_NAMES } from '../../lib/ip.ts';
+import { parseValidSelector } from '../../lib/label-selector.ts';
+import { contradiction } from '../../lib/selector-mistakes.ts';
 import { isPattern, nameMatcher } from '../../lib/text/glob.ts';
-import { mayBeNamed, mayHaveOtherPeers, poolsRestrictedBy } from '../bgp-problems.ts';
+import { isRestriction, mayBeNamed, mayHaveOtherPeers, poolsRestrictedBy } from '../bgp-problems.ts';
 import { HOST_KEYWORD } from '../defaults.ts';
 import { NO_POOLS } from '../misreadings.ts';
 import { type KeyPath, quote } from '../problem.ts';
@@ -16,6 +18,7 @@ export const BGP_RULE_CHECKS: readonly WarningCheck[] = [
   shadowedRules,
   lastRuleWithoutEffect,
   familiesWithoutPool,
+  contradictorySelectors,
   prependOverIbgp,
   sourcesOfOtherFamily,
 ];
@@ -154,6 +157,21 @@ function familiesWithoutPool(
       { path: rulePath(index, 'family'), message, suspends: hasTwin ? undefined : poolsRestrictedBy(rule) },
     ];
   });
+}
+
+/** Finds selectors that no labels can match. In a rule that restricts routes, such a selector lets them leak. */
+function contradictorySelectors({ bgp }: ConfigDocument): readonly Warning[] {
+  return (bgp?.advertise ?? []).flatMap((rule, index) =>
+    (['node_selector', 'service_selector'] as const).flatMap((key) =>
+      [rule[key] ?? []].flat().flatMap((text) => {
+        const cause = contradiction(parseValidSelector(text));
+        if (cause === undefined) return [];
+        const message = `expected a selector that can match, got ${quote(text)}: ${cause}`;
+        const suspends = isRestriction(rule) ? poolsRestrictedBy(rule) : undefined;
+        return { path: rulePath(index, key), message, suspends };
+      }),
+    ),
+  );
 }
 
 function prependOverIbgp({ bgp }: ConfigDocument, context: WarningContext): readonly Warning[] {

@@ -7,6 +7,7 @@ import type { LabHost } from '../../support/lab/lab-host.ts';
 import { type Lbd, lbdCommand } from '../../support/lab/lab-lbd.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
 import { waitForNoProblem, waitForProblem, waitForRefusal } from '../../support/outcomes.ts';
+import { NO_RELEASED, releasedBinary } from '../../support/released.ts';
 import { NO_ROUTING } from '../../support/routing.ts';
 import { BINARY, onNic, SKIP } from '../../support/scenario.ts';
 import { ServiceManager } from '../../support/stand-ins/service-manager.ts';
@@ -220,6 +221,23 @@ ${POOL}`;
     await Promise.all([bird.routes.until(ip, [host]), learn(inside, WEB)]);
     await api.deleteService('new');
     await bird.routes.until(ip, []);
+  });
+
+  test('an upgrade keeps the routes of a host whose withhold rule can never match', {
+    skip: NO_RELEASED,
+  }, async () => {
+    const text = toml({ rules: ['service_selector = "tier=a,tier=b"\nwithhold = true'] });
+    await lbd.stop();
+    await learn(bird, []);
+    lbd = await lab.startLbd(host, text, { binary: releasedBinary() });
+    await learn(bird, WEB);
+    await lbd.stop();
+    await learn(bird, []);
+    lbd = await lab.startLbd(host, text);
+    await waitForProblem(lbd, 'config-misread');
+    await Promise.all([learn(bird, WEB), learn(inside, WEB)]);
+    await lbd.reload(toml({}));
+    await waitForNoProblem(lbd, 'config-misread');
   });
 
   test('lbctl lists what stays during a drain without [gossip]: layer 2 VIPs, and routes to the only endpoint', async () => {
