@@ -2,7 +2,7 @@
 
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { FAMILY_NAMES, type Family, type Ip } from '../lib/ip.ts';
-import { conventionRefusal, mayColocate } from './conventions.ts';
+import { conventionRefusal, sharesByConvention } from './conventions.ts';
 import type { FormerLookup, RestrictedAddresses } from './former-addresses.ts';
 import type { FreeAddresses } from './free-addresses.ts';
 import { type FreeAddress, MAX_BLOCKED_SKIPS } from './free-search.ts';
@@ -259,7 +259,8 @@ function pickMissingFamilies(context: ChoiceContext): PickResult | DhcpLeaseChoi
     if (!isDhcp(pool)) continue;
     const sharedWith = context.dhcpLeaseWaiters
       .get(pool)
-      ?.find((other) => canShareDhcpLease(requester, other) && mayColocate(requester, [other]))?.service.key;
+      ?.find((other) => canShareDhcpLease(requester, other) && !sharesByConvention(requester, [other]))
+      ?.service.key;
     if (sharedWith !== undefined)
       return { kind: 'leasing', pool, lease: { ip: undefined, isExact: false, sharedWith } };
     if (leaseRefusal(pool, context) !== undefined) continue;
@@ -424,7 +425,7 @@ function pickShared(group: RangeGroup, context: ChoiceContext): VipPick | undefi
   const { requester, ledger } = context;
   for (const vip of ledger.shareable(requester)) {
     if (!isInRangeGroup(vip, group) || isHostPool(vip.range.pool)) continue;
-    if (refusalFor(vip, context) !== undefined || !mayColocate(requester, ledger.holders(vip))) continue;
+    if (refusalFor(vip, context) !== undefined) continue;
     return { vip, isUnprobed: ledger.isUnprobed(vip.ip), why: 'shared under its sharing key' };
   }
   return undefined;

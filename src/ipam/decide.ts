@@ -3,11 +3,10 @@ import { type Family, familyOf, type Ip } from '../lib/ip.ts';
 import { quote } from '../lib/text/quote.ts';
 import { decideArrival } from './arrival.ts';
 import { chooseVips, type VipPick as PoolPick, type VipChoice, type VipSupply } from './choose.ts';
-import { preferredRequests } from './conventions.ts';
 import { foreignAnnotationWarnings } from './foreign-annotations.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import type { FormerRangeSharing } from './former-range-sharing.ts';
-import { warningWith } from './initial-requests.ts';
+import { namingInitialRequest, warningWith } from './initial-requests.ts';
 import { describeUnmanaged, type Ledger, type VipConflict } from './ledger.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
 import { demandOf, type VipDemand } from './service-request.ts';
@@ -77,20 +76,18 @@ export function restoreFormerVips(
 /**
  * Sorts Services into the order in which they choose VIPs. Services that follow a host to its new IP come first, so that they keep
  * their ports. Next come Services that request a specific address, then those whose VIPs are being replaced, then those that return
- * to a VIP that another Service could otherwise get first, then those that prefer an address, then the rest by age.
+ * to a VIP that another Service could otherwise get first, then the rest by age.
  */
 export function inChoiceOrder(pending: readonly PendingService[], former: FormerLookup): PendingService[] {
   const returning = new Set(
     pending.filter(({ current, requester }) => current.length === 0 && former.of(requester.service.key)),
   );
-  const preferring = new Set(pending.filter(prefersExactVip));
   return pending.toSorted(
     (left, right) =>
       Number(mustFollowHostIp(right)) - Number(mustFollowHostIp(left)) ||
       Number(requestsExactVip(right)) - Number(requestsExactVip(left)) ||
       Number(isRenumbered(right)) - Number(isRenumbered(left)) ||
       Number(returning.has(right)) - Number(returning.has(left)) ||
-      Number(preferring.has(right)) - Number(preferring.has(left)) ||
       byAge(left.requester, right.requester),
   );
 }
@@ -107,39 +104,12 @@ function isRenumbered({ requester, lost }: PendingService): boolean {
   return requester.renumbering !== undefined && lost.size === 0;
 }
 
-function prefersExactVip(pending: PendingService): boolean {
-  return preferencesOf(pending).some(requestsExactVip);
-}
-
 function requestsExactVip(pending: PendingService): boolean {
   return pending.demand.kind === 'possible' && pending.demand.exact.length > 0;
 }
 
 /** Decides one Service's allocation and records new VIPs in the ledger. Undefined if the Service is being deleted and has no VIP. */
 export function decideAllocation(
-  pending: PendingService,
-  supply: VipSupply,
-  formerRangeSharing: FormerRangeSharing,
-): Allocation | undefined {
-  for (const preference of preferencesOf(pending)) {
-    const allocation = decideDemand(preference, supply, formerRangeSharing);
-    // The labels of a namespace arrive in a moment, but another VIP would stay for good.
-    if (allocation?.kind !== 'refused' || allocation.code === 'namespace-unknown') return allocation;
-  }
-  return decideDemand(pending, supply, formerRangeSharing);
-}
-
-/** Returns a copy of the Service for each of its preferences, in which it requests what it prefers. */
-function preferencesOf(pending: PendingService): readonly PendingService[] {
-  if (pending.current.length > 0) return [];
-  return preferredRequests(pending.requester).map((requests) => {
-    const requester = { ...pending.requester, ...requests };
-    return { ...pending, requester, demand: demandOf(requester, [], requester.pools) };
-  });
-}
-
-/** A refusal leaves `supply` unchanged. */
-function decideDemand(
   pending: PendingService,
   supply: VipSupply,
   formerRangeSharing: FormerRangeSharing,
@@ -217,7 +187,9 @@ function warningFor(pending: PendingService, vips: readonly LocatedVip[]): Refus
 function refuse(pending: PendingService, { code, reason }: Refusal): Allocation {
   const { requester, current } = pending;
   // An ignored annotation may be the cause, such as another load balancer's sharing key.
-  const refusal = { code, reason: [reason, ...foreignAnnotationWarnings(requester, current)].join('; ') };
+  const warnings = foreignAnnotationWarnings(requester, current);
+  const cause = current.length === 0 ? namingInitialRequest(reason, requester) : reason;
+  const refusal = { code, reason: [cause, ...warnings].join('; ') };
   // kube-proxy has no rules for such a VIP, and DNS records from the status would still send clients there.
   const kept = current.filter(({ ip }) => requester.families.families.includes(familyOf(ip)));
   if (kept.length > 0) return keepVips(pending, kept, refusal);

@@ -11,15 +11,15 @@ import {
 } from '../lib/annotations.ts';
 import {
   COMPAT_PROJECTS,
-  CONVENTION,
   type Compat,
   ignoringAnnotation,
   type ServedClasses,
+  withConvention,
 } from '../lib/compat.ts';
 import { listNames } from '../lib/text/list-names.ts';
 import { quote } from '../lib/text/quote.ts';
 import { isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
-import type { AddressRequest } from './requests.ts';
+import { type AddressRequest, requestedAddressText } from './requests.ts';
 
 const MAX_NAMED = 4;
 
@@ -44,17 +44,25 @@ export function foreignAnnotationWarnings(
     const aliasWarnings = ALL_ANNOTATIONS.flatMap((annotation) => {
       const source = findAnnotation(service, annotation, [project])?.source;
       if (source === undefined || findAnnotation(service, annotation, compat) !== undefined) return [];
+      if (source === sourceInEffect(service, annotation, compat)) return [];
       const wish = unmetWish(requester, annotation, [project], vips);
       if (wish === undefined) return [];
-      const remedy = CONVENTION.includes(project)
-        ? `it is only a preference for the first allocation, so remove it or use ${annotation.name}`
-        : `use ${annotation.name}, or ${setCompat}`;
-      return `lbd ignores ${source}${wish}: ${remedy}`;
+      return `lbd ignores ${source}${wish}: use ${annotation.name}, or ${setCompat}`;
     });
     const optOut = ignoringAnnotation(service, { ...servedClasses, compat: [project] });
     return optOut === undefined ? aliasWarnings : [...aliasWarnings, `lbd ignores ${optOut}: ${setCompat}`];
   });
   return [...warnings, ...mixedSpellings(service)];
+}
+
+/** The name under which lbd reads the annotation, or the field that overrides it. */
+function sourceInEffect(
+  service: Service,
+  annotation: Annotation<unknown>,
+  compat: Compat,
+): string | undefined {
+  if (annotation === ANNOTATIONS.addresses) return requestedAddressText(service, compat)?.source;
+  return findAnnotation(service, annotation, withConvention(compat))?.source;
 }
 
 /** Returns the words that follow the annotation's name, which may be none. Undefined if the Service lacks nothing that it asks for. */

@@ -1,6 +1,6 @@
 import { familyOf, type Ip } from '../lib/ip.ts';
 import type { VipSupply } from './choose.ts';
-import { conventionRefusal, mayColocate } from './conventions.ts';
+import { conventionRefusal } from './conventions.ts';
 import { poolAccessRefusal } from './pool-access.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pool } from './pools.ts';
 import { isMulti } from './service-request.ts';
@@ -89,7 +89,6 @@ export class FormerRangeSharing {
     return (
       isEligible &&
       holders.includes(holder) &&
-      (joining.addressRequest.kind === 'exact' || mayColocate(joining, holders)) &&
       (ledger.refusalFor(vip, joining) ??
         conventionRefusal(vip.ip, joining, holders) ??
         poolAccessRefusal(pool, joining, joining.pools) ??

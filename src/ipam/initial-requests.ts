@@ -28,6 +28,17 @@ export function warningWith(requester: Requester, vips: readonly LocatedVip[]): 
   return { code: 'annotation-ignored', reason: [warning?.reason ?? [], reasons].flat().join('; ') };
 }
 
+/** Adds the annotation that makes a Service wait to `reason`. A chart may have written it without the user's knowledge. */
+export function namingInitialRequest(
+  reason: string,
+  { addressRequest, poolRequest }: ServiceRequests,
+): string {
+  if (addressRequest.kind === 'invalid') return reason;
+  const request = addressRequest.kind === 'exact' ? addressRequest : poolRequest;
+  if (!request?.isInitial || reason.includes(request.source)) return reason;
+  return `${reason}; ${request.source} allows no other pool`;
+}
+
 function whyIgnored(requests: Requester, vips: readonly LocatedVip[]): string | undefined {
   // A request that stays in effect, such as lbd's own annotation, is the user's choice. It overrides any that contradicts it.
   const inEffect = withoutInitialRequests(requests);

@@ -1,7 +1,7 @@
-import type { ServiceKey } from '../kube/types.ts';
+import { hasHostAddress, type ServiceKey } from '../kube/types.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
-import { isInPool, type LocatedVip } from './pools.ts';
-import type { AddressRequest } from './requests.ts';
+import { isHostPool, isInPool, type LocatedVip } from './pools.ts';
+import { type AddressRequest, type ServiceRequests, withoutInitialRequests } from './requests.ts';
 import { demandOf, effectiveRequests, isMulti, type VipDemand } from './service-request.ts';
 import type { Renumbering, VipRequester } from './vip-requester.ts';
 
@@ -82,14 +82,37 @@ function isNewestVip(vip: LocatedVip, requester: VipRequester): boolean {
 export function withRenumbering(requester: VipRequester, renumbering: Renumbering): VipRequester {
   const { settledResult: _, ...draft } = requester;
   const staying = requester.current.filter(({ ip }) => !renumbering.old.has(ip));
-  const addressRequest =
-    renumbering.why === undefined ? requestOnReassign(requester, staying) : requester.addressRequest;
-  const demand = demandOf({ ...requester, addressRequest }, staying, requester.pools);
+  const isAutomatic = (renumbering.why ?? renumbering.first) !== undefined;
+  const requests = isAutomatic
+    ? withoutUnmetRequests(requester)
+    : { addressRequest: requestOnReassign(requester, staying) };
+  const demand = demandOf({ ...requester, ...requests }, staying, requester.pools);
   return {
     ...draft,
     demand: renumbering.keepsOld ? keepingOldVips(demand, requester, renumbering) : demand,
     renumbering,
     settledResult: undefined,
+  };
+}
+
+/**
+ * Drops the requests for the first allocation that the Service's VIPs do not meet. A VIP that follows its host or DHCP lease would
+ * otherwise wait for such a request, and be down meanwhile.
+ */
+function withoutUnmetRequests(requester: VipRequester): ServiceRequests {
+  const { addressRequest, poolRequest, current, pools, service } = requester;
+  const hasAddress =
+    addressRequest.kind === 'exact' && current.some(({ ip }) => addressRequest.addresses.includes(ip));
+  const isInNamedPool = poolRequest?.names.some((name) => {
+    const pool = pools.byName.get(name);
+    if (pool === undefined) return false;
+    // A host's former IP is no longer in its pool.
+    return isHostPool(pool) ? hasHostAddress(service) : current.some(({ range }) => range?.pool === pool);
+  });
+  const lasting = withoutInitialRequests(requester);
+  return {
+    addressRequest: hasAddress ? addressRequest : lasting.addressRequest,
+    poolRequest: isInNamedPool ? poolRequest : lasting.poolRequest,
   };
 }
 

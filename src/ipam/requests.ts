@@ -12,7 +12,7 @@ import {
   lengthError,
   parseAnnotation,
 } from '../lib/annotations.ts';
-import { type Compat, DIALECTS, unsupportedAnnotations } from '../lib/compat.ts';
+import { CONVENTION, type Compat, DIALECTS, unsupportedAnnotations } from '../lib/compat.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../lib/ip.ts';
 import type { Refusal } from './types.ts';
 
@@ -63,9 +63,9 @@ export type FamilyRequest = {
 const ADDRESS_FIELD = 'spec.loadBalancerIP';
 
 /**
- * Returns the addresses that the Service requests. The first of these wins: `lbd.io/addresses`, another load balancer's annotation,
- * `spec.loadBalancerIP`, `spec.externalIPs`. A misspelt annotation makes the request invalid, so that fixing the typo cannot change a
- * VIP.
+ * Returns the addresses that the Service requests. The first of these wins: `lbd.io/addresses`, the annotation of a load balancer in
+ * `compat`, `spec.loadBalancerIP`, MetalLB's annotation, `spec.externalIPs`. A misspelt annotation makes the request invalid, so that
+ * fixing the typo cannot change a VIP.
  */
 export function requestedAddresses(
   service: Service,
@@ -90,10 +90,14 @@ function misspeltRequest(reason: string): AddressRequest {
   return { kind: 'invalid', refusal: { code: 'annotation-misspelt', reason } };
 }
 
-function requestedAddressText(service: Service, compat: Compat): AnnotationText | undefined {
+export function requestedAddressText(service: Service, compat: Compat): AnnotationText | undefined {
   const field = service.loadBalancerIp?.trim();
   const inSpec = field ? { source: ADDRESS_FIELD, text: field } : undefined;
-  return findAnnotation(service, ANNOTATIONS.addresses, compat) ?? inSpec;
+  return (
+    findAnnotation(service, ANNOTATIONS.addresses, compat) ??
+    inSpec ??
+    findAnnotation(service, ANNOTATIONS.addresses, CONVENTION)
+  );
 }
 
 /** In kube-vip, a Service requests this address to get a VIP from DHCP. */

@@ -78,7 +78,7 @@ export function demandOf(
 ): VipDemand {
   const { addressRequest, poolRequest } = effectiveRequests(current, requester);
   if (addressRequest.kind === 'invalid') return { kind: 'impossible', refusal: addressRequest.refusal };
-  const namedPools = poolRequest?.names.flatMap((name) => pools.byName.get(name) ?? []);
+  const namedPools = poolsNamedBy(poolRequest, pools);
   if (poolRequest !== undefined && namedPools?.length === 0)
     return impossible('unknown-pool', unknownPoolsReason(poolRequest, pools));
 
@@ -115,6 +115,10 @@ export function demandOf(
     requester,
     pools,
   );
+}
+
+function poolsNamedBy(request: PoolRequest | undefined, pools: Pools): readonly Pool[] | undefined {
+  return request?.names.flatMap((name) => pools.byName.get(name) ?? []);
 }
 
 /** Returns the addresses that are reserved for the Service, from the first of its pools that has any in this family. */
@@ -226,7 +230,11 @@ function withCandidatePools(
     );
     return { kind: 'possible', ...draft, missingFamilies: poolFamilies, candidatePools };
   }
-  const candidates = allowedPools ?? pools.autoAssigned;
+  // A request for the first allocation also binds a Service whose other VIPs are in no pool any more.
+  const { poolRequest } = requester;
+  const candidates = allowedPools ?? poolsNamedBy(poolRequest, pools) ?? pools.autoAssigned;
+  if (candidates.length === 0 && poolRequest !== undefined)
+    return impossible('unknown-pool', unknownPoolsReason(poolRequest, pools));
   if (candidates.length === 0) return impossible('no-pool', noPoolReason(pools));
   const familyPools = candidates.filter((pool) =>
     familyMode === 'all'
@@ -241,7 +249,7 @@ function withCandidatePools(
   const candidatePools = familyPools.filter((_, index) => refusals[index] === undefined);
   if (candidatePools.length === 0) return impossible('pool-not-permitted', joinReasons(refusals));
   // The Service's own list of pools keeps its order. So does a list with the host pool, which must not replace a VIP with a node's IP.
-  const keepsOrder = allowedPools !== undefined || candidatePools.some(isHostPool);
+  const keepsOrder = (allowedPools ?? poolRequest) !== undefined || candidatePools.some(isHostPool);
   const ordered = keepsOrder ? candidatePools : withAllFamiliesFirst(candidatePools, missingFamilies);
   return { kind: 'possible', ...draft, candidatePools: ordered };
 }

@@ -2,7 +2,7 @@ import { ALLOCATED, hasHostAddress, isReleased, type NamespaceLabels, type Servi
 import { type MisplacedAnnotation, misplacedAnnotation } from '../lib/annotation-names.ts';
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { ANNOTATIONS, annotationError, annotationValue } from '../lib/annotations.ts';
-import { CONVENTION, type Compat, isServed, type ServedClasses } from '../lib/compat.ts';
+import { CONVENTION, type Compat, isServed, type ServedClasses, withConvention } from '../lib/compat.ts';
 import { hostPartOf, isHostPart, isUniqueLocal, withPrefix } from '../lib/host-part.ts';
 import { type Family, familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
@@ -188,7 +188,7 @@ function parseRequester(
   const written = isManaged ? requestsOf(service, compat, pools, status.current) : NO_REQUESTS;
   const mistake =
     isManaged && written.addressRequest.kind !== 'invalid'
-      ? (firstVipRefusal(service, misplaced, status.current) ??
+      ? (firstVipRefusal(service, compat, misplaced, status.current) ??
         misspeltPoolRefusal(effectiveRequests(status.current, written).poolRequest, status.current, pools))
       : undefined;
   const requests = {
@@ -222,7 +222,7 @@ function parseRequester(
     warning: isManaged
       ? ignoredAnnotationsWarning(
           service,
-          compat,
+          withConvention(compat),
           misplaced?.message,
           unknownPoolWarning(effectiveRequests(current, requests).poolRequest, pools),
         )
@@ -240,11 +240,14 @@ function parseRequester(
  */
 function firstVipRefusal(
   service: Service,
+  compat: Compat | undefined,
   misplaced: MisplacedAnnotation | undefined,
   current: readonly LocatedVip[],
 ): Refusal | undefined {
   if (current.length > 0) return undefined;
-  const reason = misplaced?.blocksFirstVip ? misplaced.message : annotationError(service);
+  const reason = misplaced?.blocksFirstVip
+    ? misplaced.message
+    : annotationError(service, withConvention(compat));
   return reason === undefined ? undefined : { code: 'annotation-misspelt', reason };
 }
 
@@ -258,7 +261,8 @@ function requestsOf(
   return {
     addressRequest: expandHostParts(requestedAddresses(service, compat, isAssignable), pools, current),
     poolRequest:
-      requestedPools(service, compat) ?? dhcpRequest(service, compat ?? [], () => dhcpPools(pools)),
+      requestedPools(service, withConvention(compat)) ??
+      dhcpRequest(service, compat ?? [], () => dhcpPools(pools)),
     multi: annotationValue(service, ANNOTATIONS.multi, compat),
   };
 }

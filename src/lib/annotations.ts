@@ -138,12 +138,16 @@ export function lengthError(
   return length === undefined ? undefined : `expected at most ${maxLength} characters, got ${length}`;
 }
 
-/** Returns the error of the first invalid value under one of lbd's own names. Another load balancer may accept more under its names. */
-export function annotationError(service: AnnotatedObject): string | undefined {
+/**
+ * Returns the error of the first invalid value. Another load balancer may accept more under its names, so of those only the pool
+ * counts: without it, the Service would get a VIP from any pool.
+ */
+export function annotationError(service: AnnotatedObject, compat?: Compat): string | undefined {
   for (const annotation of ALL_ANNOTATIONS) {
-    const found = annotation.blocksIfInvalid ? undefined : findAnnotation(service, annotation);
+    const projects = annotation === ANNOTATIONS.pool ? compat : undefined;
+    const found = annotation.blocksIfInvalid ? undefined : findAnnotation(service, annotation, projects);
     const parsed = found && parseAnnotation(service, annotation, found);
-    if (parsed?.ok === false) return `${annotation.name}: ${parsed.error}`;
+    if (found && parsed?.ok === false) return `${found.source}: ${parsed.error}`;
   }
   return undefined;
 }

@@ -5,8 +5,13 @@ export const COMPAT_PROJECTS = ['metallb', 'purelb', 'openelb', 'kube-vip', 'cil
 /** The value of `kubernetes.compat`: other load balancers whose annotations lbd honours, in order of precedence. */
 export type Compat = readonly (typeof COMPAT_PROJECTS)[number][];
 
-/** The load balancer whose annotations are the field's convention. lbd honours them without `compat` too (`ipam/conventions.ts`). */
+/** The load balancer whose annotations are the field's convention. lbd honours them without `compat` too. */
 export const CONVENTION: Compat = ['metallb'];
+
+/** The load balancers whose annotations lbd reads, in order of precedence. */
+export function withConvention(compat: Compat = []): Compat {
+  return [...compat, ...CONVENTION];
+}
 
 /** The behaviour of another load balancer that lbd imitates or must know about. Its annotation names are in `annotations.ts`. */
 type Dialect = {

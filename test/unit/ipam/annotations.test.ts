@@ -40,7 +40,9 @@ for (const key of Object.keys(ANNOTATIONS) as (keyof typeof ANNOTATIONS)[]) {
       }
       assert.equal(parsed, undefined);
       const expected =
-        name === annotation.name ? 'refused annotation-misspelt' : 'assign 192.0.2.1 !annotation-ignored';
+        name === annotation.name || key === 'pool'
+          ? 'refused annotation-misspelt'
+          : 'assign 192.0.2.1 !annotation-ignored';
       assert.equal(outcome, key === 'addresses' ? 'refused address-invalid' : expected);
       assert.match(allocateWith(annotations, ['192.0.2.5']).outcome, /^settled 192\.0\.2\.5 !/);
       assert.ok(reason.startsWith(`${name}: expected `) && reason.includes(`, got "${value}"`), reason);

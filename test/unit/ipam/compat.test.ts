@@ -75,10 +75,10 @@ describe('allocate() with compat', () => {
     it(`reads the sharing key from ${name} as lbd.io/sharing-key`, () => {
       const services = [annotated('a', { [name]: 'k' }), annotated('b', { 'lbd.io/sharing-key': 'k' }, TLS)];
       assert.deepEqual(given([project], ...services), { a: 'assign 192.0.2.0', b: 'assign 192.0.2.0' });
-      assert.deepEqual(
-        given([], ...services),
-        project === 'metallb' ? given([project], ...services) : { a: IGNORED, b: 'assign 192.0.2.1' },
-      );
+      assert.deepEqual(given([], ...services), {
+        a: project === 'metallb' ? 'assign 192.0.2.0' : IGNORED,
+        b: 'assign 192.0.2.1',
+      });
     });
 
   it('reads purelb.io/multi-pool as lbd.io/multi', () => {

@@ -80,7 +80,7 @@ describe("MetalLB's annotations without compat, and the released allocator", { s
     );
   });
 
-  test('a Service that has a VIP gets one when it is created again after the upgrade', async () => {
+  test('a Service that is created again after the upgrade gets what its annotations name, or waits', async () => {
     const old = await released();
     await fc.assert(
       fc.property(edits, fc.boolean(), (changes, isForgotten) => {
@@ -96,7 +96,13 @@ describe("MetalLB's annotations without compat, and the released allocator", { s
           if (cluster.has(key) === '') continue;
           cluster.delete(key).settle();
           if (isForgotten) cluster.newAllocator();
-          assert.notEqual(cluster.apply(key, change).settle().has(key), '', cluster.message(key));
+          const vip = cluster.apply(key, change).settle().has(key);
+          const address = change.loadBalancerIp ?? change.annotations?.['metallb.io/loadBalancerIPs'];
+          const from = change.annotations?.['metallb.io/address-pool'];
+          if (!address && !from) assert.notEqual(vip, '', cluster.message(key));
+          if (vip === '') continue;
+          if (address) assert.equal(vip, address);
+          if (from) assert.equal(vip === '198.51.100.1' ? 'dmz' : 'lan', from);
         }
       }),
       { numRuns: runs(200) },
