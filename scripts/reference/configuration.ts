@@ -35,13 +35,16 @@ lbctl config show        # print the running configuration, with the file and li
 Every message names the file, line and key. An **error**, such as an unknown key, rejects the whole configuration, and lbd keeps running
 with the previous one. A **warning** marks a setting that is risky or has no effect, but may be meant. It does not block the reload.
 
+Whether a file is valid depends only on its text, so \`lbctl config check\` finds the same errors in CI and on a host. The checks use the
+host's name for an error only if \`[host]\` sets it. \`lbctl check\` adds what depends on the host, such as its subnets and secrets.
+
 Changes to these tables take effect only after \`systemctl restart lbd\`. Until then, \`lbctl status\` and \`lbctl config show\` report them:
 ${headers(RESTART_ONLY_TABLES)}. A reload does apply these of their keys:
 ${RELOADABLE_KEYS.map((key) => `\`${key}\``).join(', ')}.
 
 ## Errors that lbd starts with
 
-Some text is valid, but cannot mean what lbd would do: a BGP rule for a pool that does not exist, an \`exclude\` outside its pool, or a
+Some text is valid, but cannot mean what lbd would do: a BGP rule for a pool that does not exist, or settings in a
 drop-in that lbd does not read. The checks, a reload and a new ConfigMap revision refuse it like any error. A start does not, so that VIPs
 stay up. \`lbctl status\` then shows [\`config-misread\`](problems.md#config-misread) until you fix it, and:
 
@@ -52,6 +55,8 @@ stay up. \`lbctl status\` then shows [\`config-misread\`](problems.md#config-mis
 
 A pattern for pools that do not exist yet is only a warning. So is a rule for another host's peer, if the rule has \`hosts\` or
 \`node_selector\`, or if this host's peers are in another file. A mistake in \`[bgp]\` suspends layer 2 pools only if a rule has \`local\`.
+A list of pools to advertise without a final \`withhold\` rule is an error if it leaves out a pool with \`layer2 = false\` or an aggregate.
+Otherwise it is a warning, and lbd also advertises the routed VIPs of the other pools.
 
 ## Drop-ins
 
@@ -62,8 +67,8 @@ directory is named after the main file: \`edge.toml\` uses \`edge.d\`.
 - Arrays of tables are appended: a \`[[pool]]\` in a drop-in adds a pool. \`pool = []\` removes all earlier pools.
 - Other arrays, such as \`interfaces\`, are replaced as a whole.
 
-lbd does not read files with another extension, such as \`10-site.conf\`, or a directory such as \`/etc/lbd.toml.d\`. That is an error,
-or a warning for a copy such as \`*.toml.prev\`, and for an extension that settings do not have. lbd silently ignores backups and
+lbd does not read files with another extension, such as \`10-site.conf\`, or a directory such as \`/etc/lbd.toml.d\`. That is an error
+if they contain settings. It is only a warning otherwise, and for a name such as \`*.toml.prev\` or \`*.md\`. lbd silently ignores backups and
 disabled files, such as \`*~\`, \`*.bak\`, \`*.disabled\` and \`*.dpkg-old\`.
 
 Messages count tables per file: the first pool of a drop-in is its \`pool[0]\`. The digest in \`lbctl check\` and \`lbctl status\` covers the main

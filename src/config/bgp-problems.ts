@@ -269,10 +269,10 @@ function isPatternForNewNames(pattern: string, names: readonly string[]): boolea
 export function mayHaveOtherPeers(
   { advertise: rules, peer: peers }: BgpDocument,
   index: number,
-  { hostName, fileOf }: WarningContext,
+  { writtenHostName = '', fileOf }: WarningContext,
 ): boolean {
   const { hosts = [], node_selector: nodeSelector } = rules[index] ?? {};
-  if (nodeSelector !== undefined || !appliesTo(hosts, hostName)) return true;
+  if (nodeSelector !== undefined || !appliesTo(hosts, writtenHostName)) return true;
   const file = fileOf(['bgp', 'advertise', index]);
   return peers.some((_, position) => fileOf(['bgp', 'peer', position]) !== file);
 }

@@ -290,16 +290,26 @@ export function namespaceItem(raw: unknown): Item<Namespace> | undefined {
 export const CONFIG_KEY = 'lbd.toml';
 const MAX_IGNORED_KEYS = 10;
 
+/** An entry of a ConfigMap, with the name that messages use for it. */
+export function configMapEntry(field: 'data' | 'binaryData', key: string, value: unknown) {
+  const text = typeof value === 'string' ? value : '';
+  return field === 'data'
+    ? { name: key, text }
+    : { name: `binaryData.${key}`, text: Buffer.from(text, 'base64').toString() };
+}
+
 export function configMapItem(raw: unknown): Item<ConfigMap> | undefined {
   const object = recordOf(raw);
   const identity = identityOf(object, true);
   if (identity === undefined) return undefined;
   const { key, namespace, name, resourceVersion } = identity;
   const text = recordOf(object['data'])[CONFIG_KEY];
-  const ignored = [
-    ...Object.keys(recordOf(object['data'])).filter((entry) => entry !== CONFIG_KEY),
-    ...Object.keys(recordOf(object['binaryData'])).map((entry) => `binaryData.${entry}`),
-  ].slice(0, MAX_IGNORED_KEYS);
+  const ignored = (['data', 'binaryData'] as const)
+    .flatMap((field) =>
+      Object.entries(recordOf(object[field])).map(([entry, value]) => configMapEntry(field, entry, value)),
+    )
+    .filter((entry) => entry.name !== CONFIG_KEY)
+    .slice(0, MAX_IGNORED_KEYS);
   const uid = uidOf(raw) ?? '';
   return {
     key,

@@ -149,8 +149,8 @@ export type ConfigMap = {
   readonly uid: string;
   /** The value of the key `lbd.toml`, if present. */
   readonly text: string | undefined;
-  /** The first few ConfigMap keys other than `lbd.toml`, which lbd ignores. Absent if there are none. */
-  readonly ignored?: readonly string[];
+  /** The first few entries other than `lbd.toml`, which lbd ignores. Absent if there are none. */
+  readonly ignored?: readonly { readonly name: string; readonly text: string }[];
   /** Present if it comes from a Helm chart. The output of `helm template` names no release. */
   readonly helm?: { readonly release: string | undefined; readonly namespace: string | undefined };
 };

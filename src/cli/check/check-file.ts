@@ -13,16 +13,17 @@ import { misreadingsOf } from '../../config/misreadings.ts';
 import { formatProblem } from '../../config/problem.ts';
 import type { Config, ConfigProblem } from '../../config/types.ts';
 import { fail, type Result } from '../../lib/result.ts';
-import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { inputName } from '../read-input.ts';
 import { plural } from '../render/text.ts';
-import { countRemarks, renderReport } from './check-report.ts';
 import { describeConfig } from './describe-config.ts';
 
 type LoadResult = Result<ParsedFiles, readonly ConfigProblem[]>;
 
-/** Implements `lbctl config check`: validates a configuration file merged with its ConfigMap (the saved copy, or the file `proposed`). */
+/**
+ * Implements `lbctl config check`: validates a configuration file merged with its ConfigMap (the saved copy, or the file `proposed`).
+ * It judges only the text. What depends on the host belongs in `lbctl check`.
+ */
 export async function checkFile(file: string, proposed: string | undefined, io: CliIo): Promise<number> {
   const loaded = await loadAndReport(
     { file, proposed, command: 'lbctl config check' },
@@ -40,15 +41,7 @@ export async function checkFile(file: string, proposed: string | undefined, io: 
   if (loaded === undefined) return EXIT_FAILURE;
   io.out(describeConfig(loaded));
   io.out('Run "lbctl check" to also check this host, its secrets and the API server.\n');
-  if (loaded.config.bgp === undefined) return EXIT_OK;
-  const [{ checkBgp }, { observeHost }, { groupId, SERVICE_GROUP }] = await Promise.all([
-    import('./check-bgp.ts'),
-    import('./observe-host.ts'),
-    import('../../sys/files/group.ts'),
-  ]);
-  const section = checkBgp(loaded, await observeHost(loaded.config), undefined, groupId(SERVICE_GROUP));
-  io.out(`\n${renderReport([section], io.colour ? colourPaint : plainPaint)}`);
-  return countRemarks([section], 'error') > 0 ? EXIT_FAILURE : EXIT_OK;
+  return EXIT_OK;
 }
 
 /**

@@ -5,7 +5,7 @@ import { skippedEntry } from '../../config/skipped-files.ts';
 import { parseToml } from '../../config/toml/syntax.ts';
 import type { ConfigProblem } from '../../config/types.ts';
 import { missingEntryText } from '../../daemon/run/config-map/entries.ts';
-import { CONFIG_KEY } from '../../kube/objects.ts';
+import { CONFIG_KEY, configMapEntry } from '../../kube/objects.ts';
 import { DEFAULT_CONFIG_MAP } from '../../kube/permissions.ts';
 import { closestMatch } from '../../lib/text/suggest.ts';
 import { parseDocuments } from '../import/read.ts';
@@ -175,17 +175,23 @@ function checkEntries(
   object: YamlNode,
   report: ProblemCollector,
 ): { readonly text: string; readonly location: YamlLocation } | undefined {
-  const [data, binary] = [childOf(object, 'data'), childOf(object, 'binaryData')];
-  const extras = [
-    ...keysOf(data).flatMap((key) => (key === CONFIG_KEY ? [] : [{ key, node: childOf(data, key) }])),
-    ...keysOf(binary).map((key) => ({ key: `binaryData.${key}`, node: childOf(binary, key) })),
-  ].slice(0, MAX_NAMES_SHOWN);
+  const data = childOf(object, 'data');
+  const extras = (['data', 'binaryData'] as const)
+    .flatMap((field) => {
+      const entries = childOf(object, field);
+      return keysOf(entries).map((key) => {
+        const node = childOf(entries, key);
+        return { node, ...configMapEntry(field, key, node.value) };
+      });
+    })
+    .filter(({ name }) => name !== CONFIG_KEY)
+    .slice(0, MAX_NAMES_SHOWN);
   if (!keysOf(data).includes(CONFIG_KEY)) {
-    report.add('error', extras[0]?.node ?? data, '', missingEntryText(extras.map(({ key }) => key)));
+    report.add('error', extras[0]?.node ?? data, '', missingEntryText(extras));
     return undefined;
   }
-  for (const { key, node } of extras) {
-    const { severity, message } = skippedEntry('', key);
+  for (const { node, ...extra } of extras) {
+    const { severity, message } = skippedEntry('', extra);
     report.add(severity, node, '', message);
   }
   const entry = childOf(data, CONFIG_KEY);

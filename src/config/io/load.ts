@@ -10,8 +10,10 @@ import { type ConfigText, parseConfigFiles } from '../parse.ts';
 import { quote } from '../problem.ts';
 import {
   BACKUP_FILE_NAME,
+  containsSettings,
   isBackupName,
   mayHaveSettings,
+  type SkippedText,
   skippedEntry,
   skippedFile,
 } from '../skipped-files.ts';
@@ -41,8 +43,8 @@ export type ParsedFiles = LoadedFiles & { readonly texts: readonly ConfigText[] 
 export type ConfigMapText = {
   readonly name: string;
   readonly text: string;
-  /** The names of the ConfigMap's other entries. */
-  readonly ignored?: readonly string[];
+  /** The ConfigMap's other entries. */
+  readonly ignored?: readonly SkippedText[];
   /** Where the text starts in a YAML manifest, if it came from one. Messages then cite the manifest's line numbers. */
   readonly source?: { readonly file: string; readonly linesBefore: number };
 };
@@ -107,7 +109,7 @@ function parseLoaded(
   const [main] = sources.files;
   const skipped = [
     ...(configMap?.ignored ?? []).map((entry) => skippedEntry(configMapTitle(configMap?.name ?? ''), entry)),
-    ...(main === undefined ? [] : skippedDropIns(main, texts)),
+    ...(main === undefined ? [] : skippedDropIns(main)),
   ];
   const host = { hostName: hostname(), hostSubnets };
   const parsed = parseConfigFiles([...configMapTexts, ...texts], host, skipped);
@@ -123,34 +125,49 @@ function hostSubnets(): readonly Prefix[] {
       }),
     );
   } catch {
-    // A sandbox may forbid netlink. The subnets only suppress a warning.
+    // A sandbox may forbid netlink. The subnets decide no error.
     return [];
   }
 }
 
-/** Finds files that look like drop-ins but are not read because of their name or directory. `texts` are those that are read. */
-function skippedDropIns(file: string, texts: readonly ConfigText[]): readonly ConfigProblem[] {
+/** Finds files that look like drop-ins but are not read because of their name or directory. */
+function skippedDropIns(file: string): readonly ConfigProblem[] {
   const directory = dropInDirectory(file);
   const misnamed = namesIn(directory).flatMap((name) => {
     if (isDropIn(name)) return [];
     const path = join(directory, name);
-    // The configuration may name a file here, such as a `password_file`.
-    const isNamed = texts.some(({ text }) => text.includes(`"${path}"`) || text.includes(`'${path}'`));
     if (isDirectory(path)) {
       const message = 'expected a file named *.toml, got a directory, which is not read';
-      return skippedFile(path, message, !isBackupName(name) && namesIn(path).some(isDropIn));
+      return skippedFile(
+        path,
+        message,
+        !isBackupName(name) && namesIn(path).some((each) => isDropIn(each) && hasSettings(path, each)),
+      );
     }
     const suggestion = `${name.replace(/(.)(?:\.toml)?\.[a-z]*$/i, '$1')}.toml`;
     const message = `expected a file named *.toml, got ${quote(name)}, which is not read; did you mean ${quote(suggestion)}?`;
-    return skippedFile(path, message, mayHaveSettings(name) && !isNamed);
+    return skippedFile(path, message, hasSettings(directory, name));
   });
   const misplaced = [`${file}.d`, `${file.replace(/\.toml$/, '')}.conf.d`].flatMap((other) => {
     const names = other === directory ? [] : namesIn(other);
     const message = `expected drop-ins in ${directory}, got files here, which are not read`;
-    return names.length === 0 ? [] : skippedFile(other, message, names.some(mayHaveSettings));
+    return names.length === 0
+      ? []
+      : skippedFile(
+          other,
+          message,
+          names.some((name) => hasSettings(other, name)),
+        );
   });
   const { error = [], warning = [] } = Object.groupBy(misnamed, ({ severity }) => severity);
   return [...[...error, ...warning].slice(0, MAX_IGNORED_FILE_WARNINGS), ...misplaced];
+}
+
+/** A file that this user cannot read is probably a secret. */
+function hasSettings(directory: string, name: string): boolean {
+  if (!mayHaveSettings(name)) return false;
+  const bytes = readBounded(join(directory, name));
+  return bytes.ok && containsSettings({ name, text: decodeText(bytes.value) });
 }
 
 function namesIn(directory: string): readonly string[] {

@@ -3,14 +3,14 @@
 import { FAMILY_NAMES } from '../../lib/ip.ts';
 import { parseValidSelector } from '../../lib/label-selector.ts';
 import { contradiction } from '../../lib/selector-mistakes.ts';
-import { isPattern, nameMatcher } from '../../lib/text/glob.ts';
+import { appliesTo, isPattern, nameMatcher } from '../../lib/text/glob.ts';
 import { isRestriction, mayBeNamed, mayHaveOtherPeers, poolsRestrictedBy } from '../bgp-problems.ts';
+import { isLayer2Pool } from '../config.ts';
 import { HOST_KEYWORD } from '../defaults.ts';
 import { NO_POOLS } from '../misreadings.ts';
 import { type KeyPath, quote } from '../problem.ts';
 import type { BgpDocument } from '../schema/bgp-schema.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
-import { routedPoolNames } from './layer2-pools.ts';
 import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
 
 export const BGP_RULE_CHECKS: readonly WarningCheck[] = [
@@ -124,12 +124,19 @@ function lastRuleWithoutEffect(
       FILTER_KEYS.some((key) => key !== 'pools' && isSet(each, key)) ? [] : each.pools,
     ),
   );
-  const unlisted = routedPoolNames(pools, context).filter((name) => !isListed(name));
+  const unlisted = pools.filter((pool) => !isLayer2Pool(pool) && !isListed(pool.name));
+  // Without `layer2`, only the hosts' subnets tell whether a pool is routed, unless an aggregate or this rule presumes it.
+  const isMisread =
+    !context.lacksConfigMap &&
+    unlisted.some(
+      ({ name, layer2, aggregate }) =>
+        layer2 === false || (aggregate?.v4 ?? aggregate?.v6) !== undefined || appliesTo(rule.pools, name),
+    );
   return [
     {
       path: rulePath(rules.length - 1, filter),
       message,
-      suspends: unlisted.length > 0 ? unlisted : undefined,
+      suspends: isMisread ? unlisted.map(({ name }) => name) : undefined,
     },
   ];
 }

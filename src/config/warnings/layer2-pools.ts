@@ -59,7 +59,7 @@ function edgesOfBlocks({ pool: pools }: ConfigDocument, context: WarningContext)
   );
 }
 
-/** The pools whose VIPs may be routed: all but the layer 2 pools, and those within the host's subnets. */
+/** The pools whose VIPs may be routed on this host now: all but the layer 2 pools, and those within the host's subnets. */
 export function routedPoolNames(pools: ConfigDocument['pool'], context: WarningContext): readonly string[] {
   // A routed VIP is an address of the host too, with the length of a host route or of its aggregate.
   const subnets = (context.hostSubnets?.() ?? []).filter(

@@ -71,7 +71,7 @@ function interfaceHint(name: string): string {
 
 function hostNames(
   { host, address, bgp }: ConfigDocument,
-  { hostName, hasHostFile }: WarningContext,
+  { hostName, writtenHostName, hasHostFile }: WarningContext,
 ): readonly Warning[] {
   const lists = [
     ...address.map(({ hosts }, index) => ({ hosts, table: ['address', index], pools: NO_POOLS })),
@@ -86,10 +86,14 @@ function hostNames(
       pools: poolsRestrictedBy(rule),
     })),
   ];
-  // If this host is itself named by an IP, as in some clusters, IPs in `hosts` are no mistake.
-  const isNamedByAddress = parseIp(hostName) !== undefined;
+  // If `host.name` is itself an IP, as in some clusters, IPs in `hosts` are no mistake.
+  const isNamedByAddress = parseIp(writtenHostName ?? '') !== undefined;
+  const nameHint =
+    parseIp(hostName) === undefined
+      ? `this host's name is ${quote(hostName)}`
+      : `if hosts are named by their IPs, set name = ${quote(hostName)} in [host]`;
   return lists.flatMap(({ hosts, table, pools }) => {
-    // A ConfigMap that is checked alone is not on a host, so this machine's name proves nothing.
+    // A ConfigMap that is checked alone is not on a host, so `host.name` is unknown.
     const suspends = hasHostFile ? pools : undefined;
     const isListed = appliesTo(hosts, hostName);
     return entriesOf([...table, 'hosts'], hosts).flatMap(([path, name]) => {
@@ -98,13 +102,15 @@ function hostNames(
         return [
           {
             path,
-            message: `${baseMessage}, which looks like an IP address; this host's name is ${quote(hostName)}`,
+            message: `${baseMessage}, which looks like an IP address; ${nameHint}`,
             suspends,
           },
         ];
       const isLikelyTypo = !isListed && (name === host.node || isOtherSpelling(name, hostName));
       const message = `${baseMessage}, which does not match this host; did you mean ${quote(hostName)}?`;
-      return isLikelyTypo ? [{ path, message, suspends }] : [];
+      return isLikelyTypo
+        ? [{ path, message, suspends: writtenHostName === undefined ? undefined : suspends }]
+        : [];
     });
   });
 }
@@ -112,21 +118,23 @@ function hostNames(
 /** Finds a key of `[pool.node_interfaces]` that is probably meant for this host, but is not the name of its Node. */
 function nodeNames(
   { host, pool }: ConfigDocument,
-  { hostName, hasHostFile }: WarningContext,
+  { hostName, writtenHostName, hasHostFile }: WarningContext,
 ): readonly Warning[] {
   if (!hasHostFile) return [];
   const node = host.node ?? hostName.toLowerCase();
   return pool.flatMap(({ name, node_interfaces: byNode = {} }, index) => {
     const keys = Object.keys(byNode);
     if (keys.some((key) => matchesAny([key.toLowerCase()], node))) return [];
-    return keys.flatMap((key) =>
-      misreadIf(
-        key === hostName || isOtherSpelling(key, node),
-        ['pool', index, 'node_interfaces', key],
-        `expected the name of a Node, got ${quote(key)}, which does not match this host; did you mean ${quote(node)}?`,
-        [name],
-      ),
-    );
+    return keys.flatMap((key) => {
+      const isMisspelt = isOtherSpelling(key, node);
+      if (key !== hostName && !isMisspelt) return [];
+      const isMisread = writtenHostName !== undefined || (host.node !== undefined && isMisspelt);
+      return {
+        path: ['pool', index, 'node_interfaces', key],
+        message: `expected the name of a Node, got ${quote(key)}, which does not match this host; did you mean ${quote(node)}?`,
+        suspends: isMisread ? [name] : undefined,
+      };
+    });
   });
 }
 
@@ -170,17 +178,14 @@ function pastedCharacters(document: ConfigDocument): readonly Warning[] {
   });
 }
 
-function kubectlNotation(
-  { kubernetes: { config_map: written = '' } }: ConfigDocument,
-  { lacksConfigMap }: WarningContext,
-): readonly Warning[] {
+/** Only a warning, because a namespace may really have that name. */
+function kubectlNotation({ kubernetes: { config_map: written = '' } }: ConfigDocument): readonly Warning[] {
   const [, kind, name] = /^(configmaps?|cm)\/(.*)/.exec(written) ?? [];
   if (kind === undefined) return [];
   const message =
     `expected "namespace/name", got ${quote(written)}, which is kubectl's "kind/name" notation: lbd looks in the namespace ` +
     `${quote(kind)}; did you mean ${quote(`kube-system/${name}`)}?`;
-  // If the ConfigMap has been read, the namespace really has that name.
-  return [{ path: ['kubernetes', 'config_map'], message, suspends: lacksConfigMap ? ALL_POOLS : undefined }];
+  return [{ path: ['kubernetes', 'config_map'], message }];
 }
 
 function keywordsAsSeeds({ gossip }: ConfigDocument): readonly Warning[] {

@@ -162,24 +162,18 @@ function poolKeysWithoutEffect({ pool: pools, ipam }: ConfigDocument): readonly 
   });
 }
 
-/** An exclusion that has an effect in another pool is no mistake, because a template may give all pools the same list. */
 function uselessExclusions({ pool: pools }: ConfigDocument): readonly Warning[] {
-  const exclusions = pools.flatMap(({ name, addresses, exclude }, index) => {
+  return pools.flatMap(({ addresses, exclude }, index) => {
     const ranges = exclude.length === 0 ? [] : parsedRanges(addresses).map(({ range }) => range);
     if (ranges.length === 0) return [];
     const overlapsPool = overlapFinder(ranges);
-    return parsedRanges(exclude).map(({ text, range, position }) => ({
-      name,
-      text,
-      path: ['pool', index, 'exclude', position],
-      hasEffect: overlapsPool(range),
-    }));
-  });
-  const effective = new Set(exclusions.flatMap(({ text, hasEffect }) => (hasEffect ? text : [])));
-  return exclusions.flatMap(({ name, text, path, hasEffect }) => {
-    if (hasEffect) return [];
-    const message = `expected addresses of this pool, got ${quote(text)}, which is outside the pool and has no effect`;
-    return { path, message, suspends: effective.has(text) ? undefined : [name] };
+    return parsedRanges(exclude).flatMap(({ text, range, position }) =>
+      warnIf(
+        !overlapsPool(range),
+        ['pool', index, 'exclude', position],
+        `expected addresses of this pool, got ${quote(text)}, which is outside the pool and has no effect`,
+      ),
+    );
   });
 }
 

@@ -11,10 +11,13 @@ export type Warning = {
   readonly suspends?: readonly string[] | undefined;
 };
 
+/** Whether something is a misreading depends only on the text, so that CI, a booting host and a running one agree. */
 export type WarningContext = KeyLocator & {
-  /** `host.name`, or the system's host name. */
+  /** `host.name`, or the system's host name. It decides no error. */
   readonly hostName: string;
-  /** The subnets of the host, as far as they are known. Called only if a pool may need a warning. */
+  /** `host.name`, if the text sets it. */
+  readonly writtenHostName?: string | undefined;
+  /** The subnets of the host, as far as they are known. They decide no error, only warnings and which pools an error spares. */
   readonly hostSubnets?: (() => readonly Prefix[]) | undefined;
   /** True if the configuration names a ConfigMap that has not been read yet, and that may add tables or refer to existing ones. */
   readonly lacksConfigMap: boolean;

@@ -138,12 +138,9 @@ describe('lbd check', { skip: SKIP }, () => {
       assert.match(warning, /WARNING: tor 10\.77\.0\.2: .*VRRP \(00:00:5e:00:01:07\).*\[\[bgp\.peer\]\]/);
       assert.match(error, new RegExp(`ERROR: ${password}: .*0644.*"chmod 0640 ${password}"`));
       const online = await scenario.command('lbd', ['check']);
-      const other = await scenario.command('lbctl', ['config', 'check']);
-      for (const result of [online, other]) {
-        assert.equal(result.code, 1);
-        assert.ok(result.stdout.includes(`\nBGP\n${section}`), result.stdout);
-      }
-      await host.run(['chmod', '640', password]);
+      assert.equal(online.code, 1);
+      assert.ok(online.stdout.includes(`\nBGP\n${section}`), online.stdout);
+      // The text is valid, whatever the host's files and routes are.
       assert.equal((await scenario.command('lbctl', ['config', 'check'])).code, 0);
     } finally {
       await host.ipBatch(['route replace default via 10.77.0.1', 'neigh del 10.77.0.2 dev eth0']);

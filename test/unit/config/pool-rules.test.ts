@@ -147,8 +147,8 @@ test('parseConfig() reports excluded addresses that are not in the pool', () => 
   assert.deepEqual(
     problems('exclude = ["192.0.3.1", "192.0.1.0-192.0.2.0", "2001:db8:0:1::/64", "2001:db8::/80"]'),
     [
-      '/etc/lbd.toml:3: pool[0].exclude[0]: expected addresses of this pool, got "192.0.3.1", which is outside the pool and has no effect',
-      '/etc/lbd.toml:3: pool[0].exclude[2]: expected addresses of this pool, got "2001:db8:0:1::/64", which is outside the pool and has no effect',
+      '/etc/lbd.toml:3: warning: pool[0].exclude[0]: expected addresses of this pool, got "192.0.3.1", which is outside the pool and has no effect',
+      '/etc/lbd.toml:3: warning: pool[0].exclude[2]: expected addresses of this pool, got "2001:db8:0:1::/64", which is outside the pool and has no effect',
     ],
   );
 });

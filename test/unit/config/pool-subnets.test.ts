@@ -130,7 +130,7 @@ test('parseConfig() reports settings without effect in a layer 2 pool', () => {
     [`${V4}${BGP}`, '8: bgp.advertise[0].pools: the rule matches no route', 'local = true'],
     [
       `${V4}[pool.node_interfaces]\n"edge.example.com" = ["eth1"]`,
-      '5: pool[0].node_interfaces',
+      '5: warning: pool[0].node_interfaces',
       'did you mean "edge"?',
     ],
     [`${V4}[pool.node_interfaces]\nh2 = ["eth1.50@eth1"]`, '5: pool[0].node_interfaces', 'write "eth1.50"'],

@@ -19,6 +19,7 @@ import {
   withConfigMap,
 } from '../../../config/io/load.ts';
 import { misreadingsOf } from '../../../config/misreadings.ts';
+import type { SkippedText } from '../../../config/skipped-files.ts';
 import type { Config, ConfigProblem } from '../../../config/types.ts';
 import { type SavedState, savedConfigMap, savedState } from '../../../kube/io/config-map-file.ts';
 import { fetchConfigMap } from '../../../kube/io/fetch-config-map.ts';
@@ -33,8 +34,8 @@ type LoadResult = Result<ParsedFiles, readonly ConfigProblem[]>;
 export type Refusal = {
   /** The rejected ConfigMap text; undefined if the ConfigMap has no `lbd.toml` entry. */
   readonly text: string | undefined;
-  /** The names of the ConfigMap's other entries. */
-  readonly ignored: readonly string[];
+  /** The ConfigMap's other entries. */
+  readonly ignored: readonly SkippedText[];
   readonly problems: readonly ConfigProblem[];
 };
 
@@ -129,8 +130,8 @@ export class ConfigSource {
     return merged;
   }
 
-  /** Applies the ConfigMap's `lbd.toml` (`text`) if it is valid together with the files. `ignored` names the ConfigMap's other entries. */
-  tryApply(text: string | undefined, ignored: readonly string[] = []): LoadResult {
+  /** Applies the ConfigMap's `lbd.toml` (`text`) if it is valid together with the files. `ignored` are the ConfigMap's other entries. */
+  tryApply(text: string | undefined, ignored: readonly SkippedText[] = []): LoadResult {
     const parsed =
       text === undefined
         ? fail([this.#missingEntryProblem(ignored)])
@@ -160,12 +161,12 @@ export class ConfigSource {
     if (earlier.ok) [this.#previousConfig, this.#loaded] = [this.#loaded, earlier.value];
   }
 
-  #missingEntryProblem(ignored: readonly string[]): ConfigProblem {
+  #missingEntryProblem(ignored: readonly SkippedText[]): ConfigProblem {
     const file = configMapTitle(this.configMap ?? '');
     return { severity: 'error', file, line: undefined, key: '', message: missingEntryText(ignored) };
   }
 
-  #merge(files: ParsedFiles, text: string | undefined, ignored: readonly string[] = []): LoadResult {
+  #merge(files: ParsedFiles, text: string | undefined, ignored: readonly SkippedText[] = []): LoadResult {
     if (this.configMap === undefined || text === undefined) return ok(files);
     return withConfigMap(files, { name: this.configMap, text, ignored });
   }

@@ -120,14 +120,14 @@ test('lbctl config check, lbd check and lbd check --offline give the same result
 
 test('the checks refuse a misreading, unless they ask whether lbd would start', async (context) => {
   const file = join(temporaryDirectory(context), 'lbd.toml');
-  writeFileSync(file, '[[pool]]\naddresses = ["192.0.2.0/25"]\nexclude = ["203.0.113.1"]\n');
+  writeFileSync(file, '[[pool]]\naddresses = ["192.0.2.0/25"]\nmax_leases = 4\n');
   for (const command of [
     ['config', 'check'],
     ['check', '--offline'],
   ]) {
     const io = testIo();
     assert.equal(await lbctl([...command, file], io), 1);
-    assert.match(io.stderr(), /:3: pool\[0\]\.exclude.*\n.*: refused: 1 error\n$/);
+    assert.match(io.stderr(), /:3: pool\[0\]\.max_leases.*\n.*: refused: 1 error\n$/);
   }
   const io = testIo();
   const request = { file, proposed: undefined, command: 'lbd check', asStart: true };

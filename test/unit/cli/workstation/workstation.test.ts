@@ -329,6 +329,6 @@ test("check --services -f previews a ConfigMap with the allocator's class", asyn
   assert.match(out, /valid.*1 keeps its VIP.*not checked: their own files/s);
   assert.doesNotMatch(out, /with class example/);
   assert.equal((await run(`check --services -f ${write('bad.toml', '[[pool]]\n')}`)).code, 1);
-  const misread = write('misread.toml', '[[pool]]\naddresses = ["192.0.2.8/29"]\nexclude = ["192.0.3.9"]\n');
+  const misread = write('misread.toml', '[[pool]]\naddresses = ["192.0.2.8/29"]\nmax_leases = 4\n');
   assert.equal((await run(`check -f ${misread}`)).code, 1);
 });

@@ -194,7 +194,7 @@ test('loadConfig() reports files that look like drop-ins but are not read', () =
   ]);
 });
 
-test('a skipped file suspends all pools, unless it is probably a backup, a note or a credential', () => {
+test('a skipped file with settings suspends all pools, unless it is probably a backup, a note or a credential', () => {
   const settings = ['gold.conf', 'backup.yaml', 'pools', 'pools.toml.txt', 'pools.tmol'];
   const copies = ['.backup', '-2026-05', '.bak2', '.pacnew', '.j2', '.prev'].map((end) => `pools.toml${end}`);
   const others = [...copies, 'notes.md', 'notes.txt', 'ca.pem', 'netbox.token', 'key'];
@@ -202,7 +202,7 @@ test('a skipped file suspends all pools, unless it is probably a backup, a note 
     const keyFile = join(directory, `skipped${index}.d`, 'key');
     const file = write(`skipped${index}.toml`, `${POOL}[gossip]\nkey_file = "${keyFile}"\n`);
     mkdirSync(join(directory, `skipped${index}.d`));
-    write(`skipped${index}.d/${name}`, 'x');
+    write(`skipped${index}.d/${name}`, name === 'key' ? 'c2VjcmV0IGtleQ=' : POOL);
     const loaded = loadConfig(file);
     assert.ok(loaded.ok);
     const found = [
@@ -211,6 +211,38 @@ test('a skipped file suspends all pools, unless it is probably a backup, a note 
     ];
     assert.deepEqual(found, settings.includes(name) ? [['error'], 1] : [['warning'], undefined], name);
   }
+});
+
+test('a skipped file is an error only if it contains settings, wherever it is', () => {
+  const harmless = [
+    ['keep', ''],
+    ['NOTES', 'Ask the network team before you add a pool.\npool: see the wiki\n'],
+    ['metallb-export.yaml', 'apiVersion: v1\nkind: List\nitems:\n- spec:\n    addresses: [192.0.2.0/24]\n'],
+    ['site.conf', '# [log]\n# level = "debug"\n'],
+    ['networkd.conf', '[Network]\nKeepConfiguration=yes\n'],
+  ] as const;
+  const settings = [
+    ['site.conf', '[[pool]]\naddresses = [192.0.2.0/24\n'],
+    ['site.conf', 'exclude = ["192.0.2.1"]\n'],
+    ['site.conf', 'log.level="debug"\n'],
+    ['site.conf', Buffer.from('\ufeff[ bgp.peer ]\r\n', 'utf16le')],
+    ['site.yaml', 'pool:\n- addresses: [192.0.2.0/24]\n'],
+    ['manifest.yaml', 'data:\n  lbd.toml: |\n    [[pool]]\n'],
+  ] as const;
+  const severityWith = (stem: string, place: string, name: string, content: string | Uint8Array) => {
+    mkdirSync(join(directory, `${stem}${place}`), { recursive: true });
+    write(`${stem}${place}/${name}`, content);
+    const loaded = loadConfig(write(`${stem}.toml`, POOL));
+    assert.ok(loaded.ok);
+    return loaded.value.warnings.map(({ severity }) => severity).join();
+  };
+  for (const [index, [name, content]] of [...harmless, ...settings].entries()) {
+    const expected = index < harmless.length ? 'warning' : 'error';
+    assert.equal(severityWith(`misnamed${index}`, '.d', name, content), expected, `${index} ${name}`);
+    assert.equal(severityWith(`misplaced${index}`, '.toml.d', name, content), expected, `${index} ${name}`);
+  }
+  assert.equal(severityWith('nested', '.d/rack', 'a.toml', ''), 'warning');
+  assert.equal(severityWith('nested', '.d/rack', 'a.toml', POOL), 'error');
 });
 
 test('withConfigMap() has the size limit of a file, in bytes', () => {

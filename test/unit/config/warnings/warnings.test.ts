@@ -216,7 +216,9 @@ describe('a name that refers to nothing is reported', () => {
   ]);
 
   test('but not an address in hosts where hosts are named by their addresses', () => {
-    assert.deepEqual(warnings(`${VIP}hosts = ["10.0.0.12"]`, '10.0.0.11'), []);
+    const text = `${VIP}hosts = ["10.0.0.12"]`;
+    assert.match(warnings(text, '10.0.0.11').join(), /set name = "10.0.0.11" in \[host\]$/);
+    assert.deepEqual(warnings(`${text}\n[host]\nname = "10.0.0.11"`), []);
   });
 });
 

@@ -221,7 +221,9 @@ test('an entry that lbd ignores is a warning until it is removed, and a new one 
   offer(POOL, { owner: 'network team' });
   const [warning] = source.loaded.warnings.map(formatProblem);
   assert.match(warning ?? '', /^ConfigMap kube-system\/lbd: warning: the entry "owner" has no effect/);
-  offer(POOL, { 'rules.toml': '' });
+  offer(POOL, { 'rules.toml': '# none yet\n', 'metallb.yaml': 'kind: List\n' });
+  assert.deepEqual([service.isRefused, source.loaded.warnings.length], [false, 2]);
+  offer(POOL, { 'rules.toml': POOL });
   assert.deepEqual([service.isRefused, source.loaded.config.suspendedPools], [true, undefined]);
   offer(POOL);
   assert.deepEqual([service.isRefused, source.loaded.warnings], [false, []]);
@@ -231,9 +233,9 @@ test('an entry that lbd ignores is a warning until it is removed, and a new one 
 test('an entry with settings that a start finds next to the saved text suspends all pools', async (context) => {
   const { service, offer, source } = await serviceOn(context);
   source.tryApply(POOL);
-  offer(POOL, { 'rules.toml': '' });
+  offer(POOL, { 'rules.toml': POOL });
   assert.deepEqual([service.isRefused, source.loaded.config.suspendedPools], [false, ['shop', 'own']]);
-  offer(POOL, { 'more.toml': '', 'rules.toml': '' });
+  offer(POOL, { 'more.toml': POOL, 'rules.toml': POOL });
   assert.equal(service.isRefused, true);
   await service.close();
 });
@@ -242,7 +244,7 @@ test('a ConfigMap that is created with a misreading is refused', async (context)
   const { service, cluster, taken, offer } = await serviceOn(context);
   cluster.found = { kind: 'missing' };
   service.check();
-  offer(`${POOL}exclude = ["203.0.113.1"]\n`);
+  offer(`${POOL}max_leases = 4\n`);
   assert.deepEqual([taken, service.isRefused], [[], true]);
   await service.close();
 });

@@ -158,7 +158,7 @@ test('the digest covers the ConfigMap, in the daemon and in commands that read t
   assert.equal(source.loaded.digest, first);
 });
 
-const MISREAD = 'exclude = ["203.0.113.1"]\n';
+const MISREAD = 'max_leases = 4\n';
 const OWN_POOL = pool('own', '198.51.100.0/25');
 
 test('a host starts with a misreading in its files and in the saved ConfigMap, and suspends their pools', async (context) => {
@@ -174,7 +174,10 @@ test('a reload and a revision that bring a misreading are refused', async (conte
   const source = await opened(file);
   assert.equal(source.tryApply(pool('shop') + MISREAD).ok, false);
   assert.ok(source.reload().ok);
-  assert.equal(source.tryApply(`${pool('shop')}# new\n`, ['rules.toml']).ok, false);
+  assert.equal(
+    source.tryApply(`${pool('shop')}# new\n`, [{ name: 'rules.toml', text: pool('more') }]).ok,
+    false,
+  );
   assert.ok(source.reload().ok);
   assert.equal(source.loaded.configMap?.text, pool('shop'));
   write(OWN_POOL + MISREAD);
