@@ -34,16 +34,6 @@ function parseCidr(text: string): { readonly ip: Ip; readonly length: number } |
   return ip !== undefined && length <= FAMILY_BITS[familyOf(ip)] ? { ip, length } : undefined;
 }
 
-/** Returns the error for a CIDR with host bits set. Its author may have meant a single IP, or a range that starts there. */
-function hostBitsProblem(text: string): string | undefined {
-  const cidr = parseCidr(text);
-  if (cidr === undefined) return undefined;
-  const prefix = prefixOf(cidr.ip, cidr.length);
-  if (prefix.network === cidr.ip) return undefined;
-  const range = formatRange({ first: cidr.ip, last: prefixRange(prefix).last });
-  return `${text} has host bits set: write ${formatPrefix(prefix)} for the whole prefix, or a range such as ${range}`;
-}
-
 /** Makes a pool's address ranges disjoint, by removing from each the addresses that an earlier one already has. */
 export function disjointRanges(entries: readonly string[]): readonly string[] {
   const seenAddresses = new AddressSet();
@@ -65,8 +55,8 @@ export function validRangesOf(fields: FieldReader, key: string, texts: readonly 
       fields.warn(key, `${text}: expected an address that can be a VIP; ${reason}`);
       return [];
     }
-    const problem = hostBitsProblem(text);
-    if (problem !== undefined) fields.error(key, problem);
+    const cidr = parseCidr(text);
+    if (cidr !== undefined && cidr.ip !== range.value.first) fields.markHostBits(key, cidr);
     return [entry];
   });
 }

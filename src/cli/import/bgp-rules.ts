@@ -21,6 +21,7 @@ export type Rule = RouteScope & {
   readonly origins: readonly string[];
   readonly communities: readonly string[];
   readonly localPref?: number | undefined;
+  readonly prepend?: number | undefined;
   /** True if the matching routes must not be advertised (`withhold = true`). These rules precede all others. */
   readonly isWithheld?: boolean;
   /** If set, a `withhold` rule suppresses only the routes of this IP family. */
@@ -123,13 +124,17 @@ function addAdvertisement(list: readonly Rule[], advertisement: Rule): readonly 
   return newRules;
 }
 
-/** Combines two rules' attributes: the union of their communities, and the higher LOCAL_PREF. */
+/** Combines two rules' attributes: the union of their communities, the higher LOCAL_PREF and the longer AS path. */
 function mergedAttributes(left: Rule, right: Rule): Omit<Rule, keyof RouteScope> {
-  const preferences = [left.localPref, right.localPref].filter((each) => each !== undefined);
+  const highest = (key: 'localPref' | 'prepend') => {
+    const values = [left[key], right[key]].filter((each) => each !== undefined);
+    return values.length === 0 ? undefined : Math.max(...values);
+  };
   return {
     origins: [...new Set([...left.origins, ...right.origins])],
     communities: [...new Set([...left.communities, ...right.communities])],
-    localPref: preferences.length === 0 ? undefined : Math.max(...preferences),
+    localPref: highest('localPref'),
+    prepend: highest('prepend'),
   };
 }
 
@@ -142,6 +147,7 @@ function hasSameEffect(left: Rule, right: Rule): boolean {
   return (
     isCatchAll(left) === isCatchAll(right) &&
     left.localPref === right.localPref &&
+    left.prepend === right.prepend &&
     left.communities.length === right.communities.length &&
     left.communities.every((community) => right.communities.includes(community))
   );
@@ -190,11 +196,12 @@ function poolLists(
 
 function tablesOf(rule: Rule, imported: ImportedNames): readonly AdvertiseTable[] {
   if (isCatchAll(rule)) return [WITHHOLD_ALL_RULE];
-  const { origins, peers, communities, localPref } = rule;
+  const { origins, peers, communities, localPref, prepend } = rule;
   const moreSuffix = origins.length > MAX_ORIGINS_SHOWN ? [`${origins.length - MAX_ORIGINS_SHOWN} more`] : [];
   const attributes = {
     communities: communities.length === 0 ? undefined : communities,
     local_pref: peers.isDisjointFrom(imported.internalPeers) ? undefined : localPref,
+    prepend,
   };
   return poolLists(rule.pools, imported).map((pools) => ({
     origin: [...origins.slice(0, MAX_ORIGINS_SHOWN), ...moreSuffix].join(' + '),

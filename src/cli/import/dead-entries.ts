@@ -30,7 +30,7 @@ export function withoutDeadEntries(tables: Tables): Tables {
 /** Removes the last rules while they set nothing, since lbd advertises unmatched routes anyway. */
 function withoutDeadEnd(rules: readonly AdvertiseTable[]): readonly AdvertiseTable[] {
   const last = rules.findLastIndex(
-    (rule) => (rule.withhold ?? rule.communities ?? rule.local_pref) !== undefined,
+    (rule) => (rule.withhold ?? rule.communities ?? rule.local_pref ?? rule.prepend) !== undefined,
   );
   return rules.slice(0, last + 1);
 }
@@ -47,7 +47,8 @@ function withoutDeadExclusions(pool: PoolTable): PoolTable {
 
 /**
  * Removes what the parser reports about rules that it has loaded: a whole rule if an earlier one shadows it or its pools lack its
- * `family`, and a `local_pref` that reaches no iBGP peer. Returns undefined if there is nothing to remove.
+ * `family`, a `local_pref` that reaches no iBGP peer, and a `prepend` that reaches no eBGP peer. Returns undefined if there is
+ * nothing to remove.
  */
 export function withoutDeadRules(tables: Tables, problems: readonly ConfigProblem[]): Tables | undefined {
   const { bgp } = tables;
@@ -56,6 +57,7 @@ export function withoutDeadRules(tables: Tables, problems: readonly ConfigProble
   const advertise = bgp.advertise.flatMap((rule, index) => {
     const path = `bgp.advertise[${index}]`;
     if (severities.has(path) || severities.has(`${path}.family`)) return [];
+    if (severities.has(`${path}.prepend`)) return { ...rule, prepend: undefined };
     return severities.get(`${path}.local_pref`) === 'error' ? { ...rule, local_pref: undefined } : rule;
   });
   const isChanged = bgp.advertise.some((rule, index) => rule !== advertise[index]);

@@ -3,6 +3,7 @@ import { plural, printable } from '../render/text.ts';
 import { validateTables } from './accepted.ts';
 import { removePoolOverlaps } from './addresses.ts';
 import { importError } from './files.ts';
+import { reportHostBits } from './host-bits.ts';
 import { reportK3sNodes } from './k3s.ts';
 import { likelySubnets } from './layer2.ts';
 import { placementOf, reportHostTables, reportSettings } from './programs.ts';
@@ -37,9 +38,10 @@ export function convert(project: Project, resources: readonly Resource[], warnin
     if (UNRELATED_TYPE.test(type)) warnings.note(type, '', text);
     else warnings.add(type, '', CHART_INSTALLER.test(type) ? `${text}; ${HELM_ADVICE}` : text);
   }
-  const nodeSubnets = likelySubnets(resources.filter(({ type }) => type === 'Node'));
+  const nodes = resources.filter(({ type }) => type === 'Node');
+  reportHostBits(tables, nodes, warnings);
   const pool = removePoolOverlaps(tables.pool, warnings);
-  return { ...validateTables({ ...tables, pool }, nodeSubnets, warnings), host, placement };
+  return { ...validateTables({ ...tables, pool }, likelySubnets(nodes), warnings), host, placement };
 }
 
 /** Prints the mistakes in the input and throws an LbdError, if there are any. Call it before the converted tables are used. */

@@ -89,7 +89,7 @@ export function likelySubnets(nodes: readonly Resource[]): readonly Prefix[] {
 const nodeIpCache = new WeakMap<Resource, readonly Ip[]>();
 
 /** Cached, because each of up to 1,000 pools is compared with all Nodes. */
-function nodeIps(node: Resource): readonly Ip[] {
+export function nodeIps(node: Resource): readonly Ip[] {
   const ips = nodeIpCache.get(node) ?? ipsAt(node.body, ['status', 'addresses'], 'address');
   nodeIpCache.set(node, ips);
   return ips;

@@ -1,3 +1,4 @@
+import { MAX_PREPEND } from '../../config/schema/bgp-schema.ts';
 import { BOTH_FAMILIES, type Family } from '../../lib/ip.ts';
 import { closestMatch } from '../../lib/text/suggest.ts';
 import { familiesOf, validRangesOf } from './addresses.ts';
@@ -252,10 +253,10 @@ function reportMissing(
   const missing = names.filter((wanted) => !objects.some(({ name }) => name === wanted));
   if (missing.length === 0) return;
   const text = `refers to objects that the input lacks: ${missing.join(', ')}`;
-  // MetalLB skips the name of a deleted object, so lists keep such names.
+  // MetalLB skips the name of a deleted object, so lists keep such names. Without any such object, a file is probably missing.
   const unlisted = objects.flatMap(({ name }) => (names.includes(name) ? [] : name));
   const isLeftover =
-    missing.length < names.length && missing.every((name) => closestMatch(name, unlisted) === undefined);
+    objects.length > 0 && missing.every((name) => closestMatch(name, unlisted) === undefined);
   if (isLeftover) fields.warn(key, text);
   else fields.error(key, text);
 }
@@ -321,6 +322,7 @@ function advertisementOf(
     communities: communitiesOf(fields, 'communities', communities),
     hasCommunities: fields.has('communities'),
     localPref: fields.number('localPref', 0, MAX_U32),
+    prepend: fields.number('asPathPrepend', 1, MAX_PREPEND),
     aggregateLengths: {
       v4: fields.number('aggregationLength', 0, 32) ?? 32,
       v6: fields.number('aggregationLengthV6', 0, 128) ?? 128,
@@ -330,7 +332,8 @@ function advertisementOf(
 
 /**
  * Finds the routes that MetalLB refuses to advertise (checkBGPAdvConflicts), so that lbd withholds them too. A route is in conflict
- * if two advertisements give it different localPref values. Older MetalLB versions allow that if neither has Service selectors.
+ * if two advertisements give it different values of localPref or asPathPrepend. Older MetalLB versions allow that if neither has
+ * Service selectors.
  */
 function conflictsOf(
   adverts: readonly Advertisement[],
@@ -342,7 +345,9 @@ function conflictsOf(
   const allPeers = new Map(peers.map(({ neighbour }) => [neighbour.name, BOTH_FAMILIES]));
   const conflicts: Advertisement[] = [];
   for (const [index, one] of adverts.entries()) {
-    for (const other of adverts.slice(0, index).filter(({ localPref }) => localPref !== one.localPref)) {
+    for (const other of adverts.slice(0, index)) {
+      if (other.localPref === one.localPref && other.prepend === one.prepend) continue;
+      const field = other.localPref === one.localPref ? 'asPathPrepend' : 'localPref';
       const [names = [], others = []] = [one, other].map(({ source }) => source?.texts('peers'));
       if (names.length > 0 && others.length > 0 && !names.some((name) => others.includes(name))) continue;
       const isSameLength = (family: Family): boolean =>
@@ -357,7 +362,7 @@ function conflictsOf(
       const effect = isWithheld
         ? 'MetalLB does not advertise what both select, nor does lbd'
         : 'lbd sends the higher one';
-      warnings.note(one.origin, '', `its localPref differs from that of ${other.origin}: ${effect}`);
+      warnings.note(one.origin, '', `its ${field} differs from that of ${other.origin}: ${effect}`);
       if (!isWithheld) continue;
       const conflict = {
         origin: `${other.origin} conflicts with ${one.origin}`,
@@ -367,7 +372,7 @@ function conflictsOf(
       };
       if (conflicts.length < MAX_RULES) conflicts.push({ ...conflict, pools: sharedPools, nodes, services });
       else {
-        const text = `more than ${MAX_RULES} pairs of advertisements differ in localPref, so all routes are withheld`;
+        const text = `more than ${MAX_RULES} pairs of advertisements differ in ${field}, so all routes are withheld`;
         warnings.add(one.origin, '', text);
         return [{ ...conflict, pools: [...families.keys()], nodes: EVERYTHING, services: EVERYTHING }];
       }

@@ -263,7 +263,13 @@ function rulesFor(
     const text = `${FAMILY_NAMES[family]} routes are withheld from ${names}, which had only the other address family`;
     warnings.note(origin, '', text);
   }
-  const everywhere = { nodes: EVERYTHING, services: EVERYTHING, communities: [], localPref: undefined };
+  const everywhere = {
+    nodes: EVERYTHING,
+    services: EVERYTHING,
+    communities: [],
+    localPref: undefined,
+    prepend: undefined,
+  };
   return [
     ...unsentFamilies.map((family) => ({
       ...ruleFor([...peersLacking[family]]),
@@ -279,8 +285,8 @@ function rulesFor(
 function mergeByPool(rules: readonly Rule[]): readonly Rule[] {
   const groups = Map.groupBy(
     rules,
-    ({ peers, nodes, services, communities, localPref, isWithheld, family }) =>
-      JSON.stringify([[...peers], nodes, services, communities, localPref, isWithheld, family]),
+    ({ peers, nodes, services, communities, localPref, prepend, isWithheld, family }) =>
+      JSON.stringify([[...peers], nodes, services, communities, localPref, prepend, isWithheld, family]),
   );
   return [...groups.values()].flatMap((group) =>
     group.slice(0, 1).map((first) => ({

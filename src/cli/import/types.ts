@@ -110,5 +110,6 @@ export type AdvertiseTable = NodeKeys & {
   readonly service_selector?: string | readonly string[] | undefined;
   readonly communities?: readonly string[] | undefined;
   readonly local_pref?: number | undefined;
+  readonly prepend?: number | undefined;
   readonly withhold?: true | undefined;
 };

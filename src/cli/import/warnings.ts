@@ -1,4 +1,4 @@
-import { parseIp } from '../../lib/ip.ts';
+import { type Ip, parseIp } from '../../lib/ip.ts';
 import type { Labels, Resource } from './types.ts';
 
 /** A warning about an imported field that lbd has no equivalent for, or whose equivalent behaves differently. */
@@ -15,6 +15,9 @@ export type ImportWarning = {
   readonly severity: 'note' | 'warning' | 'alert' | 'error';
 };
 
+/** A prefix as it is written, with host bits. */
+type WrittenPrefix = { readonly ip: Ip; readonly length: number };
+
 const NO_EQUIVALENT = 'lbd has no equivalent';
 const UNKNOWN_FIELD = 'lbctl import does not know this field';
 /** The warning's reason when the import disables a pool, peer or advertisement that has an unknown or unsupported field. */
@@ -29,6 +32,9 @@ export class ImportWarnings {
   readonly #needless = new Map<string, Set<string>>();
   /** The result becomes Helm values, which can express more than TOML and need other advice. */
   readonly isForHelm: boolean;
+  /** `reportHostBits()` judges these once the Nodes and peers are known. */
+  readonly prefixesWithHostBits: (WrittenPrefix & { readonly fields: FieldReader; readonly key: string })[] =
+    [];
 
   constructor(isForHelm = false) {
     this.isForHelm = isForHelm;
@@ -241,6 +247,10 @@ export class FieldReader {
   /** Marks fields as read without a report. Use it only for fields that are not settings, or that other code converts. */
   markRead(...keys: readonly string[]): void {
     for (const key of keys) this.#readField(key);
+  }
+
+  markHostBits(key: string, prefix: WrittenPrefix): void {
+    this.#location.warnings.prefixesWithHostBits.push({ ...prefix, fields: this, key });
   }
 
   /** Warns that lbd has no equivalent, for each of these fields that is set. The mapping is still imported. */

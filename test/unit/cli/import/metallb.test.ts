@@ -438,12 +438,12 @@ spec: {peerIP: 10.0.0.1, asNumber: 64512}
 WARNING: IPAddressPool wrong: spec.addresses: 127.0.0.1/32: expected an address that can be a VIP; it is a loopback address (RFC 1122 3.2.1.3)
 WARNING: BGPPeer nowhere: spec.peerAddress: expected an address that is unique beyond its link, got fe80::1; for a link-local router, add a [[bgp.peer]] with "interface"
 WARNING: BGPPeer nowhere: spec.peerAddress: without an address or an interface this peer is left out
+WARNING: BGPAdvertisement of-nothing: spec.ipAddressPools: refers to objects that the input lacks: missing
+WARNING: BGPAdvertisement of-nothing: spec.peers: refers to objects that the input lacks: missing
 WARNING: BGPAdvertisement of-nothing: left out, because no peer is imported
 WARNING: crd.projectcalico.org/BGPPeer: 1 object of this kind is not imported
 ERROR: IPAddressPool wrong: spec.addresses: 192.0.2.9-192.0.2.1: expected the lower address first, as in 192.0.2.1-192.0.2.9
 ERROR: IPAddressPool wrong: spec.addresses: example.com: expected a prefix such as 10.0.0.0/24 or 2001:db8::/64
-ERROR: BGPAdvertisement of-nothing: spec.ipAddressPools: refers to objects that the input lacks: missing
-ERROR: BGPAdvertisement of-nothing: spec.peers: refers to objects that the input lacks: missing
 `,
   },
 ]);

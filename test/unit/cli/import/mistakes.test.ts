@@ -42,7 +42,11 @@ const selecting = (expression: string) =>
 const legacy = (config: string) => `{kind: ConfigMap, metadata: {name: config}, data: {config: "${config}"}}`;
 
 for (const [what, place, text, project = 'metallb'] of [
-  ['a prefix with host bits', 'spec.addresses', 'IPAddressPool b {addresses: [198.51.100.240/24]}'],
+  [
+    'a prefix with host bits around a gateway',
+    'spec.addresses',
+    'IPAddressPool b {addresses: [198.51.100.240/24]}',
+  ],
   ['an invalid range', 'spec.addresses', 'IPAddressPool b {addresses: [198.51.100.10-20]}'],
   ['a pool without addresses', 'spec.addresses', 'IPAddressPool b {}'],
   ['an invalid boolean', 'spec.autoAssign', 'IPAddressPool b {addresses: [198.51.100.1], autoAssign: flase}'],
@@ -107,6 +111,7 @@ for (const [what, texts, project = 'metallb'] of [
   ['a link-local peer that an advertisement names', [peer('', 'fe80::1%eth0'), TO_NAMED_PEER]],
   ['a hold time below the limit', [peer('holdTime: 0s')]],
   ['the name of a deleted pool in a list', ['L2Advertisement a {ipAddressPools: [web, staging]}']],
+  ['an advertisement of a deleted pool', ['L2Advertisement a {ipAddressPools: [staging]}']],
   ['Helm values beside the resources', ['{speaker: {frr: {enabled: false}}}']],
   ['a hook', ['{kind: Job, metadata: {generateName: wait-}, spec: {}}']],
   ["another program's ConfigMap", [legacy('a: b: c').replace('name: config', 'name: proxy')]],
@@ -172,6 +177,31 @@ for (const [what, texts, expected, project = 'metallb'] of [
     'rules that set nothing for an eBGP peer',
     [peer(), SECOND_POOL, toPools('a', 'web', 'localPref: 200'), toPools('b', 'web, b')],
     /asn = 64513\n$/,
+  ],
+  ['asPathPrepend', [peer(), toPools('a', 'web', 'asPathPrepend: 3')], /^prepend = 3$/m],
+  [
+    'asPathPrepend for one of two pools',
+    [peer(), SECOND_POOL, toPools('a', 'web', 'asPathPrepend: 3'), toPools('b', 'b')],
+    /^pools = \["web"\]\nprepend = 3$/m,
+  ],
+  [
+    'asPathPrepend beside a community',
+    [peer(), toPools('a', 'web', 'asPathPrepend: 3'), toPools('b', 'web', `asPathPrepend: 3, ${NO_EXPORT}`)],
+    /^communities = \["no-export"\]\nprepend = 3$/m,
+  ],
+  [
+    'asPathPrepend for an iBGP peer',
+    [peer().replace('64513', '64512'), toPools('a', 'web', 'asPathPrepend: 3')],
+    /asn = 64512\n$/,
+  ],
+  [
+    'two values of asPathPrepend for one Service',
+    [
+      peer(),
+      toPools('a', 'web', 'asPathPrepend: 3, serviceSelectors: [{matchLabels: {a: b}}]'),
+      toPools('b', 'web'),
+    ],
+    /^service_selector = "a=b"\nwithhold = true$/m,
   ],
   [
     'Nodes that are named by their IPs',
