@@ -28,7 +28,7 @@ either file unless they say otherwise: lbd ignores the header of an empty table,
 \`\`\`sh
 lbctl check              # validate the files, and show their effect on this host
 lbctl check --services   # also show which Services would keep, get or lose a VIP
-lbctl reload             # apply the files
+lbctl reload             # apply the files, and print the warnings that the change has caused
 lbctl config show        # print the running configuration, with the file and line of each value
 \`\`\`
 

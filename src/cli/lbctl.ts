@@ -230,6 +230,7 @@ function addConfigCommands(program: CliCommand, io: CliIo, socket: () => string,
     .about(
       'apply the configuration files to the running lbd',
       'Also reloads the gossip keys, and frees BGP sessions that are reserved for a program that is not connected. Reports whether the configuration was applied, unchanged or refused, and which changes need a restart.',
+      'Prints the warnings of "lbctl check" that the change has caused, except those that need a health check, a DHCP server or an external IPAM.',
       'Exits with 1 if lbd refuses the configuration or the keys; it then keeps the previous ones.',
     )
     .example('lbctl reload')

@@ -4,7 +4,7 @@ import { selectsNamespaces } from '../../config/pool-rules.ts';
 import type { Config } from '../../config/types.ts';
 import { savedConfigMapOf } from '../../daemon/run/config-map/config-source.ts';
 import { missingEntryText } from '../../daemon/run/config-map/entries.ts';
-import { checkAccess } from '../../kube/io/credentials/access-check.ts';
+import { type AccessReport, checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { fetchConfigMap } from '../../kube/io/fetch-config-map.ts';
 import { fetchProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
 import { LbdError } from '../../lib/errors.ts';
@@ -13,8 +13,8 @@ import { colourPaint, plainPaint } from '../../lib/text/table.ts';
 import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { loadAndReport } from './check-file.ts';
-import { countRemarks, renderReport, withoutPlainNotes } from './check-report.ts';
-import { networksOf, runChecks } from './checks.ts';
+import { countRemarks, renderReport, type Section, withoutPlainNotes } from './check-report.ts';
+import { type CheckInputs, networksOf, runChecks } from './checks.ts';
 import { readCiliumSettings } from './cilium-settings.ts';
 import { observeHost } from './observe-host.ts';
 
@@ -42,33 +42,50 @@ export async function check(
   const request = { file, proposed: options.file, command: 'lbctl check', asStart: options.asStart };
   const loaded = await loadAndReport(request, io, (base) => loadConfigMap(base, options, io));
   if (loaded === undefined) return EXIT_FAILURE;
-  const { config: configured } = loaded;
-  const access = await checkAccess({
-    config: configured.kubernetes,
-    node: configured.host.node,
-    stateDirectory: configured.state.directory,
-    selectsNamespaces: selectsNamespaces(configured.pools),
-    hasEgress: configured.egress !== undefined,
-    isOffline: options.offline,
+  const { offline: isOffline, services: listsServices } = options;
+  const access = await accessOf(loaded.config, {
+    isOffline,
     timeoutMs: API_TIMEOUT_MS,
-    listTimeoutMs: options.services ? SERVICES_TIMEOUT_MS : undefined,
+    listTimeoutMs: listsServices ? SERVICES_TIMEOUT_MS : undefined,
   });
+  const sections = await sectionsOf(loaded, access, { isOffline, listsServices });
+  const shown = options.isBrief ? sections.map(withoutPlainNotes) : sections;
+  io.out(`\n${renderReport(shown, io.colour ? colourPaint : plainPaint)}`);
+  return countRemarks(sections, 'error') > 0 ? EXIT_FAILURE : EXIT_OK;
+}
+
+export function accessOf(
+  config: Config,
+  options: Pick<Parameters<typeof checkAccess>[0], 'isOffline' | 'timeoutMs' | 'listTimeoutMs'>,
+): Promise<AccessReport> {
+  return checkAccess({
+    config: config.kubernetes,
+    node: config.host.node,
+    stateDirectory: config.state.directory,
+    selectsNamespaces: selectsNamespaces(config.pools),
+    hasEgress: config.egress !== undefined,
+    ...options,
+  });
+}
+
+/** Observes this host, and runs all checks. */
+export async function sectionsOf(
+  loaded: CheckInputs['loaded'],
+  access: AccessReport,
+  options: { readonly isOffline: boolean; readonly listsServices: boolean },
+): Promise<readonly Section[]> {
   const nodes = access.api?.kind === 'answers' ? access.api.nodes : undefined;
-  const ownNode = nodes?.find(({ name }) => name === configured.host.node);
-  const observed = await observeHost(configured, networksOf(access), ownNode?.internalIps);
-  const sections = await runChecks('check', {
+  const ownNode = nodes?.find(({ name }) => name === loaded.config.host.node);
+  const observed = await observeHost(loaded.config, networksOf(access), ownNode?.internalIps);
+  return runChecks('check', {
     loaded,
     observed,
     access,
     kubeProxyMode: await fetchProxyMode(KUBE_PROXY_METRICS),
     cilium: await readCiliumSettings(observed),
     daemonGid: groupId(SERVICE_GROUP),
-    isOffline: options.offline,
-    listsServices: options.services,
+    ...options,
   });
-  const shown = options.isBrief ? sections.map(withoutPlainNotes) : sections;
-  io.out(`\n${renderReport(shown, io.colour ? colourPaint : plainPaint)}`);
-  return countRemarks(sections, 'error') > 0 ? EXIT_FAILURE : EXIT_OK;
 }
 
 /**
