@@ -71,7 +71,7 @@ const NODE = nodeFor(options.architecture);
 
 /** Commands that need the configuration, the cluster or programs of the host: build/lbctl.cjs is without them. */
 const LONG_COMMANDS =
-  /^\.\.?\/(cli\/lbd|commands\/(kubeconfig|show-config|uninstall)|(check|doctor|import|invite|key-rotation|setup|support-bundle|workstation)\/[\w-]+)\.ts$/;
+  /^\.\.?\/(cli\/lbd|commands\/(kubeconfig|reload|show-config|uninstall)|(check|doctor|import|invite|key-rotation|setup|support-bundle|workstation)\/[\w-]+)\.ts$/;
 const withoutLongCommands = {
   name: 'without-long-commands',
   setup(build) {
