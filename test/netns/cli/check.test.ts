@@ -112,7 +112,7 @@ describe('lbd check', { skip: SKIP }, () => {
     assert.match(stdout, /\nno errors, 2 warnings\n$/);
   });
 
-  test('lists the BGP peers of this host, as "lbctl config check" does, and warns when routers share the gateway address', async () => {
+  test('lists the BGP peers of this host, and warns when routers share the gateway address', async () => {
     const { host } = scenario;
     const hops = ['10.77.0.1', '10.77.0.2'].map((gateway) => `nexthop via ${gateway}`).join(' ');
     await host.ipBatch([

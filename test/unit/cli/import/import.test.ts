@@ -71,8 +71,7 @@ test('lbctl import --config-map prints a manifest for kubectl apply that lbctl c
     const own = made.split('\n').flatMap((line) => (/^#( {3}|$)/.test(line) ? [line.slice(4)] : []));
     writeFileSync(host, ['kubernetes.config_map = "kube-system/lbd"', ...own].join('\n'));
     const check = testIo();
-    // The check also misses the file with the password.
-    assert.equal(await lbctl(['config', 'check', host, '-f', manifest], check), isForHosts ? 1 : 0);
+    assert.equal(await lbctl(['config', 'check', host, '-f', manifest], check), 0);
     assert.match(check.stdout(), /^ConfigMap kube-system\/lbd \(revision [0-9a-f]{8}\) with \S+: valid\b/);
     assert.match(check.stdout(), /BGP +AS 64512, 1 peer/);
   }
