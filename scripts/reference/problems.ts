@@ -50,6 +50,9 @@ const EXAMPLE_REASONS: Readonly<Record<string, readonly string[]>> = {
   'source-routing gateway': [
     'source routing: no gateway is known on {nic} for {subnet}, so replies {effect}',
   ],
+  'source-routing rule': [
+    "source routing: {family} replies do not return through the router on {nic} that forwarded the request, because another program's routing rule {reason}",
+  ],
   'state-unwritten drain': ['the drain would not survive a restart: {reason}'],
   sysctl: ['{key} is effectively {value}, expected {expected}', 'cannot write {value} to {file}: {reason}'],
   'unwritten-elsewhere': ['cannot create events: {reason}', 'cannot write {file}: {reason}'],

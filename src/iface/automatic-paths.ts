@@ -3,9 +3,11 @@
  * from that router's MAC. So a reply returns the way its request came, and all other traffic keeps the host's routes.
  *
  *   path         for clients                            of                                   turned off by
- *   hairpin      in the NIC's own subnets               routed VIPs                          reply_via_gateway = false
+ *   hairpin      in the NIC's own subnets               routed VIPs, and layer 2 VIPs if     reply_via_gateway = false
+ *                                                       the NIC has several IPv4 subnets
  *   second NIC   that the host would answer elsewhere   the NIC's layer 2 VIPs, and routed   source_routing = false
  *                                                       VIPs if the NIC has a BGP peer
+ *   main NIC     behind another of the host's NICs      the NIC's layer 2 and routed VIPs    source_routing = false
  *
  * A NIC whose key is `true` has the wider path of `hairpin-paths.ts` or `source-routing.ts` instead. Pure.
  */
@@ -23,20 +25,32 @@ import {
   type Prefix,
   prefixContains,
   prefixesOf,
+  prefixesOverlap,
 } from '../lib/ip.ts';
 import { rangesOutside } from '../lib/ranges-outside.ts';
 import { type Nic, toMatchable } from './host/nic.ts';
 import { nicMatcher } from './host/nic-rules.ts';
 import type { HostView } from './host/nic-selection.ts';
 import { placeRange } from './host/range-placement.ts';
-import { formatMark } from './reply-marks.ts';
 import {
   activeDefaultRoutes,
   derivedTable,
+  type OtherNic,
   type ReturnPath,
   type SourceRoutingSettings,
 } from './source-routing.ts';
-import type { KernelRoute } from './types.ts';
+import type { KernelRoute, Link } from './types.ts';
+
+/** The kinds of links that lead to a switch. A physical NIC has no kind. */
+const WIRED_KINDS: ReadonlySet<string | undefined> = new Set([
+  undefined,
+  'bond',
+  'dsa',
+  'ipvlan',
+  'macvlan',
+  'team',
+  'vlan',
+]);
 
 export type AutomaticSettings = {
   /** The `[[interface]]` tables. */
@@ -51,13 +65,11 @@ export type AutomaticSettings = {
   readonly peers: readonly Ip[];
 };
 
-/** Why the host can have no automatic paths, as a text that follows "because". `foreignBits`: see `foreignMarkBits()`. */
-export function whyNotAutomatic(host: HostView, mask: number, foreignBits: number): string | undefined {
+/** Why the host can have no automatic paths, as a text that follows "because". */
+export function whyNotAutomatic(host: HostView, mask: number): string | undefined {
   if (mask === 0) return '[local] reply_mark_mask = 0';
   // Cilium forwards past netfilter, and its cluster mesh has IDs in lbd's bits.
   if (host.isCiliumNode === true) return 'this node runs Cilium';
-  if ((mask & foreignBits) !== 0)
-    return `another program's routing rule tests the mark bits ${formatMark(mask)}`;
   return undefined;
 }
 
@@ -65,22 +77,34 @@ export function whyNotAutomatic(host: HostView, mask: number, foreignBits: numbe
 export function automaticPaths(
   settings: AutomaticSettings,
   host: HostView,
-  routes: readonly KernelRoute[],
+  { links, routes }: { readonly links: readonly Link[]; readonly routes: readonly KernelRoute[] },
   configured: readonly ReturnPath[],
 ): readonly ReturnPath[] {
   const parts = settings.ranges.flatMap((range) => placeRange(range, host));
   const routed = parts.filter(({ kind }) => kind === 'virtual' && settings.hasRoutedVips);
   const taken = new Set(configured.map(({ table }) => table));
-  const pathsOf = (nic: Nic, family: Family): readonly ReturnPath[] => {
-    const { name, ifIndex } = nic;
-    const tables = settings.interfaces.filter((each) => nicMatcher([each.name])(toMatchable(nic)));
-    const named = tables.find(({ gateways }) => gateways.length > 0)?.gateways ?? [];
-    const subnets = nic.subnets.filter(({ network }) => familyOf(network) === family);
-    const peers = settings.peers.filter((ip) => subnets.some((subnet) => prefixContains(subnet, ip)));
-    const routers = [...new Set([...named, ...defaultGateways(nic, family, routes), ...peers])].filter(
+  const tablesOf = (nic: Nic) =>
+    settings.interfaces.filter((each) => nicMatcher([each.name])(toMatchable(nic)));
+  const peersOf = (nic: Nic, family: Family) =>
+    settings.peers.filter((ip) => subnetsOf(nic, family).some((subnet) => prefixContains(subnet, ip)));
+  const routersOf = (nic: Nic, family: Family) => {
+    const named = tablesOf(nic).find(({ gateways }) => gateways.length > 0)?.gateways ?? [];
+    return [...new Set([...named, ...defaultGateways(nic, family, routes), ...peersOf(nic, family)])].filter(
       (ip) => familyOf(ip) === family && !host.ownAddresses.has(ip),
     );
-    const viaEachRouter = (ofParts: typeof parts, more: Pick<ReturnPath, 'subnets' | 'hairpin'>) => {
+  };
+  // The subnets of pods, containers and virtual machines are behind this host, so no request from there comes through a router.
+  const outside = host.nics.filter(
+    (nic) => isWired(nic, links) || BOTH_FAMILIES.some((family) => routersOf(nic, family).length > 0),
+  );
+  const pathsOf = (nic: Nic, family: Family): readonly ReturnPath[] => {
+    const { name, ifIndex } = nic;
+    const [tables, subnets, routers] = [tablesOf(nic), subnetsOf(nic, family), routersOf(nic, family)];
+    const viaEachRouter = (
+      ofParts: typeof parts,
+      more: Pick<ReturnPath, 'subnets' | 'hairpin'>,
+      clients: Pick<NonNullable<ReturnPath['automatic']>, 'otherNics' | 'otherSubnets'> = {},
+    ) => {
       const ranges = ofParts.map(({ range }) => range).filter(({ first }) => familyOf(first) === family);
       const vips = routers.length === 0 || more.subnets.length === 0 ? [] : vipPrefixes(ranges, host);
       return (vips.length === 0 ? [] : routers).map((gateway) => {
@@ -90,18 +114,41 @@ export function automaticPaths(
           ...ipToBytes(gateway),
         ];
         const path = { interface: name, ifIndex, family, gateway, sharesDefaultRoute: false };
-        return { ...path, ...more, table: derivedTable(identity, taken), automatic: { vips } };
+        return { ...path, ...more, table: derivedTable(identity, taken), automatic: { vips, ...clients } };
       });
     };
     const hairpin = { subnets: subnets.filter(hasRoomForClients), hairpin: { routers: [], macs: [] } };
     const local = parts.filter((part) => part.kind === 'local' && part.nic.ifIndex === ifIndex);
+    // With IPv6, a link often has several prefixes, but each client is in all of them.
+    const hasClientsOfOtherSubnet = family === 'v4' && hairpin.subnets.length > 1;
+    const acrossNics = () => {
+      if (routers.length === 0) return [];
+      const otherNics = withOtherSubnets(outside, subnets, family, routes);
+      if (isSecondNic(nic, family, routes)) {
+        // Each subnet costs a routing rule. With those of all NICs, the number of rules would grow quadratically.
+        const otherSubnets = otherNics.flatMap((other) => (other.hasDefaultRoute ? other.subnets : []));
+        const vips = peersOf(nic, family).length > 0 ? [...local, ...routed] : local;
+        return viaEachRouter(vips, { subnets }, { otherSubnets });
+      }
+      // A VIP network with a gateway has a path of its own.
+      const ofNetworks = parts.filter(
+        (part) =>
+          part.kind === 'network' &&
+          part.network.nic?.ifIndex === ifIndex &&
+          part.network.gateway === undefined,
+      );
+      const vips = otherNics.length === 0 ? [] : [...local, ...ofNetworks, ...routed];
+      return viaEachRouter(
+        vips,
+        { subnets },
+        { otherNics, otherSubnets: otherNics.flatMap((other) => other.subnets) },
+      );
+    };
     return [
       ...(tables.every(({ replyViaGateway }) => replyViaGateway === undefined)
-        ? viaEachRouter(routed, hairpin)
+        ? viaEachRouter(hasClientsOfOtherSubnet ? [...local, ...routed] : routed, hairpin)
         : []),
-      ...(tables.every(({ sourceRouting }) => sourceRouting === undefined) && isSecondNic(nic, family, routes)
-        ? viaEachRouter(peers.length > 0 ? [...local, ...routed] : local, { subnets })
-        : []),
+      ...(tables.every(({ sourceRouting }) => sourceRouting === undefined) ? acrossNics() : []),
     ];
   };
   return host.nics
@@ -116,6 +163,34 @@ export function onePathPerRouter(paths: readonly ReturnPath[]): readonly ReturnP
     ({ ifIndex, family, hairpin, automatic }) => `${ifIndex} ${family} ${!hairpin} ${automatic?.mac}`,
   );
   return [...byRouter.values()].flatMap((ofRouter) => ofRouter.slice(0, 1));
+}
+
+function subnetsOf({ subnets }: Nic, family: Family): readonly Prefix[] {
+  return subnets.filter(({ network }) => familyOf(network) === family);
+}
+
+/** Whether the NIC leads to a switch, itself or through a port if it is a bridge. */
+function isWired({ ifIndex }: Nic, links: readonly Link[]): boolean {
+  return links.some(
+    ({ index, master, kind }) => (index === ifIndex || master === ifIndex) && WIRED_KINDS.has(kind),
+  );
+}
+
+/** Those of the NICs that have room for clients outside the subnets in `own`. */
+function withOtherSubnets(
+  nics: readonly Nic[],
+  own: readonly Prefix[],
+  family: Family,
+  routes: readonly KernelRoute[],
+): readonly OtherNic[] {
+  const defaults = activeDefaultRoutes(family, routes);
+  return nics.flatMap((nic) => {
+    const subnets = subnetsOf(nic, family).filter(
+      (subnet) => hasRoomForClients(subnet) && !own.some((each) => prefixesOverlap(each, subnet)),
+    );
+    const hasDefaultRoute = defaults.some(({ ifIndex }) => ifIndex === nic.ifIndex);
+    return subnets.length === 0 ? [] : { name: nic.name, subnets, hasDefaultRoute };
+  });
 }
 
 function isSecondNic(nic: Nic, family: Family, routes: readonly KernelRoute[]): boolean {

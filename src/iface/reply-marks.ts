@@ -3,6 +3,7 @@
  * so has the reverse path check of a request. Each return path has two packet marks, which `reply-mark-table.ts` sets:
  *
  *   10785: to SUBNET fwmark FORCED lookup TABLE                     on-link clients of a VIP network; a hairpin path's only rule
+ *   10785: to OTHER_SUBNET fwmark FALLBACK lookup TABLE             only for an automatic path: clients in another NIC's subnet
  *   10786: fwmark FORCED iif NIC goto 10802                         a request, on the way to its pod
  *   10787: fwmark FORCED lookup TABLE                               a reply, or the reverse path check of a request
  *   10796: fwmark FALLBACK lookup main suppress_prefixlength 0      specific routes
@@ -14,13 +15,14 @@
  */
 
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../lib/ip.ts';
+import { conflictsWith, foreignBits } from './foreign-rules.ts';
 import { type HostView, v4Subnets } from './host/nic-selection.ts';
 import { RT_TABLE_MAIN } from './netlink/netlink-constants.ts';
 import { hasRoutes, ON_LINK_PRIORITY, type ReturnPath, type SourceRule } from './source-routing.ts';
 import { type KernelRoute, type KernelRule, LBD_PROTOCOL } from './types.ts';
 
 const REQUEST_PRIORITY = 10_786;
-const FORCED_PRIORITY = 10_787;
+export const FORCED_PRIORITY = 10_787;
 export const SPECIFIC_PRIORITY = 10_796;
 const FALLBACK_PRIORITY = 10_797;
 const CLIENT_PRIORITY = 10_799;
@@ -38,6 +40,9 @@ const PRIORITIES = [
 /** The most marked paths per address family, because the kernel checks every packet against every rule. */
 export const MAX_MARKED_PATHS = 63;
 
+/** The most subnets of other NICs for which an automatic path gets a rule, for the same reason. */
+export const MAX_OTHER_SUBNETS = 32;
+
 export const ANY = { v4: { network: '0.0.0.0' as Ip, length: 0 }, v6: { network: '::' as Ip, length: 0 } };
 
 export type MarkedPath = ReturnPath & {
@@ -48,6 +53,8 @@ export type MarkedPath = ReturnPath & {
   readonly fallbackMark: number;
   /** Only for an automatic path: the connection marks of all current and former paths, which it may replace. */
   readonly ownMarks?: readonly number[];
+  /** Only for an automatic path: a packet with one of these bits gets no mark, because another program's rule may be meant for it. */
+  readonly foreignBits?: number;
 };
 
 /** For each family and connection mark, the routing table of the path that last used it. */
@@ -63,20 +70,31 @@ function connectionMarks(mask: number): readonly number[] {
   return marks;
 }
 
+function fallbackOf(mark: number, mask: number): number {
+  return (mark | (mask & -mask)) >>> 0;
+}
+
+/** All packet marks that `mask` allows. */
+export function packetMarks(mask: number): readonly number[] {
+  return connectionMarks(mask).flatMap((mark) => [mark, fallbackOf(mark, mask)]);
+}
+
 /**
  * Gives each path its marks, as far as `mask` has room. A path keeps the mark that it `used`, because open connections carry it.
  * Automatic paths get what the others leave, from the top: other programs favour small numbers, and lbd's rules match their marks too.
+ * They also avoid the marks that conflict with the `foreign` rules.
  */
 export function markPaths(
   paths: readonly ReturnPath[],
   mask: number,
   used: PathMarks,
+  foreign: readonly KernelRule[] = [],
 ): readonly MarkedPath[] {
   const byFamily = Map.groupBy(paths.filter(hasRoutes), ({ family }) => family);
   return [...byFamily].flatMap(([family, ofFamily]) => {
     const marks = connectionMarks(mask);
     const userOf = (mark: number) => used.get(`${family} ${mark}`);
-    const fallbackOf = (mark: number) => (mark | (mask & -mask)) >>> 0;
+    const isFree = (mark: number) => !foreign.some((rule) => conflictsWith(rule, family, mask, mark));
     const assign = (group: readonly ReturnPath[], allowed: readonly number[]) => {
       const kept = group.map(({ table }) => allowed.find((mark) => userOf(mark) === table));
       const free = allowed
@@ -86,18 +104,20 @@ export function markPaths(
         const forcedMark = kept[index] ?? free.shift();
         return forcedMark === undefined
           ? []
-          : { ...path, mask, forcedMark, fallbackMark: fallbackOf(forcedMark) };
+          : { ...path, mask, forcedMark, fallbackMark: fallbackOf(forcedMark, mask) };
       });
     };
     const groups = Object.groupBy(ofFamily, ({ automatic }) => (automatic ? 'automatic' : 'configured'));
     const configured = assign(groups.configured ?? [], marks);
     const left = marks.filter((mark) => !configured.some(({ forcedMark }) => forcedMark === mark));
-    const automatic = assign(groups.automatic ?? [], left.toReversed());
+    const usable = left.filter((mark) => isFree(mark) && isFree(fallbackOf(mark, mask)));
+    const automatic = assign(groups.automatic ?? [], usable.toReversed());
     const assigned = new Set([...configured, ...automatic].map(({ forcedMark }) => forcedMark));
     const ownMarks = marks
       .filter((mark) => assigned.has(mark) || userOf(mark) !== undefined)
-      .flatMap((mark) => [mark, fallbackOf(mark)]);
-    return [...configured, ...automatic.map((path) => ({ ...path, ownMarks }))];
+      .flatMap((mark) => [mark, fallbackOf(mark, mask)]);
+    const shared = { ownMarks, foreignBits: foreignBits(foreign, family, mask) };
+    return [...configured, ...automatic.map((path) => ({ ...path, ...shared }))];
   });
 }
 
@@ -129,14 +149,6 @@ export function marksV4Requests(path: ReturnPath): boolean {
   return path.family === 'v4' && hasRoutes(path) && path.hairpin === undefined;
 }
 
-/** The mark bits that other programs' routing rules test. A rule without a mask tests all, so any bit that lbd sets would defeat it. */
-export function foreignMarkBits(rules: readonly KernelRule[]): number {
-  return rules.reduce(
-    (bits, { protocol, mark }) => bits | (protocol === LBD_PROTOCOL ? 0 : (mark?.mask ?? 0)),
-    0,
-  );
-}
-
 /** The marks that these routing rules use. */
 export function usedMarks(rules: readonly SourceRule[]): PathMarks {
   return new Map(
@@ -163,8 +175,10 @@ export function markRules(paths: readonly MarkedPath[]): readonly SourceRule[] {
     const fallback = { ...lookup, mark: { value: path.fallbackMark, mask } };
     const skip = { ...noLookup, incoming: path.interface, goto: END_PRIORITY };
     const to = network?.subnet;
+    const otherSubnets = path.automatic?.otherSubnets?.slice(0, MAX_OTHER_SUBNETS) ?? [];
     return [
       ...(to === undefined ? [] : [{ ...forced, priority: ON_LINK_PRIORITY, to }]),
+      ...otherSubnets.map((subnet) => ({ ...fallback, priority: ON_LINK_PRIORITY, to: subnet })),
       { ...forced, ...skip, priority: REQUEST_PRIORITY },
       { ...forced, priority: FORCED_PRIORITY },
       { ...fallback, priority: SPECIFIC_PRIORITY, table: RT_TABLE_MAIN, suppressPrefixLength: 0 },

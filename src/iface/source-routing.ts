@@ -106,6 +106,10 @@ export type ReturnPath = {
   readonly automatic?: {
     /** The destinations of the path's connections, sorted and without overlaps. */
     readonly vips: readonly Prefix[];
+    /** Only on a main NIC: the NICs through which the host's routes would answer the path's clients. */
+    readonly otherNics?: readonly OtherNic[];
+    /** Subnets of clients on other NICs, whose routes in main must not take the packets with the fallback mark. */
+    readonly otherSubnets?: readonly Prefix[];
     /** The gateway's MAC, once it is known. */
     readonly mac?: Mac | undefined;
     /** Whether `rp_filter` drops the IPv4 requests that the host would answer through another NIC. */
@@ -113,6 +117,13 @@ export type ReturnPath = {
     /** Whether the gateway is a BGP peer without a session, and so may be dead. */
     readonly isSuspect?: boolean;
   };
+};
+
+export type OtherNic = {
+  readonly name: string;
+  readonly subnets: readonly Prefix[];
+  /** Whether the NIC is a next hop of the default route. The path then has only the clients in its `subnets`. */
+  readonly hasDefaultRoute: boolean;
 };
 
 export function isOwnTable(table: number): boolean {

@@ -8,9 +8,10 @@ import { type HostView, longestMatch } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import type { PolicyRule } from '../../iface/io/policy-routes.ts';
 import { activeDefaultRoutes, defaultGateway, type ReturnPath } from '../../iface/source-routing.ts';
-import type { KernelRoute } from '../../iface/types.ts';
+import type { KernelRoute, Link } from '../../iface/types.ts';
 import {
   BOTH_FAMILIES,
+  type Family,
   familyOf,
   formatPrefix,
   type Ip,
@@ -25,6 +26,7 @@ import { type Remark, warning } from './check-report.ts';
 
 export type HostRouting = {
   readonly host: HostView;
+  readonly links?: readonly Link[];
   readonly routes: readonly KernelRoute[];
   readonly policyRules?: readonly PolicyRule[];
 };
@@ -32,15 +34,18 @@ export type HostRouting = {
 /** A subnet of a NIC, and the first VIP of a range whose requests arrive there: from the BGP peer `router`, if the range is routed. */
 type Placement = { readonly nic: Nic; readonly subnet: Prefix; readonly vip: Ip; readonly router?: Ip };
 
-/** The automatic return paths, and why the host cannot have them. */
-type Automatic = { readonly paths: readonly ReturnPath[]; readonly obstacle: string | undefined };
+/** The automatic return paths, and why the host cannot have those of a family. */
+type Automatic = {
+  readonly paths: readonly ReturnPath[];
+  readonly obstacleIn: (family: Family) => string | undefined;
+};
 
 /** One warning for each such NIC. It is not an error, because all clients may be in the NIC's subnet. */
 export function adviseSourceRouting(
   config: Config,
   routing: HostRouting,
   isStrict: (nic: string) => boolean,
-  { paths, obstacle }: Automatic,
+  { paths, obstacleIn }: Automatic,
 ): readonly Remark[] {
   // Either key shows that the operator has chosen how the NIC's replies leave.
   const isDecided = nicMatcher(
@@ -49,7 +54,7 @@ export function adviseSourceRouting(
     ),
   );
   const hasPath = ({ nic, vip }: Placement) =>
-    obstacle === undefined &&
+    obstacleIn(familyOf(vip)) === undefined &&
     paths.some(
       ({ ifIndex, family, hairpin }) => ifIndex === nic.ifIndex && family === familyOf(vip) && !hairpin,
     );
@@ -67,6 +72,7 @@ export function adviseSourceRouting(
       ? `rp_filter = 1 on ${nic.name} drops their requests`
       : 'a router or firewall may drop them';
     const exception = vips.has('routed VIPs') ? 'that path works' : 'all clients are in that subnet';
+    const [obstacle] = placements.flatMap(({ vip }) => obstacleIn(familyOf(vip)) ?? []);
     const cause =
       obstacle === undefined
         ? 'lbd knows no gateway there'

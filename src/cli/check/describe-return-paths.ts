@@ -10,7 +10,8 @@ import {
 import { automaticPaths, whyNotAutomatic } from '../../iface/automatic-paths.ts';
 import { hairpinPaths } from '../../iface/hairpin-paths.ts';
 import { hasRpFilter } from '../../iface/io/rp-filter.ts';
-import { foreignMarkBits, formatMark, markedNics, tooFewBitsText } from '../../iface/reply-marks.ts';
+import { markObstacles } from '../../iface/path-obstacles.ts';
+import { formatMark, markedNics, tooFewBitsText } from '../../iface/reply-marks.ts';
 import {
   hasRoutes,
   missingGatewayText,
@@ -18,7 +19,7 @@ import {
   sourceRouting,
   unknownGatewayText,
 } from '../../iface/source-routing.ts';
-import { FAMILY_NAMES, formatPrefix } from '../../lib/ip.ts';
+import { FAMILY_NAMES, type Family, formatPrefix } from '../../lib/ip.ts';
 import { adviseSourceRouting, type HostRouting } from './advise-source-routing.ts';
 import { error, judgedByDaemon, note, type Remark, type Section, warning } from './check-report.ts';
 
@@ -34,8 +35,13 @@ export function returnPathsOf(config: Config, { host, routes }: HostRouting): re
 
 /** The automatic paths that this host can have once it serves its pools. */
 export function automaticPathsOf(config: Config, routing: HostRouting): readonly ReturnPath[] {
-  const { host, routes } = routing;
-  return automaticPaths(automaticSettings(config, true), host, routes, returnPathsOf(config, routing));
+  const { host, links = [], routes } = routing;
+  return automaticPaths(
+    automaticSettings(config, true),
+    host,
+    { links, routes },
+    returnPathsOf(config, routing),
+  );
 }
 
 /** `isStrict` reports whether a NIC has `rp_filter` = 1, and `isOn` whether it is not 0. */
@@ -49,19 +55,25 @@ export function describeReturnPaths(
   const remarks = paths.map((path) => describePath(path, isStrict));
   const mask = replyMarkMask(config);
   const marks = describeMarks(paths, mask, markedNics(paths, mask, routing, { isStrict, isOn }));
-  const foreignBits = foreignMarkBits(routing.policyRules?.map(({ rule }) => rule) ?? []);
-  const obstacle = whyNotAutomatic(routing.host, mask, foreignBits);
   const automatic = automaticPathsOf(config, routing);
-  const advice = adviseSourceRouting(config, routing, isStrict, { paths: automatic, obstacle });
-  const notes = describeAutomatic(automatic, obstacle);
+  const foreign = routing.policyRules?.map(({ rule }) => rule) ?? [];
+  const obstacles = markObstacles([...paths, ...automatic], mask, foreign);
+  const obstacleIn = (family: Family) =>
+    whyNotAutomatic(routing.host, mask) ?? obstacles.find(({ path }) => path.family === family)?.cause;
+  const advice = adviseSourceRouting(config, routing, isStrict, { paths: automatic, obstacleIn });
+  const notes = describeAutomatic(automatic, obstacleIn);
   return { title: RETURN_PATH_TITLE, remarks: [...remarks, ...marks, ...notes, ...advice] };
 }
 
-function describeAutomatic(paths: readonly ReturnPath[], obstacle: string | undefined): readonly Remark[] {
-  const byNic = Map.groupBy(paths, ({ hairpin, interface: nic }) =>
-    hairpin ? `from routed VIPs to clients in the subnets of ${nic}` : `to requests for VIPs on ${nic}`,
-  );
-  return [...byNic].map(([replies, ofNic]) => {
+function describeAutomatic(
+  paths: readonly ReturnPath[],
+  obstacleIn: (family: Family) => string | undefined,
+): readonly Remark[] {
+  const groups = Map.groupBy(paths, (path) => `${repliesOf(path)} ${obstacleIn(path.family)}`);
+  return [...groups.values()].flatMap((ofNic) => {
+    const [first] = ofNic;
+    if (first === undefined) return [];
+    const [replies, obstacle] = [repliesOf(first), obstacleIn(first.family)];
     const routers = ofNic.map(({ gateway }) => gateway).join(' or ');
     return note(
       obstacle === undefined
@@ -69,6 +81,12 @@ function describeAutomatic(paths: readonly ReturnPath[], obstacle: string | unde
         : `Replies ${replies} follow the host's routes, because ${obstacle}.`,
     );
   });
+}
+
+function repliesOf({ hairpin, automatic, interface: nic }: ReturnPath): string {
+  if (hairpin) return `from VIPs to clients in the subnets of ${nic}`;
+  const others = automatic?.otherNics?.map(({ name }) => name).join(' or ');
+  return `to requests for VIPs on ${nic}${others === undefined ? '' : ` from clients behind ${others}`}`;
 }
 
 function describePath(path: ReturnPath, isStrict: (nic: string) => boolean): Remark {

@@ -13,6 +13,7 @@ import { readNeighbours } from '../../iface/io/neighbours.ts';
 import { hasStrictRpFilter } from '../../iface/io/rp-filter.ts';
 import { SourceRoutingKernel } from '../../iface/io/source-routing-kernel.ts';
 import type { RouteQuery } from '../../iface/netlink/netlink-rule-requests.ts';
+import { REMOTE_CLIENT } from '../../iface/path-obstacles.ts';
 import { formatMark, markPaths, usedMarks } from '../../iface/reply-marks.ts';
 import type { ReturnPath } from '../../iface/source-routing.ts';
 import {
@@ -31,8 +32,6 @@ import type { ObservedHost } from '../check/observe-host.ts';
 import { type Diagnosis, ownNetworkProblems } from './findings.ts';
 import { diagnoseReturnPaths, type PathTest, type RouteTest } from './return-path.ts';
 
-/** Addresses that stand for remote clients in route lookups. They are reserved for benchmarks (RFC 2544, RFC 5180). */
-const REMOTE_CLIENT = { v4: '198.18.0.1' as Ip, v6: '2001:2::1' as Ip };
 /** The port of traceroute, on which nothing listens. */
 const UNUSED_PORT = 33_434;
 /** The kernel repeats an ARP or NDP request after one second. */
@@ -86,7 +85,7 @@ async function testReturnPaths(
         resolvesGateway(path, source).then((isGatewayResolved) => ({ ...result, isGatewayResolved })),
       );
     }
-    // Automatic paths are only listed. One that another program's rule overrides leaves the replies as they would be without it.
+    // Automatic paths are only listed. The daemon reports those that another program's rule overrides.
     const automatic = automaticPathsOf(config, observed)
       .filter(({ table }) => used.values().some((each) => each === table))
       .map((path) => ({ path, routes: [], lacksMarkRules: false, isGatewayResolved: undefined }));

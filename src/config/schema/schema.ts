@@ -265,7 +265,7 @@ function interfaceKeys() {
       ),
     source_routing: optional(
       z.boolean(),
-      "Route replies to requests that arrive on this interface through its gateway, instead of the host's other routes. With true, this applies to all requests, and to the host's own packets from the interface's subnets. Default: on for VIPs, if the interface has a gateway but not the default route.",
+      "Route replies to requests that arrive on this interface through its gateway, instead of the host's other routes. With true, this applies to all requests, and to the host's own packets from the interface's subnets. Default: on for VIPs, if the interface has a gateway and the host has another subnet.",
     ),
     reply_via_gateway: optional(
       z.boolean(),

@@ -11,6 +11,14 @@ import { type HairpinSettings, hairpinPaths } from '../hairpin-paths.ts';
 import { type HostView, hasLbdTag } from '../host/nic-selection.ts';
 import type { KernelChanges } from '../host/observed.ts';
 import { RepairBackoff } from '../layer2/repair-backoff.ts';
+import {
+  earlierRules,
+  markObstacles,
+  type Obstacle,
+  obstacleText,
+  routeObstacle,
+  sampleClients,
+} from '../path-obstacles.ts';
 import { ANCHOR_IP } from '../programming/anchor.ts';
 import {
   type MarkedPath,
@@ -36,7 +44,7 @@ import {
   unknownGatewayText,
   wantedSourceRoutes,
 } from '../source-routing.ts';
-import type { KernelAddress, KernelRoute } from '../types.ts';
+import type { KernelAddress, KernelRoute, KernelRule } from '../types.ts';
 import { type RouterEvidence, RouterMacs } from './router-macs.ts';
 import { hasRpFilter, hasSrcValidMark, hasStrictRpFilter } from './rp-filter.ts';
 import { describeSourceRequest, describeTarget, SourceRoutingKernel } from './source-routing-kernel.ts';
@@ -51,7 +59,7 @@ type NftTables<State> = {
 export type SourceRoutingDriverOptions = {
   readonly settings: () => readonly SourceRoutingSettings[];
   readonly hairpinSettings?: () => readonly HairpinSettings[];
-  /** The paths that nobody has asked for. The driver reports no failure that concerns only these. */
+  /** The paths that nobody has asked for. Of their failures, the driver reports only those by another program's rule. */
   readonly automaticPaths?: (configured: readonly ReturnPath[]) => readonly ReturnPath[];
   readonly host: () => HostView;
   /** The host's own routes in the main table. */
@@ -65,7 +73,7 @@ export type SourceRoutingDriverOptions = {
   readonly routerEvidence?: RouterEvidence;
   readonly logger: Logger;
   /** Replaces the kernel, for tests. */
-  readonly kernel?: Pick<SourceRoutingKernel, 'subscribe' | 'read' | 'apply' | 'close'>;
+  readonly kernel?: Pick<SourceRoutingKernel, 'subscribe' | 'read' | 'apply' | 'lookUp' | 'close'>;
   readonly routerMacs?: Pick<RouterMacs, 'follow' | 'isSilent' | 'close'>;
 };
 
@@ -97,6 +105,8 @@ export class SourceRoutingDriver {
   #desired: DesiredState = { paths: [], automatic: [], markMask: 0, bypass: NO_BYPASS };
   /** The automatic paths that have marks and a known router that is not silent. Undefined before the first sync. */
   #automaticInUse: readonly ReturnPath[] | undefined;
+  /** The automatic paths that other programs' rules turn off, as of the last sync. */
+  #obstacles: readonly Obstacle[] = [];
   /** The marks of current and former paths. A NIC that flaps gets its mark back, which its connections still carry. */
   #usedMarks: PathMarks = new Map();
   /** The desired routing state at the last successful sync, as JSON. It shows whether a sync is an update or a repair. */
@@ -195,8 +205,8 @@ export class SourceRoutingDriver {
     }, DEBOUNCE_MS);
   }
 
-  /** Why routing does not work as configured: the paths without a gateway, and what the driver cannot do. */
-  faults(): Record<'gateways' | 'errors', readonly string[]> {
+  /** Why routing does not work as configured: the paths without a gateway, other programs' rules, and what the driver cannot do. */
+  faults(): Record<'gateways' | 'obstacles' | 'errors', readonly string[]> {
     const { paths, markMask } = this.#desired;
     const withoutGateway = paths.filter(
       ({ gateway, network }) => gateway === undefined && network === undefined,
@@ -213,7 +223,7 @@ export class SourceRoutingDriver {
       ...withoutGateway.map((state) => unknownGatewayText(state)),
       ...paths.flatMap((path) => missingGatewayText(path, hasStrictRpFilter) ?? []),
     ];
-    return { gateways, errors };
+    return { gateways, obstacles: [...new Set(this.#obstacles.map(obstacleText))], errors };
   }
 
   /** Removes all of lbd's rules and routes from the host. */
@@ -246,7 +256,7 @@ export class SourceRoutingDriver {
     // Hairpin paths come first, because the other paths of their NIC would match their requests, too.
     const hairpins = hairpinPaths(hairpinSettings?.() ?? [], host(), routes());
     const paths = [...hairpins, ...sourceRouting(settings(), host(), routes())];
-    const isPossible = whyNotAutomatic(host(), markMask, 0) === undefined;
+    const isPossible = whyNotAutomatic(host(), markMask) === undefined;
     const automatic = (isPossible ? (automaticPaths?.(paths) ?? []) : []).map(withRpFilter);
     return { paths, automatic, markMask, hasCilium: host().isCiliumNode === true };
   }
@@ -299,7 +309,8 @@ export class SourceRoutingDriver {
     const hasDrops = drops && drops.aggregates.length > 0 && drops.routerNics.length > 0;
     // Install the nftables drop rules first. Otherwise the routing rules would send packets for unallocated IPs back to the router.
     if (bypass !== undefined) await this.#options.freeAddresses?.set(hasDrops ? drops : undefined);
-    const marked = await this.#updateMarks(present.value.rules, present.value.foreignBits);
+    const { foreign } = present.value;
+    const { marked, obstacles } = await this.#updateMarks(present.value.rules, foreign);
     const forAggregates = bypass ?? {
       rules: present.value.rules.filter(isAggregateRule),
       routes: present.value.routes.filter(({ table }) => table === BYPASS_TABLE),
@@ -311,7 +322,10 @@ export class SourceRoutingDriver {
       requestsFor(marked.filter(({ automatic }) => !automatic)).map(describeSourceRequest),
     );
     // Automatic paths also come and go with their routers' MACs and other programs' rules.
-    const stateJson = JSON.stringify([this.#attemptedJson, this.#automaticInUse?.map(({ table }) => table)]);
+    const stateJson = JSON.stringify([
+      this.#attemptedJson,
+      marked.map(({ table, forcedMark }) => [table, forcedMark]),
+    ]);
     const isRoutesOnly = requests.every(({ kind }) => kind === 'replace-source-route');
     const isExpected =
       this.#isRemovingAll || (isRoutesOnly && (expectsLostRoutes || this.#expectsLostRoutes));
@@ -333,18 +347,40 @@ export class SourceRoutingDriver {
     this.#syncedJson = applied.length === due.length ? stateJson : undefined;
     if (applied.length > 0) this.#report(applied, isRepair);
     if (requests.length === 0) this.#removerPort = undefined;
+    const isComplete = applied.length === requests.length;
+    this.#obstacles = [...obstacles, ...(isComplete ? await this.#findOverridden(marked, foreign) : [])];
     return failure;
   }
 
+  /** Asks the kernel how it routes the replies of automatic paths, because an earlier rule may take them. */
+  async #findOverridden(
+    marked: readonly MarkedPath[],
+    foreign: readonly KernelRule[],
+  ): Promise<readonly Obstacle[]> {
+    const obstacles: Obstacle[] = [];
+    for (const path of marked.filter(({ automatic }) => automatic)) {
+      const earlier = earlierRules(path, foreign);
+      for (const to of earlier.length === 0 ? [] : sampleClients(path)) {
+        if (this.#isStopped) return [];
+        const route = await this.#kernel.lookUp({ to, mark: path.forcedMark });
+        const obstacle = route.ok ? routeObstacle(path, route.value, earlier) : undefined;
+        if (obstacle !== undefined) obstacles.push(obstacle);
+      }
+    }
+    return obstacles;
+  }
+
   /** Updates the nftables rules that set marks, and returns the paths that need routing rules. A mark without its rules has no effect. */
-  async #updateMarks(present: readonly SourceRule[], foreignBits: number): Promise<readonly MarkedPath[]> {
+  async #updateMarks(
+    present: readonly SourceRule[],
+    foreign: readonly KernelRule[],
+  ): Promise<{ marked: readonly MarkedPath[]; obstacles: readonly Obstacle[] }> {
     const { paths, automatic, markMask } = this.#desired;
-    const { host, marks } = this.#options;
-    const areBitsFree = whyNotAutomatic(host(), markMask, foreignBits) === undefined;
-    const withMacs = await this.#routerMacs.follow([...paths, ...(areBitsFree ? automatic : [])]);
+    const { marks } = this.#options;
+    const withMacs = await this.#routerMacs.follow([...paths, ...automatic]);
     const usable = [...withMacs.filter((path) => !path.automatic), ...onePathPerRouter(withMacs)];
     const used = new Map([...usedMarks(present), ...this.#usedMarks]);
-    const marked = markPaths(usable, markMask, used);
+    const marked = markPaths(usable, markMask, used, foreign);
     this.#usedMarks = new Map([...used, ...usedMarks(markRules(marked))]);
     await marks?.table.set(marked.length === 0 ? undefined : marked);
     const hasTable = marks?.table.problems().length === 0;
@@ -353,7 +389,7 @@ export class SourceRoutingDriver {
     const before = this.#automaticInUse ?? [];
     this.#automaticInUse = inUse.filter((path) => path.automatic);
     if (!isDeepStrictEqual(before, this.#automaticInUse)) this.#onAutomaticChanged();
-    return inUse;
+    return { marked: inUse, obstacles: markObstacles(usable, markMask, foreign) };
   }
 
   #wanted(marked: readonly MarkedPath[], forAggregates: SourceRoutes): SourceRoutes {

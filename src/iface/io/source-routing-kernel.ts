@@ -7,7 +7,7 @@ import { decodeDatagram, type NetlinkMessage } from '../netlink/netlink-codec.ts
 import { errnoName, RT_TABLE_UNSPEC } from '../netlink/netlink-constants.ts';
 import { encodeDumpRoutes } from '../netlink/netlink-requests.ts';
 import { encodeDumpRules, encodeSourceRequest, type RouteQuery } from '../netlink/netlink-rule-requests.ts';
-import { foreignMarkBits, formatMark, isMarkRule } from '../reply-marks.ts';
+import { formatMark, isMarkRule } from '../reply-marks.ts';
 import { isBypassRoute, isBypassRule } from '../routed/bypass.ts';
 import {
   isOwnRule,
@@ -52,8 +52,8 @@ export class SourceRoutingKernel {
     });
   }
 
-  /** Reads lbd's rules and routes, and the `foreignMarkBits()` of all rules. */
-  async read(): Promise<Result<SourceRoutes & { readonly foreignBits: number }, string>> {
+  /** Reads lbd's rules and routes, and the rules of the kernel and of other programs. */
+  async read(): Promise<Result<SourceRoutes & { readonly foreign: readonly KernelRule[] }, string>> {
     const rules: KernelRule[] = [];
     const routes: SourceRoute[] = [];
     const filter = { table: RT_TABLE_UNSPEC, protocol: LBD_PROTOCOL };
@@ -70,7 +70,8 @@ export class SourceRoutingKernel {
         }
       }
     }
-    return ok({ rules: rules.filter(isOurs), routes, foreignBits: foreignMarkBits(rules) });
+    const foreign = rules.filter(({ protocol }) => protocol !== LBD_PROTOCOL);
+    return ok({ rules: rules.filter(isOurs), routes, foreign });
   }
 
   /** Sends one request, and returns any error. Adding an existing object or deleting a missing one counts as success. */

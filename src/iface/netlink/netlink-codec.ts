@@ -23,7 +23,9 @@ import {
   FR_ACT_BLACKHOLE,
   FR_ACT_GOTO,
   FR_ACT_NOP,
+  FR_ACT_PROHIBIT,
   FR_ACT_TO_TBL,
+  FR_ACT_UNREACHABLE,
   FRA_DST,
   FRA_FWMARK,
   FRA_FWMASK,
@@ -380,9 +382,16 @@ function decodeNeighbour(event: 'new' | 'del', header: Header, reader: ByteReade
   return { ...header, kind: 'neighbour', event, neighbour };
 }
 
-const RULE_ACTIONS = [FR_ACT_TO_TBL, FR_ACT_GOTO, FR_ACT_NOP, FR_ACT_BLACKHOLE];
+const RULE_ACTIONS = [
+  FR_ACT_TO_TBL,
+  FR_ACT_GOTO,
+  FR_ACT_NOP,
+  FR_ACT_BLACKHOLE,
+  FR_ACT_UNREACHABLE,
+  FR_ACT_PROHIBIT,
+];
 
-/** Decodes a rule with one of `RULE_ACTIONS`. Rules with another action are not lbd's, and are ignored. */
+/** Decodes a rule with one of `RULE_ACTIONS`. One that rejects packets is never lbd's, but may test a mark. */
 function decodeRule(event: 'new' | 'del', header: Header, reader: ByteReader): DecodedBody {
   const family = reader.u8();
   const destinationLength = reader.u8();

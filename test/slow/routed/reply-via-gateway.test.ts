@@ -178,15 +178,12 @@ test(
     const lbd = await cluster.startLbd(h1, { toml: VIP_TABLES });
     await answers(client, POD_VIPS);
 
-    const wgQuick = 'pref 100 not fwmark 0xca6c lookup 51820';
-    await h1.ipBatch([`rule add ${wgQuick}`]);
+    const inBothFamilies = (rule: string) => h1.run(['sh', '-c', `ip rule ${rule} && ip -6 rule ${rule}`]);
+    const forUnmarked = 'pref 100 fwmark 0/0xff lookup 100';
+    await inBothFamilies(`add ${forUnmarked}`);
     await untilHairpinRules(h1, 0);
     assert.doesNotMatch((await h1.run(['nft', 'list', 'tables'])).stdout, /lbd-replies/);
-    assert.deepEqual(
-      (await lbd.status()).problems.filter(({ code }) => code === 'source-routing'),
-      [],
-    );
-    await h1.ipBatch([`rule del ${wgQuick}`]);
+    await inBothFamilies(`del ${forUnmarked}`);
     await answers(client, POD_VIPS);
     assert.doesNotMatch(lbd.process.stdout + lbd.process.stderr, /source-routing\.repaired/);
 

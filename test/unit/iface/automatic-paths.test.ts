@@ -4,8 +4,10 @@ import { nicRules } from '../../../src/daemon/controllers/network/nic-rules.ts';
 import { automaticSettings } from '../../../src/daemon/controllers/network/source-routing-settings.ts';
 import { automaticPaths, onePathPerRouter } from '../../../src/iface/automatic-paths.ts';
 import { buildHostView, hasLbdTag } from '../../../src/iface/host/nic-selection.ts';
-import { markPaths } from '../../../src/iface/reply-marks.ts';
+import { describeTarget } from '../../../src/iface/io/source-routing-kernel.ts';
+import { MAX_OTHER_SUBNETS, markPaths, markRules } from '../../../src/iface/reply-marks.ts';
 import { type ReturnPath, wantedSourceRoutes } from '../../../src/iface/source-routing.ts';
+import type { IfIndex, KernelAddress } from '../../../src/iface/types.ts';
 import { formatPrefix, type Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { defaultRoute, ETH0, ETH1, kernelAddress, link } from '../../support/fake-host.ts';
@@ -21,28 +23,109 @@ const STANDBY = { ...VIA_ETH1, metric: 2_000 };
 const peers = (...ips: readonly string[]) =>
   `[bgp]\nasn = 65000\n${ips.map((ip) => `[[bgp.peer]]\naddress = "${ip}"\n`).join('')}`;
 
-function pathsOf(toml: string, { routes = [VIA_ETH0], hasRoutedVips = true, length = 24 } = {}) {
+/** Unless a test gives it a gateway or another kind, eth1 is a bridge for containers. */
+function pathsOf(
+  toml: string,
+  {
+    routes = [VIA_ETH0],
+    hasRoutedVips = true,
+    length = 24,
+    others = [link(ETH1, 'eth1', { kind: 'bridge' })],
+    more = [] as readonly KernelAddress[],
+  } = {},
+) {
   const config = configOf(toml);
   const addresses = [
     kernelAddress(ETH0, '192.0.2.2' as Ip, length, undefined, Number.POSITIVE_INFINITY),
     kernelAddress(ETH0, '2001:db8::2' as Ip, 64, undefined, Number.POSITIVE_INFINITY),
     kernelAddress(ETH1, '10.1.0.2' as Ip, length, undefined, Number.POSITIVE_INFINITY),
+    ...more,
   ];
-  const links = [link(ETH0, 'eth0'), link(ETH1, 'eth1')];
+  const links = [link(ETH0, 'eth0'), ...others];
   const host = buildHostView({ links, addresses, routes }, nicRules(config), hasLbdTag);
-  return automaticPaths(automaticSettings(config, hasRoutedVips), host, routes, []);
+  return automaticPaths(automaticSettings(config, hasRoutedVips), host, { links, routes }, []);
 }
 
 function textOf({ hairpin, gateway, automatic }: ReturnPath): string {
-  return `${hairpin ? 'hairpin' : 'second NIC'} ${gateway} ${automatic?.vips.map(formatPrefix)}`;
+  const kind = automatic?.otherNics ? 'main NIC' : 'second NIC';
+  return `${hairpin ? 'hairpin' : kind} ${gateway} ${automatic?.vips.map(formatPrefix)}`;
 }
 
 const textsOf = (...args: Parameters<typeof pathsOf>) => pathsOf(...args).map(textOf);
 
-test('a host without routed VIPs or a pool on a second NIC has no path', () => {
-  const routes = [VIA_ETH0, STANDBY];
-  assert.deepEqual(textsOf(ON_ETH0, { routes }), []);
-  assert.deepEqual(textsOf(ROUTED + peers('10.1.0.254'), { routes, hasRoutedVips: false }), []);
+const own = (ifIndex: IfIndex, ip: string, length: number) =>
+  kernelAddress(ifIndex, ip as Ip, length, undefined, Number.POSITIVE_INFINITY);
+const PHYSICAL = [link(ETH1, 'eth1')];
+const MAIN_PATH = ['main NIC 192.0.2.1 192.0.2.200/32'];
+
+test('a host without VIPs on its NICs has no path', () => {
+  assert.deepEqual(
+    textsOf(ROUTED + peers('10.1.0.254'), { routes: [VIA_ETH0, STANDBY], hasRoutedVips: false }),
+    [],
+  );
+});
+
+test('the main NIC gets a path if another NIC has a router or leads to a switch', () => {
+  assert.deepEqual(textsOf(ON_ETH0, { routes: [VIA_ETH0, STANDBY] }), MAIN_PATH);
+  const port = link(7 as IfIndex, 'port', { master: ETH1 });
+  const bridge = link(ETH1, 'eth1', { kind: 'bridge' });
+  for (const others of [PHYSICAL, [link(ETH1, 'eth1', { kind: 'vlan' })], [bridge, port]])
+    assert.deepEqual(textsOf(ON_ETH0, { others }), MAIN_PATH);
+  assert.deepEqual(
+    textsOf(`${ON_ETH0}[[interface]]\nname = "eth0"\nsource_routing = false`, { others: PHYSICAL }),
+    [],
+  );
+});
+
+test('a host with one subnet has no path, whatever pods, containers and tunnels add', () => {
+  for (const kind of ['bridge', 'veth', 'vxlan', 'openvswitch', 'tun'])
+    for (const portKind of ['veth', 'tun']) {
+      const port = link(7 as IfIndex, 'port', { master: ETH1, kind: portKind });
+      assert.deepEqual(textsOf(ON_ETH0, { others: [link(ETH1, 'eth1', { kind }), port] }), []);
+    }
+  const twin = 7 as IfIndex;
+  assert.deepEqual(
+    textsOf(ON_ETH0, { others: [link(twin, 'eth2')], more: [own(twin, '192.0.2.3', 24)] }),
+    [],
+  );
+});
+
+test("the main NIC's path has its routed VIPs and its VIP networks without a gateway", () => {
+  const mainOf = (toml: string) =>
+    textsOf(toml, { others: PHYSICAL }).filter((text) => text.startsWith('main'));
+  assert.deepEqual(mainOf(ROUTED), ['main NIC 192.0.2.1 203.0.113.0/24']);
+  const network = '[[pool]]\naddresses = ["198.51.100.8/30"]\nlayer2 = true\nsubnets = ["198.51.100.0/24"]\n';
+  assert.deepEqual(mainOf(network), ['main NIC 192.0.2.1 198.51.100.8/30']);
+  assert.deepEqual(mainOf(`${network}gateways = ["198.51.100.1"]`), []);
+});
+
+test('each family needs a second subnet of its own', () => {
+  const pool = '[[pool]]\naddresses = ["2001:db8::200/128"]\n';
+  const options = { others: PHYSICAL, routes: [VIA_ETH0, defaultRoute(ETH0, 'fe80::1' as Ip)] };
+  assert.deepEqual(textsOf(pool, { ...options, more: [own(ETH0, 'fd00::2', 64)] }), []);
+  assert.deepEqual(textsOf(pool, { ...options, more: [own(ETH1, 'fd00::2', 64)] }), [
+    'main NIC fe80::1 2001:db8::200/128',
+  ]);
+});
+
+test('layer 2 VIPs get a hairpin path on a NIC with two IPv4 subnets', () => {
+  assert.deepEqual(textsOf(ON_ETH0, { more: [own(ETH0, '10.2.0.2', 24)] }), [
+    'hairpin 192.0.2.1 192.0.2.200/32',
+  ]);
+  assert.deepEqual(textsOf(ON_ETH0, { more: [own(ETH0, '10.2.0.2', 32)] }), []);
+});
+
+test("replies from pods behind the path's own NIC skip the routes to other NICs' subnets, up to a limit", () => {
+  const rulesOf = (...args: Parameters<typeof pathsOf>) =>
+    markRules(markPaths(pathsOf(...args), 0x7c, new Map()))
+      .filter(({ to }) => to !== undefined)
+      .map((rule) => describeTarget({ kind: 'add-rule', rule }).replace(/ lookup.*/, ''));
+  assert.deepEqual(rulesOf(ON_ETH0 + ON_ETH1, { routes: [VIA_ETH0, STANDBY] }), [
+    'the rule to 10.1.0.0/24 fwmark 0x7c/0x7c',
+    'the rule to 192.0.2.0/24 fwmark 0x74/0x7c',
+  ]);
+  const more = Array.from({ length: MAX_OTHER_SUBNETS }, (_, index) => own(ETH1, `10.2.${index}.2`, 24));
+  assert.equal(rulesOf(ON_ETH0, { others: PHYSICAL, more }).length, MAX_OTHER_SUBNETS);
 });
 
 test('routed VIPs get a hairpin path to each router in the subnet, but layer 2 VIPs do not', () => {
@@ -52,11 +135,13 @@ test('routed VIPs get a hairpin path to each router in the subnet, but layer 2 V
   ]);
 });
 
-test('two uplinks get a hairpin path each, unless they are point-to-point or unnumbered', () => {
+test('two uplinks get paths for the clients in their subnets, unless they are point-to-point or unnumbered', () => {
   const routes = [VIA_ETH0, VIA_ETH1];
   assert.deepEqual(textsOf(ROUTED, { routes }), [
     'hairpin 192.0.2.1 203.0.113.0/24',
+    'main NIC 192.0.2.1 203.0.113.0/24',
     'hairpin 10.1.0.254 203.0.113.0/24',
+    'main NIC 10.1.0.254 203.0.113.0/24',
   ]);
   assert.deepEqual(textsOf(ROUTED, { routes, length: 30 }), []);
   const unnumbered = routes.map((route) => ({ ...route, gateway: 'fe80::1' as Ip }));
@@ -67,8 +152,7 @@ test("a second NIC with a gateway gets a path for its pool, without the host's o
   const expected = ['second NIC 10.1.0.254 10.1.0.3/32,10.1.0.4/30'];
   assert.deepEqual(textsOf(ON_ETH1, { routes: [VIA_ETH0, STANDBY] }), expected);
   assert.deepEqual(textsOf(`${ON_ETH1}[[interface]]\nname = "eth1"\ngateways = ["10.1.0.254"]`), expected);
-  for (const routes of [[VIA_ETH0], [VIA_ETH1], [VIA_ETH0, VIA_ETH1]])
-    assert.deepEqual(textsOf(ON_ETH1, { routes }), []);
+  assert.deepEqual(textsOf(ON_ETH1), []);
 });
 
 test('a second NIC gets a path for routed VIPs only if it has a BGP peer', () => {
@@ -81,11 +165,11 @@ test('a second NIC gets a path for routed VIPs only if it has a BGP peer', () =>
 test('either value of a key replaces only its own kind of path, on its own NIC', () => {
   const kindsWith = (line: string) =>
     pathsOf(`${ROUTED}${ON_ETH1}[[interface]]\nname = "eth1"\n${line}`, { routes: [VIA_ETH0, STANDBY] }).map(
-      (path) => `${path.interface} ${path.hairpin ? 'hairpin' : 'second'}`,
+      (path) => `${path.interface} ${textOf(path).split(' ')[0]}`,
     );
   for (const value of [true, false]) {
-    assert.deepEqual(kindsWith(`source_routing = ${value}`), ['eth0 hairpin', 'eth1 hairpin']);
-    assert.deepEqual(kindsWith(`reply_via_gateway = ${value}`), ['eth0 hairpin', 'eth1 second']);
+    assert.deepEqual(kindsWith(`source_routing = ${value}`), ['eth0 hairpin', 'eth0 main', 'eth1 hairpin']);
+    assert.deepEqual(kindsWith(`reply_via_gateway = ${value}`), ['eth0 hairpin', 'eth0 main', 'eth1 second']);
   }
 });
 

@@ -43,7 +43,12 @@ export class AutomaticRouting {
     // The link of routed VIPs outlasts a restart and a drain, as their connections do.
     const hasRoutedVips = links.values().some(isRoutedLink);
     this.#candidates = this.#last.of([config, host, routes, hasRoutedVips], () =>
-      automaticPaths(automaticSettings(config, hasRoutedVips), host, routes, configured),
+      automaticPaths(
+        automaticSettings(config, hasRoutedVips),
+        host,
+        { links: [...links.values()], routes },
+        configured,
+      ),
     );
     return this.#candidates.flatMap(({ automatic, ...path }) => {
       const { gateway } = path;

@@ -70,9 +70,10 @@ export function buildGuards(
   };
   const neighbours = new NeighbourTables({ logger, now });
   const problems = () => {
-    const { gateways, errors } = sourceRouting.faults();
+    const { gateways, obstacles, errors } = sourceRouting.faults();
     return [
       ...gateways.map((reason) => problem('source-routing', { variant: 'gateway', reason })),
+      ...obstacles.map((reason) => problem('source-routing', { variant: 'rule', reason })),
       ...errors.map((reason) => problem('source-routing', { variant: 'failed', reason })),
       ...neighbours.fullTables().map((table) => problem('neighbours-full', table)),
     ];

@@ -15,7 +15,7 @@
  *
  * An automatic path has only the connections that began after its rules, because a firewall may drop replies that appear in the
  * middle of one. They begin with FALLBACK as their connection mark, which has no effect, and have FORCED while their requests come from
- * the path's router. Under a strict `rp_filter`, a second NIC's path also takes the requests that the filter would drop.
+ * the path's router. Under a strict `rp_filter`, a path other than a hairpin also takes the requests that the filter would drop.
  *
  * Each automatic path counts its replies and all requests from its router, for `silent-routers.ts`.
  *
@@ -25,7 +25,7 @@
 
 import type { MarkedPath } from '../../../iface/reply-marks.ts';
 import type { PathTraffic } from '../../../iface/silent-routers.ts';
-import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip, type Prefix } from '../../../lib/ip.ts';
 import { TableDefinition } from '../../../nft/definition.ts';
 import {
   ct,
@@ -153,8 +153,8 @@ function isUnmarked(path: MarkedPath): Statement {
 }
 
 /** The bits in which another program's mark keeps a packet or a connection off this path. */
-function guardedBits({ mask, automatic }: MarkedPath): number {
-  return automatic ? (mask | SMALL_MARKS) >>> 0 : mask;
+function guardedBits({ mask, automatic, foreignBits = 0 }: MarkedPath): number {
+  return automatic ? (mask | SMALL_MARKS | foreignBits) >>> 0 : mask;
 }
 
 function ownMarkSet(path: MarkedPath): NftSet<number> {
@@ -192,7 +192,7 @@ function automaticRules(paths: readonly MarkedPath[]): Chain {
       return forRequests(path, isFromRouter, take(path));
     }),
     ...paths.flatMap((path) => [
-      // On a second NIC, another MAC is that of a host that forwards the request. Its reverse path check needs the mark, too.
+      // Except on a hairpin path, another MAC is that of a host that forwards the request. Its reverse path check needs the mark, too.
       ...(path.hairpin ? keepRules(path) : [rule(isOfPath(path), arrivesOn(path), take(path))]),
       rule(isOfPath(path), suspend(path)),
     ]),
@@ -202,19 +202,38 @@ function automaticRules(paths: readonly MarkedPath[]): Chain {
 
 /** The requests whose replies the host's routes would not send through the path's router. */
 function automaticMatches(path: MarkedPath): readonly Statement[] {
-  const clients = path.hairpin
-    ? path.subnets.map((subnet) => IP_FIELDS[path.family].saddr.inPrefix(subnet))
-    : [fib.saddrOifname.isNot(path.interface)];
-  return clients.map((match) => all(meta.iifname.is(path.interface), vipSet(path).has(), match));
+  return clientMatches(path).map((match) => all(meta.iifname.is(path.interface), vipSet(path).has(), match));
+}
+
+function clientMatches({
+  family,
+  hairpin,
+  subnets,
+  automatic,
+  interface: nic,
+}: MarkedPath): readonly Statement[] {
+  const isIn = (subnet: Prefix) => IP_FIELDS[family].saddr.inPrefix(subnet);
+  if (hairpin) return subnets.map(isIn);
+  // Clients behind a tunnel or a pod's link keep their routes on a main NIC.
+  return (
+    automatic?.otherNics?.flatMap((other) =>
+      other.hasDefaultRoute ? other.subnets.map(isIn) : [fib.saddrOifname.is(other.name)],
+    ) ?? [fib.saddrOifname.isNot(nic)]
+  );
 }
 
 /** lbd resets a connection that no host knows before its packet gets a mark. The reset for a layer 2 VIP belongs on that VIP's NIC. */
 function resetRules(path: MarkedPath): Chain {
   const { saddr } = IP_FIELDS[path.family];
-  const isStray = all(tcp.flags.hasAny(RST), vipSet(path).has(saddr), meta.oifname.isNot(path.interface));
+  const wrongNics = path.automatic?.otherNics?.map(({ name }) => meta.oifname.is(name)) ?? [
+    meta.oifname.isNot(path.interface),
+  ];
+  const strays = wrongNics.map((isWrong) => all(tcp.flags.hasAny(RST), vipSet(path).has(saddr), isWrong));
   return (path.hairpin ? [] : path.subnets).flatMap((subnet) =>
-    [ct.state.hasAny(INVALID), ct.isUnconfirmed].map((isUnknown) =>
-      rule(isStray, saddr.inPrefix(subnet), isUnknown, isUnmarked(path), routeBy(path, 'forcedMark')),
+    strays.flatMap((isStray) =>
+      [ct.state.hasAny(INVALID), ct.isUnconfirmed].map((isUnknown) =>
+        rule(isStray, saddr.inPrefix(subnet), isUnknown, isUnmarked(path), routeBy(path, 'forcedMark')),
+      ),
     ),
   );
 }
@@ -235,6 +254,7 @@ function requestMatches(path: MarkedPath): readonly Statement[] {
 function requestRules(path: MarkedPath): Chain {
   return [
     skipOwnIps(path),
+    path.automatic?.otherNics !== undefined && limitSegments(path),
     // Set the connection mark with every packet, so that connections that are older than the table get it, too.
     rule(ct.mark.setBits(path.mask, path.forcedMark)),
     ...(path.family === 'v4' ? sameNicRules(path) : []),
@@ -269,10 +289,14 @@ function hairpinRules(path: MarkedPath): Chain {
   return [
     ...routers.map((router) => rule(IP_FIELDS[path.family].saddr.is(router), accept)),
     skipOwnIps(path),
-    path.automatic !== undefined && rule(tcp.flags.hasAny(SYN), clampMss(ROUTER_MSS[path.family])),
+    path.automatic !== undefined && limitSegments(path),
     // After a jump, the rules of configured paths would follow.
     rule(ct.mark.setBits(path.mask, path.forcedMark), path.automatic !== undefined && accept),
   ];
+}
+
+function limitSegments({ family }: MarkedPath): Rule {
+  return rule(tcp.flags.hasAny(SYN), clampMss(ROUTER_MSS[family]));
 }
 
 /** After an ICMP redirect, a client sends the rest of a connection directly, and the firewall would drop the replies. */

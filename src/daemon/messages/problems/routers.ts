@@ -92,11 +92,11 @@ export const ROUTER_PROBLEMS = {
   },
   'source-routing': {
     severity: 'warning',
-    text: { gateway: '{reason}', failed: 'source routing: cannot {reason}' },
+    text: { gateway: '{reason}', rule: '{reason}', failed: 'source routing: cannot {reason}' },
     remedy: 'ip rule',
     meaning:
       "Source routing is incomplete. Replies may leave through a different NIC than the request arrived on, this host may be unable to reach other machines in a pool's aggregate, or packets to unallocated addresses in the aggregate may loop until their TTL expires.",
     action:
-      'Set the gateway in `gateways` of the `[[interface]]` or the pool. To mark connections and to drop looping packets, the kernel needs the modules `nf_tables`, `nft_ct`, `nft_fib_ipv4` and `nft_fib_ipv6`.',
+      "Set the gateway in `gateways` of the `[[interface]]` or the pool. If another program's routing rule is in the way, follow the advice in the message. To mark connections and to drop looping packets, the kernel needs the modules `nf_tables`, `nft_ct`, `nft_fib_ipv4` and `nft_fib_ipv6`.",
   },
 } as const satisfies ProblemKinds;

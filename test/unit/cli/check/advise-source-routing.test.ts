@@ -99,12 +99,14 @@ test("a second NIC with a gateway gets only a note, unless another program's rul
       'Replies to requests for VIPs on eth1 return through the router that forwarded the request: 10.1.0.254.',
     ],
   );
-  const marked = {
-    rule: { ...ruleFrom('0.0.0.0/0').rule, mark: { value: 1, mask: 0xffff_ffff } },
-    routes: [],
-  };
-  const [advice] = adviceOf(POOL, { routes, policyRules: [marked] });
-  assert.match(advice?.text ?? '', /another program's routing rule tests the mark bits 0x7c/);
+  const adviceBeside = (from: string, value: number) =>
+    adviceOf(POOL, {
+      routes,
+      policyRules: [{ rule: { ...ruleFrom(from).rule, mark: { value, mask: 0xff } }, routes: [] }],
+    });
+  assert.deepEqual([adviceBeside('0.0.0.0/0', 1), adviceBeside('::/0', 0)], [[], []]);
+  const [advice] = adviceBeside('0.0.0.0/0', 0);
+  assert.match(advice?.text ?? '', /another program's routing rule 100 .* conflicts with the mark bits 0x7c/);
   assert.deepEqual(advice?.lines, ['[[interface]]', 'name = "eth1"', 'source_routing = true']);
 });
 

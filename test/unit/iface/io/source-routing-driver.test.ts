@@ -14,10 +14,11 @@ import {
 } from '../../../../src/iface/io/source-routing-driver.ts';
 import { wantedBypass } from '../../../../src/iface/routed/bypass.ts';
 import type { SourceRequest, SourceRoute, SourceRule } from '../../../../src/iface/source-routing.ts';
+import type { KernelRoute, KernelRule } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { type Logger, SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
-import { ok } from '../../../../src/lib/result.ts';
+import { fail, ok } from '../../../../src/lib/result.ts';
 import { defaultRoute, ETH1, kernelAddress, link } from '../../../support/fake-host.ts';
 import { sleep, waitFor } from '../../../support/wait.ts';
 import { temporaryDirectory } from '../../cli/support/fake-daemon.ts';
@@ -30,6 +31,8 @@ const FAULT_MS = 300;
 class Kernel {
   rules: readonly SourceRule[] = [];
   routes: readonly SourceRoute[] = [];
+  foreign: readonly KernelRule[] = [];
+  chosenRoute: KernelRoute | undefined;
   readonly asked: string[] = [];
   refused: { readonly kind: SourceRequest['kind']; readonly errno: string } | undefined;
   closed = false;
@@ -37,7 +40,11 @@ class Kernel {
   subscribe(): void {}
 
   async read() {
-    return ok({ rules: this.rules, routes: this.routes, foreignBits: 0 });
+    return ok({ rules: this.rules, routes: this.routes, foreign: this.foreign });
+  }
+
+  async lookUp() {
+    return this.chosenRoute === undefined ? fail('ENETUNREACH') : ok(this.chosenRoute);
   }
 
   async apply(request: SourceRequest): Promise<string | undefined> {
@@ -254,7 +261,10 @@ test('an automatic path that cannot work gets no rule, and causes no problem and
   for (const { driver, kernel, warnings } of [refused, withoutNftables, withCilium]) {
     await driver.syncNow();
     driver.close();
-    assert.deepEqual([kernel.rules, driver.faults(), warnings], [[], { gateways: [], errors: [] }, []]);
+    assert.deepEqual(
+      [kernel.rules, driver.faults(), warnings],
+      [[], { gateways: [], obstacles: [], errors: [] }, []],
+    );
   }
   assert.ok(refused.kernel.asked.includes('add-rule'));
 });
@@ -272,6 +282,49 @@ test("an automatic path gets its rules when its router's MAC is known, which is 
   driver.close();
   assert.equal(kernel.rules.length, 5);
   assert.deepEqual([driver.repairs, warnings], [0, []]);
+});
+
+const FOREIGN = {
+  priority: 100,
+  from: prefix('::/0'),
+  table: 7,
+  protocol: 0,
+  suppressPrefixLength: undefined,
+};
+
+async function syncBeside({ driver, kernel }: ReturnType<typeof start>, foreign: readonly KernelRule[]) {
+  kernel.foreign = foreign;
+  driver.kernelChanged({ ...NO_KERNEL_CHANGES, links: { present: [link(ETH1, 'eth1')], gone: [] } });
+  await driver.syncNow();
+  return driver.faults().obstacles.join();
+}
+
+test("an automatic path gives way to another program's mark, and status says when no mark is left", async (context) => {
+  const started = startAutomatic();
+  const { driver, kernel, warnings } = started;
+  context.after(() => driver.close());
+  const marks = () => [...new Set(kernel.rules.flatMap(({ mark }) => mark?.value ?? []))];
+  assert.deepEqual([await syncBeside(started, []), marks()], ['', [0x78, 0x7c]]);
+  const other = { ...FOREIGN, mark: { value: 0x78, mask: 0xffff_ffff } };
+  assert.deepEqual([await syncBeside(started, [other]), marks()], ['', [0x70, 0x74]]);
+  assert.match(
+    await syncBeside(started, [other, { ...FOREIGN, priority: 200, mark: { value: 0, mask: 0xff } }]),
+    /IPv6 replies .* on eth1 .* rule 200 \(fwmark 0x0\/0xff\) conflicts .* reply_mark_mask .* source_routing = false/,
+  );
+  assert.deepEqual(marks(), []);
+  assert.deepEqual([await syncBeside(started, []), marks().length], ['', 2]);
+  assert.deepEqual([driver.repairs, warnings], [0, []]);
+});
+
+test("status names an earlier rule that takes an automatic path's replies elsewhere", async (context) => {
+  const started = startAutomatic();
+  context.after(() => started.driver.close());
+  started.kernel.chosenRoute = { ...defaultRoute(ETH1, 'fe80::2' as Ip), table: 7 };
+  assert.match(await syncBeside(started, [FOREIGN]), /rule 100 \(lookup 7\) comes before lbd's/);
+  for (const harmless of [{ priority: 32_000 }, { table: 8 }, { from: prefix('0.0.0.0/0') }])
+    assert.equal(await syncBeside(started, [{ ...FOREIGN, ...harmless }]), '');
+  started.kernel.chosenRoute = { ...defaultRoute(ETH1, 'fe80::1' as Ip), table: 7 };
+  assert.equal(await syncBeside(started, [FOREIGN]), '');
 });
 
 test('the listener learns when an automatic path comes into use, and when the last one is gone', async () => {
