@@ -92,6 +92,7 @@ export const SITUATIONS: Readonly<Record<string, Situation>> = {
   },
   'source routing': {
     shows: ['Source routing', 'Return paths'],
+    allows: ['Automatic return paths'],
     toml: '[[interface]]\nname = "eth1"\nsource_routing = true\nreply_via_gateway = true\ngateways = ["203.0.113.1"]',
     prepare: addSecondSubnet,
   },
