@@ -18,6 +18,7 @@
 #   00-installer.toml, gossip.keys   for install
 #   kubeconfig                       for install, if the host needs a new one
 #   secret.NAME                      for install: all files that /etc/lbd/from-secrets is to have
+#   workarounds                      for install, if k3s and MicroK8s may get the files that they need to tolerate VIPs
 #   release/                         the image's /release, if the host has another version. For remove, only install.sh
 #
 # These files in /var/lib/lbd-installer let a run continue where an interrupted one stopped:
@@ -175,6 +176,10 @@ check_configuration() {
 \"lbd check\" found errors, so lbd was not started or upgraded$(printf '%s\n' "$report" | sed -n 's/^  ERROR:/:/p' | head -n 1)"
 }
 
+put_workarounds() {
+    [ ! -e "$stage/workarounds" ] || lbd installer workarounds
+}
+
 install_lbd() {
     # Recorded once, because any /usr is read-only while an extension is merged.
     [ -s "$state/method" ] || { [ -w /usr/bin ] && echo tarball || echo sysext; } >"$state/method"
@@ -184,12 +189,14 @@ install_lbd() {
         # The check needs lbd's user and /etc/lbd.toml.
         put_release
     elif [ ! -e "$state/restart" ] && [ ! -d "$release" ] && [ -z "$(each_file print_if_new; unused_secrets)" ]; then
+        put_workarounds
         return 0
     fi
     check_configuration
     each_file put
     unused_secrets | while read -r copy; do rm -v "$copy"; done
     put_release
+    put_workarounds
     if [ ! -e "$state/started" ]; then
         systemctl --quiet unmask --no-reload lbd
         systemctl --quiet enable lbd
@@ -228,6 +235,8 @@ remove_sysext() {
         lbd cleanup --sysctls >/dev/null
         systemctl stop lbd.slice
         /usr/share/lbd/keep-firewalld-service.sh
+        # After a failed upgrade, the host may have a version without it.
+        [ ! -e /usr/share/lbd/remove-workarounds.sh ] || /usr/share/lbd/remove-workarounds.sh
     fi
     rm -f $extension $extension_conf /etc/systemd/system/multi-user.target.wants/lbd.service
     rmdir "${extension%/*}" "${extension_conf%/*}" 2>/dev/null || true

@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { dump } from 'js-yaml';
-import { installerRules, uninstallRules } from '../../src/cli/installer/permissions.ts';
+import { configCheckRules, installerRules, uninstallRules } from '../../src/cli/installer/permissions.ts';
 import { CONFIG_MAP_TABLES } from '../../src/config/config-map.ts';
 import { accessRules, DEFAULT_ACCESS, EGRESS_PERMISSIONS } from '../../src/kube/permissions.ts';
 import { splitSchema } from './split-schema.ts';
@@ -53,6 +53,7 @@ function source(): string {
     egress: accessRules(DEFAULT_ACCESS, EGRESS_PERMISSIONS),
     installer: installerRules(),
     installerWithSecret: installerRules({ namespace: '$SECRET_NAMESPACE', name: '$SECRET_NAME' }),
+    configCheck: configCheckRules('$RELEASE_NAMESPACE'),
     uninstall: uninstallRules('$RELEASE_NAMESPACE'),
   };
   const lines = Object.entries(rules).flatMap(([name, list]) => [

@@ -133,6 +133,7 @@ export function valuesSchema(alertNames: readonly string[]): Schema {
       String.raw`(?:https://(?:[-\w.]+|\[[0-9a-fA-F:.]+\])(?::${numbersFrom(1, 65_535)})?(?:/[-\w./]*)?)?`,
     ),
     existingSecret: text('expected the name of a Secret, or namespace/name', `(?:(?:${NAME}/)?${NAME})?`),
+    omitWorkarounds: BOOLEAN,
     uninstall: BOOLEAN,
     omitHooks: BOOLEAN,
     clearVipsOnUninstall: BOOLEAN,

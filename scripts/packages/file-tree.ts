@@ -48,6 +48,7 @@ export function putFiles(stage: string, product: Product, distribution: Distribu
   copy('packaging/systemd/modules-load.conf', 'usr/lib/modules-load.d/lbd.conf');
   copy('packaging/firewall/firewalld.xml', 'usr/lib/firewalld/services/lbd.xml');
   copy('packaging/firewall/keep-firewalld-service.sh', 'usr/share/lbd/keep-firewalld-service.sh', 0o755);
+  copy('packaging/workarounds/remove-workarounds.sh', 'usr/share/lbd/remove-workarounds.sh', 0o755);
   copy('etc/lbd.toml.example', 'usr/share/lbd/lbd.toml');
   put('usr/share/lbd/lbd.schema.json', `${JSON.stringify(configJsonSchema(), undefined, 2)}\n`);
   for (const file of globSync('packaging/{grafana,kubernetes,prometheus}/*').sort())

@@ -108,6 +108,8 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
     )
     .option('--host-address <address>', "this host's IP, as other hosts reach it")
     .option('--service-ports-only <yes|no>', "block this host's own ports on VIPs")
+    .option('--workarounds <yes|no>', 'write the file that k3s or MicroK8s needs to tolerate VIPs')
+    .option('--keep-configuration <yes|no>', 'write a drop-in that keeps systemd-networkd from removing VIPs')
     .option('-y, --yes', 'accept the proposed answers without prompting', false)
     .option('--dry-run', 'print the equivalent commands and change nothing', false)
     .addOption(
@@ -127,7 +129,7 @@ function addSetupCommands(program: CliCommand, io: CliIo): void {
     )
     .action(async ({ join: host, ...options }: SetupOptions & { join?: string }) => {
       if (host === undefined) exitWith(await (await import('./setup/setup.ts')).setUp(options, io));
-      else exitWith(await (await import('./invite/join.ts')).join(host, io));
+      else exitWith(await (await import('./invite/join.ts')).join(host, options, io));
     });
   program
     .command('invite')

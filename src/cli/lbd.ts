@@ -103,6 +103,12 @@ function addInstallerCommands(program: CliCommand, io: CliIo): void {
   installer.command('install').action(async () => (await install()).installOnNode(io));
   installer.command('remove').action(async () => (await install()).removeFromNode(io));
   installer
+    .command('workarounds')
+    .action(async () => exitWith(await (await import('./installer/workarounds.ts')).writeWorkarounds(io)));
+  installer
+    .command('config-check')
+    .action(async () => (await import('./installer/config-check.ts')).runConfigCheck(io));
+  installer
     .command('ready')
     .action(async () => exitWith(await (await import('./installer/pod-state.ts')).probe(io)));
   installer

@@ -1,6 +1,10 @@
 /** Reads the annotation in which k3s lists its arguments, including those from its configuration files (pkg/nodeconfig). */
 
-import { fullListOf, type RawRecord, shortTextOf } from './raw.ts';
+import { fullListOf, type RawRecord, recordOf, shortTextOf } from './raw.ts';
+
+export const K3S_CONFIG_FILE = '/etc/rancher/k3s/config.yaml';
+/** lbd's drop-in with `node-ip`. It sorts first, so that other drop-ins override it. */
+export const K3S_DROP_IN = `${K3S_CONFIG_FILE}.d/00-lbd-node-ip.yaml`;
 
 const MAX_ARGS_LENGTH = 65_536;
 const NIC_NAME = /^[!-~]{1,15}$/;
@@ -10,7 +14,7 @@ const NIC_NAME = /^[!-~]{1,15}$/;
  * has several global IPv4 addresses. It accepts any number of IPv6 addresses (`getIPFromInterface()` in its source).
  */
 export function k3sNodeIpNicOf(annotations: RawRecord): string | undefined {
-  const args = parseArgs(shortTextOf(annotations['k3s.io/node-args'], MAX_ARGS_LENGTH) ?? '[]');
+  const args = argsOf(annotations);
   let nic = '';
   for (let index = 0; index < args.length; index++) {
     const [, flag, value] = /^--?([^=]+)(?:=(.*))?$/.exec(args[index] ?? '') ?? [];
@@ -22,11 +26,25 @@ export function k3sNodeIpNicOf(annotations: RawRecord): string | undefined {
   return NIC_NAME.test(nic) ? nic : undefined;
 }
 
-function parseArgs(json: string): readonly string[] {
+/** The configuration file that k3s read at its last start. The variable wins over the flag, whose value is always a separate argument. */
+export function k3sConfigFileOf(annotations: RawRecord): string {
+  const variable = recordOf(parseAnnotation(annotations['k3s.io/node-env']))['K3S_CONFIG_FILE'];
+  if (typeof variable === 'string' && variable !== '') return variable;
+  const args = argsOf(annotations);
+  return args.find((_, index) => ['--config', '-c'].includes(args[index - 1] ?? '')) ?? K3S_CONFIG_FILE;
+}
+
+function argsOf(annotations: RawRecord): readonly string[] {
+  return fullListOf(parseAnnotation(annotations['k3s.io/node-args'])).filter(
+    (each) => typeof each === 'string',
+  );
+}
+
+function parseAnnotation(value: unknown): unknown {
   try {
-    return fullListOf(JSON.parse(json)).filter((each) => typeof each === 'string');
+    return JSON.parse(shortTextOf(value, MAX_ARGS_LENGTH) ?? 'null');
   } catch {
     // k3s did not write this annotation.
-    return [];
+    return undefined;
   }
 }

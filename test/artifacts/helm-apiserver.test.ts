@@ -12,19 +12,19 @@ import {
   find,
   HOME,
   helm,
+  kubectl,
   NO_HELM,
   ONE_POOL,
   outputOf,
   type Rendered,
   render,
-  runIsolated,
   template,
 } from '../support/helm.ts';
-import { INSTALLED, missingPrograms } from '../support/kubernetes-programs.ts';
+import { missingPrograms } from '../support/kubernetes-programs.ts';
 import { waitFor } from '../support/wait.ts';
 
 const KINDS =
-  'daemonsets,jobs,configmaps,secrets,serviceaccounts,roles,rolebindings,clusterroles,clusterrolebindings';
+  'daemonsets,deployments,jobs,configmaps,secrets,serviceaccounts,roles,rolebindings,clusterroles,clusterrolebindings';
 const OWN = [
   'ClusterRole',
   'ClusterRoleBinding',
@@ -51,10 +51,6 @@ async function startCluster(t: TestContext): Promise<void> {
   const server = await startRealApiServer();
   t.after(() => server.close());
   writeFileSync(join(HOME, 'kubeconfig'), server.kubeconfigFor('admin'), { mode: 0o600 });
-}
-
-async function kubectl(args: string, stdin = ''): Promise<string> {
-  return outputOf(await runIsolated([join(INSTALLED, 'kubectl'), ...args.split(' ')], stdin));
 }
 
 async function liveObjects(): Promise<readonly Rendered[]> {

@@ -149,6 +149,24 @@ describe("the chart's installers", { skip: NO_HELM }, () => {
     assert.deepEqual(await podTemplateOf(config, { clearVipsOnUninstall: true }), before);
   });
 
+  test('each change of the configuration, and no other value, starts a new check', async () => {
+    const checkOf = async (values: object) =>
+      at(find(await render({ config: ONE_POOL, ...values }), 'Deployment'), 'spec.template');
+    const before = await checkOf({});
+    for (const change of [{ local: { lifetime: '1m' } }, { log: { level: 'debug' } }])
+      assert.notDeepEqual(await checkOf({ config: { ...ONE_POOL, ...change } }), before);
+    assert.deepEqual(await checkOf({ maxUnavailable: 2 }), before);
+    // "kubectl drain" refuses to evict a pod with an emptyDir.
+    assert.equal(at(before, 'spec.volumes'), undefined);
+  });
+
+  test('the installers write the workarounds unless omitWorkarounds is set', async () => {
+    for (const omitWorkarounds of [undefined, true]) {
+      const daemonSet = find(await render({ config: ONE_POOL, omitWorkarounds }), 'DaemonSet');
+      assert.equal(environmentOf(daemonSet)['LBD_OMIT_WORKAROUNDS'], omitWorkarounds && 'true');
+    }
+  });
+
   test('the Job prefers a control plane node, and clears the VIPs only when asked', async () => {
     for (const clearVipsOnUninstall of [undefined, true]) {
       const job = find(await render({ config: ONE_POOL, clearVipsOnUninstall }), 'Job');

@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { load } from 'js-yaml';
 import {
+  configCheckRules,
   GUARD_CONFIG_MAP,
   INSTALLER_NAME,
   installerRules,
@@ -140,6 +141,7 @@ describe('the chart', { skip: NO_HELM }, () => {
     ] as const) {
       const objects = await render({ ...SMALLEST, existingSecret }, ['-n', namespace]);
       assert.deepEqual(rulesOf(objects, namespace, INSTALLER_NAME), new Set(installerRules(secret)));
+      assert.deepEqual(rulesOf(objects, namespace, 'lbd-config-check'), new Set(configCheckRules(namespace)));
       assert.deepEqual(rulesOf(objects, namespace, 'lbd-uninstall'), new Set(uninstallRules(namespace)));
       assert.equal(
         environmentOf(find(objects, 'DaemonSet'))['LBD_KEY_SECRET'],
@@ -191,7 +193,7 @@ describe('the chart', { skip: NO_HELM }, () => {
       ...SMALLEST,
       affinity: required({ matchExpressions: [edge] }, { matchFields }),
     });
-    for (const kind of ['DaemonSet', 'Job'])
+    for (const kind of ['DaemonSet', 'Deployment', 'Job'])
       assert.deepEqual(
         at(
           find(objects, kind),

@@ -5,7 +5,7 @@ import { describe, test } from 'node:test';
 import { at, CHART, find, helm, NO_HELM, ONE_POOL, render, template } from '../support/helm.ts';
 
 const DIGEST = `sha256:${'a'.repeat(64)}`;
-const WORKLOADS = ['DaemonSet', 'Job'];
+const WORKLOADS = ['DaemonSet', 'Deployment', 'Job'];
 const PASSWORD = 'Do-Not-Print';
 
 describe("the chart's image", { skip: NO_HELM }, () => {

@@ -99,7 +99,15 @@ test('a rollout stops at a fault, and an uninstall waits for a dead node', {
       await admin.awaitStatus('the error', ({ rejectedConfigs }) =>
         /in no other pool/.test(JSON.stringify(rejectedConfigs)),
       );
-      await rollBack();
+      const upgrade = `helm upgrade lbd ${release.chart} -n ${admin.namespace} -f values.yaml --wait`;
+      await assert.rejects(admin.run(`${upgrade} --timeout=30s`), /lbd-config-check/);
+      await until("the check's log", async () =>
+        /lbd refuses the configuration .*in no other pool/.test(
+          await admin.kubectl('logs -l app.kubernetes.io/component=config-check', { mayFail: true }),
+        ),
+      );
+      await admin.writeValues();
+      await admin.run(upgrade);
       await admin.awaitStatus('no error', ({ rejectedConfigs }) => rejectedConfigs.length === 0);
       await admin.awaitLog(cluster.first, /with the current ConfigMap again\n$/);
       assert.deepEqual(await admin.podNames(), pods);

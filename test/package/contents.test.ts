@@ -72,6 +72,13 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
     assert.ok(prerm.includes(` stop ${units.join(' ')} `), prerm);
   });
 
+  test('deletes the workarounds at a removal, after the VIPs', () => {
+    const prerm = execFileSync('dpkg-deb', ['--info', deb, 'prerm'], { encoding: 'utf8' });
+    for (const script of [prerm, readFileSync(join(ROOT, 'packaging/rpm/preun'), 'utf8')])
+      assert.match(script, /lbd cleanup .*sh \/usr\/share\/lbd\/remove-workarounds\.sh /s);
+    assert.match(inTree('usr/share/lbd/remove-workarounds.sh'), /^#!\/bin\/sh\n/);
+  });
+
   test('contains a valid configuration, and the schema that it names', () => {
     const config = join(tree, 'usr/share/lbd/lbd.toml');
     ranAlone(join(tree, 'usr/bin/lbctl'), ['config', 'check', config]);

@@ -78,6 +78,10 @@ export function outputOf({ ok, stdout, stderr }: Outcome): string {
   return stdout;
 }
 
+export async function kubectl(args: string, stdin = ''): Promise<string> {
+  return outputOf(await runIsolated([join(INSTALLED, 'kubectl'), ...args.split(' ')], stdin));
+}
+
 export async function render(
   values: unknown,
   args: readonly string[] = [],

@@ -19,7 +19,7 @@ const VARIABLES: Partial<Record<KubernetesProgram, string>> = {
 };
 
 export type KubernetesProgram =
-  'kubectl' | 'kube-apiserver' | 'kube-proxy' | 'etcd' | 'traefik' | 'actionlint';
+  'kubectl' | 'kube-apiserver' | 'kube-controller-manager' | 'kube-proxy' | 'etcd' | 'traefik' | 'actionlint';
 
 export function kubernetesProgram(name: KubernetesProgram, minor: Minor = NEWEST_MINOR): string {
   if (minor !== NEWEST_MINOR && name.startsWith('kube-'))

@@ -33,6 +33,7 @@ import {
 
 const [FIRST, SECOND] = ['0.1.0', '0.1.1'] as const;
 const NO_CHANGES = { added: [], gone: [] };
+const MICROK8S_LOCKS = '/var/snap/microk8s/current/var/lock';
 const TYPO = { '00-installer.toml': `${CONFIG}[log]\nlevle = "debug"\n` };
 
 const skip =
@@ -52,13 +53,19 @@ describe("the chart's installer on a host", { skip }, () => {
     machine = lab.machine();
     kubeconfig = await lab.lab.apiServer.kubeconfig('lbd');
     await serveRepository(lab.lab, { directory: releases.path });
-    await machine.run(`set -e; ${preparation}`, SLOW);
+    await machine.run(`set -e; mkdir -p ${MICROK8S_LOCKS}; ${preparation}`, SLOW);
     await pullImages(machine);
     await startPod(machine, FIRST);
     untouched = await survey(machine);
   };
   const tryInstall = (version: string, changed: Readonly<Record<string, string>> = {}) => {
-    const files = { '00-installer.toml': CONFIG, 'gossip.keys': keys, kubeconfig, ...changed };
+    const files = {
+      '00-installer.toml': CONFIG,
+      'gossip.keys': keys,
+      kubeconfig,
+      workarounds: '',
+      ...changed,
+    };
     return runHostScript(machine, { args: 'install', version, files });
   };
   const install = async (version: string, changed?: Readonly<Record<string, string>>): Promise<void> => {
@@ -66,11 +73,13 @@ describe("the chart's installer on a host", { skip }, () => {
     assert.equal(code, 0, `${stdout}${stderr}`);
     const list = JSON.parse(await machine.output('cat /usr/share/doc/lbd/lbd.cdx.json'));
     assert.equal(list.metadata.component.version, version);
+    assert.equal(await machine.output(`ls ${MICROK8S_LOCKS}`), 'no-cert-reissue');
   };
   const remove = async (expectedCode = 0): Promise<string> => {
     const { code, stdout, stderr } = await runHostScript(machine, { args: 'remove', version: FIRST });
     assert.equal(code, expectedCode, `${stdout}${stderr}`);
     await assertRemoved(machine, VIP);
+    assert.equal(await machine.output(`ls ${MICROK8S_LOCKS}`), '');
     return stdout;
   };
   const assertChangesNothing = async (action: () => Promise<void>): Promise<void> => {
@@ -175,7 +184,7 @@ describe("the chart's installer on a host", { skip }, () => {
     });
 
     test('the removal leaves nothing', async () => {
-      assert.equal(await remove(), '');
+      assert.equal(await remove(), `lbd: removed ${MICROK8S_LOCKS}/no-cert-reissue\n`);
       assert.deepEqual(changesSince(untouched, await survey(machine)), NO_CHANGES);
     });
   });

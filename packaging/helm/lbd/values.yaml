@@ -29,7 +29,7 @@ imagePullSecrets: []
 # For all objects of the chart. The pods get these labels too.
 commonLabels: {}
 commonAnnotations: {}
-# For the pods of the installer and of the uninstall Job.
+# For all pods of the chart.
 podLabels: {}
 podAnnotations: {}
 
@@ -55,6 +55,9 @@ apiServer: ""
 
 # A Secret with the entry gossip.keys, as "name" or "namespace/name". Default: the installers generate a key.
 existingSecret: ""
+
+# Keeps the installer from writing the file that k3s or MicroK8s needs to tolerate VIPs.
+omitWorkarounds: false
 
 # Removes lbd from all hosts and from the cluster. For kubectl and Argo CD; "helm uninstall" does not need it.
 uninstall: false

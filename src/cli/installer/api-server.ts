@@ -5,7 +5,9 @@ import { join } from 'node:path';
 import { fullListOf, type RawRecord, recordOf } from '../../kube/raw.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { formatEndpoint, parseIp } from '../../lib/ip.ts';
+import type { CliIo } from '../cli-io.ts';
 import { parseServer } from '../setup/access.ts';
+import { inClusterServer } from './pod-api.ts';
 
 /** Where kubeadm and Kubespray, k3s, RKE2, k0s, MicroK8s and others keep the kubeconfig of kubelet. */
 const KUBELET_KUBECONFIGS = [
@@ -49,4 +51,10 @@ export function endpointServer(slice: RawRecord | undefined, current: string | u
   const server = servers.find((each) => each === current) ?? servers[0];
   if (server !== undefined) return server;
   throw new LbdError('installer.no-server', "cannot find the API server's address: set the value apiServer");
+}
+
+/** The server for a pod that cannot read its host's files: the chart's `apiServer`, or else the cluster IP. */
+export function clusterServer(env: CliIo['env']): string {
+  const given = env['LBD_API_SERVER'];
+  return given ? givenServer(given, inClusterServer(env)) : inClusterServer(env);
 }

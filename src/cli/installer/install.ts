@@ -13,7 +13,7 @@ import { provision } from '../../kube/io/provision.ts';
 import { DEFAULT_ACCESS } from '../../kube/permissions.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
-import { type CliIo, EXIT_OK } from '../cli-io.ts';
+import type { CliIo } from '../cli-io.ts';
 import { asStatusDocument, fetchConfig, fetchReadiness, fetchStatus } from '../control-client.ts';
 import { endpointServer, givenServer, serverIn } from './api-server.ts';
 import { keepBaseline } from './baseline-file.ts';
@@ -23,7 +23,7 @@ import { hasRelease, isHostChanged, runOnHost, STATE_DIRECTORY } from './host-sc
 import { type NodeRecord, updateRecord, writeRecord } from './node-records.ts';
 import { LBD_NAMESPACE } from './permissions.ts';
 import { inClusterServer, POD_KUBECONFIG, type PodApi, withPodApi } from './pod-api.ts';
-import { HOST_ROOT, HOST_SOCKET, type PodState, writePodState } from './pod-state.ts';
+import { beginPod, finishPod, HOST_ROOT, HOST_SOCKET } from './pod-state.ts';
 import { printLines, retry } from './retry.ts';
 import { type Baseline, baselineOf, rolloutBlockers } from './rollout-gate.ts';
 import { fetchSecretCopies, hasNewPassword, hasOutdatedCopy, unprovenPasswords } from './secret-copies.ts';
@@ -41,7 +41,7 @@ export async function installOnNode(io: CliIo): Promise<void> {
   // lbd may have accepted the ConfigMap only while this pod was waiting, after a correction that replaced no pod.
   if (await needsRestart()) await installUntilHealthy(node, io);
   rmSync(BASELINE_FILE, { force: true });
-  finish('installed', 'lbd runs on this host', io);
+  finishPod('installed', 'lbd runs on this host', io);
 }
 
 export async function removeFromNode(io: CliIo): Promise<void> {
@@ -55,23 +55,14 @@ export async function removeFromNode(io: CliIo): Promise<void> {
     }),
   );
   await retry(io, MAX_RETRY_MS, () => report(record));
-  finish('removed', 'the installer has nothing left on this host', io);
+  finishPod('removed', 'the installer has nothing left on this host', io);
 }
 
 /** Returns the name of the Node. */
 function begin({ env }: CliIo): string {
   const node = requiredSetting(env, 'NODE_NAME');
-  // The first process of a container ignores a signal that it does not handle.
-  process.once('SIGTERM', () => process.exit(EXIT_OK));
-  writePodState({ waitsFor: 'the installer is at work' });
+  beginPod('the installer is at work');
   return node;
-}
-
-function finish(state: PodState, message: string, io: CliIo): void {
-  writePodState(state);
-  io.out(`${message}\n`);
-  // Replace this process with a tiny one, to free its memory.
-  process.execve?.('/usr/bin/pause', ['pause']);
 }
 
 async function chooseServer({ env }: CliIo): Promise<string> {
@@ -123,10 +114,11 @@ async function install(api: PodApi, node: string, server: string, io: CliIo): Pr
   const secretCopies = await fetchSecretCopies(api, io.env);
   const kubeconfig = (await hasWorkingKubeconfig(server)) ? undefined : await newKubeconfig();
   await writeRecord(api, node, installedRecord(hostKeys ?? keys));
+  const workarounds = io.env['LBD_OMIT_WORKAROUNDS'] === 'true' ? undefined : '';
   const outcome = await runOnHost({
     args: ['install', ...((await needsRestart()) ? ['--restart'] : [])],
     release: hasRelease() ? undefined : '.',
-    files: { '00-installer.toml': dropIn, 'gossip.keys': keys, kubeconfig, ...secretCopies },
+    files: { '00-installer.toml': dropIn, 'gossip.keys': keys, kubeconfig, workarounds, ...secretCopies },
   });
   requireDone(outcome);
   printLines(outcome.output, io);

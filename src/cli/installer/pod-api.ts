@@ -1,6 +1,8 @@
 /** Access to the API server from the chart's pods, with the pod's ServiceAccount. Failed requests throw `ApiError`. */
 
 import { writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { ApiClient, type ApiRequest } from '../../kube/io/api-client.ts';
 import { deleteObject, ignoreNotFound, type ObjectName } from '../../kube/io/created-objects.ts';
 import { Credentials } from '../../kube/io/credentials/credentials.ts';
@@ -14,7 +16,7 @@ import { requiredSetting } from './settings.ts';
 
 const SERVICE_ACCOUNT = '/var/run/secrets/kubernetes.io/serviceaccount';
 /** The kubeconfig of the last `withPodApi()`, for commands that take a path. */
-export const POD_KUBECONFIG = '/tmp/kubeconfig';
+export const POD_KUBECONFIG = join(tmpdir(), 'kubeconfig');
 
 export type PodApi = {
   /** Resolves with undefined if the object does not exist. */

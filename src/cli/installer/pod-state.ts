@@ -1,6 +1,7 @@
 /** Implements the pod's readiness probe, `lbd installer ready`. It runs every few seconds, so it loads little. */
 
 import { appendFileSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { DEFAULT_SOCKET } from '../../config/defaults.ts';
 import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
@@ -11,15 +12,28 @@ import { printable } from '../render/text.ts';
 /** The host's file system, read-only. */
 export const HOST_ROOT = '/host';
 export const HOST_SOCKET = join(HOST_ROOT, DEFAULT_SOCKET);
-const STATE_FILE = '/tmp/state';
+const STATE_FILE = join(tmpdir(), 'state');
 /** The standard output of the container's first process. */
 const POD_LOG = '/proc/1/fd/1';
 
-/** The installer has finished, or `waitsFor` says why not. */
-export type PodState = 'installed' | 'removed' | { readonly waitsFor: string };
+/** The pod has finished its work, or `waitsFor` says why not. */
+export type PodState = 'installed' | 'removed' | 'applied' | { readonly waitsFor: string };
 
 export function writePodState(state: PodState, file = STATE_FILE): void {
   writeFileSync(file, typeof state === 'string' ? state : state.waitsFor);
+}
+
+export function beginPod(waitsFor: string): void {
+  // The first process of a container ignores a signal that it does not handle.
+  process.once('SIGTERM', () => process.exit(EXIT_OK));
+  writePodState({ waitsFor });
+}
+
+export function finishPod(state: PodState, message: string, io: CliIo): void {
+  writePodState(state);
+  io.out(`${message}\n`);
+  // Replace this process with a tiny one, to free its memory.
+  process.execve?.('/usr/bin/pause', ['pause']);
 }
 
 /**
@@ -33,7 +47,7 @@ export async function probe(
   log = POD_LOG,
 ): Promise<number> {
   const state = readOrEmpty(file);
-  if (state === 'removed') return EXIT_OK;
+  if (state === 'removed' || state === 'applied') return EXIT_OK;
   const { reasons, errors } =
     state === 'installed'
       ? await hostHealth(socket)

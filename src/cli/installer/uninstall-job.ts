@@ -2,26 +2,22 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { JSON_ENTRY } from '../../daemon/status/cluster/types.ts';
-import type { ObjectName } from '../../kube/io/created-objects.ts';
-import { STATUS_CONFIG_MAP } from '../../kube/permissions.ts';
 import { fullListOf, recordOf } from '../../kube/raw.ts';
 import { LbdError } from '../../lib/errors.ts';
 import type { CliIo } from '../cli-io.ts';
 import { uninstall } from '../commands/uninstall.ts';
 import { printable } from '../render/text.ts';
-import { givenServer } from './api-server.ts';
+import { clusterServer } from './api-server.ts';
 import { GENERATED, type KeySources } from './gossip-key.ts';
 import { mayBeInstalled, type NodeRecord, type NodeRecords, RECORDS, readRecords } from './node-records.ts';
 import { findOwnRelease, type JobIdentity, type OwnRelease } from './own-release.ts';
-import { LBD_NAMESPACE } from './permissions.ts';
-import { inClusterServer, POD_KUBECONFIG, type PodApi, withPodApi } from './pod-api.ts';
+import { CONFIG_MAP, STATUS } from './permissions.ts';
+import { POD_KUBECONFIG, type PodApi, withPodApi } from './pod-api.ts';
 import { existingSecretOf, requiredSetting } from './settings.ts';
 
 /** The wait for the hosts leaves time for the rest within Helm's default timeout of five minutes. */
 const HOST_POLLING = { timeoutMs: 150_000, everyMs: 1_000 };
 const POLLS_PER_PROGRESS_LINE = 10;
-const CONFIG_MAP: ObjectName = { kind: 'ConfigMap', namespace: LBD_NAMESPACE, name: 'lbd' };
-const STATUS: ObjectName = { kind: 'ConfigMap', namespace: LBD_NAMESPACE, name: STATUS_CONFIG_MAP };
 
 export type UninstallJob = JobIdentity & {
   /** The user's Secret with the gossip key. It stays even if it has the name of a generated one. */
@@ -32,10 +28,9 @@ export type UninstallJob = JobIdentity & {
 };
 
 export function runUninstallJob(io: CliIo): Promise<void> {
-  const { LBD_API_SERVER: given, JOB_NAME: hookName, LBD_CLEAR_VIPS: clearsVips } = io.env;
-  const server = inClusterServer(io.env);
+  const { JOB_NAME: hookName, LBD_CLEAR_VIPS: clearsVips } = io.env;
   const options = { adminKubeconfig: POD_KUBECONFIG, keepVips: clearsVips !== 'true', dryRun: false };
-  return withPodApi(given ? givenServer(given, server) : server, (api) =>
+  return withPodApi(clusterServer(io.env), (api) =>
     uninstallRelease({
       api,
       namespace: requiredSetting(io.env, 'POD_NAMESPACE'),

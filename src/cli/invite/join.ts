@@ -8,7 +8,9 @@ import { fetchMembers } from '../control-client.ts';
 import { printable } from '../render/text.ts';
 import { readConfig } from '../setup/configuration.ts';
 import { checkStep, planService, requireRoot, requireUnit } from '../setup/service.ts';
+import { readHostView } from '../setup/setup.ts';
 import { runSteps } from '../setup/steps.ts';
+import { planWorkarounds, type WorkaroundOptions } from '../setup/workarounds.ts';
 import { parseCode } from './code.ts';
 import { acceptInvitation, MAX_PAYLOAD_BYTES } from './exchange.ts';
 import { parseJoinBundle } from './join-bundle.ts';
@@ -22,7 +24,7 @@ const MEMBER_POLL_MS = 100;
 const CONTINUE_HINT = 'run "lbctl setup" to continue';
 
 /** Implements `lbctl setup --join`: receives the files from `lbctl invite` and starts lbd. Never overwrites an existing configuration. */
-export async function join(target: string, io: CliIo): Promise<number> {
+export async function join(target: string, options: WorkaroundOptions, io: CliIo): Promise<number> {
   await requireUnit(io);
   requireRoot();
   const existing = readConfig(DEFAULT_CONFIG_FILE, io);
@@ -35,9 +37,11 @@ export async function join(target: string, io: CliIo): Promise<number> {
   const joinedConfig = readConfig(DEFAULT_CONFIG_FILE, io, CONTINUE_HINT);
   if (joinedConfig === undefined) return EXIT_FAILURE;
   const service = await planService(joinedConfig, isChanged);
-  if (!(await runSteps([checkStep(io, CONTINUE_HINT, false, { asStart: true }), ...service.steps], io)))
-    return EXIT_FAILURE;
-  io.out(`${printable(await waitForMembers(joinedConfig.config))}\n`);
+  const { config } = joinedConfig;
+  const workarounds = await planWorkarounds({ config, host: await readHostView(config) }, options, io);
+  const steps = [...workarounds, checkStep(io, CONTINUE_HINT, false, { asStart: true }), ...service.steps];
+  if (!(await runSteps(steps, io))) return EXIT_FAILURE;
+  io.out(`${printable(await waitForMembers(config))}\n`);
   return EXIT_OK;
 }
 

@@ -31,6 +31,7 @@ import { IMPORT_FILE, isImportPending, planAllocatorCheck } from './old-allocato
 import { Questions } from './questions.ts';
 import { checkStep, planService, requireRoot, requireUnit } from './service.ts';
 import { type PlannedSteps, runSteps } from './steps.ts';
+import { planWorkarounds, type WorkaroundOptions } from './workarounds.ts';
 
 const NEXT_STEPS = `Next steps:
   lbctl invite                                          add another host
@@ -42,11 +43,11 @@ const CONFIG_MAP_TIP =
   'The pool goes into /etc/lbd.toml. To manage it with kubectl instead, use "lbctl setup --config-map".\n';
 
 export type SetupOptions = AccessOptions &
-  OfferOptions & {
+  OfferOptions &
+  WorkaroundOptions & {
     readonly hostAddress?: string;
     readonly servicePortsOnly?: string;
     readonly configMap: boolean;
-    readonly yes: boolean;
     readonly dryRun: boolean;
   };
 
@@ -80,7 +81,14 @@ export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
   if (existing === undefined) return EXIT_FAILURE;
   const host = await readHostView(existing.config);
   const questions = new Questions(io, options.yes);
-  const { plans, migration, editCommand } = await planSetup({ existing, host, options, questions, io });
+  const { plans, migration, editCommand, adminKubeconfig } = await planSetup({
+    existing,
+    host,
+    options,
+    questions,
+    io,
+  });
+  const workarounds = await planWorkarounds({ config: existing.config, host, adminKubeconfig }, options, io);
   const changes = plans.flatMap(({ steps }) => steps);
   const service = await planService(existing, changes.length > 0);
   for (const note of [...plans, service].flatMap((each) => each.existingNotes))
@@ -94,6 +102,7 @@ export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
     io.err(`warning: setup has not checked whether ${predecessor} still allocates VIPs\n`);
   const steps = [
     ...changes,
+    ...workarounds,
     checkStep(io, RETRY_HINT, migration?.isStarting),
     ...allocatorCheck,
     ...service.steps,
@@ -158,6 +167,7 @@ async function planSetup(run: SetupRun) {
     plans: shared ? [shared.cluster, ...plans, shared.host] : plans,
     migration,
     editCommand: shared?.editCommand,
+    adminKubeconfig: admin?.path,
   };
 }
 

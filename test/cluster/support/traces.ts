@@ -8,7 +8,7 @@ type Item = {
 
 const KINDS = [
   'serviceaccounts,clusterroles,clusterrolebindings,roles,rolebindings,leases,configmaps,secrets,services,nodes,events',
-  'daemonsets,controllerrevisions,jobs,pods',
+  'daemonsets,controllerrevisions,deployments,replicasets,jobs,pods',
 ].join();
 
 /** The objects in the cluster that mention lbd, and lbd's own Events. Those of Kubernetes about the chart's pods expire by themselves. */

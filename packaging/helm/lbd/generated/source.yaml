@@ -29,6 +29,9 @@ rules:
     - {"apiGroups":["coordination.k8s.io"],"resources":["leases"],"verbs":["get"],"resourceNames":["lbd-allocator"],"namespace":"kube-system"}
     - {"apiGroups":[""],"resources":["secrets"],"verbs":["get"],"resourceNames":["$SECRET_NAME"],"namespace":"$SECRET_NAMESPACE"}
     - {"apiGroups":["discovery.k8s.io"],"resources":["endpointslices"],"verbs":["get"],"resourceNames":["kubernetes"],"namespace":"default"}
+  configCheck:
+    - {"apiGroups":[""],"resources":["configmaps"],"verbs":["get"],"resourceNames":["lbd","lbd-status"],"namespace":"kube-system"}
+    - {"apiGroups":["apps"],"resources":["daemonsets"],"verbs":["get"],"resourceNames":["lbd-installer"],"namespace":"$RELEASE_NAMESPACE"}
   uninstall:
     - {"apiGroups":["batch"],"resources":["jobs"],"verbs":["get"],"namespace":"$RELEASE_NAMESPACE"}
     - {"apiGroups":[""],"resources":["configmaps"],"verbs":["get"],"resourceNames":["lbd-uninstall-guard"],"namespace":"$RELEASE_NAMESPACE"}

@@ -100,7 +100,7 @@ dot or a colon. Other charts share "global", so imageRegistry can have any type.
   {{- $repository -}}
 {{- end -}}
 
-{{/* The part of the pod spec that the installer and the uninstall Job share. An imported image may be only on the selected nodes. */}}
+{{/* The part of the pod spec that all of the chart's pods share. An imported image may be only on the selected nodes. */}}
 {{- define "lbd.podSpec" -}}
 {{- $platform := list
   (dict "key" "kubernetes.io/os" "operator" "In" "values" (list "linux"))
@@ -123,4 +123,36 @@ affinity:
 {{ pick $.Values $key | toYaml }}
 {{- end }}
 {{- end }}
+{{- end -}}
+
+{{/* For a single pod that may run on any of the selected nodes. */}}
+{{- define "lbd.liveNodeTolerations" -}}
+# Not the installer's toleration of all taints: the scheduler could then choose a dead node.
+tolerations:
+  - operator: Exists
+    effect: NoSchedule
+  - key: CriticalAddonsOnly
+    operator: Exists
+  # Matches no taint. It keeps the API server from adding its default toleration for unreachable nodes.
+  - key: node.kubernetes.io/unreachable
+    value: never
+    effect: NoExecute
+  {{- range .Values.tolerations }}
+  {{- if and .key (ne (.key | default "") "node.kubernetes.io/unreachable") }}
+  - {{ toJson . }}
+  {{- end }}
+  {{- end }}
+{{- end -}}
+
+{{- define "lbd.unprivileged" -}}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65534
+  runAsGroup: 65534
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+  seccompProfile:
+    type: RuntimeDefault
 {{- end -}}

@@ -71,6 +71,10 @@ spec:
             - name: LBD_KEY_SECRET
               value: {{ quote . }}
             {{- end }}
+            {{- if .Values.omitWorkarounds }}
+            - name: LBD_OMIT_WORKAROUNDS
+              value: "true"
+            {{- end }}
           readinessProbe:
             exec:
               command: [lbd, installer, ready]

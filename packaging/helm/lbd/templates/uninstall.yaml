@@ -57,21 +57,7 @@ spec:
   {{- $controlPlane := dict "matchExpressions" (list (dict "key" "node-role.kubernetes.io/control-plane" "operator" "Exists")) }}
   {{- $_ := merge $spec.affinity.nodeAffinity (dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "preference" $controlPlane))) }}
   {{- toYaml $spec | nindent 2 }}
-  # Not the installer's toleration of all taints: the scheduler could then choose a dead node.
-  tolerations:
-    - operator: Exists
-      effect: NoSchedule
-    - key: CriticalAddonsOnly
-      operator: Exists
-    # Matches no taint. It keeps the API server from adding its default toleration for unreachable nodes.
-    - key: node.kubernetes.io/unreachable
-      value: never
-      effect: NoExecute
-    {{- range .Values.tolerations }}
-    {{- if and .key (ne (.key | default "") "node.kubernetes.io/unreachable") }}
-    - {{ toJson . }}
-    {{- end }}
-    {{- end }}
+  {{- include "lbd.liveNodeTolerations" . | nindent 2 }}
   containers:
     - name: uninstall
       {{- include "lbd.image" . | nindent 6 }}
@@ -104,16 +90,7 @@ spec:
       resources:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65534
-        runAsGroup: 65534
-        allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
-        capabilities:
-          drop: [ALL]
-        seccompProfile:
-          type: RuntimeDefault
+      {{- include "lbd.unprivileged" . | nindent 6 }}
       volumeMounts:
         - name: tmp
           mountPath: /tmp

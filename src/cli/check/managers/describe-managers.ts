@@ -1,4 +1,4 @@
-import { basename } from 'node:path';
+import { basename, dirname } from 'node:path';
 import { formatDuration } from '../../../config/duration.ts';
 import { note, type Remark, type Section, unseen, warning, withAdvice } from '../check-report.ts';
 import type { ManagedNic } from './network-managers.ts';
@@ -8,6 +8,8 @@ import type { KeptAddresses, NetworkSettings } from './networkd-file.ts';
 export function describeManagers(managed: readonly ManagedNic[], lifetimeMs: number): Section {
   return { title: 'Network manager', remarks: managed.flatMap((each) => describeManager(each, lifetimeMs)) };
 }
+
+export const KEEP_CONFIGURATION = '[Network]\nKeepConfiguration=yes\n';
 
 const NETPLAN_NOTE = note(
   '"netplan apply" removes all addresses from NICs that NetworkManager manages, even if nothing changed. Run "lbctl drain" first.',
@@ -93,10 +95,14 @@ function describeCause(setting: string | undefined, keeps: KeptAddresses, lifeti
 }
 
 /**
- * Returns a command that writes a networkd drop-in. Tools such as netplan overwrite the main file, but not its drop-ins. networkd reads
+ * Returns the path of lbd's drop-in for a .network file. Tools such as netplan overwrite the main file, but not its drop-ins. networkd reads
  * it at its next start, which is early enough. A reload would remove the host's own address despite the new setting (systemd 252).
  */
+export function keepDropInOf(file: string): string {
+  return `/etc/systemd/network/${basename(file)}.d/lbd.conf`;
+}
+
 function dropInCommand(file: string): string {
-  const directory = `/etc/systemd/network/${basename(file)}.d`;
-  return `mkdir -p ${directory} && printf '[Network]\\nKeepConfiguration=yes\\n' >${directory}/lbd.conf`;
+  const path = keepDropInOf(file);
+  return `mkdir -p ${dirname(path)} && printf '${KEEP_CONFIGURATION.replaceAll('\n', '\\n')}' >${path}`;
 }
