@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { PROOF_LASTS_MS, RETRY_PROOF_AFTER_MS } from '../../src/daemon/evidence/service-probe/io/proofs.ts';
 import { lastFailureMs, NewConnections } from '../support/clients/new-connections.ts';
 import { undo } from '../support/doctor-lab.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
@@ -36,14 +37,14 @@ async function cutKubeProxyOff(node: Node): Promise<void> {
 
 /** Counts what lbd sends to pods, and what the node forwards to them for a Service. */
 const COUNT_PACKETS = `table ip counted {
-  counter packets {}
+  counter to-pods {}
   chain output {
     type filter hook output priority 0
-    meta skuid lbd ip daddr ${POD_SUBNETS.v4} counter name packets
+    meta skuid lbd ip daddr ${POD_SUBNETS.v4} counter name to-pods
   }
   chain forward {
     type filter hook forward priority 0
-    ct status dnat ct original ip daddr 10.0.0.0/24 ip daddr ${POD_SUBNETS.v4} counter name packets
+    ct status dnat ct original ip daddr 10.0.0.0/24 ip daddr ${POD_SUBNETS.v4} counter name to-pods
   }
 }`;
 const IDLE_MS = 30_000;
@@ -90,15 +91,18 @@ describe('the Service probe', { skip: SKIP }, () => {
     for (const node of cluster.nodes) await node.run(['nft', '-f', '-'], { stdin: COUNT_PACKETS });
     const counted = async () => {
       const listings = await Promise.all(
-        cluster.nodes.map((node) => node.type('nft list counter ip counted packets')),
+        cluster.nodes.map((node) => node.type('nft list counter ip counted to-pods')),
       );
       return listings.reduce((sum, text) => sum + Number(/packets (\d+)/.exec(text)?.[1]), 0);
     };
+    // lbd has just restarted, and runs its forwarding test once after a start.
+    await sleep(IDLE_MS);
+    const afterStart = await counted();
     await replacePods();
     await sleep(IDLE_MS);
-    assert.equal(await counted(), 0);
+    assert.equal(await counted(), afterStart);
     await until('an answer', () => answers(vip));
-    assert.notEqual(await counted(), 0);
+    assert.notEqual(await counted(), afterStart);
   });
 
   test('after a rolling update, all probes are answered through each eligible node', async () => {
@@ -120,9 +124,8 @@ describe('the Service probe', { skip: SKIP }, () => {
     using traffic = await Traffic.start(cluster.client, vip, 5);
     await cluster.kubectl(`cordon ${owner.name}`);
     await until('the reason', async () => (await owner.type(`lbctl explain ${vip}`)).includes('probe'));
-    await until('the verdict', async () =>
-      findProblem(await owner.status(), 'probe-failed', { host: standby.name }),
-    );
+    // The standby has no clients, so it gets no verdict. It offers to take the VIP again after this time.
+    await sleep(RETRY_PROOF_AFTER_MS + PROOF_LASTS_MS);
     await traffic.assertNoFailure(context);
     assert.equal(await cluster.ownerOf(vip), owner);
     await cluster.kubectl(`uncordon ${owner.name}`);
