@@ -6,6 +6,7 @@ import { awaitRenewal, fetchLease } from '../../kube/io/fetch-lease.ts';
 import { LEASE_NAME, type LeaseRecord } from '../../kube/lease.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { ok, type Result } from '../../lib/result.ts';
+import { isPlainName } from '../../lib/text/plain-name.ts';
 import type { CliIo } from '../cli-io.ts';
 import { fetchStatus } from '../control-client.ts';
 import { printable } from '../render/text.ts';
@@ -36,9 +37,11 @@ export async function refuseSecondCluster(
   if (!allocator.ok) return warn(`cannot check whether lbd already runs in this cluster: ${allocator.error}`);
   const holder = allocator.value;
   if (holder === undefined) return;
-  const holderText = holder === config.host.name ? `another host named ${holder}` : holder;
+  // Every node may write the Lease, and the admin pastes the command.
+  const name = isPlainName(holder) ? holder : 'HOST';
+  const holderText = holder === config.host.name ? `another host named ${name}` : name;
   const situation = `lbd already runs in this cluster: ${holderText} holds the Lease ${config.kubernetes.leaseNamespace}/${LEASE_NAME}`;
-  const remedy = `run "lbctl invite" on ${holder}, then "lbctl setup --join ${holder}" here, or with the address that it prints`;
+  const remedy = `run "lbctl invite" on ${name}, then "lbctl setup --join ${name}" here, or with the address that it prints`;
   const hasPools = config.pools.length > 0 || config.kubernetes.configMap !== undefined;
   const worksWithoutGossip = config.gossip === undefined && hasPools && adminKubeconfig === undefined;
   if (!createsKey || worksWithoutGossip)

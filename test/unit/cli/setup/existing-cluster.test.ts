@@ -72,6 +72,11 @@ test('setup stops on a clone with the name of the holder', async (t) => {
   await assert.rejects(check(t, { lease }), /another host named edge-2 holds the Lease/);
 });
 
+test('a holder that is no host name stays out of the command to paste', async (t) => {
+  const lease = { holder: 'edge-1; reboot', agoMs: 0 };
+  await assert.rejects(check(t, { lease }), { message: /"lbctl setup --join HOST"/ });
+});
+
 const CONTINUES: Readonly<Record<string, Situation>> = {
   'in a cluster that never had lbd': {},
   'when lbd has released the Lease': { lease: { holder: '', agoMs: 0 } },
