@@ -2,7 +2,16 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ROUTER_SYSCTLS } from '../../support/bgp/bgp-witness.ts';
 import { Cluster } from '../../support/cluster.ts';
-import { answers, get, HOST_VIPS, LAYER2_VIPS, routesVia, VIP_TABLES } from '../../support/firewall-lab.ts';
+import {
+  answers,
+  firewallLab,
+  get,
+  HOST_VIPS,
+  LAYER2_VIPS,
+  REPLY_DIRECTLY,
+  routesVia,
+  VIP_TABLES,
+} from '../../support/firewall-lab.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
@@ -95,4 +104,20 @@ test("a client in the second NIC's subnet reaches the main NIC's VIPs, also besi
     await untilProblems(/^$/);
     await isServed();
   }
+});
+
+test("a client in a second subnet of the VIP's NIC is answered through the router", {
+  skip: SKIP,
+}, async () => {
+  await using lab = await firewallLab();
+  const { cluster, h1, client, firewall } = lab;
+  const [vip] = LAYER2_VIPS;
+  await h1.ipBatch(['address add 10.77.5.2/24 dev eth0']);
+  await firewall.ipBatch(['address add 10.77.5.1/24 dev eth0']);
+  await client.ipBatch(['address add 10.77.5.3/24 dev eth0', `route add ${vip} via 10.77.5.1`]);
+  const lbd = await cluster.startLbd(h1, { toml: `${VIP_TABLES}${REPLY_DIRECTLY}` });
+  await answers(firewall, [vip]);
+  assert.equal(await get(client, vip), '');
+  await lbd.reload(VIP_TABLES);
+  await answers(client, [vip], ['h1', 'h2']);
 });
