@@ -75,6 +75,8 @@ export type AddressRequest =
       readonly validSeconds: number;
       /** The number that marks the address as lbd's (IFA_PROTO). */
       readonly protocol: number;
+      /** The label of an IPv4 address (IFA_LABEL); by default the NIC's name. The kernel ignores it if the address exists. */
+      readonly label?: string;
     }
   | {
       readonly kind: 'delete';

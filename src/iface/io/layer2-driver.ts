@@ -28,7 +28,14 @@ import type {
 import type { Layer2Vips } from '../layer2/layer2-vips.ts';
 import { MAC_BROADCAST } from '../mac.ts';
 import { kernelKey, toAddressRequest } from '../programming/address-request.ts';
-import { anchorsFor, hasExpectedPeer, unusedAnchorRemovals } from '../programming/anchor.ts';
+import {
+  anchorsFor,
+  hasExpectedPeer,
+  isAnchor,
+  loneAnchors,
+  toRemoval,
+  unusedAnchorRemovals,
+} from '../programming/anchor.ts';
 import { isRoutedLink } from '../routed/routed-link.ts';
 import type { AddressRequest, AddressStatus, IfIndex, KernelAddress, KernelRoute } from '../types.ts';
 import { encodeArpProbeReply } from '../wire/arp-codec.ts';
@@ -135,6 +142,8 @@ export class Layer2Driver {
     this.#options.managedAddresses.onAbsent(
       gone.filter((address) => this.#isOnRoutedLink(address) || this.#isLayer2Vip(address)),
     );
+    // Before any event, so that the removal precedes the repair of the VIPs.
+    if (!this.#isWriting) this.#removeLoneAnchors(gone);
     const bounced = this.#dampedLinks.recordTransitions(
       changes.linkTransitions,
       this.#options.rtnetlink.observed().links,
@@ -147,6 +156,20 @@ export class Layer2Driver {
     const layer2Addresses = present.filter((address) => this.#isLayer2Vip(address));
     const lost = [...gone, ...foreign].filter((address) => this.#isLayer2Vip(address));
     this.#addressesChanged(layer2Addresses, lost);
+  }
+
+  #removeLoneAnchors(gone: readonly KernelAddress[]): void {
+    const { addresses } = this.#options.rtnetlink.observed();
+    const anchors = this.#nicsInUse
+      .filter(({ ifIndex }) => gone.some((each) => each.ifIndex === ifIndex && !isAnchor(each)))
+      .flatMap(({ ifIndex }) => loneAnchors(ifIndex, addresses.values()))
+      .filter((anchor) => this.#isOurs(anchor));
+    if (anchors.length === 0 || this.#isClosed) return;
+    this.#writer
+      .write(anchors.map(toRemoval), {})
+      .catch((error: unknown) =>
+        this.#options.logger.error({ error: errorText(error) }, 'address.program-failed'),
+      );
   }
 
   #reportBounces(links: readonly IfIndex[]): void {

@@ -76,9 +76,13 @@ export const IN6_ADDR_GEN_MODE_NONE = 1;
 /** Omits the statistics from a link dump, where they are most of the bytes. */
 export const RTEXT_FILTER_SKIP_STATS = 1 << 3;
 
+/** The maximum length of an interface name or an address label, including its final NUL (linux/if.h). */
+export const IFNAMSIZ = 16;
+
 // The attributes of address messages (struct ifaddrmsg).
 export const IFA_ADDRESS = 1;
 export const IFA_LOCAL = 2;
+export const IFA_LABEL = 3;
 export const IFA_CACHEINFO = 6;
 export const IFA_FLAGS = 8;
 export const IFA_PROTO = 11;

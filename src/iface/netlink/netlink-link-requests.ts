@@ -1,6 +1,5 @@
 /** Encodes the rtnetlink requests for lbd's own links, and for routes on them. */
 
-import { assert } from '../../lib/assert.ts';
 import type { ByteWriter } from '../../lib/bytes.ts';
 import { type Family, familyOf, ipToBytes } from '../../lib/ip.ts';
 import { AF_INET, AF_INET6 } from '../../sys/constants.ts';
@@ -42,12 +41,10 @@ import {
   endMessage,
   wireFamily,
   writeAttribute,
+  writeName,
   writeNested,
   writeU32Attribute,
 } from './netlink-message.ts';
-
-/** The maximum length of an interface name, including its final NUL (linux/if.h). */
-const IFNAMSIZ = 16;
 
 const MESSAGE_TYPES = {
   'create-link': RTM_NEWLINK,
@@ -112,12 +109,6 @@ function writeFamilySettings(writer: ByteWriter, family: Family): void {
 /** Writes struct ifinfomsg. Sets the IFF_* flags in `flagsToSet`, and changes no others. */
 function writeHeader(writer: ByteWriter, ifIndex: IfIndex, flagsToSet: number): void {
   writer.zeros(4).u32Host(ifIndex).u32Host(flagsToSet).u32Host(flagsToSet);
-}
-
-function writeName(writer: ByteWriter, type: number, name: string): void {
-  const bytes = new TextEncoder().encode(`${name}\0`);
-  assert(bytes.length > 1 && bytes.length <= IFNAMSIZ, `the name "${name}"`);
-  writeAttribute(writer, type, bytes);
 }
 
 export function routeRequestFlags(request: RouteRequest): number {

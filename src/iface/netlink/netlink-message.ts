@@ -1,6 +1,8 @@
+import { assert } from '../../lib/assert.ts';
 import type { ByteWriter } from '../../lib/bytes.ts';
 import { AF_INET, AF_INET6 } from '../../sys/constants.ts';
 import { padding } from './netlink-attributes.ts';
+import { IFNAMSIZ } from './netlink-constants.ts';
 
 /** Writes a message header with a placeholder length. Returns the message's offset, for `endMessage()`. */
 export function beginMessage(writer: ByteWriter, type: number, flags: number, sequence: number): number {
@@ -21,6 +23,13 @@ export function writeAttribute(writer: ByteWriter, type: number, value: Uint8Arr
 
 export function writeU32Attribute(writer: ByteWriter, type: number, value: number): void {
   writer.u16Host(8).u16Host(type).u32Host(value);
+}
+
+/** Writes an interface name or an address label. */
+export function writeName(writer: ByteWriter, type: number, name: string): void {
+  const bytes = new TextEncoder().encode(`${name}\0`);
+  assert(bytes.length > 1 && bytes.length <= IFNAMSIZ, `the name "${name}"`);
+  writeAttribute(writer, type, bytes);
 }
 
 /** Writes a nested attribute, whose contents come from the `write` callback. */

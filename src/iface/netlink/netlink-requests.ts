@@ -8,6 +8,7 @@ import {
   IFA_ADDRESS,
   IFA_CACHEINFO,
   IFA_FLAGS,
+  IFA_LABEL,
   IFA_LOCAL,
   IFA_PROTO,
   IFLA_EXT_MASK,
@@ -40,6 +41,7 @@ import {
   endMessage,
   wireFamily,
   writeAttribute,
+  writeName,
   writeU32Attribute,
 } from './netlink-message.ts';
 
@@ -165,6 +167,7 @@ function writeAddressRequest(writer: ByteWriter, sequence: number, request: Addr
     writer.u16Host(20).u16Host(IFA_CACHEINFO);
     writer.u32Host(lifetimeToWire(preferredSeconds)).u32Host(lifetimeToWire(validSeconds)).zeros(8);
     writer.u16Host(5).u16Host(IFA_PROTO).u8(request.protocol).zeros(3);
+    if (request.label !== undefined) writeName(writer, IFA_LABEL, request.label);
   }
   endMessage(writer, start);
 }

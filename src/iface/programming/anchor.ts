@@ -4,9 +4,9 @@
  * (__inet_insert_ifa and inet_select_addr in net/ipv4/devinet.c). An address is secondary if the NIC has another with the same scope,
  * prefix length and peer. So each NIC with VIPs gets an anchor: a link-local address, which those programs skip.
  *
- *   169.254.255.108/32 scope host                               the anchor
- *   10.77.0.12/24 scope global                                  the host's own address
- *   10.77.0.200 peer 169.254.255.108/32 scope host secondary    a VIP
+ *   169.254.255.108/32 scope host eth0:lbd                           the anchor
+ *   10.77.0.12/24 scope global eth0                                  the host's own address
+ *   10.77.0.200 peer 169.254.255.108/32 scope host secondary eth0    a VIP
  *
  * `source-routes.ts` replaces the anchor as the source where source ranges would reject it. Some NICs have no anchor
  * (`avoidsAnchor()`). ADR 11 discusses the alternatives.
@@ -14,8 +14,8 @@
  * With `arp_ignore=1`, the kernel answers ARP only for an address that also lies in the prefix of one of the NIC's addresses, and a
  * peer replaces that prefix (confirm_addr_indev). On a VIP network the host has no such address, so each VIP gets a cover:
  *
- *   169.254.255.108 peer 203.0.113.2/32 scope host              the cover
- *   203.0.113.2 peer 169.254.255.108/32 scope host secondary    the VIP
+ *   169.254.255.108 peer 203.0.113.2/32 scope host eth1:lbd          the cover
+ *   203.0.113.2 peer 169.254.255.108/32 scope host secondary eth1    the VIP
  *
  * One cover for the whole subnet would add a broadcast route, and make the kernel refuse an address that DHCP assigns there.
  */
@@ -28,6 +28,7 @@ import type { VipRequest } from '../layer2/layer2-types.ts';
 import {
   IFA_F_NOPREFIXROUTE,
   IFA_F_SECONDARY,
+  IFNAMSIZ,
   RT_SCOPE_HOST,
   RT_SCOPE_UNIVERSE,
 } from '../netlink/netlink-constants.ts';
@@ -47,6 +48,7 @@ export const CILIUM_COVER_LENGTH = 31;
 /** The helper address lives this many times as long as the VIPs. If it expired first, the kernel would make a VIP the primary address. */
 const ANCHOR_LIFETIME_FACTOR = 2;
 
+type AnchorRequest = Extract<AddressRequest, { scope: number }>;
 type AddressWithPrefix = Pick<KernelAddress, 'ip' | 'prefixLength'>;
 type AddressId = Pick<KernelAddress, 'ifIndex' | 'ip' | 'prefixLength' | 'peer'>;
 
@@ -95,20 +97,33 @@ export function anchorsFor(
     const cover = isOnVipNetwork(operation.ip, host) ? coverOf(operation) : undefined;
     if (cover === undefined) continue;
     covers.set(addressKey(cover), {
-      ...anchorRequest(ifIndex, anchorSeconds(lifetimeMs)),
+      ...labelledRequest(ifIndex, lifetimeMs, host),
       ...cover,
       // Deprecated like every global address of lbd, so that Avahi does not publish it.
       ...(cover.ip === CILIUM_COVER_IP && { scope: RT_SCOPE_UNIVERSE, preferredSeconds: 0 }),
     });
   }
   const anchors = [...anchorLifetimesMs].map(([ifIndex, lifetimeMs]) =>
-    anchorRequest(ifIndex, anchorSeconds(lifetimeMs)),
+    labelledRequest(ifIndex, lifetimeMs, host),
   );
   return [...anchors, ...covers.values()];
 }
 
-function anchorSeconds(vipLifetimeMs: number): number {
-  return Math.ceil((ANCHOR_LIFETIME_FACTOR * vipLifetimeMs) / 1000);
+function labelledRequest(ifIndex: IfIndex, vipLifetimeMs: number, { nics }: HostView): AnchorRequest {
+  const request = anchorRequest(ifIndex, Math.ceil((ANCHOR_LIFETIME_FACTOR * vipLifetimeMs) / 1000));
+  const nic = nics.find((each) => each.ifIndex === ifIndex);
+  const label = nic && anchorLabel(nic.name);
+  return label === undefined ? request : { ...request, label };
+}
+
+/**
+ * The label of a NIC's anchor and covers, such as `eth0:lbd`. SIOCGIFADDR, getifaddrs() and Ansible then attribute them to an alias
+ * instead of the NIC. Programs look the NIC up by the text before the colon, so only the suffix may be shortened. The result is
+ * undefined if not even the colon fits, or if the name is not ASCII, because lbd may then not know its exact bytes.
+ */
+function anchorLabel(nicName: string): string | undefined {
+  const label = `${nicName}:lbd`.slice(0, IFNAMSIZ - 1);
+  return /^[!-~]+:/.test(label) ? label : undefined;
 }
 
 function isOnVipNetwork(ip: Ip, host: HostView): boolean {
@@ -154,15 +169,26 @@ export function unusedAnchorRemovals(
   return [...covers.filter((cover) => unusedCovers.has(addressKey(cover))), ...anchors].map(toRemoval);
 }
 
+/**
+ * The anchors and covers of a NIC that has no other IPv4 address left. When a lease ends, dhclient-script flushes the addresses without
+ * a label, and relies on the kernel to drop the NIC's routes with its last address. The old default route would block that of the next lease.
+ */
+export function loneAnchors(ifIndex: IfIndex, addresses: Iterable<KernelAddress>): readonly KernelAddress[] {
+  const anchors: KernelAddress[] = [];
+  for (const address of addresses) {
+    if (address.ifIndex !== ifIndex || familyOf(address.ip) !== 'v4') continue;
+    if (!isAnchor(address)) return [];
+    anchors.push(address);
+  }
+  return anchors;
+}
+
 /** The request that removes an address in the form that the kernel has it, whichever version of lbd added it. */
 export function toRemoval({ ifIndex, ip, prefixLength, peer }: AddressId): AddressRequest {
   return { kind: 'delete', ifIndex, ip, prefixLength, ...(peer === undefined ? {} : { peer }) };
 }
 
-export function anchorRequest(
-  ifIndex: IfIndex,
-  validSeconds: number,
-): Extract<AddressRequest, { scope: number }> {
+export function anchorRequest(ifIndex: IfIndex, validSeconds: number): AnchorRequest {
   return {
     kind: 'replace',
     ifIndex,

@@ -7,6 +7,8 @@ import { waitFor } from '../../support/wait.ts';
 import { waitForEqual } from '../../support/wait-equal.ts';
 
 const FIRST_ADDRESS = fileURLToPath(new URL('../../support/clients/watch-first-address.ts', import.meta.url));
+const SIOCGIFADDR = `import fcntl, socket, sys
+print(socket.inet_ntoa(fcntl.ioctl(socket.socket(), 0x8915, sys.argv[1].encode().ljust(40, b'\\0'))[20:24]))`;
 const MULTICAST = '224.0.0.251';
 const SERVICES = 20;
 
@@ -147,6 +149,25 @@ describe("the host's own address", { skip: SKIP }, () => {
     await isAsBefore(before);
     await scenario.ping('10.77.0.110', client);
     watcher.endInput();
+  });
+
+  test("is the one that programs get when they ask for the NIC's address by name", async () => {
+    const { host } = scenario;
+    await scenario.startWithService();
+    const ask = async (name: string) => (await host.run(['python3', '-c', SIOCGIFADDR, name])).stdout.trim();
+    assert.deepEqual([await ask('eth0'), await ask('eth0:lbd')], [host.ip, ANCHOR_IP]);
+  });
+
+  test('takes its default route with it when dhclient flushes the addresses without a label', async () => {
+    const { host } = scenario;
+    // Permanent addresses: an anchor that lbd leaves behind does not expire.
+    const { ip } = await scenario.startWithService({ toml: '[local]\nlifetime = 0' });
+    assert.match((await routing())['routes'] ?? '', /default via/);
+    await host.ipBatch(['addr flush dev eth0 label eth0']);
+    await waitForEqual(async () => (await routing())['routes'], '', 'no routes');
+    await host.linkUp();
+    await onNic(host, ip);
+    await scenario.ping(ip);
   });
 
   test("stays the first when another program removes the VIPs' anchor address", async () => {

@@ -5,6 +5,7 @@ import {
   ANCHOR_IP,
   anchorsFor,
   hasExpectedPeer,
+  loneAnchors,
   unusedAnchorRemovals,
 } from '../../../../src/iface/programming/anchor.ts';
 import { type AddressRequest, type IfIndex, LBD_PROTOCOL } from '../../../../src/iface/types.ts';
@@ -50,6 +51,35 @@ test('anchorsFor() deprecates a cover with global scope, so that Avahi does not 
   const [cover] = anchorsFor([program({ ip: '203.0.113.2' as Ip, ifIndex: ETH1, prefixLength: 31 })], host);
   assert.ok(cover?.kind === 'replace');
   assert.deepEqual([cover.scope, cover.preferredSeconds, cover.validSeconds], [0, 0, 60]);
+});
+
+test("anchorsFor() labels anchors and covers, and never shortens the NIC's name", () => {
+  const host = hostViewOf(configOf(DMZ_POOL), TWO_NICS);
+  const labels = (name: string) =>
+    anchorsFor([program({ ip: '203.0.113.2' as Ip, ifIndex: ETH1 })], {
+      ...host,
+      nics: host.nics.map((nic) => ({ ...nic, name })),
+    }).map((request) => (request.kind === 'delete' ? null : request.label));
+  for (const [name, label] of [
+    ['eth1', 'eth1:lbd'],
+    ['enp0s31f6.5', 'enp0s31f6.5:lbd'],
+    ['enp0s31f6.100', 'enp0s31f6.100:l'],
+    ['enp0s31f6.1000', 'enp0s31f6.1000:'],
+    ['enx001122334455', undefined],
+    ['büro-netzwerk', undefined],
+  ] as const)
+    assert.deepEqual(labels(name), [label, label], name);
+});
+
+test('loneAnchors() returns the anchor and covers of a NIC only if it has no other IPv4 address', () => {
+  const anchor = kernelAddress(ETH0, ANCHOR_IP, 32, LBD_PROTOCOL, 60);
+  const anchors = [anchor, { ...anchor, peer: X }];
+  const others = [
+    kernelAddress(ETH0, '2001:db8::1' as Ip, 64, undefined, 30),
+    kernelAddress(ETH1, Y, 24, undefined, 30),
+  ];
+  assert.deepEqual(loneAnchors(ETH0, [...anchors, ...others]), anchors);
+  assert.deepEqual(loneAnchors(ETH0, [...anchors, kernelAddress(ETH0, X, 32, LBD_PROTOCOL, 30)]), []);
 });
 
 test('unusedAnchorRemovals() removes the anchor with its last VIP', () => {
