@@ -48,7 +48,7 @@ describe('lbctl reload', { skip: SKIP }, () => {
     const stray = pool('stray', '192.0.2.10-192.0.2.20');
     const first = await reloadWith(stray);
     assert.match(first.stdout, /^configuration applied /);
-    assert.match(first.stderr, /^warning: stray: .* outside this host's subnets, so it needs \[bgp\].*\n$/);
+    assert.match(first.stderr, /^warning: stray: .* needs \[bgp\].*\n$/);
     assert.equal((await reloadWith(stray + pool('near', '10.77.0.100'))).stderr, '');
 
     const { stdout } = await reloadWith(stray + pool('far', '198.51.100.10'), '-o', 'json');

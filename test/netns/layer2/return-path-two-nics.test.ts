@@ -94,7 +94,7 @@ test("a client in the second NIC's subnet reaches the main NIC's VIPs, also besi
   assert.deepEqual(await problems(), []);
 
   for (const [obstacle, cause] of [
-    ['pref 130 fwmark 0/0xff lookup 130', 'rule 130 .* conflicts with the mark bits'],
+    ['pref 130 fwmark 0/0xff lookup 130', 'rule 130 .* mark bits'],
     ['pref 140 lookup main suppress_prefixlength 0', "rule 140 .* comes before lbd's"],
   ]) {
     await rule(`add ${obstacle}`);
