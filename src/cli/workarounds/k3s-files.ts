@@ -12,7 +12,7 @@ const UNIT_FILES = [
   '/etc/{default,sysconfig}/k3s*',
 ];
 /** The key or its alias, in block or flow style. With `+`, it appends. k3s also reads a file with a syntax that js-yaml refuses. */
-const NODE_IP_KEY = /(?:^|[{,])\s*["']?(?:node-ip|i)\+?["']?\s*:/m;
+const NODE_IP_KEY = /(?:^|[{,])[^\S\n]*["']?(?:node-ip|i)\+?["']?\s*:/m;
 /** Does not match the value of a flag such as `--kubelet-arg=--node-ip=…`. */
 const NODE_IP_FLAG = /(?<!-arg["']?[\s\\=]+["']?)(?<![^\s"'=])--?(?:node-ip|i)(?![\w-])/;
 const CONFIG_FLAG = /(?:(?<![^\s"'])--config|K3S_CONFIG_FILE)["']?[\s\\=]+["']?([^\s"']+)/g;
@@ -40,6 +40,6 @@ function readFiles(patterns: readonly string[], root: string) {
     .sort()
     .map((path) => ({
       path: join('/', relative(root, path)),
-      text: readOrEmpty(path).replaceAll(/^\s*[#;].*$/gm, ''),
+      text: readOrEmpty(path).replaceAll(/^[^\S\n]*[#;].*$/gm, ''),
     }));
 }

@@ -25,12 +25,12 @@ function acceptsMeta(fields: Partial<MemberMeta>): boolean {
   return reader.malformed === undefined;
 }
 
-test('gossip accepts every name that a host of this or the last release can have', () => {
+test('gossip accepts every name that a host of this or the last release can have', async () => {
   const examples: [string][] = [['7'], ['Edge_1.Example.COM'], ['10.0.0.11'], ['a..-_b'], ['n'.repeat(253)]];
   for (const pattern of [HOST_NAME, RELEASED_HOST_NAME]) {
     const isAccepted = (name: string) =>
       isPlainName(name) && acceptsMeta({ node: name.toLowerCase() }) && acceptsSender(name.slice(0, 63));
-    fc.assert(fc.property(fc.stringMatching(pattern), isAccepted), { examples });
+    await fc.assert(fc.property(fc.stringMatching(pattern), isAccepted), { examples });
   }
 });
 
