@@ -216,10 +216,13 @@ function unknownNames(
 
 /** Matches the start of the names that Linux, udev and common tools give to NICs, and of patterns for them. */
 const USUAL_NIC_NAME = /^(?:enx|(?:eth|en[a-zA-Z]?|em|wl[a-z]*|ib[a-z]?|bond|team|br|vmbr|vlan|swp)[\d*?])/;
+const POSSIBLE_NIC_NAME = /^[a-zA-Z*?][\w.*?-]{0,14}$/;
 
 /** Whether a name or pattern can match a default gateway on any host. Its name is its IP or, if that is link-local, its NIC. */
 function mayNameGateway(name: string, { gateway }: PeerDocument): boolean {
-  if (gateway !== 'v4' && USUAL_NIC_NAME.test(name)) return true;
+  // Without `gateway`, only a host that has no IPv4 gateway takes the IPv6 one.
+  if (gateway === 'v6' ? POSSIBLE_NIC_NAME.test(name) : gateway === undefined && USUAL_NIC_NAME.test(name))
+    return true;
   if (isPattern(name)) return /^[\da-f.:*?]+$/.test(name);
   const ip = parseIp(name);
   return ip === name && (gateway === undefined || gateway === familyOf(ip));

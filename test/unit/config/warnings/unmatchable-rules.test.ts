@@ -49,6 +49,7 @@ test('a rule that may match on some host or at some time is valid', () => {
     ['', 'peers = ["10.9.9.1", "10.*.1", "2001:db8::1", "*"]'],
     ['', 'peers = ["eth0", "enp1s0", "en*", "bond0.7"]'],
     ['gateway = "v4"', 'peers = ["10.9.9.1"]'],
+    ['gateway = "v6"', 'peers = ["lan0", "uplink", "br-ex"]'],
     ['', 'node_selector = "rack in (a,b),rack!=a"'],
     ['', 'node_selector = ["rack=a", "rack=b"]'],
     ['', 'service_selector = "tier,tier!=a,tier!="'],
