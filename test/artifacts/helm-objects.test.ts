@@ -13,6 +13,7 @@ import {
   installerRules,
   uninstallRules,
 } from '../../src/cli/installer/permissions.ts';
+import { HOST_ROOT } from '../../src/cli/installer/pod-state.ts';
 import { accessManifests, DEFAULT_ACCESS } from '../../src/kube/permissions.ts';
 import {
   at,
@@ -174,6 +175,14 @@ describe('the chart', { skip: NO_HELM }, () => {
       for (const path of [`${POD}.hostPID`, `${CONTAINER}.lifecycle`, `${CONTAINER}.livenessProbe`])
         assert.equal(at(daemonSet, path), undefined);
     }
+  });
+
+  test("lets the check of the configuration read kubelet's server, so that it needs no Service proxy", async () => {
+    const deployment = find(await render(SMALLEST), 'Deployment');
+    assert.equal(at(deployment, `${CONTAINER}.securityContext.runAsUser`), 0);
+    assert.deepEqual(at(deployment, `${CONTAINER}.volumeMounts`), [
+      { name: 'host', mountPath: HOST_ROOT, readOnly: true, mountPropagation: 'HostToContainer' },
+    ]);
   });
 
   test("adds the platform to each of the user's terms, and tolerates all taints", async () => {

@@ -8,6 +8,7 @@ import { formatEndpoint, parseIp } from '../../lib/ip.ts';
 import type { CliIo } from '../cli-io.ts';
 import { parseServer } from '../setup/access.ts';
 import { inClusterServer } from './pod-api.ts';
+import { HOST_ROOT } from './pod-state.ts';
 
 /** Where kubeadm and Kubespray, k3s, RKE2, k0s, MicroK8s and others keep the kubeconfig of kubelet. */
 const KUBELET_KUBECONFIGS = [
@@ -53,8 +54,13 @@ export function endpointServer(slice: RawRecord | undefined, current: string | u
   throw new LbdError('installer.no-server', "cannot find the API server's address: set the value apiServer");
 }
 
-/** The server for a pod that cannot read its host's files: the chart's `apiServer`, or else the cluster IP. */
-export function clusterServer(env: CliIo['env']): string {
+/** The chart's `apiServer`, or else kubelet's server on the host below `root`. */
+export function directServer(env: CliIo['env'], root: string): string | undefined {
   const given = env['LBD_API_SERVER'];
-  return given ? givenServer(given, inClusterServer(env)) : inClusterServer(env);
+  return given ? givenServer(given, inClusterServer(env)) : serverIn(root);
+}
+
+/** The server for one of the chart's pods. Only the cluster IP is left for one that does not mount its host's files. */
+export function clusterServer(env: CliIo['env'], root = HOST_ROOT): string {
+  return directServer(env, root) ?? inClusterServer(env);
 }

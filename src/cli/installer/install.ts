@@ -15,7 +15,7 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
 import type { CliIo } from '../cli-io.ts';
 import { asStatusDocument, fetchConfig, fetchReadiness, fetchStatus } from '../control-client.ts';
-import { endpointServer, givenServer, serverIn } from './api-server.ts';
+import { directServer, endpointServer, serverIn } from './api-server.ts';
 import { keepBaseline } from './baseline-file.ts';
 import { chooseKeys, installedRecord } from './gossip-key.ts';
 import { type HostOutcome, removalRecord } from './host-outcome.ts';
@@ -66,8 +66,7 @@ function begin({ env }: CliIo): string {
 }
 
 async function chooseServer({ env }: CliIo): Promise<string> {
-  const given = env['LBD_API_SERVER'];
-  const server = given ? givenServer(given, inClusterServer(env)) : serverIn(HOST_ROOT);
+  const server = directServer(env, HOST_ROOT);
   if (server !== undefined) return server;
   const slice = await withPodApi(inClusterServer(env), (api) =>
     api.get({ kind: 'EndpointSlice', namespace: 'default', name: 'kubernetes' }),

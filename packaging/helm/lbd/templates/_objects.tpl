@@ -143,16 +143,3 @@ tolerations:
   {{- end }}
   {{- end }}
 {{- end -}}
-
-{{- define "lbd.unprivileged" -}}
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 65534
-  runAsGroup: 65534
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: [ALL]
-  seccompProfile:
-    type: RuntimeDefault
-{{- end -}}

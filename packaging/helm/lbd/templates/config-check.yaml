@@ -65,4 +65,26 @@ spec:
           resources:
             {{- toYaml . | nindent 12 }}
           {{- end }}
-          {{- include "lbd.unprivileged" . | nindent 10 }}
+          # Only root can read kubelet's kubeconfig, whose server works before kube-proxy or Cilium runs.
+          securityContext:
+            runAsUser: 0
+            runAsGroup: 0
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+              add: [DAC_OVERRIDE]
+            seccompProfile:
+              type: RuntimeDefault
+            seLinuxOptions:
+              type: spc_t
+          volumeMounts:
+            - name: host
+              mountPath: /host
+              readOnly: true
+              mountPropagation: HostToContainer
+      volumes:
+        - name: host
+          hostPath:
+            path: /
+            type: Directory

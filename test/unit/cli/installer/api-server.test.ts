@@ -2,7 +2,12 @@ import assert from 'node:assert/strict';
 import { mkdirSync, utimesSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { test } from 'node:test';
-import { endpointServer, givenServer, serverIn } from '../../../../src/cli/installer/api-server.ts';
+import {
+  clusterServer,
+  endpointServer,
+  givenServer,
+  serverIn,
+} from '../../../../src/cli/installer/api-server.ts';
 import { temporaryDirectory } from '../support/fake-daemon.ts';
 
 const CLUSTER_IP = 'https://10.96.0.1:443';
@@ -22,7 +27,9 @@ test("the default is the server in kubelet's newest kubeconfig", (t) => {
     writeFileSync(join(root, file), text);
     utimesSync(join(root, file), modifiedS, modifiedS);
   };
+  const env = { KUBERNETES_SERVICE_HOST: '10.96.0.1', KUBERNETES_SERVICE_PORT: '443' };
   assert.equal(serverIn(root), undefined);
+  assert.equal(clusterServer(env, root), CLUSTER_IP);
   write(
     '/etc/kubernetes/kubelet.conf',
     '# server: https://old\r\n  server: "https://[fd00::1]:6443/"\r\n',
@@ -35,6 +42,7 @@ test("the default is the server in kubelet's newest kubeconfig", (t) => {
     2,
   );
   assert.equal(serverIn(root), 'https://127.0.0.1:6444');
+  assert.equal(clusterServer(env, root), 'https://127.0.0.1:6444');
 });
 
 test('of several API servers, a host keeps its own while that exists', () => {
