@@ -9,6 +9,10 @@
  *                                                       VIPs if the NIC has a BGP peer
  *   main NIC     behind another of the host's NICs      the NIC's layer 2 and routed VIPs    source_routing = false
  *
+ * The main NIC's path and the hairpin path of layer 2 VIPs serve clients that the host can also answer directly, so they must cost
+ * little. Only nodes have them, because a path turns conntrack on. They carry only TCP: a stateful router passes UDP requests without
+ * seeing replies, and may drop a large reply, which no MSS limits.
+ *
  * A NIC whose key is `true` has the wider path of `hairpin-paths.ts` or `source-routing.ts` instead. Pure.
  */
 
@@ -61,6 +65,8 @@ export type AutomaticSettings = {
   /** The addresses of the pools and of `[[address]]`. */
   readonly ranges: readonly IpRange[];
   readonly hasRoutedVips: boolean;
+  /** Whether the host is a Kubernetes node, whose Service proxy tracks connections anyway. */
+  readonly isNode: boolean;
   /** The IPs of the BGP peers. */
   readonly peers: readonly Ip[];
 };
@@ -93,20 +99,23 @@ export function automaticPaths(
       (ip) => familyOf(ip) === family && !host.ownAddresses.has(ip),
     );
   };
+  const hasRouter = (nic: Nic) => BOTH_FAMILIES.some((family) => routersOf(nic, family).length > 0);
+  const vipsOf = (ofParts: typeof parts, family: Family) =>
+    vipPrefixes(
+      ofParts.map(({ range }) => range).filter(({ first }) => familyOf(first) === family),
+      host,
+    );
   // The subnets of pods, containers and virtual machines are behind this host, so no request from there comes through a router.
-  const outside = host.nics.filter(
-    (nic) => isWired(nic, links) || BOTH_FAMILIES.some((family) => routersOf(nic, family).length > 0),
-  );
+  const outside = host.nics.filter((nic) => isWired(nic, links) || hasRouter(nic));
   const pathsOf = (nic: Nic, family: Family): readonly ReturnPath[] => {
     const { name, ifIndex } = nic;
     const [tables, subnets, routers] = [tablesOf(nic), subnetsOf(nic, family), routersOf(nic, family)];
     const viaEachRouter = (
       ofParts: typeof parts,
       more: Pick<ReturnPath, 'subnets' | 'hairpin'>,
-      clients: Pick<NonNullable<ReturnPath['automatic']>, 'otherNics' | 'otherSubnets'> = {},
+      scope: Omit<NonNullable<ReturnPath['automatic']>, 'vips'> = {},
     ) => {
-      const ranges = ofParts.map(({ range }) => range).filter(({ first }) => familyOf(first) === family);
-      const vips = routers.length === 0 || more.subnets.length === 0 ? [] : vipPrefixes(ranges, host);
+      const vips = routers.length === 0 || more.subnets.length === 0 ? [] : vipsOf(ofParts, family);
       return (vips.length === 0 ? [] : routers).map((gateway) => {
         const identity = [
           Number(more.hairpin !== undefined),
@@ -114,16 +123,20 @@ export function automaticPaths(
           ...ipToBytes(gateway),
         ];
         const path = { interface: name, ifIndex, family, gateway, sharesDefaultRoute: false };
-        return { ...path, ...more, table: derivedTable(identity, taken), automatic: { vips, ...clients } };
+        return { ...path, ...more, table: derivedTable(identity, taken), automatic: { vips, ...scope } };
       });
     };
     const hairpin = { subnets: subnets.filter(hasRoomForClients), hairpin: { routers: [], macs: [] } };
     const local = parts.filter((part) => part.kind === 'local' && part.nic.ifIndex === ifIndex);
     // With IPv6, a link often has several prefixes, but each client is in all of them.
     const hasClientsOfOtherSubnet = family === 'v4' && hairpin.subnets.length > 1;
+    const withinNic = () =>
+      settings.isNode && hasClientsOfOtherSubnet && local.length > 0
+        ? viaEachRouter([...local, ...routed], hairpin, { anyProtocolVips: vipsOf(routed, family) })
+        : viaEachRouter(routed, hairpin);
     const acrossNics = () => {
       if (routers.length === 0) return [];
-      const otherNics = withOtherSubnets(outside, subnets, family, routes);
+      const otherNics = withOtherSubnets(outside, subnets, family, routes, hasRouter);
       if (isSecondNic(nic, family, routes)) {
         // Each subnet costs a routing rule. With those of all NICs, the number of rules would grow quadratically.
         const otherSubnets = otherNics.flatMap((other) => (other.hasDefaultRoute ? other.subnets : []));
@@ -137,17 +150,15 @@ export function automaticPaths(
           part.network.nic?.ifIndex === ifIndex &&
           part.network.gateway === undefined,
       );
-      const vips = otherNics.length === 0 ? [] : [...local, ...ofNetworks, ...routed];
+      const vips = settings.isNode && otherNics.length > 0 ? [...local, ...ofNetworks, ...routed] : [];
       return viaEachRouter(
         vips,
         { subnets },
-        { otherNics, otherSubnets: otherNics.flatMap((other) => other.subnets) },
+        { otherNics, otherSubnets: otherNics.flatMap((other) => other.subnets), anyProtocolVips: [] },
       );
     };
     return [
-      ...(tables.every(({ replyViaGateway }) => replyViaGateway === undefined)
-        ? viaEachRouter(hasClientsOfOtherSubnet ? [...local, ...routed] : routed, hairpin)
-        : []),
+      ...(tables.every(({ replyViaGateway }) => replyViaGateway === undefined) ? withinNic() : []),
       ...(tables.every(({ sourceRouting }) => sourceRouting === undefined) ? acrossNics() : []),
     ];
   };
@@ -182,6 +193,7 @@ function withOtherSubnets(
   own: readonly Prefix[],
   family: Family,
   routes: readonly KernelRoute[],
+  hasRouter: (nic: Nic) => boolean,
 ): readonly OtherNic[] {
   const defaults = activeDefaultRoutes(family, routes);
   return nics.flatMap((nic) => {
@@ -189,7 +201,9 @@ function withOtherSubnets(
       (subnet) => hasRoomForClients(subnet) && !own.some((each) => prefixesOverlap(each, subnet)),
     );
     const hasDefaultRoute = defaults.some(({ ifIndex }) => ifIndex === nic.ifIndex);
-    return subnets.length === 0 ? [] : { name: nic.name, subnets, hasDefaultRoute };
+    return subnets.length === 0
+      ? []
+      : { name: nic.name, subnets, hasDefaultRoute, hasRouter: hasRouter(nic) };
   });
 }
 

@@ -10,6 +10,8 @@ import type { KernelRoute, KernelRule } from './types.ts';
 /** Addresses that stand for remote clients in route lookups. They are reserved for benchmarks (RFC 2544, RFC 5180). */
 export const REMOTE_CLIENT = { v4: '198.18.0.1' as Ip, v6: '2001:2::1' as Ip };
 
+const ALL_BITS = 0xffff_ffff;
+
 export type Obstacle = {
   readonly path: ReturnPath;
   /** A text that follows "because". */
@@ -36,13 +38,41 @@ export function markObstacles(
         marks.filter((mark) => conflictsWith(rule, path.family, mask, mark)).length;
       const [worst] = foreign.toSorted((left, right) => conflicts(right) - conflicts(left));
       if (worst?.mark === undefined) return [];
-      const test = `fwmark ${formatMark(worst.mark.value)}/${formatMark(worst.mark.mask)}`;
       return {
         path,
-        cause: `another program's routing rule ${worst.priority} (${test}) conflicts with the mark bits ${formatMark(mask)}`,
+        cause: `another program's routing rule ${worst.priority} (${fwmarkText(worst.mark)}) conflicts with the mark bits ${formatMark(mask)}`,
         remedy: "set [local] reply_mark_mask to bits outside that rule's mask",
       };
     });
+}
+
+/**
+ * The paths for which lbd must not turn `src_valid_mark` on. With it, the reverse path check of another program's marked packet follows
+ * that program's rule, and drops the packet. On a main NIC, any mark counts. A second NIC's VIPs serve no remote client without their
+ * path, so it yields only to rules that read lbd's bits, as every rule without a mask does.
+ */
+export function sysctlObstacles(
+  paths: readonly ReturnPath[],
+  mask: number,
+  foreign: readonly KernelRule[],
+): readonly Obstacle[] {
+  return paths.flatMap((path) => {
+    if (path.automatic?.needsSrcValidMark !== true) return [];
+    const bits = path.automatic.otherNics === undefined ? mask : ALL_BITS;
+    const rule = foreign.find(
+      ({ from, mark }) => familyOf(from.network) === path.family && ((mark?.mask ?? 0) & bits) !== 0,
+    );
+    if (rule?.mark === undefined) return [];
+    return {
+      path,
+      cause: `another program's routing rule ${rule.priority} (${fwmarkText(rule.mark)}) could break if lbd set src_valid_mark for the strict rp_filter`,
+      remedy: `set rp_filter = 2 on ${path.interface}`,
+    };
+  });
+}
+
+function fwmarkText({ value, mask }: NonNullable<KernelRule['mark']>): string {
+  return `fwmark ${formatMark(value)}/${formatMark(mask)}`;
 }
 
 /** The `foreign` rules that the kernel tries before those of the path. */
@@ -53,9 +83,14 @@ export function earlierRules({ family }: ReturnPath, foreign: readonly KernelRul
   );
 }
 
-/** Addresses that stand for the path's clients in route lookups: one in each subnet of clients, or else a remote one. */
+/**
+ * Addresses that stand for the path's clients in route lookups: one in each subnet of clients, or else a remote one. Another NIC
+ * without a router is left out, because a network such as that for storage rarely has clients.
+ */
 export function sampleClients({ family, hairpin, subnets, automatic }: ReturnPath): readonly Ip[] {
-  const ofClients = hairpin ? subnets : automatic?.otherNics?.flatMap((nic) => nic.subnets);
+  const ofClients = hairpin
+    ? subnets
+    : automatic?.otherNics?.flatMap((nic) => (nic.hasRouter ? nic.subnets : []));
   // Hosts and routers favour the ends of a subnet.
   const middles = ofClients
     ?.map(prefixRange)

@@ -106,6 +106,8 @@ export type ReturnPath = {
   readonly automatic?: {
     /** The destinations of the path's connections, sorted and without overlaps. */
     readonly vips: readonly Prefix[];
+    /** If present, only the connections to these of the `vips` may have another protocol than TCP. */
+    readonly anyProtocolVips?: readonly Prefix[];
     /** Only on a main NIC: the NICs through which the host's routes would answer the path's clients. */
     readonly otherNics?: readonly OtherNic[];
     /** Subnets of clients on other NICs, whose routes in main must not take the packets with the fallback mark. */
@@ -114,6 +116,8 @@ export type ReturnPath = {
     readonly mac?: Mac | undefined;
     /** Whether `rp_filter` drops the IPv4 requests that the host would answer through another NIC. */
     readonly isStrict?: boolean;
+    /** Whether the path works only if lbd turns `src_valid_mark` on for its NIC. */
+    readonly needsSrcValidMark?: boolean;
     /** Whether the gateway is a BGP peer without a session, and so may be dead. */
     readonly isSuspect?: boolean;
   };
@@ -124,6 +128,8 @@ export type OtherNic = {
   readonly subnets: readonly Prefix[];
   /** Whether the NIC is a next hop of the default route. The path then has only the clients in its `subnets`. */
   readonly hasDefaultRoute: boolean;
+  /** Whether the host knows a router on the NIC, in either family. A storage network usually has none. */
+  readonly hasRouter: boolean;
 };
 
 export function isOwnTable(table: number): boolean {

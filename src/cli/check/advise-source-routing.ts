@@ -8,7 +8,7 @@ import { type HostView, longestMatch } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import type { PolicyRule } from '../../iface/io/policy-routes.ts';
 import { activeDefaultRoutes, defaultGateway, type ReturnPath } from '../../iface/source-routing.ts';
-import type { KernelRoute, Link } from '../../iface/types.ts';
+import type { IfIndex, KernelRoute, Link } from '../../iface/types.ts';
 import {
   BOTH_FAMILIES,
   type Family,
@@ -34,10 +34,12 @@ export type HostRouting = {
 /** A subnet of a NIC, and the first VIP of a range whose requests arrive there: from the BGP peer `router`, if the range is routed. */
 type Placement = { readonly nic: Nic; readonly subnet: Prefix; readonly vip: Ip; readonly router?: Ip };
 
-/** The automatic return paths, and why the host cannot have those of a family. */
+/** Why the host cannot have the automatic paths of a family, or that of the NIC for clients outside its subnets. */
+export type ObstacleLookup = (family: Family, nic?: IfIndex) => string | undefined;
+
 type Automatic = {
   readonly paths: readonly ReturnPath[];
-  readonly obstacleIn: (family: Family) => string | undefined;
+  readonly obstacleIn: ObstacleLookup;
 };
 
 /** One warning for each such NIC. It is not an error, because all clients may be in the NIC's subnet. */
@@ -54,7 +56,7 @@ export function adviseSourceRouting(
     ),
   );
   const hasPath = ({ nic, vip }: Placement) =>
-    obstacleIn(familyOf(vip)) === undefined &&
+    obstacleIn(familyOf(vip), nic.ifIndex) === undefined &&
     paths.some(
       ({ ifIndex, family, hairpin }) => ifIndex === nic.ifIndex && family === familyOf(vip) && !hairpin,
     );
@@ -72,7 +74,7 @@ export function adviseSourceRouting(
       ? `rp_filter = 1 on ${nic.name} drops their requests`
       : 'a router or firewall may drop them';
     const exception = vips.has('routed VIPs') ? 'that path works' : 'all clients are in that subnet';
-    const [obstacle] = placements.flatMap(({ vip }) => obstacleIn(familyOf(vip)) ?? []);
+    const [obstacle] = placements.flatMap(({ vip }) => obstacleIn(familyOf(vip), nic.ifIndex) ?? []);
     const cause =
       obstacle === undefined
         ? 'lbd knows no gateway there'

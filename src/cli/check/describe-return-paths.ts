@@ -9,8 +9,8 @@ import {
 } from '../../daemon/controllers/network/source-routing-settings.ts';
 import { automaticPaths, whyNotAutomatic } from '../../iface/automatic-paths.ts';
 import { hairpinPaths } from '../../iface/hairpin-paths.ts';
-import { hasRpFilter } from '../../iface/io/rp-filter.ts';
-import { markObstacles } from '../../iface/path-obstacles.ts';
+import { hasRpFilter, withRpFilter } from '../../iface/io/rp-filter.ts';
+import { markObstacles, sysctlObstacles } from '../../iface/path-obstacles.ts';
 import { formatMark, markedNics, tooFewBitsText } from '../../iface/reply-marks.ts';
 import {
   hasRoutes,
@@ -19,8 +19,8 @@ import {
   sourceRouting,
   unknownGatewayText,
 } from '../../iface/source-routing.ts';
-import { FAMILY_NAMES, type Family, formatPrefix } from '../../lib/ip.ts';
-import { adviseSourceRouting, type HostRouting } from './advise-source-routing.ts';
+import { FAMILY_NAMES, formatPrefix } from '../../lib/ip.ts';
+import { adviseSourceRouting, type HostRouting, type ObstacleLookup } from './advise-source-routing.ts';
 import { error, judgedByDaemon, note, type Remark, type Section, warning } from './check-report.ts';
 
 export const RETURN_PATH_TITLE = 'Return path';
@@ -55,29 +55,34 @@ export function describeReturnPaths(
   const remarks = paths.map((path) => describePath(path, isStrict));
   const mask = replyMarkMask(config);
   const marks = describeMarks(paths, mask, markedNics(paths, mask, routing, { isStrict, isOn }));
-  const automatic = automaticPathsOf(config, routing);
+  const automatic = automaticPathsOf(config, routing).map((path) => withRpFilter(path, isStrict));
   const foreign = routing.policyRules?.map(({ rule }) => rule) ?? [];
   const obstacles = markObstacles([...paths, ...automatic], mask, foreign);
-  const obstacleIn = (family: Family) =>
-    whyNotAutomatic(routing.host, mask) ?? obstacles.find(({ path }) => path.family === family)?.cause;
+  const bySysctl = sysctlObstacles(automatic, mask, foreign);
+  const obstacleIn: ObstacleLookup = (family, ifIndex) =>
+    whyNotAutomatic(routing.host, mask) ??
+    [...obstacles, ...bySysctl.filter(({ path }) => path.ifIndex === ifIndex)].find(
+      ({ path }) => path.family === family,
+    )?.cause;
   const advice = adviseSourceRouting(config, routing, isStrict, { paths: automatic, obstacleIn });
   const notes = describeAutomatic(automatic, obstacleIn);
   return { title: RETURN_PATH_TITLE, remarks: [...remarks, ...marks, ...notes, ...advice] };
 }
 
-function describeAutomatic(
-  paths: readonly ReturnPath[],
-  obstacleIn: (family: Family) => string | undefined,
-): readonly Remark[] {
-  const groups = Map.groupBy(paths, (path) => `${repliesOf(path)} ${obstacleIn(path.family)}`);
+function describeAutomatic(paths: readonly ReturnPath[], obstacleIn: ObstacleLookup): readonly Remark[] {
+  const obstacleOf = ({ family, hairpin, ifIndex }: ReturnPath) =>
+    obstacleIn(family, hairpin ? undefined : ifIndex);
+  const groups = Map.groupBy(paths, (path) => `${repliesOf(path)} ${obstacleOf(path)}`);
   return [...groups.values()].flatMap((ofNic) => {
     const [first] = ofNic;
     if (first === undefined) return [];
-    const [replies, obstacle] = [repliesOf(first), obstacleIn(first.family)];
+    const [replies, obstacle] = [repliesOf(first), obstacleOf(first)];
     const routers = ofNic.map(({ gateway }) => gateway).join(' or ');
+    const subject =
+      first.automatic?.anyProtocolVips?.length === 0 ? 'On a Kubernetes node, TCP replies' : 'Replies';
     return note(
       obstacle === undefined
-        ? `Replies ${replies} return through the router that forwarded the request: ${routers}.`
+        ? `${subject} ${replies} return through the router that forwarded the request: ${routers}.`
         : `Replies ${replies} follow the host's routes, because ${obstacle}.`,
     );
   });

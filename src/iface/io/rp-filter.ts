@@ -1,6 +1,8 @@
 import { accessSync, constants } from 'node:fs';
 import { LbdError } from '../../lib/errors.ts';
 import { readSysctlNumber, sysctlPath } from '../../sys/sysctl.ts';
+import { marksV4Requests } from '../reply-marks.ts';
+import type { ReturnPath } from '../source-routing.ts';
 import { ALL_INTERFACES } from '../sysctl-plan.ts';
 
 const OFF = 0;
@@ -19,6 +21,15 @@ export function hasRpFilter(nic: string): boolean {
 /** Whether the NIC's reverse path filter sees packet marks. */
 export function hasSrcValidMark(nic: string): boolean {
   return modeOf(nic, 'src_valid_mark') === 1;
+}
+
+/** Adds to an automatic path what the reverse path filter of its NIC means for it. */
+export function withRpFilter(path: ReturnPath, isStrictOn = hasStrictRpFilter): ReturnPath {
+  if (path.automatic === undefined || !marksV4Requests(path)) return path;
+  const isStrict = isStrictOn(path.interface);
+  // The NIC's own value may be lbd's, but lbd never turns on the one for all NICs.
+  const needsSrcValidMark = isStrict && !hasSrcValidMark(ALL_INTERFACES);
+  return { ...path, automatic: { ...path.automatic, isStrict, needsSrcValidMark } };
 }
 
 /** False in a container whose /proc/sys is read-only. */

@@ -18,6 +18,7 @@ import {
   obstacleText,
   routeObstacle,
   sampleClients,
+  sysctlObstacles,
 } from '../path-obstacles.ts';
 import { ANCHOR_IP } from '../programming/anchor.ts';
 import {
@@ -46,7 +47,7 @@ import {
 } from '../source-routing.ts';
 import type { KernelAddress, KernelRoute, KernelRule } from '../types.ts';
 import { type RouterEvidence, RouterMacs } from './router-macs.ts';
-import { hasRpFilter, hasSrcValidMark, hasStrictRpFilter } from './rp-filter.ts';
+import { hasRpFilter, hasSrcValidMark, hasStrictRpFilter, withRpFilter } from './rp-filter.ts';
 import { describeSourceRequest, describeTarget, SourceRoutingKernel } from './source-routing-kernel.ts';
 
 /** The nftables tables for a state. Undefined removes them. */
@@ -257,7 +258,7 @@ export class SourceRoutingDriver {
     const hairpins = hairpinPaths(hairpinSettings?.() ?? [], host(), routes());
     const paths = [...hairpins, ...sourceRouting(settings(), host(), routes())];
     const isPossible = whyNotAutomatic(host(), markMask) === undefined;
-    const automatic = (isPossible ? (automaticPaths?.(paths) ?? []) : []).map(withRpFilter);
+    const automatic = (isPossible ? (automaticPaths?.(paths) ?? []) : []).map((path) => withRpFilter(path));
     return { paths, automatic, markMask, hasCilium: host().isCiliumNode === true };
   }
 
@@ -378,7 +379,9 @@ export class SourceRoutingDriver {
     const { paths, automatic, markMask } = this.#desired;
     const { marks } = this.#options;
     const withMacs = await this.#routerMacs.follow([...paths, ...automatic]);
-    const usable = [...withMacs.filter((path) => !path.automatic), ...onePathPerRouter(withMacs)];
+    const known = [...withMacs.filter((path) => !path.automatic), ...onePathPerRouter(withMacs)];
+    const bySysctl = sysctlObstacles(known, markMask, foreign);
+    const usable = known.filter((path) => !bySysctl.some((obstacle) => obstacle.path === path));
     const used = new Map([...usedMarks(present), ...this.#usedMarks]);
     const marked = markPaths(usable, markMask, used, foreign);
     this.#usedMarks = new Map([...used, ...usedMarks(markRules(marked))]);
@@ -389,7 +392,7 @@ export class SourceRoutingDriver {
     const before = this.#automaticInUse ?? [];
     this.#automaticInUse = inUse.filter((path) => path.automatic);
     if (!isDeepStrictEqual(before, this.#automaticInUse)) this.#onAutomaticChanged();
-    return { marked: inUse, obstacles: markObstacles(usable, markMask, foreign) };
+    return { marked: inUse, obstacles: [...bySysctl, ...markObstacles(usable, markMask, foreign)] };
   }
 
   #wanted(marked: readonly MarkedPath[], forAggregates: SourceRoutes): SourceRoutes {
@@ -412,11 +415,6 @@ export class SourceRoutingDriver {
     this.#removerPort = undefined;
     logger.warn({ changes, ...by }, 'source-routing.repaired');
   }
-}
-
-function withRpFilter(path: ReturnPath): ReturnPath {
-  if (path.automatic === undefined || !marksV4Requests(path)) return path;
-  return { ...path, automatic: { ...path.automatic, isStrict: hasStrictRpFilter(path.interface) } };
 }
 
 function isAnchorOrOwn(address: KernelAddress): boolean {

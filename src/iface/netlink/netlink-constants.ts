@@ -170,6 +170,7 @@ export const RTN_LOCAL = 2;
 export const RTNH_F_ONLINK = 4;
 /** rtm_flags: a cached route for one destination, not an entry in the routing table. */
 export const RTM_F_CLONED = 0x200;
+export const RTM_F_LOOKUP_TABLE = 0x1000;
 export const RTM_F_FIB_MATCH = 0x2000;
 
 export const IFF_UP = 0x1;

@@ -46,6 +46,7 @@ import {
   RTM_DELROUTE,
   RTM_DELRULE,
   RTM_F_FIB_MATCH,
+  RTM_F_LOOKUP_TABLE,
   RTM_GETROUTE,
   RTM_GETRULE,
   RTM_NEWROUTE,
@@ -77,6 +78,8 @@ export type RouteQuery = { readonly to: Ip; readonly from?: Ip; readonly mark?: 
 /** Encodes the request for the route that a packet would take, as `ip route get fibmatch` does. */
 export function encodeRouteQuery(sequence: number, { to, from, mark }: RouteQuery): Uint8Array {
   const family = familyOf(to);
+  // Without RTM_F_LOOKUP_TABLE, IPv4 reports every route as one of main. IPv6 needs no such flag, and rejects it under strict checking.
+  const flags = RTM_F_FIB_MATCH | (family === 'v4' ? RTM_F_LOOKUP_TABLE : 0);
   const writer = new ByteWriter(DATAGRAM_BYTES);
   const start = beginMessage(writer, RTM_GETROUTE, NLM_F_REQUEST | NLM_F_ACK, sequence);
   writer
@@ -84,7 +87,7 @@ export function encodeRouteQuery(sequence: number, { to, from, mark }: RouteQuer
     .u8(FAMILY_BITS[family])
     .u8(from === undefined ? 0 : FAMILY_BITS[family])
     .zeros(5)
-    .u32Host(RTM_F_FIB_MATCH);
+    .u32Host(flags);
   writeAttribute(writer, RTA_DST, ipToBytes(to));
   if (from !== undefined) writeAttribute(writer, RTA_SRC, ipToBytes(from));
   if (mark !== undefined) writeU32Attribute(writer, RTA_MARK, mark);

@@ -20,6 +20,11 @@ import { waitFor } from '../../support/wait.ts';
 const FIREWALL =
   'table inet firewall { chain forward { type filter hook forward priority 0; ct state invalid drop; }; }';
 
+/** Prints the reply from port 80 of the IP in its argument, or nothing after 5 s. */
+const UDP_CLIENT = `const socket = require('node:dgram').createSocket('udp4').unref();
+  socket.on('message', (data) => { console.log(String(data)); process.exit(); }).send('echo', 80, process.argv[1]);
+  setTimeout(() => {}, 5000);`;
+
 /** h1 also has a NIC in the client's subnet. The client reaches the VIPs of h1's main NIC through a stateful router. */
 function startCluster(): Promise<Cluster> {
   const nic = (segment: string, number: number) => ({
@@ -80,10 +85,25 @@ test("a client in the second NIC's subnet reaches the main NIC's VIPs, also besi
   const untilProblems = (pattern: RegExp) =>
     waitFor(async () => pattern.test((await problems()).join()), { describe: `problems like ${pattern}` });
   const rules = async () => (await h1.run(['sh', '-c', 'ip rule; ip -6 rule'])).stdout;
+  const untilSrcValidMark = (value: string) =>
+    waitFor(
+      async () =>
+        (await h1.run(['sysctl', '-n', 'net.ipv4.conf.eth0.src_valid_mark'])).stdout.trim() === value,
+      { describe: `src_valid_mark = ${value}` },
+    );
 
-  // Tailscale, a transparent proxy, a VPN with a high mark, and wg-quick. The last rule takes a mark that lbd has.
-  await rule('add pref 5270 lookup 52');
+  // A transparent proxy would lose its packets to src_valid_mark.
+  await untilSrcValidMark('1');
   await rule('add pref 100 fwmark 1 lookup 100');
+  await untilProblems(/^[^,]*IPv4 .* rule 100 .* src_valid_mark .* rp_filter = 2 on eth0/);
+  await untilSrcValidMark('0');
+  await h1.run(['sysctl', 'net.ipv4.conf.eth0.rp_filter=2']);
+  await untilProblems(/^$/);
+  await isServed();
+
+  // Tailscale, a VPN with a high mark, and wg-quick, which sets src_valid_mark itself. The last rule takes a mark that lbd has.
+  await h1.run(['sysctl', 'net.ipv4.conf.all.src_valid_mark=1', 'net.ipv4.conf.eth0.rp_filter=1']);
+  await rule('add pref 5270 lookup 52');
   await rule('add pref 110 not fwmark 0x1bd00 lookup 7120');
   await rule('add pref 32764 lookup main suppress_prefixlength 0');
   await rule('add pref 32765 not fwmark 0xca6c lookup 51820');
@@ -93,9 +113,11 @@ test("a client in the second NIC's subnet reaches the main NIC's VIPs, also besi
   await isServed();
   assert.deepEqual(await problems(), []);
 
+  await h1.ipBatch(['10.77.1.0/24', 'fd77:1::/64'].map((subnet) => `route add ${subnet} dev eth1 table 150`));
   for (const [obstacle, cause] of [
     ['pref 130 fwmark 0/0xff lookup 130', 'rule 130 .* mark bits'],
     ['pref 140 lookup main suppress_prefixlength 0', "rule 140 .* comes before lbd's"],
+    ['pref 150 lookup 150', 'rule 150 .lookup 150. comes before'],
   ]) {
     await rule(`add ${obstacle}`);
     await untilProblems(new RegExp(`IPv4 .*${cause}.*IPv6 .*${cause}`));
@@ -106,7 +128,7 @@ test("a client in the second NIC's subnet reaches the main NIC's VIPs, also besi
   }
 });
 
-test("a client in a second subnet of the VIP's NIC is answered through the router", {
+test("a client in a second subnet of the VIP's NIC is answered through the router, except by UDP", {
   skip: SKIP,
 }, async () => {
   await using lab = await firewallLab();
@@ -120,4 +142,9 @@ test("a client in a second subnet of the VIP's NIC is answered through the route
   assert.equal(await get(client, vip), '');
   await lbd.reload(VIP_TABLES);
   await answers(client, [vip], ['h1', 'h2']);
+
+  // The router stands for one with a smaller MTU than the hosts.
+  await firewall.run(['nft', `add rule inet firewall forward ip saddr ${vip} meta l4proto udp drop`]);
+  const echo = await client.run([process.execPath, '-e', UDP_CLIENT, vip]);
+  assert.equal(echo.stdout.trim(), 'echo');
 });

@@ -5,6 +5,7 @@ import { automaticSettings } from '../../../src/daemon/controllers/network/sourc
 import { automaticPaths, onePathPerRouter } from '../../../src/iface/automatic-paths.ts';
 import { buildHostView, hasLbdTag } from '../../../src/iface/host/nic-selection.ts';
 import { describeTarget } from '../../../src/iface/io/source-routing-kernel.ts';
+import { sampleClients } from '../../../src/iface/path-obstacles.ts';
 import { MAX_OTHER_SUBNETS, markPaths, markRules } from '../../../src/iface/reply-marks.ts';
 import { type ReturnPath, wantedSourceRoutes } from '../../../src/iface/source-routing.ts';
 import type { IfIndex, KernelAddress } from '../../../src/iface/types.ts';
@@ -29,6 +30,7 @@ function pathsOf(
   {
     routes = [VIA_ETH0],
     hasRoutedVips = true,
+    isNode = true,
     length = 24,
     others = [link(ETH1, 'eth1', { kind: 'bridge' })],
     more = [] as readonly KernelAddress[],
@@ -43,7 +45,7 @@ function pathsOf(
   ];
   const links = [link(ETH0, 'eth0'), ...others];
   const host = buildHostView({ links, addresses, routes }, nicRules(config), hasLbdTag);
-  return automaticPaths(automaticSettings(config, hasRoutedVips), host, { links, routes }, []);
+  return automaticPaths(automaticSettings(config, hasRoutedVips, isNode), host, { links, routes }, []);
 }
 
 function textOf({ hairpin, gateway, automatic }: ReturnPath): string {
@@ -113,6 +115,38 @@ test('layer 2 VIPs get a hairpin path on a NIC with two IPv4 subnets', () => {
     'hairpin 192.0.2.1 192.0.2.200/32',
   ]);
   assert.deepEqual(textsOf(ON_ETH0, { more: [own(ETH0, '10.2.0.2', 32)] }), []);
+});
+
+const TWO_NICS_THREE_SUBNETS = { routes: [VIA_ETH0, STANDBY], more: [own(ETH0, '10.2.0.2', 24)] };
+
+test('a host that is not a node gets no path for clients that it can answer directly', () => {
+  const options = { ...TWO_NICS_THREE_SUBNETS, isNode: false };
+  assert.deepEqual(textsOf(ON_ETH0, options), []);
+  assert.deepEqual(textsOf(ON_ETH0 + ON_ETH1 + ROUTED, options), [
+    'hairpin 192.0.2.1 203.0.113.0/24',
+    'hairpin 10.1.0.254 203.0.113.0/24',
+    'second NIC 10.1.0.254 10.1.0.3/32,10.1.0.4/30',
+  ]);
+});
+
+test("the main NIC's path and the hairpin path of layer 2 VIPs carry only TCP", () => {
+  assert.deepEqual(
+    pathsOf(ON_ETH0 + ON_ETH1 + ROUTED, TWO_NICS_THREE_SUBNETS).map((path) => [
+      `${path.interface} ${textOf(path).split(' ')[0]}`,
+      path.automatic?.anyProtocolVips?.map(formatPrefix) ?? 'all',
+    ]),
+    [
+      ['eth0 hairpin', ['203.0.113.0/24']],
+      ['eth0 main', []],
+      ['eth1 hairpin', 'all'],
+      ['eth1 second', 'all'],
+    ],
+  );
+});
+
+test('lbd looks for rules that take the replies to another NIC only if that NIC has a router', () => {
+  assert.deepEqual(pathsOf(ON_ETH0, { others: PHYSICAL }).map(sampleClients), [[]]);
+  assert.deepEqual(pathsOf(ON_ETH0, { routes: [VIA_ETH0, STANDBY] }).map(sampleClients), [['10.1.0.127']]);
 });
 
 test("replies from pods behind the path's own NIC skip the routes to other NICs' subnets, up to a limit", () => {

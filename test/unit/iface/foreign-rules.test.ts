@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { markObstacles } from '../../../src/iface/path-obstacles.ts';
+import { markObstacles, sysctlObstacles } from '../../../src/iface/path-obstacles.ts';
 import { markPaths } from '../../../src/iface/reply-marks.ts';
 import type { ReturnPath } from '../../../src/iface/source-routing.ts';
 import type { KernelRule } from '../../../src/iface/types.ts';
@@ -71,4 +71,17 @@ test('a rule concerns neither the other family nor a configured path', () => {
 
 test('no rule is blamed for a mask that is too small by itself', () => {
   assert.deepEqual(markObstacles(PATHS, 0x60, [fwmark(1, ALL)]), []);
+});
+
+test("a path that needs src_valid_mark yields to any mark on a main NIC, and to one in lbd's bits on a second NIC", () => {
+  const [path] = PATHS as [ReturnPath];
+  const second = { ...path, automatic: { vips: [], needsSrcValidMark: true } };
+  const main = { ...path, automatic: { ...second.automatic, otherNics: [] } };
+  const blockedBy = (rule: KernelRule) =>
+    sysctlObstacles([path, second, main], MASK, [rule]).map((obstacle) => obstacle.path);
+  assert.deepEqual(blockedBy(fwmark(1, ALL)), [second, main]);
+  assert.deepEqual(blockedBy(fwmark(0x100, 0x100)), [main]);
+  assert.deepEqual(blockedBy(fwmark(1, ALL, '::/0')), []);
+  const { mark: _, ...withoutMark } = fwmark(1, ALL);
+  assert.deepEqual(blockedBy(withoutMark), []);
 });

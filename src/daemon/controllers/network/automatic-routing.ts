@@ -13,6 +13,7 @@ export type AutomaticRoutingOptions = {
   readonly config: () => Config;
   readonly host: () => HostView;
   readonly observed: () => Pick<KernelState, 'links' | 'routes'>;
+  readonly isNode: () => boolean;
   /** Whether the IP belongs to a cluster host. Such a host forwards other hosts' connections, and is not their router. */
   readonly isHostIp: (ip: Ip) => boolean;
 };
@@ -23,6 +24,7 @@ export class AutomaticRouting {
   readonly #last = new LastResult<readonly ReturnPath[]>();
   #candidates: readonly ReturnPath[] = [];
   #lostPeers: readonly Ip[] = [];
+  #wasNode: boolean | undefined;
 
   constructor(options: AutomaticRoutingOptions) {
     this.#options = options;
@@ -31,6 +33,11 @@ export class AutomaticRouting {
   /** Whether this host has any router that could get a path. */
   get hasRouters(): boolean {
     return this.#candidates.length > 0;
+  }
+
+  /** Whether the host has become a node, or ceased to be one, since the last call of `paths()`. */
+  get hasRoleChanged(): boolean {
+    return this.#wasNode !== undefined && this.#wasNode !== this.#options.isNode();
   }
 
   paths(configured: readonly ReturnPath[]): readonly ReturnPath[] {
@@ -42,9 +49,10 @@ export class AutomaticRouting {
     ];
     // The link of routed VIPs outlasts a restart and a drain, as their connections do.
     const hasRoutedVips = links.values().some(isRoutedLink);
-    this.#candidates = this.#last.of([config, host, routes, hasRoutedVips], () =>
+    this.#wasNode = this.#options.isNode();
+    this.#candidates = this.#last.of([config, host, routes, hasRoutedVips, this.#wasNode], () =>
       automaticPaths(
-        automaticSettings(config, hasRoutedVips),
+        automaticSettings(config, hasRoutedVips, this.#wasNode),
         host,
         { links: [...links.values()], routes },
         configured,

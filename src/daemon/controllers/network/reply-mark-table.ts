@@ -33,6 +33,7 @@ import {
   fib,
   INVALID,
   IP_FIELDS,
+  isTcp,
   LOCAL,
   meta,
   NEW,
@@ -96,6 +97,10 @@ function replyMarkTable(family: Family, allPaths: readonly MarkedPath[]): Table 
     sets: [
       ...paths.flatMap((path) => (path.ownIps ? ownIpSet(path).with(path.ownIps, (key) => ({ key })) : [])),
       ...automatic.map((path) => vipSet(path).with(boundsOf(path.automatic?.vips ?? []), (bound) => bound)),
+      ...automatic.flatMap((path) => {
+        const vips = path.automatic?.anyProtocolVips ?? [];
+        return vips.length === 0 ? [] : anyProtocolSet(path).with(boundsOf(vips), (bound) => bound);
+      }),
       ...(first ? [ownMarkSet(first).with([0, ...(first.ownMarks ?? [])], (key) => ({ key }))] : []),
       ...automatic.flatMap((path) => Object.values(trafficSets(path))),
     ],
@@ -165,6 +170,10 @@ function vipSet({ family, table }: MarkedPath): NftSet<Ip> {
   return new NftSet(`vips-${table}`, IP_FIELDS[family].originalDaddr, { flags: ['interval'] });
 }
 
+function anyProtocolSet({ family, table }: MarkedPath): NftSet<Ip> {
+  return new NftSet(`any-protocol-${table}`, IP_FIELDS[family].originalDaddr, { flags: ['interval'] });
+}
+
 /** Moves a connection to the automatic path on which its request has arrived, or off the path that it has left. */
 function automaticRules(paths: readonly MarkedPath[]): Chain {
   const take = (path: MarkedPath) => goto(`requests-${path.table}`);
@@ -202,7 +211,15 @@ function automaticRules(paths: readonly MarkedPath[]): Chain {
 
 /** The requests whose replies the host's routes would not send through the path's router. */
 function automaticMatches(path: MarkedPath): readonly Statement[] {
-  return clientMatches(path).map((match) => all(meta.iifname.is(path.interface), vipSet(path).has(), match));
+  return vipMatches(path).flatMap((vip) =>
+    clientMatches(path).map((client) => all(meta.iifname.is(path.interface), vip, client)),
+  );
+}
+
+function vipMatches(path: MarkedPath): readonly Statement[] {
+  const anyProtocol = path.automatic?.anyProtocolVips;
+  if (anyProtocol === undefined) return [vipSet(path).has()];
+  return [all(isTcp, vipSet(path).has()), ...(anyProtocol.length > 0 ? [anyProtocolSet(path).has()] : [])];
 }
 
 function clientMatches({

@@ -21,7 +21,8 @@ export function hairpinSettings(config: Config): readonly HairpinSettings[] {
     .map(({ name, gateways }) => ({ name, gateways, peers }));
 }
 
-export function automaticSettings(config: Config, hasRoutedVips: boolean): AutomaticSettings {
+/** Only the daemon knows whether the host is a node. `lbctl` assumes that it is. */
+export function automaticSettings(config: Config, hasRoutedVips: boolean, isNode = true): AutomaticSettings {
   const { interfaces, addresses = [], bgp, host } = config;
   const ranges = [
     ...servingPools(config).flatMap(({ ranges, rules }) => (rules?.isOfHost ? [] : ranges)),
@@ -30,7 +31,7 @@ export function automaticSettings(config: Config, hasRoutedVips: boolean): Autom
   const peers = bgp?.peers.flatMap(({ address, hosts }) =>
     appliesTo(hosts, host.name) ? (address ?? []) : [],
   );
-  return { interfaces, ranges, hasRoutedVips, peers: peers ?? [] };
+  return { interfaces, ranges, hasRoutedVips, isNode, peers: peers ?? [] };
 }
 
 /** The bits of the packet and connection marks that lbd may use for return paths; 0 for none. */
