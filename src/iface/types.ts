@@ -54,6 +54,8 @@ export type KernelAddress = {
   readonly validSeconds: number;
   /** Creation time in centiseconds since boot (IFA_CACHEINFO). Later changes to the address do not update it. */
   readonly addedCs?: number;
+  /** Set if the route to its subnet has a metric (IFA_RT_PRIORITY). */
+  readonly hasMetric?: true;
 };
 
 /** A request to the kernel to change one address. */

@@ -32,7 +32,7 @@ import { type GuardedNics, guardedNics, ignoresV6, withoutV6 } from './guarded-n
 import { isHelperLink } from './helper-links.ts';
 import { HostSubnets } from './host-subnets.ts';
 import { isLinkUp } from './link-damping.ts';
-import { canHoldVips, isWirelessLink, type Nic, toMatchable } from './nic.ts';
+import { canHoldVips, isDhclientLease, isWirelessLink, type Nic, toMatchable } from './nic.ts';
 import { EVERY_NIC, type NicChoice, type NicRule, type NicRules, nicMatcher } from './nic-rules.ts';
 import type { PodLinkSet } from './pod-links.ts';
 import { isProxyAddress, isProxyLink } from './proxy-links.ts';
@@ -141,6 +141,7 @@ export function buildHostView(
     subnets.addOwn(address);
   }
   for (const route of kernel.routes) if (!isOfVipNetwork(route, rules, ownAddresses)) subnets.addRoute(route);
+  const withDhclient = new Set(addresses.filter(isDhclientLease).map(({ ifIndex }) => ifIndex));
   const allNics: Nic[] = [];
   const unusable: UnusableLink[] = [];
   for (const link of links.values()) {
@@ -171,6 +172,7 @@ export function buildHostView(
       ...(keepsVips && { keepsVips }),
       subnets: subnets.of(link.index),
       ...(displacedSubnets.length === 0 ? {} : { displacedSubnets }),
+      ...(withDhclient.has(link.index) && { hasDhclientLease: true }),
       ...(formerName === undefined || formerName === link.name ? {} : { formerName }),
     });
   }

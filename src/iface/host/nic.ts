@@ -1,6 +1,7 @@
-import type { Prefix } from '../../lib/ip.ts';
+import { familyOf, type Prefix } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
-import type { IfIndex, Link } from '../types.ts';
+import { IFA_F_NOPREFIXROUTE } from '../netlink/netlink-constants.ts';
+import type { IfIndex, KernelAddress, Link } from '../types.ts';
 import type { MatchableNic } from './nic-rules.ts';
 
 /** A NIC that may carry layer 2 VIPs, with the subnets of the host's own addresses on it. */
@@ -22,6 +23,8 @@ export type Nic = {
   readonly subnets: readonly Prefix[];
   /** The IPv4 subnets in which another address was added before the host's own. The host's address is then secondary, and has no route. */
   readonly displacedSubnets?: readonly Prefix[];
+  /** Set if an address of the host is `isDhclientLease()`. */
+  readonly hasDhclientLease?: true;
 };
 
 /** The kernel's name for a Wi-Fi NIC, or one of udev's (systemd.net-naming-scheme(7)). */
@@ -39,6 +42,12 @@ const WIRED_KINDS: ReadonlySet<string | undefined> = new Set([
 export function isWirelessLink({ name, altNames = [], kind, isWireless }: Link): boolean {
   if (isWireless !== undefined) return isWireless;
   return !WIRED_KINDS.has(kind) && [name, ...altNames].some((each) => WIRELESS_NAME.test(each));
+}
+
+/** Whether dhclient-script may have added the address. Other DHCP clients give theirs a metric (networkd) or no route (NetworkManager, dhcpcd). */
+export function isDhclientLease({ ip, validSeconds, flags, hasMetric }: KernelAddress): boolean {
+  const isPlain = !hasMetric && (flags & IFA_F_NOPREFIXROUTE) === 0;
+  return familyOf(ip) === 'v4' && Number.isFinite(validSeconds) && isPlain;
 }
 
 export function canHoldVips({ up, keepsVips }: Nic): boolean {

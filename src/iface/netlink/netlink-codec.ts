@@ -41,6 +41,7 @@ import {
   IFA_FLAGS,
   IFA_LOCAL,
   IFA_PROTO,
+  IFA_RT_PRIORITY,
   IFLA_ADDRESS,
   IFLA_ALT_IFNAME,
   IFLA_IFNAME,
@@ -262,12 +263,14 @@ function decodeAddress(event: 'new' | 'del', header: Header, reader: ByteReader)
   let preferredSeconds = Number.POSITIVE_INFINITY;
   let validSeconds = Number.POSITIVE_INFINITY;
   let addedCs: number | undefined;
+  let hasMetric = false;
   const attributes = new NetlinkAttributes(reader);
   while (attributes.next()) {
     if (attributes.type === IFA_ADDRESS) ip = ipFromBytes(attributes.value());
     else if (attributes.type === IFA_LOCAL) local = ipFromBytes(attributes.value());
     else if (attributes.type === IFA_FLAGS) flags = attributes.u32();
     else if (attributes.type === IFA_PROTO) protocol = attributes.u8();
+    else if (attributes.type === IFA_RT_PRIORITY) hasMetric = true;
     else if (attributes.type === IFA_CACHEINFO && attributes.length >= 8) {
       preferredSeconds = lifetimeFromWire(reader.u32Host());
       validSeconds = lifetimeFromWire(reader.u32Host());
@@ -293,6 +296,7 @@ function decodeAddress(event: 'new' | 'del', header: Header, reader: ByteReader)
     preferredSeconds,
     validSeconds,
     ...(addedCs === undefined ? {} : { addedCs }),
+    ...(hasMetric && { hasMetric }),
   };
   return { ...header, kind: 'address', event, address };
 }

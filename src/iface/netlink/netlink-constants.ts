@@ -85,6 +85,7 @@ export const IFA_LOCAL = 2;
 export const IFA_LABEL = 3;
 export const IFA_CACHEINFO = 6;
 export const IFA_FLAGS = 8;
+export const IFA_RT_PRIORITY = 9;
 export const IFA_PROTO = 11;
 
 /** IPv4: not the first address of its subnet on the link. */

@@ -112,7 +112,8 @@ export function anchorsFor(
 function labelledRequest(ifIndex: IfIndex, vipLifetimeMs: number, { nics }: HostView): AnchorRequest {
   const request = anchorRequest(ifIndex, Math.ceil((ANCHOR_LIFETIME_FACTOR * vipLifetimeMs) / 1000));
   const nic = nics.find((each) => each.ifIndex === ifIndex);
-  const label = nic && anchorLabel(nic.name);
+  // dhclient-script must flush the anchor with an old lease. See `loneAnchors()`, which can come too late for it.
+  const label = nic === undefined || nic.hasDhclientLease ? undefined : anchorLabel(nic.name);
   return label === undefined ? request : { ...request, label };
 }
 

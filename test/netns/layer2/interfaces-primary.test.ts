@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { ANCHOR_IP } from '../../../src/iface/programming/anchor.ts';
+import { undo } from '../../support/doctor-lab.ts';
 import { held, onNic, Scenario, SKIP, shown } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 import { waitForEqual } from '../../support/wait-equal.ts';
@@ -169,6 +170,20 @@ describe("the host's own address", { skip: SKIP }, () => {
     await onNic(host, ip);
     await scenario.ping(ip);
   });
+
+  for (const [client, options, label] of [
+    ['dhclient', '', 'eth0'],
+    ['systemd-networkd', 'metric 1024', 'eth0:lbd'],
+  ] as const)
+    test(`gives the anchor the label ${label} if it is a lease of ${client}`, async () => {
+      const { host } = scenario;
+      const change = (rest: string) => host.ipBatch([`addr change ${host.ip}/24 dev eth0 ${rest}`]);
+      await change(`valid_lft 3600 preferred_lft 3600 ${options}`);
+      await using _ = undo(() => change('valid_lft forever preferred_lft forever'));
+      await scenario.startWithService();
+      const { stdout } = await host.run(['ip', '-o', '-4', 'addr', 'show', 'dev', 'eth0', 'label', label]);
+      assert.ok(stdout.includes(ANCHOR_IP), stdout);
+    });
 
   test("stays the first when another program removes the VIPs' anchor address", async () => {
     const { host } = scenario;
