@@ -30,6 +30,7 @@ import {
   prefixContains,
   prefixesOf,
   prefixesOverlap,
+  V4_LINK_LOCAL,
 } from '../lib/ip.ts';
 import { rangesOutside } from '../lib/ranges-outside.ts';
 import { type Nic, toMatchable } from './host/nic.ts';
@@ -223,9 +224,9 @@ function defaultGateways(nic: Nic, family: Family, routes: readonly KernelRoute[
     .map(({ gateway }) => gateway);
 }
 
-/** A point-to-point subnet has only the host and its router. */
+/** A point-to-point subnet has only the host and its router, and no router forwards link-local clients. */
 function hasRoomForClients({ network, length }: Prefix): boolean {
-  return FAMILY_BITS[familyOf(network)] - length > 2;
+  return FAMILY_BITS[familyOf(network)] - length > 2 && !prefixContains(V4_LINK_LOCAL, network);
 }
 
 /** The ranges as sorted prefixes that do not overlap, without the host's own addresses. */

@@ -111,7 +111,16 @@ export function markPaths(
     const configured = assign(groups.configured ?? [], marks);
     const left = marks.filter((mark) => !configured.some(({ forcedMark }) => forcedMark === mark));
     const usable = left.filter((mark) => isFree(mark) && isFree(fallbackOf(mark, mask)));
-    const automatic = assign(groups.automatic ?? [], usable.toReversed());
+    const candidates = groups.automatic ?? [];
+    // The host can answer the clients of a path for only TCP directly, so that path gets its mark last.
+    const isOnlyTcp = ({ automatic }: ReturnPath) => automatic?.anyProtocolVips?.length === 0;
+    const first = assign(
+      candidates.filter((path) => !isOnlyTcp(path)),
+      usable.toReversed(),
+    );
+    const rest = usable.filter((mark) => !first.some(({ forcedMark }) => forcedMark === mark));
+    const both = [...first, ...assign(candidates.filter(isOnlyTcp), rest.toReversed())];
+    const automatic = candidates.flatMap((path) => both.find(({ table }) => table === path.table) ?? []);
     const assigned = new Set([...configured, ...automatic].map(({ forcedMark }) => forcedMark));
     const ownMarks = marks
       .filter((mark) => assigned.has(mark) || userOf(mark) !== undefined)

@@ -117,6 +117,24 @@ test('layer 2 VIPs get a hairpin path on a NIC with two IPv4 subnets', () => {
   assert.deepEqual(textsOf(ON_ETH0, { more: [own(ETH0, '10.2.0.2', 32)] }), []);
 });
 
+test('a link-local subnet causes no path', () => {
+  const bmc = 7 as IfIndex;
+  for (const ifIndex of [ETH0, bmc])
+    assert.deepEqual(
+      textsOf(ON_ETH0, { others: [link(bmc, 'idrac')], more: [own(ifIndex, '169.254.1.2', 24)] }),
+      [],
+    );
+});
+
+test("the main NIC's path leaves the only mark to a second NIC's, even if it had that mark", () => {
+  const paths = pathsOf(ON_ETH0 + ON_ETH1, { routes: [VIA_ETH0, STANDBY] });
+  for (const { table } of paths)
+    assert.deepEqual(
+      markPaths(paths, 0x60, new Map([['v4 64', table]])).map((path) => path.interface),
+      ['eth1'],
+    );
+});
+
 const TWO_NICS_THREE_SUBNETS = { routes: [VIA_ETH0, STANDBY], more: [own(ETH0, '10.2.0.2', 24)] };
 
 test('a host that is not a node gets no path for clients that it can answer directly', () => {
@@ -155,8 +173,8 @@ test("replies from pods behind the path's own NIC skip the routes to other NICs'
       .filter(({ to }) => to !== undefined)
       .map((rule) => describeTarget({ kind: 'add-rule', rule }).replace(/ lookup.*/, ''));
   assert.deepEqual(rulesOf(ON_ETH0 + ON_ETH1, { routes: [VIA_ETH0, STANDBY] }), [
-    'the rule to 10.1.0.0/24 fwmark 0x7c/0x7c',
-    'the rule to 192.0.2.0/24 fwmark 0x74/0x7c',
+    'the rule to 10.1.0.0/24 fwmark 0x74/0x7c',
+    'the rule to 192.0.2.0/24 fwmark 0x7c/0x7c',
   ]);
   const more = Array.from({ length: MAX_OTHER_SUBNETS }, (_, index) => own(ETH1, `10.2.${index}.2`, 24));
   assert.equal(rulesOf(ON_ETH0, { others: PHYSICAL, more }).length, MAX_OTHER_SUBNETS);
