@@ -207,8 +207,13 @@ describe('lbctl invite', { skip: SKIP || NO_SERVICE_GROUP }, () => {
       /^firewalld blocks port 7950, .*: firewall-cmd --zone=public --add-port=7950\/tcp --timeout=10m\n$/,
     );
     const join = ['setup', '--join', '10.77.0.11:7950'];
-    const [joined] = await Promise.all([h2.lbctl(join, { stdin: `${code}\n` }), h2.serveStart()]);
-    assert.equal(joined.code, 0, joined.stdout + joined.stderr);
+    // A join that fails asks for no start, so its output must not wait for one.
+    const joinAndAssert = async () => {
+      const joined = await h2.lbctl(join, { stdin: `${code}\n` });
+      assert.match(joined.stdout, /^lbd is running$/m, joined.stdout + joined.stderr);
+      assert.equal(joined.code, 0, joined.stdout + joined.stderr);
+    };
+    await Promise.all([joinAndAssert(), h2.serveStart()]);
     assert.equal((await invite.exit).code, 0);
   });
 
