@@ -1,12 +1,10 @@
 import type { Config } from '../../config/types.ts';
-import { IFA_F_DEPRECATED, IFA_F_SECONDARY } from '../../iface/netlink/netlink-constants.ts';
+import { IFA_F_DEPRECATED, IFA_F_SECONDARY, RT_SCOPE_LINK } from '../../iface/netlink/netlink-constants.ts';
 import type { KernelAddress } from '../../iface/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { familyOf } from '../../lib/ip.ts';
 import { observeHost } from '../check/observe-host.ts';
 import type { OwnAddress } from './host-values.ts';
-
-const RT_SCOPE_LINK = 253;
 
 /** Lists the IPs at which other machines can reach this host, excluding VIPs. Throws `LbdError`. */
 export async function readOwnAddresses(config: Config): Promise<readonly OwnAddress[]> {

@@ -1,6 +1,7 @@
 /** With `flannel-iface` and without `node-ip`, k3s does not start while that NIC has a VIP (`kube/k3s-args.ts`). */
 
 import { join } from 'node:path';
+import { IFA_F_TEMPORARY, RT_SCOPE_LINK } from '../../iface/netlink/netlink-constants.ts';
 import type { KernelAddress } from '../../iface/types.ts';
 import { K3S_CONFIG_FILE, K3S_DROP_IN, k3sConfigFileOf } from '../../kube/k3s-args.ts';
 import { nodeItem } from '../../kube/objects.ts';
@@ -10,10 +11,6 @@ import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { ObservedHost } from '../check/observe-host.ts';
 import { configFilesOfUnits, filesWithNodeIp } from './k3s-files.ts';
 import { isPathTaken, type Workaround } from './workaround.ts';
-
-/** From linux/rtnetlink.h and linux/if_addr.h. */
-const RT_SCOPE_LINK = 253;
-const IFA_F_TEMPORARY = 0x01;
 
 /**
  * Plans a drop-in with `node-ip`. Any NIC that can hold layer 2 VIPs gets one, because a pool for it may be added at any time.
