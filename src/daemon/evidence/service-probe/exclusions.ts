@@ -12,19 +12,26 @@ import { type Ip, prefixContains } from '../../../lib/ip.ts';
 import { proxyName } from '../../features/common/ebpf-proxies.ts';
 import type { Target } from './types.ts';
 
-/** The probe is tested with kube-proxy in the modes iptables and nftables. This host's dataplane stands for that of the cluster. */
+/** The IPVS schedulers that choose a pod by a hash of the client's IP. */
+const SOURCE_HASH_SCHEDULERS: readonly string[] = ['sh', 'mh'];
+
+/** The probe is tested with all modes of kube-proxy. This host's dataplane stands for that of the cluster. */
 export function whyNotInCluster(
   { isCiliumNode, hasIpvs }: Pick<HostView, 'isCiliumNode' | 'hasIpvs'>,
   ebpfProxy: EbpfProxy | undefined,
+  ipvsSchedulers: () => readonly string[],
 ): string | undefined {
   // Cilium may handle Services even while kube-proxy runs.
   const proxy = isCiliumNode ? 'cilium' : ebpfProxy;
   if (proxy !== undefined) return untestedWith(proxyName(proxy));
-  return hasIpvs ? untestedWith('IPVS') : undefined;
+  const scheduler = hasIpvs
+    ? ipvsSchedulers().find((name) => SOURCE_HASH_SCHEDULERS.includes(name))
+    : undefined;
+  return scheduler && reachSamePodWith(`the IPVS scheduler ${scheduler}`);
 }
 
 export function whyNotService(service: Service, vip: Ip): string | undefined {
-  if (service.isSticky) return 'with sessionAffinity, all probes through a host would reach the same pod';
+  if (service.isSticky) return reachSamePodWith('sessionAffinity');
   if (isIgnoredByKubeProxy(service.labels) || hasProxyMode(service, vip))
     return 'kube-proxy has no rules for this Service';
   return undefined;
@@ -58,6 +65,10 @@ export function whyNotThrough(
 export function whyNotFrom(source: Ip, { sourceRanges }: Service): string | undefined {
   const isAdmitted = sourceRanges?.some((range) => prefixContains(range, source)) ?? true;
   return isAdmitted ? undefined : `loadBalancerSourceRanges exclude ${source}`;
+}
+
+function reachSamePodWith(cause: string): string {
+  return `with ${cause}, all probes through a host would reach the same pod`;
 }
 
 function untestedWith(proxy: string): string {

@@ -5,6 +5,7 @@ import { Failures, failureProblem, probeMetrics } from './failures.ts';
 import { Checker } from './io/checker.ts';
 import { ClientWatch, type ClientWatchOptions } from './io/client-watch.ts';
 import { HostProbes } from './io/host-probes.ts';
+import { ipvsSchedulerReader } from './io/ipvs-schedulers.ts';
 import { secondOpinion } from './io/own-tests.ts';
 import { Prober } from './io/prober.ts';
 import { Proofs } from './io/proofs.ts';
@@ -22,7 +23,7 @@ export function serviceProbeFeature(
   observer: Observer,
   movesAtNoCost: ClientWatchOptions['movesAtNoCost'],
 ): Feature {
-  const targets = new Targets(core);
+  const targets = new Targets({ ...core, ipvsSchedulers: ipvsSchedulerReader(core.now) });
   const records = new PortRecords();
   const prober = new Prober(core.logger);
   const probes = new HostProbes({ ...core, targets, prober });

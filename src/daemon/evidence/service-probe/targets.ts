@@ -22,7 +22,7 @@ const MAX_VIPS_PER_TURN = 256;
 export type TargetSources = Pick<
   FeatureHost,
   'config' | 'services' | 'endpointSlices' | 'election' | 'peers' | 'host' | 'ebpfProxy' | 'currentConfig'
->;
+> & { readonly ipvsSchedulers: () => readonly string[] };
 
 export function probedPortsOf({ key, ports }: Service, ip: Ip): readonly ServicePortAt[] {
   const tcpPorts = ports.filter(({ protocol }) => protocol === 'TCP');
@@ -45,9 +45,8 @@ export class Targets {
 
   /** Whether this host can be probed at all. */
   get takesPart(): boolean {
-    const { host, ebpfProxy } = this.#sources;
     const self = this.#self();
-    return self !== undefined && (whyNotHost(self) ?? whyNotInCluster(host(), ebpfProxy())) === undefined;
+    return self !== undefined && (whyNotHost(self) ?? this.#whyNotInCluster()) === undefined;
   }
 
   get ownNode(): string | undefined {
@@ -79,12 +78,12 @@ export class Targets {
 
   /** The port as a target of probes, or why none can go to it. */
   targetOf({ service: key, ip, port }: ServicePortAt): Result<Target, string> {
-    const { services, endpointSlices, host, ebpfProxy } = this.#sources;
+    const { services, endpointSlices } = this.#sources;
     const [vip, service] = [this.vipAt(ip), services().get(key)];
     const servicePort = service?.ports.find((each) => each.protocol === 'TCP' && each.port === port);
     if (!vip?.services.includes(key) || service === undefined || servicePort === undefined)
       return fail(`lbd does not serve TCP port ${port} of ${key} at ${ip}`);
-    const exclusion = whyNotInCluster(host(), ebpfProxy()) ?? whyNotService(service, ip);
+    const exclusion = this.#whyNotInCluster() ?? whyNotService(service, ip);
     if (exclusion !== undefined) return fail(exclusion);
     const family = FAMILY_NAMES[familyOf(ip)];
     const pods = slicesByService(endpointSlices())(key).flatMap(({ addressType, ports, ready = [] }) => {
@@ -216,6 +215,11 @@ export class Targets {
   comparisonAt(port: ServicePortAt): Comparison | undefined {
     const target = this.targetOf(port);
     return target.ok ? this.comparisonFor(target.value, 0) : undefined;
+  }
+
+  #whyNotInCluster(): string | undefined {
+    const { host, ebpfProxy, ipvsSchedulers } = this.#sources;
+    return whyNotInCluster(host(), ebpfProxy(), ipvsSchedulers);
   }
 
   #self(): Peer | undefined {

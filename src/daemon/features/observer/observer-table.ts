@@ -9,7 +9,8 @@
  *                    probed          a probe that reaches NAT its timeout
  *                    forwarded       a datagram to a pod      its timeout
  *
- * An attempt is a SYN, or for a port also a datagram. An answer is a SYN-ACK, or a datagram in reply.
+ * An attempt is a SYN, or for a port also a datagram. An answer is a SYN-ACK, or a datagram in reply. The sets for ports
+ * do not depend on `ct status dnat`, because IPVS rewrites destinations without setting it.
  *
  * Adding and deleting an element for each connection would cost a third of its CPU time, because a deleted element stays in the kernel
  * until the next collection. Each hook costs every packet about 1 %, unless it is of the type `nat`, which sees only the first.
@@ -88,15 +89,15 @@ function observerTable(family: Family, watched: Watched): Table | undefined {
       ...pods?.chains,
       ...ports?.chains,
       handshake: [
-        pods !== undefined && rule(flags.is(SYN), goto('to-pod')),
+        pods !== undefined && rule(flags.is(SYN), ct.isDnatHandshake, goto('to-pod')),
         ports !== undefined && rule(flags.is(SYN | ACK), jump('tcp-answer')),
-        pods !== undefined && rule(flags.is(SYN | ACK), goto('from-pod')),
+        pods !== undefined && rule(flags.is(SYN | ACK), ct.isDnatHandshake, goto('from-pod')),
       ],
       postrouting: [
         // Before SNAT gives a reply the VIP back, so packets of both directions have the pod's address.
         { hook: 'postrouting', priority: SRCNAT - 10 },
-        ports?.chains['datagram'] !== undefined && rule(isUdp, ct.isDnat, goto('datagram')),
-        rule(ct.isDnatHandshake, goto('handshake')),
+        ports?.chains['datagram'] !== undefined && rule(isUdp, goto('datagram')),
+        rule(tcp.flags.hasAny(SYN), goto('handshake')),
       ],
     },
   };
@@ -181,6 +182,7 @@ function portRules(family: Family, watched: Watched): Table | undefined {
       ...(hasUdp && {
         datagram: [
           rule(ct.direction.is(REPLY), goto('udp-answer')),
+          rule('no proxy has chosen a pod', ports.has(), accept),
           rule(ports.has(udpPort), forwarded.update(udpPort)),
         ],
         'udp-answer': noteAnswer(udp.originalDport),

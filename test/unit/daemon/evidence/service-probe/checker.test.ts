@@ -280,7 +280,8 @@ const EXCLUDED: Readonly<Record<string, Exclusion>> = {
   },
   Cilium: { settings: { view: { isCiliumNode: true } } },
   "Calico's eBPF dataplane": { settings: { ebpfProxy: 'calico' } },
-  IPVS: { settings: { view: { hasIpvs: true } } },
+  'the IPVS scheduler sh': { settings: { view: { hasIpvs: true }, ipvsSchedulers: ['sh'] } },
+  'the IPVS scheduler mh': { settings: { view: { hasIpvs: true }, ipvsSchedulers: ['rr', 'mh'] } },
   'keep_connections = false': { settings: { keepConnections: false } },
   'an owner without kube-proxy or with verify_forwarding = false': { owner: { facts: {} } },
   'an owner that is not a node': { owner: { facts: { isNonNode: true } } },
@@ -295,6 +296,17 @@ for (const [name, { service = {}, podsOn, settings, owner = {} }] of Object.entr
       cluster.series.filter((each) => each.endsWith('h1')),
       [],
     );
+  });
+
+for (const [name, settings] of Object.entries({
+  'IPVS with its default scheduler': { view: { hasIpvs: true }, ipvsSchedulers: ['rr'] },
+  'the scheduler of another program that uses IPVS': { ipvsSchedulers: ['sh'] },
+}))
+  test(`a broken owner is found despite ${name}`, async (t) => {
+    const cluster = new ProbingHosts(t, THREE);
+    Object.assign(cluster.settings, settings);
+    await afterFault(cluster);
+    assert.deepEqual(cluster.doubtsAbout('h1'), [VIP]);
   });
 
 test('a host with verify_forwarding = false neither sends nor gets probes', async (t) => {

@@ -75,6 +75,7 @@ export class ProbingHosts {
   readonly settings: {
     view?: Partial<HostView>;
     ebpfProxy?: EbpfProxy;
+    ipvsSchedulers?: readonly string[];
     keepConnections?: boolean;
     isSpread?: boolean;
     isMoveCostly?: boolean;
@@ -204,6 +205,7 @@ export class ProbingHosts {
       peers: () => election.peers,
       host: () => ({ ...this.#viewOf(name), ...settings.view }),
       ebpfProxy: () => settings.ebpfProxy,
+      ipvsSchedulers: () => settings.ipvsSchedulers ?? [],
       gossipMeta: () => this.publish(),
       event: (note: object) => void this.events.push(note as EventNote),
       logger: SILENT_LOGGER,
