@@ -23,7 +23,7 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
   const kept = keepConnectionsFeature(withAgentsView, ebpf.gate);
   const spread = spreadFeature(core, kept.probes);
   const cordon = cordonFeature(core, kept, context, ebpf.gate);
-  const ring = routedConnectionsFeature(withAgentsView, kept.probes);
+  const ring = routedConnectionsFeature(withAgentsView, kept.probes, ebpf.gate);
   const observing = observerFeature(core);
   return combineFeatures([
     servicePortsOnlyFeature(core),

@@ -5,6 +5,7 @@ export function buildGate(changes: Partial<Gate> = {}): { -readonly [Key in keyo
   return {
     isInUse: false,
     isActive: false,
+    isPending: false,
     whyUnavailable: undefined,
     mayRedirectToLocalPods: true,
     omittedServices: new Set(),
@@ -12,6 +13,9 @@ export function buildGate(changes: Partial<Gate> = {}): { -readonly [Key in keyo
     setMovedVips: () => {},
     exemptionOf: () => undefined,
     countConnections: async () => undefined,
+    carriesRing: false,
+    setRing: async () => {},
+    ringCounts: () => undefined,
     setRedirects: async () => {},
     whyNotRedirected: () => undefined,
     isUnanswered: () => false,

@@ -1,6 +1,15 @@
 import type { IfIndex } from '../../../iface/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
-import type { Ip } from '../../../lib/ip.ts';
+import type { Family, Ip } from '../../../lib/ip.ts';
+
+/** For which packets the table `lbd-ring` has a next host, or a delay. */
+export type GateRing = {
+  readonly ports: readonly { readonly ip: Ip; readonly port: number }[];
+  readonly nics: readonly { readonly ifIndex: number; readonly isDelayed: boolean }[];
+};
+
+/** The ring's packets that the gate has given to Cilium, by the names of the table's counters. */
+export type RingCounts = Readonly<Record<'delivered' | 'unknown' | 'limited', number>>;
 
 /** The eBPF program that takes TCP packets past Cilium to lbd's nftables tables (`features/ebpf`), as those tables' features use it. */
 export type Gate = {
@@ -8,6 +17,8 @@ export type Gate = {
   readonly isInUse: boolean;
   /** The gate is enabled and attached. */
   readonly isActive: boolean;
+  /** Cilium runs here, and the gate may be attached as soon as its agent has answered. */
+  readonly isPending: boolean;
   /** Why the gate is not active although it is enabled. */
   readonly whyUnavailable: string | undefined;
   /** The Services whose ports exceed the gate's limit. The same set while they do not change. */
@@ -21,6 +32,13 @@ export type Gate = {
   exemptionOf(vip: Ip): 'maglev' | 'too-large' | undefined;
   /** Counts the connections to `vips` that this host serves. Undefined if unknown. */
   countConnections(vips: ReadonlySet<Ip>): Promise<number | undefined>;
+
+  /** Whether the gate passes the ring's packets. That lasts while it is detaching, because connections may depend on it. */
+  readonly carriesRing: boolean;
+  /** Resolves when that has taken effect or has failed. Until the first call, the previous process's ring stays. */
+  setRing(family: Family, ring: GateRing): Promise<void>;
+  /** Since the gate was attached. */
+  ringCounts(family: Family): RingCounts | undefined;
 
   /** Sets the ports for which the table `lbd-dead-nodes` has rules. Resolves when that has taken effect or has failed. */
   setRedirects(ports: readonly { readonly vip: Ip; readonly port: number }[]): Promise<void>;

@@ -1,7 +1,8 @@
 /** The maps of `gate.bpf.c` and their keys. A map outlives an upgrade, so one whose entries change their meaning needs a new name. */
 
 import { ByteReader, ByteWriter } from '../../../lib/bytes.ts';
-import { familyOf, type Ip, ipFromBytes, ipToBytes, type Prefix } from '../../../lib/ip.ts';
+import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes, type Prefix } from '../../../lib/ip.ts';
+import type { RingCounts } from '../common/gate.ts';
 
 /** The most combinations of VIP, TCP port and source range. */
 export const MAX_PORTS = 65_536;
@@ -32,9 +33,14 @@ export const MAP_SPECS = {
   established: { name: 'lbd_established', type: 'hash', ...CONNECTIONS, maxEntries: MAX_ESTABLISHED },
   transient: { name: 'lbd_transient', type: 'lru', ...CONNECTIONS, maxEntries: MAX_TRANSIENT },
   clients: { name: 'lbd_clients', type: 'hash', keyBytes: 20, valueBytes: 28, maxEntries: MAX_ESTABLISHED },
+  ringPorts: { name: 'lbd_ring_ports', type: 'hash', keyBytes: PORT_KEY_BYTES, ...SETTINGS, valueBytes: 16 },
+  ringNics: { name: 'lbd_ring_nics', type: 'hash', keyBytes: 8, valueBytes: 4, maxEntries: 4 * MAX_NICS },
+  ringCounts: { name: 'lbd_ring_counts', type: 'array', keyBytes: 4, valueBytes: 24, maxEntries: 2 },
 } as const;
 
 export const CLOCKS = { now: words(0), overflowedAt: words(1) };
+export const RING_COUNTS = { v4: words(0), v6: words(1) };
+const IP_VERSIONS = { v4: 4, v6: 6 };
 const PATHS = ['cilium', 'forwarded', 'redirected'] as const;
 const FORWARDS_FROM_CLIENTS = 1;
 const FORWARDS_FROM_HOSTS = 2;
@@ -49,7 +55,7 @@ export function firstWord(value: Uint8Array | undefined): number {
 }
 
 export function portKey(vip: Ip, port: number): Uint8Array {
-  const version = familyOf(vip) === 'v4' ? 4 : 6;
+  const version = IP_VERSIONS[familyOf(vip)];
   return new ByteWriter(PORT_KEY_BYTES).bytes(addressOf(vip)).u16(port).u16Host(version).finish();
 }
 
@@ -66,9 +72,27 @@ export function movedVipKey(vip: Ip, ifIndex: number): Uint8Array {
   return new ByteWriter(MAP_SPECS.movedVips.keyBytes).bytes(portKey(vip, 0)).u32Host(ifIndex).finish();
 }
 
-/** The VIP in the key of a port or of a connection. */
+export function ringNicKey(family: Family, ifIndex: number): Uint8Array {
+  return words(IP_VERSIONS[family], ifIndex);
+}
+
+export function familyOfRingNic(key: Uint8Array): Family {
+  return firstWord(key) === IP_VERSIONS.v4 ? 'v4' : 'v6';
+}
+
+/** The family in the key of a port or of a connection. */
+export function familyOfKey(key: Uint8Array): Family {
+  return key[PORT_KEY_BYTES - 2] === IP_VERSIONS.v4 ? 'v4' : 'v6';
+}
+
+/** The VIP in such a key. */
 export function vipOfKey(key: Uint8Array): Ip | undefined {
-  return ipFromBytes(key.subarray(0, key[PORT_KEY_BYTES - 2] === 4 ? 4 : 16));
+  return ipFromBytes(key.subarray(0, familyOfKey(key) === 'v4' ? 4 : 16));
+}
+
+export function decodeRingCounts(value: Uint8Array = new Uint8Array()): RingCounts {
+  const [delivered = 0, unknown = 0, limited = 0] = Array.from(new BigUint64Array(value.buffer), Number);
+  return { delivered, unknown, limited };
 }
 
 /** When the client last sent a packet, from the value of a connection or of a client. */

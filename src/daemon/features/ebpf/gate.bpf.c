@@ -2,7 +2,7 @@
  * The gate runs on a NIC in front of Cilium's program, and chooses a path for each TCP connection to a Service port (ADR 27):
  *
  *   CILIUM      Cilium serves it. This is the default, also for every packet that the gate cannot parse.
- *   FORWARDED   It began on a previous owner. The kernel's stack gets it, and the table `lbd` forwards it.
+ *   FORWARDED   It began on another host. The kernel's stack gets it, and the table `lbd` or `lbd-ring` forwards it.
  *   REDIRECTED  It began while a node was dead. The stack gets it, and the table `lbd-dead-nodes` chooses a pod.
  *
  * A connection moves through three maps, so that a flood can evict only entries of its own kind:
@@ -23,7 +23,12 @@
 #include <linux/ipv6.h>
 #include <stdbool.h>
 
-enum map { CLOCKS, PORTS, SOURCES, MOVED_VIPS, REDIRECTS, HANDSHAKES, ESTABLISHED, TRANSIENT, CLIENTS };
+enum map {
+  CLOCKS, PORTS, SOURCES, MOVED_VIPS, REDIRECTS, HANDSHAKES, ESTABLISHED, TRANSIENT, CLIENTS,
+  RING_PORTS, RING_NICS, RING_COUNTS
+};
+/* The counters of RING_COUNTS, for the packets that the table `lbd-ring` does not get. */
+enum outcome { DELIVERED, UNKNOWN, LIMITED };
 enum path { CILIUM, FORWARDED, REDIRECTED };
 /* The entries of CLOCKS, in seconds. The helper advances NOW, and resets OVERFLOWED_AT to 0. */
 enum clock { NOW, OVERFLOWED_AT };
@@ -35,7 +40,14 @@ enum { TO_CILIUM = -1, TO_STACK = 0 };
 
 /* As in passing-rules.ts. */
 #define MAX_FORWARDED_TTL 15
+#define MIN_FORWARDED_TTL 8
 #define RETURNED_TTL 6
+/* As in ring-table.ts. */
+#define BELOW_RING_TTL 128
+#define HOME_TTL 160
+#define MAX_RING_HOSTS 16
+#define MAX_UNKNOWN_PER_S 5000
+#define FLOOD_PAUSE_MS 1000
 /* As in guard-table.ts. */
 #define REDIRECT_MARK 0x4000
 /* A port's credit runs out if fewer than four in five redirected SYNs get an answer, or if 256 are waiting for one. */
@@ -52,6 +64,8 @@ enum { TO_CILIUM = -1, TO_STACK = 0 };
 #define IP_MORE_FRAGMENTS 0x2000
 #define IP_FRAGMENT_OFFSET 0x1fff
 #define ICMP_HEADER_BYTES 8
+#define NS_PER_MS 1000000ull
+#define NS_PER_S (1000 * NS_PER_MS)
 
 #define inlined static inline __attribute__((always_inline))
 #define map_at(index)                                                                 \
@@ -66,6 +80,7 @@ enum { TO_CILIUM = -1, TO_STACK = 0 };
   (((long (*)(void *, const void *, const void *, __u64))BPF_FUNC_map_update_elem)(map_at(map), key, value, BPF_ANY) == 0)
 #define read_bytes(skb, offset, to, length) \
   (((long (*)(void *, __u32, void *, __u32))BPF_FUNC_skb_load_bytes)(skb, offset, to, length) == 0)
+#define boot_time_ns() ((__u64 (*)(void))BPF_FUNC_ktime_get_boot_ns)()
 
 /* An IPv4 address fills the first word. */
 struct address {
@@ -111,6 +126,13 @@ struct client {
 struct last_request {
   __u32 acknowledgement, seen_at;
   struct service_port service;
+};
+
+/* A port's flood limit, in the times of `boot_time_ns()`. */
+struct ring_port {
+  /* When the packets that have returned so far would have been used up at the permitted rate. */
+  __u64 drained_at;
+  __u64 flooded_until;
 };
 
 struct ip_header {
@@ -207,6 +229,49 @@ inlined enum path refresh(struct connection *connection, const struct packet *pa
   return connection->path;
 }
 
+/* ---- the ring */
+
+inlined bool is_in_ring(const struct packet *packet) {
+  return packet->ttl > BELOW_RING_TTL && packet->ttl <= HOME_TTL + MAX_RING_HOSTS;
+}
+
+inlined void count_outcome(const struct packet *packet, enum outcome outcome) {
+  const __u32 is_v6 = packet->flow.service.ip_version == 6;
+  __u64 *counts = map_get(RING_COUNTS, &is_v6);
+  if (counts) __sync_fetch_and_add(&counts[outcome], 1);
+}
+
+/* A token bucket that holds one second. CPUs that race here miss a packet or two. */
+inlined void record_return(struct ring_port *port, __u64 now) {
+  const __u64 drained_at = (port->drained_at > now ? port->drained_at : now) + NS_PER_S / MAX_UNKNOWN_PER_S;
+  if (drained_at - now <= NS_PER_S) port->drained_at = drained_at;
+  else port->flooded_until = now + FLOOD_PAUSE_MS * NS_PER_MS;
+}
+
+/*
+ * Whether the table `lbd-ring` gets a packet that this host does not know. Where the table would give up and leave it to kube-proxy,
+ * Cilium must get it, because the connection may be older than the gate. So the gate has its own copy of the table's flood limit.
+ */
+inlined bool enters_ring(const struct packet *packet) {
+  const struct {
+    __u32 ip_version, nic;
+  } key = {packet->flow.service.ip_version, packet->nic};
+  const __u32 *is_delayed = map_get(RING_NICS, &key);
+  struct ring_port *port = map_get(RING_PORTS, &packet->flow.service);
+  if (!is_delayed || !port || packet->ttl <= MIN_FORWARDED_TTL) return false;
+  /* During a delay, the table drops what it would give up. */
+  if (*is_delayed || (is_in_ring(packet) && packet->ttl > HOME_TTL)) return true;
+  const __u64 now = boot_time_ns();
+  if (is_in_ring(packet)) {
+    count_outcome(packet, UNKNOWN);
+    record_return(port, now);
+    return false;
+  }
+  if (now >= port->flooded_until) return true;
+  count_outcome(packet, LIMITED);
+  return false;
+}
+
 /* ---- decisions */
 
 inlined bool is_in_source_ranges(const struct flow *flow) {
@@ -219,7 +284,7 @@ inlined bool is_in_source_ranges(const struct flow *flow) {
 }
 
 /* Whether the table `lbd` has a host to try. A returned packet has visited them all. */
-inlined bool can_forward(const struct packet *packet) {
+inlined bool has_previous_owner(const struct packet *packet) {
   const struct service_port *service = &packet->flow.service;
   const struct {
     struct service_port vip;
@@ -228,11 +293,14 @@ inlined bool can_forward(const struct packet *packet) {
   return packet->ttl > RETURNED_TTL && map_get(MOVED_VIPS, &key);
 }
 
+inlined bool can_forward(const struct packet *packet) {
+  return has_previous_owner(packet) || enters_ring(packet);
+}
+
 /* A connection without an entry is another host's only if this host has an entry for each of its own. */
-inlined enum path path_of_unknown(const struct packet *packet) {
+inlined bool knows_own_connections(const struct packet *packet) {
   const __u32 needed = packet->ttl > MAX_FORWARDED_TTL ? FORWARDS_FROM_CLIENTS : FORWARDS_FROM_HOSTS;
-  const bool knows_all = (packet->port_flags & needed) && !read_clock(OVERFLOWED_AT);
-  return knows_all && can_forward(packet) ? FORWARDED : CILIUM;
+  return (packet->port_flags & needed) && !read_clock(OVERFLOWED_AT);
 }
 
 /*
@@ -289,6 +357,7 @@ inlined enum path path_of_segment(const struct packet *packet) {
 
   struct connection *known = map_get(ESTABLISHED, &packet->flow);
   if (belongs_to(packet, known)) {
+    if (known->path == CILIUM && is_in_ring(packet)) count_outcome(packet, DELIVERED);
     if (packet->tcp_flags & (TCP_FIN | TCP_RST)) return record_served(packet, known->path);
     record_client(packet);
     return refresh(known, packet);
@@ -297,17 +366,18 @@ inlined enum path path_of_segment(const struct packet *packet) {
   /* A packet that can reach no pod, such as one of the source filter test, is not evidence of a connection. */
   if (packet->ttl <= 1) return CILIUM;
   known = map_get(TRANSIENT, &packet->flow);
-  if (!belongs_to(packet, known)) return record_transient(packet, path_of_unknown(packet));
+  if (!belongs_to(packet, known))
+    return record_transient(packet, knows_own_connections(packet) && can_forward(packet) ? FORWARDED : CILIUM);
   if (known->path == FORWARDED) return can_forward(packet) ? refresh(known, packet) : record_transient(packet, CILIUM);
   return known->is_closing ? refresh(known, packet) : record_served(packet, known->path);
 }
 
-/* An ICMP error follows its connection, and changes no entry. */
+/* An ICMP error follows its connection, and changes no entry. The ring carries none. */
 inlined enum path path_of_error(const struct packet *packet) {
   const struct connection *known = map_get(ESTABLISHED, &packet->flow);
   if (!known) known = map_get(TRANSIENT, &packet->flow);
-  if (!known) return path_of_unknown(packet);
-  return known->path == FORWARDED && !can_forward(packet) ? CILIUM : known->path;
+  if (known && known->path != FORWARDED) return known->path;
+  return (known || knows_own_connections(packet)) && has_previous_owner(packet) ? FORWARDED : CILIUM;
 }
 
 /* ---- replies */

@@ -4,7 +4,8 @@
  */
 
 import * as z from 'zod/mini';
-import { type Ip, parseIp } from '../../../lib/ip.ts';
+import { type Family, type Ip, parseIp } from '../../../lib/ip.ts';
+import type { RingCounts } from '../common/gate.ts';
 import type { AgentSettings } from './agent-settings.ts';
 import { MAX_NICS, MAX_PORTS } from './gate-maps.ts';
 
@@ -27,6 +28,10 @@ export function requestSchema() {
     owner: z.optional(z.enum(['self', 'other'])),
     isClosed: z.optional(z.boolean()),
   });
+  const ring = z.object({
+    ports: list(z.object({ ip, port }), MAX_PORTS / 2),
+    nics: list(z.object({ ifIndex, isDelayed: z.boolean() }), MAX_NICS),
+  });
   return z.partial(
     z.object({
       nics: list(ifIndex, MAX_NICS),
@@ -34,6 +39,9 @@ export function requestSchema() {
       tracked: z.object({ services: list(service), isComplete: z.boolean() }),
       /** The keys of `last-host` in the table `lbd`. */
       movedVips: list(z.object({ ip, ifIndex })),
+      /** For which packets each family's table `lbd-ring` has rules. */
+      v4Ring: ring,
+      v6Ring: ring,
       /** The ports for which the table `lbd-dead-nodes` has rules. */
       redirects: list(z.object({ vip: ip, port })),
       /** Asks for `counts`, with the VIPs whose connections count as served. */
@@ -63,5 +71,6 @@ export type HelperReport = {
   readonly hasOverflowed?: boolean | undefined;
   /** The VIPs with a port that has run out of credit, because redirected SYNs got no answer. */
   readonly unansweredVips?: readonly Ip[] | undefined;
+  readonly ringCounts?: Readonly<Record<Family, RingCounts>> | undefined;
   readonly counts?: ConnectionCounts | undefined;
 };

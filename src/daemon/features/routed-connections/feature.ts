@@ -3,6 +3,7 @@ import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../lib/ip.t
 import { KubeProxyRules } from '../../../nft/io/kube-proxy-rules.ts';
 import { NO_STORE, TableSocket } from '../../../nft/io/table-socket.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
+import type { Gate } from '../common/gate.ts';
 import { PeerHosts } from '../common/peer-hosts.ts';
 import type { PeerProbes } from '../keep-connections/feature.ts';
 import { testFirewall } from '../keep-connections/io/test-firewall.ts';
@@ -14,11 +15,13 @@ import { ringMetrics } from './metrics.ts';
 export function routedConnectionsFeature(
   core: FeatureHost,
   probes: Pick<PeerProbes, 'addCountedVips' | 'sourceFilter'>,
+  gate: Gate,
 ): Feature & { readonly resetDelayMs: (vip: Ip) => number } {
   const controllerOf = (family: Family) =>
     new RingController({
       ...core,
       family,
+      gate,
       socket: new TableSocket(core.socket(`ring-${family}`)),
       proxyRules: new KubeProxyRules(),
       hosts: new PeerHosts(core),
@@ -29,10 +32,11 @@ export function routedConnectionsFeature(
     });
   const byFamily = { v4: controllerOf('v4'), v6: controllerOf('v6') };
   const controllers = Object.values(byFamily);
-  for (const controller of controllers)
-    core.changes.onAny(['members', 'member-missed', 'host-answers', 'kube-proxy'], () =>
-      controller.schedule(),
-    );
+  for (const controller of controllers) {
+    const schedule = () => controller.schedule();
+    core.changes.onAny(['members', 'member-missed', 'host-answers', 'kube-proxy'], schedule);
+    gate.onChange(schedule);
+  }
   probes.addCountedVips(
     (hasNoRoutes) => new Set(controllers.flatMap((each) => each.detouredVips(hasNoRoutes))),
   );

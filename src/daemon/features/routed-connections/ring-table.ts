@@ -13,6 +13,8 @@
  *
  * While a NIC is in the set `delayed`, packets that kube-proxy would get in the end are dropped (`ring-delays.ts`). The element has a
  * timeout, so that the delay ends without lbd.
+ *
+ * Beside Cilium, `gate.bpf.c` knows the connections in conntrack's place, and has the same TTLs and limits.
  */
 
 import type { IfIndex } from '../../../iface/types.ts';
@@ -77,6 +79,8 @@ export type RingRules = {
   /** This host's addresses at which it accepts the ring's packets. */
   readonly joined: readonly Ip[];
   readonly delays: readonly (Delay & { readonly remainingMs: number })[];
+  /** Cilium serves the connections, and lbd's eBPF program passes the unknown packets to this table. */
+  readonly isBehindGate?: boolean;
 };
 
 export const RING_TABLE = new TableDefinition('lbd-ring', BOTH_FAMILIES, ringTable);
@@ -109,6 +113,8 @@ function ringTable(family: Family, wanted: RingRules): Table {
   ];
   const ttlIn = (above: number, atMost: number) => all(ip.ttl.above(above), ip.ttl.atMost(atMost));
   const isOnItsWay = ttlIn(HOME_TTL, HOME_TTL + MAX_RING_HOSTS);
+  // Cilium translates the packets of its connections before this table, and conntrack may never see their replies.
+  const isUntranslated = wanted.isBehindGate ? ports.has() : [];
   const rings = wanted.rings.flatMap(({ ifIndex, peers }) =>
     peers[0] ? { isOnNic: meta.iif.is(ifIndex), peers, next: peers[0].ip } : [],
   );
@@ -148,7 +154,7 @@ function ringTable(family: Family, wanted: RingRules): Table {
           // A peer's packet is forwarded whatever its destination, because this host may not know the Service yet.
           ...peers
             .toReversed()
-            .map(({ mac }) => rule(isOnNic, isOnItsWay, ll.saddr.is(mac), goto('forwarded'))),
+            .map(({ mac }) => rule(isOnNic, isOnItsWay, ll.saddr.is(mac), isUntranslated, goto('forwarded'))),
           rule(isOnNic, ports.has(), goto('service')),
         ]),
         // A ring that has lost all its peers has no rule above.

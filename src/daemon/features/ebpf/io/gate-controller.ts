@@ -3,7 +3,7 @@ import type { Move } from '../../../../election/effects.ts';
 import { hasCilium } from '../../../../iface/host/ebpf-proxy.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import { isSameSet } from '../../../../lib/comparison.ts';
-import { type Ip, parseIp } from '../../../../lib/ip.ts';
+import { type Family, type Ip, parseIp } from '../../../../lib/ip.ts';
 import type { TableWriter } from '../../../../nft/io/installed-tables.ts';
 import { KernelQueue } from '../../../../nft/io/kernel-queue.ts';
 import { SimpleTable } from '../../../../nft/io/simple-table.ts';
@@ -13,8 +13,8 @@ import type { Controller } from '../../../controllers/controller.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { EbpfStatus, Problem } from '../../../types.ts';
-import type { Gate } from '../../common/gate.ts';
-import type { VipPlace } from '../gate-maps.ts';
+import type { Gate, GateRing, RingCounts } from '../../common/gate.ts';
+import { MAX_NICS, type VipPlace } from '../gate-maps.ts';
 import {
   type GateView,
   gateProblems,
@@ -78,6 +78,8 @@ export class GateController implements Controller, Gate {
   #failures = { count: 0, reason: '', atMs: 0 };
   #status: EbpfStatus | undefined;
   #published: unknown;
+  /** The agent has answered, or the helper keeps failing. It changes only together with `#status`. */
+  #isSettled = false;
 
   constructor(options: GateControllerOptions) {
     this.#options = options;
@@ -158,6 +160,10 @@ export class GateController implements Controller, Gate {
     return this.#status?.state === 'attached';
   }
 
+  get isPending(): boolean {
+    return this.#needsHelper && !this.#isSettled;
+  }
+
   get whyUnavailable(): string | undefined {
     return this.isActive ? undefined : this.#status?.reason;
   }
@@ -181,6 +187,21 @@ export class GateController implements Controller, Gate {
     if (isDeepStrictEqual(movedVips, this.#wanted.movedVips)) return;
     this.#wanted = { ...this.#wanted, movedVips };
     this.#queue.scheduleNow();
+  }
+
+  get carriesRing(): boolean {
+    return this.isForwarding || this.#status?.state === 'detaching';
+  }
+
+  async setRing(family: Family, { ports, nics }: GateRing): Promise<void> {
+    const [part, ring] = [`${family}Ring` as const, { ports, nics: nics.slice(0, MAX_NICS) }];
+    if (isDeepStrictEqual(ring, this.#wanted[part])) return;
+    this.#wanted = { ...this.#wanted, [part]: ring };
+    if (this.isInUse) await this.#queue.enqueue(() => this.#sync());
+  }
+
+  ringCounts(family: Family): RingCounts | undefined {
+    return this.#report?.ringCounts?.[family];
   }
 
   get omittedServices(): ReadonlySet<ServiceKey> {
@@ -318,6 +339,7 @@ export class GateController implements Controller, Gate {
     const { logger } = this.#options;
     const [before, status] = [this.#status, gateStatus(this.#view)];
     this.#status = status;
+    this.#isSettled = this.#report?.agent !== undefined || this.#failures.count >= MAX_FAILURES;
     if (!isDeepStrictEqual(status, before)) {
       if (status?.state === 'attached') logger.info({ nics: status.nics.join(', ') }, 'ebpf.attached');
       else if (status?.state === 'detaching') logger.info({}, 'ebpf.detaching');
@@ -325,7 +347,14 @@ export class GateController implements Controller, Gate {
         logger.info({ reason: status?.reason }, 'ebpf.detached');
       else logger.warn({ reason: status.reason }, 'ebpf.unavailable');
     }
-    const published = [status, this.isInUse, this.isForwarding, this.#report?.agent, this.#omitted];
+    const published = [
+      status,
+      this.isPending,
+      this.isInUse,
+      this.isForwarding,
+      this.#report?.agent,
+      this.#omitted,
+    ];
     if (isDeepStrictEqual(published, this.#published)) return;
     this.#published = published;
     for (const listener of this.#listeners) listener();

@@ -1,18 +1,24 @@
 import { closeSync } from 'node:fs';
-import type { Ip } from '../../../../lib/ip.ts';
+import type { Family, Ip } from '../../../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../../../lib/steps.ts';
 import { EbpfMap } from '../../../../sys/ebpf.ts';
+import type { GateRing, RingCounts } from '../../common/gate.ts';
 import {
   CLOCKS,
   decodeConnection,
   decodePort,
+  decodeRingCounts,
   FIRST_CREDIT,
+  familyOfKey,
+  familyOfRingNic,
   firstWord,
   MAP_SPECS,
   MAX_IDLE_S,
   movedVipKey,
   nextPortValue,
   portKey,
+  RING_COUNTS,
+  ringNicKey,
   seenAtOf,
   sourceKey,
   TRIAL_CREDIT,
@@ -72,13 +78,15 @@ export class GateState {
     this.#byName.clocks.set(CLOCKS.now, words(nowS));
   }
 
-  apply({ tracked, movedVips, redirects }: HelperRequest): void {
+  apply({ tracked, movedVips, v4Ring, v6Ring, redirects }: HelperRequest): void {
     if (tracked !== undefined) this.#track(tracked);
     if (movedVips !== undefined)
       reconcile(
         this.#byName.movedVips,
         movedVips.map(({ ip, ifIndex }) => [movedVipKey(ip, ifIndex), present]),
       );
+    if (v4Ring !== undefined) this.#setRing('v4', v4Ring);
+    if (v6Ring !== undefined) this.#setRing('v6', v6Ring);
     if (redirects !== undefined)
       reconcile(
         this.#byName.redirects,
@@ -113,6 +121,11 @@ export class GateState {
     return entries.flatMap(([key, credit]) =>
       firstWord(credit) > TRIAL_CREDIT ? [] : (vipOfKey(key) ?? []),
     );
+  }
+
+  get ringCounts(): Readonly<Record<Family, RingCounts>> {
+    const countsOf = (family: Family) => decodeRingCounts(this.#byName.ringCounts.get(RING_COUNTS[family]));
+    return { v4: countsOf('v4'), v6: countsOf('v6') };
   }
 
   *count(servedVips: ReadonlySet<Ip | undefined>): Steps<ConnectionCounts> {
@@ -154,6 +167,20 @@ export class GateState {
     return firstWord(this.#byName.clocks.get(CLOCKS.overflowedAt));
   }
 
+  #setRing(family: Family, { ports, nics }: GateRing): void {
+    const noFlood = new Uint8Array(MAP_SPECS.ringPorts.valueBytes);
+    reconcile(
+      this.#byName.ringPorts,
+      ports.map(({ ip, port }) => [portKey(ip, port), (flood) => flood ?? noFlood]),
+      (key) => familyOfKey(key) === family,
+    );
+    reconcile(
+      this.#byName.ringNics,
+      nics.map(({ ifIndex, isDelayed }) => [ringNicKey(family, ifIndex), () => words(Number(isDelayed))]),
+      (key) => familyOfRingNic(key) === family,
+    );
+  }
+
   #track({ services, isComplete }: TrackedPorts): void {
     const ports = services.flatMap((service) => service.ports.map((port) => ({ service, port })));
     const sources = ports.flatMap(({ service, port }) =>
@@ -161,20 +188,24 @@ export class GateState {
         (range): WantedEntry => [sourceKey(service.vip, port, range), present],
       ),
     );
-    reconcile(this.#byName.sources, sources, isComplete);
+    reconcile(this.#byName.sources, sources, () => isComplete);
     reconcile(
       this.#byName.ports,
       ports.map(({ service, port }) => [
         portKey(service.vip, port),
         (old) => nextPortValue(old, service, this.#nowS),
       ]),
-      isComplete,
+      () => isComplete,
     );
   }
 }
 
-/** Writes the entries that differ, then deletes all others if `wanted` is complete. */
-function reconcile(map: EbpfMap, wanted: readonly WantedEntry[], isComplete = true): void {
+/** Writes the entries that differ, then deletes the others for which `wanted` is complete. */
+function reconcile(
+  map: EbpfMap,
+  wanted: readonly WantedEntry[],
+  isComplete = (_key: Uint8Array) => true,
+): void {
   const existing = new Map(map.entries().map((entry) => [textOf(entry[0]), entry]));
   const wantedByKey = new Map(wanted.map((entry) => [textOf(entry[0]), entry]));
   for (const [text, [key, nextValue]] of wantedByKey) {
@@ -182,5 +213,5 @@ function reconcile(map: EbpfMap, wanted: readonly WantedEntry[], isComplete = tr
     const value = nextValue(old);
     if (old === undefined || Buffer.compare(old, value) !== 0) map.set(key, value);
   }
-  if (isComplete) for (const [text, [key]] of existing) if (!wantedByKey.has(text)) map.delete(key);
+  for (const [text, [key]] of existing) if (!wantedByKey.has(text) && isComplete(key)) map.delete(key);
 }

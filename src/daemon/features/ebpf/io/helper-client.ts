@@ -11,6 +11,8 @@ import { readJsonLines } from './json-lines.ts';
 
 /** Includes the start of the helper on a busy host. */
 const TIMEOUT_MS = 10_000;
+/** A request omits these while they are the same objects. */
+const LARGE_PARTS = ['tracked', 'movedVips', 'v4Ring', 'v6Ring'] as const;
 
 type Session = {
   readonly socket: Socket;
@@ -39,13 +41,9 @@ export class HelperClient {
     this.#session ??= this.#connect();
     const { socket, reports, lastRequest } = this.#session;
     this.#session.lastRequest = request;
-    // Omit the large parts while they are the same objects.
-    const { tracked, movedVips, ...rest } = request;
-    const changes = {
-      ...(tracked !== lastRequest.tracked && { tracked }),
-      ...(movedVips !== lastRequest.movedVips && { movedVips }),
-    };
-    socket.write(`${JSON.stringify({ ...rest, ...changes })}\n`);
+    const changes = { ...request };
+    for (const part of LARGE_PARTS) if (request[part] === lastRequest[part]) changes[part] = undefined;
+    socket.write(`${JSON.stringify(changes)}\n`);
     const timer = setTimeout(() => socket.destroy(), TIMEOUT_MS);
     const report = await reports.next().catch(() => undefined);
     clearTimeout(timer);

@@ -89,6 +89,7 @@ export class Helper {
       nics: this.#ingress.nics,
       hasOverflowed: state?.hasOverflowed,
       unansweredVips: state?.unansweredVips,
+      ringCounts: state?.ringCounts,
       counts:
         request.count && (state ? yield* state.count(new Set(request.count)) : { served: 0, dependent: 0 }),
     };

@@ -1,8 +1,8 @@
 /**
  * Keeps this host in the rings of one IP family. Other hosts send it packets as soon as it gossips `ringAddresses`, so the order matters:
  *
- *   join    test the firewall, install the rules, gossip, advertise the routes
- *   leave   gossip, wait for the other hosts, remove the rules
+ *   join    test the firewall, install the rules, open the gate beside Cilium, gossip, advertise the routes
+ *   leave   gossip, wait for the other hosts, close the gate, remove the rules
  */
 
 import type { Peer, Peers } from '../../../../election/peers.ts';
@@ -20,13 +20,15 @@ import type { FeatureHost } from '../../../controllers/feature.ts';
 import { problem } from '../../../messages/problems/problem.ts';
 import { type PlannedVip, routedVipsOf, type VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem, RingStatus } from '../../../types.ts';
-import { EBPF_BYPASS_TEXT } from '../../common/ebpf-proxies.ts';
+import { bypassText } from '../../common/ebpf-proxies.ts';
+import type { Gate } from '../../common/gate.ts';
 import { addressesOf, peersByNic } from '../../common/nic-peers.ts';
 import type { PeerHosts } from '../../common/peer-hosts.ts';
 import type { PeerProbes } from '../../keep-connections/feature.ts';
 import type { testFirewall } from '../../keep-connections/io/test-firewall.ts';
 import { delaysResets } from '../../keep-connections/reset-delay.ts';
 import { FILTER_TEXT, isFilteredTo } from '../../keep-connections/source-filter/types.ts';
+import { gateRingOf } from '../behind-gate.ts';
 import { RingDelays } from '../ring-delays.ts';
 import { RingPresence, ringOf } from '../ring-members.ts';
 import { MAX_RING_HOSTS, type Ring, type RingRules } from '../ring-table.ts';
@@ -54,6 +56,10 @@ export type RingOptions = Pick<
   | 'now'
 > & {
   readonly family: Family;
+  readonly gate: Pick<
+    Gate,
+    'isPending' | 'carriesRing' | 'setRing' | 'ringCounts' | 'exemptionOf' | 'whyUnavailable'
+  >;
   readonly socket: RingSocket;
   readonly proxyRules: Pick<KubeProxyRules, 'exist' | 'close'>;
   readonly hosts: Pick<PeerHosts, 'watch' | 'isReachable' | 'missesProbes'>;
@@ -165,7 +171,17 @@ export class RingController implements Controller {
   }
 
   get packets(): Readonly<RingDriver['packets']> {
-    return this.#driver.packets;
+    const { gate, family } = this.#options;
+    const [own, { delivered = 0, unknown = 0, limited = 0 } = {}] = [
+      this.#driver.packets,
+      gate.ringCounts(family),
+    ];
+    return {
+      forwarded: own.forwarded,
+      delivered: own.delivered + delivered,
+      unknown: own.unknown + unknown,
+      limited: own.limited + limited,
+    };
   }
 
   /** The hosts that share a ring with this one, including itself. Empty without a ring. */
@@ -206,6 +222,8 @@ export class RingController implements Controller {
     if (!this.#isEnabled || !this.#vips?.some(({ ip }) => ip === vip)) return undefined;
     if (!this.#ports.values().some(({ ip }) => ip === vip))
       return { hosts: [], reason: 'the ring has no TCP port of a Service at this VIP' };
+    if (this.#options.gate.exemptionOf(vip) === 'too-large')
+      return { hosts: [], reason: "its ports exceed the limit of lbd's eBPF program" };
     const reason = this.#whyNotKept() ?? (this.hosts.length === 0 ? 'there is no other host' : undefined);
     return { hosts: this.hosts, ...(reason && { reason }) };
   }
@@ -241,10 +259,11 @@ export class RingController implements Controller {
   }
 
   #whyUnsupported(): string | undefined {
-    const { currentConfig, ebpfProxy } = this.#options;
+    const { currentConfig, ebpfProxy, gate } = this.#options;
     if (currentConfig().gossip === undefined) return 'this host has no [gossip]';
+    if (gate.carriesRing) return undefined;
     const proxy = ebpfProxy();
-    if (proxy !== undefined) return EBPF_BYPASS_TEXT[proxy];
+    if (proxy !== undefined) return bypassText(proxy, gate.whyUnavailable);
     return this.#lacksProxy ? 'kube-proxy does not run on this host' : undefined;
   }
 
@@ -272,7 +291,7 @@ export class RingController implements Controller {
 
   async #sync(): Promise<void> {
     const { services, hosts, family, sleep, lacksKubeProxy, proxyRules } = this.#options;
-    const isStarting = this.#isStarting;
+    const [isStarting, isGatePending] = [this.#isStarting, this.#options.gate.isPending];
     this.#updatePoll();
     // Until gossip has found the other hosts, the previous process knew better.
     if (this.#isEnabled && isStarting && this.#isInherited) return;
@@ -288,15 +307,23 @@ export class RingController implements Controller {
       hosts.watch(`${family} ring`, new Set(), 'all');
     }
     if (this.#setJoined(this.#joined.filter((ip) => wanted.joined.includes(ip)))) await sleep(LEAVE_MS);
+    await this.#install(wanted);
+    this.#setJoined(this.#driver.installed?.joined ?? []);
+    this.#updatePoll();
+    if (!this.#isEnabled || this.hosts.length > 0 || (!isStarting && !isGatePending && vips.some(mayStay)))
+      this.#releaseRoutes();
+  }
+
+  async #install(wanted: RingRules): Promise<void> {
+    const { gate, family } = this.#options;
+    const before = this.#isInherited ? wanted : (this.#driver.installed ?? NO_RULES);
+    await gate.setRing(family, gateRingOf(wanted, before));
     // A host that restarts while its only peer is silent knows no ring, but must still delay its resets.
     if (wanted.joined.length === 0 && wanted.delays.length === 0) {
       await this.#driver.remove();
       this.#lifecycle.record(undefined);
     } else if (!this.#lifecycle.isBackingOff) this.#lifecycle.record(await this.#driver.set(wanted));
-    this.#setJoined(this.#driver.installed?.joined ?? []);
-    this.#updatePoll();
-    if (!this.#isEnabled || this.hosts.length > 0 || (!isStarting && vips.some(mayStay)))
-      this.#releaseRoutes();
+    await gate.setRing(family, gateRingOf(this.#driver.installed ?? NO_RULES));
   }
 
   #updatePoll(): void {
@@ -308,7 +335,7 @@ export class RingController implements Controller {
   }
 
   async #wantedRules(members: Peers): Promise<RingRules> {
-    const { host, family, testFirewall } = this.#options;
+    const { host, family, testFirewall, gate } = this.#options;
     const self = members.get(this.#self);
     const ownIps = (self ? addressesOf(self) : [])
       .map(({ ip }) => ip)
@@ -342,7 +369,13 @@ export class RingController implements Controller {
     this.#neighbours = [...neighbours];
     this.#isFiltered = isFiltered;
     const usable = this.#usableRings(rings);
-    return { ports: this.#ports, rings: usable, joined: [...joined].sort(), delays: this.#delaysOf(usable) };
+    return {
+      ports: this.#ports,
+      rings: usable,
+      joined: [...joined].sort(),
+      delays: this.#delaysOf(usable),
+      isBehindGate: gate.carriesRing,
+    };
   }
 
   #delaysOf(rings: readonly Ring[]): RingRules['delays'] {

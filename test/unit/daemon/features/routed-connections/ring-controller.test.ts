@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { parseConfig } from '../../../../../src/config/parse.ts';
+import type { Gate } from '../../../../../src/daemon/features/common/gate.ts';
 import {
   MAX_JOIN_MS,
   RingController,
@@ -24,6 +25,7 @@ import { instant } from '../../../../../src/lib/time.ts';
 import { factsOf } from '../../../../../src/placement/facts/facts.ts';
 import { buildConfig } from '../../../builders/config.ts';
 import { buildElection, learn, type MemberFields, segmentAt } from '../../../builders/election.ts';
+import { buildGate } from '../../../builders/gate.ts';
 import { prefix } from '../../../iface/routed-kernel.ts';
 import { DMZ, labelled, settled } from '../../plan/routed-cluster.ts';
 
@@ -73,6 +75,7 @@ async function start(t: TestContext, overrides: Partial<RingOptions> = {}) {
     services: () =>
       new Map(plan.addresses.flatMap(({ services }) => services.map((key) => serviceOf(key, 1)))),
     ebpfProxy: () => undefined,
+    gate: buildGate(),
     lacksKubeProxy: () => false,
     proxyRules: { exist: async () => false, close: async () => {} },
     logger: SILENT_LOGGER,
@@ -182,6 +185,63 @@ for (const [name, overrides, reason] of EXCLUDED)
     assert.deepEqual([ring.joined, ring.holdsRoutes, calls.includes('change')], [[], false, false]);
     assert.match(problem(), reason);
   });
+
+const BESIDE_CILIUM = { ebpfProxy: () => 'cilium' as const, lacksKubeProxy: () => true };
+
+/** A gate that notes each new setting, and whether the table had rules then. */
+function notingGate(t: TestContext, changes: Partial<Gate> = {}) {
+  const installed = t.mock.getter(RingDriver.prototype, 'installed');
+  const steps: string[] = [];
+  const gate = buildGate({
+    async setRing(_family, { ports, nics: [nic] }) {
+      const state = ports.length === 0 || nic === undefined ? 'closed' : nic.isDelayed ? 'delayed' : 'open';
+      const rules = installed.mock.calls.at(-1)?.result;
+      const step = `${state} ${rules === undefined ? 'without rules' : `with ${rules.delays.length} delays`}`;
+      if (step !== steps.at(-1)) steps.push(step);
+    },
+    ...changes,
+  });
+  return { gate, steps };
+}
+
+test('beside Cilium, the gate opens after the table, delays before it, and closes before it', async (t) => {
+  const { gate, steps } = notingGate(t, { carriesRing: true });
+  const { ring, world, sync } = await start(t, { ...BESIDE_CILIUM, gate });
+  world.missesProbes = true;
+  await sync();
+  await ring.leave();
+  assert.deepEqual(steps, [
+    'closed without rules',
+    'open with 0 delays',
+    'delayed with 0 delays',
+    'delayed with 1 delays',
+    'closed with 1 delays',
+    'closed without rules',
+  ]);
+});
+
+test("a restart leaves the previous process's gate open", async (t) => {
+  inherit(t, 2, []);
+  const { gate, steps } = notingGate(t, { carriesRing: true });
+  await start(t, { ...BESIDE_CILIUM, gate });
+  assert.deepEqual(steps, ['open without rules', 'open with 0 delays']);
+});
+
+test('routes wait for a gate that is about to be attached', async (t) => {
+  const gate = buildGate({ isPending: true });
+  const { ring, sync } = await start(t, { ...BESIDE_CILIUM, gate });
+  assert.equal(ring.holdsRoutes, true);
+  Object.assign(gate, { isPending: false, carriesRing: true });
+  assert.deepEqual([await sync(), ring.holdsRoutes], ['h1,h2', false]);
+});
+
+test('a host without the gate says why that is off', async (t) => {
+  const { ring } = await start(t, {
+    ...BESIDE_CILIUM,
+    gate: buildGate({ whyUnavailable: 'it needs Linux 6.6' }),
+  });
+  assert.equal(ring.resetReason, "lbd's eBPF program is unavailable: it needs Linux 6.6");
+});
 
 test('where the ring cannot work by default, only a drain says so', async (t) => {
   const { ring, problem } = await start(t, {

@@ -1,0 +1,65 @@
+/** The gate's part in the ring, with crafted packets. */
+
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import { MIN_FORWARDED_TTL } from '../../../../src/daemon/features/common/passing-rules.ts';
+import { MAX_UNKNOWN_PER_S } from '../../../../src/daemon/features/routed-connections/ring-table.ts';
+import { BOTH_FAMILIES, type Family } from '../../../../src/lib/ip.ts';
+import { ADDRESSES, flood, host } from './gated-host.ts';
+import { ACK, NIC, NO_EBPF } from './packets.ts';
+
+const [ON_ITS_WAY, RETURNED] = [{ ttl: 161 }, { ttl: 160 }];
+
+function ringHost(t: TestContext, family: Family) {
+  const gate = host(t, family, {});
+  const ports = [80, 443].map((port) => ({ ip: ADDRESSES[family].vip, port }));
+  const setRing = (isDelayed = false, ifIndex = NIC) =>
+    gate.state.apply({ [`${family}Ring`]: { ports, nics: [{ ifIndex, isDelayed }] } });
+  gate.state.apply({ movedVips: [] });
+  setRing();
+  return { ...gate, setRing };
+}
+
+for (const family of BOTH_FAMILIES) {
+  test(`${family}: a packet goes on until a host knows it, or else to the first host's Cilium`, {
+    skip: NO_EBPF,
+  }, (t) => {
+    const { open, send, state } = ringHost(t, family);
+    assert.equal(open(1), 'cilium cilium');
+    assert.deepEqual([send(1, ACK, ON_ITS_WAY), send(2, ACK, ON_ITS_WAY)], ['cilium', 'stack']);
+    assert.deepEqual([send(3, ACK), send(3, ACK, RETURNED), send(3, ACK)], ['stack', 'cilium', 'cilium']);
+    assert.equal(send(4, ACK, { ttl: MIN_FORWARDED_TTL }), 'cilium');
+    assert.deepEqual(state.ringCounts[family], { delivered: 1, unknown: 1, limited: 0 });
+  });
+
+  test(`${family}: during a delay, Cilium gets no packet that it could reset`, { skip: NO_EBPF }, (t) => {
+    const { send, setRing } = ringHost(t, family);
+    setRing(true);
+    assert.deepEqual([send(1, ACK), send(1, ACK, RETURNED)], ['stack', 'stack']);
+    setRing(false);
+    assert.equal(send(1, ACK), 'stack', 'its host may have returned');
+  });
+
+  test(`${family}: only the ring's own settings close it, and it carries no ICMP error`, {
+    skip: NO_EBPF,
+  }, (t) => {
+    const { send, state, setRing, tooBig } = ringHost(t, family);
+    state.apply({ movedVips: [], [family === 'v4' ? 'v6Ring' : 'v4Ring']: { ports: [], nics: [] } });
+    assert.deepEqual([send(1, ACK), tooBig(1), tooBig(2)], ['stack', 'cilium', 'cilium']);
+    setRing(false, NIC + 1);
+    assert.equal(send(1, ACK), 'cilium');
+  });
+}
+
+test('packets that return in a flood stop the rounds of their port only', { skip: NO_EBPF }, (t) => {
+  const gate = ringHost(t, 'v4');
+  flood(gate, 2 * MAX_UNKNOWN_PER_S, gate.frame(9, ACK), gate.frame(10, ACK, ON_ITS_WAY));
+  assert.equal(gate.send(1, ACK), 'stack', 'packets that find their host are no flood');
+  flood(gate, 10 * MAX_UNKNOWN_PER_S, gate.frame(11, ACK, RETURNED));
+  gate.setRing();
+  assert.deepEqual(
+    [gate.send(2, ACK), gate.send(3, ACK, ON_ITS_WAY), gate.send(4, ACK, { port: 443 })],
+    ['cilium', 'stack', 'stack'],
+  );
+  assert.equal(gate.state.ringCounts.v4.limited, 1);
+});
