@@ -463,6 +463,8 @@ export type MemberFault = {
   readonly forwardingFault?: string;
   /** The member's kube-proxy has been down for longer than a restart takes. */
   readonly isKubeProxyDown?: true;
+  /** The same for the cilium-agent that replaces it. */
+  readonly isCiliumAgentDown?: true;
   /** Services get no answer to probes through the member, but do through another host. */
   readonly failsProbes?: true;
   /** The member cannot reach the pods of one namespace, which other hosts can. */

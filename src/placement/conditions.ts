@@ -274,7 +274,7 @@ export const CONDITIONS = {
     vips: 'service',
     host: ({ facts }) => facts.kubeProxy === 'down',
     flaw: 'risky',
-    text: () => 'its kube-proxy has exited or is unhealthy',
+    text: () => 'its kube-proxy or cilium-agent has exited or is unhealthy',
   },
   /** This also holds for a host that keeps its VIPs. */
   'no-new-flows': {

@@ -56,6 +56,7 @@ export function buildFeatureHost(
     forwardedSinceBoot: () => hostWatches.forwarding.couldForward,
     ebpfProxy: () => ebpfProxyOf(network.observed().links.values(), hostWatches.forwarding.lacksProxy),
     lacksKubeProxy: () => hostWatches.forwarding.lacksProxy,
+    ciliumAgent: hostWatches.forwarding,
     checkStates: () => checks.addressChecks.advertised(),
   };
 }

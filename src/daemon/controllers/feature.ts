@@ -10,6 +10,7 @@ import type { Event } from '../../layer2-coordinator/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { OwnFacts } from '../../placement/facts/facts.ts';
 import type { AddressCheckState, Proof } from '../../placement/types.ts';
+import type { ForwardingWatch } from '../evidence/forwarding-test/forwarding-watch.ts';
 import type { ProbeFacts } from '../evidence/forwarding-test/probe-facts.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
@@ -57,6 +58,7 @@ export type FeatureHost = Pick<
     readonly ebpfProxy: () => EbpfProxy | undefined;
     /** Whether kube-proxy is absent from this host; false while lbd does not know yet. */
     readonly lacksKubeProxy: () => boolean;
+    readonly ciliumAgent: Pick<ForwardingWatch, 'watchAgent' | 'isAgentDown'>;
     /** Sends an event to `Layer2Coordinator`, the state machine that runs the election and this host's layer 2 VIPs. */
     readonly dispatch: (event: Event) => void;
     /** Gossips this host's metadata. Call this when the result of the feature's `facts()` hook has changed. */

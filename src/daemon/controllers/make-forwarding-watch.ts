@@ -37,6 +37,7 @@ export function makeForwardingWatch(context: Context, cluster: ClusterSubsystem,
     lastProxySync: (family) => kubeProxy.lastSync(family),
     hasOtherProxy: () =>
       ebpfProxyOf(links(), true) !== undefined || links().some(({ name }) => name === KUBE_ROUTER_LINK),
+    hasOnlyCilium: () => ebpfProxyOf(links(), true) === 'cilium',
     proxyMode: () => kubeProxy.lastMode,
     seesProxyRules: async (family, isKubeProxyAbsent) =>
       (ebpfProxyOf(links(), isKubeProxyAbsent) ?? ipvsProxyOf(links())) !== undefined || rules.exist(family),

@@ -24,12 +24,14 @@ export function absenceText(member: MemberStatus): string | undefined {
 export function faultTexts({
   forwardingFault,
   isKubeProxyDown,
+  isCiliumAgentDown,
   failsProbes,
   missesPods,
 }: MemberFault): readonly string[] {
   return [
     ...(forwardingFault === undefined ? [] : [`cannot forward traffic: ${forwardingFault}`]),
     ...(isKubeProxyDown ? ['its kube-proxy is down'] : []),
+    ...(isCiliumAgentDown ? ['its cilium-agent is down'] : []),
     ...(failsProbes ? ['Services do not answer probes through it'] : []),
     ...(missesPods ? ['cannot reach some pods'] : []),
   ];

@@ -34,7 +34,8 @@ export class MemberFaults {
     const downMs = now - (this.#proxyDownSince.get(name) ?? now);
     return {
       ...(faults.length > 0 && { forwardingFault: faults.join(', and ') }),
-      ...(downMs >= OUTAGE_AFTER_MS && { isKubeProxyDown: true }),
+      ...(downMs >= OUTAGE_AFTER_MS &&
+        (facts.hasCiliumProxy ? { isCiliumAgentDown: true } : { isKubeProxyDown: true })),
       ...(failsProbes(facts) && !facts.hasFullConntrack && { failsProbes: true }),
       ...(facts.missesTenantPods && { missesPods: true }),
     };

@@ -139,13 +139,15 @@ export function memberFaultProblems(
   members: readonly (MemberFault & { readonly name: string })[],
 ): readonly Problem[] {
   const failing = members.filter(({ forwardingFault }) => forwardingFault !== undefined);
-  const withoutProxy = members.filter(({ isKubeProxyDown }) => isKubeProxyDown);
+  const withoutProxy = members.filter((member) => member.isKubeProxyDown || member.isCiliumAgentDown);
   const withoutPods = members.filter(({ missesPods }) => missesPods);
   return [
     ...problemList(failing, ({ name, forwardingFault = '' }) =>
       problem('member-not-forwarding', { host: name, reason: forwardingFault }),
     ),
-    ...problemList(withoutProxy, ({ name }) => problem('member-kube-proxy-down', { host: name })),
+    ...problemList(withoutProxy, ({ name, isCiliumAgentDown }) =>
+      problem('member-kube-proxy-down', { host: name, variant: isCiliumAgentDown ? 'cilium' : '' }),
+    ),
     ...problemList(withoutPods, ({ name }) => problem('member-pods-unreachable', { host: name })),
   ];
 }

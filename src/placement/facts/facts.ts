@@ -95,7 +95,7 @@ export const CHOICES = {
   forwardingV6: { id: 71, values: FORWARDING_STATES },
   lastTestV4: { id: 72, values: TEST_RESULTS },
   lastTestV6: { id: 73, values: TEST_RESULTS },
-  /** The kube-proxy process, whose rules outlive it. `down`: it has exited or is unhealthy. Absent if the member has none. */
+  /** kube-proxy or the cilium-agent in its place, whose rules outlive it. `down`: it has exited or is unhealthy. Absent without one. */
   kubeProxy: { id: 74, values: ['healthy', 'down'] },
   /** The member's rules for previous owners: the two steps of a stop, or `new` from a start without rules until it owns a VIP. */
   previousOwnerRules: { id: 80, values: ['leaving', 'ended', 'new'] },

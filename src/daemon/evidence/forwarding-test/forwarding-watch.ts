@@ -22,6 +22,7 @@ import { FamilyTest, type FamilyTestOptions } from './family-test.ts';
 import { ProbeFacts } from './probe-facts.ts';
 import { bootTargetsOf, subjectOf, type Targets } from './probe-targets.ts';
 import { ProxyOutage, type ProxyOutageOptions } from './proxy-outage.ts';
+import type { AgentHealth } from './proxy-state.ts';
 import { ProxyWatch, type ProxyWatchOptions } from './proxy-watch.ts';
 import type { SavedForwarding } from './saved-forwarding.ts';
 import { type Peer, Witness, witnessedPeers } from './witness.ts';
@@ -48,6 +49,8 @@ export type ForwardingWatchOptions = BootPhaseOptions &
     readonly lacksNode: () => boolean | undefined;
     readonly isApiServerLost: () => boolean;
     readonly queryHealth: () => Promise<ProxyHealth | 'silent'>;
+    /** Whether the host has Cilium's links, and none of another proxy. */
+    readonly hasOnlyCilium: () => boolean;
     /** Finds targets for test connections, and the pods that other hosts ask about. */
     readonly findTargets: (isRequested?: (subject: string) => boolean) => Promise<Targets>;
     /** Whether this host can keep the VIP and give up others: it holds it on layer 2, or the VIP has a route of its own. */
@@ -61,6 +64,7 @@ export type ForwardingWatchOptions = BootPhaseOptions &
 /** Finds out whether this host can forward the traffic of Services, and gossips the result. See docs/internals/forwarding.md. */
 export class ForwardingWatch {
   readonly probeFacts = new ProbeFacts(() => this.#publish());
+  #agentHealth: () => AgentHealth | undefined = () => undefined;
   readonly #options: ForwardingWatchOptions;
   readonly #kubeProxy: ProxyWatch;
   readonly #conntrack: ConntrackWatch;
@@ -146,6 +150,16 @@ export class ForwardingWatch {
     return this.#published.lacksProxy;
   }
 
+  /** Sets the source of what is known about a cilium-agent that replaces kube-proxy. lbd itself may not ask it. */
+  watchAgent(health: () => AgentHealth | undefined): void {
+    this.#agentHealth = health;
+  }
+
+  /** Whether that agent has been silent for longer than a restart takes. */
+  get isAgentDown(): boolean {
+    return this.#outage.isOfAgent && this.#outage.isLasting;
+  }
+
   get facts(): OwnFacts {
     return this.#published.facts;
   }
@@ -170,7 +184,8 @@ export class ForwardingWatch {
       if (this.#isShortOfEntries) return [];
       return test.warnings.problems(() => members()?.peers ?? [], now());
     });
-    return this.#outage.isLasting ? [...ofTests, problem('kube-proxy-down', {})] : ofTests;
+    const variant = this.#outage.isOfAgent ? 'cilium' : '';
+    return this.#outage.isLasting ? [...ofTests, problem('kube-proxy-down', { variant })] : ofTests;
   }
 
   /** Repeats the test, unless it has just run. Returns undefined if the test is off or has not begun after a boot. */
@@ -274,6 +289,7 @@ export class ForwardingWatch {
         this.#tests.some(({ proxy }) => proxy.seesRules) ||
         members.peers.some(({ facts }) => facts.kubeProxy === 'healthy'),
       isUrgent: requested.length > 0 || this.#conntrack.explainsFailures,
+      agent: this.#kubeProxy.isAbsent && this.#options.hasOnlyCilium() ? this.#agentHealth() : undefined,
     });
     this.#publish();
     const signs = [isApiServerLost(), node()?.ready, node()?.networkUnavailable];

@@ -4,7 +4,7 @@ import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../lib/ip.t
 import { after, type Instant, instant } from '../../../lib/time.ts';
 import type { OwnFacts } from '../../../placement/facts/facts.ts';
 import type { EndpointsByFamily } from './proxied-endpoints.ts';
-import type { ProxyFinding, ProxyState } from './proxy-state.ts';
+import type { AgentHealth, ProxyFinding, ProxyState } from './proxy-state.ts';
 import { isLastingOutage, nextProxyState } from './proxy-state.ts';
 import type { ProxyWatch } from './proxy-watch.ts';
 import type { SavedForwarding } from './saved-forwarding.ts';
@@ -14,6 +14,8 @@ import { WrittenRules } from './written-rules.ts';
 const CHECK_EVERY_MS = 10_000;
 /** How often lbd reads the metrics of a kube-proxy that runs during an outage. */
 const SCRAPE_EVERY_MS = 1_000;
+/** A change may have been this old at the agent's last answer, and still be unwritten. It also covers lbd's own delay in seeing it. */
+const AGENT_LAG_MS = 3_000;
 
 export type ProxyOutageOptions = {
   readonly now: () => Instant;
@@ -30,14 +32,17 @@ type Situation = {
   /** Whether kube-proxy's rules are still in the kernel, or it runs on another host. Otherwise it may have been uninstalled. */
   readonly isStillUsed: boolean;
   readonly isUrgent: boolean;
+  /** Undefined unless Cilium has taken kube-proxy's place. */
+  readonly agent: AgentHealth | undefined;
 };
 
-/** Notices a kube-proxy that has exited or no longer writes its rules. The rules keep working until Services or endpoints change. */
+/** Notices a kube-proxy or cilium-agent that has exited or no longer writes its rules. These work until Services or endpoints change. */
 export class ProxyOutage {
   readonly #options: ProxyOutageOptions;
   readonly #kubeProxy: ProxyWatch;
   readonly #rules: Readonly<Record<Family, WrittenRules>>;
   #state: ProxyState;
+  #isOfAgent = false;
   #checkAt = instant(0);
   #checkedEndpoints: EndpointsByFamily | undefined;
 
@@ -54,7 +59,8 @@ export class ProxyOutage {
   /** Endpoints change too often to save each time. So without an outage, they are saved only when lbd exits. */
   saved(isExiting: boolean): SavedForwarding['proxyOutage'] {
     const state = this.#state;
-    if (state.kind !== 'down' && !(isExiting && this.#kubeProxy.hasProxy)) return undefined;
+    if (state.kind !== 'down' && !(isExiting && (this.#kubeProxy.hasProxy || this.#isOfAgent)))
+      return undefined;
     const { v4, v6 } = this.#rules;
     return {
       sinceMs: state.kind === 'down' ? Math.round(state.since) : undefined,
@@ -66,6 +72,11 @@ export class ProxyOutage {
 
   get fact(): OwnFacts['kubeProxy'] {
     return this.#state.kind === 'absent' ? undefined : this.#state.kind;
+  }
+
+  /** Whether the state is that of cilium-agent. */
+  get isOfAgent(): boolean {
+    return this.#isOfAgent;
   }
 
   /** Whether kube-proxy has been down for longer than a restart takes. */
@@ -88,13 +99,34 @@ export class ProxyOutage {
     return fairOrder(vips, familyOf);
   }
 
-  async check({ endpoints, isStillUsed, isUrgent }: Situation): Promise<void> {
+  async check(situation: Situation): Promise<void> {
+    const { endpoints, agent } = situation;
+    if (this.#state.kind === 'healthy' && endpoints !== undefined)
+      for (const family of BOTH_FAMILIES)
+        this.#rules[family].remember(endpoints[family], this.#options.now());
+    // The outage that the previous process has saved lasts until the agent answers.
+    const isInherited = this.#state.kind === 'down' && !this.#kubeProxy.hasProxy;
+    this.#isOfAgent = agent !== undefined && (agent.kind !== 'unknown' || isInherited);
+    if (agent !== undefined && this.#isOfAgent) this.#followAgent(agent, endpoints);
+    else await this.#queryKubeProxy(situation);
+  }
+
+  /** The helper asks the agent only every few seconds. So a change since its last answer may already count as written. */
+  #followAgent(agent: AgentHealth, endpoints: EndpointsByFamily | undefined): void {
+    if (agent.kind === 'silent' && this.#state.kind === 'healthy')
+      for (const family of BOTH_FAMILIES)
+        this.#rules[family].rewindTo(after(agent.answeredAt, -AGENT_LAG_MS));
+    const health = agent.kind === 'answering' ? 'healthy' : 'absent';
+    const finding = { health, rules: undefined, isReplaced: () => false } as const;
+    this.#state = nextProxyState(this.#state, finding, this.#options.now());
+    this.#updateRules(endpoints);
+  }
+
+  async #queryKubeProxy({ endpoints, isStillUsed, isUrgent }: Situation): Promise<void> {
     const { now, queryHealth, hasOtherProxy } = this.#options;
     const wasDown = this.#state.kind === 'down';
     const { hasProxy } = this.#kubeProxy;
     if (!wasDown && !hasProxy) this.#state = { kind: 'absent' };
-    if (this.#state.kind === 'healthy' && endpoints !== undefined)
-      for (const family of BOTH_FAMILIES) this.#rules[family].remember(endpoints[family], now());
     // A check right after a change shows whether kube-proxy was still there to see it.
     const hasChanged = endpoints !== undefined && endpoints !== this.#checkedEndpoints;
     const isDue = isUrgent || hasChanged || now() >= this.#checkAt;
@@ -104,7 +136,10 @@ export class ProxyOutage {
     if (health === 'unhealthy' || (wasDown && health === 'healthy')) await this.#readSyncs(health, endpoints);
     const isReplaced = () => hasOtherProxy() || !(hasProxy || isStillUsed);
     this.#state = nextProxyState(this.#state, { health, rules: this.#kubeProxy.rules, isReplaced }, now());
-    if (health === 'unknown' && this.#state.kind !== 'down') return;
+    if (health !== 'unknown' || this.#state.kind === 'down') this.#updateRules(endpoints);
+  }
+
+  #updateRules(endpoints: EndpointsByFamily | undefined): void {
     for (const family of BOTH_FAMILIES) {
       if (this.#state.kind !== 'down') this.#rules[family].assumeCurrent(endpoints?.[family]);
       else if (endpoints !== undefined) this.#rules[family].compareWith(endpoints[family]);

@@ -1,5 +1,5 @@
 /**
- * The state of kube-proxy on this host. Each check asks for its health, and gets one of these findings. Pure.
+ * The state of kube-proxy on this host, or of the cilium-agent that replaces it. Each check asks for its health, and gets one of these findings. Pure.
  *
  *   state     writes its rules   is replaced   unknown                             anything else
  *   absent    healthy            absent        absent                              down
@@ -17,6 +17,10 @@ export const OUTAGE_AFTER_MS = 25_000;
 
 export type ProxyState =
   { readonly kind: 'absent' | 'healthy' } | { readonly kind: 'down'; readonly since: Instant };
+
+/** What the eBPF helper knows of the cilium-agent that replaces kube-proxy. `unknown`: it has had no answer yet, so the agent may not. */
+export type AgentHealth =
+  { readonly kind: 'unknown' | 'answering' } | { readonly kind: 'silent'; readonly answeredAt: Instant };
 
 export type ProxyFinding = {
   /** `unknown`: this host cannot open connections. That may also have caused the last few findings. */

@@ -57,7 +57,7 @@ export class WrittenRules {
     this.#sync = { atS: sync.atS, keepsUp };
     const hasWritten = before === undefined ? !sync.isBehind : keepsUp;
     if (hasWritten) this.endpoints = endpoints;
-    else if (before === undefined && isUnhealthy) this.#rewindTo(after(now, -sync.ageMs));
+    else if (before === undefined && isUnhealthy) this.rewindTo(after(now, -sync.ageMs));
   }
 
   /** Updates `isStale` during an outage. */
@@ -74,7 +74,7 @@ export class WrittenRules {
   }
 
   /** Takes back the changes that came after kube-proxy's last write. A change that may have come before it counts as written. */
-  #rewindTo(writtenAt: Instant): void {
+  rewindTo(writtenAt: Instant): void {
     const version = this.#history.find(({ lastSeenAt }) => lastSeenAt >= writtenAt);
     if (version !== undefined) this.endpoints = version.endpoints;
   }

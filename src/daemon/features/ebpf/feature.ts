@@ -16,6 +16,7 @@ export function ebpfFeature(
   core.changes.onAny(['claims', 'vips-changed'], () => gate.onOwnersChange());
   core.changes.on('moves', (moves) => gate.recordMoves(moves));
   gate.onChange(core.gossipMeta);
+  core.ciliumAgent.watchAgent(() => gate.agentHealth);
   return {
     gate,
     ebpfProxy: () => (gate.isProxyReplaced ? 'cilium' : core.ebpfProxy()),

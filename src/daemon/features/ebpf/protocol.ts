@@ -64,6 +64,8 @@ export type ConnectionCounts = {
 export type HelperReport = {
   /** The agent's last answer, which stays in force while the agent restarts. */
   readonly agent?: AgentSettings | undefined;
+  /** The result of the last query, if one has ended. `answeredAtS` is in seconds since the boot, and 0 if this helper has had no answer. */
+  readonly lastQuery?: { readonly isAnswered: boolean; readonly answeredAtS: number } | undefined;
   /** Why there is no answer from the agent, or why the gate is missing from a NIC. */
   readonly error?: string | undefined;
   readonly nics: readonly number[];

@@ -10,6 +10,7 @@ type Phrase = (hosts: string) => string;
 
 const cannotForward: Phrase = (hosts) => `${hosts} cannot forward traffic`;
 const lacksProxy: Phrase = (hosts) => `kube-proxy is down on ${hosts}`;
+const lacksAgent: Phrase = (hosts) => `cilium-agent is down on ${hosts}`;
 const missesPods: Phrase = (hosts) => `${hosts} cannot reach some pods`;
 const failsVip: Phrase = (hosts) => `a VIP fails on ${hosts}`;
 
@@ -24,10 +25,11 @@ const PHRASES: { readonly [Code in ProblemCode]?: Phrase } = {
 };
 
 /** A problem of the cluster is about a Service or a VIP. If it names a host as well, that host is at fault. */
-function phraseOf({ code }: Problem): Phrase | undefined {
+function phraseOf({ code, args }: Problem): Phrase | undefined {
   const kind = kindOf(code);
   if (kind?.scope === 'cluster' && kind.subjects?.includes('host')) return failsVip;
-  return kind && PHRASES[code as ProblemCode];
+  const phrase = kind && PHRASES[code as ProblemCode];
+  return phrase === lacksProxy && args?.['variant'] === 'cilium' ? lacksAgent : phrase;
 }
 
 export function isInHeadline(problem: Problem): boolean {

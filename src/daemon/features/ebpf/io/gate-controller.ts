@@ -4,6 +4,7 @@ import { hasCilium } from '../../../../iface/host/ebpf-proxy.ts';
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import { isSameSet } from '../../../../lib/comparison.ts';
 import { type Family, type Ip, parseIp } from '../../../../lib/ip.ts';
+import { instant } from '../../../../lib/time.ts';
 import type { TableWriter } from '../../../../nft/io/installed-tables.ts';
 import { KernelQueue } from '../../../../nft/io/kernel-queue.ts';
 import { SimpleTable } from '../../../../nft/io/simple-table.ts';
@@ -11,6 +12,7 @@ import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
+import type { AgentHealth } from '../../../evidence/forwarding-test/proxy-state.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { EbpfStatus, Problem } from '../../../types.ts';
 import type { Gate, GateRing, RingCounts } from '../../common/gate.ts';
@@ -171,6 +173,16 @@ export class GateController implements Controller, Gate {
   /** Whether cilium-agent says that it handles Services. A kube-proxy may run beside it. */
   get isProxyReplaced(): boolean {
     return this.#report?.agent?.replacesKubeProxy === true;
+  }
+
+  /** Undefined if the agent does not handle Services, or if no helper asks it. */
+  get agentHealth(): AgentHealth | undefined {
+    const { agent, lastQuery } = this.#report ?? {};
+    if (!this.#needsHelper || this.#failures.count >= MAX_FAILURES || agent?.replacesKubeProxy === false)
+      return undefined;
+    if (agent === undefined || lastQuery === undefined) return { kind: 'unknown' };
+    const answeredAt = instant(lastQuery.answeredAtS * 1_000);
+    return lastQuery.isAnswered ? { kind: 'answering' } : { kind: 'silent', answeredAt };
   }
 
   get mayRedirectToLocalPods(): boolean {

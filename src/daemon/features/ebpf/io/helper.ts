@@ -41,6 +41,7 @@ export class Helper {
   #state: GateState | undefined;
   #agent: AgentSettings | undefined;
   #agentError: string | undefined;
+  #lastQuery: HelperReport['lastQuery'];
   #failure: { readonly text: string; readonly atS: number; readonly delayS: number } | undefined;
   #wanted: HelperRequest = {};
   #shelved = '';
@@ -59,11 +60,13 @@ export class Helper {
   }
 
   async pollAgent(): Promise<void> {
-    const { readEnabled, queryAgent } = this.#options;
+    const { readEnabled, queryAgent, nowS } = this.#options;
     const enabled = this.#agent === undefined ? readEnabled() : undefined;
     const answer = enabled?.ok === false ? enabled : await queryAgent();
     if (answer.ok) this.#agent = answer.value;
     else this.#agentError = answer.error;
+    const answeredAtS = answer.ok ? nowS() : (this.#lastQuery?.answeredAtS ?? 0);
+    this.#lastQuery = { isAnswered: answer.ok, answeredAtS };
   }
 
   /** Calls must not overlap. */
@@ -85,6 +88,7 @@ export class Helper {
     }
     return {
       agent: this.#agent,
+      lastQuery: this.#lastQuery,
       error: this.#agent === undefined ? this.#agentError : this.#failure?.text,
       nics: this.#ingress.nics,
       hasOverflowed: state?.hasOverflowed,

@@ -5,6 +5,7 @@ import type { TestContext } from 'node:test';
 import { ForwardingWatch } from '../../../../../src/daemon/evidence/forwarding-test/forwarding-watch.ts';
 import { findTargets } from '../../../../../src/daemon/evidence/forwarding-test/probe-targets.ts';
 import type { PodRoute } from '../../../../../src/daemon/evidence/forwarding-test/probes.ts';
+import type { AgentHealth } from '../../../../../src/daemon/evidence/forwarding-test/proxy-state.ts';
 import { SAVED_FORWARDING } from '../../../../../src/daemon/evidence/forwarding-test/saved-forwarding.ts';
 import { Eligibility } from '../../../../../src/election/ownership/eligibility.ts';
 import { endpointSliceItem, nodeItem, serviceItem } from '../../../../../src/kube/objects.ts';
@@ -76,6 +77,8 @@ const HEALTHY = {
   /** It has queued a change since then. */
   isKubeProxyBehind: true,
   hasCilium: false,
+  /** What the eBPF helper reports of cilium-agent. */
+  agent: undefined as AgentHealth | undefined,
   /** How much of its conntrack table is in use, from 0 to 1. */
   conntrackShare: 0.1,
   /** Called for each flow that it opens. */
@@ -279,6 +282,7 @@ export class ForwardingCluster {
         isBehind: host.isKubeProxyBehind,
       }),
       hasOtherProxy: () => host.hasCilium,
+      hasOnlyCilium: () => host.hasCilium,
       proxyMode: () => 'iptables',
       seesProxyRules: async () => host.hasRules && !host.hidesRules,
       // Calico withdraws the routes to a dead node.
@@ -312,6 +316,8 @@ export class ForwardingCluster {
     previous?.close();
     [this.watches[index], this.#facts[index]] = [watch, factsOf(watch.facts)];
     this.#t.after(() => watch.close());
+    // The last release lacks this method.
+    if ('watchAgent' in watch) watch.watchAgent(() => host.agent);
     watch.start();
   }
 
