@@ -24,7 +24,7 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
   const spread = spreadFeature(core, kept.probes);
   const cordon = cordonFeature(core, kept, context, ebpf.gate);
   const ring = routedConnectionsFeature(withAgentsView, kept.probes, ebpf.gate);
-  const observing = observerFeature(core);
+  const observing = observerFeature(core, ebpf.gate);
   return combineFeatures([
     servicePortsOnlyFeature(core),
     ebpf,
@@ -38,7 +38,8 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
     mtuRelayFeature(core),
     bgpMigrationFeature(core),
     serviceProbeFeature(
-      core,
+      withAgentsView,
+      ebpf.gate,
       observing.observer,
       ({ kind }, users) =>
         (cordon.moveCost?.(users) ?? (kind === 'routed' ? ring : kept).connectionLoss?.()) === undefined,

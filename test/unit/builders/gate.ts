@@ -16,6 +16,8 @@ export function buildGate(changes: Partial<Gate> = {}): { -readonly [Key in keyo
     carriesRing: false,
     setRing: async () => {},
     ringCounts: () => undefined,
+    sightings: async () => [],
+    usesDsr: () => false,
     setRedirects: async () => {},
     whyNotRedirected: () => undefined,
     isUnanswered: () => false,

@@ -15,25 +15,29 @@ import type { Target } from './types.ts';
 /** The IPVS schedulers that choose a pod by a hash of the client's IP. */
 const SOURCE_HASH_SCHEDULERS: readonly string[] = ['sh', 'mh'];
 
-/** The probe is tested with all modes of kube-proxy. This host's dataplane stands for that of the cluster. */
+const NO_GATE = "Cilium handles Services, and without lbd's eBPF program nothing shows what clients get";
+
+/** The probe is tested with Cilium and all modes of kube-proxy. This host's dataplane stands for that of the cluster. */
 export function whyNotInCluster(
-  { isCiliumNode, hasIpvs }: Pick<HostView, 'isCiliumNode' | 'hasIpvs'>,
+  { hasIpvs }: Pick<HostView, 'hasIpvs'>,
   ebpfProxy: EbpfProxy | undefined,
+  hasGate: boolean,
   ipvsSchedulers: () => readonly string[],
 ): string | undefined {
-  // Cilium may handle Services even while kube-proxy runs.
-  const proxy = isCiliumNode ? 'cilium' : ebpfProxy;
-  if (proxy !== undefined) return untestedWith(proxyName(proxy));
+  if (ebpfProxy === 'cilium') return hasGate ? undefined : NO_GATE;
+  if (ebpfProxy !== undefined) return `the probe is not tested with ${proxyName(ebpfProxy)}`;
   const scheduler = hasIpvs
     ? ipvsSchedulers().find((name) => SOURCE_HASH_SCHEDULERS.includes(name))
     : undefined;
   return scheduler && reachSamePodWith(`the IPVS scheduler ${scheduler}`);
 }
 
-export function whyNotService(service: Service, vip: Ip): string | undefined {
+export function whyNotService(service: Service, vip: Ip, usesDsr: boolean): string | undefined {
   if (service.isSticky) return reachSamePodWith('sessionAffinity');
   if (isIgnoredByKubeProxy(service.labels) || hasProxyMode(service, vip))
     return 'kube-proxy has no rules for this Service';
+  if (usesDsr && service.externalTrafficPolicy !== 'Local')
+    return "with Cilium's DSR, the answer comes from the pod's node, which may be the sender itself";
   return undefined;
 }
 
@@ -41,10 +45,10 @@ export function whyNotService(service: Service, vip: Ip): string | undefined {
 export function whyNotHost({ liveness, facts }: Pick<Peer, 'liveness' | 'facts'>): string | undefined {
   if (liveness !== 'runs') return 'its lbd does not answer';
   if (facts.isNonNode) return 'it is not a node';
-  if (facts.hasCiliumProxy) return untestedWith(proxyName('cilium'));
+  if (facts.hasCiliumProxy && !facts.hasEbpfGate) return NO_GATE;
   // The forwarding test gossips this fact, so `verify_forwarding = false` removes it.
   if (facts.kubeProxy === undefined)
-    return 'lbd has found no kube-proxy there, or verify_forwarding is false';
+    return 'lbd has found no kube-proxy or cilium-agent there, or verify_forwarding is false';
   return undefined;
 }
 
@@ -62,6 +66,20 @@ export function whyNotThrough(
   return undefined;
 }
 
+/**
+ * Why probes that a host loses count only while its clients fail too. Cilium's policies take a probe for a node's packet if the pod is
+ * on the probed node, but for one from `world` after the tunnel. So a policy that admits only `world` makes a sound node look broken.
+ */
+export function whyOnlyWithClients(
+  { node, facts }: Pick<Peer, 'node' | 'facts'>,
+  { service, nodes }: Target,
+): string | undefined {
+  const hasAllPods = service.externalTrafficPolicy !== 'Local' && nodes.size === 1 && nodes.has(node);
+  return facts.hasEbpfGate && hasAllPods
+    ? "it has all the pods, so a policy of Cilium's may refuse only the probes through it"
+    : undefined;
+}
+
 export function whyNotFrom(source: Ip, { sourceRanges }: Service): string | undefined {
   const isAdmitted = sourceRanges?.some((range) => prefixContains(range, source)) ?? true;
   return isAdmitted ? undefined : `loadBalancerSourceRanges exclude ${source}`;
@@ -69,8 +87,4 @@ export function whyNotFrom(source: Ip, { sourceRanges }: Service): string | unde
 
 function reachSamePodWith(cause: string): string {
   return `with ${cause}, all probes through a host would reach the same pod`;
-}
-
-function untestedWith(proxy: string): string {
-  return `the probe is not tested with ${proxy}`;
 }

@@ -1,4 +1,5 @@
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
+import type { Gate } from '../../features/common/gate.ts';
 import type { Observer } from '../../features/common/observer.ts';
 import { problemList } from '../../messages/problems/problem.ts';
 import { Failures, failureProblem, probeMetrics } from './failures.ts';
@@ -20,10 +21,11 @@ import { Targets } from './targets.ts';
  */
 export function serviceProbeFeature(
   core: FeatureHost,
+  gate: Gate,
   observer: Observer,
   movesAtNoCost: ClientWatchOptions['movesAtNoCost'],
 ): Feature {
-  const targets = new Targets({ ...core, ipvsSchedulers: ipvsSchedulerReader(core.now) });
+  const targets = new Targets({ ...core, gate, ipvsSchedulers: ipvsSchedulerReader(core.now) });
   const records = new PortRecords();
   const prober = new Prober(core.logger);
   const probes = new HostProbes({ ...core, targets, prober });

@@ -8,6 +8,7 @@ import { fail, ok, type Result } from '../../../lib/result.ts';
 import { ListIndex } from '../../../lib/reuse/list-index.ts';
 import { hashText } from '../../../placement/rendezvous.ts';
 import type { FeatureHost } from '../../controllers/feature.ts';
+import type { Gate } from '../../features/common/gate.ts';
 import { constraintsOf } from '../../plan/routed-vips.ts';
 import type { PlannedVip, VipPlan } from '../../plan/vip-plan.ts';
 import { whyNotFrom, whyNotHost, whyNotInCluster, whyNotService, whyNotThrough } from './exclusions.ts';
@@ -22,7 +23,10 @@ const MAX_VIPS_PER_TURN = 256;
 export type TargetSources = Pick<
   FeatureHost,
   'config' | 'services' | 'endpointSlices' | 'election' | 'peers' | 'host' | 'ebpfProxy' | 'currentConfig'
-> & { readonly ipvsSchedulers: () => readonly string[] };
+> & {
+  readonly ipvsSchedulers: () => readonly string[];
+  readonly gate: Pick<Gate, 'usesDsr'>;
+};
 
 export function probedPortsOf({ key, ports }: Service, ip: Ip): readonly ServicePortAt[] {
   const tcpPorts = ports.filter(({ protocol }) => protocol === 'TCP');
@@ -78,12 +82,12 @@ export class Targets {
 
   /** The port as a target of probes, or why none can go to it. */
   targetOf({ service: key, ip, port }: ServicePortAt): Result<Target, string> {
-    const { services, endpointSlices } = this.#sources;
+    const { services, endpointSlices, gate } = this.#sources;
     const [vip, service] = [this.vipAt(ip), services().get(key)];
     const servicePort = service?.ports.find((each) => each.protocol === 'TCP' && each.port === port);
     if (!vip?.services.includes(key) || service === undefined || servicePort === undefined)
       return fail(`lbd does not serve TCP port ${port} of ${key} at ${ip}`);
-    const exclusion = this.#whyNotInCluster() ?? whyNotService(service, ip);
+    const exclusion = this.#whyNotInCluster() ?? whyNotService(service, ip, gate.usesDsr(service));
     if (exclusion !== undefined) return fail(exclusion);
     const family = FAMILY_NAMES[familyOf(ip)];
     const pods = slicesByService(endpointSlices())(key).flatMap(({ addressType, ports, ready = [] }) => {
@@ -219,7 +223,7 @@ export class Targets {
 
   #whyNotInCluster(): string | undefined {
     const { host, ebpfProxy, ipvsSchedulers } = this.#sources;
-    return whyNotInCluster(host(), ebpfProxy(), ipvsSchedulers);
+    return whyNotInCluster(host(), ebpfProxy(), this.#self()?.facts.hasEbpfGate === true, ipvsSchedulers);
   }
 
   #self(): Peer | undefined {

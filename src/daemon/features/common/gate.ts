@@ -11,6 +11,19 @@ export type GateRing = {
 /** The ring's packets that the gate has given to Cilium, by the names of the table's counters. */
 export type RingCounts = Readonly<Record<'delivered' | 'unknown' | 'limited', number>>;
 
+export const SIGHTING_KINDS = ['unanswered', 'answered', 'probed'] as const;
+/** Without `only`, it asks for all TCP ports. */
+export type SightingQuery = {
+  readonly kind: (typeof SIGHTING_KINDS)[number];
+  readonly only?: { readonly ip: Ip; readonly port: number } | undefined;
+};
+export type GateSighting = {
+  readonly ip: Ip;
+  readonly port: number;
+  readonly ageMs: number;
+  readonly attempts: number;
+};
+
 /** The eBPF program that takes TCP packets past Cilium to lbd's nftables tables (`features/ebpf`), as those tables' features use it. */
 export type Gate = {
   /** Packets may be coming through the gate. Unlike `isActive`, this is also true just after a restart, and while it is detaching. */
@@ -39,6 +52,11 @@ export type Gate = {
   setRing(family: Family, ring: GateRing): Promise<void>;
   /** Since the gate was attached. */
   ringCounts(family: Family): RingCounts | undefined;
+
+  /** What the gate has seen of clients' handshakes, as the observer's sets of the same names have it. Empty if the helper fails. */
+  sightings(query: SightingQuery): Promise<readonly GateSighting[]>;
+  /** Whether the Service's replies leave from the pod's node (DSR). */
+  usesDsr(service: Service): boolean;
 
   /** Sets the ports for which the table `lbd-dead-nodes` has rules. Resolves when that has taken effect or has failed. */
   setRedirects(ports: readonly { readonly vip: Ip; readonly port: number }[]): Promise<void>;

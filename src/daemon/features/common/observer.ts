@@ -9,6 +9,15 @@ export type VipPort = { readonly ip: Ip; readonly protocol: number; readonly por
 /** `attempts` is 0 for an answer. */
 export type PortSighting = VipPort & { readonly at: Instant; readonly attempts: number };
 
+/** For how long the kernel remembers what it has seen on a port. `observer-table.ts` says what each name means. */
+export const PORT_TIMEOUTS_MS = {
+  unanswered: 10_000,
+  answered: 70_000,
+  quiet: 200,
+  probed: 5_000,
+  forwarded: 3_000,
+};
+
 export function vipPortKey({ ip, protocol, port }: VipPort): string {
   return `${ip} ${protocol} ${port}`;
 }

@@ -9,6 +9,7 @@ export const MAX_PORTS = 65_536;
 export const MAX_ESTABLISHED = 262_144;
 export const MAX_HANDSHAKES = 65_536;
 const MAX_TRANSIENT = 65_536;
+const MAX_ATTEMPTS = 16_384;
 export const MAX_NICS = 64;
 /** How long the gate remembers an idle connection. Cilium's default is 8,000 s (`bpf-ct-timeout-service-tcp`). */
 export const MAX_IDLE_S = 3 * 60 * 60;
@@ -21,6 +22,7 @@ const PORT_KEY_BYTES = 20;
 /** Twice the limit, because new entries are added before old ones are deleted. */
 const SETTINGS = { maxEntries: 2 * MAX_PORTS, valueBytes: 4 };
 const CONNECTIONS = { keyBytes: 40, valueBytes: 12 };
+const SIGHTINGS = { type: 'hash', keyBytes: PORT_KEY_BYTES, ...SETTINGS, valueBytes: 8 } as const;
 
 /** In the order of `enum map`. Add new maps at the end, so that an upgrade keeps the others. */
 export const MAP_SPECS = {
@@ -36,6 +38,10 @@ export const MAP_SPECS = {
   ringPorts: { name: 'lbd_ring_ports', type: 'hash', keyBytes: PORT_KEY_BYTES, ...SETTINGS, valueBytes: 16 },
   ringNics: { name: 'lbd_ring_nics', type: 'hash', keyBytes: 8, valueBytes: 4, maxEntries: 4 * MAX_NICS },
   ringCounts: { name: 'lbd_ring_counts', type: 'array', keyBytes: 4, valueBytes: 24, maxEntries: 2 },
+  unanswered: { name: 'lbd_unanswered', ...SIGHTINGS },
+  answered: { name: 'lbd_answered', ...SIGHTINGS },
+  probed: { name: 'lbd_probed', ...SIGHTINGS },
+  attempts: { name: 'lbd_attempts', type: 'lru', keyBytes: 20, valueBytes: 24, maxEntries: MAX_ATTEMPTS },
 } as const;
 
 export const CLOCKS = { now: words(0), overflowedAt: words(1) };
@@ -88,6 +94,16 @@ export function familyOfKey(key: Uint8Array): Family {
 /** The VIP in such a key. */
 export function vipOfKey(key: Uint8Array): Ip | undefined {
   return ipFromBytes(key.subarray(0, familyOfKey(key) === 'v4' ? 4 : 16));
+}
+
+export function portOfKey(key: Uint8Array): number {
+  return new ByteReader(key.subarray(PORT_KEY_BYTES - 4)).u16();
+}
+
+/** The map has only the lower 32 bits of a time. The sighting may be newer than `nowMs`. */
+export function decodeSighting(value: Uint8Array, nowMs: number) {
+  const reader = new ByteReader(value);
+  return { ageMs: Math.max(0, (nowMs - reader.u32Host()) | 0), attempts: reader.u32Host() };
 }
 
 export function decodeRingCounts(value: Uint8Array = new Uint8Array()): RingCounts {

@@ -12,6 +12,8 @@
  *
  * A second program, `replies`, runs on egress. It only observes the server's SYN-ACK, FIN and RST.
  *
+ * Both also note for each port whether its clients are answered, as observer-table.ts does beside kube-proxy.
+ *
  * gate-maps.ts has the same maps, layouts and constants. Run "make ebpf" after a change. The program is loaded without CAP_PERFMON, so
  * the verifier accepts no uninitialised stack memory.
  */
@@ -25,7 +27,7 @@
 
 enum map {
   CLOCKS, PORTS, SOURCES, MOVED_VIPS, REDIRECTS, HANDSHAKES, ESTABLISHED, TRANSIENT, CLIENTS,
-  RING_PORTS, RING_NICS, RING_COUNTS
+  RING_PORTS, RING_NICS, RING_COUNTS, UNANSWERED, ANSWERED, PROBED, ATTEMPTS
 };
 /* The counters of RING_COUNTS, for the packets that the table `lbd-ring` does not get. */
 enum outcome { DELIVERED, UNKNOWN, LIMITED };
@@ -48,6 +50,9 @@ enum { TO_CILIUM = -1, TO_STACK = 0 };
 #define MAX_RING_HOSTS 16
 #define MAX_UNKNOWN_PER_S 5000
 #define FLOOD_PAUSE_MS 1000
+/* As in observer.ts. */
+#define UNANSWERED_MS 10000
+#define QUIET_MS 200
 /* As in guard-table.ts. */
 #define REDIRECT_MARK 0x4000
 /* A port's credit runs out if fewer than four in five redirected SYNs get an answer, or if 256 are waiting for one. */
@@ -64,6 +69,7 @@ enum { TO_CILIUM = -1, TO_STACK = 0 };
 #define IP_MORE_FRAGMENTS 0x2000
 #define IP_FRAGMENT_OFFSET 0x1fff
 #define ICMP_HEADER_BYTES 8
+#define TCP_HEADER_WORDS 5
 #define NS_PER_MS 1000000ull
 #define NS_PER_S (1000 * NS_PER_MS)
 
@@ -128,6 +134,17 @@ struct last_request {
   struct service_port service;
 };
 
+/* The value of a port in UNANSWERED, ANSWERED and PROBED. */
+struct sighting {
+  __u32 at_ms, attempts;
+};
+
+/* ATTEMPTS finds a client's SYN without its VIP, for the same reason as CLIENTS. */
+struct attempt {
+  __u32 sequence;
+  struct service_port service;
+};
+
 /* A port's flood limit, in the times of `boot_time_ns()`. */
 struct ring_port {
   /* When the packets that have returned so far would have been used up at the permitted rate. */
@@ -153,6 +170,8 @@ struct packet {
   struct flow flow;
   __u32 sequence, acknowledgement, nic, now, port_flags;
   __u8 tcp_flags, ttl;
+  /* Clients send TCP options, but lbd's probes and most scanners do not. */
+  bool has_options;
 };
 
 /* ---- connections */
@@ -227,6 +246,45 @@ inlined enum path refresh(struct connection *connection, const struct packet *pa
   connection->seen_at = packet->now;
   if (packet->tcp_flags & (TCP_FIN | TCP_RST)) connection->is_closing = true;
   return connection->path;
+}
+
+/* ---- whether clients are answered */
+
+inlined __u32 boot_time_ms(void) {
+  return boot_time_ns() / NS_PER_MS;
+}
+
+/* After an answer, a port's handshakes change no map for a moment. So a busy port costs little. */
+inlined bool is_quiet(const struct service_port *service, __u32 now_ms) {
+  const struct sighting *answer = map_get(ANSWERED, service);
+  return answer && now_ms - answer->at_ms < QUIET_MS;
+}
+
+inlined void note_attempt(const struct packet *syn) {
+  const struct service_port *service = &syn->flow.service;
+  const struct sighting first = {boot_time_ms(), 1};
+  if (!syn->has_options) (void)map_set(PROBED, service, &first);
+  if (is_quiet(service, first.at_ms)) return;
+  const struct client client = client_of(&syn->flow);
+  const struct attempt attempt = {syn->sequence, *service};
+  (void)map_set(ATTEMPTS, &client, &attempt);
+  if (!syn->has_options) return;
+  struct sighting *earlier = map_get(UNANSWERED, service);
+  if (earlier && first.at_ms - earlier->at_ms < UNANSWERED_MS) __sync_fetch_and_add(&earlier->attempts, 1);
+  else (void)map_set(UNANSWERED, service, &first);
+}
+
+inlined void note_answer(const struct service_port *service) {
+  const struct sighting answer = {boot_time_ms(), 0};
+  if (is_quiet(service, answer.at_ms)) return;
+  (void)map_set(ANSWERED, service, &answer);
+  map_delete(UNANSWERED, service);
+}
+
+inlined void note_syn_ack(const struct packet *reply) {
+  const struct client client = client_of(&reply->flow);
+  const struct attempt *attempt = map_get(ATTEMPTS, &client);
+  if (attempt && reply->acknowledgement - attempt->sequence < HANDSHAKE_WINDOW) note_answer(&attempt->service);
 }
 
 /* ---- the ring */
@@ -327,6 +385,7 @@ inlined enum path path_of_syn(const struct packet *packet) {
   const struct connection *open = map_get(ESTABLISHED, &packet->flow);
   const bool is_late_copy = open && open->sequence - packet->sequence < HANDSHAKE_WINDOW;
   if (is_late_copy) return open->path;
+  if (!(packet->tcp_flags & TCP_ACK)) note_attempt(packet);
   const struct connection *earlier = map_get(HANDSHAKES, &packet->flow);
   const bool is_repeated = earlier && earlier->sequence == packet->sequence;
   const bool has_redirect_failed = is_repeated && earlier->path == REDIRECTED;
@@ -344,9 +403,12 @@ inlined bool ends_handshake(const struct packet *packet, const struct connection
 
 inlined enum path finish_handshake(const struct packet *packet, struct connection *handshake) {
   const enum path path = handshake->path;
-  /* The SYN-ACK may have left by a NIC without the gate. */
+  /* The SYN-ACK may have left by a NIC without the gate, or by another node. */
   record_answer(packet, handshake);
-  if (!(packet->tcp_flags & TCP_RST)) record_served(packet, path);
+  if (!(packet->tcp_flags & TCP_RST)) {
+    note_answer(&packet->flow.service);
+    record_served(packet, path);
+  }
   map_delete(HANDSHAKES, &packet->flow);
   return path;
 }
@@ -385,6 +447,7 @@ inlined enum path path_of_error(const struct packet *packet) {
 inlined void observe_syn_ack(const struct packet *reply) {
   struct connection *handshake = map_get(HANDSHAKES, &reply->flow);
   if (handshake && reply->acknowledgement - handshake->sequence < HANDSHAKE_WINDOW) record_answer(reply, handshake);
+  note_syn_ack(reply);
 }
 
 /* Treats the server's FIN or RST like the client's, if its numbers show that it belongs to the connection. */
@@ -431,6 +494,7 @@ inlined bool read_segment(struct __sk_buff *skb, const struct ip_header *ip, str
   packet->sequence = __builtin_bswap32(tcp.sequence);
   packet->acknowledgement = __builtin_bswap32(tcp.acknowledgement);
   packet->tcp_flags = tcp.flags;
+  packet->has_options = tcp.length >> 4 > TCP_HEADER_WORDS;
   return true;
 }
 

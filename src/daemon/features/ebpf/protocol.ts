@@ -5,7 +5,7 @@
 
 import * as z from 'zod/mini';
 import { type Family, type Ip, parseIp } from '../../../lib/ip.ts';
-import type { RingCounts } from '../common/gate.ts';
+import { type GateSighting, type RingCounts, SIGHTING_KINDS } from '../common/gate.ts';
 import type { AgentSettings } from './agent-settings.ts';
 import { MAX_NICS, MAX_PORTS } from './gate-maps.ts';
 
@@ -46,6 +46,8 @@ export function requestSchema() {
       redirects: list(z.object({ vip: ip, port })),
       /** Asks for `counts`, with the VIPs whose connections count as served. */
       count: list(ip),
+      /** Asks for `sightings`. */
+      observe: z.object({ kind: z.enum(SIGHTING_KINDS), only: z.optional(z.object({ ip, port })) }),
     }),
   );
 }
@@ -74,5 +76,6 @@ export type HelperReport = {
   /** The VIPs with a port that has run out of credit, because redirected SYNs got no answer. */
   readonly unansweredVips?: readonly Ip[] | undefined;
   readonly ringCounts?: Readonly<Record<Family, RingCounts>> | undefined;
+  readonly sightings?: readonly GateSighting[] | undefined;
   readonly counts?: ConnectionCounts | undefined;
 };

@@ -82,7 +82,7 @@ function sourcesOf(service: Service, vip: Ip): readonly Prefix[] | undefined {
   return service.sourceRanges?.filter(({ network }) => familyOf(network) === familyOf(vip));
 }
 
-function usesDsr(service: Service, agent: AgentSettings): boolean {
+export function usesDsr(service: Service, agent: AgentSettings): boolean {
   const mode = agent.allowsModeAnnotation ? annotationOf(service, MODE) : undefined;
   return mode === 'dsr' || (mode !== 'snat' && agent.usesDsr);
 }

@@ -39,7 +39,7 @@ import { NftSet } from '../../../nft/sets.ts';
 import { accept, goto, jump, returnFromChain } from '../../../nft/statements.ts';
 import { DSTNAT, RAW, rule, SRCNAT, type Table } from '../../../nft/table.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
-import type { VipPort } from '../common/observer.ts';
+import { PORT_TIMEOUTS_MS, type VipPort } from '../common/observer.ts';
 
 export type Watched = {
   readonly podVips: ReadonlySet<Ip>;
@@ -48,13 +48,6 @@ export type Watched = {
 };
 
 const POD_TIMEOUTS_MS = { 'waiting-pods': 2_500, 'accepting-pods': 5_000, 'quiet-pods': 200 };
-const PORT_TIMEOUTS_MS = {
-  unanswered: 10_000,
-  answered: 70_000,
-  quiet: 200,
-  probed: 5_000,
-  forwarded: 3_000,
-};
 
 const flags = tcp.flags.and(SYN | ACK);
 /** In its upper half, the header's length. Clients send TCP options, but lbd's probes and most scanners do not. */

@@ -1,4 +1,4 @@
-/** Reads the observer, and begins the checks that clients call for. Nothing else does, so an idle host sends no probe. */
+/** Reads the observer, and begins the checks that clients call for. Otherwise only a lost cilium-agent does, so a sound host sends no probe. */
 
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import { isSameList } from '../../../../lib/comparison.ts';
@@ -33,6 +33,7 @@ export type ClientWatchOptions = Pick<
   'services' | 'host' | 'peers' | 'currentConfig' | 'logger' | 'now'
 > & {
   readonly observer: Pick<Observer, 'watchPorts' | 'unansweredPorts' | 'answeredPorts' | 'forwardedPorts'>;
+  readonly ciliumAgent: Pick<FeatureHost['ciliumAgent'], 'isAgentDown'>;
   readonly records: PortRecords;
   readonly targets: Targets;
   readonly probes: Pick<HostProbes, 'throughOwn'>;
@@ -50,6 +51,7 @@ export class ClientWatch {
   /** What `#watched` was computed from. */
   #inputs: readonly unknown[] = [];
   #readAnswersAt = instant(0);
+  #wasAgentDown = false;
 
   constructor(options: ClientWatchOptions) {
     this.#options = options;
@@ -91,6 +93,19 @@ export class ClientWatch {
     if (failing.some(({ protocol }) => protocol !== IPPROTO_TCP))
       records.readForwarded(await observer.forwardedPorts(), now());
     if (failing.length > 0) await runInSlices(eachInSteps(failing, (port) => this.#onFailingClients(port)));
+    await this.#checkAfterAgentLoss();
+  }
+
+  /** Unlike kube-proxy, the agent does not say what it last wrote. So each port is checked once in an outage. */
+  async #checkAfterAgentLoss(): Promise<void> {
+    const { ciliumAgent, checker } = this.#options;
+    const isNews = ciliumAgent.isAgentDown && !this.#wasAgentDown;
+    this.#wasAgentDown = ciliumAgent.isAgentDown;
+    if (!isNews) return;
+    const ports = this.#servedHere([...this.#watched.values()]).filter(
+      ({ protocol }) => protocol === IPPROTO_TCP,
+    );
+    await runInSlices(eachInSteps(ports, (port) => checker.canJudge(port) && checker.check(port)));
   }
 
   async #readAnswers(): Promise<void> {

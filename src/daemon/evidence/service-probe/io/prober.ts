@@ -165,6 +165,7 @@ function replyProtocol(family: Family, tag: number): FrameProtocol<Reply> {
 /**
  * Reserves a fresh source port, because conntrack would repeat its choice of pod for a used one. The socket also swallows the reply.
  * Otherwise the kernel would send a reset of its own to the VIP's owner, and first an ARP request that no rate limit of lbd covers.
+ * Cilium's socket load balancer connects the socket to a pod instead, so there the kernel does send that reset, which harms nothing.
  * In repair mode, connect(2) and close(2) send nothing. Undefined if the host is out of sockets or has lost the address.
  */
 function reservePort(source: Ip, to: TcpEnd): { socket: RawSocket; port: number } | undefined {

@@ -3,9 +3,11 @@
 import type { Peer } from '../../../../election/peers.ts';
 import type { ServiceKey } from '../../../../kube/types.ts';
 import type { Ip } from '../../../../lib/ip.ts';
+import { fail } from '../../../../lib/result.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
 import { ControlRefusal } from '../../../messages/control-refusal.ts';
 import { type HostProbeResult, type ProbeDocument, STATUS_VERSION } from '../../../types.ts';
+import { whyOnlyWithClients } from '../exclusions.ts';
 import { MAX_PORTS, probedPortsOf, type Targets } from '../targets.ts';
 import type { Outcome, ProbedVip, ServicePortAt } from '../types.ts';
 import { type HostProbes, MAX_SERIES } from './host-probes.ts';
@@ -49,7 +51,9 @@ export async function survey(
       const hasLostAll = result.sent > 0 && result.answered + result.refused === 0;
       const hasClients = result.isOwner || vip.kind !== 'layer2';
       const clients = hasLostAll && hasClients ? await witness.ask(host, at) : undefined;
-      return clients === undefined ? result : { ...result, clients };
+      if (clients !== undefined) return { ...result, clients };
+      const excuse = hasLostAll ? whyOnlyWithClients(host, target.value) : undefined;
+      return excuse === undefined ? result : resultOf(host, vip, fail(excuse), peers().all);
     });
     return { service, port, hosts: await Promise.all(results) };
   };

@@ -15,7 +15,7 @@ import type { FeatureHost } from '../../../controllers/feature.ts';
 import type { AgentHealth } from '../../../evidence/forwarding-test/proxy-state.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { EbpfStatus, Problem } from '../../../types.ts';
-import type { Gate, GateRing, RingCounts } from '../../common/gate.ts';
+import type { Gate, GateRing, GateSighting, RingCounts, SightingQuery } from '../../common/gate.ts';
 import { MAX_NICS, type VipPlace } from '../gate-maps.ts';
 import {
   type GateView,
@@ -28,14 +28,22 @@ import {
 } from '../gate-view.ts';
 import { GUARD_TABLE } from '../guard-table.ts';
 import type { HelperReport, HelperRequest } from '../protocol.ts';
-import { isKeptByCilium, mayRedirectToLocalPods, planTracking, whyNotRedirected } from '../service-rules.ts';
+import {
+  isKeptByCilium,
+  mayRedirectToLocalPods,
+  planTracking,
+  usesDsr,
+  whyNotRedirected,
+} from '../service-rules.ts';
 import type { HelperClient } from './helper-client.ts';
 
-/** Interval of the requests that advance the gate's clock and fetch the agent's settings. */
+/** Interval of the requests that advance the gate's clock and fetch the agent's settings. The observer's reads count as such. */
 const POLL_S = 2;
 /** A helper that has crashed is replaced at once. After this many failures in a row, status reports it and attempts slow down. */
 export const MAX_FAILURES = 3;
 export const RETRY_AFTER_MS = 10_000;
+
+type Question = Pick<HelperRequest, 'count' | 'observe'>;
 
 export type GateControllerOptions = Pick<
   FeatureHost,
@@ -77,6 +85,7 @@ export class GateController implements Controller, Gate {
   #arrivals = new Map<Ip, number>();
   #omitted: ReadonlySet<ServiceKey> = new Set();
   #report: HelperReport | undefined;
+  #wasObserved = false;
   #failures = { count: 0, reason: '', atMs: 0 };
   #status: EbpfStatus | undefined;
   #published: unknown;
@@ -96,7 +105,10 @@ export class GateController implements Controller, Gate {
   start(): void {
     this.#queue.open();
     this.#trackingQueue.open();
-    this.#stopPolling = pollEvery(POLL_S, () => this.#schedule());
+    this.#stopPolling = pollEvery(POLL_S, () => {
+      if (!this.#wasObserved) this.#schedule();
+      this.#wasObserved = false;
+    });
     this.#schedule();
   }
 
@@ -233,12 +245,17 @@ export class GateController implements Controller, Gate {
   }
 
   async countConnections(vips: ReadonlySet<Ip>): Promise<number | undefined> {
-    let served: number | undefined;
-    await this.#queue.enqueue(async () => {
-      await this.#sync([...vips]);
-      served = this.#report?.counts?.served;
-    });
-    return served;
+    return (await this.#ask({ count: [...vips] }))?.counts?.served;
+  }
+
+  async sightings(observe: SightingQuery): Promise<readonly GateSighting[]> {
+    this.#wasObserved = true;
+    return (await this.#ask({ observe }))?.sightings ?? [];
+  }
+
+  usesDsr(service: Service): boolean {
+    const agent = this.#report?.agent;
+    return agent !== undefined && usesDsr(service, agent);
   }
 
   setRedirects(redirects: Parameters<Gate['setRedirects']>[0]): Promise<void> {
@@ -283,23 +300,34 @@ export class GateController implements Controller, Gate {
     if (this.#enabled === true || this.#needsHelper || hasState) this.#queue.scheduleNow();
   }
 
-  async #sync(countedVips?: readonly Ip[]): Promise<void> {
+  /** Resolves with undefined if the helper does not answer. */
+  async #ask(question: Question): Promise<HelperReport | undefined> {
+    let answer: HelperReport | undefined;
+    await this.#queue.enqueue(async () => {
+      const before = this.#report;
+      await this.#sync(question);
+      if (this.#report !== before) answer = this.#report;
+    });
+    return answer;
+  }
+
+  async #sync(question: Question = {}): Promise<void> {
     const { helper, now } = this.#options;
     const view = this.#view;
     if (!this.#needsHelper && (!this.isInUse || view.failure !== undefined)) return this.#release();
     if (this.#failures.count >= MAX_FAILURES && now() - this.#failures.atMs < RETRY_AFTER_MS) return;
     const nics = wantedNics(view);
-    const count = countedVips ?? (isWanted(view) ? undefined : []);
+    const count = question.count ?? (isWanted(view) ? undefined : []);
     // While the gate is detaching, no further connection may come to depend on it.
     const redirects = isWanted(view) ? this.#wanted.redirects : [];
-    const report = await helper.request({ ...this.#wanted, nics, count, redirects });
+    const report = await helper.request({ ...this.#wanted, ...question, nics, count, redirects });
     // Redirects begin only once the gate is published as active, so the tables are there in time.
     await this.#guardTables.set(report.nics.length > 0 || undefined);
     const hasAgentChanged = !isDeepStrictEqual(report.agent, this.#report?.agent);
     this.#report = report;
     this.#failures.count = 0;
     if (hasAgentChanged) await this.#trackingQueue.enqueue(() => this.#updateTracking());
-    if (hasAgentChanged || !isDeepStrictEqual(nics, wantedNics(this.#view))) return this.#sync(countedVips);
+    if (hasAgentChanged || !isDeepStrictEqual(nics, wantedNics(this.#view))) return this.#sync(question);
     this.#publish();
   }
 

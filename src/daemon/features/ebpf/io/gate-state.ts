@@ -1,13 +1,22 @@
 import { closeSync } from 'node:fs';
 import type { Family, Ip } from '../../../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../../../lib/steps.ts';
+import { kernelBootTimeMs } from '../../../../sys/clock.ts';
 import { EbpfMap } from '../../../../sys/ebpf.ts';
-import type { GateRing, RingCounts } from '../../common/gate.ts';
+import {
+  type GateRing,
+  type GateSighting,
+  type RingCounts,
+  SIGHTING_KINDS,
+  type SightingQuery,
+} from '../../common/gate.ts';
+import { PORT_TIMEOUTS_MS } from '../../common/observer.ts';
 import {
   CLOCKS,
   decodeConnection,
   decodePort,
   decodeRingCounts,
+  decodeSighting,
   FIRST_CREDIT,
   familyOfKey,
   familyOfRingNic,
@@ -17,6 +26,7 @@ import {
   movedVipKey,
   nextPortValue,
   portKey,
+  portOfKey,
   RING_COUNTS,
   ringNicKey,
   seenAtOf,
@@ -128,6 +138,20 @@ export class GateState {
     return { v4: countsOf('v4'), v6: countsOf('v6') };
   }
 
+  /** Also deletes the entries that it finds expired. `nowMs` is on the gate's clock. */
+  sightings({ kind, only }: SightingQuery, nowMs = kernelBootTimeMs()): readonly GateSighting[] {
+    const map = this.#byName[kind];
+    const onlyKey = only && portKey(only.ip, only.port);
+    const entries = onlyKey === undefined ? [...map.entries()] : [[onlyKey, map.get(onlyKey)] as const];
+    return entries.flatMap(([key, value]) => {
+      const [ip, sighting] = [vipOfKey(key), value && decodeSighting(value, nowMs)];
+      if (ip === undefined || sighting === undefined) return [];
+      if (sighting.ageMs < PORT_TIMEOUTS_MS[kind]) return { ip, port: portOfKey(key), ...sighting };
+      map.delete(key);
+      return [];
+    });
+  }
+
   *count(servedVips: ReadonlySet<Ip | undefined>): Steps<ConnectionCounts> {
     const counts = { served: 0, dependent: 0 };
     for (const map of [this.#byName.handshakes, this.#byName.established, this.#byName.transient])
@@ -149,10 +173,11 @@ export class GateState {
     return counts;
   }
 
-  /** Forgets idle connections, and an overflow once the connections that it missed would have expired too. */
+  /** Forgets idle connections and old sightings, and an overflow once the connections that it missed would have expired too. */
   *expire(): Steps<void> {
     const { established, clients, clocks } = this.#byName;
     if (this.#nowS - this.#overflowedAtS > MAX_IDLE_S) clocks.set(CLOCKS.overflowedAt, words(0));
+    for (const kind of SIGHTING_KINDS) this.sightings({ kind });
     for (const map of [established, clients])
       yield* eachInSteps(map.entries(), ([key, value]) => {
         if (this.#nowS - seenAtOf(value) > MAX_IDLE_S) map.delete(key);

@@ -93,6 +93,7 @@ export class Helper {
       nics: this.#ingress.nics,
       hasOverflowed: state?.hasOverflowed,
       unansweredVips: state?.unansweredVips,
+      sightings: request.observe && state?.sightings(request.observe),
       ringCounts: state?.ringCounts,
       counts:
         request.count && (state ? yield* state.count(new Set(request.count)) : { served: 0, dependent: 0 }),

@@ -278,7 +278,12 @@ const EXCLUDED: Readonly<Record<string, Exclusion>> = {
     service: { externalTrafficPolicy: 'Local' },
     podsOn: ['h2', 'h3'],
   },
-  Cilium: { settings: { view: { isCiliumNode: true } } },
+  'Cilium without the eBPF program': { settings: { ebpfProxy: 'cilium' } },
+  'an owner beside Cilium without the eBPF program': {
+    owner: { facts: { kubeProxy: 'healthy', hasCiliumProxy: true } },
+  },
+  'an owner beside Cilium that runs 0.8.0': { owner: { facts: { hasCiliumProxy: true, hasEbpfGate: true } } },
+  "Cilium's DSR": { settings: { usesDsr: true } },
   "Calico's eBPF dataplane": { settings: { ebpfProxy: 'calico' } },
   'the IPVS scheduler sh': { settings: { view: { hasIpvs: true }, ipvsSchedulers: ['sh'] } },
   'the IPVS scheduler mh': { settings: { view: { hasIpvs: true }, ipvsSchedulers: ['rr', 'mh'] } },

@@ -76,6 +76,8 @@ export class ProbingHosts {
     view?: Partial<HostView>;
     ebpfProxy?: EbpfProxy;
     ipvsSchedulers?: readonly string[];
+    usesDsr?: boolean;
+    isAgentDown?: boolean;
     keepConnections?: boolean;
     isSpread?: boolean;
     isMoveCostly?: boolean;
@@ -206,6 +208,12 @@ export class ProbingHosts {
       host: () => ({ ...this.#viewOf(name), ...settings.view }),
       ebpfProxy: () => settings.ebpfProxy,
       ipvsSchedulers: () => settings.ipvsSchedulers ?? [],
+      gate: { usesDsr: () => settings.usesDsr === true },
+      ciliumAgent: {
+        get isAgentDown() {
+          return name === 'h1' && settings.isAgentDown === true;
+        },
+      },
       gossipMeta: () => this.publish(),
       event: (note: object) => void this.events.push(note as EventNote),
       logger: SILENT_LOGGER,

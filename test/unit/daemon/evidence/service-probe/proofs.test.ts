@@ -89,6 +89,6 @@ test("one tenant's Services that refuse a host keep no UDP VIP from it", async (
 
 test('nothing waits where the probe is not used', async (t) => {
   const cluster = await atRest(t);
-  cluster.settings.view = { isCiliumNode: true };
+  cluster.settings.ebpfProxy = 'calico';
   assert.equal(cluster.host('h2').proofs.of(VIP), 'unknown');
 });

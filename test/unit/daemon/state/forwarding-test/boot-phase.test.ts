@@ -84,6 +84,7 @@ async function start(t: TestContext, known: SavedForwarding | undefined, given: 
     queryHealth: () => assert.fail(),
     lastProxySync: () => assert.fail(),
     hasOtherProxy: () => assert.fail(),
+    hasOnlyCilium: () => false,
     canKeep: () => assert.fail(),
     logger: { ...SILENT_LOGGER, info: log, warn: log },
     onChange: () => {

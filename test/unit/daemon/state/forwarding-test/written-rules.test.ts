@@ -103,7 +103,12 @@ class Host {
     const stale = new Set<Family>();
     for (let ms = 0; ms < seconds * 1_000; ms += LOOK_EVERY_MS) {
       this.#nowMs += LOOK_EVERY_MS;
-      await this.#outage.check({ endpoints: this.#endpoints, isStillUsed: true, isUrgent: false });
+      await this.#outage.check({
+        endpoints: this.#endpoints,
+        isStillUsed: true,
+        isUrgent: false,
+        agent: undefined,
+      });
       for (const family of BOTH_FAMILIES) if (this.#outage.hasStaleRules(family)) stale.add(family);
     }
     return [...stale].sort();

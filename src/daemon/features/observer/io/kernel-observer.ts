@@ -5,24 +5,41 @@ import { readElement, readElements } from '../../../../nft/io/read-table.ts';
 import { SimpleTable } from '../../../../nft/io/simple-table.ts';
 import { NO_STORE, TableSocket } from '../../../../nft/io/table-socket.ts';
 import type { NftSet } from '../../../../nft/sets.ts';
+import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import type { Controller } from '../../../controllers/controller.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
 import { problem } from '../../../messages/problems/problem.ts';
 import type { Problem } from '../../../types.ts';
-import type { Observer, PodSighting, PortSighting, VipPort } from '../../common/observer.ts';
+import type { Gate, SightingQuery } from '../../common/gate.ts';
+import {
+  type Observer,
+  type PodSighting,
+  type PortSighting,
+  type VipPort,
+  vipPortKey,
+} from '../../common/observer.ts';
 import { OBSERVER_TABLE, podSet, portSet, type Watched } from '../observer-table.ts';
 
-/** Installs the table `lbd-observer` while anything is watched, and reads its sets. The table vanishes with this process. */
-export class TableObserver implements Observer, Controller {
+type ObservingGate = Pick<Gate, 'isInUse' | 'onChange' | 'sightings'>;
+
+/**
+ * Installs the table `lbd-observer` while anything is watched, and reads its sets. The table vanishes with this process. Beside Cilium
+ * it would see no client, so the gate observes the TCP ports instead.
+ */
+export class KernelObserver implements Observer, Controller {
   readonly #now: FeatureHost['now'];
+  readonly #gate: ObservingGate;
   readonly #socket = new TableSocket(NO_STORE);
   readonly #table: SimpleTable<Watched, Problem>;
   #watched: Watched = { podVips: new Set(), ports: new Map(), nics: new Set() };
+  #ports: Watched['ports'] = new Map();
   #podFamilies: ReadonlySet<Family> = new Set();
   #portFamilies: ReadonlySet<Family> = new Set();
 
-  constructor({ now, logger }: Pick<FeatureHost, 'now' | 'logger'>) {
+  constructor({ now, logger }: Pick<FeatureHost, 'now' | 'logger'>, gate: ObservingGate) {
     this.#now = now;
+    this.#gate = gate;
+    gate.onChange(() => this.watchPorts(this.#ports, this.#watched.nics));
     this.#table = new SimpleTable({
       socket: this.#socket,
       definition: OBSERVER_TABLE,
@@ -36,7 +53,9 @@ export class TableObserver implements Observer, Controller {
     this.#watch({ podVips });
   }
 
-  watchPorts(ports: ReadonlyMap<string, VipPort>, nics: ReadonlySet<IfIndex>): void {
+  watchPorts(all: ReadonlyMap<string, VipPort>, nics: ReadonlySet<IfIndex>): void {
+    this.#ports = all;
+    const ports = this.#gate.isInUse ? new Map<string, VipPort>() : all;
     this.#portFamilies = new Set(ports.values().map(({ ip }) => familyOf(ip)));
     this.#watch({ ports, nics });
   }
@@ -50,20 +69,19 @@ export class TableObserver implements Observer, Controller {
   }
 
   unansweredPorts(): Promise<readonly PortSighting[]> {
-    return this.#readPorts('unanswered');
+    return this.#gate.isInUse ? this.#readGate({ kind: 'unanswered' }) : this.#readPorts('unanswered');
   }
 
   answeredPorts(): Promise<readonly PortSighting[]> {
-    return this.#readPorts('answered');
+    return this.#gate.isInUse ? this.#readGate({ kind: 'answered' }) : this.#readPorts('answered');
   }
 
   forwardedPorts(): Promise<readonly VipPort[]> {
     return this.#readPorts('forwarded');
   }
 
-  async answeredAt(port: VipPort): Promise<Instant | undefined> {
-    const element = await this.#readPort('answered', port);
-    return element && after(this.#now(), -element.ageMs);
+  answeredAt(port: VipPort): Promise<Instant | undefined> {
+    return this.#readPort('answered', port);
   }
 
   async wasProbed(port: VipPort): Promise<boolean> {
@@ -88,13 +106,23 @@ export class TableObserver implements Observer, Controller {
     return this.#read(this.#podFamilies, setOf, ([vip, ip, port], at) => ({ vip, ip, port, at }));
   }
 
-  #readPort(name: 'answered' | 'probed', { ip, protocol, port }: VipPort) {
+  async #readPort(
+    kind: 'answered' | 'probed',
+    { ip, protocol, port }: VipPort,
+  ): Promise<Instant | undefined> {
+    if (this.#gate.isInUse) return (await this.#readGate({ kind, only: { ip, port } }))[0]?.at;
     const family = familyOf(ip);
-    return readElement(this.#socket, OBSERVER_TABLE.in(family), portSet(family, name), [
-      ip,
-      protocol,
-      port,
-    ] as const);
+    const key = [ip, protocol, port] as const;
+    const element = await readElement(this.#socket, OBSERVER_TABLE.in(family), portSet(family, kind), key);
+    return element && after(this.#now(), -element.ageMs);
+  }
+
+  async #readGate(query: SightingQuery): Promise<readonly PortSighting[]> {
+    const sightings = await this.#gate.sightings(query);
+    const now = this.#now();
+    return sightings
+      .map(({ ageMs, ...sighting }) => ({ ...sighting, protocol: IPPROTO_TCP, at: after(now, -ageMs) }))
+      .filter((sighting) => this.#ports.has(vipPortKey(sighting)));
   }
 
   #readPorts(name: 'unanswered' | 'answered' | 'forwarded'): Promise<readonly PortSighting[]> {
