@@ -6,6 +6,8 @@ import type { Family, Ip } from '../../../lib/ip.ts';
 export type GateRing = {
   readonly ports: readonly { readonly ip: Ip; readonly port: number }[];
   readonly nics: readonly { readonly ifIndex: number; readonly isDelayed: boolean }[];
+  /** The host passes other hosts' packets on, but sends none around itself. */
+  readonly isJoining?: boolean | undefined;
 };
 
 /** The ring's packets that the gate has given to Cilium, by the names of the table's counters. */

@@ -2,7 +2,6 @@
 
 import { ByteReader, ByteWriter } from '../../../lib/bytes.ts';
 import { type Family, familyOf, type Ip, ipFromBytes, ipToBytes, type Prefix } from '../../../lib/ip.ts';
-import type { RingCounts } from '../common/gate.ts';
 
 /** The most combinations of VIP, TCP port and source range. */
 export const MAX_PORTS = 65_536;
@@ -37,7 +36,7 @@ export const MAP_SPECS = {
   clients: { name: 'lbd_clients', type: 'hash', keyBytes: 20, valueBytes: 28, maxEntries: MAX_ESTABLISHED },
   ringPorts: { name: 'lbd_ring_ports', type: 'hash', keyBytes: PORT_KEY_BYTES, ...SETTINGS, valueBytes: 16 },
   ringNics: { name: 'lbd_ring_nics', type: 'hash', keyBytes: 8, valueBytes: 4, maxEntries: 4 * MAX_NICS },
-  ringCounts: { name: 'lbd_ring_counts', type: 'array', keyBytes: 4, valueBytes: 24, maxEntries: 2 },
+  ringCounts: { name: 'lbd_ring_counts', type: 'array', keyBytes: 4, valueBytes: 32, maxEntries: 2 },
   unanswered: { name: 'lbd_unanswered', ...SIGHTINGS },
   answered: { name: 'lbd_answered', ...SIGHTINGS },
   probed: { name: 'lbd_probed', ...SIGHTINGS },
@@ -50,6 +49,8 @@ const IP_VERSIONS = { v4: 4, v6: 6 };
 const PATHS = ['cilium', 'forwarded', 'redirected'] as const;
 const FORWARDS_FROM_CLIENTS = 1;
 const FORWARDS_FROM_HOSTS = 2;
+const IS_DELAYED = 1;
+const IS_JOINING = 2;
 
 /** Encodes 32-bit numbers in host order. */
 export function words(...values: readonly number[]): Uint8Array {
@@ -82,6 +83,10 @@ export function ringNicKey(family: Family, ifIndex: number): Uint8Array {
   return words(IP_VERSIONS[family], ifIndex);
 }
 
+export function ringNicValue(isDelayed: boolean, isJoining: boolean): Uint8Array {
+  return words((isDelayed ? IS_DELAYED : 0) | (isJoining ? IS_JOINING : 0));
+}
+
 export function familyOfRingNic(key: Uint8Array): Family {
   return firstWord(key) === IP_VERSIONS.v4 ? 'v4' : 'v6';
 }
@@ -106,9 +111,12 @@ export function decodeSighting(value: Uint8Array, nowMs: number) {
   return { ageMs: Math.max(0, (nowMs - reader.u32Host()) | 0), attempts: reader.u32Host() };
 }
 
-export function decodeRingCounts(value: Uint8Array = new Uint8Array()): RingCounts {
-  const [delivered = 0, unknown = 0, limited = 0] = Array.from(new BigUint64Array(value.buffer), Number);
-  return { delivered, unknown, limited };
+export function decodeRingCounts(value: Uint8Array = new Uint8Array()) {
+  const [delivered = 0, unknown = 0, limited = 0, deliveredAtS = 0] = Array.from(
+    new BigUint64Array(value.buffer),
+    Number,
+  );
+  return { packets: { delivered, unknown, limited }, deliveredAtS };
 }
 
 /** When the client last sent a packet, from the value of a connection or of a client. */

@@ -36,6 +36,8 @@ enum path { CILIUM, FORWARDED, REDIRECTED };
 enum clock { NOW, OVERFLOWED_AT };
 /* The flags of PORTS: whose unknown packets cannot belong to a connection that is older than the gate. */
 enum { FORWARDS_FROM_CLIENTS = 1, FORWARDS_FROM_HOSTS = 2 };
+/* The flags of RING_NICS. */
+enum { IS_DELAYED = 1, IS_JOINING = 2 };
 enum { TCP_FIN = 0x01, TCP_SYN = 0x02, TCP_RST = 0x04, TCP_ACK = 0x10 };
 /* TCX_NEXT and TCX_PASS, which the headers of Linux 6.1 lack. */
 enum { TO_CILIUM = -1, TO_STACK = 0 };
@@ -150,6 +152,12 @@ struct ring_port {
   /* When the packets that have returned so far would have been used up at the permitted rate. */
   __u64 drained_at;
   __u64 flooded_until;
+};
+
+struct ring_counts {
+  /* By `enum outcome`. */
+  __u64 packets[3];
+  __u64 delivered_at;
 };
 
 struct ip_header {
@@ -295,8 +303,10 @@ inlined bool is_in_ring(const struct packet *packet) {
 
 inlined void count_outcome(const struct packet *packet, enum outcome outcome) {
   const __u32 is_v6 = packet->flow.service.ip_version == 6;
-  __u64 *counts = map_get(RING_COUNTS, &is_v6);
-  if (counts) __sync_fetch_and_add(&counts[outcome], 1);
+  struct ring_counts *counts = map_get(RING_COUNTS, &is_v6);
+  if (!counts) return;
+  __sync_fetch_and_add(&counts->packets[outcome], 1);
+  if (outcome == DELIVERED) counts->delivered_at = packet->now;
 }
 
 /* A token bucket that holds one second. CPUs that race here miss a packet or two. */
@@ -314,11 +324,14 @@ inlined bool enters_ring(const struct packet *packet) {
   const struct {
     __u32 ip_version, nic;
   } key = {packet->flow.service.ip_version, packet->nic};
-  const __u32 *is_delayed = map_get(RING_NICS, &key);
+  const __u32 *flags = map_get(RING_NICS, &key);
   struct ring_port *port = map_get(RING_PORTS, &packet->flow.service);
-  if (!is_delayed || !port || packet->ttl <= MIN_FORWARDED_TTL) return false;
+  if (!flags || !port || packet->ttl <= MIN_FORWARDED_TTL) return false;
+  if (is_in_ring(packet) && packet->ttl > HOME_TTL) return true;
+  /* Until the other hosts know this one, a packet would not return. */
+  if (*flags & IS_JOINING) return false;
   /* During a delay, the table drops what it would give up. */
-  if (*is_delayed || (is_in_ring(packet) && packet->ttl > HOME_TTL)) return true;
+  if (*flags & IS_DELAYED) return true;
   const __u64 now = boot_time_ns();
   if (is_in_ring(packet)) {
     count_outcome(packet, UNKNOWN);

@@ -31,6 +31,7 @@ export function requestSchema() {
   const ring = z.object({
     ports: list(z.object({ ip, port }), MAX_PORTS / 2),
     nics: list(z.object({ ifIndex, isDelayed: z.boolean() }), MAX_NICS),
+    isJoining: z.optional(z.boolean()),
   });
   return z.partial(
     z.object({
@@ -59,7 +60,7 @@ export type TrackedPorts = NonNullable<HelperRequest['tracked']>;
 export type ConnectionCounts = {
   /** The connections that this host serves and that have sent a packet recently. */
   readonly served: number;
-  /** The forwarded and redirected connections, which Cilium would reset without the gate. A port whose VIP has just arrived counts as one. */
+  /** The forwarded and redirected connections, which Cilium would reset without the gate. A port whose VIP has just arrived counts as one, and so does a ring that has just delivered a packet. */
   readonly dependent: number;
 };
 

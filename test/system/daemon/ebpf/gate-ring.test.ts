@@ -3,18 +3,19 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { MIN_FORWARDED_TTL } from '../../../../src/daemon/features/common/passing-rules.ts';
+import { MAX_SILENCE_S } from '../../../../src/daemon/features/ebpf/io/gate-state.ts';
 import { MAX_UNKNOWN_PER_S } from '../../../../src/daemon/features/routed-connections/ring-table.ts';
 import { BOTH_FAMILIES, type Family } from '../../../../src/lib/ip.ts';
 import { ADDRESSES, flood, host } from './gated-host.ts';
-import { ACK, NIC, NO_EBPF } from './packets.ts';
+import { ACK, NIC, NO_EBPF, START_S } from './packets.ts';
 
 const [ON_ITS_WAY, RETURNED] = [{ ttl: 161 }, { ttl: 160 }];
 
 function ringHost(t: TestContext, family: Family) {
   const gate = host(t, family, {});
   const ports = [80, 443].map((port) => ({ ip: ADDRESSES[family].vip, port }));
-  const setRing = (isDelayed = false, ifIndex = NIC) =>
-    gate.state.apply({ [`${family}Ring`]: { ports, nics: [{ ifIndex, isDelayed }] } });
+  const setRing = (isDelayed = false, ifIndex = NIC, isJoining = false) =>
+    gate.state.apply({ [`${family}Ring`]: { ports, nics: [{ ifIndex, isDelayed }], isJoining } });
   gate.state.apply({ movedVips: [] });
   setRing();
   return { ...gate, setRing };
@@ -32,12 +33,28 @@ for (const family of BOTH_FAMILIES) {
     assert.deepEqual(state.ringCounts[family], { delivered: 1, unknown: 1, limited: 0 });
   });
 
+  test(`${family}: a connection that comes through the ring depends on the gate`, { skip: NO_EBPF }, (t) => {
+    const { open, send, counts, state } = ringHost(t, family);
+    open(1);
+    assert.equal(counts().dependent, 0);
+    send(1, ACK, ON_ITS_WAY);
+    assert.equal(counts().dependent, 1);
+    state.setTime(START_S + MAX_SILENCE_S + 1);
+    assert.equal(counts().dependent, 0);
+  });
+
   test(`${family}: during a delay, Cilium gets no packet that it could reset`, { skip: NO_EBPF }, (t) => {
     const { send, setRing } = ringHost(t, family);
     setRing(true);
     assert.deepEqual([send(1, ACK), send(1, ACK, RETURNED)], ['stack', 'stack']);
     setRing(false);
     assert.equal(send(1, ACK), 'stack', 'its host may have returned');
+  });
+
+  test(`${family}: a host that is joining passes packets on, but begins no round`, { skip: NO_EBPF }, (t) => {
+    const { send, setRing } = ringHost(t, family);
+    setRing(false, NIC, true);
+    assert.deepEqual([send(1, ACK, ON_ITS_WAY), send(2, ACK)], ['stack', 'cilium']);
   });
 
   test(`${family}: only the ring's own settings close it, and it carries no ICMP error`, {

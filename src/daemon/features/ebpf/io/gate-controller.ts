@@ -217,8 +217,8 @@ export class GateController implements Controller, Gate {
     return this.isForwarding || this.#status?.state === 'detaching';
   }
 
-  async setRing(family: Family, { ports, nics }: GateRing): Promise<void> {
-    const [part, ring] = [`${family}Ring` as const, { ports, nics: nics.slice(0, MAX_NICS) }];
+  async setRing(family: Family, wanted: GateRing): Promise<void> {
+    const [part, ring] = [`${family}Ring` as const, { ...wanted, nics: wanted.nics.slice(0, MAX_NICS) }];
     if (isDeepStrictEqual(ring, this.#wanted[part])) return;
     this.#wanted = { ...this.#wanted, [part]: ring };
     if (this.isInUse) await this.#queue.enqueue(() => this.#sync());

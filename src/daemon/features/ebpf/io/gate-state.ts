@@ -29,6 +29,7 @@ import {
   portOfKey,
   RING_COUNTS,
   ringNicKey,
+  ringNicValue,
   seenAtOf,
   sourceKey,
   TRIAL_CREDIT,
@@ -134,7 +135,8 @@ export class GateState {
   }
 
   get ringCounts(): Readonly<Record<Family, RingCounts>> {
-    const countsOf = (family: Family) => decodeRingCounts(this.#byName.ringCounts.get(RING_COUNTS[family]));
+    const countsOf = (family: Family) =>
+      decodeRingCounts(this.#byName.ringCounts.get(RING_COUNTS[family])).packets;
     return { v4: countsOf('v4'), v6: countsOf('v6') };
   }
 
@@ -170,6 +172,11 @@ export class GateState {
       const { arrivedAtS } = decodePort(value);
       if (arrivedAtS !== 0 && this.#nowS - arrivedAtS <= MAX_SILENCE_S) counts.dependent += 1;
     });
+    // Without its gate, this host would leave the ring that brings it these connections.
+    for (const key of Object.values(RING_COUNTS)) {
+      const { deliveredAtS } = decodeRingCounts(this.#byName.ringCounts.get(key));
+      if (deliveredAtS !== 0 && this.#nowS - deliveredAtS <= MAX_SILENCE_S) counts.dependent += 1;
+    }
     return counts;
   }
 
@@ -192,7 +199,7 @@ export class GateState {
     return firstWord(this.#byName.clocks.get(CLOCKS.overflowedAt));
   }
 
-  #setRing(family: Family, { ports, nics }: GateRing): void {
+  #setRing(family: Family, { ports, nics, isJoining = false }: GateRing): void {
     const noFlood = new Uint8Array(MAP_SPECS.ringPorts.valueBytes);
     reconcile(
       this.#byName.ringPorts,
@@ -201,7 +208,10 @@ export class GateState {
     );
     reconcile(
       this.#byName.ringNics,
-      nics.map(({ ifIndex, isDelayed }) => [ringNicKey(family, ifIndex), () => words(Number(isDelayed))]),
+      nics.map(({ ifIndex, isDelayed }) => [
+        ringNicKey(family, ifIndex),
+        () => ringNicValue(isDelayed, isJoining),
+      ]),
       (key) => familyOfRingNic(key) === family,
     );
   }

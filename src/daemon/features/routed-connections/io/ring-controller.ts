@@ -2,6 +2,7 @@
  * Keeps this host in the rings of one IP family. Other hosts send it packets as soon as it gossips `ringAddresses`, so the order matters:
  *
  *   join    test the firewall, install the rules, open the gate beside Cilium, gossip, advertise the routes
+ *           beside Cilium, wait for the other hosts before that last step
  *   leave   gossip, wait for the other hosts, close the gate, remove the rules
  */
 
@@ -11,8 +12,10 @@ import { mayStay } from '../../../../iface/routed/routed-diff.ts';
 import type { ServiceKey } from '../../../../kube/types.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip, prefixContains } from '../../../../lib/ip.ts';
 import { changesBetween } from '../../../../lib/reuse/list-changes.ts';
+import { after, instant } from '../../../../lib/time.ts';
 import type { KubeProxyRules } from '../../../../nft/io/kube-proxy-rules.ts';
 import { TableLifecycle } from '../../../../nft/io/table-lifecycle.ts';
+import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import { runInSlices } from '../../../../sys/time-slices.ts';
 import type { Controller } from '../../../controllers/controller.ts';
@@ -36,8 +39,8 @@ import { type ServicePorts, servicePorts } from '../service-ports.ts';
 import { FirewallTest } from './firewall-test.ts';
 import { RingDriver, type RingSocket } from './ring-driver.ts';
 
-/** How long the rules outlast the gossip that this host leaves. */
-const LEAVE_MS = 1_000;
+/** How long the other hosts need to learn that this one joins or leaves. */
+export const GOSSIP_MS = 1_000;
 /** How long the first routes wait for the ring. */
 export const MAX_JOIN_MS = 5_000;
 const POLL_S = 2;
@@ -91,6 +94,9 @@ export class RingController implements Controller {
   #hasTooManyHosts = false;
   #lacksProxy = false;
   #isLeaving = false;
+  /** A new gate does not know this host's older connections. Their packets survive a round only if that ends here. */
+  #joinsUntil = instant(0);
+  readonly #joinTimer = new DeadlineTimer(() => this.schedule());
   #holdsRoutes = false;
   #holdTimer: NodeJS.Timeout | undefined;
   #stopPoll: (() => void) | undefined;
@@ -156,6 +162,7 @@ export class RingController implements Controller {
 
   async close(): Promise<void> {
     clearTimeout(this.#holdTimer);
+    this.#joinTimer.close();
     await this.#lifecycle.close();
     this.#stopPoll?.();
     await this.#options.socket.close();
@@ -290,7 +297,7 @@ export class RingController implements Controller {
   }
 
   async #sync(): Promise<void> {
-    const { services, hosts, family, sleep, lacksKubeProxy, proxyRules } = this.#options;
+    const { services, hosts, family, sleep, now, lacksKubeProxy, proxyRules } = this.#options;
     const [isStarting, isGatePending] = [this.#isStarting, this.#options.gate.isPending];
     this.#updatePoll();
     // Until gossip has found the other hosts, the previous process knew better.
@@ -306,24 +313,28 @@ export class RingController implements Controller {
       this.#isFiltered = false;
       hosts.watch(`${family} ring`, new Set(), 'all');
     }
-    if (this.#setJoined(this.#joined.filter((ip) => wanted.joined.includes(ip)))) await sleep(LEAVE_MS);
-    await this.#install(wanted);
-    this.#setJoined(this.#driver.installed?.joined ?? []);
+    if (this.#setJoined(this.#joined.filter((ip) => wanted.joined.includes(ip)))) await sleep(GOSSIP_MS);
+    const isNew = wanted.isBehindGate === true && this.#joined.length === 0 && wanted.joined.length > 0;
+    const isJoining = isNew || now() < this.#joinsUntil;
+    await this.#install(wanted, isJoining);
+    if (this.#setJoined(this.#driver.installed?.joined ?? []) && isNew)
+      this.#joinsUntil = after(now(), GOSSIP_MS);
     this.#updatePoll();
+    if (isJoining && this.#joined.length > 0) return this.#joinTimer.set(this.#joinsUntil);
     if (!this.#isEnabled || this.hosts.length > 0 || (!isStarting && !isGatePending && vips.some(mayStay)))
       this.#releaseRoutes();
   }
 
-  async #install(wanted: RingRules): Promise<void> {
+  async #install(wanted: RingRules, isJoining: boolean): Promise<void> {
     const { gate, family } = this.#options;
     const before = this.#isInherited ? wanted : (this.#driver.installed ?? NO_RULES);
-    await gate.setRing(family, gateRingOf(wanted, before));
+    await gate.setRing(family, { ...gateRingOf(wanted, before), isJoining });
     // A host that restarts while its only peer is silent knows no ring, but must still delay its resets.
     if (wanted.joined.length === 0 && wanted.delays.length === 0) {
       await this.#driver.remove();
       this.#lifecycle.record(undefined);
     } else if (!this.#lifecycle.isBackingOff) this.#lifecycle.record(await this.#driver.set(wanted));
-    await gate.setRing(family, gateRingOf(this.#driver.installed ?? NO_RULES));
+    await gate.setRing(family, { ...gateRingOf(this.#driver.installed ?? NO_RULES), isJoining });
   }
 
   #updatePoll(): void {

@@ -3,6 +3,7 @@ import { type TestContext, test } from 'node:test';
 import { parseConfig } from '../../../../../src/config/parse.ts';
 import type { Gate } from '../../../../../src/daemon/features/common/gate.ts';
 import {
+  GOSSIP_MS,
   MAX_JOIN_MS,
   RingController,
   type RingOptions,
@@ -193,8 +194,9 @@ function notingGate(t: TestContext, changes: Partial<Gate> = {}) {
   const installed = t.mock.getter(RingDriver.prototype, 'installed');
   const steps: string[] = [];
   const gate = buildGate({
-    async setRing(_family, { ports, nics: [nic] }) {
-      const state = ports.length === 0 || nic === undefined ? 'closed' : nic.isDelayed ? 'delayed' : 'open';
+    async setRing(_family, { ports, nics: [nic], isJoining }) {
+      const openState = isJoining ? 'joining' : nic?.isDelayed ? 'delayed' : 'open';
+      const state = ports.length === 0 || nic === undefined ? 'closed' : openState;
       const rules = installed.mock.calls.at(-1)?.result;
       const step = `${state} ${rules === undefined ? 'without rules' : `with ${rules.delays.length} delays`}`;
       if (step !== steps.at(-1)) steps.push(step);
@@ -207,11 +209,14 @@ function notingGate(t: TestContext, changes: Partial<Gate> = {}) {
 test('beside Cilium, the gate opens after the table, delays before it, and closes before it', async (t) => {
   const { gate, steps } = notingGate(t, { carriesRing: true });
   const { ring, world, sync } = await start(t, { ...BESIDE_CILIUM, gate });
+  world.nowMs += GOSSIP_MS;
+  await sync();
   world.missesProbes = true;
   await sync();
   await ring.leave();
   assert.deepEqual(steps, [
     'closed without rules',
+    'joining with 0 delays',
     'open with 0 delays',
     'delayed with 0 delays',
     'delayed with 1 delays',
@@ -227,11 +232,13 @@ test("a restart leaves the previous process's gate open", async (t) => {
   assert.deepEqual(steps, ['open without rules', 'open with 0 delays']);
 });
 
-test('routes wait for a gate that is about to be attached', async (t) => {
+test('routes wait for a gate that is about to be attached, and then for the other hosts', async (t) => {
   const gate = buildGate({ isPending: true });
-  const { ring, sync } = await start(t, { ...BESIDE_CILIUM, gate });
+  const { ring, world, sync } = await start(t, { ...BESIDE_CILIUM, gate });
   assert.equal(ring.holdsRoutes, true);
   Object.assign(gate, { isPending: false, carriesRing: true });
+  assert.deepEqual([await sync(), ring.holdsRoutes], ['h1,h2', true]);
+  world.nowMs += GOSSIP_MS;
   assert.deepEqual([await sync(), ring.holdsRoutes], ['h1,h2', false]);
 });
 
