@@ -298,7 +298,7 @@ function ebpfKeys() {
   return {
     enabled: optional(
       z.boolean(),
-      "Attach an eBPF program in front of Cilium's, so that TCP connections survive a drain and avoid dead nodes. Requires [gossip] and Linux 6.6. With true, the program may bypass Cilium's host firewall, and status warns if it is unavailable. Default: on where Cilium replaces kube-proxy and has no host firewall.",
+      "Attach an eBPF program in front of Cilium's, so that TCP connections survive a drain and avoid dead nodes, and lbd sees whether clients are answered. Requires [gossip] and Linux 6.6. With true, the program may bypass Cilium's host firewall, and status warns if it is unavailable. Default: on where Cilium replaces kube-proxy and has no host firewall.",
     ),
   };
 }
