@@ -44,6 +44,8 @@ type ServiceOptions = {
   readonly pool?: string;
   readonly servicePort?: number;
   readonly sourceRanges?: readonly [v4: string, v6: string];
+  /** For the policy Cluster: the numbers of the nodes that have a pod. Default: all. */
+  readonly podsOn?: readonly number[];
 };
 
 export class EbpfLab {
@@ -56,6 +58,7 @@ export class EbpfLab {
   readonly #managers = new Map<LabHost, ServiceManager>();
   readonly #policies: Record<string, Policy> = {};
   readonly #sourceRanges: Record<string, string> = {};
+  readonly #podsOn: Record<string, readonly number[]> = {};
 
   private constructor(cluster: Cluster, nodes: Nodes, neighbour: LabHost) {
     this.cluster = cluster;
@@ -123,11 +126,11 @@ export class EbpfLab {
     );
   }
 
-  /** Creates a dual-stack Service with all three pods. Resolves with its IPv4 and its IPv6 VIP. */
+  /** Creates a dual-stack Service. Resolves with its IPv4 and its IPv6 VIP. */
   async serve(
     name: string,
     policy: Policy,
-    { pool = 'default', servicePort = 80, sourceRanges }: ServiceOptions = {},
+    { pool = 'default', servicePort = 80, sourceRanges, podsOn }: ServiceOptions = {},
   ): Promise<readonly string[]> {
     const { api } = this.cluster.lab;
     const ipFamilies = ['IPv4', 'IPv6'];
@@ -151,7 +154,7 @@ export class EbpfLab {
         metadata: { name: `${name}-${index}`, labels: { 'kubernetes.io/service-name': name } },
         addressType: ipFamilies[index],
         ports: [{ ...port, port: 8080 }],
-        endpoints: [1, 2, 3].map((number) => ({
+        endpoints: (podsOn ?? [1, 2, 3]).map((number) => ({
           addresses: [podOf(ip, number)],
           nodeName: `h${number}`,
           conditions: { ready: true },
@@ -159,9 +162,15 @@ export class EbpfLab {
       });
       this.#policies[ip] = policy;
       if (sourceRanges?.[index] !== undefined) this.#sourceRanges[ip] = sourceRanges[index];
+      if (podsOn !== undefined) this.#podsOn[ip] = podsOn;
     }
-    await this.nodes.serve(this.#policies, { sourceRanges: this.#sourceRanges });
+    await this.syncBackends();
     return addresses;
+  }
+
+  /** Gives each node's datapath the Services of `serve()`. */
+  syncBackends(): Promise<void> {
+    return this.nodes.serve(this.#policies, { sourceRanges: this.#sourceRanges, podsOn: this.#podsOn });
   }
 
   connect(vips = this.vips, client = this.cluster.client): Promise<readonly LongConnections[]> {

@@ -36,6 +36,8 @@ export type ServiceRules = {
   readonly nodePorts?: Readonly<Record<string, number>>;
   /** `loadBalancerSourceRanges`, one for each. */
   readonly sourceRanges?: Readonly<Record<string, string>>;
+  /** With Cilium: the numbers of the nodes that have a pod. Default: all. */
+  readonly podsOn?: Readonly<Record<string, readonly number[]>>;
 };
 
 export type Policy = 'Cluster' | 'Local';
@@ -93,7 +95,8 @@ export class Nodes {
         await node.serve(
           all.map(([ip, policy]) => ({
             ip,
-            pods: this.#podsOf(ip, policy, index + 1),
+            pods:
+              more.podsOn?.[ip]?.map((number) => podOf(ip, number)) ?? this.#podsOf(ip, policy, index + 1),
             localPod: podOf(ip, index + 1),
             sourceRange: more.sourceRanges?.[ip],
           })),

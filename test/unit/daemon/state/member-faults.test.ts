@@ -78,3 +78,12 @@ test('a kube-proxy counts as down only after longer than a restart takes, and ea
   assert.equal(isDownAt(OUTAGE_AFTER_MS + 1, 'healthy'), false);
   assert.equal(isDownAt(OUTAGE_AFTER_MS + 2, 'down'), false);
 });
+
+test("a member's proxy is its cilium-agent where Cilium replaces kube-proxy", () => {
+  const [faults, member] = [
+    new MemberFaults(),
+    { meta: { facts: { kubeProxy: 'down', hasCiliumProxy: true } } } as const,
+  ];
+  faultOf(member, faults, 0);
+  assert.deepEqual(faultOf(member, faults, OUTAGE_AFTER_MS), { isCiliumAgentDown: true });
+});
