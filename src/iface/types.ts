@@ -91,7 +91,12 @@ export type AddressRequest =
 /** A request to the kernel to change lbd's dummy link. */
 export type LinkRequest =
   /** Creates the link. Fails with EEXIST if the name is taken, or with EOPNOTSUPP if the kernel does not support the link type. */
-  | { readonly kind: 'create-link'; readonly name: string; readonly type: string; readonly mac: Mac }
+  | {
+      readonly kind: 'create-link';
+      readonly name: string;
+      readonly type: 'dummy' | 'bridge';
+      readonly mac: Mac;
+    }
   /**
    * Sets `promote_secondaries` (IPv4) or disables the link-local address (IPv6) while the link is still down. One request per family,
    * because the kernel rejects a whole request that includes a disabled family (EAFNOSUPPORT with `ipv6.disable=1`).

@@ -7,6 +7,7 @@ import type { Nic } from '../../iface/host/nic.ts';
 import { interfacesInUse, v4Subnets } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import { CILIUM_COVER_LENGTH, isAnchor } from '../../iface/programming/anchor.ts';
+import { whatNeedsDummy } from '../../iface/routed/link-type.ts';
 import { isRoutedLink } from '../../iface/routed/routed-link.ts';
 import type { KernelAddress } from '../../iface/types.ts';
 import type { Node } from '../../kube/types.ts';
@@ -170,8 +171,19 @@ function checkNodePorts(
     return [isFiltered ? warning(text) : note(text)];
   }
   if (dummy === undefined || nodePortCidrs.length > 0) return [];
-  const text = `Cilium may serve NodePorts at a routed VIP on ${dummy.name}${filterCaveat}. Set type = "bridge" in [virtual], or set its nodePort.addresses to ${NODE_IPS_ONLY_HINT}.`;
+  const text = `Cilium may serve NodePorts at a routed VIP on ${dummy.name}${filterCaveat}. ${dummyRemedy(config, observed)} Cilium's nodePort.addresses to ${NODE_IPS_ONLY_HINT}.`;
   return [isFiltered && settings?.nodePortAddresses.ok ? warning(text) : note(text)];
+}
+
+/** Ends with the verb of the remedy that always works. */
+function dummyRemedy(config: Config, { host }: ObservedNetwork): string {
+  const { type } = config.virtual;
+  if (type === 'bridge') return 'Restart lbd to apply type = "bridge", or set';
+  const user = whatNeedsDummy(config, host);
+  if (user !== undefined) return `It stays a dummy, because ${user} may need one. Set`;
+  return type === 'dummy'
+    ? 'Remove type = "dummy" from [virtual], or set'
+    : 'lbd replaces it with a bridge when it next has no VIP: drain and undrain this host, or reboot it. Or set';
 }
 
 /** Returns the VIP ranges that Cilium may see on this host. Cilium sees routed VIPs only if they are on a dummy interface. */

@@ -241,7 +241,7 @@ function vipText({ ips, check }: StaticAddressConfig): string {
 }
 
 function routedText({ interface: name, type, routes }: RoutedConfig): string {
-  const kind = type === 'auto' ? 'dummy, or bridge as a fallback' : type;
+  const kind = type === 'auto' ? 'dummy or bridge' : type;
   const suffix = routes === undefined ? '' : `, routes in table ${routes.table}, protocol ${routes.protocol}`;
   return `on ${name} (${kind})${suffix}`;
 }

@@ -3,8 +3,8 @@ import { AddressClassifier } from '../../daemon/state/address-classifier.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import { calicoWarning, chooseRoutedLinkName, isCalicoLink } from '../../iface/routed/link-name.ts';
+import { chooseRoutedLinkType, type LinkTypeChoice } from '../../iface/routed/link-type.ts';
 import {
-  BRIDGE_FALLBACK_NOTE,
   foreignLinkReason,
   isRoutedLink,
   linkWithName,
@@ -55,39 +55,41 @@ export function describeRouted(
   const link = linkWithName(allLinks, name);
   if (link !== undefined && !isRoutedLink(link))
     return { title, remarks: [error(`${foreignLinkReason(link, name)}.`)] };
-  const remark = link === undefined ? describeNewLink(name, type, moduleStateOf) : describeLink(link, type);
+  const choice = chooseRoutedLinkType(config, host);
+  const remark =
+    link === undefined ? describeNewLink(name, choice, moduleStateOf) : describeLink(link, type, choice);
   const calicoText = hasCalico ? calicoWarning(name, isNameConfigured, false) : undefined;
   return { title, remarks: calicoText === undefined ? [remark] : [remark, warning(`${calicoText}.`)] };
 }
 
-function describeLink({ name, kind }: Link, type: Config['virtual']['type']): Remark {
-  if (type === 'auto') {
-    const reason = kind === 'bridge' ? `: ${BRIDGE_FALLBACK_NOTE}` : '';
-    return note(`They use ${name}, a ${kind} interface that lbd created${reason}.`);
-  }
-  if (type === kind) return note(`They use ${name}, a ${kind} interface that lbd created.`);
+function describeLink({ name, kind }: Link, type: Config['virtual']['type'], choice: LinkTypeChoice): Remark {
+  if (type === 'auto' || type === kind)
+    return note(
+      `They use ${name}, a ${kind} interface that lbd created${reasonFor(kind as RoutedLinkType, choice)}.`,
+    );
   return note(`They use ${name}, a ${kind} interface that lbd will replace with a ${type}.`);
 }
 
 function describeNewLink(
   name: string,
-  type: Config['virtual']['type'],
+  choice: LinkTypeChoice,
   moduleStateOf: (type: RoutedLinkType) => ModuleState,
 ): Remark {
-  const linkType = type === 'auto' ? 'dummy' : type;
-  if (moduleStateOf(linkType) !== 'missing')
-    return note(`They use ${name}, a ${linkType} interface that lbd creates when needed.`);
-  const missingText = `the kernel has no ${linkType} module`;
-  if (type !== 'auto')
-    return error(`lbd cannot create ${name}: ${missingText}; ${loadModuleAdvice(linkType)}.`);
-  if (moduleStateOf('bridge') === 'missing') {
-    return error(
-      `lbd cannot create ${name}: the kernel has no dummy or bridge module; ${loadModuleAdvice('dummy')}.`,
+  const { preferred, fallback } = choice;
+  if (moduleStateOf(preferred) !== 'missing')
+    return note(
+      `They use ${name}, a ${preferred} interface that lbd creates when needed${reasonFor(preferred, choice)}.`,
     );
-  }
-  return note(
-    `They use ${name}, a bridge without ports, because ${missingText}. To use a dummy, ${loadModuleAdvice(linkType)}.`,
-  );
+  const [missingText, advice] = [`the kernel has no ${preferred} module`, loadModuleAdvice(preferred)];
+  if (fallback === undefined) return error(`lbd cannot create ${name}: ${missingText}; ${advice}.`);
+  if (moduleStateOf(fallback) === 'missing')
+    return error(`lbd cannot create ${name}: the kernel has no dummy or bridge module; ${advice}.`);
+  const what = fallback === 'bridge' ? 'a bridge without ports' : 'a dummy interface';
+  return note(`They use ${name}, ${what}, because ${missingText}. To use a ${preferred}, ${advice}.`);
+}
+
+function reasonFor(type: RoutedLinkType, { notes }: LinkTypeChoice): string {
+  return notes[type] === undefined ? '' : `: ${notes[type]}`;
 }
 
 const MAX_AGGREGATES_SHOWN = 5;

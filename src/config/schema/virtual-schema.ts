@@ -19,7 +19,7 @@ export function virtualKeys() {
     type: withDefault(
       z.enum(['auto', 'dummy', 'bridge']),
       'auto',
-      'The type of the interface: "dummy", or a "bridge" without ports. "auto" uses a bridge if the kernel does not support dummy interfaces.',
+      'The type of the interface: "dummy", or a "bridge" without ports. "auto" uses a bridge if the kernel does not support dummy interfaces. It also does on a host with Cilium, which opens NodePorts on a dummy, unless external_routing is set or an [[address]] is routed.',
     ),
     table: optional(
       tableNumber(),

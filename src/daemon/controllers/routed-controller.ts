@@ -1,5 +1,5 @@
 import { servingPools } from '../../config/serving-pools.ts';
-import type { Config, PoolConfig } from '../../config/types.ts';
+import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { addressKey, type KernelChanges } from '../../iface/host/observed.ts';
 import { hasRoutedPart } from '../../iface/host/range-placement.ts';
@@ -8,6 +8,7 @@ import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
 import { RoutedDriver } from '../../iface/io/routed-driver.ts';
 import { IFF_UP } from '../../iface/netlink/netlink-constants.ts';
 import { calicoWarning, chooseRoutedLinkName, isCalicoLink } from '../../iface/routed/link-name.ts';
+import { chooseRoutedLinkType } from '../../iface/routed/link-type.ts';
 import { mayStay } from '../../iface/routed/routed-diff.ts';
 import { isRoutedLink } from '../../iface/routed/routed-link.ts';
 import type { RoutedLinkStatus } from '../../iface/routed/routed-types.ts';
@@ -45,7 +46,7 @@ export type RoutedControllerOptions = {
 export class RoutedController implements Controller {
   readonly #options: RoutedControllerOptions;
   readonly #driver: RoutedDriver;
-  #pools: readonly PoolConfig[];
+  #currentConfig: Config;
   /** The latest arguments for `RoutedDriver.plan()`, kept here while the routing rules for aggregates are being added. */
   #driverInput: Parameters<RoutedDriver['plan']> | undefined;
 
@@ -53,19 +54,22 @@ export class RoutedController implements Controller {
     this.#options = options;
     const { config, rtnetlink, managedAddresses, mayRemove, onProgrammed, logger } = options;
     const settings = config.virtual;
+    this.#currentConfig = config;
     this.#driver = new RoutedDriver({
       rtnetlink,
       managedAddresses,
       settings,
+      // A changed `type` needs a restart.
+      chooseLinkType: () =>
+        chooseRoutedLinkType({ ...this.#currentConfig, virtual: settings }, options.host()),
       mayRemove,
       onProgrammed,
       logger,
     });
-    this.#pools = servingPools(config);
   }
 
   reconfigure(config: Config): void {
-    this.#pools = servingPools(config);
+    this.#currentConfig = config;
   }
 
   kernelChanged(changes: KernelChanges): void {
@@ -170,7 +174,9 @@ export class RoutedController implements Controller {
   /** Whether this host may need the dummy interface, because a pool has IPs outside its subnets. */
   #mayNeedLink(): boolean {
     const host = this.#options.host();
-    return this.#pools.some(({ ranges }) => ranges.some((range) => hasRoutedPart(range, host)));
+    return servingPools(this.#currentConfig).some(({ ranges }) =>
+      ranges.some((range) => hasRoutedPart(range, host)),
+    );
   }
 
   /** Removes all routed VIPs and the dummy interface. */

@@ -7,6 +7,7 @@ import { bootTimeMs } from '../../sys/clock.ts';
 import { netlinkProcess } from '../../sys/sockets/netlink-process.ts';
 import { inOwnLoopTurn } from '../../sys/time-slices.ts';
 import { addressKey, type KernelChanges, linkSubject } from '../host/observed.ts';
+import type { LinkTypeChoice } from '../routed/link-type.ts';
 import { isRoutedLink } from '../routed/routed-link.ts';
 import type { RoutedLinkStatus, RoutedReport, RoutedSettings } from '../routed/routed-types.ts';
 import { type RoutedOutcome, RoutedVips } from '../routed/routed-vips.ts';
@@ -25,6 +26,7 @@ export type RoutedDriverOptions = {
   readonly rtnetlink: Rtnetlink;
   readonly managedAddresses: ManagedAddresses;
   readonly settings: RoutedSettings;
+  readonly chooseLinkType?: (() => LinkTypeChoice) | undefined;
   readonly logger: Logger;
   /** Returns false while routers may still send traffic for the VIP to this host. Call `removalAllowed()` when that changes. */
   readonly mayRemove?: ((ip: Ip) => boolean) | undefined;
@@ -51,13 +53,14 @@ export class RoutedDriver {
 
   constructor(options: RoutedDriverOptions) {
     this.#options = options;
-    const { settings, rtnetlink, managedAddresses, mayRemove } = options;
+    const { settings, rtnetlink, managedAddresses, mayRemove, chooseLinkType } = options;
     this.#writer = new AddressWriter(rtnetlink, managedAddresses);
     this.#vips = new RoutedVips({
       settings,
       isOurs: (address) => managedAddresses.isOurs(address),
       hasProtocolTags: managedAddresses.hasProtocolTags,
       mayRemove,
+      chooseLinkType,
     });
   }
 

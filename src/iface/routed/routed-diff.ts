@@ -55,6 +55,7 @@ const IP6_RT_PRIO_ADDRCONF = 256;
 
 export type RoutedInput = {
   readonly settings: RoutedSettings;
+  /** The type of a new link. */
   readonly type: RoutedLinkType;
   readonly desired: ReadonlyMap<Ip, DesiredRoutedVip>;
   /** True if `desired` lists all routed VIPs, so that any other address of lbd's on the dummy link can be removed. */
@@ -120,12 +121,21 @@ function findLink(input: RoutedInput): LinkState {
   const link = linkWithName(observed.links.values(), settings.interface);
   if (link === undefined) return { kind: 'missing' };
   if (!isRoutedLink(link)) return { kind: 'obstructed', reason: foreignLinkReason(link, settings.interface) };
-  const hasRightType = settings.type === 'auto' || settings.type === link.kind;
-  if (hasRightType && link.mac === routedLinkMac(settings.routes)) return { kind: 'ready', link };
+  if (mayKeepType(link, input) && link.mac === routedLinkMac(settings.routes)) return { kind: 'ready', link };
   const foreignUse = foreignUseOf(link, input);
   if (foreignUse === undefined) return { kind: 'outdated', link };
   const reason = `lbd cannot recreate ${link.name} for the changed [virtual]: ${foreignUse} is on it and was not added by lbd`;
   return { kind: 'obstructed', reason };
+}
+
+/** Replacing the link briefly removes all VIPs. So `auto` keeps a bridge, and replaces a dummy only while nothing is on it. */
+function mayKeepType({ kind, index }: Link, { type, settings, observed }: RoutedInput): boolean {
+  if (kind === type) return true;
+  const isInUse = () =>
+    observed.addresses
+      .values()
+      .some(({ ifIndex, ip }) => ifIndex === index && !prefixContains(LINK_LOCAL, ip));
+  return settings.type === 'auto' && (kind === 'bridge' || isInUse());
 }
 
 /** Describes an address or port that another program added to lbd's dummy link, which prevents the link's removal. */

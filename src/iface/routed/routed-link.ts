@@ -14,7 +14,7 @@ import type { KernelRoute, Link } from '../types.ts';
  */
 const MAC_PREFIX = '02:6c:62:64';
 
-/** The link types that can hold routed VIPs. The fallback is a bridge without ports, which every Kubernetes host's kernel supports. */
+/** The link types that can hold routed VIPs. The bridge has no ports. `link-type.ts` chooses between them. */
 export type RoutedLinkType = 'dummy' | 'bridge';
 
 /** The MAC that identifies lbd's dummy link. It encodes the table and protocol of the routes that lbd creates on it. */
@@ -39,9 +39,6 @@ export function linkWithName(links: Iterable<Link>, name: string): Link | undefi
     (link) => link.name === name || (link.altNames?.includes(name) && !isRoutedLink(link)),
   );
 }
-
-/** Explains why `type = "auto"` created a bridge instead of a dummy link. */
-export const BRIDGE_FALLBACK_NOTE = `the kernel had no dummy device when lbd created it; to use one, ${loadModuleAdvice('dummy')}, then stop and start lbd`;
 
 /** The error message for a link that has the configured name but was not created by lbd. */
 export function foreignLinkReason({ name, kind }: Pick<Link, 'name' | 'kind'>, wantedName = name): string {

@@ -6,7 +6,7 @@ import type { RoutedLinkType } from './routed-link.ts';
 
 export type RoutedSettings = {
   readonly interface: string;
-  /** The type of the link for routed VIPs. `auto` means a dummy link, or a bridge if the kernel has no dummy support. */
+  /** The type of the link for routed VIPs. `link-type.ts` resolves `auto`. */
   readonly type: 'auto' | RoutedLinkType;
   /** The table and protocol of the routes that lbd creates. If undefined, the kernel creates a route for each VIP's prefix. */
   readonly routes: RouteFilter | undefined;

@@ -9,6 +9,7 @@ import type { KernelState } from '../host/observed.ts';
 import { isAddressRequest, isRouteRequest } from '../netlink/netlink-requests.ts';
 import { retryAtAfterFailure } from '../programming/kernel-backoff.ts';
 import type { AddressRequest, AddressStatus, KernelRequest, RouteRequest } from '../types.ts';
+import { type LinkTypeChoice, linkTypeWithoutCilium } from './link-type.ts';
 import {
   cleanupRequests,
   diffRoutedVips,
@@ -17,8 +18,8 @@ import {
   type RoutedDiff,
   type RoutedInput,
 } from './routed-diff.ts';
-import { BRIDGE_FALLBACK_NOTE, isRoutedLink, loadModuleAdvice, type RoutedLinkType } from './routed-link.ts';
-import type { DesiredRoutedVip, RoutedLinkStatus, RoutedReport, RoutedSettings } from './routed-types.ts';
+import { isRoutedLink, loadModuleAdvice, type RoutedLinkType } from './routed-link.ts';
+import type { DesiredRoutedVip, RoutedLinkStatus, RoutedReport } from './routed-types.ts';
 
 /** The most times that lbd repeats a successful request per `REPEAT_WINDOW_MS`, in case another program keeps undoing it. */
 const MAX_REQUEST_REPEATS = 3;
@@ -33,6 +34,8 @@ export type RoutedOutcome =
 export type RoutedVipsOptions = Pick<RoutedInput, 'settings' | 'isOurs' | 'hasProtocolTags'> & {
   /** Returns false while routers may still send traffic for the VIP to this host. */
   readonly mayRemove?: ((ip: Ip) => boolean) | undefined;
+  /** Resolves `settings.type` for the host as it is now. Default: as on a host without Cilium. */
+  readonly chooseLinkType?: (() => LinkTypeChoice) | undefined;
 };
 
 export class RoutedVips {
@@ -57,15 +60,14 @@ export class RoutedVips {
   #knownRoutes = new Set<string>();
   /** The VIPs' routes that were missing from the kernel at the last reconciliation, so that each loss is counted once. */
   #missingRoutes: ReadonlySet<string> = new Set();
-  #linkType: RoutedLinkType;
+  /** The preferred type that the kernel has turned out to lack. */
+  #missingLinkType: RoutedLinkType | undefined;
   #linkError: string | undefined;
   #nextRepeatAt: Instant = NEVER;
   #reports: RoutedReport[] = [];
 
   constructor(options: RoutedVipsOptions) {
     this.#options = options;
-    const { type } = options.settings;
-    this.#linkType = type === 'auto' ? 'dummy' : type;
   }
 
   /** Sets the desired routed VIPs, and returns whether they changed. If the list is incomplete, lbd removes only `isUnwanted` VIPs. */
@@ -153,7 +155,7 @@ export class RoutedVips {
         this.#countSuccess(keyOf(outcome.request), now);
         if (outcome.request.kind === 'add') added += 1;
         else if (outcome.request.kind === 'delete') removed += 1;
-        else if (outcome.request.kind === 'create-link') this.#onLinkCreated();
+        else if (outcome.request.kind === 'create-link') this.#onLinkCreated(outcome.request.type);
         else if (isRouteRequest(outcome.request)) this.#onRouteAccepted(outcome.request);
       } else this.#onFailure(outcome, now);
     }
@@ -200,8 +202,18 @@ export class RoutedVips {
       addresses,
       repairs: this.#repairCount,
       obstacle: this.#linkError,
-      note: isOwn && link.kind === 'bridge' ? bridgeNote(settings) : undefined,
+      note: isOwn ? this.#linkTypeChoice.notes[link.kind as RoutedLinkType] : undefined,
     };
+  }
+
+  get #linkTypeChoice(): LinkTypeChoice {
+    const { chooseLinkType, settings } = this.#options;
+    return chooseLinkType?.() ?? linkTypeWithoutCilium(settings.type);
+  }
+
+  get #linkType(): RoutedLinkType {
+    const { preferred, fallback = preferred } = this.#linkTypeChoice;
+    return preferred === this.#missingLinkType ? fallback : preferred;
   }
 
   #diff(observed: KernelState): RoutedDiff | undefined {
@@ -307,10 +319,9 @@ export class RoutedVips {
     return [...missingRoutes.intersection(knownRoutes)];
   }
 
-  #onLinkCreated(): void {
+  #onLinkCreated(type: RoutedLinkType): void {
     this.#linkError = undefined;
-    const reason = this.#linkType === 'bridge' ? bridgeNote(this.#options.settings) : undefined;
-    this.#reports.push({ kind: 'link-made', type: this.#linkType, reason });
+    this.#reports.push({ kind: 'link-made', type, reason: this.#linkTypeChoice.notes[type] });
   }
 
   #onFailure({ request, errno, message }: Extract<RoutedOutcome, { ok: false }>, now: Instant): void {
@@ -323,14 +334,15 @@ export class RoutedVips {
       (request.kind === 'configure-link' && errno === 'EAFNOSUPPORT');
     if (isGone) return this.#countSuccess(keyOf(request), now);
     const isTypeMissing = request.kind === 'create-link' && errno === 'EOPNOTSUPP';
-    if (isTypeMissing && this.#options.settings.type === 'auto' && this.#linkType === 'dummy') {
-      this.#linkType = 'bridge';
+    const { preferred, fallback } = this.#linkTypeChoice;
+    if (isTypeMissing && fallback !== undefined && request.type === preferred) {
+      this.#missingLinkType = preferred;
       return;
     }
     const key = keyOf(request);
     const attempts = (this.#failures.get(key)?.attempts ?? 0) + 1;
     const reason = isTypeMissing
-      ? `the kernel has no ${this.#linkType} device for ${request.name}: ${loadModuleAdvice(this.#linkType)}`
+      ? `the kernel has no ${request.type} device for ${request.name}: ${loadModuleAdvice(request.type)}`
       : message;
     const retryAt = retryAtAfterFailure(attempts, now);
     this.#failures.set(key, { message: reason, attempts, retryAt });
@@ -387,11 +399,6 @@ function isSameDesiredVip(wanted: DesiredRoutedVip, previous: DesiredRoutedVip |
   if (previous === undefined || wanted.placement !== previous.placement) return false;
   const [route, previousRoute] = [wanted.route, previous.route];
   return route.length === previousRoute.length && route.network === previousRoute.network;
-}
-
-/** The note on why the link for routed VIPs is a bridge instead of a dummy link; undefined if a bridge was configured. */
-function bridgeNote({ type }: RoutedSettings): string | undefined {
-  return type === 'auto' ? BRIDGE_FALLBACK_NOTE : undefined;
 }
 
 /** Identifies a request for backoff. The key includes the link's index, so that a recreated link starts without backoff. */

@@ -55,6 +55,14 @@ describe('beside Cilium', { skip: SKIP }, () => {
     assert.doesNotMatch(stdout, /WARNING: .*cilium/i);
   });
 
+  test('routed VIPs get a bridge because of Cilium, and status says so', async () => {
+    await addCiliumLink(scenario.host);
+    const { lbd } = await scenario.startWithService({ pool: ['203.0.113.0/28'] });
+    const { virtual } = await lbd.status();
+    assert.equal(virtual.type, 'bridge');
+    assert.match(virtual.note ?? '', /Cilium would open NodePorts/);
+  });
+
   test('check and doctor report IPv6 VIPs, and doctor and explain name Cilium', async () => {
     const { host } = scenario;
     await addCiliumLink(host);

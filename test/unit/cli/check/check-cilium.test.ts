@@ -113,8 +113,16 @@ test('checkCilium() advises only settings that keep NodePorts off routed VIPs', 
   const found = warnings(pool, { ...routed('dummy'), settings: {} });
   assert.match(
     found,
-    /kube-lb0.*type = "bridge".*nodePort\.addresses to CIDRs that contain the node IPs and no VIP/,
+    /kube-lb0.*drain and undrain this host.*nodePort\.addresses to CIDRs that contain the node IPs and no VIP/,
   );
+  const withVirtual = (line: string) =>
+    warnings(pool, { ...routed('dummy'), settings: {}, toml: `[virtual]\n${line}\n` });
+  assert.match(
+    withVirtual('external_routing = true'),
+    /stays a dummy, because external_routing may need one\. Set Cil/,
+  );
+  assert.match(withVirtual('type = "dummy"'), /Remove type = "dummy"/);
+  assert.match(withVirtual('type = "bridge"'), /Restart lbd/);
   assert.equal(warnings(pool, { ...routed('dummy'), settings: nodePortsOn('192.0.2.0/24') }), '');
   const settings = nodePortsOn('0.0.0.0/0');
   assert.match(

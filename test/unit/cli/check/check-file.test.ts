@@ -46,7 +46,7 @@ interfaces = ["eth0", "bond*"]
       '  pool six         2001:db8::/64: 2^64 addresses, only for Services that request it',
       '  layer 2 VIPs     on eth0, bond*, as /32 or /128',
       '  lifetime         layer 2 VIPs expire 30s after lbd last renewed them',
-      '  routed VIPs      on kube-lb0 (dummy, or bridge as a fallback)',
+      '  routed VIPs      on kube-lb0 (dummy or bridge)',
       '  ARP sysctls      enforced',
       '  control socket   /run/lbd/lbd.sock',
       '  state directory  /var/lib/lbd',

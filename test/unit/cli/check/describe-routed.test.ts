@@ -15,11 +15,16 @@ type Modules = { readonly dummy: ModuleState; readonly bridge: ModuleState };
 
 const BOTH: Modules = { dummy: 'loadable', bridge: 'present' };
 
-function remark(text: string, modules: Modules = BOTH, links: readonly Link[] = []): string | undefined {
+function remark(
+  text: string,
+  modules: Modules = BOTH,
+  links: readonly Link[] = [],
+  host = EMPTY_HOST,
+): string | undefined {
   const parsed = parseConfig(text, 'f', { hostName: 'edge' });
   assert.ok(parsed.ok, JSON.stringify(parsed));
   const { config } = parsed.value;
-  const { remarks } = describeRouted(config, EMPTY_HOST, links, (type) => modules[type]);
+  const { remarks } = describeRouted(config, host, links, (type) => modules[type]);
   assert.ok(remarks.length < 2);
   return remarks[0] && `${remarks[0].severity}: ${remarks[0].text}`;
 }
@@ -49,6 +54,24 @@ test('describeRouted() names the link that lbd creates, and the command to run w
   assert.equal(
     remark(POOL, { dummy: 'missing', bridge: 'missing' }),
     `error: lbd cannot create kube-lb0: the kernel has no dummy or bridge module; ${run}.`,
+  );
+});
+
+test('describeRouted() names Cilium as the reason for a bridge', () => {
+  const besideCilium = (links: readonly Link[], text = POOL) =>
+    remark(text, BOTH, links, { ...EMPTY_HOST, isCiliumNode: true }) ?? '';
+  assert.match(
+    besideCilium([]),
+    /a bridge interface that lbd creates when needed: Cilium would open NodePorts/,
+  );
+  assert.match(
+    besideCilium([link('bridge')]),
+    /a bridge interface that lbd created: Cilium would open NodePorts/,
+  );
+  assert.match(besideCilium([link('dummy')]), /a dummy .*replaces it with a bridge when it next has no VIP/);
+  assert.match(
+    besideCilium([], `[virtual]\nexternal_routing = true\n${POOL}`),
+    /a dummy interface that lbd creates when needed\.$/,
   );
 });
 

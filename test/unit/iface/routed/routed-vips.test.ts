@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
+import { EMPTY_HOST, hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
 import { IFA_F_NOPREFIXROUTE, IFF_UP } from '../../../../src/iface/netlink/netlink-constants.ts';
+import { chooseRoutedLinkType, type LinkTypeConfig } from '../../../../src/iface/routed/link-type.ts';
 import type {
   DesiredRoutedVip,
   RoutedReport,
@@ -17,11 +18,21 @@ import { foreignAddress, prefix, VirtualKernel } from '../routed-kernel.ts';
 const SETTINGS: RoutedSettings = { interface: 'kube-lb0', type: 'auto', routes: undefined };
 const OWN_ROUTES: RoutedSettings = { ...SETTINGS, routes: { table: 1000, protocol: 108 } };
 
+const NIC = {
+  ifIndex: 2 as IfIndex,
+  name: 'eth0',
+  mac: '02:00:00:00:00:02' as Mac,
+  up: true,
+  subnets: [prefix('10.0.0.0/24')],
+};
+
 /** A host with routed VIPs. Its kernel executes each request at once. */
 class Host {
   readonly kernel = new VirtualKernel();
   machine: RoutedVips;
   nowMs = 1_000;
+  isCiliumNode = false;
+  config: Partial<LinkTypeConfig> = {};
 
   constructor(settings = SETTINGS) {
     this.machine = this.#machine(settings);
@@ -34,7 +45,12 @@ class Host {
   }
 
   #machine(settings: RoutedSettings): RoutedVips {
-    return new RoutedVips({ settings, isOurs: hasLbdTag, hasProtocolTags: true });
+    const chooseLinkType = () =>
+      chooseRoutedLinkType(
+        { virtual: settings, reloadableVirtual: { externalRouting: false }, ...this.config },
+        { ...EMPTY_HOST, nics: [NIC], isCiliumNode: this.isCiliumNode },
+      );
+    return new RoutedVips({ settings, isOurs: hasLbdTag, hasProtocolTags: true, chooseLinkType });
   }
 
   get now(): Instant {
@@ -279,6 +295,64 @@ test('type = "auto" creates a bridge when the kernel has no dummy device, and st
   const chosen = new Host({ ...SETTINGS, type: 'bridge' });
   chosen.want(A);
   assert.equal(chosen.machine.linkStatus(chosen.kernel).note, undefined, 'a bridge that was asked for');
+});
+
+function besideCilium(config: Partial<LinkTypeConfig> = {}, settings = SETTINGS): Host {
+  return Object.assign(new Host(settings), { isCiliumNode: true, config });
+}
+
+const EXTERNAL_ROUTING = { reloadableVirtual: { externalRouting: true } };
+
+test('beside Cilium, type = "auto" creates a bridge, unless that could cost traffic', () => {
+  const typeOn = (host: Host) => {
+    host.want(A);
+    assert.equal(host.state(A.ip), 'held');
+    return host.machine.linkStatus(host.kernel).type;
+  };
+  const staticVip = (ip: string) => ({ addresses: [{ ips: [ip as Ip] }] });
+  assert.equal(typeOn(besideCilium()), 'bridge');
+  assert.equal(typeOn(besideCilium(staticVip('10.0.0.9'))), 'bridge');
+  assert.equal(typeOn(besideCilium(staticVip('198.51.100.9'))), 'dummy');
+  assert.equal(typeOn(besideCilium(EXTERNAL_ROUTING)), 'dummy');
+  assert.equal(typeOn(besideCilium({}, { ...SETTINGS, type: 'dummy' })), 'dummy');
+  const withoutBridge = besideCilium();
+  withoutBridge.kernel.missing.add('bridge');
+  assert.equal(typeOn(withoutBridge), 'dummy');
+});
+
+test('beside Cilium, an existing dummy stays while it has a VIP, and is replaced afterwards', () => {
+  const host = new Host();
+  host.want(A);
+  host.isCiliumNode = true;
+  assert.deepEqual(host.restart().want(A), []);
+  assert.match(
+    host.machine.linkStatus(host.kernel).note ?? '',
+    /replaces it with a bridge when it next has no VIP/,
+  );
+  host.want({ ...A, placement: 'elsewhere' });
+  host.want(A);
+  const { type, note, repairs } = host.machine.linkStatus(host.kernel);
+  assert.deepEqual([type, repairs, host.state(A.ip)], ['bridge', 0, 'held']);
+  assert.match(note ?? '', /^Cilium would open NodePorts/);
+});
+
+test('without Cilium, a dummy stays when it has no VIP', () => {
+  const host = new Host();
+  host.want(A);
+  const { link } = host;
+  host.want();
+  assert.equal(host.link, link);
+});
+
+test('a bridge stays when a reload sets external_routing, and status says how to get a dummy', () => {
+  const host = besideCilium();
+  host.want(A);
+  host.config = EXTERNAL_ROUTING;
+  assert.deepEqual(host.settle(), []);
+  assert.match(
+    host.machine.linkStatus(host.kernel).note ?? '',
+    /^external_routing may need a dummy.*stop and start lbd/,
+  );
 });
 
 test('type = "dummy" says which command to run when the kernel has no dummy device, and works after that', () => {
