@@ -38,7 +38,7 @@ export function buildFeatures(context: Context, sources: CoreSources): Features 
     mtuRelayFeature(core),
     bgpMigrationFeature(core),
     serviceProbeFeature(
-      withAgentsView,
+      core,
       ebpf.gate,
       observing.observer,
       ({ kind }, users) =>

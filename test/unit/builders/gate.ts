@@ -5,6 +5,8 @@ export function buildGate(changes: Partial<Gate> = {}): { -readonly [Key in keyo
   return {
     isInUse: false,
     isActive: false,
+    isProxyReplaced: undefined,
+    isForwarding: false,
     isPending: false,
     whyUnavailable: undefined,
     mayRedirectToLocalPods: true,

@@ -10,21 +10,24 @@ import { hasProxyMode, isIgnoredByKubeProxy } from '../../../kube/proxy-labels.t
 import type { Service } from '../../../kube/types.ts';
 import { type Ip, prefixContains } from '../../../lib/ip.ts';
 import { proxyName } from '../../features/common/ebpf-proxies.ts';
+import type { Gate } from '../../features/common/gate.ts';
 import type { Target } from './types.ts';
 
 /** The IPVS schedulers that choose a pod by a hash of the client's IP. */
 const SOURCE_HASH_SCHEDULERS: readonly string[] = ['sh', 'mh'];
 
-const NO_GATE = "Cilium handles Services, and without lbd's eBPF program nothing shows what clients get";
+const NO_GATE = "beside Cilium, only lbd's eBPF program shows what clients get, and it is not in effect";
 
 /** The probe is tested with Cilium and all modes of kube-proxy. This host's dataplane stands for that of the cluster. */
 export function whyNotInCluster(
-  { hasIpvs }: Pick<HostView, 'hasIpvs'>,
+  { isCiliumNode, hasIpvs }: Pick<HostView, 'isCiliumNode' | 'hasIpvs'>,
   ebpfProxy: EbpfProxy | undefined,
-  hasGate: boolean,
+  gate: Pick<Gate, 'isProxyReplaced' | 'isForwarding'>,
   ipvsSchedulers: () => readonly string[],
 ): string | undefined {
-  if (ebpfProxy === 'cilium') return hasGate ? undefined : NO_GATE;
+  // Cilium may handle Services even while kube-proxy runs, unless its agent says otherwise.
+  if (ebpfProxy === 'cilium' || (isCiliumNode && gate.isProxyReplaced !== false))
+    return gate.isForwarding ? undefined : NO_GATE;
   if (ebpfProxy !== undefined) return `the probe is not tested with ${proxyName(ebpfProxy)}`;
   const scheduler = hasIpvs
     ? ipvsSchedulers().find((name) => SOURCE_HASH_SCHEDULERS.includes(name))

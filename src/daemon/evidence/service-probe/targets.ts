@@ -25,7 +25,7 @@ export type TargetSources = Pick<
   'config' | 'services' | 'endpointSlices' | 'election' | 'peers' | 'host' | 'ebpfProxy' | 'currentConfig'
 > & {
   readonly ipvsSchedulers: () => readonly string[];
-  readonly gate: Pick<Gate, 'usesDsr'>;
+  readonly gate: Pick<Gate, 'isProxyReplaced' | 'isForwarding' | 'usesDsr'>;
 };
 
 export function probedPortsOf({ key, ports }: Service, ip: Ip): readonly ServicePortAt[] {
@@ -222,8 +222,8 @@ export class Targets {
   }
 
   #whyNotInCluster(): string | undefined {
-    const { host, ebpfProxy, ipvsSchedulers } = this.#sources;
-    return whyNotInCluster(host(), ebpfProxy(), this.#self()?.facts.hasEbpfGate === true, ipvsSchedulers);
+    const { host, ebpfProxy, gate, ipvsSchedulers } = this.#sources;
+    return whyNotInCluster(host(), ebpfProxy(), gate, ipvsSchedulers);
   }
 
   #self(): Peer | undefined {

@@ -32,6 +32,10 @@ export type Gate = {
   readonly isInUse: boolean;
   /** The gate is enabled and attached. */
   readonly isActive: boolean;
+  /** The gate is active, and knows all of this host's connections. */
+  readonly isForwarding: boolean;
+  /** Whether cilium-agent says that it handles Services, and undefined until it has. A kube-proxy may run beside it. */
+  readonly isProxyReplaced: boolean | undefined;
   /** Cilium runs here, and the gate may be attached as soon as its agent has answered. */
   readonly isPending: boolean;
   /** Why the gate is not active although it is enabled. */
@@ -48,7 +52,7 @@ export type Gate = {
   /** Counts the connections to `vips` that this host serves. Undefined if unknown. */
   countConnections(vips: ReadonlySet<Ip>): Promise<number | undefined>;
 
-  /** Whether the gate passes the ring's packets. That lasts while it is detaching, because connections may depend on it. */
+  /** Whether the gate passes the ring's packets. One that is turned off does so until no connection depends on it, and stays until the ring is closed. */
   readonly carriesRing: boolean;
   /** Resolves when that has taken effect or has failed. Until the first call, the previous process's ring stays. */
   setRing(family: Family, ring: GateRing): Promise<void>;

@@ -27,6 +27,8 @@ export type GateView = {
   readonly report: HelperReport | undefined;
   /** Why there is no newer report. */
   readonly failure: string | undefined;
+  /** Other hosts may send the ring's packets here, which Cilium would reset. */
+  readonly isInRing: boolean;
 };
 
 export function isWanted(view: GateView): boolean {
@@ -41,7 +43,8 @@ export function isClosed({ enabled, report }: GateView): boolean {
 /** The NICs that should have the gate. Undefined leaves it where it is. */
 export function wantedNics(view: GateView): readonly number[] | undefined {
   const { agent, counts, nics } = view.report ?? {};
-  if (!isWanted(view)) return counts?.dependent === 0 || nics?.length === 0 ? [] : undefined;
+  const isUnused = counts?.dependent === 0 && !view.isInRing;
+  if (!isWanted(view)) return isUnused || nics?.length === 0 ? [] : undefined;
   if (agent === undefined) return undefined;
   // A packet from a port of a bridge or bond would pass the gate twice.
   const devices = view.links.filter(

@@ -301,6 +301,10 @@ inlined bool is_in_ring(const struct packet *packet) {
   return packet->ttl > BELOW_RING_TTL && packet->ttl <= HOME_TTL + MAX_RING_HOSTS;
 }
 
+inlined bool is_on_its_way(const struct packet *packet) {
+  return is_in_ring(packet) && packet->ttl > HOME_TTL;
+}
+
 inlined void count_outcome(const struct packet *packet, enum outcome outcome) {
   const __u32 is_v6 = packet->flow.service.ip_version == 6;
   struct ring_counts *counts = map_get(RING_COUNTS, &is_v6);
@@ -327,7 +331,7 @@ inlined bool enters_ring(const struct packet *packet) {
   const __u32 *flags = map_get(RING_NICS, &key);
   struct ring_port *port = map_get(RING_PORTS, &packet->flow.service);
   if (!flags || !port || packet->ttl <= MIN_FORWARDED_TTL) return false;
-  if (is_in_ring(packet) && packet->ttl > HOME_TTL) return true;
+  if (is_on_its_way(packet)) return true;
   /* Until the other hosts know this one, a packet would not return. */
   if (*flags & IS_JOINING) return false;
   /* During a delay, the table drops what it would give up. */
@@ -441,8 +445,11 @@ inlined enum path path_of_segment(const struct packet *packet) {
   /* A packet that can reach no pod, such as one of the source filter test, is not evidence of a connection. */
   if (packet->ttl <= 1) return CILIUM;
   known = map_get(TRANSIENT, &packet->flow);
-  if (!belongs_to(packet, known))
+  if (!belongs_to(packet, known)) {
+    /* Even a closed gate passes the ring's packets on. It records none, because it would not learn how their round ends. */
+    if (is_on_its_way(packet) && enters_ring(packet)) return FORWARDED;
     return record_transient(packet, knows_own_connections(packet) && can_forward(packet) ? FORWARDED : CILIUM);
+  }
   if (known->path == FORWARDED) return can_forward(packet) ? refresh(known, packet) : record_transient(packet, CILIUM);
   return known->is_closing ? refresh(known, packet) : record_served(packet, known->path);
 }

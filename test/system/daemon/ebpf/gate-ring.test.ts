@@ -3,10 +3,12 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { MIN_FORWARDED_TTL } from '../../../../src/daemon/features/common/passing-rules.ts';
+import { portKey } from '../../../../src/daemon/features/ebpf/gate-maps.ts';
 import { MAX_SILENCE_S } from '../../../../src/daemon/features/ebpf/io/gate-state.ts';
 import { MAX_UNKNOWN_PER_S } from '../../../../src/daemon/features/routed-connections/ring-table.ts';
 import { BOTH_FAMILIES, type Family } from '../../../../src/lib/ip.ts';
-import { ADDRESSES, flood, host } from './gated-host.ts';
+import { kernelBootTimeMs } from '../../../../src/sys/clock.ts';
+import { ADDRESSES, host } from './gated-host.ts';
 import { ACK, NIC, NO_EBPF, START_S } from './packets.ts';
 
 const [ON_ITS_WAY, RETURNED] = [{ ttl: 161 }, { ttl: 160 }];
@@ -36,7 +38,10 @@ for (const family of BOTH_FAMILIES) {
   test(`${family}: a connection that comes through the ring depends on the gate`, { skip: NO_EBPF }, (t) => {
     const { open, send, counts, state } = ringHost(t, family);
     open(1);
-    assert.equal(counts().dependent, 0);
+    send(2, ACK, ON_ITS_WAY);
+    send(3, ACK);
+    send(3, ACK, RETURNED);
+    assert.equal(counts().dependent, 0, 'stray packets do not');
     send(1, ACK, ON_ITS_WAY);
     assert.equal(counts().dependent, 1);
     state.setTime(START_S + MAX_SILENCE_S + 1);
@@ -57,6 +62,12 @@ for (const family of BOTH_FAMILIES) {
     assert.deepEqual([send(1, ACK, ON_ITS_WAY), send(2, ACK)], ['stack', 'cilium']);
   });
 
+  test(`${family}: so does a gate that a host firewall has closed`, { skip: NO_EBPF }, (t) => {
+    const { send, track } = ringHost(t, family);
+    track({ isClosed: true });
+    assert.deepEqual([send(1, ACK, ON_ITS_WAY), send(2, ACK)], ['stack', 'cilium']);
+  });
+
   test(`${family}: only the ring's own settings close it, and it carries no ICMP error`, {
     skip: NO_EBPF,
   }, (t) => {
@@ -69,14 +80,36 @@ for (const family of BOTH_FAMILIES) {
 }
 
 test('packets that return in a flood stop the rounds of their port only', { skip: NO_EBPF }, (t) => {
-  const gate = ringHost(t, 'v4');
-  flood(gate, 2 * MAX_UNKNOWN_PER_S, gate.frame(9, ACK), gate.frame(10, ACK, ON_ITS_WAY));
-  assert.equal(gate.send(1, ACK), 'stack', 'packets that find their host are no flood');
-  flood(gate, 10 * MAX_UNKNOWN_PER_S, gate.frame(11, ACK, RETURNED));
-  gate.setRing();
+  const { send, mapOf, setRing, state } = ringHost(t, 'v4');
+  // The test fills the token bucket itself, so that it does not depend on this machine's speed.
+  const key = portKey(ADDRESSES.v4.vip, 80);
+  const timesMs = () =>
+    Array.from(new BigUint64Array(mapOf('ringPorts').get(key)?.buffer ?? []), (ns) => Number(ns) / 1e6);
+  const setTimesMs = (...times: number[]) =>
+    mapOf('ringPorts').set(
+      key,
+      new Uint8Array(BigUint64Array.from(times, (ms) => BigInt(Math.round(ms * 1e6))).buffer),
+    );
+  /** Sends a returned packet, and asserts that one of the port's times is then this far ahead. */
+  const assertReturnSets = (clientPort: number, index: number, aheadMs: number) => {
+    const beforeMs = kernelBootTimeMs();
+    send(clientPort, ACK, RETURNED);
+    const atMs = (timesMs()[index] ?? 0) - aheadMs;
+    assert.ok(beforeMs <= atMs && atMs <= kernelBootTimeMs(), `${atMs} follows ${beforeMs}`);
+  };
+
+  assert.deepEqual([send(1, ACK), send(2, ACK, ON_ITS_WAY), timesMs()], ['stack', 'stack', [0, 0]]);
+  assertReturnSets(3, 0, 1_000 / MAX_UNKNOWN_PER_S);
+  assert.equal(timesMs()[1], 0);
+  const laterMs = kernelBootTimeMs() + 3_600_000;
+  setTimesMs(laterMs, 0);
+  assertReturnSets(4, 1, 1_000);
+
+  setTimesMs(laterMs, laterMs);
+  setRing();
   assert.deepEqual(
-    [gate.send(2, ACK), gate.send(3, ACK, ON_ITS_WAY), gate.send(4, ACK, { port: 443 })],
+    [send(5, ACK), send(6, ACK, ON_ITS_WAY), send(7, ACK, { port: 443 })],
     ['cilium', 'stack', 'stack'],
   );
-  assert.equal(gate.state.ringCounts.v4.limited, 1);
+  assert.equal(state.ringCounts.v4.limited, 1);
 });

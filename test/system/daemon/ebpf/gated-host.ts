@@ -35,6 +35,8 @@ export function host(t: TestContext, family: Family, first: Tracked = { owner: '
     { offset = flags & SYN ? 0 : 1, port = 80, ...ip }: Segment = {},
   ) => frameOf(ipPacket({ from: client, to: vip, ...ip }, tcpHeader(clientPort, port, ISN + offset, flags)));
   const send = (...segment: Parameters<typeof frame>) => gate.run(frame(...segment));
+  const mapOf = (name: keyof typeof MAP_SPECS) =>
+    gate.state.maps[Object.keys(MAP_SPECS).indexOf(name)] ?? assert.fail(name);
   return {
     ...gate,
     track,
@@ -51,8 +53,8 @@ export function host(t: TestContext, family: Family, first: Tracked = { owner: '
       );
       assert.equal(gate.run(frameOf(ipPacket({ from, to: client }, header)), 'egress'), 'cilium');
     },
-    sizeOf: (name: keyof typeof MAP_SPECS) =>
-      gate.state.maps[Object.keys(MAP_SPECS).indexOf(name)]?.entries().toArray().length,
+    mapOf,
+    sizeOf: (name: keyof typeof MAP_SPECS) => mapOf(name).entries().toArray().length,
     open: (clientPort: number, fields?: Segment) =>
       `${send(clientPort, SYN, fields)} ${send(clientPort, ACK, fields)}`,
     redirect: (...ports: number[]) => gate.state.apply({ redirects: ports.map((port) => ({ vip, port })) }),
@@ -65,9 +67,9 @@ export function host(t: TestContext, family: Family, first: Tracked = { owner: '
   };
 }
 
-/** Sends these frames, or packets with these flags, from each of `count` IPv4 clients. */
-export function flood(gate: ReturnType<typeof host>, count: number, ...packets: (number | Buffer)[]): void {
-  const frames = packets.map((each) => (typeof each === 'number' ? gate.frame(9, each) : each));
+/** Sends packets with these flags from each of `count` IPv4 clients. */
+export function flood(gate: ReturnType<typeof host>, count: number, ...flags: number[]): void {
+  const frames = flags.map((each) => gate.frame(9, each));
   for (let client = 0; client < count; client++)
     for (const frame of frames) {
       frame.writeUInt32BE(0x0a00_0000 + client, 26);

@@ -182,9 +182,8 @@ export class GateController implements Controller, Gate {
     return this.isActive ? undefined : this.#status?.reason;
   }
 
-  /** Whether cilium-agent says that it handles Services. A kube-proxy may run beside it. */
-  get isProxyReplaced(): boolean {
-    return this.#report?.agent?.replacesKubeProxy === true;
+  get isProxyReplaced(): boolean | undefined {
+    return this.#report?.agent?.replacesKubeProxy;
   }
 
   /** Undefined if the agent does not handle Services, or if no helper asks it. */
@@ -214,7 +213,10 @@ export class GateController implements Controller, Gate {
   }
 
   get carriesRing(): boolean {
-    return this.isForwarding || this.#status?.state === 'detaching';
+    if (this.#report === undefined) return this.isInUse && this.#options.guardTables.hasEarlierTables;
+    const view = this.#view;
+    const isNeeded = isWanted(view) || this.#report.counts?.dependent !== 0;
+    return this.isInUse && isNeeded && whyLimited(view) === undefined;
   }
 
   async setRing(family: Family, wanted: GateRing): Promise<void> {
@@ -286,6 +288,7 @@ export class GateController implements Controller, Gate {
       enabled: this.#enabled,
       links: [...this.#options.observed().links.values()],
       report: this.#report,
+      isInRing: [this.#wanted.v4Ring, this.#wanted.v6Ring].some((ring) => ring?.nics.length),
       failure: count < MAX_FAILURES ? this.#guardTables.problems()[0] : reason,
     };
   }
@@ -392,6 +395,7 @@ export class GateController implements Controller, Gate {
       this.isPending,
       this.isInUse,
       this.isForwarding,
+      this.carriesRing,
       this.#report?.agent,
       this.#omitted,
     ];

@@ -278,6 +278,7 @@ const EXCLUDED: Readonly<Record<string, Exclusion>> = {
     service: { externalTrafficPolicy: 'Local' },
     podsOn: ['h2', 'h3'],
   },
+  'a Cilium that may handle Services beside kube-proxy': { settings: { view: { isCiliumNode: true } } },
   'Cilium without the eBPF program': { settings: { ebpfProxy: 'cilium' } },
   'an owner beside Cilium without the eBPF program': {
     owner: { facts: { kubeProxy: 'healthy', hasCiliumProxy: true } },
@@ -305,6 +306,7 @@ for (const [name, { service = {}, podsOn, settings, owner = {} }] of Object.entr
 
 for (const [name, settings] of Object.entries({
   'IPVS with its default scheduler': { view: { hasIpvs: true }, ipvsSchedulers: ['rr'] },
+  'a Cilium that leaves Services to kube-proxy': { view: { isCiliumNode: true }, isProxyReplaced: false },
   'the scheduler of another program that uses IPVS': { ipvsSchedulers: ['sh'] },
 }))
   test(`a broken owner is found despite ${name}`, async (t) => {

@@ -76,6 +76,7 @@ export class ProbingHosts {
     view?: Partial<HostView>;
     ebpfProxy?: EbpfProxy;
     ipvsSchedulers?: readonly string[];
+    isProxyReplaced?: boolean;
     usesDsr?: boolean;
     isAgentDown?: boolean;
     keepConnections?: boolean;
@@ -208,7 +209,13 @@ export class ProbingHosts {
       host: () => ({ ...this.#viewOf(name), ...settings.view }),
       ebpfProxy: () => settings.ebpfProxy,
       ipvsSchedulers: () => settings.ipvsSchedulers ?? [],
-      gate: { usesDsr: () => settings.usesDsr === true },
+      gate: {
+        isForwarding: this.#states.get(name)?.facts?.hasEbpfGate === true,
+        get isProxyReplaced() {
+          return settings.isProxyReplaced;
+        },
+        usesDsr: () => settings.usesDsr === true,
+      },
       ciliumAgent: {
         get isAgentDown() {
           return name === 'h1' && settings.isAgentDown === true;

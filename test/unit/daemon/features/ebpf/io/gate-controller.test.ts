@@ -255,6 +255,31 @@ test('a crash of the helper changes nothing, and a lasting failure is retried sl
   assert.equal(gate.status?.state, 'attached');
 });
 
+test('a gate that is turned off carries the ring while it is needed, and stays until that is closed', async (t) => {
+  const { gate, world, change } = await running(t, { dependent: 1 });
+  await gate.setRing('v4', { ports: [{ ip: VIP, port: 80 }], nics: [{ ifIndex: 2, isDelayed: false }] });
+  await change({ enabled: false });
+  assert.equal(gate.carriesRing, true);
+  await change({ dependent: 0 });
+  assert.deepEqual([gate.carriesRing, world.nics], [false, [2]]);
+  await gate.setRing('v4', { ports: [], nics: [] });
+  assert.deepEqual(world.nics, []);
+});
+
+test('without its helper, the gate still carries the ring, but nothing is known of the agent or the clients', async (t) => {
+  const sightings = [{ ip: VIP, port: 80, ageMs: 0, attempts: 1 }];
+  const lastQuery = { isAnswered: false, answeredAtS: 7 };
+  const { gate, change } = await running(t, { report: { ...START.report, lastQuery, sightings } });
+  const known = async () => [
+    gate.carriesRing,
+    gate.agentHealth,
+    await gate.sightings({ kind: 'unanswered' }),
+  ];
+  assert.deepEqual(await known(), [true, { kind: 'silent', answeredAt: 7_000 }, sightings]);
+  await change({ failures: MAX_FAILURES });
+  assert.deepEqual(await known(), [true, undefined, []]);
+});
+
 test('a full map is reported in status, in explain and to the other hosts', async (t) => {
   const { gate, codes } = await running(t, { report: { ...START.report, hasOverflowed: true } });
   assert.deepEqual([codes(), gate.isForwarding], [['ebpf-limited'], false]);
