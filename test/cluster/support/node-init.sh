@@ -35,6 +35,9 @@ mount --bind "$disk/console" dev/console
 mount -t proc proc proc
 mount --bind -o ro proc/sys proc/sys
 mount --bind /proc/sys/net proc/sys/net
+# Every network namespace has this file, but it applies to the whole machine.
+lwtunnel=proc/sys/net/netfilter/nf_hooks_lwtunnel
+[[ ! -e $lwtunnel ]] || mount --bind -o ro $lwtunnel $lwtunnel
 # runc.sh passes these on to containers.
 for name in sysrq-trigger acpi bus fs irq mtrr; do
   [[ ! -e proc/$name ]] || mount --bind -o ro "proc/$name" "proc/$name"
