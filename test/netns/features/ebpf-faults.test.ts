@@ -97,7 +97,7 @@ describe('faults of a node beside Cilium', { skip: SKIP || needsRealRoot('to loa
     const [node, groups] = [lab.nodes.cilium(lab.h2), await lab.connect()];
     await using _clients = await knock(lab.cluster.client, lab.vips);
     await node.restartAgent();
-    await node.agent.stop();
+    await node.agent.stop('SIGTERM');
     await lab.untilStatus(lab.h2, 'the warning', (status) => findProblem(status, 'kube-proxy-down'));
     const { stdout } = await waitFor(
       async () => {

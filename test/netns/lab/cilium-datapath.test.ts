@@ -6,6 +6,7 @@ import { createLab, type Lab } from '../../support/lab/lab.ts';
 import { needsRealRoot } from '../../support/real-root.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { Nodes } from '../../support/stand-ins/kube-proxy.ts';
+import { TIMEOUT_MS } from '../../support/wait.ts';
 
 const DROP_VIPS = `table inet vips {
   chain prerouting { type filter hook prerouting priority raw; tcp dport 80 drop; }
@@ -34,6 +35,12 @@ describe('the stand-in for Cilium', { skip: SKIP || needsRealRoot('to load eBPF 
       assert.equal(await answeringPods(client, vip, 200), 'timeout');
       await nodes.serve({ [vip]: 'Local' }, { sourceRanges: { [vip]: `${client[address]}/${bits}` } });
       assert.equal(await answeringPods(client, vip), 'h1');
+      await nodes.serve({ [vip]: 'Cluster' }, { podsOn: { [vip]: [] } });
+      const connect = `import socket; socket.create_connection(('${vip}', 80), ${TIMEOUT_MS / 2_000})`;
+      assert.match(
+        (await client.run(['python3', '-c', connect], { mayFail: true })).stderr,
+        /ConnectionRefusedError/,
+      );
       await nodes.serve({ [vip]: 'Cluster' });
       assert.equal(await answeringPods(client, vip), 'h1 h2');
       const connections = await LongConnections.open(client, vip, 10);

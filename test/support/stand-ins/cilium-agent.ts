@@ -99,6 +99,10 @@ const SERVER = `const path = '/run/cilium/cilium.sock';
     response.end(JSON.stringify(responses[url]));
   });
   process.umask(0o117);
+  process.on('SIGTERM', () => {
+    require('node:fs').rmSync(path, { force: true });
+    process.exit();
+  });
   require('node:fs').rmSync(path, { force: true });
   require('node:readline').createInterface({ input: process.stdin }).on('line', (line) => {
     const update = JSON.parse(line);
@@ -142,9 +146,9 @@ export class CiliumAgent {
     await this.change(options);
   }
 
-  /** Leaves the socket file behind, as a crash does. */
-  async stop(): Promise<void> {
-    await this.#process?.stop('SIGKILL');
+  /** A crash leaves the socket file behind. An agent that is terminated removes it. */
+  async stop(signal: 'SIGKILL' | 'SIGTERM' = 'SIGKILL'): Promise<void> {
+    await this.#process?.stop(signal);
     this.#process = undefined;
   }
 }

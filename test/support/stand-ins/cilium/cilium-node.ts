@@ -14,6 +14,12 @@ const OWN_RUN = `own=$(mktemp -d /etc/run.XXXXXX)
   for folder in lab lbd; do mkdir $own/$folder; mount --rbind /run/$folder $own/$folder; done
   mount --no-mtab --move $own /run`;
 
+/** The mark is `REJECT_MARK` of datapath.bpf.c. */
+const REJECT = `table inet no-backend {
+  chain prerouting { type filter hook prerouting priority -500; meta mark 0x7e7ec700 reject with icmpx port-unreachable; }
+}`;
+const POD_LINK = 'pod0';
+
 export type CiliumService = Omit<Frontend, 'backends'> & {
   readonly pods: readonly string[];
   /** This node's pod, in the family of the VIP. */
@@ -27,6 +33,7 @@ export class CiliumNode {
   readonly helperSocket: HelperSocket;
   readonly #datapath: LabProcess;
   #podLink: string | undefined;
+  #usesBpfHostRouting = false;
   #commands = 0;
 
   private constructor(host: LabHost, agent: CiliumAgent, datapath: LabProcess) {
@@ -43,36 +50,37 @@ export class CiliumNode {
     const datapath = await host.spawn([process.execPath, PROGRAM]);
     const node = new CiliumNode(host, await CiliumAgent.start(host, { devices }), datapath);
     await Promise.all([node.#send({ devices }), node.helperSocket.start()]);
-    await addCiliumLink(host);
+    await Promise.all([addCiliumLink(host), host.run(['nft', '-f', '-'], { stdin: REJECT })]);
     return node;
   }
 
   /** Replaces all Services. Connections keep their pods. */
   async serve(services: readonly CiliumService[]): Promise<void> {
     const nic = this.host.plan.nics.find(({ segment }) => segment === 'lan')?.name ?? 'eth0';
+    const podNic = this.#usesBpfHostRouting ? POD_LINK : undefined;
     const frontends = services.map(({ pods, localPod, ...frontend }) => {
       // As with a tunnel, SNAT uses the pods' gateway address. So its ports never collide with those that netfilter chooses.
       const snat = { snatSource: localPod.replace(/\d+$/, '1'), nic };
       return {
         ...frontend,
-        backends: pods.map(
-          (pod): Backend => (pod === localPod ? { pod, nic: this.#podLink } : { pod, ...snat }),
-        ),
+        backends: pods.map((pod): Backend => (pod === localPod ? { pod, nic: podNic } : { pod, ...snat })),
       };
     });
-    await this.#send({ frontends });
+    const isFirst = this.#podLink === undefined;
+    this.#podLink = POD_LINK;
+    await this.#send({ frontends, ...(isFirst && { devices: nicsOf(this.host), podLink: POD_LINK }) });
   }
 
   /** Attaches new programs at the tail, and keeps the connections. The options change only what the API says. */
   async restartAgent(options: AgentOptions = {}): Promise<void> {
-    await this.agent.stop();
+    await this.agent.stop('SIGTERM');
     await this.#send({ devices: nicsOf(this.host), podLink: this.#podLink });
     await this.agent.restart(options);
   }
 
   /** Makes the Services of the next `serve()` bypass netfilter for the local pod too. */
   useBpfHostRouting(): Promise<void> {
-    this.#podLink = 'pod0';
+    this.#usesBpfHostRouting = true;
     return this.restartAgent({ usesBpfHostRouting: true });
   }
 

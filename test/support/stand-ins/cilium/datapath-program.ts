@@ -31,7 +31,7 @@ export type Frontend = {
 export type Command = {
   readonly id: number;
   readonly devices?: readonly string[];
-  /** With `devices`, for BPF host routing. */
+  /** With `devices`. */
   readonly podLink?: string | undefined;
   readonly frontends?: readonly Frontend[];
 };

@@ -1,10 +1,11 @@
 /*
  * Translates Services in tc, as Cilium's kube-proxy replacement does in its mode `snat`:
  *
- *   request for a local pod    DNAT, then the kernel routes it. The reply is translated when it leaves a NIC
- *     with BPF host routing    DNAT, then straight to the pod. The reply is translated on the pod's link
+ *   request for a local pod    DNAT, then the kernel routes it. The reply is translated on the pod's link, and bypasses netfilter
+ *     with BPF host routing    DNAT, then straight to the pod
  *   request for a remote pod   DNAT and SNAT, then straight out of a NIC. Neither it nor the reply passes netfilter
  *   request for port 443       only a mark, which the rules of envoy.ts follow
+ *   request without a backend  only a mark, for which a rule of cilium-node.ts sends Cilium's ICMP error
  *
  * Any unknown packet chooses a pod, also in the middle of a connection. ICMP errors are not translated. No later tc program sees a
  * packet. The same code runs on egress and on the pod's link, with an empty map of Services.
@@ -25,6 +26,7 @@
 #define SERVICE_PORT 80
 #define ENVOY_SERVICE_PORT 443
 #define ENVOY_MARK 0x983a0200
+#define REJECT_MARK 0x7e7ec700
 #define POD_PORT 8080
 #define MAX_BACKENDS 8
 #define MAX_PORT_ATTEMPTS 8
@@ -95,7 +97,6 @@ INLINE int is_ready(const struct service *service, const struct address *pod) {
 
 /* Chooses a pod and a free source port, and records both directions. Replies leave by the NIC of the request. */
 INLINE struct translation *connect(const struct service *service, const struct tuple *packet, __u32 nic) {
-  if (service->count == 0) return 0;
   const __u32 draw = service->selects_by_port ? NETWORK_16(packet->source_port) : random_u32();
   const struct backend *backend = &service->backends[draw % service->count % MAX_BACKENDS];
   struct translation request = {*packet, backend->nic};
@@ -155,8 +156,13 @@ int datapath(struct __sk_buff *skb) {
     if (!admits(service, &packet.source)) return TC_ACT_SHOT;
     known = lookup(REQUESTS, &packet);
     /* A pod that is no longer ready keeps its connections, but a SYN chooses again. */
-    if (known == 0 || ((tcp_flags & TCP_SYN) && !is_ready(service, &known->to.destination)))
+    if (known == 0 || ((tcp_flags & TCP_SYN) && !is_ready(service, &known->to.destination))) {
+      if (service->count == 0) {
+        skb->mark = REJECT_MARK;
+        return TC_ACT_OK;
+      }
       known = connect(service, &packet, skb->ifindex);
+    }
     if (known == 0) return TC_ACT_SHOT;
   }
   return translate(skb, at, &packet, known);
