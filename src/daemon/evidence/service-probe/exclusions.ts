@@ -70,10 +70,10 @@ export function whyNotThrough(
 }
 
 /**
- * Why probes that a host loses count only while its clients fail too. Cilium's policies take a probe for a node's packet if the pod is
+ * Why the probes that a host loses do not count against it. Cilium's policies take a probe for a node's packet if the pod is
  * on the probed node, but for one from `world` after the tunnel. So a policy that admits only `world` makes a sound node look broken.
  */
-export function whyOnlyWithClients(
+export function whyNoVerdict(
   { node, facts }: Pick<Peer, 'node' | 'facts'>,
   { service, nodes }: Target,
 ): string | undefined {

@@ -11,7 +11,7 @@ import { SETS } from '../../../../placement/facts/facts.ts';
 import type { Proof } from '../../../../placement/types.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { PROBES_PER_COMPARISON } from '../checks.ts';
-import { whyOnlyWithClients } from '../exclusions.ts';
+import { whyNoVerdict } from '../exclusions.ts';
 import { MAX_PORTS, type Targets } from '../targets.ts';
 import type { ServicePortAt } from '../types.ts';
 import type { HostProbes } from './host-probes.ts';
@@ -90,7 +90,7 @@ export class Proofs {
       const { own, controlAnswers } = await probes.compare(comparison, count, turn > 0);
       if (own === 'answered') return 'answered';
       if (controlAnswers > 0)
-        return whyOnlyWithClients(comparison.self, comparison.target) === undefined ? 'failed' : 'unknown';
+        return whyNoVerdict(comparison.self, comparison.target) === undefined ? 'failed' : 'unknown';
     }
     // The Service does not work through the control either, or it refuses probes.
     return 'unknown';

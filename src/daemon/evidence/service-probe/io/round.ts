@@ -4,7 +4,7 @@ import { familyOf } from '../../../../lib/ip.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
 import type { Observer } from '../../../features/common/observer.ts';
 import type { Round, RoundResult } from '../checks.ts';
-import { whyOnlyWithClients } from '../exclusions.ts';
+import { whyNoVerdict } from '../exclusions.ts';
 import { type PortRecords, tcpPortOf } from '../port-records.ts';
 import type { Targets } from '../targets.ts';
 import type { Comparison, Target } from '../types.ts';
@@ -57,7 +57,7 @@ export async function runRound(
     return { kind: 'unanswered', controlAnswers: 0, showsOutage };
   }
 
-  if (!round.hasClients && whyOnlyWithClients(comparison.self, target.value) !== undefined) return EXCUSED;
+  if (whyNoVerdict(comparison.self, target.value) !== undefined) return EXCUSED;
   const opinion = round.isFailing
     ? undefined
     : await options.secondOpinion(target.value, comparison.self.node);

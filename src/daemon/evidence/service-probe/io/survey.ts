@@ -7,7 +7,7 @@ import { fail } from '../../../../lib/result.ts';
 import type { FeatureHost } from '../../../controllers/feature.ts';
 import { ControlRefusal } from '../../../messages/control-refusal.ts';
 import { type HostProbeResult, type ProbeDocument, STATUS_VERSION } from '../../../types.ts';
-import { whyOnlyWithClients } from '../exclusions.ts';
+import { whyNoVerdict } from '../exclusions.ts';
 import { MAX_PORTS, probedPortsOf, type Targets } from '../targets.ts';
 import type { Outcome, ProbedVip, ServicePortAt } from '../types.ts';
 import { type HostProbes, MAX_SERIES } from './host-probes.ts';
@@ -52,7 +52,7 @@ export async function survey(
       const hasClients = result.isOwner || vip.kind !== 'layer2';
       const clients = hasLostAll && hasClients ? await witness.ask(host, at) : undefined;
       if (clients !== undefined) return { ...result, clients };
-      const excuse = hasLostAll ? whyOnlyWithClients(host, target.value) : undefined;
+      const excuse = hasLostAll ? whyNoVerdict(host, target.value) : undefined;
       return excuse === undefined ? result : resultOf(host, vip, fail(excuse), peers().all);
     });
     return { service, port, hosts: await Promise.all(results) };

@@ -16,7 +16,7 @@ async function served(t: TestContext, podsOn?: readonly string[]) {
   return cluster;
 }
 
-for (const podsOn of [['h1', 'h2', 'h3'], ['h1']])
+for (const podsOn of [['h1', 'h2', 'h3'], ['h2']])
   test(`failing clients convict an owner, with pods on ${podsOn}`, async (t) => {
     const cluster = await served(t, podsOn);
     cluster.broken.add('h1');
@@ -27,6 +27,17 @@ for (const podsOn of [['h1', 'h2', 'h3'], ['h1']])
 test('a later policy that admits only `world` does not convict the owner with the only pod when its clients leave', async (t) => {
   const cluster = await served(t, ['h1']);
   cluster.losesProbes.add('h1');
+  cluster.idle.add(VIP);
+  await cluster.run(VERDICT_MS);
+  assert.deepEqual([cluster.doubtsAbout('h1'), cluster.failuresOn('h2')], [[], []]);
+});
+
+test('nor does a short stall of that pod, after which no client comes', async (t) => {
+  const cluster = await served(t, ['h1']);
+  cluster.losesProbes.add('h1');
+  for (const name of cluster.hosts.keys()) cluster.broken.add(name);
+  await cluster.run(2_500);
+  cluster.broken.clear();
   cluster.idle.add(VIP);
   await cluster.run(VERDICT_MS);
   assert.deepEqual([cluster.doubtsAbout('h1'), cluster.failuresOn('h2')], [[], []]);
