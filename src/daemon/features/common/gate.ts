@@ -54,7 +54,7 @@ export type Gate = {
 
   /** Whether the gate passes the ring's packets. One that is turned off does so until no connection depends on it, and stays until the ring is closed. */
   readonly carriesRing: boolean;
-  /** Resolves when that has taken effect or has failed. Until the first call, the previous process's ring stays. */
+  /** Resolves when that has taken effect, has failed, or takes too long. Until the first call, the previous process's ring stays. */
   setRing(family: Family, ring: GateRing): Promise<void>;
   /** Since the gate was attached. */
   ringCounts(family: Family): RingCounts | undefined;

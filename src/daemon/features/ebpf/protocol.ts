@@ -47,7 +47,7 @@ export function requestSchema() {
       redirects: list(z.object({ vip: ip, port })),
       /** Asks for `counts`, with the VIPs whose connections count as served. */
       count: list(ip),
-      /** Asks for `sightings`. */
+      /** Asks for `sightings` alone. That happens every second, so the helper then does nothing else. */
       observe: z.object({ kind: z.enum(SIGHTING_KINDS), only: z.optional(z.object({ ip, port })) }),
     }),
   );

@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import type { Move } from '../../../../election/effects.ts';
 import { hasCilium } from '../../../../iface/host/ebpf-proxy.ts';
@@ -37,13 +38,13 @@ import {
 } from '../service-rules.ts';
 import type { HelperClient } from './helper-client.ts';
 
-/** Interval of the requests that advance the gate's clock and fetch the agent's settings. The observer's reads count as such. */
+/** Interval of the requests that advance the gate's clock and fetch the agent's settings. */
 const POLL_S = 2;
 /** A helper that has crashed is replaced at once. After this many failures in a row, status reports it and attempts slow down. */
 export const MAX_FAILURES = 3;
 export const RETRY_AFTER_MS = 10_000;
-
-type Question = Pick<HelperRequest, 'count' | 'observe'>;
+/** A helper that hangs must not hold up the ring's table, or a stop of lbd. */
+const MAX_RING_WAIT_MS = 500;
 
 export type GateControllerOptions = Pick<
   FeatureHost,
@@ -85,7 +86,6 @@ export class GateController implements Controller, Gate {
   #arrivals = new Map<Ip, number>();
   #omitted: ReadonlySet<ServiceKey> = new Set();
   #report: HelperReport | undefined;
-  #wasObserved = false;
   #failures = { count: 0, reason: '', atMs: 0 };
   #status: EbpfStatus | undefined;
   #published: unknown;
@@ -105,10 +105,7 @@ export class GateController implements Controller, Gate {
   start(): void {
     this.#queue.open();
     this.#trackingQueue.open();
-    this.#stopPolling = pollEvery(POLL_S, () => {
-      if (!this.#wasObserved) this.#schedule();
-      this.#wasObserved = false;
-    });
+    this.#stopPolling = pollEvery(POLL_S, () => this.#schedule());
     this.#schedule();
   }
 
@@ -223,7 +220,11 @@ export class GateController implements Controller, Gate {
     const [part, ring] = [`${family}Ring` as const, { ...wanted, nics: wanted.nics.slice(0, MAX_NICS) }];
     if (isDeepStrictEqual(ring, this.#wanted[part])) return;
     this.#wanted = { ...this.#wanted, [part]: ring };
-    if (this.isInUse) await this.#queue.enqueue(() => this.#sync());
+    if (!this.isInUse) return;
+    await Promise.race([
+      this.#queue.enqueue(() => this.#sync()),
+      sleep(MAX_RING_WAIT_MS, undefined, { ref: false }),
+    ]);
   }
 
   ringCounts(family: Family): RingCounts | undefined {
@@ -247,12 +248,22 @@ export class GateController implements Controller, Gate {
   }
 
   async countConnections(vips: ReadonlySet<Ip>): Promise<number | undefined> {
-    return (await this.#ask({ count: [...vips] }))?.counts?.served;
+    let served: number | undefined;
+    await this.#queue.enqueue(async () => {
+      await this.#sync([...vips]);
+      served = this.#report?.counts?.served;
+    });
+    return served;
   }
 
   async sightings(observe: SightingQuery): Promise<readonly GateSighting[]> {
-    this.#wasObserved = true;
-    return (await this.#ask({ observe }))?.sightings ?? [];
+    let sightings: readonly GateSighting[] = [];
+    await this.#queue.enqueue(async () => {
+      // Only a sync may start a helper, because that needs the desired state.
+      if (this.#report === undefined || this.#failures.count > 0) return;
+      sightings = (await this.#options.helper.request({ observe })).sightings ?? [];
+    });
+    return sightings;
   }
 
   usesDsr(service: Service): boolean {
@@ -303,34 +314,23 @@ export class GateController implements Controller, Gate {
     if (this.#enabled === true || this.#needsHelper || hasState) this.#queue.scheduleNow();
   }
 
-  /** Resolves with undefined if the helper does not answer. */
-  async #ask(question: Question): Promise<HelperReport | undefined> {
-    let answer: HelperReport | undefined;
-    await this.#queue.enqueue(async () => {
-      const before = this.#report;
-      await this.#sync(question);
-      if (this.#report !== before) answer = this.#report;
-    });
-    return answer;
-  }
-
-  async #sync(question: Question = {}): Promise<void> {
+  async #sync(countedVips?: readonly Ip[]): Promise<void> {
     const { helper, now } = this.#options;
     const view = this.#view;
     if (!this.#needsHelper && (!this.isInUse || view.failure !== undefined)) return this.#release();
     if (this.#failures.count >= MAX_FAILURES && now() - this.#failures.atMs < RETRY_AFTER_MS) return;
     const nics = wantedNics(view);
-    const count = question.count ?? (isWanted(view) ? undefined : []);
+    const count = countedVips ?? (isWanted(view) ? undefined : []);
     // While the gate is detaching, no further connection may come to depend on it.
     const redirects = isWanted(view) ? this.#wanted.redirects : [];
-    const report = await helper.request({ ...this.#wanted, ...question, nics, count, redirects });
+    const report = await helper.request({ ...this.#wanted, nics, count, redirects });
     // Redirects begin only once the gate is published as active, so the tables are there in time.
     await this.#guardTables.set(report.nics.length > 0 || undefined);
     const hasAgentChanged = !isDeepStrictEqual(report.agent, this.#report?.agent);
     this.#report = report;
     this.#failures.count = 0;
     if (hasAgentChanged) await this.#trackingQueue.enqueue(() => this.#updateTracking());
-    if (hasAgentChanged || !isDeepStrictEqual(nics, wantedNics(this.#view))) return this.#sync(question);
+    if (hasAgentChanged || !isDeepStrictEqual(nics, wantedNics(this.#view))) return this.#sync(countedVips);
     this.#publish();
   }
 

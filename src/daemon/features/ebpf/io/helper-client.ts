@@ -40,7 +40,7 @@ export class HelperClient {
   async request(request: HelperRequest): Promise<HelperReport> {
     this.#session ??= this.#connect();
     const { socket, reports, lastRequest } = this.#session;
-    this.#session.lastRequest = request;
+    this.#session.lastRequest = { ...lastRequest, ...request };
     const changes = { ...request };
     for (const part of LARGE_PARTS) if (request[part] === lastRequest[part]) changes[part] = undefined;
     socket.write(`${JSON.stringify(changes)}\n`);

@@ -71,6 +71,8 @@ export class Helper {
 
   /** Calls must not overlap. */
   *handle(request: HelperRequest): Steps<HelperReport> {
+    if (request.observe !== undefined)
+      return { nics: [], sightings: this.#state?.sightings(request.observe) };
     const nowS = this.#options.nowS();
     this.#wanted = { ...this.#wanted, ...request };
     this.#state?.setTime(nowS);
@@ -93,7 +95,6 @@ export class Helper {
       nics: this.#ingress.nics,
       hasOverflowed: state?.hasOverflowed,
       unansweredVips: state?.unansweredVips,
-      sightings: request.observe && state?.sightings(request.observe),
       ringCounts: state?.ringCounts,
       counts:
         request.count && (state ? yield* state.count(new Set(request.count)) : { served: 0, dependent: 0 }),
