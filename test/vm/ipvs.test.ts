@@ -3,9 +3,10 @@ import { after, afterEach, before, describe, test } from 'node:test';
 import { LongConnections } from '../support/clients/long-connections.ts';
 import { Prober } from '../support/clients/prober.ts';
 import { missingPrograms } from '../support/kubernetes-programs.ts';
+import type { LabProcess } from '../support/lab/lab-process.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { waitFor } from '../support/wait.ts';
-import { CONFIG, IpvsCluster } from './support/ipvs/cluster.ts';
+import { CONFIG, IpvsCluster, PORTS, UDP_PORT } from './support/ipvs/cluster.ts';
 import { type IpvsNode, SLOWLY } from './support/ipvs/node.ts';
 import { SKIP } from './support/requirements.ts';
 import { ROUTED } from './support/story.ts';
@@ -13,13 +14,26 @@ import { ROUTED } from './support/story.ts';
 const [WEB, WEB6, LOCAL, SPREAD] = ['10.77.0.200', 'fd77::200', '10.77.0.201', '10.77.0.202'];
 const LAYER2_VIPS = [WEB, WEB6, LOCAL, SPREAD];
 const VIPS = [...LAYER2_VIPS, ROUTED.ip];
+const [PROBED, PROBED6] = ['10.77.0.203', 'fd77::203'];
 
 const PROBE_MS = 250;
 /** A server that answers with the client's IP. */
 const SHOW_SOURCE = `require('node:net').createServer((socket) => socket.end(socket.remoteAddress))
   .listen(8000, '0.0.0.0', () => console.log('listening'))`;
+const STEADY_CLIENTS = `while sleep 0.3; do for ip in ${PROBED} ${PROBED6}; do
+  timeout 2 bash -c "echo >/dev/udp/$ip/82; cat </dev/tcp/$ip/81" &>/dev/null &
+done; done`;
+/** Counts the SYNs that other nodes send to these VIPs. */
+const COUNT_PROBES = `table inet test { counter probes { }; chain count { type filter hook prerouting priority raw;
+  iifname eth0 tcp flags syn / syn,ack ip saddr 10.77.0.111-10.77.0.113 ip daddr ${PROBED} counter name probes;
+  iifname eth0 tcp flags syn / syn,ack ip6 saddr fd77::111-fd77::113 ip6 daddr ${PROBED6} counter name probes; }; }`;
 
 const skip = SKIP || missingPrograms('kube-proxy', 'kube-apiserver', 'etcd');
+
+async function showLogsOfFailure(t: object, { nodes }: IpvsCluster): Promise<void> {
+  if ('passed' in t && !t.passed)
+    for (const node of nodes) console.log(node.name, JSON.stringify((await node.log()).slice(-30)));
+}
 
 /** The tests depend on their order: each sync of kube-proxy takes many seconds here. */
 describe('three nodes with kube-proxy in IPVS mode', { skip }, () => {
@@ -45,10 +59,7 @@ describe('three nodes with kube-proxy in IPVS mode', { skip }, () => {
     await cluster.client.ipBatch([`route add ${ROUTED.prefix} via ${n1.ip}`]);
     prober = await Prober.start(cluster.client, { addresses: [WEB, WEB6], intervalMs: PROBE_MS });
   });
-  afterEach(async (t) => {
-    if ('passed' in t && !t.passed)
-      for (const node of cluster.nodes) console.log(node.name, JSON.stringify((await node.log()).slice(-30)));
-  });
+  afterEach((t) => showLogsOfFailure(t, cluster));
   after(() => cluster?.lab.close());
 
   function serve(
@@ -245,5 +256,83 @@ describe('three nodes with kube-proxy in IPVS mode', { skip }, () => {
     });
     await owner.startProxy();
     assert.equal((await owner.logged('host.forwards'))['note'], undefined);
+  });
+});
+
+/** It has its own cluster, because a port gets its first probe only once, and the fault moves all VIPs. */
+describe('the Service probe with kube-proxy in IPVS mode', { skip }, () => {
+  let cluster: IpvsCluster;
+  let n1: IpvsNode;
+  let n3: IpvsNode;
+  let clients: LabProcess;
+
+  before(async () => {
+    cluster = await IpvsCluster.start();
+    [n1, , n3] = cluster.nodes;
+    const annotations = { 'lbd.io/addresses': `${PROBED},${PROBED6}` };
+    const spec = { ipFamilyPolicy: 'RequireDualStack', ports: [...PORTS, UDP_PORT] };
+    await cluster.createService({ name: 'probed', annotations, spec }, cluster.nodes);
+    await n1.startLbd();
+    await n1.holds(PROBED, PROBED6);
+    await Promise.all(cluster.nodes.slice(1).map((node) => node.startLbd()));
+    await Promise.all(cluster.nodes.map((node) => node.startProxy()));
+    for (const node of cluster.nodes) {
+      await node.forwards();
+      await node.run(`nft '${COUNT_PROBES}'`);
+    }
+    clients = await cluster.client.spawn(['bash', '-c', STEADY_CLIENTS]);
+  });
+  afterEach((t) => showLogsOfFailure(t, cluster));
+  after(() => cluster?.lab.close());
+
+  function ownerOf(ip: string): Promise<IpvsNode> {
+    const find = async () => {
+      for (const node of cluster.nodes) if ((await node.linksWith([ip])).join().includes('eth0')) return node;
+      return undefined;
+    };
+    return waitFor(find, { ...SLOWLY, describe: `an owner of ${ip}` });
+  }
+
+  async function probeCount(): Promise<number> {
+    let count = 0;
+    for (const node of cluster.nodes)
+      count += Number(/packets (\d+)/.exec(await node.output('nft list counter inet test probes'))?.[1]);
+    return count;
+  }
+
+  test('clients that are served cause one probe of each TCP port, and no more', async () => {
+    await waitFor(async () => (await probeCount()) >= 2, { ...SLOWLY, describe: 'the first probes' });
+    // By the machine's clock. Failing clients cause probes within 2 s.
+    await n1.run('sleep 10');
+    assert.equal(await probeCount(), 2);
+  });
+
+  test('the VIP leaves an owner whose forward chain drops everything, and its clients are served again', async () => {
+    const owner = await ownerOf(PROBED);
+    await owner.run("nft 'table inet fault { chain fault { type filter hook forward priority 0; drop; }; }'");
+    await waitFor(async () => (await ownerOf(PROBED)) !== owner, {
+      ...SLOWLY,
+      describe: 'the VIP to move',
+    });
+    await owner.logged('service.probe-failed');
+    assert.notEqual(await ownerOf(PROBED), owner);
+    // IPVS still sends a third of the connections to the pod of the broken node.
+    await waitFor(() => cluster.ask(PROBED), { ...SLOWLY, describe: 'an answer' });
+    await owner.run('nft delete table inet fault');
+  });
+
+  test('doctor probes through each node, but not with the scheduler sh', async () => {
+    const doctor = async () => (await n3.run('lbctl doctor default/probed', { mayFail: true })).stdout;
+    await clients.stop('SIGKILL');
+    const report = await doctor();
+    for (const { name } of cluster.nodes)
+      assert.match(report, new RegExp(`port 81 through ${name} .* [1-9]\\d* of \\d+ probes answered`));
+    await cluster.setScheduler('sh');
+    await n3.stop('kube-proxy');
+    await n3.startProxy();
+    await waitFor(async () => /with the IPVS scheduler sh, all probes/.test(await doctor()), {
+      ...SLOWLY,
+      describe: 'the reason',
+    });
   });
 });

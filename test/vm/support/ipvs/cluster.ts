@@ -46,10 +46,11 @@ const PROXY_CONFIG = {
 };
 
 /** The Service's ports, and those of `ipvs-pod`. */
-const PORTS = [
+export const PORTS = [
   { name: 'echo', port: 80, targetPort: 8080 },
   { name: 'who', port: 81, targetPort: 8081 },
 ];
+export const UDP_PORT = { name: 'udp', port: 82, targetPort: 8082, protocol: 'UDP' };
 
 export class IpvsCluster {
   readonly lab: MachineLab;
@@ -93,7 +94,7 @@ export class IpvsCluster {
       await api.expect('POST', '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices', {
         metadata: { name: `${name}-${addressType.toLowerCase()}`, labels },
         addressType,
-        ports: PORTS.map((port) => ({ name: port.name, port: port.targetPort })),
+        ports: [...PORTS, UDP_PORT].map(({ targetPort, ...port }) => ({ ...port, port: targetPort })),
         endpoints: nodes.map((node) => ({
           addresses: [node.podIps[addressType]],
           nodeName: node.name,
@@ -110,6 +111,12 @@ export class IpvsCluster {
     return { node, source };
   }
 
+  /** Applies to each kube-proxy that starts afterwards. */
+  async setScheduler(scheduler: string): Promise<void> {
+    const config = { ...PROXY_CONFIG, ipvs: { ...PROXY_CONFIG.ipvs, scheduler } };
+    await this.lab.machine().writeFile('/etc/kube-proxy.json', JSON.stringify(config));
+  }
+
   async #prepare(): Promise<void> {
     const [machine, { lab }] = [this.lab.machine(), this.lab];
     await lab
@@ -117,7 +124,7 @@ export class IpvsCluster {
       .ipBatch(['addr add 10.77.0.1/24 dev eth0', 'addr add fd77::1/64 dev eth0 nodad']);
     await installPrograms(this.lab, machine);
     await configure(this.lab, machine, CONFIG);
-    await machine.writeFile('/etc/kube-proxy.json', JSON.stringify(PROXY_CONFIG));
+    await this.setScheduler('rr');
     await machine.writeFile(
       '/etc/kube-proxy.kubeconfig',
       await lab.apiServer.host.readFile(ADMIN_KUBECONFIG),
