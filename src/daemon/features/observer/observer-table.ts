@@ -45,6 +45,8 @@ export type Watched = {
   readonly podVips: ReadonlySet<Ip>;
   readonly ports: ReadonlyMap<string, VipPort>;
   readonly nics: ReadonlySet<IfIndex>;
+  /** Only then does each datagram cost a look into the sets, which on other hosts would include all of a tunnel's. */
+  readonly hasIpvs?: boolean | undefined;
 };
 
 const POD_TIMEOUTS_MS = { 'waiting-pods': 2_500, 'accepting-pods': 5_000, 'quiet-pods': 200 };
@@ -89,7 +91,8 @@ function observerTable(family: Family, watched: Watched): Table | undefined {
       postrouting: [
         // Before SNAT gives a reply the VIP back, so packets of both directions have the pod's address.
         { hook: 'postrouting', priority: SRCNAT - 10 },
-        ports?.chains['datagram'] !== undefined && rule(isUdp, goto('datagram')),
+        ports?.chains['datagram'] !== undefined &&
+          rule(isUdp, watched.hasIpvs ? [] : ct.isDnat, goto('datagram')),
         rule(tcp.flags.hasAny(SYN), goto('handshake')),
       ],
     },

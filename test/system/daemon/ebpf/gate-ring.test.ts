@@ -84,7 +84,10 @@ test('packets that return in a flood stop the rounds of their port only', { skip
   // The test fills the token bucket itself, so that it does not depend on this machine's speed.
   const key = portKey(ADDRESSES.v4.vip, 80);
   const timesMs = () =>
-    Array.from(new BigUint64Array(mapOf('ringPorts').get(key)?.buffer ?? []), (ns) => Number(ns) / 1e6);
+    Array.from(
+      new BigUint64Array(mapOf('ringPorts').get(key)?.buffer ?? assert.fail()),
+      (ns) => Number(ns) / 1e6,
+    );
   const setTimesMs = (...times: number[]) =>
     mapOf('ringPorts').set(
       key,

@@ -28,6 +28,7 @@ type ObservingGate = Pick<Gate, 'isInUse' | 'onChange' | 'sightings'>;
  */
 export class KernelObserver implements Observer, Controller {
   readonly #now: FeatureHost['now'];
+  readonly #host: FeatureHost['host'];
   readonly #gate: ObservingGate;
   readonly #socket = new TableSocket(NO_STORE);
   readonly #table: SimpleTable<Watched, Problem>;
@@ -36,8 +37,9 @@ export class KernelObserver implements Observer, Controller {
   #podFamilies: ReadonlySet<Family> = new Set();
   #portFamilies: ReadonlySet<Family> = new Set();
 
-  constructor({ now, logger }: Pick<FeatureHost, 'now' | 'logger'>, gate: ObservingGate) {
+  constructor({ now, host, logger }: Pick<FeatureHost, 'now' | 'host' | 'logger'>, gate: ObservingGate) {
     this.#now = now;
+    this.#host = host;
     this.#gate = gate;
     gate.onChange(() => this.watchPorts(this.#ports, this.#watched.nics));
     this.#table = new SimpleTable({
@@ -57,7 +59,7 @@ export class KernelObserver implements Observer, Controller {
     this.#ports = all;
     const ports = this.#gate.isInUse ? new Map<string, VipPort>() : all;
     this.#portFamilies = new Set(ports.values().map(({ ip }) => familyOf(ip)));
-    this.#watch({ ports, nics });
+    this.#watch({ ports, nics, hasIpvs: this.#host().hasIpvs });
   }
 
   waitingPods(): Promise<readonly PodSighting[]> {
