@@ -70,16 +70,17 @@ export function whyNotThrough(
 }
 
 /**
- * Why the probes that a host loses do not count against it. Cilium's policies take a probe for a node's packet if the pod is
- * on the probed node, but for one from `world` after the tunnel. So a policy that admits only `world` makes a sound node look broken.
+ * Why the probes that a host loses do not count against it. Cilium's policies take a probe for a node's packet if the pod is on the
+ * probed node, but for one from `world` after the tunnel. Under a policy that admits only `world`, a sound node with a pod then depends
+ * on the pods of other nodes, whereas the control also reaches that pod. The fault of one other node must not be enough.
  */
 export function whyNoVerdict(
   { node, facts }: Pick<Peer, 'node' | 'facts'>,
   { service, nodes }: Target,
 ): string | undefined {
-  const hasAllPods = service.externalTrafficPolicy !== 'Local' && nodes.size === 1 && nodes.has(node);
-  return facts.hasEbpfGate && hasAllPods
-    ? "it has all the pods, so a policy of Cilium's may refuse only the probes through it"
+  const dependsOnOwnPods = service.externalTrafficPolicy !== 'Local' && nodes.has(node) && nodes.size <= 2;
+  return facts.hasEbpfGate && dependsOnOwnPods
+    ? "a policy of Cilium's may refuse only the probes to its own pods, and at most one other node has any"
     : undefined;
 }
 

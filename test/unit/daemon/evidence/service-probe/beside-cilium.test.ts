@@ -32,16 +32,17 @@ test('a later policy that admits only `world` does not convict the owner with th
   assert.deepEqual([cluster.doubtsAbout('h1'), cluster.failuresOn('h2')], [[], []]);
 });
 
-test('nor does a short stall of that pod, after which no client comes', async (t) => {
-  const cluster = await served(t, ['h1']);
-  cluster.losesProbes.add('h1');
-  for (const name of cluster.hosts.keys()) cluster.broken.add(name);
-  await cluster.run(2_500);
-  cluster.broken.clear();
-  cluster.idle.add(VIP);
-  await cluster.run(VERDICT_MS);
-  assert.deepEqual([cluster.doubtsAbout('h1'), cluster.failuresOn('h2')], [[], []]);
-});
+for (const podsOn of [['h1'], ['h1', 'h2']])
+  test(`nor does a stall of the pods on ${podsOn}, from which the owner's recovers when no client comes any more`, async (t) => {
+    const cluster = await served(t, podsOn);
+    cluster.losesProbes.add('h1');
+    for (const name of cluster.hosts.keys()) cluster.broken.add(name);
+    await cluster.run(2_500);
+    cluster.broken.clear();
+    cluster.idle.add(VIP);
+    await cluster.run(VERDICT_MS);
+    assert.deepEqual([cluster.doubtsAbout('h1'), cluster.failuresOn('h2')], [[], []]);
+  });
 
 test('such a policy neither keeps a VIP from the host with the only pod, nor makes doctor blame that', async (t) => {
   const cluster = await served(t, ['h2']);
@@ -52,7 +53,7 @@ test('such a policy neither keeps a VIP from the host with the only pod, nor mak
   const survey = cluster.host('h1').survey();
   await cluster.run(5_000);
   const result = (await survey).ports[0]?.hosts.find(({ host }) => host === 'h2');
-  assert.match(result?.skipped ?? '', /it has all the pods/);
+  assert.match(result?.skipped ?? '', /only the probes to its own pods/);
 });
 
 for (const isOutdated of [true, false])
