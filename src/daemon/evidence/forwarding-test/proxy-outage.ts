@@ -104,9 +104,9 @@ export class ProxyOutage {
     if (this.#state.kind === 'healthy' && endpoints !== undefined)
       for (const family of BOTH_FAMILIES)
         this.#rules[family].remember(endpoints[family], this.#options.now());
-    // The outage that the previous process has saved lasts until the agent answers.
-    const isInherited = this.#state.kind === 'down' && !this.#kubeProxy.hasProxy;
-    this.#isOfAgent = agent !== undefined && (agent.kind !== 'unknown' || isInherited);
+    // An outage lasts until the agent answers, also if lbd restarts or its helper fails.
+    const isDown = this.#state.kind === 'down' && !this.#kubeProxy.hasProxy;
+    this.#isOfAgent = agent !== undefined && (agent.kind !== 'unknown' || isDown);
     if (agent !== undefined && this.#isOfAgent) this.#followAgent(agent, endpoints);
     else await this.#queryKubeProxy(situation);
   }

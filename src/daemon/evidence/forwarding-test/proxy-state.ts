@@ -18,7 +18,7 @@ export const OUTAGE_AFTER_MS = 25_000;
 export type ProxyState =
   { readonly kind: 'absent' | 'healthy' } | { readonly kind: 'down'; readonly since: Instant };
 
-/** What the eBPF helper knows of the cilium-agent that replaces kube-proxy. `unknown`: it has had no answer yet, so the agent may not. */
+/** What the eBPF helper knows of the cilium-agent that replaces kube-proxy. `unknown`: the helper fails, or has had no answer yet. */
 export type AgentHealth =
   { readonly kind: 'unknown' | 'answering' } | { readonly kind: 'silent'; readonly answeredAt: Instant };
 

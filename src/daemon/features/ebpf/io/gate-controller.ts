@@ -86,6 +86,8 @@ export class GateController implements Controller, Gate {
   #arrivals = new Map<Ip, number>();
   #omitted: ReadonlySet<ServiceKey> = new Set();
   #report: HelperReport | undefined;
+  /** It outlasts the helper that has reported it. */
+  #agentAnsweredAtS = 0;
   #failures = { count: 0, reason: '', atMs: 0 };
   #status: EbpfStatus | undefined;
   #published: unknown;
@@ -183,13 +185,13 @@ export class GateController implements Controller, Gate {
     return this.#report?.agent?.replacesKubeProxy;
   }
 
-  /** Undefined if the agent does not handle Services, or if no helper asks it. */
+  /** Undefined if the agent does not handle Services, or if the configuration lets no helper ask it. */
   get agentHealth(): AgentHealth | undefined {
     const { agent, lastQuery } = this.#report ?? {};
-    if (!this.#needsHelper || this.#failures.count >= MAX_FAILURES || agent?.replacesKubeProxy === false)
-      return undefined;
-    if (agent === undefined || lastQuery === undefined) return { kind: 'unknown' };
-    const answeredAt = instant(lastQuery.answeredAtS * 1_000);
+    if (!this.#needsHelper || agent?.replacesKubeProxy === false) return undefined;
+    if (agent === undefined || lastQuery === undefined || this.#failures.count >= MAX_FAILURES)
+      return { kind: 'unknown' };
+    const answeredAt = instant(this.#agentAnsweredAtS * 1_000);
     return lastQuery.isAnswered ? { kind: 'answering' } : { kind: 'silent', answeredAt };
   }
 
@@ -328,6 +330,7 @@ export class GateController implements Controller, Gate {
     await this.#guardTables.set(report.nics.length > 0 || undefined);
     const hasAgentChanged = !isDeepStrictEqual(report.agent, this.#report?.agent);
     this.#report = report;
+    this.#agentAnsweredAtS = Math.max(this.#agentAnsweredAtS, report.lastQuery?.answeredAtS ?? 0);
     this.#failures.count = 0;
     if (hasAgentChanged) await this.#trackingQueue.enqueue(() => this.#updateTracking());
     if (hasAgentChanged || !isDeepStrictEqual(nics, wantedNics(this.#view))) return this.#sync(countedVips);

@@ -276,8 +276,10 @@ test('without its helper, the gate still carries the ring, but nothing is known 
     await gate.sightings({ kind: 'unanswered' }),
   ];
   assert.deepEqual(await known(), [true, { kind: 'silent', answeredAt: 7_000 }, sightings]);
+  await change({ report: { ...START.report, lastQuery: { isAnswered: false, answeredAtS: 0 } } });
+  assert.deepEqual(gate.agentHealth, { kind: 'silent', answeredAt: 7_000 }, 'with a new helper');
   await change({ failures: MAX_FAILURES });
-  assert.deepEqual(await known(), [true, undefined, []]);
+  assert.deepEqual(await known(), [true, { kind: 'unknown' }, []]);
 });
 
 test('a full map is reported in status, in explain and to the other hosts', async (t) => {
