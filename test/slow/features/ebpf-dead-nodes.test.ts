@@ -75,7 +75,9 @@ describe('a dead node under Cilium', { skip: SKIP }, () => {
   test('clients outside the source ranges reach neither a pod nor a process of the host', async () => {
     const stranger = lab.cluster.lab.host('judge');
     for (const vip of open) assert.equal(await answeringPods(stranger, vip), 'h1 h2');
-    const syns = await countPackets(lab.h1, 'tcp dport { 80, 8080 } tcp flags == syn');
+    // Another node probes the ports that have just answered.
+    const isOfStranger = `ether saddr ${stranger.nic('eth0').mac}`;
+    const syns = await countPackets(lab.h1, `${isOfStranger} tcp dport { 80, 8080 } tcp flags == syn`);
     for (const vip of guarded) assert.equal(await answeringPods(stranger, vip, GIVE_UP_MS), 'timeout');
     assert.equal(await syns(), 0);
   });
