@@ -52,7 +52,10 @@ export type Gate = {
   /** Counts the connections to `vips` that this host serves. Undefined if unknown. */
   countConnections(vips: ReadonlySet<Ip>): Promise<number | undefined>;
 
-  /** Whether the gate passes the ring's packets. One that is turned off does so until no connection depends on it, and stays until the ring is closed. */
+  /**
+   * Whether the gate passes the ring's packets. One that is turned off does so until no connection depends on it, and stays attached
+   * until the ring is closed.
+   */
   readonly carriesRing: boolean;
   /** Resolves when that has taken effect, has failed, or takes too long. Until the first call, the previous process's ring stays. */
   setRing(family: Family, ring: GateRing): Promise<void>;

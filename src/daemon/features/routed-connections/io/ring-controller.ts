@@ -1,9 +1,10 @@
 /**
  * Keeps this host in the rings of one IP family. Other hosts send it packets as soon as it gossips `ringAddresses`, so the order matters:
  *
- *   join    test the firewall, install the rules, open the gate beside Cilium, gossip, advertise the routes
- *           beside Cilium, wait for the other hosts before that last step
- *   leave   gossip, wait for the other hosts, close the gate, remove the rules
+ *   join    test the firewall, install the rules, (open the gate,) gossip, (wait for the other hosts,) advertise the routes
+ *   leave   gossip, wait for the other hosts, (close the gate,) remove the rules
+ *
+ * The steps in brackets apply beside Cilium.
  */
 
 import type { Peer, Peers } from '../../../../election/peers.ts';
