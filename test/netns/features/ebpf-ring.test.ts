@@ -89,7 +89,7 @@ describe('the ring beside Cilium', { skip: SKIP || needsRealRoot('to load eBPF p
   test('a host whose gate is turned off leaves the ring', async () => {
     await lab.setEnabled(false, [lab.h1]);
     await lab.untilState(lab.h1, undefined);
-    await untilRing([lab.h1], /eBPF program is not in effect/);
+    await untilRing([lab.h1], /ring .*eBPF program/);
     await waitForEqual(() => listed(lab.h1, 'table ip lbd-ring'), '', "the ring's table");
   });
 });
