@@ -22,7 +22,7 @@ const FLAWS: Readonly<Record<string, readonly [(cluster: Cluster, hasFlaw: boole
   ],
   'has lost kube-proxy': [
     ({ a }, hasFlaw) => (a.forwarding = hasFlaw ? { kubeProxy: 'down' } : {}),
-    /kube-proxy has exited/,
+    /kube-proxy or cilium-agent has exited/,
   ],
   'is not ready': [
     (cluster, hasFlaw) => (cluster.notReady = new Set(hasFlaw ? ['a'] : [])),
