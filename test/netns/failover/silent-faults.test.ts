@@ -3,6 +3,7 @@ import { after, before, describe, type TestContext, test } from 'node:test';
 import { answeringPods } from '../../support/clients/answering-pods.ts';
 import { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { waitForNoProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { listPods, Nodes, podOf } from '../../support/stand-ins/kube-proxy.ts';
 import { expectOnLink } from '../../support/virtual-lab.ts';
@@ -137,6 +138,12 @@ describe('a node with a silent fault tests itself', { skip: SKIP }, () => {
     });
     await untilState(cluster, h3, 'proven');
     await waitFor(async () => (await cluster.ownerOf(VIPS.near)) === h1, { describe: 'the VIP on h1' });
+    // A failed request to the API server makes h3 repeat its test, and the fault would no longer be silent.
+    await waitForNoProblem(cluster.lbd(h3), 'lease-failed');
+    for (const host of cluster.others(h1))
+      await cluster.lbd(host).waitForStatus(({ election }) => election?.owners[0]?.heir === 'h3', {
+        describe: `${host.name} to know the standby`,
+      });
     await cluster.lab.segment().drop({ from: h3, match: 'ip daddr 10.244.0.0/16' });
     await h1.powerOff();
     return cluster;
