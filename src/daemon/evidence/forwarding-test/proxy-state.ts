@@ -1,5 +1,6 @@
 /**
- * The state of kube-proxy on this host, or of the cilium-agent that replaces it. Each check asks for its health, and gets one of these findings. Pure.
+ * The state of kube-proxy on this host, or of the cilium-agent that replaces it. Each check asks for its health, and gets one of these
+ * findings. Pure.
  *
  *   state     writes its rules   is replaced   unknown                             anything else
  *   absent    healthy            absent        absent                              down

@@ -16,12 +16,16 @@ export const EBPF_RESET_TEXT = {
   calico: EBPF_BYPASS_TEXT.calico,
 } as const satisfies Readonly<Record<EbpfProxy, string>>;
 
+export function gateUnavailableText(reason: string): string {
+  return `lbd's eBPF program is unavailable: ${reason}`;
+}
+
 /** Why a feature does not work beside this proxy. `whyUnavailable` is the gate's own reason, if it is enabled. */
 export function bypassText(proxy: EbpfProxy, whyUnavailable: string | undefined): string {
   if (proxy !== 'cilium') return EBPF_BYPASS_TEXT[proxy];
   return whyUnavailable === undefined
     ? `${EBPF_BYPASS_TEXT.cilium}, and lbd's eBPF program is not in effect`
-    : `lbd's eBPF program is unavailable: ${whyUnavailable}`;
+    : gateUnavailableText(whyUnavailable);
 }
 
 export function proxyName(proxy: EbpfProxy | undefined): string {

@@ -3,7 +3,7 @@ import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { Service } from '../../../kube/types.ts';
 import type { ServiceDetails } from '../../status/explain.ts';
 import { type Metric, metric } from '../../status/metrics-text.ts';
-import { EBPF_BYPASS_TEXT } from '../common/ebpf-proxies.ts';
+import { EBPF_BYPASS_TEXT, gateUnavailableText } from '../common/ebpf-proxies.ts';
 import type { Gate } from '../common/gate.ts';
 import type { ServiceOutcome } from './types.ts';
 
@@ -47,8 +47,7 @@ function gateReason(
   blocker: keyof typeof REASONS | undefined,
   gate: Gate,
 ): string | undefined {
-  if (blocker === 'cilium')
-    return gate.whyUnavailable && `lbd's eBPF program is unavailable: ${gate.whyUnavailable}`;
+  if (blocker === 'cilium') return gate.whyUnavailable && gateUnavailableText(gate.whyUnavailable);
   if (!gate.isActive || (blocker !== undefined && blocker !== 'no-other-pods')) return undefined;
   if (service.ports.every(({ protocol }) => protocol !== 'TCP'))
     return 'beside Cilium, lbd chooses pods only for TCP';

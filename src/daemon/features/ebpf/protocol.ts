@@ -29,6 +29,7 @@ export function requestSchema() {
     isClosed: z.optional(z.boolean()),
   });
   const ring = z.object({
+    /** Each family has up to `MAX_RING_PORTS` of routed-connections/service-ports.ts. */
     ports: list(z.object({ ip, port }), MAX_PORTS / 2),
     nics: list(z.object({ ifIndex, isDelayed: z.boolean() }), MAX_NICS),
     isJoining: z.optional(z.boolean()),
@@ -60,7 +61,10 @@ export type TrackedPorts = NonNullable<HelperRequest['tracked']>;
 export type ConnectionCounts = {
   /** The connections that this host serves and that have sent a packet recently. */
   readonly served: number;
-  /** The forwarded and redirected connections, which Cilium would reset without the gate. A port whose VIP has just arrived counts as one, and so does a ring that has just delivered a packet. */
+  /**
+   * The forwarded and redirected connections, which Cilium would reset without the gate. A port whose VIP has just arrived counts as
+   * one, and so does a ring that has just delivered a packet.
+   */
   readonly dependent: number;
 };
 

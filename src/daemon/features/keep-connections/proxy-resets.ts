@@ -1,7 +1,7 @@
 import type { Peer } from '../../../election/peers.ts';
 import type { EbpfProxy } from '../../../election/types.ts';
 import { listNames } from '../../../lib/text/list-names.ts';
-import { EBPF_RESET_TEXT } from '../common/ebpf-proxies.ts';
+import { EBPF_RESET_TEXT, gateUnavailableText } from '../common/ebpf-proxies.ts';
 
 /**
  * Why an eBPF proxy resets connections when a VIP leaves the host `from`, if it does. Beside Cilium, that depends on the new owner alone:
@@ -15,9 +15,7 @@ export function whyProxyResets(
 ): string | undefined {
   const running = peers.filter(({ isConfirmedDown }) => !isConfirmedDown);
   if (proxy !== 'cilium' || !running.some(({ facts }) => facts.hasEbpfGate))
-    return whyUnavailable === undefined
-      ? EBPF_RESET_TEXT[proxy]
-      : `lbd's eBPF program is unavailable: ${whyUnavailable}`;
+    return whyUnavailable === undefined ? EBPF_RESET_TEXT[proxy] : gateUnavailableText(whyUnavailable);
   // A node on which kube-proxy still runs does not gossip that Cilium handles its Services.
   const isGossiped = running.some(({ facts }) => facts.hasCiliumProxy);
   const lacking = running.filter(

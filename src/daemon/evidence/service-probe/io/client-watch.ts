@@ -1,4 +1,7 @@
-/** Reads the observer, and begins the checks that clients call for. Otherwise only a lost cilium-agent does, so a sound host sends no probe. */
+/**
+ * Reads the observer, and begins the checks that failing clients or an outage of cilium-agent call for. Nothing else does, so an idle,
+ * healthy host sends no probe.
+ */
 
 import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import { isSameList } from '../../../../lib/comparison.ts';
