@@ -2,14 +2,14 @@
  * Checks rules that tsc and biome cannot check: allowed imports between folders (docs/architecture.md), and what a pure core may
  * use. `node scripts/check-layers.ts` prints one finding per line; the exit status is 1 if there are any.
  *
- *   main > cli > daemon > layer2-coordinator nft > config kube ipam iface election bgp health-checks > placement > sys > lib
- *   a feature imports of another feature only its types.ts
+ *   main > cli > daemon features > layer2-coordinator nft > config kube ipam iface election bgp health-checks > placement > sys > lib
+ *   a subsystem, such as kube, imports of another only its types.ts
  *   no cycle of files in src, bench or scripts, not even of types
- *   placement, a feature, the layer2-coordinator and nft outside their io/ are pure cores: no node:* module, no sys, no clock, no randomness, no timer
- *   in the daemon: run > features > controllers > status > plan > state > messages > types.ts; plan and status are pure cores, too
- *   of the daemon's evidence, the forwarding test follows the rules of state, and the Service probe those of an optional feature
+ *   placement, a subsystem, the layer2-coordinator and nft outside their io/ are pure cores: no node:* module, no sys, no clock, no randomness, no timer
+ *   in the daemon: run > src/features > controllers > status > plan > state > messages > types.ts; plan and status are pure cores, too
+ *   the daemon's evidence follows the rules of state
  *   only src/nft knows the kernel's registers and expressions; tables use its rule language
- *   an optional feature (daemon/features) is pure outside its io/ and feature.ts, and only run/features.ts imports it
+ *   an optional feature (src/features) is pure outside its io/ and feature.ts, and only run/features.ts imports it
  *   the daemon asks `Peers` about the hosts, and an optional feature imports only the listed files of the election
  *   the CLI imports only the daemon's files in cli-imports.ts
  */
@@ -21,14 +21,14 @@ import { blank, type Import, importsOf } from './source-text.ts';
 
 export type Finding = { readonly path: string; readonly line: number; readonly problem: string };
 
-const FEATURES = ['config', 'kube', 'ipam', 'iface', 'election', 'bgp', 'health-checks'];
+const SUBSYSTEMS = ['config', 'kube', 'ipam', 'iface', 'election', 'bgp', 'health-checks'];
 
-/** Lowest first. A part may import the parts before it. All features are in the same layer. */
+/** Lowest first. A part may import the parts before it. All subsystems are in the same layer. */
 const LAYERS: readonly (readonly string[])[] = [
   ['lib'],
   ['sys'],
   ['placement'],
-  FEATURES,
+  SUBSYSTEMS,
   ['layer2-coordinator', 'nft'],
   ['daemon'],
   ['cli'],
@@ -39,14 +39,8 @@ const LAYERS: readonly (readonly string[])[] = [
 const DAEMON = ['types.ts', 'messages', 'state', 'plan', 'status', 'controllers', 'features', 'run'];
 const DAEMON_CORES: ReadonlySet<string> = new Set(['plan', 'status']);
 
-/** The sources of evidence about a host, each with the folder of the daemon whose rules it follows. */
-const EVIDENCE: Readonly<Record<string, string>> = {
-  'forwarding-test': 'state',
-  'service-probe': 'features',
-};
-
 const FEATURE_LIST = 'src/daemon/run/features.ts';
-/** The folders of daemon/features that the others build on. */
+/** The folders of src/features that the others build on. */
 const SHARED_BY_FEATURES = ['common', 'keep-connections'];
 
 /** The parts of src/nft below its rule language. */
@@ -78,7 +72,7 @@ const ELECTION_INTERNALS = [
 ];
 
 /** Pure outside of their `io/` folders. */
-const CORES: ReadonlySet<string> = new Set(['placement', ...FEATURES, 'layer2-coordinator', 'nft']);
+const CORES: ReadonlySet<string> = new Set(['placement', ...SUBSYSTEMS, 'layer2-coordinator', 'nft']);
 
 /** Where a package may be imported; one that is not here, anywhere above the cores. */
 const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
@@ -94,6 +88,7 @@ const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
     'src/election/io/',
     'src/iface/io/',
     'src/daemon/',
+    'src/features/',
     'src/cli/key-rotation/',
   ],
 };
@@ -124,7 +119,7 @@ export function checkFile(path: string, source: string): Finding[] {
       report(match.index, 'a default export: export it by its name');
     }
   }
-  for (const { pattern, folders, instead } of path.startsWith('src/daemon/') ? ELECTION_INTERNALS : []) {
+  for (const { pattern, folders, instead } of partOf(path) === 'daemon' ? ELECTION_INTERNALS : []) {
     if (isListed(path, 'src/daemon/', folders)) continue;
     for (const match of text.matchAll(pattern))
       report(match.index, `${match[0]} is only for ${folders.join(' and ')}: use ${instead}`);
@@ -197,7 +192,7 @@ function relativeProblem(path: string, target: string, typeOnly: boolean): strin
     if (!isListed(target, 'src/election/', allowed))
       return `imports ${target}: an optional feature sees the election only through Peers and ElectionView`;
   }
-  if (from === 'cli' && to === 'daemon' && !isListed(target, 'src/daemon/', DAEMON_FOR_CLI))
+  if (from === 'cli' && to === 'daemon' && !isListed(target, 'src/', DAEMON_FOR_CLI))
     return `imports ${target}, which scripts/cli-imports.ts does not list`;
   const [fromLayer, toLayer] = [layerOf(from), layerOf(to)];
   if (fromLayer < 0) return `is in no known part of src (${LAYERS.flat().join(', ')})`;
@@ -216,10 +211,10 @@ function relativeProblem(path: string, target: string, typeOnly: boolean): strin
   return undefined;
 }
 
-/** Keeps each folder of daemon/features removable. `path` is in the daemon. */
+/** Keeps each folder of src/features removable. `path` is in the daemon. */
 function optionalFeatureProblem(path: string, target: string): string | undefined {
-  const own = path.split('/')[3];
-  const feature = target.split('/')[3] ?? '';
+  const own = path.split('/')[2];
+  const feature = target.split('/')[2] ?? '';
   const isAllowed =
     folderOf(path) === 'features'
       ? own === feature || SHARED_BY_FEATURES.includes(feature)
@@ -246,15 +241,18 @@ function isListed(path: string, base: string, entries: readonly string[]): boole
   );
 }
 
-/** The part of the tree a file under src belongs to: its directory, or a file's own name at the top. */
+/** The part of the tree a file under src belongs to: its directory, or a file's own name at the top. The features are part of the daemon. */
 function partOf(path: string): string {
-  return path.split('/')[1] ?? '';
+  const [top, part = ''] = path.split('/');
+  if (top !== 'src') return '';
+  return part === 'features' ? 'daemon' : part;
 }
 
 /** The entry of `DAEMON` whose rules apply to a file of the daemon. */
 function folderOf(path: string): string {
-  const [, , folder = '', subfolder = ''] = path.split('/');
-  return folder === 'evidence' ? (EVIDENCE[subfolder] ?? folder) : folder;
+  const [, part, folder = ''] = path.split('/');
+  if (part === 'features') return part;
+  return folder === 'evidence' ? 'state' : folder;
 }
 
 function layerOf(part: string): number {
@@ -264,8 +262,7 @@ function layerOf(part: string): number {
 function isCore(path: string): boolean {
   const [top, part, next] = path.split('/');
   if (top !== 'src' || part === undefined || next === undefined) return false;
-  if (part === 'daemon' && folderOf(path) === 'features')
-    return !path.includes('/io/') && !path.endsWith('/feature.ts');
+  if (part === 'features') return !path.includes('/io/') && !path.endsWith('/feature.ts');
   return part === 'daemon' ? DAEMON_CORES.has(next) : CORES.has(part) && next !== 'io';
 }
 

@@ -90,7 +90,7 @@ export function lbdProgram(io: CliIo): CliCommand {
     .command('ebpf-helper', { hidden: true })
     .option('-c, --config <file>', 'the configuration file', DEFAULT_CONFIG_FILE)
     .action(async ({ config }: { config: string }) =>
-      (await import('../daemon/features/ebpf/io/run-helper.ts')).runHelper(config),
+      (await import('../features/ebpf/io/run-helper.ts')).runHelper(config),
     );
   addInstallerCommands(program, io);
   return program;

@@ -13,7 +13,7 @@ test('src compiles without the egress folder and its entry in the list of featur
   for (const name of ['src', 'package.json', 'tsconfig.json'])
     cpSync(join(ROOT, name), join(tree, name), { recursive: true });
   symlinkSync(join(ROOT, 'node_modules'), join(tree, 'node_modules'));
-  rmSync(join(tree, 'src/daemon/features/egress'), { recursive: true });
+  rmSync(join(tree, 'src/features/egress'), { recursive: true });
   const list = join(tree, 'src/daemon/run/features.ts');
   const entry = /^import \{ egressFeature \}.*\n|,\s*egressFeature\([^)]*\)/gm;
   writeFileSync(list, readFileSync(list, 'utf8').replace(entry, ''));

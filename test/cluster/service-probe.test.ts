@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { PROOF_LASTS_MS, RETRY_PROOF_AFTER_MS } from '../../src/daemon/evidence/service-probe/io/proofs.ts';
+import { PROOF_LASTS_MS, RETRY_PROOF_AFTER_MS } from '../../src/features/service-probe/io/proofs.ts';
 import { lastFailureMs, NewConnections } from '../support/clients/new-connections.ts';
 import { undo } from '../support/doctor-lab.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { egressStateOf } from '../../src/daemon/features/egress/facts.ts';
+import { PORT_BLOCKS } from '../../src/election/ownership/port-blocks.ts';
+import type { MemberName } from '../../src/election/types.ts';
+import { egressStateOf } from '../../src/features/egress/facts.ts';
 import {
   ackTexts,
   blockOwners,
@@ -8,9 +10,7 @@ import {
   PortBlocks,
   QUARANTINE_MS,
   SPARE_BLOCKS,
-} from '../../src/daemon/features/egress/port-blocks.ts';
-import { PORT_BLOCKS } from '../../src/election/ownership/port-blocks.ts';
-import type { MemberName } from '../../src/election/types.ts';
+} from '../../src/features/egress/port-blocks.ts';
 import type { Ip } from '../../src/lib/ip.ts';
 import { after, type Instant } from '../../src/lib/time.ts';
 import type { SimHost } from './support/host.ts';

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { hostByBucketOf, searchHopsOf } from '../../src/daemon/features/spread/buckets.ts';
-import type { SpreadState } from '../../src/daemon/features/spread/facts.ts';
-import { FormerSpreadHosts } from '../../src/daemon/features/spread/former-spread-hosts.ts';
-import { SearchRoles } from '../../src/daemon/features/spread/search-roles.ts';
-import { spreadHostsOf } from '../../src/daemon/features/spread/spread-plan.ts';
-import { SubnetHosts, type SubnetMember } from '../../src/daemon/features/spread/subnet-hosts.ts';
 import type { MemberName } from '../../src/election/types.ts';
+import { hostByBucketOf, searchHopsOf } from '../../src/features/spread/buckets.ts';
+import type { SpreadState } from '../../src/features/spread/facts.ts';
+import { FormerSpreadHosts } from '../../src/features/spread/former-spread-hosts.ts';
+import { SearchRoles } from '../../src/features/spread/search-roles.ts';
+import { spreadHostsOf } from '../../src/features/spread/spread-plan.ts';
+import { SubnetHosts, type SubnetMember } from '../../src/features/spread/subnet-hosts.ts';
 import { instant } from '../../src/lib/time.ts';
 import type { SimHost } from './support/host.ts';
 import { SUBNETS } from './support/lan-plan.ts';

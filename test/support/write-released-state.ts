@@ -122,9 +122,9 @@ new ManagedAddresses({
 const { backOffAfterFailure } =
   await load<typeof import('../../src/daemon/run/lifecycle/failed-start.ts')>('failed-start.ts');
 await backOffAfterFailure('no pool', [], { RUNTIME_DIRECTORY: join(target, 'run') });
-const { TestRecord } = await load<
-  typeof import('../../src/daemon/features/spread/io/connectivity-test-record.ts')
->('connectivity-test-record.ts');
+const { TestRecord } = await load<typeof import('../../src/features/spread/io/connectivity-test-record.ts')>(
+  'connectivity-test-record.ts',
+);
 const trials = new TestRecord(target, SILENT_LOGGER);
 trials.save(['h2' as MemberName]);
 await trials.close();
@@ -156,7 +156,7 @@ const { SavedUnreadyVips } =
   await load<typeof import('../../src/daemon/state/saved-unready-vips.ts')>('saved-unready-vips.ts');
 new SavedUnreadyVips(join(target, 'run/unready-vips.json')).save(['10.77.0.210' as Ip]);
 const { ViewFile } =
-  await load<typeof import('../../src/daemon/features/dead-nodes/io/view-file.ts')>('view-file.ts');
+  await load<typeof import('../../src/features/dead-nodes/io/view-file.ts')>('view-file.ts');
 const [own, dead] = ['h1', 'h2'] as [NodeName, NodeName];
 const nodeAt = (ip: string) => {
   return { internalIps: [ip as Ip], externalIps: [], ready: true, isOutOfService: false, bootId: ip };

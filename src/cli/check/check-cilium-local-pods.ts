@@ -1,8 +1,8 @@
 /** Warns where this host drops the requests from a VIP network that Cilium has rewritten to a local pod. */
 
 import type { Config } from '../../config/types.ts';
-import { nicsFailingRpFilter } from '../../daemon/features/service-ports-only/local-backends.ts';
-import { networkFilters } from '../../daemon/features/service-ports-only/network-filters.ts';
+import { nicsFailingRpFilter } from '../../features/service-ports-only/local-backends.ts';
+import { networkFilters } from '../../features/service-ports-only/network-filters.ts';
 import { hasStrictRpFilter } from '../../iface/io/rp-filter.ts';
 import { type Remark, warning } from './check-report.ts';
 import type { ObservedHost } from './observe-host.ts';

@@ -1,8 +1,8 @@
 /** Warns where Cilium does not serve a VIP, exposes too much on it, or may mistake it for the node's own IP (see ADR 11). */
 
 import type { Config } from '../../config/types.ts';
-import { networkFilters } from '../../daemon/features/service-ports-only/network-filters.ts';
 import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
+import { networkFilters } from '../../features/service-ports-only/network-filters.ts';
 import type { Nic } from '../../iface/host/nic.ts';
 import { interfacesInUse, v4Subnets } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';

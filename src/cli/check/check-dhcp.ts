@@ -1,6 +1,6 @@
 import type { Config } from '../../config/types.ts';
-import { DhcpClient } from '../../daemon/features/dhcp/io/dhcp-client.ts';
-import { leaseIdentity } from '../../daemon/features/dhcp/io/lease-identity.ts';
+import { DhcpClient } from '../../features/dhcp/io/dhcp-client.ts';
+import { leaseIdentity } from '../../features/dhcp/io/lease-identity.ts';
 import type { Nic } from '../../iface/host/nic.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { nicOfPool } from '../../iface/host/range-placement.ts';

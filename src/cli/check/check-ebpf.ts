@@ -1,9 +1,9 @@
 /** The section of `lbctl check` that says whether connections beside Cilium survive a drain and avoid dead nodes. Pure. */
 
 import type { Config } from '../../config/types.ts';
-import type { AgentSettings } from '../../daemon/features/ebpf/agent-settings.ts';
-import { MIN_KERNEL, whyNotBeside } from '../../daemon/features/ebpf/messages.ts';
 import type { EbpfStatus } from '../../daemon/types.ts';
+import type { AgentSettings } from '../../features/ebpf/agent-settings.ts';
+import { MIN_KERNEL, whyNotBeside } from '../../features/ebpf/messages.ts';
 import { isKernelAtLeast } from '../../lib/kernel-release.ts';
 import type { Result } from '../../lib/result.ts';
 import { note, type Remark, type Section, unseen, warning } from './check-report.ts';

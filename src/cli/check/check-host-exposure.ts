@@ -7,7 +7,7 @@ import {
   learnedAddresses,
   type NetworkInput,
   networkFilters,
-} from '../../daemon/features/service-ports-only/network-filters.ts';
+} from '../../features/service-ports-only/network-filters.ts';
 import { familiesOf } from '../../iface/host/nic-selection.ts';
 import { isCalicoLink } from '../../iface/routed/link-name.ts';
 import type { Node } from '../../kube/types.ts';

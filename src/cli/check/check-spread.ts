@@ -2,8 +2,8 @@
 
 import { spawnSync } from 'node:child_process';
 import type { Config } from '../../config/types.ts';
-import { SPREAD_REFUSALS } from '../../daemon/features/spread/messages.ts';
-import { isSpreadConfigured, spreadStatics } from '../../daemon/features/spread/spread-ports.ts';
+import { SPREAD_REFUSALS } from '../../features/spread/messages.ts';
+import { isSpreadConfigured, spreadStatics } from '../../features/spread/spread-ports.ts';
 import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
 import { type HostView, interfacesInUse } from '../../iface/host/nic-selection.ts';
 import { vipNetworkOf } from '../../iface/host/vip-networks.ts';

@@ -1,5 +1,5 @@
-import type { AgentSettings } from '../../daemon/features/ebpf/agent-settings.ts';
-import { AGENT_SOCKET, getFromAgent, queryAgent } from '../../daemon/features/ebpf/io/cilium-agent.ts';
+import type { AgentSettings } from '../../features/ebpf/agent-settings.ts';
+import { AGENT_SOCKET, getFromAgent, queryAgent } from '../../features/ebpf/io/cilium-agent.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { fullListOf, recordOf } from '../../kube/raw.ts';
 import { FAMILY_BITS, familyOf, type Prefix, parseIp, prefixOf } from '../../lib/ip.ts';

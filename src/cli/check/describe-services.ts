@@ -1,8 +1,6 @@
 import type { Config, PoolConfig } from '../../config/types.ts';
 import { portRefusal, whyReserved } from '../../daemon/controllers/allocation/host-ports.ts';
 import { Provenance } from '../../daemon/controllers/allocation/provenance.ts';
-import { spreadRefusals } from '../../daemon/features/spread/spread-ports.ts';
-import { refusalProblems } from '../../daemon/features/spread/status.ts';
 import { ciliumHostPoolProblem } from '../../daemon/messages/cilium-host-pool.ts';
 import {
   finalizerMessage,
@@ -12,6 +10,8 @@ import {
 } from '../../daemon/messages/left-alone.ts';
 import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
 import type { ProtectedAddresses } from '../../daemon/state/protected-addresses/protected-addresses.ts';
+import { spreadRefusals } from '../../features/spread/spread-ports.ts';
+import { refusalProblems } from '../../features/spread/status.ts';
 import { type HostView, layer2Subnets, selectNic } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import { keepSubnetAdvice } from '../../iface/source-routing.ts';

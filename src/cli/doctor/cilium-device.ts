@@ -1,4 +1,4 @@
-import { queryAgent } from '../../daemon/features/ebpf/io/cilium-agent.ts';
+import { queryAgent } from '../../features/ebpf/io/cilium-agent.ts';
 import { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { checkCiliumDevice } from '../check/check-cilium-devices.ts';

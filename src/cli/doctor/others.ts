@@ -1,10 +1,10 @@
 /** Doctor's section on other load balancers on this host, and on programs that use lbd's ports. Pure. */
 
 import type { Config } from '../../config/types.ts';
-import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
-import type { AgentSettings } from '../../daemon/features/ebpf/agent-settings.ts';
 import { migrationText } from '../../daemon/messages/migration-text.ts';
 import type { StatusDocument } from '../../daemon/types.ts';
+import { proxyName } from '../../features/common/ebpf-proxies.ts';
+import type { AgentSettings } from '../../features/ebpf/agent-settings.ts';
 import { ebpfProxyOf, hasCilium } from '../../iface/host/ebpf-proxy.ts';
 import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';
 import type { ServedClasses } from '../../lib/compat.ts';

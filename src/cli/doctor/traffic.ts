@@ -3,7 +3,6 @@
  * connects to the VIP itself. After a failure it connects to the pods, to find the hop that fails.
  */
 
-import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
 import type {
   AddressExplanation,
   Explanation,
@@ -12,6 +11,7 @@ import type {
   PortProbeResult,
   ProbeDocument,
 } from '../../daemon/types.ts';
+import { proxyName } from '../../features/common/ebpf-proxies.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { FAMILY_NAMES, familyOf } from '../../lib/ip.ts';
 import type { ConnectFailure } from '../../sys/sockets/port-probe.ts';

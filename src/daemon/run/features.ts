@@ -1,18 +1,18 @@
+import { bgpMigrationFeature } from '../../features/bgp-migration/feature.ts';
+import { cordonFeature } from '../../features/cordon/feature.ts';
+import { deadNodesFeature } from '../../features/dead-nodes/feature.ts';
+import { ebpfFeature } from '../../features/ebpf/feature.ts';
+import { egressFeature } from '../../features/egress/feature.ts';
+import { keepConnectionsFeature } from '../../features/keep-connections/feature.ts';
+import { mtuRelayFeature } from '../../features/mtu-relay/feature.ts';
+import { observerFeature } from '../../features/observer/feature.ts';
+import { routedConnectionsFeature } from '../../features/routed-connections/feature.ts';
+import { servicePortsOnlyFeature } from '../../features/service-ports-only/feature.ts';
+import { serviceProbeFeature } from '../../features/service-probe/feature.ts';
+import { spreadFeature } from '../../features/spread/feature.ts';
 import type { Context } from '../controllers/context.ts';
 import { combineFeatures, type Features } from '../controllers/feature.ts';
 import { buildFeatureHost, type CoreSources } from '../controllers/feature-core.ts';
-import { serviceProbeFeature } from '../evidence/service-probe/feature.ts';
-import { bgpMigrationFeature } from '../features/bgp-migration/feature.ts';
-import { cordonFeature } from '../features/cordon/feature.ts';
-import { deadNodesFeature } from '../features/dead-nodes/feature.ts';
-import { ebpfFeature } from '../features/ebpf/feature.ts';
-import { egressFeature } from '../features/egress/feature.ts';
-import { keepConnectionsFeature } from '../features/keep-connections/feature.ts';
-import { mtuRelayFeature } from '../features/mtu-relay/feature.ts';
-import { observerFeature } from '../features/observer/feature.ts';
-import { routedConnectionsFeature } from '../features/routed-connections/feature.ts';
-import { servicePortsOnlyFeature } from '../features/service-ports-only/feature.ts';
-import { spreadFeature } from '../features/spread/feature.ts';
 
 /** Builds the optional features. They start, and receive the desired state and notifications, in this order. */
 export function buildFeatures(context: Context, sources: CoreSources): Features {

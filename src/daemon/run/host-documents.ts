@@ -1,4 +1,5 @@
 import type { Config } from '../../config/types.ts';
+import type { LeaseController } from '../../features/dhcp/io/lease-controller.ts';
 import { whyUnselected } from '../../iface/host/nic-selection.ts';
 import type { Layer2Driver } from '../../iface/io/layer2-driver.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
@@ -35,7 +36,6 @@ import type { NicWatch } from '../controllers/network/nic-watch.ts';
 import type { SourceRouting } from '../controllers/network/source-routing.ts';
 import type { Reconciler } from '../controllers/reconciler.ts';
 import type { RoutedController } from '../controllers/routed-controller.ts';
-import type { LeaseController } from '../features/dhcp/io/lease-controller.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
 import { headlineOf } from '../messages/problems/headline.ts';
 import { constraintsOf } from '../plan/routed-vips.ts';

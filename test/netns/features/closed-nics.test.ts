@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { test } from 'node:test';
-import { FilterDriver } from '../../../src/daemon/features/service-ports-only/io/filter-driver.ts';
-import { NO_NETWORK_FILTERS } from '../../../src/daemon/features/service-ports-only/network-filters.ts';
-import type { VipFilter } from '../../../src/daemon/features/service-ports-only/vip-ports.ts';
+import { FilterDriver } from '../../../src/features/service-ports-only/io/filter-driver.ts';
+import { NO_NETWORK_FILTERS } from '../../../src/features/service-ports-only/network-filters.ts';
+import type { VipFilter } from '../../../src/features/service-ports-only/vip-ports.ts';
 import { ANCHOR_IP } from '../../../src/iface/programming/anchor.ts';
 import { type Ip, prefixOf, prefixRange } from '../../../src/lib/ip.ts';
 import type { SocketStore } from '../../../src/nft/io/table-socket.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { writeSync } from 'node:fs';
 import { test } from 'node:test';
-import { countConnections } from '../../../src/daemon/features/keep-connections/io/count-connections.ts';
+import { countConnections } from '../../../src/features/keep-connections/io/count-connections.ts';
 import { NLM_F_CREATE, NLM_F_EXCL } from '../../../src/iface/netlink/netlink-constants.ts';
 import { type Ip, ipToBytes } from '../../../src/lib/ip.ts';
 import {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { PATIENCE_MS } from '../../../src/daemon/evidence/service-probe/checks.ts';
+import { PATIENCE_MS } from '../../../src/features/service-probe/checks.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { undo } from '../../support/doctor-lab.ts';
 import { closeAll, EbpfLab, THREE_NODES } from '../../support/ebpf-lab.ts';

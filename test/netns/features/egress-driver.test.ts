@@ -2,15 +2,15 @@ import assert from 'node:assert/strict';
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { test } from 'node:test';
-import { MAX_FORWARDED_TTL } from '../../../src/daemon/features/common/passing-rules.ts';
-import type { EgressRules } from '../../../src/daemon/features/egress/egress-table.ts';
+import { MAX_FORWARDED_TTL } from '../../../src/features/common/passing-rules.ts';
+import type { EgressRules } from '../../../src/features/egress/egress-table.ts';
 import {
   countEgressFlows,
   MAX_FILTERED_DUMPS,
   resetVipFlows,
   resetWrongSourceFlows,
-} from '../../../src/daemon/features/egress/io/egress-conntrack.ts';
-import { EgressDriver } from '../../../src/daemon/features/egress/io/egress-driver.ts';
+} from '../../../src/features/egress/io/egress-conntrack.ts';
+import { EgressDriver } from '../../../src/features/egress/io/egress-driver.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import { formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../src/lib/ip.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { PATIENCE_MS } from '../../../src/daemon/evidence/service-probe/checks.ts';
+import { PATIENCE_MS } from '../../../src/features/service-probe/checks.ts';
 import { NewConnections } from '../../support/clients/new-connections.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { movedFrom } from '../../support/cluster-waits.ts';

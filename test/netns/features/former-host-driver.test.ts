@@ -6,8 +6,8 @@ import {
   hostMap,
   type MapElement,
   type MapName,
-} from '../../../src/daemon/features/keep-connections/former-host-table.ts';
-import { FormerHostDriver } from '../../../src/daemon/features/keep-connections/io/former-host-driver.ts';
+} from '../../../src/features/keep-connections/former-host-table.ts';
+import { FormerHostDriver } from '../../../src/features/keep-connections/io/former-host-driver.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { SocketStore } from '../../../src/nft/io/table-socket.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { testFirewall } from '../../../src/daemon/features/keep-connections/io/test-firewall.ts';
-import { PACKET_TEST_TABLE } from '../../../src/daemon/features/keep-connections/test-packet.ts';
+import { testFirewall } from '../../../src/features/keep-connections/io/test-firewall.ts';
+import { PACKET_TEST_TABLE } from '../../../src/features/keep-connections/test-packet.ts';
 import { familyOf, type Ip } from '../../../src/lib/ip.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
 import { enterOwnNamespace, ip, ipBatch, run, SKIP } from '../own-namespace.ts';

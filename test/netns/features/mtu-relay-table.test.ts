@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, mock, test } from 'node:test';
-import { MAX_FORWARDED_TTL } from '../../../src/daemon/features/common/passing-rules.ts';
-import type { RelayGroups } from '../../../src/daemon/features/mtu-relay/relay-groups.ts';
+import { MAX_FORWARDED_TTL } from '../../../src/features/common/passing-rules.ts';
+import type { RelayGroups } from '../../../src/features/mtu-relay/relay-groups.ts';
 import {
   MAX_ERRORS,
   MAX_ERRORS_PER_VIP,
   type NamedGroups,
   nameChains,
   RELAY_TABLE,
-} from '../../../src/daemon/features/mtu-relay/relay-table.ts';
+} from '../../../src/features/mtu-relay/relay-table.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { InstalledTables } from '../../../src/nft/io/installed-tables.ts';
 import { NO_STORE, TableSocket } from '../../../src/nft/io/table-socket.ts';

@@ -5,8 +5,8 @@ import { after, test } from 'node:test';
 import {
   FilterDriver,
   MAX_BATCH_ELEMENTS,
-} from '../../../src/daemon/features/service-ports-only/io/filter-driver.ts';
-import { MAX_PORTS, type VipPorts } from '../../../src/daemon/features/service-ports-only/vip-ports.ts';
+} from '../../../src/features/service-ports-only/io/filter-driver.ts';
+import { MAX_PORTS, type VipPorts } from '../../../src/features/service-ports-only/vip-ports.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { SocketStore } from '../../../src/nft/io/table-socket.ts';

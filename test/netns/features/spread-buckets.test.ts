@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { bucketChains } from '../../../src/daemon/features/spread/nft/bucket-chains.ts';
-import { bucketOfClient } from '../../../src/daemon/features/spread/nft/client-bucket.ts';
+import { bucketChains } from '../../../src/features/spread/nft/bucket-chains.ts';
+import { bucketOfClient } from '../../../src/features/spread/nft/client-bucket.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { meta } from '../../../src/nft/fields.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';

@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SpreadDriver } from '../../../src/daemon/features/spread/io/spread-driver.ts';
-import { MAX_PORTS, MAX_SERVICE_PORTS } from '../../../src/daemon/features/spread/messages.ts';
+import type { VipPlacement } from '../../../src/election/ownership/subnet-index.ts';
+import type { MemberName, SegmentKey } from '../../../src/election/types.ts';
+import { SpreadDriver } from '../../../src/features/spread/io/spread-driver.ts';
+import { MAX_PORTS, MAX_SERVICE_PORTS } from '../../../src/features/spread/messages.ts';
 import {
   limitHostSets,
   limitRules,
   type SpreadAddress,
   SpreadPlanner,
-} from '../../../src/daemon/features/spread/spread-plan.ts';
-import { spreadPorts } from '../../../src/daemon/features/spread/spread-ports.ts';
-import type { VipPlacement } from '../../../src/election/ownership/subnet-index.ts';
-import type { MemberName, SegmentKey } from '../../../src/election/types.ts';
+} from '../../../src/features/spread/spread-plan.ts';
+import { spreadPorts } from '../../../src/features/spread/spread-ports.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { buildConfig } from '../../unit/builders/config.ts';

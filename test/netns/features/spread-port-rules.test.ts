@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
-import { SpreadDriver } from '../../../src/daemon/features/spread/io/spread-driver.ts';
-import { BUCKETS } from '../../../src/daemon/features/spread/nft/bucket-chains.ts';
-import type { SpreadRules } from '../../../src/daemon/features/spread/nft/spread-table.ts';
+import { SpreadDriver } from '../../../src/features/spread/io/spread-driver.ts';
+import { BUCKETS } from '../../../src/features/spread/nft/bucket-chains.ts';
+import type { SpreadRules } from '../../../src/features/spread/nft/spread-table.ts';
 import { BOTH_FAMILIES, type Family, type Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { NO_STORE } from '../../../src/nft/io/table-socket.ts';

@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { after, before, describe, test } from 'node:test';
-import { SpreadDriver } from '../../../src/daemon/features/spread/io/spread-driver.ts';
+import { SpreadDriver } from '../../../src/features/spread/io/spread-driver.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { TIMEOUT_MS } from '../../support/wait.ts';
 import { enterOwnNamespace, ipBatch, run, SKIP, startOtherHost } from '../own-namespace.ts';

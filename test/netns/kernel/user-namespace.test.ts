@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { REDIRECT_TABLE } from '../../../src/daemon/features/dead-nodes/redirect-table.ts';
-import { testFirewall } from '../../../src/daemon/features/keep-connections/io/test-firewall.ts';
+import { REDIRECT_TABLE } from '../../../src/features/dead-nodes/redirect-table.ts';
+import { testFirewall } from '../../../src/features/keep-connections/io/test-firewall.ts';
 import { type Ip, ipFromNumber } from '../../../src/lib/ip.ts';
 import { NetfilterSocket } from '../../../src/nft/io/netfilter-socket.ts';
 import { encodeBatch } from '../../../src/nft/message.ts';

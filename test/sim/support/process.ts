@@ -1,5 +1,3 @@
-import { type EgressState, egressFacts } from '../../../src/daemon/features/egress/facts.ts';
-import { type SpreadState, spreadFacts } from '../../../src/daemon/features/spread/facts.ts';
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
 import type { Election } from '../../../src/election/election.ts';
 import { restartingPeersIn } from '../../../src/election/restarting-peers.ts';
@@ -14,6 +12,8 @@ import type {
   SegmentKey,
 } from '../../../src/election/types.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
+import { type EgressState, egressFacts } from '../../../src/features/egress/facts.ts';
+import { type SpreadState, spreadFacts } from '../../../src/features/spread/facts.ts';
 import type { Nic } from '../../../src/iface/host/nic.ts';
 import type { HostView } from '../../../src/iface/host/nic-selection.ts';
 import { isAnsweredByLbd } from '../../../src/iface/host/request-source.ts';

@@ -1,10 +1,10 @@
-import { PeerHosts } from '../../../src/daemon/features/common/peer-hosts.ts';
-import type { FlowDeletionLevel } from '../../../src/daemon/features/dead-nodes/flows.ts';
-import { NodeStates, probeTargets } from '../../../src/daemon/features/dead-nodes/node-states.ts';
-import { findSuspectNodes, type SuspectNode } from '../../../src/daemon/features/dead-nodes/suspect-nodes.ts';
-import type { MapElement } from '../../../src/daemon/features/keep-connections/former-host-table.ts';
-import { FormerHosts } from '../../../src/daemon/features/keep-connections/former-hosts.ts';
 import type { MemberName } from '../../../src/election/types.ts';
+import { PeerHosts } from '../../../src/features/common/peer-hosts.ts';
+import type { FlowDeletionLevel } from '../../../src/features/dead-nodes/flows.ts';
+import { NodeStates, probeTargets } from '../../../src/features/dead-nodes/node-states.ts';
+import { findSuspectNodes, type SuspectNode } from '../../../src/features/dead-nodes/suspect-nodes.ts';
+import type { MapElement } from '../../../src/features/keep-connections/former-host-table.ts';
+import { FormerHosts } from '../../../src/features/keep-connections/former-hosts.ts';
 import type { NodeName } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { SimHost } from './host.ts';

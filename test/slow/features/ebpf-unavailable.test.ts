@@ -8,7 +8,7 @@ import type { CiliumNode } from '../../support/stand-ins/cilium/cilium-node.ts';
 /** Asks the helper for the program on eth0 as the daemon would, prints the report, and stays connected. */
 const OTHER_CLIENT = `
   import { readFileSync } from 'node:fs';
-  import { HelperClient } from '${import.meta.resolve('../../../src/daemon/features/ebpf/io/helper-client.ts')}';
+  import { HelperClient } from '${import.meta.resolve('../../../src/features/ebpf/io/helper-client.ts')}';
   const nics = [Number(readFileSync('/sys/class/net/eth0/ifindex', 'utf8'))];
   console.log(JSON.stringify(await new HelperClient({ keep() {} }).request({ nics })));
   process.stdin.resume();`;

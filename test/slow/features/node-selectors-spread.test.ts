@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { MAX_VISITED_HOSTS } from '../../../src/daemon/features/spread/spread-plan.ts';
+import { MAX_VISITED_HOSTS } from '../../../src/features/spread/spread-plan.ts';
 import { LongConnections } from '../../support/clients/long-connections.ts';
 import { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';

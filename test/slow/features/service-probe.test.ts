@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { PATIENCE_MS } from '../../../src/daemon/evidence/service-probe/checks.ts';
+import { PATIENCE_MS } from '../../../src/features/service-probe/checks.ts';
 import { LongConnections } from '../../support/clients/long-connections.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { doctor } from '../../support/doctor-lab.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
-import { MAX_SERVICE_PORTS } from '../../../src/daemon/features/spread/messages.ts';
+import { MAX_SERVICE_PORTS } from '../../../src/features/spread/messages.ts';
 import type { LbdOptions } from '../../support/lab/lab-lbd.ts';
 import { NO_RELEASED, releasedBinary } from '../../support/released.ts';
 import { SKIP } from '../../support/scenario.ts';

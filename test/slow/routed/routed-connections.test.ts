@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { MAX_UNKNOWN_PER_S } from '../../../src/daemon/features/routed-connections/ring-table.ts';
+import { MAX_UNKNOWN_PER_S } from '../../../src/features/routed-connections/ring-table.ts';
 import { LongConnections } from '../../support/clients/long-connections.ts';
 import { eventually, hasProblem, reloaded } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';

@@ -1,6 +1,6 @@
 /**
  * A situation for each section of docs/reference/host-changes.md beyond a healthy host with the default configuration. Each folder of
- * src/daemon/features must be in the name of one.
+ * src/features must be in the name of one.
  */
 
 import { PATIENT_HOLD, Witness } from '../bgp/bgp-witness.ts';

@@ -1,4 +1,4 @@
-import type { AgentSettings } from '../../../src/daemon/features/ebpf/agent-settings.ts';
+import type { AgentSettings } from '../../../src/features/ebpf/agent-settings.ts';
 import type { LabHost } from '../lab/lab-host.ts';
 import type { LabProcess } from '../lab/lab-process.ts';
 

@@ -25,12 +25,12 @@ import {
   loadOriginalSysctls,
   saveOriginalSysctls,
 } from '../../../src/daemon/controllers/network/sysctl-record.ts';
-import { TestRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
 import { EndpointRecord } from '../../../src/daemon/state/endpoint-record.ts';
 import { nodeRecord } from '../../../src/daemon/state/hosts/node-watch.ts';
 import { SubnetRecord } from '../../../src/daemon/state/subnet-record.ts';
 import { gossipStateFile } from '../../../src/election/io/state-file.ts';
 import type { MemberName } from '../../../src/election/types.ts';
+import { TestRecord } from '../../../src/features/spread/io/connectivity-test-record.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';
 import type { IfIndex, KernelAddress } from '../../../src/iface/types.ts';
 import { NO_CLUSTER } from '../../../src/kube/cluster-identity.ts';

@@ -1,4 +1,4 @@
-import type { Gate } from '../../../src/daemon/features/common/gate.ts';
+import type { Gate } from '../../../src/features/common/gate.ts';
 
 /** The gate of a host without `[ebpf]`, with `changes`. A test may change it later, too. */
 export function buildGate(changes: Partial<Gate> = {}): { -readonly [Key in keyof Gate]: Gate[Key] } {

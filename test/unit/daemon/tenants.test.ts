@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import * as fc from 'fast-check';
-import { MAX_SERVICE_PORTS } from '../../../src/daemon/features/spread/messages.ts';
+import { MAX_SERVICE_PORTS } from '../../../src/features/spread/messages.ts';
 import { endpointSliceItem, serviceItem, serviceKey } from '../../../src/kube/objects.ts';
 import { metaOf } from '../election/ownership-cluster.ts';
 import { DEAD_NODE, decisionsFor, NODES, type Objects } from './tenants-cluster.ts';

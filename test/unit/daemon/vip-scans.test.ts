@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SourceRouteController } from '../../../src/daemon/controllers/network/source-routes.ts';
-import { SpreadCandidates } from '../../../src/daemon/features/spread/spread-ports.ts';
 import type { PlannedVip } from '../../../src/daemon/plan/vip-plan.ts';
 import { SavedEndpoints } from '../../../src/daemon/state/saved-endpoints.ts';
+import { SpreadCandidates } from '../../../src/features/spread/spread-ports.ts';
 import type { Service, ServiceKey } from '../../../src/kube/types.ts';
 import { ListedMap } from '../../../src/lib/reuse/listed-map.ts';
 import { runAllSteps } from '../../../src/lib/steps.ts';

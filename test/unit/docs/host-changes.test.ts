@@ -16,9 +16,9 @@ test('the reference of host changes begins with the defaults, and a lab shows ea
 test('each feature has a lab that compares the kernel with the reference', () => {
   const names = Object.keys(SITUATIONS).join();
   assert.deepEqual(
-    readdirSync(`${ROOT}/src/daemon/features`).filter((folder) => !names.includes(folder)),
+    readdirSync(`${ROOT}/src/features`).filter((folder) => !names.includes(folder)),
     // These change nothing in the kernel by themselves.
-    ['common', 'cordon'],
+    ['common', 'cordon', 'service-probe'],
   );
 });
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { planLeases } from '../../../src/daemon/features/dhcp/leases.ts';
 import { eligibleNodesOf } from '../../../src/daemon/plan/eligible-nodes.ts';
+import { planLeases } from '../../../src/features/dhcp/leases.ts';
 import { inOrderOfArrival } from '../../../src/ipam/deciding-services.ts';
 import { wantedRecords } from '../../../src/ipam/external/wanted.ts';
 import { ALLOCATED, type ServiceKey } from '../../../src/kube/types.ts';

@@ -5,7 +5,7 @@ import { parseConfig } from '../../../src/config/parse.ts';
 import { servingPools } from '../../../src/config/serving-pools.ts';
 import type { PoolConfig, PoolRules } from '../../../src/config/types.ts';
 import { SourceRecords } from '../../../src/daemon/controllers/allocation/source-records.ts';
-import { isSpreadAddress } from '../../../src/daemon/features/spread/spread-ports.ts';
+import { isSpreadAddress } from '../../../src/features/spread/spread-ports.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
 import {
   type FormerRangeInputs,

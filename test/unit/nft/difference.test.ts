@@ -1,17 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { MIGRATION_TABLE } from '../../../src/daemon/features/bgp-migration/migration-table.ts';
-import { REDIRECT_TABLE } from '../../../src/daemon/features/dead-nodes/redirect-table.ts';
-import type { Redirect } from '../../../src/daemon/features/dead-nodes/types.ts';
-import { EGRESS_TABLE } from '../../../src/daemon/features/egress/egress-table.ts';
-import {
-  type NamedGroups,
-  nameChains,
-  RELAY_TABLE,
-} from '../../../src/daemon/features/mtu-relay/relay-table.ts';
-import { RING_TABLE } from '../../../src/daemon/features/routed-connections/ring-table.ts';
-import { MAX_RING_PORTS } from '../../../src/daemon/features/routed-connections/service-ports.ts';
-import { SERVER_TABLE } from '../../../src/daemon/features/spread/nft/server-table.ts';
+import { MIGRATION_TABLE } from '../../../src/features/bgp-migration/migration-table.ts';
+import { REDIRECT_TABLE } from '../../../src/features/dead-nodes/redirect-table.ts';
+import type { Redirect } from '../../../src/features/dead-nodes/types.ts';
+import { EGRESS_TABLE } from '../../../src/features/egress/egress-table.ts';
+import { type NamedGroups, nameChains, RELAY_TABLE } from '../../../src/features/mtu-relay/relay-table.ts';
+import { RING_TABLE } from '../../../src/features/routed-connections/ring-table.ts';
+import { MAX_RING_PORTS } from '../../../src/features/routed-connections/service-ports.ts';
+import { SERVER_TABLE } from '../../../src/features/spread/nft/server-table.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import { type Ip, prefixOf } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { spreadFacts } from '../../../src/daemon/features/spread/facts.ts';
 import { Eligibility } from '../../../src/election/ownership/eligibility.ts';
 import type { MemberName } from '../../../src/election/types.ts';
+import { spreadFacts } from '../../../src/features/spread/facts.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { hashText, rendezvousHash, winsTie } from '../../../src/placement/rendezvous.ts';
 import { gossiped } from '../../support/gossip-meta.ts';

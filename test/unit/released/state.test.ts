@@ -11,8 +11,6 @@ import { PoolHistory } from '../../../src/daemon/controllers/allocation/pool-his
 import { DrainFile } from '../../../src/daemon/controllers/gossip/drain-file.ts';
 import { isCiliumRecorded } from '../../../src/daemon/controllers/network/cilium-record.ts';
 import { loadOriginalSysctls } from '../../../src/daemon/controllers/network/sysctl-record.ts';
-import { ViewFile } from '../../../src/daemon/features/dead-nodes/io/view-file.ts';
-import { TestRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
 import { backOffAfterCrashes } from '../../../src/daemon/run/lifecycle/crash-loop.ts';
 import { backOffAfterFailure } from '../../../src/daemon/run/lifecycle/failed-start.ts';
 import { EndpointRecord } from '../../../src/daemon/state/endpoint-record.ts';
@@ -24,6 +22,8 @@ import { SavedUnreadyVips } from '../../../src/daemon/state/saved-unready-vips.t
 import { SubnetRecord } from '../../../src/daemon/state/subnet-record.ts';
 import { SuspendedRoutes } from '../../../src/daemon/state/suspended-routes.ts';
 import { gossipStateFile, stateText } from '../../../src/election/io/state-file.ts';
+import { ViewFile } from '../../../src/features/dead-nodes/io/view-file.ts';
+import { TestRecord } from '../../../src/features/spread/io/connectivity-test-record.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';
 import type { KernelAddress } from '../../../src/iface/types.ts';
 import { identityFields, NO_CLUSTER, parseIdentity } from '../../../src/kube/cluster-identity.ts';

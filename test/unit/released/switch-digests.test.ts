@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseConfig } from '../../../src/config/parse.ts';
 import { sharedDigest } from '../../../src/daemon/controllers/gossip/config-digest.ts';
-import { spreadRequirements } from '../../../src/daemon/features/spread/spread-ports.ts';
+import { spreadRequirements } from '../../../src/features/spread/spread-ports.ts';
 
 const BASE = '[gossip]\n[[pool]]\nname = "p"\naddresses = ["192.0.2.0/28"]\n';
 

@@ -52,7 +52,11 @@ describe('import layers', () => {
       "import { y } from '../../plan/y.ts';",
       /state is below plan/,
     ],
-    ['src/daemon/plan/x.ts', "import { y } from '../evidence/service-probe/y.ts';", /plan is below features/],
+    [
+      'src/daemon/plan/x.ts',
+      "import { y } from '../../features/service-probe/y.ts';",
+      /plan is below features/,
+    ],
     ['src/sys/x.ts', "import type { Pool } from '../ipam/types.ts';", /sys is below ipam/],
     ['src/kube/x.ts', "import { plan } from '../daemon/plan.ts';", /kube is below daemon/],
     ['src/daemon/state/x.ts', "import { y } from '../plan/y.ts';", /in the daemon, state is below plan/],
@@ -186,10 +190,10 @@ describe('nftables', () => {
   it('keeps registers and kernel expressions inside src/nft', () => {
     const importing = (path: string, target: string) =>
       problems(path, `import { x } from '${target}';`).join();
-    const table = 'src/daemon/features/egress/x.ts';
-    assert.match(importing(table, '../../../nft/constants.ts'), /outside src\/nft/);
-    assert.match(importing(table, '../../../nft/expressions.ts'), /outside src\/nft/);
-    assert.equal(importing(table, '../../../nft/fields.ts'), '');
+    const table = 'src/features/egress/x.ts';
+    assert.match(importing(table, '../../nft/constants.ts'), /outside src\/nft/);
+    assert.match(importing(table, '../../nft/expressions.ts'), /outside src\/nft/);
+    assert.equal(importing(table, '../../nft/fields.ts'), '');
     assert.equal(importing('src/nft/sets.ts', './constants.ts'), '');
   });
 });
@@ -205,16 +209,24 @@ describe('the CLI', () => {
     const files = globSync(join(import.meta.dirname, '../../../src/cli/**/*.ts'));
     const sources = files.map((file) => readFileSync(file, 'utf8')).join();
     assert.deepEqual(
-      DAEMON_FOR_CLI.filter((entry) => !sources.includes(`/daemon/${entry}`)),
+      DAEMON_FOR_CLI.filter((entry) => !sources.includes(`/${entry}`)),
       [],
     );
   });
 });
 
 describe("the election's internals", () => {
-  const FOLDERS = ['features/egress', 'controllers', 'controllers/gossip', 'status', 'plan', 'state', 'run'];
+  const FOLDERS = [
+    '../features/egress',
+    'controllers',
+    'controllers/gossip',
+    'status',
+    'plan',
+    'state',
+    'run',
+  ];
   const allowedIn = (source: string) =>
-    FOLDERS.filter((folder) => problems(`src/daemon/${folder}/x.ts`, source).length === 0);
+    FOLDERS.filter((folder) => problems(join('src/daemon', folder, 'x.ts'), source).length === 0);
 
   it('are for status, and SWIM also for the code that runs gossip', () => {
     assert.deepEqual(allowedIn('election.swim.members();'), ['controllers/gossip', 'status']);
@@ -229,14 +241,17 @@ describe("the election's internals", () => {
 
 describe('optional features', () => {
   const importing = (path: string, target: string): string =>
-    problems(`src/daemon/${path}`, `import { x } from '${target}';`).join();
+    problems(`src/${path}`, `import { x } from '${target}';`).join();
 
   it('are imported only by the list, except DHCP', () => {
-    assert.equal(importing('run/features.ts', '../features/egress/feature.ts'), '');
-    assert.equal(importing('run/daemon.ts', '../features/dhcp/io/subsystem.ts'), '');
-    assert.match(importing('run/daemon.ts', '../features/egress/feature.ts'), /only through .*features\.ts/);
+    assert.equal(importing('daemon/run/features.ts', '../../features/egress/feature.ts'), '');
+    assert.equal(importing('daemon/run/daemon.ts', '../../features/dhcp/io/subsystem.ts'), '');
     assert.match(
-      importing('controllers/reconciler.ts', '../features/dhcp/leases.ts'),
+      importing('daemon/run/daemon.ts', '../../features/egress/feature.ts'),
+      /only through .*features\.ts/,
+    );
+    assert.match(
+      importing('daemon/controllers/reconciler.ts', '../../features/dhcp/leases.ts'),
       /controllers is below features/,
     );
   });
@@ -249,7 +264,7 @@ describe('optional features', () => {
 
   it("import the election's views and stateless functions, but not its machines", () => {
     const fromElection = (file: string, how = 'import') =>
-      problems('src/daemon/features/egress/x.ts', `${how} { x } from '../../../election/${file}';`).join();
+      problems('src/features/egress/x.ts', `${how} { x } from '../../election/${file}';`).join();
     for (const file of ['peers.ts', 'election-view.ts', 'attachments.ts'])
       assert.equal(fromElection(file), '');
     assert.equal(fromElection('ownership/eligibility.ts', 'import type'), '');
@@ -260,7 +275,7 @@ describe('optional features', () => {
 
   it('are pure outside io/ and feature.ts', () => {
     const found = ['x.ts', 'io/x.ts', 'feature.ts'].map(
-      (file) => problems(`src/daemon/features/egress/${file}`, 'Date.now();').length,
+      (file) => problems(`src/features/egress/${file}`, 'Date.now();').length,
     );
     assert.deepEqual(found, [1, 0, 0]);
   });

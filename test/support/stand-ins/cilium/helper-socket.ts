@@ -1,5 +1,5 @@
 import { readFile } from 'node:fs/promises';
-import { HELPER_SOCKET } from '../../../../src/daemon/features/ebpf/protocol.ts';
+import { HELPER_SOCKET } from '../../../../src/features/ebpf/protocol.ts';
 import type { LabHost } from '../../lab/lab-host.ts';
 import { lbdCommand } from '../../lab/lab-lbd.ts';
 import { keepLog } from '../../lab/lab-logs.ts';

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { checkEbpf, type EbpfFacts } from '../../../../src/cli/check/check-ebpf.ts';
 import { renderReport } from '../../../../src/cli/check/check-report.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
-import type { AgentSettings } from '../../../../src/daemon/features/ebpf/agent-settings.ts';
+import type { AgentSettings } from '../../../../src/features/ebpf/agent-settings.ts';
 import { fail, ok } from '../../../../src/lib/result.ts';
 import { DEFAULT_AGENT_SETTINGS } from '../../../support/stand-ins/cilium-agent.ts';
 

@@ -6,7 +6,7 @@ import { EMPTY_HOST, type HostView } from '../../../../src/iface/host/nic-select
 import type { Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { fail, ok, type Result } from '../../../../src/lib/result.ts';
-import { service } from '../../daemon/features/dead-nodes/cluster-view.ts';
+import { service } from '../../features/dead-nodes/cluster-view.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
 
 const NIC = { ifIndex: 2, name: 'eth0', up: true, subnets: [prefix('10.0.0.0/24')] } as unknown as Nic;

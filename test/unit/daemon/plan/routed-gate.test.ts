@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { takenOverSince } from '../../../../src/daemon/plan/vip-plan.ts';
 import { MAX_TEST_WAIT_MS } from '../../../../src/placement/move-gate.ts';
+import { slice } from '../../features/dead-nodes/cluster-view.ts';
 import { service } from '../../ipam/fixtures.ts';
-import { slice } from '../features/dead-nodes/cluster-view.ts';
 import { Cluster, FAST, labelled, TEST_MS } from './routed-cluster.ts';
 
 /** A routed VIP that works moves only to a host that is no worse. Host a is preferred, or the only one without a label. */

@@ -1,13 +1,13 @@
 import type { FeatureHost } from '../../../../src/daemon/controllers/feature.ts';
 import { combineFeatures } from '../../../../src/daemon/controllers/feature.ts';
 import { Reconciler, type ReconcilerDeps } from '../../../../src/daemon/controllers/reconciler.ts';
-import { cordonFeature } from '../../../../src/daemon/features/cordon/feature.ts';
-import { isForEgress } from '../../../../src/daemon/features/egress/egress-pods.ts';
-import { isSpreadAddress } from '../../../../src/daemon/features/spread/spread-ports.ts';
 import { EndpointCounts } from '../../../../src/daemon/state/endpoint-counts.ts';
 import { PodMoves } from '../../../../src/daemon/state/pod-moves.ts';
 import { VipModes } from '../../../../src/daemon/state/vip-modes.ts';
 import { WITHOUT_GOSSIP } from '../../../../src/election/peers.ts';
+import { cordonFeature } from '../../../../src/features/cordon/feature.ts';
+import { isForEgress } from '../../../../src/features/egress/egress-pods.ts';
+import { isSpreadAddress } from '../../../../src/features/spread/spread-ports.ts';
 import { ChosenNics } from '../../../../src/iface/host/chosen-nics.ts';
 import { KernelStateCache } from '../../../../src/iface/host/observed.ts';
 import type { Service } from '../../../../src/kube/types.ts';

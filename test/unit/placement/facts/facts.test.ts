@@ -1,12 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { egressFacts, egressStateOf } from '../../../../src/daemon/features/egress/facts.ts';
-import {
-  type SpreadState,
-  spreadAbilityOf,
-  spreadFacts,
-} from '../../../../src/daemon/features/spread/facts.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
+import { egressFacts, egressStateOf } from '../../../../src/features/egress/facts.ts';
+import { type SpreadState, spreadAbilityOf, spreadFacts } from '../../../../src/features/spread/facts.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { FactSet } from '../../../../src/placement/facts/fact-set.ts';
 import { factsOf, sameFacts } from '../../../../src/placement/facts/facts.ts';

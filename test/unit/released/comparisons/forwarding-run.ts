@@ -9,7 +9,7 @@ import {
   ForwardingCluster,
   type HostModel,
   VIP,
-} from '../../daemon/state/forwarding-test/forwarding-cluster.ts';
+} from '../../daemon/evidence/forwarding-test/forwarding-cluster.ts';
 import { Cluster, type Host, macOf } from '../../election/ownership-cluster.ts';
 import type { Versions } from './comparison.ts';
 import { electedVips, noteElection } from './elected-vips.ts';

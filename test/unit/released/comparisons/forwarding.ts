@@ -1,7 +1,7 @@
 /** The forwarding test: faults of the pod network and of kube-proxy, changes of pods, and restarts of lbd. */
 
 import * as fc from 'fast-check';
-import type { HostModel, Pod } from '../../daemon/state/forwarding-test/forwarding-cluster.ts';
+import type { HostModel, Pod } from '../../daemon/evidence/forwarding-test/forwarding-cluster.ts';
 import { type Model, weighted } from './comparison.ts';
 import { ForwardingRun, type ForwardingSetup } from './forwarding-run.ts';
 import type { ProxyMode } from './kube-proxy-model.ts';

@@ -1,6 +1,6 @@
 /** kube-proxy on one host of a `ForwardingCluster`: how it fails, and which endpoints its rules have then. */
 
-import type { HostModel, Pod } from '../../daemon/state/forwarding-test/forwarding-cluster.ts';
+import type { HostModel, Pod } from '../../daemon/evidence/forwarding-test/forwarding-cluster.ts';
 
 export type ProxyMode =
   | 'healthy'

@@ -8,8 +8,8 @@ import type { explainNoEligibleHost, viewAddress } from '../../../../src/electio
 import type { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
 import type { Ownership } from '../../../../src/election/ownership/ownership.ts';
 import { releasedTree } from '../../../support/released.ts';
+import type { ForwardingVersion } from '../../daemon/evidence/forwarding-test/forwarding-cluster.ts';
 import type { Version as RoutedVersion } from '../../daemon/plan/small-routed-clusters.ts';
-import type { ForwardingVersion } from '../../daemon/state/forwarding-test/forwarding-cluster.ts';
 
 export type Version = RoutedVersion &
   ForwardingVersion & {

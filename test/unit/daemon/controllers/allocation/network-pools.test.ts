@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PrefixPool } from '../../../../../src/daemon/controllers/allocation/prefix-pool.ts';
-import { planLeases, renumberingOf } from '../../../../../src/daemon/features/dhcp/leases.ts';
 import { planAllocation } from '../../../../../src/daemon/plan/allocation-plan.ts';
+import { planLeases, renumberingOf } from '../../../../../src/features/dhcp/leases.ts';
 import { buildHostView, hasLbdTag } from '../../../../../src/iface/host/nic-selection.ts';
 import { IFA_F_DEPRECATED } from '../../../../../src/iface/netlink/netlink-constants.ts';
 import type { KernelAddress } from '../../../../../src/iface/types.ts';

@@ -10,7 +10,7 @@ import { compilePools } from '../../../../../src/ipam/pools.ts';
 import { hostPrefixOf, type Ip } from '../../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { instant } from '../../../../../src/lib/time.ts';
-import { service, slice } from '../../features/dead-nodes/cluster-view.ts';
+import { service, slice } from '../../../features/dead-nodes/cluster-view.ts';
 import { configWith, standInDeps } from '../../support/reconciler-deps.ts';
 
 const VIP = '198.51.100.1' as Ip;

@@ -1,0 +1,236 @@
+import { type PoolsConfig, servingPools } from '../../../config/serving-pools.ts';
+import type { Config } from '../../../config/types.ts';
+import type { Controller } from '../../../daemon/controllers/controller.ts';
+import { problem, truncateProblems } from '../../../daemon/messages/problems/problem.ts';
+import { staticAddresses } from '../../../daemon/plan/static-addresses.ts';
+import type { Problem } from '../../../daemon/types.ts';
+import type { HostView } from '../../../iface/host/nic-selection.ts';
+import type { KernelState } from '../../../iface/host/observed.ts';
+import type { ReflectorStatus, Service, ServiceKey } from '../../../kube/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { Logger } from '../../../lib/log/logger.ts';
+import { LastResult } from '../../../lib/reuse/last-result.ts';
+import { valuesOf } from '../../../lib/reuse/listed-map.ts';
+import { after, type Instant, NEVER } from '../../../lib/time.ts';
+import { TableLifecycle } from '../../../nft/io/table-lifecycle.ts';
+import { pollEvery } from '../../../sys/poll-every.ts';
+import { runInSlices } from '../../../sys/time-slices.ts';
+import {
+  closedNicOf,
+  isEmpty,
+  learnedAddresses,
+  type NetworkInput,
+  NO_NETWORK_FILTERS,
+  networkFilters,
+  presentVips,
+  whyOpen,
+} from '../network-filters.ts';
+import { type FilteredVip, type FilterInput, filteredVips } from '../vip-ports.ts';
+import type { CiliumBackends } from './cilium-backends.ts';
+import { ARP_TABLE_ONLY, type FilterDriver } from './filter-driver.ts';
+
+/** At startup, wait this long for the API server to list the Services before reporting the port filter as stale. */
+export const FIRST_LIST_GRACE_MS = 5_000;
+const STALE_CHECK_EVERY_S = 1;
+
+export type PortFilterOptions = {
+  readonly currentConfig: () => Pick<Config, 'servicePortsOnly' | 'addresses'> & PoolsConfig;
+  readonly host: () => HostView;
+  readonly observed: () => Pick<KernelState, 'links' | 'addresses'>;
+  readonly nodeIps: () => readonly Ip[];
+  readonly services: () => ReadonlyMap<ServiceKey, Service>;
+  readonly watches: () => readonly Pick<ReflectorStatus, 'resource' | 'synced' | 'error'>[];
+  readonly lacksKubeProxy: () => boolean;
+  readonly driver: Pick<FilterDriver, 'hasEarlierRules' | 'hasOutdatedRules' | 'update' | 'remove' | 'close'>;
+  readonly backends?: Pick<CiliumBackends, 'update'>;
+  readonly logger: Logger;
+  readonly now: () => Instant;
+};
+
+function isFiltering(error: string | undefined): boolean {
+  return error === undefined || error.startsWith(ARP_TABLE_ONLY);
+}
+
+/** Keeps the kernel's port filter in sync with the Services' VIPs and ports and with the configuration, and reports failures. */
+export class PortFilter implements Controller {
+  readonly #options: PortFilterOptions;
+  readonly #tables = new TableLifecycle({
+    sync: () => this.#sync(),
+    log: (reason) => this.#options.logger.warn({ reason }, 'ports.not-filtered'),
+    problems: (reason) => this.#rejectionProblems(reason),
+  });
+  #vips: FilterInput['addresses'] | undefined;
+  readonly #lastPlan = new LastResult<void>();
+  #filteredVips: ReadonlyMap<Ip, FilteredVip> = new Map();
+  #networks = NO_NETWORK_FILTERS;
+  #hostSignature = '';
+  /** The names of the NICs that the log has last called closed. */
+  #loggedClosed: ReadonlySet<string> = new Set();
+  #firstListDueAt: Instant = NEVER;
+  #isLoggedAsStale = false;
+  #stopChecking: () => void = () => {};
+
+  constructor(options: PortFilterOptions) {
+    this.#options = options;
+  }
+
+  start(): void {
+    this.#firstListDueAt = after(this.#options.now(), FIRST_LIST_GRACE_MS);
+    this.#stopChecking = pollEvery(STALE_CHECK_EVERY_S, () => this.#logStaleness());
+    this.#tables.open();
+    this.#tables.schedule();
+  }
+
+  reconfigure(): void {
+    this.#tables.schedule();
+  }
+
+  apply({ addresses }: Pick<FilterInput, 'addresses'>): void {
+    this.#vips = addresses;
+    const { guarded, vipNetworks } = this.#options.host();
+    // On a VIP network, the rules also depend on endpoints and Nodes.
+    if ((guarded ?? vipNetworks) !== undefined) return this.#tables.schedule();
+    if (!this.#isEnabled) return;
+    const inputs = [addresses, valuesOf(this.#options.services()), this.#serviceWatch?.synced];
+    this.#lastPlan.of(inputs, () => this.#tables.schedule());
+  }
+
+  /** Follows NICs that come, go, or get or lose an address. Call it after the `HostView` may have changed. */
+  hostChanged(): void {
+    const { signature, vipNetworks, guarded } = this.#options.host();
+    if (signature === this.#hostSignature) return;
+    this.#hostSignature = signature;
+    const mayFilter = this.#filteredVips.size > 0 || (this.#isEnabled && Boolean(this.#vips?.length));
+    if ((vipNetworks ?? guarded) !== undefined || !isEmpty(this.#networks) || mayFilter)
+      this.#tables.schedule();
+  }
+
+  problems(): readonly Problem[] {
+    if (this.rejection !== undefined) return this.#tables.problems();
+    const variant = this.#isEnabled ? 'ports' : 'networks';
+    return [
+      ...this.#tables.problems(),
+      // Status already has the API server's error, and in most outages nobody can add a port.
+      ...(this.#isStale() && !this.isBestEffort ? [problem('port-filter-stale', { variant })] : []),
+      ...truncateProblems(learnedAddresses(this.#options.host(), this.#networks)),
+    ];
+  }
+
+  /** Why the kernel has rejected the rules that filter ports. */
+  get rejection(): string | undefined {
+    return isFiltering(this.#tables.error) ? undefined : this.#tables.error;
+  }
+
+  /** Whether only the default wants the filter. Status then does not warn while it is missing or stale. */
+  get isBestEffort(): boolean {
+    return this.#options.currentConfig().servicePortsOnly !== true && !this.#hasNetworks;
+  }
+
+  #rejectionProblems(reason: string): readonly Problem[] {
+    if (isFiltering(reason))
+      return [problem('ports-not-filtered', { variant: 'arp', reason: reason.slice(ARP_TABLE_ONLY.length) })];
+    if (this.isBestEffort && !this.#options.driver.hasOutdatedRules) return [];
+    return [problem('ports-not-filtered', { variant: this.#hasNetworks ? 'networks' : 'ports', reason })];
+  }
+
+  async close(): Promise<void> {
+    this.#stopChecking();
+    await this.#tables.close();
+    await this.#options.driver.close();
+    for (const name of this.#loggedClosed) this.#options.logger.info({ interface: name }, 'ports.nic-left');
+  }
+
+  get #serviceWatch() {
+    return this.#options.watches().find(({ resource }) => resource === 'services');
+  }
+
+  get #awaitsNodes(): boolean {
+    return this.#options
+      .watches()
+      .some(({ resource, synced, error }) => resource === 'nodes' && !synced && error === undefined);
+  }
+
+  get #isEnabled(): boolean {
+    return this.#options.currentConfig().servicePortsOnly !== false;
+  }
+
+  /** Whether the filter protects the host on a VIP network, which is often public. */
+  get #hasNetworks(): boolean {
+    const { vipNetworks = [] } = this.#options.host();
+    return !isEmpty(this.#networks) || (this.#isEnabled && vipNetworks.some(({ nic }) => nic !== undefined));
+  }
+
+  #isStale(): boolean {
+    const { now, driver } = this.#options;
+    const hasRules =
+      this.#filteredVips.size > 0 || this.#networks.closedNics.length > 0 || driver.hasEarlierRules;
+    if (!hasRules || this.rejection !== undefined) return false;
+    const watch = this.#serviceWatch;
+    if (watch === undefined) return false;
+    return watch.error !== undefined || (!watch.synced && now() >= this.#firstListDueAt);
+  }
+
+  #logStaleness(): void {
+    if (this.#isStale() === this.#isLoggedAsStale) return;
+    this.#isLoggedAsStale = !this.#isLoggedAsStale;
+    if (this.#isLoggedAsStale) this.#options.logger.warn({}, 'ports.stale');
+    else this.#options.logger.info({}, 'ports.current');
+  }
+
+  async #sync(): Promise<void> {
+    const { currentConfig, services, lacksKubeProxy, driver } = this.#options;
+    const config = currentConfig();
+    const network = this.#networkInput();
+    const networks = networkFilters(network, servingPools(config));
+    this.#networks = networks;
+    // The previous process knew which NIC has the Node's IP.
+    if (driver.hasEarlierRules && network.host.guarded !== undefined && this.#awaitsNodes) return;
+    const backends = await this.#options.backends?.update(this.#vips ?? [], networks.closedNics);
+    if (!this.#isEnabled && isEmpty(networks)) {
+      this.#filteredVips = new Map();
+      this.#tables.record(undefined);
+      await driver.remove();
+      return this.#logClosedNics(network);
+    }
+    // Keep the previous process's rules until the Services are listed: the cache may lack Services whose VIPs this host has.
+    if (driver.hasEarlierRules && (this.#vips === undefined || this.#serviceWatch?.synced === false)) return;
+    const present = presentVips(network, networks).map((ip) => ({ ip, services: [] }));
+    this.#filteredVips = await runInSlices(
+      filteredVips({
+        // A VIP that is in both lists gets the ports of its later entry.
+        addresses: [...present, ...(this.#vips ?? [])],
+        hostAddresses: network.host.ownAddresses,
+        isEnabled: this.#isEnabled,
+        closedNicOf: (ip) => closedNicOf(ip, network.host, networks),
+        services: services(),
+        statics: staticAddresses(config.addresses),
+        previous: this.#filteredVips,
+      }),
+    );
+    const error = await driver.update(this.#filteredVips, !lacksKubeProxy(), networks, backends);
+    this.#tables.record(error);
+    if (isFiltering(error)) this.#logClosedNics(network);
+  }
+
+  #logClosedNics({ host }: NetworkInput): void {
+    const { logger } = this.#options;
+    const closed = new Set(this.#networks.closedNics.map(({ name }) => name));
+    for (const name of closed.difference(this.#loggedClosed))
+      logger.info({ interface: name }, 'ports.nic-closed');
+    for (const name of this.#loggedClosed.difference(closed))
+      logger.warn({ interface: name, reason: whyOpen(name, host) }, 'ports.nic-opened');
+    this.#loggedClosed = closed;
+  }
+
+  #networkInput(): NetworkInput {
+    const host = this.#options.host();
+    if (host.guarded === undefined) return { host, links: [], addresses: [] };
+    const { links, addresses } = this.#options.observed();
+    return {
+      host,
+      links: [...links.values()],
+      addresses: [...addresses.values()],
+      nodeIps: this.#options.nodeIps(),
+    };
+  }
+}
