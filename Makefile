@@ -9,6 +9,7 @@
 #   make vm-test [ONLY=file]   only the emulated machines
 #   make sim-full [ONLY=file]  the simulation with as many seeds as its figures ask for: an hour or two
 #   make check                 types, lint and format, import layers and style, dead code and vocabulary
+#   make types                 only the types of src
 #   make lint                  only lint and format
 #   make soak [SECONDS=60] [SEED=n] [EQUAL_TO=commit]   the simulation, edits of pools and comparisons with the last release, with random seeds or one again
 #   make chaos [SEED=n] [MINUTES=10] [PLAN=file]   random events against real daemons, or a saved plan again (root)
@@ -35,7 +36,7 @@ NODE := node_modules/.bin/node
 BIN := node_modules/.bin
 BUILD_BINARY := flock .cache/binary.lock $(NODE) scripts/build-sea.mjs
 
-.PHONY: help setup setup-build setup-tests setup-all setup-kubernetes demo test-unit test test-labs test-all vm-test sim-full check lint check-types check-lint check-layers check-dead check-prose bench soak chaos fuzz binary deb chart apt-repo release docs ebpf format clean
+.PHONY: help setup setup-build setup-tests setup-all setup-kubernetes demo test-unit test test-labs test-all vm-test sim-full check types lint check-types check-lint check-layers check-dead check-prose bench soak chaos fuzz binary deb chart apt-repo release docs ebpf format clean
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -119,6 +120,9 @@ bench: setup-all binary
 check: setup-build
 	@$(MAKE) --no-print-directory -j2 --output-sync=target --keep-going check-types check-lint check-layers check-dead check-prose
 	@echo 'check: types, lint, format, import layers, dead code and prose are in order'
+
+types: setup-build
+	@$(BIN)/tsc -p src
 
 lint: setup-build
 	@$(MAKE) --no-print-directory check-lint

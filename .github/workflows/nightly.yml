@@ -26,7 +26,7 @@ jobs:
           - cluster
           - chaos
           # These have more seeds and variants than in `make test`.
-          - unit|system|netns|sim|contract|binary|package
+          - unit|system|netns|sim|contract
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:

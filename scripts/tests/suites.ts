@@ -1,6 +1,6 @@
 import { readFileSync, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { IS_TEST_ALL } from '../../test/support/level.ts';
 import { SIMULATION_FLAGS } from '../simulation-flags.ts';
 import { labObstacle } from './lab-obstacle.ts';
@@ -8,6 +8,8 @@ import { labObstacle } from './lab-obstacle.ts';
 /** The test files of one directory. CONTRIBUTING.md says which test belongs where. */
 export type Suite = {
   readonly directory: string;
+  /** Limits the suite to these files, without `.test.ts`. A later suite has the rest of the directory. */
+  readonly names?: readonly string[];
   /** Only `make test-all` runs it. */
   readonly isHeavy?: boolean;
   /** What each of its processes takes of the machine (schedule.ts). One that needs only idle time runs at a low priority. */
@@ -86,13 +88,13 @@ export const SUITES: readonly Suite[] = [
   },
   { directory: 'test/contract', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS },
   {
-    directory: 'test/binary',
+    directory: 'test/artifacts',
+    names: ['binary', 'start-up', 'contents', 'host-needs', 'unit'],
     printsFigures: true,
     concurrency: CPUS,
     fileLimitMs: 20 * MINUTE_MS,
     flags: [OWN_NETWORK],
   },
-  { directory: 'test/package', concurrency: CPUS, fileLimitMs: 20 * MINUTE_MS },
   { directory: 'test/artifacts', isHeavy: true, concurrency: CPUS, fileLimitMs: 40 * MINUTE_MS },
   {
     directory: 'test/slow',
@@ -115,7 +117,10 @@ export const SUITES: readonly Suite[] = [
 ];
 
 export function suiteOf(file: string): Suite | undefined {
-  return SUITES.find(({ directory }) => file.startsWith(`${directory}/`));
+  return SUITES.find(
+    ({ directory, names }) =>
+      file.startsWith(`${directory}/`) && (names?.includes(basename(file, '.test.ts')) ?? true),
+  );
 }
 
 /** Divides files of the suite into processes. The largest come first, so that parallel processes finish at about the same time. */

@@ -4,9 +4,9 @@ import { globSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { semanticVersion, treeVersion } from '../../scripts/version.ts';
-import { skipWithout } from '../package/support/built.ts';
 import { at, find, NO_HELM, ONE_POOL, render } from '../support/helm.ts';
 import { helmSteps } from '../support/quick-start.ts';
+import { skipWithout } from './support/built.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 const OUTPUT = join(ROOT, 'build/chart');

@@ -5,8 +5,8 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { appendFileSync, chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { scratchDirectory, skipWithout } from '../package/support/built.ts';
-import { makeKey } from '../package/support/signing-key.ts';
+import { scratchDirectory, skipWithout } from './support/built.ts';
+import { makeKey } from './support/signing-key.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 const DEB = 'lbd_0.1.0_all.deb';

@@ -1,4 +1,4 @@
-/** Tests of the Debian package that need further builds or Debian's tools. test/package/contents.test.ts has the others. */
+/** Tests of the Debian package that need further builds or Debian's tools. test/artifacts/contents.test.ts has the others. */
 
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
@@ -7,7 +7,7 @@ import { globSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { MIN_GLIBC } from '../../src/sys/native-image.ts';
-import { buildPackage, scratchDirectory, skipWithout } from '../package/support/built.ts';
+import { buildPackage, scratchDirectory, skipWithout } from './support/built.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 const PACKAGE_MB = 45;

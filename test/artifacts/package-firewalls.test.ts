@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { existsSync, linkSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, beforeEach, describe, test } from 'node:test';
-import { buildPackage, built, scratchDirectory, skipWithout } from '../package/support/built.ts';
-import { minimalDebianObstacle, runIn, unpackMinimalDebian } from '../package/support/minimal-debian.ts';
+import { buildPackage, built, scratchDirectory, skipWithout } from './support/built.ts';
+import { minimalDebianObstacle, runIn, unpackMinimalDebian } from './support/minimal-debian.ts';
 
 const KEPT = '/etc/firewalld/services/lbd.xml';
 

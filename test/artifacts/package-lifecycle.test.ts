@@ -8,16 +8,16 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { after, before, beforeEach, describe, test } from 'node:test';
-import { buildPackage, scratchDirectory, skipWithout } from '../package/support/built.ts';
-import { CONFIGURATIONS } from '../package/support/configurations.ts';
+import { quickStart } from '../support/quick-start.ts';
+import { buildPackage, scratchDirectory, skipWithout } from './support/built.ts';
+import { CONFIGURATIONS } from './support/configurations.ts';
 import {
   differences,
   everything,
   minimalDebianObstacle,
   runIn,
   unpackMinimalDebian,
-} from '../package/support/minimal-debian.ts';
-import { quickStart } from '../support/quick-start.ts';
+} from './support/minimal-debian.ts';
 
 const obstacle = skipWithout('dpkg-deb') || minimalDebianObstacle();
 

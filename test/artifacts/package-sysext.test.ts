@@ -5,9 +5,9 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { built, scratchDirectory, skipWithout } from '../package/support/built.ts';
-import { manualCommands } from '../package/support/manual.ts';
-import { minimalDebianObstacle, unpackMinimalDebian } from '../package/support/minimal-debian.ts';
+import { built, scratchDirectory, skipWithout } from './support/built.ts';
+import { manualCommands } from './support/manual.ts';
+import { minimalDebianObstacle, unpackMinimalDebian } from './support/minimal-debian.ts';
 
 type SoftwareList = { readonly components: readonly { readonly name: string; readonly version: string }[] };
 

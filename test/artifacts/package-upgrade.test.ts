@@ -5,10 +5,10 @@ import { execFileSync } from 'node:child_process';
 import { globSync, linkSync, readFileSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { buildPackage, built, scratchDirectory, skipWithout } from '../package/support/built.ts';
-import { minimalDebianObstacle, runIn, unpackMinimalDebian } from '../package/support/minimal-debian.ts';
-import { releasedPackage } from '../package/support/released-package.ts';
 import { NO_RELEASED } from '../support/released.ts';
+import { buildPackage, built, scratchDirectory, skipWithout } from './support/built.ts';
+import { minimalDebianObstacle, runIn, unpackMinimalDebian } from './support/minimal-debian.ts';
+import { releasedPackage } from './support/released-package.ts';
 
 const CONFIG = '/etc/lbd.toml';
 const PROFILE = '/etc/ufw/applications.d/lbd';

@@ -17,7 +17,7 @@ test('src compiles without the egress folder and its entry in the list of featur
   const list = join(tree, 'src/daemon/run/features.ts');
   const entry = /^import \{ egressFeature \}.*\n|,\s*egressFeature\([^)]*\)/gm;
   writeFileSync(list, readFileSync(list, 'utf8').replace(entry, ''));
-  const { status, stdout } = spawnSync(join(ROOT, 'node_modules/.bin/tsc'), ['-p', tree], {
+  const { status, stdout } = spawnSync(join(ROOT, 'node_modules/.bin/tsc'), ['-p', join(tree, 'src')], {
     encoding: 'utf8',
   });
   assert.deepEqual({ status, stdout }, { status: 0, stdout: '' });

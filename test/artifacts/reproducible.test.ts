@@ -7,7 +7,7 @@ import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symli
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { packageDate } from '../../scripts/debian/date.ts';
-import { built, ranAlone, roomyDirectory, scratchDirectory, skipWithout } from '../package/support/built.ts';
+import { built, ranAlone, roomyDirectory, scratchDirectory, skipWithout } from './support/built.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 /** The sources that the build reads, and the prebuilt parts: dependencies, Node's headers, and Node without its symbols. */

@@ -5,8 +5,8 @@ import { spawnSync } from 'node:child_process';
 import { globSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { skipWithout } from '../package/support/built.ts';
 import { INSTALLED } from '../support/kubernetes-programs.ts';
+import { skipWithout } from './support/built.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 const ACTIONLINT = join(INSTALLED, 'actionlint');

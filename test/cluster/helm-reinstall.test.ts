@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { globSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { scratchDirectory } from '../package/support/built.ts';
+import { scratchDirectory } from '../artifacts/support/built.ts';
 import { helmSteps, installSteps, manualCommands } from '../support/quick-start.ts';
 import { ROOT } from '../unit/docs/pages.ts';
 import { Administrator } from './support/administrator.ts';

@@ -16,9 +16,9 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { built, scratchDirectory, skipWithout } from '../package/support/built.ts';
-import { manualCommands } from '../package/support/manual.ts';
-import { minimalDebianObstacle, runIn, unpackMinimalDebian } from '../package/support/minimal-debian.ts';
+import { built, scratchDirectory, skipWithout } from '../artifacts/support/built.ts';
+import { manualCommands } from '../artifacts/support/manual.ts';
+import { minimalDebianObstacle, runIn, unpackMinimalDebian } from '../artifacts/support/minimal-debian.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 const obstacle = skipWithout('rpmbuild', 'dnf', 'createrepo_c', 'gpg') || minimalDebianObstacle();

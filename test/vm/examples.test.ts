@@ -5,8 +5,8 @@ import { execFileSync } from 'node:child_process';
 import { cpSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { buildPackage, scratchDirectory } from '../package/support/built.ts';
-import { minimalDebianObstacle, runIn, unpackMinimalDebian } from '../package/support/minimal-debian.ts';
+import { buildPackage, scratchDirectory } from '../artifacts/support/built.ts';
+import { minimalDebianObstacle, runIn, unpackMinimalDebian } from '../artifacts/support/minimal-debian.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 const TOOLS = ['ansible-core', 'cloud-init', 'firewalld', 'ignition', 'python3-apt', 'ufw'];

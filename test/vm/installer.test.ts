@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { after, afterEach, before, describe, test } from 'node:test';
-import { scratchDirectory, skipWithout } from '../package/support/built.ts';
-import { IMAGE_TOOLS } from '../package/support/image.ts';
+import { scratchDirectory, skipWithout } from '../artifacts/support/built.ts';
+import { IMAGE_TOOLS } from '../artifacts/support/image.ts';
 import { imageObstacle, type Suite } from './support/image.ts';
 import {
   IMAGES,

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, beforeEach, describe, test } from 'node:test';
-import { MANUAL_VERSION } from '../package/support/manual.ts';
+import { MANUAL_VERSION } from '../artifacts/support/manual.ts';
 import { labTimeMs } from '../support/lab/lab-time.ts';
 import { NO_RELEASED, RELEASED } from '../support/released.ts';
 import type { Machine } from './support/machine.ts';

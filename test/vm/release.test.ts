@@ -8,9 +8,9 @@ import { after, before, describe, test } from 'node:test';
 import { librariesOf, PT_LOAD, segmentsOf } from '../../scripts/packages/elf.ts';
 import { semanticVersion, treeVersion } from '../../scripts/version.ts';
 import { MIN_GLIBC } from '../../src/sys/native-image.ts';
-import { scratchDirectory, skipWithout } from '../package/support/built.ts';
-import { manualCommands } from '../package/support/manual.ts';
-import { makeKey } from '../package/support/signing-key.ts';
+import { scratchDirectory, skipWithout } from '../artifacts/support/built.ts';
+import { manualCommands } from '../artifacts/support/manual.ts';
+import { makeKey } from '../artifacts/support/signing-key.ts';
 import { SKIP } from './support/requirements.ts';
 
 const ROOT = join(import.meta.dirname, '../..');

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, afterEach, before, describe, test } from 'node:test';
-import { built, scratchDirectory } from '../package/support/built.ts';
-import { manualCommands } from '../package/support/manual.ts';
+import { built, scratchDirectory } from '../artifacts/support/built.ts';
+import { manualCommands } from '../artifacts/support/manual.ts';
 import { imageObstacle, type Suite } from './support/image.ts';
 import type { Machine } from './support/machine.ts';
 import { MachineLab } from './support/machine-lab.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { join, relative } from 'node:path';
-import { buildPackage, scratchDirectory } from '../../package/support/built.ts';
-import { releasedPackage } from '../../package/support/released-package.ts';
+import { buildPackage, scratchDirectory } from '../../artifacts/support/built.ts';
+import { releasedPackage } from '../../artifacts/support/released-package.ts';
 import { aliveMembers } from '../../support/cluster.ts';
 import { furtherHost } from '../../support/quick-start.ts';
 import { PATIENT_TIMERS } from '../../support/timers.ts';

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { totalmem } from 'node:os';
 import { join } from 'node:path';
-import { skipWithout } from '../../package/support/built.ts';
+import { skipWithout } from '../../artifacts/support/built.ts';
 import { INSTALLED } from '../../support/kubernetes-programs.ts';
 import { cgroupObstacle } from './cgroups.ts';
 

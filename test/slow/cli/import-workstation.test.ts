@@ -4,9 +4,9 @@ import assert from 'node:assert/strict';
 import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { built, scratchDirectory, skipWithout } from '../../package/support/built.ts';
-import { IMAGE_TOOLS, unpackImage } from '../../package/support/image.ts';
-import { MANUAL_VERSION } from '../../package/support/manual.ts';
+import { built, scratchDirectory, skipWithout } from '../../artifacts/support/built.ts';
+import { IMAGE_TOOLS, unpackImage } from '../../artifacts/support/image.ts';
+import { MANUAL_VERSION } from '../../artifacts/support/manual.ts';
 import { Cluster } from '../../support/cluster.ts';
 
 const PLATFORM = process.arch === 'arm64' ? 'arm64' : 'amd64';

@@ -5,8 +5,8 @@ import { copyFileSync, existsSync, globSync, readlinkSync, realpathSync, writeFi
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import manifest from '../../../package.json' with { type: 'json' };
-import { scratchDirectory } from '../../package/support/built.ts';
-import { NPMS, NpmUser } from '../../package/support/npm-user.ts';
+import { scratchDirectory } from '../../artifacts/support/built.ts';
+import { NPMS, NpmUser } from '../../artifacts/support/npm-user.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { untilAnswered } from '../../support/fresh-host.ts';
 import { INSTALLED, missingPrograms } from '../../support/kubernetes-programs.ts';

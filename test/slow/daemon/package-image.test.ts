@@ -15,9 +15,9 @@ import {
 import { basename, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { IMAGE_REPOSITORY } from '../../../scripts/packages/image-name.ts';
-import { built, scratchDirectory, skipWithout } from '../../package/support/built.ts';
-import { buildForArm64, IMAGE_TOOLS, unpackImage } from '../../package/support/image.ts';
-import { MANUAL_VERSION } from '../../package/support/manual.ts';
+import { built, scratchDirectory, skipWithout } from '../../artifacts/support/built.ts';
+import { buildForArm64, IMAGE_TOOLS, unpackImage } from '../../artifacts/support/image.ts';
+import { MANUAL_VERSION } from '../../artifacts/support/manual.ts';
 import { CertificateAuthority } from '../../support/apiserver/certificates.ts';
 import { INSTALLED } from '../../support/kubernetes-programs.ts';
 import { createLab, type Lab } from '../../support/lab/lab.ts';

@@ -5,8 +5,8 @@ import { dirname, join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { releaseDirectory, releaseObstacle } from '../../../scripts/packages/release-obstacle.ts';
 import { fingerprintOf, withKey } from '../../../scripts/packages/signing.ts';
-import { skipWithout } from '../../package/support/built.ts';
-import { makeKey } from '../../package/support/signing-key.ts';
+import { skipWithout } from '../../artifacts/support/built.ts';
+import { makeKey } from '../../artifacts/support/signing-key.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
 import { temporaryDirectory } from '../../unit/cli/support/fake-daemon.ts';
 

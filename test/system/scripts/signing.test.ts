@@ -4,9 +4,9 @@ import { appendFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { fingerprintOf, signRpms, withKey } from '../../../scripts/packages/signing.ts';
-import { skipWithout } from '../../package/support/built.ts';
-import { MANUAL_VERSION, manualCommands } from '../../package/support/manual.ts';
-import { makeKey } from '../../package/support/signing-key.ts';
+import { skipWithout } from '../../artifacts/support/built.ts';
+import { MANUAL_VERSION, manualCommands } from '../../artifacts/support/manual.ts';
+import { makeKey } from '../../artifacts/support/signing-key.ts';
 import { temporaryDirectory } from '../../unit/cli/support/fake-daemon.ts';
 
 const skip = skipWithout('gpg', 'gpgconf');

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { load } from 'js-yaml';
 import { parseConfig } from '../../../src/config/parse.ts';
 import { parseKeys } from '../../../src/election/io/crypto/key-ring.ts';
-import { MANUAL_VERSION, manualCommands } from '../../package/support/manual.ts';
+import { MANUAL_VERSION, manualCommands } from '../../artifacts/support/manual.ts';
 import { PAGES, ROOT, textOf } from './pages.ts';
 
 const REPOSITORY = 'http://repository.example';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { globSync } from 'node:fs';
 import { test } from 'node:test';
-import { MANUAL_VERSION } from '../../package/support/manual.ts';
+import { MANUAL_VERSION } from '../../artifacts/support/manual.ts';
 import { shownStatus } from '../../support/quick-start.ts';
 import { ROOT, USER_PAGES } from './pages.ts';
 

@@ -4,8 +4,8 @@ import { dirname, join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { programs } from '../../../scripts/debian/commands.ts';
 import { bashCompletion, zshCompletion } from '../../../scripts/debian/completions.ts';
-import { skipWithout } from '../../package/support/built.ts';
-import { completed, type Shell } from '../../package/support/shells.ts';
+import { skipWithout } from '../../artifacts/support/built.ts';
+import { completed, type Shell } from '../../artifacts/support/shells.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
 import { temporaryDirectory } from '../cli/support/fake-daemon.ts';
 

@@ -75,7 +75,10 @@ test('the nightly workflow runs every suite once, and each heavy one in a job th
   const { strategy } = workflow('.github/workflows/nightly.yml').jobs['test'] ?? {};
   assert.equal(strategy?.['fail-fast'], false);
   const jobs = strategy.matrix.suites.map((names) => names.split('|').map((name) => `test/${name}`));
-  assert.deepEqual(jobs.flat().sort(), [...SUITES.map(({ directory }) => directory), 'test/chaos'].sort());
+  assert.deepEqual(
+    jobs.flat().sort(),
+    [...new Set(SUITES.map(({ directory }) => directory)), 'test/chaos'].sort(),
+  );
   for (const { directory } of SUITES.filter(({ isHeavy }) => isHeavy))
     assert.deepEqual(
       jobs.find((job) => job.includes(directory)),

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
 import { type Commit, semanticVersion, treeVersion, versionOf } from '../../../scripts/version.ts';
-import { skipWithout } from '../../package/support/built.ts';
+import { skipWithout } from '../../artifacts/support/built.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
 
 const COMMIT: Commit = { hash: 'f07af1c8d2', epoch: Date.UTC(2026, 11, 22, 0, 15, 0) / 1_000 };

@@ -3,8 +3,8 @@
 import { execFileSync } from 'node:child_process';
 import { renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { built } from '../../package/support/built.ts';
-import { unpackImage } from '../../package/support/image.ts';
+import { built } from '../../artifacts/support/built.ts';
+import { unpackImage } from '../../artifacts/support/image.ts';
 import type { RunResult } from '../../support/lab/lab-process.ts';
 import type { Machine } from './machine.ts';
 import { REPOSITORY_URL } from './package.ts';

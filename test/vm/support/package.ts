@@ -5,9 +5,9 @@ import { mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import { scratchDirectory } from '../../package/support/built.ts';
-import { MANUAL_VERSION, manualCommands } from '../../package/support/manual.ts';
-import { releasedPackage } from '../../package/support/released-package.ts';
+import { scratchDirectory } from '../../artifacts/support/built.ts';
+import { MANUAL_VERSION, manualCommands } from '../../artifacts/support/manual.ts';
+import { releasedPackage } from '../../artifacts/support/released-package.ts';
 import type { Lab } from '../../support/lab/lab.ts';
 import type { RunResult } from '../../support/lab/lab-process.ts';
 

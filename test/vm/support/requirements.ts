@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { skipWithout } from '../../package/support/built.ts';
+import { skipWithout } from '../../artifacts/support/built.ts';
 
 /** Requirements of the emulated machines on the test host. */
 
