@@ -259,7 +259,10 @@ export type ReloadDocument = {
   readonly warnings: readonly string[];
   /** Changed TOML tables that take effect only after a restart. */
   readonly restartNeededFor: readonly string[];
+  /** Whether lbd has read the key file and uses its keys. */
   readonly areKeysReloaded: boolean;
+  /** Whether the keys or their order differ from before the reload. lbd 0.8 does not say. */
+  readonly areKeysChanged?: boolean;
   /** Why lbd kept the old gossip keys, if it did. */
   readonly keyProblem?: string | undefined;
 };

@@ -8,8 +8,10 @@ export type ReloadSources = {
   /** Reloads the configuration, as SIGHUP does. */
   readonly reload: () => void;
   readonly origin: Pick<ConfigOrigin, 'status' | 'warnings' | 'listing'>;
-  /** Returns the error from loading the gossip keys (`keyProblem`), if any. Returns undefined on a host without keys. */
-  readonly keys: () => { readonly keyProblem: string | undefined } | undefined;
+  /** Returns the IDs of the gossip keys in use, and the error from loading them, if any. Returns undefined on a host without keys. */
+  readonly keys: () =>
+    | { readonly keyIds: readonly string[]; readonly keyProblem: string | undefined }
+    | undefined;
 };
 
 /** Handles `POST /v1/reload`: reloads as SIGHUP does and, unlike a signal, reports the result. */
@@ -39,6 +41,7 @@ export class ReloadRequests {
   #reload(): ReloadDocument {
     const { reload, origin } = this.#sources;
     const before = origin.status([]);
+    const keyIdsBefore = this.#sources.keys()?.keyIds.join();
     reload();
     const { digest, configMap, reloadProblems: problems } = origin.status([]);
     const isRefused = problems.length > 0;
@@ -56,6 +59,7 @@ export class ReloadRequests {
       warnings: textsOf(others),
       restartNeededFor: origin.listing().waiting,
       areKeysReloaded: keys !== undefined && keys.keyProblem === undefined,
+      areKeysChanged: keys !== undefined && keys.keyIds.join() !== keyIdsBefore,
       keyProblem: keys?.keyProblem,
     };
   }
