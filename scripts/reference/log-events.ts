@@ -48,11 +48,14 @@ to journald, as in a terminal or a container, lbd logs to stderr.
 - When a warning or error repeats with only its numbers changing, lbd logs the first five lines, then one summary per minute with
   \`repeats\` and \`repeatsWithinMs\`. Durations in a summary are the longest of that minute. A recovery event, such as \`bgp.session.up\`,
   resets the count. After a minute without repeats, lbd logs \`warning.ended\`.
+- A summary is about the past, and begins with "earlier": \`earlier (4 more times in 159 s): node2 is responding again\`. \`agoMs\` is the age
+  of the last line that it counts, and \`lbctl events\` and the status page list it at that time.
 - A busy host stalls briefly again and again, and the others suspect it each time. lbd logs the first \`gossip.paused\`, \`gossip.suspected\`,
   \`gossip.verdict\` and \`address.still-served\` about a host at once, and then one summary every five minutes. The lines that end such
   a suspicion are summarised too. A pause of 2 s or more counts as a normal warning.
 - A failover is logged in full. When a host dies or is isolated, or this host loses a VIP, lbd first logs the last of each of these lines
-  from the past 10 s, with the delay in \`agoMs\`. A VIP that moves after a suspicion does the same, but without the pauses.
+  from the past 10 s, with the delay in \`agoMs\`. From a delay of 1 s, such a line has \`isDelayed\` and begins with "earlier".
+  A VIP that moves after a suspicion does the same, but without the pauses.
 - When a problem clears from \`lbctl status\`, lbd logs \`problem.ended\` with its [\`code\`](problems.md). lbd checks 2 s after a warning, then
   at least once a minute while problems remain. It does not log the end of a problem that began and cleared between two checks.
 - If the host was paused for 0.5 s or more in the last 10 s, warnings about missing responses include \`pausedMs\`. Check the host's load

@@ -24,7 +24,13 @@ const LIST_OVERHEAD_BYTES = 32;
 const TEXT_OVERHEAD_BYTES = 24;
 
 type Severity = EventsDocument['events'][number]['severity'];
-type StoredEvent = EventGroup & { readonly id: number; readonly severity: Severity; bytes: number };
+type StoredEvent = EventGroup & {
+  readonly id: number;
+  readonly severity: Severity;
+  /** Later than `atMs` for a summary. The buffer has all lines that were logged since. */
+  readonly loggedAtMs: number;
+  bytes: number;
+};
 
 export type LatestEvent = Pick<EventsDocument['events'][number], 'id' | 'agoMs' | 'severity' | 'text'>;
 
@@ -36,6 +42,7 @@ type QueuedEvent = {
   readonly fields: Fields;
   readonly subjects: LogSubjects;
   readonly atMs: number;
+  readonly loggedAtMs: number;
 };
 
 export class EventMemory {
@@ -60,10 +67,11 @@ export class EventMemory {
 
   add(level: LogLevel, event: string, fields: Fields, subjects = subjectsOf(event, fields)): void {
     const { agoMs } = fields;
-    const atMs = this.#now() - (typeof agoMs === 'number' ? agoMs : 0);
+    const loggedAtMs = this.#now();
+    const atMs = loggedAtMs - (typeof agoMs === 'number' ? agoMs : 0);
     const severity = level === 'warn' ? 'warning' : level;
     if (this.#unformatted.length >= MAX_QUEUED_EVENTS) this.#processQueue(EVENTS_PER_TURN);
-    this.#unformatted.push({ severity, event, fields, subjects, atMs });
+    this.#unformatted.push({ severity, event, fields, subjects, atMs, loggedAtMs });
     this.#batchHandle ??= setImmediate(() => this.#processBatch());
   }
 
@@ -76,7 +84,7 @@ export class EventMemory {
     for (const queued of this.#unformatted.splice(0, count)) this.#store(queued);
   }
 
-  #store({ severity, event, fields, subjects, atMs }: QueuedEvent): void {
+  #store({ severity, event, fields, subjects, atMs, loggedAtMs }: QueuedEvent): void {
     const text = sentenceOf(event, fields).slice(0, MAX_TEXT_LENGTH);
     const group = newGroup(event, severity, atMs, text, subjects);
     const mergeTarget = this.#newestByName.get(event);
@@ -86,7 +94,7 @@ export class EventMemory {
       this.#storedBytes += addedBytes;
     } else {
       const bytes = EVENT_OVERHEAD_BYTES + text.length + bytesOf(subjects);
-      this.#append({ ...group, severity, id: this.#lastId + 1, bytes });
+      this.#append({ ...group, severity, id: this.#lastId + 1, loggedAtMs, bytes });
     }
     while (this.#events.length > MAX_EVENTS || this.#storedBytes > MAX_BYTES) this.#evict(0);
   }
@@ -121,7 +129,9 @@ export class EventMemory {
       // Sort by time, because VIP moves are logged a moment after they happen.
       .sort((left, right) => right.agoMs - left.agoMs);
     const forgotten = this.#lastId - this.#events.length;
-    const reachesMs = Math.round(now - (forgotten > 0 ? (this.#events[0]?.atMs ?? now) : this.#startedAt));
+    const reachesMs = Math.round(
+      now - (forgotten > 0 ? (this.#events[0]?.loggedAtMs ?? now) : this.#startedAt),
+    );
     return { version: 1, host, start: this.#runId, next: this.#lastId, forgotten, reachesMs, events };
   }
 

@@ -8,13 +8,15 @@
 
 import { after, type Instant, NEVER } from '../time.ts';
 import type { EventName } from './log-events.ts';
-import { type LogLine, warningsEndedBy, withMaxDurations } from './repeats.ts';
+import { type CountedLines, type LogLine, summaryOf, warningsEndedBy, withMaxDurations } from './repeats.ts';
 
 export const STALL_WINDOW_MS = 300_000;
 /** A pause of this length, or a suspicion that is refuted only after this time, is not brief. */
 export const MAX_BRIEF_MS = 2_000;
 /** A line can explain a failover that follows within this time. An older one is only counted. */
 export const CAUSE_MS = 10_000;
+/** A line that is written this late is marked as past. */
+export const DELAYED_MS = 1_000;
 /** The most pairs of an event and a host that are counted. Lines about further hosts are logged every time. */
 export const MAX_COUNTS = 1_024;
 
@@ -31,11 +33,10 @@ const OWNERSHIP_EVENTS: ReadonlySet<EventName> = new Set(['gossip.claimed', 'gos
 
 /** The lines of one event about one host that were not written. */
 type Count = {
-  readonly total: number;
   readonly last: LogLine;
   readonly lastAt: Instant;
-  /** Stands for the lines before `last`, with their longest durations. */
-  readonly earlier: LogLine | undefined;
+  /** The lines before `last`. */
+  readonly earlier: CountedLines | undefined;
 };
 
 export class BriefStalls {
@@ -56,12 +57,7 @@ export class BriefStalls {
       if (isStall) return false;
     }
     const count = this.#counts.get(key);
-    this.#counts.set(key, {
-      total: (count?.total ?? 0) + 1,
-      last: line,
-      lastAt: now,
-      earlier: count && merged(count),
-    });
+    this.#counts.set(key, { last: line, lastAt: now, earlier: count && merged(count) });
     if (line.event === 'gossip.suspected') this.#suspicionCountedAt = now;
     return true;
   }
@@ -73,13 +69,17 @@ export class BriefStalls {
     const summaries: LogLine[] = [];
     const causes: LogLine[] = [];
     for (const count of this.#oldestFirst().filter(({ last }) => isFailure || last.event !== PAUSED)) {
-      const { total, last, lastAt, earlier } = count;
+      const { last, lastAt, earlier } = count;
       if (now - lastAt > CAUSE_MS) {
-        summaries.push(this.#summary(merged(count), total, now));
+        summaries.push(summaryOf(merged(count), this.#windowStart, now));
         continue;
       }
-      if (earlier !== undefined) summaries.push(this.#summary(earlier, total - 1, now));
-      causes.push({ ...last, fields: { ...last.fields, agoMs: Math.round(now - lastAt) } });
+      if (earlier !== undefined) summaries.push(summaryOf(earlier, this.#windowStart, now));
+      const agoMs = Math.round(now - lastAt);
+      causes.push({
+        ...last,
+        fields: { ...last.fields, agoMs, ...(agoMs >= DELAYED_MS && { isDelayed: true }) },
+      });
     }
     for (const key of this.#counts.keys()) {
       // The next pause is still only counted, because it says nothing new.
@@ -110,7 +110,7 @@ export class BriefStalls {
 
   /** Ends the window and returns its summaries. Call it also before the process exits. */
   flush(now: Instant): readonly LogLine[] {
-    const summaries = this.#oldestFirst().map((count) => this.#summary(merged(count), count.total, now));
+    const summaries = this.#oldestFirst().map((count) => summaryOf(merged(count), this.#windowStart, now));
     for (const [key, count] of this.#counts) {
       if (count === undefined) this.#counts.delete(key);
       else this.#counts.set(key, undefined);
@@ -132,13 +132,6 @@ export class BriefStalls {
       .filter((count) => count !== undefined)
       .sort((left, right) => left.lastAt - right.lastAt);
   }
-
-  #summary(line: LogLine, repeats: number, now: Instant): LogLine {
-    return {
-      ...line,
-      fields: { ...line.fields, repeats, repeatsWithinMs: Math.round(now - this.#windowStart) },
-    };
-  }
 }
 
 function reportsStall({ level, event, fields }: LogLine): boolean {
@@ -155,6 +148,7 @@ function keyOf(event: string, { member, name, by }: LogLine['fields']): string {
   return `${event} ${member ?? name ?? by ?? ''}`;
 }
 
-function merged({ last, earlier }: Count): LogLine {
-  return earlier === undefined ? last : withMaxDurations(last, earlier.fields);
+function merged({ last, lastAt, earlier }: Count): CountedLines {
+  if (earlier === undefined) return { line: last, total: 1, lastAt };
+  return { line: withMaxDurations(last, earlier.line.fields), total: earlier.total + 1, lastAt };
 }

@@ -25,18 +25,19 @@ export function sentenceOf(event: string, fields: Fields): string {
     parts = compileTemplate(text);
     templateCache.set(text, parts);
   }
-  return (
-    parts.reduce((sentence, part) => sentence + partText(part, fields, valueTexts), '') + suffixOf(fields)
-  );
+  const sentence = parts.reduce((textSoFar, part) => textSoFar + partText(part, fields, valueTexts), '');
+  return prefixOf(fields) + sentence + suffixOf(fields);
 }
 
-/** The end of a log sentence that says how often it repeated, and whether a pause of this host may have caused it. */
-function suffixOf({ repeats, repeatsWithinMs, pausedMs }: Fields): string {
-  const cause =
-    typeof pausedMs === 'number' ? `; possible cause: this host was paused for ${pausedMs} ms` : '';
-  if (typeof repeats !== 'number') return cause;
+/** Marks a line about the past, before the reader gets to a sentence that may no longer be true. */
+function prefixOf({ repeats, repeatsWithinMs, isDelayed }: Fields): string {
+  if (typeof repeats !== 'number') return isDelayed === true ? 'earlier: ' : '';
   const seconds = Math.ceil(Number(repeatsWithinMs) / 1_000);
-  return `${cause} (${repeats} more ${repeats === 1 ? 'time' : 'times'} in ${seconds} s)`;
+  return `earlier (${repeats} more ${repeats === 1 ? 'time' : 'times'} in ${seconds} s): `;
+}
+
+function suffixOf({ pausedMs }: Fields): string {
+  return typeof pausedMs === 'number' ? `; possible cause: this host was paused for ${pausedMs} ms` : '';
 }
 
 export function isEventName(event: string): event is EventName {

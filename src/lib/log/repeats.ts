@@ -6,8 +6,8 @@
  *       ├─ a quiet window ─┘                                  │
  *       └─ a quiet window, logged as `warning.ended` ─────────┘
  *
- * A summary is the last line plus the fields `repeats` and `repeatsWithinMs`, so filters for the event still match. An event that
- * `ends` the warning resets it. Otherwise the log could say that a session is up while the next "down" is only counted.
+ * A summary is the last line plus the fields `repeats`, `repeatsWithinMs` and `agoMs`, so filters for the event still match. An event
+ * that `ends` the warning resets it. Otherwise the log could say that a session is up while the next "down" is only counted.
  */
 
 import { after, earliest, type Instant, NEVER } from '../time.ts';
@@ -116,13 +116,23 @@ export function warningsEndedBy(event: EventName): readonly string[] {
 
 /** Returns a log line that says how often the warning repeated, and restarts the count. */
 function summarise(warning: RepeatedWarning, now: Instant): LogLine {
-  const { line, suppressed, windowStart } = warning;
+  const { line, suppressed, windowStart, lastAt } = warning;
   warning.suppressed = 0;
   warning.windowStart = now;
-  return {
-    ...line,
-    fields: { ...line.fields, repeats: suppressed, repeatsWithinMs: Math.round(now - windowStart) },
-  };
+  return summaryOf({ line, total: suppressed, lastAt }, windowStart, now);
+}
+
+/** Lines that were counted instead of written. `line` is the last one, with the longest durations of all. */
+export type CountedLines = { readonly line: LogLine; readonly total: number; readonly lastAt: Instant };
+
+/** The line that stands for the counted ones. `agoMs` makes `lbctl events` and the status page list it at the time of the last one. */
+export function summaryOf(
+  { line, total, lastAt }: CountedLines,
+  windowStart: Instant,
+  now: Instant,
+): LogLine {
+  const [repeatsWithinMs, agoMs] = [Math.round(now - windowStart), Math.round(now - lastAt)];
+  return { ...line, fields: { ...line.fields, repeats: total, repeatsWithinMs, agoMs } };
 }
 
 function endedLine(

@@ -190,3 +190,10 @@ test('thousands of events at once do not block the event loop, because they are 
   assert.equal(sentences, 2 * EVENTS_PER_TURN);
   assert.equal(events.document('h1', 0).next, MAX_QUEUED_EVENTS + 1, 'an answer has all of them');
 });
+
+test('a summary of old lines does not make a full memory seem to reach back to them', () => {
+  const events = new EventMemory(() => instant(300_000), 'run');
+  for (let count = 0; count <= MAX_EVENTS; count++)
+    events.add('info', 'gossip.refuted', { member: 'h2', agoMs: 200_000 });
+  assert.equal(events.document('h1', 0).reachesMs, 0);
+});

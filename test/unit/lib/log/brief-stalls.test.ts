@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import {
   BriefStalls,
   CAUSE_MS,
+  DELAYED_MS,
   MAX_BRIEF_MS,
   MAX_COUNTS,
   STALL_WINDOW_MS,
@@ -90,7 +91,7 @@ test('a summary has the longest pause, and after a quiet window the next pause i
   bench.log('warn', 'gossip.paused', { forMs: 70 });
   assert.deepEqual(bench.take(), [
     'this host was paused for 1500 ms',
-    'this host was paused for 900 ms (3 more times in 300 s)',
+    'earlier (3 more times in 300 s): this host was paused for 900 ms',
     'this host was paused for 70 ms',
   ]);
 });
@@ -155,7 +156,7 @@ test("a pause is written before the loss of a VIP but not before another host's 
   assert.deepEqual(pausesBefore('gossip.superseded'), [PAUSE]);
   bench.suspect();
   assert.deepEqual(pausesBefore('gossip.claimed'), []);
-  assert.deepEqual(pausesBefore('address.lost'), [`${PAUSE} (1 more time in 1 s)`, PAUSE]);
+  assert.deepEqual(pausesBefore('address.lost'), [`earlier (1 more time in 1 s): ${PAUSE}`, PAUSE]);
 });
 
 test('a suspicion that lasts is written in full when it is refuted', () => {
@@ -163,7 +164,7 @@ test('a suspicion that lasts is written in full when it is refuted', () => {
   bench.suspect();
   bench.pass(MAX_BRIEF_MS);
   bench.log('info', 'gossip.refuted', { member: 'h2' });
-  assert.deepEqual(bench.take(), [...SUSPICION, 'h2 is responding again']);
+  assert.deepEqual(bench.take(), [...SUSPICION.map((text) => `earlier: ${text}`), 'h2 is responding again']);
 });
 
 for (const event of [
@@ -209,3 +210,30 @@ test('beyond the limit, suspicions are written each time', () => {
   bench.suspect();
   assert.deepEqual(bench.take(), [...SUSPICION, ...SUSPICION]);
 });
+
+for (const ageMs of [DELAYED_MS, 4 * CAUSE_MS])
+  test(`recoveries from ${ageMs} ms before a failover are marked as past, and have their own times`, () => {
+    const bench = afterOneStall();
+    bench.stall();
+    bench.pass(900);
+    bench.stall();
+    bench.pass(ageMs);
+    bench.suspect();
+    bench.log('warn', 'gossip.died', { member: 'h2' });
+    const lines = bench
+      .takeLines()
+      .map(({ event, fields }) => [sentenceOf(event, fields), fields['agoMs']] as const);
+    assert.deepEqual(
+      lines.filter(([text]) => text.includes('responding again')),
+      ageMs > CAUSE_MS
+        ? [['earlier (2 more times in 42 s): h2 is responding again', ageMs]]
+        : [
+            ['earlier (1 more time in 3 s): h2 is responding again', ageMs + 1_000],
+            ['earlier: h2 is responding again', ageMs],
+          ],
+    );
+    assert.deepEqual(
+      lines.slice(-3, -1),
+      SUSPICION.map((text) => [text, 0]),
+    );
+  });

@@ -127,7 +127,7 @@ for (const [event, fields, sentence] of [
   [
     'gossip.paused',
     { forMs: 90, repeats: 7, repeatsWithinMs: 60_000 },
-    'this host was paused for 90 ms (7 more times in 60 s)',
+    'earlier (7 more times in 60 s): this host was paused for 90 ms',
   ],
   [
     'gossip.isolated',

@@ -44,7 +44,9 @@ test('a repeating warning is logged a few times, then summarised once per window
     bench.pass(WINDOW_MS - 1);
     assert.deepEqual(bench.take(), []);
     bench.pass(1);
-    assert.deepEqual(bench.take(), [`this host was paused for ${longest} ms (300 more times in 60 s)`]);
+    assert.deepEqual(bench.take(), [
+      `earlier (300 more times in 60 s): this host was paused for ${longest} ms`,
+    ]);
   }
   bench.pass(WINDOW_MS);
   assert.deepEqual(bench.take(), ['stopped repeating after 605 times: this host was paused for 200 ms']);
@@ -78,7 +80,7 @@ test('an event that ends a warning comes after its summary, and the next such wa
     bench.log('warn', warning, fields);
     const down = sentenceOf(warning, fields);
     assert.deepEqual(bench.take().slice(MAX_BURST), [
-      `${down} (1 more time in 0 s)`,
+      `earlier (1 more time in 0 s): ${down}`,
       sentenceOf(end, fields),
       down,
     ]);
@@ -92,4 +94,12 @@ test('beyond the limit, warnings are written each time', () => {
   bench.take();
   bench.log('warn', 'gossip.died', { member: 'other' }, 2 * MAX_BURST);
   assert.equal(bench.take().length, 2 * MAX_BURST);
+});
+
+test('a summary has the age of the last warning that it counts', () => {
+  const bench = new Bench();
+  bench.log('warn', 'gossip.paused', { forMs: 80 }, MAX_BURST);
+  bench.pass(2_000);
+  bench.log('warn', 'gossip.paused', { forMs: 80 });
+  assert.equal(bench.repeats.advance(instant(WINDOW_MS))[0]?.fields['agoMs'], WINDOW_MS - 2_000);
 });

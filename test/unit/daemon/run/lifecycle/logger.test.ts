@@ -225,10 +225,10 @@ test('the logger summarises brief suspicions, and writes the last one in front o
     .split('\n');
   assert.deepEqual(written.slice(0, 2), ['h2 is not responding', 'h2 is responding again']);
   assert.ok(
-    written.includes('h2 is not responding (99 more times)') && written.length < 12,
+    written.includes('earlier (99 more times): h2 is not responding') && written.length < 12,
     written.join('\n'),
   );
   assert.equal(written.at(-4), 'h2 is not responding');
   assert.match(written.at(-3) ?? '', /^h2 is considered dead/);
-  assert.equal(written.at(-1), 'this host was paused for 200 ms (2 more times)');
+  assert.equal(written.at(-1), 'earlier (2 more times): this host was paused for 200 ms');
 });
