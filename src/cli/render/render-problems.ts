@@ -1,11 +1,10 @@
+import type { CauseCounts } from '../../daemon/messages/problems/cause-counts.ts';
 import type { Problem } from '../../daemon/types.ts';
 import { type Cell, type Paint, renderColumns } from '../../lib/text/table.ts';
 import { plural } from './text.ts';
 
 /** Returns a text such as `1 error, 2 warnings`; undefined if there are no problems. */
-export function problemCountText(problems: readonly Problem[], paint: Paint): string | undefined {
-  const errors = problems.filter((problem) => problem.severity === 'error').length;
-  const warnings = problems.length - errors;
+export function problemCountText({ errors, warnings }: CauseCounts, paint: Paint): string | undefined {
   if (errors === 0) return warnings === 0 ? undefined : paint('yellow', plural(warnings, 'warning'));
   return `${paint('red', plural(errors, 'error'))}${warnings > 0 ? `, ${plural(warnings, 'warning')}` : ''}`;
 }

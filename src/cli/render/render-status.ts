@@ -1,5 +1,6 @@
 import { migrationText } from '../../daemon/messages/migration-text.ts';
 import { nodeStateText } from '../../daemon/messages/node-states.ts';
+import { causesOnHost } from '../../daemon/messages/problems/cause-counts.ts';
 import { headlineOf } from '../../daemon/messages/problems/headline.ts';
 import { withoutSymptoms } from '../../daemon/messages/problems/root-causes.ts';
 import {
@@ -158,7 +159,7 @@ function summaryLine(document: StatusDocument, paint: Paint): string {
   const name = paint('bold', printable(document.host.name));
   const headline = headlineOf(document.problems);
   const hosts = headline === undefined ? '' : `; ${printable(headline)}`;
-  const count = problemCountText(document.problems, paint);
+  const count = problemCountText(causesOnHost(document.problems, document.host.name), paint);
   if (count !== undefined) return `${name}: ${count}${hosts}`;
   const unmanagedText = document.leftAlone === undefined ? '' : `; ${document.leftAlone.count} left alone`;
   return `${name}: ${paint('green', 'ok')}, ${countServices(document.services)}${unmanagedText}`;

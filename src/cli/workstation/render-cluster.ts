@@ -1,7 +1,9 @@
 /** Renders the cluster's status on a workstation. Each page begins with whose view it is, and with what limits that view. */
 
 import { migrationText } from '../../daemon/messages/migration-text.ts';
+import { brokenHostCause, type Caused, countCauses } from '../../daemon/messages/problems/cause-counts.ts';
 import {
+  aboutHost,
   allProblems,
   errorsFirst,
   hostTable,
@@ -15,7 +17,8 @@ import {
   type VipRow,
   vipTable,
 } from '../../daemon/status/cluster/tables.ts';
-import type { ClusterProblem, ClusterStatus } from '../../daemon/status/cluster/types.ts';
+import type { ClusterStatus } from '../../daemon/status/cluster/types.ts';
+import type { Problem } from '../../daemon/types.ts';
 import { STATUS_CONFIG_MAP } from '../../kube/permissions.ts';
 import { dispensable, type Paint, plainPaint, renderColumns } from '../../lib/text/table.ts';
 import { problemCountText, renderProblems } from '../render/render-problems.ts';
@@ -29,7 +32,7 @@ import type { Published } from './user-cluster.ts';
 const MAX_CLOCK_LEAD_MS = 60_000;
 
 export type Content = {
-  readonly problems?: readonly ClusterProblem[];
+  readonly problems?: readonly (Problem | Caused)[];
   readonly blocks?: readonly (readonly string[])[];
   readonly tables?: readonly StatusTable[];
   readonly notes?: readonly string[];
@@ -49,7 +52,7 @@ export function renderView(
   const problems = errorsFirst([...viewProblems(published), ...(content.problems ?? [])]);
   const verdict = view.isStale
     ? paint('red', 'stale')
-    : (problemCountText(problems, paint) ?? `${paint('green', 'ok')}, ${summary}`);
+    : (problemCountText(countCauses(problems), paint) ?? `${paint('green', 'ok')}, ${summary}`);
   const age = view.ageMs < -MAX_CLOCK_LEAD_MS ? 'of unknown age' : `written ${formatAge(view.ageMs)} ago`;
   const header = [
     ['  view', `of ${view.allocator}, the allocator, ${age}`],
@@ -72,8 +75,8 @@ export function renderView(
   );
 }
 
-function viewProblems({ view, status: { omitted } }: Published): readonly ClusterProblem[] {
-  const problems: ClusterProblem[] = [];
+function viewProblems({ view, status: { omitted } }: Published): readonly Problem[] {
+  const problems: Problem[] = [];
   if (view.isStale) {
     const text = `${STATUS_CONFIG_MAP} is stale: no host is the allocator, or its writes fail`;
     problems.push({ severity: 'error', text: `${text}; run: ${sshLine(view.allocator, ['status'])}` });
@@ -115,7 +118,7 @@ export function statusContent(status: ClusterStatus): Content {
 
 export function membersContent(status: ClusterStatus): Content {
   return {
-    problems: [...allProblems({ hosts: status.hosts, problems: [] }), ...silentHosts(status)],
+    problems: [...allProblems({ ...status, problems: [] }), ...silentHosts(status)],
     tables: [hostsOf(status)],
     notes: nodeLines(status),
   };
@@ -145,14 +148,14 @@ export function bgpContent(status: ClusterStatus): Content {
 }
 
 /** Warns of running hosts that may be unhealthy although the document lists no problem of theirs. */
-function silentHosts({ hosts }: ClusterStatus): readonly ClusterProblem[] {
+function silentHosts({ hosts }: ClusterStatus): readonly Caused[] {
   return hosts.flatMap(({ name, state, health, faults, problems }) => {
     const unreported =
       health === 'unknown' ? 'its health is unknown: the allocator has no report from it' : undefined;
     const text = faults?.join('; ') ?? unreported;
     return state !== 'alive' || problems.length > 0 || text === undefined
       ? []
-      : { severity: 'warning', text: `${name}: ${text}` };
+      : { severity: 'warning', text: aboutHost(name, text), cause: brokenHostCause(name) };
   });
 }
 

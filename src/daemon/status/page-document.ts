@@ -2,12 +2,18 @@
 
 import { HOST_KEYWORD } from '../../config/defaults.ts';
 import type { AddressStatus } from '../../iface/types.ts';
-import type { Family, Ip } from '../../lib/ip.ts';
+import { type Family, familyOf, type Ip, ipToNumber } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
 import { absenceText, faultTexts } from '../messages/gossip-messages.ts';
 import { nodeStateLabels } from '../messages/node-states.ts';
+import {
+  type CauseCounts,
+  causesOnHost,
+  groupedNamesOf,
+  groupKeyOf,
+} from '../messages/problems/cause-counts.ts';
 import { headlineOf } from '../messages/problems/headline.ts';
-import { kindOf } from '../messages/problems/problem-codes.ts';
+import { remoteRemedy } from '../messages/problems/remote-remedy.ts';
 import { withoutSymptoms } from '../messages/problems/root-causes.ts';
 import { joinReasons, poolNoteOf, reasonOf, stateOf } from '../messages/service-reason.ts';
 import type { EventMemory, LatestEvent } from '../state/event-memory.ts';
@@ -47,6 +53,8 @@ export type PageDocument = {
   readonly uptimeMs: number;
   /** The problems of `lbctl status`, most urgent first. */
   readonly problems: TruncatedList<PageProblem>;
+  /** The number of causes behind all problems, including those that are not listed. */
+  readonly causes: CauseCounts;
   /** Names the hosts that run but fail their clients, as the first line of `lbctl status` does. */
   readonly headline?: string;
   /** How many Services are not announced, and how many are healthy but have a note, such as "no endpoint is ready". */
@@ -54,7 +62,7 @@ export type PageDocument = {
   readonly hosts: TruncatedList<PageHost>;
   /** The search terms that `addresses` was filtered by, if any. */
   readonly filter?: string;
-  /** The VIPs, with unannounced ones first. */
+  /** The VIPs: unannounced ones first, then those with a note, and otherwise by IP. */
   readonly addresses: TruncatedList<PageAddress>;
   /** A row for each pool and IP family, with those first that have no free address. */
   readonly pools: TruncatedList<PagePool>;
@@ -158,8 +166,7 @@ export class PageContent {
     this.#history = events.latest(HISTORY_EVENTS, MAX_HISTORY_ROWS);
     this.#localStatuses = new Map(status.addresses.map((address) => [address.ip, address]));
     this.#owners = new Map(status.election?.owners.map((owner) => [owner.ip, owner]));
-    const entries = vipEntriesOf(status.services);
-    this.#vips = entries.toSorted((one, other) => urgencyOf(other) - urgencyOf(one));
+    this.#vips = inListOrder(vipEntriesOf(status.services));
   }
 
   /** Builds the status page's data. A VIP is listed if its row contains all of the lower-case search `terms`. */
@@ -173,7 +180,8 @@ export class PageContent {
       host: host.name,
       lbd: lbd.version,
       uptimeMs: host.uptimeMs,
-      problems: truncateList(withCauses(shown), MAX_PROBLEM_ROWS, (each) => each),
+      problems: truncateList(withCauses(shown, host.name), MAX_PROBLEM_ROWS, (each) => each),
+      causes: causesOnHost(shown, host.name),
       ...(headline !== undefined && { headline: truncate(headline) }),
       services: {
         unannounced: services.length - healthy.length,
@@ -292,11 +300,27 @@ export class PageContent {
 }
 
 const ALLOCATOR_NOTE = 'allocator';
+const IPV4_COUNT = 2n ** 32n;
 
-/** One entry for each VIP, in the order of the Services. */
+/** Sorts by urgency, then by IP. The sort is stable, so Services without a VIP come first and stay sorted by name. */
+function inListOrder(entries: readonly VipEntry[]): readonly VipEntry[] {
+  // `compareIps()` would parse each IPv6 address again for every comparison.
+  const keyOf = (ip: Ip | undefined) =>
+    ip === undefined ? -1n : ipToNumber(ip) + (familyOf(ip) === 'v6' ? IPV4_COUNT : 0n);
+  return entries
+    .map((entry) => ({ entry, urgency: urgencyOf(entry), key: keyOf(entry.ip) }))
+    .sort((one, other) => other.urgency - one.urgency || ascending(one.key, other.key))
+    .map(({ entry }) => entry);
+}
+
+function ascending<Key extends bigint | string>(one: Key, other: Key): number {
+  return one < other ? -1 : Number(one > other);
+}
+
+/** One entry for each VIP. The entries and their Services are in the order of the Services' names. */
 function vipEntriesOf(services: readonly ServiceStatus[]): readonly VipEntry[] {
   const entries = new Map<Ip | ServiceStatus, VipEntry>();
-  for (const service of services) {
+  for (const service of services.toSorted((one, other) => ascending(one.name, other.name))) {
     if (service.addresses.length === 0) entries.set(service, { ip: undefined, services: [service] });
     for (const ip of service.addresses) {
       const entry = entries.get(ip);
@@ -315,27 +339,35 @@ function isHealthy({ state, isIdle, isLeftToOthers }: ServiceStatus): boolean {
 /** Sort key, highest first: 2 for a VIP that is not announced, 1 for a VIP with a note, otherwise 0. */
 function urgencyOf({ ip, services }: VipEntry): number {
   if (!services.every(isHealthy)) return 2;
-  return services.some((each) => (each.reason ?? poolNoteOf(each, ip)) !== undefined) ? 1 : 0;
+  // That other hosts serve a VIP is a note only on this host, and all hosts must list the VIPs alike.
+  const hasNote = (each: ServiceStatus) =>
+    (each.reason !== undefined && !each.isLeftToOthers) || poolNoteOf(each, ip) !== undefined;
+  return Number(services.some(hasNote));
 }
 
 /** Gives each problem a `cause`, so that the page can group them. */
-function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
+function withCauses(problems: readonly Problem[], host: string): readonly PageProblem[] {
   const causes = new Map<string, string>();
   const rows: PageProblem[] = [];
-  // Publish neither subjects nor arguments: the page needs no login, and they may include the API server's whole URL.
-  for (const { subjects: _subjects, args = {}, ...fields } of problems) {
-    const { text, code, omitted } = fields;
+  for (const problem of problems) {
+    // Publish neither subjects nor arguments: the page needs no login, and they may include the API server's whole URL.
+    const { subjects: _subjects, args: _args, ...fields } = problem;
+    const { text, code, remedy, omitted } = fields;
     const last = rows.at(-1);
-    const names = (kindOf(code)?.groupBy ?? []).flatMap((name) => args[name] ?? []);
-    // Mask the names in all arguments, because a reason may repeat them.
-    const key = `${code} ${names.reduce((all, name) => all.replaceAll(name, ''), Object.values(args).join(''))}`;
+    const names = groupedNamesOf(problem);
+    const key = groupKeyOf(problem);
     const cause = causes.get(key) ?? `${code} ${causes.size}`;
     causes.set(key, cause);
     const grouping =
       omitted !== undefined && last !== undefined && last.code === code
         ? { cause: last.cause, subject: `${omitted} more` }
         : { cause, ...(names.length > 0 && { subject: names.join(' ') }) };
-    rows.push({ ...fields, text: truncate(text), ...grouping });
+    rows.push({
+      ...fields,
+      text: truncate(text),
+      ...(remedy && { remedy: remoteRemedy(remedy, host) }),
+      ...grouping,
+    });
   }
   return rows;
 }

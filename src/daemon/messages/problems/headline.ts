@@ -9,12 +9,14 @@ const MAX_NAMED_HOSTS = 3;
 type Phrase = (hosts: string) => string;
 
 const cannotForward: Phrase = (hosts) => `${hosts} cannot forward traffic`;
-const lacksProxy: Phrase = (hosts) => `kube-proxy is down on ${hosts}`;
-const lacksAgent: Phrase = (hosts) => `cilium-agent is down on ${hosts}`;
 const missesPods: Phrase = (hosts) => `${hosts} cannot reach some pods`;
-const failsVip: Phrase = (hosts) => `a VIP fails on ${hosts}`;
+const lacksProxy: Readonly<Record<string, Phrase>> = {
+  '': (hosts) => `kube-proxy is down on ${hosts}`,
+  cilium: (hosts) => `cilium-agent is down on ${hosts}`,
+};
 
-const PHRASES: { readonly [Code in ProblemCode]?: Phrase } = {
+/** Like the `text` of a problem, each entry is one phrase, or several from which the argument `variant` selects one. */
+const PHRASES: { readonly [Code in ProblemCode]?: Phrase | Readonly<Record<string, Phrase>> } = {
   'host-not-forwarding': cannotForward,
   'conntrack-full': cannotForward,
   'kube-proxy-down': lacksProxy,
@@ -22,14 +24,13 @@ const PHRASES: { readonly [Code in ProblemCode]?: Phrase } = {
   'member-not-forwarding': cannotForward,
   'member-kube-proxy-down': lacksProxy,
   'member-pods-unreachable': missesPods,
+  // The VIPs have usually left that host, so this says nothing about them.
+  'probe-failed': (hosts) => `Service probes fail through ${hosts}`,
 };
 
-/** A problem of the cluster is about a Service or a VIP. If it names a host as well, that host is at fault. */
 function phraseOf({ code, args }: Problem): Phrase | undefined {
-  const kind = kindOf(code);
-  if (kind?.scope === 'cluster' && kind.subjects?.includes('host')) return failsVip;
-  const phrase = kind && PHRASES[code as ProblemCode];
-  return phrase === lacksProxy && args?.['variant'] === 'cilium' ? lacksAgent : phrase;
+  const entry = kindOf(code) && PHRASES[code as ProblemCode];
+  return typeof entry === 'object' ? entry[args?.['variant'] ?? ''] : entry;
 }
 
 export function isInHeadline(problem: Problem): boolean {
@@ -38,9 +39,11 @@ export function isInHeadline(problem: Problem): boolean {
 
 /** Returns a text such as `node2 cannot forward traffic`; undefined if no problem belongs there. */
 export function headlineOf(problems: readonly Problem[]): string | undefined {
-  const parts = [...Map.groupBy(problems, phraseOf)].flatMap(
-    ([phrase, alike]) => phrase?.(hostsOf(alike)) ?? [],
+  // The entry that counts the rest of a long list has no arguments, so it goes with the entry before it.
+  const groups = Map.groupBy(problems, (each, index) =>
+    phraseOf(each.omitted === undefined ? each : (problems[index - 1] ?? each)),
   );
+  const parts = [...groups].flatMap(([phrase, alike]) => phrase?.(hostsOf(alike)) ?? []);
   return parts.length === 0 ? undefined : parts.join('; ');
 }
 

@@ -4,7 +4,6 @@ import { memoize } from '../../../lib/memoize.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../../lib/steps.ts';
 import { faultTexts, REFUSED, REFUSES_KEY } from '../../messages/gossip-messages.ts';
 import { nodeStateLabels } from '../../messages/node-states.ts';
-import { isInHeadline } from '../../messages/problems/headline.ts';
 import { kindOf } from '../../messages/problems/problem-codes.ts';
 import type { MemberStatus, StatusDocument } from '../../types.ts';
 import { memberFaultProblems, problemsOfMember } from '../election-problems.ts';
@@ -12,7 +11,7 @@ import { knowsAllHosts, otherNodesOf } from '../nodes-without-lbd.ts';
 import { PageContent } from '../page-document.ts';
 import { withHostNames } from './host-names.ts';
 import { downFirst, type HostReport, problemsByScope } from './host-report.ts';
-import { publicProblem, publicText, withoutDurations } from './public-text.ts';
+import { publicProblem, publicProblems, publicText, withoutDurations } from './public-text.ts';
 import type { ClusterHost, ClusterState, ClusterVip, PendingService, RejectedConfig } from './types.ts';
 
 /** How many characters to redact before yielding to the event loop: about 3 ms. A VIP's other fields cost as much as `ROW_LENGTH`. */
@@ -47,7 +46,9 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
   // `status.problems` has only the first few of each kind.
   const statusOf = new Map(status.election?.members.map((member) => [member.name, member]));
   const clusterProblems = problemsByScope(status).cluster;
-  const blamed = new Set(clusterProblems.filter(isInHeadline).map(({ subjects }) => subjects?.host));
+  const failingProbes = new Set(
+    clusterProblems.filter(({ code }) => code === 'probe-failed').map(({ subjects }) => subjects?.host),
+  );
   const nodeStatesOf = (node: string): Pick<ClusterHost, 'nodeStates'> => {
     const nodeStates = nodeStateLabels(status.nodes, node);
     return nodeStates.length === 0 ? {} : { nodeStates };
@@ -66,7 +67,8 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
     const problems = [...own, ...seen.map(publicProblem)];
     const hasError = problems.some(({ severity }) => severity === 'error');
     const gossiped = memberStatus ? faultTexts(memberStatus) : [];
-    const faults = gossiped.length === 0 && blamed.has(name) ? ['a VIP fails on it'] : gossiped;
+    const faults =
+      gossiped.length === 0 && failingProbes.has(name) ? faultTexts({ failsProbes: true }) : gossiped;
     const hasWarning = problems.length + faults.length > 0;
     return {
       name,
@@ -94,7 +96,7 @@ export function* clusterStateOf(sources: ClusterSources): Steps<ClusterState> {
     allocator: status.host.name,
     kubernetes,
     ...(status.migration && { migration: status.migration }),
-    problems: clusterProblems.map(publicProblem),
+    problems: publicProblems(clusterProblems),
     hosts: [
       ...hosts,
       ...unknownNodes.map(

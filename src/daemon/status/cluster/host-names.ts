@@ -26,14 +26,17 @@ export function* withHostNames(state: ClusterState): Steps<ClusterState> {
   };
 }
 
-/** A host reports its own problems. The allocator adds what it sees of that member. */
+/** Who wrote a problem in the entry of `host`. A host reports its own problems. The allocator adds what it sees of that member. */
+export function authorOf({ code }: ClusterProblem, host: string, allocator: string): string {
+  return kindOf(code)?.scope === 'member' ? allocator : host;
+}
+
 function hostWithNames(host: ClusterHost, allocator: string): ClusterHost {
   const { name, faults, problems } = host;
-  const authorOf = ({ code }: ClusterProblem) => (kindOf(code)?.scope === 'member' ? allocator : name);
   return {
     ...host,
     ...(faults && { faults: faults.map((text) => withHostName(text, name)) }),
-    problems: problems.map((problem) => problemWithHostName(problem, authorOf(problem))),
+    problems: problems.map((problem) => problemWithHostName(problem, authorOf(problem, name, allocator))),
   };
 }
 

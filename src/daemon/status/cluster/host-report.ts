@@ -6,7 +6,7 @@ import { ipSchema } from '../../../lib/state-schemas.ts';
 import { withKnownRemedy } from '../../messages/problems/known-remedy.ts';
 import { kindOf, type ProblemCode } from '../../messages/problems/problem-codes.ts';
 import type { BgpPeerStatus, Problem, StatusDocument } from '../../types.ts';
-import { MAX_TEXT_LENGTH, publicProblem, publicText } from './public-text.ts';
+import { MAX_TEXT_LENGTH, publicProblem, publicProblems, publicText } from './public-text.ts';
 import type { ClusterBgpSession, ClusterProblem, RejectedConfig } from './types.ts';
 
 export type HostReport = {
@@ -55,7 +55,7 @@ export function hostReportOf(status: StatusDocument): HostReport {
   const peers = downFirst(status.bgp?.peers ?? []);
   for (let limit = MAX_REPORT_ITEMS; ; limit /= 2) {
     const report = {
-      problems: problems.slice(0, limit).map(publicProblem),
+      problems: publicProblems(problems.slice(0, limit)),
       rejectedConfigs: rejectedConfigsOf(status, Math.min(limit, MAX_CONFIG_ERRORS)),
       bgpSessions: peers.slice(0, limit).map(sessionOf),
       omitted: {
@@ -139,6 +139,7 @@ const reportSchema = z.object({
         remedy: z.exactOptional(textSchema),
         subjects: z.exactOptional(z.object({ host: textSchema })),
         omitted: z.exactOptional(countSchema),
+        group: z.exactOptional(countSchema),
       })
       .check(z.overwrite(withKnownRemedy)),
   ),

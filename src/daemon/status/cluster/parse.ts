@@ -43,6 +43,7 @@ const problems = z.array(
       remedy: z.optional(message),
       subjects: z.optional(z.looseObject({ host: z.optional(label) })),
       omitted: count,
+      group: count,
     })
     .check(z.overwrite(withKnownRemedy)),
 );

@@ -4,6 +4,7 @@ import { CONFIG_MAP_PREFIX } from '../../../config/config-map.ts';
 import { formatProblem, QUOTED } from '../../../config/problem.ts';
 import type { ConfigProblem } from '../../../config/types.ts';
 import { REDACTED, SecretFilter } from '../../../lib/text/secret-filter.ts';
+import { groupKeyOf } from '../../messages/problems/cause-counts.ts';
 import { problemText } from '../../messages/problems/problem.ts';
 import { kindOf } from '../../messages/problems/problem-codes.ts';
 import type { Problem } from '../../types.ts';
@@ -64,6 +65,15 @@ export function publicProblem(problem: Problem): ClusterProblem {
     ...(subjects?.host !== undefined && { subjects: { host: publicText(subjects.host) } }),
     ...(omitted !== undefined && { omitted }),
   };
+}
+
+/** Numbers the groups, because readers do not get the arguments from which they follow. */
+export function publicProblems(problems: readonly Problem[]): readonly ClusterProblem[] {
+  const groups = [...Map.groupBy(problems, groupKeyOf).values()].filter(({ length }) => length > 1);
+  const numbers = new Map(
+    groups.flatMap((alike, group) => alike.map((problem) => [problem, { group }] as const)),
+  );
+  return problems.map((problem) => ({ ...publicProblem(problem), ...numbers.get(problem) }));
 }
 
 /** Masks durations such as `again in 3.2 s`, so that the passing of time does not count as a change. */

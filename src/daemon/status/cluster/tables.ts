@@ -2,7 +2,10 @@
 
 import { listNames } from '../../../lib/text/list-names.ts';
 import { type Cell, type Column, dispensable, type Style } from '../../../lib/text/table.ts';
+import { type Caused, withCauseKey } from '../../messages/problems/cause-counts.ts';
+import { remoteRemedy } from '../../messages/problems/remote-remedy.ts';
 import { symptomFilter } from '../../messages/problems/root-causes.ts';
+import { authorOf } from './host-names.ts';
 import type { ClusterHost, ClusterProblem, ClusterState, ClusterVip, OmittedCounts } from './types.ts';
 
 const MAX_NAMES = 10;
@@ -119,18 +122,45 @@ function urgencyOf({ state, health }: ClusterHost): number {
   return health === 'error' ? 2 : Number(health !== 'ok');
 }
 
-/** The problems of the hosts and of the cluster, errors first. The text of a host's problem begins with its name. */
+/** The problems of the hosts and of the cluster, errors first, for a reader who is not on a host. */
 export function allProblems({
+  allocator,
   hosts,
   problems,
-}: Pick<ClusterState, 'hosts' | 'problems'>): readonly ClusterProblem[] {
-  const ofHosts = withRootCauses(hosts).flatMap((host) =>
-    host.problems.map((problem) => ({ ...problem, text: `${host.name}: ${problem.text}` })),
+}: Pick<ClusterState, 'allocator' | 'hosts' | 'problems'>): readonly Caused[] {
+  const ofHosts = withRootCauses(hosts).flatMap(({ name, problems }) =>
+    problems.map((problem) =>
+      forRemoteReader(
+        { ...problem, text: aboutHost(name, problem.text) },
+        authorOf(problem, name, allocator),
+        'host',
+      ),
+    ),
   );
-  return errorsFirst([...ofHosts, ...problems]);
+  return errorsFirst([
+    ...ofHosts,
+    ...problems.map((problem) => forRemoteReader(problem, allocator, 'cluster')),
+  ]);
 }
 
-export function errorsFirst(problems: readonly ClusterProblem[]): readonly ClusterProblem[] {
+/** The allocator writes two lists, and each numbers its own groups. */
+function forRemoteReader(problem: ClusterProblem, author: string, list: 'host' | 'cluster'): Caused {
+  const { remedy, group, text } = problem;
+  return {
+    ...withCauseKey(problem, author, `${list} ${group ?? text}`),
+    ...(remedy !== undefined && { remedy: remoteRemedy(remedy, author) }),
+  };
+}
+
+/** Puts the host's name in front of a text, unless the text has it already. */
+export function aboutHost(host: string, text: string): string {
+  const isNamed = text.split(/[\s,:;()']+/).includes(host);
+  return isNamed ? text : `${host}: ${text}`;
+}
+
+export function errorsFirst<Item extends Pick<ClusterProblem, 'severity'>>(
+  problems: readonly Item[],
+): readonly Item[] {
   return problems.toSorted(
     (one, other) => Number(other.severity === 'error') - Number(one.severity === 'error'),
   );

@@ -79,6 +79,8 @@ export type ClusterHost = {
 export type ClusterProblem = Pick<Problem, 'severity' | 'code' | 'text' | 'remedy' | 'omitted'> & {
   /** The host that the problem is about, if it names one. */
   readonly subjects?: { readonly host: string };
+  /** Equal for the problems of one list that differ only in their VIP, Service or pool. Absent if there is no other such problem. */
+  readonly group?: number;
 };
 
 /** A configuration that `hosts` did not apply. They keep running with their previous one. */

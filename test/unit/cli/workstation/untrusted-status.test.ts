@@ -48,7 +48,7 @@ const DOCUMENT = {
         version: '0.8.0',
         configDigest: '5e1f0c7a',
         configMapRevision: '7a',
-        faults: ['a VIP fails on it'],
+        faults: ['Services do not answer probes through it'],
       },
       ...{ health: 'warning', problems: [PROBLEM] },
     },

@@ -10,7 +10,6 @@ import { renderMembers } from '../../../../src/cli/render/render-members.ts';
 import { renderStatus } from '../../../../src/cli/render/render-status.ts';
 import { headlineOf } from '../../../../src/daemon/messages/problems/headline.ts';
 import { MAX_LISTED, problem, problemList } from '../../../../src/daemon/messages/problems/problem.ts';
-import { kindOf } from '../../../../src/daemon/messages/problems/problem-codes.ts';
 import { clusterStateOf } from '../../../../src/daemon/status/cluster/cluster-state.ts';
 import { hostReportOf } from '../../../../src/daemon/status/cluster/host-report.ts';
 import { renderClusterStatus } from '../../../../src/daemon/status/cluster/render-text.ts';
@@ -139,15 +138,14 @@ test('every host names the one that cannot reach the pods of a namespace', () =>
   assert.equal(firstLine(status), 'edge-1: 1 warning; this host cannot reach some pods');
 });
 
-test("a VIP's problem that names a host is in the summary, and in doctor even behind errors", (t) => {
-  t.mock.property(kindOf('address-moving') ?? assert.fail(), 'subjects', ['address', 'host']);
+test('a host that fails probes is in the summary, and in doctor even behind errors', () => {
   const blaming = problemList([...Array(50).keys()], (index) =>
-    problem('address-moving', { address: `192.0.2.${index}`, reason: 'x', ...{ host: 'edge-2' } }),
+    problem('probe-failed', { service: `shop/s${index}`, address: `192.0.2.${index}`, host: 'edge-2' }),
   );
-  assert.equal(headlineOf(blaming), 'a VIP fails on edge-2');
+  assert.equal(headlineOf(blaming), 'Service probes fail through edge-2');
   const errors = ['a', 'b', 'c', 'd'].map((reason) => problem('lease-failed', { reason }));
   const text = renderDiagnoses(otherProblems([...errors, ...blaming.slice(0, 1)], true), plainPaint);
-  assert.match(text, /^WARNING +Status +192\.0\.2\.0 /m);
+  assert.match(text, /^WARNING +Status +shop\/s0 /m);
 });
 
 test('doctor names the Nodes without lbd, which is no warning, and only if gossip would have found one', () => {
@@ -222,4 +220,12 @@ test('an isolated host leads with that, and still names the hosts that may be de
 test('a host whose only neighbour is dead is not called slow', () => {
   const status = statusOf({ members: [SELF, member('edge-2', { state: 'dead' })], healthScore: 8 });
   assert.deepEqual(shownCodes(status), ['member-dead']);
+});
+
+test('the summary counts the hosts without cilium-agent that a long list omits', () => {
+  const members = Array.from({ length: 50 }, (_, index) => member(`n${index}`, { isCiliumAgentDown: true }));
+  assert.equal(
+    firstLine(statusBeside(...members)),
+    'edge-1: 50 warnings; cilium-agent is down on n0, n1, n2 and 47 more',
+  );
 });

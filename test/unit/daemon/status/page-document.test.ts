@@ -58,7 +58,7 @@ test('a VIP has its Services, its owner, the age of the claim, and its standby',
     rows: [
       {
         ip: '192.0.2.10',
-        services: ['default/web', 'default/api'],
+        services: ['default/api', 'default/web'],
         state: 'announced',
         owner: 'edge-2',
         sinceMs: 125_000,

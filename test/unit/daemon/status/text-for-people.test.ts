@@ -75,7 +75,7 @@ test('a host that is down gives one warning, however many of its addresses do no
 test('the summaries count only the dead host, while JSON and --verbose keep every problem', () => {
   const status = statusWith({ state: 'dead' }, PROBES);
   assert.match(renderStatus(status, plainPaint), /^edge-1: 1 warning$/m);
-  assert.match(renderStatus(status, plainPaint, { verbose: true }), /^edge-1: 3 warnings$/m);
+  assert.match(renderStatus(status, plainPaint, { verbose: true }), /^edge-1: 2 warnings$/m);
   const { text, hosts } = published(status);
   assert.match(text, /^edge-2 +alive +ok /m);
   assert.deepEqual([hosts[1]?.health, hosts[1]?.problems.length], ['warning', 2]);
