@@ -53,6 +53,8 @@ to journald, as in a terminal or a container, lbd logs to stderr.
 - A busy host stalls briefly again and again, and the others suspect it each time. lbd logs the first \`gossip.paused\`, \`gossip.suspected\`,
   \`gossip.verdict\` and \`address.still-served\` about a host at once, and then one summary every five minutes. The lines that end such
   a suspicion are summarised too. A pause of 2 s or more counts as a normal warning.
+- In the first 10 s after a restart, \`gossip.joined\` and \`gossip.returned\` about a known host have the \`cause\` \`own-restart\`, and
+  read "node2 is reachable after the restart of lbd on this host". That host may have been up all the time.
 - A failover is logged in full. When a host dies or is isolated, or this host loses a VIP, lbd first logs the last of each of these lines
   from the past 10 s, with the delay in \`agoMs\`. From a delay of 1 s, such a line has \`isDelayed\` and begins with "earlier".
   A VIP that moves after a suspicion does the same, but without the pauses.

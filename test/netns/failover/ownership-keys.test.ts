@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
 import { after, before, describe, test } from 'node:test';
 import { inspect } from 'node:util';
 import type { StatusDocument } from '../../../src/daemon/types.ts';
@@ -124,6 +125,17 @@ describe('hosts with keys', { skip: SKIP }, () => {
       const { election } = await cluster.lbd(host).status();
       assert.equal(election?.owners.find((one) => one.ip === ip)?.epoch, 1);
       assert.equal(await wrongKeysAt(host), 0);
+    }
+  });
+
+  test('say at a reload whether the keys have changed', async () => {
+    const first = members[0] as LabHost;
+    const text = await first.readFile(KEYS);
+    const areKeysChanged = async () => JSON.parse((await lbctl('reload', '--json')).stdout).areKeysChanged;
+    assert.equal(await areKeysChanged(), false);
+    for (const keys of [`${text}${randomBytes(32).toString('base64')}\n`, text]) {
+      await first.writeFile(KEYS, keys);
+      assert.equal(await areKeysChanged(), true);
     }
   });
 
