@@ -48,7 +48,15 @@ function onWorkstation(status: StatusDocument, problemsOfEdge2: readonly Problem
     JSON.stringify({ ...state, omitted: undefined, version: 1, updatedAt: TIME, staleAt: TIME }),
   );
   assert.ok(parsed.ok);
-  const view = { context: 'lab', allocator: 'edge-1', updatedAt: TIME, ageMs: 0, isStale: false };
+  const view = {
+    context: 'lab',
+    allocator: 'edge-1',
+    updatedAt: TIME,
+    staleAt: TIME,
+    ageMs: 0,
+    isStale: false,
+    isTruncated: false,
+  };
   return renderView({ view, status: parsed.value }, statusContent(parsed.value), plainPaint, {});
 }
 
@@ -119,7 +127,7 @@ test('VIPs have the same order however their Services arrived, and whichever hos
   const service = (name: string, ...ips: string[]): ServiceStatus => ({
     name,
     addresses: ips.map((each) => ip(each)),
-    state: ips.length > 0 ? 'announced' : 'pending',
+    state: ips.length > 0 ? 'announced' : 'refused',
     reason: undefined,
   });
   const others = [
