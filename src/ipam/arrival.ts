@@ -1,10 +1,11 @@
 /** Decides a Service's place among those on a VIP, at the moment when it gets the VIP. `deciding-services.ts` reads the result. */
 
+import { type Arrival, arrivalIn, FIRST_ARRIVAL } from '../lib/allocated-message.ts';
 import { type Family, familyOf } from '../lib/ip.ts';
 import type { VipSupply } from './choose.ts';
 import { arrivalAfter } from './deciding-services.ts';
 import type { LocatedVip } from './pools.ts';
-import { type Arrival, arrivalIn, arrivalOf, FIRST_ARRIVAL, isGranted } from './sharing-record.ts';
+import { arrivalOf, isGranted } from './status-records.ts';
 import type { VipRequester } from './vip-requester.ts';
 
 /** Returns the Service's arrival on its VIPs of one IP family. With several such VIPs, the latest arrival counts for all. */

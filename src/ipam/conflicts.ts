@@ -1,21 +1,16 @@
 import { ALLOCATED } from '../kube/types.ts';
+import { awaitsKeyRename, recordedPorts, sharingTermsFor, sharingTermsIn } from '../lib/allocated-message.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import { inOrderOfArrival, isGuestOf } from './deciding-services.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import { SharedAddress } from './sharing.ts';
-import {
-  isGranted,
-  recordedPorts,
-  sharingRecordOf,
-  sharingTermsFor,
-  sharingTermsIn,
-} from './sharing-record.ts';
+import { isGranted, sharingRecordOf } from './status-records.ts';
 import { byAge, sharingRecordFor, type VipRequester } from './vip-requester.ts';
 
 /**
  * Ranks Services that conflict over one VIP, the winner first. The Service that was edited ranks last, so that no edit takes a VIP
  * from another Service (safety rule 14). To detect edits, lbd records each Service's ports and sharing key in its status
- * (sharing-record.ts). These faults lower a Service's rank, the worst first:
+ * (lib/allocated-message.ts). These faults lower a Service's rank, the worst first:
  *
  * 1. It uses a port that only another Service has recorded.
  * 2. Its sharing key differs from the recorded one, or it has no `Allocated` condition from lbd. Among these, one that was already
@@ -35,7 +30,9 @@ export function rankConflicting(
   const ranked = requesters.map((requester) => ({
     requester,
     takesPort: Number(portTakers.has(requester)),
-    hasChangedSharing: hasChangedSharing(requester) ? 1 + Number(hasWaited(requester)) : 0,
+    hasChangedSharing: hasChangedSharing(requester)
+      ? 1 + Number(awaitsKeyRename(requester.service.conditions?.[ALLOCATED]))
+      : 0,
     historyRank: historyRank(ip, requester, former),
   }));
   ranked.sort(
@@ -120,13 +117,6 @@ export function hasChangedSharing(requester: VipRequester): boolean {
   if (service.conditions?.[ALLOCATED]?.status !== 'True') return true;
   const addresses = current.map(({ ip }) => ip);
   return sharingTermsIn(sharingRecordOf(service)) !== sharingTermsFor(requester, addresses);
-}
-
-/** Starts the part of the `Allocated` message that reports a wait. The condition's reason cannot show it, because `TakenOver` comes first. */
-export const KEY_CHANGED = 'its sharing key has changed';
-
-function hasWaited({ service }: VipRequester): boolean {
-  return service.conditions?.[ALLOCATED]?.message.includes(`; ${KEY_CHANGED}`) === true;
 }
 
 const [UNCHANGED, NEVER_SEEN, EDITED, HAD_OTHER_VIP] = [0, 1, 2, 3];

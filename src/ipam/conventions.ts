@@ -5,9 +5,9 @@
  */
 
 import { ALLOCATED } from '../kube/types.ts';
+import { hasWarning } from '../lib/allocated-message.ts';
 import { ANNOTATIONS } from '../lib/annotations.ts';
 import type { Ip } from '../lib/ip.ts';
-import { hasWarning } from './source-record.ts';
 import type { Refusal } from './types.ts';
 import type { VipRequester } from './vip-requester.ts';
 

@@ -4,8 +4,9 @@
  */
 
 import type { Service } from '../kube/types.ts';
+import type { Arrival } from '../lib/allocated-message.ts';
 import type { Family } from '../lib/ip.ts';
-import { type Arrival, arrivalOf } from './sharing-record.ts';
+import { arrivalOf } from './status-records.ts';
 
 /** Sorts the Services of one VIP in the order in which they got it. A Service of the namespace that had the VIP first always leads. */
 export function inOrderOfArrival(services: readonly Service[], family: Family): readonly Service[] {

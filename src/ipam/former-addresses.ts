@@ -10,6 +10,7 @@
 
 import type { PoolConfig } from '../config/types.ts';
 import { isReleased, type Service, type ServiceKey } from '../kube/types.ts';
+import type { SharingRecord } from '../lib/allocated-message.ts';
 import { itemsOverLimit, namespaceOf } from '../lib/fair-share.ts';
 import { type Ip, parseIp } from '../lib/ip.ts';
 import { runAllSteps, type Steps } from '../lib/steps.ts';
@@ -18,7 +19,7 @@ import { compilePools, isDhcp, isInPool, locate, type Pools, type PoolVip, withh
 import type { LastUse } from './released-addresses.ts';
 import { type ReplacedVip, ReplacedVips } from './replaced-vips.ts';
 import { requestedPoolsText } from './requests.ts';
-import type { Allocation, ExternalIpamLookup, SharingRecord } from './types.ts';
+import type { Allocation, ExternalIpamLookup } from './types.ts';
 
 /** The most Services whose last VIPs are remembered. At the limit, lbd forgets the oldest Service of the largest namespace. */
 export const MAX_FORMER_ENTRIES = 12_000;

@@ -4,16 +4,17 @@
  * again.
  *
  * A host learns these ranges from its earlier configurations, and from Service statuses, where the allocator records them
- * (`source-record.ts`). Anyone who can write a status could forge a range to get an IP advertised. The allocator removes unknown
+ * (`lib/allocated-message.ts`). Anyone who can write a status could forge a range to get an IP advertised. The allocator removes unknown
  * ranges at once, so a host trusts a range from a status only after a delay, or if the range was already there at startup.
  */
 
 import type { NamedRange, PoolConfig } from '../config/types.ts';
 import type { Service } from '../kube/types.ts';
+import type { SourceSpan } from '../lib/allocated-message.ts';
 import { type Ip, overlapFinder, rangeContains } from '../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
 import { PoolSpans } from './pool-spans.ts';
-import { recordedSource, type SourceSpan } from './source-record.ts';
+import { recordedSource } from './status-records.ts';
 
 /** The most removed pool ranges that lbd remembers. Beyond that, the VIPs in the highest ranges lose their former pool's settings. */
 export const MAX_FORMER_RANGES = 1_024;

@@ -5,12 +5,12 @@
  */
 
 import { ALLOCATED } from '../kube/types.ts';
+import { isRecordedVip, KEY_CHANGED } from '../lib/allocated-message.ts';
 import { familyOf, type Ip } from '../lib/ip.ts';
 import { eachInSteps, type Steps } from '../lib/steps.ts';
 import { type Instant, instant } from '../lib/time.ts';
-import { findPortTakers, hasChangedSharing, KEY_CHANGED } from './conflicts.ts';
+import { findPortTakers, hasChangedSharing } from './conflicts.ts';
 import { inOrderOfArrival, isGuestOf } from './deciding-services.ts';
-import { isRecordedVip } from './sharing-record.ts';
 import type { HostAddressLookup, Refusal } from './types.ts';
 import { settledAllocation, type VipRequester } from './vip-requester.ts';
 

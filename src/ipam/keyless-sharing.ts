@@ -4,11 +4,12 @@
  * moved, is alone there, or all Services on the VIP have one sharing key. An edit that lbd ignores never ends the sharing.
  */
 
+import { keylessVipsIn } from '../lib/allocated-message.ts';
 import { DIALECTS } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
 import { eachInSteps, type Steps } from '../lib/steps.ts';
 import { warningWith } from './initial-requests.ts';
-import { keylessVipsIn, sharingRecordOf } from './sharing-record.ts';
+import { sharingRecordOf } from './status-records.ts';
 import type { HostAddressLookup, Refusal } from './types.ts';
 import { settledAllocation, sharingRecordFor, type VipRequester } from './vip-requester.ts';
 

@@ -1,4 +1,5 @@
 import type { Service, ServiceKey } from '../kube/types.ts';
+import type { SharingRecord } from '../lib/allocated-message.ts';
 import type { Ip, IpRange, Prefix } from '../lib/ip.ts';
 
 /** The allocator's decision for one Service. `explain` is a one-line reason for `lbctl explain`. */
@@ -84,9 +85,6 @@ export type IgnoredService = {
   /** The status has an address from lbd's pools, which lbd therefore assigns to no other Service. */
   readonly hasPoolAddress: boolean;
 };
-
-/** The ports and sharing key that a Service had when lbd let it use a shareable VIP, as text in its status (`sharing-record.ts`). */
-export type SharingRecord = string & { readonly __brand: 'SharingRecord' };
 
 export type DhcpLeaseRequest = {
   /** The address to request from the DHCP server: the one that the Service requests or had before. */

@@ -1,4 +1,5 @@
 import { ALLOCATED, hasHostAddress, isReleased, type NamespaceLabels, type Service } from '../kube/types.ts';
+import { formatSharingRecord, type SharingRecord } from '../lib/allocated-message.ts';
 import { type MisplacedAnnotation, misplacedAnnotation } from '../lib/annotation-names.ts';
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { ANNOTATIONS, annotationError, annotationValue } from '../lib/annotations.ts';
@@ -38,8 +39,8 @@ import {
   unknownPoolWarning,
   type VipDemand,
 } from './service-request.ts';
-import { arrivalOf, formatSharingRecord, sharingRecordOf } from './sharing-record.ts';
-import type { Allocation, Refusal, SharingRecord } from './types.ts';
+import { arrivalOf, sharingRecordOf } from './status-records.ts';
+import type { Allocation, Refusal } from './types.ts';
 
 /** A Service with its parsed VIP requests and current VIPs. Cached per Service object, so that unchanged Services cost little. */
 export type VipRequester = ServiceRequests & {
@@ -68,7 +69,7 @@ export type VipRequester = ServiceRequests & {
   readonly ports: readonly string[];
   /** VIPs that the Service may share without a sharing key: as in kube-vip and OpenELB, requesting the same IP is enough. */
   readonly sharedWithoutKey: readonly Ip[];
-  /** The Service's ports or sharing key differ from those that lbd last recorded in its `Allocated` condition (sharing-record.ts). */
+  /** The Service's ports or sharing key differ from those that lbd last recorded in its `Allocated` condition (lib/allocated-message.ts). */
   readonly hasUnrecordedEdit: boolean;
   /** A warning about ignored annotations. It does not block the allocation. */
   readonly warning: Refusal | undefined;

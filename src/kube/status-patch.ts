@@ -1,5 +1,6 @@
 /** Builds the strategic merge patch that writes VIPs and conditions to a Service's status, and classifies its failures. */
 
+import { sharingRecordIn } from '../lib/allocated-message.ts';
 import type { Ip } from '../lib/ip.ts';
 import type { ApiFailure } from './api-failure.ts';
 import {
@@ -57,12 +58,11 @@ export function isConditionsOnly({ before, after }: ServiceChange): boolean {
   return isRefused(before) === isRefused(after) && withoutConditions(before) === withoutConditions(after);
 }
 
-/** Whether the ports and sharing key that lbd records in the `Allocated` message may have changed (`ipam/sharing-record.ts`). */
+/** Whether the ports and sharing key that lbd records in the `Allocated` message may have changed. */
 function mayChangeSharingRecord(before: Service, after: Service): boolean {
-  const [oldMessage, newMessage] = [before, after].map(({ conditions }) => conditions?.[ALLOCATED]?.message);
-  return (
-    oldMessage !== undefined && oldMessage !== newMessage && `${oldMessage}${newMessage}`.includes(' [ports ')
-  );
+  const [old, current] = [before, after].map(({ conditions }) => conditions?.[ALLOCATED]);
+  if (old === undefined || old.message === current?.message) return false;
+  return (sharingRecordIn(old) ?? sharingRecordIn(current)) !== undefined;
 }
 
 function withoutConditions(service: Service): string {

@@ -18,7 +18,7 @@ import { keepSubnetAdvice } from '../../iface/source-routing.ts';
 import type { Link } from '../../iface/types.ts';
 import { type AllocationInput, allocate } from '../../ipam/allocate.ts';
 import { FormerRanges, recordedSpanOf } from '../../ipam/former-ranges.ts';
-import { recordedSource } from '../../ipam/source-record.ts';
+import { recordedSource } from '../../ipam/status-records.ts';
 import type { AddressAvailability, Allocation, HostAddressLookup, IgnoredService } from '../../ipam/types.ts';
 import type { ClusterReport, ListedService } from '../../kube/io/credentials/access-check.ts';
 import { hasHostAddress, type Node, type Service } from '../../kube/types.ts';

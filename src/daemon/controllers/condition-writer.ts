@@ -8,8 +8,6 @@
  *   every 5 minutes      any other change to the message of Allocated (per Service)
  */
 
-import { sharingRecordIn } from '../../ipam/sharing-record.ts';
-import { hasWarning, sourceIn } from '../../ipam/source-record.ts';
 import {
   ALLOCATED,
   type Condition,
@@ -18,6 +16,7 @@ import {
   type Service,
   type ServiceKey,
 } from '../../kube/types.ts';
+import { hasWarning, sharingRecordIn, sourceIn } from '../../lib/allocated-message.ts';
 import { fairOrder } from '../../lib/fair-share.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { after, earliest, exponentialBackoffMs, type Instant, instant, NEVER } from '../../lib/time.ts';

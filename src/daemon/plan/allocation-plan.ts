@@ -1,7 +1,8 @@
 import type { DesiredAddress } from '../../iface/types.ts';
-import type { Allocation, HostIpReasons, Refusal, SharingRecord } from '../../ipam/types.ts';
+import type { Allocation, HostIpReasons, Refusal } from '../../ipam/types.ts';
 import { hasProxyMode } from '../../kube/proxy-labels.ts';
 import type { EventNote, Service, ServiceKey } from '../../kube/types.ts';
+import type { SharingRecord } from '../../lib/allocated-message.ts';
 import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import { LastList, LastResult } from '../../lib/reuse/last-result.ts';

@@ -1,7 +1,6 @@
 /** Computes the status conditions that lbd sets on a Service. Pure. */
 
 import { missingFamilyNote } from '../../ipam/requests.ts';
-import { allocatedMessage } from '../../ipam/sharing-record.ts';
 import type { Allocation, Refusal, RefusalCode } from '../../ipam/types.ts';
 import { MAX_MESSAGE_LENGTH } from '../../kube/objects.ts';
 import { textOf } from '../../kube/raw.ts';
@@ -18,6 +17,7 @@ import {
   TAKEN_OVER,
   type WantedCondition,
 } from '../../kube/types.ts';
+import { allocatedMessage } from '../../lib/allocated-message.ts';
 import { isSameList } from '../../lib/comparison.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { printable } from '../../lib/text/printable.ts';
@@ -194,10 +194,9 @@ function allocatedCondition(
   { addresses, unmet, sharingRecord }: RecordedAllocation,
   origin?: VipOrigin,
 ): WantedCondition<typeof ALLOCATED> {
-  const message = allocatedMessage(addresses, sharingRecord);
-  if (unmet !== undefined) return condition('True', origin ?? toReason(unmet), `${message}; ${unmet.reason}`);
-  const note = missingFamilyNote(service, addresses);
-  return condition('True', origin ?? 'Allocated', note === undefined ? message : `${message}; ${note}`);
+  const remark = unmet?.reason ?? missingFamilyNote(service, addresses);
+  const reason = origin ?? (unmet === undefined ? 'Allocated' : toReason(unmet));
+  return condition('True', reason, allocatedMessage(addresses, sharingRecord, remark));
 }
 
 function condition<Status extends Condition['status'], Reason extends string>(
@@ -209,7 +208,8 @@ function condition<Status extends Condition['status'], Reason extends string>(
 }
 
 function messageOf(text: string): string {
-  return textOf(printable(text), MAX_MESSAGE_LENGTH) ?? '';
+  // The API server replaces half a surrogate pair, so a message that was cut in one would never equal the stored one.
+  return textOf(printable(text), MAX_MESSAGE_LENGTH)?.toWellFormed() ?? '';
 }
 
 type CamelCase<Code extends string> = Code extends `${infer Word}-${infer Rest}`

@@ -16,7 +16,7 @@
  * - The Service keeps its VIP while no server responds, even after the lease expires (docs/adr/0018).
  */
 
-import type { RecordedLease } from '../../ipam/source-record.ts';
+import type { RecordedLease } from '../../lib/allocated-message.ts';
 import { unreachable } from '../../lib/assert.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Random } from '../../lib/prng.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { decidingServices } from '../../../src/ipam/deciding-services.ts';
-import { allocatedMessage } from '../../../src/ipam/sharing-record.ts';
 import { ALLOCATED, type Service } from '../../../src/kube/types.ts';
+import { allocatedMessage } from '../../../src/lib/allocated-message.ts';
 import { pool, run, service } from './fixtures.ts';
 
 const POOLS = [pool('lan', ['192.0.2.0/28'])];

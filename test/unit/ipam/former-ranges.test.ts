@@ -13,9 +13,9 @@ import {
   MAX_FORMER_RANGES,
   TRUST_AFTER_MS,
 } from '../../../src/ipam/former-ranges.ts';
-import { sharingRecordIn } from '../../../src/ipam/sharing-record.ts';
-import { recordedSource, sourceText, withSource } from '../../../src/ipam/source-record.ts';
+import { recordedSource } from '../../../src/ipam/status-records.ts';
 import { ALLOCATED, type Service } from '../../../src/kube/types.ts';
+import { sharingRecordIn, sourceText, withSource } from '../../../src/lib/allocated-message.ts';
 import { formatRange } from '../../../src/lib/ip.ts';
 import { instant, NEVER } from '../../../src/lib/time.ts';
 import { ip, pool, range, run, type ServiceChange, service, summary } from './fixtures.ts';
@@ -134,8 +134,7 @@ test('the source record preserves the grant and the warning in the message, and 
   for (const leaseMs of [3_600_000, Number.POSITIVE_INFINITY]) {
     const source = { spans, lease: { ip: VIP, server: ip('192.0.2.254'), leaseMs } };
     const before = allocated(`The Service has ${VIP} [ports TCP/80; sharing key k]; a warning.`);
-    const now = withSource({ [ALLOCATED]: before }, sourceText(source), 1_024)[ALLOCATED];
-    assert.ok(now);
+    const now = allocated(withSource(before.message, sourceText(source), 1_024));
     assert.deepEqual(recordedSource({ conditions: { [ALLOCATED]: now } }), source);
     assert.equal(sharingRecordIn(now), sharingRecordIn(before));
     assert.match(now.message, /; a warning\.$/);

@@ -1,9 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { wantedConditions } from '../../../src/daemon/status/conditions.ts';
-import { isRecordedVip, sharingRecordIn } from '../../../src/ipam/sharing-record.ts';
-import { sourceIn, withSource } from '../../../src/ipam/source-record.ts';
 import { ALLOCATED, type Service } from '../../../src/kube/types.ts';
+import { isRecordedVip, sharingRecordIn, sourceIn, withSource } from '../../../src/lib/allocated-message.ts';
 import { allocationOf, brief, ip, pool, run, type ServiceChange, service } from './fixtures.ts';
 
 const POOLS = [
@@ -98,8 +97,8 @@ describe('a request that applies only to the first allocation', () => {
   it('leaves Allocated True, with the records that other hosts read from its message', () => {
     const one = web({ [ADDRESS]: '192.0.2.3', 'metallb.io/allow-shared-ip': 'k', 'lbd.io/spread': 'x' });
     const wanted = wantedConditions(one, allocated(one), () => ({ kind: 'served', location: 'on h1' }));
-    const condition = withSource(wanted ?? {}, 'pool default 192.0.2.0/28', 1_024)[ALLOCATED];
-    assert.ok(condition);
+    const plain = wanted?.[ALLOCATED] ?? assert.fail();
+    const condition = { ...plain, message: withSource(plain.message, 'pool default 192.0.2.0/28', 1_024) };
     assert.deepEqual([condition.status, condition.reason], ['True', 'AnnotationIgnored']);
     assert.match(condition.message, /lbd\.io\/spread.*requests 192\.0\.2\.3/);
     assert.equal(sourceIn(condition), 'pool default 192.0.2.0/28');

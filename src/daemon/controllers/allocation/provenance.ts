@@ -1,6 +1,6 @@
 import type { FormerAddresses } from '../../../ipam/former-addresses.ts';
-import { isRecordedVip } from '../../../ipam/sharing-record.ts';
 import { ALLOCATED, hasHostAddress, hasHostPart, type Service, TAKEN_OVER } from '../../../kube/types.ts';
+import { isRecordedVip } from '../../../lib/allocated-message.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
 /**

@@ -1,12 +1,12 @@
+import { recordedSource } from '../../../ipam/status-records.ts';
+import { MAX_MESSAGE_LENGTH } from '../../../kube/objects.ts';
+import { ALLOCATED, type ConditionChanges, type Service, type ServiceKey } from '../../../kube/types.ts';
 import {
   type RecordedLease,
-  recordedSource,
   type SourceSpan,
   sourceText,
   withSource,
-} from '../../../ipam/source-record.ts';
-import { MAX_MESSAGE_LENGTH } from '../../../kube/objects.ts';
-import type { ConditionChanges, Service, ServiceKey } from '../../../kube/types.ts';
+} from '../../../lib/allocated-message.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
 export type SourceLookups = {
@@ -44,8 +44,15 @@ export class SourceRecords {
       (each) => each && addresses.includes(each.ip),
     );
     const text = sourceText({ spans: addresses.flatMap((ip) => spanOf(ip) ?? []), lease });
-    const result = withSource(conditions, text, MAX_MESSAGE_LENGTH);
+    const result = addSource(conditions, text);
     this.#cache.set(conditions, { version, lease: confirmed, result });
     return result;
   }
+}
+
+function addSource(conditions: ConditionChanges, text: string): ConditionChanges {
+  const allocated = conditions[ALLOCATED];
+  if (text === '' || allocated?.status !== 'True') return conditions;
+  const message = withSource(allocated.message, text, MAX_MESSAGE_LENGTH);
+  return { ...conditions, [ALLOCATED]: { ...allocated, message } };
 }

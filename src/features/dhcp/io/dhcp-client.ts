@@ -2,7 +2,7 @@
 
 import { DROP_OTHER_HOST, type FrameProtocol, FrameSockets } from '../../../iface/io/frame-sockets.ts';
 import type { IfIndex } from '../../../iface/types.ts';
-import type { RecordedLease } from '../../../ipam/source-record.ts';
+import type { RecordedLease } from '../../../lib/allocated-message.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Mac } from '../../../lib/mac.ts';

@@ -10,7 +10,7 @@ import {
   type LeaseRequest,
   stepLease,
 } from '../../../../src/features/dhcp/lease.ts';
-import type { RecordedLease } from '../../../../src/ipam/source-record.ts';
+import type { RecordedLease } from '../../../../src/lib/allocated-message.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { after, type Instant, instant } from '../../../../src/lib/time.ts';
