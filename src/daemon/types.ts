@@ -9,6 +9,7 @@ import type { CertificateStatus } from '../kube/io/credentials/tls-material.ts';
 import type { ReflectorStatus } from '../kube/types.ts';
 import type { DamperStatus } from '../lib/flap-damper.ts';
 import type { Family, Ip } from '../lib/ip.ts';
+import type { PortShortlist } from '../lib/listening-ports.ts';
 
 /** The version of these JSON documents. Increases when a documented field changes its meaning or is removed. */
 export const STATUS_VERSION = 1;
@@ -795,6 +796,8 @@ export type AddressExplanation = {
   readonly ring?: RingStatus;
   /** The hosts that share the connections of an active-active VIP. Absent if `spread` is off for it. */
   readonly sharing?: SpreadStatus;
+  /** This host's listening ports that the port filter blocks at the VIP. Absent if there are none. */
+  readonly blockedPorts?: PortShortlist;
   /** Which host serves the client that `?from=` names. Absent if the request names no client IP of the VIP's family. */
   readonly client?: readonly ClientStatus[];
 };

@@ -26,6 +26,7 @@ import { asStatusDocument, fetchConfig, fetchStatus } from '../control-client.ts
 import { renderConfig } from '../render/render-config.ts';
 import { jsonText } from '../render/text.ts';
 import { diagnoseApiServer } from './api-server.ts';
+import { diagnoseBlockedPorts } from './blocked-ports.ts';
 import { configError, diagnoseConfiguration } from './configuration.ts';
 import {
   type Diagnosis,
@@ -42,7 +43,7 @@ import { diagnoseHost, type FreeSpace } from './host.ts';
 import { diagnoseMembers } from './members.ts';
 import { diagnoseNodes } from './nodes.ts';
 import { diagnoseOthers, hasRoutingDaemon, portConflictFinding } from './others.ts';
-import { diagnoseOwnVips, TRAFFIC_TITLE, testOwnVips } from './own-vips.ts';
+import { diagnoseOwnVips, explainOwnVips, TRAFFIC_TITLE, testOwnVips } from './own-vips.ts';
 import { tracePath } from './path.ts';
 import { listeners, ownerOf, type Program, runningPrograms } from './processes.ts';
 import { probeMembers } from './reach.ts';
@@ -175,7 +176,9 @@ async function diagnoseWithConfig(
   // Checks with a timeout must not overlap work that blocks the event loop, such as parsing a large routing table or running a program.
   const observed = await observeHost(config);
   const cilium = await readCiliumSettings(observed);
-  const [access, memberProbes, vipProbes, vipTests, kubeProxy] = await Promise.all([
+  const explaining = Promise.resolve(status === undefined ? [] : explainOwnVips(socket, status));
+  const [ownVips, access, memberProbes, vipProbes, vipTests, kubeProxy] = await Promise.all([
+    explaining,
     checkAccess({
       config: config.kubernetes,
       node: config.host.node,
@@ -187,7 +190,7 @@ async function diagnoseWithConfig(
     }),
     probeMembers(status?.election?.members ?? []),
     status === undefined ? [] : probeVips(socket, vipsToProbe(status)),
-    status === undefined ? [] : testOwnVips(socket, status),
+    status === undefined ? [] : explaining.then((vips) => testOwnVips(socket, status, vips)),
     sources.kubeProxyMode(),
   ]);
   // Suppress the warning that routed VIPs are not advertised. The daemon reports that itself, and knows the other hosts' routes.
@@ -242,6 +245,7 @@ async function diagnoseWithConfig(
     ),
     fromDaemon('Wire', () => diagnoseWire(vipProbes, observedHost?.host.hasIpvs === true)),
     ...(isolationCause === undefined ? diagnoseOwnVips(vipTests) : []),
+    ...diagnoseBlockedPorts(ownVips.flatMap(({ explanation }) => explanation.addresses)),
     ...(returnPath === undefined ? [] : [fromDaemon(RETURN_PATH_TITLE, () => returnPath)]),
     ...(routers === undefined ? [] : [routers]),
   ];

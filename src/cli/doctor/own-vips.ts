@@ -36,14 +36,32 @@ type VipTest = {
   readonly findings: readonly Finding[];
 };
 
-/** Tries a few of the VIPs that this host holds for Services with a TCP port and a ready endpoint. */
-export async function testOwnVips(
+type ExplainedVip = { readonly ip: Ip; readonly explanation: Explanation };
+
+/** Asks the daemon about a few of the VIPs that this host holds for Services. */
+export async function explainOwnVips(
   socket: string,
   status: StatusDocument,
+): Promise<readonly ExplainedVip[]> {
+  const explainVip = async (ip: Ip) => {
+    try {
+      return [{ ip, explanation: await fetchExplanation(socket, ip) }];
+    } catch (error) {
+      if (!(error instanceof LbdError)) throw error;
+      return [];
+    }
+  };
+  return (await Promise.all(candidatesOf(status).map(explainVip))).flat();
+}
+
+/** Tries a few of those `vips` whose Services have a TCP port and a ready endpoint. */
+export function testOwnVips(
+  socket: string,
+  status: StatusDocument,
+  vips: readonly ExplainedVip[],
   connect = connectOnce,
 ): Promise<readonly VipTest[]> {
-  const candidates = await Promise.all(candidatesOf(status).map((ip) => describeVip(socket, ip)));
-  const tried = candidates.flat().slice(0, MAX_VIPS_TRIED);
+  const tried = vips.flatMap(describeVip).slice(0, MAX_VIPS_TRIED);
   return Promise.all(
     tried.map(async (vip): Promise<VipTest> => {
       const ports = await testPorts(vip, await probeThroughHosts(socket, vip), connect);
@@ -93,20 +111,12 @@ function candidatesOf({ addresses, services }: StatusDocument): readonly Ip[] {
 }
 
 /** The VIP with those of its Services that should accept a TCP connection. Empty if there are none. */
-async function describeVip(socket: string, ip: Ip) {
-  try {
-    const { services: all, addresses, proxy } = await fetchExplanation(socket, ip);
-    const services = all.filter(
-      ({ traffic }) =>
-        traffic !== undefined &&
-        traffic.ready > 0 &&
-        traffic.ports.some(({ protocol }) => protocol === 'TCP'),
-    );
-    return services.length === 0 ? [] : [{ ...addresses[0], ip, services, proxy }];
-  } catch (error) {
-    if (!(error instanceof LbdError)) throw error;
-    return [];
-  }
+function describeVip({ ip, explanation: { services: all, addresses, proxy } }: ExplainedVip) {
+  const services = all.filter(
+    ({ traffic }) =>
+      traffic !== undefined && traffic.ready > 0 && traffic.ports.some(({ protocol }) => protocol === 'TCP'),
+  );
+  return services.length === 0 ? [] : [{ ...addresses[0], ip, services, proxy }];
 }
 
 /** Whether a failed connection from this host is no evidence that the Service is broken. */

@@ -9,6 +9,7 @@ import type { Ip } from '../../lib/ip.ts';
 import { summarizeNames } from '../../lib/text/list-names.ts';
 import { asStatusDocument, fetchExplanation, fetchStatus } from '../control-client.ts';
 import { formatAge, plural } from '../render/text.ts';
+import { diagnoseBlockedPorts } from './blocked-ports.ts';
 import { ciliumDeviceFindings } from './cilium-device.ts';
 import {
   type Diagnosis,
@@ -39,6 +40,10 @@ export async function tracePath(socket: string, subject: string): Promise<readon
     const remedy = isRefusal ? 'kubectl get services -A' : 'lbctl doctor';
     return withRemainingSkipped([sectionWith('Service', finding('error', errorText(error), remedy))], NO_VIP);
   }
+  return [...(await traceExplained(socket, explanation)), ...diagnoseBlockedPorts(explanation.addresses)];
+}
+
+async function traceExplained(socket: string, explanation: Explanation): Promise<readonly Diagnosis[]> {
   const address = addressToTrace(explanation);
   const [first] = explanation.services;
   // The status lists static VIPs (`[[address]]`) among the Services. Their names have no namespace.

@@ -27,12 +27,7 @@ export async function previewOf(
   { client, server }: { readonly client: Client; readonly server: string },
 ): Promise<readonly Section[]> {
   const ofType = (wanted: string) => resources.filter(({ type }) => type === wanted);
-  const text = [
-    renderTables('', tables),
-    ...renderTable('[kubernetes]', tables.host?.kubernetes).flat(),
-  ].join('\n');
-  const subnets = likelySubnets(ofType('Node'));
-  const parsed = parseConfig(text, 'import', { hostName: 'host', hostSubnets: () => subnets });
+  const parsed = parseImported(tables, resources);
   if (!parsed.ok)
     return [
       { title: 'Services', remarks: parsed.error.map(({ key, message }) => unseen(`${key}: ${message}`)) },
@@ -56,6 +51,16 @@ export async function previewOf(
       ],
     },
   ];
+}
+
+/** Parses the imported tables as a configuration of their own. */
+export function parseImported(tables: Tables, resources: readonly Resource[]) {
+  const text = [
+    renderTables('', tables),
+    ...renderTable('[kubernetes]', tables.host?.kubernetes).flat(),
+  ].join('\n');
+  const subnets = likelySubnets(resources.filter(({ type }) => type === 'Node'));
+  return parseConfig(text, 'import', { hostName: 'host', hostSubnets: () => subnets });
 }
 
 /** Returns one remark for each VIP that a Service keeps, grouped by what it says. */

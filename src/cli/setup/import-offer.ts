@@ -1,21 +1,24 @@
 /** The part of `lbctl setup` that notices another load balancer in the cluster, and offers to import its configuration. */
 
 import type { Config } from '../../config/types.ts';
-import { PROJECT_NAMES } from '../../lib/compat.ts';
+import { DIALECTS, PROJECT_NAMES } from '../../lib/compat.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { ok } from '../../lib/result.ts';
+import { listeningSockets } from '../../sys/sockets/listening-sockets.ts';
+import { socketsOf } from '../../sys/sockets/socket-queries.ts';
 import { renderReport } from '../check/check-report.ts';
 import type { CliIo } from '../cli-io.ts';
 import { projectsWithPools, readCluster } from '../import/cluster.ts';
 import { convert, refuseMistakes, renderWarnings } from '../import/import.ts';
 import { COMPETITION_TEXT, competesWithLbd, isKubeVip } from '../import/kube-vip-programs.ts';
-import { HOSTS_TITLE, previewOf } from '../import/preview.ts';
+import { HOSTS_TITLE, parseImported, previewOf } from '../import/preview.ts';
 import { PROJECTS, type ProjectName } from '../import/projects.ts';
 import { renderTable, renderTables } from '../import/toml.ts';
 import { ImportWarnings, titleOf } from '../import/warnings.ts';
 import { containersOf } from '../import/workloads.ts';
 import { printable } from '../render/text.ts';
 import type { AdminApi } from './access.ts';
+import { describeBlockedPorts } from './blocked-ports.ts';
 import { invalidAnswer, parseYesOrNo, type Questions } from './questions.ts';
 
 export const MIGRATION_GUIDE = '/usr/share/doc/lbd/migrating.md';
@@ -123,7 +126,15 @@ async function showImport(
   const preview = (await previewOf({ ...tables, host }, resources, api)).filter(
     ({ title }) => title !== HOSTS_TITLE,
   );
-  io.out(`\n${renderReport(preview)}\n`);
+  const imported = DIALECTS[name].addsVipsToNics && parseImported({ ...tables, host }, resources);
+  const blocked = imported?.ok
+    ? await describeBlockedPorts(
+        { ...config, pools: imported.value.config.pools },
+        resources,
+        listeningSockets(socketsOf),
+      )
+    : [];
+  io.out(`\n${renderReport([...preview, ...blocked])}\n`);
   if (notes.length > 0) io.out(`${renderWarnings(notes)}\n`);
   const blocks = [
     renderTables(PROJECT_NAMES[name], tables),

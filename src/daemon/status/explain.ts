@@ -70,7 +70,7 @@ export type ExplainSources = {
 export type ServiceDetails = Pick<Explanation['services'][number], 'deadNodes' | 'silentPods' | 'egress'>;
 export type AddressDetails = Pick<
   AddressExplanation,
-  'lastMove' | 'dampers' | 'formerHost' | 'onMove' | 'ring' | 'sharing' | 'client'
+  'lastMove' | 'dampers' | 'formerHost' | 'onMove' | 'ring' | 'sharing' | 'client' | 'blockedPorts'
 >;
 
 /** The client IP and port given to `lbctl explain --from`, which asks which host serves that client. */

@@ -1,9 +1,12 @@
 import type { Feature, FeatureHost } from '../../daemon/controllers/feature.ts';
 import type { NodeName } from '../../kube/types.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
+import { listeningSockets } from '../../sys/sockets/listening-sockets.ts';
+import { socketsOf } from '../../sys/sockets/socket-queries.ts';
 import { CiliumBackends } from './io/cilium-backends.ts';
 import { FilterDriver } from './io/filter-driver.ts';
 import { PortFilter } from './io/port-filter.ts';
+import { blockedPortsAt } from './vip-ports.ts';
 
 /**
  * `[firewall] service_ports_only`: blocks the host's own ports, such as SSH, on the VIPs of Services. On a NIC that the host needs only
@@ -19,6 +22,11 @@ export function servicePortsOnlyFeature(core: FeatureHost): Feature {
     controllers: [backends, filter],
     start: () => filter.start(),
     status: () => ({ portFilterError: filter.rejection }),
+    explainAddress(ip) {
+      const vip = filter.filterOf(ip);
+      const blockedPorts = vip && blockedPortsAt(ip, vip, listeningSockets(socketsOf));
+      return blockedPorts === undefined ? {} : { blockedPorts };
+    },
   };
 }
 

@@ -7,6 +7,12 @@ import { isIgnoredByKubeProxy } from '../../kube/proxy-labels.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { isSameList } from '../../lib/comparison.ts';
 import type { Ip } from '../../lib/ip.ts';
+import {
+  type ListeningSocket,
+  type PortShortlist,
+  portsReachableAt,
+  shortlistOf,
+} from '../../lib/listening-ports.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../sys/constants.ts';
 
@@ -64,6 +70,21 @@ export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, Filtere
     );
   });
   return filtered;
+}
+
+/** The host's listening ports that the filter keeps clients of the VIP from reaching; undefined if there are none. */
+export function blockedPortsAt(
+  ip: Ip,
+  { ports }: VipFilter,
+  sockets: readonly ListeningSocket[],
+): PortShortlist | undefined {
+  if (ports === 'all') return undefined;
+  // Without a list, the filter drops all that the Service proxy has left for the host.
+  const open = ports === 'unlisted' ? [] : ports;
+  const blocked = portsReachableAt([ip], sockets).filter(
+    ({ protocol, port }) => !open.some((each) => each.port === port && each.protocol === PROTOCOLS[protocol]),
+  );
+  return blocked.length === 0 ? undefined : shortlistOf(blocked);
 }
 
 /** Leaves out the Services that no proxy serves. Their ports would lead to a host process, or to another Service's NodePort. */

@@ -26,6 +26,8 @@ export type SocketRow = {
   readonly inode: number;
   /** The cgroup of the process that created the socket. */
   readonly cgroupId?: number;
+  /** An IPv6 socket without a connection has IPV6_V6ONLY, so it gets no IPv4 traffic. */
+  readonly isV6Only?: true;
   /** The data that a TCP connection has sent, including retransmissions. */
   readonly sent?: { readonly bytes: number; readonly segments: number };
   /** How many segments with data a TCP connection has received. */
@@ -47,6 +49,7 @@ const INET_DIAG_BC_JMP = 1;
 const INET_DIAG_BC_S_COND = 7;
 const INET_DIAG_BC_D_COND = 8;
 const INET_DIAG_INFO = 2;
+const INET_DIAG_SKV6ONLY = 11;
 const INET_DIAG_CGROUP_ID = 21;
 /** Offsets in struct tcp_info. */
 const TCPI_DATA_SEGS_IN = 152;
@@ -219,7 +222,9 @@ function decodeRow(bytes: Uint8Array): readonly SocketRow[] {
   ];
 }
 
-function decodeAttributes(bytes: Uint8Array): Pick<SocketRow, 'cgroupId' | 'sent' | 'receivedSegments'> {
+function decodeAttributes(
+  bytes: Uint8Array,
+): Pick<SocketRow, 'cgroupId' | 'isV6Only' | 'sent' | 'receivedSegments'> {
   const values = new Map<number, Uint8Array>();
   for (let at = 0; at < bytes.length;) {
     const header = new ByteReader(bytes.subarray(at));
@@ -233,6 +238,7 @@ function decodeAttributes(bytes: Uint8Array): Pick<SocketRow, 'cgroupId' | 'sent
   const [cgroup, info] = [values.get(INET_DIAG_CGROUP_ID), values.get(INET_DIAG_INFO)];
   return {
     ...(cgroup && { cgroupId: u64(cgroup, 0) }),
+    ...(values.get(INET_DIAG_SKV6ONLY)?.[0] === 1 && { isV6Only: true }),
     ...(info && {
       sent: { bytes: u64(info, TCPI_BYTES_SENT), segments: u32(info, TCPI_DATA_SEGS_OUT) },
       receivedSegments: u32(info, TCPI_DATA_SEGS_IN),

@@ -17,6 +17,15 @@ const SSHD = `require('node:http').createServer((_, answer) => answer.end('sshd'
 /** lbd detects kube-proxy by its metrics. */
 const METRICS = `require('node:http').createServer((_, answer) => answer.end('kubeproxy_sync_proxy_rules_last_timestamp_seconds 1'))
   .listen(10249, '127.0.0.1', () => console.log('listening'))`;
+/** A hostNetwork pod. Its Service lists only port 80. */
+const POD = `const serve = (options) => new Promise((resolve) => require('node:http').createServer((_, answer) => answer.end()).listen(options, resolve));
+  Promise.all([
+    serve({ port: 80 }),
+    serve({ port: 8443 }),
+    serve({ port: 8444, host: '127.0.0.1' }),
+    serve({ port: 8446, host: '::', ipv6Only: true }),
+    new Promise((resolve) => require('node:dgram').createSocket('udp4').bind(5140, resolve)),
+  ]).then(() => console.log('listening'))`;
 const CACHE = '/var/lib/lbd/services.json';
 
 async function answers(client: LabHost, ip: string, port: number, withinS: number): Promise<boolean> {
@@ -106,6 +115,50 @@ test("the host's ports are closed at the VIPs of Services, unless service_ports_
     mayFail: true,
   });
   assert.match(stdout, /reachable .*VIPs .*22\/tcp \(SSH\)/);
+});
+
+test('explain and doctor name the listening ports that are blocked at a VIP', {
+  skip: SKIP,
+}, async (context) => {
+  const cluster = await Cluster.start({ hosts: 1, pool: [...POOL, 'fd77::200-fd77::220'] });
+  context.after(() => cluster.close());
+  const host = cluster.lab.host('h1');
+  const nodes = await Nodes.start([host]);
+  await (await host.spawn([process.execPath, '-e', POD])).waitForLine(/listening/);
+  await cluster.startAll();
+  const v4 = await cluster.serve({ name: 'v4' });
+  const v6 = await cluster.serve({ name: 'v6', spec: { ipFamilies: ['IPv6'] } });
+  await nodes.serve({ [v4.ip]: 'Cluster', [v6.ip]: 'Cluster' });
+  const lbctl = async (...args: string[]) =>
+    (await host.run([...lbdCommand('lbctl', BINARY), ...args], { mayFail: true })).stdout;
+  const podPortsIn = (text: string) => text.match(/\b(?:80|844\d|5140)\/(?:tcp|udp)/g)?.join(' ');
+  const untilListed = (element: string, family = 'ip') =>
+    waitFor(async () => (await listed(host, `table ${family} lbd-ports`)).includes(element), {
+      describe: element,
+    });
+  const reaches = (port: number) => answers(cluster.client, v4.ip, port, TIMEOUT_MS / 1_000);
+
+  await untilListed(v4.ip);
+  await untilListed(v6.ip, 'ip6');
+  assert.ok(await reaches(80));
+  assert.ok(!(await answers(cluster.client, v4.ip, 8443, 0.3)));
+  assert.equal(podPortsIn(await lbctl('explain', 'v4')), '5140/udp 8443/tcp');
+  assert.equal(podPortsIn(await lbctl('explain', 'v6')), '8443/tcp 8446/tcp');
+  for (const [subject, expected] of [
+    [['v4'], '5140/udp 8443/tcp'],
+    [[], '5140/udp 8443/tcp 8443/tcp 8446/tcp'],
+  ] as const) {
+    const { sections } = JSON.parse(await lbctl('doctor', ...subject, '--json'));
+    const section = sections.find(({ title }: { title: string }) => title === 'Port filter');
+    assert.deepEqual([section.state, podPortsIn(section.summary)], ['ok', expected]);
+  }
+
+  await cluster.lab.api.patchService('v4', {
+    spec: { ports: [80, 8443].map((port) => ({ name: `p${port}`, port })) },
+  });
+  await untilListed(`${v4.ip} . tcp . 8443`);
+  assert.ok(await reaches(8443));
+  assert.equal(podPortsIn(await lbctl('explain', 'v4')), '5140/udp');
 });
 
 test('a VIP is not filtered while another program has it on the NIC, as kube-vip has a control plane VIP', {

@@ -126,7 +126,9 @@ describe('lbctl setup beside MetalLB', { skip: SKIP }, () => {
   });
 });
 
-test('lbctl setup keeps the port filter on after an import from kube-vip', { skip: SKIP }, async () => {
+test('lbctl setup keeps the port filter on after an import from kube-vip, and lists the ports that it will block', {
+  skip: SKIP,
+}, async () => {
   await using lab = await createLab({ hosts: { h1: {} } });
   const args = ['--listen', '0.0.0.0:6443', '--certificate-host', lab.host('h1').ip];
   const server = await lab.startApiServer('h1', { args });
@@ -136,8 +138,18 @@ test('lbctl setup keeps the port filter on after an import from kube-vip', { ski
     metadata: { name: 'kubevip' },
     data: { 'cidr-global': '10.77.0.200/29' },
   });
+  await lab.api.createService({ name: 'web' });
+  await lab.api.expect(
+    'PATCH',
+    '/api/v1/namespaces/default/services/web/status',
+    {
+      status: { loadBalancer: { ingress: [{ ip: '10.77.0.201' }] } },
+    },
+    'application/merge-patch+json',
+  );
   const { code, stdout, stderr } = await h1.lbctl([...SETUP, '--dry-run', '--import', 'kube-vip']);
   assert.equal(code, 0, stderr);
   assert.match(stdout, /compat = \["kube-vip"\]/);
   assert.doesNotMatch(stdout, /^service_ports_only/m);
+  assert.match(stdout, /10\.77\.0\.201:\s[^.]*6443\/tcp/);
 });

@@ -5,9 +5,10 @@
 
 import type { AddressAvailability } from '../../../ipam/types.ts';
 import type { ServicePort } from '../../../kube/types.ts';
-import { BOTH_FAMILIES, familyOf, type Ip } from '../../../lib/ip.ts';
+import { familyOf, type Ip } from '../../../lib/ip.ts';
 import { NODE_PORTS } from '../../../lib/port-ranges.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
+import { listeningSockets } from '../../../sys/sockets/listening-sockets.ts';
 import type { isLocalPortOpen } from '../../../sys/sockets/port-probe.ts';
 import type { socketsOf } from '../../../sys/sockets/socket-queries.ts';
 
@@ -122,16 +123,10 @@ export class HostPorts {
   #readListeners(): ReadonlyMap<string, ReadonlySet<Ip>> {
     if (this.#listenersCache !== undefined) return this.#listenersCache;
     const listeners = new Map<string, Set<Ip>>();
-    for (const protocol of ['tcp', 'udp'] as const)
-      for (const family of BOTH_FAMILIES)
-        for (const { local, remote } of this.#options.sockets({ protocol, family, port: 'any' })) {
-          // A connected UDP socket is a client, not a listener.
-          if (remote.port !== 0) continue;
-          const key = `${protocol.toUpperCase()}/${local.port}`;
-          const ips = listeners.get(key);
-          if (ips === undefined) listeners.set(key, new Set([local.ip]));
-          else ips.add(local.ip);
-        }
+    for (const { protocol, port, ip } of listeningSockets(this.#options.sockets)) {
+      const key = `${protocol}/${port}`;
+      listeners.set(key, (listeners.get(key) ?? new Set<Ip>()).add(ip));
+    }
     this.#listenersCache = listeners;
     return listeners;
   }

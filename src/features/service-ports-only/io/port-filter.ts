@@ -25,7 +25,7 @@ import {
   presentVips,
   whyOpen,
 } from '../network-filters.ts';
-import { type FilteredVip, type FilterInput, filteredVips } from '../vip-ports.ts';
+import { type FilteredVip, type FilterInput, filteredVips, type VipFilter } from '../vip-ports.ts';
 import type { CiliumBackends } from './cilium-backends.ts';
 import { ARP_TABLE_ONLY, type FilterDriver } from './filter-driver.ts';
 
@@ -119,6 +119,11 @@ export class PortFilter implements Controller {
   /** Why the kernel has rejected the rules that filter ports. */
   get rejection(): string | undefined {
     return isFiltering(this.#tables.error) ? undefined : this.#tables.error;
+  }
+
+  /** The ports and NIC to which the kernel limits the VIP; undefined if it does not filter the VIP. */
+  filterOf(ip: Ip): VipFilter | undefined {
+    return this.rejection === undefined ? this.#filteredVips.get(ip) : undefined;
   }
 
   /** Whether only the default wants the filter. Status then does not warn while it is missing or stale. */

@@ -3,6 +3,7 @@ import { type TestContext, test } from 'node:test';
 import { diagnosesDocument, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
 import {
   diagnoseOwnVips,
+  explainOwnVips,
   MAX_CANDIDATES,
   MAX_VIPS_TRIED,
   testOwnVips,
@@ -78,7 +79,7 @@ async function diagnose(context: TestContext, cases: readonly Case[], proxy?: 'c
     })),
     addresses: all.map(({ vipIp, state = 'held' }) => ({ ip: vipIp, state }) as AddressStatus),
   });
-  const tests = await testOwnVips(socket, status, async (to, port) =>
+  const tests = await testOwnVips(socket, status, await explainOwnVips(socket, status), async (to, port) =>
     port === UNUSED_PORT.port
       ? REFUSED
       : (all.find(({ vipIp }) => vipIp === to)?.vip ?? all.find(({ podIp }) => podIp === to)?.pod),

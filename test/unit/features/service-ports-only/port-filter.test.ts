@@ -83,6 +83,19 @@ test('VIPs are filtered unless service_ports_only is false', async (t) => {
   }
 });
 
+test('a VIP has a filter to explain only if the filter is on, and the kernel has accepted it', async (t) => {
+  for (const [key, refusal, expected] of [
+    [true, undefined, []],
+    [false, undefined, undefined],
+    [true, 'ENOENT', undefined],
+  ] as const) {
+    const { filter, world, plan } = start(t, key);
+    world.refusal = refusal;
+    await plan(VIP);
+    assert.deepEqual(filter.filterOf(VIP as Ip)?.ports, expected);
+  }
+});
+
 test('a plan causes an update only if the VIPs, the Services or the state of their list have changed', async (t) => {
   assert.ok(WEB);
   const { filter, services, world } = start(t, undefined);
