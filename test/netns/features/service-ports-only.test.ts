@@ -153,6 +153,9 @@ test('explain and doctor name the listening ports that are blocked at a VIP', {
     assert.deepEqual([section.state, podPortsIn(section.summary)], ['ok', expected]);
   }
 
+  const doctor = await host.run([...lbdCommand('lbctl', BINARY), 'doctor'], { mayFail: true });
+  assert.equal(doctor.code, 0, doctor.stdout);
+
   await cluster.lab.api.patchService('v4', {
     spec: { ports: [80, 8443].map((port) => ({ name: `p${port}`, port })) },
   });

@@ -55,7 +55,7 @@ test("a grant can be parsed back from its message, with exactly the Service's po
     fc.property(fc.array(port), fc.string({ unit: anyCharacter }), port, (ports, key, asked) => {
       const written = grant(ports, key);
       const message = `${allocatedMessage([VIP], written)}; a reason [ports TCP/1-65535]`;
-      assert.equal(sharingRecordIn({ status: 'True', reason: 'Allocated', message }), written);
+      assert.equal(sharingRecordIn(conditionWith(message)), written);
       const has = ports.some((each) => each.port === asked.port && each.protocol === asked.protocol);
       assert.equal(recordedPorts(written)(asked), has);
     }),
@@ -64,7 +64,7 @@ test("a grant can be parsed back from its message, with exactly the Service's po
 
 test('text that a Service injects into the reason is not parsed as a grant', () => {
   const message = `${allocatedMessage([VIP], undefined)}; lbd.io/pool names "x [ports TCP/443]"`;
-  assert.equal(sharingRecordIn({ status: 'True', reason: 'UnknownPool', message }), undefined);
+  assert.equal(sharingRecordIn(conditionWith(message)), undefined);
 });
 
 test('ports beyond the limit of a grant are unknown', () => {
