@@ -43,7 +43,27 @@ You can filter the journal by these fields. An entry can have several values for
 Lines that journald could not accept immediately, and those that lbd logs while it stops, have only \`PRIORITY\`. When stderr is not connected
 to journald, as in a terminal or a container, lbd logs to stderr.
 
-## Repeated warnings and resolved problems
+## Problems
+
+A lasting fault has no event of its own. lbd logs each [problem](problems.md) of \`lbctl status\`, whether or not anybody asks for the status:
+
+\`\`\`
+eth0 lost its default route via 10.0.0.1: this host cannot reply to clients behind that router (default-route-lost)
+resolved: eth0 lost its default route via 10.0.0.1: this host cannot reply to clients behind that router (default-route-lost)
+\`\`\`
+
+| Event | When | Fields besides \`code\`, \`text\` and \`subjects\` |
+|---|---|---|
+| \`problem.began\` | The problem appears. The level is its severity, or \`info\` if it is a symptom of another problem | \`remedy\` |
+| \`problem.changed\` | It has a new cause | \`remedy\` |
+| \`problem.ended\` | It is gone | \`forMs\`, and \`replacedBy\` if another problem has taken its place |
+
+Most lines follow within a second, but a problem that only time brings about can take 10 s, and one of a Service or VIP takes 2 to 30 s,
+depending on the size of the cluster. Some problems also occur for a moment during restarts and failovers. These are logged only if
+they last, as the [list of codes](problems.md) says. Of many problems of one kind, lbd logs the first hundred and counts the rest.
+A stop of lbd logs no ends, and the next start logs again the problems that remain.
+
+## Repeated warnings
 
 - When a warning or error repeats with only its numbers changing, lbd logs the first five lines, then one summary per minute with
   \`repeats\` and \`repeatsWithinMs\`. Durations in a summary are the longest of that minute. A recovery event, such as \`bgp.session.up\`,
@@ -58,8 +78,6 @@ to journald, as in a terminal or a container, lbd logs to stderr.
 - A failover is logged in full. When a host dies or is isolated, or this host loses a VIP, lbd first logs the last of each of these lines
   from the past 10 s, with the delay in \`agoMs\`. From a delay of 1 s, such a line has \`isDelayed\` and begins with "earlier".
   A VIP that moves after a suspicion does the same, but without the pauses.
-- When a problem clears from \`lbctl status\`, lbd logs \`problem.ended\` with its [\`code\`](problems.md). lbd checks 2 s after a warning, then
-  at least once a minute while problems remain. It does not log the end of a problem that began and cleared between two checks.
 - If the host was paused for 0.5 s or more in the last 10 s, warnings about missing responses include \`pausedMs\`. Check the host's load
   before you investigate the network.
 - While lbd restarts on another host, \`gossip.verdict\` and \`gossip.suspected\` are logged at level \`info\`. If that host does not return,

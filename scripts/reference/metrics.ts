@@ -46,7 +46,7 @@ Depending on your network, you may want to add these alerts:
 const METRICS = `
 ## Metrics
 
-Values are read at scrape time, from the same state as \`lbctl status\`. Only \`lbd_problems\` can lag: by a second, or by a few seconds with
+Values are read at scrape time, from the same state as \`lbctl status\`. Only the problems can lag: by a second, or by a few seconds with
 thousands of VIPs. Counters reset when lbd restarts. The BGP metrics require \`[bgp]\`, and all sections after them require \`[gossip]\`.`;
 
 /** docs/reference/metrics.md */
@@ -70,7 +70,8 @@ function alertRow({ alert, for: wait = '', labels, annotations }: (typeof RULES)
   const { description, help } = annotations;
   const code = help?.split('#')[1];
   assert.ok(description !== undefined && code !== undefined, `${alert} needs a description and help`);
-  return `| \`${alert}\` | ${labels['severity']} | ${wait} | ${description} | [${code}](problems.md#${code}) |`;
+  const link = code.startsWith('{{') ? '[its code](problems.md)' : `[${code}](problems.md#${code})`;
+  return `| \`${alert}\` | ${labels['severity']} | ${wait} | ${description} | ${link} |`;
 }
 
 function metricRow({ name, type, help, samples: [sample] }: Metric): string {

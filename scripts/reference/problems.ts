@@ -5,7 +5,8 @@ const INTRODUCTION = `# Problem codes
 
 \`lbctl status\` lists a host's problems, most urgent first. On a terminal, each problem ends with its code, such as \`[nic-down]\`, and is
 usually followed by a command to run. In JSON output these are the fields \`code\` and \`remedy\`. \`subjects\` names the host, NIC, VIP or other
-objects concerned, and \`omitted\` counts further problems of a truncated list. Codes are stable, and [alerts](metrics.md#alerts) link to them.
+objects concerned, and \`omitted\` counts further problems of a truncated list. Codes are stable. The [log](log-events.md#problems) and the metric
+\`lbd_problems_by_code\` have them too, and [alerts](metrics.md#alerts) link to them.
 Messages may change between versions, and so may \`args\`, the values in a message.
 To start from a symptom instead, see [Troubleshooting](../troubleshooting.md).
 
@@ -67,7 +68,7 @@ export function problemsPage(): string {
   return [INTRODUCTION, ...chapters, NOT_STARTING].join('\n');
 }
 
-function section(code: string, { severity, text, meaning, action, remedy }: ProblemKind): string {
+function section(code: string, { severity, text, meaning, action, remedy, logsAfterS }: ProblemKind): string {
   const lines =
     typeof text === 'string'
       ? samples(code, text)
@@ -75,7 +76,7 @@ function section(code: string, { severity, text, meaning, action, remedy }: Prob
   return [
     `### ${code}`,
     ...lines.map((line) => `> ${withPlaceholders(line)}`),
-    `**${severity === 'error' ? 'Error' : 'Warning'}.** ${meaning}`,
+    `**${severity === 'error' ? 'Error' : 'Warning'}${logsAfterS ? `, logged after ${logsAfterS} s` : ''}.** ${meaning}`,
     action,
     `\`\`\`sh\n${withPlaceholders(remedy)}\n\`\`\`\n`,
   ].join('\n\n');

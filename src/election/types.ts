@@ -121,6 +121,9 @@ export type MemberFailure = {
   readonly lifetimeEndsAt: Instant;
 };
 
+/** The reasons to reject gossip which show that the sender is an lbd with other settings, and that the packet is not merely invalid. */
+export const MISMATCHES = ['version', 'malformed-version', 'sealing', 'label', 'key', 'source'] as const;
+
 /** A gossip key mismatch between live hosts. `refuses-key`: the member rejects our key. `refused`: we reject the member's. */
 export type KeyMismatch = 'refuses-key' | 'refused';
 

@@ -174,6 +174,8 @@ export type LeaseEffect =
     }
   /** This host acquired or lost the Lease. */
   | { readonly kind: 'notify' }
+  /** A request has failed with a new error. */
+  | { readonly kind: 'status-changed' }
   | {
       readonly kind: 'log';
       readonly level: 'info' | 'warn';
@@ -424,9 +426,7 @@ function onFailed(
       error,
       phase: { kind: 'waiting', until: after(now, delayMs) },
     },
-    effects: isNewError
-      ? [{ kind: 'log', level: 'warn', event: 'kube.allocator.failed', fields: { error } }]
-      : [],
+    effects: isNewError ? [{ kind: 'status-changed' }] : [],
   };
 }
 

@@ -84,7 +84,7 @@ export async function runPlan(
 /** Judges the warnings of the Service probe that are not in `judged`, and adds them. */
 function falseAlarmsIn({ model, machines }: World, judged: Set<string>): readonly Complaint[] {
   const timeOf = ({ time }: LogLine) => performance.now() - (Date.now() - Date.parse(String(time)));
-  const warnings = machines.flatMap(({ logLines }) => probeWarningsIn(logLines));
+  const warnings = machines.flatMap(({ logLines, name }) => probeWarningsIn(logLines, name));
   const fresh = warnings.filter((line) => !judged.has(JSON.stringify(line)));
   for (const line of fresh) judged.add(JSON.stringify(line));
   return fresh.flatMap((line) => judgeProbeWarning(model, line, timeOf(line)));

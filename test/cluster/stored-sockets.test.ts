@@ -77,7 +77,7 @@ describe('the descriptor store of the real systemd', { skip: SKIP }, () => {
       await until('the problem', loss),
       /^systemd stored only 0 of \d .*FileDescriptorStoreMax=0$/,
     );
-    await until('the warning', () => node.type('journalctl -u lbd | grep systemd.sockets-not-stored'));
+    await until('the warning', () => node.type('journalctl -u lbd | grep sockets-not-stored'));
   });
 
   test('the packaged limit raises no alarm', async () => {

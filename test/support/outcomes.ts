@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import type { ProblemCode } from '../../src/daemon/messages/problems/problem-codes.ts';
 import type { Explanation, Problem, StatusDocument, Subjects } from '../../src/daemon/types.ts';
 import type { LabApi } from './lab/lab-api.ts';
-import type { Lbd } from './lab/lab-lbd.ts';
+import type { Lbd, LogLine } from './lab/lab-lbd.ts';
 import { unixRequest } from './unix-http.ts';
 import { waitFor } from './wait.ts';
 
@@ -13,7 +13,7 @@ type ExpectedProblem = Subjects & { readonly detail?: RegExp };
 
 /** Finds a problem with this code and at least these subjects. */
 export function findProblem(
-  { problems }: StatusDocument,
+  { problems }: Pick<StatusDocument, 'problems'>,
   code: ProblemCode,
   { detail, ...subjects }: ExpectedProblem = {},
 ): Problem | undefined {
@@ -37,6 +37,17 @@ export function waitForProblem(
     },
     { describe: `the problem ${[code, ...Object.values(expected)].join(' ')} on ${lbd.host.name}` },
   );
+}
+
+/** Waits for the log line with which the problem begins. It does not ask for the status. */
+export function loggedProblem(lbd: Lbd, code: ProblemCode, expected: ExpectedProblem = {}): Promise<LogLine> {
+  const matches = (line: LogLine) =>
+    line.event === 'problem.began' && findProblem({ problems: [line as Problem] }, code, expected);
+  return waitFor(() => lbd.logs.find(matches), { describe: `${lbd.host.name} to log the problem ${code}` });
+}
+
+export function loggedEnd(lbd: Lbd, code: ProblemCode): Promise<LogLine> {
+  return lbd.waitForLog('problem.ended', { code });
 }
 
 export async function waitForNoProblem(lbd: Lbd, ...codes: readonly ProblemCode[]): Promise<void> {

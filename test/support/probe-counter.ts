@@ -1,13 +1,17 @@
-import type { EventName } from '../../src/lib/log/log-events.ts';
 import type { LabHost } from './lab/lab-host.ts';
 import type { LogLine } from './lab/lab-lbd.ts';
 
 /** The lines of `[metrics]` that `ProbeCounter` needs. */
 export const METRICS_LINES = ['listen = "127.0.0.1:7472"'];
-const WARNING: EventName = 'service.probe-failed';
 
-export function probeWarningsIn(lines: readonly LogLine[]): readonly LogLine[] {
-  return lines.filter(({ event }) => event === WARNING);
+/** The warnings of a host's log about its own failed probes, with the fields of the event that the last release has for them. */
+export function probeWarningsIn(lines: readonly LogLine[], member: string): readonly LogLine[] {
+  return lines.flatMap((line): readonly LogLine[] => {
+    if (line.event === 'service.probe-failed') return [line];
+    const { service, address: ip, host } = (line['subjects'] ?? {}) as Record<string, string>;
+    const isOwn = line.event === 'problem.began' && line['code'] === 'probe-failed' && host === member;
+    return isOwn ? [{ ...line, service, ip, member }] : [];
+  });
 }
 
 /** Adds up the Service probes of all lbd processes in a lab. A process takes its counter with it, so read it before it exits. */

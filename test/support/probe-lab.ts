@@ -102,8 +102,8 @@ export async function waitForWarning(
 
 /** The VIPs that the running daemons have ever warned about. */
 export function warnedVips(cluster: Cluster): readonly unknown[] {
-  const lines = cluster.hosts.flatMap((host) => cluster.lbd(host).logs);
-  return [...new Set(probeWarningsIn(lines).map(({ ip }) => ip))];
+  const lines = cluster.hosts.flatMap((host) => probeWarningsIn(cluster.lbd(host).logs, host.name));
+  return [...new Set(lines.map(({ ip }) => ip))];
 }
 
 /** Probes the VIP's first port from `from`. The result for each host is `all`, `some`, `none`, or why probes cannot tell. */

@@ -247,7 +247,7 @@ describe('on the kernel of Debian, lbd', { skip: SKIP }, () => {
       'lbctl status',
       /WARNING +the kernel's IPv4 neighbour table is full: this host cannot reach \d+ .*gc_thresh3 \(now 2\)/,
     );
-    await journalHas(machine, /neighbours\.full/);
+    await journalHas(machine, /neighbours-full/);
     assert.match(await machine.output('dmesg'), /arp_cache: neighbor table overflow/);
     await lab.api.createService({ name: 'late' });
     await holds(machine, '10.77.0.201');

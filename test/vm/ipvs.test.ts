@@ -237,7 +237,9 @@ describe('three nodes with kube-proxy in IPVS mode', { skip }, () => {
     });
     for (const node of [n2, n3])
       assert.deepEqual(
-        (await node.log()).filter((line) => line.event === 'spread.blocked' && line['owner'] !== n1.name),
+        (await node.log()).filter(
+          (line) => line.event === 'test-connection.failed' && line['member'] !== n1.name,
+        ),
         [],
       );
   });
@@ -314,7 +316,7 @@ describe('the Service probe with kube-proxy in IPVS mode', { skip }, () => {
       ...SLOWLY,
       describe: 'the VIP to move',
     });
-    await owner.logged('service.probe-failed');
+    await owner.logged('probe-failed');
     assert.notEqual(await ownerOf(PROBED), owner);
     // IPVS still sends a third of the connections to the pod of the broken node.
     await waitFor(() => cluster.ask(PROBED), { ...SLOWLY, describe: 'an answer' });

@@ -42,7 +42,6 @@ type RunningCheck = {
   weakCheckReason: string | undefined;
   /** The check has passed since lbd started, or this host already held the VIP at startup. */
   hasPassed: boolean;
-  hasLoggedFailure: boolean;
   gossipedState: AddressCheckState;
 };
 
@@ -118,6 +117,10 @@ export class AddressCheckController implements Controller {
     );
   }
 
+  hasPassed(name: string): boolean {
+    return this.#checks.get(name)?.hasPassed === true;
+  }
+
   /** Warns about server certificates that the VIP's clients reject, and about checks that pass without proving that the server is healthy. */
   problems(): readonly Problem[] {
     return [...this.#checks.values()].flatMap(({ address, certificate, state, weakCheckReason }) => {
@@ -188,7 +191,6 @@ export class AddressCheckController implements Controller {
       certificate: undefined,
       weakCheckReason: undefined,
       hasPassed: previous?.hasPassed ?? isHeld,
-      hasLoggedFailure: !isPassing,
       gossipedState: isPassing ? 'able' : 'unable',
     };
     this.#checks.set(name, running);
@@ -203,7 +205,7 @@ export class AddressCheckController implements Controller {
 
   /** Logs and gossips the health check's result if it has changed. Also makes sure that the timer fires by the check's next timeout. */
   #applyResult(running: RunningCheck): void {
-    const { state, gossipedState: previous, address } = running;
+    const { state, gossipedState: previous } = running;
     const { isPassing, advertised } = state;
     running.hasPassed ||= isPassing;
     const deadline = state.deadline();
@@ -217,23 +219,13 @@ export class AddressCheckController implements Controller {
     }
     if (advertised === previous) return;
     running.gossipedState = advertised;
-    if (advertised === 'able' ? running.hasLoggedFailure : !isPassing && !running.hasLoggedFailure) {
-      running.hasLoggedFailure = !isPassing;
-      const { name, ips, check } = address;
-      const fields = { name, check: check.text, addresses: ips };
-      if (isPassing) this.#options.logger.info(fields, 'check.passes');
-      else this.#options.logger.warn({ ...fields, reason: state.reason }, 'check.fails');
-    }
+    this.#options.logger.problemsChanged();
     this.#gossipStates();
   }
 
   #noteWeakness(running: RunningCheck, reason: string | undefined): void {
-    const wasWeak = running.weakCheckReason !== undefined;
+    if (reason !== running.weakCheckReason) this.#options.logger.problemsChanged();
     running.weakCheckReason = reason;
-    if (wasWeak === (reason !== undefined)) return;
-    const fields = { name: running.address.name, check: running.address.check.text };
-    if (reason === undefined) this.#options.logger.info(fields, 'check.restored');
-    else this.#options.logger.warn({ ...fields, reason }, 'check.weak');
   }
 
   #updateHeldCount({ address, state }: RunningCheck, now: Instant): void {

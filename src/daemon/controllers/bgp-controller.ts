@@ -218,7 +218,6 @@ export class BgpController implements Controller {
               }),
             delayMs: SAVE_DELAY_MS,
             logger,
-            event: 'bgp.state',
           });
   }
 
@@ -708,7 +707,7 @@ function readRestartState(path: string, logger: Logger): RestartState | undefine
     return restartState;
   } catch (error) {
     if (isAbsent(error)) return NO_RESTART_STATE;
-    logger.warn({ file: path, error: errorText(error) }, 'bgp.state.unreadable');
+    logger.warn({ file: path, error: errorText(error) }, 'state.ignored');
     return undefined;
   }
 }

@@ -129,12 +129,7 @@ export class KubeProxyHealthController {
   async #pollService(service: ServiceKey, port: number): Promise<void> {
     const response = await probeHealthPort(this.#kubeProxyIp ?? LOOPBACK, port);
     if (this.#checks.recordResult(service, port, response, bootTimeMs())) {
-      const { reason } = response;
-      const isReady = reason === undefined;
-      this.#options.logger[isReady ? 'info' : 'warn'](
-        { service, port, reason },
-        isReady ? 'kube-proxy.ready' : 'kube-proxy.not-ready',
-      );
+      this.#options.logger.problemsChanged();
       this.#scheduleOnChange();
     }
     this.#pollDueServices();

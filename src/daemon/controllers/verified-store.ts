@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util';
 import type { Logger } from '../../lib/log/logger.ts';
 import type { StoreUsage } from '../../sys/systemd-store.ts';
 import { type ProblemArguments, problem } from '../messages/problems/problem.ts';
@@ -21,7 +20,7 @@ export const RETRY_MS = 300_000;
 export class VerifiedStore implements DescriptorStore, Controller {
   readonly descriptors: ReadonlyMap<string, number>;
   readonly #store: DescriptorStore;
-  readonly #logger: Pick<Logger, 'warn'>;
+  readonly #logger: Pick<Logger, 'problemsChanged'>;
   readonly #queryUsage: (() => Promise<StoreUsage | undefined>) | undefined;
   /** The descriptors that systemd should have, by name. The value is undefined for one inherited from systemd, which needs no resending. */
   readonly #expectedDescriptors: Map<string, number | undefined>;
@@ -34,7 +33,7 @@ export class VerifiedStore implements DescriptorStore, Controller {
   constructor(
     store: DescriptorStore,
     queryUsage: (() => Promise<StoreUsage | undefined>) | undefined,
-    logger: Pick<Logger, 'warn'>,
+    logger: Pick<Logger, 'problemsChanged'>,
   ) {
     this.#store = store;
     this.#logger = logger;
@@ -94,9 +93,8 @@ export class VerifiedStore implements DescriptorStore, Controller {
     }
     // Sockets are missing. Resend them once before warning: the first message may have found systemd's queue full.
     if (!shouldResend) return this.#scheduleVerify(0, true);
-    const loss = this.#lossOf(usage);
-    if (loss && !isDeepStrictEqual(loss, this.#loss)) this.#logger.warn(loss, 'systemd.sockets-not-stored');
-    this.#loss = loss;
+    this.#loss = this.#lossOf(usage);
+    this.#logger.problemsChanged();
     this.#scheduleVerify(RETRY_MS, true);
   }
 

@@ -1,4 +1,4 @@
-import type { KeyMismatch } from '../../election/types.ts';
+import type { KeyMismatch, MISMATCHES } from '../../election/types.ts';
 import { DEPARTURE_TEXTS, departureOf, FAILURE_TEXTS } from '../../election/wire/failure.ts';
 import type { MemberFault, MemberStatus } from '../types.ts';
 
@@ -47,4 +47,4 @@ export const REJECTION_TEXTS: Readonly<Record<string, string>> = {
   label: 'has a different [gossip] label',
   key: 'uses a different gossip key: compare "lbctl keys list" on both hosts',
   source: 'is not listed in [gossip] allow',
-};
+} satisfies Record<(typeof MISMATCHES)[number], string>;

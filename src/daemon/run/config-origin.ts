@@ -58,10 +58,9 @@ export class ConfigOrigin {
     ];
   }
 
-  /** Records a rejected reload. Returns its errors, formatted and without the warnings. */
-  recordRejection(problems: readonly ConfigProblem[]): readonly string[] {
+  /** Records a rejected reload. */
+  recordRejection(problems: readonly ConfigProblem[]): void {
     this.#reloadProblems = problems.filter(({ severity }) => severity === 'error');
-    return this.#reloadProblems.map(formatProblem);
   }
 
   get isReloaded(): boolean {

@@ -80,6 +80,7 @@ export class Configuration {
     logger.configure(config.log);
     this.#publish(effective);
     logger.info({ digest: info.digest, restartNeededFor: waiting }, 'config.reloaded');
+    logger.problemsChanged();
   }
 
   #publish(config: Config): void {
@@ -87,8 +88,9 @@ export class Configuration {
     this.#options.changes.emit('config', this.#currentConfig);
   }
 
-  /** Keeps the running configuration, and logs why the one on disk was rejected. */
+  /** Keeps the running configuration, and reports why the one on disk was rejected. */
   refuse(problems: readonly ConfigProblem[]): void {
-    this.#options.logger.error({ problems: this.origin.recordRejection(problems) }, 'config.reload-refused');
+    this.origin.recordRejection(problems);
+    this.#options.logger.problemsChanged();
   }
 }

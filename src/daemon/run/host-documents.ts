@@ -83,6 +83,7 @@ import { trafficOf } from '../status/service-traffic.ts';
 import { checkProblems, explainStatics, staticStatuses, withoutStaticVips } from '../status/static-status.ts';
 import {
   countPending,
+  findHostProblems,
   findProblems,
   type ServiceStatusSources,
   serviceStatuses,
@@ -141,7 +142,10 @@ export type StatusSources = {
   readonly availabilityOf: (ip: Ip) => AddressAvailability;
   /** Returns undefined if gossip is not configured. */
   readonly gossip: () =>
-    | Pick<GossipController, 'status' | 'drainStatus' | 'metricValues' | 'election' | 'keyProblem'>
+    | Pick<
+        GossipController,
+        'status' | 'overview' | 'drainStatus' | 'metricValues' | 'election' | 'keyProblem'
+      >
     | undefined;
   readonly drain: Pick<HostDrain, 'isDraining' | 'problem'>;
   readonly layer2Driver: Pick<
@@ -166,7 +170,7 @@ export type StatusSources = {
   readonly sysctls: Pick<SysctlGuard, 'states'>;
   /** Counts the results of kube-proxy health checks; undefined if those are disabled. */
   readonly kubeProxyHealth: Pick<KubeProxyHealthController, 'counts'> | undefined;
-  readonly addressChecks: Pick<AddressCheckController, 'reason' | 'states'>;
+  readonly addressChecks: Pick<AddressCheckController, 'reason' | 'states' | 'hasPassed'>;
   readonly rtnetlink: Pick<Rtnetlink, 'counters'>;
   readonly wire: Pick<Wire, 'counters'>;
 };
@@ -222,18 +226,10 @@ export class StatusReporter {
   *status(): Steps<StatusDocument> {
     const addresses = this.addresses();
     if (addresses.length > BATCH_SIZE) yield;
-    const { origin, cluster, routedVips, vipModes, drain, features } = this.#daemon;
-    const { allocations, leftAlone, statusWrites, pools, vipPlan, unservedServices } =
-      this.#daemon.reconciler;
+    const { cluster, vipModes, features } = this.#daemon;
+    const { allocations, leftAlone, pools, vipPlan, unservedServices } = this.#daemon.reconciler;
     const { host, bgp: routing } = this.#daemon.config();
-    const now = bootTimeMs();
-    const uptimeMs = now - this.#startedAt;
-    const extraProblems = [
-      ...origin.warnings,
-      ...this.#daemon.controllers().flatMap((each) => each.problems?.() ?? []),
-    ];
-    const config = origin.status(extraProblems);
-    const kubernetes = cluster.status();
+    const uptimeMs = bootTimeMs() - this.#startedAt;
     const gossipStatus = this.#daemon.gossip()?.status();
     const election = gossipStatus && { ...gossipStatus, owners: features.owners(gossipStatus.owners) };
     const owners = election && new Map(election.owners.map((owner) => [owner.ip, owner]));
@@ -242,20 +238,14 @@ export class StatusReporter {
       this.#daemon.addressChecks.reason(name),
     );
     const services = new Map(cluster.services());
-    const link = routedVips.linkStatus();
-    const sysctls = this.#daemon.sysctls.states();
-    const bgp = routing && { peers: this.#daemon.bgp.peers(this.#locateSetting) };
     const conflictScanMs = this.#daemon.layer2Driver.scanPeriodMs();
     const poolStatuses = withFamilyCounts(pools, countsByPool(this.#poolSources()));
+    const ofHost = this.#hostProblemSources(vipLocationInputs, false);
+    const { config, kubernetes, virtual: link, sysctls } = ofHost;
+    const bgp = routing && { peers: ofHost.bgpPeers };
     const sources = {
-      nicProblems: this.#daemon.nicWatch.faultProblems(),
-      kubernetes,
-      awaitsServiceList:
-        cluster.hasKubeconfig && vipPlan?.areServicesListed !== true && uptimeMs >= STARTUP_GRACE_MS,
-      unwritten: statusWrites.failures(),
-      overwrittenServices: statusWrites.overwritten(),
+      ...ofHost,
       unservedServices,
-      nodeProblem: this.#nodeProblem(),
       requestOf: (name: string) => {
         const service = services.get(name as ServiceKey);
         return service && requestedAddresses(service, this.#daemon.config().kubernetes.compat);
@@ -265,25 +255,9 @@ export class StatusReporter {
         staticAddresses(this.#daemon.config().addresses),
       ),
       addresses,
-      virtual: link,
-      sysctls,
-      config,
-      hostName: host.name,
       election,
       hostAddressProblems: this.#daemon.hostAddresses.problems(allocations),
-      bgpProblems: [...bgpProblems(bgp?.peers ?? [], uptimeMs), ...unadvertisedProblems(vipPlan)],
-      isDrained: drain.isDraining,
-      otherProblems: [
-        ...checkProblems(
-          this.#daemon.config().addresses,
-          vipLocationInputs,
-          (name) => this.#daemon.addressChecks.reason(name),
-          this.#daemon.gossip()?.election,
-        ),
-        ...extraProblems,
-        ...features.problems((ip) => owners?.get(ip)?.owner),
-        ...prefixProblems(this.#daemon.prefixPool?.foreign ?? []),
-      ],
+      bgpProblems: [...ofHost.bgpProblems, ...unadvertisedProblems(vipPlan)],
     };
     yield;
     const statuses = [...staticEntries];
@@ -341,6 +315,73 @@ export class StatusReporter {
       ...migration,
       ...features.status(),
       problems,
+    };
+  }
+
+  /** The problems that need no look at every VIP or Service. This runs every few seconds, so it must be cheap while all is well. */
+  hostProblems(): readonly Problem[] {
+    const { layer2Driver, gossip } = this.#daemon;
+    const { all, held } = layer2Driver.counts();
+    const addresses = all === held ? [] : layer2Driver.statuses().filter(({ state }) => state !== 'held');
+    const election = gossip()?.election;
+    const owners = election && { get: (ip: Ip) => ownerStatus(election, ip, bootTimeMs()) };
+    const inputs = this.#vipLocationInputs(
+      lazyLookup(() => this.addresses()),
+      owners,
+    );
+    const stuck = addresses.filter(({ state }) => state === 'no-interface' || state === 'foreign');
+    const overview = gossip()?.overview();
+    return findHostProblems({
+      ...this.#hostProblemSources(inputs, true),
+      addresses,
+      unservedVips: unservedVips(
+        stuck.slice(0, BATCH_SIZE).map(({ ip }) => ip),
+        inputs,
+      ),
+      election: overview && { ...overview, owners: [] },
+    });
+  }
+
+  #hostProblemSources(inputs: ServiceStatusSources, includesUnowned: boolean) {
+    const { origin, cluster, routedVips, drain, features, addressChecks } = this.#daemon;
+    const { statusWrites, vipPlan } = this.#daemon.reconciler;
+    const { host, bgp: routing, addresses: configured } = this.#daemon.config();
+    const uptimeMs = bootTimeMs() - this.#startedAt;
+    const extraProblems = [
+      ...origin.warnings,
+      ...this.#daemon.controllers().flatMap((each) => each.problems?.() ?? []),
+    ];
+    const bgpPeers = routing ? this.#daemon.bgp.peers(this.#locateSetting) : [];
+    return {
+      nicProblems: this.#daemon.nicWatch.faultProblems(),
+      kubernetes: cluster.status(),
+      awaitsServiceList:
+        cluster.hasKubeconfig && vipPlan?.areServicesListed !== true && uptimeMs >= STARTUP_GRACE_MS,
+      unwritten: statusWrites.failures(),
+      overwrittenServices: statusWrites.overwritten(),
+      nodeProblem: this.#nodeProblem(),
+      virtual: routedVips.linkStatus(),
+      sysctls: this.#daemon.sysctls.states(),
+      config: origin.status(extraProblems),
+      hostName: host.name,
+      bgpPeers,
+      bgpProblems: bgpProblems(bgpPeers, uptimeMs),
+      isDrained: drain.isDraining,
+      otherProblems: [
+        ...checkProblems(
+          configured,
+          inputs,
+          (name) => addressChecks.reason(name),
+          this.#daemon.gossip()?.election,
+          {
+            hasPassed: (name) => addressChecks.hasPassed(name),
+            includesUnowned,
+          },
+        ),
+        ...extraProblems,
+        ...features.problems((ip) => inputs.owners?.get(ip)?.owner),
+        ...prefixProblems(this.#daemon.prefixPool?.foreign ?? []),
+      ],
     };
   }
 
@@ -428,15 +469,16 @@ export class StatusReporter {
 
   /** Collects the inputs that determine which host serves each VIP. */
   #vipLocationInputs(
-    addresses: ReadonlyMap<Ip, AddressStatus>,
+    addresses: ServiceStatusSources['addresses'],
     owners: ServiceStatusSources['owners'],
   ): ServiceStatusSources {
     const { reconciler, bgp } = this.#daemon;
     const { host, reloadableVirtual } = this.#daemon.config();
+    const { vipPlan } = reconciler;
     const endpoints = this.#daemon.endpointsOf();
     return {
       host: host.name,
-      planned: reconciler.vipPlan && byIp(reconciler.vipPlan.addresses),
+      planned: vipPlan && lazyLookup(() => vipPlan.addresses),
       addresses,
       owners,
       predecessorAt: this.#predecessorLookup(),
@@ -706,6 +748,17 @@ export class StatusReporter {
 function dampersField(dampers: readonly DamperStatus[]): Pick<AddressDetails, 'dampers'> {
   const rounded = dampers.map((damper) => ({ ...damper, remainingMs: Math.ceil(damper.remainingMs) }));
   return rounded.length === 0 ? {} : { dampers: rounded };
+}
+
+/** Lists and indexes the items only at the first lookup. */
+function lazyLookup<Item extends { readonly ip: Ip }>(items: () => readonly Item[]) {
+  let index: ReadonlyMap<Ip, Item> | undefined;
+  return {
+    get(ip: Ip): Item | undefined {
+      index ??= byIp(items());
+      return index.get(ip);
+    },
+  };
 }
 
 function byIp<Item extends { readonly ip: Ip }>(items: readonly Item[]): ReadonlyMap<Ip, Item> {

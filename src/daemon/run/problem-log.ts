@@ -1,121 +1,169 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { LogSubjects } from '../../lib/log/log-subjects.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import { after, exponentialBackoffMs, type Instant, NEVER } from '../../lib/time.ts';
-import { topicOf } from '../messages/problems/problem-codes.ts';
+import type { Instant } from '../../lib/time.ts';
+import { withOmitted } from '../messages/problems/problem.ts';
+import { kindOf, topicOf } from '../messages/problems/problem-codes.ts';
+import { withoutSymptoms } from '../messages/problems/root-causes.ts';
 import type { Problem } from '../types.ts';
 
-/** The shortest interval between checks for resolved problems. It grows while nothing changes, because a check is expensive. */
-export const MIN_CHECK_GAP_MS = 2_000;
-export const MAX_CHECK_GAP_MS = 60_000;
-/** The most unresolved problems tracked. Beyond that, lbd forgets those that the status omits, and never logs their end. */
-const MAX_OPEN_PROBLEMS = 1_000;
+/** The most problems that are kept open while a truncated list may hide them. Beyond that, lbd forgets them, and never logs their end. */
+const MAX_HIDDEN_PROBLEMS = 1_000;
+
+/** Which check finds a problem: the cheap one of this host, or only the status of all VIPs. Only that check can end it. */
+export type Finder = 'host' | 'status';
 
 type OpenProblem = {
   readonly problem: Problem;
-  readonly key: string;
+  readonly finder: Finder;
   readonly since: Instant;
-  /** Whether to log when the problem is resolved. False for brief problems without a logged warning, as during a failover. */
-  readonly shouldLogEnd: boolean;
+  /** False until the problem has lasted for its `logsAfterS`. */
+  readonly isLogged: boolean;
 };
 
 export type ProblemLogOptions = {
-  /** Requests a new status document. Its builder must pass the problems to `observe()`. */
-  readonly requestStatus: () => void;
-  readonly logger: Pick<Logger, 'info'>;
+  readonly logger: Pick<Logger, 'info' | 'warn' | 'error'> & {
+    /** How long this host was paused lately, if it was. */
+    pausedMs(): number | undefined;
+  };
   readonly now: () => Instant;
 };
 
-/**
- * Logs when a problem in the status is resolved. It sees every status document that is built. It requests one itself only after a
- * logged warning or while problems remain, so a healthy host does no extra work.
- */
+/** Compares each list of problems with the previous one, and logs those that have begun, changed or ended. */
 export class ProblemLog {
   readonly #options: ProblemLogOptions;
-  #openProblems: OpenProblem[] = [];
-  #isOwnCheck = false;
-  #quietCheckCount = 0;
-  #checkTimer: NodeJS.Timeout | undefined;
-  #nextCheckAt = NEVER;
-  #isClosed = false;
+  #open: readonly OpenProblem[] = [];
 
   constructor(options: ProblemLogOptions) {
     this.#options = options;
   }
 
-  /** Schedules a check for new problems. Call it when lbd logs a warning or an error. */
-  onWarning(): void {
-    this.#quietCheckCount = 0;
-    this.#scheduleCheck();
+  has(finder: Finder): boolean {
+    return this.#open.some((open) => open.finder === finder);
   }
 
-  /** Takes the problems of a newly built status, and logs those that have ended since the previous one. */
-  observe(problems: readonly Problem[]): void {
-    if (this.#isClosed) return;
+  /** Whether a problem is not logged yet, so that the finder has to look again soon. */
+  awaits(finder: Finder): boolean {
+    return this.#open.some((open) => open.finder === finder && !open.isLogged);
+  }
+
+  /** Takes all that the finder sees now, except for the problems with the keys in `skipped`. Returns the keys of the others. */
+  observe(finder: Finder, listed: readonly Problem[], skipped?: ReadonlySet<string>): ReadonlySet<string> {
     const now = this.#options.now();
-    const current = problems.filter(({ omitted }) => omitted === undefined);
-    const unmatched = new Set(this.#openProblems);
+    const all = withOmitted(listed);
+    const problems = all.filter((each) => !skipped?.has(keyOf(each)));
+    const unmatched = Map.groupBy(this.#open, ({ problem }) => keyOf(problem));
     // Several problems can have the same key, so first match those whose arguments are unchanged.
-    const unchanged = current.map((problem) => takeMatch(unmatched, keyOf(problem), problem.args));
-    const newSubjects = new Set<string>();
-    this.#openProblems = current.map((problem, index) => {
-      const key = keyOf(problem);
-      const previous = unchanged[index] ?? takeMatch(unmatched, key);
-      if (previous === undefined) newSubjects.add(subjectOf(problem));
-      const { since = now, shouldLogEnd = false } = previous ?? {};
-      const hasPersisted = now - since >= MIN_CHECK_GAP_MS;
-      return { problem, key, since, shouldLogEnd: shouldLogEnd || this.#isOwnCheck || hasPersisted };
+    const matches = problems
+      .map((problem) => takeMatch(unmatched, problem, problem.args))
+      .map((match, index) => match ?? takeMatch(unmatched, problems[index]));
+    const fresh = problems.filter((_, index) => matches[index] === undefined);
+    const { kept, successors } = this.#endMissing(finder, [...unmatched.values()].flat(), all, fresh);
+    const causes = new Set(withoutSymptoms(all));
+    const current = problems.map((problem, index): OpenProblem => {
+      const previous = matches[index];
+      const { since = now, isLogged: wasLogged = false } = previous ?? {};
+      const isDue = now - since >= delayMsOf(problem) || successors.has(problem);
+      const isCause = causes.has(problem);
+      if (!wasLogged && isDue) this.#write('problem.began', problem, isCause);
+      else if (wasLogged && reasonOf(problem) !== reasonOf(previous?.problem))
+        this.#write('problem.changed', problem, isCause);
+      const isOfHost = previous?.finder === 'host';
+      return { problem, finder: isOfHost ? 'host' : finder, since, isLogged: wasLogged || isDue };
     });
-    this.#isOwnCheck = false;
-    if (newSubjects.size > 0) this.#quietCheckCount = 0;
-    // The problem codes whose lists the status has truncated. A missing problem with such a code may still exist.
-    const truncatedCodes = new Set(problems.flatMap(({ code, omitted }) => (omitted ? [code] : [])));
-    for (const open of unmatched) {
-      const { problem, since, shouldLogEnd } = open;
-      // A problem is not resolved if a new one about the same subject replaces it, as when a suspect member is declared dead.
-      if (!shouldLogEnd || newSubjects.has(subjectOf(problem))) continue;
-      const { code, text } = problem;
-      if (!truncatedCodes.has(code))
-        this.#options.logger.info({ code, text, forMs: Math.round(now - since) }, 'problem.ended');
-      else if (this.#openProblems.length < MAX_OPEN_PROBLEMS) this.#openProblems.push(open);
+    this.#open = [...current, ...kept];
+    return new Set(problems.map(keyOf));
+  }
+
+  /** Logs the end of the missing problems. Returns those that stay open, and the new problems that replace a logged one. */
+  #endMissing(
+    finder: Finder,
+    missing: readonly OpenProblem[],
+    all: readonly Problem[],
+    fresh: readonly Problem[],
+  ) {
+    const kept = missing.filter((open) => open.finder !== finder);
+    const successors = new Set<Problem>();
+    const truncatedCodes = new Set(all.flatMap(({ code, omitted }) => (omitted ? [code] : [])));
+    for (const open of missing.filter((each) => each.finder === finder && each.isLogged)) {
+      const { problem, since } = open;
+      if (truncatedCodes.has(problem.code)) {
+        if (kept.length < MAX_HIDDEN_PROBLEMS) kept.push(open);
+        continue;
+      }
+      const successor = successorOf(problem, all, fresh);
+      if (successor !== undefined) successors.add(successor);
+      const forMs = Math.round(this.#options.now() - since);
+      const outcome = successor ? { outcome: 'replaced', replacedBy: successor.code } : {};
+      this.#options.logger.info({ ...fieldsOf(problem), ...outcome, forMs }, 'problem.ended', about(problem));
     }
-    if (this.#openProblems.length > 0) this.#scheduleCheck();
+    return { kept, successors };
   }
 
-  close(): void {
-    this.#isClosed = true;
-    clearTimeout(this.#checkTimer);
-  }
-
-  #scheduleCheck(): void {
-    const delayMs = exponentialBackoffMs(this.#quietCheckCount + 1, MIN_CHECK_GAP_MS, MAX_CHECK_GAP_MS);
-    const at = after(this.#options.now(), delayMs);
-    if (this.#isClosed || at >= this.#nextCheckAt) return;
-    clearTimeout(this.#checkTimer);
-    this.#nextCheckAt = at;
-    this.#checkTimer = setTimeout(() => {
-      this.#nextCheckAt = NEVER;
-      this.#quietCheckCount += 1;
-      this.#isOwnCheck = true;
-      this.#options.requestStatus();
-    }, delayMs).unref();
+  /** A symptom of another problem is only `info`, so that one fault gives one warning. */
+  #write(event: 'problem.began' | 'problem.changed', problem: Problem, isCause: boolean): void {
+    const { logger } = this.#options;
+    const { code, severity, remedy } = problem;
+    const level = severity === 'error' ? 'error' : 'warn';
+    const pausedMs = kindOf(code)?.mayFollowPause ? logger.pausedMs() : undefined;
+    const fields = { ...fieldsOf(problem), remedy, ...(pausedMs !== undefined && { pausedMs }) };
+    logger[isCause ? level : 'info'](fields, event, about(problem));
   }
 }
 
-/** Removes and returns the first problem with this key and, if given, these arguments. */
-function takeMatch(problems: Set<OpenProblem>, key: string, args?: Problem['args']): OpenProblem | undefined {
-  const match = problems
-    .values()
-    .find((open) => open.key === key && (args === undefined || isDeepStrictEqual(open.problem.args, args)));
-  if (match !== undefined) problems.delete(match);
-  return match;
+function delayMsOf({ code, args }: Problem): number {
+  return args?.['isCertain'] ? 0 : (kindOf(code)?.logsAfterS ?? 0) * 1_000;
 }
 
-/** Identifies a problem from one status to the next. Omits the other arguments, whose durations, counts and errors keep changing. */
-function keyOf({ code, subjects = {} }: Problem): string {
-  return `${code} ${Object.values(subjects).join(' ')}`;
+function fieldsOf({ code = '', text, subjects }: Problem) {
+  return { code, text, subjects };
+}
+
+/** Removes and returns the first open problem with the same key and, if given, these arguments. */
+function takeMatch(
+  open: ReadonlyMap<string, OpenProblem[]>,
+  problem: Problem | undefined,
+  args?: Problem['args'],
+): OpenProblem | undefined {
+  const alike = (problem && open.get(keyOf(problem))) ?? [];
+  const index = alike.findIndex((each) => args === undefined || isDeepStrictEqual(each.problem.args, args));
+  return index < 0 ? undefined : alike.splice(index, 1)[0];
+}
+
+/** Identifies a problem from one check to the next. Omits the other arguments, whose durations, counts and errors keep changing. */
+function keyOf({ code, subjects = {}, omitted }: Problem): string {
+  return `${code} ${omitted === undefined ? Object.values(subjects).join(' ') : '…'}`;
+}
+
+/** The cause that a problem gives, without the numbers in it. */
+function reasonOf(problem: Problem | undefined): string {
+  const { variant = '', reason = '' } = problem?.args ?? {};
+  return `${variant} ${reason.replaceAll(/\d+/g, '')}`;
+}
+
+/** The problem that hides this one, or a new one about the same subject, as when a suspected member is declared dead. */
+function successorOf(
+  ended: Problem,
+  all: readonly Problem[],
+  fresh: readonly Problem[],
+): Problem | undefined {
+  return (
+    all.find(({ code }) => kindOf(code)?.replaces?.some((replaced) => replaced === ended.code)) ??
+    fresh.find((each) => subjectOf(each) === subjectOf(ended))
+  );
 }
 
 /** A key for what the problem is about: its topic, and the first VIP, Service or host that it names. Falls back to its code. */
 function subjectOf({ code = '', subjects = {} }: Problem): string {
   return `${topicOf(code)} ${Object.values(subjects)[0] ?? code}`;
+}
+
+/** What `lbctl events` and `journalctl` can filter the line by. The name of an `[[address]]` counts as a Service. */
+function about({ code, subjects = {} }: Problem): LogSubjects {
+  const { address, host, name, service = topicOf(code) === 'VIPs' ? name : undefined } = subjects;
+  return {
+    ...(address && { addresses: [address] }),
+    ...(service && { services: [service] }),
+    ...(host && { members: [host] }),
+  };
 }

@@ -24,6 +24,7 @@ export type ElectionProblemSources = {
   readonly hostName: string;
   readonly allocator: { readonly holder: string | undefined; readonly self: boolean };
   readonly addresses: readonly AddressStatus[];
+  readonly hasAllAddresses?: boolean;
 };
 
 /** This host is reported as slow from this gossip health score on (0 to 8). Its failure timeouts are then five times as long. */
@@ -31,7 +32,7 @@ const SLOW_HOST_SCORE = 4;
 
 export function electionProblems(sources: ElectionProblemSources): readonly Problem[] {
   const { election } = sources;
-  if (election === undefined) return noGossipProblems(sources);
+  if (election === undefined) return sources.hasAllAddresses === false ? [] : noGossipProblems(sources);
   return withPauseAsCause(gossipProblems(sources, election), election);
 }
 

@@ -6,6 +6,7 @@ import type { RtnetlinkCounters } from '../../iface/io/netlink/rtnetlink.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import type { Allocation, PoolUsage } from '../../ipam/types.ts';
 import { BOTH_FAMILIES } from '../../lib/ip.ts';
+import { withOmitted } from '../messages/problems/problem.ts';
 import type { GossipStatistics } from '../state/gossip-statistics.ts';
 import type { RuntimeFigures } from '../state/runtime-monitor.ts';
 import type {
@@ -38,7 +39,7 @@ export type MetricSources = {
   readonly pendingServiceCount: number;
   readonly pools: readonly PoolStatus[];
   readonly addresses: readonly AddressStatus[];
-  readonly problems: readonly Pick<Problem, 'severity'>[];
+  readonly problems: readonly Problem[];
   /** Counts of this host's VIP events since startup, by kind. */
   readonly addressEvents: ReadonlyMap<string, number>;
   readonly announcements: number;
@@ -148,7 +149,18 @@ function processMetrics(sources: MetricSources): readonly Metric[] {
         problems.filter((problem) => problem.severity === severity).length,
       ]),
     ),
+    problemsByCode(problems),
   ];
+}
+
+function problemsByCode(problems: readonly Problem[]): Metric {
+  const samples = [...Map.groupBy(withOmitted(problems), ({ code = '' }) => code)].map(([code, alike]) => ({
+    labels: { code, severity: alike[0]?.severity ?? '' },
+    value: alike.reduce((count, { omitted = 1 }) => count + omitted, 0),
+  }));
+  const help =
+    'Problems on this host, by [code](problems.md). A code has a series only while it has a problem.';
+  return { name: 'lbd_problems_by_code', help, type: 'gauge', samples };
 }
 
 function kubernetesMetrics(sources: MetricSources): readonly Metric[] {

@@ -66,12 +66,16 @@ function checkStatus(
   };
 }
 
-/** Reports health checks that fail on some host. Skips VIPs without an owner, which are already reported as problems. */
+/**
+ * Reports health checks that fail on some host. A check that has never passed may just be starting. Skips VIPs without an owner, which
+ * are already reported as problems, unless the caller does not look for those.
+ */
 export function checkProblems(
   configured: readonly StaticAddressConfig[] = [],
   sources: LocationSources,
   failureOf: FailureOf,
   election: Election | undefined,
+  { hasPassed, includesUnowned }: { hasPassed?: (name: string) => boolean; includesUnowned?: boolean } = {},
 ): readonly Problem[] {
   const problems = configured.flatMap((address) => {
     const { name, ips } = address;
@@ -79,14 +83,22 @@ export function checkProblems(
     const reason = check && checkFailure(check, sources.host);
     if (check === undefined || reason === undefined) return [];
     const locations = ips.map((ip) => whereIs(ip, name as ServiceKey, sources));
-    if (locations.every((location) => location.kind !== 'served' && location.problem !== undefined))
-      return [];
+    const isUnowned = locations.every(
+      (location) => location.kind !== 'served' && location.problem !== undefined,
+    );
+    if (isUnowned && !includesUnowned) return [];
     // Report a failure on all hosts only if that is certain. Without gossip, the check may pass on a host that this one cannot see.
     const code =
       check.passingOn.length > 0 || areUnservedOnlyAs('left-to-others', locations)
         ? 'check-fails'
         : 'check-fails-everywhere';
-    return problem(code, { name, reason, scope: check.failure === undefined ? 'cluster' : 'host' });
+    const scope = check.failure === undefined ? 'cluster' : 'host';
+    return problem(code, {
+      name,
+      reason,
+      scope,
+      isCertain: (scope === 'host' && hasPassed?.(name)) || undefined,
+    });
   });
   return [...Map.groupBy(problems, ({ code }) => code).values()].flatMap(truncateProblems);
 }

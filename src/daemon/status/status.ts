@@ -180,6 +180,7 @@ export type ProblemSources = {
   readonly unservedVips: readonly UnservedVip[];
   readonly predecessorVips?: readonly PredecessorVip[];
   readonly addresses: readonly AddressStatus[];
+  readonly hasAllAddresses?: boolean;
   readonly virtual?: RoutedLinkStatus;
   readonly sysctls: readonly SysctlState[];
   readonly config: StatusDocument['config'];
@@ -192,6 +193,8 @@ export type ProblemSources = {
   /** Configuration warnings and the controllers' problems. */
   readonly otherProblems?: readonly Problem[];
 };
+
+export type HostProblemSources = Omit<ProblemSources, 'pools' | 'services'>;
 
 /** Collects all problems: errors before warnings, causes before their effects. Long lists are truncated and end with a count. */
 export function findProblems(sources: ProblemSources): readonly Problem[] {
@@ -219,6 +222,11 @@ export function findProblems(sources: ProblemSources): readonly Problem[] {
     ...problems.filter(({ severity }) => severity === 'warning'),
   ];
   return withNetworkFaultFirst(sorted, election);
+}
+
+/** The same for the log, without the problems that only a look at every VIP finds. `addresses` may lack the VIPs that work. */
+export function findHostProblems(sources: HostProblemSources): readonly Problem[] {
+  return findProblems({ ...sources, pools: [], services: [], hasAllAddresses: false });
 }
 
 /** Leads with the fault of this host's own network, if that leaves it no working subnet. With one, other problems may have their own cause. */

@@ -40,8 +40,6 @@ export function gossipStateFile({
     text: () => stateText(state()),
     delayMs: WRITE_DELAY_MS,
     logger,
-    event: 'gossip.state',
-    onIgnored: (file, problem) => logger.warn({ file, problem }, 'gossip.state.ignored'),
   });
 }
 

@@ -38,8 +38,7 @@ export function describeSilentPods(pods: readonly SilentPod[]): ServiceSilentPod
   return { count: pods.length, pods: listed, ...(node !== undefined && others.length === 0 && { node }) };
 }
 
-/** The fields of the problem, the Event and the log line. */
-export function silentFields(service: ServiceKey, pods: readonly SilentPod[]) {
+function silentFields(service: ServiceKey, pods: readonly SilentPod[]) {
   const names = [...new Set(pods.map(({ name, ip }) => name ?? ip))].sort();
   const ports = [...new Set(pods.map(({ silentPort }) => silentPort))].sort((left, right) => left - right);
   const { node } = describeSilentPods(pods);

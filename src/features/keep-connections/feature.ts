@@ -80,7 +80,7 @@ export function keepConnectionsFeature(
   const closing = new SimpleTable({
     socket: new TableSocket(NO_STORE),
     definition: CLOSING_TABLE,
-    log: (reason) => core.logger.warn({ reason }, 'connections.not-closed'),
+    onRejected: (reason) => core.logger.warn({ reason }, 'connections.not-closed'),
     problems: () => [],
   });
   changes.on('members', () => {

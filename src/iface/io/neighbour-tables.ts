@@ -74,8 +74,7 @@ export class NeighbourTables {
     if (overflows <= previous.overflows) return { ...previous, overflows };
     const isNewlyFull = now >= previous.fullUntil;
     const baseline = isNewlyFull ? previous.overflows : previous.baseline;
-    if (isNewlyFull)
-      this.#logger.warn({ family: table.family, refused: overflows - baseline }, 'neighbours.full');
+    if (isNewlyFull) this.#logger.problemsChanged();
     return { overflows, baseline, fullUntil: after(now, REPORT_FULL_FOR_MS) };
   }
 

@@ -212,6 +212,10 @@ export class RoutedDriver {
     const { logger } = this.#options;
     for (const report of reports) {
       const { kind, ...fields } = report;
+      if (kind === 'link-failed') {
+        logger.problemsChanged();
+        continue;
+      }
       const level = kind === 'link-made' || kind === 'programmed' ? 'info' : 'warn';
       const changerPort = kind === 'repaired' ? this.#changerPortOf(report) : undefined;
       const by = changerPort === undefined ? {} : { by: netlinkProcess(changerPort) };

@@ -276,8 +276,7 @@ export class SourceRoutingDriver {
         const failure = await this.#sync();
         // A request that was cancelled by the shutdown is not a failure.
         if (this.#isStopped) return;
-        if (failure !== this.#syncError && failure !== undefined)
-          this.#options.logger.warn({ error: failure }, 'source-routing.failed');
+        if (failure !== this.#syncError) this.#options.logger.problemsChanged();
         this.#syncError = failure;
       }
     } finally {

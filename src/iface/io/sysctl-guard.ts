@@ -239,10 +239,8 @@ export class SysctlGuard {
     try {
       writeSysctl({ family: 'ipv4', interface: write.interface, key: write.key }, write.value, this.#root);
     } catch (thrown) {
-      const text = errorText(thrown);
-      if (this.#writeErrors.get(key) !== text)
-        this.#logger.error({ key, error: text }, 'sysctl.write-failed');
-      this.#writeErrors.set(key, text);
+      if (!this.#writeErrors.has(key)) this.#logger.problemsChanged();
+      this.#writeErrors.set(key, errorText(thrown));
       return;
     }
     this.#writeErrors.delete(key);

@@ -466,7 +466,7 @@ export class Layer2Vips {
     const { ip, ifIndex } = request;
     if (errno === 'ETIME' || errno === 'EEXIST' || !isPrefixChange(this.#addressStates.get(ip), request))
       return;
-    this.#report({ kind: 'add-failed', ip, ifIndex, reason: message });
+    this.#report({ kind: 'renew-failed', ip, ifIndex, reason: `with its new prefix length: ${message}` });
   }
 
   #onRequestFailed(vip: Layer2VipState, outcome: Extract<VipOutcome, { ok: false }>, now: Instant): void {

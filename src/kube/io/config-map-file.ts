@@ -47,7 +47,6 @@ export function configMapWriter(
     text: () => `${JSON.stringify({ version: FILE_VERSION, ...identityFields(cluster()), ...getState() })}\n`,
     delayMs: WRITE_DELAY_MS,
     logger,
-    event: 'kube.config-map-file',
   });
 }
 

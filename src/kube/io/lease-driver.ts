@@ -134,6 +134,9 @@ export class LeaseDriver {
       case 'notify':
         this.#options.notify();
         return;
+      case 'status-changed':
+        this.#options.logger.problemsChanged();
+        return;
       case 'log':
         this.#options.logger[effect.level](effect.fields, effect.event);
         return;

@@ -196,6 +196,9 @@ export class ReflectorDriver<Value> {
       case 'recovered':
         this.#options.recovered();
         return;
+      case 'status-changed':
+        this.#options.logger.problemsChanged();
+        return;
       case 'log':
         this.#options.logger[effect.level](effect.fields, effect.event);
         return;

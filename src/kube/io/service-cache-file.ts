@@ -43,7 +43,5 @@ export function serviceCacheFile(options: ServiceCacheFileOptions): PersistedFil
     },
     delayMs: WRITE_DELAY_MS,
     logger,
-    event: 'kube.cache',
-    onIgnored: (file, problem) => logger.warn({ file, problem }, 'kube.cache.ignored'),
   });
 }

@@ -133,6 +133,8 @@ export type ReflectorEffect =
   | { readonly kind: 'recovered' }
   /** The stored objects changed, or were listed for the first time. */
   | { readonly kind: 'notify' }
+  /** The error or the doubt in the reflector's status has begun, changed or ended. */
+  | { readonly kind: 'status-changed' }
   | {
       readonly kind: 'log';
       readonly level: 'info' | 'warn';

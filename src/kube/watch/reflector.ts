@@ -259,7 +259,7 @@ function onPage<Value>(
   const notify: readonly ReflectorEffect[] = [{ kind: 'notify' }];
   return {
     state: watch.state,
-    effects: [...notify, ...listed.effects, ...pendingDeletionLog(state, hadUnconfirmed), ...watch.effects],
+    effects: [...notify, ...listed.effects, ...doubtChange(state, hadUnconfirmed), ...watch.effects],
   };
 }
 
@@ -281,17 +281,11 @@ function listPage<Value>(
   };
 }
 
-function pendingDeletionLog<Value>(
-  state: ReflectorState<Value>,
+function doubtChange<Value>(
+  { store }: ReflectorState<Value>,
   hadUnconfirmed: boolean,
 ): readonly ReflectorEffect[] {
-  const { store, config } = state;
-  const fields = { resource: config.resource, missing: store.absentSince.size, known: store.objects.size };
-  if (store.absentSince.size > 0 && !hadUnconfirmed)
-    return [{ kind: 'log', level: 'warn', event: 'kube.doubt.begun', fields }];
-  if (store.absentSince.size === 0 && hadUnconfirmed)
-    return [{ kind: 'log', level: 'warn', event: 'kube.doubt.ended', fields }];
-  return [];
+  return store.absentSince.size > 0 === hadUnconfirmed ? [] : [{ kind: 'status-changed' }];
 }
 
 function onChange<Value>(
@@ -434,27 +428,21 @@ function invalidatesVersion(failure: ApiFailure): boolean {
   return failure.status === 400 || failure.status === 504 || failure.status === 422;
 }
 
-/** Records a failure, and logs it if it differs from the previous one. */
+/** Records a failure, and reports it if it differs from the previous one. */
 function recordFailure<Value>(
   state: ReflectorState<Value>,
   failure: ApiFailure,
   verb: 'list' | 'watch',
 ): ReflectorStep<Value> {
   const error = failureText(failure, verb, state.config.resource);
-  const fields = { resource: state.config.resource, error };
-  const isNewError = error !== state.error;
-  return {
-    state: { ...state, error },
-    effects: isNewError ? [{ kind: 'log', level: 'warn', event: 'kube.request.failed', fields }] : [],
-  };
+  return { state: { ...state, error }, effects: error === state.error ? [] : [{ kind: 'status-changed' }] };
 }
 
 function clearError<Value>(state: ReflectorState<Value>): ReflectorStep<Value> {
   if (state.error === undefined) return { state, effects: [] };
-  const fields = { resource: state.config.resource, after: state.error };
   return {
     state: { ...state, error: undefined },
-    effects: [{ kind: 'log', level: 'info', event: 'kube.request.recovered', fields }, { kind: 'recovered' }],
+    effects: [{ kind: 'status-changed' }, { kind: 'recovered' }],
   };
 }
 

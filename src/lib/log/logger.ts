@@ -8,7 +8,9 @@ export type Logger = {
   info<Name extends EventName>(fields: LogFields<Name>, event: Name, about?: LogSubjects): void;
   warn<Name extends EventName>(fields: LogFields<Name>, event: Name, about?: LogSubjects): void;
   error<Name extends EventName>(fields: LogFields<Name>, event: Name, about?: LogSubjects): void;
+  /** Call it when a fault that the status lists has begun or ended. The daemon then logs the problem at once, however brief it is. */
+  problemsChanged(): void;
 };
 
 /** A logger that discards everything, for tests and one-shot commands. */
-export const SILENT_LOGGER: Logger = { debug() {}, info() {}, warn() {}, error() {} };
+export const SILENT_LOGGER: Logger = { debug() {}, info() {}, warn() {}, error() {}, problemsChanged() {} };

@@ -1,7 +1,7 @@
 /**
  * The life cycle that all of lbd's nftables tables share. Tables need no repair, because only their socket can change them.
  *
- *   in sync ──the kernel rejects a change──► rejected: logged once, reported as a problem, and retried with backoff
+ *   in sync ──the kernel rejects a change──► rejected: reported as a problem, and retried with backoff
  *      ▲──a change succeeds, or the table is no longer wanted──┘
  */
 
@@ -13,7 +13,7 @@ const MAX_RETRY_MS = 30_000;
 
 export type Reporting<Problem> = {
   /** Called for the first rejection in a row. */
-  readonly log: (reason: string) => void;
+  readonly onRejected: (reason: string) => void;
   readonly problems: (reason: string) => readonly Problem[];
 };
 
@@ -57,7 +57,7 @@ export class TableLifecycle<Problem> extends KernelQueue {
     this.#options.forget?.();
     if (!wasInSync) return;
     this.#retryAfter(FIRST_RETRY_MS);
-    this.#options.log(error);
+    this.#options.onRejected(error);
   }
 
   /** Syncs without waiting for the backoff. */

@@ -7,8 +7,6 @@ export type PersistedFileOptions<Value> = StateFileWriterOptions & {
   readonly maxBytes: number;
   /** Parses the file's text. Throws if the file is unusable. */
   readonly read: (text: string) => Value;
-  /** Called when the file exists but is unusable, to log the reason. */
-  readonly onIgnored: (file: string, why: string) => void;
 };
 
 /** A file in the state directory that is read once at startup and rewritten soon after each change. */
@@ -22,11 +20,11 @@ export class PersistedFile<Value> extends StateFileWriter {
 
   /** Returns the value that the last run saved; undefined if the file is absent or unusable. Never throws. */
   load(): Value | undefined {
-    const { path, maxBytes, read, onIgnored } = this.#file;
+    const { path, maxBytes, read, logger } = this.#file;
     try {
       return read(readStateFile(path, maxBytes));
     } catch (error) {
-      if (!isAbsent(error)) onIgnored(path, errorText(error));
+      if (!isAbsent(error)) logger.warn({ file: path, error: errorText(error) }, 'state.ignored');
       return undefined;
     }
   }

@@ -2,7 +2,6 @@ import { hash } from 'node:crypto';
 import { dirname } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { errorText } from '../../lib/errors.ts';
-import type { EventName } from '../../lib/log/log-events.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { makeDirectory } from './directory.ts';
 import { replaceStateFile } from './state-file.ts';
@@ -14,14 +13,6 @@ const LARGE_FILE_CHARS = 64 * 1_024;
 /** The delay before retrying a failed write, as on a full disk. */
 const RETRY_MS = 30_000;
 
-/** Names the log events of a state file: `state.nodes` stands for `state.nodes.failed` and `state.nodes.recovered`. */
-export type LogEventPrefix =
-  Extract<EventName, `${string}.recovered`> extends infer Name
-    ? Name extends `${infer Prefix}.recovered`
-      ? Prefix
-      : never
-    : never;
-
 export type StateFileWriterOptions = {
   readonly path: string;
   /** Returns the text to write. Called right before each write. */
@@ -29,8 +20,6 @@ export type StateFileWriterOptions = {
   /** How long to collect changes before writing. With 0, each change is written at once, without any cooldown. */
   readonly delayMs: number;
   readonly logger: Logger;
-  /** Names the log events for a failed write and for the recovery: `EVENT.failed` and `EVENT.recovered`. */
-  readonly event: LogEventPrefix;
 };
 
 /** Rewrites a whole state file soon after each change. */
@@ -85,23 +74,24 @@ export class StateFileWriter {
   }
 
   async #tryWrite(): Promise<void> {
-    const { path, logger, event, delayMs } = this.#options;
+    const { path, logger, delayMs } = this.#options;
     const startedMs = performance.now();
     try {
       await this.#writeIfChanged();
-      if (this.#writeError !== undefined) logger.info({ file: path }, `${event}.recovered`);
+      if (this.#writeError !== undefined) logger.info({ file: path }, 'state.recovered');
       this.#writeError = undefined;
       const endedMs = performance.now();
       const needsCooldown = delayMs > 0 && this.#written.length > LARGE_FILE_CHARS;
       this.#cooldownUntilMs = needsCooldown ? endedMs + (endedMs - startedMs) * COOLDOWN_FACTOR : 0;
     } catch (error) {
-      this.#recordFailure(`cannot write ${path}: ${errorText(error)}`);
+      this.#recordFailure(errorText(error));
     }
   }
 
-  #recordFailure(problem: string): void {
-    const { logger, event } = this.#options;
-    if (this.#writeError !== problem) logger.error({ problem }, `${event}.failed`);
+  #recordFailure(error: string): void {
+    const { logger, path: file } = this.#options;
+    const problem = `cannot write ${file}: ${error}`;
+    if (this.#writeError !== problem) logger.error({ file, error }, 'state.write-failed');
     this.#writeError = problem;
     this.#isDirty = true;
     this.#cooldownUntilMs = performance.now() + RETRY_MS;

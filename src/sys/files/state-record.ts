@@ -1,5 +1,4 @@
 import { join } from 'node:path';
-import type { EventName } from '../../lib/log/log-events.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { PersistedFile } from './persisted-file.ts';
 
@@ -10,17 +9,10 @@ const WRITE_DELAY_MS = 1_000;
 /** The top-level JSON object of a state file. */
 export type StateDocument = Readonly<Record<string, unknown>>;
 
-/** The name of a JSON state file, such as `nodes`. Only names with a log event `state.NAME-ignored` are allowed. */
-type RecordName = EventName extends infer Name
-  ? Name extends `state.${infer Record}-ignored`
-    ? Record
-    : never
-  : never;
-
 export type StateRecordOptions<Value> = {
   readonly directory: string;
-  /** Names the file and its log events: `nodes` gives `nodes.json`, `state.nodes-ignored`, `state.nodes.failed` and so on. */
-  readonly name: RecordName;
+  /** Names the file: `nodes` gives `nodes.json`. */
+  readonly name: string;
   /** The size limit for loading the file. A larger file is ignored. */
   readonly maxBytes: number;
   /** Converts the parsed JSON into the value. Throws if it is unusable. */
@@ -42,8 +34,6 @@ export class StateRecord<Value> extends PersistedFile<Value> {
       text,
       delayMs: isWrittenAtOnce === true ? 0 : WRITE_DELAY_MS,
       logger,
-      event: `state.${name}`,
-      onIgnored: (file, error) => logger.warn({ file, error }, `state.${name}-ignored`),
     });
   }
 }

@@ -8,7 +8,7 @@ import type { Complaint } from './types.ts';
 /** From the start of a `heal` until the last round that began before the repair has ended. */
 const HEAL_MS = 15_000;
 
-/** Judges a line of `service.probe-failed` directly after the step in which it was logged. `atMs` is on the clock of `Model.apply()`. */
+/** Judges a line from `probeWarningsIn()` directly after the step in which it was logged. `atMs` is on the clock of `Model.apply()`. */
 export function judgeProbeWarning(model: Model, line: LogLine, atMs: number): readonly Complaint[] {
   const [owner, service] = [String(line['member']), String(line['service'])];
   const had = (verb: Verb, host: string) =>

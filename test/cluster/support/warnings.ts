@@ -17,9 +17,11 @@ const AFTER_A_STALL = [
   'gossip.verdict',
   'gossip.isolated',
   'gossip.superseded',
-  'address.waiting',
   'address.still-served',
 ];
+const PROBLEMS_AFTER_A_STALL = /\b(address-not-here|member-(suspected|dead)|isolated)\b/;
+/** An operator's drain is a warning until it is undone. */
+const EXPECTED_PROBLEMS = /\b(host-paused|host-slow|drained)\b/;
 
 type Finding = { readonly severity: string; readonly text: string; readonly code?: string };
 type Doctor = { readonly sections: readonly { readonly findings?: readonly Finding[] }[] };
@@ -62,6 +64,8 @@ export async function assertNoPastWarnings(cluster: RealCluster, since = new Dat
     .filter(
       ({ PRIORITY, LBD_EVENT = '' }) => Number(PRIORITY) <= WARNING_PRIORITY && !excused.includes(LBD_EVENT),
     )
+    .filter(({ MESSAGE }) => !(excused.length > 0 && PROBLEMS_AFTER_A_STALL.test(MESSAGE)))
+    .filter(({ LBD_EVENT, MESSAGE }) => !(LBD_EVENT === 'problem.began' && EXPECTED_PROBLEMS.test(MESSAGE)))
     .map((entry) => `${entry._HOSTNAME}: ${entry.MESSAGE}`);
   const own = await eventsOfLbd(cluster);
   assert.ok(own.length > 0, 'the cluster has Events of lbd');

@@ -46,7 +46,7 @@ for (const isReal of IS_TEST_ALL ? [false, true] : [false]) {
           resources: RESOURCES,
         });
       const logs = () => cluster.hosts.flatMap((host) => cluster.lbd(host).logs);
-      await waitFor(() => logs().some(({ event }) => event === 'kube.allocator.failed'), {
+      await waitFor(() => logs().some(({ code }) => code === 'lease-failed' || code === 'api-unreachable'), {
         describe: 'a timeout',
       });
     });

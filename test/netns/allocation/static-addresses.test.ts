@@ -6,6 +6,7 @@ import type { Cluster } from '../../support/cluster.ts';
 import { eventually, movedFrom, onlyOn } from '../../support/cluster-waits.ts';
 import { addressesOf } from '../../support/lab/lab-api.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { loggedProblem } from '../../support/outcomes.ts';
 import { onNic, Scenario, SKIP, shown } from '../../support/scenario.ts';
 import { ApiEndpoint } from '../../support/stand-ins/api-endpoint.ts';
 import { sleep, waitFor } from '../../support/wait.ts';
@@ -93,7 +94,7 @@ describe('a control plane VIP', { skip: SKIP }, () => {
       );
     // No other host passes now, so the address stays.
     await plane.server(second).answer('ending');
-    await cluster.lbd(second).waitForLog('check.fails', { name: 'routed' });
+    await loggedProblem(cluster.lbd(second), 'check-fails-everywhere', { name: 'routed' });
     await sleep(500);
     await onNic(second, ROUTED, true, undefined, 'kube-lb0');
     await onlyOn(cluster, VIP, third);

@@ -5,6 +5,7 @@ import { PingLoop } from '../../support/clients/ping-loop.ts';
 import { Prober } from '../../support/clients/prober.ts';
 import { lbdCommand } from '../../support/lab/lab-lbd.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { loggedProblem } from '../../support/outcomes.ts';
 import { needsRealRoot } from '../../support/real-root.ts';
 import { addressOf, BINARY, held, inState, onNic, Scenario, SKIP, shown } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -329,7 +330,7 @@ describe('lbd', { skip: SKIP }, () => {
     const { lbd, ip } = await scenario.startWithService();
     const { digest } = (await lbd.status()).config;
     await lbd.reload('[local]\nlifetim = "10s"\n[[pool]]\nname = "a"\naddresses = ["10.77.0.9-10.77.0.1"]\n');
-    await lbd.waitForLog('config.reload-refused');
+    await loggedProblem(lbd, 'reload-refused');
     const { config, problems, pools } = await lbd.status();
     assert.equal(config.digest, digest);
     assert.deepEqual(

@@ -1,11 +1,9 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { MIN_CHECK_GAP_MS } from '../../../src/daemon/run/problem-log.ts';
 import { ANNOUNCED } from '../../../src/kube/types.ts';
 import { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { SKIP } from '../../support/scenario.ts';
-import { sleep } from '../../support/wait.ts';
 
 describe('what an allocator reports of another host, both without IPv6', { skip: SKIP }, () => {
   let cluster: Cluster;
@@ -65,16 +63,5 @@ describe('what an allocator reports of another host, both without IPv6', { skip:
     );
     const { status } = await api.getService('six');
     assert.notEqual(status?.conditions?.find(({ type }) => type === ANNOUNCED)?.status, 'True');
-  });
-
-  test('the end of a problem that has lasted is logged', async () => {
-    const lbd = cluster.lbd(allocator);
-    await lbd.lbctl(['drain']);
-    await lbd.status();
-    // A shorter problem is not logged.
-    await sleep(MIN_CHECK_GAP_MS + 100);
-    await lbd.status();
-    await lbd.lbctl(['undrain']);
-    await lbd.waitForLog('problem.ended', { code: 'drained' });
   });
 });

@@ -5,7 +5,7 @@ import { LongConnections } from '../../support/clients/long-connections.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { untilOthersPrepared } from '../../support/former-owners.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
-import { findProblem, waitForProblem } from '../../support/outcomes.ts';
+import { findProblem, loggedProblem, waitForProblem } from '../../support/outcomes.ts';
 import { serve, startNodes } from '../../support/probe-lab.ts';
 import { RING_VIPS, startRingLab, untilRing } from '../../support/ring-lab.ts';
 import { POOL, SKIP } from '../../support/scenario.ts';
@@ -45,7 +45,7 @@ test('a VIP leaves a host with a full conntrack table, with its connections, but
   await open.closeAndAssert();
 
   await fillConntrack(second);
-  assert.partialDeepStrictEqual(await cluster.lbd(second).waitForLog('conntrack.full'), { vips: 'keeps' });
+  await loggedProblem(cluster.lbd(second), 'conntrack-full');
   await waitForProblem(cluster.lbd(second), 'address-not-forwarded', { address: ip, detail: /conntrack/ });
   assert.deepEqual(await cluster.holders(ip), [second]);
   for (const host of cluster.hosts) {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { macOf } from '../../support/cluster.ts';
 import type { Lbd } from '../../support/lab/lab-lbd.ts';
-import { findProblem } from '../../support/outcomes.ts';
+import { findProblem, loggedProblem } from '../../support/outcomes.ts';
 import {
   addressOf,
   besideAnchor,
@@ -155,7 +155,7 @@ describe('a running lbd', { skip: SKIP }, () => {
     await onNic(host, ip);
     await scenario.ping(ip);
     // Not the Event: it is lost if the API server is out of reach, as it is without this NIC.
-    await lbd.waitForLog('address.waiting', { ip, why: 'no-interface' });
+    await loggedProblem(lbd, 'address-not-here', { address: ip });
   });
 
   test('has its VIPs again after 100 link flaps', async () => {
@@ -308,7 +308,7 @@ describe('a running lbd', { skip: SKIP }, () => {
       JSON.stringify(status.problems),
     );
     assert.deepEqual(await sysctlValues(host), ['0', '0']);
-    await lbd.waitForLog('sysctl.write-failed', { key: IGNORE });
+    await loggedProblem(lbd, 'sysctl', { detail: /arp_ignore/ });
     await host.run(['umount', '/proc/sys']);
     await lbd.waitForStatus((document) => sysctlOf(document, IGNORE)?.current === '1', {
       describe: 'the sysctls once they may be written',

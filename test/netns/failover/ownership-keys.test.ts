@@ -7,7 +7,7 @@ import { aliveMembers, Cluster } from '../../support/cluster.ts';
 import { reloaded } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
-import { findProblem, waitForProblem } from '../../support/outcomes.ts';
+import { findProblem, loggedProblem, waitForProblem } from '../../support/outcomes.ts';
 import { POOL, SKIP } from '../../support/scenario.ts';
 import { sleep, waitFor } from '../../support/wait.ts';
 
@@ -147,7 +147,7 @@ describe('hosts with keys', { skip: SKIP }, () => {
     await cluster.writeKeys(first, KEYS);
     await first.run(['chmod', '0644', KEYS]);
     await lbd.reload();
-    const { problem } = await lbd.waitForLog('gossip.keys-refused');
+    const { text: problem } = await loggedProblem(lbd, 'keys-refused');
     assert.match(String(problem), /gossip\.keys: .* mode 0644/);
     const status = await lbd.status();
     assert.deepEqual(
@@ -201,7 +201,7 @@ describe('hosts with keys', { skip: SKIP }, () => {
     await lbd.waitForStatus((status) => members.some((host) => isTold(status, host)), {
       describe: `${outsider.name} to be told`,
     });
-    await lbd.waitForLog('gossip.packet.refused', { why: 'key' });
+    await loggedProblem(lbd, 'sender-refused', { detail: /different .*key/ });
     const statuses = () => Promise.all(members.map((host) => cluster.lbd(host).status()));
     await waitFor(async () => (await statuses()).some((status) => isTold(status, outsider)), {
       describe: `a member to report ${outsider.name}`,

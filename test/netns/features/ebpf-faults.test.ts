@@ -75,7 +75,7 @@ describe('faults of a node beside Cilium', { skip: SKIP || needsRealRoot('to loa
     await sleep(2 * PATIENCE_MS);
     assert.ok((await probeCount()) > before, 'the silence has caused a check');
     await lab.untilOwner(lab.h1);
-    assert.doesNotMatch(lab.manager(lab.h1).output, /service\.probe-failed/);
+    assert.doesNotMatch(lab.manager(lab.h1).output, /probe-failed/);
   });
 
   test('the VIPs with failing clients leave a host that cannot forward, and its connections go on', async () => {

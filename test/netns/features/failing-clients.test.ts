@@ -9,7 +9,7 @@ import { undo } from '../../support/doctor-lab.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { listed } from '../../support/nft-listing.ts';
 import { addFaultRule, blockForwardChain } from '../../support/node-faults.ts';
-import { waitForNoProblem, waitForProblem } from '../../support/outcomes.ts';
+import { loggedProblem, waitForNoProblem, waitForProblem } from '../../support/outcomes.ts';
 import { ProbeCounter } from '../../support/probe-counter.ts';
 import { inPod, knock, serve, startNodes, warnedVips } from '../../support/probe-lab.ts';
 import { SKIP } from '../../support/scenario.ts';
@@ -131,10 +131,14 @@ describe('clients as the evidence, on two hosts', { skip: SKIP }, () => {
     await using _clients = await knock(cluster.client, [vips.web, vips.local]);
     await using _fault = undo(await blockForwardChain(h1));
     for (const vip of [vips.web, vips.local]) await movedFrom(cluster, vip, h1);
-    await waitForProblem(cluster.lbd(h1), 'probe-failed', { address: vips.web });
-    const events = cluster.lbd(h1).logs.flatMap(({ event, ip }) => (ip === vips.web ? event : []));
-    assert.ok(events.lastIndexOf('address.dropped') < events.indexOf('service.probe-failed'), `${events}`);
-    assert.ok(events.includes('address.dropped'), `${events}`);
+    const warning = await loggedProblem(cluster.lbd(h1), 'probe-failed', { address: vips.web });
+    const dropped = cluster
+      .lbd(h1)
+      .logs.findLast(({ event, ip }) => event === 'address.dropped' && ip === vips.web);
+    assert.ok(
+      dropped && String(dropped['time']) < String(warning['time']),
+      JSON.stringify([dropped, warning]),
+    );
   });
 
   test('the observer notes the datagrams that leave for a pod, and not those that are dropped', async () => {

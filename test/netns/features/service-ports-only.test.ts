@@ -211,7 +211,11 @@ test('a stale filter is reported, and keeps host ports and NodePorts closed, als
   const lbctl = async (command: string) =>
     (await host.run([...lbdCommand('lbctl', BINARY), command], { mayFail: true })).stdout;
   const untilLogged = (name: string, count: number) =>
-    waitFor(() => lbd.logs.filter(({ event }) => event === name).length === count, { describe: name });
+    waitFor(
+      () =>
+        lbd.logs.filter(({ event, code }) => event === name && code === 'port-filter-stale').length === count,
+      { describe: name },
+    );
   const assertClosed = async () =>
     assert.deepEqual(await Promise.all([22, 80, 30_080].map((port) => answers(client, ip, port, 0.3))), [
       false,
@@ -221,7 +225,7 @@ test('a stale filter is reported, and keeps host ports and NodePorts closed, als
 
   await lab.apiServer.fault('fail', 401, { users: ['lbd'] }, 'Unauthorized');
   await lab.apiServer.fault('closeWatches');
-  await untilLogged('ports.stale', 1);
+  await untilLogged('problem.began', 1);
   for (const command of ['status', 'doctor'])
     assert.match(await lbctl(command), /service_ports_only filter is stale/);
   // kube-proxy follows the change, so it no longer hides the host's port 22.
@@ -232,12 +236,12 @@ test('a stale filter is reported, and keeps host ports and NodePorts closed, als
 
   await host.writeFile(CACHE, olderCache);
   await lbd.restart('kill');
-  await untilLogged('ports.stale', 2);
+  await untilLogged('problem.began', 2);
   assert.deepEqual(await cluster.holders(ip), [host]);
   await assertClosed();
 
   await lab.apiServer.fault('clear');
-  await untilLogged('ports.current', 1);
+  await untilLogged('problem.ended', 1);
   assert.ok(await answers(client, ip, 80, TIMEOUT_MS / 1_000));
   assert.doesNotMatch(await lbctl('status'), /stale/);
 });

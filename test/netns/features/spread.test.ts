@@ -6,7 +6,7 @@ import type { LongConnections } from '../../support/clients/long-connections.ts'
 import type { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
-import { waitForProblem } from '../../support/outcomes.ts';
+import { loggedProblem, waitForProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 import {
   CONNECTIONS,
@@ -264,7 +264,8 @@ test('a host whose switch drops its replies gets no share, and reports it', {
   const { ip } = await cluster.serve({ name: 'guarded' });
   await lab.nodes.serve({ [ip]: 'Local' });
   const lbd = await cluster.startLbd(guarded);
-  assert.match(String((await lbd.waitForLog('spread.blocked'))['reason']), /first packets/);
+  assert.match(String((await lbd.waitForLog('test-connection.failed'))['reason']), /first packets/);
+  await loggedProblem(lbd, 'spread-blocked', { host: guarded.name });
   for (const host of cluster.hosts)
     await waitForProblem(cluster.lbd(host), 'spread-blocked', { host: guarded.name });
   assert.ok(!(await lab.untilSharedBy(ip, 2)).has(`to-${guarded.ip}`));

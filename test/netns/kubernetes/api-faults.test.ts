@@ -306,7 +306,7 @@ describe('the API server', { skip: SKIP }, () => {
       await scenario.lab.apiServer.fault('refuseConnections');
       await host.writeFile('/var/lib/lbd/services.json', '{"version":1,"serv');
       const lbd = await scenario.startLbd();
-      await lbd.waitForLog('kube.cache.ignored', { file: '/var/lib/lbd/services.json' });
+      await lbd.waitForLog('state.ignored', { file: '/var/lib/lbd/services.json' });
       assert.deepEqual((await lbd.status()).services, []);
       await scenario.lab.apiServer.fault('acceptConnections');
       await lbd.stop('SIGKILL');

@@ -27,7 +27,7 @@ test('a new allocator ignores a second DHCP server, and renews a lease that has 
   await cluster.lbd(first).stop('SIGTERM');
   await lbd.reload(`${cluster.toml(next).replace('10.77.0.0/24', range)}ipam = "dhcp"\n`);
   await explains(lbd, 'web', new RegExp(`ignores\\s+the\\s+server\\s+${lab.host('rival').ip}`));
-  assert.ok(!lbd.logs.some(({ event }) => event === 'dhcp.refused'));
+  assert.ok(!lbd.logs.some(({ code, text }) => code === 'dhcp' && /refuses/.test(String(text))));
 
   const back = await startDhcpServer(lab.host('router'), 'dnsmasq', { range: RANGE, leaseS });
   await back.waitForLine(DHCP_SERVERS.dnsmasq.confirms(ip));

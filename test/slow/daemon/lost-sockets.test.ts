@@ -23,7 +23,7 @@ test('a host whose sockets systemd dropped leaves the search for connections bef
   const { ip } = await cluster.serve({ name: 'web' });
   await lab.nodes.serve({ [ip]: 'Local' });
   await lab.untilSharedBy(ip, cluster.hosts.length);
-  await waitFor(() => lossy.output.includes('systemd.sockets-not-stored'), { describe: 'the warning' });
+  await waitFor(() => lossy.output.includes('sockets-not-stored'), { describe: 'the warning' });
 
   const untilAskedFirst = (isAsked: boolean) =>
     waitFor(

@@ -6,6 +6,7 @@ import { Cluster } from '../../support/cluster.ts';
 import { movedFrom } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import type { LabProcess } from '../../support/lab/lab-process.ts';
+import { loggedProblem } from '../../support/outcomes.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { ApiEndpoint, authorityOfEndpoints } from '../../support/stand-ins/api-endpoint.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -97,7 +98,7 @@ describe('a control plane behind a VIP of lbd', { skip: obstacle }, () => {
       );
       // Of two members, the second does not run yet: there is no quorum, for longer than the timeout of the check.
       if (host === others[0]) {
-        await cluster.lbd(first).waitForLog('check.fails');
+        await loggedProblem(cluster.lbd(first), 'check-fails');
         assert.deepEqual(await cluster.holders(VIP), [first]);
       }
       await startEtcd(host);

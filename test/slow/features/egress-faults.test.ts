@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { EgressLab, inPod } from '../../support/egress-lab.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
+import { loggedProblem } from '../../support/outcomes.ts';
 import { NO_RELEASED, releasedBinary } from '../../support/released.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
@@ -115,7 +116,7 @@ describe('egress IPs with a released host, long timeouts and many connections', 
     await cluster.joined();
     const { ip } = await lab.serve('guarded');
     await lab.untilSeenAs(ip, cluster.others(guarded));
-    await cluster.lbd(guarded).waitForLog('egress.blocked');
+    await loggedProblem(cluster.lbd(guarded), 'egress', { detail: /do not arrive/ });
     assert.equal((await lab.seen(guarded))?.ip, guarded.ip);
     await lab.untilExplained(
       guarded,

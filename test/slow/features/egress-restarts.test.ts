@@ -60,7 +60,7 @@ describe('egress IPs while a service manager restarts lbd', { skip: SKIP }, () =
       rules: LBD_RULES.filter(({ resources }) => !resources.includes('pods')),
     });
     await manager.restartUntilRules(TABLE);
-    await waitFor(() => manager.output.includes('egress.unverified'), { describe: 'the warning' });
+    await waitFor(() => manager.output.includes('egress-unverified'), { describe: 'the warning' });
     await connections.closeAndAssert();
     await lab.setPods('managed', lab.cluster.others(host));
     await lab.untilSeenAs(host.ip, [host]);

@@ -12,6 +12,7 @@ import {
 import { LBD_RULES } from '../../support/apiserver/types.ts';
 import { NO_FAULTS } from '../../support/lab/lab-api-server.ts';
 import { labTimeMs } from '../../support/lab/lab-time.ts';
+import { loggedProblem } from '../../support/outcomes.ts';
 import { held, Scenario, SKIP, VIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
@@ -59,7 +60,7 @@ describe('the API server', { skip: SKIP || NO_FAULTS }, () => {
     await scenario.lab.apiServer.fault('throttle', 2, { ...LBD, resources: ['services/status'], times: 1 });
     const lbd = await scenario.startLbd();
     await api.createService({ name: 'web' });
-    const failure = await lbd.waitForLog('status.write-failed');
+    const failure = await loggedProblem(lbd, 'status-unwritten');
     assert.match(JSON.stringify(failure), /429 Too many requests/);
     await api.waitForAddresses('web');
     for (const [what, leastMs] of [

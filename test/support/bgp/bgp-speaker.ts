@@ -69,7 +69,7 @@ const speaker = new Speaker({
   hostName: name,
   ifIndexOf: () => 0,
   readPassword,
-  logger: { debug: log, info: log, warn: log, error: log },
+  logger: { debug: log, info: log, warn: log, error: log, problemsChanged() {} },
   random: hasJitter ? Math.random : () => 0,
   onChange: () => say(standing()),
   onAdvertised: () => {},

@@ -18,7 +18,7 @@ const [toml = '', name = ''] = process.argv.slice(2);
 const config = configOf(toml);
 const say = (line: object) => process.stdout.write(`${JSON.stringify(line)}\n`);
 const log = (fields: object, event: string) => say({ event, ...fields });
-const logger = { debug: log, info: log, warn: log, error: log };
+const logger = { debug: log, info: log, warn: log, error: log, problemsChanged() {} };
 
 const rtnetlink = new Rtnetlink({ logger: SILENT_LOGGER, onChange: look });
 const discovery = new RouterDiscovery({

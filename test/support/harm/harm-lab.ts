@@ -235,7 +235,8 @@ export class HarmLab {
   /** What the Service probe has done so far. A warning is a false alarm unless it is about `broken`. */
   async probing(broken: LabHost | undefined): Promise<Probing> {
     await this.#probes.read(this.#nodes.flatMap((node) => (node.isOff ? [] : node.host)));
-    const falseAlarms = probeWarningsIn(this.#allDaemons.flatMap(({ logs }) => logs))
+    const falseAlarms = this.#allDaemons
+      .flatMap(({ logs, host }) => probeWarningsIn(logs, host.name))
       .filter(({ member }) => member !== broken?.name)
       .map(({ service, ip, member }) => `false alarm: ${service} at ${ip} through ${member}`);
     return { sent: this.#probes.sent, falseAlarms };

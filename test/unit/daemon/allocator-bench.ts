@@ -44,7 +44,11 @@ export class AllocatorBench {
   readonly taken = new Set<Ip>();
 
   constructor() {
-    const logger: Logger = { ...SILENT_LOGGER, warn: (_fields, event) => void this.warnings.push(event) };
+    const logger: Logger = {
+      ...SILENT_LOGGER,
+      warn: (_fields, event) => void this.warnings.push(event),
+      problemsChanged: () => void this.warnings.push('problem'),
+    };
     this.allocator = new StatusWrites({
       logger,
       now: () => this.now,

@@ -186,7 +186,7 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
   });
   const updated = Promise.withResolvers<SpreadPlan>();
   const done = async () => undefined;
-  const spreading = new Spreading({
+  const spreading: Spreading = new Spreading({
     config: CONFIG,
     election: () => election,
     host: () => HOST,
@@ -223,7 +223,7 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
     } as Partial<SpreadingOptions['driver']>,
     logger: {
       ...SILENT_LOGGER,
-      warn: (fields, event) => event === 'spread.refused' && updated.reject(fields),
+      problemsChanged: () => spreading.problems().forEach(updated.reject),
     },
     now: () => NOW,
   } as Partial<SpreadingOptions> as SpreadingOptions);

@@ -45,7 +45,7 @@ export class Harness {
     const keep = (fields: Readonly<Record<string, unknown>>, event: string) => {
       this.logged.push(`${event} ${JSON.stringify(fields)}`);
     };
-    return { debug() {}, info: keep, warn: keep, error: keep };
+    return { debug() {}, info: keep, warn: keep, error: keep, problemsChanged: () => keep({}, 'problem') };
   }
 
   kubeconfig(user = 'lbd', form: CredentialForm = 'token', server?: string): string {

@@ -50,7 +50,10 @@ class Driver {
     const step = stepLease(this.state, event, this.now, () => 0.5);
     this.state = step.state;
     this.effects = step.effects;
-    for (const effect of step.effects) if (effect.kind === 'log') this.log.push(effect.event);
+    for (const effect of step.effects) {
+      if (effect.kind === 'log') this.log.push(effect.event);
+      if (effect.kind === 'status-changed') this.log.push(effect.kind);
+    }
   }
 
   read(found: LeaseRecord | undefined): void {
@@ -432,7 +435,7 @@ describe('stepLease()', () => {
       leaseStatus(driver.state, driver.now).error ?? '',
       /cannot get leases: 403.*verbs get, create and patch on leases/,
     );
-    assert.deepEqual(driver.log, ['kube.allocator.failed'], 'said once');
+    assert.deepEqual(driver.log, ['status-changed'], 'said once');
   });
 
   it('keeps the Lease when one renewal is refused, as by an API server that has just started', () => {

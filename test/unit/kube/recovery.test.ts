@@ -41,8 +41,12 @@ test('an API server that restarts, and refuses lbd at first, is followed within 
   void harness.api.faults.restart(RESTART).then(() => {
     isOver = true;
   });
-  await pass(60_000, () => isOver);
-  assert.ok(harness.logged.some((line) => /^kube\.allocator\.failed .*403/.test(line)));
+  let wasDenied = false;
+  await pass(60_000, () => {
+    wasDenied ||= /403/.test(cluster.view.status().allocator.error ?? '');
+    return isOver;
+  });
+  assert.ok(wasDenied);
   const overAt = now();
   harness.loadService('late');
   await pass(60_000, () => cluster.service('late') !== undefined && recoveries > 0);

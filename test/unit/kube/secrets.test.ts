@@ -53,7 +53,7 @@ function written(text: string): string {
 async function saidAbout(kubeconfig: string): Promise<string> {
   const said: string[] = [];
   const keep = (fields: object, event: string) => void said.push(`${event} ${JSON.stringify(fields)}`);
-  const logger = { debug: keep, info: keep, warn: keep, error: keep };
+  const logger = { debug: keep, info: keep, warn: keep, error: keep, problemsChanged() {} };
   try {
     const path = written(kubeconfig.replace(SERVER, url));
     const credentials = new Credentials({ path, context: undefined, logger, now });

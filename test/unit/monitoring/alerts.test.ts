@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { programs } from '../../../scripts/debian/commands.ts';
 import { problemsPage } from '../../../scripts/reference/problems.ts';
+import { kindOf } from '../../../src/daemon/messages/problems/problem-codes.ts';
 import { PREDECESSOR_WARNING_MS } from '../../../src/lib/compat.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
 import { type RuleTest, SKIP, testRules } from './promtool.ts';
@@ -693,6 +694,33 @@ const CASES = {
       },
     ],
   },
+  LbdError: {
+    firing: {
+      title: 'two hosts lose their default route',
+      series: {
+        'lbd_problems_by_code@h1{code="default-route-lost",severity="error"}': '1x9',
+        'lbd_problems_by_code@h2{code="default-route-lost",severity="error"}': '2x9',
+        'lbd_problems_by_code@h3{code="drained",severity="warning"}': '1x9',
+      },
+      atMinute: 6,
+      labels: { code: 'default-route-lost' },
+      says: {
+        summary: 'lbd reports the error default-route-lost.',
+        hosts: 'h1, h2',
+        help: '/usr/share/doc/lbd/reference/problems.md#default-route-lost',
+      },
+    },
+    quiet: [
+      {
+        title: 'an error with its own alert, and a brief one',
+        series: {
+          'lbd_problems_by_code@h1{code="isolated",severity="error"}': '1x9',
+          'lbd_problems_by_code@h1{code="nic-down",severity="error"}': '1 1 stale',
+        },
+        atMinute: 9,
+      },
+    ],
+  },
   LbdHostDrained: {
     firing: {
       title: 'one host all day',
@@ -828,11 +856,21 @@ if (IS_TEST_ALL)
     assert.equal(testRules([RULES_FILE], [test]), '');
   });
 
+test('LbdError leaves out each error that an alert links to, and nothing but errors', () => {
+  const { expr = '' } = RULES.find(({ alert }) => alert === 'LbdError') ?? {};
+  const omitted = new Set(/code!~"(.*)"/.exec(expr)?.[1]?.split('|'));
+  const isError = (code = '') => kindOf(code)?.severity === 'error';
+  const linked = RULES.map(({ annotations }) => annotations['help']?.split('#')[1]).filter(isError);
+  assert.deepEqual(new Set(linked).difference(omitted), new Set());
+  assert.ok(omitted.values().every(isError));
+});
+
 test('every alert names a command of lbctl and a heading of docs/reference/problems.md', () => {
   const page = problemsPage();
   const commands = programs().lbctl.pages.map(({ path }) => `lbctl ${path.join(' ')}`);
   for (const { alert, annotations } of RULES) {
-    const { command = '', help = '' } = annotations;
+    const { command = '' } = annotations;
+    const help = annotations['help']?.replace('{{ $labels.code }}', 'nic-down') ?? '';
     assert.ok(commands.includes(command.replace(/ [A-Z]+$/, '')), `${alert}: lbctl has no ${command}`);
     const [, heading] = /^\/usr\/share\/doc\/lbd\/reference\/problems\.md#([\w-]+)$/.exec(help) ?? [];
     assert.ok(page.includes(`\n### ${heading}\n`), `${alert}: there is no heading ${help}`);

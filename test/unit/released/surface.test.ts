@@ -10,6 +10,7 @@ import { lbdProgram } from '../../../src/cli/lbd.ts';
 import { configJsonSchema } from '../../../src/config/schema/json-schema.ts';
 import { collectMetrics } from '../../../src/daemon/status/metrics.ts';
 import type { Metric } from '../../../src/daemon/status/metrics-text.ts';
+import { LOG_EVENTS } from '../../../src/lib/log/log-events.ts';
 import { NO_RELEASED, releasedTree } from '../../support/released.ts';
 import { metricSources } from '../daemon/support/metric-sources.ts';
 import { loadReleased } from './releases.ts';
@@ -17,8 +18,12 @@ import { loadReleased } from './releases.ts';
 /** The released defaults that this version changes. Each has an upgrade step in CHANGELOG.md. */
 const CHANGED_DEFAULTS = new Set<string>();
 
-/** The documented names that this version drops. Each has an upgrade step in CHANGELOG.md. */
-const REMOVED_NAMES = new Set<string>();
+/** The documented names that this version drops: those in the changelog's table of replaced log events. */
+const REMOVED_NAMES = new Set(
+  readFileSync(new URL('../../../CHANGELOG.md', import.meta.url), 'utf8')
+    .match(/^### Replaced log events$.*?^## /ms)?.[0]
+    .match(/(?<=`)[\w.-]+(?=`)/g),
+);
 
 /**
  * What the last release's manual shows keeps working, unless CHANGELOG.md gives the upgrade step. The lists above have those exceptions.
@@ -73,10 +78,17 @@ describe('the interface of the released version still exists', { skip: NO_RELEAS
     assertKept(labelsOf(before), labelsOf(collectMetrics(metricSources(overrides))));
   });
 
+  test('every log event, or the changelog names what replaces it', async () => {
+    const released = await loadReleased<{ readonly LOG_EVENTS: object }>('src/lib/log/log-events.ts');
+    assertKept(
+      new Set(Object.keys(released.LOG_EVENTS)).difference(REMOVED_NAMES),
+      new Set(Object.keys(LOG_EVENTS)),
+    );
+  });
+
   for (const [what, pattern] of [
     ['metric', /\blbd_[a-z][a-z_]+\b/g],
     ['annotation and label', /\blbd\.io\/[a-z-]+\b/g],
-    ['log event', /(?<=logger\.(?:debug|info|warn|error)\([^;]{0,400}?)'[a-z-]+(?:\.[a-z-]+)+'(?=\))/g],
     ['Event reason', /(?<=reason: (?:[^,;]{0,80}\? )?)'[A-Z][A-Za-z]+'/g],
   ] as const) {
     test(`every documented ${what}`, () => {
@@ -88,7 +100,7 @@ describe('the interface of the released version still exists', { skip: NO_RELEAS
       assert.ok(words.length > 0, 'none was found');
       const today = sourceOf(ROOT);
       assert.deepEqual(
-        words.filter((word) => !today.includes(word) && !isMadeByWriter(word, today)),
+        words.filter((word) => !today.includes(word)),
         [],
       );
     });
@@ -191,15 +203,6 @@ function commandWords(command: Command, path = ''): Set<string> {
     ...command.options.flatMap(({ short, long }) => [`${name} ${short}`, `${name} ${long}`]),
   ];
   return new Set([...words, ...command.commands.flatMap((each) => [...commandWords(each, `${name} `)])]);
-}
-
-/** The writer of state files appends `.failed` and `.recovered` to the event name that it gets. */
-function isMadeByWriter(word: string, source: string): boolean {
-  const [, name] = /^'(.+)\.(?:failed|recovered)'$/.exec(word) ?? [];
-  const [, record] = /^'state\.(.+)-ignored'$/.exec(word) ?? [];
-  return [name && `event: '${name}'`, record && `name: '${record}'`].some(
-    (text) => text && source.includes(text),
-  );
 }
 
 /** The pages for users, without the ADRs and the internals. */

@@ -358,6 +358,24 @@ groups:
           command: lbctl status
           help: /usr/share/doc/lbd/reference/problems.md#host-paused
 
+      # One alert per code. The codes in the list have an alert above.
+      - alert: LbdError
+        expr: |
+          max without (instance, host, hostname, node, severity) (
+            lbd_problems_by_code{severity="error", code!~"address-conflict|address-failed|address-not-forwarded|address-silent|address-unowned|api-unreachable|bgp-session|config-map-refused|config-map-rolled-back|conntrack-full|host-not-forwarding|isolated|keys-refused|reload-refused|service-unanswered|token-expired|token-expiring"}
+          ) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'lbd reports the error {{ $labels.code }}.'
+          description: A host has had an error for five minutes that no other alert covers. Each code has its own alert.
+          hosts: >-
+            {{ $of := "" }}{{ range $name, $value := $labels }}{{ $of = printf "%s%s=%q," $of $name $value }}{{ end -}}
+            {{ range $index, $host := query (printf "lbd_problems_by_code{%s}" $of) | sortByLabel "instance" -}}
+            {{ if $index }}, {{ end }}{{ $host.Labels.instance }}{{ end }}
+          command: lbctl status
+          help: '/usr/share/doc/lbd/reference/problems.md#{{ $labels.code }}'
+
       # The same host all day, not one after the other.
       - alert: LbdHostDrained
         expr: |

@@ -31,7 +31,7 @@ export type ApiServerBypassOptions = {
   readonly listensOn: (port: number) => boolean;
   readonly accepts: (host: string, port: number) => Promise<boolean>;
   readonly socket: TableWriter;
-  readonly logger: Pick<Logger, 'info' | 'warn'>;
+  readonly logger: Pick<Logger, 'info' | 'problemsChanged'>;
   readonly now: () => Instant;
 };
 
@@ -43,7 +43,8 @@ export class ApiServerBypass {
   /** The API server port that currently bypasses conntrack, and until when; undefined while connections are tracked normally. */
   #activeBypass: { readonly port: number; readonly until: Instant } | undefined;
   #retryAt: Instant | undefined;
-  #hasLoggedBlock = false;
+  /** The port to which even untracked connections fail. */
+  #blockedPort: number | undefined;
   #pendingPoll: Promise<void> | undefined;
 
   constructor(options: ApiServerBypassOptions) {
@@ -51,13 +52,16 @@ export class ApiServerBypass {
     this.#table = new SimpleTable({
       socket: options.socket,
       definition: API_PATH_TABLE,
-      log: (error) => options.logger.warn({ port: this.#table.wanted ?? 0, error }, 'api-path.blocked'),
-      problems: (reason) => [problem('api-bypass-rejected', { reason })],
+      onRejected: () => options.logger.problemsChanged(),
+      problems: (reason) => [problem('api-bypass-rejected', { variant: 'rejected', reason })],
     });
   }
 
   problems(): readonly Problem[] {
-    return this.#table.problems();
+    const port = this.#blockedPort;
+    return port === undefined
+      ? this.#table.problems()
+      : [problem('api-bypass-rejected', { variant: 'useless', port })];
   }
 
   /** Starts or ends the conntrack bypass as needed. Call this every second. Never rejects. */
@@ -83,7 +87,7 @@ export class ApiServerBypass {
     const { accepts, logger, now } = this.#options;
     const server = this.#blockedServer();
     if (server === undefined) {
-      this.#hasLoggedBlock = false;
+      this.#blockedPort = undefined;
       if (this.#table.wanted !== undefined && now() >= (this.#activeBypass?.until ?? 0))
         await this.#removeBypass();
       return;
@@ -94,12 +98,12 @@ export class ApiServerBypass {
     if (this.#table.error !== undefined) return;
     if (await accepts(host, port)) {
       if (this.#activeBypass?.port !== port) logger.info({ port }, 'api-path.bypassing');
+      this.#blockedPort = undefined;
       this.#activeBypass = { port, until: after(now(), BYPASS_MS) };
       return;
     }
-    if (!this.#hasLoggedBlock)
-      logger.warn({ port, error: 'untracked connections fail, too' }, 'api-path.blocked');
-    this.#hasLoggedBlock = true;
+    this.#blockedPort = port;
+    logger.problemsChanged();
     this.#retryAt = after(now(), BYPASS_RETRY_MS);
     await this.#removeBypass();
   }

@@ -145,13 +145,12 @@ export class IpamSync {
   }
 
   async #runSync(): Promise<void> {
-    const { logger, config, onChange, mayWrite } = this.#options;
+    const { logger, onChange, mayWrite } = this.#options;
     this.#isRunning = true;
     clearTimeout(this.#nextSyncTimer);
     let delayMs = SYNC_INTERVAL_MS;
     try {
       while (!this.#isClosed && mayWrite() && (await this.#runCycle()));
-      if (this.#lastSyncError !== undefined) logger.info({ register: config.name }, 'register.answers');
       this.#failureCount = 0;
       this.#lastSyncError = undefined;
     } catch (error) {
@@ -163,9 +162,8 @@ export class IpamSync {
         this.#options.retryFirstMs ?? MIN_RETRY_MS,
         MAX_RETRY_MS,
       );
-      if (!this.#isClosed && this.#lastSyncError !== errorText(error))
-        logger.warn({ register: config.name, error: errorText(error) }, 'register.failed');
       this.#lastSyncError = errorText(error);
+      logger.problemsChanged();
     }
     this.#isRunning = false;
     if (this.#isClosed) return;

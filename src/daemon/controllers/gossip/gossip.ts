@@ -107,7 +107,6 @@ export class Gossip {
   #listenIps: readonly Ip[];
   /** This host's subnets that it does not gossip, and in which it therefore takes no VIPs. */
   #unusedSubnets: readonly OmittedSegment[] = [];
-  readonly #warnedSubnets = new Set<SegmentKey>();
   #sharedConfig: SharedConfig;
   /** The metadata that the election last got. */
   #announced: OwnMeta;
@@ -349,7 +348,7 @@ export class Gossip {
   }
 
   #ownSegments(): ReadonlyMap<SegmentKey, OwnSegment> {
-    const { bind, logger } = this.#options;
+    const { bind } = this.#options;
     const { segments, omitted } = chooseSegments(
       this.#layer2Driver.host(),
       this.#layer2Driver.nics(),
@@ -358,12 +357,6 @@ export class Gossip {
     );
     this.#usesV6 ||= hasV6(segments.values().map(({ segment }) => segment.ip));
     this.#unusedSubnets = omitted;
-    for (const { segment, why } of omitted) {
-      const subnet = segmentKey(segment.subnet);
-      if (this.#warnedSubnets.has(subnet)) continue;
-      this.#warnedSubnets.add(subnet);
-      logger.warn({ subnet, ip: segment.ip, why }, 'gossip.subnet.absent');
-    }
     return segments;
   }
 

@@ -13,7 +13,6 @@ export class HostDrain {
   constructor(stateDirectory: string, logger: Logger) {
     this.#file = new DrainFile(stateDirectory, logger);
     this.#isDraining = this.#file.isSet;
-    if (this.#isDraining) logger.warn({ until: 'lbctl undrain' }, 'gossip.drained');
   }
 
   get isDraining(): boolean {

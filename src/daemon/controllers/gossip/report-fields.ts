@@ -32,9 +32,7 @@ function deathCauseOf(name: string, { peers }: ElectionParts): string | undefine
 const WARNING_KINDS: ReadonlySet<Report['kind']> = new Set([
   'suspected',
   'died',
-  'name-conflict',
   'verdict',
-  'udp-lost',
   'no-answer',
   'isolated',
   'paused',

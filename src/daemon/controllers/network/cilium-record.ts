@@ -56,7 +56,7 @@ export class CiliumRecord {
     try {
       write(file);
     } catch (error) {
-      this.#options.logger.warn({ file, error: errorText(error) }, 'state.write-failed');
+      this.#options.logger.error({ file, error: errorText(error) }, 'state.write-failed');
     }
   }
 }

@@ -16,7 +16,7 @@ export function freeAddressTable(store: SocketStore, logger: Logger) {
   return new SimpleTable({
     socket: new TableSocket(store),
     definition: FREE_ADDRESS_TABLE,
-    log: (error) => logger.warn({ error }, 'free-addresses.not-dropped'),
+    onRejected: () => logger.problemsChanged(),
     problems: (error) => [
       `drop packets for free addresses of aggregates, so they go back to the router: ${error}`,
     ],
@@ -32,11 +32,11 @@ export function replyMarkTable(store: SocketStore, logger: Logger) {
   const table: SimpleTable<readonly MarkedPath[], string> = new SimpleTable({
     socket,
     definition: REPLY_MARK_TABLE,
-    log: (reason) => {
+    onRejected: (reason) => {
       const error = `mark connections with nftables: ${reason}`;
       if (table.wanted?.every(({ automatic }) => automatic))
         logger.info({ error }, 'source-routing.unavailable');
-      else logger.warn({ error }, 'source-routing.failed');
+      else logger.problemsChanged();
     },
     problems: (error) => [`mark connections, so replies from pods use the host's routes: ${error}`],
   });

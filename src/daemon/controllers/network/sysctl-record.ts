@@ -27,7 +27,7 @@ export function saveOriginalSysctls(
   try {
     replaceStateFileSync(file, `${JSON.stringify(Object.fromEntries(originals), undefined, 2)}\n`);
   } catch (error) {
-    logger.warn({ file, error: errorText(error) }, 'state.write-failed');
+    logger.error({ file, error: errorText(error) }, 'state.write-failed');
   }
 }
 

@@ -116,7 +116,7 @@ export class ConntrackWatch {
     if (before === 'none' && this.#failedTests >= FAILED_TESTS_TO_FULL) this.#becomeFull(now);
     else if (before !== 'none' && now >= this.#recoversAt && !(before === 'yields' && isNearLimit)) {
       this.#state = 'none';
-      this.#options.logger.info({}, 'conntrack.has-room');
+      this.#options.logger.problemsChanged();
     }
     if (this.blocksClients) this.#holdsDownUntil = after(now, HOLD_DOWN_MS);
     return this.#state !== before;
@@ -137,7 +137,7 @@ export class ConntrackWatch {
     this.#readAt = after(now, READ_EVERY_MS);
     [this.#max, this.#share] = [usage?.max, usage ? usage.count / usage.max : 0];
     this.#isNearlyFull = this.#share >= (wasNearlyFull ? SHARES.clear : SHARES.warn);
-    if (usage && this.#isNearlyFull && !wasNearlyFull) logger.warn(usage, 'conntrack.nearly-full');
+    if (this.#isNearlyFull !== wasNearlyFull) logger.problemsChanged();
     this.#watchPeers(now);
   }
 
@@ -161,6 +161,6 @@ export class ConntrackWatch {
     this.#watchPeers(now);
     const yields = isEnabled && now >= this.#holdsDownUntil && this.#carriesServices();
     this.#state = yields ? 'yields' : 'keeps';
-    logger.warn({ vips: this.#state }, 'conntrack.full');
+    logger.problemsChanged();
   }
 }

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { FreshTest } from '../../../election/types.ts';
 import type { ProxyHealth, ProxyRules } from '../../../kube/io/kube-proxy-metrics.ts';
-import { BOTH_FAMILIES, FAMILY_NAMES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
+import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../../lib/ip.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
 import { FactSet } from '../../../placement/facts/fact-set.ts';
 import { type OwnFacts, SETS } from '../../../placement/facts/facts.ts';
@@ -376,7 +376,9 @@ export class ForwardingWatch {
     if (this.#stopPolling === undefined) return;
     const [before, current] = [this.#published, this.#current()];
     this.#published = current;
-    for (const test of this.#tests) this.#logChange(test, before.facts);
+    const hasNewFault = ({ family }: FamilyTest) =>
+      faultOf(forwardingOf(this.facts, family)) !== faultOf(forwardingOf(before.facts, family));
+    if (this.#tests.some(hasNewFault)) this.#options.logger.problemsChanged();
     if (before.lacksProxy !== current.lacksProxy) this.#options.onProxyChange();
     if (before.isBooting !== current.isBooting || !isDeepStrictEqual(before.facts, current.facts))
       this.#options.onChange();
@@ -387,16 +389,5 @@ export class ForwardingWatch {
     const sysctls = proxy.linksWithoutForwarding.map((link) => `net.ip${family}.conf.${link}.forwarding`);
     const detail = fault === 'no-ip-forwarding' && sysctls.length > 0 ? ` (${sysctls.join(', ')})` : '';
     return fault && `${faultText(fault, family)}${detail}`;
-  }
-
-  #logChange(test: FamilyTest, before: OwnFacts): void {
-    const { family } = test;
-    const { logger } = this.#options;
-    const state = forwardingOf(this.facts, family);
-    const fault = faultOf(state);
-    if (fault === faultOf(forwardingOf(before, family))) return;
-    const fields = { family: FAMILY_NAMES[family] };
-    if (fault === undefined) logger.info({ ...fields, state: summaryOf(state) }, 'host.forwarding-recovered');
-    else logger.warn({ ...fields, reason: this.#faultTextOf(test) ?? '' }, 'host.forwarding-fails');
   }
 }

@@ -3,7 +3,7 @@ import type { ProblemKinds } from './problem-kind.ts';
 export const CONFIGURATION_PROBLEMS = {
   'reload-refused': {
     severity: 'error',
-    text: 'the last reload was refused: {reason}',
+    text: 'the new configuration is invalid, so the last reload was refused: {reason}',
     remedy: 'lbctl check',
     meaning:
       'The configuration on disk is invalid. lbd keeps running with the previous configuration, but after a restart it would fail to start, or report `config-misread`.',
@@ -85,6 +85,7 @@ export const CONFIGURATION_PROBLEMS = {
     remedy:
       'kubectl --namespace {namespace} create role lbd-config --verb=get,list,watch --resource=configmaps --resource-name={name} && kubectl --namespace {namespace} create rolebinding lbd-config --role=lbd-config --user={user}',
     subjects: ['namespace', 'name', 'user'],
+    logsAfterS: 3,
     meaning:
       'lbd does not have permission to read the ConfigMap named by `config_map`. Its roles allow only the ConfigMap that `lbctl kubeconfig` was given with `--config-map`, by default `kube-system/lbd`.',
     action: 'Grant read access to this ConfigMap. lbd retries within 30 s.',
@@ -105,6 +106,7 @@ export const CONFIGURATION_PROBLEMS = {
     remedy: 'ssh {host} cat /etc/lbd.toml | diff /etc/lbd.toml -',
     subjects: ['host'],
     scope: 'member',
+    logsAfterS: 10,
     meaning:
       "Pools or other cluster-wide settings differ between hosts. Until they match, the allocator is a host that has the majority's configuration.",
     action:
@@ -120,6 +122,7 @@ export const CONFIGURATION_PROBLEMS = {
     },
     remedy: 'ssh {host} cat /etc/lbd.toml | diff /etc/lbd.toml -',
     subjects: ['host'],
+    logsAfterS: 10,
     meaning:
       "Active-active mode requires matching settings on every host in the subnet. Until then, each VIP's owner serves all connections. This includes `spread` in a `[[pool]]`. For an `[[address]]`, only its own `spread` matters.",
     action:

@@ -102,6 +102,7 @@ export const HOST_SYSTEM_PROBLEMS = {
         'dead node avoidance is off on this host: lbd cannot watch the API server, and kube-proxy may have newer endpoints',
     },
     remedy: 'lbctl check',
+    logsAfterS: 10,
     meaning:
       'lbd needs current endpoints to keep connections away from the pods of a dead node. Without them, kube-proxy sends those pods their share of new connections until Kubernetes marks the node NotReady, which needs a running API server. After a restart, lbd only knows the endpoints of the Services for which it was already avoiding a node. After a stop or a reboot, it knows none.',
     action:
@@ -139,10 +140,15 @@ export const HOST_SYSTEM_PROBLEMS = {
   },
   'api-bypass-rejected': {
     severity: 'warning',
-    text: 'cannot bypass kube-proxy to reach the API server on this host: the kernel rejected the rules ({reason})',
+    text: {
+      rejected:
+        'cannot bypass kube-proxy to reach the API server on this host: the kernel rejected the rules ({reason})',
+      useless:
+        'cannot bypass kube-proxy to reach the API server on this host: untracked connections to port {port} fail, too',
+    },
     remedy: 'modprobe --all nf_tables nft_ct',
     meaning: "If a Service has captured the API server's port, lbd cannot revoke its VIP.",
-    action: LOAD_MODULES,
+    action: `If a Service uses the port, remove it with \`kubectl --server https://127.0.0.1:PORT --tls-server-name kubernetes\`. ${LOAD_MODULES}`,
   },
   'ebpf-unavailable': {
     severity: 'warning',
@@ -219,6 +225,7 @@ export const HOST_SYSTEM_PROBLEMS = {
     text: 'kube-proxy on this host is not ready for {service}: its healthCheckNodePort {reason}',
     remedy: 'kubectl --namespace kube-system get pods --output wide',
     subjects: ['service'],
+    mayFollowPause: true,
     meaning:
       'kube-proxy on this host may not be forwarding traffic to the Service, so this host serves its VIPs only if no other host can.',
     action: 'Check kube-proxy on this node, or the CNI that replaces it.',

@@ -130,6 +130,7 @@ export const NIC_PROBLEMS = {
     },
     remedy: 'lbctl members',
     subjects: ['host', 'network'],
+    logsAfterS: 3,
     meaning:
       "The host's interface for this VIP network is down, or its probes there go unanswered while those of other hosts do not. Other hosts serve the VIPs until it gets an answer. If its interface is up, it keeps those that no other host can take.",
     action:
@@ -144,6 +145,7 @@ export const NIC_PROBLEMS = {
     },
     remedy: 'lbctl doctor',
     subjects: ['network'],
+    logsAfterS: 3,
     meaning:
       'No host gets an answer on this VIP network, so lbd moves no VIP. The network or its gateway may be down, or a switch filters ARP probes from 0.0.0.0 or isolates the hosts from each other. The VIPs then do not fail over when only this network fails on their owner.',
     action: "Check the network, and the pool's `gateways`. Two hosts need a gateway that answers.",

@@ -4,7 +4,11 @@ import { PROBLEM_KINDS, type ProblemCode } from './problem-codes.ts';
 import type { ArgumentsOf, ProblemKind } from './problem-kind.ts';
 
 export type ProblemArguments<Code> = Code extends ProblemCode
-  ? ArgumentsOf<(typeof PROBLEM_KINDS)[Code]> & { readonly publicReason?: string | undefined }
+  ? ArgumentsOf<(typeof PROBLEM_KINDS)[Code]> & {
+      readonly publicReason?: string | undefined;
+      /** Set if this case is never part of normal operation, so that the log does not wait for `logsAfterS`. */
+      readonly isCertain?: true | undefined;
+    }
   : never;
 type WithoutReason<Arguments> = Arguments extends { reason: unknown } ? Omit<Arguments, 'reason'> : never;
 
@@ -57,18 +61,43 @@ function shellWord(name: string, value = ''): string {
 }
 
 export const MAX_LISTED = 10;
+/** How many more problems of a truncated list the log and the metrics tell apart. */
+const MAX_OMITTED_NAMED = 90;
+
+/** For an entry that counts the rest of a list, the first problems of that rest. */
+const omittedBy = new WeakMap<Problem, () => readonly Problem[]>();
 
 /** Builds a problem for each of the first `MAX_LISTED` items, and one that counts the rest. There may be tens of thousands. */
 export function problemList<Item>(
   items: readonly Item[],
   problemOf: (item: Item) => Problem,
 ): readonly Problem[] {
-  const shown = items.slice(0, MAX_LISTED).map((item) => problemOf(item));
+  const shown = truncated(items, problemOf, MAX_LISTED);
+  const counter = shown[MAX_LISTED];
+  if (counter !== undefined)
+    omittedBy.set(counter, () => truncated(items.slice(MAX_LISTED), problemOf, MAX_OMITTED_NAMED));
+  return shown;
+}
+
+function truncated<Item>(
+  items: readonly Item[],
+  problemOf: (item: Item) => Problem,
+  limit: number,
+): readonly Problem[] {
+  const shown = items.slice(0, limit).map((item) => problemOf(item));
   const last = shown.at(-1);
-  if (items.length <= MAX_LISTED || last === undefined) return shown;
+  if (items.length <= limit || last === undefined) return shown;
   const { remedy: _remedy, subjects: _subjects, args: _args, ...kind } = last;
-  const omitted = items.length - MAX_LISTED;
+  const omitted = items.length - limit;
   return [...shown, { ...kind, text: `… and ${omitted} more of the same kind`, omitted }];
+}
+
+/** Puts back what `problemList()` has omitted, up to a hundred problems in each list. */
+export function withOmitted(problems: readonly Problem[]): readonly Problem[] {
+  return problems.flatMap((each) => {
+    const omitted = omittedBy.get(each);
+    return omitted === undefined ? each : withOmitted(omitted());
+  });
 }
 
 /** Keeps the first `MAX_LISTED` problems, and appends one that counts the rest. */

@@ -6,6 +6,7 @@ export const ROUTER_PROBLEMS = {
     text: 'BGP: no session is up yet: {peer}< ({address})>: {reason}',
     remedy: 'lbctl bgp',
     subjects: ['peer'],
+    logsAfterS: 10,
     meaning:
       'lbd started less than 10 s ago and has no BGP session yet. Routers may not send this host traffic for routed VIPs.',
     action: 'Wait. If the session stays down, lbd reports [bgp-session](#bgp-session).',
@@ -15,6 +16,7 @@ export const ROUTER_PROBLEMS = {
     text: 'BGP: {peer}< ({address})> is not connected: {reason}',
     remedy: 'lbctl bgp',
     subjects: ['peer'],
+    logsAfterS: 3,
     meaning: 'The BGP session is down, so this peer does not route traffic to this host.',
     action:
       'If the peer sent an error, the reason starts with it. Check that the ASN, address and password match on both sides. Some routers, such as Junos, reject a hold time below 20 s: increase `hold_time`. If the reason names another program, see [Run beside another BGP speaker](../bgp.md#run-beside-another-bgp-speaker).',
@@ -39,6 +41,7 @@ export const ROUTER_PROBLEMS = {
     },
     remedy: 'lbctl bgp',
     subjects: ['peer'],
+    logsAfterS: 10,
     meaning:
       'The ConfigMap [changed a peer](../config-map.md#change-a-bgp-peer). This host keeps its session and routes until the new settings work on another host, or until the session goes down.',
     action:
@@ -49,6 +52,7 @@ export const ROUTER_PROBLEMS = {
     text: 'BGP: this host tries the new settings for {peer} first; waiting for the result: {hosts}',
     remedy: 'lbctl bgp',
     subjects: ['peer'],
+    logsAfterS: 10,
     meaning:
       'The ConfigMap [changed a peer](../config-map.md#change-a-bgp-peer). The other hosts follow when the session of this host stays up.',
     action: 'If the session stays down, change the router to match, or correct or revert the ConfigMap.',
@@ -68,6 +72,7 @@ export const ROUTER_PROBLEMS = {
     text: 'not advertised: {reason}',
     remedy: 'lbctl check',
     scope: 'cluster',
+    logsAfterS: 3,
     meaning:
       'The VIP is routed, but no host has a BGP peer for it, or the rules withhold it from all peers. Clients cannot reach it unless something else provides the route. Without `[gossip]`, a host judges by its own configuration.',
     action:
@@ -78,6 +83,7 @@ export const ROUTER_PROBLEMS = {
     text: 'BFD: {peer} is not monitored: {reason}',
     remedy: 'lbctl bgp',
     subjects: ['peer'],
+    logsAfterS: 3,
     meaning:
       'There is no BFD session with this peer, so the router detects a host failure only when the BGP hold time expires.',
     action:
@@ -87,6 +93,7 @@ export const ROUTER_PROBLEMS = {
     severity: 'warning',
     text: 'BGP: {reason}',
     remedy: 'lbctl bgp',
+    logsAfterS: 3,
     meaning: 'lbd tried to discover the peer on a NIC, and found no router or more than one.',
     action: 'Check that exactly one router sends IPv6 router advertisements on that link.',
   },

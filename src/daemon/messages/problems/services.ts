@@ -19,6 +19,7 @@ export const SERVICE_PROBLEMS = {
     subjects: ['address', 'service'],
     groupBy: ['service'],
     scope: 'cluster',
+    logsAfterS: 3,
     meaning:
       'The Service shares its VIP with earlier Services whose endpoints are on other hosts. Alternatively, no host has an endpoint for the Service, and the VIP is announced only as an [egress IP](../egress.md). Or its endpoints have no `nodeName`.',
     action:
@@ -29,6 +30,7 @@ export const SERVICE_PROBLEMS = {
     text: '{host} is in the IPv6 network {network}, and this host is not: it leaves the VIPs in that network as they are',
     remedy: 'ssh {host} ip -6 address',
     subjects: ['host'],
+    logsAfterS: 10,
     meaning:
       "A pool follows a [dynamic IPv6 prefix](../home-lab.md), and the two hosts have different prefixes, so they may be on different links. This host does not renumber VIPs that use the other host's prefix.",
     action:
@@ -152,6 +154,7 @@ export const SERVICE_PROBLEMS = {
     },
     remedy: 'lbctl check',
     subjects: ['service', 'pool'],
+    mayFollowPause: true,
     meaning:
       'The DHCP server is not responding or offers a different address, or the pool has reached `max_leases`. Existing Services keep their VIPs.',
     action:

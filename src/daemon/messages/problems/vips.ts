@@ -8,6 +8,7 @@ export const VIP_PROBLEMS = {
     subjects: ['address'],
     groupBy: ['address'],
     scope: 'cluster',
+    logsAfterS: 3,
     meaning:
       'The VIP does not answer, because no host is eligible to serve it or no traffic can reach the eligible hosts. If the VIP has an owner and still does not answer, see [address-silent](#address-silent).',
     action:
@@ -20,6 +21,7 @@ export const VIP_PROBLEMS = {
     subjects: ['address'],
     groupBy: ['address'],
     scope: 'cluster',
+    logsAfterS: 10,
     meaning:
       'The Service has `externalTrafficPolicy: Local` and no pods, so no host serves its VIP. If it has pods that are not ready, the problem is [address-unowned](#address-unowned).',
     action:
@@ -60,12 +62,13 @@ export const VIP_PROBLEMS = {
   },
   'address-moving': {
     severity: 'warning',
-    text: '{address} has no owner now: {reason}',
+    text: '{address}: its owner is not confirmed: {reason}',
     remedy: 'lbctl explain {address}',
     subjects: ['address'],
     groupBy: ['address'],
     scope: 'cluster',
-    meaning: 'A failover is in progress: the owner is gone, and the standby is about to announce the VIP.',
+    logsAfterS: 10,
+    meaning: 'A failover is in progress, or lbd is starting on this host or on the owner.',
     action:
       'Wait: this usually takes less than a second. If the previous owner still answers for the VIP, its kernel keeps serving traffic, at most until the address lifetime expires. If another device such as a switch has answered, the message shows how long lbd will wait.',
   },
@@ -76,6 +79,7 @@ export const VIP_PROBLEMS = {
     subjects: ['address'],
     groupBy: ['address'],
     scope: 'cluster',
+    logsAfterS: 3,
     meaning: "No host has a usable NIC on the VIP's subnet. The NIC is missing, down or not selected.",
     action:
       'Bring the NIC up, add it to `[local] interfaces`, or change the pool to a subnet that the hosts are on.',
@@ -86,6 +90,7 @@ export const VIP_PROBLEMS = {
     remedy: 'lbctl explain {address}',
     subjects: ['address'],
     groupBy: ['address'],
+    logsAfterS: 3,
     meaning:
       'Another machine is using the VIP (a duplicate IP address). Unless the message names a host, that machine is not a member of this cluster.',
     action:
@@ -178,6 +183,8 @@ export const VIP_PROBLEMS = {
     subjects: ['name'],
     groupBy: ['name'],
     scope: 'varies',
+    logsAfterS: 10,
+    mayFollowPause: true,
     meaning:
       'The health check of an `[[address]]` fails on some hosts, or they lack the table. Its VIP cannot fail over to them.',
     action:
@@ -190,6 +197,8 @@ export const VIP_PROBLEMS = {
     subjects: ['name'],
     groupBy: ['name'],
     scope: 'varies',
+    logsAfterS: 10,
+    mayFollowPause: true,
     meaning:
       'The health check of an `[[address]]` fails on every host that runs it. A host that has the VIP keeps it, but clients probably get no answer.',
     action: 'Fix the server on any of the hosts. The VIP moves to the first host where the check passes.',

@@ -14,8 +14,8 @@ import type { GossipSubsystem } from '../../controllers/gossip/subsystem.ts';
 import { clusterStateOf, fingerprintOf } from '../../status/cluster/cluster-state.ts';
 import { hostReportOf } from '../../status/cluster/host-report.ts';
 import type { StatusDocument } from '../../types.ts';
-import type { StatusReporter } from '../host-documents.ts';
 import type { DaemonLogger } from '../lifecycle/logger.ts';
+import type { ProblemWatch } from '../problem-watch.ts';
 import { Publisher } from './publisher.ts';
 import { RebuildSchedule } from './rebuild-schedule.ts';
 import { isRequest, ReportCollector, type ReportLink, ReportSender } from './report-exchange.ts';
@@ -29,7 +29,7 @@ type StatusContext = Context & { readonly logger: DaemonLogger };
 type Sources = {
   readonly cluster: ClusterSubsystem;
   readonly gossip: GossipSubsystem;
-  readonly statusReporter: Pick<StatusReporter, 'status'>;
+  readonly problemWatch: Pick<ProblemWatch, 'status'>;
 };
 
 /** Publishes the status ConfigMap while this host is the allocator, and otherwise reports to the allocator. Nothing waits for it. */
@@ -118,7 +118,7 @@ export class ClusterStatusSubsystem implements Controller {
       this.#schedule = new RebuildSchedule();
       for (const each of [this.#collector, this.#sender, this.#publisher]) each.clear();
     }
-    // Most problems, and every change of a BGP session, come with a log line.
+    // Every problem, and every change of a BGP session, comes with a log line.
     if (logger.lineCount() !== this.#seenLogLines) this.#schedule.noteEvent();
     this.#seenLogLines = logger.lineCount();
     // Other hosts rely on this host's readiness for the switch, which can change without an event.
@@ -162,7 +162,7 @@ export class ClusterStatusSubsystem implements Controller {
 
   /** Passes the current state to the publisher, or the current report to the sender. Returns whether it has changed. */
   *#build(allocatorSince: Instant | undefined): Steps<boolean> {
-    const status = yield* this.#sources.statusReporter.status();
+    const status = yield* this.#sources.problemWatch.status();
     this.#noteMigration(status);
     yield;
     const report = hostReportOf(status);

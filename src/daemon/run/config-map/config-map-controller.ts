@@ -61,7 +61,6 @@ export class ConfigMapController implements Controller {
   #lastLoggedText: string | undefined;
   /** The ConfigMap text whose rejection was last reported. Null if none. */
   #rejectedText: Refusal['text'] | null = null;
-  #isConfigMapMissing = false;
   /** Remembered, because a rollback is reported while the ConfigMap cannot be read. */
   #helmRemedy: string | undefined;
   /** The unsent Kubernetes Event about a rejected ConfigMap. This host writes it if it later acquires the allocator Lease. */
@@ -82,12 +81,10 @@ export class ConfigMapController implements Controller {
 
   /** Applies or rejects the ConfigMap's current text. Call it when the watched ConfigMap may have changed. */
   check(): void {
-    const { name, source, cluster, logger } = this.#options;
+    const { source, cluster, logger } = this.#options;
+    logger.problemsChanged();
     const watched = cluster().configMap();
-    const isMissing = watched?.kind === 'missing';
-    if (isMissing && !this.#isConfigMapMissing) logger.warn({ name }, 'config-map.missing');
-    this.#isConfigMapMissing = isMissing;
-    if (isMissing) source.endStart();
+    if (watched?.kind === 'missing') source.endStart();
     if (watched?.kind !== 'there') return;
     this.#helmRemedy = helmRemedyOf(watched.configMap);
     const { text, ignored = [] } = watched.configMap;
@@ -203,9 +200,7 @@ export class ConfigMapController implements Controller {
   }
 
   #onRollback(): void {
-    const { name, source, cluster, applyConfig, hostName, logger } = this.#options;
-    const { vip, skipped: revision } = this.#lockoutGuard.state;
-    logger.error({ name, revision, ip: vip }, 'config-map.rolled-back');
+    const { source, cluster, applyConfig, hostName } = this.#options;
     const watched = cluster().configMap();
     if (watched?.kind === 'there')
       this.#rollbackEvent = {
@@ -236,7 +231,7 @@ export class ConfigMapController implements Controller {
   }
 
   #tryApply(configMap: ConfigMap): void {
-    const { name, source, applyConfig, logger } = this.#options;
+    const { name, source, applyConfig } = this.#options;
     const { text } = configMap;
     const loaded = source.tryApply(text, configMap.ignored);
     if (loaded.ok) {
@@ -250,8 +245,6 @@ export class ConfigMapController implements Controller {
     this.#rejectedText = text;
     const errors = loaded.error.filter(({ severity }) => severity === 'error');
     const problems = errors.map(formatProblem);
-    const revision = text === undefined ? undefined : revisionOf({ text });
-    logger.error({ name, revision, problems }, 'config-map.refused');
     const isClusterWide = errors.every(
       ({ file, key, suspends }) =>
         file === configMapTitle(name) &&

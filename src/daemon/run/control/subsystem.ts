@@ -1,5 +1,6 @@
 import { ebpfProxyOf } from '../../../iface/host/ebpf-proxy.ts';
 import { BOTH_FAMILIES } from '../../../lib/ip.ts';
+import { threadCpuMs } from '../../../sys/clock.ts';
 import { runInSlices } from '../../../sys/time-slices.ts';
 import type { AllocationSubsystem } from '../../controllers/allocation/subsystem.ts';
 import type { ChecksSubsystem } from '../../controllers/checks-subsystem.ts';
@@ -19,7 +20,7 @@ import { StatusReporter, type StatusSources } from '../host-documents.ts';
 import type { DaemonLogger } from '../lifecycle/logger.ts';
 import { MetricsController } from '../metrics/metrics-controller.ts';
 import { unhealthyReasons } from '../metrics/readiness.ts';
-import { ProblemLog } from '../problem-log.ts';
+import { ProblemWatch } from '../problem-watch.ts';
 import { StatusCache } from '../shared-status.ts';
 import { StatusPage } from '../status-page/status-page.ts';
 import { ClusterCommands } from './cluster-commands.ts';
@@ -27,6 +28,16 @@ import { type ControlHandlers, controlApi, gossipOf } from './control-api.ts';
 import { ControlServer } from './control-server.ts';
 import { rebalanceHost } from './host-rebalance.ts';
 import { ReloadRequests } from './reload-requests.ts';
+
+/** The changes that can begin or end a problem without a log line, a new plan or a change of the kernel. */
+const PROBLEM_TOPICS = [
+  'members',
+  'claims',
+  'own-meta',
+  'host-answers',
+  'routed-vips',
+  'api-recovered',
+] as const;
 
 type ControlContext = Context & { readonly logger: DaemonLogger };
 
@@ -55,13 +66,15 @@ export function buildControl(
 ) {
   const { config, logger, changes } = context;
   const statusReporter = buildStatusReporter(context, sources, controllers);
-  const checkProblems = (): void => void runInSlices(status.now());
-  const problemLog = new ProblemLog({ requestStatus: checkProblems, logger, now: context.now });
-  const status: StatusCache = new StatusCache(function* () {
-    const document = yield* statusReporter.status();
-    problemLog.observe(document.problems);
-    return document;
+  const problemWatch = new ProblemWatch({
+    hostProblems: () => statusReporter.hostProblems(),
+    status: () => statusReporter.status(),
+    logger,
+    now: context.now,
+    cpuMs: threadCpuMs,
   });
+  changes.onAny(PROBLEM_TOPICS, () => problemWatch.noteChange());
+  const status = new StatusCache(() => problemWatch.status());
   const reloads = new ReloadRequests({
     reload: () => {
       sources.reload();
@@ -91,17 +104,17 @@ export function buildControl(
   changes.on('vip-report', ({ report }) => metrics?.count(report.kind));
   return {
     statusReporter,
-    controllers: metrics ? [metrics] : [],
+    problemWatch,
+    controllers: metrics ? [problemWatch, metrics] : [problemWatch],
     async start(): Promise<void> {
       await server.listen();
       metrics?.start();
-      logger.onWarning(() => problemLog.onWarning());
-      // The listener missed any warnings logged during startup, so check for problems once now.
-      problemLog.onWarning();
+      logger.setProblemWatch(problemWatch);
+      problemWatch.start();
     },
-    /** Stops accepting reloads, and stops logging resolved problems. Call it when shutdown begins. */
+    /** Stops accepting reloads, and stops logging problems. Call it when shutdown begins. */
     quiesce(): void {
-      problemLog.close();
+      problemWatch.quiesce();
       reloads.close();
     },
     close: () => server.close(),

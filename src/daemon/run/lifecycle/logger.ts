@@ -17,12 +17,16 @@ import { StderrWriter } from './stderr-writer.ts';
 /** Buffer size for a slow reader of stderr. When it is full, lbd drops lines instead of using more memory. */
 const BUFFER_BYTES = 1 << 20;
 
+type ProblemListener = { checkNow(): void; noteChange(): void };
+
 export type DaemonLogger = Logger & {
   /** The recent events of this process, including those below the log level. */
   readonly memory: EventMemory;
   configure(config: LogConfig): void;
-  /** Sets a listener that is called for each logged warning or error, but not for suppressed repeats. */
-  onWarning(listener: () => void): void;
+  /** Sets who learns of `problemsChanged()`, and of each event above debug level. */
+  setProblemWatch(watch: ProblemListener): void;
+  /** How long this host was paused lately, if it was. */
+  pausedMs(): number | undefined;
   /** How many events above debug level have occurred, whatever the log level is. Includes suppressed repeats. */
   lineCount(): number;
   /** Switches to stderr. Call it before exiting, because journald cannot find the unit of a process that has exited. */
@@ -55,10 +59,9 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
       },
     },
   );
-  let onWarning = (): void => {};
+  let problemWatch: ProblemListener | undefined;
   const write = ({ level, event, fields, subjects }: LogLine): void => {
     memory.add(level, event, fields, subjects);
-    if (level === 'warn' || level === 'error') onWarning();
     json = '';
     log[level](fields, event);
     if (json === '') return;
@@ -86,7 +89,10 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
     (level: LogLevel): Logger[LogLevel] =>
     (fields, event, subjects = subjectsOf(event, fields)) => {
       const now = bootTimeMs();
-      if (level !== 'debug') lineCount += 1;
+      if (level !== 'debug') {
+        lineCount += 1;
+        problemWatch?.noteChange();
+      }
       if (event === 'gossip.paused' && !('by' in fields)) pauses.add(Number(fields['forMs']), now);
       const definition: LogEvent | undefined = LOG_EVENTS[event];
       const pausedMs = level === 'warn' && definition?.mayFollowPause ? pauses.totalMs(now) : undefined;
@@ -108,9 +114,11 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
       log.level = next.level;
       format = next.format;
     },
-    onWarning: (listener) => {
-      onWarning = listener;
+    problemsChanged: () => problemWatch?.checkNow(),
+    setProblemWatch: (watch) => {
+      problemWatch = watch;
     },
+    pausedMs: () => pauses.totalMs(bootTimeMs()),
     lineCount: () => lineCount,
     prepareForExit: () => journal?.prepareForExit(),
     flush: () => {

@@ -71,9 +71,8 @@ export class MetricsServer {
         this.#listenError = undefined;
       },
       (error: unknown) => {
-        const problem = errorText(error);
-        if (problem !== this.#listenError) this.#options.logger.error({ problem }, 'metrics.listen-failed');
-        this.#listenError = problem;
+        this.#listenError = errorText(error);
+        this.#options.logger.problemsChanged();
         if (!this.#isClosed) this.#retryTimer = setTimeout(() => this.start(), RETRY_MS);
       },
     );

@@ -7,6 +7,7 @@ import type { Effect } from '../../effects.ts';
 import type { PulseTiming } from '../../failure-detector/detector-timing.ts';
 import { segmentKey } from '../../segment-key.ts';
 import type { Endpoint, MemberName, Segment, SegmentKey } from '../../types.ts';
+import { MISMATCHES } from '../../types.ts';
 import { decodeMessage, encodeMessage } from '../../wire/codec.ts';
 import { type Hello, MAX_PACKET_BYTES, type Message, type StateMessage } from '../../wire/message.ts';
 import type { ReportFrame, ReportTopic } from '../../wire/report-frame.ts';
@@ -324,7 +325,8 @@ export class Transport {
     const loggedAtMs = this.#rejectLoggedAtMs.get(why);
     if (loggedAtMs !== undefined && nowMs - loggedAtMs < REJECT_LOG_INTERVAL_MS) return;
     this.#rejectLoggedAtMs.set(why, nowMs);
-    this.#options.logger.warn({ why, from: address, count }, 'gossip.packet.refused');
+    if (MISMATCHES.some((each) => each === why)) this.#options.logger.problemsChanged();
+    else this.#options.logger.warn({ why, from: address, count }, 'gossip.packet.invalid');
   }
 
   #isExpected(ip: Ip): boolean {
@@ -336,7 +338,7 @@ export class Transport {
     if (!isRefused) this.#keyRejecters.delete(by);
     else if (!this.#keyRejecters.has(by) && this.#keyRejecters.size < MAX_KEY_REJECTERS) {
       this.#keyRejecters.add(by);
-      this.#options.logger.warn({ by }, 'gossip.key.refused');
+      this.#options.logger.problemsChanged();
     }
   }
 

@@ -22,7 +22,7 @@ export class StrayPackets implements Controller {
     this.#tables = new SimpleTable({
       socket,
       definition: MIGRATION_TABLE,
-      log: (error) => logger.warn({ error }, 'reset-delay.unavailable'),
+      onRejected: () => logger.problemsChanged(),
       problems: (reason) => [problem('resets-not-delayed', { reason })],
     });
   }

@@ -10,6 +10,7 @@
 import type { MemberName } from '../../../election/types.ts';
 import { errorText } from '../../../lib/errors.ts';
 import type { Ip } from '../../../lib/ip.ts';
+import type { Logger } from '../../../lib/log/logger.ts';
 import { after, earliest, exponentialBackoffMs, type Instant, NEVER } from '../../../lib/time.ts';
 import { DeadlineTimer } from '../../../sys/deadline-timer.ts';
 import type { ConnectivityState, TestedOwner } from '../connectivity-test-owners.ts';
@@ -41,7 +42,7 @@ export type ConnectivityTestsOptions = {
   readonly run: (test: TestConnection, localIp: Ip) => Promise<string | undefined>;
   /** Called when the test result (untried, works or blocked) for a VIP owner changes. */
   readonly onChange: () => void;
-  readonly onFailure: (owner: MemberName, reason: string) => void;
+  readonly logger: Pick<Logger, 'info' | 'problemsChanged'>;
   readonly now: () => Instant;
   /** The VIP owners for which the connectivity test passed before lbd restarted. That result stands until a new test replaces it. */
   readonly verifiedBefore?: readonly MemberName[];
@@ -174,7 +175,9 @@ export class ConnectivityTests {
     path.minRetestAt = after(now, MIN_RETEST_GAP_MS);
     if (path.state === oldState) return;
     this.#verifiedBeforeRestart.delete(name);
-    if (failure !== undefined) this.#options.onFailure(name, failure);
-    this.#options.onChange();
+    const { logger, onChange } = this.#options;
+    if (failure !== undefined) logger.info({ member: name, reason: failure }, 'test-connection.failed');
+    onChange();
+    logger.problemsChanged();
   }
 }

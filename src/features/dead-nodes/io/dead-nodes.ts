@@ -91,7 +91,7 @@ export class DeadNodes implements Controller {
   readonly #lastingTimer = new DeadlineTimer(() => this.scheduleNow());
   readonly #tables = new TableLifecycle({
     sync: () => this.#sync(),
-    log: (reason) => this.#options.logger.warn({ reason }, 'dead-nodes.refused'),
+    onRejected: () => this.#options.logger.problemsChanged(),
     problems: (reason) => [problem('dead-nodes', { reason })],
   });
   /** Deletes conntrack entries in its own queue, because dumping a large table takes seconds and must not delay rule updates. */

@@ -9,7 +9,6 @@ import {
   avoidedSilentPods,
   describeSilentPods,
   type SilentPodsByService,
-  silentFields,
   silentPodMetric,
   silentProblem,
   withNewPods,
@@ -18,7 +17,7 @@ import type { RedirectPlan } from '../types.ts';
 
 type Options = Pick<FeatureHost, 'currentConfig' | 'services' | 'event' | 'logger'>;
 
-/** Reports the silent pods that the kernel's rules avoid: in the log, an Event, status, `lbctl explain` and a metric. */
+/** Reports the silent pods that the kernel's rules avoid: as a problem, in an Event, `lbctl explain` and a metric. */
 export class SilentPodReporter {
   readonly #options: Options;
   #avoided: SilentPodsByService = new Map();
@@ -32,12 +31,10 @@ export class SilentPodReporter {
     const { logger, services, event, currentConfig } = this.#options;
     const before = this.#avoided;
     this.#avoided = avoidedSilentPods(plan);
-    for (const service of before.keys())
-      if (!this.#avoided.has(service)) logger.info({ service }, 'dead-nodes.pods-ended');
     const changed = withNewPods(before, this.#avoided);
+    if (changed.length > 0 || before.size !== this.#avoided.size) logger.problemsChanged();
     for (const key of changed) {
       const [service, pods = []] = [services().get(key), this.#avoided.get(key)];
-      logger.warn(silentFields(key, pods), 'dead-nodes.pods-avoided');
       if (service === undefined) continue;
       const { namespace, name, uid } = service;
       const note = silentProblem(key, pods, currentConfig().host.name).text;

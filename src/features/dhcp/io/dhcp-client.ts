@@ -223,20 +223,17 @@ export class DhcpClient {
   }
 
   #logLeaseChange(
-    { serviceKey: service, request }: WantedLease,
+    { serviceKey: service }: WantedLease,
     previous: Lease,
-    { granted, refusalCount, timeoutCount, offeredIp }: Lease,
+    { granted, refusalCount, timeoutCount }: Lease,
   ): void {
     const { logger } = this.#options;
     const address = granted?.ip;
     const isNew = address !== previous.granted?.ip || previous.refusalCount + previous.timeoutCount > 0;
     if (granted !== undefined && isNew && refusalCount + timeoutCount === 0)
       logger.info({ service, address: granted.ip, server: granted.server }, 'dhcp.leased');
-    const wanted = address ?? request.ip;
-    if (refusalCount > 0 && previous.refusalCount === 0)
-      logger.warn({ service, address: wanted, instead: offeredIp }, 'dhcp.refused');
-    if (timeoutCount > 0 && previous.timeoutCount === 0)
-      logger.warn({ service, address: wanted }, 'dhcp.silent');
+    if (refusalCount > previous.refusalCount || timeoutCount > previous.timeoutCount)
+      logger.problemsChanged();
   }
 
   #setTimer(): void {

@@ -99,7 +99,7 @@ export class GateController implements Controller, Gate {
     this.#guardTables = new SimpleTable({
       socket: options.guardTables,
       definition: GUARD_TABLE,
-      log: () => this.#publish(),
+      onRejected: () => this.#publish(),
       problems: (reason) => [`the kernel rejected its nftables rules (${reason})`],
     });
   }
@@ -391,7 +391,7 @@ export class GateController implements Controller, Gate {
       else if (status?.state === 'detaching') logger.info({}, 'ebpf.detaching');
       else if (status?.reason === undefined || status.state === 'off')
         logger.info({ reason: status?.reason }, 'ebpf.detached');
-      else logger.warn({ reason: status.reason }, 'ebpf.unavailable');
+      else logger.problemsChanged();
     }
     const published = [
       status,

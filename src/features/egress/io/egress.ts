@@ -135,7 +135,7 @@ export class Egress implements Controller {
   readonly #connectivityTests: ConnectivityTests;
   readonly #tables = new TableLifecycle({
     sync: () => this.#sync(),
-    log: (reason) => this.#options.logger.warn({ reason }, 'egress.refused'),
+    onRejected: () => this.#options.logger.problemsChanged(),
     problems: (reason) => [problem('egress-rules-rejected', { reason })],
   });
   readonly #syncTimer = new DeadlineTimer(() => this.schedule());
@@ -178,7 +178,7 @@ export class Egress implements Controller {
     this.#connectivityTests = new ConnectivityTests({
       run: options.runTestConnection,
       onChange: () => this.schedule(),
-      onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'egress.blocked'),
+      logger: options.logger,
       now: options.now,
     });
   }
@@ -321,7 +321,7 @@ export class Egress implements Controller {
     const { egress, gossip, kubernetes } = this.#config;
     const wasUnverified = this.cannotVerifyPods;
     this.#nodePods = this.#options.pods(egress !== undefined);
-    if (this.cannotVerifyPods && !wasUnverified) this.#options.logger.warn({}, 'egress.unverified');
+    if (this.cannotVerifyPods !== wasUnverified) this.#options.logger.problemsChanged();
     if (egress === undefined) return this.#disable();
     this.#needsCleanup = true;
     const plan = this.#plan;
@@ -607,10 +607,7 @@ export class Egress implements Controller {
 
   #warnOfShortage({ namespace, name, uid }: Service, usage: Omit<PortShortage, 'service'>): void {
     const { event, logger } = this.#options;
-    logger.warn(
-      { connections: usage.peak, server: usage.server, possible: usage.portLimit },
-      'egress.few-ports',
-    );
+    logger.problemsChanged();
     const note = `Pods on ${this.#config.host.name} ${shortageText(usage)}`;
     event({ service: { namespace, name, uid }, type: 'Warning', reason: 'FewPorts', action: 'Egress', note });
   }

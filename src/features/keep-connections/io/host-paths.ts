@@ -47,7 +47,7 @@ export class HostPaths {
     this.#firewallTests = new ConnectivityTests({
       run: (test) => this.#runFirewallTest(test),
       onChange: options.onChange,
-      onFailure: () => options.logger.warn({ nics: this.#blockedNics() }, 'connections.blocked'),
+      logger: options.logger,
       now: options.now,
     });
   }

@@ -77,7 +77,7 @@ export class KeptConnections implements Controller {
   readonly #tables = new TableLifecycle({
     sync: () => this.#sync(),
     forget: () => this.#formerHosts.forgetProgrammed(),
-    log: (reason) => this.#options.logger.warn({ reason }, 'connections.not-kept'),
+    onRejected: () => this.#options.logger.problemsChanged(),
     problems: (reason) => [problem('connections-not-kept', { reason })],
   });
   #countInProgress: Promise<FlowCounts | undefined> | undefined;

@@ -26,7 +26,7 @@ export class StalledConnections implements Controller {
     this.#tables = new SimpleTable({
       socket: options.tables,
       definition: STALLED_TABLE,
-      log: (reason) => options.logger.warn({ reason }, 'connections.not-reset'),
+      onRejected: (reason) => options.logger.warn({ reason }, 'connections.not-reset'),
       problems: () => [],
     });
   }

@@ -29,11 +29,7 @@ export class MtuRelay implements Controller {
   readonly #tables: InstalledTables<NamedGroups>;
   readonly #lifecycle = new TableLifecycle({
     sync: () => this.#sync(),
-    log: (error) =>
-      this.#options.logger.info(
-        { family: FAMILY_NAMES[this.#options.family], error },
-        'mtu-relay.unavailable',
-      ),
+    onRejected: () => this.#options.logger.problemsChanged(),
     problems: (reason) => [
       problem('mtu-not-relayed', { family: FAMILY_NAMES[this.#options.family], reason }),
     ],

@@ -45,7 +45,7 @@ export class KernelObserver implements Observer, Controller {
     this.#table = new SimpleTable({
       socket: this.#socket,
       definition: OBSERVER_TABLE,
-      log: (reason) => logger.warn({ reason }, 'observer.refused'),
+      onRejected: () => logger.problemsChanged(),
       problems: (reason) => [problem('clients-not-observed', { reason })],
     });
   }

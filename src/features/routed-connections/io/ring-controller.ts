@@ -33,6 +33,7 @@ import type { testFirewall } from '../../keep-connections/io/test-firewall.ts';
 import { delaysResets } from '../../keep-connections/reset-delay.ts';
 import { FILTER_TEXT, isFilteredTo } from '../../keep-connections/source-filter/types.ts';
 import { gateRingOf } from '../behind-gate.ts';
+import { ringRejection } from '../rejection.ts';
 import { RingDelays } from '../ring-delays.ts';
 import { RingPresence, ringOf } from '../ring-members.ts';
 import { MAX_RING_HOSTS, type Ring, type RingRules } from '../ring-table.ts';
@@ -80,8 +81,8 @@ export class RingController implements Controller {
   readonly #presence = new RingPresence();
   readonly #lifecycle = new TableLifecycle<Problem>({
     sync: () => this.#sync(),
-    log: (error) => this.#options.logger.warn({ error }, 'routed-connections.unavailable'),
-    problems: () => [],
+    onRejected: () => this.#options.logger.problemsChanged(),
+    problems: (error) => [ringRejection(this.#options.family, error)],
   });
   /** The family's routed VIPs, also those that only other hosts serve. Undefined until the first plan. */
   #vips: readonly PlannedVip[] | undefined;
@@ -236,9 +237,9 @@ export class RingController implements Controller {
     return { hosts: this.hosts, ...(reason && { reason }) };
   }
 
-  /** The ring is on by default, also where it cannot work. So status warns only an operator who has asked for it. */
+  /** The ring is on by default, also where it cannot work. So unless the kernel rejects it, status warns only an operator who has asked for it. */
   problems(): readonly Problem[] {
-    if (!this.#options.currentConfig().reloadableVirtual.requiresRing) return [];
+    if (!this.#options.currentConfig().reloadableVirtual.requiresRing) return this.#lifecycle.problems();
     const reason = this.#ports.size > 0 && !this.#isStarting ? this.#whyNotKept() : undefined;
     const family = FAMILY_NAMES[this.#options.family];
     return reason === undefined ? [] : [problem('routed-connections-not-kept', { family, reason })];

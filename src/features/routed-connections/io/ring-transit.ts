@@ -1,5 +1,6 @@
 import type { Controller } from '../../../daemon/controllers/controller.ts';
 import type { FeatureHost } from '../../../daemon/controllers/feature.ts';
+import type { Problem } from '../../../daemon/types.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Family } from '../../../lib/ip.ts';
 import { runAllSteps } from '../../../lib/steps.ts';
@@ -7,6 +8,7 @@ import type { TableWriter } from '../../../nft/io/installed-tables.ts';
 import { SimpleTable } from '../../../nft/io/simple-table.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { peersByNic } from '../../common/nic-peers.ts';
+import { ringRejection } from '../rejection.ts';
 import { ringOf } from '../ring-members.ts';
 import type { Ring } from '../ring-table.ts';
 import { TRANSIT_TABLE } from '../transit-table.ts';
@@ -21,7 +23,7 @@ type Options = Pick<FeatureHost, 'config' | 'peers' | 'host' | 'logger'> & {
 /** While this host's conntrack table is full, keeps the ring of one IP family closed. */
 export class RingTransit implements Controller {
   readonly #options: Options;
-  readonly #table: SimpleTable<readonly Ring[], never>;
+  readonly #table: SimpleTable<readonly Ring[], Problem>;
   #stopPoll: (() => void) | undefined;
 
   constructor(options: Options) {
@@ -29,8 +31,8 @@ export class RingTransit implements Controller {
     this.#table = new SimpleTable({
       socket: options.socket,
       definition: TRANSIT_TABLE.only(options.family),
-      log: (error) => options.logger.warn({ error }, 'routed-connections.unavailable'),
-      problems: () => [],
+      onRejected: () => options.logger.problemsChanged(),
+      problems: (error) => [ringRejection(options.family, error)],
     });
   }
 
@@ -43,6 +45,10 @@ export class RingTransit implements Controller {
     // The ring also changes without a new plan.
     if (isFull) this.#stopPoll ??= pollEvery(1, () => this.apply());
     else this.#endPoll();
+  }
+
+  problems(): readonly Problem[] {
+    return this.#table.problems();
   }
 
   close(): Promise<void> {

@@ -13,7 +13,6 @@ import { LastResult } from '../../../lib/reuse/last-result.ts';
 import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import { after, type Instant, NEVER } from '../../../lib/time.ts';
 import { TableLifecycle } from '../../../nft/io/table-lifecycle.ts';
-import { pollEvery } from '../../../sys/poll-every.ts';
 import { runInSlices } from '../../../sys/time-slices.ts';
 import {
   closedNicOf,
@@ -31,7 +30,6 @@ import { ARP_TABLE_ONLY, type FilterDriver } from './filter-driver.ts';
 
 /** At startup, wait this long for the API server to list the Services before reporting the port filter as stale. */
 export const FIRST_LIST_GRACE_MS = 5_000;
-const STALE_CHECK_EVERY_S = 1;
 
 export type PortFilterOptions = {
   readonly currentConfig: () => Pick<Config, 'servicePortsOnly' | 'addresses'> & PoolsConfig;
@@ -56,7 +54,7 @@ export class PortFilter implements Controller {
   readonly #options: PortFilterOptions;
   readonly #tables = new TableLifecycle({
     sync: () => this.#sync(),
-    log: (reason) => this.#options.logger.warn({ reason }, 'ports.not-filtered'),
+    onRejected: () => this.#options.logger.problemsChanged(),
     problems: (reason) => this.#rejectionProblems(reason),
   });
   #vips: FilterInput['addresses'] | undefined;
@@ -67,8 +65,6 @@ export class PortFilter implements Controller {
   /** The names of the NICs that the log has last called closed. */
   #loggedClosed: ReadonlySet<string> = new Set();
   #firstListDueAt: Instant = NEVER;
-  #isLoggedAsStale = false;
-  #stopChecking: () => void = () => {};
 
   constructor(options: PortFilterOptions) {
     this.#options = options;
@@ -76,7 +72,6 @@ export class PortFilter implements Controller {
 
   start(): void {
     this.#firstListDueAt = after(this.#options.now(), FIRST_LIST_GRACE_MS);
-    this.#stopChecking = pollEvery(STALE_CHECK_EVERY_S, () => this.#logStaleness());
     this.#tables.open();
     this.#tables.schedule();
   }
@@ -139,7 +134,6 @@ export class PortFilter implements Controller {
   }
 
   async close(): Promise<void> {
-    this.#stopChecking();
     await this.#tables.close();
     await this.#options.driver.close();
     for (const name of this.#loggedClosed) this.#options.logger.info({ interface: name }, 'ports.nic-left');
@@ -173,13 +167,6 @@ export class PortFilter implements Controller {
     const watch = this.#serviceWatch;
     if (watch === undefined) return false;
     return watch.error !== undefined || (!watch.synced && now() >= this.#firstListDueAt);
-  }
-
-  #logStaleness(): void {
-    if (this.#isStale() === this.#isLoggedAsStale) return;
-    this.#isLoggedAsStale = !this.#isLoggedAsStale;
-    if (this.#isLoggedAsStale) this.#options.logger.warn({}, 'ports.stale');
-    else this.#options.logger.info({}, 'ports.current');
   }
 
   async #sync(): Promise<void> {

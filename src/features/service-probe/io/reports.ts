@@ -36,13 +36,12 @@ export class Reports {
     if (isSameList([...before.keys()], [...now.keys()])) return;
     for (const [subject, failure] of now) if (!before.has(subject)) this.#announce(failure);
     this.#options.gossipMeta();
+    this.#options.logger.problemsChanged();
   }
 
   #announce(failure: ServicePortAt & Failure): void {
-    const { services, event, logger } = this.#options;
-    const { service: key, ip, port, host } = failure;
-    if (host === undefined) logger.error({ service: key, ip, port }, 'service.unanswered');
-    else logger.warn({ service: key, ip, port, member: host }, 'service.probe-failed');
+    const { services, event } = this.#options;
+    const { service: key, host } = failure;
     const service = services().get(key);
     if (service === undefined) return;
     const { namespace, name, uid } = service;

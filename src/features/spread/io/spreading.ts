@@ -156,7 +156,7 @@ export class Spreading implements Controller {
   readonly #resetDelays = new ResetDelays();
   readonly #tables = new TableLifecycle({
     sync: () => this.#sync(),
-    log: (reason) => this.#options.logger.warn({ reason }, 'spread.refused'),
+    onRejected: () => this.#options.logger.problemsChanged(),
     problems: (reason) => [problem('not-spread', { reason })],
   });
   readonly #syncTimer = new DeadlineTimer(() => this.schedule());
@@ -204,7 +204,7 @@ export class Spreading implements Controller {
     this.#tests = new ConnectivityTests({
       run: options.runTestConnection,
       onChange: () => this.#gossipIfChanged(),
-      onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'spread.blocked'),
+      logger: options.logger,
       now: options.now,
       // Trust the saved connectivity test results only if just lbd restarted. After a boot, the host may be on another switch port.
       verifiedBefore: this.#hasEarlierRules ? options.testRecord.owners : [],

@@ -6,7 +6,7 @@ import { TLSSocket } from 'node:tls';
 import type { KubernetesConfig } from '../../../config/types.ts';
 import { errorText, LbdError } from '../../../lib/errors.ts';
 import type { Prefix } from '../../../lib/ip.ts';
-import type { Logger } from '../../../lib/log/logger.ts';
+import { type Logger, SILENT_LOGGER } from '../../../lib/log/logger.ts';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import { type AccountToken, parseAccountToken, type TokenStatus, tokenStatus } from '../../account-token.ts';
 import { CLUSTER_SERVICE } from '../../cluster-identity.ts';
@@ -171,9 +171,7 @@ async function checkCredentials(credentials: Credentials): Promise<KubeconfigRep
 
 function openCredentials({ config, stateDirectory }: AccessCheckOptions, problems: string[]): Credentials {
   const logger: Logger = {
-    debug() {},
-    info() {},
-    error() {},
+    ...SILENT_LOGGER,
     warn: ({ problem }) => void problems.push(String(problem)),
   };
   return new Credentials({

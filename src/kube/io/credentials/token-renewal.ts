@@ -124,7 +124,7 @@ export class TokenRenewal {
     this.#backoffUntilMs =
       this.#options.wallNow() + exponentialBackoffMs(this.#failures, FIRST_RETRY_MS, MAX_RETRY_MS);
     this.#error = errorText(error);
-    this.#options.logger.warn({ error: this.#error, failures: this.#failures }, 'kube.token.renewal-failed');
+    this.#options.logger.problemsChanged();
   }
 
   async #renew(old: AccountToken): Promise<void> {

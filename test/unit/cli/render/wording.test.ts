@@ -122,7 +122,7 @@ test('a count in a log message agrees with its noun', () => {
   const avoided = (services: number) => sentenceOf('dead-nodes.avoided', { node: 'h2', services });
   assert.match(avoided(1), / 1 Service avoid/);
   assert.match(avoided(2), / 2 Services avoid/);
-  assert.match(sentenceOf('neighbours.full', { family: 'IPv4', refused: 1 }), /: 1 entry was rejected$/);
+  assert.match(sentenceOf('kube.cache.full', { file: 'f', omitted: 1 }), /^1 Service does not fit/);
   // `staying()` gives a single VIP by its address.
   const counts = /\{[^}:]*\} (VIPs(?! stay)|Services|times|routes|connections|entries|changes)\b/;
   assert.deepEqual(

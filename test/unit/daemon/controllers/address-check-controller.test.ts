@@ -88,15 +88,16 @@ test('status and the log report a check that passes only on a 401, and its recov
   const check = parseCheckUrl(`http://:${(server.address() as AddressInfo).port}/`);
   assert.ok(check.ok);
   const address = { name: 'web', ips: ['10.0.0.1' as Ip], hosts: [], check: check.value, timeoutMs: 1_000 };
-  const events: string[] = [];
-  const log = (_fields: object, event: string) => void events.push(event);
+  /** The number of problems, as the daemon finds it after each notice. */
+  const counts: number[] = [];
+  const problemsChanged = () => queueMicrotask(() => counts.push(service.problems().length));
   const service = new AddressCheckController({
     config: { addresses: [address], host: { name: 'one', node: 'one' } },
     isHeld: () => false,
     isRouted: () => false,
     getCredentials: async () => fail('there is no kubeconfig'),
     onChange: () => {},
-    logger: { ...SILENT_LOGGER, info: log, warn: log },
+    logger: { ...SILENT_LOGGER, problemsChanged },
   });
   t.after(() => service.close());
   service.start();
@@ -107,12 +108,9 @@ test('status and the log report a check that passes only on a 401, and its recov
     /^web: .* cannot detect an unhealthy server .* returned 401/,
   );
   status = 200;
-  await waitFor(async () => events.includes('check.restored'), { describe: 'the end of the warning' });
+  await waitFor(async () => counts.at(-1) === 0, { describe: 'the end of the warning' });
   assert.deepEqual(service.problems(), []);
-  assert.deepEqual(
-    events.filter((event) => /weak|restored/.test(event)),
-    ['check.weak', 'check.restored'],
-  );
+  assert.ok(counts.includes(1));
 });
 
 test('damperStatus() counts the passes that the check of a VIP still needs', async (t) => {

@@ -25,10 +25,10 @@ function start(t: TestContext, inherited: Readonly<Record<string, number>> = {})
     systemd.duringQuery();
     return systemd.answers ? usage : undefined;
   };
-  const store = new VerifiedStore(
+  const store: VerifiedStore = new VerifiedStore(
     { descriptors: new Map(stored), keep, drop: (name) => stored.delete(name) },
     ask,
-    { warn: (_, event) => void logged.push(event) },
+    { problemsChanged: () => logged.push(...store.problems().map(({ code = '' }) => code)) },
   );
   /** Resolves with the problems after this time. */
   const after = async (ms: number) => {
@@ -64,7 +64,7 @@ test('denied sockets are reported, and stored without a restart once systemd acc
     /^systemd stored only 1 of 2 sockets, .*: SELinux .* stock policy of RHEL/,
   );
   await after(RETRY_MS);
-  assert.deepEqual([logged, store.hasMissingSockets], [['systemd.sockets-not-stored'], true]);
+  assert.deepEqual([logged[0], store.hasMissingSockets], ['sockets-not-stored', true]);
   systemd.refusals = 0;
   assert.equal(await after(RETRY_MS), '');
   assert.deepEqual([stored.get('egress-2'), store.hasMissingSockets], [20, false]);

@@ -27,7 +27,7 @@ test('ConfigOrigin names file, line and key of a warning', () => {
 test('ConfigOrigin gives only errors as reasons for a refused reload', () => {
   const origin = originWith([]);
   const reasons = ['/etc/lbd.toml:7: pool[0].name: no'];
-  assert.deepEqual(origin.recordRejection([WARNING, ERROR]), reasons);
+  origin.recordRejection([WARNING, ERROR]);
   assert.deepEqual(origin.status([]).reloadProblems, reasons);
   assert.equal(origin.isReloaded, false);
 });

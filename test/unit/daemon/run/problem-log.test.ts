@@ -1,89 +1,156 @@
 import assert from 'node:assert/strict';
-import { type TestContext, test } from 'node:test';
+import { test } from 'node:test';
 import { problem, truncateProblems } from '../../../../src/daemon/messages/problems/problem.ts';
-import { MAX_CHECK_GAP_MS, MIN_CHECK_GAP_MS, ProblemLog } from '../../../../src/daemon/run/problem-log.ts';
+import { PROBLEM_KINDS } from '../../../../src/daemon/messages/problems/problem-codes.ts';
+import { type Finder, ProblemLog } from '../../../../src/daemon/run/problem-log.ts';
+import { collectMetrics } from '../../../../src/daemon/status/metrics.ts';
+import { formatMetrics } from '../../../../src/daemon/status/metrics-text.ts';
 import type { Problem } from '../../../../src/daemon/types.ts';
+import { sentenceOf } from '../../../../src/lib/log/log-sentence.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import { metricSources } from '../support/metric-sources.ts';
 
-const dead = (host: string, reason?: string) => problem('member-dead', { variant: 'dead', host, reason });
+const LONG_MS = 10_000;
+const dead = (host: string) => problem('member-dead', { variant: 'dead', host });
+const refused = (service: string, reason = 'full') => problem('service-refused', { service, reason });
+const refusals = (count: number) => Array.from({ length: count }, (_, index) => refused(`a/s${index}`));
 
-function setUp(t: TestContext) {
-  t.mock.timers.enable({ apis: ['setTimeout', 'Date'] });
-  const host = { problems: [] as readonly Problem[], checks: 0, ended: [] as unknown[] };
-  const log: ProblemLog = new ProblemLog({
-    requestStatus: () => {
-      host.checks += 1;
-      log.observe(host.problems);
-    },
-    logger: { info: ({ text }) => host.ended.push(text) },
-    now: () => instant(Date.now()),
-  });
-  const pass = (ms: number) => {
-    for (let left = ms; left > 0; left -= 1_000) t.mock.timers.tick(1_000);
+function setUp(pausedMs?: number) {
+  let now = 0;
+  const lines: string[] = [];
+  const entries: { readonly fields: object; readonly about: unknown }[] = [];
+  const at = (level: string) => (fields: Record<string, unknown>, event: string, about?: unknown) => {
+    lines.push(`${level} ${sentenceOf(event, fields)}`);
+    entries.push({ fields: { ...fields, event, level }, about });
   };
-  return { host, log, pass };
+  const log = new ProblemLog({
+    logger: { info: at('info'), warn: at('warn'), error: at('error'), pausedMs: () => pausedMs },
+    now: () => instant(now),
+  });
+  /** Returns the new lines. */
+  const see = (problems: readonly Problem[], afterMs = 0, finder: Finder = 'host') => {
+    now += afterMs;
+    log.observe(finder, problems);
+    return lines.splice(0);
+  };
+  return { log, see, entries };
 }
 
-test('the end of each problem is logged once, and a changed text is not an end', (t) => {
-  const { host, log, pass } = setUp(t);
-  host.problems = [dead('h2'), dead('h3')];
-  log.onWarning();
-  pass(MIN_CHECK_GAP_MS);
-  host.problems = [dead('h3', 'nothing is heard from it')];
-  pass(MAX_CHECK_GAP_MS);
-  assert.deepEqual(host.ended, ['h2 is dead']);
-  host.problems = [];
-  pass(3 * MAX_CHECK_GAP_MS);
-  assert.deepEqual(host.ended, ['h2 is dead', 'h3 is dead: nothing is heard from it']);
+test('every code is logged at its beginning and its end, and exported', () => {
+  for (const [code, { severity, text }] of Object.entries(PROBLEM_KINDS)) {
+    const variant = typeof text === 'string' ? '' : Object.keys(text)[0];
+    const problems = [problem(code as 'drained', { variant } as never)];
+    const { see, entries } = setUp();
+    for (const each of [problems, problems, problems, [], []]) see(each, LONG_MS);
+    const level = severity === 'error' ? 'error' : 'warn';
+    assert.equal(entries.length, 2, code);
+    assert.partialDeepStrictEqual(
+      entries.map(({ fields }) => fields),
+      [
+        { event: 'problem.began', code, level },
+        { event: 'problem.ended', code, level: 'info' },
+      ],
+    );
+    const exported = formatMetrics(collectMetrics(metricSources({ problems })));
+    assert.ok(exported.includes(`\nlbd_problems_by_code{code="${code}",severity="${severity}"} 1\n`), code);
+  }
 });
 
-test('a healthy host builds no status, and one with a lasting problem builds one a minute', (t) => {
-  const { host, log, pass } = setUp(t);
-  log.onWarning();
-  pass(10 * MAX_CHECK_GAP_MS);
-  assert.equal(host.checks, 1);
-  host.problems = [dead('h2')];
-  log.observe(host.problems);
-  pass(2 * MAX_CHECK_GAP_MS);
-  host.checks = 0;
-  pass(10 * MAX_CHECK_GAP_MS);
-  assert.equal(host.checks, 10);
+test('a new cause is logged, but not a new number', () => {
+  const { see } = setUp();
+  assert.deepEqual(see([refused('a/b', '1 in use')]), ['warn a/b has no VIP: 1 in use (service-refused)']);
+  assert.deepEqual(see([refused('a/b', '20 in use')]), []);
+  assert.deepEqual(see([refused('a/b')]), ['warn now: a/b has no VIP: full (service-refused)']);
+  assert.deepEqual(see([]), ['info resolved: a/b has no VIP: full (service-refused)']);
 });
 
-test('a problem that a long list no longer shows has not ended', (t) => {
-  const { host, log, pass } = setUp(t);
-  host.problems = [dead('last')];
-  log.onWarning();
-  pass(MIN_CHECK_GAP_MS);
-  const others = Array.from({ length: 10 }, (_, index) => dead(`h${index}`));
-  log.observe(truncateProblems([...others, dead('last')]));
-  assert.deepEqual(host.ended, []);
-  log.observe(others);
-  assert.deepEqual(host.ended, ['last is dead']);
+test('a VIP whose owner is unconfirmed during a restart is not logged, neither at the beginning nor at the end', () => {
+  const { log, see } = setUp();
+  const moving = problem('address-moving', { address: '10.0.0.200', reason: 'lbd has just started' });
+  assert.doesNotMatch(moving.text, /no owner/);
+  assert.deepEqual([see([moving]), see([moving], LONG_MS - 1), log.awaits('host')], [[], [], true]);
+  assert.deepEqual([see([], 1), log.awaits('host')], [[], false]);
 });
 
-test('no end is logged for a transient problem, nor for one that another problem of the same host replaces', (t) => {
-  const { host, log, pass } = setUp(t);
-  log.observe([dead('h3')]);
-  host.problems = [problem('member-suspected', { host: 'h2' })];
-  pass(MIN_CHECK_GAP_MS);
-  host.problems = [dead('h2')];
-  pass(MAX_CHECK_GAP_MS);
-  assert.deepEqual(host.ended, []);
-  log.observe([]);
-  assert.deepEqual(host.ended, ['h2 is dead']);
+test('a health check that has passed before is logged at once, and one that is starting only if it goes on failing', () => {
+  const { see } = setUp();
+  const fails = (name: string, isCertain?: true) =>
+    problem('check-fails', { name, reason: 'refused', scope: 'host', isCertain });
+  const problems = [fails('old', true), fails('new')];
+  assert.deepEqual(see(problems), ['warn old: refused (check-fails)']);
+  assert.deepEqual(see(problems, LONG_MS), ['warn new: refused (check-fails)']);
 });
 
-test('the wording of problems does not decide which of them have ended', (t) => {
-  const { host, log, pass } = setUp(t);
-  const warning = (text: string) => problem('config-warning', { variant: 'setting', reason: text });
-  const others = Array.from({ length: 11 }, (_, index) => dead(`h${index}`));
-  host.problems = [problem('member-suspected', { host: 'a' }), warning('x 1'), warning('x 2')];
-  log.onWarning();
-  pass(MIN_CHECK_GAP_MS);
-  host.problems = [problem('member-dead', { variant: 'dead', host: 'a' }), warning('x 2')];
-  pass(MAX_CHECK_GAP_MS);
-  const reworded = truncateProblems(others).map((each) => ({ ...each, text: 'reworded' }));
-  log.observe([...reworded, warning('y 3')]);
-  assert.deepEqual(host.ended, ['x 1']);
+test('a problem that another one replaces or hides is not called resolved', () => {
+  const { see } = setUp();
+  const before = [problem('member-suspected', { host: 'h2' }), problem('lease-failed', { reason: '500' })];
+  see(before);
+  see(before, LONG_MS);
+  assert.deepEqual(see([dead('h2'), problem('api-unreachable', { server: 's', reason: 'timeout' })]), [
+    'info replaced by member-dead: h2 is suspected (member-suspected)',
+    'info replaced by api-unreachable: allocator: 500 (lease-failed)',
+    'warn h2 is dead (member-dead)',
+    'error Kubernetes API: timeout (api-unreachable)',
+  ]);
+});
+
+test('one fault gives one warning: its symptoms are only info', () => {
+  const { see } = setUp();
+  const problems = [
+    dead('h2'),
+    problem('host-unreachable', { variant: 'vip', host: 'h2', address: '10.0.0.1' }),
+  ];
+  see(problems);
+  assert.deepEqual(
+    see(problems, LONG_MS).map((line) => line.split(' ')[0]),
+    ['warn', 'info'],
+  );
+});
+
+test('the log and the metric have the problems that the status omits from a long list', () => {
+  const { see } = setUp();
+  assert.equal(see(truncateProblems(refusals(11))).length, 11);
+  assert.deepEqual(see(truncateProblems(refusals(12))), ['warn a/s11 has no VIP: full (service-refused)']);
+  assert.deepEqual(see(truncateProblems(refusals(11))), [
+    'info resolved: a/s11 has no VIP: full (service-refused)',
+  ]);
+  const problems = truncateProblems([...refusals(12), dead('h2')]);
+  const exported = formatMetrics(collectMetrics(metricSources({ problems })));
+  assert.match(exported, /"service-refused".* 12\n.*"member-dead".* 1\n/);
+});
+
+test('thousands of problems give a hundred lines and a count, and one that drops out of these has not ended', () => {
+  const { see } = setUp();
+  see([refused('a/last')]);
+  const lines = see(truncateProblems([...refusals(5_000), refused('a/last')]));
+  assert.deepEqual(
+    [lines.length, lines.at(-1)],
+    [101, 'warn … and 4901 more of the same kind (service-refused)'],
+  );
+  assert.ok(see([]).includes('info resolved: a/last has no VIP: full (service-refused)'));
+});
+
+test('several problems without subjects end one by one', () => {
+  const { see } = setUp();
+  const warning = (reason: string) => problem('config-warning', { variant: 'setting', reason });
+  see([warning('x 1'), warning('x 2')]);
+  assert.deepEqual(see([warning('x 2')]), ['info resolved: x 1 (config-warning)']);
+});
+
+test('only the check that finds a problem can end it, and both together log it once', () => {
+  const { see } = setUp();
+  see([refused('a/b')], 0, 'status');
+  assert.deepEqual([see([]), see([refused('a/b')]), see([], 0, 'status')], [[], [], []]);
+  assert.equal(see([]).length, 1);
+});
+
+test('a line can be found by its VIP, Service and host, and names a pause only if that can be the cause', () => {
+  const { see, entries } = setUp(700);
+  const failed = problem('probe-failed', { service: 'a/b', address: '10.0.0.1', host: 'h2' });
+  const lines = see([failed, problem('lease-failed', { reason: 'timeout' })]);
+  assert.deepEqual(entries[0]?.about, { addresses: ['10.0.0.1'], services: ['a/b'], members: ['h2'] });
+  assert.deepEqual(
+    lines.map((line) => line.includes('paused for 700 ms')),
+    [false, true],
+  );
 });

@@ -25,7 +25,7 @@ function setUp(t: TestContext) {
   const file = join(directory, 'subnets.json');
   const warnings: string[] = [];
   const note = (_fields: object, event: string) => void warnings.push(event);
-  const logger = { debug() {}, info() {}, warn: note, error: note };
+  const logger = { debug() {}, info() {}, warn: note, error: note, problemsChanged() {} };
   let wallMs = 1_700_000_000_000;
   let boots = 0;
   const record = () => {

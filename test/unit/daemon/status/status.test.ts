@@ -310,7 +310,7 @@ test('findProblems() reports the problems of the host, errors before warnings', 
       otherProblems: [problem('config-warning', { variant: 'setting', reason: 'lifetime = 0' })],
     }),
     [
-      'error: the last reload was refused: lbd.toml:3: bad',
+      'error: the new configuration is invalid, so the last reload was refused: lbd.toml:3: bad',
       'error: cannot write 1 to arp_ignore: EROFS',
       'error: 192.0.2.3: failed: EPERM',
       'error: 192.0.2.4: conflict: a printer answers for it',
@@ -441,8 +441,8 @@ test('findProblems() says which addresses have no owner, and what a host that ta
   );
   assert.deepEqual(problems({ unservedVips }), [
     'error: 192.0.2.3 has no owner: no host is eligible now',
-    `warning: 192.0.2.1 has no owner now: ${gone}`,
-    `warning: 192.0.2.2 has no owner now: ${answers}`,
+    `warning: 192.0.2.1: its owner is not confirmed: ${gone}`,
+    `warning: 192.0.2.2: its owner is not confirmed: ${answers}`,
   ]);
 });
 

@@ -99,7 +99,11 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
     droppedEventCount: 3,
     isReloaded: true,
     isDrained: false,
-    problems: (['error', 'warning', 'warning'] as const).map((severity) => ({ severity })),
+    problems: (['error', 'warning', 'warning'] as const).map((severity) => ({
+      severity,
+      text: '',
+      code: `some-${severity}`,
+    })),
     bgpPeers: [
       {
         name: 'tor',

@@ -27,8 +27,8 @@ function setUp(t: TestContext, kernelError?: string) {
       this.hasRules = false;
     },
   };
-  const warn = t.mock.fn();
-  const delay = new StrayPackets(socket, { ...SILENT_LOGGER, warn });
+  const problemsChanged = t.mock.fn();
+  const delay = new StrayPackets(socket, { ...SILENT_LOGGER, problemsChanged });
   const hasRulesAfter = async (ms: number, other: 'waits' | 'switched' | 'died waiting') => {
     const { snapshot } = buildVipPlan().hosts;
     const facts = { awaitsBgpSession: other !== 'switched' };
@@ -39,7 +39,7 @@ function setUp(t: TestContext, kernelError?: string) {
     await nextTurn();
     return socket.hasRules;
   };
-  return { hasRulesAfter, warn, delay, socket };
+  return { hasRulesAfter, problemsChanged, delay, socket };
 }
 
 test('the rules exist while any live host waits for a BGP session, and a little longer', async (t) => {
@@ -52,10 +52,10 @@ test('the rules exist while any live host waits for a BGP session, and a little 
   assert.equal(await hasRulesAfter(1, 'switched'), false);
 });
 
-test('rules that the kernel rejects cause one warning, and are a problem until a retry succeeds', async (t) => {
-  const { hasRulesAfter, warn, delay, socket } = setUp(t, 'not supported');
+test('rules that the kernel rejects are reported once, and are a problem until a retry succeeds', async (t) => {
+  const { hasRulesAfter, problemsChanged, delay, socket } = setUp(t, 'not supported');
   for (let round = 0; round < 2; round++) assert.equal(await hasRulesAfter(0, 'waits'), false);
-  assert.equal(warn.mock.callCount(), 1);
+  assert.equal(problemsChanged.mock.callCount(), 1);
   assert.match(
     delay
       .problems()

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { NeighbourTables } from '../../../../src/iface/io/neighbour-tables.ts';
+import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
 const NAMES = 'entries  allocs   lookups  table_fulls';
@@ -21,8 +22,7 @@ test('fullTables() reports a full neighbour table until a minute after the last 
   mkdirSync(join(root, 'sys/net/ipv4/neigh/default'), { recursive: true });
   writeFileSync(join(root, 'sys/net/ipv4/neigh/default/gc_thresh3'), '1024\n');
   const logged: unknown[] = [];
-  const note = (fields: object, event: string) => logged.push([event, fields]);
-  const logger = { debug: note, info: note, warn: note, error: note };
+  const logger = { ...SILENT_LOGGER, problemsChanged: () => logged.push('problem') };
   let now = 0;
   // Refusals from before the start do not count.
   write(root, 'arp_cache', [7, 9]);
@@ -42,7 +42,7 @@ test('fullTables() reports a full neighbour table until a minute after the last 
   assert.equal(look(30_000)[0]?.count, 12);
   assert.equal(look(89_000).length, 1);
   assert.deepEqual(look(90_000), []);
-  assert.deepEqual(logged, [['neighbours.full', { family: 'IPv4', refused: 11 }]], 'once');
+  assert.deepEqual(logged, ['problem'], 'once');
 
   write(root, 'ndisc_cache', [0, 0]);
   assert.deepEqual(look(91_000), []);
@@ -59,7 +59,7 @@ test('fullTables() reports a full neighbour table until a minute after the last 
 });
 
 test('fullTables() is empty when the kernel does not show the table, as in a network namespace', (t) => {
-  const logger = { debug() {}, info() {}, warn() {}, error() {} };
+  const logger = SILENT_LOGGER;
   const tables = new NeighbourTables({ logger, now: () => instant(0), root: '/nonexistent' });
   t.after(() => tables.close());
   assert.deepEqual(tables.fullTables(), []);

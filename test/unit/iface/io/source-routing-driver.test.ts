@@ -100,6 +100,7 @@ function start(
     info: ignore,
     error: ignore,
     warn: (...line: unknown[]) => warnings.push(line),
+    problemsChanged: () => warnings.push(['problem']),
   };
   let isWanted = true;
   const driver = new SourceRoutingDriver({
@@ -194,18 +195,18 @@ test('status reports that packets for unallocated addresses loop back when the k
   const options = { aggregates: [prefix('203.0.113.0/24')], routes: [], link: 'kube-lb0', sourceRouting: [] };
   let bypass = wantedBypass({ ...options, routerNics: ['eth1'] });
   const warnings: string[] = [];
-  const warn = (_: object, event: string) => void warnings.push(event);
+  const problemsChanged = () => void warnings.push('problem');
   // No answer can be read from it.
   const descriptor = openSync(join(temporaryDirectory(t), 'socket'), 'w');
   const store = { descriptor, keep: () => {}, drop: () => {} };
-  const freeAddresses = freeAddressTable(store, { ...SILENT_LOGGER, warn });
+  const freeAddresses = freeAddressTable(store, { ...SILENT_LOGGER, problemsChanged });
   const { driver } = start({ wanted: () => bypass, limitError: undefined }, freeAddresses);
   await driver.syncNow();
   assert.match(
     driver.faults().errors.join(),
     /^drop packets for free addresses of aggregates, so they go back to the router: .*ENOTSOCK/,
   );
-  assert.deepEqual(warnings, ['free-addresses.not-dropped']);
+  assert.deepEqual(warnings, ['problem']);
   bypass = wantedBypass({ ...options, aggregates: [], routerNics: [] });
   await driver.syncNow();
   assert.deepEqual(driver.faults().errors, []);

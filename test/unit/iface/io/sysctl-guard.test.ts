@@ -47,7 +47,13 @@ class Host {
 
   guard(options: Partial<SysctlGuardOptions> = {}): SysctlGuard {
     const note = (_: unknown, event: string) => this.events.push(event);
-    const logger: Logger = { debug: note, info: note, warn: note, error: note };
+    const logger: Logger = {
+      debug: note,
+      info: note,
+      warn: note,
+      error: note,
+      problemsChanged: () => note({}, 'problem'),
+    };
     const guard = new SysctlGuard({ logger, enforce: true, root: this.root, ...options });
     this.#guards.push(guard);
     return guard;

@@ -81,5 +81,5 @@ test('labels count as unknown if the file is damaged, or if they do not all fit'
   await save(Array.from({ length: count }, (_, index) => node(`n${index}`, many)));
   assert.deepEqual([open().labels, warnings], [undefined, []]);
   writeFileSync(file, '{"format":1,"nodes":{"n1":');
-  assert.deepEqual([open().labels, warnings], [undefined, ['state.node-labels-ignored']]);
+  assert.deepEqual([open().labels, warnings], [undefined, ['state.ignored']]);
 });

@@ -214,7 +214,7 @@ describe('serviceCacheFile()', () => {
     assert.deepEqual(logged, []);
     writeFileSync(join(directory, 'services.json'), '{"version":1,"serv');
     assert.deepEqual(load().services, []);
-    assert.deepEqual(logged, ['kube.cache.ignored']);
+    assert.deepEqual(logged, ['state.ignored']);
   });
 
   it('keeps the old file and reports the reason once when it cannot write', async () => {
@@ -229,7 +229,7 @@ describe('serviceCacheFile()', () => {
     cache.changed();
     await cache.close();
     assert.match(cache.problem ?? '', /cannot write .*services\.json/);
-    assert.equal(logged.filter((line) => line.startsWith('kube.cache.failed')).length, 1);
+    assert.equal(logged.filter((line) => line.startsWith('state.write-failed')).length, 1);
     assert.match(readFileSync(join(directory, 'services.json'), 'utf8'), /"name":"a"/);
   });
 });

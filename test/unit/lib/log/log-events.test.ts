@@ -11,7 +11,7 @@ test('an event ends only warnings and errors of the table', () => {
   const events: Readonly<Record<string, LogEvent>> = LOG_EVENTS;
   const ended = Object.values(events).flatMap(({ ends = [] }) => ends);
   assert.deepEqual(
-    ended.filter((name) => !/warn|error/.test(events[name]?.level ?? '')),
+    ended.filter((name) => !/warn|error|problem/.test(events[name]?.level ?? '')),
     [],
   );
 });
@@ -104,25 +104,21 @@ for (const [event, fields, sentence] of [
     { name: 'h2', silence: { why: 'process-gone', silentMs: 9 } },
     'h2 is not running lbd: last seen 9 ms ago',
   ],
-  [
-    'config-map.refused',
-    { name: 'a/b', problems: ['no lbd.toml'] },
-    'the ConfigMap a/b is invalid; keeping the previous configuration: no lbd.toml',
-  ],
+  ['config-map.taken', { name: 'a/b' }, 'applied the ConfigMap a/b'],
   ['gossip.joined', {}, 'unknown has joined'],
   ['gossip.paused', { forMs: 1234.5678 }, 'this host was paused for 1235 ms'],
   ['gossip.paused', { forMs: 1.23 }, 'this host was paused for 1.2 ms'],
-  ['kube.request.failed', { error: 'two\nlines' }, 'two lines'],
-  ['kube.request.failed', { error: '\u009b31m red, \u202edesrever' }, ' 31m red,  desrever'],
+  ['kube.event.lost', { error: 'two\nlines' }, 'cannot write Events: two lines'],
+  ['kube.event.lost', { error: '\u009b31m red, \u202edesrever' }, 'cannot write Events:  31m red,  desrever'],
   [
     'service.released',
     { service: 'a/b', before: Array.from({ length: 12 }, (_, index) => index) },
     'a/b released 0, 1, 2, 3, 4, 5, 6, 7, 8, 9 and 2 more',
   ],
   [
-    'gossip.name-conflict',
-    { name: 'h1', endpoints: [{ ip: '192.0.2.1', port: 1 }] },
-    'two hosts are named h1: ip 192.0.2.1, port 1',
+    'source-routing.changed',
+    { changes: [{ ip: '192.0.2.1', port: 1 }] },
+    'updated routing rules: ip 192.0.2.1, port 1',
   ],
   [
     'gossip.paused',

@@ -72,7 +72,7 @@ test('warnings about different things, rare warnings and other levels are all wr
 test('an event that ends a warning comes after its summary, and the next such warning is written at once', () => {
   for (const [warning, end, fields] of [
     ['bgp.session.down', 'bgp.session.up', { peer: 'core', reason: 'reset' }],
-    ['kube.request.failed', 'kube.request.recovered', { error: 'refused', resource: 'services' }],
+    ['problem.began', 'problem.ended', { text: 'refused', code: 'api-refuses' }],
   ] as const) {
     const bench = new Bench();
     bench.log('warn', warning, fields, MAX_BURST + 1);

@@ -28,7 +28,7 @@ function setUp(t: TestContext, error?: string) {
       chains: { [chain]: [] },
       isEditedInPlace: true,
     })),
-    log: (reason) => calls.push(`log ${reason}`),
+    onRejected: (reason) => calls.push(`log ${reason}`),
     problems: (reason) => [reason],
   });
   /** Lets time pass, and returns the seconds in which anything was called. */
@@ -93,7 +93,7 @@ test('an exception counts as a rejection, and the retries outlast syncs without 
   const tables = new TableLifecycle({
     sync: async () => void calls.push('sync'),
     forget: () => calls.push('forget'),
-    log: () => {},
+    onRejected: () => {},
     problems: (reason) => [reason],
   });
   tables.open();

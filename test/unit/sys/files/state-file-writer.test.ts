@@ -25,7 +25,6 @@ async function pauseAfter(t: TestContext, length: number, delayMs = 7): Promise<
     },
     delayMs,
     logger: SILENT_LOGGER,
-    event: 'state.nodes',
   });
   t.after(async () => {
     await writer.close();

@@ -23,7 +23,7 @@ function setUp(t: TestContext) {
       },
       text: () => recordText(value),
       isWrittenAtOnce: true,
-      logger: { debug() {}, info: note, warn: note, error: note },
+      logger: { debug() {}, info: note, warn: note, error: note, problemsChanged() {} },
     });
   return { directory, file: join(directory, 'nodes.json'), events, value, open };
 }
@@ -47,7 +47,7 @@ test('load() ignores a file in another format, and reports that', (t) => {
     writeFileSync(file, text);
     assert.equal(open().load(), undefined, text);
   }
-  assert.deepEqual(events, Array(texts.length).fill('state.nodes-ignored'));
+  assert.deepEqual(events, Array(texts.length).fill('state.ignored'));
 });
 
 test('a record that cannot be written is reported once', async (t) => {
@@ -59,6 +59,6 @@ test('a record that cannot be written is reported once', async (t) => {
   await waitFor(() => events.length > 0, { describe: 'the failure' });
   value.words.push('two');
   await record.close();
-  assert.deepEqual(events, ['state.nodes.failed']);
+  assert.deepEqual(events, ['state.write-failed']);
   assert.deepEqual(readdirSync(directory), ['nodes.json']);
 });

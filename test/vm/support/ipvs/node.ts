@@ -89,8 +89,11 @@ export class IpvsNode {
     return text.split('\n').flatMap((line) => (line.startsWith('{') ? [JSON.parse(line)] : []));
   }
 
-  logged(event: string): Promise<LogLine> {
-    return this.#until(event, async () => (await this.log()).find((line) => line.event === event));
+  /** Waits for a line with this event name or problem code. */
+  logged(name: string): Promise<LogLine> {
+    return this.#until(name, async () =>
+      (await this.log()).find(({ event, code }) => event === name || code === name),
+    );
   }
 
   /** For each address, the names of the links that have it, separated by spaces. */

@@ -20,7 +20,7 @@ class Bench {
   readonly logged: string[] = [];
   #nowMs = 0;
   readonly #log = (_: unknown, event: string) => void this.logged.push(event);
-  readonly bypass = new ApiServerBypass({
+  readonly bypass: ApiServerBypass = new ApiServerBypass({
     hasHostPool: () => this.hasHostPool,
     contact: () => this,
     isUnreachable: () => this.isAway,
@@ -37,7 +37,10 @@ class Bench {
       },
       close: async () => {},
     },
-    logger: { info: this.#log, warn: this.#log },
+    logger: {
+      info: this.#log,
+      problemsChanged: () => this.logged.push(...this.bypass.problems().map(({ code = '' }) => code)),
+    },
     now: () => instant(this.#nowMs),
   });
 
@@ -76,7 +79,13 @@ test('ApiServerBypass removes its rules when a firewall drops untracked packets,
   assert.deepEqual([await bench.poll(), await bench.poll(BYPASS_RETRY_MS)], [false, false]);
   bench.accepts = true;
   assert.deepEqual([await bench.poll(BYPASS_RETRY_MS - 1), await bench.poll(1)], [false, true]);
-  assert.deepEqual(bench.logged, ['api-path.bypassing', 'api-path.blocked', 'api-path.bypassing']);
+  assert.deepEqual(bench.logged, [
+    'api-path.bypassing',
+    'api-bypass-rejected',
+    'api-bypass-rejected',
+    'api-path.bypassing',
+  ]);
+  assert.deepEqual(bench.bypass.problems(), []);
 });
 
 for (const isAway of [true, false])
@@ -86,7 +95,7 @@ for (const isAway of [true, false])
     bench.refusal = 'ENOENT';
     assert.deepEqual(
       [await bench.poll(), await bench.poll(), bench.logged],
-      [false, false, ['api-path.blocked']],
+      [false, false, ['api-bypass-rejected']],
     );
     assert.match(
       bench.bypass

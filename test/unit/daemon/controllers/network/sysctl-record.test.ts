@@ -50,7 +50,7 @@ for (const [what, text] of [
 test('save() logs a record that it cannot write, and the old one stays', (t) => {
   const directory = stateDirectory(t);
   const warnings: string[] = [];
-  const logger: Logger = { ...SILENT_LOGGER, warn: (_fields, event) => void warnings.push(event) };
+  const logger: Logger = { ...SILENT_LOGGER, error: (_fields, event) => void warnings.push(event) };
   saveOriginalSysctls(directory, BEFORE, logger);
   mkdirSync(join(directory, 'sysctls.json.new'));
   saveOriginalSysctls(directory, new Map(), logger);

@@ -44,7 +44,7 @@ test('control characters in a line are escaped for terminals and journalctl, and
   const child = Child.script(
     t,
     `${LOGGER}
-     createLogger({ level: 'info', format: 'json' }).warn({ error: ${JSON.stringify(text)} }, 'kube.request.failed');`,
+     createLogger({ level: 'info', format: 'json' }).warn({ error: ${JSON.stringify(text)} }, 'kube.event.lost');`,
   );
   const { stderr } = await child.ended();
   assert.match(stderr, /^[ -~ü]+\n$/);

@@ -153,7 +153,7 @@ describe('FormerAddressFile', () => {
       writeFileSync(path(), text);
       assert.equal(open().addresses.of(WEB), undefined);
     }
-    assert.deepEqual(logged, Array(4).fill('state.former-addresses-ignored'));
+    assert.deepEqual(logged, Array(4).fill('state.ignored'));
   });
 });
 

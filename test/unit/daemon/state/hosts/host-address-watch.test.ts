@@ -74,7 +74,7 @@ function setUp(t: TestContext, rules = '') {
       election: () => facts.election,
       peers: () => facts.election?.peers ?? WITHOUT_GOSSIP,
       isHeld: (ip) => facts.held.has(ip),
-      logger: { debug() {}, info() {}, warn: note, error: note },
+      logger: { debug() {}, info() {}, warn: note, error: note, problemsChanged() {} },
       onChange: () => void changes.push('change'),
     });
     services.push(service);
@@ -103,7 +103,7 @@ test('the watch knows the addresses of Nodes after a restart while the API serve
   assert.equal(again.whyHostOwned(VIP), undefined);
   writeFileSync(file, readFileSync(file, 'utf8').slice(0, -9));
   start().update();
-  assert.deepEqual(warnings, ['state.host-addresses-ignored']);
+  assert.deepEqual(warnings, ['state.ignored']);
 });
 
 test('the watch remembers over a restart whether this host had the only Node', async (t) => {

@@ -75,7 +75,7 @@ test('load() ignores an invalid file, and reports it', () => {
   }
   assert.deepEqual(
     logged,
-    garbage.map(() => 'gossip.state.ignored'),
+    garbage.map(() => 'state.ignored'),
   );
 });
 
@@ -87,7 +87,7 @@ test('the state file reports a directory that it cannot write to once, and neith
   file.changed();
   await file.close();
   assert.match(file.problem ?? '', /^cannot write .*gossip\.json: /);
-  assert.deepEqual(logged, ['gossip.state.failed']);
+  assert.deepEqual(logged, ['state.write-failed']);
   rmSync(directory);
   await file.close();
   assert.equal(file.problem, undefined);

@@ -75,7 +75,11 @@ class Host {
       keys: KEYS,
       allow: [],
       nowMs,
-      logger: { ...SILENT_LOGGER, warn: (fields) => this.warnings.push(fields) },
+      logger: {
+        ...SILENT_LOGGER,
+        warn: (fields) => this.warnings.push(fields),
+        problemsChanged: () => this.warnings.push({ isProblem: true }),
+      },
       state: () => stateOf(this.name, true),
       hello: () => helloOf(this.name),
       onMessage: (message, arrival, at) => this.events.push({ kind: 'message', message, arrival, at }),
@@ -508,7 +512,7 @@ test('a connection to a host with another key is refused and reported on both si
   await bob.refusals('key');
   assert.deepEqual(alice.transport.refusals(60_000), [{ why: 'key', from: BOB_IP }]);
   assert.deepEqual(bob.transport.refusals(60_000), [{ why: 'key', from: ALICE_IP }]);
-  assert.deepEqual(alice.warnings, [{ why: 'key', from: BOB_IP, count: 1 }]);
+  assert.deepEqual(alice.warnings, [{ isProblem: true }]);
 });
 
 test('a host records that a peer rejects its key, until the peer accepts it', async () => {
@@ -520,7 +524,7 @@ test('a host records that a peer rejects its key, until the peer accepts it', as
   alice.watch(bob);
   await alice.event('closed');
   assert.deepEqual([...alice.transport.keyRejecters], [BOB_IP]);
-  assert.deepEqual(alice.warnings, [{ by: BOB_IP }]);
+  assert.deepEqual(alice.warnings, [{ isProblem: true }]);
   assert.deepEqual(alice.transport.refusals(60_000), []);
   assert.deepEqual(bob.transport.refusals(60_000), [{ why: 'key', from: ALICE_IP }]);
   bob.transport.setKeys([old, added]);
@@ -597,10 +601,7 @@ test('packets under another key or label have no effect, and are logged once for
   carol.send(nack(carol, 1), bob);
   await bob.refusals('label');
   await waitFor(() => bob.transport.counters().refused['key'] === 5, { describe: 'five packets' });
-  assert.deepEqual(bob.warnings, [
-    { why: 'key', from: ALICE_IP, count: 1 },
-    { why: 'label', from: '127.0.0.13', count: 1 },
-  ]);
+  assert.deepEqual(bob.warnings, [{ isProblem: true }, { isProblem: true }]);
   assert.deepEqual(bob.events, []);
   assert.deepEqual(bob.transport.counters().sessions, { proven: 0, unproven: 0, held: 0 });
 });

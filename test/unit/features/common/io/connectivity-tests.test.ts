@@ -8,6 +8,7 @@ import {
 } from '../../../../../src/features/common/connectivity-test-owners.ts';
 import { ConnectivityTests } from '../../../../../src/features/common/io/connectivity-tests.ts';
 import type { Ip, Prefix } from '../../../../../src/lib/ip.ts';
+import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { type Instant, instant } from '../../../../../src/lib/time.ts';
 
 const OWNER = 'h1' as MemberName;
@@ -37,7 +38,7 @@ async function tried(
       return failure;
     },
     onChange: () => {},
-    onFailure: () => {},
+    logger: SILENT_LOGGER,
     now: fastClock(),
     verifiedBefore,
   });
@@ -89,7 +90,7 @@ test('the path through one owner may work in one subnet and be blocked in anothe
   const trials = new ConnectivityTests({
     run: async ({ vip }) => (vip === '10.1.0.200' ? 'ETIMEDOUT' : undefined),
     onChange: () => {},
-    onFailure: () => resolve(),
+    logger: { ...SILENT_LOGGER, info: () => resolve() },
     now: fastClock(),
   });
   const [first, second] = ['10.0.0', '10.1.0'].map((net): [string, TestedOwner] => {
@@ -123,7 +124,7 @@ test('a test that fails at one VIP of the owner passes at the spare VIP, and the
   const trials = new ConnectivityTests({
     run: async (trial) => (trial.vip === spareVip ? undefined : 'no answer'),
     onChange: changed.resolve,
-    onFailure: () => {},
+    logger: SILENT_LOGGER,
     now: fastClock(),
   });
   const targets = [{ ip: to, port: 7946, runsLbd: true }];
@@ -144,7 +145,7 @@ test('failing tests try each of two targets with both VIPs of the owner', async 
       return 'no answer';
     },
     onChange: () => {},
-    onFailure: () => {},
+    logger: SILENT_LOGGER,
     now: fastClock(),
   });
   const targets = (['10.0.0.1', '10.0.0.5'] as Ip[]).map((ip) => ({ ip, port: 53, runsLbd: false }));

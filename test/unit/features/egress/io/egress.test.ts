@@ -15,7 +15,6 @@ import type { IfIndex } from '../../../../../src/iface/types.ts';
 import { GRANT_EGRESS_COMMAND } from '../../../../../src/kube/permissions.ts';
 import type { Node, NodeName, NodePods, Service } from '../../../../../src/kube/types.ts';
 import { formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../../src/lib/ip.ts';
-import { LOG_EVENTS } from '../../../../../src/lib/log/log-events.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { after, type Instant } from '../../../../../src/lib/time.ts';
 import { bootTimeMs } from '../../../../../src/sys/clock.ts';
@@ -58,7 +57,7 @@ class Host {
   isSynced = false;
   nodePods: NodePods = 'unknown';
   arePodsWatched = false;
-  readonly warnings: string[] = [];
+  noticeCount = 0;
   /** The subnet of each NIC. */
   subnets = new Map([[NIC, '10.0.0.0/24']]);
   /** Called for each connectivity test. Returns why it fails. */
@@ -149,7 +148,7 @@ class Host {
           blocks: new Map(this.connections === 0 ? [] : [[1_024, counts]]),
         };
       },
-      logger: { ...SILENT_LOGGER, warn: (_: unknown, event: string) => this.warnings.push(event) },
+      logger: { ...SILENT_LOGGER, problemsChanged: () => void this.noticeCount++ },
       now: () => this.now,
     } as unknown as EgressOptions);
     t.after(() => this.egress.close());
@@ -325,8 +324,7 @@ test('without the permission for Pods, lbd warns once and names the command, unt
     [await remedies('forbidden'), await remedies('forbidden')],
     [[GRANT_EGRESS_COMMAND], [GRANT_EGRESS_COMMAND]],
   );
-  assert.deepEqual(host.warnings, ['egress.unverified']);
-  assert.equal(LOG_EVENTS['egress.unverified'].remedy, GRANT_EGRESS_COMMAND);
+  assert.equal(host.noticeCount, 1);
   assert.deepEqual(await remedies(new Map()), []);
   assert.equal(host.arePodsWatched, true);
   host.egress.reconfigure(config(false));

@@ -33,7 +33,7 @@ function start(t: TestContext, kernel: { error?: string; hasEarlierTables?: bool
     currentConfig: () => buildConfig(),
     peers: () => (gossip.hasStarted ? election.peers : BEFORE_GOSSIP),
     host: () => host as unknown as HostView,
-    logger: { ...SILENT_LOGGER, info: (_fields, event) => void calls.push(event) },
+    logger: { ...SILENT_LOGGER, problemsChanged: () => void calls.push('problem') },
     socket: {
       hasEarlierTables,
       change: async (requests) => {
@@ -103,7 +103,7 @@ test("a reload before gossip has started keeps the previous process's rules", as
 test('rules that the kernel rejects are logged once, and are not sent again with each plan', async (t) => {
   const { relay, apply, hasCalled } = start(t, { error: 'ENOENT' });
   apply();
-  await hasCalled('change', 'remove', 'mtu-relay.unavailable');
+  await hasCalled('change', 'remove', 'problem');
   apply();
   await hasCalled();
   relay.reconfigure();
@@ -114,7 +114,7 @@ test('rejected rules are a problem until a retry succeeds, or the last routed VI
   const kernel: { error?: string } = { error: 'ENOENT' };
   const { relay, cluster, setPeerIp, apply, hasCalled } = start(t, kernel);
   apply();
-  await hasCalled('change', 'remove', 'mtu-relay.unavailable');
+  await hasCalled('change', 'remove', 'problem');
   assert.match(
     relay
       .problems()
@@ -130,7 +130,7 @@ test('rejected rules are a problem until a retry succeeds, or the last routed VI
   kernel.error = 'ENOMEM';
   setPeerIp('10.0.0.3');
   relay.refreshPeers();
-  await hasCalled('change', 'remove', 'mtu-relay.unavailable');
+  await hasCalled('change', 'remove', 'problem');
   cluster.isRouted = false;
   cluster.settle();
   apply();

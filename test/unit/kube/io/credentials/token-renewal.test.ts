@@ -132,7 +132,7 @@ describe('TokenRenewal', () => {
       'serviceaccounts "lbd" is forbidden: User "lbd" cannot create resource "serviceaccounts/token" in API group ""';
     harness.api.faults.fail(403, { resources: ['serviceaccounts/token'] }, 'Forbidden', said);
     clock.ageMs = LIFE_MS * 0.6;
-    await logged('kube.token.renewal-failed');
+    await logged('problem');
     assert.match(
       machine.status()?.error ?? '',
       /^cannot create serviceaccounts\/token: 403 .* \(.* grant verb create on serviceaccounts\/token\)$/,
@@ -151,10 +151,9 @@ describe('TokenRenewal', () => {
     mkdirSync(join(directory, 'token'));
     const token = await newToken();
     const { machine, sent, clock } = renewal(writeKubeconfig(token), LIFE_MS * 0.6);
-    await logged('kube.token.renewal-failed');
+    await logged('problem');
     assert.notEqual(await sent(), token);
-    assert.match(harness.logged.join('\n'), /is in use, but cannot be saved to .*\/state\/token: EISDIR/);
-    assert.match(machine.status()?.error ?? '', /cannot be saved/);
+    assert.match(machine.status()?.error ?? '', /is in use, but cannot be saved to .*\/state\/token: EISDIR/);
     rmSync(join(directory, 'token'), { recursive: true });
     clock.ageMs = 61_000;
     const kept = await waitFor(async () => readRenewedToken(directory), {
