@@ -9,6 +9,7 @@ import { arpNdpSenderOf } from '../src/iface/wire/arp-ndp-sender.ts';
 import { CoordinatorDriver } from '../src/layer2-coordinator/io/coordinator-driver.ts';
 import { FAMILY_BITS, type Ip, ipFromNumber, ipToNumber } from '../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../src/lib/log/logger.ts';
+import { NO_NODE_RULES } from '../src/placement/node-rules.ts';
 import { median } from './harness.ts';
 
 /**
@@ -189,7 +190,7 @@ function takeOver(): void {
 }
 
 function plan(plannedVips: readonly DesiredAddress[], ipsToProbe: readonly ProbeCandidate[]): void {
-  const electionInput = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
+  const electionInput = { addresses: new Map(), nodeRules: NO_NODE_RULES, isFresh: true };
   failover.dispatch({ kind: 'plan-changed', electionInput, plannedVips, ipsToProbe });
 }
 

@@ -1,11 +1,10 @@
 /** The shared types of the election: members, claims, and its interface to the rest of lbd. */
 
 import type { Family, Ip, Prefix } from '../lib/ip.ts';
-import type { LabelsByName } from '../lib/label-selector.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Instant } from '../lib/time.ts';
 import type { Facts } from '../placement/facts/facts.ts';
-import type { HostRule, NetworkId, NodeChoice } from '../placement/types.ts';
+import type { HostRule, NetworkId, NodeChoice, NodeRules } from '../placement/types.ts';
 
 /** A host's name in gossip, 1 to 63 characters. Duplicate names are logged. */
 export type MemberName = string & { readonly __brand: 'MemberName' };
@@ -202,16 +201,7 @@ export type EbpfProxy = 'cilium' | 'calico';
 /** The desired state that the election works from: the VIPs in use and the Nodes. Always a full snapshot, never a delta. */
 export type Wanted = {
   readonly addresses: ReadonlyMap<Ip, WantedVip>;
-  /** Nodes that must not own any VIP: they are labelled out of load balancing, or their network is unavailable. */
-  readonly excludedNodes: ReadonlySet<string>;
-  /** Unhealthy Nodes, each with a reason such as `was deleted`. Their hosts hand over every VIP that another host can serve. */
-  readonly unhealthyNodes?: ReadonlyMap<string, string>;
-  /** The Nodes that are `NetworkUnavailable`, but not excluded for it. Absent if there are none. */
-  readonly nodesWithoutNetwork?: ReadonlySet<string>;
-  /** The Nodes that are not ready, whatever `exclude_not_ready` says. Absent if there are none. */
-  readonly notReadyNodes?: ReadonlySet<string>;
-  /** The labels of each Node; undefined until they are known. The same object until they change. */
-  readonly labels?: LabelsByName | undefined;
+  readonly nodeRules: NodeRules;
   /** Returns the node selectors of the pool that contains this free address. */
   readonly poolChoiceOf?: ((ip: Ip) => NodeChoice | undefined) | undefined;
   /** False while the API server is unreachable. This host then trusts other members when they offer or request a VIP. */

@@ -32,3 +32,14 @@ export function isSameSet<Item>(
 ): boolean {
   return one === other || (other !== undefined && one?.size === other.size && one.isSubsetOf(other));
 }
+
+export function isSameMap<Key, Value>(
+  left: ReadonlyMap<Key, Value>,
+  right: ReadonlyMap<Key, Value>,
+  isSameValue: (left: Value, right: Value) => boolean,
+): boolean {
+  if (left.size !== right.size) return false;
+  for (const [key, value] of left)
+    if (!right.has(key) || !isSameValue(value, right.get(key) as Value)) return false;
+  return true;
+}

@@ -127,7 +127,7 @@ export const CONDITIONS = {
   },
   excluded: {
     vips: 'service',
-    host: ({ isExcluded }) => isExcluded,
+    host: ({ nodeTraits }) => nodeTraits.isExcluded === true,
     excludes: true,
     logged: 'excluded',
     text: (context) => `${itsNode(context)} is excluded from load balancing`,
@@ -192,7 +192,7 @@ export const CONDITIONS = {
   'no-network': {
     ...DOUBT,
     vips: 'cluster',
-    host: ({ lacksNetwork }) => lacksNetwork,
+    host: ({ nodeTraits }) => nodeTraits.lacksNetwork === true,
     vip: (host, vip) =>
       isInState(undefined, host, vip) && !isSelfContained(host, vip) && !hasAllPods(host, vip),
     doubt: { severity: 2, isFree: () => true },
@@ -266,7 +266,7 @@ export const CONDITIONS = {
   /** This changes no rank, because hosts learn of it at different times. */
   'node-not-ready': {
     vips: 'service',
-    host: ({ isNotReady }) => isNotReady,
+    host: ({ nodeTraits }) => nodeTraits.isNotReady === true,
     flaw: 'risky',
     text: () => 'its Node is not ready',
   },
@@ -318,7 +318,7 @@ export const CONDITIONS = {
   /** The Node is deleted, labelled out of load balancing, or not ready with `exclude_not_ready`. */
   'unhealthy-node': {
     vips: 'service',
-    host: ({ hasUnhealthyNode }) => hasUnhealthyNode,
+    host: ({ nodeTraits }) => nodeTraits.isUnhealthy === true,
     tier: TIER.unhealthyNode,
     leaves: 'if-no-worse',
     flaw: 'harmless',

@@ -20,13 +20,13 @@ export function ineligibilityText(
   name: ConditionName,
   host: TextContext['host'] & Pick<HostState, 'node'>,
   vip: TextContext['vip'],
-  rules: Pick<NodeRules, 'unhealthyNodes' | 'labels'>,
+  rules: Pick<NodeRules, 'faults' | 'labels'>,
 ): string {
-  const text = CONDITIONS[name].text({ host, vip, rules, nodeFault: rules.unhealthyNodes.get(host.node) });
+  const text = CONDITIONS[name].text({ host, vip, rules, nodeFault: rules.faults.get(host.node) });
   return leavingOf(name) === undefined ? text : `${text}, and another host is eligible`;
 }
 
-/** Why a VIP that works does not move to a host. `nodeFault` is the entry of that host's Node in `unhealthyNodes`. */
+/** Why a VIP that works does not move to a host. `nodeFault` is the entry of that host's Node in `NodeRules.faults`. */
 export function objectionText(name: ConditionName, vip: TextContext['vip'], nodeFault?: string): string {
   return (CONDITIONS[name] as Condition).flawGroup?.text ?? conditionText(name, vip, nodeFault);
 }
@@ -41,7 +41,7 @@ export function lastResortText(
   const tierReason = tierReasonOf(vip, rankedHost);
   const name = tierReason ?? doubtOf(vip, rankedHost);
   if (name === undefined) return undefined;
-  const nodeFault = rules.unhealthyNodes.get(host.node);
+  const nodeFault = rules.faults.get(host.node);
   const whyKept =
     tierReason === undefined && hasOnlyRulesFor(vip, host) ? OLD_RULES_TEXT : 'no better host is available';
   return `${CONDITIONS[name].text({ host, vip, rules, nodeFault, isServing: true })}, but ${whyKept}`;

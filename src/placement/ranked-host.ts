@@ -1,6 +1,7 @@
 /** Applies the table of conditions to one host: which rows can concern it, and which of them hold for a VIP. Pure. */
 
 import { CONDITIONS, type Condition, type ConditionName, type ConditionWith, TIER } from './conditions.ts';
+import { traitsOf } from './node-rules.ts';
 import type { HostState, HostTraits, NodeRules, VipConstraints } from './types.ts';
 
 const KINDS = { all: 1, address: 2, service: 4, cluster: 8, local: 16, selected: 32 } as const;
@@ -50,10 +51,7 @@ export function rankedHostOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules
     isBooting,
     facts,
     unreachableOn,
-    isExcluded: rules.excludedNodes.has(node),
-    hasUnhealthyNode: rules.unhealthyNodes.has(node),
-    isNotReady: rules.notReadyNodes?.has(node) === true,
-    lacksNetwork: rules.nodesWithoutNetwork?.has(node) === true,
+    nodeTraits: traitsOf(rules, node),
     labels: rules.labels?.get(node),
     conditions: HEALTHY,
   };

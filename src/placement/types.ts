@@ -94,7 +94,7 @@ export type TextContext = {
   };
   readonly vip: Pick<VipConstraints, 'ip' | 'choice' | 'network'>;
   readonly rules: Pick<NodeRules, 'labels'>;
-  /** The entry of the host's Node in `unhealthyNodes`. */
+  /** The entry of the host's Node in `NodeRules.faults`. */
   readonly nodeFault?: string | undefined;
   /** The host serves the VIP despite the condition. */
   readonly isServing?: boolean;
@@ -105,23 +105,30 @@ export type HostTraits = Pick<
   HostState,
   'name' | 'node' | 'isDrained' | 'isBooting' | 'facts' | 'unreachableOn'
 > & {
-  readonly isExcluded: boolean;
-  readonly hasUnhealthyNode: boolean;
-  readonly isNotReady: boolean;
-  readonly lacksNetwork: boolean;
+  readonly nodeTraits: NodeTraits;
   /** The labels of the host's Node; undefined if it has no Node, or the Nodes are not known yet. */
   readonly labels: Labels | undefined;
 };
 
+/** What placement knows of a Node besides its labels. Each trait is true or absent. `daemon/plan/node-traits.ts` derives them. */
+export type NodeTraits = {
+  /** It must not serve any Service: it is labelled out of load balancing, or its network is unavailable. */
+  readonly isExcluded?: true;
+  /** Its host serves VIPs only as a last resort. `NodeRules.faults` says why. */
+  readonly isUnhealthy?: true;
+  /** It is `NetworkUnavailable`, but not excluded for it. */
+  readonly lacksNetwork?: true;
+  /** It is not ready or was deleted, whatever `exclude_not_ready` says. */
+  readonly isNotReady?: true;
+};
+
+/** All that placement knows of the Nodes. Pass it on whole, and build and compare it with `node-rules.ts`. */
 export type NodeRules = {
-  readonly excludedNodes: ReadonlySet<string>;
-  /** Unhealthy Nodes, whose hosts own VIPs only as a last resort, each with the reason. */
-  readonly unhealthyNodes: ReadonlyMap<string, string>;
-  /** The Nodes that are `NetworkUnavailable`, but not excluded for it. */
-  readonly nodesWithoutNetwork?: ReadonlySet<string> | undefined;
-  /** The Nodes that are not ready. They rank as usual, because hosts learn of this at different times, but get no working VIP. */
-  readonly notReadyNodes?: ReadonlySet<string> | undefined;
-  /** The labels of each Node; undefined until they are known. */
+  /** Only the Nodes that have a trait. */
+  readonly traits: ReadonlyMap<string, NodeTraits>;
+  /** Why each unhealthy Node is so, such as `was deleted`. */
+  readonly faults: ReadonlyMap<string, string>;
+  /** The labels of each Node; undefined until they are known. The same object until they change. */
   readonly labels?: LabelsByName | undefined;
 };
 

@@ -3,6 +3,7 @@ import { describe, test } from 'node:test';
 import type { Move } from '../../src/election/effects.ts';
 import { explainAddress, viewAddress } from '../../src/election/explain.ts';
 import { FAILBACK_WAIT_MS, LABEL_CHANGE_DELAY_MS } from '../../src/election/ownership/failback.ts';
+import { nodeRulesOf } from '../../src/placement/node-rules.ts';
 import type { NodeChoice } from '../../src/placement/types.ts';
 import type { SimHost } from './support/host.ts';
 import { STRICT } from './support/invariants.ts';
@@ -109,9 +110,15 @@ function endpointsOn({ world, ips }: Cluster, ...hosts: number[]): void {
 /** Reports the Nodes of these hosts as not working, so that the hosts yield. */
 function yieldOn({ world }: Cluster, ...hosts: number[]): void {
   const plan = world.plan();
-  const unhealthyNodes = new Map(hosts.map((index) => [`h${index}`, 'is not ready']));
+  const faults = new Map(hosts.map((index) => [`h${index}`, 'is not ready']));
   for (const host of world.hosts)
-    host.planned({ ...plan, electionInput: { ...plan.electionInput, unhealthyNodes } });
+    host.planned({
+      ...plan,
+      electionInput: {
+        ...plan.electionInput,
+        nodeRules: nodeRulesOf({ faults }),
+      },
+    });
 }
 
 /** The reasons of the moves that hosts report from now on. */

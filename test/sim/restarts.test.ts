@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { MAX_RESTART_MS } from '../../src/election/restarting-peers.ts';
 import type { MemberName } from '../../src/election/types.ts';
+import { nodeRulesOf } from '../../src/placement/node-rules.ts';
 import type { SimHost } from './support/host.ts';
 import { poolChoice } from './support/node-labels.ts';
 import {
@@ -136,7 +137,10 @@ describe('a restarted host', () => {
       const excludedNodes = new Set([owner.name]);
       owner.setApi(false);
       owner.kill();
-      owner.plan = { ...owner.plan, electionInput: { ...owner.plan.electionInput, excludedNodes } };
+      owner.plan = {
+        ...owner.plan,
+        electionInput: { ...owner.plan.electionInput, nodeRules: nodeRulesOf({ isExcluded: excludedNodes }) },
+      };
       owner.start(seedsOf(world));
       world.run(REST_MS);
       assert.deepEqual([mostMoves(cluster, ips), longest(cluster, ips, 'longestGapMs')], [0, 0]);

@@ -80,7 +80,7 @@ export function decisionText(
 }
 
 export function refusalText({ host, objection }: Refusal, vip: VipConstraints, hosts: EligibleHosts): string {
-  return objectionText(objection, vip, hosts.snapshot.rules.unhealthyNodes.get(host.node));
+  return objectionText(objection, vip, hosts.snapshot.rules.faults.get(host.node));
 }
 
 /** Explains why this host does not serve a VIP, with details such as the endpoints' nodes or kube-proxy's response. */

@@ -15,7 +15,7 @@ import { factsOf, type OwnFacts } from '../../placement/facts/facts.ts';
 import { checkFacts } from '../../placement/facts/health.ts';
 import { EligibleHosts, type HostsSnapshot, type RouteClass } from '../../placement/routed/eligible-hosts.ts';
 import type { RouteDecision } from '../../placement/routed/route-types.ts';
-import type { AddressCheckState, HostState, Outage } from '../../placement/types.ts';
+import type { AddressCheckState, HostState, NodeRules, Outage } from '../../placement/types.ts';
 import type { VipRoute } from '../state/address-classifier.ts';
 import type { RoutingFault } from '../state/hosts/outage-watch.ts';
 import { DELETED } from '../state/unhealthy-nodes.ts';
@@ -135,8 +135,8 @@ export type VipPlanInput = Pick<
     /** Whether the load balancer that lbd replaces still has a BGP session of this host, and whether lbd has another one meanwhile. */
     readonly awaitsBgpSession?: boolean;
     readonly hasSecondSession?: boolean;
-    /** The Nodes that serve routed VIPs only as a last resort, each with the reason. Default: `wanted.unhealthyNodes`. */
-    readonly unhealthyNodes?: ReadonlyMap<string, string> | undefined;
+    /** The rules for routed VIPs. Default: `wanted.nodeRules`. */
+    readonly routedNodeRules?: NodeRules | undefined;
     /** The other hosts; undefined until lbd knows them. */
     readonly others: readonly HostState[] | undefined;
     readonly stopped?: HostsSnapshot['stoppedHostFacts'];
@@ -175,7 +175,7 @@ export function* planVips(input: VipPlanInput, cache = new PlanCache()): Steps<V
   if (hasGossip && classOf !== undefined)
     yield* eachInSteps(routed, ([address]) => classes.set(address.ip, classOf(address)));
   const isRetired =
-    unhealthyNodesOf(input).get(input.node) === DELETED &&
+    routedRulesOf(input).faults.get(input.node) === DELETED &&
     !routed.some(([{ ip }]) => wanted.addresses.get(ip)?.rule === undefined && input.isHeld?.(ip) !== false);
   const hosts = hostsOf(input, classes, isRetired);
   const { isAnyAwaitingSession } = hosts;
@@ -292,8 +292,8 @@ function* withoutRouted(all: WantedVips, routed: VipsByMode['routed']): Steps<Wa
   return addresses;
 }
 
-function unhealthyNodesOf({ unhealthyNodes, wanted }: VipPlanInput): ReadonlyMap<string, string> {
-  return unhealthyNodes ?? wanted.unhealthyNodes ?? new Map();
+function routedRulesOf({ routedNodeRules, wanted }: VipPlanInput): NodeRules {
+  return routedNodeRules ?? wanted.nodeRules;
 }
 
 function hostsOf(
@@ -305,15 +305,8 @@ function hostsOf(
   const isDrained =
     input.isDrained && (input.hasGossip || !input.hasBgpPeers || input.hasExternalRouting === true);
   const { host, node, isStopping = false, isBooting, others, wanted, checkStates = [] } = input;
-  const {
-    excludedNodes,
-    nodesWithoutNetwork,
-    notReadyNodes,
-    labels,
-    unready = new Map<Ip, string>(),
-  } = wanted;
   const { outage, hasExternalRouting, awaitsBgpSession } = input;
-  const unreadyVips = [...unready.keys()];
+  const unreadyVips = [...(wanted.unready?.keys() ?? [])];
   const facts = factsOf({
     ...input.forwardingFacts,
     ...checkFacts(checkStates),
@@ -324,13 +317,7 @@ function hostsOf(
     awaitsBgpSession,
   });
   const self = { name: host, node, isUsable: true, isDrained, isStopping, isBooting, facts };
-  const rules = {
-    excludedNodes,
-    unhealthyNodes: unhealthyNodesOf(input),
-    nodesWithoutNetwork,
-    notReadyNodes,
-    labels,
-  };
+  const rules = routedRulesOf(input);
   return new EligibleHosts({ self, others, rules, stoppedHostFacts: input.stopped, routeClasses });
 }
 

@@ -1,5 +1,6 @@
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import type { ConditionName } from '../../placement/conditions.ts';
+import { traitsOf } from '../../placement/node-rules.ts';
 import { exclusionOf, rankedHostOf } from '../../placement/ranked-host.ts';
 import { couldServeHere } from '../../placement/routed/route-departure.ts';
 import type { VipConstraints } from '../../placement/types.ts';
@@ -16,7 +17,8 @@ export function splitWithoutGossip(
   inputs: Pick<RoutedInputs, 'hosts' | 'wanted' | 'unready' | 'isHeld' | 'delaysWithdrawal'>,
 ): { readonly local: readonly DesiredAddress[]; readonly unserved: readonly AddressStatus[] } {
   const { self, rules } = inputs.hosts.snapshot;
-  const thisHost = rankedHostOf(self, { ...rules, excludedNodes: new Set() });
+  const { isExcluded: _ignored, ...traits } = traitsOf(rules, self.node);
+  const thisHost = rankedHostOf(self, { ...rules, traits: new Map([[self.node, traits]]) });
   const isKept = (target: VipConstraints, ineligibility: ConditionName | undefined): boolean =>
     target.choice !== undefined &&
     inputs.delaysWithdrawal?.(target.ip, {

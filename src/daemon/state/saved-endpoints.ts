@@ -18,6 +18,7 @@ import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { ListFilter } from '../../lib/reuse/list-filter.ts';
 import { type OwnFacts, SETS } from '../../placement/facts/facts.ts';
+import { nodesWith } from '../../placement/node-rules.ts';
 import type { EndpointRecord, KnownEndpoints, NodesByVip } from './endpoint-record.ts';
 import { MatchingServices } from './matching-services.ts';
 
@@ -115,10 +116,10 @@ export class SavedEndpoints {
     this.#localVips = this.#withLocalPolicy(addresses);
     if (endpointsSynced) {
       this.#verdicts.clear();
-      const excluded = [...wanted.excludedNodes].map(
+      const excluded = [...nodesWith('isExcluded', wanted.nodeRules)].map(
         (node) => [node, 'is excluded from load balancing'] as const,
       );
-      const yielding = new Map([...excluded, ...(wanted.unhealthyNodes ?? [])]);
+      const yielding = new Map([...excluded, ...wanted.nodeRules.faults]);
       const endpoints = this.#endpointsOf(wanted);
       const sharers = new Map<Ip, NodesByService>();
       for (const ip of endpoints.keys()) {

@@ -4,6 +4,7 @@ import type { ElectionView } from '../../election/election-view.ts';
 import type { Peer } from '../../election/peers.ts';
 import type { Node, NodeName } from '../../kube/types.ts';
 import { compareIps, type Ip, type Prefix, prefixContains } from '../../lib/ip.ts';
+import { traitsOf } from '../../placement/node-rules.ts';
 import type { NodeRules } from '../../placement/types.ts';
 
 export type NodeWithoutLbd = {
@@ -35,14 +36,14 @@ export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeInputs
   }
   // A NotReady node is not excluded, because it can forward traffic while kubelet is down. The VIP's owner probes it instead.
   const isExcluded = (name: string): boolean =>
-    rules.excludedNodes.has(name) || nodes?.get(name as NodeName)?.isOutOfService === true;
+    traitsOf(rules, name).isExcluded || nodes?.get(name as NodeName)?.isOutOfService === true;
   const isDeleted = (name: string): boolean => nodes?.has(name as NodeName) === false;
   const byName = Map.groupBy(addresses, ({ name }) => name);
   return [...byName].flatMap(([name, entries]) => {
     const ips = entries.map(({ ip }) => ip).sort(compareIps);
     const isIn = (hosts: ReadonlySet<string>): boolean => [name, ...ips].some((each) => hosts.has(each));
     if (isIn(running) || isDeleted(name)) return [];
-    const isLastResort = isIn(stopped) || rules.unhealthyNodes.has(name);
+    const isLastResort = isIn(stopped) || traitsOf(rules, name).isUnhealthy === true;
     return [{ name, ips, isExcluded: isExcluded(name), isLastResort }];
   });
 }

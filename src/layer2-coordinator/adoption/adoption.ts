@@ -334,7 +334,7 @@ export class Adoption implements AdoptionView {
     const answer = this.#answers.answerOf(ip);
     if (answer === undefined || answer.lastAt - answer.since < GOSSIP_DELAY_MS) return false;
     if (this.#options.memberWith(answer.mac) !== undefined) return false;
-    const nodes = new Set(this.#wanted?.labels?.keys());
+    const nodes = new Set(this.#wanted?.nodeRules.labels?.keys());
     const memberNodes = Array.from(this.#state.members().values(), ({ meta }) => meta.node);
     return nodes.size > 0 && nodes.isSubsetOf(new Set(memberNodes));
   }

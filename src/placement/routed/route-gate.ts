@@ -18,7 +18,7 @@ export function refusalOfTargets(
   hosts: EligibleHosts,
 ): Refusal | undefined {
   if (ineligibility === 'unhealthy-node') {
-    const isHealthy = (host: HostState) => !hosts.rankedHostOf(host).hasUnhealthyNode;
+    const isHealthy = (host: HostState) => !hosts.rankedHostOf(host).nodeTraits.isUnhealthy;
     return hosts.memoize(vip, 'yield refusal', () => refusalOfAll(vip, hosts, isHealthy));
   }
   const refusal = ineligibility === 'not-preferred' ? refusalOfFailback(vip, hosts) : undefined;

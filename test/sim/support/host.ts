@@ -271,7 +271,8 @@ export class SimHost {
   view(): Plan {
     const { electionInput } = this.plan;
     const isFresh = electionInput.isFresh && this.#hasApi;
-    return { ...this.plan, electionInput: { ...electionInput, isFresh, labels: this.#labels.labels } };
+    const nodeRules = { ...electionInput.nodeRules, labels: this.#labels.labels };
+    return { ...this.plan, electionInput: { ...electionInput, isFresh, nodeRules } };
   }
 
   #viewChanged(): void {

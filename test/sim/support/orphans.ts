@@ -35,7 +35,7 @@ export function forbidOrphans(world: World, limitMs: number): void {
     [world.plan(), host.plan].every(
       ({ electionInput }) => electionInput.addresses.get(ip)?.nodes?.has(host.name) ?? true,
     ) &&
-    [world.labels, host.view().electionInput].every(
+    [world.labels, host.view().electionInput.nodeRules].every(
       ({ labels }) => excludingSelector(world.choiceOf(ip), labels?.get(host.name)) === undefined,
     ) &&
     host.process?.check?.state.isPassing !== false &&

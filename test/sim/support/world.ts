@@ -5,6 +5,7 @@ import type { DesiredAddress, ProbeCandidate } from '../../../src/iface/types.ts
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
+import { NO_NODE_RULES, nodeRulesOf } from '../../../src/placement/node-rules.ts';
 import type { HostRule, NodeChoice } from '../../../src/placement/types.ts';
 import { RULE } from './check.ts';
 import { Client } from './client.ts';
@@ -96,7 +97,7 @@ export class World {
   /** Applies from the next `want()`. */
   followsCordon = true;
   #labels = NO_LABELS;
-  #wanted: Wanted = { addresses: new Map(), excludedNodes: new Set(), isFresh: true };
+  #wanted: Wanted = { addresses: new Map(), nodeRules: NO_NODE_RULES, isFresh: true };
   #desired: readonly DesiredAddress[] = [];
   #version = 0;
 
@@ -199,7 +200,7 @@ export class World {
     // Addresses with a check are there before the cluster.
     this.#wanted = {
       addresses: wanted,
-      excludedNodes,
+      nodeRules: nodeRulesOf({ isExcluded: excludedNodes }),
       poolChoiceOf: this.choiceOf,
       isFresh: this.#rule === undefined,
     };

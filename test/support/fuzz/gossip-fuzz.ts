@@ -21,6 +21,7 @@ import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { type Instant, instant } from '../../../src/lib/time.ts';
 import { FactSet } from '../../../src/placement/facts/fact-set.ts';
 import { CHOICES, FLAGS, NO_FACTS, SET_RULES } from '../../../src/placement/facts/facts.ts';
+import { NO_NODE_RULES } from '../../../src/placement/node-rules.ts';
 import { mutated } from './mutation.ts';
 
 /**
@@ -294,7 +295,7 @@ function wanted(): Wanted {
   const ips = Array.from({ length: WANTED_COUNT }, (_, index) => wantedIp(index));
   return {
     addresses: new Map(ips.map((ip) => [ip, { ip, nodes: undefined }])),
-    excludedNodes: new Set(),
+    nodeRules: NO_NODE_RULES,
     isFresh: true,
   };
 }

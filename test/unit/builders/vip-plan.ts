@@ -1,6 +1,7 @@
 import { type PlannedVip, planVips, type VipPlan } from '../../../src/daemon/plan/vip-plan.ts';
 import { FAMILY_BITS, familyOf } from '../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../src/lib/steps.ts';
+import { NO_NODE_RULES } from '../../../src/placement/node-rules.ts';
 
 type VipFields = Pick<PlannedVip, 'ip'> & Partial<PlannedVip>;
 
@@ -16,7 +17,7 @@ export function buildVipPlan({ addresses = [], isBooting = false, ...changes }: 
     desired: [],
     withheld: [],
     services: new Map(),
-    wanted: { addresses: new Map(), excludedNodes: new Set(), isFresh: true },
+    wanted: { addresses: new Map(), nodeRules: NO_NODE_RULES, isFresh: true },
     host: 'h1',
     node: 'h1',
     others: [],

@@ -7,6 +7,7 @@ import { SpreadCandidates } from '../../../src/features/spread/spread-ports.ts';
 import type { Service, ServiceKey } from '../../../src/kube/types.ts';
 import { ListedMap } from '../../../src/lib/reuse/listed-map.ts';
 import { runAllSteps } from '../../../src/lib/steps.ts';
+import { NO_NODE_RULES } from '../../../src/placement/node-rules.ts';
 import { configOf, hostViewOf, OUTSIDE_POOL } from '../../support/network-host.ts';
 import { buildConfig } from '../builders/config.ts';
 import { prefix } from '../iface/routed-kernel.ts';
@@ -64,7 +65,7 @@ const SCANS: Readonly<Record<string, Scan>> = {
       });
       return (addresses) => {
         const vips = new Map(addresses.map(({ ip }) => [ip, { ip, nodes: new Set(['h1']) }]));
-        const wanted = { addresses: vips, excludedNodes: new Set<string>(), isFresh: true };
+        const wanted = { addresses: vips, nodeRules: NO_NODE_RULES, isFresh: true };
         saved.apply({ addresses, wanted, endpointsSynced: true });
         return found;
       };

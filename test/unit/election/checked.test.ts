@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkFacts } from '../../../src/placement/facts/health.ts';
+import { NO_NODE_RULES } from '../../../src/placement/node-rules.ts';
 import type { AddressCheckState, HostRule } from '../../../src/placement/types.ts';
 import { gossiped } from '../../support/gossip-meta.ts';
 import { address, Cluster, SETTINGS } from './ownership-cluster.ts';
@@ -18,7 +19,7 @@ function started(hosts = 3): Cluster {
   const cluster = new Cluster({ hosts });
   for (const host of cluster.hosts.slice(0, 3)) cluster.setMeta(host, ABLE);
   const addresses = new Map([[IP, { ip: IP, nodes: undefined, rule: RULE }]]);
-  cluster.want({ addresses, excludedNodes: new Set(), isFresh: false });
+  cluster.want({ addresses, nodeRules: NO_NODE_RULES, isFresh: false });
   return cluster;
 }
 

@@ -4,6 +4,7 @@ import { REASON_TIMEOUT_MS } from '../../../src/election/ownership/move-reports.
 import type { Wanted } from '../../../src/election/types.ts';
 import { type MoveReason, moveReasonText, NODE_FAULT_REASONS } from '../../../src/lib/text/move-reasons.ts';
 import { NODE_FAULTS, type NodeFault } from '../../../src/lib/text/node-faults.ts';
+import { nodeRulesOf } from '../../../src/placement/node-rules.ts';
 import { gossiped } from '../../support/gossip-meta.ts';
 import {
   ALL_UNREADY,
@@ -89,13 +90,18 @@ const CAUSES: readonly (readonly [string, (scene: Scene) => void, own: MoveReaso
   ],
   [
     'its Node is excluded',
-    ({ cluster, owner }) => cluster.want(local(cluster.hosts, { excludedNodes: new Set([owner.meta.node]) })),
+    ({ cluster, owner }) =>
+      cluster.want(local(cluster.hosts, { nodeRules: nodeRulesOf({ isExcluded: [owner.meta.node] }) })),
     'excluded',
   ],
   [
     'its Node is deleted',
     ({ cluster, owner }) =>
-      cluster.want(local(cluster.hosts, { unhealthyNodes: new Map([[owner.meta.node, 'was deleted']]) })),
+      cluster.want(
+        local(cluster.hosts, {
+          nodeRules: nodeRulesOf({ faults: new Map([[owner.meta.node, 'was deleted']]) }),
+        }),
+      ),
     'yielding',
   ],
   [
@@ -203,7 +209,11 @@ test('lastMove() is pending until the reason is known, and ends with the claim t
 for (const fault of Object.keys(NODE_FAULTS) as NodeFault[])
   test(`every host names the Node's fault "${fault}" as the cause of a move`, () => {
     const { cluster, owner } = settled();
-    cluster.want(local(cluster.hosts, { unhealthyNodes: new Map([[owner.meta.node, NODE_FAULTS[fault]]]) }));
+    cluster.want(
+      local(cluster.hosts, {
+        nodeRules: nodeRulesOf({ faults: new Map([[owner.meta.node, NODE_FAULTS[fault]]]) }),
+      }),
+    );
     cluster.run(10_000);
     for (const { reports } of cluster.hosts) {
       const moves = reports.flatMap((report) => (report.kind === 'moved' ? report.moves : []));
@@ -239,8 +249,8 @@ for (const [fault, facts, text] of FORWARDING_FAULTS)
 
 test('the reason why a VIP does not move to a host names the fault of its Node', () => {
   const { cluster, owner, others } = settled();
-  const unhealthyNodes = new Map(others.map(({ meta }) => [meta.node, NODE_FAULTS.deleted]));
-  cluster.want(wantedOf([IP], { unhealthyNodes }));
+  const faults = new Map(others.map(({ meta }) => [meta.node, NODE_FAULTS.deleted]));
+  cluster.want(wantedOf([IP], { nodeRules: nodeRulesOf({ faults }) }));
   cluster.setMeta(owner, { facts: gossiped({ forwardingV4: 'had-no-pods' }) });
   cluster.run(10_000);
   const standby = owner.ownership.rolesOf(IP).find(({ role }) => role === 'heir');

@@ -22,6 +22,7 @@ import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import { after, type Instant, instant, NEVER } from '../../../src/lib/time.ts';
 import { FactSet } from '../../../src/placement/facts/fact-set.ts';
 import { NO_FACTS } from '../../../src/placement/facts/facts.ts';
+import { NO_NODE_RULES } from '../../../src/placement/node-rules.ts';
 import type { NetworkScope, Proof } from '../../../src/placement/types.ts';
 
 /**
@@ -74,7 +75,7 @@ export function macOf(index: number): Mac {
 
 export function wantedOf(ips: Iterable<Ip>, changes: Partial<Wanted> = {}): Wanted {
   const addresses = new Map([...ips].map((ip) => [ip, { ip, nodes: undefined }] as const));
-  return { addresses, excludedNodes: new Set(), isFresh: true, ...changes };
+  return { addresses, nodeRules: NO_NODE_RULES, isFresh: true, ...changes };
 }
 
 export class Host {

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { explainAddress, viewAddress } from '../../../src/election/explain.ts';
+import { nodeRulesOf } from '../../../src/placement/node-rules.ts';
 import { address, Cluster, type Host, SETTINGS, SUBNET, wantedOf } from './ownership-cluster.ts';
 
 /** Hosts whose Node was deleted or is not ready: they own only addresses that no other host may have. */
@@ -17,8 +18,8 @@ function started(hosts = 3): Cluster {
   return cluster;
 }
 
-function yieldingOf(...hosts: readonly Host[]): { readonly unhealthyNodes: ReadonlyMap<string, string> } {
-  return { unhealthyNodes: new Map(hosts.map(({ meta }) => [meta.node, 'was deleted'])) };
+function yieldingOf(...hosts: readonly Host[]) {
+  return { nodeRules: nodeRulesOf({ faults: new Map(hosts.map(({ meta }) => [meta.node, 'was deleted'])) }) };
 }
 
 function ownersAre(cluster: Cluster, hosts: readonly Host[]): void {

@@ -30,6 +30,7 @@ import type { Ip } from '../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { after, NEVER } from '../../../src/lib/time.ts';
+import { NO_NODE_RULES } from '../../../src/placement/node-rules.ts';
 import { bootTimeMs } from '../../../src/sys/clock.ts';
 import { DeadlineTimer } from '../../../src/sys/deadline-timer.ts';
 import { defaultRoute, ETH0, kernelAddress, link } from '../../support/fake-host.ts';
@@ -128,7 +129,7 @@ class OldKernel {
   }
 
   plan(plannedVips: readonly DesiredAddress[], ipsToProbe: readonly ProbeCandidate[] = []): void {
-    const electionInput = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
+    const electionInput = { addresses: new Map(), nodeRules: NO_NODE_RULES, isFresh: true };
     this.failover.dispatch({ kind: 'plan-changed', electionInput, plannedVips, ipsToProbe });
   }
 

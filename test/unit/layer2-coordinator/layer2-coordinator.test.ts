@@ -14,6 +14,7 @@ import type { Effect, Event, StepContext } from '../../../src/layer2-coordinator
 import type { Ip, Prefix } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { after, type Instant, instant } from '../../../src/lib/time.ts';
+import { NO_NODE_RULES } from '../../../src/placement/node-rules.ts';
 import { defaultRoute, ETH0, kernelAddress, link, ownAddress } from '../../support/fake-host.ts';
 
 const X = '192.0.2.10' as Ip;
@@ -88,7 +89,7 @@ class Host {
   want(...ips: readonly Ip[]): readonly Effect[] {
     const electionInput: Wanted = {
       addresses: new Map(ips.map((ip) => [ip, { ip, nodes: undefined }])),
-      excludedNodes: new Set(),
+      nodeRules: NO_NODE_RULES,
       isFresh: true,
     };
     const plannedVips = ips.map((ip) => ({ ip, services: [`default/${ip}`] }));
@@ -258,7 +259,7 @@ test("a plan gossips this host's unready VIPs before the election learns the wan
   const heard = listen(host.join());
   const electionInput: Wanted = {
     addresses: new Map([[X, { ip: X, nodes: new Set(['h0']) }]]),
-    excludedNodes: new Set(),
+    nodeRules: NO_NODE_RULES,
     isFresh: true,
     unready: new Map([[X, 'kube-proxy is not ready']]),
   };

@@ -5,6 +5,7 @@ import { Layer2Coordinator } from '../../../src/layer2-coordinator/layer2-coordi
 import type { Event } from '../../../src/layer2-coordinator/types.ts';
 import { type Family, type Ip, ipFromNumber } from '../../../src/lib/ip.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../../src/lib/time.ts';
+import { NO_NODE_RULES } from '../../../src/placement/node-rules.ts';
 import { ETH0, FakeHost } from '../../support/fake-host.ts';
 
 const LIFETIME_MS = 4_000;
@@ -33,7 +34,7 @@ class SlowHost {
       ip: ipFromNumber(family, FIRST_VIP[family] + BigInt(at)),
       services: [],
     }));
-    const electionInput = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
+    const electionInput = { addresses: new Map(), nodeRules: NO_NODE_RULES, isFresh: true };
     this.#step({ kind: 'plan-changed', plannedVips, ipsToProbe: [], electionInput });
     return this;
   }

@@ -4,6 +4,7 @@ import { Eligibility } from '../../../src/election/ownership/eligibility.ts';
 import type { MemberName } from '../../../src/election/types.ts';
 import { spreadFacts } from '../../../src/features/spread/facts.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
+import { nodeRulesOf } from '../../../src/placement/node-rules.ts';
 import { hashText, rendezvousHash, winsTie } from '../../../src/placement/rendezvous.ts';
 import { gossiped } from '../../support/gossip-meta.ts';
 import { address, metaOf } from '../election/ownership-cluster.ts';
@@ -165,18 +166,12 @@ test('drained members, excluded nodes and nodes without an endpoint are not cand
   assert.deepEqual(candidates(), ['b', 'c', 'd']);
   eligibility.memberChanged('b' as MemberName, metaOf(1, { drained: true }), true);
   assert.deepEqual(candidates(), ['c', 'd']);
-  assert.equal(
-    eligibility.nodesChanged({ excludedNodes: new Set(['node-3']), unhealthyNodes: new Map() }),
-    true,
-  );
+  assert.equal(eligibility.nodesChanged(nodeRulesOf({ isExcluded: ['node-3'] })), true);
   assert.deepEqual(candidates(), ['c']);
   assert.equal(eligibility.standby(place), 'c');
   // Nothing relevant changed.
   assert.equal(eligibility.memberChanged('c' as MemberName, metaOf(2, { version: '2.0.0' }), true), false);
-  assert.equal(
-    eligibility.nodesChanged({ excludedNodes: new Set(['node-3', 'node-9']), unhealthyNodes: new Map() }),
-    false,
-  );
+  assert.equal(eligibility.nodesChanged(nodeRulesOf({ isExcluded: ['node-3', 'node-9'] })), false);
 });
 
 test('a host that is not a node may own an active-active VIP whose endpoints are on other nodes', () => {

@@ -6,6 +6,7 @@ import type { Ip } from '../../../lib/ip.ts';
 import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import { earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import { allowsAnyNode } from '../../../placement/node-choice.ts';
+import { nodesWith } from '../../../placement/node-rules.ts';
 import { possiblyServingNodes } from '../../state/cluster-hosts.ts';
 import type { EndpointState, EndpointsOf } from '../../state/endpoint-counts.ts';
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
@@ -168,14 +169,14 @@ export class ReportStage {
     const wanted = this.#stages.placement.vipPlan?.wanted;
     if (election === undefined || wanted === undefined) return (ip) => layer2Driver.isStillServed(ip);
     const unreachableNodes = possiblyServingNodes(election.peers, cluster.nodes()).difference(
-      wanted.excludedNodes,
+      nodesWith('isExcluded', wanted.nodeRules),
     );
     return (ip) => {
       const { nodes, choice } = wanted.addresses.get(ip) ?? {};
       const suspects = nodes?.intersection(unreachableNodes) ?? unreachableNodes;
       return (
         layer2Driver.isStillServed(ip) ||
-        (suspects.size > 0 && allowsAnyNode(choice, wanted.labels, suspects))
+        (suspects.size > 0 && allowsAnyNode(choice, wanted.nodeRules.labels, suspects))
       );
     };
   }

@@ -13,6 +13,7 @@ import type { AddressStatus } from '../../../../src/iface/types.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
+import { NO_NODE_RULES } from '../../../../src/placement/node-rules.ts';
 import { waitFor } from '../../../support/wait.ts';
 import { service } from '../../ipam/fixtures.ts';
 
@@ -74,7 +75,8 @@ class Bench {
     const bound = nodes === undefined ? undefined : new Set(nodes);
     const wanted: ServiceEligibility = {
       addresses: new Map([[IP, { ip: IP, nodes: bound, isLastResort }]]),
-      excludedNodes: new Set(),
+      nodeRules: NO_NODE_RULES,
+      routedNodeRules: NO_NODE_RULES,
       isFresh: true,
       unserved,
     };
@@ -141,7 +143,13 @@ test('a VIP on this host that was unready before a restart stays so until its he
 
   const bench = await Bench.start(t, file);
   bench.held = [IP];
-  const noServices = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: false, unserved: [] };
+  const noServices = {
+    addresses: new Map(),
+    nodeRules: NO_NODE_RULES,
+    routedNodeRules: NO_NODE_RULES,
+    isFresh: false,
+    unserved: [],
+  };
   assert.ok(bench.checks.withReadiness(noServices, [], new Map(), new Map()).unready?.has(IP));
   assert.match(bench.unready(['n1']) ?? '', /has not been checked yet/);
   await waitFor(() => bench.changes === 1, { describe: 'the answer' });
@@ -188,7 +196,13 @@ test('while kube-proxy is ready for one namespace, the unready VIPs of another f
     services: [key],
   }));
   const addresses = new Map(desired.map(({ ip }) => [ip, { ip, nodes: new Set(['n1']) }]));
-  const wanted = { addresses, excludedNodes: new Set<string>(), isFresh: true, unserved: [] };
+  const wanted = {
+    addresses,
+    nodeRules: NO_NODE_RULES,
+    routedNodeRules: NO_NODE_RULES,
+    isFresh: true,
+    unserved: [],
+  };
   const { unready } = bench.checks.withReadiness(
     wanted,
     desired,

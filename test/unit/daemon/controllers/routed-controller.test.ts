@@ -26,6 +26,7 @@ import { formatPrefix, type Ip, type Prefix } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
+import { NO_NODE_RULES } from '../../../../src/placement/node-rules.ts';
 import { waitFor } from '../../../support/wait.ts';
 import { buildConfig } from '../../builders/config.ts';
 import { buildElection, claimOf, learn } from '../../builders/election.ts';
@@ -126,7 +127,7 @@ function setUp(
       planVips({
         desired: [{ ip, services: ['default/web'] }],
         withheld: [],
-        wanted: { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true },
+        wanted: { addresses: new Map(), nodeRules: NO_NODE_RULES, isFresh: true },
         host: 'h1',
         node: 'n1',
         others: undefined,

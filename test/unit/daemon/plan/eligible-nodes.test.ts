@@ -11,8 +11,13 @@ import type {
 } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
+import { nodesWith } from '../../../../src/placement/node-rules.ts';
 
 const IP = '10.0.0.1' as Ip;
+
+const excludedOf = (from: EligibilityInput) => [
+  ...nodesWith('isExcluded', runAllSteps(eligibleNodesOf(from)).nodeRules),
+];
 
 describe('eligibleNodesOf()', () => {
   test('allows every node for an address with externalTrafficPolicy Cluster', () => {
@@ -240,11 +245,11 @@ describe('eligibleNodesOf()', () => {
       node('n2', { networkUnavailable: true }),
       node('n3'),
     ]);
-    assert.deepEqual([...runAllSteps(eligibleNodesOf(input({ nodes }))).excludedNodes], ['n1', 'n2']);
+    assert.deepEqual(excludedOf(input({ nodes })), ['n1', 'n2']);
     const labelsOnly = input({ nodes, excludeNetworkUnavailable: false });
-    assert.deepEqual([...runAllSteps(eligibleNodesOf(labelsOnly)).excludedNodes], ['n1']);
+    assert.deepEqual(excludedOf(labelsOnly), ['n1']);
     const neither = input({ nodes, excludeLabelled: false, excludeNetworkUnavailable: false });
-    assert.deepEqual([...runAllSteps(eligibleNodesOf(neither)).excludedNodes], []);
+    assert.deepEqual(excludedOf(neither), []);
   });
 
   test('makes labelled Nodes a last resort, unless the configuration excludes them', () => {
@@ -254,9 +259,9 @@ describe('eligibleNodesOf()', () => {
         input({ nodes, excludeLabelled: 'last', unhealthyNodes: new Map([['n2', 'is not ready']]) }),
       ),
     );
-    assert.deepEqual([...last.excludedNodes], []);
+    assert.deepEqual([...nodesWith('isExcluded', last.nodeRules)], []);
     assert.deepEqual(
-      [...(last.unhealthyNodes ?? [])],
+      [...last.nodeRules.faults],
       [
         ['n1', 'has the label node.kubernetes.io/exclude-from-external-load-balancers'],
         ['n2', 'is not ready'],
@@ -270,12 +275,9 @@ describe('eligibleNodesOf()', () => {
       { ...deleted, name: 'n1', isExcluded: true },
       { ...deleted, name: 'n2', networkUnavailable: true },
     ];
-    assert.deepEqual(
-      [...runAllSteps(eligibleNodesOf(input({ rememberedNodes }))).excludedNodes],
-      ['n1', 'n2'],
-    );
+    assert.deepEqual(excludedOf(input({ rememberedNodes })), ['n1', 'n2']);
     const last = runAllSteps(eligibleNodesOf(input({ rememberedNodes, excludeLabelled: 'last' })));
-    assert.deepEqual([...(last.unhealthyNodes?.keys() ?? [])], ['n1']);
+    assert.deepEqual([...last.nodeRules.faults.keys()], ['n1']);
   });
 
   test('without the API server, hosts that had the label or no network leave routed VIPs to others', () => {
@@ -284,17 +286,20 @@ describe('eligibleNodesOf()', () => {
       { ...unlisted, name: 'n1', isExcluded: true },
       { ...unlisted, name: 'n2', networkUnavailable: true },
     ];
-    const { excludedNodes, unhealthyForRouted } = runAllSteps(
+    const { routedNodeRules } = runAllSteps(
       eligibleNodesOf(input({ rememberedNodes, excludeLabelled: 'last', endpointsSynced: false })),
     );
-    assert.deepEqual([[...excludedNodes], [...(unhealthyForRouted?.keys() ?? [])]], [[], ['n1', 'n2']]);
+    assert.deepEqual(Object.fromEntries(routedNodeRules.traits), {
+      n1: { isUnhealthy: true },
+      n2: { isUnhealthy: true },
+    });
   });
 
   test('knows no labels before the API server has listed the endpoints: a labelled Node may be the only one with an endpoint', () => {
     const nodes = new Map([node('n1', { isExcluded: true })]);
     const yielding = (endpointsSynced: boolean) =>
-      runAllSteps(eligibleNodesOf(input({ excludeLabelled: 'last', endpointsSynced, nodes }))).unhealthyNodes
-        ?.size;
+      runAllSteps(eligibleNodesOf(input({ excludeLabelled: 'last', endpointsSynced, nodes }))).nodeRules
+        .faults.size;
     assert.equal(yielding(false), 0);
     assert.equal(yielding(true), 1);
   });

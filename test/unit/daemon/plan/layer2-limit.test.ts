@@ -6,6 +6,7 @@ import type { Wanted } from '../../../../src/election/types.ts';
 import type { DesiredAddress } from '../../../../src/iface/types.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
+import { NO_NODE_RULES } from '../../../../src/placement/node-rules.ts';
 
 function address(index: number): Ip {
   return ipFromNumber('v4', BigInt(0x0a000000 + index));
@@ -21,7 +22,7 @@ function cluster(madeAt: readonly number[]) {
     services: [`a/${index}`],
   }));
   const addresses = new Map(local.map(({ ip }) => [ip, { ip, nodes: undefined }]));
-  const wanted: Wanted = { addresses, excludedNodes: new Set(), isFresh: true };
+  const wanted: Wanted = { addresses, nodeRules: NO_NODE_RULES, isFresh: true };
   return { services, local, wanted };
 }
 

@@ -14,6 +14,7 @@ import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
 import type { Facts, OwnFacts } from '../../../../src/placement/facts/facts.ts';
 import { UNKNOWN_HOST_FACTS } from '../../../../src/placement/facts/health.ts';
+import { nodeRulesOf } from '../../../../src/placement/node-rules.ts';
 import type { HostState, PeerReach } from '../../../../src/placement/types.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
@@ -167,7 +168,10 @@ export class Cluster {
     const planning = planVips({
       ...common,
       withheld: [],
-      wanted: { ...runAllSteps(wanted), notReadyNodes: this.notReady },
+      wanted: {
+        ...runAllSteps(wanted),
+        nodeRules: nodeRulesOf({ isNotReady: this.notReady, faults: this.yielding, labels: host.labels }),
+      },
       host: host.name,
       node: host.name,
       areServicesListed: true,

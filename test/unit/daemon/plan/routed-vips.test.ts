@@ -16,6 +16,7 @@ import { formatPrefix, type Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { NO_FACTS } from '../../../../src/placement/facts/facts.ts';
 import { checkFacts } from '../../../../src/placement/facts/health.ts';
+import { nodeRulesOf } from '../../../../src/placement/node-rules.ts';
 import type { AddressCheckState, HostState } from '../../../../src/placement/types.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
 import { service } from '../../ipam/fixtures.ts';
@@ -34,7 +35,11 @@ function hosts(...nodes: readonly string[]): readonly HostState[] {
 }
 
 type Change = Partial<VipPlanInput> &
-  Partial<Omit<Wanted, 'addresses'>> & { readonly on?: Wanted['addresses'] };
+  Partial<Omit<Wanted, 'addresses'>> & {
+    readonly on?: Wanted['addresses'];
+    readonly excludedNodes?: ReadonlySet<string>;
+    readonly unhealthyNodes?: ReadonlyMap<string, string>;
+  };
 
 /** One routed VIP and one layer 2 VIP of the Service `default/web`, on h1. */
 function input(
@@ -59,7 +64,12 @@ function input(
       isAllocator: true,
       areServicesListed: true,
       hasGossip: true,
-      wanted: { addresses, excludedNodes, unhealthyNodes, isFresh: true, ...(unready && { unready }) },
+      wanted: {
+        addresses,
+        nodeRules: nodeRulesOf({ isExcluded: excludedNodes, faults: unhealthyNodes }),
+        isFresh: true,
+        ...(unready && { unready }),
+      },
       others: hosts('n2'),
       host: 'h1',
       node: 'n1',

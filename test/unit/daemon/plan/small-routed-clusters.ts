@@ -10,6 +10,7 @@ import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
 import type { Facts, OwnFacts } from '../../../../src/placement/facts/facts.ts';
 import { familyScope } from '../../../../src/placement/facts/routes.ts';
+import { nodeRulesOf } from '../../../../src/placement/node-rules.ts';
 import type { RouteClass } from '../../../../src/placement/routed/eligible-hosts.ts';
 import type { HostState } from '../../../../src/placement/types.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
@@ -218,9 +219,10 @@ export class RoutedCluster {
           { ip, nodes: pods === undefined ? undefined : new Set(pods), choice: CHOICE },
         ]),
       ),
-      excludedNodes: new Set<string>(),
-      notReadyNodes: new Set(hosts.flatMap(({ name, flaws }) => (flaws.has('not-ready') ? name : []))),
-      labels: new Map(hosts.map(({ name, rank }) => [name, { rank: String(rank) }])),
+      nodeRules: nodeRulesOf({
+        isNotReady: hosts.flatMap(({ name, flaws }) => (flaws.has('not-ready') ? name : [])),
+        labels: new Map(hosts.map(({ name, rank }) => [name, { rank: String(rank) }])),
+      }),
       isFresh: true,
     };
     return {

@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import { plannedLayer2Vips, planVips, type VipPlanInput } from '../../../../src/daemon/plan/vip-plan.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
+import { NO_NODE_RULES } from '../../../../src/placement/node-rules.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
 
 const noCandidates = () => [];
@@ -16,7 +17,7 @@ function planOf(input: Partial<VipPlanInput>) {
     planVips({
       desired: [LOCAL, VIRTUAL].map((ip) => ({ ip, services: ['default/web'] })),
       withheld: [],
-      wanted: { addresses: new Map(), excludedNodes: new Set(), isFresh: true },
+      wanted: { addresses: new Map(), nodeRules: NO_NODE_RULES, isFresh: true },
       node: 'n1',
       services: new Map(),
       endpointsSynced: true,
@@ -40,7 +41,7 @@ function planOf(input: Partial<VipPlanInput>) {
 
 function wantedOn(node: string): VipPlanInput['wanted'] {
   const addresses = new Map([LOCAL, VIRTUAL].map((ip) => [ip, { ip, nodes: new Set([node]) }]));
-  return { addresses, excludedNodes: new Set(), isFresh: true };
+  return { addresses, nodeRules: NO_NODE_RULES, isFresh: true };
 }
 
 function told(plan: ReturnType<typeof planOf>): readonly string[] {

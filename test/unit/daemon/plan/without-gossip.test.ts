@@ -5,6 +5,7 @@ import { splitWithoutGossip } from '../../../../src/daemon/plan/without-gossip.t
 import type { WantedVip } from '../../../../src/election/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { factsOf } from '../../../../src/placement/facts/facts.ts';
+import { nodeRulesOf } from '../../../../src/placement/node-rules.ts';
 import { EligibleHosts } from '../../../../src/placement/routed/eligible-hosts.ts';
 
 const IP = '10.0.0.9' as Ip;
@@ -20,7 +21,7 @@ function splitOn(name: string, wanted: readonly WantedVip[], unready: ReadonlyMa
     isBooting: false,
     facts: factsOf({ unreadyVips: [...unready.keys()] }),
   };
-  const rules = { excludedNodes: new Set(['n1']), unhealthyNodes: new Map<string, string>() };
+  const rules = nodeRulesOf({ isExcluded: ['n1'] });
   const hosts = new EligibleHosts({ self, others: undefined, rules });
   return splitWithoutGossip(DESIRED, {
     hosts,

@@ -6,6 +6,7 @@ import type { MemberName } from '../../../../src/election/types.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SETS } from '../../../../src/placement/facts/facts.ts';
+import { NO_NODE_RULES } from '../../../../src/placement/node-rules.ts';
 import { gossiped, metaWith } from '../../../support/gossip-meta.ts';
 
 const KEY = 'default/web' as ServiceKey;
@@ -45,7 +46,7 @@ function cluster(vipCount = 1) {
     const vips = new Map(addresses.map(({ ip }) => [ip, { ip, nodes: new Set(listed) }]));
     host.apply({
       addresses,
-      wanted: { addresses: vips, excludedNodes: new Set(), isFresh },
+      wanted: { addresses: vips, nodeRules: NO_NODE_RULES, isFresh },
       endpointsSynced: listed !== undefined,
     });
     for (const each of running.values()) each.membersChanged();

@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import { BOOT_HAND_OVER_DELAY_MS } from '../../../../src/election/ownership/failback.ts';
 import { REASON_TIMEOUT_MS } from '../../../../src/election/ownership/move-reports.ts';
 import type { MemberMeta } from '../../../../src/election/types.ts';
+import { nodeRulesOf } from '../../../../src/placement/node-rules.ts';
 import { poolChoice } from '../../../sim/support/node-labels.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
 import { address, Cluster } from '../ownership-cluster.ts';
@@ -20,7 +21,7 @@ function failuresAfter(change: Partial<MemberMeta>, isGossiped: boolean): number
     ['node-0', { fast: '' }],
     ['node-1', {}],
   ]);
-  cluster.want({ addresses: new Map([[VIP.ip, VIP]]), excludedNodes: new Set(), labels, isFresh: true });
+  cluster.want({ addresses: new Map([[VIP.ip, VIP]]), nodeRules: nodeRulesOf({ labels }), isFresh: true });
   cluster.run(5_000);
   preferred.meta = { ...preferred.meta, ...change };
   cluster.do(preferred, () => preferred.ownership.ownMetaChanged(preferred.meta, cluster.now));

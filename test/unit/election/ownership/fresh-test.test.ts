@@ -14,7 +14,7 @@ import type { OwnFacts } from '../../../../src/placement/facts/facts.ts';
 import { factsOf } from '../../../../src/placement/facts/facts.ts';
 import { MAX_TEST_WAIT_MS } from '../../../../src/placement/move-gate.ts';
 import { type Cluster, nameOf, wantedOf } from '../ownership-cluster.ts';
-import { clusterWith, metaWith, nodeRulesOf, type Traits, VIPS } from './small-clusters.ts';
+import { clusterWith, metaWith, rulesOf, type Traits, VIPS } from './small-clusters.ts';
 
 /** A target that learns of its fault only when an offer makes it test. Host 0 is the owner. */
 
@@ -70,7 +70,7 @@ function setNodes(cluster: Cluster, hosts: readonly Traits[]): void {
   cluster.want({
     ...wantedOf([]),
     addresses: new Map(VIPS.map((vip) => [vip.ip, vip])),
-    ...nodeRulesOf(hosts),
+    nodeRules: rulesOf(hosts),
   });
 }
 

@@ -5,6 +5,7 @@ import type { Claim, MemberFailure, SegmentKey, Wanted } from '../../../../src/e
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 import { after } from '../../../../src/lib/time.ts';
+import { nodeRulesOf } from '../../../../src/placement/node-rules.ts';
 import { address, Cluster, Host, SEGMENT, SETTINGS, wantedOf } from '../ownership-cluster.ts';
 
 /**
@@ -190,7 +191,7 @@ class Chaos {
       addresses.set(ip, { ip, nodes: this.#random() < 0.5 ? undefined : new Set(nodes) });
     }
     const excluded = cluster.hosts.filter(() => this.#random() < 0.1).map(({ meta }) => meta.node);
-    const wanted: Wanted = { addresses, excludedNodes: new Set(excluded), isFresh: true };
+    const wanted: Wanted = { addresses, nodeRules: nodeRulesOf({ isExcluded: excluded }), isFresh: true };
     this.#wanted = wanted;
     for (const host of cluster.hosts) {
       cluster.later(this.#random() * 1_000, () => {

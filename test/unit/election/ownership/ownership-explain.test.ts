@@ -4,6 +4,7 @@ import { explainAddress, viewAddress } from '../../../../src/election/explain.ts
 import type { MemberName } from '../../../../src/election/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { after } from '../../../../src/lib/time.ts';
+import { nodeRulesOf } from '../../../../src/placement/node-rules.ts';
 import { ALL_UNREADY, address, Cluster, Host, SEGMENT, SETTINGS, wantedOf } from '../ownership-cluster.ts';
 
 const IP = address(0);
@@ -131,14 +132,19 @@ test('explainAddress() says for each host why it is not the owner', () => {
   cluster.setMeta(first, { drained: false });
   const nodes = new Set([owner.meta.node, third.meta.node]);
   const addresses = new Map([[IP, { ip: IP, nodes }]]);
-  cluster.want({ addresses, excludedNodes: new Set([third.meta.node]), isFresh: true }, [owner]);
+  cluster.want({ addresses, nodeRules: nodeRulesOf({ isExcluded: [third.meta.node] }), isFresh: true }, [
+    owner,
+  ]);
   assert.equal(
     reasons(owner)[first.name],
     `ineligible: its node ${first.meta.node} has no ready endpoint (externalTrafficPolicy: Local)`,
   );
   cluster.setMeta(second, { segments: owner.meta.segments, facts: ALL_UNREADY });
   const everywhere = new Map([[IP, { ip: IP, nodes: new Set(cluster.hosts.map(({ meta }) => meta.node)) }]]);
-  cluster.want({ addresses: everywhere, excludedNodes: new Set([third.meta.node]), isFresh: true }, [owner]);
+  cluster.want(
+    { addresses: everywhere, nodeRules: nodeRulesOf({ isExcluded: [third.meta.node] }), isFresh: true },
+    [owner],
+  );
   assert.equal(
     reasons(owner)[second.name],
     `ineligible: kube-proxy of its node ${second.meta.node} is not ready for the Service (healthCheckNodePort)`,

@@ -2,6 +2,7 @@
 
 import type { MemberMeta, WantedVip } from '../../../../src/election/types.ts';
 import type { OwnFacts } from '../../../../src/placement/facts/facts.ts';
+import { NO_NODE_RULES, nodeRulesOf } from '../../../../src/placement/node-rules.ts';
 import type { NodeRules } from '../../../../src/placement/types.ts';
 import { poolChoice } from '../../../sim/support/node-labels.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
@@ -99,7 +100,7 @@ export function metaWith(traits: Traits): Partial<MemberMeta> {
   return Object.assign({ drained: false, facts }, ...all.map((each) => each.meta));
 }
 
-export function nodeRulesOf(hosts: readonly Traits[]) {
+export function rulesOf(hosts: readonly Traits[]): NodeRules {
   const nodesWith = (name: TraitName) =>
     hosts.flatMap((traits, index) => (traits.includes(name) ? `node-${index}` : []));
   const labels = hosts.flatMap((traits, index) =>
@@ -107,13 +108,12 @@ export function nodeRulesOf(hosts: readonly Traits[]) {
       ? []
       : [[`node-${index}`, traits.includes('preferred') ? { fast: '' } : {}] as const],
   );
-  return {
-    excludedNodes: new Set<string>(),
-    unhealthyNodes: new Map(nodesWith('labelled').map((node) => [node, 'is labelled'])),
-    notReadyNodes: new Set(nodesWith('not-ready')),
-    nodesWithoutNetwork: new Set(nodesWith('no-network')),
+  return nodeRulesOf({
+    isNotReady: nodesWith('not-ready'),
+    lacksNetwork: nodesWith('no-network'),
+    faults: new Map(nodesWith('labelled').map((node) => [node, 'is labelled'])),
     labels: new Map(labels),
-  } satisfies NodeRules;
+  });
 }
 
 /** A cluster in which host 0 has all VIPs, and the hosts then get their traits at the same moment. */
@@ -121,9 +121,9 @@ export function clusterWith(hosts: readonly Traits[], preempt = false): Cluster 
   const cluster = new Cluster({ hosts: hosts.length, gossipMs: 1, settings: { preempt } });
   const wanted = { addresses: new Map(VIPS.map((vip) => [vip.ip, vip])), isFresh: true };
   for (const host of cluster.hosts.slice(1)) cluster.setMeta(host, { drained: true });
-  cluster.want({ ...wanted, excludedNodes: new Set() });
+  cluster.want({ ...wanted, nodeRules: NO_NODE_RULES });
   cluster.run(3_000);
-  cluster.want({ ...wanted, ...nodeRulesOf(hosts) });
+  cluster.want({ ...wanted, nodeRules: rulesOf(hosts) });
   // The owner comes last, so that it decides on a complete view.
   for (const host of cluster.hosts.toReversed())
     host.meta = { ...host.meta, ...metaWith(hosts[host.index] ?? []) };

@@ -15,6 +15,7 @@ import type { IfIndex } from '../../../../src/iface/types.ts';
 import type { Family, Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { NO_FACTS } from '../../../../src/placement/facts/facts.ts';
+import { NO_NODE_RULES } from '../../../../src/placement/node-rules.ts';
 import { EligibleHosts } from '../../../../src/placement/routed/eligible-hosts.ts';
 import type { HostState } from '../../../../src/placement/types.ts';
 import { DMZ, labelled, settled } from '../../daemon/plan/routed-cluster.ts';
@@ -38,7 +39,7 @@ function relayedBy({ plan }: { readonly plan: VipPlan | undefined }, inSubnet = 
 function localPlan(others: readonly string[], nodesOfVips: readonly (readonly string[])[]) {
   const state = { isUsable: true, isDrained: false, isBooting: false, facts: NO_FACTS };
   const host = (name: string): HostState => ({ name, node: name, ...state });
-  const rules = { excludedNodes: new Set<string>(), unhealthyNodes: new Map() };
+  const rules = NO_NODE_RULES;
   const addresses = new Map(
     nodesOfVips.map((nodes, index) => {
       const ip = `10.9.${index >> 8}.${index & 255}` as Ip;
@@ -46,7 +47,7 @@ function localPlan(others: readonly string[], nodesOfVips: readonly (readonly st
     }),
   );
   const hosts = new EligibleHosts({ self: host('self'), others: others.map(host), rules });
-  return [[...addresses.keys()], { hosts, wanted: { ...rules, addresses, isFresh: true } }] as const;
+  return [[...addresses.keys()], { hosts, wanted: { nodeRules: rules, addresses, isFresh: true } }] as const;
 }
 
 test('errors go to the other hosts that serve the VIP and are in the subnet', () => {

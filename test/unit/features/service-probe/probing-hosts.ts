@@ -26,6 +26,7 @@ import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { fail, ok } from '../../../../src/lib/result.ts';
 import { factsOf, type OwnFacts } from '../../../../src/placement/facts/facts.ts';
+import { NO_NODE_RULES } from '../../../../src/placement/node-rules.ts';
 import { doubtOf, rankedHostOf } from '../../../../src/placement/ranked-host.ts';
 import { bootTimeMs } from '../../../../src/sys/clock.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../../src/sys/constants.ts';
@@ -146,7 +147,7 @@ export class ProbingHosts {
     const { isSpread = false } = this.settings;
     const byVip = Map.groupBy(this.services.values(), ({ ingress }) => ingress[0]?.ip as Ip);
     const addresses = new Map(byVip.keys().map((vip) => [vip, { ip: vip, nodes: undefined, isSpread }]));
-    const wanted = { addresses, excludedNodes: new Set<string>(), isFresh: true };
+    const wanted = { addresses, nodeRules: NO_NODE_RULES, isFresh: true };
     const known = new Map(this.#plan.addresses.map((each) => [`${each.ip} ${each.services}`, each]));
     const planned = buildVipPlan({
       addresses: Array.from(byVip, ([vip, users]) => ({ ip: vip, services: users.map(({ key }) => key) })),
@@ -180,7 +181,7 @@ export class ProbingHosts {
   doubtsAbout(name: string): readonly Ip[] {
     const { peers } = [...this.hosts.values()].at(-1)?.election ?? assert.fail();
     const { facts } = peers.get(name) ?? assert.fail(name);
-    const rules = { excludedNodes: new Set<string>(), unhealthyNodes: new Map() };
+    const rules = NO_NODE_RULES;
     const host = rankedHostOf({ name, node: name, isDrained: false, isBooting: false, facts }, rules);
     return this.#plan.addresses
       .map(({ ip }) => ip)

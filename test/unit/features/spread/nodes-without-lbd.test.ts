@@ -4,6 +4,7 @@ import type { MemberName, MemberState } from '../../../../src/election/types.ts'
 import { type NodeInputs, nodesWithoutLbd } from '../../../../src/features/spread/nodes-without-lbd.ts';
 import type { Node, NodeName } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
+import { NO_NODE_RULES, nodeRulesOf } from '../../../../src/placement/node-rules.ts';
 import { buildElection } from '../../builders/election.ts';
 import { metaOf } from '../../election/ownership-cluster.ts';
 
@@ -11,7 +12,7 @@ const NAMES = ['n1', 'n2', 'n3', 'n4', 'n5'] as const;
 const ADDRESSES = NAMES.map((name, index) => ({ name, ip: `10.0.0.${index + 1}` as Ip }));
 
 function found(facts: Partial<NodeInputs>): string {
-  const rules = { excludedNodes: new Set<string>(), unhealthyNodes: new Map<string, string>() };
+  const rules = NO_NODE_RULES;
   const nodes = nodesWithoutLbd({ addresses: ADDRESSES, nodes: undefined, members: [], rules, ...facts });
   return nodes
     .map(({ name, isExcluded, isLastResort }) =>
@@ -41,7 +42,7 @@ test('lbd runs on a node when a member names it, has its name or has its address
 });
 
 test('a node without lbd gets nothing while it is excluded, out of service or deleted, and is a last resort while it has a low priority', () => {
-  const rules = { excludedNodes: new Set(['n1']), unhealthyNodes: new Map([['n2', 'has a label']]) };
+  const rules = nodeRulesOf({ isExcluded: ['n1'], faults: new Map([['n2', 'has a label']]) });
   const nodes = nodesWith({ n1: {}, n2: {}, n3: { isOutOfService: true }, n4: {} });
   assert.equal(found({ rules, nodes }), 'n1:excluded n2:last n3:excluded n4');
   assert.equal(found({}), 'n1 n2 n3 n4 n5', 'without the API server');

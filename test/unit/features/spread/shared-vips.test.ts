@@ -24,6 +24,7 @@ import type { IfIndex } from '../../../../src/iface/types.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import { nodeRulesOf } from '../../../../src/placement/node-rules.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
 import { buildElection, learn } from '../../builders/election.ts';
 import { metaOf, SUBNET, wantedOf } from '../../election/ownership-cluster.ts';
@@ -58,7 +59,7 @@ function viewOf(changes: Readonly<Record<string, HostChanges>> = {}, rules: Pool
   const election = buildElection({
     name: OWNER,
     members,
-    wanted: wantedOf([], { addresses: new Map([[IP, vip]]), labels }),
+    wanted: wantedOf([], { addresses: new Map([[IP, vip]]), nodeRules: nodeRulesOf({ labels }) }),
   });
   learn(election, {
     members: members.map((each) => ({ ...each, state: changes[each.name]?.state ?? 'alive' })),

@@ -49,9 +49,9 @@ export function noteElection(
       note('explanation', () => ownership.rolesOf(ip));
       note('problem', () => ownership.isUnplaced(ip) && explainNoEligibleHost(ownership.inspect(), vip));
       if (!isSpread) continue;
-      const { unhealthyNodes } = ownership.nodeRules;
+      const { faults } = ownership.nodeRules;
       note('hosts left out', () =>
-        cluster.hosts.map((host) => ownership.whyNotSpreadHost(vip, host.name, unhealthyNodes)),
+        cluster.hosts.map((host) => ownership.whyNotSpreadHost(vip, host.name, faults)),
       );
     }
   }

@@ -5,6 +5,7 @@ import { mock } from 'node:test';
 import type { Wanted } from '../../../../src/election/types.ts';
 import { type Ip, prefixOf } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
+import { nodeRulesOf } from '../../../../src/placement/node-rules.ts';
 import {
   ForwardingCluster,
   type HostModel,
@@ -198,10 +199,11 @@ export class ForwardingRun {
       this.nodes.hosts.flatMap((host, index) => (has(host) ? `node-${index}` : []));
     return {
       addresses: new Map([[VIP, { ip: VIP, nodes: undefined, followsCordon: true }]]),
-      excludedNodes: new Set(),
-      notReadyNodes: new Set(nodesWhere((host) => !host.isReady)),
-      nodesWithoutNetwork: new Set(nodesWhere((host) => host.networkUnavailable)),
-      labels: new Map(nodesWhere((host) => host.hasNode).map((node) => [node, {}])),
+      nodeRules: nodeRulesOf({
+        isNotReady: nodesWhere((host) => !host.isReady),
+        lacksNetwork: nodesWhere((host) => host.networkUnavailable),
+        labels: new Map(nodesWhere((host) => host.hasNode).map((node) => [node, {}])),
+      }),
       isFresh: true,
     };
   }

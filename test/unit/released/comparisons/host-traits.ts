@@ -5,6 +5,7 @@ import { familyOf, prefixContains } from '../../../../src/lib/ip.ts';
 import { NODE_FAULTS } from '../../../../src/lib/text/node-faults.ts';
 import type { OwnFacts } from '../../../../src/placement/facts/facts.ts';
 import { checkFacts } from '../../../../src/placement/facts/health.ts';
+import { nodeRulesOf } from '../../../../src/placement/node-rules.ts';
 import type { AddressCheckState } from '../../../../src/placement/types.ts';
 import { TRAITS as BASIC, type Trait as BasicTrait } from '../../election/ownership/small-clusters.ts';
 import { SUBNET } from '../../election/ownership-cluster.ts';
@@ -179,14 +180,16 @@ export function wantedOf(hosts: readonly HostTraits[], vips: readonly Vip[]) {
   const withPods = hosts.filter((host) => !host.has('non-node', 'owns-for-nodes', 'no-endpoint'));
   return {
     addresses: wantedVipsOf(vips, new Set(withPods.map(({ node }) => node))),
-    excludedNodes: new Set(nodesWith('excluded')),
-    unhealthyNodes: new Map([
-      ...nodesWith('labelled').map((node): [string, string] => [node, NODE_FAULTS.labelled]),
-      ...nodesWith('deleted').map((node): [string, string] => [node, NODE_FAULTS.deleted]),
-    ]),
-    notReadyNodes: new Set(nodesWith('not-ready')),
-    nodesWithoutNetwork: new Set(nodesWith('no-network')),
-    labels: new Map(nodes.map((host) => [host.node, labelsOf(host)])),
+    nodeRules: nodeRulesOf({
+      isExcluded: nodesWith('excluded'),
+      isNotReady: nodesWith('not-ready'),
+      lacksNetwork: nodesWith('no-network'),
+      faults: new Map([
+        ...nodesWith('labelled').map((node): [string, string] => [node, NODE_FAULTS.labelled]),
+        ...nodesWith('deleted').map((node): [string, string] => [node, NODE_FAULTS.deleted]),
+      ]),
+      labels: new Map(nodes.map((host) => [host.node, labelsOf(host)])),
+    }),
     isFresh: true,
   } satisfies Wanted;
 }

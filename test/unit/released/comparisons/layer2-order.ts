@@ -38,7 +38,7 @@ function ordersOf({ Eligibility }: Version, scenario: Scenario): readonly string
   const hosts = scenario.map((traits, index) => new HostTraits(`node-${index}`, 1, traits));
   const [eligibility, wanted] = [new Eligibility(), wantedOf(hosts, VIPS)];
   eligibility.networksChanged([NETWORK]);
-  eligibility.nodesChanged(wanted);
+  eligibility.nodesChanged(wanted.nodeRules);
   for (const [index, traits] of hosts.entries())
     eligibility.memberChanged(nameOf(index), metaWith(index, traits), !traits.has('down'));
   const names = hosts.map((_, index) => nameOf(index));

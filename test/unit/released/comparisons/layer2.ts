@@ -133,8 +133,8 @@ class Layer2Run {
     const wanted = wantedOf(this.#hosts, VIPS);
     for (const host of this.#cluster.hosts) {
       const traits = this.#traitsOf(host.index);
-      const labels = traits.has('labels-unknown') ? undefined : wanted.labels;
-      this.#cluster.want({ ...wanted, labels, isFresh: !traits.has('no-api-server', 'labels-unknown') }, [
+      const nodeRules = { ...wanted.nodeRules, ...(traits.has('labels-unknown') && { labels: undefined }) };
+      this.#cluster.want({ ...wanted, nodeRules, isFresh: !traits.has('no-api-server', 'labels-unknown') }, [
         host,
       ]);
     }

@@ -143,7 +143,7 @@ class RoutedRun {
     return {
       wanted: {
         ...wanted,
-        labels: traits.has('labels-unknown') ? undefined : wanted.labels,
+        nodeRules: { ...wanted.nodeRules, ...(traits.has('labels-unknown') && { labels: undefined }) },
         unready: new Map(
           this.#vips.flatMap(({ ip }) => (unreadyVips.includes(ip) ? [[ip, 'kube-proxy says 503']] : [])),
         ),

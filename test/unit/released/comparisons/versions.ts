@@ -10,6 +10,7 @@ import type { Ownership } from '../../../../src/election/ownership/ownership.ts'
 import { releasedTree } from '../../../support/released.ts';
 import type { ForwardingVersion } from '../../daemon/evidence/forwarding-test/forwarding-cluster.ts';
 import type { Version as RoutedVersion } from '../../daemon/plan/small-routed-clusters.ts';
+import { withNodeSets } from './node-sets.ts';
 
 export type Version = RoutedVersion &
   ForwardingVersion & {
@@ -44,5 +45,6 @@ async function load(tree: string): Promise<Version> {
     const file = paths.map((path) => join(tree, 'src', path)).find(existsSync);
     return [name, (file && (await import(file))[name]) ?? assert.fail(`${tree} has no ${name} in ${paths}`)];
   });
-  return Object.fromEntries(await Promise.all(entries));
+  const version: Version = Object.fromEntries(await Promise.all(entries));
+  return existsSync(join(tree, 'src/placement/node-rules.ts')) ? version : withNodeSets(version);
 }

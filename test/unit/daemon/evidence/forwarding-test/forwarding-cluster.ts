@@ -16,6 +16,7 @@ import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../../src/lib/time.ts';
 import { type Facts, factsOf } from '../../../../../src/placement/facts/facts.ts';
 import { objectionTo } from '../../../../../src/placement/move-gate.ts';
+import { NO_NODE_RULES, nodeRulesOf } from '../../../../../src/placement/node-rules.ts';
 import { rankedHostOf } from '../../../../../src/placement/ranked-host.ts';
 import { EligibleHosts } from '../../../../../src/placement/routed/eligible-hosts.ts';
 import type { ConnectResult } from '../../../../../src/sys/sockets/path-probe.ts';
@@ -229,10 +230,7 @@ export class ForwardingCluster {
   /** Why the owner would not even offer `VIP` to the target. */
   knownObjectionTo(owner: number, target: number): string | undefined {
     const rankedHost = (index: number) =>
-      rankedHostOf(this.#members().find(({ name }) => name === `h${index}`) ?? assert.fail(), {
-        excludedNodes: new Set(),
-        unhealthyNodes: new Map(),
-      });
+      rankedHostOf(this.#members().find(({ name }) => name === `h${index}`) ?? assert.fail(), NO_NODE_RULES);
     return objectionTo({ ip: VIP, nodes: undefined }, rankedHost(owner), rankedHost(target), false);
   }
 
@@ -241,12 +239,10 @@ export class ForwardingCluster {
     const [self = assert.fail(), ...others] = this.#members();
     const namesWhere = (has: (host: HostModel) => boolean) =>
       this.hosts.flatMap((host, index) => (has(host) ? `h${index}` : []));
-    const rules = {
-      excludedNodes: new Set<string>(),
-      unhealthyNodes: new Map(),
-      nodesWithoutNetwork: new Set(namesWhere((host) => host.networkUnavailable)),
+    const rules = nodeRulesOf({
+      lacksNetwork: namesWhere((host) => host.networkUnavailable),
       labels: new Map(namesWhere((host) => host.hasNode).map((name) => [name, {}])),
-    };
+    });
     const nodes = policy === 'Local' ? new Set(namesWhere(() => true)) : undefined;
     const reasons = new EligibleHosts({ self, others, rules }).ineligibilities({ ip: VIP, nodes });
     return reasons.flatMap(([{ name }, reason]) => (reason === undefined ? [] : Number(name.slice(1))));
