@@ -1,7 +1,7 @@
 /** Applies the table of conditions to one host: which rows can concern it, and which of them hold for a VIP. Pure. */
 
 import { CONDITIONS, type Condition, type ConditionName, type ConditionWith, TIER } from './conditions.ts';
-import { traitsOf } from './node-rules.ts';
+import { isSameTraits, traitsOf } from './node-rules.ts';
 import type { HostState, HostTraits, NodeRules, VipConstraints } from './types.ts';
 
 const KINDS = { all: 1, address: 2, service: 4, cluster: 8, local: 16, selected: 32 } as const;
@@ -57,6 +57,11 @@ export function rankedHostOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules
   };
   if (HOST_TESTS.some((test) => test(ranked))) ranked.conditions = hostRowsOf((test) => test(ranked));
   return ranked;
+}
+
+/** Whether `rankedHostOf()` would read the same about the host's Node from these rules. */
+export function isRankedBy({ node, nodeTraits, labels }: RankedHost, rules: NodeRules): boolean {
+  return labels === rules.labels?.get(node) && isSameTraits(nodeTraits, traitsOf(rules, node));
 }
 
 function hostRowsOf(passes: (test: NonNullable<Condition['host']>) => boolean): HostRows {
