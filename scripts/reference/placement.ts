@@ -1,5 +1,6 @@
 import type { Ip } from '../../src/lib/ip.ts';
 import { type Condition, TIER } from '../../src/placement/conditions.ts';
+import { CORDON_BARRIERS } from '../../src/placement/layer2/standbys.ts';
 import { ROWS, type Row } from '../../src/placement/ranked-host.ts';
 import type { TextContext } from '../../src/placement/types.ts';
 
@@ -55,7 +56,16 @@ export function placementPage(): string {
   return [INTRODUCTION, ...rows, ''].join('\n');
 }
 
-function effectsOf({ excludes, doubt, tier, tierIfDrained, breaksTies, flaw, lacksProof }: Row): string {
+function effectsOf({
+  name,
+  excludes,
+  doubt,
+  tier,
+  tierIfDrained,
+  breaksTies,
+  flaw,
+  lacksProof,
+}: Row): string {
   const effects = [
     excludes && 'excludes the host',
     doubt && `doubt ${doubt.severity}`,
@@ -63,6 +73,7 @@ function effectsOf({ excludes, doubt, tier, tierIfDrained, breaksTies, flaw, lac
       `tier ${tier}${tierIfDrained === undefined ? '' : `, or ${tierIfDrained} if drained`}`,
     tier === TIER.checkFailing && 'the host keeps the VIP, but cannot acquire it',
     breaksTies && 'ranks below equal hosts',
+    CORDON_BARRIERS.includes(name) && 'gets no VIP from a cordoned host',
     lacksProof ? 'no proof' : flaw && FLAWS[flaw],
   ];
   return effects.filter(Boolean).join('; ');

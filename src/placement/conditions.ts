@@ -46,7 +46,7 @@ export type Condition = {
   /** The test has two parts, and both must hold. This one runs once for each host, so that ranking skips most rows. */
   readonly host?: (host: HostTraits) => boolean;
   readonly vip?: Test;
-  /** The row has no test here, because that needs the member table or the other hosts. Its caller reports it. */
+  /** Ranking skips the row, because it needs the member table or the other hosts, or concerns only a cordon. Its caller reports it. */
   readonly isFoundByCaller?: true;
   /** The sentence for `lbctl explain`. "It" is the host. */
   readonly text: (context: TextContext) => string;
@@ -332,6 +332,26 @@ export const CONDITIONS = {
     breaksTies: true,
     logged: 'cordoned',
     text: (context) => `${itsNode(context)} is cordoned`,
+  },
+  /** This row and the next two only keep the VIPs of a cordoned host away (`cordonBarrier()`). */
+  'cordon-exempt': {
+    vips: 'all',
+    isFoundByCaller: true,
+    vip: ({ facts }) => facts.isCordonExempt === true,
+    text: () =>
+      'it cannot keep connections through a move, has hand_over_on_cordon off, or has not listed the Nodes',
+  },
+  'facts-omitted': {
+    vips: 'all',
+    isFoundByCaller: true,
+    vip: ({ facts }) => facts.isFull === true,
+    text: () => 'its gossip metadata is too full to say whether it is cordoned',
+  },
+  stopping: {
+    vips: 'all',
+    isFoundByCaller: true,
+    vip: ({ facts }) => facts.isStopping === true,
+    text: () => 'its lbd is stopping',
   },
   'test-blocked': {
     vips: 'cluster',

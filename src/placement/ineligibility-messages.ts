@@ -16,13 +16,18 @@ export function conditionText(name: ConditionName, vip: TextContext['vip'], node
   return CONDITIONS[name].text({ host: {}, vip, rules: {}, nodeFault });
 }
 
-export function ineligibilityText(
+/** The sentence of a condition that holds for this host. */
+export function hostConditionText(
   name: ConditionName,
   host: TextContext['host'] & Pick<HostState, 'node'>,
   vip: TextContext['vip'],
   rules: Pick<NodeRules, 'faults' | 'labels'>,
 ): string {
-  const text = CONDITIONS[name].text({ host, vip, rules, nodeFault: rules.faults.get(host.node) });
+  return CONDITIONS[name].text({ host, vip, rules, nodeFault: rules.faults.get(host.node) });
+}
+
+export function ineligibilityText(...[name, ...context]: Parameters<typeof hostConditionText>): string {
+  const text = hostConditionText(name, ...context);
   return leavingOf(name) === undefined ? text : `${text}, and another host is eligible`;
 }
 

@@ -5,9 +5,20 @@ import type { MemberName, Wanted } from '../../election/types.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { failsCheck } from '../../placement/facts/health.ts';
-import { ineligibilityText, lastResortText } from '../../placement/ineligibility-messages.ts';
+import {
+  hostConditionText,
+  ineligibilityText,
+  lastResortText,
+} from '../../placement/ineligibility-messages.ts';
 import { preferenceText } from '../../placement/node-choice.ts';
+import {
+  drainObstacle,
+  MAX_NAMED_OBSTACLES,
+  type Obstacle,
+  obstaclesText,
+} from '../../placement/obstacles.ts';
 import type { EligibleHosts } from '../../placement/routed/eligible-hosts.ts';
+import type { HostState, VipConstraints } from '../../placement/types.ts';
 import { outageText } from '../plan/routed-reasons.ts';
 import { constraintsOf } from '../plan/routed-vips.ts';
 
@@ -55,7 +66,7 @@ export function membersOfRoutedVip(
     const priorityNote =
       isKept && host === self && !failing
         ? `it keeps the VIP, but would not add it now (${plannedVip.reason})`
-        : lastResortText(host, target, rules);
+        : lastResortText(host, target, rules)?.concat(whyStays(host, target, plan.hosts));
     // A host whose health check fails serves the VIP only if it already held it. For another host, lbd does not know whether it did.
     const serves =
       failing && host !== self ? 'it serves the VIP only if it already had it' : 'it serves the VIP';
@@ -72,4 +83,25 @@ export function membersOfRoutedVip(
   return views.sort(
     (left, right) => ineligibleLast(left) - ineligibleLast(right) || (left.name < right.name ? -1 : 1),
   );
+}
+
+/** Names what keeps the VIP of a drained host away from each other host, as a suffix. Empty if one of them may take it. */
+function whyStays(owner: HostState, vip: VipConstraints, hosts: EligibleHosts): string {
+  // With many drained hosts, their own rows give the cause, and comparing each pair would be slow.
+  if (!owner.isDrained || hosts.servingHosts(vip).length > MAX_NAMED_OBSTACLES) return '';
+  const { self, others = [], rules } = hosts.snapshot;
+  const obstacles: Obstacle[] = [];
+  for (const host of [self, ...others]) {
+    if (host === owner) continue;
+    const condition = host.isUsable
+      ? drainObstacle(vip, hosts.rankedHostOf(owner), hosts.rankedHostOf(host))
+      : 'gone';
+    if (condition === undefined && hosts.canReplace(host, owner, vip)) return '';
+    const text = () =>
+      condition === undefined
+        ? (outageText(host, vip, hosts) ?? 'it advertises the route to fewer BGP peers')
+        : hostConditionText(condition, host, vip, rules);
+    obstacles.push({ name: host.name, condition, text });
+  }
+  return obstaclesText(obstacles);
 }

@@ -9,11 +9,12 @@
  *   other reason
  */
 
-import { TIER } from '../conditions.ts';
+import { type ConditionName, TIER } from '../conditions.ts';
 import { hasOnlyRulesFor, isDamped } from '../facts/forwarding.ts';
 import { displaces } from '../ineligibility.ts';
 import { isDeadOn, isProven, isSound, isWorseThanProven, objectionTo } from '../move-gate.ts';
-import { doubtOf, has } from '../ranked-host.ts';
+import { doubtOf, has, type RankedHost, tierFor, tierReasonOf } from '../ranked-host.ts';
+import type { VipConstraints } from '../types.ts';
 import { type Candidate, compareMerits, firstOf, type HostFilter, type Layer2Vip } from './ranking.ts';
 
 export function soundStandby<Host extends Candidate>(
@@ -53,11 +54,26 @@ export function provenStandby<Host extends Candidate>(
 /** The target must also keep the owner's connections, and rank no lower. Undefined if the VIP does not follow the owner's cordon. */
 export function cordonStandby<Host extends Candidate>(vip: Layer2Vip<Host>, owner: Host): Host | undefined {
   if (!has('cordoned', vip, owner)) return undefined;
-  return gatedStandby(vip, owner, (host) => {
-    const { isCordoned, isCordonExempt, isFull, isStopping } = host.facts;
-    if (isCordoned || isCordonExempt || isFull || isStopping) return false;
-    return doubtOf(vip, host) === undefined && compareMerits(vip, host, owner) <= 0;
-  });
+  return gatedStandby(vip, owner, (host) => cordonBarrier(vip, owner, host) === undefined);
+}
+
+/** A host with one of these conditions gets no VIP from a cordoned host. */
+export const CORDON_BARRIERS: readonly ConditionName[] = [
+  'stopping',
+  'cordoned',
+  'cordon-exempt',
+  'facts-omitted',
+];
+
+/** Why the host is no target for the VIP of a cordoned owner, apart from exclusions and the gate. */
+export function cordonBarrier(
+  vip: VipConstraints,
+  owner: RankedHost,
+  host: RankedHost,
+): ConditionName | undefined {
+  const barrier = CORDON_BARRIERS.find((name) => has(name, vip, host)) ?? doubtOf(vip, host);
+  if (barrier !== undefined || compareMerits(vip, host, owner) <= 0) return barrier;
+  return (tierFor(vip, host) > tierFor(vip, owner) ? tierReasonOf(vip, host) : undefined) ?? 'not-preferred';
 }
 
 /**

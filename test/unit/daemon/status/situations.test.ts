@@ -66,6 +66,8 @@ const EXCLUDED_HERE = 'this host: its node h1 is excluded from load balancing';
 const ALONE = 'but no better host is available';
 const LABEL = 'node.kubernetes.io/exclude-from-external-load-balancers';
 const LABELLED = `has the label ${LABEL}, ${ALONE}`;
+const withoutPod = (host: string) =>
+  `${host}: its node ${host} has no ready endpoint (externalTrafficPolicy: Local)`;
 const LAST = `this host: it is drained, ${ALONE}`;
 const DRAINED =
   'WARNING this host is drained: until "lbctl undrain" it serves only VIPs that no other host can take';
@@ -108,7 +110,7 @@ const TABLE: Readonly<Record<string, Row>> = {
   },
   'all hosts are drained': {
     situation: { ...WELL, drained: ALL },
-    near: { hosts: ['h2'], remark: `h2: it is drained, ${ALONE}` },
+    near: { hosts: ['h2'], remark: `h2: it is drained, ${ALONE} (h1: it is drained; h3: it is drained)` },
     far: { hosts: ALL, remark: LAST },
     also: [DRAINED],
   },
@@ -185,7 +187,10 @@ const TABLE: Readonly<Record<string, Row>> = {
       owners: { [NEAR]: 'h3' },
       drained: ['h3'],
     },
-    near: { hosts: ['h3'], remark: `h3: it is drained, ${ALONE}` },
+    near: {
+      hosts: ['h3'],
+      remark: `h3: it is drained, ${ALONE} (${['h1', 'h2'].map(withoutPod).join('; ')})`,
+    },
     far: { hosts: ['h3'], remark: ON_H3 },
   },
   'this host needs the routed address': {

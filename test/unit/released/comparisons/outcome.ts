@@ -15,6 +15,10 @@ export type ObservedVip = {
 
 type Tally = { hosts: readonly number[]; loss: number; sinceMs: number; deadMs: number; moves: number };
 
+/** 0.8.0 does not name each host's cause when a VIP stays on a cordoned or drained host. That it stays is still compared. */
+const WHY_IT_STAYS =
+  /no uncordoned host is as healthy, ranks as high and would keep the connections|(?:no other host can take the VIP|(?<=no better host is available|may still reach a pod))(?: \((?:[^()]|\([^()]*\))*\))?/g;
+
 export class Outcome {
   /** The orders of hosts, on which all versions in a cluster must agree. */
   readonly orders: string[] = [];
@@ -50,7 +54,10 @@ export class Outcome {
 
   note(nowMs: number, subject: string, read: () => unknown): void {
     this.transcript?.push(
-      `at ${Math.round(nowMs)} ms, ${subject}: ${JSON.stringify(read(), withSortedKeys)}`,
+      `at ${Math.round(nowMs)} ms, ${subject}: ${JSON.stringify(read(), withSortedKeys)}`.replaceAll(
+        WHY_IT_STAYS,
+        '',
+      ),
     );
   }
 }
