@@ -2,9 +2,12 @@
 
 import type { ClusterStatus, ClusterVip } from '../../daemon/status/cluster/types.ts';
 import { serviceItem } from '../../kube/objects.ts';
+import { recordOf } from '../../kube/raw.ts';
 import type { Conditions } from '../../kube/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { type Ip, parseIp, parseRange, rangeContains } from '../../lib/ip.ts';
+import { listNames } from '../../lib/text/list-names.ts';
+import { isPlainName } from '../../lib/text/plain-name.ts';
 import { type Cell, type Paint, renderColumns } from '../../lib/text/table.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import { printable } from '../render/text.ts';
@@ -130,10 +133,21 @@ function vipRows(vip: ExplainedVip, { omitted }: ClusterStatus): Cell[][] {
     ['  state', reason === undefined ? state : `${state}: ${reason}`],
     ['  Services', [...services, ...(moreServices ? [`${moreServices} more`] : [])].join(', ')],
     ...(mode === 'routed'
-      ? [['  owner', 'every eligible host: it is a routed VIP']]
+      ? [['  hosts', `${routedHostsText(vip)}: it is a routed VIP`]]
       : [
           ['  owner', owner ?? 'none known'],
           ['  standby', standby ?? 'none known'],
         ]),
   ];
+}
+
+const MAX_NAMED_HOSTS = 10;
+
+/** A document of 0.8.0 lacks these fields, and any node may have written them. */
+function routedHostsText(vip: ExplainedVip): string {
+  const { hosts, moreHosts } = recordOf(vip);
+  if (!Array.isArray(hosts) || !hosts.every((name) => typeof name === 'string' && isPlainName(name)))
+    return 'not named in the status';
+  const count = hosts.length + (Number.isSafeInteger(moreHosts) ? Number(moreHosts) : 0);
+  return listNames(hosts, Math.min(hosts.length, MAX_NAMED_HOSTS), { count }) || 'none';
 }

@@ -11,8 +11,10 @@ import type { Context } from '../../controllers/context.ts';
 import type { Controller } from '../../controllers/controller.ts';
 import { sharedDigest } from '../../controllers/gossip/config-digest.ts';
 import type { GossipSubsystem } from '../../controllers/gossip/subsystem.ts';
+import type { VipPlan } from '../../plan/vip-plan.ts';
 import { clusterStateOf, fingerprintOf } from '../../status/cluster/cluster-state.ts';
 import { hostReportOf } from '../../status/cluster/host-report.ts';
+import { withRoutedHosts } from '../../status/cluster/routed-hosts.ts';
 import type { StatusDocument } from '../../types.ts';
 import type { DaemonLogger } from '../lifecycle/logger.ts';
 import type { ProblemWatch } from '../problem-watch.ts';
@@ -41,6 +43,7 @@ export class ClusterStatusSubsystem implements Controller {
   readonly #publisher: Publisher;
   readonly #endpoints = new ReportedEndpoints();
   #allocations: unknown;
+  #plan: VipPlan | undefined;
   #schedule = new RebuildSchedule();
   #allocatorSince: Instant | undefined;
   #seenLogLines = 0;
@@ -97,7 +100,8 @@ export class ClusterStatusSubsystem implements Controller {
   }
 
   /** A reconciliation that has reused the allocation was only for endpoints. Most of those leave the status as it is. */
-  apply(): void {
+  apply(plan: VipPlan): void {
+    this.#plan = plan;
     if (this.#allocatorSince === undefined) return;
     const { client } = this.#sources.cluster;
     const haveEndpointsChanged = this.#endpoints.update(valuesOf(client.endpointSlices()), client.services());
@@ -169,13 +173,14 @@ export class ClusterStatusSubsystem implements Controller {
     if (allocatorSince === undefined) return this.#sender.offer(report);
     const nodes = this.#sources.cluster.nodes();
     const { loadBalancerClass, compat = [] } = this.#context.currentConfig().kubernetes;
-    const state = yield* clusterStateOf({
+    const fromStatus = yield* clusterStateOf({
       status,
       kubernetes: { ...(loadBalancerClass !== undefined && { loadBalancerClass }), compat },
       configDigest: status.election === undefined ? sharedDigest(this.#context.currentConfig()) : '',
       nodes: nodes && new Set(nodes.keys()),
       reports: (yield* this.#collector.reports()).set(status.host.name, report),
     });
+    const state = yield* withRoutedHosts(fromStatus, this.#plan);
     const fingerprint = yield* fingerprintOf(state);
     return allocatorSince === this.#allocatorSince && this.#publisher.offer(state, fingerprint);
   }

@@ -1,8 +1,9 @@
 /** Builds the entries of the status ConfigMap, within its size limit. */
 
-import { eachInSteps, type Steps } from '../../../lib/steps.ts';
+import { eachInSteps, mapInSteps, type Steps } from '../../../lib/steps.ts';
 import { printableJson } from '../../../lib/text/printable.ts';
 import { renderClusterStatus, renderOmitted } from './render-text.ts';
+import { withoutHosts } from './routed-hosts.ts';
 import {
   CLUSTER_STATUS_VERSION,
   type ClusterHost,
@@ -40,7 +41,9 @@ export function* entriesOf(
   const nodesWithoutLbd = yield* budget.fit('nodesWithoutLbd', state.nodesWithoutLbd);
   const bgpSessions = yield* budget.fit('bgpSessions', state.bgpSessions);
   const pending = yield* budget.fit('pending', state.pending);
-  const vips = yield* budget.fit('vips', state.vips, 1);
+  const bareVips = yield* budget.fit('vips', yield* mapInSteps(state.vips, withoutHosts), 1);
+  // The names of a routed VIP's hosts displace no VIP.
+  const vips = yield* mapInSteps(bareVips, (bare, index) => budget.extend(bare, state.vips[index] ?? bare));
   const { omitted } = budget;
   const document: ClusterStatus = {
     version: CLUSTER_STATUS_VERSION,
@@ -96,6 +99,15 @@ class Budget {
   get omitted(): OmittedCounts | undefined {
     const counts = Object.entries(this.#omitted).filter(([, count]) => count > 0);
     return counts.length === 0 ? undefined : Object.fromEntries(counts);
+  }
+
+  /** Returns `full` if there is room for it in place of `bare`, which has been counted. Otherwise returns `bare`. */
+  extend<Item>(bare: Item, full: Item): Item {
+    if (full === bare) return bare;
+    const extraBytes = Buffer.byteLength(jsonOf(full)) - Buffer.byteLength(jsonOf(bare));
+    if (extraBytes > this.#leftBytes) return bare;
+    this.#leftBytes -= extraBytes;
+    return full;
   }
 
   /** Returns the first items that fit into `share` of the remaining bytes. */
