@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { HEARTBEAT_MS } from '../../../src/daemon/run/cluster-status/publisher.ts';
+import type { VipWithHosts } from '../../../src/daemon/status/cluster/routed-hosts.ts';
 import { LBD_RULES } from '../../support/apiserver/types.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { hostIn, published, STATUS_PATH } from '../../support/cluster-status.ts';
@@ -75,6 +76,27 @@ describe('the status ConfigMap', { skip: SKIP, concurrency: true }, () => {
     );
     await lab.apiServer.fault('clear');
     await published(lab, ({ vips }) => assert.equal(vips.length, 2));
+  });
+
+  test('a routed VIP lists its hosts, and drops one that is drained', async (context) => {
+    const cluster = await Cluster.start({ hosts: 2 });
+    context.after(() => cluster.close());
+    const { lab } = cluster;
+    const routed =
+      '[[pool]]\nname = "far"\naddresses = ["203.0.113.0/24"]\n[virtual]\nexternal_routing = true\n';
+    for (const host of cluster.hosts)
+      await cluster.startLbd(host, { toml: `${cluster.toml(host)}${routed}` });
+    await lab.api.createService({ name: 'far', annotations: { 'lbd.io/pool': 'far' } });
+    const listsHosts = (...names: readonly string[]) =>
+      published(lab, ({ vips }) =>
+        assert.deepEqual(
+          vips.map((vip: VipWithHosts) => vip.hosts),
+          [names],
+        ),
+      );
+    await listsHosts('h1', 'h2');
+    await cluster.lbd(lab.host('h2')).lbctl(['drain']);
+    await listsHosts('h1');
   });
 
   test('a released host reports to an allocator of this version', { skip: NO_RELEASED }, async (context) => {
