@@ -15,6 +15,7 @@ import type { RouteClass } from '../../../../src/placement/routed/eligible-hosts
 import type { HostState } from '../../../../src/placement/types.ts';
 import { gossiped } from '../../../support/gossip-meta.ts';
 import { service } from '../../ipam/fixtures.ts';
+import { planWithNodeSets } from '../../released/comparisons/node-sets.ts';
 import { loadReleased } from '../../released/releases.ts';
 
 /** The code that a host runs. */
@@ -26,7 +27,7 @@ export const CURRENT: Version = { planVips, DelayedWithdrawals };
 
 export async function releasedVersion(): Promise<Version> {
   return {
-    ...(await loadReleased<Pick<Version, 'planVips'>>('src/daemon/plan/vip-plan.ts')),
+    ...planWithNodeSets(await loadReleased<Pick<Version, 'planVips'>>('src/daemon/plan/vip-plan.ts')),
     ...(await loadReleased<Pick<Version, 'DelayedWithdrawals'>>('src/daemon/state/delayed-withdrawals.ts')),
   };
 }

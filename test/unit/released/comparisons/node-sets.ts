@@ -18,10 +18,14 @@ function setsOf(rules: NodeRules) {
 
 const withSets = (wanted: Wanted): Wanted => ({ ...wanted, ...setsOf(wanted.nodeRules) });
 
+export function planWithNodeSets({ planVips }: Pick<Version, 'planVips'>): Pick<Version, 'planVips'> {
+  return { planVips: (input, cache) => planVips({ ...input, wanted: withSets(input.wanted) }, cache) };
+}
+
 export function withNodeSets(version: Version): Version {
   return {
     ...version,
-    planVips: (input, cache) => version.planVips({ ...input, wanted: withSets(input.wanted) }, cache),
+    ...planWithNodeSets(version),
     Eligibility: class extends version.Eligibility {
       override nodesChanged(rules: NodeRules): boolean {
         return super.nodesChanged({ ...rules, ...setsOf(rules) });
