@@ -330,14 +330,12 @@ export class StatusReporter {
       owners,
     );
     const stuck = addresses.filter(({ state }) => state === 'no-interface' || state === 'foreign');
+    const stuckIps = stuck.slice(0, BATCH_SIZE).map(({ ip }) => ip);
     const overview = gossip()?.overview();
     return findHostProblems({
       ...this.#hostProblemSources(inputs, true),
       addresses,
-      unservedVips: unservedVips(
-        stuck.slice(0, BATCH_SIZE).map(({ ip }) => ip),
-        inputs,
-      ),
+      unservedVips: unservedVips(stuckIps, inputs).map((each) => ({ ...each, isCertain: true })),
       election: overview && { ...overview, owners: [] },
     });
   }

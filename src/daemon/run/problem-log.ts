@@ -135,10 +135,10 @@ function keyOf({ code, subjects = {}, omitted }: Problem): string {
   return `${code} ${omitted === undefined ? Object.values(subjects).join(' ') : '…'}`;
 }
 
-/** The cause that a problem gives, without the numbers in it. */
+/** The cause that a problem gives, without its numbers and without the remarks after a semicolon. */
 function reasonOf(problem: Problem | undefined): string {
   const { variant = '', reason = '' } = problem?.args ?? {};
-  return `${variant} ${reason.replaceAll(/\d+/g, '')}`;
+  return `${variant} ${reason.replaceAll(/\d+|;.*/gs, '')}`;
 }
 
 /** The problem that hides this one, or a new one about the same subject, as when a suspected member is declared dead. */

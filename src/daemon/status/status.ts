@@ -303,7 +303,7 @@ function serviceProblems(sources: ProblemSources): readonly Problem[] {
     ...UNSERVED_CODES.flatMap((code) =>
       problemList(
         unservedVips.filter((each) => each.problem === code),
-        ({ ip, reason }) => problem(code, { address: ip, reason }),
+        ({ ip, reason, isCertain }) => problem(code, { address: ip, reason, isCertain }),
       ),
     ),
     ...pools.flatMap(({ name, blocked }) =>

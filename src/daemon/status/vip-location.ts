@@ -137,7 +137,13 @@ export function whereIs(ip: Ip, service: ServiceKey, sources: LocationSources): 
   return isUnowned && sources.mayHaveHiddenOwner?.(ip) === true ? { ...result, kind: 'unknown' } : result;
 }
 
-export type UnservedVip = { readonly ip: Ip; readonly reason: string; readonly problem: UnservedCode };
+export type UnservedVip = {
+  readonly ip: Ip;
+  readonly reason: string;
+  readonly problem: UnservedCode;
+  /** This host has tried to add the VIP, so the cause is not a start or a move. */
+  readonly isCertain?: true;
+};
 
 /** The VIPs among `ips` that no host serves, each with its problem code. Omits normal cases, such as a route that waits for endpoints. */
 export function unservedVips(ips: readonly Ip[], sources: LocationSources): readonly UnservedVip[] {

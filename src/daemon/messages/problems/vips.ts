@@ -147,6 +147,7 @@ export const VIP_PROBLEMS = {
     remedy: 'lbctl explain {address}',
     subjects: ['address'],
     groupBy: ['address'],
+    logsAfterS: 3,
     meaning: 'The VIP should be on this host, but lbd cannot add it.',
     action:
       'The message names the missing NIC or the current user of the address. If another program, such as Antrea, copied the VIP to a NIC on this host, remove the copy with `ip addr flush dev NIC to ADDRESS`. lbd then adds the VIP again.',

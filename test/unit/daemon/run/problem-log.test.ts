@@ -59,7 +59,7 @@ test('every code is logged at its beginning and its end, and exported', () => {
 test('a new cause is logged, but not a new number', () => {
   const { see } = setUp();
   assert.deepEqual(see([refused('a/b', '1 in use')]), ['warn a/b has no VIP: 1 in use (service-refused)']);
-  assert.deepEqual(see([refused('a/b', '20 in use')]), []);
+  assert.deepEqual(see([refused('a/b', '20 in use; retrying')]), []);
   assert.deepEqual(see([refused('a/b')]), ['warn now: a/b has no VIP: full (service-refused)']);
   assert.deepEqual(see([]), ['info resolved: a/b has no VIP: full (service-refused)']);
 });
